@@ -30,6 +30,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/ssm"
+	"fleet/raftfsm/entry"
 )
 
 // previousFile names the commit of the version before: the last release's, or
@@ -383,7 +384,8 @@ func (l *load) judge(node fleet.NodeID) {
 // in random orders, one after the other, to this tree's and back to the version
 // before, while changes and commands go on: all that was acknowledged is there,
 // every command ends on every host, and nobody panics. ORDERS is how many times,
-// SEED which orders.
+// SEED which orders. In the end the voters stay with this version, and a backup
+// that the version before made is restored.
 func TestMixedVersions(t *testing.T) {
 	root, err := filepath.Abs("../..")
 	check(t, err)
@@ -396,29 +398,91 @@ func TestMixedVersions(t *testing.T) {
 	var nodes fleet.DescribeNodesResult
 	check(t, json.Unmarshal(w.mustFleet("previous", "node", "ls", "-o", "json"), &nodes))
 	node := nodes.Nodes[slices.IndexFunc(nodes.Nodes, func(n fleet.NodeView) bool { return n.Name == "h4" })].InstanceId
+	voters, level := w.hosts[:3], w.level()
 	l := w.begin(node)
 	r := rand.New(rand.NewPCG(uint64(seed), 0))
 	for range orders {
+		// One voter stays behind: with the last one the feature level rises, and then none can go back.
+		stays := r.IntN(len(voters))
 		for _, version := range []string{"this", "previous"} {
-			order := r.Perm(len(w.hosts))
-			for i, at := range order {
-				h := w.hosts[at]
-				h.stop()
-				h.start(version)
-				w.await(h.name+" to hear from the quorum as "+version, h.ready)
-				if i != 1 {
-					continue
-				}
-				// Half of them: either command line speaks to either half.
-				for _, cli := range []string{"previous", "this"} {
-					w.mustFleet(cli, "node", "ls")
-					w.mustFleet(cli, "run", "--node", h.name, "--yes", "--", "true")
-				}
+			w.exchange(r, slices.Delete(slices.Clone(w.hosts), stays, stays+1), version)
+			if got := w.level(); got != level {
+				t.Fatalf("feature level %d while %s knows only %d", got, voters[stays].name, level)
 			}
-			t.Logf("%s: in the order %v", version, order)
 		}
 	}
+	restore := w.backup()
+	w.exchange(r, voters, "this")
+	w.await("the feature level of this version", func() bool { return w.level() == entry.MaxLevel })
+	w.runOwnDocument(w.hosts[3])
 	l.judge(node)
+	restore()
+}
+
+// exchange starts hosts anew with a version, in a random order. After each, either
+// command line speaks to the fleet as it is then.
+func (w *world) exchange(r *rand.Rand, hosts []*host, version string) {
+	for _, at := range r.Perm(len(hosts)) {
+		h := hosts[at]
+		w.t.Logf("%s: %s", h.name, version)
+		h.stop()
+		h.start(version)
+		w.await(h.name+" to hear from the quorum as "+version, h.ready)
+		for cli := range w.binaries {
+			w.mustFleet(cli, "node", "ls")
+			w.mustFleet(cli, "run", "--node", h.name, "--yes", "--", "true")
+		}
+	}
+}
+
+// level is the feature level that is decided.
+func (w *world) level() uint32 {
+	api, err := client.Open(w.t.Context(), w.cred, client.Options{})
+	check(w.t, err)
+	defer api.Close()
+	var described fleet.GetStatusResult
+	check(w.t, api.Call(w.t.Context(), "GetStatus", fleet.GetStatusRequest{}, &described))
+	return described.FeatureLevel
+}
+
+// runOwnDocument runs a document that a host of the version before would misread.
+func (w *world) runOwnDocument(old *host) {
+	file := filepath.Join(w.dir, "greet.yaml")
+	check(w.t, os.WriteFile(file, []byte(`schemaVersion: "2.2"
+parameters: {Who: {type: String}}
+mainSteps: [{name: greet, action: "aws:runShellScript", inputs: {runCommand: ["echo 'hello {{ Who }}'"]}}]
+`), 0o600))
+	w.mustFleet("this", "document", "put", file)
+	if out := w.mustFleet("this", "run", "h1", "--document", "greet", "Who=you"); string(out) != "hello you\n" {
+		w.t.Errorf("the document printed %q", out)
+	}
+	out, err := w.fleet("this", "run", old.name, "--document", "greet", "Who=you")
+	if err == nil || !strings.Contains(err.Error(), "fleet upgrade") || bytes.Contains(out, []byte("hello")) {
+		w.t.Errorf("%s did not refuse the document with the advice to upgrade: %q, %v", old.name, out, err)
+	}
+	w.mustFleet("previous", "command", "ls")
+}
+
+// backup has the version before make a backup. The function that it returns ends all
+// voters, and has this version restore it on the host that is left.
+func (w *world) backup() (restore func()) {
+	key, file := filepath.Join(w.dir, "backup.key"), filepath.Join(w.dir, "previous.backup")
+	recipient := strings.TrimSpace(string(w.mustFleet("this", "backup", "keygen", key)))
+	w.mustFleet("previous", "target", "put", "kept", "--node", "h4")
+	w.mustFleet("previous", "backup", "create", file, "--recipient", recipient)
+	w.mustFleet("previous", "target", "rm", "kept")
+	return func() {
+		for _, h := range w.hosts {
+			h.stop()
+		}
+		h := w.hosts[3]
+		w.mustFleet("this", "backup", "restore", file, "--identity", key, "--root-key", filepath.Join(w.dir, "root.key"), "--data-dir", h.data(), "--yes")
+		h.start("this")
+		w.await(h.name+" to lead", h.ready)
+		if out := w.mustFleet("this", "run", "@kept", "--connect", h.addr, "--", "echo", "back"); string(out) != "back\n" {
+			w.t.Errorf("after the restore a command printed %q", out)
+		}
+	}
 }
 
 func number(t *testing.T, name string, absent int) int {
