@@ -24,7 +24,6 @@ func define(s *step, e *entry.Define, op *fleet.Operator) (string, error) {
 	if err := checkContents(req, e.Contents); err != nil {
 		return "", err
 	}
-	s.PruneRemovals(s.stamp-int64(entry.KeptRemoval), pruned)
 	before := s.DefinedBytes()
 	for _, b := range e.Contents {
 		s.PutDefinedContent(b)
@@ -41,6 +40,7 @@ func define(s *step, e *entry.Define, op *fleet.Operator) (string, error) {
 		removes = removes && item.Remove
 	}
 	s.DropUnreferred(s.index)
+	s.PruneRemovals(s.stamp-int64(entry.KeptRemoval), pruned) // after the items, which expect what their writer read
 	if n := s.DefinedBytes(); n > entry.MaxDefined && n > before && !removes {
 		return "", fleet.Errorf(fleet.TooLarge, "definitions take %d MiB of the %d that there are in a fleet", before>>20, entry.MaxDefined>>20).
 			WithHint(entry.DefinedRemedy)

@@ -100,10 +100,11 @@ func TestDefine(t *testing.T) {
 	w.refused(w.define("new", item("c", 0, "new")), fleet.Conflict)
 	w.must(w.define("new", item("c", 2, "new")))
 	w.now += int64(entry.KeptRemoval) + second
-	w.must(w.define("new", item("a", 0, "new"), item("/x/b", 0, "new")))
+	w.must(w.define("new", item("/x/b", 2, "new"))) // as its writer read it: nothing was changed since
+	w.must(w.define("new", item("a", 0, "new")))
 	store := w.fsm.Store()
-	if n := len(store.AllDefinedContents()); n != 1 || len(store.DefineRequests()) != 2 || store.Unreferred() {
-		t.Errorf("%d contents and %d requests are left; want 1 and 2", n, len(store.DefineRequests()))
+	if n := len(store.AllDefinedContents()); n != 1 || len(store.DefineRequests()) != 3 || store.Unreferred() {
+		t.Errorf("%d contents and %d requests are left; want 1 and 3", n, len(store.DefineRequests()))
 	}
 	bytes := len("new")
 	for _, r := range store.DefineRequests() {
