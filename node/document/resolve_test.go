@@ -142,6 +142,8 @@ func TestPlaces(t *testing.T) {
 		{`bash /opt/x.sh "{{ p }}"`, "variable"},
 		{`ssh "{{ p }}" uptime`, "given to ssh"},
 		{`echo '{{ p }}'`, "single quotes"},
+		{`echo "CORP\{{ p }}"`, "after a backslash"},
+		{`echo "CORP\\{{ p }}"`, "variable"},
 		{`echo $'{{ p }}'`, "single quotes"},
 		{"cat <<'END'\n{{ p }}\nEND", "here-document"},
 		{"cat <<\\END\n{{ p }}\nEND", "here-document"},

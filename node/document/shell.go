@@ -116,7 +116,12 @@ func bournePlaces(script string, m *marks) (places []string) {
 		case *syntax.Comment:
 			m.each(n.Text, func(i int) { places[i] = "" })
 		case *syntax.Lit:
-			m.each(n.Value, func(i int) { places[i] = literalPlace(n, above, places[i]) })
+			m.each(n.Value, func(i int) {
+				places[i] = literalPlace(n, above, places[i])
+				if before, _, _ := strings.Cut(n.Value, m.mark(i)); (len(before)-len(strings.TrimRight(before, `\`)))%2 == 1 {
+					places[i] = "after a backslash, where the shell expands no variable"
+				}
+			})
 		}
 		above = append(above, n)
 		return true
