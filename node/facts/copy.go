@@ -46,8 +46,8 @@ func (f *Facts) Answer(s *rpc.Server) {
 		wait := time.NewTimer(copyWait)
 		defer wait.Stop()
 		for {
-			changed := f.news()
-			if err := f.listsAfter(ctx, resp); err != nil || len(resp.Lists) > 0 {
+			changed, before := f.news(), resp.Last
+			if err := f.listsAfter(ctx, resp); err != nil || resp.Last != before {
 				return resp, err
 			}
 			select {
@@ -67,10 +67,12 @@ func (f *Facts) listsAfter(ctx context.Context, resp *rpc.InventoriesResponse) e
 	}
 	return f.use(ctx, func() error {
 		room := rpc.MaxInventory
-		return f.reports.after(resp.Last, copyList, func(n int64, raw []byte) {
+		return f.reports.after(resp.Last, copyList, func(n int64, node fleet.NodeID, raw []byte) {
 			if room -= len(raw); room >= 0 {
 				resp.Last = n
-				resp.Lists = append(resp.Lists, raw)
+				if f.host.Store().Node(node) != nil {
+					resp.Lists = append(resp.Lists, raw)
+				}
 			}
 		})
 	})
@@ -117,7 +119,10 @@ func (f *Facts) copyFrom(ctx context.Context, leader fleet.NodeID, last *rpc.Inv
 			return err
 		}
 		node := f.host.Store().Node(list.Node)
-		if node == nil || f.newer(list) {
+		if node == nil { // the list comes again with the next try
+			return fleet.Errorf(fleet.Unavailable, "the leader knows %s, and this host's log does not yet", list.Node)
+		}
+		if f.newer(list) {
 			continue
 		}
 		if err := list.Verify(f.host.Fleet(), node.Key); err != nil {
@@ -150,10 +155,11 @@ func (f *Facts) copyFrom(ctx context.Context, leader fleet.NodeID, last *rpc.Inv
 }
 
 // newer reports whether what this host has of another is as new as a list, or newer.
+// What was made by a clock that was ahead is not.
 func (f *Facts) newer(list *inventory.Signed) bool {
 	has, _ := f.held.Load(list.Node)
 	h, ok := has.(held)
-	return ok && (h.digest == list.Digest || h.made > list.Made)
+	return ok && (h.digest == list.Digest || h.made > list.Made && h.made < f.host.Stamp().Add(time.Minute).UnixNano())
 }
 
 func (f *Facts) missing(list *inventory.Signed, have map[fleet.Digest][]byte) []fleet.Digest {

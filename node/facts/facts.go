@@ -251,6 +251,11 @@ func (f *Facts) Has(content fleet.Digest) bool {
 
 // Take keeps a list that was verified, with the contents that Has did not know.
 func (f *Facts) Take(ctx context.Context, list *inventory.Signed, contents map[fleet.Digest][]byte) error {
+	for _, packed := range contents { // one that cannot be read would keep the index from being built anew
+		if _, err := inventory.Unpack(packed); err != nil {
+			return err
+		}
+	}
 	return f.use(ctx, func() error {
 		if err := f.reports.put(list, contents); err != nil {
 			return err

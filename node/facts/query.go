@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"strings"
 	"time"
@@ -250,8 +251,9 @@ func (a *answering) run() (*fleet.QueryInventoryResult, error) {
 	if s == nil {
 		return nil, fleet.Errorf(fleet.Invalid, "the query is empty").WithHint(`as in: fleet query "SELECT node, version FROM application WHERE name = 'bash'"`)
 	}
-	defer func() { _ = s.Close() }() // it says again what Err said
-	if strings.Trim(tail, "; \t\r\n") != "" {
+	defer func() { _ = s.Close() }()                                   // it says again what Err said
+	if next, _, err := a.db.Prepare(tail); next != nil || err != nil { // comments may follow
+		_ = next.Close() // it never ran
 		return nil, fleet.Errorf(fleet.Invalid, "there is more after the end of the query: %.60q", strings.TrimSpace(tail)).WithHint("ask one question at a time")
 	}
 	result := &fleet.QueryInventoryResult{Columns: []string{}, Rows: [][]any{}}
@@ -268,9 +270,13 @@ func (a *answering) run() (*fleet.QueryInventoryResult, error) {
 		for i := range row {
 			switch s.ColumnType(i) {
 			case sqlite3.INTEGER:
-				row[i] = s.ColumnInt64(i)
+				if row[i] = s.ColumnInt64(i); math.Abs(s.ColumnFloat(i)) >= 1<<53 {
+					row[i] = s.ColumnText(i) // readers of JSON would round it
+				}
 			case sqlite3.FLOAT:
-				row[i] = s.ColumnFloat(i)
+				if row[i] = s.ColumnFloat(i); math.IsInf(s.ColumnFloat(i), 0) {
+					row[i] = s.ColumnText(i) // JSON has no such number
+				}
 			case sqlite3.TEXT:
 				text := strings.ToValidUTF8(s.ColumnText(i), "\uFFFD")
 				size += len(text)
@@ -357,7 +363,10 @@ func (a *answering) unknown(now time.Time) ([]fleet.UnknownFacts, error) {
 		u := fleet.UnknownFacts{InstanceId: n.ID, Name: n.Name}
 		if h := hosts[n.ID]; h != nil {
 			old := now.Sub(time.Unix(0, h.made)) > fresh || !a.q.Online(n.ID)
-			if h.parts == needed && h.problem == "" && (a.at != nil || !old) {
+			if a.at != nil {
+				old = dayOf(time.Unix(0, h.made)) < *a.at
+			}
+			if h.parts == needed && h.problem == "" && !old {
 				continue
 			}
 			u.Reported, u.Problem = fleet.InstantOf(h.made), h.problem

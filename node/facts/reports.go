@@ -96,9 +96,9 @@ func (r *reports) content(digest fleet.Digest) (packed []byte, err error) {
 }
 
 // after calls fn with lists in the order in which they came, from number n on.
-func (r *reports) after(n int64, most int, fn func(n int64, raw []byte)) error {
-	return r.db.run("SELECT n, raw FROM list WHERE n > ? ORDER BY n LIMIT ?", func(s *sqlite3.Stmt) error {
-		fn(s.ColumnInt64(0), s.ColumnBlob(1, nil))
+func (r *reports) after(n int64, most int, fn func(n int64, node fleet.NodeID, raw []byte)) error {
+	return r.db.run("SELECT n, node, raw FROM list WHERE n > ? ORDER BY n LIMIT ?", func(s *sqlite3.Stmt) error {
+		fn(s.ColumnInt64(0), fleet.NodeID(s.ColumnText(1)), s.ColumnBlob(2, nil))
 		return nil
 	}, n, int64(most))
 }
