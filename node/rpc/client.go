@@ -69,6 +69,8 @@ type Client struct {
 
 	reverse map[fleet.NodeID]*peerConn // the connection that the host opened
 	ways    map[fleet.NodeID]way       // what was learnt of hosts that could not be dialled
+
+	answered fleet.NodeID // the voter that last answered CallAnyVoter
 }
 
 // peerConn is one kept connection, or the attempt to make it.
