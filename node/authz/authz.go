@@ -139,6 +139,13 @@ func IsUser(word string) bool {
 	return ok && user != ""
 }
 
+// MayTake reports whether an operator may have sessions as a user of hosts.
+func MayTake(operator fleet.Operator, user string) bool {
+	return slices.ContainsFunc(operator.May, func(word string) bool {
+		return word == All || word == "SendCommand" || word == startSession || word == startSession+":"+user
+	})
+}
+
 var byName = func() map[string]Operation {
 	m := make(map[string]Operation, len(Operations))
 	for _, op := range Operations {

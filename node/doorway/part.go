@@ -129,7 +129,12 @@ func (p plugin) serve(ctx context.Context, t *runcmd.Task, o order) (err error) 
 	}
 	if len(p.recording.Auditors) > 0 {
 		w := recordings.NewWriter(ctx, p.recording.Auditors, func(ctx context.Context, n uint32, sealed []byte) error {
-			return p.keep(ctx, &rpc.RecordRequest{Command: t.Command, N: n, Sealed: sealed})
+			err := p.keep(ctx, &rpc.RecordRequest{Command: t.Command, N: n, Sealed: sealed})
+			if fleet.KindOf(err) == fleet.Denied { // the session ends, and what it showed is kept to the last
+				end(err)
+				return nil
+			}
+			return err
 		})
 		c.Record = w
 		defer func() { err = errors.Join(err, w.Close()) }()
@@ -164,19 +169,15 @@ const (
 
 	// cutPatience is how long the end of a connection waits for that answer.
 	cutPatience = 2 * time.Second
+
+	// voterPatience is how long a voter may be silent before another is asked.
+	voterPatience = 800 * time.Millisecond
 )
 
 // keep brings a piece of a recording to a voter, any one.
 func (p plugin) keep(ctx context.Context, req *rpc.RecordRequest) error {
-	var failures []error
-	for _, voter := range p.host.Voters() {
-		_, err := rpc.Call[rpc.RecordRequest, rpc.Empty](ctx, p.host.RPC(), rpc.Target{Node: voter, Role: fleet.RoleQuorum}, rpc.MethodRecord, req)
-		if err == nil || fleet.KindOf(err) == fleet.Denied {
-			return err
-		}
-		failures = append(failures, err)
-	}
-	return errors.Join(failures...)
+	_, err := rpc.CallAnyVoter[rpc.RecordRequest, rpc.Empty](ctx, p.host.RPC(), p.host.Voters(), voterPatience, rpc.MethodRecord, req)
+	return err
 }
 
 // order is what the step of a session is told.

@@ -1,6 +1,7 @@
 package recordings
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -115,17 +116,20 @@ func (k *Keeper) Answer(s *rpc.Server) {
 		if c.DocumentName != entry.SessionDocument || len(c.Targets) != 1 || c.Targets[0] != peer.Node {
 			return nil, fleet.Errorf(fleet.Denied, "%s is no session of %s", req.Command, peer.Node)
 		}
+		if len(req.Sealed) > 0 {
+			if err := k.keep(req); err != nil {
+				return nil, err
+			}
+			if err := k.copy(ctx, req); err != nil {
+				return nil, err
+			}
+		}
 		// A session ends with the right to it: its host asks, also with nothing to keep.
-		if o := k.host.Store().Operator(c.Operator); o == nil || o.Over(k.host.Now().UnixNano()) || authz.Allowed(*o, "StartSession") != nil {
-			return nil, fleet.Errorf(fleet.Denied, "operator %q may open no sessions any more", c.Operator)
+		user := cmp.Or(c.RunAs, "root")
+		if o := k.host.Store().Operator(c.Operator); o == nil || o.Over(k.host.Now().UnixNano()) || !authz.MayTake(*o, user) {
+			return nil, fleet.Errorf(fleet.Denied, "operator %q may open no sessions any more as %s", c.Operator, user)
 		}
-		if len(req.Sealed) == 0 {
-			return &rpc.Empty{}, nil
-		}
-		if err := k.keep(req); err != nil {
-			return nil, err
-		}
-		return &rpc.Empty{}, k.copy(ctx, req)
+		return &rpc.Empty{}, nil
 	})
 	rpc.Handle(s, rpc.MethodCopyRecord, func(_ context.Context, _ identity.Peer, req *rpc.RecordRequest) (*rpc.Empty, error) {
 		return &rpc.Empty{}, k.keep(req)
@@ -145,18 +149,17 @@ func (k *Keeper) Answer(s *rpc.Server) {
 	})
 }
 
+// copyPatience is how long a voter may be silent before another is asked.
+const copyPatience = 500 * time.Millisecond
+
 // copy has another voter keep a piece too. A fleet of one voter has no other.
 func (k *Keeper) copy(ctx context.Context, req *rpc.RecordRequest) error {
-	var failures []error
-	for _, voter := range k.host.OtherVoters() {
-		_, err := rpc.Call[rpc.RecordRequest, rpc.Empty](ctx, k.host.QuorumRPC(), rpc.Target{Node: voter, Role: fleet.RoleQuorum}, rpc.MethodCopyRecord, req)
-		if err == nil {
-			return nil
-		}
-		failures = append(failures, err)
+	others := k.host.OtherVoters()
+	if len(others) == 0 {
+		return nil
 	}
-	if len(failures) > 0 {
-		return fleet.Errorf(fleet.Unavailable, "no second voter takes the recording: %w", errors.Join(failures...))
+	if _, err := rpc.CallAnyVoter[rpc.RecordRequest, rpc.Empty](ctx, k.host.QuorumRPC(), others, copyPatience, rpc.MethodCopyRecord, req); err != nil {
+		return fleet.Errorf(fleet.Unavailable, "no second voter takes the recording: %w", err)
 	}
 	return nil
 }

@@ -15,8 +15,12 @@ import (
 
 	"fleet/node/disk"
 	"fleet/node/fleet"
+	"fleet/node/identity"
 	"fleet/node/rpc"
+	"fleet/node/rpc/rpctest"
 	"fleet/node/wire"
+	"fleet/raftfsm/entry"
+	"fleet/raftfsm/state"
 )
 
 // TestRecording is a recording on its way from the host to an auditor.
@@ -117,17 +121,20 @@ func TestRecordingWaits(t *testing.T) {
 	})
 }
 
-// voter is a quorum host of which a Keeper asks for its disk alone.
+// voter is the only one of its fleet.
 type voter struct {
 	Host
 	dir    string
 	budget *disk.Budget
+	store  *state.Store
 }
 
-func (v voter) Name() string            { return "voter1" }
-func (v voter) File(name string) string { return filepath.Join(v.dir, name) }
-func (v voter) Disk() *disk.Budget      { return v.budget }
-func (voter) Now() time.Time            { return time.Now() }
+func (v voter) Name() string              { return "voter1" }
+func (v voter) File(name string) string   { return filepath.Join(v.dir, name) }
+func (v voter) Disk() *disk.Budget        { return v.budget }
+func (v voter) Store() *state.Store       { return v.store }
+func (voter) OtherVoters() []fleet.NodeID { return nil }
+func (voter) Now() time.Time              { return time.Now() }
 
 // TestRoom: recordings are of the disk's budget, leave half of it to commands, and
 // count again after a restart.
@@ -155,5 +162,31 @@ func TestRoom(t *testing.T) {
 	again := NewKeeper(v)
 	if err := again.sweep(); err != nil || again.Used() != k.Used() || k.Used() != 2*(2000+frameHead) {
 		t.Errorf("%d bytes, and %d after a restart: %v", k.Used(), again.Used(), err)
+	}
+}
+
+// TestRightEnds: a session of root ends when its operator may take only others, and what
+// it showed until then is kept.
+func TestRightEnds(t *testing.T) {
+	const session, host, id = "6d5f1bb4-0000-4000-8000-000000000001", "mi-00000000000000002", "mi-00000000000000001"
+	dir, net := t.TempDir(), &rpctest.Net{}
+	v := voter{dir: dir, budget: disk.New(dir, 1<<20, time.Now), store: state.New()}
+	k := NewKeeper(v)
+	net.Serve(t, id, k.Answer)
+	c := net.Client(t, identity.Peer{Role: fleet.RoleAgent, Node: host})
+	n := uint32(0)
+	for may, goesOn := range map[string]bool{
+		"*": true, "SendCommand": true, "StartSession": true, "StartSession:root": true, "StartSession:deploy": false, "Read": false,
+	} {
+		tx := v.store.Write()
+		tx.PutOperator(&fleet.Operator{Name: "kim", Keys: []fleet.PublicKey{{1}}, May: []string{may}})
+		tx.PutCommand(&fleet.Command{ID: session, DocumentName: entry.SessionDocument, Operator: "kim", Targets: []fleet.NodeID{host}})
+		tx.Commit()
+		before := k.Used()
+		_, err := rpc.Call[rpc.RecordRequest, rpc.Empty](t.Context(), c, rpc.QuorumHost(id), rpc.MethodRecord, &rpc.RecordRequest{Command: session, N: n, Sealed: []byte("x")})
+		if goesOn && err != nil || !goesOn && fleet.KindOf(err) != fleet.Denied || k.Used() == before {
+			t.Errorf("%s: %v, %d bytes kept; want the piece kept and that it goes on: %v", may, err, k.Used()-before, goesOn)
+		}
+		n++
 	}
 }
