@@ -293,16 +293,35 @@ func (e *env) patchScan(c *cli.Context, plan bool) error {
 	if err != nil {
 		return err
 	}
-	if e.errTTY {
-		fmt.Fprintf(e.err, "%s read the lists of their mirrors ...\n", count(len(p.nodes), "host"))
-	}
-	if err := p.run(p.nodes, &ssm.SendCommandRequest{Parameters: params, TimeoutSeconds: int(defaultDelivery / time.Second), Comment: "look for missing patches"}, nil); err != nil {
+	silent, err := lost(c.Context, p.api, namesOf(p.nodes), false)
+	if err != nil {
 		return err
 	}
-	if plan {
-		return p.printPlan()
+	for id := range silent {
+		p.hosts[id].Reason = "the fleet does not hear it"
 	}
-	return p.printStatus()
+	online := slices.DeleteFunc(slices.Clone(p.nodes), func(n fleet.NodeView) bool { _, is := silent[n.InstanceId]; return is })
+	if e.errTTY {
+		fmt.Fprintf(e.err, "%s read the lists of their mirrors ...\n", count(len(online), "host"))
+	}
+	if len(online) > 0 {
+		// 50 at once spare the mirrors. A host that fails says nothing of the others.
+		err := p.run(online, &ssm.SendCommandRequest{
+			Parameters: params, TimeoutSeconds: int(defaultDelivery / time.Second), Comment: "look for missing patches", MaxConcurrency: "50", MaxErrors: fleet.Unlimited,
+		}, nil)
+		if err != nil {
+			return err
+		}
+	}
+	if plan {
+		err = p.printPlan()
+	} else {
+		err = p.printStatus()
+	}
+	if err == nil && slices.ContainsFunc(p.sorted(), func(h *patchHost) bool { return h.Status != "Success" }) {
+		return exitError(ExitSome)
+	}
+	return err
 }
 
 // known takes what hosts said of their patches, from the index of the quorum.
@@ -457,7 +476,7 @@ func (p *patching) printStatus() error {
 func (p *patching) incompliant() []string {
 	names := []string{}
 	for _, h := range p.sorted() {
-		if h.Report == nil || !h.Report.Compliant() {
+		if h.Report == nil || h.Silent || !h.Report.Compliant() {
 			names = append(names, h.Name)
 		}
 	}
@@ -551,7 +570,7 @@ func (e *env) patchShow(c *cli.Context) error {
 	}
 	return e.print(c, result{value: h, names: []string{h.Name}, table: func(w io.Writer) {
 		r := h.Report
-		properties(w, "host", h.Name, "system", r.Product, "baseline", r.Baseline, "state", r.Summary(), "seen", r.Ended.Local().Format(time.DateTime),
+		properties(w, "host", h.Name, "system", r.Product, "baseline", r.Baseline, "state", r.Summary(), "seen", date(fleet.InstantOf(r.Ended.UnixNano())),
 			"installed", fmt.Sprintf("%d by the baseline, %d others", r.Counts[patch.Installed], r.Counts[patch.InstalledOther]))
 		p.patchTable(w, p.patches(patch.Failed, patch.Missing, patch.InstalledRejects, patch.PendingReboot, patch.InstalledOther, patch.NotApplicable))
 		p.remarks(w)

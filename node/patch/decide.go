@@ -50,7 +50,7 @@ func (t times) learn(seen []string) {
 	for _, line := range seen {
 		i := strings.LastIndexByte(line, ' ')
 		at, err := time.Parse(time.RFC3339, line[i+1:])
-		if err != nil {
+		if err != nil || i < 0 {
 			continue // this host has its own word
 		}
 		if own, ok := t[line[:i]]; !ok || at.Before(own) {
@@ -178,6 +178,8 @@ func (f *found) decide(b *definition.Baseline, only []string, seen times, now ti
 			key := p.id() + " " + u.version
 			offered[key] = cmp.Or(seen[key], now)
 		}
+		// A list says what is installed, as in SSM. What else the baseline wants stays missing.
+		listed := slices.ContainsFunc(f.updates[p.id()], func(u update) bool { return named(only, p, u.version, u.ids) })
 		for _, u := range f.updates[p.id()] {
 			since := cmp.Or(u.released, offered[p.id()+" "+u.version])
 			for _, name := range b.Approved {
@@ -186,10 +188,10 @@ func (f *found) decide(b *definition.Baseline, only []string, seen times, now ti
 				}
 			}
 			level, not := f.approve(b, p, &u, since, now)
-			if len(only) > 0 { // instead of the baseline, as in SSM
-				level, not = "UNSPECIFIED", ""
+			if listed {
+				level, not = cmp.Or(level, "UNSPECIFIED"), ""
 				if !named(only, p, u.version, u.ids) {
-					not = "not in the list of this installation"
+					not = unlisted
 				}
 			}
 			one := Patch{
@@ -197,8 +199,13 @@ func (f *found) decide(b *definition.Baseline, only []string, seen times, now ti
 				Level: level, Since: since, IDs: u.ids, State: Missing, InstalledTime: p.installed,
 			}
 			if not == "" {
-				if p.held {
+				switch {
+				case p.held:
 					one.Reason = heldReason
+				case len(only) > 0 && !listed:
+					one.Reason = unlisted
+				default:
+					one.wanted = true // also over a version that is installed in part
 				}
 				patch, refused = one, nil
 				break // the newest that is approved
@@ -238,6 +245,7 @@ func (f *found) decide(b *definition.Baseline, only []string, seen times, now ti
 
 const (
 	heldReason = "held on this host"
+	unlisted   = "not in the list of this installation"
 	waits      = "approved from " // a day
 )
 

@@ -63,6 +63,8 @@ type Patch struct {
 	InstalledTime  time.Time `json:"InstalledTime,omitzero"`
 	IDs            []string  `json:"IDs,omitempty"` // advisories and CVEs
 	Reason         string    `json:"Reason,omitempty"`
+
+	wanted bool // an installation is to install Offered
 }
 
 // Critical reports whether it is critical that the patch is missing.

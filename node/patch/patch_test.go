@@ -112,3 +112,31 @@ func TestDecide(t *testing.T) {
 		})
 	}
 }
+
+// A list narrows what is installed, not what is missing; and a package that is installed
+// in part gets the version that mends it.
+func TestWanted(t *testing.T) {
+	_, b, err := definition.DefaultBaseline("DEBIAN")
+	if err != nil {
+		t.Fatal(err)
+	}
+	fix := []update{{version: "2", classification: security}}
+	f := &found{product: "Debian12", packages: []pkg{
+		{name: "half", arch: "all", version: "1", priority: "optional", broken: cutOff},
+		{name: "ssl", arch: "all", version: "1", priority: "optional"}, {name: "tool", arch: "all", version: "1", priority: "optional"},
+	}, updates: map[string][]update{"half.all": fix, "ssl.all": fix, "tool.all": {{version: "2", classification: "Bugfix"}}}}
+	for only, want := range map[string]string{
+		"":       "half.all Failed true, ssl.all Missing true, tool.all InstalledOther false",
+		"tool":   "half.all Failed false, ssl.all Missing false, tool.all Missing true",
+		"absent": "half.all Failed false, ssl.all Missing false, tool.all InstalledOther false",
+	} {
+		patches, _ := f.decide(b, strings.Fields(only), times{}, time.Now())
+		var got []string
+		for _, p := range patches {
+			got = append(got, fmt.Sprint(p.Name, " ", p.State, " ", p.wanted))
+		}
+		if text := strings.Join(got, ", "); text != want {
+			t.Errorf("only %q:\ngot  %s\nwant %s", only, text, want)
+		}
+	}
+}

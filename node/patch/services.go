@@ -43,7 +43,7 @@ func (t *tools) awaitServices(ctx context.Context, names []string, while time.Du
 	var well time.Time // since when all run
 	before := map[string]string{}
 	for {
-		out, err := t.read(ctx, append([]string{"systemctl", "show", "--no-pager", "-p", "Id,ActiveState,SubState,Result,BusName,TriggeredBy,Transient,LoadState,NRestarts"}, names...)...)
+		out, err := t.showServices(ctx, names)
 		if err != nil {
 			return nil, err
 		}
@@ -72,6 +72,28 @@ func (t *tools) awaitServices(ctx context.Context, names []string, while time.Du
 			return stopped, context.Cause(ctx)
 		}
 	}
+}
+
+func (t *tools) showServices(ctx context.Context, names []string) (string, error) {
+	return t.read(ctx, append([]string{"systemctl", "show", "--no-pager", "-p", "Id,ActiveState,SubState,Result,BusName,TriggeredBy,Transient,LoadState,NRestarts"}, names...)...)
+}
+
+// stillFailing are those of the services that a report named that neither run again nor
+// were put to rest by somebody.
+func (t *tools) stillFailing(ctx context.Context, stopped []string) []string {
+	if len(stopped) == 0 {
+		return nil
+	}
+	names := make([]string, len(stopped))
+	for i, s := range stopped {
+		names[i], _, _ = strings.Cut(s, " ")
+	}
+	out, err := t.showServices(ctx, names)
+	if err != nil {
+		return stopped // nothing better is known
+	}
+	still, _ := parseServices(out)
+	return slices.DeleteFunc(still, func(s string) bool { return strings.HasSuffix(s, "(dead)") })
 }
 
 // parseServices reads which services do not run. Those that are started when somebody

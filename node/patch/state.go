@@ -34,6 +34,8 @@ type Run struct {
 	Ready    bool      `json:"Ready,omitempty"`    // the script before it succeeded
 	Failed   bool      `json:"Failed,omitempty"`   // the script after it ran and did not succeed
 	Restarts bool      `json:"Restarts,omitempty"` // all is installed, and the host restarts for it
+
+	Failures map[string]string `json:"Failures,omitempty"` // why packages were not installed, for after a restart
 }
 
 // Change is a package that was installed.

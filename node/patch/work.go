@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -72,6 +73,9 @@ func Work(ctx context.Context, path string, stdout, stderr io.Writer) (int, erro
 	w.r.Ended = time.Now().UTC().Truncate(time.Second)
 	w.r.sort()
 	if w.saved != nil {
+		if last := w.saved.Last; last != nil { // else a canary would pass the second time, with nothing to install
+			w.r.Stopped = slices.Compact(slices.Sorted(slices.Values(append(w.r.Stopped, w.stillFailing(ctx, last.Stopped)...))))
+		}
 		w.saved.Last = w.r
 		if err := w.saved.save(o.Dir); err != nil {
 			w.r.Notes = append(w.r.Notes, err.Error())
@@ -100,7 +104,7 @@ func (r *Report) Problem() string {
 		return r.Error
 	case r.Drained != "":
 		return r.Drained
-	case len(r.Stopped) > 0:
+	case r.Operation == Install && len(r.Stopped) > 0:
 		return "services that ran before do not run: " + strings.Join(r.Stopped, ", ")
 	case r.Operation == Install && len(failed) > 0:
 		more := ""
@@ -133,6 +137,9 @@ func (w *worker) run(ctx context.Context) (restart bool, err error) {
 	if w.m, w.system, err = managerOf(w.tools); err != nil {
 		return false, err
 	}
+	if open := w.saved.Open; open != nil && w.o.Operation == Finish {
+		w.o.Baselines = open.Order.Baselines
+	}
 	if w.name, w.baseline, err = w.o.baseline(w.system); err != nil {
 		return false, err
 	}
@@ -140,6 +147,7 @@ func (w *worker) run(ctx context.Context) (restart bool, err error) {
 	if open := w.saved.Open; open != nil {
 		if open.Order.Command == w.o.Command && w.o.Operation == Install {
 			w.resumed = true
+			maps.Copy(w.failures, open.Failures)
 		} else if err := w.finishOpen(ctx); err != nil {
 			w.r.Notes = append(w.r.Notes, err.Error())
 		}
@@ -203,8 +211,8 @@ func (w *worker) scan(ctx context.Context, refresh bool) error {
 
 // wanted is what an installation is to install.
 func (w *worker) wanted() (all []Patch) {
-	for _, p := range w.r.Of(Missing) {
-		if p.Reason == "" {
+	for _, p := range w.r.Patches {
+		if p.wanted {
 			all = append(all, p)
 		}
 	}
@@ -256,7 +264,10 @@ func (w *worker) install(ctx context.Context) (restart bool, err error) {
 			w.applyFailures()
 			return false, nil
 		}
-		open = &Run{Order: w.o, Began: time.Now().UTC().Truncate(time.Second), Tried: slices.Concat(groups...)}
+		if open != nil && len(w.o.After) == 0 { // it is drained still
+			w.o.After = open.Order.After
+		}
+		open = &Run{Order: w.o, Began: time.Now().UTC().Truncate(time.Second), Tried: slices.Concat(groups...), Failures: w.failures}
 		if open.Services, err = w.runningServices(ctx); err != nil {
 			return false, err
 		}
@@ -293,7 +304,7 @@ func (w *worker) install(ctx context.Context) (restart bool, err error) {
 	if !open.Restarts {
 		w.remember(open)
 		if len(w.r.Reboot) > 0 && w.o.Reboot && w.o.Restarts {
-			open.Restarts = true
+			open.Restarts, open.Failures = true, w.failures
 			return true, w.saved.save(w.o.Dir)
 		}
 		if len(w.r.Reboot) > 0 {

@@ -200,6 +200,24 @@ func TestPatches(t *testing.T) {
 	}
 }
 
+// TestPatchFailuresAreTold has failures that must neither spread nor be forgotten: of a
+// scan on some hosts, and of a package on a host that restarts for another.
+func TestPatchFailuresAreTold(t *testing.T) {
+	p := newPatches(t, 4, 1, "lab-needs", "lab-library")
+	p.publish("updates")
+	p.publish("library", "1.1")
+	p.hosts[3].PowerOff()
+	p.same("after the restart", p.do(2, "install", "host2", "--watch", "2s", "--yes").states("host2"), map[string]string{"needs": "Failed"})
+
+	p.hosts[2].Sh("rm /etc/os-release; echo ID=alpine >/etc/os-release").OK()
+	p.lab.Wait("host4 to be lost", 3*time.Minute, func() bool { return !strings.Contains(p.desk.Fleet("node", "ls", "host4").OK().Stdout, "Online") })
+	ends := map[string]string{}
+	for _, n := range p.do(2, "scan").Nodes {
+		ends[n.Name] = cmp.Or(n.Status, n.Reason)
+	}
+	p.same("scanned", ends, map[string]string{"host1": "Success", "host2": "Success", "host3": "Failed", "host4": "the fleet does not hear it"})
+}
+
 // TestPatchRollout patches many hosts, of which three vote. An update that breaks a
 // service stops at the canaries; a good one, for which all must restart, goes through all
 // of them while the quorum answers. Hosts of one cluster are never at it at once, also
@@ -229,9 +247,11 @@ func TestPatchRollout(t *testing.T) {
 	install := []string{"install", "--all", "--canary", "host4", "--concurrency", "50%", "--before", "/root/before", "--after", "/root/after", "--watch", "2s", "--yes"}
 
 	p.publish("broken-daemon")
-	for _, h := range p.do(2, install...).Nodes {
-		if h.Name != "host4" || !strings.Contains(h.Reason, "lab-daemon") {
-			t.Errorf("it came to %s: %s", h.Name, h.Reason)
+	for range 2 { // the second time the canary has nothing to install
+		for _, h := range p.do(2, install...).Nodes {
+			if h.Name != "host4" || !strings.Contains(h.Reason, "lab-daemon") {
+				t.Errorf("it came to %s: %s", h.Name, h.Reason)
+			}
 		}
 	}
 
