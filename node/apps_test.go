@@ -56,7 +56,7 @@ func TestSecretsWithoutQuorum(t *testing.T) {
 			t.Errorf("without a grant: %v", err)
 		}
 		define(fleet.GrantType, "/app", 0, (&fleet.ReadGrant{Readers: []fleet.Reader{{}}}).Encode(), nil)
-		time.Sleep(time.Second)
+		time.Sleep(time.Millisecond) // a command finds what was decided just before it
 		want := func(when string) {
 			t.Helper()
 			if value, err := read(); err != nil || value != canary {

@@ -56,7 +56,6 @@ const (
 
 // Host is what the door needs of its host.
 type Host interface {
-	ID() fleet.NodeID
 	Key() identity.PrivateKey
 	Voters() []fleet.NodeID
 	RPC() *rpc.Client
@@ -104,7 +103,7 @@ func (d *Apps) Run(ctx context.Context) error {
 		wg.Go(func() { d.keepOpen(ctx, "tcp", d.address) })
 	}
 	for {
-		_, _, err := d.copied.get(ctx)
+		_, _, err := d.copied.get(ctx, false)
 		if err != nil && ctx.Err() == nil {
 			d.log().Debug("parameters not read", "err", err)
 		}
@@ -275,7 +274,7 @@ func (d *Apps) answer(r *http.Request) (any, time.Duration, error) {
 	if err != nil {
 		return nil, 0, err
 	}
-	has, age, err := d.copied.get(r.Context())
+	has, age, err := d.copied.get(r.Context(), false)
 	if err != nil {
 		return nil, 0, refuse("ServiceUnavailable", "%v", err)
 	}

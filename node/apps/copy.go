@@ -25,8 +25,9 @@ const (
 	fresh = 100 * time.Millisecond
 
 	// patience is how long a reader waits for a voter, before what this host knows
-	// has to do; after that nobody waits until one has answered.
+	// has to do; for respite after that no application waits.
 	patience = 2 * time.Second
+	respite  = 10 * time.Second
 
 	// firstPatience is the same on a host that knows nothing yet, so that its
 	// applications start. It asks again and again, with pauses that grow: of thousands
@@ -109,15 +110,19 @@ func (c *copied) saveLocked() error {
 }
 
 // get gives what a voter says now, or said last while none answers, and how old that
-// is then.
-func (c *copied) get(ctx context.Context) (_ *kept, age time.Duration, err error) {
+// is then. With anew nothing counts that was asked before.
+func (c *copied) get(ctx context.Context, anew bool) (_ *kept, age time.Duration, err error) {
 	if c.host.Left() {
 		return nil, 0, errors.Join(fleet.Errorf(fleet.Denied, "this host is of the fleet no more"), c.forget())
 	}
 	asked := c.host.Now()
+	answeredSince, failedSince := asked.Add(-fresh), asked.Add(-respite)
+	if anew {
+		answeredSince, failedSince = asked, asked
+	}
 	for {
 		c.mu.Lock()
-		if !c.began.Before(asked.Add(-fresh)) {
+		if !c.began.Before(answeredSince) {
 			defer c.mu.Unlock()
 			return c.now, 0, nil
 		}
@@ -125,7 +130,7 @@ func (c *copied) get(ctx context.Context) (_ *kept, age time.Duration, err error
 			c.under = make(chan struct{})
 			go c.ask(c.under) // it has a bound of its own
 		}
-		if !c.failed.IsZero() && (c.now != nil || !c.failed.Before(asked)) {
+		if !c.failed.Before(asked) || c.now != nil && !c.failed.Before(failedSince) {
 			defer c.mu.Unlock()
 			return c.oldLocked()
 		}
@@ -157,7 +162,7 @@ func (c *copied) oldLocked() (*kept, time.Duration, error) {
 	return c.now, age, nil
 }
 
-// ask asks the voters, one after the other.
+// ask asks the voters.
 func (c *copied) ask(done chan struct{}) {
 	began := c.host.Now()
 	c.mu.Lock()
@@ -208,20 +213,11 @@ func (c *copied) ask(done chan struct{}) {
 }
 
 func (c *copied) askVoters(ctx context.Context, req *rpc.GrantedRequest, wait time.Duration) (*rpc.GrantedResponse, error) {
-	voters := c.host.Voters()
-	begin := int(fleet.Sum([]byte(c.host.ID()))[0]) // hosts are spread over them
-	var failures []error
-	for i := range voters {
-		voter := voters[(begin+i)%len(voters)]
-		asking, cancel := context.WithTimeout(ctx, max(patience/2, wait/3))
-		resp, err := rpc.Call[rpc.GrantedRequest, rpc.GrantedResponse](asking, c.host.RPC(), rpc.Target{Node: voter, Role: fleet.RoleQuorum}, rpc.MethodGranted, req)
-		cancel()
-		if err == nil || fleet.KindOf(err) == fleet.Denied {
-			return resp, err
-		}
-		failures = append(failures, fmt.Errorf("%s: %w", voter, err))
+	resp, err := rpc.CallAnyVoter[rpc.GrantedRequest, rpc.GrantedResponse](ctx, c.host.RPC(), c.host.Voters(), wait/4, rpc.MethodGranted, req)
+	if err != nil && fleet.KindOf(err) != fleet.Denied {
+		err = fleet.Errorf(fleet.Unavailable, "no voter answers: %w", err)
 	}
-	return nil, fleet.Errorf(fleet.Unavailable, "no voter answers: %w", errors.Join(failures...))
+	return resp, err
 }
 
 // may reports whether a grant lets an account read a name. The names of the accounts
@@ -252,7 +248,7 @@ func (c *copied) some() bool {
 // Secret is a version of a parameter for a command: who ordered that has root's
 // rights here.
 func (d *Apps) Secret(ctx context.Context, name string, version uint32) (string, error) {
-	has, _, err := d.copied.get(ctx)
+	has, _, err := d.copied.get(ctx, true) // version and grant may be as young as the command
 	if err != nil {
 		return "", err
 	}

@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"testing"
+	"time"
 )
 
 // A host on a network of its own, which has only loopback, and who asks it: AWS CLI and
@@ -82,6 +83,9 @@ func TestSDKs(t *testing.T) {
 	}
 }
 
+// hostsRead is after how long hosts read what was set, as docs/secrets.md has it.
+const hostsRead = 100 * time.Millisecond
+
 // TestApplicationStartsWithoutQuorum: two of three voters are off, and a program on a
 // granted host starts with its parameters, and is told how old they are.
 func TestApplicationStartsWithoutQuorum(t *testing.T) {
@@ -91,13 +95,14 @@ func TestApplicationStartsWithoutQuorum(t *testing.T) {
 			t.Fatalf("%v: exit %d: %s", args, code, w.stderr.String())
 		}
 	}
-	start := func() (string, error) {
+	start := func(credential string) (string, error) {
+		time.Sleep(hostsRead)
 		cmd := exec.Command("fleet", "param", "exec", "/app", "--", "sh", "-c", "echo $URL")
-		cmd.Env = append(os.Environ(), "HOME="+t.TempDir(), "FLEET_CREDENTIAL=", "FLEET_SOCKET="+filepath.Join(filepath.Dir(f.RootKeyFile()), "node04", "fleet.sock"))
+		cmd.Env = append(os.Environ(), "HOME="+t.TempDir(), "FLEET_CREDENTIAL="+credential, "FLEET_SOCKET="+filepath.Join(filepath.Dir(f.RootKeyFile()), "node04", "fleet.sock"))
 		out, err := cmd.CombinedOutput()
 		return string(out), err
 	}
-	if out, err := start(); err != nil || out != "http://db1\n" {
+	if out, err := start(""); err != nil || out != "http://db1\n" {
 		t.Fatalf("with all voters: %v, %s", err, out)
 	}
 	for _, n := range f.Nodes()[1:3] {
@@ -105,7 +110,10 @@ func TestApplicationStartsWithoutQuorum(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if out, err := start(); err != nil || !regexp.MustCompile(`^no voter answers: these values are .* old\nhttp://db1\n$`).MatchString(out) {
-		t.Errorf("with one of three voters: %v, %s", err, out)
+	// Root on the host where the fleet began has an operator's credential.
+	for _, credential := range []string{"", filepath.Join(filepath.Dir(f.RootKeyFile()), "operator.credential")} {
+		if out, err := start(credential); err != nil || !regexp.MustCompile(`^no voter answers: these values are .* old\nhttp://db1\n$`).MatchString(out) {
+			t.Errorf("with one of three voters and the credential %q: %v, %s", credential, err, out)
+		}
 	}
 }

@@ -115,6 +115,7 @@ func TestCanary(t *testing.T) {
 	run(canary, "param", "put", "/app/password", "--secret")
 	run("", "param", "put", "/app/open", open)
 	run("", "param", "grant", "/app/", "--all")
+	time.Sleep(hostsRead)
 	read := func() {
 		t.Helper()
 		if got := run("", "param", "get", "/app/password"); got != canary+"\n" {

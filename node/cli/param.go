@@ -108,6 +108,9 @@ func (e *env) assignments(c *cli.Context) ([]client.Change, error) {
 		return nil, usagef("a secret is no argument: other users of this machine and the shell's history would see it").
 			withHint("fleet param put NAME --secret asks for it, or reads it from a pipe or --file FILE")
 	}
+	if c.IsSet("file") && (len(args) > 1 || strings.Contains(args[0], "=")) {
+		return nil, usagef("the value is an argument or in the file of --file, not both")
+	}
 	if !strings.Contains(args[0], "=") {
 		if len(args) > 2 {
 			return nil, usagef("fleet param put takes one value, and there are %d", len(args)-1).withHint("a value with spaces in quotes; several: NAME=VALUE NAME=VALUE")
@@ -143,6 +146,11 @@ func (e *env) paramPut(c *cli.Context) error {
 	} {
 		if c.IsSet(flag) {
 			given[key] = c.String(flag)
+		}
+	}
+	for _, typ := range []string{definition.TypeString, definition.TypeStringList, definition.TypeSecureString} {
+		if strings.EqualFold(typ, c.String("type")) {
+			given[definition.ParameterType] = typ
 		}
 	}
 	if c.Bool("secret") {
@@ -206,30 +214,43 @@ func (e *env) paramPut(c *cli.Context) error {
 }
 
 func (e *env) paramGet(c *cli.Context) error {
-	api, err := e.connect(c)
-	if isNoCredential(err) {
-		all, err := e.granted(c, err, "", c.Args().Slice())
-		if err != nil {
-			return err
-		}
-		return e.printValues(c, &fleet.DescribeDefinitionsResult{Definitions: all})
-	}
+	all, err := e.values(c, "", c.Args().Slice(), true)
 	if err != nil {
 		return err
+	}
+	return e.printValues(c, &fleet.DescribeDefinitionsResult{Definitions: all})
+}
+
+// values is the parameters below a path, or of some names; secret ones in clear if they
+// are to be opened.
+func (e *env) values(c *cli.Context, path string, names []string, open bool) ([]fleet.DefinitionView, error) {
+	all, err := e.operatorsValues(c, path, names, open)
+	if err != nil && open && e.hostAnswers(c, err) {
+		all, err = e.granted(c, err, path, names)
+	}
+	if err == nil && len(all) == 0 {
+		err = fleet.Errorf(fleet.NotFound, "there is no parameter below %s", path).WithHint("see which there are: fleet param ls")
+	}
+	return all, err
+}
+
+func (e *env) operatorsValues(c *cli.Context, path string, names []string, open bool) ([]fleet.DefinitionView, error) {
+	api, err := e.connect(c)
+	if err != nil {
+		return nil, err
 	}
 	defer api.Close()
-	all, err := api.Definitions(c.Context, fleet.DescribeDefinitionsRequest{Type: parameters.typ, Names: c.Args().Slice(), Contents: true})
-	if err != nil {
-		return err
+	all, err := api.Definitions(c.Context, fleet.DescribeDefinitionsRequest{Type: parameters.typ, Path: path, Names: names, Contents: true})
+	switch {
+	case err != nil:
+		return nil, err
+	case len(all.Missing) > 0:
+		_, err = findDefinition(c, api, parameters, all.Missing[0])
+		return nil, err
+	case open:
+		err = openSecrets(c.Context, api, all.Definitions)
 	}
-	if len(all.Missing) > 0 {
-		_, err := findDefinition(c, api, parameters, all.Missing[0])
-		return err
-	}
-	if err := openSecrets(c.Context, api, all.Definitions); err != nil {
-		return err
-	}
-	return e.printValues(c, all)
+	return all.Definitions, err
 }
 
 func (e *env) printValues(c *cli.Context, all *fleet.DescribeDefinitionsResult) error {
@@ -244,32 +265,13 @@ func (e *env) printValues(c *cli.Context, all *fleet.DescribeDefinitionsResult) 
 	}})
 }
 
-// below is the parameters below a path, and its slash; secret ones in clear if they
-// are to be opened.
+// below is the parameters below a path, and the path with its slash.
 func (e *env) below(c *cli.Context, path string, open bool) ([]fleet.DefinitionView, string, error) {
 	if path = strings.TrimRight(path, "/") + "/"; path[0] != '/' {
 		return nil, "", usagef("%q is no path: it begins with /", c.Args().First())
 	}
-	api, err := e.connect(c)
-	if isNoCredential(err) && open {
-		all, err := e.granted(c, err, path, nil)
-		return all, path, err
-	}
-	if err != nil {
-		return nil, "", err
-	}
-	defer api.Close()
-	all, err := api.Definitions(c.Context, fleet.DescribeDefinitionsRequest{Type: parameters.typ, Path: path, Contents: true})
-	if err != nil {
-		return nil, "", err
-	}
-	if len(all.Definitions) == 0 {
-		return nil, "", fleet.Errorf(fleet.NotFound, "there is no parameter below %s", path).WithHint("see which there are: fleet param ls")
-	}
-	if open {
-		err = openSecrets(c.Context, api, all.Definitions)
-	}
-	return all.Definitions, path, err
+	all, err := e.values(c, path, nil, open)
+	return all, path, err
 }
 
 func (e *env) paramTree(c *cli.Context) error {

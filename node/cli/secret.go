@@ -16,6 +16,7 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/definition"
 	"fleet/node/fleet"
+	"fleet/node/savedtext"
 	"fleet/node/secrets"
 )
 
@@ -61,7 +62,10 @@ func (e *env) readValue(c *cli.Context, name string) ([]byte, error) {
 		}
 		return first, err
 	}
-	b, err := io.ReadAll(io.LimitReader(in, secrets.MaxValue+8<<10))
+	b, err := io.ReadAll(io.LimitReader(in, 2*secrets.MaxValue+64<<10)) // what is cut is too long, also as UTF-16
+	if err == nil {
+		b, err = savedtext.UTF8(b)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("value of %s: %w", name, err)
 	}
@@ -150,23 +154,40 @@ func (s *sealer) same(ctx context.Context, i *client.Change, value []byte) (bool
 	return true, nil
 }
 
-// granted reads what grants give this host and this account, for who has no
-// credential: why says so.
+// hostAnswers reports whether this host is to be asked for what could not be read as an
+// operator: there is no credential, or it is of this host's fleet, whose voters are away.
+func (e *env) hostAnswers(c *cli.Context, err error) bool {
+	if exitCode(mayGoLater(err)) != ExitNoQuorum {
+		return isNoCredential(err)
+	}
+	cred, _, err := e.credential(c)
+	if err != nil {
+		return false
+	}
+	host, err := e.local(c).Status(c.Context)
+	return err == nil && host.FleetId == cred.Fleet
+}
+
+// granted reads what grants give this host and this account, for who could not read as
+// an operator: why says so.
 func (e *env) granted(c *cli.Context, why error, path string, names []string) ([]fleet.DefinitionView, error) {
 	all, age, err := e.local(c).Granted(c.Context, path, names)
 	switch fleet.KindOf(err) {
 	case fleet.Unavailable, fleet.Other:
-		if err != nil { // no agent is here, or an older one
+		if err != nil && e.enrolledHere() {
+			return nil, mayGoLater(err)
+		}
+		if err != nil { // this is no host of a fleet
 			return nil, why
 		}
 	case fleet.Denied:
+		if !isNoCredential(why) {
+			return nil, why
+		}
 		return nil, fleet.Errorf(fleet.Denied, "%w", err).WithHint("an operator lets this host read: fleet param grant PATH --label KEY=VALUE --user NAME")
 	}
 	if err != nil {
 		return nil, err
-	}
-	if len(all) == 0 {
-		return nil, fleet.Errorf(fleet.NotFound, "there is no parameter below %s", path)
 	}
 	if age > 0 {
 		fmt.Fprintf(e.err, "no voter answers: these values are %s old\n", age)

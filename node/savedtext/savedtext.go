@@ -21,7 +21,7 @@ var (
 // at the end of its lines. Text in a code page of its own (Windows-1252, Latin
 // 1) is refused: which one it is can only be guessed.
 func Decode(b []byte) ([]byte, error) {
-	text, err := decode(b)
+	text, err := UTF8(b)
 	if err != nil {
 		return nil, err
 	}
@@ -31,8 +31,8 @@ func Decode(b []byte) ([]byte, error) {
 	return bytes.ReplaceAll(text, []byte("\r\n"), []byte("\n")), nil
 }
 
-// decode removes the byte-order mark and turns UTF-16 into UTF-8.
-func decode(b []byte) ([]byte, error) {
+// UTF8 removes the byte-order mark and turns UTF-16 into UTF-8. All else stays.
+func UTF8(b []byte) ([]byte, error) {
 	var order binary.ByteOrder
 	switch {
 	case bytes.HasPrefix(b, markUTF8):
