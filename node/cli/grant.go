@@ -55,6 +55,9 @@ Examples:
 					if !ok || key == "" || strings.HasSuffix(key, "!") {
 						return usagef("--label %q is not KEY=VALUE", l)
 					}
+					if old, twice := reader.Labels[key]; twice && old != value || strings.Contains(value, ",") {
+						return usagef("the label %s has several values", key).withHint("give the command once for each: grants of a path add up")
+					}
 					if reader.Labels == nil {
 						reader.Labels = map[string]string{}
 					}
@@ -224,4 +227,21 @@ func gives(path string, r *fleet.Reader, params []fleet.DefinitionView, nodes []
 		return "nothing: no host has the label"
 	}
 	return count(below, "parameter") + ", " + count(hosts, "host")
+}
+
+// grantsEnd names the grants that an operator signed who may read no secrets any more:
+// applications lose their parameters with that.
+func (e *env) grantsEnd(c *cli.Context, api *client.Client, name fleet.OperatorName) {
+	all, err := api.Definitions(c.Context, fleet.DescribeDefinitionsRequest{Type: fleet.GrantType})
+	if err != nil {
+		return // the right has ended, which is what was asked for
+	}
+	for _, v := range all.Definitions {
+		if v.Operator == name {
+			e.warningLines([]fleet.Warning{{
+				Message: fmt.Sprintf("hosts read nothing any more by the grant for %s/, which %s signed", v.Name, name),
+				Remedy:  "make it yours: fleet param grant " + v.Name + "/ with the hosts and accounts that fleet param grant ls shows",
+			}})
+		}
+	}
 }

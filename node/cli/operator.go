@@ -398,6 +398,9 @@ func (e *env) operatorPut(c *cli.Context) error {
 	}
 	if taken := slices.DeleteFunc(old.May, func(word string) bool { return slices.Contains(made.Operator.May, word) }); len(taken) > 0 && !slices.Contains(made.Operator.May, authz.All) {
 		fmt.Fprintf(e.err, "%s may no more: %s\n", escapeCell(string(name)), escapeCell(grantText(taken)))
+		if !slices.Contains(made.Operator.May, "GetSecrets") {
+			e.grantsEnd(c, api, name)
+		}
 	}
 	return e.printRights(c, &made, "")
 }
@@ -434,6 +437,7 @@ func (e *env) operatorRm(c *cli.Context) error {
 		fmt.Fprintf(e.err, "the rights of %s have ended\n", escapeCell(string(name)))
 		if name != api.Operator() {
 			e.goesOn(c, api, name)
+			e.grantsEnd(c, api, name)
 			if err := e.endTokens(c, api, name); err != nil {
 				return err
 			}

@@ -69,7 +69,7 @@ func (c *Control) createActivation(ctx context.Context, body, proof []byte) ([]b
 			tags = append(tags, entry.Tag{Key: key, Value: value})
 		}
 	}
-	if err := c.mayLabel(proof, tags); err != nil {
+	if err := c.mayLabel(proof, tags, true); err != nil {
 		return nil, err
 	}
 	done, err := c.refuseMember(ctx, fleet.NodeID(req.Replaces))
@@ -103,7 +103,7 @@ func (c *Control) addTags(ctx context.Context, body, proof []byte) ([]byte, erro
 	if err != nil {
 		return nil, err
 	}
-	if err := c.mayLabel(proof, req.Tags); err != nil {
+	if err := c.mayLabel(proof, req.Tags, false); err != nil {
 		return nil, err
 	}
 	if _, err := c.propose(ctx, &entry.AddTags{Authority: c.authority(body, proof)}); err != nil {

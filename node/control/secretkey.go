@@ -45,8 +45,8 @@ func (c *Control) checkSealed(name string, attributes map[string]string) error {
 }
 
 // mayLabel refuses labels that a grant names to who may not read what it gives: he
-// could give them to a host of his own.
-func (c *Control) mayLabel(proof []byte, tags []entry.Tag) error {
+// could give them to a host of his own. One that joins reads what every host may, too.
+func (c *Control) mayLabel(proof []byte, tags []entry.Tag, joins bool) error {
 	p, err := identity.ParseProof(proof)
 	if err != nil {
 		return err
@@ -65,11 +65,18 @@ func (c *Control) mayLabel(proof []byte, tags []entry.Tag) error {
 			return err
 		}
 		for _, r := range g.Readers {
+			who := ""
+			if joins && len(r.Labels) == 0 {
+				who = "every host that joins"
+			}
 			for _, tag := range tags {
 				if value, there := r.Labels[tag.Key]; there && value == tag.Value {
-					return fleet.CodeErrorf(fleet.Denied, "AccessDeniedException", "hosts with the label %s=%s may read %s, and operator %s may not", tag.Key, tag.Value, d.Name, operator.Name).
-						WithHint("ask an operator who has the permission GetSecrets")
+					who = fmt.Sprintf("hosts with the label %s=%s", tag.Key, tag.Value)
 				}
+			}
+			if who != "" {
+				return fleet.CodeErrorf(fleet.Denied, "AccessDeniedException", "%s may read %s, and operator %s may not", who, d.Name, operator.Name).
+					WithHint("ask an operator who has the permission GetSecrets")
 			}
 		}
 	}
