@@ -8,7 +8,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/urfave/cli/v2"
 
@@ -143,6 +142,9 @@ func judge(c *cli.Context, api *client.Client, name string, content []byte) (*st
 	if column < 0 {
 		return s, fleet.Errorf(fleet.Invalid, "the query has no column node: whom does it find?").WithHint("SELECT node, ... FROM ...")
 	}
+	if a.More { // the hosts of the rest would count as compliant
+		return s, fleet.Errorf(fleet.Invalid, "the query finds more than %d rows: have it name each host once, by SELECT DISTINCT node", len(a.Rows))
+	}
 	for _, row := range a.Rows {
 		if host := cellText(row[column]); !slices.Contains(s.NonCompliant, host) {
 			s.NonCompliant = append(s.NonCompliant, host)
@@ -171,14 +173,11 @@ Examples:
 
 Exit codes: 0 all comply, 1 the request failed, 2 some hosts do not comply, 3 no quorum,
 4 not allowed, 64 usage`,
-		Flags: flags([]cli.Flag{atFlag()}, rowsFlag(), staleFlag(), clientFlags(), timeoutFlag()),
+		Flags: flags([]cli.Flag{e.atFlag()}, rowsFlag(), staleFlag(), clientFlags(), timeoutFlag()),
 	}, 0, 0, e.compliance)
 }
 
 func (e *env) compliance(c *cli.Context) error {
-	if _, err := time.Parse(time.DateOnly, c.String("at")); err != nil && c.IsSet("at") {
-		return usagef("--at %q is no date", c.String("at")).withHint("--at 2026-11-30")
-	}
 	api, err := e.connect(c)
 	if err != nil {
 		return err

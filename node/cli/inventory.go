@@ -7,7 +7,6 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/urfave/cli/v2"
 
@@ -28,7 +27,7 @@ func (e *env) inventoryCommand() *cli.Command {
 Examples:
   fleet inventory package openssl
   fleet inventory package 'linux-image-*' -o csv` + queryExits,
-				Flags: flags([]cli.Flag{atFlag()}, read()),
+				Flags: flags([]cli.Flag{e.atFlag()}, read()),
 			}, 1, -1, e.inventoryPackage),
 			leaf(&cli.Command{
 				Name: "show", ArgsUsage: "HOST", Usage: "show what a host has",
@@ -37,7 +36,7 @@ Examples:
 Examples:
   fleet inventory show web1
   fleet inventory show web1 --type network --type port` + queryExits,
-				Flags: flags([]cli.Flag{typeFlag(), atFlag()}, outputFlag(), staleFlag(), clientFlags(), timeoutFlag()),
+				Flags: flags([]cli.Flag{typeFlag(), e.atFlag()}, outputFlag(), staleFlag(), clientFlags(), timeoutFlag()),
 			}, 1, 1, e.inventoryShow),
 			leaf(&cli.Command{
 				Name: "diff", ArgsUsage: "HOST [HOST]", Usage: "show how two hosts differ, or one from what it was",
@@ -279,7 +278,7 @@ func (e *env) untold(c *cli.Context, api *client.Client, host *fleet.NodeView, t
 }
 
 func (e *env) inventoryDiff(c *cli.Context) error {
-	since, err := e.sinceDay(c.String("since"))
+	since, err := dayFlag(c, "since", e.now())
 	if err != nil {
 		return err
 	}
@@ -375,25 +374,6 @@ func rowsBy(c *cli.Context, api *client.Client, table string, by [2][]string, ho
 		rows[key] = is
 	}
 	return rows, nil
-}
-
-// sinceDay reads 7d, 2w or a date; "" for none.
-func (e *env) sinceDay(text string) (string, error) {
-	if text == "" {
-		return "", nil
-	}
-	if _, err := time.Parse(time.DateOnly, text); err == nil {
-		return text, nil
-	}
-	var n int
-	var unit string
-	if _, err := fmt.Sscanf(text, "%d%s", &n, &unit); err != nil || n < 1 || n > 400 || unit != "d" && unit != "w" {
-		return "", usagef("--since %q is neither a date nor days or weeks", text).withHint("--since 7d, --since 2w, --since 2026-11-30")
-	}
-	if unit == "w" {
-		n *= 7
-	}
-	return e.now().UTC().AddDate(0, 0, -n).Format(time.DateOnly), nil
 }
 
 func (e *env) inventoryOutliers(c *cli.Context) error {

@@ -38,14 +38,22 @@ Examples:
   fleet query - < question.sql` + queryExits,
 		Flags: flags([]cli.Flag{
 			&cli.BoolFlag{Name: "schema", Usage: "show the tables, or the columns of the one that is named"},
-			atFlag(),
+			e.atFlag(),
 			&cli.IntFlag{Name: "limit", Usage: "print at most `N` rows (default 10000)"},
 		}, rowsFlag(), staleFlag(), clientFlags(), timeoutFlag()),
 	}, 0, -1, e.query)
 }
 
-func atFlag() cli.Flag {
-	return &cli.StringFlag{Name: "at", Usage: "answer for the end of a `DATE` that is over: 2026-11-30 (UTC)"}
+// atFlag takes a day as people type it, and holds it as the API wants it.
+func (e *env) atFlag() cli.Flag {
+	return &cli.StringFlag{Name: "at", Usage: "answer for the end of a `DATE` that is over: 2026-11-30, yesterday (UTC)",
+		Action: func(c *cli.Context, _ string) error {
+			day, err := dayFlag(c, "at", e.now())
+			if err != nil {
+				return err
+			}
+			return c.Set("at", day)
+		}}
 }
 
 func (e *env) query(c *cli.Context) error {
@@ -280,8 +288,7 @@ func (e *env) where(c *cli.Context, api *client.Client, s *selection) error {
 	if !c.IsSet("where") {
 		return nil
 	}
-	first, _, _ := strings.Cut(strings.ToUpper(sql), " ")
-	if first != "SELECT" && first != "WITH" {
+	if !regexp.MustCompile(`(?i)^(SELECT\b|WITH\b|--|/\*)`).MatchString(sql) {
 		sql = "SELECT node_id FROM " + sql
 	}
 	var a fleet.QueryInventoryResult

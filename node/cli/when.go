@@ -1,8 +1,12 @@
 package cli
 
 import (
+	"fmt"
+	"strconv"
 	"strings"
 	"time"
+
+	"github.com/urfave/cli/v2"
 )
 
 var clockForms = []string{"15:04", "15:04:05", "3:04pm", "3pm"}
@@ -61,4 +65,22 @@ func parseDay(text string, now time.Time) (time.Time, bool) {
 		}
 	}
 	return time.Time{}, false
+}
+
+// dayFlag reads a day of the inventory, which are those of UTC; "" when it was not given.
+func dayFlag(c *cli.Context, name string, now time.Time) (string, error) {
+	text := c.String(name)
+	if text == "" {
+		return "", nil
+	}
+	if weeks, ok := strings.CutSuffix(text, "w"); ok {
+		if n, err := strconv.ParseUint(weeks, 10, 8); err == nil {
+			text = fmt.Sprintf("%dd", 7*n)
+		}
+	}
+	at, err := parseWhen(name, text, now.UTC(), false)
+	if err != nil {
+		return "", usagef("--%s %q is no day", name, c.String(name)).withHint("for example 2026-11-30, yesterday, 7d or 2w")
+	}
+	return at.UTC().Format(time.DateOnly), nil
 }
