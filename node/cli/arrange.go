@@ -77,7 +77,7 @@ func arrange(tree []*cli.Command, args []string) (*line, error) {
 				continue
 			}
 			c := find(below, arg)
-			if c == nil && strings.HasPrefix(arg, "/") && l.path[len(l.path)-1].Name == grantVerb { // "param grant /app/" puts
+			if c == nil && strings.HasPrefix(arg, "/") && len(l.path) > 0 && l.path[len(l.path)-1].Name == grantVerb { // "param grant /app/" puts
 				l.path, below, l.rest = append(l.path, find(below, "put")), nil, append(l.rest, arg)
 				continue
 			}
@@ -176,6 +176,9 @@ func unknownFlag(l *line, arg, name string) error {
 		c := l.path[len(l.path)-1]
 		for _, f := range c.Flags {
 			known = append(known, f.Names()[0])
+		}
+		if strings.Trim(name, "0123456789.") == "" && c.Name != "run" {
+			return err.withHint("an argument that begins with a dash comes after --")
 		}
 		if c.Name == "run" && suggest(known, name) == "" {
 			return err.withHint("what runs on the hosts comes after --: fleet run --all -- uname -r")

@@ -233,6 +233,8 @@ func TestMistakes(t *testing.T) {
 		{"misspelt form", []string{"version", "-o", "yml"}, "name\nhint:  did you mean yaml?"},
 		{"misspelt state", []string{"command", "ls", "--status", "inprogress"}, "did you mean InProgress?"},
 		{"misspelt status", []string{"node", "ls", "--status", "onlin"}, "did you mean Online?"},
+		{"a path for a command", []string{"/app"}, `fleet has no command "/app"`},
+		{"a number below zero", []string{"param", "put", "/a", "-1"}, `comes after --`},
 		{"run nothing", []string{"run", "--all"}, `what should run?`},
 		{"run nowhere", []string{"run", "--", "uname"}, `on which hosts?`},
 		{"run everywhere and somewhere", []string{"run", "--all", "--node", "a", "--", "uname"}, `--all is every host`},

@@ -69,7 +69,7 @@ Examples:
   fleet command attach last
 
 Exit codes: 0 all succeeded, 1 the request failed or the waiting ended,
-2 some hosts did not succeed, 3 no quorum, 4 not allowed, 64 usage`,
+2 some hosts did not succeed, 3 no quorum, 4 not allowed, 5 output is missing, 64 usage`,
 				Flags: flags(answerFlags(), outputFlag(), clientFlags(), waitFlag()),
 			}, 1, 1, e.commandAttach),
 			leaf(&cli.Command{

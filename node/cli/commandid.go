@@ -68,22 +68,15 @@ func findCommandID(c *cli.Context, api *client.Client, text string, of listed) (
 	if id, err := fleet.ParseCommandID(text); err == nil {
 		return id, nil
 	}
-	limit, req := prefixesFrom, ssm.ListCommandsRequest{Filters: of.filters}
 	if text == lastCommand {
-		limit, req.Filters = 1, append(slices.Clip(of.filters), ssm.CommandFilter{Key: "Operator", Value: string(api.Operator())})
+		return ownNewest(c, api, of)
 	}
-	newest, err := newestCommands(c, api, req, limit)
+	newest, err := newestCommands(c, api, ssm.ListCommandsRequest{Filters: of.filters}, prefixesFrom)
 	if err != nil {
 		return "", err
 	}
-	if len(newest.Commands) == 0 && text == lastCommand {
-		return "", fleet.Errorf(fleet.NotFound, "%s has %s no %s yet", api.Operator(), of.verb, of.noun).WithHint("those of others: fleet %s ls", of.noun)
-	}
 	if len(newest.Commands) == 0 {
 		return "", fleet.Errorf(fleet.NotFound, "no %s has run yet", of.noun).WithHint("%s", of.hint)
-	}
-	if text == lastCommand {
-		return fleet.CommandID(newest.Commands[0].CommandId), nil
 	}
 	var found []string
 	for _, cmd := range newest.Commands {
@@ -99,4 +92,24 @@ func findCommandID(c *cli.Context, api *client.Client, text string, of listed) (
 		return fleet.CommandID(found[0]), nil
 	}
 	return "", fleet.Errorf(fleet.Conflict, "%d %ss begin with %s", len(found), of.noun, text).WithHint("%s", strings.Join(found[:min(len(found), 5)], ", "))
+}
+
+// ownNewest is what "last" means. Who looks at a host in a session, and then cancels his
+// last command, does not mean that session.
+func ownNewest(c *cli.Context, api *client.Client, of listed) (fleet.CommandID, error) {
+	req := ssm.ListCommandsRequest{MaxResults: 10, Filters: append(slices.Clip(of.filters), ssm.CommandFilter{Key: "Operator", Value: string(api.Operator())})}
+	for {
+		var page ssm.ListCommandsResult
+		if err := api.Call(c.Context, "ListCommands", req, &page); err != nil {
+			return "", err
+		}
+		for _, cmd := range page.Commands {
+			if cmd.DocumentName != doorway.Document || of.noun == openedSessions.noun {
+				return fleet.CommandID(cmd.CommandId), nil
+			}
+		}
+		if req.NextToken = page.NextToken; req.NextToken == "" {
+			return "", fleet.Errorf(fleet.NotFound, "%s has %s no %s yet", api.Operator(), of.verb, of.noun).WithHint("those of others: fleet %s ls", of.noun)
+		}
+	}
 }

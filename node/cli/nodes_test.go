@@ -122,6 +122,7 @@ func TestSelectionInThePlaceOfACommand(t *testing.T) {
 		{"run -w a -w b -- x -- y", "a b", "x -- y", ""},
 		{"run --all -- a -- b", "", "a -- b", ""},
 		{"run web1 --timeout 10s -- x", "web1", "x", ""},
+		{"run -w \ufeffweb1 -- x", "web1", "x", ""},
 		{"run web1 --", "web1", "", ""},
 		{"run --script x web[1-3] --", "web[1-3]", "", ""},
 		{"run --target web -g db -w a -- x", "a @web @db", "x", ""},

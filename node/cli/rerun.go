@@ -10,6 +10,7 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/definition"
+	"fleet/node/doorway"
 	"fleet/node/fleet"
 	"fleet/node/ssm"
 )
@@ -30,7 +31,7 @@ Examples:
   fleet command rerun 6d5f0c9e-2b1f-4d39-9f2e-6a1c4f6f1d0b --node 'web[01-20]' --dry-run
 
 Exit codes: 0 all succeeded, 1 the request failed or the waiting ended,
-2 some hosts did not succeed, 3 no quorum, 4 not allowed, 64 usage`,
+2 some hosts did not succeed, 3 no quorum, 4 not allowed, 5 output is missing, 64 usage`,
 		Flags: flags([]cli.Flag{
 			&cli.BoolFlag{Name: "failed", Usage: "only on hosts that ended otherwise than with Success"},
 			&cli.StringSliceFlag{Name: "node", Aliases: []string{"w"}, Usage: "only on the hosts `SET` of those that had it"},
@@ -66,6 +67,9 @@ func (e *env) rerun(c *cli.Context) error {
 		return err
 	}
 	old := d.Command
+	if old.DocumentName == doorway.Document {
+		return usagef("%s is a session", id).withHint("open another: fleet shell HOST")
+	}
 	req := &ssm.SendCommandRequest{
 		DocumentName: old.DocumentName, DocumentVersion: old.DocumentVersion, Parameters: old.Parameters, RunAs: old.RunAs,
 		Comment: old.Comment,

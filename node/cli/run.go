@@ -55,7 +55,7 @@ ClusterShell writes them: web[01-20], web[1-9/2], rack[1-2]n[01-04], web* and
 --label KEY=VALUE selects by label: KEY=A,B is either, KEY alone any value;
 repeated labels must all hold. --exclude takes hosts away from all of that. Quote a set for your shell.
 
-A host's output comes when it is done, not before. Equal answers are then shown
+A host's output comes when it is done, or with --live. Equal answers are shown
 once, with the names of their hosts; --diff shows how the others differ from the
 largest group; --no-fold shows each answer when its host is done, each line after
 the host's name (a "!" instead of the ":" marks the error stream). At the end
@@ -91,7 +91,7 @@ Examples:
   fleet run 'web*' --document rotate-logs Days=7
 
 Exit codes: 0 all succeeded, 1 the request failed or the waiting ended,
-2 some hosts did not succeed, 3 no quorum, 4 not allowed, 64 usage`,
+2 some hosts did not succeed, 3 no quorum, 4 not allowed, 5 output is missing, 64 usage`,
 		Flags: flags(selectFlags(), []cli.Flag{
 			&cli.StringFlag{Name: "timeout", Usage: "end it on a host after `DURATION`, 5s to 48h (default 1h)"},
 			&cli.StringFlag{Name: "script", Usage: "run `FILE` instead of a command; - is the standard input. What follows -- are its arguments"},

@@ -47,6 +47,7 @@ const maxHostFile = 1 << 20
 func hostSets(values []string) ([]string, error) {
 	sets := make([]string, 0, len(values))
 	for _, v := range values {
+		v = strings.TrimPrefix(v, "\ufeff")
 		path, isFile := strings.CutPrefix(v, "@")
 		if isFile = isFile && strings.ContainsAny(path, `/\`); isFile {
 			b, err := readCapped(path, maxHostFile)
@@ -125,6 +126,8 @@ func readSelection(c *cli.Context) (s *selection, rest []string, err error) {
 		return nil, nil, usagef("--all is every host: --node and --label would mean fewer").withHint("all but some: --all --exclude SET")
 	case none && len(s.exclude) > 0:
 		return nil, nil, usagef("on which hosts?").withHint("--exclude takes hosts away from others: --all --exclude SET")
+	case none && c.Command.Name != "run":
+		return nil, nil, usagef("on which hosts?").withHint(selectTargetsHint)
 	case none:
 		return nil, nil, usagef("on which hosts?").withHint(selectTargetsHint + "; or the hosts first: fleet run SET -- COMMAND")
 	}

@@ -108,6 +108,9 @@ func (e *env) sessions(c *cli.Context, api *client.Client, id fleet.CommandID, l
 				CommandId: cmd.CommandId, User: firstOf(cmd.RunAs, "root"), Operator: cmd.Operator,
 				Reason: strings.Join(cmd.Parameters["reason"], " "), Began: fleet.InstantOf(cmd.RequestedDateTime.Nanos()), Status: statusText(cmd.Status, cmd.StatusDetails),
 			}
+			if isFinal(cmd.Status) {
+				s.Ended = s.Began // unless its host says when: it may never have begun
+			}
 			index[cmd.CommandId] = len(all)
 			all = append(all, s)
 		}
@@ -130,7 +133,7 @@ func (e *env) sessions(c *cli.Context, api *client.Client, id fleet.CommandID, l
 			s := &all[i]
 			s.InstanceId, s.Name, s.Why = inv.InstanceId, firstOf(inv.InstanceName, inv.InstanceId), inv.TraceOutput
 			for _, step := range inv.CommandPlugins {
-				s.Ended = fleet.InstantOf(step.ResponseFinishDateTime.Nanos())
+				s.Ended = max(s.Ended, fleet.InstantOf(step.ResponseFinishDateTime.Nanos()))
 				s.Did = events(step.Output)
 			}
 		}
