@@ -32,7 +32,8 @@ const (
 	seekWaves  = 3  // those known, those that they name, and once more
 
 	// voters tell each other where they are, also when they know: only so does each
-	// know all addresses of the others, for hosts that have one family alone.
+	// know all addresses of the others, for hosts that have one family alone. They tell
+	// hosts that are astray, too.
 	tellVoters = time.Minute
 )
 
@@ -42,7 +43,7 @@ func (n *Node) runSeek(ctx context.Context) error {
 	pause := seekEvery
 	var told time.Time
 	for {
-		hosts, changed := askHosts, n.TrustChanged()
+		hosts, astrayOnly, changed := askHosts, false, n.TrustChanged()
 		timer := time.NewTimer(pause/2 + rand.N(pause))
 		select {
 		case <-ctx.Done():
@@ -64,12 +65,12 @@ func (n *Node) runSeek(ctx context.Context) error {
 				pause = seekEvery
 				continue
 			case in:
-				pause, hosts = seekEvery, 0
+				pause, hosts, astrayOnly = seekEvery, seekAtOnce, true
 			default:
 				pause = min(2*pause, seekMost)
 			}
 		}
-		n.seek(ctx, hosts)
+		n.seek(ctx, hosts, astrayOnly)
 		told = time.Now()
 	}
 }
@@ -85,7 +86,7 @@ func (n *Node) inTouch() bool {
 
 // seek asks at all addresses that are known of the voters, at those that a person
 // named, and at some of other hosts, and then where those send it.
-func (n *Node) seek(ctx context.Context, hosts int) {
+func (n *Node) seek(ctx context.Context, hosts int, astrayOnly bool) {
 	ctx, cancel := context.WithTimeout(ctx, seekTime)
 	defer cancel()
 	n.readPeers()
@@ -97,7 +98,7 @@ func (n *Node) seek(ctx context.Context, hosts int) {
 		}
 	}
 	next = append(next, n.places.Of(roster.Nobody)...)
-	others := slices.DeleteFunc(n.others(), func(id fleet.NodeID) bool { return slices.Contains(voters, id) })
+	others := slices.DeleteFunc(n.others(), func(id fleet.NodeID) bool { return slices.Contains(voters, id) || astrayOnly && !n.astray(id) })
 	rand.Shuffle(len(others), func(i, j int) { others[i], others[j] = others[j], others[i] })
 	for _, id := range others[:min(hosts, len(others))] {
 		next = append(next, n.addresses(id)...)
@@ -114,6 +115,13 @@ func (n *Node) seek(ctx context.Context, hosts int) {
 	if err := n.savePeers(); err != nil {
 		n.log.Warn("addresses of the quorum not written down", "err", err)
 	}
+}
+
+// astray reports whether a host answered at an address that the registry does not have,
+// and is not heard: it has moved, and does not find the voters.
+func (n *Node) astray(id fleet.NodeID) bool {
+	at := n.places.Of(id)
+	return len(at) > 0 && at[0] != n.decided(id) && !n.Live(n.Heard(id))
 }
 
 // visitAll gives the addresses that the hosts at some others named.

@@ -239,7 +239,9 @@ func (n *Node) decideAddress(ctx context.Context) error {
 		resp, err := rpc.Call[rpc.ChangeAddressRequest, rpc.ChangeAddressResponse](ctx, n.rpc, rpc.QuorumHost(voter), rpc.MethodChangeAddress,
 			&rpc.ChangeAddressRequest{Change: change})
 		if err == nil {
-			n.setRecord(resp.NodeRecord)
+			if !n.Votes() || !n.recordInOrder() { // of a voter others take only the one that it signed
+				n.setRecord(resp.NodeRecord)
+			}
 			n.log.Info("address decided", "addr", n.Address())
 			return nil
 		}

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -47,12 +48,18 @@ func TestHostsMove(t *testing.T) {
 					for name := range b.hosts {
 						all = append(all, b.addr(name))
 					}
-					r, err := enrol.RejoinHost(t.Context(), enrol.RejoinOptions{
-						DataDir: b.data("n1"), Addresses: all, Now: time.Now, Dial: b.hosts["n1"].DialContext,
+					o := enrol.RejoinOptions{DataDir: b.data("n1"), Addresses: all, Now: time.Now, Dial: b.hosts["n1"].DialContext}
+					var typed sync.WaitGroup
+					typed.Go(func() {
+						if r, err := enrol.RejoinHost(t.Context(), o); err != nil || len(r.Answered) != 4 {
+							t.Errorf("rejoin: %+v, %v", r, err)
+						}
 					})
-					if err != nil || len(r.Answered) != 4 {
-						t.Fatalf("rejoin: %+v, %v", r, err)
-					}
+					// One answers before the voter has noticed its own move, and then no more.
+					time.Sleep(time.Second)
+					b.crash("n5")
+					tc.off += " n5"
+					typed.Wait()
 				}
 				if tc.off != "" {
 					time.Sleep(5 * time.Minute)
