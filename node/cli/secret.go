@@ -175,7 +175,7 @@ func (e *env) granted(c *cli.Context, why error, path string, names []string) ([
 	switch fleet.KindOf(err) {
 	case fleet.Unavailable, fleet.Other:
 		if err != nil && e.enrolledHere() {
-			return nil, mayGoLater(err)
+			return nil, exitError(e.fail(mayGoLater(err))) // --stale would not help
 		}
 		if err != nil { // this is no host of a fleet
 			return nil, why
