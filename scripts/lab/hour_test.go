@@ -98,7 +98,7 @@ election, host2 does.`,
 	p.run(host1, "fleet activation create --address 10.77.0.1:7790 --token-file t", 0)
 	host1.CopyTo(host8, "/root/t")
 	host1.ClosePort(7790)
-	p.run(host8, "fleet join --token-file t", 1)
+	p.run(host8, "fleet join --token-file t", 3)
 	p.text(`With the port open it joins, and a firewall of its own, which lets nothing in, keeps it from nothing:`)
 	host1.OpenFirewall()
 	host8.DropInbound()
