@@ -213,7 +213,7 @@ func (c *copied) ask(done chan struct{}) {
 }
 
 func (c *copied) askVoters(ctx context.Context, req *rpc.GrantedRequest, wait time.Duration) (*rpc.GrantedResponse, error) {
-	resp, err := rpc.CallAnyVoter[rpc.GrantedRequest, rpc.GrantedResponse](ctx, c.host.RPC(), c.host.Voters(), wait/4, rpc.MethodGranted, req)
+	resp, err := rpc.CallAnyVoter[rpc.GrantedRequest, rpc.GrantedResponse](ctx, c.host.RPC(), c.host.Voters(), wait/2, rpc.MethodGranted, req)
 	if err != nil && fleet.KindOf(err) != fleet.Denied {
 		err = fleet.Errorf(fleet.Unavailable, "no voter answers: %w", err)
 	}
@@ -248,7 +248,15 @@ func (c *copied) some() bool {
 // Secret is a version of a parameter for a command: who ordered that has root's
 // rights here.
 func (d *Apps) Secret(ctx context.Context, name string, version uint32) (string, error) {
-	has, _, err := d.copied.get(ctx, true) // version and grant may be as young as the command
+	value, err := d.secret(ctx, name, version, false)
+	if kind := fleet.KindOf(err); kind == fleet.Denied || kind == fleet.NotFound { // grant and version may be as young as the command
+		return d.secret(ctx, name, version, true)
+	}
+	return value, err
+}
+
+func (d *Apps) secret(ctx context.Context, name string, version uint32, anew bool) (string, error) {
+	has, _, err := d.copied.get(ctx, anew)
 	if err != nil {
 		return "", err
 	}

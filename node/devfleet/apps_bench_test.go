@@ -233,7 +233,7 @@ func BenchmarkHostsStart(b *testing.B) {
 			})
 		}
 		each(joinsAtOnce, func(i int) error {
-			first := voters[int(fleet.Sum([]byte(all[i].node))[0])%len(voters)] // whom it asks first, as in node/apps
+			first := voters[i%len(voters)]
 			return insist(b.Context(), func() error {
 				_, err := rpc.Call[rpc.HeartbeatRequest, rpc.HeartbeatResponse](b.Context(), all[i].rpc, rpc.QuorumHost(first), rpc.MethodHeartbeat, &rpc.HeartbeatRequest{Version: "x"})
 				return err

@@ -20,7 +20,11 @@ func CallAnyVoter[Req, Resp any](ctx context.Context, c *Client, voters []fleet.
 	voters = slices.Clone(voters)
 	rand.Shuffle(len(voters), func(i, j int) { voters[i], voters[j] = voters[j], voters[i] }) // hosts are spread over them
 	c.mu.Lock()
-	if i := slices.Index(voters, c.answered); i > 0 {
+	i := slices.Index(voters, c.answered)
+	if i < 0 { // one that needs no handshake
+		i = slices.IndexFunc(voters, func(id fleet.NodeID) bool { return c.conns[QuorumHost(id)] != nil })
+	}
+	if i > 0 {
 		voters[0], voters[i] = voters[i], voters[0]
 	}
 	c.mu.Unlock()
