@@ -37,7 +37,6 @@ const (
 // taken is not asked for.
 type live struct {
 	w      *watcher
-	limit  int
 	places map[fleet.NodeID]fleet.OutputPlace
 	fail   context.CancelCauseFunc
 
@@ -60,6 +59,11 @@ func newLive(w *watcher) *live {
 	return l
 }
 
+// pieceSize is a target's share of liveMemory.
+func pieceSize(r row) int {
+	return min(rpc.MaxPiece, max(leastPiece, liveMemory/len(r.cmd.Targets)))
+}
+
 // begin gives the context of the watching, which ends when a write fails, and
 // what ends and awaits the pulls.
 func (l *live) begin(ctx context.Context) (context.Context, func()) {
@@ -74,7 +78,6 @@ func (l *live) begin(ctx context.Context) (context.Context, func()) {
 // reported as without it.
 func (l *live) take(ctx context.Context, store *state.Store, changed []row) (others []row) {
 	for _, r := range changed {
-		l.limit = min(rpc.MaxPiece, max(leastPiece, liveMemory/len(r.cmd.Targets)))
 		final, newest := r.inv.State.Final(), l.w.req.Live.Newest
 		if ids := l.w.req.Live.InstanceIds; len(ids) > 0 && !slices.Contains(ids, r.node()) {
 			others = append(others, r)
@@ -162,7 +165,7 @@ func (l *live) pull(running context.Context, r row, piece *fleet.OutputPiece) er
 	for running.Err() == nil {
 		at := piece.Next
 		resp, err := l.w.cfg.Control.ReadOutput(running, r.node(), &rpc.ReadOutputRequest{
-			Command: r.cmd.ID, Attempt: r.cmd.Attempt, Limit: uint32(l.limit), Newest: newest,
+			Command: r.cmd.ID, Attempt: r.cmd.Attempt, Limit: uint32(pieceSize(r)), Newest: newest,
 			From: rpc.OutputPlace{Step: at.Step, Stdout: at.Stdout, Stderr: at.Stderr},
 		})
 		switch {
@@ -233,7 +236,7 @@ func (l *live) rest(ctx context.Context, r row, e *fleet.InvocationEvent, piece 
 			if uint32(i) < piece.Next.Step || *stream.at >= stream.of.Stored {
 				continue
 			}
-			unread, err := l.stream(ctx, r.node(), stream.of, stream.at, stream.put)
+			unread, err := l.stream(ctx, r, stream.of, stream.at, stream.put)
 			if err != nil {
 				return err
 			}
@@ -250,8 +253,8 @@ func (l *live) rest(ctx context.Context, r row, e *fleet.InvocationEvent, piece 
 
 // stream sends one stream from a place on: unread is why not all of it could be
 // read, err that it could not be sent.
-func (l *live) stream(ctx context.Context, host fleet.NodeID, s *runcmd.StreamDetail, at *uint64, put func([]byte) error) (unread, err error) {
-	src, err := l.w.open(ctx, host, s)
+func (l *live) stream(ctx context.Context, r row, s *runcmd.StreamDetail, at *uint64, put func([]byte) error) (unread, err error) {
+	src, err := l.w.open(ctx, r.node(), s)
 	if err != nil {
 		return err, nil
 	}
@@ -259,7 +262,7 @@ func (l *live) stream(ctx context.Context, host fleet.NodeID, s *runcmd.StreamDe
 	if _, err := io.CopyN(io.Discard, src, int64(*at)); err != nil {
 		return fmt.Errorf("read output: %w", err), nil
 	}
-	b := make([]byte, l.limit)
+	b := make([]byte, pieceSize(r))
 	for {
 		n, err := io.ReadFull(src, b)
 		if n > 0 {
