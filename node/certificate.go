@@ -156,3 +156,47 @@ func (n *Node) setRecord(b []byte) {
 		}
 	}
 }
+
+// issuing is what this host signs the certificates of agents with.
+func (m *member) issuing() (*enrol.Issuing, error) {
+	store := m.fsm.Store()
+	trust, issuer := store.Trust(), m.issuer.Load()
+	if trust == nil || !trust.Issuer(issuer.Key.Public(), m.n.cfg.Now()) {
+		return nil, fleet.Errorf(fleet.Unavailable, "this host does not vote yet: its issuing key is not in trust.json")
+	}
+	info := store.Fleet()
+	return &enrol.Issuing{
+		FleetName: info.Name, Key: issuer.Key, Issuer: issuer.Chain[0], Root: info.RootCertificate,
+		Trust: trust.Raw(), GossipKeys: store.GossipKeys().Raw(),
+	}, nil
+}
+
+// renew signs a new certificate for a host whose row stands.
+func (m *member) renew(_ context.Context, peer identity.Peer, _ *rpc.Empty) (*rpc.RenewResponse, error) {
+	row := m.fsm.Store().Node(peer.Node)
+	if row == nil {
+		return nil, m.noRow(peer.Node)
+	}
+	issuing, err := m.issuing()
+	if err != nil {
+		return nil, err
+	}
+	certificate, record, err := issuing.Certify(row, m.n.cfg.Now())
+	if err != nil {
+		return nil, err
+	}
+	return &rpc.RenewResponse{Certificate: certificate, Issuer: issuing.Issuer, NodeRecord: record}, nil
+}
+
+// parseChain parses certificates, leaf first.
+func parseChain(ders ...[]byte) ([]*x509.Certificate, error) {
+	chain := make([]*x509.Certificate, len(ders))
+	for i, der := range ders {
+		cert, err := x509.ParseCertificate(der)
+		if err != nil {
+			return nil, fleet.Errorf(fleet.Invalid, "a certificate cannot be read: %w", err)
+		}
+		chain[i] = cert
+	}
+	return chain, nil
+}

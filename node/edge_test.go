@@ -69,7 +69,7 @@ func TestHugeTextIsRefusedAtTheEdge(t *testing.T) {
 
 		// A host names itself when it joins, and says more with its heartbeats.
 		token := identity.JoinToken{
-			Root: fleet.Sum(agent.root[:]), Activation: fleet.ActivationID(made.ActivationId), Code: code, Addresses: []string{b.addr("n1")},
+			Root: fleet.Sum(agent.info.RootKey), Activation: fleet.ActivationID(made.ActivationId), Code: code, Addresses: []string{b.addr("n1")},
 		}
 		if _, err := enrol.Join(t.Context(), enrol.JoinOptions{
 			DataDir: b.data("n3"), Token: token, NodeName: huge, Advertise: "10.0.0.3:7790", Now: b.nodes["n1"].cfg.Now,

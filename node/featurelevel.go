@@ -2,12 +2,8 @@ package node
 
 import (
 	"cmp"
-	"context"
 
-	"fleet/node/fleet"
-	"fleet/node/rpc"
 	"fleet/raftfsm/entry"
-	"fleet/raftfsm/quorum"
 )
 
 // level is the newest feature level that this host can be counted on to know.
@@ -22,14 +18,4 @@ func (n *Node) level() uint32 {
 		return min(level, m.fsm.Store().Features())
 	}
 	return entry.BaseLevel
-}
-
-// askVouch asks another host of the quorum what this one's store lacks.
-func (m *member) askVouch(ctx context.Context, node fleet.NodeID, s quorum.Standing) (string, error) {
-	resp, err := rpc.Call[rpc.VouchRequest, rpc.VouchResponse](ctx, m.rpc, rpc.QuorumHost(node), rpc.MethodVouch,
-		&rpc.VouchRequest{Term: s.Term, Index: s.Index, Vote: s.Vote})
-	if err != nil {
-		return "", err
-	}
-	return resp.Missing, nil
 }

@@ -149,7 +149,7 @@ func (n *Node) visitAll(ctx context.Context, addrs []string) []string {
 // visit asks at one address where the quorum is. Who answers there is remembered,
 // and what it says of itself; what it says of others is to be tried.
 func (n *Node) visit(ctx context.Context, addr string) []enrol.Peer {
-	o := enrol.VisitOptions{Address: addr, Root: n.root, Now: n.cfg.Now, Dial: n.cfg.Dial}
+	o := enrol.VisitOptions{Address: addr, Root: n.info.Root(), Now: n.cfg.Now, Dial: n.cfg.Dial}
 	if n.Votes() {
 		if record := n.record.Load(); record != nil {
 			o.Record = *record

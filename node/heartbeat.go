@@ -9,9 +9,18 @@ import (
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/identity"
 	"fleet/node/presence"
+	"fleet/node/roster"
 	"fleet/node/rpc"
 )
+
+// voterSaid is what is kept of the last answer to a heartbeat.
+type voterSaid struct {
+	starts uint32        // of this host in the last ten minutes
+	ahead  time.Duration // how far fleet time is ahead of the voter's clock
+	clones []string      // where other hosts with this identity are heard from
+}
 
 // Heartbeat tells one voter that this host is there and takes what is new.
 func (n *Node) Heartbeat(ctx context.Context, voter fleet.NodeID) (time.Time, error) {
@@ -54,8 +63,7 @@ func (n *Node) askVoter(ctx context.Context, voter fleet.NodeID) (time.Time, err
 		}
 	}
 	n.ringKeys.Take(resp.Keys, req.Keys)
-	n.starts.Store(resp.Starts)
-	n.ahead.Store(resp.Ahead)
+	n.said.Store(&voterSaid{resp.Starts, time.Duration(resp.Ahead), resp.Clones})
 	if n.view.Merge(voter, resp) {
 		n.recheck()
 	}
@@ -63,7 +71,6 @@ func (n *Node) askVoter(ctx context.Context, voter fleet.NodeID) (time.Time, err
 		n.heardOutside(half, voter, resp)
 	}
 	n.takeName()
-	n.clones.Store(&resp.Clones)
 	if n.view.Leads(voter, n.trust.Load().K) && n.inbound.set(presence.Dial(resp.Dial)) {
 		n.log.Info("the leader has dialled this host", "answered", presence.Dial(resp.Dial) == presence.Answers)
 	}
@@ -101,4 +108,55 @@ func (n *Node) warnings() []string {
 		}
 	}
 	return codes
+}
+
+// answerHeartbeat is a voter's side of a heartbeat.
+func (m *member) answerHeartbeat(_ context.Context, peer identity.Peer, req *rpc.HeartbeatRequest) (*rpc.HeartbeatResponse, error) {
+	store := m.fsm.Store()
+	if store.Node(peer.Node) == nil {
+		return nil, fleet.Errorf(fleet.Unavailable, "%s is not in this voter's copy of the registry", peer.Node)
+	}
+	now := m.n.cfg.Now()
+	if before, heard := m.n.seen.Get(peer.Node); !heard || before.Boot != req.Boot || before.Source != peer.Source || !m.n.Live(before) {
+		m.rpc.Undialled(peer.Node)
+	}
+	m.n.callsFrom(peer)
+	m.n.seen.Record(peer.Node, presence.Seen{
+		LastSeen: now, Version: req.Version, Program: req.Program, Boot: req.Boot, Source: peer.Source, Trust: req.TrustVersion, Warnings: req.Warnings, Keys: req.Keys,
+	})
+	m.n.seen.Hear(peer.Node, req.Boot, peer.Source, now)
+	m.puller.Heard(peer.Node, req.Inventory)
+	resp := &rpc.HeartbeatResponse{
+		Nonce: req.Nonce, Time: m.Stamp().UnixNano(), Ahead: int64(m.Ahead()), Leader: m.quorum.Leader(), Clones: m.n.seen.Clones(peer.Node, now), Version: m.n.cfg.Version,
+		Keys: m.gossipKeys.For(req.Keys), Starts: uint32(m.n.seen.Starts(peer.Node, now)),
+	}
+	if resp.Leader == m.n.info.Node {
+		resp.Dial = uint8(m.reach.Of(peer.Node).Dial)
+	}
+	if t := store.Trust(); t != nil && t.NewerThan(req.TrustEpoch, req.TrustVersion) {
+		resp.Trust = t.Raw()
+	}
+	resp.Outside = req.Quorum && m.quorum.Outside(peer.Node)
+	resp.View, resp.ViewIndex = roster.Since(store.Nodes(), store.Removals(), req.ViewIndex)
+	return resp, nil
+}
+
+// presence is what this voter heard of the hosts, and how it gets to them.
+func (m *member) presence() *rpc.PresenceResponse {
+	rows := map[fleet.NodeID]rpc.PresenceRow{}
+	for id, s := range m.n.seen.All() {
+		rows[id] = rpc.PresenceRow{ID: id, LastSeen: s.LastSeen.UnixNano(), Version: s.Version, Program: s.Program, Warnings: s.Warnings, Keys: s.Keys, Starts: uint32(m.n.seen.Starts(id, m.n.cfg.Now())), Clones: m.n.seen.Clones(id, m.n.cfg.Now())}
+	}
+	for _, id := range m.rpc.Reversed() { // it may have told others that it is there
+		if _, heard := rows[id]; !heard {
+			rows[id] = rpc.PresenceRow{ID: id}
+		}
+	}
+	resp := &rpc.PresenceResponse{Rows: make([]rpc.PresenceRow, 0, len(rows))}
+	for id, row := range rows {
+		reach := m.reach.Of(id)
+		row.Reverse, row.Dial = reach.Reverse, uint8(reach.Dial)
+		resp.Rows = append(resp.Rows, row)
+	}
+	return resp
 }

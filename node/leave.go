@@ -114,7 +114,7 @@ func (n *Node) sayFarewell(ctx context.Context) (int64, error) {
 		}
 	}
 	// The answer may be lost and the farewell decided: then k voters say so.
-	if n.askStanding(ctx); n.gone.Load() != nil {
+	if n.askIfRemoved(ctx); n.gone.Load() != nil {
 		return n.cfg.Now().UnixNano(), nil
 	}
 	return 0, fleet.Errorf(fleet.NoQuorum, "no voter let it go: %w", errors.Join(failures...))

@@ -20,7 +20,6 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -140,65 +139,71 @@ const endTimeout = stopTimeout + 5*time.Second
 
 // Node is one host.
 type Node struct {
-	cfg  Config
-	log  *slog.Logger
-	dir  *enrol.Dir
-	info *enrol.Fleet
-	root fleet.PublicKey
-	key  identity.PrivateKey // agent key
+	cfg     Config
+	log     *slog.Logger
+	dir     *enrol.Dir
+	life    *life.Life
+	boot    string    // names this run of the agent
+	started time.Time // when New was called
 
-	agentTLS  atomic.Pointer[tls.Certificate]
+	// Who it is: certificate.go.
+	info     *enrol.Fleet
+	nodeName atomic.Pointer[string] // as the registry has it
+	key      identity.PrivateKey    // agent key
+	agentTLS atomic.Pointer[tls.Certificate]
+	record   atomic.Pointer[[]byte]
+
+	// Whom it believes: trust.go.
+	trustMu sync.Mutex // held to replace trust, not to read it
+	trust   atomic.Pointer[identity.Trust]
+	retrust chan struct{}          // closed and replaced, under trustMu, when trust has changed
+	records identity.SignedRecords // knows those that it has verified
+
+	// Its place in the quorum: quorumplace.go.
+	installMu sync.Mutex                      // held while this host becomes a quorum host
 	quorumTLS atomic.Pointer[tls.Certificate] // nil until certified
-	trustMu   sync.Mutex                      // held to replace trust, not to read it
-	trust     atomic.Pointer[identity.Trust]
-	retrust   chan struct{} // closed and replaced, under trustMu, when trust has changed
-	installMu sync.Mutex    // held while this host becomes a quorum host
-	record    atomic.Pointer[[]byte]
-	records   identity.SignedRecords // knows those that it has verified
-	member    atomic.Pointer[member] // nil on an ordinary host
+	member    atomic.Pointer[member]          // nil on an ordinary host
+	quorumEnd chan string                     // why the quorum half is to end
+	retired   atomic.Pointer[enrol.Retired]
+	fenced    atomic.Pointer[fleet.Warning] // nil unless the quorum store of this host was refused
+	direct    atomic.Bool                   // for comparison: as a leader it uses no relays
 
+	// Ways to others: addresses.go, ownaddress.go, ring.go.
 	transport *transport.Transport
 	rpcServer *rpc.Server
 	rpc       *rpc.Client // speaks as an agent; a member has another
-	disk      *disk.Budget
-	blobs     *blob.Store
-	orders    *orders.Orders
-	direct    atomic.Bool // for comparison: as a leader it uses no relays
-	inventory *inventory.Inventory
-	clock     *presence.Clock
-	beats     *presence.Beats
-	heard     roster.Voters
-	seen      *presence.Table
-	ringLog   *slog.Logger
-	starts    atomic.Uint32               // of this host in the last ten minutes, as a voter said last
-	ahead     atomic.Int64                // how far fleet time is ahead of the clock of a voter, as one said last
-	ringRef   atomic.Pointer[gossip.Ring] // nil until this host has its node record
-	ringKeys  *gossipkeys.Keys
-	view      *roster.View
+	splices   *splice.Splicer
 	places    *roster.Places
 	own       atomic.Pointer[string] // where others reach this host, unless that is configured
 	moves     chan struct{}          // has a value when that has changed
-	boot      string                 // names this run of the agent
-	unseat    chan string            // why the quorum half is to end; see quorumplace.go
-	retired   atomic.Pointer[enrol.Retired]
-	clones    atomic.Pointer[[]string] // where other hosts with this identity are heard from, as a voter says
+	inbound   inbound
+	ringRef   atomic.Pointer[gossip.Ring] // nil until this host has its node record
+	ringKeys  *gossipkeys.Keys
+	ringLog   *slog.Logger
 
-	nodeName atomic.Pointer[string] // this host's, as the registry has it
+	// What it hears: heartbeat.go.
+	beats *presence.Beats
+	clock *presence.Clock
+	heard roster.Voters
+	said  atomic.Pointer[voterSaid]
+	view  *roster.View
+	seen  *presence.Table
 
-	fenced atomic.Pointer[fleet.Warning] // nil unless the quorum store of this host was refused
-
+	// Its end in the fleet: leave.go, removed.go.
 	gone       atomic.Pointer[enrol.Gone] // nil while this host is of the fleet
 	inFleet    context.Context            // ends with that, or when the host stops
 	leaveFleet context.CancelFunc
 	leaving    atomic.Bool // it is about to: nothing is started
 	leaveMu    sync.Mutex  // held while it does
-	program    *program.Program
-	apps       *apps.Apps
-	parts      []namedPart
-	inbound    inbound
-	started    time.Time // when New was called
-	splices    *splice.Splicer
-	life       *life.Life
+
+	// Its work: parts.go, diskroom.go.
+	parts     []namedPart
+	orders    *orders.Orders
+	program   *program.Program
+	inventory *inventory.Inventory
+	apps      *apps.Apps
+	disk      *disk.Budget
+	blobs     *blob.Store
 }
 
 // New opens the data directory and builds the host. It takes the port, the
@@ -221,17 +226,18 @@ func New(cfg Config) (_ *Node, err error) {
 		return nil, err
 	}
 	n := &Node{
-		cfg: cfg, dir: dir, info: info, root: info.Root(),
+		cfg: cfg, dir: dir, info: info,
 		log: cfg.Logger, started: cfg.Now(),
 		seen: presence.NewTable(cloneBeats * cmp.Or(cfg.Timing.Heartbeat, presence.DefaultInterval)),
-		life: life.New(cfg.Logger), retrust: make(chan struct{}), unseat: make(chan string, 1),
+		life: life.New(cfg.Logger), retrust: make(chan struct{}), quorumEnd: make(chan string, 1),
 	}
 	n.nodeName.Store(&info.NodeName)
+	n.said.Store(new(voterSaid))
 	n.program, n.ringKeys = own.Of(n), gossipkeys.New(n, dir)
 	n.splices = splice.New(n)
 	n.view, n.places, n.moves = roster.NewView(n.cfg.Now), roster.NewPlaces(), make(chan struct{}, 1)
 	n.inbound.changed = make(chan struct{})
-	n.ringLog = n.calmly("gossip") // made now, so that its level can be set before there is a ring
+	n.ringLog = logging.Calm(n.Log("gossip"), n.life.Stopping) // made now, so that its level can be set before there is a ring
 	n.inFleet, n.leaveFleet = context.WithCancel(n.life.Context())
 	var undo []func() error
 	defer func() {
@@ -260,7 +266,7 @@ func New(cfg Config) (_ *Node, err error) {
 	if n.transport, err = transport.New(transport.Config{
 		Fleet: info.Fleet, Listen: cfg.Listen, Listener: cfg.Listener, Packet: cfg.Packet, Dial: cfg.Dial,
 		Agent: n.agentTLS.Load, Quorum: n.quorumTLS.Load, Admit: n.admit, Splice: n.splices.Open, Votes: n.Votes, Now: cfg.Now,
-		Logger: n.log.With("component", "transport"),
+		Logger: n.Log("transport"),
 	}); err != nil {
 		return nil, err
 	}
@@ -327,7 +333,7 @@ func (n *Node) loadIdentities() error {
 	}
 	cert := agent.TLS()
 	n.agentTLS.Store(&cert)
-	trust, err := n.dir.Trust(n.root)
+	trust, err := n.dir.Trust(n.info.Root())
 	if err != nil {
 		return err
 	}
@@ -363,9 +369,9 @@ func (n *Node) Start(context.Context) error {
 	n.life.Run("join", func(ctx context.Context) error {
 		return n.joinServer().Serve(ctx, n.transport.Listener(transport.Join))
 	})
-	n.life.Run("seat", n.runSeat)
+	n.life.Run("seat", n.runQuorumEnd)
 	if n.quorumTLS.Load() != nil && !n.recoveredWithout() {
-		err := n.startMember()
+		err := n.startMember(false)
 		var refused *refusedStore
 		if errors.As(err, &refused) {
 			n.fence(refused.error)
@@ -381,23 +387,13 @@ func (n *Node) Start(context.Context) error {
 	n.life.Run("renewal", n.runRenewal)
 	n.life.Run("address", n.runAddress)
 	n.life.Run("seek", n.runSeek)
-	n.life.Run("standing", n.runStanding)
+	n.life.Run("standing", n.runRemovalCheck)
 	n.life.Run("recheck", n.runRecheck)
 	n.life.Run("parts", func(ctx context.Context) error { return runParts(ctx, n.parts) })
 	if gone := n.gone.Load(); gone != nil {
 		n.log.Error("this host is of the fleet no more and runs nothing", "reason", gone.Message)
 	}
 	return nil
-}
-
-// calmly is the logger of a part that is not ours and calls its end an error.
-func (n *Node) calmly(component string) *slog.Logger {
-	return n.calmlyUntil(component, n.life.Stopping)
-}
-
-// calmlyUntil is calmly for a part that may end before the host.
-func (n *Node) calmlyUntil(component string, ending func() bool) *slog.Logger {
-	return logging.Calm(n.log.With(logging.ComponentKey, component), ending)
 }
 
 // carry runs the transport, which outlives every part that says farewell over
@@ -476,8 +472,7 @@ func (n *Node) Votes() bool {
 }
 
 func (n *Node) role() string {
-	m := n.member.Load()
-	switch {
+	switch m := n.member.Load(); {
 	case m == nil:
 		return fleet.RoleNameAgent
 	case n.trust.Load().IsVoter(n.info.Node, m.key.Public()):
@@ -485,126 +480,6 @@ func (n *Node) role() string {
 	default:
 		return fleet.RoleNameEligible
 	}
-}
-
-// admit is this host's check of a peer whose certificate is in order: an agent
-// certificate counts only if its issuing key stands in trust.json and, where
-// the registry is, if it is for the key in the node's row; Raft speaks only
-// with hosts that trust.json or the configuration names.
-func (n *Node) admit(p transport.Proto, peer identity.Peer) error {
-	trust := n.trust.Load()
-	m := n.member.Load()
-	switch peer.Role {
-	case fleet.RoleAgent:
-		if m != nil {
-			return m.admitAgent(p, peer, trust, n.cfg.Now())
-		}
-		if n.isRemoved(peer.Node) {
-			return fleet.Errorf(fleet.Denied, "%s was removed from the fleet", peer.Node)
-		}
-		if !trust.Issuer(peer.Issuer, n.cfg.Now()) {
-			return fleet.Errorf(fleet.Denied, "the certificate of %s was issued by a key that trust.json version %d does not name", peer.Node, trust.Version)
-		}
-	case fleet.RoleQuorum:
-		for _, v := range trust.Voters {
-			if v.Node == peer.Node && v.Key != peer.Key {
-				return fleet.Errorf(fleet.Denied, "the quorum certificate of %s is not for the key that trust.json version %d names", peer.Node, trust.Version)
-			}
-		}
-		// A certificate of the quorum lasts 400 days: who counts says trust.json,
-		// and on hosts of the quorum Raft's configuration, which knows those that
-		// are on their way in or out.
-		if !trust.IsVoter(peer.Node, peer.Key) && (m == nil || !m.inConfiguration(peer.Node)) {
-			return fleet.Errorf(fleet.Denied, "%s is not in this fleet's quorum by trust.json version %d", peer.Node, trust.Version)
-		}
-	}
-	return nil
-}
-
-// setTrust follows trust.json by version. The bytes come from anyone: the root
-// key's signature makes them true.
-func (n *Node) setTrust(raw []byte) error {
-	n.trustMu.Lock()
-	defer n.trustMu.Unlock()
-	next, err := identity.ParseTrust(raw, n.root)
-	if err != nil {
-		return err
-	}
-	held := n.trust.Load()
-	if !next.NewerThan(held.Epoch, held.Version) {
-		return nil
-	}
-	if err := n.dir.SaveTrust(next); err != nil {
-		return err
-	}
-	n.trust.Store(next)
-	close(n.retrust)
-	n.retrust = make(chan struct{})
-	n.log.Info("trust changed", "trust", next.Version, "epoch", next.Epoch, "voters", len(next.Voters), "k", next.K)
-	if n.member.Load() == nil {
-		n.recheck() // on a host of the quorum a moment later: see runRecheck
-	}
-	n.followTrust(held, next)
-	return nil
-}
-
-// TrustChanged is closed when a newer trust.json than now is held.
-func (n *Node) TrustChanged() <-chan struct{} {
-	n.trustMu.Lock()
-	defer n.trustMu.Unlock()
-	return n.retrust
-}
-
-// recheck closes the connections of whoever does not count any more, and
-// forgets them in the ring.
-func (n *Node) recheck() {
-	n.transport.Recheck()
-	if ring := n.ringRef.Load(); ring != nil {
-		ring.Recheck()
-	}
-}
-
-const (
-	// recheckEvery is how often every open connection is judged anew.
-	recheckEvery = 10 * time.Second
-
-	// trustGrace is how long a host of the quorum keeps connections that a new
-	// trust.json ends: over them the hosts hear of it, and those whose
-	// certificate counts no more get another. No new one is let in meanwhile.
-	trustGrace = 5 * time.Second
-)
-
-// runRecheck judges open connections again and again: certificates end, and
-// issuing keys, and Raft's configuration changes, without anybody saying so.
-func (n *Node) runRecheck(ctx context.Context) error {
-	ticker := time.NewTicker(recheckEvery)
-	defer ticker.Stop()
-	var soon <-chan time.Time // nil while trust.json has not just changed
-	for {
-		changed := n.TrustChanged()
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-changed:
-			soon = time.After(trustGrace)
-			ticker.Reset(recheckEvery)
-		case <-soon:
-			soon = nil
-			n.recheck()
-		case <-ticker.C:
-			n.recheck()
-		}
-	}
-}
-
-// isRemoved reports whether a host is known here to be of the fleet no more. An
-// ordinary host has it from a voter, which may lie: nothing but gossip and the
-// connections of agents rests on it, and what trust.json names stands above it.
-func (n *Node) isRemoved(id fleet.NodeID) bool {
-	if m := n.member.Load(); m != nil {
-		return m.fsm.Store().Removal(id) != nil
-	}
-	return n.view.IsRemoved(id) && !slices.Contains(n.Voters(), id)
 }
 
 // noUnixSockets is WSAEAFNOSUPPORT: Windows before 2018, and Wine.
@@ -627,7 +502,7 @@ func (n *Node) listenLocal() error {
 		return err
 	}
 	n.life.Run("local socket", func(ctx context.Context) error {
-		return api.ServeLocal(ctx, l, n, n.log.With("component", "api"))
+		return api.ServeLocal(ctx, l, n, n.Log("api"))
 	})
 	return nil
 }

@@ -207,7 +207,7 @@ func (n *Node) fleetNow() time.Time {
 func (m *member) signOwnRecord() error {
 	at, key := m.n.cfg.Now(), m.issuer.Load().Key
 	if offset, ok := m.n.clock.Offset(); ok {
-		at = at.Add(offset - time.Duration(m.n.ahead.Load())) // others judge it by their clocks
+		at = at.Add(offset - m.n.said.Load().ahead) // others judge it by their clocks
 	}
 	if !m.n.trust.Load().Issuer(key.Public(), at) {
 		return fleet.Errorf(fleet.Unavailable, "the issuing key of this host is not in trust.json")
@@ -248,4 +248,20 @@ func (n *Node) decideAddress(ctx context.Context) error {
 		failures = append(failures, fmt.Errorf("%s: %w", voter, err))
 	}
 	return errors.Join(failures...)
+}
+
+func (m *member) changeAddress(ctx context.Context, req *rpc.ChangeAddressRequest) (*rpc.ChangeAddressResponse, error) {
+	row, err := m.control.ChangeAddress(ctx, req.Change)
+	if err != nil {
+		return nil, err
+	}
+	issuing, err := m.issuing()
+	if err != nil {
+		return nil, err
+	}
+	_, record, err := issuing.Certify(row, m.n.cfg.Now())
+	if err != nil {
+		return nil, err
+	}
+	return &rpc.ChangeAddressResponse{NodeRecord: record}, nil
 }

@@ -2,7 +2,6 @@ package node
 
 import (
 	"context"
-	"crypto/x509"
 	"errors"
 	"fmt"
 	"io"
@@ -26,23 +25,19 @@ import (
 	"fleet/node/doorway"
 	"fleet/node/enrol"
 	"fleet/node/facts"
-	"fleet/node/failpoint"
 	"fleet/node/fleet"
 	"fleet/node/gossipkeys"
 	"fleet/node/identity"
 	"fleet/node/inventory"
 	"fleet/node/keyring"
-	"fleet/node/patch"
-	"fleet/node/presence"
+	"fleet/node/logging"
 	"fleet/node/reach"
 	"fleet/node/recordings"
-	"fleet/node/roster"
 	"fleet/node/rpc"
 	"fleet/node/transport"
 	"fleet/raftfsm"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/quorum"
-	"fleet/raftfsm/state"
 )
 
 // member is what only a host of the quorum has: an eligible host follows the
@@ -63,8 +58,8 @@ type member struct {
 	gossipKeys *gossipkeys.Rotation
 	reach      *reach.Prober
 	facts      *facts.Facts
-	puller     *inventory.Puller // nil where nobody keeps what hosts say
-	histories  *blob.Store       // the sealed rows of ended commands
+	puller     *inventory.Puller
+	histories  *blob.Store // the sealed rows of ended commands
 	parts      []namedPart
 	answers    *rpc.Server // what it and its parts answer
 	keyring    *keyring.Keyring
@@ -76,7 +71,7 @@ type member struct {
 	made       time.Time   // when it was started, by this host's clock
 	settled    atomic.Bool // trust.json or Raft's configuration has named it
 	fresh      bool        // its certificates came while this host ran
-	ending     atomic.Bool // it is about to end: see endSeat
+	ending     atomic.Bool // it is about to end: see endMember
 
 	ctx     context.Context // ends when this host stops or is of the quorum no more
 	cancel  context.CancelFunc
@@ -84,13 +79,9 @@ type member struct {
 	abandon atomic.Bool // it ends because it is of the quorum no more: nothing is handed over
 }
 
-// startMember starts the quorum half of this host.
-func (n *Node) startMember() error { return n.openMember(false) }
-
-// startFresh is startMember for a host that has just been made a quorum host.
-func (n *Node) startFresh() error { return n.openMember(true) }
-
-func (n *Node) openMember(fresh bool) error {
+// startMember starts the quorum half of this host; fresh is for one that has just been
+// made a quorum host.
+func (n *Node) startMember(fresh bool) error {
 	quorumID, err := n.dir.LoadIdentity(enrol.Quorum)
 	if err != nil {
 		return fmt.Errorf("quorum identity: %w", err)
@@ -124,7 +115,7 @@ func (n *Node) openMember(fresh bool) error {
 			return fleet.VoterMark{}
 		},
 		Timing: n.raftTiming(), Memory: n.cfg.Memory, Bootstrap: n.cfg.Memory && genesis != nil,
-		Fatal: n.life.Fatal, Logger: n.calmlyUntil("quorum", func() bool { return n.life.Stopping() || m.abandon.Load() }),
+		Fatal: n.life.Fatal, Logger: logging.Calm(n.Log("quorum"), func() bool { return n.life.Stopping() || m.abandon.Load() }),
 	})
 	if err != nil {
 		err = errors.Join(err, m.rpc.Close())
@@ -146,51 +137,23 @@ func (n *Node) openMember(fresh bool) error {
 		Self: n.info.Node, Quorum: m.quorum, FSM: m.fsm, RPC: m.rpc, Presence: m.presence, Blobs: n.blobs,
 		Expires: m.expires, Clock: m.checks.MayStamp, Level: n.level, At: n.cfg.At, Spread: n.orders.PutBlob, Farewell: m.tellAll,
 		Histories: m.histories, NextSecretKey: m.keyring.Next,
-		Now: m.Stamp, Logger: n.log.With("component", "control"),
+		Now: m.Stamp, Logger: n.Log("control"),
 	})
 	m.signer = cosign.New(cosign.Config{
 		Self: n.info.Node, Key: func() identity.PrivateKey { return m.key }, Store: m.fsm.Store, WaitApplied: m.fsm.WaitApplied,
 		Ask: func(ctx context.Context, voter fleet.NodeID, req *rpc.CoSignRequest) (*rpc.CoSignResponse, error) {
 			return rpc.Call[rpc.CoSignRequest, rpc.CoSignResponse](ctx, m.rpc, rpc.QuorumHost(voter), rpc.MethodCoSign, req)
 		},
-		Now: m.Stamp, Logger: n.log.With("component", "cosign"),
+		Now: m.Stamp, Logger: n.Log("cosign"),
 	})
-	turns := new(patch.Turns)
-	m.dispatch = dispatch.New(dispatch.Config{
-		Store: m.fsm.Store, Propose: m.control.Propose, Collect: m.signer.Collect, StaleMint: cosign.ErrStaleMint,
-		Deliver: func(ctx context.Context, node fleet.NodeID, req *rpc.DeliverRequest) (*rpc.DeliverResponse, error) {
-			n.orders.AtTicket(failpoint.Dispatch, req.Ticket)
-			resp, err := rpc.Call[rpc.DeliverRequest, rpc.DeliverResponse](ctx, m.rpc, rpc.Target{Node: node, Role: fleet.RoleAgent}, rpc.MethodDeliver, req)
-			if err == nil {
-				n.orders.AtTicket(failpoint.Heard, req.Ticket)
-			}
-			return resp, err
-		},
-		SignCancel: m.signer.Cancel,
-		Cancel: func(ctx context.Context, node fleet.NodeID, req *rpc.CancelRequest) (*rpc.DeliverResponse, error) {
-			return rpc.Call[rpc.CancelRequest, rpc.DeliverResponse](ctx, m.rpc, rpc.Target{Node: node, Role: fleet.RoleAgent}, rpc.MethodCancel, req)
-		},
-		SignRelease: m.signer.Release,
-		Release: func(ctx context.Context, node fleet.NodeID, req *rpc.ReleaseRequest) (*rpc.DeliverResponse, error) {
-			return rpc.Call[rpc.ReleaseRequest, rpc.DeliverResponse](ctx, m.rpc, rpc.Target{Node: node, Role: fleet.RoleAgent}, rpc.MethodRelease, req)
-		},
-		Hold: func(node fleet.NodeID) bool { return m.n.seen.Clones(node, n.cfg.Now()) != nil },
-		Apart: func(c *fleet.Command) func(fleet.NodeID) bool {
-			return turns.Apart(m.fsm.Store(), c, n.info.Node, m.votersAnswer)
-		},
-		Tree: m.tree(),
-		// The host that made it keeps its own copy, on disk: this one may be lost.
-		Keep: func(b []byte) error { _, err := n.blobs.Cache(b); return err },
-		Copy: m.copies.CopyDetails,
-		Now:  m.Stamp, Logger: n.log.With("component", "dispatch"),
-	})
+	m.dispatch = m.dispatcher()
 	m.backups = backup.NewKeeper(backup.KeeperConfig{
 		Self: n.info.Node, Fleet: n.info.Fleet, DataDir: n.dir.Path(), Store: m.fsm.Store,
 		// Not what this host alone has: cut off from the others, it would call an old
 		// state tonight's.
 		State: func(ctx context.Context, to io.Writer) error { return m.control.WriteState(ctx, false, to) },
 		Key:   func() (identity.PrivateKey, bool) { return m.key, n.trust.Load().IsVoter(n.info.Node, m.key.Public()) },
-		Now:   n.cfg.Now, Others: m.OtherVoters, RPC: m.rpc, Logger: n.log.With("component", "backups"),
+		Now:   n.cfg.Now, Others: m.OtherVoters, RPC: m.rpc, Logger: n.Log("backups"),
 	})
 	m.ways, m.recordings = doorway.NewWays(half), recordings.NewKeeper(half)
 	n.disk.Part("recordings", m.recordings.Used)
@@ -202,9 +165,9 @@ func (n *Node) openMember(fresh bool) error {
 		Collect: func(ctx context.Context, node fleet.NodeID) (*inventory.Signed, error) {
 			return m.puller.Pull(ctx, node, true)
 		},
-		AskFrom: n.cfg.AskFrom, Lost: 3 * n.heartbeatInterval(), Now: n.cfg.Now, FleetTime: m.Stamp, Logger: n.log.With("component", "api"),
+		AskFrom: n.cfg.AskFrom, Lost: 3 * n.heartbeatInterval(), Now: n.cfg.Now, FleetTime: m.Stamp, Logger: n.Log("api"),
 	})
-	m.answers = rpc.NewServer(n.log.With("component", "rpc"), rpc.Methods, peerOf)
+	m.answers = rpc.NewServer(n.Log("rpc"), rpc.Methods, peerOf)
 	m.parts = half.quorumParts()
 	m.answer(m.answers)
 	answer(m.answers, m.parts)
@@ -252,7 +215,7 @@ func (n *Node) fence(err error) {
 	n.endFenced(n.trust.Load())
 }
 
-// run is Node.run for a part that ends with the member. It ends before, with an
+// run is life.Run for a part that ends with the member. It ends before, with an
 // error, only as a part of the host does.
 func (m *member) run(component string, part func(ctx context.Context) error) {
 	m.running.Add(1)
@@ -339,135 +302,9 @@ func (m *member) lead(ctx context.Context, genesis []byte) error {
 	return m.dispatch.Lead(ctx)
 }
 
-// followTrust takes each committed trust.json into use on this host.
-func (m *member) followTrust(ctx context.Context) error {
-	for {
-		store := m.fsm.Store()
-		changed, abandoned := store.WatchTrust(), store.Abandoned()
-		if t := store.Trust(); t != nil {
-			if err := m.n.setTrust(t.Raw()); err != nil {
-				return err
-			}
-		}
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-changed:
-		case <-abandoned:
-		}
-	}
-}
-
 // OtherVoters are the voters besides this host.
 func (m *member) OtherVoters() []fleet.NodeID {
 	return slices.DeleteFunc(m.n.Voters(), func(id fleet.NodeID) bool { return id == m.n.info.Node })
-}
-
-// votersAnswer reports whether every other voter answers now: so that this host, or
-// one of them, can be restarted.
-func (m *member) votersAnswer() bool {
-	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Second)
-	defer cancel()
-	return !slices.ContainsFunc(m.OtherVoters(), func(id fleet.NodeID) bool {
-		_, err := m.applied(ctx, id)
-		return err != nil
-	})
-}
-
-// admitAgent compares an agent's certificate with the registry.
-func (m *member) admitAgent(p transport.Proto, peer identity.Peer, trust *identity.Trust, now time.Time) error {
-	if !trust.Issuer(peer.Issuer, now) {
-		return fleet.Errorf(fleet.Denied, "the certificate of %s was issued by a key that trust.json version %d does not name", peer.Node, trust.Version)
-	}
-	store := m.fsm.Store()
-	if err := m.refuseRemoved(peer.Node); err != nil {
-		return err
-	}
-	row := store.Node(peer.Node)
-	if row == nil {
-		// A host that follows the log may hear of a new node from the node. A
-		// reverse connection is for calls to a node that is in the registry.
-		if p == transport.Reverse || m.quorum.Ready() {
-			return m.noRow(peer.Node)
-		}
-		return nil
-	}
-	if row.Key != peer.Key {
-		return fleet.Errorf(fleet.Denied, "the certificate of %s is not for its enrolled key", peer.Node)
-	}
-	return nil
-}
-
-// noRow says that a host is not in the registry. Only a leader that has read its
-// log knows; a voter that has just started holds an older copy, or none.
-func (m *member) noRow(id fleet.NodeID) error {
-	if m.quorum.Ready() {
-		return fleet.Errorf(fleet.Denied, "%s is not enrolled", id)
-	}
-	return fleet.Errorf(fleet.Unavailable, "%s is not in this voter's copy of the registry, which may not be read yet", id)
-}
-
-// refuseRemoved is an error if a host was removed from the fleet.
-func (m *member) refuseRemoved(id fleet.NodeID) error {
-	if r := m.fsm.Store().Removal(id); r != nil {
-		return state.Removed(r)
-	}
-	return nil
-}
-
-// partingTime is how long the connections of a host that left by itself stay
-// open: it still has to hear that it did.
-const partingTime = time.Second
-
-// followRemovals closes every connection of a host at once when its removal is
-// applied here, and forgets what it said. No new one is let in from then on.
-func (m *member) followRemovals(ctx context.Context) error {
-	known := map[fleet.NodeID]bool{}
-	var parted <-chan time.Time // nil while nobody is on his way out
-	for {
-		store := m.fsm.Store()
-		changed, abandoned := store.WatchRemovals(), store.Abandoned()
-		any := false
-		for _, r := range store.Removals() {
-			if !known[r.Node.ID] {
-				known[r.Node.ID] = true
-				if r.Operator == "" {
-					parted = time.After(partingTime)
-				} else {
-					any = true
-				}
-				m.n.seen.Forget(r.Node.ID)
-			}
-		}
-		if any {
-			m.n.recheck()
-		}
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-changed:
-		case <-abandoned:
-		case <-parted:
-			parted = nil
-			m.n.recheck()
-		}
-	}
-}
-
-// admitRaft lets in who votes or follows, by trust.json or by Raft's own
-// configuration (candidates are in it before trust.json names them).
-func (m *member) admitRaft(peer identity.Peer, trust *identity.Trust) bool {
-	return trust.IsVoter(peer.Node, peer.Key) || m.inConfiguration(peer.Node)
-}
-
-// inConfiguration reports whether Raft's configuration names a host that is of
-// the fleet.
-func (m *member) inConfiguration(id fleet.NodeID) bool {
-	if m.refuseRemoved(id) != nil {
-		return false
-	}
-	servers, err := m.quorum.Servers()
-	return err == nil && slices.ContainsFunc(servers, func(s quorum.Server) bool { return s.ID == id })
 }
 
 // applied asks another host of the quorum how far it has applied the log.
@@ -479,131 +316,12 @@ func (m *member) applied(ctx context.Context, node fleet.NodeID) (uint64, error)
 	return resp.Index, nil
 }
 
-// answerHeartbeat is a voter's side of a heartbeat.
-func (m *member) answerHeartbeat(_ context.Context, peer identity.Peer, req *rpc.HeartbeatRequest) (*rpc.HeartbeatResponse, error) {
-	store := m.fsm.Store()
-	if store.Node(peer.Node) == nil {
-		return nil, fleet.Errorf(fleet.Unavailable, "%s is not in this voter's copy of the registry", peer.Node)
-	}
-	now := m.n.cfg.Now()
-	if before, heard := m.n.seen.Get(peer.Node); !heard || before.Boot != req.Boot || before.Source != peer.Source || !m.n.Live(before) {
-		m.rpc.Undialled(peer.Node)
-	}
-	m.n.callsFrom(peer)
-	m.n.seen.Record(peer.Node, presence.Seen{
-		LastSeen: now, Version: req.Version, Program: req.Program, Boot: req.Boot, Source: peer.Source, Trust: req.TrustVersion, Warnings: req.Warnings, Keys: req.Keys,
-	})
-	m.n.seen.Hear(peer.Node, req.Boot, peer.Source, now)
-	if m.puller != nil {
-		m.puller.Heard(peer.Node, req.Inventory)
-	}
-	resp := &rpc.HeartbeatResponse{
-		Nonce: req.Nonce, Time: m.Stamp().UnixNano(), Ahead: int64(m.Ahead()), Leader: m.quorum.Leader(), Clones: m.n.seen.Clones(peer.Node, now), Version: m.n.cfg.Version,
-		Keys: m.gossipKeys.For(req.Keys), Starts: uint32(m.n.seen.Starts(peer.Node, now)),
-	}
-	if resp.Leader == m.n.info.Node {
-		resp.Dial = uint8(m.reach.Of(peer.Node).Dial)
-	}
-	if t := store.Trust(); t != nil && t.NewerThan(req.TrustEpoch, req.TrustVersion) {
-		resp.Trust = t.Raw()
-	}
-	resp.Outside = req.Quorum && m.quorum.Outside(peer.Node)
-	resp.View, resp.ViewIndex = roster.Since(store.Nodes(), store.Removals(), req.ViewIndex)
-	return resp, nil
-}
-
-// report decides a host's result here, or brings it to the leader.
-func (m *member) report(ctx context.Context, peer identity.Peer, req *rpc.ReportRequest) (*rpc.ReportResponse, error) {
-	leader := m.quorum.Leader()
-	switch leader {
-	case "":
-		return nil, fleet.Errorf(fleet.Unavailable, "no leader")
-	case m.n.info.Node:
-		return m.decideReport(ctx, peer.Node, req)
-	}
-	return rpc.Call[rpc.ForwardReportRequest, rpc.ReportResponse](ctx, m.rpc, rpc.QuorumHost(leader), rpc.MethodForwardReport,
-		&rpc.ForwardReportRequest{Node: peer.Node, Report: *req})
-}
-
-func (m *member) decideReport(ctx context.Context, node fleet.NodeID, req *rpc.ReportRequest) (*rpc.ReportResponse, error) {
-	if !m.quorum.Ready() {
-		return nil, fleet.Errorf(fleet.Unavailable, "%s does not lead", m.n.info.Node)
-	}
-	m.n.orders.AtResult(failpoint.Received, req.Result)
-	index, err := m.dispatch.Report(ctx, node, req.Result, req.Detail)
+// askVouch asks another host of the quorum what this one's store lacks.
+func (m *member) askVouch(ctx context.Context, node fleet.NodeID, s quorum.Standing) (string, error) {
+	resp, err := rpc.Call[rpc.VouchRequest, rpc.VouchResponse](ctx, m.rpc, rpc.QuorumHost(node), rpc.MethodVouch,
+		&rpc.VouchRequest{Term: s.Term, Index: s.Index, Vote: s.Vote})
 	if err != nil {
-		return nil, err
+		return "", err
 	}
-	return &rpc.ReportResponse{Index: index}, nil
-}
-
-// issuing is what this host signs the certificates of agents with.
-func (m *member) issuing() (*enrol.Issuing, error) {
-	store := m.fsm.Store()
-	trust, issuer := store.Trust(), m.issuer.Load()
-	if trust == nil || !trust.Issuer(issuer.Key.Public(), m.n.cfg.Now()) {
-		return nil, fleet.Errorf(fleet.Unavailable, "this host does not vote yet: its issuing key is not in trust.json")
-	}
-	info := store.Fleet()
-	return &enrol.Issuing{
-		FleetName: info.Name, Key: issuer.Key, Issuer: issuer.Chain[0], Root: info.RootCertificate,
-		Trust: trust.Raw(), GossipKeys: store.GossipKeys().Raw(),
-	}, nil
-}
-
-// enrol decides a join request.
-func (m *member) enrol(ctx context.Context, request []byte) (*fleet.Node, error) {
-	node, err := m.control.Enrol(ctx, request)
-	if err != nil {
-		return nil, err
-	}
-	// The certificate that follows is signed from this host's own state.
-	_, err = m.control.Read(ctx, false)
-	return node, err
-}
-
-// renew signs a new certificate for a host whose row stands.
-func (m *member) renew(_ context.Context, peer identity.Peer, _ *rpc.Empty) (*rpc.RenewResponse, error) {
-	row := m.fsm.Store().Node(peer.Node)
-	if row == nil {
-		return nil, m.noRow(peer.Node)
-	}
-	issuing, err := m.issuing()
-	if err != nil {
-		return nil, err
-	}
-	certificate, record, err := issuing.Certify(row, m.n.cfg.Now())
-	if err != nil {
-		return nil, err
-	}
-	return &rpc.RenewResponse{Certificate: certificate, Issuer: issuing.Issuer, NodeRecord: record}, nil
-}
-
-func (m *member) changeAddress(ctx context.Context, req *rpc.ChangeAddressRequest) (*rpc.ChangeAddressResponse, error) {
-	row, err := m.control.ChangeAddress(ctx, req.Change)
-	if err != nil {
-		return nil, err
-	}
-	issuing, err := m.issuing()
-	if err != nil {
-		return nil, err
-	}
-	_, record, err := issuing.Certify(row, m.n.cfg.Now())
-	if err != nil {
-		return nil, err
-	}
-	return &rpc.ChangeAddressResponse{NodeRecord: record}, nil
-}
-
-// parseChain parses certificates, leaf first.
-func parseChain(ders ...[]byte) ([]*x509.Certificate, error) {
-	chain := make([]*x509.Certificate, len(ders))
-	for i, der := range ders {
-		cert, err := x509.ParseCertificate(der)
-		if err != nil {
-			return nil, fleet.Errorf(fleet.Invalid, "a certificate cannot be read: %w", err)
-		}
-		chain[i] = cert
-	}
-	return chain, nil
+	return resp.Missing, nil
 }

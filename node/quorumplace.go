@@ -65,7 +65,7 @@ func (n *Node) followTrust(held, next *identity.Trust) {
 		return
 	}
 	if held != nil && next.Epoch > held.Epoch && !next.IsVoter(n.info.Node, m.key.Public()) {
-		n.endSeat(m, fencedText(next))
+		n.endMember(m, fencedText(next))
 		return
 	}
 	if next.IsVoter(n.info.Node, m.key.Public()) {
@@ -101,7 +101,7 @@ func (n *Node) heardOutside(m *member, voter fleet.NodeID, resp *rpc.HeartbeatRe
 	if !resp.Outside || resp.Leader != voter || m != n.member.Load() || n.trust.Load().IsVoter(n.info.Node, m.key.Public()) {
 		return
 	}
-	n.endSeat(m, "an operator took this host out of the quorum")
+	n.endMember(m, "an operator took this host out of the quorum")
 }
 
 // endFenced puts a store away that was refused, once trust.json does not name this
@@ -119,26 +119,26 @@ func (n *Node) isVoterBy(trust *identity.Trust) bool {
 	return err == nil && trust.IsVoter(n.info.Node, id.Key.Public())
 }
 
-// endSeat asks runSeat to end the quorum half.
-func (n *Node) endSeat(m *member, why string) {
+// endMember asks runQuorumEnd to end the quorum half.
+func (n *Node) endMember(m *member, why string) {
 	m.ending.Store(true)
 	n.askEnd(why)
 }
 
 func (n *Node) askEnd(why string) {
 	select {
-	case n.unseat <- why:
+	case n.quorumEnd <- why:
 	default: // asked for already
 	}
 }
 
-// runSeat ends the quorum half of this host when that is asked for.
-func (n *Node) runSeat(ctx context.Context) error {
+// runQuorumEnd ends the quorum half of this host when that is asked for.
+func (n *Node) runQuorumEnd(ctx context.Context) error {
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
-		case why := <-n.unseat:
+		case why := <-n.quorumEnd:
 			if err := n.leaveQuorum(why); err != nil {
 				return err
 			}
@@ -329,7 +329,7 @@ func (n *Node) installQuorum(_ context.Context, req *rpc.InstallQuorumRequest) e
 			return err
 		}
 		n.retired.Store(nil)
-		if err := n.startFresh(); err != nil {
+		if err := n.startMember(true); err != nil {
 			if n.fenced.Load() != nil {
 				n.quorumTLS.Store(nil)
 			}

@@ -12,6 +12,7 @@ import (
 	"fleet/node/identity"
 	"fleet/node/rpc"
 	"fleet/node/sleep"
+	"fleet/raftfsm/state"
 )
 
 // This file is how a host learns that it is of the fleet no more. Whoever
@@ -34,8 +35,8 @@ func errGone(g *enrol.Gone) error {
 	return fleet.CodeErrorf(fleet.Denied, fleet.CodeNodeRemoved, "%s", g.Message)
 }
 
-// runStanding asks while no voter answers heartbeats.
-func (n *Node) runStanding(ctx context.Context) error {
+// runRemovalCheck asks while no voter answers heartbeats.
+func (n *Node) runRemovalCheck(ctx context.Context) error {
 	every := n.heartbeatInterval()
 	for {
 		if !sleep.For(ctx, every) {
@@ -49,14 +50,14 @@ func (n *Node) runStanding(ctx context.Context) error {
 			continue
 		}
 		n.seekTrust(ctx)
-		n.askStanding(ctx)
+		n.askIfRemoved(ctx)
 	}
 }
 
-// askStanding asks every voter whether this host is still of the fleet. One
+// askIfRemoved asks every voter whether this host is still of the fleet. One
 // whose certificate ended while it was off, begins later since a voter's clock was
 // ahead, or was issued by a key that counts no more, gets another.
-func (n *Node) askStanding(ctx context.Context) {
+func (n *Node) askIfRemoved(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 	trust := n.trust.Load()
@@ -172,4 +173,61 @@ func (m *member) rejoin(ctx context.Context, request []byte) (*fleet.Node, error
 			WithHint("join with an activation: fleet join --token-file FILE")
 	}
 	return row, nil
+}
+
+// isRemoved reports whether a host is known here to be of the fleet no more. An
+// ordinary host has it from a voter, which may lie: nothing but gossip and the
+// connections of agents rests on it, and what trust.json names stands above it.
+func (n *Node) isRemoved(id fleet.NodeID) bool {
+	if m := n.member.Load(); m != nil {
+		return m.fsm.Store().Removal(id) != nil
+	}
+	return n.view.IsRemoved(id) && !slices.Contains(n.Voters(), id)
+}
+
+// refuseRemoved is an error if a host was removed from the fleet.
+func (m *member) refuseRemoved(id fleet.NodeID) error {
+	if r := m.fsm.Store().Removal(id); r != nil {
+		return state.Removed(r)
+	}
+	return nil
+}
+
+// partingTime is how long the connections of a host that left by itself stay
+// open: it still has to hear that it did.
+const partingTime = time.Second
+
+// followRemovals closes every connection of a host at once when its removal is
+// applied here, and forgets what it said. No new one is let in from then on.
+func (m *member) followRemovals(ctx context.Context) error {
+	known := map[fleet.NodeID]bool{}
+	var parted <-chan time.Time // nil while nobody is on his way out
+	for {
+		store := m.fsm.Store()
+		changed, abandoned := store.WatchRemovals(), store.Abandoned()
+		any := false
+		for _, r := range store.Removals() {
+			if !known[r.Node.ID] {
+				known[r.Node.ID] = true
+				if r.Operator == "" {
+					parted = time.After(partingTime)
+				} else {
+					any = true
+				}
+				m.n.seen.Forget(r.Node.ID)
+			}
+		}
+		if any {
+			m.n.recheck()
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-changed:
+		case <-abandoned:
+		case <-parted:
+			parted = nil
+			m.n.recheck()
+		}
+	}
 }

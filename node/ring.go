@@ -126,11 +126,11 @@ func (n *Node) settle(ctx context.Context) {
 	case <-timer.C:
 	case <-ctx.Done():
 	}
-	if n.starts.Load() < fleet.UnstableStarts {
+	if n.said.Load().starts < fleet.UnstableStarts {
 		return
 	}
-	n.log.Info("not in the ring yet: this host was started again and again", "starts", n.starts.Load())
-	for n.starts.Load() >= fleet.UnstableStarts && sleep.For(ctx, time.Second) {
+	n.log.Info("not in the ring yet: this host was started again and again", "starts", n.said.Load().starts)
+	for n.said.Load().starts >= fleet.UnstableStarts && sleep.For(ctx, time.Second) {
 	}
 }
 

@@ -16,7 +16,7 @@ import (
 
 // buildRPC gives every row of rpc.Methods its handler.
 func (n *Node) buildRPC() {
-	s := rpc.NewServer(n.log.With("component", "rpc"), rpc.Methods, peerOf)
+	s := rpc.NewServer(n.Log("rpc"), rpc.Methods, peerOf)
 	n.rpcServer = s
 
 	// Of every host.
@@ -144,45 +144,21 @@ func (n *Node) getBlob(_ context.Context, _ identity.Peer, head []byte, _ io.Rea
 	return err
 }
 
-// presence is what this voter heard of the hosts, and how it gets to them.
-func (m *member) presence() *rpc.PresenceResponse {
-	rows := map[fleet.NodeID]rpc.PresenceRow{}
-	for id, s := range m.n.seen.All() {
-		rows[id] = rpc.PresenceRow{ID: id, LastSeen: s.LastSeen.UnixNano(), Version: s.Version, Program: s.Program, Warnings: s.Warnings, Keys: s.Keys, Starts: uint32(m.n.seen.Starts(id, m.n.cfg.Now())), Clones: m.n.seen.Clones(id, m.n.cfg.Now())}
-	}
-	for _, id := range m.rpc.Reversed() { // it may have told others that it is there
-		if _, heard := rows[id]; !heard {
-			rows[id] = rpc.PresenceRow{ID: id}
-		}
-	}
-	resp := &rpc.PresenceResponse{Rows: make([]rpc.PresenceRow, 0, len(rows))}
-	for id, row := range rows {
-		reach := m.reach.Of(id)
-		row.Reverse, row.Dial = reach.Reverse, uint8(reach.Dial)
-		resp.Rows = append(resp.Rows, row)
-	}
-	return resp
-}
-
 // joinServer answers joiners: a quorum host enrols them, any other host says
 // where the quorum is.
 func (n *Node) joinServer() *enrol.Server {
+	outside := fleet.Errorf(fleet.Unavailable, "this host is not of the quorum")
+	ifMember := func(decide func(*member, context.Context, []byte) (*fleet.Node, error)) func(context.Context, []byte) (*fleet.Node, error) {
+		return func(ctx context.Context, request []byte) (*fleet.Node, error) {
+			if m := n.member.Load(); m != nil {
+				return decide(m, ctx, request)
+			}
+			return nil, outside
+		}
+	}
 	return enrol.NewServer(enrol.ServerConfig{
 		Peers: n.quorumPeers,
-		Enrol: func(ctx context.Context, request []byte) (*fleet.Node, error) {
-			m := n.member.Load()
-			if m == nil {
-				return nil, fleet.Errorf(fleet.Unavailable, "this host is not of the quorum")
-			}
-			return m.enrol(ctx, request)
-		},
-		Rejoin: func(ctx context.Context, request []byte) (*fleet.Node, error) {
-			m := n.member.Load()
-			if m == nil {
-				return nil, fleet.Errorf(fleet.Unavailable, "this host is not of the quorum")
-			}
-			return m.rejoin(ctx, request)
-		},
+		Enrol: ifMember((*member).enrol), Rejoin: ifMember((*member).rejoin),
 		Twins: func(node *fleet.Node) []fleet.NodeID {
 			m := n.member.Load()
 			if m == nil {
@@ -197,11 +173,10 @@ func (n *Node) joinServer() *enrol.Server {
 			return twins
 		},
 		Issuing: func() (*enrol.Issuing, error) {
-			m := n.member.Load()
-			if m == nil {
-				return nil, fleet.Errorf(fleet.Unavailable, "this host is not of the quorum")
+			if m := n.member.Load(); m != nil {
+				return m.issuing()
 			}
-			return m.issuing()
+			return nil, outside
 		},
 		Told:    n.told,
 		Reaches: n.transport.Reaches,
@@ -211,6 +186,17 @@ func (n *Node) joinServer() *enrol.Server {
 			}
 			return n.cfg.Now()
 		},
-		Now: n.cfg.Now, Logger: n.log.With("component", "join"),
+		Now: n.cfg.Now, Logger: n.Log("join"),
 	})
+}
+
+// enrol decides a join request.
+func (m *member) enrol(ctx context.Context, request []byte) (*fleet.Node, error) {
+	node, err := m.control.Enrol(ctx, request)
+	if err != nil {
+		return nil, err
+	}
+	// The certificate that follows is signed from this host's own state.
+	_, err = m.control.Read(ctx, false)
+	return node, err
 }

@@ -98,10 +98,7 @@ func (n *Node) Health(ctx context.Context) fleet.Health {
 }
 
 func (n *Node) heartbeatInterval() time.Duration {
-	if n.cfg.Timing.Heartbeat > 0 {
-		return n.cfg.Timing.Heartbeat
-	}
-	return presence.DefaultInterval
+	return cmp.Or(n.cfg.Timing.Heartbeat, presence.DefaultInterval)
 }
 
 // LocalNodes is this host's own copy of the fleet's list.
@@ -111,10 +108,7 @@ func (n *Node) LocalNodes() fleet.LocalNodes {
 	if !asOf.IsZero() {
 		out.AsOf = fleet.InstantOf(asOf.UnixNano())
 	}
-	voters := map[fleet.NodeID]bool{}
-	for _, id := range n.Voters() {
-		voters[id] = true
-	}
+	voters := n.Voters()
 	ring := map[fleet.NodeID]string{}
 	if r := n.ringRef.Load(); r != nil {
 		for _, m := range r.Members() {
@@ -123,7 +117,7 @@ func (n *Node) LocalNodes() fleet.LocalNodes {
 	}
 	for _, row := range rows {
 		role := fleet.RoleNameAgent
-		if voters[row.ID] {
+		if slices.Contains(voters, row.ID) {
 			role = fleet.RoleNameVoter
 		}
 		out.Nodes = append(out.Nodes, fleet.LocalNode{
@@ -173,15 +167,15 @@ func (n *Node) hostWarnings() []fleet.Warning {
 			Remedy: fmt.Sprintf("make it a voter again: fleet quorum add %s --root-key FILE; or leave it as it is, and remove that directory when nothing in it is missed", n.Name()),
 		})
 	}
-	if clones := n.clones.Load(); clones != nil && len(*clones) > 0 {
+	if clones := n.said.Load().clones; len(clones) > 0 {
 		ws = append(ws, fleet.Warning{
 			Code:    WarnCloned,
-			Message: "several hosts say that they are this node: they are heard from " + strings.Join(*clones, " and "),
+			Message: "several hosts say that they are this node: they are heard from " + strings.Join(clones, " and "),
 			Remedy:  fleet.ClonedRemedy,
 		})
 	}
 	offset, ok := n.clock.Offset()
-	if offset -= time.Duration(n.ahead.Load()); ok && offset.Abs() > enrol.ClockWarning {
+	if offset -= n.said.Load().ahead; ok && offset.Abs() > enrol.ClockWarning {
 		ws = append(ws, fleet.Warning{
 			Code: WarnClock, Message: enrol.ClockText(offset),
 			Remedy: "set the clock: chronyc makestep, or timedatectl set-ntp true",

@@ -1,0 +1,148 @@
+package node
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"fleet/gossip"
+	"fleet/node/cosign"
+	"fleet/node/dispatch"
+	"fleet/node/failpoint"
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/orders"
+	"fleet/node/patch"
+	"fleet/node/presence"
+	"fleet/node/rpc"
+	"fleet/node/ticket"
+)
+
+// This file is how the leader brings commands to hosts, directly or as the first parent
+// of the relay tree, and takes their results.
+
+func (m *member) dispatcher() *dispatch.Dispatcher {
+	n, turns := m.n, new(patch.Turns)
+	return dispatch.New(dispatch.Config{
+		Store: m.fsm.Store, Propose: m.control.Propose, Collect: m.signer.Collect, StaleMint: cosign.ErrStaleMint,
+		Deliver: func(ctx context.Context, node fleet.NodeID, req *rpc.DeliverRequest) (*rpc.DeliverResponse, error) {
+			n.orders.AtTicket(failpoint.Dispatch, req.Ticket)
+			resp, err := rpc.Call[rpc.DeliverRequest, rpc.DeliverResponse](ctx, m.rpc, rpc.Target{Node: node, Role: fleet.RoleAgent}, rpc.MethodDeliver, req)
+			if err == nil {
+				n.orders.AtTicket(failpoint.Heard, req.Ticket)
+			}
+			return resp, err
+		},
+		SignCancel: m.signer.Cancel,
+		Cancel: func(ctx context.Context, node fleet.NodeID, req *rpc.CancelRequest) (*rpc.DeliverResponse, error) {
+			return rpc.Call[rpc.CancelRequest, rpc.DeliverResponse](ctx, m.rpc, rpc.Target{Node: node, Role: fleet.RoleAgent}, rpc.MethodCancel, req)
+		},
+		SignRelease: m.signer.Release,
+		Release: func(ctx context.Context, node fleet.NodeID, req *rpc.ReleaseRequest) (*rpc.DeliverResponse, error) {
+			return rpc.Call[rpc.ReleaseRequest, rpc.DeliverResponse](ctx, m.rpc, rpc.Target{Node: node, Role: fleet.RoleAgent}, rpc.MethodRelease, req)
+		},
+		Hold: func(node fleet.NodeID) bool { return m.n.seen.Clones(node, n.cfg.Now()) != nil },
+		Apart: func(c *fleet.Command) func(fleet.NodeID) bool {
+			return turns.Apart(m.fsm.Store(), c, n.info.Node, m.votersAnswer)
+		},
+		Tree: m.tree(),
+		// The host that made it keeps its own copy, on disk: this one may be lost.
+		Keep: func(b []byte) error { _, err := n.blobs.Cache(b); return err },
+		Copy: m.copies.CopyDetails,
+		Now:  m.Stamp, Logger: n.Log("dispatch"),
+	})
+}
+
+// tree is how commands of this leader travel through relays.
+func (m *member) tree() *dispatch.TreeConfig {
+	return &dispatch.TreeConfig{
+		Open: orders.Open(m.rpc), Fit: m.fitForTree, Direct: m.n.cfg.Direct,
+		SignAck: func(index uint64, results []ticket.ResultID) []byte {
+			t := m.n.trust.Load()
+			return ticket.SignAck(m.key, &ticket.Ack{Fleet: t.Fleet, Epoch: t.Epoch, Index: index, Results: results})
+		},
+	}
+}
+
+// fitForTree gives what decides whether a host may carry and be carried to: it
+// can be dialled, by the leader and so by others; gossip does not suspect it; and
+// it was heard of with this release and the newest trust.json, or not at all by a
+// leader that is new.
+func (m *member) fitForTree() func(fleet.NodeID) bool {
+	suspected := map[fleet.NodeID]bool{}
+	if ring := m.n.ringRef.Load(); ring != nil {
+		for _, other := range ring.Members() {
+			if other.State != gossip.Alive {
+				suspected[other.Node] = true
+			}
+		}
+	}
+	trust, now, late := m.n.trust.Load().Version, m.n.cfg.Now(), 3*m.n.heartbeatInterval()
+	return func(id fleet.NodeID) bool {
+		if m.n.direct.Load() || suspected[id] || m.reach.Of(id).Dial == presence.Silent {
+			return false
+		}
+		seen, heard := m.n.seen.Get(id)
+		return !heard || seen.Version == m.n.cfg.Version && seen.Trust == trust && now.Sub(seen.LastSeen) <= late
+	}
+}
+
+// relayWarnings names the relays that do not do their part, again and again: one that
+// did not once cost a moment, and the log has it.
+func (m *member) relayWarnings() []fleet.Warning {
+	var names []string
+	refused := 0
+	for _, b := range m.dispatch.Blamed() {
+		if b.Lasts() {
+			names = append(names, m.n.NameOf(b.Relay))
+			refused += b.False
+		}
+	}
+	if len(names) == 0 {
+		return nil
+	}
+	text := "commands are carried around hosts that do not pass them on: " + fleet.FewOf(names)
+	remedy := "see whether they are up and not overloaded"
+	if refused > 0 {
+		text += fmt.Sprintf("; %d words that they brought were refused", refused)
+		remedy += "; the program there, or of the hosts that the words are about, may be another's: fleet node rm"
+	}
+	return []fleet.Warning{{Code: "RelayFailed", Message: text, Remedy: remedy}}
+}
+
+// votersAnswer reports whether every other voter answers now: so that this host, or
+// one of them, can be restarted.
+func (m *member) votersAnswer() bool {
+	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Second)
+	defer cancel()
+	return !slices.ContainsFunc(m.OtherVoters(), func(id fleet.NodeID) bool {
+		_, err := m.applied(ctx, id)
+		return err != nil
+	})
+}
+
+// report decides a host's result here, or brings it to the leader.
+func (m *member) report(ctx context.Context, peer identity.Peer, req *rpc.ReportRequest) (*rpc.ReportResponse, error) {
+	leader := m.quorum.Leader()
+	switch leader {
+	case "":
+		return nil, fleet.Errorf(fleet.Unavailable, "no leader")
+	case m.n.info.Node:
+		return m.decideReport(ctx, peer.Node, req)
+	}
+	return rpc.Call[rpc.ForwardReportRequest, rpc.ReportResponse](ctx, m.rpc, rpc.QuorumHost(leader), rpc.MethodForwardReport,
+		&rpc.ForwardReportRequest{Node: peer.Node, Report: *req})
+}
+
+func (m *member) decideReport(ctx context.Context, node fleet.NodeID, req *rpc.ReportRequest) (*rpc.ReportResponse, error) {
+	if !m.quorum.Ready() {
+		return nil, fleet.Errorf(fleet.Unavailable, "%s does not lead", m.n.info.Node)
+	}
+	m.n.orders.AtResult(failpoint.Received, req.Result)
+	index, err := m.dispatch.Report(ctx, node, req.Result, req.Detail)
+	if err != nil {
+		return nil, err
+	}
+	return &rpc.ReportResponse{Index: index}, nil
+}
