@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"iter"
@@ -405,7 +406,7 @@ func (c *call) addPlugins(ctx context.Context, v *ssm.CommandInvocation, r row, 
 		stderr, _, err2 := c.streamText(ctx, r.node(), &step.Stderr, ssm.MaxPluginOutput)
 		output := joinOutput(stdout, stderr)
 		if err != nil || err2 != nil {
-			output = outputError(firstError(err, err2))
+			output = outputError(cmp.Or(err, err2))
 		}
 		v.CommandPlugins = append(v.CommandPlugins, ssm.CommandPlugin{
 			Name: step.Name, Status: step.State.Status(), StatusDetails: step.State.Details(), ResponseCode: int(step.Code),

@@ -163,7 +163,7 @@ func describeNodes(ctx context.Context, c *call, store *state.Store,
 		}
 	}
 	nodes = slices.DeleteFunc(nodes, func(n *fleet.Node) bool {
-		return !hasLabels(n, req.Labels) || len(req.PingStatus) > 0 && !slices.Contains(req.PingStatus, s.ping(n.ID))
+		return !fleet.HasLabels(n.Labels, req.Labels) || len(req.PingStatus) > 0 && !slices.Contains(req.PingStatus, s.ping(n.ID))
 	})
 	page, next, err := pageOf(nodes, nodeKey, req.NextToken, size)
 	if err != nil {
@@ -284,16 +284,6 @@ func namedNodes(in registry, names []string) ([]*fleet.Node, error) {
 		}
 	}
 	return slices.SortedFunc(maps.Values(found), func(a, b *fleet.Node) int { return cmp.Compare(a.ID, b.ID) }), nil
-}
-
-func hasLabels(n *fleet.Node, filters []fleet.LabelFilter) bool {
-	for _, f := range filters {
-		value, ok := n.Labels[f.Key]
-		if !ok || len(f.Values) > 0 && !slices.Contains(f.Values, value) {
-			return false
-		}
-	}
-	return true
 }
 
 func describeInstanceInformation(ctx context.Context, c *call, store *state.Store,

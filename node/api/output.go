@@ -131,15 +131,6 @@ func outputError(err error) string {
 	return "the output cannot be read now: " + public(err).Message
 }
 
-func firstError(errs ...error) error {
-	for _, err := range errs {
-		if err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
 // getCommandOutput streams the bytes of one stream of one step.
 func getCommandOutput(ctx context.Context, c *call) error {
 	req, err := decode[fleet.GetCommandOutputRequest](c.body)

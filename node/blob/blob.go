@@ -27,7 +27,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"runtime"
 	"sort"
 	"strings"
 	"sync"
@@ -35,6 +34,7 @@ import (
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/private"
 )
 
 const (
@@ -644,7 +644,7 @@ func (w *Writer) Commit() (Ref, error) {
 	err := w.f.Close()
 	w.f = nil
 	if err == nil && w.durable {
-		err = w.store.syncDir()
+		err = private.SyncRoot(w.store.root)
 	}
 	if err != nil {
 		if w.pin {
@@ -691,17 +691,6 @@ func (s *Store) adopt(w *Writer, ref Ref) error {
 		b.pins++
 	}
 	return nil
-}
-
-func (s *Store) syncDir() error {
-	if runtime.GOOS == "windows" { // directories cannot be synced there
-		return nil
-	}
-	d, err := s.root.Open(".")
-	if err != nil {
-		return err
-	}
-	return errors.Join(d.Sync(), d.Close())
 }
 
 // plain says what a person can do about an error of the disk.

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/private"
 )
 
 // This file packs small blobs: what a host says of one command has a few hundred
@@ -115,7 +116,7 @@ func (s *Store) pack(some []fleet.Digest) error {
 	if err != nil {
 		return errors.Join(s.plain("pack blobs", err), w.Abort())
 	}
-	err = errors.Join(w.f.Close(), s.syncDir())
+	err = errors.Join(w.f.Close(), private.SyncRoot(s.root))
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.used -= w.reserved

@@ -72,45 +72,6 @@ Examples:
 	}
 }
 
-func (e *env) baselinePut(c *cli.Context) error {
-	if c.IsSet("name") && c.NArg() > 1 {
-		return usagef("--name is for one file, not %d", c.NArg())
-	}
-	var items []client.Change
-	about := map[string]string{}
-	for _, path := range c.Args().Slice() {
-		name, content, err := e.readDocument(path)
-		if err != nil {
-			return err
-		}
-		if name = firstOf(c.String("name"), name); name == "" {
-			return usagef("which name has the baseline from the standard input?").withHint("fleet baseline put --name NAME -")
-		}
-		if err := definition.CheckBaselineName(name); err != nil {
-			return err
-		}
-		b, err := definition.ParseBaseline(content)
-		if err != nil {
-			return fleet.Errorf(fleet.Invalid, "%s: %w", path, err)
-		}
-		if _, twice := about[name]; twice {
-			return usagef("two files give the baseline %s", name)
-		}
-		about[name] = fmt.Sprintf("%s, %s, for %s", b.OperatingSystem, count(len(b.Rules), "rule"), baselineHosts(b))
-		items = append(items, client.Change{DefineItem: fleet.DefineItem{Name: name}, Content: content})
-	}
-	api, err := e.connect(c)
-	if err != nil {
-		return err
-	}
-	defer api.Close()
-	done, err := putDefinitions(c, api, baselines.typ, items, nil)
-	if err != nil {
-		return err
-	}
-	return e.printPut(c, done, func(name string) string { return about[name] })
-}
-
 // builtInBaseline finds a baseline that needs no creating.
 func builtInBaseline(asked string) (*fleet.DefinitionView, error) {
 	name, selector := fleet.CutSelector(asked)
@@ -204,4 +165,14 @@ func bindBaselines(c *cli.Context, api *client.Client, req *ssm.SendCommandReque
 		req.Parameters["Baselines"] = slices.Concat(groups, others)
 	}
 	return nil
+}
+
+func (e *env) baselinePut(c *cli.Context) error {
+	return e.putFiles(c, baselines, definition.CheckBaselineName, func(path string, content []byte) (string, error) {
+		b, err := definition.ParseBaseline(content)
+		if err != nil {
+			return "", fleet.Errorf(fleet.Invalid, "%s: %w", path, err)
+		}
+		return fmt.Sprintf("%s, %s, for %s", b.OperatingSystem, count(len(b.Rules), "rule"), baselineHosts(b)), nil
+	})
 }

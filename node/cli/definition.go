@@ -486,3 +486,42 @@ func askDefinitions(ctx context.Context, api *client.Client, kind string) ([]str
 }
 
 var errNoContent = errors.New("it is empty")
+
+// putFiles puts the files that are named as definitions of one type. check says what is
+// wrong with one, or else what it is, in a line.
+func (e *env) putFiles(c *cli.Context, n *noun, checkName func(string) error, check func(path string, content []byte) (string, error)) error {
+	if c.IsSet("name") && c.NArg() > 1 {
+		return usagef("--name is for one file, not %d", c.NArg())
+	}
+	var items []client.Change
+	summaries := map[string]string{}
+	for _, path := range c.Args().Slice() {
+		name, content, err := e.readDocument(path)
+		if err != nil {
+			return err
+		}
+		if name = firstOf(c.String("name"), name); name == "" {
+			return usagef("which name has the %s from the standard input?", n.name).withHint("fleet %s put --name NAME -", n.name)
+		}
+		if err := checkName(name); err != nil {
+			return err
+		}
+		if _, twice := summaries[name]; twice {
+			return usagef("two files give the %s %s", n.name, name)
+		}
+		if summaries[name], err = check(path, content); err != nil {
+			return err
+		}
+		items = append(items, client.Change{DefineItem: fleet.DefineItem{Name: name}, Content: content})
+	}
+	api, err := e.connect(c)
+	if err != nil {
+		return err
+	}
+	defer api.Close()
+	done, err := putDefinitions(c, api, n.typ, items, nil)
+	if err != nil {
+		return err
+	}
+	return e.printPut(c, done, func(name string) string { return summaries[name] })
+}

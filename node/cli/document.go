@@ -98,45 +98,6 @@ func (e *env) readDocument(path string) (name string, content []byte, err error)
 	return name, content, nil
 }
 
-func (e *env) documentPut(c *cli.Context) error {
-	if c.IsSet("name") && c.NArg() > 1 {
-		return usagef("--name is for one file, not %d", c.NArg())
-	}
-	var items []client.Change
-	summaries := map[string]string{}
-	for _, path := range c.Args().Slice() {
-		name, content, err := e.readDocument(path)
-		if err != nil {
-			return err
-		}
-		if name = firstOf(c.String("name"), name); name == "" {
-			return usagef("which name has the document from the standard input?").withHint("fleet document put --name NAME -")
-		}
-		if err := definition.CheckDocumentName(name); err != nil {
-			return err
-		}
-		if _, twice := summaries[name]; twice {
-			return usagef("two files give the document %s", name)
-		}
-		d, err := e.checkDocument(path, content)
-		if err != nil {
-			return err
-		}
-		summaries[name] = summaryOf(d)
-		items = append(items, client.Change{DefineItem: fleet.DefineItem{Name: name}, Content: content})
-	}
-	api, err := e.connect(c)
-	if err != nil {
-		return err
-	}
-	defer api.Close()
-	done, err := putDefinitions(c, api, documents.typ, items, nil)
-	if err != nil {
-		return err
-	}
-	return e.printPut(c, done, func(name string) string { return summaries[name] })
-}
-
 // printPut says what became of each name.
 func (e *env) printPut(c *cli.Context, done []putResult, about func(name string) string) error {
 	names := []string{}
@@ -427,4 +388,14 @@ func bindDocument(c *cli.Context, api *client.Client, asked string, req *ssm.Sen
 	}
 	req.Parameters, err = document.Bind(d, req.Parameters, read)
 	return err
+}
+
+func (e *env) documentPut(c *cli.Context) error {
+	return e.putFiles(c, documents, definition.CheckDocumentName, func(path string, content []byte) (string, error) {
+		d, err := e.checkDocument(path, content)
+		if err != nil {
+			return "", err
+		}
+		return summaryOf(d), nil
+	})
 }

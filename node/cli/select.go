@@ -178,7 +178,7 @@ func (s *selection) resolve(c *cli.Context, api *client.Client) error {
 		out[n.InstanceId] = true
 	}
 	for _, n := range chosen {
-		if !out[n.InstanceId] && hasLabels(n, s.labels) && !hasAny(n, s.without) {
+		if !out[n.InstanceId] && fleet.HasLabels(n.Labels, s.labels) && !hasAny(n, s.without) {
 			s.nodes = append(s.nodes, n)
 		}
 	}
@@ -221,20 +221,9 @@ func targetLabels(t fleet.TargetView) ([]fleet.LabelFilter, bool) {
 	return labels, ok
 }
 
-// hasLabels reports whether filters keep a node, as the quorum decides it.
-func hasLabels(n fleet.NodeView, filters []fleet.LabelFilter) bool {
-	for _, f := range filters {
-		v, ok := n.Labels[f.Key]
-		if !ok || len(f.Values) > 0 && !slices.Contains(f.Values, v) {
-			return false
-		}
-	}
-	return true
-}
-
 // hasAny reports whether a node has a label that one of the filters keeps.
 func hasAny(n fleet.NodeView, filters []fleet.LabelFilter) bool {
-	return slices.ContainsFunc(filters, func(f fleet.LabelFilter) bool { return hasLabels(n, []fleet.LabelFilter{f}) })
+	return slices.ContainsFunc(filters, func(f fleet.LabelFilter) bool { return fleet.HasLabels(n.Labels, []fleet.LabelFilter{f}) })
 }
 
 // nodesOf are the hosts that arguments name, as names, IDs or node sets, each once.
@@ -369,7 +358,7 @@ func (d *directory) members(name string, within []string) ([]string, error) {
 			d.notes = append(d.notes, fmt.Sprintf("target %s names hosts that are not in the fleet: %s", name, foldNames(missing)))
 		}
 	}
-	ids = slices.DeleteFunc(ids, func(id string) bool { return !hasLabels(*d.byWord[id][0], labels) })
+	ids = slices.DeleteFunc(ids, func(id string) bool { return !fleet.HasLabels(d.byWord[id][0].Labels, labels) })
 	d.known[name] = ids
 	return slices.Clone(ids), nil
 }

@@ -310,10 +310,8 @@ func optional(check func(string) error) func(string) error {
 
 func oneOf(words ...string) func(string) error {
 	return func(v string) error {
-		for _, w := range words {
-			if v == w {
-				return nil
-			}
+		if slices.Contains(words, v) {
+			return nil
 		}
 		return fmt.Errorf("%.40q is unknown", v)
 	}

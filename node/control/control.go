@@ -151,7 +151,7 @@ func (c *Control) route(ctx context.Context, operation string, body, proof []byt
 			answer, err = c.decide(ctx, operation, body, proof)
 		case leader != "":
 			var resp *rpc.ForwardResponse
-			resp, err = rpc.Call[rpc.ForwardRequest, rpc.ForwardResponse](forward, c.cfg.RPC, voter(leader), rpc.MethodForward,
+			resp, err = rpc.Call[rpc.ForwardRequest, rpc.ForwardResponse](forward, c.cfg.RPC, rpc.QuorumHost(leader), rpc.MethodForward,
 				&rpc.ForwardRequest{Operation: operation, Body: body, Proof: proof})
 			if err == nil {
 				answer = resp.Body
@@ -410,7 +410,7 @@ func (c *Control) readIndex(ctx context.Context) (uint64, error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
-	resp, err := rpc.Call[rpc.Empty, rpc.ReadIndexResponse](ctx, c.cfg.RPC, voter(leader), rpc.MethodReadIndex, &rpc.Empty{})
+	resp, err := rpc.Call[rpc.Empty, rpc.ReadIndexResponse](ctx, c.cfg.RPC, rpc.QuorumHost(leader), rpc.MethodReadIndex, &rpc.Empty{})
 	if err != nil {
 		return 0, err
 	}
@@ -499,7 +499,7 @@ func (c *Control) Quorum(ctx context.Context) (QuorumView, error) {
 			continue
 		}
 		wg.Go(func() {
-			resp, err := rpc.Call[rpc.Empty, rpc.AppliedResponse](ctx, c.cfg.RPC, voter(s.ID), rpc.MethodApplied, &rpc.Empty{})
+			resp, err := rpc.Call[rpc.Empty, rpc.AppliedResponse](ctx, c.cfg.RPC, rpc.QuorumHost(s.ID), rpc.MethodApplied, &rpc.Empty{})
 			if err == nil {
 				view.Servers[i].Reachable, view.Servers[i].Applied = true, resp.Index
 				view.Servers[i].Level = max(resp.Level, entry.BaseLevel)
@@ -559,7 +559,7 @@ func (c *Control) Presence(ctx context.Context) map[fleet.NodeID]presence.Seen {
 			continue
 		}
 		wg.Go(func() {
-			resp, err := rpc.Call[rpc.Empty, rpc.PresenceResponse](ctx, c.cfg.RPC, voter(s.ID), rpc.MethodPresence, &rpc.Empty{})
+			resp, err := rpc.Call[rpc.Empty, rpc.PresenceResponse](ctx, c.cfg.RPC, rpc.QuorumHost(s.ID), rpc.MethodPresence, &rpc.Empty{})
 			if err == nil {
 				answers[i] = resp
 			}
@@ -573,8 +573,6 @@ func (c *Control) Presence(ctx context.Context) map[fleet.NodeID]presence.Seen {
 	}
 	return all
 }
-
-func voter(id fleet.NodeID) rpc.Target { return rpc.Target{Node: id, Role: fleet.RoleQuorum} }
 
 // newUUID makes a random (version 4) UUID.
 func newUUID() (string, error) {

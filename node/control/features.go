@@ -144,7 +144,7 @@ func (c *Control) levels(ctx context.Context) (map[fleet.NodeID]uint32, error) {
 			continue
 		}
 		wg.Go(func() {
-			resp, err := rpc.Call[rpc.Empty, rpc.AppliedResponse](ctx, c.cfg.RPC, voter(id), rpc.MethodApplied, &rpc.Empty{})
+			resp, err := rpc.Call[rpc.Empty, rpc.AppliedResponse](ctx, c.cfg.RPC, rpc.QuorumHost(id), rpc.MethodApplied, &rpc.Empty{})
 			if err != nil {
 				return
 			}

@@ -66,7 +66,7 @@ func (c *Control) FetchHistory(ctx context.Context, cmd *fleet.Command) error {
 	var targets []rpc.Target
 	for _, s := range servers {
 		if s.ID != c.cfg.Self {
-			targets = append(targets, voter(s.ID))
+			targets = append(targets, rpc.QuorumHost(s.ID))
 		}
 	}
 	_, failures := stagger.First(ctx, len(targets), fetchPatience, func(ctx context.Context, i int, answering func()) (struct{}, error) {

@@ -156,7 +156,7 @@ func (c *Control) find(ctx context.Context, host fleet.NodeID, d fleet.Digest, c
 	rpc.AskFirst(others, c.cfg.Quorum.Leader()) // hosts bring it their results
 	var targets []rpc.Target
 	for _, id := range others {
-		targets = append(targets, voter(id))
+		targets = append(targets, rpc.QuorumHost(id))
 	}
 	targets = append(targets, rpc.Target{Node: host, Role: fleet.RoleAgent})
 	// One of them may be cut off: whoever waits for it has no time left for those

@@ -217,7 +217,7 @@ func (c *Control) answers(ctx context.Context, ids []fleet.NodeID) map[fleet.Nod
 			continue
 		}
 		wg.Go(func() {
-			_, err := rpc.Call[rpc.Empty, rpc.AppliedResponse](ctx, c.cfg.RPC, voter(id), rpc.MethodApplied, &rpc.Empty{})
+			_, err := rpc.Call[rpc.Empty, rpc.AppliedResponse](ctx, c.cfg.RPC, rpc.QuorumHost(id), rpc.MethodApplied, &rpc.Empty{})
 			said[i] = err == nil
 		})
 	}

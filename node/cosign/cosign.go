@@ -14,6 +14,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"sync"
 	"time"
 
@@ -196,8 +197,6 @@ func (s *Signer) Refusals() map[fleet.NodeID]error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	m := make(map[fleet.NodeID]error, len(s.refusals))
-	for id, err := range s.refusals {
-		m[id] = err
-	}
+	maps.Copy(m, s.refusals)
 	return m
 }

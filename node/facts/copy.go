@@ -129,7 +129,7 @@ func (f *Facts) copyFrom(ctx context.Context, leader fleet.NodeID, last *rpc.Inv
 			return err
 		}
 		contents := map[fleet.Digest][]byte{}
-		for missing := f.missing(list, contents); len(missing) > 0; {
+		for missing := inventory.Missing(list, contents, f.Has); len(missing) > 0; {
 			more, err := f.ask(ctx, leader, &rpc.InventoriesRequest{Contents: missing})
 			if err != nil {
 				return err
@@ -137,13 +137,13 @@ func (f *Facts) copyFrom(ctx context.Context, leader fleet.NodeID, last *rpc.Inv
 			for _, packed := range more.Contents {
 				contents[fleet.Sum(packed)] = packed
 			}
-			still := f.missing(list, contents)
+			still := inventory.Missing(list, contents, f.Has)
 			if len(still) == len(missing) {
 				break // the host has said something else since: that list comes next
 			}
 			missing = still
 		}
-		if len(f.missing(list, contents)) > 0 {
+		if len(inventory.Missing(list, contents, f.Has)) > 0 {
 			continue
 		}
 		if err := f.Take(ctx, list, contents); err != nil {
@@ -160,14 +160,4 @@ func (f *Facts) newer(list *inventory.Signed) bool {
 	has, _ := f.held.Load(list.Node)
 	h, ok := has.(held)
 	return ok && (h.digest == list.Digest || h.made > list.Made && h.made < f.host.Stamp().Add(time.Minute).UnixNano())
-}
-
-func (f *Facts) missing(list *inventory.Signed, have map[fleet.Digest][]byte) []fleet.Digest {
-	var all []fleet.Digest
-	for _, p := range list.Parts {
-		if _, ok := have[p.Digest]; !ok && !p.Digest.IsZero() && !f.Has(p.Digest) {
-			all = append(all, p.Digest)
-		}
-	}
-	return all
 }

@@ -1,6 +1,9 @@
 package fleet
 
-import "math"
+import (
+	"math"
+	"slices"
+)
 
 // The operations that SSM does not have, in SSM's style: a request and a
 // result each, json tags as they travel. (SSM's own are in node/ssm.)
@@ -62,6 +65,14 @@ const WarnQuorumStore = "QuorumStoreRefused"
 type LabelFilter struct {
 	Key    string   `json:"Key"`
 	Values []string `json:"Values,omitempty"`
+}
+
+// HasLabels reports whether all filters keep a node with these labels.
+func HasLabels(labels map[string]string, filters []LabelFilter) bool {
+	return !slices.ContainsFunc(filters, func(f LabelFilter) bool {
+		value, ok := labels[f.Key]
+		return !ok || len(f.Values) > 0 && !slices.Contains(f.Values, value)
+	})
 }
 
 // DescribeNodesRequest asks for a page of nodes, by ID. Filters are joined by

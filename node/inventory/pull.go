@@ -134,7 +134,7 @@ func (p *Puller) Pull(ctx context.Context, node fleet.NodeID, collect bool) (*Si
 	}
 	contents := map[fleet.Digest][]byte{}
 	for {
-		missing := p.missing(list, contents)
+		missing := Missing(list, contents, p.index.Has)
 		if len(missing) == 0 {
 			return list, p.index.Take(ctx, list, contents)
 		}
@@ -153,11 +153,11 @@ func (p *Puller) Pull(ctx context.Context, node fleet.NodeID, collect bool) (*Si
 	}
 }
 
-// missing are the contents that a list names and nobody has.
-func (p *Puller) missing(list *Signed, have map[fleet.Digest][]byte) []fleet.Digest {
+// Missing are the contents that a list names, and that are neither at hand nor kept.
+func Missing(list *Signed, have map[fleet.Digest][]byte, kept func(fleet.Digest) bool) []fleet.Digest {
 	var all []fleet.Digest
 	for _, part := range list.Parts {
-		if _, ok := have[part.Digest]; !ok && !part.Digest.IsZero() && !p.index.Has(part.Digest) {
+		if _, ok := have[part.Digest]; !ok && !part.Digest.IsZero() && !kept(part.Digest) {
 			all = append(all, part.Digest)
 		}
 	}

@@ -1,6 +1,7 @@
 package patch
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -113,7 +114,7 @@ func parseAdvisories(list, info string) map[string][]advisory {
 			a = &advisory{ids: []string{v}}
 			known[v] = a
 		case "Type":
-			a.classification = firstOf(classes[v], v)
+			a.classification = cmp.Or(classes[v], v)
 		case "Severity":
 			if v != "None" {
 				a.severity = v

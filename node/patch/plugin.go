@@ -1,6 +1,7 @@
 package patch
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -83,7 +84,7 @@ func (p plugin) Run(ctx context.Context, t *runcmd.Task) runcmd.Outcome {
 	case exit.TimedOut:
 		return runcmd.Outcome{State: fleet.ExecutionTimedOut, Code: int32(exit.Code), Reason: fmt.Sprintf("not done after %s, and ended", o.timeout)}
 	case exit.Code != 0:
-		return runcmd.Outcome{State: fleet.Failed, Code: int32(exit.Code), Reason: firstOf(string(reason), fmt.Sprintf("exit code %d", exit.Code))}
+		return runcmd.Outcome{State: fleet.Failed, Code: int32(exit.Code), Reason: cmp.Or(string(reason), fmt.Sprintf("exit code %d", exit.Code))}
 	}
 	return runcmd.Outcome{State: fleet.Success}
 }

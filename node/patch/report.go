@@ -1,6 +1,7 @@
 package patch
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"strings"
@@ -123,7 +124,7 @@ func (p compliance) Collect(context.Context) (inventory.Content, error) {
 	rows := []inventory.Patch{}
 	for _, one := range s.Last.Patches {
 		rows = append(rows, inventory.Patch{
-			Title: one.Name, KBId: one.Name + ":" + firstOf(one.Offered, one.Version), Classification: one.Classification, Severity: one.Severity,
+			Title: one.Name, KBId: one.Name + ":" + cmp.Or(one.Offered, one.Version), Classification: one.Classification, Severity: one.Severity,
 			State: string(one.State), InstalledTime: one.InstalledTime, Version: one.Version, Since: one.Since, Reason: one.Reason,
 			Level: one.Level, IDs: strings.Join(one.IDs, ","),
 		})

@@ -2,6 +2,7 @@ package patch
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -49,16 +50,7 @@ func managerOf(t *tools) (m manager, system string, err error) {
 	case t.find("dnf") != "":
 		return &dnf{t, product}, system, nil
 	}
-	return nil, system, fleet.Errorf(fleet.Invalid, "patches of %s are not supported: only those of apt and dnf are", firstOf(r["PRETTY_NAME"], "this system"))
-}
-
-func firstOf(texts ...string) string {
-	for _, s := range texts {
-		if s != "" {
-			return s
-		}
-	}
-	return ""
+	return nil, system, fleet.Errorf(fleet.Invalid, "patches of %s are not supported: only those of apt and dnf are", cmp.Or(r["PRETTY_NAME"], "this system"))
 }
 
 // release is what os-release says.

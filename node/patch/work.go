@@ -1,6 +1,7 @@
 package patch
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -408,7 +409,7 @@ func (w *worker) remember(open *Run) {
 		c := Change{At: now, Command: w.o.Command, Name: p.Name, From: p.Version, To: p.Offered, State: Installed}
 		for _, after := range w.r.Patches {
 			if after.Name == p.Name && (after.State == Missing || after.State == Failed) {
-				c.State, c.Reason = Failed, firstOf(w.failures[p.Name], after.Reason)
+				c.State, c.Reason = Failed, cmp.Or(w.failures[p.Name], after.Reason)
 			}
 		}
 		w.saved.Changes = append(w.saved.Changes, c)

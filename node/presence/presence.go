@@ -9,6 +9,7 @@
 package presence
 
 import (
+	"maps"
 	"sync"
 	"time"
 
@@ -93,9 +94,7 @@ func (t *Table) All() map[fleet.NodeID]Seen {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	all := make(map[fleet.NodeID]Seen, len(t.rows))
-	for id, s := range t.rows {
-		all[id] = s
-	}
+	maps.Copy(all, t.rows)
 	return all
 }
 

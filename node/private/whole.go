@@ -43,11 +43,16 @@ func Beside(path string, b []byte, mode fs.FileMode) (string, error) {
 }
 
 // SyncDir makes new names in a directory survive a loss of power.
-func SyncDir(dir string) error {
+func SyncDir(dir string) error { return syncDir(os.Open, dir) }
+
+// SyncRoot is SyncDir for a directory that is open.
+func SyncRoot(dir *os.Root) error { return syncDir(dir.Open, ".") }
+
+func syncDir(open func(string) (*os.File, error), dir string) error {
 	if runtime.GOOS == "windows" {
 		return nil // a directory cannot be synced there, and NTFS has names in its own journal
 	}
-	d, err := os.Open(dir)
+	d, err := open(dir)
 	if err != nil {
 		return err
 	}

@@ -482,10 +482,8 @@ func (m mount) within(group string) string {
 	if !ok || rest != "" && rest[0] != '/' {
 		return m.point
 	}
-	for _, part := range strings.Split(rest, "/") {
-		if part == ".." { // outside our namespace
-			return m.point
-		}
+	if slices.Contains(strings.Split(rest, "/"), "..") { // outside our namespace
+		return m.point
 	}
 	return path.Join(m.point, rest)
 }

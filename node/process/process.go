@@ -42,6 +42,7 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"slices"
 	"sync"
 	"time"
 
@@ -294,10 +295,8 @@ func (s Spec) checked() (Spec, error) {
 	if len(s.Args) == 0 || !isAbs(s.Args[0]) {
 		return s, fleet.Errorf(fleet.Invalid, "start: the program must be an absolute path")
 	}
-	for _, arg := range s.Args {
-		if hasNUL(arg) {
-			return s, fleet.Errorf(fleet.Invalid, "start %s: an argument holds a NUL byte", s.Args[0])
-		}
+	if slices.ContainsFunc(s.Args, hasNUL) {
+		return s, fleet.Errorf(fleet.Invalid, "start %s: an argument holds a NUL byte", s.Args[0])
 	}
 	if s.Dir == "" {
 		s.Dir = rootDir

@@ -9,6 +9,7 @@ import (
 	"net"
 	"net/http"
 	"runtime/debug"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -383,12 +384,7 @@ func (s *Server) logError(name string, peer identity.Peer, err error) {
 }
 
 func allowed(m Method, role fleet.Role) bool {
-	for _, r := range m.Roles {
-		if r == role {
-			return true
-		}
-	}
-	return false
+	return slices.Contains(m.Roles, role)
 }
 
 // enter counts one more call of a peer, or refuses it.

@@ -1,6 +1,7 @@
 package runcmd
 
 import (
+	"cmp"
 	"path/filepath"
 	"strings"
 
@@ -14,12 +15,12 @@ func scriptEnvironment(goos string, account process.Account, getenv func(string)
 	if goos != "windows" {
 		return []string{
 			"PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "LANG=C.UTF-8",
-			"HOME=" + orElse(account.Home, "/"), "USER=" + account.Name, "LOGNAME=" + account.Name,
-			"SHELL=" + orElse(account.Shell, "/bin/sh"),
+			"HOME=" + cmp.Or(account.Home, "/"), "USER=" + account.Name, "LOGNAME=" + account.Name,
+			"SHELL=" + cmp.Or(account.Shell, "/bin/sh"),
 			"DEBIAN_FRONTEND=noninteractive", // nobody answers what apt-get would ask
 		}
 	}
-	root := orElse(getenv("SystemRoot"), `C:\Windows`)
+	root := cmp.Or(getenv("SystemRoot"), `C:\Windows`)
 	system := root + `\System32`
 	env := []string{
 		"PATH=" + strings.Join([]string{system, root, system + `\Wbem`, system + `\WindowsPowerShell\v1.0`, system + `\OpenSSH`}, ";"),

@@ -99,7 +99,7 @@ func (r *Runner) hasLocked(who fleet.OperatorName) bool {
 func (r *Runner) busyLocked() string {
 	running := map[string]int{}
 	for k := range r.running {
-		running[orElse(string(r.known[k].operator), "others")]++
+		running[cmp.Or(string(r.known[k].operator), "others")]++
 	}
 	var all []string
 	for _, who := range slices.SortedFunc(maps.Keys(running), func(a, b string) int {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"fleet/node/journal"
+	"fleet/node/private"
 	"fleet/node/process"
 	"fleet/node/sleep"
 	"fleet/node/wire"
@@ -98,18 +99,7 @@ func (r *Runner) writeSafely(name string, b []byte) error {
 	if err = errors.Join(err, f.Sync(), f.Close()); err != nil {
 		return err
 	}
-	return errors.Join(r.dir.Rename(name+".new", name), r.syncDir())
-}
-
-func (r *Runner) syncDir() error {
-	if runtime.GOOS == "windows" { // which cannot
-		return nil
-	}
-	dir, err := r.dir.Open(".")
-	if err != nil {
-		return err
-	}
-	return errors.Join(dir.Sync(), dir.Close())
+	return errors.Join(r.dir.Rename(name+".new", name), private.SyncRoot(r.dir))
 }
 
 // restarted reads how far a command is whose step asked for a restart. It is false
@@ -159,7 +149,7 @@ func (r *Runner) resume(ctx context.Context, k journal.Key, p *progress, expires
 			err = r.dir.WriteFile(filepath.Join(name, "progress"), wire.MustMarshal(p), 0o600)
 		}
 	}
-	if err = errors.Join(err, r.dir.Remove(restartName(k)), r.syncDir()); err != nil {
+	if err = errors.Join(err, r.dir.Remove(restartName(k)), private.SyncRoot(r.dir)); err != nil {
 		r.cfg.Logger.Warn("command does not go on after the restart", "command", k.Command, "err", err)
 	}
 	return err == nil, false

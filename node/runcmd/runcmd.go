@@ -587,13 +587,6 @@ func (r *Runner) prepare(content, parameters []byte, t *ticket.Ticket) (*job, er
 	return j, process.CheckEnv(j.env)
 }
 
-func orElse(s, other string) string {
-	if s == "" {
-		return other
-	}
-	return s
-}
-
 // fatal reports whether an error means that the journal failed, and ends Run
 // if so.
 func (r *Runner) fatal(err error) bool {

@@ -2,6 +2,7 @@ package service
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -214,7 +215,7 @@ func (l *launchd) Status(ctx context.Context) (Status, error) {
 	}
 	st := Status{
 		Installed: true, File: launchdPlist, Foreign: !facts.ours, Copied: facts.copied,
-		Config: firstOf(facts.config, config.DefaultFile), State: "not loaded",
+		Config: cmp.Or(facts.config, config.DefaultFile), State: "not loaded",
 	}
 	if l.exists(launchdProgram) {
 		st.Program = launchdProgram

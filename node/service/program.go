@@ -2,6 +2,7 @@ package service
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/json"
@@ -56,7 +57,7 @@ func (p program) mustCopy(ctx context.Context, spec Spec) (bool, error) {
 	}
 	if newer {
 		return false, fleet.Errorf(fleet.Conflict, "%s is another fleet, and newer: %s; this one is %s", p.name,
-			firstOf(other, "of an unknown version"), spec.Version).
+			cmp.Or(other, "of an unknown version"), spec.Version).
 			WithHint("use that one: %s ...; or replace it: --force", p.name)
 	}
 	return true, nil
@@ -120,15 +121,6 @@ func release(v string) (r [5]int, ok bool) {
 		r[3] = 1
 	}
 	return r, true
-}
-
-func firstOf(values ...string) string {
-	for _, v := range values {
-		if v != "" {
-			return v
-		}
-	}
-	return ""
 }
 
 func sameContent(a, b string) (bool, error) {

@@ -1,6 +1,7 @@
 package service
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -372,7 +373,7 @@ func (s scm) Status(context.Context) (Status, error) {
 		return Status{}, err
 	}
 	st.Installed, st.Foreign, st.Copied = true, !facts.ours, facts.copied
-	st.File, st.Config = `HKLM\`+scmKey, firstOf(facts.config, config.DefaultFile)
+	st.File, st.Config = `HKLM\`+scmKey, cmp.Or(facts.config, config.DefaultFile)
 	if _, err := os.Stat(Place); err == nil {
 		st.Program = Place
 	}

@@ -1,6 +1,7 @@
 package session
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -351,7 +352,7 @@ const defaultShell = "/bin/sh"
 
 // loginArgs are what a login runs: the user's shell, for a command or for himself.
 func loginArgs(shell, command string) []string {
-	shell = orElse(shell, defaultShell)
+	shell = cmp.Or(shell, defaultShell)
 	if command != "" {
 		return atHome(shell, "-c", command)
 	}

@@ -2,6 +2,8 @@ package session
 
 import (
 	"bufio"
+	"cmp"
+	"maps"
 	"net"
 	"os"
 	"slices"
@@ -33,12 +35,10 @@ func (s *session) environment(c *channel) []string {
 	for _, name := range systemFiles {
 		readEnvironment(name, env)
 	}
-	for name, value := range map[string]string{
-		"HOME": orElse(a.Home, "/"), "USER": a.Name, "LOGNAME": a.Name, "SHELL": orElse(a.Shell, defaultShell),
+	maps.Copy(env, map[string]string{
+		"HOME": cmp.Or(a.Home, "/"), "USER": a.Name, "LOGNAME": a.Name, "SHELL": cmp.Or(a.Shell, defaultShell),
 		"FLEET_SESSION": string(s.ID),
-	} {
-		env[name] = value
-	}
+	})
 	// Programs tell by these that they are used from afar.
 	if from, port, err := net.SplitHostPort(s.from.String()); err == nil {
 		if to, own, err := net.SplitHostPort(s.to.String()); err == nil {
@@ -81,11 +81,4 @@ func readEnvironment(name string, env map[string]string) {
 		}
 		env[strings.TrimSpace(name)] = value
 	}
-}
-
-func orElse(s, other string) string {
-	if s == "" {
-		return other
-	}
-	return s
 }

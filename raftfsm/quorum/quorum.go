@@ -488,22 +488,14 @@ func (q *Quorum) notLeader() error {
 
 // Stats is for people; nothing is decided by it.
 type Stats struct {
-	State         string // "Leader", "Follower", "Candidate" or "Shutdown"
-	Term          uint64
-	LastIndex     uint64 // of the log
-	CommitIndex   uint64
-	Applied       uint64 // by the state machine
-	LastContact   time.Time
-	ProposalsOpen int64
+	State     string // "Leader", "Follower", "Candidate" or "Shutdown"
+	Term      uint64
+	LastIndex uint64 // of the log
 }
 
 // Stats tells how this host's part stands.
 func (q *Quorum) Stats() Stats {
-	return Stats{
-		State: q.raft.State().String(), Term: q.raft.CurrentTerm(), LastIndex: q.raft.LastIndex(),
-		CommitIndex: q.raft.CommitIndex(), Applied: q.cfg.FSM.Applied(), LastContact: q.LastContact(),
-		ProposalsOpen: q.proposals.Load(),
-	}
+	return Stats{State: q.raft.State().String(), Term: q.raft.CurrentTerm(), LastIndex: q.raft.LastIndex()}
 }
 
 // LastContact is when a leader was last heard of; now if this host leads, zero

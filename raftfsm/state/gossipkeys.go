@@ -42,8 +42,5 @@ func (g *GossipKeys) Raw() [][]byte {
 // GossipKeys are the keys of the ring; nil before genesis.
 func (v View) GossipKeys() *GossipKeys { return first[GossipKeys](v, "gossipkeys", "id", "") }
 
-// WatchGossipKeys is closed when they change.
-func (v View) WatchGossipKeys() <-chan struct{} { return v.watch("gossipkeys") }
-
 // PutGossipKeys sets the keys of the ring.
 func (t *Txn) PutGossipKeys(g *GossipKeys) { t.put("gossipkeys", g) }

@@ -44,12 +44,8 @@ func OpenLocal(socket string) *Local {
 
 // SetLogLevel changes what the agent logs.
 func (l *Local) SetLogLevel(ctx context.Context, req fleet.SetLogLevelRequest) (*fleet.LogLevels, error) {
-	body, err := json.Marshal(req)
-	if err != nil {
-		return nil, fmt.Errorf("encode: %w", err)
-	}
 	var levels fleet.LogLevels
-	return &levels, l.do(ctx, http.MethodPost, PathPrefix+"SetLogLevel", body, &levels)
+	return &levels, l.post(ctx, l.http, "SetLogLevel", req, &levels)
 }
 
 // LogLevels are those that count now.
@@ -67,23 +63,15 @@ func (l *Local) RuntimeFacts(ctx context.Context) (*fleet.RuntimeFacts, error) {
 // Leave takes this host out of its fleet; it waits for the quorum as long as
 // ctx does.
 func (l *Local) Leave(ctx context.Context, req fleet.LeaveRequest) (*fleet.LeaveResult, error) {
-	body, err := json.Marshal(req)
-	if err != nil {
-		return nil, fmt.Errorf("encode: %w", err)
-	}
 	var result fleet.LeaveResult
-	return &result, l.doWith(ctx, l.long, http.MethodPost, PathPrefix+"Leave", body, &result)
+	return &result, l.post(ctx, l.long, "Leave", req, &result)
 }
 
 // Appoint has the fleet take an operator whom the root key appoints; it waits for
 // the quorum as long as ctx does.
 func (l *Local) Appoint(ctx context.Context, req fleet.AppointOperatorRequest) (*fleet.CreateOperatorResult, error) {
-	body, err := json.Marshal(req)
-	if err != nil {
-		return nil, fmt.Errorf("encode: %w", err)
-	}
 	var result fleet.CreateOperatorResult
-	return &result, l.doWith(ctx, l.long, http.MethodPost, PathPrefix+"AppointOperator", body, &result)
+	return &result, l.post(ctx, l.long, "AppointOperator", req, &result)
 }
 
 // maxProfile bounds what is read of a profile.
@@ -139,14 +127,18 @@ func (l *Local) Health(ctx context.Context) (*fleet.Health, error) {
 }
 
 func (l *Local) get(ctx context.Context, operation string, into any) error {
-	return l.do(ctx, http.MethodGet, PathPrefix+operation, nil, into)
+	return l.do(ctx, l.http, http.MethodGet, PathPrefix+operation, nil, into)
 }
 
-func (l *Local) do(ctx context.Context, method, path string, body []byte, into any) error {
-	return l.doWith(ctx, l.http, method, path, body, into)
+func (l *Local) post(ctx context.Context, with *http.Client, operation string, req, into any) error {
+	body, err := json.Marshal(req)
+	if err != nil {
+		return fmt.Errorf("encode: %w", err)
+	}
+	return l.do(ctx, with, http.MethodPost, PathPrefix+operation, body, into)
 }
 
-func (l *Local) doWith(ctx context.Context, with *http.Client, method, path string, body []byte, into any) error {
+func (l *Local) do(ctx context.Context, with *http.Client, method, path string, body []byte, into any) error {
 	req, err := http.NewRequestWithContext(ctx, method, "http://"+LocalHost+path, bytes.NewReader(body))
 	if err != nil {
 		return fmt.Errorf("make request: %w", err)
