@@ -17,8 +17,9 @@ LINT_VERSION := v2.15.0
 GOLANGCI     ?= $(TOOLS)/golangci-lint-$(LINT_VERSION)
 
 # One static binary; the same source gives the same bytes in any directory.
+# The tag leaves out a Markdown parser that nothing calls, and every start would set up.
 export CGO_ENABLED ?= 0
-GOBUILD := $(GO) build -trimpath -buildvcs=false -ldflags "-X main.version=$(VERSION)"
+GOBUILD := $(GO) build -tags urfave_cli_no_docs -trimpath -buildvcs=false -ldflags "-X main.version=$(VERSION)"
 
 .DEFAULT_GOAL := build
 
