@@ -79,7 +79,7 @@ func TestIdle(t *testing.T) {
 	if info, err := os.Stat(program); err == nil {
 		fmt.Printf("\nprogram %s: %.1f MiB\n", filepath.Base(program), float64(info.Size())/(1<<20))
 	}
-	fmt.Printf("\nidle, ring of %d, %s\n\n| | RSS | CPU s/min | sent B/s | received B/s | packets/s | threads | open files | disk |\n|---|---|---|---|---|---|---|---|---|\n",
+	fmt.Printf("\nidle, ring of %d, %s\n\n| | RSS | of it its own | CPU s/min | sent B/s | received B/s | packets/s | threads | open files | disk |\n|---|---|---|---|---|---|---|---|---|---|\n",
 		ringSize, idleFor)
 	for _, r := range rows {
 		fmt.Println(r)
@@ -341,7 +341,7 @@ func (n *idleNet) startTime(program string, args []string) string {
 // idleRow is what one process took.
 type idleRow struct {
 	name                string
-	rss                 int // KiB
+	rss, own            int // KiB; own is what no file backs
 	cpu                 float64
 	sent, received, pkt float64
 	threads, files      int
@@ -349,8 +349,8 @@ type idleRow struct {
 }
 
 func (r idleRow) String() string {
-	return fmt.Sprintf("| %s | %.1f MiB | %.2f | %.0f | %.0f | %.1f | %d | %d | %.1f MiB |", r.name, float64(r.rss)/1024, r.cpu, r.sent, r.received,
-		r.pkt, r.threads, r.files, float64(r.disk)/(1<<20))
+	return fmt.Sprintf("| %s | %.1f MiB | %.1f MiB | %.2f | %.0f | %.0f | %.1f | %d | %d | %.1f MiB |", r.name, float64(r.rss)/1024, float64(r.own)/1024,
+		r.cpu, r.sent, r.received, r.pkt, r.threads, r.files, float64(r.disk)/(1<<20))
 }
 
 // measure lets a process settle and looks what it takes in idleFor.
@@ -364,7 +364,7 @@ func (n *idleNet) measure(name string, pid int, dir string) idleRow {
 	row := idleRow{
 		name: name, cpu: (cpuSeconds(n.t, pid) - cpu) * 60 / s,
 		sent: float64(after[0]-before[0]) / s, received: float64(after[1]-before[1]) / s, pkt: float64(after[2]-before[2]) / s,
-		rss: statusField(n.t, pid, "VmRSS:"), threads: statusField(n.t, pid, "Threads:"),
+		rss: statusField(n.t, pid, "VmRSS:"), own: statusField(n.t, pid, "RssAnon:"), threads: statusField(n.t, pid, "Threads:"),
 	}
 	files, err := os.ReadDir(fmt.Sprintf("/proc/%d/fd", pid))
 	if err != nil {
