@@ -34,14 +34,11 @@ func (n *Node) runRenewal(ctx context.Context) error {
 			// it; after that it asks as a host does that was off (removed.go).
 			wait = time.Duration(fleet.Sum([]byte(n.info.Node))[2]) * (trustGrace / 2) / 256
 		}
-		timer := time.NewTimer(wait)
 		select {
 		case <-ctx.Done():
-			timer.Stop()
 			return nil
-		case <-timer.C:
+		case <-time.After(wait):
 		case <-changed:
-			timer.Stop()
 			continue
 		}
 		wait = renewCheck

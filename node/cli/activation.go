@@ -66,7 +66,7 @@ Exit codes: 0 done, 1 the request failed, 3 no quorum, 4 not allowed, 64 usage`,
 
 Exit codes: 0 done, 1 the request failed, 3 no quorum, 4 not allowed, 64 usage`,
 				Flags: flags(outputFlag(), staleFlag(), clientFlags(), timeoutFlag()),
-			}, 0, 0, e.activationLs),
+			}, 0, 0, e.connected(e.activationLs)),
 			leaf(&cli.Command{
 				Name: "show", Aliases: []string{"get"}, ArgsUsage: "ACTIVATION", Usage: "show one activation",
 				Description: `Example:
@@ -317,12 +317,7 @@ func (e *env) printActivation(c *cli.Context, created ssm.CreateActivationResult
 	}})
 }
 
-func (e *env) activationLs(c *cli.Context) error {
-	api, err := e.connect(c)
-	if err != nil {
-		return err
-	}
-	defer api.Close()
+func (e *env) activationLs(c *cli.Context, api *client.Client) error {
 	all, err := describeActivations(c, api)
 	if err != nil {
 		return err

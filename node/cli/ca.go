@@ -7,6 +7,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/api/client"
 	"fleet/node/enrol"
 	"fleet/node/fleet"
 	"fleet/node/identity"
@@ -27,7 +28,7 @@ Example:
 
 Exit codes: 0 done, 1 the request failed, 3 no quorum, 4 not allowed, 64 usage`,
 				Flags: flags(outputFlag(), staleFlag(), clientFlags(), timeoutFlag()),
-			}, 0, 0, e.caStatus),
+			}, 0, 0, e.connected(e.caStatus)),
 			leaf(&cli.Command{
 				Name: "rotate", Usage: "have the voters issue with new keys",
 				Description: `Each voter makes another issuing key, which the root key certifies; no private
@@ -53,12 +54,7 @@ type issuingKey struct {
 	Until       fleet.Instant `json:"Until,omitempty"` // absent for one that is in use
 }
 
-func (e *env) caStatus(c *cli.Context) error {
-	api, err := e.connect(c)
-	if err != nil {
-		return err
-	}
-	defer api.Close()
+func (e *env) caStatus(c *cli.Context, api *client.Client) error {
 	var current fleet.GetTrustResult
 	if err := api.Call(c.Context, "GetTrust", fleet.GetTrustRequest{}, &current); err != nil {
 		return err

@@ -174,15 +174,10 @@ Examples:
 Exit codes: 0 all comply, 1 the request failed, 2 some hosts do not comply, 3 no quorum,
 4 not allowed, 64 usage`,
 		Flags: flags([]cli.Flag{e.atFlag()}, rowsFlag(), staleFlag(), clientFlags(), timeoutFlag()),
-	}, 0, 0, e.compliance)
+	}, 0, 0, e.connected(e.compliance))
 }
 
-func (e *env) compliance(c *cli.Context) error {
-	api, err := e.connect(c)
-	if err != nil {
-		return err
-	}
-	defer api.Close()
+func (e *env) compliance(c *cli.Context, api *client.Client) error {
 	all, err := api.Definitions(c.Context, fleet.DescribeDefinitionsRequest{Type: rules.typ, Contents: true})
 	if err != nil {
 		return err

@@ -49,6 +49,18 @@ func socketFlag() []cli.Flag {
 	return []cli.Flag{&cli.StringFlag{Name: "socket", Usage: "`PATH` of the local agent's socket (FLEET_SOCKET)"}}
 }
 
+// connected is an action that needs the quorum from its first step.
+func (e *env) connected(action func(*cli.Context, *client.Client) error) cli.ActionFunc {
+	return func(c *cli.Context) error {
+		api, err := e.connect(c)
+		if err != nil {
+			return err
+		}
+		defer api.Close()
+		return action(c, api)
+	}
+}
+
 // connect finds the operator's credential and a quorum host.
 func (e *env) connect(c *cli.Context) (*client.Client, error) {
 	if err := checkForm(c); err != nil && c.IsSet("output") {

@@ -63,8 +63,11 @@ func (e *env) definitionVerbs(n *noun) []*cli.Command {
 	if n.paths {
 		ls.ArgsUsage, most = "[PATH]", 1
 	}
+	ofNoun := func(verb func(*cli.Context, *client.Client, *noun) error) cli.ActionFunc {
+		return e.connected(func(c *cli.Context, api *client.Client) error { return verb(c, api, n) })
+	}
 	return []*cli.Command{
-		leaf(ls, 0, most, func(c *cli.Context) error { return e.definitionLs(c, n) }),
+		leaf(ls, 0, most, ofNoun(e.definitionLs)),
 		leaf(&cli.Command{
 			Name: "show", Aliases: n.showAliases, ArgsUsage: "NAME[:VERSION]", Usage: "show one version of a " + n.name,
 			Description: help(`VERSION is a number or a label. Without one it is the version with the label
@@ -78,7 +81,7 @@ Examples:
 		leaf(&cli.Command{
 			Name: "versions", Aliases: []string{"history"}, ArgsUsage: "NAME", Usage: "list the versions of a " + n.name + ", with who made them",
 			Description: help("The newest 100 are kept, and those with a label.\n\nExample:\n  fleet NOUN versions EXAMPLE"), Flags: read(),
-		}, 1, 1, func(c *cli.Context) error { return e.definitionVersions(c, n) }),
+		}, 1, 1, ofNoun(e.definitionVersions)),
 		leaf(&cli.Command{
 			Name: "diff", ArgsUsage: "NAME [VERSION [VERSION]]", Usage: "show how two versions of a " + n.name + " differ",
 			Description: help(`Without a VERSION it is the newest and the one before it, with one that one and
@@ -87,7 +90,7 @@ the newest. A VERSION is a number or a label.
 Examples:
   fleet NOUN diff EXAMPLE
   fleet NOUN diff EXAMPLE prod`), Flags: read(),
-		}, 1, 3, func(c *cli.Context) error { return e.definitionDiff(c, n) }),
+		}, 1, 3, ofNoun(e.definitionDiff)),
 		leaf(&cli.Command{
 			Name: "label", ArgsUsage: "NAME[:VERSION] LABEL...", Usage: "put labels on a version of a " + n.name,
 			Description: help(`A label is on one version at most: it moves there. Without a VERSION it is the
@@ -103,16 +106,11 @@ Examples:
 		leaf(&cli.Command{
 			Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "NAME...", Usage: "remove " + n.name + "s with all their versions",
 			Description: help("Example:\n  fleet NOUN rm EXAMPLE"), Flags: flags(clientFlags(), timeoutFlag()),
-		}, 1, -1, func(c *cli.Context) error { return e.definitionRm(c, n) }),
+		}, 1, -1, ofNoun(e.definitionRm)),
 	}
 }
 
-func (e *env) definitionLs(c *cli.Context, n *noun) error {
-	api, err := e.connect(c)
-	if err != nil {
-		return err
-	}
-	defer api.Close()
+func (e *env) definitionLs(c *cli.Context, api *client.Client, n *noun) error {
 	all, err := api.Definitions(c.Context, fleet.DescribeDefinitionsRequest{Type: n.typ, Path: c.Args().First(), Contents: n.cells != nil && c.String("output") == formTable})
 	if err != nil {
 		return err
@@ -234,12 +232,7 @@ func versionsOf(c *cli.Context, api *client.Client, n *noun, name string) ([]fle
 	return all.Definitions, nil
 }
 
-func (e *env) definitionVersions(c *cli.Context, n *noun) error {
-	api, err := e.connect(c)
-	if err != nil {
-		return err
-	}
-	defer api.Close()
+func (e *env) definitionVersions(c *cli.Context, api *client.Client, n *noun) error {
 	all, err := versionsOf(c, api, n, c.Args().First())
 	if err != nil {
 		return err
@@ -266,12 +259,7 @@ func (e *env) definitionVersions(c *cli.Context, n *noun) error {
 	}})
 }
 
-func (e *env) definitionDiff(c *cli.Context, n *noun) error {
-	api, err := e.connect(c)
-	if err != nil {
-		return err
-	}
-	defer api.Close()
+func (e *env) definitionDiff(c *cli.Context, api *client.Client, n *noun) error {
 	all, err := versionsOf(c, api, n, c.Args().First())
 	if err != nil {
 		return err
@@ -376,12 +364,7 @@ func (e *env) definitionLabel(c *cli.Context, n *noun) error {
 	return err
 }
 
-func (e *env) definitionRm(c *cli.Context, n *noun) error {
-	api, err := e.connect(c)
-	if err != nil {
-		return err
-	}
-	defer api.Close()
+func (e *env) definitionRm(c *cli.Context, api *client.Client, n *noun) error {
 	var changes []client.Change
 	for _, name := range slices.Compact(slices.Sorted(slices.Values(c.Args().Slice()))) {
 		if _, selector := fleet.CutSelector(name); selector != "" {
@@ -400,7 +383,7 @@ func (e *env) definitionRm(c *cli.Context, n *noun) error {
 	if len(changes) == 0 {
 		return nil
 	}
-	_, err = api.Define(c.Context, n.typ, changes)
+	_, err := api.Define(c.Context, n.typ, changes)
 	return err
 }
 

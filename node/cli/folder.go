@@ -65,7 +65,7 @@ Examples:
 Exit codes: 0 done, 1 the request failed, 3 no quorum, 4 not allowed, 64 usage`,
 		Flags: flags([]cli.Flag{&cli.BoolFlag{Name: pruneFlag, Usage: "remove from the folder what the fleet does not have"}},
 			clientFlags(), timeoutFlag()),
-	}, 1, 1, e.exportFolder)
+	}, 1, 1, e.connected(e.exportFolder))
 }
 
 func (e *env) importCommand() *cli.Command {
@@ -376,12 +376,7 @@ func (e *env) troubled(err error) error {
 	return exitError(code)
 }
 
-func (e *env) exportFolder(c *cli.Context) error {
-	api, err := e.connect(c)
-	if err != nil {
-		return err
-	}
-	defer api.Close()
+func (e *env) exportFolder(c *cli.Context, api *client.Client) error {
 	var items []*folder.Item
 	for _, typ := range definition.Types {
 		have, err := newestOf(c, api, typ.Name, true)

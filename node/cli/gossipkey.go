@@ -29,7 +29,7 @@ Example:
 
 Exit codes: 0 done, 1 the request failed, 3 no quorum, 4 not allowed, 64 usage`,
 				Flags: flags(outputFlag(), staleFlag(), clientFlags(), timeoutFlag()),
-			}, 0, 0, e.gossipKeyStatus),
+			}, 0, 0, e.connected(e.gossipKeyStatus)),
 			leaf(&cli.Command{
 				Name: "rotate", Usage: "make a new one now",
 				Description: `It takes a minute or two until the old key counts no more, ten minutes for each
@@ -45,7 +45,7 @@ Examples:
 Exit codes: 0 done, 1 the request failed, 3 no quorum, 4 not allowed, 64 usage`,
 				Flags: flags([]cli.Flag{&cli.BoolFlag{Name: "wait", Usage: "return when the old key counts no more"}},
 					outputFlag(), clientFlags(), timeoutFlag()),
-			}, 0, 0, e.gossipKeyRotate),
+			}, 0, 0, e.connected(e.gossipKeyRotate)),
 		},
 	}
 }
@@ -59,12 +59,7 @@ func describeGossipKey(c *cli.Context, api *client.Client) (*fleet.DescribeGossi
 	return result, call(c.Context, "DescribeGossipKey", fleet.DescribeGossipKeyRequest{}, result)
 }
 
-func (e *env) gossipKeyStatus(c *cli.Context) error {
-	api, err := e.connect(c)
-	if err != nil {
-		return err
-	}
-	defer api.Close()
+func (e *env) gossipKeyStatus(c *cli.Context, api *client.Client) error {
 	key, err := describeGossipKey(c, api)
 	if err != nil {
 		return err
@@ -99,14 +94,9 @@ func gossipStage(key *fleet.DescribeGossipKeyResult) string {
 // rotationPoll is how often "rotate --wait" looks how far it is.
 const rotationPoll = time.Second
 
-func (e *env) gossipKeyRotate(c *cli.Context) error {
-	api, err := e.connect(c)
-	if err != nil {
-		return err
-	}
-	defer api.Close()
+func (e *env) gossipKeyRotate(c *cli.Context, api *client.Client) error {
 	var begun fleet.RotateGossipKeyResult
-	err = api.Call(c.Context, "RotateGossipKey", fleet.RotateGossipKeyRequest{}, &begun)
+	err := api.Call(c.Context, "RotateGossipKey", fleet.RotateGossipKeyRequest{}, &begun)
 	underWay := fleet.KindOf(err) == fleet.Conflict
 	if underWay {
 		key, unknown := describeGossipKey(c, api)

@@ -78,7 +78,7 @@ anything by it.
 
 Example:
   fleet param grant ls` + definitionExits, Flags: flags(outputFlag(), staleFlag(), clientFlags(), timeoutFlag()),
-			}, 0, 0, e.grantLs),
+			}, 0, 0, e.connected(e.grantLs)),
 			leaf(&cli.Command{
 				Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "PATH...", Usage: "end grants",
 				Description: `Hosts forget what they knew by a grant when they next hear from a voter, within
@@ -161,12 +161,7 @@ func (e *env) changeGrant(c *cli.Context, name string, change func(*fleet.ReadGr
 	}
 }
 
-func (e *env) grantLs(c *cli.Context) error {
-	api, err := e.connect(c)
-	if err != nil {
-		return err
-	}
-	defer api.Close()
+func (e *env) grantLs(c *cli.Context, api *client.Client) error {
 	all, err := api.Definitions(c.Context, fleet.DescribeDefinitionsRequest{Type: fleet.GrantType, Contents: true})
 	if err != nil {
 		return err

@@ -37,7 +37,7 @@ Examples:
   fleet inventory show web1
   fleet inventory show web1 --type network --type port` + queryExits,
 				Flags: flags([]cli.Flag{typeFlag(), e.atFlag()}, outputFlag(), staleFlag(), clientFlags(), timeoutFlag()),
-			}, 1, 1, e.inventoryShow),
+			}, 1, 1, e.connected(e.inventoryShow)),
 			leaf(&cli.Command{
 				Name: "diff", ArgsUsage: "HOST [HOST]", Usage: "show how two hosts differ, or one from what it was",
 				Description: `Times, sizes and what else is never the same are left out.
@@ -71,7 +71,7 @@ Examples:
 Exit codes: 0 done, 1 the request failed, 2 some hosts did not tell all, 3 no quorum,
 4 not allowed, 64 usage`,
 				Flags: flags(outputFlag(), clientFlags(), timeoutFlag()),
-			}, 0, -1, e.inventoryCollect),
+			}, 0, -1, e.connected(e.inventoryCollect)),
 			leaf(&cli.Command{
 				Name: "ansible", Usage: "be an inventory of Ansible",
 				Description: `Labels are groups: role=web is role_web. Ansible reaches the hosts through fleet,
@@ -168,12 +168,7 @@ func findHost(c *cli.Context, api *client.Client, word string) (*fleet.NodeView,
 	return &nodes[0], nil
 }
 
-func (e *env) inventoryShow(c *cli.Context) error {
-	api, err := e.connect(c)
-	if err != nil {
-		return err
-	}
-	defer api.Close()
+func (e *env) inventoryShow(c *cli.Context, api *client.Client) error {
 	host, err := findHost(c, api, c.Args().First())
 	if err != nil {
 		return err
@@ -417,12 +412,7 @@ func labelSQL(l fleet.LabelFilter) string {
 // collectAtOnce is how many hosts one request asks to look anew.
 const collectAtOnce = 100
 
-func (e *env) inventoryCollect(c *cli.Context) error {
-	api, err := e.connect(c)
-	if err != nil {
-		return err
-	}
-	defer api.Close()
+func (e *env) inventoryCollect(c *cli.Context, api *client.Client) (err error) {
 	var nodes []fleet.NodeView
 	if c.Args().Present() {
 		nodes, err = nodesOf(c, api, c.Args().Slice())

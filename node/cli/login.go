@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -140,21 +141,12 @@ func (e *env) login(c *cli.Context) error {
 				t.fleet)
 		}})
 	}
-	who, api, err := e.awaitAdmission(c, cred, t, r.Command, firstDuration(wait, defaultLogin))
+	who, api, err := e.awaitAdmission(c, cred, t, r.Command, cmp.Or(wait, defaultLogin))
 	if err != nil {
 		return err
 	}
 	defer api.Close()
 	return e.keep(c, cred, pending, who, api)
-}
-
-func firstDuration(values ...time.Duration) time.Duration {
-	for _, v := range values {
-		if v != 0 {
-			return v
-		}
-	}
-	return 0
 }
 
 // loginTarget is the fleet that is meant and where its quorum answers.

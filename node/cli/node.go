@@ -44,7 +44,7 @@ Exit codes: 0 done, 1 the request failed, 3 no quorum, 4 not allowed, 64 usage`,
 
 Exit codes: 0 done, 1 the request failed, 3 no quorum, 4 not allowed, 64 usage`,
 				Flags: flags(outputFlag(), staleFlag(), clientFlags(), timeoutFlag()),
-			}, 1, 1, e.nodeShow),
+			}, 1, 1, e.connected(e.nodeShow)),
 			leaf(&cli.Command{
 				Name: "label", ArgsUsage: "NODE KEY=VALUE... [KEY-...]", Usage: "set labels of a host, or remove them",
 				Description: `KEY=VALUE sets a label, KEY- removes it. Labels select hosts for commands, so
@@ -277,12 +277,7 @@ func theOne(nodes []fleet.NodeView, name string) (*fleet.NodeView, error) {
 		WithHint("name it by its ID: %s; or give one another name: fleet node rename ID NAME", strings.Join(nodeNames(nodes), ", "))
 }
 
-func (e *env) nodeShow(c *cli.Context) error {
-	api, err := e.connect(c)
-	if err != nil {
-		return err
-	}
-	defer api.Close()
+func (e *env) nodeShow(c *cli.Context, api *client.Client) error {
 	n, err := oneNode(c, api, c.Args().First(), false)
 	if err != nil {
 		return e.showRemoved(c, api, c.Args().First(), err)

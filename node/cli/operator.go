@@ -34,7 +34,7 @@ func (e *env) operatorCommand() *cli.Command {
 Exit codes: 0 done, 1 the request failed, 3 no quorum, 4 not allowed, 64 usage`,
 				Flags: flags([]cli.Flag{&cli.BoolFlag{Name: "former", Usage: "those whose rights have ended"}},
 					outputFlag(), staleFlag(), clientFlags(), timeoutFlag()),
-			}, 0, 0, e.operatorLs),
+			}, 0, 0, e.connected(e.operatorLs)),
 			leaf(&cli.Command{
 				Name: "add", Aliases: []string{"create"}, ArgsUsage: "NAME", Usage: "let somebody sign requests",
 				Description: `The key is made where it stays: "fleet login" on the other machine shows what to
@@ -151,12 +151,7 @@ func describeOperators(c *cli.Context, api *client.Client) (*fleet.DescribeOpera
 	return result, api.Call(c.Context, "DescribeOperators", fleet.DescribeOperatorsRequest{}, result)
 }
 
-func (e *env) operatorLs(c *cli.Context) error {
-	api, err := e.connect(c)
-	if err != nil {
-		return err
-	}
-	defer api.Close()
+func (e *env) operatorLs(c *cli.Context, api *client.Client) error {
 	all, err := describeOperators(c, api)
 	if err != nil {
 		return err

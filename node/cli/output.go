@@ -196,10 +196,7 @@ func ago(now time.Time, at fleet.Instant) string {
 	if at == 0 {
 		return "never"
 	}
-	d := now.Sub(time.Unix(0, at.Nanos()))
-	if d < 0 {
-		d = 0
-	}
+	d := max(now.Sub(time.Unix(0, at.Nanos())), 0)
 	return short(d) + " ago"
 }
 

@@ -97,12 +97,12 @@ Examples:
 			leaf(&cli.Command{
 				Name: "show", Aliases: []string{"get"}, ArgsUsage: "HOST", Usage: "show the patches of one host",
 				Description: "Example:\n  fleet patch show web1" + patchExits, Flags: flags(outputFlag(), clientFlags()),
-			}, 1, 1, e.patchShow),
+			}, 1, 1, e.connected(e.patchShow)),
 			leaf(&cli.Command{
 				Name: "history", ArgsUsage: "[HOST]", Usage: "list installations and scans, newest first",
 				Description: "Examples:\n  fleet patch history\n  fleet patch history web1" + patchExits,
 				Flags:       flags([]cli.Flag{&cli.IntFlag{Name: "limit", Value: 20, Usage: "at most `N` commands (default 20)"}}, outputFlag(), clientFlags()),
-			}, 0, 1, e.patchHistory),
+			}, 0, 1, e.connected(e.patchHistory)),
 		},
 	}
 }
@@ -550,12 +550,7 @@ func (p *patching) remarks(w io.Writer) {
 	}
 }
 
-func (e *env) patchShow(c *cli.Context) error {
-	api, err := e.connect(c)
-	if err != nil {
-		return err
-	}
-	defer api.Close()
+func (e *env) patchShow(c *cli.Context, api *client.Client) error {
 	node, err := oneNode(c, api, c.Args().First(), true)
 	if err != nil {
 		return err
@@ -577,12 +572,7 @@ func (e *env) patchShow(c *cli.Context) error {
 	}})
 }
 
-func (e *env) patchHistory(c *cli.Context) error {
-	api, err := e.connect(c)
-	if err != nil {
-		return err
-	}
-	defer api.Close()
+func (e *env) patchHistory(c *cli.Context, api *client.Client) error {
 	req := ssm.ListCommandsRequest{Filters: []ssm.CommandFilter{{Key: "DocumentName", Value: patch.Document}}}
 	if host := c.Args().First(); host != "" {
 		node, err := oneNode(c, api, host, true)

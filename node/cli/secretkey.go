@@ -26,7 +26,7 @@ those secrets are to be changed where they are used, and then set anew.
 Example:
   fleet secret-key status` + definitionExits,
 				Flags: flags(outputFlag(), staleFlag(), clientFlags(), timeoutFlag()),
-			}, 0, 0, e.secretKeyStatus),
+			}, 0, 0, e.connected(e.secretKeyStatus)),
 			leaf(&cli.Command{
 				Name: "rotate", Usage: "make a new one now",
 				Description: `What is sealed from now on is sealed to the new key. The voters keep the old ones, so
@@ -35,7 +35,7 @@ that all secrets can be read as before.
 Example:
   fleet secret-key rotate` + definitionExits,
 				Flags: flags(outputFlag(), clientFlags(), timeoutFlag()),
-			}, 0, 0, e.secretKeyRotate),
+			}, 0, 0, e.connected(e.secretKeyRotate)),
 		},
 	}
 }
@@ -45,12 +45,7 @@ func describeSecretKey(c *cli.Context, api *client.Client) (*fleet.DescribeSecre
 	return result, api.Call(c.Context, "DescribeSecretKey", fleet.DescribeSecretKeyRequest{}, result)
 }
 
-func (e *env) secretKeyStatus(c *cli.Context) error {
-	api, err := e.connect(c)
-	if err != nil {
-		return err
-	}
-	defer api.Close()
+func (e *env) secretKeyStatus(c *cli.Context, api *client.Client) error {
 	key, err := describeSecretKey(c, api)
 	if err != nil {
 		return err
@@ -107,12 +102,7 @@ func exposed(c *cli.Context, api *client.Client, all []fleet.DefinitionView, key
 	return found, nil
 }
 
-func (e *env) secretKeyRotate(c *cli.Context) error {
-	api, err := e.connect(c)
-	if err != nil {
-		return err
-	}
-	defer api.Close()
+func (e *env) secretKeyRotate(c *cli.Context, api *client.Client) error {
 	key, err := describeSecretKey(c, api)
 	if err != nil {
 		return err

@@ -262,7 +262,7 @@ func (e *env) statusText(w io.Writer, s statusResult) {
 			"trust", fmt.Sprintf("version %d", f.TrustVersion), "features", fmt.Sprintf("level %d", f.FeatureLevel), "backups", lastBackups(f.Backups))
 		var warnings []fleet.Warning
 		for _, warning := range f.Warnings {
-			if s.Host == nil || !contains(s.Host.Warnings, warning) {
+			if s.Host == nil || !slices.Contains(s.Host.Warnings, warning) {
 				warnings = append(warnings, warning)
 			}
 		}
@@ -280,13 +280,4 @@ func diskText(d fleet.DiskState) string {
 		text += ", " + size(uint64(d.Free)) + " free on the file system"
 	}
 	return text
-}
-
-func contains(all []fleet.Warning, w fleet.Warning) bool {
-	for _, other := range all {
-		if other == w {
-			return true
-		}
-	}
-	return false
 }

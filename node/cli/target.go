@@ -27,7 +27,7 @@ func (e *env) targetCommand() *cli.Command {
 
 Exit codes: 0 done, 1 the request failed, 3 no quorum, 4 not allowed, 64 usage`,
 				Flags: flags(outputFlag(), staleFlag(), clientFlags(), timeoutFlag()),
-			}, 0, 0, e.targetLs),
+			}, 0, 0, e.connected(e.targetLs)),
 			leaf(&cli.Command{
 				Name: "show", Aliases: []string{"get"}, ArgsUsage: "NAME", Usage: "show a saved target and the hosts that it means now",
 				Description: `Example:
@@ -35,7 +35,7 @@ Exit codes: 0 done, 1 the request failed, 3 no quorum, 4 not allowed, 64 usage`,
 
 Exit codes: 0 done, 1 the request failed, 3 no quorum, 4 not allowed, 64 usage`,
 				Flags: flags(outputFlag(), staleFlag(), clientFlags(), timeoutFlag()),
-			}, 1, 1, e.targetShow),
+			}, 1, 1, e.connected(e.targetShow)),
 			leaf(&cli.Command{
 				Name: "put", ArgsUsage: "NAME [SET...]", Usage: "save a target, or replace it",
 				Description: `A SET is a node set as "fleet run" takes it, other targets (@db) included. Labels
@@ -110,12 +110,7 @@ func findTarget(c *cli.Context, api *client.Client, name string) (*fleet.TargetV
 	return nil, err
 }
 
-func (e *env) targetLs(c *cli.Context) error {
-	api, err := e.connect(c)
-	if err != nil {
-		return err
-	}
-	defer api.Close()
+func (e *env) targetLs(c *cli.Context, api *client.Client) error {
 	all, err := describeTargets(c, api)
 	if err != nil {
 		return err
@@ -152,12 +147,7 @@ type targetDetail struct {
 	Nodes  []fleet.NodeView `json:"Nodes"`
 }
 
-func (e *env) targetShow(c *cli.Context) error {
-	api, err := e.connect(c)
-	if err != nil {
-		return err
-	}
-	defer api.Close()
+func (e *env) targetShow(c *cli.Context, api *client.Client) error {
 	t, err := findTarget(c, api, c.Args().First())
 	if err != nil {
 		return err

@@ -2,11 +2,14 @@ package config
 
 import (
 	"flag"
+	"fmt"
 	"os"
 	"path/filepath"
 	"runtime"
 	"strings"
 	"testing"
+
+	"github.com/goccy/go-yaml"
 
 	"fleet/node/fleet"
 )
@@ -331,4 +334,13 @@ func TestEmptyFile(t *testing.T) {
 			t.Errorf("%q: %v, %v", text, entries, err)
 		}
 	}
+}
+
+// Encode writes the configuration as a file that Load reads.
+func (c *Config) Encode() ([]byte, error) {
+	b, err := yaml.Marshal(c)
+	if err != nil {
+		return nil, fmt.Errorf("encode configuration: %w", err)
+	}
+	return b, nil
 }

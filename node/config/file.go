@@ -218,15 +218,6 @@ func normal(s string) string {
 	return strings.ToLower(strings.NewReplacer("-", "", "_", "", " ", "").Replace(s))
 }
 
-// Encode writes the configuration as a file that Load reads.
-func (c *Config) Encode() ([]byte, error) {
-	b, err := yaml.Marshal(c)
-	if err != nil {
-		return nil, fmt.Errorf("encode configuration: %w", err)
-	}
-	return b, nil
-}
-
 // EncodeChanges writes a file with what is not the default, for a service that
 // is to run with the configuration that this process has. The host's name is
 // not in it: it counts at enrolment only. Nil means that there is nothing to say.

@@ -2,7 +2,6 @@ package config
 
 import (
 	"fmt"
-	"strings"
 
 	"filippo.io/age"
 )
@@ -33,19 +32,5 @@ func (c *Config) Auditors() (keys []age.Recipient, required bool, err error) {
 }
 
 func parseAuditors(v string) ([]age.Recipient, error) {
-	if v == "" {
-		return nil, nil
-	}
-	var keys []age.Recipient
-	for word := range strings.SplitSeq(v, ",") {
-		k, err := age.ParseX25519Recipient(strings.TrimSpace(word))
-		if err != nil {
-			return nil, err
-		}
-		keys = append(keys, k)
-	}
-	if len(keys) > maxAuditors {
-		return nil, fmt.Errorf("%d keys, at most %d are allowed", len(keys), maxAuditors)
-	}
-	return keys, nil
+	return parseKeys(v, maxAuditors, func(s string) (age.Recipient, error) { return age.ParseX25519Recipient(s) })
 }

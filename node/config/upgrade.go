@@ -28,19 +28,24 @@ func (c *Config) UpgradeSigners() ([]fleet.PublicKey, error) {
 }
 
 func parseSigners(v string) ([]fleet.PublicKey, error) {
+	return parseKeys(v, maxSigners, fleet.ParsePublicKey)
+}
+
+// parseKeys reads keys with commas between them.
+func parseKeys[K any](v string, most int, parse func(string) (K, error)) ([]K, error) {
 	if v == "" {
 		return nil, nil
 	}
-	var keys []fleet.PublicKey
+	var keys []K
 	for word := range strings.SplitSeq(v, ",") {
-		k, err := fleet.ParsePublicKey(strings.TrimSpace(word))
+		k, err := parse(strings.TrimSpace(word))
 		if err != nil {
 			return nil, err
 		}
 		keys = append(keys, k)
 	}
-	if len(keys) > maxSigners {
-		return nil, fmt.Errorf("%d keys, at most %d are allowed", len(keys), maxSigners)
+	if len(keys) > most {
+		return nil, fmt.Errorf("%d keys, at most %d are allowed", len(keys), most)
 	}
 	return keys, nil
 }

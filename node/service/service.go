@@ -62,7 +62,6 @@ type Manager interface {
 	// Done again it replaces what it wrote before.
 	Install(ctx context.Context, spec Spec) error
 	Start(ctx context.Context) error
-	Stop(ctx context.Context) error
 	Restart(ctx context.Context) error
 	Status(ctx context.Context) (Status, error)
 	// Disable stops the service for good: it does not start at boot. What

@@ -187,12 +187,6 @@ func (s *systemd) Start(ctx context.Context) error {
 	return err
 }
 
-// Stop stops the service and waits for its end.
-func (s *systemd) Stop(ctx context.Context) error {
-	_, err := s.ctl(ctx, "stop", unitName)
-	return err
-}
-
 // Disable stops the service and keeps it from starting at boot.
 func (s *systemd) Disable(ctx context.Context) error {
 	_, err := s.ctl(ctx, "disable", "--now", unitName)

@@ -159,17 +159,6 @@ func (k Kind) String() string {
 // Operator.May lists; it is empty for kinds that nobody signs so.
 func (k Kind) Operation() string { return kinds[k].operation }
 
-// KindOf is the kind of the entry that decides an operation; false if there is
-// none.
-func KindOf(operation string) (Kind, bool) {
-	for k, info := range kinds { // at most one has it, so the order does not matter
-		if operation != "" && info.operation == operation {
-			return k, true
-		}
-	}
-	return 0, false
-}
-
 // Encode makes the bytes of an entry. It fails with fleet.TooLarge above
 // MaxSize; it does not call Check.
 func Encode(body Body) ([]byte, error) {

@@ -336,3 +336,14 @@ func TestLevels(t *testing.T) {
 		}
 	}
 }
+
+// KindOf is the kind of the entry that decides an operation; false if there is
+// none.
+func KindOf(operation string) (Kind, bool) {
+	for k, info := range kinds { // at most one has it, so the order does not matter
+		if operation != "" && info.operation == operation {
+			return k, true
+		}
+	}
+	return 0, false
+}

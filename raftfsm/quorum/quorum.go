@@ -468,15 +468,6 @@ type NotLeaderError struct {
 
 func (e *NotLeaderError) Error() string { return "the leader is " + string(e.Leader) }
 
-// LeaderOf is the leader that a NotLeader error names; "" if err is none.
-func LeaderOf(err error) fleet.NodeID {
-	var e *NotLeaderError
-	if errors.As(err, &e) {
-		return e.Leader
-	}
-	return ""
-}
-
 func (q *Quorum) notLeader() error {
 	leader := q.Leader()
 	if leader == "" || leader == q.cfg.Self {

@@ -824,3 +824,12 @@ func TestOutside(t *testing.T) {
 		}
 	})
 }
+
+// LeaderOf is the leader that a NotLeader error names; "" if err is none.
+func LeaderOf(err error) fleet.NodeID {
+	var e *NotLeaderError
+	if errors.As(err, &e) {
+		return e.Leader
+	}
+	return ""
+}
