@@ -354,7 +354,7 @@ type agent struct {
 // row holds: one final state; Success and Failed only of what ran; Cancelled on
 // the host's word, or once it may not begin any more.
 func TestDispatchAgainstModel(t *testing.T) {
-	rounds := uint64(60)
+	rounds := uint64(63)
 	if testing.Short() {
 		rounds = 10
 	}
@@ -379,6 +379,9 @@ func modelRound(t *testing.T, w *world, seed uint64, met map[fleet.InvocationSta
 		agents[n] = &agent{}
 		away[n] = r.IntN(5) == 0
 	}
+	// By chance alone hardly any host is both away and not cancelled until its time is over.
+	forgotten := seed%21 == 20 // host 0 is
+	away[0] = away[0] || forgotten
 	loss := r.IntN(60) // of 100
 	c := w.send(1)
 	chance := func(percent int) bool { return r.IntN(100) < percent }
@@ -456,6 +459,9 @@ func modelRound(t *testing.T, w *world, seed uint64, met map[fleet.InvocationSta
 		}
 		mu.Lock()
 		what, host, later := r.IntN(40), r.IntN(hosts), time.Duration(r.IntN(3000))*time.Millisecond
+		if forgotten {
+			host = max(host, 1)
+		}
 		if what < 3 {
 			away[host] = !away[host] && chance(50)
 		}
@@ -476,7 +482,7 @@ func modelRound(t *testing.T, w *world, seed uint64, met map[fleet.InvocationSta
 		case what == 21:
 			cancelled[host] = true
 			w.cancel(c, host)
-		case what == 22 && step > 5:
+		case what == 22 && step > 5 && !forgotten:
 			cancelled = [hosts]bool{true, true, true, true, true, true}
 			w.cancel(c)
 		}
