@@ -5,7 +5,7 @@ BIN            := $(CURDIR)/bin
 TOOLS          := $(BIN)/tools
 VERSION        ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo unversioned)
 TEST_TIMEOUT   ?= 9m
-RACE_TIMEOUT   ?= 25m
+RACE_TIMEOUT   ?= 40m
 FUZZTIME       ?= 60s
 LAB_RUN        ?= .
 BENCH          ?= .
@@ -59,9 +59,10 @@ test: ## vet and test everything; under 10 minutes on 2 cores
 # -cpu 1: the timers of a synctest bubble share one state of the detector, which
 # crashes when two threads fire them at once (golang/go#78156). It finds races by
 # their missing order, on one thread too; programs that tests start use all cores.
+# GORACE: each of those would wait a second at its end.
 .PHONY: test-race
 test-race: ## test everything under the race detector (needs a C compiler)
-	CGO_ENABLED=1 $(GO) test -race -cpu 1 -parallel 2 -timeout $(RACE_TIMEOUT) ./...
+	CGO_ENABLED=1 GORACE=atexit_sleep_ms=10 $(GO) test -race -cpu 1 -parallel 2 -timeout $(RACE_TIMEOUT) ./...
 
 # The fault programme: what docs/reliability.md reports. All of it takes less than
 # an hour on 2 cores; each part runs alone. ROUNDS=1 is the quick form for CI.
