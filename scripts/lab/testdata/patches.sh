@@ -43,6 +43,7 @@ library() {
 }
 
 publish() {
+	sleep 1 # the server tells by whole seconds whether a list is newer than what apt has
 	for suite in main:Lab:stable security:Lab-Security:stable-security; do
 		dir=${suite%%:*} suite=${suite#*:}
 		mkdir -p "$repo/$dir"
