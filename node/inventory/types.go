@@ -15,6 +15,7 @@ var Types = []Type{
 	typeOf[File]("AWS:File", "file", "files that match the patterns of the host's inventory folder"),
 	typeOf[PatchSummary]("AWS:PatchSummary", "patch_summary", "how many patches are installed, missing and failed; one row"),
 	typeOf[Patch]("AWS:PatchCompliance", "patch", "patches and whether they are installed"),
+	typeOf[PatchChange]("Fleet:PatchChange", "patch_change", "packages that patch installations changed in the last year"),
 	typeOf[Kernel]("Fleet:Kernel", "kernel", "the kernel that runs and those that are installed"),
 	typeOf[Disk]("Fleet:Disk", "disk", "disks of the machine"),
 	typeOf[Mount]("Fleet:Mount", "mount", "mounted file systems that keep data, with their size and use"),
@@ -107,55 +108,6 @@ type File struct {
 	Owner            string    `help:"account that owns it"`
 	OwnerGroup       string    `help:"group that owns it"`
 	SHA256           string    `help:"digest of the content; empty for large files"`
-}
-
-// PatchSummary is AWS:PatchSummary.
-type PatchSummary struct {
-	PatchGroup                       string    `help:"group that chose the baseline"`
-	BaselineId                       string    `help:"baseline that was compared with"`
-	SnapshotId                       string    `help:"what the baseline said at that time"`
-	OwnerInformation                 string    `help:"note of the operator"`
-	InstalledCount                   Number    `help:"approved and installed"`
-	InstalledPendingRebootCount      Number    `help:"installed, and the host must restart"`
-	InstalledOtherCount              Number    `help:"installed, and not of the baseline"`
-	InstalledRejectedCount           Number    `help:"installed, and rejected since"`
-	NotApplicableCount               Number    `help:"approved, and not for this host"`
-	UnreportedNotApplicableCount     Number    `help:"the same, and not listed"`
-	MissingCount                     Number    `help:"approved and not installed"`
-	FailedCount                      Number    `help:"approved, and not to be installed"`
-	OperationType                    string    `help:"Scan or Install"`
-	OperationStartTime               time.Time `help:"when the last one began"`
-	OperationEndTime                 time.Time `help:"when it ended"`
-	InstallOverrideList              string    `help:"list that was used instead of the baseline"`
-	RebootOption                     string    `help:"RebootIfNeeded or NoReboot"`
-	LastNoRebootInstallOperationTime time.Time `help:"last installation that did not restart the host"`
-	ExecutionId                      string    `help:"command that did it"`
-	NonCompliantSeverity             string    `help:"greatest severity of what is missing"`
-	SecurityNonCompliantCount        Number    `help:"missing that mend security"`
-	CriticalNonCompliantCount        Number    `help:"missing that are critical"`
-	OtherNonCompliantCount           Number    `help:"missing besides these"`
-	NeedsReboot                      string    `help:"why the host must restart; empty if it need not"`
-	Problem                          string    `help:"why the host could not be looked at, or was not patched"`
-	Drained                          string    `help:"why the host is not back in service"`
-	Stopped                          string    `help:"services that ran before the installation and not since"`
-	ToMerge                          string    `help:"configuration files that packages brought and nobody has merged"`
-	Notes                            string    `help:"what went wrong on the way"`
-	Product                          string    `help:"system whose patches these are: Debian12"`
-}
-
-// Patch is AWS:PatchCompliance.
-type Patch struct {
-	Title          string    `help:"package or patch"`
-	KBId           string    `help:"its name and version: openssl.amd64:3.0.17-1"`
-	Classification string    `help:"Security, Bugfix, ..."`
-	Severity       string    `help:"Critical, Important, ..."`
-	State          string    `help:"Installed, Missing, Failed, InstalledOther, InstalledRejected, InstalledPendingReboot or NotApplicable"`
-	InstalledTime  time.Time `help:"when it was installed"`
-	Version        string    `help:"the installed version"`
-	Since          time.Time `help:"since when the patch is offered"`
-	Reason         string    `help:"why it is not approved, or could not be installed"`
-	Level          string    `help:"of compliance, as the baseline has it: CRITICAL, HIGH, ..."`
-	IDs            string    `help:"advisories and CVEs, with commas"`
 }
 
 // Kernel is Fleet:Kernel.
