@@ -34,7 +34,7 @@ type row struct {
 // rows is the table, lowest first. A package that is not in it fails the test;
 // a name without a package yet is a place already decided.
 var rows = []row{
-	{"0", []string{"node/fleet", "node/private", "node/quota", "node/savedtext", "node/sleep", "node/ssm", "node/wire"}},
+	{"0", []string{"node/fleet", "node/pkgversion", "node/private", "node/quota", "node/savedtext", "node/sleep", "node/ssm", "node/wire"}},
 	{"1a", []string{
 		"raftfsm/entry", "node/identity", "node/authz", "node/document", "node/blob", "node/disk", "node/schedule",
 		"node/config", "node/life", "node/logging", "node/nodeset", "node/process", "node/outbound", "node/memnet", "node/failpoint",

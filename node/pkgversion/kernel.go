@@ -1,0 +1,34 @@
+package pkgversion
+
+import (
+	"regexp"
+	"strings"
+)
+
+var (
+	// Red Hat style: VERSION-RELEASE.ARCH[+VARIANT]. Some variants are named
+	// inside the release instead.
+	archSuffix     = regexp.MustCompile(`^(.*)\.((?:x86_64|aarch64|i[3-6]86|ppc64|s390x|armv7|riscv64|loongarch64).*)$`)
+	releaseVariant = regexp.MustCompile(`[.0-9](uek|rt|elrepo|plus)`)
+	// Debian and SUSE style: VERSION[-ABI]-FLAVOUR. A few flavours start with a digit.
+	versionField   = regexp.MustCompile(`^(?:rc|arch)?[0-9]|^lp[0-9]`)
+	numericFlavour = regexp.MustCompile(`^(?:[4-6]86(?:-pae)?$|[0-9]+k)`)
+)
+
+// Kernel splits a release, as "uname -r" prints it, into a flavour and a version.
+// Only kernels of the same flavour are comparable. RPM orders the versions of
+// any distribution; Deb also orders those of Debian and its derivatives.
+func Kernel(release string) (flavour, version string) {
+	if m := archSuffix.FindStringSubmatch(release); m != nil {
+		if v := releaseVariant.FindStringSubmatch(m[1]); v != nil {
+			return v[1] + "." + m[2], m[1]
+		}
+		return m[2], m[1]
+	}
+	fields := strings.SplitN(release, "-", 5)
+	n := 1
+	for n < len(fields) && versionField.MatchString(fields[n]) && !numericFlavour.MatchString(strings.Join(fields[n:], "-")) {
+		n++
+	}
+	return strings.Join(fields[n:], "-"), strings.Replace(strings.Join(fields[:n], "-"), "-rc", "~rc", 1)
+}
