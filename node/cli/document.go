@@ -334,16 +334,25 @@ func (e *completer) parameterNames(prefix, typed string) completion {
 
 // builtInDocument finds a document that every release brings.
 func builtInDocument(asked string) (*fleet.DefinitionView, error) {
-	name, selector := fleet.CutSelector(asked)
-	content, version, ok := document.Builtin(name)
-	if !ok || selector != "" && selector != version {
+	name, _ := fleet.CutSelector(asked)
+	content, version, ok := document.Builtin(asked)
+	if !ok {
 		return nil, fleet.Errorf(fleet.NotFound, "this program does not know the document %q", asked).
 			WithHint("it knows %s", strings.Join(document.BuiltinNames(), ", "))
 	}
 	n, err := strconv.ParseUint(version, 10, 32)
-	v := &fleet.DefinitionView{Name: name, Version: uint32(n), Newest: uint32(n), SHA256: fleet.Sum(content).String()}
+	v := &fleet.DefinitionView{Name: name, Version: uint32(n), Newest: uint32(len(document.BuiltinVersions(name))), SHA256: fleet.Sum(content).String()}
 	v.SetBytes(content)
 	return v, err
+}
+
+// withBuiltInVersion appends the oldest version that has the parameters to the
+// bare name of a built-in document. Any other name is returned unchanged.
+func withBuiltInVersion(asked string, parameters map[string][]string) string {
+	if _, version, ok := document.BuiltinFor(asked, parameters); ok {
+		return asked + ":" + version
+	}
+	return asked
 }
 
 // bindDocument puts a document, NAME or NAME:VERSION, into a request, and what it
@@ -373,7 +382,7 @@ func bindDocument(c *cli.Context, api *client.Client, asked string, req *ssm.Sen
 		}
 		return v.Bytes(), nil
 	}
-	content, err := read(document.Documents, asked)
+	content, err := read(document.Documents, withBuiltInVersion(asked, req.Parameters))
 	if err != nil {
 		return err
 	}

@@ -197,25 +197,6 @@ func (p *patching) install(phase string, hosts []upgrade.Host, params map[string
 	})
 }
 
-// patchPace sees to it that hosts take an installation and wait for their turn: only so
-// the quorum can keep those apart that stand in for each other. What is not said is as in
-// SSM: 50 at once, until one fails.
-func patchPace(req *ssm.SendCommandRequest, hosts int) {
-	if !slices.Contains(req.Parameters["Operation"], patch.Install) || hosts < 2 {
-		return
-	}
-	if req.MaxConcurrency == "" {
-		req.MaxConcurrency = "50"
-	}
-	if req.MaxErrors == "" {
-		req.MaxErrors = "0"
-	}
-	c := fleet.Command{MaxConcurrency: req.MaxConcurrency, MaxErrors: req.MaxErrors, Targets: make([]fleet.NodeID, hosts)}
-	if !c.Staged() {
-		req.MaxErrors = strconv.Itoa(hosts - 2)
-	}
-}
-
 // finish prints what came of it.
 func (p *patching) finish(plan upgrade.Plan, err error) error {
 	var stopped *phaseError

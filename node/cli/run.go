@@ -13,6 +13,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/api/client"
 	"fleet/node/document"
 	"fleet/node/fleet"
 	"fleet/node/patch"
@@ -260,15 +261,23 @@ func (e *env) sendRequest(c *cli.Context, words []string) (*ssm.SendCommandReque
 
 // nameDocument says in the request, by its digest, which content of the
 // document is meant: it is signed, so that no voter puts another in its place.
+// Unless the request names a version, it picks the oldest that has its parameters.
 func nameDocument(req *ssm.SendCommandRequest) error {
-	content, _, ok := document.Builtin(req.DocumentName)
-	if !ok {
-		return fleet.Errorf(fleet.NotFound, "this program does not know the document %q", req.DocumentName).
-			WithHint("it knows %s", strings.Join(document.BuiltinNames(), ", "))
+	asked := req.DocumentName
+	if req.DocumentVersion != "" {
+		asked += ":" + req.DocumentVersion
 	}
-	req.DocumentHash, req.DocumentHashType = fleet.Sum(content).String(), "Sha256"
+	v, err := builtInDocument(withBuiltInVersion(asked, req.Parameters))
+	if err != nil {
+		return err
+	}
+	req.DocumentHash, req.DocumentHashType = v.SHA256, "Sha256"
 	return nil
 }
+
+// needsNewerVoters reports whether SendCommand failed because the voters do not
+// have the version of a built-in document that the request needs.
+func needsNewerVoters(err error) bool { return errors.Is(err, client.ErrOldVoters) }
 
 // executionTimeout is --timeout as the parameter of the built-in documents; nil
 // when it is not given.

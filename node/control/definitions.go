@@ -56,8 +56,11 @@ func (c *Control) define(ctx context.Context, t definition.Type, body, proof []b
 // documentOf is the content of the document that a request is for, and its
 // version: a built-in one, or one that is defined.
 func (c *Control) documentOf(req *entry.SendCommandV1) (content []byte, version string, err error) {
-	if content, version, ok := document.Builtin(req.DocumentName); ok {
+	if content, version, ok := document.BuiltinByDigest(req.DocumentName, req.DocumentHash); ok {
 		return content, version, nil
+	}
+	if content, version, ok := document.Builtin(req.DocumentName); ok {
+		return content, version, nil // Apply rejects the unknown digest
 	}
 	store := c.cfg.FSM.Store().Snapshot()
 	v, err := store.FindVersion(entry.DocumentType, req.DocumentName, req.DocumentVersion)

@@ -4,35 +4,82 @@ import (
 	"embed"
 	"maps"
 	"slices"
+	"strconv"
+
+	"fleet/node/fleet"
 )
 
 //go:embed builtin/*.json
 var builtinFiles embed.FS
 
-// builtins are the documents that every release brings: the name, the file and
-// its version. A file never changes without a new version, since hosts compare
-// its digest.
-var builtins = map[string]struct{ file, version string }{
-	"AWS-RunShellScript":      {"builtin/AWS-RunShellScript.json", "1"},
-	"AWS-RunPatchBaseline":    {"builtin/AWS-RunPatchBaseline.json", "1"},
-	"AWS-RunPowerShellScript": {"builtin/AWS-RunPowerShellScript.json", "1"},
-	"Fleet-RunShellScript":    {"builtin/Fleet-RunShellScript.json", "1"},
-	"Fleet-Upgrade":           {"builtin/Fleet-Upgrade.json", "1"},
-	"Fleet-Session":           {"builtin/Fleet-Session.json", "1"},
+// builtins lists the files of each built-in document, starting with version 1.
+// Clients sign a document's digest, so a released file is never changed or
+// removed: append a new version instead.
+var builtins = map[string][]string{
+	"AWS-RunShellScript":      {"AWS-RunShellScript.json"},
+	"AWS-RunPatchBaseline":    {"AWS-RunPatchBaseline.json", "AWS-RunPatchBaseline.2.json"},
+	"AWS-RunPowerShellScript": {"AWS-RunPowerShellScript.json"},
+	"Fleet-RunShellScript":    {"Fleet-RunShellScript.json"},
+	"Fleet-Upgrade":           {"Fleet-Upgrade.json"},
+	"Fleet-Session":           {"Fleet-Session.json"},
 }
 
 // BuiltinNames are the names of the documents that need no creating.
 func BuiltinNames() []string { return slices.Sorted(maps.Keys(builtins)) }
 
-// Builtin gives the content and version of a document that needs no creating.
+// BuiltinVersions returns the content of every version of a built-in document,
+// starting with version 1, or nil if there is no such document.
+func BuiltinVersions(name string) (contents [][]byte) {
+	for _, file := range builtins[name] {
+		content, err := builtinFiles.ReadFile("builtin/" + file)
+		if err != nil {
+			return nil // TestBuiltin checks that every file is embedded
+		}
+		contents = append(contents, content)
+	}
+	return contents
+}
+
+// Builtin returns the built-in document NAME or NAME:VERSION. The default is
+// version 1, which voters of every release accept.
 func Builtin(name string) (content []byte, version string, ok bool) {
-	b, ok := builtins[name]
-	if !ok {
-		return nil, "", false
-	}
-	content, err := builtinFiles.ReadFile(b.file)
+	name, selector := fleet.CutSelector(name)
+	return oldestBuiltin(name, func(_ []byte, version string) bool { return selector == "" || selector == version })
+}
+
+// BuiltinByDigest returns the version of a built-in document that has this
+// SHA-256, given in hex.
+func BuiltinByDigest(name, digest string) (content []byte, version string, ok bool) {
+	return oldestBuiltin(name, func(content []byte, _ string) bool { return fleet.Sum(content).String() == digest })
+}
+
+// BuiltinFor returns the oldest version of a built-in document that declares all
+// of the parameters, so that a request needs newer voters only if it uses a newer
+// feature. If no version does, it returns the newest.
+func BuiltinFor(name string, parameters map[string][]string) (content []byte, version string, ok bool) {
+	return oldestBuiltin(name, func(content []byte, version string) bool {
+		return version == strconv.Itoa(len(builtins[name])) || declares(content, parameters)
+	})
+}
+
+func declares(content []byte, parameters map[string][]string) bool {
+	d, err := Parse(content)
 	if err != nil {
-		return nil, "", false // a file that the table names and the program lacks: a test would have failed
+		return false
 	}
-	return content, b.version, true
+	for name := range parameters {
+		if _, ok := d.Parameters[name]; !ok && !IsCarried(name) {
+			return false
+		}
+	}
+	return true
+}
+
+func oldestBuiltin(name string, match func(content []byte, version string) bool) (content []byte, version string, ok bool) {
+	for i, content := range BuiltinVersions(name) {
+		if version := strconv.Itoa(i + 1); match(content, version) {
+			return content, version, true
+		}
+	}
+	return nil, "", false
 }

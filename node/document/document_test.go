@@ -329,14 +329,14 @@ func TestExecutionSeconds(t *testing.T) {
 }
 
 func TestBuiltin(t *testing.T) {
-	for name := range builtins {
-		content, version, ok := Builtin(name)
-		if !ok || version == "" {
+	for name, files := range builtins {
+		if len(BuiltinVersions(name)) != len(files) {
 			t.Fatalf("%s is not there", name)
 		}
-		d := parse(t, string(content))
-		if findings := d.lint(); len(findings) > 0 {
-			t.Errorf("%s: %v", name, findings)
+		for _, content := range BuiltinVersions(name) {
+			if findings := parse(t, string(content)).lint(); len(findings) > 0 {
+				t.Errorf("%s: %v", name, findings)
+			}
 		}
 	}
 	// SSM's document is SSM's: what is ours beyond it stands in a document of ours.
@@ -354,9 +354,10 @@ func TestBuiltin(t *testing.T) {
 	// Hosts compare digests: new content needs a new version.
 	golden := filepath.Join("testdata", "builtin.json")
 	got := map[string]string{}
-	for name, b := range builtins {
-		content, _, _ := Builtin(name)
-		got[name+" "+b.version] = fleet.Sum(content).String()
+	for name := range builtins {
+		for i, content := range BuiltinVersions(name) {
+			got[fmt.Sprint(name, " ", i+1)] = fleet.Sum(content).String()
+		}
 	}
 	if *update {
 		b, err := json.MarshalIndent(got, "", "  ")

@@ -29,5 +29,6 @@ keep() { # keep PACKAGE FILE...
 
 keep raftfsm/entry entries.txt
 keep raftfsm log.hex snapshot.hex
+keep node/document builtin.json
 keep node/rpc frames.golden
 keep node/ticket $(cd node/ticket/testdata && ls -- *.hex)

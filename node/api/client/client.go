@@ -472,6 +472,9 @@ func (c *Client) call(ctx context.Context, operation string, req, resp any, stal
 	}
 	r := request{operation, body, proof, stale}
 	answer, err := c.repeat(ctx, func(ctx context.Context) ([]byte, error) { return c.once(ctx, r) })
+	if err != nil && operation == "SendCommand" {
+		return explainOldVoters(body, err)
+	}
 	if err != nil {
 		return err
 	}

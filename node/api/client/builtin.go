@@ -1,0 +1,42 @@
+package client
+
+import (
+	"encoding/json"
+	"errors"
+	"strings"
+
+	"fleet/node/document"
+	"fleet/node/fleet"
+	"fleet/node/ssm"
+)
+
+// ErrOldVoters is in the error chain of a SendCommand that was rejected because
+// the leader does not have the requested version of a built-in document.
+var ErrOldVoters = errors.New("the voters need an upgrade")
+
+// explainOldVoters rewrites the rejection of a SendCommand body by such a leader,
+// which checks the request against version 1 and so reports an unknown parameter
+// or a wrong digest. Other errors are returned unchanged.
+func explainOldVoters(body []byte, err error) error {
+	var rejected *fleet.Error
+	var req ssm.SendCommandRequest
+	if !errors.As(err, &rejected) || rejected.Kind != fleet.Invalid || json.Unmarshal(body, &req) != nil {
+		return err
+	}
+	content, version, ok := document.BuiltinByDigest(req.DocumentName, req.DocumentHash)
+	d, unreadable := document.Parse(content)
+	if !ok || unreadable != nil {
+		return err
+	}
+	old := strings.Contains(rejected.Message, "the request asks for "+req.DocumentHash)
+	for name := range d.Parameters {
+		old = old || strings.Contains(rejected.Message, `the document has no parameter "`+name+`"`)
+	}
+	if !old {
+		return err
+	}
+	e := fleet.CodeErrorf(fleet.Invalid, "InvalidDocumentVersion",
+		"this request needs version %s of %s, which the voters do not support", version, req.DocumentName)
+	e.Err = silent{ErrOldVoters}
+	return e.WithHint("upgrade the voters first: fleet upgrade --help")
+}
