@@ -59,8 +59,8 @@ func (c *Control) documentOf(req *entry.SendCommandV1) (content []byte, version 
 	if content, version, ok := document.BuiltinByDigest(req.DocumentName, req.DocumentHash); ok {
 		return content, version, nil
 	}
-	if content, version, ok := document.Builtin(req.DocumentName); ok {
-		return content, version, nil // Apply rejects the unknown digest
+	if versions := document.BuiltinVersions(req.DocumentName); versions != nil {
+		return versions[0], "1", nil // Apply rejects the unknown digest
 	}
 	store := c.cfg.FSM.Store().Snapshot()
 	v, err := store.FindVersion(entry.DocumentType, req.DocumentName, req.DocumentVersion)
