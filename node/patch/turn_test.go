@@ -11,7 +11,7 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// A fleet of six hosts: a1 and a2 stand in for each other, as do b1 and b2; v1 and v2
+// A fleet of seven hosts in the clusters a1 a2, b1 b2 and v2 w1; v1 and v2
 // vote, and v1 leads. It is asked about all targets of a command, in their order, as the
 // dispatcher does, while others are on the way.
 func TestApart(t *testing.T) {
@@ -41,13 +41,15 @@ func TestApart(t *testing.T) {
 		{name: "a scan holds nobody", pace: staged, to: "a2 b2", others: []row{{"a1": fleet.InProgress}}, scans: true, want: "a2 b2"},
 		{name: "voters after all others", pace: staged, to: "a1 v1 v2", want: "a1"},
 		{name: "then one by one, the leader last", pace: staged, to: "v1 v2", want: "v2"},
+		{name: "unstaged, the leader last", pace: whole, to: "v1 v2", want: "v2"},
+		{name: "unstaged, a voter after its cluster peer", pace: whole, to: "v2 w1", want: "w1"},
 		{name: "the leader", pace: whole, to: "v1", want: "v1"},
 		{name: "not while another is away", pace: whole, to: "v1", silent: true, want: ""},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			store := state.New()
 			tx := store.Write()
-			for id, cluster := range map[fleet.NodeID]string{"a1": "a", "a2": "a", "b1": "b", "b2": "b", "v1": "", "v2": ""} {
+			for id, cluster := range map[fleet.NodeID]string{"a1": "a", "a2": "a", "b1": "b", "b2": "b", "v1": "", "v2": "w", "w1": "w"} {
 				tx.PutNode(&fleet.Node{ID: id, Name: string(id), Labels: map[string]string{Cluster: cluster}})
 			}
 			tx.PutTrust(&identity.Trust{Voters: []identity.TrustVoter{{Node: "v1"}, {Node: "v2"}}})
@@ -140,10 +142,17 @@ func TestApartAtOnce(t *testing.T) {
 
 // A document of the fleet's own may run ours as a step.
 func TestApartNested(t *testing.T) {
-	content := []byte(`schemaVersion: "2.2"
+	checkApart(t, `{"schemaVersion": "2.2", "mainSteps": [{"action": "fleet\u003apatch", "name": "p", "inputs": {"operation": "Install"}}]}`)
+	checkApart(t, `schemaVersion: "2.2"
 mainSteps:
   - {action: "aws:runDocument", name: patch, inputs: {documentType: SSMDocument, documentPath: AWS-RunPatchBaseline, documentParameters: {Operation: Install}}}
 `)
+}
+
+// checkApart runs a document on two hosts of one cluster: the second must wait.
+func checkApart(t *testing.T, text string) {
+	t.Helper()
+	content := []byte(text)
 	d, err := document.Parse(content)
 	if err != nil {
 		t.Fatal(err)
