@@ -17,13 +17,13 @@ import (
 
 // bindPatches puts into a request of patch.Document what its hosts go by.
 func (e *env) bindPatches(c *cli.Context, api *client.Client, req *ssm.SendCommandRequest, nodes []fleet.NodeView) error {
-	if err := bindBaselines(c, api, req, nodes); err != nil {
+	if chosen := req.Parameters["Baselines"]; definition.IsBound(chosen) { // so that a rerun keeps the choice
+		req.Parameters["Baselines"] = append(slices.Clip(chosen), definition.ExplicitBaselines)
+	}
+	if err := api.BindBaselines(c.Context, req, nodes); err != nil {
 		return err
 	}
-	delays := func(text string) bool {
-		return strings.Contains(text, "ApproveAfterDays") || strings.Contains(text, "ApproveUntilDate")
-	}
-	if !slices.ContainsFunc(slices.Concat(req.Parameters["Baselines"], req.Parameters["BaselineOverride"]), delays) {
+	if !delaysApproval(req.Parameters) {
 		return nil
 	}
 	var a fleet.QueryInventoryResult
@@ -37,64 +37,49 @@ func (e *env) bindPatches(c *cli.Context, api *client.Client, req *ssm.SendComma
 	return nil
 }
 
-// bindBaselines puts into a request of patch.Document the baselines of the hosts that it
-// goes to: those of their group, and those for all others of a system. What it carries is
-// signed, so no host has to ask anybody. Nothing is put in where the request names one.
-func bindBaselines(c *cli.Context, api *client.Client, req *ssm.SendCommandRequest, nodes []fleet.NodeView) error {
-	if len(req.Parameters["BaselineOverride"]) > 0 || len(req.Parameters["Baselines"]) > 0 {
-		return nil
+// delaysApproval reports whether a baseline in the parameters approves by date.
+func delaysApproval(parameters map[string][]string) bool {
+	texts := slices.Clone(parameters["BaselineOverride"])
+	for _, entry := range parameters["Baselines"] {
+		_, _, content := definition.Carried(entry)
+		texts = append(texts, string(content))
 	}
-	all, err := api.Definitions(c.Context, fleet.DescribeDefinitionsRequest{Type: baselines.typ, Contents: true})
-	if err != nil || len(all.Definitions) == 0 {
+	return slices.ContainsFunc(texts, func(text string) bool {
+		b, err := definition.ParseBaseline([]byte(text))
+		return err == nil && slices.ContainsFunc(b.Rules, func(r definition.Rule) bool { return r.AfterDays > 0 || !r.Until.IsZero() })
+	})
+}
+
+// rebindPatches prepares the rerun of a patch command. Hosts get their current
+// baselines unless the operator chose one, and have time to wait for their turn.
+func (e *env) rebindPatches(c *cli.Context, api *client.Client, req *ssm.SendCommandRequest, nodes []fleet.NodeView) error {
+	before := req.Parameters["Baselines"]
+	if definition.IsBound(before) {
+		delete(req.Parameters, "Baselines")
+	}
+	delete(req.Parameters, "FirstSeen")
+	if err := e.bindPatches(c, api, req, nodes); err != nil {
 		return err
 	}
-	type claim struct{ group, system string }
-	claims := map[claim]string{}
-	var groups, others []string
-	for i := range all.Definitions {
-		v := &all.Definitions[i]
-		b, err := definition.ParseBaseline(v.Bytes())
-		if err != nil {
-			return fmt.Errorf("baseline %s: %w", v.Name, err)
-		}
-		of := slices.Clone(b.PatchGroups)
-		if b.Default {
-			of = append(of, "")
-		}
-		for _, group := range of {
-			at := claim{group, b.OperatingSystem}
-			if other := claims[at]; other != "" {
-				what := "the patch group " + group
-				if group == "" {
-					what = "all others"
-				}
-				return fleet.Errorf(fleet.Invalid, "the baselines %s and %s are both for %s of %s", other, v.Name, what, b.OperatingSystem).
-					WithHint("take it out of one of them: fleet baseline show %s --content", v.Name)
-			}
-			claims[at] = v.Name
-		}
-		var hosts []fleet.NodeID
-		for _, n := range nodes {
-			if slices.Contains(b.PatchGroups, n.Labels[definition.PatchGroup]) {
-				hosts = append(hosts, n.InstanceId)
-			}
-		}
-		name := fmt.Sprintf("%s:%d", v.Name, v.Version)
-		if len(hosts) > 0 {
-			slices.Sort(hosts)
-			groups = append(groups, patch.Carry(name, hosts, v.Bytes()))
-		}
-		if b.Default {
-			others = append(others, patch.Carry(name, nil, v.Bytes()))
-		}
+	if was, now := carriedNames(before), carriedNames(req.Parameters["Baselines"]); was != now {
+		e.notes([]string{fmt.Sprintf("using the current stored baselines (%s); the original command used %s", now, was)})
 	}
-	if len(groups)+len(others) > 0 {
-		if req.Parameters == nil {
-			req.Parameters = map[string][]string{}
-		}
-		req.Parameters["Baselines"] = slices.Concat(groups, others)
+	if slices.Contains(req.Parameters["Operation"], patch.Install) && !c.IsSet("deliver-within") {
+		req.TimeoutSeconds = int(patchDelivery.Seconds())
 	}
+	patchPace(req, len(nodes))
 	return nil
+}
+
+// carriedNames lists the stored baselines in a Baselines parameter.
+func carriedNames(entries []string) string {
+	var names []string
+	for _, entry := range entries {
+		if name, _, _ := definition.Carried(entry); !definition.BuiltIn(name) && !slices.Contains(names, name) {
+			names = append(names, name)
+		}
+	}
+	return firstOf(strings.Join(names, ", "), "none")
 }
 
 // patchPace sees to it that hosts take an installation and wait for their turn: only so

@@ -23,6 +23,8 @@ and --max-errors, on the same targets: what labels selected is looked up again,
 hosts that were named are those hosts.
 --failed runs it only on the hosts of the command that did not succeed, --node
 only on some of its hosts. It is shown and asked about as "fleet run" does.
+A patch scan or install uses each host's current baseline, unless the original
+command named one.
 
 ` + commandIs + `
 
@@ -100,6 +102,11 @@ func (e *env) rerun(c *cli.Context) error {
 		return err
 	}
 	e.notes(s.notes)
+	if req.DocumentName == definition.PatchDocument {
+		if err := e.rebindPatches(c, api, req, s.nodes); err != nil {
+			return err
+		}
+	}
 	s.fill(req)
 	var names []string
 	for _, n := range s.nodes {

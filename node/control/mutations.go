@@ -143,9 +143,11 @@ func (c *Control) sendCommand(ctx context.Context, body, proof []byte) ([]byte, 
 	if err != nil {
 		return nil, err
 	}
-	cmd, err := decideEntry[*fleet.Command](ctx, c, &entry.SendCommand{
-		Authority: a, Document: content, Version: version, ExecutionSeconds: uint32(seconds),
-	})
+	e := &entry.SendCommand{Authority: a, Document: content, Version: version, ExecutionSeconds: uint32(seconds)}
+	if err := c.checkPatchSteps(req, doc, e); err != nil {
+		return nil, err
+	}
+	cmd, err := decideEntry[*fleet.Command](ctx, c, e)
 	if err != nil {
 		return nil, err
 	}

@@ -447,6 +447,9 @@ func (c *Client) call(ctx context.Context, operation string, req, resp any, stal
 		return fleet.Errorf(fleet.Invalid, "there is no operation %q", operation)
 	}
 	body, err := encode(req)
+	if err == nil && operation == "SendCommand" {
+		body, err = c.bindBody(ctx, body)
+	}
 	if err != nil {
 		return err
 	}

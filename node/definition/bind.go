@@ -1,0 +1,168 @@
+package definition
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"fleet/node/fleet"
+)
+
+// This file decides which baselines a patch command carries. Requests are signed,
+// so clients bind the baselines and the leader checks the result, with the same code.
+
+// PatchDocument is the built-in document that scans and installs, and PatchAction
+// is the action of its step.
+const (
+	PatchDocument = "AWS-RunPatchBaseline"
+	PatchAction   = "fleet:patch"
+)
+
+// ExplicitBaselines marks a Baselines parameter as the operator's own choice. It
+// is an entry that is addressed to no host, so hosts of every release skip it.
+const ExplicitBaselines = "explicit\n-\n"
+
+const everyHost = "*"
+
+// originalSystems are the systems whose baselines hosts of every release can parse.
+var originalSystems = []string{
+	"DEBIAN", "UBUNTU", "RASPBIAN", "REDHAT_ENTERPRISE_LINUX", "ROCKY_LINUX", "ALMA_LINUX", "CENTOS", "ORACLE_LINUX",
+	"AMAZON_LINUX_2023", "AMAZON_LINUX_2022",
+}
+
+// Carry returns an entry of the Baselines parameter: a baseline for some hosts or,
+// with none, for all. A host uses the first entry that matches its ID and system.
+func Carry(name string, hosts []fleet.NodeID, content []byte) string {
+	ids := []string{everyHost}
+	if len(hosts) > 0 {
+		ids = nil
+	}
+	for _, h := range hosts {
+		ids = append(ids, string(h))
+	}
+	return name + "\n" + strings.Join(ids, " ") + "\n" + string(content)
+}
+
+// Carried splits an entry made by Carry.
+func Carried(entry string) (name, hosts string, content []byte) {
+	name, rest, _ := strings.Cut(entry, "\n")
+	hosts, rest, _ = strings.Cut(rest, "\n")
+	return name, hosts, []byte(rest)
+}
+
+// BindBaselines returns the Baselines parameter that gives each host the stored
+// baseline of its patch group, or else the stored default for its system. groups
+// maps each target to its patch group. The result is nil if no baseline applies.
+func BindBaselines(stored []fleet.DefinitionView, groups map[fleet.NodeID]string) ([]string, error) {
+	var original, newer struct{ groups, defaults []string }
+	owners, ids := claims{}, slices.Sorted(maps.Keys(groups))
+	for i := range stored {
+		v := &stored[i]
+		b, err := ParseBaseline(v.Bytes())
+		if err != nil {
+			return nil, fmt.Errorf("baseline %s: %w", v.Name, err)
+		}
+		if err := owners.add(v.Name, b); err != nil {
+			return nil, err
+		}
+		to := &newer
+		if slices.Contains(originalSystems, b.OperatingSystem) {
+			to = &original
+		}
+		name := fmt.Sprintf("%s:%d", v.Name, v.Version)
+		hosts := slices.DeleteFunc(slices.Clone(ids), func(id fleet.NodeID) bool { return !slices.Contains(b.PatchGroups, groups[id]) })
+		if len(hosts) > 0 {
+			to.groups = append(to.groups, Carry(name, hosts, v.Bytes()))
+		}
+		if b.Default {
+			to.defaults = append(to.defaults, Carry(name, nil, v.Bytes()))
+		}
+	}
+	if len(newer.groups)+len(newer.defaults) > 0 {
+		// An older host fails on a system that it does not know, so it must find a
+		// match before it gets that far.
+		for _, system := range originalSystems {
+			content, _ := PredefinedBaseline(predefined[system].name)
+			original.defaults = append(original.defaults, Carry(predefined[system].name, nil, content))
+		}
+	}
+	return slices.Concat(original.groups, original.defaults, newer.groups, newer.defaults), nil
+}
+
+// claims maps a set of hosts, as an error names it, to its baseline.
+type claims map[string]string
+
+func (c claims) add(name string, b *Baseline) error {
+	var sets []string
+	for _, group := range b.PatchGroups {
+		sets = append(sets, "the patch group "+group+" of "+b.OperatingSystem)
+	}
+	if b.Default {
+		sets = append(sets, "all others of "+b.OperatingSystem)
+	}
+	for _, set := range sets {
+		if other := c[set]; other != "" && other != name {
+			return fleet.Errorf(fleet.Invalid, "the baselines %s and %s are both for %s", other, name, set).
+				WithHint("remove it from one of them: fleet baseline show %s --content", name)
+		}
+		c[set] = name
+	}
+	return nil
+}
+
+// IsBound reports whether a Baselines parameter has the form that BindBaselines
+// returns. Any other list is the operator's own choice.
+func IsBound(entries []string) bool {
+	bound := false
+	for _, entry := range entries {
+		name, hosts, content := Carried(entry)
+		if BuiltIn(name) {
+			continue
+		}
+		b, err := ParseBaseline(content)
+		if err != nil || !strings.Contains(name, ":") || hosts == everyHost && !b.Default || hosts != everyHost && len(b.PatchGroups) == 0 {
+			return false
+		}
+		bound = true
+	}
+	return bound
+}
+
+// CheckBaselines returns an error if a Baselines parameter omits stored baselines
+// that apply to the targets, or was bound before baselines or labels changed.
+func CheckBaselines(entries []string, stored []fleet.DefinitionView, groups map[fleet.NodeID]string) error {
+	if len(entries) > 0 {
+		// Older clients do not mark --baseline, which is a single entry for all hosts.
+		if _, hosts, _ := Carried(entries[0]); len(entries) == 1 && hosts == everyHost || !IsBound(entries) {
+			return nil
+		}
+	}
+	want, err := BindBaselines(stored, groups)
+	switch {
+	case err != nil || maps.Equal(assignments(entries, groups), assignments(want, groups)):
+		return err
+	case len(entries) == 0:
+		return fleet.CodeErrorf(fleet.Invalid, "InvalidParameters", "stored patch baselines apply to these hosts, but the request carries none").
+			WithHint("run %s with a current fleet CLI or Go client, which adds them, or set BaselineOverride", PatchDocument)
+	}
+	return fleet.Errorf(fleet.Conflict, "the patch baselines in this request are out of date: a baseline or a host's patch group has changed").
+		WithHint("send it again with a current fleet CLI or Go client, without the Baselines parameter")
+}
+
+// assignments returns the pairs of stored baseline and target in a Baselines parameter.
+func assignments(entries []string, targets map[fleet.NodeID]string) map[[2]string]bool {
+	pairs := map[[2]string]bool{}
+	for _, entry := range entries {
+		name, hosts, _ := Carried(entry)
+		if BuiltIn(name) {
+			continue
+		}
+		for host := range strings.FieldsSeq(hosts) {
+			if _, ok := targets[fleet.NodeID(host)]; ok || host == everyHost {
+				pairs[[2]string{name, host}] = true
+			}
+		}
+	}
+	return pairs
+}

@@ -1,0 +1,90 @@
+package definition
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	"fleet/node/fleet"
+)
+
+func storedBaselines(texts ...string) (stored []fleet.DefinitionView) {
+	for i, text := range texts {
+		stored = append(stored, fleet.DefinitionView{Name: string(rune('a' + i)), Version: 1, Content: "ApprovedPatches: [x]\nOperatingSystem: " + text})
+	}
+	return stored
+}
+
+// An older host finds its baseline before any that it cannot parse.
+func TestBindBaselinesForOlderHosts(t *testing.T) {
+	const newer = "CENTOS" // plays a system that was added later
+	defer func(all []string) { originalSystems = all }(originalSystems)
+	originalSystems = slices.DeleteFunc(slices.Clone(originalSystems), func(s string) bool { return s == newer })
+	entries, err := BindBaselines(storedBaselines(
+		newer+"\nDefaultBaseline: true", newer+"\nPatchGroups: [web]", "DEBIAN\nDefaultBaseline: true", "DEBIAN\nPatchGroups: [web]",
+	), map[fleet.NodeID]string{"web1": "web", "db1": ""})
+	if err != nil || !IsBound(entries) {
+		t.Fatalf("%q is not a bound list: %v", entries, err)
+	}
+	for _, c := range []struct{ host, system, want string }{
+		{"db1", newer, "a:1"}, {"web1", newer, "b:1"}, {"db1", "DEBIAN", "c:1"}, {"web1", "DEBIAN", "d:1"},
+		{"web1", "UBUNTU", "AWS-UbuntuDefaultPatchBaseline"},
+	} {
+		got := ""
+		for _, entry := range entries {
+			name, hosts, content := Carried(entry)
+			stops := strings.Contains(string(content), c.system) || strings.Contains(string(content), newer)
+			if stops && (hosts == everyHost || hosts == c.host) {
+				got = name
+				break
+			}
+		}
+		if got != c.want {
+			t.Errorf("%s on %s stops at %q, want %q", c.host, c.system, got, c.want)
+		}
+	}
+}
+
+func TestCheckBaselines(t *testing.T) {
+	const group, other = "DEBIAN\nPatchGroups: [web]", "DEBIAN\nPatchGroups: [db]"
+	carry := func(name string, hosts ...fleet.NodeID) string {
+		return Carry(name, hosts, storedBaselines(group + "\nDefaultBaseline: true")[0].Bytes())
+	}
+	for name, c := range map[string]struct {
+		stored, entries []string
+		want            string
+	}{
+		"nothing stored":       {},
+		"nothing applies":      {stored: []string{other}},
+		"omitted":              {[]string{group}, nil, "carries none"},
+		"current":              {[]string{group}, []string{carry("a:1", "web1", "web2")}, ""},
+		"another version":      {[]string{group}, []string{carry("a:2", "web1")}, "out of date"},
+		"new group member":     {[]string{group}, []string{carry("a:1", "web2")}, "out of date"},
+		"left the group":       {[]string{other}, []string{carry("a:1", "web1")}, "out of date"},
+		"--baseline":           {[]string{group}, []string{carry("a:2")}, ""},
+		"marked as explicit":   {[]string{group}, []string{carry("a:2", "web1"), ExplicitBaselines}, ""},
+		"two claim the group":  {[]string{group, group}, nil, "a and b are both for the patch group web of DEBIAN"},
+		"own list, none saved": {nil, []string{carry("mine", "web1")}, ""},
+	} {
+		err := CheckBaselines(c.entries, storedBaselines(c.stored...), map[fleet.NodeID]string{"web1": "web"})
+		if (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {
+			t.Errorf("%s: %v, want %q", name, err, c.want)
+		}
+	}
+}
+
+// Whatever a client binds, the leader accepts and a rerun recognizes.
+func FuzzBindBaselines(f *testing.F) {
+	f.Add("DEBIAN\nPatchGroups: [web]", "UBUNTU\nDefaultBaseline: true")
+	f.Fuzz(func(t *testing.T, a, b string) {
+		stored, groups := storedBaselines(a, b), map[fleet.NodeID]string{"web1": "web", "db1": ""}
+		_ = CheckBaselines([]string{a, b}, stored, groups) // must not panic
+		entries, err := BindBaselines(stored, groups)
+		if err != nil {
+			return
+		}
+		if err := CheckBaselines(entries, stored, groups); err != nil || IsBound(entries) != (len(entries) > 0) {
+			t.Errorf("%q: bound %v, %v", entries, IsBound(entries), err)
+		}
+	})
+}

@@ -1,0 +1,44 @@
+package document
+
+// StepsOf returns the resolved steps with this action that a command runs on a
+// platform, including those of the documents it carries. Documents that a host
+// reads from a file are not known in advance and are left out.
+func StepsOf(d *Document, parameters map[string][]string, platform, action string) ([]Step, error) {
+	if _, err := ExecutionSeconds(d, parameters); err != nil { // it also bounds the nesting
+		return nil, err
+	}
+	return stepsOf(d, parameters, CarriedBy(parameters), platform, action)
+}
+
+func stepsOf(d *Document, parameters map[string][]string, find Find, platform, action string) (found []Step, err error) {
+	steps, _, err := Resolve(d, parameters, find)
+	if err != nil {
+		return nil, err
+	}
+	for _, s := range steps {
+		if met, _ := s.Precondition.Met(platform); !met {
+			continue
+		}
+		if s.Action == action {
+			found = append(found, s)
+		}
+		in, err := s.Document()
+		if s.Action != ActionDocument || err != nil || in.Local {
+			continue
+		}
+		content, err := find(Documents, in.Path)
+		if err != nil {
+			return nil, err
+		}
+		inner, err := Parse(content)
+		if err != nil {
+			return nil, err
+		}
+		more, err := stepsOf(inner, in.Parameters, find, platform, action)
+		if err != nil {
+			return nil, err
+		}
+		found = append(found, more...)
+	}
+	return found, nil
+}
