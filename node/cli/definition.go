@@ -14,6 +14,7 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/definition"
+	"fleet/node/document"
 	"fleet/node/fleet"
 )
 
@@ -66,8 +67,17 @@ func (e *env) definitionVerbs(n *noun) []*cli.Command {
 	ofNoun := func(verb func(*cli.Context, *client.Client, *noun) error) cli.ActionFunc {
 		return e.connected(func(c *cli.Context, api *client.Client) error { return verb(c, api, n) })
 	}
+	if names, _ := builtInsOf(n); names != nil {
+		ls.Description = help("Examples:\n  fleet NOUN ls\n  fleet NOUN ls -o name\n  fleet NOUN ls --built-in")
+		ls.Flags = append(ls.Flags, &cli.BoolFlag{Name: "built-in", Usage: "list the built-in " + n.name + "s instead of the stored ones"})
+	}
 	return []*cli.Command{
-		leaf(ls, 0, most, ofNoun(e.definitionLs)),
+		leaf(ls, 0, most, func(c *cli.Context) error {
+			if c.Bool("built-in") {
+				return e.builtInLs(c, n)
+			}
+			return ofNoun(e.definitionLs)(c)
+		}),
 		leaf(&cli.Command{
 			Name: "show", Aliases: n.showAliases, ArgsUsage: "NAME[:VERSION]", Usage: "show one version of a " + n.name,
 			Description: help(`VERSION is a number or a label. Without one it is the version with the label
@@ -120,6 +130,36 @@ func (e *env) definitionLs(c *cli.Context, api *client.Client, n *noun) error {
 			return err
 		}
 	}
+	return e.printDefinitions(c, n, all)
+}
+
+// builtInsOf returns the names of a noun's built-ins and a function that finds one,
+// or nil if the noun has none.
+func builtInsOf(n *noun) (names []string, find func(string) (*fleet.DefinitionView, error)) {
+	switch n {
+	case documents:
+		return document.BuiltinNames(), builtInDocument
+	case baselines:
+		return definition.PredefinedBaselines(), builtInBaseline
+	}
+	return nil, nil
+}
+
+// builtInLs lists the built-ins of this binary. It needs no connection.
+func (e *env) builtInLs(c *cli.Context, n *noun) error {
+	names, find := builtInsOf(n)
+	var all fleet.DescribeDefinitionsResult
+	for _, name := range names {
+		v, err := find(name)
+		if err != nil {
+			return err
+		}
+		all.Definitions = append(all.Definitions, *v)
+	}
+	return e.printDefinitions(c, n, &all)
+}
+
+func (e *env) printDefinitions(c *cli.Context, n *noun, all *fleet.DescribeDefinitionsResult) error {
 	names := []string{}
 	for _, v := range all.Definitions {
 		names = append(names, v.Name)
@@ -184,10 +224,8 @@ func findDefinition(c *cli.Context, api *client.Client, n *noun, asked string) (
 var errRemoved = errors.New("removed")
 
 func (e *env) oneDefinition(c *cli.Context, n *noun) (*fleet.DefinitionView, error) {
-	if asked := c.Args().First(); n == documents && definition.BuiltIn(asked) {
-		return builtInDocument(asked)
-	} else if n == baselines && definition.BuiltIn(asked) {
-		return builtInBaseline(asked)
+	if _, find := builtInsOf(n); find != nil && definition.BuiltIn(c.Args().First()) {
+		return find(c.Args().First())
 	}
 	api, err := e.connect(c)
 	if err != nil {
