@@ -16,10 +16,11 @@ BENCH_PACKAGES ?= ./node ./node/devfleet ./node/inventory ./node/session
 LINT_VERSION := v2.15.0
 GOLANGCI     ?= $(TOOLS)/golangci-lint-$(LINT_VERSION)
 
-# One static binary; the same source gives the same bytes in any directory.
+# One static, stripped binary; the same source gives the same bytes in any directory.
 # The tag leaves out a Markdown parser that nothing calls, and every start would set up.
 export CGO_ENABLED ?= 0
-GOBUILD := $(GO) build -tags urfave_cli_no_docs -trimpath -buildvcs=false -ldflags "-X main.version=$(VERSION)"
+RELEASE := -tags urfave_cli_no_docs -trimpath -buildvcs=false
+GOBUILD := $(GO) build $(RELEASE) -ldflags "-s -w -X main.version=$(VERSION)"
 
 .DEFAULT_GOAL := build
 
@@ -30,6 +31,22 @@ help: ## list the targets
 .PHONY: build
 build: ## build bin/fleet
 	$(GOBUILD) -o $(BIN)/fleet .
+
+# Release 143d6b2 cannot upgrade to a binary larger than 64 MiB.
+MAX_BINARY := 67108864
+PLATFORMS  ?= linux/amd64 linux/arm64 windows/amd64 darwin/amd64 darwin/arm64
+
+# vet compiles the tests too, and reuses the build's cache because it has the same flags.
+.PHONY: cross
+cross: ## build and vet for every release platform, and check that each binary is under 64 MiB
+	@set -e; for platform in $(PLATFORMS); do \
+		export GOOS=$${platform%/*} GOARCH=$${platform#*/}; \
+		$(GOBUILD) -o $(BIN)/$$platform/ .; \
+		size=$$(wc -c <$(BIN)/$$platform/fleet$$($(GO) env GOEXE)); \
+		echo "$$platform: $$size bytes"; \
+		[ $$size -lt $(MAX_BINARY) ] || { echo "$$platform: the binary must be under $(MAX_BINARY) bytes" >&2; exit 1; }; \
+		[ $$platform = $$($(GO) env GOHOSTOS)/$$($(GO) env GOHOSTARCH) ] || $(GO) vet $(RELEASE) ./...; \
+	done
 
 PREFIX ?= /usr/local
 
@@ -110,7 +127,7 @@ test-upgrade: ## real processes of this version and the one before in one fleet,
 	$(GO) test -count=1 -tags upgrade -timeout 30m -v -run '^TestMixedVersions$$' ./scripts/lab
 
 .PHONY: corpus
-corpus: ## at a release: keep the golden bytes of every wire format under its VERSION, to be read for ever
+corpus: ## at a release: keep samples of its wire formats and stored data under VERSION, for later releases to read
 	scripts/upgrade/corpus.sh $(VERSION)
 
 .PHONY: test-planted
