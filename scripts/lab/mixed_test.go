@@ -399,6 +399,9 @@ func TestMixedVersions(t *testing.T) {
 	check(t, json.Unmarshal(w.mustFleet("previous", "node", "ls", "-o", "json"), &nodes))
 	node := nodes.Nodes[slices.IndexFunc(nodes.Nodes, func(n fleet.NodeView) bool { return n.Name == "h4" })].InstanceId
 	voters, level := w.hosts[:3], w.level()
+	w.patchDocument("this", reachedPlugin)
+	w.patchDocument("this", "upgrade the voters", "Preview=true")
+	w.patchDocument("this", "upgrade the voters", "--document", "AWS-RunPatchBaseline:2")
 	l := w.begin(node)
 	r := rand.New(rand.NewPCG(uint64(seed), 0))
 	for range orders {
@@ -415,6 +418,8 @@ func TestMixedVersions(t *testing.T) {
 	w.exchange(r, voters, "this")
 	w.await("the feature level of this version", func() bool { return w.level() == entry.MaxLevel })
 	w.runOwnDocument(w.hosts[3])
+	w.patchDocument("previous", reachedPlugin)
+	w.patchDocument("this", reachedPlugin, "Preview=true", "AllowRemove=x")
 	l.judge(node)
 	restore()
 }
@@ -445,7 +450,7 @@ func (w *world) level() uint32 {
 	return described.FeatureLevel
 }
 
-// runOwnDocument runs a document that a host of the version before would misread.
+// runOwnDocument runs a stored document on a host of each version.
 func (w *world) runOwnDocument(old *host) {
 	file := filepath.Join(w.dir, "greet.yaml")
 	check(w.t, os.WriteFile(file, []byte(`schemaVersion: "2.2"
@@ -453,14 +458,28 @@ parameters: {Who: {type: String}}
 mainSteps: [{name: greet, action: "aws:runShellScript", inputs: {runCommand: ["echo 'hello {{ Who }}'"]}}]
 `), 0o600))
 	w.mustFleet("this", "document", "put", file)
-	if out := w.mustFleet("this", "run", "h1", "--document", "greet", "Who=you"); string(out) != "hello you\n" {
-		w.t.Errorf("the document printed %q", out)
-	}
-	out, err := w.fleet("this", "run", old.name, "--document", "greet", "Who=you")
-	if err == nil || !strings.Contains(err.Error(), "fleet upgrade") || bytes.Contains(out, []byte("hello")) {
-		w.t.Errorf("%s did not refuse the document with the advice to upgrade: %q, %v", old.name, out, err)
+	for _, name := range []string{"h1", old.name} {
+		if out := w.mustFleet("this", "run", name, "--document", "greet", "Who=you"); string(out) != "hello you\n" {
+			w.t.Errorf("the document printed %q on %s", out, name)
+		}
 	}
 	w.mustFleet("previous", "command", "ls")
+}
+
+// reachedPlugin is how a host's patch plugin rejects the input that patchDocument sends.
+const reachedPlugin = "InstallOverrideList holds names"
+
+// patchDocument sends the patch document to h4, which runs the previous version.
+// An invalid input stops it before it calls this machine's package manager.
+func (w *world) patchDocument(cli, want string, more ...string) {
+	w.t.Helper()
+	if !slices.Contains(more, "--document") {
+		more = append(more, "--document", "AWS-RunPatchBaseline")
+	}
+	out, err := w.fleet(cli, append([]string{"run", "h4", "Operation=Scan", "InstallOverrideList=invalid://"}, more...)...)
+	if got := fmt.Sprintf("%s%v", out, err); !strings.Contains(got, want) {
+		w.t.Errorf("%s CLI with %q: %s\nwant %q", cli, more, got, want)
+	}
 }
 
 // backup has the version before make a backup. The function that it returns ends all
