@@ -51,9 +51,29 @@ func split(s string) [3]string {
 	return [3]string{epoch, s, release}
 }
 
+// byLeadingNumbers decides the common case, 1.2.9 against 1.2.10, on which both
+// formats agree. It returns 0 if it cannot. The libraries are too slow to sort
+// a fleet's packages without it.
+func byLeadingNumbers(a, b string) int {
+	for {
+		restA, restB := strings.TrimLeft(a, "0123456789"), strings.TrimLeft(b, "0123456789")
+		if restA == a || restB == b {
+			return 0
+		}
+		c := byValue(strings.TrimLeft(a[:len(a)-len(restA)], "0"), strings.TrimLeft(b[:len(b)-len(restB)], "0"))
+		if c != 0 || !strings.HasPrefix(restA, ".") || !strings.HasPrefix(restB, ".") {
+			return c
+		}
+		a, b = restA[1:], restB[1:]
+	}
+}
+
+// byValue compares numbers of any length that have no leading zeros.
+func byValue(a, b string) int { return cmp.Or(cmp.Compare(len(a), len(b)), cmp.Compare(a, b)) }
+
 func rpmPart(a, b string) int {
-	if a == b {
-		return 0
+	if c := byLeadingNumbers(a, b); c != 0 || a == b {
+		return c
 	}
 	parse := func(s string) rpm.Version { return rpm.NewVersion("0:" + strings.ReplaceAll(s, "-", ".")) }
 	return parse(a).Compare(parse(b))
@@ -66,8 +86,8 @@ var (
 )
 
 func debPart(a, b string) int {
-	if a == b {
-		return 0
+	if c := byLeadingNumbers(a, b); c != 0 || a == b {
+		return c
 	}
 	if longNumber.MatchString(a) || longNumber.MatchString(b) {
 		a, b = rankNumbers(a, b)
@@ -84,7 +104,6 @@ func debPart(a, b string) int {
 // rankNumbers replaces each non-zero number with its rank. dpkg compares numbers
 // of any length, but go-deb-version treats all that overflow an int as equal.
 func rankNumbers(a, b string) (string, string) {
-	byValue := func(x, y string) int { return cmp.Or(cmp.Compare(len(x), len(y)), cmp.Compare(x, y)) }
 	all := number.FindAllString(a+" "+b, -1)
 	slices.SortFunc(all, byValue)
 	rank := func(n string) string {
