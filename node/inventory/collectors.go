@@ -55,7 +55,7 @@ func (i *Inventory) collectors(h host) []*collector {
 				return nil, errUnchanged
 			}
 			list, err := h.applications(ctx)
-			if err == nil {
+			if stamp = ""; err == nil {
 				stamp = at
 			}
 			return list, err

@@ -291,6 +291,8 @@ func run(ctx context.Context, args []string) ([]byte, error) {
 	switch {
 	case err != nil:
 		return nil, fmt.Errorf("%s: %w", name, err)
+	case bytes.Contains(complaint.Bytes(), []byte("error:")): // rpm exits 0 after reading part of a damaged database
+		return nil, fmt.Errorf("%s: %s", name, text(complaint.Bytes()))
 	case exit.Output != nil:
 		return nil, fmt.Errorf("%s: %w", name, exit.Output)
 	case exit.Code != 0:

@@ -2,8 +2,10 @@ package inventory
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"path"
+	"path/filepath"
 	"slices"
 	"strings"
 
@@ -45,16 +47,43 @@ func (h host) systemd(ctx context.Context) (_ []Service, err error) {
 		return nil, fmt.Errorf("ask systemd: %w", err)
 	}
 	manager := bus.Object("org.freedesktop.systemd1", "/org/freedesktop/systemd1")
+	return h.systemdServices(func(method string, result any, args ...any) error {
+		return manager.CallWithContext(ctx, "org.freedesktop.systemd1.Manager."+method, 0, args...).Store(result)
+	})
+}
+
+// systemdServices lists services through calls to systemd's manager.
+func (h host) systemdServices(call func(method string, result any, args ...any) error) ([]Service, error) {
+	list := func(method string, result any) error {
+		err := call(method+"ByPatterns", result, []string{}, []string{"*.service"})
+		if errors.As(err, new(dbus.Error)) { // older systemd, as on Amazon Linux 2, has no such method
+			err = call(method, result)
+		}
+		return err
+	}
 	var units []unit
 	var files []unitFile
-	services := []string{"*.service"}
-	if err := manager.CallWithContext(ctx, "org.freedesktop.systemd1.Manager.ListUnitsByPatterns", 0, []string{}, services).Store(&units); err != nil {
+	if err := list("ListUnits", &units); err != nil {
 		return nil, fmt.Errorf("ask systemd for its units: %w", err)
 	}
-	if err := manager.CallWithContext(ctx, "org.freedesktop.systemd1.Manager.ListUnitFilesByPatterns", 0, []string{}, services).Store(&files); err != nil {
+	if err := list("ListUnitFiles", &files); err != nil {
 		return nil, fmt.Errorf("ask systemd for the files of its units: %w", err)
 	}
-	return joinUnits(units, files), nil
+	services := slices.DeleteFunc(joinUnits(units, files), func(s Service) bool { return !strings.HasSuffix(s.Name, ".service") })
+	// systemd lists a unit under its main name only. An alias is a symbolic link to the
+	// unit's file, and has the unit's state.
+	find := func(file string) int {
+		name := filepath.Base(file)
+		return slices.IndexFunc(services, func(s Service) bool { return s.Name == name })
+	}
+	for _, f := range files {
+		target, err := filepath.EvalSymlinks(h.path(f.Path))
+		if alias, main := find(f.Path), find(target); err == nil && alias >= 0 && main >= 0 && services[alias].Status == "Stopped" {
+			services[alias] = services[main]
+			services[alias].Name = path.Base(f.Path)
+		}
+	}
+	return services, nil
 }
 
 // joinUnits puts together what is loaded and what could be.

@@ -92,6 +92,32 @@ func TestAgainstRpm(t *testing.T) {
 	} else if a := list[i]; a.Epoch != "2" || a.Version != "1.4~rc1" || a.Release != "3.el9" || a.Source != "sample-tool" || a.Publisher != "Example Org" || a.InstalledTime.IsZero() {
 		t.Errorf("sample-tool is %+v", a)
 	}
+
+	t.Run("zeroed pages", func(t *testing.T) {
+		file := filepath.Join(db, "rpmdb.sqlite")
+		whole, err := os.ReadFile(file)
+		if err != nil {
+			t.Skip(err) // another database format
+		}
+		failures := 0
+		for _, pages := range [][2]int{{1, 2}, {2, 3}, {len(whole)/4096 - 1, len(whole) / 4096}, {1, len(whole) / 4096}} {
+			damaged := slices.Clone(whole)
+			clear(damaged[pages[0]*4096 : pages[1]*4096])
+			if err := os.WriteFile(file, damaged, 0o600); err != nil {
+				t.Fatal(err)
+			}
+			got, err := host{root}.rpm(t.Context())
+			if err != nil {
+				failures++
+			} else if len(got) != len(list) {
+				t.Errorf("pages %v: %d of %d packages and no error", pages, len(got), len(list))
+			}
+			t.Log(pages, err)
+		}
+		if failures == 0 {
+			t.Error("no damage was reported")
+		}
+	})
 }
 
 func TestAgainstIP(t *testing.T) {
@@ -262,6 +288,12 @@ func TestAgainstSystemctl(t *testing.T) {
 			continue
 		}
 		known[f[0]] = true
+		if f[1] == "alias" {
+			show := func(property string) string { return tool(t, "systemctl", "show", "-P", property, f[0])[0] }
+			if s := f[0] + " " + unitStatus(show("ActiveState"), show("SubState")); !slices.Contains(got, s) {
+				t.Errorf("systemctl reports the alias %q, the inventory does not", s)
+			}
+		}
 		if f[1] != "alias" && !slices.ContainsFunc(list, func(s Service) bool { return s.Name == f[0] && s.StartType == startType(f[1]) }) {
 			t.Errorf("systemctl has the file %s, %s; the inventory has not", f[0], f[1])
 		}
