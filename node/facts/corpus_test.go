@@ -104,15 +104,16 @@ func TestCorpus(t *testing.T) {
 				)
 				h.want(t, f, packages, "", constant+"3.0.17-1")
 				h.want(t, f, "SELECT node FROM application WHERE name = 'openssl' AND version < '3.0.13'", "", "db1")
-				h.want(t, f, patches, "", "db1 openssl.amd64 Missing; web1 openssl.amd64 Installed")
-				h.want(t, f, summary, "", "db1 web:3 1 2026-12-22; web1 web:3 0 2026-12-22")
+				// The stored scans name no Product, so their hosts are unknown.
+				h.want(t, f, patches, "", "db1 openssl.amd64 Missing; web1 openssl.amd64 Installed ?db1 ?web1")
+				h.want(t, f, summary, "", "db1 web:3 1 2026-12-22; web1 web:3 0 2026-12-22 ?db1 ?web1")
 				if source == "reports" {
 					return // they hold no history
 				}
 				h.want(t, f, packages, "2026-12-20", constant+"3.0.9-1")
 				h.want(t, f, packages, "2026-12-21", constant+"3.0.13-1")
-				h.want(t, f, patches, "2026-12-21", "db1 openssl.amd64 Missing; web1 openssl.amd64 Missing")
-				h.want(t, f, summary, "2026-12-20", "db1 web:3 1 2026-12-20; web1 web:3 1 2026-12-20")
+				h.want(t, f, patches, "2026-12-21", "db1 openssl.amd64 Missing; web1 openssl.amd64 Missing ?db1 ?web1")
+				h.want(t, f, summary, "2026-12-20", "db1 web:3 1 2026-12-20; web1 web:3 1 2026-12-20 ?db1 ?web1")
 			})
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"time"
 
 	"github.com/ncruces/go-sqlite3"
 
@@ -136,15 +137,27 @@ func (x *index) tidy(gone func(fleet.NodeID) bool, today, since day) error {
 		return err
 	}
 	return x.db.atomically(func() error {
+		err := errors.Join(
+			x.db.run(`DELETE FROM has_patch_change WHERE "from day" < ?`, nil, today-keepDays),
+			x.db.run("DELETE FROM undo WHERE at < ?", nil, int64(today)*int64(24*time.Hour)-int64(maxRewind)),
+			// One expired day stays, to show that the days after it were recorded.
+			x.db.run("DELETE FROM seen WHERE day < (SELECT max(day) FROM seen WHERE day <= ?)", nil, since))
+		if err != nil {
+			return err
+		}
 		for _, t := range x.tables {
 			for _, host := range hosts {
+				if t.Table == changeTable {
+					break // the log outlives a host's membership
+				}
 				if err := x.db.run(fmt.Sprintf(`UPDATE "has_%s" SET "end day" = ? WHERE "host id" = ? AND "end day" IS NULL`, t.Table), nil, today, host); err != nil {
 					return err
 				}
 			}
 			err := x.db.run(fmt.Sprintf(`DELETE FROM "has_%s" WHERE "end day" < ?`, t.Table), nil, since)
 			if err == nil {
-				err = x.db.run(fmt.Sprintf(`DELETE FROM "row_%[1]s" WHERE "row id" NOT IN (SELECT "row id" FROM "has_%[1]s")`, t.Table), nil)
+				err = x.db.run(fmt.Sprintf(`DELETE FROM "row_%[1]s" WHERE "row id" NOT IN (SELECT "row id" FROM "has_%[1]s")
+AND "row id" NOT IN (SELECT row FROM undo WHERE type = ?)`, t.Table), nil, t.Name)
 			}
 			if err != nil {
 				return err

@@ -186,7 +186,7 @@ func (f *Facts) rebuild(ctx context.Context, why error) error {
 	hosts := 0
 	err := f.reports.each(ctx, func(list *inventory.Signed) error {
 		hosts++
-		return index.take(list, f.reports.content, dayOf(f.host.Stamp()))
+		return index.take(list, f.reports.content, f.host.Store(), f.host.Stamp())
 	})
 	if err != nil {
 		_ = index.close() // the first error says more
@@ -269,7 +269,7 @@ func (f *Facts) Take(ctx context.Context, list *inventory.Signed, contents map[f
 			err = nil
 		}
 		if err == nil {
-			err = f.index.take(list, f.reports.content, dayOf(f.host.Stamp()))
+			err = f.index.take(list, f.reports.content, f.host.Store(), f.host.Stamp())
 		}
 		if isDamage(err) {
 			return f.rebuild(context.WithoutCancel(ctx), err)

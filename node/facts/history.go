@@ -11,6 +11,7 @@ import (
 	"github.com/ncruces/go-sqlite3"
 
 	"fleet/node/fleet"
+	"fleet/node/inventory"
 	"fleet/node/rpc"
 )
 
@@ -160,7 +161,18 @@ func (x *index) takeRows(other *index) error {
 				}
 			}
 		}
-		return x.db.Exec(`INSERT INTO main.host SELECT id, node, made, first FROM other.host;
-INSERT INTO main.part SELECT host, type, digest, captured, problem FROM other.part`)
+		err := x.db.Exec(`INSERT INTO main.host SELECT id, node, made, first FROM other.host;
+INSERT INTO main.part SELECT host, type, digest, captured, problem FROM other.part;
+INSERT INTO main.seen SELECT day, host, made, gaps FROM other.seen;
+INSERT INTO main.undo SELECT type, host, row, at, had FROM other.undo`)
+		for _, t := range inventory.Types {
+			if o := other.tables[t.Name]; err == nil && (o == nil || attributesOf(o.Type) != attributesOf(t)) {
+				// The other release dropped values that this one needs. Index the reports
+				// again, and do not match them with the incomplete rows.
+				err = errors.Join(x.db.run("UPDATE main.part SET digest = x'ff' WHERE type = ?", nil, t.Name),
+					x.db.Exec(fmt.Sprintf(`UPDATE main."row_%s" SET "row hash" = randomblob(16)`, t.Table)))
+			}
+		}
+		return err
 	})
 }

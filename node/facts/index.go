@@ -16,6 +16,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/inventory"
+	"fleet/raftfsm/state"
 )
 
 // indexVersion is the form of the index. Another one is built anew.
@@ -52,6 +53,10 @@ CREATE TABLE part(host INTEGER NOT NULL, type TEXT NOT NULL, digest BLOB NOT NUL
 	PRIMARY KEY(host, type)) WITHOUT ROWID;
 CREATE TABLE type(name TEXT PRIMARY KEY, "table" TEXT NOT NULL, attributes TEXT NOT NULL);`
 
+// addedSchema has the tables that were added without a new indexVersion. Older
+// releases ignore them, so they can still read the index after a rollback.
+const addedSchema = seenSchema + undoSchema
+
 const customPrefix = "Custom:"
 
 // maxCustom bounds the types that users make up, in the whole fleet.
@@ -64,7 +69,7 @@ func createIndex(name string) (*index, error) {
 	}
 	x := &index{name: name, db: db, tables: map[string]*table{}}
 	err = db.atomically(func() error {
-		if err := db.Exec(indexSchema + fmt.Sprintf("PRAGMA user_version = %d;", indexVersion)); err != nil {
+		if err := db.Exec(indexSchema + addedSchema + fmt.Sprintf("PRAGMA user_version = %d;", indexVersion)); err != nil {
 			return err
 		}
 		for _, t := range inventory.Types {
@@ -130,6 +135,9 @@ func (x *index) load() error {
 		return fmt.Errorf("the index has the form %d, not %d", version, indexVersion)
 	case state != "ok":
 		return fmt.Errorf("the index is damaged: %s", state)
+	}
+	if err := x.db.Exec(addedSchema); err != nil {
+		return err
 	}
 	return x.db.run(`SELECT name, "table", attributes FROM type`, func(s *sqlite3.Stmt) error {
 		t := inventory.Type{Name: s.ColumnText(0), Table: s.ColumnText(1)}
@@ -227,7 +235,11 @@ func declare(a inventory.Attribute) string {
 }
 
 // take makes the index say what a list says.
-func (x *index) take(list *inventory.Signed, content func(fleet.Digest) ([]byte, error), today day) error {
+func (x *index) take(list *inventory.Signed, content func(fleet.Digest) ([]byte, error), store *state.Store, now time.Time) error {
+	today := dayOf(now)
+	if err := x.retryOperators(store, list.Node); err != nil {
+		return err
+	}
 	contents := map[fleet.Digest]inventory.Content{}
 	for _, p := range list.Parts {
 		if p.Digest.IsZero() {
@@ -267,29 +279,56 @@ func (x *index) take(list *inventory.Signed, content func(fleet.Digest) ([]byte,
 		if err != nil {
 			return err
 		}
+		in := intake{index: x, store: store, node: list.Node, hostID: host, now: now, first: len(old) == 0}
 		for _, p := range list.Parts {
 			before, known := old[p.Type]
 			delete(old, p.Type)
-			if !known || before != p.Digest {
-				if err := x.replace(host, p.Type, contents[p.Digest], today); err != nil {
-					return err
+			if known && p.Digest.IsZero() && p.Problem != "" && !p.Unsupported() {
+				// The collector has failed since the agent started: keep the last good rows.
+				err = x.db.run("UPDATE part SET problem = ? WHERE host = ? AND type = ?", nil, p.Problem, host, p.Type)
+			} else {
+				err = x.db.run("INSERT OR REPLACE INTO part VALUES(?, ?, ?, ?, ?)", nil, host, p.Type, p.Digest[:], p.Captured, p.Problem)
+				if err == nil && (!known || before != p.Digest) {
+					err = in.update(p.Type, contents[p.Digest])
 				}
 			}
-			err := x.db.run("INSERT OR REPLACE INTO part VALUES(?, ?, ?, ?, ?)", nil, host, p.Type, p.Digest[:], p.Captured, p.Problem)
 			if err != nil {
 				return err
 			}
 		}
 		for typ := range old {
-			if err := x.replace(host, typ, inventory.Content{}, today); err != nil {
+			if err := in.update(typ, inventory.Content{}); err != nil {
 				return err
 			}
 			if err := x.db.run("DELETE FROM part WHERE host = ? AND type = ?", nil, host, typ); err != nil {
 				return err
 			}
 		}
-		return nil
+		return in.recordDay(list)
 	})
+}
+
+// intake is one host's report on its way into the index.
+type intake struct {
+	*index
+	store  *state.Store
+	node   fleet.NodeID
+	hostID int64
+	now    time.Time
+	first  bool // the host has not reported before
+}
+
+// update stores the new content of one type.
+func (x intake) update(typ string, c inventory.Content) (err error) {
+	switch typ {
+	case changeType:
+		return x.appendChanges(c)
+	case summaryType:
+		if c, err = x.withPatchGroup(c); err != nil {
+			return err
+		}
+	}
+	return x.replace(typ, c)
 }
 
 func (x *index) host(list *inventory.Signed, today day) (id int64, err error) {
@@ -311,7 +350,8 @@ func (x *index) says(node fleet.NodeID, p inventory.Part) (same bool, err error)
 }
 
 // replace makes the rows of one type those of a content.
-func (x *index) replace(host int64, typ string, c inventory.Content, today day) error {
+func (x intake) replace(typ string, c inventory.Content) error {
+	host, today := x.hostID, dayOf(x.now)
 	t := x.tables[typ]
 	if t == nil {
 		return nil // of a later release, or one too many
@@ -320,12 +360,17 @@ func (x *index) replace(host int64, typ string, c inventory.Content, today day) 
 	if err != nil {
 		return err
 	}
+	before, after, inserted := map[int64]bool{}, map[int64]bool{}, map[int64]bool{}
+	for _, h := range had {
+		before[h.row] = before[h.row] || !h.ended
+	}
 	for _, r := range c.Rows {
 		shared, own := t.split(c.Attributes, r)
 		id, err := x.row(t, shared)
 		if err != nil {
 			return err
 		}
+		after[id] = true
 		key := rowKey(id, own)
 		h, has := had[key]
 		delete(had, key)
@@ -333,6 +378,7 @@ func (x *index) replace(host int64, typ string, c inventory.Content, today day) 
 		case h.ended: // what it lost today it never did
 			err = x.db.run(fmt.Sprintf(`UPDATE "has_%s" SET "end day" = NULL WHERE "host id" = ? AND "row id" = ? AND "from day" = ?`, t.Table), nil, host, id, h.since)
 		case !has:
+			inserted[id] = true
 			err = x.db.run(fmt.Sprintf(`INSERT OR REPLACE INTO "has_%s"("host id", "row id", "from day"%s) VALUES(?, ?, ?%s)`, t.Table, names(t.own), marks(len(own))),
 				nil, append([]any{host, id, today}, own...)...)
 		}
@@ -341,7 +387,7 @@ func (x *index) replace(host int64, typ string, c inventory.Content, today day) 
 		}
 	}
 	for _, h := range had {
-		if h.ended {
+		if h.ended || h.since == today && inserted[h.row] { // only its times changed: it was replaced above
 			continue
 		}
 		sql := fmt.Sprintf(`UPDATE "has_%s" SET "end day" = ?4 WHERE "host id" = ?1 AND "row id" = ?2 AND "from day" = ?3`, t.Table)
@@ -352,7 +398,7 @@ func (x *index) replace(host int64, typ string, c inventory.Content, today day) 
 			return err
 		}
 	}
-	return nil
+	return x.recordUndo(t, before, after)
 }
 
 // learn makes tables for types that users made up, and columns for what hosts say

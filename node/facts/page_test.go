@@ -53,10 +53,13 @@ func TestQuestionsOfThePage(t *testing.T) {
 		"AWS:InstanceInformation": inventory.Rows([]inventory.Instance{{PlatformName: "Debian GNU/Linux", PlatformVersion: "13.2"}}),
 		"AWS:Service":             inventory.Rows([]inventory.Service{{Name: "nginx.service", Status: "Running"}}),
 		"Fleet:Certificate":       inventory.Rows([]inventory.Certificate{{Path: "/etc/ssl/b.pem", NotAfter: later}}),
-		"Fleet:Kernel":            inventory.Rows([]inventory.Kernel{{Release: "6.1.0-9-amd64", Running: "0", Installed: "1"}, {Release: "6.1.0-41-amd64", Running: "1", Installed: "1"}}),
-		"Fleet:Mount":             inventory.Rows([]inventory.Mount{{Path: "/var", UsedPercent: "9"}}),
-		"Fleet:Port":              inventory.Rows([]inventory.Port{{Address: "127.0.0.1", Port: "5432", Program: "postgres"}}),
-		"Fleet:User":              inventory.Rows([]inventory.User{{Name: "guest", Password: "locked"}}),
+		"Fleet:Kernel": inventory.Rows([]inventory.Kernel{
+			{Release: "4.18.0-553.el8_10.x86_64", Running: "0", Installed: "1"}, {Release: "4.18.0-553.8.1.el8_10.x86_64", Running: "1", Installed: "1"},
+			{Release: "5.15.0-206.153.7.el8uek.x86_64", Running: "0", Installed: "1"}, {Release: "4.18.0-553.9.1.el8_10.x86_64+debug", Running: "0", Installed: "1"},
+		}),
+		"Fleet:Mount": inventory.Rows([]inventory.Mount{{Path: "/var", UsedPercent: "9"}}),
+		"Fleet:Port":  inventory.Rows([]inventory.Port{{Address: "127.0.0.1", Port: "5432", Program: "postgres"}}),
+		"Fleet:User":  inventory.Rows([]inventory.User{{Name: "guest", Password: "locked"}}),
 	})
 	for _, q := range questions {
 		r, err := h.ask(f, strings.ReplaceAll(q[2], `\|`, "|"), "")
@@ -71,6 +74,11 @@ func TestQuestionsOfThePage(t *testing.T) {
 			t.Errorf("%s has the answer %v, unknown %v; want the host sick alone", q[1], r.Rows, r.Unknown)
 		}
 	}
+	rules, err := os.ReadFile("../../docs/compliance.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	page = append(page, rules...)
 	others := regexp.MustCompile(`(?m)^ +\$ fleet query "(.+)"$|^ {4}(SELECT .+)$`).FindAllStringSubmatch(string(page), -1)
 	if len(others) != 2 {
 		t.Errorf("%d other questions on the page, want one and a rule", len(others))

@@ -111,8 +111,14 @@ func (f *Facts) answer(ctx context.Context, q Question, at *day, tables []*table
 	defer func() { _ = db.close() }() // it was only read
 	db.SetInterrupt(ctx)
 	db.Limit(sqlite3.LIMIT_LENGTH, maxAnswer)
-	a := &answering{db: db, q: q, at: at, asked: map[string]bool{}}
+	a := &answering{db: db, q: q, at: at, asked: map[string]bool{}, reads: map[string]int{}}
 	db.Begin() // one state of the index for all that follows; closing ends it
+	if err := a.checkRewind(f.host.Stamp()); err != nil {
+		return nil, err
+	}
+	if err := a.addCollations(); err != nil {
+		return nil, err
+	}
 	if err := a.arrange(tables); err != nil {
 		return nil, err
 	}
@@ -123,6 +129,7 @@ func (f *Facts) answer(ctx context.Context, q Question, at *day, tables []*table
 	if err := db.SetAuthorizer(a.allow(types)); err != nil {
 		return nil, err
 	}
+	a.tagged = a.tagVersions()
 	result, err := a.run()
 	if err != nil {
 		if ctx.Err() != nil {
@@ -133,9 +140,11 @@ func (f *Facts) answer(ctx context.Context, q Question, at *day, tables []*table
 	if err := db.SetAuthorizer(nil); err != nil {
 		return nil, err
 	}
-	result.Unknown, err = a.unknown(f.host.Stamp())
-	result.Hosts = len(a.nodes())
-	return result, err
+	if err := a.assess(result, f.host.Stamp()); err != nil {
+		return nil, err
+	}
+	result.Warnings = append(result.Warnings, a.versionWarnings(result)...)
+	return result, nil
 }
 
 // answering is one question on a connection of its own. What it needs beside the
@@ -145,11 +154,16 @@ type answering struct {
 	q     Question
 	at    *day
 	asked map[string]bool // the types that the query reads
+
+	reads  map[string]int // references to each "table.column", in lower case
+	order  *packageOrder
+	tagged string // the query as it is run: see tagVersions
 }
 
 // arrange makes the tables that people see.
 func (a *answering) arrange(tables []*table) error {
 	if err := a.db.Exec(`CREATE TEMP TABLE "all hosts"(host INTEGER PRIMARY KEY, node TEXT COLLATE NOCASE, node_id TEXT, labels TEXT, reported INTEGER);
+CREATE TEMP TABLE "log hosts"(host INTEGER PRIMARY KEY, node TEXT COLLATE NOCASE, node_id TEXT, labels TEXT, reported INTEGER);
 CREATE TEMP VIEW node AS SELECT node, node_id, labels, datetime(reported, 'unixepoch') AS reported FROM "all hosts";
 CREATE TEMP VIEW report AS SELECT n.node, p.type COLLATE NOCASE AS type, t."table", t.attributes AS columns,
 	datetime(p.captured / 1000000000, 'unixepoch') AS captured, p.problem, n.node_id, n.labels
@@ -165,7 +179,20 @@ FROM part p JOIN "all hosts" n ON n.host = p.host LEFT JOIN type t ON t.name = p
 	if err != nil {
 		return err
 	}
-	for i, n := range a.nodes() {
+	query := strings.ToLower(a.q.Query)
+	nodes := a.nodes()
+	members := len(nodes)
+	if strings.Contains(query, changeTable) { // the log outlives a host's membership
+		nodes = append(nodes, a.q.Store.Nodes()...)
+		for _, r := range a.q.Store.Removals() {
+			nodes = append(nodes, &r.Node)
+		}
+	}
+	for i, n := range a.included(nodes) {
+		into := `"all hosts"`
+		if i >= members {
+			into = `"log hosts"`
+		}
 		labels := []byte("{}")
 		if len(n.Labels) > 0 {
 			if labels, err = json.Marshal(n.Labels); err != nil {
@@ -179,7 +206,7 @@ FROM part p JOIN "all hosts" n ON n.host = p.host LEFT JOIN type t ON t.name = p
 		} else {
 			h.id = -1 - int64(i)
 		}
-		if err := a.db.run(`INSERT INTO "all hosts" VALUES(?, ?, ?, ?, ?)`, nil, h.id, n.Name, string(n.ID), string(labels), reported); err != nil {
+		if err := a.db.run("INSERT OR IGNORE INTO "+into+" VALUES(?, ?, ?, ?, ?)", nil, h.id, n.Name, string(n.ID), string(labels), reported); err != nil {
 			return err
 		}
 	}
@@ -187,51 +214,74 @@ FROM part p JOIN "all hosts" n ON n.host = p.host LEFT JOIN type t ON t.name = p
 CREATE INDEX temp."all hosts by ID" ON "all hosts"(node_id)`); err != nil {
 		return err
 	}
-	when := `h."end day" IS NULL`
-	if a.at != nil {
-		when = fmt.Sprintf(`h."from day" <= %[1]d AND (h."end day" IS NULL OR h."end day" > %[1]d)`, *a.at)
-	}
 	var views strings.Builder
-	query := strings.ToLower(a.q.Query)
 	for _, t := range tables {
-		if !strings.Contains(query, t.Table) {
-			continue // each view takes its time
+		if strings.Contains(query, t.Table) { // each view takes its time
+			views.WriteString(a.view(t))
 		}
-		var columns strings.Builder
-		for _, attribute := range t.Attributes {
-			name := sqlite3.QuoteIdentifier(attribute.Name)
-			if attribute.Kind == inventory.Moment {
-				fmt.Fprintf(&columns, ", datetime(h.%s, 'unixepoch') AS %s", name, name)
-			} else {
-				fmt.Fprintf(&columns, ", r.%s", name)
-			}
-		}
-		fmt.Fprintf(&views, `CREATE TEMP VIEW %s AS SELECT n.node%s, n.node_id, n.labels
-FROM "has_%[3]s" h JOIN "row_%[3]s" r ON r."row id" = h."row id" JOIN "all hosts" n ON n.host = h."host id" WHERE %[4]s;
-`, sqlite3.QuoteIdentifier(t.Table), columns.String(), t.Table, when)
 	}
 	return a.db.Exec(views.String())
+}
+
+// when is the SQL condition that selects the references h of the queried day.
+func (a *answering) when() string {
+	if a.at == nil {
+		return `h."end day" IS NULL`
+	}
+	return fmt.Sprintf(`h."from day" <= %[1]d AND (h."end day" IS NULL OR h."end day" > %[1]d)`, *a.at)
+}
+
+// view returns the statement that creates the user's view of a table.
+func (a *answering) view(t *table) string {
+	var columns strings.Builder
+	for _, attribute := range t.Attributes {
+		name := sqlite3.QuoteIdentifier(attribute.Name)
+		if attribute.Kind == inventory.Moment {
+			fmt.Fprintf(&columns, ", datetime(h.%s, 'unixepoch') AS %s", name, name)
+		} else {
+			fmt.Fprintf(&columns, ", r.%s%s AS %[1]s", name, collation(t.Table, attribute.Name))
+		}
+	}
+	has, hosts := `"has_`+t.Table+`"`, "all hosts"
+	if t.Table == changeTable {
+		hosts = "log hosts"
+	} else if a.q.Rewind != 0 {
+		has = rewound(t, time.Unix(0, a.q.Rewind.Nanos()))
+	}
+	return fmt.Sprintf(`CREATE TEMP VIEW "%s" AS SELECT n.node%s, n.node_id, n.labels
+FROM %s h JOIN "row_%[1]s" r ON r."row id" = h."row id" JOIN "%[4]s" n ON n.host = h."host id" WHERE %[5]s;
+`, t.Table, columns.String(), has, hosts, a.when())
 }
 
 // nodes are the hosts of the fleet, on the day that is asked about.
 func (a *answering) nodes() []*fleet.Node {
 	all := a.q.Store.Nodes()
 	if a.at == nil {
-		return all
+		return a.included(all)
 	}
 	for _, r := range a.q.Store.Removals() {
 		if dayOf(time.Unix(0, r.At)) > *a.at {
 			all = append(all, &r.Node)
 		}
 	}
-	return slices.DeleteFunc(all, func(n *fleet.Node) bool { return dayOf(time.Unix(0, n.Enrolled)) > *a.at })
+	return slices.DeleteFunc(a.included(all), func(n *fleet.Node) bool { return dayOf(time.Unix(0, n.Enrolled)) > *a.at })
+}
+
+// included drops the hosts that the request excludes.
+func (a *answering) included(nodes []*fleet.Node) []*fleet.Node {
+	excluded := map[fleet.NodeID]bool{}
+	for _, id := range a.q.Exclude {
+		excluded[id] = true
+	}
+	return slices.DeleteFunc(nodes, func(n *fleet.Node) bool { return excluded[n.ID] })
 }
 
 // allow lets a query read and reckon, and nothing else.
 func (a *answering) allow(tables map[string]string) func(sqlite3.AuthorizerActionCode, string, string, string, string) sqlite3.AuthorizerReturnCode {
-	return func(action sqlite3.AuthorizerActionCode, name3rd, _, _, _ string) sqlite3.AuthorizerReturnCode {
+	return func(action sqlite3.AuthorizerActionCode, name3rd, name4th, _, _ string) sqlite3.AuthorizerReturnCode {
 		switch action {
 		case sqlite3.AUTH_READ:
+			a.reads[strings.ToLower(name3rd+"."+name4th)]++
 			if typ, ok := tables[name3rd]; ok {
 				a.asked[typ] = true
 			}
@@ -259,6 +309,12 @@ func (a *answering) run() (*fleet.QueryInventoryResult, error) {
 	result := &fleet.QueryInventoryResult{Columns: []string{}, Rows: [][]any{}}
 	for i := range s.ColumnCount() {
 		result.Columns = append(result.Columns, s.ColumnName(i))
+	}
+	if a.tagged != a.q.Query { // column names and errors come from the original
+		_ = s.Close() // it never ran
+		if s, _, err = a.db.Prepare(a.tagged); err != nil {
+			return nil, explain(err)
+		}
 	}
 	size := 0
 	for s.Step() {
@@ -314,65 +370,4 @@ func explain(err error) error {
 		return e.WithHint("see which tables and columns there are: fleet query --schema")
 	}
 	return e
-}
-
-// unknown are the hosts that say nothing fresh about what was asked.
-func (a *answering) unknown(now time.Time) ([]fleet.UnknownFacts, error) {
-	all := []fleet.UnknownFacts{}
-	if len(a.asked) == 0 {
-		return all, nil
-	}
-	needed := 0 // types that every host tells; who has no table of his own has said so
-	var asked []string
-	for typ := range a.asked {
-		asked = append(asked, sqlite3.Quote(typ))
-		if !strings.HasPrefix(typ, customPrefix) {
-			needed++
-		}
-	}
-	type state struct {
-		made    int64
-		parts   int
-		problem string
-	}
-	hosts := map[fleet.NodeID]*state{}
-	err := a.db.run("SELECT node, made, type, problem, first FROM host LEFT JOIN part ON host = id AND type IN ("+strings.Join(asked, ", ")+")", func(s *sqlite3.Stmt) error {
-		id := fleet.NodeID(s.ColumnText(0))
-		h := hosts[id]
-		if h == nil {
-			h = &state{made: s.ColumnInt64(1)}
-			hosts[id] = h
-		}
-		if a.at != nil && day(s.ColumnInt64(4)) > *a.at {
-			return nil
-		}
-		if typ := s.ColumnText(2); a.asked[typ] {
-			if !strings.HasPrefix(typ, customPrefix) {
-				h.parts++
-			}
-			if problem := s.ColumnText(3); problem != "" && a.at == nil {
-				h.problem = problem
-			}
-		}
-		return nil
-	})
-	if err != nil {
-		return nil, err
-	}
-	for _, n := range a.nodes() {
-		u := fleet.UnknownFacts{InstanceId: n.ID, Name: n.Name}
-		if h := hosts[n.ID]; h != nil {
-			old := now.Sub(time.Unix(0, h.made)) > fresh || !a.q.Online(n.ID)
-			if a.at != nil {
-				old = dayOf(time.Unix(0, h.made)) < *a.at
-			}
-			if h.parts == needed && h.problem == "" && !old {
-				continue
-			}
-			u.Reported, u.Problem = fleet.InstantOf(h.made), h.problem
-		}
-		all = append(all, u)
-	}
-	slices.SortFunc(all, func(a, b fleet.UnknownFacts) int { return strings.Compare(a.Name, b.Name) })
-	return all, nil
 }

@@ -5,10 +5,8 @@ import (
 	"strings"
 )
 
-// compareVersions orders versions as package managers do. dpkg, rpm and apk differ
-// in details that versions of one package do not show; one order for all is what an
-// index can sort by, and what a person can type a version against without saying
-// whose it is.
+// compareVersions is the general version order. It applies to apk packages, to
+// versions of anything but packages, and where debs and rpms are sorted together.
 func compareVersions(a, b string) int {
 	epochA, a := cutEpoch(a)
 	epochB, b := cutEpoch(b)

@@ -5,6 +5,14 @@ type QueryInventoryRequest struct {
 	Query   string `json:"Query"`
 	At      string `json:"At,omitempty"`      // a day that is over, 2026-11-30; absent: what is so now
 	MaxRows int    `json:"MaxRows,omitempty"` // 1 to 100000; absent: 10000
+
+	ListNodes bool     `json:"ListNodes,omitempty"` // fill Nodes in the result
+	Exclude   []NodeID `json:"Exclude,omitempty"`   // hosts to leave out of every table
+
+	// Rewind undoes the changes that hosts reported after this time, at most 48 hours
+	// ago, back to each host's first report. Time columns are NULL, and Unknown still
+	// describes the present. It cannot be combined with At.
+	Rewind Instant `json:"Rewind,omitempty"`
 }
 
 // QueryInventoryResult is the rows, and how far they can be trusted to be all.
@@ -17,6 +25,17 @@ type QueryInventoryResult struct {
 	// that the query is about.
 	Hosts   int            `json:"Hosts"`
 	Unknown []UnknownFacts `json:"Unknown"`
+
+	Nodes    []QueriedNode `json:"Nodes,omitempty"`    // every host, if ListNodes was set
+	NoData   bool          `json:"NoData,omitempty"`   // At is before the start of the history
+	Warnings []string      `json:"Warnings,omitempty"` // why the result may mislead
+}
+
+// QueriedNode is a host that a query covered.
+type QueriedNode struct {
+	InstanceId NodeID  `json:"InstanceId"`
+	Name       string  `json:"Name"`
+	Captured   Instant `json:"Captured,omitempty"` // of the oldest data that the query read
 }
 
 // CollectInventoryRequest has hosts look anew at what they are and have.
@@ -42,4 +61,8 @@ type UnknownFacts struct {
 	Name       string  `json:"Name"`
 	Reported   Instant `json:"Reported,omitempty"` // when it last did; its rows are from then
 	Problem    string  `json:"Problem,omitempty"`  // what it says about it
+
+	// Current is true if the host is online and reporting, and is unknown only because
+	// its patch scan is missing, failed, inconclusive or stale.
+	Current bool `json:"Current,omitempty"`
 }
