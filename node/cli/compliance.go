@@ -36,7 +36,7 @@ func (e *env) ruleCommand() *cli.Command {
 			Description: `The query finds the hosts that do not comply, in the column node. It is asked
 before it is kept. Title and severity stand above it; the name is that of the file:
 
-  -- title: OpenSSL has the mended version
+  -- title: OpenSSL has the fixed version
   -- severity: high
   SELECT node FROM application WHERE name = 'openssl' AND version < '3.0.17'
 
@@ -86,6 +86,7 @@ func (e *env) rulePut(c *cli.Context) error {
 		if err != nil {
 			return fmt.Errorf("%s: %w", i.Name, err)
 		}
+		e.ruleWarnings(s)
 		found[i.Name] = fmt.Sprintf("%s not compliant, %d unknown", count(len(s.NonCompliant), "host"), len(s.Unknown))
 	}
 	done, err := putDefinitions(c, api, rules.typ, items, nil)
@@ -116,64 +117,25 @@ func (e *env) readInput(path string, most int) ([]byte, error) {
 	return savedtext.Decode(b)
 }
 
-// standing is how the fleet stands with one rule.
-type standing struct {
-	Rule         string   `json:"Rule"`
-	Title        string   `json:"Title"`
-	Severity     string   `json:"Severity"`
-	Compliant    int      `json:"Compliant"`
-	NonCompliant []string `json:"NonCompliant"` // names of hosts
-	Unknown      []string `json:"Unknown"`      // of which nothing fresh is known, and that do not stand above
-	Problem      string   `json:"Problem,omitempty"`
-}
-
-// judge asks a rule's question.
-func judge(c *cli.Context, api *client.Client, name string, content []byte) (*standing, error) {
-	r, err := definition.ParseRule(content)
-	if err != nil {
-		return nil, err
-	}
-	s := &standing{Rule: name, Title: r.Title, Severity: r.Severity, NonCompliant: []string{}, Unknown: []string{}}
-	a, err := ask(c, api, r.Query)
-	if err != nil {
-		return s, err
-	}
-	column := slices.IndexFunc(a.Columns, func(name string) bool { return strings.EqualFold(name, "node") })
-	if column < 0 {
-		return s, fleet.Errorf(fleet.Invalid, "the query has no column node: whom does it find?").WithHint("SELECT node, ... FROM ...")
-	}
-	if a.More { // the hosts of the rest would count as compliant
-		return s, fleet.Errorf(fleet.Invalid, "the query finds more than %d rows: have it name each host once, by SELECT DISTINCT node", len(a.Rows))
-	}
-	for _, row := range a.Rows {
-		if host := cellText(row[column]); !slices.Contains(s.NonCompliant, host) {
-			s.NonCompliant = append(s.NonCompliant, host)
-		}
-	}
-	for _, u := range a.Unknown {
-		if !slices.Contains(s.NonCompliant, u.Name) {
-			s.Unknown = append(s.Unknown, u.Name)
-		}
-	}
-	slices.SortFunc(s.NonCompliant, naturalCompare)
-	s.Compliant = max(0, a.Hosts-len(s.NonCompliant)-len(s.Unknown))
-	return s, nil
-}
-
 func (e *env) complianceCommand() *cli.Command {
 	return leaf(&cli.Command{
 		Name: "compliance", Category: categoryDaily, Usage: "show which hosts do not comply with the rules",
-		Description: `A rule is a query that must find no host: see fleet rule --help. A host of which
-nothing fresh is known counts as unknown, unless what it said last breaks the rule.
---at asks the rules as they are about what was so.
+		Description: `A rule is a query that must find no host: see fleet rule --help. A host without
+current data is unknown, unless its last report already breaks the rule.
+--at applies today's rules to the data of a past day.
 
 Examples:
   fleet compliance
-  fleet compliance --at 2026-11-30 -o csv
+  fleet compliance --strict
+  fleet compliance --evidence --at 2026-11-30 -o csv
 
-Exit codes: 0 all comply, 1 the request failed, 2 some hosts do not comply, 3 no quorum,
-4 not allowed, 64 usage`,
-		Flags: flags([]cli.Flag{e.atFlag()}, rowsFlag(), staleFlag(), clientFlags(), timeoutFlag()),
+Exit codes: 0 no host breaks a rule, 1 the request failed or --at has no data, 2 some
+hosts do not comply (with --strict: or are unknown), 3 no quorum, 4 not allowed, 64 usage`,
+		Flags: flags([]cli.Flag{
+			e.atFlag(),
+			&cli.BoolFlag{Name: "evidence", Usage: "list every host for every rule, with capture times, causes and offending rows"},
+			&cli.BoolFlag{Name: "strict", Usage: "exit with code 2 if any host is unknown"},
+		}, rowsFlag(), staleFlag(), clientFlags(), timeoutFlag()),
 	}, 0, 0, e.connected(e.compliance))
 }
 
@@ -183,24 +145,40 @@ func (e *env) compliance(c *cli.Context, api *client.Client) error {
 		return err
 	}
 	list := []*standing{}
-	broken := map[string][]string{} // by host
-	failed, unknown := false, map[string]bool{}
 	for i := range all.Definitions {
 		v := &all.Definitions[i]
 		s, err := judge(c, api, v.Name, v.Bytes())
-		if err != nil {
-			if s == nil || fleet.KindOf(err) != fleet.Invalid {
-				return err
-			}
-			s.Problem, failed = err.Error(), true // the others can still be asked
+		if s != nil && invalidQuery(err) {
+			err = s.fail(c, api, err) // the other rules can still be evaluated
 		}
-		for _, host := range s.NonCompliant {
+		if err != nil {
+			return err
+		}
+		s.version = v.Version
+		list = append(list, s)
+	}
+	return e.printCompliance(c, list)
+}
+
+// ruleWarnings prints a rule's problem and warnings to stderr.
+func (e *env) ruleWarnings(s *standing) {
+	for _, text := range append([]string{s.Problem}, s.Warnings...) {
+		if text != "" {
+			e.queryWarnings(s.Rule + ": " + text)
+		}
+	}
+}
+
+// printCompliance prints the standings and returns the exit status.
+func (e *env) printCompliance(c *cli.Context, list []*standing) (err error) {
+	broken := map[string][]string{} // by host name
+	failed, unknown := false, false
+	for _, s := range list {
+		e.ruleWarnings(s)
+		for _, host := range slices.Compact(slices.Clone(s.NonCompliant)) {
 			broken[host] = append(broken[host], s.Rule)
 		}
-		for _, host := range s.Unknown {
-			unknown[host] = true
-		}
-		list = append(list, s)
+		failed, unknown = failed || s.Problem != "", unknown || len(s.Unknown) > 0
 	}
 	slices.SortStableFunc(list, func(a, b *standing) int {
 		return slices.Index(definition.Severities, a.Severity) - slices.Index(definition.Severities, b.Severity)
@@ -210,18 +188,21 @@ func (e *env) compliance(c *cli.Context, api *client.Client) error {
 		hosts = append(hosts, host)
 	}
 	slices.SortFunc(hosts, naturalCompare)
-	if c.String("output") == formCSV {
+	switch {
+	case c.Bool("evidence"):
+		err = e.printEvidence(c, list, hosts)
+	case c.String("output") == formCSV:
 		rows := [][]string{{"host", "rule", "severity", "title", "status"}}
 		for _, s := range list {
 			for _, host := range s.NonCompliant {
-				rows = append(rows, []string{host, s.Rule, s.Severity, s.Title, "NON_COMPLIANT"})
+				rows = append(rows, []string{host, s.Rule, s.Severity, s.Title, verdictNonCompliant})
 			}
 			for _, host := range s.Unknown {
-				rows = append(rows, []string{host, s.Rule, s.Severity, s.Title, "UNKNOWN"})
+				rows = append(rows, []string{host, s.Rule, s.Severity, s.Title, verdictUnknown})
 			}
 		}
 		err = writeRows(csv.NewWriter(e.out), rows)
-	} else {
+	default:
 		err = e.print(c, result{value: struct {
 			Rules []*standing `json:"Rules"`
 		}{list}, names: hosts, table: func(w io.Writer) { complianceTable(w, list, hosts, broken) }})
@@ -233,7 +214,7 @@ func (e *env) compliance(c *cli.Context, api *client.Client) error {
 		e.notes([]string{"there are no rules yet: fleet rule put --help"})
 	case failed:
 		return exitError(ExitFailed)
-	case len(hosts) > 0:
+	case len(hosts) > 0, unknown && c.Bool("strict"):
 		return exitError(ExitSome)
 	}
 	return nil

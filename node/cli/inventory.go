@@ -1,12 +1,14 @@
 package cli
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"io"
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/urfave/cli/v2"
 
@@ -46,7 +48,7 @@ Examples:
   fleet inventory diff web1 web2
   fleet inventory diff web1 --since 7d
   fleet inventory diff web1 --since 2026-11-30 --type application` + queryExits,
-				Flags: flags([]cli.Flag{typeFlag(), &cli.StringFlag{Name: "since", Usage: "compare with the end of that day: a `DATE`, or days and weeks ago, 7d, 2w"}},
+				Flags: flags([]cli.Flag{typeFlag(), &cli.StringFlag{Name: "since", Usage: "compare with the end of that day: a `DATE`, or days and weeks ago, 7d, 2w; or with hours ago, 1h"}},
 					rowsFlag(), staleFlag(), clientFlags(), timeoutFlag()),
 			}, 1, 2, e.inventoryDiff),
 			leaf(&cli.Command{
@@ -178,7 +180,7 @@ func (e *env) inventoryShow(c *cli.Context, api *client.Client) error {
 		return err
 	}
 	tables, err := tablesOf(c, slices.Concat(inventory.Types, custom), func(name string) bool {
-		return !slices.Contains([]string{"application", "file", "patch", "patch_summary", "service"}, name)
+		return !slices.Contains([]string{"application", "file", "patch", "patch_summary", "patch_change", "service"}, name)
 	})
 	if err != nil {
 		return err
@@ -293,6 +295,11 @@ func (e *env) inventoryDiff(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+	past, err := e.diffBase(c, api, since)
+	if err != nil {
+		return err
+	}
+	since = cmp.Or(past.At, since)
 	b := a
 	columns := []string{"table", "what", since, a.Name}
 	if since == "" {
@@ -308,15 +315,15 @@ func (e *env) inventoryDiff(c *cli.Context) error {
 		if !ok {
 			return usagef("hosts are not compared by %s", t.Table)
 		}
-		left, err := rowsBy(c, api, t.Table, by, a.InstanceId, since, out)
+		left, err := rowsBy(c, api, t.Table, by, a.InstanceId, past, out)
 		if err != nil {
 			return err
 		}
-		right, err := rowsBy(c, api, t.Table, by, b.InstanceId, "", out)
+		right, err := rowsBy(c, api, t.Table, by, b.InstanceId, fleet.QueryInventoryRequest{}, out)
 		if err != nil {
 			return err
 		}
-		known = known || len(left) > 0
+		known = known || len(left) > 0 || past.Rewind != 0 && len(right) > 0
 		var keys []string
 		for key := range left {
 			keys = append(keys, key)
@@ -339,12 +346,32 @@ func (e *env) inventoryDiff(c *cli.Context) error {
 	return e.printRows(c, out)
 }
 
-// rowsBy is what a host has in a table: how it is, by which it is.
-func rowsBy(c *cli.Context, api *client.Client, table string, by [2][]string, host fleet.NodeID, at string, all *fleet.QueryInventoryResult) (map[string]string, error) {
-	var a fleet.QueryInventoryResult
-	err := api.Call(c.Context, "QueryInventory", fleet.QueryInventoryRequest{At: at, MaxRows: 100_000,
-		Query: "SELECT " + strings.Join(slices.Concat(by[0], by[1]), ", ") + " FROM " + table + " WHERE node_id = " + sqlText(string(host)) + " ORDER BY 1, 2"}, &a)
+// diffBase selects the state that --since names. For a time within a day, the end of
+// that day would hide the changes that the user asked for.
+func (e *env) diffBase(c *cli.Context, api *client.Client, day string) (fleet.QueryInventoryRequest, error) {
+	text, now := c.String("since"), e.now().UTC()
+	if _, err := time.ParseDuration(text); err != nil && !strings.Contains(text, ":") && day != now.Format(time.DateOnly) {
+		return fleet.QueryInventoryRequest{At: day}, nil
+	}
+	at, err := parseWhen("since", text, now, false)
 	if err != nil {
+		return fleet.QueryInventoryRequest{}, err
+	}
+	req := fleet.QueryInventoryRequest{Query: "SELECT 1", Rewind: fleet.InstantOf(at.UnixNano())}
+	if err := api.Call(c.Context, "QueryInventory", req, new(fleet.QueryInventoryResult)); !invalidQuery(err) {
+		return req, err
+	}
+	day = at.UTC().AddDate(0, 0, -1).Format(time.DateOnly)
+	e.notes([]string{"only daily history is available for that time: comparing with the end of " + day + " (UTC)"})
+	return fleet.QueryInventoryRequest{At: day}, nil
+}
+
+// rowsBy is what a host has in a table: how it is, by which it is.
+func rowsBy(c *cli.Context, api *client.Client, table string, by [2][]string, host fleet.NodeID, req fleet.QueryInventoryRequest, all *fleet.QueryInventoryResult) (map[string]string, error) {
+	var a fleet.QueryInventoryResult
+	req.MaxRows = 100_000
+	req.Query = "SELECT " + strings.Join(slices.Concat(by[0], by[1]), ", ") + " FROM " + table + " WHERE node_id = " + sqlText(string(host)) + " ORDER BY 1, 2"
+	if err := api.Call(c.Context, "QueryInventory", req, &a); err != nil {
 		return nil, err
 	}
 	for _, u := range a.Unknown {

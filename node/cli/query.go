@@ -134,8 +134,18 @@ func (e *env) printRows(c *cli.Context, a *fleet.QueryInventoryResult) error {
 	if a.More {
 		e.notes([]string{fmt.Sprintf("there are more than these %d rows: ask for fewer, or for more with --limit", len(a.Rows))})
 	}
+	if a.NoData {
+		e.notes([]string{"no data for " + c.String("at")})
+	}
+	e.queryWarnings(a.Warnings...)
 	e.unknownHosts(a)
 	return nil
+}
+
+func (e *env) queryWarnings(all ...string) {
+	for _, text := range all {
+		fmt.Fprintf(e.err, "warning: %s\n", escapeCell(text))
+	}
 }
 
 // unknownHosts says of which hosts nothing fresh is known.
@@ -314,6 +324,7 @@ func (e *env) where(c *cli.Context, api *client.Client, s *selection) error {
 	})
 	a.Unknown = slices.DeleteFunc(a.Unknown, func(u fleet.UnknownFacts) bool { return !chosen[u.Name] })
 	a.Hosts = all
+	e.queryWarnings(a.Warnings...)
 	e.unknownHosts(&a)
 	if len(s.nodes) == 0 {
 		return fleet.Errorf(fleet.NotFound, "--where finds none of %s", count(all, "host"))

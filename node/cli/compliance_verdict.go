@@ -1,0 +1,242 @@
+package cli
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/api/client"
+	"fleet/node/definition"
+	"fleet/node/fleet"
+)
+
+// Values of hostVerdict.Status.
+const (
+	verdictCompliant    = "COMPLIANT"
+	verdictNonCompliant = "NON_COMPLIANT"
+	verdictUnknown      = "UNKNOWN"
+)
+
+// hostVerdict is the result of one rule for one host.
+type hostVerdict struct {
+	ID       fleet.NodeID     `json:"InstanceId"`
+	Name     string           `json:"Name"`
+	Status   string           `json:"Status"`
+	Reason   string           `json:"Reason,omitempty"`
+	Captured time.Time        `json:"Captured,omitzero"`
+	Rows     []map[string]any `json:"Rows,omitempty"` // the offending rows
+}
+
+// standing is the result of one rule for the fleet.
+type standing struct {
+	Rule         string   `json:"Rule"`
+	Title        string   `json:"Title"`
+	Severity     string   `json:"Severity"`
+	Compliant    int      `json:"Compliant"`
+	NonCompliant []string `json:"NonCompliant"` // one name per host, so names can repeat
+	Unknown      []string `json:"Unknown"`
+	Problem      string   `json:"Problem,omitempty"`
+	Warnings     []string `json:"Warnings,omitempty"`
+
+	version uint32 // 0 for a built-in rule
+	query   string
+	hosts   []hostVerdict
+}
+
+// newStanding sorts and counts the verdicts of a rule.
+func newStanding(rule, title, severity string, hosts []hostVerdict) *standing {
+	slices.SortFunc(hosts, func(a, b hostVerdict) int { return cmp.Or(naturalCompare(a.Name, b.Name), cmp.Compare(a.ID, b.ID)) })
+	s := &standing{Rule: rule, Title: title, Severity: severity, NonCompliant: []string{}, Unknown: []string{}, hosts: hosts}
+	for _, h := range hosts {
+		switch h.Status {
+		case verdictCompliant:
+			s.Compliant++
+		case verdictNonCompliant:
+			s.NonCompliant = append(s.NonCompliant, h.Name)
+		default:
+			s.Unknown = append(s.Unknown, h.Name)
+		}
+	}
+	return s
+}
+
+// fail records that the rule cannot be evaluated. The evidence still lists every host.
+func (s *standing) fail(c *cli.Context, api *client.Client, cause error) error {
+	s.Problem = cause.Error()
+	nodes, err := queriedNodes(c, api)
+	for _, n := range nodes {
+		s.hosts = append(s.hosts, hostVerdict{ID: n.InstanceId, Name: n.Name, Status: verdictUnknown, Reason: s.Problem})
+	}
+	return err
+}
+
+// queriedNodes lists the hosts of the day that --at names, on a voter of any release.
+func queriedNodes(c *cli.Context, api *client.Client) (nodes []fleet.QueriedNode, err error) {
+	var a fleet.QueryInventoryResult
+	err = api.Call(c.Context, "QueryInventory", fleet.QueryInventoryRequest{Query: "SELECT node_id, node FROM node ORDER BY 2, 1", At: c.String("at"), MaxRows: 100_000}, &a)
+	for _, row := range a.Rows {
+		nodes = append(nodes, fleet.QueriedNode{InstanceId: fleet.NodeID(cellText(row[0])), Name: cellText(row[1])})
+	}
+	return nodes, err
+}
+
+// invalidQuery reports whether the voter rejected a query, or a field that it does not know.
+func invalidQuery(err error) bool { return err != nil && fleet.KindOf(err) == fleet.Invalid }
+
+// judge evaluates a rule. If its query fails, the standing has no hosts.
+func judge(c *cli.Context, api *client.Client, name string, content []byte) (*standing, error) {
+	r, err := definition.ParseRule(content)
+	if err != nil {
+		return nil, err
+	}
+	hosts, warnings, err := ruleVerdicts(c, api, r.Query)
+	s := newStanding(name, r.Title, r.Severity, hosts)
+	s.query, s.Warnings = r.Query, warnings
+	return s, err
+}
+
+// findings is the result of a rule's query.
+type findings struct {
+	fleet.QueryInventoryResult
+	rows map[foundHost][]map[string]any
+}
+
+// foundHost is a host as a row names it. The ID is empty unless the rule selects node_id.
+type foundHost struct{ id, name string }
+
+func runRule(c *cli.Context, api *client.Client, req fleet.QueryInventoryRequest) (*findings, error) {
+	f := &findings{rows: map[foundHost][]map[string]any{}}
+	req.At = c.String("at")
+	if err := api.Call(c.Context, "QueryInventory", req, &f.QueryInventoryResult); err != nil {
+		return nil, err
+	}
+	column := func(name string) int {
+		return slices.IndexFunc(f.Columns, func(s string) bool { return strings.EqualFold(s, name) })
+	}
+	name, id := column("node"), column("node_id")
+	switch {
+	case name < 0:
+		return nil, fleet.Errorf(fleet.Invalid, "the query has no column node: whom does it find?").WithHint("SELECT node, ... FROM ...")
+	case f.More: // the hosts of the rest would count as compliant
+		return nil, fleet.Errorf(fleet.Invalid, "the query finds more than %d rows: have it name each host once, by SELECT DISTINCT node", len(f.Rows))
+	case f.NoData, f.Hosts == 0 && req.At != "":
+		return nil, fleet.Errorf(fleet.Invalid, "no data for %s: the history starts later", req.At)
+	}
+	for _, row := range f.Rows {
+		host, values := foundHost{name: cellText(row[name])}, map[string]any{}
+		if id >= 0 {
+			host.id = cellText(row[id])
+		}
+		for i, key := range f.Columns {
+			for _, taken := values[key]; taken; _, taken = values[key] { // joins repeat column names
+				key += "_"
+			}
+			values[key] = row[i]
+		}
+		f.rows[host] = append(f.rows[host], values)
+	}
+	return f, nil
+}
+
+// ruleVerdicts runs a rule's query and returns a verdict for every host.
+func ruleVerdicts(c *cli.Context, api *client.Client, query string) (hosts []hostVerdict, warnings []string, err error) {
+	f, err := runRule(c, api, fleet.QueryInventoryRequest{Query: query, ListNodes: true})
+	if invalidQuery(err) {
+		if f, err = runRule(c, api, fleet.QueryInventoryRequest{Query: query}); err == nil {
+			f.Warnings = append(f.Warnings, "the voter runs an older release that does not check patch scans or past outages: upgrade it")
+			f.Nodes, err = queriedNodes(c, api)
+		}
+	}
+	if err != nil {
+		return nil, nil, err
+	}
+	hosts = make([]hostVerdict, len(f.Nodes))
+	named := map[string][]*hostVerdict{} // by ID, and by name in lower case
+	for i, n := range f.Nodes {
+		hosts[i] = hostVerdict{ID: n.InstanceId, Name: n.Name, Status: verdictCompliant}
+		if n.Captured != 0 {
+			hosts[i].Captured = time.Unix(0, n.Captured.Nanos())
+		}
+		for _, key := range slices.Compact([]string{string(n.InstanceId), strings.ToLower(n.Name)}) {
+			named[key] = append(named[key], &hosts[i])
+		}
+	}
+	for _, u := range f.Unknown {
+		for _, h := range named[string(u.InstanceId)] {
+			h.Status, h.Reason = verdictUnknown, unknownCause(u)
+		}
+	}
+	if err := separateNamesakes(c, api, query, named); err != nil {
+		return nil, nil, err
+	}
+	var others []hostVerdict // removed hosts, or names that the query made up
+	for found, rows := range f.rows {
+		matches := named[cmp.Or(found.id, strings.ToLower(found.name))]
+		if len(matches) == 0 {
+			others = append(others, hostVerdict{ID: fleet.NodeID(found.id), Name: found.name, Status: verdictNonCompliant, Rows: rows})
+		}
+		if len(matches) > 1 && slices.ContainsFunc(matches, func(h *hostVerdict) bool { return h.Rows != nil }) {
+			continue
+		}
+		for _, h := range matches {
+			h.Status, h.Rows = verdictNonCompliant, rows
+			if len(matches) > 1 {
+				h.Reason = "several hosts have this name: select node_id in the rule to tell them apart"
+			}
+		}
+	}
+	return append(hosts, others...), f.Warnings, nil
+}
+
+// maxNamesakes bounds the extra queries of separateNamesakes.
+const maxNamesakes = 16
+
+// separateNamesakes finds out which of the hosts that share a name break a rule. Most
+// rules select, group or join by name, so it runs the rule with one such host at a time.
+func separateNamesakes(c *cli.Context, api *client.Client, query string, named map[string][]*hostVerdict) error {
+	for round := range maxNamesakes {
+		req := fleet.QueryInventoryRequest{Query: query}
+		var kept []*hostVerdict
+		for _, group := range named {
+			if len(group) < 2 || len(group) > maxNamesakes {
+				continue
+			}
+			for i, h := range group {
+				if i == round {
+					kept = append(kept, h)
+				} else {
+					req.Exclude = append(req.Exclude, h.ID)
+				}
+			}
+		}
+		if len(kept) == 0 {
+			break
+		}
+		f, err := runRule(c, api, req)
+		if round == 0 && invalidQuery(err) {
+			break // an older voter
+		}
+		if err != nil {
+			return err
+		}
+		for _, h := range kept {
+			if rows := slices.Concat(f.rows[foundHost{"", h.Name}], f.rows[foundHost{string(h.ID), h.Name}]); len(rows) > 0 {
+				h.Status, h.Rows = verdictNonCompliant, rows
+			}
+		}
+	}
+	return nil
+}
+
+func unknownCause(u fleet.UnknownFacts) string {
+	switch {
+	case u.Problem != "":
+		return u.Problem
+	case u.Reported == 0:
+		return "no report from this host"
+	}
+	return "offline or not reporting; last report " + time.Unix(0, u.Reported.Nanos()).UTC().Format(time.RFC3339)
+}
