@@ -2,6 +2,7 @@ package cli
 
 import (
 	"cmp"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -141,14 +142,31 @@ func runRule(c *cli.Context, api *client.Client, req fleet.QueryInventoryRequest
 	return f, nil
 }
 
+var readsPatchScans = regexp.MustCompile(`(?i)(\bfrom|\bjoin|,)\W+patch(_summary)?\b`)
+
+// runRuleOnOldVoter runs a rule on a voter that rejects ListNodes. Such a voter does not
+// check patch scans, so it cannot show that a host passes a rule about them.
+func runRuleOnOldVoter(c *cli.Context, api *client.Client, query string) (*findings, error) {
+	const problem = "the voter runs an older release that does not check patch scans or past outages: upgrade it"
+	f, err := runRule(c, api, fleet.QueryInventoryRequest{Query: query})
+	if err != nil {
+		return nil, err
+	}
+	f.Warnings = append(f.Warnings, problem)
+	f.Nodes, err = queriedNodes(c, api)
+	if readsPatchScans.MatchString(query) {
+		for _, n := range f.Nodes {
+			f.Unknown = append(f.Unknown, fleet.UnknownFacts{InstanceId: n.InstanceId, Problem: problem})
+		}
+	}
+	return f, err
+}
+
 // ruleVerdicts runs a rule's query and returns a verdict for every host.
 func ruleVerdicts(c *cli.Context, api *client.Client, query string) (hosts []hostVerdict, warnings []string, err error) {
 	f, err := runRule(c, api, fleet.QueryInventoryRequest{Query: query, ListNodes: true})
 	if invalidQuery(err) {
-		if f, err = runRule(c, api, fleet.QueryInventoryRequest{Query: query}); err == nil {
-			f.Warnings = append(f.Warnings, "the voter runs an older release that does not check patch scans or past outages: upgrade it")
-			f.Nodes, err = queriedNodes(c, api)
-		}
+		f, err = runRuleOnOldVoter(c, api, query)
 	}
 	if err != nil {
 		return nil, nil, err
@@ -188,7 +206,7 @@ func ruleVerdicts(c *cli.Context, api *client.Client, query string) (hosts []hos
 			}
 		}
 	}
-	return append(hosts, others...), f.Warnings, nil
+	return slices.Concat(hosts, others), f.Warnings, nil
 }
 
 // maxNamesakes bounds the extra queries of separateNamesakes.
