@@ -19,12 +19,16 @@ var predefined = map[string]struct{ name, content string }{
 	"AMAZON_LINUX_2023":       {"AWS-AmazonLinux2023DefaultPatchBaseline", importantOrBugfix},
 	"ORACLE_LINUX":            {"AWS-OracleLinuxDefaultPatchBaseline", moderateOrBugfix},
 	"CENTOS":                  {"AWS-CentOSDefaultPatchBaseline", everything},
+	"AMAZON_LINUX_2":          {"AWS-AmazonLinux2DefaultPatchBaseline", importantOrBugfix},
+	"SUSE":                    {"AWS-SuseDefaultPatchBaseline", important},
+	"FEDORA":                  {"Fleet-FedoraDefaultPatchBaseline", everything}, // SSM has none
 }
 
 const (
 	securityOnly      = "ApprovalRules:\n  - Priority: [Required, Important, Standard, Optional, Extra]\n    ApproveAfterDays: 0\n"
-	importantOrBugfix = "ApprovalRules:\n  - Classification: Security\n    Severity: [Critical, Important]\n    ApproveAfterDays: 7\n  - Classification: Bugfix\n    ApproveAfterDays: 7\n"
-	moderateOrBugfix  = "ApprovalRules:\n  - Classification: Security\n    Severity: [Important, Moderate]\n    ApproveAfterDays: 7\n  - Classification: Bugfix\n    ApproveAfterDays: 7\n"
+	important         = "ApprovalRules:\n  - Classification: Security\n    Severity: [Critical, Important]\n    ApproveAfterDays: 7\n"
+	importantOrBugfix = important + "  - Classification: Bugfix\n    ApproveAfterDays: 7\n"
+	moderateOrBugfix  = "ApprovalRules:\n  - Classification: Security\n    Severity: [Critical, Important, Moderate]\n    ApproveAfterDays: 7\n  - Classification: Bugfix\n    ApproveAfterDays: 7\n"
 	everything        = "ApprovalRules:\n  - EnableNonSecurity: true\n    ApproveAfterDays: 7\n"
 )
 

@@ -3,7 +3,6 @@ package patch
 import (
 	"cmp"
 	"maps"
-	"path"
 	"slices"
 	"strings"
 	"time"
@@ -13,34 +12,6 @@ import (
 
 // security is the classification of what mends security.
 const security = "Security"
-
-// pkg is an installed package.
-type pkg struct {
-	name, arch, version string
-	section, priority   string
-	held                bool
-	broken              string    // why it is not installed wholly
-	installed           time.Time // zero where the package manager does not say it
-}
-
-func (p *pkg) id() string { return p.name + "." + p.arch }
-
-// update is a newer version of an installed package, which the mirrors have.
-type update struct {
-	version        string
-	classification string // Security, Bugfix, Enhancement
-	severity       string
-	repository     string
-	ids            []string  // advisories and CVEs
-	released       time.Time // zero: not published
-}
-
-// found is what a host has and is offered.
-type found struct {
-	product  string              // Debian12
-	packages []pkg               // installed
-	updates  map[string][]update // by pkg.id, the newest first
-}
 
 // times is when the host first saw each version, by "name.arch version".
 type times map[string]time.Time
@@ -59,218 +30,208 @@ func (t times) learn(seen []string) {
 	}
 }
 
-// values are what the filters of a baseline are compared with.
-func (f *found) values(p *pkg, u *update, key string) []string {
-	switch key {
-	case "PRODUCT":
-		return []string{f.product}
-	case "CLASSIFICATION":
-		return []string{u.classification}
-	case "SEVERITY":
-		return []string{u.severity}
-	case "PRIORITY":
-		return []string{p.priority}
-	case "SECTION":
-		return []string{p.section}
-	case "NAME":
-		return []string{p.name}
-	case "ARCH":
-		return []string{p.arch}
-	case "VERSION":
-		return []string{u.version}
-	case "REPOSITORY":
-		return []string{u.repository}
-	case "ADVISORY_ID", "CVE_ID":
-		return u.ids
-	}
-	return nil
+// knownFix is a version that a security source once offered.
+type knownFix struct {
+	Version string `json:"Version"`
+	Origin  string `json:"Origin,omitempty"`
 }
 
-// fits compares without regard to letter case; "*" fits also what is not known.
-func fits(pattern string, values []string) bool {
-	if pattern == "*" {
-		return true
-	}
-	return slices.ContainsFunc(values, func(v string) bool {
-		ok, err := path.Match(strings.ToLower(strings.ReplaceAll(pattern, "/", "|")), strings.ToLower(strings.ReplaceAll(v, "/", "|")))
-		return ok && err == nil
-	})
-}
-
-// named reports whether a list of a baseline names a version of a package: by the
-// name, in the forms that SSM knows, or by an advisory or CVE.
-func named(list []string, p *pkg, version string, ids []string) bool {
-	_, plain, epoch := strings.Cut(version, ":")
-	if !epoch {
-		plain = version
-	}
-	upstream, _, _ := strings.Cut(plain, "-")
-	forms := append([]string{
-		p.name, p.id(), p.name + "-" + upstream, p.name + "-" + plain, p.name + "-" + plain + "." + p.arch,
-		p.name + "-" + version, p.name + "-" + version + "." + p.arch, p.name + "=" + version,
-	}, ids...)
-	return slices.ContainsFunc(list, func(pattern string) bool { return fits(pattern, forms) })
-}
-
-func (f *found) matches(filters []definition.Filter, p *pkg, u *update) bool {
-	for _, filter := range filters {
-		values := f.values(p, u, filter.Key)
-		if !slices.ContainsFunc(filter.Values, func(pattern string) bool { return fits(pattern, values) }) {
-			return false
-		}
-	}
-	return true
-}
-
-// approve says whether a baseline wants an update, at which level, and if not, why.
-func (f *found) approve(b *definition.Baseline, p *pkg, u *update, since, now time.Time) (level, not string) {
-	if named(b.Rejected, p, u.version, u.ids) {
-		return "", "rejected"
-	}
-	if named(b.Approved, p, u.version, u.ids) {
-		return cmp.Or(b.Level, "UNSPECIFIED"), ""
-	}
-	if !f.matches(b.Global, p, u) {
-		return "", "not approved"
-	}
-	not = "not approved"
-	for _, r := range b.Rules {
-		// Who asks for a class by name means it, whatever it is.
-		classed := slices.ContainsFunc(r.Filters, func(f definition.Filter) bool { return f.Key == "CLASSIFICATION" })
-		if !f.matches(r.Filters, p, u) || u.classification != security && !r.NonSecurity && !classed {
-			continue
-		}
-		if !r.Until.IsZero() && !since.Before(r.Until) {
-			continue
-		}
-		if from := since.AddDate(0, 0, r.AfterDays); r.AfterDays > 0 && now.Before(from) {
-			if level == "" {
-				not = waits + from.Format(time.DateOnly) + " on"
+// recall adds the security fixes of earlier scans, and returns those to remember. A fix
+// without an advisory is known only by its source, and point releases move it elsewhere.
+// The installed fix is remembered too, in case the package is downgraded.
+func (f *found) recall(known map[string][]knownFix) map[string][]knownFix {
+	next := map[string][]knownFix{}
+	for _, p := range f.newest() {
+		id := p.id()
+		for _, k := range known[id] {
+			if !slices.ContainsFunc(f.fixes[id], func(x fix) bool { return x.version == k.Version }) {
+				f.fixes[id] = append(f.fixes[id], fix{name: p.name, version: k.Version, origin: k.Origin, classification: security})
 			}
-			continue
 		}
-		of := cmp.Or(r.Level, "UNSPECIFIED")
-		if level == "" || slices.Index(definition.Levels, of) < slices.Index(definition.Levels, level) {
-			level = of
+		for _, x := range f.fixes[id] {
+			if len(x.ids) == 0 && x.classification == security && f.compare(x.version, p.version) >= 0 {
+				next[id] = append(next[id], knownFix{x.version, x.origin})
+			}
 		}
 	}
-	if level != "" {
-		not = ""
-	}
-	return level, not
+	return next
 }
 
-// decide gives each package its state by a baseline. seen is brought up to date.
-func (f *found) decide(b *definition.Baseline, only []string, seen times, now time.Time) (patches []Patch, counts map[State]int) {
-	counts = map[State]int{}
+// Reasons why an update is not installed.
+const (
+	heldReason   = "held on this host"
+	pinnedReason = "pinned on this host"
+	unavailable  = "no source offers the fixed version"
+	rejected     = "rejected"
+	unapproved   = "not approved"
+	unlisted     = "not in the list of this installation"
+	waits        = "approved from " // a day
+)
+
+// verdict is what a baseline says about an offer.
+type verdict struct {
+	*offer
+	level  string    // of compliance; empty unless approved
+	reason string    // why it is not approved
+	due    time.Time // when it will be, if it waits
+}
+
+func (f *found) approve(b *definition.Baseline, p *pkg, o *offer, now time.Time) verdict {
+	v := verdict{offer: o, reason: unapproved}
+	if o.named(b.Rejected, p) {
+		return verdict{offer: o, reason: rejected}
+	}
+	if o.chosen(b.Approved, p) {
+		return verdict{offer: o, level: cmp.Or(b.Level, "UNSPECIFIED")}
+	}
+	for _, x := range o.grounds {
+		for _, r := range b.Rules {
+			// A rule that names a classification needs no EnableNonSecurity.
+			if x.classification != security && !r.NonSecurity && len(withKeys(r.Filters, "CLASSIFICATION")) == 0 ||
+				!f.matches(slices.Concat(b.Global, r.Filters), p, &o.update, &x) || !r.Until.IsZero() && !x.released.Before(r.Until) {
+				continue
+			}
+			if from := x.released.AddDate(0, 0, r.AfterDays); r.AfterDays > 0 && now.Before(from) {
+				v.due = earlier(v.due, from)
+				v.reason = waits + v.due.Format(time.DateOnly) + " on"
+				continue
+			}
+			v.level = higherLevel(v.level, cmp.Or(r.Level, "UNSPECIFIED"))
+		}
+	}
+	if v.level != "" {
+		v.reason, v.due = "", time.Time{}
+	}
+	return v
+}
+
+// earlier is the earlier of two times; a zero time is none.
+func earlier(a, b time.Time) time.Time {
+	if a.IsZero() || !b.IsZero() && b.Before(a) {
+		return b
+	}
+	return a
+}
+
+// higherLevel is the higher of two compliance levels; "" is none.
+func higherLevel(a, b string) string {
+	if a == "" || b != "" && slices.Index(definition.Levels, b) < slices.Index(definition.Levels, a) {
+		return b
+	}
+	return a
+}
+
+// decide gives each package its state in r and brings seen up to date. It returns when
+// the next waiting update of an otherwise compliant package is approved.
+func (f *found) decide(r *Report, b *definition.Baseline, only []string, seen times, now time.Time) (due time.Time) {
+	r.Patches, r.Counts, r.Pending, r.Security = nil, map[State]int{}, 0, Withheld{}
 	offered := times{}
-	applies := map[string]bool{}
-	for i := range f.packages {
-		p := &f.packages[i]
-		for _, name := range b.Approved {
-			if fits(name, []string{p.name, p.id()}) {
-				applies[name] = true
-			}
+	for _, p := range f.newest() {
+		var all []verdict
+		for _, o := range f.offers(p, func(version string) time.Time {
+			key := p.id() + " " + version
+			offered[key] = cmp.Or(seen[key], now)
+			return offered[key]
+		}) {
+			all = append(all, f.approve(b, p, o, now))
 		}
 		patch := Patch{Name: p.id(), Version: p.version, State: Installed, InstalledTime: p.installed}
-		var refused *Patch
-		for _, u := range f.updates[p.id()] {
-			key := p.id() + " " + u.version
-			offered[key] = cmp.Or(seen[key], now)
-		}
-		// A list says what is installed, as in SSM. What else the baseline wants stays missing.
-		listed := slices.ContainsFunc(f.updates[p.id()], func(u update) bool { return named(only, p, u.version, u.ids) })
-		for _, u := range f.updates[p.id()] {
-			since := cmp.Or(u.released, offered[p.id()+" "+u.version])
-			for _, name := range b.Approved {
-				if fits(name, u.ids) {
-					applies[name] = true
-				}
-			}
-			level, not := f.approve(b, p, &u, since, now)
-			if listed {
-				level, not = cmp.Or(level, "UNSPECIFIED"), ""
-				if !named(only, p, u.version, u.ids) {
-					not = unlisted
-				}
-			}
-			one := Patch{
-				Name: p.id(), Version: p.version, Offered: u.version, Classification: u.classification, Severity: u.severity,
-				Level: level, Since: since, IDs: u.ids, State: Missing, InstalledTime: p.installed,
-			}
-			if not == "" {
-				switch {
-				case p.held:
-					one.Reason = heldReason
-				case len(only) > 0 && !listed:
-					one.Reason = unlisted
-				default:
-					one.wanted = true // also over a version that is installed in part
-				}
-				patch, refused = one, nil
-				break // the newest that is approved
-			}
-			if refused == nil {
-				one.State, one.Reason = InstalledOther, not
-				refused = &one
-			}
-		}
-		switch {
-		case refused != nil:
-			patch = *refused
-		case patch.State == Installed && !f.covers(b, p):
+		if len(all) > 0 {
+			patch.choose(p, all, only)
+			r.Pending++
+			r.Security.count(all)
+		} else if !f.covers(b, p) {
 			patch.State = InstalledOther
 		}
-		if b.Block && patch.State != Missing && named(b.Rejected, p, p.version, nil) {
+		for _, v := range all {
+			if patch.State != Missing {
+				due = earlier(due, v.due)
+			}
+		}
+		if b.Block && patch.State != Missing && named(b.Rejected, p.target, nil) {
 			patch.State, patch.Reason = InstalledRejects, "rejected, and installed"
 		}
 		if p.broken != "" {
 			patch.State, patch.Reason = Failed, p.broken
 		}
-		counts[patch.State]++
+		r.Counts[patch.State]++
 		if patch.Offered != "" || !patch.State.Compliant() {
-			patches = append(patches, patch)
+			r.Patches = append(r.Patches, patch)
 		}
 	}
-	for _, name := range b.Approved {
-		if !applies[name] {
-			counts[NotApplicable]++
-			patches = append(patches, Patch{Name: name, State: NotApplicable, Reason: "nothing on this host has this name"})
-		}
+	for _, name := range f.unmatched(b.Approved) {
+		r.Counts[NotApplicable]++
+		r.Patches = append(r.Patches, Patch{Name: name, State: NotApplicable, Reason: "nothing on this host has this name"})
 	}
 	clear(seen)
 	maps.Copy(seen, offered)
-	return patches, counts
+	return due
 }
 
-const (
-	heldReason = "held on this host"
-	unlisted   = "not in the list of this installation"
-	waits      = "approved from " // a day
-)
+// choose picks the offer to install or, if there is none, the one that matters most.
+// A list in only decides what is installed, as in SSM; other approved patches stay missing.
+func (patch *Patch) choose(p *pkg, all []verdict, only []string) {
+	rank := func(v verdict) int {
+		listed, approved, free := v.chosen(only, p), v.level != "", v.hold == ""
+		return slices.Index([]bool{listed && free, listed, approved && free, approved, v.secures, !v.due.IsZero(), true}, true)
+	}
+	v := slices.MinFunc(all, func(a, b verdict) int { return cmp.Compare(rank(a), rank(b)) }) // of equals, the newest
+	patch.Offered, patch.Classification, patch.Severity, patch.IDs, patch.Since = v.version, v.sum.classification, v.sum.severity, v.sum.ids, v.sum.released
+	if v.id() != p.id() {
+		patch.Replacement = v.id()
+	}
+	if len(v.sources) > 0 {
+		patch.Repository = v.sources[0].names[0]
+	}
+	listed := v.chosen(only, p)
+	if v.level == "" && !listed {
+		patch.State, patch.Reason = InstalledOther, v.reason
+		return
+	}
+	patch.State, patch.Reason, patch.Level = Missing, v.hold, "UNSPECIFIED"
+	for _, other := range all {
+		patch.Level = higherLevel(patch.Level, other.level)
+	}
+	if len(only) > 0 && !listed {
+		patch.Reason = cmp.Or(v.hold, unlisted)
+	}
+	patch.wanted = patch.Reason == "" // also over a partly installed version
+}
+
+// count adds a package if no installable, approved offer has its newest security fix.
+func (w *Withheld) count(all []verdict) {
+	i := slices.IndexFunc(all, func(v verdict) bool { return v.secures || v.level != "" && v.hold == "" })
+	if i < 0 {
+		return
+	}
+	switch v := all[i]; {
+	case v.reason == rejected:
+		w.Rejected++
+	case v.hold != "" && v.hold != unavailable:
+		w.Pinned++
+	case !v.due.IsZero():
+		w.Waiting++
+	case v.level == "":
+		w.Unapproved++
+	}
+}
 
 // covers reports whether patches of a package would be approved, if there were any.
 func (f *found) covers(b *definition.Baseline, p *pkg) bool {
-	if named(b.Rejected, p, p.version, nil) {
+	if named(b.Rejected, p.target, nil) {
 		return false
 	}
-	if named(b.Approved, p, p.version, nil) {
+	if named(b.Approved, p.target, nil) {
 		return true
 	}
-	u := &update{version: p.version}
-	of := func(filters []definition.Filter) []definition.Filter { // what says something of the package itself
-		return slices.DeleteFunc(slices.Clone(filters), func(f definition.Filter) bool {
-			return !slices.Contains([]string{"PRODUCT", "PRIORITY", "SECTION", "NAME", "ARCH"}, f.Key)
-		})
-	}
-	return f.matches(of(b.Global), p, u) && slices.ContainsFunc(b.Rules, func(r definition.Rule) bool { return f.matches(of(r.Filters), p, u) })
+	return slices.ContainsFunc(b.Rules, func(r definition.Rule) bool {
+		own := withKeys(slices.Concat(b.Global, r.Filters), "PRODUCT", "PRIORITY", "SECTION", "NAME", "ARCH")
+		return f.matches(own, p, &update{target: p.target}, &fix{})
+	})
 }
 
-// spec is a version of a package as it is installed by name.
-func (p *Patch) spec() (name, arch, version string) {
-	i := strings.LastIndexByte(p.Name, '.')
-	if i < 0 {
-		return p.Name, "", p.Offered
-	}
-	return p.Name[:i], p.Name[i+1:], p.Offered
+// target is the version that a patch installs.
+func (patch *Patch) target() target {
+	name, arch := splitID(cmp.Or(patch.Replacement, patch.Name))
+	return target{name, arch, patch.Offered}
 }

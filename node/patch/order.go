@@ -25,6 +25,8 @@ type Order struct {
 	After     []string `json:"After,omitempty"`     // and of one that puts it back
 	Watch     int      `json:"Watch,omitempty"`     // seconds for which services must have run again
 	JSON      bool     `json:"JSON,omitempty"`      // the report for programs
+	Preview   bool     `json:"Preview,omitempty"`   // a scan that stores nothing
+	Removable []string `json:"Removable,omitempty"` // packages that may be removed to resolve a conflict
 
 	Self     fleet.NodeID `json:"Self"`
 	Dir      string       `json:"Dir"`      // of state.json
@@ -91,9 +93,12 @@ func parseOrder(s *document.Step) (o Order, err error) {
 		}
 		return v
 	}
+	patterns := func(name string) []string {
+		return strings.FieldsFunc(text(name), func(r rune) bool { return strings.ContainsRune(", \t\r\n", r) })
+	}
 	o = Order{
 		Operation: text("operation"), Reboot: text("rebootOption") != "NoReboot", Baselines: list("baselines"), FirstSeen: list("firstSeen"),
-		Only:   strings.FieldsFunc(text("installOverrideList"), func(r rune) bool { return strings.ContainsRune(", \t\r\n", r) }),
+		Only: patterns("installOverrideList"), Removable: patterns("allowRemove"), Preview: text("preview") == "true",
 		Before: list("before"), After: list("after"), JSON: text("format") == "json",
 	}
 	if text := text("baselineOverride"); text != "" {
@@ -102,15 +107,21 @@ func parseOrder(s *document.Step) (o Order, err error) {
 	if o.Operation != Scan && o.Operation != Install {
 		return o, fleet.Errorf(fleet.Invalid, "operation must be %s or %s", Scan, Install)
 	}
+	if o.Preview && o.Operation != Scan {
+		return o, fleet.Errorf(fleet.Invalid, "Preview requires Operation=%s", Scan)
+	}
+	if len(o.Only) == 0 && text("installOverrideList") != "" {
+		return o, fleet.Errorf(fleet.Invalid, "InstallOverrideList names no patch")
+	}
 	for _, name := range o.Only {
 		if strings.Contains(name, "://") {
 			return o, fleet.Errorf(fleet.Invalid, "InstallOverrideList holds names of patches here, parted by commas, and no address")
 		}
 	}
-	if o.Watch, err = strconv.Atoi(cmp.Or(text("watchServices"), "10")); err != nil {
+	var wrong error
+	if o.Watch, wrong = strconv.Atoi(cmp.Or(text("watchServices"), "10")); wrong != nil {
 		return o, fleet.Errorf(fleet.Invalid, "watchServices must be a number of seconds")
 	}
-	var wrong error
 	if o.timeout, wrong = s.Timeout(); wrong != nil {
 		return o, wrong
 	}

@@ -5,6 +5,9 @@
 //     which goes on when the agent is started anew, as when fleet itself is upgraded.
 //   - What is true is measured: after an installation the packages are looked at again,
 //     and each patch has one of SSM's states by what is there, never by an exit code.
+//   - A scan and an installation resolve the transaction with the same code (plan.go).
+//     The installation runs nothing, and reboots for nothing, that is outside that plan.
+//   - A host is compliant only if its sources can answer the baseline (evidence.go).
 //   - Before anything is changed stands in state.json what is to follow: the script that
 //     puts the host back into service runs also after a crash or a restart, by the
 //     command itself or by Recover, else the host is shown as drained.
@@ -12,7 +15,7 @@
 //     files are kept.
 //
 // What approves a patch is pure and stands apart (decide.go), as does what reads each
-// package manager's words (apt.go, dnf.go).
+// package manager's words (manager.go).
 package patch
 
 import (
@@ -63,6 +66,8 @@ type Patch struct {
 	InstalledTime  time.Time `json:"InstalledTime,omitzero"`
 	IDs            []string  `json:"IDs,omitempty"` // advisories and CVEs
 	Reason         string    `json:"Reason,omitempty"`
+	Repository     string    `json:"Repository,omitempty"`  // that has Offered
+	Replacement    string    `json:"Replacement,omitempty"` // name.arch that Offered is a version of, if not Name
 
 	wanted bool // an installation is to install Offered
 }
@@ -90,6 +95,49 @@ type Report struct {
 	Drained string        `json:"Drained,omitempty"` // why the host is not back in service
 	Notes   []string      `json:"Notes,omitempty"`   // what went wrong on the way
 	Error   string        `json:"Error,omitempty"`   // why the host could not be looked at, or was not patched
+
+	Format       int      `json:"Format,omitempty"`  // scanFormat; absent from agents that verify neither sources nor transactions
+	Unknown      string   `json:"Unknown,omitempty"` // why compliance cannot be established, and the remedy
+	Stale        string   `json:"Stale,omitempty"`   // why the report no longer describes the host
+	Pending      int      `json:"Pending"`           // packages with an update, approved or not
+	Security     Withheld `json:"Security"`
+	Restart      []string `json:"Restart,omitempty"` // services and programs that run replaced code
+	RebootOption string   `json:"RebootOption,omitempty"`
+	Only         []string `json:"Only,omitempty"`
+	Unmatched    []string `json:"Unmatched,omitempty"` // patterns of Only that match nothing on this host
+	Plan         *Plan    `json:"Plan,omitempty"`
+	Changes      []Change `json:"Changes,omitempty"` // made by this installation
+}
+
+const scanFormat = 2
+
+// Withheld counts the packages with a security fix that an installation leaves out.
+type Withheld struct {
+	Waiting    int `json:"Waiting"` // for the approval date
+	Rejected   int `json:"Rejected"`
+	Pinned     int `json:"Pinned"`     // or held or excluded on the host
+	Unapproved int `json:"Unapproved"` // by any rule
+}
+
+// Legacy reports whether the agent verified neither its sources nor the whole transaction.
+func (r *Report) Legacy() bool { return r.Format < scanFormat }
+
+// Doubt is why the report does not establish whether the host is compliant; "" if it does.
+func (r *Report) Doubt() string {
+	switch {
+	case r.Unknown != "":
+		return r.Unknown
+	case r.Product == "":
+		return cmp.Or(r.Error, "the scan did not finish")
+	case r.Stale != "":
+		return "stale: " + r.Stale
+	}
+	for _, note := range r.Notes {
+		if r.Legacy() && strings.Contains(note, "the lists of the mirrors are not all fresh") {
+			return note
+		}
+	}
+	return ""
 }
 
 // Of are the patches in one of some states.
@@ -109,7 +157,7 @@ func (r *Report) Compliant() bool {
 			return false
 		}
 	}
-	return r.Error == "" && len(r.Reboot) == 0
+	return r.Error == "" && r.Doubt() == "" && len(r.Reboot)+len(r.Restart) == 0
 }
 
 // sort puts first what somebody has to do something about.
@@ -134,6 +182,9 @@ func (r *Report) Write(w io.Writer) {
 	if r.Error != "" {
 		line("error: %s", r.Error)
 	}
+	if r.Unknown != r.Error && r.Unknown != "" {
+		line("unknown: %s", r.Unknown)
+	}
 	line("%s: %s, baseline %s", r.Product, r.Summary(), r.Baseline)
 	for _, p := range r.Patches {
 		if p.State != InstalledOther && p.State != NotApplicable || p.Offered != "" {
@@ -145,9 +196,23 @@ func (r *Report) Write(w io.Writer) {
 		all  []string
 	}{
 		{"comes with them", r.With}, {"needs a reboot", r.Reboot}, {"does not run any more", r.Stopped}, {"to be merged", r.Merge}, {"note", r.Notes},
+		{"needs a restart", r.Restart}, {"matches nothing", r.Unmatched},
 	} {
 		for _, text := range l.all {
 			line("%s: %s", l.what, text)
+		}
+	}
+	if r.Plan != nil && r.Operation == Scan {
+		for _, s := range r.Plan.Steps {
+			line("plan: %s", s)
+		}
+		for _, why := range r.Plan.Reboot {
+			line("plan: reboot: %s", why)
+		}
+	}
+	for _, c := range r.Changes {
+		if c.State != Failed {
+			line("done: %s", Step{Action: c.Action, Name: c.Name, From: c.From, To: c.To})
 		}
 	}
 	if r.Drained != "" {
@@ -159,7 +224,7 @@ func (r *Report) Write(w io.Writer) {
 func (p *Patch) String() string {
 	text := fmt.Sprintf("%-10s %s %s", p.State, p.Name, p.Version)
 	if p.Offered != "" {
-		text += " -> " + p.Offered
+		text += " -> " + strings.TrimSpace(p.Replacement+" "+p.Offered)
 	}
 	for _, s := range []string{p.Classification, p.Severity} {
 		if s != "" {
@@ -175,6 +240,9 @@ func (p *Patch) String() string {
 // Summary is the report in a few words.
 func (r *Report) Summary() string {
 	var parts []string
+	if r.Doubt() != "" {
+		parts = append(parts, "unknown")
+	}
 	critical := 0
 	for _, p := range r.Of(Missing, Failed) {
 		if p.Critical() {

@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"fleet/node/pkgversion"
 )
 
 // A host restarts for a newer kernel of its flavour, or when its own was replaced.
@@ -30,7 +32,8 @@ func TestRebootForKernel(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if got := strings.Join(rebootReasons(root, []pkg{{name: c.replaced, installed: time.Unix(2000, 0)}}), "; "); got != c.want {
+		why, _ := rebootReasons(root, &found{compare: pkgversion.Deb, packages: []pkg{{target: target{name: c.replaced}, installed: time.Unix(2000, 0)}}})
+		if got := strings.Join(why, "; "); got != c.want {
 			t.Errorf("%s: %q, want %q", name, got, c.want)
 		}
 	}

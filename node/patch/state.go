@@ -22,6 +22,11 @@ type Saved struct {
 	Last    *Report  `json:"Last,omitempty"`
 
 	LastNoReboot time.Time `json:"LastNoReboot,omitzero"` // installation that left the restart to others
+
+	Fixes    map[string][]knownFix `json:"Fixes,omitempty"`    // by name.arch
+	Refresh  string                `json:"Refresh,omitempty"`  // why the last refresh of the sources failed
+	Packages string                `json:"Packages,omitempty"` // digest of the installed packages that Last describes
+	Due      time.Time             `json:"Due,omitzero"`       // when the next waiting update of Last is approved
 }
 
 // Run is an installation on the way.
@@ -36,9 +41,13 @@ type Run struct {
 	Restarts bool      `json:"Restarts,omitempty"` // all is installed, and the host restarts for it
 
 	Failures map[string]string `json:"Failures,omitempty"` // why packages were not installed, for after a restart
+
+	Plan      *Plan    `json:"Plan,omitempty"`
+	Unmatched []string `json:"Unmatched,omitempty"`
+	Before    []string `json:"Before,omitempty"` // the installed packages, until the changes are recorded
 }
 
-// Change is a package that was installed.
+// Change is a package that an installation changed, or failed to change.
 type Change struct {
 	At      time.Time `json:"At"`
 	Command string    `json:"Command"`
@@ -47,9 +56,14 @@ type Change struct {
 	To      string    `json:"To"`
 	State   State     `json:"State"`
 	Reason  string    `json:"Reason,omitempty"`
+	Action  string    `json:"Action,omitempty"` // as in Step; absent means Upgrade
+	Reboot  string    `json:"Reboot,omitempty"` // rebooted, deferred or no
+	IDs     []string  `json:"IDs,omitempty"`
 }
 
-const maxChanges = 500
+// maxChanges is how many changes a host keeps, unless its last installation made more.
+// Voters keep all of them for a year.
+const maxChanges = 2000
 
 func statePath(dir string) string { return filepath.Join(dir, "state.json") }
 
@@ -74,8 +88,8 @@ func Load(dir string) (*Saved, error) {
 
 // save writes it so that it is there whole after a loss of power.
 func (s *Saved) save(dir string) error {
-	if over := len(s.Changes) - maxChanges; over > 0 {
-		s.Changes = s.Changes[over:]
+	for len(s.Changes) > maxChanges && s.Changes[0].Command != s.Changes[len(s.Changes)-1].Command {
+		s.Changes = s.Changes[1:]
 	}
 	b, err := json.Marshal(s)
 	if err != nil {

@@ -1,56 +1,32 @@
 package patch
 
 import (
-	"bytes"
 	"cmp"
-	"context"
-	"errors"
-	"fmt"
-	"io"
 	"os"
-	"path/filepath"
-	"slices"
 	"strings"
-	"time"
 
+	"fleet/node/definition"
 	"fleet/node/fleet"
-	"fleet/node/process"
-	"fleet/node/sleep"
 )
 
-// manager is the package manager of a host. Errors say what it said.
-type manager interface {
-	// refresh reads the lists of the mirrors anew. What could not be read is an error,
-	// and what there was before stays.
-	refresh(ctx context.Context) error
-
-	look(ctx context.Context) (*found, error)
-
-	// try says what comes with some patches, or why they cannot be installed together.
-	try(ctx context.Context, patches []Patch) (with []string, err error)
-
-	// fetch brings what install needs; both take exactly these versions.
-	fetch(ctx context.Context, patches []Patch) error
-	install(ctx context.Context, patches []Patch) error
-
-	// mend finishes what was cut off in the middle.
-	mend(ctx context.Context) error
-}
-
-// managerOf is that of this host, with the name that baselines have for its system.
-func managerOf(t *tools) (m manager, system string, err error) {
-	r := readRelease("/etc/os-release")
-	system, product := r.system()
-	switch {
+// managerOf finds the package manager of this host.
+func managerOf(t *tools) (manager, release, error) {
+	r := readRelease(t.path("/etc/os-release"))
+	switch system, _ := r.system(); {
 	case system == "":
-	case r.deb():
+	case definition.UsesApt(system):
 		if t.find("apt-get") != "" {
-			return &apt{t, product}, system, nil
+			if r["ID"] != "debian" && r["ID"] != "ubuntu" { // a derivative has codenames of its own
+				return &apt{t, r["UBUNTU_CODENAME"]}, r, nil
+			}
+			return &apt{t, r["VERSION_CODENAME"]}, r, nil
 		}
-	case t.find("dnf") != "":
-		return &dnf{t, product}, system, nil
+	default:
+		if m := rpmManager(t, r); m != nil {
+			return m, r, nil
+		}
 	}
-	return nil, system, fleet.Errorf(fleet.Invalid, "patches of %s are not supported: only those of apt and dnf are", cmp.Or(r["PRETTY_NAME"], "this system"))
+	return nil, r, fleet.Errorf(fleet.Invalid, "patches of %s are not supported: only apt, dnf, yum and zypper are", cmp.Or(r["PRETTY_NAME"], "this system"))
 }
 
 // release is what os-release says.
@@ -75,194 +51,18 @@ var systems = map[string]struct{ system, product string }{
 	"debian": {"DEBIAN", "Debian"}, "ubuntu": {"UBUNTU", "Ubuntu"}, "raspbian": {"RASPBIAN", "Raspbian"},
 	"rhel": {"REDHAT_ENTERPRISE_LINUX", "RedhatEnterpriseLinux"}, "rocky": {"ROCKY_LINUX", "RockyLinux"},
 	"almalinux": {"ALMA_LINUX", "AlmaLinux"}, "centos": {"CENTOS", "CentOS"}, "ol": {"ORACLE_LINUX", "OracleLinux"},
-	"amzn": {"AMAZON_LINUX_2023", "AmazonLinux"},
+	"amzn": {"AMAZON_LINUX_2023", "AmazonLinux"}, "suse": {"SUSE", "Suse"}, "sles": {"SUSE", "Suse"}, "fedora": {"FEDORA", "Fedora"},
 }
 
 // system is the one of this release or, for one that says so, that it is like.
 func (r release) system() (system, product string) {
 	for _, id := range append([]string{r["ID"]}, strings.Fields(r["ID_LIKE"])...) {
 		if s, ok := systems[id]; ok {
+			if id == "amzn" && r["VERSION_ID"] == "2" {
+				s.system = "AMAZON_LINUX_2"
+			}
 			return s.system, s.product + r["VERSION_ID"]
 		}
 	}
 	return "", ""
-}
-
-func (r release) deb() bool {
-	system, _ := r.system()
-	return system == "DEBIAN" || system == "UBUNTU" || system == "RASPBIAN"
-}
-
-// tools runs the programs of a host.
-type tools struct {
-	log io.Writer // what they print while they change something
-	env []string
-}
-
-// programs is where the programs of an administrator are.
-var programs = []string{"/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin", "/sbin", "/bin"}
-
-func (t *tools) find(name string) string {
-	for _, dir := range programs {
-		if info, err := os.Stat(filepath.Join(dir, name)); err == nil && info.Mode().IsRegular() {
-			return filepath.Join(dir, name)
-		}
-	}
-	return ""
-}
-
-// Nobody is asked, nothing is coloured or translated, and the tools that look for old
-// libraries after an installation neither ask nor restart anything: the service of the
-// agent, whose command this is, would be among that.
-var quietly = []string{
-	"PATH=" + strings.Join(programs, ":"), "HOME=/root", "LC_ALL=C.UTF-8", "TERM=dumb", "DEBIAN_FRONTEND=noninteractive", "DEBCONF_NONINTERACTIVE_SEEN=true",
-	"UCF_FORCE_CONFFOLD=1", "APT_LISTCHANGES_FRONTEND=none", "APT_LISTBUGS_FRONTEND=none", "NEEDRESTART_MODE=l", "NEEDRESTART_SUSPEND=1",
-}
-
-const (
-	maxRead  = 64 << 20 // bytes of a program's output that are read
-	maxError = 4 << 10  // of its last words
-)
-
-// last keeps the last bytes.
-type last struct {
-	b []byte
-	n int
-}
-
-func (l *last) Write(b []byte) (int, error) {
-	l.b = append(l.b, b...)
-	if over := len(l.b) - l.n; over > 0 {
-		l.b = append(l.b[:0], l.b[over:]...)
-	}
-	return len(b), nil
-}
-
-// toolError is a program that failed.
-type toolError struct {
-	what, said string
-	code       int
-}
-
-func (e *toolError) Error() string {
-	if e.said == "" {
-		return fmt.Sprintf("%s: exit code %d", e.what, e.code)
-	}
-	return e.what + ": " + e.said
-}
-
-// said reports whether a program failed and said one of some texts.
-func said(err error, texts ...string) bool {
-	var t *toolError
-	return errors.As(err, &t) && slices.ContainsFunc(texts, func(s string) bool { return strings.Contains(t.said, s) })
-}
-
-// read runs a program and answers what it printed.
-func (t *tools) read(ctx context.Context, args ...string) (string, error) {
-	var out bytes.Buffer
-	full := errors.New("it printed too much")
-	err := t.start(ctx, writerFunc(func(b []byte) (int, error) {
-		if out.Len()+len(b) > maxRead {
-			return 0, full
-		}
-		return out.Write(b)
-	}), io.Discard, args...)
-	return out.String(), err
-}
-
-// do runs a program that changes something; people can read what it prints.
-func (t *tools) do(ctx context.Context, args ...string) error {
-	return t.start(ctx, t.log, t.log, args...)
-}
-
-type writerFunc func([]byte) (int, error)
-
-func (f writerFunc) Write(b []byte) (int, error) { return f(b) }
-
-func (t *tools) start(ctx context.Context, out, log io.Writer, args ...string) error {
-	program := args[0]
-	if !filepath.IsAbs(program) {
-		if program = t.find(args[0]); program == "" {
-			return fleet.Errorf(fleet.NotFound, "%s is not installed on this host", args[0])
-		}
-	}
-	errs := &last{n: maxError}
-	exit, err := process.Run(ctx, process.Spec{
-		Args: append([]string{program}, args[1:]...), Env: append(append([]string{}, quietly...), t.env...), Mark: os.Getenv(process.MarkVariable),
-		Stdout: out, Stderr: io.MultiWriter(errs, log), Grace: time.Minute,
-	})
-	what := filepath.Base(program)
-	switch {
-	case err != nil:
-		return fmt.Errorf("%s: %w", what, err)
-	case exit.Cancelled:
-		return fmt.Errorf("%s: %w", what, context.Cause(ctx))
-	case exit.Code != 0:
-		return &toolError{what, complaint(string(errs.b)), exit.Code}
-	case exit.Output != nil:
-		return fmt.Errorf("%s: %w", what, exit.Output)
-	}
-	return nil
-}
-
-// complaint is what matters of a program's last words: its errors, else all of it.
-func complaint(text string) string {
-	var errs, all []string
-	why := false // dpkg says on the next line what is wrong with a package
-	for line := range strings.Lines(text) {
-		line = strings.TrimSpace(line)
-		rest, is := strings.CutPrefix(line, "E: ")
-		switch {
-		case line == "", line == "Error:": // dnf's heading
-			continue
-		case why || is && !strings.HasPrefix(rest, "Sub-process"):
-			errs = append(errs, rest)
-		}
-		why = strings.HasPrefix(line, "dpkg: error processing ")
-		all = append(all, line)
-	}
-	if len(errs) == 0 {
-		errs = all
-	}
-	text = strings.Join(slices.Compact(errs), "; ")
-	if len(text) > 600 {
-		text = strings.ToValidUTF8(text[:600], "") + "..."
-	}
-	return text
-}
-
-// about is what errors say of one package, else the first of them.
-func about(name string, errs ...error) string {
-	name, _, _ = strings.Cut(name, ".")
-	for _, err := range errs {
-		if err == nil {
-			continue
-		}
-		for part := range strings.FieldsFuncSeq(err.Error(), func(r rune) bool { return r == ';' || r == '\n' }) {
-			if strings.Contains(part+" ", " "+name+" ") {
-				return strings.TrimSpace(part)
-			}
-		}
-	}
-	return errs[0].Error()
-}
-
-// lockTime is how long somebody else may hold the package database.
-const lockTime = 5 * time.Minute
-
-// locked reports whether another program had the package database all that time.
-func locked(err error) bool { return said(err, slices.Concat(aptLocked, dnfLocked)...) }
-
-// unlocked tries again while another program has a lock.
-func unlocked(ctx context.Context, locked []string, f func() error) error {
-	deadline := time.Now().Add(lockTime)
-	for {
-		err := f()
-		if !said(err, locked...) || time.Now().After(deadline) {
-			return err
-		}
-		if !sleep.For(ctx, 3*time.Second) {
-			return errors.Join(err, context.Cause(ctx))
-		}
-	}
 }

@@ -33,13 +33,14 @@ type worker struct {
 	*tools
 	o       Order
 	m       manager
-	system  string
+	product string
 	saved   *Saved
 	resumed bool // this command began before, and was cut off or restarted the host
 
 	name     string // of the baseline
 	baseline *definition.Baseline
 	r        *Report
+	found    *found            // by the last scan
 	failures map[string]string // why a package could not be installed
 }
 
@@ -60,36 +61,18 @@ func Work(ctx context.Context, path string, stdout, stderr io.Writer) (int, erro
 	case o.JSON:
 		log = stderr
 	}
-	w := &worker{
-		tools: &tools{log: log}, o: o, failures: map[string]string{},
-		r: &Report{Operation: o.Operation, Command: o.Command, Started: time.Now().UTC().Truncate(time.Second), Counts: map[State]int{}},
-	}
-	restart, err := w.run(ctx)
+	r, restart := work(ctx, &tools{log: log}, o)
 	if restart {
 		return exitRestart, nil
 	}
-	if err != nil {
-		w.r.Error = err.Error()
-	}
-	w.r.Ended = time.Now().UTC().Truncate(time.Second)
-	w.r.sort()
-	if w.saved != nil {
-		if last := w.saved.Last; last != nil { // else a canary would pass the second time, with nothing to install
-			w.r.Stopped = slices.Compact(slices.Sorted(slices.Values(append(w.r.Stopped, w.stillFailing(ctx, last.Stopped)...))))
-		}
-		w.saved.Last = w.r
-		if err := w.saved.save(o.Dir); err != nil {
-			w.r.Notes = append(w.r.Notes, err.Error())
-		}
-	}
 	if o.JSON {
-		if err := json.NewEncoder(stdout).Encode(w.r); err != nil {
+		if err := json.NewEncoder(stdout).Encode(r); err != nil {
 			return 1, err
 		}
 	} else {
-		w.r.Write(stdout)
+		r.Write(stdout)
 	}
-	why := w.r.Problem()
+	why := r.Problem()
 	if why == "" {
 		return 0, nil
 	}
@@ -117,35 +100,86 @@ func (r *Report) Problem() string {
 	return ""
 }
 
-func (w *worker) run(ctx context.Context) (restart bool, err error) {
-	var free func()
-	for began := time.Now(); ; {
-		release, ok, err := lock(filepath.Join(w.o.Dir, "lock"))
-		if err != nil {
-			return false, err
-		}
-		if free = release; ok {
-			break
-		}
-		if time.Since(began) > lockTime || !sleep.For(ctx, time.Second) {
-			return false, fleet.Errorf(fleet.Conflict, "another command patches this host")
+// work runs an order and stores its report, all under the host's patch lock. restart
+// asks for a reboot, after which the same order continues.
+func work(ctx context.Context, t *tools, o Order) (r *Report, restart bool) {
+	r = &Report{Format: scanFormat, Operation: o.Operation, Command: o.Command, Started: now(), Counts: map[State]int{}, Only: o.Only, RebootOption: "NoReboot"}
+	if o.Reboot {
+		r.RebootOption = "RebootIfNeeded"
+	}
+	w := &worker{tools: t, o: o, r: r, failures: map[string]string{}}
+	release, err := awaitLock(ctx, o.Dir)
+	if err == nil {
+		defer release()
+		if restart, err = w.run(ctx); restart {
+			return r, true
 		}
 	}
-	defer free()
+	if err != nil {
+		r.Error = err.Error()
+	} else if len(o.Only) == 0 || w.saved.Refresh != "" { // named patches need sources, but no baseline
+		r.Error = r.Unknown
+	}
+	r.Ended = now()
+	r.sort()
+	if w.saved == nil {
+		return r, false
+	}
+	if last := w.saved.Last; last != nil { // else a canary would pass the second time, with nothing to install
+		r.Stopped = slices.Compact(slices.Sorted(slices.Values(append(r.Stopped, w.stillFailing(ctx, last.Stopped)...))))
+	}
+	if !o.Preview {
+		w.saved.Last = r
+		if err := w.saved.save(o.Dir); err != nil {
+			r.Error = cmp.Or(r.Error, "cannot store the result: "+err.Error())
+		}
+	}
+	for _, c := range w.saved.Changes {
+		if c.Command == o.Command {
+			r.Changes = append(r.Changes, c)
+		}
+	}
+	return r, false
+}
+
+func now() time.Time { return time.Now().UTC().Truncate(time.Second) }
+
+func awaitLock(ctx context.Context, dir string) (release func(), err error) {
+	for began := time.Now(); ; {
+		release, ok, err := lock(filepath.Join(dir, "lock"))
+		if ok || err != nil {
+			return release, err
+		}
+		if time.Since(began) > lockTime || !sleep.For(ctx, time.Second) {
+			return nil, fleet.Errorf(fleet.Conflict, "another command patches this host")
+		}
+	}
+}
+
+func (w *worker) note(format string, args ...any) {
+	if text := fmt.Sprintf(format, args...); !slices.Contains(w.r.Notes, text) {
+		w.r.Notes = append(w.r.Notes, text)
+	}
+}
+
+func (w *worker) run(ctx context.Context) (restart bool, err error) {
 	if w.saved, err = Load(w.o.Dir); err != nil {
 		return false, err
 	}
-	if w.m, w.system, err = managerOf(w.tools); err != nil {
+	m, host, err := managerOf(w.tools)
+	if err != nil {
 		return false, err
 	}
+	system, product := host.system()
+	w.m, w.product = m, product
 	if open := w.saved.Open; open != nil && w.o.Operation == Finish {
 		w.o.Baselines = open.Order.Baselines
 	}
-	if w.name, w.baseline, err = w.o.baseline(w.system); err != nil {
+	if w.name, w.baseline, err = w.o.baseline(system); err != nil {
 		return false, err
 	}
 	w.r.Baseline = w.name
-	if open := w.saved.Open; open != nil {
+	if open := w.saved.Open; open != nil && !w.o.Preview {
 		if open.Order.Command == w.o.Command && w.o.Operation == Install {
 			w.resumed = true
 			maps.Copy(w.failures, open.Failures)
@@ -156,7 +190,11 @@ func (w *worker) run(ctx context.Context) (restart bool, err error) {
 	if w.o.Operation == Install {
 		return w.install(ctx)
 	}
-	return false, w.scan(ctx, w.o.Operation == Scan)
+	if w.o.Operation == Finish {
+		return false, w.scan(ctx)
+	}
+	_, err = w.prepare(ctx)
+	return false, err
 }
 
 const (
@@ -182,42 +220,33 @@ func room() error {
 	return err
 }
 
-// scan sees what is there and fills the report.
-func (w *worker) scan(ctx context.Context, refresh bool) error {
-	if refresh {
-		if err := w.refresh(ctx); err != nil {
-			w.r.Notes = append(w.r.Notes, "the lists of the mirrors are not all fresh: "+err.Error())
-		}
+// scan compares the host with its baseline, using the package lists that it has.
+func (w *worker) scan(ctx context.Context) error {
+	var doubts []string
+	if w.saved.Refresh != "" {
+		doubts = append(doubts, "cannot refresh the package sources; fix or disable the failing source, then scan again: "+w.saved.Refresh)
 	}
 	f, err := w.m.look(ctx)
 	if err != nil {
-		return err
+		w.r.Unknown = append(doubts, err.Error())[0]
+		return errors.New(w.r.Unknown)
 	}
-	w.r.Product = f.product
+	f.product, w.r.Product, w.found = w.product, w.product, f
+	w.saved.Packages = digest(f.packages)
 	w.saved.Seen.learn(w.o.FirstSeen)
-	w.r.Patches, w.r.Counts = f.decide(w.baseline, w.o.Only, w.saved.Seen, time.Now().UTC().Truncate(time.Second))
-	w.r.Reboot = rebootReasons("/", f.packages)
+	w.saved.Fixes = f.recall(w.saved.Fixes)
+	w.saved.Due = f.decide(w.r, w.baseline, w.o.Only, w.saved.Seen, now())
+	if len(doubts) == 0 { // after a failed refresh the others are only symptoms
+		doubts = f.doubts(w.baseline, w.note)
+	}
+	w.r.Unknown = strings.Join(doubts, "; ")
+	w.r.Reboot, w.r.Restart = rebootReasons(w.path("/"), f)
 	w.markPending()
-	w.r.Merge = toMerge("/etc")
+	w.r.Merge = toMerge(w.path("/etc"))
 	if open := w.saved.Open; open != nil && open.Drained {
 		w.r.Drained = "the script after the installation has not succeeded since " + open.Began.Format(time.RFC3339)
 	}
-	if missing := w.wanted(); len(missing) > 0 && refresh {
-		if w.r.With, err = w.m.try(ctx, missing); err != nil {
-			w.r.Notes = append(w.r.Notes, "not all of it can be installed together: "+err.Error())
-		}
-	}
 	return nil
-}
-
-// wanted is what an installation is to install.
-func (w *worker) wanted() (all []Patch) {
-	for _, p := range w.r.Patches {
-		if p.wanted {
-			all = append(all, p)
-		}
-	}
-	return all
 }
 
 // markPending gives what was installed since the host started, and needs a restart,
@@ -226,14 +255,18 @@ func (w *worker) markPending() {
 	if len(w.r.Reboot) == 0 {
 		return
 	}
-	boot := bootTime("/")
-	for _, c := range w.saved.Changes {
-		if c.State != Installed || c.At.Before(boot) || slices.ContainsFunc(w.r.Patches, func(p Patch) bool { return p.Name == c.Name }) {
+	boot := bootTime(w.path("/"))
+	for _, c := range slices.Backward(w.saved.Changes) {
+		if c.State != Installed || c.Action == Remove || c.At.Before(boot) || slices.ContainsFunc(w.r.Patches, func(p Patch) bool { return p.Name == c.Name }) {
 			continue
 		}
 		w.r.Patches = append(w.r.Patches, Patch{Name: c.Name, Version: c.To, State: PendingReboot, InstalledTime: c.At})
 		w.r.Counts[PendingReboot]++
-		w.r.Counts[Installed]--
+		if w.r.Counts[Installed] > 0 {
+			w.r.Counts[Installed]--
+		} else {
+			w.r.Counts[InstalledOther]--
+		}
 	}
 }
 
@@ -247,247 +280,4 @@ func toMerge(dir string) (files []string) {
 		return nil
 	})
 	return files
-}
-
-func (w *worker) install(ctx context.Context) (restart bool, err error) {
-	open := w.saved.Open
-	var groups [][]Patch
-	if !w.resumed {
-		if err := room(); err != nil {
-			return false, err
-		}
-		w.mend(ctx)
-		if err := w.scan(ctx, true); err != nil {
-			return false, err
-		}
-		groups = w.plan(ctx, w.wanted())
-		if len(groups) == 0 && (len(w.r.Reboot) == 0 || !w.o.Reboot || !w.o.Restarts) {
-			w.applyFailures()
-			return false, nil
-		}
-		if open != nil && len(w.o.After) == 0 { // it is drained still
-			w.o.After = open.Order.After
-		}
-		open = &Run{Order: w.o, Began: time.Now().UTC().Truncate(time.Second), Tried: slices.Concat(groups...), Failures: w.failures}
-		if open.Services, err = w.runningServices(ctx); err != nil {
-			return false, err
-		}
-		open.Drained = len(w.o.Before)+len(w.o.After) > 0
-		w.saved.Open = open
-		if err := w.saved.save(w.o.Dir); err != nil {
-			return false, err // nothing has been done yet
-		}
-	}
-	if !open.Ready {
-		if err := w.script(ctx, "before", w.o.Before); err != nil {
-			return false, errors.Join(fmt.Errorf("nothing was installed: %w", err), w.finish(ctx))
-		}
-		open.Ready = true
-		if err := w.saved.save(w.o.Dir); err != nil {
-			return false, errors.Join(err, w.finish(ctx))
-		}
-	}
-	if w.resumed && !open.Restarts {
-		w.mend(ctx)
-		if rest, err := w.still(ctx, open.Tried); err == nil {
-			groups = w.plan(ctx, rest)
-		}
-	}
-	for _, g := range groups {
-		w.installAll(ctx, g)
-	}
-	if ctx.Err() != nil {
-		return false, errors.Join(context.Cause(ctx), w.finish(ctx))
-	}
-	if err := w.scan(ctx, false); err != nil {
-		return false, errors.Join(err, w.finish(ctx))
-	}
-	if !open.Restarts {
-		w.remember(open)
-		if len(w.r.Reboot) > 0 && w.o.Reboot && w.o.Restarts {
-			open.Restarts, open.Failures = true, w.failures
-			return true, w.saved.save(w.o.Dir)
-		}
-		if len(w.r.Reboot) > 0 {
-			w.saved.LastNoReboot = time.Now().UTC().Truncate(time.Second)
-		}
-		w.markPending()
-	}
-	w.applyFailures()
-	stopped, err := w.awaitServices(ctx, open.Services, time.Duration(w.o.Watch)*time.Second)
-	w.r.Stopped = stopped
-	return false, errors.Join(err, w.finish(ctx))
-}
-
-// mend has the package manager finish what was cut off.
-func (w *worker) mend(ctx context.Context) {
-	if err := w.m.mend(ctx); err != nil {
-		w.r.Notes = append(w.r.Notes, "the package database was not whole: "+err.Error())
-	}
-}
-
-// plan parts patches into groups of which each can be installed, and fetches what they
-// need while the host is still in service. What cannot be installed is a failure.
-func (w *worker) plan(ctx context.Context, patches []Patch) (groups [][]Patch) {
-	if len(patches) == 0 || ctx.Err() != nil {
-		return nil
-	}
-	with, err := w.m.try(ctx, patches)
-	if err == nil && w.baseline.Block {
-		for _, name := range with {
-			if named(w.baseline.Rejected, &pkg{name: strings.Fields(name)[0]}, "", nil) {
-				err = fmt.Errorf("it needs %s, which is rejected", name)
-			}
-		}
-	}
-	if err == nil {
-		err = w.m.fetch(ctx, patches)
-	}
-	switch {
-	case err == nil:
-		return [][]Patch{patches}
-	case len(patches) == 1 || locked(err):
-		w.fail(patches, err)
-		return nil
-	}
-	half := len(patches) / 2
-	return append(w.plan(ctx, patches[:half]), w.plan(ctx, patches[half:])...)
-}
-
-// installAll installs patches. Where that fails, the others of them are installed all
-// the same.
-func (w *worker) installAll(ctx context.Context, patches []Patch) {
-	if len(patches) == 0 || ctx.Err() != nil {
-		return
-	}
-	err := w.m.install(ctx, patches)
-	if err == nil || ctx.Err() != nil {
-		return
-	}
-	wrong := w.m.mend(ctx)
-	rest, looked := w.still(ctx, patches)
-	w.fail(patches, err, wrong) // of those that are not installed at the end
-	switch {
-	case looked != nil || len(rest) == 0 || locked(err):
-	case len(patches) == 1:
-	case len(rest) < len(patches):
-		w.installAll(ctx, rest)
-	default:
-		half := len(rest) / 2
-		w.installAll(ctx, rest[:half])
-		w.installAll(ctx, rest[half:])
-	}
-}
-
-// fail says why patches are not installed, of each what is said of it.
-func (w *worker) fail(patches []Patch, errs ...error) {
-	for _, p := range patches {
-		w.failures[p.Name] = about(p.Name, errs...)
-	}
-}
-
-// still are those of some patches that are not installed; one that is installed in
-// part is not tried again.
-func (w *worker) still(ctx context.Context, patches []Patch) (rest []Patch, err error) {
-	f, err := w.m.look(ctx)
-	if err != nil {
-		return nil, err
-	}
-	for _, p := range patches {
-		i := slices.IndexFunc(f.packages, func(q pkg) bool { return q.id() == p.Name })
-		if i >= 0 && f.packages[i].version == p.Version && f.packages[i].broken == "" {
-			rest = append(rest, p)
-		}
-	}
-	return rest, nil
-}
-
-// remember writes down what was installed, by what is there.
-func (w *worker) remember(open *Run) {
-	now := time.Now().UTC().Truncate(time.Second)
-	for _, p := range open.Tried {
-		c := Change{At: now, Command: w.o.Command, Name: p.Name, From: p.Version, To: p.Offered, State: Installed}
-		for _, after := range w.r.Patches {
-			if after.Name == p.Name && (after.State == Missing || after.State == Failed) {
-				c.State, c.Reason = Failed, cmp.Or(w.failures[p.Name], after.Reason)
-			}
-		}
-		w.saved.Changes = append(w.saved.Changes, c)
-	}
-}
-
-// applyFailures makes what is missing although it was tried a failure, as in SSM.
-func (w *worker) applyFailures() {
-	for i := range w.r.Patches {
-		p := &w.r.Patches[i]
-		why := w.failures[p.Name]
-		if why == "" || p.State != Missing && p.State != Failed {
-			continue
-		}
-		w.r.Counts[p.State]--
-		w.r.Counts[Failed]++
-		p.State, p.Reason = Failed, why
-	}
-}
-
-// finish puts the host back into service: also when this run is being ended.
-func (w *worker) finish(ctx context.Context) error {
-	if ctx.Err() != nil { // the package manager was told to end, too
-		last, cancel := w.lastWords(ctx)
-		w.mend(last)
-		if err := w.scan(last, false); err != nil {
-			w.r.Notes = append(w.r.Notes, err.Error())
-		}
-		cancel()
-	}
-	ctx, cancel := w.lastWords(ctx)
-	defer cancel()
-	open := w.saved.Open
-	if open.Drained {
-		if err := w.script(ctx, "after", open.Order.After); err != nil {
-			w.r.Drained, open.Failed = err.Error(), true
-			return w.saved.save(w.o.Dir)
-		}
-	}
-	w.r.Drained = ""
-	w.saved.Open = nil
-	return w.saved.save(w.o.Dir)
-}
-
-// lastWords is a context for what must be done also when this run is told to end.
-func (w *worker) lastWords(ctx context.Context) (context.Context, context.CancelFunc) {
-	if ctx.Err() == nil {
-		return context.WithCancel(ctx)
-	}
-	return context.WithTimeout(context.WithoutCancel(ctx), lastTime)
-}
-
-// finishOpen ends what another command began here and did not end.
-func (w *worker) finishOpen(ctx context.Context) error {
-	w.mend(ctx)
-	w.r.Notes = append(w.r.Notes, fmt.Sprintf("command %s was cut off here, and was ended now", w.saved.Open.Order.Command))
-	return w.finish(ctx)
-}
-
-// script runs lines that came with the command.
-func (w *worker) script(ctx context.Context, name string, lines []string) error {
-	if len(lines) == 0 {
-		return nil
-	}
-	path := filepath.Join(w.o.Dir, name+".sh")
-	text := strings.Join(lines, "\n") + "\n"
-	if err := os.WriteFile(path, []byte(text), 0o700); err != nil {
-		return fmt.Errorf("script %s: %w", name, err)
-	}
-	defer os.Remove(path) //nolint:errcheck // the next one overwrites it
-	ctx, cancel := context.WithTimeoutCause(ctx, scriptTime, fmt.Errorf("not done after %s, and ended", scriptTime))
-	defer cancel()
-	args := []string{"/bin/sh", path}
-	if strings.HasPrefix(text, "#!") {
-		args = args[1:]
-	}
-	if err := w.do(ctx, args...); err != nil {
-		return fmt.Errorf("the script %s the installation: %w", name, err)
-	}
-	return nil
 }

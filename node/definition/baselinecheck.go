@@ -1,0 +1,78 @@
+package definition
+
+import (
+	"fmt"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+// UsesApt reports whether an OperatingSystem has deb packages. All others have rpms.
+func UsesApt(system string) bool {
+	return system == "DEBIAN" || system == "UBUNTU" || system == "RASPBIAN"
+}
+
+// Fits reports whether a baseline's pattern matches one of some values, in any letter
+// case. "*" also matches where there is no value.
+func Fits(pattern string, values []string) bool {
+	plain := func(s string) string { return strings.ToLower(strings.ReplaceAll(s, "/", "|")) }
+	pattern = plain(pattern)
+	return pattern == "*" || slices.ContainsFunc(values, func(v string) bool {
+		ok, err := path.Match(pattern, plain(v))
+		return ok && err == nil
+	})
+}
+
+// Priorities are the values of a deb's Priority field.
+var Priorities = []string{"required", "important", "standard", "optional", "extra"}
+
+// filterValues are the values of the filters that have a fixed set.
+var filterValues = map[string][]string{
+	"CLASSIFICATION": {"Security", "Bugfix", "Enhancement", "Newpackage", "Recommended", "Optional", "Feature", "Document", "Yast"},
+	"SEVERITY":       {"Critical", "Important", "Moderate", "Medium", "Low", "None", "Unspecified"},
+	"PRIORITY":       Priorities,
+}
+
+var advisoryName = regexp.MustCompile(`(?i)^(CVE|DSA|DLA|USN)-[0-9*]`)
+
+// NamesAdvisory reports whether a pattern is a CVE or a Debian or Ubuntu advisory.
+func NamesAdvisory(pattern string) bool { return advisoryName.MatchString(pattern) }
+
+// Flaws lists the parts of a baseline that can never match on its operating system.
+// They are not parse errors, because stored baselines must stay readable; a host that
+// has such a baseline is unknown.
+func (b *Baseline) Flaws() (flaws []string) {
+	apt := UsesApt(b.OperatingSystem)
+	absent := []string{"PRIORITY", "SECTION"}
+	if apt {
+		absent = []string{"SEVERITY", "ADVISORY_ID", "CVE_ID"}
+	}
+	check := func(where string, filters []Filter) {
+		for _, f := range filters {
+			known := filterValues[f.Key]
+			typo := slices.IndexFunc(f.Values, func(v string) bool { return known != nil && !Fits(v, known) })
+			switch {
+			case slices.Contains(f.Values, "*"):
+			case len(f.Values) == 0 || f.Key == "":
+				flaws = append(flaws, where+": a filter needs a key and at least one value")
+			case slices.Contains(absent, f.Key):
+				flaws = append(flaws, fmt.Sprintf("%s: %s packages have no %s", where, b.OperatingSystem, f.Key))
+			case typo >= 0:
+				flaws = append(flaws, fmt.Sprintf("%s: %s %q is not one of %s", where, f.Key, f.Values[typo], strings.Join(known, ", ")))
+			case apt && f.Key == "CLASSIFICATION" && !slices.ContainsFunc(f.Values, func(v string) bool { return Fits(v, []string{"Security", "Bugfix"}) }):
+				flaws = append(flaws, fmt.Sprintf("%s: %s updates are classified only as Security or Bugfix", where, b.OperatingSystem))
+			}
+		}
+	}
+	check("GlobalFilters", b.Global)
+	for i, r := range b.Rules {
+		check(fmt.Sprintf("rule %d", i+1), r.Filters)
+	}
+	for _, name := range slices.Concat(b.Approved, b.Rejected) {
+		if apt && NamesAdvisory(name) {
+			flaws = append(flaws, fmt.Sprintf("%s: apt sources have no CVE or advisory IDs, so name the package", name))
+		}
+	}
+	return flaws
+}

@@ -1,0 +1,90 @@
+package patch
+
+import (
+	"cmp"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// policy is what "apt-cache policy" prints for one package.
+type policy struct {
+	name, candidate string
+	versions        []policyVersion
+}
+
+type policyVersion struct {
+	version  string
+	priority int      // after the pins of this package
+	general  int      // the highest priority of its lists
+	phased   bool     // Ubuntu is still rolling it out
+	lists    []string // as aptList.description
+}
+
+var (
+	policyVersionLine = regexp.MustCompile(`^ (?:\*\*\*|   ) (\S+) (-?\d{1,9})(?: |$)`)
+	policyListLine    = regexp.MustCompile(`^ {6,}(-?\d{1,9}) (.+)`)
+)
+
+func parsePolicy(out string) (all []policy) {
+	for line := range strings.Lines(out) {
+		line = strings.TrimSuffix(line, "\n")
+		if line != "" && line[0] != ' ' {
+			name, _, _ := strings.Cut(line, ":")
+			all = append(all, policy{name: name})
+		}
+		if len(all) == 0 {
+			continue
+		}
+		p := &all[len(all)-1]
+		if candidate, ok := strings.CutPrefix(line, "  Candidate: "); ok {
+			p.candidate = candidate
+		} else if m := policyVersionLine.FindStringSubmatch(line); m != nil {
+			priority, _ := strconv.Atoi(m[2]) //nolint:errcheck // the pattern admits only numbers
+			p.versions = append(p.versions, policyVersion{version: m[1], priority: priority, phased: strings.Contains(line, "(phased")})
+		} else if m := policyListLine.FindStringSubmatch(line); m != nil && len(p.versions) > 0 {
+			v := &p.versions[len(p.versions)-1]
+			priority, _ := strconv.Atoi(m[1]) //nolint:errcheck // the pattern admits only numbers
+			v.general, v.lists = max(v.general, priority), append(v.lists, oneSpace(m[2]))
+		}
+	}
+	return all
+}
+
+func oneSpace(s string) string { return strings.Join(strings.Fields(s), " ") }
+
+// aptDefault is the priority of a list without pins.
+const aptDefault = 500
+
+// offer adds the updates and fixes of a package. Versions that apt would not take are
+// listed as pinned, except those of lists that the host uses only on request, such as
+// backports.
+func (p *policy) offer(f *found, installed *pkg, lists map[string]*aptList) {
+	id := installed.id()
+	var candidate policyVersion
+	if i := slices.IndexFunc(p.versions, func(v policyVersion) bool { return v.version == p.candidate }); i >= 0 {
+		candidate = p.versions[i]
+	}
+	for _, v := range p.versions {
+		u := update{target: target{installed.name, installed.arch, v.version}}
+		if candidate.version == "" || f.compare(v.version, candidate.version) > 0 || v.priority < min(candidate.priority, aptDefault) {
+			u.hold = pinnedReason
+		}
+		var secure *aptList
+		for _, name := range v.lists {
+			if l := lists[name]; l != nil {
+				u.sources = append(u.sources, &l.source)
+				if l.security && (!l.foreign || u.hold == "") {
+					secure = cmp.Or(secure, l)
+				}
+			}
+		}
+		if secure != nil {
+			f.fixes[id] = append(f.fixes[id], fix{name: installed.name, version: v.version, classification: security, origin: secure.origin})
+		}
+		if f.compare(v.version, installed.version) > 0 && (u.hold == "" || secure != nil || !v.phased && v.general >= max(candidate.general, aptDefault)) {
+			f.updates[id] = append(f.updates[id], u)
+		}
+	}
+}

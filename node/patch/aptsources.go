@@ -1,0 +1,123 @@
+package patch
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/mail"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+)
+
+// aptList is one downloaded package list.
+type aptList struct {
+	source
+	description string // as "apt-cache policy" prints it
+	security    bool   // it has only security fixes
+	foreign     bool   // it is for another release of the distribution
+	prefix      string // path of its Release file, without "Release" or "InRelease"
+	entry       string // "file:number" that configures it
+}
+
+// config reads one setting of apt.
+func (a *apt) config(ctx context.Context, key string) (string, error) {
+	out, err := a.read(ctx, "apt-config", "shell", "V", key)
+	return strings.Trim(strings.TrimPrefix(strings.TrimSpace(out), "V="), "'"), err
+}
+
+// sources adds the host's package lists to f and returns them by description.
+func (a *apt) sources(ctx context.Context, f *found) (map[string]*aptList, error) {
+	out, err := a.read(ctx, "apt-get", "indextargets", "Created-By: Packages")
+	if err != nil {
+		return nil, err
+	}
+	check, err := a.config(ctx, "Acquire::Check-Valid-Until/b")
+	if err != nil {
+		return nil, err
+	}
+	all := parseLists(out, a.codename)
+	// Given a security suite, what is in the other suites is not a security fix.
+	secure := slices.ContainsFunc(all, func(l *aptList) bool { return l.security && !l.foreign })
+	lists, checked := map[string]*aptList{}, map[string]bool{}
+	for _, l := range all {
+		l.classifies, lists[l.description] = secure, l
+		f.sources = append(f.sources, &l.source)
+		if !checked[l.prefix] {
+			checked[l.prefix] = true
+			l.checkAge(f, check != "false", l.security || !secure)
+		}
+	}
+	return lists, nil
+}
+
+// oldSource is the age from which a source of fixes is worth a note.
+const oldSource = 30 * 24 * time.Hour
+
+// checkAge reports an expired Release. apt checks that only when the file has changed,
+// which on an abandoned mirror it never does.
+func (l *aptList) checkAge(f *found, expires, hasFixes bool) {
+	release := fields(cmp.Or(string(readSmall(l.prefix+"InRelease")), string(readSmall(l.prefix+"Release"))))
+	if until, err := mail.ParseDate(release["Valid-Until"]); err == nil && time.Now().After(until) {
+		text := fmt.Sprintf("the Release file of %s expired on %s", l.names[0], until.UTC().Format(time.DateOnly))
+		if expires && !l.snapshot() {
+			f.problems = append(f.problems, text+"; update the mirror, or set check-valid-until=no on the source if it is a snapshot")
+		} else {
+			f.notes = append(f.notes, text+"; the host is configured to accept that")
+		}
+	} else if date, err := mail.ParseDate(release["Date"]); err == nil && hasFixes && time.Since(date) > oldSource {
+		f.notes = append(f.notes, fmt.Sprintf("%s was last published on %s; later fixes are not known", l.names[0], date.UTC().Format(time.DateOnly)))
+	}
+}
+
+var ownExpiry = regexp.MustCompile(`(?im)^[^#\n]*(check-valid-until[=:] *(no|false)|valid-until-min)`)
+
+// snapshot reports whether the list's entry overrides the expiry of its Release.
+func (l *aptList) snapshot() bool {
+	file, _, _ := strings.Cut(l.entry, ":")
+	separator := "\n"
+	if strings.HasSuffix(file, ".sources") {
+		separator = "\n\n"
+	}
+	_, location, _ := strings.Cut(l.names[len(l.names)-1], ":")
+	return slices.ContainsFunc(strings.Split(string(readSmall(file)), separator), func(entry string) bool {
+		return strings.Contains(entry, strings.Trim(location, "/")) && ownExpiry.MatchString(entry)
+	})
+}
+
+// fields reads the "Key: value" lines of a text.
+func fields(text string) map[string]string {
+	all := map[string]string{}
+	for line := range strings.Lines(text) {
+		if k, v, ok := strings.Cut(line, ":"); ok {
+			all[k] = strings.TrimSpace(v)
+		}
+	}
+	return all
+}
+
+// parseLists reads the output of "apt-get indextargets".
+func parseLists(out, codename string) (all []*aptList) {
+	for stanza := range strings.SplitSeq(out, "\n\n") {
+		v := fields(stanza)
+		words := strings.Fields(v["Description"]) // URI without credentials, suite/component, ...
+		if len(words) < 2 {
+			continue
+		}
+		l := &aptList{description: strings.Join(words, " "), entry: v["Sourcesentry"]}
+		l.origin, l.names = v["Origin"], []string{words[1], v["Release"], words[0]}
+		if v["Component"] == "" { // a flat repository is just "./"
+			l.names = slices.Insert(l.names, 0, words[0])
+		}
+		if i := strings.LastIndex(v["Filename"], strings.ReplaceAll(v["MetaKey"], "/", "_")); i >= 0 {
+			l.prefix = v["Filename"][:i]
+		}
+		for _, key := range []string{"Suite", "Codename", "Label"} {
+			l.security = l.security || strings.HasSuffix(strings.ToLower(v[key]), "-security")
+		}
+		l.foreign = (l.origin == "Debian" || l.origin == "Ubuntu") && codename != "" && v["Codename"] != "" && !strings.HasPrefix(v["Codename"], codename)
+		all = append(all, l)
+	}
+	return all
+}

@@ -1,0 +1,159 @@
+package patch
+
+import (
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// testHost is a folder in which a real package manager works as if it were a host.
+type testHost struct {
+	*tools
+	t        *testing.T
+	commands int
+}
+
+// newTestHost skips the test if a program is missing, unless FLEET_REQUIRE_TOOLS is set.
+func newTestHost(t *testing.T, osRelease string, needs ...string) *testHost {
+	t.Helper()
+	for _, name := range needs {
+		if _, err := exec.LookPath(name); err != nil || runtime.GOOS != "linux" {
+			if os.Getenv("FLEET_REQUIRE_TOOLS") != "" {
+				t.Fatalf("%s is not installed", name)
+			}
+			t.Skipf("%s is not installed", name)
+		}
+	}
+	h := &testHost{tools: &tools{log: io.Discard, root: t.TempDir()}, t: t}
+	h.write("/etc/os-release", osRelease)
+	h.write("/state/lock", "")
+	return h
+}
+
+func (h *testHost) write(name, text string) {
+	h.t.Helper()
+	if err := os.MkdirAll(filepath.Dir(h.path(name)), 0o755); err != nil {
+		h.t.Fatal(err)
+	}
+	if err := os.WriteFile(h.path(name), []byte(text), 0o755); err != nil {
+		h.t.Fatal(err)
+	}
+}
+
+// program gives the host a real program, with options that confine it to the folder.
+func (h *testHost) program(name, options string) {
+	h.t.Helper()
+	path, err := exec.LookPath(name)
+	if err != nil {
+		h.t.Fatal(err)
+	}
+	h.write("/usr/local/bin/"+name+".text", fmt.Sprintf("#!/bin/sh\nexec %s %s \"$@\"\n", path, options))
+	// A child of a parallel test may still hold what this process wrote, which is then "busy".
+	h.sh("cp usr/local/bin/" + name + ".text usr/local/bin/" + name)
+}
+
+// sh runs a script in the folder, with the host's programs first on the PATH.
+func (h *testHost) sh(script string) string {
+	h.t.Helper()
+	out, err := h.read(h.t.Context(), "/bin/sh", "-ec", `cd "$0"; PATH="$0/usr/local/bin:$PATH"; `+script, h.root)
+	if err != nil {
+		h.t.Fatalf("%s: %v\n%s", script, err, out)
+	}
+	return strings.TrimSpace(out)
+}
+
+// run does an order, with the rules of a baseline or else the default one.
+func (h *testHost) run(o Order, rules string) (r *Report, restart bool) {
+	h.commands++
+	if o.Dir = h.path("/state"); o.Command == "" {
+		o.Command = fmt.Sprint("command-", h.commands)
+	}
+	if rules != "" {
+		system, _ := readRelease(h.path("/etc/os-release")).system()
+		o.Baselines = []string{Carry("test", nil, []byte("OperatingSystem: "+system+"\n"+rules))}
+	}
+	return work(h.t.Context(), h.tools, o)
+}
+
+func (h *testHost) scan(rules string) *Report {
+	r, _ := h.run(Order{Operation: Scan}, rules)
+	return r
+}
+
+// patch plans and installs. It requires that the package database changes by exactly the
+// plan, and that the record says so. list prints a line "name.arch version" per package.
+func (h *testHost) patch(list string, o Order, rules string) (plan, done *Report) {
+	h.t.Helper()
+	want := strings.Split(h.sh(list), "\n")
+	o.Operation, o.Preview = Scan, true
+	if plan, _ = h.run(o, rules); plan.Plan == nil {
+		h.t.Fatalf("no plan: %s", plan.Error)
+	}
+	for _, s := range plan.Plan.Steps {
+		want = slices.DeleteFunc(want, func(line string) bool {
+			return without([]string{line}, nil)[0].is(target{s.target().name, s.target().arch, s.From})
+		})
+		if s.To != "" {
+			want = append(want, s.Name+" "+s.To)
+		}
+	}
+	o.Operation, o.Preview = Install, false
+	done, _ = h.run(o, rules)
+	got := strings.Split(h.sh(list), "\n")
+	slices.Sort(got)
+	if slices.Sort(want); !slices.Equal(got, want) {
+		h.t.Errorf("plan: %s\nunplanned: %v\nnot done: %v\n%s", planned(plan), without(got, want), without(want, got), done.Problem())
+	}
+	var recorded []string
+	for _, c := range done.Changes {
+		if c.State == Installed {
+			recorded = append(recorded, Step{Action: c.Action, Name: c.Name, From: c.From, To: c.To}.String())
+		}
+	}
+	same(h.t, "record", strings.Join(recorded, ", "), planned(plan))
+	return plan, done
+}
+
+// planned is the plan of a report on one line.
+func planned(r *Report) string {
+	if r.Plan == nil {
+		return "no plan: " + r.Error
+	}
+	var all []string
+	for _, s := range r.Plan.Steps {
+		all = append(all, s.String())
+	}
+	return strings.Join(all, ", ")
+}
+
+// states are the patches of a report on one line, by name.
+func states(r *Report) string {
+	var all []string
+	for _, p := range slices.SortedFunc(slices.Values(r.Patches), func(a, b Patch) int { return strings.Compare(a.Name, b.Name) }) {
+		all = append(all, oneSpace(p.String()))
+	}
+	return strings.Join(all, " | ")
+}
+
+func same[T comparable](t *testing.T, what string, got, want T) {
+	t.Helper()
+	if got != want {
+		t.Errorf("%s:\ngot  %+v\nwant %+v", what, got, want)
+	}
+}
+
+// wantUnknown requires a failed, unknown result whose cause has all of some texts.
+func wantUnknown(t *testing.T, r *Report, texts ...string) {
+	t.Helper()
+	for _, text := range texts {
+		if r.Compliant() || r.Problem() == "" || !strings.Contains(r.Doubt(), text) {
+			t.Errorf("compliant %v, problem %q, cause %q; want unknown because of %q", r.Compliant(), r.Problem(), r.Doubt(), text)
+		}
+	}
+}

@@ -1,0 +1,265 @@
+package patch
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+)
+
+// begin plans an installation, downloads its packages while the host is still in service,
+// and stores it as the open run. It returns nil if there is nothing to do.
+func (w *worker) begin(ctx context.Context) (*Run, error) {
+	if err := room(); err != nil {
+		return nil, err
+	}
+	w.mend(ctx)
+	patches, err := w.prepare(ctx)
+	if err != nil {
+		return nil, err
+	}
+	patches = w.feasible(ctx, patches, func(some []Patch) error {
+		req, _, err := w.resolve(ctx, some)
+		if err != nil {
+			return err
+		}
+		return w.m.fetch(ctx, req)
+	})
+	if len(patches) == 0 && !w.reboots() {
+		w.applyFailures()
+		return nil, context.Cause(ctx)
+	}
+	if old := w.saved.Open; old != nil && len(w.o.After) == 0 { // it is drained still
+		w.o.After = old.Order.After
+	}
+	open := &Run{Order: w.o, Began: now(), Tried: patches, Failures: w.failures, Plan: w.r.Plan, Unmatched: w.r.Unmatched, Drained: len(w.o.Before)+len(w.o.After) > 0}
+	if open.Services, err = w.runningServices(ctx); err != nil {
+		return nil, err
+	}
+	w.saved.Open = open
+	return open, w.saved.save(w.o.Dir)
+}
+
+// reboots reports whether a reboot is needed, allowed and planned. A run that an older
+// agent began has no plan.
+func (w *worker) reboots() bool {
+	return len(w.r.Reboot) > 0 && w.o.Reboot && w.o.Restarts && (w.r.Plan == nil || len(w.r.Plan.Reboot) > 0)
+}
+
+func (w *worker) install(ctx context.Context) (restart bool, err error) {
+	open := w.saved.Open
+	if !w.resumed {
+		if open, err = w.begin(ctx); open == nil || err != nil {
+			return false, err
+		}
+	}
+	w.r.Plan, w.r.Unmatched, open.Failures = open.Plan, open.Unmatched, w.failures
+	if !open.Restarts {
+		if err := w.change(ctx, open); err != nil {
+			return false, errors.Join(err, w.finish(ctx))
+		}
+	}
+	if err := w.scan(ctx); err != nil {
+		return false, errors.Join(err, w.finish(ctx))
+	}
+	if !open.Restarts && len(w.r.Reboot) > 0 {
+		if w.reboots() {
+			open.Restarts = true
+			return true, w.saved.save(w.o.Dir)
+		}
+		if w.o.Reboot && w.o.Restarts {
+			w.note("not rebooted, because the plan had no reboot; install again to reboot")
+		}
+		w.saved.LastNoReboot = now()
+	}
+	w.applyFailures()
+	w.r.Stopped, err = w.awaitServices(ctx, open.Services, time.Duration(w.o.Watch)*time.Second)
+	return false, errors.Join(err, w.finish(ctx))
+}
+
+// change takes the host out of service, installs what is left of a run, and records it.
+func (w *worker) change(ctx context.Context, open *Run) error {
+	if !open.Ready {
+		if err := w.script(ctx, "before", w.o.Before); err != nil {
+			return fmt.Errorf("nothing was installed: %w", err)
+		}
+	}
+	if open.Before == nil {
+		packages, err := w.m.installed(ctx)
+		if err != nil {
+			return err
+		}
+		open.Before = snapshot(packages)
+	}
+	open.Ready = true
+	if err := w.saved.save(w.o.Dir); err != nil {
+		return err
+	}
+	patches := open.Tried
+	if w.resumed {
+		w.mend(ctx)
+		if err := w.scan(ctx); err != nil {
+			return err
+		}
+		patches = remaining(patches, w.found.packages)
+	}
+	w.installAll(ctx, patches)
+	if ctx.Err() == nil {
+		w.record(ctx, open)
+	}
+	return context.Cause(ctx)
+}
+
+// mend has the package manager finish an interrupted transaction. The repair may change
+// packages only as the open run planned it.
+func (w *worker) mend(ctx context.Context) {
+	if err := w.m.mend(ctx, w.repairs); err != nil {
+		w.note("the package database needs repair: %v", err)
+	}
+}
+
+func (w *worker) repairs(steps []Step) error {
+	if w.saved.Open == nil {
+		return new(Plan).allows(steps)
+	}
+	return w.saved.Open.Plan.allows(steps)
+}
+
+// installAll installs patches. If that fails, it installs as many of them as it can.
+func (w *worker) installAll(ctx context.Context, patches []Patch) {
+	if len(patches) == 0 || ctx.Err() != nil {
+		return
+	}
+	// Resolve before every attempt: whoever held the lock may have changed the packages.
+	err := unlocked(ctx, func() error {
+		req, _, err := w.resolve(ctx, patches)
+		if err != nil {
+			return err
+		}
+		return w.m.install(ctx, req)
+	})
+	if ctx.Err() != nil {
+		return
+	}
+	var wrong error
+	if err != nil && !locked(err) {
+		wrong = w.m.mend(ctx, w.repairs)
+	}
+	packages, looked := w.m.installed(ctx)
+	for _, p := range patches {
+		switch {
+		case has(packages, p.target()):
+			delete(w.failures, p.Name)
+		case err != nil:
+			w.failures[p.Name] = about(p.Name, err, wrong)
+		default:
+			w.failures[p.Name] = "the package manager reported success but did not install it"
+		}
+	}
+	switch rest := remaining(patches, packages); {
+	case err == nil || looked != nil || locked(err) || len(patches) == 1:
+	case len(rest) < len(patches):
+		w.installAll(ctx, rest)
+	default:
+		w.installAll(ctx, rest[:len(rest)/2])
+		w.installAll(ctx, rest[len(rest)/2:])
+	}
+}
+
+// has reports whether a version is completely installed.
+func has(packages []pkg, t target) bool {
+	return slices.ContainsFunc(packages, func(p pkg) bool { return p.is(t) && p.broken == "" })
+}
+
+// remaining are the patches that are not installed. One that failed while it was being
+// configured is not tried again.
+func remaining(patches []Patch, packages []pkg) []Patch {
+	return slices.DeleteFunc(slices.Clone(patches), func(p Patch) bool {
+		return slices.ContainsFunc(packages, func(q pkg) bool { return q.is(p.target()) && q.broken != cutOff })
+	})
+}
+
+// applyFailures makes what is missing although it was tried a failure, as in SSM.
+func (w *worker) applyFailures() {
+	for i := range w.r.Patches {
+		p := &w.r.Patches[i]
+		why := w.failures[p.Name]
+		if why == "" || p.State != Missing && p.State != Failed {
+			continue
+		}
+		w.r.Counts[p.State]--
+		w.r.Counts[Failed]++
+		p.State, p.Reason = Failed, why
+	}
+}
+
+// finish puts the host back into service: also when this run is being ended.
+func (w *worker) finish(ctx context.Context) error {
+	if ctx.Err() != nil { // the package manager was told to end, too
+		last, cancel := w.lastWords(ctx)
+		w.mend(last)
+		if err := w.scan(last); err != nil {
+			w.r.Notes = append(w.r.Notes, err.Error())
+		}
+		cancel()
+	}
+	ctx, cancel := w.lastWords(ctx)
+	defer cancel()
+	open := w.saved.Open
+	w.record(ctx, open)
+	w.recordReboot(open)
+	if open.Drained {
+		if err := w.script(ctx, "after", open.Order.After); err != nil {
+			w.r.Drained, open.Failed = err.Error(), true
+			return w.saved.save(w.o.Dir)
+		}
+	}
+	w.r.Drained = ""
+	w.saved.Open = nil
+	return w.saved.save(w.o.Dir)
+}
+
+// lastWords is a context for what must be done also when this run is told to end.
+func (w *worker) lastWords(ctx context.Context) (context.Context, context.CancelFunc) {
+	if ctx.Err() == nil {
+		return context.WithCancel(ctx)
+	}
+	return context.WithTimeout(context.WithoutCancel(ctx), lastTime)
+}
+
+// finishOpen ends what another command began here and did not end.
+func (w *worker) finishOpen(ctx context.Context) error {
+	w.mend(ctx)
+	if err := w.scan(ctx); err != nil { // for the record of its reboot
+		w.note("%v", err)
+	}
+	w.r.Notes = append(w.r.Notes, fmt.Sprintf("command %s was cut off here, and was ended now", w.saved.Open.Order.Command))
+	return w.finish(ctx)
+}
+
+// script runs lines that came with the command.
+func (w *worker) script(ctx context.Context, name string, lines []string) error {
+	if len(lines) == 0 {
+		return nil
+	}
+	path := filepath.Join(w.o.Dir, name+".sh")
+	text := strings.Join(lines, "\n") + "\n"
+	if err := os.WriteFile(path, []byte(text), 0o700); err != nil {
+		return fmt.Errorf("script %s: %w", name, err)
+	}
+	defer os.Remove(path) //nolint:errcheck // the next one overwrites it
+	ctx, cancel := context.WithTimeoutCause(ctx, scriptTime, fmt.Errorf("not done after %s, and ended", scriptTime))
+	defer cancel()
+	args := []string{"/bin/sh", path}
+	if strings.HasPrefix(text, "#!") {
+		args = args[1:]
+	}
+	if err := w.once(ctx, args...); err != nil {
+		return fmt.Errorf("the script %s the installation: %w", name, err)
+	}
+	return nil
+}

@@ -1,0 +1,138 @@
+package patch
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"time"
+)
+
+// manager is the package manager of a host. It reports facts and runs requests; baselines
+// are none of its business. Output that does not parse is an error, never an empty list.
+type manager interface {
+	// refresh downloads the package lists. Any source that cannot be read is an error.
+	// No other method may download lists, or an installation could differ from its plan.
+	refresh(ctx context.Context) error
+
+	// installed lists every installed version of every package.
+	installed(ctx context.Context) ([]pkg, error)
+
+	// look reads what is installed and what the lists offer.
+	look(ctx context.Context) (*found, error)
+
+	// files lists the paths that installed packages own.
+	files(ctx context.Context, packages []target) ([]string, error)
+
+	// resolve returns every change that install would make, or why it cannot run.
+	resolve(ctx context.Context, req request) ([]Step, error)
+
+	// fetch downloads what install needs.
+	fetch(ctx context.Context, req request) error
+
+	// install runs a request and keeps "automatically installed" marks. It must not wait
+	// for a lock (see tools.once and locked): the caller resolves again before it retries.
+	install(ctx context.Context, req request) error
+
+	// mend finishes an interrupted transaction. It asks allow before it adds a package
+	// version, or removes anything but the older half of a duplicate.
+	mend(ctx context.Context, allow func([]Step) error) error
+}
+
+// target is one version of a package. An rpm's epoch 0 is left out.
+type target struct{ name, arch, version string }
+
+func (t target) id() string { return t.name + "." + t.arch }
+
+// is reports whether two targets are the same version of the same package.
+func (t target) is(other target) bool { return t.samePackage(other) && t.version == other.version }
+
+// samePackage allows for packages that change to or from being architecture-independent.
+func (t target) samePackage(other target) bool {
+	independent := []string{"all", "noarch"}
+	return t.name == other.name && (t.arch == other.arch || slices.Contains(independent, t.arch) || slices.Contains(independent, other.arch))
+}
+
+// splitID splits "name.arch".
+func splitID(id string) (name, arch string) {
+	i := strings.LastIndexByte(id, '.')
+	if i < 0 {
+		return id, ""
+	}
+	return id[:i], id[i+1:]
+}
+
+// request is one transaction for a package manager.
+type request struct {
+	install []target // exactly these versions; some may be installed already
+	exclude []target // must not be installed, not even as weak dependencies
+	prefer  []target // a hint: versions to take if a dependency needs these packages
+	remove  bool     // conflicts may be resolved by removing packages
+}
+
+// pkg is an installed package.
+type pkg struct {
+	target
+	section, priority string
+	held              bool      // the host forbids any change to it
+	thirdParty        bool      // its vendor is known not to be the distribution
+	broken            string    // why it is not completely installed
+	installed         time.Time // zero if unknown
+}
+
+// source is a package repository.
+type source struct {
+	names      []string // for the Repository filter; the first one is displayed
+	origin     string   // publisher, where fixes are known only by their source
+	classifies bool     // security updates in it can be told from others
+}
+
+// update is an available version that would replace an installed package: a newer one,
+// or another package that obsoletes it.
+type update struct {
+	target
+	sources []*source
+	hold    string // why the host's configuration forbids it: heldReason or pinnedReason
+}
+
+// fix says that a version of a package, and every later one, corrects something.
+type fix struct {
+	name, version  string
+	classification string    // Security, Bugfix, Enhancement, ...
+	severity       string    // Critical, Important, Moderate or Medium, Low; empty if not published
+	origin         string    // if set, only later versions from this origin are known to have it
+	ids            []string  // the advisory, then its CVEs
+	released       time.Time // zero if not published
+}
+
+// found is what a host has and is offered. No list needs to be sorted.
+type found struct {
+	product  string // Debian12; set by the caller
+	compare  func(a, b string) int
+	plain    string    // classification of updates without a fix, if any
+	packages []pkg     // as manager.installed lists them
+	sources  []*source // all enabled ones
+	problems []string  // why sources are no evidence although they refreshed, with the remedy
+	notes    []string
+
+	updates map[string][]update // by pkg.id, including those that the host forbids
+
+	// fixes by pkg.id: of the package, installed already or not, available or not, and of
+	// packages that obsolete it. Fixes of packages that are not installed may be listed
+	// under their own ID, so that rejected advisories apply to new dependencies.
+	fixes map[string][]fix
+}
+
+// newest lists each package once. Kernels, for example, are installed several times.
+func (f *found) newest() (all []*pkg) {
+	at := map[string]int{}
+	for i := range f.packages {
+		p := &f.packages[i]
+		if j, twice := at[p.id()]; !twice {
+			at[p.id()] = len(all)
+			all = append(all, p)
+		} else if f.compare(p.version, all[j].version) > 0 {
+			all[j] = p
+		}
+	}
+	return all
+}
