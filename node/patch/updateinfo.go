@@ -1,0 +1,185 @@
+package patch
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// advisory is an entry of updateinfo.xml. The package managers' own listings omit its
+// repository, and the packages that are not installed or not available.
+type advisory struct {
+	ID         string       `xml:"id"`
+	Type       string       `xml:"type,attr"`
+	Status     string       `xml:"status,attr"`
+	Severity   string       `xml:"severity"`
+	Issued     advisoryDate `xml:"issued"`
+	Updated    advisoryDate `xml:"updated"`
+	References []struct {
+		Type string `xml:"type,attr"`
+		ID   string `xml:"id,attr"`
+	} `xml:"references>reference"`
+	Collections []struct {
+		Module   moduleStream `xml:"module"`
+		Packages []struct {
+			Name    string `xml:"name,attr"`
+			Arch    string `xml:"arch,attr"`
+			Epoch   string `xml:"epoch,attr"`
+			Version string `xml:"version,attr"`
+			Release string `xml:"release,attr"`
+		} `xml:"package"`
+	} `xml:"pkglist>collection"`
+}
+
+type moduleStream struct {
+	Name    string `xml:"name,attr"`
+	Stream  string `xml:"stream,attr"`
+	Context string `xml:"context,attr"`
+}
+
+type advisoryDate struct {
+	Date string `xml:"date,attr"`
+}
+
+// time is zero if the format is unknown; the fix then counts from when it was first seen.
+func (d advisoryDate) time() time.Time {
+	if seconds, err := strconv.ParseUint(d.Date, 10, 33); err == nil {
+		return time.Unix(int64(seconds), 0).UTC()
+	}
+	for _, layout := range []string{time.DateTime, "2006-01-02 15:04", time.DateOnly, time.RFC3339} {
+		if t, err := time.Parse(layout, strings.TrimSuffix(d.Date, " UTC")); err == nil {
+			return t.UTC()
+		}
+	}
+	return time.Time{}
+}
+
+// fix is what the advisory says about each of its packages.
+func (a *advisory) fix() *fix {
+	word := func(s string) string {
+		if s = strings.ToLower(strings.TrimSpace(s)); s == "" || s == "none" {
+			return ""
+		}
+		return strings.ToUpper(s[:1]) + s[1:]
+	}
+	x := &fix{classification: word(a.Type), severity: word(a.Severity), ids: []string{strings.TrimSpace(a.ID)}, released: a.Issued.time()}
+	if severityRank(x.severity) == 0 {
+		x.severity = "" // Unspecified, Unknown, N/A
+	}
+	if updated := a.Updated.time(); updated.After(x.released) {
+		x.released = updated
+	}
+	for _, r := range a.References {
+		if strings.EqualFold(r.Type, "cve") && r.ID != "" {
+			x.ids = append(x.ids, r.ID)
+		}
+	}
+	return x
+}
+
+// erratum is one package of an advisory.
+type erratum struct {
+	target
+	fix     *fix
+	module  *moduleStream
+	visible bool // this very version is installed or offered
+}
+
+type errata struct {
+	all       []erratum
+	retracted map[target]bool
+	contexts  map[moduleStream]bool // with a visible package
+}
+
+const maxErrata = 4 << 20
+
+// readErrata reads the advisories of all repositories, and marks those that have any.
+func (c *catalog) readErrata(ctx context.Context, installed map[string][]*pkg) (*errata, error) {
+	e := &errata{retracted: map[target]bool{}, contexts: map[moduleStream]bool{}}
+	for _, id := range slices.Sorted(maps.Keys(c.repos)) {
+		err := readMetadata(ctx, c.repos[id].repomd, "updateinfo", "update", func(a *advisory) error {
+			c.repos[id].classifies = c.repos[id].classifies || len(a.Collections) > 0
+			if e.add(a, c, installed); len(e.all) > maxErrata {
+				return errors.New("too many advisories")
+			}
+			return nil
+		})
+		if err != nil {
+			return nil, fmt.Errorf("cannot read the advisories of repository %s: %w", id, err)
+		}
+	}
+	return e, nil
+}
+
+func (e *errata) add(a *advisory, c *catalog, installed map[string][]*pkg) {
+	x := a.fix()
+	for _, list := range a.Collections {
+		module := list.Module
+		for _, p := range list.Packages {
+			t := target{p.Name, cmp.Or(p.Arch, noarch), joinEVR(p.Epoch, p.Version, p.Release)}
+			switch {
+			case t.arch == "src" || t.arch == "nosrc" || len(installed[t.name])+len(c.byName[t.name]) == 0:
+			case a.Status == "retracted":
+				e.retracted[t] = true
+			default:
+				_, visible := c.vendors[t]
+				visible = visible || slices.ContainsFunc(c.byName[t.name], func(b *build) bool { return b.target == t })
+				e.all = append(e.all, erratum{t, x, &module, visible})
+				e.contexts[module] = e.contexts[module] || visible
+			}
+		}
+	}
+}
+
+// assign fills f.fixes. modules is the content of dnf's module state files.
+func (e *errata) assign(f *found, c *catalog, installed map[string][]*pkg, modules map[[2]string]string) {
+	for _, r := range e.all {
+		name := r.module.Name
+		if name != "" && !r.visible && (modules[[2]string{name, "state"}] != "enabled" || modules[[2]string{name, "stream"}] != r.module.Stream) {
+			continue
+		}
+		x := *r.fix
+		x.name, x.version = r.name, r.version
+		ownID := true
+		for _, p := range installed[r.name] {
+			ownID = ownID && p.arch != r.arch
+			if c.succeeds(p.arch, r.arch) && e.applies(&r, p, f) {
+				f.fixes[p.id()] = append(f.fixes[p.id()], x)
+			}
+		}
+		if ownID {
+			f.fixes[r.id()] = append(f.fixes[r.id()], x)
+		}
+	}
+	for _, p := range f.newest() {
+		done := map[string]bool{}
+		for _, u := range f.updates[p.id()] {
+			if u.name == p.name || done[u.id()] {
+				continue
+			}
+			done[u.id()] = true
+			for _, x := range f.fixes[u.id()] {
+				if x.name == u.name && !slices.ContainsFunc(installed[u.name], func(q *pkg) bool { return f.compare(q.version, x.version) >= 0 }) {
+					f.fixes[p.id()] = append(f.fixes[p.id()], x)
+				}
+			}
+		}
+	}
+}
+
+// applies rejects fixes that no update contains and that may be meant for another variant
+// of a modular package: a stream is built once per context, with different versions, and
+// some distributions do not name the module in their advisories.
+func (e *errata) applies(r *erratum, p *pkg, f *found) bool {
+	if r.module.Name != "" && e.contexts[*r.module] || r.module.Name == "" && !strings.Contains(r.version+p.version, ".module") {
+		return true
+	}
+	return f.compare(r.version, p.version) <= 0 ||
+		slices.ContainsFunc(f.updates[p.id()], func(u update) bool { return u.name == r.name && f.compare(u.version, r.version) >= 0 })
+}

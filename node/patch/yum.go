@@ -1,0 +1,119 @@
+package patch
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+)
+
+// yum drives yum 3, on Amazon Linux 2 and Enterprise Linux 7.
+type yum struct{ *tools }
+
+// yumCache is separate from the host's cache, which yum-cron refreshes at any time.
+const yumCache = "/var/cache/fleet/yum"
+
+func (*yum) command(args ...string) []string {
+	return append([]string{
+		"yum", "--color=never", "--setopt=exit_on_lock=1", "--setopt=cachedir=" + yumCache, "--setopt=*.skip_if_unavailable=0",
+		"--setopt=*.metadata_expire=-1", "--setopt=*.mdpolicy=group:small",
+	}, args...)
+}
+
+// refresh deletes the indexes first, because yum falls back on them and exits with 0 if a
+// mirror is down. Without them yum cannot tell which files are outdated, so it deletes those.
+func (y *yum) refresh(ctx context.Context) error {
+	for _, path := range slices.Concat(matchingFiles(y.path(yumCache+"/*/repomd.xml")), matchingFiles(y.path(yumCache+"/*/cachecookie")),
+		matchingFiles(y.path(yumCache+"/*/mirrorlist.txt"))) {
+		if err := os.Remove(path); err != nil {
+			return err
+		}
+	}
+	if err := y.do(ctx, y.command("-y", "makecache", "fast")...); err != nil {
+		return err
+	}
+	for _, path := range matchingFiles(y.path(yumCache + "/*/*.[bgx]z*")) {
+		if !bytes.Contains(readSmall(filepath.Join(filepath.Dir(path), "repomd.xml")), []byte(filepath.Base(path))) {
+			if err := os.Remove(path); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+func (y *yum) catalog(ctx context.Context) (*catalog, error) {
+	out, err := y.read(ctx, y.command("-q", "-C", "repolist")...)
+	if err != nil {
+		return nil, err
+	}
+	c := &catalog{repos: map[string]*rpmRepo{}}
+	ids, err := parseRepolist(out)
+	if err != nil || len(ids) == 0 {
+		return c, err
+	}
+	for _, id := range ids {
+		c.repos[id] = &rpmRepo{source: source{names: []string{id}}, repomd: y.path(yumCache + "/" + id + "/repomd.xml")}
+	}
+	for _, what := range []string{"available", "obsoletes"} {
+		builds, err := y.list(ctx, what, "--disableexcludes=all", "--disableplugin=versionlock,priorities,protectbase")
+		if err != nil {
+			return nil, err
+		}
+		c.builds = append(c.builds, builds...)
+	}
+	return c, nil
+}
+
+func (y *yum) list(ctx context.Context, what string, options ...string) ([]build, error) {
+	out, err := y.read(ctx, y.command(append(options, "-q", "-C", "--showduplicates", "list", what)...)...)
+	if err != nil {
+		return nil, err
+	}
+	return parseListing(out)
+}
+
+// holds needs one query, because yum's locks and priorities work by excluding packages.
+func (y *yum) holds(ctx context.Context, _ *catalog) (func(*pkg, *build) string, error) {
+	builds, err := y.list(ctx, "available")
+	included := buildSet(builds)
+	return func(_ *pkg, b *build) string {
+		if included(b) {
+			return ""
+		}
+		return heldReason
+	}, err
+}
+
+// update ignores req.remove: yum never resolves a conflict by removing a package.
+func (y *yum) update(req request, options ...string) []string {
+	return y.command(slices.Concat(options, nevras("--exclude=", req.exclude), []string{
+		"--debuglevel=2", "--setopt=autosavets=0", "--setopt=skip_broken=0", "--setopt=clean_requirements_on_remove=0", "update-to",
+	}, nevras("", req.install))...)
+}
+
+func (y *yum) simulate(ctx context.Context, req request, installed []pkg) ([]Step, error) {
+	out, err := y.read(ctx, y.update(req, "--assumeno")...)
+	if err != nil && (!exitedWith(err, 1) || !strings.Contains(out, "Exiting on user command")) {
+		return nil, err
+	}
+	return parseTransaction(out, installed)
+}
+
+func (y *yum) apply(ctx context.Context, req request, downloadOnly bool) error {
+	if downloadOnly {
+		return y.once(ctx, y.update(req, "-y", "--downloadonly")...)
+	}
+	return y.once(ctx, y.update(req, "-y")...)
+}
+
+// repair leaves the work to an operator, because it may change packages outside the plan.
+func (y *yum) repair(context.Context, []pkg) error {
+	if len(matchingFiles(y.path("/var/lib/yum/transaction-all.*[0-9]"))) > 0 {
+		return errors.New("yum has an unfinished transaction; run yum-complete-transaction")
+	}
+	return nil
+}

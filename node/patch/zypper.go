@@ -1,0 +1,209 @@
+package patch
+
+import (
+	"cmp"
+	"context"
+	"encoding/xml"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+)
+
+// zypper drives SUSE's package manager. Its patches are the advisories of updateinfo.xml;
+// they are applied by installing their packages.
+type zypper struct {
+	*tools
+	primary map[string]zypperPackages // by repository; slow to read, and needed again after an installation
+}
+
+type zypperPackages struct {
+	repomd string // content of the index that they belong to
+	builds []build
+}
+
+func (*zypper) command(args ...string) []string {
+	return append([]string{"zypper", "--non-interactive", "--no-color", "--no-refresh"}, args...)
+}
+
+// zypperError accepts the exit codes that announce patches (100, 101), a reboot (102) or a
+// new zypper (103). An unknown package (104), a signal (105), a skipped repository (106)
+// and a failed script (107) are errors.
+func zypperError(err error) error {
+	if exitedWith(err, 100, 101, 102, 103) {
+		return nil
+	}
+	return err
+}
+
+// query runs zypper with XML output, which also contains its error messages.
+func (z *zypper) query(ctx context.Context, args ...string) (o *zypperOutput, err error) {
+	err = unlocked(ctx, func() error {
+		out, err := z.read(ctx, z.command(append([]string{"--xmlout"}, args...)...)...)
+		o = &zypperOutput{}
+		malformed := xml.Unmarshal([]byte(out), o)
+		var failure *toolError
+		if err = zypperError(err); errors.As(err, &failure) {
+			failure.said = cmp.Or(complaint(o.errors()), failure.said)
+		} else if err == nil && malformed != nil {
+			err = fmt.Errorf("cannot parse zypper's output: %w", malformed)
+		}
+		return err
+	})
+	return o, err
+}
+
+func (z *zypper) refresh(ctx context.Context) error {
+	return z.do(ctx, "zypper", "--non-interactive", "--no-color", "refresh")
+}
+
+// catalog reads primary.xml, because zypper lists neither vendors nor obsoletes in bulk.
+func (z *zypper) catalog(ctx context.Context) (*catalog, error) {
+	o, err := z.query(ctx, "repos")
+	if err != nil && !exitedWith(err, 6) { // no repositories
+		return nil, err
+	}
+	c, read := &catalog{repos: map[string]*rpmRepo{}}, map[string]zypperPackages{}
+	for _, r := range o.Repos {
+		if !r.Enabled {
+			continue
+		}
+		dir := z.path("/var/cache/zypp/raw/" + strings.ReplaceAll(r.Alias, "/", "_"))
+		path := append(matchingFiles(dir+"/*/repodata/repomd.xml"), dir+"/repodata/repomd.xml")[0] // media have a folder per product
+		index, packages := readLine(path), z.primary[r.Alias]
+		if index == "" {
+			c.problems = append(c.problems, fmt.Sprintf("repository %s has no rpm-md metadata in /var/cache/zypp; index it with createrepo_c or disable it", r.Alias))
+			continue
+		}
+		if packages.repomd != index {
+			packages = zypperPackages{repomd: index}
+			if err := readMetadata(ctx, path, "primary", "package", func(p *primaryPackage) error {
+				packages.builds = append(packages.builds, p.build(r.Alias))
+				return nil
+			}); err != nil {
+				return nil, fmt.Errorf("cannot read the packages of repository %s: %w", r.Alias, err)
+			}
+		}
+		read[r.Alias], c.builds = packages, append(c.builds, packages.builds...)
+		c.repos[r.Alias] = &rpmRepo{source{names: []string{r.Alias, r.Name}}, path, r.Priority}
+	}
+	z.primary = read
+	return c, nil
+}
+
+// holds applies locks, priorities and vendor stickiness. zypper itself ignores the last two
+// when it is asked for an exact version.
+func (z *zypper) holds(ctx context.Context, c *catalog) (func(*pkg, *build) string, error) {
+	out, err := z.read(ctx, z.command("--quiet", "--no-abbrev", "--table-style", "0", "search", "--details", "--type", "package")...) // the XML omits locks
+	if err != nil {
+		return nil, err
+	}
+	locks, err := parseZypperLocks(out)
+	if err != nil {
+		return nil, err
+	}
+	o, err := z.query(ctx, "list-updates")
+	if err != nil {
+		return nil, err
+	}
+	proposed := map[target]bool{}
+	for _, u := range o.Updates {
+		proposed[u.target()] = true
+	}
+	return func(p *pkg, b *build) string {
+		accepted := func(b *build) bool { // a proposal shows that the host permits the vendor
+			return sameVendor(c.vendors[p.target], b.vendor) ||
+				slices.ContainsFunc(c.byName[b.name], func(other *build) bool { return proposed[other.target] && other.vendor == b.vendor })
+		}
+		switch {
+		case locks[p.target] || locks[b.target]:
+			return heldReason
+		case !accepted(b) || !proposed[b.target] && c.outranked(b, accepted):
+			return pinnedReason
+		}
+		return ""
+	}, nil
+}
+
+// sameVendor is libzypp's built-in rule.
+func sameVendor(a, b string) bool {
+	a, b = strings.ToLower(a), strings.ToLower(b)
+	return a == b || strings.HasPrefix(a, "suse") && strings.HasPrefix(b, "suse")
+}
+
+func (*zypper) installArgs(req request, options ...string) []string {
+	args := append([]string{"install", "--no-force-resolution", "--name"}, options...)
+	if req.remove {
+		args[1] = "--force-resolution"
+	}
+	if len(req.exclude) > 0 { // zypper can exclude a package only by a permanent lock
+		args = append(args, "--no-recommends")
+	}
+	args = append(args, "--")
+	for _, t := range req.install {
+		args = append(args, t.id()+"="+t.version)
+	}
+	return args
+}
+
+func (z *zypper) simulate(ctx context.Context, req request, installed []pkg) ([]Step, error) {
+	// In the default download mode, even a dry run downloads the packages.
+	o, err := z.query(ctx, z.installArgs(req, "--dry-run", "--download", "as-needed")...)
+	if err != nil {
+		return nil, err
+	}
+	rows, err := o.transaction()
+	if err != nil {
+		return nil, err
+	}
+	added := map[target]*tableRow{}
+	var removed []target
+	for i, r := range rows {
+		switch {
+		case r.action == Remove:
+			removed = append(removed, r.target)
+		case slices.Contains(req.exclude, r.target):
+			return nil, fmt.Errorf("the transaction requires %s %s", r.id(), r.version)
+		default:
+			added[r.target] = &rows[i]
+		}
+	}
+	for _, packages := range z.primary { // zypper does not say why it removes a package
+		for _, b := range packages.builds {
+			for _, t := range removed {
+				if slices.ContainsFunc(b.obsoletes, func(relation string) bool { return added[b.target] != nil && satisfies(t, relation) }) {
+					added[b.target].replaces = append(added[b.target].replaces, t)
+				}
+			}
+		}
+	}
+	return tableSteps(rows, installed)
+}
+
+// apply restores the "automatically installed" marks that zypper takes from named packages.
+func (z *zypper) apply(ctx context.Context, req request, downloadOnly bool) error {
+	if downloadOnly {
+		return zypperError(z.once(ctx, z.command(z.installArgs(req, "--download-only")...)...))
+	}
+	path := z.path("/var/lib/zypp/AutoInstalled")
+	before := strings.Split(readLine(path), "\n")
+	err := zypperError(z.once(ctx, z.command(z.installArgs(req)...)...))
+	after := strings.Split(readLine(path), "\n")
+	kept := len(after)
+	for _, t := range req.install {
+		if slices.Contains(before, t.name) && !slices.Contains(after, t.name) {
+			after = append(after, t.name)
+		}
+	}
+	if len(after) == kept {
+		return err
+	}
+	if failed := os.WriteFile(path+".fleet", []byte(strings.Join(after, "\n")+"\n"), 0o644); failed != nil {
+		return errors.Join(err, failed)
+	}
+	return errors.Join(err, os.Rename(path+".fleet", path))
+}
+
+// repair has no journal to finish: zypper runs one rpm transaction per package.
+func (*zypper) repair(context.Context, []pkg) error { return nil }

@@ -1,0 +1,126 @@
+package patch
+
+import (
+	"encoding/xml"
+	"errors"
+	"fmt"
+	"strings"
+)
+
+// zypperOutput is what zypper prints with --xmlout.
+type zypperOutput struct {
+	XMLName  xml.Name `xml:"stream"`
+	Messages []struct {
+		Type string `xml:"type,attr"`
+		Text string `xml:",chardata"`
+	} `xml:"message"`
+	Problems []string `xml:"prompt>description"`
+	Repos    []struct {
+		Alias    string `xml:"alias,attr"`
+		Name     string `xml:"name,attr"`
+		Enabled  bool   `xml:"enabled,attr"`
+		Priority int    `xml:"priority,attr"`
+	} `xml:"repo-list>repo"`
+	Updates []solvable `xml:"update-status>update-list>update"`
+	Summary *struct {
+		Count  *int `xml:"packages-to-change,attr"` // absent from old releases
+		Groups []struct {
+			XMLName   xml.Name
+			Solvables []solvable `xml:"solvable"`
+		} `xml:",any"`
+	} `xml:"install-summary"`
+}
+
+type solvable struct {
+	Type    string `xml:"type,attr"`
+	Kind    string `xml:"kind,attr"`
+	Name    string `xml:"name,attr"`
+	Arch    string `xml:"arch,attr"`
+	Edition string `xml:"edition,attr"`
+}
+
+func (s solvable) target() target { return rpmTarget(s.Name, s.Arch, s.Edition) }
+
+func (o *zypperOutput) errors() string {
+	var lines []string
+	for _, text := range o.Problems {
+		problem, _, _ := strings.Cut(text, " Solution 1")
+		lines = append(lines, problem)
+	}
+	for _, m := range o.Messages {
+		if m.Type == "error" {
+			lines = append(lines, m.Text)
+		}
+	}
+	return strings.Join(lines, "\n")
+}
+
+func (o *zypperOutput) transaction() (rows []tableRow, err error) {
+	if o.Summary == nil {
+		return nil, errors.New("zypper printed no transaction")
+	}
+	seen := map[target]bool{} // changes of architecture or vendor are listed a second time
+	actions := map[string]string{"to-install": Add, "to-upgrade": Upgrade, "to-downgrade": Downgrade, "to-remove": Remove}
+	for _, group := range o.Summary.Groups {
+		action := actions[strings.TrimSuffix(group.XMLName.Local, "-change-arch")]
+		for _, s := range group.Solvables {
+			switch kind := s.Type + s.Kind; {
+			case kind != "" && !strings.HasPrefix(kind, "package") || seen[s.target()]:
+			case action == "" || !rpmVersion.MatchString(s.Edition):
+				return nil, unparsed("zypper's transaction", group.XMLName.Local+" "+s.Name+" "+s.Edition)
+			default:
+				seen[s.target()], rows = true, append(rows, tableRow{target: s.target(), action: action})
+			}
+		}
+	}
+	if n := o.Summary.Count; n != nil && *n > len(rows) {
+		return nil, fmt.Errorf("zypper would change %d packages, but lists %d", *n, len(rows))
+	}
+	return rows, nil
+}
+
+// parseZypperLocks finds the locked versions in the table of "zypper search --details".
+func parseZypperLocks(out string) (map[target]bool, error) {
+	_, table, ok := strings.Cut(out, "--\n")
+	if !ok {
+		return nil, unparsed("zypper's package list", out)
+	}
+	locks := map[target]bool{}
+	for line := range strings.Lines(strings.TrimRight(table, "\n")) {
+		c := strings.Split(strings.ReplaceAll(line, " ", ""), "|")
+		if len(c) < 6 || !rpmVersion.MatchString(c[3]) {
+			return nil, unparsed("zypper's package list", line)
+		}
+		if strings.Contains(c[0], "l") {
+			locks[rpmTarget(c[1], c[4], c[3])] = true
+		}
+	}
+	return locks, nil
+}
+
+// primaryPackage is an entry of primary.xml.
+type primaryPackage struct {
+	Name      string         `xml:"name"`
+	Arch      string         `xml:"arch"`
+	Version   primaryEntry   `xml:"version"`
+	Vendor    string         `xml:"format>vendor"`
+	Obsoletes []primaryEntry `xml:"format>obsoletes>entry"`
+}
+
+type primaryEntry struct {
+	Name    string `xml:"name,attr"`
+	Flags   string `xml:"flags,attr"`
+	Epoch   string `xml:"epoch,attr"`
+	Version string `xml:"ver,attr"`
+	Release string `xml:"rel,attr"`
+}
+
+var primaryOperators = map[string]string{"LT": " < ", "LE": " <= ", "EQ": " = ", "GE": " >= ", "GT": " > "}
+
+func (p *primaryPackage) build(repo string) build {
+	b := build{target: target{p.Name, p.Arch, joinEVR(p.Version.Epoch, p.Version.Version, p.Version.Release)}, repo: repo, vendor: p.Vendor}
+	for _, e := range p.Obsoletes {
+		b.obsoletes = append(b.obsoletes, e.Name+primaryOperators[e.Flags]+joinEVR(e.Epoch, e.Version, e.Release))
+	}
+	return b
+}
