@@ -38,3 +38,16 @@ func TestRebootForKernel(t *testing.T) {
 		}
 	}
 }
+
+func TestRebootForRpmKernel(t *testing.T) {
+	const old, fixed, uek = "4.18.0-553.el8_10.x86_64", "4.18.0-553.8.1.el8_10.x86_64", "5.15.0-206.153.7.1.el8uek.x86_64"
+	h := newTestHost(t, "")
+	for _, name := range []string{old, fixed, uek} {
+		h.write("/lib/modules/"+name+"/modules.dep", "")
+	}
+	for running, want := range map[string]string{old: "kernel " + fixed + " is installed, " + old + " runs", fixed: "", uek: ""} {
+		h.write("/proc/sys/kernel/osrelease", running)
+		why, _ := rebootReasons(h.root, &found{compare: pkgversion.RPM})
+		same(t, running, strings.Join(why, "; "), want)
+	}
+}

@@ -1,0 +1,103 @@
+package patch
+
+import (
+	"archive/tar"
+	"bytes"
+	"crypto/sha256"
+	"fmt"
+	"os"
+	"path"
+	"strings"
+	"testing"
+	"time"
+)
+
+// aptHost is a Debian 12 host with real apt and dpkg, and its mirror.
+type aptHost struct {
+	*testHost
+	published int
+}
+
+const debList = `dpkg-query -W -f '${Package}.${Architecture} ${Version}\n'`
+
+// newAptHost installs packages from the suite "main".
+func newAptHost(t *testing.T, packages ...string) *aptHost {
+	t.Helper()
+	h := &aptHost{testHost: newTestHost(t, "ID=debian\nVERSION_ID=12\nVERSION_CODENAME=bookworm\n", "apt-get", "dpkg")}
+	h.env = []string{"APT_CONFIG=" + h.path("/apt.conf")}
+	h.write("/apt.conf", fmt.Sprintf(`Dir "%[1]s/"; Dir::State::status "%[1]s/var/lib/dpkg/status"; Dir::Bin::dpkg "%[1]s/usr/local/bin/dpkg";
+APT::Sandbox::User "root"; APT::Architecture "amd64"; APT::Architectures { "amd64"; "i386"; }; Acquire::Languages "none";`, h.root))
+	for _, name := range []string{"apt-get", "apt-cache", "apt-config"} {
+		h.program(name, "")
+	}
+	h.program("dpkg", "--root="+h.root+" --log=/dev/null --force-not-root,script-chrootless,unsafe-io,architecture")
+	h.program("dpkg-query", "--admindir="+h.path("/var/lib/dpkg"))
+	h.write("/var/lib/dpkg/status", "")
+	h.sh("mkdir -p etc/apt/preferences.d etc/apt/apt.conf.d var/lib/dpkg/info var/lib/dpkg/updates var/lib/apt/lists/partial var/cache/apt/archives/partial var/log/apt run")
+	h.publish("main", "", packages...)
+	h.sh("apt-get update; dpkg -i mirror/pool/*.deb")
+	return h
+}
+
+// deb writes a package given as "name version; Field: value; ..." and returns its index
+// entry. The fields Postinst and File give it a script and a file.
+func (h *aptHost) deb(spec string) string {
+	lines := strings.Split(spec, "; ")
+	name, version, _ := strings.Cut(lines[0], " ")
+	more := fields(strings.Join(lines[1:], "\n"))
+	control := fmt.Sprintf("Package: %s\nVersion: %s\nMaintainer: Test <test@example.org>\nDescription: test\n", name, version)
+	if more["Architecture"] == "" {
+		control += "Architecture: all\n"
+	}
+	for _, line := range lines[1:] {
+		control += line + "\n"
+	}
+	archive := func(files ...string) string {
+		var b bytes.Buffer
+		w := tar.NewWriter(&b)
+		for i := 0; i < len(files); i += 2 {
+			w.WriteHeader(&tar.Header{Name: "./" + files[i], Mode: 0o755, Size: int64(len(files[i+1])), Uid: os.Getuid(), Gid: os.Getgid()})
+			w.Write([]byte(files[i+1]))
+		}
+		w.Close()
+		return b.String()
+	}
+	meta, data := []string{"control", control}, []string{}
+	if script := more["Postinst"]; script != "" {
+		meta = append(meta, "postinst", "#!/bin/sh\n"+script+"\n")
+	}
+	if file := more["File"]; file != "" {
+		h.write(path.Dir(file)+"/.keep", "")
+		data = []string{file, version}
+	}
+	deb := "!<arch>\n"
+	for _, m := range [][2]string{{"debian-binary", "2.0\n"}, {"control.tar", archive(meta...)}, {"data.tar", archive(data...)}} {
+		deb += fmt.Sprintf("%-16s%-12d%-6d%-6d%-8d%-10d`\n%s", m[0], 0, 0, 0, 644, len(m[1]), m[1])
+	}
+	sum := sha256.Sum256([]byte(deb))
+	file := fmt.Sprintf("pool/%s_%x.deb", name, sum[:6])
+	h.write("/mirror/"+file, deb)
+	return fmt.Sprintf("%sFilename: %s\nSize: %d\nSHA256: %x\n\n", control, file, len(deb), sum)
+}
+
+// publish replaces a suite and adds it to the host's sources. release has more fields.
+func (h *aptHost) publish(suite, release string, packages ...string) {
+	index := ""
+	for _, spec := range packages {
+		index += h.deb(spec)
+	}
+	if !strings.Contains(release, "Origin") {
+		release += "Origin: Test\n"
+	}
+	h.published++
+	date := time.Now().Add(time.Duration(h.published-100) * time.Minute)
+	h.write("/mirror/dists/"+suite+"/main/binary-amd64/Packages", index)
+	h.write("/mirror/dists/"+suite+"/Release", fmt.Sprintf("%sSuite: %s\nDate: %s\nComponents: main\nArchitectures: amd64\nSHA256:\n %x %d main/binary-amd64/Packages\n",
+		release, suite, date.UTC().Format(time.RFC1123), sha256.Sum256([]byte(index)), len(index)))
+	for _, file := range []string{"/Release", "/main/binary-amd64/Packages"} { // apt compares whole seconds
+		os.Chtimes(h.path("/mirror/dists/"+suite+file), date, date)
+	}
+	h.write("/etc/apt/sources.list.d/"+suite+".list", fmt.Sprintf("deb [trusted=yes arch=amd64] copy:%s %s main\n", h.path("/mirror"), suite))
+}
+
+func (h *aptHost) security(packages ...string) { h.publish("main-security", "", packages...) }
