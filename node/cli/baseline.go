@@ -19,6 +19,9 @@ var baselines = &noun{
 		if err != nil {
 			return []string{"", ""}
 		}
+		if definition.BuiltIn(v.Name) {
+			return []string{b.OperatingSystem, "hosts without a stored baseline"}
+		}
 		return []string{b.OperatingSystem, baselineHosts(b)}
 	},
 	show: func(w io.Writer, v *fleet.DefinitionView) { fmt.Fprintf(w, "\n%s", escape(v.Content)) },
@@ -87,6 +90,16 @@ func (e *env) baselinePut(c *cli.Context) error {
 		if err != nil {
 			return "", fleet.Errorf(fleet.Invalid, "%s: %w", path, err)
 		}
+		e.baselineWarnings(path, content)
 		return fmt.Sprintf("%s, %s, for %s", b.OperatingSystem, count(len(b.Rules), "rule"), baselineHosts(b)), nil
 	})
+}
+
+// baselineWarnings prints the parts of a valid baseline that can never match.
+func (e *env) baselineWarnings(path string, content []byte) {
+	if b, err := definition.ParseBaseline(content); err == nil {
+		for _, flaw := range b.Flaws() {
+			e.queryWarnings(path + ": " + flaw + "; hosts with this baseline will be unknown")
+		}
+	}
 }

@@ -126,7 +126,7 @@ current data is unknown, unless its last report already breaks the rule.
 
 Examples:
   fleet compliance
-  fleet compliance --strict
+  fleet compliance --patches --strict
   fleet compliance --evidence --at 2026-11-30 -o csv
 
 Exit codes: 0 no host breaks a rule, 1 the request failed or --at has no data, 2 some
@@ -134,6 +134,8 @@ hosts do not comply (with --strict: or are unknown), 3 no quorum, 4 not allowed,
 		Flags: flags([]cli.Flag{
 			e.atFlag(),
 			&cli.BoolFlag{Name: "evidence", Usage: "list every host for every rule, with capture times, causes and offending rows"},
+			&cli.BoolFlag{Name: "patches", Usage: "add each host's patch state as the rule fleet:patches"},
+			maxAgeFlag(),
 			&cli.BoolFlag{Name: "strict", Usage: "exit with code 2 if any host is unknown"},
 		}, rowsFlag(), staleFlag(), clientFlags(), timeoutFlag()),
 	}, 0, 0, e.connected(e.compliance))
@@ -145,6 +147,15 @@ func (e *env) compliance(c *cli.Context, api *client.Client) error {
 		return err
 	}
 	list := []*standing{}
+	if c.Bool("patches") {
+		s, err := e.patchStanding(c, api)
+		if err != nil {
+			return err
+		}
+		list = append(list, s)
+	} else if c.IsSet("max-age") {
+		return usagef("--max-age requires --patches")
+	}
 	for i := range all.Definitions {
 		v := &all.Definitions[i]
 		s, err := judge(c, api, v.Name, v.Bytes())

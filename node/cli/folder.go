@@ -265,9 +265,14 @@ func (e *env) apply(c *cli.Context) error {
 	var wrong []error
 	for _, f := range changes {
 		if f.Type == folder.Rule && f.Change != removed { // it is asked before it is kept
-			if _, err := judge(c, api, f.Name, f.item.Content); err != nil {
+			if s, err := judge(c, api, f.Name, f.item.Content); err != nil {
 				wrong = append(wrong, fmt.Errorf("%s: %w", f.item.File, err))
+			} else {
+				e.ruleWarnings(s)
 			}
+		}
+		if f.Type == folder.Baseline && f.Change != removed {
+			e.baselineWarnings(f.item.File, f.item.Content)
 		}
 	}
 	if err := errors.Join(wrong...); err != nil {

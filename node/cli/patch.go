@@ -14,6 +14,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/definition"
 	"fleet/node/fleet"
 	"fleet/node/patch"
 	"fleet/node/ssm"
@@ -35,6 +36,8 @@ func (e *env) patchCommand() *cli.Command {
 		return []cli.Flag{
 			&cli.StringFlag{Name: "only", Usage: "only the patches `PATTERN`, whatever the baseline says: packages, advisories, CVEs; several with commas"},
 			&cli.StringFlag{Name: "baseline", Usage: "the baseline `NAME`, instead of those that the hosts have"},
+			&cli.StringFlag{Name: "allow-remove", Usage: "allow removing the packages `PATTERN` if an update conflicts with them; comma-separated"},
+			&cli.StringFlag{Name: "reboot", Value: "if-needed", Usage: "reboot hosts `WHEN`: if-needed or never (default if-needed)"},
 		}
 	}
 	return &cli.Command{
@@ -42,18 +45,22 @@ func (e *env) patchCommand() *cli.Command {
 		Subcommands: []*cli.Command{
 			leaf(&cli.Command{
 				Name: "status", Aliases: []string{"ls", "list"}, ArgsUsage: "[SET]", Usage: "who misses what, how severe, since when",
-				Description: `As the newest "fleet patch scan" or "install" of each host found it, whoever began it; a
-host that was never scanned, or says nothing any more, is unknown.
+				Description: `Shows the result of each host's last scan or installation, without contacting it.
+A host is unknown if it was never scanned, is offline, has sources that cannot answer
+its baseline, or has changed since the scan. The exit code does not depend on the
+result; for that, use "fleet compliance --patches --strict".
 
 Examples:
   fleet patch status
-  fleet patch status --label env=prod -o json` + patchExits,
-				Flags: with(),
+  fleet patch status --label env=prod --max-age 7d
+  fleet patch status --at 2026-11-30 -o csv` + patchExits,
+				Flags: flags(selectFlags(), []cli.Flag{e.atFlag(), maxAgeFlag()}, rowsFlag(), clientFlags()),
 			}, 0, 1, e.patchStatus),
 			leaf(&cli.Command{
 				Name: "scan", ArgsUsage: "[SET]", Usage: "look on hosts which patches are missing",
 				Description: `Each host reads the lists of its own mirrors and compares them with its baseline
 ("fleet baseline --help"). Nothing is installed. Without a SET it is every host.
+The exit code is 2 if any host is unknown.
 
 Examples:
   fleet patch scan
@@ -62,7 +69,10 @@ Examples:
 			}, 0, 1, func(c *cli.Context) error { return e.patchScan(c, false) }),
 			leaf(&cli.Command{
 				Name: "plan", ArgsUsage: "[SET]", Usage: "show what \"fleet patch install\" would install where, and in which order",
-				Description: `Examples:
+				Description: `Scans the hosts and lists every upgrade, new package, removal and expected reboot.
+With --baseline, --only or --allow-remove it is a preview and leaves their status as it is.
+
+Examples:
   fleet patch plan --label env=prod
   fleet patch plan --all --only openssl` + patchExits,
 				Flags: with(what(), phaseFlags("patch"), wait()),
@@ -74,8 +84,8 @@ one by one, the leader last. Hosts with the same label "cluster" are never patch
 at once. When more than --max-errors hosts have failed, nothing more begins. A host
 has failed too when a service that ran before does not run afterwards.
 
-Old configuration files are kept, and new ones listed for merging. A host restarts
-only when its running kernel or libraries in use are old.
+Old configuration files are kept, and new ones listed for merging. Each host plans as
+"fleet patch plan" does, and installs, removes and reboots only according to that plan.
 
 --before is a script that takes a host out of service, --after one that puts it back:
 it runs whenever --before began, also after a crash or a restart.
@@ -87,7 +97,6 @@ Examples:
   fleet patch install web1 --only openssl --reboot never
   fleet patch install --all --before ./drain.sh --after ./undrain.sh --yes` + patchExits,
 				Flags: with(what(), phaseFlags("patch"), []cli.Flag{
-					&cli.StringFlag{Name: "reboot", Value: "if-needed", Usage: "restart hosts `WHEN`: if-needed or never (default if-needed)"},
 					&cli.StringFlag{Name: "before", Usage: "run the script `FILE` on a host before anything is installed there"},
 					&cli.StringFlag{Name: "after", Usage: "and the script `FILE` when all is done"},
 					&cli.StringFlag{Name: "watch", Value: "10s", Usage: "all services that ran before must have run for `DURATION`, up to 10m (default 10s; 60s on canaries)"},
@@ -100,8 +109,17 @@ Examples:
 			}, 1, 1, e.connected(e.patchShow)),
 			leaf(&cli.Command{
 				Name: "history", ArgsUsage: "[HOST]", Usage: "list installations and scans, newest first",
-				Description: "Examples:\n  fleet patch history\n  fleet patch history web1" + patchExits,
-				Flags:       flags([]cli.Flag{&cli.IntFlag{Name: "limit", Value: 20, Usage: "at most `N` commands (default 20)"}}, outputFlag(), clientFlags()),
+				Description: `With --packages, lists the packages that installations changed in the last year.
+
+Examples:
+  fleet patch history
+  fleet patch history web1 --packages
+  fleet patch history --packages --since 30d -o csv` + patchExits,
+				Flags: flags([]cli.Flag{
+					&cli.IntFlag{Name: "limit", Value: 20, Usage: "at most `N` lines (default 20 commands, or all packages)"},
+					&cli.BoolFlag{Name: "packages", Usage: "list changed packages, with versions, operator and reboot"},
+					&cli.StringFlag{Name: "since", Usage: "with --packages: only changes since `WHEN`: 2026-11-30, 12h or 30d (UTC)"},
+				}, rowsFlag(), clientFlags()),
 			}, 0, 1, e.connected(e.patchHistory)),
 		},
 	}
@@ -116,10 +134,15 @@ type patchHost struct {
 	Reason     string        `json:"Reason,omitempty"`
 	Report     *patch.Report `json:"Report,omitempty"` // absent: unknown
 	Silent     bool          `json:"Silent,omitempty"` // the report is the last of a host that says nothing any more
+
+	Compliance string   `json:"Compliance"` // COMPLIANT, NON_COMPLIANT or UNKNOWN
+	PatchGroup string   `json:"PatchGroup,omitempty"`
+	Legacy     bool     `json:"Legacy,omitempty"` // see patch.Report.Legacy
+	Warnings   []string `json:"Warnings,omitempty"`
 }
 
 func newPatchHost(n fleet.NodeView) *patchHost {
-	return &patchHost{InstanceId: n.InstanceId, Name: firstOf(n.Name, string(n.InstanceId))}
+	return &patchHost{InstanceId: n.InstanceId, Name: firstOf(n.Name, string(n.InstanceId)), PatchGroup: n.Labels[definition.PatchGroup]}
 }
 
 // untouched reports whether a command did nothing there.
@@ -197,9 +220,25 @@ func (p *patching) parameters(operation string) (map[string][]string, error) {
 	if only := p.c.String("only"); only != "" {
 		params["InstallOverrideList"] = []string{only}
 	}
+	if p.c.IsSet("only") && strings.Trim(p.c.String("only"), ", \t\r\n") == "" {
+		return nil, usagef("--only names no patch").withHint("leave it out to install everything that the baseline approves")
+	}
+	if list := p.c.String("allow-remove"); list != "" {
+		params["AllowRemove"] = []string{list}
+	}
+	if when := p.c.String("reboot"); when != "" || p.c.IsSet("reboot") {
+		option, ok := map[string]string{"if-needed": "RebootIfNeeded", "never": "NoReboot"}[when]
+		if !ok {
+			return nil, usagef("--reboot %q is neither if-needed nor never", when)
+		}
+		params["RebootOption"] = []string{option}
+	}
+	if operation == patch.Scan && slices.ContainsFunc([]string{"only", "baseline", "allow-remove"}, p.c.IsSet) {
+		params["Preview"] = []string{"true"}
+	}
 	if name := p.c.String("baseline"); name != "" {
 		find := func() (*fleet.DefinitionView, error) { return findDefinition(p.c, p.api, baselines, name) }
-		if strings.HasPrefix(name, "AWS-") {
+		if definition.BuiltIn(name) {
 			find = func() (*fleet.DefinitionView, error) { return builtInBaseline(name) }
 		}
 		v, err := find()
@@ -251,7 +290,9 @@ func (p *patching) watch(id string, done func(*patchHost)) error {
 		heard[i.InstanceId] = true
 		h.CommandId, h.Status, h.Reason = id, i.StatusDetails, i.Reason
 		if r != nil {
-			h.Report = r
+			if h.Report = r; r.Legacy() && r.Doubt() != "" && h.Status == "Success" {
+				h.Status, h.Reason = "Failed", r.Doubt() // as a current agent reports it
+			}
 		}
 		if done != nil {
 			done(h)
@@ -305,296 +346,55 @@ func (e *env) patchScan(c *cli.Context, plan bool) error {
 		fmt.Fprintf(e.err, "%s read the lists of their mirrors ...\n", count(len(online), "host"))
 	}
 	if len(online) > 0 {
-		// 50 at once spare the mirrors. A host that fails says nothing of the others.
-		err := p.run(online, &ssm.SendCommandRequest{
-			Parameters: params, TimeoutSeconds: int(defaultDelivery / time.Second), Comment: "look for missing patches", MaxConcurrency: "50", MaxErrors: fleet.Unlimited,
-		}, nil)
+		scan := func() error { // 50 at once spare the mirrors. A host that fails says nothing of the others.
+			return p.run(online, &ssm.SendCommandRequest{
+				Parameters: maps.Clone(params), TimeoutSeconds: int(defaultDelivery / time.Second), Comment: "look for missing patches", MaxConcurrency: "50", MaxErrors: fleet.Unlimited,
+			}, nil)
+		}
+		err := scan()
+		if needsNewerVoters(err) && params["AllowRemove"] == nil {
+			e.notes([]string{"the voters run an older release without previews, so this plan replaces the hosts' status until the next scan"})
+			delete(params, "Preview")
+			err = scan()
+		}
 		if err != nil {
 			return err
 		}
+	}
+	if params["Preview"] == nil {
+		p.awaitIndex()
+	}
+	if err := p.checkBaselines(false); err != nil {
+		return err
 	}
 	if plan {
 		err = p.printPlan()
 	} else {
 		err = p.printStatus()
 	}
-	if err == nil && slices.ContainsFunc(p.sorted(), func(h *patchHost) bool { return h.Status != "Success" }) {
+	if err == nil && (p.matchedNothing() || slices.ContainsFunc(p.sorted(), func(h *patchHost) bool { return h.Status != "Success" })) {
 		return exitError(ExitSome)
 	}
 	return err
 }
 
-// known takes what hosts said of their patches, from the index of the quorum.
-func (p *patching) known() error {
-	for some := range slices.Chunk(slices.Sorted(maps.Keys(p.hosts)), 500) {
-		ids := make([]string, len(some))
-		for i, id := range some {
-			ids[i] = sqlText(string(id))
-		}
-		of := " WHERE node_id IN (" + strings.Join(ids, ", ") + ") ORDER BY node_id"
-		silent, err := p.asked(patch.AskReports+of, func(h *patchHost, text string) (err error) {
-			h.Report, err = patch.Told(text)
-			return err
-		})
-		if err != nil {
-			return err
-		}
-		if _, err := p.asked(patch.AskPatches+of+", Title", func(h *patchHost, text string) error {
-			if h.Report == nil {
-				return nil // it was scanned since
-			}
-			return h.Report.Tell(text)
-		}); err != nil {
-			return err
-		}
-		for _, u := range silent {
-			if h := p.hosts[u.InstanceId]; h != nil && h.Report != nil {
-				h.Silent, h.Reason = true, "last heard of "+ago(p.now(), u.Reported)
-			}
-		}
-	}
-	return nil
-}
-
-// asked takes all rows of an answer, each of a host and a text.
-func (p *patching) asked(sql string, take func(*patchHost, string) error) ([]fleet.UnknownFacts, error) {
-	for rows := 0; ; {
-		var a fleet.QueryInventoryResult
-		req := fleet.QueryInventoryRequest{Query: fmt.Sprintf("%s LIMIT -1 OFFSET %d", sql, rows), MaxRows: 100_000}
-		if err := p.api.Call(p.c.Context, "QueryInventory", req, &a); err != nil {
-			return nil, err
-		}
-		for _, row := range a.Rows {
-			if h := p.hosts[fleet.NodeID(cellText(row[0]))]; h != nil {
-				if err := take(h, cellText(row[1])); err != nil {
-					return nil, fmt.Errorf("what %s says of its patches: %w", h.Name, err)
-				}
-			}
-		}
-		if rows += len(a.Rows); !a.More {
-			return a.Unknown, nil
-		}
-	}
-}
-
-func (e *env) patchStatus(c *cli.Context) error {
-	p, err := e.newPatching(c, true)
-	if err != nil {
-		return err
-	}
-	defer p.api.Close()
-	if err := p.known(); err != nil {
-		return err
-	}
-	return p.printStatus()
-}
-
-// missingPatch is a patch with all hosts that miss it.
-type missingPatch struct {
-	patch.Patch
-	hosts []string
-}
-
-// patches groups what hosts miss: the critical first, then what has been missing for
-// longest.
-func (p *patching) patches(states ...patch.State) []*missingPatch {
-	by := map[string]*missingPatch{}
-	for _, h := range p.sorted() {
-		if h.Report == nil {
-			continue
-		}
-		for _, one := range h.Report.Of(states...) {
-			key := strings.Join([]string{one.Name, one.Offered, string(one.State), one.Reason}, "\n")
-			if by[key] == nil {
-				by[key] = &missingPatch{Patch: one}
-			}
-			m := by[key]
-			if m.hosts = append(m.hosts, h.Name); one.Since.Before(m.Since) {
-				m.Since = one.Since
-			}
-		}
-	}
-	rank := func(m *missingPatch) int {
-		switch {
-		case m.Critical():
-			return 0
-		case m.Classification == "Security":
-			return 1
-		}
-		return 2
-	}
-	return slices.SortedFunc(maps.Values(by), func(a, b *missingPatch) int {
-		return cmp.Or(cmp.Compare(rank(a), rank(b)), a.Since.Compare(b.Since), strings.Compare(a.Name, b.Name), strings.Compare(a.Reason, b.Reason))
-	})
-}
-
-// patchSums is the fleet in one line.
-type patchSums struct {
-	Compliant int `json:"Compliant"`
-	Missing   int `json:"Missing"`  // hosts that miss something
-	Critical  int `json:"Critical"` // of those: something critical
-	Unknown   int `json:"Unknown"`
-}
-
-func (p *patching) sums() (s patchSums) {
+// matchedNothing reports the patterns of --only that match on no host. Matching on only
+// some hosts is normal: not every host has every package.
+func (p *patching) matchedNothing() (some bool) {
+	hosts, misses := 0, map[string]int{}
 	for _, h := range p.hosts {
-		switch {
-		case h.Report == nil || h.Silent || h.Report.Product == "":
-			s.Unknown++
-		case h.Report.Compliant():
-			s.Compliant++
-		default:
-			s.Missing++
-			if slices.ContainsFunc(h.Report.Of(patch.Missing, patch.Failed), func(p patch.Patch) bool { return p.Critical() }) {
-				s.Critical++
+		if h.Report != nil && h.Report.Product != "" {
+			hosts++
+			for _, pattern := range h.Report.Unmatched {
+				misses[pattern]++
 			}
 		}
 	}
-	return s
-}
-
-// show prints the hosts, with a table of them for people.
-func (p *patching) show(table func(io.Writer)) error {
-	return p.print(p.c, result{value: struct {
-		Hosts patchSums    `json:"Hosts"`
-		Nodes []*patchHost `json:"Nodes"`
-	}{p.sums(), p.sorted()}, names: p.incompliant(), table: func(w io.Writer) {
-		table(w)
-		p.remarks(w)
-	}})
-}
-
-func (p *patching) printStatus() error {
-	return p.show(func(w io.Writer) {
-		s := p.sums()
-		fmt.Fprintf(w, "hosts: %d compliant, %d missing (%d critical), %d unknown\n", s.Compliant, s.Missing, s.Critical, s.Unknown)
-		p.patchTable(w, p.patches(patch.Failed, patch.Missing, patch.InstalledRejects))
-	})
-}
-
-// incompliant are the names of hosts of which somebody should do something.
-func (p *patching) incompliant() []string {
-	names := []string{}
-	for _, h := range p.sorted() {
-		if h.Report == nil || h.Silent || !h.Report.Compliant() {
-			names = append(names, h.Name)
+	for _, pattern := range slices.Sorted(maps.Keys(misses)) {
+		if misses[pattern] >= hosts {
+			fmt.Fprintf(p.err, "--only %s matches nothing: no installed package, update or advisory has that name\n", escapeCell(pattern))
+			some = true
 		}
 	}
-	return names
-}
-
-func (p *patching) patchTable(w io.Writer, all []*missingPatch) {
-	if len(all) == 0 {
-		return
-	}
-	fmt.Fprintln(w)
-	t := newTable("PATCH", "VERSION", "CLASS", "SEVERITY", "SINCE", "STATE", "COUNT", "HOSTS")
-	for _, m := range all {
-		state := string(m.State)
-		if m.Reason != "" {
-			state += ": " + cut(m.Reason, 60)
-		}
-		severity := m.Severity
-		if m.Level == "CRITICAL" {
-			severity = "Critical"
-		}
-		since := "-"
-		if !m.Since.IsZero() {
-			since = m.Since.Format(time.DateOnly)
-		}
-		t.add(m.Name, firstOf(m.Offered, m.Version), firstOf(m.Classification, "-"), firstOf(severity, "-"), since, state, strconv.Itoa(len(m.hosts)), foldNames(m.hosts))
-	}
-	t.write(w)
-}
-
-// remarks says what else somebody should do, with the hosts that it is so on.
-func (p *patching) remarks(w io.Writer) {
-	by := map[string][]string{}
-	add := func(h *patchHost, format string, args ...any) {
-		text := fmt.Sprintf(format, args...)
-		by[text] = append(by[text], h.Name)
-	}
-	for _, h := range p.sorted() {
-		r := h.Report
-		if r == nil {
-			add(h, "unknown: %s", firstOf(h.Reason, "never scanned"))
-			continue
-		}
-		if h.Silent {
-			add(h, "unknown: %s", h.Reason)
-		}
-		if r.Error != "" {
-			add(h, "%s", r.Error)
-		}
-		if r.Drained != "" {
-			add(h, "drained: %s", r.Drained)
-		}
-		for _, s := range r.Stopped {
-			add(h, "does not run any more: %s", s)
-		}
-		for _, why := range r.Reboot {
-			add(h, "needs a reboot: %s", why)
-		}
-		for _, file := range r.Merge {
-			add(h, "to be merged: %s", file)
-		}
-		for _, note := range r.Notes {
-			add(h, "note: %s", note)
-		}
-	}
-	if len(by) > 0 {
-		fmt.Fprintln(w)
-	}
-	for _, text := range slices.Sorted(maps.Keys(by)) {
-		fmt.Fprintln(w, escapeCell(foldNames(by[text])+"  "+text))
-	}
-}
-
-func (e *env) patchShow(c *cli.Context, api *client.Client) error {
-	node, err := oneNode(c, api, c.Args().First(), true)
-	if err != nil {
-		return err
-	}
-	h := newPatchHost(*node)
-	p := &patching{env: e, c: c, api: api, hosts: map[fleet.NodeID]*patchHost{h.InstanceId: h}}
-	if err := p.known(); err != nil {
-		return err
-	}
-	if h.Report == nil {
-		return fleet.Errorf(fleet.NotFound, "the patches of %s are not known", h.Name).WithHint("fleet patch scan %s", h.Name)
-	}
-	return e.print(c, result{value: h, names: []string{h.Name}, table: func(w io.Writer) {
-		r := h.Report
-		properties(w, "host", h.Name, "system", r.Product, "baseline", r.Baseline, "state", r.Summary(), "seen", date(fleet.InstantOf(r.Ended.UnixNano())),
-			"installed", fmt.Sprintf("%d by the baseline, %d others", r.Counts[patch.Installed], r.Counts[patch.InstalledOther]))
-		p.patchTable(w, p.patches(patch.Failed, patch.Missing, patch.InstalledRejects, patch.PendingReboot, patch.InstalledOther, patch.NotApplicable))
-		p.remarks(w)
-	}})
-}
-
-func (e *env) patchHistory(c *cli.Context, api *client.Client) error {
-	req := ssm.ListCommandsRequest{Filters: []ssm.CommandFilter{{Key: "DocumentName", Value: patch.Document}}}
-	if host := c.Args().First(); host != "" {
-		node, err := oneNode(c, api, host, true)
-		if err != nil {
-			return err
-		}
-		req.InstanceId = string(node.InstanceId)
-	}
-	list, err := newestCommands(c, api, req, c.Int("limit"))
-	if err != nil {
-		return err
-	}
-	names := []string{}
-	for _, command := range list.Commands {
-		names = append(names, command.CommandId)
-	}
-	return e.print(c, result{value: list, names: names, table: func(w io.Writer) {
-		t := newTable("SENT", "COMMAND", "WHAT", "STATUS", "HOSTS", "FAILED", "COMMENT")
-		for _, command := range list.Commands {
-			what := strings.Join(command.Parameters["Operation"], "")
-			t.add(date(fleet.Instant(command.RequestedDateTime)), command.CommandId, what, statusText(command.Status, command.StatusDetails), strconv.Itoa(command.TargetCount), strconv.Itoa(command.ErrorCount), command.Comment)
-		}
-		t.write(w)
-	}})
+	return some
 }

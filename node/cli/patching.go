@@ -72,7 +72,27 @@ func (p *patching) printPlan() error {
 		for _, name := range slices.Sorted(maps.Keys(with)) {
 			fmt.Fprintf(w, "%s  comes with them: %s\n", escapeCell(foldNames(with[name])), escapeCell(name))
 		}
+		p.hostTable(w, []string{"ACTION", "PACKAGE", "OLD", "NEW", "REASON"}, planRows)
 	})
+}
+
+// planRows are a host's whole transaction, and the missing patches that it leaves out.
+func planRows(r *patch.Report) (rows [][]string) {
+	if r.Plan == nil {
+		return nil
+	}
+	for _, s := range r.Plan.Steps {
+		rows = append(rows, []string{s.Action, s.Name, s.From, s.To, firstOf(s.Reason, "patch")})
+	}
+	for _, why := range r.Plan.Reboot {
+		rows = append(rows, []string{"reboot", "", "", "", why})
+	}
+	for _, one := range r.Of(patch.Missing, patch.Failed) {
+		if one.Reason != "" && one.Reason != patch.Unlisted {
+			rows = append(rows, []string{"skip", one.Name, one.Version, one.Offered, cut(one.Reason, reasonWidth)})
+		}
+	}
+	return rows
 }
 
 // patchScript reads a file of lines that travel with the command.
@@ -98,10 +118,6 @@ func patchScript(c *cli.Context, flag string) ([]string, error) {
 }
 
 func (e *env) patchInstall(c *cli.Context) error {
-	reboot, ok := map[string]string{"if-needed": "RebootIfNeeded", "never": "NoReboot"}[c.String("reboot")]
-	if !ok {
-		return usagef("--reboot %q is neither if-needed nor never", c.String("reboot"))
-	}
 	watch, err := durationFlag(c, "watch")
 	if err != nil || watch > 10*time.Minute {
 		return usagef("--watch %s: up to 10m", c.String("watch"))
@@ -125,7 +141,6 @@ func (e *env) patchInstall(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	params["RebootOption"] = []string{reboot}
 	maps.Copy(params, scripts)
 	plan, err := p.order()
 	if err != nil {
@@ -190,6 +205,8 @@ func (p *patching) install(phase string, hosts []upgrade.Host, params map[string
 			mark = "not begun"
 		case h.Status != "Success":
 			mark = p.paint(p.errTTY, red, h.Status) + ": " + escapeCell(firstOf(h.Reason, "no reason was given"))
+		case h.unmatched():
+			mark = "--only matches nothing here"
 		case h.Report != nil && len(h.Report.Reboot) > 0:
 			mark = "ok, needs a reboot"
 		}
@@ -207,6 +224,7 @@ func (p *patching) finish(plan upgrade.Plan, err error) error {
 	for _, phase := range plan.Phases {
 		for _, h := range phase.Hosts {
 			switch at := p.hosts[h.ID]; {
+			case at.Status == "Success" && at.unmatched():
 			case at.Status == "Success":
 				good++
 			case at.untouched():
@@ -236,12 +254,21 @@ func (p *patching) finish(plan upgrade.Plan, err error) error {
 	if stopped != nil {
 		fmt.Fprintln(p.err, escapeCell(stopped.Error()))
 	}
+	p.awaitIndex()
+	if err := p.checkBaselines(false); err != nil {
+		p.notes([]string{"patch groups were not checked: " + err.Error()})
+	}
 	if err := p.printStatus(); err != nil {
 		return err
 	}
-	if bad+untouched+len(plan.Away) > 0 {
-		fmt.Fprintln(p.err, "mend what is wrong, then give the same command again: it goes on from there")
+	if p.matchedNothing() || bad+untouched+len(plan.Away) > 0 {
+		fmt.Fprintln(p.err, "fix the cause and run the command again; it continues where it stopped")
 		return exitError(ExitSome)
 	}
 	return nil
+}
+
+// unmatched reports whether no pattern of --only matches anything on the host.
+func (h *patchHost) unmatched() bool {
+	return h.Report != nil && len(h.Report.Only) > 0 && len(h.Report.Unmatched) == len(h.Report.Only)
 }

@@ -4,7 +4,7 @@ import "time"
 
 // PatchSummary is AWS:PatchSummary.
 type PatchSummary struct {
-	PatchGroup                       string    `help:"group that chose the baseline"`
+	PatchGroup                       string    `help:"the host's PatchGroup label at the time of the scan"`
 	BaselineId                       string    `help:"baseline that was compared with"`
 	SnapshotId                       string    `help:"what the baseline said at that time"`
 	OwnerInformation                 string    `help:"note of the operator"`
@@ -24,7 +24,7 @@ type PatchSummary struct {
 	LastNoRebootInstallOperationTime time.Time `help:"last installation that did not restart the host"`
 	ExecutionId                      string    `help:"command that did it"`
 	NonCompliantSeverity             string    `help:"greatest severity of what is missing"`
-	SecurityNonCompliantCount        Number    `help:"missing that mend security"`
+	SecurityNonCompliantCount        Number    `help:"missing security fixes, critical ones included"`
 	CriticalNonCompliantCount        Number    `help:"missing that are critical"`
 	OtherNonCompliantCount           Number    `help:"missing besides these"`
 	NeedsReboot                      string    `help:"why the host must restart; empty if it need not"`
@@ -58,6 +58,8 @@ type Patch struct {
 	Reason         string    `help:"why it is not approved, or could not be installed"`
 	Level          string    `help:"of compliance, as the baseline has it: CRITICAL, HIGH, ..."`
 	IDs            string    `help:"advisories and CVEs, with commas"`
+	Repository     string    `help:"repository that offers the patch"`
+	Replacement    string    `help:"package that obsoletes this one and has the version in KBId"`
 }
 
 // PatchChange is Fleet:PatchChange.
@@ -75,3 +77,6 @@ type PatchChange struct {
 	ExecutionId  string    `help:"command ID"`
 	IDs          string    `help:"advisories and CVEs, comma-separated"`
 }
+
+// PackagesStamp changes whenever a package database of this host does.
+func PackagesStamp() string { return host{"/"}.packagesStamp() }

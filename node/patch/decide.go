@@ -64,7 +64,7 @@ const (
 	unavailable  = "no source offers the fixed version"
 	rejected     = "rejected"
 	unapproved   = "not approved"
-	unlisted     = "not in the list of this installation"
+	Unlisted     = "not in the list of this installation"
 	waits        = "approved from " // a day
 )
 
@@ -193,7 +193,7 @@ func (patch *Patch) choose(p *pkg, all []verdict, only []string) {
 		patch.Level = higherLevel(patch.Level, other.level)
 	}
 	if len(only) > 0 && !listed {
-		patch.Reason = cmp.Or(v.hold, unlisted)
+		patch.Reason = cmp.Or(v.hold, Unlisted)
 	}
 	patch.wanted = patch.Reason == "" // also over a partly installed version
 }

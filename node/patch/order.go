@@ -42,20 +42,9 @@ const (
 	Finish  = "Finish" // end what another command began here: by the host itself
 )
 
-const everyHost = "*"
-
-// Carry makes the parameter by which a command brings a baseline: for some hosts, or,
-// with none, for all of its system that have no other.
+// Carry makes an entry of Order.Baselines; see definition.Carry.
 func Carry(name string, hosts []fleet.NodeID, content []byte) string {
-	text := everyHost
-	if len(hosts) > 0 {
-		ids := make([]string, len(hosts))
-		for i, h := range hosts {
-			ids[i] = string(h)
-		}
-		text = strings.Join(ids, " ")
-	}
-	return name + "\n" + text + "\n" + string(content)
+	return definition.Carry(name, hosts, content)
 }
 
 // baseline is what the order says that this host must have: one for this host, then
@@ -66,7 +55,7 @@ func (o *Order) baseline(system string) (name string, b *definition.Baseline, er
 		if len(parts) != 3 {
 			return "", nil, fleet.Errorf(fleet.Invalid, "a baseline that the command carries cannot be read")
 		}
-		if parts[1] != everyHost && !slices.Contains(strings.Fields(parts[1]), string(o.Self)) {
+		if parts[1] != "*" && !slices.Contains(strings.Fields(parts[1]), string(o.Self)) {
 			continue
 		}
 		b, err := definition.ParseBaseline([]byte(parts[2]))

@@ -36,8 +36,9 @@ type Part struct {
 // New makes the part. restarts says that a step may restart this host.
 func New(h Host, i *inventory.Inventory, restarts bool) *Part {
 	p := &Part{host: h, restarts: restarts, inventory: i}
-	i.Add(summary{p})
+	i.Add(summary{p, &packageWatch{tools: &tools{log: io.Discard}}})
 	i.Add(compliance{p})
+	i.Add(changes{p})
 	return p
 }
 
@@ -111,4 +112,6 @@ func ownProgram() (string, error) {
 }
 
 // changed has the inventory tell what there is to tell anew.
-func (p *Part) changed() { p.inventory.Refresh(summary{}.Type(), compliance{}.Type()) }
+func (p *Part) changed() {
+	p.inventory.Refresh(summary{}.Type(), compliance{}.Type(), changes{}.Type())
+}

@@ -25,12 +25,14 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"fleet/node/definition"
 )
 
 // Document is SSM's document that scans and installs; Action is the kind of its step.
 const (
-	Document = "AWS-RunPatchBaseline"
-	Action   = "fleet:patch"
+	Document = definition.PatchDocument
+	Action   = definition.PatchAction
 )
 
 // State is one of SSM's states of a patch.

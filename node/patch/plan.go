@@ -157,7 +157,7 @@ func (w *worker) resolve(ctx context.Context, patches []Patch) (req request, ste
 		req.install = append(req.install, patches[i].target())
 	}
 	for _, p := range w.r.Patches {
-		if p.wanted || p.Reason == unlisted {
+		if p.wanted || p.Reason == Unlisted {
 			req.prefer = append(req.prefer, p.target())
 		}
 	}

@@ -3,8 +3,9 @@ package patch
 import (
 	"cmp"
 	"context"
-	"encoding/json"
+	"strconv"
 	"strings"
+	"time"
 
 	"fleet/node/inventory"
 )
@@ -12,63 +13,78 @@ import (
 // This file tells in the host's inventory what its last scan or installation found.
 
 type (
-	summary    struct{ *Part } // AWS:PatchSummary
+	summary struct { // AWS:PatchSummary
+		*Part
+		watch *packageWatch
+	}
+	changes    struct{ *Part } // Fleet:PatchChange
 	compliance struct{ *Part } // AWS:PatchCompliance
 )
 
 func (summary) Type() string    { return "AWS:PatchSummary" }
+func (changes) Type() string    { return "Fleet:PatchChange" }
 func (compliance) Type() string { return "AWS:PatchCompliance" }
 
 // listed parts what is a list in a report and one text in the inventory.
 const listed = "; "
 
-// Questions to the inventory that answer with reports, without their patches, and with
-// patches, each behind the ID of its host.
-const (
-	AskReports = `SELECT node_id, json_object('Operation', OperationType, 'Command', ExecutionId, 'Product', Product, 'Baseline', BaselineId,
-'Started', strftime('%Y-%m-%dT%H:%M:%SZ', OperationStartTime), 'Ended', strftime('%Y-%m-%dT%H:%M:%SZ', OperationEndTime),
-'Counts', json_object('Installed', InstalledCount, 'InstalledOther', InstalledOtherCount, 'InstalledPendingReboot', InstalledPendingRebootCount,
-'InstalledRejected', InstalledRejectedCount, 'NotApplicable', NotApplicableCount, 'Missing', MissingCount, 'Failed', FailedCount),
-'Reboot', json_array(NeedsReboot), 'Merge', json_array(ToMerge), 'Stopped', json_array(Stopped), 'Notes', json_array(Notes),
-'Drained', Drained, 'Error', Problem) FROM patch_summary`
-	AskPatches = `SELECT node_id, json_object('Name', Title, 'Version', Version, 'Offered', nullif(substr(KBId, length(Title) + 2), Version), 'State', State,
-'Classification', Classification, 'Severity', Severity, 'Level', Level, 'Reason', Reason, 'IDs', json_array(IDs),
-'Since', strftime('%Y-%m-%dT%H:%M:%SZ', Since), 'InstalledTime', strftime('%Y-%m-%dT%H:%M:%SZ', InstalledTime)) FROM patch`
-
-	// AskFirstSeen answers since when the fleet knows versions of what waits for its day
-	// somewhere: since one was offered to a host, or installed there.
-	AskFirstSeen = `WITH waits AS (SELECT DISTINCT Title, rtrim(rtrim(Title, replace(Title, '.', '')), '.') AS Name FROM patch WHERE Reason LIKE '` + waits + `%')
+// AskFirstSeen answers since when the fleet knows versions of what waits for its day
+// somewhere: since one was offered to a host, or installed there.
+const AskFirstSeen = `WITH waits AS (SELECT DISTINCT Title, rtrim(rtrim(Title, replace(Title, '.', '')), '.') AS Name FROM patch WHERE Reason LIKE '` + waits + `%')
 SELECT Title || ' ' || Version || ' ' || strftime('%Y-%m-%dT%H:%M:%SZ', min(Seen)) FROM (
 SELECT Title, substr(KBId, length(Title) + 2) AS Version, Since AS Seen FROM patch WHERE Title IN (SELECT Title FROM waits) AND Since IS NOT NULL
 UNION ALL SELECT Title, FullVersion, InstalledTime FROM waits JOIN application USING (Name) WHERE Title = Name || '.' || Architecture AND InstalledTime IS NOT NULL
 ) GROUP BY Title, Version ORDER BY min(Seen) DESC LIMIT 1000`
-)
 
-// Told reads an answer to AskReports.
-func Told(text string) (*Report, error) {
-	r := new(Report)
-	err := json.Unmarshal([]byte(text), r)
-	for _, l := range []*[]string{&r.Reboot, &r.Merge, &r.Stopped} {
-		*l = apart(*l, listed)
-	}
-	r.Notes = apart(r.Notes, "\n") // the errors of a package manager are parted as lists are
-	return r, err
+// Row is a row of an inventory table by column name. Columns that the host or the voter
+// does not know are absent.
+type Row map[string]string
+
+func (row Row) number(column string) int {
+	n, _ := strconv.Atoi(row[column]) //nolint:errcheck // absent is 0
+	return n
 }
 
-// Tell adds an answer to AskPatches.
-func (r *Report) Tell(text string) error {
-	var p Patch
-	err := json.Unmarshal([]byte(text), &p)
-	p.IDs = apart(p.IDs, ",")
-	r.Patches = append(r.Patches, p)
-	return err
+func (row Row) time(column string) time.Time {
+	t, _ := time.Parse(time.DateTime, row[column]) //nolint:errcheck // absent is the zero time
+	return t
 }
 
-func apart(one []string, by string) []string {
-	if len(one) == 0 || one[0] == "" {
+func (row Row) list(column, separator string) []string {
+	if row[column] == "" {
 		return nil
 	}
-	return strings.Split(one[0], by)
+	return strings.Split(row[column], separator)
+}
+
+// Report reads a row of patch_summary.
+func (row Row) Report() *Report {
+	r := &Report{
+		Operation: row["OperationType"], Command: row["ExecutionId"], Product: row["Product"], Baseline: row["BaselineId"],
+		Started: row.time("OperationStartTime"), Ended: row.time("OperationEndTime"), Counts: map[State]int{},
+		Reboot: row.list("NeedsReboot", listed), Restart: row.list("NeedsRestart", listed), Merge: row.list("ToMerge", listed), Stopped: row.list("Stopped", listed),
+		Notes:   row.list("Notes", "\n"), // one text: a note may itself contain the separator
+		Drained: row["Drained"], Error: row["Problem"], Format: row.number("ScanFormat"), Unknown: row["Unknown"], Stale: row["Stale"],
+		Pending: row.number("PendingCount"), RebootOption: row["RebootOption"], Only: row.list("InstallOverrideList", ","),
+		Security: Withheld{row.number("SecurityWaitingCount"), row.number("SecurityRejectedCount"), row.number("SecurityPinnedCount"), row.number("SecurityUnapprovedCount")},
+	}
+	for _, s := range []State{Installed, InstalledOther, PendingReboot, InstalledRejects, NotApplicable, Missing, Failed} {
+		r.Counts[s] = row.number(string(s) + "Count")
+	}
+	return r
+}
+
+// Patch reads a row of patch.
+func (row Row) Patch() Patch {
+	p := Patch{
+		Name: row["Title"], Version: row["Version"], State: State(row["State"]), Classification: row["Classification"], Severity: row["Severity"],
+		Level: row["Level"], Reason: row["Reason"], IDs: row.list("IDs", ","), Since: row.time("Since"), InstalledTime: row.time("InstalledTime"),
+		Repository: row["Repository"], Replacement: row["Replacement"],
+	}
+	if version := strings.TrimPrefix(row["KBId"], p.Name+":"); version != p.Version || p.Replacement != "" {
+		p.Offered = version
+	}
+	return p
 }
 
 // last is the newest report; nil where the host never looked.
@@ -80,11 +96,12 @@ func (p *Part) last() (*Saved, error) {
 	return s, nil
 }
 
-func (p summary) Collect(context.Context) (inventory.Content, error) {
+func (p summary) Collect(ctx context.Context) (inventory.Content, error) {
 	s, err := p.last()
 	if err != nil || s == nil {
 		return inventory.Rows([]inventory.PatchSummary{}), err
 	}
+	s.Last.Stale = p.watch.stale(ctx, s, inventory.PackagesStamp(), time.Now())
 	return inventory.Rows([]inventory.PatchSummary{s.summary()}), nil
 }
 
@@ -95,23 +112,32 @@ func (s *Saved) summary() inventory.PatchSummary {
 		BaselineId: r.Baseline, OperationType: r.Operation, OperationStartTime: r.Started, OperationEndTime: r.Ended, ExecutionId: r.Command,
 		InstalledCount: count(Installed), InstalledOtherCount: count(InstalledOther), InstalledPendingRebootCount: count(PendingReboot),
 		InstalledRejectedCount: count(InstalledRejects), NotApplicableCount: count(NotApplicable), MissingCount: count(Missing), FailedCount: count(Failed),
-		LastNoRebootInstallOperationTime: s.LastNoReboot,
+		LastNoRebootInstallOperationTime: s.LastNoReboot, RebootOption: r.RebootOption, InstallOverrideList: strings.Join(r.Only, ","),
+		Unknown: r.Unknown, Stale: r.Stale, NeedsRestart: strings.Join(r.Restart, listed),
+	}
+	if !r.Legacy() {
+		row.ScanFormat, row.PendingCount = inventory.N(r.Format), inventory.N(r.Pending)
+		row.SecurityWaitingCount, row.SecurityRejectedCount = inventory.N(r.Security.Waiting), inventory.N(r.Security.Rejected)
+		row.SecurityPinnedCount, row.SecurityUnapprovedCount = inventory.N(r.Security.Pinned), inventory.N(r.Security.Unapproved)
 	}
 	critical, secure, other := 0, 0, 0
 	for _, p := range r.Patches {
-		switch {
-		case p.State.Compliant():
+		if p.State.Compliant() {
 			continue
-		case p.Critical():
+		}
+		row.NonCompliantSeverity = higherLevel(row.NonCompliantSeverity, cmp.Or(p.Level, "UNSPECIFIED"))
+		if p.Critical() {
 			critical++
-		case p.Classification == security:
+		}
+		if p.Classification == security {
 			secure++
-		default:
+		} else if !p.Critical() {
 			other++
 		}
 	}
 	row.CriticalNonCompliantCount, row.SecurityNonCompliantCount, row.OtherNonCompliantCount = inventory.N(critical), inventory.N(secure), inventory.N(other)
-	row.Product, row.Problem, row.Drained, row.Notes = r.Product, r.Error, r.Drained, strings.Join(r.Notes, listed)
+	// Older clients and voters know only Problem, and must not call the host compliant.
+	row.Product, row.Problem, row.Drained, row.Notes = r.Product, cmp.Or(r.Error, r.Doubt()), r.Drained, strings.Join(r.Notes, listed)
 	row.NeedsReboot, row.Stopped, row.ToMerge = strings.Join(r.Reboot, listed), strings.Join(r.Stopped, listed), strings.Join(r.Merge, listed)
 	return row
 }
@@ -126,8 +152,34 @@ func (p compliance) Collect(context.Context) (inventory.Content, error) {
 		rows = append(rows, inventory.Patch{
 			Title: one.Name, KBId: one.Name + ":" + cmp.Or(one.Offered, one.Version), Classification: one.Classification, Severity: one.Severity,
 			State: string(one.State), InstalledTime: one.InstalledTime, Version: one.Version, Since: one.Since, Reason: one.Reason,
-			Level: one.Level, IDs: strings.Join(one.IDs, ","),
+			Level: one.Level, IDs: strings.Join(one.IDs, ","), Repository: one.Repository, Replacement: one.Replacement,
 		})
 	}
 	return inventory.Rows(rows), nil
+}
+
+func (p changes) Collect(context.Context) (inventory.Content, error) {
+	s, err := Load(p.dir())
+	if err != nil {
+		return inventory.Content{}, err
+	}
+	rows := []inventory.PatchChange{}
+	for _, c := range s.Changes {
+		if !c.incomplete() {
+			name, arch := splitID(c.Name)
+			rows = append(rows, inventory.PatchChange{
+				Time: c.At, Name: name, Architecture: arch, Action: cmp.Or(c.Action, Upgrade), OldVersion: c.From, NewVersion: c.To,
+				Result: c.Result(), Reason: c.Reason, Reboot: c.Reboot, ExecutionId: c.Command, IDs: strings.Join(c.IDs, ","),
+			})
+		}
+	}
+	return inventory.Rows(rows), nil
+}
+
+// Result is Success or Failed.
+func (c *Change) Result() string {
+	if c.State == Failed {
+		return "Failed"
+	}
+	return "Success"
 }

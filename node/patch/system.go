@@ -66,3 +66,14 @@ func (r release) system() (system, product string) {
 	}
 	return "", ""
 }
+
+// System is the OperatingSystem of the baselines that apply to the report's host.
+func (r *Report) System() string {
+	for id, s := range systems {
+		if version, ok := strings.CutPrefix(r.Product, s.product); ok {
+			system, _ := release{"ID": id, "VERSION_ID": version}.system()
+			return system
+		}
+	}
+	return ""
+}

@@ -41,6 +41,7 @@ type worker struct {
 	baseline *definition.Baseline
 	r        *Report
 	found    *found            // by the last scan
+	due      time.Time         // see Saved.Due
 	failures map[string]string // why a package could not be installed
 }
 
@@ -129,7 +130,9 @@ func work(ctx context.Context, t *tools, o Order) (r *Report, restart bool) {
 		r.Stopped = slices.Compact(slices.Sorted(slices.Values(append(r.Stopped, w.stillFailing(ctx, last.Stopped)...))))
 	}
 	if !o.Preview {
-		w.saved.Last = r
+		if w.saved.Last = r; w.found != nil {
+			w.saved.Packages, w.saved.Due = digest(w.found.packages), w.due
+		}
 		if err := w.saved.save(o.Dir); err != nil {
 			r.Error = cmp.Or(r.Error, "cannot store the result: "+err.Error())
 		}
@@ -232,10 +235,9 @@ func (w *worker) scan(ctx context.Context) error {
 		return errors.New(w.r.Unknown)
 	}
 	f.product, w.r.Product, w.found = w.product, w.product, f
-	w.saved.Packages = digest(f.packages)
 	w.saved.Seen.learn(w.o.FirstSeen)
 	w.saved.Fixes = f.recall(w.saved.Fixes)
-	w.saved.Due = f.decide(w.r, w.baseline, w.o.Only, w.saved.Seen, now())
+	w.due = f.decide(w.r, w.baseline, w.o.Only, w.saved.Seen, now())
 	if len(doubts) == 0 { // after a failed refresh the others are only symptoms
 		doubts = f.doubts(w.baseline, w.note)
 	}

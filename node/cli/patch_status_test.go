@@ -1,0 +1,77 @@
+package cli
+
+import (
+	"encoding/json"
+	"io"
+	"os"
+	"path/filepath"
+	"regexp"
+	"testing"
+	"time"
+
+	"fleet/node/devfleet"
+	"fleet/node/fleet"
+	"fleet/node/patch"
+)
+
+// The hosts have results in the form of 143d6b2, which needs no package manager to read.
+// The lab's TestPatchEvidence does the same with real scans.
+func TestPatchStatus(t *testing.T) {
+	dir := ""
+	w, _ := startFleet(t, 3, 1, func(o *devfleet.Options) { o.Inventory, dir = true, o.Dir })
+	run := func(code int, pattern string, args ...string) {
+		t.Helper()
+		if got, out, stderr := w.says(t, args...); got != code || !regexp.MustCompile(pattern).MatchString(out+stderr) {
+			t.Errorf("fleet %q: exit code %d, want %d and %q\n%s%s", args, got, code, pattern, out, stderr)
+		}
+	}
+	write := func(name string, v any) string {
+		b, _ := json.Marshal(v)
+		name = filepath.Join(dir, name)
+		os.MkdirAll(filepath.Dir(name), 0o700)
+		if err := os.WriteFile(name, b, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		return name
+	}
+	at := time.Now().Add(-73 * time.Hour)
+	for host, r := range map[string]*patch.Report{
+		"node01": {},
+		"node02": {Counts: map[patch.State]int{patch.Missing: 1}, Patches: []patch.Patch{{Name: "=ssl.all", Version: "1", Offered: "2", State: patch.Missing}}},
+		"node03": {Notes: []string{"the lists of the mirrors are not all fresh: refused"}},
+	} {
+		r.Operation, r.Product, r.Baseline, r.Ended = patch.Scan, "Debian12", "AWS-DebianDefaultPatchBaseline", at
+		write(host+"/patch/state.json", patch.Saved{Last: r, Changes: []patch.Change{{At: at, Command: "c", Name: "bash.amd64", From: "1", To: "2", State: patch.Installed}}})
+	}
+	run(ExitDone, "", "inventory", "collect")
+
+	run(ExitDone, `(?s)1 compliant, 1 missing \(0 critical\), 1 unknown.*node\[01-03\]  older release \(143d6b2\).*scanned 3 days ago`, "patch", "status")
+	run(ExitDone, `0 compliant, 0 missing \(0 critical\), 3 unknown`, "patch", "status", "--max-age", "2d")
+	run(ExitDone, `node02,mi-\w+,NON_COMPLIANT,.*Z,73,1,0,0,'=ssl.all=2,,,,,\n`, "patch", "status", "-o", "csv")
+	run(ExitFailed, "no data for 2020-01-01", "patch", "status", "--at", "2020-01-01")
+	run(ExitDone, `REBOOT +OPERATOR\n\S+ +node02 +bash.amd64 +upgrade +1 +2 +Success +- +-\n$`, "patch", "history", "node02", "--packages")
+	run(ExitDone, `^time,.*,reason\n$`, "patch", "history", "--packages", "--since", "2d", "-o", "csv")
+	run(ExitDone, "no rules yet", "compliance")
+	run(ExitSome, `(?s)node01,fleet:patches,[^\n]*,COMPLIANT.*NON_COMPLIANT.*=ssl.all.*UNKNOWN.*refused`, "compliance", "--patches", "--evidence", "-o", "csv")
+	run(ExitFailed, "no data", "compliance", "--patches", "--at", "2020-01-01")
+
+	baseline := write("web.json", json.RawMessage(`{"OperatingSystem": "DEBIAN", "PatchGroups": ["g"], "ApprovalRules": [{"Classification": "Securty"}]}`))
+	run(ExitDone, `warning: .*"Securty" is not one of`, "baseline", "put", baseline)
+	run(ExitDone, "", "node", "label", "node01", "PatchGroup=G")
+	run(ExitDone, `node01  warning: no DEBIAN baseline names the patch group "G"`, "patch", "status", "node01")
+	run(ExitDone, "", "node", "label", "node01", "PatchGroup=g")
+	run(ExitDone, "unknown: stale: .* the baseline is now web:1", "patch", "status", "node01")
+	run(ExitUsage, "--only names no patch", "patch", "install", "node01", "--only", "")
+}
+
+func TestOnlyMustMatchSomewhere(t *testing.T) {
+	host := func(unmatched ...string) *patchHost {
+		return &patchHost{Report: &patch.Report{Product: "Debian12", Unmatched: unmatched}}
+	}
+	for want, other := range map[bool]*patchHost{false: host(), true: host("nginx")} {
+		p := &patching{env: &env{err: io.Discard}, hosts: map[fleet.NodeID]*patchHost{"a": host("nginx"), "b": other, "offline": {}}}
+		if got := p.matchedNothing(); got != want {
+			t.Errorf("beside a host that misses %q: %v, want %v", other.Report.Unmatched, got, want)
+		}
+	}
+}

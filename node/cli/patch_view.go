@@ -1,0 +1,284 @@
+package cli
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/api/client"
+	"fleet/node/fleet"
+	"fleet/node/patch"
+)
+
+// missingPatch is a patch with all hosts that miss it.
+type missingPatch struct {
+	patch.Patch
+	hosts []string
+}
+
+// patches groups what hosts miss: the critical first, then what has been missing for
+// longest.
+func (p *patching) patches(states ...patch.State) []*missingPatch {
+	by := map[string]*missingPatch{}
+	for _, h := range p.sorted() {
+		if h.Report == nil {
+			continue
+		}
+		for _, one := range h.Report.Of(states...) {
+			key := strings.Join([]string{one.Name, one.Offered, string(one.State), one.Reason}, "\n")
+			if by[key] == nil {
+				by[key] = &missingPatch{Patch: one}
+			}
+			m := by[key]
+			if m.hosts = append(m.hosts, h.Name); one.Since.Before(m.Since) {
+				m.Since = one.Since
+			}
+		}
+	}
+	rank := func(m *missingPatch) int {
+		switch {
+		case m.Critical():
+			return 0
+		case m.Classification == "Security":
+			return 1
+		}
+		return 2
+	}
+	return slices.SortedFunc(maps.Values(by), func(a, b *missingPatch) int {
+		return cmp.Or(cmp.Compare(rank(a), rank(b)), a.Since.Compare(b.Since), strings.Compare(a.Name, b.Name), strings.Compare(a.Reason, b.Reason))
+	})
+}
+
+// patchSums is the fleet in one line.
+type patchSums struct {
+	Compliant int `json:"Compliant"`
+	Missing   int `json:"Missing"`  // hosts that miss something
+	Critical  int `json:"Critical"` // of those: something critical
+	Unknown   int `json:"Unknown"`
+}
+
+func (p *patching) sums() (s patchSums) {
+	for _, h := range p.hosts {
+		switch h.compliance() {
+		case verdictUnknown:
+			s.Unknown++
+		case verdictCompliant:
+			s.Compliant++
+		default:
+			s.Missing++
+			if slices.ContainsFunc(h.Report.Of(patch.Missing, patch.Failed), func(p patch.Patch) bool { return p.Critical() }) {
+				s.Critical++
+			}
+		}
+	}
+	return s
+}
+
+// show prints the hosts, with a table of them for people.
+func (p *patching) show(table func(io.Writer)) error {
+	for _, h := range p.hosts {
+		h.Compliance, h.Legacy = h.compliance(), h.Report != nil && h.Report.Legacy()
+	}
+	if p.c.String("output") == formCSV {
+		return p.writeCSV()
+	}
+	return p.print(p.c, result{value: struct {
+		Hosts patchSums    `json:"Hosts"`
+		Nodes []*patchHost `json:"Nodes"`
+	}{p.sums(), p.sorted()}, names: p.incompliant(), table: func(w io.Writer) {
+		table(w)
+		p.remarks(w)
+	}})
+}
+
+func (p *patching) printStatus() error {
+	return p.show(func(w io.Writer) {
+		s := p.sums()
+		fmt.Fprintf(w, "hosts: %d compliant, %d missing (%d critical), %d unknown\n", s.Compliant, s.Missing, s.Critical, s.Unknown)
+		p.patchTable(w, p.patches(patch.Failed, patch.Missing, patch.InstalledRejects))
+		p.changeTable(w)
+	})
+}
+
+// incompliant are the names of hosts of which somebody should do something.
+func (p *patching) incompliant() []string {
+	names := []string{}
+	for _, h := range p.sorted() {
+		if h.compliance() != verdictCompliant {
+			names = append(names, h.Name)
+		}
+	}
+	return names
+}
+
+// reasonWidth is how much of a reason fits into a table. Longer ones are remarks too.
+const reasonWidth = 60
+
+func (p *patching) patchTable(w io.Writer, all []*missingPatch) {
+	if len(all) == 0 {
+		return
+	}
+	fmt.Fprintln(w)
+	t := newTable("PATCH", "VERSION", "CLASS", "SEVERITY", "SINCE", "STATE", "COUNT", "HOSTS")
+	for _, m := range all {
+		state := string(m.State)
+		if m.Reason != "" {
+			state += ": " + cut(m.Reason, reasonWidth)
+		}
+		severity := m.Severity
+		if m.Level == "CRITICAL" {
+			severity = "Critical"
+		}
+		since := "-"
+		if !m.Since.IsZero() {
+			since = m.Since.Format(time.DateOnly)
+		}
+		t.add(m.Name, strings.TrimSpace(m.Replacement+" "+firstOf(m.Offered, m.Version)), firstOf(m.Classification, "-"), firstOf(severity, "-"), since, state, strconv.Itoa(len(m.hosts)), foldNames(m.hosts))
+	}
+	t.write(w)
+}
+
+// remarks says what else somebody should do, with the hosts that it is so on.
+func (p *patching) remarks(w io.Writer) {
+	by := map[string][]string{}
+	add := func(h *patchHost, format string, args ...any) {
+		text := fmt.Sprintf(format, args...)
+		by[text] = append(by[text], h.Name)
+	}
+	for _, h := range p.sorted() {
+		r := h.Report
+		if why := h.doubt(); why != "" {
+			add(h, "unknown: %s", why)
+		}
+		for _, text := range h.Warnings {
+			add(h, "warning: %s", text)
+		}
+		if r == nil {
+			continue
+		}
+		if r.Error != "" && r.Error != r.Doubt() {
+			add(h, "%s", r.Error)
+		}
+		if r.Legacy() {
+			add(h, "%s", legacyResult)
+		}
+		if h.CommandId == "" { // a stored result
+			add(h, "scanned %s", p.age(r))
+		}
+		if s := r.Security; s != (patch.Withheld{}) {
+			add(h, "security fixes left out: %d waiting, %d rejected, %d pinned, %d not approved", s.Waiting, s.Rejected, s.Pinned, s.Unapproved)
+		}
+		for _, one := range r.Of(patch.Missing, patch.Failed) {
+			if len(one.Reason) > reasonWidth {
+				add(h, "%s: %s", one.Name, one.Reason)
+			}
+		}
+		for _, pattern := range r.Unmatched {
+			add(h, "--only %s matches nothing here", pattern)
+		}
+		for _, name := range r.Restart {
+			add(h, "needs a restart: %s runs replaced code", name)
+		}
+		if r.Drained != "" {
+			add(h, "drained: %s", r.Drained)
+		}
+		for _, s := range r.Stopped {
+			add(h, "does not run any more: %s", s)
+		}
+		for _, why := range r.Reboot {
+			add(h, "needs a reboot: %s", why)
+		}
+		for _, file := range r.Merge {
+			add(h, "to be merged: %s", file)
+		}
+		for _, note := range r.Notes {
+			add(h, "note: %s", note)
+		}
+	}
+	if len(by) > 0 {
+		fmt.Fprintln(w)
+	}
+	for _, text := range slices.Sorted(maps.Keys(by)) {
+		fmt.Fprintln(w, escapeCell(foldNames(by[text])+"  "+text))
+	}
+}
+
+func (e *env) patchShow(c *cli.Context, api *client.Client) error {
+	node, err := oneNode(c, api, c.Args().First(), true)
+	if err != nil {
+		return err
+	}
+	h := newPatchHost(*node)
+	p := &patching{env: e, c: c, api: api, hosts: map[fleet.NodeID]*patchHost{h.InstanceId: h}}
+	if err := p.known(); err != nil {
+		return err
+	}
+	if h.Report == nil {
+		return fleet.Errorf(fleet.NotFound, "the patches of %s are not known", h.Name).WithHint("fleet patch scan %s", h.Name)
+	}
+	return e.print(c, result{value: h, names: []string{h.Name}, table: func(w io.Writer) {
+		r := h.Report
+		properties(w, "host", h.Name, "system", r.Product, "baseline", r.Baseline, "state", r.Summary(), "seen", date(fleet.InstantOf(r.Ended.UnixNano())),
+			"installed", fmt.Sprintf("%d by the baseline, %d others", r.Counts[patch.Installed], r.Counts[patch.InstalledOther]))
+		p.patchTable(w, p.patches(patch.Failed, patch.Missing, patch.InstalledRejects, patch.PendingReboot, patch.InstalledOther, patch.NotApplicable))
+		p.remarks(w)
+	}})
+}
+
+const legacyResult = "older release (143d6b2) on the host or voter: sources, dependencies and --only are not verified; upgrade fleet and scan again"
+
+// age is how old a report is, rounded so that hosts share a line.
+func (p *patching) age(r *patch.Report) string {
+	d := p.asOf().Sub(r.Ended)
+	switch {
+	case p.c.String("at") != "":
+		return "on " + r.Ended.Format(time.DateOnly)
+	case d < time.Hour:
+		return "less than an hour ago"
+	case d < 48*time.Hour:
+		return count(int(d.Hours()), "hour") + " ago"
+	}
+	return count(int(d.Hours()/24), "day") + " ago"
+}
+
+// hostTable prints the rows of all hosts, each distinct row once with its hosts.
+func (p *patching) hostTable(w io.Writer, header []string, rows func(*patch.Report) [][]string) {
+	hosts := map[string][]string{}
+	for _, h := range p.sorted() {
+		if h.Report != nil {
+			for _, row := range rows(h.Report) {
+				for i := range row {
+					row[i] = firstOf(strings.ReplaceAll(row[i], "\n", " "), "-")
+				}
+				key := strings.Join(row, "\n")
+				hosts[key] = append(hosts[key], h.Name)
+			}
+		}
+	}
+	if len(hosts) == 0 {
+		return
+	}
+	t := newTable(append(header, "HOSTS")...)
+	for _, key := range slices.Sorted(maps.Keys(hosts)) {
+		t.add(append(strings.Split(key, "\n"), foldNames(hosts[key]))...)
+	}
+	fmt.Fprintln(w)
+	t.write(w)
+}
+
+// changeTable prints what an installation changed.
+func (p *patching) changeTable(w io.Writer) {
+	p.hostTable(w, []string{"PACKAGE", "ACTION", "OLD", "NEW", "RESULT", "REBOOT"}, func(r *patch.Report) (rows [][]string) {
+		for _, c := range r.Changes {
+			rows = append(rows, []string{c.Name, c.Action, c.From, c.To, c.Result(), c.Reboot})
+		}
+		return rows
+	})
+}

@@ -1,0 +1,42 @@
+package patch
+
+import (
+	"context"
+	"time"
+)
+
+// packageWatch tells whether a stored report still describes the host. Only the
+// inventory's collector uses it, one call at a time.
+type packageWatch struct {
+	*tools
+	stamp, digest string // of the package database when it was last read
+}
+
+// stale is why the last report is out of date, or "". The packages are listed again only
+// if stamp has changed.
+func (p *packageWatch) stale(ctx context.Context, s *Saved, stamp string, now time.Time) string {
+	const remedy = "; run fleet patch scan"
+	switch {
+	case s.Last.Product == "" || s.Last.Legacy():
+		return ""
+	case !s.Due.IsZero() && now.After(s.Due):
+		return "a waiting update became approved on " + s.Due.Format(time.DateOnly) + remedy
+	case len(s.Last.Reboot)+len(s.Last.Restart) > 0 && bootTime(p.path("/")).After(s.Last.Ended):
+		return "the host has rebooted since the scan" + remedy
+	}
+	if stamp != p.stamp || stamp == "" {
+		m, _, err := managerOf(p.tools)
+		var packages []pkg
+		if err == nil {
+			packages, err = m.installed(ctx)
+		}
+		if err != nil {
+			return "cannot list the installed packages: " + err.Error()
+		}
+		p.stamp, p.digest = stamp, digest(packages)
+	}
+	if p.digest != s.Packages {
+		return "packages have changed since the scan" + remedy
+	}
+	return ""
+}

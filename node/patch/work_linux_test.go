@@ -1,0 +1,116 @@
+package patch
+
+import (
+	"fmt"
+	"os"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+)
+
+func TestAptWaitsForLocks(t *testing.T) {
+	t.Parallel()
+	h := newAptHost(t, "ssl 1.0")
+	for i, name := range []string{"/var/cache/apt/archives/lock", "/var/lib/dpkg/lock-frontend"} {
+		h.security(fmt.Sprint("ssl 2.", i))
+		file, err := os.Create(h.path(name))
+		if err == nil {
+			err = syscall.FcntlFlock(file.Fd(), syscall.F_SETLK, &syscall.Flock_t{Type: syscall.F_WRLCK})
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		h.log = writerFunc(func(b []byte) (int, error) {
+			if strings.Contains(string(b), "Could not get lock") {
+				file.Close()
+			}
+			return len(b), nil
+		})
+		r, _ := h.run(Order{Operation: Install}, "")
+		if file.Close() == nil || !r.Compliant() {
+			t.Errorf("%s: apt never met the lock, or failed: %+v", name, r)
+		}
+	}
+}
+
+// Checking the services is the last thing that a run does before it stores its report.
+func TestReportIsStoredUnderTheLock(t *testing.T) {
+	t.Parallel()
+	h := newTestHost(t, "ID=other\n", "flock")
+	h.write("/state/state.json", `{"Last": {"Stopped": ["a.service (failed)"]}}`)
+	h.write("/probe", fmt.Sprintf("#!/bin/sh\nflock -n %s/state/lock true; echo $? >%[1]s/held\n", h.root))
+	h.sh("mkdir bin; cp probe bin/systemctl")
+	h.scan("")
+	same(t, "exit code of flock", h.sh("cat held"), "1")
+}
+
+func TestPreviewAndStaleness(t *testing.T) {
+	t.Parallel()
+	h := newAptHost(t, "ssl 1.1", "web 1.0")
+	h.publish("main", "", "ssl 1.0")
+	h.security("ssl 1.1", "web 1.1")
+	same(t, "compliant", h.scan("ApprovalRules: [{ApproveAfterDays: 3}]").Compliant(), true)
+	before := h.sh("cat state/state.json")
+	r, _ := h.run(Order{Operation: Scan, Preview: true}, "ApprovedPatches: [web]")
+	same(t, "preview", planned(r), "upgrade web.all 1.0 -> 1.1")
+	same(t, "state after a preview", h.sh("cat state/state.json"), before)
+
+	s, err := Load(h.path("/state"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	watch, due := &packageWatch{tools: h.tools}, s.Seen["web.all 1.1"].AddDate(0, 0, 3)
+	same(t, "unchanged", watch.stale(t.Context(), s, "a", time.Now()), "")
+	same(t, "later", watch.stale(t.Context(), s, "a", due.Add(time.Minute)), "a waiting update became approved on "+due.Format(time.DateOnly)+"; run fleet patch scan")
+	h.sh("apt-get install -y --allow-downgrades ssl=1.0")
+	same(t, "downgraded", watch.stale(t.Context(), s, "b", time.Now()), "packages have changed since the scan; run fleet patch scan")
+}
+
+func TestRebootsOnlyAsPlanned(t *testing.T) {
+	t.Parallel()
+	const asks, library = "; Postinst: touch $DPKG_ROOT/run/reboot-required", "; File: usr/lib/libssl.so.3"
+	h := newAptHost(t, "bus 1.0", "ssl 1.0"+library)
+	o := Order{Reboot: true, Restarts: true}
+	h.security("bus 1.1" + asks) // nothing on the host foretells this
+	plan, done := h.patch(debList, o, "")
+	if len(plan.Plan.Reboot) > 0 || done.Compliant() || len(done.Changes) != 1 || done.Changes[0].Reboot != "deferred" {
+		t.Errorf("plan %+v, report %+v", plan.Plan, done)
+	}
+
+	h.sh("rm run/reboot-required")
+	h.process(7, "nginx", "/lib/libssl.so.3")
+	h.security("bus 1.2"+asks, "ssl 1.1; Depends: linux-image-6.1"+library, "linux-image-6.1 1")
+	o.Operation, o.Command = Install, "rebooting"
+	r, restart := h.run(o, "")
+	same(t, "reboot", restart, true)
+	same(t, "reasons", strings.Join(r.Plan.Reboot, "; "),
+		"new kernel or firmware: linux-image-6.1; a package's installation script may request it; replaces libraries that are in use by nginx")
+	h.sh(fmt.Sprintf("rm run/reboot-required; echo btime %d >proc/stat", time.Now().Unix()+1))
+	if r, restart = h.run(o, ""); restart || !r.Compliant() || len(r.Changes) != 3 || r.Changes[0].Reboot != "rebooted" {
+		t.Errorf("after the reboot: %+v", r)
+	}
+}
+
+// process adds a service that maps one file to the host's /proc.
+func (h *testHost) process(pid int, name, mapped string) {
+	dir := fmt.Sprint("proc/", pid)
+	h.write(dir+"/comm", name+"\n")
+	h.write(dir+"/cgroup", "0::/system.slice/"+name+".service\n")
+	h.write(dir+"/maps", "7f00-7f10 r-xp 00000000 fe:00 12   "+mapped+"\n")
+	h.sh("for d in proc/self " + dir + "; do mkdir -p $d/ns; ln -sf 'pid:[1]' $d/ns/pid; done")
+}
+
+func TestReplacedCode(t *testing.T) {
+	h := newTestHost(t, "")
+	h.process(1, "sshd", "/usr/sbin/sshd (deleted)")
+	h.process(2, "nginx", "/usr/lib/libssl.so.3 (deleted)")
+	h.process(3, "java", "/tmp/native.so (deleted)")
+	h.process(4, "cron", "/usr/sbin/cron")
+	h.write(rebootRequired, "")
+	h.write(rebootRequired+".pkgs", "dbus\ndbus\n")
+	why, restart := rebootReasons(h.root, offering())
+	same(t, "reboot", strings.Join(why, "; "), "requested by dbus; libraries were replaced that are in use by nginx")
+	same(t, "restart", strings.Join(restart, "; "), "sshd.service")
+	same(t, "compliant", (&Report{Product: "Debian12", Restart: restart}).Compliant(), false)
+}
