@@ -433,6 +433,7 @@ func TestPatchCutOff(t *testing.T) {
 			h.PowerOff()
 			if step == "report" {
 				p.lab.Join(h, p.hosts[0])
+				p.lab.Join(h, p.desk) // without its mirror the host is unknown
 			}
 			h.Boot()
 			h.Sh("rm -f /etc/apt/apt.conf.d/zz-slow")
