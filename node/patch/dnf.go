@@ -235,7 +235,9 @@ func (d *dnf) repair(ctx context.Context, installed []pkg) error {
 		return nil
 	}
 	duplicates, err := d.repoquery(ctx, false, "--duplicates", "--disablerepo=*") // omits kernels
-	old = slices.DeleteFunc(old, func(t target) bool { return !slices.ContainsFunc(duplicates, func(b build) bool { return b.target == t }) })
+	old = slices.DeleteFunc(old, func(t target) bool {
+		return !slices.ContainsFunc(duplicates, func(b build) bool { return b.target == t })
+	})
 	if err != nil || len(old) == 0 {
 		return err
 	}

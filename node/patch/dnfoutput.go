@@ -153,7 +153,7 @@ func parseTable(table string) (rows []tableRow, err error) {
 		case len(w) == 1:
 			heading = w[0]
 		case slices.Contains([]string{"Enabling", "Skipping", "Skipped", "(add"}, heading): // no package changes
-		case tableActions[heading] == "" || len(w) < 4 || !rpmVersion.MatchString(w[3]) || w[0] != "" && (w[0] != "replacing" || len(rows) == 0):
+		case tableActions[heading] == "" || len(w) < 4 || len(w) > 7 || !rpmVersion.MatchString(w[3]) || w[0] != "" && (w[0] != "replacing" || len(rows) == 0):
 			return nil, unparsed("the transaction", heading+":"+strings.Join(w, " "))
 		case w[0] == "":
 			rows = append(rows, tableRow{target: rpmTarget(w[1], w[2], w[3]), action: tableActions[heading]})

@@ -104,7 +104,7 @@ func TestRPMBlock(t *testing.T) {
 	})
 }
 
-// The dependency is taken in its approved version, not in the newest.
+// The dependency is taken in its approved version, not in the newest. The mirror is a folder.
 func TestRPMOnlyWithConflict(t *testing.T) {
 	dnfAndZypper(t, func(t *testing.T, osRelease string) {
 		h := newRPMHost(t, osRelease, `
@@ -114,6 +114,7 @@ func TestRPMOnlyWithConflict(t *testing.T) {
 			host db 1-1
 			updates db 2-1
 			updates db 3-1`)
+		h.sh(`find etc -name updates.repo | xargs sed -i "s|http://.*/|file://$PWD/srv/|"`)
 		const rules = "ApprovedPatches: [db-2-1]\n"
 		o := Order{Operation: Install, Only: []string{"CVE-2020-1"}}
 		r, _ := h.run(o, rules)
@@ -130,10 +131,11 @@ func TestRPMOnlyWithConflict(t *testing.T) {
 
 func TestRPMEvidence(t *testing.T) {
 	dnfAndZypper(t, func(t *testing.T, osRelease string) {
-		h := newRPMHost(t, osRelease, "host app 1-1\nplain app 2-1\nupdates other 1-1; fix Low CVE-2020-1")
+		h := newRPMHost(t, osRelease, "host app 1-1\nplain app 2-1\nhost late 1-1\npruned late 2-1\nupdates other 1-1; fix Low CVE-2020-1")
 		wantUnknown(t, h.scan(""), `no source identifies security updates in ["plain"] (pending updates: 1)`)
-		h.repo("updates", "plain", "skip_if_unavailable=1") // the cached advisories no longer count
-		wantUnknown(t, h.scan(""), `{Repository: ["plain", "updates"], EnableNonSecurity: true}`)
+		h.sh("cp -r srv/plain srv/moved; cp built/noarch/late-2* srv/plain; createrepo_c -q srv/plain")
+		h.repo("updates", "moved", "skip_if_unavailable=1") // the cached advisories no longer count
+		wantUnknown(t, h.scan(""), "pending updates: 2", `{Repository: ["plain", "updates"], EnableNonSecurity: true}`)
 		h.sh("rpm -U built/noarch/app-2*; rm etc/*/plain.repo || rm etc/*/*/plain.repo")
 		h.mirror.Close()
 		wantUnknown(t, h.scan("ApprovalRules: [{Repository: updates, EnableNonSecurity: true}]"), "cannot refresh", "updates")
