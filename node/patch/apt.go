@@ -74,9 +74,13 @@ func (a *apt) look(ctx context.Context) (*found, error) {
 			packages[i].installed = info.ModTime().UTC().Truncate(time.Second)
 		}
 	}
-	lists, err := a.sources(ctx, f)
+	out, err := a.read(ctx, "apt-get", "indextargets", "Created-By: Packages")
 	if err != nil {
 		return nil, err
+	}
+	all, lists := parseLists(out, a.codename), map[string]*aptList{}
+	for _, l := range all {
+		lists[l.description] = l
 	}
 	for some := range slices.Chunk(packages, 2000) { // of what fits into a command line
 		args := []string{"apt-cache", "policy"}
@@ -95,7 +99,7 @@ func (a *apt) look(ctx context.Context) (*found, error) {
 			answers[i].offer(f, &some[i], lists)
 		}
 	}
-	return f, nil
+	return f, a.addSources(ctx, f, all)
 }
 
 // cutOff is of a package that was being unpacked.

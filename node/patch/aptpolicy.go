@@ -74,7 +74,7 @@ func (p *policy) offer(f *found, installed *pkg, lists map[string]*aptList) {
 		var secure *aptList
 		for _, name := range v.lists {
 			if l := lists[name]; l != nil {
-				u.sources = append(u.sources, &l.source)
+				u.sources, l.packages[id] = append(u.sources, &l.source), true
 				if l.security && (!l.foreign || u.hold == "") {
 					secure = cmp.Or(secure, l)
 				}

@@ -14,11 +14,13 @@ import (
 // aptList is one downloaded package list.
 type aptList struct {
 	source
-	description string // as "apt-cache policy" prints it
-	security    bool   // it has only security fixes
-	foreign     bool   // it is for another release of the distribution
-	prefix      string // path of its Release file, without "Release" or "InRelease"
-	entry       string // "file:number" that configures it
+	description string          // as "apt-cache policy" prints it
+	security    bool            // it has only security fixes
+	foreign     bool            // it is for another release of the distribution
+	prefix      string          // path of its Release file, without "Release" or "InRelease"
+	entry       string          // "file:number" that configures it
+	suite       string          // as in the source entry
+	packages    map[string]bool // the installed ones that it has any version of
 }
 
 // config reads one setting of apt.
@@ -27,29 +29,37 @@ func (a *apt) config(ctx context.Context, key string) (string, error) {
 	return strings.Trim(strings.TrimPrefix(strings.TrimSpace(out), "V="), "'"), err
 }
 
-// sources adds the host's package lists to f and returns them by description.
-func (a *apt) sources(ctx context.Context, f *found) (map[string]*aptList, error) {
-	out, err := a.read(ctx, "apt-get", "indextargets", "Created-By: Packages")
-	if err != nil {
-		return nil, err
-	}
+// addSources adds the host's package lists to f, once their packages are known.
+func (a *apt) addSources(ctx context.Context, f *found, all []*aptList) error {
 	check, err := a.config(ctx, "Acquire::Check-Valid-Until/b")
-	if err != nil {
-		return nil, err
+	if err != nil || len(all) == 0 {
+		return err
 	}
-	all := parseLists(out, a.codename)
-	// Given a security suite, what is in the other suites is not a security fix.
-	secure := slices.ContainsFunc(all, func(l *aptList) bool { return l.security && !l.foreign })
-	lists, checked := map[string]*aptList{}, map[string]bool{}
+	// If the distribution has its security suite, other suites have no security fixes.
+	distribution := slices.MaxFunc(all, func(a, b *aptList) int { return len(a.packages) - len(b.packages) })
+	secure, checked := slices.ContainsFunc(all, distribution.securedBy), map[string]bool{}
 	for _, l := range all {
-		l.classifies, lists[l.description] = secure, l
+		l.classifies = secure
 		f.sources = append(f.sources, &l.source)
 		if !checked[l.prefix] {
 			checked[l.prefix] = true
 			l.checkAge(f, check != "false", l.security || !secure)
 		}
 	}
-	return lists, nil
+	return nil
+}
+
+// securedBy reports whether another list has the security fixes for l, not for some
+// vendor's packages. Mirrors rename suites and origins, so any one sign is enough.
+func (l *aptList) securedBy(other *aptList) bool {
+	shared := 0
+	for id := range other.packages {
+		if l.packages[id] {
+			shared++
+		}
+	}
+	return other.security && !other.foreign &&
+		(l.origin != "" && l.origin == other.origin || other.suite == l.suite+"-security" || 2*shared > len(other.packages))
 }
 
 // oldSource is the age from which a source of fixes is worth a note.
@@ -105,7 +115,7 @@ func parseLists(out, codename string) (all []*aptList) {
 		if len(words) < 2 {
 			continue
 		}
-		l := &aptList{description: strings.Join(words, " "), entry: v["Sourcesentry"]}
+		l := &aptList{description: strings.Join(words, " "), entry: v["Sourcesentry"], suite: v["Release"], packages: map[string]bool{}}
 		l.origin, l.names = v["Origin"], []string{words[1], v["Release"], words[0]}
 		if v["Component"] == "" { // a flat repository is just "./"
 			l.names = slices.Insert(l.names, 0, words[0])
