@@ -18,6 +18,10 @@ func TestAptUnusableSources(t *testing.T) {
 		"misspelled component": {func(h *aptHost) { h.sh("sed -i 's/main$/mian/' etc/apt/sources.list.d/main-security.list") }, "mian"},
 		"no sources":           {func(h *aptHost) { h.sh("rm etc/apt/sources.list.d/*") }, "no package source"},
 		"no security suite":    {func(h *aptHost) { h.sh("rm etc/apt/sources.list.d/main-security.list") }, "no source identifies security updates"},
+		"security suite of a vendor": {func(h *aptHost) {
+			h.sh("rm etc/apt/sources.list.d/main-security.list")
+			h.publish("vendor-security", "Origin: Vendor\n", "agent 1")
+		}, "no source identifies security updates"},
 		"security suite of another release": {func(h *aptHost) {
 			h.sh("rm etc/apt/sources.list.d/main-security.list")
 			h.publish("bullseye-security", "Origin: Debian\nCodename: bullseye-security\n", "ssl 0.9")
@@ -165,12 +169,14 @@ func TestOnlyThatMatchesNothing(t *testing.T) {
 	h := newAptHost(t, "openssl 1.0", "current 1.0")
 	h.security("openssl 1.1")
 	h.write(rebootRequired, "")
+	h.sh("dpkg --unpack mirror/pool/current_*")
 	for _, name := range []string{"opnessl", "CVE-2026-1"} {
 		r, restart := h.run(Order{Operation: Install, Only: []string{name}, Reboot: true, Restarts: true}, "")
 		if restart || len(r.Changes) > 0 || strings.Join(r.Unmatched, ",") != name {
 			t.Errorf("%s: reboot %v, report %+v", name, restart, r)
 		}
 	}
+	same(t, "still to repair", strings.Join(h.scan("").Plan.Repair, ","), "current.all")
 	r, _ := h.run(Order{Operation: Install, Only: []string{"current"}}, "")
 	same(t, "an up-to-date package", r.Problem()+strings.Join(r.Unmatched, ","), "")
 }

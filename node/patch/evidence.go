@@ -111,7 +111,7 @@ func (f *found) unclassified(b *definition.Baseline, classed, plain [][]definiti
 		sources = f.sources
 	}
 	return append(doubts, fmt.Sprintf("no source identifies security updates in %[1]s (pending updates: %[2]d); mirror the security suite or advisories, "+
-		"or approve all updates with the baseline rule {Repository: %[1]s, EnableNonSecurity: true}", sourceNames(sources), pending))
+		"or approve all updates there: keep the security rules and add the baseline rule {Repository: %[1]s, EnableNonSecurity: true}", sourceNames(sources), pending))
 }
 
 // sourceNames is a YAML list for a Repository filter.

@@ -17,7 +17,9 @@ func (w *worker) begin(ctx context.Context) (*Run, error) {
 	if err := room(); err != nil {
 		return nil, err
 	}
-	w.mend(ctx)
+	if len(w.o.Only) == 0 || w.scan(ctx) != nil || !w.matchesNothing() {
+		w.mend(ctx)
+	}
 	patches, err := w.prepare(ctx)
 	if err != nil {
 		return nil, err
@@ -45,9 +47,9 @@ func (w *worker) begin(ctx context.Context) (*Run, error) {
 }
 
 // reboots reports whether a reboot is needed, allowed and planned. A run that an older
-// agent began has no plan.
+// agent began has no plan. An unfinished package may be a kernel without its initramfs.
 func (w *worker) reboots() bool {
-	return len(w.r.Reboot) > 0 && w.o.Reboot && w.o.Restarts && (w.r.Plan == nil || len(w.r.Plan.Reboot) > 0)
+	return len(w.r.Reboot) > 0 && w.o.Reboot && w.o.Restarts && len(w.saved.Unfinished) == 0 && (w.r.Plan == nil || len(w.r.Plan.Reboot) > 0)
 }
 
 func (w *worker) install(ctx context.Context) (restart bool, err error) {
@@ -71,7 +73,7 @@ func (w *worker) install(ctx context.Context) (restart bool, err error) {
 			open.Restarts = true
 			return true, w.saved.save(w.o.Dir)
 		}
-		if w.o.Reboot && w.o.Restarts {
+		if w.o.Reboot && w.o.Restarts && len(w.saved.Unfinished) == 0 {
 			w.note("not rebooted, because the plan had no reboot; install again to reboot")
 		}
 		w.saved.LastNoReboot = now()
@@ -108,15 +110,17 @@ func (w *worker) change(ctx context.Context, open *Run) error {
 		patches = remaining(patches, w.found.packages)
 	}
 	w.installAll(ctx, patches)
-	if ctx.Err() == nil {
-		w.record(ctx, open)
+	if ctx.Err() != nil {
+		return context.Cause(ctx)
 	}
-	return context.Cause(ctx)
+	w.record(ctx, open)
+	return w.saved.save(w.o.Dir)
 }
 
 // mend has the package manager finish an interrupted transaction. The repair may change
 // packages only as the open run planned it.
 func (w *worker) mend(ctx context.Context) {
+	w.interrupted(ctx)
 	if err := w.m.mend(ctx, w.repairs); err != nil {
 		w.note("the package database needs repair: %v", err)
 	}
@@ -140,7 +144,7 @@ func (w *worker) installAll(ctx context.Context, patches []Patch) {
 		if err != nil {
 			return err
 		}
-		return w.m.install(ctx, req)
+		return w.transact(ctx, req)
 	})
 	if ctx.Err() != nil {
 		return

@@ -109,6 +109,7 @@ type Report struct {
 	Unmatched    []string `json:"Unmatched,omitempty"` // patterns of Only that match nothing on this host
 	Plan         *Plan    `json:"Plan,omitempty"`
 	Changes      []Change `json:"Changes,omitempty"` // made by this installation
+	Rebooted     bool     `json:"Rebooted,omitempty"`
 }
 
 const scanFormat = 2

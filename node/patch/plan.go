@@ -15,6 +15,7 @@ import (
 type Plan struct {
 	Steps  []Step   `json:"Steps"`
 	Reboot []string `json:"Reboot,omitempty"` // why a reboot is expected; without a reason there is none
+	Repair []string `json:"Repair,omitempty"` // partly installed debs that are configured first
 }
 
 // Step is one change to the package database.
@@ -108,6 +109,11 @@ func (w *worker) prepare(ctx context.Context) ([]Patch, error) {
 			w.r.With = append(w.r.With, s.target().name+" "+s.To)
 		}
 	}
+	if definition.UsesApt(w.baseline.OperatingSystem) && !w.matchesNothing() {
+		for _, p := range w.r.Of(Failed) {
+			plan.Repair = append(plan.Repair, p.Name)
+		}
+	}
 	w.r.Plan = plan
 	// A pending reboot alone is reason enough, unless the command has missed its purpose.
 	missed := len(patches) == 0 && (w.r.Unknown != "" || len(w.r.Unmatched) > 0)
@@ -119,6 +125,11 @@ func (w *worker) prepare(ctx context.Context) ([]Patch, error) {
 		plan.Reboot = slices.Concat(w.r.Reboot, expected)
 	}
 	return patches, context.Cause(ctx)
+}
+
+// matchesNothing reports whether the order names patches, and the host has none of them.
+func (w *worker) matchesNothing() bool {
+	return len(w.o.Only) > 0 && len(w.found.unmatched(w.o.Only)) == len(w.o.Only)
 }
 
 // feasible returns as many patches as try accepts together, and records why the others

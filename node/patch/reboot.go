@@ -42,6 +42,11 @@ func rebootReasons(root string, f *found) (why, restart []string) {
 			why = append(why, "requested by "+cmp.Or(abbreviate(strings.Fields(readLine(filepath.Join(root, flag+".pkgs")))), flag))
 		}
 	}
+	for _, p := range f.packages {
+		if p.name == "microcode_ctl" && p.installed.After(bootTime(root)) { // elsewhere, microcode sets one of the flags
+			why = append(why, "new microcode is installed")
+		}
+	}
 	var programs []string
 	for _, c := range runningCode(root) {
 		switch {

@@ -15,6 +15,7 @@ func TestRebootForKernel(t *testing.T) {
 	for name, c := range map[string]struct{ kernels, replaced, want string }{
 		"the newest runs":  {"6.1.0-9-amd64 6.1.0-10-amd64", "", ""},
 		"a newer one":      {"6.1.0-10-amd64 6.1.0-11-amd64", "", "kernel 6.1.0-11-amd64 is installed, 6.1.0-10-amd64 runs"},
+		"microcode":        {"6.1.0-10-amd64", "microcode_ctl", "new microcode is installed"},
 		"another flavour":  {"6.1.0-10-amd64 6.1.0-11-cloud-amd64", "", ""},
 		"its own replaced": {"6.1.0-10-amd64", "linux-image-6.1.0-10-amd64", "kernel 6.1.0-10-amd64 was replaced since it was started"},
 	} {

@@ -11,11 +11,13 @@ import (
 	"fleet/node/pkgversion"
 )
 
+func (t target) line() string { return t.id() + " " + t.version }
+
 // snapshot lists packages as sorted lines of "name.arch version".
 func snapshot(packages []pkg) []string {
 	lines := make([]string, len(packages))
 	for i, p := range packages {
-		lines[i] = p.id() + " " + p.version
+		lines[i] = p.line()
 	}
 	slices.Sort(lines)
 	return lines
@@ -49,6 +51,7 @@ func (w *worker) record(ctx context.Context, open *Run) {
 		w.note("cannot record the changes: %v", err)
 		return
 	}
+	w.saved.markUnfinished(packages)
 	after, at := snapshot(packages), now()
 	gone, added := without(open.Before, after), without(after, open.Before)
 	open.Before = nil
@@ -58,7 +61,7 @@ func (w *worker) record(ctx context.Context, open *Run) {
 			c.IDs = open.Tried[i].IDs
 		}
 		if !done {
-			c.State, c.Reason = Failed, cmp.Or(open.Failures[s.Name], "not completed")
+			c.State, c.Reason = Failed, cmp.Or(w.saved.Unfinished[s.target().line()].Reason, open.Failures[s.Name], "not completed")
 		}
 		w.saved.Changes = append(w.saved.Changes, c)
 	}
@@ -103,10 +106,12 @@ func (w *worker) record(ctx context.Context, open *Run) {
 // recordReboot completes the changes of a run that is ending. Until then they are not
 // reported, so that each is reported in one form only.
 func (w *worker) recordReboot(open *Run) {
+	rebooted := open.Restarts && !bootTime(w.path("/")).Before(open.Began)
+	w.r.Rebooted = rebooted && open.Order.Command == w.o.Command
 	for i := range w.saved.Changes {
 		switch c := &w.saved.Changes[i]; {
 		case !c.incomplete():
-		case open.Restarts && !bootTime(w.path("/")).Before(open.Began):
+		case rebooted:
 			c.Reboot = "rebooted"
 		case len(w.r.Reboot) > 0:
 			c.Reboot = "deferred"

@@ -166,6 +166,9 @@ func (p changes) Collect(context.Context) (inventory.Content, error) {
 	rows := []inventory.PatchChange{}
 	for _, c := range s.Changes {
 		if !c.incomplete() {
+			if c.Action == "" {
+				c.Reason = cmp.Or(c.Reason, "recorded by an older release, which omitted dependencies and removals")
+			}
 			name, arch := splitID(c.Name)
 			rows = append(rows, inventory.PatchChange{
 				Time: c.At, Name: name, Architecture: arch, Action: cmp.Or(c.Action, Upgrade), OldVersion: c.From, NewVersion: c.To,

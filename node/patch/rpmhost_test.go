@@ -29,7 +29,7 @@ type rpmHost struct {
 
 // newRPMHost builds packages from lines of "PLACES NAME VERSION[; TAG]...". A place is a
 // repository, "host" (installed) or "pruned" (only in the advisories of updates). A tag is
-// a line of the spec file, "native", or "fix SEVERITY CVE".
+// a line of the spec file, "native", "post LUA", or "fix SEVERITY CVE".
 func newRPMHost(t *testing.T, osRelease, packages string) *rpmHost {
 	t.Helper()
 	h, tool := &rpmHost{suse: osRelease == suseLinux}, "dnf"
@@ -65,10 +65,12 @@ func newRPMHost(t *testing.T, osRelease, packages string) *rpmHost {
 	for line := range strings.Lines("host release 9-1; native; Provides: system-release\n" + strings.TrimSpace(packages)) {
 		tags := strings.Split(strings.TrimSpace(line), "; ")
 		w := strings.Fields(tags[0])
-		p, text, fixed := target{w[1], noarch, w[2]}, "", []string{}
+		p, text, post, fixed := target{w[1], noarch, w[2]}, "", "", []string{}
 		for _, tag := range tags[1:] {
 			if rest, ok := strings.CutPrefix(tag, "fix "); ok {
 				fixed = strings.Fields(rest)
+			} else if lua, ok := strings.CutPrefix(tag, "post "); ok {
+				post = "%post -n " + p.name + " -p <lua>\n" + lua + "\n"
 			} else if tag == "native" {
 				p.arch = h.arch
 			} else {
@@ -85,7 +87,7 @@ func newRPMHost(t *testing.T, osRelease, packages string) *rpmHost {
 		if versions[p.name] == len(specs) {
 			specs = append(specs, "Name: all\nVersion: 1\nRelease: 1\nSummary: s\nLicense: none\nVendor: Distribution\n%description\n")
 		}
-		specs[versions[p.name]] += fmt.Sprintf("%%package -n %s\nSummary: s\nVersion: %s\nRelease: %s\n%s%%description -n %[1]s\n%%files -n %[1]s\n", p.name, version, release, text)
+		specs[versions[p.name]] += fmt.Sprintf("%%package -n %s\nSummary: s\nVersion: %s\nRelease: %s\n%s%%description -n %[1]s\n%%files -n %[1]s\n", p.name, version, release, text) + post
 		versions[p.name]++
 		for place := range strings.SplitSeq(w[0], ",") {
 			files[place] += " built/" + p.arch + "/" + rpmLabels([]target{p})[0] + ".rpm"

@@ -27,6 +27,8 @@ type Saved struct {
 	Refresh  string                `json:"Refresh,omitempty"`  // why the last refresh of the sources failed
 	Packages string                `json:"Packages,omitempty"` // digest of the installed packages that Last describes
 	Due      time.Time             `json:"Due,omitzero"`       // when the next waiting update of Last is approved
+
+	Unfinished map[string]unfinished `json:"Unfinished,omitempty"` // by "name.arch version"
 }
 
 // Run is an installation on the way.

@@ -235,6 +235,7 @@ func (w *worker) scan(ctx context.Context) error {
 		return errors.New(w.r.Unknown)
 	}
 	f.product, w.r.Product, w.found = w.product, w.product, f
+	w.saved.markUnfinished(f.packages)
 	w.saved.Seen.learn(w.o.FirstSeen)
 	w.saved.Fixes = f.recall(w.saved.Fixes)
 	w.due = f.decide(w.r, w.baseline, w.o.Only, w.saved.Seen, now())

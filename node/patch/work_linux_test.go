@@ -87,7 +87,7 @@ func TestRebootsOnlyAsPlanned(t *testing.T) {
 	same(t, "reasons", strings.Join(r.Plan.Reboot, "; "),
 		"new kernel or firmware: linux-image-6.1; a package's installation script may request it; replaces libraries that are in use by nginx")
 	h.sh(fmt.Sprintf("rm run/reboot-required; echo btime %d >proc/stat", time.Now().Unix()+1))
-	if r, restart = h.run(o, ""); restart || !r.Compliant() || len(r.Changes) != 3 || r.Changes[0].Reboot != "rebooted" {
+	if r, restart = h.run(o, ""); restart || !r.Compliant() || !r.Rebooted || len(r.Changes) != 3 || r.Changes[0].Reboot != "rebooted" {
 		t.Errorf("after the reboot: %+v", r)
 	}
 }

@@ -59,3 +59,20 @@ func TestPatchDnf(t *testing.T) {
 	h.Sh("rpm -q lab-critical lab-secure lab-fresh lab-asks | grep -c 1.1-1").OK().Has("^4\n$")
 	h.Sh("grep -q 'by hand' /etc/lab-asks.conf && test -e /etc/lab-asks.conf.rpmnew").OK()
 }
+
+// A shell script of an rpm fails, and another cuts the power.
+func TestPatchDnfScripts(t *testing.T) {
+	lab.Require(t, "dnf", "rpmbuild", "createrepo_c")
+	p := newPatches(t, 2, 1)
+	h := p.hosts[1]
+	h.WriteFile("/root/rpms.sh", rpmsScript)
+	h.RunIn(lab.Input{Limit: 5 * time.Minute}, "sh", "-ec", `set -- base; . ./rpms.sh
+rpm_ lab-script 2 %%post 'exit 1'
+rpm_ lab-plain 2 %%post '[ -e /root/cut ] || { touch /root/cut; sync; systemctl reboot -ff; }'
+createrepo_c -q $repo`).OK()
+	p.same("script failed", p.do(2, "install", "host2", "--only", "lab-script", "--watch", "1s", "--yes").states("host2"), map[string]string{"script": "Failed", "plain": "InstalledOther"})
+	h.Sh("rpm -e lab-script").OK()
+	p.same("interrupted", p.do(2, "install", "host2", "--only", "lab-plain", "--watch", "1s", "--yes").states("host2"), map[string]string{"plain": "Failed"})
+	h.Sh("dnf -y reinstall lab-plain").OK()
+	p.same("reinstalled", p.do(0, "install", "host2", "--only", "lab-plain", "--watch", "1s", "--yes").states("host2"), map[string]string{})
+}

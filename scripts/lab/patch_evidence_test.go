@@ -36,7 +36,7 @@ rm -r repodata; find . -name '*-1.1.rpm' ! -name 'lab-critical*' -delete; create
 		if remedy == nil {
 			t.Fatalf("no remedy for %s", host)
 		}
-		p.desk.WriteFile("/root/"+system+".yaml", fmt.Sprintf("OperatingSystem: %s\nDefaultBaseline: true\nApprovalRules: [%s]\n", system, remedy[1]))
+		p.desk.WriteFile("/root/"+system+".yaml", fmt.Sprintf("OperatingSystem: %s\nDefaultBaseline: true\nApprovalRules: [{Classification: Security}, %s]\n", system, remedy[1]))
 	}
 	fleet(0, "baseline put DEBIAN.yaml ROCKY_LINUX.yaml")
 	fleet(0, "patch plan").Has(`upgrade +lab-critical.noarch +1.0-1 +1.1-1 +patch +host2\nupgrade +lab-plain.all +1.0 +1.1 +patch +host1`)
