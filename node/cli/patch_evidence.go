@@ -19,7 +19,7 @@ import (
 func (h *patchHost) explain() string {
 	all := []string{h.doubt()}
 	if r := h.Report; r != nil {
-		all = append(all, r.Error)
+		all = append(all, r.Error, withheld(r.Security))
 		for _, why := range r.Reboot {
 			all = append(all, "needs a reboot: "+why)
 		}
@@ -94,6 +94,9 @@ func (e *env) patchStanding(c *cli.Context, api *client.Client) (*standing, erro
 		if r := h.Report; r != nil {
 			if v.Captured = r.Ended; r.Baseline != "" {
 				v.Reason = strings.TrimPrefix(v.Reason+"; baseline "+r.Baseline, "; ")
+			}
+			if r.Legacy() && v.Status == verdictCompliant { // it never checked its evidence
+				v.Status = verdictUnknown
 			}
 			for _, one := range offending(r) {
 				v.Status, v.Rows = verdictNonCompliant, append(v.Rows, map[string]any{

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"encoding/json"
+	"fmt"
 	"io"
 	"os"
 	"path/filepath"
@@ -52,7 +53,7 @@ func TestPatchStatus(t *testing.T) {
 	run(ExitDone, `REBOOT +OPERATOR\n\S+ +node02 +bash.amd64 +upgrade +1 +2 +Success +- +-\n$`, "patch", "history", "node02", "--packages")
 	run(ExitDone, `^time,.*,reason\n$`, "patch", "history", "--packages", "--since", "2d", "-o", "csv")
 	run(ExitDone, "no rules yet", "compliance")
-	run(ExitSome, `(?s)node01,fleet:patches,[^\n]*,COMPLIANT.*NON_COMPLIANT.*=ssl.all.*UNKNOWN.*refused`, "compliance", "--patches", "--evidence", "-o", "csv")
+	run(ExitSome, `(?s)node01,fleet:patches,[^\n]*,UNKNOWN[^\n]*older release.*NON_COMPLIANT.*=ssl.all.*UNKNOWN.*refused`, "compliance", "--patches", "--evidence", "-o", "csv")
 	run(ExitFailed, "no data", "compliance", "--patches", "--at", "2020-01-01")
 
 	baseline := write("web.json", json.RawMessage(`{"OperatingSystem": "DEBIAN", "PatchGroups": ["g"], "ApprovalRules": [{"Classification": "Securty"}]}`))
@@ -73,5 +74,22 @@ func TestOnlyMustMatchSomewhere(t *testing.T) {
 		if got := p.matchedNothing(); got != want {
 			t.Errorf("beside a host that misses %q: %v, want %v", other.Report.Unmatched, got, want)
 		}
+	}
+}
+
+func TestPlanOfBrokenPackage(t *testing.T) {
+	r := &patch.Report{
+		Format: 2, Patches: []patch.Patch{{Name: "a.all", Version: "2", Offered: "3", State: patch.Failed, Reason: "not configured"}},
+		Plan: &patch.Plan{Repair: []string{"a.all"}, Steps: []patch.Step{{Action: patch.Upgrade, Name: "a.all", From: "2", To: "3"}}},
+	}
+	if got, want := fmt.Sprint(new(patching).planRows(r)), "[[upgrade a.all 2 3 patch] [repair a.all 2  not configured]]"; got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+}
+
+func TestEvidenceNamesWithheldFixes(t *testing.T) {
+	h := patchHost{Report: &patch.Report{Format: 2, Product: "Debian12", Security: patch.Withheld{Unapproved: 8}}}
+	if got, want := h.explain(), "security fixes left out: 0 waiting, 0 rejected, 0 pinned, 8 not approved"; got != want {
+		t.Errorf("got %q, want %q", got, want)
 	}
 }

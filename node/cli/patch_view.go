@@ -172,8 +172,8 @@ func (p *patching) remarks(w io.Writer) {
 		if h.CommandId == "" { // a stored result
 			add(h, "scanned %s", p.age(r))
 		}
-		if s := r.Security; s != (patch.Withheld{}) {
-			add(h, "security fixes left out: %d waiting, %d rejected, %d pinned, %d not approved", s.Waiting, s.Rejected, s.Pinned, s.Unapproved)
+		if text := withheld(r.Security); text != "" {
+			add(h, "%s", text)
 		}
 		for _, one := range r.Of(patch.Missing, patch.Failed) {
 			if len(one.Reason) > reasonWidth {
@@ -232,7 +232,7 @@ func (e *env) patchShow(c *cli.Context, api *client.Client) error {
 	}})
 }
 
-const legacyResult = "older release (143d6b2) on the host or voter: sources, dependencies and --only are not verified; upgrade fleet and scan again"
+const legacyResult = "older release (143d6b2) on the host or voter: sources, dependencies, reboots and --only are not verified; upgrade fleet and scan again"
 
 // age is how old a report is, rounded so that hosts share a line.
 func (p *patching) age(r *patch.Report) string {
@@ -281,4 +281,12 @@ func (p *patching) changeTable(w io.Writer) {
 		}
 		return rows
 	})
+}
+
+// withheld describes the security fixes that an installation leaves out, if there are any.
+func withheld(s patch.Withheld) string {
+	if s == (patch.Withheld{}) {
+		return ""
+	}
+	return fmt.Sprintf("security fixes left out: %d waiting, %d rejected, %d pinned, %d not approved", s.Waiting, s.Rejected, s.Pinned, s.Unapproved)
 }

@@ -53,6 +53,11 @@ func (p *patching) printPlan() error {
 	}
 	return p.show(func(w io.Writer) {
 		wanted := slices.DeleteFunc(p.patches(patch.Missing), func(m *missingPatch) bool { return m.Reason != "" })
+		for _, m := range p.patches(patch.Failed) { // partly installed, with a newer version
+			if slices.ContainsFunc(p.sorted(), func(h *patchHost) bool { return h.Name == m.hosts[0] && planned(h.Report, m.Patch) }) {
+				wanted = append(wanted, m)
+			}
+		}
 		on, with := map[string]bool{}, map[string][]string{}
 		for _, m := range wanted {
 			for _, name := range m.hosts {
@@ -72,12 +77,20 @@ func (p *patching) printPlan() error {
 		for _, name := range slices.Sorted(maps.Keys(with)) {
 			fmt.Fprintf(w, "%s  comes with them: %s\n", escapeCell(foldNames(with[name])), escapeCell(name))
 		}
-		p.hostTable(w, []string{"ACTION", "PACKAGE", "OLD", "NEW", "REASON"}, planRows)
+		p.hostTable(w, []string{"ACTION", "PACKAGE", "OLD", "NEW", "REASON"}, p.planRows)
 	})
 }
 
+// planned reports whether a host's plan installs a patch.
+func planned(r *patch.Report, one patch.Patch) bool {
+	return r != nil && r.Plan != nil && slices.ContainsFunc(r.Plan.Steps, func(s patch.Step) bool { return s.Name == one.Name && s.To == one.Offered })
+}
+
 // planRows are a host's whole transaction, and the missing patches that it leaves out.
-func planRows(r *patch.Report) (rows [][]string) {
+func (p *patching) planRows(r *patch.Report) (rows [][]string) {
+	if r.Legacy() && p.c.String("reboot") != "never" {
+		return [][]string{{"reboot", "", "", "", "possible: this older release does not plan reboots"}}
+	}
 	if r.Plan == nil {
 		return nil
 	}
@@ -88,7 +101,9 @@ func planRows(r *patch.Report) (rows [][]string) {
 		rows = append(rows, []string{"reboot", "", "", "", why})
 	}
 	for _, one := range r.Of(patch.Missing, patch.Failed) {
-		if one.Reason != "" && one.Reason != patch.Unlisted {
+		if slices.Contains(r.Plan.Repair, one.Name) {
+			rows = append(rows, []string{"repair", one.Name, one.Version, "", cut(one.Reason, reasonWidth)})
+		} else if one.Reason != "" && one.Reason != patch.Unlisted && !planned(r, one) {
 			rows = append(rows, []string{"skip", one.Name, one.Version, one.Offered, cut(one.Reason, reasonWidth)})
 		}
 	}
@@ -209,6 +224,8 @@ func (p *patching) install(phase string, hosts []upgrade.Host, params map[string
 			mark = "--only matches nothing here"
 		case h.Report != nil && len(h.Report.Reboot) > 0:
 			mark = "ok, needs a reboot"
+		case h.Report != nil && h.Report.Rebooted:
+			mark = "ok, rebooted"
 		}
 		fmt.Fprintf(p.err, "  %s  %s\n", escapeCell(h.Name), mark)
 	})
