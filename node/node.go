@@ -91,8 +91,8 @@ type Config struct {
 	// host's own, which may be absent; "" is for a host that says nothing of itself.
 	Inventory string
 
-	// Sessions is whether and for whom sessions on this host are recorded.
-	Sessions doorway.Recording
+	// Sessions is the recording and forwarding policy of this host.
+	Sessions doorway.Policy
 
 	// Program is the path of the file of the running program; "" finds it.
 	Program string

@@ -237,7 +237,7 @@ func (f *Fleet) start(ctx context.Context, i int, port *port) (*node.Node, error
 		DataDir:    f.dataDir(i), Inventory: inventory, Advertise: port.addr(), Listener: port.tcp, Packet: port.udp,
 		Socket: filepath.Join(f.dataDir(i), "fleet.sock"), Version: f.opts.Version, Starter: f.opts.Starter,
 		Logger: f.opts.Logger.With("host", nodeName(i)), Timing: *f.opts.Timing, AskFrom: f.opts.AskFrom,
-		Cgroups: f.cgroups, Limits: process.Limits{Tasks: maxTasks}, Sessions: doorway.Recording{Auditors: f.opts.Auditors},
+		Cgroups: f.cgroups, Limits: process.Limits{Tasks: maxTasks}, Sessions: doorway.Policy{Auditors: f.opts.Auditors},
 	})
 	if err != nil {
 		return nil, errors.Join(err, port.close())

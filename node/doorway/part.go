@@ -43,21 +43,23 @@ type Host interface {
 type Part struct {
 	host Host
 
-	recording Recording
+	policy Policy
 
 	door *door
 	key  func() ssh.Signer // of the SSH server: a program learns it with the welcome
 }
 
-// Recording is whether and for whom a host records its sessions.
-type Recording struct {
+// Policy is a host's configuration for sessions.
+type Policy struct {
 	Auditors []age.Recipient // nobody: nothing is recorded
 	Required bool            // no session begins without auditors
+
+	RemoteForwarding, AgentForwarding bool
 }
 
 // NewPart makes the part of a host.
-func NewPart(h Host, r Recording) *Part {
-	return &Part{host: h, recording: r, door: newDoor(), key: sync.OnceValue(func() ssh.Signer { return serverKey(h.Key()) })}
+func NewPart(h Host, policy Policy) *Part {
+	return &Part{host: h, policy: policy, door: newDoor(), key: sync.OnceValue(func() ssh.Signer { return serverKey(h.Key()) })}
 }
 
 // serverKey is the key of a host's SSH server, always the same one: it is made of a
@@ -101,7 +103,7 @@ func (p plugin) Run(ctx context.Context, t *runcmd.Task) runcmd.Outcome {
 }
 
 func (p plugin) serve(ctx context.Context, t *runcmd.Task, o order) (err error) {
-	if p.recording.Required && len(p.recording.Auditors) == 0 {
+	if p.policy.Required && len(p.policy.Auditors) == 0 {
 		return fleet.Errorf(fleet.Denied, "this host records every session, and no auditor is named who could read it").
 			WithHint("name one in its fleet.yaml: sessions.auditors")
 	}
@@ -109,11 +111,11 @@ func (p plugin) serve(ctx context.Context, t *runcmd.Task, o order) (err error) 
 	if err != nil {
 		return err
 	}
-	ctx, end := context.WithCancelCause(ctx)
+	ctx, end := sessionContext(ctx)
 	defer end(nil)
 	ask := func(ctx context.Context) {
 		if err := p.keep(ctx, &rpc.RecordRequest{Command: t.Command}); fleet.KindOf(err) == fleet.Denied {
-			end(err)
+			end(session.Kill(err))
 		}
 	}
 	go func() {
@@ -126,12 +128,14 @@ func (p plugin) serve(ctx context.Context, t *runcmd.Task, o order) (err error) 
 		Title:  strings.TrimSuffix(fmt.Sprintf("%s as %s: %s", p.host.Name(), t.Account.Name, o.Reason), ": "),
 		Event:  func(line string) { fmt.Fprintf(t.Stdout, "%s %s\n", p.host.Now().UTC().Format(time.RFC3339), line) },
 		Logger: p.host.Log("sessions"),
+
+		RemoteForwarding: p.policy.RemoteForwarding, AgentForwarding: p.policy.AgentForwarding,
 	}
-	if len(p.recording.Auditors) > 0 {
-		w := recordings.NewWriter(ctx, p.recording.Auditors, func(ctx context.Context, n uint32, sealed []byte) error {
+	if len(p.policy.Auditors) > 0 {
+		w := recordings.NewWriter(ctx, p.policy.Auditors, func(ctx context.Context, n uint32, sealed []byte) error {
 			err := p.keep(ctx, &rpc.RecordRequest{Command: t.Command, N: n, Sealed: sealed})
 			if fleet.KindOf(err) == fleet.Denied { // the session ends, and what it showed is kept to the last
-				end(err)
+				end(session.Kill(err))
 				return nil
 			}
 			return err
@@ -144,6 +148,22 @@ func (p plugin) serve(ctx context.Context, t *runcmd.Task, o order) (err error) 
 		defer cancel()
 		ask(ctx)
 	}}, c)
+}
+
+// sessionContext ends with the context of a step: as a kill if an operator cancelled the
+// command, otherwise as a hangup.
+func sessionContext(step context.Context) (context.Context, context.CancelCauseFunc) {
+	ctx, end := context.WithCancelCause(context.WithoutCancel(step))
+	stop := context.AfterFunc(step, func() {
+		if runcmd.Cancelled(step) {
+			end(session.Kill(context.Cause(step)))
+		}
+		end(errors.New("the agent of this host is stopping"))
+	})
+	return ctx, func(cause error) {
+		stop()
+		end(cause)
+	}
 }
 
 // cut is a connection that asks before it says that it broke: a voter cuts off who may

@@ -81,6 +81,10 @@ type Task struct {
 	depth int // of documents that run documents
 }
 
+// Cancelled reports whether the context of a step ended because an operator cancelled
+// its command.
+func Cancelled(ctx context.Context) bool { return errors.Is(context.Cause(ctx), errCancelled) }
+
 // StoppedOutcome is that of a step whose ctx ended: it was cancelled, or this
 // host's agent stops.
 func StoppedOutcome(ctx context.Context, code int32) Outcome {

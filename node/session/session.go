@@ -82,6 +82,12 @@ type Config struct {
 	// At the end of either it is hung up, after a warning.
 	Idle, Whole time.Duration
 
+	// RemoteForwarding permits "ssh -R", and AgentForwarding "ssh -A".
+	RemoteForwarding, AgentForwarding bool
+
+	// Ended, if not nil, is called once before Serve returns.
+	Ended func(Result)
+
 	Logger *slog.Logger
 }
 
