@@ -40,7 +40,7 @@ var rows = []row{
 		"node/config", "node/life", "node/logging", "node/nodeset", "node/process", "node/outbound", "node/memnet", "node/failpoint",
 		"node/stagger",
 	}},
-	{"1b", []string{"node/ticket", "raftfsm/state", "node/secrets", "node/service", "node/folder", "node/definition"}},
+	{"1b", []string{"node/ticket", "raftfsm/state", "node/secrets", "node/service", "node/folder", "node/definition", "node/login"}},
 	{"1c", []string{"raftfsm", "gossip", "node/transport", "node/journal", "node/presence", "node/upgrade"}},
 	{"2", []string{"raftfsm/quorum", "node/rpc", "node/runcmd", "node/api/client"}},
 	// The relay is above rpc, whose streams it uses, and below dispatch: the
@@ -74,12 +74,12 @@ var (
 	replicated = []string{"raftfsm", "raftfsm/entry", "raftfsm/state"}
 
 	// node/process starts what a fleet was told to run. The lab starts fleet
-	// itself, and is no part of it.
-	processStarters = []string{"node/process", "scripts/lab"}
+	// itself, and is no part of it. node/login starts the processes of a session.
+	processStarters = []string{"node/process", "node/login", "scripts/lab"}
 
 	// node/service writes to the datagram socket of the service manager, node/inventory
 	// asks systemd for its services, node/metrics answers Prometheus.
-	socketOpeners       = []string{"node/inventory", "node/metrics", "node/transport", "node/api", "node/api/client", "node/apps", "node/outbound", "node/session", "node/service"}
+	socketOpeners       = []string{"node/inventory", "node/metrics", "node/transport", "node/api", "node/api/client", "node/apps", "node/outbound", "node/session", "node/login", "node/service"}
 	certificateSigners  = []string{"node/identity"}
 	meaninglessPackages = []string{"util", "utils", "common", "helper", "helpers", "types", "interfaces", "misc", "base"}
 )

@@ -87,10 +87,9 @@ type Spec struct {
 	// the third. A child with a keeper has none of them.
 	Stdin, Terminal, Screen *os.File
 
-	// Login makes the child what a login of its user is: the audit system knows
-	// who he is, and PAM opens a session for him where the host has runuser, with
-	// his limits. What PAM opens ends with the child.
-	Login bool
+	// Files become the child's descriptors 4, 5 and so on. Start closes them. They
+	// are not passed on Windows or to a child with a keeper.
+	Files []*os.File
 
 	Timeout time.Duration // from the opening of the gate; 0 is none
 	Grace   time.Duration // between SIGTERM and SIGKILL; 0 is DefaultGrace
@@ -273,7 +272,7 @@ func Start(ctx context.Context, spec Spec) (*Process, error) {
 
 // handOver closes what only the child is to hold.
 func (s Spec) handOver() {
-	for _, f := range []*os.File{s.Stdin, s.Terminal} {
+	for _, f := range append([]*os.File{s.Stdin, s.Terminal}, s.Files...) {
 		if f != nil {
 			_ = f.Close() // the child has its own
 		}

@@ -27,8 +27,8 @@ const shell = "/bin/sh"
 // program that its arguments name. It ends when the other side is closed
 // instead. The limits are set by the shell, before the program can fork: to set
 // them from outside needs a capability when the child is another user's.
-func gateScript(l Limits, login string) string {
-	s := "read -r _ <&3 || exit 125; exec 3<&-; umask 022; " + ownOOM() + login
+func gateScript(l Limits) string {
+	s := "read -r _ <&3 || exit 125; exec 3<&-; umask 022; " + ownOOM()
 	if l.OpenFiles > 0 {
 		s += fmt.Sprintf("ulimit -n %d || exit 126; ", l.OpenFiles)
 	}
@@ -96,7 +96,7 @@ func (p *Process) spawn() (*gate, error) {
 	defer held.Close()
 	g := &gate{w: opener}
 
-	who, err := p.spec.becoming()
+	credential, err := credentialOf(p.spec.User)
 	if err != nil {
 		g.shut()
 		return nil, err
@@ -106,18 +106,18 @@ func (p *Process) spawn() (*gate, error) {
 	start := func(dir *os.File) error {
 		p.cmd = &exec.Cmd{
 			Path:       shell,
-			Args:       slices.Concat([]string{"sh", "-c", gateScript(p.spec.Limits, who.atGate), "sh"}, who.through, p.spec.Args),
+			Args:       slices.Concat([]string{"sh", "-c", gateScript(p.spec.Limits), "sh"}, p.spec.Args),
 			Dir:        p.spec.Dir,
 			Env:        p.spec.environment(),
 			Stdin:      reader(stdin),
 			Stdout:     stdout,
 			Stderr:     stderr,
-			ExtraFiles: []*os.File{held},
+			ExtraFiles: append([]*os.File{held}, p.spec.Files...),
 			// A session of its own also is a process group of its own, and has no
 			// terminal but the one of the spec that a child could read from or be
 			// stopped by. There is no parent-death signal: it would follow the thread,
 			// not the process.
-			SysProcAttr: &syscall.SysProcAttr{Setsid: true, Setctty: p.spec.Terminal != nil, Credential: who.credential},
+			SysProcAttr: &syscall.SysProcAttr{Setsid: true, Setctty: p.spec.Terminal != nil, Credential: credential},
 		}
 		createIn(p.cmd.SysProcAttr, dir)
 		return p.cmd.Start()
@@ -133,7 +133,7 @@ func (p *Process) spawn() (*gate, error) {
 	}
 	if err != nil {
 		g.shut()
-		if closed := closedTo(who.credential, p.spec.Dir); closed != "" && errors.Is(err, os.ErrPermission) {
+		if closed := closedTo(credential, p.spec.Dir); closed != "" && errors.Is(err, os.ErrPermission) {
 			return nil, fleet.Errorf(fleet.Denied, "working directory %s: user %s may not enter %s", p.spec.Dir, p.spec.User, closed)
 		}
 		return nil, startError(p.spec, err)
@@ -197,12 +197,10 @@ func exitCode(state *os.ProcessState) (code, signal int) {
 	return state.ExitCode(), 0
 }
 
-// Signal signals the process group of a child that Start told of, and a shell that
-// has one of its own under runuser, as it has in a terminal. That it has ended is no
-// error.
+// Signal signals the process group of a child that Start told of. That it has ended
+// is no error.
 func (id Identity) Signal(s syscall.Signal) {
 	if now := identify(id.PID, id.Mark); now == id {
-		signalLogin(id.PID, s)
 		signalGroup(id.PID, s)
 	}
 }

@@ -26,9 +26,6 @@ func (p *Process) killTree(ended <-chan struct{}) (survivors int) {
 	}
 }
 
-// signalLogin does nothing here: there is no runuser.
-func signalLogin(int, syscall.Signal) {}
-
 func (g *group) directory() *os.File { return nil }
 
 func createIn(*syscall.SysProcAttr, *os.File) {}

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"path"
 	"slices"
 	"strconv"
 	"strings"
@@ -224,28 +223,6 @@ func signalOne(s stat, sig syscall.Signal) {
 		return
 	}
 	_ = p.Signal(sig) // that it ended meanwhile is what we want
-}
-
-// signalLogin signals what runuser runs, if that is what a child is: it keeps most
-// signals to itself, also the one by which the kernel tells it that its terminal is gone.
-func signalLogin(pid int, sig syscall.Signal) {
-	program, err := os.Readlink("/proc/" + strconv.Itoa(pid) + "/exe")
-	if err != nil || path.Base(program) != "runuser" {
-		return
-	}
-	entries, err := os.ReadDir("/proc")
-	if err != nil {
-		return
-	}
-	for _, e := range entries {
-		child, err := strconv.Atoi(e.Name())
-		if err != nil {
-			continue
-		}
-		if s, err := readStat(child); err == nil && s.parent == pid && s.group != pid {
-			signalOne(s, sig)
-		}
-	}
 }
 
 // killTree ends the child's tree and says how many survived. ended is closed

@@ -235,7 +235,7 @@ func (c *channel) run(what string, args []string, watched *files) int {
 	if err := c.s.event(what); err != nil {
 		return c.failed(err)
 	}
-	spec := process.Spec{Args: args, Env: c.s.environment(c), Login: true, Grace: killGrace, Spawned: c.spawned}
+	spec := process.Spec{Args: args, Env: c.s.environment(c), Grace: killGrace, Spawned: c.spawned}
 	from, to := &input{s: c.s, from: c}, io.WriteCloser(nil)
 	if t := c.terminal; t != nil {
 		spec.Terminal, spec.Screen, spec.Stdout, spec.Drain = t.child, t.screen, t.shown, terminalDrain

@@ -107,7 +107,7 @@ func (d *dialer) beginLocked(s *session) error {
 	d.to, d.waiting = to.(*net.UnixConn), map[uint32]chan dialed{}
 	s.children.Go(func() {
 		var why lastLine
-		exit, err := s.Start(s.ctx, process.Spec{Args: args, Env: s.environment(nil), Login: true, Stdin: theirs, Stderr: &why, Grace: killGrace})
+		exit, err := s.Start(s.ctx, process.Spec{Args: args, Env: s.environment(nil), Stdin: theirs, Stderr: &why, Grace: killGrace})
 		if err == nil {
 			err = fmt.Errorf("the child that forwards has ended with code %d %s", exit.Code, bytes.TrimSpace(why.text))
 		}
