@@ -1,12 +1,8 @@
 package session
 
 import (
-	"errors"
 	"fmt"
-	"io"
 	"os"
-
-	"github.com/pkg/sftp"
 )
 
 // ChildCommand is the word on the command line by which this program is a child of
@@ -27,20 +23,6 @@ func Child(what string) error {
 		return dialForParent()
 	}
 	return fmt.Errorf("%s %s: this is a part of a session's work and nothing to type", ChildCommand, what)
-}
-
-func serveFiles() error {
-	s, err := sftp.NewServer(struct {
-		io.Reader
-		io.WriteCloser
-	}{os.Stdin, os.Stdout})
-	if err != nil {
-		return err
-	}
-	if err := s.Serve(); err != nil && !errors.Is(err, io.EOF) {
-		return err
-	}
-	return s.Close() // and with it what the client left open
 }
 
 // program is where this program lies.

@@ -1,0 +1,23 @@
+package session
+
+import (
+	"errors"
+	"io"
+	"os"
+
+	"github.com/pkg/sftp"
+)
+
+func serveFiles() error {
+	s, err := sftp.NewServer(struct {
+		io.Reader
+		io.WriteCloser
+	}{os.Stdin, os.Stdout})
+	if err != nil {
+		return err
+	}
+	if err := s.Serve(); err != nil && !errors.Is(err, io.EOF) {
+		return err
+	}
+	return s.Close() // and with it what the client left open
+}
