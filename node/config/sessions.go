@@ -2,6 +2,7 @@ package config
 
 import (
 	"fmt"
+	"strings"
 
 	"filippo.io/age"
 )
@@ -15,6 +16,12 @@ type Sessions struct {
 
 	// Recording is "required" when no session is to begin without auditors.
 	Recording string `yaml:"recording,omitempty"`
+
+	// RemoteForwarding permits ssh -R. It is off by default.
+	RemoteForwarding string `yaml:"remote-forwarding,omitempty"`
+
+	// AgentForwarding permits ssh -A. It is off by default.
+	AgentForwarding string `yaml:"agent-forwarding,omitempty"`
 }
 
 // recordingRequired is the one word of Sessions.Recording.
@@ -33,4 +40,23 @@ func (c *Config) Auditors() (keys []age.Recipient, required bool, err error) {
 
 func parseAuditors(v string) ([]age.Recipient, error) {
 	return parseKeys(v, maxAuditors, func(s string) (age.Recipient, error) { return age.ParseX25519Recipient(s) })
+}
+
+// Forwarding reports whether remote forwarding and agent forwarding are enabled.
+func (c *Config) Forwarding() (remote, agent bool) {
+	remote, _ = parseSwitch(c.Sessions.RemoteForwarding) // Validate reports an invalid value
+	agent, _ = parseSwitch(c.Sessions.AgentForwarding)
+	return remote, agent
+}
+
+const switchValues = "true or false (also yes, no, on, off)"
+
+func parseSwitch(v string) (bool, error) {
+	switch strings.ToLower(v) {
+	case "true", "yes", "on":
+		return true, nil
+	case "", "false", "no", "off":
+		return false, nil
+	}
+	return false, fmt.Errorf("%.40q is not a boolean", v)
 }
