@@ -30,7 +30,7 @@ Examples:
 
 Exit codes: 0 the program succeeded, else its own code; 255 there was no session,
 or it broke off, 64 usage`,
-		Flags: flags(sessionFlags(), clientFlags()),
+		Flags: shellFlags(),
 	}, 2, -1, e.exec)
 }
 
@@ -61,12 +61,7 @@ func (e *env) inSession(c *cli.Context, run func(*ssh.Session) error) error {
 		return err
 	}
 	err = func() error {
-		api, err := e.connect(c)
-		if err != nil {
-			return err
-		}
-		defer api.Close()
-		v, err := e.open(c, api, host, user)
+		v, err := e.openVisit(c, host, user)
 		if err != nil {
 			return err
 		}

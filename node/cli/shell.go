@@ -27,7 +27,7 @@ Examples:
 
 Exit codes: 0 the last command of the shell succeeded, else its own code; 255
 there was no session, or it broke off, 64 usage`,
-		Flags: flags(sessionFlags(), clientFlags()),
+		Flags: shellFlags(),
 	}, 1, 1, e.shell)
 }
 
