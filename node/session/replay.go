@@ -122,7 +122,7 @@ type Player struct {
 
 // Play shows a recording until its end or that of ctx. What could do more to the
 // terminal than to show something is left out. Of a session without a terminal it
-// shows what the commands wrote.
+// shows what the commands read and wrote.
 func (p Player) Play(ctx context.Context, to io.Writer, r *Recording) error {
 	screen := &safeScreen{to: to}
 	defer screen.close()
@@ -146,7 +146,13 @@ func (p Player) Play(ctx context.Context, to io.Writer, r *Recording) error {
 			err = screen.write(e.Text)
 		case terminal: // anything else would stand in the middle of its screen
 		case e.Kind == "note":
-			err = screen.write("[" + e.Text + "]\n")
+			err = screen.annotate("[" + visible(e.Text) + "]\n")
+		case e.Kind == "stdin":
+			var lines strings.Builder
+			for line := range strings.Lines(e.Text) {
+				lines.WriteString("[stdin] " + visible(strings.TrimSuffix(line, "\n")) + "\n")
+			}
+			err = screen.annotate(lines.String())
 		case e.Kind == "stdout" || e.Kind == "stderr":
 			err = screen.write(e.Text)
 		}

@@ -157,3 +157,20 @@ func TestReplayStops(t *testing.T) {
 		t.Error("it did not wait")
 	}
 }
+
+func TestReplayShowsPipedInput(t *testing.T) {
+	recording := recorded(t, func(r *recorder) {
+		_ = r.write(codeMark, "shell")
+		_ = (&stream{r: r, code: "stdout.1"}).write([]byte("\x1b]unterminated"))
+		_ = (&stream{r: r, code: "stdin.1"}).write([]byte("rm /srv/x #\r\x1b[2K\xff\u202e\nprintf \"ü\\t\""))
+		_ = r.write(codeMark, "rm a\b")
+	})
+	const want = `[shell]
+[stdin] rm /srv/x #\r\x1b[2K\xff\u202e
+[stdin] printf "ü\t"
+[rm a\b]
+`
+	if got := play(t, Player{}, recording); got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}

@@ -2,6 +2,7 @@ package session
 
 import (
 	"io"
+	"strconv"
 	"strings"
 )
 
@@ -43,6 +44,21 @@ func (s *safeScreen) write(text string) error {
 	_, err := io.WriteString(s.to, out.String())
 	return err
 }
+
+// annotate writes text of the player's own. An escape sequence that the recorded
+// output left open does not swallow it.
+func (s *safeScreen) annotate(text string) error {
+	s.state = inText
+	return s.write(text)
+}
+
+// visible replaces control characters and invalid UTF-8 with escapes such as \x1b.
+func visible(text string) string {
+	quoted := strconv.QuoteToGraphic(text)
+	return keepPrintable.Replace(quoted[1 : len(quoted)-1])
+}
+
+var keepPrintable = strings.NewReplacer(`\\`, `\`, `\"`, `"`, `\t`, "\t")
 
 func (s *safeScreen) close() {
 	if s.used {
