@@ -1,69 +1,55 @@
 package session
 
 import (
-	"encoding/binary"
+	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
+	"time"
 )
 
-// The names and sizes of files are read off the SFTP that passes through, version 3
-// (draft-ietf-secsh-filexfer-02), not told by the child: it runs as its user, who
-// could make it say anything.
-const (
-	sftpOpen    = 3
-	sftpClose   = 4
-	sftpRead    = 5
-	sftpWrite   = 6
-	sftpRemove  = 13
-	sftpMkdir   = 14
-	sftpRmdir   = 15
-	sftpRename  = 18
-	sftpSymlink = 20
-	sftpStatus  = 101
-	sftpHandle  = 102
-	sftpData    = 103
-	sftpExtend  = 200
+// maxTracked bounds the memory for one channel's pending requests and open files.
+// Exceeding it ends the session, so that no operation goes unreported.
+const maxTracked = 16 << 20
 
-	sftpMayWrite = 2 // of the flags of sftpOpen
-)
+var errTooManyFiles = errors.New("too many pending SFTP requests and open files")
 
-// changes are the requests besides opened files that are told of, with how many
-// names they have.
-var changes = map[byte]struct {
-	verb  string
-	names int
-}{
-	sftpRemove: {"rm", 1}, sftpMkdir: {"mkdir", 1}, sftpRmdir: {"rmdir", 1}, sftpRename: {"mv", 2}, sftpSymlink: {"ln -s", 2},
+// trackedSize estimates the memory of an entry that holds these strings.
+func trackedSize(texts ...string) int {
+	n := 256
+	for _, s := range texts {
+		n += len(s)
+	}
+	return n
 }
 
-// renames are extensions that are a sftpRename or a link.
-var renames = map[string]string{"posix-rename@openssh.com": "mv", "hardlink@openssh.com": "ln"}
-
-// files watches one channel of SFTP.
+// files derives audit events from the SFTP packets of one channel. The server does
+// not report them itself because it runs as the session's user.
 type files struct {
 	event func(line string) error
 
-	mu    sync.Mutex
-	asked map[uint32]asked // requests without an answer; as many as the child takes at once
-	open  map[string]*file // by handle
+	mu      sync.Mutex
+	asked   map[uint32]asked // by request ID
+	open    map[string]*file // by handle
+	tracked int              // bytes in both maps
 }
 
-// asked is a request whose answer matters.
-type asked struct {
-	line   string // to tell of when it is done
-	file   *file  // to open
-	handle string // read from
-}
+// asked holds the pending requests with one ID, oldest first. Clients may reuse IDs.
+type asked []sftpRequest
 
 type file struct {
 	name          string
 	writes        bool
+	failed        bool // a failed read or write has been reported
 	read, written int64
 }
 
 func (f *file) String() string {
-	if f.writes {
+	switch {
+	case f.writes && f.read > 0:
+		return fmt.Sprintf("put %s (%d bytes, %d bytes read)", f.name, f.written, f.read)
+	case f.writes:
 		return fmt.Sprintf("put %s (%d bytes)", f.name, f.written)
 	}
 	return fmt.Sprintf("get %s (%d bytes)", f.name, f.read)
@@ -71,38 +57,28 @@ func (f *file) String() string {
 
 // request sees a packet of the client.
 func (f *files) request(p packet) error {
+	if p.kind == sftpInit {
+		return nil
+	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	id := p.number()
-	switch c := changes[p.kind]; {
-	case p.kind == sftpOpen:
-		name := p.text()
-		f.asked[id] = asked{file: &file{name: name, writes: p.number()&sftpMayWrite != 0}}
-	case p.kind == sftpRead:
-		f.asked[id] = asked{handle: p.text()}
-	case p.kind == sftpWrite:
-		if o := f.open[p.text()]; o != nil {
-			p.skip(8) // offset
-			o.written += int64(p.number())
-		}
-	case p.kind == sftpClose:
-		handle := p.text()
-		if o := f.open[handle]; o != nil {
-			delete(f.open, handle)
-			return f.event(o.String())
-		}
-	case c.names > 0:
-		line := c.verb
-		for range c.names {
-			line += " " + p.text()
-		}
-		f.asked[id] = asked{line: line}
-	case p.kind == sftpExtend:
-		if verb, ok := renames[p.text()]; ok {
-			f.asked[id] = asked{line: verb + " " + p.text() + " " + p.text()}
-		}
+	r := p.request()
+	f.asked[r.id] = append(f.asked[r.id], r)
+	return f.track(r.extension, r.name, r.to)
+}
+
+func (f *files) track(texts ...string) error {
+	if f.tracked += trackedSize(texts...); f.tracked > maxTracked {
+		return errTooManyFiles
 	}
 	return nil
+}
+
+func (f *files) forget(handle string) {
+	if o := f.open[handle]; o != nil {
+		f.tracked -= trackedSize(handle, o.name)
+		delete(f.open, handle)
+	}
 }
 
 // answer sees a packet of the child.
@@ -110,29 +86,137 @@ func (f *files) answer(p packet) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	id := p.number()
-	a, ok := f.asked[id]
-	if !ok {
+	queue := f.asked[id]
+	if len(queue) == 0 || p.kind == sftpVersion {
 		return nil
 	}
-	delete(f.asked, id)
+	r := queue[0]
+	queue[0] = sftpRequest{}
+	if f.asked[id] = queue[1:]; len(queue) == 1 {
+		delete(f.asked, id)
+	}
+	f.tracked -= trackedSize(r.extension, r.name, r.to)
 	switch {
-	case p.kind == sftpHandle && a.file != nil:
-		f.open[p.text()] = a.file
-	case p.kind == sftpData && f.open[a.handle] != nil:
-		f.open[a.handle].read += int64(p.number())
-	case p.kind == sftpStatus && a.line != "" && p.number() == 0:
-		return f.event(a.line)
+	case p.kind == sftpHandle && r.kind == sftpOpen:
+		handle := p.text()
+		f.forget(handle)
+		f.open[handle] = &file{name: r.name, writes: r.writes()}
+		return f.track(handle, r.name)
+	case p.kind == sftpData && f.open[r.name] != nil:
+		f.open[r.name].read += int64(p.number())
+	case p.kind == sftpStatus:
+		return f.finished(r, sftpCode(p.number()))
 	}
 	return nil
 }
 
-// end tells of the files that were open when the client left.
+func (r sftpRequest) writes() bool { return r.flags&(openWrite|openCreate|openTruncate) != 0 }
+
+// quietVerbs name the requests that are reported only when they fail.
+var quietVerbs = map[byte]string{
+	sftpRead: "read", sftpWrite: "write", sftpOpendir: "ls",
+	sftpStat: "stat", sftpLstat: "stat", sftpRealpath: "stat", sftpReadlink: "stat",
+}
+
+// finished reports a request that was answered with a status.
+func (f *files) finished(r sftpRequest, code sftpCode) error {
+	line := f.describe(r)
+	switch o := f.open[r.name]; {
+	case r.kind == sftpClose && o != nil:
+		line = o.String()
+		f.forget(r.name)
+	case r.kind == sftpWrite && o != nil && code == sftpOK:
+		o.written += r.length
+	case r.kind == sftpRead || r.kind == sftpWrite:
+		if o != nil && code > sftpEOF && !o.failed { // clients have many in flight
+			line, o.failed = quietVerbs[r.kind]+" "+o.name, true
+		}
+	case r.extension == extFsync && code != sftpOK:
+		line = "fsync " + f.path(r.name)
+	case r.kind == sftpFsetstat && code == sftpOK && o != nil && o.written > 0 && r.attrs == fileAttrs{flags: attrSize, size: o.written}:
+		return nil // scp ends every upload this way, and "put" reports the size
+	case quietVerbs[r.kind] != "" && code == sftpDenied: // probing for missing files is routine
+		line = quietVerbs[r.kind] + " " + r.name
+	}
+	if line == "" {
+		return nil
+	}
+	if code != sftpOK {
+		line = fmt.Sprintf("failed: %s (%s)", line, strings.ToLower(code.String()))
+	}
+	return f.event(line)
+}
+
+// describe returns the event for a request that opens or changes a file, or "".
+func (f *files) describe(r sftpRequest) string {
+	switch {
+	case r.kind == sftpOpen && r.writes():
+		return "put " + r.name
+	case r.kind == sftpOpen:
+		return "get " + r.name
+	case r.kind == sftpRemove:
+		return "rm " + r.name
+	case r.kind == sftpMkdir:
+		return "mkdir " + r.name
+	case r.kind == sftpRmdir:
+		return "rmdir " + r.name
+	case r.kind == sftpRename, r.extension == extRename:
+		return "mv " + r.name + " " + r.to
+	case r.kind == sftpSymlink:
+		return "ln -s " + r.name + " " + r.to
+	case r.extension == extHardlink:
+		return "ln " + r.name + " " + r.to
+	case r.extension == extCopy:
+		return "cp " + f.path(r.name) + " " + f.path(r.to)
+	case r.kind == sftpSetstat, r.extension == extLsetstat:
+		return r.attrs.describe(r.name)
+	case r.kind == sftpFsetstat:
+		return r.attrs.describe(f.path(r.name))
+	}
+	return ""
+}
+
+func (f *files) path(handle string) string {
+	if o := f.open[handle]; o != nil {
+		return o.name
+	}
+	return "(unknown file)"
+}
+
+func (a fileAttrs) describe(path string) string {
+	var changes []string
+	if a.flags&attrSize != 0 {
+		changes = append(changes, fmt.Sprintf("truncate %d", a.size))
+	}
+	if a.flags&attrMode != 0 {
+		changes = append(changes, fmt.Sprintf("chmod %04o", a.mode))
+	}
+	if a.flags&attrTimes != 0 {
+		changes = append(changes, "touch "+time.Unix(int64(a.mtime), 0).UTC().Format(time.RFC3339))
+	}
+	if a.flags&attrOwner != 0 {
+		changes = append(changes, fmt.Sprintf("chown %d:%d", a.uid, a.gid))
+	}
+	if len(changes) == 0 {
+		return ""
+	}
+	return strings.Join(changes, ", ") + " " + path
+}
+
+// end reports the files still open and the requests still pending when the server exited.
 func (f *files) end() error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	var lines []string
 	for _, o := range f.open {
 		lines = append(lines, o.String()+", not closed")
+	}
+	for _, queue := range f.asked {
+		for _, r := range queue {
+			if line := f.describe(r); line != "" {
+				lines = append(lines, line+", result unknown")
+			}
+		}
 	}
 	slices.Sort(lines)
 	for _, line := range lines {
@@ -141,81 +225,4 @@ func (f *files) end() error {
 		}
 	}
 	return nil
-}
-
-// maxSeen is how much of a packet is looked at: two of the longest paths.
-const maxSeen = 10 << 10
-
-// packet is the beginning of one; what it does not have reads as zero.
-type packet struct {
-	kind byte
-	rest []byte
-}
-
-func (p *packet) skip(n int) { p.rest = p.rest[min(n, len(p.rest)):] }
-
-func (p *packet) number() uint32 {
-	if len(p.rest) < 4 {
-		p.rest = nil
-		return 0
-	}
-	n := binary.BigEndian.Uint32(p.rest)
-	p.skip(4)
-	return n
-}
-
-func (p *packet) text() string {
-	n := int(min(p.number(), maxSeen))
-	s := string(p.rest[:min(n, len(p.rest))])
-	p.skip(n)
-	return s
-}
-
-// packets cuts a stream into packets: each is a length, a kind and the rest.
-type packets struct {
-	see func(packet) error
-
-	head []byte // of the packet that comes
-	left int64  // bytes that are still to come of it, when it was seen
-}
-
-const packetHead = 5 // length and kind
-
-func (p *packets) write(b []byte) error {
-	for len(b) > 0 {
-		if p.left > 0 {
-			n := min(p.left, int64(len(b)))
-			b, p.left = b[n:], p.left-n
-			continue
-		}
-		want := packetHead
-		if len(p.head) >= packetHead {
-			want = p.wanted()
-		}
-		n := min(want-len(p.head), len(b))
-		p.head, b = append(p.head, b[:n]...), b[n:]
-		if len(p.head) < packetHead || len(p.head) < p.wanted() {
-			continue
-		}
-		length := int64(binary.BigEndian.Uint32(p.head)) + 4
-		p.left = max(0, length-int64(len(p.head)))
-		err := p.see(packet{p.head[4], p.head[packetHead:]})
-		p.head = p.head[:0]
-		if err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// wanted is how much of the packet in head is looked at, with its length and kind.
-func (p *packets) wanted() int {
-	most := int64(maxSeen)
-	switch p.head[4] {
-	case sftpData:
-		most = packetHead + 4 + 4 // its number and how long the data are
-	case sftpWrite:
-		most = packetHead + 4 + 4 + 256 + 8 + 4 // a handle has at most 256 bytes
-	}
-	return int(max(packetHead, min(most, int64(binary.BigEndian.Uint32(p.head))+4)))
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/pkg/sftp"
 )
 
+// serveFiles uses pkg/sftp on Windows, which maps SFTP paths to drive letters.
 func serveFiles() error {
 	s, err := sftp.NewServer(struct {
 		io.Reader

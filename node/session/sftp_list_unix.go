@@ -1,0 +1,112 @@
+//go:build linux || darwin
+
+package session
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"os"
+	"os/user"
+	"strconv"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// sftpDir is a directory that an SFTP client is listing.
+type sftpDir struct {
+	*os.File
+	dots []string // "." and "..", which Readdirnames omits, until they are sent
+}
+
+func (s *sftpServer) openDir(name string) (sftpReply, error) {
+	f, err := os.OpenFile(name, os.O_RDONLY|unix.O_DIRECTORY, 0)
+	if err != nil {
+		return sftpReply{}, err
+	}
+	handle := strconv.Itoa(int(f.Fd()))
+	s.dirs[handle] = &sftpDir{f, []string{".", ".."}}
+	return replyOf(sftpHandle, handle), nil
+}
+
+func (s *sftpServer) readDir(handle string) (sftpReply, error) {
+	const batch = 100 // fits in a packet even with the longest names
+	d := s.dirs[handle]
+	if d == nil {
+		return sftpReply{}, errHandle
+	}
+	var entries []any
+	for len(entries) == 0 {
+		names, err := d.Readdirnames(batch)
+		if names, d.dots = append(d.dots, names...), nil; len(names) == 0 {
+			return sftpReply{}, err
+		}
+		for _, name := range names {
+			var st unix.Stat_t
+			err := error(unix.EINTR)
+			for errors.Is(err, unix.EINTR) {
+				err = unix.Fstatat(int(d.Fd()), name, &st, unix.AT_SYMLINK_NOFOLLOW)
+			}
+			if err == nil { // it may have been removed since
+				entries = append(entries, []any{name, s.longName(name, &st), &st})
+			}
+		}
+	}
+	return replyOf(sftpName, len(entries), entries), nil
+}
+
+// longName formats a line of "ls -l", which some clients parse.
+func (s *sftpServer) longName(name string, st *unix.Stat_t) string {
+	mode := []byte(os.FileMode(st.Mode).Perm().String())
+	mode[0] = "?pc?d?b?-?l?s???"[st.Mode&unix.S_IFMT>>12]
+	for i, letters := range []string{"Ss", "Ss", "Tt"} { // setuid, setgid, sticky; lower case if executable
+		if st.Mode&(unix.S_ISUID>>i) != 0 {
+			mode[3+3*i] = letters[st.Mode>>(6-3*i)&1]
+		}
+	}
+	modified, layout := time.Unix(st.Mtim.Unix()), "Jan _2  2006"
+	if age := time.Since(modified); age >= 0 && age < 365*24*time.Hour/2 {
+		layout = "Jan _2 15:04"
+	}
+	return fmt.Sprintf("%s  %3d %-8s %-8s %8d %s %s", mode, st.Nlink,
+		cmp.Or(s.names.lookup("passwd", st.Uid), fmt.Sprint(st.Uid)), cmp.Or(s.names.lookup("group", st.Gid), fmt.Sprint(st.Gid)),
+		st.Size, modified.Format(layout), name)
+}
+
+// idNames caches the names of user and group IDs.
+type idNames map[[2]string]string
+
+const maxIDNames = 4096
+
+// lookup returns the name of an ID in the "passwd" or "group" database, or "".
+func (n idNames) lookup(database string, id uint32) string {
+	key := [2]string{database, fmt.Sprint(id)}
+	if _, ok := n[key]; !ok {
+		if len(n) == maxIDNames {
+			clear(n)
+		}
+		n[key] = localName(database, key[1])
+	}
+	return n[key]
+}
+
+// localName does not ask directory services, which would take a process for each ID.
+func localName(database, id string) string {
+	if database == "group" {
+		if g, err := user.LookupGroupId(id); err == nil {
+			return g.Name
+		}
+	} else if u, err := user.LookupId(id); err == nil {
+		return u.Username
+	}
+	return ""
+}
+
+// list translates encoded IDs to encoded names.
+func (n idNames) list(database, ids string) (names []byte) {
+	for p := (packet{rest: []byte(ids)}); len(p.rest) >= 4; {
+		names = appendFields(names, n.lookup(database, p.number()))
+	}
+	return names
+}

@@ -1,0 +1,238 @@
+package session
+
+import "encoding/binary"
+
+// Packet types of SFTP version 3 (draft-ietf-secsh-filexfer-02).
+const (
+	sftpInit     = 1
+	sftpVersion  = 2
+	sftpOpen     = 3
+	sftpClose    = 4
+	sftpRead     = 5
+	sftpWrite    = 6
+	sftpLstat    = 7
+	sftpFstat    = 8
+	sftpSetstat  = 9
+	sftpFsetstat = 10
+	sftpOpendir  = 11
+	sftpReaddir  = 12
+	sftpRemove   = 13
+	sftpMkdir    = 14
+	sftpRmdir    = 15
+	sftpRealpath = 16
+	sftpStat     = 17
+	sftpRename   = 18
+	sftpReadlink = 19
+	sftpSymlink  = 20
+
+	sftpStatus = 101
+	sftpHandle = 102
+	sftpData   = 103
+	sftpName   = 104
+	sftpAttrs  = 105
+
+	sftpExtend      = 200
+	sftpExtendReply = 201
+)
+
+// Flags of sftpOpen.
+const (
+	openRead = 1 << iota
+	openWrite
+	openAppend
+	openCreate
+	openTruncate
+	openExclusive
+)
+
+// Extensions that OpenSSH defines.
+const (
+	extRename   = "posix-rename@openssh.com"
+	extHardlink = "hardlink@openssh.com"
+	extLsetstat = "lsetstat@openssh.com"
+	extFsync    = "fsync@openssh.com"
+	extCopy     = "copy-data"
+	extStatvfs  = "statvfs@openssh.com"
+	extFstatvfs = "fstatvfs@openssh.com"
+	extLimits   = "limits@openssh.com"
+	extExpand   = "expand-path@openssh.com"
+	extHome     = "home-directory"
+	extNames    = "users-groups-by-id@openssh.com"
+)
+
+// sftpCode is the code in a status packet.
+type sftpCode uint32
+
+const (
+	sftpOK          sftpCode = 0
+	sftpEOF         sftpCode = 1
+	sftpNoFile      sftpCode = 2
+	sftpDenied      sftpCode = 3
+	sftpFailure     sftpCode = 4
+	sftpBadMessage  sftpCode = 5
+	sftpUnsupported sftpCode = 8
+)
+
+var sftpMessages = map[sftpCode]string{
+	sftpOK: "Success", sftpEOF: "End of file", sftpNoFile: "No such file", sftpDenied: "Permission denied",
+	sftpBadMessage: "Bad message", sftpUnsupported: "Operation unsupported",
+}
+
+func (c sftpCode) String() string {
+	if message, ok := sftpMessages[c]; ok {
+		return message
+	}
+	return "Failure"
+}
+
+// packet is an SFTP packet, or the start of one. Missing fields read as zero.
+type packet struct {
+	kind  byte
+	rest  []byte
+	short bool // a field was missing or incomplete
+}
+
+func (p *packet) take(n uint32) []byte {
+	if uint64(n) > uint64(len(p.rest)) {
+		n, p.short = uint32(len(p.rest)), true
+	}
+	b := p.rest[:n]
+	p.rest = p.rest[n:]
+	return b
+}
+
+func (p *packet) number() uint32 {
+	if b := p.take(4); len(b) == 4 {
+		return binary.BigEndian.Uint32(b)
+	}
+	return 0
+}
+
+func (p *packet) number64() int64 { return int64(p.number())<<32 | int64(p.number()) }
+
+func (p *packet) text() string { return string(p.take(p.number())) }
+
+// Flags that say which fields of fileAttrs are present.
+const (
+	attrSize = 1 << iota
+	attrOwner
+	attrMode
+	attrTimes
+)
+
+type fileAttrs struct {
+	flags                        uint32
+	size                         int64
+	uid, gid, mode, atime, mtime uint32
+}
+
+func (p *packet) attrs() fileAttrs {
+	a := fileAttrs{flags: p.number()}
+	if a.flags&attrSize != 0 {
+		a.size = p.number64()
+	}
+	if a.flags&attrOwner != 0 {
+		a.uid, a.gid = p.number(), p.number()
+	}
+	if a.flags&attrMode != 0 {
+		a.mode = p.number() & 0o7777
+	}
+	if a.flags&attrTimes != 0 {
+		a.atime, a.mtime = p.number(), p.number()
+	}
+	return a
+}
+
+// sftpRequest is a decoded request. The server and the audit events share the
+// decoder, so they cannot disagree about what a request means.
+type sftpRequest struct {
+	kind      byte
+	id        uint32
+	extension string
+	name, to  string // paths or handles
+	flags     uint32
+	attrs     fileAttrs
+
+	offset, length, toOffset int64
+}
+
+// request decodes a request. The data of a write remains in p.
+func (p *packet) request() sftpRequest {
+	r := sftpRequest{kind: p.kind, id: p.number()}
+	switch r.kind {
+	case sftpOpen:
+		r.name, r.flags, r.attrs = p.text(), p.number(), p.attrs()
+	case sftpRead, sftpWrite:
+		r.name, r.offset, r.length = p.text(), p.number64(), int64(p.number())
+	case sftpSetstat, sftpFsetstat, sftpMkdir:
+		r.name, r.attrs = p.text(), p.attrs()
+	case sftpRename, sftpSymlink:
+		r.name, r.to = p.text(), p.text()
+	case sftpClose, sftpLstat, sftpFstat, sftpOpendir, sftpReaddir, sftpRemove, sftpRmdir, sftpRealpath, sftpStat, sftpReadlink:
+		r.name = p.text()
+	case sftpExtend:
+		switch r.extension = p.text(); r.extension {
+		case extRename, extHardlink, extNames:
+			r.name, r.to = p.text(), p.text()
+		case extLsetstat:
+			r.name, r.attrs = p.text(), p.attrs()
+		case extCopy:
+			r.name, r.offset, r.length, r.to, r.toOffset = p.text(), p.number64(), p.number64(), p.text(), p.number64()
+		case extFsync, extStatvfs, extFstatvfs, extExpand, extHome:
+			r.name = p.text()
+		}
+	}
+	return r
+}
+
+// maxSeen is how much of a packet is looked at: two of the longest paths.
+const maxSeen = 10 << 10
+
+// packets cuts a stream into packets: each is a length, a kind and the rest.
+type packets struct {
+	see func(packet) error
+
+	head []byte // of the packet that comes
+	left int64  // bytes that are still to come of it, when it was seen
+}
+
+const packetHead = 5 // length and kind
+
+func (p *packets) write(b []byte) error {
+	for len(b) > 0 {
+		if p.left > 0 {
+			n := min(p.left, int64(len(b)))
+			b, p.left = b[n:], p.left-n
+			continue
+		}
+		want := packetHead
+		if len(p.head) >= packetHead {
+			want = p.wanted()
+		}
+		n := min(want-len(p.head), len(b))
+		p.head, b = append(p.head, b[:n]...), b[n:]
+		if len(p.head) < packetHead || len(p.head) < p.wanted() {
+			continue
+		}
+		length := int64(binary.BigEndian.Uint32(p.head)) + 4
+		p.left = max(0, length-int64(len(p.head)))
+		err := p.see(packet{kind: p.head[4], rest: p.head[packetHead:]})
+		p.head = p.head[:0]
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// wanted is how much of the packet in head is looked at, with its length and kind.
+func (p *packets) wanted() int {
+	most := int64(maxSeen)
+	switch p.head[4] {
+	case sftpData:
+		most = packetHead + 4 + 4 // its number and how long the data are
+	case sftpWrite:
+		most = packetHead + 4 + 4 + 256 + 8 + 4 // a handle has at most 256 bytes
+	}
+	return int(max(packetHead, min(most, int64(binary.BigEndian.Uint32(p.head))+4)))
+}
