@@ -91,6 +91,10 @@ type Spec struct {
 	// are not passed on Windows or to a child with a keeper.
 	Files []*os.File
 
+	// SwitchesUser starts the child as this process's user, for a program that
+	// switches to User itself.
+	SwitchesUser bool
+
 	Timeout time.Duration // from the opening of the gate; 0 is none
 	Grace   time.Duration // between SIGTERM and SIGKILL; 0 is DefaultGrace
 

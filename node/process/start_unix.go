@@ -96,7 +96,10 @@ func (p *Process) spawn() (*gate, error) {
 	defer held.Close()
 	g := &gate{w: opener}
 
-	credential, err := credentialOf(p.spec.User)
+	var credential *syscall.Credential
+	if !p.spec.SwitchesUser {
+		credential, err = credentialOf(p.spec.User)
+	}
 	if err != nil {
 		g.shut()
 		return nil, err
