@@ -197,6 +197,7 @@ func (e *env) main(ctx context.Context, args []string) int {
 		return max(code, e.fail(err))
 	}
 	if len(args) == 3 && args[1] == session.ChildCommand {
+		signal.Reset(syscall.SIGTERM) // it does not watch ctx
 		return e.fail(session.Child(args[2]))
 	}
 	ctx, cancel := context.WithCancel(ctx)

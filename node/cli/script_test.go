@@ -18,6 +18,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/devfleet"
+	"fleet/node/session"
 )
 
 // The scripts of testdata/script run the real program, as a process, the way a
@@ -40,6 +41,9 @@ import (
 // port) and FLEET_* for that fleet.
 
 func TestMain(m *testing.M) {
+	if len(os.Args) > 1 && os.Args[1] == session.ChildCommand { // its argument 0 is not always "fleet"
+		os.Exit(Main(os.Args, "1.2.3"))
+	}
 	testscript.Main(m, map[string]func(){
 		"fleet": func() { os.Exit(Main(os.Args, "1.2.3")) },
 	})

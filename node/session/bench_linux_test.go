@@ -81,8 +81,6 @@ func benchFleet(b *testing.B, account process.Account, signer ssh.Signer) *bench
 	}
 	b.Cleanup(func() { _ = l.Close() })
 	groups := process.OpenCgroups()
-	own := filepath.Join(b.TempDir(), "fleet")
-	copyProgram(b, own)
 	go func() {
 		for {
 			conn, err := l.Accept()

@@ -1,8 +1,14 @@
 package session
 
 import (
+	"cmp"
 	"fmt"
 	"os"
+	"path"
+	"slices"
+	"strings"
+
+	"fleet/node/login"
 )
 
 // ChildCommand is the word on the command line by which this program is a child of
@@ -11,7 +17,7 @@ const ChildCommand = "__session"
 
 const (
 	childFiles = "files" // serves SFTP on its input and output
-	childDials = "dial"  // opens connections and hands them over; see forward.go
+	childLogin = "login" // see package login
 )
 
 // Child is the work of such a child.
@@ -19,20 +25,32 @@ func Child(what string) error {
 	switch what {
 	case childFiles:
 		return serveFiles()
-	case childDials:
-		return dialForParent()
+	case childLogin:
+		return login.Serve()
 	}
 	return fmt.Errorf("%s %s: this is a part of a session's work and nothing to type", ChildCommand, what)
 }
 
-// program is where this program lies.
-var program = os.Executable
+func (s *session) shell() string { return cmp.Or(s.Account.Shell, "/bin/sh") }
 
-// childArgs are what starts a child of this program where a login begins.
-func childArgs(what string) ([]string, error) {
-	own, err := program()
-	if err != nil {
-		return nil, err
+// shellCommand runs a command line in the account's shell; an empty one starts a login shell.
+func (s *session) shellCommand(line string) login.Command {
+	name := path.Base(s.shell())
+	if line == "" {
+		return login.Command{Path: s.shell(), Args: []string{"-" + name}}
 	}
-	return atHome(own, ChildCommand, what), nil
+	return login.Command{Path: s.shell(), Args: []string{name, "-c", line}}
+}
+
+// unrestrictedShells run any command, so they need not be asked to run the SFTP server.
+// That keeps the account's startup files from replacing it with something unrecorded.
+var unrestrictedShells = []string{"sh", "ash", "bash", "dash", "ksh", "mksh", "zsh", "csh", "tcsh", "fish"}
+
+// sftpCommand starts the SFTP server. Shells such as nologin and git-shell refuse to.
+func (s *session) sftpCommand() (login.Command, error) {
+	if slices.Contains(unrestrictedShells, path.Base(s.shell())) {
+		return login.Command{Args: []string{"fleet", ChildCommand, childFiles}}, nil
+	}
+	binary, err := os.Executable()
+	return s.shellCommand(fmt.Sprintf("'%s' %s %s", strings.ReplaceAll(binary, "'", `'\''`), ChildCommand, childFiles)), err
 }

@@ -3,7 +3,6 @@ package session
 import (
 	"bufio"
 	"cmp"
-	"maps"
 	"net"
 	"os"
 	"slices"
@@ -25,20 +24,25 @@ func mayBring(name string) bool {
 // A later one counts.
 var systemFiles = []string{"/etc/locale.conf", "/etc/default/locale", "/etc/environment"}
 
-// environment is what a login of ssh finds; a nil channel has brought nothing.
-func (s *session) environment(c *channel) []string {
-	if c == nil {
-		c = &channel{}
-	}
-	a := s.Account
+// defaultEnvironment is what a login has unless PAM sets something else.
+func defaultEnvironment() []string {
 	env := map[string]string{"PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"}
 	for _, name := range systemFiles {
 		readEnvironment(name, env)
 	}
-	maps.Copy(env, map[string]string{
-		"HOME": cmp.Or(a.Home, "/"), "USER": a.Name, "LOGNAME": a.Name, "SHELL": cmp.Or(a.Shell, defaultShell),
+	return environmentList(env)
+}
+
+// environment is what describes the account, the connection and the channel.
+func (c *channel) environment() []string {
+	s, a := c.s, c.s.Account
+	env := map[string]string{
+		"HOME": cmp.Or(a.Home, "/"), "USER": a.Name, "LOGNAME": a.Name, "SHELL": s.shell(),
 		"FLEET_SESSION": string(s.ID),
-	})
+	}
+	if c.agent != "" {
+		env["SSH_AUTH_SOCK"] = c.agent
+	}
 	// Programs tell by these that they are used from afar.
 	if from, port, err := net.SplitHostPort(s.from.String()); err == nil {
 		if to, own, err := net.SplitHostPort(s.to.String()); err == nil {
@@ -53,6 +57,10 @@ func (s *session) environment(c *channel) []string {
 		name, value, _ := strings.Cut(v, "=")
 		env[name] = value
 	}
+	return environmentList(env)
+}
+
+func environmentList(env map[string]string) []string {
 	var list []string
 	for name, value := range env {
 		if v := name + "=" + value; process.CheckEnv([]string{v}) == nil { // one that is not possible must not keep people out

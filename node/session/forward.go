@@ -2,10 +2,10 @@ package session
 
 import (
 	"context"
-	"errors"
 	"io"
 	"net"
 	"strconv"
+	"sync"
 	"time"
 
 	"golang.org/x/crypto/ssh"
@@ -56,7 +56,7 @@ func (s *session) serveForward(n ssh.NewChannel) error {
 	}
 	ctx, cancel := context.WithTimeout(s.ctx, dialPatience)
 	defer cancel()
-	conn, err := s.dial(ctx, network, to)
+	conn, err := s.login.Dial(ctx, network, to)
 	if err != nil {
 		return n.Reject(ssh.ConnectionFailed, err.Error())
 	}
@@ -65,19 +65,29 @@ func (s *session) serveForward(n ssh.NewChannel) error {
 	if err != nil {
 		return err
 	}
-	defer ch.Close() // it may be closed
-	s.busy.Go(func() { ssh.DiscardRequests(requests) })
-	stop := context.AfterFunc(s.ctx, func() { _ = conn.Close() })
-	defer stop()
+	s.relay(ch, requests, conn)
+	return nil
+}
+
+// relay copies both ways. Each direction ends on its own (RFC 4254, 5.3). When the
+// client closes the channel, what it has sent is still delivered.
+func (s *session) relay(ch ssh.Channel, requests <-chan *ssh.Request, conn net.Conn) {
+	defer ch.Close()
+	defer context.AfterFunc(s.ctx, func() { conn.SetWriteDeadline(time.Now().Add(flushTimeout)) })()
 	s.busy.Go(func() {
-		_, err := io.Copy(conn, &input{s: s, from: ch})
-		if half, ok := conn.(interface{ CloseWrite() error }); ok && err == nil && half.CloseWrite() == nil {
-			return
-		}
-		_ = conn.Close() // and so the copy below ends
+		ssh.DiscardRequests(requests) // until the channel is closed
+		conn.SetReadDeadline(time.Unix(1, 0))
 	})
-	_, err = io.Copy(&output{s: s, record: unkept{}, to: ch}, conn)
-	return errors.Join(err, ch.CloseWrite())
+	var sending sync.WaitGroup
+	defer sending.Wait()
+	sending.Go(func() {
+		_, _ = io.Copy(conn, &input{s: s, from: ch}) // either side may have left
+		if half, ok := conn.(interface{ CloseWrite() error }); ok {
+			_ = half.CloseWrite()
+		}
+	})
+	_, _ = io.Copy(&output{s: s, record: unkept{}, to: ch}, conn)
+	_ = ch.CloseWrite()
 }
 
 // unkept is the record of what is known by its address only.
@@ -97,12 +107,4 @@ func (s *session) forwards(to string) error {
 		return nil
 	}
 	return s.event("forward " + to)
-}
-
-// dial opens a connection as the account.
-func (s *session) dial(ctx context.Context, network, to string) (net.Conn, error) {
-	if s.Account.Own {
-		return new(net.Dialer).DialContext(ctx, network, to)
-	}
-	return s.dialer.dial(ctx, s, network, to)
 }

@@ -84,8 +84,6 @@ func TestAsAnother(t *testing.T) {
 	if err := os.Chmod(filepath.Dir(dir), 0o755); err != nil {
 		t.Fatal(err)
 	}
-	own := filepath.Join(dir, "fleet")
-	copyProgram(t, own)
 	open, closed := filepath.Join(dir, "open"), filepath.Join(dir, "closed")
 	echo(t, "unix", open)
 	echo(t, "unix", closed)
@@ -127,25 +125,6 @@ func TestAsAnother(t *testing.T) {
 	}
 }
 
-// copyProgram puts this test where everybody can run it, as its own program.
-func copyProgram(t testing.TB, to string) {
-	t.Helper()
-	own, err := os.Executable()
-	if err != nil {
-		t.Fatal(err)
-	}
-	b, err := os.ReadFile(own)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := os.WriteFile(to, b, 0o755); err != nil {
-		t.Fatal(err)
-	}
-	was := program
-	program = func() (string, error) { return to, nil }
-	t.Cleanup(func() { program = was })
-}
-
 // What a session does not have is refused in words.
 func TestRefused(t *testing.T) {
 	h := serve(t, nil)
@@ -171,7 +150,7 @@ func TestRefused(t *testing.T) {
 	if err != nil || string(out) != "C\n" {
 		t.Errorf("%q, %v", out, err)
 	}
-	for _, want := range []string{"your SSH agent is not forwarded", "X11 is not forwarded", "no port of this host is forwarded"} {
+	for _, want := range []string{"agent forwarding is off", "X11 is not forwarded", "remote forwarding is off"} {
 		if !strings.Contains(errs.String(), want) {
 			t.Errorf("the user reads %q, want %q", errs.String(), want)
 		}

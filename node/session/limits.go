@@ -2,11 +2,10 @@ package session
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 	"time"
-
-	"golang.org/x/crypto/ssh"
 )
 
 const (
@@ -38,6 +37,8 @@ func (s *session) watch(ctx context.Context, ended <-chan struct{}) error {
 			return nil
 		case <-ended:
 			return nil
+		case <-s.login.Done():
+			return endError{errors.New("its login process was killed on the host"), LoginLost}
 		case <-dismissed:
 			dismissed, s.leaves = nil, time.Now()
 		case <-timer.C:
@@ -47,10 +48,10 @@ func (s *session) watch(ctx context.Context, ended <-chan struct{}) error {
 		case end.IsZero():
 			continue // for ever
 		case left <= 0:
-			return fmt.Errorf("this session has ended: %s", why)
+			return why
 		case left <= before && !warned.Equal(end):
 			warned = end
-			s.tell(fmt.Sprintf("this session ends in %s: %s", left.Round(time.Second), why))
+			s.tell(func(c *channel) { c.say(fmt.Sprintf("this session ends in %s: %s", left.Round(time.Second), why)) })
 			timer.Reset(time.Until(end))
 		case left <= before:
 			timer.Reset(left)
@@ -62,19 +63,19 @@ func (s *session) watch(ctx context.Context, ended <-chan struct{}) error {
 
 // end is when a session ends as it stands, how long before that its user is warned,
 // and why it ends; a zero time is never.
-func (s *session) end() (end time.Time, before time.Duration, why string) {
+func (s *session) end() (end time.Time, before time.Duration, why error) {
 	if s.Idle > 0 {
 		last := s.began.Add(time.Duration(s.last.Load()))
 		if s.works() {
 			last = time.Now()
 		}
-		end, before, why = last.Add(s.Idle), min(warning, s.Idle/4), "idle ones end after "+short(s.Idle)
+		end, before, why = last.Add(s.Idle), min(warning, s.Idle/4), endError{errors.New("the idle timeout is " + short(s.Idle)), IdleTimeout}
 	}
 	if whole := s.began.Add(s.Whole); s.Whole > 0 && (end.IsZero() || whole.Before(end)) {
-		end, before, why = whole, min(warning, s.Whole/4), "none lasts longer than "+short(s.Whole)
+		end, before, why = whole, min(warning, s.Whole/4), endError{errors.New("the time limit is " + short(s.Whole)), TimeLimit}
 	}
 	if leave := s.leaves.Add(leaveIn); !s.leaves.IsZero() && (end.IsZero() || leave.Before(end)) {
-		end, before, why = leave, leaveIn, "the agent of this host restarts"
+		end, before, why = leave, leaveIn, endError{errors.New("the agent of this host restarts"), AgentStopped}
 	}
 	return end, before, why
 }
@@ -106,22 +107,20 @@ func (s *session) works() bool {
 
 // keepAlive closes the connection of a client that is there no more, and keeps that
 // of another open on its way.
-func keepAlive(c *ssh.ServerConn) {
-	gone := make(chan struct{})
-	go func() {
-		defer close(gone)
-		_ = c.Wait() // how it ended does not matter
-	}()
+func (s *session) keepAlive() {
 	tick := time.NewTicker(aliveEvery)
 	defer tick.Stop()
 	for {
 		select {
-		case <-gone:
+		case <-s.ctx.Done():
 			return
 		case <-tick.C:
 		}
-		late := time.AfterFunc(alivePatience, func() { _ = c.Close() })
-		_, _, err := c.SendRequest("keepalive@openssh.com", true, nil)
+		late := time.AfterFunc(alivePatience, func() {
+			s.setResult(Result{Ending: Disconnected, Code: -1})
+			_ = s.conn.Close()
+		})
+		_, _, err := s.conn.SendRequest("keepalive@openssh.com", true, nil)
 		late.Stop()
 		if err != nil {
 			return

@@ -4,24 +4,23 @@
 // speaks there is the operator of the session, and the account is decided. So
 // every client of SSH works, and the host needs neither sshd nor keys of people.
 //
-// The agent carries bytes and records them; what the user asks for is done by
-// children that run as the account: shells, commands, files, and the connections
-// that he forwards. What the account may not do, a session cannot. The children
-// are of one mark and control group, so limits hold for the session as a whole.
+// The agent carries bytes and records them. Shells, commands, files and forwarded
+// connections belong to a login of the account (package login), so a session can do
+// only what the account can.
 //
-// A session that is hung up (its client left, or it was idle for too long) leaves
-// what a login of ssh leaves: what ignores SIGHUP, as tmux does. One that is killed
-// leaves nothing.
+// A session that is killed leaves no process behind. Every other ending is a hangup,
+// which leaves what sshd would leave, such as tmux.
 package session
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"log/slog"
-	"maps"
 	"net"
+	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -31,17 +30,15 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"fleet/node/fleet"
+	"fleet/node/login"
 	"fleet/node/process"
 )
 
 const (
 	handshakePatience = 20 * time.Second
 
-	// hangupPatience is how long a child may take to end after SIGHUP.
-	hangupPatience = 5 * time.Second
-
-	// killGrace is how long one may take after SIGTERM when a session is killed.
-	killGrace = 2 * time.Second
+	// flushTimeout is how long input may take to be delivered after its client has left.
+	flushTimeout = 2 * time.Second
 
 	// tellPatience is how long the end of a session waits for its user to read why.
 	tellPatience = time.Second
@@ -59,7 +56,7 @@ type Config struct {
 	ID      fleet.CommandID
 	Account process.Account // that everything runs as
 
-	// Start starts its children. It gives them their user, mark and control group.
+	// Start starts its login process, and gives it its user, mark and control group.
 	Start process.Starter
 
 	HostKey ssh.Signer
@@ -94,129 +91,151 @@ type Config struct {
 // session is one that runs.
 type session struct {
 	Config
-	over     context.Context // of Serve: when it ends, so do all
-	ctx      context.Context // of the children: when it ends, they are killed
-	busy     sync.WaitGroup  // what serves the client
-	children sync.WaitGroup
+	conn     *ssh.ServerConn
+	login    *login.Login
+	over     context.Context         // ends with the reason why the host ends the session
+	ctx      context.Context         // ends with the connection
+	busy     sync.WaitGroup          // what serves the client
 	places   chan struct{}           // of maxChannels
-	fail     context.CancelCauseFunc // ends ctx of Serve, and so the session
+	fail     context.CancelCauseFunc // ends over, and so the session
 	from, to net.Addr
 	began    time.Time
 	record   recorder
 	numbers  atomic.Int64 // of channels
 	last     atomic.Int64 // when a byte went either way: nanoseconds after began
 
-	leaves  time.Time   // when it was dismissed; of watch alone
-	refused atomic.Bool // a port of this host that the client wanted for itself, and it was not told why
-	dialer  dialer
+	leaves time.Time // when it was dismissed; of watch alone
+
+	agentSocket func() (string, error) // forwardAgent, once
 
 	mu        sync.Mutex            // guards all below
 	channels  map[*channel]struct{} // those with a child
 	forwarded map[string]bool       // addresses that were told of
+	notices   []string              // for the next command to show
+	result    Result
 }
 
-// Serve serves a session until its client leaves, or ctx ends: then it is killed,
-// and the user reads the cause. It returns when everything of it has ended. conn is
-// closed then.
+// Serve serves a session until its client leaves, a limit is reached or ctx ends. The
+// user is shown the cause of ctx; see Kill. Serve closes conn.
 func Serve(ctx context.Context, conn net.Conn, c Config) error {
 	defer conn.Close()
-	server := &ssh.ServerConfig{
-		Config:        ssh.Config{Ciphers: ciphers},
-		NoClientAuth:  true, // the connection is proved, see the package comment
-		ServerVersion: "SSH-2.0-fleet",
+	s := &session{
+		Config: c, places: make(chan struct{}, maxChannels), channels: map[*channel]struct{}{}, forwarded: map[string]bool{},
+		from: conn.RemoteAddr(), to: conn.LocalAddr(), began: time.Now(), record: recorder{title: c.Title, w: c.Record},
+		result: Result{Ending: Closed, Code: -1},
 	}
-	server.AddHostKey(c.HostKey)
-	cut := context.AfterFunc(ctx, func() { _ = conn.Close() })
-	if err := conn.SetDeadline(time.Now().Add(handshakePatience)); err != nil {
-		return fmt.Errorf("session: %w", err)
-	}
-	sc, channels, requests, err := ssh.NewServerConn(conn, server)
-	if !cut() {
-		return context.Cause(ctx)
+	channels, requests, err := s.handshake(ctx, conn)
+	if err == nil {
+		err = s.serve(ctx, channels, requests)
 	}
 	if err != nil {
-		return fmt.Errorf("session: the client did not speak SSH: %w", err)
+		s.result.Ending = endingOf(err)
 	}
-	defer sc.Close()
-	if err := conn.SetDeadline(time.Time{}); err != nil {
-		return fmt.Errorf("session: %w", err)
+	if c.Ended != nil {
+		c.Ended(s.result)
 	}
+	return err
+}
 
-	life, kill := context.WithCancelCause(context.WithoutCancel(ctx))
-	defer kill(nil)
-	ctx, fail := context.WithCancelCause(ctx)
-	defer fail(nil)
-	s := &session{
-		Config: c, over: ctx, ctx: life, fail: fail, places: make(chan struct{}, maxChannels), channels: map[*channel]struct{}{}, forwarded: map[string]bool{},
-		from: conn.RemoteAddr(), to: conn.LocalAddr(), began: time.Now(), record: recorder{title: c.Title, w: c.Record},
+func (s *session) serve(ctx context.Context, channels <-chan ssh.NewChannel, requests <-chan *ssh.Request) error {
+	s.over, s.fail = context.WithCancelCause(ctx)
+	defer s.fail(nil)
+	var disconnected context.CancelFunc
+	s.ctx, disconnected = context.WithCancel(context.WithoutCancel(ctx))
+	s.agentSocket = sync.OnceValues(s.forwardAgent)
+	if warning := s.login.Warning; warning != "" {
+		s.Logger.Warn("login without PAM", "command", s.ID, "err", warning)
+		s.notice(warning)
 	}
 	s.active()
 	s.busy.Go(func() { s.answer(requests) })
-	s.busy.Go(func() { keepAlive(sc) })
+	s.busy.Go(s.keepAlive)
 	s.busy.Go(func() {
+		defer disconnected()
 		for n := range channels {
 			s.accept(n)
 		}
 	})
-	ended := make(chan struct{})
-	go func() {
-		defer close(ended)
-		s.busy.Wait()
-		s.dialer.close()
-		s.children.Wait()
-	}()
-	if over := s.watch(ctx, ended); over != nil {
-		s.tell(over.Error())
-		_ = sc.Close() // which hangs up; it may have left
-		err = over
+	if limit := s.watch(s.over, s.ctx.Done()); limit != nil {
+		s.fail(limit)
 	}
-	select {
-	case <-ended:
-		return err
-	case <-ctx.Done():
+	cause := cmp.Or(context.Cause(ctx), context.Cause(s.over))
+	if cause != nil {
+		s.tell(func(c *channel) { c.sayEnd(cause) })
 	}
-	s.tell("this session was ended: " + context.Cause(ctx).Error())
-	kill(context.Cause(ctx))
-	s.awaitKilled()
-	_ = sc.Close() // it may have left
-	<-ended
-	return context.Cause(ctx)
+	if endingOf(cause) == Killed {
+		s.kill()
+	}
+	_ = s.conn.Close() // which hangs up; the client may have left
+	disconnected()
+	waitAtMost(&s.busy, flushTimeout) // hanging up needs the login, which may be stuck
+	if late := context.Cause(ctx); endingOf(late) == Killed {
+		cause = late
+		s.login.Kill()
+	}
+	s.login.Close()
+	s.busy.Wait()
+	return cause
 }
 
-// awaitKilled waits until the children are gone and their last output has reached
-// the user. One who reads nothing is not waited for.
-func (s *session) awaitKilled() {
-	late := time.After(killGrace + time.Second)
-	s.mu.Lock()
-	channels := slices.Collect(maps.Keys(s.channels))
-	s.mu.Unlock()
-	for _, c := range channels {
-		select {
-		case <-c.ended:
-		case <-late:
-			return
+// kill ends all processes, and lets their last output and exit status reach the client.
+func (s *session) kill() {
+	s.tell(func(c *channel) { // errors mean that the process or the login has ended
+		if runtime.GOOS != "linux" { // only Linux finds them as descendants of the login
+			_ = c.command.process.Signal("KILL")
+		} else if c.terminal != nil { // interactive shells ignore SIGTERM
+			_ = c.command.process.Signal("HUP")
 		}
-	}
+	})
+	s.login.Kill()
+	s.tell(func(c *channel) { <-c.closed })
 }
 
-// tell writes a line to everybody who has a shell or a command in the session. It
-// does not wait long for one who reads nothing.
-func (s *session) tell(text string) {
+// tell calls f for each channel that has a command. It does not wait long for a client
+// that reads nothing.
+func (s *session) tell(f func(*channel)) {
 	var told sync.WaitGroup
 	s.mu.Lock()
 	for c := range s.channels {
-		told.Go(func() { c.say(text) })
+		told.Go(func() { f(c) })
 	}
 	s.mu.Unlock()
+	waitAtMost(&told, tellPatience)
+}
+
+func waitAtMost(group *sync.WaitGroup, d time.Duration) {
 	all := make(chan struct{})
 	go func() { // ends with the connection at the latest
 		defer close(all)
-		told.Wait()
+		group.Wait()
 	}()
 	select {
 	case <-all:
-	case <-time.After(tellPatience):
+	case <-time.After(d):
 	}
+}
+
+// notice keeps a message for the next command: the connection itself has no stderr.
+func (s *session) notice(text string) {
+	const maxNotices = 8
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if len(s.notices) < maxNotices && !slices.Contains(s.notices, text) {
+		s.notices = append(s.notices, text)
+	}
+}
+
+func (s *session) takeNotices() (notices []string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	notices, s.notices = s.notices, nil
+	return notices
+}
+
+func (s *session) setResult(r Result) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.result = r
 }
 
 // ciphers are those that processors have instructions for. TLS is around them, so
@@ -240,20 +259,7 @@ func (s *session) event(line string) error {
 var oneLine = strings.NewReplacer("\n", `\n`, "\r", `\r`)
 
 // unrecorded ends a session whose recording is not taken any more.
-func (s *session) unrecorded(err error) { s.fail(fmt.Errorf("its recording cannot be kept: %w", err)) }
-
-// answer answers what a client asks of the connection as a whole: nothing that a
-// session has. There is no place to say why but the next shell or command.
-func (s *session) answer(requests <-chan *ssh.Request) {
-	for r := range requests {
-		if r.Type == "tcpip-forward" || r.Type == "streamlocal-forward@openssh.com" {
-			s.refused.Store(true)
-		}
-		if r.WantReply {
-			_ = r.Reply(false, nil) // fails when the client has left
-		}
-	}
-}
+func (s *session) unrecorded(err error) { s.fail(endError{err, RecordingFailed}) }
 
 // accept begins a channel.
 func (s *session) accept(n ssh.NewChannel) {

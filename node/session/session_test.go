@@ -17,7 +17,6 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"testing"
 	"time"
 
@@ -45,6 +44,7 @@ type host struct {
 
 	mu     sync.Mutex
 	events []string
+	result Result // valid after end
 }
 
 func (h *host) seen() string {
@@ -55,6 +55,12 @@ func (h *host) seen() string {
 
 // serve begins a session as the account that runs the test and connects to it.
 func serve(t *testing.T, change func(*Config)) *host {
+	t.Helper()
+	return serveClient(t, "SSH-2.0-fleet", change)
+}
+
+// serveClient is serve for a client with the given version string.
+func serveClient(t *testing.T, version string, change func(*Config)) *host {
 	t.Helper()
 	_, key, err := ed25519.GenerateKey(rand.Reader)
 	if err != nil {
@@ -75,12 +81,13 @@ func serve(t *testing.T, change func(*Config)) *host {
 	c = Config{
 		ID: "session-1", Account: account, HostKey: signer, Logger: slog.New(slog.DiscardHandler),
 		Start: func(ctx context.Context, spec process.Spec) (process.Exit, error) {
-			spec.Mark = "test/" + t.Name()
+			spec.Mark = fmt.Sprintf("test/%d/%s", os.Getpid(), t.Name())
 			if !c.Account.Own {
 				spec.User = c.Account.Name
 			}
 			return process.Run(ctx, spec)
 		},
+		Ended: func(r Result) { h.result = r },
 		Event: func(line string) {
 			h.mu.Lock()
 			defer h.mu.Unlock()
@@ -102,7 +109,7 @@ func serve(t *testing.T, change func(*Config)) *host {
 		}
 		h.served <- err
 	}()
-	h.client, err = ssh.Dial("tcp", l.Addr().String(), &ssh.ClientConfig{User: "anybody", HostKeyCallback: ssh.FixedHostKey(signer.PublicKey())})
+	h.client, err = ssh.Dial("tcp", l.Addr().String(), &ssh.ClientConfig{User: "anybody", ClientVersion: version, HostKeyCallback: ssh.FixedHostKey(signer.PublicKey())})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -217,77 +224,6 @@ func (r *recordingOver) Write(b []byte) (int, error) {
 		return 0, errors.New("over")
 	}
 	return len(b), nil
-}
-
-var errNoKill = errors.New("it ends by itself")
-
-// What a user of a session reads when it ends for him.
-func TestEnds(t *testing.T) {
-	for name, c := range map[string]struct {
-		change func(*Config)
-		kill   error
-		want   string
-	}{
-		"killed":     {nil, errors.New("anna ended it"), "fleet: this session was ended: anna ended it\r\n"},
-		"unrecorded": {nil, errNoKill, "fleet: this session was ended: its recording cannot be kept: over\r\n"},
-		"idle":       {func(c *Config) { c.Idle = 80 * time.Millisecond }, nil, "fleet: this session has ended: idle ones end after 80ms\r\n"},
-		"whole":      {func(c *Config) { c.Whole = 80 * time.Millisecond }, nil, "fleet: this session has ended: none lasts longer than 80ms\r\n"},
-	} {
-		t.Run(name, func(t *testing.T) {
-			var over recordingOver
-			h := serve(t, func(cfg *Config) {
-				cfg.Record = &over
-				if c.change != nil {
-					c.change(cfg)
-				}
-			})
-			_, in, out := h.shell(t)
-			if c.kill != nil {
-				if _, err := out.ReadByte(); err != nil { // it has begun
-					t.Fatal(err)
-				}
-				over.Store(true) // as with the context of who keeps it
-				if c.kill == errNoKill {
-					_, _ = io.WriteString(in, "\n") // of which something is shown
-				} else {
-					h.kill(c.kill)
-				}
-			}
-			all, _ := io.ReadAll(out) // it ends with the connection
-			if !strings.Contains(string(all), c.want) {
-				t.Errorf("the user read %q", all)
-			}
-			if h.end() == nil {
-				t.Error("nothing was said of it to who started the session")
-			}
-		})
-	}
-}
-
-// A shell ends with its user, as at the end of a line: with what it waits for, and
-// without what was to go on.
-func TestClientLeaves(t *testing.T) {
-	h := serve(t, nil)
-	_, in, out := h.shell(t)
-	_, _ = io.WriteString(in, "echo $PPID; nohup sleep 2 >/dev/null 2>&1 & echo begun $!; sleep 100\n")
-	var left int
-	for left == 0 {
-		line, err := out.ReadString('\n')
-		if err != nil {
-			t.Fatal(err)
-		}
-		_, _ = fmt.Sscanf(line, "begun %d", &left)
-	}
-	began := time.Now()
-	if err := h.end(); err != nil {
-		t.Error(err)
-	}
-	if took := time.Since(began); took >= hangupPatience {
-		t.Errorf("it took %s", took)
-	}
-	if err := syscall.Kill(left, syscall.SIGTERM); err != nil {
-		t.Errorf("what ignores SIGHUP did not go on: %v", err)
-	}
 }
 
 // A session that is dismissed says so to its user, and when it ends.

@@ -3,9 +3,11 @@
 package session
 
 import (
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"os/user"
 	"strconv"
@@ -86,6 +88,22 @@ func control(f *os.File, do func(fd int) error) error {
 	var failed error
 	err = raw.Control(func(fd uintptr) { failed = do(int(fd)) })
 	return errors.Join(err, failed)
+}
+
+// readBuffered reads from a non-blocking file without waiting. It returns 0 and no
+// error if nothing is there yet.
+func readBuffered(f *os.File, b []byte) (n int, err error) {
+	err = control(f, func(fd int) (err error) {
+		n, err = unix.Read(fd, b)
+		return err
+	})
+	switch {
+	case errors.Is(err, unix.EAGAIN):
+		return 0, nil
+	case n <= 0:
+		return 0, cmp.Or(err, io.EOF)
+	}
+	return n, nil
 }
 
 // Modes of a terminal by their numbers in RFC 4254 8: characters that control it,

@@ -8,7 +8,11 @@ import (
 )
 
 func openTerminal(process.Account, size, string) (child, screen *os.File, err error) {
-	return nil, nil, errors.New("hosts with Windows have no terminals for sessions; give a command, as in: fleet exec HOST -- ipconfig")
+	return nil, nil, errors.New("hosts with Windows have no terminals for sessions; use fleet run")
 }
 
 func resize(*os.File, size) error { return nil }
+
+func own(*os.File, process.Account) error { return errors.ErrUnsupported }
+
+func readBuffered(*os.File, []byte) (int, error) { return 0, errors.ErrUnsupported }

@@ -1,0 +1,119 @@
+//go:build linux || darwin
+
+package login
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// call sends a request to the login process. It returns the call's connection and,
+// unless the request is a command, the socket that was opened.
+func (l *Login) call(ctx context.Context, req request, stdio ...*os.File) (_ *net.UnixConn, socket *os.File, err error) {
+	conn, theirs, err := socketPair()
+	if err != nil {
+		return nil, nil, err
+	}
+	stop := context.AfterFunc(ctx, func() { _ = conn.Close() })
+	defer func() {
+		if stop(); err != nil {
+			_ = conn.Close()
+			if ctx.Err() != nil {
+				err = context.Cause(ctx)
+			}
+		}
+	}()
+	var r reply
+	if err = errors.Join(sendFiles(l.control, append([]*os.File{theirs}, stdio...)...), theirs.Close()); err == nil {
+		if err = send(conn, req); err == nil {
+			err = receive(conn, maxReply, &r)
+		}
+	}
+	switch {
+	case err != nil:
+		return nil, nil, fmt.Errorf("the login process did not reply: %w", err)
+	case r.Error != "":
+		return nil, nil, errors.New(r.Error)
+	case req.Command != nil:
+		return conn, nil, nil
+	}
+	files, err := receiveFiles(conn)
+	if err != nil {
+		return nil, nil, err
+	}
+	closeAll(files[1:])
+	return conn, files[0], nil
+}
+
+// Dial opens a connection as the account.
+func (l *Login) Dial(ctx context.Context, network, address string) (net.Conn, error) {
+	call, socket, err := l.call(ctx, request{Network: network, Address: address})
+	if err != nil {
+		return nil, err
+	}
+	defer call.Close()
+	defer socket.Close()
+	return net.FileConn(socket)
+}
+
+// Listen listens as the account. A Unix socket is private to it, and is removed when
+// the listener is closed. With an empty address, it is put in a temporary directory.
+func (l *Login) Listen(ctx context.Context, network, address string) (net.Listener, error) {
+	call, socket, err := l.call(ctx, request{Listen: true, Network: network, Address: address})
+	if err != nil {
+		return nil, err
+	}
+	defer socket.Close()
+	inner, err := net.FileListener(socket)
+	if err != nil {
+		return nil, errors.Join(err, call.Close())
+	}
+	return listener{inner, call}, nil
+}
+
+type listener struct {
+	net.Listener
+	call net.Conn
+}
+
+func (l listener) Close() error { return errors.Join(l.Listener.Close(), l.call.Close()) }
+
+// Process is a running Command.
+type Process struct{ call net.Conn }
+
+// Start starts a command in a new process session. The caller closes its own copies of
+// c.Stdio, and calls Release.
+func (l *Login) Start(ctx context.Context, c Command) (*Process, error) {
+	call, _, err := l.call(ctx, request{Command: &c}, c.Stdio[:]...)
+	if err != nil {
+		return nil, err
+	}
+	return &Process{call}, nil
+}
+
+// Wait waits for the process to exit. It fails after Release, or if the login has ended.
+func (p *Process) Wait() (Exit, error) {
+	var e Exit
+	if err := receive(p.call, maxReply, &e); err != nil {
+		return Exit{}, err
+	}
+	if e.Code < 0 || e.Code > 255 || e.Signal != "" && unix.SignalNum("SIG"+e.Signal) == 0 {
+		return Exit{}, errors.New("the login process reported an invalid exit status")
+	}
+	return e, nil
+}
+
+// Signal sends a signal, such as "TERM", to the process group, unless the process has exited.
+func (p *Process) Signal(name string) error {
+	p.call.SetWriteDeadline(time.Now().Add(time.Second)) // the login process may be stopped
+	return send(p.call, name)
+}
+
+// Release stops watching the process, which keeps running.
+func (p *Process) Release() { _ = p.call.Close() }

@@ -1,0 +1,113 @@
+"""Runs a program inside a PAM session: pam.py SERVICE USER UID GID HOST PROGRAM ARG...
+
+A static binary cannot load libpam, and neither su nor runuser lets the caller choose
+the service or name the remote host. This script makes the calls that sshd makes.
+PROGRAM starts as root, with USER's groups, and drops its privileges itself.
+It needs Python 3.6 or later.
+"""
+
+import os
+import sys
+
+# Exit codes; see methods_unix.go.
+UNAVAILABLE, DENIED = 69, 77
+
+try:
+    import ctypes as c
+
+    libc = c.CDLL(None)
+    pam = c.CDLL("libpam.so.0", c.RTLD_GLOBAL)
+except (ImportError, OSError):
+    sys.exit(UNAVAILABLE)
+
+PAM_TTY, PAM_RHOST = 3, 4
+PAM_ERROR_MSG, PAM_TEXT_INFO = 3, 4
+PAM_ESTABLISH_CRED, PAM_DELETE_CRED, PAM_SILENT = 0x2, 0x4, 0x8000
+PAM_CONV_ERR = 19
+SIGHUP, SIGINT, SIGTERM, SIG_IGN = 1, 2, 15, 1
+
+libc.calloc.restype = c.c_void_p
+libc.calloc.argtypes = [c.c_size_t, c.c_size_t]
+pam.pam_strerror.restype = c.c_char_p
+pam.pam_getenvlist.restype = c.POINTER(c.c_char_p)
+
+
+class Message(c.Structure):
+    _fields_ = [("style", c.c_int), ("text", c.c_char_p)]
+
+
+Converse = c.CFUNCTYPE(c.c_int, c.c_int, c.c_void_p, c.c_void_p, c.c_void_p)
+
+
+class Conversation(c.Structure):
+    _fields_ = [("converse", Converse), ("data", c.c_void_p)]
+
+
+notices: "list[bytes]" = []
+
+
+def converse(count: int, messages: int, responses: int, _: int) -> int:
+    """Collects the modules' messages and refuses their prompts."""
+    for i in range(count):
+        message = c.cast(messages, c.POINTER(c.POINTER(Message)))[i].contents
+        if message.style not in (PAM_ERROR_MSG, PAM_TEXT_INFO):
+            return PAM_CONV_ERR
+        notices.append(message.text or b"")
+    if responses:
+        c.c_void_p.from_address(responses).value = libc.calloc(count, 2 * c.sizeof(c.c_void_p))
+    return 0
+
+
+def check(handle: c.c_void_p, status: int) -> None:
+    if status != 0:
+        os.write(2, b" ".join(notices) or pam.pam_strerror(handle, status))
+        pam.pam_end(handle, status)
+        sys.exit(DENIED)
+
+
+def environment(handle: c.c_void_p) -> "dict[bytes, bytes]":
+    """The account can set PAM's variables, so a prefix makes them inert for root."""
+    env = {k: v for k, v in os.environb.items() if k.startswith(b"FLEET_")}
+    for entry in pam.pam_getenvlist(handle) or []:
+        if entry is None:
+            break
+        name, _, value = entry.partition(b"=")
+        env[b"FLEET_PAM_" + name] = value
+    return env
+
+
+def keep_selinux_context() -> None:
+    """SELinux policies let only login programs switch to a user's context."""
+    try:
+        c.CDLL("libselinux.so.1", os.RTLD_NOLOAD).setexeccon(None)
+    except OSError:
+        pass  # pam_selinux was not loaded
+
+
+def main(service: str, user: str, uid: str, gid: str, host: str, program: str, *args: str) -> int:
+    name, conversation, handle = b"fleet-login", Conversation(Converse(converse), None), c.c_void_p()
+    libc.openlog(name, 1, 0)  # LOG_PID
+    check(handle, pam.pam_start(os.fsencode(service), os.fsencode(user), c.byref(conversation), c.byref(handle)))
+    check(handle, pam.pam_set_item(handle, PAM_TTY, b"ssh"))
+    check(handle, pam.pam_set_item(handle, PAM_RHOST, os.fsencode(host)))
+    if uid != "0":
+        check(handle, pam.pam_acct_mgmt(handle, 0))
+    notices.clear()
+    os.initgroups(user, int(gid))
+    pam.pam_setcred(handle, PAM_ESTABLISH_CRED)  # may fail, as PAM did not authenticate
+    check(handle, pam.pam_open_session(handle, PAM_SILENT))
+    keep_selinux_context()
+
+    child = os.fork()
+    if child == 0:
+        os.execve(program, ["fleet", *args], environment(handle))
+    os.dup2(1, 0)  # only the child holds the connection to the agent
+    for number in (SIGHUP, SIGINT, SIGTERM):
+        libc.signal(number, c.c_void_p(SIG_IGN))
+    _, status = os.waitpid(child, 0)
+    pam.pam_close_session(handle, PAM_SILENT)
+    pam.pam_end(handle, pam.pam_setcred(handle, PAM_DELETE_CRED))
+    return min(status, 1)
+
+
+sys.exit(main(*sys.argv[1:]))

@@ -1,0 +1,145 @@
+//go:build linux || darwin
+
+package login
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"path/filepath"
+	"sync"
+	"syscall"
+)
+
+// accountVariable holds "UID:GID" when the login process starts as root.
+const accountVariable = "FLEET_LOGIN_ACCOUNT"
+
+// Serve is the login process. It returns when the agent closes the login or exits.
+func Serve() error {
+	if err := prepareProcess(); err != nil {
+		return err
+	}
+	if err := dropPrivileges(); err != nil {
+		return fmt.Errorf("switch to the account: %w", err)
+	}
+	control, err := unixConn(os.Stdin)
+	if err != nil {
+		return fmt.Errorf("not started by the agent: %w", err)
+	}
+	children := watchChildren(func() { _ = control.Close() })
+	if _, err := control.Write([]byte{0}); err != nil {
+		return err
+	}
+	var calls sync.WaitGroup
+	defer calls.Wait()
+	ctx, cancel := context.WithCancel(context.Background())
+	defer cancel()
+	for {
+		switch files, err := receiveFiles(control); {
+		case errors.Is(err, errNoFiles): // out of descriptors; only this call fails
+		case errors.Is(err, io.EOF) || errors.Is(err, net.ErrClosed):
+			return nil
+		case err != nil:
+			return err
+		default:
+			calls.Go(func() { serveCall(ctx, children, files) })
+		}
+	}
+}
+
+func dropPrivileges() error {
+	account, ok := os.LookupEnv(accountVariable)
+	if !ok {
+		return nil
+	}
+	var uid, gid int
+	if _, err := fmt.Sscanf(account, "%d:%d", &uid, &gid); err != nil {
+		return err
+	}
+	return errors.Join(os.Unsetenv(accountVariable), syscall.Setgid(gid), syscall.Setuid(uid))
+}
+
+func serveCall(ctx context.Context, children *children, files []*os.File) {
+	defer closeAll(files)
+	call, err := unixConn(files[0])
+	if err != nil {
+		return
+	}
+	defer call.Close()
+	// Signals that the agent has already sent can still be read after this.
+	defer context.AfterFunc(ctx, func() { _ = call.CloseRead() })()
+	var req request
+	switch err = receive(call, maxRequest, &req); {
+	case err != nil:
+	case req.Command != nil:
+		err = children.run(call, req.Command, files[1:])
+	case req.Listen:
+		err = listen(ctx, call, req.Network, req.Address)
+	default:
+		var conn net.Conn
+		if conn, err = new(net.Dialer).DialContext(ctx, req.Network, req.Address); err == nil {
+			err = handOver(call, conn.(socket))
+		}
+	}
+	if err != nil {
+		_ = send(call, reply{fmt.Sprintf("%.1000s", err)}) // the agent may have given up
+	}
+}
+
+type socket interface {
+	io.Closer
+	File() (*os.File, error)
+}
+
+// handOver passes a socket to the agent and closes it here.
+func handOver(call *net.UnixConn, s socket) error {
+	defer s.Close()
+	f, err := s.File()
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	if err := send(call, reply{}); err != nil {
+		return err
+	}
+	return sendFiles(call, f)
+}
+
+func listen(ctx context.Context, call *net.UnixConn, network, address string) error {
+	if address == "" {
+		dir, err := os.MkdirTemp("/tmp", "ssh-")
+		if err != nil {
+			return err
+		}
+		defer os.Remove(dir)
+		address = filepath.Join(dir, "agent")
+	}
+	// Linux gives a socket file the mode that the socket had before bind.
+	config := net.ListenConfig{Control: func(_, _ string, raw syscall.RawConn) error {
+		return raw.Control(func(fd uintptr) { _ = syscall.Fchmod(int(fd), 0o600) })
+	}}
+	l, err := config.Listen(ctx, network, address)
+	if err != nil {
+		return err
+	}
+	if unix, ok := l.(*net.UnixListener); ok {
+		unix.SetUnlinkOnClose(false)
+		created, err := os.Lstat(address)
+		if err != nil { // an abstract socket has no permissions
+			return errors.Join(err, l.Close())
+		}
+		defer func() {
+			if now, err := os.Lstat(address); err == nil && os.SameFile(created, now) {
+				_ = os.Remove(address) // nobody is left to report to
+			}
+		}()
+	}
+	if err := handOver(call, l.(socket)); err != nil {
+		return err
+	}
+	_, err = io.Copy(io.Discard, call)
+	return err
+}
