@@ -129,12 +129,18 @@ func (k kept) begin(spec Spec, over bell) error {
 	for _, h := range spec.Cgroups.hierarchies {
 		order.Groups = append(order.Groups, keptGroups{h.v2, h.base, h.controllers})
 	}
-	if err := os.WriteFile(k.path("order"), wire.MustMarshal(&order), 0o600); err != nil {
+	// The environment may hold secrets, so the order is never written to disk.
+	stdin, w, err := os.Pipe()
+	if err != nil {
 		return err
 	}
+	go func() { // ends when the keeper has read it or is gone
+		defer w.Close()
+		_, _ = w.Write(wire.MustMarshal(&order)) // a keeper without an order runs nothing
+	}()
 	_, err = Start(context.Background(), Spec{
 		Args: []string{ownProgram(), KeeperCommand, string(k)},
-		Mark: spec.Mark + "/keeper", Cgroups: spec.Cgroups, Stdout: over,
+		Mark: spec.Mark + "/keeper", Cgroups: spec.Cgroups, Stdin: stdin, Stdout: over,
 		Spawned: func(id Identity) error {
 			id.Mark = spec.Mark // by which what it starts is found
 			if err := k.write(keptRecord{Keeper: id}); err != nil || spec.Spawned == nil {
@@ -180,7 +186,8 @@ func (k kept) follow(ctx context.Context, spec Spec, over bell) (Exit, error) {
 		stderr.pass()
 		switch {
 		case err != nil:
-			_, killed := spec.Cgroups.KillLeftover(context.WithoutCancel(ctx), r.Keeper)
+			cancelled := ctx.Err() != nil && !errors.Is(context.Cause(ctx), ErrLeft)
+			_, killed := spec.Cgroups.killLeftover(context.WithoutCancel(ctx), r.Keeper, !cancelled)
 			return Exit{Code: -1}, errors.Join(ErrLost, killed)
 		case r.Failed != "":
 			return Exit{}, errors.New(r.Failed)
@@ -248,11 +255,8 @@ func (t *tail) close() {
 func Keep(ctx context.Context, dir string) error {
 	_ = os.WriteFile("/proc/self/comm", []byte("fleet-keeper"), 0) // for people who look at processes
 	k := kept(dir)
-	b, err := os.ReadFile(k.path("order"))
+	b, err := io.ReadAll(os.Stdin)
 	if err != nil {
-		return err
-	}
-	if err := os.Remove(k.path("order")); err != nil { // its environment may hold secrets
 		return err
 	}
 	var order keeperOrder

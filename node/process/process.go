@@ -104,6 +104,9 @@ type Spec struct {
 
 	Limits Limits
 
+	// SpareDaemons keeps what the child leaves behind even if it reached Limits.Tasks.
+	SpareDaemons bool
+
 	// Cgroups is where the control group of the mark is made; nil makes none.
 	Cgroups *Cgroups
 
@@ -200,6 +203,8 @@ type Process struct {
 	pumps []*pump
 	over  chan struct{} // closed when exit is set
 	exit  Exit
+
+	interrupted bool // it is killed only because this process is exiting
 }
 
 // Starter is Run, or what a test puts in its place.
@@ -360,7 +365,7 @@ func (p *Process) supervise(ctx context.Context) {
 	case <-deadline:
 		p.exit.TimedOut = true
 	case <-ctx.Done():
-		p.exit.Cancelled = true
+		p.exit.Cancelled, p.interrupted = true, errors.Is(context.Cause(ctx), ErrLeft)
 	}
 	var before pressure
 	select {
@@ -383,7 +388,7 @@ func (p *Process) supervise(ctx context.Context) {
 	p.drain()
 	did := p.group.since()
 	p.exit.MemoryKills, p.exit.TasksRefused = max(did.kills, before.kills), max(did.refusals, before.refusals)
-	if did.refusals > 0 && !p.exit.TimedOut && !p.exit.Cancelled {
+	if did.refusals > 0 && !p.exit.TimedOut && !p.exit.Cancelled && !p.spec.SpareDaemons {
 		p.exit.Overrun, p.exit.Survivors = p.killLeft()
 	}
 	p.group.leave()

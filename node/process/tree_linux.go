@@ -107,6 +107,10 @@ type tree struct {
 	// has to be asked again whenever it matters: see numbered.
 	reaped bool
 
+	// spareOlder excludes processes that predate the child, and their descendants:
+	// daemons of earlier children with the same mark.
+	spareOlder bool
+
 	// met are the processes that were found, by number, with their start: in
 	// the middle of an exec one has no mark, and is a member all the same.
 	met map[int]uint64
@@ -115,6 +119,12 @@ type tree struct {
 // members lists the living processes of a tree: the control group, the process
 // group, the session, what carries the mark, and the descendants of all those.
 func (t tree) members() []stat {
+	members, _ := t.walk()
+	return members
+}
+
+// walk returns the members, and whether spareOlder excluded any process.
+func (t tree) walk() (members []stat, spared bool) {
 	pids := map[int]bool{}
 	if dir, err := os.Open("/proc"); err == nil {
 		names, _ := dir.Readdirnames(-1) // what was read before an error counts
@@ -147,22 +157,33 @@ func (t tree) members() []stat {
 			in[pid] = true
 		}
 	}
-	for grown := true; grown; {
-		grown = false
-		for _, s := range all {
-			if !in[s.pid] && in[s.parent] {
-				in[s.pid] = true
-				grown = true
-			}
+	addDescendants(in, all)
+	older := map[int]bool{}
+	for _, s := range all {
+		if t.spareOlder && in[s.pid] && (s.start < t.id.Start || s.start == t.id.Start && s.pid < t.id.PID) {
+			older[s.pid] = true
 		}
 	}
-	all = slices.DeleteFunc(all, func(s stat) bool { return !in[s.pid] })
+	addDescendants(older, all)
+	all = slices.DeleteFunc(all, func(s stat) bool { return !in[s.pid] || older[s.pid] })
 	for _, s := range all {
 		if t.met != nil {
 			t.met[s.pid] = s.start
 		}
 	}
-	return all
+	return all, len(older) > 0
+}
+
+// addDescendants extends a set of process IDs by their descendants.
+func addDescendants(set map[int]bool, all []stat) {
+	for grown := true; grown; {
+		grown = false
+		for _, s := range all {
+			if !set[s.pid] && set[s.parent] {
+				set[s.pid], grown = true, true
+			}
+		}
+	}
 }
 
 // numbered reports whether the number of the child still is that of the child,
@@ -228,7 +249,7 @@ func signalOne(s stat, sig syscall.Signal) {
 // killTree ends the child's tree and says how many survived. ended is closed
 // when the child itself has ended (and is not reaped yet).
 func (p *Process) killTree(ended <-chan struct{}) (survivors int) {
-	t := tree{id: p.id, group: p.group, ours: true, met: map[int]uint64{}}
+	t := tree{id: p.id, group: p.group, ours: true, spareOlder: p.interrupted, met: map[int]uint64{}}
 	signalGroup(p.id.PID, syscall.SIGTERM)
 	for _, s := range t.members() {
 		signalOne(s, syscall.SIGTERM)
@@ -258,8 +279,10 @@ func (p *Process) killLeft() (any bool, survivors int) {
 func (t tree) kill(ended <-chan struct{}) (killed, survivors int) {
 	deadline := time.Now().Add(killPatience)
 	for {
-		members := t.members() // before: descendants are found by their parents
-		t.group.kill()
+		members, spared := t.walk() // before: descendants are found by their parents
+		if !spared {
+			t.group.kill()
+		}
 		if t.numbered() {
 			signalGroup(t.id.PID, syscall.SIGKILL) // all of the group at once
 		}
@@ -315,6 +338,16 @@ var closed = func() <-chan struct{} {
 // machine was started anew since, and no process that merely has the child's
 // number. An error says that some are still there.
 func (c *Cgroups) KillLeftover(ctx context.Context, id Identity) (killed int, err error) {
+	return c.killLeftover(ctx, id, false)
+}
+
+// KillInterrupted is like KillLeftover, but spares the daemons of earlier children with
+// the same mark.
+func (c *Cgroups) KillInterrupted(ctx context.Context, id Identity) (killed int, err error) {
+	return c.killLeftover(ctx, id, true)
+}
+
+func (c *Cgroups) killLeftover(ctx context.Context, id Identity, spareOlder bool) (killed int, err error) {
 	boot, err := BootID()
 	if err != nil {
 		return 0, err
@@ -333,7 +366,7 @@ func (c *Cgroups) KillLeftover(ctx context.Context, id Identity) (killed int, er
 	if err := ctx.Err(); err != nil {
 		return 0, err
 	}
-	t := tree{id: id, group: c.find(id.Mark), ours: ours, reaped: true, met: map[int]uint64{}}
+	t := tree{id: id, group: c.find(id.Mark), ours: ours, reaped: true, spareOlder: spareOlder, met: map[int]uint64{}}
 	defer t.group.leave()
 	killed, survivors := t.kill(closed)
 	if survivors > 0 {

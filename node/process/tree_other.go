@@ -15,6 +15,9 @@ func identify(pid int, mark string) Identity { return Identity{PID: pid, Mark: m
 // Outlive reports whether children can outlive this process: not here.
 func (c *Cgroups) Outlive() bool { return false }
 
+// KillInterrupted does nothing on this system, like KillLeftover.
+func (c *Cgroups) KillInterrupted(context.Context, Identity) (killed int, err error) { return 0, nil }
+
 var errNoKeepers = errors.New("there are no keepers on this system")
 
 func runKept(context.Context, Spec) (Exit, error) { return Exit{}, errNoKeepers }

@@ -3,6 +3,7 @@ package runcmd
 import (
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"slices"
 	"time"
@@ -12,6 +13,9 @@ import (
 
 // departPoll is how often Depart looks whether all is over.
 const departPoll = 50 * time.Millisecond
+
+// errDeparted ends commands like a cancel, but only hangs up sessions; see Cancelled.
+var errDeparted = fmt.Errorf("%w: the host is leaving its fleet", errCancelled)
 
 // Settled is Open after the deliveries that are being decided now: with a Clock
 // that gives no time any more, nothing is added to it.
@@ -29,7 +33,7 @@ func (r *Runner) Depart(ctx context.Context) (ended, left int) {
 	ended = r.Settled()
 	r.mu.Lock()
 	for _, stop := range r.running {
-		stop(errCancelled)
+		stop(errDeparted)
 	}
 	waiting := slices.AppendSeq(slices.Clone(r.queue), maps.Keys(r.staged))
 	r.mu.Unlock()
@@ -40,7 +44,7 @@ func (r *Runner) Depart(ctx context.Context) (ended, left int) {
 		r.mu.Lock()
 		// A worker may have taken one from the queue in between.
 		for stop := range maps.Values(r.running) {
-			stop(errCancelled)
+			stop(errDeparted)
 		}
 		left = r.open + r.unreported
 		r.mu.Unlock()

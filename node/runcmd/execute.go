@@ -84,7 +84,7 @@ func (r *Runner) execute(ctx, running context.Context, k journal.Key) {
 		e.StartBy = by
 	}
 	t, j, err := r.revive(&e)
-	leftover := ""
+	leftover, spared := "", e.Starts > 0 && e.Cancel == nil
 	if e.Starts > 0 {
 		if err == nil && e.Cancel == nil {
 			past, ok := r.takeBack(k)
@@ -100,7 +100,7 @@ func (r *Runner) execute(ctx, running context.Context, k journal.Key) {
 				return
 			}
 		}
-		leftover = r.killLeftovers(ctx, &e)
+		leftover = r.killLeftovers(ctx, &e, e.Cancel != nil)
 		r.removeDirs(k)
 	}
 	if err != nil {
@@ -120,6 +120,9 @@ func (r *Runner) execute(ctx, running context.Context, k journal.Key) {
 		now, known := r.cfg.Clock.FleetTime()
 		switch steer(&e, t, j.doc.Idempotent, now, known) {
 		case courseCancelled:
+			if spared {
+				leftover = r.killLeftovers(ctx, &e, true)
+			}
 			r.finish(ctx, &e, cancelledOutcome(leftover), nil)
 			return
 		case courseLate:
@@ -172,15 +175,23 @@ func (r *Runner) revive(e *journal.Entry) (*ticket.Ticket, *job, error) {
 }
 
 // killLeftovers ends what is left of a command that a crash cut off, and says
-// what happened, for a person.
-func (r *Runner) killLeftovers(ctx context.Context, e *journal.Entry) string {
+// what happened, for a person. Unless the command was cancelled, only the interrupted
+// step is killed, since nothing enforces its timeout any more, and nothing of a session.
+func (r *Runner) killLeftovers(ctx context.Context, e *journal.Entry, cancelled bool) string {
 	said := "the agent of this host ended while the command ran"
 	if boot, err := r.cfg.Boot(); err == nil && len(e.Spawned) > 0 && e.Spawned[0].Boot != boot {
 		said = "this host was restarted while the command ran"
 	}
+	kill, spawned := r.cfg.Kill, e.Spawned
+	if !cancelled {
+		if isSession(e) || len(spawned) == 0 {
+			return said
+		}
+		kill, spawned = r.cfg.KillStep, spawned[len(spawned)-1:]
+	}
 	killed := 0
-	for _, s := range e.Spawned {
-		n, err := r.cfg.Kill(ctx, process.Identity{PID: s.PID, Start: s.Start, Boot: s.Boot, Mark: s.Mark})
+	for _, s := range spawned {
+		n, err := kill(ctx, process.Identity{PID: s.PID, Start: s.Start, Boot: s.Boot, Mark: s.Mark})
 		killed += n
 		if err != nil {
 			r.cfg.Logger.Error("leftover of a command not killed", "command", e.Command, "err", err)
@@ -202,8 +213,12 @@ func (r *Runner) run(ctx, running context.Context, e *journal.Entry, j *job, pas
 		return
 	}
 	whole := overall(j.steps, outcomes)
-	if past != nil && (whole.State == fleet.Cancelled || whole.State == fleet.Interrupted) {
-		r.killLeftovers(ctx, e) // it may have ended before it had taken back what runs
+	if whole.State == fleet.Cancelled || whole.State == fleet.Interrupted {
+		now, _ := r.cfg.Journal.Lookup(e.Key)
+		// It may have ended before it had taken back what runs, or been cancelled during a hangup.
+		if past != nil || now.Cancel != nil && !Cancelled(running) {
+			r.killLeftovers(context.WithoutCancel(ctx), &now, now.Cancel != nil)
+		}
 	}
 	if whole.State == fleet.Interrupted && r.cancelOf(e.Key) != nil {
 		// The agent was stopped in the same moment. What the journal says counts,
@@ -295,7 +310,7 @@ func (r *Runner) runSteps(ctx context.Context, e *journal.Entry, j *job, past *p
 			}
 			task := &Task{
 				Command: k.Command, Attempt: k.Attempt, Ticket: e.Ticket, Alone: r.alone, Dismissed: r.dismissal(), Step: s, Number: i, Account: j.account, Env: j.env, Limits: r.cfg.Limits,
-				Dir: dir, DirPath: path, Carried: j.carried, Space: r.cfg.Space, Start: r.starter(k, j, kept, &left),
+				Dir: dir, DirPath: path, Carried: j.carried, Space: r.cfg.Space, Start: r.starter(k, j, kept, r.attended(s), &left),
 			}
 			if again != nil {
 				began = time.Unix(0, again.Started)
@@ -380,11 +395,22 @@ func (r *Runner) callPlugin(ctx context.Context, t *Task) (o Outcome) {
 // starter starts the processes of a step: journaled before they run, and marked, so
 // that what is left of them after a crash is found. Those that have keepers lie in
 // kept, in the order in which they began; left is set when one goes on without us.
-func (r *Runner) starter(k journal.Key, j *job, kept string, left *bool) process.Starter {
-	begun := 0
+func (r *Runner) starter(k journal.Key, j *job, kept string, attended bool, left *bool) process.Starter {
+	begun := map[string]int{}
 	return func(ctx context.Context, spec process.Spec) (process.Exit, error) {
-		env, secret, err := document.OpenSecrets(spec.Env, func(name string, version uint32) (string, error) {
-			if r.cfg.Secret == nil {
+		takenBack := false
+		if kept != "" {
+			prefix := keptPrefix(spec.Env)
+			spec.Kept, spec.KeptOutput = filepath.Join(kept, prefix+strconv.Itoa(begun[prefix])), r.cfg.StreamCap
+			begun[prefix]++
+			_, err := os.Lstat(spec.Kept)
+			takenBack = err == nil
+		}
+		env, _, err := document.OpenSecrets(spec.Env, func(name string, version uint32) (string, error) {
+			switch {
+			case takenBack: // the process has its environment already
+				return "", nil
+			case r.cfg.Secret == nil:
 				return "", fleet.Errorf(fleet.Unavailable, "this host reads no secrets")
 			}
 			return r.cfg.Secret(ctx, name, version)
@@ -393,12 +419,8 @@ func (r *Runner) starter(k journal.Key, j *job, kept string, left *bool) process
 			return process.Exit{}, err
 		}
 		spec.Env = env
-		if kept != "" && !secret { // a keeper is told the environment in a file
-			spec.Kept, spec.KeptOutput = filepath.Join(kept, strconv.Itoa(begun)), r.cfg.StreamCap
-			begun++
-		}
 		spec.Mark = fmt.Sprintf("%s/%s/%d", r.cfg.Self, k.Command, k.Attempt)
-		spec.Cgroups = r.cfg.Cgroups
+		spec.Cgroups, spec.SpareDaemons = r.cfg.Cgroups, attended
 		spec.Limits.Tasks, spec.Limits.Memory, spec.Limits.CPU = r.cfg.Limits.Tasks, r.cfg.Limits.Memory, r.cfg.Limits.CPU
 		if !j.account.Own {
 			spec.User = j.account.Name

@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"time"
 
+	"fleet/node/document"
 	"fleet/node/journal"
 	"fleet/node/process"
 	"fleet/node/wire"
@@ -60,6 +61,19 @@ func (r *Runner) keepName(k journal.Key) string {
 	return dirName(k) + "." + boot
 }
 
+// secretPrefix sets apart the directories of processes that use secrets. The first
+// release runs those without a keeper: if it recognized the directory after a rollback,
+// it would take the step back and run it a second time.
+const secretPrefix = "s"
+
+// keptPrefix returns the prefix of the directory for a process with this environment.
+func keptPrefix(env []string) string {
+	if _, secret, _ := document.OpenSecrets(env, func(string, uint32) (string, error) { return "", nil }); secret {
+		return secretPrefix
+	}
+	return ""
+}
+
 // takeBack reads how far a command is that an agent before this one began. It is
 // false when that cannot go on: the host was started anew, or the agent died in a
 // step at a moment when nobody else watched over it.
@@ -86,7 +100,9 @@ func (r *Runner) takeBack(k journal.Key) (*progress, bool) {
 	}
 	step := filepath.Join(name, strconv.Itoa(len(p.Steps)))
 	if _, err := r.dir.Lstat(step); err == nil {
-		if _, err := r.dir.Lstat(filepath.Join(step, "0")); err != nil {
+		_, plain := r.dir.Lstat(filepath.Join(step, "0"))
+		_, secret := r.dir.Lstat(filepath.Join(step, secretPrefix+"0"))
+		if plain != nil && secret != nil {
 			return nil, false
 		}
 	}

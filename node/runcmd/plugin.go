@@ -20,7 +20,7 @@ type Plugin interface {
 }
 
 // Attended marks a plugin whose steps serve somebody who is connected to this
-// agent: their processes end with it. They last as long as he likes, so they take no
+// agent: they end with it. They last as long as he likes, so they take no
 // place of a command, and see Task.Dismissed.
 type Attended interface{ Attended() }
 
@@ -83,7 +83,10 @@ type Task struct {
 
 // Cancelled reports whether the context of a step ended because an operator cancelled
 // its command.
-func Cancelled(ctx context.Context) bool { return errors.Is(context.Cause(ctx), errCancelled) }
+func Cancelled(ctx context.Context) bool {
+	cause := context.Cause(ctx)
+	return errors.Is(cause, errCancelled) && !errors.Is(cause, errDeparted)
+}
 
 // StoppedOutcome is that of a step whose ctx ended: it was cancelled, or this
 // host's agent stops.

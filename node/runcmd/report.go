@@ -133,6 +133,9 @@ func (r *Runner) send(ctx context.Context, k journal.Key) reported {
 	if err == nil && index == 0 {
 		err = fleet.Errorf(fleet.Unknown, "the quorum took the result without saying at which index")
 	}
+	if err == nil {
+		err = r.killIfRevoked(ctx, &e)
+	}
 	return reported{key: k, index: index, err: err}
 }
 

@@ -113,13 +113,14 @@ type Config struct {
 	Clock  Clock
 	Report Report
 
-	Plugins Plugins                                                     // default: StandardPlugins
-	Starter process.Starter                                             // default: process.Run
-	Kill    func(ctx context.Context, id process.Identity) (int, error) // default: Cgroups.KillLeftover
-	Boot    func() (string, error)                                      // default: process.BootID
-	Account func(name string) (process.Account, error)                  // default: process.LookupUser
-	Now     func() time.Time                                            // this host's clock; default: time.Now
-	Logger  *slog.Logger                                                // default: none
+	Plugins  Plugins                                                     // default: StandardPlugins
+	Starter  process.Starter                                             // default: process.Run
+	Kill     func(ctx context.Context, id process.Identity) (int, error) // default: Cgroups.KillLeftover
+	KillStep func(ctx context.Context, id process.Identity) (int, error) // default: Kill if set, else Cgroups.KillInterrupted
+	Boot     func() (string, error)                                      // default: process.BootID
+	Account  func(name string) (process.Account, error)                  // default: process.LookupUser
+	Now      func() time.Time                                            // this host's clock; default: time.Now
+	Logger   *slog.Logger                                                // default: none
 
 	MaxParallel int   // commands that run at once, at most 64; each operator with none running has one more
 	MaxQueue    int   // commands that wait for their turn
@@ -267,6 +268,12 @@ func (c Config) withDefaults() Config {
 	}
 	if c.Starter == nil {
 		c.Starter = process.Run
+	}
+	if c.KillStep == nil {
+		c.KillStep = c.Kill
+	}
+	if c.KillStep == nil {
+		c.KillStep = c.Cgroups.KillInterrupted
 	}
 	if c.Kill == nil {
 		c.Kill = c.Cgroups.KillLeftover

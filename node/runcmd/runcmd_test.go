@@ -509,7 +509,7 @@ func crashEverywhere(t *testing.T, idempotent bool) {
 		}
 		wantKilled := 0
 		if at.starts && !at.finished {
-			wantKilled = len(e.Spawned)
+			wantKilled = min(1, len(e.Spawned)) // only the interrupted step
 		}
 		if len(killed) != wantKilled {
 			t.Errorf("cut at %d: %d leftovers killed, want %d", cut, len(killed), wantKilled)
