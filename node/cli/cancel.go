@@ -9,11 +9,14 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
+	"time"
 
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
+	"fleet/node/sleep"
 	"fleet/node/ssm"
 	"fleet/raftfsm/entry"
 )
@@ -73,7 +76,7 @@ func (e *env) commandCancel(c *cli.Context) error {
 		return err
 	}
 	if !c.Bool("detach") {
-		if err := awaitCancelled(c.Context, api, id, nodes); err != nil && c.Context.Err() == nil {
+		if err := e.awaitCancelled(c.Context, api, id, nodes); err != nil && c.Context.Err() == nil {
 			return err
 		}
 	}
@@ -128,14 +131,41 @@ func cancelCommand(ctx context.Context, api *client.Client, id fleet.CommandID, 
 	return nil
 }
 
-// awaitCancelled waits until these targets, or all, have ended.
+// awaitCancelled waits without explaining the wait.
 func awaitCancelled(ctx context.Context, api *client.Client, id fleet.CommandID, nodes []fleet.NodeID) error {
+	return (&env{err: io.Discard}).awaitCancelled(ctx, api, id, nodes)
+}
+
+// cancelNotice is how long a cancel may take before the wait is explained.
+const cancelNotice = 3 * time.Second
+
+// awaitCancelled waits until these targets, or all, have ended.
+func (e *env) awaitCancelled(ctx context.Context, api *client.Client, id fleet.CommandID, nodes []fleet.NodeID) error {
 	over := errors.New("over")
 	waiting := map[fleet.NodeID]bool{}
 	for _, n := range nodes {
 		waiting[n] = true
 	}
+	var mu sync.Mutex // guards a
+	a := newAnswers(id)
+	var notice sync.WaitGroup
+	defer notice.Wait()
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	notice.Go(func() {
+		if sleep.For(ctx, cancelNotice) {
+			mu.Lock()
+			defer mu.Unlock()
+			fmt.Fprintf(e.err, "waiting for %s to confirm; an offline host is notified when it reconnects (Ctrl-C only stops the wait)\n",
+				escapeCell(firstOf(foldNames(a.missing()), "the hosts")))
+		}
+	})
 	err := api.Watch(ctx, fleet.WatchCommandRequest{CommandId: id}, func(ev fleet.WatchEvent) error {
+		mu.Lock()
+		defer mu.Unlock()
+		if i := ev.Invocation; i != nil && (len(nodes) == 0 || waiting[i.InstanceId]) {
+			a.add(ev)
+		}
 		if ev.Invocation != nil && ev.Invocation.Final {
 			delete(waiting, ev.Invocation.InstanceId)
 		}

@@ -67,6 +67,7 @@ func (e *env) send(c *cli.Context, api *client.Client, req *ssm.SendCommandReque
 type runResult struct {
 	Command     fleet.CommandEvent      `json:"Command"`
 	Invocations []fleet.InvocationEvent `json:"Invocations"`
+	OutputCut   []fleet.NodeID          `json:"OutputCut,omitempty"`
 }
 
 // interrupted is why a context ended that a signal to this process ended.
@@ -121,6 +122,7 @@ type viewer struct {
 	screen   sync.Mutex // guards what follows, and what is written until the watch has ended
 	a        *answers
 	progress *progress
+	heard    time.Time // when the last event arrived
 	asked    time.Time // when it was asked last who is lost
 	told     string    // of whom it was said that they are waited for
 	busy     bool      // it was said why a host does not begin at once
@@ -150,6 +152,9 @@ func (e *env) follow(c *cli.Context, api *client.Client, a *answers) error {
 	defer stop(nil)
 	ended := make(chan error, 1)
 	go func() { ended <- e.watch(ctx, api, req, v.live != nil, v.event) }()
+	if !v.quiet {
+		v.asking.Go(func() { v.explainWait(ctx) })
+	}
 	err := v.await(ctx, ended, stop)
 	stop(nil)
 	v.asking.Wait()
@@ -174,7 +179,7 @@ func (e *env) follow(c *cli.Context, api *client.Client, a *answers) error {
 		a.written[id] = a.written[id] || v.quiet && i.Status == "Success"
 	}
 	printErr := e.print(c, result{
-		value: runResult{Command: a.counts, Invocations: a.sorted()}, names: []string{string(a.command)},
+		value: runResult{Command: a.counts, Invocations: a.sorted(), OutputCut: a.outputCut()}, names: []string{string(a.command)},
 		table: func(w io.Writer) {
 			v.write()
 			fmt.Fprintf(e.err, "%s, %s\n", a.totals(), short(e.now().Sub(began)))
@@ -208,6 +213,9 @@ func (v *viewer) event(ev fleet.WatchEvent) error {
 	v.screen.Lock()
 	defer v.screen.Unlock()
 	v.a.add(ev)
+	if ev.Output != nil || ev.Invocation != nil {
+		v.heard = v.now()
+	}
 	i := ev.Invocation
 	done := i != nil && i.Final
 	switch {

@@ -52,6 +52,7 @@ type keptSpec struct {
 	Args, Env             []string
 	Dir, User, Mark       string
 	Timeout, Grace, Drain time.Duration
+	DrainLimit            time.Duration
 	Limits                Limits
 	KeptOutput            int64
 }
@@ -124,7 +125,7 @@ func (k kept) begin(spec Spec, over bell) error {
 	}
 	order := keeperOrder{Spec: keptSpec{
 		Args: spec.Args, Env: spec.Env, Dir: spec.Dir, User: spec.User, Mark: spec.Mark,
-		Timeout: spec.Timeout, Grace: spec.Grace, Drain: spec.Drain, Limits: spec.Limits, KeptOutput: spec.KeptOutput,
+		Timeout: spec.Timeout, Grace: spec.Grace, Drain: spec.Drain, DrainLimit: spec.DrainLimit, Limits: spec.Limits, KeptOutput: spec.KeptOutput,
 	}}
 	for _, h := range spec.Cgroups.hierarchies {
 		order.Groups = append(order.Groups, keptGroups{h.v2, h.base, h.controllers})
@@ -275,7 +276,7 @@ func Keep(ctx context.Context, dir string) error {
 	stdout, stderr := k.keep("stdout", s.KeptOutput), k.keep("stderr", s.KeptOutput)
 	r.Exit, err = Run(ctx, Spec{
 		Args: s.Args, Env: s.Env, Dir: s.Dir, User: s.User, Mark: s.Mark, Timeout: s.Timeout, Grace: s.Grace, Drain: s.Drain,
-		Limits: s.Limits, Cgroups: c, Stdout: stdout, Stderr: stderr,
+		DrainLimit: s.DrainLimit, Limits: s.Limits, Cgroups: c, Stdout: stdout, Stderr: stderr,
 	})
 	if err != nil {
 		r.Failed = err.Error()

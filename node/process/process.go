@@ -61,6 +61,9 @@ const (
 	// pumpSize is the buffer of each output, the capacity of a pipe.
 	pumpSize = 64 << 10
 
+	// lastOutput is how long late output is still read after a cancel or the timeout.
+	lastOutput = 200 * time.Millisecond
+
 	// lastLook is how long a pipe that others hold open is waited for once more.
 	lastLook = 10 * time.Millisecond
 )
@@ -100,7 +103,8 @@ type Spec struct {
 
 	// Drain is how long after the child's end its output may stay open in the
 	// hands of others before it is closed; 0 is DefaultDrain.
-	Drain time.Duration
+	// If DrainLimit is longer, each write restarts Drain, up to DrainLimit in total.
+	Drain, DrainLimit time.Duration
 
 	Limits Limits
 
@@ -204,7 +208,8 @@ type Process struct {
 	over  chan struct{} // closed when exit is set
 	exit  Exit
 
-	interrupted bool // it is killed only because this process is exiting
+	wrote       chan struct{} // signalled by the pumps after each write
+	interrupted bool          // it is killed only because this process is exiting
 }
 
 // Starter is Run, or what a test puts in its place.
@@ -249,7 +254,7 @@ func Start(ctx context.Context, spec Spec) (*Process, error) {
 	if err != nil {
 		return nil, err
 	}
-	p := &Process{spec: spec, over: make(chan struct{})}
+	p := &Process{spec: spec, over: make(chan struct{}), wrote: make(chan struct{}, 1)}
 	if p.group, err = spec.Cgroups.join(spec.Mark, spec.Limits); err != nil {
 		// A host whose control groups are broken must still be reached.
 		p.exit.Uncontained = err.Error()
@@ -273,7 +278,7 @@ func Start(ctx context.Context, spec Spec) (*Process, error) {
 		return nil, fmt.Errorf("start %s: %w", spec.Args[0], err)
 	}
 	for _, pump := range p.pumps {
-		go pump.run()
+		go pump.run(p.wrote)
 	}
 	go p.supervise(ctx)
 	return p, nil
@@ -385,7 +390,7 @@ func (p *Process) supervise(ctx context.Context) {
 		p.exit.Code, p.exit.Signal = exitCode(p.cmd.ProcessState)
 	default: // in the kernel; whoever watches it reaps it when it comes out
 	}
-	p.drain()
+	p.drain(ctx, deadline)
 	did := p.group.since()
 	p.exit.MemoryKills, p.exit.TasksRefused = max(did.kills, before.kills), max(did.refusals, before.refusals)
 	if did.refusals > 0 && !p.exit.TimedOut && !p.exit.Cancelled && !p.spec.SpareDaemons {
@@ -394,26 +399,40 @@ func (p *Process) supervise(ctx context.Context) {
 	p.group.leave()
 }
 
-// drain waits for the pumps; what others hold open is cut off.
-func (p *Process) drain() {
-	patience := time.NewTimer(patienceOf(p.spec))
-	defer patience.Stop()
-	cut := false
-	for _, pump := range p.pumps {
-		if !cut {
-			select {
-			case <-pump.done:
-			case <-patience.C:
-				cut = true
-			}
+// awaitOutput returns when both outputs are closed or must be cut off.
+func (p *Process) awaitOutput(ctx context.Context, deadline <-chan time.Time) {
+	idle := patienceOf(p.spec)
+	limit, stop := max(idle, p.spec.DrainLimit), ctx.Done()
+	if limit == idle || p.exit.TimedOut || p.exit.Cancelled {
+		limit, stop, deadline = idle, nil, nil
+	}
+	end := time.After(limit)
+	for open := p.pumps; len(open) > 0; {
+		select {
+		case <-open[0].done:
+			open = open[1:]
+		case <-p.wrote:
+		case <-stop:
+			stop, end = nil, time.After(lastOutput)
+		case <-deadline:
+			end = time.After(lastOutput)
+		case <-time.After(idle):
+			return
+		case <-end:
+			return
 		}
-		if cut {
-			select {
-			case <-pump.done:
-			default:
-				p.exit.Held = true
-				pump.interrupt()
-			}
+	}
+}
+
+// drain waits for the pumps; what others hold open is cut off.
+func (p *Process) drain(ctx context.Context, deadline <-chan time.Time) {
+	p.awaitOutput(ctx, deadline)
+	for _, pump := range p.pumps {
+		select {
+		case <-pump.done:
+		default:
+			p.exit.Held = true
+			pump.interrupt()
 		}
 		<-pump.done
 		if p.exit.Output == nil {
@@ -462,7 +481,7 @@ type pump struct {
 	once sync.Once
 }
 
-func (p *pump) run() {
+func (p *pump) run(wrote chan<- struct{}) {
 	defer close(p.done)
 	buf := make([]byte, pumpSize)
 	for last := false; ; {
@@ -473,6 +492,12 @@ func (p *pump) run() {
 		n, err := p.r.Read(buf)
 		if n > 0 && p.w != nil && p.err == nil {
 			_, p.err = p.w.Write(buf[:n])
+		}
+		if n > 0 {
+			select {
+			case wrote <- struct{}{}:
+			default:
+			}
 		}
 		switch {
 		case err != nil && !last && errors.Is(err, os.ErrDeadlineExceeded):

@@ -104,6 +104,12 @@ func (p *Process) spawn() (*gate, error) {
 		g.shut()
 		return nil, err
 	}
+	if credential != nil {
+		// Linux checks the pipe's owner when /dev/stdout or /dev/stderr is opened. If this
+		// fails, the inherited descriptors still work.
+		_ = stdout.Chown(int(credential.Uid), -1)
+		_ = stderr.Chown(int(credential.Uid), -1)
+	}
 	closeOnExec()
 	heedSignals()
 	start := func(dir *os.File) error {

@@ -131,7 +131,7 @@ func overall(steps []document.Step, outcomes []Outcome) Outcome {
 			if len(steps) > 1 {
 				o.Reason = fmt.Sprintf("step %s: %s", steps[i].Name, o.Reason) + others(steps, outcomes, i)
 			}
-			return o
+			return noteOutputCut(o, outcomes)
 		}
 	}
 	whole := Outcome{State: fleet.Success, Skipped: true, Reason: "no step was run here"}
@@ -153,6 +153,18 @@ func overall(steps []document.Step, outcomes []Outcome) Outcome {
 		whole.Reason = outcomes[0].Reason
 	case !whole.Skipped:
 		whole.Reason = strings.TrimPrefix(remarks+others(steps, outcomes, -1), "; ")
+	}
+	return noteOutputCut(whole, outcomes)
+}
+
+// noteOutputCut makes sure that the result reports the cut output of any step, even if
+// another step determines the reason or the reason is too long.
+func noteOutputCut(whole Outcome, outcomes []Outcome) Outcome {
+	const note = "; " + fleet.ReasonOutputCut
+	for _, o := range outcomes {
+		if fleet.OutputWasCut(o.Reason) && !fleet.OutputWasCut(cut(whole.Reason, maxReason)) {
+			whole.Reason = cut(whole.Reason, maxReason-len(note)) + note
+		}
 	}
 	return whole
 }

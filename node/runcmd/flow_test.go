@@ -221,3 +221,14 @@ func TestBackoff(t *testing.T) {
 		t.Errorf("a denial waits %v", d)
 	}
 }
+
+func TestOverallReportsCutOutput(t *testing.T) {
+	for _, state := range []fleet.InvocationState{fleet.Success, fleet.Failed} {
+		whole := overall(make([]document.Step, 2), []Outcome{
+			{State: state, Reason: strings.Repeat("x", maxReason)}, {State: fleet.Success, Reason: fleet.ReasonOutputCut},
+		})
+		if !fleet.OutputWasCut(cut(whole.Reason, maxReason)) {
+			t.Errorf("%s: %q", state, whole.Reason)
+		}
+	}
+}

@@ -181,7 +181,7 @@ func runScript(ctx context.Context, t *Task, in scriptInputs) Outcome {
 	}
 	exit, err := t.Start(ctx, process.Spec{
 		Args: args, Dir: dir, Env: mergeEnv(t.Env, in.env, runtime.GOOS), Stdout: t.Stdout, Stderr: t.Stderr,
-		Timeout: in.timeout, Grace: grace, Limits: scriptLimits,
+		Timeout: in.timeout, Grace: grace, Drain: outputIdle, DrainLimit: outputLimit, Limits: scriptLimits,
 	})
 	if err != nil {
 		return notStarted(ctx, err)

@@ -18,6 +18,13 @@ const ActionShell = "aws:runShellScript"
 // grace is how long a script may clean up after SIGTERM.
 const grace = 5 * time.Second
 
+// After a script exits, the output of its background processes is read until they close
+// it or write nothing for outputIdle, and for at most outputLimit.
+const (
+	outputIdle  = 5 * time.Second
+	outputLimit = 30 * time.Second
+)
+
 // scriptLimits bound each script. Memory, processes and CPU are limits of the
 // command's control group, which the host is configured with.
 var scriptLimits = process.Limits{NoCore: true}
@@ -52,6 +59,9 @@ func shellOutcome(ctx context.Context, exit process.Exit, timeout time.Duration,
 	if o.Reason != "" {
 		notes = append(notes, o.Reason)
 	}
+	if exit.Held {
+		notes = append(notes, fleet.ReasonOutputCut)
+	}
 	if exit.MemoryKills > 0 {
 		notes = append(notes, fmt.Sprintf("killed: memory limit of %s reached by %d of its processes", size(limits.Memory), exit.MemoryKills))
 	}
@@ -72,9 +82,6 @@ func shellOutcome(ctx context.Context, exit process.Exit, timeout time.Duration,
 	}
 	if exit.Survivors > 0 {
 		notes = append(notes, fmt.Sprintf("%d of its processes could not be killed: the kernel holds them", exit.Survivors))
-	}
-	if exit.Held {
-		notes = append(notes, "a process that it left running still had its output open: what that prints is lost")
 	}
 	if exit.Output != nil {
 		notes = append(notes, fmt.Sprintf("its output was not kept whole: %v", exit.Output))
