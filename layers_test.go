@@ -78,8 +78,8 @@ var (
 	processStarters = []string{"node/process", "node/login", "scripts/lab"}
 
 	// node/service writes to the datagram socket of the service manager, node/inventory
-	// asks systemd for its services, node/metrics answers Prometheus.
-	socketOpeners       = []string{"node/inventory", "node/metrics", "node/transport", "node/api", "node/api/client", "node/apps", "node/outbound", "node/session", "node/login", "node/service"}
+	// asks systemd for its services, node/process for a scope, node/metrics answers Prometheus.
+	socketOpeners       = []string{"node/process", "node/inventory", "node/metrics", "node/transport", "node/api", "node/api/client", "node/apps", "node/outbound", "node/session", "node/login", "node/service"}
 	certificateSigners  = []string{"node/identity"}
 	meaninglessPackages = []string{"util", "utils", "common", "helper", "helpers", "types", "interfaces", "misc", "base"}
 )
@@ -324,7 +324,7 @@ var rules = []rule{
 			{"new http client", in("node/runcmd/run.go", `import "net/http"; var c = new(http.Client)`), "new(http.Client)"},
 			{"http transport", in("node/runcmd/run.go", `import "net/http"; var c = &http.Transport{}`), "http.Transport without a dialer"},
 			{"http server", in("node/runcmd/run.go", `import "net/http"; func f(s *http.Server) { s.ListenAndServe() }`), "ListenAndServe"},
-			{"system call", in("node/process/p.go", `import "syscall"; var f = syscall.Socket`), "syscall.Socket"},
+			{"system call", in("node/runcmd/p.go", `import "syscall"; var f = syscall.Socket`), "syscall.Socket"},
 			{"raft's own", in("raftfsm/quorum/quorum.go", `import "github.com/hashicorp/raft"; var f = raft.NewTCPTransport`), "raft.NewTCPTransport"},
 			{"memberlist's own", in("gossip/gossip.go", `import "github.com/hashicorp/memberlist"; var f = memberlist.NewNetTransport`), "NewNetTransport"},
 		},

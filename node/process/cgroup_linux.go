@@ -154,6 +154,7 @@ type hierarchy struct {
 	v2          bool
 	base        string   // the directory that ours are in
 	controllers []string // that groups in base have
+	slice       string   // the directory in which systemd creates scopes; "" if none
 }
 
 func (h *hierarchy) has(controller string) bool { return slices.Contains(h.controllers, controller) }
@@ -163,6 +164,7 @@ func (h *hierarchy) has(controller string) bool { return slices.Contains(h.contr
 type Cgroups struct {
 	files       files
 	hierarchies []*hierarchy
+	scope       *scope   // nil unless this process is the systemd service
 	why         []string // what could not be had, and why
 	within      bool     // the service manager counts the groups as its service's, and ends what is in them with it
 
@@ -221,6 +223,9 @@ func openCgroups(f files, own, mounts []byte) *Cgroups {
 			c.within = c.within || m.tracks()
 			c.why = append(c.why, err.Error())
 			continue
+		}
+		if slice := sliceOf(inside); slice != "" && m.tracks() && f.managed() {
+			h.slice, c.scope = slice, &scope{start: c.startScope}
 		}
 		c.hierarchies = append(c.hierarchies, h)
 	}
@@ -362,7 +367,7 @@ func (c *Cgroups) String() string {
 			s += ": " + strings.Join(c.why, "; ")
 		}
 	}
-	return s
+	return s + c.scope.problem()
 }
 
 // Outlive reports whether what runs in the groups can outlive this process.

@@ -43,6 +43,7 @@ func (c *Cgroups) join(mark string, l Limits) (*group, error) {
 	if !c.any() {
 		return nil, nil
 	}
+	c = c.current()
 	name := groupName(mark)
 	if mark == "" {
 		var b [16]byte
@@ -67,6 +68,7 @@ func (c *Cgroups) find(mark string) *group {
 	if !c.any() || mark == "" {
 		return nil
 	}
+	c = c.withScopes(groupName(mark))
 	g := &group{c: c, name: groupName(mark)}
 	c.mu.Lock()
 	c.users[g.name]++

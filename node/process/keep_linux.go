@@ -127,6 +127,7 @@ func (k kept) begin(spec Spec, over bell) error {
 		Args: spec.Args, Env: spec.Env, Dir: spec.Dir, User: spec.User, Mark: spec.Mark,
 		Timeout: spec.Timeout, Grace: spec.Grace, Drain: spec.Drain, DrainLimit: spec.DrainLimit, Limits: spec.Limits, KeptOutput: spec.KeptOutput,
 	}}
+	spec.Cgroups = spec.Cgroups.current()
 	for _, h := range spec.Cgroups.hierarchies {
 		order.Groups = append(order.Groups, keptGroups{h.v2, h.base, h.controllers})
 	}
@@ -255,6 +256,10 @@ func (t *tail) close() {
 // Keep is the work of a keeper. It ends the child when ctx ends.
 func Keep(ctx context.Context, dir string) error {
 	_ = os.WriteFile("/proc/self/comm", []byte("fleet-keeper"), 0) // for people who look at processes
+	if dir == anchorArgument {
+		anchor(ctx)
+		return nil
+	}
 	k := kept(dir)
 	b, err := io.ReadAll(os.Stdin)
 	if err != nil {
