@@ -94,6 +94,9 @@ type Config struct {
 	// Sessions is the recording and forwarding policy of this host.
 	Sessions doorway.Policy
 
+	// Settings are the configuration values by key, as LocalStatus reports them.
+	Settings map[string]string
+
 	// Program is the path of the file of the running program; "" finds it.
 	Program string
 

@@ -27,7 +27,7 @@ func (n *Node) LocalStatus() fleet.LocalStatus {
 		Version: n.cfg.Version, FleetId: n.info.Fleet, FleetName: n.info.Name, InstanceId: n.info.Node, Name: n.Name(),
 		Role: n.role(), DataDir: n.dir.Path(), Address: n.Address(), Leader: n.Leader(), HeartbeatAge: -1,
 		RingAlive: n.ringAlive(), OpenInvocations: n.orders.Open(), Disk: n.disk.State(), Warnings: n.hostWarnings(),
-		Containment: n.cfg.Cgroups.String(),
+		Containment: n.cfg.Cgroups.String(), Settings: n.cfg.Settings,
 	}
 	switch dial, _ := n.inbound.get(); dial {
 	case presence.Answers:

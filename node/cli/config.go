@@ -1,11 +1,14 @@
 package cli
 
 import (
+	"context"
 	"fmt"
 	"io"
+	"time"
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/api/client"
 	"fleet/node/config"
 	"fleet/node/fleet"
 )
@@ -18,8 +21,10 @@ func (e *env) configCommand() *cli.Command {
 				Name: "show", Aliases: []string{"get", "ls", "list"}, Usage: "show every value and where it comes from",
 				Description: `A value comes from the first of a flag, a variable, the file and the default.
 The flags are those of "fleet agent": say them as you would there. All that is
-wrong is listed at once, and the exit code is 1 then. An agent that runs has
-the values of its start; this reads them anew.
+wrong is listed at once, and the exit code is 1 then.
+
+An agent keeps the values that it started with. Each one that differs is reported
+on stderr; with -o json, Running has all of the agent's values.
 
 Examples:
   fleet config show
@@ -37,6 +42,9 @@ type configResult struct {
 	File     string         `json:"File"` // that was read; "" for none
 	Values   []config.Value `json:"Values"`
 	Problems []string       `json:"Problems"`
+
+	// Running has the values of the running agent, or is null if they are unknown.
+	Running map[string]string `json:"Running"`
 }
 
 func (e *env) configShow(c *cli.Context) error {
@@ -53,6 +61,8 @@ func (e *env) configShow(c *cli.Context) error {
 		return err
 	}
 	r := configResult{File: cfg.File(), Values: cfg.Values(), Problems: cfg.Problems()}
+	var warnings []fleet.Warning
+	r.Running, warnings = compareWithAgent(c.Context, cfg)
 	var keys []string
 	for _, v := range r.Values {
 		keys = append(keys, v.Key)
@@ -74,8 +84,32 @@ func (e *env) configShow(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+	e.warningLines(warnings)
 	if err := cfg.Validate(); err != nil {
 		return fleet.Errorf(fleet.KindOf(err), "%w", err).WithHint("each line says what is allowed; fleet agent does not start before that")
 	}
 	return nil
+}
+
+// compareWithAgent returns the running agent's values and warns of those that differ.
+func compareWithAgent(ctx context.Context, cfg *config.Config) (running map[string]string, warnings []fleet.Warning) {
+	const unknown = "the values in effect are unknown: "
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
+	defer cancel()
+	status, err := client.OpenLocal(cfg.Socket).Status(ctx)
+	if err != nil {
+		return nil, []fleet.Warning{{Message: unknown + err.Error()}}
+	}
+	if status.Settings == nil {
+		return nil, []fleet.Warning{{Message: unknown + "the running agent does not report them"}}
+	}
+	for _, v := range cfg.Values() {
+		if used, ok := status.Settings[v.Key]; ok && used != v.Value {
+			warnings = append(warnings, fleet.Warning{Message: fmt.Sprintf("%s: the running agent uses %q, not %q", v.Key, used, v.Value)})
+		}
+	}
+	if len(warnings) > 0 {
+		warnings[len(warnings)-1].Remedy = "restart the agent to apply the file; the agent's own flags and variables override it"
+	}
+	return status.Settings, warnings
 }

@@ -279,7 +279,7 @@ func (e *env) runAgent(ctx context.Context, cfg *config.Config, notify *service.
 		AskFrom:    cfg.AskFromHosts(), DiskBudget: cfg.Budget(), Logger: log, Levels: levels,
 		Keeper: e.keeper, Signers: signers, Sessions: policy, Inventory: cfg.InventoryDir(),
 		Cgroups: cgroups, Outlive: e.keeps && cgroups.Outlive(), Restart: e.keeps, Limits: process.Limits{Tasks: limits.Processes, Memory: limits.Memory, CPU: limits.CPU},
-		At: failpoints(), Direct: direct(),
+		At: failpoints(), Direct: direct(), Settings: cfg.Settings(),
 	})
 	if err != nil {
 		return err

@@ -34,6 +34,7 @@ Examples:
 			leaf(&cli.Command{
 				Name: "show", ArgsUsage: "HOST", Usage: "show what a host has",
 				Description: `Without --type it is all but packages, files and patches, of which there are many.
+The session policy is shown only with --type session_policy.
 
 Examples:
   fleet inventory show web1
@@ -180,7 +181,7 @@ func (e *env) inventoryShow(c *cli.Context, api *client.Client) error {
 		return err
 	}
 	tables, err := tablesOf(c, slices.Concat(inventory.Types, custom), func(name string) bool {
-		return !slices.Contains([]string{"application", "file", "patch", "patch_summary", "patch_change", "service"}, name)
+		return !slices.Contains([]string{"application", "file", "patch", "patch_summary", "patch_change", "service", "session_policy"}, name)
 	})
 	if err != nil {
 		return err

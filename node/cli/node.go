@@ -39,7 +39,10 @@ Exit codes: 0 done, 1 the request failed, 3 no quorum, 4 not allowed, 64 usage`,
 			}, 0, -1, e.nodeLs),
 			leaf(&cli.Command{
 				Name: "show", Aliases: []string{"get"}, ArgsUsage: "NODE", Usage: "show one host",
-				Description: `Example:
+				Description: `"sessions" is the policy of the running agent. It is unknown if the host is offline
+or has an older agent. For all hosts, query the table session_policy.
+
+Example:
   fleet node show web1
 
 Exit codes: 0 done, 1 the request failed, 3 no quorum, 4 not allowed, 64 usage`,
@@ -282,10 +285,15 @@ func (e *env) nodeShow(c *cli.Context, api *client.Client) error {
 	if err != nil {
 		return e.showRemoved(c, api, c.Args().First(), err)
 	}
-	return e.print(c, result{value: n, names: []string{string(n.InstanceId)}, table: func(w io.Writer) {
+	shown := struct {
+		*fleet.NodeView
+		SessionPolicy *sessionPolicy `json:"SessionPolicy"` // null if unknown
+	}{n, sessionPolicyOf(c.Context, api, n.InstanceId)}
+	return e.print(c, result{value: shown, names: []string{string(n.InstanceId)}, table: func(w io.Writer) {
 		properties(w, "name", n.Name, "ID", string(n.InstanceId), "role", roleText(n.Role, n.Leader), "status", n.PingStatus,
 			"heard", ago(e.now(), n.LastPing), "reach", reachText(n.Reach, string(n.ReachVia)), "address", n.Address, "version", n.AgentVersion, "labels", labelText(n.Labels),
-			"enrolled", date(n.Enrolled), "activation", string(n.ActivationId), "replaces", string(n.Replaces), "warnings", strings.Join(n.Warnings, " "))
+			"enrolled", date(n.Enrolled), "activation", string(n.ActivationId), "replaces", string(n.Replaces), "warnings", strings.Join(n.Warnings, " "),
+			"sessions", shown.SessionPolicy.String())
 	}})
 }
 

@@ -301,3 +301,14 @@ func (c *Config) Values() []Value {
 func sortProblems(all []problem) {
 	slices.SortStableFunc(all, func(a, b problem) int { return a.line - b.line })
 }
+
+// Settings returns the values that a running agent uses, by key. The name is left
+// out because it only applies at enrolment.
+func (c *Config) Settings() map[string]string {
+	all := map[string]string{}
+	for _, set := range settings {
+		all[set.key] = *set.field(c)
+	}
+	delete(all, "name")
+	return all
+}

@@ -178,6 +178,7 @@ FROM host LEFT JOIN seen ON seen.host = id AND day = (SELECT max(day) FROM seen 
 			// Older releases kept only the last report's time and problems. A collector
 			// that has no data now is assumed to have had none then.
 			text, gaps[changeType] = s.ColumnText(5), partState{}
+			gaps[inventory.SessionPolicyType] = partState{}
 			if last := s.ColumnInt64(1); dayOf(time.Unix(0, last)) < *a.at {
 				h.made = last
 			} else {

@@ -476,6 +476,10 @@ type LocalStatus struct {
 	// Candidate is the fingerprint of the keys that this host offers to the
 	// quorum: compare it with what "fleet quorum add" shows. Empty on a voter.
 	Candidate string `json:"Candidate,omitempty"`
+
+	// Settings are the configuration values that the agent started with, by key.
+	// Older agents do not report them.
+	Settings map[string]string `json:"Settings,omitempty"`
 }
 
 // LocalNodes is a host's own copy of the fleet's list, with its age.

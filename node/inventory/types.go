@@ -23,6 +23,7 @@ var Types = []Type{
 	typeOf[User]("Fleet:User", "user", "accounts of this host"),
 	typeOf[Certificate]("Fleet:Certificate", "certificate", "certificates that services use, with their end"),
 	typeOf[Timer]("Fleet:Timer", "timer", "what runs by itself: cron and timers of systemd"),
+	typeOf[SessionPolicy](SessionPolicyType, "session_policy", "the session policy of the running agent; one row"),
 }
 
 // Instance is AWS:InstanceInformation.

@@ -1,0 +1,50 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"fleet/node/api/client"
+	"fleet/node/fleet"
+)
+
+// sessionPolicy is a host's row of the inventory table session_policy.
+type sessionPolicy struct {
+	Recording         bool `json:"Recording"`
+	RecordingRequired bool `json:"RecordingRequired"`
+	RemoteForwarding  bool `json:"RemoteForwarding"`
+	AgentForwarding   bool `json:"AgentForwarding"`
+}
+
+// sessionPolicyOf returns nil if the policy is unknown. That includes a failed query:
+// older voters lack the table, and "node show" must work without the inventory.
+func sessionPolicyOf(ctx context.Context, api *client.Client, id fleet.NodeID) *sessionPolicy {
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
+	defer cancel()
+	var a fleet.QueryInventoryResult
+	err := api.Call(ctx, "QueryInventory", fleet.QueryInventoryRequest{
+		Query: "SELECT Recording, RecordingRequired, RemoteForwarding, AgentForwarding FROM session_policy WHERE node_id = " + sqlText(string(id)),
+	}, &a)
+	if err != nil || len(a.Rows) != 1 || len(a.Rows[0]) != 4 || slices.ContainsFunc(a.Unknown, func(u fleet.UnknownFacts) bool { return u.InstanceId == id }) {
+		return nil
+	}
+	on := func(column int) bool { return cellText(a.Rows[0][column]) == "1" }
+	return &sessionPolicy{on(0), on(1), on(2), on(3)}
+}
+
+func (p *sessionPolicy) String() string {
+	if p == nil {
+		return "unknown"
+	}
+	state := map[bool]string{true: "on", false: "off"}
+	recording := state[p.Recording]
+	if p.RecordingRequired {
+		if !p.Recording {
+			return "refused: recording is required, but there are no auditors"
+		}
+		recording = "required"
+	}
+	return fmt.Sprintf("recording %s, remote forwarding %s, agent forwarding %s", recording, state[p.RemoteForwarding], state[p.AgentForwarding])
+}

@@ -1,0 +1,23 @@
+package inventory
+
+import "context"
+
+// SessionPolicyType is the type name of SessionPolicy.
+const SessionPolicyType = "Fleet:SessionPolicy"
+
+// SessionPolicy is the policy that the running agent enforces, which may differ from
+// its configuration file. It is its own Collector.
+type SessionPolicy struct {
+	Recording         Number `help:"1 if sessions are recorded"`
+	RecordingRequired Number `help:"1 if sessions are refused unless they are recorded"`
+	RemoteForwarding  Number `help:"1 if ssh -R is permitted"`
+	AgentForwarding   Number `help:"1 if ssh -A is permitted"`
+}
+
+// Type implements Collector.
+func (SessionPolicy) Type() string { return SessionPolicyType }
+
+// Collect implements Collector.
+func (p SessionPolicy) Collect(context.Context) (Content, error) {
+	return Rows([]SessionPolicy{p}), nil
+}
