@@ -84,11 +84,9 @@ type Spec struct {
 	// the writing but never the draining.
 	Stdout, Stderr io.Writer
 
-	// Stdin is what the child reads; nil is nothing. Terminal is its controlling
-	// terminal and all that it reads and writes, Screen the other end of it, of
-	// which Stdout gets what the child shows. Start closes the first two, and Wait
-	// the third. A child with a keeper has none of them.
-	Stdin, Terminal, Screen *os.File
+	// Stdin is what the child reads; nil is nothing. Start closes it. A child with a
+	// keeper has none.
+	Stdin *os.File
 
 	// Files become the child's descriptors 4, 5 and so on. Start closes them. They
 	// are not passed on Windows or to a child with a keeper.
@@ -286,7 +284,7 @@ func Start(ctx context.Context, spec Spec) (*Process, error) {
 
 // handOver closes what only the child is to hold.
 func (s Spec) handOver() {
-	for _, f := range append([]*os.File{s.Stdin, s.Terminal}, s.Files...) {
+	for _, f := range append([]*os.File{s.Stdin}, s.Files...) {
 		if f != nil {
 			_ = f.Close() // the child has its own
 		}

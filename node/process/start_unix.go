@@ -74,21 +74,16 @@ func (g *gate) shut() { _ = g.w.Close() }
 
 // spawn starts the child up to its gate.
 func (p *Process) spawn() (*gate, error) {
-	stdin, stdout, stderr := p.spec.Terminal, p.spec.Terminal, p.spec.Terminal
-	if p.spec.Terminal != nil {
-		p.pumps = append(p.pumps, &pump{r: p.spec.Screen, w: p.spec.Stdout, done: make(chan struct{})})
-	} else {
-		var err error
-		stdin = p.spec.Stdin
-		if stdout, err = p.pipe(p.spec.Stdout); err != nil {
-			return nil, err
-		}
-		defer stdout.Close()
-		if stderr, err = p.pipe(p.spec.Stderr); err != nil {
-			return nil, err
-		}
-		defer stderr.Close()
+	stdout, err := p.pipe(p.spec.Stdout)
+	if err != nil {
+		return nil, err
 	}
+	defer stdout.Close()
+	stderr, err := p.pipe(p.spec.Stderr)
+	if err != nil {
+		return nil, err
+	}
+	defer stderr.Close()
 	held, opener, err := os.Pipe()
 	if err != nil {
 		return nil, fmt.Errorf("pipe for %s: %w", p.spec.Args[0], err)
@@ -118,15 +113,15 @@ func (p *Process) spawn() (*gate, error) {
 			Args:       slices.Concat([]string{"sh", "-c", gateScript(p.spec.Limits), "sh"}, p.spec.Args),
 			Dir:        p.spec.Dir,
 			Env:        p.spec.environment(),
-			Stdin:      reader(stdin),
+			Stdin:      reader(p.spec.Stdin),
 			Stdout:     stdout,
 			Stderr:     stderr,
 			ExtraFiles: append([]*os.File{held}, p.spec.Files...),
 			// A session of its own also is a process group of its own, and has no
-			// terminal but the one of the spec that a child could read from or be
+			// terminal that a child could read from or be
 			// stopped by. There is no parent-death signal: it would follow the thread,
 			// not the process.
-			SysProcAttr: &syscall.SysProcAttr{Setsid: true, Setctty: p.spec.Terminal != nil, Credential: credential},
+			SysProcAttr: &syscall.SysProcAttr{Setsid: true, Credential: credential},
 		}
 		createIn(p.cmd.SysProcAttr, dir)
 		return p.cmd.Start()
@@ -204,14 +199,6 @@ func exitCode(state *os.ProcessState) (code, signal int) {
 		return 128 + int(status.Signal()), int(status.Signal())
 	}
 	return state.ExitCode(), 0
-}
-
-// Signal signals the process group of a child that Start told of. That it has ended
-// is no error.
-func (id Identity) Signal(s syscall.Signal) {
-	if now := identify(id.PID, id.Mark); now == id {
-		signalGroup(id.PID, s)
-	}
 }
 
 // signalGroup signals a process group. That it is gone is no error.

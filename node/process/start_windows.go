@@ -41,9 +41,6 @@ func (p *Process) spawn() (gate, error) {
 	if !account.Own {
 		return gate{}, fleet.Errorf(fleet.Denied, "run as user %.64q: not possible on Windows", p.spec.User)
 	}
-	if p.spec.Terminal != nil {
-		return gate{}, fleet.Errorf(fleet.Invalid, "start %s: a terminal is not possible on Windows", p.spec.Args[0])
-	}
 	stdout, err := p.pipe(p.spec.Stdout)
 	if err != nil {
 		return gate{}, err
@@ -85,9 +82,6 @@ func (p *Process) spawn() (gate, error) {
 	}
 	return gate{thread}, nil
 }
-
-// Signal does nothing: Windows has no signals.
-func (id Identity) Signal(syscall.Signal) {}
 
 // threadOf opens the first thread of a process. exec.Cmd has closed the handle
 // that CreateProcess gave.

@@ -253,9 +253,6 @@ func (p *Process) killTree(ended <-chan struct{}) (survivors int) {
 	signalGroup(p.id.PID, syscall.SIGTERM)
 	for _, s := range t.members() {
 		signalOne(s, syscall.SIGTERM)
-		if p.spec.Terminal != nil { // a shell that somebody types into ends only when that one is gone
-			signalOne(s, syscall.SIGHUP)
-		}
 	}
 	if t.waitGone(ended, p.spec.Grace) {
 		return 0
