@@ -48,6 +48,9 @@ CancelCommand those of others. PutTarget and RenameNode decide where the command
 others run that name a saved target or a host. The operations:
   ` + strings.Join(grantable(), "\n  ") + `
 
+StartSession:USER permits sessions as that account only; repeat it for several.
+Granting it requires PutOperator.
+
 --until ends the rights by themselves: at the end of that day, or at a time.
 
 --root-key lets somebody in when no operator is left who could: as root, on any
@@ -75,6 +78,7 @@ and made stays. Without --may only the end changes.
 
 Examples:
   fleet operator put ci --may SendCommand,CancelCommand
+  fleet operator put kim --may StartSession:deploy
   fleet operator put kim --until 2027-03-31
   fleet operator put kim --until never
 
@@ -123,12 +127,19 @@ func mayFlags(c *cli.Context) ([]string, error) {
 	known := append(grantable(), authz.All)
 	var may []string
 	for _, word := range words {
-		i := slices.IndexFunc(known, func(k string) bool { return strings.EqualFold(k, word) })
+		operation, user, limited := strings.Cut(word, ":")
+		i := slices.IndexFunc(known, func(k string) bool { return strings.EqualFold(k, operation) })
 		if i < 0 {
 			return nil, usagef("--may %q is no operation that is granted", word).withHint("one of %s", strings.Join(grantable(), ", "))
 		}
-		if !slices.Contains(may, known[i]) {
-			may = append(may, known[i])
+		permission := known[i]
+		if limited {
+			if permission += ":" + user; !authz.IsUser(permission) || strings.ContainsAny(user, "*?") {
+				return nil, usagef("--may %q is not of the form StartSession:USER", word).withHint("name one account, or use StartSession for all accounts")
+			}
+		}
+		if !slices.Contains(may, permission) {
+			may = append(may, permission)
 		}
 	}
 	return may, nil
@@ -214,6 +225,9 @@ func (e *env) operatorAdd(c *cli.Context) error {
 	if len(may) == 0 {
 		return usagef("what may %s do?", name).withHint("--may OPERATION,... or --admin; fleet operator add --help lists the operations")
 	}
+	if c.String("root-key") != "" && slices.ContainsFunc(may, authz.IsUser) {
+		return usagef("StartSession:USER cannot be granted with --root-key").withHint("add an operator with --admin, who can then grant it")
+	}
 	until, err := untilFlag(c, e.now())
 	if err != nil {
 		return err
@@ -288,7 +302,7 @@ func (e *env) appointer(c *cli.Context) (*appointer, func(), error) {
 	}
 	return &appointer{api.Fleet(), api.FleetName(), mergeAddresses(api.Quorum(), nil), func(req fleet.PutOperatorRequest) (*fleet.CreateOperatorResult, error) {
 		var made fleet.CreateOperatorResult
-		if req.Until != 0 {
+		if req.Until != 0 || slices.ContainsFunc(req.May, authz.IsUser) { // CreateOperator accepts neither
 			return &made, api.Call(c.Context, "PutOperator", req, &made)
 		}
 		return &made, api.Call(c.Context, "CreateOperator", fleet.CreateOperatorRequest{Name: req.Name, PublicKey: req.PublicKey, May: req.May}, &made)
