@@ -98,6 +98,7 @@ Host *.%[1]s
     Ciphers aes128-gcm@openssh.com
     ForwardAgent no
     ForwardX11 no
+    ServerAliveInterval 30
 `, cred.Name, strings.Join(words, " "), c.String("user"), strings.ReplaceAll(known, "%", "%%"))
 	return nil
 }
@@ -123,11 +124,11 @@ func (e *env) proxy(c *cli.Context, typed, user string) error {
 	if err != nil {
 		return err
 	}
-	host := typed
-	if i := len(typed) - len(api.FleetName()) - 1; i > 0 && typed[i] == '.' && strings.EqualFold(typed[i+1:], api.FleetName()) {
-		host = typed[:i]
+	var v *visit
+	node, err := hostNamed(c.Context, api, withoutFleet(typed, api.FleetName()))
+	if err == nil {
+		v, err = e.openNode(c, api, node, user)
 	}
-	v, err := e.open(c, api, host, user)
 	api.Close()
 	if err != nil {
 		return err

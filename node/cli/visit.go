@@ -81,15 +81,40 @@ func hostAndUser(c *cli.Context, word string) (host, user string, err error) {
 	return host, user, nil
 }
 
-// open asks the fleet for a session with a host and enters it.
+// open opens a session on HOST or HOST.FLEET. A host with the full name takes precedence.
 func (e *env) open(c *cli.Context, api *client.Client, host, user string) (*visit, error) {
-	key, err := identity.GenerateKey()
+	node, err := hostNamed(c.Context, api, host)
+	if name := withoutFleet(host, api.FleetName()); name != host && fleet.KindOf(err) == fleet.NotFound {
+		node, err = hostNamed(c.Context, api, name)
+	}
 	if err != nil {
 		return nil, err
 	}
-	// A name that one host says is another's is found out: the quorum compares it
-	// with the ID.
-	node, err := hostNamed(c.Context, api, host)
+	return e.openNode(c, api, node, user)
+}
+
+// withoutFleet removes the suffix .FLEET from a host name.
+func withoutFleet(host, fleetName string) string {
+	if i := len(host) - len(fleetName) - 1; i > 0 && strings.EqualFold(host[i:], "."+fleetName) {
+		return host[:i]
+	}
+	return host
+}
+
+// sessionDenied names the permission that a session needs. Voters name SendCommand,
+// which carries the request but would grant much more.
+func sessionDenied(err error, operator fleet.OperatorName, user string) error {
+	if fleet.KindOf(err) != fleet.Denied || !strings.Contains(err.Error(), "may not SendCommand") {
+		return err
+	}
+	return fleet.Errorf(fleet.Denied, "operator %s may not StartSession as %s", operator, user).
+		WithHint("ask for the permission StartSession:%s, or StartSession for all accounts", user)
+}
+
+// openNode asks the fleet for a session with a host and enters it. The quorum checks
+// that the host's name and ID belong together.
+func (e *env) openNode(c *cli.Context, api *client.Client, node *fleet.NodeView, user string) (*visit, error) {
+	key, err := identity.GenerateKey()
 	if err != nil {
 		return nil, err
 	}
@@ -131,7 +156,7 @@ func (e *env) open(c *cli.Context, api *client.Client, host, user string) (*visi
 	var sent ssm.SendCommandResult
 	err = api.Call(ctx, "SendCommand", req, &sent)
 	if err != nil {
-		cancel(err)
+		cancel(sessionDenied(err, api.Operator(), firstOf(user, "root")))
 	}
 	dialling.Wait()
 	if err == nil { // else the refusal ended the dialling

@@ -1,0 +1,218 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/urfave/cli/v2"
+	"golang.org/x/crypto/ssh"
+
+	"fleet/node/fleet"
+	"fleet/node/sleep"
+)
+
+const (
+	// The client tolerates an outage for as long as the host does.
+	keepaliveInterval = 10 * time.Second
+	keepaliveTimeout  = 90 * time.Second
+
+	// closeTimeout bounds the TLS shutdown, which blocks while the send buffer is full.
+	closeTimeout = 200 * time.Millisecond
+)
+
+// remoteProgram is what shell or exec runs.
+type remoteProgram struct {
+	command  string // "" is a login shell
+	terminal bool
+}
+
+// inSession runs a program on the host that the first argument names, and returns its
+// exit code as an exitError.
+func (e *env) inSession(c *cli.Context, p remoteProgram) error {
+	host, user, err := hostAndUser(c, c.Args().First())
+	if err != nil {
+		return err
+	}
+	v, err := e.openVisit(c, host, user)
+	if errors.As(err, new(*usageError)) {
+		return err
+	}
+	if err == nil {
+		err = e.runRemote(c.Context, v, p)
+	}
+	return e.sessionExit(c.Context, err)
+}
+
+// userSignals are the signals of RFC 4254 that x/crypto reports as a bare 128, with
+// their numbers on Linux.
+var userSignals = map[string]int{"USR1": 10, "USR2": 12}
+
+// sessionExit reports how a session ended and converts that to an exit code.
+func (e *env) sessionExit(ctx context.Context, err error) error {
+	var ended *ssh.ExitError
+	var refused *ssh.OpenChannelError
+	switch {
+	case err == nil:
+		return nil
+	case errors.As(err, &ended):
+		if ended.Signal() != "" && ended.Msg() != "" {
+			fmt.Fprintf(e.err, "%s\n", escape(ended.Msg()))
+		}
+		if ended.ExitStatus() == 128 {
+			return exitError(128 + userSignals[ended.Signal()])
+		}
+		return exitError(ended.ExitStatus())
+	case ctx.Err() != nil:
+		return exitError(exitSession)
+	case errors.As(err, &refused) && refused.Message != "":
+		err = errors.New(refused.Message)
+	case errors.As(err, new(*ssh.ExitMissingError)):
+		err = fleet.Errorf(fleet.Unavailable, "the session broke off")
+	}
+	e.fail(err)
+	return exitError(exitSession)
+}
+
+// runRemote runs the program and closes the connection. It never waits for the network
+// or for local I/O itself, so it can always restore the terminal and return. Goroutines
+// that are blocked on the standard streams end with the process.
+func (e *env) runRemote(ctx context.Context, v *visit, p remoteProgram) error {
+	ctx, abort := context.WithCancelCause(ctx)
+	defer abort(nil)
+	defer closePromptly(v.conn)
+	in := e.in
+	if p.terminal && e.inTTY {
+		restore, err := rawTerminal(ctx, abort)
+		if err != nil {
+			return err
+		}
+		defer restore()
+		in = watchEscapes(ctx, in, abort)
+	}
+	done := make(chan error, 1)
+	go func() { done <- e.speakSSH(ctx, abort, v, p, in) }()
+	select {
+	case err := <-done:
+		return cmp.Or(context.Cause(ctx), err)
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+}
+
+func closePromptly(conn io.Closer) {
+	ctx, closed := context.WithCancel(context.Background())
+	go func() {
+		defer closed()
+		_ = conn.Close() // the session is over
+	}()
+	sleep.For(ctx, closeTimeout)
+}
+
+func (e *env) speakSSH(ctx context.Context, abort func(error), v *visit, p remoteProgram, in io.Reader) error {
+	client, err := v.client(ctx, abort)
+	if err != nil {
+		return err
+	}
+	s, err := client.NewSession()
+	if err != nil {
+		return fmt.Errorf("begin the session: %w", err)
+	}
+	s.Stdout, s.Stderr = abortingWriter{e.out, abort}, abortingWriter{e.err, abort}
+	stdin, err := s.StdinPipe()
+	if err != nil {
+		return err
+	}
+	if p.command == "" || p.terminal {
+		for _, name := range os.Environ() {
+			if name, value, _ := strings.Cut(name, "="); name == "LANG" || strings.HasPrefix(name, "LC_") {
+				_ = s.Setenv(name, value) // the host may not take it
+			}
+		}
+	}
+	if p.terminal {
+		if err := e.requestTerminal(ctx, s); err != nil {
+			return err
+		}
+	}
+	if p.command == "" {
+		err = s.Shell()
+	} else {
+		err = s.Start(p.command)
+	}
+	if err != nil {
+		return fmt.Errorf("start the program: %w", err)
+	}
+	go func() {
+		_, _ = io.Copy(stdin, in) // the program may exit before its input ends
+		_ = stdin.Close()
+	}()
+	return s.Wait()
+}
+
+// abortingWriter ends the session when local output fails. Otherwise the remote program
+// would block forever on output that nobody reads.
+type abortingWriter struct {
+	to    io.Writer
+	abort func(error)
+}
+
+func (w abortingWriter) Write(b []byte) (int, error) {
+	n, err := w.to.Write(b)
+	if err != nil {
+		w.abort(exitError(exitSession)) // results.outcome reports errors of stdout
+	}
+	return n, err
+}
+
+// client starts SSH on the authenticated connection. Until ctx ends, it sends keepalives
+// and calls abort if the host stops responding.
+func (v *visit) client(ctx context.Context, abort func(error)) (*ssh.Client, error) {
+	watched := &watchedConn{Conn: v.conn}
+	go func() {
+		// Counting intervals, not elapsed time, leaves out time spent suspended.
+		for sleep.For(ctx, keepaliveInterval) && !watched.ended.Load() {
+			if time.Duration(watched.silent.Add(1))*keepaliveInterval > keepaliveTimeout {
+				abort(fleet.Errorf(fleet.Unavailable, "%s has not responded for %.0f seconds", v.host.Name, keepaliveTimeout.Seconds()))
+			}
+		}
+	}()
+	conn, channels, requests, err := ssh.NewClientConn(watched, v.host.Name, &ssh.ClientConfig{
+		User: v.account, HostKeyCallback: ssh.FixedHostKey(v.hostKey),
+		ClientVersion: "SSH-2.0-fleet",                                                                                       // the host limits its wait for output for this client
+		Config:        ssh.Config{KeyExchanges: []string{ssh.KeyExchangeCurve25519}, Ciphers: []string{ssh.CipherAES128GCM}}, // TLS is around it
+	})
+	if err != nil {
+		return nil, fmt.Errorf("speak with the host's SSH server: %w", err)
+	}
+	go func() {
+		for sleep.For(ctx, keepaliveInterval) {
+			if _, _, err := conn.SendRequest("keepalive@openssh.com", true, nil); err != nil {
+				return
+			}
+		}
+	}()
+	return ssh.NewClient(conn, channels, requests), nil
+}
+
+// watchedConn treats any received byte as a sign of life: on a slow link, the reply to
+// a keepalive can be queued behind megabytes of output.
+type watchedConn struct {
+	net.Conn
+	silent atomic.Int64 // keepalive intervals since the last read
+	ended  atomic.Bool  // the connection is closed; buffered output may still be draining
+}
+
+func (c *watchedConn) Read(b []byte) (int, error) {
+	n, err := c.Conn.Read(b)
+	c.silent.Store(0)
+	c.ended.Store(err != nil)
+	return n, err
+}

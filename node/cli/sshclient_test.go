@@ -1,0 +1,114 @@
+package cli
+
+import (
+	"bytes"
+	"context"
+	"crypto/ed25519"
+	"errors"
+	"io"
+	"net"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/iotest"
+	"testing/synctest"
+	"time"
+
+	"golang.org/x/crypto/ssh"
+
+	"fleet/node/fleet"
+)
+
+func TestEscapeSequences(t *testing.T) {
+	for typed, want := range map[string]string{"a~.": "a~.", "~~.": "~.", "~~~.": "~~.", "\r~/x": "\r~/x", "~": "~", "~\r~.": "~\r quit", "a\n~.b": "a\n quit"} {
+		quit := ""
+		sent, err := io.ReadAll(watchEscapes(t.Context(), iotest.OneByteReader(strings.NewReader(typed)), func(error) { quit = " quit" }))
+		if got := string(sent) + quit; got != want || err != nil {
+			t.Errorf("%q: got %q, %v; want %q", typed, got, err, want)
+		}
+	}
+}
+
+func TestEscapeWhileInputIsBlocked(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, abort := context.WithCancelCause(t.Context())
+		defer abort(nil)
+		watchEscapes(ctx, strings.NewReader(strings.Repeat("x", 4<<20)+"\r~."), abort) // nothing reads the result
+		synctest.Wait()
+		if err := context.Cause(ctx); !errors.Is(err, errEscaped) {
+			t.Errorf("got %v, want %v", err, errEscaped)
+		}
+	})
+}
+
+func FuzzEscapeFilter(f *testing.F) {
+	f.Add("~~a\r~b\n~.")
+	f.Fuzz(func(t *testing.T, typed string) {
+		_, quit := new(escapeFilter).next([]byte(typed))
+		if want := strings.Contains("\n"+typed, "\n~.") || strings.Contains(typed, "\r~."); quit != want {
+			t.Errorf("%q: quit is %t", typed, quit)
+		}
+	})
+}
+
+// lossyWriter discards everything once it is cut.
+type lossyWriter struct {
+	io.Writer
+	cut atomic.Bool
+}
+
+func (w *lossyWriter) Write(b []byte) (int, error) {
+	if w.cut.Load() {
+		return len(b), nil
+	}
+	return w.Writer.Write(b)
+}
+
+// runAgainst runs a shell against an in-memory SSH server.
+func runAgainst(t *testing.T, serve func(ssh.NewChannel, *lossyWriter)) (code int, stderr string) {
+	signer, err := ssh.NewSignerFromKey(ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize)))
+	if err != nil {
+		t.Fatal(err)
+	}
+	local, a := net.Pipe()
+	b, remote := net.Pipe()
+	defer b.Close()
+	link := &lossyWriter{Writer: a}
+	go func() { _, _ = io.Copy(link, b) }()
+	go func() { _, _ = io.Copy(b, a) }()
+	go func() {
+		config := &ssh.ServerConfig{NoClientAuth: true}
+		config.AddHostKey(signer)
+		conn, channels, requests, err := ssh.NewServerConn(remote, config)
+		if err != nil || string(conn.ClientVersion()) != "SSH-2.0-fleet" {
+			t.Errorf("handshake failed, or wrong client version: %v", err)
+			return
+		}
+		go ssh.DiscardRequests(requests)
+		serve(<-channels, link)
+	}()
+	var out bytes.Buffer
+	e := &env{in: strings.NewReader(""), out: io.Discard, err: &out, getenv: func(string) string { return "" }}
+	err = e.runRemote(t.Context(), &visit{host: fleet.NodeView{Name: "web1"}, conn: local, hostKey: signer.PublicKey()}, remoteProgram{})
+	return e.fail(e.sessionExit(t.Context(), err)), out.String()
+}
+
+func TestRejectedLogin(t *testing.T) {
+	code, stderr := runAgainst(t, func(n ssh.NewChannel, _ *lossyWriter) { _ = n.Reject(ssh.Prohibited, "the account has expired") })
+	if code != 255 || stderr != "error: the account has expired\n" {
+		t.Errorf("exit %d, %q", code, stderr)
+	}
+}
+
+func TestKeepaliveNoticesDeadHost(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cut := time.Now().Add(time.Hour) // an idle host is not a dead one
+		code, stderr := runAgainst(t, func(_ ssh.NewChannel, link *lossyWriter) {
+			time.Sleep(time.Until(cut))
+			link.cut.Store(true)
+		})
+		if after := time.Since(cut); code != 255 || !strings.Contains(stderr, "web1 has not responded") || (after-keepaliveTimeout).Abs() > keepaliveInterval {
+			t.Errorf("exit %d, %q, %s after the cut", code, stderr, after)
+		}
+	})
+}
