@@ -312,6 +312,9 @@ func (r *Runner) runSteps(ctx context.Context, e *journal.Entry, j *job, past *p
 				Command: k.Command, Attempt: k.Attempt, Ticket: e.Ticket, Alone: r.alone, Dismissed: r.dismissal(), Step: s, Number: i, Account: j.account, Env: j.env, Limits: r.cfg.Limits,
 				Dir: dir, DirPath: path, Carried: j.carried, Space: r.cfg.Space, Start: r.starter(k, j, kept, r.attended(s), &left),
 			}
+			r.mu.Lock()
+			task.Operator = r.known[k].operator
+			r.mu.Unlock()
 			if again != nil {
 				began = time.Unix(0, again.Started)
 			}

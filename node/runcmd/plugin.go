@@ -47,6 +47,9 @@ type Task struct {
 	Step    *document.Step
 	Number  int // of the step in its document, from 0
 
+	// Operator sent the command. It may be empty and no signature covers it: use it only in logs.
+	Operator fleet.OperatorName
+
 	Account process.Account // that the step is to run as
 	Env     []string        // the whole environment of its processes
 	Limits  process.Limits  // of the control group of its command, to name them
