@@ -102,6 +102,21 @@ func DialSession(ctx context.Context, dialer DialFunc, addr string, id fleet.ID,
 	})
 }
 
+// DialEmergency opens a connection for an emergency session. An empty node accepts any
+// host of the fleet. Certificates cannot be renewed during an outage, so the chain is
+// verified as of its issue date; Peer.NotAfter shows whether it has expired.
+func DialEmergency(ctx context.Context, dialer DialFunc, addr string, id fleet.ID, node fleet.NodeID) (*Conn, error) {
+	return dial(ctx, dialer, addr, target{
+		proto: Emergency, name: nameAgent,
+		verify: func(chain []*x509.Certificate, at time.Time) (identity.Peer, error) {
+			if len(chain) > 0 {
+				at = chain[0].NotBefore
+			}
+			return verifyServer(chain, id, fleet.RoleAgent, node, at)
+		},
+	})
+}
+
 // Seen is the fleet of a host, as its certificates prove it.
 type Seen struct {
 	Root fleet.PublicKey

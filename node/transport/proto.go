@@ -22,12 +22,15 @@ const (
 	Join    Proto = "fleet-join"    // hosts that are not enrolled yet
 	Session Proto = "fleet-session" // an operator's session on this host, end to end (node/doorway)
 	Return  Proto = "fleet-return"  // opened by a host when a quorum host has somebody for it to meet
+
+	Emergency Proto = "fleet-emergency" // a session that the root key authorizes
 )
 
 // Server names that name no particular host.
 const (
 	nameJoin   = "join"   // whatever identity the host holds, the quorum one if it can
 	nameQuorum = "quorum" // any quorum host; for API only
+	nameAgent  = "agent"  // any host; for Emergency only
 )
 
 // rule says who may meet on a protocol.
@@ -73,6 +76,10 @@ var table = map[Proto]rule{
 	Session: {
 		servers: []fleet.Role{fleet.RoleAgent},
 		byID:    true,
+	},
+	Emergency: {
+		servers: []fleet.Role{fleet.RoleAgent},
+		names:   []string{nameAgent},
 	},
 	Return: {
 		servers: []fleet.Role{fleet.RoleQuorum},
