@@ -96,6 +96,7 @@ var Operations = []Operation{
 	{"DescribeDefinitions", Read, "DescribeDefinitions"},
 	{"ListCommands", Read, "ListCommands"},
 	{"ListCommandInvocations", Read, "ListCommands"},
+	{"ListSessionSummaries", Read, "ListCommands"},
 	{"GetCommandInvocation", Read, "GetCommandOutput"},
 	{"GetCommandOutput", Read, "GetCommandOutput"},
 	{"WatchCommand", Read, "GetCommandOutput"},
