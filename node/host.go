@@ -16,6 +16,7 @@ import (
 	"fleet/node/identity"
 	"fleet/node/logging"
 	"fleet/node/presence"
+	"fleet/node/process"
 	"fleet/node/rpc"
 	"fleet/node/transport"
 	"fleet/raftfsm"
@@ -45,6 +46,20 @@ func (n *Node) NameOf(id fleet.NodeID) string {
 
 // Fleet is the fleet that the host is of.
 func (n *Node) Fleet() fleet.ID { return n.info.Fleet }
+
+// RootKey returns the fleet's public root key.
+func (n *Node) RootKey() fleet.PublicKey { return n.info.Root() }
+
+// RunProcess runs a process with the containment and limits of a command, but without
+// a journal entry.
+func (n *Node) RunProcess(ctx context.Context, spec process.Spec) (process.Exit, error) {
+	spec.Cgroups = n.cfg.Cgroups
+	spec.Limits.Tasks, spec.Limits.Memory, spec.Limits.CPU = n.cfg.Limits.Tasks, n.cfg.Limits.Memory, n.cfg.Limits.CPU
+	if n.cfg.Starter != nil {
+		return n.cfg.Starter(ctx, spec)
+	}
+	return process.Run(ctx, spec)
+}
 
 // Version is that of the program.
 func (n *Node) Version() string { return n.cfg.Version }

@@ -157,10 +157,11 @@ func (n *Node) startMember(fresh bool) error {
 	})
 	m.ways, m.recordings = doorway.NewWays(half), recordings.NewKeeper(half)
 	n.disk.Part("recordings", m.recordings.Used)
+	n.disk.Part("session summaries", m.recordings.IndexUsed)
 	m.facts = facts.New(half)
 	n.disk.Part("inventories", m.facts.Used)
 	m.api = api.NewServer(api.Config{
-		OpenSecret: m.keyring.Open, Reach: m.ways.Reach, Recording: m.recordings.Read,
+		OpenSecret: m.keyring.Open, Reach: m.ways.Reach, Recording: m.recordings.Read, Sessions: m.recordings.List,
 		Control: m.control, Self: n.info.Node, Version: n.cfg.Version, Warnings: m.warnings, Backups: m.backups.OfVoters, Facts: m.facts,
 		Collect: func(ctx context.Context, node fleet.NodeID) (*inventory.Signed, error) {
 			return m.puller.Pull(ctx, node, true)

@@ -120,7 +120,10 @@ type Config struct {
 	OpenSecret func(name string, sealed []byte) ([]byte, error)
 
 	// Reach opens a connection to the port of a host, for a session.
-	Reach func(ctx context.Context, node fleet.NodeID) (net.Conn, error)
+	Reach func(ctx context.Context, node fleet.NodeID, source string) (net.Conn, error)
+
+	// Sessions lists the session summaries of all voters.
+	Sessions func(ctx context.Context, req *fleet.ListSessionSummariesRequest) (*fleet.ListSessionSummariesResult, error)
 
 	Facts *facts.Facts // what hosts say of themselves; nil where nobody keeps it
 

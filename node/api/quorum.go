@@ -230,7 +230,11 @@ func (s *said) warnings(store *state.Store, r *fleet.GetStatusResult) []fleet.Wa
 		}
 	}
 	for _, code := range slices.Sorted(maps.Keys(hosts)) {
-		all = append(all, fleet.Warning{Code: code, Message: fleet.FewOf(hosts[code]) + ": " + code, Remedy: "fleet status on the host says more"})
+		w := fleet.Warning{Code: code, Message: fleet.FewOf(hosts[code]) + ": " + code, Remedy: "fleet status on the host says more"}
+		if code == fleet.WarnEmergency {
+			w.Message, w.Remedy = "the root key opened emergency sessions on "+fleet.FewOf(hosts[code]), "review them: fleet session ls --emergency"
+		}
+		all = append(all, w)
 	}
 	return all
 }

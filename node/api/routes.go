@@ -52,6 +52,7 @@ var routes = slices.Concat(definitionRoutes(), []route{
 	{"DescribeDefinitions", readTime, read(describeDefinitions)},
 	{"ListCommands", readTime, read(listCommands)},
 	{"ListCommandInvocations", readTime, read(listCommandInvocations)},
+	{"ListSessionSummaries", readTime, read(listSessionSummaries)},
 	{"GetCommandInvocation", readTime, read(getCommandInvocation)},
 	{"QueryInventory", readTime, read(queryInventory)},
 	{"CollectInventory", readTime, read(collectInventory)},

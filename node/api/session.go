@@ -9,6 +9,7 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/fleet"
 	"fleet/node/transport"
+	"fleet/raftfsm/state"
 )
 
 // A program that cannot dial a host for its session asks a quorum host for the way:
@@ -39,7 +40,7 @@ func startSession(ctx context.Context, c *call) error {
 		return err
 	}
 	reaching, cancel := context.WithTimeout(ctx, reachTime)
-	host, err := c.cfg.Reach(reaching, node.ID)
+	host, err := c.cfg.Reach(reaching, node.ID, c.req.RemoteAddr)
 	cancel()
 	if err != nil {
 		return err
@@ -73,4 +74,21 @@ func replaySession(ctx context.Context, c *call) error {
 	}
 	c.w.Header().Set("Content-Type", "application/octet-stream")
 	return c.cfg.Recording(ctx, id, c.w)
+}
+
+func listSessionSummaries(ctx context.Context, c *call, _ *state.Store, req *fleet.ListSessionSummariesRequest) (_ *fleet.ListSessionSummariesResult, err error) {
+	if max(len(req.Prefix), len(req.Host), len(req.User), len(req.Operator)) > 256 {
+		return nil, fleet.Errorf(fleet.Invalid, "a filter is longer than 256 bytes")
+	}
+	if req.MaxResults, err = pageSize(req.MaxResults, 1, fleet.MaxSessionsPage); err != nil {
+		return nil, err
+	}
+	if req.NextToken, err = pageKey(req.NextToken); err != nil {
+		return nil, err
+	}
+	result, err := c.cfg.Sessions(ctx, req)
+	if err == nil && result.NextToken != "" {
+		result.NextToken = pageToken(result.NextToken)
+	}
+	return result, err
 }

@@ -312,7 +312,16 @@ func ofQuorum() map[string][]attack {
 			func(r *raid, _ place) (*rpc.RecordRequest, error) {
 				return &rpc.RecordRequest{Command: r.order.id, Sealed: []byte("x")}, nil
 			})}},
-		rpc.MethodReadRecord: {{"of a session that never was", refusedByMember, readRecord}},
+		rpc.MethodReportSession: {{"of no session of its own", refusedByMember, ask[rpc.SessionReport, rpc.Empty](rpc.MethodReportSession,
+			func(r *raid, _ place) (*rpc.SessionReport, error) {
+				return &rpc.SessionReport{Summary: fleet.SessionSummary{CommandId: r.order.id}}, nil
+			})}},
+		rpc.MethodCopySession: {{"that the root key did not sign", refusedByMember, ask[rpc.SessionReport, rpc.Empty](rpc.MethodCopySession,
+			func(r *raid, _ place) (*rpc.SessionReport, error) {
+				return &rpc.SessionReport{Summary: fleet.SessionSummary{CommandId: r.order.id, Emergency: true}}, nil
+			})}},
+		rpc.MethodListSessions: {{"of all hosts", harmless, ask[rpc.SessionsRequest, rpc.SessionsResponse](rpc.MethodListSessions, always(rpc.SessionsRequest{}))}},
+		rpc.MethodReadRecord:   {{"of a session that never was", refusedByMember, readRecord}},
 		rpc.MethodInventories: {
 			{"that nobody has", harmless, ask[rpc.InventoriesRequest, rpc.InventoriesResponse](rpc.MethodInventories, always(rpc.InventoriesRequest{Contents: []fleet.Digest{fleet.Sum([]byte("nobody has this"))}}))},
 			{"of other days", harmless, ask[rpc.InventoriesRequest, rpc.InventoriesResponse](rpc.MethodInventories, always(rpc.InventoriesRequest{Before: 1 << 40, Offset: 1 << 40}))},

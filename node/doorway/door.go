@@ -77,12 +77,8 @@ func (d *door) receive(ctx context.Context, conn *transport.Conn) error {
 	if err := conn.SetDeadline(time.Now().Add(helloTime)); err != nil {
 		return err
 	}
-	b, err := wire.ReadFrame(conn, maxHello)
-	if err != nil {
-		return err
-	}
 	var h hello
-	if err := wire.Unmarshal(b, &h); err != nil {
+	if err := readMessage(conn, maxHello, &h); err != nil {
 		return err
 	}
 	bound, err := binding(conn.ConnectionState())

@@ -15,6 +15,8 @@
 //
 // Host and program may arrive in either order: the connection is opened while the
 // quorum still decides.
+//
+// Without a quorum, the root key can authorize a session instead: see emergency.go.
 package doorway
 
 import (

@@ -37,6 +37,7 @@ type world struct {
 	t      *testing.T
 	net    *memnet.Network
 	fleet  fleet.ID
+	root   identity.PrivateKey
 	voters []identity.PrivateKey
 	trust  *identity.Trust
 
@@ -48,7 +49,7 @@ type world struct {
 
 func newWorld(t *testing.T) *world {
 	root, agent := must(identity.GenerateKey()), must(identity.GenerateKey())
-	w := &world{t: t, net: memnet.New(1), fleet: fleet.IDOf(root.Public()), issuer: must(identity.GenerateKey()), host: fleet.NodeIDOf(agent.Public())}
+	w := &world{t: t, root: root, net: memnet.New(1), fleet: fleet.IDOf(root.Public()), issuer: must(identity.GenerateKey()), host: fleet.NodeIDOf(agent.Public())}
 	w.trust = &identity.Trust{Fleet: w.fleet, Epoch: 1, Version: 1, K: identity.ThresholdFor(3)}
 	for range 3 {
 		key := must(identity.GenerateKey())

@@ -1,6 +1,7 @@
 package doorway
 
 import (
+	"cmp"
 	"context"
 	"crypto/ed25519"
 	"crypto/sha256"
@@ -9,7 +10,6 @@ import (
 	"log/slog"
 	"net"
 	"strconv"
-	"strings"
 	"sync"
 	"time"
 
@@ -18,6 +18,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/process"
 	"fleet/node/recordings"
 	"fleet/node/rpc"
 	"fleet/node/runcmd"
@@ -37,6 +38,11 @@ type Host interface {
 	RPC() *rpc.Client
 	Log(component string) *slog.Logger
 	Now() time.Time
+	ID() fleet.NodeID
+	RootKey() fleet.PublicKey
+	File(name string) string
+	InFleet() context.Context
+	RunProcess(ctx context.Context, spec process.Spec) (process.Exit, error)
 }
 
 // Part lets operators' programs in and serves their sessions.
@@ -47,6 +53,8 @@ type Part struct {
 
 	door *door
 	key  func() ssh.Signer // of the SSH server: a program learns it with the welcome
+
+	spool func() *recordings.Spool
 }
 
 // Policy is a host's configuration for sessions.
@@ -59,7 +67,13 @@ type Policy struct {
 
 // NewPart makes the part of a host.
 func NewPart(h Host, policy Policy) *Part {
-	return &Part{host: h, policy: policy, door: newDoor(), key: sync.OnceValue(func() ssh.Signer { return serverKey(h.Key()) })}
+	p := &Part{host: h, policy: policy, door: newDoor(), key: sync.OnceValue(func() ssh.Signer { return serverKey(h.Key()) })}
+	p.spool = sync.OnceValue(func() *recordings.Spool {
+		return recordings.OpenSpool(h.File("session-spool"), func(ctx context.Context, report *rpc.SessionReport) error {
+			return callVoter(ctx, h, rpc.MethodReportSession, report)
+		}, h.Now, h.Log("sessions"))
+	})
+	return p
 }
 
 // serverKey is the key of a host's SSH server, always the same one: it is made of a
@@ -75,8 +89,23 @@ func serverKey(agent identity.PrivateKey) ssh.Signer {
 
 // Run opens the door until ctx is done.
 func (p *Part) Run(ctx context.Context) error {
-	return p.door.serve(ctx, p.host.Listener(transport.Session), p.host.Log("sessions"))
+	ctx, cancel := context.WithCancel(ctx)
+	var wg sync.WaitGroup
+	var emergencyErr error
+	wg.Go(func() { p.spool().Run(ctx) })
+	wg.Go(func() {
+		if emergencyErr = p.runEmergency(ctx); emergencyErr != nil {
+			cancel()
+		}
+	})
+	err := p.door.serve(ctx, p.host.Listener(transport.Session), p.host.Log("sessions"))
+	cancel()
+	wg.Wait()
+	return errors.Join(err, emergencyErr)
 }
+
+// Warnings reports emergency sessions.
+func (p *Part) Warnings() []fleet.Warning { return p.spool().Warnings() }
 
 // Plugins are the step of a session.
 func (p *Part) Plugins() runcmd.Plugins { return runcmd.Plugins{Action: plugin{p}} }
@@ -111,10 +140,10 @@ func (p plugin) serve(ctx context.Context, t *runcmd.Task, o order) (err error) 
 	if err != nil {
 		return err
 	}
-	ctx, end := sessionContext(ctx)
+	ctx, end := p.sessionContext(ctx)
 	defer end(nil)
 	ask := func(ctx context.Context) {
-		if err := p.keep(ctx, &rpc.RecordRequest{Command: t.Command}); fleet.KindOf(err) == fleet.Denied {
+		if err := callVoter(ctx, p.host, rpc.MethodRecord, &rpc.RecordRequest{Command: t.Command}); recordings.Revoked(err) {
 			end(session.Kill(err))
 		}
 	}
@@ -123,25 +152,31 @@ func (p plugin) serve(ctx context.Context, t *runcmd.Task, o order) (err error) 
 			ask(ctx)
 		}
 	}()
-	c := session.Config{
-		ID: t.Command, Account: t.Account, Start: t.Start, HostKey: p.key(), Idle: o.Idle, Whole: o.Whole, Dismissed: t.Dismissed,
-		Title:  strings.TrimSuffix(fmt.Sprintf("%s as %s: %s", p.host.Name(), t.Account.Name, o.Reason), ": "),
-		Event:  func(line string) { fmt.Fprintf(t.Stdout, "%s %s\n", p.host.Now().UTC().Format(time.RFC3339), line) },
-		Logger: p.host.Log("sessions"),
-
-		RemoteForwarding: p.policy.RemoteForwarding, AgentForwarding: p.policy.AgentForwarding,
-	}
+	r := p.begin(conn, rpc.SessionReport{Summary: fleet.SessionSummary{
+		CommandId: t.Command, User: t.Account.Name, Operator: cmp.Or(string(t.Operator), "(unknown)"), Reason: o.Reason,
+	}})
+	recorded := fleet.RecordedNo
+	defer func() {
+		r.finish(recordings.Revoked(context.Cause(ctx)), recorded)
+		// Voters should have the summary by the time they have the command's result.
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), flushTimeout)
+		defer cancel()
+		p.spool().Flush(ctx, t.Command)
+	}()
+	c := r.config()
+	c.Account, c.Start, c.Idle, c.Whole, c.Dismissed = t.Account, t.Start, o.Idle, o.Whole, t.Dismissed
+	c.Event = func(text string) { fmt.Fprint(t.Stdout, p.eventLine(text)) }
 	if len(p.policy.Auditors) > 0 {
 		w := recordings.NewWriter(ctx, p.policy.Auditors, func(ctx context.Context, n uint32, sealed []byte) error {
-			err := p.keep(ctx, &rpc.RecordRequest{Command: t.Command, N: n, Sealed: sealed})
-			if fleet.KindOf(err) == fleet.Denied { // the session ends, and what it showed is kept to the last
-				end(session.Kill(err))
-				return nil
-			}
-			return err
+			recorded = fleet.RecordedYes
+			return p.sendPiece(ctx, &rpc.RecordRequest{Command: t.Command, N: n, Sealed: sealed}, end)
 		})
 		c.Record = w
-		defer func() { err = errors.Join(err, w.Close()) }()
+		defer func() {
+			if closeErr := w.Close(); closeErr != nil {
+				recorded, err = fleet.RecordedPartial, cmp.Or(err, closeErr)
+			}
+		}()
 	}
 	return session.Serve(ctx, &cut{conn, func() {
 		ctx, cancel := context.WithTimeout(ctx, cutPatience)
@@ -150,15 +185,17 @@ func (p plugin) serve(ctx context.Context, t *runcmd.Task, o order) (err error) 
 	}}, c)
 }
 
+var errStopping = errors.New("the agent of this host is stopping")
+
 // sessionContext ends with the context of a step: as a kill if an operator cancelled the
 // command, otherwise as a hangup.
-func sessionContext(step context.Context) (context.Context, context.CancelCauseFunc) {
+func (p *Part) sessionContext(step context.Context) (context.Context, context.CancelCauseFunc) {
 	ctx, end := context.WithCancelCause(context.WithoutCancel(step))
 	stop := context.AfterFunc(step, func() {
 		if runcmd.Cancelled(step) {
 			end(session.Kill(context.Cause(step)))
 		}
-		end(errors.New("the agent of this host is stopping"))
+		end(errStopping)
 	})
 	return ctx, func(cause error) {
 		stop()
@@ -192,12 +229,34 @@ const (
 
 	// voterPatience is how long a voter may be silent before another is asked.
 	voterPatience = 800 * time.Millisecond
+
+	// flushTimeout is how long the end of a session waits for voters to store its summary.
+	flushTimeout = 2 * time.Second
 )
 
-// keep brings a piece of a recording to a voter, any one.
-func (p plugin) keep(ctx context.Context, req *rpc.RecordRequest) error {
-	_, err := rpc.CallAnyVoter[rpc.RecordRequest, rpc.Empty](ctx, p.host.RPC(), p.host.Voters(), voterPatience, rpc.MethodRecord, req)
+// callVoter calls any voter. A denial other than a revocation may be specific to one
+// voter, such as one with an outdated trust.json, so the others are tried too.
+func callVoter[Req any](ctx context.Context, h Host, method string, req *Req) error {
+	_, err := rpc.CallAnyVoterUntil[Req, rpc.Empty](ctx, h.RPC(), h.Voters(), voterPatience, method, req, recordings.Revoked)
 	return err
+}
+
+// sendPiece delivers a piece of a recording and calls end if the session was revoked.
+// Users see its error, so the details go to the log.
+func (p *Part) sendPiece(ctx context.Context, req *rpc.RecordRequest, end context.CancelCauseFunc) error {
+	err := callVoter(ctx, p.host, rpc.MethodRecord, req)
+	if err == nil {
+		return nil
+	}
+	if recordings.Revoked(err) { // voters store the piece before they check
+		end(session.Kill(err))
+		return nil
+	}
+	p.host.Log("sessions").Warn("cannot deliver a recording to the voters", "session", req.Command, "err", err)
+	if fleet.KindOf(err) == fleet.TooLarge {
+		return fleet.Errorf(fleet.TooLarge, "size limit reached")
+	}
+	return fleet.Errorf(fleet.Unavailable, "voters are unavailable or out of space")
 }
 
 // order is what the step of a session is told.

@@ -8,6 +8,7 @@ import (
 	"io"
 	"log/slog"
 	"net"
+	"net/netip"
 	"slices"
 	"sync"
 	"time"
@@ -80,7 +81,8 @@ func (w *Ways) receive(conn *transport.Conn) error {
 }
 
 // Reach opens a connection to the port of a host, which the host itself opens.
-func (w *Ways) Reach(ctx context.Context, node fleet.NodeID) (net.Conn, error) {
+// source is the address of the client that it is for.
+func (w *Ways) Reach(ctx context.Context, node fleet.NodeID, source string) (net.Conn, error) {
 	want := ticketOf{node: node}
 	if _, err := rand.Read(want.token[:]); err != nil {
 		return nil, fmt.Errorf("make a token: %w", err)
@@ -93,7 +95,7 @@ func (w *Ways) Reach(ctx context.Context, node fleet.NodeID) (net.Conn, error) {
 	refused := make(chan error, 1)
 	go func() { // ends with ctx
 		_, err := rpc.Call[rpc.MeetRequest, rpc.Empty](ctx, w.host.QuorumRPC(), rpc.Target{Node: node, Role: fleet.RoleAgent}, rpc.MethodMeet,
-			&rpc.MeetRequest{At: w.host.ID(), Token: want.token})
+			&rpc.MeetRequest{At: w.host.ID(), Token: want.token, Source: source})
 		refused <- err
 	}()
 	defer cancel()
@@ -143,11 +145,28 @@ func (p *Part) meet(ctx context.Context, _ identity.Peer, req *rpc.MeetRequest) 
 		return nil, errors.Join(err, conn.Close())
 	}
 	go func() { // ends with the handshake, for which there is a time
-		if err := p.host.Take(conn); err != nil {
+		if err := p.host.Take(relayed{conn, req.Source}); err != nil {
 			p.host.Log("sessions").Warn("an operator's program was not let in", "err", err)
 		}
 	}()
 	return &rpc.Empty{}, nil
+}
+
+// relayed is a connection through a voter. Its remote address is the client's.
+type relayed struct {
+	net.Conn
+	source string
+}
+
+// voterAddr replaces the client's address when a voter of an earlier release omits it.
+type voterAddr struct{ net.Addr }
+
+func (c relayed) RemoteAddr() net.Addr {
+	source, err := netip.ParseAddrPort(c.source)
+	if err != nil {
+		return voterAddr{c.Conn.RemoteAddr()}
+	}
+	return &net.TCPAddr{IP: source.Addr().AsSlice(), Port: int(source.Port())} // a zone is local to the voter
 }
 
 // each has f take every connection of l until ctx is done; then it closes l and

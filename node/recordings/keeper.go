@@ -10,6 +10,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -21,13 +22,14 @@ import (
 	"fleet/node/rpc"
 	"fleet/node/sleep"
 	"fleet/node/wire"
-	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
 
 // Host is the quorum host whose Keeper keeps recordings.
 type Host interface {
 	Name() string
+	NameOf(id fleet.NodeID) string
+	RootKey() fleet.PublicKey
 	File(name string) string
 	Store() *state.Store
 	QuorumRPC() *rpc.Client
@@ -39,21 +41,33 @@ type Host interface {
 
 // Keeper is the part of a quorum host.
 type Keeper struct {
-	host Host
-	used atomic.Int64 // bytes of all files; changes while mu is held
+	host  Host
+	index index
+	used  atomic.Int64 // bytes of all files; changes while mu is held
 
 	mu   sync.Mutex                 // held while a file is written; guards last
 	last map[fleet.CommandID]uint32 // of the sessions that were written lately: how many pieces, counted by their numbers
 }
 
 // NewKeeper makes the part.
-func NewKeeper(h Host) *Keeper { return &Keeper{host: h, last: map[fleet.CommandID]uint32{}} }
+func NewKeeper(h Host) *Keeper {
+	return &Keeper{host: h, index: index{host: h}, last: map[fleet.CommandID]uint32{}}
+}
+
+const backfillDelay = 30 * time.Second
 
 // Run removes what was kept for long enough.
 func (k *Keeper) Run(ctx context.Context) error {
 	for {
-		if err := k.sweep(); err != nil {
+		if err := errors.Join(k.sweep(), k.index.sweep()); err != nil {
 			k.host.Log("recordings").Warn("old recordings are not removed", "err", err)
+		}
+		// Commands that are still being replayed from the log would look pruned.
+		if !sleep.For(ctx, backfillDelay) {
+			return nil
+		}
+		if err := k.backfill(); err != nil {
+			k.host.Log("recordings").Warn("cannot index recordings", "err", err)
 		}
 		if !sleep.For(ctx, 6*time.Hour) {
 			return nil
@@ -65,16 +79,22 @@ func (k *Keeper) Run(ctx context.Context) error {
 func (k *Keeper) Used() int64 { return k.used.Load() }
 
 // Warnings says when little more can be recorded.
-func (k *Keeper) Warnings() []fleet.Warning {
+func (k *Keeper) Warnings() (ws []fleet.Warning) {
+	if used, limit := k.IndexUsed(), k.index.limit(); used > limit/10*9 {
+		ws = append(ws, fleet.Warning{
+			Code: disk.WarnDropped, Message: fmt.Sprintf("session summaries use %d of %d MiB", used>>20, limit>>20),
+			Remedy: "raise disk-budget, of which they can use one eighth",
+		})
+	}
 	used := k.Used()
 	room := k.host.Disk().Half(used)
 	if used == 0 || used < room/10*9 {
-		return nil
+		return ws
 	}
-	return []fleet.Warning{{
+	return append(ws, fleet.Warning{
 		Code: disk.WarnDropped, Message: fmt.Sprintf("recordings of sessions take %d of the %d MiB that they may", used>>20, room>>20),
 		Remedy: roomHint + ": without room no session is recorded, and none that must be begins",
-	}}
+	})
 }
 
 const roomHint = "raise disk-budget, of which recordings take half at most, or free space on the disk"
@@ -107,27 +127,30 @@ func (k *Keeper) sweep() error {
 
 // Answer takes pieces of hosts and of other voters, and gives what there is.
 func (k *Keeper) Answer(s *rpc.Server) {
+	k.answerSummaries(s)
 	rpc.Handle(s, rpc.MethodRecord, func(ctx context.Context, peer identity.Peer, req *rpc.RecordRequest) (*rpc.Empty, error) {
 		// Only the host of an open session has something to say about it.
-		c := k.host.Store().Command(req.Command)
-		if c == nil {
-			return nil, fleet.Errorf(fleet.NotFound, "no command %s is known here yet", req.Command)
-		}
-		if c.DocumentName != entry.SessionDocument || len(c.Targets) != 1 || c.Targets[0] != peer.Node {
-			return nil, fleet.Errorf(fleet.Denied, "%s is no session of %s", req.Command, peer.Node)
+		c, err := k.sessionOf(peer.Node, req.Command)
+		if err != nil {
+			return nil, err
 		}
 		if len(req.Sealed) > 0 {
 			if err := k.keep(req); err != nil {
 				return nil, err
 			}
-			if err := k.copy(ctx, req); err != nil {
+			if req.N == 0 { // hosts of earlier releases send no summary
+				if err := k.addFromCommand(&fleet.SessionSummary{CommandId: c.ID, Recorded: fleet.RecordedYes}, c); err != nil {
+					k.host.Log("recordings").Warn("cannot index a recording", "session", c.ID, "err", err)
+				}
+			}
+			if err := replicate(ctx, k.host, rpc.MethodCopyRecord, req); err != nil {
 				return nil, err
 			}
 		}
 		// A session ends with the right to it: its host asks, also with nothing to keep.
 		user := cmp.Or(c.RunAs, "root")
 		if o := k.host.Store().Operator(c.Operator); o == nil || o.Over(k.host.Now().UnixNano()) || !authz.MayTake(*o, user) {
-			return nil, fleet.Errorf(fleet.Denied, "operator %q may open no sessions any more as %s", c.Operator, user)
+			return nil, fleet.Errorf(fleet.Denied, "operator %q %s %s", c.Operator, revocation, user)
 		}
 		return &rpc.Empty{}, nil
 	})
@@ -149,16 +172,26 @@ func (k *Keeper) Answer(s *rpc.Server) {
 	})
 }
 
+// revocation is part of the protocol: released voters send no error code, so this text
+// is all that distinguishes a revocation from other denials.
+const revocation = "may open no sessions any more as"
+
+// Revoked reports whether err is a voter's answer that the operator of a session has
+// lost the permission for it.
+func Revoked(err error) bool {
+	return fleet.KindOf(err) == fleet.Denied && strings.Contains(err.Error(), revocation)
+}
+
 // copyPatience is how long a voter may be silent before another is asked.
 const copyPatience = 500 * time.Millisecond
 
-// copy has another voter keep a piece too. A fleet of one voter has no other.
-func (k *Keeper) copy(ctx context.Context, req *rpc.RecordRequest) error {
-	others := k.host.OtherVoters()
+// replicate has another voter keep a piece or a summary too. A fleet of one voter has no other.
+func replicate[Req any](ctx context.Context, h Host, method string, req *Req) error {
+	others := h.OtherVoters()
 	if len(others) == 0 {
 		return nil
 	}
-	if _, err := rpc.CallAnyVoter[rpc.RecordRequest, rpc.Empty](ctx, k.host.QuorumRPC(), others, copyPatience, rpc.MethodCopyRecord, req); err != nil {
+	if _, err := rpc.CallAnyVoter[Req, rpc.Empty](ctx, h.QuorumRPC(), others, copyPatience, method, req); err != nil {
 		return fleet.Errorf(fleet.Unavailable, "no second voter takes the recording: %w", err)
 	}
 	return nil

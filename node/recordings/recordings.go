@@ -10,6 +10,10 @@
 // Voters keep the pieces of a session in a file of its own, in the order of their
 // numbers, each once; a host that goes to another voter in between leaves a part on
 // each, and who reads joins them. A file goes after Kept.
+//
+// Two voters also store a summary of each session (index.go), which hosts deliver
+// through a Spool. It makes a recording findable after its command has been pruned,
+// and is the only record that voters have of an emergency session.
 package recordings
 
 import (

@@ -16,6 +16,9 @@ const (
 	waiting  = 1 << 20                // bytes that no voter has yet, before the session waits
 	insist   = time.Minute            // for one piece
 	patience = 2 * time.Second        // before the next try
+
+	// grace bounds delivery after the context has ended. It is well below the agent's stop timeout.
+	grace = 8 * time.Second
 )
 
 // Writer is the recording of one session, on its host.
@@ -35,7 +38,7 @@ type Writer struct {
 }
 
 // NewWriter begins a recording that is sealed to the auditors. send brings a piece to
-// the voters. When ctx ends, writes fail.
+// the voters. When ctx ends, writes no longer wait, and delivery stops after grace.
 func NewWriter(ctx context.Context, to []age.Recipient, send func(ctx context.Context, n uint32, sealed []byte) error) *Writer {
 	w := &Writer{ctx: ctx, to: to, send: send, wake: make(chan struct{}, 1), done: make(chan struct{})}
 	w.room = sync.NewCond(&w.mu)
@@ -45,11 +48,14 @@ func NewWriter(ctx context.Context, to []age.Recipient, send func(ctx context.Co
 
 // Write takes a part of the recording. It waits while the voters are behind.
 func (w *Writer) Write(b []byte) (int, error) {
-	stop := context.AfterFunc(w.ctx, func() { w.fail(context.Cause(w.ctx)) })
+	stop := context.AfterFunc(w.ctx, func() { w.fail(nil) }) // only wakes the loop below
 	defer stop()
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for len(w.buf) > waiting && w.err == nil {
+		if w.ctx.Err() != nil {
+			return 0, context.Cause(w.ctx)
+		}
 		w.room.Wait()
 	}
 	if w.err != nil {
@@ -94,7 +100,12 @@ func (w *Writer) fail(err error) {
 // run sends pieces until the last one. It goes on after ctx: what was shown is kept.
 func (w *Writer) run() {
 	defer close(w.done)
-	ctx := context.WithoutCancel(w.ctx)
+	ctx, cancel := context.WithCancel(context.WithoutCancel(w.ctx))
+	defer cancel()
+	defer context.AfterFunc(w.ctx, func() {
+		sleep.For(ctx, grace)
+		cancel()
+	})()
 	for n := uint32(0); ; {
 		w.mu.Lock()
 		plain, last := w.buf[:min(len(w.buf), maxPlain)], w.last

@@ -357,6 +357,8 @@ func (r *DeliverRequest) Validate() error {
 type MeetRequest struct {
 	At    fleet.NodeID `msgpack:"a"` // the quorum host: another may have carried the request
 	Token [16]byte     `msgpack:"t"` // the first bytes on that connection
+
+	Source string `msgpack:"s,omitempty"` // the client's IP:PORT as the quorum host sees it
 }
 
 // Validate checks the ID.
@@ -380,6 +382,47 @@ func (r *RecordRequest) Validate() error {
 // RecordHead names the recording that is read; it is the head of a stream.
 type RecordHead struct {
 	Command fleet.CommandID `msgpack:"c"`
+}
+
+// SessionReport carries the summary of a session or, if Sealed is set, a piece of an
+// emergency session's recording. It is safe to repeat.
+type SessionReport struct {
+	Summary fleet.SessionSummary `msgpack:"m"`
+
+	// The root key's authorization of an emergency session; see identity.Emergency.
+	Binding   [32]byte `msgpack:"b"`
+	Signature []byte   `msgpack:"g,omitempty"`
+
+	N      uint32 `msgpack:"n,omitempty"`
+	Sealed []byte `msgpack:"s,omitempty"`
+}
+
+// Validate checks the summary and the sizes.
+func (r *SessionReport) Validate() error {
+	if err := r.Summary.Validate(); err != nil {
+		return err
+	}
+	return checkSizes(size{"signature", len(r.Signature), 64}, size{"piece", len(r.Sealed), 192 << 10})
+}
+
+// SessionsRequest asks a voter for one page of its session summaries.
+type SessionsRequest struct {
+	Query fleet.ListSessionSummariesRequest `msgpack:"q"`
+}
+
+// SessionsResponse is that page.
+type SessionsResponse struct {
+	Sessions []fleet.SessionSummary `msgpack:"s"`
+}
+
+// Validate checks the summaries and their number.
+func (r *SessionsResponse) Validate() error {
+	for i := range r.Sessions {
+		if err := r.Sessions[i].Validate(); err != nil {
+			return err
+		}
+	}
+	return checkSizes(size{"sessions", len(r.Sessions), fleet.MaxSessionsPage})
 }
 
 // CancelRequest ends a command on a host, or keeps it from beginning there. The

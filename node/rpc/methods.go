@@ -55,6 +55,9 @@ const (
 	MethodRecord        = "Record"
 	MethodCopyRecord    = "CopyRecord"
 	MethodReadRecord    = "ReadRecord"
+	MethodReportSession = "ReportSession"
+	MethodCopySession   = "CopySession"
+	MethodListSessions  = "ListSessions"
 
 	MethodForward       = "Forward"
 	MethodForwardReport = "ForwardReport"
@@ -98,6 +101,7 @@ var Methods = []Method{
 	{MethodReport, fromAgents, 80 << 10, 1 << 10, 8, 30 * time.Second, false},
 	{MethodPutBlob, fromAgents, MaxBlob, 0, 4, 10 * time.Minute, true},
 	{MethodRecord, fromAgents, 256 << 10, 1 << 10, 64, 30 * time.Second, false},
+	{MethodReportSession, fromAgents, 256 << 10, 1 << 10, 64, 30 * time.Second, false},
 	{MethodRenew, fromAgents, 1 << 10, 16 << 10, 1, 30 * time.Second, false},
 	{MethodChangeAddress, fromAgents, 2 << 10, 1 << 10, 1, 30 * time.Second, false},
 	{MethodLeave, fromAgents, 2 << 10, 1 << 10, 1, 30 * time.Second, false},
@@ -146,6 +150,8 @@ var Methods = []Method{
 	{MethodCopyBlob, fromQuorum, MaxBlob, 0, 32, 10 * time.Minute, true},
 	{MethodCopyRecord, fromQuorum, 256 << 10, 1 << 10, 64, 15 * time.Second, false},
 	{MethodReadRecord, fromQuorum, 0, 2 << 30, 4, 10 * time.Minute, true},
+	{MethodCopySession, fromQuorum, 256 << 10, 1 << 10, 64, 15 * time.Second, false},
+	{MethodListSessions, fromQuorum, 4 << 10, 5 << 20, 16, 15 * time.Second, false},
 	{MethodCopyDetails, fromQuorum, MaxDetails + 64<<10, 1 << 10, 32, 30 * time.Second, false},
 	{MethodMissingBlobs, fromQuorum, 64 << 10, 64 << 10, 2, 10 * time.Second, false},
 	{MethodMakeHistory, fromQuorum, 1 << 10, 1 << 10, 2, 30 * time.Second, false},

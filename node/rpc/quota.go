@@ -25,13 +25,13 @@ const maxQuotas = 32 << 10
 
 // quotas are the buckets of a server.
 type quotas struct {
-	ask, result, decide *quota.Limiter[fleet.NodeID]
+	ask, result, decide, session *quota.Limiter[fleet.NodeID]
 }
 
 func newQuotas() quotas {
 	return quotas{
 		ask: quota.New[fleet.NodeID](askRate, maxQuotas), result: quota.New[fleet.NodeID](resultRate, maxQuotas),
-		decide: quota.New[fleet.NodeID](decideRate, maxQuotas),
+		decide: quota.New[fleet.NodeID](decideRate, maxQuotas), session: quota.New[fleet.NodeID](resultRate, maxQuotas),
 	}
 }
 
@@ -44,6 +44,8 @@ func (q quotas) of(m Method) (*quota.Limiter[fleet.NodeID], quota.Rate) {
 	switch m.Name {
 	case MethodReport, MethodPutBlob:
 		return q.result, resultRate
+	case MethodReportSession: // a backlog must not delay heartbeats or results
+		return q.session, resultRate
 	case MethodRenew, MethodChangeAddress, MethodLeave, MethodAppoint:
 		return q.decide, decideRate
 	}

@@ -81,7 +81,7 @@ func TestQuotasOfMethods(t *testing.T) {
 		_, rate := q.of(m)
 		want := askRate
 		switch m.Name {
-		case MethodReport, MethodPutBlob:
+		case MethodReport, MethodPutBlob, MethodReportSession:
 			want = resultRate
 		case MethodRenew, MethodChangeAddress, MethodLeave, MethodAppoint:
 			want = decideRate

@@ -79,6 +79,13 @@ func samples() []any {
 		&RecordRequest{Command: command, N: 3, Sealed: []byte("sealed")},
 		&RecordHead{Command: command},
 		&MeetRequest{At: nodeA, Token: [16]byte{1, 15: 16}},
+		&MeetRequest{At: nodeA, Source: "192.0.2.7:50000"},
+		&SessionReport{Binding: [32]byte{1}, Signature: []byte("signature"), N: 3, Sealed: []byte("sealed"), Summary: fleet.SessionSummary{
+			CommandId: command, InstanceId: nodeA, Name: "web1", User: "deploy", Operator: "kim", Reason: "outage", Began: 1795300000.5, Emergency: true,
+			Source: "192.0.2.7:50000", Recorded: "yes", Ending: "closed", ExitCode: new(143), Signal: "TERM", Seconds: 1.5, Events: "shell\n",
+		}},
+		&SessionsRequest{Query: fleet.ListSessionSummariesRequest{Prefix: "6d5f", Host: "web1", User: "deploy", Operator: "kim", Since: 1, Until: 2, MaxResults: 3, NextToken: "next"}},
+		&SessionsResponse{Sessions: []fleet.SessionSummary{{CommandId: command, ExitCode: new(0)}}},
 		&DeliverRequest{Ticket: []byte("ticket"), Index: 3, Path: [][32]byte{sum}, Document: []byte("{}"),
 			DocumentName: "AWS-RunShellScript", Parameters: []byte{0x80}, Trust: []byte("{}"), Operator: "ann"},
 		&CancelRequest{Cancel: []byte("cancel"), Index: 3, Path: [][32]byte{sum}, Trust: []byte("{}")},

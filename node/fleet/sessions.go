@@ -1,0 +1,76 @@
+package fleet
+
+// Values of SessionSummary.Recorded.
+const (
+	RecordedYes     = "yes"
+	RecordedNo      = "no"
+	RecordedPartial = "partial" // some or all of the recording may be missing
+)
+
+// WarnEmergency is the code of the warning that the root key opened a session on a host.
+const WarnEmergency = "EmergencyAccess"
+
+// Limits of session summaries.
+const (
+	MaxSessionReason = 4 << 10  // bytes
+	MaxSessionEvents = 16 << 10 // bytes
+	MaxSessionsPage  = 200      // summaries
+)
+
+// SessionSummary is what voters store about a session outside the Raft log. An empty
+// field is unknown.
+type SessionSummary struct {
+	// Voters copy these from the session's command, unless it is an emergency session.
+	CommandId  CommandID `json:"CommandId" msgpack:"c"`
+	InstanceId NodeID    `json:"InstanceId,omitempty" msgpack:"i,omitempty"`
+	Name       string    `json:"Name,omitempty" msgpack:"n,omitempty"` // of the host
+	User       string    `json:"User,omitempty" msgpack:"u,omitempty"`
+	Operator   string    `json:"Operator,omitempty" msgpack:"o,omitempty"`
+	Reason     string    `json:"Reason,omitempty" msgpack:"r,omitempty"`
+	Began      Instant   `json:"Began" msgpack:"b"`
+	Emergency  bool      `json:"Emergency,omitempty" msgpack:"m,omitempty"`
+
+	// The host reports these.
+	Source   string  `json:"Source,omitempty" msgpack:"a,omitempty"`
+	Recorded string  `json:"Recorded,omitempty" msgpack:"k,omitempty"`
+	Ending   string  `json:"Ending,omitempty" msgpack:"e,omitempty"`
+	ExitCode *int    `json:"ExitCode,omitempty" msgpack:"x,omitempty"`
+	Signal   string  `json:"Signal,omitempty" msgpack:"g,omitempty"`
+	Seconds  float64 `json:"Seconds,omitempty" msgpack:"s,omitempty"` // duration
+	Events   string  `json:"Events,omitempty" msgpack:"v,omitempty"`  // one per line; emergency sessions only
+}
+
+// Validate checks the ID, the numbers and the length of each field.
+func (s *SessionSummary) Validate() error {
+	if _, err := ParseCommandID(string(s.CommandId)); err != nil {
+		return err
+	}
+	const maxSeconds = 1 << 32 // twice this still fits into a time.Duration
+	if valid := s.Began >= 0 && s.Began < maxSeconds && s.Seconds >= 0 && s.Seconds < maxSeconds; !valid {
+		return Errorf(Invalid, "session summary has an invalid time")
+	}
+	if max(len(s.Name), len(s.User), len(s.Operator), len(s.Source)) > 256 || len(s.Reason) > MaxSessionReason ||
+		max(len(s.InstanceId), len(s.Recorded), len(s.Ending), len(s.Signal)) > 32 || len(s.Events) > MaxSessionEvents {
+		return Errorf(TooLarge, "session summary has a field that is too long")
+	}
+	return nil
+}
+
+// ListSessionSummariesRequest selects summaries, newest first. Empty fields match all.
+type ListSessionSummariesRequest struct {
+	Prefix     string  `json:"Prefix,omitempty" msgpack:"p,omitempty"` // of the session ID
+	Host       string  `json:"Host,omitempty" msgpack:"h,omitempty"`   // node ID, or name at the time
+	User       string  `json:"User,omitempty" msgpack:"u,omitempty"`
+	Operator   string  `json:"Operator,omitempty" msgpack:"o,omitempty"`
+	Since      Instant `json:"Since,omitempty" msgpack:"s,omitempty"`
+	Until      Instant `json:"Until,omitempty" msgpack:"t,omitempty"`
+	MaxResults int     `json:"MaxResults,omitempty" msgpack:"m,omitempty"`
+	NextToken  string  `json:"NextToken,omitempty" msgpack:"n,omitempty"`
+}
+
+// ListSessionSummariesResult is one page of summaries.
+type ListSessionSummariesResult struct {
+	Sessions   []SessionSummary `json:"Sessions"`
+	Unanswered []string         `json:"Unanswered,omitempty"` // voters whose summaries are not included
+	NextToken  string           `json:"NextToken,omitempty"`
+}

@@ -1,0 +1,251 @@
+package recordings
+
+import (
+	"bufio"
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"fleet/node/fleet"
+)
+
+const (
+	day = 24 * time.Hour
+
+	// File name suffixes. They carry the format version and select the retention.
+	longTerm  = ".year.v1"  // recorded and emergency sessions
+	shortTerm = ".month.v1" // all others
+
+	maxLine   = 256 << 10 // a summary at its limits, with every byte escaped
+	maxRecent = 4096
+)
+
+// retention counts from the start of a file's day. The extra days cover that day and
+// the longest session.
+var retention = map[string]time.Duration{longTerm: Kept + 3*day, shortTerm: 33 * day}
+
+// index stores a voter's session summaries as JSON lines, in files named after the UTC
+// day on which the sessions began. It only appends; of several lines for one session,
+// the first with the highest stage counts.
+type index struct {
+	host Host
+	used atomic.Int64 // bytes
+
+	mu     sync.Mutex              // held while files change; guards recent
+	recent map[fleet.CommandID]int // stages written lately, so that retries add no lines
+}
+
+// Stages of a summary, in ascending order of completeness.
+const (
+	stageOrphan  = iota + 1 // only the recording exists
+	stageCommand            // the host has not reported
+	stageOpen
+	stageEnded
+)
+
+func stage(s *fleet.SessionSummary) int {
+	switch {
+	case s.Ending != "":
+		return stageEnded
+	case s.Source != "":
+		return stageOpen
+	case s.InstanceId != "":
+		return stageCommand
+	}
+	return stageOrphan
+}
+
+func (x *index) dir() string  { return x.host.File("session-index") }
+func (x *index) limit() int64 { return x.host.Disk().Quarter() / 2 }
+
+func dayOf(t fleet.Instant) string { return time.Unix(0, t.Nanos()).UTC().Format(time.DateOnly) }
+
+func (x *index) add(s *fleet.SessionSummary) error {
+	line, err := json.Marshal(s)
+	if err != nil {
+		return err
+	}
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	if x.recent[s.CommandId] >= stage(s) {
+		return nil
+	}
+	if x.used.Load()+int64(len(line)) >= x.limit() {
+		return fleet.Errorf(fleet.Unavailable, "%s has no space for session summaries", x.host.Name())
+	}
+	suffix := longTerm
+	if s.Recorded == fleet.RecordedNo && !s.Emergency {
+		suffix = shortTerm
+	}
+	// The newline comes first, to separate this line from one that a crash cut short.
+	n, err := appendFile(filepath.Join(x.dir(), dayOf(s.Began)+suffix), append([]byte{'\n'}, line...), s.Emergency)
+	x.used.Add(int64(n))
+	if err != nil {
+		return fmt.Errorf("store session summary: %w", err)
+	}
+	if x.recent == nil || len(x.recent) >= maxRecent {
+		x.recent = map[fleet.CommandID]int{}
+	}
+	x.recent[s.CommandId] = stage(s)
+	if s.Emergency {
+		x.host.Log("sessions").Warn("emergency session reported", "session", s.CommandId, "host", s.Name,
+			"account", s.User, "source", s.Source, "ending", s.Ending)
+	}
+	return nil
+}
+
+// appendFile creates the file and its directory if necessary.
+func appendFile(path string, b []byte, durable bool) (int, error) {
+	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
+		return 0, err
+	}
+	f, err := os.OpenFile(path, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
+	if err != nil {
+		return 0, err
+	}
+	n, err := f.Write(b)
+	if err == nil && durable {
+		err = f.Sync()
+	}
+	return n, errors.Join(err, f.Close())
+}
+
+func ignoreMissing(err error) error {
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	return err
+}
+
+// sweep removes expired files and measures the rest.
+func (x *index) sweep() error {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	entries, err := os.ReadDir(x.dir())
+	var used int64
+	for _, e := range entries {
+		date, suffix, _ := strings.Cut(e.Name(), ".")
+		if keep, ok := retention["."+suffix]; ok && date < x.host.Now().Add(-keep).UTC().Format(time.DateOnly) {
+			err = errors.Join(err, os.Remove(filepath.Join(x.dir(), e.Name())))
+		} else if info, err := e.Info(); err == nil {
+			used += info.Size()
+		}
+	}
+	x.used.Store(used)
+	return ignoreMissing(err)
+}
+
+// days returns the days that have files, newest first.
+func (x *index) days() ([]string, error) {
+	entries, err := os.ReadDir(x.dir())
+	var days []string
+	for _, e := range slices.Backward(entries) {
+		date, _, _ := strings.Cut(e.Name(), ".")
+		days = append(days, date)
+	}
+	return slices.Compact(days), ignoreMissing(err)
+}
+
+// scan visits the summaries in a file whose IDs have the prefix. It skips torn lines.
+func (x *index) scan(name, prefix string, visit func(*fleet.SessionSummary)) error {
+	f, err := os.Open(filepath.Join(x.dir(), name))
+	if err != nil {
+		return ignoreMissing(err)
+	}
+	defer f.Close() //nolint:errcheck // read only
+	start := []byte(`{"CommandId":"` + prefix)
+	lines := bufio.NewScanner(f)
+	lines.Buffer(nil, maxLine)
+	for lines.Scan() {
+		var s fleet.SessionSummary
+		if bytes.HasPrefix(lines.Bytes(), start) && json.Unmarshal(lines.Bytes(), &s) == nil && s.Validate() == nil {
+			visit(&s)
+		}
+	}
+	if err := lines.Err(); err != nil {
+		return fmt.Errorf("read %s: %w", f.Name(), err)
+	}
+	return nil
+}
+
+// list returns one page of this voter's summaries.
+func (x *index) list(ctx context.Context, q *fleet.ListSessionSummariesRequest) ([]fleet.SessionSummary, error) {
+	days, err := x.days()
+	if err != nil {
+		return nil, err
+	}
+	p := newPage(q)
+	for _, date := range days {
+		if len(p.found) >= p.size || date < dayOf(q.Since) {
+			break
+		}
+		if q.Until != 0 && date > dayOf(q.Until) || q.NextToken != "" && date > q.NextToken {
+			continue
+		}
+		if err := errors.Join(x.scan(date+longTerm, q.Prefix, p.add), x.scan(date+shortTerm, q.Prefix, p.add), ctx.Err()); err != nil {
+			return nil, err
+		}
+	}
+	return p.trim(), nil
+}
+
+// page collects the newest summaries that match a query, in bounded memory.
+type page struct {
+	query *fleet.ListSessionSummariesRequest
+	size  int
+	found map[fleet.CommandID]fleet.SessionSummary
+}
+
+func newPage(q *fleet.ListSessionSummariesRequest) *page {
+	return &page{q, min(max(q.MaxResults, 1), fleet.MaxSessionsPage), map[fleet.CommandID]fleet.SessionSummary{}}
+}
+
+// position is the key from which the next page continues. It starts with the day.
+func position(s *fleet.SessionSummary) string {
+	return time.Unix(0, s.Began.Nanos()).UTC().Format("2006-01-02T15:04:05.000000/") + string(s.CommandId)
+}
+
+func (p *page) add(s *fleet.SessionSummary) {
+	q := p.query
+	switch {
+	case !strings.HasPrefix(string(s.CommandId), q.Prefix),
+		q.Host != "" && q.Host != s.Name && q.Host != string(s.InstanceId),
+		q.User != "" && q.User != s.User,
+		q.Operator != "" && q.Operator != s.Operator,
+		s.Began <= q.Since,
+		q.Until != 0 && s.Began >= q.Until,
+		q.NextToken != "" && position(s) >= q.NextToken:
+		return
+	}
+	if have, ok := p.found[s.CommandId]; !ok || stage(s) > stage(&have) {
+		p.found[s.CommandId] = *s
+	}
+	if len(p.found) > 2*p.size {
+		p.trim()
+	}
+}
+
+// trim drops what does not fit on the page and returns the rest, newest first.
+func (p *page) trim() []fleet.SessionSummary {
+	all := slices.AppendSeq([]fleet.SessionSummary{}, maps.Values(p.found))
+	slices.SortFunc(all, func(a, b fleet.SessionSummary) int {
+		return cmp.Or(cmp.Compare(b.Began, a.Began), cmp.Compare(b.CommandId, a.CommandId))
+	})
+	n := min(len(all), p.size)
+	for _, s := range all[n:] {
+		delete(p.found, s.CommandId)
+	}
+	return all[:n]
+}
