@@ -15,7 +15,6 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/recordings"
 	"fleet/node/session"
-	"fleet/node/ssm"
 )
 
 func (e *env) sessionCommand() *cli.Command {
@@ -26,13 +25,25 @@ func (e *env) sessionCommand() *cli.Command {
 				Name: "ls", Aliases: []string{"list"}, Usage: "list sessions, the newest first",
 				Description: `Shells, commands of "fleet exec", and all that came by ssh.
 
+Recorded and emergency sessions are listed for a year, others for 30 days.
+--since and --until take a duration (2h, 7d) or a time (yesterday, 2026-07-07).
+The table shortens long values; JSON does not.
+
 Examples:
   fleet session ls
+  fleet session ls --host web1 --operator kim --since 7d
   fleet session ls --limit 200 -o json
 
 Exit codes: 0 done, 1 the request failed, 3 no quorum, 4 not allowed, 64 usage`,
-				Flags: flags([]cli.Flag{&cli.IntFlag{Name: "limit", Value: 50, Usage: "show the newest `N` (default 50)"}},
-					outputFlag(), staleFlag(), clientFlags(), timeoutFlag()),
+				Flags: flags([]cli.Flag{
+					&cli.IntFlag{Name: "limit", Value: 50, Usage: "show the newest `N` (default 50)"},
+					&cli.StringFlag{Name: "host", Aliases: []string{"node"}, Usage: "only sessions on `NODE`, a name or an ID"},
+					&cli.StringFlag{Name: "operator", Usage: "only sessions that the operator `NAME` opened"},
+					&cli.StringFlag{Name: "user", Usage: "only sessions of the host account `NAME`"},
+					&cli.StringFlag{Name: "since", Usage: "only sessions opened after `WHEN`, a duration or a time"},
+					&cli.StringFlag{Name: "until", Usage: "only sessions opened before `WHEN`; a date includes that day"},
+					&cli.BoolFlag{Name: "emergency", Usage: "only sessions opened with the root key"},
+				}, outputFlag(), staleFlag(), clientFlags(), timeoutFlag()),
 			}, 0, 0, e.sessionLs),
 			leaf(&cli.Command{
 				Name: "show", Aliases: []string{"get"}, ArgsUsage: "SESSION", Usage: "show a session: commands, files and forwarded addresses",
@@ -78,72 +89,6 @@ Exit codes: 0 it is over, or was so already, 1 the request failed, 3 no quorum,
 	}
 }
 
-// sessionView is one session.
-type sessionView struct {
-	CommandId  string        `json:"CommandId"`
-	InstanceId string        `json:"InstanceId"`
-	Name       string        `json:"Name"`
-	User       string        `json:"User"`
-	Operator   string        `json:"Operator"`
-	Reason     string        `json:"Reason,omitempty"`
-	Began      fleet.Instant `json:"Began"`
-	Ended      fleet.Instant `json:"Ended,omitempty"`
-	Status     string        `json:"Status"`
-	Why        string        `json:"Why,omitempty"` // it ended otherwise than by its user
-	Did        []string      `json:"Did,omitempty"` // in a list once it is over, and the beginning of it
-}
-
-// sessions reads the newest sessions, or the one with an ID.
-func (e *env) sessions(c *cli.Context, api *client.Client, id fleet.CommandID, limit int) ([]sessionView, error) {
-	ofSessions := openedSessions.filters
-	var all []sessionView
-	index := map[string]int{}
-	for req := (ssm.ListCommandsRequest{CommandId: string(id), Filters: ofSessions}); len(all) < limit; {
-		var page ssm.ListCommandsResult
-		if err := api.Call(c.Context, "ListCommands", req, &page); err != nil {
-			return nil, err
-		}
-		for _, cmd := range page.Commands[:min(len(page.Commands), limit-len(all))] {
-			s := sessionView{
-				CommandId: cmd.CommandId, User: firstOf(cmd.RunAs, "root"), Operator: cmd.Operator,
-				Reason: strings.Join(cmd.Parameters["reason"], " "), Began: fleet.InstantOf(cmd.RequestedDateTime.Nanos()), Status: statusText(cmd.Status, cmd.StatusDetails),
-			}
-			if isFinal(cmd.Status) {
-				s.Ended = s.Began // unless its host says when: it may never have begun
-			}
-			index[cmd.CommandId] = len(all)
-			all = append(all, s)
-		}
-		if req.NextToken = page.NextToken; req.NextToken == "" {
-			break
-		}
-	}
-	missing := len(all)
-	for req := (ssm.ListCommandInvocationsRequest{CommandId: string(id), Filters: ofSessions, Details: true}); missing > 0; {
-		var page ssm.ListCommandInvocationsResult
-		if err := api.Call(c.Context, "ListCommandInvocations", req, &page); err != nil {
-			return nil, err
-		}
-		for _, inv := range page.CommandInvocations {
-			i, ok := index[inv.CommandId]
-			if !ok {
-				continue
-			}
-			missing--
-			s := &all[i]
-			s.InstanceId, s.Name, s.Why = inv.InstanceId, firstOf(inv.InstanceName, inv.InstanceId), inv.TraceOutput
-			for _, step := range inv.CommandPlugins {
-				s.Ended = max(s.Ended, fleet.InstantOf(step.ResponseFinishDateTime.Nanos()))
-				s.Did = events(step.Output)
-			}
-		}
-		if req.NextToken = page.NextToken; req.NextToken == "" {
-			break
-		}
-	}
-	return all, nil
-}
-
 // events are the lines of what a session did.
 func events(output string) []string {
 	return slices.DeleteFunc(strings.Split(output, "\n"), func(line string) bool { return line == "" })
@@ -167,54 +112,20 @@ func soFar(ctx context.Context, api *client.Client, id fleet.CommandID) string {
 	return did.String()
 }
 
-// reachSession connects, within --timeout, and finds the session that the first
-// argument means; end closes the connection.
-func (e *env) reachSession(c *cli.Context) (api *client.Client, s *sessionView, end func(), err error) {
-	api, leave, err := e.connectWithin(c)
-	if err != nil {
-		return nil, nil, nil, err
-	}
-	defer func() {
-		if err != nil {
-			leave()
-		}
-	}()
-	id, err := findCommandID(c, api, c.Args().First(), openedSessions)
-	if err != nil {
-		return nil, nil, nil, err
-	}
-	all, err := e.sessions(c, api, id, 1)
-	if err == nil && len(all) == 0 {
-		return nil, nil, nil, fleet.Errorf(fleet.NotFound, "%s is no session", id).WithHint("fleet session ls; a command: fleet command show %s", id)
-	}
-	if fleet.KindOf(err) == fleet.NotFound {
-		err = fleet.Errorf(fleet.NotFound, "there is no session %s", id).WithHint("see which there are: fleet session ls")
-	}
-	if err != nil {
-		return nil, nil, nil, err
-	}
-	return api, &all[0], leave, nil
-}
-
-// lasted is how long a session took, or takes so far.
-func (s *sessionView) lasted(now time.Time) string {
-	end := now
-	if s.Ended != 0 {
-		end = time.Unix(0, s.Ended.Nanos())
-	}
-	return max(0, end.Sub(time.Unix(0, s.Began.Nanos()))).Round(time.Second).String()
-}
-
 func (e *env) sessionLs(c *cli.Context) error {
 	if c.Int("limit") < 1 {
 		return usagef("--limit %d shows nothing", c.Int("limit"))
+	}
+	q, filters, err := e.sessionQuery(c)
+	if err != nil {
+		return err
 	}
 	api, err := e.connect(c)
 	if err != nil {
 		return err
 	}
 	defer api.Close()
-	all, err := e.sessions(c, api, "", c.Int("limit"))
+	all, err := e.listSessions(c, api, q, filters, c.Int("limit"))
 	if err != nil {
 		return err
 	}
@@ -225,7 +136,8 @@ func (e *env) sessionLs(c *cli.Context) error {
 	return e.print(c, result{value: struct {
 		Sessions []sessionView `json:"Sessions"`
 	}{all}, names: names, table: func(w io.Writer) {
-		t := newTable("ID", "HOST", "USER", "OPERATOR", "BEGAN", "TOOK", "STATUS", "REASON", "DID")
+		t := newTable("ID", "HOST", "USER", "OPERATOR", "BEGAN", "TOOK", "STATUS", "REASON", "DID", "EXIT", "ENDING", "SOURCE", "RECORDED")
+		cell := func(text string, width int) string { return cutWidth(escapeCell(text), width) }
 		for _, s := range all {
 			did, lines := "", s.Did
 			if len(lines) > 1 && strings.HasSuffix(lines[0], " sftp") {
@@ -233,25 +145,33 @@ func (e *env) sessionLs(c *cli.Context) error {
 			}
 			if len(lines) > 0 {
 				_, did, _ = strings.Cut(lines[0], " ") // without the time
+				did = cell(did, 48)
 				if more := len(lines) - 1; more > 0 {
 					did += fmt.Sprintf(" (%d more)", more)
 				}
 			}
-			t.add(s.CommandId[:8], s.Name, s.User, s.Operator, date(s.Began), s.lasted(e.now()), s.Status, s.Reason, did)
+			t.add(s.CommandId[:8], cell(s.Name, 64), cell(s.User, 32), cell(s.Operator, 64), date(s.Began), s.lasted(e.now()), s.Status,
+				cell(s.Reason, 32), did, s.exit(), s.Ending, cell(s.Source, 52), s.Recorded)
 		}
 		t.write(w)
 	}})
 }
 
 func (e *env) sessionShow(c *cli.Context) error {
-	api, s, end, err := e.reachSession(c)
+	api, end, err := e.connectWithin(c)
 	if err != nil {
 		return err
 	}
 	defer end()
-	if s.Ended == 0 {
+	s, err := e.findSession(c, api, true)
+	if err != nil {
+		return err
+	}
+	switch {
+	case s.Emergency || s.Status == sessionArchived: // no command output
+	case s.Ended == 0:
 		s.Did = events(soFar(c.Context, api, fleet.CommandID(s.CommandId)))
-	} else {
+	default:
 		// All of it, where a list has the beginning.
 		out, err := api.Output(c.Context, fleet.GetCommandOutputRequest{CommandId: fleet.CommandID(s.CommandId), InstanceId: fleet.NodeID(s.InstanceId), Stream: "stdout"})
 		if err == nil {
@@ -264,7 +184,7 @@ func (e *env) sessionShow(c *cli.Context) error {
 	}
 	return e.print(c, result{value: s, names: []string{s.CommandId}, table: func(w io.Writer) {
 		properties(w, "ID", s.CommandId, "host", s.Name, "user", s.User, "operator", s.Operator, "reason", s.Reason, "began", date(s.Began),
-			"took", s.lasted(e.now()), "status", s.Status, "why", s.Why)
+			"took", s.lasted(e.now()), "status", s.Status, "why", s.Why, "exit", s.exit(), "ending", s.Ending, "source", s.Source, "recorded", s.Recorded)
 		for _, line := range s.Did {
 			fmt.Fprintln(w, escape(line))
 		}
@@ -272,15 +192,23 @@ func (e *env) sessionShow(c *cli.Context) error {
 }
 
 func (e *env) sessionKill(c *cli.Context) error {
-	api, s, end, err := e.reachSession(c)
+	api, end, err := e.connectWithin(c)
 	if err != nil {
 		return err
 	}
 	defer end()
+	s, err := e.findSession(c, api, false)
+	if err != nil {
+		return err
+	}
 	id := fleet.CommandID(s.CommandId)
 	if s.Ended != 0 {
 		fmt.Fprintf(e.err, "nothing to do: %s ended before\n", id)
 		return nil
+	}
+	if s.Emergency {
+		return fleet.Errorf(fleet.Conflict, "%s is an emergency session, which voters cannot kill", id).
+			WithHint("restart the agent on %s to disconnect it", s.Name)
 	}
 	if err := cancelCommand(c.Context, api, id, nil); err != nil {
 		return err
@@ -300,12 +228,16 @@ func (e *env) sessionReplay(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	api, s, end, err := e.reachSession(c)
+	api, end, err := e.connectWithin(c)
 	if err != nil {
 		return err
 	}
 	defer end()
-	sealed, err := api.Recording(c.Context, fleet.CommandID(s.CommandId))
+	id, err := e.findSessionID(c, api)
+	if err != nil {
+		return err
+	}
+	sealed, err := api.Recording(c.Context, id)
 	if err != nil {
 		return err
 	}

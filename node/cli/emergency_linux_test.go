@@ -1,0 +1,45 @@
+package cli
+
+import (
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"fleet/node/doorway"
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/transport"
+)
+
+func TestEmergencyWithoutVoters(t *testing.T) {
+	_, f := startFleet(t, 2, 1)
+	voter, host := f.Nodes()[0], f.Nodes()[1]
+	voterKey, err := identity.LoadKey(voter.File("keys/quorum.key"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := voter.Stop(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	w := newWorld(t) // no credential and no local agent
+	w.vars["FLEET_SOCKET"] = filepath.Join(t.TempDir(), "none")
+	for name, key := range map[string]identity.PrivateKey{"voter": voterKey, "operator": f.Credential().Key} {
+		conn, err := transport.DialEmergency(t.Context(), nil, host.Address(), host.Fleet(), "")
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, _, err := doorway.EnterEmergency(conn, key, "root", ""); fleet.KindOf(err) != fleet.Denied {
+			t.Errorf("%s's key: %v, want a denial", name, err)
+		}
+		_ = conn.Close()
+	}
+	args := []string{"exec", host.Address(), "--root-key", f.RootKeyFile(), "--", "sh", "-c", "exit 3"}
+	if code := w.run(t, args...); code != 3 || !strings.Contains(w.stderr.String(), string(host.ID())) {
+		t.Errorf("root key: exit code %d, want 3 and the host's ID: %s", code, &w.stderr)
+	}
+	// Without the listener, the port answers as an earlier release does.
+	_ = host.Listener(transport.Emergency).Close()
+	if code := w.run(t, args...); code != exitSession || !strings.Contains(w.stderr.String(), "does not support emergency access") {
+		t.Errorf("earlier release: exit code %d: %s", code, &w.stderr)
+	}
+}
