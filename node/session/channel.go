@@ -40,16 +40,13 @@ func (l *lockedWriter) Write(b []byte) (int, error) {
 	return l.w.Write(b)
 }
 
-// closeWrite sends EOF, once.
+// closeWrite sends EOF, which must not run concurrently with a write.
 func (c *channel) closeWrite() {
 	c.stdout.Lock()
 	defer c.stdout.Unlock()
 	c.stderr.Lock()
 	defer c.stderr.Unlock()
-	if c.stdout.w != io.Discard {
-		c.stdout.w, c.stderr.w = io.Discard, io.Discard
-		_ = c.CloseWrite() // the client may have left
-	}
+	_ = c.CloseWrite() // the client may have left
 }
 
 // terminal is that of a channel.

@@ -124,9 +124,6 @@ func (c *channel) await() {
 			c.say(cut)
 			_ = c.s.event(cut) // a failure ends the session
 		}
-		if c.terminal == nil && !isFleetClient(c.s.conn) { // fleet's client needs no early EOF
-			c.closeWrite()
-		}
 	}()
 	exit, err := cmd.process.Wait()
 	if err != nil {
@@ -153,6 +150,8 @@ func (c *channel) await() {
 	} else if err == nil {
 		c.sendExit(exit)
 	}
+	// EOF comes last: a client may answer it by closing the channel, after which the
+	// SSH library cannot send the exit status.
 	c.closeWrite()
 	_ = c.Close() // the client may have left
 }
