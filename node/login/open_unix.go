@@ -115,6 +115,8 @@ func start(ctx context.Context, c Config, wrap method, timeout time.Duration) (*
 		return nil, startErr
 	case exit.Code == exitUnavailable:
 		return nil, errUnavailable
+	case strings.Contains(message, "fatal error: "): // from the Go runtime
+		return nil, errors.New("the login process cannot start within the account's limits; it needs 1.5 GB of address space and 10 threads")
 	case exit.Code == exitDenied:
 		return nil, fleet.Errorf(fleet.Denied, "%s (PAM service %s)", strings.TrimSuffix(message, "."), hostPolicy.service())
 	}

@@ -10,6 +10,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"runtime"
 	"sync"
 	"syscall"
 )
@@ -19,6 +20,7 @@ const accountVariable = "FLEET_LOGIN_ACCOUNT"
 
 // Serve is the login process. It returns when the agent closes the login or exits.
 func Serve() error {
+	runtime.GOMAXPROCS(1) // threads count towards the account's process limit
 	if err := prepareProcess(); err != nil {
 		return err
 	}
