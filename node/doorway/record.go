@@ -50,6 +50,7 @@ func (r *record) publish(message string, attrs ...any) {
 	if s.Emergency {
 		message, level = "emergency "+message, slog.LevelWarn
 	}
+	//nolint:sloglint // one of four fixed messages
 	r.part.host.Log("sessions").Log(context.Background(), level, message, append([]any{
 		"session", s.CommandId, "operator", s.Operator, "account", s.User, "source", s.Source, "recorded", s.Recorded,
 	}, attrs...)...)

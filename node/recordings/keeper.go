@@ -32,6 +32,7 @@ type Host interface {
 	RootKey() fleet.PublicKey
 	File(name string) string
 	Store() *state.Store
+	Read(ctx context.Context) (*state.Store, error)
 	QuorumRPC() *rpc.Client
 	OtherVoters() []fleet.NodeID
 	Disk() *disk.Budget
@@ -54,19 +55,13 @@ func NewKeeper(h Host) *Keeper {
 	return &Keeper{host: h, index: index{host: h}, last: map[fleet.CommandID]uint32{}}
 }
 
-const backfillDelay = 30 * time.Second
-
 // Run removes what was kept for long enough.
 func (k *Keeper) Run(ctx context.Context) error {
 	for {
 		if err := errors.Join(k.sweep(), k.index.sweep()); err != nil {
 			k.host.Log("recordings").Warn("old recordings are not removed", "err", err)
 		}
-		// Commands that are still being replayed from the log would look pruned.
-		if !sleep.For(ctx, backfillDelay) {
-			return nil
-		}
-		if err := k.backfill(); err != nil {
+		if err := k.backfill(ctx); err != nil && ctx.Err() == nil {
 			k.host.Log("recordings").Warn("cannot index recordings", "err", err)
 		}
 		if !sleep.For(ctx, 6*time.Hour) {

@@ -62,8 +62,9 @@ type spooled struct {
 	Report   rpc.SessionReport `msgpack:"r"`
 	Reported int64             `msgpack:"t,omitempty"` // Unix seconds at which the last report was delivered
 
-	sent   int   // stage of the summary that voters have
-	offset int64 // how much of the recording voters have
+	sent    int   // stage of the summary that voters have
+	offset  int64 // how much of the recording voters have
+	unsaved bool  // the last write failed
 }
 
 func parseSpooled(r io.Reader) (e spooled, err error) {
@@ -140,13 +141,16 @@ func (s *Spool) setLocked(e spooled) {
 }
 
 func (s *Spool) saveLocked(e spooled) {
-	s.setLocked(e)
 	write := os.WriteFile // an ordinary login does not wait for fsync: its command is on record
 	if e.Report.Summary.Emergency {
 		write = private.Replace
 	}
-	s.check(os.MkdirAll(s.dir, 0o700))
-	s.check(write(s.path(e.Report.Summary.CommandId)+summarySuffix, wire.MustMarshal(e), 0o600))
+	err := cmp.Or(os.MkdirAll(s.dir, 0o700), write(s.path(e.Report.Summary.CommandId)+summarySuffix, wire.MustMarshal(e), 0o600))
+	if !e.unsaved {
+		s.check(err)
+	}
+	e.unsaved = err != nil
+	s.setLocked(e)
 }
 
 func (s *Spool) removeRecording(id fleet.CommandID) {
@@ -280,6 +284,9 @@ func (s *Spool) Flush(ctx context.Context, id fleet.CommandID) bool {
 	default:
 		current.sent, current.offset = e.sent, e.offset
 		s.setLocked(current)
+		if current.unsaved {
+			s.saveLocked(current)
+		}
 	}
 	return err == nil
 }

@@ -12,6 +12,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/rpc"
+	"fleet/node/sleep"
 	"fleet/node/wire"
 	"fleet/raftfsm/entry"
 )
@@ -95,10 +96,16 @@ func (k *Keeper) addFromCommand(s *fleet.SessionSummary, c *fleet.Command) error
 
 // backfill adds summaries for recordings that have none, such as those that earlier
 // releases stored. Without the command, only the time of the last write is known.
-func (k *Keeper) backfill() error {
+func (k *Keeper) backfill(ctx context.Context) error {
 	entries, err := os.ReadDir(k.dir())
 	if err != nil {
 		return ignoreMissing(err)
+	}
+	// Until this voter has caught up with a quorum, commands would look pruned.
+	for _, err := k.host.Read(ctx); err != nil; _, err = k.host.Read(ctx) {
+		if !sleep.For(ctx, reportRetry) {
+			return err
+		}
 	}
 	stages := map[fleet.CommandID]int{}
 	days, err := k.index.days()

@@ -39,6 +39,8 @@ func (voter) NameOf(id fleet.NodeID) string { return "web" + string(id[len(id)-1
 func (voter) RootKey() fleet.PublicKey      { return rootKey.Public() }
 func (voter) Log(string) *slog.Logger       { return discard }
 
+func (v voter) Read(context.Context) (*state.Store, error) { return v.store, nil }
+
 func must[T any](v T, err error) T {
 	check(err)
 	return v
@@ -132,7 +134,7 @@ func TestReleasedRecordingsAreListed(t *testing.T) {
 	check(os.CopyFS(dir, os.DirFS("testdata/corpus/143d6b2")))
 	k := keeperIn(dir)
 	for _, operator := range []string{"", "kim"} { // without and with its command
-		check(k.backfill())
+		check(k.backfill(t.Context()))
 		if got := listAll(t, keeperIn(dir), query{}); len(got) != 1 || got[0].CommandId != sessionID(1) || got[0].Operator != operator {
 			t.Errorf("got %+v, want one session of operator %q", got, operator)
 		}
@@ -198,6 +200,18 @@ func TestSpoolSurvivesCrashAndOutage(t *testing.T) {
 			t.Errorf("left over: %v, %v", files, s.Warnings())
 		}
 	})
+}
+
+func TestSpoolSavesOnceDiskRecovers(t *testing.T) {
+	dir, report := filepath.Join(t.TempDir(), "spool"), emergencyReport(rootKey)
+	check(os.WriteFile(dir, nil, 0o600)) // blocks the directory
+	s := OpenSpool(dir, func(context.Context, *rpc.SessionReport) error { return io.ErrClosedPipe }, time.Now, discard)
+	s.Put(report)
+	check(os.Remove(dir))
+	s.Flush(t.Context(), report.Summary.CommandId)
+	if n := len(OpenSpool(dir, nil, time.Now, discard).entries); n != 1 {
+		t.Errorf("%d summaries after a restart, want 1", n)
+	}
 }
 
 func TestSpoolIsBounded(t *testing.T) {
