@@ -217,6 +217,10 @@ func byAgent() map[string][]attack {
 			{"of the details of a command", refused, fetchProgram(fleet.Sum([]byte("{}")))},
 		},
 		rpc.MethodGranted: {{"what its labels give it", harmless, ask[rpc.GrantedRequest, rpc.GrantedResponse](rpc.MethodGranted, always(rpc.GrantedRequest{}))}},
+		rpc.MethodReportSession: {{"of no session of its own", refusedByMember, ask[rpc.SessionReport, rpc.Empty](rpc.MethodReportSession,
+			func(r *raid, _ place) (*rpc.SessionReport, error) {
+				return &rpc.SessionReport{Summary: fleet.SessionSummary{CommandId: r.order.id}}, nil
+			})}},
 		rpc.MethodRecord: {{"of no session of its own", refusedByMember, ask[rpc.RecordRequest, rpc.Empty](rpc.MethodRecord,
 			func(r *raid, _ place) (*rpc.RecordRequest, error) {
 				return &rpc.RecordRequest{Command: r.order.id, Sealed: []byte("x")}, nil
@@ -311,10 +315,6 @@ func ofQuorum() map[string][]attack {
 		rpc.MethodCopyRecord: {{"that nobody will open", harmless, ask[rpc.RecordRequest, rpc.Empty](rpc.MethodCopyRecord,
 			func(r *raid, _ place) (*rpc.RecordRequest, error) {
 				return &rpc.RecordRequest{Command: r.order.id, Sealed: []byte("x")}, nil
-			})}},
-		rpc.MethodReportSession: {{"of no session of its own", refusedByMember, ask[rpc.SessionReport, rpc.Empty](rpc.MethodReportSession,
-			func(r *raid, _ place) (*rpc.SessionReport, error) {
-				return &rpc.SessionReport{Summary: fleet.SessionSummary{CommandId: r.order.id}}, nil
 			})}},
 		rpc.MethodCopySession: {{"that the root key did not sign", refusedByMember, ask[rpc.SessionReport, rpc.Empty](rpc.MethodCopySession,
 			func(r *raid, _ place) (*rpc.SessionReport, error) {

@@ -422,6 +422,8 @@ func (r *raid) protocols(t *testing.T) {
 		transport.Join:    r.joinPort,
 		transport.Session: r.sessionPort,
 		transport.Return:  r.returnPort,
+
+		transport.Emergency: r.emergencyPort,
 	}
 	for _, p := range protosOfTransport(t) {
 		try := tries[p]
@@ -587,6 +589,19 @@ func (r *raid) apiPort(ctx context.Context, at place, addr string) error {
 		if fleet.KindOf(err) != fleet.Unauthenticated {
 			return fmt.Errorf("not refused as the key of nobody: %w", err)
 		}
+	}
+	return nil
+}
+
+// emergencyPort checks that a host's key opens no emergency session.
+func (r *raid) emergencyPort(ctx context.Context, at place, addr string) error {
+	conn, err := transport.DialEmergency(ctx, nil, addr, r.info.Fleet, at.to.Node)
+	if err != nil {
+		return err
+	}
+	defer conn.Close() //nolint:errcheck // the test is over
+	if _, _, err := doorway.EnterEmergency(conn, r.key, "root", ""); fleet.KindOf(err) != fleet.Denied {
+		return errors.Join(errors.New("emergency access was not denied"), err)
 	}
 	return nil
 }
