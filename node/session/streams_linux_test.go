@@ -98,9 +98,14 @@ func TestRemoteAndAgentForwarding(t *testing.T) {
 			t.Errorf("%s: read %q, events %q", network, got, h.seen())
 		}
 		l.Close()
-		if _, err := net.Dial(network, l.Addr().String()); err == nil {
-			t.Errorf("%s: still listening after the cancellation", network)
-		}
+		// The login process may not have closed its copy of the listener yet.
+		eventually(t, "the cancelled listener to close", func() bool {
+			conn, err := net.Dial(network, l.Addr().String())
+			if err == nil {
+				conn.Close()
+			}
+			return err != nil
+		})
 	}
 	s := h.session(t)
 	if err := errors.Join(agent.ForwardToAgent(h.client, agent.NewKeyring()), agent.RequestAgentForwarding(s)); err != nil {
