@@ -19,8 +19,9 @@ HOST is a name, an ID or NAME.FLEET. With -t, stderr is merged into stdout, and 
 program does not see the end of piped input.
 
 After the program exits, exec waits for the end of its output. If a background
-process keeps the output open, exec returns after 10 seconds of silence and reports
-the cut on stderr. If signal N kills the program, the exit code is 128+N.
+process keeps the output open, exec returns after 10 seconds of silence or a minute
+in total, and reports the cut on stderr. If signal N kills the program, the exit
+code is 128+N.
 
 For many hosts at once, and for what shall go on without you: fleet run.
 

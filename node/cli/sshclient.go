@@ -42,7 +42,7 @@ func (e *env) inSession(c *cli.Context, p remoteProgram) error {
 		return err
 	}
 	v, err := e.openVisit(c, host, user)
-	if errors.As(err, new(*usageError)) {
+	if c.IsSet("root-key") && errors.As(err, new(*usageError)) { // any other failure to connect exits with 255
 		return err
 	}
 	if err == nil {
@@ -50,10 +50,6 @@ func (e *env) inSession(c *cli.Context, p remoteProgram) error {
 	}
 	return e.sessionExit(c.Context, err)
 }
-
-// userSignals are the signals of RFC 4254 that x/crypto reports as a bare 128, with
-// their numbers on Linux.
-var userSignals = map[string]int{"USR1": 10, "USR2": 12}
 
 // sessionExit reports how a session ended and converts that to an exit code.
 func (e *env) sessionExit(ctx context.Context, err error) error {
@@ -65,9 +61,6 @@ func (e *env) sessionExit(ctx context.Context, err error) error {
 	case errors.As(err, &ended):
 		if ended.Signal() != "" && ended.Msg() != "" {
 			fmt.Fprintf(e.err, "%s\n", escape(ended.Msg()))
-		}
-		if ended.ExitStatus() == 128 {
-			return exitError(128 + userSignals[ended.Signal()])
 		}
 		return exitError(ended.ExitStatus())
 	case ctx.Err() != nil:
