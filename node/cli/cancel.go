@@ -131,11 +131,6 @@ func cancelCommand(ctx context.Context, api *client.Client, id fleet.CommandID, 
 	return nil
 }
 
-// awaitCancelled waits without explaining the wait.
-func awaitCancelled(ctx context.Context, api *client.Client, id fleet.CommandID, nodes []fleet.NodeID) error {
-	return (&env{err: io.Discard}).awaitCancelled(ctx, api, id, nodes)
-}
-
 // cancelNotice is how long a cancel may take before the wait is explained.
 const cancelNotice = 3 * time.Second
 

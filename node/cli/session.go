@@ -213,7 +213,7 @@ func (e *env) sessionKill(c *cli.Context) error {
 	if err := cancelCommand(c.Context, api, id, nil); err != nil {
 		return err
 	}
-	return awaitCancelled(c.Context, api, id, nil)
+	return e.awaitCancelled(c.Context, api, id, nil)
 }
 
 func (e *env) sessionReplay(c *cli.Context) error {

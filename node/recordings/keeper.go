@@ -147,6 +147,9 @@ func (k *Keeper) Answer(s *rpc.Server) {
 		if o := k.host.Store().Operator(c.Operator); o == nil || o.Over(k.host.Now().UnixNano()) || !authz.MayTake(*o, user) {
 			return nil, fleet.Errorf(fleet.Denied, "operator %q %s %s", c.Operator, revocation, user)
 		}
+		if len(req.Sealed) == 0 && wasKilled(k.host.Store(), c) { // the host may have missed the Cancel
+			return nil, fleet.Errorf(fleet.Denied, killNotice)
+		}
 		return &rpc.Empty{}, nil
 	})
 	rpc.Handle(s, rpc.MethodCopyRecord, func(_ context.Context, _ identity.Peer, req *rpc.RecordRequest) (*rpc.Empty, error) {

@@ -1,0 +1,29 @@
+package recordings
+
+import (
+	"slices"
+	"strings"
+
+	"fleet/node/fleet"
+	"fleet/raftfsm/entry"
+	"fleet/raftfsm/state"
+)
+
+// killNotice is part of the protocol, like revocation.
+const killNotice = "the session was killed"
+
+// Killed reports whether err is a voter's answer that an operator killed the session.
+func Killed(err error) bool {
+	return fleet.KindOf(err) == fleet.Denied && strings.Contains(err.Error(), killNotice)
+}
+
+// wasKilled reports whether an operator cancelled a session. The host's result replaces
+// the cancelling state, so for a finished session only the signed request shows it.
+func wasKilled(store *state.Store, c *fleet.Command) bool {
+	if c.Open() {
+		return c.Cancelled()
+	}
+	return slices.ContainsFunc(store.Requests(), func(r *state.Request) bool {
+		return r.Kind == entry.KindCancelCommand && strings.HasPrefix(r.Object, string(c.ID)+"/")
+	})
+}
