@@ -105,7 +105,7 @@ func TestShellRunsForReal(t *testing.T) {
 		{"no commands", []in{{"runCommand": []string{"", " "}}}, fleet.Failed, -1, "empty", []string{""}},
 		{"what SSM ignores", []in{{"runCommand": "echo a", "maxAttempts": 2, "timeoutSeconds": 4}}, fleet.Success, 0, "", []string{"a\n"}},
 		{"stdin is empty", []in{{"runCommand": "cat; echo end"}}, fleet.Success, 0, "", []string{"end\n"}},
-		{"a daemon may stay", []in{{"runCommand": "sleep 5 & echo done", "timeoutSeconds": "2"}}, fleet.Success, 0, "still had its output open", []string{"done\n"}},
+		{"a daemon may stay", []in{{"runCommand": "sleep 20 & echo done"}}, fleet.Success, 0, "still had its output open", []string{"done\n"}},
 		{"no core", []in{{"runCommand": "ulimit -c"}}, fleet.Success, 0, "", []string{"0\n"}},
 	}
 	for _, test := range tests {
