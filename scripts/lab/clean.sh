@@ -14,7 +14,7 @@ set -u
 PREFIX=fleetlab-
 
 groups() { # groups NAME: its control groups in every hierarchy
-	find /sys/fs/cgroup -type d -name "$1" 2>/dev/null
+	find /sys/fs/cgroup -type d -name "$1" 2>/dev/null || true # other groups may vanish meanwhile
 }
 
 procs() { # procs NAME: every process of it, in any of its hierarchies
