@@ -9,6 +9,8 @@ import (
 	"sync"
 
 	"golang.org/x/crypto/ssh"
+
+	"fleet/node/login"
 )
 
 // channel is a shell, a command or a subsystem, with its child.
@@ -260,8 +262,11 @@ func (c *channel) sayEnd(cause error) {
 	c.saidEnd.Do(func() {
 		if endingOf(cause) == Killed {
 			c.say("this session was ended: " + cause.Error())
-		} else {
-			c.say("this session has ended: " + cause.Error())
+			return
+		}
+		c.say("this session has ended: " + cause.Error())
+		if isFleetClient(c.s.conn) { // otherwise it would also report a broken connection
+			c.sendExit(login.Exit{Code: exitSession})
 		}
 	})
 }

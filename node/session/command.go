@@ -27,8 +27,8 @@ type (
 // signalNames are the signals that SSH has names for.
 var signalNames = []string{"ABRT", "ALRM", "FPE", "HUP", "ILL", "INT", "KILL", "PIPE", "QUIT", "SEGV", "TERM", "USR1", "USR2"}
 
-// exitNotStarted is the exit status of a command that could not be started.
-const exitNotStarted = 255
+// exitSession is the exit status of a command that could not be started or was hung up.
+const exitSession = 255
 
 // command is the shell, command or SFTP server of a channel.
 type command struct {
@@ -48,8 +48,8 @@ func (c *channel) start() {
 	}
 	if err := c.spawn(); err != nil {
 		c.say(err.Error())
-		c.s.setResult(Result{Ending: Closed, Code: exitNotStarted})
-		c.sendExit(login.Exit{Code: exitNotStarted})
+		c.s.setResult(Result{Ending: Closed, Code: exitSession})
+		c.sendExit(login.Exit{Code: exitSession})
 		_ = c.Close() // the client may have left
 		return
 	}

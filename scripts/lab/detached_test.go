@@ -79,7 +79,7 @@ func detachedWork(t *testing.T, logind bool) {
 			term.Type(`clear; while sleep 1; do printf '\r'; done`) // a silent session has nothing to record
 			screen := term.Wait(`shell exited \d+`, 3*time.Minute)
 			t.Log(screen)
-			if strings.Count(screen, "record") != 1 || len(strings.Join(strings.Fields(screen), " ")) > 200 {
+			if strings.Count(screen, "record") != 1 || strings.Contains(screen, "error:") || len(strings.Join(strings.Fields(screen), " ")) > 200 {
 				t.Error("want one short line about the recording")
 			}
 		}},
