@@ -90,7 +90,9 @@ type env struct {
 
 // Main runs one command line and answers the exit code. version is the
 // program's.
-func Main(args []string, version string) int {
+func Main(args []string, version string) int { return mainWith(args, version, service.Open) }
+
+func mainWith(args []string, version string, manager func() (service.Manager, error)) int {
 	// The first signal asks for an orderly end; the next one ends the process.
 	ctx, stop := untilSignal(context.Background())
 	defer stop()
@@ -102,7 +104,7 @@ func Main(args []string, version string) int {
 		in: os.Stdin, out: os.Stdout, err: os.Stderr,
 		inTTY: isTerminal(os.Stdin), outTTY: isTerminal(os.Stdout), errTTY: isTerminal(os.Stderr),
 		getenv: os.Getenv, home: homeDir(), hostname: os.Hostname, now: time.Now, version: version,
-		manager: service.Open, program: programPath, readyTimeout: readyTimeout, keeps: true,
+		manager: manager, program: programPath, readyTimeout: readyTimeout, keeps: true,
 		again:    func() (context.Context, context.CancelFunc) { return untilSignal(context.Background()) },
 		password: func() ([]byte, error) { return term.ReadPassword(int(os.Stdin.Fd())) },
 	}

@@ -18,7 +18,6 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/devfleet"
-	"fleet/node/session"
 )
 
 // The scripts of testdata/script run the real program, as a process, the way a
@@ -40,18 +39,12 @@ import (
 // and the variables DEV (the shared fleet's directory), DOCS (the manual), PORT (a free
 // port) and FLEET_* for that fleet.
 
-func TestMain(m *testing.M) {
-	if len(os.Args) > 1 && os.Args[1] == session.ChildCommand { // its argument 0 is not always "fleet"
-		os.Exit(Main(os.Args, "1.2.3"))
-	}
-	testscript.Main(m, map[string]func(){
-		"fleet": func() { os.Exit(Main(os.Args, "1.2.3")) },
-	})
-}
-
 const scriptDir = "testdata/script"
 
-func TestScripts(t *testing.T) {
+func TestScripts(t *testing.T) { runScripts(t, scriptDir) }
+
+// runScripts runs the scripts in dir against a new fleet.
+func runScripts(t *testing.T, dir string) {
 	if testing.Short() {
 		t.Skip("starts a whole fleet")
 	}
@@ -81,7 +74,7 @@ func TestScripts(t *testing.T) {
 		t.Fatal(err)
 	}
 	testscript.Run(t, testscript.Params{
-		Dir: scriptDir, UpdateScripts: *update, RequireExplicitExec: true, RequireUniqueNames: true,
+		Dir: dir, UpdateScripts: *update, RequireExplicitExec: true, RequireUniqueNames: true,
 		Setup: func(e *testscript.Env) error {
 			home := filepath.Join(e.WorkDir, "home")
 			if err := os.Mkdir(home, 0o700); err != nil && !errors.Is(err, os.ErrExist) {
@@ -92,6 +85,7 @@ func TestScripts(t *testing.T) {
 			e.Setenv("DEV", filepath.Dir(env))
 			e.Setenv("PORT", port)
 			e.Setenv("DOCS", docs)
+			e.Setenv("FLEET_PARAMETERS", "none") // the default port belongs to an installed agent
 			for _, v := range vars {
 				e.Setenv(v[0], v[1])
 			}

@@ -1,10 +1,10 @@
 package config
 
-// Places that are used unless another is said.
-const (
+// Default locations. Only tests change them, to stay away from an installed agent.
+var (
 	DefaultFile    = "/etc/fleet/fleet.yaml"
 	DefaultDataDir = "/var/lib/fleet"
 	DefaultSocket  = "/run/fleet/fleet.sock"
-
-	maxSocketPath = 107 // sun_path, less its zero byte
 )
+
+const maxSocketPath = 107 // sun_path, less its zero byte

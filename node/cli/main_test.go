@@ -1,0 +1,48 @@
+package cli
+
+import (
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/rogpeppe/go-internal/testscript"
+
+	"fleet/node/config"
+	"fleet/node/service"
+	"fleet/node/session"
+)
+
+// noRoot is a directory that does not exist and that not even root can create.
+const noRoot = "/proc/none"
+
+// TestMain runs the tests, or acts as the fleet binary for them. Neither sees the
+// configuration, data, socket or service of an agent that is installed on this machine.
+func TestMain(m *testing.M) {
+	for _, path := range []*string{&config.DefaultFile, &config.DefaultDataDir, &config.DefaultSocket} {
+		*path = noRoot + *path
+	}
+	fleet := func() {
+		os.Exit(mainWith(os.Args, "1.2.3", func() (service.Manager, error) { return nil, errNoManager }))
+	}
+	if len(os.Args) > 1 && os.Args[1] == session.ChildCommand { // its argument 0 is not always "fleet"
+		fleet()
+	}
+	testscript.Main(cleanEnvironment{m}, map[string]func(){"fleet": fleet})
+}
+
+// cleanEnvironment runs the tests without the developer's settings for fleet and AWS.
+type cleanEnvironment struct{ m *testing.M }
+
+func (c cleanEnvironment) Run() int {
+	for _, v := range os.Environ() {
+		name, _, _ := strings.Cut(v, "=")
+		switch name {
+		case "FLEET_REQUIRE_TOOLS", "FLEET_SEED", "FLEET_ROUNDS": // these configure tests
+		default:
+			if strings.HasPrefix(name, "FLEET_") || strings.HasPrefix(name, "AWS_") {
+				_ = os.Unsetenv(name) // fails only for an invalid name
+			}
+		}
+	}
+	return c.m.Run()
+}
