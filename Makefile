@@ -59,8 +59,10 @@ install: $(BIN)/fleet ## install bin/fleet, its man pages and completions (PREFI
 	$(BIN)/fleet completion zsh >$(DESTDIR)$(PREFIX)/share/zsh/site-functions/_fleet
 	$(BIN)/fleet completion fish >$(DESTDIR)$(PREFIX)/share/fish/vendor_completions.d/fleet.fish
 
-# What is built is installed as it is: root may have no Go.
-$(BIN)/fleet:
+# A current binary is installed without Go, which root may not have. The directories
+# count as sources because deleting a file changes them.
+$(BIN)/fleet: $(shell find go.mod go.sum main.go gossip node raftfsm -name testdata -prune -o ! -name '*_test.go' -print)
+	@command -v $(GO) >/dev/null || { echo "bin/fleet is missing or older than the source, and $(GO) is not in PATH: run \"make build\" first" >&2; exit 1; }
 	$(GOBUILD) -o $@ .
 
 .PHONY: demo
