@@ -22,16 +22,20 @@ var columns = map[string][]string{
 // titleRows is how many rows may stand above the header.
 const titleRows = 20
 
-// csvHeader finds the header: which column has what, the line behind it, and
-// the separator.
-func csvHeader(text []byte) (at map[string]int, rest []byte, line int, comma rune) {
-	for range titleRows {
-		if len(text) == 0 {
-			return nil, nil, 0, 0
-		}
+// header is the row of a table that names its columns.
+type header struct {
+	at    map[string]int // index of each known column
+	width int
+	line  int
+	comma rune
+	rest  []byte // the rows below it
+}
+
+// csvHeader finds the header; nil if there is none.
+func csvHeader(text []byte) *header {
+	for line := 1; line <= titleRows && len(text) > 0; line++ {
 		var head []byte
 		head, text, _ = bytes.Cut(text, []byte("\n"))
-		line++
 		for _, comma := range ";\t|," {
 			r := csv.NewReader(bytes.NewReader(head))
 			r.Comma = comma
@@ -49,29 +53,27 @@ func csvHeader(text []byte) (at map[string]int, rest []byte, line int, comma run
 			}
 			if _, ok := at["name"]; ok && len(at) > 1 {
 				if _, ok := at["value"]; ok {
-					return at, text, line, comma
+					return &header{at, len(row), line, comma, text}
 				}
 			}
 		}
 	}
-	return nil, nil, 0, 0
+	return nil
 }
 
-func looksLikeTable(text []byte) bool {
-	at, _, _, _ := csvHeader(text)
-	return at != nil
-}
+func looksLikeTable(text []byte) bool { return csvHeader(text) != nil }
 
 // csv imports a table with a header that names at least name and value. Titles
 // above it and empty rows do not matter.
 func (im *Import) csv(source string, text []byte) error {
-	at, rest, skipped, comma := csvHeader(text)
-	if at == nil {
+	h := csvHeader(text)
+	if h == nil {
 		return errors.New("no row of it is a header with name and value")
 	}
-	r := csv.NewReader(bytes.NewReader(rest))
-	r.Comma, r.FieldsPerRecord, r.TrimLeadingSpace = comma, -1, true
-	for {
+	r := csv.NewReader(bytes.NewReader(h.rest))
+	r.Comma, r.FieldsPerRecord = h.comma, -1
+	r.TrimLeadingSpace = h.comma != '\t' // it would swallow the empty cells of a TSV file
+	for rows := 0; ; rows++ {
 		row, err := r.Read()
 		if errors.Is(err, io.EOF) {
 			return nil
@@ -79,13 +81,16 @@ func (im *Import) csv(source string, text []byte) error {
 		if err != nil {
 			var p *csv.ParseError
 			if errors.As(err, &p) {
-				return fmt.Errorf("line %d: %w", p.Line+skipped, p.Err)
+				return fmt.Errorf("line %d: %w", p.Line+h.line, p.Err)
 			}
 			return err
 		}
+		if rows == maxEntries {
+			return fmt.Errorf("it has more than %d rows", maxEntries)
+		}
 		line, _ := r.FieldPos(0)
-		v := &value{line: line + skipped}
-		for column, i := range at {
+		v := &value{line: line + h.line}
+		for column, i := range h.at {
 			if i >= len(row) || strings.TrimSpace(row[i]) == "" {
 				continue
 			}
@@ -99,12 +104,14 @@ func (im *Import) csv(source string, text []byte) error {
 		switch {
 		case len(v.table) == 0:
 		case name == nil:
-			im.leave(source, "%sthe row has no name", v.at())
-		case typ != nil && strings.EqualFold(typ.text, "SecureString"):
-			im.add(source, &imported{Item: Item{Type: Parameter, Name: name.text}, secret: true})
+			im.leave(nextFixInput, "%s: %sthe row has no name", source, v.at())
+		case len(row) > h.width && strings.TrimSpace(strings.Join(row[h.width:], "")) != "":
+			im.leave("put double quotes around values that contain the separator, and import again",
+				"%s: %s%.100s: the row has more cells than the header", source, v.at(), name.text)
 		default:
-			v.table = slices.DeleteFunc(v.table, func(p pair) bool { return p.key == "name" })
-			im.define(source, name.text, v)
+			secret := typ != nil && strings.EqualFold(typ.text, secureString)
+			v.table = slices.DeleteFunc(v.table, func(p pair) bool { return p.key == "name" || p.key == "type" && secret })
+			im.define(source, name.text, v, secret)
 		}
 	}
 }

@@ -22,7 +22,6 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
@@ -83,7 +82,7 @@ func (i *Item) Equal(j *Item) bool {
 }
 
 // Read reads a folder. All problems of its files come at once. Files that are none
-// of YAML, JSON and SQL, and hidden ones, are left alone.
+// of YAML, JSON and SQL, and hidden ones, are left alone. Symbolic links are followed.
 func Read(dir string) ([]*Item, error) {
 	info, err := os.Stat(dir)
 	if err != nil {
@@ -92,36 +91,18 @@ func Read(dir string) ([]*Item, error) {
 	if !info.IsDir() {
 		return nil, fmt.Errorf("%s is a file: name the folder that it is in", dir)
 	}
+	files, err := definitionFiles(dir)
 	var (
 		items    []*Item
-		problems []error
-		files    int
+		problems = []error{err}
 		places   = map[string]string{}
 	)
-	err = filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
-		if err != nil {
-			return err
-		}
-		if path != dir && strings.HasPrefix(d.Name(), ".") {
-			if d.IsDir() {
-				return fs.SkipDir
-			}
-			return nil
-		}
-		if d.IsDir() || !isDefinitionFile(path) {
-			return nil
-		}
-		if files++; files > MaxFiles {
-			return fmt.Errorf("%s has more than %d files", dir, MaxFiles)
-		}
-		rel, err := filepath.Rel(dir, path)
-		if err != nil {
-			return err
-		}
-		found, err := readFile(path, filepath.ToSlash(rel))
+	for _, file := range files {
+		path := filepath.Join(dir, filepath.FromSlash(file))
+		found, err := readFile(path, file)
 		if err != nil {
 			problems = append(problems, fmt.Errorf("%s: %w", path, err))
-			return nil
+			continue
 		}
 		for _, item := range found {
 			if other, twice := places[item.Key()]; twice {
@@ -131,10 +112,6 @@ func Read(dir string) ([]*Item, error) {
 			places[item.Key()] = path
 			items = append(items, item)
 		}
-		return nil
-	})
-	if err != nil {
-		return nil, err
 	}
 	return items, errors.Join(problems...)
 }

@@ -1,6 +1,7 @@
 package folder
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
@@ -37,6 +38,15 @@ func read(t *testing.T, dir string) map[string]string {
 		t.Fatal(err)
 	}
 	return files
+}
+
+func save(t *testing.T, dir string, items []*Item, remove ...*Item) (*Written, error) {
+	t.Helper()
+	f, err := Open(dir)
+	if err != nil {
+		return nil, err
+	}
+	return f.Write(items, remove)
 }
 
 // say writes items as lines.
@@ -120,6 +130,7 @@ func TestWriteRoundTrip(t *testing.T) {
 	for i, text := range []string{
 		"plain", "yes", "NULL", "~", "1.10", "0x1F", "1e3", "2024-01-02", "a: b", "a:b", "#x", "x #y", "- x", "[a]", "{a}", "*a", "&a", "!a", "%a", "@a",
 		"`a`", "'", `"`, `\`, " led", "trailed ", "two\nlines\n", "tab\t", "ünï✓😀", "\u2028", "\x01", "a\r\nb", "<a&b>", "=SUM(A1)", "https://a/b?c=d&e=f", "---", "...", "a,b", "|", ">",
+		"\x7f", "a\u0085b", "\ufeff", "\uffff",
 	} {
 		items = append(items, &Item{Type: Parameter, Name: "/app/" + string(rune('A'+i)), Content: []byte(text), Attributes: map[string]string{AttributeDescription: text}},
 			&Item{Type: Parameter, Name: "top" + string(rune('A'+i)), Content: []byte(text)})
@@ -133,7 +144,7 @@ func TestWriteRoundTrip(t *testing.T) {
 		}, i.Name) + "x" + strings.Repeat("x", slices.Index(items, i))
 	}
 	dir := filepath.Join(t.TempDir(), "new")
-	w, err := Write(dir, items, false)
+	w, err := save(t, dir, items)
 	if err != nil || len(w.Files) != 4 {
 		t.Fatalf("%+v, %v; want 4 files", w, err)
 	}
@@ -142,11 +153,11 @@ func TestWriteRoundTrip(t *testing.T) {
 		t.Fatalf("%v: read\n%s\nwant\n%s", err, say(got), say(items))
 	}
 	before := read(t, dir)
-	if w, err = Write(dir, items, true); err != nil || len(w.Files)+len(w.Removed) != 0 {
+	if w, err = save(t, dir, items); err != nil || len(w.Files)+len(w.Removed) != 0 {
 		t.Errorf("written again: %+v, %v", w, err)
 	}
 	other := t.TempDir()
-	if _, err := Write(other, got, false); err != nil {
+	if _, err := save(t, other, got); err != nil {
 		t.Fatal(err)
 	}
 	if after := read(t, other); len(after) != 4 {
@@ -169,14 +180,39 @@ func TestWriteKeepsFiles(t *testing.T) {
 		{Type: Parameter, Name: "/app/a", Content: []byte("2")}, {Type: Parameter, Name: "/app/b", Content: []byte("1")},
 		{Type: Document, Name: "rotate", Content: []byte(doc + "# more\n")},
 	}
-	w, err := Write(dir, items, false)
-	if err != nil || !slices.Equal(w.Files, []string{"x/rotate.yml"}) || !slices.Equal(w.Extra, []string{"parameter /gone in gone.yaml"}) {
+	w, err := save(t, dir, items)
+	if err != nil || !slices.Equal(w.Files, []string{"x/rotate.yml"}) || len(w.Removed) > 0 {
 		t.Errorf("%+v, %v", w, err)
 	}
-	if w, err = Write(dir, items, true); err != nil || !slices.Equal(w.Removed, []string{"gone.yaml"}) {
+	if w, err = save(t, dir, items, &Item{Type: Parameter, Name: "/gone"}); err != nil || !slices.Equal(w.Removed, []string{"gone.yaml"}) {
 		t.Errorf("%+v, %v", w, err)
 	}
 	if got := read(t, dir); len(got) != 2 || got["x/app.yaml"] != app || got["x/rotate.yml"] != doc+"# more\n" {
 		t.Errorf("%q", got)
+	}
+}
+
+// Every parameter lands in a file that Read finds and accepts.
+func TestWriteChoosesReadableFiles(t *testing.T) {
+	dir := t.TempDir()
+	write(t, dir, map[string]string{"parameters/taken.yaml": doc})
+	var items []*Item
+	for _, name := range []string{"/.hidden/a", "/.../a", "/App/a", "/app/a", "/taken/a", "/" + strings.Repeat("x", 300) + "/a"} {
+		items = append(items, &Item{Type: Parameter, Name: name, Content: []byte("1")})
+	}
+	for i := range MaxFile/60_000 + 1 {
+		items = append(items, &Item{Type: Parameter, Name: fmt.Sprintf("/big/%d", i), Content: []byte(strings.Repeat("x", 60_000))})
+	}
+	w, err := save(t, dir, items)
+	if err != nil || slices.Contains(w.Files, "parameters/app.yaml") || len(w.Hidden) > 0 {
+		t.Fatalf("%+v, %v; want /app in App.yaml, as file systems may ignore case", w, err)
+	}
+	got, err := Read(dir)
+	if want := append(items, &Item{Type: Document, Name: "taken", Content: []byte(doc)}); err != nil || !same(got, want) {
+		t.Errorf("read %d of %d definitions: %v", len(got), len(want), err)
+	}
+	w, err = save(t, t.TempDir(), []*Item{{Type: Document, Name: ".dot", Content: []byte(doc)}})
+	if err != nil || !slices.Equal(w.Hidden, []string{"documents/.dot.yaml"}) {
+		t.Errorf("a document with a hidden name: %+v, %v", w, err)
 	}
 }

@@ -12,7 +12,7 @@ import (
 	"fleet/node/wire"
 )
 
-// A file with grants says who may read the parameters below a path:
+// A file with grants says who may read the parameters below a path, or one by its name:
 //
 //	kind: grants
 //	grants:
@@ -35,6 +35,10 @@ func grants(tree *value) ([]*Item, error) {
 		readers := p.value.list
 		if !p.value.isList {
 			readers = []*value{p.value}
+		}
+		if strings.Trim(p.key, "/") == "" {
+			problems = append(problems, fmt.Errorf("%scannot grant %q: specify a path below /, or a parameter name", p.value.at(), p.key))
+			continue
 		}
 		g := fleet.ReadGrant{}
 		for _, r := range readers {

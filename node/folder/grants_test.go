@@ -28,7 +28,7 @@ func TestGrants(t *testing.T) {
 		}
 	}
 	other := t.TempDir()
-	if _, err := Write(other, items, false); err != nil {
+	if _, err := save(t, other, items); err != nil {
 		t.Fatal(err)
 	}
 	again, err := Read(other)
@@ -37,6 +37,7 @@ func TestGrants(t *testing.T) {
 	}
 	for wrong, want := range map[string]string{
 		"kind: grants\n": "names no grants",
+		"kind: grants\ngrants:\n  /: {hosts: all}\n":              "line 3: cannot grant",
 		"kind: grants\ngrants:\n  /a: {user: app}\n":              "say which hosts",
 		"kind: grants\ngrants:\n  /a: {label: role}\n":            "not KEY=VALUE",
 		"kind: grants\ngrants:\n  /a: {labl: role=web}\n":         `unknown key "labl"`,

@@ -2,51 +2,85 @@ package folder
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
+	"maps"
 	"path"
 	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
 
-	"github.com/joho/godotenv"
-
 	"fleet/node/savedtext"
 )
 
-// Import makes definitions of files that people have from elsewhere: what the
-// AWS CLI printed, .env, JSON, YAML and CSV. Several files may tell of one
-// parameter: describe-parameters has what get-parameters-by-path leaves out.
+// Import converts files from elsewhere into definitions: output of the AWS CLI,
+// .env, JSON, YAML and CSV. Several files may describe one parameter:
+// describe-parameters has what get-parameters-by-path leaves out.
+//
+// Call File for each file, then Items once.
 type Import struct {
-	Prefix string // before the names of what has none of its own: /app
+	Prefix   string   // for names that have no path of their own: /app
+	AsSecret []string // patterns of path.Match for the names, or their last parts, to treat as SecureStrings
 
-	items  map[string]*imported
-	Left   []string // what has no counterpart here, and why
-	Failed []error
+	// Existing are the definitions in the target folder. They supply what the
+	// files do not state, such as descriptions and patterns.
+	Existing []*Item
+
+	// WithSecrets makes Items collect SecureStrings in Secrets instead of leaving them out.
+	WithSecrets bool
+	Secrets     []*Item // in plaintext and without a type: never write them to a folder
+
+	Left     []Note // what is not imported
+	Warnings []Note
+	Failed   []error
+
+	items map[string]*imported
 }
 
-// imported is a parameter or document of which not all may be known yet.
+// Note is a remark for the user. It never contains a value.
+type Note struct {
+	Text string
+	Next string // what to do about it; shared by notes of one kind
+}
+
+const nextFixInput = "correct it in the input and import again"
+
+// maxEntries limits the variables of a .env file and the rows of a table.
+const maxEntries = 100_000
+
+// imported is a definition of which some parts may still be unknown.
 type imported struct {
 	Item
-	version string
-	source  string
-	known   bool // its content is
-	secret  bool
+	version   string
+	described string // the version whose description and pattern the source states, even if empty
+	source    string
+	known     bool // the content
+	typed     bool // the source states the type
+	secret    bool
+	fromAWS   bool
 }
 
-// nameParts is what may stand between the slashes of a name.
-var nameParts = regexp.MustCompile(`^[a-zA-Z0-9_.-]+$`)
+// validName is a path of a parameter. Its parts have the characters that SSM allows.
+var validName = regexp.MustCompile(`^(/[a-zA-Z0-9_.-]+)+$`)
 
-// envFile is how .env begins. Its reader takes NAME: VALUE too, and so would read
+// maxName is the length of the longest name, as in SSM.
+const maxName = 1011
+
+// envFile is how .env begins. Its parser takes NAME: VALUE too, and so would read
 // YAML with a mistake as something else.
-var envFile = regexp.MustCompile(`^(\s*(#.*)?\n)*\s*(export\s+)?[\w.]+\s*=`)
+var envFile = regexp.MustCompile(`^(\s*(#.*)?\n)*\s*(export\s+)?[\w.-]+\s*=`)
 
-func (im *Import) leave(source, format string, args ...any) {
-	im.Left = append(im.Left, source+": "+fmt.Sprintf(format, args...))
+func (im *Import) leave(next, format string, args ...any) {
+	im.Left = append(im.Left, Note{fmt.Sprintf(format, args...), next})
 }
 
-// add takes what a file says of a definition.
+func (im *Import) warn(next, format string, args ...any) {
+	im.Warnings = append(im.Warnings, Note{fmt.Sprintf(format, args...), next})
+}
+
+// add merges what a file says about a definition with what earlier files said.
 func (im *Import) add(source string, n *imported) {
 	if im.items == nil {
 		im.items = map[string]*imported{}
@@ -57,17 +91,41 @@ func (im *Import) add(source string, n *imported) {
 		im.items[n.Key()] = n
 		return
 	}
-	for k, v := range n.Attributes {
-		o.set(k, v)
+	if newer(o.version, n.version) {
+		o, n = n, o
 	}
-	o.secret = o.secret || n.secret
-	switch {
-	case !n.known:
-	case !o.known || newer(n.version, o.version):
-		o.Content, o.known, o.version, o.source = n.Content, true, n.version, source
-	case n.version == o.version && string(n.Content) != string(o.Content):
-		im.Failed = append(im.Failed, fmt.Errorf("%s: %s has another value in %s", source, n.Name, o.source))
+	switch differs := o.known && n.known && !bytes.Equal(o.Content, n.Content); {
+	case differs && n.version == o.version:
+		im.Failed = append(im.Failed, fmt.Errorf("%s: %s has another value in %s", n.source, n.Name, o.source))
+	case differs && o.version == "":
+		im.leave("remove it from one of the files", "%s: the value of %s, because %s has another", o.source, n.Name, n.source)
 	}
+	n.inherit(o)
+	n.secret = n.secret || o.secret
+	im.items[n.Key()] = n
+}
+
+// inherit takes from an older record of a definition what n does not state.
+func (n *imported) inherit(o *imported) {
+	if !n.known && o.known {
+		n.Content, n.known, n.version, n.source = o.Content, true, o.version, o.source
+	}
+	if !n.typed {
+		n.set(AttributeType, o.Attributes[AttributeType])
+	}
+	n.typed, n.fromAWS = n.typed || o.typed, n.fromAWS || o.fromAWS
+	if o.described != "" && newer(n.described, o.described) {
+		return // what the newer version lacks was removed
+	}
+	for _, key := range []string{AttributeDescription, AttributePattern} {
+		if n.described != "" && newer(o.described, n.described) {
+			delete(n.Attributes, key)
+		}
+		if n.Attributes[key] == "" {
+			n.set(key, o.Attributes[key])
+		}
+	}
+	n.described = cmp.Or(o.described, n.described)
 }
 
 // newer compares the numbers of two versions.
@@ -75,21 +133,113 @@ func newer(a, b string) bool {
 	return len(a) > len(b) || len(a) == len(b) && a > b
 }
 
-// Items is what was imported.
+// Items returns the imported definitions that belong in a folder, and completes
+// the other results.
 func (im *Import) Items() []*Item {
+	im.awsSummary()
+	im.markSecrets()
+	existing := map[string]*Item{}
+	for _, item := range im.Existing {
+		existing[item.Key()] = item
+	}
 	var items []*Item
-	for _, n := range im.items {
+	var secrets []*imported
+	for _, key := range slices.Sorted(maps.Keys(im.items)) {
+		n := im.items[key]
+		im.checkPattern(n)
+		if old := existing[key]; old != nil && (n.known || !n.secret) {
+			n.inherit(&imported{Item: *old, known: true, source: n.source})
+		}
 		switch {
-		case n.secret:
-			im.leave(n.source, "%s is a SecureString: secrets are not kept in folders", n.Name)
+		case n.secret && !im.WithSecrets:
+			im.leave("import again with --secrets, which encrypts them straight into the fleet; export from AWS with --with-decryption",
+				"%s: %s is a SecureString: secrets are not kept in folders", n.source, n.Name)
 		case !n.known:
-			im.leave(n.source, "%s has no value there: import what \"aws ssm get-parameters-by-path --recursive\" prints too", n.Name)
+			im.leave(fmt.Sprintf("import the output of %q in the same command", exportValues), "%s: %s has no value there", n.source, n.Name)
+		case n.secret:
+			secrets = append(secrets, n)
 		default:
 			items = append(items, &n.Item)
 		}
 	}
-	slices.Sort(im.Left)
-	return sorted(items)
+	im.collectSecrets(secrets)
+	return items
+}
+
+// markSecrets applies AsSecret. A pattern that matches nothing is an error: after
+// a typo the secret would end up in the folder.
+func (im *Import) markSecrets() {
+	for _, pattern := range im.AsSecret {
+		found := false
+		for _, n := range im.items {
+			whole, _ := path.Match(pattern, n.Name) // a malformed pattern matches nothing
+			last, _ := path.Match(pattern, path.Base(n.Name))
+			if n.Type == Parameter && (whole || last) {
+				n.secret, found = true, true
+			}
+		}
+		if !found {
+			im.Failed = append(im.Failed, fmt.Errorf("--as-secret %q matches no imported parameter", pattern))
+		}
+	}
+}
+
+// checkPattern drops a pattern that fleet cannot enforce, so that the value is
+// still imported. SSM's patterns are Java's, and fleet's are RE2.
+func (im *Import) checkPattern(n *imported) {
+	pattern := n.Attributes[AttributePattern]
+	if pattern == "" {
+		return
+	}
+	allowed, err := regexp.Compile(pattern)
+	if err == nil && (!n.fromAWS || !n.known || allowed.Match(n.Content) || n.secret && isCiphertext(n.Content)) {
+		return
+	}
+	why := "RE2 does not support its syntax"
+	if err == nil {
+		why = "the value does not match it under RE2"
+	}
+	delete(n.Attributes, AttributePattern)
+	im.leave("the value is kept; add a pattern in RE2 syntax, which has no look-around or backreferences",
+		"%s: the pattern %.200s of %s: %s", n.source, pattern, n.Name, why)
+}
+
+// collectSecrets fills Secrets, and refuses values that are still encrypted.
+func (im *Import) collectSecrets(secrets []*imported) {
+	decrypted := map[string]bool{} // by source
+	for _, n := range secrets {
+		decrypted[n.source] = decrypted[n.source] || !isCiphertext(n.Content)
+	}
+	for _, source := range slices.Sorted(maps.Keys(decrypted)) {
+		if !decrypted[source] {
+			im.Failed = append(im.Failed, fmt.Errorf("%s: its SecureStrings are still encrypted by AWS: export again with --with-decryption", source))
+		}
+	}
+	for _, n := range secrets {
+		switch {
+		case !isCiphertext(n.Content):
+			delete(n.Attributes, AttributeType)
+			im.Secrets = append(im.Secrets, &n.Item)
+		case decrypted[n.source]:
+			im.leave("export again with --with-decryption; if the ciphertext is the value, use: fleet param put NAME --secret",
+				"%s: the value of %s is KMS ciphertext", n.source, n.Name)
+		}
+	}
+}
+
+// WarnOfCredentials adds a warning for each of items that seems to hold a credential.
+func (im *Import) WarnOfCredentials(items []*Item) {
+	for _, item := range items {
+		kind := credentialKind(item)
+		if kind == "" {
+			continue
+		}
+		next := "before you commit or apply the folder, import again with --secrets --as-secret NAME, which moves the value into the fleet, encrypted"
+		if item.Type != Parameter {
+			next = `before you commit the folder, store it with "fleet param put NAME --secret" and refer to it as {{ssm:NAME}}`
+		}
+		im.warn(next, "%s seems to contain %s, and the folder holds it in plaintext", item.Name, kind)
+	}
 }
 
 // File reads a file; name decides how where the content does not.
@@ -104,75 +254,67 @@ func (im *Import) file(name string, b []byte) error {
 	if err != nil {
 		return err
 	}
+	if len(bytes.TrimSpace(text)) == 0 {
+		im.warn("check that the command that produced it succeeded", "%s is empty", name)
+		return nil
+	}
+	exact, err := savedtext.UTF8(b) // a quoted value in .env may contain CRLF
+	if err != nil {
+		return err
+	}
 	if !bytes.Contains(text, []byte("\n")) {
 		text = bytes.ReplaceAll(text, []byte("\r"), []byte("\n")) // as some programs on a Mac save it
+		exact = text
 	}
 	base := strings.ToLower(filepath.Base(name))
-	switch extension := path.Ext(base); {
-	case extension == ".csv" || extension == ".tsv" || extension == ".txt" && looksLikeTable(text):
+	extension := path.Ext(base)
+	if extension == ".csv" || extension == ".tsv" {
 		return im.csv(name, text)
-	case strings.HasPrefix(base, ".env") || extension == ".env" || extension == ".properties":
-		return im.env(name, text)
+	}
+	// Standard input has no name that would tell. Many .env files are valid YAML too.
+	if named := strings.HasPrefix(base, ".env") || extension == ".env" || extension == ".properties"; named || envFile.Match(text) {
+		entries, err := parseEnv(string(exact))
+		if err == nil || named || !looksLikeTable(text) {
+			im.env(name, entries)
+			return err
+		}
+	}
+	if extension == ".txt" && looksLikeTable(text) {
+		return im.csv(name, text)
 	}
 	tree, err := parseTree(text)
 	if err != nil || tree.isText {
-		// Standard input has no name that would tell.
 		if looksLikeTable(text) {
 			return im.csv(name, text)
 		}
-		if envFile.Match(text) {
-			return im.env(name, text)
-		}
 		if err == nil {
-			err = errors.New("it is none of: output of the AWS CLI, .env, JSON, YAML, CSV with name and value")
+			err = errors.New("it is none of: JSON or YAML output of the AWS CLI, .env, JSON, YAML, CSV with name and value")
 		}
 		return err
 	}
 	return im.tree(name, text, tree)
 }
 
-func (im *Import) env(source string, text []byte) error {
-	values, err := godotenv.UnmarshalBytes(text)
-	if err != nil {
-		return errors.New("a line is not NAME=VALUE") // the library's error has the line, and so the value
-	}
-	for k, v := range values {
-		im.define(source, k, &value{isText: true, text: v})
-	}
-	return nil
-}
-
-// tree imports JSON or YAML: what the AWS CLI prints is known by its keys.
+// tree imports JSON or YAML.
 func (im *Import) tree(source string, text []byte, tree *value) error {
-	if kind := tree.get("kind"); kind != nil && tree.get(kindParameters) != nil && strings.EqualFold(kind.text, kindParameters) {
-		items, err := parameters(tree)
-		for _, item := range items {
-			im.add(source, &imported{Item: *item, known: true})
+	for kind, read := range map[string]func(*value) ([]*Item, error){kindParameters: parameters, kindGrants: grants} {
+		if strings.EqualFold(tree.field("kind"), kind) && tree.get(kind) != nil {
+			items, err := read(tree)
+			for _, item := range items {
+				im.add(source, &imported{Item: *item, known: true, typed: true})
+			}
+			return err
 		}
-		return err
 	}
+	name := strings.TrimSuffix(filepath.Base(source), filepath.Ext(source))
 	switch {
 	case tree.get("schemaVersion") != nil:
-		name := strings.TrimSuffix(filepath.Base(source), filepath.Ext(source))
 		im.add(source, &imported{Item: Item{Type: Document, Name: name, Content: text}, known: true})
-	case tree.get("Content") != nil && tree.get("Name") != nil && tree.get("Content").isText:
-		im.awsDocument(source, tree)
-	case isBaseline(tree) && tree.get("Name") != nil:
-		im.add(source, &imported{Item: Item{Type: Baseline, Name: tree.get("Name").text, Content: text}, known: true})
-	case tree.get("Document") != nil && tree.get("Document").get("Name") != nil:
-		im.leave(source, "describe-document has no content: import what \"aws ssm get-document --name %s\" prints", tree.get("Document").get("Name").text)
-	case tree.get("Parameter") != nil && tree.get("Parameter").get("Name") != nil:
-		im.awsParameter(source, tree.get("Parameter"))
-	case isAWSList(tree.get("Parameters")):
-		for _, p := range tree.get("Parameters").list {
-			im.awsParameter(source, p)
-		}
-	case isAWSList(tree): // --query Parameters
-		for _, p := range tree.list {
-			im.awsParameter(source, p)
-		}
-	case tree.isList:
-		return errors.New("it is a list: names are missing")
+	case isBaseline(tree) && (tree.get("Name") != nil || tree.get("kind") != nil):
+		im.add(source, &imported{Item: Item{Type: Baseline, Name: cmp.Or(tree.field("Name"), name), Content: text}, known: true})
+	case im.aws(source, tree):
+	case tree.isList && len(tree.list) > 0:
+		return errors.New("it is a list without names: each entry needs Name and Value, as from --query 'Parameters[].{Name:Name,Type:Type,Value:Value}'")
 	default:
 		for _, p := range tree.table {
 			im.plain(source, p.key, p.value)
@@ -181,56 +323,10 @@ func (im *Import) tree(source string, text []byte, tree *value) error {
 	return nil
 }
 
-func isAWSList(v *value) bool {
-	return v != nil && v.isList && len(v.list) > 0 && v.list[0].get("Name") != nil && v.list[0].get("Type") != nil
-}
-
-func (im *Import) awsParameter(source string, p *value) {
-	text := func(key string) string {
-		if v := p.get(key); v != nil && v.isText {
-			return v.text
-		}
-		return ""
-	}
-	n := &imported{Item: Item{Type: Parameter, Name: text("Name")}, version: text("Version")}
-	n.secret = text("Type") == "SecureString"
-	if text("Type") == stringList {
-		n.set(AttributeType, stringList)
-	}
-	n.set(AttributeDescription, text("Description"))
-	n.set(AttributePattern, text("AllowedPattern"))
-	if v := p.get("Value"); v != nil && v.isText && !n.secret {
-		n.Content, n.known = []byte(v.text), true
-	}
-	if v := p.get("Policies"); v != nil && len(v.list) > 0 {
-		im.leave(source, "%s has policies (expiration, notification)", n.Name)
-	}
-	if t := text("DataType"); t != "" && t != "text" {
-		im.leave(source, "%s is of the data type %s: its value is taken as text", n.Name, t)
-	}
-	im.add(source, n)
-}
-
-func (im *Import) awsDocument(source string, d *value) {
-	name := d.get("Name").text
-	if t := d.get("DocumentType"); t != nil && t.text != "" && t.text != "Command" {
-		im.leave(source, "%s is a document of the type %.40s", name, t.text)
-		return
-	}
-	if i := strings.LastIndexByte(name, '/'); i >= 0 { // shared ones are named by their ARN
-		name = name[i+1:]
-	}
-	if name == "" {
-		im.leave(source, "its document has no name")
-		return
-	}
-	im.add(source, &imported{Item: Item{Type: Document, Name: name, Content: []byte(d.get("Content").text)}, known: true})
-}
-
 // plain imports values that are named by where they stand.
 func (im *Import) plain(source, name string, v *value) {
-	if v.isText || v.isList || v.null {
-		im.define(source, name, v)
+	if v.isText || v.isList || v.null || len(name) > maxName {
+		im.define(source, name, v, false)
 		return
 	}
 	for _, p := range v.table {
@@ -238,24 +334,31 @@ func (im *Import) plain(source, name string, v *value) {
 	}
 }
 
-// define imports a parameter. A name without a slash before it gets the prefix.
-func (im *Import) define(source, name string, v *value) {
-	if !strings.HasPrefix(name, "/") {
-		name = strings.TrimSuffix("/"+strings.Trim(im.Prefix, "/"), "/") + "/" + name
+// prefixed puts the prefix before a name that does not start with a slash.
+func (im *Import) prefixed(name string) string {
+	if strings.HasPrefix(name, "/") {
+		return name
 	}
-	for part := range strings.SplitSeq(name[1:], "/") {
-		if !nameParts.MatchString(part) {
-			im.leave(source, "%s%.100q is no name: it has letters, digits and _.- between single /", v.at(), name)
-			return
-		}
+	return strings.TrimSuffix("/"+strings.Trim(im.Prefix, "/"), "/") + "/" + name
+}
+
+// define imports a parameter from a source other than AWS.
+func (im *Import) define(source, name string, v *value, secret bool) {
+	if name = im.prefixed(name); len(name) > maxName || !validName.MatchString(name) {
+		im.leave(fmt.Sprintf("rename it: a name has up to %d letters, digits and _.- with single slashes between its parts", maxName),
+			"%s: %s%.100q is no name", source, v.at(), name)
+		return
 	}
 	item, err := parameter(name, v)
 	if err == nil && len(item.Content) == 0 {
 		err = errNoValue
 	}
-	if err != nil {
-		im.leave(source, "%s%s: %v", v.at(), name, err)
-		return
+	switch {
+	case errors.Is(err, errNoValue):
+		im.leave("parameters cannot be empty; give it a value, or let the application use its default", "%s: %s%s: %v", source, v.at(), name, err)
+	case err != nil:
+		im.leave(nextFixInput, "%s: %s%s: %v", source, v.at(), name, err)
+	default:
+		im.add(source, &imported{Item: *item, known: true, typed: v.isList || v.get("type") != nil, secret: secret})
 	}
-	im.add(source, &imported{Item: *item, known: true})
 }

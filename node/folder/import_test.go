@@ -6,6 +6,25 @@ import (
 	"testing"
 )
 
+// wantNotes checks that each of want is part of a note, that there are no other notes,
+// and that each has a next step and shows no secret.
+func wantNotes(t *testing.T, notes []Note, want ...string) {
+	t.Helper()
+	for _, text := range want {
+		if !slices.ContainsFunc(notes, func(n Note) bool { return strings.Contains(n.Text, text) }) {
+			t.Errorf("notes %q, want one with %q", notes, text)
+		}
+	}
+	if len(notes) != len(want) {
+		t.Errorf("notes %q, want %d", notes, len(want))
+	}
+	for _, n := range notes {
+		if n.Next == "" || strings.Contains(n.Text, "hunter2") {
+			t.Errorf("note %q has no next step, or shows a secret", n)
+		}
+	}
+}
+
 func TestImport(t *testing.T) {
 	const byPath = `{"Parameters": [
 		{"Name": "/app/db/url", "Type": "String", "Value": "postgres://db1/app", "Version": 3, "LastModifiedDate": 1700000000.1, "ARN": "arn:x", "DataType": "text"},
@@ -38,10 +57,14 @@ func TestImport(t *testing.T) {
 		"YAML": {map[string]string{"c.yaml": "db:\n  version: 1.10\n  zip: 0123\n"}, "Parameter /app/db/version=1.10\nParameter /app/db/zip=0123\n", nil},
 		"CSV of a spreadsheet": {map[string]string{"c.csv": "\xEF\xBB\xBFOur parameters;;\r\n;;\r\nName ;Value;Type\r\n/a;1,5;String \r\n;;\r\nhosts;x,y;stringlist\r\n/s;geheim;SecureString\r\n;7;\r\n"},
 			"Parameter /a=1,5\nParameter /app/hosts=x,y Type=StringList\n", []string{"/s is a SecureString", "line 8: the row has no name"}},
-		"CSV on standard input":       {map[string]string{"-": "key,value\na,\"two\nlines\"\n"}, "Parameter /app/a=two\nlines\n", nil},
-		"CSV with spaces, from a Mac": {map[string]string{"c.csv": "name, value\r/a, x y\r"}, "Parameter /a=x y\n", nil},
-		"env with a Mac's line ends":  {map[string]string{"a.env": "A=1\rB=2\r"}, "Parameter /app/A=1\nParameter /app/B=2\n", nil},
-		"env on standard input":       {map[string]string{"-": "A=1\n"}, "Parameter /app/A=1\n", nil},
+		"CSV on standard input":          {map[string]string{"-": "key,value\na,\"two\nlines\"\n"}, "Parameter /app/a=two\nlines\n", nil},
+		"CSV with spaces, from a Mac":    {map[string]string{"c.csv": "name, value\r/a, x y\r"}, "Parameter /a=x y\n", nil},
+		"env with a Mac's line ends":     {map[string]string{"a.env": "A=1\rB=2\r"}, "Parameter /app/A=1\nParameter /app/B=2\n", nil},
+		"TSV with an empty cell":         {map[string]string{"c.tsv": "name\tdescription\tvalue\n/a\t\t1\n"}, "Parameter /a=1\n", nil},
+		"CSV with an unquoted comma":     {map[string]string{"c.csv": "name,value\n/a,web1,web2\n/b,1,\n"}, "Parameter /b=1\n", []string{"line 2: /a: the row has more cells"}},
+		"CSV of Excel on standard input": {map[string]string{"-": "sep=;\nname;value\n/a;1\n"}, "Parameter /a=1\n", nil},
+		"env that is also YAML":          {map[string]string{"-": "export A='x: y'\n"}, "Parameter /app/A=x: y\n", nil},
+		"env on standard input":          {map[string]string{"-": "A=1\n"}, "Parameter /app/A=1\n", nil},
 	} {
 		t.Run(name, func(t *testing.T) {
 			im := &Import{Prefix: "/app/"}
@@ -51,14 +74,7 @@ func TestImport(t *testing.T) {
 			if got := say(im.Items()); got != tt.want || len(im.Failed) > 0 {
 				t.Errorf("imported\n%s\nwant\n%s\nfailed: %v", got, tt.want, im.Failed)
 			}
-			for _, want := range tt.left {
-				if !slices.ContainsFunc(im.Left, func(s string) bool { return strings.Contains(s, want) }) {
-					t.Errorf("left %q, want one with %q", im.Left, want)
-				}
-			}
-			if len(im.Left) != len(tt.left) || strings.Contains(strings.Join(im.Left, ""), "hunter2") {
-				t.Errorf("left %q, want %d", im.Left, len(tt.left))
-			}
+			wantNotes(t, im.Left, tt.left...)
 		})
 	}
 }
@@ -67,7 +83,7 @@ func TestImportRefuses(t *testing.T) {
 	for name, tt := range map[string]struct{ file, text, want string }{
 		"no header":        {"a.csv", "/a,1\n/b,2\n", "no row of it is a header with name and value"},
 		"prose":            {"-", "Dear all,\nhere it is.\n", "it is none of"},
-		"an env that ends": {"a.env", "PASSWORD 'secret\n", "a line is not NAME=VALUE"},
+		"an env that ends": {"a.env", "PASSWORD 'secret\n", "line 1 is not NAME=VALUE"},
 		"YAML with a tab":  {"a.yaml", "app:\n\tport: 80\n\tsecret: x\n", "line 2 begins with a tab"},
 		"broken JSON":      {"a.json", `{"a": `, "YAML"},
 		"two values":       {"a.csv", "name,value\n/a,1\n/a,2\n", "/a has another value in a.csv"},
@@ -79,4 +95,74 @@ func TestImportRefuses(t *testing.T) {
 			t.Errorf("%s: %v, want one with %q", name, im.Failed, tt.want)
 		}
 	}
+}
+
+func TestImportKeepsWhatTheFolderHas(t *testing.T) {
+	existing := []*Item{{Type: Parameter, Name: "/a", Content: []byte("x,y"), Attributes: map[string]string{
+		AttributeType: stringList, AttributeDescription: "ours", AttributePattern: "^[a-z,]+$",
+	}}}
+	for text, want := range map[string]string{
+		"a=z\n": "z Type=StringList Description=ours AllowedPattern=^[a-z,]+$",
+		`[{"Name": "/a", "Type": "String", "Value": "z", "Version": 2}]`:                "z Description=ours AllowedPattern=^[a-z,]+$",
+		`[{"Name": "/a", "Type": "StringList", "Description": "theirs", "Version": 2}]`: "x,y Type=StringList Description=theirs AllowedPattern=^[a-z,]+$",
+		`[{"Name": "/a", "Type": "String", "Value": "z", "AllowedPattern": "(?=z)"}]`:   "z Description=ours AllowedPattern=^[a-z,]+$",
+	} {
+		im := &Import{Existing: existing}
+		im.File("-", []byte(text))
+		if got := say(im.Items()); got != "Parameter /a="+want+"\n" {
+			t.Errorf("%s: got %q, want %q", text, got, want)
+		}
+	}
+}
+
+func TestImportSecrets(t *testing.T) {
+	im := &Import{Prefix: "/app", WithSecrets: true, AsSecret: []string{"*_PASSWORD", "/app/key"}}
+	im.File("a.env", []byte("DB_PASSWORD=hunter2\nkey=k\nPORT=80\n"))
+	im.File("b.csv", []byte("name,value,type,description\ntoken,t,securestring,for CI\n"))
+	im.File("values.json", []byte(`[{"Name": "flat", "Value": "f"}]`))
+	im.File("types.json", []byte(`[{"Name": "/app/flat", "Type": "SecureString"}]`))
+	if got := say(im.Items()); got != "Parameter /app/PORT=80\n" || len(im.Failed) > 0 {
+		t.Errorf("for the folder: %q, %v", got, im.Failed)
+	}
+	want := "Parameter /app/DB_PASSWORD=hunter2\nParameter /app/flat=f\nParameter /app/key=k\nParameter /app/token=t Description=for CI\n"
+	if got := say(im.Secrets); got != want {
+		t.Errorf("secrets %q, want %q", got, want)
+	}
+
+	im = &Import{AsSecret: []string{"PASWORD"}}
+	im.File("a.env", []byte("PASSWORD=hunter2\n"))
+	if im.Items(); len(im.Failed) != 1 {
+		t.Errorf("a pattern that matches nothing: %v", im.Failed)
+	}
+}
+
+func TestCredentialKind(t *testing.T) {
+	for text, want := range map[string]bool{
+		"/DB_PASSWORD=x": true, "/app/db/password=x": true, "/PGPASSWORD=x": true, "/smtp.pass=x": true, "/clientSecret=x": true,
+		"/AWS_SECRET_ACCESS_KEY=x": true, "/apiKey=x": true, "/GITHUB_TOKEN=x": true, "/SECRET_KEY_BASE=x": true, "/PASSWORD_2=x": true,
+		"/tls=-----BEGIN OPENSSH " + "PRIVATE KEY-----": true, "/url=postgres://app:x@db1/app": true, "/url=redis://:x@cache": true,
+		"/dsn=Server=db1;Password=x;": true, "/ci=ghp_" + strings.Repeat("a", 36): true,
+
+		"/DB_PASSWORD_FILE=/run/x": false, "/TOKEN_TTL=60": false, "/REQUIRE_PASSWORD=true": false, "/bypass=x": false, "/cache/key=x": false,
+		"/url=postgres://app@db1:5432/app": false, "/tls=-----BEGIN CERTIFICATE-----": false,
+	} {
+		name, value, _ := strings.Cut(text, "=")
+		if got := credentialKind(&Item{Type: Parameter, Name: name, Content: []byte(value)}); (got != "") != want {
+			t.Errorf("%s: got %q, want a warning: %v", text, got, want)
+		}
+	}
+}
+
+func FuzzImport(f *testing.F) {
+	for _, seed := range []string{
+		"A=\"x\\t${B}\"\nexport B='y'\\''z'\n", "name;value\n/a;1\n", `{"Parameters": [{"Name": "/a", "Type": "SecureString", "Value": "x", "Labels": ["l"]}]}`,
+		"kind: grants\ngrants: {/a: {hosts: all}}\n", `{"TagList": [{"Key": "k"}]}`,
+	} {
+		f.Add([]byte(seed))
+	}
+	f.Fuzz(func(t *testing.T, b []byte) {
+		im := &Import{WithSecrets: true}
+		im.File("-", b)
+		im.WarnOfCredentials(im.Items())
+	})
 }

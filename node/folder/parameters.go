@@ -12,6 +12,7 @@ import (
 const (
 	kindParameters = "parameters"
 	stringList     = "StringList"
+	secureString   = "SecureString"
 )
 
 var errNoValue = errors.New("it has no value")
@@ -161,5 +162,11 @@ func quote(s string) string {
 	if err := enc.Encode(s); err != nil { // a string always can be
 		panic(err)
 	}
-	return strings.TrimSuffix(b.String(), "\n")
+	return notYAML.ReplaceAllStringFunc(strings.TrimSuffix(b.String(), "\n"), func(c string) string {
+		return fmt.Sprintf(`\u%04x`, []rune(c)[0])
+	})
 }
+
+// notYAML matches the characters that JSON leaves unescaped, but YAML forbids or
+// treats as a line break.
+var notYAML = regexp.MustCompile(`[\x{7f}-\x{9f}\x{feff}\x{fffe}\x{ffff}]`)

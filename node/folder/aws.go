@@ -1,0 +1,216 @@
+package folder
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+)
+
+// This file imports the output of "aws ssm" and reports what fleet does not carry over.
+
+const exportValues = "aws ssm get-parameters-by-path --path / --recursive --with-decryption"
+
+// awsListings are outputs with nothing to import, by their top-level key.
+var awsListings = []struct{ key, name, what, next string }{
+	{"TagList", "Key", "tag", "parameters and documents have no tags; group them by path, or use the description"},
+	{"DocumentIdentifiers", "Name", "content of the document", `import the output of "aws ssm get-document --name NAME"`},
+	{"BaselineIdentities", "BaselineName", "content of the baseline", `import the output of "aws ssm get-patch-baseline --baseline-id ID"`},
+	{"Associations", "Name", "association of", `schedule "fleet run --document NAME" with cron or a systemd timer`},
+	{"WindowIdentities", "Name", "maintenance window", `schedule "fleet run" or "fleet patch install" with cron or a systemd timer`},
+}
+
+// field returns the text under a key, or "".
+func (v *value) field(key string) string {
+	if f := v.get(key); f != nil && f.isText {
+		return f.text
+	}
+	return ""
+}
+
+// elements returns the list under a key, or nil.
+func (v *value) elements(key string) []*value {
+	if f := v.get(key); f != nil {
+		return f.list
+	}
+	return nil
+}
+
+// aws imports a tree if it is output of the AWS CLI, and reports whether it was.
+func (im *Import) aws(source string, tree *value) bool {
+	list := tree.get("Parameters")
+	switch {
+	case tree.get("Content") != nil && tree.get("Name") != nil && tree.get("Content").isText:
+		im.awsDocument(source, tree)
+	case tree.get("Document") != nil && tree.get("Document").get("Name") != nil:
+		name := tree.get("Document").field("Name")
+		im.leave(`import the output of "aws ssm get-document --name NAME"`, "%s: describe-document has no content for %.140s", source, name)
+	case tree.get("Parameter") != nil && tree.get("Parameter").get("Name") != nil:
+		im.awsParameters(source, []*value{tree.get("Parameter")})
+	case isAWSList(list) || list != nil && list.isList && len(list.list) == 0 && onlyAWSKeys(tree):
+		im.awsParameters(source, list.list)
+		for _, name := range tree.elements("InvalidParameters") {
+			im.leave("check the name, account and region", "%s: AWS did not find %.140s", source, name.text)
+		}
+	case isAWSList(tree): // --query Parameters
+		im.awsParameters(source, tree.list)
+	case tree.get("Name") != nil && slices.Contains([]string{"String", stringList, secureString}, tree.field("Type")): // --query Parameter
+		im.awsParameters(source, []*value{tree})
+	case !im.awsListing(source, tree):
+		return false
+	}
+	if tree.field("NextToken") != "" {
+		im.warn("export again without --max-items, --max-results or --no-paginate, or import the remaining pages too",
+			"%s: the export is truncated: it has a NextToken, so AWS has more", source)
+	}
+	return true
+}
+
+func isAWSList(v *value) bool {
+	return v != nil && len(v.list) > 0 && v.list[0].get("Name") != nil && (v.list[0].get("Type") != nil || v.list[0].get("Value") != nil)
+}
+
+// onlyAWSKeys reports whether a tree has one key besides those that accompany a list.
+func onlyAWSKeys(tree *value) bool {
+	n := len(tree.table)
+	for _, key := range []string{"NextToken", "InvalidParameters", "ResponseMetadata"} {
+		if tree.get(key) != nil {
+			n--
+		}
+	}
+	return n == 1
+}
+
+func (im *Import) awsListing(source string, tree *value) bool {
+	for _, l := range awsListings {
+		list := tree.get(l.key)
+		if list == nil || !list.isList || !onlyAWSKeys(tree) || len(list.list) > 0 && list.list[0].get(l.name) == nil {
+			continue
+		}
+		for _, e := range list.list {
+			im.leave(l.next, "%s: the %s %.140s", source, l.what, e.field(l.name))
+		}
+		return true
+	}
+	return false
+}
+
+func (im *Import) awsParameters(source string, list []*value) {
+	for _, p := range list {
+		name, typ := p.field("Name"), p.field("Type")
+		if name == "" {
+			im.leave(nextFixInput, "%s: %sa parameter has no name", source, p.at())
+			continue
+		}
+		if _, path, ok := strings.Cut(name, ":parameter/"); ok && strings.HasPrefix(name, "arn:") { // shared by another account
+			if name = path; strings.Contains(path, "/") {
+				name = "/" + path
+			}
+		}
+		if typ == "" && im.Prefix != "" {
+			name = im.prefixed(name)
+		}
+		n := &imported{Item: Item{Type: Parameter, Name: name}, version: p.field("Version"), fromAWS: true}
+		n.typed, n.secret = typ != "", strings.EqualFold(typ, secureString)
+		if typ == stringList {
+			n.set(AttributeType, stringList)
+		}
+		n.set(AttributeDescription, p.field("Description"))
+		n.set(AttributePattern, p.field("AllowedPattern"))
+		// Only describe-parameters and get-parameter-history return these.
+		if slices.ContainsFunc([]string{"Description", "AllowedPattern", "Tier", "LastModifiedUser"}, func(key string) bool { return p.get(key) != nil }) {
+			n.described = cmp.Or(n.version, "0")
+		}
+		if v := p.get("Value"); v != nil && v.isText {
+			n.Content, n.known = []byte(v.text), true
+			n.secret = n.secret || typ == "" && isCiphertext(n.Content)
+		}
+		im.awsExtras(source, name, p)
+		im.add(source, n)
+	}
+}
+
+// awsExtras reports the properties of a parameter that fleet does not import.
+func (im *Import) awsExtras(source, name string, p *value) {
+	for _, policy := range p.elements("Policies") {
+		im.leave("parameters do not expire or notify; schedule \"fleet param rm\" or a reminder yourself",
+			"%s: the %.40s policy of %.140s", source, cmp.Or(policy.field("PolicyType"), "parameter"), name)
+	}
+	for _, label := range p.elements("Labels") {
+		im.leave("after \"fleet apply\", set the labels that you need: fleet param label NAME LABEL",
+			"%s: the label %.100s on version %.20s of %.140s", source, label.text, p.field("Version"), name)
+	}
+	for _, tag := range p.elements("Tags") {
+		im.leave(awsListings[0].next, "%s: the tag %.140s of %.140s", source, tag.field("Key"), name)
+	}
+	if t := p.field("DataType"); t != "" && t != "text" {
+		im.leave("the value is imported as text; use a pattern to validate later values", "%s: %.140s is of the data type %.40s", source, name, t)
+	}
+	if key := p.field("KeyId"); key != "" && key != "alias/aws/ssm" {
+		im.leave("the fleet's key encrypts all secrets; limit access with \"fleet param grant\"", "%s: the KMS key of %.140s", source, name)
+	}
+}
+
+func (im *Import) awsDocument(source string, d *value) {
+	name := d.field("Name")
+	if t := d.field("DocumentType"); t != "" && t != "Command" {
+		im.leave("fleet runs only Command documents; rewrite it as one, or as a script", "%s: %.140s is a document of the type %.40s", source, name, t)
+		return
+	}
+	if i := strings.LastIndexByte(name, '/'); i >= 0 { // shared ones are named by their ARN
+		name = name[i+1:]
+	}
+	if name == "" {
+		im.leave(nextFixInput, "%s: its document has no name", source)
+		return
+	}
+	for _, a := range d.elements("AttachmentsContent") {
+		im.leave("serve the file yourself and fetch it with aws:downloadContent", "%s: the attachment %.140s of %.140s", source, a.field("Name"), name)
+	}
+	im.add(source, &imported{
+		Item: Item{Type: Document, Name: name, Content: []byte(d.field("Content"))}, known: true, fromAWS: true, version: d.field("DocumentVersion"),
+	})
+}
+
+// awsSummary reports what applies to an export as a whole.
+func (im *Import) awsSummary() {
+	var renumbered, untyped []string
+	parameters, described := false, false
+	for _, key := range slices.Sorted(maps.Keys(im.items)) {
+		n := im.items[key]
+		if n.known && newer(n.version, "1") {
+			renumbered = append(renumbered, fmt.Sprintf("%.140s (version %.20s)", n.Name, n.version))
+		}
+		if n.fromAWS && n.Type == Parameter {
+			parameters, described = true, described || n.described != "" || !n.known
+			if !n.typed {
+				untyped = append(untyped, fmt.Sprintf("%.140s", n.Name))
+			}
+		}
+	}
+	if len(untyped) > 0 {
+		im.warn(`add Type to the --query, or import the output of "aws ssm describe-parameters" in the same command`,
+			"the export has no Type, so any SecureString among these is treated as plain text: %s", Sample(untyped))
+	}
+	if len(renumbered) > 0 {
+		im.warn("update references that select a version, such as NAME:7 or {{ssm:NAME:7}}",
+			"versions restart at 1, and earlier values are not imported: %s", Sample(renumbered))
+	}
+	if parameters && !described {
+		im.warn(`import the output of "aws ssm describe-parameters" too`, "the export has no descriptions, patterns or policies")
+	}
+	if parameters {
+		im.warn(`set labels with "fleet param label", and let hosts read with "fleet param grant" (docs/migrating.md)`,
+			"labels, tags and IAM permissions of parameters are not imported")
+	}
+}
+
+// Sample joins the first few names of a list that may be long.
+func Sample(names []string) string {
+	const shown = 10
+	if len(names) <= shown {
+		return strings.Join(names, ", ")
+	}
+	return fmt.Sprintf("%s and %d more", strings.Join(names[:shown], ", "), len(names)-shown)
+}

@@ -1,0 +1,224 @@
+package folder
+
+import (
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+// This file parses .env files. They have no standard, so the parser follows the
+// rules that shells, Docker Compose and the dotenv libraries share, keeps the text
+// as written where those disagree, and reports each such line. The Go libraries
+// drop undefined variables silently and know no line numbers.
+//
+// Messages never quote the file: any part of a line may be a password.
+
+// envEntry is one assignment.
+type envEntry struct {
+	name, value string
+	line        int
+	doubts      []string // what other tools read differently
+}
+
+const envBlanks = " \t\v\f\u0085\u00a0"
+
+var (
+	envAssignment = regexp.MustCompile(`^(?:export[` + envBlanks + `]+)?([\pL\pN_.][\pL\pN_. -]*?)[` + envBlanks + `]*[=:]`)
+	envComment    = regexp.MustCompile(`[` + envBlanks + `]#`)
+	envReference  = regexp.MustCompile(`^\$(?:(\w+)|\{([\w.]+)(:?-[^${}]*)?\})`)
+	windowsPath   = regexp.MustCompile(`^[A-Za-z]:\\[^\\]`)
+)
+
+type envParser struct {
+	rest     string
+	values   map[string]string
+	doubts   []string // of the current assignment
+	expanded int      // bytes that references have added
+}
+
+// parseEnv returns the assignments of a file in order.
+func parseEnv(text string) ([]envEntry, error) {
+	p := &envParser{rest: text, values: map[string]string{}}
+	var entries []envEntry
+	line, counted := 1, 0
+	for {
+		p.rest = strings.TrimLeft(p.rest, envBlanks+"\r\n")
+		if p.rest == "" {
+			return entries, nil
+		}
+		if p.rest[0] == '#' {
+			p.restOfLine()
+			continue
+		}
+		at := len(text) - len(p.rest)
+		line, counted = line+strings.Count(text[counted:at], "\n"), at
+		if len(entries) == maxEntries {
+			return nil, fmt.Errorf("line %d: the file has more than %d variables", line, maxEntries)
+		}
+		m := envAssignment.FindStringSubmatch(p.rest)
+		if m == nil {
+			return nil, fmt.Errorf("line %d is not NAME=VALUE", line)
+		}
+		p.rest, p.doubts = p.rest[len(m[0]):], nil
+		value, err := p.value()
+		if err != nil {
+			return nil, fmt.Errorf("line %d: %w", line, err)
+		}
+		p.values[m[1]] = value
+		entries = append(entries, envEntry{m[1], value, line, p.doubts})
+	}
+}
+
+func (p *envParser) restOfLine() (line string) {
+	end := strings.IndexAny(p.rest, "\r\n")
+	if end < 0 {
+		end = len(p.rest)
+	}
+	line, p.rest = p.rest[:end], p.rest[end:]
+	return line
+}
+
+func (p *envParser) doubt(text string) {
+	if !slices.Contains(p.doubts, text) {
+		p.doubts = append(p.doubts, text)
+	}
+}
+
+func (p *envParser) value() (string, error) {
+	if trimmed := strings.TrimLeft(p.rest, envBlanks); strings.HasPrefix(trimmed, `'`) || strings.HasPrefix(trimmed, `"`) {
+		p.rest = trimmed
+		return p.quoted()
+	}
+	text := p.restOfLine()
+	if at := envComment.FindStringIndex(text); at != nil {
+		if comment := text[at[1]:]; comment != "" && comment == strings.TrimLeft(comment, envBlanks) {
+			p.doubt("the text from # on was read as a comment")
+		}
+		text = text[:at[0]]
+	}
+	return p.expand(strings.Trim(text, envBlanks), false)
+}
+
+// quoted reads a quoted value. As in a shell it may have several parts, which is how
+// "fleet param env" writes a single quote.
+func (p *envParser) quoted() (string, error) {
+	var b strings.Builder
+	var last byte // the quote of the previous part
+	for p.rest != "" {
+		q := p.rest[0]
+		if strings.HasPrefix(p.rest, `\'`) {
+			b.WriteByte('\'')
+			p.rest, last = p.rest[2:], 0
+			continue
+		}
+		if q != '\'' && q != '"' || q == last {
+			break
+		}
+		end := 1
+		for ; end < len(p.rest) && p.rest[end] != q; end++ {
+			if q == '"' && p.rest[end] == '\\' {
+				end++
+			}
+		}
+		if end >= len(p.rest) {
+			return "", errors.New("the closing quote is missing")
+		}
+		part := p.rest[1:end]
+		p.rest, last = p.rest[end+1:], q
+		if q == '"' {
+			var err error
+			if part, err = p.expand(strings.ReplaceAll(part, "\r\n", "\n"), true); err != nil {
+				return "", err
+			}
+		}
+		b.WriteString(part)
+	}
+	value, after := b.String(), strings.TrimLeft(p.rest, envBlanks)
+	switch {
+	case after == "" || after[0] == '#' || after[0] == '\r' || after[0] == '\n':
+		// A CRLF is part of the value only if the file does not end its lines so.
+		if p.restOfLine(); !strings.HasPrefix(p.rest, "\n") && last == '\'' {
+			value = strings.ReplaceAll(value, "\r\n", "\n")
+		}
+	case after == p.rest || !envAssignment.MatchString(after):
+		return "", errors.New(`text follows the closing quote: write a quote inside a value as \" in double quotes`)
+	}
+	return value, nil
+}
+
+// envEscapes are the backslash escapes in double quotes.
+var envEscapes = map[byte]string{'n': "\n", 'r': "\r", 't': "\t", '"': `"`, '\'': `'`, '\\': `\`, '`': "`", '\n': ""}
+
+// expand replaces escapes, and references to variables that earlier lines define.
+func (p *envParser) expand(text string, quoted bool) (string, error) {
+	if quoted && windowsPath.MatchString(text) {
+		p.doubt(`it looks like a Windows path, but \n, \r and \t are escapes in double quotes`)
+	}
+	var b strings.Builder
+	for text != "" {
+		part, size := text[:1], 1
+		switch {
+		case strings.HasPrefix(text, `\$`):
+			part, size = "$", 2
+		case text[0] == '\\':
+			if quoted && len(text) > 1 {
+				if escaped, ok := envEscapes[text[1]]; ok {
+					part, size = escaped, 2
+					break
+				}
+			}
+			p.doubt("a backslash was kept as written")
+		case text[0] == '`' || strings.HasPrefix(text, "$("):
+			p.doubt("a command substitution was kept as written")
+		case strings.HasPrefix(text, "$$"):
+			part, size = "$$", 2
+			p.doubt("$$ was kept as written")
+		case text[0] == '$' && len(text) > 1:
+			part, size = p.reference(text)
+			if p.expanded += len(part); p.expanded > maxExpansion {
+				return "", fmt.Errorf("variables expand to more than %d MiB", maxExpansion>>20)
+			}
+		}
+		b.WriteString(part)
+		text = text[size:]
+	}
+	return b.String(), nil
+}
+
+// maxExpansion bounds what references can make of a small file.
+const maxExpansion = 16 << 20
+
+// reference returns what the $ that starts text stands for, and how many bytes it spans.
+func (p *envParser) reference(text string) (string, int) {
+	m := envReference.FindStringSubmatch(text)
+	if m != nil {
+		if value, ok := p.values[m[1]+m[2]]; ok && (value != "" || m[3] == "") {
+			return value, len(m[0])
+		}
+	}
+	if m != nil || text[1] == '{' {
+		p.doubt("a $ was kept as written, because it names no variable that an earlier line defines")
+	}
+	return "$", 1
+}
+
+// env imports the assignments of a .env file. The last one of a name wins.
+func (im *Import) env(source string, entries []envEntry) {
+	last := map[string]envEntry{}
+	for _, e := range entries {
+		last[e.name] = e
+	}
+	for _, e := range entries {
+		for _, doubt := range e.doubts {
+			im.warn("check the value; single quotes keep it exactly as written", "%s: line %d: %.100s: %s", source, e.line, e.name, doubt)
+		}
+		switch winner := last[e.name]; {
+		case winner.line == e.line && winner.value == e.value:
+			im.define(source, e.name, &value{isText: true, text: e.value, line: e.line}, false)
+		case winner.value != e.value:
+			im.warn("remove the line that you do not want", "%s: line %d: %.100s is set again in line %d, which wins", source, e.line, e.name, winner.line)
+		}
+	}
+}
