@@ -261,7 +261,7 @@ func (d *Apps) secret(ctx context.Context, name string, version uint32, anew boo
 		return "", err
 	}
 	if !has.may(name, func(user string) bool { return user == "root" }) {
-		return "", fleet.Errorf(fleet.Denied, "no grant lets this host read %s", name).WithHint("fleet param grant %s --label KEY=VALUE", name)
+		return "", fleet.Errorf(fleet.Denied, "no grant lets this host read %s", name).WithHint("fleet param grant put %s --label KEY=VALUE", name)
 	}
 	if p := has.find(name); p != nil {
 		for i := range p.Versions {

@@ -5,9 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
+	"unicode"
 
 	"fleet/node/definition"
 	"fleet/node/rpc"
@@ -73,19 +76,95 @@ type view struct {
 	same      func(user string) bool // whether a name is of the account
 }
 
-func arn(name string) string { return "arn:aws:ssm:fleet:000000000000:parameter" + name }
+func arn(name string) string { return "arn:aws:ssm:fleet:000000000000:parameter" + rooted(name) }
 
-// nameOf parts a name or an ARN and its selector, which keeps its colon.
-func nameOf(asked string) (name, selector string) {
-	if strings.HasPrefix(asked, "arn:") {
-		if _, path, ok := strings.Cut(asked, ":parameter/"); ok {
-			asked = "/" + path
+// rooted returns a name with a leading slash, which is how SSM compares names.
+func rooted(name string) string { return "/" + strings.TrimPrefix(name, "/") }
+
+const maxName = 2048 // of a name, ARN or path in a request
+
+var wellFormed = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^([\w.-]+|(/[\w.-]+)+)$`) })
+
+// trimName removes the spaces around a name or path and rejects any inside it.
+func trimName(asked string) (string, error) {
+	name := strings.TrimSpace(asked)
+	switch {
+	case name == "" || len(asked) > maxName:
+		return "", refuse("ValidationException", "a name or path must have 1 to %d characters", maxName)
+	case strings.ContainsFunc(name, unicode.IsSpace):
+		return "", refuse("ValidationException", "%.200q: a name or path cannot contain spaces", name)
+	}
+	return name, nil
+}
+
+func checkName(name string) error {
+	if !wellFormed().MatchString(name) {
+		return refuse("ValidationException", "%.200q: a name consists of letters, digits and _.-, and a path begins with / and has no empty level", name)
+	}
+	return nil
+}
+
+// reference is a parameter as a request names it.
+type reference struct {
+	asked    string // without surrounding spaces
+	name     string
+	selector string // with its colon
+	byARN    bool
+}
+
+func parseReference(asked string) (r reference, err error) {
+	if r.asked, err = trimName(asked); err != nil {
+		return r, err
+	}
+	r.name = r.asked
+	if _, path, ok := strings.Cut(r.asked, ":parameter/"); ok && strings.HasPrefix(r.asked, "arn:") {
+		r.name, r.byARN = "/"+path, true
+	}
+	if i := strings.IndexByte(r.name, ':'); i >= 0 {
+		r.name, r.selector = r.name[:i], r.name[i:]
+	}
+	return r, nil
+}
+
+// lookUp returns the parameter, or nil if it does not exist, and the name to answer
+// with. A top-level parameter is found with or without its leading slash, but only
+// a grant for its stored name gives access to it.
+func (v *view) lookUp(r reference) (*rpc.GrantedParameter, string, error) {
+	for _, name := range []string{r.name, definition.OtherSpelling(r.name)} {
+		if name == "" || !v.may(name, v.same) {
+			continue
+		}
+		if p := v.find(name); p != nil {
+			if !r.byARN {
+				name = r.name
+			}
+			return p, name, nil
 		}
 	}
-	if i := strings.IndexByte(asked, ':'); i >= 0 {
-		return asked[:i], asked[i:]
+	return nil, "", v.allow(r.name)
+}
+
+// one finds the parameter of an operation that takes a single name.
+func (v *view) one(asked string) (p *rpc.GrantedParameter, name, selector string, err error) {
+	r, err := parseReference(asked)
+	if err == nil {
+		err = checkName(r.name)
 	}
-	return asked, ""
+	if err == nil {
+		p, name, err = v.lookUp(r)
+	}
+	if err == nil && p == nil {
+		err = refuse("ParameterNotFound", "there is no parameter %s", r.name)
+	}
+	return p, name, r.selector, err
+}
+
+// allowListing returns an error unless some grant applies to the account.
+func (v *view) allowListing() error {
+	if v.kept == nil || !slices.ContainsFunc(v.Granted.Grants, func(g rpc.GrantedPath) bool { return v.may(g.Path, v.same) }) {
+		return v.allow("/*")
+	}
+	return nil
 }
 
 // allow is nil if the account may read a name.
@@ -126,6 +205,9 @@ func parameterOf(name, selector string, v *rpc.GrantedVersion, clear bool) ssm.P
 
 // version is what a selector with its colon means; nil for none.
 func version(p *rpc.GrantedParameter, selector string) *rpc.GrantedVersion {
+	if p == nil {
+		return nil
+	}
 	selector = strings.TrimPrefix(selector, ":")
 	i := slices.IndexFunc(p.Versions, func(v rpc.GrantedVersion) bool {
 		return selector == "" && v.N == p.Default || selector != "" && (selector == strconv.Itoa(int(v.N)) || slices.Contains(v.Labels, selector))
@@ -137,16 +219,9 @@ func version(p *rpc.GrantedParameter, selector string) *rpc.GrantedVersion {
 }
 
 func (v *view) getParameter(req *ssm.GetParameterRequest) (*ssm.GetParameterResult, error) {
-	name, selector := nameOf(req.Name)
-	if name == "" {
-		return nil, refuse("ValidationException", "Name is missing")
-	}
-	if err := v.allow(name); err != nil {
+	p, name, selector, err := v.one(req.Name)
+	if err != nil {
 		return nil, err
-	}
-	p := v.find(name)
-	if p == nil {
-		return nil, refuse("ParameterNotFound", "there is no parameter %s", name)
 	}
 	found := version(p, selector)
 	if found == nil {
@@ -160,92 +235,92 @@ func (v *view) getParameters(req *ssm.GetParametersRequest) (*ssm.GetParametersR
 		return nil, refuse("ValidationException", "%d Names: there must be 1 to 10", n)
 	}
 	result := &ssm.GetParametersResult{Parameters: []ssm.Parameter{}, InvalidParameters: []string{}}
+	seen := map[string]bool{}
 	for _, asked := range req.Names {
-		name, selector := nameOf(asked)
-		if err := v.allow(name); err != nil {
+		r, err := parseReference(asked)
+		if err != nil {
 			return nil, err
 		}
-		var found *rpc.GrantedVersion
-		if p := v.find(name); p != nil {
-			found = version(p, selector)
-		}
-		if found == nil {
-			result.InvalidParameters = append(result.InvalidParameters, asked)
+		if seen[r.asked] {
 			continue
 		}
-		result.Parameters = append(result.Parameters, parameterOf(name, selector, found, req.WithDecryption))
+		seen[r.asked] = true
+		if checkName(r.name) == nil {
+			p, name, err := v.lookUp(r)
+			if err != nil {
+				return nil, err
+			}
+			if found := version(p, r.selector); found != nil {
+				result.Parameters = append(result.Parameters, parameterOf(name, r.selector, found, req.WithDecryption))
+				continue
+			}
+		}
+		result.InvalidParameters = append(result.InvalidParameters, r.asked)
 	}
+	slices.SortFunc(result.Parameters, func(a, b ssm.Parameter) int {
+		return cmp.Or(strings.Compare(a.Name, b.Name), strings.Compare(a.Selector, b.Selector))
+	})
+	slices.Sort(result.InvalidParameters)
 	return result, nil
 }
 
-// page is what follows a token, at most limit, and the next token.
-func page[T any](all []T, name func(*T) string, token string, size, limit int) ([]T, string, error) {
-	if size < 0 || size > limit {
-		return nil, "", refuse("ValidationException", "MaxResults %d is not between 1 and %d", size, limit)
-	}
-	if size == 0 {
-		size = limit
-	}
-	i := slices.IndexFunc(all, func(t T) bool { return name(&t) > token }) // they are in this order
-	if i < 0 {
-		return []T{}, "", nil
-	}
-	if all = all[i:]; len(all) <= size {
-		return all, "", nil
-	}
-	return all[:size], name(&all[size-1]), nil
-}
-
 func (v *view) getParametersByPath(req *ssm.GetParametersByPathRequest) (*ssm.GetParametersByPathResult, error) {
-	path := strings.TrimRight(req.Path, "/")
-	if !strings.HasPrefix(req.Path, "/") {
-		return nil, refuse("ValidationException", "the path %.200q does not begin with /", req.Path)
-	}
-	if err := v.allow(path); err != nil {
+	path, err := trimName(req.Path)
+	if err != nil {
 		return nil, err
 	}
-	option := "OneLevel"
-	if req.Recursive {
-		option = "Recursive"
+	if path[0] != '/' {
+		return nil, refuse("ValidationException", "the path %.200q does not begin with /", path)
 	}
-	label := ""
-	filters := []ssm.ParameterStringFilter{{Key: "Path", Option: option, Values: []string{path + "/"}}}
-	for _, f := range req.ParameterFilters {
-		if f.Key == "Label" && len(f.Values) == 1 {
-			label = ":" + f.Values[0]
-			continue
-		}
-		filters = append(filters, f)
+	if path = strings.TrimRight(path, "/"); path == "" {
+		err = v.allowListing() // the root cannot be granted: it lists what the account may read
+	} else if err = checkName(path); err == nil {
+		err = v.allow(path)
+	}
+	if err != nil {
+		return nil, err
+	}
+	labels, others, err := cutLabelFilter(req.ParameterFilters)
+	if err != nil {
+		return nil, err
+	}
+	matches, err := compileFilters(others)
+	if err != nil {
+		return nil, err
 	}
 	all := []ssm.Parameter{}
 	for i := range v.Granted.Parameters {
 		p := &v.Granted.Parameters[i]
-		found := version(p, label)
-		if found == nil {
-			continue
-		}
-		matches, err := matchesAll(p.Name, found, filters)
-		if err != nil {
-			return nil, err
-		}
-		if matches {
-			all = append(all, parameterOf(p.Name, label, found, req.WithDecryption))
+		found, selector := labelled(p, labels)
+		if found != nil && isBelow(p.Name, path, req.Recursive) && matches(p.Name, found) && (path != "" || v.may(p.Name, v.same)) {
+			all = append(all, parameterOf(p.Name, selector, found, req.WithDecryption))
 		}
 	}
 	result := new(ssm.GetParametersByPathResult)
-	var err error
-	result.Parameters, result.NextToken, err = page(all, func(p *ssm.Parameter) string { return p.Name }, req.NextToken, req.MaxResults, 10)
+	result.Parameters, result.NextToken, err = page(all, func(p *ssm.Parameter) string { return p.Name }, v.operation+path, req.NextToken, req.MaxResults, 10)
 	return result, err
 }
 
-func (v *view) getParameterHistory(req *ssm.GetParameterHistoryRequest) (*ssm.GetParameterHistoryResult, error) {
-	name, _ := nameOf(req.Name)
-	if err := v.allow(name); err != nil {
-		return nil, err
+// labelled returns the version with the first of the labels that the parameter has,
+// and its selector. Without labels it returns the default version.
+func labelled(p *rpc.GrantedParameter, labels []string) (*rpc.GrantedVersion, string) {
+	if len(labels) == 0 {
+		return version(p, ""), ""
 	}
-	p := v.find(name)
-	if p == nil {
-		return nil, refuse("ParameterNotFound", "there is no parameter %s", name)
+	for _, label := range labels {
+		for i := range p.Versions {
+			if slices.Contains(p.Versions[i].Labels, label) {
+				return &p.Versions[i], ":" + label
+			}
+		}
+	}
+	return nil, ""
+}
+
+func (v *view) getParameterHistory(req *ssm.GetParameterHistoryRequest) (*ssm.GetParameterHistoryResult, error) {
+	p, name, _, err := v.one(req.Name)
+	if err != nil {
+		return nil, err
 	}
 	all := []ssm.ParameterHistory{}
 	for i := range p.Versions {
@@ -258,15 +333,14 @@ func (v *view) getParameterHistory(req *ssm.GetParameterHistoryRequest) (*ssm.Ge
 		})
 	}
 	result := new(ssm.GetParameterHistoryResult)
-	var err error
 	result.Parameters, result.NextToken, err = page(all, func(p *ssm.ParameterHistory) string { return fmt.Sprintf("%010d", p.Version) },
-		req.NextToken, req.MaxResults, 50)
+		v.operation+p.Name, req.NextToken, req.MaxResults, 50)
 	return result, err
 }
 
 func (v *view) describeParameters(req *ssm.DescribeParametersRequest) (*ssm.DescribeParametersResult, error) {
-	if v.kept == nil || !slices.ContainsFunc(v.Granted.Grants, func(g rpc.GrantedPath) bool { return v.may(g.Path, v.same) }) {
-		return nil, v.allow("/*")
+	if err := v.allowListing(); err != nil {
+		return nil, err
 	}
 	filters := req.ParameterFilters
 	for _, f := range req.Filters {
@@ -276,18 +350,15 @@ func (v *view) describeParameters(req *ssm.DescribeParametersRequest) (*ssm.Desc
 		}
 		filters = append(filters, ssm.ParameterStringFilter{Key: f.Key, Option: option, Values: f.Values})
 	}
+	matches, err := compileFilters(filters)
+	if err != nil {
+		return nil, err
+	}
 	all := []ssm.ParameterMetadata{}
 	for i := range v.Granted.Parameters {
 		p := &v.Granted.Parameters[i]
 		found := version(p, "")
-		if found == nil || !v.may(p.Name, v.same) {
-			continue
-		}
-		matches, err := matchesAll(p.Name, found, filters)
-		if err != nil {
-			return nil, err
-		}
-		if !matches {
+		if req.Shared || found == nil || !v.may(p.Name, v.same) || !matches(p.Name, found) { // nothing is shared between fleets
 			continue
 		}
 		all = append(all, ssm.ParameterMetadata{
@@ -297,39 +368,6 @@ func (v *view) describeParameters(req *ssm.DescribeParametersRequest) (*ssm.Desc
 		})
 	}
 	result := new(ssm.DescribeParametersResult)
-	var err error
-	result.Parameters, result.NextToken, err = page(all, func(p *ssm.ParameterMetadata) string { return p.Name }, req.NextToken, req.MaxResults, 50)
+	result.Parameters, result.NextToken, err = page(all, func(p *ssm.ParameterMetadata) string { return p.Name }, v.operation, req.NextToken, req.MaxResults, 50)
 	return result, err
-}
-
-// matchesAll reports whether a parameter matches all filters: one value of each.
-func matchesAll(name string, v *rpc.GrantedVersion, filters []ssm.ParameterStringFilter) (bool, error) {
-	all := true
-	for _, f := range filters {
-		texts := map[string]string{"Name": name, "Path": name, "Type": typeOf(v), "KeyId": keyOf(v), "Tier": "Standard", "DataType": "text"}
-		text, known := texts[f.Key]
-		if !known {
-			return false, refuse("InvalidFilterKey", "the filter %.80q is none of Name, Path, Type, KeyId, Tier and DataType", f.Key)
-		}
-		var match func(value string) bool
-		switch {
-		case f.Key == "Path" && f.Option == "Recursive":
-			match = func(value string) bool { return strings.HasPrefix(text, strings.TrimRight(value, "/")+"/") }
-		case f.Key == "Path" && (f.Option == "" || f.Option == "OneLevel"):
-			match = func(value string) bool {
-				rest, below := strings.CutPrefix(text, strings.TrimRight(value, "/")+"/")
-				return below && !strings.Contains(rest, "/")
-			}
-		case f.Key != "Path" && (f.Option == "" || f.Option == "Equals"):
-			match = func(value string) bool { return text == value }
-		case f.Key == "Name" && f.Option == "BeginsWith":
-			match = func(value string) bool { return strings.HasPrefix(text, value) }
-		case f.Key == "Name" && f.Option == "Contains":
-			match = func(value string) bool { return strings.Contains(text, value) }
-		default:
-			return false, refuse("InvalidFilterOption", "the filter %s has no option %.80q", f.Key, f.Option)
-		}
-		all = all && slices.ContainsFunc(f.Values, match)
-	}
-	return all, nil
 }

@@ -1,0 +1,40 @@
+package apps
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"encoding/base64"
+	"slices"
+)
+
+const tokenSum = 8 // bytes
+
+// nextToken encodes the key of a page's last item. The checksum ties the token to
+// one listing; it detects mistakes and grants nothing.
+func nextToken(listing string, last []byte) []byte {
+	sum := sha256.Sum256(append([]byte(listing+"\x00"), last...))
+	return append(sum[:tokenSum], last...)
+}
+
+// page returns the items after a token and the token of the next page. The items
+// must be sorted by key. Size 0 means limit: released clients send it for "unset".
+func page[T any](all []T, key func(*T) string, listing, token string, size, limit int) ([]T, string, error) {
+	if size < 0 || size > limit {
+		return nil, "", refuse("ValidationException", "MaxResults %d is not between 1 and %d", size, limit)
+	}
+	if size == 0 {
+		size = limit
+	}
+	if token != "" {
+		b, err := base64.StdEncoding.DecodeString(token)
+		if err != nil || len(b) < tokenSum || !bytes.Equal(b, nextToken(listing, b[tokenSum:])) {
+			return nil, "", refuse("InvalidNextToken", "NextToken is not from an earlier response to this request")
+		}
+		last := string(b[tokenSum:])
+		all = slices.DeleteFunc(all, func(t T) bool { return key(&t) <= last })
+	}
+	if len(all) <= size {
+		return all, "", nil
+	}
+	return all[:size], base64.StdEncoding.EncodeToString(nextToken(listing, []byte(key(&all[size-1])))), nil
+}
