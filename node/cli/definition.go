@@ -186,9 +186,15 @@ func versionText(v *fleet.DefinitionView) string {
 	return fmt.Sprintf("%d of %d", v.Version, v.Newest)
 }
 
-// findDefinition finds one version. For a name that there is not, it knows a
-// similar one.
+// findDefinition finds one version for reading. As in SSM, a top-level parameter is
+// found with or without its leading slash.
 func findDefinition(c *cli.Context, api *client.Client, n *noun, asked string) (*fleet.DefinitionView, error) {
+	return lookUpDefinition(c, api, n, asked, n.typ == definition.Parameter)
+}
+
+// lookUpDefinition finds one version. If the name does not exist, the error suggests
+// a similar one.
+func lookUpDefinition(c *cli.Context, api *client.Client, n *noun, asked string, eitherSpelling bool) (*fleet.DefinitionView, error) {
 	found, err := api.Definitions(c.Context, fleet.DescribeDefinitionsRequest{Type: n.typ, Names: []string{asked}, Contents: true})
 	if err != nil {
 		return nil, err
@@ -209,6 +215,9 @@ func findDefinition(c *cli.Context, api *client.Client, n *noun, asked string) (
 	if slices.Contains(names, name) {
 		return nil, fleet.Errorf(fleet.NotFound, "%s %s has no version %q", n.name, name, selector).
 			WithHint("see which there are: fleet %s versions %s", n.name, name)
+	}
+	if other := definition.OtherSpelling(name); eitherSpelling && slices.Contains(names, other) {
+		return lookUpDefinition(c, api, n, other+asked[len(name):], false)
 	}
 	if s := suggest(names, name); s != "" {
 		list = fmt.Sprintf("did you mean %s? %s", s, list)
@@ -264,7 +273,7 @@ func versionsOf(c *cli.Context, api *client.Client, n *noun, name string) ([]fle
 		return nil, err
 	}
 	if len(all.Definitions) == 0 {
-		_, err := findDefinition(c, api, n, name)
+		_, err := lookUpDefinition(c, api, n, name, false)
 		return nil, err
 	}
 	return all.Definitions, nil
@@ -408,7 +417,7 @@ func (e *env) definitionRm(c *cli.Context, api *client.Client, n *noun) error {
 		if _, selector := fleet.CutSelector(name); selector != "" {
 			return usagef("%q: versions are not removed one by one", name).withHint("all of it: fleet %s rm %s", n.name, strings.Split(name, ":")[0])
 		}
-		v, err := findDefinition(c, api, n, name+":"+fleet.SelectNewest)
+		v, err := lookUpDefinition(c, api, n, name+":"+fleet.SelectNewest, false)
 		if errors.Is(err, errRemoved) {
 			_ = e.removedBefore(err) // it is said
 			continue

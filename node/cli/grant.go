@@ -16,19 +16,32 @@ import (
 
 const grantVerb = "grant"
 
-func (e *env) grantCommand() *cli.Command {
-	path := func(c *cli.Context) (string, error) {
-		path := strings.TrimRight(c.Args().First(), "/")
-		if !strings.HasPrefix(path, "/") {
-			return "", usagef("%q is no path: it begins with /", c.Args().First())
-		}
-		return path, nil
+// grantName returns the name of the grant for a path or a flat parameter name.
+func grantName(arg string) (string, error) {
+	name := strings.TrimRight(arg, "/")
+	switch {
+	case name == "":
+		return "", usagef("cannot grant %q: specify a path below /, or a parameter name", arg)
+	case arg[0] != '/' && strings.Contains(arg, "/"):
+		return "", usagef("%q is not a path: a path must begin with /", arg).withHint("/%s", arg)
 	}
+	return name, nil
+}
+
+// grantLabel returns a grant's name for display: a path ends in a slash.
+func grantLabel(name string) string {
+	if strings.HasPrefix(name, "/") {
+		return name + "/"
+	}
+	return name
+}
+
+func (e *env) grantCommand() *cli.Command {
 	return &cli.Command{
 		Name: grantVerb, Usage: "which hosts, and accounts on them, may read parameters",
 		Subcommands: []*cli.Command{
 			leaf(&cli.Command{
-				Name: "put", ArgsUsage: "PATH", Usage: "let hosts read the parameters below a path; \"put\" may be left out",
+				Name: "put", ArgsUsage: "PATH|NAME", Usage: "let hosts read the parameters below a path, or one parameter",
 				Description: `Applications on those hosts then read them with no credential: "fleet param get",
 "fleet param exec", and every program that knows SSM (docs/secrets.md). Root may,
 and the accounts that --user names.
@@ -36,16 +49,19 @@ and the accounts that --user names.
 It counts while you may read secrets yourself (GetSecrets). Who gives a host a label
 that a grant names needs that too.
 
+A NAME without a slash grants only that parameter. Before a PATH, "put" is optional.
+
 Examples:
   fleet param grant /app/ --label role=web
-  fleet param grant put /app/ --label role=web --user app` + definitionExits,
+  fleet param grant put /app/ --label role=web --user app
+  fleet param grant put db-password --label role=db` + definitionExits,
 				Flags: flags([]cli.Flag{
 					&cli.StringSliceFlag{Name: "label", Aliases: []string{"l"}, Usage: "hosts with the label `KEY=VALUE`; repeated, all must hold"},
 					&cli.BoolFlag{Name: "all", Aliases: []string{"a"}, Usage: "every host"},
 					&cli.StringSliceFlag{Name: "user", Usage: "the account `NAME` on those hosts besides root; may be repeated"},
 				}, outputFlag(), clientFlags(), timeoutFlag()),
 			}, 1, 1, func(c *cli.Context) error {
-				name, err := path(c)
+				name, err := grantName(c.Args().First())
 				if err != nil {
 					return err
 				}
@@ -80,7 +96,7 @@ Example:
   fleet param grant ls` + definitionExits, Flags: flags(outputFlag(), staleFlag(), clientFlags(), timeoutFlag()),
 			}, 0, 0, e.connected(e.grantLs)),
 			leaf(&cli.Command{
-				Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "PATH...", Usage: "end grants",
+				Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "PATH|NAME...", Usage: "end grants",
 				Description: `Hosts forget what they knew by a grant when they next hear from a voter, within
 minutes. What an application has read it keeps: change it where it is used.
 
@@ -125,6 +141,9 @@ func (e *env) changeGrant(c *cli.Context, name string, change func(*fleet.ReadGr
 		return err
 	}
 	defer api.Close()
+	if err := e.warnOfMisspelledGrant(c, api, name); err != nil {
+		return err
+	}
 	for try := 1; ; try++ {
 		found, err := api.Definitions(c.Context, fleet.DescribeDefinitionsRequest{
 			Type: fleet.GrantType, Names: []string{name + ":" + fleet.SelectNewest}, Contents: true,
@@ -154,11 +173,44 @@ func (e *env) changeGrant(c *cli.Context, name string, change func(*fleet.ReadGr
 		if fleet.KindOf(err) == fleet.Conflict && try < mostTries {
 			continue
 		}
+		if err != nil && strings.Contains(err.Error(), "it is for a path, which begins with /") { // the error of release 143d6b2
+			return fleet.Errorf(fleet.Conflict, "the leader runs a release that cannot grant names without a leading /").
+				WithHint("upgrade the voters, then repeat the command")
+		}
 		if err != nil {
 			return err
 		}
 		return e.printPut(c, []putResult{{name, done[0].Version, false}}, func(string) string { return "" })
 	}
+}
+
+// warnOfMisspelledGrant warns if a grant covers no parameter but would cover some
+// with its leading slash added or removed.
+func (e *env) warnOfMisspelledGrant(c *cli.Context, api *client.Client, name string) error {
+	other := definition.OtherSpelling(name)
+	if other == "" {
+		return nil
+	}
+	covers := func(grant string) (bool, error) {
+		req := fleet.DescribeDefinitionsRequest{Type: definition.Parameter, Names: []string{grant}}
+		found, err := api.Definitions(c.Context, req)
+		if err == nil && len(found.Definitions) == 0 && grant[0] == '/' {
+			req.Names, req.Path = nil, grant+"/"
+			found, err = api.Definitions(c.Context, req)
+		}
+		return err == nil && len(found.Definitions) > 0, err
+	}
+	if some, err := covers(other); err != nil || !some {
+		return err
+	}
+	if some, err := covers(name); err != nil || some {
+		return err
+	}
+	e.warningLines([]fleet.Warning{{
+		Message: fmt.Sprintf("the grant for %s covers no parameter: it does not include %s", name, other),
+		Remedy:  "if you meant that, run fleet param grant put " + other + " with the same flags, and fleet param grant rm " + name,
+	}})
+	return nil
 }
 
 func (e *env) grantLs(c *cli.Context, api *client.Client) error {
@@ -196,7 +248,7 @@ func (e *env) grantLs(c *cli.Context, api *client.Client) error {
 			if !readers[v.Operator] {
 				what = fmt.Sprintf("nothing: %s may not read secrets", v.Operator)
 			}
-			t.add(v.Name+"/", r.Hosts(), strings.Join(append([]string{"root"}, r.Users...), " "), what, date(v.Modified), string(v.Operator))
+			t.add(grantLabel(v.Name), r.Hosts(), strings.Join(append([]string{"root"}, r.Users...), " "), what, date(v.Modified), string(v.Operator))
 		}
 	}
 	return e.print(c, result{value: all, names: names, table: func(w io.Writer) { t.write(w) }})
@@ -234,8 +286,8 @@ func (e *env) grantsEnd(c *cli.Context, api *client.Client, name fleet.OperatorN
 	for _, v := range all.Definitions {
 		if v.Operator == name {
 			e.warningLines([]fleet.Warning{{
-				Message: fmt.Sprintf("hosts read nothing any more by the grant for %s/, which %s signed", v.Name, name),
-				Remedy:  "make it yours: fleet param grant " + v.Name + "/ with the hosts and accounts that fleet param grant ls shows",
+				Message: fmt.Sprintf("hosts read nothing any more by the grant for %s, which %s signed", grantLabel(v.Name), name),
+				Remedy:  "make it yours: fleet param grant put " + grantLabel(v.Name) + " with the hosts and accounts that fleet param grant ls shows",
 			}})
 		}
 	}

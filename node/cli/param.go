@@ -241,13 +241,20 @@ func (e *env) operatorsValues(c *cli.Context, path string, names []string, open 
 	}
 	defer api.Close()
 	all, err := api.Definitions(c.Context, fleet.DescribeDefinitionsRequest{Type: parameters.typ, Path: path, Names: names, Contents: true})
-	switch {
-	case err != nil:
+	if err != nil {
 		return nil, err
-	case len(all.Missing) > 0:
-		_, err = findDefinition(c, api, parameters, all.Missing[0])
-		return nil, err
-	case open:
+	}
+	if len(all.Missing) > 0 {
+		all.Definitions = nil
+		for _, name := range names {
+			v, err := findDefinition(c, api, parameters, name)
+			if err != nil {
+				return nil, err
+			}
+			all.Definitions = append(all.Definitions, *v)
+		}
+	}
+	if open {
 		err = openSecrets(c.Context, api, all.Definitions)
 	}
 	return all.Definitions, err

@@ -184,7 +184,7 @@ func (e *env) granted(c *cli.Context, why error, path string, names []string) ([
 		if !isNoCredential(why) {
 			return nil, why
 		}
-		return nil, fleet.Errorf(fleet.Denied, "%w", err).WithHint("an operator lets this host read: fleet param grant PATH --label KEY=VALUE --user NAME")
+		return nil, fleet.Errorf(fleet.Denied, "%w", err).WithHint("an operator lets this host read: fleet param grant put PATH --label KEY=VALUE --user NAME")
 	}
 	if err != nil {
 		return nil, err

@@ -3,6 +3,7 @@ package definition
 import (
 	"bytes"
 	"regexp"
+	"strings"
 	"sync"
 
 	"fleet/node/fleet"
@@ -31,8 +32,8 @@ func checkGrant(name string, content []byte, attributes map[string]string) error
 	switch {
 	case err != nil:
 		return err
-	case name[0] != '/':
-		return wrong("it is for a path, which begins with /")
+	case name[0] != '/' && strings.Contains(name, "/"):
+		return wrong("a path must begin with /")
 	case len(attributes) > 0:
 		return wrong("it has no attributes")
 	case len(g.Readers) == 0 || len(g.Readers) > maxReaders:

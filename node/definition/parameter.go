@@ -37,6 +37,20 @@ var secretKeyNumber = regexp.MustCompile(`^[1-9][0-9]{0,8}$`)
 
 const maxLevels = 15 // of a parameter's name, as in SSM
 
+// OtherSpelling returns "/name" for the flat name "name" and the reverse, or "" for
+// a name in a hierarchy. SSM treats the two as one parameter. fleet stores them
+// separately, so reads fall back to the other spelling; writes and grants never do.
+func OtherSpelling(name string) string {
+	flat, rooted := strings.CutPrefix(name, "/")
+	switch {
+	case flat == "" || strings.Contains(flat, "/"):
+		return ""
+	case rooted:
+		return flat
+	}
+	return "/" + flat
+}
+
 // checkParameter holds to SSM's rules for names and values. It names no value:
 // errors go to logs.
 func checkParameter(name string, value []byte, attributes map[string]string) error {

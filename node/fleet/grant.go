@@ -10,7 +10,8 @@ import (
 )
 
 // GrantType is the type of definitions that are grants. A grant's name is a path:
-// hosts may read the parameter of that name and all below it.
+// hosts may read the parameter of that name and all below it. A grant for a flat
+// name, which has no slash, covers only that parameter.
 const GrantType = "Grant"
 
 // ReadGrant is the content of one: who may read.
