@@ -527,6 +527,9 @@ func (e *env) inventoryAnsible(c *cli.Context) error {
 			groups[key].Hosts = append(groups[key].Hosts, name)
 		}
 	}
+	if c.Bool("list") {
+		e.warningLines(mergedGroups(nodes))
+	}
 	var answer any = all
 	if host := c.String("host"); host != "" {
 		v, ok := byHost[host]
