@@ -43,6 +43,7 @@ func arrange(tree []*cli.Command, args []string) (*line, error) {
 		arg := args[i]
 		switch {
 		case arg == "--":
+			l.joinPaths(args[i+1:])
 			l.rest = append(l.rest, args[i+1:]...)
 			l.dashes, i = true, len(args)
 		case arg == "-h" || arg == "--help":

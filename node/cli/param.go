@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"io"
 	"maps"
-	"os"
 	"slices"
 	"strings"
 
@@ -13,7 +12,6 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/definition"
 	"fleet/node/fleet"
-	"fleet/node/process"
 	"fleet/raftfsm/entry"
 )
 
@@ -40,9 +38,11 @@ func (e *env) paramCommand() *cli.Command {
 	own := []*cli.Command{
 		leaf(&cli.Command{
 			Name: "put", ArgsUsage: "NAME [VALUE]  |  put NAME=VALUE...", Usage: "set parameters",
-			Description: `Without a VALUE it is asked for, or read from the standard input, whose last line
-end is left out. Several NAME=VALUE are set together or not at all. Type,
-description and pattern stay what they are unless a flag changes them.
+			Description: `Without a VALUE, fleet prompts for it or reads stdin or --file. The final newline is
+removed, except from PEM and OpenSSH key files; --raw keeps every byte.
+
+Several NAME=VALUE are set together or not at all. Type, description and pattern
+stay what they are unless a flag changes them.
 
 Every operator can read the values, but those of --secret: they are sealed on this
 machine. Who may read them needs the permission GetSecrets.
@@ -51,10 +51,12 @@ Examples:
   fleet param put /app/db/url postgres://db1/app
   fleet param put /app/hosts web1,web2 --type StringList
   fleet param put /app/motd < motd
-  fleet param put /app/db/password --secret` + definitionExits,
+  fleet param put /app/db/password --secret
+  fleet param put /app/deploy-key --secret --file id_ed25519` + definitionExits,
 			Flags: flags([]cli.Flag{
 				&cli.BoolFlag{Name: "secret", Usage: "seal the value; it is asked for or read, and never an argument"},
 				&cli.StringFlag{Name: "file", Usage: "read the value from `FILE`"},
+				&cli.BoolFlag{Name: "raw", Usage: "store the exact bytes of the file or stdin, which must be UTF-8 text"},
 				&cli.StringFlag{Name: "type", Usage: "String, SecureString as --secret, or StringList, whose elements are parted by commas (`VALUE`, default String)"},
 				&cli.StringFlag{Name: "description", Usage: "`TEXT` that is kept with it"},
 				&cli.StringFlag{Name: "pattern", Usage: "`PATTERN` that values must match, a regular expression"},
@@ -66,29 +68,39 @@ Examples:
 			Description: `VERSION is a number or a label. Without an operator's credential it reads what a
 grant gives this host and your account ("fleet param grant").
 
+A newline follows each value, unless it is a key file that already ends in one.
+
 Examples:
   fleet param get /app/db/url
-  fleet param get /app/db/url:prod` + definitionExits, Flags: read(),
+  fleet param get /app/db/url:prod
+  fleet param get /app/license --raw > license.txt` + definitionExits,
+			Flags: append(read(), &cli.BoolFlag{Name: "raw", Usage: "print the exact bytes of one value, without adding a newline"}),
 		}, 1, -1, e.paramGet),
 		leaf(&cli.Command{
 			Name: "tree", ArgsUsage: "[PATH]", Usage: "show parameters as a tree", Description: "Example:\n  fleet param tree /app" + definitionExits, Flags: read(),
 		}, 0, 1, e.paramTree),
 		leaf(&cli.Command{
-			Name: "env", ArgsUsage: "PATH", Usage: "print parameters below a path as variables for a shell",
-			Description: `A variable has the name below the path, in capitals: /app/db/url is DB_URL.
+			Name: "env", ArgsUsage: "PATH...", Usage: "print parameters below paths as variables for a shell",
+			Description: `A variable has the name below the path, in capitals: /app/db/url is DB_URL. If
+several paths set a variable, the last one wins, with a warning. You also get a
+warning for a variable such as PATH, HOME or LD_PRELOAD.
 
 Examples:
   fleet param env /app
   eval "$(fleet param env /app)"` + definitionExits, Flags: flags(staleFlag(), clientFlags(), timeoutFlag()),
-		}, 1, 1, e.paramEnv),
+		}, 1, -1, e.paramEnv),
 		leaf(&cli.Command{
-			Name: "exec", ArgsUsage: "PATH -- COMMAND...", Usage: "run a program here, with the parameters below a path in its environment",
+			Name: "exec", ArgsUsage: "PATH... -- COMMAND...", Usage: "run a program here, with the parameters below paths in its environment",
 			Description: `The program takes the place of fleet: its exit code is the answer. Without an
 operator's credential it gets what a grant gives this host and your account
 ("fleet param grant"), also while no voter answers.
 
-Example:
-  fleet param exec /app -- ./server` + definitionExits, Flags: flags(staleFlag(), clientFlags(), timeoutFlag()),
+Variables and warnings are those of "fleet param env". If the second PATH is also an
+executable file, it is taken as the command; end it with a slash to prevent that.
+
+Examples:
+  fleet param exec /app -- ./server
+  fleet param exec /common /app -- ./server` + definitionExits, Flags: flags(staleFlag(), clientFlags(), timeoutFlag()),
 		}, 2, -1, e.paramExec),
 	}
 	own = append(own, e.grantCommand())
@@ -210,10 +222,18 @@ func (e *env) paramPut(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+	for _, i := range items {
+		if isSecret(i.Attributes) {
+			e.warnOfPlaintextVersions(c.Context, api, i.Name)
+		}
+	}
 	return e.printPut(c, done, func(string) string { return "" })
 }
 
 func (e *env) paramGet(c *cli.Context) error {
+	if c.Bool("raw") && (c.NArg() > 1 || c.String("output") != formTable) {
+		return usagef("--raw takes one name and no --output")
+	}
 	all, err := e.values(c, "", c.Args().Slice(), true)
 	if err != nil {
 		return err
@@ -227,6 +247,8 @@ func (e *env) values(c *cli.Context, path string, names []string, open bool) ([]
 	all, err := e.operatorsValues(c, path, names, open)
 	if err != nil && open && e.hostAnswers(c, err) {
 		all, err = e.granted(c, err, path, names)
+		// For "/" a host also lists flat names, which operators do not get.
+		all = slices.DeleteFunc(all, func(v fleet.DefinitionView) bool { return !strings.HasPrefix(v.Name, path) })
 	}
 	if err == nil && len(all) == 0 {
 		err = fleet.Errorf(fleet.NotFound, "there is no parameter below %s", path).WithHint("see which there are: fleet param ls")
@@ -267,18 +289,22 @@ func (e *env) printValues(c *cli.Context, all *fleet.DescribeDefinitionsResult) 
 	}
 	return e.print(c, result{value: all, names: names, table: func(w io.Writer) {
 		for _, v := range all.Definitions {
-			fmt.Fprintln(w, v.Content) // exactly: a program reads it
+			fmt.Fprint(w, v.Content) // exactly: a program reads it
+			if !c.Bool("raw") && !isKeyFile(v.Content) {
+				fmt.Fprintln(w)
+			}
 		}
 	}})
 }
 
 // below is the parameters below a path, and the path with its slash.
 func (e *env) below(c *cli.Context, path string, open bool) ([]fleet.DefinitionView, string, error) {
-	if path = strings.TrimRight(path, "/") + "/"; path[0] != '/' {
-		return nil, "", usagef("%q is no path: it begins with /", c.Args().First())
+	prefix := strings.TrimRight(path, "/") + "/"
+	if prefix[0] != '/' {
+		return nil, "", usagef("%q is no path: it begins with /", path)
 	}
-	all, err := e.values(c, path, nil, open)
-	return all, path, err
+	all, err := e.values(c, prefix, nil, open)
+	return all, prefix, err
 }
 
 func (e *env) paramTree(c *cli.Context) error {
@@ -307,47 +333,4 @@ func (e *env) paramTree(c *cli.Context) error {
 			last = parts
 		}
 	}})
-}
-
-// variablesBelow is the parameters below a path as NAME=VALUE.
-func (e *env) variablesBelow(c *cli.Context) ([]string, error) {
-	all, path, err := e.below(c, c.Args().First(), true)
-	if err != nil {
-		return nil, err
-	}
-	from := map[string]string{}
-	var vars []string
-	for _, v := range all {
-		name := strings.NewReplacer("/", "_", "-", "_", ".", "_").Replace(strings.ToUpper(strings.TrimPrefix(v.Name, path)))
-		if name[0] >= '0' && name[0] <= '9' {
-			return nil, fleet.Errorf(fleet.Invalid, "%s would be the variable %s, and none begins with a digit", v.Name, name)
-		}
-		if other, twice := from[name]; twice {
-			return nil, fleet.Errorf(fleet.Invalid, "%s and %s are both the variable %s", other, v.Name, name)
-		}
-		from[name] = v.Name
-		vars = append(vars, name+"="+v.Content)
-	}
-	return vars, nil
-}
-
-func (e *env) paramEnv(c *cli.Context) error {
-	vars, err := e.variablesBelow(c)
-	for _, v := range vars {
-		name, value, _ := strings.Cut(v, "=")
-		fmt.Fprintf(e.out, "export %s=%s\n", name, quoteWord(value))
-	}
-	return err
-}
-
-func (e *env) paramExec(c *cli.Context) error {
-	vars, err := e.variablesBelow(c)
-	if err != nil {
-		return err
-	}
-	env := slices.DeleteFunc(os.Environ(), func(old string) bool {
-		name, _, _ := strings.Cut(old, "=")
-		return slices.ContainsFunc(vars, func(v string) bool { return strings.HasPrefix(v, name+"=") })
-	})
-	return process.Become(c.Args().Tail(), append(env, vars...))
 }

@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"maps"
 	"os"
+	"slices"
 	"strings"
 
 	"github.com/urfave/cli/v2"
@@ -35,8 +36,15 @@ func shownValue(v *fleet.DefinitionView) string {
 	return v.Content
 }
 
-// readValue asks for the value of a parameter, or reads it from a file or the
-// standard input, whose last line end is left out.
+var keyFileEnd = onFirstUse(`\n-----END [A-Z0-9 ]+-----\r?\n$`)
+
+// isKeyFile reports whether a value ends like a PEM or OpenSSH key file, including
+// the final newline. OpenSSH rejects a private key without that newline.
+func isKeyFile(value string) bool { return keyFileEnd().MatchString(value) }
+
+// readValue prompts for the value of a parameter, or reads it from a file or stdin.
+// Without --raw it converts the text to UTF-8 and removes the final newline, except
+// from a key file.
 func (e *env) readValue(c *cli.Context, name string) ([]byte, error) {
 	in, file := e.in, c.String("file")
 	switch {
@@ -63,14 +71,45 @@ func (e *env) readValue(c *cli.Context, name string) ([]byte, error) {
 		return first, err
 	}
 	b, err := io.ReadAll(io.LimitReader(in, 2*secrets.MaxValue+64<<10)) // what is cut is too long, also as UTF-16
-	if err == nil {
+	if err == nil && !c.Bool("raw") {
 		b, err = savedtext.UTF8(b)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("value of %s: %w", name, err)
 	}
+	if c.Bool("raw") || isKeyFile(string(b)) {
+		return b, nil
+	}
 	value, _ := strings.CutSuffix(string(b), "\n")
 	return []byte(strings.TrimSuffix(value, "\r")), nil
+}
+
+// warnOfPlaintextVersions warns if the history of a secret has unencrypted versions.
+func (e *env) warnOfPlaintextVersions(ctx context.Context, api *client.Client, name string) {
+	found, err := api.Definitions(ctx, fleet.DescribeDefinitionsRequest{Type: definition.Parameter, Names: []string{name}, Versions: true})
+	if err != nil { // the secret is stored, so the command has succeeded
+		e.warningLines([]fleet.Warning{{
+			Message: fmt.Sprintf("cannot check %s for earlier plaintext versions: %v", name, err), Remedy: "fleet param versions " + name,
+		}})
+		return
+	}
+	plain, pinned := 0, ""
+	for _, v := range found.Definitions {
+		if v.Removed || isSecret(v.Attributes) {
+			continue
+		}
+		plain++
+		if slices.Contains(v.Labels, fleet.DefaultLabel) {
+			pinned = fmt.Sprintf(`; plaintext version %d has the label "default" and is still in use`, v.Version)
+		}
+	}
+	if plain > 0 {
+		e.warningLines([]fleet.Warning{{
+			Message: fmt.Sprintf("%s still has %s, readable by every operator%s", name, count(plain, "plaintext version"), pinned),
+			Remedy: fmt.Sprintf("rotate the value, since the log and backups keep it; to delete the history: fleet param rm %s, then fleet param put %[1]s --secret",
+				name),
+		}})
+	}
 }
 
 // sealer seals the secret ones of several parameters, again when the key was

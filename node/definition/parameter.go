@@ -75,7 +75,7 @@ func checkParameter(name string, value []byte, attributes map[string]string) err
 	case len(value) == 0:
 		return wrong("the value is empty")
 	case !utf8.Valid(value) || slices.Contains(value, 0):
-		return wrong("the value is not UTF-8 text without NUL")
+		return wrong("the value is not UTF-8 text without NUL").WithHint("encode binary data first, for example with base64")
 	}
 	pattern := attributes[ParameterPattern]
 	allowed, err := regexp.Compile(pattern)
