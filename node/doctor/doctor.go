@@ -267,7 +267,7 @@ func (e *examination) commands() {
 func (e *examination) proxy() {
 	for _, name := range []string{"HTTPS_PROXY", "https_proxy", "HTTP_PROXY", "http_proxy", "ALL_PROXY", "all_proxy"} {
 		if e.Getenv != nil && e.Getenv(name) != "" {
-			e.add("proxy", OK, name+" is set; fleet does not use it: hosts are dialled directly", "")
+			e.add("proxy", OK, name+" is set; only downloads in documents use a proxy: hosts are dialled directly", "")
 			return
 		}
 	}
