@@ -10,10 +10,80 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/definition"
+	"fleet/node/document"
 	"fleet/node/fleet"
 	"fleet/node/patch"
 	"fleet/node/ssm"
 )
+
+// bindDocument puts a document, NAME or NAME:VERSION, into a request, and what it
+// refers to, with the versions and digests that were read: all of it is signed,
+// and the quorum compares it with what was decided.
+func bindDocument(c *cli.Context, api *client.Client, asked string, req *ssm.SendCommandRequest) error {
+	_, err := bindAndParse(c, api, asked, req)
+	return err
+}
+
+// bindAndWarn is bindDocument, and prints where the result will differ from SSM's.
+func (e *env) bindAndWarn(c *cli.Context, api *client.Client, asked string, req *ssm.SendCommandRequest) error {
+	d, err := bindAndParse(c, api, asked, req)
+	if err == nil {
+		e.notes(document.Warnings(d, req.Parameters))
+	}
+	return err
+}
+
+func bindAndParse(c *cli.Context, api *client.Client, asked string, req *ssm.SendCommandRequest) (*document.Document, error) {
+	types := map[string]string{} // of the stored parameters that were read
+	read := func(kind, asked string) ([]byte, error) {
+		n := documents
+		switch kind {
+		case document.StoredTypes:
+			return []byte(types[asked]), nil
+		case document.Stored:
+			n = parameters
+		}
+		if n == documents && definition.BuiltIn(asked) {
+			v, err := builtInDocument(asked)
+			if err != nil {
+				return nil, err
+			}
+			return v.Bytes(), nil
+		}
+		v, err := findDefinition(c, api, n, asked)
+		if n == documents && fleet.KindOf(err) == fleet.NotFound && document.Equivalent(asked) != "" {
+			_, err = builtInDocument(asked) // some of AWS's names are not reserved
+		}
+		if err != nil {
+			return nil, err
+		}
+		_, selector := fleet.CutSelector(asked)
+		req.Uses = append(req.Uses, ssm.Use{Type: n.typ, Name: v.Name, Selector: selector, Version: v.Version, SHA256: v.SHA256})
+		if n == parameters {
+			types[asked] = v.Attributes[definition.ParameterType]
+		}
+		if isSecret(v.Attributes) {
+			return []byte(document.SecretMark(v.Name, v.Version)), nil
+		}
+		return v.Bytes(), nil
+	}
+	asked = document.NameOf(asked)
+	content, err := read(document.Documents, withBuiltInVersion(asked, req.Parameters))
+	if err != nil {
+		return nil, err
+	}
+	req.DocumentName, _ = fleet.CutSelector(asked)
+	req.DocumentHash, req.DocumentHashType = fleet.Sum(content).String(), "Sha256"
+	if len(req.Uses) > 0 {
+		req.DocumentVersion = fmt.Sprint(req.Uses[0].Version)
+	}
+	d, err := document.Parse(content)
+	if err != nil {
+		return nil, err
+	}
+	req.Parameters, err = document.Bind(d, req.Parameters, read)
+	return d, err
+}
 
 // bindPatches puts into a request of patch.Document what its hosts go by.
 func (e *env) bindPatches(c *cli.Context, api *client.Client, req *ssm.SendCommandRequest, nodes []fleet.NodeView) error {

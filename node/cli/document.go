@@ -13,7 +13,6 @@ import (
 	"github.com/goccy/go-yaml"
 	"github.com/urfave/cli/v2"
 
-	"fleet/node/api/client"
 	"fleet/node/definition"
 	"fleet/node/document"
 	"fleet/node/fleet"
@@ -140,7 +139,10 @@ func (e *env) checkDocument(path string, content []byte) (*document.Document, er
 func (e *env) documentValidate(c *cli.Context) error {
 	bad := false
 	for _, path := range c.Args().Slice() {
-		_, content, err := e.readDocument(path)
+		name, content, err := e.readDocument(path)
+		if equivalent := document.Equivalent(firstOf(name, path)); equivalent != "" {
+			e.notes([]string{fmt.Sprintf("fleet does not include %s; %s", firstOf(name, path), equivalent)})
+		}
 		if err != nil {
 			return err
 		}
@@ -336,6 +338,9 @@ func (e *completer) parameterNames(prefix, typed string) completion {
 func builtInDocument(asked string) (*fleet.DefinitionView, error) {
 	name, _ := fleet.CutSelector(asked)
 	content, version, ok := document.Builtin(asked)
+	if equivalent := document.Equivalent(name); !ok && equivalent != "" {
+		return nil, fleet.Errorf(fleet.NotFound, "fleet does not include the document %q", name).WithHint("%s", equivalent)
+	}
 	if !ok {
 		return nil, fleet.Errorf(fleet.NotFound, "this program does not know the document %q", asked).
 			WithHint("it knows %s", strings.Join(document.BuiltinNames(), ", "))
@@ -353,50 +358,6 @@ func withBuiltInVersion(asked string, parameters map[string][]string) string {
 		return asked + ":" + version
 	}
 	return asked
-}
-
-// bindDocument puts a document, NAME or NAME:VERSION, into a request, and what it
-// refers to, with the versions and digests that were read: all of it is signed,
-// and the quorum compares it with what was decided.
-func bindDocument(c *cli.Context, api *client.Client, asked string, req *ssm.SendCommandRequest) error {
-	read := func(kind, asked string) ([]byte, error) {
-		n := documents
-		if kind == document.Stored {
-			n = parameters
-		}
-		if n == documents && definition.BuiltIn(asked) {
-			v, err := builtInDocument(asked)
-			if err != nil {
-				return nil, err
-			}
-			return v.Bytes(), nil
-		}
-		v, err := findDefinition(c, api, n, asked)
-		if err != nil {
-			return nil, err
-		}
-		_, selector := fleet.CutSelector(asked)
-		req.Uses = append(req.Uses, ssm.Use{Type: n.typ, Name: v.Name, Selector: selector, Version: v.Version, SHA256: v.SHA256})
-		if isSecret(v.Attributes) {
-			return []byte(document.SecretMark(v.Name, v.Version)), nil
-		}
-		return v.Bytes(), nil
-	}
-	content, err := read(document.Documents, withBuiltInVersion(asked, req.Parameters))
-	if err != nil {
-		return err
-	}
-	req.DocumentName, _ = fleet.CutSelector(asked)
-	req.DocumentHash, req.DocumentHashType = fleet.Sum(content).String(), "Sha256"
-	if len(req.Uses) > 0 {
-		req.DocumentVersion = fmt.Sprint(req.Uses[0].Version)
-	}
-	d, err := document.Parse(content)
-	if err != nil {
-		return err
-	}
-	req.Parameters, err = document.Bind(d, req.Parameters, read)
-	return err
 }
 
 func (e *env) documentPut(c *cli.Context) error {

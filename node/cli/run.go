@@ -175,7 +175,7 @@ func (e *env) run(c *cli.Context) error {
 	}
 	defer api.Close()
 	if c.IsSet("document") {
-		if err := bindDocument(c, api, c.String("document"), req); err != nil {
+		if err := e.bindAndWarn(c, api, c.String("document"), req); err != nil {
 			return err
 		}
 	}

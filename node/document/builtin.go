@@ -16,12 +16,16 @@ var builtinFiles embed.FS
 // Clients sign a document's digest, so a released file is never changed or
 // removed: append a new version instead.
 var builtins = map[string][]string{
-	"AWS-RunShellScript":      {"AWS-RunShellScript.json"},
-	"AWS-RunPatchBaseline":    {"AWS-RunPatchBaseline.json", "AWS-RunPatchBaseline.2.json"},
-	"AWS-RunPowerShellScript": {"AWS-RunPowerShellScript.json"},
-	"Fleet-RunShellScript":    {"Fleet-RunShellScript.json"},
-	"Fleet-Upgrade":           {"Fleet-Upgrade.json"},
-	"Fleet-Session":           {"Fleet-Session.json"},
+	"AWS-RunShellScript":          {"AWS-RunShellScript.json"},
+	"AWS-RunPatchBaseline":        {"AWS-RunPatchBaseline.json", "AWS-RunPatchBaseline.2.json"},
+	"AWS-RunPowerShellScript":     {"AWS-RunPowerShellScript.json"},
+	"AWS-RunDocument":             {"AWS-RunDocument.json"},
+	"AWS-RunRemoteScript":         {"AWS-RunRemoteScript.json"},
+	"AWS-ApplyAnsiblePlaybooks":   {"AWS-ApplyAnsiblePlaybooks.json"},
+	"AWS-GatherSoftwareInventory": {"AWS-GatherSoftwareInventory.json"},
+	"Fleet-RunShellScript":        {"Fleet-RunShellScript.json"},
+	"Fleet-Upgrade":               {"Fleet-Upgrade.json"},
+	"Fleet-Session":               {"Fleet-Session.json"},
 }
 
 // BuiltinNames are the names of the documents that need no creating.

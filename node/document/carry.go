@@ -3,8 +3,6 @@ package document
 import (
 	"fmt"
 	"maps"
-	"net/url"
-	"path"
 	"slices"
 	"strings"
 
@@ -16,7 +14,24 @@ import (
 const (
 	ActionDownload = "aws:downloadContent"
 	ActionDocument = "aws:runDocument"
+
+	// ActionDownloadScripts is ActionDownload into a directory, with executable files.
+	ActionDownloadScripts = "fleet:downloadScripts"
+
+	// ActionRemoteDocument runs the document that sourceType and sourceInfo locate.
+	ActionRemoteDocument = "fleet:runRemoteDocument"
 )
+
+// ActionInventory collects the host's inventory.
+const ActionInventory = "aws:softwareInventory"
+
+func (s *Step) runsDocument() bool {
+	return s.Action == ActionDocument || s.Action == ActionRemoteDocument
+}
+
+func (s *Step) downloads() bool {
+	return s.Action == ActionDownload || s.Action == ActionDownloadScripts
+}
 
 // sourceDocument is the kind of source, and of document, that is kept by the
 // fleet.
@@ -28,13 +43,23 @@ const sourceDocument = "SSMDocument"
 const (
 	Documents = "FleetDocuments"  // that a step runs or downloads
 	Stored    = "FleetParameters" // {{ssm:NAME}}
+
+	// StoredTypes has the content "StringList" for each stored parameter that is split into
+	// its elements. A Find returns no content and no error for the others.
+	StoredTypes = "FleetStoredTypes"
+
+	// NeedsUpgrade marks a command that release 143d6b2 would run with wrong values. Its
+	// voters and hosts reject the unknown parameter, and their error quotes the name.
+	NeedsUpgrade = "FleetNeedsUpgrade"
 )
 
 // IsCarried reports whether a parameter is one of these, and no caller's.
-func IsCarried(parameter string) bool { return parameter == Documents || parameter == Stored }
+func IsCarried(parameter string) bool {
+	return slices.Contains([]string{Documents, Stored, StoredTypes, NeedsUpgrade}, parameter)
+}
 
-// Find finds what a document refers to: kind is Documents or Stored. A name may
-// end in a version or label ("tidy:3").
+// Find finds what a document refers to: kind is Documents, Stored or StoredTypes. A
+// name may end in a version or label ("tidy:3").
 type Find func(kind, name string) ([]byte, error)
 
 // Limits of what a command carries.
@@ -58,22 +83,26 @@ func Bind(d *Document, parameters map[string][]string, other Find) (map[string][
 		if content, there := carried[thing{kind, name}]; there {
 			return content, nil
 		}
-		builtin := false
+		builtin, asked := false, name
 		if kind == Documents {
-			content, _, builtin = Builtin(name)
+			asked = NameOf(name)
+			content, _, builtin = Builtin(asked)
 		}
 		switch {
 		case builtin:
 		case other == nil:
 			return nil, fleet.CodeErrorf(fleet.NotFound, "InvalidDocument", "there is no document or parameter %.140q", name)
 		default:
-			content, err = other(kind, name)
+			content, err = other(kind, asked)
 			if err == nil && kind == Documents {
 				content, err = savedtext.Decode(content)
 			}
 		}
 		if err != nil {
 			return nil, err
+		}
+		if kind == StoredTypes && string(content) != string(StringList) {
+			return nil, nil
 		}
 		carried[thing{kind, name}] = content
 		return content, nil
@@ -92,9 +121,13 @@ func Bind(d *Document, parameters map[string][]string, other Find) (map[string][
 	for t, content := range carried {
 		all[t.kind] = append(all[t.kind], t.name+"\n"+string(content))
 		size += len(t.name) + 1 + len(content)
+		if t.kind == StoredTypes || t.kind == Stored && isFlatSecret(content) {
+			all[NeedsUpgrade] = []string{"true"}
+		}
 	}
 	slices.Sort(all[Documents])
 	slices.Sort(all[Stored])
+	slices.Sort(all[StoredTypes])
 	if size > maxCarried {
 		return nil, fleet.CodeErrorf(fleet.TooLarge, codeSize, "the documents and stored parameters that this one refers to have %d bytes, a command carries at most %d",
 			size, maxCarried)
@@ -109,6 +142,9 @@ func CarriedBy(parameters map[string][]string) Find {
 			if n, content, ok := strings.Cut(s, "\n"); ok && n == name {
 				return []byte(content), nil
 			}
+		}
+		if kind == StoredTypes {
+			return nil, nil
 		}
 		return nil, fleet.CodeErrorf(fleet.Invalid, "InvalidDocument", "the command does not carry %.140q, which its document refers to", name)
 	}
@@ -136,9 +172,9 @@ func seconds(d *Document, parameters map[string][]string, find Find, depth int) 
 			return 0, err
 		}
 		inner := int(t.Seconds())
-		switch s.Action {
-		case ActionDownload:
-			in, err := s.Download()
+		switch {
+		case s.downloads():
+			in, err := s.Download(find)
 			if err != nil {
 				return 0, err
 			}
@@ -147,8 +183,8 @@ func seconds(d *Document, parameters map[string][]string, find Find, depth int) 
 					return 0, fmt.Errorf("step %s: %w", s.Name, err)
 				}
 			}
-		case ActionDocument:
-			in, err := s.Document()
+		case s.runsDocument():
+			in, err := s.Document(find)
 			if err != nil {
 				return 0, err
 			}
@@ -179,10 +215,20 @@ func nested(content []byte, parameters map[string][]string, find Find, depth int
 	return seconds(d, parameters, find, depth)
 }
 
-// Inner is what a step of ActionDocument is to run.
+// NameOf returns NAME or NAME:VERSION from the ARN of a document. Any other text is
+// returned unchanged.
+func NameOf(reference string) string {
+	if arn, name, ok := strings.Cut(reference, ":document/"); ok && strings.HasPrefix(arn, "arn:") {
+		return name
+	}
+	return reference
+}
+
+// Inner is what a step of ActionDocument or ActionRemoteDocument is to run.
 type Inner struct {
-	Local      bool   // a file of the command's directory, else a document of the fleet
-	Path       string // of the file, or the document's name
+	Source     *Source // to download first, if not nil
+	Local      bool    // a file of the command's directory, else a document of the fleet
+	Path       string  // of the file, or the document's name
 	Parameters map[string][]string
 }
 
@@ -190,17 +236,28 @@ func (s *Step) wrongInput(name, format string, args ...any) error {
 	return fleet.CodeErrorf(fleet.Invalid, codeParameters, "step %s: %s: %w", s.Name, name, fmt.Errorf(format, args...))
 }
 
-// Document reads the inputs of a resolved step of ActionDocument.
-func (s *Step) Document() (Inner, error) {
+// Document reads the inputs of a resolved step of ActionDocument or ActionRemoteDocument.
+func (s *Step) Document(find Find) (Inner, error) {
 	in := Inner{Parameters: map[string][]string{}}
-	kind, _ := s.Inputs["documentType"].(string)
-	switch {
+	in.Path, _ = s.Inputs["documentPath"].(string)
+	switch kind, _ := s.Inputs["documentType"].(string); {
+	case s.Action == ActionRemoteDocument:
+		source, err := s.Download(find)
+		if err != nil {
+			return in, err
+		}
+		if source.Git != nil && source.Git.Path == "" {
+			return in, s.wrongInput("sourceInfo", "it needs path, the document's file in the repository")
+		}
+		if in.Path = source.Info["name"]; !source.Carried() {
+			in.Source, in.Local = &source, true
+		}
 	case strings.EqualFold(kind, "LocalPath"):
 		in.Local = true
 	case !strings.EqualFold(kind, sourceDocument):
 		return in, s.wrongInput("documentType", "it must be %s or LocalPath", sourceDocument)
 	}
-	if in.Path, _ = s.Inputs["documentPath"].(string); in.Path == "" {
+	if in.Path == "" && in.Source == nil {
 		return in, s.wrongInput("documentPath", "it must name the document")
 	}
 	parameters, err := mapInput(s.Inputs["documentParameters"])
@@ -216,64 +273,6 @@ func (s *Step) Document() (Inner, error) {
 			continue
 		}
 		in.Parameters[name] = []string{asText(v)}
-	}
-	return in, nil
-}
-
-// Source is where a step of ActionDownload takes what from.
-type Source struct {
-	Type        string            // as SSM spells it: HTTP, SSMDocument and others
-	Info        map[string]string // what the type needs
-	Destination string            // a file, or a directory when it exists or ends in a slash
-}
-
-// Carried reports whether the command itself brings it.
-func (s Source) Carried() bool { return s.Type == sourceDocument }
-
-// Name is what the file is called when only its directory is given.
-func (s Source) Name() string {
-	if s.Carried() {
-		name, _, _ := strings.Cut(s.Info["name"], ":")
-		return path.Base(name) + ".json" // as in SSM, whatever is in it
-	}
-	u, err := url.Parse(s.Info["url"])
-	if err != nil || strings.Trim(u.Path, "/.") == "" {
-		return "download"
-	}
-	return path.Base(u.Path)
-}
-
-// httpInfo is what sourceInfo may say of a download by HTTP; sha256 is ours.
-var httpInfo = []string{"url", "authMethod", "username", "password", "allowInsecureDownload", "sha256"}
-
-var sourceTypes = []string{sourceDocument, "HTTP", "GitHub", "Git", "S3"}
-
-// Download reads the inputs of a resolved step of ActionDownload.
-func (s *Step) Download() (Source, error) {
-	in := Source{Info: map[string]string{}}
-	kind, _ := s.Inputs["sourceType"].(string)
-	i := slices.IndexFunc(sourceTypes, func(t string) bool { return strings.EqualFold(t, kind) })
-	if i < 0 {
-		return in, s.wrongInput("sourceType", "it must be one of %s", strings.Join(sourceTypes, ", "))
-	}
-	in.Type = sourceTypes[i]
-	info, err := mapInput(s.Inputs["sourceInfo"])
-	if err != nil {
-		return in, s.wrongInput("sourceInfo", "%w", err)
-	}
-	for name, v := range info {
-		if in.Type == "HTTP" && !slices.Contains(httpInfo, name) { // a slip of sha256 would let any file in
-			return in, s.wrongInput("sourceInfo", "%.64q is not one of %s", name, strings.Join(httpInfo, ", "))
-		}
-		in.Info[name] = asText(v)
-	}
-	if m := in.Info["authMethod"]; in.Type == "HTTP" && m != "" && !strings.EqualFold(m, "None") && !strings.EqualFold(m, "Basic") {
-		return in, s.wrongInput("sourceInfo", "authMethod must be None or Basic")
-	}
-	in.Destination, _ = s.Inputs["destinationPath"].(string)
-	needed := map[string]string{sourceDocument: "name", "HTTP": "url"}[in.Type]
-	if needed != "" && in.Info[needed] == "" {
-		return in, s.wrongInput("sourceInfo", "it needs %s", needed)
 	}
 	return in, nil
 }

@@ -16,7 +16,8 @@
 // the script expands one, and arrives byte for byte; where it does not, the
 // command is refused (resolve.go, shell.go). interpolationType decides where it
 // is given. Nothing is substituted twice: a value that holds {{ other }} or
-// {{ssm:x}} is only a value.
+// {{ssm:x}} is only a value, except as a credential of a download (source.go).
+// Warnings lists where a command's result differs from SSM's for these reasons.
 package document
 
 import (
@@ -83,7 +84,8 @@ type Step struct {
 	// instead of being skipped.
 	Old bool
 
-	spot spot // in the document
+	spot     spot     // in the document
+	warnings []string // of a resolved step; see Warnings
 }
 
 // OnFailure says what follows a failed step; without it, the next step does.

@@ -592,7 +592,8 @@ func TestThePageOfDocuments(t *testing.T) {
 	if _, problems := Read([]byte(example)); len(problems) > 0 {
 		t.Errorf("the example: %v", problems)
 	}
-	keys := slices.Concat(parameterKeys, stepKeys, controlKeys, httpInfo, []string{"schemaVersion", "mainSteps", "runtimeConfig", "idempotent"})
+	keys := slices.Concat(parameterKeys, stepKeys, controlKeys, sourceKeys["HTTP"], sourceKeys["Git"], sourceKeys["GitHub"],
+		[]string{"schemaVersion", "mainSteps", "runtimeConfig", "idempotent"})
 	for action, in := range inputsOf {
 		keys = append(append(keys, action, in.needs), in.more...)
 	}

@@ -30,11 +30,12 @@ func (d *Document) lint() (all []Problem) {
 				}
 			}
 		}
-		if _, known := inputsOf[s.Action]; !known && strings.HasPrefix(s.Action, "aws:") {
-			warn(s.spot.key("action"), "fleet has no plugin %s: hosts skip the step, or fail in it", s.Action)
-		}
-		if kind, _ := s.Inputs["sourceType"].(string); s.Action == ActionDownload && slices.Contains([]string{"github", "git", "s3"}, strings.ToLower(kind)) {
-			warn(inputs.key("sourceType"), "fleet has no such source, and the step fails: take the file by its URL, with sourceType HTTP")
+		if key, text := s.unsupported(); text != "" {
+			at := inputs.key(key)
+			if key == "action" {
+				at = s.spot.key(key)
+			}
+			warn(at, "%s", text)
 		}
 		if next := d.after(i); next != nil && s.Inputs["onFailure"] == nil {
 			warn(s.spot, "when step %s fails, %s runs all the same: inputs.onFailure: exit ends the document", s.Name, next.Name)
@@ -94,7 +95,7 @@ func (d *Document) lintScript(s spot, v any, sh shell, warn func(s spot, format 
 		texts = append(texts, reference.ReplaceAllStringFunc(text, func(ref string) string {
 			name := reference.FindStringSubmatch(ref)[1]
 			p, there := d.Parameters[name]
-			if strings.HasPrefix(name, storePrefix) {
+			if _, stored := cutStored(name); stored {
 				p, there = Parameter{Type: String}, true
 			}
 			free := len(p.AllowedValues) == 0 && p.pattern == nil

@@ -1,6 +1,7 @@
 package document
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"maps"
@@ -129,7 +130,7 @@ func (r *reader) parameter(s spot, v any) Parameter {
 	}
 	if v, there := m["default"]; there {
 		var err error
-		if p.Default, err = p.typed(v); err != nil {
+		if p.Default, err = p.typedDefault(v); err != nil {
 			r.fail(s.key("default"), "%v", err)
 		} else if err := p.allows(p.Default); err != nil && v != "" && len(storeReferences(v)) == 0 { // "" stands for none in many documents
 			r.warn(s.key("default"), "no caller could give it: %v", err)
@@ -215,6 +216,29 @@ func (p *Parameter) typed(v any) (any, error) {
 		}
 	}
 	return nil, wrong
+}
+
+// typedDefault is typed for a default, which SSM also accepts as text for lists and maps.
+func (p *Parameter) typedDefault(v any) (any, error) {
+	text, ok := v.(string)
+	if !ok || p.Type != StringList && p.Type != StringMap && p.Type != MapList {
+		return p.typed(v)
+	}
+	switch blank, stored := strings.TrimSpace(text) == "", isStoredReference(text); {
+	case blank && p.Type == StringMap:
+		return map[string]any{}, nil
+	case blank:
+		return []any{}, nil
+	case stored && p.Type == StringList:
+		return []any{text}, nil
+	case stored && p.Type == StringMap:
+		return text, nil // Parameter.stored parses the value
+	}
+	tree, _, err := parseJSON([]byte(text))
+	if err != nil {
+		return nil, fmt.Errorf("text is not a %s, unless it is valid JSON: %w", p.Type, err)
+	}
+	return p.typed(tree)
 }
 
 // given turns the texts that a caller gave into a value of the parameter's type.
@@ -350,12 +374,19 @@ func (p *Parameter) stored(name string, find Find) (any, error) {
 	if len(storeReferences(p.Default)) == 0 {
 		return p.Default, nil
 	}
-	r := resolver{values: map[string]any{}}
+	r := resolver{values: map[string]any{}, find: find}
 	if err := loadStored(p.Default, r.values, find); err != nil {
 		return nil, fmt.Errorf("parameter %s: %w", name, err)
 	}
 	v := r.replace(p.Default)
-	if err := p.allows(v); err != nil {
+	if r.findErr != nil {
+		return nil, fmt.Errorf("parameter %s: %w", name, r.findErr)
+	}
+	var err error
+	if text, ok := v.(string); ok && p.Type == StringMap {
+		v, err = p.given([]string{text})
+	}
+	if err = cmp.Or(err, p.allows(v)); err != nil {
 		return nil, fleet.CodeErrorf(fleet.Invalid, codeParameters, "parameter %s: %s: %v", name, strings.Join(storeReferences(p.Default), ", "), err)
 	}
 	return v, nil

@@ -1,6 +1,7 @@
 package document
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"regexp"
@@ -18,9 +19,13 @@ const EnvPrefix = "SSM_"
 const maxEnvValue = 96 << 10
 
 // referred is the name of a parameter of the document, or of a stored one.
-const referred = `[a-zA-Z0-9]+|` + storePrefix + `[a-zA-Z0-9_./:-]+`
+const referred = `[a-zA-Z0-9]+|ssm(?:-secure)?:[a-zA-Z0-9_./:-]+`
 
-const storePrefix = "ssm:"
+// cutStored returns the stored parameter that ssm:NAME or ssm-secure:NAME refers to.
+func cutStored(referred string) (name string, ok bool) {
+	_, name, ok = strings.Cut(referred, ":")
+	return name, ok
+}
 
 var (
 	reference      = regexp.MustCompile(`\{\{\s*(` + referred + `)\s*\}\}`)
@@ -85,6 +90,9 @@ type resolver struct {
 	values map[string]any // also of stored parameters, as they are referred to
 	find   Find
 	env    map[string]string
+
+	findErr  error    // of a lookup in list
+	warnings []string // about the current step
 }
 
 func (r *resolver) export(parameter string) {
@@ -115,7 +123,7 @@ func (r *resolver) step(s Step) (Step, error) {
 		} else {
 			v = r.replace(v)
 		}
-		if err := refuseSecret(&s, key, v); err != nil {
+		if err := cmp.Or(r.findErr, refuseSecret(&s, key, v)); err != nil {
 			return out, err
 		}
 		if slices.Contains(controlKeys, key) {
@@ -126,6 +134,7 @@ func (r *resolver) step(s Step) (Step, error) {
 		}
 		out.Inputs[key] = v
 	}
+	out.warnings, r.warnings = r.warnings, nil
 	if s.Precondition != nil {
 		out.Precondition = Precondition{}
 		for operator, arguments := range s.Precondition {
@@ -157,6 +166,11 @@ func storeReferences(v any) (all []string) {
 	return all
 }
 
+// isStoredReference reports whether all of a text is one reference to a stored parameter.
+func isStoredReference(text string) bool {
+	return wholeReference.MatchString(text) && storeReference.MatchString(text)
+}
+
 // storedName is the name in a reference to a stored parameter, with the prefix.
 func storedName(ref string) (string, error) {
 	m := wholeReference.FindStringSubmatch(ref)
@@ -176,13 +190,38 @@ func loadStored(v any, values map[string]any, find Find) error {
 		if _, there := values[name]; there {
 			continue
 		}
-		value, err := find(Stored, strings.TrimPrefix(name, storePrefix))
+		parameter, _ := cutStored(name)
+		value, err := find(Stored, parameter)
 		if err != nil {
 			return err
 		}
 		values[name] = string(value)
 	}
 	return nil
+}
+
+// list returns the elements of the stored StringList that v is a whole reference to.
+// It skips values that read the same as one element, so that their commands still
+// run on hosts that do not know StoredTypes.
+func (r *resolver) list(v any, inScript bool) (elements []any, ok bool) {
+	text, _ := v.(string)
+	m := wholeReference.FindStringSubmatch(text)
+	if m == nil {
+		return nil, false
+	}
+	name, stored := cutStored(m[1])
+	value, _ := r.values[m[1]].(string)
+	if !stored || !strings.Contains(value, ",") && (!inScript || isWords(value)) {
+		return nil, false
+	}
+	kind, err := r.find(StoredTypes, name)
+	if r.findErr = cmp.Or(r.findErr, err); string(kind) != string(StringList) {
+		return nil, false
+	}
+	for element := range strings.SplitSeq(value, ",") {
+		elements = append(elements, element)
+	}
+	return elements, true
 }
 
 // replace is a value with its references replaced, once, by what they refer to.
@@ -196,9 +235,13 @@ func (r *resolver) replace(v any) any {
 		}
 		return r.text(v)
 	case []any:
-		out := make([]any, len(v))
-		for i, e := range v {
-			out[i] = r.replace(e)
+		out := make([]any, 0, len(v))
+		for _, e := range v {
+			if elements, ok := r.list(e, false); ok {
+				out = append(out, elements...)
+			} else {
+				out = append(out, r.replace(e))
+			}
 		}
 		return out
 	case map[string]any:
@@ -241,6 +284,10 @@ func (r *resolver) script(s *Step, v any, sh shell) (any, error) {
 			out[i] = r.values[m[1]] // a whole list is the script itself
 			continue
 		}
+		if elements, ok := r.list(text, true); ok {
+			out[i] = elements
+			continue
+		}
 		out[i] = reference.ReplaceAllStringFunc(text, func(ref string) string {
 			name := reference.FindStringSubmatch(ref)[1]
 			value, ok := r.values[name]
@@ -261,6 +308,9 @@ func (r *resolver) script(s *Step, v any, sh shell) (any, error) {
 			value := asText(r.values[name])
 			if where := places[i]; where != "" && (where != asCommand || !isWords(value)) {
 				return nil, r.refuse(s, name, where, sh)
+			}
+			if marks.syntax[i].MatchString(value) && r.doc.Parameters[name].Interpolation != EnvVar && !secretMark.MatchString(value) {
+				r.warnings = append(r.warnings, dataWarning(s, name))
 			}
 			r.export(name)
 			variables = append(variables, marks.mark(i), sh.read(variable(name)))
@@ -285,7 +335,7 @@ func (r *resolver) refuse(s *Step, name, where string, sh shell) error {
 		place += fmt.Sprintf(" (line %d of the document)", s.spot.at.line)
 	}
 	way := fmt.Sprintf("let the program read %s from its environment, or declare interpolationType: %s if the value is meant to be code", EnvPrefix+name, AsText)
-	if strings.HasPrefix(name, storePrefix) {
+	if _, stored := cutStored(name); stored {
 		way = fmt.Sprintf("or declare a parameter with default: %q, which the program reads from its environment", "{{"+name+"}}")
 	}
 	return fleet.CodeErrorf(fleet.Invalid, codeParameters,

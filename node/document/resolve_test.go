@@ -282,7 +282,7 @@ func TestResolveRefuses(t *testing.T) {
 	}{
 		{"stored, in single quotes", `{"runCommand":["echo '{{ssm:/a;b}}'"]}`, "x", "no stored parameter"},
 		{"stored, not in the fleet", `{"x":{"y":["{{  ssm:missing }}"]}}`, "x", "missing"},
-		{"secure reference", `{"tokenInfo":"{{ssm-secure:key}}"}`, "x", "no stored parameter"},
+		{"secure reference", `{"tokenInfo":"{{ssm-secure:key}}"}`, "x", `does not carry "key"`},
 		{"control from a parameter", `{"onFailure":"{{ p }}"}`, "restart", "onFailure"},
 		{"too long for a variable", `{"runCommand":["true"]}`, strings.Repeat("x", maxEnvValue+1), "environment variable"},
 	}

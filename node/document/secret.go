@@ -12,11 +12,18 @@ import (
 // puts the secret in its place, if a grant lets it read that. A mark has signs that
 // no script takes as text, so it gets there as a variable.
 
-var secretMark = regexp.MustCompile(`\{\{fleet-secret:(/[a-zA-Z0-9_./-]+):([1-9][0-9]{0,8})\}\}`)
+var secretMark = regexp.MustCompile(`\{\{fleet-secret:([a-zA-Z0-9_./-]+):([1-9][0-9]{0,8})\}\}`)
 
 // SecretMark stands for a version of a secret parameter.
 func SecretMark(name string, version uint32) string {
 	return fmt.Sprintf("{{fleet-secret:%s:%d}}", name, version)
+}
+
+// isFlatSecret reports whether a value is the mark of a secret whose name has no
+// leading slash. Release 143d6b2 would pass such a mark to the script as text.
+func isFlatSecret(value []byte) bool {
+	m := secretMark.FindSubmatch(value)
+	return m != nil && m[1][0] != '/'
 }
 
 // OpenSecrets puts secrets into an environment. The environment is the same if it
@@ -39,10 +46,10 @@ func OpenSecrets(env []string, find func(name string, version uint32) (string, e
 }
 
 // refuseSecret refuses an input of a step that a secret would be in, which only a
-// script's environment may have.
+// script's environment may have. Step.Download checks sourceInfo.
 func refuseSecret(s *Step, input string, v any) error {
-	if s.Action == ActionDocument || !secretMark.MatchString(asText(v)) {
+	if s.runsDocument() || s.downloads() && input == "sourceInfo" || !secretMark.MatchString(asText(v)) {
 		return nil
 	}
-	return fleet.CodeErrorf(fleet.Invalid, codeParameters, "step %s: %s: a secret parameter can only be a variable of a script", s.Name, input)
+	return fleet.CodeErrorf(fleet.Invalid, codeParameters, "step %s: %s: a secret parameter can only be a variable of a script or a credential of a download", s.Name, input)
 }

@@ -3,6 +3,7 @@ package document
 import (
 	"fmt"
 	"path"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -33,6 +34,32 @@ const asCommand = "where the name of a command is expected"
 type marks struct {
 	prefix string
 	names  []string // of parameters, by mark
+
+	// syntax matches, by mark, the values that mean something else as script text
+	// than as a variable. shell.places sets it.
+	syntax []*regexp.Regexp
+}
+
+// What a shell interprets in script text, by context.
+var (
+	anySyntax      = regexp.MustCompile(`(?s).`)
+	unquotedSyntax = regexp.MustCompile("[\"'`$\\\\;&|<>()\n]|(^|\\s)[#~]|\\{.*(,|\\.\\.).*\\}")
+	quotedSyntax   = regexp.MustCompile("[\"`$]|\\\\([\\\\\n]|$)")
+	heredocSyntax  = regexp.MustCompile("[`$]|\\\\([\\\\\n]|$)")
+	commentSyntax  = regexp.MustCompile("\n")
+)
+
+// syntaxBelow returns what a Bourne shell interprets in a literal below these nodes.
+func syntaxBelow(above []syntax.Node) *regexp.Regexp {
+	switch parent := above[len(above)-1].(type) {
+	case *syntax.DblQuoted:
+		return quotedSyntax
+	case *syntax.Word:
+		if r, ok := above[len(above)-2].(*syntax.Redirect); ok && r.Hdoc == parent {
+			return heredocSyntax
+		}
+	}
+	return unquotedSyntax
 }
 
 // newMarks makes marks that occur nowhere in the lines of a script.
@@ -47,7 +74,7 @@ func newMarks(lines []any) *marks {
 func (m *marks) mark(i int) string { return fmt.Sprintf("%s%dx", m.prefix, i) }
 
 func (m *marks) add(name string) string {
-	m.names = append(m.names, name)
+	m.names, m.syntax = append(m.names, name), append(m.syntax, anySyntax)
 	return m.mark(len(m.names) - 1)
 }
 
@@ -114,10 +141,10 @@ func bournePlaces(script string, m *marks) (places []string) {
 		case *syntax.SglQuoted:
 			m.each(n.Value, func(i int) { places[i] = "in single quotes, where the shell expands no variable" })
 		case *syntax.Comment:
-			m.each(n.Text, func(i int) { places[i] = "" })
+			m.each(n.Text, func(i int) { places[i], m.syntax[i] = "", commentSyntax })
 		case *syntax.Lit:
 			m.each(n.Value, func(i int) {
-				places[i] = literalPlace(n, above, places[i])
+				places[i], m.syntax[i] = literalPlace(n, above, places[i]), syntaxBelow(above)
 				if before, _, _ := strings.Cut(n.Value, m.mark(i)); (len(before)-len(strings.TrimRight(before, `\`)))%2 == 1 {
 					places[i] = "after a backslash, where the shell expands no variable"
 				}
@@ -222,6 +249,8 @@ func powerShellPlaces(script string, m *marks) []string {
 	take := func(to int) {
 		if end == "'" || end == "\n'@" {
 			m.each(script[from:to], func(i int) { places[i] = "in single quotes, where PowerShell expands no variable" })
+		} else if end != "" {
+			m.each(script[from:to], func(i int) { m.syntax[i] = quotedSyntax })
 		}
 	}
 	for i := 0; i < len(script); {

@@ -2,6 +2,7 @@ package document
 
 import (
 	"fmt"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -74,7 +75,7 @@ func TestNoScriptIsSlow(t *testing.T) {
 		script := "echo Xmark0x " + strings.Repeat(repeated, MaxContent/len(repeated))
 		for name, sh := range map[string]shell{"sh": bourne, "PowerShell": powerShell} {
 			begin := time.Now()
-			sh.places(script, &marks{"Xmark", []string{"p"}})
+			sh.places(script, &marks{prefix: "Xmark", names: []string{"p"}, syntax: make([]*regexp.Regexp, 1)})
 			if took := time.Since(begin); took > 5*time.Second {
 				t.Errorf("%s of %q took %v", name, repeated, took)
 			} else if took > 300*time.Millisecond {

@@ -1,5 +1,8 @@
 package document
 
+// anyAction makes StepsOf return all steps.
+const anyAction = ""
+
 // StepsOf returns the resolved steps with this action that a command runs on a
 // platform, including those of the documents it carries. Documents that a host
 // reads from a file are not known in advance and are left out.
@@ -19,11 +22,11 @@ func stepsOf(d *Document, parameters map[string][]string, find Find, platform, a
 		if met, _ := s.Precondition.Met(platform); !met {
 			continue
 		}
-		if s.Action == action {
+		if s.Action == action || action == anyAction {
 			found = append(found, s)
 		}
-		in, err := s.Document()
-		if s.Action != ActionDocument || err != nil || in.Local {
+		in, err := s.Document(find)
+		if !s.runsDocument() || err != nil || in.Local {
 			continue
 		}
 		content, err := find(Documents, in.Path)

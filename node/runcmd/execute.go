@@ -311,6 +311,7 @@ func (r *Runner) runSteps(ctx context.Context, e *journal.Entry, j *job, past *p
 			task := &Task{
 				Command: k.Command, Attempt: k.Attempt, Ticket: e.Ticket, Alone: r.alone, Dismissed: r.dismissal(), Step: s, Number: i, Account: j.account, Env: j.env, Limits: r.cfg.Limits,
 				Dir: dir, DirPath: path, Carried: j.carried, Space: r.cfg.Space, Start: r.starter(k, j, kept, r.attended(s), &left),
+				secret: r.secret,
 			}
 			r.mu.Lock()
 			task.Operator = r.known[k].operator
@@ -410,13 +411,10 @@ func (r *Runner) starter(k journal.Key, j *job, kept string, attended bool, left
 			takenBack = err == nil
 		}
 		env, _, err := document.OpenSecrets(spec.Env, func(name string, version uint32) (string, error) {
-			switch {
-			case takenBack: // the process has its environment already
+			if takenBack { // the process has its environment already
 				return "", nil
-			case r.cfg.Secret == nil:
-				return "", fleet.Errorf(fleet.Unavailable, "this host reads no secrets")
 			}
-			return r.cfg.Secret(ctx, name, version)
+			return r.secret(ctx, name, version)
 		})
 		if err != nil {
 			return process.Exit{}, err
@@ -449,6 +447,13 @@ func (r *Runner) starter(k journal.Key, j *job, kept string, attended bool, left
 		printed(spec.Stderr, exit.Stderr)
 		return exit, err
 	}
+}
+
+func (r *Runner) secret(ctx context.Context, name string, version uint32) (string, error) {
+	if r.cfg.Secret == nil {
+		return "", fleet.Errorf(fleet.Unavailable, "this host reads no secrets")
+	}
+	return r.cfg.Secret(ctx, name, version)
 }
 
 // dirName is the name of a command's directory: derived from its key, since no

@@ -81,7 +81,8 @@ type Task struct {
 	// it. An error means that nothing ran.
 	Start process.Starter
 
-	depth int // of documents that run documents
+	secret func(ctx context.Context, name string, version uint32) (string, error)
+	depth  int // of documents that run documents
 }
 
 // Cancelled reports whether the context of a step ended because an operator cancelled

@@ -135,8 +135,9 @@ var ofWindows = []string{"aws:applications", "aws:cloudWatch", "aws:domainJoin",
 func StandardPlugins() Plugins {
 	p := Plugins{
 		ActionShell: Shell{}, ActionPowerShell: PowerShell{}, ActionScript: Script{}, document.ActionDownload: Download{},
+		document.ActionDownloadScripts: Download{},
 	}
-	p[document.ActionDocument] = Documents{p}
+	p[document.ActionDocument], p[document.ActionRemoteDocument] = Documents{p}, Documents{p}
 	if runtime.GOOS == "windows" {
 		p[ActionShell], p[document.ActionDownload] = nil, nil
 		return p

@@ -16,27 +16,35 @@ var ErrOldVoters = errors.New("the voters need an upgrade")
 
 // explainOldVoters rewrites the rejection of a SendCommand body by such a leader,
 // which checks the request against version 1 and so reports an unknown parameter
-// or a wrong digest. Other errors are returned unchanged.
+// or a wrong digest, or does not find the document at all. It also explains the
+// rejection of document.NeedsUpgrade. Other errors are returned unchanged.
 func explainOldVoters(body []byte, err error) error {
 	var rejected *fleet.Error
 	var req ssm.SendCommandRequest
-	if !errors.As(err, &rejected) || rejected.Kind != fleet.Invalid || json.Unmarshal(body, &req) != nil {
+	if !errors.As(err, &rejected) || rejected.Kind != fleet.Invalid && rejected.Kind != fleet.NotFound || json.Unmarshal(body, &req) != nil {
 		return err
+	}
+	if strings.Contains(rejected.Message, `the document has no parameter "`+document.NeedsUpgrade+`"`) {
+		return oldVoters("InvalidParameters", "this request needs a stored StringList or a secret without a leading /")
 	}
 	content, version, ok := document.BuiltinByDigest(req.DocumentName, req.DocumentHash)
 	d, unreadable := document.Parse(content)
 	if !ok || unreadable != nil {
 		return err
 	}
-	old := strings.Contains(rejected.Message, "the request asks for "+req.DocumentHash)
+	old := strings.Contains(rejected.Message, "the request asks for "+req.DocumentHash) ||
+		strings.Contains(rejected.Message, `there is no document "`+req.DocumentName+`"`)
 	for name := range d.Parameters {
 		old = old || strings.Contains(rejected.Message, `the document has no parameter "`+name+`"`)
 	}
 	if !old {
 		return err
 	}
-	e := fleet.CodeErrorf(fleet.Invalid, "InvalidDocumentVersion",
-		"this request needs version %s of %s, which the voters do not support", version, req.DocumentName)
+	return oldVoters("InvalidDocumentVersion", "this request needs version "+version+" of "+req.DocumentName)
+}
+
+func oldVoters(code, need string) error {
+	e := fleet.CodeErrorf(fleet.Invalid, code, "%s, which the voters do not support", need)
 	e.Err = silent{ErrOldVoters}
 	return e.WithHint("upgrade the voters first: fleet upgrade --help")
 }

@@ -1,0 +1,109 @@
+package document
+
+import (
+	"cmp"
+	"errors"
+	"io/fs"
+	"net/url"
+	"path"
+	"regexp"
+	"strings"
+	"unicode"
+)
+
+// Repository is a download from Git.
+type Repository struct {
+	URL      string // without credentials
+	Protocol string // https, http, ssh, git or file
+	Origin   string // SCHEME://HOST[:PORT], the only server that gets the password
+
+	Branch, Commit string // at most one; neither selects the default branch
+	Path           string // a file or directory in the repository; "" is the whole clone
+
+	User, Password, SSHKey string // may be marks of secrets
+	SkipHostKeyChecking    bool
+}
+
+var (
+	scpAddress = regexp.MustCompile(`^([\w.][\w.-]*@)?(\w[\w.-]*|\[[0-9a-fA-F:]+\]):[^:]+$`)
+	gitHubName = regexp.MustCompile(`^[\w.-]+$`)
+	commitID   = regexp.MustCompile(`^[0-9a-fA-F]{7,64}$`)
+	refPrefix  = regexp.MustCompile(`^refs/(heads|tags|remotes/origin)/`)
+)
+
+// parseRepository reads the sourceInfo of the types Git and GitHub. Its errors
+// quote no value, which could be a credential.
+func parseRepository(gitHub bool, info map[string]string) (*Repository, error) {
+	r := &Repository{
+		URL: strings.TrimSpace(info["repository"]), User: info["username"], Password: info["password"], SSHKey: info["privateSSHKey"],
+		SkipHostKeyChecking: strings.EqualFold(info["skipHostKeyChecking"], "true"),
+	}
+	if info["path"] != "" || gitHub {
+		if r.Path = path.Clean("./" + info["path"]); !fs.ValidPath(r.Path) {
+			return nil, errors.New("path must be inside the repository")
+		}
+	}
+	if gitHub {
+		owner := strings.TrimSpace(info["owner"])
+		if !gitHubName.MatchString(owner) || !gitHubName.MatchString(r.URL) {
+			return nil, errors.New("it needs owner and repository as names, as in github.com/OWNER/REPOSITORY")
+		}
+		r.URL = "https://github.com/" + owner + "/" + strings.TrimSuffix(r.URL, ".git") + ".git"
+		if r.Password = info["tokenInfo"]; r.Password != "" {
+			r.User = "x-access-token"
+		}
+	}
+	if err := cmp.Or(r.parseOptions(info["getOptions"]), r.parseURL()); err != nil {
+		return nil, err
+	}
+	switch plain := r.Protocol == "http" || r.Protocol == "git"; {
+	case r.SSHKey != "" && r.Protocol != "ssh":
+		return nil, errors.New("privateSSHKey requires an SSH repository URL")
+	case r.User+r.Password != "" && r.Origin == "":
+		return nil, errors.New("username and password require an HTTPS repository URL")
+	case plain && len(r.Commit) < 40 && !strings.EqualFold(info["allowInsecureDownload"], "true"):
+		return nil, errors.New("the repository URL is not encrypted: use https or ssh, give a full commitID, or set allowInsecureDownload")
+	}
+	return r, nil
+}
+
+func (r *Repository) parseOptions(options string) error {
+	key, value, _ := strings.Cut(options, ":")
+	value = strings.TrimSpace(value)
+	switch key = strings.TrimSpace(key); {
+	case key == "" && value == "":
+	case strings.EqualFold(key, "commitID") && commitID.MatchString(value):
+		r.Commit = value
+	case strings.EqualFold(key, "branch") && refPrefix.ReplaceAllString(value, "") != "" && !strings.ContainsAny(value, ": \t\r\n"):
+		r.Branch = refPrefix.ReplaceAllString(value, "")
+	default:
+		return errors.New("getOptions must be either branch:NAME or commitID:HASH")
+	}
+	return nil
+}
+
+func (r *Repository) parseURL() error {
+	invalid := errors.New("repository must be a URL such as https://HOST/PATH or git@HOST:PATH, or an absolute path")
+	switch {
+	case strings.ContainsFunc(r.URL, unicode.IsControl):
+		return invalid
+	case strings.HasPrefix(r.URL, "/"):
+		r.Protocol = "file"
+		return nil
+	case !strings.Contains(r.URL, "://") && scpAddress.MatchString(r.URL):
+		r.Protocol = "ssh"
+		return nil
+	}
+	u, err := url.Parse(r.URL)
+	if err != nil || spelling([]string{"https", "http", "ssh", "git", "file"}, u.Scheme) == "" || u.Host == "" && u.Scheme != "file" {
+		return invalid
+	}
+	if _, set := u.User.Password(); set {
+		return errors.New("the repository URL contains a password, which logs would show: use username and password")
+	}
+	if r.Protocol = u.Scheme; strings.HasPrefix(u.Scheme, "http") {
+		r.User, u.User = cmp.Or(r.User, u.User.Username()), nil // some servers take a token as the user name
+		r.URL, r.Origin = u.String(), u.Scheme+"://"+u.Host
+	}
+	return nil
+}

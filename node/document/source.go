@@ -1,0 +1,117 @@
+package document
+
+import (
+	"errors"
+	"maps"
+	"net/url"
+	"path"
+	"slices"
+	"strings"
+)
+
+// ErrNoS3 explains why a download with sourceType S3 fails.
+var ErrNoS3 = errors.New("fleet does not support S3: use sourceType HTTP with a public or presigned URL")
+
+// Source is what a step downloads, and where to.
+type Source struct {
+	Type        string            // as SSM spells it: HTTP, SSMDocument and others
+	Info        map[string]string // what the type needs; credentials may be marks of secrets
+	Git         *Repository       // for the types Git and GitHub
+	Destination string            // a file, or a directory when it exists or ends in a slash
+}
+
+// Carried reports whether the command itself brings it.
+func (s Source) Carried() bool { return s.Type == sourceDocument }
+
+// Name is what the file is called when only its directory is given.
+func (s Source) Name() string {
+	if s.Git != nil {
+		return path.Base(s.Git.Path)
+	}
+	if s.Carried() {
+		name, _, _ := strings.Cut(NameOf(s.Info["name"]), ":")
+		return path.Base(name) + ".json" // as in SSM, whatever is in it
+	}
+	u, err := url.Parse(s.Info["url"])
+	if err != nil || strings.Trim(u.Path, "/.") == "" {
+		return "download"
+	}
+	return path.Base(u.Path)
+}
+
+var sourceTypes = []string{sourceDocument, "HTTP", "GitHub", "Git", "S3"}
+
+// sourceKeys are the keys of sourceInfo, the required one first. Others are rejected,
+// because a misspelled sha256 or getOptions would let in the wrong content. HTTP's
+// sha256 and Git's path and allowInsecureDownload are fleet's own.
+var sourceKeys = map[string][]string{
+	sourceDocument: {"name"},
+	"HTTP":         {"url", "authMethod", "username", "password", "allowInsecureDownload", "sha256"},
+	"Git":          {"repository", "getOptions", "username", "password", "privateSSHKey", "skipHostKeyChecking", "path", "allowInsecureDownload"},
+	"GitHub":       {"repository", "owner", "path", "getOptions", "tokenInfo"},
+}
+
+// credentialKeys may hold a secret, and a reference to a stored parameter even if a
+// caller gives it.
+var credentialKeys = []string{"username", "password", "privateSSHKey", "tokenInfo"}
+
+// Download reads the inputs of a resolved step that downloads. It looks up
+// credentials with find.
+func (s *Step) Download(find Find) (Source, error) {
+	in := Source{Info: map[string]string{}}
+	kind, _ := s.Inputs["sourceType"].(string)
+	if in.Type = spelling(sourceTypes, kind); in.Type == "" {
+		return in, s.wrongInput("sourceType", "it must be one of %s", strings.Join(sourceTypes, ", "))
+	}
+	if in.Type == "S3" && s.Action != ActionDownload { // a user's document may tolerate the failed step
+		return in, s.wrongInput("sourceType", "%w", ErrNoS3)
+	}
+	info, err := mapInput(s.Inputs["sourceInfo"])
+	if err != nil {
+		return in, s.wrongInput("sourceInfo", "%w", err)
+	}
+	keys := sourceKeys[in.Type]
+	for _, given := range slices.Sorted(maps.Keys(info)) {
+		key, value := spelling(keys, given), asText(info[given])
+		switch credential := slices.Contains(credentialKeys, key); {
+		case key == "" && in.Type != "S3" && !in.Carried():
+			return in, s.wrongInput("sourceInfo", "%.64q is not one of %s", given, strings.Join(keys, ", "))
+		case key == "" || info[given] == nil && in.Type != "HTTP": // a null sha256 must fail
+			continue
+		case !credential && secretMark.MatchString(value):
+			return in, s.wrongInput("sourceInfo", "%s cannot be a secret parameter", key)
+		case credential && isStoredReference(value):
+			name, _ := cutStored(wholeReference.FindStringSubmatch(value)[1])
+			stored, err := find(Stored, name)
+			if err != nil {
+				return in, err
+			}
+			value = string(stored)
+		}
+		in.Info[key] = value
+	}
+	if len(keys) > 0 && in.Info[keys[0]] == "" {
+		return in, s.wrongInput("sourceInfo", "it needs %s", keys[0])
+	}
+	if m := in.Info["authMethod"]; m != "" && !strings.EqualFold(m, "None") && !strings.EqualFold(m, "Basic") {
+		return in, s.wrongInput("sourceInfo", "authMethod must be None or Basic")
+	}
+	if in.Type == "Git" || in.Type == "GitHub" {
+		if in.Git, err = parseRepository(in.Type == "GitHub", in.Info); err != nil {
+			return in, s.wrongInput("sourceInfo", "%w", err)
+		}
+	}
+	in.Destination, _ = s.Inputs["destinationPath"].(string)
+	if s.Action == ActionDownloadScripts && in.Destination != "" {
+		in.Destination += "/"
+	}
+	return in, nil
+}
+
+// spelling returns the known word that equals word in any letter case, or "".
+func spelling(known []string, word string) string {
+	if i := slices.IndexFunc(known, func(k string) bool { return strings.EqualFold(k, word) }); i >= 0 {
+		return known[i]
+	}
+	return ""
+}

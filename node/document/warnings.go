@@ -1,0 +1,78 @@
+package document
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+)
+
+// Warnings lists where a command with these bound parameters will behave differently
+// from SSM. It quotes no value.
+func Warnings(d *Document, parameters map[string][]string) (all []string) {
+	find := CarriedBy(parameters)
+	var resolved []string // references that are credentials of downloads
+	record := func(kind, name string) ([]byte, error) {
+		resolved = append(resolved, name)
+		return find(kind, name)
+	}
+	for _, platform := range platforms {
+		steps, _ := StepsOf(d, parameters, platform, anyAction) // Bind has reported any error
+		for _, s := range steps {
+			if s.downloads() || s.Action == ActionRemoteDocument {
+				_, _ = s.Download(record)
+			}
+			if key, text := s.unsupported(); text != "" && key != "documentPath" {
+				s.warnings = append(s.warnings, fmt.Sprintf("step %s: %s", s.Name, text))
+			}
+			for _, w := range s.warnings {
+				if !slices.Contains(all, w) {
+					all = append(all, w)
+				}
+			}
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(parameters)) {
+		if IsCarried(name) {
+			continue
+		}
+		for _, m := range reference.FindAllStringSubmatch(strings.Join(parameters[name], "\n"), -1) {
+			if stored, ok := cutStored(m[1]); ok && !slices.Contains(resolved, stored) {
+				all = append(all, fmt.Sprintf("parameter %s: %s is sent as literal text, unlike in SSM. Put the reference in the document, "+
+					"or pass the value from: fleet param get %s", name, shorten(m[0], maxText), shorten(stored, maxText)))
+				break
+			}
+		}
+	}
+	return all
+}
+
+// dataWarning reports a value that SSM would have pasted into a script as shell syntax.
+func dataWarning(s *Step, name string) string {
+	text := fmt.Sprintf("step %s: the value of {{ %s }} contains shell syntax, such as quotes or $. SSM would interpret it; fleet passes it as data", s.Name, name)
+	if _, stored := cutStored(name); stored {
+		return text + ". To choose, make it the default of a parameter that has an interpolationType"
+	}
+	return text + fmt.Sprintf(". Declare interpolationType: %s for SSM's behavior, or %s to silence this note", AsText, EnvVar)
+}
+
+// unsupported describes what a step uses that fleet lacks, and returns the key that
+// names it. Both are empty if there is nothing.
+func (s *Step) unsupported() (key, text string) {
+	_, known := inputsOf[s.Action]
+	kind, _ := s.Inputs["sourceType"].(string)
+	name, _ := s.Inputs["documentPath"].(string)
+	switch {
+	case !known && s.Action != ActionInventory && strings.HasPrefix(s.Action, "aws:"):
+		text = fmt.Sprintf("fleet has no plugin %s: hosts skip the step, or fail in it", s.Action)
+		if equivalent := Equivalent(s.Action); equivalent != "" {
+			text += "; " + equivalent
+		}
+		return "action", text
+	case s.Action == ActionDownload && strings.EqualFold(kind, "S3"):
+		return "sourceType", ErrNoS3.Error()
+	case s.Action == ActionDocument && Equivalent(name) != "":
+		return "documentPath", fmt.Sprintf("fleet does not include %s; %s", shorten(name, maxText), Equivalent(name))
+	}
+	return "", ""
+}

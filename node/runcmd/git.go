@@ -1,0 +1,69 @@
+package runcmd
+
+import (
+	"cmp"
+	"strings"
+
+	"fleet/node/document"
+)
+
+// gitScript clones a repository into $1 and places it at $2 with the host's git. Credentials
+// stay in the environment: a helper that is configured for one origin prints the
+// password, and an ssh-agent of the script's own holds the key.
+const gitScript = `clone=$1 to=$2 name=$3
+command -v git >/dev/null || { echo "git is not installed on this host" >&2; exit 127; }
+trap 'rm -rf -- "$clone"; [ -z "$SSH_AGENT_PID" ] || kill "$SSH_AGENT_PID"' EXIT
+rm -rf -- "$clone"
+if [ -n "$FLEET_GIT_KEY" ]; then
+	agent=$(ssh-agent -s)
+	eval "$agent" >/dev/null
+	printenv FLEET_GIT_KEY | tr -d '\r' | ssh-add -q - ||
+		{ echo "cannot load privateSSHKey: it must be a private key without a passphrase" >&2; exit 1; }
+fi
+set -- -c advice.detachedHead=false
+[ -z "$FLEET_GIT_USER$FLEET_GIT_PASSWORD" ] || set -- "$@" -c credential.helper= -c "credential.$FLEET_GIT_ORIGIN.helper=!f() {
+	[ \$1 != get ] || { printf username=; printenv FLEET_GIT_USER; printf password=; printenv FLEET_GIT_PASSWORD; }
+}; f"
+set -- "$@" clone --quiet
+[ -z "$FLEET_GIT_BRANCH" ] || set -- "$@" --branch="$FLEET_GIT_BRANCH"
+[ -z "$FLEET_GIT_SHALLOW" ] || set -- "$@" --depth=1
+git "$@" -- "$FLEET_GIT_URL" "$clone"
+if [ -n "$FLEET_GIT_COMMIT" ]; then
+	commit=$(git -C "$clone" rev-parse --quiet --verify "$FLEET_GIT_COMMIT^{commit}") &&
+		case $commit in "$FLEET_GIT_COMMIT"*) ;; *) false ;; esac ||
+		{ echo "the repository has no commit $FLEET_GIT_COMMIT" >&2; exit 1; }
+	git -C "$clone" checkout --quiet --detach "$commit"
+fi
+[ -z "$FLEET_GIT_PATH" ] || rm -rf -- "$clone/.git"
+[ -e "$clone/$FLEET_GIT_PATH" ] || { echo "the repository has no path $FLEET_GIT_PATH" >&2; exit 1; }
+place "$clone/$FLEET_GIT_PATH" "$to" "$name"
+`
+
+// gitEnvironment returns the variables of gitScript. getenv reads the agent's
+// environment, whose proxy and CAs apply as they do to HTTP downloads.
+func gitEnvironment(r *document.Repository, getenv func(string) string) []string {
+	env := []string{
+		"FLEET_GIT_URL=" + r.URL, "FLEET_GIT_ORIGIN=" + r.Origin, "FLEET_GIT_PATH=" + r.Path,
+		"FLEET_GIT_BRANCH=" + r.Branch, "FLEET_GIT_COMMIT=" + strings.ToLower(r.Commit),
+		"FLEET_GIT_USER=" + r.User, "FLEET_GIT_PASSWORD=" + r.Password, "FLEET_GIT_KEY=" + r.SSHKey,
+		"GIT_TERMINAL_PROMPT=0",
+		"GIT_ALLOW_PROTOCOL=" + r.Protocol, // also prevents a redirect from https to http
+	}
+	ssh := "GIT_SSH_COMMAND=ssh -o BatchMode=yes"
+	if r.SkipHostKeyChecking {
+		ssh += " -o StrictHostKeyChecking=no -o UserKnownHostsFile=/dev/null -o LogLevel=ERROR"
+	}
+	env = append(env, ssh)
+	if r.Path != "" && r.Commit == "" && r.Origin == "https://github.com" { // not every server supports it
+		env = append(env, "FLEET_GIT_SHALLOW=1")
+	}
+	for _, name := range []string{"http_proxy", "https_proxy", "no_proxy"} {
+		if value := cmp.Or(getenv(strings.ToUpper(name)), getenv(name)); value != "" {
+			env = append(env, name+"="+value)
+		}
+	}
+	if file := getenv("SSL_CERT_FILE"); file != "" {
+		env = append(env, "GIT_SSL_CAINFO="+file)
+	}
+	return env
+}
