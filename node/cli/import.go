@@ -163,6 +163,9 @@ func (e *env) importSecrets(c *cli.Context, items []*folder.Item) error {
 		attributes[definition.ParameterType] = definition.TypeSecureString
 		changes = append(changes, client.Change{DefineItem: fleet.DefineItem{Name: item.Name, Attributes: attributes}, Content: item.Content})
 	}
+	if len(changes) > 100 { // each takes a few requests
+		fmt.Fprintf(e.err, "encrypting %d secrets\n", len(changes))
+	}
 	sealing := &sealer{api: api, clear: map[string][]byte{}}
 	done, err := sealing.put(c.Context, changes, func(changes []client.Change) ([]putResult, error) {
 		return putDefinitions(c, api, definition.Parameter, changes, nil)
@@ -176,6 +179,9 @@ func (e *env) importSecrets(c *cli.Context, items []*folder.Item) error {
 		if !d.Unchanged {
 			written++
 			fmt.Fprintf(e.out, "%s version %d\n", d.Name, d.Version)
+			if d.Version > 1 {
+				e.warnOfPlaintextVersions(c.Context, api, d.Name)
+			}
 		}
 		if v := have.pinned[d.Name]; v != nil && v.Version != d.Version {
 			pins = append(pins, pin{definition.Parameter, d.Name, v.Version})

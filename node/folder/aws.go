@@ -48,8 +48,11 @@ func (im *Import) aws(source string, tree *value) bool {
 		im.leave(`import the output of "aws ssm get-document --name NAME"`, "%s: describe-document has no content for %.140s", source, name)
 	case tree.get("Parameter") != nil && tree.get("Parameter").get("Name") != nil:
 		im.awsParameters(source, []*value{tree.get("Parameter")})
-	case isAWSList(list) || list != nil && list.isList && len(list.list) == 0 && onlyAWSKeys(tree):
+	case isAWSList(list) || list != nil && list.isList && len(list.list) == 0 && len(foreignKeys(tree, "Parameters")) == 0:
 		im.awsParameters(source, list.list)
+		for _, key := range foreignKeys(tree, "Parameters") {
+			im.leave("move it to a file of its own and import that", "%s: the key %.100q next to Parameters", source, key)
+		}
 		for _, name := range tree.elements("InvalidParameters") {
 			im.leave("check the name, account and region", "%s: AWS did not find %.140s", source, name.text)
 		}
@@ -71,21 +74,21 @@ func isAWSList(v *value) bool {
 	return v != nil && len(v.list) > 0 && v.list[0].get("Name") != nil && (v.list[0].get("Type") != nil || v.list[0].get("Value") != nil)
 }
 
-// onlyAWSKeys reports whether a tree has one key besides those that accompany a list.
-func onlyAWSKeys(tree *value) bool {
-	n := len(tree.table)
-	for _, key := range []string{"NextToken", "InvalidParameters", "ResponseMetadata"} {
-		if tree.get(key) != nil {
-			n--
+// foreignKeys returns the keys of a tree that AWS would not print next to a list.
+func foreignKeys(tree *value, list string) (keys []string) {
+	known := []string{list, "NextToken", "InvalidParameters", "ResponseMetadata"}
+	for _, p := range tree.table {
+		if !slices.ContainsFunc(known, func(key string) bool { return strings.EqualFold(key, p.key) }) {
+			keys = append(keys, p.key)
 		}
 	}
-	return n == 1
+	return keys
 }
 
 func (im *Import) awsListing(source string, tree *value) bool {
 	for _, l := range awsListings {
 		list := tree.get(l.key)
-		if list == nil || !list.isList || !onlyAWSKeys(tree) || len(list.list) > 0 && list.list[0].get(l.name) == nil {
+		if list == nil || !list.isList || len(foreignKeys(tree, l.key)) > 0 || len(list.list) > 0 && list.list[0].get(l.name) == nil {
 			continue
 		}
 		for _, e := range list.list {

@@ -36,6 +36,8 @@ func TestImportAWS(t *testing.T) {
 			{"Name": "/a", "Type": "String", "Value": "3", "Version": 2, "Description": "new", "KeyId": "alias/ours", "Policies": [{"PolicyType": "Expiration"}]}]}`,
 			"Parameter /a=3 Description=new\n", []string{"the label prod on version 1 of /a", "the Expiration policy of /a", "the KMS key of /a"},
 			[]string{"versions restart at 1", noAccess}},
+		"other keys": {`{"parameters": [{"name": "/a", "type": "String", "value": "1"}], "region": "eu"}`, "Parameter /a=1\n",
+			[]string{`the key "region"`}, []string{noMetadata, noAccess}},
 		"tags":           {`{"TagList": [{"Key": "team", "Value": "web"}]}`, "", []string{"the tag team"}, nil},
 		"list-documents": {`{"DocumentIdentifiers": [{"Name": "rotate"}]}`, "", []string{"the content of the document rotate"}, nil},
 		"attachments": {`{"Name": "rotate", "Content": "{}", "DocumentVersion": "3", "AttachmentsContent": [{"Name": "a.zip"}]}`,
