@@ -23,6 +23,8 @@ until fleet status 2>&1 | grep -q 'reached, last answer'; do sleep 0.1; done
 fleet param put /app/a=1 /app/b=2 /app/c=3 /app/d=4 /app/e=5 /app/f=6 /app/g=7 /app/h=8 /app/i=9 /app/db/url=postgres://db1 /other/x=1
 printf s3cret | fleet param put /app/password --secret
 fleet param grant /app/ --all --user daemon
+printf fl4t | fleet param put flat --secret
+fleet param grant put flat --all --user daemon
 
 export AWS_ENDPOINT_URL_SSM=http://127.0.0.1:779 AWS_REGION=eu-north-1 AWS_DEFAULT_REGION=eu-north-1
 export AWS_ACCESS_KEY_ID=fleet AWS_SECRET_ACCESS_KEY=fleet AWS_EC2_METADATA_DISABLED=true
@@ -47,6 +49,9 @@ print(len(pages), "pages", len(all), all["/app/db/url"], all["/app/password"])
 print(c.get_parameter_history(Name="/app/a")["Parameters"][0]["LastModifiedDate"].year > 2000)
 try: c.get_parameter(Name="/app/none")
 except c.exceptions.ParameterNotFound: print("not found")
+print(*[p["Value"] for p in c.get_parameters(Names=["flat", " /app/b", "/app/a"], WithDecryption=True)["Parameters"]])
+try: c.get_parameters_by_path(Path="/app", NextToken="junk")
+except c.exceptions.InvalidNextToken: print("invalid token")
 try: c.get_parameters(Names=["/app/a", "/other/x"])
 except c.exceptions.ClientError as e: print(e.response["Error"]["Code"], e.response["ResponseMetadata"]["HTTPStatusCode"])
 '
@@ -77,7 +82,7 @@ func TestSDKs(t *testing.T) {
 	want := `== AWS CLI\ns3cret\n10\n1\n10\n\n?` +
 		`.*\(AccessDeniedException\) when calling the GetParameter operation: User: daemon is not authorized to perform: ssm:GetParameter on resource: .*/other/x .*\n\n?` +
 		`.*\(AccessDeniedException\) when calling the GetParameter operation: User: nobody is not authorized .*\n` +
-		`== boto3\n2 pages 11 postgres://db1 s3cret\nTrue\nnot found\nAccessDeniedException 400\n$`
+		`== boto3\n2 pages 11 postgres://db1 s3cret\nTrue\nnot found\n1 2 fl4t\ninvalid token\nAccessDeniedException 400\n$`
 	if err != nil || !regexp.MustCompile(want).Match(out) {
 		t.Errorf("%v\n%s\nwant %s", err, out, want)
 	}
