@@ -74,7 +74,7 @@ func (n *Node) askVoter(ctx context.Context, voter fleet.NodeID) (time.Time, err
 	if n.view.Leads(voter, n.trust.Load().K) && n.inbound.set(presence.Dial(resp.Dial)) {
 		n.log.Info("the leader has dialled this host", "answered", presence.Dial(resp.Dial) == presence.Answers)
 	}
-	n.heard.Runs(voter, resp.Version)
+	n.heard.Runs(voter, resp.Version, n.cfg.Now())
 	if len(resp.NodeRecord) > 0 {
 		n.setRecord(resp.NodeRecord)
 	}

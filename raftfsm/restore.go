@@ -104,7 +104,9 @@ func (r *restorer) run(from io.Reader) error {
 	if string(head[:len(magic)]) != magic {
 		return errors.New("it does not begin as a snapshot does")
 	}
-	if v := head[len(magic)]; v != snapshotVersion {
+	if v := head[len(magic)]; v > snapshotVersion {
+		return &NewerError{fmt.Sprintf("it has version %d, this release knows version %d", v, snapshotVersion)}
+	} else if v != snapshotVersion {
 		return fmt.Errorf("it has version %d, this release knows version %d", v, snapshotVersion)
 	}
 	in.sum.Write(head)
@@ -121,13 +123,35 @@ func (r *restorer) run(from io.Reader) error {
 			table++
 		}
 		if table == len(tables) {
-			return fmt.Errorf("frame %d: the table %.32q is unknown or out of order", in.frames, fr.Table)
+			return newerOr(in, fr, fmt.Errorf("frame %d: the table %.32q is unknown or out of order", in.frames, fr.Table))
 		}
 		if err := tables[table].load(r, fr.Row); err != nil {
-			return fmt.Errorf("frame %d, a row of %s: %w", in.frames, fr.Table, err)
+			return newerOr(in, fr, fmt.Errorf("frame %d, a row of %s: %w", in.frames, fr.Table, err))
 		}
 		in.frames++
 	}
+}
+
+// NewerError is in the chain of Restore's error if a newer release wrote the snapshot.
+type NewerError struct{ Detail string }
+
+func (e *NewerError) Error() string { return e.Detail }
+
+// newerOr explains why fr was rejected: with a NewerError if the snapshot has a feature
+// level that this release does not know, otherwise with cause. New tables and fields
+// can precede the feature level, so it reads ahead.
+func newerOr(in *frameReader, fr frame, cause error) error {
+	for fr.Table != tableFeatures {
+		var err error
+		if fr, _, err = in.next(); err != nil || fr.Table == tableEnd {
+			return cause
+		}
+	}
+	var row featuresRow
+	if wire.Unmarshal(fr.Row, &row) != nil || row.Level <= entry.MaxLevel {
+		return cause
+	}
+	return &NewerError{fmt.Sprintf("it has feature level %d, this release knows %d", row.Level, entry.MaxLevel)}
 }
 
 // end checks the trailer, and what only the whole state can show.

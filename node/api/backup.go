@@ -3,9 +3,11 @@ package api
 import (
 	"context"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
+	"fleet/node/api/client"
 	"fleet/node/backup"
 	"fleet/node/fleet"
 	"fleet/node/rpc"
@@ -23,6 +25,9 @@ func createBackup(ctx context.Context, c *call) error {
 	if _, err := decode[fleet.CreateBackupRequest](c.body); err != nil {
 		return err
 	}
+	if err := c.checkClientLevel(ctx); err != nil {
+		return err
+	}
 	select {
 	case c.backups <- struct{}{}:
 		defer func() { <-c.backups }()
@@ -31,6 +36,30 @@ func createBackup(ctx context.Context, c *call) error {
 	}
 	c.w.Header().Set("Content-Type", "application/octet-stream")
 	return c.cfg.Control.WriteState(ctx, c.stale, patient{c})
+}
+
+// unstatedLevel is the newest feature level that a client without client.LevelHeader can read.
+const unstatedLevel = 4
+
+// checkClientLevel rejects a client that could not verify the snapshot. Released clients
+// would otherwise report a healthy fleet's state as corrupt.
+func (c *call) checkClientLevel(ctx context.Context) error {
+	level := uint64(unstatedLevel)
+	if text := c.header.Get(client.LevelHeader); text != "" {
+		var err error
+		if level, err = strconv.ParseUint(text, 10, 32); err != nil {
+			return fleet.Errorf(fleet.Invalid, "%s: %.20q is not a number", client.LevelHeader, text)
+		}
+	}
+	store, err := c.cfg.Control.Read(ctx, true) // WriteState waits for the quorum
+	if err != nil {
+		return err
+	}
+	if need := store.Features(); uint64(need) > level {
+		return fleet.Errorf(fleet.Conflict, "the fleet runs a newer release than this client: it has feature level %d, the client supports %d", need, level).
+			WithHint("upgrade fleet on this machine, then try again")
+	}
+	return nil
 }
 
 // describeBackupSchedules lists the schedules, when each is due next, and how each

@@ -3,6 +3,8 @@ package api
 import (
 	"context"
 	"io"
+	"net/http"
+	"strings"
 	"testing"
 	"time"
 
@@ -116,6 +118,27 @@ func TestDescribeBackupSchedules(t *testing.T) {
 			t.Errorf("%s: %+v, want %+v", name, all, c.want)
 		} else if next := time.Unix(0, all[0].Next.Nanos()).UTC(); next.Format(time.RFC3339) != "2026-07-08T00:00:00Z" {
 			t.Errorf("next is %s", next)
+		}
+	}
+}
+
+func TestBackupForAnOlderClient(t *testing.T) {
+	f := newFixture(t)
+	f.control.set(func(c *fakeControl) { c.state = []byte("all of it") })
+	for _, tt := range []struct {
+		fleet  uint32
+		client string
+		want   string
+	}{
+		{4, "", "all of it"},
+		{5, "", "upgrade fleet on this machine"},
+		{5, "4", "upgrade fleet on this machine"},
+		{5, "5", "all of it"},
+		{5, "five", "not a number"},
+	} {
+		f.write(func(txn *state.Txn) { txn.SetFeatures(tt.fleet) })
+		if _, body := f.post("CreateBackup", "{}", http.Header{client.LevelHeader: {tt.client}}); !strings.Contains(body, tt.want) {
+			t.Errorf("fleet at level %d, client at %q: got %s, want %q", tt.fleet, tt.client, body, tt.want)
 		}
 	}
 }

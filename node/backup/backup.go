@@ -115,6 +115,10 @@ func (w *Writer) State(id fleet.ID, from io.Reader) (*raftfsm.FSM, error) {
 		err = st.end()
 	}
 	st.stop(err)
+	var newer *raftfsm.NewerError
+	if errors.As(err, &newer) {
+		err = fleet.Errorf(fleet.Conflict, "the fleet runs a newer release than this client: %w", newer).WithHint(upgradeHint)
+	}
 	return st.fsm, err
 }
 
@@ -193,7 +197,7 @@ func (b *Backup) Known() bool { return b.SignedByOperator() || b.Voter() != "" }
 // Read reads a backup with whatever of the identities fits and verifies it:
 // that it is whole, that the key in it signed it, and that the state is one of
 // the fleet that it names. A file that nobody here can open is of kind Denied,
-// one that is damaged Corrupt.
+// one that is damaged Corrupt, and one from a newer release Invalid.
 func Read(from io.Reader, identities ...age.Identity) (*Backup, error) {
 	plain, err := age.Decrypt(from, identities...)
 	if err != nil {
@@ -204,13 +208,17 @@ func Read(from io.Reader, identities ...age.Identity) (*Backup, error) {
 		return nil, fleet.Errorf(fleet.Corrupt, "this is no backup of a fleet: %w", err)
 	}
 	b, err := readPlain(plain)
-	if err != nil && !errors.Is(err, errVersion) {
+	var newer *raftfsm.NewerError
+	switch {
+	case errors.As(err, &newer):
+		return nil, fleet.Errorf(fleet.Invalid, "the backup was made by a newer release: %w", newer).WithHint(upgradeHint)
+	case err != nil:
 		return nil, fleet.Errorf(fleet.Corrupt, "the backup is damaged: %w", err)
 	}
-	return b, err
+	return b, nil
 }
 
-var errVersion = errors.New("the backup was made by another release")
+const upgradeHint = "upgrade fleet on this machine, then try again"
 
 // readPlain reads what was encrypted.
 func readPlain(from io.Reader) (*Backup, error) {
@@ -267,8 +275,10 @@ func (r *reader) read() (_ *Backup, err error) {
 	if string(head[:len(magic)]) != magic {
 		return nil, errors.New("it does not begin as a backup does")
 	}
-	if v := head[len(magic)]; v != version {
-		return nil, fleet.Errorf(fleet.Invalid, "%w: it has version %d, this release knows version %d", errVersion, v, version)
+	if v := head[len(magic)]; v > version {
+		return nil, &raftfsm.NewerError{Detail: fmt.Sprintf("it has version %d, this release knows version %d", v, version)}
+	} else if v != version {
+		return nil, fmt.Errorf("no release writes version %d", v)
 	}
 	id, err := fleet.ParseID(string(head[len(magic)+1:]))
 	if err != nil {

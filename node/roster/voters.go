@@ -29,6 +29,7 @@ type voterHeard struct {
 	failed  time.Time // since when it has not answered; zero when it did
 	at      time.Time // of the last try
 	version string    // "" while it is not known
+	told    time.Time // when it last reported its version
 }
 
 func (t *Voters) change(voter fleet.NodeID, f func(*voterHeard)) {
@@ -55,10 +56,10 @@ func (t *Voters) Note(voter fleet.NodeID, now time.Time, err error) {
 	})
 }
 
-// Runs notes which version a voter runs.
-func (t *Voters) Runs(voter fleet.NodeID, version string) {
+// Runs records the version that a voter reported at now.
+func (t *Voters) Runs(voter fleet.NodeID, version string, now time.Time) {
 	if version != "" {
-		t.change(voter, func(r *voterHeard) { r.version = version })
+		t.change(voter, func(r *voterHeard) { r.version, r.told = version, now })
 	}
 }
 
@@ -94,13 +95,21 @@ const heardFresh = 4
 // version than they do. They are told by name; where says at which address.
 func (t *Voters) Warnings(voters []fleet.NodeID, name, where func(fleet.NodeID) string, mine string, now time.Time, interval time.Duration) []fleet.Warning {
 	rows := t.of(voters)
+	// Only versions from the latest round of heartbeats count. A round asks two voters,
+	// so the others may have been upgraded since they last answered.
+	var latest time.Time
+	for _, row := range rows {
+		if row.told.After(latest) {
+			latest = row.told
+		}
+	}
 	var unreached, versions []string
 	for _, id := range slices.SortedFunc(maps.Keys(rows), func(a, b fleet.NodeID) int { return cmp.Compare(name(a), name(b)) }) {
 		row := rows[id]
 		if row.unreached(now, interval) {
 			unreached = append(unreached, strings.TrimSpace(name(id)+" "+where(id)))
 		}
-		if row.version != "" && !slices.Contains(versions, row.version) {
+		if row.version != "" && latest.Sub(row.told) <= interval/2 && !slices.Contains(versions, row.version) {
 			versions = append(versions, row.version)
 		}
 	}
@@ -122,8 +131,33 @@ func skewWarning(mine string, voters []string) []fleet.Warning {
 		return nil
 	}
 	message := fmt.Sprintf("this host runs fleet %s, the voters run %s", mine, strings.Join(voters, " and "))
-	return []fleet.Warning{{
-		Code: WarnVersion, Message: message,
-		Remedy: "install one version everywhere, the voters first and one after the other",
-	}}
+	return []fleet.Warning{{Code: WarnVersion, Message: message, Remedy: skewRemedy(mine, voters)}}
+}
+
+// skewRemedy names the side to upgrade, if the versions have release numbers that differ.
+func skewRemedy(mine string, voters []string) string {
+	own := releaseNumber(mine)
+	differs := func(sign int) bool {
+		return slices.ContainsFunc(voters, func(v string) bool {
+			other := releaseNumber(v)
+			return own != nil && other != nil && slices.Compare(other, own) == sign
+		})
+	}
+	switch {
+	case differs(+1):
+		return "upgrade this host: fleet upgrade --help"
+	case differs(-1):
+		return "upgrade the voters: fleet upgrade --help"
+	}
+	return "upgrade the hosts that run the older version: fleet node ls lists versions, fleet upgrade installs one"
+}
+
+// releaseNumber parses the start of a version such as v1.2.3. It returns nil for a
+// version that has no order, such as a commit hash.
+func releaseNumber(version string) []int {
+	n := make([]int, 3)
+	if _, err := fmt.Sscanf(strings.TrimPrefix(version, "v"), "%d.%d.%d", &n[0], &n[1], &n[2]); err != nil {
+		return nil
+	}
+	return n
 }

@@ -50,7 +50,7 @@ func TestTouch(t *testing.T) {
 	down := func(at time.Time) bool { return tc.of([]fleet.NodeID{a, b})[a].unreached(at, interval) }
 	no := errors.New("no")
 	tc.Note(a, now, no)
-	tc.Runs(b, "1.2.3")
+	tc.Runs(b, "1.2.3", now)
 	tc.Note(b, now, nil)
 	if rows := tc.of([]fleet.NodeID{a, b}); rows[b].version != "1.2.3" || rows[b].unreached(now, interval) {
 		t.Errorf("%+v", rows)
@@ -77,5 +77,40 @@ func TestTouch(t *testing.T) {
 	// Who votes no more is forgotten.
 	if rows := tc.of([]fleet.NodeID{a}); len(rows) != 1 {
 		t.Errorf("%+v", rows)
+	}
+}
+
+// A host sends heartbeats to two of the voters, so what the third once reported goes stale.
+func TestSkewWarningEndsWithTheUpgrade(t *testing.T) {
+	var heard Voters
+	voters := []fleet.NodeID{"a", "b", "c"}
+	const interval = 15 * time.Second
+	now := time.Unix(100, 0)
+	round := func(version string, asked ...fleet.NodeID) []fleet.Warning {
+		now = now.Add(interval * 4 / 5)
+		for i, id := range asked {
+			heard.Runs(id, version, now.Add(time.Duration(i)*time.Second))
+		}
+		name := func(id fleet.NodeID) string { return string(id) }
+		return heard.Warnings(voters, name, name, "2.0.0", now, interval)
+	}
+	if ws := round("1.0.0", "a", "c"); len(ws) != 1 {
+		t.Errorf("before the voters are upgraded: %+v", ws)
+	}
+	if ws := round("2.0.0", "a", "b"); len(ws) != 0 {
+		t.Errorf("one round after the upgrade: %+v", ws)
+	}
+}
+
+func TestSkewRemedy(t *testing.T) {
+	for _, tt := range []struct{ mine, voters, want string }{
+		{"1.9.0", "1.10.0", "upgrade this host"},
+		{"v1.10.0-3-gabcdef0", "v1.9.0", "upgrade the voters"},
+		{"1.1.0", "1.0.0 1.1.0", "upgrade the voters"},
+		{"143d6b2", "98d06d4", "upgrade the hosts that run the older version"},
+	} {
+		if got := skewRemedy(tt.mine, strings.Fields(tt.voters)); !strings.HasPrefix(got, tt.want) {
+			t.Errorf("%s with voters at %s: got %q, want %q", tt.mine, tt.voters, got, tt.want)
+		}
 	}
 }

@@ -34,6 +34,7 @@ import (
 	"fleet/node/identity"
 	"fleet/node/sleep"
 	"fleet/node/transport"
+	"fleet/raftfsm/entry"
 )
 
 const (
@@ -45,6 +46,9 @@ const (
 	// it a read covers every write that was acknowledged before it began.
 	ConsistencyHeader = "Fleet-Consistency"
 	ConsistencyStale  = "stale"
+
+	// LevelHeader is the newest feature level that a caller of CreateBackup can read.
+	LevelHeader = "Fleet-Feature-Level"
 
 	// DigestHeader is the SHA-256 of a body that is bytes, in hex.
 	DigestHeader = "Fleet-Digest"
@@ -620,6 +624,9 @@ func (c *Client) post(ctx context.Context, r request) (*http.Response, error) {
 	if r.stale {
 		req.Header.Set(ConsistencyHeader, ConsistencyStale)
 	}
+	if r.operation == "CreateBackup" {
+		req.Header.Set(LevelHeader, fmt.Sprint(entry.MaxLevel))
+	}
 	if r.proof != nil {
 		req.Header.Set(ProofHeader, base64.RawURLEncoding.EncodeToString(r.proof))
 	}
@@ -633,7 +640,7 @@ func (c *Client) post(ctx context.Context, r request) (*http.Response, error) {
 		if err != nil {
 			return nil, fleet.Errorf(fleet.Unknown, "the connection ended in the answer: %w", err)
 		}
-		refused := ParseError(res.StatusCode, b)
+		refused := explainOldVoter(r.operation, ParseError(res.StatusCode, b))
 		if refused.Kind == fleet.Throttled {
 			refused.RetryAfter = retryAfter(res.Header.Get("Retry-After"))
 		}

@@ -12,6 +12,7 @@ import (
 	"net/http"
 	"net/url"
 	"os"
+	"strings"
 	"syscall"
 	"time"
 
@@ -153,7 +154,7 @@ func (l *Local) do(ctx context.Context, with *http.Client, method, path string, 
 		return fmt.Errorf("read answer of %s: %w", l.socket, err)
 	}
 	if res.StatusCode != http.StatusOK {
-		return ParseError(res.StatusCode, b)
+		return explainOldAgent(strings.TrimPrefix(path, PathPrefix), ParseError(res.StatusCode, b))
 	}
 	if err := json.Unmarshal(b, into); err != nil {
 		return fmt.Errorf("answer of %s: %w", l.socket, err)

@@ -53,7 +53,7 @@ func (c *Client) putOnce(ctx context.Context, d fleet.Digest, size int64, body i
 		return nil, fleet.Errorf(fleet.Unknown, "the connection ended in the answer: %w", err)
 	}
 	if res.StatusCode/100 != 2 {
-		return nil, ParseError(res.StatusCode, answer)
+		return nil, explainOldVoter("PutProgram", ParseError(res.StatusCode, answer))
 	}
 	var put fleet.PutProgramResult
 	if err := json.Unmarshal(answer, &put); err != nil {

@@ -1,0 +1,41 @@
+package client
+
+// This file rewrites the errors with which an older release rejects a newer client's
+// request, so that they name the side to upgrade. Released servers mark these errors
+// only by their wording. Kind and code are kept, because callers depend on them.
+
+import (
+	"strconv"
+	"strings"
+
+	"fleet/node/authz"
+	"fleet/node/fleet"
+)
+
+const upgradeVoters = "upgrade the voters (fleet upgrade --help), or use a client of their release"
+
+// explainOldVoter rewrites a voter's rejection of an operation that this client knows.
+func explainOldVoter(operation string, e *fleet.Error) *fleet.Error {
+	rest, unknown := strings.CutPrefix(e.Message, "there is no operation ")
+	quoted, granting := strings.CutSuffix(rest, " to grant")
+	permission, _ := strconv.Unquote(quoted) // empty, and so not grantable, for any other message
+	op, _ := authz.Lookup(operation)
+	switch {
+	case unknown && e.Kind == fleet.NotFound && op.Class != authz.Local:
+		e.Message, e.Hint = "a voter runs an older release that does not support "+operation, upgradeVoters
+	case unknown && granting && authz.Grantable(permission):
+		e.Message, e.Hint = "a voter runs an older release that does not have the permission "+permission, upgradeVoters
+	case e.Kind == fleet.Invalid && e.Hint == "" && strings.Contains(e.Message, "JSON: unknown key "):
+		e.Hint = "a voter may run an older release than this client: " + upgradeVoters
+	}
+	return e
+}
+
+// explainOldAgent rewrites the local agent's rejection of an operation that this client knows.
+func explainOldAgent(operation string, e *fleet.Error) *fleet.Error {
+	if e.Kind == fleet.NotFound && strings.HasPrefix(e.Message, "the local socket has no ") {
+		e.Message = "the agent on this host runs an older release that does not support " + operation
+		e.Hint = "upgrade fleet on this host and restart the agent"
+	}
+	return e
+}
