@@ -297,6 +297,8 @@ func (e *completer) valuesOf(kind, typed string) completion {
 		return choices("text", "json")
 	case "SHELL":
 		return choices(shells...)
+	case "MODE":
+		return choices(argsModes...)
 	case "STATUS":
 		return choices(fleet.PingOnline, fleet.PingConnectionLost, fleet.PingUnknown)
 	case "COMMANDSTATUS":

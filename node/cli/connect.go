@@ -32,7 +32,7 @@ func contextFlags() []cli.Flag {
 // clientFlags are shared by all commands that speak to the quorum.
 func clientFlags() []cli.Flag {
 	return append(contextFlags(), &cli.StringSliceFlag{Name: "connect",
-		Usage: "`IP:PORT` of a quorum host to ask, instead of those in the credential; may be repeated (FLEET_ADDRESS)"})
+		Usage: "`ADDRESS` of a voter, instead of the credential's: DNS name or IP, optional :PORT; repeatable (FLEET_ADDRESS)"})
 }
 
 // timeoutFlag bounds the request; run has another --timeout.

@@ -11,9 +11,11 @@ func (e *env) execCommand() *cli.Command {
 		Name: "exec", Category: categoryDaily, Usage: "run one program on one host, joined to this terminal or pipe",
 		ArgsUsage: "[USER@]HOST -- PROGRAM [ARGUMENT...]",
 		Description: `Its standard input, output and errors are those of this command, byte for byte,
-and so is its exit code. Each argument arrives as it is: for pipes and patterns
-ask for a shell. It needs no SSH port and no key on the host, and the host may
-be behind a firewall that lets nobody in.
+and so is its exit code. It needs no SSH port and no key on the host, and the
+host may be behind a firewall that lets nobody in.
+
+Each argument arrives unchanged. For pipes and patterns, run "sh -c" or use
+--args join, which joins the words for the user's shell as ssh does.
 
 HOST is a name, an ID or NAME.FLEET. With -t, stderr is merged into stdout, and the
 program does not see the end of piped input.
@@ -35,14 +37,21 @@ Exit codes: 0 the program succeeded, else its own code; 255 there was no session
 or it broke off, 64 usage`,
 		Flags: flags([]cli.Flag{
 			&cli.BoolFlag{Name: "tty", Aliases: []string{"t"}, Usage: "run the program in a terminal, even if stdin is not one (like ssh -tt)"},
-		}, shellFlags()),
+		}, argsFlag(), shellFlags()),
 	}, 2, -1, e.exec)
 }
 
 func (e *env) exec(c *cli.Context) error {
-	words := make([]string, 0, c.Args().Len()-1)
-	for _, w := range c.Args().Tail() {
-		words = append(words, shellWord(w))
+	mode, err := e.argsMode(c)
+	if err != nil {
+		return err
 	}
-	return e.inSession(c, remoteProgram{command: strings.Join(words, " "), terminal: c.Bool("tty")})
+	command := exactLine(c.Args().Tail())
+	if mode == argsJoin {
+		command = strings.Join(c.Args().Tail(), " ")
+	}
+	if strings.TrimSpace(command) == "" { // an empty command would open a shell
+		return usagef("the command is empty").withHint("for an interactive shell, use fleet shell")
+	}
+	return e.inSession(c, remoteProgram{command: command, terminal: c.Bool("tty")})
 }

@@ -38,7 +38,7 @@ func hostFlags() []cli.Flag {
 			Usage: "`PATH` of the local socket (default " + config.DefaultSocket + ", or in the data directory if that is not the default)"},
 		&cli.StringFlag{Name: "log-level", Usage: "debug, info, warn or error (default info)"},
 		&cli.StringFlag{Name: "log-format", Usage: "text or json (default text)"},
-		&cli.StringFlag{Name: "disk-budget", Usage: "`SIZE` that outputs and journal may take in all (default 1GiB)"},
+		&cli.StringFlag{Name: "disk-budget", Usage: "total `SIZE` of command output and history, journal, recordings and inventory, but not the Raft log (default 1GiB)"},
 	}
 }
 

@@ -41,11 +41,16 @@ Exit codes: 0 done, 1 the request failed, 3 no quorum, 4 not allowed, 64 usage`,
 type here, and --key takes what it shows. --new makes a credential file here, to
 be carried to another machine; only the public key goes to the fleet.
 
---may names operations, --admin is all of them. Nobody can grant what he may not
-do himself. Every operator may read, but for CreateBackup; Read alone is for those who
-may do nothing else. Who may SendCommand may cancel his own commands, with
-CancelCommand those of others. PutTarget and RenameNode decide where the commands of
-others run that name a saved target or a host. The operations:
+--may names permissions; --admin grants all. You can grant only those you have.
+
+Every operator can read hosts, inventory, documents, non-secret parameters, the
+list of sessions, and all commands with their arguments and output. Read grants
+only that. Secrets require GetSecrets, recordings ReplaySession, and backups
+CreateBackup.
+
+SendCommand also permits sessions and cancelling your own commands; CancelCommand
+covers those of others. PutTarget and RenameNode can change which hosts other
+operators' commands reach. The permissions:
   ` + strings.Join(grantable(), "\n  ") + `
 
 StartSession:USER permits sessions as that account only; repeat it for several.

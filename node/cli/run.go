@@ -43,9 +43,13 @@ func (e *env) runCommand() *cli.Command {
 	return leaf(&cli.Command{
 		Name: "run", Category: categoryDaily, ArgsUsage: "SET [FLAGS] -- COMMAND...  |  run FLAGS [--] COMMAND...", Usage: "run a command on hosts and show every answer",
 		Description: `The command stands after --; where flags say on which hosts, it may also begin at
-the first word that is no flag. What follows is the command's, its flags too. One
-word in quotes is a script for the shell of each host, as root. Several words are
-joined, and one with spaces stays one argument: rm "/a/my dir".
+the first word that is no flag. What follows is the command's, its flags too.
+
+A single quoted word is a script for the shell of each host, run as root. If there
+are several words and one has spaces or shell syntax, choose a mode: --args exact
+passes each word unchanged, and --args join joins them for the shell, as ssh does.
+Without a mode, fleet guesses and prints on stderr what the hosts will run.
+
 Without a command it is read from --script, whose arguments follow --, or from the
 standard input, if that is not a terminal. A command gets no input unless --stdin
 brings it.
@@ -86,6 +90,7 @@ Examples:
   fleet run 'web[01-20]!web07' -- systemctl is-active nginx
   fleet run --label env=prod --label role=web,api --diff -- cat /etc/resolv.conf
   fleet run --node web1,web2 --timeout 10m -- 'apt-get update && apt-get -y upgrade'
+  fleet run web1 --args exact -- rmdir '/tmp/Tom & Jerry'
   fleet run --label role=web --concurrency 10% --max-errors 2 -- apt-get -y upgrade
   fleet run --all --exclude db1 --env "WHO=$USER" --script ./check.sh -- --verbose
   fleet run 'web*' --stdin -- tee /etc/motd < motd
@@ -104,7 +109,7 @@ Exit codes: 0 all succeeded, 1 the request failed or the waiting ended,
 			&cli.StringFlag{Name: "workdir", Usage: "begin in `DIRECTORY` of the host, absolute or below the home of its user (the default)"},
 			&cli.StringFlag{Name: "comment", Usage: "`TEXT` that is kept with the command"},
 			&cli.StringFlag{Name: "where", Usage: "of those hosts, only the ones that fleet query finds with this `SQL`: \"application WHERE name = 'nginx'\""},
-		}, documentFlags(), paceFlags("all"), sendFlags(), rolloutFlags(), answerFlags(), outputFlag(), clientFlags()),
+		}, argsFlag(), documentFlags(), paceFlags("all"), sendFlags(), rolloutFlags(), answerFlags(), outputFlag(), clientFlags()),
 	}, 0, -1, e.run)
 }
 
@@ -216,6 +221,9 @@ func (e *env) run(c *cli.Context) error {
 // sendRequest makes the request of what to run; where comes later.
 func (e *env) sendRequest(c *cli.Context, words []string) (*ssm.SendCommandRequest, error) {
 	if c.IsSet("document") {
+		if c.IsSet("args") {
+			return nil, usagef("--args cannot be used with --document").withHint("parameter values are always passed unchanged")
+		}
 		return documentRequest(c)
 	}
 	timeout, err := executionTimeout(c)

@@ -32,7 +32,7 @@ func TestWhatReachesTheHosts(t *testing.T) {
 	answer(`a\n  b`, "run", "--all", "--", "echo", "a", "&&", "echo", "b")
 	answer(`a\n  b`, "run", "--all", "--", "echo", "a", "&& echo b")
 	answer(`/ root`, "run", "--all", "--", "echo", "/", "$(id -un)")
-	w.check(t, 0, `/a/\*\n  b`, `note: the shell of the hosts splits /a/\* b at its spaces`, "run", "--all", "--", "printf", `'%s\n'`, "/a/* b")
+	w.check(t, 0, `/a/\*\n  b`, `the hosts will run: printf '%s\\n' /a/\* b\n`, "run", "--all", "--", "printf", `'%s\n'`, "/a/* b")
 
 	// Input, any bytes of it.
 	input := make([]byte, maxInput)

@@ -24,12 +24,18 @@ const (
 // words of the command line, a file, or what is piped in.
 func (e *env) script(c *cli.Context, words []string) (lines []string, shell string, err error) {
 	path, what, shell := c.String("script"), "--script", c.String("shell")
+	mode, err := e.argsMode(c)
+	if err != nil {
+		return nil, "", err
+	}
 	var text string
 	switch {
+	case path != "" && len(words) > 0 && c.String("args") == argsJoin:
+		return nil, "", usagef("--args join cannot be used with --script").withHint("a script's arguments are always passed unchanged")
 	case path == "" && len(words) == 1 && words[0] == "-":
 		path, what, words = "-", "the standard input", nil
 	case path == "" && len(words) > 0:
-		if text, err = e.commandLine(words); err != nil {
+		if text, shell, err = e.commandLine(words, mode, shell); err != nil {
 			return nil, "", err
 		}
 		words = nil
@@ -117,32 +123,6 @@ func scriptText(b []byte, what string) (string, error) {
 		return "", usagef("%s cannot travel: %s", what, err).withHint("bytes that are no text travel by --stdin")
 	}
 	return strings.TrimSuffix(string(text), "\r"), nil
-}
-
-const (
-	operators = "|&;<>"
-	syntax    = operators + "$`\\\"'*?" // what somebody may want the shell of the hosts to act on
-)
-
-// commandLine joins words for the shell of the hosts. One word is a script. Of
-// several, one with spaces was one argument here and is one there; does the shell
-// act on something in it as well, then nobody can tell what was meant, and it goes
-// as it is.
-func (e *env) commandLine(words []string) (string, error) {
-	all := slices.Clone(words)
-	for i, w := range words {
-		switch {
-		case i == 0 || w != "" && !strings.ContainsAny(w, " \t\n"):
-		case !strings.ContainsAny(w, syntax):
-			all[i] = quoteWord(w)
-		case strings.IndexByte(operators, w[0]) < 0:
-			e.notes([]string{"the shell of the hosts splits " + w + " at its spaces: put the whole command into quotes, and quote in there"})
-		}
-	}
-	if strings.TrimSpace(strings.Join(words, "")) == "" {
-		return "", usagef("what should run? The command is empty").withHint(sayWhatRunsHint)
-	}
-	return scriptText([]byte(strings.Join(all, " ")), "the command")
 }
 
 // quoteWord writes a word so that a shell takes it as it is.

@@ -1,0 +1,168 @@
+package cli
+
+// This file turns the words after "--" into a line for the remote shell.
+
+import (
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+	"mvdan.cc/sh/v3/syntax"
+)
+
+// Values of --args and FLEET_ARGS.
+const (
+	argsAuto  = "auto"  // run guesses (see guessLine); exec is exact
+	argsExact = "exact" // each word is one argument, unchanged
+	argsJoin  = "join"  // the words are joined with spaces, as ssh does
+)
+
+const argsVariable = "FLEET_ARGS"
+
+var argsModes = []string{argsExact, argsJoin, argsAuto}
+
+func argsFlag() []cli.Flag {
+	return []cli.Flag{&cli.StringFlag{Name: "args",
+		Usage: "`MODE` for the words after --: exact (each unchanged), join (for the shell, like ssh) or auto (" + argsVariable + ")"}}
+}
+
+// argsMode returns the value of --args, or else of FLEET_ARGS.
+func (e *env) argsMode(c *cli.Context) (string, error) {
+	from, mode := "--args", c.String("args")
+	if !c.IsSet("args") {
+		from, mode = argsVariable, firstOf(e.getenv(argsVariable), argsAuto)
+	}
+	if !slices.Contains(argsModes, mode) {
+		return "", unknownValue(from, mode, argsModes...)
+	}
+	return mode, nil
+}
+
+// exactLine quotes words so that a POSIX shell passes each on unchanged.
+func exactLine(words []string) string {
+	quoted := make([]string, len(words))
+	for i, w := range words {
+		quoted[i] = shellWord(w)
+	}
+	return strings.Join(quoted, " ")
+}
+
+// commandLine returns the script for the words of "fleet run", and the shell that
+// must run it.
+func (e *env) commandLine(words []string, mode, shell string) (line, useShell string, err error) {
+	line = strings.Join(words, " ")
+	if strings.TrimSpace(line) == "" {
+		return "", "", usagef("what should run? The command is empty").withHint(sayWhatRunsHint)
+	}
+	if mode == argsExact {
+		if shell == shellPowerShell {
+			return "", "", usagef("exact arguments are not supported with PowerShell").withHint("use --args join and PowerShell's own quoting")
+		}
+		if err := checkText(line); err != nil {
+			return "", "", usagef("invalid command: %s", err).withHint("send binary data with --stdin")
+		}
+		exact := exactLine(words)
+		if exact != line && shell == shellAuto {
+			shell = shellSh // a Windows host must fail, not read these quotes as PowerShell
+		}
+		return exact, shell, nil
+	}
+	if mode == argsAuto {
+		line = guessLine(words, shell != shellPowerShell && !strings.HasPrefix(line, "#!"))
+	}
+	if line, err = scriptText([]byte(line), "the command"); err != nil {
+		return "", "", err
+	}
+	if mode == argsAuto && ambiguous(words) {
+		e.notes([]string{
+			"the arguments are ambiguous; the hosts will run: " + withoutSecrets(line),
+			fmt.Sprintf("use --args exact to pass each argument unchanged, or --args join to join them for the shell as ssh does (or set %s)", argsVariable),
+		})
+	}
+	return line, shell, nil
+}
+
+// shellSpecial matches a word that sh or bash would split, drop, expand or interpret.
+var shellSpecial = onFirstUse("^$|^[#~]|=(.*:)?~|[ \t\n|&;<>()$`\\\\\"'*?]|\\[.+\\]|\\{.*(,|\\.\\.).*\\}")
+
+// ambiguous reports whether the exact and the joined form of words differ in meaning.
+// A single word is always a script.
+func ambiguous(words []string) bool {
+	return len(words) > 1 && slices.ContainsFunc(words, shellSpecial().MatchString)
+}
+
+// guessLine joins words, and quotes each word after the first that is empty or has
+// whitespace, unless it also has shell syntax. Users depend on this rule: do not
+// refine it. If the line is for a POSIX shell and cannot work with these quotes, the
+// words responsible are left unquoted, as they were before the rule existed.
+func guessLine(words []string, posix bool) string {
+	parts := slices.Clone(words)
+	for i, w := range words {
+		if i > 0 && (w == "" || strings.ContainsAny(w, " \t\n")) && !strings.ContainsAny(w, "|&;<>$`\\\"'*?") {
+			parts[i] = quoteWord(w)
+		}
+	}
+	for posix && !slices.Equal(parts, words) {
+		script, err := parseShell(parts)
+		if err != nil {
+			if _, err := parseShell(words); err == nil { // the quotes hide a keyword such as "do"
+				parts = words
+			}
+			break
+		}
+		if !unquotePrograms(script, parts, words) {
+			break
+		}
+	}
+	return strings.Join(parts, " ")
+}
+
+func parseShell(parts []string) (*syntax.File, error) {
+	return syntax.NewParser().Parse(strings.NewReader(strings.Join(parts, " ")), "")
+}
+
+// unquotePrograms restores each quoted part that script would run as a program although
+// it is a command line, as in: true && 'uname -s'. It reports whether there was one.
+func unquotePrograms(script *syntax.File, parts, words []string) (changed bool) {
+	quotedAt, offset := map[uint]int{}, 0
+	for i, part := range parts {
+		if part != words[i] {
+			quotedAt[uint(offset)] = i
+		}
+		offset += len(part) + 1
+	}
+	syntax.Walk(script, func(node syntax.Node) bool {
+		call, ok := node.(*syntax.CallExpr)
+		if !ok {
+			return true
+		}
+		for n, arg := range call.Args {
+			if i, quoted := quotedAt[arg.Pos().Offset()]; quoted {
+				wrapperArgument := n > 0 && (strings.HasPrefix(words[i], "-") || strings.Contains(words[i], "=")) // env 'A=b c'
+				if !wrapperArgument && !mayBeProgram(words[i]) {
+					parts[i], changed = words[i], true
+				}
+				break
+			}
+			if !slices.Contains(wrappers, path.Base(arg.Lit())) {
+				break
+			}
+		}
+		return true
+	})
+	return changed
+}
+
+// wrappers run their first argument as a program.
+var wrappers = []string{"command", "doas", "env", "exec", "nice", "nohup", "setsid", "sudo", "xargs"}
+
+// laterArgument matches an option or an absolute path after whitespace.
+var laterArgument = onFirstUse(`\s(/|--?\w)`)
+
+// mayBeProgram reports whether a word with whitespace can be the path of a program,
+// such as "/opt/my app/run".
+func mayBeProgram(word string) bool {
+	return strings.Contains(word, "/") && !laterArgument().MatchString(word)
+}

@@ -1,0 +1,155 @@
+package cli
+
+import (
+	"math/rand/v2"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+)
+
+func TestGuessedCommandLine(t *testing.T) {
+	for _, tt := range []struct {
+		words     []string
+		want      string
+		ambiguous bool
+	}{
+		{[]string{"ls /tmp | wc -l"}, "ls /tmp | wc -l", false},
+		{[]string{"LANG=C", "find", "/", "-name=a,b", "{}", "50%", "é", "a#b"}, "LANG=C find / -name=a,b {} 50% é a#b", false},
+		{[]string{"[", "-f", "x", "]"}, "[ -f x ]", false},
+
+		// Unchanged since 143d6b2.
+		{[]string{"rmdir", "/tmp/Tom & Jerry"}, "rmdir /tmp/Tom & Jerry", true},
+		{[]string{"awk", "{print $1}", "F"}, "awk {print $1} F", true},
+		{[]string{"rm", "-f", "/a /b"}, "rm -f '/a /b'", true},
+		{[]string{"echo", ""}, "echo ''", true},
+		{[]string{"grep", "a|b", "F"}, "grep a|b F", true},
+		{[]string{"ls", "~", "a[1]"}, "ls ~ a[1]", true},
+		{[]string{"ls -l", "/tmp"}, "ls -l /tmp", true},
+		{[]string{"true", "&&", "/opt/my app/run"}, "true && '/opt/my app/run'", true},
+		{[]string{"sudo", "my app/run"}, "sudo 'my app/run'", true},
+		{[]string{"env", "A=b c", "true"}, "env 'A=b c' true", true},
+		{[]string{"env", "-S ls -l"}, "env '-S ls -l'", true},
+		{[]string{"sh", "-c", "uname -s"}, "sh -c 'uname -s'", true},
+		{[]string{"echo", "sudo", "a b"}, "echo sudo 'a b'", true},
+		{[]string{"echo", `\;`, "a b"}, `echo \; 'a b'`, true},
+		{[]string{"echo", ">", "a b"}, "echo > 'a b'", true},
+		{[]string{"touch", "a (1)"}, "touch 'a (1)'", true},
+
+		// These could only fail in 143d6b2.
+		{[]string{"true", "&&", "uname -s"}, "true && uname -s", true},
+		{[]string{"true;", "/bin/uname -s", "|", "ls /tmp"}, "true; /bin/uname -s | ls /tmp", true},
+		{[]string{"touch", "é b", "&&", "uname -s"}, "touch 'é b' && uname -s", true},
+		{[]string{"LANG=C", "uname -s"}, "LANG=C uname -s", true},
+		{[]string{"true", "&&", "LANG=C date"}, "true && LANG=C date", true},
+		{[]string{"/usr/bin/sudo", "", "uname -s"}, "/usr/bin/sudo  uname -s", true},
+		{[]string{"if", "test -f x", ";", "then", "cat x", ";", "fi"}, "if test -f x ; then cat x ; fi", true},
+		{[]string{"for i in 1 2;", "do echo x", "; done"}, "for i in 1 2; do echo x ; done", true},
+	} {
+		w := newWorld(t)
+		got, _, err := w.commandLine(tt.words, argsAuto, shellAuto)
+		if got != tt.want || err != nil {
+			t.Errorf("%q: got %q, %v; want %q", tt.words, got, err, tt.want)
+		}
+		note := w.stderr.String()
+		complete := strings.Contains(note, "will run: "+tt.want+"\n") && strings.Contains(note, "--args exact") && strings.Contains(note, "--args join")
+		if tt.ambiguous && !complete || !tt.ambiguous && note != "" {
+			t.Errorf("%q: ambiguous is %v, but stderr is %q", tt.words, tt.ambiguous, note)
+		}
+		w.stderr.Reset()
+		if got, _, _ := w.commandLine(tt.words, argsJoin, shellAuto); got != strings.Join(tt.words, " ") || w.stderr.Len() > 0 {
+			t.Errorf("%q joined: got %q, stderr %q", tt.words, got, &w.stderr)
+		}
+	}
+	// In PowerShell a quoted string is a statement that works.
+	if got, _, _ := newWorld(t).commandLine([]string{"date;", "a b"}, argsAuto, shellPowerShell); got != "date; 'a b'" {
+		t.Errorf("PowerShell: got %q", got)
+	}
+}
+
+// Real shells receive any words unchanged in exact mode, and in auto mode whenever
+// there is no warning.
+func TestArgumentsAgainstShells(t *testing.T) {
+	alphabet := strings.Split("abab.,=-/:%é \t\n|&;<>()$`\\\"'*?[]{}#~!^", "")
+	random := rand.New(rand.NewPCG(1, 2))
+	all, quiet := []string{"printf", "%s:"}, []string{"printf", "%s:"}
+	for range 3000 {
+		var word strings.Builder
+		for range random.IntN(6) {
+			word.WriteString(alphabet[random.IntN(len(alphabet))])
+		}
+		all = append(all, word.String())
+		if !ambiguous([]string{"printf", word.String()}) {
+			quiet = append(quiet, word.String())
+		}
+	}
+	dir := t.TempDir()
+	if err := os.WriteFile(filepath.Join(dir, "a"), nil, 0o600); err != nil { // for patterns to match
+		t.Fatal(err)
+	}
+	for _, shell := range []string{"sh", "bash"} {
+		t.Run(shell, func(t *testing.T) {
+			if _, err := exec.LookPath(shell); err != nil {
+				t.Skip(err)
+			}
+			for mode, words := range map[string][]string{argsExact: all, argsAuto: quiet} {
+				line, _, err := newWorld(t).commandLine(words, mode, shellAuto)
+				if err != nil {
+					t.Fatal(err)
+				}
+				cmd := exec.Command(shell, "-c", line)
+				cmd.Dir = dir
+				got, err := cmd.CombinedOutput()
+				if want := strings.Join(words[2:], ":") + ":"; string(got) != want || err != nil {
+					t.Errorf("%s: %v\ngot  %q\nwant %q", mode, err, got, want)
+				}
+			}
+		})
+	}
+}
+
+func TestExactArgumentsNeedAPOSIXShell(t *testing.T) {
+	for word, want := range map[string]string{"plain": shellAuto, "it's": shellSh} {
+		if _, shell, err := newWorld(t).commandLine([]string{"echo", word}, argsExact, shellAuto); shell != want || err != nil {
+			t.Errorf("%s: got the shell %q, %v; want %q", word, shell, err, want)
+		}
+	}
+}
+
+func FuzzGuessLine(f *testing.F) {
+	f.Add("true\x00&&\x00uname -s")
+	f.Add("for i in 1;\x00do echo é\x00; done")
+	f.Fuzz(func(t *testing.T, text string) {
+		words := strings.Split(text, "\x00")
+		unquoted := func(s string) string { return strings.ReplaceAll(s, "'", "") }
+		if got := guessLine(words, true); unquoted(got) != unquoted(strings.Join(words, " ")) {
+			t.Errorf("%q became %q: more than quotes changed", words, got)
+		}
+	})
+}
+
+func TestExamplesAreUnambiguous(t *testing.T) {
+	example := regexp.MustCompile("fleet run ([^`\n]*? )?-- ([^`\n]+)")
+	found := 0
+	for _, pattern := range []string{"../../*.md", "../../docs/*.md", "testdata/help/*.txt"} {
+		files, _ := filepath.Glob(pattern)
+		for _, file := range files {
+			text, err := os.ReadFile(file)
+			if err != nil {
+				t.Fatal(err)
+			}
+			for _, m := range example.FindAllStringSubmatch(string(text), -1) {
+				found++
+				exact := regexp.MustCompile(`--(args|script|document)\b`).MatchString(m[1])
+				if !exact && ambiguous(typedWords(m[2])) {
+					t.Errorf("%s: ambiguous example; quote the whole command or add --args: %s", file, m[0])
+				}
+			}
+		}
+	}
+	if found < 20 {
+		t.Errorf("found only %d examples", found)
+	}
+}
