@@ -18,6 +18,11 @@ const (
 	// ActionDownloadScripts is ActionDownload into a directory, with executable files.
 	ActionDownloadScripts = "fleet:downloadScripts"
 
+	// ActionDownloadedScript is aws:runShellScript under a name that release 143d6b2
+	// lacks. Its hosts would otherwise run the script after ActionDownloadScripts
+	// failed as unknown, despite onFailure.
+	ActionDownloadedScript = "fleet:runDownloadedScript"
+
 	// ActionRemoteDocument runs the document that sourceType and sourceInfo locate.
 	ActionRemoteDocument = "fleet:runRemoteDocument"
 )

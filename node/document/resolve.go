@@ -40,6 +40,7 @@ var scriptInputs = map[string]struct {
 }{
 	"aws:runShellScript":      {"runCommand", bourne},
 	"aws:runPowerShellScript": {"runCommand", powerShell},
+	ActionDownloadedScript:    {"runCommand", bourne},
 	"fleet:runScript":         {"runCommand", bourne},
 	"aws:psModule":            {"runCommand", powerShell},
 }

@@ -219,15 +219,14 @@ func TestEquivalents(t *testing.T) {
 	}
 }
 
-// Release 143d6b2 has none of these actions, so its hosts fail before they run anything.
+// Release 143d6b2 has none of these actions, so its hosts fail every step without running it.
 func TestNewBuiltinsFailOnReleasedHosts(t *testing.T) {
 	for _, name := range []string{"AWS-RunDocument", "AWS-RunRemoteScript", "AWS-ApplyAnsiblePlaybooks", "AWS-GatherSoftwareInventory"} {
 		content, _, _ := Builtin(name)
-		steps := parse(t, string(content)).Steps
-		first := steps[0]
-		if !slices.Contains([]string{ActionRemoteDocument, ActionDownloadScripts, ActionInventory}, first.Action) || first.Precondition != nil ||
-			len(steps) > 1 && first.Inputs["onFailure"] != "exit" {
-			t.Errorf("%s starts with %+v", name, first)
+		for _, s := range parse(t, string(content)).Steps {
+			if !slices.Contains([]string{ActionRemoteDocument, ActionDownloadScripts, ActionDownloadedScript, ActionInventory}, s.Action) || s.Precondition != nil {
+				t.Errorf("%s has the step %+v", name, s)
+			}
 		}
 	}
 }

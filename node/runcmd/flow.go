@@ -53,7 +53,9 @@ func before(steps []document.Step, past []Outcome, plugin knowledge, platform st
 	end := func(o Outcome) *Outcome { return &o }
 	final := s.Finally && i == len(steps)-1
 	for j, o := range past {
-		if o.exits && !final {
+		// A step can also fail without running, which after does not see.
+		exits := o.exits || o.State == fleet.Failed && steps[j].OnFailure == document.FailureExit
+		if exits && !final {
 			return end(skipped("skipped: step %s ended the document", steps[j].Name))
 		}
 	}

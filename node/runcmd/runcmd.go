@@ -135,7 +135,7 @@ var ofWindows = []string{"aws:applications", "aws:cloudWatch", "aws:domainJoin",
 func StandardPlugins() Plugins {
 	p := Plugins{
 		ActionShell: Shell{}, ActionPowerShell: PowerShell{}, ActionScript: Script{}, document.ActionDownload: Download{},
-		document.ActionDownloadScripts: Download{},
+		document.ActionDownloadScripts: Download{}, document.ActionDownloadedScript: Shell{},
 	}
 	p[document.ActionDocument], p[document.ActionRemoteDocument] = Documents{p}, Documents{p}
 	if runtime.GOOS == "windows" {
