@@ -1,0 +1,248 @@
+package cli
+
+import (
+	"flag"
+	"fmt"
+	"os"
+	"os/exec"
+	"path"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/rogpeppe/go-internal/txtar"
+)
+
+var runReleased = flag.Bool("released", false, "run the CLI scripts of the last release")
+
+// A correction is a line of a released script that intentionally no longer holds.
+// The line is inverted, not skipped: an assertion must now fail, and a command must
+// exit with the new code. A correction that is no longer needed fails the test.
+type correction struct {
+	script string
+	line   int
+	text   string // the released line
+	exits  int    // the new exit code, if the line runs a command
+	reason string // what was wrong; CHANGELOG.md tells users the same
+}
+
+// corrections apply to the release in scripts/upgrade/previous. Empty the list when
+// you pin a new release.
+var corrections = []correction{
+	{"compliance", 9, `exec fleet compliance --at 2020-01-01 # before there was a host`, 1, noDataIsNotCompliant},
+	{"compliance", 10, `stdout '^named +high +0 +0 +0 '`, 0, noDataIsNotCompliant},
+	{"compliance", 11, `exec fleet compliance --at 1.1.2020`, 1, noDataIsNotCompliant},
+	{"compliance", 12, `stdout '^named +high +0 +0 +0 '`, 0, noDataIsNotCompliant},
+}
+
+const noDataIsNotCompliant = "a day without data was reported as compliant"
+
+// remoteStderr lists, by script, the assertions on stderr that are kept because they
+// check a remote program's output and not fleet's wording.
+var remoteStderr = map[string][]string{
+	"exec": {`stderr '^wrong$'`, `! stderr 'typed'`},
+}
+
+// TestReleasedScripts runs the CLI scripts of the last release against this tree.
+// Exit codes, stdout and effects must be unchanged, except for corrections. Wording
+// on stderr and in help is not compared. Line numbers in failures are those of the
+// released script.
+func TestReleasedScripts(t *testing.T) {
+	if !*runReleased {
+		t.Skip("pass -released to run the released scripts")
+	}
+	commit := releasedCommit(t)
+	dir, docs := t.TempDir(), t.TempDir()
+	write := func(dir, name string, data []byte) {
+		if err := os.WriteFile(filepath.Join(dir, name), data, 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	// Some scripts run an example from the manual, which must be the released one too.
+	for name, page := range releasedFiles(t, commit, "docs") {
+		write(docs, name, page)
+	}
+	scripts := releasedFiles(t, commit, "node/cli/"+scriptDir)
+	for _, c := range corrections {
+		if scripts[c.script+".txtar"] == nil {
+			t.Errorf("stale correction: the release has no script %q", c.script)
+		}
+	}
+	// TestMain moves the default data directory below noRoot.
+	paths := strings.NewReplacer("$DOCS", filepath.ToSlash(docs), "/var/lib/fleet", noRoot+"/var/lib/fleet")
+	for name, data := range scripts {
+		archive := txtar.Parse(data)
+		commands, err := promisedLines(strings.TrimSuffix(name, ".txtar"), string(archive.Comment), corrections)
+		if err != nil {
+			t.Fatal(err)
+		}
+		archive.Comment = []byte(paths.Replace(commands))
+		write(dir, name, txtar.Format(archive))
+	}
+	t.Logf("%d scripts of %s", len(scripts), commit)
+	runScripts(t, dir)
+}
+
+// releasedCommit returns the commit in scripts/upgrade/previous.
+func releasedCommit(t *testing.T) string {
+	t.Helper()
+	b, err := os.ReadFile("../../scripts/upgrade/previous")
+	if err != nil {
+		t.Fatal(err)
+	}
+	commit := string(regexp.MustCompile(`(?m)^[0-9a-f]{40}`).Find(b))
+	if err := exec.Command("git", "cat-file", "-e", commit+"^{commit}").Run(); err != nil {
+		t.Fatalf("cannot read the released commit %q (%v); in a shallow clone, run git fetch --unshallow", commit, err)
+	}
+	return commit
+}
+
+// releasedFiles returns the files of a directory at commit, by name.
+func releasedFiles(t *testing.T, commit, dir string) map[string][]byte {
+	t.Helper()
+	git := func(args ...string) []byte {
+		out, err := exec.Command("git", args...).Output()
+		if err != nil {
+			t.Fatalf("git %s: %v", strings.Join(args, " "), err)
+		}
+		return out
+	}
+	files := map[string][]byte{}
+	for file := range strings.FieldsSeq(string(git("ls-tree", "-r", "--full-tree", "--name-only", commit, dir))) {
+		files[path.Base(file)] = git("show", commit+":"+file)
+	}
+	if len(files) == 0 {
+		t.Fatalf("%s has no files in %s", commit, dir)
+	}
+	return files
+}
+
+var (
+	// scriptLine splits a line into conditions, negation, verb and arguments.
+	scriptLine = regexp.MustCompile(`^((?:\[\S+\] +)*)(! +)?(\S*) *(.*)$`)
+	asksHelp   = regexp.MustCompile(`\bfleet( [a-z-]+)* (--help|-h)$|\bfleet help\b`)
+	stderrFile = regexp.MustCompile(`2> *([\w.]+)`)
+)
+
+// promisedLines rewrites the commands of a released script: it blanks the assertions
+// on wording and inverts the corrected lines.
+func promisedLines(script, commands string, list []correction) (string, error) {
+	lines := strings.Split(commands, "\n")
+	for _, c := range list {
+		if c.script != script {
+			continue
+		}
+		if c.line < 1 || c.line > len(lines) || lines[c.line-1] != c.text {
+			return "", fmt.Errorf("stale correction: %s:%d is not %q", script, c.line, c.text)
+		}
+		inverted, err := c.invert()
+		if err != nil {
+			return "", fmt.Errorf("correction of %s:%d: %w", script, c.line, err)
+		}
+		lines[c.line-1] = inverted
+	}
+	wording := []string{"stderr"} // files that hold fleet's messages
+	for _, m := range stderrFile.FindAllStringSubmatch(commands, -1) {
+		wording = append(wording, m[1])
+	}
+	help := false // whether stdout holds help
+	for i, line := range lines {
+		m := scriptLine.FindStringSubmatch(line)
+		verb, args := m[3], strings.Fields(m[4])
+		drop := false
+		switch verb {
+		case "exec", "exits", "until":
+			help = asksHelp.MatchString(line)
+		case "stdout":
+			drop = help
+		case "stderr":
+			drop = !slices.Contains(remoteStderr[script], line)
+		case "grep":
+			drop = slices.Contains(wording, args[len(args)-1])
+		case "cmp", "cmpenv":
+			drop = slices.Contains(wording, args[0]) || help && args[0] == "stdout"
+		}
+		if !drop {
+			continue
+		}
+		if slices.ContainsFunc(list, func(c correction) bool { return c.script == script && c.line == i+1 }) {
+			return "", fmt.Errorf("stale correction: %s:%d checks wording, which is not compared", script, i+1)
+		}
+		lines[i] = ""
+	}
+	return strings.Join(lines, "\n"), nil
+}
+
+// invert returns a line that fails whenever the released line passes.
+func (c correction) invert() (string, error) {
+	if c.reason == "" {
+		return "", fmt.Errorf("%q needs a reason", c.text)
+	}
+	m := scriptLine.FindStringSubmatch(c.text)
+	conditions, negated, verb, args := m[1], m[2] != "", m[3], m[4]
+	code := "0"
+	switch {
+	case slices.Contains([]string{"stdout", "stderr", "grep", "cmp", "cmpenv", "exists"}, verb):
+		if negated {
+			return conditions + verb + " " + args, nil
+		}
+		return conditions + "! " + verb + " " + args, nil
+	case verb == "exits":
+		code, args, _ = strings.Cut(args, " ")
+	case verb != "exec" || negated:
+		return "", fmt.Errorf("cannot invert %q", c.text)
+	}
+	if code == strconv.Itoa(c.exits) {
+		return "", fmt.Errorf("the released exit code is also %s", code)
+	}
+	return fmt.Sprintf("%sexits %d %s", conditions, c.exits, args), nil
+}
+
+func TestPromisedLines(t *testing.T) {
+	const released = `exec fleet a
+stdout A
+[unix] ! stderr .
+exits 2 sh -c 'fleet b 2>why >out'
+grep B why
+! grep B out
+exec fleet run --help
+stdout Usage
+exec fleet exec web1 -- ls --version
+stderr '^wrong$'
+stdout C`
+	got, err := promisedLines("exec", released, []correction{
+		{"exec", 1, "exec fleet a", 1, "why"},
+		{"exec", 2, "stdout A", 0, "why"},
+		{"exec", 4, "exits 2 sh -c 'fleet b 2>why >out'", 0, "why"},
+		{"exec", 6, "! grep B out", 0, "why"},
+		{"other", 11, "stdout C", 0, "why"},
+	})
+	const want = `exits 1 fleet a
+! stdout A
+
+exits 0 sh -c 'fleet b 2>why >out'
+
+grep B out
+exec fleet run --help
+
+exec fleet exec web1 -- ls --version
+stderr '^wrong$'
+stdout C`
+	if got != want || err != nil {
+		t.Errorf("got %v\n%s\nwant\n%s", err, got, want)
+	}
+	for want, c := range map[string]correction{
+		`exec:2 is not "stdout B"`: {"exec", 2, "stdout B", 0, "why"},
+		"exec:99 is not":           {"exec", 99, "stdout A", 0, "why"},
+		"needs a reason":           {"exec", 2, "stdout A", 0, ""},
+		"exit code is also 0":      {"exec", 1, "exec fleet a", 0, "why"},
+		"exec:8 checks wording":    {"exec", 8, "stdout Usage", 0, "why"},
+	} {
+		if _, err := promisedLines("exec", released, []correction{c}); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%+v: got %v, want %q", c, err, want)
+		}
+	}
+}
