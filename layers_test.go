@@ -35,6 +35,7 @@ type row struct {
 // a name without a package yet is a place already decided.
 var rows = []row{
 	{"0", []string{"node/fleet", "node/pkgversion", "node/private", "node/quota", "node/savedtext", "node/sleep", "node/ssm", "node/wire"}},
+	{"0b", []string{"node/datafile"}},
 	{"1a", []string{
 		"raftfsm/entry", "node/identity", "node/authz", "node/document", "node/blob", "node/disk", "node/schedule",
 		"node/config", "node/life", "node/logging", "node/nodeset", "node/process", "node/outbound", "node/memnet", "node/failpoint",
@@ -58,7 +59,7 @@ var rows = []row{
 	{"8", []string{"."}},
 	// Above the program: what builds hosts to run it on. Nothing imports it
 	// but its tests.
-	{"history", []string{"scripts/history"}},
+	{"history", []string{"scripts/history", "scripts/memcap"}},
 	{"lab", []string{"scripts/lab", "scripts/faults"}},
 }
 
@@ -75,7 +76,7 @@ var (
 
 	// node/process starts what a fleet was told to run. The lab starts fleet
 	// itself, and is no part of it. node/login starts the processes of a session.
-	processStarters = []string{"node/process", "node/login", "scripts/lab"}
+	processStarters = []string{"node/process", "node/login", "scripts/lab", "scripts/memcap"}
 
 	// node/service writes to the datagram socket of the service manager, node/inventory
 	// asks systemd for its services, node/process for a scope, node/metrics answers Prometheus.
@@ -350,6 +351,18 @@ var rules = []rule{
 		good: []example{
 			{"process", in("node/process/p.go", `import _ "os/exec"`), ""},
 			{"tests", in("node/cli/cli_test.go", `import _ "os/exec"`), ""},
+		},
+	},
+	{
+		name:  "YAML is read and written in node/datafile",
+		check: checkYAML,
+		bad: []example{
+			{"library", in("node/cli/cli.go", `import _ "github.com/goccy/go-yaml/parser"`), "go-yaml/parser"},
+			{"another library", in("node/folder/tree.go", `import _ "go.yaml.in/yaml/v3"`), "yaml/v3"},
+		},
+		good: []example{
+			{"datafile", in("node/datafile/scan.go", `import _ "github.com/goccy/go-yaml/scanner"`), ""},
+			{"tests", in("node/cli/cli_test.go", `import _ "github.com/goccy/go-yaml"`), ""},
 		},
 	},
 	{
@@ -771,6 +784,17 @@ func checkProcesses(t tree) (findings []string) {
 				findings = append(findings, s.at(n)+": "+path.Base(p)+"."+name+where)
 			}
 		})
+	})
+	return findings
+}
+
+func checkYAML(t tree) (findings []string) {
+	t.code(func(s *source) {
+		for _, spec := range s.file.Imports {
+			if strings.Contains(spec.Path.Value, "yaml") && s.dir != "node/datafile" {
+				findings = append(findings, s.at(spec)+": import of "+spec.Path.Value+": use node/datafile, which limits time and memory")
+			}
+		}
 	})
 	return findings
 }

@@ -10,7 +10,6 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/goccy/go-yaml"
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/definition"
@@ -18,7 +17,6 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/savedtext"
 	"fleet/node/ssm"
-	"fleet/raftfsm/entry"
 )
 
 var documents = &noun{
@@ -247,41 +245,6 @@ func documentParameters(c *cli.Context) (map[string][]string, error) {
 		all[key] = append(all[key], value)
 	}
 	return all, nil
-}
-
-// readParameters reads a map of names to a value or a list of them.
-func readParameters(path string, to map[string][]string) error {
-	f, err := os.Open(path)
-	if err != nil {
-		return err
-	}
-	defer f.Close() //nolint:errcheck // nothing is written
-	b, err := io.ReadAll(io.LimitReader(f, entry.MaxRequest))
-	if err != nil {
-		return err
-	}
-	if b, err = savedtext.Decode(b); err != nil {
-		return err
-	}
-	var values map[string]any
-	if err := yaml.Unmarshal(b, &values); err != nil {
-		return err
-	}
-	for name, v := range values {
-		list, isList := v.([]any)
-		if !isList {
-			list = []any{v}
-		}
-		to[name] = []string{}
-		for _, v := range list {
-			switch v.(type) {
-			case nil, map[string]any, []any:
-				return fmt.Errorf("%s is neither text nor a list of texts", name)
-			}
-			to[name] = append(to[name], fmt.Sprint(v))
-		}
-	}
-	return nil
 }
 
 // documentRequest makes the request to run a document; which content that is, and

@@ -4,13 +4,12 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"strconv"
 	"strings"
 	"time"
 
-	"github.com/goccy/go-yaml"
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/datafile"
 	"fleet/node/fleet"
 )
 
@@ -89,50 +88,12 @@ func encodeResult(v any, form string) (string, error) {
 	if form == formJSON {
 		return escapeJSON(string(b)) + "\n", nil
 	}
-	var tree any
-	if err := yaml.UnmarshalWithOptions(b, &tree, yaml.UseOrderedMap()); err != nil {
-		return "", fmt.Errorf("encode: %w", err)
-	}
-	y, err := yaml.Marshal(readable(tree))
-	if err != nil {
-		return "", fmt.Errorf("encode: %w", err)
-	}
-	return escape(string(y)), nil
+	return datafile.ToYAML(b)
 }
 
-// readable replaces numbers with a fraction, as times are, by ones that are written
-// without an exponent, and text that would be read as something else by text in quotes.
-func readable(v any) any {
-	switch v := v.(type) {
-	case yaml.MapSlice:
-		for i := range v {
-			v[i].Value = readable(v[i].Value)
-		}
-	case []any:
-		for i := range v {
-			v[i] = readable(v[i])
-		}
-	case float64:
-		return plainNumber(v)
-	case string:
-		if _, err := strconv.ParseFloat(v, 64); err == nil || !clean(v, breaks) {
-			return quoted(v)
-		}
-	}
-	return v
-}
-
-// quoted is text that would be read as a number, such as the label 1e9, or holds what a
-// terminal obeys: in quotes the reader of YAML gets that back.
-type quoted string
-
-func (q quoted) MarshalYAML() ([]byte, error) { return strconv.AppendQuote(nil, string(q)), nil }
-
-type plainNumber float64
-
-func (n plainNumber) MarshalYAML() ([]byte, error) {
-	return strconv.AppendFloat(nil, float64(n), 'f', -1, 64), nil
-}
+// maxPadded is the widest cell that its column is aligned to. A wider one is printed in
+// full and shifts the rest of its own row.
+const maxPadded = 512
 
 // table aligns columns; cells are escaped.
 type table struct{ rows [][]string }
@@ -159,7 +120,9 @@ func (t *table) write(w io.Writer) {
 			if i == len(width) {
 				width = append(width, 0)
 			}
-			width[i] = max(width[i], textWidth(cell))
+			if n := textWidth(cell); n <= maxPadded {
+				width[i] = max(width[i], n)
+			}
 		}
 	}
 	for _, row := range t.rows {
@@ -167,7 +130,7 @@ func (t *table) write(w io.Writer) {
 		for i, cell := range row {
 			b.WriteString(cell)
 			if i < len(row)-1 {
-				b.WriteString(strings.Repeat(" ", width[i]-textWidth(cell)+2))
+				b.WriteString(strings.Repeat(" ", max(0, width[i]-textWidth(cell))+2))
 			}
 		}
 		line := b.String()

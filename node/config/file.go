@@ -1,16 +1,15 @@
 package config
 
 import (
+	"bytes"
 	"fmt"
 	"slices"
 	"strconv"
 	"strings"
 
-	"github.com/goccy/go-yaml"
-	"github.com/goccy/go-yaml/ast"
-	"github.com/goccy/go-yaml/parser"
-
+	"fleet/node/datafile"
 	"fleet/node/fleet"
+	"fleet/node/savedtext"
 )
 
 // The file is read from its syntax tree and not into the struct: a decoder
@@ -33,7 +32,7 @@ func (c *Config) merge(b []byte, name string) error {
 	}
 	entries, err := parseFile(b)
 	if err != nil {
-		return fleet.Errorf(fleet.Invalid, "configuration file %s: %s", name, strings.TrimSpace(yaml.FormatError(err, false, false)))
+		return fleet.Errorf(fleet.Invalid, "configuration file %s: %w", name, err)
 	}
 	c.file = name
 	c.Version = Version       // what does not say so: a block copied from a page is a whole file
@@ -98,71 +97,48 @@ const maxEntries = 1000
 // parseFile flattens the file; one that says nothing yet has no entries. The error
 // is of YAML's grammar, or says that there is no mapping.
 func parseFile(b []byte) ([]entry, error) {
-	f, err := parser.ParseBytes(b, 0, parser.AllowDuplicateMapKey())
+	// Frozen: an upgraded agent must start with the file that it had. Comments may be in any code page.
+	text, err := savedtext.UTF8(b)
 	if err != nil {
 		return nil, err
 	}
-	var entries []entry
-	for _, doc := range f.Docs {
-		if doc.Body == nil {
-			continue
-		}
-		if err := flatten("", doc.Body, &entries); err != nil {
-			return nil, err
-		}
+	text = bytes.ToValidUTF8(text, []byte("\uFFFD"))
+	root, err := datafile.Parse(text, datafile.Options{Format: datafile.YAML, MaxSize: len(text), Repeats: true, Frozen: true})
+	switch {
+	case err != nil:
+		return nil, err
+	case root.Line == 0:
+		return nil, nil
+	case root.Kind != datafile.Map:
+		return nil, datafile.ExplainSpace(text, root.Errorf(`"key: value" is expected`))
+	}
+	entries := flatten("", root)
+	if len(entries) > maxEntries {
+		return nil, fmt.Errorf("line %d: more than %d values", entries[maxEntries].line, maxEntries)
 	}
 	return entries, nil
 }
 
-func flatten(prefix string, n ast.Node, into *[]entry) error {
-	var pairs []*ast.MappingValueNode
-	switch n := n.(type) {
-	case *ast.MappingNode:
-		pairs = n.Values
-	case *ast.MappingValueNode:
-		pairs = []*ast.MappingValueNode{n}
-	default:
-		return fmt.Errorf("line %d: \"key: value\" is expected", lineOf(n))
-	}
-	for _, p := range pairs {
-		key := prefix + strings.Trim(p.Key.String(), `"'`)
-		e := entry{key: key, line: lineOf(p.Key)}
-		switch v := p.Value.(type) {
-		case *ast.MappingNode, *ast.MappingValueNode:
-			if prefix != "" || !isGroup(key) {
-				e.kind = "a group of values"
-				break
+func flatten(prefix string, n *datafile.Node) (entries []entry) {
+	for _, p := range n.Pairs {
+		e := entry{key: prefix + p.Key, line: int(p.Line)}
+		switch p.Value.Kind {
+		case datafile.Map:
+			if prefix == "" && isGroup(e.key) {
+				entries = append(entries, flatten(e.key+".", p.Value)...)
+				continue
 			}
-			if err := flatten(key+".", v, into); err != nil {
-				return err
-			}
-			continue
-		case *ast.StringNode:
-			e.value = v.Value
-		case *ast.LiteralNode:
-			e.value = v.Value.Value
-		case *ast.NullNode, nil:
+			e.kind = "a group of values"
+		case datafile.Null:
 			e.kind = "empty"
-		case *ast.SequenceNode:
+		case datafile.List:
 			e.kind = "a list"
-		case *ast.AliasNode, *ast.AnchorNode, *ast.TagNode:
-			e.kind = "an anchor, alias or tag of YAML"
-		default: // numbers and words that YAML reads as such: as they were written
-			e.value = p.Value.GetToken().Value
+		default:
+			e.value = p.Value.Text
 		}
-		if len(*into) == maxEntries {
-			return fmt.Errorf("line %d: more than %d values", e.line, maxEntries)
-		}
-		*into = append(*into, e)
+		entries = append(entries, e)
 	}
-	return nil
-}
-
-func lineOf(n ast.Node) int {
-	if t := n.GetToken(); t != nil && t.Position != nil {
-		return t.Position.Line
-	}
-	return 1
+	return entries
 }
 
 func settingOf(key string) *setting {

@@ -1,6 +1,7 @@
 package definition
 
 import (
+	"errors"
 	"fmt"
 	"maps"
 	"path"
@@ -10,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"fleet/node/datafile"
 	"fleet/node/document"
 	"fleet/node/fleet"
 )
@@ -106,7 +108,7 @@ func ParseBaseline(content []byte) (*Baseline, error) {
 	r := &baselineReader{}
 	b := r.baseline(r.table("it", tree))
 	if len(r.problems) > 0 {
-		return nil, fleet.CodeErrorf(fleet.Invalid, "ValidationException", "baseline: %s", strings.Join(r.problems, "; "))
+		return nil, fleet.CodeErrorf(fleet.Invalid, "ValidationException", "baseline: %w", datafile.ExplainSpace(content, errors.New(strings.Join(r.problems, "; "))))
 	}
 	return b, nil
 }

@@ -50,7 +50,7 @@ func TestNoContentIsSlow(t *testing.T) {
 		"comments in a text":                 "a: |\n x" + fill("x")[:30_000] + strings.Repeat("\n#\n", manyLines/2-2) + "b: 1\n",
 		"markers":                            "a: |\n x" + fill("x")[:20_000] + strings.Repeat("\n---", manyLines-2) + "\nb: 1\n",
 		"lists of texts":                     strings.Repeat("- |\n  x\n", manyLines/2-2),
-		"as many blank lines as are allowed": "a: |\n x" + fill("x")[:60_000] + strings.Repeat("\n", maxBlank/61_000) + "b: 1\n",
+		"as many blank lines as are allowed": "a: |\n x" + fill("x")[:60_000] + strings.Repeat("\n", 32<<20/61_000) + "b: 1\n",
 		"no-break lines":                     "a: |\n" + fill(" \r"), "nested flow": fill("[[],"), "plain words": "a: " + fill("b "), "commas": "[" + fill(","),
 		"colons in words": "a: " + fill("b:c "), "hashes": "a: " + fill("b #"), "equal keys": fill("a: 1\n")[:20_000],
 	} {

@@ -1,18 +1,17 @@
 package inventory
 
 import (
-	"bytes"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
 
-	"fleet/node/savedtext"
+	"fleet/node/datafile"
 )
 
 const (
@@ -96,80 +95,60 @@ func readCustom(name string) (string, Content, error) {
 }
 
 func parseCustom(b []byte) (typ string, c Content, err error) {
-	if b, err = savedtext.Decode(b); err != nil {
-		return "", c, err
-	}
-	var doc struct {
-		SchemaVersion string
-		TypeName      string
-		CaptureTime   string
-		Content       json.RawMessage
-	}
-	if err := decodeJSON(b, &doc); err != nil {
-		return "", c, err
-	}
-	if len(doc.TypeName) > maxTypeName || !customName.MatchString(doc.TypeName) {
-		return "", c, fmt.Errorf(`TypeName is %.80q: write "Custom:" and a name of letters, digits, _, . and -`, doc.TypeName)
-	}
-	var rows []map[string]any
-	if body := bytes.TrimSpace(doc.Content); len(body) > 0 && body[0] == '{' {
-		rows = make([]map[string]any, 1)
-		err = decodeJSON(body, &rows[0])
-	} else {
-		err = decodeJSON(body, &rows)
-	}
+	root, err := datafile.Parse(b, datafile.Options{Format: datafile.JSON, MaxSize: maxFile, Repeats: true})
 	if err != nil {
-		return "", c, fmt.Errorf(`Content is to be a row, {"Name": "value"}, or a list of rows: %w`, err)
+		return "", c, err
 	}
-	names := map[string]int{}
-	for _, row := range rows {
-		for name := range row {
-			if _, ok := names[name]; !ok {
-				names[name] = 0
-				c.Attributes = append(c.Attributes, name)
-			}
+	content := &datafile.Node{Position: root.Position, Kind: datafile.String}
+	for _, p := range root.Pairs {
+		switch strings.ToLower(p.Key) {
+		case "typename":
+			typ = p.Value.Text
+		case "content":
+			content = p.Value
 		}
 	}
-	slices.Sort(c.Attributes)
-	folded := map[string]string{}
-	for i, name := range c.Attributes {
-		names[name] = i
-		if other := folded[strings.ToLower(name)]; other != "" {
-			return "", c, fmt.Errorf("the attributes %s and %s differ only in case", other, name)
-		}
-		folded[strings.ToLower(name)] = name
+	if len(typ) > maxTypeName || !customName.MatchString(typ) {
+		return "", c, fmt.Errorf(`TypeName is %.80q: write "Custom:" and a name of letters, digits, _, . and -`, typ)
+	}
+	rows := []*datafile.Node{content}
+	if content.Kind == datafile.List || content.Kind == datafile.Null {
+		rows = content.Items
+	}
+	if len(rows) > MaxRows {
+		return "", c, rows[MaxRows].Errorf("%d rows; at most %d", len(rows), MaxRows)
+	}
+	if c.Attributes, err = customAttributes(rows); err != nil {
+		return "", c, err
 	}
 	for _, row := range rows {
 		values := make([]string, len(c.Attributes))
-		for name, value := range row {
-			switch v := value.(type) {
-			case nil:
-			case string:
-				values[names[name]] = v
-			case json.Number:
-				values[names[name]] = v.String()
-			case bool:
-				values[names[name]] = fmt.Sprint(v)
-			default:
-				return "", c, fmt.Errorf("%s is a list or a group; an attribute is text", name)
+		for _, p := range row.Pairs {
+			if p.Value.Kind == datafile.List || p.Value.Kind == datafile.Map {
+				return "", c, p.Errorf("%s is a list or a group; an attribute is text", p.Key)
 			}
+			values[slices.Index(c.Attributes, p.Key)] = p.Value.Text
 		}
 		c.Rows = append(c.Rows, values)
 	}
-	return doc.TypeName, c, c.check()
+	return typ, c, c.check()
 }
 
-// decodeJSON decodes one value, and says in which line it went wrong.
-func decodeJSON(b []byte, v any) error {
-	in := json.NewDecoder(bytes.NewReader(b))
-	in.UseNumber()
-	err := in.Decode(v)
-	if err == nil && in.More() {
-		err = errors.New("something follows the end")
+// customAttributes returns the sorted keys of all rows.
+func customAttributes(rows []*datafile.Node) ([]string, error) {
+	folded := map[string]string{}
+	for _, row := range rows {
+		if row.Kind != datafile.Map && row.Kind != datafile.Null {
+			return nil, row.Errorf(`Content is to be a row, {"Name": "value"}, or a list of rows`)
+		}
+		for _, p := range row.Pairs {
+			if other, ok := folded[strings.ToLower(p.Key)]; ok && other != p.Key {
+				return nil, p.Errorf("the attributes %s and %s differ only in case", min(other, p.Key), max(other, p.Key))
+			}
+			if folded[strings.ToLower(p.Key)] = p.Key; len(folded) > MaxAttributes {
+				return nil, p.Errorf("more than %d attributes", MaxAttributes)
+			}
+		}
 	}
-	var wrong *json.SyntaxError
-	if errors.As(err, &wrong) {
-		return fmt.Errorf("line %d: %w", 1+bytes.Count(b[:min(int(wrong.Offset), len(b))], []byte("\n")), err)
-	}
-	return err
+	return slices.Sorted(maps.Values(folded)), nil
 }

@@ -254,9 +254,9 @@ func TestCustom(t *testing.T) {
 	}
 	equal(t, got, []string{
 		"Custom:Rack B12,,7", "Custom:Asset ,1 ops,",
-		`Custom:c c.json: line 2: invalid character '"' after object key`,
+		`Custom:c c.json: line 2: JSON: invalid character '"' after object key`,
 		`Custom:d d.json: TypeName is "AWS:Application": write "Custom:" and a name of letters, digits, _, . and -`,
-		"Custom:e e.json: another file is of type Custom:rack too", "Custom:f f.json: the attributes Ab and ab differ only in case",
+		"Custom:e e.json: another file is of type Custom:rack too", "Custom:f f.json: line 1: the attributes Ab and ab differ only in case",
 	})
 }
 

@@ -1,0 +1,113 @@
+package datafile
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"io"
+	"strconv"
+	"strings"
+)
+
+type jsonParser struct {
+	budget
+	dec    *json.Decoder
+	text   []byte
+	offset int      // of at
+	at     Position // of the last token
+}
+
+func parseJSON(text []byte, o Options) (*Node, error) {
+	return newJSONParser(text, o.MaxValues).root()
+}
+
+func newJSONParser(text []byte, maxValues int) *jsonParser {
+	p := &jsonParser{budget: budget{max: maxValues}, dec: json.NewDecoder(bytes.NewReader(text)), text: text, at: Position{1, 1}}
+	p.dec.UseNumber()
+	return p
+}
+
+func (p *jsonParser) root() (*Node, error) {
+	root, err := p.value(0)
+	if err != nil {
+		return nil, err
+	}
+	at := p.position()
+	if _, err := p.dec.Token(); !errors.Is(err, io.EOF) {
+		return nil, at.Errorf("JSON: something follows the end of the document")
+	}
+	return root, nil
+}
+
+// position returns where the next token starts.
+func (p *jsonParser) position() Position {
+	end := max(p.offset, int(p.dec.InputOffset()))
+	for end < len(p.text) && strings.IndexByte(" \t\r\n,:", p.text[end]) >= 0 {
+		end++
+	}
+	p.at, p.offset = p.at.advance(p.text[p.offset:end]), end
+	return p.at
+}
+
+func (p *jsonParser) token() (json.Token, Position, error) {
+	at := p.position()
+	t, err := p.dec.Token()
+	switch {
+	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF):
+		err = at.Errorf("JSON: it is cut off")
+	case err != nil:
+		err = at.Errorf("JSON: %v", err)
+	}
+	return t, at, err
+}
+
+func (p *jsonParser) value(depth int) (*Node, error) {
+	t, at, err := p.token()
+	if err == nil {
+		err = p.take(at, depth)
+	}
+	if err != nil {
+		return nil, err
+	}
+	n := &Node{Position: at}
+	switch t := t.(type) {
+	case string:
+		n.Kind, n.Text = String, t
+	case json.Number:
+		n.Kind, n.Text = Number, t.String()
+	case bool:
+		n.Kind, n.Text = Bool, strconv.FormatBool(t)
+	case json.Delim:
+		n.Kind = Map
+		if t == '[' {
+			n.Kind = List
+		}
+		for p.dec.More() {
+			if err := p.entry(n, depth+1); err != nil {
+				return nil, err
+			}
+		}
+		_, _, err = p.token()
+	}
+	return n, err
+}
+
+// entry adds the next item or pair to n.
+func (p *jsonParser) entry(n *Node, depth int) error {
+	if n.Kind == List {
+		item, err := p.value(depth)
+		n.Items = append(n.Items, item)
+		return err
+	}
+	t, at, err := p.token()
+	if err != nil {
+		return err
+	}
+	key, ok := t.(string)
+	if !ok {
+		return at.Errorf("JSON: a key is not text")
+	}
+	value, err := p.value(depth)
+	n.Pairs = append(n.Pairs, Pair{at, key, String, value})
+	return err
+}

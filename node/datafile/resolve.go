@@ -1,0 +1,96 @@
+package datafile
+
+// resolver expands aliases and merge keys, and rejects repeated keys.
+type resolver struct {
+	budget
+	Options
+	bytes   int              // left for the expanded text
+	aliased int              // values reached through aliases
+	via     *Node            // the outermost alias being expanded
+	anchors map[string]*Node // as of the value being resolved
+}
+
+// resolve returns n without anchors, aliases and merge keys. path is the length of the
+// keys that lead to n.
+func (r *resolver) resolve(n *Node, depth, path int) (*Node, error) {
+	at := n.Position
+	if r.via != nil {
+		at = r.via.Position
+		if r.aliased++; r.aliased > maxAliased {
+			return nil, at.overLimit("its aliases expand to more than %d values", maxAliased)
+		}
+	}
+	if err := r.take(at, depth); err != nil {
+		return nil, err
+	}
+	if r.bytes -= path + len(n.Text); r.bytes < 0 {
+		return nil, at.overLimit("its aliases and nested keys expand to more than %d MiB", maxGrowth>>20)
+	}
+	switch n.Kind {
+	case anchor:
+		v, err := r.resolve(n.Items[0], depth, path)
+		r.anchors[n.Text] = n.Items[0]
+		return v, err
+	case alias:
+		target := n.Items[0]
+		if r.Frozen { // an alias inside a repeated value sees an anchor that was redefined since
+			target = r.anchors[n.Text]
+		}
+		if r.via == nil {
+			r.via = n
+			defer func() { r.via = nil }()
+		}
+		return r.resolve(target, depth+1, path)
+	case List:
+		list := &Node{Position: n.Position, Kind: List, Items: make([]*Node, len(n.Items))}
+		for i, item := range n.Items {
+			var err error
+			if list.Items[i], err = r.resolve(item, depth+1, path); err != nil {
+				return nil, err
+			}
+		}
+		return list, nil
+	case Map:
+		return r.resolveMap(n, depth, path)
+	}
+	return n, nil
+}
+
+func (r *resolver) resolveMap(n *Node, depth, path int) (*Node, error) {
+	m := &Node{Position: n.Position, Kind: Map, Pairs: make([]Pair, 0, len(n.Pairs))}
+	seen := make(map[string]bool, len(n.Pairs))
+	var merged []*Node
+	for _, p := range n.Pairs {
+		if seen[p.Key] && !r.Repeats {
+			return nil, p.Errorf("key %.64q occurs twice", p.Key)
+		}
+		seen[p.Key] = true
+		var err error
+		if p.Value, err = r.resolve(p.Value, depth+1, path+len(p.Key)); err != nil {
+			return nil, err
+		}
+		if p.KeyKind != mergeKey {
+			m.Pairs = append(m.Pairs, p)
+			continue
+		}
+		sources := []*Node{p.Value}
+		if p.Value.Kind == List {
+			sources = p.Value.Items
+		}
+		for _, source := range sources {
+			if source.Kind != Map {
+				return nil, p.Errorf("<< takes a map, or a list of maps")
+			}
+		}
+		merged = append(merged, sources...)
+	}
+	for _, source := range merged { // the map's own keys win, then the earlier source
+		for _, p := range source.Pairs {
+			if !seen[p.Key] {
+				seen[p.Key] = true
+				m.Pairs = append(m.Pairs, p)
+			}
+		}
+	}
+	return m, nil
+}

@@ -1,0 +1,198 @@
+package datafile
+
+import (
+	"bytes"
+	"errors"
+	"io"
+	"regexp"
+	"strings"
+
+	"github.com/goccy/go-yaml/scanner"
+	"github.com/goccy/go-yaml/token"
+)
+
+// The library's scanner returns all tokens of its input at once, at about 200 bytes each.
+// A large file is therefore scanned in windows, each of which starts at a key or a list item.
+const (
+	window    = 128 << 10 // holds any stored document
+	maxWindow = 1 << 20
+
+	// sentinel is a key that is put at the end of a window. If the scanner reads it as a
+	// key, the window does not end inside a value.
+	sentinel = "fleet0end0of0window"
+)
+
+var entryStart = regexp.MustCompile(`^ *(?:- |(?:"[^"\\\t\n]*"|'[^'\t\n]*'|[^\s"'#&*!|>%@?:,<\[\]{}-][^#\t\n]*?):[ \n])`)
+
+// scan passes the tokens of text to emit, without comments.
+func scan(text []byte, emit func(*token.Token) error) error {
+	if err := checkScanCost(text); err != nil {
+		return err
+	}
+	for line := 0; len(text) > 0; {
+		tokens, size, err := scanWindow(text)
+		var e *Error
+		if errors.As(err, &e) {
+			e.Line += int32(line)
+		}
+		if err != nil {
+			return err
+		}
+		for _, t := range tokens {
+			if t.Type == token.CommentType {
+				continue
+			}
+			t.Position.Line += line
+			if err := emit(t); err != nil {
+				return err
+			}
+		}
+		line += bytes.Count(text[:size], []byte("\n"))
+		text = text[size:]
+	}
+	return nil
+}
+
+// scanWindow returns the tokens of the first size bytes of text.
+func scanWindow(text []byte) (tokens token.Tokens, size int, err error) {
+	for limit := window; limit <= maxWindow; limit *= 2 {
+		if len(text) <= limit {
+			tokens, err = tokenize(string(text))
+			return tokens, len(text), err
+		}
+		// The first cut can fall inside a value. The second is at the start of that value's entry.
+		end := limit
+		for range 2 {
+			if size = lastEntry(text, end); size == 0 {
+				break
+			}
+			indent := len(text[size:]) - len(bytes.TrimLeft(text[size:], " "))
+			tokens, err = tokenize(string(text[:size+indent]) + sentinel + ":\n")
+			last := lastSeparator(tokens)
+			if err == nil && last > 0 && last == len(tokens)-1 && tokens[last-1].Value == sentinel {
+				return tokens[:last-1], size, nil
+			}
+			if err != nil && !strings.Contains(err.Error(), "could not find end character") {
+				return nil, 0, err
+			}
+			end = 0
+			if last >= 0 {
+				end = min(lineOffset(text, tokens[last].Position.Line), size-1)
+			}
+		}
+	}
+	if err != nil {
+		return nil, 0, err
+	}
+	return nil, 0, Position{1, 1}.overLimit("YAML: one entry is longer than %d MiB", maxWindow>>20)
+}
+
+// lastEntry returns the start of the last line at or before end that looks like an entry.
+func lastEntry(text []byte, end int) int {
+	for stop := min(len(text), end+window); end > 0; {
+		start := bytes.LastIndexByte(text[:end], '\n') + 1
+		if entryStart.Match(text[start:stop]) {
+			return start
+		}
+		end, stop = start-1, start
+	}
+	return 0
+}
+
+// lastSeparator returns the index of the last ":" or "-" outside brackets, or -1.
+func lastSeparator(tokens token.Tokens) int {
+	last, open := -1, 0
+	for i, t := range tokens {
+		switch t.Type {
+		case token.SequenceStartType, token.MappingStartType:
+			open++
+		case token.SequenceEndType, token.MappingEndType:
+			open--
+		case token.MappingValueType, token.SequenceEntryType:
+			if open <= 0 {
+				last = i
+			}
+		}
+	}
+	return last
+}
+
+func lineOffset(text []byte, line int) (offset int) {
+	for range line - 1 {
+		offset += bytes.IndexByte(text[offset:], '\n') + 1
+	}
+	return offset
+}
+
+// tokenize returns the tokens up to the first error.
+func tokenize(text string) (all token.Tokens, err error) {
+	defer func() {
+		if recover() != nil {
+			all, err = nil, Position{1, 1}.Errorf("YAML: it cannot be read")
+		}
+	}()
+	var s scanner.Scanner
+	s.Init(text)
+	for {
+		tokens, err := s.Scan()
+		all = append(all, tokens...)
+		var invalid *scanner.InvalidTokenError
+		switch {
+		case errors.Is(err, io.EOF):
+			return all, nil
+		case errors.As(err, &invalid):
+			return all, positionOf(invalid.Token).Errorf("YAML: %.200s", invalid.Token.Error)
+		case err != nil:
+			return all, Position{1, 1}.Errorf("YAML: it cannot be read")
+		}
+	}
+}
+
+func positionOf(t *token.Token) Position {
+	return Position{int32(t.Position.Line), int32(t.Position.Column)}
+}
+
+// Budgets for the places where the scanner takes quadratic time. Both admit every
+// document that release 143d6b2 accepted.
+const (
+	maxCopied  = 32 << 20 // it copies a block of text for each blank line at its end
+	freeBlanks = 16       // consecutive blank lines that are not counted
+	maxReread  = 1 << 31  // it reads ahead at each tab in quotes and at each <
+)
+
+// checkScanCost rejects text that would keep the scanner busy for more than a few seconds.
+func checkScanCost(text []byte) error {
+	var copied, reread, tabs, angles, blanks int64
+	at, blank := Position{1, 1}, true
+	for _, c := range text {
+		if angles++; c != '<' {
+			angles = 0
+		}
+		switch c {
+		case '\n', '\r':
+			if blanks++; !blank {
+				blanks = 0
+			}
+			if blanks > freeBlanks {
+				copied += int64(min(len(text), maxWindow))
+			}
+			if copied > maxCopied {
+				return at.overLimit("YAML: too many consecutive blank lines")
+			}
+			at.Line++
+			tabs, blank = 0, true
+		case '\t':
+			reread += tabs
+			tabs++
+		default:
+			blank = blank && c == ' '
+			if c&0xC0 != 0x80 { // the first byte of a character
+				reread += max(tabs, angles-1)
+			}
+		}
+		if reread > maxReread {
+			return at.overLimit("YAML: too many tabs or < characters on long lines")
+		}
+	}
+	return nil
+}

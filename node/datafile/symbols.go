@@ -1,0 +1,134 @@
+package datafile
+
+import (
+	"regexp"
+	"strings"
+
+	"github.com/goccy/go-yaml/token"
+)
+
+// symbol is a scalar, an alias, an anchor or a punctuation mark of YAML.
+type symbol struct {
+	Position
+	text  string
+	kind  Kind // of what is not punctuation
+	mark  byte // one of []{},- or a document marker; otherwise 0
+	flags uint8
+}
+
+const (
+	documentStart = 'S'
+	documentEnd   = 'E'
+	endOfInput    = '$'
+)
+
+// Flags of a symbol.
+const (
+	isKey     = 1 << iota // a colon follows
+	isBlock               // a scalar that | or > introduces
+	multiline             // a scalar that spans lines
+	detached              // a key whose colon is on a later line
+)
+
+func (s *symbol) is(flag uint8) bool { return s.flags&flag != 0 }
+
+// scalar reports whether s is a complete value.
+func (s *symbol) scalar() bool {
+	return s.mark == 0 && !s.is(isKey) && s.kind != anchor && s.kind != mergeKey
+}
+
+var (
+	marks = map[token.Type]byte{
+		token.SequenceStartType: '[', token.SequenceEndType: ']', token.MappingStartType: '{', token.MappingEndType: '}',
+		token.CollectEntryType: ',', token.SequenceEntryType: '-', token.DocumentHeaderType: documentStart, token.DocumentEndType: documentEnd,
+	}
+	kinds = map[token.Type]Kind{
+		token.NullType: Null, token.BoolType: Bool, token.FloatType: Number, token.InfinityType: Number, token.NanType: Number,
+		token.IntegerType: Integer, token.BinaryIntegerType: Integer, token.OctetIntegerType: Integer, token.HexIntegerType: Integer,
+		token.StringType: String, token.SingleQuoteType: String, token.DoubleQuoteType: String, token.MergeKeyType: mergeKey,
+		token.LiteralType: String, token.FoldedType: String, token.AnchorType: anchor, token.AliasType: alias,
+	}
+
+	// failedEntry matches plain text that would be an entry, but for a no-break space.
+	failedEntry = regexp.MustCompile(`^(?:[^\s"'#]+:|-|)\x{A0}`)
+)
+
+// symbolizer turns the scanner's tokens into symbols.
+type symbolizer struct {
+	Options
+	symbols  []symbol
+	previous *token.Token
+	pending  bool // the last symbol takes its text from the next token
+}
+
+func (z *symbolizer) add(t *token.Token) error {
+	if n := len(z.symbols); z.Frozen && n >= 2 && z.symbols[n-1].mark == documentStart && z.symbols[n-2].mark == documentStart {
+		return nil // the library ignores everything after an empty document
+	}
+	at, previous := positionOf(t), z.previous
+	z.previous = t
+	kind, known := kinds[t.Type]
+	tagged := previous != nil && previous.Type == token.TagType
+	switch {
+	case z.pending:
+		last := &z.symbols[len(z.symbols)-1]
+		if !known || kind == anchor || kind == alias || t.Indicator == token.BlockScalarIndicator || last.is(isBlock) && kind != String {
+			return last.Errorf("YAML: %s is not followed by a name or text", previous.Value)
+		}
+		last.text, z.pending = t.Value, false
+		return nil
+	case tagged && (!known || kind > String):
+		return at.Errorf("YAML: !!str is not followed by text")
+	case t.Type == token.MappingValueType:
+		return z.colon(at, previous)
+	case t.Type == token.TagType && t.Value == "!!str" && !z.Frozen:
+		return nil
+	case t.Type == token.TagType:
+		return at.Errorf("tags such as %.20q are not accepted: write the value itself", t.Value)
+	case !known && marks[t.Type] == 0:
+		return at.Errorf("YAML: %.20q is not accepted here", t.Value)
+	case len(z.symbols) > 2*z.MaxValues+window:
+		return at.overLimit("it has more than %d values", z.MaxValues)
+	}
+	s := symbol{Position: at, text: t.Value, kind: kind, mark: marks[t.Type]}
+	if tagged {
+		s.kind = String
+	}
+	if t.Type == token.LiteralType || t.Type == token.FoldedType {
+		s.text, s.flags = "", isBlock
+	}
+	z.pending = s.is(isBlock) || kind == anchor || kind == alias
+	if !z.Frozen && known && !z.pending && t.Indicator == token.NotIndicator {
+		// The scanner drops the tabs inside plain text.
+		if written := strings.Trim(t.Origin, " \t\r\n"); written != s.text && strings.ReplaceAll(written, "\t", "") == s.text {
+			s.text, s.kind = written, String
+		}
+		startsEntry := previous == nil || previous.Type == token.SequenceEntryType || previous.Position.Line < t.Position.Line
+		if startsEntry && strings.Contains(s.text, noBreakSpace) && failedEntry.MatchString(s.text) {
+			return at.Errorf(spaceAdvice, at.Line)
+		}
+	}
+	z.symbols = append(z.symbols, s)
+	return nil
+}
+
+// colon makes a key of the last symbol, which was read from the token key.
+func (z *symbolizer) colon(at Position, key *token.Token) error {
+	if len(z.symbols) == 0 {
+		return at.Errorf("YAML: a key is missing before the colon")
+	}
+	s := &z.symbols[len(z.symbols)-1]
+	if s.mark != 0 || s.is(isKey|isBlock) || s.kind == anchor || s.kind == alias {
+		return at.Errorf("YAML: a key must be text; put a value that contains a colon in quotes")
+	}
+	s.flags |= isKey
+	written := strings.TrimLeft(key.Origin, " \r\n")
+	if s.kind == String && strings.ContainsAny(written, "\r\n") {
+		s.flags |= multiline
+	}
+	written = strings.TrimRight(written, " \r\n")
+	if key.Type == token.StringType && int(s.Line)+strings.Count(written, "\n")+strings.Count(written, "\r") != int(at.Line) {
+		s.flags |= detached
+	}
+	return nil
+}

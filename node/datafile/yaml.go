@@ -1,0 +1,277 @@
+package datafile
+
+import (
+	"bytes"
+	"slices"
+)
+
+// yamlParser builds the tree of one document. It accepts what the library's parser
+// accepts, which is more than YAML allows, because stored documents may rely on that.
+type yamlParser struct {
+	budget
+	rest    []symbol
+	flow    bool // inside brackets
+	anchors map[string]*Node
+}
+
+func parseYAML(text []byte, o Options) (*Node, error) {
+	if !o.Frozen {
+		if err := checkTabs(text); err != nil {
+			return nil, err
+		}
+	}
+	z := symbolizer{Options: o}
+	if err := scan(text, z.add); err != nil {
+		return nil, err
+	}
+	if z.pending && !z.symbols[len(z.symbols)-1].is(isBlock) {
+		return nil, positionOf(z.previous).Errorf("YAML: %s is not followed by a name", z.previous.Value)
+	}
+	p := yamlParser{budget: budget{max: o.MaxValues}, anchors: map[string]*Node{}}
+	var documents []*Node
+	for rest := z.symbols; len(rest) > 0; {
+		end := slices.IndexFunc(rest, func(s symbol) bool { return s.mark == documentStart || s.mark == documentEnd })
+		switch {
+		case end < 0:
+			end = len(rest)
+		case end == 0:
+			rest = rest[1:]
+			continue
+		}
+		p.rest, rest = rest[:end], rest[end:]
+		root, err := p.value(0)
+		if err != nil {
+			return nil, err
+		}
+		if len(p.rest) > 0 {
+			return nil, p.unexpected()
+		}
+		documents = append(documents, root)
+	}
+	return join(documents, o)
+}
+
+// checkTabs rejects indentation with tabs, which the scanner would misread.
+func checkTabs(text []byte) error {
+	if bracketed(text) {
+		return nil
+	}
+	at := Position{1, 1}
+	for line := range bytes.Lines(text) {
+		if content := bytes.TrimSpace(line); line[0] == '\t' && len(content) > 0 && content[0] != '#' {
+			return at.Errorf("line %d begins with a tab: indent it with spaces", at.Line)
+		}
+		at.Line++
+	}
+	return nil
+}
+
+func join(documents []*Node, o Options) (*Node, error) {
+	if len(documents) == 0 {
+		return &Node{}, nil
+	}
+	root := documents[0]
+	for _, next := range documents[1:] {
+		if !o.Repeats || root.Kind != Map || next.Kind != Map {
+			return nil, next.Errorf("YAML: the file has %d documents: put each in its own file", len(documents))
+		}
+		root.Pairs = append(root.Pairs, next.Pairs...)
+	}
+	return root, nil
+}
+
+// peek returns the symbol i places ahead. Past the end, its column is 0.
+func (p *yamlParser) peek(i int) symbol {
+	if i >= len(p.rest) {
+		return symbol{mark: endOfInput}
+	}
+	return p.rest[i]
+}
+
+func (p *yamlParser) next() symbol {
+	s := p.rest[0]
+	p.rest = p.rest[1:]
+	return s
+}
+
+func (p *yamlParser) unexpected() error {
+	s := p.peek(0)
+	what := "value"
+	switch {
+	case s.mark != 0:
+		what = `"` + string(s.mark) + `"`
+	case s.is(isKey):
+		what = "key"
+	}
+	return s.Errorf("YAML: unexpected %s: check the indentation and quotes", what)
+}
+
+// inline reports whether the next symbols are a scalar on the given line, with or without an anchor.
+func (p *yamlParser) inline(line int32) bool {
+	s := p.peek(0)
+	if s.kind == anchor && s.Line == line {
+		s = p.peek(1)
+	}
+	return s.Line == line && s.scalar()
+}
+
+// value parses the next value. There must be a symbol left.
+func (p *yamlParser) value(depth int) (*Node, error) {
+	s := p.peek(0)
+	if err := p.take(s.Position, depth); err != nil {
+		return nil, err
+	}
+	n := &Node{Position: s.Position, Kind: s.kind}
+	switch {
+	case s.is(isKey):
+		return n, p.blockMap(n, depth+1)
+	case s.mark == '-':
+		return n, p.blockList(n, depth+1)
+	case s.mark == '[', s.mark == '{':
+		return n, p.brackets(n, depth+1)
+	case s.mark != 0, s.kind == mergeKey:
+		return nil, p.unexpected()
+	}
+	n.Text = p.next().text
+	switch s.kind {
+	case alias:
+		if p.anchors[s.text] == nil {
+			return nil, s.Errorf("the anchor %.64q is not defined before this alias", s.text)
+		}
+		n.Items = []*Node{p.anchors[s.text]}
+	case anchor:
+		next := p.peek(0)
+		if next.mark == endOfInput || next.kind == anchor || next.Line == s.Line && (next.mark == '-' || next.is(isKey) && next.kind != mergeKey) {
+			return nil, s.Errorf("YAML: an anchor must be followed by a value; start a map or list on the next line")
+		}
+		v, err := p.value(depth)
+		n.Items, p.anchors[s.text] = []*Node{v}, v // defined only now, so no value contains itself
+		return n, err
+	}
+	return n, nil
+}
+
+// blockValue parses what follows a key or a dash. It is Null if the next symbol is
+// indented less, or is a sibling of the owner.
+func (p *yamlParser) blockValue(owner symbol, depth int) (*Node, error) {
+	ends := func(s symbol) bool {
+		if owner.mark == '-' {
+			return s.Column < owner.Column || s.Column == owner.Column && s.mark == '-'
+		}
+		return s.Column < owner.Column || s.Column == owner.Column && (s.is(isKey) || s.mark == '{' || s.mark == '}')
+	}
+	s := p.peek(0)
+	switch {
+	case s.mark == endOfInput || ends(s):
+		return &Node{Position: owner.Position}, p.take(owner.Position, depth)
+	case s.kind == anchor && s.Line == owner.Line && !p.inline(s.Line) && ends(p.peek(1)):
+		null := &Node{Position: p.next().Position}
+		p.anchors[s.text] = null
+		return &Node{Position: s.Position, Kind: anchor, Text: s.text, Items: []*Node{null}}, p.take(s.Position, depth)
+	}
+	return p.value(depth)
+}
+
+func (p *yamlParser) blockList(n *Node, depth int) error {
+	n.Kind = List
+	for s := p.peek(0); s.mark == '-' && s.Column == n.Column; s = p.peek(0) {
+		item, err := p.blockValue(p.next(), depth)
+		if err != nil {
+			return err
+		}
+		n.Items = append(n.Items, item)
+	}
+	return nil
+}
+
+func (p *yamlParser) blockMap(n *Node, depth int) error {
+	n.Kind = Map
+	for s := p.peek(0); s.mark != endOfInput && s.Column == n.Column && !(p.flow && s.mark == ']'); s = p.peek(0) {
+		if !s.is(isKey) {
+			return s.Errorf(`YAML: expected "key: value"`)
+		}
+		key, err := p.key()
+		if err != nil {
+			return err
+		}
+		var value *Node
+		switch next := p.peek(0); {
+		case p.inline(key.Line):
+			value, err = p.value(depth)
+			if after := p.peek(0); err == nil && after.Column > key.Column && !(p.flow && (after.mark == ',' || after.mark == ']')) {
+				err = p.unexpected()
+			}
+		case next.Line == key.Line && (next.mark == '-' || next.is(isKey) && next.Column != key.Column):
+			err = next.Errorf(`YAML: a map or list cannot start on the line of its key; put a value that contains ": " in quotes`)
+		default:
+			value, err = p.blockValue(key, depth)
+		}
+		if err != nil {
+			return err
+		}
+		n.Pairs = append(n.Pairs, Pair{key.Position, key.text, key.kind, value})
+	}
+	return nil
+}
+
+func (p *yamlParser) key() (symbol, error) {
+	key := p.next()
+	if p.flow && key.is(detached) || !p.flow && key.is(multiline) {
+		return key, key.Errorf("YAML: a key must be on one line: check the indentation, and for a missing colon")
+	}
+	return key, nil
+}
+
+// brackets parses [a, b] or {a: b}.
+func (p *yamlParser) brackets(n *Node, depth int) error {
+	defer func(outer bool) { p.flow = outer }(p.flow)
+	p.flow, n.Kind = true, List
+	closing := byte(']')
+	if p.next().mark == '{' {
+		n.Kind, closing = Map, '}'
+	}
+	for first := true; ; first = false {
+		switch s := p.peek(0); {
+		case s.mark == ',' && (!first || n.Kind == Map):
+			p.next()
+		case !first && s.mark != closing && s.mark != endOfInput:
+			return s.Errorf(`YAML: expected "," or "%c"`, closing)
+		}
+		switch p.peek(0).mark {
+		case closing:
+			p.next()
+			return nil
+		case endOfInput:
+			return n.Errorf(`YAML: the closing "%c" is missing`, closing)
+		}
+		if err := p.flowEntry(n, depth); err != nil {
+			return err
+		}
+	}
+}
+
+// flowEntry adds the next item or pair to n.
+func (p *yamlParser) flowEntry(n *Node, depth int) error {
+	if n.Kind == List {
+		item, err := p.value(depth)
+		n.Items = append(n.Items, item)
+		return err
+	}
+	s, after := p.peek(0), p.peek(1)
+	empty := after.mark == ',' || after.mark == '}' || after.mark == endOfInput
+	if !s.is(isKey) && (!empty || !s.scalar() || s.kind == alias || s.is(isBlock)) {
+		return s.Errorf(`YAML: expected "key: value" inside { }; put a value that starts with { in quotes`)
+	}
+	key, err := p.key()
+	if err != nil {
+		return err
+	}
+	value := &Node{Position: key.Position}
+	if empty {
+		err = p.take(key.Position, depth)
+	} else {
+		value, err = p.value(depth)
+	}
+	n.Pairs = append(n.Pairs, Pair{key.Position, key.text, key.kind, value})
+	return err
+}
