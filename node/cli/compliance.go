@@ -159,7 +159,7 @@ func (e *env) compliance(c *cli.Context, api *client.Client) error {
 	for i := range all.Definitions {
 		v := &all.Definitions[i]
 		s, err := judge(c, api, v.Name, v.Bytes())
-		if s != nil && invalidQuery(err) {
+		if s != nil && (invalidQuery(err) || fleet.KindOf(err) == fleet.TooLarge) {
 			err = s.fail(c, api, err) // the other rules can still be evaluated
 		}
 		if err != nil {

@@ -138,7 +138,8 @@ func (a *answering) addCollations() error {
 		}
 	}
 	err := a.db.CreateFunction("kernel_flavour", 1, sqlite3.DETERMINISTIC|sqlite3.INNOCUOUS, func(ctx sqlite3.Context, args ...sqlite3.Value) {
-		flavour, _ := pkgversion.Kernel(args[0].Text())
+		release := args[0].RawText()
+		flavour, _ := pkgversion.Kernel(string(release[:min(len(release), inventory.MaxText)]))
 		ctx.ResultText(flavour)
 	})
 	for name, compare := range map[string]func(a, b string) int{"PACKAGE": o.compare, "DEB": pkgversion.Deb, "RPM": pkgversion.RPM, "KERNEL": compareKernels} {

@@ -46,7 +46,8 @@ type Facts struct {
 	host Host
 	dir  string
 
-	boot string // of this process
+	boot      string        // of this process
+	queryTime time.Duration // tests shorten it
 
 	held   sync.Map      // fleet.NodeID -> held; asked with each heartbeat
 	places chan struct{} // one for each question that is being answered
@@ -66,7 +67,7 @@ const openPause = time.Minute
 
 // New makes the part.
 func New(h Host) *Facts {
-	return &Facts{host: h, boot: rand.Text(), places: make(chan struct{}, atOnce), changed: make(chan struct{})}
+	return &Facts{host: h, boot: rand.Text(), queryTime: queryTime, places: make(chan struct{}, atOnce), changed: make(chan struct{})}
 }
 
 // held is which list is held of a host.

@@ -12,7 +12,7 @@ import (
 // the SQL into tokens; SQLite resolves the names.
 
 var sqlToken = regexp.MustCompile(`(?s)--[^\n]*|/\*.*?(?:\*/|$)|(?:'[^']*')+|(?:"[^"]*")+|` + "(?:`[^`]*`)+" +
-	`|\[[^\]]*\]|[0-9][\w.]*|[\w$[:^ascii:]]+|->>?|<<|>>|<>|[<>=!]=|\S`)
+	`|\[[^\]]*\]?|[0-9][\w.]*|[\w$[:^ascii:]]+|->>?|<<|>>|<>|[<>=!]=|\S`)
 
 type token struct {
 	text       string // in lower case

@@ -2,6 +2,7 @@ package facts
 
 import (
 	"context"
+	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -26,6 +27,7 @@ const (
 	defaultRows = 10_000
 	maxRows     = 100_000
 	maxAnswer   = 6 << 20
+	maxEncoded  = 8 << 20 // clients reject a longer answer
 
 	// atOnce is how many questions are answered at one time; the others wait.
 	atOnce = 2
@@ -100,16 +102,22 @@ func parseDay(text string, today day) (*day, error) {
 	return &d, nil
 }
 
-func (f *Facts) answer(ctx context.Context, q Question, at *day, tables []*table) (*fleet.QueryInventoryResult, error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, queryTime, fleet.Errorf(fleet.Invalid, "the query takes longer than %s", queryTime).
+func (f *Facts) answer(ctx context.Context, q Question, at *day, tables []*table) (result *fleet.QueryInventoryResult, err error) {
+	ctx, cancel := context.WithTimeoutCause(ctx, f.queryTime, fleet.Errorf(fleet.Invalid, "the query takes longer than %s", f.queryTime).
 		WithHint("ask for less: a WHERE on name, or fewer tables"))
 	defer cancel()
 	db, err := openDatabase(sqlite3.WithMaxMemory(ctx, queryMemory), f.indexFile(), toRead)
 	if err != nil {
 		return nil, err
 	}
-	defer func() { _ = db.close() }() // it was only read
-	db.SetInterrupt(ctx)
+	err = db.guard(ctx, func() (err error) {
+		result, err = f.evaluate(db, q, at, tables)
+		return err
+	})
+	return result, err
+}
+
+func (f *Facts) evaluate(db *database, q Question, at *day, tables []*table) (*fleet.QueryInventoryResult, error) {
 	db.Limit(sqlite3.LIMIT_LENGTH, maxAnswer)
 	a := &answering{db: db, q: q, at: at, asked: map[string]bool{}, reads: map[string]int{}}
 	db.Begin() // one state of the index for all that follows; closing ends it
@@ -132,9 +140,6 @@ func (f *Facts) answer(ctx context.Context, q Question, at *day, tables []*table
 	a.tagged = a.tagVersions()
 	result, err := a.run()
 	if err != nil {
-		if ctx.Err() != nil {
-			return nil, context.Cause(ctx)
-		}
 		return nil, err
 	}
 	if err := db.SetAuthorizer(nil); err != nil {
@@ -301,14 +306,17 @@ func (a *answering) run() (*fleet.QueryInventoryResult, error) {
 	if s == nil {
 		return nil, fleet.Errorf(fleet.Invalid, "the query is empty").WithHint(`as in: fleet query "SELECT node, version FROM application WHERE name = 'bash'"`)
 	}
-	defer func() { _ = s.Close() }()                                   // it says again what Err said
 	if next, _, err := a.db.Prepare(tail); next != nil || err != nil { // comments may follow
-		_ = next.Close() // it never ran
+		_, _ = s.Close(), next.Close() // they never ran
 		return nil, fleet.Errorf(fleet.Invalid, "there is more after the end of the query: %.60q", strings.TrimSpace(tail)).WithHint("ask one question at a time")
 	}
-	result := &fleet.QueryInventoryResult{Columns: []string{}, Rows: [][]any{}}
+	result, size := &fleet.QueryInventoryResult{Columns: []string{}, Rows: [][]any{}}, 0
 	for i := range s.ColumnCount() {
 		result.Columns = append(result.Columns, s.ColumnName(i))
+		if size += len(result.Columns[i]); size > maxAnswer {
+			_ = s.Close() // it never ran
+			return nil, explain(sqlite3.TOOBIG)
+		}
 	}
 	if a.tagged != a.q.Query { // column names and errors come from the original
 		_ = s.Close() // it never ran
@@ -316,40 +324,69 @@ func (a *answering) run() (*fleet.QueryInventoryResult, error) {
 			return nil, explain(err)
 		}
 	}
-	size := 0
-	for s.Step() {
-		if len(result.Rows) == a.q.MaxRows || size > maxAnswer {
-			result.More = true
-			return result, nil
-		}
-		row := make([]any, len(result.Columns))
-		for i := range row {
-			switch s.ColumnType(i) {
-			case sqlite3.INTEGER:
-				if row[i] = s.ColumnInt64(i); math.Abs(s.ColumnFloat(i)) >= 1<<53 {
-					row[i] = s.ColumnText(i) // readers of JSON would round it
-				}
-			case sqlite3.FLOAT:
-				if row[i] = s.ColumnFloat(i); math.IsInf(s.ColumnFloat(i), 0) {
-					row[i] = s.ColumnText(i) // JSON has no such number
-				}
-			case sqlite3.TEXT:
-				text := strings.ToValidUTF8(s.ColumnText(i), "\uFFFD")
-				size += len(text)
-				row[i] = text
-			case sqlite3.BLOB:
-				text := fmt.Sprintf("%x", s.ColumnRawBlob(i))
-				size += len(text)
-				row[i] = text
-			}
-			size += 8
-		}
-		result.Rows = append(result.Rows, row)
-	}
-	if err := s.Err(); err != nil {
+	err = a.collect(s, result)
+	_ = s.Close() // not deferred: see guard. It repeats the error of Step
+	if err != nil {
 		return nil, explain(err)
 	}
 	return result, nil
+}
+
+// collect adds rows to the result until it is full.
+func (a *answering) collect(s *sqlite3.Stmt, result *fleet.QueryInventoryResult) error {
+	size, escapes := 0, 0
+	for s.Step() {
+		if len(result.Rows) == a.q.MaxRows || size > maxAnswer {
+			result.More = true
+			return nil
+		}
+		row := make([]any, len(result.Columns))
+		for i := range row {
+			row[i] = columnValue(s, i)
+			text, _ := row[i].(string)
+			size, escapes = size+8+len(text), escapes+escapeBytes(text)
+			if size+escapes <= maxEncoded {
+				continue
+			}
+			if result.More = len(result.Rows) > 0; result.More {
+				return nil
+			}
+			return sqlite3.TOOBIG
+		}
+		result.Rows = append(result.Rows, row)
+	}
+	return s.Err()
+}
+
+// escapeBytes returns how much longer the control characters of text become in JSON.
+func escapeBytes(text string) (n int) {
+	for _, c := range []byte(text) {
+		if c < ' ' && strings.IndexByte("\b\f\n\r\t", c) < 0 {
+			n += len(`\u0000`) - 1
+		}
+	}
+	return n
+}
+
+// columnValue returns a column of the current row as a value that JSON can hold.
+func columnValue(s *sqlite3.Stmt, i int) any {
+	switch s.ColumnType(i) {
+	case sqlite3.INTEGER:
+		if math.Abs(s.ColumnFloat(i)) >= 1<<53 {
+			return s.ColumnText(i) // readers of JSON would round it
+		}
+		return s.ColumnInt64(i)
+	case sqlite3.FLOAT:
+		if math.IsInf(s.ColumnFloat(i), 0) {
+			return s.ColumnText(i) // JSON has no such number
+		}
+		return s.ColumnFloat(i)
+	case sqlite3.TEXT:
+		return strings.ToValidUTF8(s.ColumnText(i), "\uFFFD")
+	case sqlite3.BLOB:
+		return hex.EncodeToString(s.ColumnRawBlob(i))
+	}
+	return nil
 }
 
 // explain makes an error of SQLite one that says what to type.
@@ -358,14 +395,14 @@ func explain(err error) error {
 		return err
 	}
 	text := strings.TrimPrefix(strings.TrimPrefix(err.Error(), "sqlite3: "), "SQL logic error: ")
-	e := fleet.Errorf(fleet.Invalid, "query: %s", text)
+	e := fleet.Errorf(fleet.Invalid, "query: %.1000s", text)
 	switch {
 	case errors.Is(err, sqlite3.AUTH):
 		return fleet.Errorf(fleet.Invalid, "a query can only read: SELECT").WithHint(`as in: fleet query "SELECT node, version FROM application WHERE name = 'bash'"`)
 	case errors.Is(err, sqlite3.NOMEM):
 		return fleet.Errorf(fleet.Invalid, "the query needs more than %d MiB of memory", queryMemory>>20).WithHint("ask for less: a WHERE on name, or fewer tables")
 	case errors.Is(err, sqlite3.TOOBIG):
-		return fleet.Errorf(fleet.TooLarge, "one value of the answer has more than %d MiB", maxAnswer>>20).WithHint("ask for less of it")
+		return fleet.Errorf(fleet.TooLarge, "one value or row of the answer has more than %d MiB", maxAnswer>>20).WithHint("ask for less of it")
 	case strings.Contains(text, "no such"):
 		return e.WithHint("see which tables and columns there are: fleet query --schema")
 	}
