@@ -145,7 +145,7 @@ func (e *env) commands() []*cli.Command {
 		e.shellCommand(), e.execCommand(), e.sshConfigCommand(), e.sshProxyCommand(),
 		e.queryCommand(), e.complianceCommand(),
 		e.statusCommand(),
-		e.applyCommand(), e.diffCommand(), e.exportFolderCommand(), e.importCommand(),
+		interruptible(e.applyCommand()), interruptible(e.diffCommand()), interruptible(e.exportFolderCommand()), interruptible(e.importCommand()),
 
 		e.initCommand(),
 		e.joinCommand(),
@@ -174,9 +174,9 @@ func (e *env) commands() []*cli.Command {
 		e.caCommand(),
 		e.revokeCommand(),
 		e.commandCommand(), e.sessionCommand(), e.targetCommand(),
-		e.documentCommand(), e.paramCommand(),
-		e.inventoryCommand(), e.ruleCommand(),
-		e.baselineCommand(), e.patchCommand(),
+		interruptible(e.documentCommand()), e.paramCommand(),
+		e.inventoryCommand(), interruptible(e.ruleCommand()),
+		interruptible(e.baselineCommand()), e.patchCommand(),
 		e.backupCommand(),
 	}
 }
