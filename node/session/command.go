@@ -148,6 +148,9 @@ func (c *channel) await() {
 	if cause := context.Cause(c.s.over); cause != nil && endingOf(cause) != Killed {
 		c.sayEnd(cause)
 	} else if err == nil {
+		if cause != nil && exit.Code == 0 { // the command caught the kill's signal
+			exit.Code = exitSession
+		}
 		c.sendExit(exit)
 	}
 	// EOF comes last: a client may answer it by closing the channel, after which the

@@ -52,6 +52,25 @@ func TestLateOutput(t *testing.T) {
 	}
 }
 
+func TestKilledCommandDoesNotSucceed(t *testing.T) {
+	h := serve(t, nil)
+	s := h.session(t)
+	out, err := s.StdoutPipe()
+	if err == nil {
+		err = s.Start(`trap "exit 0" TERM; echo; while :; do sleep 40 & wait; done`)
+	}
+	if err == nil {
+		_, err = out.Read(make([]byte, 1))
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	h.kill(Kill(io.EOF))
+	if err := s.Wait(); err == nil {
+		t.Error("the client received exit status 0")
+	}
+}
+
 func TestClosedStdoutSignalsTheCommand(t *testing.T) {
 	h := serveClient(t, openSSH, nil)
 	s := h.session(t)
