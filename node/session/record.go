@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"strconv"
+	"strings"
 	"sync"
 	"time"
 	"unicode/utf8"
@@ -133,11 +134,17 @@ func (s *stream) write(b []byte) error {
 		}
 		return s.r.write(s.code, string(b))
 	}
-	if b = b[:min(len(b), maxUnseen-s.kept)]; len(b) == 0 {
+	room := maxUnseen - s.kept
+	if room < 0 || len(b) == 0 {
 		return nil
 	}
 	s.kept += len(b)
-	return s.r.write(s.code, base64.StdEncoding.EncodeToString(b))
+	err := s.r.write(s.code, base64.StdEncoding.EncodeToString(b[:min(len(b), room)]))
+	if err == nil && len(b) > room {
+		name, _, _ := strings.Cut(s.code, ".")
+		err = s.r.write(codeMark, "only the first MiB of "+name+" is recorded")
+	}
+	return err
 }
 
 // wholeText is the length of b without a character that is not complete.

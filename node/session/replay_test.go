@@ -73,7 +73,7 @@ func TestReplayCommand(t *testing.T) {
 	if n := len(recording); n > 2*maxUnseen {
 		t.Errorf("%d bytes were recorded of %d", n, 2*maxUnseen)
 	}
-	if got := play(t, Player{}, recording); got != "[exec tar c /]\nab" {
+	if got := play(t, Player{}, recording); got != "[exec tar c /]\nab[only the first MiB of stdout is recorded]\n" {
 		t.Errorf("shows %.100q", got)
 	}
 }
