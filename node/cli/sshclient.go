@@ -16,6 +16,7 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"fleet/node/fleet"
+	"fleet/node/session"
 	"fleet/node/sleep"
 )
 
@@ -32,6 +33,7 @@ const (
 type remoteProgram struct {
 	command  string // "" is a login shell
 	terminal bool
+	modes    ssh.TerminalModes // of the local terminal, before it was made raw
 }
 
 // inSession runs a program on the host that the first argument names, and returns its
@@ -83,6 +85,7 @@ func (e *env) runRemote(ctx context.Context, v *visit, p remoteProgram) error {
 	defer closePromptly(v.conn)
 	in := e.in
 	if p.terminal && e.inTTY {
+		p.modes = session.TerminalModes(os.Stdin)
 		restore, err := rawTerminal(ctx, abort)
 		if err != nil {
 			return err
@@ -131,7 +134,7 @@ func (e *env) speakSSH(ctx context.Context, abort func(error), v *visit, p remot
 		}
 	}
 	if p.terminal {
-		if err := e.requestTerminal(ctx, s); err != nil {
+		if err := e.requestTerminal(ctx, s, p.modes); err != nil {
 			return err
 		}
 	}

@@ -21,9 +21,9 @@ import (
 const resizeEvery = 250 * time.Millisecond
 
 // requestTerminal allocates a remote terminal that follows the size of the local one.
-func (e *env) requestTerminal(ctx context.Context, s *ssh.Session) error {
+func (e *env) requestTerminal(ctx context.Context, s *ssh.Session, modes ssh.TerminalModes) error {
 	width, height := terminalSize()
-	if err := s.RequestPty(firstOf(e.getenv("TERM"), "xterm"), height, width, ssh.TerminalModes{}); err != nil {
+	if err := s.RequestPty(firstOf(e.getenv("TERM"), "xterm"), height, width, modes); err != nil {
 		return fmt.Errorf("ask for a terminal: %w", err)
 	}
 	go func() {

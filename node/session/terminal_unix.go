@@ -13,6 +13,7 @@ import (
 	"strconv"
 
 	"github.com/creack/pty"
+	"golang.org/x/crypto/ssh"
 	"golang.org/x/sys/unix"
 
 	"fleet/node/process"
@@ -154,4 +155,27 @@ func setModes(f *os.File, modes string) error {
 		}
 		return unix.IoctlSetTermios(fd, putModes, t)
 	})
+}
+
+// TerminalModes returns the modes of a client's terminal, or none if f is not a terminal.
+func TerminalModes(f *os.File) ssh.TerminalModes {
+	modes := ssh.TerminalModes{}
+	t, err := unix.IoctlGetTermios(int(f.Fd()), getModes)
+	if err != nil {
+		return modes
+	}
+	for op, i := range controls {
+		if modes[op] = uint32(t.Cc[i]); t.Cc[i] == noControl {
+			modes[op] = 255
+		}
+	}
+	get := func(all flags, table map[byte]flags) {
+		for op, flag := range table {
+			modes[op] = uint32(min(all&flag, 1))
+		}
+	}
+	get(t.Iflag, inputFlags)
+	get(t.Lflag, localFlags)
+	get(t.Oflag, outputFlags)
+	return modes
 }

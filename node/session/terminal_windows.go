@@ -4,6 +4,8 @@ import (
 	"errors"
 	"os"
 
+	"golang.org/x/crypto/ssh"
+
 	"fleet/node/process"
 )
 
@@ -16,3 +18,6 @@ func resize(*os.File, size) error { return nil }
 func own(*os.File, process.Account) error { return errors.ErrUnsupported }
 
 func readBuffered(*os.File, []byte) (int, error) { return 0, errors.ErrUnsupported }
+
+// TerminalModes returns no modes: a Windows console has none that SSH can express.
+func TerminalModes(*os.File) ssh.TerminalModes { return nil }

@@ -31,6 +31,8 @@ func TestSessionClient(t *testing.T) {
 
 	term := first.Terminal()
 	defer term.Close()
+	term.Type("stty erase ^H iutf8; fleet exec -t " + far.Name() + " -- stty -a")
+	term.Wait(`erase = \^H;[\s\S]*\siutf8[\s\S]*# ?$`, time.Minute)
 	term.Type("before=$(stty -g); fleet shell " + far.Name() + `; code=$?; [ "$(stty -g)" = "$before" ] && echo restored $code`)
 	term.Wait(far.Name()+`:~# ?$`, time.Minute)
 	l.Isolate(far)
