@@ -11,7 +11,7 @@ import (
 
 var _ runcmd.Revocable = plugin{}
 
-// Revoked asks a voter whether an interrupted session was killed or its operator revoked.
+// Revoked asks a voter whether a finished session was killed or its operator revoked.
 func (p plugin) Revoked(ctx context.Context, session fleet.CommandID) (bool, error) {
 	ended := func(err error) bool { return recordings.Revoked(err) || recordings.Killed(err) }
 	_, err := rpc.CallAnyVoterUntil[rpc.RecordRequest, rpc.Empty](ctx, p.host.RPC(), p.host.Voters(), voterPatience,

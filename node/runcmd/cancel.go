@@ -57,7 +57,7 @@ func (r *Runner) Cancel(ctx context.Context, c Cancellation) (Answer, error) {
 	switch {
 	case !ok:
 		return r.cancelUnmet(signed, c)
-	case interruptedSession(&e):
+	case endedSession(&e):
 		r.killLeftovers(ctx, &e, true)
 	case e.Finished == nil && e.Cancel == nil:
 		if err := r.cfg.Journal.Cancel(k, c.Cancel); err != nil {

@@ -79,7 +79,7 @@ func (r *Runner) climb(k journal.Key) time.Duration {
 		return 0
 	}
 	e, ok := r.cfg.Journal.Lookup(k)
-	if !ok || e.Finished == nil || len(e.Finished.Blobs) > 0 || len(e.Finished.Detail) > MaxClimbing || interruptedSession(&e) {
+	if !ok || e.Finished == nil || len(e.Finished.Blobs) > 0 || len(e.Finished.Detail) > MaxClimbing || endedSession(&e) {
 		return 0
 	}
 	for _, c := range waiting {

@@ -5,11 +5,10 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/journal"
-	"fleet/node/ticket"
 	"fleet/raftfsm/entry"
 )
 
-// The detached processes of a session survive an interruption. This file kills them if
+// The detached processes of a session survive its end. This file kills them if
 // the session turns out to have been killed or revoked while the host was out of contact.
 
 // Revocable is implemented by the plugin that serves sessions.
@@ -22,20 +21,16 @@ type Revocable interface {
 // isSession uses the document's name, because the journal drops a finished command's steps.
 func isSession(e *journal.Entry) bool { return e.DocumentName == entry.SessionDocument }
 
-// interruptedSession reports whether e is a session that ended abnormally and may have
-// left processes behind.
-func interruptedSession(e *journal.Entry) bool {
-	if !isSession(e) || e.Finished == nil || len(e.Spawned) == 0 {
-		return false
-	}
-	result, err := ticket.ParseResult(e.Finished.Result)
-	return err == nil && (result.State == fleet.Interrupted || result.State == fleet.Failed)
+// endedSession reports whether e is a finished session that may have left processes
+// behind. Its state does not matter: losing the network looks like a client that left.
+func endedSession(e *journal.Entry) bool {
+	return isSession(e) && e.Finished != nil && len(e.Spawned) > 0
 }
 
 // killIfRevoked runs once a result has been reported. From then on no voter sends a
 // Cancel for it, so the host has to ask.
 func (r *Runner) killIfRevoked(ctx context.Context, e *journal.Entry) error {
-	if !interruptedSession(e) {
+	if !endedSession(e) {
 		return nil
 	}
 	for _, plugin := range r.cfg.Plugins {

@@ -117,3 +117,35 @@ func detachedWork(t *testing.T, logind bool) {
 		})
 	}
 }
+
+// TestKillWhileCutOff kills sessions that have already ended normally on a host that
+// could not report it.
+func TestKillWhileCutOff(t *testing.T) {
+	t.Parallel()
+	l := lab.New(t, lab.Options{Hosts: 3})
+	l.Found(1)
+	first, laptop, far := l.Hosts()[0], l.Hosts()[1], l.Hosts()[2]
+	ids, clients := map[string]string{}, []*lab.Proc{}
+	for _, name := range []string{"killed", "revoked", "spared"} {
+		first.Fleet("operator", "add", name, "--new", "/root/"+name, "--may", "StartSession").OK()
+		first.CopyTo(laptop, "/root/"+name)
+		client := laptop.Start("fleet", "exec", far.Name(), "--credential", "/root/"+name, "--", "sh", "-c",
+			"setsid sh -c 'sleep 600; :' job-"+name+" >/dev/null 2>&1 & echo started; until [ -e /root/go ]; do sleep .1; done")
+		client.WaitLog(`started`)
+		ids[name], clients = sessions(first)[0].CommandId, append(clients, client)
+	}
+	l.Cut(first, far)
+	far.Sh("touch /root/go").OK()
+	for _, client := range clients {
+		l.Wait("the client to exit", time.Minute, func() bool { return !client.Running() })
+	}
+	time.Sleep(6 * time.Second) // the host gives up asking the voter and finishes the sessions
+	first.Fleet("command", "cancel", "--detach", ids["killed"]).OK()
+	first.Fleet("operator", "rm", "revoked", "--yes").OK()
+	far.Sh("pgrep -f 'job-kille[d]' && pgrep -f 'job-revoke[d]'").OK()
+	l.Heal()
+	waitUntil(l, far, "! pgrep -f 'job-(kille[d]|revoke[d])'")
+	waitUntil(l, first, "fleet command show "+ids["spared"]+" | grep -E '^status +Success'")
+	time.Sleep(2 * time.Second) // the host checks for a revocation after it has reported
+	far.Sh("pgrep -f 'job-spare[d]'").OK()
+}
