@@ -47,6 +47,7 @@ func (n *Node) runDisk(ctx context.Context) error {
 		if err := n.blobs.Trim(); err != nil {
 			n.log.Warn("outputs not given up for room", "err", err)
 		}
+		n.keepReserve()
 		if !sleep.For(ctx, trimEvery) {
 			return nil
 		}

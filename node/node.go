@@ -290,7 +290,7 @@ func New(cfg Config) (_ *Node, err error) {
 	})
 	if n.orders, err = orders.New(n, runcmd.Config{
 		Blobs: n.blobs, Starter: cfg.Starter, Now: cfg.Now, Cgroups: cfg.Cgroups, Limits: cfg.Limits, Outlive: cfg.Outlive, Restart: cfg.Restart,
-		Space: n.disk.Check, Plugins: n.plugins(), Secret: n.apps.Secret,
+		Space: n.disk.Check, UseReserve: n.useReserve, Plugins: n.plugins(), Secret: n.apps.Secret,
 	}, journal.Hooks{At: cfg.At, Sync: cfg.Sync}); err != nil {
 		return nil, err
 	}
@@ -374,11 +374,9 @@ func (n *Node) Start(context.Context) error {
 	})
 	n.life.Run("seat", n.runQuorumEnd)
 	if n.quorumTLS.Load() != nil && !n.recoveredWithout() {
-		err := n.startMember(false)
-		var refused *refusedStore
-		if errors.As(err, &refused) {
-			n.fence(refused.error)
-		} else if err != nil {
+		if n.diskIsFull() {
+			n.voteWhenThereIsSpace()
+		} else if err := n.resumeMember(); err != nil {
 			return errors.Join(err, n.Stop(context.Background()))
 		}
 	}

@@ -200,6 +200,17 @@ func (n *Node) startMember(fresh bool) error {
 	return nil
 }
 
+// resumeMember starts the quorum half from its store, or fences the host if the store
+// is refused.
+func (n *Node) resumeMember() error {
+	err := n.startMember(false)
+	if refused, ok := errors.AsType[*refusedStore](err); ok {
+		n.fence(refused.error)
+		return nil
+	}
+	return err
+}
+
 // refusedStore is that this host's store must not be believed.
 type refusedStore struct{ error }
 

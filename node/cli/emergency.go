@@ -105,7 +105,7 @@ func (e *env) dialEmergency(c *cli.Context, file *identity.RootKeyFile, host str
 	switch {
 	case errors.Is(err, transport.ErrOtherProtocol):
 		return nil, fleet.Errorf(fleet.Unavailable, "the agent at %s does not support emergency access", addresses[0]).
-			WithHint("use the host's console or SSH, and upgrade fleet there")
+			WithHint("if it is starting or stopping, try again; otherwise use the host's console or SSH, and upgrade fleet there")
 	case fleet.KindOf(err) == fleet.Unavailable:
 		return nil, fleet.Errorf(fleet.Unavailable, "%w", err).
 			WithHint("emergency access needs a running agent and a direct connection to its port; specify the host as ADDRESS[:PORT]")

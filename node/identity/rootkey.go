@@ -148,7 +148,7 @@ func readRootKeyFile(path string) (*RootKeyFile, *rootKeyFile, error) {
 	}
 	var raw rootKeyFile
 	if err := wire.StrictJSON(b, &raw); err != nil {
-		return nil, nil, rootKeyError(path, err)
+		return nil, nil, fleet.Errorf(fleet.Corrupt, "root-key file %s: %w", path, err).WithHint("specify the file that \"fleet init --root-key\" created")
 	}
 	if raw.Version != 1 {
 		return nil, nil, fleet.Errorf(fleet.Invalid, "root-key file %s of version %d: this release knows version 1", path, raw.Version)

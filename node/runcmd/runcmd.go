@@ -106,6 +106,10 @@ type Config struct {
 	// does not ask.
 	Space func() error
 
+	// UseReserve frees the space that is set aside for sessions, which are accepted
+	// on a full disk so that an operator can clean up. It may be nil.
+	UseReserve func()
+
 	// Secret is a secret parameter that a grant lets this host read; nil has none.
 	Secret func(ctx context.Context, name string, version uint32) (string, error)
 
@@ -367,7 +371,7 @@ func (r *Runner) Deliver(_ context.Context, d Delivery) (Answer, error) {
 	now, known := r.cfg.Clock.FleetTime()
 	rule := judge(t, now, known, r.cfg.Journal.Admits(t.Created, t.Expires))
 	if rule.state == Accepted {
-		rule = r.capable(t, d.Operator, unfit)
+		rule = r.capable(t, j, d.Operator, unfit)
 	}
 	switch rule.state {
 	case Accepted:
@@ -405,7 +409,7 @@ func (r *Runner) genuine(signed *ticket.Signed, d Delivery) error {
 
 // capable decides whether this host can run what the quorum ordered; unfit is
 // what is wrong with that itself.
-func (r *Runner) capable(t *ticket.Ticket, who fleet.OperatorName, unfit error) ruling {
+func (r *Runner) capable(t *ticket.Ticket, j *job, who fleet.OperatorName, unfit error) ruling {
 	if slices.ContainsFunc(t.Nested, func(d fleet.Digest) bool { return d != t.Document }) {
 		const reason = "this version of fleet does not know what the command says: upgrade this host"
 		return ruling{state: Refused, result: fleet.Undeliverable, reason: reason}
@@ -417,7 +421,9 @@ func (r *Runner) capable(t *ticket.Ticket, who fleet.OperatorName, unfit error) 
 		return ruling{state: Refused, result: fleet.Undeliverable, reason: unfit.Error()}
 	}
 	if r.cfg.Space != nil {
-		if err := r.cfg.Space(); err != nil {
+		if err := r.cfg.Space(); err != nil && r.cfg.UseReserve != nil && len(j.steps) == 1 && r.attended(&j.steps[0]) {
+			r.cfg.UseReserve()
+		} else if err != nil {
 			// Said at once, not after the time of the command has passed. To keep
 			// the answer would need the space that there is not.
 			return ruling{state: Refused, result: fleet.Undeliverable, reason: err.Error(), forget: true}
