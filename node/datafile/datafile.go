@@ -53,7 +53,7 @@ const (
 // Position is where something starts, counted from 1. It is zero if unknown.
 type Position struct{ Line, Column int32 }
 
-// Node is a value. Nodes can be shared, so do not modify them.
+// Node is a value. A scalar can occur several times in a tree; a list or map occurs once.
 type Node struct {
 	Position
 	Kind  Kind

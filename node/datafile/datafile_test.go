@@ -74,6 +74,7 @@ func TestParse(t *testing.T) {
 		{"a: !!str 12\n", Options{}, `{a="12"}`},
 		{"a: &a {x: 1, y: 1}\nb:\n  <<: [*a, {z: 3, x: 3}]\n  y: 2\n", Options{}, "{a={x=1 y=1} b={y=2 x=1 z=3}}"},
 		{"a: 1\n---\na: 2\n", Options{Repeats: true}, "{a=1 a=2}"},
+		{"a: &a {<<: {x: 1}, y: [2]}\nb: *a\nc: *a\n", Options{}, "{a={y=[2] x=1} b={y=[2] x=1} c={y=[2] x=1}}"},
 
 		{"a: x\ty\n", Options{}, `{a="x\ty"}`},
 		{"a: x\ty\n", frozen, `{a="xy"}`},

@@ -1,11 +1,14 @@
 package datafile
 
+import "slices"
+
 // resolver expands aliases and merge keys, and rejects repeated keys.
 type resolver struct {
 	budget
 	Options
 	bytes   int              // left for the expanded text
 	aliased int              // values reached through aliases
+	keep    int              // anchors around the value, which aliases will read again
 	via     *Node            // the outermost alias being expanded
 	anchors map[string]*Node // as of the value being resolved
 }
@@ -28,7 +31,9 @@ func (r *resolver) resolve(n *Node, depth, path int) (*Node, error) {
 	}
 	switch n.Kind {
 	case anchor:
+		r.keep++
 		v, err := r.resolve(n.Items[0], depth, path)
+		r.keep--
 		r.anchors[n.Text] = n.Items[0]
 		return v, err
 	case alias:
@@ -42,7 +47,7 @@ func (r *resolver) resolve(n *Node, depth, path int) (*Node, error) {
 		}
 		return r.resolve(target, depth+1, path)
 	case List:
-		list := &Node{Position: n.Position, Kind: List, Items: make([]*Node, len(n.Items))}
+		list := r.writable(n)
 		for i, item := range n.Items {
 			var err error
 			if list.Items[i], err = r.resolve(item, depth+1, path); err != nil {
@@ -56,11 +61,20 @@ func (r *resolver) resolve(n *Node, depth, path int) (*Node, error) {
 	return n, nil
 }
 
+// writable returns n, or a copy if an alias can refer to it.
+func (r *resolver) writable(n *Node) *Node {
+	if r.keep == 0 && r.via == nil {
+		return n
+	}
+	return &Node{Position: n.Position, Kind: n.Kind, Items: slices.Clone(n.Items), Pairs: slices.Clone(n.Pairs)}
+}
+
 func (r *resolver) resolveMap(n *Node, depth, path int) (*Node, error) {
-	m := &Node{Position: n.Position, Kind: Map, Pairs: make([]Pair, 0, len(n.Pairs))}
-	seen := make(map[string]bool, len(n.Pairs))
+	m, pairs := r.writable(n), n.Pairs
+	m.Pairs = m.Pairs[:0]
+	seen := make(map[string]bool, len(pairs))
 	var merged []*Node
-	for _, p := range n.Pairs {
+	for _, p := range pairs {
 		if seen[p.Key] && !r.Repeats {
 			return nil, p.Errorf("key %.64q occurs twice", p.Key)
 		}

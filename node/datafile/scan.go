@@ -22,7 +22,7 @@ const (
 	sentinel = "fleet0end0of0window"
 )
 
-var entryStart = regexp.MustCompile(`^ *(?:- |(?:"[^"\\\t\n]*"|'[^'\t\n]*'|[^\s"'#&*!|>%@?:,<\[\]{}-][^#\t\n]*?):[ \n])`)
+var entryStart = regexp.MustCompile(`^ *(?:-[ \n]|(?:"[^"\\\t\n]*"|'[^'\t\n]*'|[^\s"'#&*!|>%@?:,<\[\]{}-][^#\t\n]*?):[ \n])`)
 
 // scan passes the tokens of text to emit, without comments.
 func scan(text []byte, emit func(*token.Token) error) error {

@@ -59,6 +59,7 @@ func parseTree(b []byte) (*value, error) {
 	return valueOf(root), nil
 }
 
+// valueOf empties n as it goes, so that a large file is not in memory twice.
 func valueOf(n *datafile.Node) *value {
 	v := &value{line: int(n.Line)}
 	switch n.Kind {
@@ -76,5 +77,6 @@ func valueOf(n *datafile.Node) *value {
 	default:
 		v.isText, v.text = true, n.Text
 	}
+	n.Items, n.Pairs = nil, nil
 	return v
 }

@@ -7,6 +7,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"slices"
 	"unicode/utf16"
 	"unicode/utf8"
 )
@@ -19,7 +20,7 @@ var (
 
 // Decode gives the text of a file as UTF-8, without a byte-order mark, with \n
 // at the end of its lines. Text in a code page of its own (Windows-1252, Latin
-// 1) is refused: which one it is can only be guessed.
+// 1) is refused: which one it is can only be guessed. The result can share memory with b.
 func Decode(b []byte) ([]byte, error) {
 	text, err := UTF8(b)
 	if err != nil {
@@ -27,6 +28,9 @@ func Decode(b []byte) ([]byte, error) {
 	}
 	if i := badByte(text); i >= 0 {
 		return nil, fmt.Errorf("line %d is not UTF-8 text (byte 0x%02x): save the file as UTF-8", 1+bytes.Count(text[:i], []byte("\n")), text[i])
+	}
+	if !bytes.Contains(text, []byte("\r\n")) {
+		return slices.Clip(text), nil
 	}
 	return bytes.ReplaceAll(text, []byte("\r\n"), []byte("\n")), nil
 }
