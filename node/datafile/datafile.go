@@ -132,7 +132,7 @@ func Parse(b []byte, o Options) (*Node, error) {
 	}
 	root, err := parse(text, o)
 	if err != nil {
-		return nil, ExplainSpace(text, err)
+		return nil, ExplainSpace(text, explainStart(text, err))
 	}
 	r := resolver{budget: budget{max: o.MaxValues}, Options: o, bytes: len(text) + maxGrowth, anchors: map[string]*Node{}}
 	return r.resolve(root, 0, 0)
@@ -200,6 +200,19 @@ func ExplainSpace(b []byte, err error) error {
 	}
 	at := Position{Line: 1, Column: 1}.advance(text[:match[1]-len(noBreakSpace)])
 	return at.Errorf(spaceAdvice+" (%v)", at.Line, err)
+}
+
+// explainStart replaces a syntax error if the text starts with something that was pasted along.
+func explainStart(text []byte, err error) error {
+	start := bytes.TrimLeft(text, " \t\r\n")
+	at := Position{Line: 1, Column: 1}.advance(text[:len(text)-len(start)])
+	switch {
+	case bytes.HasPrefix(start, []byte("```")):
+		return at.Errorf("remove the Markdown fence (```) around the text")
+	case bytes.HasPrefix(start, []byte("// ")):
+		return at.Errorf("JSON and YAML have no // comments: remove this line")
+	}
+	return err
 }
 
 // advance returns the position after text, which starts at p.

@@ -89,6 +89,8 @@ func TestParse(t *testing.T) {
 		{"a:\n\u00a0\u00a0b: c\n", Options{}, "line 2" + space},
 		{"a: 1\nb:\u00a02\nc: 3\n", frozen, "line 2" + space},
 		{"{\n\"a\":\u00a01}", Options{Format: JSON}, "line 2" + space},
+		{"```yaml\na: 1\n```\n", Options{}, "line 1: remove the Markdown fence"},
+		{"\n// note\n{\n\"a\": 1}", Options{}, "line 2: JSON and YAML have no // comments"},
 		{"a:\n\tb: 1\n", Options{}, "line 2 begins with a tab"},
 		{"a: 1\nb: 2\na: 3\n", Options{}, `line 3: key "a" occurs twice`},
 		{"{\"a\": 1,\n\"a\": 2}", Options{}, `line 2: key "a" occurs twice`},
