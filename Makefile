@@ -69,11 +69,29 @@ $(BIN)/fleet: $(shell find go.mod go.sum main.go gossip node raftfsm -name testd
 demo: build ## start five nodes on loopback and run a command on all (DEMO_ONCE=1 stops by itself)
 	FLEET=$(BIN)/fleet scripts/demo.sh
 
+# Tests that take more than about ten seconds. "make test" skips them, "make test-long"
+# runs them, and a plain "go test" runs both kinds.
+LONG_TESTS := TreeOfWholeNodes KillTable KillTableRelay Histories QuorumChanges HostsMove FlappingHost \
+	Clocks ClocksThatWereAhead CertificatesOfClocksThatWereAhead ScheduledBackups PacedThroughLeaderChanges \
+	Restore EligibleHostIsGone CommandCancelOfAHostThatIsAway SealedCommands Torture RingOf100 \
+	AptDifferential RPMDifferential
+
+# pattern turns a list of test names into a regular expression.
+pattern = ^Test($(subst $() ,|,$(strip $1)))$$
+
+# -p 3: many tests wait more than they compute.
 .PHONY: test
-test: ## vet and test everything; under 10 minutes on 2 cores
+test: ## vet, and run all but the long tests; under 5 minutes on 2 cores with a warm build cache
 	$(GO) vet ./...
-	$(GO) vet -tags lab ./scripts/lab/...
-	$(GO) test -timeout $(TEST_TIMEOUT) ./...
+	$(GO) test -p 3 -timeout $(TEST_TIMEOUT) -skip '$(call pattern,$(LONG_TESTS))' ./...
+
+.PHONY: test-long
+test-long: ## long simulations and differential tests
+	$(GO) test -p 3 -timeout $(TEST_TIMEOUT) -run '$(call pattern,$(LONG_TESTS))' ./...
+
+.PHONY: test-released
+test-released: ## run the last release's CLI scripts against this tree
+	$(GO) test -count=1 -timeout $(TEST_TIMEOUT) -run '^TestReleasedScripts$$' ./node/cli -released
 
 # -cpu 1: the timers of a synctest bubble share one state of the detector, which
 # crashes when two threads fire them at once (golang/go#78156). It finds races by
@@ -114,7 +132,7 @@ else
 endif
 
 .PHONY: test-faults-bubble
-test-faults-bubble: ## the same in virtual time, many times (KILLS=20 FAULTS=100 VOTERS=5); with ROUNDS=1 nothing: make test has it
+test-faults-bubble: ## the same in virtual time, many times (KILLS=20 FAULTS=100 VOTERS=5); with ROUNDS=1 nothing: make test-long has it
 ifneq ($(ROUNDS),1)
 	FLEET_KILLS=$(KILLS) $(FAULTS_TEST) -run '^TestKillTable(Relay)?$$' ./node
 	FLEET_FAULTS=$(FAULTS) FLEET_VOTERS=$(VOTERS) $(FAULTS_TEST) -run '^TestHistories$$' ./node
@@ -152,6 +170,13 @@ test-windows: ## what Wine can run of the Windows program; says so where there i
 .PHONY: test-lab
 test-lab: ## hosts in namespaces, cut, slowed, filled and killed; the first hour (root; LAB_RUN=TestFaults)
 	LAB=1 $(GO) test -vet=off -count=1 -tags lab -timeout 45m -parallel 4 -run '$(LAB_RUN)' ./scripts/lab/...
+
+LAB_CI_TESTS := Readme Patch.* AgainstOpenSSH LoginPolicy DetachedWork KillWhileCutOff EmergencyAccess \
+	CommandScope RunExplainsItself SessionClient SessionOnFullDisk Sessions SessionsUpgrade
+
+.PHONY: test-lab-ci
+test-lab-ci: ## the lab's README, patch and session tests (root)
+	LAB_HOSTS=8 LAB=1 $(GO) test -vet=off -count=1 -tags lab -timeout 30m -parallel 4 -run '$(call pattern,$(LAB_CI_TESTS))' ./scripts/lab
 
 .PHONY: lab-clean
 lab-clean: ## remove what a lab left that could not remove itself
