@@ -191,3 +191,17 @@ func TestWindows(t *testing.T) {
 		}
 	}
 }
+
+// The expected values are those of PyYAML.
+func TestFoldedSingleQuotes(t *testing.T) {
+	for text, want := range map[string]string{
+		"k: 'a\n\n  '' b'\n":        "a\n' b",
+		"k: 'a  \r\n  ''  b\n  '\n": "a '  b ",
+		"k:\n  ' a\n\n\n  b'''\n":   " a\n\nb'",
+	} {
+		root, err := Parse([]byte(text), Options{MaxSize: len(text)})
+		if err != nil || root.Pairs[0].Value.Text != want {
+			t.Errorf("%q: got %+v, %v; want %q", text, root, err, want)
+		}
+	}
+}

@@ -1,6 +1,7 @@
 package datafile
 
 import (
+	"cmp"
 	"regexp"
 	"strings"
 
@@ -108,8 +109,26 @@ func (z *symbolizer) add(t *token.Token) error {
 			return at.Errorf(spaceAdvice, at.Line)
 		}
 	}
+	if !z.Frozen && t.Type == token.SingleQuoteType {
+		s.text = unquoteSingle(t)
+	}
 	z.symbols = append(z.symbols, s)
 	return nil
+}
+
+var lineBreaks = regexp.MustCompile(`[ \t]*\n[ \t\n]*`)
+
+// unquoteSingle returns the value of a single-quoted scalar. The scanner drops the spaces
+// after an escaped quote at the start of a line, so folded text is read again here.
+func unquoteSingle(t *token.Token) string {
+	written := strings.Trim(t.Origin, " \t\n")
+	if len(written) < 2 || written[0] != '\'' || !strings.Contains(written, "\n") {
+		return t.Value
+	}
+	folded := lineBreaks.ReplaceAllStringFunc(written[1:len(written)-1], func(breaks string) string {
+		return cmp.Or(strings.Repeat("\n", strings.Count(breaks, "\n")-1), " ")
+	})
+	return strings.ReplaceAll(folded, "''", "'")
 }
 
 // colon makes a key of the last symbol, which was read from the token key.
