@@ -22,6 +22,9 @@ var columns = map[string][]string{
 // titleRows is how many rows may stand above the header.
 const titleRows = 20
 
+// The CSV reader takes about 60 bytes for each cell of a row, however short.
+const maxHeader, maxSeparators = 64 << 10, 2_000_000
+
 // header is the row of a table that names its columns.
 type header struct {
 	at    map[string]int // index of each known column
@@ -36,6 +39,9 @@ func csvHeader(text []byte) *header {
 	for line := 1; line <= titleRows && len(text) > 0; line++ {
 		var head []byte
 		head, text, _ = bytes.Cut(text, []byte("\n"))
+		if len(head) > maxHeader {
+			return nil
+		}
 		for _, comma := range ";\t|," {
 			r := csv.NewReader(bytes.NewReader(head))
 			r.Comma = comma
@@ -69,6 +75,9 @@ func (im *Import) csv(source string, text []byte) error {
 	h := csvHeader(text)
 	if h == nil {
 		return errors.New("no row of it is a header with name and value")
+	}
+	if bytes.Count(h.rest, []byte{byte(h.comma)}) > maxSeparators {
+		return fmt.Errorf("it has more than %d separators: split the file", maxSeparators)
 	}
 	r := csv.NewReader(bytes.NewReader(h.rest))
 	r.Comma, r.FieldsPerRecord = h.comma, -1
