@@ -89,11 +89,7 @@ func (e *env) rerun(c *cli.Context) error {
 		}
 		req.Parameters["executionTimeout"] = timeout
 	}
-	if definition.BuiltIn(old.DocumentName) {
-		err = nameDocument(req)
-	} else {
-		err = bindDocument(c, api, old.DocumentName+":"+old.DocumentVersion, req)
-	}
+	err = bindDocument(c, api, old.DocumentName+":"+old.DocumentVersion, req)
 	if err != nil {
 		return err
 	}
