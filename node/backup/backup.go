@@ -276,7 +276,7 @@ func (r *reader) read() (_ *Backup, err error) {
 		return nil, errors.New("it does not begin as a backup does")
 	}
 	if v := head[len(magic)]; v > version {
-		return nil, &raftfsm.NewerError{Detail: fmt.Sprintf("it has version %d, this release knows version %d", v, version)}
+		return nil, fleet.Errorf(fleet.Invalid, "%w", &raftfsm.NewerError{Detail: fmt.Sprintf("it has version %d, this release knows version %d", v, version)})
 	} else if v != version {
 		return nil, fmt.Errorf("no release writes version %d", v)
 	}
