@@ -69,12 +69,12 @@ $(BIN)/fleet: $(shell find go.mod go.sum main.go gossip node raftfsm -name testd
 demo: build ## start five nodes on loopback and run a command on all (DEMO_ONCE=1 stops by itself)
 	FLEET=$(BIN)/fleet scripts/demo.sh
 
-# Tests that take more than about ten seconds. "make test" skips them, "make test-long"
+# Tests that take about ten seconds or more. "make test" skips them, "make test-long"
 # runs them, and a plain "go test" runs both kinds.
 LONG_TESTS := TreeOfWholeNodes KillTable KillTableRelay Histories QuorumChanges HostsMove FlappingHost \
 	Clocks ClocksThatWereAhead CertificatesOfClocksThatWereAhead ScheduledBackups PacedThroughLeaderChanges \
 	Restore EligibleHostIsGone CommandCancelOfAHostThatIsAway SealedCommands Torture RingOf100 \
-	AptDifferential RPMDifferential
+	AptDifferential RPMDifferential LeadersComeAndGo ReplayedTickets ForgedGossip PacedTreeInTrouble Flood Pack
 
 # pattern turns a list of test names into a regular expression.
 pattern = ^Test($(subst $() ,|,$(strip $1)))$$

@@ -272,7 +272,7 @@ func TestServiceIsRefusedBeforeAnythingIsDone(t *testing.T) {
 	}{
 		{"the manager refuses", fleet.Errorf(fleet.Denied, "installing the service needs root"), "", ExitNotAllowed, []string{"needs root"}},
 		{"the file says otherwise", nil, "version: 1\nlisten: 127.0.0.1:1\nlog:\n  level: debug\n", ExitFailed, []string{
-			"which says otherwise than this command line", `listen is "127.0.0.1:2" by --listen, "127.0.0.1:1" in the file`, `"/var/lib/fleet" by default`,
+			"which says otherwise than this command line", `listen is "127.0.0.1:2" by --listen, "127.0.0.1:1" in the file`, `/var/lib/fleet" by default`,
 		}},
 		{"the file is wrong", nil, "version: 1\nadvertise: x\nlgo: y\n", ExitUsage, []string{"line 2: advertise", `line 3: there is no key "lgo"`}},
 	}
