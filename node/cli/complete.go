@@ -339,7 +339,7 @@ func (e *completer) valuesOf(kind, typed string) completion {
 
 // notCompleted are the words for values that nobody but who types them knows.
 var notCompleted = []string{
-	"VALUE", "NAME", "PUBLICKEY", "TEXT", "DURATION", "N", "ID", "USER", "PATTERN", "WHEN", "ZONE", "NAME=VALUE", "ADDRESS", "IP:PORT", "ADDRESS:PORT", "SIZE",
+	"VALUE", "NAME", "PUBLICKEY", "TEXT", "DURATION", "N", "ID", "USER", "PATTERN", "GLOB", "WHEN", "ZONE", "NAME=VALUE", "ADDRESS", "IP:PORT", "ADDRESS:PORT", "SIZE",
 	"VERSION", "LABEL", "DATE", "SQL", "PROGRAM", "ARGUMENT",
 }
 
