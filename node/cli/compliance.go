@@ -93,6 +93,7 @@ func (e *env) rulePut(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+	e.warnOfPinnedPuts(c, api, rules.typ, done)
 	return e.printPut(c, done, func(name string) string { return found[name] })
 }
 

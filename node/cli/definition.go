@@ -553,5 +553,6 @@ func (e *env) putFiles(c *cli.Context, n *noun, checkName func(string) error, ch
 	if err != nil {
 		return err
 	}
+	e.warnOfPinnedPuts(c, api, n.typ, done)
 	return e.printPut(c, done, func(name string) string { return summaries[name] })
 }

@@ -154,6 +154,29 @@ func (e *env) warnOfPins(pins []pin) {
 	}
 }
 
+// warnOfPinnedPuts warns of each result of a put that a pin keeps out of use.
+func (e *env) warnOfPinnedPuts(c *cli.Context, api *client.Client, typ string, done []putResult) {
+	var names []string
+	for _, d := range done {
+		if d.Version > 1 {
+			names = append(names, d.Name)
+		}
+	}
+	if len(names) == 0 {
+		return
+	}
+	inUse, err := api.Definitions(c.Context, fleet.DescribeDefinitionsRequest{Type: typ, Names: names})
+	if err != nil { // the put has succeeded
+		e.warningLines([]fleet.Warning{{Message: fmt.Sprintf("cannot check which version is in use: %v", err), Remedy: typeCommand(typ) + " versions NAME"}})
+		return
+	}
+	for i := range inUse.Definitions {
+		if v := &inUse.Definitions[i]; v.Version < v.Newest {
+			e.warnOfPins([]pin{{typ, v.Name, v.Version}})
+		}
+	}
+}
+
 // comparison is how a folder differs from the fleet.
 type comparison struct {
 	changes []folderChange

@@ -173,7 +173,6 @@ func (e *env) importSecrets(c *cli.Context, items []*folder.Item) error {
 	if err != nil {
 		return err
 	}
-	var pins []pin
 	written := 0
 	for _, d := range done {
 		if !d.Unchanged {
@@ -183,12 +182,9 @@ func (e *env) importSecrets(c *cli.Context, items []*folder.Item) error {
 				e.warnOfPlaintextVersions(c.Context, api, d.Name)
 			}
 		}
-		if v := have.pinned[d.Name]; v != nil && v.Version != d.Version {
-			pins = append(pins, pin{definition.Parameter, d.Name, v.Version})
-		}
 	}
 	fmt.Fprintf(e.err, "%s, %d stored in the fleet, %d unchanged\n", count(len(done), "secret"), written, len(done)-written)
-	e.warnOfPins(pins)
+	e.warnOfPinnedPuts(c, api, definition.Parameter, done)
 	return nil
 }
 

@@ -227,6 +227,7 @@ func (e *env) paramPut(c *cli.Context) error {
 			e.warnOfPlaintextVersions(c.Context, api, i.Name)
 		}
 	}
+	e.warnOfPinnedPuts(c, api, parameters.typ, done)
 	return e.printPut(c, done, func(string) string { return "" })
 }
 
