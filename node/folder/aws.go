@@ -129,6 +129,7 @@ func (im *Import) awsParameters(source string, list []*value) {
 			n.Content, n.known = []byte(v.text), true
 			n.secret = n.secret || typ == "" && isCiphertext(n.Content)
 		}
+		im.linkScalars(source, name, p)
 		im.awsExtras(source, name, p)
 		im.add(source, n)
 	}
@@ -187,7 +188,7 @@ func (im *Import) awsSummary() {
 		}
 		if n.fromAWS && n.Type == Parameter {
 			parameters, described = true, described || n.described != "" || !n.known
-			if !n.typed {
+			if !n.typed && !n.secret {
 				untyped = append(untyped, fmt.Sprintf("%.140s", n.Name))
 			}
 		}

@@ -23,7 +23,7 @@ func TestImportAWS(t *testing.T) {
 		"failed export":    {"\n", "", nil, []string{"- is empty"}},
 		"queried list":     {`[{"Name":"/n/a","Value":"1"}]`, "Parameter /n/a=1\n", nil, []string{"has no Type", noMetadata, noAccess}},
 		"queried ciphertext": {`[{"Name":"/n/a","Value":"` + kmsBlob + `"}]`, "", []string{"/n/a is a SecureString"},
-			[]string{"has no Type", noMetadata, noAccess}},
+			[]string{noMetadata, noAccess}},
 		"queried secret": {`{"Name": "/s", "Type": "SecureString", "Value": "hunter2"}`, "", []string{"/s is a SecureString"}, []string{noMetadata, noAccess}},
 		"get-parameters": {`{"Parameters": [{"Name": "flat", "Type": "String", "Value": "1"},
 			{"Name": "arn:aws:ssm:eu-north-1:111122223333:parameter/shared/a", "Type": "String", "Value": "2"}], "InvalidParameters": ["/typo"]}`,

@@ -8,6 +8,7 @@ import (
 	"io"
 	"slices"
 	"strings"
+	"unicode"
 )
 
 // columns are the names under which spreadsheets have what a parameter has.
@@ -32,6 +33,9 @@ type header struct {
 	line  int
 	comma rune
 	rest  []byte // the rows below it
+
+	spaced   bool     // a space follows every separator
+	repeated []string // known columns that occur more than once
 }
 
 // csvHeader finds the header; nil if there is none.
@@ -50,16 +54,21 @@ func csvHeader(text []byte) *header {
 				continue
 			}
 			at := map[string]int{}
+			var repeated []string
 			for i, cell := range row {
 				for column, names := range columns {
 					if slices.Contains(names, strings.ToLower(strings.TrimSpace(cell))) {
+						if _, ok := at[column]; ok && !slices.Contains(repeated, column) {
+							repeated = append(repeated, column)
+						}
 						at[column] = i
 					}
 				}
 			}
 			if _, ok := at["name"]; ok && len(at) > 1 {
 				if _, ok := at["value"]; ok {
-					return &header{at, len(row), line, comma, text}
+					spaced := !slices.ContainsFunc(row[1:], func(cell string) bool { return cell != "" && cell == strings.TrimLeft(cell, " \t") })
+					return &header{at, len(row), line, comma, text, spaced, repeated}
 				}
 			}
 		}
@@ -70,8 +79,8 @@ func csvHeader(text []byte) *header {
 func looksLikeTable(text []byte) bool { return csvHeader(text) != nil }
 
 // csv imports a table with a header that names at least name and value. Titles
-// above it and empty rows do not matter.
-func (im *Import) csv(source string, text []byte) error {
+// above it and empty rows do not matter. exact is text with its original line ends.
+func (im *Import) csv(source string, text, exact []byte) error {
 	h := csvHeader(text)
 	if h == nil {
 		return errors.New("no row of it is a header with name and value")
@@ -79,9 +88,14 @@ func (im *Import) csv(source string, text []byte) error {
 	if bytes.Count(h.rest, []byte{byte(h.comma)}) > maxSeparators {
 		return fmt.Errorf("it has more than %d separators: split the file", maxSeparators)
 	}
+	for _, column := range h.repeated {
+		im.warn("rename or remove the other columns", "%s: line %d: several columns give the %s; the last, column %d, is used", source, h.line, column, h.at[column]+1)
+	}
+	lines := &lineCursor{rest: exact, number: 1 - h.line} // the CSV reader counts from below the header
+	lines.crlf = bytes.HasSuffix(lines.line(0), []byte("\r"))
 	r := csv.NewReader(bytes.NewReader(h.rest))
 	r.Comma, r.FieldsPerRecord = h.comma, -1
-	r.TrimLeadingSpace = h.comma != '\t' // it would swallow the empty cells of a TSV file
+	r.TrimLeadingSpace = h.comma != '\t' || h.spaced // it would swallow the empty cells of a TSV file
 	for rows := 0; ; rows++ {
 		row, err := r.Read()
 		if errors.Is(err, io.EOF) {
@@ -103,9 +117,12 @@ func (im *Import) csv(source string, text []byte) error {
 			if i >= len(row) || strings.TrimSpace(row[i]) == "" {
 				continue
 			}
-			text := row[i]
-			if column != "value" {
-				text = strings.TrimSpace(text)
+			text, doubt := strings.TrimSpace(row[i]), ""
+			if column == "value" {
+				text, doubt = h.restore(r, lines, row[i])
+			}
+			if doubt != "" {
+				im.warn(`check the value; double quotes keep its spaces, and "fleet param put --raw" keeps every byte`, "%s: %s%s", source, v.at(), doubt)
 			}
 			v.add(column, &value{isText: true, text: text})
 		}
@@ -123,4 +140,47 @@ func (im *Import) csv(source string, text []byte) error {
 			im.define(source, name.text, v, secret)
 		}
 	}
+}
+
+// lineCursor returns lines in ascending order.
+type lineCursor struct {
+	rest   []byte
+	number int  // of the first line of rest
+	crlf   bool // the header ends so
+}
+
+// line returns a line without its LF.
+func (c *lineCursor) line(number int) []byte {
+	for ; c.number < number; c.number++ {
+		_, c.rest, _ = bytes.Cut(c.rest, []byte("\n"))
+	}
+	line, _, _ := bytes.Cut(c.rest, []byte("\n"))
+	return line
+}
+
+// restore gives the value of the current row what the CSV reader drops: leading
+// spaces and the CR of a CRLF. doubt is set if the author may have meant otherwise.
+func (h *header) restore(r *csv.Reader, lines *lineCursor, cell string) (text, doubt string) {
+	number, column := r.FieldPos(h.at["value"])
+	line := lines.line(number)
+	before := line[:min(column-1, len(line))]
+	if !bytes.HasPrefix(line[len(before):], []byte(`"`)) {
+		space := before[len(bytes.TrimRightFunc(before, unicode.IsSpace)):]
+		if h.spaced || h.comma == '\t' || len(space) == 0 {
+			return cell, ""
+		}
+		return string(space) + cell, "the value starts with a space or tab, which was kept"
+	}
+	var b strings.Builder
+	for part := range strings.Lines(cell) {
+		if body, ok := strings.CutSuffix(part, "\n"); ok && bytes.HasSuffix(lines.line(number), []byte("\r")) {
+			part = body + "\r\n"
+		}
+		b.WriteString(part)
+		number++
+	}
+	if b.Len() > len(cell) && lines.crlf {
+		return cell, "CRLF in the value was read as LF, because the file ends its lines with CRLF"
+	}
+	return b.String(), ""
 }

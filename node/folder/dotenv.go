@@ -3,6 +3,7 @@ package folder
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"regexp"
 	"slices"
 	"strings"
@@ -19,23 +20,28 @@ import (
 type envEntry struct {
 	name, value string
 	line        int
-	doubts      []string // what other tools read differently
+	doubts      []string          // what other tools read differently
+	uses        map[string]string // the variables that the value contains, with their values then
 }
+
+const envUnsupported = "a $ was kept as written, because this form of ${...} is not supported"
 
 const envBlanks = " \t\v\f\u0085\u00a0"
 
 var (
 	envAssignment = regexp.MustCompile(`^(?:export[` + envBlanks + `]+)?([\pL\pN_.][\pL\pN_. -]*?)[` + envBlanks + `]*[=:]`)
 	envComment    = regexp.MustCompile(`[` + envBlanks + `]#`)
-	envReference  = regexp.MustCompile(`^\$(?:(\w+)|\{([\w.]+)(:?-[^${}]*)?\})`)
+	envReference  = regexp.MustCompile(`^\$(?:(\w+)|\{([\w.]+)(?:(:?[-+])([^${}]*))?\})`)
+	envCommands   = regexp.MustCompile(`;|\s(&&|\|\||[A-Za-z_]\w*=)`)
 	windowsPath   = regexp.MustCompile(`^[A-Za-z]:\\[^\\]`)
 )
 
 type envParser struct {
 	rest     string
 	values   map[string]string
-	doubts   []string // of the current assignment
-	expanded int      // bytes that references have added
+	doubts   []string          // of the current assignment
+	uses     map[string]string // of the current assignment
+	expanded int               // bytes that references have added
 }
 
 // parseEnv returns the assignments of a file in order.
@@ -61,13 +67,13 @@ func parseEnv(text string) ([]envEntry, error) {
 		if m == nil {
 			return nil, fmt.Errorf("line %d is not NAME=VALUE", line)
 		}
-		p.rest, p.doubts = p.rest[len(m[0]):], nil
+		p.rest, p.doubts, p.uses = p.rest[len(m[0]):], nil, map[string]string{}
 		value, err := p.value()
 		if err != nil {
 			return nil, fmt.Errorf("line %d: %w", line, err)
 		}
 		p.values[m[1]] = value
-		entries = append(entries, envEntry{m[1], value, line, p.doubts})
+		entries = append(entries, envEntry{m[1], value, line, p.doubts, p.uses})
 	}
 }
 
@@ -97,6 +103,9 @@ func (p *envParser) value() (string, error) {
 			p.doubt("the text from # on was read as a comment")
 		}
 		text = text[:at[0]]
+	}
+	if envCommands.MatchString(text) {
+		p.doubt("the rest of the line was read as one value, but a shell would end it at a semicolon or space")
 	}
 	return p.expand(strings.Trim(text, envBlanks), false)
 }
@@ -193,13 +202,26 @@ const maxExpansion = 16 << 20
 // reference returns what the $ that starts text stands for, and how many bytes it spans.
 func (p *envParser) reference(text string) (string, int) {
 	m := envReference.FindStringSubmatch(text)
-	if m != nil {
-		if value, ok := p.values[m[1]+m[2]]; ok && (value != "" || m[3] == "") {
-			return value, len(m[0])
+	if m == nil {
+		if text[1] == '{' {
+			p.doubt(envUnsupported)
 		}
+		return "$", 1
 	}
-	if m != nil || text[1] == '{' {
+	name, operator, word := m[1]+m[2], m[3], m[4]
+	value, defined := p.values[name]
+	switch {
+	case !defined:
 		p.doubt("a $ was kept as written, because it names no variable that an earlier line defines")
+	case operator == "" || operator == "-" || operator == ":-" && value != "":
+		p.uses[name] = value
+		return value, len(m[0])
+	case operator == ":+" && value == "":
+		return "", len(m[0])
+	case strings.ContainsAny(word, "\\'\"`"):
+		p.doubt(envUnsupported)
+	default:
+		return word, len(m[0])
 	}
 	return "$", 1
 }
@@ -211,6 +233,11 @@ func (im *Import) env(source string, entries []envEntry) {
 		last[e.name] = e
 	}
 	for _, e := range entries {
+		for _, name := range slices.Sorted(maps.Keys(e.uses)) {
+			if used := e.uses[name]; used != "" {
+				im.link(im.prefixed(name), im.prefixed(e.name), used == e.value)
+			}
+		}
 		for _, doubt := range e.doubts {
 			im.warn("check the value; single quotes keep it exactly as written", "%s: line %d: %.100s: %s", source, e.line, e.name, doubt)
 		}

@@ -42,6 +42,12 @@ func TestEnvValues(t *testing.T) {
 		{"V='a\r\nb'\n", "a\r\nb", ""},
 		{"V='a\r\nb'\r\n", "a\nb", ""},
 		{"\xEF\xBB\xBFV=\"a\r\nb\"\r\n", "a\nb", ""},
+		{"export V=3 D=hunter2", "3 D=hunter2", "line 1: V: the rest of the line was read as one value"},
+		{"V=5;", "5;", "line 1: V: the rest of the line"},
+		{"V='5; D=4'", "5; D=4", ""},
+		{"A=1\nE=\nV=${A:+a}.${A+b}.${A-c}.${E:+d}.${E+e}.${E:-f}.${E-g}", "a.b.1..e.f.", ""},
+		{"A=1\nV=${A%x}", "${A%x}", "is not supported"},
+		{"A=1\nV=${A:+'x'}", "${A:+'x'}", "is not supported"},
 		{"V=1\nV=2", "2", "line 1: V is set again in line 2"},
 	} {
 		t.Run(tt.text, func(t *testing.T) {

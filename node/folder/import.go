@@ -3,6 +3,7 @@ package folder
 import (
 	"bytes"
 	"cmp"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -36,7 +37,9 @@ type Import struct {
 	Warnings []Note
 	Failed   []error
 
-	items map[string]*imported
+	items          map[string]*imported
+	copies         map[any][]any // see link
+	mayHaveAliases bool          // the current file
 }
 
 // Note is a remark for the user. It never contains a value.
@@ -46,6 +49,8 @@ type Note struct {
 }
 
 const nextFixInput = "correct it in the input and import again"
+
+const nextDecrypt = `decrypt it with "sops decrypt" or Ansible, and import the result with --secrets --as-secret GLOB`
 
 // maxEntries limits the variables of a .env file and the rows of a table.
 const maxEntries = 100_000
@@ -136,8 +141,9 @@ func newer(a, b string) bool {
 // Items returns the imported definitions that belong in a folder, and completes
 // the other results.
 func (im *Import) Items() []*Item {
-	im.awsSummary()
 	im.markSecrets()
+	im.markCopies()
+	im.awsSummary()
 	existing := map[string]*Item{}
 	for _, item := range im.Existing {
 		existing[item.Key()] = item
@@ -151,6 +157,8 @@ func (im *Import) Items() []*Item {
 			n.inherit(&imported{Item: *old, known: true, source: n.source})
 		}
 		switch {
+		case n.Type == Parameter && !n.fromAWS && encryptedValue().Match(n.Content):
+			im.leave(nextDecrypt, "%s: the value of %s is still encrypted by sops or Ansible Vault", n.source, n.Name)
 		case n.secret && !im.WithSecrets:
 			im.leave("import again with --secrets, which encrypts them straight into the fleet; export from AWS with --with-decryption",
 				"%s: %s is a SecureString: secrets are not kept in folders", n.source, n.Name)
@@ -258,7 +266,11 @@ func (im *Import) file(name string, b []byte) error {
 		im.warn("check that the command that produced it succeeded", "%s is empty", name)
 		return nil
 	}
-	exact, err := savedtext.UTF8(b) // a quoted value in .env may contain CRLF
+	if isEncryptedFile(text) {
+		return errors.New("it is still encrypted by sops or Ansible Vault: " + nextDecrypt)
+	}
+	im.mayHaveAliases = false
+	exact, err := savedtext.UTF8(b) // a quoted value in .env or CSV may contain CRLF
 	if err != nil {
 		return err
 	}
@@ -269,7 +281,7 @@ func (im *Import) file(name string, b []byte) error {
 	base := strings.ToLower(filepath.Base(name))
 	extension := path.Ext(base)
 	if extension == ".csv" || extension == ".tsv" {
-		return im.csv(name, text)
+		return im.csv(name, text, exact)
 	}
 	// Standard input has no name that would tell. Many .env files are valid YAML too.
 	if named := strings.HasPrefix(base, ".env") || extension == ".env" || extension == ".properties"; named || envFile.Match(text) {
@@ -280,18 +292,19 @@ func (im *Import) file(name string, b []byte) error {
 		}
 	}
 	if extension == ".txt" && looksLikeTable(text) {
-		return im.csv(name, text)
+		return im.csv(name, text, exact)
 	}
 	tree, err := parseTree(text)
 	if err != nil || tree.isText {
 		if looksLikeTable(text) {
-			return im.csv(name, text)
+			return im.csv(name, text, exact)
 		}
 		if err == nil {
 			err = errors.New("it is none of: JSON or YAML output of the AWS CLI, .env, JSON, YAML, CSV with name and value")
 		}
 		return err
 	}
+	im.mayHaveAliases = bytes.Contains(text, []byte("&")) && !json.Valid(text)
 	return im.tree(name, text, tree)
 }
 
@@ -302,6 +315,9 @@ func (im *Import) tree(source string, text []byte, tree *value) error {
 			items, err := read(tree)
 			for _, item := range items {
 				im.add(source, &imported{Item: *item, known: true, typed: true})
+			}
+			for _, p := range tree.get(kind).table {
+				im.linkScalars(source, p.key, p.value)
 			}
 			return err
 		}
@@ -349,13 +365,15 @@ func (im *Import) define(source, name string, v *value, secret bool) {
 			"%s: %s%.100q is no name", source, v.at(), name)
 		return
 	}
+	im.linkScalars(source, name, v)
 	item, err := parameter(name, v)
 	if err == nil && len(item.Content) == 0 {
 		err = errNoValue
 	}
 	switch {
 	case errors.Is(err, errNoValue):
-		im.leave("parameters cannot be empty; give it a value, or let the application use its default", "%s: %s%s: %v", source, v.at(), name, err)
+		im.leave("parameters cannot be empty; give it a value, or let the application use its default. An earlier value stays in the folder until you delete it there",
+			"%s: %s%s: %v", source, v.at(), name, err)
 	case err != nil:
 		im.leave(nextFixInput, "%s: %s%s: %v", source, v.at(), name, err)
 	default:

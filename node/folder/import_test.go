@@ -53,7 +53,7 @@ func TestImport(t *testing.T) {
 			"Parameter /app/DB_URL=postgres://db1/app?a=b\nParameter /app/MODE=fast one\n", []string{"/app/EMPTY: it has no value"}},
 		"JSON": {map[string]string{"c.json": `{"db": {"port": 5432, "tls": true, "none": null}, "hosts": ["a", "b"], "bad name": 1, "deep": [{"x": 1}]}`},
 			"Parameter /app/db/port=5432\nParameter /app/db/tls=true\nParameter /app/hosts=a,b Type=StringList\n",
-			[]string{"/app/db/none: it has no value", `"/app/bad name" is no name`, "/app/deep: a StringList"}},
+			[]string{"/app/db/none: it has no value", `"/app/bad name" is no name`, "/app/deep: element 1 of the list is an object"}},
 		"YAML": {map[string]string{"c.yaml": "db:\n  version: 1.10\n  zip: 0123\n"}, "Parameter /app/db/version=1.10\nParameter /app/db/zip=0123\n", nil},
 		"CSV of a spreadsheet": {map[string]string{"c.csv": "\xEF\xBB\xBFOur parameters;;\r\n;;\r\nName ;Value;Type\r\n/a;1,5;String \r\n;;\r\nhosts;x,y;stringlist\r\n/s;geheim;SecureString\r\n;7;\r\n"},
 			"Parameter /a=1,5\nParameter /app/hosts=x,y Type=StringList\n", []string{"/s is a SecureString", "line 8: the row has no name"}},
@@ -64,7 +64,9 @@ func TestImport(t *testing.T) {
 		"CSV with an unquoted comma":     {map[string]string{"c.csv": "name,value\n/a,web1,web2\n/b,1,\n"}, "Parameter /b=1\n", []string{"line 2: /a: the row has more cells"}},
 		"CSV of Excel on standard input": {map[string]string{"-": "sep=;\nname;value\n/a;1\n"}, "Parameter /a=1\n", nil},
 		"env that is also YAML":          {map[string]string{"-": "export A='x: y'\n"}, "Parameter /app/A=x: y\n", nil},
-		"env on standard input":          {map[string]string{"-": "A=1\n"}, "Parameter /app/A=1\n", nil},
+		"encrypted values": {map[string]string{"a.yml": "a: 1\nb: |\n  $ANSIBLE_VAULT;1.1;AES256\n  6162\nc: ENC[AES256_GCM,data:eA==,type:str]\n"},
+			"Parameter /app/a=1\n", []string{"/app/b is still encrypted", "/app/c is still encrypted"}},
+		"env on standard input": {map[string]string{"-": "A=1\n"}, "Parameter /app/A=1\n", nil},
 	} {
 		t.Run(name, func(t *testing.T) {
 			im := &Import{Prefix: "/app/"}
@@ -133,6 +135,70 @@ func TestImportSecrets(t *testing.T) {
 	im.File("a.env", []byte("PASSWORD=hunter2\n"))
 	if im.Items(); len(im.Failed) != 1 {
 		t.Errorf("a pattern that matches nothing: %v", im.Failed)
+	}
+}
+
+func TestImportRefusesEncryptedFiles(t *testing.T) {
+	for _, text := range []string{
+		"pw: ENC[AES256_GCM,data:eA==]\nsops:\n  mac: ENC[AES256_GCM,data:eA==]\n  version: 3.9.0\n",
+		`{"sops": {"mac": "ENC[AES256_GCM,data:eA==]"}}`, "sops_mac=ENC[AES256_GCM,data:eA==]\n", "$ANSIBLE_VAULT;1.1;AES256\n6162\n",
+		"pw: !vault |\n  $ANSIBLE_VAULT;1.1;AES256\n  6162\n",
+	} {
+		im := &Import{}
+		im.File("-", []byte(text))
+		if len(im.Items()) > 0 || len(im.Failed) != 1 || !strings.Contains(im.Failed[0].Error(), nextDecrypt) {
+			t.Errorf("%q: %v", text, im.Failed)
+		}
+	}
+}
+
+func TestImportFollowsSecrets(t *testing.T) {
+	for text, secrets := range map[string]int{
+		"U=app\nPW=hunter2\nA=\"$U -p${PW}\"\nB=${A:-x}\n":                                      3,
+		"U=app\nRAW=hunter2\nPW=$RAW\n":                                                         2,
+		"U=app\nPW=$U:hunter2\n":                                                                1,
+		"U=app\nPW=app\n":                                                                       1,
+		"U=app\nPW=hunter2\nA=$PW\nPW=other\n":                                                  2,
+		"U: &u app\nPW: &p hunter2\nA: *p\nB: [*u, *p]\n":                                       3,
+		"{U: app, A: &p app, PW: *p}":                                                           2,
+		"U: app\na: &a {PW: hunter2}\nb: {<<: *a}\n":                                            2,
+		"kind: parameters\nparameters:\n  /U: app\n  /PW: &p hunter2\n  /A: {value: *p}\n":      2,
+		"- {Name: /U, Value: app}\n- {Name: /PW, Value: &p hunter2}\n- {Name: /A, Value: *p}\n": 2,
+	} {
+		for _, store := range []bool{true, false} {
+			im := &Import{WithSecrets: store, AsSecret: []string{"/PW"}}
+			if strings.Contains(text, "<<") {
+				im.AsSecret = []string{"/a/PW"}
+			}
+			im.File("-", []byte(text))
+			if got := say(im.Items()); got != "Parameter /U=app\n" || len(im.Secrets)+len(im.Left) != secrets || len(im.Failed) > 0 {
+				t.Errorf("%q: folder %q, secrets %q, left %q, failed %v", text, got, say(im.Secrets), im.Left, im.Failed)
+			}
+		}
+	}
+}
+
+func TestCSVKeepsBytes(t *testing.T) {
+	for _, tt := range []struct {
+		text, want string
+		warnings   []string
+	}{
+		{"title\nname,value,type\n\na, hunter2 ,String\n", " hunter2 ", []string{"line 4: the value starts with a space"}},
+		{"value;name\r\n\tx;a\r\n", "\tx", []string{"line 2: the value starts with a space"}},
+		{"name, value, type\na,  x, String\n", "x", nil},
+		{"name,value\na, \" x,y\"\n", " x,y", nil},
+		{"name\tvalue\na\t x\n", " x", nil},
+		{"name,comment,value\na,,\"1\r\n2\n3\r\n\"\n", "1\r\n2\n3\r\n", nil},
+		{"name,value\r\na,\"1\n2\"\r\n", "1\n2", nil},
+		{"\xEF\xBB\xBFname,value\r\na,\"1\r\n2\"\r\n", "1\n2", []string{"line 2: CRLF in the value"}},
+		{"name,value,value\na,1,2\n", "2", []string{"line 1: several columns give the value; the last, column 3"}},
+	} {
+		im := &Import{}
+		im.File("a.csv", []byte(tt.text))
+		if got := say(im.Items()); got != "Parameter /a="+tt.want+"\n" {
+			t.Errorf("%q: got %q, %v; want %q", tt.text, got, im.Failed, tt.want)
+		}
+		wantNotes(t, im.Warnings, tt.warnings...)
 	}
 }
 

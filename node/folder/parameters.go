@@ -102,7 +102,10 @@ func (v *value) scalar() (string, error) {
 	}
 	parts := make([]string, len(v.list))
 	for i, e := range v.list {
-		if !e.isText || strings.Contains(e.text, ",") {
+		if !e.isText {
+			return "", fmt.Errorf("element %d of the list is an object, a list or null, and a parameter can list only texts", i+1)
+		}
+		if strings.Contains(e.text, ",") {
 			return "", errors.New("a StringList has texts without commas")
 		}
 		parts[i] = e.text

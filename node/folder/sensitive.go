@@ -63,3 +63,15 @@ func isCiphertext(value []byte) bool {
 	b, err := base64.StdEncoding.DecodeString(string(value))
 	return err == nil && len(b) > 0 && (b[0] == 1 || b[0] == 2) && bytes.Contains(b, []byte("\x00\x07aws-kms"))
 }
+
+var (
+	encryptedValue = lazyRegexp(`ENC\[AES256_GCM,data:|\$ANSIBLE_VAULT;\d`)
+	vaultHeader    = lazyRegexp(`(^|!vault\s+\S\S?\s+)\$ANSIBLE_VAULT;`)
+	sopsChecksum   = lazyRegexp(`\b(sops_)?mac"?\s*[:=]\s*["']?ENC\[AES256_GCM,`)
+)
+
+// isEncryptedFile reports whether sops or Ansible Vault has encrypted a file.
+func isEncryptedFile(text []byte) bool {
+	return bytes.Contains(text, []byte("$ANSIBLE_VAULT;")) && vaultHeader().Match(text) ||
+		bytes.Contains(text, []byte("ENC[")) && sopsChecksum().Match(text)
+}

@@ -17,6 +17,8 @@ type value struct {
 	table  []pair
 	isText bool
 	isList bool
+
+	position datafile.Position
 }
 
 type pair struct {
@@ -61,7 +63,7 @@ func parseTree(b []byte) (*value, error) {
 
 // valueOf empties n as it goes, so that a large file is not in memory twice.
 func valueOf(n *datafile.Node) *value {
-	v := &value{line: int(n.Line)}
+	v := &value{line: int(n.Line), position: n.Position}
 	switch n.Kind {
 	case datafile.Null:
 		v.null = true
