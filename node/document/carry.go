@@ -84,7 +84,12 @@ func Bind(d *Document, parameters map[string][]string, other Find) (map[string][
 	}
 	type thing struct{ kind, name string }
 	carried := map[thing][]byte{}
+	needsUpgrade := false
 	find := func(kind, name string) (content []byte, err error) {
+		if kind == NeedsUpgrade {
+			needsUpgrade = true
+			return nil, nil
+		}
 		if content, there := carried[thing{kind, name}]; there {
 			return content, nil
 		}
@@ -115,7 +120,7 @@ func Bind(d *Document, parameters map[string][]string, other Find) (map[string][
 	if _, err := seconds(d, parameters, find, 0); err != nil {
 		return nil, err
 	}
-	if len(carried) == 0 {
+	if len(carried) == 0 && !needsUpgrade {
 		return parameters, nil
 	}
 	all := maps.Clone(parameters)
@@ -127,8 +132,11 @@ func Bind(d *Document, parameters map[string][]string, other Find) (map[string][
 		all[t.kind] = append(all[t.kind], t.name+"\n"+string(content))
 		size += len(t.name) + 1 + len(content)
 		if t.kind == StoredTypes || t.kind == Stored && isFlatSecret(content) {
-			all[NeedsUpgrade] = []string{"true"}
+			needsUpgrade = true
 		}
+	}
+	if needsUpgrade {
+		all[NeedsUpgrade] = []string{"true"}
 	}
 	slices.Sort(all[Documents])
 	slices.Sort(all[Stored])
@@ -171,6 +179,9 @@ func seconds(d *Document, parameters map[string][]string, find Find, depth int) 
 		s := &steps[i]
 		if !slices.ContainsFunc(platforms, func(p string) bool { met, _ := s.Precondition.Met(p); return met }) {
 			continue // its parameters say that it runs nowhere
+		}
+		if s.needsUpgrade {
+			_, _ = find(NeedsUpgrade, "") // Bind records it; nothing is looked up
 		}
 		t, err := s.Timeout()
 		if err != nil {

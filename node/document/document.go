@@ -72,7 +72,7 @@ type Step struct {
 	Name         string
 	Action       string // the plugin, such as "aws:runShellScript"
 	Precondition Precondition
-	Inputs       map[string]any // of string, int64, float64, bool, nil, []any and map[string]any
+	Inputs       map[string]any // of string, int64, float64, spelledNumber, bool, nil, []any and map[string]any
 
 	// Of the inputs, those that say how to go on; they are not in Inputs of a
 	// resolved step.
@@ -86,6 +86,8 @@ type Step struct {
 
 	spot     spot     // in the document
 	warnings []string // of a resolved step; see Warnings
+
+	needsUpgrade bool // release 143d6b2 would resolve an input differently
 }
 
 // OnFailure says what follows a failed step; without it, the next step does.
@@ -206,7 +208,7 @@ func kindOf(v any) string {
 		return "text"
 	case bool:
 		return "true or false"
-	case int64, float64:
+	case int64, float64, spelledNumber:
 		return "a number"
 	case []any:
 		return "a list"

@@ -401,9 +401,16 @@ func (d *Document) parameterNames() string {
 
 // asText is a value inside of a text: a text as it is, anything else as JSON.
 func asText(v any) string {
-	if s, ok := v.(string); ok {
-		return s
+	switch v := v.(type) {
+	case string:
+		return v
+	case spelledNumber:
+		return v.text
 	}
+	return asJSON(v)
+}
+
+func asJSON(v any) string {
 	var b strings.Builder
 	enc := json.NewEncoder(&b)
 	enc.SetEscapeHTML(false)

@@ -232,6 +232,8 @@ func (r *reader) document(s spot, tree any) *Document {
 		d.SchemaVersion = v
 	case float64: // YAML without quotes
 		d.SchemaVersion = strconv.FormatFloat(v, 'f', 1, 64)
+	case spelledNumber:
+		d.SchemaVersion = strconv.FormatFloat(v.value, 'f', 1, 64)
 	}
 	steps, other := "mainSteps", "runtimeConfig"
 	if d.SchemaVersion == "1.2" {

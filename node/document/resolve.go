@@ -92,6 +92,8 @@ type resolver struct {
 	find   Find
 	env    map[string]string
 
+	escapeJSON bool // in text that is a JSON object
+
 	findErr  error    // of a lookup in list
 	warnings []string // about the current step
 }
@@ -116,15 +118,16 @@ func (r *resolver) step(s Step) (Step, error) {
 		if err := loadStored(v, r.values, r.find); err != nil {
 			return out, fmt.Errorf("step %s: %w", s.Name, err)
 		}
-		if script.input == key {
-			var err error
-			if v, err = r.script(&s, v, script.shell); err != nil {
-				return out, err
-			}
-		} else {
+		var err error
+		switch {
+		case script.input == key:
+			v, err = r.script(&s, v, script.shell)
+		case s.takesMap(key):
+			v, err = r.mapValue(&out, key, v)
+		default:
 			v = r.replace(v)
 		}
-		if err := cmp.Or(r.findErr, refuseSecret(&s, key, v)); err != nil {
+		if err := cmp.Or(err, r.findErr, refuseSecret(&s, key, v)); err != nil {
 			return out, err
 		}
 		if slices.Contains(controlKeys, key) {
@@ -258,6 +261,10 @@ func (r *resolver) replace(v any) any {
 // text is a text with its references replaced. Names that are no parameters
 // stay: templates of other tools look the same.
 func (r *resolver) text(s string) string {
+	if r.escapeJSON && reference.MatchString(s) {
+		t := r.template(s, nil)
+		return t.fill(t.text)
+	}
 	return reference.ReplaceAllStringFunc(s, func(ref string) string {
 		if value, ok := r.values[reference.FindStringSubmatch(ref)[1]]; ok {
 			return asText(value)

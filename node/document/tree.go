@@ -31,7 +31,7 @@ type syntaxError struct {
 
 func (e *syntaxError) Error() string { return e.text }
 
-// parseTree reads JSON or YAML into a tree of nil, bool, int64, float64,
+// parseTree reads JSON or YAML into a tree of nil, bool, int64, float64, spelledNumber,
 // string, []any and map[string]any. Both refuse keys that occur twice.
 func parseTree(content []byte) (any, *place, error) {
 	content, err := savedtext.Decode(content)
@@ -69,7 +69,8 @@ func checkSpaces(content []byte, tree any, at *place) error {
 }
 
 // Tree reads a text of JSON or YAML, within the limits of a document, into values of
-// nil, bool, int64, float64, string, []any and map[string]any.
+// nil, bool, int64, float64, string, []any and map[string]any. A number such as 1.10
+// has a type of its own that keeps the spelling.
 func Tree(content []byte) (any, error) {
 	if len(content) > MaxContent {
 		return nil, fmt.Errorf("it has %d bytes, at most %d are allowed", len(content), MaxContent)
@@ -158,6 +159,9 @@ func number(n *datafile.Node) (any, error) {
 	f, err := strconv.ParseFloat(n.Text, 64)
 	if err != nil || math.IsInf(f, 0) || math.IsNaN(f) {
 		return nil, n.Errorf("%.40s is not a number that can be held", n.Text)
+	}
+	if asJSON(f) != n.Text {
+		return spelledNumber{n.Text, f}, nil
 	}
 	return f, nil
 }

@@ -1,0 +1,208 @@
+package document
+
+import (
+	"encoding/json"
+	"fmt"
+	"regexp"
+	"strconv"
+	"strings"
+
+	"fleet/node/datafile"
+	"fleet/node/fleet"
+)
+
+// takesMap reports whether an input is a map that may be written as JSON or YAML text.
+func (s *Step) takesMap(input string) bool {
+	return input == "documentParameters" && s.runsDocument() ||
+		input == "sourceInfo" && (s.downloads() || s.Action == ActionRemoteDocument)
+}
+
+// mapValue resolves an input for which takesMap is true. Text is parsed before values are
+// substituted, so that a value cannot change the structure around it.
+func (r *resolver) mapValue(s *Step, input string, v any) (any, error) {
+	text, ok := v.(string)
+	if !ok {
+		escaping := *r
+		escaping.escapeJSON = true
+		resolved := escaping.replace(v)
+		s.needsUpgrade = s.needsUpgrade || asText(resolved) != asText(r.replace(v))
+		return resolved, nil
+	}
+	if m := wholeReference.FindStringSubmatch(text); m != nil {
+		// The value is the whole map. Only a default has references of its own.
+		initial, _ := r.doc.Parameters[m[1]].Default.(string)
+		stored := resolver{doc: r.doc, values: map[string]any{}, find: r.find}
+		if loadStored(initial, stored.values, r.find) != nil || wholeReference.MatchString(initial) || r.values[m[1]] != stored.text(initial) {
+			return r.replace(v), nil
+		}
+		return stored.mapValue(s, input, initial)
+	}
+	t := r.template(text, nil)
+	if len(t.values) == 0 {
+		return text, nil
+	}
+	resolved, err := t.parse(input)
+	if err != nil { // a reference may stand for several entries
+		resolved, err = r.template(text, r.isText).parse(input)
+	}
+	if err != nil {
+		return nil, fleet.CodeErrorf(fleet.Invalid, codeParameters, "step %s: %s: %v", s.Name, input, err).
+			WithHint("the text must be a JSON or YAML map in which each {{ reference }} is a value or part of one; to paste several entries, declare interpolationType: %s", AsText)
+	}
+	pasted, err := mapInput(r.text(text))
+	s.needsUpgrade = s.needsUpgrade || err != nil || !strings.EqualFold(asText(pasted), asText(resolved))
+	return resolved, nil
+}
+
+// template is JSON or YAML text with a mark in place of each reference. Marks are numbers:
+// they are valid with and without quotes, and the parser reports which it was.
+type template struct {
+	text   string
+	mark   *regexp.Regexp
+	values map[string]any // by mark
+}
+
+// template marks the references in text, except those that paste selects.
+func (r *resolver) template(text string, paste func(name string) bool) *template {
+	prefix := "9081726354"
+	for strings.Contains(text, prefix) {
+		prefix += "1"
+	}
+	t := &template{mark: regexp.MustCompile(prefix + `[0-9]{5}`), values: map[string]any{}}
+	t.text = reference.ReplaceAllStringFunc(text, func(ref string) string {
+		name := reference.FindStringSubmatch(ref)[1]
+		value, ok := r.values[name]
+		switch {
+		case !ok:
+			return ref
+		case paste != nil && paste(name):
+			return asText(value)
+		}
+		mark := fmt.Sprintf("%s%05d", prefix, len(t.values))
+		t.values[mark] = value
+		return mark
+	})
+	return t
+}
+
+func (t *template) parse(input string) (map[string]any, error) {
+	o := datafile.Options{Format: datafile.JSON, MaxSize: len(t.text) + 1, MaxValues: maxNodes, Frozen: true}
+	root, err := datafile.Parse([]byte(t.text), o)
+	if err != nil {
+		o.Format = datafile.YAML
+		root, err = datafile.Parse([]byte(strings.TrimRight(t.text, " \t\r\n")+"\n"), o)
+	}
+	if err != nil {
+		return nil, err
+	}
+	if root.Kind != datafile.Map {
+		return nil, root.Errorf("it must be a map")
+	}
+	v, err := t.value(root, input)
+	m, _ := v.(map[string]any)
+	return m, err
+}
+
+// value converts a node and replaces its marks.
+func (t *template) value(n *datafile.Node, input string) (any, error) {
+	switch n.Kind {
+	case datafile.Map:
+		m := make(map[string]any, len(n.Pairs))
+		for _, p := range n.Pairs {
+			if _, marked := t.values[p.Key]; marked && p.Value.Kind == datafile.Null {
+				return nil, p.Errorf("a reference is in the place of a key and its value")
+			}
+			key := t.fill(p.Key)
+			if _, repeated := m[key]; repeated {
+				return nil, p.Errorf("a key occurs twice")
+			}
+			var err error
+			if m[key], err = t.value(p.Value, input); err != nil {
+				return nil, err
+			}
+		}
+		return m, nil
+	case datafile.List:
+		list := make([]any, len(n.Items))
+		for i, item := range n.Items {
+			if text, ok := t.values[item.Text].(string); ok && len(list) == 1 && regexp.MustCompile(`\[\s*`+item.Text+`\s*\]`).MatchString(t.text) {
+				if items, ok := unquoted("[" + text + "]").([]any); ok { // [{{ Items }}]
+					return items, nil
+				}
+			}
+			var err error
+			if list[i], err = t.value(item, input); err != nil {
+				return nil, err
+			}
+		}
+		return list, nil
+	}
+	value, whole := t.values[n.Text]
+	text, isText := value.(string)
+	switch bare := n.Kind != datafile.String; {
+	case whole && bare && value == "" && input == "sourceInfo":
+		return nil, nil //nolint:nilnil // null, so that an empty sha256 fails
+	case whole && bare && isText:
+		return unquoted(text), nil
+	case whole && !strings.Contains(t.text, "'"+n.Text+"'"): // in YAML's single quotes, a list or map is JSON text
+		return value, nil
+	case t.mark.MatchString(n.Text):
+		return t.fill(n.Text), nil
+	}
+	v, _, err := typed(n)
+	return v, err
+}
+
+// unquoted returns the single JSON value, or YAML list or map in brackets, that text
+// spells. Any other text is returned unchanged.
+func unquoted(text string) any {
+	if v, _, err := parseJSON([]byte(text)); err == nil {
+		return v
+	}
+	if strings.IndexAny(text, "[{") == 0 && !strings.HasPrefix(text, "{{") {
+		if v, _, err := parseYAML([]byte(text)); err == nil {
+			return v
+		}
+	}
+	return text
+}
+
+// fill replaces the marks in s. If s is a JSON object, such as the value of a nested
+// document's StringMap, it stays one with the same keys.
+func (t *template) fill(s string) string {
+	object := strings.HasPrefix(strings.TrimSpace(s), "{") && json.Valid([]byte(s))
+	var out strings.Builder
+	inString, end := false, 0
+	for _, at := range t.mark.FindAllStringIndex(s, -1) {
+		value, ok := t.values[s[at[0]:at[1]]]
+		if !ok {
+			continue
+		}
+		before, text := s[end:at[0]], asText(value)
+		inString = inString != (strings.Count(jsonEscape.ReplaceAllString(before, ""), `"`)%2 == 1)
+		if object && (inString || !json.Valid([]byte(text))) {
+			if text = asJSON(text); inString {
+				text = text[1 : len(text)-1]
+			}
+		}
+		out.WriteString(before + text)
+		end = at[1]
+	}
+	return out.String() + s[end:]
+}
+
+var jsonEscape = regexp.MustCompile(`\\.`)
+
+// spelledNumber is a number that a float64 would print differently, such as 1.10.
+type spelledNumber struct {
+	text  string
+	value float64
+}
+
+// MarshalJSON keeps the spelling, unless only YAML allows it.
+func (n spelledNumber) MarshalJSON() ([]byte, error) {
+	if json.Valid([]byte(n.text)) {
+		return []byte(n.text), nil
+	}
+	return strconv.AppendFloat(nil, n.value, 'f', -1, 64), nil
+}
