@@ -24,13 +24,19 @@ type Download struct{}
 
 // placeScript defines "place FROM TO NAME". It copies a file to TO, or to NAME in it if
 // TO is a directory, and a directory's content into TO. It runs as the account of the
-// command, which therefore writes only where it has permission.
+// command, which therefore writes only where it has permission. It does not write
+// through a symbolic link. An existing file is replaced by a copy with its owner and mode,
+// which also works for a running program.
 const placeScript = `set -e
 place() {
 	to=$2
 	if [ -d "$1" ]; then
 		[ -z "$FLEET_EXECUTABLE" ] || find "$1/." -name .git -prune -o -type f -exec chmod u+x {} +
 		mkdir -p -- "$to"
+		(cd "$1" && find . ! -name . ! -type l -exec sh -c 'for f; do
+			[ ! -L "$0/$f" ] || { echo "cannot download to $0: ${f#./} is a symbolic link there; remove it" >&2; exit 1; }
+		done' "$to" {} +)
+		[ ! -d "$1/.git" ] || rm -rf -- "$to/.git" # gitScript has checked it
 		cp -RPf -- "$1/." "$to"
 	else
 		case $to in
@@ -38,8 +44,19 @@ place() {
 		*) mkdir -p -- "$(dirname -- "$to")" ;;
 		esac
 		[ ! -d "$to" ] || to=${to%/}/$3
-		rm -f -- "$to"
-		cp -- "$1" "$to"
+		if [ -f "$to" ] && [ -r "$to" ] && [ ! -L "$to" ]; then (
+			new=$(mktemp -d "${to%/*}/.fleet.XXXXXX")
+			trap 'rm -rf -- "$new"' EXIT
+			cd "$new"
+			cp -pP -- "$to" file
+			[ ! -L file ] || exit 1
+			if [ -w file ]; then cat -- "$1" >file; else chmod u+w file; cat -- "$1" >file; chmod u-w file; fi
+			mv -f -- file "$to"
+		) else
+			[ ! -L "$to" ] || echo "replacing the symbolic link $to; its target is unchanged" >&2
+			rm -f -- "$to"
+			cp -- "$1" "$to"
+		fi
 		[ -z "$FLEET_EXECUTABLE" ] || chmod u+x "$to"
 	fi
 	echo "Content downloaded to $to"

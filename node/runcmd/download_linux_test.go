@@ -279,6 +279,8 @@ func TestAnsiblePlaybooks(t *testing.T) {
 	f, _ := z.Create("plays/my site.yml")
 	io.WriteString(f, `[{hosts: all, gather_facts: false, vars: {ansible_python_interpreter: "{{ ansible_playbook_python }}", ansible_pipelining: true},
   tasks: [{file: {path: "{{ dir }}/{{ word }}", state: directory}}]}]`)
+	f, _ = z.Create("web.yml")
+	io.WriteString(f, `[{hosts: webservers, tasks: []}]`)
 	z.Close()
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.Write(bundle.Bytes()) }))
 	t.Cleanup(server.Close)
@@ -289,6 +291,7 @@ func TestAnsiblePlaybooks(t *testing.T) {
 	}{
 		{"apply", "plays/my site.yml", "False", fleet.Success, "changed=1"},
 		{"check", "plays/my site.yml", "True", fleet.Success, "changed=1"},
+		{"no play matches", "web.yml", "False", fleet.Failed, "no play in web.yml matches this host"},
 		{"missing", "site.yml", "False", fleet.Failed, "no playbook site.yml"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
@@ -320,7 +323,7 @@ func TestAnsibleIsInstalledOnRequest(t *testing.T) {
 		dir := t.TempDir()
 		root, _ := os.OpenRoot(dir)
 		defer root.Close()
-		stub := "#!/bin/sh\necho \"$@\"\n[ -e ansible-playbook ] || /bin/ln -s \"$0\" ansible-playbook\n"
+		stub := "#!/bin/sh\necho \"$@\"\ncase $* in *--list-hosts*) echo '    hosts (1):' ;; esac\n[ -e ansible-playbook ] || /bin/ln -s \"$0\" ansible-playbook\n"
 		if err := errors.Join(process.WriteScript(root, test.manager, []byte(stub), process.Account{Own: true}), root.WriteFile("site.yml", nil, 0o600)); err != nil {
 			t.Fatal(err)
 		}

@@ -10,6 +10,10 @@ import (
 // gitScript clones a repository into $1 and places it at $2 with the host's git. Credentials
 // stay in the environment: a helper that is configured for one origin prints the
 // password, and an ssh-agent of the script's own holds the key.
+//
+// An existing .git is replaced only if it has the fingerprint that a download left in it.
+// The index is excluded, because git status rewrites it. Git never runs in the destination,
+// whose hooks and configuration may be another user's.
 const gitScript = `clone=$1 to=$2 name=$3
 command -v git >/dev/null || { echo "git is not installed on this host" >&2; exit 127; }
 trap 'rm -rf -- "$clone"; [ -z "$SSH_AGENT_PID" ] || kill "$SSH_AGENT_PID"' EXIT
@@ -36,6 +40,17 @@ if [ -n "$FLEET_GIT_COMMIT" ]; then
 fi
 [ -z "$FLEET_GIT_PATH" ] || rm -rf -- "$clone/.git"
 [ -e "$clone/$FLEET_GIT_PATH" ] || { echo "the repository has no path $FLEET_GIT_PATH" >&2; exit 1; }
+fingerprint() (
+	cd "$1/.git"
+	{ find objects -type f; find . -path ./objects -prune -o -type f ! -path ./index ! -path ./fleet-download -exec cksum {} +; } | LC_ALL=C sort | cksum
+)
+if [ -z "$FLEET_GIT_PATH" ]; then
+	if [ -L "$to/.git" ] || { [ -e "$to/.git" ] && ! { [ -f "$to/.git/fleet-download" ] && [ "$(cat "$to/.git/fleet-download")" = "$(fingerprint "$to")" ]; }; }; then
+		echo "${to%/}/.git was not downloaded by fleet, or has changed since: replacing it could lose commits, branches or remotes. Move it away, or choose another destination" >&2
+		exit 1
+	fi
+	fingerprint "$clone" >"$clone/.git/fleet-download"
+fi
 place "$clone/$FLEET_GIT_PATH" "$to" "$name"
 `
 
