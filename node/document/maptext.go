@@ -206,3 +206,7 @@ func (n spelledNumber) MarshalJSON() ([]byte, error) {
 	}
 	return strconv.AppendFloat(nil, n.value, 'f', -1, 64), nil
 }
+
+// String prints the float64, because callers of Tree must read stored baselines as release
+// 143d6b2 does.
+func (n spelledNumber) String() string { return fmt.Sprint(n.value) }

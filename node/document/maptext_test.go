@@ -1,6 +1,7 @@
 package document
 
 import (
+	"fmt"
 	"reflect"
 	"strings"
 	"testing"
@@ -94,4 +95,10 @@ func FuzzMapsAsText(f *testing.F) {
 			t.Errorf("got %q, %v", got, err)
 		}
 	})
+}
+
+func TestTreePrintsNumbersAsReleased(t *testing.T) {
+	if v, err := Tree([]byte("[1.10, 2.0]")); err != nil || fmt.Sprint(v) != "[1.1 2]" {
+		t.Errorf("got %v, %v", v, err)
+	}
 }

@@ -25,7 +25,7 @@ func explainOldVoters(body []byte, err error) error {
 		return err
 	}
 	if strings.Contains(rejected.Message, `the document has no parameter "`+document.NeedsUpgrade+`"`) {
-		return oldVoters("InvalidParameters", "this request needs a stored StringList or a secret without a leading /")
+		return oldVoters("InvalidParameters", "this request needs a stored StringList, a secret without a leading /, or a value escaped in JSON or YAML text")
 	}
 	content, version, ok := document.BuiltinByDigest(req.DocumentName, req.DocumentHash)
 	d, unreadable := document.Parse(content)
