@@ -171,7 +171,9 @@ func TerminalModes(f *os.File) ssh.TerminalModes {
 	}
 	get := func(all flags, table map[byte]flags) {
 		for op, flag := range table {
-			modes[op] = uint32(min(all&flag, 1))
+			if modes[op] = 0; all&flag != 0 {
+				modes[op] = 1
+			}
 		}
 	}
 	get(t.Iflag, inputFlags)
