@@ -134,6 +134,11 @@ func Parse(b []byte, o Options) (*Node, error) {
 	if err != nil {
 		return nil, ExplainSpace(text, explainStart(text, err))
 	}
+	if root.Kind == String { // YAML reads a comment and the JSON below it as one text
+		if err := explainStart(text, nil); err != nil {
+			return nil, err
+		}
+	}
 	r := resolver{budget: budget{max: o.MaxValues}, Options: o, bytes: len(text) + maxGrowth, anchors: map[string]*Node{}}
 	return r.resolve(root, 0, 0)
 }

@@ -205,3 +205,9 @@ func TestFoldedSingleQuotes(t *testing.T) {
 		}
 	}
 }
+
+func TestCommentAboveJSONIsNamed(t *testing.T) {
+	if got := outcome("// exported\n[{\"a\":1}]", Options{}); !strings.Contains(got, "line 1: JSON and YAML have no // comments") {
+		t.Errorf("got %s", got)
+	}
+}
