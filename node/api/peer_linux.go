@@ -48,6 +48,11 @@ func sameNamespace(fd int) error {
 		return err
 	}
 	its, err := os.Stat("/proc/" + strconv.Itoa(int(cred.Pid)) + "/ns/user")
+	if errors.Is(err, os.ErrPermission) && os.Geteuid() != 0 {
+		// Only root can inspect fleet's client, which is not dumpable. The caller has this
+		// agent's account, so it already has access to the agent's files.
+		return nil
+	}
 	if err != nil {
 		return fmt.Errorf("its user namespace: %w", err)
 	}
