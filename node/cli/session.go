@@ -171,6 +171,9 @@ func (e *env) sessionShow(c *cli.Context) error {
 	case s.Emergency || s.Status == sessionArchived: // no command output
 	case s.Ended == 0:
 		s.Did = events(soFar(c.Context, api, fleet.CommandID(s.CommandId)))
+		if s.Status == "Pending" && len(s.Did) > 0 { // the voters learn of a start a moment later
+			s.Status = "InProgress"
+		}
 	default:
 		// All of it, where a list has the beginning.
 		out, err := api.Output(c.Context, fleet.GetCommandOutputRequest{CommandId: fleet.CommandID(s.CommandId), InstanceId: fleet.NodeID(s.InstanceId), Stream: "stdout"})
