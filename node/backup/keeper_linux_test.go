@@ -13,7 +13,7 @@ import (
 func TestKeeperFullDisk(t *testing.T) {
 	keeping(t, func(k *kept) {
 		if err := syscall.Mount("fleet-test", k.dir, "tmpfs", 0, "size=12m,mode=700"); err != nil {
-			t.Skipf("needs a small disk: %v", err)
+			k.t.Skipf("needs a small disk: %v", err)
 		}
 		defer func() { must(t, syscall.Unmount(k.dir, syscall.MNT_DETACH)) }()
 		k.schedule("nightly", nightly, nil)

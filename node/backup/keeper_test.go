@@ -65,11 +65,13 @@ func keeping(t *testing.T, test func(k *kept)) {
 		ctx, cancel := context.WithCancel(t.Context())
 		done := make(chan error)
 		go func() { done <- k.keeper.Run(ctx) }()
+		defer func() { // also when the test skips or fails
+			cancel()
+			if err := <-done; err != nil {
+				t.Error(err)
+			}
+		}()
 		test(k)
-		cancel()
-		if err := <-done; err != nil {
-			t.Error(err)
-		}
 	})
 }
 

@@ -31,7 +31,7 @@ func TestWhatReachesTheHosts(t *testing.T) {
 	answer(`\[/a/my dir\]\[\]\[x\]`, "run", "--all", "--", "printf", "[%s]", "/a/my dir", "", "x")
 	answer(`a\n  b`, "run", "--all", "--", "echo", "a", "&&", "echo", "b")
 	answer(`a\n  b`, "run", "--all", "--", "echo", "a", "&& echo b")
-	answer(`/ root`, "run", "--all", "--", "echo", "/", "$(id -un)")
+	answer(fmt.Sprint("/ ", os.Geteuid()), "run", "--all", "--", "echo", "/", "$(id -u)")
 	w.check(t, 0, `/a/\*\n  b`, `the hosts will run: printf '%s\\n' /a/\* b\n`, "run", "--all", "--", "printf", `'%s\n'`, "/a/* b")
 
 	// Input, any bytes of it.

@@ -190,7 +190,7 @@ func TestTerminal(t *testing.T) {
 		}
 		return seen.String()
 	}
-	_, _ = io.WriteString(in, "stty size; echo $TERM-$FLEET_SESSION; tty\n")
+	_, _ = io.WriteString(in, "PS1='# '; stty size; echo $TERM-$FLEET_SESSION; tty\n")
 	until("30 100\r\nvt100-session-1\r\n/dev/")
 	if err := s.WindowChange(40, 120); err != nil {
 		t.Fatal(err)

@@ -267,6 +267,7 @@ func TestReadOnly(t *testing.T) {
 	}
 	h := newHost(t)
 	must(t, os.Chmod(h.dir, 0o555))
+	defer func() { must(t, os.Chmod(h.dir, 0o755)) }()
 	if err := h.run(order(), 1); !OfThisHost(err) || fleet.KindOf(err) != fleet.Denied {
 		t.Errorf("got %v", err)
 	}
