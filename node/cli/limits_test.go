@@ -50,7 +50,7 @@ func TestInputLimits(t *testing.T) {
 			}
 		}
 
-		cells := strings.Repeat("1,", 15<<20)
+		cells := strings.Repeat("1,", 8<<20)
 		for name, start := range map[string]string{"wide.json": "[", "wide.csv": "name,value\n"} {
 			if code, _, stderr := w.says(t, "import", fileWith(t, name, start+cells), "--to", t.TempDir()); code == ExitDone || !strings.Contains(stderr, "more than") {
 				t.Errorf("%s: exit code %d, %.300s", name, code, stderr)

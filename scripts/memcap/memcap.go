@@ -3,7 +3,9 @@
 package memcap
 
 import (
+	"errors"
 	"flag"
+	"fmt"
 	"os"
 	"os/exec"
 	"runtime"
@@ -13,7 +15,7 @@ import (
 	"testing"
 )
 
-const limitKiB = "500000"
+const limitKiB = 500_000
 
 // capped marks the child. It is a flag, because a TestMain may clear the environment and
 // the child would then start another.
@@ -25,6 +27,9 @@ func Run(t *testing.T, body func(t *testing.T)) {
 	t.Helper()
 	if !enforced() || *capped {
 		body(t)
+		if *capped {
+			checkUse(t)
+		}
 		return
 	}
 	t.Parallel()
@@ -33,6 +38,18 @@ func Run(t *testing.T, body func(t *testing.T)) {
 	} else if testing.Verbose() {
 		t.Log(out)
 	}
+}
+
+// checkUse catches a last allocation beyond the cap: the kernel lets Go map memory that it
+// has reserved, and refuses only the next mapping. Go never unmaps its heap.
+func checkUse(t *testing.T) {
+	status, err := os.ReadFile("/proc/self/status")
+	_, rest, _ := strings.Cut(string(status), "VmData:")
+	var used int
+	if _, scanErr := fmt.Sscan(rest, &used); err != nil || scanErr != nil || used > limitKiB {
+		t.Errorf("%d KiB of memory are mapped, at most %d are allowed (%v)", used, limitKiB, errors.Join(err, scanErr))
+	}
+	t.Logf("%d KiB mapped", used)
 }
 
 func enforced() bool {
@@ -46,7 +63,7 @@ func child(t *testing.T) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	cmd := exec.CommandContext(t.Context(), "/bin/sh", "-c", "ulimit -d "+limitKiB+` && exec "$@"`, "sh",
+	cmd := exec.CommandContext(t.Context(), "/bin/sh", "-c", fmt.Sprintf(`ulimit -d %d && exec "$@"`, limitKiB), "sh",
 		binary, "-memcap.child", "-test.v", "-test.timeout=3m", "-test.run=^"+t.Name()+"$")
 	out, err := cmd.CombinedOutput()
 	return string(out), err

@@ -9,14 +9,15 @@ var held []byte
 
 func TestCapCanFail(t *testing.T) {
 	if *capped {
-		held = make([]byte, 520_000_000)
+		Run(t, func(*testing.T) { held = make([]byte, 520_000_000) })
 		return
 	}
 	if !enforced() {
 		t.Skip("no cap on this platform")
 	}
-	if out, err := child(t); err == nil || !strings.Contains(out, "memory") {
-		t.Errorf("allocating 520 MB gave %v, want an out-of-memory crash:\n%.2000s", err, out)
+	// The garbage collector crashes without a message when it cannot allocate.
+	if out, err := child(t); err == nil || !strings.Contains(out, "memory") && !strings.Contains(out, "SIGSEGV") {
+		t.Errorf("allocating 520 MB gave %v, want a failure for lack of memory:\n%.2000s", err, out)
 	}
 }
 
