@@ -118,9 +118,11 @@ func laughs(levels int) string {
 
 func TestLimits(t *testing.T) {
 	memcap.Run(t, func(t *testing.T) {
+		if got := outcome(strings.Repeat(" ", testSize+1), Options{}); !strings.HasPrefix(got, "it has 67108865 bytes") {
+			t.Errorf("size: got %.200s", got)
+		}
 		long := strings.Repeat("x", 100_000)
 		for name, tt := range map[string]struct{ text, want string }{
-			"size":              {strings.Repeat(" ", testSize+1), "it has 67108865 bytes"},
 			"aliases":           {laughs(9), "line 6: its aliases expand to more than 100000 values"},
 			"aliases of a text": {"a: &a " + long + "\nb: [" + strings.Repeat("*a, ", 1000) + "]", "line 2: its aliases and nested keys expand"},
 			"a long key":        {long + ": [" + strings.Repeat("1, ", 1000) + "]", "line 1: its aliases and nested keys expand"},
@@ -135,6 +137,7 @@ func TestLimits(t *testing.T) {
 			"angle brackets":    {"a: " + strings.Repeat("<", 800_000), "line 1: YAML: too many tabs or <"},
 			"documents":         {strings.Repeat("---\na: 1\n", 20_000), "line 4: YAML: the file has 20000 documents"},
 		} {
+			runtime.GC() // the cap applies to each case alone
 			if got := outcome(tt.text, Options{}); !strings.HasPrefix(got, tt.want) {
 				t.Errorf("%s: got %.200s, want %s", name, got, tt.want)
 			}
