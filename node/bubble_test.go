@@ -131,6 +131,9 @@ func newBubbleOf(t *testing.T, voters, agents int, o bubbleOptions) *bubble {
 	}
 	if voters > 1 {
 		b.addVoters(c, voters)
+		// A majority commits the last promotion. Raft denies votes to a host whose promotion
+		// it has not received, so let the rest catch up before a test removes the leader.
+		time.Sleep(20 * time.Millisecond)
 	}
 	c.Close()
 	return b
