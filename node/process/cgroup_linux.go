@@ -249,7 +249,10 @@ func (c *Cgroups) prepare(h *hierarchy, m mount) error {
 	if err := c.files.mkdir(probe); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
 	}
-	return c.files.rmdir(probe)
+	if err := c.files.rmdir(probe); !errors.Is(err, fs.ErrNotExist) { // a concurrent probe may have removed it
+		return err
+	}
+	return nil
 }
 
 // handOut makes the groups below a base of version 2 have controllers, and
