@@ -1,6 +1,7 @@
 package facts
 
 import (
+	"cmp"
 	"context"
 	"encoding/hex"
 	"encoding/json"
@@ -108,7 +109,7 @@ func (f *Facts) answer(ctx context.Context, q Question, at *day, tables []*table
 	defer cancel()
 	db, err := openDatabase(sqlite3.WithMaxMemory(ctx, queryMemory), f.indexFile(), toRead)
 	if err != nil {
-		return nil, err
+		return nil, cmp.Or(context.Cause(ctx), err)
 	}
 	err = db.guard(ctx, func() (err error) {
 		result, err = f.evaluate(db, q, at, tables)
