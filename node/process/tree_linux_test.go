@@ -233,7 +233,7 @@ func TestForkBombOfAUserIsBounded(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("needs root to become another user")
 	}
-	spec := script(t, `bomb() { bomb & bomb & wait; }; bomb 2>/dev/null`)
+	spec := script(t, `bomb() { bomb & bomb & wait; }; bomb 2>/dev/null & exec sleep 600`) // the timeout must be what ends it
 	spec.User = "nobody"
 	spec.Limits = Limits{Processes: 60}
 	spec.Timeout = 500 * time.Millisecond
