@@ -10,7 +10,7 @@ FUZZTIME       ?= 60s
 LAB_RUN        ?= .
 BENCH          ?= .
 BENCHTIME      ?= 5s
-BENCH_PACKAGES ?= ./node ./node/devfleet ./node/inventory ./node/session
+BENCH_PACKAGES ?= ./node ./node/devfleet ./node/feature/inventory ./node/feature/session
 
 # The linter's version is part of the source: another one finds other things.
 LINT_VERSION := v2.15.0
@@ -156,12 +156,12 @@ test-planted: ## build with one planted bug at a time: the test that must find i
 
 .PHONY: test-process
 test-process: ## as root: ROUNDS=50 ends of each tree of processes, OUTPUT_MB=10240 of each output
-	FLEET_ROUNDS=$(or $(ROUNDS),50) $(GO) test -count=1 -timeout 60m -v -run '^TestTorture$$' ./node/process
-	FLEET_OUTPUT_MB=$(or $(OUTPUT_MB),10240) $(GO) test -count=1 -timeout 60m -v -run '^TestAnyOutput$$' ./node/runcmd
+	FLEET_ROUNDS=$(or $(ROUNDS),50) $(GO) test -count=1 -timeout 60m -v -run '^TestTorture$$' ./node/system/process
+	FLEET_OUTPUT_MB=$(or $(OUTPUT_MB),10240) $(GO) test -count=1 -timeout 60m -v -run '^TestAnyOutput$$' ./node/command/runcmd
 
 .PHONY: test-scale
 test-scale: ## rings of hundreds and a day of partition in virtual time, floods of a minute, models with many seeds (about twenty minutes on 2 cores)
-	FLEET_SCALE=1 $(GO) test -count=1 -p 1 -timeout 60m -v -run '^(TestLongPartition|TestScale.*|TestFlappingHost|TestFlood|TestPaceAgainstModel|TestDamagedSnapshots)$$' ./gossip ./node ./node/devfleet ./node/dispatch ./raftfsm
+	FLEET_SCALE=1 $(GO) test -count=1 -p 1 -timeout 60m -v -run '^(TestLongPartition|TestScale.*|TestFlappingHost|TestFlood|TestPaceAgainstModel|TestDamagedSnapshots)$$' ./gossip ./node ./node/devfleet ./node/command/dispatch ./raftfsm
 
 .PHONY: test-windows
 test-windows: ## what Wine can run of the Windows program; says so where there is no Wine

@@ -34,25 +34,25 @@ type row struct {
 // rows is the table, lowest first. A package that is not in it fails the test;
 // a name without a package yet is a place already decided.
 var rows = []row{
-	{"0", []string{"node/fleet", "node/pkgversion", "node/private", "node/quota", "node/savedtext", "node/sleep", "node/ssm", "node/wire"}},
-	{"0b", []string{"node/datafile"}},
+	{"0", []string{"node/fleet", "node/lib/pkgversion", "node/lib/private", "node/lib/quota", "node/lib/savedtext", "node/lib/sleep", "node/ssm", "node/lib/wire"}},
+	{"0b", []string{"node/lib/datafile"}},
 	{"1a", []string{
-		"raftfsm/entry", "node/identity", "node/authz", "node/document", "node/blob", "node/disk", "node/schedule",
-		"node/config", "node/life", "node/logging", "node/nodeset", "node/process", "node/outbound", "node/memnet", "node/failpoint",
-		"node/stagger",
+		"raftfsm/entry", "node/identity", "node/trust/authz", "node/document", "node/system/blob", "node/system/disk", "node/spec/schedule",
+		"node/system/config", "node/lib/life", "node/lib/logging", "node/spec/nodeset", "node/system/process", "node/system/outbound", "node/lib/memnet", "node/lib/failpoint",
+		"node/lib/stagger",
 	}},
-	{"1b", []string{"node/ticket", "raftfsm/state", "node/secrets", "node/service", "node/folder", "node/definition", "node/login"}},
-	{"1c", []string{"raftfsm", "gossip", "node/transport", "node/journal", "node/presence", "node/upgrade"}},
-	{"2", []string{"raftfsm/quorum", "node/rpc", "node/runcmd", "node/api/client"}},
+	{"1b", []string{"node/trust/ticket", "raftfsm/state", "node/secrets", "node/system/service", "node/spec/folder", "node/spec/definition", "node/system/login"}},
+	{"1c", []string{"raftfsm", "gossip", "node/transport", "node/command/journal", "node/peer/presence", "node/feature/upgrade"}},
+	{"2", []string{"raftfsm/quorum", "node/peer/rpc", "node/command/runcmd", "node/api/client"}},
 	// The relay is above rpc, whose streams it uses, and below dispatch: the
 	// leader is the first parent of every tree.
-	{"2b", []string{"node/recordings", "node/relay", "node/backup", "node/inventory", "node/rpc/rpctest"}},
+	{"2b", []string{"node/feature/recordings", "node/command/relay", "node/cluster/backup", "node/feature/inventory", "node/peer/rpc/rpctest"}},
 	{"3", []string{
-		"node/control", "node/cosign", "node/dispatch", "node/apps", "node/enrol", "node/facts", "node/keyring", "node/patch", "node/session", "node/statemgr",
+		"node/cluster/control", "node/command/cosign", "node/command/dispatch", "node/feature/apps", "node/cluster/enrol", "node/feature/facts", "node/feature/keyring", "node/feature/patch", "node/feature/session", "node/feature/statemgr",
 	}},
 	// Parts that need those of row 3: see node/parts.go.
-	{"3b", []string{"node/archive", "node/copies", "node/crosscheck", "node/doorway", "node/gossipkeys", "node/metrics", "node/program", "node/reach", "node/reverse", "node/roster", "node/splice"}},
-	{"4", []string{"node/api", "node/console", "node/doctor", "node/orders"}},
+	{"3b", []string{"node/command/archive", "node/command/copies", "node/cluster/crosscheck", "node/feature/doorway", "node/cluster/gossipkeys", "node/cluster/metrics", "node/feature/program", "node/peer/reach", "node/peer/reverse", "node/cluster/roster", "node/peer/splice"}},
+	{"4", []string{"node/api", "node/console", "node/operator/doctor", "node/command/orders"}},
 	{"5", []string{"node"}},
 	{"6", []string{"node/devfleet"}},
 	{"7", []string{"node/cli"}},
@@ -67,20 +67,20 @@ var (
 	// doers carry out what was decided; deciders decide. A doer that could
 	// reach a decider could order what it is meant to be ordered.
 	doers = []string{
-		"node/runcmd", "node/patch", "node/session", "node/inventory", "node/statemgr", "node/dispatch",
+		"node/command/runcmd", "node/feature/patch", "node/feature/session", "node/feature/inventory", "node/feature/statemgr", "node/command/dispatch",
 	}
-	deciders = []string{"node/control", "raftfsm/quorum"}
+	deciders = []string{"node/cluster/control", "raftfsm/quorum"}
 
 	// replicated packages give the same state for the same log on every voter.
 	replicated = []string{"raftfsm", "raftfsm/entry", "raftfsm/state"}
 
-	// node/process starts what a fleet was told to run. The lab starts fleet
-	// itself, and is no part of it. node/login starts the processes of a session.
-	processStarters = []string{"node/process", "node/login", "scripts/lab", "scripts/memcap"}
+	// node/system/process starts what a fleet was told to run. The lab starts fleet
+	// itself, and is no part of it. node/system/login starts the processes of a session.
+	processStarters = []string{"node/system/process", "node/system/login", "scripts/lab", "scripts/memcap"}
 
-	// node/service writes to the datagram socket of the service manager, node/inventory
-	// asks systemd for its services, node/process for a scope, node/metrics answers Prometheus.
-	socketOpeners       = []string{"node/process", "node/inventory", "node/metrics", "node/transport", "node/api", "node/api/client", "node/apps", "node/outbound", "node/session", "node/login", "node/service"}
+	// node/system/service writes to the datagram socket of the service manager, node/feature/inventory
+	// asks systemd for its services, node/system/process for a scope, node/cluster/metrics answers Prometheus.
+	socketOpeners       = []string{"node/system/process", "node/feature/inventory", "node/cluster/metrics", "node/transport", "node/api", "node/api/client", "node/feature/apps", "node/system/outbound", "node/feature/session", "node/system/login", "node/system/service"}
 	certificateSigners  = []string{"node/identity"}
 	meaninglessPackages = []string{"util", "utils", "common", "helper", "helpers", "types", "interfaces", "misc", "base"}
 )
@@ -255,36 +255,36 @@ var rules = []rule{
 		name:  "imports point down",
 		check: checkLayers,
 		bad: []example{
-			{"up", in("node/wire/wire.go", `import _ "fleet/node/identity"`), "row 0 imports node/identity of row 1a"},
-			{"sideways", in("node/rpc/rpc.go", `import _ "fleet/node/runcmd"`), "row 2 imports node/runcmd of row 2"},
-			{"sub-row up", in("node/identity/keys.go", `import _ "fleet/node/ticket"`), "row 1a imports node/ticket of row 1b"},
+			{"up", in("node/lib/wire/wire.go", `import _ "fleet/node/identity"`), "row 0 imports node/identity of row 1a"},
+			{"sideways", in("node/peer/rpc/rpc.go", `import _ "fleet/node/command/runcmd"`), "row 2 imports node/command/runcmd of row 2"},
+			{"sub-row up", in("node/identity/keys.go", `import _ "fleet/node/trust/ticket"`), "row 1a imports node/trust/ticket of row 1b"},
 			{"sub-row sideways", in("gossip/gossip.go", `import _ "fleet/node/transport"`), "row 1c imports node/transport of row 1c"},
-			{"a part imports the node", in("node/control/control.go", `import _ "fleet/node"`), "imports node of row 5"},
+			{"a part imports the node", in("node/cluster/control/control.go", `import _ "fleet/node"`), "imports node of row 5"},
 			{"package not in the table", in("node/surprise/surprise.go", ""), "node/surprise is not in the table"},
 			{"import not in the table", in("node/node.go", `import _ "fleet/node/surprise"`), "imports node/surprise, which is not"},
 			{"main", in("node/cli/cli.go", `import _ "fleet"`), "imports . of row 8"},
 			{"second file beside main.go", in("other.go", ""), "only main.go"},
-			{"dot import", in("node/node.go", `import . "fleet/node/rpc"`), "dot import"},
+			{"dot import", in("node/node.go", `import . "fleet/node/peer/rpc"`), "dot import"},
 		},
 		good: []example{
-			{"down", in("node/node.go", `import _ "fleet/node/rpc"`), ""},
+			{"down", in("node/node.go", `import _ "fleet/node/peer/rpc"`), ""},
 			{"sub-row down", in("raftfsm/fsm.go", `import _ "fleet/raftfsm/state"`), ""},
-			{"test imports anything", in("node/wire/wire_test.go", `import _ "fleet/node/devfleet"`), ""},
-			{"others' packages", in("node/wire/wire.go", `import _ "github.com/vmihailenco/msgpack/v5"`), ""},
+			{"test imports anything", in("node/lib/wire/wire_test.go", `import _ "fleet/node/devfleet"`), ""},
+			{"others' packages", in("node/lib/wire/wire.go", `import _ "github.com/vmihailenco/msgpack/v5"`), ""},
 		},
 	},
 	{
 		name:  "doers never import deciders",
 		check: checkDoers,
 		bad: []example{
-			{"directly", in("node/dispatch/dispatch.go", `import _ "fleet/raftfsm/quorum"`), "node/dispatch reaches raftfsm/quorum"},
+			{"directly", in("node/command/dispatch/dispatch.go", `import _ "fleet/raftfsm/quorum"`), "node/command/dispatch reaches raftfsm/quorum"},
 			{"through another", map[string]string{
-				"node/patch/patch.go": `package patch; import _ "fleet/node/runcmd"`,
-				"node/runcmd/run.go":  `package runcmd; import _ "fleet/node/control"`,
-			}, "node/patch reaches node/control"},
+				"node/feature/patch/patch.go": `package patch; import _ "fleet/node/command/runcmd"`,
+				"node/command/runcmd/run.go":  `package runcmd; import _ "fleet/node/cluster/control"`,
+			}, "node/feature/patch reaches node/cluster/control"},
 		},
 		good: []example{
-			{"deciders import deciders", in("node/control/control.go", `import _ "fleet/raftfsm/quorum"`), ""},
+			{"deciders import deciders", in("node/cluster/control/control.go", `import _ "fleet/raftfsm/quorum"`), ""},
 		},
 	},
 	{
@@ -317,51 +317,51 @@ var rules = []rule{
 			{"listen", in("node/node.go", `import "net"; var l, _ = net.Listen("tcp", ":0")`), "net.Listen"},
 			{"packets", in("gossip/gossip.go", `import "net"; var f = net.ListenPacket`), "net.ListenPacket"},
 			{"dial", in("node/cli/cli.go", `import "net"; var f = net.DialTimeout`), "net.DialTimeout"},
-			{"dialer", in("node/rpc/rpc.go", `import "net"; var d net.Dialer`), "net.Dialer"},
-			{"names", in("node/rpc/rpc.go", `import "net"; var f = net.LookupHost`), "net.LookupHost"},
-			{"tls", in("node/rpc/rpc.go", `import "crypto/tls"; var f = tls.Dial`), "tls.Dial"},
-			{"http", in("node/runcmd/run.go", `import "net/http"; var f = http.Get`), "http.Get"},
-			{"http client", in("node/runcmd/run.go", `import "net/http"; var c = http.Client{}`), "http.Client without a Transport"},
-			{"new http client", in("node/runcmd/run.go", `import "net/http"; var c = new(http.Client)`), "new(http.Client)"},
-			{"http transport", in("node/runcmd/run.go", `import "net/http"; var c = &http.Transport{}`), "http.Transport without a dialer"},
-			{"http server", in("node/runcmd/run.go", `import "net/http"; func f(s *http.Server) { s.ListenAndServe() }`), "ListenAndServe"},
-			{"system call", in("node/runcmd/p.go", `import "syscall"; var f = syscall.Socket`), "syscall.Socket"},
+			{"dialer", in("node/peer/rpc/rpc.go", `import "net"; var d net.Dialer`), "net.Dialer"},
+			{"names", in("node/peer/rpc/rpc.go", `import "net"; var f = net.LookupHost`), "net.LookupHost"},
+			{"tls", in("node/peer/rpc/rpc.go", `import "crypto/tls"; var f = tls.Dial`), "tls.Dial"},
+			{"http", in("node/command/runcmd/run.go", `import "net/http"; var f = http.Get`), "http.Get"},
+			{"http client", in("node/command/runcmd/run.go", `import "net/http"; var c = http.Client{}`), "http.Client without a Transport"},
+			{"new http client", in("node/command/runcmd/run.go", `import "net/http"; var c = new(http.Client)`), "new(http.Client)"},
+			{"http transport", in("node/command/runcmd/run.go", `import "net/http"; var c = &http.Transport{}`), "http.Transport without a dialer"},
+			{"http server", in("node/command/runcmd/run.go", `import "net/http"; func f(s *http.Server) { s.ListenAndServe() }`), "ListenAndServe"},
+			{"system call", in("node/command/runcmd/p.go", `import "syscall"; var f = syscall.Socket`), "syscall.Socket"},
 			{"raft's own", in("raftfsm/quorum/quorum.go", `import "github.com/hashicorp/raft"; var f = raft.NewTCPTransport`), "raft.NewTCPTransport"},
 			{"memberlist's own", in("gossip/gossip.go", `import "github.com/hashicorp/memberlist"; var f = memberlist.NewNetTransport`), "NewNetTransport"},
 		},
 		good: []example{
 			{"transport", in("node/transport/t.go", `import "net"; var l, _ = net.Listen("tcp", ":0")`), ""},
-			{"an interface", in("node/rpc/rpc.go", `import "net"; func f(l net.Listener, c net.Conn) {}`), ""},
-			{"a client over a given connection", in("node/rpc/rpc.go",
+			{"an interface", in("node/peer/rpc/rpc.go", `import "net"; func f(l net.Listener, c net.Conn) {}`), ""},
+			{"a client over a given connection", in("node/peer/rpc/rpc.go",
 				`import "net/http"; var c = http.Client{Transport: &http.Transport{DialTLSContext: nil}}`), ""},
-			{"a variable called net", in("node/rpc/rpc.go",
+			{"a variable called net", in("node/peer/rpc/rpc.go",
 				`import "net"; func f(net struct{ Listen func() }) { net.Listen() }; var _ net.Conn`), ""},
-			{"tests", in("node/rpc/rpc_test.go", `import "net"; var l, _ = net.Listen("tcp", ":0")`), ""},
+			{"tests", in("node/peer/rpc/rpc_test.go", `import "net"; var l, _ = net.Listen("tcp", ":0")`), ""},
 		},
 	},
 	{
-		name:  "child processes are started in node/process",
+		name:  "child processes are started in node/system/process",
 		check: checkProcesses,
 		bad: []example{
-			{"exec", in("node/runcmd/run.go", `import _ "os/exec"`), "os/exec"},
-			{"fork", in("node/runcmd/run.go", `import "syscall"; var f = syscall.ForkExec`), "syscall.ForkExec"},
+			{"exec", in("node/command/runcmd/run.go", `import _ "os/exec"`), "os/exec"},
+			{"fork", in("node/command/runcmd/run.go", `import "syscall"; var f = syscall.ForkExec`), "syscall.ForkExec"},
 			{"start", in("node/cli/cli.go", `import "os"; var f = os.StartProcess`), "os.StartProcess"},
 			{"replace", in("node/cli/cli.go", `import "golang.org/x/sys/unix"; var f = unix.Exec`), "unix.Exec"},
 		},
 		good: []example{
-			{"process", in("node/process/p.go", `import _ "os/exec"`), ""},
+			{"process", in("node/system/process/p.go", `import _ "os/exec"`), ""},
 			{"tests", in("node/cli/cli_test.go", `import _ "os/exec"`), ""},
 		},
 	},
 	{
-		name:  "YAML is read and written in node/datafile",
+		name:  "YAML is read and written in node/lib/datafile",
 		check: checkYAML,
 		bad: []example{
 			{"library", in("node/cli/cli.go", `import _ "github.com/goccy/go-yaml/parser"`), "go-yaml/parser"},
-			{"another library", in("node/folder/tree.go", `import _ "go.yaml.in/yaml/v3"`), "yaml/v3"},
+			{"another library", in("node/spec/folder/tree.go", `import _ "go.yaml.in/yaml/v3"`), "yaml/v3"},
 		},
 		good: []example{
-			{"datafile", in("node/datafile/scan.go", `import _ "github.com/goccy/go-yaml/scanner"`), ""},
+			{"datafile", in("node/lib/datafile/scan.go", `import _ "github.com/goccy/go-yaml/scanner"`), ""},
 			{"tests", in("node/cli/cli_test.go", `import _ "github.com/goccy/go-yaml"`), ""},
 		},
 	},
@@ -369,7 +369,7 @@ var rules = []rule{
 		name:  "certificates are signed in node/identity",
 		check: checkCertificates,
 		bad: []example{
-			{"elsewhere", in("node/enrol/join.go", `import "crypto/x509"; var f = x509.CreateCertificate`), "x509.CreateCertificate"},
+			{"elsewhere", in("node/cluster/enrol/join.go", `import "crypto/x509"; var f = x509.CreateCertificate`), "x509.CreateCertificate"},
 		},
 		good: []example{
 			{"identity", in("node/identity/certificate.go", `import "crypto/x509"; var f = x509.CreateCertificate`), ""},
@@ -380,21 +380,21 @@ var rules = []rule{
 		name:  "one package comment",
 		check: checkPackageComments,
 		bad: []example{
-			{"none", map[string]string{"node/rpc/rpc.go": "package rpc"}, "node/rpc has no package comment"},
+			{"none", map[string]string{"node/peer/rpc/rpc.go": "package rpc"}, "node/peer/rpc has no package comment"},
 			{"two", map[string]string{
-				"node/rpc/rpc.go": "// Package rpc is.\npackage rpc",
-				"node/rpc/doc.go": "// Package rpc is too.\npackage rpc",
-			}, "node/rpc has 2 package comments"},
+				"node/peer/rpc/rpc.go": "// Package rpc is.\npackage rpc",
+				"node/peer/rpc/doc.go": "// Package rpc is too.\npackage rpc",
+			}, "node/peer/rpc has 2 package comments"},
 			{"in the wrong file", map[string]string{
-				"node/rpc/rpc.go":    "package rpc",
-				"node/rpc/frames.go": "// Package rpc is.\npackage rpc\n\ntype Server struct{}",
+				"node/peer/rpc/rpc.go":    "package rpc",
+				"node/peer/rpc/frames.go": "// Package rpc is.\npackage rpc\n\ntype Server struct{}",
 			}, "frames.go: the package comment belongs"},
-			{"of another", map[string]string{"node/rpc/rpc.go": "// Package wire is.\npackage rpc"}, `begins "Package rpc "`},
+			{"of another", map[string]string{"node/peer/rpc/rpc.go": "// Package wire is.\npackage rpc"}, `begins "Package rpc "`},
 		},
 		good: []example{
-			{"doc.go", map[string]string{"node/rpc/doc.go": "// Package rpc is.\npackage rpc", "node/rpc/rpc.go": "package rpc"}, ""},
+			{"doc.go", map[string]string{"node/peer/rpc/doc.go": "// Package rpc is.\npackage rpc", "node/peer/rpc/rpc.go": "package rpc"}, ""},
 			{"main type", map[string]string{"raftfsm/fsm.go": "// Package raftfsm is.\npackage raftfsm\n\ntype FSM struct{}"}, ""},
-			{"tests", map[string]string{"node/rpc/rpc_test.go": "package rpc"}, ""},
+			{"tests", map[string]string{"node/peer/rpc/rpc_test.go": "package rpc"}, ""},
 		},
 	},
 	{
@@ -402,47 +402,47 @@ var rules = []rule{
 		check: checkNames,
 		bad: []example{
 			{"folder", in("node/util/util.go", ""), "node/util"},
-			{"name", map[string]string{"node/rpc/rpc.go": "package helpers"}, "helpers"},
+			{"name", map[string]string{"node/peer/rpc/rpc.go": "package helpers"}, "helpers"},
 		},
-		good: []example{{"a noun", in("node/rpc/rpc.go", ""), ""}},
+		good: []example{{"a noun", in("node/peer/rpc/rpc.go", ""), ""}},
 	},
 	{
 		name:  "planted bugs are in no normal build",
 		check: checkPlanted,
 		bad: []example{
-			{"no tag", in("node/rpc/calls_planted.go", ""), "needs one tag planted_"},
-			{"another tag", map[string]string{"node/rpc/calls_planted.go": "//go:build linux\n\npackage rpc"}, "needs one tag planted_"},
-			{"where the tag is not", map[string]string{"node/rpc/calls_planted.go": "//go:build !planted_x\n\npackage rpc"}, "needs one tag planted_"},
-			{"or another", map[string]string{"node/rpc/calls_planted.go": "//go:build planted_x || linux\n\npackage rpc"}, "needs one tag planted_"},
-			{"without a twin", map[string]string{"node/rpc/calls_planted.go": "//go:build planted_x\n\npackage rpc"}, "calls.go is not built where planted_x is not"},
-			{"under another name", map[string]string{"node/rpc/calls.go": "//go:build planted_x\n\npackage rpc"}, "is not named _planted.go"},
+			{"no tag", in("node/peer/rpc/calls_planted.go", ""), "needs one tag planted_"},
+			{"another tag", map[string]string{"node/peer/rpc/calls_planted.go": "//go:build linux\n\npackage rpc"}, "needs one tag planted_"},
+			{"where the tag is not", map[string]string{"node/peer/rpc/calls_planted.go": "//go:build !planted_x\n\npackage rpc"}, "needs one tag planted_"},
+			{"or another", map[string]string{"node/peer/rpc/calls_planted.go": "//go:build planted_x || linux\n\npackage rpc"}, "needs one tag planted_"},
+			{"without a twin", map[string]string{"node/peer/rpc/calls_planted.go": "//go:build planted_x\n\npackage rpc"}, "calls.go is not built where planted_x is not"},
+			{"under another name", map[string]string{"node/peer/rpc/calls.go": "//go:build planted_x\n\npackage rpc"}, "is not named _planted.go"},
 		},
 		good: []example{{"twins", map[string]string{
-			"node/rpc/calls_planted.go": "//go:build planted_x\n\npackage rpc",
-			"node/rpc/calls.go":         "//go:build !planted_x\n\npackage rpc",
+			"node/peer/rpc/calls_planted.go": "//go:build planted_x\n\npackage rpc",
+			"node/peer/rpc/calls.go":         "//go:build !planted_x\n\npackage rpc",
 		}, ""}},
 	},
 	{
 		name:  "no sleeping",
 		check: checkSleep,
 		bad: []example{
-			{"sleep", in("node/rpc/rpc.go", `import "time"; func f() { time.Sleep(1) }`), "time.Sleep"},
+			{"sleep", in("node/peer/rpc/rpc.go", `import "time"; func f() { time.Sleep(1) }`), "time.Sleep"},
 		},
 		good: []example{
-			{"tests", in("node/rpc/rpc_test.go", `import "time"; func f() { time.Sleep(1) }`), ""},
-			{"another Sleep", in("node/rpc/rpc.go", `func f(time struct{ Sleep func(int) }) { time.Sleep(1) }`), ""},
+			{"tests", in("node/peer/rpc/rpc_test.go", `import "time"; func f() { time.Sleep(1) }`), ""},
+			{"another Sleep", in("node/peer/rpc/rpc.go", `func f(time struct{ Sleep func(int) }) { time.Sleep(1) }`), ""},
 		},
 	},
 	{
 		name:  "loggers are passed in",
 		check: checkLoggers,
 		bad: []example{
-			{"default", in("node/rpc/rpc.go", `import "log/slog"; func f() { slog.Info("x") }`), "slog.Info"},
-			{"taken", in("node/rpc/rpc.go", `import "log/slog"; var l = slog.Default()`), "slog.Default"},
-			{"old", in("node/rpc/rpc.go", `import "log"; func f() { log.Fatal("x") }`), "log.Fatal"},
+			{"default", in("node/peer/rpc/rpc.go", `import "log/slog"; func f() { slog.Info("x") }`), "slog.Info"},
+			{"taken", in("node/peer/rpc/rpc.go", `import "log/slog"; var l = slog.Default()`), "slog.Default"},
+			{"old", in("node/peer/rpc/rpc.go", `import "log"; func f() { log.Fatal("x") }`), "log.Fatal"},
 		},
 		good: []example{
-			{"given", in("node/rpc/rpc.go", `import "log/slog"; func f(l *slog.Logger) { l.Info("x", slog.String("a", "b")) }`), ""},
+			{"given", in("node/peer/rpc/rpc.go", `import "log/slog"; func f(l *slog.Logger) { l.Info("x", slog.String("a", "b")) }`), ""},
 			{"bridge", in("gossip/log.go", `import "log"; func f() *log.Logger { return log.New(nil, "", 0) }`), ""},
 		},
 	},
@@ -791,8 +791,8 @@ func checkProcesses(t tree) (findings []string) {
 func checkYAML(t tree) (findings []string) {
 	t.code(func(s *source) {
 		for _, spec := range s.file.Imports {
-			if strings.Contains(spec.Path.Value, "yaml") && s.dir != "node/datafile" {
-				findings = append(findings, s.at(spec)+": import of "+spec.Path.Value+": use node/datafile, which limits time and memory")
+			if strings.Contains(spec.Path.Value, "yaml") && s.dir != "node/lib/datafile" {
+				findings = append(findings, s.at(spec)+": import of "+spec.Path.Value+": use node/lib/datafile, which limits time and memory")
 			}
 		}
 	})

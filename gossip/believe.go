@@ -7,7 +7,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
-	"fleet/node/wire"
+	"fleet/node/lib/wire"
 )
 
 // memberlist's messages, from its net.go. The numbers are its wire format.

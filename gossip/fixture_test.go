@@ -16,7 +16,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
-	"fleet/node/memnet"
+	"fleet/node/lib/memnet"
 )
 
 var update = flag.Bool("update", false, "rewrite the golden files")

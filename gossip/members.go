@@ -14,7 +14,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
-	"fleet/node/logging"
+	"fleet/node/lib/logging"
 )
 
 // State is what the ring says about a member.

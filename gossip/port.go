@@ -15,7 +15,7 @@ import (
 	"github.com/hashicorp/memberlist"
 
 	"fleet/node/fleet"
-	"fleet/node/sleep"
+	"fleet/node/lib/sleep"
 )
 
 const (

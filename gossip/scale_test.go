@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"fleet/node/memnet"
+	"fleet/node/lib/memnet"
 )
 
 // TestRingOf100 has a hundred hosts start in one second, kills thirty, cuts the

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"fleet/node/fleet"
-	"fleet/node/sleep"
+	"fleet/node/lib/sleep"
 )
 
 // A host can be missing in the rings of the others and not know it: they sent

@@ -10,10 +10,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"fleet/node/enrol"
+	"fleet/node/cluster/enrol"
+	"fleet/node/cluster/roster"
 	"fleet/node/fleet"
-	"fleet/node/roster"
-	"fleet/node/stagger"
+	"fleet/node/lib/stagger"
 	"fleet/node/transport"
 )
 

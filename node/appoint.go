@@ -7,7 +7,7 @@ import (
 	"fmt"
 
 	"fleet/node/fleet"
-	"fleet/node/rpc"
+	"fleet/node/peer/rpc"
 )
 
 // Appoint brings an operator whom the root key appoints to the quorum. It is how

@@ -10,10 +10,10 @@ import (
 	"time"
 
 	"fleet/node/api/client"
-	"fleet/node/definition"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/secrets"
+	"fleet/node/spec/definition"
 )
 
 // TestSecretsWithoutQuorum: a host that a grant names reads a secret also while two of

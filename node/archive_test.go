@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"fleet/node/api/client"
-	"fleet/node/archive"
+	"fleet/node/command/archive"
 	"fleet/node/fleet"
 	"fleet/node/ssm"
 	"fleet/raftfsm"

@@ -13,7 +13,7 @@ import (
 	"filippo.io/age"
 
 	"fleet/node/api/client"
-	"fleet/node/backup"
+	"fleet/node/cluster/backup"
 	"fleet/node/fleet"
 )
 
@@ -66,7 +66,7 @@ func (v *vault) good(dir string) map[string][]*backup.Backup {
 
 // TestScheduledBackups are those of a fleet whose leaders come and go: each voter
 // that runs has the newest, and it holds what was decided before. (A week of nights
-// and a full disk: node/backup.)
+// and a full disk: node/cluster/backup.)
 func TestScheduledBackups(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -13,12 +13,12 @@ import (
 
 	"fleet/node"
 	"fleet/node/api/client"
+	"fleet/node/cluster/enrol"
 	"fleet/node/devfleet"
 	"fleet/node/document"
-	"fleet/node/enrol"
 	"fleet/node/fleet"
-	"fleet/node/process"
 	"fleet/node/ssm"
+	"fleet/node/system/process"
 	"fleet/raftfsm/entry"
 )
 

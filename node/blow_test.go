@@ -6,10 +6,10 @@ import (
 	"slices"
 	"time"
 
-	"fleet/node/failpoint"
+	"fleet/node/command/journal"
 	"fleet/node/fleet"
-	"fleet/node/journal"
-	"fleet/node/life"
+	"fleet/node/lib/failpoint"
+	"fleet/node/lib/life"
 )
 
 // blows is how a bubble ends hosts at exact points: as kill -9 does, or as a

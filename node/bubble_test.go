@@ -20,16 +20,16 @@ import (
 	"time"
 
 	"fleet/node/api/client"
+	"fleet/node/cluster/enrol"
+	"fleet/node/command/orders"
 	"fleet/node/document"
-	"fleet/node/enrol"
-	"fleet/node/failpoint"
 	"fleet/node/fleet"
 	"fleet/node/identity"
-	"fleet/node/life"
-	"fleet/node/memnet"
-	"fleet/node/orders"
-	"fleet/node/process"
+	"fleet/node/lib/failpoint"
+	"fleet/node/lib/life"
+	"fleet/node/lib/memnet"
 	"fleet/node/ssm"
+	"fleet/node/system/process"
 )
 
 // bubble is a fleet of whole nodes in virtual time: real TLS, real Raft, real

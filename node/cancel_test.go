@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"fleet/node/api/client"
-	"fleet/node/dispatch"
+	"fleet/node/command/dispatch"
 	"fleet/node/fleet"
 	"fleet/node/ssm"
 )

@@ -7,10 +7,10 @@ import (
 	"fmt"
 	"time"
 
-	"fleet/node/enrol"
+	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
 	"fleet/node/identity"
-	"fleet/node/rpc"
+	"fleet/node/peer/rpc"
 )
 
 // This file renews the certificate and the node record of this host.

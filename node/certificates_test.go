@@ -13,10 +13,10 @@ import (
 	"time"
 
 	"fleet/node/api/client"
-	"fleet/node/enrol"
+	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
 	"fleet/node/identity"
-	"fleet/node/rpc"
+	"fleet/node/peer/rpc"
 	"fleet/node/ssm"
 	"fleet/node/transport"
 )

@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"fleet/node/api/client"
-	"fleet/node/dispatch"
-	"fleet/node/enrol"
+	"fleet/node/cluster/enrol"
+	"fleet/node/command/dispatch"
 	"fleet/node/fleet"
 )
 

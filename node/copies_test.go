@@ -8,12 +8,12 @@ import (
 	"testing/synctest"
 	"time"
 
-	"fleet/node/copies"
-	"fleet/node/failpoint"
+	"fleet/node/command/copies"
+	"fleet/node/command/orders"
+	"fleet/node/command/runcmd"
 	"fleet/node/fleet"
-	"fleet/node/orders"
-	"fleet/node/process"
-	"fleet/node/runcmd"
+	"fleet/node/lib/failpoint"
+	"fleet/node/system/process"
 )
 
 // talker is a bubble of three voters and a host, n4, whose children print more

@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"fleet/node/crosscheck"
+	"fleet/node/cluster/crosscheck"
 )
 
 // TestStatesAreCompared: a voter whose state was changed beside the log is named

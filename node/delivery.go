@@ -7,16 +7,16 @@ import (
 	"time"
 
 	"fleet/gossip"
-	"fleet/node/cosign"
-	"fleet/node/dispatch"
-	"fleet/node/failpoint"
+	"fleet/node/command/cosign"
+	"fleet/node/command/dispatch"
+	"fleet/node/command/orders"
+	"fleet/node/feature/patch"
 	"fleet/node/fleet"
 	"fleet/node/identity"
-	"fleet/node/orders"
-	"fleet/node/patch"
-	"fleet/node/presence"
-	"fleet/node/rpc"
-	"fleet/node/ticket"
+	"fleet/node/lib/failpoint"
+	"fleet/node/peer/presence"
+	"fleet/node/peer/rpc"
+	"fleet/node/trust/ticket"
 )
 
 // This file is how the leader brings commands to hosts, directly or as the first parent

@@ -5,9 +5,9 @@ import (
 	"os"
 	"time"
 
-	"fleet/node/blob"
-	"fleet/node/disk"
-	"fleet/node/sleep"
+	"fleet/node/lib/sleep"
+	"fleet/node/system/blob"
+	"fleet/node/system/disk"
 )
 
 // trimEvery is how often it is looked whether the outputs have less room than

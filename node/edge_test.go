@@ -6,10 +6,10 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"fleet/node/enrol"
+	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
 	"fleet/node/identity"
-	"fleet/node/rpc"
+	"fleet/node/peer/rpc"
 	"fleet/node/ssm"
 )
 

@@ -9,7 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"fleet/node/crosscheck"
+	"fleet/node/cluster/crosscheck"
 	"fleet/node/fleet"
 	"fleet/raftfsm/entry"
 )

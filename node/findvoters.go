@@ -8,10 +8,10 @@ import (
 	"sync"
 	"time"
 
-	"fleet/node/enrol"
+	"fleet/node/cluster/enrol"
+	"fleet/node/cluster/roster"
 	"fleet/node/fleet"
 	"fleet/node/identity"
-	"fleet/node/roster"
 	"fleet/node/transport"
 )
 

@@ -16,12 +16,12 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"fleet/node/cluster/enrol"
 	"fleet/node/devfleet"
 	"fleet/node/document"
-	"fleet/node/enrol"
 	"fleet/node/fleet"
 	"fleet/node/identity"
-	"fleet/node/wire"
+	"fleet/node/lib/wire"
 	"fleet/raftfsm"
 	"fleet/raftfsm/entry"
 )

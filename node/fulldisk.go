@@ -9,9 +9,9 @@ import (
 	"syscall"
 	"time"
 
-	"fleet/node/disk"
 	"fleet/node/fleet"
-	"fleet/node/sleep"
+	"fleet/node/lib/sleep"
+	"fleet/node/system/disk"
 )
 
 // A full disk is a common reason to need a shell. This file keeps sessions available then.

@@ -19,11 +19,11 @@ import (
 	"golang.org/x/crypto/chacha20poly1305"
 
 	"fleet/gossip"
-	"fleet/node/crosscheck"
+	"fleet/node/cluster/crosscheck"
 	"fleet/node/fleet"
-	"fleet/node/life"
-	"fleet/node/memnet"
-	"fleet/node/rpc"
+	"fleet/node/lib/life"
+	"fleet/node/lib/memnet"
+	"fleet/node/peer/rpc"
 	"fleet/node/ssm"
 	"fleet/raftfsm/entry"
 )

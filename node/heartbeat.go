@@ -8,11 +8,11 @@ import (
 	"slices"
 	"time"
 
+	"fleet/node/cluster/roster"
 	"fleet/node/fleet"
 	"fleet/node/identity"
-	"fleet/node/presence"
-	"fleet/node/roster"
-	"fleet/node/rpc"
+	"fleet/node/peer/presence"
+	"fleet/node/peer/rpc"
 )
 
 // voterSaid is what is kept of the last answer to a heartbeat.

@@ -14,7 +14,7 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
-	"fleet/node/memnet"
+	"fleet/node/lib/memnet"
 	"fleet/scripts/history"
 )
 

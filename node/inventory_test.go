@@ -10,8 +10,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"fleet/node/feature/inventory"
 	"fleet/node/fleet"
-	"fleet/node/inventory"
 )
 
 // shelf keeps what hosts say, for as long as a test lasts.

@@ -9,8 +9,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"fleet/node/failpoint"
 	"fleet/node/fleet"
+	"fleet/node/lib/failpoint"
 )
 
 // relaySteps are the rows of the kill table's relay column: a host that carries

@@ -13,14 +13,14 @@ import (
 	"testing/synctest"
 	"time"
 
+	"fleet/node/command/journal"
+	"fleet/node/command/runcmd"
 	"fleet/node/document"
-	"fleet/node/failpoint"
 	"fleet/node/fleet"
 	"fleet/node/identity"
-	"fleet/node/journal"
-	"fleet/node/runcmd"
+	"fleet/node/lib/failpoint"
 	"fleet/node/ssm"
-	"fleet/node/ticket"
+	"fleet/node/trust/ticket"
 )
 
 // The kill table: for every step in the life of a command, and each of the

@@ -6,11 +6,11 @@ import (
 	"fmt"
 	"time"
 
-	"fleet/node/enrol"
+	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
 	"fleet/node/identity"
-	"fleet/node/life"
-	"fleet/node/rpc"
+	"fleet/node/lib/life"
+	"fleet/node/peer/rpc"
 	"fleet/raftfsm"
 )
 

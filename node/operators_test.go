@@ -10,10 +10,10 @@ import (
 	"time"
 
 	"fleet/node/api/client"
-	"fleet/node/enrol"
+	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
 	"fleet/node/identity"
-	"fleet/node/memnet"
+	"fleet/node/lib/memnet"
 )
 
 // machine is an operator's machine, with the newest trust.json that it has seen.

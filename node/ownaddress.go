@@ -10,12 +10,12 @@ import (
 	"time"
 
 	"fleet/node/api/client"
-	"fleet/node/enrol"
+	"fleet/node/cluster/enrol"
+	"fleet/node/cluster/roster"
 	"fleet/node/fleet"
 	"fleet/node/identity"
-	"fleet/node/roster"
-	"fleet/node/rpc"
-	"fleet/node/sleep"
+	"fleet/node/lib/sleep"
+	"fleet/node/peer/rpc"
 	"fleet/node/transport"
 )
 

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"fleet/node/api/client"
-	"fleet/node/enrol"
+	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
 )
 

@@ -12,8 +12,8 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/document"
-	"fleet/node/failpoint"
 	"fleet/node/fleet"
+	"fleet/node/lib/failpoint"
 	"fleet/node/ssm"
 	"fleet/raftfsm/state"
 )

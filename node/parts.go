@@ -6,15 +6,15 @@ import (
 	"maps"
 	"time"
 
-	"fleet/node/apps"
-	"fleet/node/archive"
-	"fleet/node/doorway"
+	"fleet/node/cluster/metrics"
+	"fleet/node/command/archive"
+	"fleet/node/command/runcmd"
+	"fleet/node/feature/apps"
+	"fleet/node/feature/doorway"
+	"fleet/node/feature/inventory"
+	"fleet/node/feature/patch"
 	"fleet/node/fleet"
-	"fleet/node/inventory"
-	"fleet/node/metrics"
-	"fleet/node/patch"
-	"fleet/node/rpc"
-	"fleet/node/runcmd"
+	"fleet/node/peer/rpc"
 )
 
 // This file is the list of parts: what runs on a host for as long as it runs, each

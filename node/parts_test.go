@@ -10,8 +10,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"fleet/node/command/runcmd"
 	"fleet/node/fleet"
-	"fleet/node/runcmd"
 )
 
 // greeter is an example of a part: all that a package needs to run on every host.

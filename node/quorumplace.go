@@ -9,10 +9,10 @@ import (
 	"sync"
 	"time"
 
-	"fleet/node/enrol"
+	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
 	"fleet/node/identity"
-	"fleet/node/rpc"
+	"fleet/node/peer/rpc"
 	"fleet/raftfsm/quorum"
 )
 

@@ -18,11 +18,11 @@ import (
 	"time"
 
 	"fleet/node/api/client"
-	"fleet/node/enrol"
+	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
 	"fleet/node/identity"
-	"fleet/node/memnet"
-	"fleet/node/rpc"
+	"fleet/node/lib/memnet"
+	"fleet/node/peer/rpc"
 	"fleet/node/ssm"
 )
 

@@ -6,8 +6,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"fleet/node/failpoint"
 	"fleet/node/fleet"
+	"fleet/node/lib/failpoint"
 )
 
 // TestTreeOfWholeNodes: commands for more hosts than the leader delivers to

@@ -7,11 +7,11 @@ import (
 	"sync"
 	"time"
 
-	"fleet/node/enrol"
+	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
 	"fleet/node/identity"
-	"fleet/node/rpc"
-	"fleet/node/sleep"
+	"fleet/node/lib/sleep"
+	"fleet/node/peer/rpc"
 	"fleet/raftfsm/state"
 )
 

@@ -5,10 +5,10 @@ import (
 	"time"
 
 	"fleet/node/api/client"
+	"fleet/node/command/journal"
+	"fleet/node/command/runcmd"
 	"fleet/node/fleet"
-	"fleet/node/journal"
-	"fleet/node/runcmd"
-	"fleet/node/ticket"
+	"fleet/node/trust/ticket"
 )
 
 // TestReplayedTickets keeps the genuine ticket of a command that has run, and

@@ -8,8 +8,8 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
-	"fleet/node/life"
-	"fleet/node/rpc"
+	"fleet/node/lib/life"
+	"fleet/node/peer/rpc"
 )
 
 // quick sends a command to every host and holds that it succeeds on all of

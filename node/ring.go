@@ -11,9 +11,9 @@ import (
 	"fleet/gossip"
 	"fleet/node/fleet"
 	"fleet/node/identity"
-	"fleet/node/presence"
-	"fleet/node/rpc"
-	"fleet/node/sleep"
+	"fleet/node/lib/sleep"
+	"fleet/node/peer/presence"
+	"fleet/node/peer/rpc"
 	"fleet/node/transport"
 )
 

@@ -6,10 +6,10 @@ import (
 	"net"
 	"time"
 
-	"fleet/node/enrol"
+	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
 	"fleet/node/identity"
-	"fleet/node/rpc"
+	"fleet/node/peer/rpc"
 	"fleet/node/transport"
 	"fleet/raftfsm/quorum"
 )

@@ -13,10 +13,10 @@ import (
 	"sync"
 	"time"
 
-	"fleet/node/control"
-	"fleet/node/enrol"
+	"fleet/node/cluster/control"
+	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
-	"fleet/node/presence"
+	"fleet/node/peer/presence"
 	"fleet/raftfsm/quorum"
 )
 

@@ -9,8 +9,8 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
-	"fleet/node/rpc"
-	"fleet/node/sleep"
+	"fleet/node/lib/sleep"
+	"fleet/node/peer/rpc"
 )
 
 // This file spreads trust.json among the hosts, also to those that were away.

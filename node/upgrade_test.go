@@ -17,12 +17,12 @@ import (
 	"time"
 
 	"fleet/node/document"
+	"fleet/node/feature/program"
+	"fleet/node/feature/upgrade"
 	"fleet/node/fleet"
-	"fleet/node/program"
-	"fleet/node/rpc"
-	"fleet/node/service"
+	"fleet/node/peer/rpc"
 	"fleet/node/ssm"
-	"fleet/node/upgrade"
+	"fleet/node/system/service"
 	"fleet/raftfsm/entry"
 )
 

@@ -7,10 +7,10 @@ import (
 	"time"
 
 	"fleet/node/api/client"
-	"fleet/node/cosign"
-	"fleet/node/dispatch"
+	"fleet/node/command/cosign"
+	"fleet/node/command/dispatch"
 	"fleet/node/fleet"
-	"fleet/node/rpc"
+	"fleet/node/peer/rpc"
 )
 
 // TestLeaderWithholdsCancel: the leader commits what the operator cancelled, and

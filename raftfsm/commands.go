@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"fleet/node/fleet"
-	"fleet/node/wire"
+	"fleet/node/lib/wire"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"fleet/node/fleet"
-	"fleet/node/wire"
+	"fleet/node/lib/wire"
 	"fleet/raftfsm/entry"
 )
 

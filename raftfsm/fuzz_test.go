@@ -9,7 +9,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"fleet/node/fleet"
-	"fleet/node/wire"
+	"fleet/node/lib/wire"
 	"fleet/raftfsm/entry"
 )
 

@@ -17,7 +17,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
-	"fleet/node/wire"
+	"fleet/node/lib/wire"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )

@@ -40,7 +40,7 @@ stage() {
 	mkdir -p "$to/usr/bin" "$to/usr/lib/systemd/system" "$to/usr/share/bash-completion/completions" "$to/usr/share/zsh/completions" \
 		"$to/usr/share/fish/vendor_completions.d" "$to/usr/share/man/man1" "$to/usr/share/doc/fleet" "$to/etc/needrestart/conf.d"
 	GOOS=linux GOARCH=$1 go build -tags urfave_cli_no_docs -trimpath -buildvcs=false -ldflags "-s -w -X main.version=$version" -o "$to/usr/bin/fleet" .
-	cp node/service/fleet.service "$to/usr/lib/systemd/system/fleet.service"
+	cp node/system/service/fleet.service "$to/usr/lib/systemd/system/fleet.service"
 	$fleet completion bash >"$to/usr/share/bash-completion/completions/fleet"
 	$fleet completion zsh >"$to/usr/share/zsh/completions/_fleet"
 	$fleet completion fish >"$to/usr/share/fish/vendor_completions.d/fleet.fish"

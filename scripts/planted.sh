@@ -21,10 +21,10 @@ agentraft       | ./node/transport    | TestMatrix                              
 onemore         | ./raftfsm           | TestRelease                                  | one more than MaxConcurrency is released
 emptystore      | ./raftfsm/quorum    | TestDamage                                   | an empty store is taken for a new one
 nodedupe        | ./raftfsm           | TestRetriedRequestIsAnsweredOnce             | a request that is sent again counts again
-onesignature    | ./node/ticket       | TestSignedVerify                             | one voter signs for two
-unsignedresult  | ./node/dispatch     | TestAccept                                   | the signature of a result is not checked
-nowaitdelay     | ./node/process      | TestAGrandchildThatHoldsStdoutDoesNotHoldWait | waits for whoever holds the pipe
-late            | ./node/runcmd       | TestLateInTheQueueIsDeliveryTimedOut         | a command starts after its time
+onesignature    | ./node/trust/ticket       | TestSignedVerify                             | one voter signs for two
+unsignedresult  | ./node/command/dispatch     | TestAccept                                   | the signature of a result is not checked
+nowaitdelay     | ./node/system/process      | TestAGrandchildThatHoldsStdoutDoesNotHoldWait | waits for whoever holds the pipe
+late            | ./node/command/runcmd       | TestLateInTheQueueIsDeliveryTimedOut         | a command starts after its time
 ignoreio        | ./raftfsm/quorum    | TestStoreFails                               | an error of the disk is ignored
 '
 

@@ -11,7 +11,7 @@ param(
     [Parameter(Mandatory = $true)][string]$Fleet,
     [Parameter(Mandatory = $true)][string]$TokenFile,
     [string]$Credential = "",
-    [string]$Tests = "",       # directory with the test programs: GOOS=windows go test -c -o DIR ./node/process ./node/private ./node/journal
+    [string]$Tests = "",       # directory with the test programs: GOOS=windows go test -c -o DIR ./node/system/process ./node/lib/private ./node/command/journal
     [string]$Data = "$env:ProgramData\fleet-acceptance",
     [string]$Listen = ":7790"
 )

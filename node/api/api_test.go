@@ -18,13 +18,13 @@ import (
 	"time"
 
 	"fleet/node/api/client"
-	"fleet/node/authz"
 	"fleet/node/fleet"
 	"fleet/node/identity"
-	"fleet/node/logging"
+	"fleet/node/lib/logging"
+	"fleet/node/lib/wire"
 	"fleet/node/ssm"
 	"fleet/node/transport"
-	"fleet/node/wire"
+	"fleet/node/trust/authz"
 	"fleet/raftfsm/state"
 )
 

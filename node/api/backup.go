@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"fleet/node/api/client"
-	"fleet/node/backup"
+	"fleet/node/cluster/backup"
 	"fleet/node/fleet"
-	"fleet/node/rpc"
+	"fleet/node/peer/rpc"
 	"fleet/raftfsm/state"
 )
 

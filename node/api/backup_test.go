@@ -11,7 +11,7 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/fleet"
 	"fleet/node/identity"
-	"fleet/node/rpc"
+	"fleet/node/peer/rpc"
 	"fleet/raftfsm/state"
 )
 

@@ -11,10 +11,10 @@ import (
 	"sync"
 	"time"
 
-	"fleet/node/control"
+	"fleet/node/cluster/control"
+	"fleet/node/command/runcmd"
 	"fleet/node/fleet"
 	"fleet/node/identity"
-	"fleet/node/runcmd"
 	"fleet/node/ssm"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"

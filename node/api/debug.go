@@ -15,8 +15,8 @@ import (
 	"time"
 
 	"fleet/node/fleet"
-	"fleet/node/logging"
-	"fleet/node/wire"
+	"fleet/node/lib/logging"
+	"fleet/node/lib/wire"
 )
 
 // Debug is what the local socket serves to root and to the user that the agent

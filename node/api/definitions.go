@@ -3,8 +3,8 @@ package api
 import (
 	"context"
 
-	"fleet/node/definition"
 	"fleet/node/fleet"
+	"fleet/node/spec/definition"
 	"fleet/raftfsm/state"
 )
 

@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"fleet/node/facts"
+	"fleet/node/feature/facts"
 	"fleet/node/fleet"
 	"fleet/raftfsm/state"
 )

@@ -14,12 +14,12 @@ import (
 	"time"
 
 	"fleet/node/api/client"
-	"fleet/node/control"
+	"fleet/node/cluster/control"
+	"fleet/node/command/runcmd"
 	"fleet/node/fleet"
 	"fleet/node/identity"
-	"fleet/node/presence"
-	"fleet/node/rpc"
-	"fleet/node/runcmd"
+	"fleet/node/peer/presence"
+	"fleet/node/peer/rpc"
 	"fleet/node/transport"
 	"fleet/raftfsm/state"
 )

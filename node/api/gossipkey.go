@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"fleet/node/control"
+	"fleet/node/cluster/control"
 	"fleet/node/fleet"
 	"fleet/raftfsm/state"
 )

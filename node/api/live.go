@@ -11,10 +11,10 @@ import (
 	"time"
 
 	"fleet/node/api/client"
+	"fleet/node/command/runcmd"
 	"fleet/node/fleet"
-	"fleet/node/rpc"
-	"fleet/node/runcmd"
-	"fleet/node/sleep"
+	"fleet/node/lib/sleep"
+	"fleet/node/peer/rpc"
 	"fleet/raftfsm/state"
 )
 

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"fleet/node/fleet"
-	"fleet/node/rpc"
+	"fleet/node/peer/rpc"
 )
 
 // What hosts write comes once and whole, whatever breaks: the connection in the

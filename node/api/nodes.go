@@ -10,10 +10,10 @@ import (
 	"sync"
 	"time"
 
-	"fleet/node/control"
+	"fleet/node/cluster/control"
 	"fleet/node/fleet"
-	"fleet/node/nodeset"
-	"fleet/node/presence"
+	"fleet/node/peer/presence"
+	"fleet/node/spec/nodeset"
 	"fleet/node/ssm"
 	"fleet/raftfsm/state"
 )

@@ -14,13 +14,13 @@ import (
 	"unicode/utf8"
 
 	"fleet/node/api/client"
-	"fleet/node/control"
+	"fleet/node/cluster/control"
+	"fleet/node/command/runcmd"
 	"fleet/node/fleet"
 	"fleet/node/identity"
-	"fleet/node/presence"
-	"fleet/node/runcmd"
+	"fleet/node/lib/wire"
+	"fleet/node/peer/presence"
 	"fleet/node/ssm"
-	"fleet/node/wire"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )

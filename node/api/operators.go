@@ -5,9 +5,9 @@ import (
 	"net"
 	"time"
 
-	"fleet/node/control"
+	"fleet/node/cluster/control"
 	"fleet/node/fleet"
-	"fleet/node/sleep"
+	"fleet/node/lib/sleep"
 	"fleet/raftfsm/state"
 )
 

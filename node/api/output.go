@@ -11,8 +11,8 @@ import (
 	"unicode/utf8"
 
 	"fleet/node/api/client"
+	"fleet/node/command/runcmd"
 	"fleet/node/fleet"
-	"fleet/node/runcmd"
 	"fleet/node/ssm"
 )
 

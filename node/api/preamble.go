@@ -9,11 +9,11 @@ import (
 	"time"
 
 	"fleet/node/api/client"
-	"fleet/node/authz"
-	"fleet/node/control"
+	"fleet/node/cluster/control"
 	"fleet/node/fleet"
 	"fleet/node/identity"
-	"fleet/node/wire"
+	"fleet/node/lib/wire"
+	"fleet/node/trust/authz"
 	"fleet/raftfsm/state"
 )
 

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"fleet/node/api/client"
+	"fleet/node/feature/upgrade"
 	"fleet/node/fleet"
-	"fleet/node/upgrade"
 )
 
 const (

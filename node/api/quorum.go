@@ -9,9 +9,9 @@ import (
 	"strings"
 	"sync"
 
-	"fleet/node/authz"
-	"fleet/node/control"
+	"fleet/node/cluster/control"
 	"fleet/node/fleet"
+	"fleet/node/trust/authz"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )

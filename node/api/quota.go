@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"fleet/node/fleet"
-	"fleet/node/quota"
+	"fleet/node/lib/quota"
 )
 
 // What one operator may ask of one quorum host. A program that went wild, or a

@@ -12,7 +12,7 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/fleet"
 	"fleet/node/identity"
-	"fleet/node/quota"
+	"fleet/node/lib/quota"
 	"fleet/node/transport"
 )
 

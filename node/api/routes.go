@@ -14,11 +14,11 @@ import (
 	"time"
 
 	"fleet/node/api/client"
-	"fleet/node/authz"
 	"fleet/node/fleet"
 	"fleet/node/identity"
-	"fleet/node/quota"
-	"fleet/node/wire"
+	"fleet/node/lib/quota"
+	"fleet/node/lib/wire"
+	"fleet/node/trust/authz"
 	"fleet/raftfsm/state"
 )
 

@@ -5,9 +5,9 @@ import (
 	"slices"
 	"time"
 
-	"fleet/node/definition"
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/spec/definition"
 	"fleet/raftfsm/state"
 )
 

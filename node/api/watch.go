@@ -11,9 +11,9 @@ import (
 	"unicode/utf8"
 
 	"fleet/node/api/client"
-	"fleet/node/control"
+	"fleet/node/cluster/control"
+	"fleet/node/command/runcmd"
 	"fleet/node/fleet"
-	"fleet/node/runcmd"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )

@@ -11,7 +11,7 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
-	"fleet/node/folder"
+	"fleet/node/spec/folder"
 )
 
 func (e *env) applyCommand() *cli.Command {

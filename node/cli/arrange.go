@@ -6,7 +6,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"fleet/node/nodeset"
+	"fleet/node/spec/nodeset"
 )
 
 // line is a command line in order: which command, its flags, its arguments.

@@ -18,12 +18,12 @@ import (
 	"filippo.io/age"
 	"github.com/urfave/cli/v2"
 
-	"fleet/node/backup"
-	"fleet/node/config"
-	"fleet/node/enrol"
+	"fleet/node/cluster/backup"
+	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
 	"fleet/node/identity"
-	"fleet/node/savedtext"
+	"fleet/node/lib/savedtext"
+	"fleet/node/system/config"
 )
 
 // BackupPassphraseFile is the variable that names a file with the passphrase of

@@ -9,7 +9,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/fleet"
-	"fleet/node/schedule"
+	"fleet/node/spec/schedule"
 )
 
 func (e *env) backupScheduleCommand() *cli.Command {

@@ -7,8 +7,8 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"fleet/node/definition"
 	"fleet/node/fleet"
+	"fleet/node/spec/definition"
 )
 
 var baselines = &noun{

@@ -9,10 +9,10 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
-	"fleet/node/definition"
 	"fleet/node/document"
+	"fleet/node/feature/patch"
 	"fleet/node/fleet"
-	"fleet/node/patch"
+	"fleet/node/spec/definition"
 	"fleet/node/ssm"
 )
 

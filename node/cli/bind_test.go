@@ -3,7 +3,7 @@ package cli
 import (
 	"testing"
 
-	"fleet/node/definition"
+	"fleet/node/spec/definition"
 )
 
 func TestDelaysApproval(t *testing.T) {

@@ -24,8 +24,8 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
-	"fleet/node/config"
 	"fleet/node/fleet"
+	"fleet/node/system/config"
 )
 
 // A bundle is for somebody else's eyes. Two things keep secrets out of it: what

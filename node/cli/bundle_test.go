@@ -15,7 +15,7 @@ import (
 	"testing"
 	"time"
 
-	"fleet/node/service"
+	"fleet/node/system/service"
 )
 
 // unpack reads a bundle.

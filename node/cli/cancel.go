@@ -16,7 +16,7 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
-	"fleet/node/sleep"
+	"fleet/node/lib/sleep"
 	"fleet/node/ssm"
 	"fleet/raftfsm/entry"
 )

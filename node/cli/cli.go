@@ -31,13 +31,13 @@ import (
 	"github.com/urfave/cli/v2"
 	"golang.org/x/term"
 
+	"fleet/node/feature/patch"
+	"fleet/node/feature/session"
+	"fleet/node/feature/upgrade"
 	"fleet/node/fleet"
-	"fleet/node/patch"
-	"fleet/node/process"
-	"fleet/node/service"
-	"fleet/node/session"
+	"fleet/node/system/process"
+	"fleet/node/system/service"
 	"fleet/node/transport"
-	"fleet/node/upgrade"
 )
 
 // Exit codes.

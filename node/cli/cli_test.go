@@ -21,10 +21,10 @@ import (
 	"github.com/goccy/go-yaml"
 	"github.com/urfave/cli/v2"
 
-	"fleet/node/config"
 	"fleet/node/fleet"
 	"fleet/node/identity"
-	"fleet/node/service"
+	"fleet/node/system/config"
+	"fleet/node/system/service"
 )
 
 var update = flag.Bool("update", false, "rewrite the golden files")

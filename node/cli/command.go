@@ -13,7 +13,7 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
-	"fleet/node/nodeset"
+	"fleet/node/spec/nodeset"
 	"fleet/node/ssm"
 )
 

@@ -8,7 +8,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
-	"fleet/node/doorway"
+	"fleet/node/feature/doorway"
 	"fleet/node/fleet"
 	"fleet/node/ssm"
 )

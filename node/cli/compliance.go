@@ -12,9 +12,9 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
-	"fleet/node/definition"
 	"fleet/node/fleet"
-	"fleet/node/savedtext"
+	"fleet/node/lib/savedtext"
+	"fleet/node/spec/definition"
 	"fleet/raftfsm/entry"
 )
 

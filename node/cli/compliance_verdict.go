@@ -10,8 +10,8 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
-	"fleet/node/definition"
 	"fleet/node/fleet"
+	"fleet/node/spec/definition"
 )
 
 // Values of hostVerdict.Status.

@@ -15,8 +15,8 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
-	"fleet/node/private"
-	"fleet/node/wire"
+	"fleet/node/lib/private"
+	"fleet/node/lib/wire"
 )
 
 // A context is a credential in ~/.config/fleet by the name of its file, which

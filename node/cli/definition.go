@@ -13,9 +13,9 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
-	"fleet/node/definition"
 	"fleet/node/document"
 	"fleet/node/fleet"
+	"fleet/node/spec/definition"
 )
 
 // noun is a type of definitions on the command line. What is the same for all of

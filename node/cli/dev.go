@@ -11,8 +11,8 @@ import (
 	"filippo.io/age"
 	"github.com/urfave/cli/v2"
 
-	"fleet/node/config"
 	"fleet/node/devfleet"
+	"fleet/node/system/config"
 )
 
 func (e *env) devCommand() *cli.Command {

@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"fleet/node/service"
+	"fleet/node/system/service"
 )
 
 // A host whose disk is full says so, refuses commands by name, and takes them

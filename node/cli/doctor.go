@@ -11,11 +11,11 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
-	"fleet/node/config"
-	"fleet/node/doctor"
-	"fleet/node/enrol"
+	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/operator/doctor"
+	"fleet/node/system/config"
 )
 
 func (e *env) doctorCommand() *cli.Command {

@@ -12,10 +12,10 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"fleet/node/definition"
 	"fleet/node/document"
 	"fleet/node/fleet"
-	"fleet/node/savedtext"
+	"fleet/node/lib/savedtext"
+	"fleet/node/spec/definition"
 	"fleet/node/ssm"
 )
 

@@ -19,9 +19,9 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/fleet"
 	"fleet/node/identity"
-	"fleet/node/private"
+	"fleet/node/lib/private"
+	"fleet/node/lib/wire"
 	"fleet/node/ssm"
-	"fleet/node/wire"
 	"fleet/raftfsm/entry"
 )
 

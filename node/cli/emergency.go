@@ -11,7 +11,7 @@ import (
 	"github.com/urfave/cli/v2"
 	"golang.org/x/crypto/ssh"
 
-	"fleet/node/doorway"
+	"fleet/node/feature/doorway"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/transport"

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"fleet/node/doorway"
+	"fleet/node/feature/doorway"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/transport"

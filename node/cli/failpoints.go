@@ -2,7 +2,7 @@
 
 package cli
 
-import "fleet/node/failpoint"
+import "fleet/node/lib/failpoint"
 
 // failpoints listens to nothing: this is the program that users run.
 func failpoints() failpoint.Hook { return nil }

@@ -8,8 +8,8 @@ import (
 	"strconv"
 	"syscall"
 
-	"fleet/node/failpoint"
 	"fleet/node/fleet"
+	"fleet/node/lib/failpoint"
 )
 
 // failpoints is a program that a test can end at an exact step: the directory

@@ -11,9 +11,9 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
-	"fleet/node/definition"
 	"fleet/node/fleet"
-	"fleet/node/folder"
+	"fleet/node/spec/definition"
+	"fleet/node/spec/folder"
 )
 
 // This file compares a folder with the fleet, for apply, diff and export.

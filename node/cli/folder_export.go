@@ -9,9 +9,9 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
-	"fleet/node/definition"
 	"fleet/node/fleet"
-	"fleet/node/folder"
+	"fleet/node/spec/definition"
+	"fleet/node/spec/folder"
 )
 
 func (e *env) exportFolderCommand() *cli.Command {

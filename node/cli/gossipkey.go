@@ -10,7 +10,7 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
-	"fleet/node/sleep"
+	"fleet/node/lib/sleep"
 )
 
 func (e *env) gossipKeyCommand() *cli.Command {

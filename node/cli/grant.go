@@ -9,9 +9,9 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
-	"fleet/node/authz"
-	"fleet/node/definition"
 	"fleet/node/fleet"
+	"fleet/node/spec/definition"
+	"fleet/node/trust/authz"
 )
 
 const grantVerb = "grant"

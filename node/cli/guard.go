@@ -3,10 +3,10 @@ package cli
 import (
 	"context"
 
+	"fleet/node/feature/upgrade"
 	"fleet/node/fleet"
-	"fleet/node/logging"
-	"fleet/node/service"
-	"fleet/node/upgrade"
+	"fleet/node/lib/logging"
+	"fleet/node/system/service"
 )
 
 // keeper is the manager of this host's service, if a program can be exchanged

@@ -15,13 +15,13 @@ import (
 
 	"fleet/node"
 	"fleet/node/api/client"
-	"fleet/node/config"
-	"fleet/node/doorway"
-	"fleet/node/enrol"
+	"fleet/node/cluster/enrol"
+	"fleet/node/feature/doorway"
 	"fleet/node/fleet"
-	"fleet/node/logging"
-	"fleet/node/process"
-	"fleet/node/service"
+	"fleet/node/lib/logging"
+	"fleet/node/system/config"
+	"fleet/node/system/process"
+	"fleet/node/system/service"
 )
 
 // stopTimeout bounds an orderly end of the agent.

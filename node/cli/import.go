@@ -12,10 +12,10 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
-	"fleet/node/definition"
 	"fleet/node/fleet"
-	"fleet/node/folder"
 	"fleet/node/secrets"
+	"fleet/node/spec/definition"
+	"fleet/node/spec/folder"
 	"fleet/raftfsm/entry"
 )
 

@@ -11,10 +11,10 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"fleet/node/config"
-	"fleet/node/enrol"
+	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/system/config"
 )
 
 func (e *env) initCommand() *cli.Command {

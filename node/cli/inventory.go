@@ -13,8 +13,8 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/feature/inventory"
 	"fleet/node/fleet"
-	"fleet/node/inventory"
 )
 
 func (e *env) inventoryCommand() *cli.Command {

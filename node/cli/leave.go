@@ -9,9 +9,9 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"fleet/node/config"
-	"fleet/node/enrol"
+	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
+	"fleet/node/system/config"
 	"fleet/raftfsm"
 )
 

@@ -10,7 +10,7 @@ import (
 
 	"fleet/node/api"
 	"fleet/node/fleet"
-	"fleet/node/service"
+	"fleet/node/system/service"
 )
 
 // leaver is the agent of a host that may leave.

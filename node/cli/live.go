@@ -16,7 +16,7 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
-	"fleet/node/presence"
+	"fleet/node/peer/presence"
 	"fleet/node/ssm"
 )
 

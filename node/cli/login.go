@@ -18,7 +18,7 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/fleet"
 	"fleet/node/identity"
-	"fleet/node/sleep"
+	"fleet/node/lib/sleep"
 	"fleet/node/transport"
 )
 

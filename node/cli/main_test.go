@@ -7,9 +7,9 @@ import (
 
 	"github.com/rogpeppe/go-internal/testscript"
 
-	"fleet/node/config"
-	"fleet/node/service"
-	"fleet/node/session"
+	"fleet/node/feature/session"
+	"fleet/node/system/config"
+	"fleet/node/system/service"
 )
 
 // noRoot is a directory that does not exist and that not even root can create.

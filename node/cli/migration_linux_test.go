@@ -17,7 +17,7 @@ import (
 	"unicode/utf8"
 
 	"fleet/node/devfleet"
-	"fleet/node/folder"
+	"fleet/node/spec/folder"
 )
 
 // awkward is text that means something to YAML, JSON, a shell or an editor.

@@ -12,7 +12,7 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
-	"fleet/node/nodeset"
+	"fleet/node/spec/nodeset"
 	"fleet/node/ssm"
 )
 

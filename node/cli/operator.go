@@ -14,11 +14,11 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
-	"fleet/node/authz"
-	"fleet/node/doorway"
+	"fleet/node/feature/doorway"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/ssm"
+	"fleet/node/trust/authz"
 )
 
 func (e *env) operatorCommand() *cli.Command {

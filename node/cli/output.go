@@ -9,8 +9,8 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"fleet/node/datafile"
 	"fleet/node/fleet"
+	"fleet/node/lib/datafile"
 )
 
 // Forms of output.

@@ -9,7 +9,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/fleet"
-	"fleet/node/process"
+	"fleet/node/system/process"
 )
 
 // This file turns parameters into environment variables, for "param env" and "param exec".

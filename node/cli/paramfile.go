@@ -6,7 +6,7 @@ import (
 	"os"
 	"strings"
 
-	"fleet/node/datafile"
+	"fleet/node/lib/datafile"
 	"fleet/raftfsm/entry"
 )
 

@@ -10,7 +10,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
-	"fleet/node/patch"
+	"fleet/node/feature/patch"
 )
 
 // This file exports the patch state of hosts for auditors.

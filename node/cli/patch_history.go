@@ -11,8 +11,8 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/feature/patch"
 	"fleet/node/fleet"
-	"fleet/node/patch"
 	"fleet/node/ssm"
 )
 

@@ -10,10 +10,10 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
-	"fleet/node/definition"
+	"fleet/node/feature/patch"
 	"fleet/node/fleet"
-	"fleet/node/patch"
-	"fleet/node/sleep"
+	"fleet/node/lib/sleep"
+	"fleet/node/spec/definition"
 )
 
 // This file reads the stored patch state of hosts and decides how far it still counts.

@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"fleet/node/devfleet"
+	"fleet/node/feature/patch"
 	"fleet/node/fleet"
-	"fleet/node/patch"
 )
 
 // The hosts have results in the form of 143d6b2, which needs no package manager to read.

@@ -3,8 +3,8 @@ package cli
 import (
 	"testing"
 
+	"fleet/node/feature/patch"
 	"fleet/node/fleet"
-	"fleet/node/patch"
 )
 
 // Only a host that was looked at can be compliant.

@@ -13,8 +13,8 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/feature/patch"
 	"fleet/node/fleet"
-	"fleet/node/patch"
 )
 
 // missingPatch is a patch with all hosts that miss it.

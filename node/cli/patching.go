@@ -12,11 +12,11 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/feature/patch"
+	"fleet/node/feature/upgrade"
 	"fleet/node/fleet"
-	"fleet/node/patch"
-	"fleet/node/savedtext"
+	"fleet/node/lib/savedtext"
 	"fleet/node/ssm"
-	"fleet/node/upgrade"
 )
 
 // This file is the rollout of patches: the canaries by one command, all others by

@@ -9,7 +9,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/fleet"
-	"fleet/node/folder"
+	"fleet/node/spec/folder"
 )
 
 // This file decides what apply, diff and export may delete.

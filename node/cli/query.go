@@ -12,8 +12,8 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/feature/inventory"
 	"fleet/node/fleet"
-	"fleet/node/inventory"
 )
 
 const queryExits = `

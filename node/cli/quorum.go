@@ -12,11 +12,11 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
-	"fleet/node/config"
-	"fleet/node/enrol"
+	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
 	"fleet/node/identity"
-	"fleet/node/sleep"
+	"fleet/node/lib/sleep"
+	"fleet/node/system/config"
 )
 
 func (e *env) quorumCommand() *cli.Command {

@@ -8,10 +8,10 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"fleet/node/config"
-	"fleet/node/enrol"
+	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/system/config"
 )
 
 func (e *env) quorumRecoverCommand() *cli.Command {

@@ -5,9 +5,9 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"fleet/node/enrol"
+	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
-	"fleet/node/service"
+	"fleet/node/system/service"
 )
 
 // rejoin brings a host back that lost its fleet: one of them moved, or the host was

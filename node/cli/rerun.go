@@ -9,9 +9,9 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
-	"fleet/node/definition"
-	"fleet/node/doorway"
+	"fleet/node/feature/doorway"
 	"fleet/node/fleet"
+	"fleet/node/spec/definition"
 	"fleet/node/ssm"
 )
 

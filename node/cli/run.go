@@ -14,10 +14,10 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/command/runcmd"
 	"fleet/node/document"
+	"fleet/node/feature/patch"
 	"fleet/node/fleet"
-	"fleet/node/patch"
-	"fleet/node/runcmd"
 	"fleet/node/ssm"
 	"fleet/raftfsm/entry"
 )

@@ -11,7 +11,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/fleet"
-	"fleet/node/savedtext"
+	"fleet/node/lib/savedtext"
 )
 
 // Limits of what travels with a command. Input becomes a third longer on its way.

@@ -15,10 +15,10 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
-	"fleet/node/definition"
 	"fleet/node/fleet"
-	"fleet/node/savedtext"
+	"fleet/node/lib/savedtext"
 	"fleet/node/secrets"
+	"fleet/node/spec/definition"
 )
 
 // This file is the secret parameters of the command line: they are sealed here,

@@ -10,11 +10,11 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
-	"fleet/node/config"
 	"fleet/node/fleet"
-	"fleet/node/nodeset"
-	"fleet/node/savedtext"
+	"fleet/node/lib/savedtext"
+	"fleet/node/spec/nodeset"
 	"fleet/node/ssm"
+	"fleet/node/system/config"
 	"fleet/raftfsm/entry"
 )
 

@@ -13,10 +13,10 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
-	"fleet/node/config"
 	"fleet/node/fleet"
-	"fleet/node/private"
-	"fleet/node/service"
+	"fleet/node/lib/private"
+	"fleet/node/system/config"
+	"fleet/node/system/service"
 )
 
 // plan is an installation of the service that was checked and not begun.

@@ -14,7 +14,7 @@ import (
 
 	"fleet/node/api"
 	"fleet/node/fleet"
-	"fleet/node/service"
+	"fleet/node/system/service"
 )
 
 // fakeService is a service manager whose service is what the test starts.

@@ -12,9 +12,9 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/feature/recordings"
+	"fleet/node/feature/session"
 	"fleet/node/fleet"
-	"fleet/node/recordings"
-	"fleet/node/session"
 )
 
 func (e *env) sessionCommand() *cli.Command {

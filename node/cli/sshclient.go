@@ -15,9 +15,9 @@ import (
 	"github.com/urfave/cli/v2"
 	"golang.org/x/crypto/ssh"
 
+	"fleet/node/feature/session"
 	"fleet/node/fleet"
-	"fleet/node/session"
-	"fleet/node/sleep"
+	"fleet/node/lib/sleep"
 )
 
 const (

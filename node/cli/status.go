@@ -15,8 +15,8 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
-	"fleet/node/config"
 	"fleet/node/fleet"
+	"fleet/node/system/config"
 )
 
 func (e *env) statusCommand() *cli.Command {

@@ -13,7 +13,7 @@ import (
 	"golang.org/x/crypto/ssh"
 	"golang.org/x/term"
 
-	"fleet/node/sleep"
+	"fleet/node/lib/sleep"
 )
 
 // resizeEvery is how often the size of the terminal is looked at: not every system

@@ -12,10 +12,10 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
-	"fleet/node/config"
-	"fleet/node/enrol"
+	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
-	"fleet/node/service"
+	"fleet/node/system/config"
+	"fleet/node/system/service"
 )
 
 func (e *env) uninstallCommand() *cli.Command {

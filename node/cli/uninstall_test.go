@@ -6,9 +6,9 @@ import (
 	"strings"
 	"testing"
 
-	"fleet/node/enrol"
+	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
-	"fleet/node/service"
+	"fleet/node/system/service"
 )
 
 // enrolled is a world with a host that founded a fleet and a service for it.

@@ -19,12 +19,12 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/feature/upgrade"
 	"fleet/node/fleet"
 	"fleet/node/identity"
-	"fleet/node/service"
-	"fleet/node/sleep"
+	"fleet/node/lib/sleep"
 	"fleet/node/ssm"
-	"fleet/node/upgrade"
+	"fleet/node/system/service"
 )
 
 func (e *env) upgradeCommand() *cli.Command {

@@ -7,8 +7,8 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"fleet/node/enrol"
-	"fleet/node/upgrade"
+	"fleet/node/cluster/enrol"
+	"fleet/node/feature/upgrade"
 )
 
 type versionResult struct {

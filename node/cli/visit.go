@@ -13,14 +13,14 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"fleet/node/api/client"
-	"fleet/node/doorway"
+	"fleet/node/feature/doorway"
 	"fleet/node/fleet"
 	"fleet/node/identity"
-	"fleet/node/sleep"
+	"fleet/node/lib/sleep"
+	"fleet/node/lib/stagger"
+	"fleet/node/lib/wire"
 	"fleet/node/ssm"
-	"fleet/node/stagger"
 	"fleet/node/transport"
-	"fleet/node/wire"
 )
 
 // This file is how every command that opens a session comes to its host: it signs

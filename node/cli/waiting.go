@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"fleet/node/fleet"
-	"fleet/node/sleep"
+	"fleet/node/lib/sleep"
 )
 
 // maxChecked is how many running hosts are checked for missed heartbeats at a time.

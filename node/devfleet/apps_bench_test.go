@@ -20,13 +20,13 @@ import (
 	"time"
 
 	"fleet/node/api/client"
-	"fleet/node/apps"
-	"fleet/node/definition"
-	"fleet/node/enrol"
+	"fleet/node/cluster/enrol"
+	"fleet/node/feature/apps"
 	"fleet/node/fleet"
 	"fleet/node/identity"
-	"fleet/node/rpc"
+	"fleet/node/peer/rpc"
 	"fleet/node/secrets"
+	"fleet/node/spec/definition"
 	"fleet/node/transport"
 )
 

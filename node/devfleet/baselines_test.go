@@ -5,9 +5,9 @@ import (
 	"testing"
 
 	"fleet/node/api/client"
-	"fleet/node/definition"
 	"fleet/node/document"
 	"fleet/node/fleet"
+	"fleet/node/spec/definition"
 	"fleet/node/ssm"
 )
 

@@ -25,12 +25,12 @@ import (
 
 	"fleet/node"
 	"fleet/node/api/client"
-	"fleet/node/doorway"
-	"fleet/node/enrol"
+	"fleet/node/cluster/enrol"
+	"fleet/node/feature/doorway"
 	"fleet/node/fleet"
 	"fleet/node/identity"
-	"fleet/node/process"
 	"fleet/node/ssm"
+	"fleet/node/system/process"
 	"fleet/node/transport"
 )
 

@@ -15,8 +15,8 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
-	"fleet/node/rpc"
-	"fleet/node/ticket"
+	"fleet/node/peer/rpc"
+	"fleet/node/trust/ticket"
 )
 
 // TestFlood has the keys of all agents but the voters' own do what they may, as

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"fleet/node/enrol"
+	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
 )
 

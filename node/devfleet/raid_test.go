@@ -19,10 +19,10 @@ import (
 	"fleet/node/document"
 	"fleet/node/fleet"
 	"fleet/node/identity"
-	"fleet/node/rpc"
+	"fleet/node/lib/wire"
+	"fleet/node/peer/rpc"
 	"fleet/node/secrets"
-	"fleet/node/ticket"
-	"fleet/node/wire"
+	"fleet/node/trust/ticket"
 )
 
 // raid is a thief at work on a fleet.

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"fleet/node"
-	"fleet/node/enrol"
+	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/ssm"

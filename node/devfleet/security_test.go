@@ -25,15 +25,15 @@ import (
 
 	"fleet/node"
 	"fleet/node/api/client"
-	"fleet/node/doorway"
-	"fleet/node/enrol"
+	"fleet/node/cluster/enrol"
+	"fleet/node/feature/doorway"
 	"fleet/node/fleet"
 	"fleet/node/identity"
-	"fleet/node/rpc"
+	"fleet/node/lib/wire"
+	"fleet/node/peer/rpc"
 	"fleet/node/ssm"
-	"fleet/node/ticket"
 	"fleet/node/transport"
-	"fleet/node/wire"
+	"fleet/node/trust/ticket"
 )
 
 // heldHost is the host whose place the thief takes, honestHost the agent that

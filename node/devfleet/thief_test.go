@@ -24,16 +24,16 @@ import (
 
 	"fleet/node"
 	"fleet/node/api/client"
+	"fleet/node/cluster/enrol"
 	"fleet/node/document"
-	"fleet/node/enrol"
 	"fleet/node/fleet"
 	"fleet/node/identity"
-	"fleet/node/process"
-	"fleet/node/rpc"
+	"fleet/node/lib/wire"
+	"fleet/node/peer/rpc"
 	"fleet/node/ssm"
-	"fleet/node/ticket"
+	"fleet/node/system/process"
 	"fleet/node/transport"
-	"fleet/node/wire"
+	"fleet/node/trust/ticket"
 )
 
 const (

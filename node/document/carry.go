@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"fleet/node/fleet"
-	"fleet/node/savedtext"
+	"fleet/node/lib/savedtext"
 )
 
 // Actions that bring other documents or files to a host.

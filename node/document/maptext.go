@@ -7,8 +7,8 @@ import (
 	"strconv"
 	"strings"
 
-	"fleet/node/datafile"
 	"fleet/node/fleet"
+	"fleet/node/lib/datafile"
 )
 
 // takesMap reports whether an input is a map that may be written as JSON or YAML text.

@@ -8,8 +8,8 @@ import (
 	"slices"
 	"strconv"
 
-	"fleet/node/datafile"
-	"fleet/node/savedtext"
+	"fleet/node/lib/datafile"
+	"fleet/node/lib/savedtext"
 )
 
 // maxNodes limits the values of a tree. An alias counts each time it is used.

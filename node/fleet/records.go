@@ -92,7 +92,7 @@ type Target struct {
 type SavedTarget struct {
 	Name        TargetName   `msgpack:"n"`
 	Description string       `msgpack:"d,omitempty"`
-	NodeSet     string       `msgpack:"s,omitempty"` // as node/nodeset reads it
+	NodeSet     string       `msgpack:"s,omitempty"` // as node/spec/nodeset reads it
 	Selectors   []Target     `msgpack:"t,omitempty"` // labels
 	Operator    OperatorName `msgpack:"o"`
 	Modified    int64        `msgpack:"m"` // stamp
@@ -102,7 +102,7 @@ type SavedTarget struct {
 // directory of its own host.
 type BackupSchedule struct {
 	Name       ScheduleName `msgpack:"n"`
-	Schedule   string       `msgpack:"s"`           // as node/schedule reads it
+	Schedule   string       `msgpack:"s"`           // as node/spec/schedule reads it
 	Timezone   string       `msgpack:"z,omitempty"` // IANA's name; empty: UTC
 	Directory  string       `msgpack:"d"`
 	Keep       int          `msgpack:"k"` // how many on each voter
@@ -202,7 +202,7 @@ type Invocation struct {
 	Code       int32           `msgpack:"c"`           // exit code; -1 before a step ran
 	Started    int64           `msgpack:"b,omitempty"` // by the host's clock
 	Ended      int64           `msgpack:"e,omitempty"` // by the host's clock
-	Detail     Digest          `msgpack:"d"`           // of the detail blob (node/runcmd); zero when there is none
+	Detail     Digest          `msgpack:"d"`           // of the detail blob (node/command/runcmd); zero when there is none
 	DetailSize uint32          `msgpack:"z,omitempty"`
 	Reason     string          `msgpack:"r,omitempty"` // for a person, at most 256 bytes
 	Signature  []byte          `msgpack:"g,omitempty"` // the host's, over its result; empty when the quorum set the state

@@ -10,7 +10,7 @@ import (
 	"strings"
 
 	"fleet/node/fleet"
-	"fleet/node/wire"
+	"fleet/node/lib/wire"
 )
 
 // Limits of what a joining host carries and sends, in bytes.

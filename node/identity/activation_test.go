@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"fleet/node/fleet"
-	"fleet/node/wire"
+	"fleet/node/lib/wire"
 )
 
 func TestCode(t *testing.T) {

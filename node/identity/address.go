@@ -6,7 +6,7 @@ import (
 	"strconv"
 
 	"fleet/node/fleet"
-	"fleet/node/wire"
+	"fleet/node/lib/wire"
 )
 
 // CheckAddress accepts "host:port" of a host that others can dial: an IP

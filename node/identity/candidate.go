@@ -2,7 +2,7 @@ package identity
 
 import (
 	"fleet/node/fleet"
-	"fleet/node/wire"
+	"fleet/node/lib/wire"
 )
 
 // MaxCandidate is the size of the largest candidate request, in bytes.

@@ -7,8 +7,8 @@ import (
 	"os"
 
 	"fleet/node/fleet"
-	"fleet/node/private"
-	"fleet/node/wire"
+	"fleet/node/lib/private"
+	"fleet/node/lib/wire"
 )
 
 // Credential is what an operator needs to speak to a fleet.

@@ -13,7 +13,7 @@ import (
 	"syscall"
 
 	"fleet/node/fleet"
-	"fleet/node/private"
+	"fleet/node/lib/private"
 )
 
 // maxPrivateFile is the largest file with a key in it that is read, in bytes.

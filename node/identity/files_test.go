@@ -55,7 +55,7 @@ func wantMode(t *testing.T, path string) {
 	}
 }
 
-// needsModes skips a test of a mode that Windows has not; node/private tests
+// needsModes skips a test of a mode that Windows has not; node/lib/private tests
 // what it has instead.
 func needsModes(t *testing.T, mode os.FileMode) {
 	t.Helper()

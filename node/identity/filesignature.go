@@ -6,7 +6,7 @@ import (
 	"fmt"
 
 	"fleet/node/fleet"
-	"fleet/node/wire"
+	"fleet/node/lib/wire"
 )
 
 // MaxFileSignature is the size of the largest file signature that is read.

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"fleet/node/fleet"
-	"fleet/node/wire"
+	"fleet/node/lib/wire"
 )
 
 // The property of every target below: no panic, and what is accepted encodes

@@ -4,7 +4,7 @@ import (
 	"bytes"
 
 	"fleet/node/fleet"
-	"fleet/node/wire"
+	"fleet/node/lib/wire"
 )
 
 // MaxGenesis is the size of the largest genesis, in bytes.

@@ -2,7 +2,7 @@ package identity
 
 import (
 	"fleet/node/fleet"
-	"fleet/node/wire"
+	"fleet/node/lib/wire"
 )
 
 // MaxLeave is the size of the largest signed farewell, in bytes.

@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"fleet/node/fleet"
-	"fleet/node/wire"
+	"fleet/node/lib/wire"
 )
 
 func testLeave(w *world) Leave {

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"fleet/node/fleet"
-	"fleet/node/wire"
+	"fleet/node/lib/wire"
 )
 
 const (

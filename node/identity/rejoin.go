@@ -2,7 +2,7 @@ package identity
 
 import (
 	"fleet/node/fleet"
-	"fleet/node/wire"
+	"fleet/node/lib/wire"
 )
 
 // MaxRejoin is the size of the largest rejoin request, in bytes.

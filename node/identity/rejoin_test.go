@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"fleet/node/fleet"
-	"fleet/node/wire"
+	"fleet/node/lib/wire"
 )
 
 func TestParseRejoinRefuses(t *testing.T) {

@@ -14,8 +14,8 @@ import (
 	"filippo.io/age/armor"
 
 	"fleet/node/fleet"
-	"fleet/node/private"
-	"fleet/node/wire"
+	"fleet/node/lib/private"
+	"fleet/node/lib/wire"
 )
 
 // RootKeyFile is the file with a fleet's root key, without the key. It is made

@@ -6,7 +6,7 @@ import (
 	"io/fs"
 
 	"fleet/node/fleet"
-	"fleet/node/private"
+	"fleet/node/lib/private"
 )
 
 // This file is what the root-key file remembers of the trust.json that were

@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"fleet/node/fleet"
-	"fleet/node/wire"
+	"fleet/node/lib/wire"
 )
 
 // MaxSecretKey is the size of the largest SecretKey with its signatures, in bytes:

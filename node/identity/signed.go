@@ -5,7 +5,7 @@ import (
 	"errors"
 
 	"fleet/node/fleet"
-	"fleet/node/wire"
+	"fleet/node/lib/wire"
 )
 
 var errNotCanonical = errors.New("not the canonical encoding of its value")

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"fleet/node/fleet"
-	"fleet/node/wire"
+	"fleet/node/lib/wire"
 )
 
 // MaxTrust is the size of the largest trust.json that is read, in bytes.

@@ -25,7 +25,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
-	"fleet/node/wire"
+	"fleet/node/lib/wire"
 )
 
 // MaxValue is the largest secret, in bytes: sealed it fits into a definition.

@@ -11,7 +11,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
-	"fleet/node/sleep"
+	"fleet/node/lib/sleep"
 )
 
 // Pauses after an accept that failed for want of file descriptors or memory.

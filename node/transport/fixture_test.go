@@ -16,7 +16,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
-	"fleet/node/memnet"
+	"fleet/node/lib/memnet"
 )
 
 // world is a fleet with a voter's issuing key.

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"fleet/node/fleet"
-	"fleet/node/memnet"
+	"fleet/node/lib/memnet"
 )
 
 // spied is a connection that keeps what is written to it.

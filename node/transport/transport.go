@@ -38,7 +38,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
-	"fleet/node/quota"
+	"fleet/node/lib/quota"
 )
 
 // Config is what New needs. It is read-only afterwards.

@@ -16,7 +16,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
-	"fleet/node/memnet"
+	"fleet/node/lib/memnet"
 )
 
 var protos = []Proto{RPC, Raft, Gossip, Reverse, API, Join}

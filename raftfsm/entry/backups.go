@@ -43,7 +43,7 @@ var (
 type ScheduleBackupV1 struct {
 	Name       string   `json:"Name"`
 	Remove     bool     `json:"Remove,omitempty"`     // then there is nothing more
-	Schedule   string   `json:"Schedule,omitempty"`   // as node/schedule reads it
+	Schedule   string   `json:"Schedule,omitempty"`   // as node/spec/schedule reads it
 	Timezone   string   `json:"Timezone,omitempty"`   // IANA's name
 	Directory  string   `json:"Directory,omitempty"`  // on each voter
 	Keep       int      `json:"Keep,omitempty"`       // 1 to MaxBackupsKept, on each voter

@@ -26,7 +26,7 @@ import (
 	"time"
 
 	"fleet/node/fleet"
-	"fleet/node/wire"
+	"fleet/node/lib/wire"
 )
 
 // Version is the first byte of every entry that this release writes or reads.

@@ -13,7 +13,7 @@ import (
 	"testing"
 
 	"fleet/node/fleet"
-	"fleet/node/wire"
+	"fleet/node/lib/wire"
 )
 
 var update = flag.Bool("update", false, "write the golden files")

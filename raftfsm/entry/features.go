@@ -16,7 +16,7 @@ import (
 const (
 	BaseLevel uint32 = 1 // before any Features entry
 	MaxLevel  uint32 = 4 // what this release knows
-	PackLevel uint32 = 4 // voters pack small outputs (node/blob): no program that comes back is older
+	PackLevel uint32 = 4 // voters pack small outputs (node/system/blob): no program that comes back is older
 )
 
 // levels is the level that a kind needs; kinds that are not here are of

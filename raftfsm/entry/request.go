@@ -5,7 +5,7 @@ import (
 	"unicode/utf8"
 
 	"fleet/node/fleet"
-	"fleet/node/wire"
+	"fleet/node/lib/wire"
 )
 
 // validation is SSM's error code for a request that breaks a limit or pattern

@@ -4,7 +4,7 @@ import (
 	"unicode/utf8"
 
 	"fleet/node/fleet"
-	"fleet/node/wire"
+	"fleet/node/lib/wire"
 )
 
 // SealedAfter is how long after a command's end its rows may be sealed. By then

@@ -43,7 +43,7 @@ var nodeSetPattern = regexp.MustCompile(`^[a-zA-Z0-9 .,!&^@*?/\[\]-]*$`)
 type PutTargetV1 struct {
 	Name        string         `json:"Name"`
 	Description string         `json:"Description,omitempty"` // at most 256 characters
-	NodeSet     string         `json:"NodeSet,omitempty"`     // as node/nodeset reads it; at most 8 KiB
+	NodeSet     string         `json:"NodeSet,omitempty"`     // as node/spec/nodeset reads it; at most 8 KiB
 	Targets     []fleet.Target `json:"Targets,omitempty"`     // tag:KEY or tag-key, at most 4, joined by AND
 }
 

@@ -20,7 +20,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"fleet/node/fleet"
-	"fleet/node/memnet"
+	"fleet/node/lib/memnet"
 	"fleet/raftfsm"
 	"fleet/raftfsm/entry"
 )

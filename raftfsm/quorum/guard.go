@@ -13,7 +13,7 @@ import (
 	"sync"
 	"time"
 
-	"fleet/node/private"
+	"fleet/node/lib/private"
 
 	"github.com/hashicorp/raft"
 )

@@ -14,7 +14,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"fleet/node/fleet"
-	"fleet/node/private"
+	"fleet/node/lib/private"
 	"fleet/raftfsm/entry"
 )
 

@@ -19,7 +19,7 @@ import (
 	bolterrors "go.etcd.io/bbolt/errors"
 
 	"fleet/node/fleet"
-	"fleet/node/private"
+	"fleet/node/lib/private"
 )
 
 // Names in the quorum directory. Raft makes the snapshots, each a directory that

@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"fleet/node/fleet"
-	"fleet/node/wire"
+	"fleet/node/lib/wire"
 )
 
 // DefineRequest is what an operator signed for definitions, by the index of its

@@ -21,9 +21,9 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/document"
-	"fleet/node/failpoint"
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/failpoint"
 	"fleet/node/ssm"
 )
 

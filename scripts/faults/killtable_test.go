@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
-	"fleet/node/failpoint"
 	"fleet/node/fleet"
+	"fleet/node/lib/failpoint"
 	"fleet/node/ssm"
 )
 

@@ -30,7 +30,7 @@ func TestInventory(t *testing.T) {
 
 	// Where systemd runs, the collectors are compared with more than elsewhere.
 	collectors := filepath.Join(t.TempDir(), "inventory.test")
-	if out, err := exec.Command("go", "test", "-c", "-vet=off", "-o", collectors, "fleet/node/inventory").CombinedOutput(); err != nil {
+	if out, err := exec.Command("go", "test", "-c", "-vet=off", "-o", collectors, "fleet/node/feature/inventory").CombinedOutput(); err != nil {
 		t.Fatalf("build the tests of the collectors: %v\n%s", err, out)
 	}
 	host.WriteFile("/root/inventory.test", read(t, filepath.Dir(collectors), "inventory.test"))

@@ -17,7 +17,7 @@ import (
 	"testing"
 	"time"
 
-	"fleet/node/patch"
+	"fleet/node/feature/patch"
 	"fleet/scripts/lab"
 )
 

@@ -30,13 +30,13 @@ keep() { # keep PACKAGE FILE...
 keep raftfsm/entry entries.txt
 keep raftfsm log.hex snapshot.hex
 keep node/document builtin.json
-keep node/rpc frames.golden
-keep node/ticket $(cd node/ticket/testdata && ls -- *.hex)
+keep node/peer/rpc frames.golden
+keep node/trust/ticket $(cd node/trust/ticket/testdata && ls -- *.hex)
 
 # Stored data has no golden bytes. With FLEET_CORPUS set, TestCorpus first writes
 # a sample there with this tree's code.
 if [ "$version" != unreleased ]; then
-  for package in node/apps node/facts node/patch node/recordings node/session; do
+  for package in node/feature/apps node/feature/facts node/feature/patch node/feature/recordings node/feature/session; do
     mkdir "$package/testdata/corpus/$version"
     FLEET_CORPUS=testdata/corpus/$version "${GO:-go}" test -count=1 -run '^TestCorpus$' "./$package"
   done

@@ -14,7 +14,7 @@ done
 
 # Tests that Wine cannot pass. It neither replaces a file that is open nor
 # removes one, as the journal and the blobs do, and it has no mode bits. What
-# needs to know of Wine by itself is in node/process, see wine() there.
+# needs to know of Wine by itself is in node/system/process, see wine() there.
 skip='^(TestAdmits|TestCompact|TestCompactShrinksAFileOfFinishedCommands|TestOpenAfterACrash|TestPutGetHasRemoveList)$'
 
 # Wine keeps access lists as mode bits: what this leaves is what they can say.
@@ -44,7 +44,7 @@ wine "$work/fleet.exe" version
 
 failed=0
 echo "test-windows: not run under Wine: $skip"
-for package in node/process node/private node/config node/journal node/blob node/identity node/logging node/service; do
+for package in node/system/process node/lib/private node/system/config node/command/journal node/system/blob node/identity node/lib/logging node/system/service; do
 	go test -overlay "$work/overlay.json" -c -o "$work/test.exe" "./$package"
 	(cd "$package" && timeout 600 wine "$work/test.exe" -test.v -test.skip "$skip") >"$work/out" 2>&1 || failed=1
 	grep -E '^ *--- (FAIL|SKIP)|^(PASS|FAIL|panic)|_test\.go:' "$work/out" | sed "s#^#$package: #" || true

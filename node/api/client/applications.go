@@ -15,7 +15,7 @@ import (
 	"fleet/node/ssm"
 )
 
-// What the door for applications is asked with (node/apps).
+// What the door for applications is asked with (node/feature/apps).
 const (
 	applicationsSuffix = ".apps"
 	applicationsAge    = "Fleet-Age"

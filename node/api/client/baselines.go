@@ -8,11 +8,11 @@ import (
 	"slices"
 	"strings"
 
-	"fleet/node/definition"
 	"fleet/node/document"
 	"fleet/node/fleet"
+	"fleet/node/lib/wire"
+	"fleet/node/spec/definition"
 	"fleet/node/ssm"
-	"fleet/node/wire"
 )
 
 // BindBaselines adds the stored patch baselines of a request's targets to a request

@@ -29,11 +29,11 @@ import (
 	"sync"
 	"time"
 
-	"fleet/node/authz"
 	"fleet/node/fleet"
 	"fleet/node/identity"
-	"fleet/node/sleep"
+	"fleet/node/lib/sleep"
 	"fleet/node/transport"
+	"fleet/node/trust/authz"
 	"fleet/raftfsm/entry"
 )
 

@@ -11,8 +11,8 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/wire"
 	"fleet/node/transport"
-	"fleet/node/wire"
 )
 
 const (

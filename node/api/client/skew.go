@@ -8,8 +8,8 @@ import (
 	"strconv"
 	"strings"
 
-	"fleet/node/authz"
 	"fleet/node/fleet"
+	"fleet/node/trust/authz"
 )
 
 const upgradeVoters = "upgrade the voters (fleet upgrade --help), or use a client of their release"

@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"fleet/node/fleet"
-	"fleet/node/sleep"
+	"fleet/node/lib/sleep"
 )
 
 const (

@@ -1,0 +1,561 @@
+package backup
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"io"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"filippo.io/age"
+	"github.com/hashicorp/raft"
+
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/lib/private"
+	"fleet/raftfsm"
+	"fleet/raftfsm/entry"
+	"fleet/raftfsm/state"
+)
+
+// kept is a voter with its directory of backups, in virtual time.
+type kept struct {
+	*founded
+	t      *testing.T
+	key    *age.X25519Identity
+	dir    string
+	keeper *Keeper
+	nonce  byte
+	index  uint64
+
+	skew  atomic.Int64 // of the voter's clock
+	votes atomic.Bool
+	state atomic.Pointer[func(context.Context, io.Writer) error] // nil: the fleet's
+}
+
+// keeping runs a test in a bubble with a voter that makes backups.
+func keeping(t *testing.T, test func(k *kept)) {
+	synctest.Test(t, func(t *testing.T) {
+		k := &kept{founded: found(t), t: t, key: recipient(t), dir: filepath.Join(t.TempDir(), "backups"), index: 1}
+		if err := os.Mkdir(k.dir, 0o700); err != nil {
+			t.Fatal(err)
+		}
+		k.votes.Store(true)
+		k.keeper = NewKeeper(KeeperConfig{
+			Self: k.node, Fleet: k.id, DataDir: t.TempDir(), Store: k.fsm.Store, Now: k.now,
+			State: func(ctx context.Context, to io.Writer) error {
+				if other := k.state.Load(); other != nil {
+					return (*other)(ctx, to)
+				}
+				return k.fsm.WriteState(to)
+			},
+			Key:    func() (identity.PrivateKey, bool) { return k.voter, k.votes.Load() },
+			Logger: slog.New(slog.DiscardHandler),
+		})
+		ctx, cancel := context.WithCancel(t.Context())
+		done := make(chan error)
+		go func() { done <- k.keeper.Run(ctx) }()
+		defer func() { // also when the test skips or fails
+			cancel()
+			if err := <-done; err != nil {
+				t.Error(err)
+			}
+		}()
+		test(k)
+	})
+}
+
+func (k *kept) now() time.Time { return time.Now().Add(time.Duration(k.skew.Load())) }
+
+// apply has an operator sign a request, and waits for what comes of it.
+func (k *kept) apply(operation string, req any, make func(entry.Authority) entry.Body) {
+	k.t.Helper()
+	b, err := json.Marshal(req)
+	if err != nil {
+		k.t.Fatal(err)
+	}
+	k.nonce++
+	k.index++
+	proof := identity.SignProof(k.operator, identity.Proof{
+		Fleet: k.id, Operator: first, Key: k.operator.Public().ID(), Operation: operation, Body: fleet.Sum(b),
+		Nonce: [16]byte{k.nonce}, NotAfter: time.Now().Add(time.Minute).UnixNano(),
+	})
+	log, err := entry.Encode(make(entry.Authority{Stamp: time.Now().UnixNano(), Request: b, Proof: proof}))
+	if err != nil {
+		k.t.Fatal(err)
+	}
+	if a := k.fsm.Apply(&raft.Log{Index: k.index, Data: log}).(raftfsm.Answer); a.Err != nil {
+		k.t.Fatal(a.Err)
+	}
+	synctest.Wait()
+}
+
+func (k *kept) schedule(name, when string, edit func(*entry.ScheduleBackupV1)) {
+	k.t.Helper()
+	req := entry.ScheduleBackupV1{Name: name, Schedule: when, Directory: k.dir, Keep: 3, Recipients: []string{k.key.Recipient().String()}}
+	if edit != nil {
+		edit(&req)
+	}
+	k.apply("ScheduleBackup", req, func(a entry.Authority) entry.Body { return &entry.ScheduleBackup{Authority: a} })
+}
+
+// pass lets time go by.
+func (k *kept) pass(d time.Duration) {
+	time.Sleep(d)
+	synctest.Wait()
+}
+
+var madeAt = regexp.MustCompile(`^([0-9]{8}T[0-9]{6})Z\.[1-9][0-9]*\.backup$`)
+
+// times is when the backups of a schedule say that they were made. All of them
+// must be good ones.
+func (k *kept) times(name string) []string {
+	k.t.Helper()
+	listed, err := os.ReadDir(k.dir)
+	if err != nil {
+		k.t.Fatal(err)
+	}
+	var all []string
+	for _, e := range listed {
+		rest, ours := strings.CutPrefix(e.Name(), name+"."+string(k.node)+".")
+		made := madeAt.FindStringSubmatch(rest)
+		if !ours || made == nil || !e.Type().IsRegular() {
+			continue
+		}
+		all = append(all, made[1])
+		f, err := os.Open(filepath.Join(k.dir, e.Name()))
+		if err != nil {
+			k.t.Fatal(err)
+		}
+		if why, err := private.Loose(f); why != "" || err != nil {
+			k.t.Errorf("%s: %s, %v", e.Name(), why, err)
+		}
+		b, err := Read(f, k.key)
+		if err != nil || b.Voter() != k.node || !b.Known() || b.SignedByOperator() || b.Signature.Operator != first {
+			k.t.Errorf("%s: %v", e.Name(), err)
+		}
+		if err := f.Close(); err != nil {
+			k.t.Fatal(err)
+		}
+	}
+	return all
+}
+
+func (k *kept) want(name string, times ...string) {
+	k.t.Helper()
+	if got := k.times(name); !slices.Equal(got, times) {
+		k.t.Errorf("%s: backups of %v, want %v", name, got, times)
+	}
+}
+
+// warns checks the only warning; none is "".
+func (k *kept) warns(want string) {
+	k.t.Helper()
+	ws := k.keeper.Warnings()
+	if want == "" && len(ws) > 0 || want != "" && (len(ws) != 1 || !strings.Contains(ws[0].Code+": "+ws[0].Message, want)) {
+		k.t.Errorf("warnings %+v, want %q", ws, want)
+	}
+}
+
+const (
+	nightly = "cron(0 2 * * ? *)"
+	day     = 24 * time.Hour
+)
+
+// TestKeeper is a week of nights, from the first moment of 2000, when bubbles
+// begin.
+func TestKeeper(t *testing.T) {
+	keeping(t, func(k *kept) {
+		ours := "nightly." + string(k.node) + ".19990101T020000Z.1.backup"
+		foreign := []string{
+			"notes.txt", "nightly.mi-00000000000000001.19990101T020000Z.1.backup", "weekly." + string(k.node) + ".19990101T020000Z.1.backup",
+			ours + ".old", "nightly." + string(k.node) + ".1999.1.backup", "a-nightly." + string(k.node) + ".19990101T020000Z.1.backup",
+			"nightly." + string(k.node) + ".19990101T020000Z.backup", "nightly." + string(k.node) + ".19990101T020000Z.01.backup",
+		}
+		for _, name := range foreign {
+			if err := os.WriteFile(filepath.Join(k.dir, name), []byte("x"), 0o644); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if err := os.Symlink("notes.txt", filepath.Join(k.dir, ours)); err != nil {
+			t.Fatal(err)
+		}
+		k.pass(12 * time.Hour)
+		k.schedule("nightly", nightly, nil)
+		k.want("nightly", "20000101T120000") // a new one shows at once whether it works
+		k.pass(12 * time.Hour)
+		k.want("nightly", "20000101T120000")
+		k.pass(2*time.Hour + time.Minute)
+		k.want("nightly", "20000101T120000", "20000102T020000")
+		k.pass(5 * day)
+		k.want("nightly", "20000105T020000", "20000106T020000", "20000107T020000")
+		k.warns("")
+		got := k.keeper.Kept()
+		if len(got) != 1 || got[0].Last.Format(time.RFC3339) != "2000-01-07T02:00:00Z" || !strings.HasPrefix(got[0].File, filepath.Join(k.dir, "nightly."+string(k.node)+".20000107T020000Z.")) {
+			t.Errorf("kept: %+v", got)
+		}
+		for _, name := range append(foreign, ours) {
+			if b, err := os.ReadFile(filepath.Join(k.dir, name)); string(b) != "x" || err != nil {
+				t.Errorf("%s was not ours: %q, %v", name, b, err)
+			}
+		}
+		// Replaced: there is one at once that the new recipient can open, and as many as are wanted now.
+		k.key = recipient(t)
+		k.schedule("nightly", nightly, func(r *entry.ScheduleBackupV1) { r.Keep = 1 })
+		k.want("nightly", "20000107T020100")
+		// Ended: what there is stays.
+		k.apply("ScheduleBackup", entry.ScheduleBackupV1{Name: "nightly", Remove: true}, func(a entry.Authority) entry.Body { return &entry.ScheduleBackup{Authority: a} })
+		k.pass(2 * day)
+		k.want("nightly", "20000107T020100")
+		if got := k.keeper.Kept(); len(got) != 0 {
+			t.Errorf("after the end: %+v", got)
+		}
+	})
+}
+
+// TestKeeperMissed is a voter that was off in the night, or did not vote.
+func TestKeeperMissed(t *testing.T) {
+	keeping(t, func(k *kept) {
+		k.schedule("nightly", nightly, nil)
+		k.votes.Store(false)
+		k.pass(9 * time.Hour)
+		k.want("nightly", "20000101T000000")
+		if got := k.keeper.Kept(); len(got) != 0 {
+			t.Errorf("a host that does not vote has %+v", got)
+		}
+		k.votes.Store(true)
+		k.pass(time.Minute)
+		k.want("nightly", "20000101T000000", "20000101T090100")
+		k.pass(day)
+		k.want("nightly", "20000101T000000", "20000101T090100", "20000102T020000")
+	})
+}
+
+// TestKeeperClocks: a clock that jumps costs a backup too many, never one too few.
+func TestKeeperClocks(t *testing.T) {
+	keeping(t, func(k *kept) {
+		k.schedule("nightly", nightly, nil)
+		k.pass(3 * day)
+		k.want("nightly", "20000101T020000", "20000102T020000", "20000103T020000")
+		k.skew.Store(int64(365 * day))
+		k.pass(time.Hour)
+		k.want("nightly", "20000102T020000", "20000103T020000", "20010103T000100")
+		k.skew.Store(0)
+		k.pass(day)
+		k.want("nightly", "20000102T020000", "20000103T020000", "20000104T020000") // the one of the future went first
+		k.skew.Store(-int64(365 * day))
+		k.pass(30 * time.Minute)
+		k.want("nightly", "19990105T010100", "20000103T020000", "20000104T020000")
+		k.pass(3 * day)
+		k.want("nightly", "19990105T020000", "19990106T020000", "19990107T020000")
+		k.skew.Store(0)
+		k.pass(day)
+		k.want("nightly", "19990107T020000", "20000108T013100", "20000108T020000")
+		k.pass(30 * time.Minute)
+		k.want("nightly", "20000108T013100", "20000108T020000", "20000109T020000")
+		k.skew.Store(-int64(90 * time.Second)) // two o'clock comes twice
+		k.pass(time.Hour)
+		k.want("nightly", "20000108T013100", "20000108T020000", "20000109T020000")
+		k.warns("")
+	})
+}
+
+// TestKeeperDamage: what was cut off, emptied or taken away is made again, and
+// good ones are not removed for it.
+func TestKeeperDamage(t *testing.T) {
+	keeping(t, func(k *kept) {
+		k.schedule("nightly", nightly, nil)
+		k.pass(2*day + time.Minute)
+		k.want("nightly", "20000101T000000", "20000101T020000", "20000102T020000")
+		newest := k.keeper.Kept()[0].File
+		if err := os.Truncate(newest, 100); err != nil {
+			t.Fatal(err)
+		}
+		k.pass(time.Minute)
+		k.want("nightly", "20000101T000000", "20000101T020000", "20000103T000200")
+		newest = k.keeper.Kept()[0].File
+		if err := os.Remove(newest); err != nil {
+			t.Fatal(err)
+		}
+		k.pass(time.Minute)
+		k.want("nightly", "20000101T000000", "20000101T020000", "20000103T000300")
+		older, err := filepath.Glob(filepath.Join(k.dir, "*.20000101T020000Z.*"))
+		must(t, err)
+		must(t, os.Truncate(older[0], 0))
+		k.pass(2 * time.Hour)
+		k.want("nightly", "20000101T000000", "20000103T000300", "20000103T020000")
+		// The newest is cut off, and no other can be made for a while: it does not
+		// count as good again.
+		broken := func(context.Context, io.Writer) error { return fleet.Errorf(fleet.NoQuorum, "no quorum") }
+		k.state.Store(&broken)
+		newest = k.keeper.Kept()[0].File
+		if err := os.Truncate(newest, 100); err != nil {
+			t.Fatal(err)
+		}
+		k.pass(30 * time.Minute)
+		k.warns("no quorum; the newest was made at 2000-01-03T00:03:00Z")
+		k.state.Store(nil)
+		k.pass((pause + 1) * time.Minute)
+		k.want("nightly", "20000101T000000", "20000103T000300", "20000103T023700")
+		// One that was cut off while this host did not vote, or was off.
+		newest = k.keeper.Kept()[0].File
+		k.votes.Store(false)
+		k.pass(time.Minute)
+		must(t, os.Truncate(newest, 100))
+		k.votes.Store(true)
+		k.pass(time.Minute)
+		k.want("nightly", "20000101T000000", "20000103T000300", "20000103T024600")
+		// A host that died while it wrote.
+		partial := filepath.Join(k.dir, ".nightly."+string(k.node)+".partial")
+		if err := os.WriteFile(partial, []byte("half"), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		k.pass(day)
+		k.want("nightly", "20000103T000300", "20000103T024600", "20000104T020000")
+		if _, err := os.Lstat(partial); err == nil {
+			t.Error("what was not ended is still there")
+		}
+	})
+}
+
+// TestKeeperFails: each failure has a name, nothing half is left, nothing old is
+// removed, and it goes on by itself when the cause is gone.
+func TestKeeperFails(t *testing.T) {
+	aside := ""
+	away := func(k *kept) {
+		aside = k.dir + ".aside"
+		if err := os.Rename(k.dir, aside); err != nil {
+			t.Fatal(err)
+		}
+	}
+	back := func(k *kept) {
+		if err := os.Remove(k.dir); err != nil && !os.IsNotExist(err) {
+			t.Fatal(err)
+		}
+		if err := os.Rename(aside, k.dir); err != nil {
+			t.Fatal(err)
+		}
+	}
+	writes := func(f func(ctx context.Context, k *kept, to io.Writer) error) func(k *kept) {
+		return func(k *kept) {
+			state := func(ctx context.Context, to io.Writer) error { return f(ctx, k, to) }
+			k.state.Store(&state)
+		}
+	}
+	well := func(k *kept) { k.state.Store(nil) }
+	for name, c := range map[string]struct {
+		spoil, mend func(*kept)
+		want        string
+		next        string // of the backup after it was mended
+	}{
+		"no directory": {away, back, "BackupFailed: no backup by the schedule nightly: there is no directory ", "20000102T030100"},
+		"a link": {func(k *kept) {
+			away(k)
+			if err := os.Symlink(aside, k.dir); err != nil {
+				t.Fatal(err)
+			}
+		}, back, "is a symbolic link; the newest was made at 2000-01-01T02:00:00Z", "20000102T030100"},
+		"a file": {func(k *kept) {
+			away(k)
+			if err := os.WriteFile(k.dir, nil, 0o600); err != nil {
+				t.Fatal(err)
+			}
+		}, back, "is no directory", "20000102T030100"},
+		"open to all": {
+			func(k *kept) { must(t, os.Chmod(k.dir, 0o777)) }, func(k *kept) { must(t, os.Chmod(k.dir, 0o700)) },
+			"others can change what is in", "20000102T030100",
+		},
+		"no quorum": {writes(func(context.Context, *kept, io.Writer) error {
+			return fleet.Errorf(fleet.NoQuorum, "no quorum: 1 of 3 voters can be reached from here")
+		}), well, "no quorum: 1 of 3", "20000102T030600"},
+		"half a state": {writes(func(_ context.Context, k *kept, to io.Writer) error {
+			b := k.founded.state(t)
+			_, err := to.Write(b[:len(b)-50])
+			return err
+		}), well, "unexpected EOF", "20000102T030600"},
+		"another state": {writes(func(_ context.Context, _ *kept, to io.Writer) error {
+			_, err := to.Write(found(t).state(t))
+			return err
+		}), well, "restore snapshot", "20000102T030600"},
+		"a server that is gone": {writes(func(ctx context.Context, _ *kept, _ io.Writer) error {
+			<-time.After(90*time.Minute + time.Second)
+			return fleet.Errorf(fleet.Unavailable, "gone")
+		}), well, "BackupOverdue: no backup by the schedule nightly: it has been at work for more than 1h0m0s; the newest was made at", "20000102T034100"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			keeping(t, func(k *kept) {
+				k.schedule("nightly", nightly, nil)
+				k.pass(day)
+				k.want("nightly", "20000101T000000", "20000101T020000")
+				k.warns("")
+				c.spoil(k)
+				k.pass(3*time.Hour + time.Second)
+				k.warns(c.want)
+				c.mend(k)
+				k.want("nightly", "20000101T000000", "20000101T020000")
+				k.pass(time.Hour)
+				k.want("nightly", "20000101T000000", "20000101T020000", c.next)
+				k.warns("")
+				if files, err := os.ReadDir(k.dir); err != nil || len(files) != 3 {
+					t.Errorf("left: %v, %v", files, err)
+				}
+			})
+		})
+	}
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// TestKeeperHangs: a server that never answers again holds up no other directory,
+// nor the end of the quorum half of this host.
+func TestKeeperHangs(t *testing.T) {
+	keeping(t, func(k *kept) {
+		gone := make(chan struct{})
+		k.t.Cleanup(func() {
+			close(gone)
+			synctest.Wait()
+		})
+		hang := func(context.Context, io.Writer) error {
+			<-gone
+			return fleet.Errorf(fleet.Unavailable, "gone")
+		}
+		k.state.Store(&hang)
+		k.schedule("a", nightly, nil)
+		k.schedule("b", nightly, nil)
+		k.pass(2 * time.Hour)
+		if ws := k.keeper.Warnings(); len(ws) != 2 || ws[0].Code != WarnOverdue || ws[1].Code != WarnOverdue {
+			t.Errorf("both hang: %+v", ws)
+		}
+		k.state.Store(nil)
+		k.dir = t.TempDir()
+		must(t, os.Chmod(k.dir, 0o700))
+		k.schedule("a", nightly, nil)
+		k.apply("ScheduleBackup", entry.ScheduleBackupV1{Name: "b", Remove: true}, func(a entry.Authority) entry.Body { return &entry.ScheduleBackup{Authority: a} })
+		k.pass((late + 1) * time.Minute)
+		k.want("a", "20000101T020000")
+		k.warns("")
+	})
+}
+
+// TestKeeperFewer: where a disk is full, keeping fewer helps.
+func TestKeeperFewer(t *testing.T) {
+	keeping(t, func(k *kept) {
+		k.schedule("nightly", nightly, nil)
+		k.pass(2 * day)
+		k.want("nightly", "20000101T000000", "20000101T020000", "20000102T020000")
+		full := func(context.Context, io.Writer) error { return syscall.ENOSPC }
+		k.state.Store(&full)
+		k.schedule("nightly", nightly, func(r *entry.ScheduleBackupV1) { r.Keep = 1 })
+		k.want("nightly", "20000102T020000")
+		k.warns("the disk is full")
+	})
+}
+
+// TestKeeperRefuses are schedules that can never work on this host.
+func TestKeeperRefuses(t *testing.T) {
+	for name, c := range map[string]struct {
+		edit func(k *kept, r *entry.ScheduleBackupV1)
+		want string
+	}{
+		"in the data directory": {func(k *kept, r *entry.ScheduleBackupV1) { r.Directory = k.keeper.cfg.DataDir }, "lies in the data directory"},
+		"below it, by a link": {func(k *kept, r *entry.ScheduleBackupV1) {
+			must(k.t, os.Mkdir(filepath.Join(k.keeper.cfg.DataDir, "b"), 0o700))
+			must(k.t, os.Symlink(k.keeper.cfg.DataDir, filepath.Join(k.dir, "link")))
+			r.Directory = filepath.Join(k.dir, "link", "b")
+		}, "lies in the data directory"},
+		"words of another release": {func(_ *kept, r *entry.ScheduleBackupV1) { r.Schedule = "sometimes(often)" }, "is no schedule"},
+		"a key of another release": {func(_ *kept, r *entry.ScheduleBackupV1) { r.Recipients = []string{"age1new"} }, "not an age public key"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			keeping(t, func(k *kept) {
+				k.schedule("nightly", nightly, func(r *entry.ScheduleBackupV1) { c.edit(k, r) })
+				k.warns(c.want)
+				k.pass(day)
+				k.warns(c.want)
+				if files, err := filepath.Glob(filepath.Join(k.keeper.cfg.DataDir, "*", "*")); err != nil || len(files) > 0 {
+					t.Errorf("written: %v, %v", files, err)
+				}
+			})
+		})
+	}
+}
+
+// TestKeeperManySchedules are due at one moment in one directory, and one does not
+// answer.
+func TestKeeperManySchedules(t *testing.T) {
+	keeping(t, func(k *kept) {
+		for _, name := range []string{"a", "a-b", "b"} {
+			k.schedule(name, nightly, nil)
+		}
+		k.schedule("often", "rate(1 hour)", func(r *entry.ScheduleBackupV1) { r.Keep = 2 })
+		k.pass(day + 10*time.Second)
+		for _, name := range []string{"a", "a-b", "b"} {
+			k.want(name, "20000101T000000", "20000101T020000")
+		}
+		k.want("often", "20000101T230000", "20000102T000000")
+		k.warns("")
+	})
+}
+
+// TestKeeperOfADismissedOperator: who may not read everything any more, or stole
+// the key of one who might, does not get it every night.
+func TestKeeperOfADismissedOperator(t *testing.T) {
+	keeping(t, func(k *kept) {
+		k.schedule("nightly", nightly, nil)
+		txn := k.fsm.Store().Write()
+		txn.EndOperator(&state.FormerOperator{Operator: *k.fsm.Store().Operator(first), Ended: time.Now().UnixNano(), Index: 9})
+		txn.Commit()
+		k.pass(2 * day)
+		k.want("nightly", "20000101T000000")
+		k.warns("was signed by ada@desk, whose key has no rights any more")
+	})
+}
+
+// TestReread holds that a disk that does not keep what it is given is noticed.
+func TestReread(t *testing.T) {
+	dir, err := os.OpenRoot(t.TempDir())
+	must(t, err)
+	defer dir.Close()
+	must(t, dir.WriteFile("a", []byte("what"), 0o600))
+	sum := fleet.Sum([]byte("what"))
+	must(t, reread(dir, "a", sum[:]))
+	must(t, dir.WriteFile("a", bytes.Repeat([]byte{0}, 4), 0o600))
+	if err := reread(dir, "a", sum[:]); fleet.KindOf(err) != fleet.Corrupt {
+		t.Errorf("zeros in place of it: %v", err)
+	}
+}
+
+func TestParseRecipients(t *testing.T) {
+	classic, err := age.GenerateX25519Identity()
+	if err != nil {
+		t.Fatal(err)
+	}
+	hybrid, err := age.GenerateHybridIdentity()
+	if err != nil {
+		t.Fatal(err)
+	}
+	a, b := classic.Recipient().String(), hybrid.Recipient().String()
+	for _, lines := range []string{a, b, a + "\n" + a, "# both\r\n" + b + "\r\n"} {
+		if _, err := ParseRecipients(lines); err != nil {
+			t.Errorf("%.20s: %v", lines, err)
+		}
+	}
+	if _, err := ParseRecipients(a + "\n" + b); err == nil || !strings.Contains(err.Error(), "no backup can be made for these recipients together") {
+		t.Errorf("a schedule by which no backup can be made: %v", err)
+	}
+}

@@ -1,0 +1,71 @@
+package backup
+
+import (
+	"bytes"
+	"encoding/binary"
+	"hash/crc32"
+	"slices"
+	"strings"
+	"testing"
+
+	"filippo.io/age"
+
+	"fleet/node/fleet"
+	"fleet/node/lib/wire"
+	"fleet/raftfsm/entry"
+)
+
+// snapshotFrame encodes one row of a snapshot.
+func snapshotFrame(table string, row map[string]any) []byte {
+	body := wire.MustMarshal(map[string]any{"t": table, "r": wire.MustMarshal(row)})
+	head := binary.BigEndian.AppendUint32(nil, uint32(len(body)))
+	head = binary.BigEndian.AppendUint32(head, crc32.Checksum(body, crc32.MakeTable(crc32.Castagnoli)))
+	return append(head, body...)
+}
+
+func TestNewerReleaseIsNotDamage(t *testing.T) {
+	f, k := found(t), recipient(t)
+	const header = "FLEETFSM\x01"
+	level := func(l uint32) []byte { return snapshotFrame("features", map[string]any{"l": l}) }
+	newTable, newField := snapshotFrame("windows", map[string]any{"n": 1}), snapshotFrame("applied", map[string]any{"i": 1, "new": 1})
+	wantUpgrade := func(t *testing.T, err error, kind fleet.Kind) {
+		t.Helper()
+		wantKind(t, err, kind, "newer release")
+		if !strings.Contains(fleet.HintOf(err), "upgrade fleet on this machine") {
+			t.Errorf("got the hint %q", fleet.HintOf(err))
+		}
+	}
+	for name, state := range map[string][]byte{
+		"feature level":    slices.Concat([]byte(header), level(entry.MaxLevel+1)),
+		"table before it":  slices.Concat([]byte(header), bytes.Repeat(newTable, 10000), level(entry.MaxLevel+1)),
+		"field before it":  slices.Concat([]byte(header), newField, level(entry.MaxLevel+1)),
+		"snapshot version": []byte("FLEETFSM\x02"),
+	} {
+		t.Run(name, func(t *testing.T) {
+			state = append(state, make([]byte, 200<<10)...) // the rest, which is not read
+			_, err := Read(bytes.NewReader(f.written(t, k.Recipient(), part{StatePart, state})), k)
+			wantUpgrade(t, err, fleet.Invalid)
+			w, err := newWriter(new(plain), f.id)
+			if err != nil {
+				t.Fatal(err)
+			}
+			_, err = w.State(f.id, bytes.NewReader(state))
+			wantUpgrade(t, err, fleet.Conflict)
+		})
+	}
+	t.Run("backup version", func(t *testing.T) {
+		var file bytes.Buffer
+		w, err := age.Encrypt(&file, k.Recipient())
+		must(t, err)
+		_, err = w.Write(append([]byte(magic+"\x02"), f.id...))
+		must(t, err)
+		must(t, w.Close())
+		_, err = Read(&file, k)
+		wantUpgrade(t, err, fleet.Invalid)
+	})
+	t.Run("unknown table at a known level", func(t *testing.T) {
+		state := slices.Concat([]byte(header), newTable, level(entry.MaxLevel))
+		_, err := Read(bytes.NewReader(f.written(t, k.Recipient(), part{StatePart, state})), k)
+		wantKind(t, err, fleet.Corrupt, "damaged")
+	})
+}

@@ -1,0 +1,58 @@
+package backup
+
+import (
+	"context"
+	"path/filepath"
+	"sync"
+	"time"
+
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/peer/rpc"
+)
+
+// votersTime is how long the other voters have to say how they stand with the
+// schedules.
+const votersTime = 3 * time.Second
+
+// Answer says how this voter stands with the schedules.
+func (k *Keeper) Answer(s *rpc.Server) {
+	rpc.Handle(s, rpc.MethodBackups, func(context.Context, identity.Peer, *rpc.Empty) (*rpc.BackupsResponse, error) { return k.said(), nil })
+}
+
+func (k *Keeper) said() *rpc.BackupsResponse {
+	resp := &rpc.BackupsResponse{}
+	for _, kept := range k.Kept() {
+		row := rpc.BackupRow{Schedule: kept.Schedule, Size: kept.Size}
+		if !kept.Last.IsZero() {
+			row.Last, row.File = kept.Last.Unix(), filepath.Base(kept.File)
+		}
+		if kept.Err != nil {
+			row.Problem, row.Remedy = rpc.Printable(kept.Err.Error()), rpc.Printable(fleet.HintOf(kept.Err))
+		}
+		resp.Rows = append(resp.Rows, row)
+	}
+	return resp
+}
+
+// OfVoters asks every voter; who does not answer is not in the map.
+func (k *Keeper) OfVoters(ctx context.Context) map[fleet.NodeID]*rpc.BackupsResponse {
+	ctx, cancel := context.WithTimeout(ctx, votersTime)
+	defer cancel()
+	all := map[fleet.NodeID]*rpc.BackupsResponse{k.cfg.Self: k.said()}
+	var mu sync.Mutex // guards all
+	var wg sync.WaitGroup
+	for _, id := range k.cfg.Others() {
+		wg.Go(func() {
+			resp, err := rpc.Call[rpc.Empty, rpc.BackupsResponse](ctx, k.cfg.RPC, rpc.QuorumHost(id), rpc.MethodBackups, &rpc.Empty{})
+			if err != nil {
+				return // who asked names it
+			}
+			mu.Lock()
+			defer mu.Unlock()
+			all[id] = resp
+		})
+	}
+	wg.Wait()
+	return all
+}

@@ -1,0 +1,54 @@
+package control
+
+import (
+	"strings"
+
+	"fleet/node/document"
+	"fleet/node/fleet"
+	"fleet/node/spec/definition"
+	"fleet/raftfsm/entry"
+)
+
+// checkPatchSteps rejects a command that would scan or install by the wrong
+// baselines. The leader cannot add the right ones, because the request is signed.
+func (c *Control) checkPatchSteps(req *entry.SendCommandV1, doc *document.Document, e *entry.SendCommand) error {
+	if definition.BuiltIn(req.DocumentName) && req.DocumentName != definition.PatchDocument {
+		return nil
+	}
+	steps, err := document.StepsOf(doc, req.Parameters, document.PlatformLinux, definition.PatchAction)
+	if err != nil || len(steps) == 0 {
+		return err
+	}
+	store := c.cfg.FSM.Store().Snapshot()
+	cmd, _ := c.cfg.FSM.Try(e).Value.(*fleet.Command)
+	if cmd == nil || string(cmd.ID) != e.ID {
+		return nil // Apply rejects it, or it is a retry and gets its first answer
+	}
+	groups := map[fleet.NodeID]string{}
+	for _, id := range cmd.Targets {
+		if n := store.Node(id); n != nil {
+			groups[id] = n.Labels[definition.PatchGroup]
+		}
+	}
+	var stored []fleet.DefinitionView
+	for _, d := range store.Definitions("Baseline", "", "", 0) {
+		if v := d.Select(""); v != nil {
+			view := fleet.DefinitionView{Name: d.Name, Version: v.N}
+			view.SetBytes(store.DefinedContent(v.Content))
+			stored = append(stored, view)
+		}
+	}
+	for _, s := range steps {
+		if s.Inputs["preview"] == "true" && s.Inputs["operation"] != "Scan" { // an older host would ignore it and install
+			return fleet.CodeErrorf(fleet.Invalid, "InvalidParameters", "Preview requires Operation=Scan")
+		}
+		if override, _ := s.Inputs["baselineOverride"].(string); strings.TrimSpace(override) != "" {
+			continue
+		}
+		entries, _ := document.Strings(s.Inputs["baselines"])
+		if err := definition.CheckBaselines(entries, stored, groups); err != nil {
+			return err
+		}
+	}
+	return nil
+}

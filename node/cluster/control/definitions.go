@@ -1,0 +1,72 @@
+package control
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+
+	"fleet/node/document"
+	"fleet/node/fleet"
+	"fleet/node/lib/wire"
+	"fleet/node/spec/definition"
+	"fleet/raftfsm/entry"
+)
+
+// define changes definitions of one type. What was signed travels with the
+// contents that it names by digest.
+func (c *Control) define(ctx context.Context, t definition.Type, body, proof []byte) ([]byte, error) {
+	var sent fleet.SignedDefine
+	if err := wire.StrictJSON(body, &sent); err != nil {
+		return nil, fleet.Errorf(fleet.Invalid, "the request cannot be read: %v", err)
+	}
+	if err := c.authenticate(t.Operation(), sent.Request, proof); err != nil {
+		return nil, err
+	}
+	req, err := entry.ParseDefine(sent.Request)
+	if err != nil {
+		return nil, err
+	}
+	contents := map[fleet.Digest][]byte{}
+	for _, b := range sent.Contents {
+		contents[fleet.Sum(b)] = b
+	}
+	result := fleet.DefineResult{Items: []fleet.DefinedItem{}}
+	for i := range req.Items {
+		item := &req.Items[i]
+		if b, there := contents[item.Digest()]; there {
+			if err := t.Check(item.Name, b, item.Attributes); err != nil {
+				return nil, fmt.Errorf("%s: %w", item.Name, err)
+			}
+			if err := c.checkSealed(item.Name, item.Attributes); err != nil {
+				return nil, err
+			}
+			if err := c.mayGrant(t, proof); err != nil {
+				return nil, err
+			}
+		}
+		result.Items = append(result.Items, fleet.DefinedItem{Name: item.Name, Version: item.Next()})
+	}
+	e := &entry.Define{Authority: c.authority(sent.Request, proof), Type: t.Name, Contents: sent.Contents}
+	if _, err := c.propose(ctx, e); err != nil {
+		return nil, err
+	}
+	return json.Marshal(result)
+}
+
+// documentOf is the content of the document that a request is for, and its
+// version: a built-in one, or one that is defined.
+func (c *Control) documentOf(req *entry.SendCommandV1) (content []byte, version string, err error) {
+	if content, version, ok := document.BuiltinByDigest(req.DocumentName, req.DocumentHash); ok {
+		return content, version, nil
+	}
+	if versions := document.BuiltinVersions(req.DocumentName); versions != nil {
+		return versions[0], "1", nil // Apply rejects the unknown digest
+	}
+	store := c.cfg.FSM.Store().Snapshot()
+	v, err := store.FindVersion(entry.DocumentType, req.DocumentName, req.DocumentVersion)
+	if err != nil {
+		e := fleet.CodeErrorf(fleet.NotFound, "InvalidDocument", "%v", err)
+		return nil, "", e.WithHint("see which there are: fleet document ls")
+	}
+	return store.DefinedContent(v.Content), fmt.Sprint(v.N), nil
+}

@@ -1,0 +1,105 @@
+package control
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"sync"
+
+	"fleet/node/fleet"
+	"fleet/node/lib/stagger"
+	"fleet/node/peer/rpc"
+	"fleet/node/system/blob"
+	"fleet/raftfsm/entry"
+)
+
+// lastHistory is the one that was read last: a list of a command's targets comes
+// in pages.
+type lastHistory struct {
+	mu     sync.Mutex // guards what follows
+	digest fleet.Digest
+	rows   []fleet.Invocation
+}
+
+// History is the rows of a command that are sealed. They are shared and must not
+// be changed.
+func (c *Control) History(ctx context.Context, cmd *fleet.Command) ([]fleet.Invocation, error) {
+	c.history.mu.Lock()
+	digest, rows := c.history.digest, c.history.rows
+	c.history.mu.Unlock()
+	if digest == cmd.History.Digest {
+		return rows, nil
+	}
+	b, err := c.cfg.Histories.Bytes(cmd.History.Digest, entry.MaxHistory)
+	if err != nil { // it is not here, or is damaged and not here any more
+		if err := c.FetchHistory(ctx, cmd); err != nil {
+			return nil, err
+		}
+		if b, err = c.cfg.Histories.Bytes(cmd.History.Digest, entry.MaxHistory); err != nil {
+			return nil, err
+		}
+	}
+	if rows, err = entry.ParseHistory(b, cmd); err != nil {
+		return nil, err
+	}
+	c.history.mu.Lock()
+	defer c.history.mu.Unlock()
+	c.history.digest, c.history.rows = cmd.History.Digest, rows
+	return rows, nil
+}
+
+// ForgetHistory frees what History keeps.
+func (c *Control) ForgetHistory() {
+	c.history.mu.Lock()
+	defer c.history.mu.Unlock()
+	c.history.digest, c.history.rows = fleet.Digest{}, nil
+}
+
+// FetchHistory brings the sealed rows of a command here, from another host of the
+// quorum.
+func (c *Control) FetchHistory(ctx context.Context, cmd *fleet.Command) error {
+	servers, err := c.cfg.Quorum.Servers()
+	if err != nil {
+		return err
+	}
+	var targets []rpc.Target
+	for _, s := range servers {
+		if s.ID != c.cfg.Self {
+			targets = append(targets, rpc.QuorumHost(s.ID))
+		}
+	}
+	_, failures := stagger.First(ctx, len(targets), fetchPatience, func(ctx context.Context, i int, answering func()) (struct{}, error) {
+		err := c.fetch(ctx, c.cfg.Histories, (*blob.Store).Create, targets[i], cmd.History.Digest, answering)
+		if err != nil {
+			err = fmt.Errorf("%s: %w", targets[i].Node, err)
+		}
+		return struct{}{}, err
+	})
+	if c.cfg.Histories.Has(cmd.History.Digest) {
+		return nil
+	}
+	err = errors.Join(failures...)
+	if err == nil {
+		err = errors.New("there is no other")
+	}
+	return fleet.Errorf(fleet.Unavailable, "what became of command %s on each host is sealed, and neither this host of the quorum has it nor another that answers: %w", cmd.ID, err).
+		WithHint("start the voters that are down; fleet command ls shows how many hosts succeeded, and a backup of that time has the rest")
+}
+
+// WriteState writes a snapshot of a state that covers every write acknowledged
+// before the call, or with stale of what this host has. Rows that are sealed are
+// in it as if they were not: it stands for itself. Those that no host has any
+// more are named by their digest.
+func (c *Control) WriteState(ctx context.Context, stale bool, to io.Writer) error {
+	if _, err := c.Read(ctx, stale); err != nil {
+		return err
+	}
+	return c.cfg.FSM.WriteOpened(to, func(cmd *fleet.Command) []fleet.Invocation {
+		rows, err := c.History(ctx, cmd)
+		if err != nil {
+			c.cfg.Logger.Warn("sealed rows are not in the backup", "command", cmd.ID, "err", err)
+		}
+		return rows
+	})
+}

@@ -1,0 +1,82 @@
+package control
+
+import (
+	"context"
+	"encoding/json"
+
+	"fleet/node/fleet"
+	"fleet/node/trust/authz"
+	"fleet/raftfsm/entry"
+)
+
+func (c *Control) createOperator(ctx context.Context, body, proof []byte) ([]byte, error) {
+	req, err := entry.ParseCreateOperator(body)
+	if err != nil {
+		return nil, err
+	}
+	return c.decideOperator(ctx, req.May, &entry.CreateOperator{Authority: c.authority(body, proof)})
+}
+
+// Appoint decides on an operator whom the root key appoints, here or on the
+// leader.
+func (c *Control) Appoint(ctx context.Context, body, proof []byte) ([]byte, error) {
+	return c.route(ctx, opAppoint, body, proof)
+}
+
+func (c *Control) appointOperator(ctx context.Context, body, proof []byte) ([]byte, error) {
+	req, err := entry.ParseCreateOperator(body)
+	if err != nil {
+		return nil, err
+	}
+	return c.decideOperator(ctx, req.May, &entry.AppointOperator{Authority: c.authority(body, proof)})
+}
+
+func (c *Control) putOperator(ctx context.Context, body, proof []byte) ([]byte, error) {
+	req, err := entry.ParsePutOperator(body)
+	if err != nil {
+		return nil, err
+	}
+	return c.decideOperator(ctx, req.May, &entry.PutOperator{Authority: c.authority(body, proof)})
+}
+
+// decideOperator proposes what somebody may from now on.
+func (c *Control) decideOperator(ctx context.Context, may []string, body entry.Body) ([]byte, error) {
+	// Apply takes any name: which operations there are changes with releases. A
+	// word that means nothing is a mistake of whoever typed it.
+	for _, word := range may {
+		if !authz.Grantable(word) {
+			return nil, fleet.CodeErrorf(fleet.Invalid, "ValidationException", "there is no operation %.64q to grant", word).
+				WithHint("see which there are: fleet operator add --help")
+		}
+	}
+	o, err := decideEntry[*fleet.Operator](ctx, c, body)
+	if err != nil {
+		return nil, err
+	}
+	c.cfg.Logger.Info("operator's rights decided", "operator", o.Name, "may", o.May, "by", body.Kind())
+	return json.Marshal(fleet.CreateOperatorResult{Operator: OperatorView(o)})
+}
+
+func (c *Control) deleteOperator(ctx context.Context, body, proof []byte) ([]byte, error) {
+	if _, err := entry.ParseDeleteOperator(body); err != nil {
+		return nil, err
+	}
+	name, err := decideEntry[fleet.OperatorName](ctx, c, &entry.DeleteOperator{Authority: c.authority(body, proof)})
+	if err != nil {
+		return nil, err
+	}
+	c.cfg.Logger.Info("operator's rights ended", "operator", name)
+	return json.Marshal(fleet.DeleteOperatorResult{})
+}
+
+// OperatorView is an operator as the API shows him.
+func OperatorView(o *fleet.Operator) fleet.OperatorView {
+	v := fleet.OperatorView{Name: o.Name, May: o.May, Created: fleet.InstantOf(o.Created)}
+	if o.Until != 0 {
+		v.Until = fleet.InstantOf(o.Until)
+	}
+	for _, k := range o.Keys {
+		v.Keys = append(v.Keys, k.Text())
+	}
+	return v
+}

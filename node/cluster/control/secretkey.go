@@ -1,0 +1,101 @@
+package control
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/lib/wire"
+	"fleet/node/spec/definition"
+	"fleet/node/trust/authz"
+	"fleet/raftfsm/entry"
+)
+
+// rotateSecretKey makes another key that secrets are sealed to, if nobody did since
+// the operator looked.
+func (c *Control) rotateSecretKey(ctx context.Context, body, _ []byte) ([]byte, error) {
+	var req fleet.RotateSecretKeyRequest
+	if err := wire.StrictJSON(body, &req); err != nil {
+		return nil, fleet.Errorf(fleet.Invalid, "the request cannot be read: %v", err)
+	}
+	key := c.cfg.FSM.Store().SecretKey()
+	if key == nil || int64(key.N) == int64(req.After) {
+		var err error
+		if key, err = c.cfg.NextSecretKey(ctx); err != nil {
+			return nil, err
+		}
+	}
+	return json.Marshal(fleet.RotateSecretKeyResult{Number: int(key.N)})
+}
+
+// checkSealed refuses a secret that is sealed to another key than the one for the
+// voters as they are: who votes no more could open it.
+func (c *Control) checkSealed(name string, attributes map[string]string) error {
+	if attributes[definition.ParameterType] != definition.TypeSecureString {
+		return nil
+	}
+	store := c.cfg.FSM.Store().Snapshot()
+	if key := store.SecretKey(); key == nil || attributes[definition.ParameterKey] != fmt.Sprint(key.N) || store.SecretKeyDue() {
+		return fleet.CodeErrorf(fleet.Conflict, fleet.CodeOldSecretKey, "%s is sealed to secret key %.20s, which is not the newest", name, attributes[definition.ParameterKey]).
+			WithHint("seal it again: fleet param put %s --secret", name)
+	}
+	return nil
+}
+
+// mayLabel refuses labels that a grant names to who may not read what it gives: he
+// could give them to a host of his own. One that joins reads what every host may, too.
+func (c *Control) mayLabel(proof []byte, tags []entry.Tag, joins bool) error {
+	p, err := identity.ParseProof(proof)
+	if err != nil {
+		return err
+	}
+	store := c.cfg.FSM.Store()
+	operator := store.Operator(p.Operator)
+	if operator == nil || authz.Allowed(*operator, "GetSecrets") == nil {
+		return nil // Apply refuses who is none
+	}
+	for _, d := range store.Definitions(fleet.GrantType, "", "", 0) {
+		if d.Newest().Removed {
+			continue
+		}
+		g, err := definition.ParseGrant(store.DefinedContent(d.Newest().Content))
+		if err != nil {
+			return err
+		}
+		for _, r := range g.Readers {
+			who := ""
+			if joins && len(r.Labels) == 0 {
+				who = "every host that joins"
+			}
+			for _, tag := range tags {
+				if value, there := r.Labels[tag.Key]; there && value == tag.Value {
+					who = fmt.Sprintf("hosts with the label %s=%s", tag.Key, tag.Value)
+				}
+			}
+			if who != "" {
+				return fleet.CodeErrorf(fleet.Denied, "AccessDeniedException", "%s may read %s, and operator %s may not", who, d.Name, operator.Name).
+					WithHint("ask an operator who has the permission GetSecrets")
+			}
+		}
+	}
+	return nil
+}
+
+// mayGrant refuses a grant of who may not read secrets himself: it would count for
+// nothing.
+func (c *Control) mayGrant(t definition.Type, proof []byte) error {
+	if t.Name != fleet.GrantType {
+		return nil
+	}
+	p, err := identity.ParseProof(proof)
+	if err != nil {
+		return err
+	}
+	operator := c.cfg.FSM.Store().Operator(p.Operator)
+	if operator == nil {
+		return nil // Apply refuses him
+	}
+	return authz.Allowed(*operator, "GetSecrets")
+}

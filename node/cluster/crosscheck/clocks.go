@@ -1,0 +1,152 @@
+package crosscheck
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"fleet/node/cluster/enrol"
+	"fleet/node/fleet"
+	"fleet/node/peer/rpc"
+	"fleet/raftfsm/entry"
+)
+
+// A leader stamps what it decides, and stamps never fall: an honest leader with
+// a fast clock would make rows expire and signed requests look late, long after
+// its clock was set right. So it decides only while its clock agrees with the
+// other voters', and hands leadership over when it does not.
+
+const (
+	clockCheck    = 15 * time.Second // between two comparisons
+	clockRetry    = time.Second      // while no other voter answers
+	clockQuestion = 2 * time.Second  // for an answer
+	clockStale    = 3 * clockCheck   // a comparison counts for so long
+	clockJump     = 5 * time.Second  // of the wall clock against the monotonic one
+)
+
+// clockState is what the last comparison said.
+type clockState struct {
+	known  bool          // another voter answered
+	offset time.Duration // the others' clock less this one's
+	at     time.Time     // when, by this host's clock
+}
+
+// err is nil while this host, whose clock says now, may stamp. A comparison
+// counts only while the clock runs on as it did: one that was set since must be
+// compared again before anything is stamped.
+func (s *clockState) err(now time.Time) error {
+	switch {
+	case s == nil || !s.known || s.jumped(now):
+		return fleet.Errorf(fleet.Unavailable, "this leader has not compared its clock with another voter's yet")
+	case s.offset.Abs() > entry.Skew:
+		return fleet.Errorf(fleet.Unavailable, "the leader's clock is %s off the other voters': it decides nothing", s.offset.Abs().Round(time.Second)).
+			WithHint("set the clocks of the quorum hosts: chronyc makestep, or timedatectl set-ntp true")
+	}
+	return nil
+}
+
+func (s *clockState) jumped(now time.Time) bool {
+	age := now.Sub(s.at) // monotonic
+	wall := now.Round(0).Sub(s.at.Round(0))
+	return age < 0 || age > clockStale || (wall-age).Abs() > clockJump
+}
+
+// watchClock compares while this host leads.
+func (c *Checker) watchClock(ctx context.Context) {
+	for {
+		s := c.compareClocks(ctx)
+		wait := clockCheck
+		if s.known || c.clock.Load() == nil {
+			before := c.clock.Swap(&s)
+			if s.known && s.offset.Abs() > entry.Skew && (before == nil || before.offset.Abs() <= entry.Skew) {
+				c.host.Log("crosscheck").Error("clock is off: handing leadership over", "offset", s.offset.String())
+			}
+		}
+		if !s.known {
+			wait = clockRetry
+		} else if s.offset.Abs() > entry.Skew {
+			c.host.HandOver(ctx)
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(wait):
+		case <-c.doubt:
+		}
+	}
+}
+
+// MayStamp is nil while this host's clock may stamp what the quorum decides.
+func (c *Checker) MayStamp() error {
+	if len(c.host.Trust().Voters) == 1 {
+		return nil // nobody to compare with
+	}
+	err := c.clock.Load().err(c.host.Now())
+	if err != nil {
+		select {
+		case c.doubt <- struct{}{}: // compare now
+		default:
+		}
+	}
+	return err
+}
+
+// compareClocks asks every other voter for its time and takes the answer that
+// lies nearest to this host's: an honest leader does not step down because one
+// other clock is wrong.
+func (c *Checker) compareClocks(ctx context.Context) clockState {
+	ctx, cancel := context.WithTimeout(ctx, clockQuestion)
+	defer cancel()
+	var mu sync.Mutex // guards offsets
+	var offsets []time.Duration
+	var wg sync.WaitGroup
+	for _, v := range c.host.Trust().Voters {
+		if v.Node == c.host.ID() {
+			continue
+		}
+		wg.Go(func() {
+			sent := c.host.Now()
+			resp, err := rpc.Call[rpc.Empty, rpc.AppliedResponse](ctx, c.host.QuorumRPC(), rpc.QuorumHost(v.Node), rpc.MethodApplied, &rpc.Empty{})
+			if err != nil {
+				return
+			}
+			middle := sent.Add(c.host.Now().Sub(sent) / 2)
+			mu.Lock()
+			defer mu.Unlock()
+			offsets = append(offsets, time.Unix(0, resp.Time).Sub(middle.Round(0)))
+		})
+	}
+	wg.Wait()
+	if len(offsets) == 0 {
+		return clockState{}
+	}
+	nearest := slices.MinFunc(offsets, func(a, b time.Duration) int { return cmp.Compare(a.Abs(), b.Abs()) })
+	return clockState{known: true, offset: nearest, at: c.host.Now()}
+}
+
+// clockWarnings says that this voter's clock is off, if it led and found so, or
+// that it is right and the fleet's time is ahead.
+func (c *Checker) clockWarnings() []fleet.Warning {
+	if s := c.clock.Load(); s != nil && s.known && s.offset.Abs() > entry.Skew {
+		return []fleet.Warning{{
+			Code: "VoterClockOff", Message: fmt.Sprintf("%s: it may not lead", enrol.ClockText(s.offset)),
+			Remedy: "set the clock: chronyc makestep, or timedatectl set-ntp true",
+		}}
+	}
+	if ahead := c.host.Ahead(); ahead > enrol.ClockWarning {
+		far := ahead.Round(time.Second).String()
+		if days := int(ahead.Hours() / 24); days > 1 {
+			far = fmt.Sprintf("%d days", days)
+		}
+		return []fleet.Warning{{
+			Code: fleet.WarnTimeAhead,
+			Message: fmt.Sprintf("the fleet's time is %s ahead of the clock of %s: a voter's clock was ahead once, and what was decided then stays",
+				far, c.host.Name()),
+			Remedy: "nothing, if that clock is right: commands run, and dates of commands and activations are as much ahead; else set it (chronyc makestep)",
+		}}
+	}
+	return nil
+}

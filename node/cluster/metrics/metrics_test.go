@@ -1,0 +1,127 @@
+package metrics
+
+import (
+	"context"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/prometheus/common/expfmt"
+	"github.com/prometheus/common/model"
+
+	"fleet/node/fleet"
+)
+
+type host struct{ health fleet.Health }
+
+func (h host) Health(context.Context) fleet.Health { return h.health }
+
+func (host) Gauges(context.Context) []Gauge {
+	return []Gauge{
+		{Name: "fleet_info", Help: "Who this is.", Labels: []Label{{Name: "name", Value: "a \"b\"\\\n"}}, Value: 1},
+		{Name: "fleet_voters", Help: "Hosts that decide.", Value: 3},
+	}
+}
+
+func get(t *testing.T, server *httptest.Server, path string) (int, string) {
+	t.Helper()
+	resp, err := server.Client().Get(server.URL + path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer resp.Body.Close() //nolint:errcheck // read only
+	b, err := io.ReadAll(resp.Body)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return resp.StatusCode, string(b)
+}
+
+// TestMetrics has Prometheus' own parser read what is served.
+func TestMetrics(t *testing.T) {
+	sink := &Sink{families: map[string]*family{}}
+	sink.SetGauge([]string{"raft", "peers"}, 3)
+	sink.SetGauge([]string{"raft", "peers"}, 5)
+	sink.IncrCounter([]string{"raft", "apply"}, 1)
+	sink.IncrCounter([]string{"raft", "apply"}, 2)
+	sink.AddSampleWithLabels([]string{"raft", "replication", "heart-beat"}, 1.5, []Label{{Name: "peer_id", Value: "mi-1"}})
+	sink.AddSampleWithLabels([]string{"raft", "replication", "heart-beat"}, 2, []Label{{Name: "peer_id", Value: "mi-1"}})
+	sink.IncrCounter([]string{"raft", "peers"}, 9) // another kind under one name
+	server := httptest.NewServer(handler(sink, host{}))
+	defer server.Close()
+
+	status, text := get(t, server, "/metrics")
+	parser := expfmt.NewTextParser(model.UTF8Validation)
+	families, err := parser.TextToMetricFamilies(strings.NewReader(text))
+	if err != nil || status != http.StatusOK || len(families) != 5 {
+		t.Fatalf("status %d, %d families, %v:\n%s", status, len(families), err, text)
+	}
+	if got := families["fleet_info"].GetMetric()[0].GetLabel()[0].GetValue(); got != "a \"b\"\\\n" {
+		t.Errorf("a label came back as %q", got)
+	}
+	if got := families["raft_peers"].GetMetric()[0].GetGauge().GetValue(); got != 5 {
+		t.Errorf("raft_peers %v", got)
+	}
+	if got := families["raft_apply"].GetMetric()[0].GetCounter().GetValue(); got != 3 {
+		t.Errorf("raft_apply %v", got)
+	}
+	if got := families["raft_replication_heart_beat"].GetMetric()[0].GetSummary(); got.GetSampleSum() != 3.5 || got.GetSampleCount() != 2 {
+		t.Errorf("heart-beat %v", got)
+	}
+}
+
+func TestHealth(t *testing.T) {
+	for _, c := range []struct {
+		health fleet.Health
+		status int
+		want   string
+	}{
+		{fleet.HealthOf(3, 3, true), 200, "OK: 3 of 3 voters answer\n"},
+		{fleet.HealthOf(5, 4, true), 200, "OK: 4 of 5 voters answer\n"},
+		{fleet.HealthOf(3, 2, true), 200, "WARNING: 2 of 3 voters answer: one less and nothing can be decided\n"},
+		{fleet.HealthOf(1, 1, true), 200, "WARNING: 1 of 1 voters answer: one less and nothing can be decided\n"},
+		{fleet.HealthOf(3, 1, true), 503, "CRITICAL: 1 of 3 voters answer: nothing can be decided\n"},
+		{fleet.HealthOf(3, 3, false), 503, "CRITICAL: 3 of 3 voters answer, and none leads: nothing can be decided now\n"},
+	} {
+		server := httptest.NewServer(handler(nil, host{c.health}))
+		if status, text := get(t, server, "/health"); status != c.status || text != c.want {
+			t.Errorf("%+v: %d %q, want %d %q", c.health, status, text, c.status, c.want)
+		}
+		server.Close()
+	}
+}
+
+// TestAlerts has the alerts of docs/monitoring.md fire, by Prometheus' promtool.
+func TestAlerts(t *testing.T) {
+	promtool, err := exec.LookPath("promtool")
+	if err != nil {
+		t.Skip("promtool is not installed (Debian: prometheus)")
+	}
+	page, err := os.ReadFile("../../../docs/monitoring.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	rules := regexp.MustCompile("(?s)```yaml\n(groups:.*?)```").FindSubmatch(page)
+	if rules == nil {
+		t.Fatal("docs/monitoring.md has no rules")
+	}
+	dir := t.TempDir()
+	cases, err := os.ReadFile("testdata/alerts_test.yml")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for name, b := range map[string][]byte{"alerts.yml": rules[1], "cases.yml": cases} {
+		if err := os.WriteFile(filepath.Join(dir, name), b, 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if out, err := exec.Command(promtool, "test", "rules", filepath.Join(dir, "cases.yml")).CombinedOutput(); err != nil {
+		t.Errorf("%v:\n%s", err, out)
+	}
+}

@@ -1,0 +1,215 @@
+// Package roster is what a host knows of the others without asking: its copy of the
+// registry, where each was found, and how the voters answer it.
+package roster
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"sort"
+	"sync"
+	"time"
+
+	"fleet/node/fleet"
+	"fleet/node/peer/rpc"
+)
+
+// View is what an ordinary host knows of the others: its own copy of the
+// registry, from heartbeat answers.
+type View struct {
+	now func() time.Time
+
+	mu    sync.Mutex // guards all below
+	rows  map[fleet.NodeID]rpc.ViewRow
+	size  int                     // bytes of text in rows
+	gone  map[fleet.NodeID]bool   // removed from the fleet, as a voter says
+	index map[fleet.NodeID]uint64 // by voter: how far its rows reach; a voter that lies spoils its own only
+	asOf  time.Time
+	lead  fleet.NodeID
+	named map[fleet.NodeID]fleet.NodeID // by voter: who leads, as it said last
+}
+
+// NewView makes a view that knows nobody.
+func NewView(now func() time.Time) *View {
+	return &View{now: now, rows: map[fleet.NodeID]rpc.ViewRow{}, gone: map[fleet.NodeID]bool{}, index: map[fleet.NodeID]uint64{}, named: map[fleet.NodeID]fleet.NodeID{}}
+}
+
+// What a view holds at most: one voter that makes rows up must not fill the
+// memory of every host. A fleet of these sizes is several cells long before.
+const (
+	maxRows     = 32 << 10 // hosts, and as many that are gone
+	maxRowBytes = 32 << 20 // of their text
+)
+
+// putLocked takes a row if there is room for it.
+func (v *View) putLocked(row rpc.ViewRow) {
+	before, known := v.rows[row.ID]
+	size := v.size + sizeOf(row)
+	if known {
+		size -= sizeOf(before)
+	}
+	if size > maxRowBytes || !known && len(v.rows) >= maxRows {
+		return // what was known of the host stands
+	}
+	v.rows[row.ID], v.size = row, size
+}
+
+// removeLocked takes a host out for good and reports whether that is news.
+func (v *View) removeLocked(id fleet.NodeID) bool {
+	if row, known := v.rows[id]; known {
+		delete(v.rows, id)
+		v.size -= sizeOf(row)
+	}
+	if v.gone[id] || len(v.gone) >= maxRows {
+		return false
+	}
+	v.gone[id] = true
+	return true
+}
+
+// Merge takes a voter's answer and reports whether a host is newly gone. A
+// removal is for good: a row that a slower voter still has does not bring the
+// host back.
+func (v *View) Merge(voter fleet.NodeID, resp *rpc.HeartbeatResponse) (removed bool) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	if resp.ViewIndex < v.index[voter] {
+		return false // an answer overtaken by a newer one
+	}
+	for _, row := range resp.View {
+		switch {
+		case row.Removed:
+			removed = v.removeLocked(row.ID) || removed
+		case !v.gone[row.ID]:
+			v.putLocked(row)
+		}
+	}
+	v.index[voter], v.asOf, v.lead = resp.ViewIndex, v.now(), resp.Leader
+	v.named[voter] = resp.Leader
+	return removed
+}
+
+// Leads reports whether k voters say that this one leads: what only the leader
+// may tell a host is not taken from any voter that calls itself one.
+func (v *View) Leads(voter fleet.NodeID, k int) bool {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	say := 0
+	for _, leader := range v.named {
+		if leader == voter {
+			say++
+		}
+	}
+	return say >= k
+}
+
+// IsRemoved reports whether a voter said that a host was removed.
+func (v *View) IsRemoved(node fleet.NodeID) bool {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	return v.gone[node]
+}
+
+// At is how far the rows of a voter reach.
+func (v *View) At(voter fleet.NodeID) uint64 {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	return v.index[voter]
+}
+
+// Leader is who leads, as the last voter said.
+func (v *View) Leader() fleet.NodeID {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	return v.lead
+}
+
+// Address is a host's in the registry; "" if it is not known.
+func (v *View) Address(node fleet.NodeID) string {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	return v.rows[node].Address
+}
+
+// Name is a host's in the registry; "" if it is not known.
+func (v *View) Name(node fleet.NodeID) string {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	return v.rows[node].Name
+}
+
+// IDs are all hosts.
+func (v *View) IDs() []fleet.NodeID {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	return slices.Collect(maps.Keys(v.rows))
+}
+
+// List is a copy of the rows by name, and when they were last confirmed.
+func (v *View) List() ([]rpc.ViewRow, time.Time) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	rows := make([]rpc.ViewRow, 0, len(v.rows))
+	for _, row := range v.rows {
+		rows = append(rows, row)
+	}
+	sort.Slice(rows, func(i, j int) bool {
+		if rows[i].Name != rows[j].Name {
+			return rows[i].Name < rows[j].Name
+		}
+		return rows[i].ID < rows[j].ID
+	})
+	return rows, v.asOf
+}
+
+// maxView bounds the rows that one heartbeat answer carries, maxViewBytes their
+// text; the next answer brings more.
+const (
+	maxView      = 1000
+	maxViewBytes = 1 << 20
+)
+
+// Since lists the rows that changed after an index, oldest change first:
+// those of hosts, and the ends of those that were removed.
+func Since(nodes []*fleet.Node, removals []*fleet.Removal, since uint64) (rows []rpc.ViewRow, index uint64) {
+	type change struct {
+		index uint64
+		row   rpc.ViewRow
+	}
+	var changes []change
+	for _, n := range nodes {
+		if n.Index > since {
+			changes = append(changes, change{n.Index, rpc.ViewRow{ID: n.ID, Name: n.Name, Labels: n.Labels, Address: n.Address}})
+		}
+	}
+	for _, r := range removals {
+		if r.Index > since {
+			changes = append(changes, change{r.Index, rpc.ViewRow{ID: r.Node.ID, Removed: true}})
+		}
+	}
+	slices.SortFunc(changes, func(a, b change) int {
+		return cmp.Or(cmp.Compare(a.index, b.index), cmp.Compare(a.row.ID, b.row.ID))
+	})
+	index = since
+	size := 0
+	for _, c := range changes {
+		// Rows changed by one entry must travel together: the next answer
+		// begins after the index of the last.
+		if (len(rows) >= maxView || size >= maxViewBytes) && c.index != index {
+			break
+		}
+		size += sizeOf(c.row)
+		rows = append(rows, c.row)
+		index = c.index
+	}
+	return rows, index
+}
+
+// sizeOf is how many bytes of text a row has.
+func sizeOf(row rpc.ViewRow) int {
+	size := len(row.ID) + len(row.Name) + len(row.Address)
+	for k, v := range row.Labels {
+		size += len(k) + len(v)
+	}
+	return size
+}

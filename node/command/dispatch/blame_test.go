@@ -1,0 +1,28 @@
+package dispatch
+
+import (
+	"log/slog"
+	"testing"
+	"time"
+
+	"fleet/node/command/relay"
+	"fleet/node/fleet"
+)
+
+// A relay that failed once is no matter for a person; one that goes on, or brings words
+// that are refused, is.
+func TestBlameLasts(t *testing.T) {
+	d := &Dispatcher{cfg: Config{Now: time.Now, Logger: slog.New(slog.DiscardHandler)}, blamed: map[fleet.NodeID]*Blame{}}
+	for i, want := range []bool{false, false, true} {
+		for range 2 { // two parts of one command are one time
+			d.blame(relay.Failure{Child: "slow", Taken: 1}, fleet.CommandID(rune('a'+i)))
+		}
+		if b := d.Blamed(); len(b) != 1 || b[0].Lasts() != want {
+			t.Errorf("after %d commands: %+v; want that it lasts: %v", i+1, b, want)
+		}
+	}
+	d.blame(relay.Failure{Child: "liar", False: 1}, "a")
+	if b := d.Blamed(); !b[0].Lasts() {
+		t.Errorf("words were refused: %+v", b[0])
+	}
+}

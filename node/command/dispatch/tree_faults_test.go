@@ -1,0 +1,412 @@
+package dispatch
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"fleet/node/command/relay"
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/peer/rpc"
+	"fleet/node/trust/ticket"
+	"fleet/raftfsm"
+	"fleet/raftfsm/entry"
+	"fleet/raftfsm/state"
+)
+
+// TestLeadershipIsLostWhileHostsAnswer: the log takes nothing any more, so that
+// what hosts say through the tree piles up, and some hosts that are asked directly
+// do not answer. Who loses leadership then stops leading all the same.
+func TestLeadershipIsLostWhileHostsAnswer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newForest(t, 400)
+		stuck := make(chan struct{}, 100)
+		stop := f.lead(func(cfg *Config) {
+			cfg.Tree.Fit = func() func(fleet.NodeID) bool {
+				return func(id fleet.NodeID) bool { return f.world.hosts[id]%10 != 0 }
+			}
+			cfg.Deliver = func(ctx context.Context, _ fleet.NodeID, _ *rpc.DeliverRequest) (*rpc.DeliverResponse, error) {
+				<-ctx.Done()
+				return nil, ctx.Err()
+			}
+			decide := cfg.Propose
+			cfg.Propose = func(ctx context.Context, body entry.Body) (raftfsm.Answer, error) {
+				if body.Kind() != entry.KindRelease {
+					return decide(ctx, body)
+				}
+				stuck <- struct{}{}
+				<-ctx.Done()
+				return raftfsm.Answer{}, errors.New("no quorum")
+			}
+		})
+		for _, h := range f.hosts[40:] {
+			h.becomes(manner{slow: time.Second})
+		}
+		f.paced(1, "10", "100%")
+		<-stuck
+		time.Sleep(3 * time.Second)
+		stop()
+		for _, h := range f.hosts {
+			h.down()
+		}
+		time.Sleep(time.Minute)
+	})
+}
+
+// TestInnocentRelays are not named, nor kept from carrying, for what others did.
+func TestInnocentRelays(t *testing.T) {
+	// A program that is replaced, a connection that ends after its time.
+	grove(t, "every stream breaks while hosts work", 100, func(t *testing.T, f *forest) {
+		f.takes = 5 * time.Second
+		c := f.send(1)
+		time.Sleep(2 * time.Second)
+		for _, h := range f.hosts {
+			h.mu.Lock()
+			for _, end := range h.streams {
+				end()
+			}
+			h.mu.Unlock()
+			time.Sleep(10 * time.Millisecond)
+		}
+		f.finish(c, fleet.Success)
+		if b := f.blamed(); len(b) > 0 {
+			t.Errorf("blamed %v", b)
+		}
+	})
+	grove(t, "hosts are busy when their turn comes", 100, func(t *testing.T, f *forest) {
+		for _, h := range f.hosts {
+			h.becomes(manner{busy: time.Now().Add(10 * time.Second)})
+		}
+		f.finish(f.paced(1, "50", "100%"), fleet.Success)
+		time.Sleep(5 * time.Second)
+		if b := f.blamed(); len(b) > 0 {
+			t.Errorf("blamed %v", b)
+		}
+	})
+	t.Run("marks are lost", func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			f := newForest(t, 100)
+			f.takes = 10 * time.Second
+			stop := f.lead(func(cfg *Config) {
+				decide, start := cfg.Propose, time.Now()
+				cfg.Propose = func(ctx context.Context, body entry.Body) (raftfsm.Answer, error) {
+					if r, ok := body.(*entry.Results); ok && r.Rows[0].State == fleet.InProgress && time.Since(start) < 5*time.Minute {
+						return raftfsm.Answer{}, errors.New("no quorum")
+					}
+					return decide(ctx, body)
+				}
+			})
+			f.finish(f.paced(1, "50", "100%"), fleet.Success)
+			time.Sleep(5 * time.Second)
+			if b := f.blamed(); len(b) > 0 {
+				t.Errorf("blamed %v", b)
+			}
+			stop()
+			for _, h := range f.hosts {
+				h.down()
+			}
+			time.Sleep(time.Minute)
+		})
+	})
+	t.Run("the leader's disk is slow", func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			f := newForest(t, 100)
+			f.detail, f.takes = []byte("detail"), 300*time.Millisecond // so that receipts come first
+			stop := f.lead(func(cfg *Config) {
+				cfg.Keep = func([]byte) error { time.Sleep(300 * time.Millisecond); return nil }
+			})
+			f.finish(f.send(1), fleet.Success)
+			time.Sleep(10 * time.Second)
+			if b := f.blamed(); len(b) > 0 {
+				t.Errorf("blamed %v", b)
+			}
+			stop()
+			for _, h := range f.hosts {
+				h.down()
+			}
+			time.Sleep(time.Minute)
+		})
+	})
+}
+
+// TestNotReadyAtFirst: a host that could not take the command from its relay gets it
+// directly, and does not wait for the relay with its result.
+func TestNotReadyAtFirst(t *testing.T) {
+	grove(t, "", 100, func(t *testing.T, f *forest) {
+		for _, h := range f.hosts {
+			h.unready = h.n%7 == 0
+		}
+		if took := f.finish(f.send(1), fleet.Success); took > time.Second {
+			t.Errorf("it took %s", took)
+		}
+	})
+}
+
+// TestEvilLeaf: what a relay brings as it got it may be false; whose word it is
+// said to be is named too.
+func TestEvilLeaf(t *testing.T) {
+	grove(t, "", 100, func(t *testing.T, f *forest) {
+		c := f.send(1)
+		heads := f.heads(c)
+		var leaf *simHost
+		for _, h := range f.hosts {
+			if !slices.Contains(heads, h) {
+				leaf = h
+			}
+		}
+		leaf.becomes(manner{evil: &evil{leaf: true, up: func(up *rpc.CarryUp) []*rpc.CarryUp {
+			lie := *up
+			lie.Said = slices.Clone(up.Said)
+			for i := range lie.Said {
+				lie.Said[i].Result = slices.Repeat([]byte{1}, 100)
+			}
+			return []*rpc.CarryUp{&lie}
+		}}})
+		f.finish(c, fleet.Success)
+		time.Sleep(5 * time.Second)
+		if len(f.blamed()) == 0 {
+			t.Error("nobody is named")
+		}
+		for _, b := range f.d.Blamed() {
+			if !strings.Contains(b.Why, string(leaf.id)) {
+				t.Errorf("%s is blamed without a word of %s: %s", b.Relay, leaf.id, b.Why)
+			}
+		}
+	})
+}
+
+// TestEvilParent: a host listens to no parent that passes on what no voter said,
+// and passes nothing of it on.
+func TestEvilParent(t *testing.T) {
+	grove(t, "", 80, func(t *testing.T, f *forest) {
+		f.takes = time.Hour
+		c := f.send(1)
+		time.Sleep(time.Second)
+		signed, err := f.collect(t.Context(), c)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for name, m := range map[string]*rpc.CarryDown{
+			"nothing":              {},
+			"noise":                {Ack: []byte("noise")},
+			"a thief's cancel":     {Cancel: ticket.SignCancel(key('A', 3), ticket.CancelOf(c, fleetID, 0, nil))},
+			"another command's":    {Cancel: ticket.SignCancel(key('Q', 0), ticket.CancelOf(f.other(c), fleetID, 0, nil))},
+			"a thief's release":    {Release: ticket.SignRelease(key('A', 3), ticket.ReleaseOf(c, fleetID, 0, c.Created, []uint32{0, 1, 2}))},
+			"a thief's word on it": {Ack: ticket.SignAck(key('A', 3), &ticket.Ack{Fleet: fleetID, Index: 1, Results: make([]ticket.ResultID, 1)})},
+		} {
+			order := &rpc.CarryOrder{Ticket: signed.Encode(), Document: []byte(document), Parameters: c.Parameters, Items: relay.Flat([]rpc.CarryItem{f.item(c, 1), f.item(c, 2)})}
+			var heard atomic.Int64
+			err := f.hosts[1].relay.Serve(t.Context(), identity.Peer{Node: "thief"}, order, func() (*rpc.CarryDown, error) {
+				time.Sleep(time.Second)
+				heard.Add(1)
+				return m, nil
+			}, func(*rpc.CarryUp) error {
+				if heard.Load() > 100 {
+					return errors.New("that will do")
+				}
+				return nil
+			})
+			if n := heard.Load(); n > 20 {
+				t.Errorf("%s was listened to %d times: %v", name, n, err)
+			}
+		}
+		if got := f.states(c); got[fleet.InProgress] != 80 {
+			t.Errorf("states %v", got)
+		}
+	})
+}
+
+// TestRepeatedOrders: a host that once had an order to pass on does not make others
+// carry it again and again.
+func TestRepeatedOrders(t *testing.T) {
+	grove(t, "", 80, func(t *testing.T, f *forest) {
+		c := f.send(1)
+		f.finish(c, fleet.Success)
+		signed, err := f.collect(t.Context(), c)
+		if err != nil {
+			t.Fatal(err)
+		}
+		order := &rpc.CarryOrder{Ticket: signed.Encode(), Document: []byte(document), Parameters: c.Parameters, Items: relay.Flat([]rpc.CarryItem{f.item(c, 1), f.item(c, 2)})}
+		served := 0
+		for range 1000 {
+			err := f.hosts[1].relay.Serve(t.Context(), identity.Peer{Node: "thief", Role: fleet.RoleAgent}, order,
+				func() (*rpc.CarryDown, error) { time.Sleep(50 * time.Millisecond); return nil, io.EOF }, func(*rpc.CarryUp) error { return nil })
+			if err == nil {
+				served++
+			}
+		}
+		if served < 10 || served > 100 {
+			t.Errorf("%d orders of 1000 were carried", served)
+		}
+	})
+}
+
+// other is a command that never was, for the same targets.
+func (f *forest) other(c *fleet.Command) *fleet.Command {
+	other := *c
+	other.ID = planCommand(99)
+	return &other
+}
+
+func (f *forest) item(c *fleet.Command, n int) rpc.CarryItem {
+	index, _ := state.TargetIndex(c, f.hosts[n].id)
+	return rpc.CarryItem{Node: f.hosts[n].id, Index: index, Path: ticket.Path(c.Targets, int(index))}
+}
+
+// TestTreeReleases: the releases of a staged command travel as it did itself, and
+// not more run than may.
+func TestTreeReleases(t *testing.T) {
+	const hosts, limit = 200, 20
+	check := func(t *testing.T, f *forest, c *fleet.Command, most time.Duration, direct int) {
+		t.Helper()
+		took := f.finish(c, fleet.Success)
+		time.Sleep(5 * time.Second)
+		f.mu.Lock()
+		defer f.mu.Unlock()
+		t.Logf("%s, %d releases sent directly, %d ran at once", took, f.released, f.peak)
+		if f.peak > limit || f.peak < limit/2 {
+			t.Errorf("%d ran at once, want %d at most and more than half of it", f.peak, limit)
+		}
+		if took > most {
+			t.Errorf("it took %s", took)
+		}
+		if f.released > direct {
+			t.Errorf("%d releases were sent directly, want %d at most", f.released, direct)
+		}
+	}
+	grove(t, "all is well", hosts, func(t *testing.T, f *forest) {
+		f.takes = time.Second
+		check(t, f, f.paced(1, fmt.Sprint(limit), "100%"), 20*time.Second, 0)
+		if b := f.blamed(); len(b) > 0 {
+			t.Errorf("blamed %v", b)
+		}
+	})
+	grove(t, "a relay swallows releases", hosts, func(t *testing.T, f *forest) {
+		f.takes = time.Second
+		c := f.paced(1, fmt.Sprint(limit), "100%")
+		bad := f.heads(c)[0]
+		bad.becomes(manner{evil: &evil{drops: func(m *rpc.CarryDown) bool { return len(m.Release) > 0 }}})
+		check(t, f, c, 30*time.Second, 20)
+		if b := f.blamed(); !slices.Equal(b, []fleet.NodeID{bad.id}) {
+			t.Errorf("blamed %v, want %s alone", b, bad.id)
+		}
+	})
+	for _, silent := range []bool{false, true} {
+		grove(t, fmt.Sprintf("a relay dies between, silently %v", silent), hosts, func(t *testing.T, f *forest) {
+			f.takes, f.silent = time.Second, silent
+			c := f.paced(1, fmt.Sprint(limit), "100%")
+			f.until("all wait", func() bool { return f.states(c)[fleet.Pending] == 0 })
+			f.heads(c)[0].down()
+			check(t, f, c, 30*time.Second, 30) // its targets', and its own again and again
+		})
+	}
+	grove(t, "too many fail", hosts, func(t *testing.T, f *forest) {
+		f.takes = time.Second
+		for _, h := range f.hosts {
+			h.becomes(manner{ends: fleet.Failed})
+		}
+		c := f.paced(1, fmt.Sprint(limit), "5")
+		f.until("it ends", f.ended(c))
+		time.Sleep(5 * time.Second)
+		waits := 0
+		for _, h := range f.hosts {
+			h.mu.Lock()
+			waits += len(h.staged)
+			h.mu.Unlock()
+		}
+		if got := f.states(c); waits > 0 || got[fleet.Failed] > 5+limit || got[fleet.Terminated] != hosts-got[fleet.Failed] {
+			t.Errorf("%d hosts still wait for their turn: %v", waits, got)
+		}
+		f.mu.Lock()
+		defer f.mu.Unlock()
+		if f.cancelled > 0 {
+			t.Errorf("%d hosts were told directly that their turn does not come", f.cancelled)
+		}
+	})
+	t.Run("another leader", func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			f := newForest(t, hosts)
+			f.takes = time.Second
+			stop := f.lead()
+			c := f.paced(1, fmt.Sprint(limit), "100%")
+			time.Sleep(1500 * time.Millisecond)
+			stop()
+			time.Sleep(time.Second)
+			stop = f.lead()
+			check(t, f, c, 25*time.Second, limit) // before the new tree stands
+			stop()
+			for _, h := range f.hosts {
+				h.down()
+			}
+			time.Sleep(time.Minute)
+		})
+	})
+}
+
+// TestPacedTreeInTrouble: relays keep what they like, hosts die and leaders change
+// while a rollout is under way: not more run than may, none runs twice, and all
+// that live get their turn.
+func TestPacedTreeInTrouble(t *testing.T) {
+	seeds := uint64(40)
+	if testing.Short() {
+		seeds = 5
+	}
+	for seed := range seeds {
+		synctest.Test(t, func(t *testing.T) {
+			r := rand.New(rand.NewPCG(seed, 7))
+			const hosts = 80
+			f := newForest(t, hosts)
+			f.takes, f.silent = time.Duration(100+r.IntN(2000))*time.Millisecond, r.IntN(2) == 0
+			limit := 1 + r.IntN(hosts/2)
+			var mu sync.Mutex // guards r, once the hosts use it
+			draw := func(n int) int {
+				mu.Lock()
+				defer mu.Unlock()
+				return r.IntN(n)
+			}
+			chance := func(n int) bool { return draw(n) == 0 }
+			stop := f.lead()
+			c := f.paced(1, fmt.Sprint(limit), "100%")
+			for _, h := range f.hosts {
+				if chance(5) {
+					h.becomes(manner{evil: &evil{drops: func(*rpc.CarryDown) bool { return chance(2) }}})
+				}
+			}
+			for range 3 {
+				time.Sleep(time.Duration(draw(5000)) * time.Millisecond)
+				if h := f.hosts[draw(hosts)]; chance(2) {
+					h.down()
+				}
+				if chance(3) {
+					stop()
+					time.Sleep(time.Duration(draw(3000)) * time.Millisecond)
+					stop = f.lead()
+				}
+			}
+			f.finish(c, fleet.Success)
+			f.mu.Lock()
+			if f.peak > limit {
+				t.Errorf("seed %d: %d ran at once, the limit is %d", seed, f.peak, limit)
+			}
+			f.mu.Unlock()
+			stop()
+			for _, h := range f.hosts {
+				h.down()
+			}
+			time.Sleep(time.Minute)
+		})
+		if t.Failed() {
+			t.Fatalf("seed %d", seed)
+		}
+	}
+}

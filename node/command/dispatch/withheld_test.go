@@ -1,0 +1,135 @@
+package dispatch
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"time"
+
+	"fleet/node/fleet"
+	"fleet/node/peer/rpc"
+	"fleet/raftfsm/entry"
+)
+
+// beside runs the voters that do not lead, until the test ends.
+func (w *world) beside(voters int, leads func() bool) {
+	ctx, cancel := context.WithCancel(w.t.Context())
+	done := make(chan error)
+	for range voters {
+		d := New(w.config())
+		go func() { done <- d.BringCancels(ctx, leads) }()
+	}
+	w.t.Cleanup(func() {
+		cancel()
+		for range voters {
+			if err := <-done; err != nil {
+				w.t.Error(err)
+			}
+		}
+	})
+}
+
+func follows() bool { return false }
+
+func (w *world) cancelsSent() (n int) {
+	w.set(func() { n = len(w.cancels) })
+	return n
+}
+
+// TestWithheldCancel: what an operator cancelled ends on every host though the
+// leader, who decided it, tells nobody.
+func TestWithheldCancel(t *testing.T) {
+	const hosts = 300
+	bubble(t, "", hosts, func(t *testing.T, w *world) {
+		c := w.send(1)
+		w.runs(c)
+		ended := map[int]time.Duration{}
+		start := w.now()
+		w.set(func() {
+			w.stop = func(n int, req *rpc.CancelRequest) (*rpc.DeliverResponse, error) {
+				checkCancel(t, w, c, n, req)
+				if n%10 == 0 && len(w.cancelledAt(n)) == 1 {
+					return nil, errors.New("lost on the way")
+				}
+				w.set(func() { ended[n] = w.now() - start })
+				return &rpc.DeliverResponse{State: rpc.DeliverAccepted}, nil
+			}
+		})
+		w.beside(2, follows)
+		w.cancel(c)
+		time.Sleep(withheldAfter - time.Second)
+		if n := w.cancelsSent(); n != 0 {
+			t.Errorf("%d cancels before the leader had its time", n)
+		}
+		time.Sleep(withheldAfter + 6*time.Second)
+		w.set(func() {
+			if len(ended) < hosts*9/10 {
+				t.Errorf("%d hosts of %d ended it in time", len(ended), hosts)
+			}
+		})
+		time.Sleep(time.Hour)
+		w.set(func() {
+			if len(ended) != hosts {
+				t.Errorf("%d hosts of %d ended it", len(ended), hosts)
+			}
+			if most := 2*hosts + 2*hosts/10; len(w.cancels) > most {
+				t.Errorf("%d cancels of two voters, want %d at most: one of each that is answered", len(w.cancels), most)
+			}
+		})
+	})
+}
+
+// TestNoWithheldCancel: beside a leader that does its part the others are silent,
+// but for hosts that do not answer, and those they ask less and less.
+func TestNoWithheldCancel(t *testing.T) {
+	bubble(t, "hosts end in time", 20, func(t *testing.T, w *world) {
+		c := w.send(1)
+		w.runs(c)
+		w.beside(2, follows)
+		w.cancel(c)
+		time.Sleep(5 * time.Second)
+		w.rows(c, fleet.Cancelled)
+		time.Sleep(time.Hour)
+		if n := w.cancelsSent(); n != 0 {
+			t.Errorf("%d cancels", n)
+		}
+	})
+	bubble(t, "it leads", 20, func(t *testing.T, w *world) {
+		c := w.send(1)
+		w.runs(c)
+		w.beside(1, func() bool { return true })
+		w.cancel(c)
+		time.Sleep(time.Hour)
+		if n := w.cancelsSent(); n != 0 {
+			t.Errorf("%d cancels beside its own as the leader", n)
+		}
+	})
+	bubble(t, "a host is off", 2, func(t *testing.T, w *world) {
+		c := w.send(1)
+		w.runs(c)
+		w.beside(1, follows)
+		w.cancel(c, 1)
+		time.Sleep(time.Hour)
+		if n := len(w.cancelledAt(1)); n < 5 || n > 12 {
+			t.Errorf("asked %d times in an hour", n)
+		}
+		if n := len(w.cancelledAt(0)); n != 0 {
+			t.Errorf("a host on which it was not cancelled was told %d times", n)
+		}
+	})
+}
+
+// runs decides that all hosts of a command have begun it.
+func (w *world) runs(c *fleet.Command) { w.t.Helper(); w.rows(c, fleet.InProgress) }
+
+// rows decides one state of all targets.
+func (w *world) rows(c *fleet.Command, s fleet.InvocationState) {
+	w.t.Helper()
+	for first := 0; first < len(c.Targets); first += fleet.ShardSize {
+		e := &entry.Results{Stamp: time.Now().UnixNano(), Command: c.ID, Attempt: c.Attempt}
+		for i := first; i < min(first+fleet.ShardSize, len(c.Targets)); i++ {
+			e.Rows = append(e.Rows, fleet.Invocation{Index: uint32(i), State: s, Code: -1})
+		}
+		w.must(e)
+	}
+}

@@ -1,0 +1,191 @@
+// Package orders is what every host does for the fleet: it takes orders, which a voter
+// or a relay brings, has them carried out (node/command/runcmd) and carried on (node/command/relay),
+// and brings the answers to the quorum.
+package orders
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"syscall"
+	"time"
+
+	"fleet/node/command/journal"
+	"fleet/node/command/relay"
+	"fleet/node/command/runcmd"
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/lib/failpoint"
+	"fleet/node/peer/rpc"
+)
+
+// Host is the host that takes orders.
+type Host interface {
+	ID() fleet.NodeID
+	Fleet() fleet.ID
+	Key() identity.PrivateKey
+	Trust() *identity.Trust
+	// Hear takes the trust.json that came with an order, and asks for the fleet's time
+	// if that is not known.
+	Hear(trust []byte) error
+	FleetTime() (time.Time, bool) // none while the host may start nothing
+	Voters() []fleet.NodeID
+	Leader() fleet.NodeID
+	Heartbeat(ctx context.Context, voter fleet.NodeID) (time.Time, error)
+	RPC() *rpc.Client
+	File(name string) string
+	Life() context.Context // ends when the host stops
+	Log(component string) *slog.Logger
+}
+
+// Orders is the part of a host.
+type Orders struct {
+	*runcmd.Runner
+	*relay.Relay
+	Journal *journal.Journal
+
+	host Host
+	cfg  runcmd.Config
+	at   failpoint.Hook
+}
+
+// New opens the journal and makes the part. Cfg is what a Runner is told besides what
+// its host and this package know; hooks are for tests.
+func New(host Host, cfg runcmd.Config, hooks journal.Hooks) (*Orders, error) {
+	j, err := journal.OpenHooked(host.File("journal"), hooks)
+	if err != nil {
+		return nil, err
+	}
+	cfg.Self, cfg.Fleet, cfg.Key, cfg.Journal, cfg.Dir = host.ID(), host.Fleet(), host.Key(), j, host.File("work")
+	cfg.Trust, cfg.Clock, cfg.Logger = host.Trust, host, host.Log("runcmd")
+	o := &Orders{Journal: j, host: host, cfg: cfg, at: hooks.At}
+	cfg.Report, cfg.Starter = o.report, o.starter(cfg.Starter)
+	if o.Runner, err = runcmd.New(cfg); err != nil {
+		return nil, errors.Join(err, j.Close())
+	}
+	o.Relay = relay.New(relay.Config{
+		Self: cfg.Self, Fleet: cfg.Fleet, Key: cfg.Key, Trust: host.Trust, Time: host.FleetTime,
+		Job: func(command fleet.CommandID, attempt uint32) relay.Job {
+			return job{o, o.Climb(command, attempt)}
+		},
+		Cancel: o.cancel, Release: o.release, Open: Open(host.RPC()), Life: host.Life(), At: o.at, Logger: host.Log("relay"),
+	})
+	return o, nil
+}
+
+// Answer answers what hosts are told of commands, and asked.
+func (o *Orders) Answer(s *rpc.Server) {
+	rpc.HandleCarry(s, o.Serve)
+	rpc.Handle(s, rpc.MethodDeliver, rpc.Whoever(o.deliver))
+	rpc.Handle(s, rpc.MethodCancel, rpc.Whoever(o.cancel))
+	rpc.Handle(s, rpc.MethodRelease, rpc.Whoever(o.release))
+	rpc.Handle(s, rpc.MethodQueryCommand, rpc.Whoever(o.query))
+	rpc.Handle(s, rpc.MethodReadOutput, rpc.Whoever(o.readOutput))
+}
+
+// Open opens the streams to hosts that a tree begins with or goes on to.
+func Open(c *rpc.Client) func(context.Context, fleet.NodeID, *rpc.CarryOrder) (relay.Stream, error) {
+	return func(ctx context.Context, node fleet.NodeID, order *rpc.CarryOrder) (relay.Stream, error) {
+		s, err := rpc.OpenCarry(ctx, c, rpc.Target{Node: node, Role: fleet.RoleAgent}, order)
+		if err != nil {
+			return nil, err // not a nil stream in an interface
+		}
+		return s, nil
+	}
+}
+
+// job is one command on this host, for the relay.
+type job struct {
+	o *Orders
+	*runcmd.Climber
+}
+
+func (j job) Deliver(ctx context.Context, req *rpc.DeliverRequest) (*rpc.DeliverResponse, error) {
+	return j.o.deliver(ctx, req)
+}
+
+// deliver takes a command from the quorum. What counts is the ticket, not who
+// brought it.
+func (o *Orders) deliver(ctx context.Context, req *rpc.DeliverRequest) (*rpc.DeliverResponse, error) {
+	return o.take(req.Trust, func() (runcmd.Answer, error) {
+		o.AtTicket(failpoint.Arrived, req.Ticket)
+		a, err := o.Deliver(ctx, runcmd.Delivery{
+			Ticket: req.Ticket, Index: req.Index, Path: req.Path,
+			Document: req.Document, DocumentName: req.DocumentName, Parameters: req.Parameters, Operator: req.Operator,
+		})
+		if err == nil {
+			o.AtTicket(failpoint.Answer, req.Ticket)
+		}
+		return a, err
+	})
+}
+
+// cancel takes a voter's word that a command is cancelled. What counts is the
+// signature, not who brought it.
+func (o *Orders) cancel(ctx context.Context, req *rpc.CancelRequest) (*rpc.DeliverResponse, error) {
+	return o.take(req.Trust, func() (runcmd.Answer, error) {
+		return o.Cancel(ctx, runcmd.Cancellation{Cancel: req.Cancel, Index: req.Index, Path: req.Path})
+	})
+}
+
+// release takes a voter's word that the turn of a staged command has come. What
+// counts is the signature, not who brought it.
+func (o *Orders) release(ctx context.Context, req *rpc.ReleaseRequest) (*rpc.DeliverResponse, error) {
+	return o.take(req.Trust, func() (runcmd.Answer, error) { return o.Release(ctx, req.Release) })
+}
+
+// take carries out an order, after the trust.json that came with it.
+func (o *Orders) take(trust []byte, order func() (runcmd.Answer, error)) (*rpc.DeliverResponse, error) {
+	if err := o.host.Hear(trust); err != nil {
+		return notNow(err)
+	}
+	a, err := order()
+	if err != nil {
+		return notNow(err)
+	}
+	return response(a), nil
+}
+
+// notNow is the answer of a host that cannot take an order because something is
+// wrong with itself, such as a full disk: whoever waits for it is told what. What
+// is wrong with the order is an error.
+func notNow(err error) (*rpc.DeliverResponse, error) {
+	switch fleet.KindOf(err) {
+	case fleet.Other, fleet.Unavailable, fleet.Unknown:
+	default:
+		return nil, err
+	}
+	reason := err.Error()
+	if errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) {
+		reason = "the disk is full: " + reason
+	}
+	return response(runcmd.NotReadyAnswer(reason)), nil
+}
+
+func (o *Orders) query(_ context.Context, req *rpc.QueryCommandRequest) (*rpc.DeliverResponse, error) {
+	a, ok := o.Query(req.Command, req.Attempt)
+	if !ok {
+		return nil, fleet.Errorf(fleet.NotFound, "command %s attempt %d is not known here", req.Command, req.Attempt)
+	}
+	return response(a), nil
+}
+
+// readOutput gives what a running command has written.
+func (o *Orders) readOutput(ctx context.Context, req *rpc.ReadOutputRequest) (*rpc.ReadOutputResponse, error) {
+	ctx, cancel := context.WithTimeout(ctx, rpc.ReadWait)
+	defer cancel()
+	from := runcmd.Place{Step: int(req.From.Step), Stdout: int64(req.From.Stdout), Stderr: int64(req.From.Stderr)}
+	p := o.Read(ctx, req.Command, req.Attempt, from, int(req.Limit), req.Newest)
+	resp := &rpc.ReadOutputResponse{
+		Next:   rpc.OutputPlace{Step: uint32(p.Next.Step), Stdout: uint64(p.Next.Stdout), Stderr: uint64(p.Next.Stderr)},
+		Stdout: p.Stdout, Stderr: p.Stderr, Over: p.Over,
+	}
+	if !p.Started.IsZero() {
+		resp.Started = p.Started.UnixNano()
+	}
+	return resp, nil
+}
+
+func response(a runcmd.Answer) *rpc.DeliverResponse {
+	return &rpc.DeliverResponse{State: rpc.DeliverState(a.State), Result: a.Result, Detail: a.Detail, Reason: a.Reason}
+}

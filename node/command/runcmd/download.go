@@ -1,0 +1,167 @@
+package runcmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet/node/document"
+	"fleet/node/fleet"
+	"fleet/node/system/outbound"
+	"fleet/node/system/process"
+)
+
+// Download is SSM's plugin that brings files to the host: by HTTP, from Git, or a
+// document that the command carries.
+type Download struct{}
+
+// placeScript defines "place FROM TO NAME". It copies a file to TO, or to NAME in it if
+// TO is a directory, and a directory's content into TO. It runs as the account of the
+// command, which therefore writes only where it has permission. It does not write
+// through a symbolic link. An existing file is replaced by a copy with its owner and mode,
+// which also works for a running program.
+const placeScript = `set -e
+place() {
+	to=$2
+	if [ -d "$1" ]; then
+		[ -z "$FLEET_EXECUTABLE" ] || find "$1/." -name .git -prune -o -type f -exec chmod u+x {} +
+		mkdir -p -- "$to"
+		(cd "$1" && find . ! -name . ! -type l -exec sh -c 'for f; do
+			[ ! -L "$0/$f" ] || { echo "cannot download to $0: ${f#./} is a symbolic link there; remove it" >&2; exit 1; }
+		done' "$to" {} +)
+		[ ! -d "$1/.git" ] || rm -rf -- "$to/.git" # gitScript has checked it
+		cp -RPf -- "$1/." "$to"
+	else
+		case $to in
+		*/) mkdir -p -- "$to" ;;
+		*) mkdir -p -- "$(dirname -- "$to")" ;;
+		esac
+		[ ! -d "$to" ] || to=${to%/}/$3
+		if [ -f "$to" ] && [ -r "$to" ] && [ ! -L "$to" ]; then (
+			new=$(mktemp -d "${to%/*}/.fleet.XXXXXX")
+			trap 'rm -rf -- "$new"' EXIT
+			cd "$new"
+			cp -pP -- "$to" file
+			[ ! -L file ] || exit 1
+			if [ -w file ]; then cat -- "$1" >file; else chmod u+w file; cat -- "$1" >file; chmod u-w file; fi
+			mv -f -- file "$to"
+		) else
+			[ ! -L "$to" ] || echo "replacing the symbolic link $to; its target is unchanged" >&2
+			rm -f -- "$to"
+			cp -- "$1" "$to"
+		fi
+		[ -z "$FLEET_EXECUTABLE" ] || chmod u+x "$to"
+	fi
+	echo "Content downloaded to $to"
+}
+`
+
+// Run fetches the content and puts it where the step says.
+func (Download) Run(ctx context.Context, t *Task) Outcome {
+	in, err := t.Step.Download(t.Carried)
+	if err != nil {
+		return failed("%v", err)
+	}
+	timeout, err := t.Step.Timeout()
+	if err != nil {
+		return failed("%v", err)
+	}
+	return download(ctx, t, in, timeout)
+}
+
+func download(ctx context.Context, t *Task, in document.Source, timeout time.Duration) Outcome {
+	if runtime.GOOS == "windows" {
+		return failed("downloads are not supported on Windows")
+	}
+	to := in.Destination
+	spec := process.Spec{Dir: "/", Env: t.Env, Stdout: t.Stdout, Stderr: t.Stderr, Timeout: timeout, Grace: grace, Limits: scriptLimits}
+	if !filepath.IsAbs(to) || t.Step.Action == document.ActionDownloadScripts {
+		spec.Env = append(slices.Clip(spec.Env), "FLEET_EXECUTABLE=1")
+	}
+	if !filepath.IsAbs(to) {
+		if to != "" && !filepath.IsLocal(to) {
+			return failed("destinationPath %.200q leaves the directory of the command", to)
+		}
+		slash := ""
+		if to == "" || strings.HasSuffix(to, "/") {
+			slash = "/"
+		}
+		to = filepath.Join(t.DirPath, "downloads", to) + slash
+	}
+	from := fmt.Sprintf("download-%d", t.Number)
+	script := placeScript + `place "$@"`
+	if in.Git != nil {
+		script, spec.Env = placeScript+gitScript, append(gitEnvironment(in.Git, os.Getenv), spec.Env...)
+	} else {
+		fetching, cancel := context.WithTimeout(ctx, timeout)
+		defer cancel()
+		defer t.Dir.Remove(from) //nolint:errcheck // it goes with the directory of the command
+		switch err := bring(fetching, t, in, from); {
+		case ctx.Err() != nil:
+			return StoppedOutcome(ctx, -1)
+		case fetching.Err() != nil:
+			return Outcome{State: fleet.ExecutionTimedOut, Code: -1, Reason: fmt.Sprintf("not done after %s, and ended", timeout)}
+		case err != nil:
+			return failed("%s: %v", in.Type, err)
+		}
+	}
+	spec.Args = []string{"/bin/sh", "-c", script, "sh", filepath.Join(t.DirPath, from), to, in.Name()}
+	exit, err := t.Start(ctx, spec)
+	if err != nil {
+		return notStarted(ctx, err)
+	}
+	return shellOutcome(ctx, exit, timeout, t.Limits)
+}
+
+// bring writes what a step wants to a file of the command's directory.
+func bring(ctx context.Context, t *Task, in document.Source, name string) (err error) {
+	f, err := t.Dir.OpenFile(name, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o644)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, f.Close()) }()
+	switch {
+	case in.Carried():
+		content, err := t.Carried(document.Documents, in.Info["name"])
+		if err == nil {
+			_, err = f.Write(content)
+		}
+		return err
+	case in.Type == "HTTP":
+		login, _, err := document.OpenSecrets([]string{in.Info["username"], in.Info["password"]}, func(name string, version uint32) (string, error) {
+			return t.secret(ctx, name, version)
+		})
+		if err != nil {
+			return err
+		}
+		return outbound.Fetch(ctx, outbound.Request{
+			URL: in.Info["url"], User: login[0], Password: login[1], SHA256: in.Info["sha256"],
+			Insecure: strings.EqualFold(in.Info["allowInsecureDownload"], "true"),
+		}, &roomy{f, t.Space, 0})
+	}
+	return document.ErrNoS3
+}
+
+// roomy writes as long as there is room on the disk.
+type roomy struct {
+	to    io.Writer
+	space func() error
+	since int // bytes since it was asked
+}
+
+func (w *roomy) Write(b []byte) (int, error) {
+	if w.since += len(b); w.since > 8<<20 && w.space != nil {
+		if err := w.space(); err != nil {
+			return 0, err
+		}
+		w.since = 0
+	}
+	return w.to.Write(b)
+}

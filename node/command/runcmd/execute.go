@@ -1,0 +1,516 @@
+package runcmd
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"runtime/debug"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"fleet/node/command/journal"
+	"fleet/node/document"
+	"fleet/node/fleet"
+	"fleet/node/lib/sleep"
+	"fleet/node/system/process"
+	"fleet/node/trust/ticket"
+)
+
+// again is how long a worker waits before it asks once more for the time of
+// the fleet or for room in the journal.
+const again = 500 * time.Millisecond
+
+// work takes commands from the queue until ctx ends.
+func (r *Runner) work(ctx context.Context) {
+	for ctx.Err() == nil {
+		k, running, ok := r.next(ctx)
+		if ok {
+			r.execute(ctx, running, k)
+			r.leave(k)
+			continue
+		}
+		select {
+		case <-ctx.Done():
+		case <-r.wake:
+		}
+	}
+}
+
+// next takes a command from the queue, with the context in which it runs: from
+// then on it can be stopped. leave must follow.
+func (r *Runner) next(ctx context.Context) (journal.Key, context.Context, bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	i := r.nextLocked()
+	if i < 0 {
+		return journal.Key{}, nil, false
+	}
+	k := r.queue[i]
+	r.queue = slices.Delete(r.queue, i, i+1)
+	if len(r.queue) > 0 {
+		signal(r.wake) // for another worker
+	}
+	ctx, stop := context.WithCancelCause(ctx)
+	r.running[k] = stop
+	return k, ctx, true
+}
+
+func (r *Runner) leave(k journal.Key) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.running[k](nil)
+	delete(r.running, k)
+	delete(r.writing, k)
+	if r.sole != nil {
+		signal(r.sole)
+	}
+}
+
+// execute brings one accepted command to its result, or leaves it as it is
+// when ctx ends first. running ends with ctx and when the command is cancelled.
+func (r *Runner) execute(ctx, running context.Context, k journal.Key) {
+	e, ok := r.cfg.Journal.Lookup(k)
+	if !ok || e.Finished != nil {
+		return
+	}
+	if by := r.startBy(k); by != 0 {
+		e.StartBy = by
+	}
+	t, j, err := r.revive(&e)
+	leftover, spared := "", e.Starts > 0 && e.Cancel == nil
+	if e.Starts > 0 {
+		if err == nil && e.Cancel == nil {
+			past, ok := r.takeBack(k)
+			if ok && past.Again != nil {
+				var ended bool
+				if ok, ended = r.resume(running, k, past, t.Expires); ended {
+					return
+				}
+			}
+			if ok {
+				r.cfg.Logger.Info("command taken back", "command", k.Command, "steps", len(past.Steps))
+				r.run(ctx, running, &e, j, past)
+				return
+			}
+		}
+		leftover = r.killLeftovers(ctx, &e, e.Cancel != nil)
+		r.removeDirs(k)
+	}
+	if err != nil {
+		// It was read when it was accepted: another release of fleet reads it
+		// otherwise.
+		o := Outcome{State: fleet.Undeliverable, Code: -1, Reason: err.Error()}
+		switch {
+		case e.Cancel != nil:
+			o = cancelledOutcome(leftover)
+		case e.Starts > 0:
+			o = Outcome{State: fleet.Interrupted, Code: -1, Reason: leftover}
+		}
+		r.finish(ctx, &e, o, nil)
+		return
+	}
+	for {
+		now, known := r.cfg.Clock.FleetTime()
+		switch steer(&e, t, j.doc.Idempotent, now, known) {
+		case courseCancelled:
+			if spared {
+				leftover = r.killLeftovers(ctx, &e, true)
+			}
+			r.finish(ctx, &e, cancelledOutcome(leftover), nil)
+			return
+		case courseLate:
+			by := t.NotAfter
+			if t.Staged() {
+				by = min(e.StartBy, by)
+			}
+			r.finish(ctx, &e, Outcome{State: fleet.DeliveryTimedOut, Code: -1, Reason: tooLate(by, now)}, nil)
+			return
+		case courseInterrupt:
+			r.finish(ctx, &e, Outcome{State: fleet.Interrupted, Code: -1, Reason: leftover}, nil)
+			return
+		case courseRun:
+			started := r.cfg.Now()
+			err := r.cfg.Journal.Start(k, started.UnixNano(), e.StartBy)
+			if err == nil {
+				e.Started = started.UnixNano()
+				r.begun(k)
+				r.run(ctx, running, &e, j, nil)
+				return
+			}
+			if r.fatal(err) {
+				return
+			}
+			r.cfg.Logger.Warn("command not started", "command", k.Command, "err", err)
+		}
+		// It may have been cancelled meanwhile, and that ends the wait too.
+		paused := sleep.For(running, again)
+		if e.Cancel = r.cancelOf(k); !paused && e.Cancel == nil {
+			if departed(running) { // the host leaves its fleet
+				r.finish(ctx, &e, cancelledOutcome(leftover), nil)
+			}
+			return
+		}
+	}
+}
+
+// revive reads an accepted command from the journal.
+func (r *Runner) revive(e *journal.Entry) (*ticket.Ticket, *job, error) {
+	signed, err := ticket.ParseSigned(e.Ticket)
+	if err != nil {
+		return nil, nil, err
+	}
+	t, err := ticket.Parse(signed.Ticket)
+	if err != nil {
+		return nil, nil, err
+	}
+	j, err := r.prepare(e.Document, e.Parameters, t)
+	return t, j, err
+}
+
+// killLeftovers ends what is left of a command that a crash cut off, and says
+// what happened, for a person. Unless the command was cancelled, only the interrupted
+// step is killed, since nothing enforces its timeout any more, and nothing of a session.
+func (r *Runner) killLeftovers(ctx context.Context, e *journal.Entry, cancelled bool) string {
+	said := "the agent of this host ended while the command ran"
+	if boot, err := r.cfg.Boot(); err == nil && len(e.Spawned) > 0 && e.Spawned[0].Boot != boot {
+		said = "this host was restarted while the command ran"
+	}
+	kill, spawned := r.cfg.Kill, e.Spawned
+	if !cancelled {
+		if isSession(e) || len(spawned) == 0 {
+			return said
+		}
+		kill, spawned = r.cfg.KillStep, spawned[len(spawned)-1:]
+	}
+	killed := 0
+	for _, s := range spawned {
+		n, err := kill(ctx, process.Identity{PID: s.PID, Start: s.Start, Boot: s.Boot, Mark: s.Mark})
+		killed += n
+		if err != nil {
+			r.cfg.Logger.Error("leftover of a command not killed", "command", e.Command, "err", err)
+			said += "; " + err.Error()
+		}
+	}
+	if killed > 0 {
+		said += fmt.Sprintf("; %d of its processes were still there and were killed", killed)
+	}
+	return said
+}
+
+// run runs a started command, from where past says that it is, and journals its
+// result.
+func (r *Runner) run(ctx, running context.Context, e *journal.Entry, j *job, past *progress) {
+	steps, outcomes, left := r.runSteps(running, e, j, past)
+	if left {
+		r.cfg.Logger.Info("command goes on without this agent", "command", e.Command)
+		return
+	}
+	whole := overall(j.steps, outcomes)
+	if whole.State == fleet.Cancelled || whole.State == fleet.Interrupted {
+		now, _ := r.cfg.Journal.Lookup(e.Key)
+		// It may have ended before it had taken back what runs, or been cancelled during a hangup.
+		if past != nil || now.Cancel != nil && !Cancelled(running) {
+			r.killLeftovers(context.WithoutCancel(ctx), &now, now.Cancel != nil)
+		}
+	}
+	if whole.State == fleet.Interrupted && r.cancelOf(e.Key) != nil {
+		// The agent was stopped in the same moment. What the journal says counts,
+		// now as after a crash.
+		whole.State, whole.Reason = fleet.Cancelled, "cancelled; "+whole.Reason
+	}
+	if whole.State == fleet.Interrupted && j.doc.Idempotent && running.Err() != nil {
+		r.cfg.Logger.Info("command will be run again", "command", e.Command)
+		return
+	}
+	r.finish(ctx, e, whole, &Detail{Steps: steps})
+	if e, ok := r.cfg.Journal.Lookup(e.Key); !ok || e.Finished != nil { // else the next agent finishes it
+		r.removeDirs(e.Key)
+	}
+}
+
+// finish journals a command's result and hands it to the reporter. The result
+// is not given up while the process lives: when the disk is full, it waits.
+func (r *Runner) finish(ctx context.Context, e *journal.Entry, o Outcome, d *Detail) {
+	f := journal.Finished{At: r.cfg.Now().UnixNano()}
+	if d != nil {
+		f.Detail, f.Blobs = d.Encode(), d.Blobs()
+		if _, err := r.cfg.Blobs.Cache(f.Detail); err != nil {
+			r.cfg.Logger.Warn("details not kept among the blobs", "command", e.Command, "err", err)
+		}
+	}
+	f.Result = r.sign(e.Key, e.Index, o, f.Detail, e.Started, time.Unix(0, f.At))
+	for {
+		err := r.cfg.Journal.Finish(e.Key, f)
+		if err == nil {
+			break
+		}
+		if r.fatal(err) {
+			return
+		}
+		r.cfg.Logger.Warn("result not journaled", "command", e.Command, "err", err)
+		if !sleep.For(ctx, again) {
+			return
+		}
+	}
+	took := time.Duration(0)
+	if e.Started != 0 {
+		took = time.Duration(f.At - e.Started)
+	}
+	r.cfg.Logger.Info("command finished", "command", e.Command, "state", o.State.Details(), "code", o.Code, "dur", took,
+		"reason", cut(o.Reason, maxReason))
+	r.finished(e.Key)
+}
+
+// runSteps runs the steps of a document in order; those that were not reached
+// when the agent stopped are not in what it returns. left says that the command goes
+// on, and the next agent with it.
+func (r *Runner) runSteps(ctx context.Context, e *journal.Entry, j *job, past *progress) (details []StepDetail, outcomes []Outcome, left bool) {
+	k := e.Key
+	dir, path, err := r.makeDir(k, j.account, past != nil)
+	if err != nil {
+		o := failed("%v", err)
+		return []StepDetail{r.detail(&j.steps[0], o, r.cfg.Now(), StreamDetail{}, StreamDetail{})}, []Outcome{o}, false
+	}
+	defer dir.Close() //nolint:errcheck // only read from and written to through files
+	inline := inlineBudget(len(j.steps))
+	var again *StepDetail
+	restarts := 0
+	if past != nil {
+		again, restarts = past.Again, past.Restarts
+		details, outcomes = past.Steps, past.outcomes()
+		for _, d := range details {
+			inline -= len(d.Stdout.Inline) + len(d.Stderr.Inline)
+		}
+	}
+	for i := len(details); i < len(j.steps); i++ {
+		s := &j.steps[i]
+		began := r.cfg.Now()
+		var stdout, stderr StreamDetail
+		var o Outcome
+		if end := before(j.steps, outcomes, r.cfg.Plugins.know(s.Action), platform()); end != nil {
+			o = *end
+		} else if ctx.Err() != nil {
+			if r.leaves(ctx) {
+				return nil, nil, true
+			}
+			o = StoppedOutcome(ctx, -1)
+		} else if kept, at, err := r.beginStep(k, i); err != nil {
+			o = failed("%v", err)
+		} else {
+			began = at
+			if r.attended(s) {
+				kept = ""
+			}
+			task := &Task{
+				Command: k.Command, Attempt: k.Attempt, Ticket: e.Ticket, Alone: r.alone, Dismissed: r.dismissal(), Step: s, Number: i, Account: j.account, Env: j.env, Limits: r.cfg.Limits,
+				Dir: dir, DirPath: path, Carried: j.carried, Space: r.cfg.Space, Start: r.starter(k, j, kept, r.attended(s), &left),
+				secret: r.secret,
+			}
+			r.mu.Lock()
+			task.Operator = r.known[k].operator
+			r.mu.Unlock()
+			if again != nil {
+				began = time.Unix(0, again.Started)
+			}
+			if again != nil && past.pending(r.cfg.Boot) {
+				o, stdout, stderr = after(s, Outcome{State: fleet.Failed, Code: again.Code}), again.Stdout, again.Stderr
+			} else {
+				o, stdout, stderr = r.runStep(ctx, task, again, inline)
+			}
+			if o.restart && r.cfg.Restart {
+				so := r.detail(s, o, began, stdout, stderr)
+				p := newProgress(details, outcomes)
+				p.Again, p.Restarts = &so, restarts
+				o, left = r.restart(ctx, k, j, p, o.Code)
+				o.exits = true // what follows counts on the restart
+			}
+			if left {
+				return nil, nil, true
+			}
+			again = nil
+			inline -= len(stdout.Inline) + len(stderr.Inline)
+		}
+		details = append(details, r.detail(s, o, began, stdout, stderr))
+		outcomes = append(outcomes, o)
+		if o.State == fleet.Interrupted || o.State == fleet.Cancelled {
+			break
+		}
+		if err := r.endStep(k, details, outcomes); err != nil {
+			r.cfg.Logger.Warn("how far a command is was not written down", "command", k.Command, "err", err)
+		}
+	}
+	return details, outcomes, false
+}
+
+func (r *Runner) detail(s *document.Step, o Outcome, began time.Time, stdout, stderr StreamDetail) StepDetail {
+	d := StepDetail{
+		Name: s.Name, Plugin: s.Action, State: o.State, Skipped: o.Skipped, Code: o.Code, Reason: cut(o.Reason, maxReason),
+		Stdout: stdout, Stderr: stderr,
+	}
+	if !o.Skipped {
+		d.Started, d.Ended = began.UnixNano(), r.cfg.Now().UnixNano()
+	}
+	return d
+}
+
+// runStep runs one step with its plugin and takes its output.
+// again is what it came to before the host was restarted for it.
+func (r *Runner) runStep(ctx context.Context, t *Task, again *StepDetail, inline int) (o Outcome, stdout, stderr StreamDetail) {
+	out, errs := newCapture(r.cfg.Blobs, r.cfg.StreamCap), newCapture(r.cfg.Blobs, r.cfg.StreamCap)
+	if again != nil {
+		r.replay(out, again.Stdout)
+		r.replay(errs, again.Stderr)
+	}
+	t.Stdout, t.Stderr = out, errs
+	r.writes(journal.Key{Command: t.Command, Attempt: t.Attempt}, t.Number, out, errs)
+	o = r.callPlugin(ctx, t)
+	stdout, note := out.finish("stdout", inline)
+	stderr, note2 := errs.finish("stderr", inline-len(stdout.Inline))
+	o = after(t.Step, o)
+	for _, n := range []string{note, note2} {
+		if n != "" {
+			r.cfg.Logger.Warn("output not kept", "command", t.Command, "err", n)
+			o.Reason = strings.TrimPrefix(o.Reason+"; "+n, "; ")
+		}
+	}
+	return o, stdout, stderr
+}
+
+// callPlugin calls the plugin. One that panics fails its step and not the
+// host, on which other commands run.
+func (r *Runner) callPlugin(ctx context.Context, t *Task) (o Outcome) {
+	defer func() {
+		if p := recover(); p != nil {
+			r.cfg.Logger.Error("plugin crashed", "command", t.Command, "plugin", t.Step.Action, "err", fmt.Sprint(p),
+				"stack", string(debug.Stack()))
+			o = failed("the plugin %s crashed", t.Step.Action)
+		}
+	}()
+	return r.cfg.Plugins[t.Step.Action].Run(ctx, t)
+}
+
+// starter starts the processes of a step: journaled before they run, and marked, so
+// that what is left of them after a crash is found. Those that have keepers lie in
+// kept, in the order in which they began; left is set when one goes on without us.
+func (r *Runner) starter(k journal.Key, j *job, kept string, attended bool, left *bool) process.Starter {
+	begun := map[string]int{}
+	return func(ctx context.Context, spec process.Spec) (process.Exit, error) {
+		takenBack := false
+		if kept != "" {
+			prefix := keptPrefix(spec.Env)
+			spec.Kept, spec.KeptOutput = filepath.Join(kept, prefix+strconv.Itoa(begun[prefix])), r.cfg.StreamCap
+			begun[prefix]++
+			_, err := os.Lstat(spec.Kept)
+			takenBack = err == nil
+		}
+		env, _, err := document.OpenSecrets(spec.Env, func(name string, version uint32) (string, error) {
+			if takenBack { // the process has its environment already
+				return "", nil
+			}
+			return r.secret(ctx, name, version)
+		})
+		if err != nil {
+			return process.Exit{}, err
+		}
+		spec.Env = env
+		spec.Mark = fmt.Sprintf("%s/%s/%d", r.cfg.Self, k.Command, k.Attempt)
+		spec.Cgroups, spec.SpareDaemons = r.cfg.Cgroups, attended
+		spec.Limits.Tasks, spec.Limits.Memory, spec.Limits.CPU = r.cfg.Limits.Tasks, r.cfg.Limits.Memory, r.cfg.Limits.CPU
+		if !j.account.Own {
+			spec.User = j.account.Name
+		}
+		plugin := spec.Spawned
+		spec.Spawned = func(id process.Identity) error {
+			err := r.cfg.Journal.Spawn(k, journal.Spawned{PID: id.PID, Start: id.Start, Boot: id.Boot, Mark: id.Mark})
+			if err != nil && r.cancelOf(k) != nil {
+				r.stop(k) // is about to be: the step must not seem to have failed
+			}
+			r.fatal(err)
+			if err == nil && plugin != nil {
+				err = plugin(id)
+			}
+			return err
+		}
+		exit, err := r.cfg.Starter(ctx, spec)
+		if errors.Is(err, process.ErrLeft) {
+			*left = true
+			_ = os.Remove(kept) // the step has not begun if there is nothing in it
+		}
+		printed(spec.Stdout, exit.Stdout)
+		printed(spec.Stderr, exit.Stderr)
+		return exit, err
+	}
+}
+
+func (r *Runner) secret(ctx context.Context, name string, version uint32) (string, error) {
+	if r.cfg.Secret == nil {
+		return "", fleet.Errorf(fleet.Unavailable, "this host reads no secrets")
+	}
+	return r.cfg.Secret(ctx, name, version)
+}
+
+// dirName is the name of a command's directory: derived from its key, since no
+// foreign text may become a path.
+func dirName(k journal.Key) string {
+	sum := sha256.Sum256([]byte(k.String()))
+	return hex.EncodeToString(sum[:16])
+}
+
+// makeDir makes a command's directory, or opens the one that it has; removeDirs
+// removes it.
+func (r *Runner) makeDir(k journal.Key, owner process.Account, there bool) (dir *os.Root, path string, err error) {
+	name := dirName(k)
+	if !there {
+		r.removeDirs(k) // of a run that a crash cut off
+		if kept := r.keepName(k); kept != "" {
+			if err := r.dir.Mkdir(kept, 0o700); err != nil {
+				return nil, "", err
+			}
+		}
+	}
+	if err := process.MakeDir(r.dir, name, owner); err != nil && !(there && errors.Is(err, fs.ErrExist)) {
+		return nil, "", err
+	}
+	if dir, err = r.dir.OpenRoot(name); err != nil {
+		return nil, "", fmt.Errorf("directory of the command: %w", err)
+	}
+	return dir, filepath.Join(r.cfg.Dir, name), nil
+}
+
+// removeDirs removes what a command has in the directory of commands.
+func (r *Runner) removeDirs(k journal.Key) {
+	for _, name := range []string{dirName(k), r.keepName(k), restartName(k)} {
+		if name == "" {
+			continue
+		}
+		if err := r.dir.RemoveAll(name); err != nil {
+			r.cfg.Logger.Warn("directory of a command not removed", "command", k.Command, "err", err)
+		}
+	}
+}
+
+// sweep removes the directories that a crash left.
+func (r *Runner) sweep() {
+	entries, err := fs.ReadDir(r.dir.FS(), ".")
+	if err != nil {
+		r.cfg.Logger.Warn("directories of earlier commands not removed", "err", err)
+		return
+	}
+	kept := r.keptDirs()
+	for _, e := range entries {
+		name, _, _ := strings.Cut(e.Name(), ".")
+		if _, err := hex.DecodeString(name); err != nil || len(name) != 32 || slices.Contains(kept, e.Name()) {
+			continue // not ours, or of a command that goes on
+		}
+		if err := r.dir.RemoveAll(e.Name()); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			r.cfg.Logger.Warn("directory of an earlier command not removed", "err", err)
+		}
+	}
+}

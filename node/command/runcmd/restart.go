@@ -1,0 +1,183 @@
+package runcmd
+
+import (
+	"context"
+	"errors"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"runtime"
+	"time"
+
+	"fleet/node/command/journal"
+	"fleet/node/lib/private"
+	"fleet/node/lib/sleep"
+	"fleet/node/lib/wire"
+	"fleet/node/system/process"
+)
+
+// This file restarts the host when a step asks for it by its exit code, and runs
+// that step again afterwards, as SSM does. How far the command is lies in a file
+// beside its directory; the script has to know by itself what is done already.
+
+const (
+	// maxRestarts is how often one command may restart its host: a script that
+	// always asks for it must not do so for ever.
+	maxRestarts = 10
+
+	// othersEnd is how long other commands of this host may take to end before it
+	// is restarted all the same.
+	othersEnd = 10 * time.Minute
+
+	// restartWithin is how long a host may take to go down.
+	restartWithin = 10 * time.Minute
+)
+
+func restartName(k journal.Key) string { return dirName(k) + ".restart" }
+
+// restart restarts the host, from where p says that the command is. left says that
+// this agent ends with it; else the outcome says why it does not.
+func (r *Runner) restart(ctx context.Context, k journal.Key, j *job, p *progress, code int32) (o Outcome, left bool) {
+	if p.Restarts++; p.Restarts > maxRestarts {
+		return failed("exit code %d: the host was restarted %d times for this command, and is not once more", code, maxRestarts), false
+	}
+	p.Boot, _ = r.cfg.Boot()
+	err := r.writeSafely(restartName(k), wire.MustMarshal(p))
+	if err != nil {
+		return failed("exit code %d: the host is not restarted, since how far the command is could not be written down: %v", code, err), false
+	}
+	defer func() {
+		if !left { // else the next agent would begin there
+			_ = r.dir.Remove(restartName(k))
+		}
+	}()
+	r.cfg.Logger.Warn("this host is restarted, as a command asks", "command", k.Command, "step", j.steps[len(p.Steps)].Name)
+	waiting, stop := context.WithTimeout(ctx, othersEnd)
+	release, err := r.alone(waiting)
+	stop()
+	if err == nil {
+		defer release()
+	}
+	if ctx.Err() == nil {
+		exit, err := r.cfg.Starter(ctx, process.Spec{
+			Args: restartCommand(), Dir: filepath.VolumeName(r.cfg.Dir) + string(filepath.Separator),
+			Env: scriptEnvironment(runtime.GOOS, process.Account{Name: "root", Own: true}, os.Getenv), Stdout: io.Discard, Stderr: io.Discard,
+			Timeout: time.Minute, Grace: grace,
+		})
+		switch {
+		case ctx.Err() != nil: // it was fast
+		case err != nil:
+			return failed("exit code %d: the host could not be restarted: %v", code, err), false
+		case exit.Code != 0:
+			return failed("exit code %d: the host could not be restarted: %s gave exit code %d", code, restartCommand()[0], exit.Code), false
+		case sleep.For(ctx, restartWithin):
+			return failed("exit code %d: the host was told to restart and did not within %s", code, restartWithin), false
+		}
+	}
+	if errors.Is(context.Cause(ctx), errCancelled) {
+		return StoppedOutcome(ctx, code), false
+	}
+	return Outcome{}, true
+}
+
+// restartCommand is what restarts the host.
+func restartCommand() []string {
+	if runtime.GOOS == "windows" {
+		return []string{filepath.Join(os.Getenv("SystemRoot"), "System32", "shutdown.exe"), "/r", "/t", "0"}
+	}
+	return []string{"/sbin/shutdown", "-r", "now"}
+}
+
+// writeSafely writes a file that is there whole after a loss of power.
+func (r *Runner) writeSafely(name string, b []byte) error {
+	f, err := r.dir.OpenFile(name+".new", os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
+	if err != nil {
+		return err
+	}
+	_, err = f.Write(b)
+	if err = errors.Join(err, f.Sync(), f.Close()); err != nil {
+		return err
+	}
+	return errors.Join(r.dir.Rename(name+".new", name), private.SyncRoot(r.dir))
+}
+
+// restarted reads how far a command is whose step asked for a restart. It is false
+// when none did.
+func (r *Runner) restarted(k journal.Key) (*progress, bool) {
+	b, err := r.dir.ReadFile(restartName(k))
+	if err != nil {
+		return nil, false
+	}
+	p := new(progress)
+	if err := wire.Unmarshal(b, p); err != nil || p.Version != progressVersion || len(p.Exits) != len(p.Steps) || p.Again == nil {
+		r.cfg.Logger.Warn("how far a command is cannot be read", "command", k.Command, "err", err)
+		return nil, false
+	}
+	for _, d := range (&Detail{Steps: append([]StepDetail{*p.Again}, p.Steps...)}).Blobs() {
+		r.cfg.Blobs.Pin(d)
+	}
+	return p, true
+}
+
+// resume lets a command go on after the restart that it asked for: once, and not
+// after it has expired. ended says that ctx ended first.
+func (r *Runner) resume(ctx context.Context, k journal.Key, p *progress, expires int64) (ok, ended bool) {
+	if _, err := r.dir.Lstat(restartName(k)); err != nil {
+		return true, false // it did already
+	}
+	for {
+		now, known := r.cfg.Clock.FleetTime()
+		if known && now.UnixNano() > expires {
+			return false, false
+		}
+		if known {
+			break
+		}
+		if !sleep.For(ctx, again) {
+			return false, true
+		}
+	}
+	if p.pending(r.cfg.Boot) {
+		return true, false
+	}
+	// From now on it is like any other command: this agent can be replaced, and a
+	// crash ends it.
+	var err error
+	if name := r.keepName(k); name != "" {
+		if err = r.dir.Mkdir(name, 0o700); err == nil || errors.Is(err, fs.ErrExist) {
+			err = r.dir.WriteFile(filepath.Join(name, "progress"), wire.MustMarshal(p), 0o600)
+		}
+	}
+	if err = errors.Join(err, r.dir.Remove(restartName(k)), private.SyncRoot(r.dir)); err != nil {
+		r.cfg.Logger.Warn("command does not go on after the restart", "command", k.Command, "err", err)
+	}
+	return err == nil, false
+}
+
+// pending reports whether the restart has not happened yet: only this agent was
+// started anew.
+func (p *progress) pending(boot func() (string, error)) bool {
+	now, err := boot()
+	return err == nil && now != "" && now == p.Boot
+}
+
+// replay puts before the output of a step what it printed before the restart.
+func (r *Runner) replay(to io.Writer, s StreamDetail) {
+	if len(s.Inline) > 0 {
+		_, _ = to.Write(s.Inline) // never fails
+		return
+	}
+	if s.Blob.IsZero() {
+		return
+	}
+	b, err := r.cfg.Blobs.Get(s.Blob)
+	if err == nil {
+		_, err = io.Copy(to, b)
+		err = errors.Join(err, b.Close())
+	}
+	if err != nil {
+		r.cfg.Logger.Warn("output of before the restart is lost", "err", err)
+	}
+	r.cfg.Blobs.Unpin(s.Blob)
+}

@@ -1,0 +1,131 @@
+package runcmd
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"fleet/node/fleet"
+	"fleet/node/system/process"
+)
+
+// ActionShell is SSM's plugin that runs shell scripts.
+const ActionShell = "aws:runShellScript"
+
+// grace is how long a script may clean up after SIGTERM.
+const grace = 5 * time.Second
+
+// After a script exits, the output of its background processes is read until they close
+// it or write nothing for outputIdle, and for at most outputLimit.
+const (
+	outputIdle  = 5 * time.Second
+	outputLimit = 30 * time.Second
+)
+
+// scriptLimits bound each script. Memory, processes and CPU are limits of the
+// command's control group, which the host is configured with.
+var scriptLimits = process.Limits{NoCore: true}
+
+// Shell is the plugin of ActionShell: it writes the commands to a file and
+// gives it to /bin/sh, or to the interpreter that its first line names (#!).
+type Shell struct{}
+
+// Run runs the step's script.
+func (Shell) Run(ctx context.Context, t *Task) Outcome {
+	in, err := parseScriptInputs(t.Step)
+	if err != nil {
+		return failed("%v", err)
+	}
+	return runScript(ctx, t, in)
+}
+
+// shellOutcome puts the end of a script into words.
+func shellOutcome(ctx context.Context, exit process.Exit, timeout time.Duration, limits process.Limits) Outcome {
+	o := Outcome{State: fleet.Success, Code: int32(exit.Code)}
+	switch {
+	case exit.Cancelled:
+		o = StoppedOutcome(ctx, int32(exit.Code))
+	case exit.TimedOut:
+		o.State, o.Reason = fleet.ExecutionTimedOut, fmt.Sprintf("not done after %s, and ended", timeout)
+	case exit.Signal != 0:
+		o.State, o.Reason = fleet.Failed, fmt.Sprintf("ended by signal %d", exit.Signal)
+	case exit.Code != 0:
+		o.State, o.Reason = fleet.Failed, fmt.Sprintf("exit code %d", exit.Code)
+	}
+	var notes []string
+	if o.Reason != "" {
+		notes = append(notes, o.Reason)
+	}
+	if exit.Held {
+		notes = append(notes, fleet.ReasonOutputCut)
+	}
+	if exit.MemoryKills > 0 {
+		notes = append(notes, fmt.Sprintf("killed: memory limit of %s reached by %d of its processes", size(limits.Memory), exit.MemoryKills))
+	}
+	if exit.TasksRefused > 0 {
+		notes = append(notes, fmt.Sprintf("limit of %d processes reached", limits.Tasks))
+	}
+	if exit.Overrun {
+		if o.State == fleet.Success {
+			o.State = fleet.Failed
+		}
+		notes = append(notes, "the processes that it left were killed")
+	}
+	if exit.Uncontained != "" {
+		notes = append(notes, "it ran without a control group: "+exit.Uncontained)
+	}
+	if exit.Unbound != "" {
+		notes = append(notes, "it ran without these limits: "+exit.Unbound)
+	}
+	if exit.Survivors > 0 {
+		notes = append(notes, fmt.Sprintf("%d of its processes could not be killed: the kernel holds them", exit.Survivors))
+	}
+	if exit.Output != nil {
+		notes = append(notes, fmt.Sprintf("its output was not kept whole: %v", exit.Output))
+	}
+	o.Reason = strings.Join(notes, "; ")
+	return o
+}
+
+// size is an amount of memory for a person.
+func size(n uint64) string {
+	if n < 1<<30 {
+		return fmt.Sprintf("%d MiB", n>>20)
+	}
+	return fmt.Sprintf("%.1f GiB", float64(n)/(1<<30))
+}
+
+// workingDirectory is where a script begins: an absolute path, or ~ or one below it,
+// which is the home of the account; else below what a step before has downloaded, or
+// the home where nothing was.
+func workingDirectory(given string, t *Task) (string, error) {
+	if info, err := t.Dir.Stat("downloads"); err == nil && info.IsDir() && !strings.HasPrefix(given, "~") && !filepath.IsAbs(given) {
+		if given != "" && !filepath.IsLocal(given) {
+			return "", fmt.Errorf("workingDirectory %.200q leaves what was downloaded", given)
+		}
+		return filepath.Join(t.DirPath, "downloads", given), nil
+	}
+	if filepath.IsAbs(given) {
+		return filepath.Clean(given), nil
+	}
+	home := t.Account.Home
+	info, err := os.Stat(home)
+	there := err == nil && info.IsDir() && filepath.IsAbs(home)
+	below, tilde := strings.CutPrefix(given, "~")
+	switch {
+	case given == "" && there:
+		return home, nil
+	case given == "":
+		return filepath.VolumeName(t.DirPath) + string(filepath.Separator), nil
+	case tilde && below != "" && below[0] != '/':
+		return "", fmt.Errorf("workingDirectory %.200q: only ~ and ~/DIRECTORY are known, the home of the command's own user", given)
+	case !there:
+		return "", fmt.Errorf("workingDirectory %.200q is below the home of %s, and %.200q is no directory", given, t.Account.Name, home)
+	case !filepath.IsLocal("./" + below):
+		return "", fmt.Errorf("workingDirectory %.200q leaves the home of %s", given, t.Account.Name)
+	}
+	return filepath.Join(home, below), nil
+}

@@ -1,0 +1,342 @@
+// Package apps is where applications on a host read parameters, with no credential:
+// the fleet's grants say which hosts and which accounts may read what, the kernel
+// says which account asks.
+//
+// It answers as SSM does, so that SDKs and tools that know SSM need only its
+// address. That is a port below 1024 of the loopback interface: no other account can
+// take it while the agent is off, and be given secrets that somebody wants to set or
+// lead an application astray. What a browser or a proxy sends is refused: an address
+// on loopback can be reached by pages and forwards that belong to somebody else.
+// The same is served on a socket, for "fleet param".
+//
+// Values are those of a voter's last answer (copied): asked for anew when somebody
+// reads, and given out for a while when no voter answers.
+package apps
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"net"
+	"net/http"
+	"os"
+	"os/user"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/lib/sleep"
+	"fleet/node/peer/rpc"
+	"fleet/node/system/process"
+)
+
+const (
+	// SocketSuffix makes the path of the socket of that of the agent's.
+	SocketSuffix = ".apps"
+
+	// AgeHeader says how many seconds old the values are, when no voter answers.
+	AgeHeader = "Fleet-Age"
+
+	target     = "AmazonSSM."
+	lookEvery  = 5 * time.Minute // without a reader: what is kept must not grow old
+	openEvery  = 30 * time.Second
+	idle       = time.Minute
+	maxConns   = 1024
+	knownFor   = time.Minute // that an account has a number
+	amzJSON    = "application/x-amz-json-1.1"
+	warnClosed = "ParametersNotServed"
+)
+
+// Host is what the door needs of its host.
+type Host interface {
+	Key() identity.PrivateKey
+	Voters() []fleet.NodeID
+	RPC() *rpc.Client
+	File(name string) string
+	Log(component string) *slog.Logger
+	Now() time.Time
+	Left() bool
+}
+
+// Apps is a part of every host.
+type Apps struct {
+	host    Host
+	socket  string // of the agent; "" for none
+	address string // "127.0.0.1:779"; "" for none
+	copied  *copied
+
+	mu       sync.Mutex // guards the rest
+	closed   error      // why the address is not open
+	accounts map[string]account
+}
+
+// account is what the system said of a name.
+type account struct {
+	uid string // "" if there is none of this name
+	at  time.Time
+}
+
+// New makes one that answers at an address of the loopback interface and beside the agent's
+// socket; each may be "".
+func New(host Host, socket, address string) *Apps {
+	return &Apps{host: host, socket: socket, address: address, copied: &copied{host: host}, accounts: map[string]account{}}
+}
+
+// Run serves until ctx is done.
+func (d *Apps) Run(ctx context.Context) error {
+	if err := d.copied.load(); err != nil {
+		d.log().Warn("last known parameters are lost", "err", err)
+	}
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	if d.socket != "" {
+		wg.Go(func() { d.keepOpen(ctx, "unix", d.socket+SocketSuffix) })
+	}
+	if d.address != "" {
+		wg.Go(func() { d.keepOpen(ctx, "tcp", d.address) })
+	}
+	for {
+		_, _, err := d.copied.get(ctx, false)
+		if err != nil && ctx.Err() == nil {
+			d.log().Debug("parameters not read", "err", err)
+		}
+		if !sleep.For(ctx, lookEvery) {
+			return nil
+		}
+	}
+}
+
+func (d *Apps) log() *slog.Logger { return d.host.Log("apps") }
+
+// Warnings says that the address cannot be had, where somebody may need it.
+func (d *Apps) Warnings() []fleet.Warning {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.closed == nil || !d.copied.some() {
+		return nil
+	}
+	return []fleet.Warning{{
+		Code: warnClosed, Message: fmt.Sprintf("applications cannot read parameters at %s: %v", d.address, d.closed),
+		Remedy: "end what has that port, or name another in fleet.yaml: parameters: 127.0.0.1:PORT",
+	}}
+}
+
+// keepOpen serves an address, as soon as it can be had.
+func (d *Apps) keepOpen(ctx context.Context, network, address string) {
+	for ctx.Err() == nil {
+		l, err := listen(network, address)
+		if network == "tcp" {
+			d.mu.Lock()
+			d.closed = err
+			d.mu.Unlock()
+		}
+		if err == nil {
+			err = d.serve(ctx, l)
+		}
+		if err != nil {
+			d.log().Debug("parameters are not served", "addr", address, "err", err)
+		}
+		sleep.For(ctx, openEvery)
+	}
+}
+
+// listen opens an address. Everybody may connect: who asks is known.
+func listen(network, address string) (net.Listener, error) {
+	if network == "tcp" {
+		return net.Listen(network, address)
+	}
+	if err := os.Remove(address); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, err
+	}
+	l, err := net.Listen(network, address)
+	if err == nil {
+		err = os.Chmod(address, 0o666)
+	}
+	return l, err
+}
+
+type callerKey struct{}
+
+// caller is the account at the other end of a connection.
+type caller struct {
+	uid   uint32
+	local bool // over the socket
+	err   error
+}
+
+func (d *Apps) serve(ctx context.Context, l net.Listener) error {
+	server := &http.Server{
+		Handler:           d,
+		ReadHeaderTimeout: 5 * time.Second, ReadTimeout: 10 * time.Second, WriteTimeout: 20 * time.Second, IdleTimeout: idle,
+		MaxHeaderBytes: 32 << 10, // with a session token
+		ErrorLog:       slog.NewLogLogger(d.log().Handler(), slog.LevelDebug),
+		ConnContext: func(ctx context.Context, c net.Conn) context.Context {
+			if limited, ok := c.(*limitedConn); ok {
+				c = limited.Conn
+			}
+			uid, err := uidOf(c)
+			_, local := c.(*net.UnixConn)
+			return context.WithValue(ctx, callerKey{}, caller{uid, local, err})
+		},
+	}
+	stop := context.AfterFunc(ctx, func() { _ = server.Close() })
+	defer stop()
+	err := server.Serve(&limited{l, make(chan struct{}, maxConns)})
+	if errors.Is(err, http.ErrServerClosed) {
+		return nil
+	}
+	return err
+}
+
+// limited closes connections beyond its slots.
+type limited struct {
+	net.Listener
+	slots chan struct{}
+}
+
+type limitedConn struct {
+	net.Conn
+	release func()
+}
+
+func (c *limitedConn) Close() error {
+	c.release()
+	return c.Conn.Close()
+}
+
+func (l *limited) Accept() (net.Conn, error) {
+	for {
+		c, err := l.Listener.Accept()
+		if err != nil {
+			return nil, err
+		}
+		select {
+		case l.slots <- struct{}{}:
+			return &limitedConn{c, sync.OnceFunc(func() { <-l.slots })}, nil
+		default:
+			_ = c.Close() // it may try again
+		}
+	}
+}
+
+// ServeHTTP answers one request.
+func (d *Apps) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	answer, age, err := d.answer(r)
+	status := http.StatusOK
+	if err != nil {
+		var said *awsError
+		if !errors.As(err, &said) {
+			said = &awsError{"InternalServerError", err.Error()}
+		}
+		status = http.StatusBadRequest
+		switch said.code {
+		case "InternalServerError":
+			status = http.StatusInternalServerError
+		case "ServiceUnavailable":
+			status = http.StatusServiceUnavailable
+		}
+		w.Header().Set("X-Amzn-Errortype", said.code)
+		answer = map[string]string{"__type": said.code, "message": said.message}
+	}
+	b, err := json.Marshal(answer)
+	if err != nil {
+		d.log().Error("answer not encoded", "err", err)
+		http.Error(w, "", http.StatusInternalServerError)
+		return
+	}
+	if age > 0 {
+		w.Header().Set(AgeHeader, strconv.Itoa(int(age.Seconds())))
+	}
+	w.Header().Set("Content-Type", amzJSON)
+	w.Header().Set("Cache-Control", "no-store")
+	w.WriteHeader(status)
+	_, _ = w.Write(b) // who has gone needs no answer
+}
+
+func (d *Apps) answer(r *http.Request) (any, time.Duration, error) {
+	who, _ := r.Context().Value(callerKey{}).(caller)
+	if err := d.refuse(r, who); err != nil {
+		return nil, 0, err
+	}
+	operation, _ := strings.CutPrefix(r.Header.Get("X-Amz-Target"), target)
+	serve, known := operations[operation]
+	if !known {
+		return nil, 0, refuse("UnknownOperationException", "%.80q is not answered here: parameters are read, and set with fleet param put", operation)
+	}
+	body, err := readBody(r.Body)
+	if err != nil {
+		return nil, 0, err
+	}
+	has, age, err := d.copied.get(r.Context(), false)
+	if err != nil {
+		return nil, 0, refuse("ServiceUnavailable", "%v", err)
+	}
+	number := strconv.FormatUint(uint64(who.uid), 10)
+	name := number
+	if u, err := user.LookupId(number); err == nil {
+		name = u.Username
+	}
+	v := &view{kept: has, operation: operation, account: name, same: func(user string) bool { return d.isAccount(user, number) }}
+	result, err := serve(v, body)
+	return result, age, err
+}
+
+// refuse refuses what no SDK on this host sends.
+func (d *Apps) refuse(r *http.Request, who caller) error {
+	denied := func(format string, args ...any) error { return refuse("AccessDeniedException", format, args...) }
+	if who.err != nil {
+		return denied("which account asks is not known: %v", who.err)
+	}
+	for _, header := range []string{"Origin", "Referer", "Forwarded", "X-Forwarded-For", "X-Forwarded-Host", "X-Real-Ip", "Via"} {
+		if r.Header.Get(header) != "" {
+			return denied("requests of browsers and proxies are not answered (%s)", header)
+		}
+	}
+	switch {
+	case r.Method != http.MethodPost || r.URL.Path != "/":
+		return denied("requests are POST /, as SDKs send them")
+	case !strings.HasPrefix(r.Header.Get("X-Amz-Target"), target):
+		return denied("the request has no X-Amz-Target of SSM")
+	case who.local:
+		return nil
+	case !strings.HasPrefix(r.Header.Get("Authorization"), "AWS4-"):
+		return denied("the request is not signed: any key will do, as AWS_ACCESS_KEY_ID=fleet AWS_SECRET_ACCESS_KEY=fleet")
+	}
+	_, port, _ := net.SplitHostPort(d.address)
+	if r.Host != d.address && r.Host != "localhost:"+port {
+		return denied("the request is for the host %.100q, and this is %s", r.Host, d.address)
+	}
+	return nil
+}
+
+// isAccount reports whether a name in a grant is of the account with a number.
+func (d *Apps) isAccount(name, uid string) bool {
+	if name == "root" {
+		return uid == "0" || uid == strconv.Itoa(os.Geteuid()) // an unprivileged agent's account has its keys
+	}
+	if name == uid {
+		return true
+	}
+	d.mu.Lock()
+	known, there := d.accounts[name]
+	d.mu.Unlock()
+	now := d.host.Now()
+	if !there || now.Sub(known.at).Abs() > knownFor {
+		a, err := process.LookupUser(cmp.Or(name, "nobody"))
+		if err != nil {
+			a.UID = ""
+		}
+		known = account{a.UID, now}
+		d.mu.Lock()
+		d.accounts[name] = known // as many as grants name
+		d.mu.Unlock()
+	}
+	return known.uid == uid
+}

@@ -1,0 +1,131 @@
+package apps
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"fleet/node/peer/rpc"
+	"fleet/node/spec/definition"
+	"fleet/node/ssm"
+)
+
+// Limits of a filter, from SSM's service model.
+const (
+	maxFilterValues = 50
+	maxFilterValue  = 1024
+)
+
+// filter reports whether a version of a parameter belongs in a listing.
+type filter func(name string, v *rpc.GrantedVersion) bool
+
+// filterFields returns the text that each filter key compares.
+var filterFields = map[string]func(name string, v *rpc.GrantedVersion) string{
+	"Name":     func(name string, _ *rpc.GrantedVersion) string { return rooted(name) },
+	"Path":     func(name string, _ *rpc.GrantedVersion) string { return name },
+	"Type":     func(_ string, v *rpc.GrantedVersion) string { return typeOf(v) },
+	"KeyId":    func(_ string, v *rpc.GrantedVersion) string { return keyOf(v) },
+	"Tier":     func(string, *rpc.GrantedVersion) string { return "Standard" },
+	"DataType": func(string, *rpc.GrantedVersion) string { return "text" },
+}
+
+// filterEnums lists the valid values of the keys that have a fixed set.
+var filterEnums = map[string][]string{
+	"Type": {definition.TypeString, definition.TypeStringList, definition.TypeSecureString},
+	"Tier": {"Standard", "Advanced", "Intelligent-Tiering"},
+}
+
+// isBelow reports whether a parameter is below a path. Flat names are below "/".
+func isBelow(name, path string, recursive bool) bool {
+	rest, below := strings.CutPrefix(rooted(name), strings.TrimRight(path, "/")+"/")
+	return below && (recursive || !strings.Contains(rest, "/"))
+}
+
+// cutLabelFilter returns the values of the Label filter and the remaining filters.
+func cutLabelFilter(filters []ssm.ParameterStringFilter) (labels []string, others []ssm.ParameterStringFilter, err error) {
+	for _, f := range filters {
+		if f.Key != "Label" {
+			others = append(others, f)
+			continue
+		}
+		if f.Option != "" && f.Option != "Equals" {
+			return nil, nil, refuse("InvalidFilterOption", "the filter Label has no option %.80q", f.Option)
+		}
+		if err := checkValues(f); err != nil {
+			return nil, nil, err
+		}
+		labels = f.Values
+	}
+	return labels, others, nil
+}
+
+func checkValues(f ssm.ParameterStringFilter) error {
+	if len(f.Values) == 0 {
+		return refuse("InvalidFilterValue", "the filter %s has no values", f.Key)
+	}
+	if len(f.Values) > maxFilterValues || slices.ContainsFunc(f.Values, func(s string) bool { return s == "" || len(s) > maxFilterValue }) {
+		return refuse("ValidationException", "the filter %s takes at most %d values of 1 to %d characters", f.Key, maxFilterValues, maxFilterValue)
+	}
+	return nil
+}
+
+// compileFilters validates filters and returns one that matches if all of them do.
+func compileFilters(filters []ssm.ParameterStringFilter) (filter, error) {
+	var all []filter
+	for _, f := range filters {
+		one, err := compileFilter(f)
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, one)
+	}
+	return func(name string, v *rpc.GrantedVersion) bool {
+		return !slices.ContainsFunc(all, func(f filter) bool { return !f(name, v) })
+	}, nil
+}
+
+// compileFilter returns a filter that matches if any of its values does.
+func compileFilter(f ssm.ParameterStringFilter) (filter, error) {
+	field := filterFields[f.Key]
+	if field == nil {
+		return nil, refuse("InvalidFilterKey", "the filter %.80q is none of Name, Path, Type, KeyId, Tier and DataType", f.Key)
+	}
+	option := cmp.Or(f.Option, "Equals")
+	var match func(text, value string) bool
+	switch {
+	case f.Key == "Path" && (f.Option == "" || option == "OneLevel" || option == "Recursive"):
+		match = func(name, path string) bool { return isBelow(name, path, option == "Recursive") }
+	case f.Key != "Path" && option == "Equals":
+		match = func(text, value string) bool { return text == value }
+	case f.Key != "Path" && option == "BeginsWith":
+		match = strings.HasPrefix
+	case f.Key == "Name" && option == "Contains":
+		match = strings.Contains
+	default:
+		return nil, refuse("InvalidFilterOption", "the filter %s has no option %.80q", f.Key, f.Option)
+	}
+	if err := checkValues(f); err != nil {
+		return nil, err
+	}
+	values := slices.Clone(f.Values)
+	for i := range values {
+		var err error
+		if f.Key == "Name" || f.Key == "Path" {
+			values[i], err = trimName(values[i])
+		}
+		switch enum := filterEnums[f.Key]; {
+		case err != nil:
+			return nil, err
+		case f.Key == "Path" && values[i][0] != '/':
+			return nil, refuse("InvalidFilterValue", "the path %.200q does not begin with /", values[i])
+		case enum != nil && option == "Equals" && !slices.Contains(enum, values[i]):
+			return nil, refuse("InvalidFilterValue", "the %s %.80q is none of %s", f.Key, values[i], strings.Join(enum, ", "))
+		case f.Key == "Name" && option != "Contains":
+			values[i] = rooted(values[i])
+		}
+	}
+	return func(name string, v *rpc.GrantedVersion) bool {
+		text := field(name, v)
+		return slices.ContainsFunc(values, func(value string) bool { return match(text, value) })
+	}, nil
+}

@@ -1,0 +1,312 @@
+package doorway
+
+import (
+	"bytes"
+	"context"
+	"crypto/ed25519"
+	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
+	"io"
+	"log/slog"
+	"net"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/lib/memnet"
+	"fleet/node/lib/wire"
+	"fleet/node/transport"
+	"fleet/node/trust/ticket"
+)
+
+const address = "10.0.0.1:7790"
+
+func must[T any](v T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return v
+}
+
+// world is a fleet with three voters, two of which must sign, and one host.
+type world struct {
+	t      *testing.T
+	net    *memnet.Network
+	fleet  fleet.ID
+	root   identity.PrivateKey
+	voters []identity.PrivateKey
+	trust  *identity.Trust
+
+	issuer identity.PrivateKey // the first voter's
+	issDER []byte
+	host   fleet.NodeID
+	cert   tls.Certificate
+}
+
+func newWorld(t *testing.T) *world {
+	root, agent := must(identity.GenerateKey()), must(identity.GenerateKey())
+	w := &world{t: t, root: root, net: memnet.New(1), fleet: fleet.IDOf(root.Public()), issuer: must(identity.GenerateKey()), host: fleet.NodeIDOf(agent.Public())}
+	w.trust = &identity.Trust{Fleet: w.fleet, Epoch: 1, Version: 1, K: identity.ThresholdFor(3)}
+	for range 3 {
+		key := must(identity.GenerateKey())
+		w.voters = append(w.voters, key)
+		w.trust.Voters = append(w.trust.Voters, identity.TrustVoter{Node: fleet.NodeIDOf(must(identity.GenerateKey()).Public()), Key: key.Public()})
+	}
+	now := time.Now()
+	rootDER := must(identity.NewRootCertificate(root, "test", now))
+	w.issDER = must(identity.IssueIssuer(root, rootDER, w.trust.Voters[0].Node, w.issuer.Public(), now))
+	w.cert = identity.TLSCertificate(agent, must(identity.IssueAgent(w.issuer, w.issDER, w.host, agent.Public(), now)), w.issDER, rootDER)
+	return w
+}
+
+// serve opens the door of who shows cert.
+func (w *world) serve(cert *tls.Certificate) *door {
+	at := w.net.Host("10.0.0.1")
+	tr := must(transport.New(transport.Config{
+		Fleet: w.fleet, Listener: must(at.Listen("tcp", 7790)), Packet: must(at.ListenPacket(7790)), Dial: at.DialContext,
+		Agent: func() *tls.Certificate { return cert }, Quorum: func() *tls.Certificate { return nil }, Logger: slog.New(slog.DiscardHandler),
+	}))
+	d, sessions := newDoor(), tr.Listener(transport.Session)
+	ctx, cancel := context.WithCancel(context.Background())
+	ended := make(chan error, 2)
+	go func() { ended <- tr.Run(ctx) }()
+	go func() { ended <- d.serve(ctx, sessions, slog.New(slog.DiscardHandler)) }()
+	w.t.Cleanup(func() {
+		cancel()
+		for range 2 {
+			if err := <-ended; err != nil {
+				w.t.Error(err)
+			}
+		}
+	})
+	return d
+}
+
+func (w *world) dial() (*transport.Conn, error) {
+	return transport.DialSession(w.t.Context(), w.net.Host("10.0.0.9").DialContext, address, w.fleet, w.host, nil)
+}
+
+// visit is what an operator's program asked for, and the command of it.
+func (w *world) visit() (*Visit, *fleet.Command) {
+	c := &fleet.Command{
+		ID: "01234567-89ab-cdef-0123-456789abcdef", Attempt: 1, DocumentName: Document, DocumentVersion: "1",
+		Document: fleet.Sum([]byte("document")), ParametersDigest: fleet.Sum([]byte("parameters")), RunAs: "deploy",
+		Targets: []fleet.NodeID{w.host}, Created: 1, NotAfter: 3, Expires: 4, Mint: fleet.Mint{N: 1, NotBefore: 2},
+		MaxConcurrency: fleet.Unlimited, MaxErrors: fleet.Unlimited,
+	}
+	return &Visit{
+		Key: must(identity.GenerateKey()), Node: w.host, Document: c.Document, Parameters: c.ParametersDigest, Account: c.RunAs, Trust: w.trust,
+	}, c
+}
+
+// order is the ticket of a command with the signatures of some voters.
+func (w *world) order(c *fleet.Command, voters ...identity.PrivateKey) []byte {
+	s := &ticket.Signed{Ticket: ticket.ForCommand(c, w.fleet, w.trust.Epoch).Bytes()}
+	for _, v := range voters {
+		s.Signatures = append(s.Signatures, ticket.Sign(v, s.Ticket))
+	}
+	return s.Encode()
+}
+
+// Who holds all keys of one voter can certify hosts, but none with the ID of another
+// one's key.
+func TestNobodyAnswersForAnotherHost(t *testing.T) {
+	w := newWorld(t)
+	public, private, err := ed25519.GenerateKey(rand.Reader)
+	if err != nil {
+		t.Fatal(err)
+	}
+	forged := tls.Certificate{PrivateKey: private, Certificate: append([][]byte{
+		// All that the host's own says, for another key.
+		must(x509.CreateCertificate(rand.Reader, must(x509.ParseCertificate(w.cert.Certificate[0])), must(x509.ParseCertificate(w.issDER)), public, w.issuer.Signer())),
+	}, w.cert.Certificate[1:]...)}
+	w.serve(&forged)
+	if _, err := w.dial(); fleet.KindOf(err) != fleet.Unauthenticated {
+		t.Errorf("a host with another key: %v", err)
+	}
+}
+
+// A voter that lies about names leads to a host of its own, which proves its ID: what
+// it cannot show is the order of enough voters for this session there.
+func TestOnlyTheQuorumsOrderIsBelieved(t *testing.T) {
+	w := newWorld(t)
+	d := w.serve(&w.cert)
+	both := w.voters[:2]
+	for _, c := range []struct {
+		name   string
+		change func(*fleet.Command)
+		voters []identity.PrivateKey
+		want   string // in the error; empty: it is believed
+	}{
+		{"as asked", func(*fleet.Command) {}, both, ""},
+		{"signed by one voter", func(*fleet.Command) {}, w.voters[:1], "sign"},
+		{"signed twice by one voter", func(*fleet.Command) {}, []identity.PrivateKey{w.voters[0], w.voters[0]}, "sign"},
+		{"for another program", func(c *fleet.Command) { c.ParametersDigest[0]++ }, both, "another session"},
+		{"for another account", func(c *fleet.Command) { c.RunAs = "" }, both, "another session"},
+		{"of another document", func(c *fleet.Command) { c.Document[0]++ }, both, "another session"},
+		{"for another host", func(c *fleet.Command) { c.Targets = []fleet.NodeID{w.trust.Voters[0].Node} }, both, "another session"},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			v, command := w.visit()
+			c.change(command)
+			go func() { _, _ = d.admit(t.Context(), v.Key.Public(), Welcome{Ticket: w.order(command, c.voters...)}) }() // the program tells what came of it
+			conn, err := w.dial()
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer conn.Close() //nolint:errcheck // all was said
+			if err := v.Knock(conn); err != nil {
+				t.Fatal(err)
+			}
+			_, err = v.Enter(conn)
+			if c.want == "" && err != nil || c.want != "" && (err == nil || !strings.Contains(err.Error(), c.want)) {
+				t.Errorf("%v, want %q", err, c.want)
+			}
+		})
+	}
+}
+
+// The host lets in the program that the ticket names, and no other: not one with a key
+// of its own, nor one that says the right key and does not hold it.
+func TestOnlyTheProgramOfTheTicketIsLetIn(t *testing.T) {
+	w := newWorld(t)
+	d := w.serve(&w.cert)
+	v, command := w.visit()
+	type entered struct {
+		conn *transport.Conn
+		err  error
+	}
+	in := make(chan entered, 1)
+	go func() {
+		conn, err := d.admit(t.Context(), v.Key.Public(), Welcome{Ticket: w.order(command, w.voters...)})
+		in <- entered{conn, err}
+	}()
+
+	other, _ := w.visit()
+	stranger := must(w.dial())
+	defer stranger.Close() //nolint:errcheck // all was said
+	if err := other.Knock(stranger); err != nil {
+		t.Fatal(err)
+	}
+
+	liar := must(w.dial())
+	defer liar.Close() //nolint:errcheck // all was said
+	if err := claim(liar, v.Key.Public(), other.Key); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := v.Enter(liar); fleet.KindOf(err) != fleet.Unavailable {
+		t.Errorf("who does not hold the key: %v", err)
+	}
+	select {
+	case e := <-in:
+		t.Fatalf("somebody else was let in: %v", e.err)
+	default:
+	}
+
+	right := must(w.dial())
+	if err := v.Knock(right); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := v.Enter(right); err != nil {
+		t.Fatal(err)
+	}
+	e := <-in
+	if e.err != nil {
+		t.Fatal(e.err)
+	}
+	if e.conn.RemoteAddr().String() != right.LocalAddr().String() {
+		t.Errorf("%s was let in, not %s", e.conn.RemoteAddr(), right.LocalAddr())
+	}
+	_ = e.conn.Close() // all was said
+	_ = right.Close()
+}
+
+// heard is a connection of which who passes it on keeps all bytes.
+type heard struct {
+	net.Conn
+	mu  sync.Mutex // guards all
+	all []byte
+}
+
+func (h *heard) keep(b []byte) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.all = append(h.all, b...)
+}
+
+func (h *heard) Read(b []byte) (int, error) {
+	n, err := h.Conn.Read(b)
+	h.keep(b[:n])
+	return n, err
+}
+
+func (h *heard) Write(b []byte) (int, error) {
+	h.keep(b)
+	return h.Conn.Write(b)
+}
+
+// Who passes a session on reads neither side, nor what it is for.
+func TestWhoPassesItOnReadsNothing(t *testing.T) {
+	w := newWorld(t)
+	d := w.serve(&w.cert)
+	v, command := w.visit()
+	order := w.order(command, w.voters...)
+	const asked, answer = "what is the password?", "it is correct horse"
+	go func() { // ends with the connection
+		conn, err := d.admit(t.Context(), v.Key.Public(), Welcome{Ticket: order})
+		if err != nil {
+			return // the program tells
+		}
+		b := make([]byte, len(asked))
+		if _, err := io.ReadFull(conn, b); err == nil && string(b) == asked {
+			_, _ = io.WriteString(conn, answer)
+		}
+	}()
+	var way *heard
+	conn, err := transport.DialSession(t.Context(), func(ctx context.Context, network, addr string) (net.Conn, error) {
+		c, err := w.net.Host("10.0.0.9").DialContext(ctx, network, addr)
+		way = &heard{Conn: c}
+		return way, err
+	}, address, w.fleet, w.host, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close() //nolint:errcheck // all was said
+	if err := v.Knock(conn); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := v.Enter(conn); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := io.WriteString(conn, asked); err != nil {
+		t.Fatal(err)
+	}
+	got := make([]byte, len(answer))
+	if _, err := io.ReadFull(conn, got); err != nil || string(got) != answer {
+		t.Fatalf("%q, %v", got, err)
+	}
+	way.mu.Lock()
+	defer way.mu.Unlock()
+	key := v.Key.Public()
+	for what, clear := range map[string][]byte{"the question": []byte(asked), "the answer": []byte(answer), "the ticket": order[:64], "the program's key": key[:]} {
+		if bytes.Contains(way.all, clear) {
+			t.Errorf("who passes it on reads %s", what)
+		}
+	}
+	if len(way.all) < len(order)+len(asked)+len(answer) {
+		t.Errorf("only %d bytes were heard", len(way.all))
+	}
+}
+
+// claim knocks with the name of one key and the signature of another.
+func claim(conn *transport.Conn, key fleet.PublicKey, signer identity.PrivateKey) error {
+	bound, err := binding(conn.ConnectionState())
+	if err != nil {
+		return err
+	}
+	return wire.WriteFrame(conn, wire.MustMarshal(hello{Key: key, Signature: signer.Sign(identity.UseSession, bound)}))
+}

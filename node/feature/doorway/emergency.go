@@ -1,0 +1,178 @@
+package doorway
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"fleet/node/feature/recordings"
+	"fleet/node/feature/session"
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/lib/wire"
+	"fleet/node/peer/rpc"
+	"fleet/node/system/process"
+	"fleet/node/transport"
+)
+
+// An emergency session is authorized by the root key instead of a ticket. It depends
+// on no voter, no clock and no free disk space.
+
+const (
+	emergencyVersion  = 1
+	maxEmergencyFrame = 8 << 10
+
+	emergencyIdle  = time.Hour
+	emergencyWhole = 24 * time.Hour
+)
+
+// emergencyRequest is the client's only frame before SSH.
+type emergencyRequest struct {
+	Version   int    `msgpack:"v"`
+	Account   string `msgpack:"a"`
+	Reason    string `msgpack:"r,omitempty"`
+	Signature []byte `msgpack:"s"` // over identity.Emergency
+}
+
+// EmergencyReply is the host's only frame before SSH.
+type EmergencyReply struct {
+	Refusal string `msgpack:"e,omitempty"`
+	Name    string `msgpack:"n,omitempty"` // as the host reports it; certificates hold only the ID
+	HostKey []byte `msgpack:"h,omitempty"`
+}
+
+func readMessage(r io.Reader, limit int, v any) error {
+	b, err := wire.ReadFrame(r, limit)
+	if err != nil {
+		return err
+	}
+	return wire.Unmarshal(b, v)
+}
+
+// EnterEmergency requests a session on a connection from transport.DialEmergency.
+func EnterEmergency(conn *transport.Conn, root identity.PrivateKey, account, reason string) (fleet.CommandID, *EmergencyReply, error) {
+	bound, err := binding(conn.ConnectionState())
+	if err != nil {
+		return "", nil, err
+	}
+	if err := conn.SetDeadline(time.Now().Add(patience)); err != nil {
+		return "", nil, err
+	}
+	grant := identity.Emergency{Binding: [32]byte(bound), Node: conn.Peer.Node, Account: account}
+	req := emergencyRequest{Version: emergencyVersion, Account: account, Reason: reason, Signature: grant.Sign(root)}
+	if err := wire.WriteFrame(conn, wire.MustMarshal(req)); err != nil {
+		return "", nil, err
+	}
+	var reply EmergencyReply
+	if err := readMessage(conn, maxEmergencyFrame, &reply); err != nil {
+		return "", nil, fleet.Errorf(fleet.Unavailable, "the host did not answer the emergency request: %w", err)
+	}
+	if reply.Refusal != "" {
+		return "", nil, fleet.Errorf(fleet.Denied, "the host refused emergency access: %s", rpc.Printable(reply.Refusal))
+	}
+	return grant.ID(), &reply, conn.SetDeadline(time.Time{})
+}
+
+// verifyEmergency reads a request and checks that the root key signed it for this host
+// and this connection.
+func verifyEmergency(r io.Reader, root fleet.PublicKey, node fleet.NodeID, bound [32]byte) (*rpc.SessionReport, error) {
+	var req emergencyRequest
+	if err := readMessage(r, maxEmergencyFrame, &req); err != nil {
+		return nil, err
+	}
+	if req.Version != emergencyVersion {
+		return nil, fleet.Errorf(fleet.Invalid, "unsupported request version %d", req.Version)
+	}
+	grant := identity.Emergency{Binding: bound, Node: node, Account: req.Account}
+	if !grant.Verify(root, req.Signature) {
+		return nil, fleet.Errorf(fleet.Denied, "the request is not signed with the root key for this connection")
+	}
+	report := &rpc.SessionReport{Binding: bound, Signature: req.Signature, Summary: fleet.SessionSummary{
+		CommandId: grant.ID(), User: req.Account, Operator: recordings.RootOperator, Reason: strings.ToValidUTF8(req.Reason, "?"), Emergency: true,
+	}}
+	return report, report.Validate()
+}
+
+// admitEmergency reads and answers the request.
+func (p *Part) admitEmergency(conn *transport.Conn) (report *rpc.SessionReport, account process.Account, err error) {
+	bound, err := binding(conn.ConnectionState())
+	if err = errors.Join(err, conn.SetDeadline(time.Now().Add(patience)), conn.SetReadDeadline(time.Now().Add(helloTime))); err != nil {
+		return nil, account, err
+	}
+	report, err = verifyEmergency(conn, p.host.RootKey(), p.host.ID(), [32]byte(bound))
+	switch {
+	case err != nil:
+	case p.host.InFleet().Err() != nil:
+		err = fleet.Errorf(fleet.Denied, "this host has left the fleet, or its agent is stopping")
+	case report.Summary.User == "root": // the agent's own account, as in a command
+		account, err = process.LookupUser("")
+	default:
+		account, err = process.LookupUser(report.Summary.User)
+	}
+	reply := EmergencyReply{Name: p.host.Name(), HostKey: p.key().PublicKey().Marshal()}
+	if err != nil {
+		reply = EmergencyReply{Refusal: rpc.Printable(err.Error())}
+	}
+	return report, account, errors.Join(err, wire.WriteFrame(conn, wire.MustMarshal(reply)), conn.SetDeadline(time.Time{}))
+}
+
+// runEmergency serves emergency sessions until ctx is done.
+func (p *Part) runEmergency(ctx context.Context) error {
+	refusals := transport.NewRefusalLog(p.host.Log("sessions"))
+	return each(ctx, p.host.Listener(transport.Emergency), func(conn *transport.Conn) {
+		defer conn.Close() //nolint:errcheck // the session is over
+		report, account, err := p.admitEmergency(conn)
+		if err != nil {
+			refusals.Connection(p.host.Now(), conn.RemoteAddr(), transport.Emergency, err)
+			return
+		}
+		p.serveEmergency(ctx, conn, *report, account)
+	})
+}
+
+func (p *Part) serveEmergency(ctx context.Context, conn *transport.Conn, report rpc.SessionReport, account process.Account) {
+	ctx, end := p.sessionContext(ctx)
+	defer end(nil)
+	defer context.AfterFunc(p.host.InFleet(), func() { end(errStopping) })()
+
+	r := p.begin(conn, report)
+	c := r.config()
+	c.Account, c.Event, c.Idle, c.Whole = account, r.event, emergencyIdle, emergencyWhole
+	c.Start = func(ctx context.Context, spec process.Spec) (process.Exit, error) {
+		spec.Mark, spec.SpareDaemons = fmt.Sprintf("%s/%s/1", p.host.ID(), c.ID), true
+		if !account.Own {
+			spec.User = account.Name
+		}
+		return p.host.RunProcess(ctx, spec)
+	}
+	// A full disk may be the emergency, so the session outlives its recording.
+	var w *recordings.Writer
+	recorded := fleet.RecordedNo
+	if len(p.policy.Auditors) > 0 {
+		w = recordings.NewWriter(ctx, p.policy.Auditors, func(_ context.Context, n uint32, sealed []byte) error {
+			if recorded == fleet.RecordedPartial {
+				return nil
+			}
+			recorded = fleet.RecordedYes
+			if err := p.spool().Append(c.ID, n, sealed); err != nil {
+				c.Logger.Error("emergency session continues without recording", "session", c.ID, "err", err)
+				recorded = fleet.RecordedPartial
+			}
+			return nil
+		})
+		c.Record = w
+	}
+	if err := session.Serve(ctx, conn, c); err != nil {
+		c.Logger.Info("emergency session interrupted", "session", c.ID, "err", err)
+	}
+	if w != nil {
+		if err := w.Close(); err != nil {
+			c.Logger.Error("cannot record an emergency session", "session", c.ID, "err", err)
+			recorded = fleet.RecordedPartial
+		}
+	}
+	r.finish(false, recorded)
+}

@@ -1,0 +1,294 @@
+package doorway
+
+import (
+	"cmp"
+	"context"
+	"crypto/ed25519"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"strconv"
+	"sync"
+	"time"
+
+	"filippo.io/age"
+	"golang.org/x/crypto/ssh"
+
+	"fleet/node/command/runcmd"
+	"fleet/node/feature/recordings"
+	"fleet/node/feature/session"
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/lib/sleep"
+	"fleet/node/peer/rpc"
+	"fleet/node/system/process"
+	"fleet/node/transport"
+)
+
+// Host is what sessions need of the host that they are on.
+type Host interface {
+	Listener(p transport.Proto) net.Listener
+	Dial(ctx context.Context, p transport.Proto, as fleet.Role, node fleet.NodeID, role fleet.Role) (net.Conn, error)
+	Take(conn net.Conn) error
+	Voters() []fleet.NodeID
+	Name() string
+	Key() identity.PrivateKey
+	RPC() *rpc.Client
+	Log(component string) *slog.Logger
+	Now() time.Time
+	ID() fleet.NodeID
+	RootKey() fleet.PublicKey
+	File(name string) string
+	InFleet() context.Context
+	RunProcess(ctx context.Context, spec process.Spec) (process.Exit, error)
+}
+
+// Part lets operators' programs in and serves their sessions.
+type Part struct {
+	host Host
+
+	policy Policy
+
+	door *door
+	key  func() ssh.Signer // of the SSH server: a program learns it with the welcome
+
+	spool func() *recordings.Spool
+}
+
+// Policy is a host's configuration for sessions.
+type Policy struct {
+	Auditors []age.Recipient // nobody: nothing is recorded
+	Required bool            // no session begins without auditors
+
+	RemoteForwarding, AgentForwarding bool
+}
+
+// NewPart makes the part of a host.
+func NewPart(h Host, policy Policy) *Part {
+	p := &Part{host: h, policy: policy, door: newDoor(), key: sync.OnceValue(func() ssh.Signer { return serverKey(h.Key()) })}
+	p.spool = sync.OnceValue(func() *recordings.Spool {
+		return recordings.OpenSpool(h.File("session-spool"), func(ctx context.Context, report *rpc.SessionReport) error {
+			return callVoter(ctx, h, rpc.MethodReportSession, report)
+		}, h.Now, h.Log("sessions"))
+	})
+	return p
+}
+
+// serverKey is the key of a host's SSH server, always the same one: it is made of a
+// signature that nobody but the host can make, and that it shows to nobody.
+func serverKey(agent identity.PrivateKey) ssh.Signer {
+	seed := sha256.Sum256(agent.Sign(identity.UseSession, []byte("key of the SSH server")))
+	signer, err := ssh.NewSignerFromKey(ed25519.NewKeyFromSeed(seed[:]))
+	if err != nil {
+		panic(err) // every Ed25519 key signs
+	}
+	return signer
+}
+
+// Run opens the door until ctx is done.
+func (p *Part) Run(ctx context.Context) error {
+	ctx, cancel := context.WithCancel(ctx)
+	var wg sync.WaitGroup
+	var emergencyErr error
+	wg.Go(func() { p.spool().Run(ctx) })
+	wg.Go(func() {
+		if emergencyErr = p.runEmergency(ctx); emergencyErr != nil {
+			cancel()
+		}
+	})
+	err := p.door.serve(ctx, p.host.Listener(transport.Session), p.host.Log("sessions"))
+	cancel()
+	wg.Wait()
+	return errors.Join(err, emergencyErr)
+}
+
+// Warnings reports emergency sessions.
+func (p *Part) Warnings() []fleet.Warning { return p.spool().Warnings() }
+
+// Plugins are the step of a session.
+func (p *Part) Plugins() runcmd.Plugins { return runcmd.Plugins{Action: plugin{p}} }
+
+type plugin struct{ *Part }
+
+// Attended says that a session ends with the agent.
+func (plugin) Attended() {}
+
+// Run is one session: it lets one program in and serves it until one of them ends it.
+func (p plugin) Run(ctx context.Context, t *runcmd.Task) runcmd.Outcome {
+	o, err := parseOrder(t.Step.Inputs)
+	if err != nil {
+		return runcmd.Outcome{State: fleet.Failed, Code: 1, Reason: err.Error()}
+	}
+	err = p.serve(ctx, t, o)
+	switch {
+	case ctx.Err() != nil:
+		return runcmd.StoppedOutcome(ctx, -1)
+	case err != nil:
+		return runcmd.Outcome{State: fleet.Failed, Code: 1, Reason: err.Error()}
+	}
+	return runcmd.Outcome{State: fleet.Success}
+}
+
+func (p plugin) serve(ctx context.Context, t *runcmd.Task, o order) (err error) {
+	if p.policy.Required && len(p.policy.Auditors) == 0 {
+		return fleet.Errorf(fleet.Denied, "this host records every session, and no auditor is named who could read it").
+			WithHint("name one in its fleet.yaml: sessions.auditors")
+	}
+	conn, err := p.door.admit(ctx, o.Key, Welcome{Ticket: t.Ticket, HostKey: p.key().PublicKey().Marshal()})
+	if err != nil {
+		return err
+	}
+	ctx, end := p.sessionContext(ctx)
+	defer end(nil)
+	ask := func(ctx context.Context) {
+		if err := callVoter(ctx, p.host, rpc.MethodRecord, &rpc.RecordRequest{Command: t.Command}); recordings.Revoked(err) {
+			end(session.Kill(err))
+		}
+	}
+	go func() {
+		for sleep.For(ctx, askEvery) {
+			ask(ctx)
+		}
+	}()
+	r := p.begin(conn, rpc.SessionReport{Summary: fleet.SessionSummary{
+		CommandId: t.Command, User: t.Account.Name, Operator: cmp.Or(string(t.Operator), "(unknown)"), Reason: o.Reason,
+	}})
+	recorded := fleet.RecordedNo
+	defer func() {
+		r.finish(recordings.Revoked(context.Cause(ctx)), recorded)
+		// Voters should have the summary by the time they have the command's result.
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), flushTimeout)
+		defer cancel()
+		p.spool().Flush(ctx, t.Command)
+	}()
+	c := r.config()
+	c.Account, c.Start, c.Idle, c.Whole, c.Dismissed = t.Account, t.Start, o.Idle, o.Whole, t.Dismissed
+	c.Event = func(text string) { fmt.Fprint(t.Stdout, p.eventLine(text)) }
+	if len(p.policy.Auditors) > 0 {
+		w := recordings.NewWriter(ctx, p.policy.Auditors, func(ctx context.Context, n uint32, sealed []byte) error {
+			recorded = fleet.RecordedYes
+			return p.sendPiece(ctx, &rpc.RecordRequest{Command: t.Command, N: n, Sealed: sealed}, end)
+		})
+		c.Record = w
+		defer func() {
+			if closeErr := w.Close(); closeErr != nil {
+				recorded, err = fleet.RecordedPartial, cmp.Or(err, closeErr)
+			}
+		}()
+	}
+	return session.Serve(ctx, &cut{conn, func() {
+		ctx, cancel := context.WithTimeout(ctx, cutPatience)
+		defer cancel()
+		ask(ctx)
+	}}, c)
+}
+
+var errStopping = errors.New("the agent of this host is stopping")
+
+// sessionContext ends with the context of a step: as a kill if an operator cancelled the
+// command, otherwise as a hangup.
+func (p *Part) sessionContext(step context.Context) (context.Context, context.CancelCauseFunc) {
+	ctx, end := context.WithCancelCause(context.WithoutCancel(step))
+	stop := context.AfterFunc(step, func() {
+		if runcmd.Cancelled(step) {
+			end(session.Kill(context.Cause(step)))
+		}
+		end(errStopping)
+	})
+	return ctx, func(cause error) {
+		stop()
+		end(cause)
+	}
+}
+
+// cut is a connection that asks before it says that it broke: a voter cuts off who may
+// have no session any more, and then nothing of his is to go on here, as it may when
+// somebody only left.
+type cut struct {
+	net.Conn
+	ask func()
+}
+
+func (c *cut) Read(b []byte) (int, error) {
+	n, err := c.Conn.Read(b)
+	if err != nil {
+		c.ask()
+	}
+	return n, err
+}
+
+const (
+	// askEvery is how often a host asks whether a session may go on, and ends it when a
+	// voter says that its operator lost the right.
+	askEvery = 10 * time.Second
+
+	// cutPatience is how long the end of a connection waits for that answer.
+	cutPatience = 2 * time.Second
+
+	// voterPatience is how long a voter may be silent before another is asked.
+	voterPatience = 800 * time.Millisecond
+
+	// flushTimeout is how long the end of a session waits for voters to store its summary.
+	flushTimeout = 2 * time.Second
+)
+
+// callVoter calls any voter. A denial other than a revocation may be specific to one
+// voter, such as one with an outdated trust.json, so the others are tried too.
+func callVoter[Req any](ctx context.Context, h Host, method string, req *Req) error {
+	_, err := rpc.CallAnyVoterUntil[Req, rpc.Empty](ctx, h.RPC(), h.Voters(), voterPatience, method, req, recordings.Revoked)
+	return err
+}
+
+// sendPiece delivers a piece of a recording and calls end if the session was revoked.
+// Users see its error, so the details go to the log.
+func (p *Part) sendPiece(ctx context.Context, req *rpc.RecordRequest, end context.CancelCauseFunc) error {
+	err := callVoter(ctx, p.host, rpc.MethodRecord, req)
+	if err == nil {
+		return nil
+	}
+	if recordings.Revoked(err) { // voters store the piece before they check
+		end(session.Kill(err))
+		return nil
+	}
+	p.host.Log("sessions").Warn("cannot deliver a recording to the voters", "session", req.Command, "err", err)
+	if fleet.KindOf(err) == fleet.TooLarge {
+		return fleet.Errorf(fleet.TooLarge, "size limit reached")
+	}
+	return fleet.Errorf(fleet.Unavailable, "voters are unavailable or out of space")
+}
+
+// order is what the step of a session is told.
+type order struct {
+	Key    fleet.PublicKey // of the program that is let in
+	Reason string
+	Idle   time.Duration // without a byte either way
+	Whole  time.Duration
+}
+
+// parseOrder reads the resolved inputs of the step.
+func parseOrder(inputs map[string]any) (order, error) {
+	var o order
+	text := map[string]string{}
+	for name, v := range inputs {
+		s, ok := v.(string)
+		if !ok {
+			return o, fleet.Errorf(fleet.Invalid, "%.64q must be text", name)
+		}
+		text[name] = s
+	}
+	var err error
+	if o.Key, err = fleet.ParsePublicKey(text["clientKey"]); err != nil {
+		return o, err
+	}
+	for name, d := range map[string]*time.Duration{"idleTimeout": &o.Idle, "timeoutSeconds": &o.Whole} {
+		n, err := strconv.ParseUint(text[name], 10, 20)
+		if err != nil || n == 0 {
+			return o, fleet.Errorf(fleet.Invalid, "%s %.20q is not a number of seconds", name, text[name])
+		}
+		*d = time.Duration(n) * time.Second
+	}
+	o.Reason = text["reason"]
+	return o, nil
+}

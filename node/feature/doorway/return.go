@@ -1,0 +1,189 @@
+package doorway
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net"
+	"net/netip"
+	"slices"
+	"sync"
+	"time"
+
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/peer/rpc"
+	"fleet/node/transport"
+)
+
+// This file is the way to a host that a program cannot dial: a quorum host, which
+// every host keeps a connection to, asks it to open one more and joins that to the
+// program's. A connection of its own, so that a session that moves much, or is not
+// read, holds up nothing else. What passes there is TLS between program and host.
+
+// Ways is the quorum host's part.
+type Ways struct {
+	host QuorumHost
+
+	mu      sync.Mutex // guards awaited
+	awaited map[ticketOf]chan net.Conn
+}
+
+type ticketOf struct {
+	node  fleet.NodeID
+	token [16]byte
+}
+
+// QuorumHost is what Ways needs of the host that it is on.
+type QuorumHost interface {
+	ID() fleet.NodeID
+	Listener(p transport.Proto) net.Listener
+	QuorumRPC() *rpc.Client
+	Log(component string) *slog.Logger
+}
+
+// NewWays makes the part of a quorum host.
+func NewWays(h QuorumHost) *Ways { return &Ways{host: h, awaited: map[ticketOf]chan net.Conn{}} }
+
+// Run takes the connections that hosts were asked for, until ctx is done.
+func (w *Ways) Run(ctx context.Context) error {
+	return each(ctx, w.host.Listener(transport.Return), func(conn *transport.Conn) {
+		if err := w.receive(conn); err != nil {
+			w.host.Log("sessions").Debug("a host came for nobody", "peer", conn.Peer.Node, "err", err)
+			_ = conn.Close() // the host sees that
+		}
+	})
+}
+
+func (w *Ways) receive(conn *transport.Conn) error {
+	if err := conn.SetDeadline(time.Now().Add(helloTime)); err != nil {
+		return err
+	}
+	want := ticketOf{node: conn.Peer.Node}
+	if _, err := io.ReadFull(conn, want.token[:]); err != nil {
+		return err
+	}
+	if err := conn.SetDeadline(time.Time{}); err != nil {
+		return err
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	here := w.awaited[want]
+	if here == nil {
+		return fleet.Errorf(fleet.NotFound, "nobody waits for it")
+	}
+	delete(w.awaited, want)
+	here <- conn // has room for one
+	return nil
+}
+
+// Reach opens a connection to the port of a host, which the host itself opens.
+// source is the address of the client that it is for.
+func (w *Ways) Reach(ctx context.Context, node fleet.NodeID, source string) (net.Conn, error) {
+	want := ticketOf{node: node}
+	if _, err := rand.Read(want.token[:]); err != nil {
+		return nil, fmt.Errorf("make a token: %w", err)
+	}
+	here := make(chan net.Conn, 1)
+	w.mu.Lock()
+	w.awaited[want] = here
+	w.mu.Unlock()
+	ctx, cancel := context.WithCancel(ctx)
+	refused := make(chan error, 1)
+	go func() { // ends with ctx
+		_, err := rpc.Call[rpc.MeetRequest, rpc.Empty](ctx, w.host.QuorumRPC(), rpc.Target{Node: node, Role: fleet.RoleAgent}, rpc.MethodMeet,
+			&rpc.MeetRequest{At: w.host.ID(), Token: want.token, Source: source})
+		refused <- err
+	}()
+	defer cancel()
+	for {
+		select {
+		case conn := <-here:
+			return conn, nil
+		case err := <-refused:
+			if err == nil {
+				refused = nil // it is on its way
+				continue
+			}
+			w.forget(want, here)
+			return nil, err
+		case <-ctx.Done():
+			w.forget(want, here)
+			return nil, fleet.Errorf(fleet.Unavailable, "%s did not open a connection: %w", node, context.Cause(ctx))
+		}
+	}
+}
+
+// forget waits no more; a connection that came in this moment is closed.
+func (w *Ways) forget(want ticketOf, here chan net.Conn) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	delete(w.awaited, want)
+	select {
+	case conn := <-here:
+		_ = conn.Close() // nothing was said on it
+	default:
+	}
+}
+
+// Answer lets quorum hosts ask this host to meet somebody.
+func (p *Part) Answer(s *rpc.Server) { rpc.Handle(s, rpc.MethodMeet, p.meet) }
+
+// meet opens a connection to a voter and serves it as one that came to the port.
+func (p *Part) meet(ctx context.Context, _ identity.Peer, req *rpc.MeetRequest) (*rpc.Empty, error) {
+	if !slices.Contains(p.host.Voters(), req.At) {
+		return nil, fleet.Errorf(fleet.Denied, "%s does not vote", req.At)
+	}
+	conn, err := p.host.Dial(ctx, transport.Return, fleet.RoleAgent, req.At, fleet.RoleQuorum)
+	if err != nil {
+		return nil, err
+	}
+	if _, err := conn.Write(req.Token[:]); err != nil {
+		return nil, errors.Join(err, conn.Close())
+	}
+	go func() { // ends with the handshake, for which there is a time
+		if err := p.host.Take(relayed{conn, req.Source}); err != nil {
+			p.host.Log("sessions").Warn("an operator's program was not let in", "err", err)
+		}
+	}()
+	return &rpc.Empty{}, nil
+}
+
+// relayed is a connection through a voter. Its remote address is the client's.
+type relayed struct {
+	net.Conn
+	source string
+}
+
+// voterAddr replaces the client's address when a voter of an earlier release omits it.
+type voterAddr struct{ net.Addr }
+
+func (c relayed) RemoteAddr() net.Addr {
+	source, err := netip.ParseAddrPort(c.source)
+	if err != nil {
+		return voterAddr{c.Conn.RemoteAddr()}
+	}
+	return &net.TCPAddr{IP: source.Addr().AsSlice(), Port: int(source.Port())} // a zone is local to the voter
+}
+
+// each has f take every connection of l until ctx is done; then it closes l and
+// waits for f.
+func each(ctx context.Context, l net.Listener, f func(*transport.Conn)) error {
+	var open sync.WaitGroup
+	defer open.Wait()
+	stop := context.AfterFunc(ctx, func() { _ = l.Close() }) // ends Accept, which says so
+	defer stop()
+	for {
+		c, err := l.Accept()
+		if err != nil {
+			if ctx.Err() != nil || errors.Is(err, net.ErrClosed) {
+				return nil
+			}
+			return fmt.Errorf("accept: %w", err)
+		}
+		open.Go(func() { f(c.(*transport.Conn)) })
+	}
+}

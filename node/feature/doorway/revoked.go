@@ -1,0 +1,26 @@
+package doorway
+
+import (
+	"context"
+
+	"fleet/node/command/runcmd"
+	"fleet/node/feature/recordings"
+	"fleet/node/fleet"
+	"fleet/node/peer/rpc"
+)
+
+var _ runcmd.Revocable = plugin{}
+
+// Revoked asks a voter whether a finished session was killed or its operator revoked.
+func (p plugin) Revoked(ctx context.Context, session fleet.CommandID) (bool, error) {
+	ended := func(err error) bool { return recordings.Revoked(err) || recordings.Killed(err) }
+	_, err := rpc.CallAnyVoterUntil[rpc.RecordRequest, rpc.Empty](ctx, p.host.RPC(), p.host.Voters(), voterPatience,
+		rpc.MethodRecord, &rpc.RecordRequest{Command: session}, ended)
+	switch {
+	case ended(err):
+		return true, nil
+	case fleet.KindOf(err) == fleet.NotFound: // the voters no longer have the command
+		return false, nil
+	}
+	return false, err
+}

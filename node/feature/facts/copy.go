@@ -1,0 +1,163 @@
+package facts
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"fleet/node/feature/inventory"
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/lib/sleep"
+	"fleet/node/peer/rpc"
+)
+
+// Hosts tell the leader, and one more. The other quorum hosts copy from the leader
+// what they do not have, so that each can answer a question.
+
+const (
+	copyWait  = time.Minute     // for something new
+	copyPause = 5 * time.Second // after a failure, or while nobody leads
+	copyList  = 200             // lists in one answer
+)
+
+// Answer gives other quorum hosts what this one has heard.
+func (f *Facts) Answer(s *rpc.Server) {
+	rpc.Handle(s, rpc.MethodInventories, func(ctx context.Context, _ identity.Peer, req *rpc.InventoriesRequest) (*rpc.InventoriesResponse, error) {
+		resp := &rpc.InventoriesResponse{Boot: f.boot, Last: req.After}
+		if req.Boot != f.boot {
+			resp.Last = 0
+		}
+		if req.Before != 0 {
+			return resp, f.use(ctx, func() error { return f.pieceOfCopy(day(req.Before), req.Offset, resp) })
+		}
+		if len(req.Contents) > 0 {
+			return resp, f.use(ctx, func() error {
+				room := rpc.MaxInventory
+				for _, d := range req.Contents {
+					if packed, err := f.reports.content(d); err == nil && len(packed) <= room {
+						resp.Contents = append(resp.Contents, packed)
+						room -= len(packed)
+					}
+				}
+				return nil
+			})
+		}
+		wait := time.NewTimer(copyWait)
+		defer wait.Stop()
+		for {
+			changed, before := f.news(), resp.Last
+			if err := f.listsAfter(ctx, resp); err != nil || resp.Last != before {
+				return resp, err
+			}
+			select {
+			case <-changed:
+			case <-wait.C:
+				return resp, nil
+			case <-ctx.Done():
+				return nil, context.Cause(ctx)
+			}
+		}
+	})
+}
+
+func (f *Facts) listsAfter(ctx context.Context, resp *rpc.InventoriesResponse) error {
+	if !f.kept() {
+		return nil
+	}
+	return f.use(ctx, func() error {
+		room := rpc.MaxInventory
+		return f.reports.after(resp.Last, copyList, func(n int64, node fleet.NodeID, raw []byte) {
+			if room -= len(raw); room >= 0 {
+				resp.Last = n
+				if f.host.Store().Node(node) != nil {
+					resp.Lists = append(resp.Lists, raw)
+				}
+			}
+		})
+	})
+}
+
+// copy copies from the leader until ctx ends.
+func (f *Facts) copy(ctx context.Context) {
+	var from fleet.NodeID
+	var last rpc.InventoriesRequest
+	var asked day // for what was before this host kept anything
+	for ctx.Err() == nil {
+		leader := f.host.Leader()
+		if leader != from {
+			from, last = leader, rpc.InventoriesRequest{}
+		}
+		if leader != "" && leader != f.host.ID() {
+			var err error
+			if today := dayOf(f.host.Stamp()); asked != today {
+				if err = f.inherit(ctx, leader); err == nil {
+					asked = today
+				}
+			}
+			if err = errors.Join(err, f.copyFrom(ctx, leader, &last)); err == nil {
+				continue
+			}
+			f.host.Log("facts").Debug("not copied", "from", leader, "err", err)
+		}
+		sleep.For(ctx, copyPause)
+	}
+}
+
+func (f *Facts) ask(ctx context.Context, leader fleet.NodeID, req *rpc.InventoriesRequest) (*rpc.InventoriesResponse, error) {
+	return rpc.Call[rpc.InventoriesRequest, rpc.InventoriesResponse](ctx, f.host.QuorumRPC(), rpc.Target{Node: leader, Role: fleet.RoleQuorum}, rpc.MethodInventories, req)
+}
+
+func (f *Facts) copyFrom(ctx context.Context, leader fleet.NodeID, last *rpc.InventoriesRequest) error {
+	resp, err := f.ask(ctx, leader, last)
+	if err != nil {
+		return err
+	}
+	for _, raw := range resp.Lists {
+		list, err := inventory.ParseReport(raw)
+		if err != nil {
+			return err
+		}
+		node := f.host.Store().Node(list.Node)
+		if node == nil { // the list comes again with the next try
+			return fleet.Errorf(fleet.Unavailable, "the leader knows %s, and this host's log does not yet", list.Node)
+		}
+		if f.newer(list) {
+			continue
+		}
+		if err := list.Verify(f.host.Fleet(), node.Key); err != nil {
+			return err
+		}
+		contents := map[fleet.Digest][]byte{}
+		for missing := inventory.Missing(list, contents, f.Has); len(missing) > 0; {
+			more, err := f.ask(ctx, leader, &rpc.InventoriesRequest{Contents: missing})
+			if err != nil {
+				return err
+			}
+			for _, packed := range more.Contents {
+				contents[fleet.Sum(packed)] = packed
+			}
+			still := inventory.Missing(list, contents, f.Has)
+			if len(still) == len(missing) {
+				break // the host has said something else since: that list comes next
+			}
+			missing = still
+		}
+		if len(inventory.Missing(list, contents, f.Has)) > 0 {
+			continue
+		}
+		if err := f.Take(ctx, list, contents); err != nil {
+			return err
+		}
+	}
+	last.Boot, last.After = resp.Boot, resp.Last
+	return nil
+}
+
+// newer reports whether what this host has of another is as new as a list, or newer.
+// What was made by a clock that was ahead is not.
+func (f *Facts) newer(list *inventory.Signed) bool {
+	has, _ := f.held.Load(list.Node)
+	h, ok := has.(held)
+	return ok && (h.digest == list.Digest || h.made > list.Made && h.made < f.host.Stamp().Add(time.Minute).UnixNano())
+}

@@ -1,0 +1,219 @@
+package facts
+
+import (
+	"cmp"
+	"encoding/json"
+	"maps"
+	"math"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ncruces/go-sqlite3"
+
+	"fleet/node/feature/inventory"
+	"fleet/node/fleet"
+)
+
+// A host that a query does not find has passed only if its data could have shown a
+// failure. This file decides which hosts lack that evidence.
+
+// seen has a row for each day on which a host reported. gaps is a JSON map from type
+// to partState, for the types that were missing or failed in the day's last report.
+const seenSchema = `
+CREATE TABLE IF NOT EXISTS seen(day INTEGER NOT NULL, host INTEGER NOT NULL, made INTEGER NOT NULL, gaps TEXT NOT NULL, PRIMARY KEY(host, day)) WITHOUT ROWID;
+CREATE INDEX IF NOT EXISTS seen_day ON seen(day);`
+
+// partState is the outcome of one collector. The zero value means "not reported".
+type partState struct {
+	Captured int64  `json:"c,omitempty"`
+	Problem  string `json:"p,omitempty"`
+}
+
+// hostState is a host's last report on or before the queried day.
+type hostState struct {
+	made    int64
+	current bool
+	parts   map[string]partState
+}
+
+// recordDay notes that the host reported today.
+func (x intake) recordDay(list *inventory.Signed) error {
+	if dayOf(time.Unix(0, list.Made)) < dayOf(x.now) {
+		return nil // an old report, copied from the leader or indexed again
+	}
+	gaps := map[string]partState{}
+	for _, t := range inventory.Types {
+		gaps[t.Name] = partState{}
+	}
+	err := x.db.run("SELECT type, captured, problem FROM part WHERE host = ?", func(s *sqlite3.Stmt) error {
+		delete(gaps, s.ColumnText(0))
+		if problem := s.ColumnText(2); problem != "" {
+			gaps[s.ColumnText(0)] = partState{s.ColumnInt64(1), problem}
+		}
+		return nil
+	}, x.hostID)
+	if err != nil {
+		return err
+	}
+	text, err := json.Marshal(gaps)
+	if err != nil {
+		return err
+	}
+	return x.db.run("INSERT OR REPLACE INTO seen VALUES(?, ?, ?, ?)", nil, dayOf(x.now), x.hostID, list.Made, string(text))
+}
+
+// historyStart returns the first day with rows and the first day in seen. The days
+// between them were recorded by an older release.
+func (a *answering) historyStart() (rows, seen day, err error) {
+	err = a.db.run("SELECT coalesce((SELECT min(first) FROM host), ?1), coalesce((SELECT min(day) FROM seen), ?1)", func(s *sqlite3.Stmt) error {
+		rows, seen = day(s.ColumnInt64(0)), day(s.ColumnInt64(1))
+		return nil
+	}, int64(math.MaxInt64))
+	return rows, seen, err
+}
+
+// assess adds to a result which hosts it covers and which of them are unknown.
+func (a *answering) assess(r *fleet.QueryInventoryResult, now time.Time) error {
+	nodes := a.nodes()
+	slices.SortStableFunc(nodes, func(a, b *fleet.Node) int { return strings.Compare(a.Name, b.Name) })
+	r.Hosts, r.Unknown = len(nodes), []fleet.UnknownFacts{}
+	if a.asked[patchType] {
+		a.asked[summaryType] = true
+	}
+	types := slices.Sorted(maps.Keys(a.asked))
+	readsReport := a.reads["part.host"] > 0
+	needsReports := len(types) > 0 || readsReport
+	first, tracked, err := a.historyStart()
+	if err != nil {
+		return err
+	}
+	if a.at != nil {
+		r.NoData = len(nodes) == 0 || needsReports && *a.at < first
+		if needsReports && !r.NoData && *a.at < tracked {
+			r.Warnings = append(r.Warnings, "an older release recorded this day: hosts that were offline or had a failed collector count with their previous data")
+		}
+	}
+	hosts, err := a.hostStates(types, now, tracked)
+	if err != nil {
+		return err
+	}
+	scans, err := a.scans()
+	if err != nil {
+		return err
+	}
+	for _, n := range nodes {
+		h := hosts[n.ID]
+		state := h.combine(types)
+		if readsReport && a.at != nil {
+			state.Problem = "the report table has no history"
+		}
+		u := fleet.UnknownFacts{InstanceId: n.ID, Name: n.Name, Reported: fleet.InstantOf(h.made), Problem: state.Problem}
+		if a.asked[summaryType] {
+			scan, ok := scans[n.ID]
+			if !ok {
+				scan.Problem = "never scanned: run fleet patch scan"
+			}
+			state.Captured = min(cmp.Or(state.Captured, scan.Captured), scan.Captured)
+			if h.parts != nil && u.Problem == "" {
+				u.Problem, u.Current = scan.Problem, h.current
+			}
+		}
+		if needsReports && (!h.current || u.Problem != "") {
+			r.Unknown = append(r.Unknown, u)
+		}
+		if a.q.ListNodes {
+			r.Nodes = append(r.Nodes, fleet.QueriedNode{InstanceId: n.ID, Name: n.Name, Captured: fleet.InstantOf(state.Captured)})
+		}
+	}
+	return nil
+}
+
+// combine returns the oldest capture time and the first problem among the types.
+func (h hostState) combine(types []string) partState {
+	all := partState{Captured: h.made}
+	for _, typ := range types {
+		p, ok := h.parts[typ]
+		if !ok {
+			if h.parts == nil || strings.HasPrefix(typ, customPrefix) {
+				continue // custom types are optional
+			}
+			p.Problem = "the agent does not report " + typ + ": upgrade it"
+		}
+		all = partState{min(all.Captured, p.Captured), cmp.Or(all.Problem, p.Problem)}
+	}
+	return all
+}
+
+// hostStates returns the hosts that had reported by the queried day.
+func (a *answering) hostStates(types []string, now time.Time, tracked day) (map[fleet.NodeID]hostState, error) {
+	if a.at != nil {
+		return a.pastStates(types, tracked)
+	}
+	quoted := make([]string, len(types))
+	for i, typ := range types {
+		quoted[i] = sqlite3.Quote(typ)
+	}
+	hosts := map[fleet.NodeID]hostState{}
+	err := a.db.run(`SELECT node_id, made, type, captured, problem FROM "all hosts" n JOIN host ON id = n.host
+LEFT JOIN part ON part.host = id AND type IN (`+strings.Join(quoted, ", ")+")", func(s *sqlite3.Stmt) error {
+		id, made := fleet.NodeID(s.ColumnText(0)), s.ColumnInt64(1)
+		if _, ok := hosts[id]; !ok {
+			hosts[id] = hostState{made, now.Sub(time.Unix(0, made)) <= fresh && a.q.Online(id), map[string]partState{}}
+		}
+		hosts[id].parts[s.ColumnText(2)] = partState{s.ColumnInt64(3), s.ColumnText(4)}
+		return nil
+	})
+	return hosts, err
+}
+
+func (a *answering) pastStates(types []string, tracked day) (map[fleet.NodeID]hostState, error) {
+	hosts := map[fleet.NodeID]hostState{}
+	err := a.db.run(`SELECT node, host.made, seen.made, day, gaps,
+	(SELECT json_group_object(type, json_object('p', problem)) FROM part WHERE part.host = id AND captured = 0)
+FROM host LEFT JOIN seen ON seen.host = id AND day = (SELECT max(day) FROM seen s WHERE s.host = id AND day <= ?1) WHERE first <= ?1`, func(s *sqlite3.Stmt) error {
+		h := hostState{s.ColumnInt64(2), day(s.ColumnInt64(3)) == *a.at, map[string]partState{}}
+		text, gaps := s.ColumnText(4), map[string]partState{}
+		if text == "" {
+			// Older releases kept only the last report's time and problems. A collector
+			// that has no data now is assumed to have had none then.
+			text, gaps[changeType] = s.ColumnText(5), partState{}
+			gaps[inventory.SessionPolicyType] = partState{}
+			if last := s.ColumnInt64(1); dayOf(time.Unix(0, last)) < *a.at {
+				h.made = last
+			} else {
+				h.current = *a.at < tracked
+			}
+		}
+		if err := json.Unmarshal([]byte(text), &gaps); err != nil {
+			return err
+		}
+		for _, typ := range types {
+			if gap, ok := gaps[typ]; !ok {
+				h.parts[typ] = partState{Captured: h.made}
+			} else if gap.Problem != "" {
+				h.parts[typ] = gap
+			}
+		}
+		hosts[fleet.NodeID(s.ColumnText(0))] = h
+		return nil
+	}, *a.at)
+	return hosts, err
+}
+
+// scans returns, if the query reads patch data, when each host's scan ended and why it
+// is not evidence.
+func (a *answering) scans() (map[fleet.NodeID]partState, error) {
+	scans := map[fleet.NodeID]partState{}
+	if !a.asked[summaryType] {
+		return scans, nil
+	}
+	err := a.db.run(`SELECT node, OperationEndTime, coalesce("Unknown", Stale, CASE
+	WHEN Product IS NULL THEN 'the scan failed' || coalesce(': ' || Problem, '')
+	WHEN ScanFormat IS NULL AND instr(Notes, 'the lists of the mirrors are not all fresh') THEN Notes END)
+FROM has_patch_summary h JOIN row_patch_summary USING ("row id") JOIN host ON id = "host id" WHERE `+a.when(), func(s *sqlite3.Stmt) error {
+		scans[fleet.NodeID(s.ColumnText(0))] = partState{s.ColumnInt64(1) * int64(time.Second), s.ColumnText(2)}
+		return nil
+	})
+	return scans, err
+}

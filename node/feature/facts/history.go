@@ -1,0 +1,178 @@
+package facts
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+
+	"github.com/ncruces/go-sqlite3"
+
+	"fleet/node/feature/inventory"
+	"fleet/node/fleet"
+	"fleet/node/peer/rpc"
+)
+
+// What was so before a host was of the quorum, or before it lost its files, is in no
+// report: it takes over the leader's copy of the index. Those days are then as true as
+// the leader was; what hosts say now they have signed.
+
+// firstDay is the first day of which the index knows anything; today if there is none.
+func (f *Facts) firstDay() (first day, err error) {
+	first = dayOf(f.host.Stamp())
+	err = f.index.db.run("SELECT first FROM host ORDER BY first LIMIT 1", func(s *sqlite3.Stmt) error {
+		first = min(first, day(s.ColumnInt64(0)))
+		return nil
+	})
+	return first, err
+}
+
+// pieceOfCopy answers with a piece of the newest copy, if that knows of days before one.
+func (f *Facts) pieceOfCopy(before day, offset int64, resp *rpc.InventoriesResponse) error {
+	first, err := f.firstDay()
+	all := f.copies()
+	if err != nil || first >= before || len(all) == 0 {
+		return err
+	}
+	file, err := os.Open(all[0])
+	if err != nil {
+		return err
+	}
+	defer file.Close() //nolint:errcheck // read only
+	info, err := file.Stat()
+	if err != nil {
+		return err
+	}
+	resp.Size = info.Size()
+	if _, err := fmt.Sscanf(filepath.Base(all[0]), copyPattern, &resp.Copy); err != nil {
+		return err
+	}
+	resp.Piece = make([]byte, max(0, min(rpc.MaxInventory, resp.Size-offset)))
+	_, err = file.ReadAt(resp.Piece, offset)
+	return err
+}
+
+// inherit takes over what the leader knows of days before this host kept anything.
+func (f *Facts) inherit(ctx context.Context, leader fleet.NodeID) error {
+	var first day
+	var name string
+	err := f.use(ctx, func() (err error) {
+		name = filepath.Join(f.dir, "other.db")
+		first, err = f.firstDay()
+		return errors.Join(err, remove(name))
+	})
+	if err != nil || first <= dayOf(f.host.Stamp())-keepDays+7 { // another one forgets them these days
+		return err
+	}
+	file, err := os.OpenFile(name, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
+	if err != nil {
+		return err
+	}
+	size, err := f.fetchCopy(ctx, leader, first, file)
+	if err = errors.Join(err, file.Close()); err == nil && size > 0 {
+		err = f.use(ctx, func() error { return f.takeOver(ctx, name) })
+	}
+	return errors.Join(err, remove(name))
+}
+
+// fetchCopy writes the leader's copy to a file; nothing if it knows no more, or too much.
+func (f *Facts) fetchCopy(ctx context.Context, leader fleet.NodeID, before day, to io.WriterAt) (size int64, err error) {
+	used := f.Used()
+	room := (min(f.host.Disk().Quarter(), f.host.Disk().Half(used)) - used) / 3 // for a while there are three of them
+
+	var of int64 // its day
+	for at := int64(0); ; {
+		resp, err := f.ask(ctx, leader, &rpc.InventoriesRequest{Before: int64(before), Offset: at})
+		switch {
+		case err != nil:
+			return 0, err
+		case resp.Copy == 0:
+			return 0, nil
+		case resp.Size > room:
+			f.host.Log("facts").Warn("there is no room for what the leader knows of the past", "bytes", resp.Size, "room", room)
+			return 0, nil
+		case of != 0 && resp.Copy != of, len(resp.Piece) == 0:
+			return 0, fleet.Errorf(fleet.Unavailable, "the copy of day %d ended early, at %d of %d bytes", resp.Copy, at, resp.Size)
+		}
+		of = resp.Copy
+		if _, err := to.WriteAt(resp.Piece, at); err != nil {
+			return 0, err
+		}
+		if at += int64(len(resp.Piece)); at >= resp.Size {
+			return at, nil
+		}
+	}
+}
+
+// takeOver makes the rows of another index, of another host or release, the past of this
+// one. One that cannot be read changes nothing. The caller holds mu.
+func (f *Facts) takeOver(ctx context.Context, name string) error {
+	made := filepath.Join(f.dir, "half.db")
+	if err := remove(made); err != nil {
+		return err
+	}
+	if err := copyRows(name, made); err != nil {
+		f.host.Log("facts").Warn("another index cannot be used", "file", name, "err", err)
+		return remove(made)
+	}
+	for _, old := range f.copies() {
+		if err := remove(old); err != nil {
+			return err
+		}
+	}
+	if err := os.Rename(made, f.copyName(dayOf(f.host.Stamp()))); err != nil {
+		return err
+	}
+	return f.rebuild(ctx, errors.New("another one knows of days before"))
+}
+
+// copyRows makes a new index with the rows of another one, and nothing else that may
+// stand in a file that somebody else made.
+func copyRows(from, to string) error {
+	other, err := openAnyIndex(from)
+	if err != nil {
+		return err
+	}
+	x, err := createIndex(to)
+	if err == nil {
+		err = errors.Join(x.takeRows(other), x.close())
+	}
+	return errors.Join(err, other.close())
+}
+
+func (x *index) takeRows(other *index) error {
+	if err := x.db.run("ATTACH ? AS other", nil, "file:"+escapePath(other.name)+"?mode=ro"); err != nil {
+		return err
+	}
+	return x.db.atomically(func() error {
+		for _, t := range other.tables {
+			if x.tables[t.Name] == nil { // made up by a user
+				if err := x.addTable(t.Type); err != nil {
+					return err
+				}
+			}
+			for table, columns := range map[string]string{
+				"row_" + t.Table: `"row id", "row hash"` + names(t.shared), "has_" + t.Table: `"host id", "row id", "from day", "end day"` + names(t.own),
+			} {
+				if err := x.db.Exec(fmt.Sprintf(`INSERT INTO main."%[1]s"(%[2]s) SELECT %[2]s FROM other."%[1]s"`, table, columns)); err != nil {
+					return err
+				}
+			}
+		}
+		err := x.db.Exec(`INSERT INTO main.host SELECT id, node, made, first FROM other.host;
+INSERT INTO main.part SELECT host, type, digest, captured, problem FROM other.part;
+INSERT INTO main.seen SELECT day, host, made, gaps FROM other.seen;
+INSERT INTO main.undo SELECT type, host, row, at, had FROM other.undo`)
+		for _, t := range inventory.Types {
+			if o := other.tables[t.Name]; err == nil && (o == nil || attributesOf(o.Type) != attributesOf(t)) {
+				// The other release dropped values that this one needs. Index the reports
+				// again, and do not match them with the incomplete rows.
+				err = errors.Join(x.db.run("UPDATE main.part SET digest = x'ff' WHERE type = ?", nil, t.Name),
+					x.db.Exec(fmt.Sprintf(`UPDATE main."row_%s" SET "row hash" = randomblob(16)`, t.Table)))
+			}
+		}
+		return err
+	})
+}

@@ -1,0 +1,538 @@
+package facts
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/ncruces/go-sqlite3"
+
+	"fleet/node/feature/inventory"
+	"fleet/node/fleet"
+	"fleet/raftfsm/state"
+)
+
+// indexVersion is the form of the index. Another one is built anew.
+const indexVersion = 1
+
+// index is the tables that questions are asked of. For each type there are two:
+//
+//	row_application   rows that hosts have, each once; times left out, which differ by host
+//	has_application   host, row, first day, day of its end (NULL: it has it), and the times
+type index struct {
+	name    string
+	db      *database
+	tables  map[string]*table // by type
+	foreign bool              // it has tables or columns that this release does not know
+}
+
+// table is the tables of one type.
+type table struct {
+	inventory.Type
+
+	columns map[string]column // by name in lower case
+	shared  []string          // names of columns, in their order
+	own     []string          // those of times
+}
+
+type column struct {
+	kind inventory.Kind
+	at   int // in shared or own
+}
+
+const indexSchema = `
+CREATE TABLE host(id INTEGER PRIMARY KEY, node TEXT NOT NULL UNIQUE, made INTEGER NOT NULL, first INTEGER NOT NULL);
+CREATE TABLE part(host INTEGER NOT NULL, type TEXT NOT NULL, digest BLOB NOT NULL, captured INTEGER NOT NULL, problem TEXT NOT NULL,
+	PRIMARY KEY(host, type)) WITHOUT ROWID;
+CREATE TABLE type(name TEXT PRIMARY KEY, "table" TEXT NOT NULL, attributes TEXT NOT NULL);`
+
+// addedSchema has the tables that were added without a new indexVersion. Older
+// releases ignore them, so they can still read the index after a rollback.
+const addedSchema = seenSchema + undoSchema
+
+const customPrefix = "Custom:"
+
+// maxCustom bounds the types that users make up, in the whole fleet.
+const maxCustom = 200
+
+func createIndex(name string) (*index, error) {
+	db, err := openDatabase(context.Background(), name, toCreate)
+	if err != nil {
+		return nil, err
+	}
+	x := &index{name: name, db: db, tables: map[string]*table{}}
+	err = db.atomically(func() error {
+		if err := db.Exec(indexSchema + addedSchema + fmt.Sprintf("PRAGMA user_version = %d;", indexVersion)); err != nil {
+			return err
+		}
+		for _, t := range inventory.Types {
+			if err := x.addTable(t); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+	if err != nil {
+		return nil, errors.Join(err, db.close())
+	}
+	return x, nil
+}
+
+// errOtherColumns says that an index is whole, and of a release that knows other columns.
+var errOtherColumns = errors.New("the index is of a release with other columns")
+
+// openIndex opens an index that is whole and of this release.
+func openIndex(name string) (*index, error) {
+	x, err := openAnyIndex(name)
+	if err != nil {
+		return nil, err
+	}
+	for _, t := range inventory.Types {
+		if has := x.tables[t.Name]; has == nil || attributesOf(has.Type) != attributesOf(t) || x.foreign {
+			return nil, errors.Join(errOtherColumns, x.close())
+		}
+	}
+	return x, nil
+}
+
+// openAnyIndex opens an index that is whole. Of one of another release it knows the
+// tables and columns that this one has too.
+func openAnyIndex(name string) (*index, error) {
+	db, err := openDatabase(context.Background(), name, toWrite)
+	if err != nil {
+		return nil, err
+	}
+	x := &index{name: name, db: db, tables: map[string]*table{}}
+	if err := x.load(); err != nil {
+		return nil, errors.Join(err, db.close())
+	}
+	return x, nil
+}
+
+func (x *index) load() error {
+	version, state := int64(0), ""
+	err := x.db.run("PRAGMA user_version", func(s *sqlite3.Stmt) error {
+		version = s.ColumnInt64(0)
+		return nil
+	})
+	if err == nil && version == indexVersion {
+		err = x.db.run("PRAGMA quick_check(1)", func(s *sqlite3.Stmt) error {
+			state = s.ColumnText(0)
+			return nil
+		})
+	}
+	switch {
+	case err != nil:
+		return err
+	case version != indexVersion:
+		return fmt.Errorf("the index has the form %d, not %d", version, indexVersion)
+	case state != "ok":
+		return fmt.Errorf("the index is damaged: %s", state)
+	}
+	if err := x.db.Exec(addedSchema); err != nil {
+		return err
+	}
+	return x.db.run(`SELECT name, "table", attributes FROM type`, func(s *sqlite3.Stmt) error {
+		t := inventory.Type{Name: s.ColumnText(0), Table: s.ColumnText(1)}
+		known, ours := inventory.TypeNamed(t.Name)
+		for name := range strings.FieldsFuncSeq(s.ColumnText(2), func(r rune) bool { return r == '\n' }) {
+			a := inventory.Attribute{Name: name}
+			if ours {
+				i := slices.IndexFunc(known.Attributes, func(k inventory.Attribute) bool { return k.Name == name })
+				if i < 0 {
+					x.foreign = true
+					continue
+				}
+				a = known.Attributes[i]
+			}
+			t.Attributes = append(t.Attributes, a)
+		}
+		switch {
+		case ours:
+			known.Attributes = t.Attributes
+			x.remember(known)
+		case strings.HasPrefix(t.Name, customPrefix) && notInTable.ReplaceAllString(t.Table, "_") == t.Table && len(t.Attributes) <= inventory.MaxAttributes:
+			x.remember(t)
+		default:
+			x.foreign = true
+		}
+		return nil
+	})
+}
+
+func (x *index) close() error { return x.db.close() }
+
+func attributesOf(t inventory.Type) string {
+	var names []string
+	for _, a := range t.Attributes {
+		names = append(names, a.Name)
+	}
+	return strings.Join(names, "\n")
+}
+
+func (x *index) remember(t inventory.Type) *table {
+	n := &table{Type: t, columns: map[string]column{}}
+	for _, a := range t.Attributes {
+		list := &n.shared
+		if a.Kind == inventory.Moment {
+			list = &n.own
+		}
+		n.columns[strings.ToLower(a.Name)] = column{a.Kind, len(*list)}
+		*list = append(*list, a.Name)
+	}
+	x.tables[t.Name] = n
+	return n
+}
+
+var notInTable = regexp.MustCompile(`[^a-z0-9]+`)
+
+// customTable is "custom_rack_unit" for "Custom:Rack-Unit".
+func customTable(typ string) string { return notInTable.ReplaceAllString(strings.ToLower(typ), "_") }
+
+// addTable makes the tables of a type.
+func (x *index) addTable(t inventory.Type) error {
+	n := x.remember(t)
+	var shared, own strings.Builder
+	for _, a := range n.Attributes {
+		if a.Kind == inventory.Moment {
+			fmt.Fprintf(&own, "%s INTEGER, ", sqlite3.QuoteIdentifier(a.Name))
+		} else {
+			fmt.Fprintf(&shared, ", %s %s", sqlite3.QuoteIdentifier(a.Name), declare(a))
+		}
+	}
+	sql := fmt.Sprintf(`
+CREATE TABLE "row_%[1]s"("row id" INTEGER PRIMARY KEY, "row hash" BLOB NOT NULL UNIQUE%[2]s);
+CREATE TABLE "has_%[1]s"("host id" INTEGER NOT NULL, "row id" INTEGER NOT NULL, "from day" INTEGER NOT NULL, "end day" INTEGER, %[3]s
+	PRIMARY KEY("host id", "row id", "from day")) WITHOUT ROWID;
+CREATE INDEX "has_%[1]s_row" ON "has_%[1]s"("row id", "end day");`, n.Table, shared.String(), own.String())
+	if c, ok := n.columns["name"]; ok && c.kind == inventory.Text {
+		sql += fmt.Sprintf(`CREATE INDEX "row_%[1]s_name" ON "row_%[1]s"("Name");`, n.Table)
+	}
+	if err := x.db.Exec(sql); err != nil {
+		delete(x.tables, t.Name)
+		return fmt.Errorf("make the table %s: %w", n.Table, err)
+	}
+	return x.db.run("INSERT INTO type VALUES(?, ?, ?)", nil, t.Name, t.Table, attributesOf(t))
+}
+
+// declare is the type of a column. Names and words are found in any letter case,
+// and versions compare as versions.
+func declare(a inventory.Attribute) string {
+	switch {
+	case a.Kind == inventory.Digits:
+		return "INTEGER"
+	case strings.HasSuffix(a.Name, "Version") || a.Name == "Release":
+		return "TEXT COLLATE VERSION"
+	}
+	return "TEXT COLLATE NOCASE"
+}
+
+// take makes the index say what a list says.
+func (x *index) take(list *inventory.Signed, content func(fleet.Digest) ([]byte, error), store *state.Store, now time.Time) error {
+	today := dayOf(now)
+	if err := x.retryOperators(store, list.Node); err != nil {
+		return err
+	}
+	contents := map[fleet.Digest]inventory.Content{}
+	for _, p := range list.Parts {
+		if p.Digest.IsZero() {
+			continue
+		}
+		if same, err := x.says(list.Node, p); err != nil || same {
+			if err != nil {
+				return err
+			}
+			continue
+		}
+		packed, err := content(p.Digest)
+		if err != nil {
+			return err
+		}
+		c, err := inventory.Unpack(packed)
+		if err != nil {
+			return err
+		}
+		contents[p.Digest] = c
+		if err := x.learn(p, c); err != nil {
+			return err
+		}
+	}
+	return x.db.atomically(func() error {
+		host, err := x.host(list, today)
+		if err != nil {
+			return err
+		}
+		old := map[string]fleet.Digest{}
+		err = x.db.run("SELECT type, digest FROM part WHERE host = ?", func(s *sqlite3.Stmt) error {
+			var d fleet.Digest
+			copy(d[:], s.ColumnRawBlob(1))
+			old[s.ColumnText(0)] = d
+			return nil
+		}, host)
+		if err != nil {
+			return err
+		}
+		in := intake{index: x, store: store, node: list.Node, hostID: host, now: now, first: len(old) == 0}
+		for _, p := range list.Parts {
+			before, known := old[p.Type]
+			delete(old, p.Type)
+			if known && p.Digest.IsZero() && p.Problem != "" && !p.Unsupported() {
+				// The collector has failed since the agent started: keep the last good rows.
+				err = x.db.run("UPDATE part SET problem = ? WHERE host = ? AND type = ?", nil, p.Problem, host, p.Type)
+			} else {
+				err = x.db.run("INSERT OR REPLACE INTO part VALUES(?, ?, ?, ?, ?)", nil, host, p.Type, p.Digest[:], p.Captured, p.Problem)
+				if err == nil && (!known || before != p.Digest) {
+					err = in.update(p.Type, contents[p.Digest])
+				}
+			}
+			if err != nil {
+				return err
+			}
+		}
+		for typ := range old {
+			if err := in.update(typ, inventory.Content{}); err != nil {
+				return err
+			}
+			if err := x.db.run("DELETE FROM part WHERE host = ? AND type = ?", nil, host, typ); err != nil {
+				return err
+			}
+		}
+		return in.recordDay(list)
+	})
+}
+
+// intake is one host's report on its way into the index.
+type intake struct {
+	*index
+	store  *state.Store
+	node   fleet.NodeID
+	hostID int64
+	now    time.Time
+	first  bool // the host has not reported before
+}
+
+// update stores the new content of one type.
+func (x intake) update(typ string, c inventory.Content) (err error) {
+	switch typ {
+	case changeType:
+		return x.appendChanges(c)
+	case summaryType:
+		if c, err = x.withPatchGroup(c); err != nil {
+			return err
+		}
+	}
+	return x.replace(typ, c)
+}
+
+func (x *index) host(list *inventory.Signed, today day) (id int64, err error) {
+	err = x.db.run(`INSERT INTO host(node, made, first) VALUES(?, ?, ?) ON CONFLICT(node) DO UPDATE SET made = excluded.made RETURNING id`,
+		func(s *sqlite3.Stmt) error {
+			id = s.ColumnInt64(0)
+			return nil
+		}, string(list.Node), list.Made, today)
+	return id, err
+}
+
+// says reports whether the index says already what a part says.
+func (x *index) says(node fleet.NodeID, p inventory.Part) (same bool, err error) {
+	err = x.db.run("SELECT 1 FROM part JOIN host ON id = host WHERE node = ? AND type = ? AND digest = ?", func(*sqlite3.Stmt) error {
+		same = true
+		return nil
+	}, string(node), p.Type, p.Digest[:])
+	return same, err
+}
+
+// replace makes the rows of one type those of a content.
+func (x intake) replace(typ string, c inventory.Content) error {
+	host, today := x.hostID, dayOf(x.now)
+	t := x.tables[typ]
+	if t == nil {
+		return nil // of a later release, or one too many
+	}
+	had, err := x.rowsOf(t, host, today)
+	if err != nil {
+		return err
+	}
+	before, after, inserted := map[int64]bool{}, map[int64]bool{}, map[int64]bool{}
+	for _, h := range had {
+		before[h.row] = before[h.row] || !h.ended
+	}
+	for _, r := range c.Rows {
+		shared, own := t.split(c.Attributes, r)
+		id, err := x.row(t, shared)
+		if err != nil {
+			return err
+		}
+		after[id] = true
+		key := rowKey(id, own)
+		h, has := had[key]
+		delete(had, key)
+		switch {
+		case h.ended: // what it lost today it never did
+			err = x.db.run(fmt.Sprintf(`UPDATE "has_%s" SET "end day" = NULL WHERE "host id" = ? AND "row id" = ? AND "from day" = ?`, t.Table), nil, host, id, h.since)
+		case !has:
+			inserted[id] = true
+			err = x.db.run(fmt.Sprintf(`INSERT OR REPLACE INTO "has_%s"("host id", "row id", "from day"%s) VALUES(?, ?, ?%s)`, t.Table, names(t.own), marks(len(own))),
+				nil, append([]any{host, id, today}, own...)...)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	for _, h := range had {
+		if h.ended || h.since == today && inserted[h.row] { // only its times changed: it was replaced above
+			continue
+		}
+		sql := fmt.Sprintf(`UPDATE "has_%s" SET "end day" = ?4 WHERE "host id" = ?1 AND "row id" = ?2 AND "from day" = ?3`, t.Table)
+		if h.since == today {
+			sql = fmt.Sprintf(`DELETE FROM "has_%s" WHERE "host id" = ?1 AND "row id" = ?2 AND "from day" = ?3 AND ?4`, t.Table)
+		}
+		if err := x.db.run(sql, nil, host, h.row, h.since, today); err != nil {
+			return err
+		}
+	}
+	return x.recordUndo(t, before, after)
+}
+
+// learn makes tables for types that users made up, and columns for what hosts say
+// in them. It is called outside of transactions, so that memory and file agree.
+func (x *index) learn(p inventory.Part, c inventory.Content) error {
+	if !strings.HasPrefix(p.Type, customPrefix) {
+		return nil
+	}
+	t := x.tables[p.Type]
+	if t == nil {
+		if len(x.tables) >= len(inventory.Types)+maxCustom {
+			return nil
+		}
+		n := inventory.Type{Name: p.Type, Table: customTable(p.Type), Help: "told by a file in the inventory folder of hosts"}
+		for x.taken(n.Table) {
+			n.Table += "_"
+		}
+		if err := x.addTable(n); err != nil {
+			return err
+		}
+		t = x.tables[p.Type]
+	}
+	for _, name := range c.Attributes {
+		if _, ok := t.columns[strings.ToLower(name)]; ok || len(t.Attributes) >= inventory.MaxAttributes || strings.HasPrefix(strings.ToLower(name), "row ") {
+			continue
+		}
+		grown := t.Type
+		grown.Attributes = append(slices.Clip(grown.Attributes), inventory.Attribute{Name: name})
+		err := x.db.atomically(func() error {
+			err := x.db.Exec(fmt.Sprintf(`ALTER TABLE "row_%s" ADD COLUMN %s TEXT COLLATE NOCASE`, t.Table, sqlite3.QuoteIdentifier(name)))
+			if err != nil {
+				return err
+			}
+			return x.db.run("UPDATE type SET attributes = ?2 WHERE name = ?1", nil, t.Name, attributesOf(grown))
+		})
+		if err != nil {
+			return err
+		}
+		t = x.remember(grown)
+	}
+	return nil
+}
+
+func (x *index) taken(name string) bool {
+	for _, t := range x.tables {
+		if t.Table == name {
+			return true
+		}
+	}
+	return false
+}
+
+type having struct {
+	row   int64
+	since day
+	ended bool
+}
+
+// rowsOf are the rows that a host has, and those that it lost today.
+func (x *index) rowsOf(t *table, host int64, today day) (map[string]having, error) {
+	rows := map[string]having{}
+	own := make([]any, len(t.own))
+	err := x.db.run(fmt.Sprintf(`SELECT "row id", "from day", "end day"%s FROM "has_%s" WHERE "host id" = ? AND ("end day" IS NULL OR "end day" = ?)`, names(t.own), t.Table),
+		func(s *sqlite3.Stmt) error {
+			for i := range own {
+				if own[i] = nil; s.ColumnType(i+3) == sqlite3.INTEGER {
+					own[i] = s.ColumnInt64(i + 3)
+				}
+			}
+			h := having{s.ColumnInt64(0), day(s.ColumnInt64(1)), s.ColumnType(2) != sqlite3.NULL}
+			rows[rowKey(h.row, own)] = h
+			return nil
+		}, host, today)
+	return rows, err
+}
+
+// names is `, "A", "B"`.
+func names(columns []string) string {
+	var b strings.Builder
+	for _, c := range columns {
+		b.WriteString(", " + sqlite3.QuoteIdentifier(c))
+	}
+	return b.String()
+}
+
+func marks(n int) string { return strings.Repeat(", ?", n) }
+
+func rowKey(id int64, own []any) string {
+	b := strconv.AppendInt(nil, id, 10)
+	for _, v := range own {
+		b = fmt.Appendf(b, " %v", v)
+	}
+	return string(b)
+}
+
+// split parts a row into what hosts share and times, both in the order of columns.
+// What the table does not know is left out.
+func (t *table) split(attributes, row []string) (shared, own []any) {
+	shared, own = make([]any, len(t.shared)), make([]any, len(t.own))
+	for i, a := range attributes {
+		c, ok := t.columns[strings.ToLower(a)]
+		if !ok || row[i] == "" {
+			continue
+		}
+		if c.kind != inventory.Moment {
+			shared[c.at] = row[i]
+		} else if at, err := time.Parse(time.RFC3339, row[i]); err == nil {
+			own[c.at] = at.Unix()
+		}
+	}
+	return shared, own
+}
+
+// row finds or makes a row that hosts share.
+func (x *index) row(t *table, values []any) (id int64, err error) {
+	h := sha256.New()
+	for i, v := range values {
+		if text, ok := v.(string); ok {
+			var head [8]byte
+			binary.BigEndian.PutUint32(head[:], uint32(i))
+			binary.BigEndian.PutUint32(head[4:], uint32(len(text)))
+			h.Write(head[:])
+			h.Write([]byte(text))
+		}
+	}
+	hash := h.Sum(nil)[:16]
+	take := func(s *sqlite3.Stmt) error {
+		id = s.ColumnInt64(0)
+		return nil
+	}
+	if err := x.db.run(fmt.Sprintf(`SELECT "row id" FROM "row_%s" WHERE "row hash" = ?`, t.Table), take, hash); err != nil || id != 0 {
+		return id, err
+	}
+	err = x.db.run(fmt.Sprintf(`INSERT INTO "row_%s"("row hash"%s) VALUES(?%s) RETURNING "row id"`, t.Table, names(t.shared), marks(len(values))),
+		take, append([]any{hash}, values...)...)
+	return id, err
+}

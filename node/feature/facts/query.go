@@ -1,0 +1,411 @@
+package facts
+
+import (
+	"cmp"
+	"context"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ncruces/go-sqlite3"
+
+	"fleet/node/feature/inventory"
+	"fleet/node/fleet"
+	"fleet/raftfsm/state"
+)
+
+// Limits of a question. An answer must fit into one of the API.
+const (
+	queryTime   = 15 * time.Second
+	queryMemory = 256 << 20
+	queryText   = 64 << 10
+	defaultRows = 10_000
+	maxRows     = 100_000
+	maxAnswer   = 6 << 20
+	maxEncoded  = 8 << 20 // clients reject a longer answer
+
+	// atOnce is how many questions are answered at one time; the others wait.
+	atOnce = 2
+)
+
+// fresh is the age up to which a list counts: hosts sign it anew each hour.
+const fresh = 90 * time.Minute
+
+// Question is a query with what the index does not know.
+type Question struct {
+	fleet.QueryInventoryRequest
+
+	Store  *state.Store
+	Online func(fleet.NodeID) bool // whether the host was heard of lately
+}
+
+// Query answers a question.
+func (f *Facts) Query(ctx context.Context, q Question) (*fleet.QueryInventoryResult, error) {
+	if q.MaxRows == 0 {
+		q.MaxRows = defaultRows
+	}
+	if q.MaxRows < 1 || q.MaxRows > maxRows {
+		return nil, fleet.Errorf(fleet.Invalid, "MaxRows %d is not between 1 and %d", q.MaxRows, maxRows)
+	}
+	if len(q.Query) > queryText || strings.ContainsRune(q.Query, 0) {
+		return nil, fleet.Errorf(fleet.Invalid, "a query is text of at most %d bytes", queryText)
+	}
+	at, err := parseDay(q.At, dayOf(f.host.Stamp()))
+	if err != nil {
+		return nil, err
+	}
+	select {
+	case f.places <- struct{}{}:
+		defer func() { <-f.places }()
+	case <-ctx.Done():
+		return nil, fleet.Errorf(fleet.Unavailable, "too many queries at once").WithHint("try again in a minute")
+	}
+	var tables []*table
+	if err := f.use(ctx, func() error {
+		tables = slices.Collect(maps.Values(f.index.tables))
+		return nil
+	}); err != nil {
+		return nil, err
+	}
+	result, err := f.answer(ctx, q, at, tables)
+	if isDamage(err) {
+		f.host.Log("facts").Warn("the index is damaged", "err", err)
+		if err := f.use(ctx, func() error { return f.rebuild(context.WithoutCancel(ctx), err) }); err != nil {
+			return nil, err
+		}
+		return f.answer(ctx, q, at, tables)
+	}
+	return result, err
+}
+
+// parseDay is nil for the present.
+func parseDay(text string, today day) (*day, error) {
+	if text == "" {
+		return nil, nil
+	}
+	t, err := time.Parse(time.DateOnly, text)
+	if err != nil {
+		return nil, fleet.Errorf(fleet.Invalid, "the day %.40q is not of the form 2026-11-30", text)
+	}
+	d := dayOf(t)
+	if d > today {
+		return nil, fleet.Errorf(fleet.Invalid, "%s is not over yet", text)
+	}
+	if d == today {
+		return nil, nil
+	}
+	return &d, nil
+}
+
+func (f *Facts) answer(ctx context.Context, q Question, at *day, tables []*table) (result *fleet.QueryInventoryResult, err error) {
+	ctx, cancel := context.WithTimeoutCause(ctx, f.queryTime, fleet.Errorf(fleet.Invalid, "the query takes longer than %s", f.queryTime).
+		WithHint("ask for less: a WHERE on name, or fewer tables"))
+	defer cancel()
+	db, err := openDatabase(sqlite3.WithMaxMemory(ctx, queryMemory), f.indexFile(), toRead)
+	if err != nil {
+		return nil, cmp.Or(context.Cause(ctx), err)
+	}
+	err = db.guard(ctx, func() (err error) {
+		result, err = f.evaluate(db, q, at, tables)
+		return err
+	})
+	return result, err
+}
+
+func (f *Facts) evaluate(db *database, q Question, at *day, tables []*table) (*fleet.QueryInventoryResult, error) {
+	db.Limit(sqlite3.LIMIT_LENGTH, maxAnswer)
+	a := &answering{db: db, q: q, at: at, asked: map[string]bool{}, reads: map[string]int{}}
+	db.Begin() // one state of the index for all that follows; closing ends it
+	if err := a.checkRewind(f.host.Stamp()); err != nil {
+		return nil, err
+	}
+	if err := a.addCollations(); err != nil {
+		return nil, err
+	}
+	if err := a.arrange(tables); err != nil {
+		return nil, err
+	}
+	types := map[string]string{}
+	for _, t := range tables {
+		types["has_"+t.Table] = t.Name
+	}
+	if err := db.SetAuthorizer(a.allow(types)); err != nil {
+		return nil, err
+	}
+	a.tagged = a.tagVersions()
+	result, err := a.run()
+	if err != nil {
+		return nil, err
+	}
+	if err := db.SetAuthorizer(nil); err != nil {
+		return nil, err
+	}
+	if err := a.assess(result, f.host.Stamp()); err != nil {
+		return nil, err
+	}
+	result.Warnings = append(result.Warnings, a.versionWarnings(result)...)
+	return result, nil
+}
+
+// answering is one question on a connection of its own. What it needs beside the
+// index are tables and views that only this connection has.
+type answering struct {
+	db    *database
+	q     Question
+	at    *day
+	asked map[string]bool // the types that the query reads
+
+	reads  map[string]int // references to each "table.column", in lower case
+	order  *packageOrder
+	tagged string // the query as it is run: see tagVersions
+}
+
+// arrange makes the tables that people see.
+func (a *answering) arrange(tables []*table) error {
+	if err := a.db.Exec(`CREATE TEMP TABLE "all hosts"(host INTEGER PRIMARY KEY, node TEXT COLLATE NOCASE, node_id TEXT, labels TEXT, reported INTEGER);
+CREATE TEMP TABLE "log hosts"(host INTEGER PRIMARY KEY, node TEXT COLLATE NOCASE, node_id TEXT, labels TEXT, reported INTEGER);
+CREATE TEMP VIEW node AS SELECT node, node_id, labels, datetime(reported, 'unixepoch') AS reported FROM "all hosts";
+CREATE TEMP VIEW report AS SELECT n.node, p.type COLLATE NOCASE AS type, t."table", t.attributes AS columns,
+	datetime(p.captured / 1000000000, 'unixepoch') AS captured, p.problem, n.node_id, n.labels
+FROM part p JOIN "all hosts" n ON n.host = p.host LEFT JOIN type t ON t.name = p.type`); err != nil {
+		return err
+	}
+	type known struct{ id, made int64 }
+	hosts := map[string]known{}
+	err := a.db.run("SELECT id, node, made FROM host", func(s *sqlite3.Stmt) error {
+		hosts[s.ColumnText(1)] = known{s.ColumnInt64(0), s.ColumnInt64(2)}
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	query := strings.ToLower(a.q.Query)
+	nodes := a.nodes()
+	members := len(nodes)
+	if strings.Contains(query, changeTable) { // the log outlives a host's membership
+		nodes = append(nodes, a.q.Store.Nodes()...)
+		for _, r := range a.q.Store.Removals() {
+			nodes = append(nodes, &r.Node)
+		}
+	}
+	for i, n := range a.included(nodes) {
+		into := `"all hosts"`
+		if i >= members {
+			into = `"log hosts"`
+		}
+		labels := []byte("{}")
+		if len(n.Labels) > 0 {
+			if labels, err = json.Marshal(n.Labels); err != nil {
+				return err
+			}
+		}
+		h, ok := hosts[string(n.ID)]
+		var reported any
+		if ok {
+			reported = h.made / int64(time.Second)
+		} else {
+			h.id = -1 - int64(i)
+		}
+		if err := a.db.run("INSERT OR IGNORE INTO "+into+" VALUES(?, ?, ?, ?, ?)", nil, h.id, n.Name, string(n.ID), string(labels), reported); err != nil {
+			return err
+		}
+	}
+	if err := a.db.Exec(`CREATE INDEX temp."all hosts by name" ON "all hosts"(node);
+CREATE INDEX temp."all hosts by ID" ON "all hosts"(node_id)`); err != nil {
+		return err
+	}
+	var views strings.Builder
+	for _, t := range tables {
+		if strings.Contains(query, t.Table) { // each view takes its time
+			views.WriteString(a.view(t))
+		}
+	}
+	return a.db.Exec(views.String())
+}
+
+// when is the SQL condition that selects the references h of the queried day.
+func (a *answering) when() string {
+	if a.at == nil {
+		return `h."end day" IS NULL`
+	}
+	return fmt.Sprintf(`h."from day" <= %[1]d AND (h."end day" IS NULL OR h."end day" > %[1]d)`, *a.at)
+}
+
+// view returns the statement that creates the user's view of a table.
+func (a *answering) view(t *table) string {
+	var columns strings.Builder
+	for _, attribute := range t.Attributes {
+		name := sqlite3.QuoteIdentifier(attribute.Name)
+		if attribute.Kind == inventory.Moment {
+			fmt.Fprintf(&columns, ", datetime(h.%s, 'unixepoch') AS %s", name, name)
+		} else {
+			fmt.Fprintf(&columns, ", r.%s%s AS %[1]s", name, collation(t.Table, attribute.Name))
+		}
+	}
+	has, hosts := `"has_`+t.Table+`"`, "all hosts"
+	if t.Table == changeTable {
+		hosts = "log hosts"
+	} else if a.q.Rewind != 0 {
+		has = rewound(t, time.Unix(0, a.q.Rewind.Nanos()))
+	}
+	return fmt.Sprintf(`CREATE TEMP VIEW "%s" AS SELECT n.node%s, n.node_id, n.labels
+FROM %s h JOIN "row_%[1]s" r ON r."row id" = h."row id" JOIN "%[4]s" n ON n.host = h."host id" WHERE %[5]s;
+`, t.Table, columns.String(), has, hosts, a.when())
+}
+
+// nodes are the hosts of the fleet, on the day that is asked about.
+func (a *answering) nodes() []*fleet.Node {
+	all := a.q.Store.Nodes()
+	if a.at == nil {
+		return a.included(all)
+	}
+	for _, r := range a.q.Store.Removals() {
+		if dayOf(time.Unix(0, r.At)) > *a.at {
+			all = append(all, &r.Node)
+		}
+	}
+	return slices.DeleteFunc(a.included(all), func(n *fleet.Node) bool { return dayOf(time.Unix(0, n.Enrolled)) > *a.at })
+}
+
+// included drops the hosts that the request excludes.
+func (a *answering) included(nodes []*fleet.Node) []*fleet.Node {
+	excluded := map[fleet.NodeID]bool{}
+	for _, id := range a.q.Exclude {
+		excluded[id] = true
+	}
+	return slices.DeleteFunc(nodes, func(n *fleet.Node) bool { return excluded[n.ID] })
+}
+
+// allow lets a query read and reckon, and nothing else.
+func (a *answering) allow(tables map[string]string) func(sqlite3.AuthorizerActionCode, string, string, string, string) sqlite3.AuthorizerReturnCode {
+	return func(action sqlite3.AuthorizerActionCode, name3rd, name4th, _, _ string) sqlite3.AuthorizerReturnCode {
+		switch action {
+		case sqlite3.AUTH_READ:
+			a.reads[strings.ToLower(name3rd+"."+name4th)]++
+			if typ, ok := tables[name3rd]; ok {
+				a.asked[typ] = true
+			}
+			return sqlite3.AUTH_OK
+		case sqlite3.AUTH_SELECT, sqlite3.AUTH_FUNCTION, sqlite3.AUTH_RECURSIVE:
+			return sqlite3.AUTH_OK
+		}
+		return sqlite3.AUTH_DENY
+	}
+}
+
+func (a *answering) run() (*fleet.QueryInventoryResult, error) {
+	s, tail, err := a.db.Prepare(a.q.Query)
+	if err != nil {
+		return nil, explain(err)
+	}
+	if s == nil {
+		return nil, fleet.Errorf(fleet.Invalid, "the query is empty").WithHint(`as in: fleet query "SELECT node, version FROM application WHERE name = 'bash'"`)
+	}
+	if next, _, err := a.db.Prepare(tail); next != nil || err != nil { // comments may follow
+		_, _ = s.Close(), next.Close() // they never ran
+		return nil, fleet.Errorf(fleet.Invalid, "there is more after the end of the query: %.60q", strings.TrimSpace(tail)).WithHint("ask one question at a time")
+	}
+	result, size := &fleet.QueryInventoryResult{Columns: []string{}, Rows: [][]any{}}, 0
+	for i := range s.ColumnCount() {
+		result.Columns = append(result.Columns, s.ColumnName(i))
+		if size += len(result.Columns[i]); size > maxAnswer {
+			_ = s.Close() // it never ran
+			return nil, explain(sqlite3.TOOBIG)
+		}
+	}
+	if a.tagged != a.q.Query { // column names and errors come from the original
+		_ = s.Close() // it never ran
+		if s, _, err = a.db.Prepare(a.tagged); err != nil {
+			return nil, explain(err)
+		}
+	}
+	err = a.collect(s, result)
+	_ = s.Close() // not deferred: see guard. It repeats the error of Step
+	if err != nil {
+		return nil, explain(err)
+	}
+	return result, nil
+}
+
+// collect adds rows to the result until it is full.
+func (a *answering) collect(s *sqlite3.Stmt, result *fleet.QueryInventoryResult) error {
+	size, escapes := 0, 0
+	for s.Step() {
+		if len(result.Rows) == a.q.MaxRows || size > maxAnswer {
+			result.More = true
+			return nil
+		}
+		row := make([]any, len(result.Columns))
+		for i := range row {
+			row[i] = columnValue(s, i)
+			text, _ := row[i].(string)
+			size, escapes = size+8+len(text), escapes+escapeBytes(text)
+			if size+escapes <= maxEncoded {
+				continue
+			}
+			if result.More = len(result.Rows) > 0; result.More {
+				return nil
+			}
+			return sqlite3.TOOBIG
+		}
+		result.Rows = append(result.Rows, row)
+	}
+	return s.Err()
+}
+
+// escapeBytes returns how much longer the control characters of text become in JSON.
+func escapeBytes(text string) (n int) {
+	for _, c := range []byte(text) {
+		if c < ' ' && strings.IndexByte("\b\f\n\r\t", c) < 0 {
+			n += len(`\u0000`) - 1
+		}
+	}
+	return n
+}
+
+// columnValue returns a column of the current row as a value that JSON can hold.
+func columnValue(s *sqlite3.Stmt, i int) any {
+	switch s.ColumnType(i) {
+	case sqlite3.INTEGER:
+		if math.Abs(s.ColumnFloat(i)) >= 1<<53 {
+			return s.ColumnText(i) // readers of JSON would round it
+		}
+		return s.ColumnInt64(i)
+	case sqlite3.FLOAT:
+		if math.IsInf(s.ColumnFloat(i), 0) {
+			return s.ColumnText(i) // JSON has no such number
+		}
+		return s.ColumnFloat(i)
+	case sqlite3.TEXT:
+		return strings.ToValidUTF8(s.ColumnText(i), "\uFFFD")
+	case sqlite3.BLOB:
+		return hex.EncodeToString(s.ColumnRawBlob(i))
+	}
+	return nil
+}
+
+// explain makes an error of SQLite one that says what to type.
+func explain(err error) error {
+	if isDamage(err) || errors.Is(err, sqlite3.INTERRUPT) {
+		return err
+	}
+	text := strings.TrimPrefix(strings.TrimPrefix(err.Error(), "sqlite3: "), "SQL logic error: ")
+	e := fleet.Errorf(fleet.Invalid, "query: %.1000s", text)
+	switch {
+	case errors.Is(err, sqlite3.AUTH):
+		return fleet.Errorf(fleet.Invalid, "a query can only read: SELECT").WithHint(`as in: fleet query "SELECT node, version FROM application WHERE name = 'bash'"`)
+	case errors.Is(err, sqlite3.NOMEM):
+		return fleet.Errorf(fleet.Invalid, "the query needs more than %d MiB of memory", queryMemory>>20).WithHint("ask for less: a WHERE on name, or fewer tables")
+	case errors.Is(err, sqlite3.TOOBIG):
+		return fleet.Errorf(fleet.TooLarge, "one value or row of the answer has more than %d MiB", maxAnswer>>20).WithHint("ask for less of it")
+	case strings.Contains(text, "no such"):
+		return e.WithHint("see which tables and columns there are: fleet query --schema")
+	}
+	return e
+}

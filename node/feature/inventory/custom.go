@@ -1,0 +1,154 @@
+package inventory
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+
+	"fleet/node/lib/datafile"
+)
+
+const (
+	customPrefix = "Custom:"
+	maxCustom    = 20 // types, as AWS has it
+	maxTypeName  = 100
+)
+
+var customName = regexp.MustCompile(`^Custom:[A-Za-z0-9][A-Za-z0-9_.-]*$`)
+
+// found is what one collector found.
+type found struct {
+	typ     string
+	content Content
+	err     error
+}
+
+// custom reads the JSON files of the inventory folder, in the form of AWS:
+//
+//	{"SchemaVersion": "1.0", "TypeName": "Custom:Rack", "Content": {"Room": "B12", "Unit": "7"}}
+//
+// Content may be a list of such rows. A file that cannot be read becomes a type
+// with a problem, named as the file is, so that somebody sees it.
+func (h host) custom(folder string) []found {
+	entries, err := os.ReadDir(folder)
+	if err != nil {
+		if errors.Is(err, fs.ErrNotExist) {
+			return nil
+		}
+		return []found{{typ: customPrefix + "all", err: err}}
+	}
+	var all []found
+	types := map[string]bool{}
+	for _, e := range entries {
+		if e.IsDir() || !strings.EqualFold(filepath.Ext(e.Name()), ".json") {
+			continue
+		}
+		if len(all) == maxCustom {
+			all[0].err = fmt.Errorf("%s has more than %d files", folder, maxCustom)
+			break
+		}
+		name := filepath.Join(folder, e.Name())
+		typ, content, err := readCustom(name)
+		if err == nil && types[strings.ToLower(typ)] {
+			err = fmt.Errorf("another file is of type %s too", typ)
+		}
+		if err != nil {
+			content, err = Content{}, fmt.Errorf("%s: %w", name, err)
+			typ = customPrefix + strings.TrimSuffix(e.Name(), filepath.Ext(e.Name()))
+			for n := 2; types[strings.ToLower(typ)] || len(typ) > maxTypeName || !customName.MatchString(typ); n++ {
+				typ = fmt.Sprintf("%sfile-%d", customPrefix, n)
+			}
+		}
+		types[strings.ToLower(typ)] = true
+		all = append(all, found{typ, content, err})
+	}
+	return all
+}
+
+// folderStamp changes when a file of the inventory folder does.
+func folderStamp(folder string) string {
+	entries, err := os.ReadDir(folder)
+	if err != nil {
+		return "" // there is none, which custom tells if it is wrong
+	}
+	var stamp strings.Builder
+	for _, e := range entries[:min(len(entries), 2*maxCustom)] {
+		if info, err := e.Info(); err == nil {
+			fmt.Fprintf(&stamp, "%s %d %d\n", e.Name(), info.Size(), info.ModTime().UnixNano())
+		}
+	}
+	return stamp.String()
+}
+
+func readCustom(name string) (string, Content, error) {
+	b, err := host{"/"}.read(name)
+	if err != nil {
+		return "", Content{}, err
+	}
+	return parseCustom(b)
+}
+
+func parseCustom(b []byte) (typ string, c Content, err error) {
+	root, err := datafile.Parse(b, datafile.Options{Format: datafile.JSON, MaxSize: maxFile, Repeats: true})
+	if err != nil {
+		return "", c, err
+	}
+	content := &datafile.Node{Position: root.Position, Kind: datafile.String}
+	for _, p := range root.Pairs {
+		switch strings.ToLower(p.Key) {
+		case "typename":
+			typ = p.Value.Text
+		case "content":
+			content = p.Value
+		}
+	}
+	if len(typ) > maxTypeName || !customName.MatchString(typ) {
+		return "", c, fmt.Errorf(`TypeName is %.80q: write "Custom:" and a name of letters, digits, _, . and -`, typ)
+	}
+	rows := []*datafile.Node{content}
+	if content.Kind == datafile.List || content.Kind == datafile.Null {
+		rows = content.Items
+	}
+	if len(rows) > MaxRows {
+		return "", c, rows[MaxRows].Errorf("%d rows; at most %d", len(rows), MaxRows)
+	}
+	if c.Attributes, err = customAttributes(rows); err != nil {
+		return "", c, err
+	}
+	for _, row := range rows {
+		values := make([]string, len(c.Attributes))
+		for _, p := range row.Pairs {
+			if p.Value.Kind == datafile.List || p.Value.Kind == datafile.Map {
+				return "", c, p.Errorf("%s is a list or a group; an attribute is text", p.Key)
+			}
+			values[slices.Index(c.Attributes, p.Key)] = p.Value.Text
+		}
+		c.Rows = append(c.Rows, values)
+	}
+	return typ, c, c.check()
+}
+
+// customAttributes returns the sorted keys of all rows.
+func customAttributes(rows []*datafile.Node) ([]string, error) {
+	folded := map[string]string{}
+	for _, row := range rows {
+		if row.Kind != datafile.Map && row.Kind != datafile.Null {
+			return nil, row.Errorf(`Content is to be a row, {"Name": "value"}, or a list of rows`)
+		}
+		for _, p := range row.Pairs {
+			if other, ok := folded[strings.ToLower(p.Key)]; ok && other != p.Key {
+				return nil, p.Errorf("the attributes %s and %s differ only in case", min(other, p.Key), max(other, p.Key))
+			}
+			if folded[strings.ToLower(p.Key)] = p.Key; len(folded) > MaxAttributes {
+				return nil, p.Errorf("more than %d attributes", MaxAttributes)
+			}
+		}
+	}
+	return slices.Sorted(maps.Values(folded)), nil
+}

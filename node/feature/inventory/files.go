@@ -1,0 +1,206 @@
+package inventory
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"fleet/node/lib/savedtext"
+)
+
+const (
+	maxFiles    = 500      // that match; AWS has the same limit
+	maxPatterns = 100      //
+	maxHashed   = 1 << 20  // bytes of a file of which the digest is told
+	maxHashing  = 32 << 20 // bytes that are read for digests in all
+)
+
+// patternFile is the file of the inventory folder with the patterns, one a line.
+const patternFile = "files"
+
+// files lists what matches the patterns of the inventory folder.
+func (h host) files(ctx context.Context, folder string) ([]File, error) {
+	patterns, err := readPatterns(filepath.Join(folder, patternFile))
+	if err != nil {
+		return nil, err
+	}
+	if len(patterns) == 0 {
+		return nil, nil
+	}
+	owners, groups := h.names("/etc/passwd"), h.names("/etc/group")
+	var list []File
+	seen, folders, hashing := map[string]bool{}, 0, int64(maxHashing)
+	for _, p := range patterns {
+		err := filepath.WalkDir(h.path(p.base()), func(at string, d fs.DirEntry, err error) error {
+			if err != nil {
+				return nil //nolint:nilerr // gone or closed to us: nothing there matches
+			}
+			name := filepath.ToSlash(strings.TrimPrefix(at, strings.TrimSuffix(filepath.Clean(h.root), string(filepath.Separator))))
+			if d.IsDir() {
+				if folders++; folders > maxFolders {
+					return fmt.Errorf("the patterns of %s lead into more than %d folders; the one at work is %s", filepath.Join(folder, patternFile), maxFolders, p)
+				}
+				if !p.leads(name) {
+					return fs.SkipDir
+				}
+				return ctx.Err()
+			}
+			if seen[name] || !p.match(name) {
+				return nil
+			}
+			info, err := os.Stat(at)
+			if err != nil || !info.Mode().IsRegular() {
+				return nil //nolint:nilerr // a link that leads nowhere, a pipe
+			}
+			seen[name] = true
+			if len(list) == maxFiles {
+				return fmt.Errorf("more than %d files match; the pattern at work is %s", maxFiles, p)
+			}
+			f := File{
+				Name: path.Base(name), InstalledDir: path.Dir(name), Path: name, Size: N(info.Size()), ModificationTime: info.ModTime(),
+				Mode: fmt.Sprintf("%04o", info.Mode().Perm()|special(info.Mode())),
+			}
+			f.Owner, f.OwnerGroup = owner(info, owners, groups)
+			if info.Size() <= min(maxHashed, hashing) {
+				hashing -= info.Size()
+				f.SHA256, err = digestOf(at)
+			}
+			list = append(list, f)
+			return err
+		})
+		if err != nil {
+			return nil, err
+		}
+	}
+	return list, nil
+}
+
+// special are the three bits above the permissions, as chmod counts them.
+func special(m fs.FileMode) (bits fs.FileMode) {
+	for i, bit := range []fs.FileMode{fs.ModeSticky, fs.ModeSetgid, fs.ModeSetuid} {
+		if m&bit != 0 {
+			bits |= 0o1000 << i
+		}
+	}
+	return bits
+}
+
+func digestOf(name string) (string, error) {
+	f, err := os.Open(name)
+	if err != nil {
+		return "", err
+	}
+	defer f.Close() //nolint:errcheck // read only
+	sum := sha256.New()
+	_, err = io.Copy(sum, io.LimitReader(f, maxHashed+1))
+	return hex.EncodeToString(sum.Sum(nil)), err
+}
+
+// pattern is a path of which each part may have *, ? and [...]; the part ** is any
+// number of folders.
+type pattern []string
+
+func (p pattern) String() string { return "/" + strings.Join(p, "/") }
+
+func readPatterns(name string) ([]pattern, error) {
+	b, err := os.ReadFile(name)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	said, err := savedtext.Decode(b)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", name, err)
+	}
+	var list []pattern
+	number := 0
+	for line := range strings.Lines(string(said)) {
+		number++
+		line = strings.TrimSpace(line)
+		if line == "" || line[0] == '#' {
+			continue
+		}
+		if len(list) == maxPatterns {
+			return nil, fmt.Errorf("%s: more than %d patterns", name, maxPatterns)
+		}
+		p, err := parsePattern(line)
+		if err != nil {
+			return nil, fmt.Errorf("%s: line %d: %w", name, number, err)
+		}
+		list = append(list, p)
+	}
+	return list, nil
+}
+
+func parsePattern(s string) (pattern, error) {
+	if !strings.HasPrefix(s, "/") {
+		return nil, fmt.Errorf("%.80q does not begin with /", s)
+	}
+	if strings.HasSuffix(s, "/") {
+		s += "*"
+	} else if strings.HasSuffix(s, "/**") {
+		s += "/*"
+	}
+	p := pattern(strings.Split(path.Clean(s)[1:], "/"))
+	if strings.Count(s, "**") > 2 {
+		return nil, fmt.Errorf("%.80q has more than two **", s)
+	}
+	for _, part := range p {
+		if _, err := path.Match(part, ""); err != nil {
+			return nil, fmt.Errorf("%.80q: a [ without its ]", s)
+		}
+	}
+	return p, nil
+}
+
+// base is the folder, or the file, below which all that matches lies.
+func (p pattern) base() string {
+	at := slices.IndexFunc(p, func(part string) bool { return strings.ContainsAny(part, `*?[\`) })
+	if at < 0 {
+		at = len(p)
+	}
+	return "/" + strings.Join(p[:at], "/")
+}
+
+func (p pattern) match(name string) bool { return matchParts(p, strings.Split(name[1:], "/"), false) }
+
+// leads reports whether something in a folder may match.
+func (p pattern) leads(folder string) bool {
+	return folder == "/" || folder == "" || matchParts(p, strings.Split(folder[1:], "/"), true)
+}
+
+// matchParts matches a path with a pattern; as a beginning, if more may follow.
+func matchParts(p pattern, parts []string, beginning bool) bool {
+	for len(p) > 0 && p[0] != "**" {
+		if len(parts) == 0 {
+			return beginning
+		}
+		if ok, _ := path.Match(p[0], parts[0]); !ok { // its form was checked
+			return false
+		}
+		p, parts = p[1:], parts[1:]
+	}
+	if len(p) == 0 {
+		return len(parts) == 0 && !beginning
+	}
+	if beginning {
+		return true
+	}
+	for skip := range parts {
+		if matchParts(p[1:], parts[skip:], false) {
+			return true
+		}
+	}
+	return false
+}

@@ -1,0 +1,315 @@
+package inventory
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"fleet/node/system/process"
+)
+
+// The databases of package managers. Where one has several places, a host has
+// one of them.
+var (
+	dpkgStatus = "/var/lib/dpkg/status"
+	apkPlaces  = []string{"/lib/apk/db/installed", "/usr/lib/apk/db/installed"}
+	rpmPlaces  = []string{
+		"/var/lib/rpm/rpmdb.sqlite", "/var/lib/rpm/Packages.db", "/var/lib/rpm/Packages",
+		"/usr/lib/sysimage/rpm/rpmdb.sqlite", "/usr/lib/sysimage/rpm/Packages.db", "/usr/lib/sysimage/rpm/Packages",
+	}
+)
+
+// packagesStamp changes when a package database does. It is cheap enough to be
+// asked for every few seconds.
+func (h host) packagesStamp() string {
+	var stamp strings.Builder
+	for _, place := range slices.Concat([]string{dpkgStatus}, apkPlaces, rpmPlaces) {
+		for _, file := range []string{place, place + "-wal"} { // SQLite writes there first
+			if info, err := os.Stat(h.path(file)); err == nil {
+				fmt.Fprintf(&stamp, "%s %d %d\n", file, info.Size(), info.ModTime().UnixNano())
+			}
+		}
+	}
+	return stamp.String()
+}
+
+// applications lists the packages of every package manager that this host uses.
+func (h host) applications(ctx context.Context) ([]Application, error) {
+	var all []Application
+	used := false
+	for _, read := range []func(context.Context) ([]Application, error){h.dpkg, h.apk, h.rpm} {
+		list, err := read(ctx)
+		if errors.Is(err, fs.ErrNotExist) {
+			continue
+		}
+		if err != nil {
+			return nil, err
+		}
+		used = used || len(list) > 0
+		all = append(all, list...)
+	}
+	if !used {
+		return nil, ErrUnsupported
+	}
+	slices.SortStableFunc(all, func(a, b Application) int {
+		return strings.Compare(a.Name+"\x00"+a.Architecture+"\x00"+a.FullVersion, b.Name+"\x00"+b.Architecture+"\x00"+b.FullVersion)
+	})
+	return all, nil
+}
+
+// database reads a package manager's database.
+func (h host) database(place string, parse func(io.Reader) ([]Application, error)) ([]Application, error) {
+	f, err := h.open(place)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close() //nolint:errcheck // read only
+	list, err := parse(f)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", place, err)
+	}
+	return list, nil
+}
+
+func (h host) dpkg(context.Context) ([]Application, error) {
+	list, err := h.database(dpkgStatus, parseDpkg)
+	// dpkg writes a package's list of files anew when it unpacks it.
+	for i := range list {
+		a := &list[i]
+		for _, name := range []string{a.Name, a.Name + ":" + a.Architecture} {
+			if info, err := os.Stat(h.path("/var/lib/dpkg/info/" + name + ".list")); err == nil {
+				a.InstalledTime = info.ModTime()
+				break
+			}
+		}
+	}
+	return list, err
+}
+
+// parseDpkg reads dpkg's status file. What was removed and left only its
+// configuration is no package any more.
+func parseDpkg(r io.Reader) ([]Application, error) {
+	var list []Application
+	var a Application
+	here := false
+	err := stanzas(r, func(name string, value []byte) {
+		switch name {
+		case "Package":
+			a.Name = text(value)
+		case "Status": // "install ok installed": wanted, error, state
+			words := bytes.Fields(value)
+			here = len(words) == 3 && !slices.Contains([]string{"not-installed", "config-files", "half-installed"}, string(words[2]))
+		case "Version":
+			a.FullVersion = text(value)
+		case "Architecture":
+			a.Architecture = text(value)
+		case "Section":
+			a.ApplicationType = text(value)
+		case "Maintainer":
+			a.Publisher = text(value)
+		case "Homepage":
+			a.URL = text(value)
+		case "Description":
+			a.Summary = text(value)
+		case "Source":
+			source, _, _ := strings.Cut(text(value), " ")
+			a.Source = source
+		}
+	}, func() {
+		if here && a.Name != "" && len(list) <= MaxRows {
+			a.Manager = "dpkg"
+			if a.Source == "" {
+				a.Source = a.Name
+			}
+			a.split("-")
+			list = append(list, a)
+		}
+		a, here = Application{}, false
+	})
+	return list, err
+}
+
+// split cuts FullVersion into epoch, version and release.
+func (a *Application) split(release string) {
+	a.Version = a.FullVersion
+	if epoch, rest, ok := strings.Cut(a.Version, ":"); ok {
+		a.Epoch, a.Version = epoch, rest
+	}
+	if i := strings.LastIndex(a.Version, release); i >= 0 {
+		a.Version, a.Release = a.Version[:i], a.Version[i+1:]
+	}
+}
+
+// stanzas reads "Name: value" lines in groups that empty lines end. Lines that
+// go on with a space belong to the value before them and are passed over: all
+// that is wanted fits on the first.
+func stanzas(r io.Reader, field func(name string, value []byte), end func()) error {
+	open := false
+	err := eachLine(r, func(line []byte) {
+		if len(bytes.TrimSpace(line)) == 0 {
+			if open {
+				end()
+			}
+			open = false
+			return
+		}
+		open = true
+		if name, value, ok := bytes.Cut(line, []byte(":")); ok && line[0] != ' ' && line[0] != '\t' {
+			field(string(name), bytes.TrimSpace(value))
+		}
+	})
+	if open {
+		end()
+	}
+	return err
+}
+
+func (h host) apk(context.Context) ([]Application, error) {
+	for _, place := range apkPlaces {
+		if list, err := h.database(place, parseApk); !errors.Is(err, fs.ErrNotExist) {
+			return list, err
+		}
+	}
+	return nil, fs.ErrNotExist
+}
+
+// parseApk reads the database of apk, whose fields have names of one letter.
+// Lower and upper case differ.
+func parseApk(r io.Reader) ([]Application, error) {
+	var list []Application
+	var a Application
+	err := stanzas(r, func(name string, value []byte) {
+		switch name {
+		case "P":
+			a.Name = text(value)
+		case "V":
+			a.FullVersion = text(value)
+		case "A":
+			a.Architecture = text(value)
+		case "T":
+			a.Summary = text(value)
+		case "U":
+			a.URL = text(value)
+		case "o":
+			a.Source = text(value)
+		case "m":
+			a.Publisher = text(value)
+		}
+	}, func() {
+		if a.Name != "" && len(list) <= MaxRows {
+			a.Manager = "apk"
+			a.split("-")
+			list = append(list, a)
+		}
+		a = Application{}
+	})
+	return list, err
+}
+
+// rpm's database has three formats, two of them without a reader that could be
+// relied on, and rpm is wherever one of them is. It runs when the database
+// has changed.
+func (h host) rpm(ctx context.Context) ([]Application, error) {
+	at := slices.IndexFunc(rpmPlaces, h.has)
+	if at < 0 {
+		return nil, fs.ErrNotExist
+	}
+	for _, program := range []string{"/usr/bin/rpm", "/bin/rpm"} {
+		if _, err := os.Stat(program); err != nil {
+			continue
+		}
+		out, err := run(ctx, []string{program, "-qa", "--dbpath", h.path(path.Dir(rpmPlaces[at])), "--queryformat", rpmFormat})
+		if err != nil {
+			return nil, err
+		}
+		return parseRpm(out), nil
+	}
+	return nil, errors.New("there is a database of rpm, and no program rpm to read it")
+}
+
+// Separators of ASCII that no text of a package has, also not a broken one.
+const (
+	fieldEnd, rowEnd = "\x1f", "\x1e"
+
+	rpmFormat = "%{NAME}" + fieldEnd + "%{EPOCH}" + fieldEnd + "%{VERSION}" + fieldEnd + "%{RELEASE}" + fieldEnd + "%{ARCH}" + fieldEnd +
+		"%{INSTALLTIME}" + fieldEnd + "%{VENDOR}" + fieldEnd + "%{GROUP}" + fieldEnd + "%{URL}" + fieldEnd + "%{SOURCERPM}" + fieldEnd + "%{SUMMARY}" + rowEnd
+)
+
+// parseRpm reads what rpm wrote by rpmFormat. It says "(none)" for what a package
+// does not have.
+func parseRpm(out []byte) []Application {
+	var list []Application
+	for row := range bytes.SplitSeq(out, []byte(rowEnd)) {
+		var f [11]string
+		fields := bytes.Split(row, []byte(fieldEnd))
+		if len(fields) != len(f) || len(list) > MaxRows {
+			continue // the end
+		}
+		for i, b := range fields {
+			if f[i] = text(b); f[i] == "(none)" {
+				f[i] = ""
+			}
+		}
+		a := Application{
+			Name: f[0], Epoch: f[1], Version: f[2], Release: f[3], Architecture: f[4], Publisher: f[6], ApplicationType: f[7], URL: f[8],
+			Summary: f[10], Manager: "rpm",
+		}
+		if at, err := strconv.ParseInt(f[5], 10, 64); err == nil && at > 0 {
+			a.InstalledTime = time.Unix(at, 0)
+		}
+		a.FullVersion = a.Version + "-" + a.Release
+		if a.Epoch != "" {
+			a.FullVersion = a.Epoch + ":" + a.FullVersion
+		}
+		a.Source = strings.TrimSuffix(f[9], "-"+a.Version+"-"+a.Release+".src.rpm")
+		list = append(list, a)
+	}
+	return list
+}
+
+// maxPrinted bounds what a program may print.
+const maxPrinted = 16 << 20
+
+// run runs a program of the system and gives what it printed.
+func run(ctx context.Context, args []string) ([]byte, error) {
+	var out, complaint bytes.Buffer
+	exit, err := process.Run(ctx, process.Spec{
+		Args: args, Env: []string{"PATH=/usr/sbin:/usr/bin:/sbin:/bin", "LC_ALL=C", "HOME=/"}, Timeout: time.Minute,
+		Stdout: atMost{&out, maxPrinted}, Stderr: atMost{&complaint, 1 << 10},
+	})
+	name := filepath.Base(args[0])
+	switch {
+	case err != nil:
+		return nil, fmt.Errorf("%s: %w", name, err)
+	case bytes.Contains(complaint.Bytes(), []byte("error:")): // rpm exits 0 after reading part of a damaged database
+		return nil, fmt.Errorf("%s: %s", name, text(complaint.Bytes()))
+	case exit.Output != nil:
+		return nil, fmt.Errorf("%s: %w", name, exit.Output)
+	case exit.Code != 0:
+		return nil, fmt.Errorf("%s: exit code %d: %s", name, exit.Code, text(complaint.Bytes()))
+	}
+	return out.Bytes(), nil
+}
+
+// atMost refuses what is more than a limit.
+type atMost struct {
+	*bytes.Buffer
+	max int
+}
+
+func (a atMost) Write(b []byte) (int, error) {
+	if a.Len()+len(b) > a.max {
+		return 0, fmt.Errorf("it prints more than %d bytes", a.max)
+	}
+	return a.Buffer.Write(b)
+}

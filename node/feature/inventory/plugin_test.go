@@ -1,0 +1,58 @@
+package inventory
+
+import (
+	"bytes"
+	"context"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"fleet/node/command/runcmd"
+	"fleet/node/document"
+	"fleet/node/fleet"
+	"fleet/node/identity"
+)
+
+func TestGatherSoftwareInventory(t *testing.T) {
+	folder := t.TempDir()
+	i := New(&standIn{key: identity.KeyFromSeed([32]byte{1})}, folder)
+	runs := 0
+	i.own = []*collector{{typ: "AWS:Application", collect: of(func(context.Context) ([]Application, error) {
+		runs++
+		return []Application{{Name: strings.Repeat("x", runs)}}, nil
+	})}}
+	ctx, cancel := context.WithCancel(t.Context())
+	ended := make(chan error)
+	go func() { ended <- i.Run(ctx) }()
+	defer func() { cancel(); <-ended }()
+	content, _, _ := document.Builtin("AWS-GatherSoftwareInventory")
+	d, err := document.Parse(content)
+	if err != nil {
+		t.Fatal(err)
+	}
+	gather := func(parameters map[string][]string, state fleet.InvocationState, want string) fleet.Digest {
+		t.Helper()
+		steps, _, err := document.Resolve(d, parameters, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		var out bytes.Buffer
+		o := i.Plugins()[steps[0].Action].Run(ctx, &runcmd.Task{Step: &steps[0], Stdout: &out})
+		if o.State != state || !strings.Contains(out.String()+o.Reason, want) {
+			t.Errorf("%v: got %+v, %q, want %v, %q", parameters, o, out.String(), state, want)
+		}
+		i.mu.Lock()
+		defer i.mu.Unlock()
+		return i.parts["AWS:Application"].Digest
+	}
+	if gather(nil, fleet.Success, "AWS:Application: collected") == gather(nil, fleet.Success, "AWS:Application: collected") {
+		t.Error("the second run did not collect the changed packages")
+	}
+	gather(map[string][]string{"files": {`[{"Path":"/etc"}]`}}, fleet.Failed, folder)
+	if err := os.WriteFile(filepath.Join(folder, "Rack.json"), []byte("{"), 0o644); err != nil {
+		t.Fatal(err)
+	}
+	gather(nil, fleet.Failed, "not collected: Custom:Rack")
+	gather(map[string][]string{"customInventory": {"Disabled"}}, fleet.Success, "Custom:Rack: not collected")
+}

@@ -1,0 +1,165 @@
+package inventory
+
+import (
+	"context"
+	"log/slog"
+	"sync"
+
+	"fleet/node/fleet"
+	"fleet/node/peer/rpc"
+	"fleet/raftfsm/state"
+)
+
+// Index keeps what hosts say. Its methods are called by several goroutines; of
+// two that take lists of one host the later wins, and its next heartbeat sets it right.
+type Index interface {
+	// Holds is the digest of the signed list that is held of a host; zero for none.
+	Holds(node fleet.NodeID) fleet.Digest
+	// Has reports whether a content is held, of whichever host.
+	Has(content fleet.Digest) bool
+	// Take takes a list that was verified, with the packed contents that it names
+	// and Has did not know; their digests are right. What a host says now takes the
+	// place of what it said before, whatever the times in it are.
+	Take(ctx context.Context, list *Signed, contents map[fleet.Digest][]byte) error
+}
+
+// Quorum is what a Puller needs of its host.
+type Quorum interface {
+	Fleet() fleet.ID
+	Store() *state.Store
+	QuorumRPC() *rpc.Client
+	Log(component string) *slog.Logger
+}
+
+// pullers is how many hosts are asked at once.
+const pullers = 8
+
+// Puller is the part of a quorum host that fetches what other hosts say of
+// themselves when their heartbeats tell that it is new.
+type Puller struct {
+	host  Quorum
+	index Index
+	kick  chan struct{}
+
+	mu     sync.Mutex // guards what follows
+	wanted map[fleet.NodeID]bool
+	asked  map[fleet.NodeID]bool // at this moment
+}
+
+// NewPuller makes the part.
+func NewPuller(h Quorum, index Index) *Puller {
+	return &Puller{host: h, index: index, kick: make(chan struct{}, pullers), wanted: map[fleet.NodeID]bool{}, asked: map[fleet.NodeID]bool{}}
+}
+
+// Heard takes the digest that came with a heartbeat of an enrolled host.
+func (p *Puller) Heard(node fleet.NodeID, digest *fleet.Digest) {
+	if digest == nil || digest.IsZero() || *digest == p.index.Holds(node) {
+		return
+	}
+	p.mu.Lock()
+	p.wanted[node] = true
+	p.mu.Unlock()
+	select {
+	case p.kick <- struct{}{}:
+	default: // all are awake
+	}
+}
+
+// Run fetches until ctx ends.
+func (p *Puller) Run(ctx context.Context) error {
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	for range pullers {
+		wg.Go(func() {
+			for {
+				select {
+				case <-ctx.Done():
+					return
+				case <-p.kick:
+				}
+				for node := p.next(); node != "" && ctx.Err() == nil; node = p.next() {
+					if _, err := p.Pull(ctx, node, false); err != nil && ctx.Err() == nil {
+						p.host.Log("inventory").Info("inventory of a host not fetched; its next heartbeat brings another try", "node", node, "err", err)
+					}
+					p.done(node)
+				}
+			}
+		})
+	}
+	return nil
+}
+
+func (p *Puller) next() fleet.NodeID {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for node := range p.wanted {
+		if !p.asked[node] {
+			delete(p.wanted, node)
+			p.asked[node] = true
+			return node
+		}
+	}
+	return ""
+}
+
+func (p *Puller) done(node fleet.NodeID) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	delete(p.asked, node)
+}
+
+// Pull fetches what a host says, after it has looked anew if that is asked for.
+func (p *Puller) Pull(ctx context.Context, node fleet.NodeID, collect bool) (*Signed, error) {
+	row := p.host.Store().Node(node)
+	if row == nil {
+		return nil, fleet.Errorf(fleet.NotFound, "%s is not in this fleet", node)
+	}
+	ask := func(req *rpc.InventoryRequest) (*Signed, [][]byte, error) {
+		resp, err := rpc.Call[rpc.InventoryRequest, rpc.InventoryResponse](ctx, p.host.QuorumRPC(), rpc.Target{Node: node, Role: fleet.RoleAgent}, rpc.MethodInventory, req)
+		if err != nil {
+			return nil, nil, err
+		}
+		if len(resp.Signed) == 0 {
+			return nil, nil, fleet.Errorf(fleet.Unavailable, "%s has no inventory", row.Name)
+		}
+		list, err := ParseReport(resp.Signed)
+		if err == nil {
+			err = list.Verify(p.host.Fleet(), row.Key)
+		}
+		return list, resp.Contents, err
+	}
+	list, _, err := ask(&rpc.InventoryRequest{Collect: collect})
+	if err != nil {
+		return nil, err
+	}
+	contents := map[fleet.Digest][]byte{}
+	for {
+		missing := Missing(list, contents, p.index.Has)
+		if len(missing) == 0 {
+			return list, p.index.Take(ctx, list, contents)
+		}
+		again, packed, err := ask(&rpc.InventoryRequest{Contents: missing})
+		if err != nil {
+			return nil, err
+		}
+		before := len(contents)
+		for _, b := range packed {
+			contents[fleet.Sum(b)] = b
+		}
+		if len(contents) == before && again.Digest == list.Digest {
+			return nil, fleet.Errorf(fleet.Invalid, "%s does not give what its list names", row.Name)
+		}
+		list = again // it may have looked anew meanwhile
+	}
+}
+
+// Missing are the contents that a list names, and that are neither at hand nor kept.
+func Missing(list *Signed, have map[fleet.Digest][]byte, kept func(fleet.Digest) bool) []fleet.Digest {
+	var all []fleet.Digest
+	for _, part := range list.Parts {
+		if _, ok := have[part.Digest]; !ok && !part.Digest.IsZero() && !kept(part.Digest) {
+			all = append(all, part.Digest)
+		}
+	}
+	return all
+}

@@ -1,0 +1,115 @@
+package inventory
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"unicode/utf8"
+
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/lib/wire"
+)
+
+// Collector finds out the rows of one type. It reads files and asks the kernel;
+// it starts no program. An error is what a person reads who looks for the rows.
+type Collector interface {
+	Type() string // "AWS:Application"
+	Collect(ctx context.Context) (Content, error)
+}
+
+// ErrUnsupported is the error of a collector that has nothing to read on this
+// kind of host: "not known here", where no rows would say "there is none".
+var ErrUnsupported = errors.New("not supported on this host")
+
+// Part is what the signed list says of one type.
+type Part struct {
+	Type     string       `msgpack:"t"`
+	Digest   fleet.Digest `msgpack:"d"` // of the packed content; zero when there never was one
+	Size     uint32       `msgpack:"z"` // of the packed content in bytes
+	Captured int64        `msgpack:"c"` // when the content was last found so
+	Problem  string       `msgpack:"p"` // why it is no newer, or absent; "" when all is well
+}
+
+// Unsupported reports whether this kind of host has nothing of that type.
+func (p Part) Unsupported() bool { return strings.HasPrefix(p.Problem, ErrUnsupported.Error()) }
+
+// Limits of a report.
+const (
+	MaxReport  = 64 << 10 // bytes, signed
+	maxParts   = 100
+	maxProblem = 256 // bytes
+)
+
+// Report is the list that a host signs. Its times are the fleet's where the host
+// knows them.
+type Report struct {
+	Fleet fleet.ID     `msgpack:"f"`
+	Node  fleet.NodeID `msgpack:"n"`
+	Made  int64        `msgpack:"m"`
+	Parts []Part       `msgpack:"r"` // in order of type, each once
+}
+
+type report struct {
+	Version uint8 `msgpack:"v"`
+	Report  `msgpack:",inline"`
+}
+
+// Signed is a Report as it travels. Whoever keeps Raw can prove later what the
+// host said.
+type Signed struct {
+	Report
+	Raw    []byte
+	Digest fleet.Digest // of Raw
+
+	payload, signature []byte
+}
+
+// Sign signs the report with the host's agent key.
+func (r Report) Sign(agent identity.PrivateKey) []byte {
+	payload := wire.MustMarshal(&report{1, r})
+	return identity.EncodeSigned(payload, agent.Sign(identity.UseInventory, payload))
+}
+
+// ParseReport reads a signed report and checks its form; it does not verify the
+// signature.
+func ParseReport(b []byte) (*Signed, error) {
+	bad := func(format string, args ...any) error {
+		return fleet.Errorf(fleet.Invalid, "inventory: "+format, args...)
+	}
+	var r report
+	payload, signature, err := identity.DecodeSigned(b, MaxReport, "inventory", &r)
+	if err != nil {
+		return nil, err
+	}
+	if r.Version != 1 {
+		return nil, bad("version %d: this release knows version 1", r.Version)
+	}
+	if _, err := fleet.ParseID(string(r.Fleet)); err != nil {
+		return nil, bad("%w", err)
+	}
+	if _, err := fleet.ParseNodeID(string(r.Node)); err != nil {
+		return nil, bad("%w", err)
+	}
+	if len(r.Parts) > maxParts || r.Made < 0 {
+		return nil, bad("%d parts of the time %d", len(r.Parts), r.Made)
+	}
+	last := ""
+	for _, p := range r.Parts {
+		if p.Type <= last || len(p.Type) > maxTypeName || p.Type != text(p.Type) || len(p.Problem) > maxProblem || !utf8.ValidString(p.Problem) ||
+			p.Captured < 0 || p.Size > MaxPacked {
+			return nil, bad("the part %.100q is not well formed", p.Type)
+		}
+		last = p.Type
+	}
+	return &Signed{Report: r.Report, Raw: b, Digest: fleet.Sum(b), payload: payload, signature: signature}, nil
+}
+
+// Verify checks that the host itself, whose agent key is given, said so in its
+// fleet. The error is of kind Unauthenticated.
+func (s *Signed) Verify(fleetID fleet.ID, agent fleet.PublicKey) error {
+	if s.Fleet != fleetID || s.Node != fleet.NodeIDOf(agent) || !identity.Verify(agent, identity.UseInventory, s.payload, s.signature) {
+		return fleet.Errorf(fleet.Unauthenticated, "inventory: not signed by %s", s.Node)
+	}
+	return nil
+}

@@ -1,0 +1,147 @@
+package keyring
+
+import (
+	"context"
+	"crypto/sha256"
+	"fmt"
+	"slices"
+	"strings"
+
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/peer/rpc"
+	"fleet/node/spec/definition"
+	"fleet/node/trust/authz"
+	"fleet/raftfsm/state"
+)
+
+// maxHistory is for how many bytes of values a host gets versions that have no
+// label and do not count any more.
+const maxHistory = 4 << 20
+
+// granted answers a host what grants give it. Whether it has that already shows a
+// digest, so that a question costs little while nothing changes.
+func (k *Keyring) granted(ctx context.Context, peer identity.Peer, req *rpc.GrantedRequest) (*rpc.GrantedResponse, error) {
+	live, err := k.host.Read(ctx)
+	if err != nil {
+		return nil, err
+	}
+	store := live.Snapshot()
+	node := store.Node(peer.Node)
+	if node == nil {
+		return nil, fleet.Errorf(fleet.Unavailable, "%s is not in this voter's copy of the registry", peer.Node)
+	}
+	resp := &rpc.GrantedResponse{Grants: GrantsFor(store, node.Labels)}
+	sum := sha256.New()
+	for _, g := range resp.Grants {
+		fmt.Fprintf(sum, "%q %q\n", g.Path, g.Users)
+	}
+	type row struct {
+		*fleet.Definition
+		digest fleet.Digest
+	}
+	var rows []row
+	for i, g := range resp.Grants {
+		if i > 0 && slices.ContainsFunc(resp.Grants[:i], func(wider rpc.GrantedPath) bool { return fleet.Covers(wider.Path, g.Path) }) {
+			continue
+		}
+		store.EachDefinition(definition.Parameter, g.Path, func(d *fleet.Definition, digest fleet.Digest) {
+			if fleet.Covers(g.Path, d.Name) && !d.Newest().Removed {
+				rows = append(rows, row{d, digest})
+			}
+		})
+	}
+	slices.SortFunc(rows, func(a, b row) int { return strings.Compare(a.Name, b.Name) })
+	for _, r := range rows {
+		sum.Write(r.digest[:])
+	}
+	resp.Digest = fleet.Digest(sum.Sum(nil))
+	if resp.Digest == req.Held {
+		return &rpc.GrantedResponse{Digest: resp.Digest}, nil
+	}
+	history := maxHistory
+	for _, r := range rows {
+		p, err := k.parameter(store, r.Definition, &history)
+		if err != nil {
+			return nil, err
+		}
+		resp.Parameters = append(resp.Parameters, p)
+	}
+	return resp, nil
+}
+
+func (k *Keyring) parameter(store *state.Store, d *fleet.Definition, history *int) (rpc.GrantedParameter, error) {
+	counts := d.Select("")
+	p := rpc.GrantedParameter{Name: d.Name, Default: counts.N}
+	for i := len(d.Versions) - 1; i >= 0; i-- {
+		v := &d.Versions[i]
+		var labels []string
+		for _, l := range d.Labels {
+			if l.Version == v.N {
+				labels = append(labels, l.Label)
+			}
+		}
+		value := store.DefinedContent(v.Content)
+		if v != counts && v != d.Newest() && len(labels) == 0 {
+			if *history -= len(value); *history < 0 {
+				continue
+			}
+		}
+		if v.Attributes[definition.ParameterType] == definition.TypeSecureString {
+			var err error
+			value, err = k.Open(d.Name, value)
+			if kind := fleet.KindOf(err); err != nil && kind != fleet.Denied && kind != fleet.Corrupt {
+				return p, err
+			}
+			if err != nil {
+				// It was sealed for another name, or damaged before it was signed: that
+				// must not keep all others from the host.
+				k.log().Warn("a secret is left out", "parameter", d.Name, "version", v.N, "err", err)
+				continue
+			}
+		}
+		p.Versions = append(p.Versions, rpc.GrantedVersion{
+			N: v.N, Value: value, Attributes: v.Attributes, Labels: labels, Operator: v.Operator, Stamp: v.Stamp, Content: v.Content,
+		})
+	}
+	slices.Reverse(p.Versions)
+	return p, nil
+}
+
+// GrantsFor is what a host with these labels may read, by path. A grant counts while
+// its last signer may read secrets himself.
+func GrantsFor(store *state.Store, labels map[string]string) []rpc.GrantedPath {
+	var all []rpc.GrantedPath
+	for _, d := range store.Definitions(fleet.GrantType, "", "", 0) {
+		if Dormant(store, d) {
+			continue
+		}
+		g, err := definition.ParseGrant(store.DefinedContent(d.Newest().Content))
+		if err != nil {
+			continue // of a later release: it gives nothing here
+		}
+		path := rpc.GrantedPath{Path: d.Name}
+		any := false
+		for i := range g.Readers {
+			if g.Readers[i].Is(labels) {
+				any, path.Users = true, append(path.Users, g.Readers[i].Users...)
+			}
+		}
+		if any {
+			path.Users = slices.Compact(slices.Sorted(slices.Values(path.Users)))
+			all = append(all, path)
+		}
+	}
+	return all
+}
+
+// Dormant reports whether a grant gives nothing: it was removed, or who signed it
+// last may not read secrets any more.
+func Dormant(store *state.Store, d *fleet.Definition) bool {
+	v := d.Newest()
+	if v.Removed {
+		return true
+	}
+	operator := store.Operator(v.Operator)
+	return operator == nil || operator.Over(store.LastStamp()) || authz.Allowed(*operator, "GetSecrets") != nil
+}

@@ -1,0 +1,182 @@
+package patch
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+
+	"fleet/node/lib/pkgversion"
+)
+
+// aptInstall keeps configuration files, "automatically installed" marks and unused
+// packages, and fails at once on a lock.
+var aptInstall = []string{
+	"apt-get", "-y", "-q", "-o", "APT::Get::Mark-Auto=true", "-o", "APT::Get::AutomaticRemove=false", "-o", "DPkg::Lock::Timeout=0",
+	"-o", "Dpkg::Options::=--force-confdef", "-o", "Dpkg::Options::=--force-confold", "-o", "Dpkg::Use-Pty=0",
+}
+
+func aptName(t target) string { return strings.TrimSuffix(t.name+":"+t.arch, ":all") }
+
+// get passes the command line of a request to run. Exclusions and preferences become
+// pins in a temporary file, ahead of the host's own.
+func (a *apt) get(ctx context.Context, req request, run func(context.Context, ...string) error, options ...string) error {
+	var pins []byte
+	for i, t := range slices.Concat(req.exclude, req.prefer) {
+		priority := 999
+		if i < len(req.exclude) {
+			priority = -1
+		}
+		pins = fmt.Appendf(pins, "Package: %s\nPin: version %s\nPin-Priority: %d\n\n", aptName(t), t.version, priority)
+	}
+	own, err := a.config(ctx, "Dir::Etc::preferences/f")
+	if err != nil {
+		return err
+	}
+	file, err := os.CreateTemp("", "fleet-apt-preferences-")
+	if err != nil {
+		return err
+	}
+	defer os.Remove(file.Name())
+	_, err = file.Write(append(pins, readSmall(own)...))
+	if err = errors.Join(err, file.Close()); err != nil {
+		return err
+	}
+	args := slices.Concat(aptInstall, options, []string{"-o", "Dir::Etc::preferences=" + file.Name()})
+	if !req.remove {
+		args = append(args, "--no-remove")
+	}
+	args = append(args, "install", "--")
+	for _, t := range req.install {
+		args = append(args, aptName(t)+"="+t.version)
+	}
+	return run(ctx, args...)
+}
+
+func (a *apt) resolve(ctx context.Context, req request) ([]Step, error) { return a.simulate(ctx, req) }
+
+func (a *apt) simulate(ctx context.Context, req request, options ...string) ([]Step, error) {
+	var out string
+	err := a.get(ctx, req, func(ctx context.Context, args ...string) (err error) {
+		out, err = a.read(ctx, args...)
+		return err
+	}, append(options, "-s")...)
+	if err != nil {
+		if why := unmet(out); why != "" {
+			err = errors.New(why)
+		}
+		return nil, err
+	}
+	packages, err := a.installed(ctx)
+	if err != nil {
+		return nil, err
+	}
+	native, err := a.config(ctx, "APT::Architecture")
+	if err != nil {
+		return nil, err
+	}
+	return parseSimulation(out, native, packages)
+}
+
+// aptStep matches "Inst name:arch [old] (new sources [arch])" and "Remv name:arch [old]".
+var aptStep = regexp.MustCompile(`^(?:Inst|Remv|Purg) ([^ :]+)(?::(\S+))?(?: \[(\S+)\])?(?: \((\S+) .*?\[(\S+)\]\))?`)
+
+// parseSimulation reads the output of "apt-get -s".
+func parseSimulation(out, native string, packages []pkg) (steps []Step, err error) {
+	for line := range strings.Lines(out) {
+		m := aptStep.FindStringSubmatch(strings.TrimSpace(line))
+		if m == nil {
+			continue
+		}
+		name, arch, from, to := m[1], m[5], m[3], m[4]
+		if strings.HasPrefix(line, "Inst") == (to == "") {
+			return nil, fmt.Errorf("apt-get: unexpected output %.100q", line)
+		}
+		if to == "" {
+			if arch = cmp.Or(m[2], native); slices.ContainsFunc(packages, func(p pkg) bool { return p.name == name && p.arch == "all" }) {
+				arch = "all"
+			}
+		}
+		if from != to { // a reinstallation changes no version
+			// apt removes some packages temporarily; the last line about each counts.
+			steps = slices.DeleteFunc(steps, func(s Step) bool { return s.Name == name+"."+arch })
+			steps = append(steps, newStep(name+"."+arch, from, to, pkgversion.Deb))
+		}
+	}
+	return steps, nil
+}
+
+// unmet is what apt says on its output of packages that do not go together.
+func unmet(out string) string {
+	_, text, ok := strings.Cut(out, "The following packages have unmet dependencies:\n")
+	if !ok {
+		return ""
+	}
+	var all []string
+	for line := range strings.Lines(text) {
+		if line[0] != ' ' {
+			break
+		}
+		all = append(all, strings.Join(strings.Fields(line), " "))
+	}
+	return strings.Join(all, "; ")
+}
+
+func (a *apt) fetch(ctx context.Context, req request) error { return a.get(ctx, req, a.do, "-d") }
+
+func (a *apt) install(ctx context.Context, req request) error {
+	err := a.get(ctx, req, a.once)
+	if said(err, "dpkg was interrupted") { // a package that cannot be set up may leave it like that
+		_ = a.configure(ctx) //nolint:errcheck // what apt says next counts
+		err = a.get(ctx, req, a.once)
+	}
+	return err
+}
+
+func (a *apt) mend(ctx context.Context, allow func([]Step) error) error {
+	audit := func() bool {
+		out, err := a.read(ctx, "dpkg", "--audit")
+		return err == nil && strings.TrimSpace(out) == ""
+	}
+	journal, _ := os.ReadDir(a.path("/var/lib/dpkg/updates")) //nolint:errcheck // it is there, or dpkg says so
+	if len(journal) == 0 && audit() {
+		return nil
+	}
+	repair := func(req request, option string) error {
+		steps, err := a.simulate(ctx, req, option)
+		if err == nil {
+			err = allow(steps)
+		}
+		if err != nil {
+			return fmt.Errorf("%w (see: apt-get --fix-broken install)", err)
+		}
+		return a.get(ctx, req, a.do, option)
+	}
+	err := a.configure(ctx)
+	packages, wrong := a.installed(ctx)
+	var again request
+	for _, p := range packages {
+		if p.broken == cutOff {
+			again.install = append(again.install, p.target)
+		}
+	}
+	if len(again.install) > 0 {
+		wrong = repair(again, "--reinstall")
+	}
+	if audit() {
+		return nil
+	}
+	// A version that the mirrors do not have any more is replaced by this.
+	if last := repair(request{}, "-f"); last != nil {
+		return errors.Join(err, wrong, last)
+	}
+	return nil
+}
+
+func (a *apt) configure(ctx context.Context) error {
+	return a.do(ctx, "dpkg", "--configure", "-a", "--force-confdef", "--force-confold")
+}

@@ -1,0 +1,237 @@
+package patch
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet/node/spec/definition"
+)
+
+// security is the classification of what mends security.
+const security = "Security"
+
+// times is when the host first saw each version, by "name.arch version".
+type times map[string]time.Time
+
+// learn takes what others saw before this host did: answers to AskFirstSeen.
+func (t times) learn(seen []string) {
+	for _, line := range seen {
+		i := strings.LastIndexByte(line, ' ')
+		at, err := time.Parse(time.RFC3339, line[i+1:])
+		if err != nil || i < 0 {
+			continue // this host has its own word
+		}
+		if own, ok := t[line[:i]]; !ok || at.Before(own) {
+			t[line[:i]] = at
+		}
+	}
+}
+
+// knownFix is a version that a security source once offered.
+type knownFix struct {
+	Version string `json:"Version"`
+	Origin  string `json:"Origin,omitempty"`
+}
+
+// recall adds the security fixes of earlier scans, and returns those to remember. A fix
+// without an advisory is known only by its source, and point releases move it elsewhere.
+// The installed fix is remembered too, in case the package is downgraded.
+func (f *found) recall(known map[string][]knownFix) map[string][]knownFix {
+	next := map[string][]knownFix{}
+	for _, p := range f.newest() {
+		id := p.id()
+		for _, k := range known[id] {
+			if !slices.ContainsFunc(f.fixes[id], func(x fix) bool { return x.version == k.Version }) {
+				f.fixes[id] = append(f.fixes[id], fix{name: p.name, version: k.Version, origin: k.Origin, classification: security})
+			}
+		}
+		for _, x := range f.fixes[id] {
+			if len(x.ids) == 0 && x.classification == security && f.compare(x.version, p.version) >= 0 {
+				next[id] = append(next[id], knownFix{x.version, x.origin})
+			}
+		}
+	}
+	return next
+}
+
+// Reasons why an update is not installed.
+const (
+	heldReason   = "held on this host"
+	pinnedReason = "pinned on this host"
+	unavailable  = "no source offers the fixed version"
+	rejected     = "rejected"
+	unapproved   = "not approved"
+	Unlisted     = "not in the list of this installation"
+	waits        = "approved from " // a day
+)
+
+// verdict is what a baseline says about an offer.
+type verdict struct {
+	*offer
+	level  string    // of compliance; empty unless approved
+	reason string    // why it is not approved
+	due    time.Time // when it will be, if it waits
+}
+
+func (f *found) approve(b *definition.Baseline, p *pkg, o *offer, now time.Time) verdict {
+	v := verdict{offer: o, reason: unapproved}
+	if o.named(b.Rejected, p) {
+		return verdict{offer: o, reason: rejected}
+	}
+	if o.chosen(b.Approved, p) {
+		return verdict{offer: o, level: cmp.Or(b.Level, "UNSPECIFIED")}
+	}
+	for _, x := range o.grounds {
+		for _, r := range b.Rules {
+			// A rule that names a classification needs no EnableNonSecurity.
+			if x.classification != security && !r.NonSecurity && len(withKeys(r.Filters, "CLASSIFICATION")) == 0 ||
+				!f.matches(slices.Concat(b.Global, r.Filters), p, &o.update, &x) || !r.Until.IsZero() && !x.released.Before(r.Until) {
+				continue
+			}
+			if from := x.released.AddDate(0, 0, r.AfterDays); r.AfterDays > 0 && now.Before(from) {
+				v.due = earlier(v.due, from)
+				v.reason = waits + v.due.Format(time.DateOnly) + " on"
+				continue
+			}
+			v.level = higherLevel(v.level, cmp.Or(r.Level, "UNSPECIFIED"))
+		}
+	}
+	if v.level != "" {
+		v.reason, v.due = "", time.Time{}
+	}
+	return v
+}
+
+// earlier is the earlier of two times; a zero time is none.
+func earlier(a, b time.Time) time.Time {
+	if a.IsZero() || !b.IsZero() && b.Before(a) {
+		return b
+	}
+	return a
+}
+
+// higherLevel is the higher of two compliance levels; "" is none.
+func higherLevel(a, b string) string {
+	if a == "" || b != "" && slices.Index(definition.Levels, b) < slices.Index(definition.Levels, a) {
+		return b
+	}
+	return a
+}
+
+// decide gives each package its state in r and brings seen up to date. It returns when
+// the next waiting update of an otherwise compliant package is approved.
+func (f *found) decide(r *Report, b *definition.Baseline, only []string, seen times, now time.Time) (due time.Time) {
+	r.Patches, r.Counts, r.Pending, r.Security = nil, map[State]int{}, 0, Withheld{}
+	offered := times{}
+	for _, p := range f.newest() {
+		var all []verdict
+		for _, o := range f.offers(p, func(version string) time.Time {
+			key := p.id() + " " + version
+			offered[key] = cmp.Or(seen[key], now)
+			return offered[key]
+		}) {
+			all = append(all, f.approve(b, p, o, now))
+		}
+		patch := Patch{Name: p.id(), Version: p.version, State: Installed, InstalledTime: p.installed}
+		if len(all) > 0 {
+			patch.choose(p, all, only)
+			r.Pending++
+			r.Security.count(all)
+		} else if !f.covers(b, p) {
+			patch.State = InstalledOther
+		}
+		for _, v := range all {
+			if patch.State != Missing {
+				due = earlier(due, v.due)
+			}
+		}
+		if b.Block && patch.State != Missing && named(b.Rejected, p.target, nil) {
+			patch.State, patch.Reason = InstalledRejects, "rejected, and installed"
+		}
+		if p.broken != "" {
+			patch.State, patch.Reason = Failed, p.broken
+		}
+		r.Counts[patch.State]++
+		if patch.Offered != "" || !patch.State.Compliant() {
+			r.Patches = append(r.Patches, patch)
+		}
+	}
+	for _, name := range f.unmatched(b.Approved) {
+		r.Counts[NotApplicable]++
+		r.Patches = append(r.Patches, Patch{Name: name, State: NotApplicable, Reason: "nothing on this host has this name"})
+	}
+	clear(seen)
+	maps.Copy(seen, offered)
+	return due
+}
+
+// choose picks the offer to install or, if there is none, the one that matters most.
+// A list in only decides what is installed, as in SSM; other approved patches stay missing.
+func (patch *Patch) choose(p *pkg, all []verdict, only []string) {
+	rank := func(v verdict) int {
+		listed, approved, free := v.chosen(only, p), v.level != "", v.hold == ""
+		return slices.Index([]bool{listed && free, listed, approved && free, approved, v.secures, !v.due.IsZero(), true}, true)
+	}
+	v := slices.MinFunc(all, func(a, b verdict) int { return cmp.Compare(rank(a), rank(b)) }) // of equals, the newest
+	patch.Offered, patch.Classification, patch.Severity, patch.IDs, patch.Since = v.version, v.sum.classification, v.sum.severity, v.sum.ids, v.sum.released
+	if v.id() != p.id() {
+		patch.Replacement = v.id()
+	}
+	if len(v.sources) > 0 {
+		patch.Repository = v.sources[0].names[0]
+	}
+	listed := v.chosen(only, p)
+	if v.level == "" && !listed {
+		patch.State, patch.Reason = InstalledOther, v.reason
+		return
+	}
+	patch.State, patch.Reason, patch.Level = Missing, v.hold, "UNSPECIFIED"
+	for _, other := range all {
+		patch.Level = higherLevel(patch.Level, other.level)
+	}
+	if len(only) > 0 && !listed {
+		patch.Reason = cmp.Or(v.hold, Unlisted)
+	}
+	patch.wanted = patch.Reason == "" // also over a partly installed version
+}
+
+// count adds a package if no installable, approved offer has its newest security fix.
+func (w *Withheld) count(all []verdict) {
+	i := slices.IndexFunc(all, func(v verdict) bool { return v.secures || v.level != "" && v.hold == "" })
+	if i < 0 {
+		return
+	}
+	switch v := all[i]; {
+	case v.reason == rejected:
+		w.Rejected++
+	case v.hold != "" && v.hold != unavailable:
+		w.Pinned++
+	case !v.due.IsZero():
+		w.Waiting++
+	case v.level == "":
+		w.Unapproved++
+	}
+}
+
+// covers reports whether patches of a package would be approved, if there were any.
+func (f *found) covers(b *definition.Baseline, p *pkg) bool {
+	if named(b.Rejected, p.target, nil) {
+		return false
+	}
+	if named(b.Approved, p.target, nil) {
+		return true
+	}
+	return slices.ContainsFunc(b.Rules, func(r definition.Rule) bool {
+		own := withKeys(slices.Concat(b.Global, r.Filters), "PRODUCT", "PRIORITY", "SECTION", "NAME", "ARCH")
+		return f.matches(own, p, &update{target: p.target}, &fix{})
+	})
+}
+
+// target is the version that a patch installs.
+func (patch *Patch) target() target {
+	name, arch := splitID(cmp.Or(patch.Replacement, patch.Name))
+	return target{name, arch, patch.Offered}
+}

@@ -1,0 +1,105 @@
+package patch
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"fleet/node/lib/pkgversion"
+	"fleet/node/spec/definition"
+)
+
+// offering makes a host with version 1.0 of some packages. Each is followed by its updates;
+// "!" marks a security fix.
+func offering(packages ...string) *found {
+	f := &found{product: "Debian12", compare: pkgversion.Deb, plain: "Bugfix", updates: map[string][]update{}, fixes: map[string][]fix{}}
+	for _, line := range packages {
+		words := strings.Fields(line)
+		p := pkg{target: target{words[0], "all", "1.0"}, priority: "optional", held: words[0] == "held"}
+		f.packages = append(f.packages, p)
+		for _, word := range words[1:] {
+			version, secure := strings.CutSuffix(word, "!")
+			f.updates[p.id()] = append(f.updates[p.id()], update{target: target{p.name, p.arch, version}})
+			if secure {
+				f.fixes[p.id()] = append(f.fixes[p.id()], fix{name: p.name, version: version, classification: security, ids: []string{"CVE-2026-1"}})
+			}
+		}
+	}
+	return f
+}
+
+func TestDecide(t *testing.T) {
+	now := time.Date(2026, 12, 21, 0, 0, 0, 0, time.UTC)
+	f := offering("ssl 1.2 1.1!", "tool 2.0", "same", "held 1.1!")
+	for _, c := range []struct {
+		name, rules string
+		days        int // since the versions were seen
+		want        string
+	}{
+		{"Debian's own", "", 0, "held Missing 1.1, ssl Missing 1.1, tool InstalledOther 2.0"},
+		{"everything", "ApprovalRules: [{EnableNonSecurity: true}]", 0, "held Missing 1.1, ssl Missing 1.2, tool Missing 2.0"},
+		{"by class", "ApprovalRules: [{Classification: Bugfix}]", 0, "held InstalledOther 1.1, ssl Missing 1.2, tool Missing 2.0"},
+		{"too early", "ApprovalRules: [{Classification: Security, ApproveAfterDays: 7}]", 6, "held InstalledOther 1.1, ssl InstalledOther 1.1, tool InstalledOther 2.0"},
+		{"late enough", "ApprovalRules: [{Classification: Security, ApproveAfterDays: 7}]", 7, "held Missing 1.1, ssl Missing 1.1, tool InstalledOther 2.0"},
+		{"by name", "ApprovedPatches: [TOOL, absent]", 0, "absent NotApplicable , held InstalledOther 1.1, ssl InstalledOther 1.1, tool Missing 2.0"},
+		{"by CVE", "ApprovedPatches: [CVE-2026-1]", 0, "held Missing 1.1, ssl Missing 1.1, tool InstalledOther 2.0"},
+		{"rejected", "ApprovalRules: [{EnableNonSecurity: true}]\nRejectedPatches: ['ssl-1.2', tool]", 0, "held Missing 1.1, ssl Missing 1.1, tool InstalledOther 2.0"},
+		{"blocked", "RejectedPatches: ['same*']\nRejectedPatchesAction: BLOCK", 0,
+			"held InstalledOther 1.1, same InstalledRejected , ssl InstalledOther 1.1, tool InstalledOther 2.0"},
+		{"until", "ApprovalRules: [{Classification: Security, ApproveUntilDate: 2026-12-10}]", 15, "held Missing 1.1, ssl Missing 1.1, tool InstalledOther 2.0"},
+		{"another product", "ApprovalRules: [{Product: Debian11, EnableNonSecurity: true}]", 0, "held InstalledOther 1.1, ssl InstalledOther 1.1, tool InstalledOther 2.0"},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			_, b, err := definition.DefaultBaseline("DEBIAN")
+			if c.rules != "" {
+				b, err = definition.ParseBaseline([]byte("OperatingSystem: Debian\n" + c.rules))
+			}
+			if err != nil {
+				t.Fatal(err)
+			}
+			seen, r := times{}, new(Report)
+			f.decide(r, b, nil, seen, now.AddDate(0, 0, -c.days))
+			if len(seen) != 4 {
+				t.Errorf("seen: %v", seen)
+			}
+			f.decide(r, b, nil, seen, now)
+			var got []string
+			for _, p := range r.Patches {
+				name := p.target().name
+				got = append(got, fmt.Sprintf("%s %s %s", name, p.State, p.Offered))
+			}
+			slices.Sort(got)
+			if text := strings.Join(got, ", "); text != c.want {
+				t.Errorf("got  %s\nwant %s", text, c.want)
+			}
+		})
+	}
+}
+
+// A list narrows what is installed, not what is missing; and a package that is installed
+// in part gets the version that mends it.
+func TestWanted(t *testing.T) {
+	_, b, err := definition.DefaultBaseline("DEBIAN")
+	if err != nil {
+		t.Fatal(err)
+	}
+	f := offering("half 2!", "ssl 2!", "tool 2")
+	f.packages[0].broken = cutOff
+	for only, want := range map[string]string{
+		"":       "half.all Failed true, ssl.all Missing true, tool.all InstalledOther false",
+		"tool":   "half.all Failed false, ssl.all Missing false, tool.all Missing true",
+		"absent": "half.all Failed false, ssl.all Missing false, tool.all InstalledOther false",
+	} {
+		r := new(Report)
+		f.decide(r, b, strings.Fields(only), times{}, time.Now())
+		var got []string
+		for _, p := range r.Patches {
+			got = append(got, fmt.Sprint(p.Name, " ", p.State, " ", p.wanted))
+		}
+		if text := strings.Join(got, ", "); text != want {
+			t.Errorf("only %q:\ngot  %s\nwant %s", only, text, want)
+		}
+	}
+}

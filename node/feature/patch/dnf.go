@@ -1,0 +1,248 @@
+package patch
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+
+	"fleet/node/lib/pkgversion"
+)
+
+// dnf drives dnf 4 and dnf5.
+type dnf struct {
+	*tools
+	five   bool
+	amazon bool     // repositories are locked to the installed release by default
+	ids    []string // of the enabled repositories, once known
+}
+
+const (
+	// dnfCache is separate from the host's cache, which a timer refreshes at any time,
+	// possibly for another release, and which may be in zchunk format.
+	dnfCache = "/var/cache/fleet/dnf"
+
+	// noLatest exists if the last refresh found no release "latest" on the mirror.
+	noLatest = dnfCache + "/no-latest"
+
+	// dnfFormat starts each package with "|", because its obsoletes take several lines.
+	dnfFormat = "|%{name} %{arch} %{epoch}:%{version}-%{release} %{repoid}\n%{obsoletes}\n"
+)
+
+// ownRelease is why an Amazon Linux host is not compared with the latest release.
+func (d *dnf) ownRelease() string {
+	if pin := cmp.Or(readLine(d.path("/etc/dnf/vars/releasever")), readLine(d.path("/etc/yum/vars/releasever"))); pin != "" && pin != "latest" {
+		return "releasever is pinned to " + pin
+	}
+	return readLine(d.path(noLatest))
+}
+
+func (d *dnf) command(args ...string) []string {
+	base := []string{"dnf", "--color=never", "--setopt=exit_on_lock=True", "--setopt=*.metadata_expire=-1"}
+	if d.five {
+		base = []string{"dnf5", "--setopt=system_cachedir=" + d.path(dnfCache), "--setopt=optional_metadata_types=updateinfo"}
+	}
+	if d.amazon && d.ownRelease() == "" {
+		base = append(base, "--releasever=latest")
+	}
+	return slices.Concat(base, []string{"--setopt=cachedir=" + d.path(dnfCache), "--setopt=zchunk=False", "--setopt=*.skip_if_unavailable=False"}, args)
+}
+
+func (d *dnf) query(ctx context.Context, args ...string) (string, error) {
+	return d.read(ctx, d.command(append([]string{"-q", "-C"}, args...)...)...)
+}
+
+func (d *dnf) repoquery(ctx context.Context, excludes bool, args ...string) ([]build, error) {
+	args = append([]string{"repoquery", "--queryformat=" + dnfFormat}, args...)
+	switch {
+	case excludes:
+	case d.five:
+		args = slices.Insert(args, 0, "--setopt=disable_excludes=*")
+	default:
+		args = slices.Insert(args, 0, "--disableexcludes=all", "--disableplugin=versionlock")
+	}
+	out, err := d.query(ctx, args...)
+	if err != nil {
+		return nil, err
+	}
+	return parseRepoquery(out)
+}
+
+// cached lists the repomd.xml files of a repository: one for every URL that it has had.
+func (d *dnf) cached(id string) []string {
+	return matchingFiles(d.path(dnfCache + "/" + id + "-" + strings.Repeat("[0-9a-f]", 16) + "/repodata/repomd.xml"))
+}
+
+func (d *dnf) listRepos(ctx context.Context) error {
+	if d.ids != nil {
+		return nil
+	}
+	out, err := d.query(ctx, "repolist")
+	if err == nil {
+		d.ids, err = parseRepolist(out)
+	}
+	return err
+}
+
+func (d *dnf) refresh(ctx context.Context) error {
+	download := func() error { return d.do(ctx, d.command("-y", "--refresh", "makecache")...) }
+	d.ids = nil
+	if err := errors.Join(os.RemoveAll(d.path(noLatest)), d.listRepos(ctx)); err != nil || len(d.ids) == 0 {
+		return err
+	}
+	err := download()
+	// Only a definite answer counts: an outage must not hide the later releases.
+	if d.amazon && d.ownRelease() == "" && said(err, "Status code: 404", "Status code: 403", "Curl error (37)") {
+		if err = os.WriteFile(d.path(noLatest), []byte(`the mirror has no release "latest"`), 0o600); err == nil {
+			err = download()
+		}
+	}
+	if err != nil {
+		return err
+	}
+	moved := false // dnf does not reveal which of several folders is current
+	for _, id := range d.ids {
+		if paths := d.cached(id); len(paths) > 1 {
+			for _, path := range paths {
+				moved, err = true, errors.Join(err, os.RemoveAll(filepath.Dir(filepath.Dir(path))))
+			}
+		}
+	}
+	if err != nil || !moved {
+		return err
+	}
+	return download()
+}
+
+func (d *dnf) catalog(ctx context.Context) (c *catalog, err error) {
+	c = &catalog{repos: map[string]*rpmRepo{}}
+	if err := d.listRepos(ctx); err != nil || len(d.ids) == 0 {
+		return c, err
+	}
+	if why := d.ownRelease(); d.amazon && why != "" {
+		c.notes = append(c.notes, "later Amazon Linux releases are not assessed, because "+why)
+	}
+	config := readSections(d.path("/etc/yum.repos.d/*.repo"))
+	for _, id := range d.ids {
+		paths := d.cached(id)
+		if len(paths) != 1 {
+			return nil, fmt.Errorf("repository %s has no current metadata; scan again", id)
+		}
+		priority, err := strconv.Atoi(config[[2]string{id, "priority"}])
+		if err != nil {
+			priority = 99
+		}
+		c.repos[id] = &rpmRepo{source{names: []string{id}}, paths[0], priority}
+	}
+	c.builds, err = d.repoquery(ctx, false)
+	return c, err
+}
+
+// holds combines two answers. repoquery applies excludes to every version, but ignores
+// version locks and priorities. check-update applies all three, but lists only the newest.
+func (d *dnf) holds(ctx context.Context, c *catalog) (func(*pkg, *build) string, error) {
+	builds, err := d.repoquery(ctx, true)
+	if err != nil {
+		return nil, err
+	}
+	included := buildSet(builds)
+	queries := [][]string{{"check-update"}}
+	if d.five {
+		queries = [][]string{{"check-upgrade"}, {"list", "--obsoletes"}}
+	}
+	newest := map[string][]target{}
+	for _, args := range queries {
+		out, err := d.query(ctx, args...)
+		if err != nil && !exitedWith(err, 100) {
+			return nil, err
+		}
+		if builds, err = parseListing(out); err != nil {
+			return nil, err
+		}
+		for _, b := range builds {
+			newest[b.name] = append(newest[b.name], b.target)
+		}
+	}
+	return func(_ *pkg, b *build) string {
+		switch {
+		case !included(b):
+		case c.outranked(b, included) && !slices.Contains(newest[b.name], b.target):
+			return pinnedReason
+		case slices.ContainsFunc(newest[b.name], func(t target) bool { return t.samePackage(b.target) && pkgversion.RPM(t.version, b.version) >= 0 }):
+			return ""
+		}
+		return heldReason
+	}, nil
+}
+
+// buildSet returns a test for membership in builds.
+func buildSet(builds []build) func(*build) bool {
+	set := map[target][]string{}
+	for _, b := range builds {
+		set[b.target] = append(set[b.target], b.repo)
+	}
+	return func(b *build) bool { return slices.Contains(set[b.target], b.repo) }
+}
+
+// upgrade also installs kernels and obsoleting packages. Unlike "install", it keeps the
+// reason why a package was installed.
+func (d *dnf) upgrade(req request, options ...string) []string {
+	args := slices.Concat(options, nevras("--exclude=", req.exclude), []string{"--best", "--setopt=clean_requirements_on_remove=False"})
+	if d.five {
+		args = append(args, "--setopt=cacheonly=metadata")
+	} else {
+		args = append(args, "--setopt=debuglevel=2") // lower levels omit the table
+	}
+	if args = append(args, "upgrade"); req.remove {
+		args = append(args, "--allowerasing")
+	}
+	return d.command(append(args, nevras("", req.install)...)...)
+}
+
+func (d *dnf) simulate(ctx context.Context, req request, installed []pkg) ([]Step, error) {
+	out, stderr, err := d.readBoth(ctx, d.upgrade(req, "-C", "--assumeno")...)
+	if err != nil && (!exitedWith(err, 1) || !strings.Contains(stderr, "Operation aborted")) {
+		return nil, err
+	}
+	return parseTransaction(out, installed)
+}
+
+func (d *dnf) apply(ctx context.Context, req request, downloadOnly bool) error {
+	args := d.upgrade(req, "-y")
+	if downloadOnly {
+		args = append(args, "--downloadonly")
+	}
+	return d.once(ctx, args...)
+}
+
+// repair removes the old versions that an interrupted upgrade left beside the new ones.
+// rpm does it, because "dnf remove --duplicates" may also change other packages.
+func (d *dnf) repair(ctx context.Context, installed []pkg) error {
+	var old []target
+	for _, p := range installed {
+		if slices.ContainsFunc(installed, func(q pkg) bool {
+			return q.name == p.name && q.arch == p.arch && pkgversion.RPM(q.version, p.version) > 0 && !q.installed.Before(p.installed)
+		}) {
+			old = append(old, p.target)
+		}
+	}
+	if len(old) == 0 {
+		return nil
+	}
+	duplicates, err := d.repoquery(ctx, false, "--duplicates", "--disablerepo=*") // omits kernels
+	old = slices.DeleteFunc(old, func(t target) bool {
+		return !slices.ContainsFunc(duplicates, func(b build) bool { return b.target == t })
+	})
+	if err != nil || len(old) == 0 {
+		return err
+	}
+	if err := d.do(ctx, append([]string{"rpm", "-e", "--"}, rpmLabels(old)...)...); err != nil {
+		return fmt.Errorf("cannot remove the duplicates %s: %w", abbreviate(rpmLabels(old)), err)
+	}
+	return nil
+}

@@ -1,0 +1,91 @@
+package patch
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"fleet/node/spec/definition"
+)
+
+// values are what the filters of a baseline are compared with.
+func (f *found) values(p *pkg, u *update, x *fix, key string) []string {
+	switch key {
+	case "PRODUCT":
+		return []string{f.product}
+	case "CLASSIFICATION":
+		return []string{x.classification}
+	case "SEVERITY":
+		if severityRank(x.severity) == severityRank("Moderate") {
+			return []string{"Moderate", "Medium"}
+		}
+		return []string{cmp.Or(x.severity, "None")}
+	case "PRIORITY":
+		return []string{p.priority}
+	case "SECTION":
+		return []string{p.section}
+	case "NAME":
+		return []string{p.name, u.name}
+	case "ARCH":
+		return []string{p.arch}
+	case "VERSION":
+		return []string{u.version}
+	case "REPOSITORY":
+		var names []string
+		for _, s := range u.sources {
+			names = append(names, s.names...)
+		}
+		return names
+	case "ADVISORY_ID", "CVE_ID":
+		return x.ids
+	}
+	return nil
+}
+
+// named reports whether a list of a baseline names a version of a package: by the
+// name, in the forms that SSM knows, or by an advisory or CVE.
+func named(list []string, p target, ids []string) bool {
+	if len(list) == 0 {
+		return false
+	}
+	version := p.version
+	epoch, plain, ok := strings.Cut(version, ":")
+	if !ok {
+		epoch, plain = "0", version
+	}
+	upstream, _, _ := strings.Cut(plain, "-")
+	forms := append([]string{
+		p.name, p.id(), p.name + "-" + upstream, p.name + "-" + plain, p.name + "-" + plain + "." + p.arch,
+		p.name + "-" + epoch + ":" + plain, p.name + "-" + epoch + ":" + plain + "." + p.arch, epoch + ":" + p.name + "-" + plain + "." + p.arch,
+		p.name + "=" + version, p.name + "=" + plain, p.name + ":" + p.arch, p.id() + ":" + version,
+	}, ids...)
+	return slices.ContainsFunc(list, func(pattern string) bool { return definition.Fits(pattern, forms) })
+}
+
+func (f *found) matches(filters []definition.Filter, p *pkg, u *update, x *fix) bool {
+	for _, filter := range filters {
+		values := f.values(p, u, x, filter.Key)
+		if !slices.ContainsFunc(filter.Values, func(pattern string) bool { return definition.Fits(pattern, values) }) {
+			return false
+		}
+	}
+	return true
+}
+
+// withKeys selects the filters with one of some keys.
+func withKeys(filters []definition.Filter, keys ...string) []definition.Filter {
+	return slices.DeleteFunc(slices.Clone(filters), func(f definition.Filter) bool { return !slices.Contains(keys, f.Key) })
+}
+
+// unmatched are the patterns that name no installed package, update or advisory. What is
+// already installed matches, so that repeating a command is no error.
+func (f *found) unmatched(patterns []string) []string {
+	return slices.DeleteFunc(slices.Clone(patterns), func(pattern string) bool {
+		list := []string{pattern}
+		return slices.ContainsFunc(f.packages, func(p pkg) bool {
+			return named(list, p.target, nil) ||
+				slices.ContainsFunc(f.updates[p.id()], func(u update) bool { return named(list, u.target, nil) }) ||
+				slices.ContainsFunc(f.fixes[p.id()], func(x fix) bool { return definition.Fits(pattern, x.ids) })
+		})
+	})
+}

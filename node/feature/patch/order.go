@@ -1,0 +1,118 @@
+package patch
+
+import (
+	"cmp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"fleet/node/document"
+	"fleet/node/fleet"
+	"fleet/node/spec/definition"
+)
+
+// Order is what a command has a host do: parameters of Document, so the host has it
+// from a ticket that k voters signed.
+type Order struct {
+	Command   string   `json:"Command"`
+	Operation string   `json:"Operation"`           // Scan or Install
+	Reboot    bool     `json:"Reboot,omitempty"`    // restart the host where that is needed
+	Only      []string `json:"Only,omitempty"`      // install these, whatever the baseline says
+	Baselines []string `json:"Baselines,omitempty"` // see Carry; the first that is for this host counts
+	FirstSeen []string `json:"FirstSeen,omitempty"` // see AskFirstSeen
+	Before    []string `json:"Before,omitempty"`    // lines of a script that takes the host out of service
+	After     []string `json:"After,omitempty"`     // and of one that puts it back
+	Watch     int      `json:"Watch,omitempty"`     // seconds for which services must have run again
+	JSON      bool     `json:"JSON,omitempty"`      // the report for programs
+	Preview   bool     `json:"Preview,omitempty"`   // a scan that stores nothing
+	Removable []string `json:"Removable,omitempty"` // packages that may be removed to resolve a conflict
+
+	Self     fleet.NodeID `json:"Self"`
+	Dir      string       `json:"Dir"`      // of state.json
+	Restarts bool         `json:"Restarts"` // this host's agent may restart it
+
+	timeout time.Duration
+}
+
+// Operations of an order.
+const (
+	Scan    = "Scan"
+	Install = "Install"
+	Finish  = "Finish" // end what another command began here: by the host itself
+)
+
+// Carry makes an entry of Order.Baselines; see definition.Carry.
+func Carry(name string, hosts []fleet.NodeID, content []byte) string {
+	return definition.Carry(name, hosts, content)
+}
+
+// baseline is what the order says that this host must have: one for this host, then
+// one for all of its system, then that which SSM has for the system.
+func (o *Order) baseline(system string) (name string, b *definition.Baseline, err error) {
+	for _, carried := range o.Baselines {
+		parts := strings.SplitN(carried, "\n", 3)
+		if len(parts) != 3 {
+			return "", nil, fleet.Errorf(fleet.Invalid, "a baseline that the command carries cannot be read")
+		}
+		if parts[1] != "*" && !slices.Contains(strings.Fields(parts[1]), string(o.Self)) {
+			continue
+		}
+		b, err := definition.ParseBaseline([]byte(parts[2]))
+		if err != nil {
+			return "", nil, err
+		}
+		if b.OperatingSystem == system {
+			return parts[0], b, nil
+		}
+	}
+	return definition.DefaultBaseline(system)
+}
+
+// parseOrder reads the inputs of a step.
+func parseOrder(s *document.Step) (o Order, err error) {
+	text := func(name string) string {
+		v, _ := s.Inputs[name].(string) //nolint:errcheck // absent is ""
+		return strings.TrimSpace(v)
+	}
+	list := func(name string) []string {
+		v, ok := document.Strings(s.Inputs[name])
+		if !ok && s.Inputs[name] != nil {
+			err = fleet.Errorf(fleet.Invalid, "%s must be a list of texts", name)
+		}
+		return v
+	}
+	patterns := func(name string) []string {
+		return strings.FieldsFunc(text(name), func(r rune) bool { return strings.ContainsRune(", \t\r\n", r) })
+	}
+	o = Order{
+		Operation: text("operation"), Reboot: text("rebootOption") != "NoReboot", Baselines: list("baselines"), FirstSeen: list("firstSeen"),
+		Only: patterns("installOverrideList"), Removable: patterns("allowRemove"), Preview: text("preview") == "true",
+		Before: list("before"), After: list("after"), JSON: text("format") == "json",
+	}
+	if text := text("baselineOverride"); text != "" {
+		o.Baselines = []string{Carry("BaselineOverride", nil, []byte(text))}
+	}
+	if o.Operation != Scan && o.Operation != Install {
+		return o, fleet.Errorf(fleet.Invalid, "operation must be %s or %s", Scan, Install)
+	}
+	if o.Preview && o.Operation != Scan {
+		return o, fleet.Errorf(fleet.Invalid, "Preview requires Operation=%s", Scan)
+	}
+	if len(o.Only) == 0 && text("installOverrideList") != "" {
+		return o, fleet.Errorf(fleet.Invalid, "InstallOverrideList names no patch")
+	}
+	for _, name := range o.Only {
+		if strings.Contains(name, "://") {
+			return o, fleet.Errorf(fleet.Invalid, "InstallOverrideList holds names of patches here, parted by commas, and no address")
+		}
+	}
+	var wrong error
+	if o.Watch, wrong = strconv.Atoi(cmp.Or(text("watchServices"), "10")); wrong != nil {
+		return o, fleet.Errorf(fleet.Invalid, "watchServices must be a number of seconds")
+	}
+	if o.timeout, wrong = s.Timeout(); wrong != nil {
+		return o, wrong
+	}
+	return o, err
+}

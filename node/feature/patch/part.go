@@ -1,0 +1,117 @@
+package patch
+
+import (
+	"context"
+	"encoding/json"
+	"io"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"runtime"
+	"strings"
+	"time"
+
+	"fleet/node/command/runcmd"
+	"fleet/node/feature/inventory"
+	"fleet/node/fleet"
+	"fleet/node/lib/sleep"
+	"fleet/node/system/process"
+)
+
+// Host is what this package needs of its host.
+type Host interface {
+	ID() fleet.NodeID
+	File(name string) string
+	Log(component string) *slog.Logger
+}
+
+// Part is what a host does about its patches besides commands: it ends what a crash cut
+// off, and says in its inventory what is missing.
+type Part struct {
+	host      Host
+	restarts  bool
+	inventory *inventory.Inventory
+}
+
+// New makes the part. restarts says that a step may restart this host.
+func New(h Host, i *inventory.Inventory, restarts bool) *Part {
+	p := &Part{host: h, restarts: restarts, inventory: i}
+	i.Add(summary{p, &packageWatch{tools: &tools{log: io.Discard}}})
+	i.Add(compliance{p})
+	i.Add(changes{p})
+	return p
+}
+
+func (p *Part) dir() string { return p.host.File("patch") }
+
+// Plugins are the kinds of steps of this package.
+func (p *Part) Plugins() runcmd.Plugins { return runcmd.Plugins{Action: plugin{p}} }
+
+const (
+	// ownTime is how long a command that was cut off has to go on by itself.
+	ownTime = 5 * time.Minute
+
+	// downTime is how long a host may take until it restarts for a command: others
+	// that run there are waited for.
+	downTime = 25 * time.Minute
+)
+
+// Run puts the host back into service where the command that took it out does not.
+func (p *Part) Run(ctx context.Context) error {
+	if runtime.GOOS != "linux" {
+		<-ctx.Done()
+		return nil
+	}
+	log := p.host.Log("patch")
+	started := time.Now()
+	for sleep.For(ctx, ownTime) {
+		info, err := os.Stat(statePath(p.dir()))
+		if err != nil || time.Since(info.ModTime()) < ownTime {
+			continue // it was never patched, or somebody is at it
+		}
+		s, err := Load(p.dir())
+		if err != nil {
+			log.Warn("state of patches not read", "err", err)
+			continue
+		}
+		if s.Open == nil || s.Open.Failed || s.Open.Restarts && info.ModTime().After(bootTime("/")) && time.Since(info.ModTime()) < downTime || time.Since(started) < ownTime {
+			continue
+		}
+		log.Warn("an installation was cut off and is ended", "command", s.Open.Order.Command)
+		if err := p.finish(ctx); err != nil {
+			log.Warn("an installation that was cut off is not ended", "err", err)
+		}
+	}
+	return nil
+}
+
+// finish has a process of its own end what is open.
+func (p *Part) finish(ctx context.Context) error {
+	path := filepath.Join(p.dir(), "finish.json")
+	b, err := json.Marshal(Order{Operation: Finish, Self: p.host.ID(), Dir: p.dir()})
+	if err == nil {
+		err = os.WriteFile(path, b, 0o600)
+	}
+	if err != nil {
+		return err
+	}
+	program, err := ownProgram()
+	if err != nil {
+		return err
+	}
+	_, err = process.Run(ctx, process.Spec{
+		Args: []string{program, WorkCommand, path}, Stdout: io.Discard, Stderr: io.Discard, Timeout: ownTime + scriptTime, Grace: grace,
+	})
+	p.changed()
+	return err
+}
+
+func ownProgram() (string, error) {
+	program, err := os.Executable()
+	return strings.TrimSuffix(program, " (deleted)"), err // another one may lie there by now
+}
+
+// changed has the inventory tell what there is to tell anew.
+func (p *Part) changed() {
+	p.inventory.Refresh(summary{}.Type(), compliance{}.Type(), changes{}.Type())
+}

@@ -1,0 +1,90 @@
+package patch
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"runtime"
+	"time"
+
+	"fleet/node/command/runcmd"
+	"fleet/node/fleet"
+	"fleet/node/system/process"
+)
+
+// WorkCommand is the word on the command line by which this program does an order.
+const WorkCommand = "__patch"
+
+// plugin runs the steps of Action.
+type plugin struct{ *Part }
+
+const (
+	orderFile  = "patch.json"
+	reasonFile = "patch.reason"
+
+	mostLost = 3 // times that the process may be lost
+
+	// grace is how long a run that is cancelled may take to leave the package database
+	// whole and the host in service.
+	grace = 3 * time.Minute
+)
+
+// Run has a process of its own do the order.
+func (p plugin) Run(ctx context.Context, t *runcmd.Task) runcmd.Outcome {
+	fail := func(err error) runcmd.Outcome {
+		return runcmd.Outcome{State: fleet.Failed, Code: -1, Reason: err.Error()}
+	}
+	if runtime.GOOS != "linux" {
+		return fail(fleet.Errorf(fleet.Invalid, "patches of %s are not supported", runtime.GOOS))
+	}
+	if !t.Account.Own {
+		return fail(fleet.Errorf(fleet.Invalid, "patches are installed by root: run it without another user"))
+	}
+	o, err := parseOrder(t.Step)
+	if err != nil {
+		return fail(err)
+	}
+	o.Command, o.Self, o.Dir, o.Restarts = string(t.Command), p.host.ID(), p.dir(), p.restarts
+	b, err := json.Marshal(o)
+	if err != nil {
+		return fail(err)
+	}
+	if err := errors.Join(os.MkdirAll(p.dir(), 0o700), t.Dir.WriteFile(orderFile, b, 0o600)); err != nil {
+		return fail(err)
+	}
+	program, err := ownProgram()
+	if err != nil {
+		return fail(err)
+	}
+	// A host that lost its power goes on: the process knows from state.json how far it
+	// was. One that is killed again and again does not.
+	var exit process.Exit
+	for range mostLost {
+		exit, err = t.Start(ctx, process.Spec{
+			Args: []string{program, WorkCommand, filepath.Join(t.DirPath, orderFile)}, Dir: t.DirPath, Env: t.Env,
+			Stdout: t.Stdout, Stderr: t.Stderr, Timeout: o.timeout, Grace: grace,
+		})
+		if !errors.Is(err, process.ErrLost) || ctx.Err() != nil {
+			break
+		}
+	}
+	p.changed()
+	reason, _ := t.Dir.ReadFile(reasonFile) //nolint:errcheck // absent when there is nothing to say
+	switch {
+	case errors.Is(err, process.ErrLost):
+		return runcmd.Outcome{State: fleet.Interrupted, Code: -1, Reason: err.Error()}
+	case err != nil && ctx.Err() == nil:
+		return fail(err)
+	case err != nil || exit.Cancelled:
+		return runcmd.StoppedOutcome(ctx, int32(exit.Code))
+	case exit.TimedOut:
+		return runcmd.Outcome{State: fleet.ExecutionTimedOut, Code: int32(exit.Code), Reason: fmt.Sprintf("not done after %s, and ended", o.timeout)}
+	case exit.Code != 0:
+		return runcmd.Outcome{State: fleet.Failed, Code: int32(exit.Code), Reason: cmp.Or(string(reason), fmt.Sprintf("exit code %d", exit.Code))}
+	}
+	return runcmd.Outcome{State: fleet.Success}
+}

@@ -1,0 +1,171 @@
+package patch
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"fleet/node/lib/pkgversion"
+)
+
+// rebootRequired is the file by which a deb asks for a reboot.
+const rebootRequired = "/run/reboot-required"
+
+// rebootReasons says why a host must reboot to run what is installed, and which services
+// and programs need only a restart.
+func rebootReasons(root string, f *found) (why, restart []string) {
+	running := readLine(filepath.Join(root, "proc/sys/kernel/osrelease"))
+	newest := running
+	flavour, version := pkgversion.Kernel(running)
+	modules, _ := filepath.Glob(filepath.Join(root, "lib/modules/*/modules.dep")) //nolint:errcheck // the pattern is right
+	for _, m := range modules {
+		name := filepath.Base(filepath.Dir(m))
+		if kind, v := pkgversion.Kernel(name); kind == flavour && f.compare(v, version) > 0 {
+			newest, version = name, v
+		}
+	}
+	switch {
+	case newest != running:
+		why = append(why, fmt.Sprintf("kernel %s is installed, %s runs", newest, running))
+	case slices.ContainsFunc(f.packages, func(p pkg) bool { return p.name == "linux-image-"+running && p.installed.After(bootTime(root)) }):
+		why = append(why, fmt.Sprintf("kernel %s was replaced since it was started", running))
+	}
+	for _, flag := range []string{rebootRequired, "/run/reboot-needed"} { // the second is zypper's
+		if _, err := os.Stat(filepath.Join(root, flag)); err == nil {
+			why = append(why, "requested by "+cmp.Or(abbreviate(strings.Fields(readLine(filepath.Join(root, flag+".pkgs")))), flag))
+		}
+	}
+	for _, p := range f.packages {
+		if p.name == "microcode_ctl" && p.installed.After(bootTime(root)) { // elsewhere, microcode sets one of the flags
+			why = append(why, "new microcode is installed")
+		}
+	}
+	var programs []string
+	for _, c := range runningCode(root) {
+		switch {
+		case !c.deleted:
+		case systemLibrary(c.path):
+			programs = append(programs, c.program)
+		default:
+			restart = append(restart, cmp.Or(c.service, c.program))
+		}
+	}
+	if len(programs) > 0 {
+		why = append(why, "libraries were replaced that are in use by "+abbreviate(programs))
+	}
+	slices.Sort(restart)
+	return why, slices.Compact(restart)
+}
+
+var (
+	bootPackage = regexp.MustCompile(`^linux-image|^kernel($|-)|^kernel[0-9]|-kernel($|-)|microcode|ucode|firmware`)
+	toolPackage = regexp.MustCompile(`-(headers|devel|tools|doc|macros|server)($|-)`)
+)
+
+// expectReboot predicts what rebootReasons will find after some steps.
+func (w *worker) expectReboot(ctx context.Context, steps []Step) (why []string, err error) {
+	var replaced []target
+	var boot, programs []string
+	for _, s := range steps {
+		t := s.target()
+		if s.To != "" && bootPackage.MatchString(t.name) && !toolPackage.MatchString(t.name) {
+			boot = append(boot, t.name)
+		}
+		if i := slices.IndexFunc(w.found.packages, func(p pkg) bool { return p.is(target{t.name, t.arch, s.From}) }); i >= 0 {
+			replaced = append(replaced, w.found.packages[i].target)
+		}
+	}
+	if len(boot) > 0 {
+		why = append(why, "new kernel or firmware: "+abbreviate(boot))
+	}
+	if len(replaced) == 0 {
+		return why, nil
+	}
+	files, err := w.m.files(ctx, replaced)
+	if slices.Contains(files, rebootRequired) {
+		why = append(why, "a package's installation script may request it")
+	}
+	libraries := map[string]bool{}
+	for _, path := range files {
+		if systemLibrary(path) {
+			libraries[strings.TrimPrefix(path, "/usr")] = true // /lib may be a link to /usr/lib
+		}
+	}
+	for _, c := range runningCode(w.path("/")) {
+		if libraries[strings.TrimPrefix(c.path, "/usr")] {
+			programs = append(programs, c.program)
+		}
+	}
+	if len(programs) > 0 {
+		why = append(why, "replaces libraries that are in use by "+abbreviate(programs))
+	}
+	return why, err
+}
+
+func systemLibrary(path string) bool {
+	return strings.Contains(path, ".so") && (strings.HasPrefix(path, "/usr/") || strings.HasPrefix(path, "/lib"))
+}
+
+func readSmall(path string) []byte {
+	b, _ := os.ReadFile(path) //nolint:errcheck // what is not there says nothing
+	return b
+}
+
+func readLine(path string) string { return strings.TrimSpace(string(readSmall(path))) }
+
+func bootTime(root string) time.Time {
+	for line := range strings.Lines(string(readSmall(filepath.Join(root, "proc/stat")))) {
+		if text, ok := strings.CutPrefix(line, "btime "); ok {
+			seconds, _ := strconv.ParseInt(strings.TrimSpace(text), 10, 64) //nolint:errcheck // the kernel wrote it
+			return time.Unix(seconds, 0)
+		}
+	}
+	return time.Time{}
+}
+
+// code is an executable or library that a process has mapped.
+type code struct {
+	path             string
+	deleted          bool
+	program, service string
+}
+
+var (
+	mappedCode   = regexp.MustCompile(`^/(usr|lib[^/]*|s?bin|opt)/`)
+	serviceGroup = regexp.MustCompile(`/system\.slice/(?:[^/\n]+/)*?([^/\n]+\.service)`)
+)
+
+// runningCode lists the installed code that the host's processes run. It leaves out
+// containers, and fleet itself, whose old version finishes its commands after an upgrade.
+func runningCode(root string) (all []code) {
+	own, err := os.Readlink(filepath.Join(root, "proc/self/ns/pid"))
+	if err != nil {
+		return nil
+	}
+	self, _ := ownProgram()                                      //nolint:errcheck // then it is listed like any other program
+	dirs, _ := filepath.Glob(filepath.Join(root, "proc/[0-9]*")) //nolint:errcheck // the pattern is right
+	for _, dir := range dirs {
+		if ns, err := os.Readlink(filepath.Join(dir, "ns/pid")); err != nil || ns != own {
+			continue
+		}
+		c := code{program: readLine(filepath.Join(dir, "comm"))}
+		if m := serviceGroup.FindSubmatch(readSmall(filepath.Join(dir, "cgroup"))); m != nil {
+			c.service = string(m[1])
+		}
+		for line := range strings.Lines(string(readSmall(filepath.Join(dir, "maps")))) {
+			if i := strings.IndexByte(line, '/'); i >= 0 && strings.Contains(line[:i], " r-xp ") && mappedCode.MatchString(line[i:]) {
+				if c.path, c.deleted = strings.CutSuffix(strings.TrimSpace(line[i:]), " (deleted)"); c.path != self {
+					all = append(all, c)
+				}
+			}
+		}
+	}
+	return all
+}

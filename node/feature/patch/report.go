@@ -1,0 +1,188 @@
+package patch
+
+import (
+	"cmp"
+	"context"
+	"strconv"
+	"strings"
+	"time"
+
+	"fleet/node/feature/inventory"
+)
+
+// This file tells in the host's inventory what its last scan or installation found.
+
+type (
+	summary struct { // AWS:PatchSummary
+		*Part
+		watch *packageWatch
+	}
+	changes    struct{ *Part } // Fleet:PatchChange
+	compliance struct{ *Part } // AWS:PatchCompliance
+)
+
+func (summary) Type() string    { return "AWS:PatchSummary" }
+func (changes) Type() string    { return "Fleet:PatchChange" }
+func (compliance) Type() string { return "AWS:PatchCompliance" }
+
+// listed parts what is a list in a report and one text in the inventory.
+const listed = "; "
+
+// AskFirstSeen answers since when the fleet knows versions of what waits for its day
+// somewhere: since one was offered to a host, or installed there.
+const AskFirstSeen = `WITH waits AS (SELECT DISTINCT Title, rtrim(rtrim(Title, replace(Title, '.', '')), '.') AS Name FROM patch WHERE Reason LIKE '` + waits + `%')
+SELECT Title || ' ' || Version || ' ' || strftime('%Y-%m-%dT%H:%M:%SZ', min(Seen)) FROM (
+SELECT Title, substr(KBId, length(Title) + 2) AS Version, Since AS Seen FROM patch WHERE Title IN (SELECT Title FROM waits) AND Since IS NOT NULL
+UNION ALL SELECT Title, FullVersion, InstalledTime FROM waits JOIN application USING (Name) WHERE Title = Name || '.' || Architecture AND InstalledTime IS NOT NULL
+) GROUP BY Title, Version ORDER BY min(Seen) DESC LIMIT 1000`
+
+// Row is a row of an inventory table by column name. Columns that the host or the voter
+// does not know are absent.
+type Row map[string]string
+
+func (row Row) number(column string) int {
+	n, _ := strconv.Atoi(row[column]) //nolint:errcheck // absent is 0
+	return n
+}
+
+func (row Row) time(column string) time.Time {
+	t, _ := time.Parse(time.DateTime, row[column]) //nolint:errcheck // absent is the zero time
+	return t
+}
+
+func (row Row) list(column, separator string) []string {
+	if row[column] == "" {
+		return nil
+	}
+	return strings.Split(row[column], separator)
+}
+
+// Report reads a row of patch_summary.
+func (row Row) Report() *Report {
+	r := &Report{
+		Operation: row["OperationType"], Command: row["ExecutionId"], Product: row["Product"], Baseline: row["BaselineId"],
+		Started: row.time("OperationStartTime"), Ended: row.time("OperationEndTime"), Counts: map[State]int{},
+		Reboot: row.list("NeedsReboot", listed), Restart: row.list("NeedsRestart", listed), Merge: row.list("ToMerge", listed), Stopped: row.list("Stopped", listed),
+		Notes:   row.list("Notes", "\n"), // one text: a note may itself contain the separator
+		Drained: row["Drained"], Error: row["Problem"], Format: row.number("ScanFormat"), Unknown: row["Unknown"], Stale: row["Stale"],
+		Pending: row.number("PendingCount"), RebootOption: row["RebootOption"], Only: row.list("InstallOverrideList", ","),
+		Security: Withheld{row.number("SecurityWaitingCount"), row.number("SecurityRejectedCount"), row.number("SecurityPinnedCount"), row.number("SecurityUnapprovedCount")},
+	}
+	for _, s := range []State{Installed, InstalledOther, PendingReboot, InstalledRejects, NotApplicable, Missing, Failed} {
+		r.Counts[s] = row.number(string(s) + "Count")
+	}
+	return r
+}
+
+// Patch reads a row of patch.
+func (row Row) Patch() Patch {
+	p := Patch{
+		Name: row["Title"], Version: row["Version"], State: State(row["State"]), Classification: row["Classification"], Severity: row["Severity"],
+		Level: row["Level"], Reason: row["Reason"], IDs: row.list("IDs", ","), Since: row.time("Since"), InstalledTime: row.time("InstalledTime"),
+		Repository: row["Repository"], Replacement: row["Replacement"],
+	}
+	if version := strings.TrimPrefix(row["KBId"], p.Name+":"); version != p.Version || p.Replacement != "" {
+		p.Offered = version
+	}
+	return p
+}
+
+// last is the newest report; nil where the host never looked.
+func (p *Part) last() (*Saved, error) {
+	s, err := Load(p.dir())
+	if err != nil || s.Last == nil {
+		return nil, err
+	}
+	return s, nil
+}
+
+func (p summary) Collect(ctx context.Context) (inventory.Content, error) {
+	s, err := p.last()
+	if err != nil || s == nil {
+		return inventory.Rows([]inventory.PatchSummary{}), err
+	}
+	s.Last.Stale = p.watch.stale(ctx, s, inventory.PackagesStamp(), time.Now())
+	return inventory.Rows([]inventory.PatchSummary{s.summary()}), nil
+}
+
+func (s *Saved) summary() inventory.PatchSummary {
+	r := s.Last
+	count := func(state State) inventory.Number { return inventory.N(r.Counts[state]) }
+	row := inventory.PatchSummary{
+		BaselineId: r.Baseline, OperationType: r.Operation, OperationStartTime: r.Started, OperationEndTime: r.Ended, ExecutionId: r.Command,
+		InstalledCount: count(Installed), InstalledOtherCount: count(InstalledOther), InstalledPendingRebootCount: count(PendingReboot),
+		InstalledRejectedCount: count(InstalledRejects), NotApplicableCount: count(NotApplicable), MissingCount: count(Missing), FailedCount: count(Failed),
+		LastNoRebootInstallOperationTime: s.LastNoReboot, RebootOption: r.RebootOption, InstallOverrideList: strings.Join(r.Only, ","),
+		Unknown: r.Unknown, Stale: r.Stale, NeedsRestart: strings.Join(r.Restart, listed),
+	}
+	if !r.Legacy() {
+		row.ScanFormat, row.PendingCount = inventory.N(r.Format), inventory.N(r.Pending)
+		row.SecurityWaitingCount, row.SecurityRejectedCount = inventory.N(r.Security.Waiting), inventory.N(r.Security.Rejected)
+		row.SecurityPinnedCount, row.SecurityUnapprovedCount = inventory.N(r.Security.Pinned), inventory.N(r.Security.Unapproved)
+	}
+	critical, secure, other := 0, 0, 0
+	for _, p := range r.Patches {
+		if p.State.Compliant() {
+			continue
+		}
+		row.NonCompliantSeverity = higherLevel(row.NonCompliantSeverity, cmp.Or(p.Level, "UNSPECIFIED"))
+		if p.Critical() {
+			critical++
+		}
+		if p.Classification == security {
+			secure++
+		} else if !p.Critical() {
+			other++
+		}
+	}
+	row.CriticalNonCompliantCount, row.SecurityNonCompliantCount, row.OtherNonCompliantCount = inventory.N(critical), inventory.N(secure), inventory.N(other)
+	// Older clients and voters know only Problem, and must not call the host compliant.
+	row.Product, row.Problem, row.Drained, row.Notes = r.Product, cmp.Or(r.Error, r.Doubt()), r.Drained, strings.Join(r.Notes, listed)
+	row.NeedsReboot, row.Stopped, row.ToMerge = strings.Join(r.Reboot, listed), strings.Join(r.Stopped, listed), strings.Join(r.Merge, listed)
+	return row
+}
+
+func (p compliance) Collect(context.Context) (inventory.Content, error) {
+	s, err := p.last()
+	if err != nil || s == nil {
+		return inventory.Rows([]inventory.Patch{}), err
+	}
+	rows := []inventory.Patch{}
+	for _, one := range s.Last.Patches {
+		rows = append(rows, inventory.Patch{
+			Title: one.Name, KBId: one.Name + ":" + cmp.Or(one.Offered, one.Version), Classification: one.Classification, Severity: one.Severity,
+			State: string(one.State), InstalledTime: one.InstalledTime, Version: one.Version, Since: one.Since, Reason: one.Reason,
+			Level: one.Level, IDs: strings.Join(one.IDs, ","), Repository: one.Repository, Replacement: one.Replacement,
+		})
+	}
+	return inventory.Rows(rows), nil
+}
+
+func (p changes) Collect(context.Context) (inventory.Content, error) {
+	s, err := Load(p.dir())
+	if err != nil {
+		return inventory.Content{}, err
+	}
+	rows := []inventory.PatchChange{}
+	for _, c := range s.Changes {
+		if !c.incomplete() {
+			if c.Action == "" {
+				c.Reason = cmp.Or(c.Reason, "recorded by an older release, which omitted dependencies and removals")
+			}
+			name, arch := splitID(c.Name)
+			rows = append(rows, inventory.PatchChange{
+				Time: c.At, Name: name, Architecture: arch, Action: cmp.Or(c.Action, Upgrade), OldVersion: c.From, NewVersion: c.To,
+				Result: c.Result(), Reason: c.Reason, Reboot: c.Reboot, ExecutionId: c.Command, IDs: strings.Join(c.IDs, ","),
+			})
+		}
+	}
+	return inventory.Rows(rows), nil
+}
+
+// Result is Success or Failed.
+func (c *Change) Result() string {
+	if c.State == Failed {
+		return "Failed"
+	}
+	return "Success"
+}

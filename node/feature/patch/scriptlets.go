@@ -1,0 +1,89 @@
+package patch
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"regexp"
+	"slices"
+	"sync"
+	"time"
+
+	"fleet/node/spec/definition"
+)
+
+// Unlike dpkg, rpm lists a package as installed even if its scripts failed or never ran.
+// The host remembers such packages until they are reinstalled, upgraded or removed.
+
+// unfinished is why the scripts of one installed rpm cannot be trusted to have run.
+type unfinished struct {
+	Installed time.Time `json:"Installed"` // changes with a reinstallation
+	Reason    string    `json:"Reason"`
+}
+
+// markUnfinished marks those packages as broken, and forgets the ones that were replaced.
+func (s *Saved) markUnfinished(packages []pkg) {
+	maps.DeleteFunc(s.Unfinished, func(line string, u unfinished) bool {
+		i := slices.IndexFunc(packages, func(p pkg) bool { return p.line() == line && p.installed.Equal(u.Installed) })
+		if i >= 0 {
+			packages[i].broken = u.Reason + "; reinstall the package"
+		}
+		return i < 0
+	})
+}
+
+// distrust remembers the packages that the open run has added and that match.
+func (w *worker) distrust(ctx context.Context, reason string, match func(target) bool) {
+	open := w.saved.Open
+	if open == nil || open.Before == nil || definition.UsesApt(w.baseline.OperatingSystem) {
+		return
+	}
+	packages, err := w.m.installed(ctx)
+	if err != nil {
+		w.note("%s, and the packages cannot be listed: %v", reason, err)
+	}
+	if w.saved.Unfinished == nil {
+		w.saved.Unfinished = map[string]unfinished{}
+	}
+	for _, p := range packages {
+		if _, old := slices.BinarySearch(open.Before, p.line()); !old && match(p.target) {
+			w.saved.Unfinished[p.line()] = unfinished{p.installed, reason}
+		}
+	}
+}
+
+// interrupted distrusts everything that the open run has installed and not yet recorded.
+func (w *worker) interrupted(ctx context.Context) {
+	w.distrust(ctx, "the transaction was interrupted, so its scripts may not have run", func(target) bool { return true })
+}
+
+// failedScriptlet matches rpm's warning about a shell or Lua script. The groups are
+// the package before and after its epoch.
+var failedScriptlet = regexp.MustCompile(`%post(?:trans)?\((\S+-)(?:\d+:)?([^\s-]+-[^\s-]+)\)(?: scriptlet failed|"\]:\d+:)`)
+
+// transact runs a request and watches its output for failed scripts.
+func (w *worker) transact(ctx context.Context, req request) error {
+	var mu sync.Mutex // stdout and stderr arrive concurrently
+	var output []byte
+	log := w.log
+	w.log = writerFunc(func(b []byte) (int, error) {
+		mu.Lock()
+		defer mu.Unlock()
+		if len(output) < maxRead {
+			output = append(output, b...)
+		}
+		return log.Write(b)
+	})
+	err := w.m.install(ctx, req)
+	w.log = log
+	if ctx.Err() != nil {
+		return err // finish treats it as interrupted
+	}
+	if t, ok := errors.AsType[*toolError](err); ok && (t.code < 0 || t.code > 128) { // killed
+		w.interrupted(ctx)
+	}
+	for _, m := range failedScriptlet.FindAllStringSubmatch(string(output), -1) {
+		w.distrust(ctx, "its installation script failed", func(t target) bool { return rpmLabels([]target{t})[0] == m[1]+m[2] })
+	}
+	return err
+}

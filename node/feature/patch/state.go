@@ -1,0 +1,101 @@
+package patch
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"time"
+
+	"fleet/node/lib/private"
+)
+
+// Saved is what a host remembers of its patches, in patch/state.json of the data
+// directory. It is the host's own word to itself, and readable by root alone: scripts
+// may stand in it.
+type Saved struct {
+	Seen    times    `json:"Seen,omitempty"`    // of versions that the distribution gives no date
+	Open    *Run     `json:"Open,omitempty"`    // began and is not over
+	Changes []Change `json:"Changes,omitempty"` // the newest last
+	Last    *Report  `json:"Last,omitempty"`
+
+	LastNoReboot time.Time `json:"LastNoReboot,omitzero"` // installation that left the restart to others
+
+	Fixes    map[string][]knownFix `json:"Fixes,omitempty"`    // by name.arch
+	Refresh  string                `json:"Refresh,omitempty"`  // why the last refresh of the sources failed
+	Packages string                `json:"Packages,omitempty"` // digest of the installed packages that Last describes
+	Due      time.Time             `json:"Due,omitzero"`       // when the next waiting update of Last is approved
+
+	Unfinished map[string]unfinished `json:"Unfinished,omitempty"` // by "name.arch version"
+}
+
+// Run is an installation on the way.
+type Run struct {
+	Order    Order     `json:"Order"`
+	Began    time.Time `json:"Began"`
+	Services []string  `json:"Services,omitempty"` // that ran before it
+	Tried    []Patch   `json:"Tried,omitempty"`    // what it installs
+	Drained  bool      `json:"Drained,omitempty"`  // the script before it began, and that after it has not succeeded
+	Ready    bool      `json:"Ready,omitempty"`    // the script before it succeeded
+	Failed   bool      `json:"Failed,omitempty"`   // the script after it ran and did not succeed
+	Restarts bool      `json:"Restarts,omitempty"` // all is installed, and the host restarts for it
+
+	Failures map[string]string `json:"Failures,omitempty"` // why packages were not installed, for after a restart
+
+	Plan      *Plan    `json:"Plan,omitempty"`
+	Unmatched []string `json:"Unmatched,omitempty"`
+	Before    []string `json:"Before,omitempty"` // the installed packages, until the changes are recorded
+}
+
+// Change is a package that an installation changed, or failed to change.
+type Change struct {
+	At      time.Time `json:"At"`
+	Command string    `json:"Command"`
+	Name    string    `json:"Name"`
+	From    string    `json:"From"`
+	To      string    `json:"To"`
+	State   State     `json:"State"`
+	Reason  string    `json:"Reason,omitempty"`
+	Action  string    `json:"Action,omitempty"` // as in Step; absent means Upgrade
+	Reboot  string    `json:"Reboot,omitempty"` // rebooted, deferred or no
+	IDs     []string  `json:"IDs,omitempty"`
+}
+
+// maxChanges is how many changes a host keeps, unless its last installation made more.
+// Voters keep all of them for a year.
+const maxChanges = 2000
+
+func statePath(dir string) string { return filepath.Join(dir, "state.json") }
+
+// Load reads what a host remembers; nothing where it never looked.
+func Load(dir string) (*Saved, error) {
+	s := &Saved{Seen: times{}}
+	b, err := os.ReadFile(statePath(dir))
+	if errors.Is(err, fs.ErrNotExist) {
+		return s, nil
+	}
+	if err == nil {
+		err = json.Unmarshal(b, s)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("what this host remembers of its patches: %w", err)
+	}
+	if s.Seen == nil {
+		s.Seen = times{}
+	}
+	return s, nil
+}
+
+// save writes it so that it is there whole after a loss of power.
+func (s *Saved) save(dir string) error {
+	for len(s.Changes) > maxChanges && s.Changes[0].Command != s.Changes[len(s.Changes)-1].Command {
+		s.Changes = s.Changes[1:]
+	}
+	b, err := json.Marshal(s)
+	if err != nil {
+		return err
+	}
+	return private.Replace(statePath(dir), b, 0o600)
+}

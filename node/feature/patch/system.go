@@ -1,0 +1,79 @@
+package patch
+
+import (
+	"cmp"
+	"os"
+	"strings"
+
+	"fleet/node/fleet"
+	"fleet/node/spec/definition"
+)
+
+// managerOf finds the package manager of this host.
+func managerOf(t *tools) (manager, release, error) {
+	r := readRelease(t.path("/etc/os-release"))
+	switch system, _ := r.system(); {
+	case system == "":
+	case definition.UsesApt(system):
+		if t.find("apt-get") != "" {
+			if r["ID"] != "debian" && r["ID"] != "ubuntu" { // a derivative has codenames of its own
+				return &apt{t, r["UBUNTU_CODENAME"]}, r, nil
+			}
+			return &apt{t, r["VERSION_CODENAME"]}, r, nil
+		}
+	default:
+		if m := rpmManager(t, r); m != nil {
+			return m, r, nil
+		}
+	}
+	return nil, r, fleet.Errorf(fleet.Invalid, "patches of %s are not supported: only apt, dnf, yum and zypper are", cmp.Or(r["PRETTY_NAME"], "this system"))
+}
+
+// release is what os-release says.
+type release map[string]string
+
+func readRelease(path string) release {
+	b, _ := os.ReadFile(path) //nolint:errcheck // a system without one is not known, and that is said
+	return parseRelease(string(b))
+}
+
+func parseRelease(text string) release {
+	r := release{}
+	for line := range strings.Lines(text) {
+		if k, v, ok := strings.Cut(strings.TrimSpace(line), "="); ok {
+			r[k] = strings.Trim(v, `"'`)
+		}
+	}
+	return r
+}
+
+var systems = map[string]struct{ system, product string }{
+	"debian": {"DEBIAN", "Debian"}, "ubuntu": {"UBUNTU", "Ubuntu"}, "raspbian": {"RASPBIAN", "Raspbian"},
+	"rhel": {"REDHAT_ENTERPRISE_LINUX", "RedhatEnterpriseLinux"}, "rocky": {"ROCKY_LINUX", "RockyLinux"},
+	"almalinux": {"ALMA_LINUX", "AlmaLinux"}, "centos": {"CENTOS", "CentOS"}, "ol": {"ORACLE_LINUX", "OracleLinux"},
+	"amzn": {"AMAZON_LINUX_2023", "AmazonLinux"}, "suse": {"SUSE", "Suse"}, "sles": {"SUSE", "Suse"}, "fedora": {"FEDORA", "Fedora"},
+}
+
+// system is the one of this release or, for one that says so, that it is like.
+func (r release) system() (system, product string) {
+	for _, id := range append([]string{r["ID"]}, strings.Fields(r["ID_LIKE"])...) {
+		if s, ok := systems[id]; ok {
+			if id == "amzn" && r["VERSION_ID"] == "2" {
+				s.system = "AMAZON_LINUX_2"
+			}
+			return s.system, s.product + r["VERSION_ID"]
+		}
+	}
+	return "", ""
+}
+
+// System is the OperatingSystem of the baselines that apply to the report's host.
+func (r *Report) System() string {
+	for id, s := range systems {
+		if version, ok := strings.CutPrefix(r.Product, s.product); ok {
+			system, _ := release{"ID": id, "VERSION_ID": version}.system()
+			return system
+		}
+	}
+	return ""
+}

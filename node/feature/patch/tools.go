@@ -1,0 +1,212 @@
+package patch
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet/node/fleet"
+	"fleet/node/lib/sleep"
+	"fleet/node/system/process"
+)
+
+// tools runs the programs of a host.
+type tools struct {
+	log  io.Writer // what they print while they change something
+	env  []string
+	root string // of the host's files; empty except in tests
+}
+
+// path locates a file of the host.
+func (t *tools) path(name string) string { return filepath.Join(t.root, name) }
+
+// programs is where the programs of an administrator are.
+var programs = []string{"/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin", "/sbin", "/bin"}
+
+func (t *tools) find(name string) string {
+	for _, dir := range programs {
+		if info, err := os.Stat(t.path(filepath.Join(dir, name))); err == nil && info.Mode().IsRegular() {
+			return t.path(filepath.Join(dir, name))
+		}
+	}
+	return ""
+}
+
+// Nobody is asked, nothing is coloured or translated, and the tools that look for old
+// libraries after an installation neither ask nor restart anything: the service of the
+// agent, whose command this is, would be among that.
+var quietly = []string{
+	"PATH=" + strings.Join(programs, ":"), "HOME=/root", "LC_ALL=C.UTF-8", "TERM=dumb", "DEBIAN_FRONTEND=noninteractive", "DEBCONF_NONINTERACTIVE_SEEN=true",
+	"UCF_FORCE_CONFFOLD=1", "APT_LISTCHANGES_FRONTEND=none", "APT_LISTBUGS_FRONTEND=none", "NEEDRESTART_MODE=l", "NEEDRESTART_SUSPEND=1",
+}
+
+const (
+	maxRead  = 64 << 20 // bytes of a program's output that are read
+	maxError = 4 << 10  // of its last words
+)
+
+// last keeps the last bytes.
+type last struct {
+	b []byte
+	n int
+}
+
+func (l *last) Write(b []byte) (int, error) {
+	l.b = append(l.b, b...)
+	if over := len(l.b) - l.n; over > 0 {
+		l.b = append(l.b[:0], l.b[over:]...)
+	}
+	return len(b), nil
+}
+
+// toolError is a program that failed.
+type toolError struct {
+	what, said string
+	code       int
+}
+
+func (e *toolError) Error() string {
+	if e.said == "" {
+		return fmt.Sprintf("%s: exit code %d", e.what, e.code)
+	}
+	return e.what + ": " + e.said
+}
+
+// said reports whether a program failed and said one of some texts.
+func said(err error, texts ...string) bool {
+	var t *toolError
+	return errors.As(err, &t) && slices.ContainsFunc(texts, func(s string) bool { return strings.Contains(t.said, s) })
+}
+
+// read runs a program and returns its standard output. It waits for package manager locks.
+func (t *tools) read(ctx context.Context, args ...string) (string, error) {
+	out, _, err := t.readBoth(ctx, args...)
+	return out, err
+}
+
+// readBoth also returns the end of the standard error, for programs that report errors
+// and still exit with 0.
+func (t *tools) readBoth(ctx context.Context, args ...string) (stdout, stderr string, err error) {
+	err = unlocked(ctx, func() error {
+		var out bytes.Buffer
+		errs := &last{n: 16 * maxError}
+		err := t.start(ctx, writerFunc(func(b []byte) (int, error) {
+			if out.Len()+len(b) > maxRead {
+				return 0, errors.New("it printed too much")
+			}
+			return out.Write(b)
+		}), errs, args...)
+		stdout, stderr = out.String(), string(errs.b)
+		return err
+	})
+	return stdout, stderr, err
+}
+
+// do runs a program and logs its output. It waits for package manager locks.
+func (t *tools) do(ctx context.Context, args ...string) error {
+	return unlocked(ctx, func() error { return t.once(ctx, args...) })
+}
+
+// once is do without waiting for locks.
+func (t *tools) once(ctx context.Context, args ...string) error {
+	return t.start(ctx, t.log, t.log, args...)
+}
+
+type writerFunc func([]byte) (int, error)
+
+func (f writerFunc) Write(b []byte) (int, error) { return f(b) }
+
+func (t *tools) start(ctx context.Context, out, log io.Writer, args ...string) error {
+	program := args[0]
+	if !filepath.IsAbs(program) {
+		if program = t.find(args[0]); program == "" {
+			return fleet.Errorf(fleet.NotFound, "%s is not installed on this host", args[0])
+		}
+	}
+	errs := &last{n: maxError}
+	exit, err := process.Run(ctx, process.Spec{
+		Args: append([]string{program}, args[1:]...), Env: append(append([]string{}, quietly...), t.env...), Mark: os.Getenv(process.MarkVariable),
+		Stdout: out, Stderr: io.MultiWriter(errs, log), Grace: time.Minute,
+	})
+	what := filepath.Base(program)
+	switch {
+	case err != nil:
+		return fmt.Errorf("%s: %w", what, err)
+	case exit.Cancelled:
+		return fmt.Errorf("%s: %w", what, context.Cause(ctx))
+	case exit.Code != 0:
+		return &toolError{what, complaint(string(errs.b)), exit.Code}
+	case exit.Output != nil:
+		return fmt.Errorf("%s: %w", what, exit.Output)
+	}
+	return nil
+}
+
+// complaint is what matters of a program's last words: its errors, else all of it.
+func complaint(text string) string {
+	var errs, all []string
+	why := false // dpkg says on the next line what is wrong with a package
+	for line := range strings.Lines(text) {
+		line = strings.TrimSpace(line)
+		rest, is := strings.CutPrefix(line, "E: ")
+		switch {
+		case line == "", line == "Error:": // dnf's heading
+			continue
+		case why || is && !strings.HasPrefix(rest, "Sub-process"):
+			errs = append(errs, rest)
+		}
+		why = strings.HasPrefix(line, "dpkg: error processing ")
+		all = append(all, line)
+	}
+	if len(errs) == 0 {
+		errs = all
+	}
+	text = strings.Join(slices.Compact(errs), "; ")
+	if len(text) > 600 {
+		text = strings.ToValidUTF8(text[:600], "") + "..."
+	}
+	return text
+}
+
+// about is what errors say of one package, else the first of them.
+func about(name string, errs ...error) string {
+	name, _ = splitID(name)
+	for _, err := range errs {
+		if err == nil {
+			continue
+		}
+		for part := range strings.FieldsFuncSeq(err.Error(), func(r rune) bool { return r == ';' || r == '\n' }) {
+			if strings.Contains(part+" ", " "+name+" ") {
+				return strings.TrimSpace(part)
+			}
+		}
+	}
+	return errs[0].Error()
+}
+
+// lockTime is how long somebody else may hold the package database.
+const lockTime = 5 * time.Minute
+
+// locked reports whether another program had the package database all that time.
+func locked(err error) bool { return said(err, slices.Concat(aptLocked, rpmLocked)...) }
+
+// unlocked tries again while another program has a lock.
+func unlocked(ctx context.Context, f func() error) error {
+	deadline := time.Now().Add(lockTime)
+	for {
+		err := f()
+		if !locked(err) || time.Now().After(deadline) {
+			return err
+		}
+		if !sleep.For(ctx, 2*time.Second) {
+			return errors.Join(err, context.Cause(ctx))
+		}
+	}
+}

@@ -1,0 +1,286 @@
+package patch
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet/node/fleet"
+	"fleet/node/lib/sleep"
+	"fleet/node/spec/definition"
+	"fleet/node/system/disk"
+)
+
+// exitRestart asks the agent to restart the host, and to run the step again then.
+const exitRestart = 194
+
+const (
+	scriptTime = 10 * time.Minute // of each of the scripts before and after
+	lastTime   = 80 * time.Second // for the package database, and for the host, of one that was told to stop
+)
+
+// worker does one order.
+type worker struct {
+	*tools
+	o       Order
+	m       manager
+	product string
+	saved   *Saved
+	resumed bool // this command began before, and was cut off or restarted the host
+
+	name     string // of the baseline
+	baseline *definition.Baseline
+	r        *Report
+	found    *found            // by the last scan
+	due      time.Time         // see Saved.Due
+	failures map[string]string // why a package could not be installed
+}
+
+// Work does the order in a file and answers the exit code.
+func Work(ctx context.Context, path string, stdout, stderr io.Writer) (int, error) {
+	b, err := os.ReadFile(path)
+	if err != nil {
+		return 1, err
+	}
+	var o Order
+	if err := json.Unmarshal(b, &o); err != nil {
+		return 1, fmt.Errorf("order: %w", err)
+	}
+	log := stdout
+	switch {
+	case o.Operation == Scan:
+		log = io.Discard // what fails says so itself
+	case o.JSON:
+		log = stderr
+	}
+	r, restart := work(ctx, &tools{log: log}, o)
+	if restart {
+		return exitRestart, nil
+	}
+	if o.JSON {
+		if err := json.NewEncoder(stdout).Encode(r); err != nil {
+			return 1, err
+		}
+	} else {
+		r.Write(stdout)
+	}
+	why := r.Problem()
+	if why == "" {
+		return 0, nil
+	}
+	return 1, os.WriteFile(filepath.Join(filepath.Dir(path), reasonFile), []byte(why), 0o600)
+}
+
+// Problem is why an operation did not succeed; "" if it did. That something is missing
+// is no failure of a scan.
+func (r *Report) Problem() string {
+	failed := r.Of(Failed)
+	switch {
+	case r.Error != "":
+		return r.Error
+	case r.Drained != "":
+		return r.Drained
+	case r.Operation == Install && len(r.Stopped) > 0:
+		return "services that ran before do not run: " + strings.Join(r.Stopped, ", ")
+	case r.Operation == Install && len(failed) > 0:
+		more := ""
+		if len(failed) > 1 {
+			more = fmt.Sprintf(", and %d more", len(failed)-1)
+		}
+		return fmt.Sprintf("%s: %s%s", failed[0].Name, failed[0].Reason, more)
+	}
+	return ""
+}
+
+// work runs an order and stores its report, all under the host's patch lock. restart
+// asks for a reboot, after which the same order continues.
+func work(ctx context.Context, t *tools, o Order) (r *Report, restart bool) {
+	r = &Report{Format: scanFormat, Operation: o.Operation, Command: o.Command, Started: now(), Counts: map[State]int{}, Only: o.Only, RebootOption: "NoReboot"}
+	if o.Reboot {
+		r.RebootOption = "RebootIfNeeded"
+	}
+	w := &worker{tools: t, o: o, r: r, failures: map[string]string{}}
+	release, err := awaitLock(ctx, o.Dir)
+	if err == nil {
+		defer release()
+		if restart, err = w.run(ctx); restart {
+			return r, true
+		}
+	}
+	if err != nil {
+		r.Error = err.Error()
+	} else if len(o.Only) == 0 || w.saved.Refresh != "" { // named patches need sources, but no baseline
+		r.Error = r.Unknown
+	}
+	r.Ended = now()
+	r.sort()
+	if w.saved == nil {
+		return r, false
+	}
+	if last := w.saved.Last; last != nil { // else a canary would pass the second time, with nothing to install
+		r.Stopped = slices.Compact(slices.Sorted(slices.Values(append(r.Stopped, w.stillFailing(ctx, last.Stopped)...))))
+	}
+	if !o.Preview {
+		if w.saved.Last = r; w.found != nil {
+			w.saved.Packages, w.saved.Due = digest(w.found.packages), w.due
+		}
+		if err := w.saved.save(o.Dir); err != nil {
+			r.Error = cmp.Or(r.Error, "cannot store the result: "+err.Error())
+		}
+	}
+	for _, c := range w.saved.Changes {
+		if c.Command == o.Command {
+			r.Changes = append(r.Changes, c)
+		}
+	}
+	return r, false
+}
+
+func now() time.Time { return time.Now().UTC().Truncate(time.Second) }
+
+func awaitLock(ctx context.Context, dir string) (release func(), err error) {
+	for began := time.Now(); ; {
+		release, ok, err := lock(filepath.Join(dir, "lock"))
+		if ok || err != nil {
+			return release, err
+		}
+		if time.Since(began) > lockTime || !sleep.For(ctx, time.Second) {
+			return nil, fleet.Errorf(fleet.Conflict, "another command patches this host")
+		}
+	}
+}
+
+func (w *worker) note(format string, args ...any) {
+	if text := fmt.Sprintf(format, args...); !slices.Contains(w.r.Notes, text) {
+		w.r.Notes = append(w.r.Notes, text)
+	}
+}
+
+func (w *worker) run(ctx context.Context) (restart bool, err error) {
+	if w.saved, err = Load(w.o.Dir); err != nil {
+		return false, err
+	}
+	m, host, err := managerOf(w.tools)
+	if err != nil {
+		return false, err
+	}
+	system, product := host.system()
+	w.m, w.product = m, product
+	if open := w.saved.Open; open != nil && w.o.Operation == Finish {
+		w.o.Baselines = open.Order.Baselines
+	}
+	if w.name, w.baseline, err = w.o.baseline(system); err != nil {
+		return false, err
+	}
+	w.r.Baseline = w.name
+	if open := w.saved.Open; open != nil && !w.o.Preview {
+		if open.Order.Command == w.o.Command && w.o.Operation == Install {
+			w.resumed = true
+			maps.Copy(w.failures, open.Failures)
+		} else if err := w.finishOpen(ctx); err != nil {
+			w.r.Notes = append(w.r.Notes, err.Error())
+		}
+	}
+	if w.o.Operation == Install {
+		return w.install(ctx)
+	}
+	if w.o.Operation == Finish {
+		return false, w.scan(ctx)
+	}
+	_, err = w.prepare(ctx)
+	return false, err
+}
+
+const (
+	refreshTime = 10 * time.Minute // for the lists of all mirrors, with the time to get the lock
+	leastRoom   = 50 << 20         // bytes for them: apt waits for ever when the disk is full
+)
+
+// refresh reads the lists of the mirrors anew.
+func (w *worker) refresh(ctx context.Context) error {
+	if err := room(); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeoutCause(ctx, refreshTime, fmt.Errorf("not done after %s, and ended", refreshTime))
+	defer cancel()
+	return w.m.refresh(ctx)
+}
+
+func room() error {
+	s, err := disk.Free("/var")
+	if err == nil && s.Free < leastRoom {
+		err = fleet.Errorf(fleet.Unavailable, "no space is left on the disk of /var: %d MiB are free, %d are needed", s.Free>>20, leastRoom>>20)
+	}
+	return err
+}
+
+// scan compares the host with its baseline, using the package lists that it has.
+func (w *worker) scan(ctx context.Context) error {
+	var doubts []string
+	if w.saved.Refresh != "" {
+		doubts = append(doubts, "cannot refresh the package sources; fix or disable the failing source, then scan again: "+w.saved.Refresh)
+	}
+	f, err := w.m.look(ctx)
+	if err != nil {
+		w.r.Unknown = append(doubts, err.Error())[0]
+		return errors.New(w.r.Unknown)
+	}
+	f.product, w.r.Product, w.found = w.product, w.product, f
+	w.saved.markUnfinished(f.packages)
+	w.saved.Seen.learn(w.o.FirstSeen)
+	w.saved.Fixes = f.recall(w.saved.Fixes)
+	w.due = f.decide(w.r, w.baseline, w.o.Only, w.saved.Seen, now())
+	if len(doubts) == 0 { // after a failed refresh the others are only symptoms
+		doubts = f.doubts(w.baseline, w.note)
+	}
+	w.r.Unknown = strings.Join(doubts, "; ")
+	w.r.Reboot, w.r.Restart = rebootReasons(w.path("/"), f)
+	w.markPending()
+	w.r.Merge = toMerge(w.path("/etc"))
+	if open := w.saved.Open; open != nil && open.Drained {
+		w.r.Drained = "the script after the installation has not succeeded since " + open.Began.Format(time.RFC3339)
+	}
+	return nil
+}
+
+// markPending gives what was installed since the host started, and needs a restart,
+// its state.
+func (w *worker) markPending() {
+	if len(w.r.Reboot) == 0 {
+		return
+	}
+	boot := bootTime(w.path("/"))
+	for _, c := range slices.Backward(w.saved.Changes) {
+		if c.State != Installed || c.Action == Remove || c.At.Before(boot) || slices.ContainsFunc(w.r.Patches, func(p Patch) bool { return p.Name == c.Name }) {
+			continue
+		}
+		w.r.Patches = append(w.r.Patches, Patch{Name: c.Name, Version: c.To, State: PendingReboot, InstalledTime: c.At})
+		w.r.Counts[PendingReboot]++
+		if w.r.Counts[Installed] > 0 {
+			w.r.Counts[Installed]--
+		} else {
+			w.r.Counts[InstalledOther]--
+		}
+	}
+}
+
+// toMerge are new configuration files that packages brought, where somebody had changed
+// the old ones.
+func toMerge(dir string) (files []string) {
+	_ = filepath.WalkDir(dir, func(path string, d os.DirEntry, err error) error { //nolint:errcheck // what cannot be read is not listed
+		if err == nil && !d.IsDir() && slices.Contains([]string{".dpkg-dist", ".dpkg-new", ".ucf-dist", ".rpmnew"}, filepath.Ext(path)) {
+			files = append(files, path)
+		}
+		return nil
+	})
+	return files
+}

@@ -1,0 +1,338 @@
+package recordings
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/lib/sleep"
+	"fleet/node/lib/wire"
+	"fleet/node/peer/rpc"
+	"fleet/node/system/disk"
+	"fleet/node/trust/authz"
+	"fleet/raftfsm/state"
+)
+
+// Host is the quorum host whose Keeper keeps recordings.
+type Host interface {
+	Name() string
+	NameOf(id fleet.NodeID) string
+	RootKey() fleet.PublicKey
+	File(name string) string
+	Store() *state.Store
+	Read(ctx context.Context) (*state.Store, error)
+	QuorumRPC() *rpc.Client
+	OtherVoters() []fleet.NodeID
+	Disk() *disk.Budget
+	Log(component string) *slog.Logger
+	Now() time.Time
+}
+
+// Keeper is the part of a quorum host.
+type Keeper struct {
+	host  Host
+	index index
+	used  atomic.Int64 // bytes of all files; changes while mu is held
+
+	mu   sync.Mutex                 // held while a file is written; guards last
+	last map[fleet.CommandID]uint32 // of the sessions that were written lately: how many pieces, counted by their numbers
+}
+
+// NewKeeper makes the part.
+func NewKeeper(h Host) *Keeper {
+	return &Keeper{host: h, index: index{host: h}, last: map[fleet.CommandID]uint32{}}
+}
+
+// Run removes what was kept for long enough.
+func (k *Keeper) Run(ctx context.Context) error {
+	for {
+		if err := errors.Join(k.sweep(), k.index.sweep()); err != nil {
+			k.host.Log("recordings").Warn("old recordings are not removed", "err", err)
+		}
+		if err := k.backfill(ctx); err != nil && ctx.Err() == nil {
+			k.host.Log("recordings").Warn("cannot index recordings", "err", err)
+		}
+		if !sleep.For(ctx, 6*time.Hour) {
+			return nil
+		}
+	}
+}
+
+// Used is how many bytes of the disk recordings take.
+func (k *Keeper) Used() int64 { return k.used.Load() }
+
+// Warnings says when little more can be recorded.
+func (k *Keeper) Warnings() (ws []fleet.Warning) {
+	if used, limit := k.IndexUsed(), k.index.limit(); used > limit/10*9 {
+		ws = append(ws, fleet.Warning{
+			Code: disk.WarnDropped, Message: fmt.Sprintf("session summaries use %d of %d MiB", used>>20, limit>>20),
+			Remedy: "raise disk-budget, of which they can use one eighth",
+		})
+	}
+	used := k.Used()
+	room := k.host.Disk().Half(used)
+	if used == 0 || used < room/10*9 {
+		return ws
+	}
+	return append(ws, fleet.Warning{
+		Code: disk.WarnDropped, Message: fmt.Sprintf("recordings of sessions take %d of the %d MiB that they may", used>>20, room>>20),
+		Remedy: roomHint + ": without room no session is recorded, and none that must be begins",
+	})
+}
+
+const roomHint = "raise disk-budget, of which recordings take half at most, or free space on the disk"
+
+func (k *Keeper) dir() string { return k.host.File("recordings") }
+
+func (k *Keeper) sweep() error {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	entries, err := os.ReadDir(k.dir())
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	var used int64
+	for _, e := range entries {
+		info, statErr := e.Info()
+		if statErr != nil {
+			continue // it has gone
+		}
+		if k.host.Now().Sub(info.ModTime()) > Kept {
+			err = errors.Join(err, os.Remove(filepath.Join(k.dir(), e.Name())))
+			continue
+		}
+		used += info.Size()
+	}
+	k.used.Store(used)
+	clear(k.last) // read again from the files
+	return err
+}
+
+// Answer takes pieces of hosts and of other voters, and gives what there is.
+func (k *Keeper) Answer(s *rpc.Server) {
+	k.answerSummaries(s)
+	rpc.Handle(s, rpc.MethodRecord, func(ctx context.Context, peer identity.Peer, req *rpc.RecordRequest) (*rpc.Empty, error) {
+		// Only the host of an open session has something to say about it.
+		c, err := k.sessionOf(peer.Node, req.Command)
+		if err != nil {
+			return nil, err
+		}
+		if len(req.Sealed) > 0 {
+			if err := k.keep(req); err != nil {
+				return nil, err
+			}
+			if req.N == 0 { // hosts of earlier releases send no summary
+				if err := k.addFromCommand(&fleet.SessionSummary{CommandId: c.ID, Recorded: fleet.RecordedYes}, c); err != nil {
+					k.host.Log("recordings").Warn("cannot index a recording", "session", c.ID, "err", err)
+				}
+			}
+			if err := replicate(ctx, k.host, rpc.MethodCopyRecord, req); err != nil {
+				return nil, err
+			}
+		}
+		// A session ends with the right to it: its host asks, also with nothing to keep.
+		user := cmp.Or(c.RunAs, "root")
+		if o := k.host.Store().Operator(c.Operator); o == nil || o.Over(k.host.Now().UnixNano()) || !authz.MayTake(*o, user) {
+			return nil, fleet.Errorf(fleet.Denied, "operator %q %s %s", c.Operator, revocation, user)
+		}
+		if len(req.Sealed) == 0 && wasKilled(k.host.Store(), c) { // the host may have missed the Cancel
+			return nil, fleet.Errorf(fleet.Denied, killNotice)
+		}
+		return &rpc.Empty{}, nil
+	})
+	rpc.Handle(s, rpc.MethodCopyRecord, func(_ context.Context, _ identity.Peer, req *rpc.RecordRequest) (*rpc.Empty, error) {
+		return &rpc.Empty{}, k.keep(req)
+	})
+	rpc.HandleStream(s, rpc.MethodReadRecord, func(_ context.Context, _ identity.Peer, head []byte, _ io.Reader, w io.Writer) error {
+		var h rpc.RecordHead
+		if err := wire.Unmarshal(head, &h); err != nil {
+			return err
+		}
+		f, err := k.open(h.Command)
+		if err != nil {
+			return err
+		}
+		defer f.Close() //nolint:errcheck // only read
+		_, err = io.Copy(w, f)
+		return err
+	})
+}
+
+// revocation is part of the protocol: released voters send no error code, so this text
+// is all that distinguishes a revocation from other denials.
+const revocation = "may open no sessions any more as"
+
+// Revoked reports whether err is a voter's answer that the operator of a session has
+// lost the permission for it.
+func Revoked(err error) bool {
+	return fleet.KindOf(err) == fleet.Denied && strings.Contains(err.Error(), revocation)
+}
+
+// copyPatience is how long a voter may be silent before another is asked.
+const copyPatience = 500 * time.Millisecond
+
+// replicate has another voter keep a piece or a summary too. A fleet of one voter has no other.
+func replicate[Req any](ctx context.Context, h Host, method string, req *Req) error {
+	others := h.OtherVoters()
+	if len(others) == 0 {
+		return nil
+	}
+	if _, err := rpc.CallAnyVoter[Req, rpc.Empty](ctx, h.QuorumRPC(), others, copyPatience, method, req); err != nil {
+		return fleet.Errorf(fleet.Unavailable, "no second voter takes the recording: %w", err)
+	}
+	return nil
+}
+
+func (k *Keeper) path(id fleet.CommandID) (string, error) {
+	id, err := fleet.ParseCommandID(string(id))
+	return filepath.Join(k.dir(), string(id)), err
+}
+
+// keep adds a piece to a session's file, unless it is there.
+func (k *Keeper) keep(req *rpc.RecordRequest) error {
+	path, err := k.path(req.Command)
+	if err != nil {
+		return err
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	have, known := k.last[req.Command]
+	if !known {
+		if have, err = count(path); err != nil {
+			return err
+		}
+	}
+	if req.N < have {
+		return nil // it came twice
+	}
+	if used := k.Used(); used+int64(len(req.Sealed)) > k.host.Disk().Half(used) {
+		return fleet.Errorf(fleet.Unavailable, "%s has no room for recordings", k.host.Name()).WithHint(roomHint)
+	}
+	if err := os.MkdirAll(k.dir(), 0o700); err != nil {
+		return fmt.Errorf("keep the recording: %w", err)
+	}
+	f, err := os.OpenFile(path, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
+	if err != nil {
+		return fmt.Errorf("keep the recording: %w", err)
+	}
+	info, err := f.Stat()
+	if err == nil && info.Size()+int64(len(req.Sealed)) > maxLength {
+		return errors.Join(fleet.Errorf(fleet.TooLarge, "the recording is over %d MiB", maxLength>>20), f.Close())
+	}
+	if err == nil {
+		if err = wire.WriteFrame(f, frame(req.N, req.Sealed)); err != nil {
+			err = errors.Join(err, f.Truncate(info.Size())) // half a piece would hide those after it
+		}
+	}
+	if err = errors.Join(err, f.Close()); err != nil {
+		return fmt.Errorf("keep the recording: %w", err)
+	}
+	k.last[req.Command] = req.N + 1
+	k.used.Add(int64(len(req.Sealed)) + frameHead)
+	return nil
+}
+
+// count reads which piece is the next of a file, and cuts off half a one that a power
+// cut left.
+func count(path string) (uint32, error) {
+	f, err := os.OpenFile(path, os.O_RDWR, 0)
+	if errors.Is(err, fs.ErrNotExist) {
+		return 0, nil
+	}
+	if err != nil {
+		return 0, fmt.Errorf("read the recording: %w", err)
+	}
+	defer f.Close() //nolint:errcheck // a cut that is lost is made again
+	have, whole := uint32(0), int64(0)
+	for {
+		n, sealed, err := next(f)
+		if err != nil {
+			return have, f.Truncate(whole) // it is as long already, as a rule
+		}
+		have, whole = n+1, whole+frameHead+int64(len(sealed))
+	}
+}
+
+func (k *Keeper) open(id fleet.CommandID) (*os.File, error) {
+	path, err := k.path(id)
+	if err != nil {
+		return nil, err
+	}
+	f, err := os.Open(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, fleet.Errorf(fleet.NotFound, "session %s has no recording", id)
+	}
+	return f, err
+}
+
+// Read writes a recording as the voters have it, sealed: for Open.
+func (k *Keeper) Read(ctx context.Context, id fleet.CommandID, to io.Writer) error {
+	var parts []*part
+	var failures []error
+	defer func() {
+		for _, p := range parts {
+			_ = p.r.Close() // only read
+		}
+	}()
+	add := func(r io.ReadCloser, err error) {
+		if err != nil {
+			failures = append(failures, err)
+			return
+		}
+		p := &part{r: r}
+		parts = append(parts, p)
+		p.advance()
+	}
+	f, err := k.open(id)
+	if err != nil {
+		add(nil, err)
+	} else {
+		add(f, nil)
+	}
+	for _, voter := range k.host.OtherVoters() {
+		add(rpc.CallStream(ctx, k.host.QuorumRPC(), rpc.Target{Node: voter, Role: fleet.RoleQuorum}, rpc.MethodReadRecord, &rpc.RecordHead{Command: id}, nil))
+	}
+	if len(parts) == 0 {
+		return failures[0]
+	}
+	for n := uint32(0); ; n++ {
+		var first *part
+		for _, p := range parts {
+			for p.err == nil && p.n < n {
+				p.advance()
+			}
+			if p.err == nil && (first == nil || p.n < first.n) {
+				first = p
+			}
+		}
+		if first == nil {
+			return nil
+		}
+		n = first.n
+		if err := wire.WriteFrame(to, frame(n, first.sealed)); err != nil {
+			return err
+		}
+	}
+}
+
+// part is what one voter has of a recording.
+type part struct {
+	r      io.ReadCloser
+	n      uint32
+	sealed []byte
+	err    error
+}
+
+func (p *part) advance() { p.n, p.sealed, p.err = next(p.r) }

@@ -1,0 +1,192 @@
+package recordings
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"io"
+	"path/filepath"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"filippo.io/age"
+
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/lib/wire"
+	"fleet/node/peer/rpc"
+	"fleet/node/peer/rpc/rpctest"
+	"fleet/node/system/disk"
+	"fleet/raftfsm/entry"
+	"fleet/raftfsm/state"
+)
+
+// TestRecording is a recording on its way from the host to an auditor.
+func TestRecording(t *testing.T) {
+	auditor, err := age.GenerateX25519Identity()
+	if err != nil {
+		t.Fatal(err)
+	}
+	var kept []byte
+	w := NewWriter(t.Context(), []age.Recipient{auditor.Recipient()}, func(_ context.Context, n uint32, sealed []byte) error {
+		var b bytes.Buffer
+		if err := wire.WriteFrame(&b, frame(n, sealed)); err != nil {
+			return err
+		}
+		if bytes.Contains(sealed, []byte("secret")) {
+			t.Error("a piece is in clear")
+		}
+		kept = append(kept, b.Bytes()...)
+		return nil
+	})
+	text := strings.Repeat("a secret line\n", 20000) // more than two pieces
+	if _, err := io.WriteString(w, text); err != nil {
+		t.Fatal(err)
+	}
+	if err := w.Close(); err != nil {
+		t.Fatal(err)
+	}
+	if got, err := io.ReadAll(Open(bytes.NewReader(kept), auditor)); err != nil || string(got) != text {
+		t.Errorf("%d bytes of %d came back: %v", len(got), len(text), err)
+	}
+	_, first, err := next(bytes.NewReader(kept))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := io.ReadAll(Open(bytes.NewReader(kept[8+len(first):]), auditor)); fleet.KindOf(err) != fleet.Corrupt {
+		t.Errorf("without its first piece: %v", err)
+	}
+}
+
+// TestRecordingRefused: what no voter takes ends the session.
+func TestRecordingRefused(t *testing.T) {
+	auditor, err := age.GenerateX25519Identity()
+	if err != nil {
+		t.Fatal(err)
+	}
+	refusal := fleet.Errorf(fleet.Denied, "no")
+	w := NewWriter(t.Context(), []age.Recipient{auditor.Recipient()}, func(context.Context, uint32, []byte) error { return refusal })
+	if _, err := io.WriteString(w, "x"); err != nil {
+		t.Fatal(err)
+	}
+	if err := w.Close(); !errors.Is(err, refusal) {
+		t.Errorf("closed with %v", err)
+	}
+}
+
+// TestRecordingWaits: who writes waits for voters that are behind, a minute at most.
+func TestRecordingWaits(t *testing.T) {
+	auditor, err := age.GenerateX25519Identity()
+	if err != nil {
+		t.Fatal(err)
+	}
+	synctest.Test(t, func(t *testing.T) {
+		taken := make(chan struct{})
+		answer := error(nil)
+		w := NewWriter(t.Context(), []age.Recipient{auditor.Recipient()}, func(context.Context, uint32, []byte) error {
+			<-taken
+			return answer
+		})
+		wrote := 0
+		write := func(parts int) {
+			for range parts {
+				if _, err := w.Write(make([]byte, waiting/2)); err != nil {
+					return
+				}
+				wrote++
+			}
+		}
+		go write(5)
+		synctest.Wait()
+		if wrote != 3 { // the last one found a MiB, not more
+			t.Errorf("%d halves of a MiB were taken while no voter took any", wrote)
+		}
+		close(taken)
+		synctest.Wait()
+		if wrote != 5 {
+			t.Errorf("%d halves of a MiB were taken once the voters took them", wrote)
+		}
+
+		answer = fleet.Errorf(fleet.Unavailable, "away")
+		began := time.Now()
+		write(100)
+		if took := time.Since(began); took < insist || took > insist+2*patience || wrote > 9 {
+			t.Errorf("without voters it ended after %s and %d halves of a MiB", took, wrote)
+		}
+		if err := w.Close(); fleet.KindOf(err) != fleet.Unavailable {
+			t.Errorf("closed with %v", err)
+		}
+	})
+}
+
+// voter is the only one of its fleet.
+type voter struct {
+	Host
+	dir    string
+	budget *disk.Budget
+	store  *state.Store
+}
+
+func (v voter) Name() string              { return "voter1" }
+func (v voter) File(name string) string   { return filepath.Join(v.dir, name) }
+func (v voter) Disk() *disk.Budget        { return v.budget }
+func (v voter) Store() *state.Store       { return v.store }
+func (voter) OtherVoters() []fleet.NodeID { return nil }
+func (voter) Now() time.Time              { return time.Now() }
+
+// TestRoom: recordings are of the disk's budget, leave half of it to commands, and
+// count again after a restart.
+func TestRoom(t *testing.T) {
+	dir := t.TempDir()
+	v := voter{dir: dir, budget: disk.New(dir, 10<<10, time.Now)}
+	k := NewKeeper(v)
+	piece := func(n uint32) error {
+		return k.keep(&rpc.RecordRequest{Command: "6d5f1bb4-0000-4000-8000-000000000001", N: n, Sealed: make([]byte, 2000)})
+	}
+	for n := range uint32(2) {
+		if err := piece(n); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if w := k.Warnings(); len(w) != 0 {
+		t.Errorf("warned early: %v", w)
+	}
+	if err := piece(1); err != nil {
+		t.Errorf("a piece that came twice: %v", err)
+	}
+	if err := piece(2); fleet.KindOf(err) != fleet.Unavailable || fleet.HintOf(err) == "" {
+		t.Errorf("beyond half of the budget: %v", err)
+	}
+	again := NewKeeper(v)
+	if err := again.sweep(); err != nil || again.Used() != k.Used() || k.Used() != 2*(2000+frameHead) {
+		t.Errorf("%d bytes, and %d after a restart: %v", k.Used(), again.Used(), err)
+	}
+}
+
+// TestRightEnds: a session of root ends when its operator may take only others, and what
+// it showed until then is kept.
+func TestRightEnds(t *testing.T) {
+	const session, host, id = "6d5f1bb4-0000-4000-8000-000000000001", "mi-00000000000000002", "mi-00000000000000001"
+	dir, net := t.TempDir(), &rpctest.Net{}
+	v := voter{dir: dir, budget: disk.New(dir, 1<<20, time.Now), store: state.New()}
+	k := NewKeeper(v)
+	net.Serve(t, id, k.Answer)
+	c := net.Client(t, identity.Peer{Role: fleet.RoleAgent, Node: host})
+	n := uint32(0)
+	for may, goesOn := range map[string]bool{
+		"*": true, "SendCommand": true, "StartSession": true, "StartSession:root": true, "StartSession:deploy": false, "Read": false,
+	} {
+		tx := v.store.Write()
+		tx.PutOperator(&fleet.Operator{Name: "kim", Keys: []fleet.PublicKey{{1}}, May: []string{may}})
+		tx.PutCommand(&fleet.Command{ID: session, DocumentName: entry.SessionDocument, Operator: "kim", Targets: []fleet.NodeID{host}})
+		tx.Commit()
+		before := k.Used()
+		_, err := rpc.Call[rpc.RecordRequest, rpc.Empty](t.Context(), c, rpc.QuorumHost(id), rpc.MethodRecord, &rpc.RecordRequest{Command: session, N: n, Sealed: []byte("x")})
+		if goesOn && err != nil || !goesOn && fleet.KindOf(err) != fleet.Denied || k.Used() == before {
+			t.Errorf("%s: %v, %d bytes kept; want the piece kept and that it goes on: %v", may, err, k.Used()-before, goesOn)
+		}
+		n++
+	}
+}

@@ -1,0 +1,350 @@
+package recordings
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"fleet/node/fleet"
+	"fleet/node/lib/private"
+	"fleet/node/lib/sleep"
+	"fleet/node/lib/wire"
+	"fleet/node/peer/rpc"
+)
+
+// AgentCrashed is the ending of a session that was open when its agent or host died.
+const AgentCrashed = "agent-crashed"
+
+const (
+	spoolVersion  = 1
+	summarySuffix = ".summary"
+	maxSpoolEntry = 32 << 10 // bytes
+	maxSpooled    = 1000     // summaries
+	maxSpoolBytes = 64 << 20 // of recordings
+
+	reportDelay = 200 * time.Millisecond // shorter sessions are reported only once
+	reportRetry = 5 * time.Second
+	maxFailures = 3 // in one round of reports
+
+	warnFor = 3 * day // after an emergency session was reported
+)
+
+// Spool holds a host's session summaries, and the recordings of its emergency sessions,
+// until voters have stored them. Summaries are also held in memory, so they are
+// reported even if the disk is full.
+type Spool struct {
+	dir  string
+	send func(context.Context, *rpc.SessionReport) error
+	now  func() time.Time
+	log  *slog.Logger
+	wake chan struct{}
+	used atomic.Int64 // bytes of recordings
+
+	disk    sync.Mutex // held while entries and their files change; taken before mu
+	mu      sync.Mutex // also held to change entries, so that readers never wait for the disk
+	entries map[fleet.CommandID]spooled
+}
+
+type spooled struct {
+	Version  int               `msgpack:"v"`
+	Report   rpc.SessionReport `msgpack:"r"`
+	Reported int64             `msgpack:"t,omitempty"` // Unix seconds at which the last report was delivered
+
+	sent    int   // stage of the summary that voters have
+	offset  int64 // how much of the recording voters have
+	unsaved bool  // the last write failed
+}
+
+func parseSpooled(r io.Reader) (e spooled, err error) {
+	b, err := io.ReadAll(io.LimitReader(r, maxSpoolEntry))
+	if err != nil {
+		return e, err
+	}
+	if err := wire.Unmarshal(b, &e); err != nil {
+		return e, err
+	}
+	if e.Version != spoolVersion {
+		return e, fleet.Errorf(fleet.Invalid, "unsupported session summary version %d", e.Version)
+	}
+	return e, e.Report.Validate()
+}
+
+// OpenSpool loads what the previous agent left in dir. send delivers a report to the voters.
+func OpenSpool(dir string, send func(context.Context, *rpc.SessionReport) error, now func() time.Time, log *slog.Logger) *Spool {
+	s := &Spool{dir: dir, send: send, now: now, log: log, wake: make(chan struct{}, 1), entries: map[fleet.CommandID]spooled{}}
+	files, err := os.ReadDir(dir)
+	s.check(err)
+	for _, f := range files {
+		if strings.HasSuffix(f.Name(), summarySuffix) {
+			s.check(s.load(f.Name()))
+		} else if info, err := f.Info(); err == nil {
+			s.used.Add(info.Size())
+		}
+	}
+	return s
+}
+
+func (s *Spool) load(name string) error {
+	f, err := os.Open(filepath.Join(s.dir, name))
+	if err != nil {
+		return err
+	}
+	e, err := parseSpooled(f)
+	if err = errors.Join(err, f.Close()); err != nil {
+		if e.Version <= spoolVersion { // damaged, not written by a later release
+			s.check(os.Remove(f.Name()))
+		}
+		return fmt.Errorf("%s: %w", name, err)
+	}
+	summary := &e.Report.Summary
+	if summary.Ending == "" {
+		summary.Ending = AgentCrashed
+		if summary.Recorded == fleet.RecordedYes {
+			summary.Recorded = fleet.RecordedPartial
+		}
+	}
+	s.entries[summary.CommandId] = e
+	return nil
+}
+
+// check logs a disk error. Such errors never prevent a session.
+func (s *Spool) check(err error) {
+	if ignoreMissing(err) != nil {
+		s.log.Warn("cannot access the session spool", "err", err)
+	}
+}
+
+func (s *Spool) path(id fleet.CommandID) string { return filepath.Join(s.dir, string(id)) }
+
+func (s *Spool) snapshot() []spooled {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.Collect(maps.Values(s.entries))
+}
+
+func (s *Spool) setLocked(e spooled) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.entries[e.Report.Summary.CommandId] = e
+}
+
+func (s *Spool) saveLocked(e spooled) {
+	write := os.WriteFile // an ordinary login does not wait for fsync: its command is on record
+	if e.Report.Summary.Emergency {
+		write = private.Replace
+	}
+	err := cmp.Or(os.MkdirAll(s.dir, 0o700), write(s.path(e.Report.Summary.CommandId)+summarySuffix, wire.MustMarshal(e), 0o600))
+	if !e.unsaved {
+		s.check(err)
+	}
+	e.unsaved = err != nil
+	s.setLocked(e)
+}
+
+func (s *Spool) removeRecording(id fleet.CommandID) {
+	info, err := os.Stat(s.path(id))
+	if err == nil {
+		if err = os.Remove(s.path(id)); err == nil {
+			s.used.Add(-info.Size())
+		}
+	}
+	s.check(err)
+}
+
+func (s *Spool) removeLocked(id fleet.CommandID) {
+	s.removeRecording(id)
+	s.check(os.Remove(s.path(id) + summarySuffix))
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	delete(s.entries, id)
+}
+
+// priority decides which entries are reported first and evicted last.
+func (e *spooled) priority() int {
+	switch {
+	case e.Reported != 0:
+		return 0
+	case e.Report.Summary.Ending == "":
+		return 3
+	case e.Report.Summary.Emergency:
+		return 2
+	}
+	return 1
+}
+
+// Put stores the current state of a session. A full spool evicts its oldest entry of
+// the lowest priority.
+func (s *Spool) Put(report rpc.SessionReport) {
+	s.disk.Lock()
+	defer s.disk.Unlock()
+	e, ok := s.entries[report.Summary.CommandId]
+	if !ok && len(s.entries) >= maxSpooled {
+		id := slices.MinFunc(s.snapshot(), func(a, b spooled) int {
+			return cmp.Or(a.priority()-b.priority(), cmp.Compare(a.Report.Summary.Began, b.Report.Summary.Began))
+		}).Report.Summary.CommandId
+		s.log.Warn("session spool is full: summary dropped", "session", id)
+		s.removeLocked(id)
+	}
+	e.Version, e.Report = spoolVersion, report
+	s.saveLocked(e)
+	s.notify()
+}
+
+// Append stores a piece of an emergency session's recording. After an error, the caller
+// must not append to that recording again.
+func (s *Spool) Append(id fleet.CommandID, n uint32, sealed []byte) error {
+	var b bytes.Buffer
+	if err := wire.WriteFrame(&b, frame(n, sealed)); err != nil {
+		return err
+	}
+	s.disk.Lock()
+	defer s.disk.Unlock()
+	if s.used.Load()+int64(b.Len()) > maxSpoolBytes {
+		return fleet.Errorf(fleet.TooLarge, "the session spool has reached its limit of %d MiB", maxSpoolBytes>>20)
+	}
+	written, err := appendFile(s.path(id), b.Bytes(), true)
+	s.used.Add(int64(written))
+	s.notify()
+	return err
+}
+
+func (s *Spool) notify() {
+	select {
+	case s.wake <- struct{}{}:
+	default:
+	}
+}
+
+// Run reports to the voters until ctx is done.
+func (s *Spool) Run(ctx context.Context) {
+	for sleep.For(ctx, reportDelay) {
+		entries := s.snapshot() // in map order, so that a rejected entry does not block the rest
+		slices.SortStableFunc(entries, func(a, b spooled) int { return b.priority() - a.priority() })
+		failures := map[int]int{} // by priority
+		for _, e := range entries {
+			if failures[e.priority()] < maxFailures && !s.Flush(ctx, e.Report.Summary.CommandId) {
+				failures[e.priority()]++
+			}
+		}
+		if len(failures) > 0 {
+			sleep.For(ctx, reportRetry)
+			continue
+		}
+		select {
+		case <-ctx.Done():
+		case <-s.wake:
+		}
+	}
+}
+
+// Flush tries once to deliver what voters lack of a session, and reports whether it
+// succeeded. Run retries after a failure.
+func (s *Spool) Flush(ctx context.Context, id fleet.CommandID) bool {
+	s.mu.Lock()
+	e, ok := s.entries[id]
+	s.mu.Unlock()
+	if !ok {
+		return true
+	}
+	err := s.deliver(ctx, &e)
+	if err != nil {
+		s.log.Debug("cannot report a session yet", "session", id, "err", err)
+	}
+	s.disk.Lock()
+	defer s.disk.Unlock()
+	current, ok := s.entries[id]
+	summary, done := &e.Report.Summary, err == nil && e.sent == stageEnded
+	switch {
+	case !ok:
+	case current.Reported != 0:
+		if !current.warns(s.now()) {
+			s.removeLocked(id)
+		}
+	case done && summary.Emergency:
+		s.removeRecording(id)
+		current.Reported = s.now().Unix()
+		s.saveLocked(current)
+	case done:
+		s.removeLocked(id)
+	case !summary.Emergency && s.now().Sub(time.Unix(0, summary.Began.Nanos())) > retention[shortTerm]:
+		s.log.Warn("session summary expired before a voter accepted it", "session", id, "err", err)
+		s.removeLocked(id)
+	default:
+		current.sent, current.offset = e.sent, e.offset
+		s.setLocked(current)
+		if current.unsaved {
+			s.saveLocked(current)
+		}
+	}
+	return err == nil
+}
+
+// deliver sends the summary and then the recording, and notes its progress in e.
+func (s *Spool) deliver(ctx context.Context, e *spooled) error {
+	if e.Reported != 0 {
+		return nil
+	}
+	if report := e.Report; e.sent < stage(&report.Summary) {
+		if err := s.send(ctx, &report); err != nil {
+			return err
+		}
+		e.sent = stage(&report.Summary)
+	}
+	f, err := os.Open(s.path(e.Report.Summary.CommandId))
+	if err != nil {
+		return ignoreMissing(err)
+	}
+	defer f.Close() //nolint:errcheck // read only
+	for rest := io.NewSectionReader(f, e.offset, maxSpoolBytes); ; {
+		piece := e.Report
+		piece.Summary.Events = ""
+		piece.N, piece.Sealed, err = next(rest)
+		if errors.As(err, new(*os.PathError)) {
+			return err
+		}
+		if err != nil {
+			return nil //nolint:nilerr // the end, possibly a piece that is incomplete
+		}
+		if err := s.send(ctx, &piece); err != nil {
+			return err
+		}
+		e.offset += frameHead + int64(len(piece.Sealed))
+	}
+}
+
+func (e *spooled) warns(now time.Time) bool {
+	return e.Report.Summary.Emergency && (e.Reported == 0 || now.Sub(time.Unix(e.Reported, 0)) < warnFor)
+}
+
+// Warnings reports recent and undelivered emergency sessions.
+func (s *Spool) Warnings() []fleet.Warning {
+	total, pending := 0, 0
+	for _, e := range s.snapshot() {
+		if e.warns(s.now()) {
+			total++
+			if e.Reported == 0 {
+				pending++
+			}
+		}
+	}
+	if total == 0 {
+		return nil
+	}
+	return []fleet.Warning{{
+		Code:    fleet.WarnEmergency,
+		Message: fmt.Sprintf("emergency sessions opened on this host with the root key: %d (%d open or not yet reported)", total, pending),
+		Remedy:  "review them: fleet session ls --emergency",
+	}}
+}

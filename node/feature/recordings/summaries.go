@@ -1,0 +1,177 @@
+package recordings
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"os"
+	"strings"
+	"sync"
+	"time"
+
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/lib/sleep"
+	"fleet/node/lib/wire"
+	"fleet/node/peer/rpc"
+	"fleet/raftfsm/entry"
+)
+
+// RootOperator is shown as the operator of emergency sessions. It is not a valid
+// operator name.
+const RootOperator = "(root-key)"
+
+// listTimeout is how long List waits for the other voters.
+const listTimeout = 2 * time.Second
+
+// IndexUsed returns the disk space that session summaries use, in bytes.
+func (k *Keeper) IndexUsed() int64 { return k.index.used.Load() }
+
+func (k *Keeper) answerSummaries(s *rpc.Server) {
+	rpc.Handle(s, rpc.MethodReportSession, func(ctx context.Context, peer identity.Peer, req *rpc.SessionReport) (*rpc.Empty, error) {
+		req.Summary.InstanceId = peer.Node
+		if err := k.accept(req); err != nil {
+			return nil, err
+		}
+		return &rpc.Empty{}, replicate(ctx, k.host, rpc.MethodCopySession, req)
+	})
+	rpc.Handle(s, rpc.MethodCopySession, rpc.Whoever(func(_ context.Context, req *rpc.SessionReport) (*rpc.Empty, error) {
+		return &rpc.Empty{}, k.accept(req)
+	}))
+	rpc.Handle(s, rpc.MethodListSessions, rpc.Whoever(func(ctx context.Context, req *rpc.SessionsRequest) (*rpc.SessionsResponse, error) {
+		found, err := k.index.list(ctx, &req.Query)
+		return &rpc.SessionsResponse{Sessions: found}, err
+	}))
+}
+
+// sessionOf returns the command of a session on the given host.
+func (k *Keeper) sessionOf(node fleet.NodeID, id fleet.CommandID) (*fleet.Command, error) {
+	c := k.host.Store().Command(id)
+	if c == nil {
+		return nil, fleet.Errorf(fleet.NotFound, "no command %s is known here yet", id)
+	}
+	if c.DocumentName != entry.SessionDocument || len(c.Targets) != 1 || c.Targets[0] != node {
+		return nil, fleet.Errorf(fleet.Denied, "%s is no session of %s", id, node)
+	}
+	return c, nil
+}
+
+// accept stores a report if a command or the root key authorized its session.
+func (k *Keeper) accept(req *rpc.SessionReport) error {
+	s := &req.Summary
+	if !s.Emergency {
+		c, err := k.sessionOf(s.InstanceId, s.CommandId)
+		if err != nil {
+			return err
+		}
+		return k.addFromCommand(s, c)
+	}
+	grant := identity.Emergency{Binding: req.Binding, Node: s.InstanceId, Account: s.User}
+	if grant.ID() != s.CommandId || !grant.Verify(k.host.RootKey(), req.Signature) {
+		return fleet.Errorf(fleet.Denied, "the root key did not authorize session %s on %s", s.CommandId, s.InstanceId)
+	}
+	if len(req.Sealed) > 0 {
+		return k.keep(&rpc.RecordRequest{Command: s.CommandId, N: req.N, Sealed: req.Sealed})
+	}
+	s.Name, s.Operator = k.host.NameOf(s.InstanceId), RootOperator
+	// A wrong clock on the host must not make the summary expire at once, or never.
+	if age := k.host.Now().Sub(time.Unix(0, s.Began.Nanos())); age < -day || age > Kept {
+		s.Began = fleet.InstantOf(k.host.Now().UnixNano())
+	}
+	return k.index.add(s)
+}
+
+// addFromCommand stores a summary after overwriting the fields that the command determines.
+func (k *Keeper) addFromCommand(s *fleet.SessionSummary, c *fleet.Command) error {
+	var parameters map[string][]string
+	if err := wire.Unmarshal(c.Parameters, &parameters); err != nil {
+		return err
+	}
+	reason := strings.Join(parameters["reason"], " ")
+	s.Reason, s.Events = strings.ToValidUTF8(reason[:min(len(reason), fleet.MaxSessionReason)], ""), ""
+	s.InstanceId, s.Name = c.Targets[0], k.host.NameOf(c.Targets[0])
+	s.User, s.Operator, s.Began = cmp.Or(c.RunAs, "root"), string(c.Operator), fleet.InstantOf(c.Created)
+	return k.index.add(s)
+}
+
+// backfill adds summaries for recordings that have none, such as those that earlier
+// releases stored. Without the command, only the time of the last write is known.
+func (k *Keeper) backfill(ctx context.Context) error {
+	entries, err := os.ReadDir(k.dir())
+	if err != nil {
+		return ignoreMissing(err)
+	}
+	// Until this voter has caught up with a quorum, commands would look pruned.
+	for _, err := k.host.Read(ctx); err != nil; _, err = k.host.Read(ctx) {
+		if !sleep.For(ctx, reportRetry) {
+			return err
+		}
+	}
+	stages := map[fleet.CommandID]int{}
+	days, err := k.index.days()
+	for _, date := range days {
+		err = errors.Join(err, k.index.scan(date+longTerm, "", func(s *fleet.SessionSummary) {
+			stages[s.CommandId] = max(stages[s.CommandId], stage(s))
+		}))
+	}
+	if err != nil {
+		return err
+	}
+	for _, e := range entries {
+		s := &fleet.SessionSummary{CommandId: fleet.CommandID(e.Name()), Recorded: fleet.RecordedYes}
+		if stages[s.CommandId] > stageOrphan || s.Validate() != nil {
+			continue
+		}
+		if c := k.host.Store().Command(s.CommandId); c != nil && c.DocumentName == entry.SessionDocument {
+			err = k.addFromCommand(s, c)
+		} else if info, statErr := e.Info(); statErr == nil && stages[s.CommandId] == 0 {
+			s.Began = fleet.InstantOf(info.ModTime().UnixNano())
+			err = k.index.add(s)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// List merges one page of summaries from all voters.
+func (k *Keeper) List(ctx context.Context, q *fleet.ListSessionSummariesRequest) (*fleet.ListSessionSummariesResult, error) {
+	remote, cancel := context.WithTimeout(ctx, listTimeout)
+	defer cancel()
+	others := k.host.OtherVoters()
+	answers := make([]*rpc.SessionsResponse, len(others))
+	var wg sync.WaitGroup
+	for i, voter := range others {
+		wg.Go(func() {
+			answer, err := rpc.Call[rpc.SessionsRequest, rpc.SessionsResponse](remote, k.host.QuorumRPC(), rpc.QuorumHost(voter),
+				rpc.MethodListSessions, &rpc.SessionsRequest{Query: *q})
+			if err != nil {
+				k.host.Log("recordings").Debug("cannot list a voter's sessions", "peer", voter, "err", err)
+				return
+			}
+			answers[i] = answer
+		})
+	}
+	all, err := k.index.list(ctx, q)
+	wg.Wait()
+	if err != nil {
+		return nil, err
+	}
+	var result fleet.ListSessionSummariesResult
+	for i, answer := range answers {
+		if answer == nil {
+			result.Unanswered = append(result.Unanswered, k.host.NameOf(others[i]))
+			continue
+		}
+		all = append(all, answer.Sessions...)
+	}
+	p := newPage(q)
+	for i := range all {
+		p.add(&all[i])
+	}
+	if result.Sessions = p.trim(); len(result.Sessions) == p.size {
+		result.NextToken = position(&result.Sessions[p.size-1])
+	}
+	return &result, nil
+}

@@ -1,0 +1,272 @@
+package session
+
+import (
+	"fmt"
+	"io"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+
+	"golang.org/x/crypto/ssh"
+
+	"fleet/node/system/login"
+)
+
+// channel is a shell, a command or a subsystem, with its child.
+type channel struct {
+	ssh.Channel
+	s      *session
+	number int // from 1, in the recording
+
+	stdout, stderr *lockedWriter
+
+	env      []string  // of the client
+	agent    string    // SSH_AUTH_SOCK, if the client asked for it
+	terminal *terminal // nil: none
+	command  *command  // nil until one is requested
+
+	closed  chan struct{}
+	saidEnd sync.Once
+}
+
+// lockedWriter lets the agent's messages share a stream with a command's output.
+type lockedWriter struct {
+	sync.Mutex
+	w io.Writer
+}
+
+func (l *lockedWriter) Write(b []byte) (int, error) {
+	l.Lock()
+	defer l.Unlock()
+	return l.w.Write(b)
+}
+
+// closeWrite sends EOF, which must not run concurrently with a write.
+func (c *channel) closeWrite() {
+	c.stdout.Lock()
+	defer c.stdout.Unlock()
+	c.stderr.Lock()
+	defer c.stderr.Unlock()
+	_ = c.CloseWrite() // the client may have left
+}
+
+// terminal is that of a channel.
+type terminal struct {
+	child, screen *os.File
+	term          string
+	shown         *output
+	resize        string // code of events
+}
+
+// size is that of a terminal, in characters and in pixels.
+type size struct{ Columns, Rows, Width, Height uint32 }
+
+// bounded is a size that a terminal can have: some clients have none to tell.
+func (s size) bounded() size {
+	const most = 1<<16 - 1
+	s.Columns, s.Rows, s.Width, s.Height = min(s.Columns, most), min(s.Rows, most), min(s.Width, most), min(s.Height, most)
+	return s
+}
+
+func (s size) String() string { return fmt.Sprintf("%dx%d", s.Columns, s.Rows) }
+
+// What clients send with a request; the fields are those of RFC 4254.
+type (
+	envRequest      struct{ Name, Value string }
+	execRequest     struct{ Command string }
+	nameRequest     struct{ Name string } // of a signal or subsystem
+	terminalRequest struct {
+		Term                         string
+		Columns, Rows, Width, Height uint32
+		Modes                        string
+	}
+)
+
+func (s *session) serveChannel(n ssh.NewChannel) error {
+	ch, requests, err := n.Accept()
+	if err != nil {
+		return err
+	}
+	c := &channel{
+		Channel: ch, s: s, number: int(s.numbers.Add(1)), closed: make(chan struct{}),
+		stdout: &lockedWriter{w: ch}, stderr: &lockedWriter{w: ch.Stderr()},
+	}
+	defer ch.Close() // it may be closed
+	defer c.hangUp()
+	for r := range requests {
+		started := c.command != nil
+		_ = r.Reply(c.request(r), nil) // the client may have left
+		if !started && c.command != nil {
+			c.start() // after the reply, which must precede the channel's end
+		}
+	}
+	return nil
+}
+
+// request does what a client asks of a channel.
+func (c *channel) request(r *ssh.Request) bool {
+	switch r.Type {
+	case "env":
+		var e envRequest
+		if ssh.Unmarshal(r.Payload, &e) != nil || !mayBring(e.Name) || len(c.env) == maxBrought || c.command != nil {
+			return false
+		}
+		c.env = append(c.env, e.Name+"="+e.Value)
+		return true
+	case "pty-req":
+		var t terminalRequest
+		if ssh.Unmarshal(r.Payload, &t) != nil || c.terminal != nil || c.command != nil {
+			return false
+		}
+		if err := c.open(t); err != nil {
+			c.say(err.Error())
+			return false
+		}
+		return true
+	case "window-change":
+		var s size
+		if ssh.Unmarshal(r.Payload, &s) != nil || c.terminal == nil {
+			return false
+		}
+		s = s.bounded()
+		if resize(c.terminal.screen, s) != nil { // it is closed
+			return false
+		}
+		return c.s.record.write(c.terminal.resize, s.String()) == nil
+	case "shell":
+		return c.choose(&command{event: "shell", Command: c.s.shellCommand("")})
+	case "exec":
+		var e execRequest
+		return ssh.Unmarshal(r.Payload, &e) == nil && c.choose(&command{event: "exec " + e.Command, Command: c.s.shellCommand(e.Command)})
+	case "subsystem":
+		var n nameRequest
+		if ssh.Unmarshal(r.Payload, &n) != nil || n.Name != "sftp" {
+			return false
+		}
+		server, err := c.s.sftpCommand()
+		if err != nil {
+			c.say(err.Error())
+			return false
+		}
+		return c.choose(&command{event: "sftp", Command: server, files: &files{event: c.s.event, asked: map[uint32]asked{}, open: map[string]*file{}}})
+	case "signal":
+		var n nameRequest
+		return ssh.Unmarshal(r.Payload, &n) == nil && slices.Contains(signalNames, n.Name) && c.running() && c.command.process.Signal(n.Name) == nil
+	case "eow@openssh.com": // the client's stdout is closed
+		if c.running() {
+			closeFiles(c.command.outputs.files[0])
+		}
+		return true
+	case "auth-agent-req@openssh.com":
+		socket, err := c.s.agentSocket()
+		if err != nil {
+			c.say(err.Error())
+			return false
+		}
+		c.agent = socket
+		return true
+	case "x11-req":
+		c.say("X11 is not forwarded: who is root on a host could read your keyboard and screen")
+	}
+	return false
+}
+
+// choose sets the command of a channel that has none.
+func (c *channel) choose(cmd *command) bool {
+	if c.command != nil {
+		return false
+	}
+	c.command = cmd
+	return true
+}
+
+func (c *channel) running() bool { return c.command != nil && c.command.process != nil }
+
+// open opens the terminal that a client asked for.
+func (c *channel) open(r terminalRequest) (err error) {
+	t := &terminal{term: r.Term}
+	s := size{r.Columns, r.Rows, r.Width, r.Height}.bounded()
+	if t.child, t.screen, err = openTerminal(c.s.Account, s, r.Modes); err != nil {
+		return err
+	}
+	shown := &stream{r: &c.s.record, text: true}
+	if shown.code, t.resize, err = c.s.record.terminal(c.number, t.term, s); err != nil {
+		_, _ = t.child.Close(), t.screen.Close() // the first error counts
+		return err
+	}
+	t.shown = &output{c.s, shown, c.stdout}
+	c.terminal = t
+	return nil
+}
+
+// record is what keeps what passes.
+type record interface{ write(b []byte) error }
+
+// output is a way to the user. What he reads was recorded before.
+type output struct {
+	s      *session
+	record record
+	to     io.Writer
+}
+
+func (o *output) Write(b []byte) (int, error) {
+	o.s.active()
+	if err := o.record.write(b); err != nil {
+		o.s.unrecorded(err)
+		return 0, err
+	}
+	return o.to.Write(b)
+}
+
+// input is what comes from the user.
+type input struct {
+	s      *session
+	record record // nil: not recorded
+	from   io.Reader
+}
+
+func (i *input) Read(b []byte) (int, error) {
+	n, err := i.from.Read(b)
+	i.s.active()
+	if i.record != nil && n > 0 {
+		if err := i.record.write(b[:n]); err != nil {
+			i.s.unrecorded(err)
+			return 0, err
+		}
+	}
+	return n, err
+}
+
+// stream is one of this channel's that has no terminal.
+func (c *channel) stream(name string) *stream {
+	return &stream{r: &c.s.record, code: fmt.Sprintf("%s.%d", name, c.number)}
+}
+
+// say writes a line of the agent's own to the user. He may have left.
+func (c *channel) say(text string) {
+	line := "fleet: " + strings.ReplaceAll(text, "\n", " ")
+	if t := c.terminal; t != nil {
+		line = "\r\n" + line + "\r\n"
+		// Not by its Write: a warning keeps no session awake, and the user of one that
+		// is not recorded any more must read why it ends.
+		_ = t.shown.record.write([]byte(line))
+		_, _ = io.WriteString(c.stdout, line)
+		return
+	}
+	_, _ = io.WriteString(c.stderr, line+"\n")
+}
+
+// sayEnd reports why the session ends, once.
+func (c *channel) sayEnd(cause error) {
+	c.saidEnd.Do(func() {
+		if endingOf(cause) == Killed {
+			c.say("this session was ended: " + cause.Error())
+			return
+		}
+		c.say("this session has ended: " + cause.Error())
+		if isFleetClient(c.s.conn) { // otherwise it would also report a broken connection
+			c.sendExit(login.Exit{Code: exitSession})
+		}
+	})
+}

@@ -1,0 +1,56 @@
+package session
+
+import (
+	"cmp"
+	"fmt"
+	"os"
+	"path"
+	"slices"
+	"strings"
+
+	"fleet/node/system/login"
+)
+
+// ChildCommand is the word on the command line by which this program is a child of
+// a session, as its account; Child says of what kinds there are.
+const ChildCommand = "__session"
+
+const (
+	childFiles = "files" // serves SFTP on its input and output
+	childLogin = "login" // see package login
+)
+
+// Child is the work of such a child.
+func Child(what string) error {
+	switch what {
+	case childFiles:
+		return serveFiles()
+	case childLogin:
+		return login.Serve()
+	}
+	return fmt.Errorf("%s %s: this is a part of a session's work and nothing to type", ChildCommand, what)
+}
+
+func (s *session) shell() string { return cmp.Or(s.Account.Shell, "/bin/sh") }
+
+// shellCommand runs a command line in the account's shell; an empty one starts a login shell.
+func (s *session) shellCommand(line string) login.Command {
+	name := path.Base(s.shell())
+	if line == "" {
+		return login.Command{Path: s.shell(), Args: []string{"-" + name}}
+	}
+	return login.Command{Path: s.shell(), Args: []string{name, "-c", line}}
+}
+
+// unrestrictedShells run any command, so they need not be asked to run the SFTP server.
+// That keeps the account's startup files from replacing it with something unrecorded.
+var unrestrictedShells = []string{"sh", "ash", "bash", "dash", "ksh", "mksh", "zsh", "csh", "tcsh", "fish"}
+
+// sftpCommand starts the SFTP server. Shells such as nologin and git-shell refuse to.
+func (s *session) sftpCommand() (login.Command, error) {
+	if slices.Contains(unrestrictedShells, path.Base(s.shell())) {
+		return login.Command{Args: []string{"fleet", ChildCommand, childFiles}}, nil
+	}
+	binary, err := os.Executable()
+	return s.shellCommand(fmt.Sprintf("'%s' %s %s", strings.ReplaceAll(binary, "'", `'\''`), ChildCommand, childFiles)), err
+}

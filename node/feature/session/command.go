@@ -1,0 +1,196 @@
+package session
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io"
+	"os"
+	"slices"
+	"time"
+
+	"golang.org/x/crypto/ssh"
+
+	"fleet/node/system/login"
+)
+
+// What the server sends when a command exits (RFC 4254, 6.10).
+type (
+	exitStatus struct{ Status uint32 }
+	exitSignal struct {
+		Name              string
+		Core              bool
+		Message, Language string
+	}
+)
+
+// signalNames are the signals that SSH has names for.
+var signalNames = []string{"ABRT", "ALRM", "FPE", "HUP", "ILL", "INT", "KILL", "PIPE", "QUIT", "SEGV", "TERM", "USR1", "USR2"}
+
+// exitSession is the exit status of a command that could not be started or was hung up.
+const exitSession = 255
+
+// command is the shell, command or SFTP server of a channel.
+type command struct {
+	login.Command
+	event string // its line in the session's record
+	files *files // watches SFTP; nil otherwise
+
+	process *login.Process
+	stdin   *os.File
+	outputs outputs
+}
+
+// start starts the channel's command. If it cannot, it closes the channel.
+func (c *channel) start() {
+	for _, notice := range c.s.takeNotices() {
+		c.say(notice)
+	}
+	if err := c.spawn(); err != nil {
+		c.say(err.Error())
+		c.s.setResult(Result{Ending: Closed, Code: exitSession})
+		c.sendExit(login.Exit{Code: exitSession})
+		_ = c.Close() // the client may have left
+		return
+	}
+	c.s.mu.Lock()
+	c.s.channels[c] = struct{}{}
+	c.s.mu.Unlock()
+	c.s.busy.Go(c.feed)
+	c.s.busy.Go(c.await)
+}
+
+func (c *channel) spawn() (err error) {
+	cmd := c.command
+	if err := c.s.event(cmd.event); err != nil {
+		return err
+	}
+	cmd.Home, cmd.Defaults, cmd.Env = cmp.Or(c.s.Account.Home, "/"), defaultEnvironment(), c.environment()
+	var ours [3]*os.File
+	defer func() {
+		if closeFiles(cmd.Stdio[:]...); err != nil {
+			closeFiles(ours[:]...)
+		}
+	}()
+	if t := c.terminal; t != nil {
+		cmd.Terminal, cmd.Stdio, ours[0] = true, [3]*os.File{t.child, t.child, t.child}, t.screen
+	} else {
+		for i := range ours {
+			if ours[i], cmd.Stdio[i], err = os.Pipe(); err != nil {
+				return err
+			}
+			// Opening /dev/stderr checks the pipe's owner. Only Linux has one to set.
+			_ = own(ours[i], c.s.Account)
+		}
+		ours[0], cmd.Stdio[0] = cmd.Stdio[0], ours[0]
+	}
+	if cmd.process, err = c.s.login.Start(c.s.ctx, cmd.Command); err != nil {
+		return err
+	}
+	cmd.stdin = ours[0]
+	if t := c.terminal; t != nil {
+		cmd.outputs.copy(t.shown, t.screen)
+		return nil
+	}
+	stdout := &output{c.s, c.stream("stdout"), c.stdout}
+	if cmd.files != nil {
+		stdout.record = &packets{see: cmd.files.answer}
+	}
+	cmd.outputs.copy(stdout, ours[1])
+	cmd.outputs.copy(&output{c.s, c.stream("stderr"), c.stderr}, ours[2])
+	return nil
+}
+
+// feed passes the client's input to the command.
+func (c *channel) feed() {
+	cmd, from := c.command, &input{s: c.s, from: c}
+	if c.terminal == nil { // a terminal has no end of input, and keystrokes are not recorded
+		defer cmd.stdin.Close()
+		if from.record = c.stream("stdin"); cmd.files != nil {
+			from.record = &packets{see: cmd.files.request}
+		}
+	}
+	_, _ = io.Copy(cmd.stdin, from) // a command may stop reading
+}
+
+// await closes the channel once the command has exited and its output has been sent.
+func (c *channel) await() {
+	cmd := c.command
+	drained := make(chan struct{})
+	go func() {
+		defer close(drained)
+		if cmd.outputs.wait() && c.terminal == nil {
+			const cut = "output may be incomplete: the command has exited, but a background process still has its output open"
+			c.say(cut)
+			_ = c.s.event(cut) // a failure ends the session
+		}
+	}()
+	exit, err := cmd.process.Wait()
+	if err != nil {
+		<-c.closed // by the client, or by Serve after it has reported the lost login
+		c.s.setResult(Result{Ending: Disconnected, Code: -1})
+	} else {
+		c.s.setResult(Result{Closed, exit.Code, exit.Signal})
+		if c.terminal != nil {
+			cmd.outputs.limit(drained, terminalDrain, terminalDrain)
+		} else if closeFiles(cmd.stdin); isFleetClient(c.s.conn) {
+			cmd.outputs.limit(drained, execSilence, execDrain)
+		}
+	}
+	<-drained
+	if cmd.files != nil {
+		err = errors.Join(err, cmd.files.end())
+	}
+	c.s.mu.Lock()
+	delete(c.s.channels, c)
+	c.s.mu.Unlock()
+	// Output that could not be recorded was not sent, so it must not look like success.
+	if cause := context.Cause(c.s.over); cause != nil && endingOf(cause) != Killed {
+		c.sayEnd(cause)
+	} else if err == nil {
+		if cause != nil && exit.Code == 0 { // the command caught the kill's signal
+			exit.Code = exitSession
+		}
+		c.sendExit(exit)
+	}
+	// EOF comes last: a client may answer it by closing the channel, after which the
+	// SSH library cannot send the exit status.
+	c.closeWrite()
+	_ = c.Close() // the client may have left
+}
+
+// sendExit reports an exit. Errors mean that the client has left.
+func (c *channel) sendExit(e login.Exit) {
+	if e.Signal != "" {
+		if !slices.Contains(signalNames, e.Signal) {
+			e.Signal = "SIG@openssh.com"
+		}
+		_, _ = c.SendRequest("exit-signal", false, ssh.Marshal(exitSignal{Name: e.Signal, Core: e.Core}))
+	}
+	if e.Signal == "" || isFleetClient(c.s.conn) { // fleet exec exits with 128 + the signal
+		_, _ = c.SendRequest("exit-status", false, ssh.Marshal(exitStatus{uint32(e.Code)}))
+	}
+}
+
+// hangUp lets go of the command when its channel is closed. As with sshd, the kernel
+// sends SIGHUP if there is a terminal; otherwise only the pipes are closed.
+func (c *channel) hangUp() {
+	close(c.closed)
+	if cmd := c.command; cmd != nil && cmd.process != nil {
+		if c.terminal == nil && isFleetClient(c.s.conn) { // Ctrl-C stops a fleet exec
+			_ = cmd.process.Signal("HUP") // the login may have ended
+		}
+		cmd.process.Release()
+		_ = cmd.stdin.SetWriteDeadline(time.Now().Add(flushTimeout)) // may be closed
+		closeFiles(cmd.outputs.files...)
+	}
+	if t := c.terminal; t != nil {
+		closeFiles(t.child, t.screen)
+	}
+}
+
+func closeFiles(files ...*os.File) {
+	for _, f := range files {
+		_ = f.Close() // may be nil, or closed already
+	}
+}

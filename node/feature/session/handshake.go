@@ -1,0 +1,77 @@
+package session
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"sync"
+	"time"
+
+	"golang.org/x/crypto/ssh"
+
+	"fleet/node/fleet"
+	"fleet/node/system/login"
+)
+
+// serverVersion must start with "OpenSSH". Otherwise ssh does not report that its
+// output was closed, and "ssh HOST yes | head -1" never returns.
+const serverVersion = "SSH-2.0-OpenSSH_compatible_fleet"
+
+// isFleetClient recognises fleet exec and fleet shell. Earlier releases send the SSH
+// library's default version.
+func isFleetClient(c ssh.ConnMetadata) bool {
+	version := string(c.ClientVersion())
+	return version == "SSH-2.0-fleet" || version == "SSH-2.0-Go"
+}
+
+// handshake sets s.conn and s.login. The login runs during the key exchange.
+func (s *session) handshake(ctx context.Context, conn net.Conn) (channels <-chan ssh.NewChannel, requests <-chan *ssh.Request, err error) {
+	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
+	opening, abort := context.WithCancel(ctx)
+	defer abort()
+	var opened sync.WaitGroup
+	var loginErr, rejected error
+	opened.Go(func() {
+		from, _, _ := net.SplitHostPort(s.from.String()) // empty if it is no IP address
+		s.login, loginErr = login.Open(opening, login.Config{Account: s.Account, From: from, Start: s.Start, Args: []string{ChildCommand, childLogin}})
+	})
+	server := &ssh.ServerConfig{
+		Config:        ssh.Config{Ciphers: ciphers},
+		ServerVersion: serverVersion,
+		NoClientAuth:  true, // the connection is already authenticated
+		NoClientAuthCallback: func(c ssh.ConnMetadata) (*ssh.Permissions, error) {
+			conn.SetDeadline(time.Time{}) // the login has its own timeout
+			opened.Wait()
+			if rejected = loginErr; rejected != nil && !isFleetClient(c) {
+				return nil, &ssh.BannerError{Err: rejected, Message: "fleet: " + rejected.Error() + "\n"}
+			}
+			return nil, nil
+		},
+	}
+	server.AddHostKey(s.HostKey)
+	conn.SetDeadline(time.Now().Add(handshakePatience))
+	s.conn, channels, requests, err = ssh.NewServerConn(conn, server)
+	if err == nil && rejected == nil {
+		return channels, requests, nil
+	}
+	if err == nil { // fleet's client shows no banners
+		conn.SetDeadline(time.Now().Add(handshakePatience))
+		go ssh.DiscardRequests(requests)
+		for n := range channels {
+			_ = n.Reject(ssh.Prohibited, rejected.Error()) // the client may have left
+		}
+	}
+	abort()
+	if opened.Wait(); loginErr == nil {
+		s.login.Close()
+	}
+	switch {
+	case ctx.Err() != nil:
+		return nil, nil, context.Cause(ctx)
+	case fleet.KindOf(rejected) == fleet.Denied:
+		return nil, nil, endError{rejected, Denied}
+	case rejected != nil:
+		return nil, nil, endError{rejected, LoginLost}
+	}
+	return nil, nil, endError{fmt.Errorf("SSH handshake: %w", err), Disconnected}
+}

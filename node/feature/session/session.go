@@ -1,0 +1,288 @@
+// Package session is what happens inside the connection of a session, on the host.
+//
+// The agent is an SSH server over a connection that was proved before: whoever
+// speaks there is the operator of the session, and the account is decided. So
+// every client of SSH works, and the host needs neither sshd nor keys of people.
+//
+// The agent carries bytes and records them. Shells, commands, files and forwarded
+// connections belong to a login of the account (package login), so a session can do
+// only what the account can.
+//
+// A session that is killed leaves no process behind. Every other ending is a hangup,
+// which leaves what sshd would leave, such as tmux.
+package session
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net"
+	"runtime"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/crypto/ssh"
+
+	"fleet/node/fleet"
+	"fleet/node/system/login"
+	"fleet/node/system/process"
+)
+
+const (
+	handshakePatience = 20 * time.Second
+
+	// flushTimeout is how long input may take to be delivered after its client has left.
+	flushTimeout = 2 * time.Second
+
+	// tellPatience is how long the end of a session waits for its user to read why.
+	tellPatience = time.Second
+
+	// maxEvent is how long the line of an event gets, in bytes.
+	maxEvent = 2048
+
+	// maxChannels is how many shells, commands and forwarded connections a session
+	// has at once: a browser behind a forward opens dozens.
+	maxChannels = 256
+)
+
+// Config is what a session is.
+type Config struct {
+	ID      fleet.CommandID
+	Account process.Account // that everything runs as
+
+	// Start starts its login process, and gives it its user, mark and control group.
+	Start process.Starter
+
+	HostKey ssh.Signer
+
+	// Record gets the recording in clear: whole lines with each Write, which blocks
+	// while they are not taken; then the user's output waits. An error ends the
+	// session; one must come when ctx of Serve ends. Nil records nothing.
+	Record io.Writer
+	Title  string // of the recording: who, where, as whom and why
+
+	// Event gets one short line for each command, file and forwarded address.
+	Event func(line string)
+
+	// Dismissed, once closed, hangs the session up after leaveIn, with a warning; nil
+	// never does.
+	Dismissed <-chan struct{}
+
+	// Idle is how long a session may be without a byte either way, unless a command
+	// without a terminal runs in it; Whole is how long it may be at all. 0 is for ever.
+	// At the end of either it is hung up, after a warning.
+	Idle, Whole time.Duration
+
+	// RemoteForwarding permits "ssh -R", and AgentForwarding "ssh -A".
+	RemoteForwarding, AgentForwarding bool
+
+	// Ended, if not nil, is called once before Serve returns.
+	Ended func(Result)
+
+	Logger *slog.Logger
+}
+
+// session is one that runs.
+type session struct {
+	Config
+	conn     *ssh.ServerConn
+	login    *login.Login
+	over     context.Context         // ends with the reason why the host ends the session
+	ctx      context.Context         // ends with the connection
+	busy     sync.WaitGroup          // what serves the client
+	places   chan struct{}           // of maxChannels
+	fail     context.CancelCauseFunc // ends over, and so the session
+	from, to net.Addr
+	began    time.Time
+	record   recorder
+	numbers  atomic.Int64 // of channels
+	last     atomic.Int64 // when a byte went either way: nanoseconds after began
+
+	leaves time.Time // when it was dismissed; of watch alone
+
+	agentSocket func() (string, error) // forwardAgent, once
+
+	mu        sync.Mutex            // guards all below
+	channels  map[*channel]struct{} // those with a child
+	forwarded map[string]bool       // addresses that were told of
+	notices   []string              // for the next command to show
+	result    Result
+}
+
+// Serve serves a session until its client leaves, a limit is reached or ctx ends. The
+// user is shown the cause of ctx; see Kill. Serve closes conn.
+func Serve(ctx context.Context, conn net.Conn, c Config) error {
+	defer conn.Close()
+	s := &session{
+		Config: c, places: make(chan struct{}, maxChannels), channels: map[*channel]struct{}{}, forwarded: map[string]bool{},
+		from: conn.RemoteAddr(), to: conn.LocalAddr(), began: time.Now(), record: recorder{title: c.Title, w: c.Record},
+		result: Result{Ending: Closed, Code: -1},
+	}
+	channels, requests, err := s.handshake(ctx, conn)
+	if err == nil {
+		err = s.serve(ctx, channels, requests)
+	}
+	if err != nil {
+		s.result.Ending = endingOf(err)
+	}
+	if c.Ended != nil {
+		c.Ended(s.result)
+	}
+	return err
+}
+
+func (s *session) serve(ctx context.Context, channels <-chan ssh.NewChannel, requests <-chan *ssh.Request) error {
+	s.over, s.fail = context.WithCancelCause(ctx)
+	defer s.fail(nil)
+	var disconnected context.CancelFunc
+	s.ctx, disconnected = context.WithCancel(context.WithoutCancel(ctx))
+	s.agentSocket = sync.OnceValues(s.forwardAgent)
+	if warning := s.login.Warning; warning != "" {
+		s.Logger.Warn("login without PAM", "command", s.ID, "err", warning)
+		s.notice(warning)
+	}
+	s.active()
+	s.busy.Go(func() { s.answer(requests) })
+	s.busy.Go(s.keepAlive)
+	s.busy.Go(func() {
+		defer disconnected()
+		for n := range channels {
+			s.accept(n)
+		}
+	})
+	if limit := s.watch(s.over, s.ctx.Done()); limit != nil {
+		s.fail(limit)
+	}
+	cause := cmp.Or(context.Cause(ctx), context.Cause(s.over))
+	if cause != nil {
+		s.tell(func(c *channel) { c.sayEnd(cause) })
+	}
+	if endingOf(cause) == Killed {
+		s.kill()
+	}
+	_ = s.conn.Close() // which hangs up; the client may have left
+	disconnected()
+	waitAtMost(&s.busy, flushTimeout) // hanging up needs the login, which may be stuck
+	if late := context.Cause(ctx); endingOf(late) == Killed {
+		cause = late
+		s.login.Kill()
+	}
+	s.login.Close()
+	s.busy.Wait()
+	return cause
+}
+
+// kill ends all processes, and lets their last output and exit status reach the client.
+func (s *session) kill() {
+	s.tell(func(c *channel) { // errors mean that the process or the login has ended
+		if runtime.GOOS != "linux" { // only Linux finds them as descendants of the login
+			_ = c.command.process.Signal("KILL")
+		} else if c.terminal != nil { // interactive shells ignore SIGTERM
+			_ = c.command.process.Signal("HUP")
+		}
+	})
+	s.login.Kill()
+	s.tell(func(c *channel) { <-c.closed })
+}
+
+// tell calls f for each channel that has a command. It does not wait long for a client
+// that reads nothing.
+func (s *session) tell(f func(*channel)) {
+	var told sync.WaitGroup
+	s.mu.Lock()
+	for c := range s.channels {
+		told.Go(func() { f(c) })
+	}
+	s.mu.Unlock()
+	waitAtMost(&told, tellPatience)
+}
+
+func waitAtMost(group *sync.WaitGroup, d time.Duration) {
+	all := make(chan struct{})
+	go func() { // ends with the connection at the latest
+		defer close(all)
+		group.Wait()
+	}()
+	select {
+	case <-all:
+	case <-time.After(d):
+	}
+}
+
+// notice keeps a message for the next command: the connection itself has no stderr.
+func (s *session) notice(text string) {
+	const maxNotices = 8
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if len(s.notices) < maxNotices && !slices.Contains(s.notices, text) {
+		s.notices = append(s.notices, text)
+	}
+}
+
+func (s *session) takeNotices() (notices []string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	notices, s.notices = s.notices, nil
+	return notices
+}
+
+func (s *session) setResult(r Result) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.result = r
+}
+
+// ciphers are those that processors have instructions for. TLS is around them, so
+// the fastest is good enough.
+var ciphers = []string{"aes128-gcm@openssh.com", "aes256-gcm@openssh.com", "aes128-ctr", "aes256-ctr"}
+
+// event tells of a thing of note, in the recording and outside of it.
+func (s *session) event(line string) error {
+	line = oneLine.Replace(line)
+	if err := s.record.write(codeMark, line); err != nil {
+		s.unrecorded(err)
+		return err
+	}
+	if len(line) > maxEvent {
+		line = fmt.Sprintf("%s... (%d bytes)", strings.ToValidUTF8(line[:maxEvent], ""), len(line))
+	}
+	s.Event(line)
+	return nil
+}
+
+var oneLine = strings.NewReplacer("\n", `\n`, "\r", `\r`)
+
+// unrecorded ends a session whose recording is not taken any more.
+func (s *session) unrecorded(err error) { s.fail(endError{err, RecordingFailed}) }
+
+// accept begins a channel.
+func (s *session) accept(n ssh.NewChannel) {
+	select {
+	case s.places <- struct{}{}:
+	default:
+		_ = n.Reject(ssh.ResourceShortage, fmt.Sprintf("a session has at most %d channels at once", maxChannels))
+		return
+	}
+	serve := s.serveChannel
+	switch n.ChannelType() {
+	case "session":
+	case "direct-tcpip", "direct-streamlocal@openssh.com":
+		serve = s.serveForward
+	default:
+		<-s.places
+		_ = n.Reject(ssh.UnknownChannelType, fmt.Sprintf("a session of fleet has no %.64q", n.ChannelType()))
+		return
+	}
+	s.busy.Go(func() {
+		defer func() { <-s.places }()
+		if err := serve(n); err != nil && !errors.Is(err, io.EOF) {
+			s.Logger.Debug("channel of a session", "command", s.ID, "err", err)
+		}
+	})
+}

@@ -1,0 +1,232 @@
+//go:build linux || darwin
+
+package session
+
+import (
+	"bufio"
+	"cmp"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+
+	"golang.org/x/sys/unix"
+
+	"fleet/node/system/process"
+)
+
+// Sizes that limits@openssh.com announces.
+const (
+	maxSFTPPacket = 256 << 10
+	maxSFTPData   = maxSFTPPacket - 1024
+)
+
+// sftpServer serves SFTP one request at a time, with the semantics of OpenSSH's
+// sftp-server; TestSFTPMatchesOpenSSH compares the two. pkg/sftp's servers clean paths
+// before the kernel sees them, and cannot be given further extensions.
+type sftpServer struct {
+	files map[string]*sftpFile // by handle; bounded by RLIMIT_NOFILE
+	dirs  map[string]*sftpDir
+	names idNames
+	data  []byte // buffer for reads
+	out   []byte // the reply to the current request
+}
+
+func serveFiles() error {
+	s := &sftpServer{files: map[string]*sftpFile{}, dirs: map[string]*sftpDir{}, names: idNames{}, data: make([]byte, maxSFTPData)}
+	in, buffer := bufio.NewReader(os.Stdin), make([]byte, maxSFTPPacket)
+	for {
+		r, data, err := readSFTPRequest(in, buffer)
+		if errors.Is(err, io.EOF) {
+			return nil
+		}
+		if err == nil {
+			_, err = os.Stdout.Write(s.respond(r, data))
+		}
+		if err != nil {
+			return fmt.Errorf("sftp: %w", err)
+		}
+	}
+}
+
+// readSFTPRequest returns the next request and, for a write, its data within buffer.
+func readSFTPRequest(in io.Reader, buffer []byte) (r sftpRequest, data []byte, err error) {
+	var size uint32
+	if err := binary.Read(in, binary.BigEndian, &size); err != nil {
+		return r, nil, err
+	}
+	if size == 0 || size > uint32(len(buffer)) {
+		return r, nil, fmt.Errorf("invalid packet length %d", size)
+	}
+	if _, err := io.ReadFull(in, buffer[:size]); err != nil {
+		return r, nil, err
+	}
+	p := packet{kind: buffer[0], rest: buffer[1:size]}
+	if r = p.request(); r.kind == sftpWrite {
+		data = p.take(uint32(r.length))
+	}
+	if p.short {
+		return r, nil, fmt.Errorf("incomplete request of type %d", r.kind)
+	}
+	return r, data, nil
+}
+
+// sftpReply is a reply without its request ID. The zero value stands for a status.
+type sftpReply struct {
+	kind   byte
+	fields []any
+}
+
+func replyOf(kind byte, fields ...any) sftpReply { return sftpReply{kind, fields} }
+
+func nameReply(name string, err error) (sftpReply, error) {
+	return replyOf(sftpName, 1, name, name, 0), err
+}
+
+// respond executes a request and returns the encoded reply.
+func (s *sftpServer) respond(r sftpRequest, data []byte) []byte {
+	reply, err := s.execute(r, data)
+	for errors.Is(err, unix.EINTR) { // the Go runtime's signals can interrupt network file systems
+		reply, err = s.execute(r, data)
+	}
+	if err != nil || reply.kind == 0 {
+		code := sftpCodeOf(err)
+		message := code.String()
+		if errors.Is(err, errNoUser) { // scp prints this message
+			message = err.Error()
+		}
+		reply = replyOf(sftpStatus, uint32(code), message, "")
+	}
+	if r.kind == sftpInit {
+		r.id = 3 // the protocol version takes the place of the ID
+	}
+	s.out = appendFields(append(s.out[:0], 0, 0, 0, 0, reply.kind), r.id, reply.fields)
+	binary.BigEndian.PutUint32(s.out, uint32(len(s.out)-4))
+	return s.out
+}
+
+// appendFields encodes fields. An int takes 32 bits.
+func appendFields(b []byte, fields ...any) []byte {
+	for _, field := range fields {
+		switch v := field.(type) {
+		case int:
+			b = binary.BigEndian.AppendUint32(b, uint32(v))
+		case uint32:
+			b = binary.BigEndian.AppendUint32(b, v)
+		case int64:
+			b = binary.BigEndian.AppendUint64(b, uint64(v))
+		case uint64:
+			b = binary.BigEndian.AppendUint64(b, v)
+		case string:
+			b = append(appendFields(b, len(v)), v...)
+		case []byte:
+			b = append(appendFields(b, len(v)), v...)
+		case *unix.Stat_t:
+			b = appendFields(b, attrSize|attrOwner|attrMode|attrTimes, v.Size, v.Uid, v.Gid, int(v.Mode), uint32(v.Atim.Sec), uint32(v.Mtim.Sec))
+		case []any:
+			b = appendFields(b, v...)
+		default:
+			panic(fmt.Sprintf("sftp: cannot encode %T", v))
+		}
+	}
+	return b
+}
+
+var errnoCodes = map[unix.Errno]sftpCode{
+	unix.ENOENT: sftpNoFile, unix.ENOTDIR: sftpNoFile, unix.EBADF: sftpNoFile, unix.ELOOP: sftpNoFile,
+	unix.EPERM: sftpDenied, unix.EACCES: sftpDenied, unix.EFAULT: sftpDenied,
+	unix.EINVAL: sftpBadMessage, unix.ENAMETOOLONG: sftpBadMessage, unix.ENOSYS: sftpUnsupported,
+}
+
+var errHandle = errors.New("invalid handle")
+
+func sftpCodeOf(err error) sftpCode {
+	switch {
+	case err == nil:
+		return sftpOK
+	case errors.Is(err, io.EOF):
+		return sftpEOF
+	case errors.Is(err, errNoUser):
+		return sftpNoFile
+	}
+	errno, _ := errors.AsType[unix.Errno](err)
+	return cmp.Or(errnoCodes[errno], sftpFailure)
+}
+
+func (s *sftpServer) execute(r sftpRequest, data []byte) (status sftpReply, err error) {
+	var st unix.Stat_t
+	switch r.kind {
+	case sftpInit:
+		return replyOf(sftpVersion, extRename, "1", extStatvfs, "2", extFstatvfs, "2", extHardlink, "1", extFsync, "1",
+			extLsetstat, "1", extLimits, "1", extExpand, "1", extCopy, "1", extHome, "1", extNames, "1"), nil
+	case sftpOpen:
+		return s.open(r)
+	case sftpOpendir:
+		return s.openDir(r.name)
+	case sftpClose:
+		return status, s.close(r.name)
+	case sftpRead, sftpWrite, sftpFstat, sftpFsetstat:
+		return s.onFile(r, data)
+	case sftpReaddir:
+		return s.readDir(r.name)
+	case sftpStat:
+		return replyOf(sftpAttrs, &st), unix.Stat(r.name, &st)
+	case sftpLstat:
+		return replyOf(sftpAttrs, &st), unix.Lstat(r.name, &st)
+	case sftpSetstat:
+		return status, r.attrs.setPath(r.name, 0)
+	case sftpRemove:
+		return status, unix.Unlink(r.name)
+	case sftpMkdir:
+		return status, unix.Mkdir(r.name, r.attrs.modeOr(0o777))
+	case sftpRmdir:
+		return status, unix.Rmdir(r.name)
+	case sftpRealpath:
+		return nameReply(realPath(r.name))
+	case sftpRename:
+		return status, renameNoReplace(r.name, r.to)
+	case sftpReadlink:
+		return nameReply(os.Readlink(r.name))
+	case sftpSymlink:
+		return status, unix.Symlink(r.name, r.to)
+	}
+	return s.extension(r)
+}
+
+func (s *sftpServer) extension(r sftpRequest) (status sftpReply, err error) {
+	switch r.extension {
+	case extRename:
+		return status, unix.Rename(r.name, r.to)
+	case extHardlink:
+		return status, unix.Link(r.name, r.to)
+	case extLsetstat:
+		if r.attrs.flags&attrSize != 0 {
+			return status, unix.EINVAL
+		}
+		return status, r.attrs.setPath(r.name, unix.AT_SYMLINK_NOFOLLOW)
+	case extFsync:
+		if f := s.files[r.name]; f != nil {
+			return status, f.Sync()
+		}
+		return status, unix.EBADF
+	case extFstatvfs, extCopy:
+		return s.onFile(r, nil)
+	case extStatvfs:
+		var fs unix.Statfs_t
+		err := unix.Statfs(r.name, &fs)
+		return statvfsReply(&fs), err
+	case extLimits:
+		const reserved = 16 // for the standard streams, the runtime and user lookups
+		var limit unix.Rlimit
+		err := unix.Getrlimit(unix.RLIMIT_NOFILE, &limit)
+		return replyOf(sftpExtendReply, int64(maxSFTPPacket), int64(maxSFTPData), int64(maxSFTPData), max(limit.Cur, reserved+1)-reserved), err
+	case extExpand:
+		return nameReply(expandPath(r.name))
+	case extHome:
+		return nameReply(process.HomeOf(r.name))
+	case extNames:
+		return replyOf(sftpExtendReply, s.names.list("passwd", r.name), s.names.list("group", r.to)), nil
+	}
+	return status, unix.ENOSYS
+}

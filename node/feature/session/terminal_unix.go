@@ -1,0 +1,183 @@
+//go:build linux || darwin
+
+package session
+
+import (
+	"cmp"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/user"
+	"strconv"
+
+	"github.com/creack/pty"
+	"golang.org/x/crypto/ssh"
+	"golang.org/x/sys/unix"
+
+	"fleet/node/system/process"
+)
+
+// openTerminal makes a terminal for an account: the end that a child gets and the
+// one that shows and types.
+func openTerminal(a process.Account, s size, modes string) (child, screen *os.File, err error) {
+	blocking, child, err := pty.Open()
+	if err != nil {
+		return nil, nil, fmt.Errorf("open a terminal: %w", err)
+	}
+	defer blocking.Close()
+	if screen, err = interruptible(blocking); err != nil {
+		_ = child.Close()
+		return nil, nil, fmt.Errorf("open a terminal: %w", err)
+	}
+	if err = own(child, a); err == nil {
+		err = setModes(child, modes)
+	}
+	if err == nil {
+		err = resize(screen, s)
+	}
+	if err != nil {
+		_, _ = child.Close(), screen.Close() // the first error counts
+		return nil, nil, fmt.Errorf("open a terminal: %w", err)
+	}
+	return child, screen, nil
+}
+
+// own gives a terminal to its user, who opens it by name (tmux, gpg), and to the
+// group by which "write" and "wall" reach it.
+func own(f *os.File, a process.Account) error {
+	if a.Own {
+		return nil
+	}
+	uid, err := strconv.Atoi(a.UID)
+	if err != nil {
+		return err
+	}
+	gid := -1
+	if g, err := user.LookupGroup("tty"); err == nil {
+		gid, _ = strconv.Atoi(g.Gid) // a number, or the lookup had failed
+	}
+	return f.Chown(uid, gid)
+}
+
+// interruptible is the same file again, of which a read ends when it is closed.
+func interruptible(f *os.File) (*os.File, error) {
+	fd, err := unix.FcntlInt(f.Fd(), unix.F_DUPFD_CLOEXEC, 0)
+	if err != nil {
+		return nil, err
+	}
+	if err := unix.SetNonblock(fd, true); err != nil {
+		return nil, errors.Join(err, unix.Close(fd))
+	}
+	return os.NewFile(uintptr(fd), f.Name()), nil
+}
+
+func resize(f *os.File, s size) error {
+	return control(f, func(fd int) error {
+		return unix.IoctlSetWinsize(fd, unix.TIOCSWINSZ,
+			&unix.Winsize{Row: uint16(s.Rows), Col: uint16(s.Columns), Xpixel: uint16(s.Width), Ypixel: uint16(s.Height)})
+	})
+}
+
+// control calls do with the descriptor of f. Its Fd would make reads block again.
+func control(f *os.File, do func(fd int) error) error {
+	raw, err := f.SyscallConn()
+	if err != nil {
+		return err
+	}
+	var failed error
+	err = raw.Control(func(fd uintptr) { failed = do(int(fd)) })
+	return errors.Join(err, failed)
+}
+
+// readBuffered reads from a non-blocking file without waiting. It returns 0 and no
+// error if nothing is there yet.
+func readBuffered(f *os.File, b []byte) (n int, err error) {
+	err = control(f, func(fd int) (err error) {
+		n, err = unix.Read(fd, b)
+		return err
+	})
+	switch {
+	case errors.Is(err, unix.EAGAIN):
+		return 0, nil
+	case n <= 0:
+		return 0, cmp.Or(err, io.EOF)
+	}
+	return n, nil
+}
+
+// Modes of a terminal by their numbers in RFC 4254 8: characters that control it,
+// and flags. Those that only one system has are left out.
+var (
+	controls = map[byte]int{
+		1: unix.VINTR, 2: unix.VQUIT, 3: unix.VERASE, 4: unix.VKILL, 5: unix.VEOF, 6: unix.VEOL, 7: unix.VEOL2, 8: unix.VSTART,
+		9: unix.VSTOP, 10: unix.VSUSP, 12: unix.VREPRINT, 13: unix.VWERASE, 14: unix.VLNEXT, 18: unix.VDISCARD,
+	}
+	inputFlags = map[byte]flags{
+		30: unix.IGNPAR, 31: unix.PARMRK, 32: unix.INPCK, 33: unix.ISTRIP, 34: unix.INLCR, 35: unix.IGNCR, 36: unix.ICRNL,
+		38: unix.IXON, 39: unix.IXANY, 40: unix.IXOFF, 41: unix.IMAXBEL, 42: unix.IUTF8,
+	}
+	localFlags = map[byte]flags{
+		50: unix.ISIG, 51: unix.ICANON, 53: unix.ECHO, 54: unix.ECHOE, 55: unix.ECHOK, 56: unix.ECHONL, 57: unix.NOFLSH,
+		58: unix.TOSTOP, 59: unix.IEXTEN, 60: unix.ECHOCTL, 61: unix.ECHOKE, 62: unix.PENDIN,
+	}
+	outputFlags = map[byte]flags{70: unix.OPOST, 72: unix.ONLCR, 73: unix.OCRNL, 74: unix.ONOCR, 75: unix.ONLRET}
+)
+
+// setModes gives a terminal the modes of the user's own. They are pairs of a byte
+// and a number; what this system does not know is passed over.
+func setModes(f *os.File, modes string) error {
+	if modes == "" {
+		return nil
+	}
+	return control(f, func(fd int) error {
+		t, err := unix.IoctlGetTermios(fd, getModes)
+		if err != nil {
+			return err
+		}
+		set := func(all *flags, flag flags, on bool) {
+			if *all &^= flag; on {
+				*all |= flag
+			}
+		}
+		for ; len(modes) >= 5 && modes[0] != 0 && modes[0] < 160; modes = modes[5:] {
+			op, value := modes[0], binary.BigEndian.Uint32([]byte(modes[1:5]))
+			if i, ok := controls[op]; ok {
+				t.Cc[i] = byte(value)
+				if value == 255 { // none
+					t.Cc[i] = noControl
+				}
+			}
+			set(&t.Iflag, inputFlags[op], value != 0)
+			set(&t.Lflag, localFlags[op], value != 0)
+			set(&t.Oflag, outputFlags[op], value != 0)
+		}
+		return unix.IoctlSetTermios(fd, putModes, t)
+	})
+}
+
+// TerminalModes returns the modes of a client's terminal, or none if f is not a terminal.
+func TerminalModes(f *os.File) ssh.TerminalModes {
+	modes := ssh.TerminalModes{}
+	t, err := unix.IoctlGetTermios(int(f.Fd()), getModes)
+	if err != nil {
+		return modes
+	}
+	for op, i := range controls {
+		if modes[op] = uint32(t.Cc[i]); t.Cc[i] == noControl {
+			modes[op] = 255
+		}
+	}
+	get := func(all flags, table map[byte]flags) {
+		for op, flag := range table {
+			if modes[op] = 0; all&flag != 0 {
+				modes[op] = 1
+			}
+		}
+	}
+	get(t.Iflag, inputFlags)
+	get(t.Lflag, localFlags)
+	get(t.Oflag, outputFlags)
+	return modes
+}

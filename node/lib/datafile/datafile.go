@@ -1,0 +1,234 @@
+// Package datafile reads the YAML and JSON that users supply, and writes YAML. It is the
+// only package that imports the YAML library.
+//
+// Time and memory are linear in the size of the input. Size, depth, the number of values
+// and the expansion of aliases are checked while the tree is built, so a caller can walk
+// the result without limits of its own. Scalars keep their spelling: 1.10 stays 1.10.
+//
+// Only the library's scanner is used (scan.go). Its parser takes quadratic time in the
+// keys of a map and has no limits, so yaml.go parses the tokens.
+package datafile
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"regexp"
+	"strings"
+
+	"fleet/node/lib/savedtext"
+)
+
+// Limits that apply to every file.
+const (
+	MaxDepth  = 32
+	MaxValues = 1_000_000
+
+	maxAliased = 100_000 // values that aliases repeat
+
+	// maxGrowth is how far a file may grow if its aliases are expanded and each value is
+	// written with the keys that lead to it, as an import does.
+	maxGrowth = 32 << 20
+)
+
+// Kind is the type of a value.
+type Kind uint8
+
+// Kinds of values.
+const (
+	Null Kind = iota
+	Bool
+	Integer // in any YAML notation, such as 0755 or 1_000
+	Number  // any other YAML number, and every JSON number
+	String
+	List
+	Map
+
+	// These exist only until resolve has run.
+	anchor   // Text names Items[0]
+	alias    // Text names an anchor; Items[0] is its value
+	mergeKey // <<
+)
+
+// Position is where something starts, counted from 1. It is zero if unknown.
+type Position struct{ Line, Column int32 }
+
+// Node is a value. A scalar can occur several times in a tree; a list or map occurs once.
+type Node struct {
+	Position
+	Kind  Kind
+	Text  string  // of a scalar
+	Items []*Node // of a List
+	Pairs []Pair  // of a Map, in the order of the file
+}
+
+// Pair is an entry of a Map.
+type Pair struct {
+	Position
+	Key     string
+	KeyKind Kind
+	Value   *Node
+}
+
+// Format selects the syntax.
+type Format uint8
+
+// Formats.
+const (
+	Detect Format = iota // JSON if the file is a valid JSON object or array, otherwise YAML
+	JSON
+	YAML
+)
+
+// Options control Parse.
+type Options struct {
+	Format    Format
+	MaxSize   int // in bytes; required
+	MaxValues int // 0 means MaxValues
+
+	// Repeats keeps repeated keys and joins the maps of several YAML documents.
+	Repeats bool
+
+	// Frozen reads YAML exactly as release 143d6b2 did, including its mistakes. Stored
+	// content needs it, because every host must see the same values.
+	Frozen bool
+}
+
+// Error is a problem at a position in the file.
+type Error struct {
+	Position
+	Text  string
+	limit bool
+}
+
+func (e *Error) Error() string {
+	if e.Line == 0 || strings.HasPrefix(e.Text, "line ") {
+		return e.Text
+	}
+	return fmt.Sprintf("line %d: %s", e.Line, e.Text)
+}
+
+// Errorf returns an *Error at p.
+func (p Position) Errorf(format string, args ...any) error {
+	return &Error{Position: p, Text: fmt.Sprintf(format, args...)}
+}
+
+func (p Position) overLimit(format string, args ...any) error {
+	return &Error{Position: p, Text: fmt.Sprintf(format, args...), limit: true}
+}
+
+// Parse reads a file in any encoding that savedtext accepts. A YAML file without content
+// gives a Null without a position.
+func Parse(b []byte, o Options) (*Node, error) {
+	if len(b) > o.MaxSize {
+		return nil, fmt.Errorf("it has %d bytes, at most %d are allowed", len(b), o.MaxSize)
+	}
+	text, err := savedtext.Decode(b)
+	if err != nil {
+		return nil, err
+	}
+	if o.MaxValues == 0 {
+		o.MaxValues = MaxValues
+	}
+	root, err := parse(text, o)
+	if err != nil {
+		return nil, ExplainSpace(text, explainStart(text, err))
+	}
+	if root.Kind == String { // YAML reads a comment and the JSON below it as one text
+		if err := explainStart(text, nil); err != nil {
+			return nil, err
+		}
+	}
+	r := resolver{budget: budget{max: o.MaxValues}, Options: o, bytes: len(text) + maxGrowth, anchors: map[string]*Node{}}
+	return r.resolve(root, 0, 0)
+}
+
+// bracketed reports whether text starts as a JSON object or array does.
+func bracketed(text []byte) bool {
+	text = bytes.TrimLeft(text, " \t\r\n")
+	return len(text) > 0 && (text[0] == '{' || text[0] == '[')
+}
+
+func parse(text []byte, o Options) (*Node, error) {
+	if o.Format == YAML || o.Format == Detect && !bracketed(text) {
+		return parseYAML(text, o)
+	}
+	root, err := parseJSON(text, o)
+	var asJSON, asYAML *Error
+	if o.Format == JSON || !errors.As(err, &asJSON) || asJSON.limit {
+		return root, err
+	}
+	// Report the error of the syntax that explains more of the file.
+	if root, err = parseYAML(text, o); errors.As(err, &asYAML) &&
+		(asJSON.Line > asYAML.Line || asJSON.Line == asYAML.Line && asJSON.Column >= asYAML.Column) {
+		err = asJSON.Errorf("invalid JSON or YAML: %s", strings.TrimPrefix(asJSON.Text, "JSON: "))
+	}
+	return root, err
+}
+
+// budget counts the values of a tree.
+type budget struct{ used, max int }
+
+func (b *budget) take(at Position, depth int) error {
+	b.used++
+	switch {
+	case depth > MaxDepth:
+		return at.overLimit("it is nested deeper than %d", MaxDepth)
+	case b.used > b.max:
+		return at.overLimit("it has more than %d values", b.max)
+	}
+	return nil
+}
+
+const (
+	noBreakSpace = "\u00a0"
+	spaceAdvice  = "line %d has a no-break space (U+00A0), as copied from a web page: replace it with a normal space"
+)
+
+// misplacedSpace matches a no-break space in indentation or after a separator.
+var misplacedSpace = regexp.MustCompile(`(?m)(?:^[ \t-]*|[:,\[{] *)\x{A0}`)
+
+// ExplainSpace adds a likely cause to the error for a rejected file: a no-break space
+// where the syntax needs a space. Without one, it returns err.
+func ExplainSpace(b []byte, err error) error {
+	var e *Error
+	if errors.As(err, &e) && (e.limit || strings.Contains(e.Text, "no-break space")) {
+		return err
+	}
+	text, _ := savedtext.UTF8(b) // nil if it is not text
+	if !bytes.Contains(text, []byte(noBreakSpace)) {
+		return err
+	}
+	match := misplacedSpace.FindIndex(text)
+	if match == nil {
+		return err
+	}
+	at := Position{Line: 1, Column: 1}.advance(text[:match[1]-len(noBreakSpace)])
+	return at.Errorf(spaceAdvice+" (%v)", at.Line, err)
+}
+
+// explainStart replaces a syntax error if the text starts with something that was pasted along.
+func explainStart(text []byte, err error) error {
+	start := bytes.TrimLeft(text, " \t\r\n")
+	at := Position{Line: 1, Column: 1}.advance(text[:len(text)-len(start)])
+	switch {
+	case bytes.HasPrefix(start, []byte("```")):
+		return at.Errorf("remove the Markdown fence (```) around the text")
+	case bytes.HasPrefix(start, []byte("// ")):
+		return at.Errorf("JSON and YAML have no // comments: remove this line")
+	}
+	return err
+}
+
+// advance returns the position after text, which starts at p.
+func (p Position) advance(text []byte) Position {
+	for _, c := range text {
+		switch {
+		case c == '\n':
+			p = Position{p.Line + 1, 1}
+		case c&0xC0 != 0x80: // the first byte of a character
+			p.Column++
+		}
+	}
+	return p
+}

@@ -1,0 +1,165 @@
+// Package reverse keeps a connection open from a host to every voter, over which the
+// quorum calls it when it cannot be dialled, or need not be (node/peer/rpc: Client). To
+// every voter and not to two of them: there are five at most, and so the next leader
+// has its connections at once when the last one is gone. It costs a voter one idle
+// connection a host, which its limits are made for.
+package reverse
+
+import (
+	"context"
+	"log/slog"
+	"math/rand/v2"
+	"net"
+	"slices"
+	"sync"
+	"time"
+
+	"fleet/node/fleet"
+	"fleet/node/transport"
+)
+
+// Pauses before a lost connection is opened again. A voter that starts anew is
+// called by the whole fleet, so the first pause is spread too.
+const (
+	first  = time.Second
+	long   = 15 * time.Second
+	steady = 30 * time.Second // a connection that lasted this long was in order
+)
+
+// Host is the host that keeps the connections.
+type Host interface {
+	ID() fleet.NodeID
+	Voters() []fleet.NodeID
+	TrustChanged() <-chan struct{} // others may vote
+	InFleet() context.Context      // ends when the host is of the fleet no more, or stops
+	Dial(ctx context.Context, p transport.Proto, as fleet.Role, node fleet.NodeID, role fleet.Role) (net.Conn, error)
+	ServeReverse(ctx context.Context, l net.Listener) error // what comes over them
+	Log(component string) *slog.Logger
+}
+
+// Connections are the part of a host.
+type Connections struct{ host Host }
+
+// New makes the part.
+func New(host Host) *Connections { return &Connections{host} }
+
+// Run keeps the connections and serves the calls that come over them.
+func (k *Connections) Run(ctx context.Context) error {
+	ctx, cancel := context.WithCancel(ctx)
+	var keepers sync.WaitGroup
+	defer keepers.Wait()
+	defer cancel()
+	opened := &openedConns{conns: make(chan net.Conn), closed: make(chan struct{})}
+	keepers.Go(func() { k.keep(ctx, opened) })
+	return k.host.ServeReverse(ctx, opened)
+}
+
+// keep has one keeper run for each voter that trust.json names.
+func (k *Connections) keep(ctx context.Context, to *openedConns) {
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	running := map[fleet.NodeID]context.CancelFunc{}
+	for {
+		changed := k.host.TrustChanged()
+		voters := k.host.Voters()
+		for id, stop := range running {
+			if !slices.Contains(voters, id) {
+				stop()
+				delete(running, id)
+			}
+		}
+		for _, id := range voters {
+			if running[id] != nil || id == k.host.ID() {
+				continue
+			}
+			keeping, stop := context.WithCancel(ctx)
+			running[id] = stop
+			wg.Go(func() { k.keepTo(keeping, id, to) })
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			for _, stop := range running {
+				stop()
+			}
+			return
+		}
+	}
+}
+
+// keepTo keeps one connection to one voter.
+func (k *Connections) keepTo(ctx context.Context, voter fleet.NodeID, to *openedConns) {
+	pause := time.Duration(0)
+	for {
+		timer := time.NewTimer(pause/2 + rand.N(pause/2+1))
+		select {
+		case <-ctx.Done():
+			timer.Stop()
+			return
+		case <-k.host.InFleet().Done(): // no voter takes it
+			timer.Stop()
+			return
+		case <-timer.C:
+		}
+		began := time.Now() // elapsed time, not the fleet's
+		if err := k.open(ctx, voter, to); err != nil && ctx.Err() == nil {
+			k.host.Log("reverse").Debug("no reverse connection", "peer", voter, "err", err)
+		}
+		if time.Since(began) >= steady {
+			pause = 0
+		}
+		pause = min(max(2*pause, first), long)
+	}
+}
+
+// open opens one connection and returns when it has ended.
+func (k *Connections) open(ctx context.Context, voter fleet.NodeID, to *openedConns) error {
+	c, err := k.host.Dial(ctx, transport.Reverse, fleet.RoleAgent, voter, fleet.RoleQuorum)
+	if err != nil {
+		return err
+	}
+	conn := c.(*transport.Conn)
+	if !to.offer(ctx, conn) {
+		return conn.Close()
+	}
+	select {
+	case <-conn.Done():
+		return nil
+	case <-ctx.Done():
+		return conn.Close() // the voter is none any more, or this host stops: calls had their grace
+	}
+}
+
+// openedConns is a listener of connections that were dialled.
+type openedConns struct {
+	conns  chan net.Conn
+	once   sync.Once
+	closed chan struct{} // closed by Close
+}
+
+func (o *openedConns) offer(ctx context.Context, c net.Conn) bool {
+	select {
+	case o.conns <- c:
+		return true
+	case <-o.closed:
+	case <-ctx.Done():
+	}
+	return false
+}
+
+func (o *openedConns) Accept() (net.Conn, error) {
+	select {
+	case c := <-o.conns:
+		return c, nil
+	case <-o.closed:
+		return nil, net.ErrClosed
+	}
+}
+
+func (o *openedConns) Close() error {
+	o.once.Do(func() { close(o.closed) })
+	return nil
+}
+
+// Addr is asked by nobody: the connections have addresses.
+func (o *openedConns) Addr() net.Addr { return nil }

@@ -1,0 +1,59 @@
+package rpc
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"fleet/node/fleet"
+	"fleet/node/lib/stagger"
+)
+
+// CallAnyVoter calls a method that each of some voters can answer, and that is safe to
+// repeat. It begins with the one that answered last, and asks the next when one has
+// failed or was silent for a while: a voter that is off costs that while, once. A
+// refusal (fleet.Denied) is an answer.
+func CallAnyVoter[Req, Resp any](ctx context.Context, c *Client, voters []fleet.NodeID, while time.Duration, method string, req *Req) (*Resp, error) {
+	return CallAnyVoterUntil[Req, Resp](ctx, c, voters, while, method, req, func(err error) bool { return fleet.KindOf(err) == fleet.Denied })
+}
+
+// CallAnyVoterUntil is CallAnyVoter with a function that selects the errors that are answers.
+func CallAnyVoterUntil[Req, Resp any](ctx context.Context, c *Client, voters []fleet.NodeID, while time.Duration, method string, req *Req,
+	final func(error) bool) (*Resp, error) {
+	voters = slices.Clone(voters)
+	rand.Shuffle(len(voters), func(i, j int) { voters[i], voters[j] = voters[j], voters[i] }) // hosts are spread over them
+	c.mu.Lock()
+	i := slices.Index(voters, c.answered)
+	if i < 0 { // one that needs no handshake
+		i = slices.IndexFunc(voters, func(id fleet.NodeID) bool { return c.conns[QuorumHost(id)] != nil })
+	}
+	if i > 0 {
+		voters[0], voters[i] = voters[i], voters[0]
+	}
+	c.mu.Unlock()
+	type answer struct {
+		voter   fleet.NodeID
+		resp    *Resp
+		refusal error
+	}
+	a, failures := stagger.First(ctx, len(voters), while, func(ctx context.Context, i int, _ func()) (answer, error) {
+		resp, err := Call[Req, Resp](ctx, c, QuorumHost(voters[i]), method, req)
+		if err != nil && !final(err) {
+			return answer{}, fmt.Errorf("%s: %w", voters[i], err)
+		}
+		return answer{voters[i], resp, err}, nil
+	})
+	if a.voter == "" {
+		if err := errors.Join(append(failures, context.Cause(ctx))...); err != nil {
+			return nil, err
+		}
+		return nil, fleet.Errorf(fleet.Unavailable, "there is no voter to ask")
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.answered = a.voter
+	return a.resp, a.refusal
+}

@@ -1,0 +1,107 @@
+// Package rpctest joins the hosts of a test by node/peer/rpc over net.Pipe: real calls
+// by the real table, without ports, keys and TLS, also in virtual time.
+package rpctest
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"net"
+	"sync"
+	"testing"
+
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/peer/rpc"
+)
+
+// Net is what the hosts are joined by. The zero value joins nobody.
+type Net struct {
+	mu    sync.Mutex // guards hosts
+	hosts map[fleet.NodeID]*listener
+}
+
+// Serve has a host answer until the test ends or stop is called.
+func (n *Net) Serve(t *testing.T, node fleet.NodeID, answer func(*rpc.Server)) (stop func()) {
+	t.Helper()
+	s := rpc.NewServer(slog.New(slog.DiscardHandler), rpc.Methods, func(c net.Conn) (identity.Peer, bool) {
+		known, ok := c.(conn)
+		return known.peer, ok
+	})
+	answer(s)
+	l := &listener{conns: make(chan net.Conn), closed: make(chan struct{})}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.hosts == nil {
+		n.hosts = map[fleet.NodeID]*listener{}
+	}
+	n.hosts[node] = l
+	ctx, cancel := context.WithCancel(context.Background())
+	done := make(chan error, 1)
+	go func() { done <- s.Serve(ctx, l) }()
+	stop = sync.OnceFunc(func() {
+		cancel()
+		if err := <-done; err != nil {
+			t.Errorf("%s: Serve: %v", node, err)
+		}
+	})
+	t.Cleanup(stop)
+	return stop
+}
+
+// Client calls the hosts as one of them, until the test ends.
+func (n *Net) Client(t *testing.T, as identity.Peer) *rpc.Client {
+	c := rpc.NewClient(func(ctx context.Context, node fleet.NodeID, _ fleet.Role) (net.Conn, error) {
+		n.mu.Lock()
+		l := n.hosts[node]
+		n.mu.Unlock()
+		if l == nil {
+			return nil, errRefused
+		}
+		ours, theirs := net.Pipe()
+		select {
+		case l.conns <- conn{theirs, as}:
+			return ours, nil
+		case <-l.closed:
+			return nil, errRefused
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		}
+	})
+	t.Cleanup(func() {
+		if err := c.Close(); err != nil {
+			t.Errorf("close the client of %s: %v", as.Node, err)
+		}
+	})
+	return c
+}
+
+var errRefused = errors.New("connection refused")
+
+// conn is a connection with who opened it.
+type conn struct {
+	net.Conn
+	peer identity.Peer
+}
+
+type listener struct {
+	conns  chan net.Conn
+	once   sync.Once
+	closed chan struct{} // closed by Close
+}
+
+func (l *listener) Accept() (net.Conn, error) {
+	select {
+	case c := <-l.conns:
+		return c, nil
+	case <-l.closed:
+		return nil, net.ErrClosed
+	}
+}
+
+func (l *listener) Close() error {
+	l.once.Do(func() { close(l.closed) })
+	return nil
+}
+
+func (l *listener) Addr() net.Addr { return &net.TCPAddr{} }

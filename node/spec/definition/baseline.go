@@ -1,0 +1,292 @@
+package definition
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"fleet/node/document"
+	"fleet/node/fleet"
+	"fleet/node/lib/datafile"
+)
+
+// Baseline says which patches hosts are to have: SSM's patch baseline, as "aws ssm
+// get-patch-baseline" prints it. A rule may also be written short, with its filters
+// as keys of its own: {Classification: Security, ApproveAfterDays: 3}.
+type Baseline struct {
+	OperatingSystem string // DEBIAN, UBUNTU, ...
+	Description     string
+	PatchGroups     []string // hosts whose label PatchGroup is one of these have it
+	Default         bool     // hosts of this system without a group that names one have it
+
+	Global   []Filter // what does not match is not approved by rules
+	Rules    []Rule
+	Approved []string // names, advisories, CVEs; "*" and "?" stand for others
+	Rejected []string
+	Level    string // compliance level of Approved
+	Block    bool   // a rejected patch is not installed as a dependency either
+}
+
+// Rule approves patches.
+type Rule struct {
+	Filters     []Filter // all must match
+	Level       string   // compliance level; "" is UNSPECIFIED
+	AfterDays   int
+	Until       time.Time // approved if released before this; zero: AfterDays counts
+	NonSecurity bool      // also what mends no security
+}
+
+// Filter matches patches of which the property Key is one of Values.
+type Filter struct {
+	Key    string // PRODUCT, CLASSIFICATION, SEVERITY, ...
+	Values []string
+}
+
+// Levels of compliance, the highest first.
+var Levels = []string{"CRITICAL", "HIGH", "MEDIUM", "LOW", "INFORMATIONAL", "UNSPECIFIED"}
+
+// PatchGroup is the label by which a host has its baseline: the one of SSM's two forms
+// that has no space.
+const PatchGroup = "PatchGroup"
+
+var (
+	patchSystems = []string{
+		"DEBIAN", "UBUNTU", "RASPBIAN", "REDHAT_ENTERPRISE_LINUX", "ROCKY_LINUX", "ALMA_LINUX", "CENTOS", "ORACLE_LINUX",
+		"AMAZON_LINUX_2023", "AMAZON_LINUX_2022", "AMAZON_LINUX_2", "SUSE", "FEDORA",
+	}
+	filterKeys = []string{
+		"PRODUCT", "CLASSIFICATION", "SEVERITY", "PRIORITY", "SECTION", "NAME", "ARCH", "VERSION", "ADVISORY_ID", "CVE_ID", "REPOSITORY",
+	}
+	// Of what SSM prints of a baseline, and no part of what it says.
+	idleBaseline = []string{
+		"kind", "baselineid", "name", "createddate", "modifieddate", "approvedpatchesenablenonsecurity", "availablesecurityupdatescompliancestatus",
+	}
+	baselineName = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[a-zA-Z0-9_.-]{3,128}$`) })
+)
+
+// Limits of a baseline, as in SSM.
+const (
+	maxRules   = 10
+	maxFilters = 4
+	maxValues  = 20
+	maxPatches = 50
+	maxDays    = 360
+)
+
+func checkBaseline(name string, content []byte, _ map[string]string) error {
+	if err := CheckBaselineName(name); err != nil {
+		return err
+	}
+	_, err := ParseBaseline(content)
+	return err
+}
+
+// CheckBaselineName accepts the name of a baseline of one's own.
+func CheckBaselineName(name string) error {
+	if !baselineName().MatchString(name) {
+		return fleet.CodeErrorf(fleet.Invalid, "ValidationException", "the name %.140q of a baseline is not 3 to 128 letters, digits and _.-", name)
+	}
+	if BuiltIn(name) {
+		return fleet.CodeErrorf(fleet.Invalid, "ValidationException", "%s: names that begin with AWS- or Fleet- are those of built-in baselines", name).
+			WithHint("give yours another name: --name NAME")
+	}
+	return nil
+}
+
+// ParseBaseline reads a baseline, JSON or YAML. The error has all problems.
+func ParseBaseline(content []byte) (*Baseline, error) {
+	tree, err := document.Tree(content)
+	if err != nil {
+		return nil, fleet.CodeErrorf(fleet.Invalid, "ValidationException", "baseline: %w", err)
+	}
+	r := &baselineReader{}
+	b := r.baseline(r.table("it", tree))
+	if len(r.problems) > 0 {
+		return nil, fleet.CodeErrorf(fleet.Invalid, "ValidationException", "baseline: %w", datafile.ExplainSpace(content, errors.New(strings.Join(r.problems, "; "))))
+	}
+	return b, nil
+}
+
+// baselineReader turns a tree into a Baseline and collects what is wrong.
+type baselineReader struct{ problems []string }
+
+func (r *baselineReader) wrong(format string, args ...any) {
+	r.problems = append(r.problems, fmt.Sprintf(format, args...))
+}
+
+// table is a value as a map with keys in small letters; reading a key takes it out.
+func (r *baselineReader) table(what string, v any) map[string]any {
+	m, ok := v.(map[string]any)
+	if !ok {
+		if v != nil {
+			r.wrong("%s must be a map", what)
+		}
+		return map[string]any{}
+	}
+	low := make(map[string]any, len(m))
+	for k, v := range m {
+		low[plainKey(k)] = v
+	}
+	return low
+}
+
+func plainKey(k string) string {
+	return strings.NewReplacer("_", "", "-", "", " ", "").Replace(strings.ToLower(k))
+}
+
+func take(m map[string]any, key string) any {
+	v := m[key]
+	delete(m, key)
+	return v
+}
+
+// rest names the keys that nobody has taken.
+func (r *baselineReader) rest(where string, m map[string]any, known string) {
+	for _, k := range slices.Sorted(maps.Keys(m)) {
+		r.wrong("%s%.64q is not a key here: there are %s", where, k, known)
+	}
+}
+
+// texts is a list of texts, or one.
+func (r *baselineReader) texts(what string, v any, most int) []string {
+	list, isList := v.([]any)
+	if !isList && v != nil {
+		list = []any{v}
+	}
+	var all []string
+	for _, v := range list {
+		switch v.(type) {
+		case nil, map[string]any, []any:
+			r.wrong("%s must be texts", what)
+			return nil
+		}
+		text := strings.TrimSpace(fmt.Sprint(v))
+		if _, err := path.Match(text, ""); err != nil || text == "" || len(text) > 256 {
+			r.wrong("%s: %.64q is no name or pattern", what, text)
+			continue
+		}
+		all = append(all, text)
+	}
+	if len(all) > most {
+		r.wrong("%s: %d are over the limit of %d", what, len(all), most)
+	}
+	return all
+}
+
+func (r *baselineReader) yes(what string, v any) bool {
+	b, ok := v.(bool)
+	if !ok && v != nil {
+		r.wrong("%s must be true or false", what)
+	}
+	return b
+}
+
+func (r *baselineReader) word(what string, v any, allowed []string) string {
+	if v == nil {
+		return ""
+	}
+	word := strings.ToUpper(strings.NewReplacer(" ", "_", "-", "_").Replace(strings.TrimSpace(fmt.Sprint(v))))
+	if !slices.Contains(allowed, word) {
+		r.wrong("%s %.40q is none of %s", what, word, strings.Join(allowed, ", "))
+	}
+	return word
+}
+
+func (r *baselineReader) baseline(m map[string]any) *Baseline {
+	b := &Baseline{
+		OperatingSystem: r.word("OperatingSystem", take(m, "operatingsystem"), patchSystems),
+		PatchGroups:     r.texts("PatchGroups", take(m, "patchgroups"), 1000),
+		Default:         r.yes("DefaultBaseline", take(m, "defaultbaseline")),
+		Approved:        r.texts("ApprovedPatches", take(m, "approvedpatches"), maxPatches),
+		Rejected:        r.texts("RejectedPatches", take(m, "rejectedpatches"), maxPatches),
+		Level:           r.word("ApprovedPatchesComplianceLevel", take(m, "approvedpatchescompliancelevel"), Levels),
+		Block:           r.word("RejectedPatchesAction", take(m, "rejectedpatchesaction"), []string{"ALLOW_AS_DEPENDENCY", "BLOCK"}) == "BLOCK",
+	}
+	if b.OperatingSystem == "" {
+		r.wrong("OperatingSystem is missing: one of %s", strings.Join(patchSystems, ", "))
+	}
+	if text := take(m, "description"); text != nil {
+		b.Description = fmt.Sprint(text)
+	}
+	if list, _ := take(m, "sources").([]any); len(list) > 0 { //nolint:errcheck // absent is none
+		r.wrong("Sources: hosts have their patches from the repositories that they are set up with")
+	}
+	b.Global = r.filters("GlobalFilters", take(m, "globalfilters"))
+	rules := take(m, "approvalrules")
+	if wrapped, ok := rules.(map[string]any); ok {
+		w := r.table("ApprovalRules", wrapped)
+		rules = take(w, "patchrules")
+		r.rest("ApprovalRules: ", w, "PatchRules")
+	}
+	list, ok := rules.([]any)
+	if !ok && rules != nil {
+		r.wrong("ApprovalRules must be a list of rules")
+	}
+	if len(list) > maxRules {
+		r.wrong("%d rules are over the limit of %d", len(list), maxRules)
+	}
+	for i, v := range list {
+		b.Rules = append(b.Rules, r.rule(fmt.Sprintf("rule %d: ", i+1), v))
+	}
+	for _, k := range idleBaseline {
+		delete(m, k)
+	}
+	r.rest("", m, "OperatingSystem, Description, PatchGroups, DefaultBaseline, GlobalFilters, ApprovalRules, ApprovedPatches, RejectedPatches, RejectedPatchesAction")
+	return b
+}
+
+func (r *baselineReader) rule(where string, v any) Rule {
+	m := r.table(where+"it", v)
+	rule := Rule{
+		Level:       r.word(where+"ComplianceLevel", take(m, "compliancelevel"), Levels),
+		NonSecurity: r.yes(where+"EnableNonSecurity", take(m, "enablenonsecurity")),
+		Filters:     r.filters(where+"PatchFilterGroup", take(m, "patchfiltergroup")),
+	}
+	days, until := take(m, "approveafterdays"), take(m, "approveuntildate")
+	if days != nil {
+		n, err := fmt.Sscan(fmt.Sprint(days), &rule.AfterDays)
+		if n != 1 || err != nil || rule.AfterDays < 0 || rule.AfterDays > maxDays {
+			r.wrong("%sApproveAfterDays %.20v is no number from 0 to %d", where, days, maxDays)
+		}
+	}
+	if until != nil {
+		day, err := time.Parse(time.DateOnly, fmt.Sprint(until))
+		if err != nil {
+			r.wrong("%sApproveUntilDate %.20v is no date such as 2026-07-01", where, until)
+		}
+		if rule.Until = day.AddDate(0, 0, 1); days != nil {
+			r.wrong("%sApproveAfterDays and ApproveUntilDate exclude each other", where)
+		}
+	}
+	for _, key := range filterKeys {
+		if v := take(m, plainKey(key)); v != nil {
+			rule.Filters = append(rule.Filters, Filter{key, r.texts(where+key, v, maxValues)})
+		}
+	}
+	r.rest(where, m, "PatchFilterGroup, ComplianceLevel, ApproveAfterDays, ApproveUntilDate, EnableNonSecurity and "+strings.Join(filterKeys, ", "))
+	return rule
+}
+
+// filters reads {PatchFilters: [{Key, Values}]}.
+func (r *baselineReader) filters(where string, v any) (all []Filter) {
+	m := r.table(where, v)
+	list, ok := take(m, "patchfilters").([]any)
+	if !ok && v != nil && len(m) > 0 {
+		r.wrong("%s has no PatchFilters", where)
+	}
+	if len(list) > maxFilters {
+		r.wrong("%s: %d filters are over the limit of %d", where, len(list), maxFilters)
+	}
+	for _, v := range list {
+		m := r.table(where, v)
+		all = append(all, Filter{r.word(where+": Key", take(m, "key"), filterKeys), r.texts(where+": Values", take(m, "values"), maxValues)})
+		r.rest(where+": ", m, "Key and Values")
+	}
+	return all
+}

@@ -1,0 +1,51 @@
+// Package definition is the table of types of definitions: texts that operators
+// sign and the fleet keeps under names, with versions. The log takes any type
+// and knows none (raftfsm); what a type means, and what is wrong with a content,
+// its row here says, to who signs and to the leader before it proposes.
+//
+// A new type is one row here, one in node/trust/authz, and one file in node/cli. Routes
+// and writes come from the table.
+package definition
+
+import (
+	"slices"
+
+	"fleet/node/fleet"
+)
+
+// Type is one type of definitions.
+type Type struct {
+	Name string // as in the operation "Define"+Name
+
+	// Check says what is wrong with one version: nil, or an error of kind Invalid
+	// with all problems.
+	Check func(name string, content []byte, attributes map[string]string) error
+}
+
+// Types is the table.
+var Types = []Type{
+	{"Document", checkDocument},
+	{Parameter, checkParameter},
+	{fleet.GrantType, checkGrant},
+	{"Baseline", checkBaseline},
+	{RuleType, checkRule},
+}
+
+// Operation is what an operator signs to change definitions of the type.
+func (t Type) Operation() string { return "Define" + t.Name }
+
+// Find finds a type by a function of it; false if there is none.
+func find(same func(Type) bool) (Type, error) {
+	if i := slices.IndexFunc(Types, same); i >= 0 {
+		return Types[i], nil
+	}
+	return Type{}, fleet.Errorf(fleet.NotFound, "there is no such type of definitions in this release")
+}
+
+// ByName finds a type by its name.
+func ByName(name string) (Type, error) { return find(func(t Type) bool { return t.Name == name }) }
+
+// ByOperation finds the type that an operation changes.
+func ByOperation(operation string) (Type, error) {
+	return find(func(t Type) bool { return t.Operation() == operation })
+}

@@ -1,0 +1,57 @@
+package definition
+
+import (
+	"bytes"
+	"regexp"
+	"strings"
+	"sync"
+
+	"fleet/node/fleet"
+	"fleet/node/lib/wire"
+)
+
+const maxReaders = 100 // of one grant
+
+// An account is a name as systems and directories have it, or a number.
+var accountName = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[^\s:,/\x00-\x1f-][^\s:,/\x00-\x1f]{0,255}$`) })
+
+// ParseGrant reads the content of a grant.
+func ParseGrant(content []byte) (*fleet.ReadGrant, error) {
+	g := new(fleet.ReadGrant)
+	if err := wire.StrictJSON(content, g); err != nil {
+		return nil, fleet.Errorf(fleet.Invalid, "the grant cannot be read: %v", err)
+	}
+	return g, nil
+}
+
+func checkGrant(name string, content []byte, attributes map[string]string) error {
+	wrong := func(format string, args ...any) error {
+		return fleet.CodeErrorf(fleet.Invalid, "ValidationException", "grant %.140s: "+format, append([]any{name}, args...)...)
+	}
+	g, err := ParseGrant(content)
+	switch {
+	case err != nil:
+		return err
+	case name[0] != '/' && strings.Contains(name, "/"):
+		return wrong("a path must begin with /")
+	case len(attributes) > 0:
+		return wrong("it has no attributes")
+	case len(g.Readers) == 0 || len(g.Readers) > maxReaders:
+		return wrong("%d readers are not between 1 and %d", len(g.Readers), maxReaders)
+	case !bytes.Equal(content, g.Encode()):
+		return wrong("it is not written as fleet writes it")
+	}
+	for _, r := range g.Readers {
+		for _, user := range r.Users {
+			if !accountName().MatchString(user) {
+				return wrong("%.80q is no account", user)
+			}
+		}
+		for key := range r.Labels {
+			if key == "" || len(key) > 128 {
+				return wrong("%.80q is no label", key)
+			}
+		}
+	}
+	return nil
+}

@@ -1,0 +1,66 @@
+package folder
+
+import (
+	"maps"
+	"slices"
+
+	"fleet/node/lib/datafile"
+)
+
+// This file follows secrets into the values that a .env reference or a YAML alias
+// builds from them.
+
+// scalarID identifies a scalar of a file. An alias has the position of its anchor's value.
+type scalarID struct {
+	source   string
+	position datafile.Position
+}
+
+// link records that to contains from. Each is a parameter name or a scalarID.
+func (im *Import) link(from, to any, equal bool) {
+	if im.copies == nil {
+		im.copies = map[any][]any{}
+	}
+	im.copies[from] = append(im.copies[from], to)
+	if equal {
+		im.copies[to] = append(im.copies[to], from)
+	}
+}
+
+// linkScalars records which scalars make up the value of a parameter.
+func (im *Import) linkScalars(source, name string, v *value) {
+	if !im.mayHaveAliases || v == nil {
+		return
+	}
+	if v.isText {
+		im.link(scalarID{source, v.position}, name, true)
+	}
+	for _, e := range v.list {
+		im.link(scalarID{source, e.position}, name, false)
+	}
+	im.linkScalars(source, name, v.get("value"))
+}
+
+// markCopies makes a secret of every parameter that contains one.
+func (im *Import) markCopies() {
+	seen := map[any]bool{}
+	for _, key := range slices.Sorted(maps.Keys(im.items)) {
+		secret := im.items[key]
+		if !secret.secret {
+			continue
+		}
+		for queue := []any{secret.Name}; len(queue) > 0; queue = queue[1:] {
+			if seen[queue[0]] {
+				continue
+			}
+			seen[queue[0]] = true
+			queue = append(queue, im.copies[queue[0]]...)
+			name, _ := queue[0].(string)
+			if n := im.items[(&Item{Type: Parameter, Name: name}).Key()]; n != nil && !n.secret {
+				n.secret = true
+				im.warn("to keep it in the folder, remove the reference or alias from the input",
+					"%s: %s contains the secret %s, so it is a secret too", n.source, n.Name, secret.Name)
+			}
+		}
+	}
+}

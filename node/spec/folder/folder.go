@@ -1,0 +1,178 @@
+// Package folder is a fleet as a folder that people keep in git: one file for
+// each definition, parameters many to a file. It reads and writes such folders,
+// compares them with what a fleet has, and makes them of what people have from
+// elsewhere.
+//
+// A document is a file as SSM has it, and its content is that file, byte for
+// byte. A file with parameters says so:
+//
+//	kind: parameters
+//	parameters:
+//	  /app/db/url: postgres://db1/app
+//	  /app/hosts: [web1, web2]
+//	  /app/mode: {value: fast, description: how it starts, pattern: fast|slow}
+//
+// Grants, which say who may read parameters, have files of their own (kindGrants),
+// and so has a patch baseline (kind: baseline), whose content the file is.
+//
+// The package knows no fleet: who calls it brings what the fleet has.
+package folder
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"fleet/node/lib/savedtext"
+)
+
+// Types of definitions.
+const (
+	Document  = "Document"
+	Parameter = "Parameter"
+	Rule      = "ComplianceRule" // a file .sql
+	Baseline  = "Baseline"
+)
+
+// Attributes of a parameter.
+const (
+	AttributeType        = "Type" // StringList; absent for a String
+	AttributeDescription = "Description"
+	AttributePattern     = "AllowedPattern"
+)
+
+// Limits of a folder.
+const (
+	MaxFiles = 20_000
+	MaxFile  = 4 << 20 // bytes
+
+	MaxImport = 64 << 20 // of a file that is imported
+)
+
+// Item is a definition as a folder has it.
+type Item struct {
+	Type       string
+	Name       string
+	Content    []byte
+	Attributes map[string]string
+
+	// File is where it stands, below the folder; Line of the file, if known.
+	File string
+	Line int
+}
+
+// Key tells definitions apart.
+func (i *Item) Key() string { return i.Type + " " + i.Name }
+
+// Equal reports whether two items have the same content and attributes.
+func (i *Item) Equal(j *Item) bool {
+	if !bytes.Equal(i.Content, j.Content) || len(i.Attributes) != len(j.Attributes) {
+		return false
+	}
+	for k, v := range i.Attributes {
+		if w, ok := j.Attributes[k]; !ok || v != w {
+			return false
+		}
+	}
+	return true
+}
+
+// Read reads a folder. All problems of its files come at once. Files that are none
+// of YAML, JSON and SQL, and hidden ones, are left alone. Symbolic links are followed.
+func Read(dir string) ([]*Item, error) {
+	info, err := os.Stat(dir)
+	if err != nil {
+		return nil, err
+	}
+	if !info.IsDir() {
+		return nil, fmt.Errorf("%s is a file: name the folder that it is in", dir)
+	}
+	files, err := definitionFiles(dir)
+	var (
+		items    []*Item
+		problems = []error{err}
+		places   = map[string]string{}
+	)
+	for _, file := range files {
+		path := filepath.Join(dir, filepath.FromSlash(file))
+		found, err := readFile(path, file)
+		if err != nil {
+			problems = append(problems, fmt.Errorf("%s: %w", path, err))
+			continue
+		}
+		for _, item := range found {
+			if other, twice := places[item.Key()]; twice {
+				problems = append(problems, fmt.Errorf("%s: %s stands in %s too", path, item.Name, other))
+				continue
+			}
+			places[item.Key()] = path
+			items = append(items, item)
+		}
+	}
+	return items, errors.Join(problems...)
+}
+
+func isDefinitionFile(path string) bool {
+	switch strings.ToLower(filepath.Ext(path)) {
+	case ".yaml", ".yml", ".json", ".sql":
+		return true
+	}
+	return false
+}
+
+func readFile(path, rel string) ([]*Item, error) {
+	info, err := os.Stat(path)
+	if err != nil {
+		return nil, err
+	}
+	if info.Size() > MaxFile {
+		return nil, fmt.Errorf("%d bytes are over the limit of %d", info.Size(), MaxFile)
+	}
+	b, err := os.ReadFile(path)
+	if err != nil {
+		return nil, err
+	}
+	text, err := savedtext.Decode(b)
+	if err != nil {
+		return nil, err
+	}
+	name := strings.TrimSuffix(filepath.Base(path), filepath.Ext(path))
+	if strings.EqualFold(filepath.Ext(path), ".sql") {
+		return []*Item{{Type: Rule, Name: name, Content: text, File: rel}}, nil
+	}
+	tree, err := parseTree(text)
+	switch {
+	case err != nil && bytes.Contains(text, []byte("schemaVersion")):
+		// A document that is wrong is explained by who checks documents.
+	case err != nil:
+		return nil, err
+	case isBaseline(tree):
+		return []*Item{{Type: Baseline, Name: strings.TrimSuffix(filepath.Base(path), filepath.Ext(path)), Content: text, File: rel}}, nil
+	case tree.get("schemaVersion") == nil:
+		read := parameters
+		if kind := tree.get("kind"); kind != nil && strings.EqualFold(kind.text, kindGrants) {
+			read = grants
+		}
+		items, err := read(tree)
+		for _, item := range items {
+			item.File = rel
+		}
+		return items, err
+	}
+	return []*Item{{Type: Document, Name: name, Content: text, File: rel}}, nil
+}
+
+// isBaseline knows a patch baseline by its kind, or as SSM prints it.
+func isBaseline(tree *value) bool {
+	kind := tree.get("kind")
+	return kind != nil && strings.EqualFold(kind.text, Baseline) || kind == nil && tree.get("OperatingSystem") != nil
+}
+
+// sorted orders items by type and name.
+func sorted(items []*Item) []*Item {
+	return slices.SortedFunc(slices.Values(items), func(a, b *Item) int { return strings.Compare(a.Key(), b.Key()) })
+}

@@ -1,0 +1,123 @@
+package folder
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"fleet/node/fleet"
+	"fleet/node/lib/wire"
+)
+
+// A file with grants says who may read the parameters below a path, or one by its name:
+//
+//	kind: grants
+//	grants:
+//	  /app:
+//	    - label: [role=web]
+//	      user: [app]
+//	  /motd:
+//	    - hosts: all
+const kindGrants = "grants"
+
+// grants reads the table of such a file.
+func grants(tree *value) ([]*Item, error) {
+	list := tree.get(kindGrants)
+	if list == nil || len(list.table) == 0 {
+		return nil, errors.New("it names no grants: under grants there is a table of paths")
+	}
+	var items []*Item
+	var problems []error
+	for _, p := range list.table {
+		readers := p.value.list
+		if !p.value.isList {
+			readers = []*value{p.value}
+		}
+		if strings.Trim(p.key, "/") == "" {
+			problems = append(problems, fmt.Errorf("%scannot grant %q: specify a path below /, or a parameter name", p.value.at(), p.key))
+			continue
+		}
+		g := fleet.ReadGrant{}
+		for _, r := range readers {
+			reader, err := readerOf(r)
+			if err != nil {
+				problems = append(problems, fmt.Errorf("%s%s: %w", r.at(), p.key, err))
+			}
+			g.Readers = append(g.Readers, reader)
+		}
+		items = append(items, &Item{Type: fleet.GrantType, Name: strings.TrimRight(p.key, "/"), Content: g.Encode(), Line: p.value.line})
+	}
+	return items, errors.Join(problems...)
+}
+
+func readerOf(v *value) (r fleet.Reader, err error) {
+	all := false
+	for _, p := range v.table {
+		texts := []*value{p.value}
+		if p.value.isList {
+			texts = p.value.list
+		}
+		for _, t := range texts {
+			key, text, pair := strings.Cut(t.text, "=")
+			switch strings.ToLower(p.key) {
+			case "label", "labels":
+				if !pair {
+					return r, fmt.Errorf("the label %.80q is not KEY=VALUE", t.text)
+				}
+				if r.Labels == nil {
+					r.Labels = map[string]string{}
+				}
+				r.Labels[key] = text
+			case "user", "users":
+				r.Users = append(r.Users, t.text)
+			case "hosts":
+				if all = strings.EqualFold(t.text, "all"); !all {
+					return r, fmt.Errorf("hosts %.80q: there is all, or label", t.text)
+				}
+			default:
+				return r, fmt.Errorf("unknown key %.64q: there are label, hosts and user", p.key)
+			}
+		}
+	}
+	if all == (len(r.Labels) > 0) {
+		return r, errors.New("say which hosts: label: [KEY=VALUE], or hosts: all")
+	}
+	return r, nil
+}
+
+// formatGrants writes a file with grants. The same grants give the same bytes.
+func formatGrants(items []*Item) ([]byte, error) {
+	var b bytes.Buffer
+	b.WriteString("kind: " + kindGrants + "\n" + kindGrants + ":\n")
+	list := func(texts []string) string {
+		for i := range texts {
+			texts[i] = quote(texts[i])
+		}
+		return "[" + strings.Join(texts, ", ") + "]"
+	}
+	for _, item := range sorted(items) {
+		var g fleet.ReadGrant
+		if err := wire.StrictJSON(item.Content, &g); err != nil {
+			return nil, fmt.Errorf("grant %s: %w", item.Name, err)
+		}
+		fmt.Fprintf(&b, "  %s:\n", quote(item.Name))
+		for _, r := range g.Readers {
+			var labels []string
+			for _, k := range slices.Sorted(maps.Keys(r.Labels)) {
+				labels = append(labels, k+"="+r.Labels[k])
+			}
+			if len(labels) > 0 {
+				fmt.Fprintf(&b, "    - label: %s\n", list(labels))
+			} else {
+				b.WriteString("    - hosts: all\n")
+			}
+			if len(r.Users) > 0 {
+				fmt.Fprintf(&b, "      user: %s\n", list(r.Users))
+			}
+		}
+	}
+	return b.Bytes(), nil
+}

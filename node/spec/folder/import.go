@@ -1,0 +1,382 @@
+package folder
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"path"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+
+	"fleet/node/lib/savedtext"
+)
+
+// Import converts files from elsewhere into definitions: output of the AWS CLI,
+// .env, JSON, YAML and CSV. Several files may describe one parameter:
+// describe-parameters has what get-parameters-by-path leaves out.
+//
+// Call File for each file, then Items once.
+type Import struct {
+	Prefix   string   // for names that have no path of their own: /app
+	AsSecret []string // patterns of path.Match for the names, or their last parts, to treat as SecureStrings
+
+	// Existing are the definitions in the target folder. They supply what the
+	// files do not state, such as descriptions and patterns.
+	Existing []*Item
+
+	// WithSecrets makes Items collect SecureStrings in Secrets instead of leaving them out.
+	WithSecrets bool
+	Secrets     []*Item // in plaintext and without a type: never write them to a folder
+
+	Left     []Note // what is not imported
+	Warnings []Note
+	Failed   []error
+
+	items          map[string]*imported
+	copies         map[any][]any // see link
+	mayHaveAliases bool          // the current file
+}
+
+// Note is a remark for the user. It never contains a value.
+type Note struct {
+	Text string
+	Next string // what to do about it; shared by notes of one kind
+}
+
+const nextFixInput = "correct it in the input and import again"
+
+const nextDecrypt = `decrypt it with "sops decrypt" or Ansible, and import the result with --secrets --as-secret GLOB`
+
+// maxEntries limits the variables of a .env file and the rows of a table.
+const maxEntries = 100_000
+
+// imported is a definition of which some parts may still be unknown.
+type imported struct {
+	Item
+	version   string
+	described string // the version whose description and pattern the source states, even if empty
+	source    string
+	known     bool // the content
+	typed     bool // the source states the type
+	secret    bool
+	fromAWS   bool
+}
+
+// validName is a path of a parameter. Its parts have the characters that SSM allows.
+var validName = regexp.MustCompile(`^(/[a-zA-Z0-9_.-]+)+$`)
+
+// maxName is the length of the longest name, as in SSM.
+const maxName = 1011
+
+// envFile is how .env begins. Its parser takes NAME: VALUE too, and so would read
+// YAML with a mistake as something else.
+var envFile = regexp.MustCompile(`^(\s*(#.*)?\n)*\s*(export\s+)?[\w.-]+\s*=`)
+
+func (im *Import) leave(next, format string, args ...any) {
+	im.Left = append(im.Left, Note{fmt.Sprintf(format, args...), next})
+}
+
+func (im *Import) warn(next, format string, args ...any) {
+	im.Warnings = append(im.Warnings, Note{fmt.Sprintf(format, args...), next})
+}
+
+// add merges what a file says about a definition with what earlier files said.
+func (im *Import) add(source string, n *imported) {
+	if im.items == nil {
+		im.items = map[string]*imported{}
+	}
+	n.source = source
+	o := im.items[n.Key()]
+	if o == nil {
+		im.items[n.Key()] = n
+		return
+	}
+	if newer(o.version, n.version) {
+		o, n = n, o
+	}
+	switch differs := o.known && n.known && !bytes.Equal(o.Content, n.Content); {
+	case differs && n.version == o.version:
+		im.Failed = append(im.Failed, fmt.Errorf("%s: %s has another value in %s", n.source, n.Name, o.source))
+	case differs && o.version == "":
+		im.leave("remove it from one of the files", "%s: the value of %s, because %s has another", o.source, n.Name, n.source)
+	}
+	n.inherit(o)
+	n.secret = n.secret || o.secret
+	im.items[n.Key()] = n
+}
+
+// inherit takes from an older record of a definition what n does not state.
+func (n *imported) inherit(o *imported) {
+	if !n.known && o.known {
+		n.Content, n.known, n.version, n.source = o.Content, true, o.version, o.source
+	}
+	if !n.typed {
+		n.set(AttributeType, o.Attributes[AttributeType])
+	}
+	n.typed, n.fromAWS = n.typed || o.typed, n.fromAWS || o.fromAWS
+	if o.described != "" && newer(n.described, o.described) {
+		return // what the newer version lacks was removed
+	}
+	for _, key := range []string{AttributeDescription, AttributePattern} {
+		if n.described != "" && newer(o.described, n.described) {
+			delete(n.Attributes, key)
+		}
+		if n.Attributes[key] == "" {
+			n.set(key, o.Attributes[key])
+		}
+	}
+	n.described = cmp.Or(o.described, n.described)
+}
+
+// newer compares the numbers of two versions.
+func newer(a, b string) bool {
+	return len(a) > len(b) || len(a) == len(b) && a > b
+}
+
+// Items returns the imported definitions that belong in a folder, and completes
+// the other results.
+func (im *Import) Items() []*Item {
+	im.markSecrets()
+	im.markCopies()
+	im.awsSummary()
+	existing := map[string]*Item{}
+	for _, item := range im.Existing {
+		existing[item.Key()] = item
+	}
+	var items []*Item
+	var secrets []*imported
+	for _, key := range slices.Sorted(maps.Keys(im.items)) {
+		n := im.items[key]
+		im.checkPattern(n)
+		if old := existing[key]; old != nil && (n.known || !n.secret) {
+			n.inherit(&imported{Item: *old, known: true, source: n.source})
+		}
+		switch {
+		case n.Type == Parameter && !n.fromAWS && encryptedValue().Match(n.Content):
+			im.leave(nextDecrypt, "%s: the value of %s is still encrypted by sops or Ansible Vault", n.source, n.Name)
+		case n.secret && !im.WithSecrets:
+			im.leave("import again with --secrets, which encrypts them straight into the fleet; export from AWS with --with-decryption",
+				"%s: %s is a SecureString: secrets are not kept in folders", n.source, n.Name)
+		case !n.known:
+			im.leave(fmt.Sprintf("import the output of %q in the same command", exportValues), "%s: %s has no value there", n.source, n.Name)
+		case n.secret:
+			secrets = append(secrets, n)
+		default:
+			items = append(items, &n.Item)
+		}
+	}
+	im.collectSecrets(secrets)
+	return items
+}
+
+// markSecrets applies AsSecret. A pattern that matches nothing is an error: after
+// a typo the secret would end up in the folder.
+func (im *Import) markSecrets() {
+	for _, pattern := range im.AsSecret {
+		found := false
+		for _, n := range im.items {
+			whole, _ := path.Match(pattern, n.Name) // a malformed pattern matches nothing
+			last, _ := path.Match(pattern, path.Base(n.Name))
+			if n.Type == Parameter && (whole || last) {
+				n.secret, found = true, true
+			}
+		}
+		if !found {
+			im.Failed = append(im.Failed, fmt.Errorf("--as-secret %q matches no imported parameter", pattern))
+		}
+	}
+}
+
+// checkPattern drops a pattern that fleet cannot enforce, so that the value is
+// still imported. SSM's patterns are Java's, and fleet's are RE2.
+func (im *Import) checkPattern(n *imported) {
+	pattern := n.Attributes[AttributePattern]
+	if pattern == "" {
+		return
+	}
+	allowed, err := regexp.Compile(pattern)
+	if err == nil && (!n.fromAWS || !n.known || allowed.Match(n.Content) || n.secret && isCiphertext(n.Content)) {
+		return
+	}
+	why := "RE2 does not support its syntax"
+	if err == nil {
+		why = "the value does not match it under RE2"
+	}
+	delete(n.Attributes, AttributePattern)
+	im.leave("the value is kept; add a pattern in RE2 syntax, which has no look-around or backreferences",
+		"%s: the pattern %.200s of %s: %s", n.source, pattern, n.Name, why)
+}
+
+// collectSecrets fills Secrets, and refuses values that are still encrypted.
+func (im *Import) collectSecrets(secrets []*imported) {
+	decrypted := map[string]bool{} // by source
+	for _, n := range secrets {
+		decrypted[n.source] = decrypted[n.source] || !isCiphertext(n.Content)
+	}
+	for _, source := range slices.Sorted(maps.Keys(decrypted)) {
+		if !decrypted[source] {
+			im.Failed = append(im.Failed, fmt.Errorf("%s: its SecureStrings are still encrypted by AWS: export again with --with-decryption", source))
+		}
+	}
+	for _, n := range secrets {
+		switch {
+		case !isCiphertext(n.Content):
+			delete(n.Attributes, AttributeType)
+			im.Secrets = append(im.Secrets, &n.Item)
+		case decrypted[n.source]:
+			im.leave("export again with --with-decryption; if the ciphertext is the value, use: fleet param put NAME --secret",
+				"%s: the value of %s is KMS ciphertext", n.source, n.Name)
+		}
+	}
+}
+
+// WarnOfCredentials adds a warning for each of items that seems to hold a credential.
+func (im *Import) WarnOfCredentials(items []*Item) {
+	for _, item := range items {
+		kind := credentialKind(item)
+		if kind == "" {
+			continue
+		}
+		next := "before you commit or apply the folder, import again with --secrets --as-secret NAME, which moves the value into the fleet, encrypted"
+		if item.Type != Parameter {
+			next = `before you commit the folder, store it with "fleet param put NAME --secret" and refer to it as {{ssm:NAME}}`
+		}
+		im.warn(next, "%s seems to contain %s, and the folder holds it in plaintext", item.Name, kind)
+	}
+}
+
+// File reads a file; name decides how where the content does not.
+func (im *Import) File(name string, b []byte) {
+	if err := im.file(name, b); err != nil {
+		im.Failed = append(im.Failed, fmt.Errorf("%s: %w", name, err))
+	}
+}
+
+func (im *Import) file(name string, b []byte) error {
+	text, err := savedtext.Decode(b)
+	if err != nil {
+		return err
+	}
+	if len(bytes.TrimSpace(text)) == 0 {
+		im.warn("check that the command that produced it succeeded", "%s is empty", name)
+		return nil
+	}
+	if isEncryptedFile(text) {
+		return errors.New("it is still encrypted by sops or Ansible Vault: " + nextDecrypt)
+	}
+	im.mayHaveAliases = false
+	exact, err := savedtext.UTF8(b) // a quoted value in .env or CSV may contain CRLF
+	if err != nil {
+		return err
+	}
+	if !bytes.Contains(text, []byte("\n")) {
+		text = bytes.ReplaceAll(text, []byte("\r"), []byte("\n")) // as some programs on a Mac save it
+		exact = text
+	}
+	base := strings.ToLower(filepath.Base(name))
+	extension := path.Ext(base)
+	if extension == ".csv" || extension == ".tsv" {
+		return im.csv(name, text, exact)
+	}
+	// Standard input has no name that would tell. Many .env files are valid YAML too.
+	if named := strings.HasPrefix(base, ".env") || extension == ".env" || extension == ".properties"; named || envFile.Match(text) {
+		entries, err := parseEnv(string(exact))
+		if err == nil || named || !looksLikeTable(text) {
+			im.env(name, entries)
+			return err
+		}
+	}
+	if extension == ".txt" && looksLikeTable(text) {
+		return im.csv(name, text, exact)
+	}
+	tree, err := parseTree(text)
+	if err != nil || tree.isText {
+		if looksLikeTable(text) {
+			return im.csv(name, text, exact)
+		}
+		if err == nil {
+			err = errors.New("it is none of: JSON or YAML output of the AWS CLI, .env, JSON, YAML, CSV with name and value")
+		}
+		return err
+	}
+	im.mayHaveAliases = bytes.Contains(text, []byte("&")) && !json.Valid(text)
+	return im.tree(name, text, tree)
+}
+
+// tree imports JSON or YAML.
+func (im *Import) tree(source string, text []byte, tree *value) error {
+	for kind, read := range map[string]func(*value) ([]*Item, error){kindParameters: parameters, kindGrants: grants} {
+		if strings.EqualFold(tree.field("kind"), kind) && tree.get(kind) != nil {
+			items, err := read(tree)
+			for _, item := range items {
+				im.add(source, &imported{Item: *item, known: true, typed: true})
+			}
+			for _, p := range tree.get(kind).table {
+				im.linkScalars(source, p.key, p.value)
+			}
+			return err
+		}
+	}
+	name := strings.TrimSuffix(filepath.Base(source), filepath.Ext(source))
+	switch {
+	case tree.get("schemaVersion") != nil:
+		im.add(source, &imported{Item: Item{Type: Document, Name: name, Content: text}, known: true})
+	case isBaseline(tree) && (tree.get("Name") != nil || tree.get("kind") != nil):
+		im.add(source, &imported{Item: Item{Type: Baseline, Name: cmp.Or(tree.field("Name"), name), Content: text}, known: true})
+	case im.aws(source, tree):
+	case tree.isList && len(tree.list) > 0:
+		return errors.New("it is a list without names: each entry needs Name and Value, as from --query 'Parameters[].{Name:Name,Type:Type,Value:Value}'")
+	default:
+		for _, p := range tree.table {
+			im.plain(source, p.key, p.value)
+		}
+	}
+	return nil
+}
+
+// plain imports values that are named by where they stand.
+func (im *Import) plain(source, name string, v *value) {
+	if v.isText || v.isList || v.null || len(name) > maxName {
+		im.define(source, name, v, false)
+		return
+	}
+	for _, p := range v.table {
+		im.plain(source, name+"/"+p.key, p.value)
+	}
+}
+
+// prefixed puts the prefix before a name that does not start with a slash.
+func (im *Import) prefixed(name string) string {
+	if strings.HasPrefix(name, "/") {
+		return name
+	}
+	return strings.TrimSuffix("/"+strings.Trim(im.Prefix, "/"), "/") + "/" + name
+}
+
+// define imports a parameter from a source other than AWS.
+func (im *Import) define(source, name string, v *value, secret bool) {
+	if name = im.prefixed(name); len(name) > maxName || !validName.MatchString(name) {
+		im.leave(fmt.Sprintf("rename it: a name has up to %d letters, digits and _.- with single slashes between its parts", maxName),
+			"%s: %s%.100q is no name", source, v.at(), name)
+		return
+	}
+	im.linkScalars(source, name, v)
+	item, err := parameter(name, v)
+	if err == nil && len(item.Content) == 0 {
+		err = errNoValue
+	}
+	switch {
+	case errors.Is(err, errNoValue):
+		im.leave("parameters cannot be empty; give it a value, or let the application use its default. An earlier value stays in the folder until you delete it there",
+			"%s: %s%s: %v", source, v.at(), name, err)
+	case err != nil:
+		im.leave(nextFixInput, "%s: %s%s: %v", source, v.at(), name, err)
+	default:
+		im.add(source, &imported{Item: *item, known: true, typed: v.isList || v.get("type") != nil, secret: secret})
+	}
+}

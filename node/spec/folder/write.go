@@ -1,0 +1,206 @@
+package folder
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"fleet/node/fleet"
+	"fleet/node/lib/private"
+)
+
+// Folder is a folder that is about to be written.
+type Folder struct {
+	Dir   string
+	Items []*Item // its definitions before the write
+}
+
+// Open reads a folder for writing. One that does not exist yet is empty.
+func Open(dir string) (*Folder, error) {
+	if _, err := os.Lstat(dir); errors.Is(err, fs.ErrNotExist) {
+		return &Folder{Dir: dir}, nil
+	}
+	items, err := Read(dir)
+	if err != nil {
+		return nil, err
+	}
+	return &Folder{dir, items}, nil
+}
+
+// Path returns the path of one of the folder's files.
+func (f *Folder) Path(file string) string { return filepath.Join(f.Dir, filepath.FromSlash(file)) }
+
+// Shared reports whether an item's file is outside the folder, behind a symbolic
+// link, so that other folders may depend on it.
+func (f *Folder) Shared(item *Item) bool {
+	dir, err := realPath(f.Dir)
+	file, fileErr := realPath(f.Path(item.File))
+	return err != nil || fileErr != nil || !within(dir, file)
+}
+
+// Written lists the files that Write changed.
+type Written struct {
+	Files   []string // created or changed
+	Removed []string
+	Hidden  []string // written, but ignored by Read because the name starts with a dot
+}
+
+// Write adds or updates items and deletes those in remove; everything else is
+// kept. An item stays in the file that already defines it. A file whose
+// definitions do not change is not touched, so it keeps its comments.
+func (f *Folder) Write(items, remove []*Item) (*Written, error) {
+	before := map[string][]*Item{}
+	for _, item := range f.Items {
+		before[item.File] = append(before[item.File], item)
+	}
+	after, err := f.arrange(items, remove)
+	if err != nil {
+		return nil, err
+	}
+	w := &Written{}
+	for _, file := range slices.Sorted(maps.Keys(after)) {
+		if same(before[file], after[file]) {
+			continue
+		}
+		if err := writeFile(f.Path(file), after[file]); err != nil {
+			return w, err
+		}
+		w.Files = append(w.Files, file)
+		if strings.Contains(file, "/.") {
+			w.Hidden = append(w.Hidden, file)
+		}
+	}
+	for _, file := range slices.Sorted(maps.Keys(before)) {
+		if after[file] == nil {
+			if err := os.Remove(f.Path(file)); err != nil {
+				return w, err
+			}
+			w.Removed = append(w.Removed, file)
+		}
+	}
+	return w, nil
+}
+
+// arrange returns the items of each file after a write.
+func (f *Folder) arrange(items, remove []*Item) (map[string][]*Item, error) {
+	wanted := map[string]*Item{} // nil to remove
+	for _, item := range remove {
+		wanted[item.Key()] = nil
+	}
+	for _, item := range items {
+		wanted[item.Key()] = item
+	}
+	l := &layout{files: map[string][]*Item{}, sizes: map[string]int{}, spelling: map[string]string{}}
+	for _, old := range f.Items {
+		item, changed := wanted[old.Key()]
+		delete(wanted, old.Key())
+		if !changed {
+			item = old
+		}
+		if item != nil && !l.put(old.File, item, MaxFile) {
+			wanted[item.Key()] = item // it has outgrown its file
+		}
+	}
+	for _, key := range slices.Sorted(maps.Keys(wanted)) {
+		if item := wanted[key]; item != nil {
+			if err := l.place(item); err != nil {
+				return nil, err
+			}
+		}
+	}
+	return l.files, nil
+}
+
+// layout assigns items to files.
+type layout struct {
+	files    map[string][]*Item
+	sizes    map[string]int    // bytes, roughly
+	spelling map[string]string // by lower-case name: some file systems ignore case
+}
+
+// put adds an item to a file, unless the file would exceed limit bytes or cannot
+// hold it next to its other items.
+func (l *layout) put(file string, item *Item, limit int) bool {
+	size := 0
+	if item.Type == Parameter {
+		size = len(formatParameters([]*Item{item}))
+	}
+	if have := l.files[file]; len(have) > 0 {
+		size -= min(size, len(formatParameters(nil)))
+		if have[0].Type != item.Type || !sharesFile(item) || l.sizes[file]+size > limit {
+			return false
+		}
+	}
+	l.files[file], l.spelling[strings.ToLower(file)] = append(l.files[file], item), file
+	l.sizes[file] += size
+	return true
+}
+
+func sharesFile(item *Item) bool { return item.Type == Parameter || item.Type == fleet.GrantType }
+
+// place chooses the file for a new item: its own or, for a parameter, one named
+// after the first part of its path.
+func (l *layout) place(item *Item) error {
+	base, extension := strings.ToLower(item.Type)+"s/"+item.Name, ".yaml"
+	switch {
+	case item.Type == Parameter:
+		first, _, nested := strings.Cut(strings.TrimPrefix(item.Name, "/"), "/")
+		if first = strings.TrimLeft(first, "."); !nested || first == "" { // hidden files are not read
+			first = "root"
+		}
+		base = fmt.Sprintf("parameters/%.200s", first)
+	case item.Type == fleet.GrantType:
+		base = "grants"
+	case item.Type == Rule:
+		base, extension = "rules/"+item.Name, ".sql"
+	case bytes.HasPrefix(bytes.TrimSpace(item.Content), []byte("{")):
+		extension = ".json"
+	}
+	file := base + extension
+	if !filepath.IsLocal(filepath.FromSlash(file)) {
+		return fmt.Errorf("%.100q is not a valid file name", file)
+	}
+	if !sharesFile(item) {
+		if !l.put(file, item, MaxFile) {
+			return fmt.Errorf("cannot write %s: %s holds another definition; rename that file", item.Name, file)
+		}
+		return nil
+	}
+	// Files are filled halfway, which leaves room for values to grow.
+	for n := 2; !l.put(cmp.Or(l.spelling[strings.ToLower(file)], file), item, MaxFile/2); n++ {
+		file = fmt.Sprintf("%s-%d%s", base, n, extension)
+	}
+	return nil
+}
+
+func same(a, b []*Item) bool {
+	return slices.EqualFunc(sorted(a), sorted(b), func(a, b *Item) bool { return a.Key() == b.Key() && a.Equal(b) })
+}
+
+// writeFile writes a file whole or not at all.
+func writeFile(path string, items []*Item) error {
+	content := items[0].Content
+	if items[0].Type == Parameter {
+		content = formatParameters(items)
+	}
+	if items[0].Type == fleet.GrantType {
+		var err error
+		if content, err = formatGrants(items); err != nil {
+			return err
+		}
+	}
+	if target, err := filepath.EvalSymlinks(path); err == nil {
+		path = target // keep the link
+	}
+	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+		return err
+	}
+	return private.Replace(path, content, 0o644)
+}

@@ -1,0 +1,135 @@
+//go:build linux || darwin
+
+package login
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"net"
+	"os"
+	"os/signal"
+	"slices"
+	"strings"
+	"sync"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+
+	"fleet/node/system/process"
+)
+
+// pamPrefix is what pam.py puts before the names of PAM's variables.
+const pamPrefix = "FLEET_PAM_"
+
+// children are the commands of the login process.
+type children struct {
+	// mu is held while starting, signalling and reaping, so no PID is used after its reuse.
+	mu    sync.Mutex
+	calls map[int]net.Conn // by PID
+}
+
+// watchChildren reaps commands and adopted orphans. After SIGTERM it calls exit, but
+// only once none are left: until then the agent finds them as descendants.
+func watchChildren(exit func()) *children {
+	c := &children{calls: map[int]net.Conn{}}
+	exited, terminated := make(chan os.Signal, 1), make(chan os.Signal, 1)
+	signal.Notify(exited, syscall.SIGCHLD)
+	signal.Notify(terminated, syscall.SIGTERM, syscall.SIGHUP)
+	go func() {
+		for stopping := false; c.reap() || !stopping; {
+			select {
+			case <-exited:
+			case <-terminated:
+				stopping = true
+			}
+		}
+		exit()
+	}()
+	return c
+}
+
+// reap reports the exits of commands, and returns whether any child is left.
+func (c *children) reap() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for {
+		var status syscall.WaitStatus
+		pid, err := syscall.Wait4(-1, &status, syscall.WNOHANG, nil)
+		if pid <= 0 {
+			return !errors.Is(err, syscall.ECHILD)
+		}
+		if call := c.calls[pid]; call != nil {
+			delete(c.calls, pid)
+			e := Exit{Code: status.ExitStatus()}
+			if sig := status.Signal(); status.Signaled() {
+				e = Exit{128 + int(sig), strings.TrimPrefix(unix.SignalName(sig), "SIG"), status.CoreDump()}
+			}
+			_ = send(call, e) // the agent may have released it
+		}
+	}
+}
+
+// signal signals the process group of a call's command.
+func (c *children) signal(call net.Conn, sig syscall.Signal) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for pid, owner := range c.calls {
+		if owner == call {
+			_ = syscall.Kill(-pid, sig) // it may be exiting
+		}
+	}
+}
+
+// run starts a command and passes on signals until the agent closes the call.
+func (c *children) run(call net.Conn, cmd *Command, stdio []*os.File) error {
+	if err := c.start(call, cmd, stdio); err != nil {
+		return err
+	}
+	for name := ""; receive(call, maxReply, &name) == nil; {
+		c.signal(call, unix.SignalNum("SIG"+name))
+	}
+	return nil
+}
+
+func (c *children) start(call net.Conn, cmd *Command, stdio []*os.File) (err error) {
+	defer closeAll(stdio)
+	if len(stdio) != len(cmd.Stdio) {
+		return syscall.EMFILE
+	}
+	if cmd.Path == "" {
+		if cmd.Path, err = executable(); err != nil {
+			return err
+		}
+	}
+	if err := unix.Access(cmd.Home+"/.", unix.X_OK); err != nil {
+		reason := err.Error()
+		fmt.Fprintf(stdio[2], "Could not chdir to home directory %s: %s\n", cmd.Home, strings.ToUpper(reason[:1])+reason[1:])
+		cmd.Home = "/"
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	pid, err := syscall.ForkExec(cmd.Path, cmd.Args, &syscall.ProcAttr{
+		Dir: cmd.Home, Env: environment(cmd), Files: []uintptr{stdio[0].Fd(), stdio[1].Fd(), stdio[2].Fd()},
+		Sys: &syscall.SysProcAttr{Setsid: true, Setctty: cmd.Terminal},
+	})
+	if err != nil {
+		return fmt.Errorf("start %s: %w", cmd.Path, err)
+	}
+	c.calls[pid] = call
+	return send(call, reply{})
+}
+
+func environment(cmd *Command) []string {
+	entries := map[string]string{}
+	mark := process.MarkVariable + "=" + os.Getenv(process.MarkVariable)
+	for _, entry := range slices.Concat(cmd.Defaults, os.Environ(), cmd.Env, []string{mark}) {
+		entry = strings.TrimPrefix(entry, pamPrefix)
+		name, _, _ := strings.Cut(entry, "=")
+		entries[name] = entry
+	}
+	for _, name := range []string{"PWD", "OLDPWD", "SHLVL", "_"} { // of the shell that started this process
+		delete(entries, name)
+	}
+	return slices.Sorted(maps.Values(entries))
+}

@@ -1,0 +1,157 @@
+//go:build linux || darwin
+
+package login
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"strings"
+	"time"
+
+	"fleet/node/fleet"
+	"fleet/node/system/process"
+)
+
+const (
+	rootUID = "0"
+
+	// openTimeout is how long PAM may take. Root waits less, then logs in without it.
+	openTimeout, rootTimeout = time.Minute, 10 * time.Second
+
+	closeTimeout = 5 * time.Second // for PAM to close its session
+	killGrace    = 2 * time.Second // between SIGTERM and SIGKILL
+)
+
+// Login is the agent's handle on a login process. Close or Kill must be called.
+type Login struct {
+	// Warning says why root was logged in without PAM, or is empty.
+	Warning string
+
+	control *net.UnixConn
+	kill    context.CancelFunc
+	done    chan struct{}
+}
+
+// Open logs an account in; ctx bounds only this step. The error is of kind Denied if
+// the host's policy rejects the account. Root is never rejected: it is exempt from
+// account rules, and gets a login without PAM if PAM fails or hangs.
+func Open(ctx context.Context, c Config) (*Login, error) {
+	l, err := open(ctx, c)
+	if err != nil && c.Account.UID == rootUID && ctx.Err() == nil {
+		warning := "logged in without PAM: " + err.Error()
+		if l, err = start(ctx, c, withoutPAM, openTimeout); err == nil {
+			l.Warning = warning
+		}
+	}
+	switch {
+	case fleet.KindOf(err) == fleet.Denied:
+		return nil, fleet.Errorf(fleet.Denied, "the host's login policy rejects %s: %w", c.Account.Name, err)
+	case err != nil:
+		return nil, fmt.Errorf("cannot log in as %s: %w", c.Account.Name, err)
+	}
+	return l, nil
+}
+
+func open(ctx context.Context, c Config) (l *Login, err error) {
+	timeout := rootTimeout
+	if a := c.Account; a.UID != rootUID {
+		timeout = openTimeout
+		if a.Shell != "" && firstFile(a.Shell) == "" {
+			return nil, fleet.Errorf(fleet.Denied, "the shell %s does not exist", a.Shell)
+		}
+	}
+	for _, m := range methods() {
+		if l, err = start(ctx, c, m, timeout); !errors.Is(err, errUnavailable) {
+			break
+		}
+	}
+	return l, err
+}
+
+// start starts the login process and waits until it is ready.
+func start(ctx context.Context, c Config, wrap method, timeout time.Duration) (*Login, error) {
+	var stderr prefix
+	spec := process.Spec{Stderr: &stderr, Grace: killGrace, Drain: time.Millisecond}
+	defer func() { closeAll(spec.Files) }()
+	binary, err := ownBinary(&spec)
+	if err != nil {
+		return nil, err
+	}
+	spec.Args = append([]string{binary}, c.Args...)
+	if err := wrap(c, &spec); err != nil {
+		return nil, err
+	}
+	l := &Login{done: make(chan struct{})}
+	if l.control, spec.Stdin, err = socketPair(); err != nil {
+		return nil, err
+	}
+	life, kill := context.WithCancel(context.WithoutCancel(ctx))
+	l.kill = kill
+	var exit process.Exit
+	var startErr error
+	go func() {
+		defer close(l.done)
+		defer l.control.Close()
+		defer spec.Stdin.Close()
+		exit, startErr = c.Start(life, spec)
+	}()
+
+	ctx, cancel := context.WithTimeoutCause(ctx, timeout, fmt.Errorf("the login did not complete within %s", timeout))
+	defer cancel()
+	stop := context.AfterFunc(ctx, kill)
+	if _, err := l.control.Read(make([]byte, 1)); err == nil && stop() {
+		return l, nil
+	}
+	<-l.done
+	message := strings.Join(strings.Fields(string(stderr)), " ")
+	switch {
+	case ctx.Err() != nil:
+		return nil, context.Cause(ctx)
+	case startErr != nil:
+		return nil, startErr
+	case exit.Code == exitUnavailable:
+		return nil, errUnavailable
+	case strings.Contains(message, "fatal error: "): // from the Go runtime
+		return nil, errors.New("the login process cannot start within the account's limits; it needs 1.5 GB of address space and 10 threads")
+	case exit.Code == exitDenied:
+		return nil, fleet.Errorf(fleet.Denied, "%s (PAM service %s)", strings.TrimSuffix(message, "."), hostPolicy.service())
+	}
+	return nil, errors.New(cmp.Or(message, fmt.Sprintf("the login process exited with code %d", exit.Code)))
+}
+
+// Done is closed when the login process has exited.
+func (l *Login) Done() <-chan struct{} { return l.done }
+
+// Close logs out. Processes that the login started keep running.
+func (l *Login) Close() {
+	_ = l.control.Close() // may be closed already
+	select {
+	case <-l.done:
+	case <-time.After(closeTimeout):
+	}
+}
+
+// Kill ends the login and every process that it started, including detached ones.
+func (l *Login) Kill() {
+	l.kill()
+	<-l.done
+}
+
+// prefix keeps the beginning of an error output.
+type prefix []byte
+
+func (p *prefix) Write(b []byte) (int, error) {
+	const limit = 300
+	*p = append(*p, b[:min(len(b), limit-len(*p))]...)
+	return len(b), nil
+}
+
+func closeAll(files []*os.File) {
+	for _, f := range files {
+		_ = f.Close() // may be closed already
+	}
+}

@@ -1,0 +1,227 @@
+// Package outbound fetches what an operator's document names by URL: the one way
+// on which a host opens a connection to what is not of its fleet.
+//
+// A host stands in places that the author of a document cannot reach: its own
+// loopback, and the link-local addresses behind which clouds keep credentials. A
+// server that was asked for a file must not send a host there, by a redirect or
+// by a name: such an address is dialled only for the host that the URL names
+// itself, and for the proxy in the agent's environment.
+package outbound
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"crypto/tls"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"net"
+	"net/http"
+	"net/netip"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+
+	"fleet/node/lib/sleep"
+)
+
+const (
+	// MaxSize is the largest file that is fetched, in bytes.
+	MaxSize = 1 << 30
+
+	maxRedirects = 5
+	headerTime   = 30 * time.Second // until the server answers
+
+	maxAttempts   = 4
+	maxRetryDelay = 30 * time.Second
+)
+
+// Request is a file to fetch.
+type Request struct {
+	URL            string
+	User, Password string // for HTTP's basic authentication, at the host of URL only; "" is none
+	SHA256         string // of the file, in hex; "" is not known
+	Insecure       bool   // take it over plain HTTP, though no digest is known
+}
+
+// Fetch writes a file to w. What was written counts only without an error.
+func Fetch(ctx context.Context, r Request, w io.Writer) error {
+	u, err := url.Parse(r.URL)
+	switch {
+	case err != nil || u.Host == "" || u.Scheme != "https" && u.Scheme != "http":
+		return errors.New("the URL does not look like https://HOST/PATH")
+	case u.User != nil:
+		return errors.New("the URL holds a password, which logs would show: use username and password")
+	}
+	if want := r.SHA256; want != "" {
+		if b, err := hex.DecodeString(want); err != nil || len(b) != sha256.Size {
+			return errors.New("sha256 is not 64 hex digits")
+		}
+	}
+	plain := r.SHA256 != "" || r.Insecure
+	if u.Scheme == "http" && !plain {
+		return errors.New("what comes over plain HTTP could be anything: use https, give its sha256, or set allowInsecureDownload")
+	}
+	client := http.Client{
+		Transport: &hops{request: r, origin: u},
+		CheckRedirect: func(next *http.Request, via []*http.Request) error {
+			switch {
+			case len(via) > maxRedirects:
+				return fmt.Errorf("more than %d redirects", maxRedirects)
+			case next.URL.Scheme != "https" && !plain:
+				return errors.New("it leads to plain HTTP")
+			}
+			return nil
+		},
+	}
+	response, err := get(ctx, &client, u)
+	if err != nil {
+		return err
+	}
+	defer response.Body.Close() //nolint:errcheck // only read from
+	if response.StatusCode != http.StatusOK {
+		return fmt.Errorf("%s answered %s", u.Host, response.Status)
+	}
+	if response.ContentLength > MaxSize {
+		return fmt.Errorf("it has %d bytes, at most %d are taken", response.ContentLength, MaxSize)
+	}
+	sum := sha256.New()
+	n, err := io.Copy(io.MultiWriter(w, sum), io.LimitReader(response.Body, MaxSize+1))
+	switch got := hex.EncodeToString(sum.Sum(nil)); {
+	case err != nil:
+		return err
+	case n > MaxSize:
+		return fmt.Errorf("it has more than %d bytes", MaxSize)
+	case r.SHA256 != "" && !strings.EqualFold(got, r.SHA256):
+		return fmt.Errorf("its SHA-256 is %s, not the one that the document gives", got)
+	}
+	return nil
+}
+
+// get requests a URL, and repeats the request while the server reports a temporary error.
+func get(ctx context.Context, client *http.Client, u *url.URL) (*http.Response, error) {
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, u.String(), nil)
+	if err != nil {
+		return nil, err
+	}
+	for attempt := 1; ; attempt++ {
+		response, err := client.Do(request)
+		if err != nil || !slices.Contains(temporary, response.StatusCode) {
+			return response, err
+		}
+		_ = response.Body.Close()
+		if attempt == maxAttempts {
+			return nil, fmt.Errorf("%s answered %s, after %d attempts", u.Host, response.Status, attempt)
+		}
+		if !sleep.For(ctx, retryDelay(attempt, response.Header.Get("Retry-After"))) {
+			return nil, context.Cause(ctx)
+		}
+	}
+}
+
+// temporary are the status codes that curl --retry repeats a request for.
+var temporary = []int{
+	http.StatusRequestTimeout, http.StatusTooManyRequests, http.StatusInternalServerError,
+	http.StatusBadGateway, http.StatusServiceUnavailable, http.StatusGatewayTimeout,
+}
+
+// retryDelay is the wait after a failed attempt. Jitter keeps hosts from retrying in step.
+func retryDelay(attempt int, retryAfter string) time.Duration {
+	delay := time.Second << (attempt - 1)
+	if seconds, err := strconv.ParseUint(retryAfter, 10, 32); err == nil {
+		delay = time.Duration(seconds) * time.Second
+	} else if at, err := http.ParseTime(retryAfter); err == nil {
+		delay = max(time.Until(at), delay)
+	}
+	delay = min(delay, maxRetryDelay)
+	return min(delay+rand.N(delay/4+1), maxRetryDelay)
+}
+
+// proxyFor selects the proxy for a request. Tests replace it.
+var proxyFor = http.ProxyFromEnvironment
+
+// hops sends the requests of one download, and decides for each redirect target
+// whether it gets the credentials and which addresses it may have.
+type hops struct {
+	request Request
+	origin  *url.URL
+}
+
+func (h *hops) RoundTrip(request *http.Request) (*http.Response, error) {
+	request = request.Clone(request.Context())
+	request.Header = http.Header{"User-Agent": {"fleet"}}
+	if (h.request.User != "" || h.request.Password != "") && sharesCredentials(h.origin, request.URL) {
+		request.SetBasicAuth(h.request.User, h.request.Password)
+	}
+	proxy, err := proxyFor(request)
+	if err != nil {
+		return nil, errors.New("the agent's HTTP_PROXY or HTTPS_PROXY is invalid") // err may quote a password
+	}
+	dialer := net.Dialer{Timeout: headerTime}
+	switch host := request.URL.Hostname(); {
+	case strings.EqualFold(host, h.origin.Hostname()):
+	case proxy == nil:
+		dialer.Control = func(_, resolved string, _ syscall.RawConn) error {
+			a, err := netip.ParseAddrPort(resolved)
+			if err != nil {
+				return err
+			}
+			return refuseInner(a.Addr())
+		}
+	default:
+		// The proxy may run on this host, and resolves the name itself. A name that
+		// only the proxy can resolve is left to its access rules.
+		addresses, _ := net.DefaultResolver.LookupNetIP(request.Context(), "ip", host)
+		if err := refuseInner(addresses...); err != nil {
+			return nil, err
+		}
+	}
+	transport := &http.Transport{
+		Proxy: http.ProxyURL(proxy), DialContext: dialer.DialContext, ResponseHeaderTimeout: headerTime,
+		TLSHandshakeTimeout: headerTime, ForceAttemptHTTP2: true, DisableKeepAlives: true,
+		DisableCompression: true, // a .tar.gz served with Content-Encoding: gzip must stay compressed
+	}
+	if request.URL.Scheme == "https" || proxy != nil && proxy.Scheme == "https" {
+		transport.TLSClientConfig = &tls.Config{RootCAs: currentRoots()}
+	}
+	return transport.RoundTrip(request)
+}
+
+// sharesCredentials reports whether credentials for origin may be sent to target:
+// it has the same scheme, host and port, or is that host's upgrade to https.
+func sharesCredentials(origin, target *url.URL) bool {
+	if !strings.EqualFold(origin.Hostname(), target.Hostname()) {
+		return false
+	}
+	if origin.Scheme != target.Scheme {
+		return target.Scheme == "https"
+	}
+	standard := map[string]string{"http": "80", "https": "443"}[origin.Scheme]
+	return cmp.Or(origin.Port(), standard) == cmp.Or(target.Port(), standard)
+}
+
+func refuseInner(addresses ...netip.Addr) error {
+	if i := slices.IndexFunc(addresses, inner); i >= 0 {
+		return fmt.Errorf("it leads to %s, an address of this host or its link that the document does not name", addresses[i].Unmap())
+	}
+	return nil
+}
+
+// nat64 is where IPv6 hosts reach IPv4 addresses.
+var nat64 = netip.MustParsePrefix("64:ff9b::/96")
+
+// inner reports whether an address is one of this host or its link, however it is
+// written.
+func inner(a netip.Addr) bool {
+	if a = a.Unmap(); nat64.Contains(a) {
+		b := a.As16()
+		a = netip.AddrFrom4([4]byte(b[12:]))
+	}
+	return a.IsLoopback() || a.IsLinkLocalUnicast() || a.IsUnspecified() || a.IsMulticast()
+}

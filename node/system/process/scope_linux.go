@@ -1,0 +1,220 @@
+package process
+
+import (
+	"context"
+	"crypto/rand"
+	"fmt"
+	"io"
+	"math"
+	"os"
+	"path"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/godbus/dbus/v5"
+
+	"fleet/node/lib/sleep"
+)
+
+// When the agent runs as a systemd service, its children's control groups are in a
+// delegated transient scope. The scope survives a restart of the service, and at shutdown
+// systemd stops it after the agent and before the network.
+//
+// Each agent process creates one scope, for its first child. systemd removes a scope as
+// soon as it is empty, so an idle anchor process stays in it until the agent exits.
+
+const (
+	serviceUnit = "fleet.service"
+	scopePrefix = "fleet-commands-"
+
+	// anchorArgument replaces the directory after KeeperCommand.
+	anchorArgument = "scope"
+
+	scopeTimeout = 2 * time.Second // then the child runs without a scope
+	scopeRetry   = time.Minute
+)
+
+// scope is the state of the agent's scope.
+type scope struct {
+	// start creates the unit. The channel is closed when its anchor has exited.
+	start func(unit string) (<-chan struct{}, error)
+
+	mu     sync.Mutex // guards what follows
+	groups *Cgroups   // inside the scope; nil if there is none
+	ended  <-chan struct{}
+	err    error // of the last attempt
+	retry  time.Time
+}
+
+// sliceOf returns the directory of the service's slice, or "" if the control group own
+// does not belong to the service.
+func sliceOf(own string) string {
+	slice, ok := strings.CutSuffix(strings.TrimSuffix(own, "/"+agentLeaf), "/"+serviceUnit)
+	if !ok || !strings.HasSuffix(slice, ".slice") {
+		return ""
+	}
+	return slice
+}
+
+// current returns where new groups are created: in the scope if possible, else in c.
+func (c *Cgroups) current() *Cgroups {
+	if c == nil || c.scope == nil {
+		return c
+	}
+	s := c.scope
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	select {
+	case <-s.ended:
+		s.groups = nil
+	default:
+	}
+	if s.groups == nil && !time.Now().Before(s.retry) {
+		unit := scopePrefix + strings.ToLower(rand.Text()[:8]) + ".scope"
+		if s.ended, s.err = s.start(unit); s.err == nil {
+			s.groups = c.inScope(unit)
+		} else {
+			s.retry = time.Now().Add(scopeRetry)
+		}
+	}
+	if s.groups == nil {
+		return c
+	}
+	return s.groups
+}
+
+// inScope prepares a new scope for groups. Hierarchies that systemd does not use to track
+// processes stay where they are.
+func (c *Cgroups) inScope(unit string) *Cgroups {
+	in := &Cgroups{files: c.files, users: map[string]int{}}
+	for _, h := range c.hierarchies {
+		if h.slice != "" {
+			h = &hierarchy{v2: h.v2, base: path.Join(h.slice, unit), controllers: h.controllers}
+			if h.v2 {
+				// A controller that could not be enabled is reported in Exit.Unbound.
+				in.handOut(h, mount{})
+			}
+		}
+		in.hierarchies = append(in.hierarchies, h)
+	}
+	return in
+}
+
+// withScopes extends c by the scopes of this and earlier agents that contain a group.
+func (c *Cgroups) withScopes(group string) *Cgroups {
+	if c.scope == nil {
+		return c
+	}
+	all := &Cgroups{files: c.files, users: map[string]int{}, hierarchies: slices.Clone(c.hierarchies)}
+	for _, h := range c.hierarchies {
+		units, _ := c.files.list(h.slice) // none without a slice
+		for _, unit := range units {
+			if !strings.HasPrefix(unit, scopePrefix) {
+				continue
+			}
+			base := path.Join(h.slice, unit)
+			if _, err := c.files.list(path.Join(base, group)); err == nil {
+				all.hierarchies = append(all.hierarchies, &hierarchy{v2: h.v2, base: base, controllers: h.controllers})
+			}
+		}
+	}
+	return all
+}
+
+// problem is appended to the description of the containment.
+func (s *scope) problem() string {
+	if s == nil {
+		return ""
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.err == nil {
+		return ""
+	}
+	return "; no systemd scope: " + s.err.Error()
+}
+
+// startScope starts an anchor and has systemd create the unit around it.
+func (c *Cgroups) startScope(unit string) (<-chan struct{}, error) {
+	stdin, hold, err := os.Pipe()
+	if err != nil {
+		return nil, err
+	}
+	p, err := Start(context.Background(), Spec{
+		Args: []string{ownProgram(), KeeperCommand, anchorArgument}, Stdin: stdin,
+		Spawned: func(id Identity) error {
+			ctx, cancel := context.WithTimeout(context.Background(), scopeTimeout)
+			defer cancel()
+			err := c.moveToScope(ctx, unit, id.PID)
+			if err != nil && ctx.Err() != nil {
+				return fmt.Errorf("timed out after %s", scopeTimeout)
+			}
+			return err
+		},
+	})
+	if err != nil {
+		_ = hold.Close() // nothing was written
+		return nil, err
+	}
+	go func() {
+		defer hold.Close()
+		p.Wait()
+	}()
+	return p.over, nil
+}
+
+// moveToScope creates the unit and waits until the process is in it.
+func (c *Cgroups) moveToScope(ctx context.Context, unit string, pid int) error {
+	tracked := slices.DeleteFunc(slices.Clone(c.hierarchies), func(h *hierarchy) bool { return h.slice == "" })
+	// systemd's own socket works without a D-Bus daemon.
+	bus, err := dbus.Dial("unix:path=/run/systemd/private", dbus.WithContext(ctx))
+	if err != nil {
+		return err
+	}
+	defer bus.Close() //nolint:errcheck // the reply was read
+	if err := bus.Auth([]dbus.Auth{dbus.AuthExternal("0")}); err != nil {
+		return err
+	}
+	type property struct {
+		Name  string
+		Value any
+	}
+	properties := []property{
+		{"Description", "fleet commands and sessions"},
+		{"PIDs", []uint32{uint32(pid)}},
+		{"Slice", path.Base(tracked[0].slice)},
+		{"Delegate", true},
+		{"TasksMax", uint64(math.MaxUint64)},
+		{"After", []string{"basic.target", "network.target", "network-online.target"}},
+		// The agent stops first, so that it does not report a reboot as a failed script.
+		{"Before", []string{serviceUnit}},
+	}
+	var auxiliary []struct {
+		Name       string
+		Properties []property
+	}
+	manager := bus.Object("org.freedesktop.systemd1", "/org/freedesktop/systemd1")
+	if err := manager.CallWithContext(ctx, "org.freedesktop.systemd1.Manager.StartTransientUnit", 0, unit, "fail", properties, auxiliary).Err; err != nil {
+		return err
+	}
+	for _, h := range tracked {
+		for !slices.Contains(c.procs(path.Join(h.slice, unit)), pid) {
+			if !sleep.For(ctx, time.Millisecond) {
+				return ctx.Err()
+			}
+		}
+	}
+	return nil
+}
+
+// anchor waits until the agent exits or the scope is stopped.
+func anchor(ctx context.Context) {
+	ctx, cancel := context.WithCancel(ctx)
+	go func() {
+		defer cancel()
+		_, _ = io.Copy(io.Discard, os.Stdin) // only its end matters
+	}()
+	<-ctx.Done()
+}

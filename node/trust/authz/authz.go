@@ -1,0 +1,199 @@
+// Package authz decides whether an operator may do an operation. It is one
+// table and one function, used by every front door (node/api) and by the only
+// writer (node/cluster/control), so that no second path to the same power can lack the
+// check; raftfsm repeats the part that a log entry needs, on its own, because
+// it must not trust whoever proposed.
+//
+// Invariants: an operation that is not in the table is allowed to nobody; a
+// signed or guarded operation needs its own name (or "*") in the operator's
+// row, content the name of the signed operation that it is for; a read needs a
+// row; what the local socket serves is never served to operators, nor
+// the other way round.
+package authz
+
+import (
+	"slices"
+	"strings"
+
+	"fleet/node/fleet"
+)
+
+// Class is what a caller must bring for an operation.
+type Class uint8
+
+// Classes. The zero value is none of them, so that a forgotten one allows nothing.
+const (
+	Signed  Class = iota + 1 // a proof of its own, over the exact body
+	Read                     // a connection that an operator proved
+	Guarded                  // a read that is granted by name: it gives more than who runs commands needs
+	Local                    // only the local socket, by its file permissions
+	Content                  // a connection that an operator proved, and the permission: it decides nothing
+)
+
+var classNames = map[Class]string{Signed: "signed", Read: "read", Guarded: "guarded", Local: "local", Content: "content"}
+
+// Granted reports whether an operator may do operations of the class only if
+// his row says so.
+func (c Class) Granted() bool { return c == Signed || c == Guarded }
+
+func (c Class) String() string { return classNames[c] }
+
+// All is the word in an operator's row that allows every signed operation.
+const All = "*"
+
+// ReadOnly is the word in the row of an operator who may read and nothing else: a row is
+// never empty, and every operator may read.
+const ReadOnly = "Read"
+
+// Grantable reports whether a word may stand in an operator's row.
+func Grantable(word string) bool {
+	op, ok := Lookup(word)
+	return word == All || word == ReadOnly || IsUser(word) || ok && op.Class.Granted()
+}
+
+// Operation is one row of the table.
+type Operation struct {
+	Name  string
+	Class Class
+
+	// Permission is the word that an operator's row must hold for a signed or
+	// guarded operation. For a read it is the word that policies will narrow by.
+	Permission string
+}
+
+// Operations is the table.
+var Operations = []Operation{
+	{"CreateActivation", Signed, "CreateActivation"},
+	{"DeleteActivation", Signed, "DeleteActivation"},
+	{"AddTagsToResource", Signed, "AddTagsToResource"},
+	{"RemoveTagsFromResource", Signed, "RemoveTagsFromResource"},
+	{"DeregisterManagedInstance", Signed, "DeregisterManagedInstance"},
+	{"RenameNode", Signed, "RenameNode"},
+	{"SendCommand", Signed, "SendCommand"},
+	{"CancelCommand", Signed, "CancelCommand"},
+	{"PutTarget", Signed, "PutTarget"},
+	{"DeleteTarget", Signed, "DeleteTarget"},
+	{"ScheduleBackup", Signed, "ScheduleBackup"},
+	{"ChangeQuorum", Signed, "ChangeQuorum"},
+	{"CreateOperator", Signed, "CreateOperator"},
+	{"DeleteOperator", Signed, "DeleteOperator"},
+	{"PutOperator", Signed, "PutOperator"},
+	{"RotateGossipKey", Signed, "RotateGossipKey"},
+	{"RotateSecretKey", Signed, "RotateSecretKey"},
+	{"DefineDocument", Signed, "DefineDocument"},
+	{"DefineParameter", Signed, "DefineParameter"},
+	{"DefineGrant", Signed, "DefineGrant"},
+	{"DefineComplianceRule", Signed, "DefineComplianceRule"},
+	{"DefineBaseline", Signed, "DefineBaseline"},
+
+	{"GetCallerIdentity", Read, "GetCallerIdentity"},
+	{"DescribeInstanceInformation", Read, "DescribeNodes"},
+	{"DescribeNodes", Read, "DescribeNodes"},
+	{"ListTagsForResource", Read, "DescribeNodes"},
+	{"DescribeActivations", Read, "DescribeActivations"},
+	{"DescribeOperators", Read, "DescribeOperators"},
+	{"DescribeTargets", Read, "DescribeNodes"},
+	{"DescribeDefinitions", Read, "DescribeDefinitions"},
+	{"ListCommands", Read, "ListCommands"},
+	{"ListCommandInvocations", Read, "ListCommands"},
+	{"ListSessionSummaries", Read, "ListCommands"},
+	{"GetCommandInvocation", Read, "GetCommandOutput"},
+	{"GetCommandOutput", Read, "GetCommandOutput"},
+	{"WatchCommand", Read, "GetCommandOutput"},
+	{"QueryInventory", Read, "QueryInventory"},
+	{"DescribeQuorum", Read, "DescribeQuorum"},
+	{"DescribeGossipKey", Read, "DescribeQuorum"},
+	{"DescribeSecretKey", Read, "DescribeQuorum"},
+	{"DescribeBackupSchedules", Read, "DescribeQuorum"},
+	{"GetStatus", Read, "DescribeQuorum"},
+	{"GetTrust", Read, "DescribeQuorum"},
+	{"GetCandidate", Read, "DescribeQuorum"},
+
+	{"CreateBackup", Guarded, "CreateBackup"},
+	{"GetSecrets", Guarded, "GetSecrets"},
+
+	// The way to a host for a session, which is a command: see Allowed.
+	{startSession, Guarded, startSession},
+	{"ReplaySession", Guarded, "ReplaySession"},
+
+	// A program that a command may name later. Who may not send the command has
+	// no use for it, and shall not fill the disks of the quorum.
+	{"DescribeProgram", Read, "DescribeNodes"},
+	{"PutProgram", Content, "SendCommand"},
+
+	// It makes hosts work, as a command does.
+	{"CollectInventory", Content, "SendCommand"},
+
+	{"LocalStatus", Local, "LocalStatus"},
+	{"LocalNodes", Local, "LocalNodes"},
+	{"LocalHealth", Local, "LocalHealth"},
+}
+
+// startSession is the right to open sessions as any user of a host. With a colon and
+// a user's name it is the right to open them as that one.
+const startSession = "StartSession"
+
+// IsUser reports whether a word of an operator's row names a user of hosts whom he
+// may take in sessions.
+func IsUser(word string) bool {
+	user, ok := strings.CutPrefix(word, startSession+":")
+	return ok && user != ""
+}
+
+// MayTake reports whether an operator may have sessions as a user of hosts.
+func MayTake(operator fleet.Operator, user string) bool {
+	return slices.ContainsFunc(operator.May, func(word string) bool {
+		return word == All || word == "SendCommand" || word == startSession || word == startSession+":"+user
+	})
+}
+
+var byName = func() map[string]Operation {
+	m := make(map[string]Operation, len(Operations))
+	for _, op := range Operations {
+		m[op.Name] = op
+	}
+	return m
+}()
+
+// Lookup finds an operation by its exact name.
+func Lookup(name string) (Operation, bool) {
+	op, ok := byName[name]
+	return op, ok
+}
+
+// Allowed reports whether the operator of this row may do the operation: nil,
+// or an error of kind Denied (NotFound for an operation that there is not).
+// The caller has verified that the operator made the request.
+func Allowed(operator fleet.Operator, operation string) error {
+	op, ok := byName[operation]
+	if !ok {
+		return fleet.Errorf(fleet.NotFound, "there is no operation %.64q", operation)
+	}
+	if operator.Name == "" {
+		return fleet.Errorf(fleet.Denied, "%s needs an operator", op.Name)
+	}
+	switch op.Class {
+	case Read:
+		return nil
+	case Signed, Guarded, Content:
+		// Who may send commands may cancel his own: which they are, the log knows.
+		if op.Name == "CancelCommand" && slices.Contains(operator.May, "SendCommand") {
+			return nil
+		}
+		// A session is a command of one document: whether a command is such a one, and
+		// for a user whom the operator may take, the log decides. Who may send any
+		// command may do all that one does in a session.
+		session := slices.ContainsFunc(operator.May, func(word string) bool { return word == startSession || IsUser(word) })
+		if session && (op.Name == startSession || op.Name == "SendCommand" || op.Name == "CancelCommand") ||
+			op.Name == startSession && slices.Contains(operator.May, "SendCommand") {
+			return nil
+		}
+		if slices.Contains(operator.May, op.Permission) || slices.Contains(operator.May, All) {
+			return nil
+		}
+		return fleet.Errorf(fleet.Denied, "operator %s may not %s", operator.Name, op.Name).
+			WithHint("ask an operator who may for the permission %s", op.Permission)
+	default:
+		return fleet.Errorf(fleet.Denied, "%s is served on the local socket only", op.Name)
+	}
+}
