@@ -3,6 +3,7 @@ package cli
 import (
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -40,44 +41,40 @@ func typedWords(line string) (words []string) {
 	return words
 }
 
-// examples are the lines in text that call fleet, with those that they go on in.
-func examples(text string) (all []string) {
-	text = strings.ReplaceAll(text, "\\\n", " ")
-	for line := range strings.Lines(text) {
-		indented := strings.HasPrefix(line, "  ")
-		line = strings.TrimPrefix(strings.TrimSpace(line), "$ ")
-		line = strings.TrimPrefix(line, "sudo ")
-		if indented && strings.HasPrefix(line, "fleet ") {
-			all = append(all, line)
-		}
+// examples returns the fleet commands in text that follow a prompt, with continuation lines joined.
+func examples(text, prompt string) (all []string) {
+	command := regexp.MustCompile(`(?m)^` + prompt + `(?:sudo )?(fleet .*)`)
+	for _, m := range command.FindAllStringSubmatch(strings.ReplaceAll(text, "\\\n", " "), -1) {
+		all = append(all, m[1])
 	}
 	return all
 }
 
-// What help and pages show can be typed: the command and its flags exist, and what it
-// would send is right. Nobody is asked, as there is no credential.
+// TestExamples checks the syntax of the examples that the lab's TestManual does not run:
+// those in help texts, and blocks of the manual marked "not run". The command and its flags
+// must exist and the request must be valid. Nothing is sent, since there is no credential.
 func TestExamples(t *testing.T) {
 	text := ""
 	leaves(newWorld(t).commands(), nil, func(path []*cli.Command) { text += path[len(path)-1].Description + "\n" })
-	help := examples(text)
-	publicKey := identity.KeyFromSeed([32]byte{}).Public().Text()
-	// docs/first-hour.md is typed by a test of its own, and shows what was answered.
+	help := examples(text, ` {2,}(?:\$ )?`)
+	if len(help) < 100 {
+		t.Errorf("only %d examples are found", len(help))
+	}
 	pages, err := filepath.Glob("../../docs/*.md")
 	if err != nil {
 		t.Fatal(err)
 	}
+	notRun := regexp.MustCompile("(?s)<!-- not run:.*?```.*?```")
 	for _, page := range append(pages, "../../README.md") {
 		b, err := os.ReadFile(page)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if filepath.Base(page) != "first-hour.md" {
-			help = append(help, examples(string(b))...)
+		for _, block := range notRun.FindAllString(string(b), -1) {
+			help = append(help, examples(block, ` *(?:\$|\w+#) `)...)
 		}
 	}
-	if len(help) < 100 {
-		t.Errorf("only %d examples are found", len(help))
-	}
+	publicKey := identity.KeyFromSeed([32]byte{}).Public().Text()
 	short := strings.NewReplacer("ed25519:zH0...", publicKey, "ed25519:zH...", publicKey, "ed25519:pQ...", publicKey,
 		"age1qyqszq...", backupPublic, "age1...", backupPublic,
 		"$(fleet backup keygen /media/usb/backup.key)", backupPublic)
