@@ -101,7 +101,7 @@ test-released: ## run the last release's CLI scripts against this tree
 test-race: ## test everything under the race detector (needs a C compiler)
 	CGO_ENABLED=1 GORACE=atexit_sleep_ms=10 $(GO) test -race -cpu 1 -parallel 2 -timeout $(RACE_TIMEOUT) ./...
 
-# The fault programme: what docs/reliability.md reports. All of it takes less than
+# The fault programme: what docs/internals/reliability.md reports. All of it takes less than
 # an hour on 2 cores; each part runs alone. ROUNDS=1 is the quick form for CI.
 #   ROUNDS       rounds of scripts/faults.sh, 3
 #   KILLS        in each cell of the kill table, in virtual time

@@ -1,8 +1,10 @@
 package main_test
 
 import (
+	"errors"
 	"fmt"
 	"go/ast"
+	"io/fs"
 	"os"
 	"path"
 	"path/filepath"
@@ -11,6 +13,7 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"testing/fstest"
 )
 
 // The documents that describe the code are checked against it, so that a name
@@ -18,11 +21,12 @@ import (
 
 const (
 	architecturePage = "docs/ARCHITECTURE.md" // has the map of the code
-	invariantsPage   = "docs/invariants.md"
+	invariantsPage   = "docs/internals/invariants.md"
 )
 
-// documents are the pages whose links and references are checked.
-var documents = []string{"*.md", "docs/*.md"}
+// documents are the pages whose links and references are checked. The first
+// pattern includes README.md and SECURITY.md.
+var documents = []string{"*.md", "docs/*.md", "docs/internals/*.md"}
 
 var (
 	// reference is `path: Name` or `path: Type.Method` in a document. The path
@@ -33,6 +37,10 @@ var (
 	itemPattern    = regexp.MustCompile(`^(\d+)\. `)
 	headingPattern = regexp.MustCompile(`^(#+) (.*)$`)
 	linkPattern    = regexp.MustCompile(`\]\(([^)\s]+)\)`)
+
+	// notInAnchor matches what GitHub drops from a heading to make its anchor:
+	// the target of a link, and punctuation other than - and _.
+	notInAnchor = regexp.MustCompile(`\]\([^)]*\)|[^\pL\pN _-]`)
 )
 
 // declared are the names at the top level of a Go file: Name, and Type.Method.
@@ -179,26 +187,66 @@ func checkMap(t tree, text string) (findings []string) {
 	return findings
 }
 
-// checkLinks finds relative links of the document at name to files that do not
-// exist.
-func checkLinks(exists func(string) bool, name, text string) (findings []string) {
+// anchors returns the anchors that GitHub generates for the headings of a page.
+func anchors(text string) []string {
+	var all []string
+	seen := map[string]int{}
+	fenced := false
+	for line := range strings.SplitSeq(text, "\n") {
+		if strings.HasPrefix(strings.TrimSpace(line), "```") {
+			fenced = !fenced
+		}
+		m := headingPattern.FindStringSubmatch(line)
+		if m == nil || fenced {
+			continue
+		}
+		anchor := strings.ReplaceAll(notInAnchor.ReplaceAllString(strings.ToLower(strings.TrimSpace(m[2])), ""), " ", "-")
+		n := seen[anchor]
+		seen[anchor]++
+		if n > 0 {
+			anchor += "-" + strconv.Itoa(n)
+		}
+		all = append(all, anchor)
+	}
+	return all
+}
+
+// checkLinks finds relative links of the document at name to files or headings
+// that do not exist.
+func checkLinks(root fs.FS, name, text string) (findings []string) {
 	for i, line := range strings.Split(text, "\n") {
 		for _, m := range linkPattern.FindAllStringSubmatch(line, -1) {
-			target, _, _ := strings.Cut(m[1], "#")
-			if target == "" || strings.Contains(target, "://") || strings.HasPrefix(target, "mailto:") {
-				continue
-			}
-			if to := path.Join(path.Dir(name), target); !exists(to) {
-				findings = append(findings, fmt.Sprintf("%s:%d: link to %s: no such file", name, i+1, m[1]))
+			if err := checkLink(root, name, text, m[1]); err != nil {
+				findings = append(findings, fmt.Sprintf("%s:%d: link to %s: %v", name, i+1, m[1], err))
 			}
 		}
 	}
 	return findings
 }
 
-func exists(name string) bool {
-	_, err := os.Stat(filepath.FromSlash(name))
-	return err == nil
+func checkLink(root fs.FS, name, text, link string) error {
+	target, anchor, _ := strings.Cut(link, "#")
+	if strings.Contains(target, "://") || strings.HasPrefix(target, "mailto:") {
+		return nil
+	}
+	if target != "" {
+		to := path.Join(path.Dir(name), target)
+		if _, err := fs.Stat(root, to); err != nil {
+			return errors.New("no such file")
+		}
+		if path.Ext(to) != ".md" {
+			return nil
+		}
+		b, err := fs.ReadFile(root, to)
+		if err != nil {
+			return err
+		}
+		text = string(b)
+	}
+	if anchor != "" && !slices.Contains(anchors(text), anchor) {
+		return errors.New("no such heading")
+	}
+	return nil
 }
 
 func TestDocumentsMatchTheCode(t *testing.T) {
@@ -214,9 +262,9 @@ func TestDocumentsMatchTheCode(t *testing.T) {
 		}
 		pages = append(pages, found...)
 	}
-	for _, page := range []string{architecturePage, invariantsPage} {
+	for _, page := range []string{architecturePage, invariantsPage, "SECURITY.md"} {
 		if !slices.Contains(pages, filepath.FromSlash(page)) {
-			t.Fatalf("%s is missing", page)
+			t.Errorf("%s is missing", page)
 		}
 	}
 	for _, page := range pages {
@@ -225,7 +273,7 @@ func TestDocumentsMatchTheCode(t *testing.T) {
 			t.Fatal(err)
 		}
 		name := filepath.ToSlash(page)
-		findings := append(checkReferences(files, name, string(b)), checkLinks(exists, name, string(b))...)
+		findings := append(checkReferences(files, name, string(b)), checkLinks(os.DirFS("."), name, string(b))...)
 		switch name {
 		case architecturePage:
 			findings = append(findings, checkMap(files, string(b))...)
@@ -251,9 +299,8 @@ func TestDocumentChecksCanFail(t *testing.T) {
 	references := func(text string) []string { return checkReferences(files, "a.md", text) }
 	invariants := func(text string) []string { return checkInvariants(files, text) }
 	onMap := func(text string) []string { return checkMap(files, text) }
-	links := func(text string) []string {
-		return checkLinks(func(p string) bool { return p == "docs/b.md" }, "docs/a.md", text)
-	}
+	root := fstest.MapFS{"docs/b.md": {Data: []byte("# Part\n\n## The `fleet.yaml` file, [in short](c.md)\n\n## Part\n\n```\n# comment\n```\n")}}
+	links := func(text string) []string { return checkLinks(root, "docs/a.md", text) }
 	const head = "# Page\n\n## Invariants\n\n"
 	tests := []struct {
 		name  string
@@ -283,7 +330,12 @@ func TestDocumentChecksCanFail(t *testing.T) {
 		{"map", onMap, "## Map of the code\n\n| `node/ring` | who is here |\n", ""},
 		{"package not on the map", onMap, "## Map of the code\n\nnothing\n\n## Next\n\n`node/ring`\n", "node/ring is not on the map"},
 
-		{"link", links, "[b](b.md#part) [c](https://example.org) [d](#here)", ""},
+		{"link", links, "[b](b.md#part) [c](https://example.org) [d](#here)\n## Here", ""},
+		{"heading with punctuation", links, "[b](b.md#the-fleetyaml-file-in-short)", ""},
+		{"repeated heading", links, "[b](b.md#part-1)", ""},
+		{"missing heading", links, "[b](b.md#other)", "link to b.md#other: no such heading"},
+		{"missing heading on the same page", links, "[d](#part)", "link to #part: no such heading"},
+		{"comment in a code block", links, "[b](b.md#comment)", "no such heading"},
 		{"link to nothing", links, "[b](c.md)", "docs/a.md:1: link to c.md"},
 	}
 	for _, tt := range tests {
