@@ -9,7 +9,7 @@ tests:
       - {series: 'fleet_voters_answering{instance="a"}', values: '3x30'}
       - {series: 'fleet_hosts_lost{instance="a"}', values: '0x30'}
     alert_rule_test:
-      - {eval_time: 20m, alertname: FleetCannotDecide}
+      - {eval_time: 20m, alertname: FleetNoQuorum}
       - {eval_time: 20m, alertname: FleetNoSpareVoter}
       - {eval_time: 20m, alertname: FleetHostsLost}
   - name: one voter of three is lost, and with it a host
@@ -21,19 +21,19 @@ tests:
       - {series: 'fleet_voters_answering{instance="a"}', values: '2x30'}
       - {series: 'fleet_hosts_lost{instance="a"}', values: '1x30'}
     alert_rule_test:
-      - {eval_time: 20m, alertname: FleetCannotDecide}
+      - {eval_time: 20m, alertname: FleetNoQuorum}
       - eval_time: 4m
         alertname: FleetNoSpareVoter
       - eval_time: 6m
         alertname: FleetNoSpareVoter
         exp_alerts:
           - exp_labels: {severity: warning}
-            exp_annotations: {summary: "One more voter lost and nothing can be decided: fleet quorum ls"}
+            exp_annotations: {summary: "Losing one more voter would lose the quorum. Run: fleet quorum ls"}
       - eval_time: 20m
         alertname: FleetHostsLost
         exp_alerts:
           - exp_labels: {severity: warning}
-            exp_annotations: {summary: "1 hosts are silent: fleet node ls"}
+            exp_annotations: {summary: "1 hosts are offline. Run: fleet node ls"}
   - name: one voter of five is lost
     interval: 1m
     input_series:
@@ -47,18 +47,18 @@ tests:
       - {series: 'fleet_quorum_reached{instance="a"}', values: '1x4 0x30'}
       - {series: 'fleet_quorum_reached{instance="b"}', values: '1x4 0x30'}
     alert_rule_test:
-      - {eval_time: 4m, alertname: FleetCannotDecide}
+      - {eval_time: 4m, alertname: FleetNoQuorum}
       - eval_time: 10m
-        alertname: FleetCannotDecide
+        alertname: FleetNoQuorum
         exp_alerts:
           - exp_labels: {severity: critical}
-            exp_annotations: {summary: "No host reaches a quorum. On a voter: fleet quorum ls --stale"}
+            exp_annotations: {summary: "No host can reach a quorum. On a voter, run: fleet quorum ls --stale"}
   - name: nothing answers
     interval: 1m
     input_series: []
     alert_rule_test:
       - eval_time: 10m
-        alertname: FleetCannotDecide
+        alertname: FleetNoQuorum
         exp_alerts:
           - exp_labels: {severity: critical}
-            exp_annotations: {summary: "No host reaches a quorum. On a voter: fleet quorum ls --stale"}
+            exp_annotations: {summary: "No host can reach a quorum. On a voter, run: fleet quorum ls --stale"}
