@@ -587,7 +587,7 @@ func TestThePageOfDocuments(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, example, _ := strings.Cut(string(page), "```yaml\n")
+	_, example, _ := strings.Cut(string(page), "```yaml title=\"rotate-logs.yaml\"\n")
 	example, _, _ = strings.Cut(example, "```")
 	if _, problems := Read([]byte(example)); len(problems) > 0 {
 		t.Errorf("the example: %v", problems)

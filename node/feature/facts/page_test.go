@@ -79,10 +79,11 @@ func TestQuestionsOfThePage(t *testing.T) {
 		t.Fatal(err)
 	}
 	page = append(page, rules...)
-	others := regexp.MustCompile(`(?m)^ +\$ fleet query "(.+)"$|^ {4}(SELECT .+)$`).FindAllStringSubmatch(string(page), -1)
-	if len(others) != 2 {
-		t.Errorf("%d other questions on the page, want one and a rule", len(others))
+	others := regexp.MustCompile(`(?m)^\$ fleet query "(.+)"$|^(SELECT .+)$`).FindAllStringSubmatch(string(page), -1)
+	if len(others) != 4 {
+		t.Errorf("%d other questions on the page, want three and a rule", len(others))
 	}
+	tell("racked", map[string]inventory.Content{"Custom:Rack": {Attributes: []string{"Room", "Unit"}, Rows: [][]string{{"B12", "7"}}}})
 	for _, q := range others {
 		if _, err := h.ask(f, q[1]+q[2], ""); err != nil {
 			t.Errorf("%s: %v", q[0], err)
