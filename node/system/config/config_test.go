@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"runtime"
 	"strings"
 	"testing"
@@ -303,15 +304,18 @@ func TestExamplesOfThePages(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	const auditor = "age1mupxlej3jzc8eafj0plzefwn0y97gll2fr3yvjn0vcqqnur965sq04xr8u"
+	fence := regexp.MustCompile("(?s)```yaml[^\n]*\n(.*?)```")
 	tried := 0
 	for _, page := range pages {
 		text, err := os.ReadFile(page)
 		if err != nil {
 			t.Fatal(err)
 		}
-		for block := range strings.SplitSeq(string(text), "\n\n") {
+		for _, m := range fence.FindAllStringSubmatch(string(text), -1) {
+			block := strings.ReplaceAll(m[1], "age1...", auditor)
 			key, _, _ := strings.Cut(strings.TrimSpace(block), ":")
-			if !strings.HasPrefix(block, "    ") || !isGroup(key) && settingOf(key) == nil {
+			if !isGroup(key) && settingOf(key) == nil {
 				continue
 			}
 			tried++
