@@ -1,10 +1,12 @@
 #!/usr/bin/env bash
-# Starts a fleet of five nodes, three of them voters, in one process on
-# loopback, runs a command on every one and shows the answers. Ctrl-C stops it;
-# with DEMO_ONCE=1 it stops by itself. Nothing is left behind.
+# Starts a five-node fleet on loopback, loads sample data and lists commands to try.
+# Ctrl-C stops the fleet and deletes its data. It needs no root.
 #
-#   FLEET=bin/fleet   the binary; it is built when absent
-#   DEMO_NODES=5 DEMO_QUORUM=3 DEMO_WAIT=60 (seconds to wait for readiness)
+#   DEMO_ONCE=1       run the listed commands, then stop
+#   FLEET=bin/fleet   the binary; built if missing
+#   DEMO_NODES=5      number of nodes, at least 3
+#   DEMO_QUORUM=3     number of voters
+#   DEMO_WAIT=60      seconds to wait for the fleet to start
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -18,6 +20,16 @@ unset "${!FLEET_@}"
 
 say() { printf '\n== %s\n' "$*"; }
 
+# show LINE prints a command line and runs it.
+show() {
+	printf '\n$ %s\n' "$1"
+	eval "$1" </dev/null
+}
+
+if [ "$nodes" -lt 3 ]; then
+	echo "demo: DEMO_NODES must be at least 3" >&2
+	exit 64
+fi
 [ -x "$fleet" ] || make build
 
 dir=$(mktemp -d "${TMPDIR:-/tmp}/fleet-demo.XXXXXX")
@@ -33,7 +45,7 @@ cleanup() {
 			sleep 0.1
 		done
 		if kill -0 "$child" 2>/dev/null; then
-			echo "demo: the fleet did not stop within 10 s: killed" >&2
+			echo "demo: the fleet did not stop within 10 s and was killed" >&2
 			kill -KILL "$child" 2>/dev/null || true
 			status=1
 		fi
@@ -41,7 +53,7 @@ cleanup() {
 	fi
 	# 130 and 143: stopped from outside, nothing went wrong.
 	if [ "$status" -ne 0 ] && [ "$status" -ne 130 ] && [ "$status" -ne 143 ] && [ -s "$dir/fleet.log" ]; then
-		echo "demo: the end of the fleet's log:" >&2
+		echo "demo: last lines of the fleet's log:" >&2
 		tail -n 30 "$dir/fleet.log" >&2
 	fi
 	rm -rf "$dir"
@@ -51,7 +63,7 @@ trap cleanup EXIT
 trap 'exit 130' INT
 trap 'exit 143' TERM
 
-say "starting $nodes nodes, $quorum of them voters"
+say "Starting $nodes nodes, $quorum of them voters"
 # In a process group of its own (set -m): Ctrl-C reaches only this script, which
 # then stops the fleet once and waits for it.
 set -m
@@ -63,7 +75,7 @@ set +m
 deadline=$((SECONDS + wait))
 until [ -s "$dir/fleet/env" ]; do
 	if ! kill -0 "$child" 2>/dev/null; then
-		echo "demo: the fleet ended before it was ready" >&2
+		echo "demo: the fleet exited before it was ready" >&2
 		child=
 		exit 1
 	fi
@@ -73,30 +85,79 @@ until [ -s "$dir/fleet/env" ]; do
 	fi
 	sleep 0.1
 done
+
+# The env file also puts this binary on PATH, so that the commands work as listed.
+mkdir "$dir/bin"
+ln -s "$(cd "$(dirname "$fleet")" && pwd)/$(basename "$fleet")" "$dir/bin/fleet"
+{
+	cat "$dir/fleet/env"
+	echo "export PATH=$(printf %q "$dir/bin"):\"\$PATH\""
+} >"$dir/env"
 # shellcheck disable=SC1091
-. "$dir/fleet/env"
+. "$dir/env"
 
-say "fleet run --all -- 'uname -sr; hostname'"
-"$fleet" run --all -- 'uname -sr; hostname'
+say "Adding labels, a document, parameters, a secret and a compliance rule"
+cat >"$dir/greet.yaml" <<'YAML'
+schemaVersion: "2.2"
+description: Print a greeting and a stored parameter
+parameters:
+  Name: {type: String, default: world, allowedPattern: "[A-Za-z]+"}
+mainSteps:
+  - name: greet
+    action: aws:runShellScript
+    inputs:
+      runCommand:
+        - echo "Hello {{ Name }}, the app listens on port {{ssm:/app/port}}"
+YAML
+cat >"$dir/has-role.sql" <<'SQL'
+-- title: Every host has a role label
+-- severity: low
+SELECT node FROM node WHERE labels->>'role' IS NULL
+SQL
+web=$(fleet node ls | awk 'NR == 2 { first = $1 } NR == 3 { print first "," $1 }')
+{
+	fleet node label '@*' env=dev role=db
+	fleet node label "$web" role=web
+	fleet param put /app/port=8080 /app/db/url=postgres://db1/app
+	echo demo-password | fleet param put /app/db/password --secret
+	fleet param grant /app/ --label role=web
+	fleet document put "$dir/greet.yaml"
+	fleet inventory collect
+	fleet rule put "$dir/has-role.sql"
+} >/dev/null
 
-say "fleet node ls"
-"$fleet" node ls
+show 'fleet node ls'
+show 'fleet run --all -- uname -s'
+
+commands=(
+	"fleet run --label role=web --document greet Name=Ada"
+	"fleet run --all --concurrency 2 -- 'echo \$FLEET_NODE_ID'"
+	"fleet command ls"
+	"fleet param tree /app"
+	"fleet param get /app/db/password"
+	"fleet query \"SELECT labels->>'role' AS role, count(*) AS hosts FROM node GROUP BY 1\""
+	"fleet compliance"
+	"fleet status"
+)
+# Sessions need an account with a login shell.
+case $(getent passwd "$(id -u)" 2>/dev/null) in
+'' | */nologin | */false) ;;
+*) commands+=("fleet exec ${web%,*} -- uname -s" "fleet session ls") ;;
+esac
 
 if [ "${DEMO_ONCE:-}" = 1 ]; then
-	say "done; stopping the fleet"
+	for line in "${commands[@]}"; do show "$line"; done
+	say "Done; stopping the fleet"
 	exit 0
 fi
 
-say "the fleet keeps running; in another terminal:"
+say "The fleet is running. Try these in another terminal:"
+echo
+printf '    %s\n' ". $(printf %q "$dir/env")" "${commands[@]}"
 cat <<TEXT
 
-    . $dir/fleet/env
-    $fleet status
-    $fleet run --all -- 'date; uptime'
-    $fleet command ls
-    $fleet quorum ls
-
-  Ctrl-C here stops it and removes $dir.
+Every node is this machine: commands really run here, as $(id -un).
+Press Ctrl-C to stop the fleet and delete $dir.
 TEXT
 trap 'exit 0' INT
 wait "$child"

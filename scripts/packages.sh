@@ -1,14 +1,14 @@
 #!/usr/bin/env bash
-# make packages: a deb and an rpm for each architecture into dist/, with
-# service file, completions and man pages, and SHA256SUMS over them.
+# make packages: builds a deb and an rpm for each architecture, with the systemd unit,
+# shell completions and man pages, and writes SHA256SUMS.
 #
-#   ARCHES="amd64 arm64"   what to build for
-#   OUT=dist               where to
-#   VERSION                as the Makefile finds it; without a tag 0.0.0+<time of the commit>.g<commit>
-#   FLEET_CREDENTIAL       an operator's credential: signs SHA256SUMS with it
+#   ARCHES="amd64 arm64"   architectures to build
+#   OUT=dist               output directory
+#   VERSION                default: git describe; without a tag, 0.0.0+<commit time>.g<commit>
+#   FLEET_CREDENTIAL       operator credential to sign SHA256SUMS with
+#   CHECK=1                build twice and compare
 #
-# The same commit gives the same bytes: times are the commit's, and what is
-# compiled names no directory. CHECK=1 builds twice and compares.
+# Builds are reproducible: timestamps are the commit's, and binaries contain no paths.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -29,7 +29,7 @@ work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 export CGO_ENABLED=0
 
-echo "tools"
+echo "building the packaging tool and bin/fleet"
 (cd scripts/packages && go build -o "$work/packages" .)
 make --no-print-directory build VERSION="$version" >/dev/null
 fleet=bin/fleet
@@ -67,13 +67,13 @@ build "$out"
 if [ -n "${CHECK:-}" ]; then
 	build "$work/again"
 	cmp "$out/SHA256SUMS" "$work/again/SHA256SUMS" || {
-		echo "packages: two builds of one commit differ" >&2
+		echo "packages: two builds of the same commit differ" >&2
 		exit 1
 	}
-	echo "the same bytes twice"
+	echo "reproducible: both builds are identical"
 fi
 if [ -n "${FLEET_CREDENTIAL:-}" ]; then
 	$fleet debug sign "$out/SHA256SUMS"
 else
-	echo "SHA256SUMS is not signed: FLEET_CREDENTIAL names no operator's credential (fleet debug sign $out/SHA256SUMS)"
+	echo "SHA256SUMS is not signed: set FLEET_CREDENTIAL, or run: fleet debug sign $out/SHA256SUMS"
 fi

@@ -5,6 +5,7 @@ package lab_test
 import (
 	"os"
 	"os/exec"
+	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
@@ -13,71 +14,147 @@ import (
 	"fleet/scripts/lab"
 )
 
-// readmeLine is a line to type in the README: on a host, or in a clone.
-var readmeLine = regexp.MustCompile(`(?m)^    (?:(host\d)# )?(.+?)(?: {2,}#.*)?$`)
+var (
+	readmeBlock = regexp.MustCompile("(?s)<!-- run by: TestReadme -->\n```console\n(.*?)```")
+	// The prompt is "$" in a clone, "host1#" on a host, or that of a session.
+	readmeCommand  = regexp.MustCompile(`^(\$|host\d#|root@host\d:~#) (.+?)(?: {2,}#.*)?$`)
+	readmeDuration = regexp.MustCompile(`\b\d+\.\ds\b`)
+)
 
-// TestReadme types each line of the README's "Set up and run": the first ones
-// in a clean clone, the others on three hosts.
-func TestReadme(t *testing.T) {
-	t.Parallel()
-	lab.Require(t, "tmux", "git", "make")
-	b, err := os.ReadFile("../../README.md")
+// readmeStep is a command of the README and the output shown below it.
+type readmeStep struct {
+	prompt, command string
+	output          []string
+}
+
+func readmeSteps(t *testing.T) (steps []readmeStep) {
+	t.Helper()
+	text, err := os.ReadFile("../../README.md")
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, text, ok := strings.Cut(string(b), "\n## Set up and run\n")
-	text, _, ok2 := strings.Cut(text, "\n## ")
-	lines := readmeLine.FindAllStringSubmatch(text, -1)
-	if !ok || !ok2 || len(lines) < 8 {
-		t.Fatalf("the README has %d lines to type below \"Set up and run\"", len(lines))
+	for _, block := range readmeBlock.FindAllStringSubmatch(string(text), -1) {
+		for i, line := range strings.Split(strings.TrimSpace(block[1]), "\n") {
+			switch m := readmeCommand.FindStringSubmatch(line); {
+			case m != nil:
+				steps = append(steps, readmeStep{prompt: m[1], command: m[2]})
+			case i == 0:
+				t.Fatalf("a block of the README starts without a command: %s", line)
+			default:
+				last := &steps[len(steps)-1]
+				last.output = append(last.output, line)
+			}
+		}
+	}
+	return steps
+}
+
+// check requires the step's output lines in got, in order, ignoring spacing and durations.
+func (s readmeStep) check(t *testing.T, got string) {
+	t.Helper()
+	normalize := func(line string) string {
+		return readmeDuration.ReplaceAllString(strings.Join(strings.Fields(line), " "), "0.0s")
+	}
+	want := s.output
+	for line := range strings.Lines(got) {
+		if len(want) > 0 && normalize(line) == normalize(want[0]) {
+			want = want[1:]
+		}
+	}
+	if len(want) > 0 {
+		t.Errorf("%s: the README shows %q, but the output is:\n%s", s.command, want[0], got)
+	}
+}
+
+// TestReadme follows the README as a new user would. It runs the demo in a clean clone,
+// then installs the binary built there on three hosts and types the remaining commands.
+func TestReadme(t *testing.T) {
+	t.Parallel()
+	lab.Require(t, "tmux", "git", "make", "dpkg-deb", "apt-ftparchive", "/usr/bin/python3")
+	steps := readmeSteps(t)
+	for _, want := range []string{"make demo", "fleet init", "fleet join", "fleet quorum add", "fleet run", "fleet shell", "fleet patch scan"} {
+		found := false
+		for _, s := range steps {
+			found = found || strings.HasPrefix(s.command, want)
+		}
+		if !found {
+			t.Fatalf("no block of the README that this test runs has %q", want)
+		}
 	}
 
 	clone := t.TempDir()
 	if out, err := exec.CommandContext(t.Context(), "git", "clone", "-q", "../..", clone).CombinedOutput(); err != nil {
 		t.Fatalf("git clone: %v\n%s", err, out)
 	}
-	l := lab.New(t, lab.Options{Hosts: 3, Systemd: true})
-	hosts := map[string]*lab.Host{}
-	for _, h := range l.Hosts() {
-		hosts[h.Name()] = h
-	}
-	l.Hosts()[0].Sh("mkdir -p /media/usb").OK()
-
-	for _, m := range lines {
-		name, line := m[1], m[2]
-		if name == "" {
-			cmd := exec.CommandContext(t.Context(), "sh", "-c", line)
-			cmd.Dir, cmd.Env = clone, append(os.Environ(), "DEMO_ONCE=1")
-			out, err := cmd.CombinedOutput()
-			t.Logf("$ %s\n%s", line, out)
-			if err != nil {
-				t.Fatalf("%s: %v", line, err)
+	var demo string
+	for ; len(steps) > 0 && steps[0].prompt == "$"; steps = steps[1:] {
+		s := steps[0]
+		if strings.HasPrefix(s.command, "fleet ") { // the demo has run it
+			_, out, ok := strings.Cut(demo, "\n$ "+s.command+"\n")
+			if !ok {
+				t.Errorf("the demo does not run %q", s.command)
 			}
+			out, _, _ = strings.Cut(out, "\n$ ")
+			s.check(t, out)
 			continue
 		}
-		h := hosts[name]
-		if h == nil {
-			t.Fatalf("the README types on %s, and there is no such host", name)
+		cmd := exec.CommandContext(t.Context(), "sh", "-c", s.command)
+		cmd.Dir, cmd.Env = clone, append(os.Environ(), "DEMO_ONCE=1")
+		out, err := cmd.CombinedOutput()
+		t.Logf("$ %s\n%s", s.command, out)
+		if err != nil {
+			t.Fatalf("%s: %v", s.command, err)
 		}
-		term := h.Terminal()
-		term.Type(line + "; echo code=$?")
-		screen := term.Wait(`\[y/N\]|code=\d`, 2*time.Minute)
-		if strings.Contains(screen, "[y/N]") {
+		demo = string(out)
+	}
+
+	l := lab.New(t, lab.Options{Hosts: 3, Systemd: true, Disk: 256 << 20, Binary: filepath.Join(clone, "bin", "fleet")})
+	// What a user's hosts already have: a place for the root key, and a mirror with a security update.
+	mirror := l.Hosts()[0]
+	mirror.Sh("mkdir -p /media/usb").OK()
+	for _, h := range l.Hosts() {
+		h.WriteFile("/root/patches.sh", patchesScript)
+		if h == mirror {
+			h.Sh("sh /root/patches.sh mirror").OK()
+		}
+		h.RunIn(lab.Input{Limit: 5 * time.Minute}, "sh", "/root/patches.sh", "host", mirror.Name(), "lab-secure").OK()
+	}
+	mirror.Sh("sh /root/patches.sh updates").OK()
+
+	const limit = 3 * time.Minute
+	var token string
+	for len(steps) > 0 {
+		s := steps[0]
+		steps = steps[1:]
+		term := l.Host(strings.TrimSuffix(s.prompt, "#")).Terminal()
+		term.Type(s.command + "; echo code=$?")
+		for ; len(steps) > 0 && strings.HasPrefix(steps[0].prompt, "root@"); steps = steps[1:] {
+			inner := steps[0]
+			prompt := regexp.QuoteMeta(inner.prompt)
+			before := term.Wait(prompt+"$", limit)
+			term.Type(inner.command)
+			screen := term.Wait(prompt+" "+regexp.QuoteMeta(inner.command)+`\n(?s:.*)(`+prompt+`|code=\d+)$`, limit)
+			inner.check(t, strings.TrimPrefix(screen, before))
+		}
+		switch screen := term.Wait(`Token:|\[y/N\]|code=\d`, limit); {
+		case strings.HasSuffix(screen, "Token:"):
+			term.Type(token)
+		case strings.HasSuffix(screen, "[y/N]"):
 			term.Type("y")
-			screen = term.Wait(`code=\d`, 2*time.Minute)
 		}
+		screen := term.Wait(`code=\d`, limit)
 		term.Close()
+		if found := regexp.MustCompile(`fleet1_\S+`).FindString(screen); found != "" {
+			token = found
+			screen = strings.ReplaceAll(screen, token, "fleet1_...")
+		}
 		t.Logf("%s", screen)
 		if !strings.Contains(screen, "code=0") {
-			t.Fatalf("%s# %s does not end with 0", name, line)
+			t.Fatalf("%s %s failed", s.prompt, s.command)
 		}
-		if strings.Contains(line, "activation create") { // "copy t to the others"
-			for _, to := range l.Hosts()[1:] {
-				h.CopyTo(to, "/root/t")
-			}
-		}
-		if strings.Contains(line, "fleet run --all") && !strings.Contains(screen, "3 Success of 3") {
-			t.Errorf("%s# %s was not answered by all:\n%s", name, line, screen)
-		}
+		s.check(t, screen)
+	}
+	for _, h := range l.Hosts() {
+		mirror.Fleet("patch", "show", h.Name()).OK().Has(`lab-secure`)
 	}
 }
