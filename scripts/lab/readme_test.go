@@ -7,6 +7,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -73,11 +74,7 @@ func TestReadme(t *testing.T) {
 	lab.Require(t, "tmux", "git", "make", "dpkg-deb", "apt-ftparchive", "/usr/bin/python3")
 	steps := readmeSteps(t)
 	for _, want := range []string{"make demo", "fleet init", "fleet join", "fleet quorum add", "fleet run", "fleet shell", "fleet patch scan"} {
-		found := false
-		for _, s := range steps {
-			found = found || strings.HasPrefix(s.command, want)
-		}
-		if !found {
+		if !slices.ContainsFunc(steps, func(s readmeStep) bool { return strings.HasPrefix(s.command, want) }) {
 			t.Fatalf("no block of the README that this test runs has %q", want)
 		}
 	}
@@ -133,7 +130,7 @@ func TestReadme(t *testing.T) {
 			prompt := regexp.QuoteMeta(inner.prompt)
 			before := term.Wait(prompt+"$", limit)
 			term.Type(inner.command)
-			screen := term.Wait(prompt+" "+regexp.QuoteMeta(inner.command)+`\n(?s:.*)(`+prompt+`|code=\d+)$`, limit)
+			screen := term.Wait(prompt+" "+regexp.QuoteMeta(inner.command)+`\n(?s:.*)(`+prompt+`$|code=\d)`, limit)
 			inner.check(t, strings.TrimPrefix(screen, before))
 		}
 		switch screen := term.Wait(`Token:|\[y/N\]|code=\d`, limit); {
@@ -154,7 +151,9 @@ func TestReadme(t *testing.T) {
 		}
 		s.check(t, screen)
 	}
-	for _, h := range l.Hosts() {
-		mirror.Fleet("patch", "show", h.Name()).OK().Has(`lab-secure`)
-	}
+	p := &patches{t: t, lab: l, desk: mirror}
+	l.Wait("the scan to report the update on every host", time.Minute, func() bool {
+		status := p.do(0, "status")
+		return !slices.ContainsFunc(l.Hosts(), func(h *lab.Host) bool { return status.states(h.Name())["secure"] == "" })
+	})
 }
