@@ -1,10 +1,8 @@
 package ticket
 
 import (
-	"encoding/binary"
-	"encoding/hex"
+	"cmp"
 	"slices"
-	"strings"
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
@@ -77,38 +75,16 @@ func (c *Cancel) Covers(index uint32) bool {
 // Bytes is the Cancel's one encoding; nil if a field does not fit the layout,
 // which ParseCancel refuses.
 func (c *Cancel) Bytes() []byte {
-	id, err := hex.DecodeString(string(c.Fleet))
-	command, err2 := hex.DecodeString(strings.ReplaceAll(string(c.Command), "-", ""))
-	if err != nil || err2 != nil || c.check() != nil {
+	if c.check() != nil {
 		return nil
 	}
-	b := make([]byte, 0, cancelFixed+4*len(c.Indexes))
-	b = append(b, c.Version)
-	b = append(b, id...)
-	b = binary.BigEndian.AppendUint32(b, c.Epoch)
-	b = append(b, command...)
-	b = binary.BigEndian.AppendUint32(b, c.Attempt)
-	b = binary.BigEndian.AppendUint32(b, c.Targets)
-	b = append(b, c.Root[:]...)
-	b = binary.BigEndian.AppendUint64(b, uint64(c.Created))
-	b = binary.BigEndian.AppendUint64(b, uint64(c.NotAfter))
-	b = binary.BigEndian.AppendUint64(b, uint64(c.Expires))
-	b = binary.BigEndian.AppendUint16(b, uint16(len(c.Indexes)))
-	for _, index := range c.Indexes {
-		b = binary.BigEndian.AppendUint32(b, index)
-	}
-	return b
+	return encode(c.Version, c.Fleet, c.Epoch, c.Command, c.Attempt, c.Targets, c.Root[:],
+		c.Created, c.NotAfter, c.Expires, uint16(len(c.Indexes)), c.Indexes)
 }
 
 func (c *Cancel) check() error {
-	if c.Version != CancelVersion {
-		return cancelWord.bad("version %d: this release knows version %d", c.Version, CancelVersion)
-	}
-	if _, err := fleet.ParseID(string(c.Fleet)); err != nil {
-		return cancelWord.bad("%w", err)
-	}
-	if _, err := fleet.ParseCommandID(string(c.Command)); err != nil {
-		return cancelWord.bad("%w", err)
+	if err := cmp.Or(cancelWord.checkVersion(c.Version), cancelWord.checkIDs(c.Fleet, c.Command)); err != nil {
+		return err
 	}
 	if c.Created < 0 || c.NotAfter < c.Created || c.Expires < c.NotAfter || c.Expires-c.Created > maxCancelSpan {
 		return cancelWord.bad("its times are negative, out of order or too far apart")
@@ -146,10 +122,7 @@ func ParseSignedCancel(b []byte) (*SignedCancel, error) {
 		c.Fleet, c.Epoch, c.Command, c.Attempt, c.Targets, c.Root = r.aim()
 		c.Created, c.NotAfter, c.Expires = r.i64(), r.i64(), r.i64()
 		c.Indexes = r.indexes(MaxCancelled)
-	})
-	if err == nil {
-		err = c.check()
-	}
+	}, c.check)
 	if err != nil {
 		return nil, err
 	}

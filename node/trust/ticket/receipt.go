@@ -2,9 +2,7 @@ package ticket
 
 import (
 	"encoding/binary"
-	"encoding/hex"
 	"slices"
-	"strings"
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
@@ -48,19 +46,7 @@ type Receipt struct {
 
 // Bytes is what the host signs; nil if a field does not fit the layout.
 func (r Receipt) Bytes() []byte {
-	id, err := hex.DecodeString(string(r.Fleet))
-	command, err2 := hex.DecodeString(strings.ReplaceAll(string(r.Command), "-", ""))
-	if err != nil || err2 != nil || len(id) != 16 || len(command) != 16 {
-		return nil
-	}
-	b := append(make([]byte, 0, receiptSize), ReceiptVersion)
-	b = append(append(b, id...), command...)
-	b = binary.BigEndian.AppendUint32(b, r.Attempt)
-	b = binary.BigEndian.AppendUint32(b, r.Index)
-	if r.Staged {
-		return append(b, 1)
-	}
-	return append(b, 0)
+	return encode(ReceiptVersion, r.Fleet, r.Command, r.Attempt, r.Index, r.Staged)
 }
 
 // SignReceipt signs a receipt with the host's agent key; nil if it has no
@@ -109,19 +95,10 @@ func (a *Ack) Names(id ResultID) bool { return slices.Contains(a.Results, id) }
 // Bytes is the acknowledgement's one encoding; nil if a field does not fit the
 // layout, which ParseSignedAck refuses.
 func (a *Ack) Bytes() []byte {
-	id, err := hex.DecodeString(string(a.Fleet))
-	if err != nil || a.check() != nil {
+	if a.check() != nil {
 		return nil
 	}
-	b := append(make([]byte, 0, ackFixed+len(a.Results)*len(ResultID{})), AckVersion)
-	b = append(b, id...)
-	b = binary.BigEndian.AppendUint32(b, a.Epoch)
-	b = binary.BigEndian.AppendUint64(b, a.Index)
-	b = binary.BigEndian.AppendUint16(b, uint16(len(a.Results)))
-	for _, r := range a.Results {
-		b = append(b, r[:]...)
-	}
-	return b
+	return encode(AckVersion, a.Fleet, a.Epoch, a.Index, uint16(len(a.Results)), a.Results)
 }
 
 func (a *Ack) check() error {
@@ -151,14 +128,11 @@ func SignAck(quorum identity.PrivateKey, a *Ack) []byte { return ackWord.sign(qu
 func ParseSignedAck(b []byte) (*SignedAck, error) {
 	var a Ack
 	payload, signature, err := ackWord.parse(b, func(r *reader) {
-		a.Fleet, a.Epoch, a.Index = fleet.ID(hex.EncodeToString(r.take(16))), r.u32(), uint64(r.i64())
+		a.Fleet, a.Epoch, a.Index = r.fleetID(), r.u32(), uint64(r.i64())
 		for range min(int(binary.BigEndian.Uint16(r.take(2))), MaxAcked+1) {
 			a.Results = append(a.Results, ResultID(r.take(len(ResultID{}))))
 		}
-	})
-	if err == nil {
-		err = a.check()
-	}
+	}, a.check)
 	if err != nil {
 		return nil, err
 	}

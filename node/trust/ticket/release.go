@@ -1,10 +1,8 @@
 package ticket
 
 import (
-	"encoding/binary"
-	"encoding/hex"
+	"cmp"
 	"slices"
-	"strings"
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
@@ -69,37 +67,16 @@ func (r *Release) Covers(index uint32) bool {
 // Bytes is the Release's one encoding; nil if a field does not fit the layout,
 // which ParseSignedRelease refuses.
 func (r *Release) Bytes() []byte {
-	id, err := hex.DecodeString(string(r.Fleet))
-	command, err2 := hex.DecodeString(strings.ReplaceAll(string(r.Command), "-", ""))
-	if err != nil || err2 != nil || r.check() != nil {
+	if r.check() != nil {
 		return nil
 	}
-	b := make([]byte, 0, releaseFixed+4*len(r.Indexes))
-	b = append(b, r.Version)
-	b = append(b, id...)
-	b = binary.BigEndian.AppendUint32(b, r.Epoch)
-	b = append(b, command...)
-	b = binary.BigEndian.AppendUint32(b, r.Attempt)
-	b = binary.BigEndian.AppendUint32(b, r.Targets)
-	b = append(b, r.Root[:]...)
-	b = binary.BigEndian.AppendUint64(b, uint64(r.Released))
-	b = binary.BigEndian.AppendUint64(b, uint64(r.StartBy))
-	b = binary.BigEndian.AppendUint16(b, uint16(len(r.Indexes)))
-	for _, index := range r.Indexes {
-		b = binary.BigEndian.AppendUint32(b, index)
-	}
-	return b
+	return encode(r.Version, r.Fleet, r.Epoch, r.Command, r.Attempt, r.Targets, r.Root[:],
+		r.Released, r.StartBy, uint16(len(r.Indexes)), r.Indexes)
 }
 
 func (r *Release) check() error {
-	if r.Version != ReleaseVersion {
-		return releaseWord.bad("version %d: this release knows version %d", r.Version, ReleaseVersion)
-	}
-	if _, err := fleet.ParseID(string(r.Fleet)); err != nil {
-		return releaseWord.bad("%w", err)
-	}
-	if _, err := fleet.ParseCommandID(string(r.Command)); err != nil {
-		return releaseWord.bad("%w", err)
+	if err := cmp.Or(releaseWord.checkVersion(r.Version), releaseWord.checkIDs(r.Fleet, r.Command)); err != nil {
+		return err
 	}
 	if r.Released < 0 || r.StartBy < r.Released {
 		return releaseWord.bad("its times are negative or out of order")
@@ -137,10 +114,7 @@ func ParseSignedRelease(b []byte) (*SignedRelease, error) {
 		r.Fleet, r.Epoch, r.Command, r.Attempt, r.Targets, r.Root = in.aim()
 		r.Released, r.StartBy = in.i64(), in.i64()
 		r.Indexes = in.indexes(MaxReleased)
-	})
-	if err == nil {
-		err = r.check()
-	}
+	}, r.check)
 	if err != nil {
 		return nil, err
 	}

@@ -1,6 +1,7 @@
 package ticket
 
 import (
+	"cmp"
 	"strings"
 	"unicode/utf8"
 
@@ -40,6 +41,9 @@ type result struct {
 	Result  `msgpack:",inline"`
 }
 
+// A host signs a result, in identity's envelope, so only the checks of a word apply.
+var resultWord = word{name: "result", version: 1}
+
 // SignedResult is a Result as it travels.
 type SignedResult struct {
 	Result
@@ -57,7 +61,8 @@ func SignResult(agent identity.PrivateKey, r Result) []byte {
 	if !r.State.Valid() || !r.State.Final() {
 		return nil
 	}
-	r.Reason = cut(strings.ToValidUTF8(r.Reason, "\uFFFD"), MaxReason)
+	r.Reason = strings.ToValidUTF8(r.Reason, "\uFFFD")
+	r.Reason = strings.ToValidUTF8(r.Reason[:min(len(r.Reason), MaxReason)], "") // drops a character that the cut splits
 	payload := r.Encode()
 	return identity.EncodeSigned(payload, agent.Sign(identity.UseResult, payload))
 }
@@ -65,32 +70,25 @@ func SignResult(agent identity.PrivateKey, r Result) []byte {
 // ParseResult reads a signed result and checks its form; it does not verify the
 // signature.
 func ParseResult(b []byte) (*SignedResult, error) {
-	const what = "result"
 	var r result
-	payload, signature, err := identity.DecodeSigned(b, MaxResult, what, &r)
+	payload, signature, err := identity.DecodeSigned(b, MaxResult, resultWord.name, &r)
 	if err != nil {
 		return nil, err
 	}
-	if r.Version != 1 {
-		return nil, badResult("version %d: this release knows version 1", r.Version)
-	}
-	if _, err := fleet.ParseID(string(r.Fleet)); err != nil {
-		return nil, badResult("%w", err)
-	}
-	if _, err := fleet.ParseCommandID(string(r.Command)); err != nil {
-		return nil, badResult("%w", err)
+	if err := cmp.Or(resultWord.checkVersion(r.Version), resultWord.checkIDs(r.Fleet, r.Command)); err != nil {
+		return nil, err
 	}
 	if _, err := fleet.ParseNodeID(string(r.Node)); err != nil {
-		return nil, badResult("%w", err)
+		return nil, resultWord.bad("%w", err)
 	}
 	if !r.State.Valid() || !r.State.Final() {
-		return nil, badResult("state %d is not final", r.State)
+		return nil, resultWord.bad("state %d is not final", r.State)
 	}
 	if len(r.Reason) > MaxReason || !utf8.ValidString(r.Reason) {
-		return nil, badResult("the reason is not at most %d bytes of UTF-8", MaxReason)
+		return nil, resultWord.bad("the reason is not at most %d bytes of UTF-8", MaxReason)
 	}
 	if r.Started < 0 || r.Ended < 0 {
-		return nil, badResult("a time is negative")
+		return nil, resultWord.bad("a time is negative")
 	}
 	return &SignedResult{r.Result, payload, signature}, nil
 }
@@ -102,19 +100,4 @@ func (s *SignedResult) Verify(agent fleet.PublicKey) error {
 		return fleet.Errorf(fleet.Unauthenticated, "result: not signed by %s", s.Node)
 	}
 	return nil
-}
-
-// cut shortens s to at most n bytes without splitting a character.
-func cut(s string, n int) string {
-	if len(s) <= n {
-		return s
-	}
-	for n > 0 && !utf8.RuneStart(s[n]) {
-		n--
-	}
-	return s[:n]
-}
-
-func badResult(format string, args ...any) error {
-	return fleet.Errorf(fleet.Invalid, "result: "+format, args...)
 }

@@ -116,33 +116,15 @@ func IsStaged(b []byte) bool { return len(b) > 1 && b[1] == KindStaged }
 // Bytes is the ticket's one encoding; nil if a field does not fit the layout,
 // which Parse refuses.
 func (t *Ticket) Bytes() []byte {
-	id, err := hex.DecodeString(string(t.Fleet))
-	command, err2 := hex.DecodeString(strings.ReplaceAll(string(t.Command), "-", ""))
-	if err != nil || err2 != nil || t.check() != nil {
+	if t.check() != nil {
 		return nil
 	}
-	b := make([]byte, 0, MaxTicket)
-	b = append(b, t.Version, t.Kind)
-	b = append(b, id...)
-	b = binary.BigEndian.AppendUint32(b, t.Epoch)
-	b = append(b, command...)
-	b = binary.BigEndian.AppendUint32(b, t.Attempt)
-	b = append(b, t.Document[:]...)
-	b = append(b, byte(len(t.Nested)))
-	for _, d := range t.Nested {
-		b = append(b, d[:]...)
-	}
-	b = append(b, t.Parameters[:]...)
-	b = append(b, byte(len(t.RunAs)))
-	b = append(b, t.RunAs...)
-	b = binary.BigEndian.AppendUint32(b, t.Targets)
-	b = append(b, t.Root[:]...)
-	b = binary.BigEndian.AppendUint64(b, uint64(t.Created))
-	b = binary.BigEndian.AppendUint32(b, t.Mint)
-	b = binary.BigEndian.AppendUint64(b, uint64(t.NotBefore))
-	b = binary.BigEndian.AppendUint64(b, uint64(t.NotAfter))
-	return binary.BigEndian.AppendUint64(b, uint64(t.Expires))
+	return encode(t.Version, t.Kind, t.Fleet, t.Epoch, t.Command, t.Attempt,
+		t.Document[:], byte(len(t.Nested)), t.Nested, t.Parameters[:], byte(len(t.RunAs)), []byte(t.RunAs),
+		t.Targets, t.Root[:], t.Created, t.Mint, t.NotBefore, t.NotAfter, t.Expires)
 }
+
+var ticketWord = word{"ticket", identity.UseTicket, Version, MaxSigned}
 
 // Parse reads a ticket: exactly its bytes, nothing after them. Errors are of
 // kind Invalid.
@@ -152,61 +134,47 @@ func Parse(b []byte) (*Ticket, error) {
 		return nil, err
 	}
 	if len(rest) != 0 {
-		return nil, bad("%d bytes follow it", len(rest))
+		return nil, ticketWord.bad("%d bytes follow it", len(rest))
 	}
 	return t, nil
 }
 
 // parse reads the ticket that b begins with.
 func parse(b []byte) (*Ticket, []byte, error) {
-	r := reader{b: b}
-	t := &Ticket{Version: r.u8()}
-	if !r.short && t.Version != Version {
-		return nil, nil, bad("version %d: this release knows version %d", t.Version, Version)
-	}
-	t.Kind = r.u8()
-	t.Fleet = fleet.ID(hex.EncodeToString(r.take(16)))
-	t.Epoch = r.u32()
-	t.Command = commandID(r.take(16))
-	t.Attempt = r.u32()
-	t.Document = r.digest()
-	for range min(int(r.u8()), maxNested+1) {
-		t.Nested = append(t.Nested, r.digest())
-	}
-	t.Parameters = r.digest()
-	t.RunAs = string(r.take(int(r.u8())))
-	t.Targets = r.u32()
-	t.Root = r.digest()
-	t.Created = r.i64()
-	t.Mint = r.u32()
-	t.NotBefore, t.NotAfter, t.Expires = r.i64(), r.i64(), r.i64()
-	if r.short {
-		return nil, nil, bad("it is cut off")
-	}
-	if err := t.check(); err != nil {
+	t := &Ticket{Version: Version}
+	rest, err := ticketWord.read(b, func(r *reader) {
+		t.Kind, t.Fleet, t.Epoch = r.u8(), r.fleetID(), r.u32()
+		t.Command, t.Attempt, t.Document = commandID(r.take(16)), r.u32(), r.digest()
+		for range min(int(r.u8()), maxNested+1) {
+			t.Nested = append(t.Nested, r.digest())
+		}
+		t.Parameters = r.digest()
+		t.RunAs = string(r.take(int(r.u8())))
+		t.Targets, t.Root = r.u32(), r.digest()
+		t.Created, t.Mint = r.i64(), r.u32()
+		t.NotBefore, t.NotAfter, t.Expires = r.i64(), r.i64(), r.i64()
+	})
+	if err != nil {
 		return nil, nil, err
 	}
-	return t, r.b, nil
+	return t, rest, t.check()
 }
 
 func (t *Ticket) check() error {
 	if t.Version != Version || t.Kind != KindCommand && t.Kind != KindStaged {
-		return bad("version %d and kind %d are not known", t.Version, t.Kind)
+		return ticketWord.bad("version %d and kind %d are not known", t.Version, t.Kind)
 	}
-	if _, err := fleet.ParseID(string(t.Fleet)); err != nil {
-		return bad("%w", err)
-	}
-	if _, err := fleet.ParseCommandID(string(t.Command)); err != nil {
-		return bad("%w", err)
+	if err := ticketWord.checkIDs(t.Fleet, t.Command); err != nil {
+		return err
 	}
 	if len(t.Nested) > maxNested {
-		return bad("more than %d nested documents", maxNested)
+		return ticketWord.bad("more than %d nested documents", maxNested)
 	}
 	if len(t.RunAs) > maxRunAs || !utf8.ValidString(t.RunAs) || strings.ContainsFunc(t.RunAs, isControl) {
-		return bad("the user to run as is not at most %d bytes of plain text", maxRunAs)
+		return ticketWord.bad("the user to run as is not at most %d bytes of plain text", maxRunAs)
 	}
 	if t.Created < 0 || t.NotBefore < 0 || t.NotAfter < 0 || t.Expires < t.NotAfter {
-		return bad("its times are negative or out of order")
+		return ticketWord.bad("its times are negative or out of order")
 	}
 	return nil
 }
@@ -216,10 +184,6 @@ func isControl(r rune) bool { return r < 0x20 || r == 0x7f }
 func commandID(b []byte) fleet.CommandID {
 	s := hex.EncodeToString(b)
 	return fleet.CommandID(s[:8] + "-" + s[8:12] + "-" + s[12:16] + "-" + s[16:20] + "-" + s[20:])
-}
-
-func bad(format string, args ...any) error {
-	return fleet.Errorf(fleet.Invalid, "ticket: "+format, args...)
 }
 
 // reader takes fields off the front of b; after the end it gives zeros and
@@ -242,6 +206,7 @@ func (r *reader) take(n int) []byte {
 func (r *reader) u8() byte             { return r.take(1)[0] }
 func (r *reader) u32() uint32          { return binary.BigEndian.Uint32(r.take(4)) }
 func (r *reader) i64() int64           { return int64(binary.BigEndian.Uint64(r.take(8))) }
+func (r *reader) fleetID() fleet.ID    { return fleet.ID(hex.EncodeToString(r.take(16))) }
 func (r *reader) digest() fleet.Digest { return fleet.Digest(r.take(32)) }
 
 // Signature is one voter's word on a ticket: the short ID of its quorum key and
@@ -250,11 +215,7 @@ type Signature [signatureSize]byte
 
 // Sign signs a ticket's bytes with a quorum key.
 func Sign(quorum identity.PrivateKey, ticketBytes []byte) Signature {
-	var s Signature
-	id := quorum.Public().ID()
-	copy(s[:8], id[:])
-	copy(s[8:], quorum.Sign(identity.UseTicket, ticketBytes))
-	return s
+	return ticketWord.signature(quorum, ticketBytes)
 }
 
 // Key is the short ID of the key that signed.
@@ -284,7 +245,7 @@ func ParseSigned(b []byte) (*Signed, error) {
 		return nil, err
 	}
 	if n := len(rest) / signatureSize; len(rest)%signatureSize != 0 || n < 1 || n > maxSignatures {
-		return nil, bad("%d bytes are not 1 to %d signatures", len(rest), maxSignatures)
+		return nil, ticketWord.bad("%d bytes are not 1 to %d signatures", len(rest), maxSignatures)
 	}
 	s := &Signed{Ticket: append([]byte(nil), b[:len(b)-len(rest)]...)}
 	for ; len(rest) > 0; rest = rest[signatureSize:] {
@@ -301,26 +262,13 @@ func (s *Signed) Verify(t *identity.Trust) (*Ticket, error) {
 	if err != nil {
 		return nil, err
 	}
-	if t == nil {
-		return nil, fleet.Errorf(fleet.Denied, "ticket refused: this host knows no voters")
+	valid, err := ticketWord.signers(t, ticket.Fleet, ticket.Epoch, s.Ticket, s.Signatures...)
+	if err != nil {
+		return nil, err
 	}
-	if ticket.Fleet != t.Fleet || ticket.Epoch != t.Epoch {
-		return nil, fleet.Errorf(fleet.Denied, "ticket refused: it is of fleet %s epoch %d, this host of %s epoch %d",
-			ticket.Fleet, ticket.Epoch, t.Fleet, t.Epoch)
-	}
-	if len(s.Signatures) > maxSignatures {
-		return nil, bad("%d signatures are over the limit of %d", len(s.Signatures), maxSignatures)
-	}
-	valid := map[fleet.NodeID]bool{}
-	for _, signature := range s.Signatures {
-		voter, ok := t.Voter(signature.Key())
-		if ok && !valid[voter.Node] && identity.Verify(voter.Key, identity.UseTicket, s.Ticket, signature[8:]) {
-			valid[voter.Node] = true
-		}
-	}
-	if need := needed(t); len(valid) < need {
+	if need := needed(t); valid < need {
 		return nil, fleet.Errorf(fleet.Denied, "ticket refused: %d of %d needed voters signed it (trust version %d)",
-			len(valid), need, t.Version)
+			valid, need, t.Version)
 	}
 	return ticket, nil
 }

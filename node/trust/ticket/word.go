@@ -4,14 +4,15 @@ import (
 	"encoding/binary"
 	"encoding/hex"
 	"slices"
+	"strings"
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
 )
 
-// word is what one voter says alone: a Cancel, a Release, an acknowledgement. It
-// travels as its exact bytes, of which the first is the version of their layout, and
-// the voter's signature.
+// word is one kind of statement that voters sign. It travels as its exact bytes, of
+// which the first is the version of their layout, and then the signatures: several for
+// a Ticket, one for a Cancel, a Release or an acknowledgement.
 type word struct {
 	name    string // in errors
 	use     identity.Use
@@ -24,57 +25,134 @@ func (w word) bad(format string, args ...any) error {
 	return fleet.Errorf(fleet.Invalid, w.name+": "+format, args...)
 }
 
-// sign signs a word's bytes with a quorum key; nil if there are none.
+// checkIDs checks the form of the IDs that a statement about a command has.
+func (w word) checkIDs(id fleet.ID, command fleet.CommandID) error {
+	_, err := fleet.ParseID(string(id))
+	if err == nil {
+		_, err = fleet.ParseCommandID(string(command))
+	}
+	if err != nil {
+		return w.bad("%w", err)
+	}
+	return nil
+}
+
+func (w word) checkVersion(version byte) error {
+	if version != w.version {
+		return w.bad("version %d: this release knows version %d", version, w.version)
+	}
+	return nil
+}
+
+func (w word) signature(quorum identity.PrivateKey, payload []byte) Signature {
+	id := quorum.Public().ID()
+	return Signature(slices.Concat(id[:], quorum.Sign(w.use, payload)))
+}
+
+// sign returns a word's bytes with one signature; nil if there are no bytes.
 func (w word) sign(quorum identity.PrivateKey, payload []byte) []byte {
 	if payload == nil {
 		return nil
 	}
-	id := quorum.Public().ID()
-	return slices.Concat(payload, id[:], quorum.Sign(w.use, payload))
+	s := w.signature(quorum, payload)
+	return slices.Concat(payload, s[:])
 }
 
-// parse reads what sign wrote, and nothing after it; fields reads what stands behind
-// the version. It does not verify the signature. Errors are of kind Invalid.
-func (w word) parse(b []byte, fields func(r *reader)) (payload []byte, s Signature, err error) {
+// read checks the version that b begins with, calls fields to read what follows it,
+// and returns the remaining bytes. Errors are of kind Invalid.
+func (w word) read(b []byte, fields func(r *reader)) (rest []byte, err error) {
+	r := &reader{b: b}
+	if err := w.checkVersion(r.u8()); err != nil && !r.short {
+		return nil, err
+	}
+	if fields(r); r.short {
+		return nil, w.bad("it is cut off")
+	}
+	return r.b, nil
+}
+
+// parse reads what sign wrote, and nothing after it, and then calls check. It does not
+// verify the signature. Errors are of kind Invalid.
+func (w word) parse(b []byte, fields func(r *reader), check func() error) (payload []byte, s Signature, err error) {
 	if len(b) > w.most {
 		return nil, s, w.bad("%d bytes are over the limit of %d", len(b), w.most)
 	}
-	r := &reader{b: b}
-	if version := r.u8(); !r.short && version != w.version {
-		return nil, s, w.bad("version %d: this release knows version %d", version, w.version)
+	rest, err := w.read(b, func(r *reader) {
+		fields(r)
+		s = Signature(r.take(signatureSize))
+	})
+	if err != nil {
+		return nil, s, err
 	}
-	fields(r)
-	payload = slices.Clone(b[:len(b)-len(r.b)])
-	s = Signature(r.take(signatureSize))
-	switch {
-	case r.short:
-		return nil, s, w.bad("it is cut off")
-	case len(r.b) != 0:
-		return nil, s, w.bad("%d bytes follow it", len(r.b))
+	if len(rest) != 0 {
+		return nil, s, w.bad("%d bytes follow it", len(rest))
 	}
-	return payload, s, nil
+	return slices.Clone(b[:len(b)-signatureSize]), s, check()
+}
+
+// signers counts the different voters of t that signed a word. A word of another fleet
+// or epoch is refused with an error of kind Denied.
+func (w word) signers(t *identity.Trust, id fleet.ID, epoch uint32, payload []byte, signatures ...Signature) (int, error) {
+	if t == nil {
+		return 0, fleet.Errorf(fleet.Denied, "%s refused: this host knows no voters", w.name)
+	}
+	if id != t.Fleet || epoch != t.Epoch {
+		return 0, fleet.Errorf(fleet.Denied, "%s refused: it is of fleet %s epoch %d, this host of %s epoch %d", w.name, id, epoch, t.Fleet, t.Epoch)
+	}
+	if len(signatures) > maxSignatures {
+		return 0, w.bad("%d signatures are over the limit of %d", len(signatures), maxSignatures)
+	}
+	valid := map[fleet.NodeID]bool{}
+	for _, s := range signatures {
+		voter, ok := t.Voter(s.Key())
+		if ok && !valid[voter.Node] && identity.Verify(voter.Key, w.use, payload, s[8:]) {
+			valid[voter.Node] = true
+		}
+	}
+	return len(valid), nil
 }
 
 // verify accepts a word of the fleet and epoch of t that a voter of t signed; else the
 // error is of kind Denied.
 func (w word) verify(t *identity.Trust, id fleet.ID, epoch uint32, payload []byte, s Signature) error {
-	if t == nil {
-		return fleet.Errorf(fleet.Denied, "%s refused: this host knows no voters", w.name)
-	}
-	if id != t.Fleet || epoch != t.Epoch {
-		return fleet.Errorf(fleet.Denied, "%s refused: it is of fleet %s epoch %d, this host of %s epoch %d", w.name, id, epoch, t.Fleet, t.Epoch)
-	}
-	voter, ok := t.Voter(s.Key())
-	if !ok || !identity.Verify(voter.Key, w.use, payload, s[8:]) {
+	n, err := w.signers(t, id, epoch, payload, s)
+	if err == nil && n == 0 {
 		return fleet.Errorf(fleet.Denied, "%s refused: no voter signed it (trust version %d)", w.name, t.Version)
 	}
-	return nil
+	return err
+}
+
+// encode concatenates fields: an ID as the 16 bytes of its hex digits, everything else
+// as encoding/binary writes it, big-endian. It returns nil if a field does not fit.
+func encode(fields ...any) (b []byte) {
+	for _, field := range fields {
+		var err error
+		switch v := field.(type) {
+		case fleet.ID:
+			b, err = appendID(b, string(v))
+		case fleet.CommandID:
+			b, err = appendID(b, strings.ReplaceAll(string(v), "-", ""))
+		default:
+			b, err = binary.Append(b, binary.BigEndian, v)
+		}
+		if err != nil {
+			return nil
+		}
+	}
+	return b
+}
+
+func appendID(b []byte, digits string) ([]byte, error) {
+	if len(digits) != 32 {
+		return nil, hex.ErrLength
+	}
+	return hex.AppendDecode(b, []byte(digits))
 }
 
 // aim reads which command a Cancel or a Release is about, as both begin behind their
 // version.
 func (r *reader) aim() (id fleet.ID, epoch uint32, command fleet.CommandID, attempt, targets uint32, root [32]byte) {
-	id, epoch = fleet.ID(hex.EncodeToString(r.take(16))), r.u32()
+	id, epoch = r.fleetID(), r.u32()
 	command, attempt = commandID(r.take(16)), r.u32()
 	return id, epoch, command, attempt, r.u32(), r.digest()
 }
