@@ -25,6 +25,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/private"
 	"fleet/node/peer/rpc"
 	"fleet/node/spec/schedule"
 	"fleet/node/system/disk"
@@ -503,7 +504,10 @@ func (k *Keeper) write(ctx context.Context, dir *os.Root, s *fleet.BackupSchedul
 	if err := dir.Rename(partial, made.name); err != nil {
 		return file{}, fmt.Errorf("write a backup: %w", err)
 	}
-	return made, syncDir(dir)
+	if err := private.SyncRoot(dir); err != nil && !errors.Is(err, syscall.EINVAL) { // some file systems cannot
+		return made, fmt.Errorf("write a backup: %w", err)
+	}
+	return made, nil
 }
 
 // fill writes what a backup holds, and verifies it on the way.
@@ -571,21 +575,6 @@ func reread(dir *os.Root, name string, want []byte) error {
 	}
 	if !bytes.Equal(sum.Sum(nil), want) {
 		return fleet.Errorf(fleet.Corrupt, "the backup is not what was written: the disk or server of %s alters files", dir.Name())
-	}
-	return nil
-}
-
-// syncDir makes new names last.
-func syncDir(dir *os.Root) error {
-	if runtime.GOOS == "windows" {
-		return nil // a directory cannot be synced there
-	}
-	f, err := dir.Open(".")
-	if err != nil {
-		return fmt.Errorf("write a backup: %w", err)
-	}
-	if err := errors.Join(f.Sync(), f.Close()); err != nil && !errors.Is(err, syscall.EINVAL) { // some file systems cannot
-		return fmt.Errorf("write a backup: %w", err)
 	}
 	return nil
 }

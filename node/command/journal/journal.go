@@ -39,6 +39,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/lib/failpoint"
+	"fleet/node/lib/private"
 )
 
 const (
@@ -147,7 +148,7 @@ func Create(path string, origin int64) error {
 	if err != nil {
 		return fmt.Errorf("journal: %w", err)
 	}
-	return errors.Join(syncDir(filepath.Dir(path), (*os.File).Sync), unlock(f), f.Close())
+	return errors.Join(private.SyncDir(filepath.Dir(path)), unlock(f), f.Close())
 }
 
 // Open opens a journal and reads it. If there is no file, the journal was lost:
@@ -178,7 +179,7 @@ func open(path string, hooks Hooks) (*Journal, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := syncDir(filepath.Dir(path), hooks.Sync); err != nil { // a crash may have come before it
+	if err := private.SyncDirWith(filepath.Dir(path), hooks.Sync); err != nil { // a crash may have come before it
 		return nil, errors.Join(err, f.Close())
 	}
 	j := &Journal{path: path, hooks: hooks, f: f, entries: map[Key]*Entry{}}
@@ -458,7 +459,7 @@ func (j *Journal) Compact(now int64) error {
 	j.synced = j.size
 	maps.DeleteFunc(j.entries, func(k Key, _ *Entry) bool { return drop[k] })
 	j.order = slices.DeleteFunc(j.order, func(k Key) bool { return drop[k] })
-	if err := syncDir(filepath.Dir(j.path), j.hooks.Sync); err != nil {
+	if err := private.SyncDirWith(filepath.Dir(j.path), j.hooks.Sync); err != nil {
 		return j.failLocked(err) // which of the two files is there after a loss of power is not known
 	}
 	j.hooks.At.Reach(failpoint.Forgotten, "")

@@ -29,19 +29,6 @@ const lockPatience = 500 * time.Millisecond
 // unlock gives the file up although a child may have it still.
 func unlock(f *os.File) error { return syscall.Flock(int(f.Fd()), syscall.LOCK_UN) }
 
-// syncDir brings the names in a directory to the disk.
-func syncDir(dir string, sync func(*os.File) error) error {
-	d, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	if err := sync(d); err != nil {
-		_ = d.Close()
-		return err
-	}
-	return d.Close()
-}
-
 // openFile opens a file for reading and writing; with create a new, empty one.
 func openFile(path string, create bool) (*os.File, error) {
 	if create {

@@ -22,9 +22,6 @@ func unlock(f *os.File) error {
 
 func lockedByte() *windows.Overlapped { return &windows.Overlapped{OffsetHigh: 1 << 30} }
 
-// syncDir does nothing: a directory cannot be synced here.
-func syncDir(string, func(*os.File) error) error { return nil }
-
 // openFile is os.OpenFile for reading and writing with the leave to rename the
 // file, and to put another in its place, while it is open.
 func openFile(path string, create bool) (*os.File, error) {

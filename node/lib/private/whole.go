@@ -43,12 +43,15 @@ func Beside(path string, b []byte, mode fs.FileMode) (string, error) {
 }
 
 // SyncDir makes new names in a directory survive a loss of power.
-func SyncDir(dir string) error { return syncDir(os.Open, dir) }
+func SyncDir(dir string) error { return SyncDirWith(dir, (*os.File).Sync) }
+
+// SyncDirWith is SyncDir with the caller's fsync, which a test can observe or fail.
+func SyncDirWith(dir string, sync func(*os.File) error) error { return syncDir(os.Open, dir, sync) }
 
 // SyncRoot is SyncDir for a directory that is open.
-func SyncRoot(dir *os.Root) error { return syncDir(dir.Open, ".") }
+func SyncRoot(dir *os.Root) error { return syncDir(dir.Open, ".", (*os.File).Sync) }
 
-func syncDir(open func(string) (*os.File, error), dir string) error {
+func syncDir(open func(string) (*os.File, error), dir string, sync func(*os.File) error) error {
 	if runtime.GOOS == "windows" {
 		return nil // a directory cannot be synced there, and NTFS has names in its own journal
 	}
@@ -56,5 +59,5 @@ func syncDir(open func(string) (*os.File, error), dir string) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(d.Sync(), d.Close())
+	return errors.Join(sync(d), d.Close())
 }
