@@ -9,7 +9,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"strings"
 )
 
 // host is where collectors read: the file tree of this host, or one that a test
@@ -96,26 +95,6 @@ func eachLine(r io.Reader, f func(line []byte)) error {
 			return err
 		}
 	}
-}
-
-// shell reads the NAME=value lines of a file that shells could read too, such as
-// os-release.
-func shell(b []byte) map[string]string {
-	values := map[string]string{}
-	for line := range strings.Lines(string(b)) {
-		name, value, ok := strings.Cut(strings.TrimSpace(line), "=")
-		if !ok || strings.HasPrefix(name, "#") {
-			continue
-		}
-		if n := len(value); n >= 2 && (value[0] == '"' || value[0] == '\'') && value[n-1] == value[0] {
-			value = value[1 : n-1]
-			if line[strings.Index(line, "=")+1] == '"' {
-				value = strings.NewReplacer(`\"`, `"`, `\$`, `$`, "\\`", "`", `\\`, `\`).Replace(value)
-			}
-		}
-		values[name] = value
-	}
-	return values
 }
 
 // linked reports whether a name exists, also as a link that leads nowhere.

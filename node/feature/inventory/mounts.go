@@ -3,28 +3,14 @@ package inventory
 import (
 	"slices"
 	"strings"
+
+	"fleet/node/system/sysfile"
 )
-
-// mount is a line of /proc/self/mountinfo.
-type mount struct {
-	device, root, path, options, kind, source string
-}
-
-// parseMount reads "36 35 98:0 /root /path options ... - kind source options".
-func parseMount(line string) (mount, bool) {
-	left, right, ok := strings.Cut(line, " - ")
-	f, r := strings.Fields(left), strings.Fields(right)
-	if !ok || len(f) < 6 || len(r) < 2 {
-		return mount{}, false
-	}
-	plain := strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`)
-	return mount{device: f[2], root: f[3], path: plain.Replace(f[4]), options: f[5], kind: r[0], source: plain.Replace(r[1])}, true
-}
 
 // remote are file systems whose server may be away: who asks for their size may
 // wait for ever.
-func (m mount) remote() bool {
-	return slices.Contains([]string{"nfs", "nfs4", "cifs", "smb3", "ceph", "9p", "afs", "glusterfs"}, m.kind) || strings.HasPrefix(m.kind, "fuse")
+func remote(m sysfile.Mount) bool {
+	return slices.Contains([]string{"nfs", "nfs4", "cifs", "smb3", "ceph", "9p", "afs", "glusterfs"}, m.Type) || strings.HasPrefix(m.Type, "fuse")
 }
 
 // mounts lists the file systems that keep data, each once, as df does: a folder
@@ -35,30 +21,30 @@ func (h host) mounts() ([]Mount, error) {
 		return nil, err
 	}
 	passing := h.passing()
-	var kept []mount
+	var kept []sysfile.Mount
 	for _, line := range lines {
-		m, ok := parseMount(line)
-		if !ok || passing[m.kind] && !m.remote() {
+		m, ok := sysfile.ParseMount(line)
+		if !ok || passing[m.Type] && !remote(m) {
 			continue
 		}
-		same := func(o mount) bool {
-			return o.device == m.device && (m.kind != "btrfs" || o.root == m.root) // whose subvolumes share a device
+		same := func(o sysfile.Mount) bool {
+			return o.Device == m.Device && (m.Type != "btrfs" || o.Root == m.Root) // whose subvolumes share a device
 		}
 		at := slices.IndexFunc(kept, same)
-		over := slices.IndexFunc(kept, func(o mount) bool { return o.path == m.path })
+		over := slices.IndexFunc(kept, func(o sysfile.Mount) bool { return o.Path == m.Path })
 		switch {
 		case over >= 0: // the later one hides it
 			kept[over] = m
 		case at < 0:
 			kept = append(kept, m)
-		case len(m.path) < len(kept[at].path):
+		case len(m.Path) < len(kept[at].Path):
 			kept[at] = m
 		}
 	}
 	var list []Mount
 	for _, m := range kept {
-		row := Mount{Path: m.path, Device: m.source, FileSystem: m.kind, Options: m.options}
-		if !m.remote() {
+		row := Mount{Path: m.Path, Device: m.Source, FileSystem: m.Type, Options: m.Options}
+		if !remote(m) {
 			h.measure(&row)
 		}
 		list = append(list, row)

@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"fleet/node/system/sysfile"
 )
 
 // network lists the interfaces that the kernel has, of every system.
@@ -80,7 +82,7 @@ func (h host) gateways() map[string]string {
 		for _, line := range ipv4 { // interface, target, router, flags, ..., mask at 7
 			f := strings.Fields(line)
 			if len(f) > 7 && f[1] == "00000000" && f[7] == "00000000" && f[2] != f[1] {
-				if ip := kernelIP(f[2]); ip != nil {
+				if ip := sysfile.KernelIP(f[2]); ip != nil {
 					found[f[0]] = ip.String()
 				}
 			}

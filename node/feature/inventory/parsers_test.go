@@ -375,8 +375,6 @@ func FuzzParsers(f *testing.F) {
 	f.Add([]byte(debianStatus))
 	f.Add([]byte("P:busybox\nV:1.36.1-r29\n\n"))
 	f.Add([]byte("*/5 * * * * root echo --password x"))
-	f.Add([]byte("1 0 8:1 / / rw,relatime shared:1 - ext4 /dev/sda1 rw"))
-	f.Add([]byte("  0: 0100007F:1F90 00000000:0000 0A 00000000:00000000 00:00000000 00000000     0        0 12345 1"))
 	f.Add([]byte(`{"TypeName": "Custom:Rack", "Content": {"Room": "B12"}}`))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		packs := func(c Content) {
@@ -396,9 +394,6 @@ func FuzzParsers(f *testing.F) {
 		timer, _ := parseCron(line, "")
 		packs(Rows([]Timer{timer, parseTimer("a.timer", strings.Split(line, "\n"))}))
 		packs(Rows(parseCertificates(b)))
-		parseMount(line)
-		parseSocket("tcp", line)
-		shell(b)
 		if p, err := parsePattern(line); err == nil {
 			p.match("/etc/passwd")
 		}

@@ -2,35 +2,27 @@ package inventory
 
 import (
 	"context"
-	"encoding/binary"
-	"encoding/hex"
 	"fmt"
 	"io/fs"
-	"net"
 	"os"
 	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
-)
 
-// socket is a line of the kernel's tables of sockets.
-type socket struct {
-	protocol, address string
-	port              uint16
-	uid, inode        string
-}
+	"fleet/node/system/sysfile"
+)
 
 // ports lists what listens, and finds the programs by what they have open.
 func (h host) ports(ctx context.Context) ([]Port, error) {
-	var sockets []socket
+	var sockets []sysfile.Socket
 	for _, table := range []string{"tcp", "tcp6", "udp", "udp6"} {
 		f, err := h.open("/proc/net/" + table)
 		if err != nil {
 			continue // a kernel without IPv6
 		}
 		err = eachLine(f, func(line []byte) {
-			if s, ok := parseSocket(strings.TrimSuffix(table, "6"), string(line)); ok && len(sockets) <= MaxRows {
+			if s, ok := sysfile.ParseSocket(table, string(line)); ok && s.Listening && len(sockets) <= MaxRows {
 				sockets = append(sockets, s)
 			}
 		})
@@ -46,11 +38,11 @@ func (h host) ports(ctx context.Context) ([]Port, error) {
 	names := h.names("/etc/passwd")
 	var list []Port
 	for _, s := range sockets {
-		p := Port{Protocol: s.protocol, Address: s.address, Port: N(s.port), Owner: names[s.uid]}
+		p := Port{Protocol: s.Protocol, Address: s.Address, Port: N(s.Port), Owner: names[s.UID]}
 		if p.Owner == "" {
-			p.Owner = s.uid
+			p.Owner = s.UID
 		}
-		if pid := holders[s.inode]; pid != "" {
+		if pid := holders[s.Inode]; pid != "" {
 			p.Program, p.Service = h.line("/proc/"+pid+"/comm"), h.serviceOf(pid)
 		}
 		list = append(list, p)
@@ -61,44 +53,11 @@ func (h host) ports(ctx context.Context) ([]Port, error) {
 	return slices.Compact(list), nil // many may share one port
 }
 
-// parseSocket reads a line of /proc/net/tcp and its like, if it listens: for UDP,
-// which has no such state, that it is connected with nobody.
-func parseSocket(protocol, line string) (socket, bool) {
-	const listens, unconnected = "0A", "07"
-	f := strings.Fields(line)
-	if len(f) < 10 || (protocol == "tcp" && f[3] != listens) || (protocol == "udp" && f[3] != unconnected) {
-		return socket{}, false
-	}
-	address, port, ok := strings.Cut(f[1], ":")
-	if !ok {
-		return socket{}, false
-	}
-	number, err := strconv.ParseUint(port, 16, 16)
-	ip := kernelIP(address)
-	if err != nil || ip == nil {
-		return socket{}, false
-	}
-	return socket{protocol: protocol, address: ip.String(), port: uint16(number), uid: f[7], inode: f[9]}, true
-}
-
-// kernelIP reads an address as the kernel prints it: in words of four bytes, each
-// as the number that this processor takes it for. Nil if it is none.
-func kernelIP(digits string) net.IP {
-	ip, err := hex.DecodeString(digits)
-	if err != nil || (len(ip) != net.IPv4len && len(ip) != net.IPv6len) {
-		return nil
-	}
-	for word := range slices.Chunk(ip, 4) {
-		binary.NativeEndian.PutUint32(word, binary.BigEndian.Uint32(word))
-	}
-	return ip
-}
-
 // holders finds a process for each socket. It stops when it has all.
-func (h host) holders(ctx context.Context, sockets []socket) (map[string]string, error) {
+func (h host) holders(ctx context.Context, sockets []sysfile.Socket) (map[string]string, error) {
 	wanted := map[string]bool{}
 	for _, s := range sockets {
-		wanted[s.inode] = true
+		wanted[s.Inode] = true
 	}
 	found := map[string]string{}
 	processes, err := h.list("/proc")

@@ -11,6 +11,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"fleet/node/system/sysfile"
 )
 
 // instance is what the host is. Who it is in its fleet is filled in by whoever
@@ -37,7 +39,7 @@ func (h host) instance() Instance {
 func (h host) osRelease() map[string]string {
 	for _, name := range []string{"/etc/os-release", "/usr/lib/os-release"} {
 		if b, err := h.read(name); err == nil {
-			return shell(b)
+			return sysfile.OSRelease(string(b))
 		}
 	}
 	return nil

@@ -7,6 +7,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/spec/definition"
+	"fleet/node/system/sysfile"
 )
 
 // managerOf finds the package manager of this host.
@@ -34,17 +35,7 @@ type release map[string]string
 
 func readRelease(path string) release {
 	b, _ := os.ReadFile(path) //nolint:errcheck // a system without one is not known, and that is said
-	return parseRelease(string(b))
-}
-
-func parseRelease(text string) release {
-	r := release{}
-	for line := range strings.Lines(text) {
-		if k, v, ok := strings.Cut(strings.TrimSpace(line), "="); ok {
-			r[k] = strings.Trim(v, `"'`)
-		}
-	}
-	return r
+	return sysfile.OSRelease(string(b))
 }
 
 var systems = map[string]struct{ system, product string }{

@@ -15,6 +15,8 @@ import (
 	"sync"
 
 	"golang.org/x/sys/unix"
+
+	"fleet/node/system/sysfile"
 )
 
 // This file finds where this process may make control groups; group_linux.go
@@ -529,15 +531,14 @@ var mountFlags = []string{"rw", "ro", "none", "noprefix", "clone_children", "xat
 // Of one that is mounted twice, the first counts.
 func parseMounts(b []byte) (all []mount) {
 	seen := map[string]bool{}
-	for s := bufio.NewScanner(bytes.NewReader(b)); s.Scan(); {
-		before, after, ok := strings.Cut(s.Text(), " - ")
-		left, right := strings.Fields(before), strings.Fields(after)
-		if !ok || len(left) < 6 || len(right) < 3 || (right[0] != "cgroup" && right[0] != "cgroup2") {
+	for line := range strings.Lines(string(b)) {
+		info, ok := sysfile.ParseMount(line)
+		if !ok || info.SuperOptions == "" || (info.Type != "cgroup" && info.Type != "cgroup2") {
 			continue
 		}
-		m := mount{v2: right[0] == "cgroup2", root: unescapeMount(left[3]), point: unescapeMount(left[4])}
+		m := mount{v2: info.Type == "cgroup2", root: info.Root, point: info.Path}
 		if !m.v2 {
-			for _, opt := range strings.Split(right[2], ",") {
+			for _, opt := range strings.Split(info.SuperOptions, ",") {
 				name, value, _ := strings.Cut(opt, "=")
 				if name == "release_agent" || slices.Contains(mountFlags, name) || value != "" && name != "name" {
 					continue
@@ -555,22 +556,6 @@ func parseMounts(b []byte) (all []mount) {
 		all = append(all, m)
 	}
 	return all
-}
-
-// unescapeMount undoes the octal escapes of mountinfo.
-func unescapeMount(s string) string {
-	var b strings.Builder
-	for i := 0; i < len(s); i++ {
-		if s[i] == '\\' && i+3 < len(s) {
-			if n, err := strconv.ParseUint(s[i+1:i+4], 8, 8); err == nil {
-				b.WriteByte(byte(n))
-				i += 3
-				continue
-			}
-		}
-		b.WriteByte(s[i])
-	}
-	return b.String()
 }
 
 // TotalMemory is how many bytes of memory this host has; 0 where that is not
