@@ -36,6 +36,7 @@ import (
 	"fleet/node/feature/facts"
 	"fleet/node/feature/inventory"
 	"fleet/node/fleet"
+	"fleet/node/lib/listeners"
 	"fleet/node/lib/quota"
 	"fleet/node/peer/presence"
 	"fleet/node/peer/rpc"
@@ -203,7 +204,7 @@ func NewServer(cfg Config) *Server {
 func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	proved := newGate(l.Addr())
+	proved := listeners.NewQueue(l.Addr(), 0)
 	server := &http.Server{
 		Handler:           s.mux,
 		ReadHeaderTimeout: readHeaderTimeout,
@@ -219,7 +220,7 @@ func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 	}
 	var parts sync.WaitGroup
 	parts.Go(func() {
-		// It ends with ErrServerClosed or with the gate.
+		// It ends with ErrServerClosed or with the queue.
 		if err := server.Serve(proved); !errors.Is(err, http.ErrServerClosed) && !errors.Is(err, net.ErrClosed) {
 			s.cfg.Logger.Error("api stopped", "err", err)
 		}
@@ -246,7 +247,7 @@ func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 // accept runs a preamble for each connection, at most MaxConns of them open at
 // a time; one more is closed, because a queue would only make its client wait
 // for a timeout. Who has not proved yet who he is counts by his address.
-func (s *Server) accept(ctx context.Context, l net.Listener, proved *gate, parts *sync.WaitGroup) error {
+func (s *Server) accept(ctx context.Context, l net.Listener, proved *listeners.Queue, parts *sync.WaitGroup) error {
 	slots := make(chan struct{}, s.cfg.MaxConns)
 	strangers := quota.NewPlaces[netip.Addr](s.cfg.MaxConns, max(1, s.cfg.MaxConns/strangerConns))
 	for {
@@ -276,7 +277,7 @@ func (s *Server) accept(ctx context.Context, l net.Listener, proved *gate, parts
 				s.refuse(pc, err)
 				return
 			}
-			if !proved.offer(ctx, pc) {
+			if !proved.Offer(ctx, pc) {
 				_ = pc.Close()
 			}
 		})
@@ -310,46 +311,6 @@ func (c *provedConn) Close() error {
 	c.release()
 	return err
 }
-
-// gate is a listener of connections that were proved elsewhere.
-type gate struct {
-	addr  net.Addr
-	conns chan net.Conn
-	once  sync.Once
-	done  chan struct{} // closed by Close
-}
-
-func newGate(addr net.Addr) *gate {
-	return &gate{addr: addr, conns: make(chan net.Conn), done: make(chan struct{})}
-}
-
-// offer hands over a connection; false when nobody accepts any more.
-func (g *gate) offer(ctx context.Context, c net.Conn) bool {
-	select {
-	case g.conns <- c:
-		return true
-	case <-g.done:
-		return false
-	case <-ctx.Done():
-		return false
-	}
-}
-
-func (g *gate) Accept() (net.Conn, error) {
-	select {
-	case c := <-g.conns:
-		return c, nil
-	case <-g.done:
-		return nil, net.ErrClosed
-	}
-}
-
-func (g *gate) Close() error {
-	g.once.Do(func() { close(g.done) })
-	return nil
-}
-
-func (g *gate) Addr() net.Addr { return g.addr }
 
 // tlsConn is what the preamble needs of a connection (*transport.Conn has it).
 type tlsConn interface {

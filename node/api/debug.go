@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/listeners"
 	"fleet/node/lib/logging"
 	"fleet/node/lib/wire"
 )
@@ -178,7 +179,7 @@ func withConn(ctx context.Context, c net.Conn) context.Context {
 // word: the group of the socket may read the status, not the memory.
 func onlyOwner(ctx context.Context) error {
 	conn, _ := ctx.Value(localConnKey{}).(net.Conn)
-	if limited, ok := conn.(*provedConn); ok {
+	if limited, ok := conn.(*listeners.LimitedConn); ok {
 		conn = limited.Conn
 	}
 	unix, ok := conn.(*net.UnixConn)

@@ -13,12 +13,12 @@ import (
 	"path/filepath"
 	"runtime"
 	"strconv"
-	"sync"
 	"syscall"
 	"time"
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
+	"fleet/node/lib/listeners"
 )
 
 // Local is what the local socket serves: what this host knows, to whoever the
@@ -153,7 +153,7 @@ func ServeLocal(ctx context.Context, l net.Listener, local Local, log *slog.Logg
 		defer close(closed)
 		_ = server.Close() // nothing here is worth waiting for
 	})
-	err := server.Serve(&limitedListener{Listener: l, slots: make(chan struct{}, maxLocalConns)})
+	err := server.Serve(listeners.Limit(l, maxLocalConns))
 	if !stop() {
 		<-closed
 	}
@@ -177,26 +177,5 @@ func refuseBrowsers(next http.Handler) http.Handler {
 func writeLocal(w http.ResponseWriter, v any) {
 	if err := answerJSON(w, v); err != nil {
 		writeError(w, err)
-	}
-}
-
-// limitedListener closes connections beyond its slots.
-type limitedListener struct {
-	net.Listener
-	slots chan struct{}
-}
-
-func (l *limitedListener) Accept() (net.Conn, error) {
-	for {
-		conn, err := l.Listener.Accept()
-		if err != nil {
-			return nil, err
-		}
-		select {
-		case l.slots <- struct{}{}:
-			return &provedConn{Conn: conn, release: sync.OnceFunc(func() { <-l.slots })}, nil
-		default:
-			_ = conn.Close() // it may try again
-		}
 	}
 }

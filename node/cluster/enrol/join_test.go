@@ -23,6 +23,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/listeners"
 	"fleet/node/lib/memnet"
 	"fleet/node/lib/wire"
 )
@@ -783,8 +784,8 @@ func TestServerIsBusy(t *testing.T) {
 		for i := range maxEnrolments {
 			s.enrolling.Enter(netip.AddrFrom4([4]byte{10, 0, 0, byte(i)}))
 		}
-		l := &oneConn{conn: make(chan net.Conn, 1), closed: make(chan struct{})}
-		l.conn <- server
+		l := listeners.NewQueue(&net.TCPAddr{}, 1)
+		l.Offer(t.Context(), server)
 		ctx, cancel := context.WithCancel(t.Context())
 		done := make(chan error, 1)
 		go func() { done <- s.Serve(ctx, l) }()
@@ -870,21 +871,3 @@ func TestInterruptedWhileItWaits(t *testing.T) {
 		}
 	})
 }
-
-type oneConn struct {
-	conn   chan net.Conn
-	closed chan struct{}
-}
-
-func (l *oneConn) Accept() (net.Conn, error) {
-	select {
-	case c := <-l.conn:
-		return c, nil
-	case <-l.closed:
-		return nil, net.ErrClosed
-	}
-}
-
-func (l *oneConn) Close() error { close(l.closed); return nil }
-
-func (l *oneConn) Addr() net.Addr { return &net.TCPAddr{} }

@@ -32,6 +32,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/listeners"
 	"fleet/node/lib/sleep"
 	"fleet/node/peer/rpc"
 	"fleet/node/system/process"
@@ -178,7 +179,7 @@ func (d *Apps) serve(ctx context.Context, l net.Listener) error {
 		MaxHeaderBytes: 32 << 10, // with a session token
 		ErrorLog:       slog.NewLogLogger(d.log().Handler(), slog.LevelDebug),
 		ConnContext: func(ctx context.Context, c net.Conn) context.Context {
-			if limited, ok := c.(*limitedConn); ok {
+			if limited, ok := c.(*listeners.LimitedConn); ok {
 				c = limited.Conn
 			}
 			uid, err := uidOf(c)
@@ -188,42 +189,11 @@ func (d *Apps) serve(ctx context.Context, l net.Listener) error {
 	}
 	stop := context.AfterFunc(ctx, func() { _ = server.Close() })
 	defer stop()
-	err := server.Serve(&limited{l, make(chan struct{}, maxConns)})
+	err := server.Serve(listeners.Limit(l, maxConns))
 	if errors.Is(err, http.ErrServerClosed) {
 		return nil
 	}
 	return err
-}
-
-// limited closes connections beyond its slots.
-type limited struct {
-	net.Listener
-	slots chan struct{}
-}
-
-type limitedConn struct {
-	net.Conn
-	release func()
-}
-
-func (c *limitedConn) Close() error {
-	c.release()
-	return c.Conn.Close()
-}
-
-func (l *limited) Accept() (net.Conn, error) {
-	for {
-		c, err := l.Listener.Accept()
-		if err != nil {
-			return nil, err
-		}
-		select {
-		case l.slots <- struct{}{}:
-			return &limitedConn{c, sync.OnceFunc(func() { <-l.slots })}, nil
-		default:
-			_ = c.Close() // it may try again
-		}
-	}
 }
 
 // ServeHTTP answers one request.

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/listeners"
 	"fleet/node/transport"
 )
 
@@ -49,13 +50,13 @@ func (k *Connections) Run(ctx context.Context) error {
 	var keepers sync.WaitGroup
 	defer keepers.Wait()
 	defer cancel()
-	opened := &openedConns{conns: make(chan net.Conn), closed: make(chan struct{})}
+	opened := listeners.NewQueue(nil, 0) // its address is never used: the connections have their own
 	keepers.Go(func() { k.keep(ctx, opened) })
 	return k.host.ServeReverse(ctx, opened)
 }
 
 // keep has one keeper run for each voter that trust.json names.
-func (k *Connections) keep(ctx context.Context, to *openedConns) {
+func (k *Connections) keep(ctx context.Context, to *listeners.Queue) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	running := map[fleet.NodeID]context.CancelFunc{}
@@ -88,7 +89,7 @@ func (k *Connections) keep(ctx context.Context, to *openedConns) {
 }
 
 // keepTo keeps one connection to one voter.
-func (k *Connections) keepTo(ctx context.Context, voter fleet.NodeID, to *openedConns) {
+func (k *Connections) keepTo(ctx context.Context, voter fleet.NodeID, to *listeners.Queue) {
 	pause := time.Duration(0)
 	for {
 		timer := time.NewTimer(pause/2 + rand.N(pause/2+1))
@@ -113,13 +114,13 @@ func (k *Connections) keepTo(ctx context.Context, voter fleet.NodeID, to *opened
 }
 
 // open opens one connection and returns when it has ended.
-func (k *Connections) open(ctx context.Context, voter fleet.NodeID, to *openedConns) error {
+func (k *Connections) open(ctx context.Context, voter fleet.NodeID, to *listeners.Queue) error {
 	c, err := k.host.Dial(ctx, transport.Reverse, fleet.RoleAgent, voter, fleet.RoleQuorum)
 	if err != nil {
 		return err
 	}
 	conn := c.(*transport.Conn)
-	if !to.offer(ctx, conn) {
+	if !to.Offer(ctx, conn) {
 		return conn.Close()
 	}
 	select {
@@ -129,37 +130,3 @@ func (k *Connections) open(ctx context.Context, voter fleet.NodeID, to *openedCo
 		return conn.Close() // the voter is none any more, or this host stops: calls had their grace
 	}
 }
-
-// openedConns is a listener of connections that were dialled.
-type openedConns struct {
-	conns  chan net.Conn
-	once   sync.Once
-	closed chan struct{} // closed by Close
-}
-
-func (o *openedConns) offer(ctx context.Context, c net.Conn) bool {
-	select {
-	case o.conns <- c:
-		return true
-	case <-o.closed:
-	case <-ctx.Done():
-	}
-	return false
-}
-
-func (o *openedConns) Accept() (net.Conn, error) {
-	select {
-	case c := <-o.conns:
-		return c, nil
-	case <-o.closed:
-		return nil, net.ErrClosed
-	}
-}
-
-func (o *openedConns) Close() error {
-	o.once.Do(func() { close(o.closed) })
-	return nil
-}
-
-// Addr is asked by nobody: the connections have addresses.
-func (o *openedConns) Addr() net.Addr { return nil }

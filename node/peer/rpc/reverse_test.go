@@ -13,6 +13,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/listeners"
 )
 
 // agentB is the host that opens connections, atHost how it is called.
@@ -25,7 +26,7 @@ var (
 type voterSide struct {
 	*Client
 	n  *lan
-	in *pipeListener
+	in *listeners.Queue
 }
 
 func newVoterSide(t *testing.T) *voterSide {
@@ -70,9 +71,9 @@ func host(t *testing.T, conns ...net.Conn) {
 		_, err := w.Write([]byte("blob"))
 		return err
 	})
-	l := &pipeListener{conns: make(chan net.Conn, len(conns)), closed: make(chan struct{})}
+	l := listeners.NewQueue(&net.TCPAddr{}, len(conns))
 	for _, c := range conns {
-		l.conns <- knownConn{c, voter}
+		l.Offer(context.Background(), knownConn{c, voter})
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
@@ -275,8 +276,8 @@ func TestHostileReverse(t *testing.T) {
 		Handle(s, MethodCandidate, func(context.Context, identity.Peer, *Empty) (*CandidateResponse, error) {
 			return &CandidateResponse{Candidate: make([]byte, 64<<10)}, nil
 		})
-		l := &pipeListener{conns: make(chan net.Conn, 1), closed: make(chan struct{})}
-		l.conns <- knownConn{v.opens(t), voter}
+		l := listeners.NewQueue(&net.TCPAddr{}, 1)
+		l.Offer(context.Background(), knownConn{v.opens(t), voter})
 		serve(t, s, l)
 		synctest.Wait()
 		if _, err := candidate(t.Context(), v.Client); fleet.KindOf(err) != fleet.TooLarge {

@@ -1,6 +1,7 @@
 package rpc
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -15,20 +16,15 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/listeners"
 )
 
 // lan connects clients and servers of a test through net.Pipe and tells each
 // server who called.
 type lan struct {
 	mu      sync.Mutex
-	servers map[Target]*pipeListener
+	servers map[Target]*listeners.Queue
 	dials   int
-}
-
-type pipeListener struct {
-	conns  chan net.Conn
-	closed chan struct{}
-	once   sync.Once
 }
 
 // knownConn is a connection with its authenticated peer, as transport.Conn is.
@@ -42,23 +38,12 @@ func peerOf(c net.Conn) (identity.Peer, bool) {
 	return k.peer, ok
 }
 
-func (l *pipeListener) Accept() (net.Conn, error) {
-	select {
-	case c := <-l.conns:
-		return c, nil
-	case <-l.closed:
-		return nil, net.ErrClosed
-	}
-}
-func (l *pipeListener) Close() error   { l.once.Do(func() { close(l.closed) }); return nil }
-func (l *pipeListener) Addr() net.Addr { return &net.TCPAddr{} }
-
-func (n *lan) listen(t Target) *pipeListener {
+func (n *lan) listen(t Target) *listeners.Queue {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	l := &pipeListener{conns: make(chan net.Conn), closed: make(chan struct{})}
+	l := listeners.NewQueue(&net.TCPAddr{}, 0)
 	if n.servers == nil {
-		n.servers = map[Target]*pipeListener{}
+		n.servers = map[Target]*listeners.Queue{}
 	}
 	n.servers[t] = l
 	return l
@@ -75,14 +60,10 @@ func (n *lan) dialAs(peer identity.Peer) func(context.Context, fleet.NodeID, fle
 			return nil, errors.New("connection refused")
 		}
 		ours, theirs := net.Pipe()
-		select {
-		case l.conns <- knownConn{theirs, peer}:
-			return ours, nil
-		case <-l.closed:
-			return nil, errors.New("connection refused")
-		case <-ctx.Done():
-			return nil, ctx.Err()
+		if !l.Offer(ctx, knownConn{theirs, peer}) {
+			return nil, cmp.Or(ctx.Err(), errors.New("connection refused"))
 		}
+		return ours, nil
 	}
 }
 

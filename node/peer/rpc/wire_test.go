@@ -364,7 +364,7 @@ func TestOtherProtocols(t *testing.T) {
 	l := n.listen(atB)
 	serve(t, NewServer(quiet(), Methods, peerOf), l)
 	ours, theirs := net.Pipe()
-	l.conns <- theirs // not a knownConn
+	l.Offer(context.Background(), theirs) // not a knownConn
 	if got, err := io.ReadAll(ours); err != nil || len(got) != 0 {
 		t.Errorf("without a peer: got %q, %v; want the end", got, err)
 	}

@@ -3,6 +3,7 @@
 package rpctest
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -12,13 +13,14 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/listeners"
 	"fleet/node/peer/rpc"
 )
 
 // Net is what the hosts are joined by. The zero value joins nobody.
 type Net struct {
 	mu    sync.Mutex // guards hosts
-	hosts map[fleet.NodeID]*listener
+	hosts map[fleet.NodeID]*listeners.Queue
 }
 
 // Serve has a host answer until the test ends or stop is called.
@@ -29,11 +31,11 @@ func (n *Net) Serve(t *testing.T, node fleet.NodeID, answer func(*rpc.Server)) (
 		return known.peer, ok
 	})
 	answer(s)
-	l := &listener{conns: make(chan net.Conn), closed: make(chan struct{})}
+	l := listeners.NewQueue(&net.TCPAddr{}, 0)
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.hosts == nil {
-		n.hosts = map[fleet.NodeID]*listener{}
+		n.hosts = map[fleet.NodeID]*listeners.Queue{}
 	}
 	n.hosts[node] = l
 	ctx, cancel := context.WithCancel(context.Background())
@@ -59,14 +61,10 @@ func (n *Net) Client(t *testing.T, as identity.Peer) *rpc.Client {
 			return nil, errRefused
 		}
 		ours, theirs := net.Pipe()
-		select {
-		case l.conns <- conn{theirs, as}:
-			return ours, nil
-		case <-l.closed:
-			return nil, errRefused
-		case <-ctx.Done():
-			return nil, ctx.Err()
+		if !l.Offer(ctx, conn{theirs, as}) {
+			return nil, cmp.Or(ctx.Err(), errRefused)
 		}
+		return ours, nil
 	})
 	t.Cleanup(func() {
 		if err := c.Close(); err != nil {
@@ -83,25 +81,3 @@ type conn struct {
 	net.Conn
 	peer identity.Peer
 }
-
-type listener struct {
-	conns  chan net.Conn
-	once   sync.Once
-	closed chan struct{} // closed by Close
-}
-
-func (l *listener) Accept() (net.Conn, error) {
-	select {
-	case c := <-l.conns:
-		return c, nil
-	case <-l.closed:
-		return nil, net.ErrClosed
-	}
-}
-
-func (l *listener) Close() error {
-	l.once.Do(func() { close(l.closed) })
-	return nil
-}
-
-func (l *listener) Addr() net.Addr { return &net.TCPAddr{} }
