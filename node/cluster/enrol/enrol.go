@@ -81,14 +81,6 @@ func refuseForeignID(name string, own fleet.NodeID) error {
 	return nil
 }
 
-func readMessage(r io.Reader, max int, v any) error {
-	b, err := wire.ReadFrame(r, max)
-	if err != nil {
-		return err
-	}
-	return wire.Unmarshal(b, v)
-}
-
 func writeMessage(w io.Writer, v any) error {
 	b, err := wire.Marshal(v)
 	if err != nil {

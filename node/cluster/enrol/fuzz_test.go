@@ -115,7 +115,7 @@ func FuzzServerDecide(f *testing.F) {
 			return
 		}
 		var a answer
-		if err := readMessage(&c.out, maxAnswer, &a); err != nil || c.out.Len() != 0 {
+		if err := wire.ReadMessage(&c.out, maxAnswer, &a); err != nil || c.out.Len() != 0 {
 			t.Fatalf("the answer: %v, and %d bytes after it", err, c.out.Len())
 		}
 		if a.Version != 1 || a.Time != testStart.UnixNano() {
@@ -145,7 +145,7 @@ func FuzzAnswer(f *testing.F) {
 	dir := must[*Dir](f)(createDir(path))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		var a answer
-		if err := readMessage(bytes.NewReader(append(binary.BigEndian.AppendUint32(nil, uint32(len(b))), b...)), maxAnswer, &a); err != nil {
+		if err := wire.ReadMessage(bytes.NewReader(append(binary.BigEndian.AppendUint32(nil, uint32(len(b))), b...)), maxAnswer, &a); err != nil {
 			return
 		}
 		j := &joiner{root: fleet.Sum(root[:]), now: func() time.Time { return testStart }, key: testKey('A', 1)}

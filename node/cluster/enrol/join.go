@@ -17,6 +17,7 @@ import (
 	"fleet/node/identity"
 	"fleet/node/lib/sleep"
 	"fleet/node/lib/stagger"
+	"fleet/node/lib/wire"
 	"fleet/node/transport"
 )
 
@@ -345,7 +346,7 @@ func (j *joiner) askOne(ctx context.Context, addr string) (_ *found, redirect []
 	var a answer
 	if err = writeMessage(conn, &msg); err != nil {
 		err = fmt.Errorf("send join request: %w", err)
-	} else if err = readMessage(conn, maxAnswer, &a); err != nil {
+	} else if err = wire.ReadMessage(conn, maxAnswer, &a); err != nil {
 		err = fmt.Errorf("read the answer: %w", err)
 	}
 	if ctx.Err() == nil && fleet.HungUp(err) {

@@ -71,7 +71,7 @@ func TestJoin(t *testing.T) {
 	bubble(t, "ordinary host is told nothing", func(t *testing.T, w *world) {
 		var heard hello
 		w.answering("10.0.0.2", nil, w.agentCert(), func(c net.Conn) {
-			if err := readMessage(c, MaxMessage, &heard); err != nil {
+			if err := wire.ReadMessage(c, MaxMessage, &heard); err != nil {
 				t.Error(err)
 			}
 		})
@@ -585,7 +585,7 @@ func TestJoinAgainstStrangeServers(t *testing.T) {
 			out := tc.answer(w)
 			w.answering("10.0.0.1", w.quorumCert(), nil, func(c net.Conn) {
 				var h hello
-				if err := readMessage(c, MaxMessage, &h); err != nil || len(h.Request) == 0 {
+				if err := wire.ReadMessage(c, MaxMessage, &h); err != nil || len(h.Request) == 0 {
 					t.Errorf("hello %+v, %v", h, err)
 				}
 				if _, err := c.Write(out); err != nil {
@@ -637,7 +637,7 @@ func TestOrdinaryHostDecidesNothing(t *testing.T) {
 		for _, ip := range []string{"10.0.0.2", "10.0.0.3", "10.0.0.4", "10.0.0.5"} {
 			w.answering(ip, nil, agent, func(c net.Conn) {
 				var h hello
-				_ = readMessage(c, MaxMessage, &h)
+				_ = wire.ReadMessage(c, MaxMessage, &h)
 				_ = writeMessage(c, &answer{Version: 1, Kind: uint8(fleet.Denied), Message: "go away", Code: codeActivation})
 			})
 		}
@@ -693,7 +693,7 @@ func TestJoinIsCancelled(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		w.answering("10.0.0.2", nil, w.agentCert(), func(c net.Conn) {
 			var h hello
-			_ = readMessage(c, MaxMessage, &h)
+			_ = wire.ReadMessage(c, MaxMessage, &h)
 			_ = writeMessage(c, &answer{Version: 1, Peers: []wirePeer{{Address: "10.0.0.1:7790"}}})
 			cancel()
 		})

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/wire"
 	"fleet/node/transport"
 )
 
@@ -96,7 +97,7 @@ func Probe(ctx context.Context, o ProbeOptions) (*ProbeResult, error) {
 		return nil, fmt.Errorf("ask %s: %w", o.Address, err)
 	}
 	var a answer
-	if err := readMessage(conn, maxAnswer, &a); err != nil {
+	if err := wire.ReadMessage(conn, maxAnswer, &a); err != nil {
 		return nil, fmt.Errorf("read the answer of %s: %w", o.Address, err)
 	}
 	took := o.Now().Sub(sent)

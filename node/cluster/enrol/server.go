@@ -13,6 +13,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/quota"
+	"fleet/node/lib/wire"
 	"fleet/node/transport"
 )
 
@@ -146,7 +147,7 @@ func (s *Server) answer(ctx context.Context, conn net.Conn) {
 	stop := context.AfterFunc(ctx, func() { conn.Close() }) //nolint:errcheck // ends the reads below
 	defer stop()
 	var h hello
-	if err := readMessage(conn, MaxMessage, &h); err != nil {
+	if err := wire.ReadMessage(conn, MaxMessage, &h); err != nil {
 		if !errors.Is(err, io.EOF) {
 			s.cfg.Logger.Debug("join request not read", "addr", conn.RemoteAddr().String(), "err", err)
 		}

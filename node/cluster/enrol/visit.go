@@ -7,6 +7,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/wire"
 	"fleet/node/transport"
 )
 
@@ -42,7 +43,7 @@ func Visit(ctx context.Context, o VisitOptions) (identity.Peer, []Peer, error) {
 		return identity.Peer{}, nil, fmt.Errorf("ask %s: %w", o.Address, err)
 	}
 	var a answer
-	if err := readMessage(conn, maxAnswer, &a); err != nil {
+	if err := wire.ReadMessage(conn, maxAnswer, &a); err != nil {
 		return identity.Peer{}, nil, fmt.Errorf("read the answer of %s: %w", o.Address, err)
 	}
 	return conn.Peer, a.peers(), nil

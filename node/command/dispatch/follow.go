@@ -9,7 +9,6 @@ import (
 	"strings"
 	"sync"
 	"time"
-	"unicode/utf8"
 
 	"fleet/node/command/relay"
 	"fleet/node/fleet"
@@ -517,12 +516,5 @@ func (d *Dispatcher) heard(c *fleet.Command, index uint32, said fleet.Invocation
 // saying is a host's answer as it is told to people.
 func saying(state, reason string) string {
 	text := state + strings.ToValidUTF8(reason, "?")
-	if len(text) <= entry.MaxSaidText {
-		return text
-	}
-	end := entry.MaxSaidText
-	for !utf8.RuneStart(text[end]) {
-		end--
-	}
-	return text[:end]
+	return strings.ToValidUTF8(text[:min(len(text), entry.MaxSaidText)], "") // drops a character that the cut splits
 }

@@ -78,7 +78,7 @@ func (d *door) receive(ctx context.Context, conn *transport.Conn) error {
 		return err
 	}
 	var h hello
-	if err := readMessage(conn, maxHello, &h); err != nil {
+	if err := wire.ReadMessage(conn, maxHello, &h); err != nil {
 		return err
 	}
 	bound, err := binding(conn.ConnectionState())

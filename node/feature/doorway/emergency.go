@@ -44,14 +44,6 @@ type EmergencyReply struct {
 	HostKey []byte `msgpack:"h,omitempty"`
 }
 
-func readMessage(r io.Reader, limit int, v any) error {
-	b, err := wire.ReadFrame(r, limit)
-	if err != nil {
-		return err
-	}
-	return wire.Unmarshal(b, v)
-}
-
 // EnterEmergency requests a session on a connection from transport.DialEmergency.
 func EnterEmergency(conn *transport.Conn, root identity.PrivateKey, account, reason string) (fleet.CommandID, *EmergencyReply, error) {
 	bound, err := binding(conn.ConnectionState())
@@ -67,7 +59,7 @@ func EnterEmergency(conn *transport.Conn, root identity.PrivateKey, account, rea
 		return "", nil, err
 	}
 	var reply EmergencyReply
-	if err := readMessage(conn, maxEmergencyFrame, &reply); err != nil {
+	if err := wire.ReadMessage(conn, maxEmergencyFrame, &reply); err != nil {
 		return "", nil, fleet.Errorf(fleet.Unavailable, "the host did not answer the emergency request: %w", err)
 	}
 	if reply.Refusal != "" {
@@ -80,7 +72,7 @@ func EnterEmergency(conn *transport.Conn, root identity.PrivateKey, account, rea
 // and this connection.
 func verifyEmergency(r io.Reader, root fleet.PublicKey, node fleet.NodeID, bound [32]byte) (*rpc.SessionReport, error) {
 	var req emergencyRequest
-	if err := readMessage(r, maxEmergencyFrame, &req); err != nil {
+	if err := wire.ReadMessage(r, maxEmergencyFrame, &req); err != nil {
 		return nil, err
 	}
 	if req.Version != emergencyVersion {

@@ -83,7 +83,7 @@ func TestEmergencyAuthorization(t *testing.T) {
 			signature = sign(identity.Emergency{Binding: [32]byte(must(binding(conn.ConnectionState()))), Node: w.host, Account: "root"})
 			must(conn.Write(framed(emergencyRequest{Version: 1, Account: "root", Signature: signature})))
 			var reply EmergencyReply
-			if err := readMessage(conn, maxEmergencyFrame, &reply); err != nil {
+			if err := wire.ReadMessage(conn, maxEmergencyFrame, &reply); err != nil {
 				t.Fatalf("%s: %v", name, err)
 			}
 			_, err := conn.Read(make([]byte, 1)) // the SSH banner
@@ -196,7 +196,7 @@ func FuzzHandshake(f *testing.F) {
 	f.Add(framed(Welcome{Ticket: []byte{1}, HostKey: []byte{2}}))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		for _, v := range []any{new(hello), new(Welcome), new(EmergencyReply)} {
-			_ = readMessage(bytes.NewReader(b), maxWelcome, v) // must not panic
+			_ = wire.ReadMessage(bytes.NewReader(b), maxWelcome, v) // must not panic
 		}
 		report, err := verifyEmergency(bytes.NewReader(b), goldenRoot.Public(), goldenGrant.Node, goldenGrant.Binding)
 		if err == nil && report.Summary.CommandId != goldenGrant.ID() {

@@ -111,6 +111,15 @@ func ReadFrame(r io.Reader, max int) ([]byte, error) {
 	return body, nil
 }
 
+// ReadMessage reads one frame of at most max bytes and unmarshals its body into v.
+func ReadMessage(r io.Reader, max int, v any) error {
+	b, err := ReadFrame(r, max)
+	if err != nil {
+		return err
+	}
+	return Unmarshal(b, v)
+}
+
 // WriteFrame writes one frame in a single Write.
 func WriteFrame(w io.Writer, body []byte) error {
 	frame := make([]byte, 4+len(body))

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"fleet/node/lib/wire"
 )
 
 // call sends a request to the login process. It returns the call's connection and,
@@ -32,7 +34,7 @@ func (l *Login) call(ctx context.Context, req request, stdio ...*os.File) (_ *ne
 	var r reply
 	if err = errors.Join(sendFiles(l.control, append([]*os.File{theirs}, stdio...)...), theirs.Close()); err == nil {
 		if err = send(conn, req); err == nil {
-			err = receive(conn, maxReply, &r)
+			err = wire.ReadMessage(conn, maxReply, &r)
 		}
 	}
 	switch {
@@ -100,7 +102,7 @@ func (l *Login) Start(ctx context.Context, c Command) (*Process, error) {
 // Wait waits for the process to exit. It fails after Release, or if the login has ended.
 func (p *Process) Wait() (Exit, error) {
 	var e Exit
-	if err := receive(p.call, maxReply, &e); err != nil {
+	if err := wire.ReadMessage(p.call, maxReply, &e); err != nil {
 		return Exit{}, err
 	}
 	if e.Code < 0 || e.Code > 255 || e.Signal != "" && unix.SignalNum("SIG"+e.Signal) == 0 {

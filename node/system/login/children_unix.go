@@ -16,6 +16,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"fleet/node/lib/wire"
 	"fleet/node/system/process"
 )
 
@@ -86,7 +87,7 @@ func (c *children) run(call net.Conn, cmd *Command, stdio []*os.File) error {
 	if err := c.start(call, cmd, stdio); err != nil {
 		return err
 	}
-	for name := ""; receive(call, maxReply, &name) == nil; {
+	for name := ""; wire.ReadMessage(call, maxReply, &name) == nil; {
 		c.signal(call, unix.SignalNum("SIG"+name))
 	}
 	return nil

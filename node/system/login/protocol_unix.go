@@ -38,14 +38,6 @@ const (
 
 func send(conn net.Conn, v any) error { return wire.WriteFrame(conn, wire.MustMarshal(v)) }
 
-func receive(conn net.Conn, limit int, v any) error {
-	b, err := wire.ReadFrame(conn, limit)
-	if err != nil {
-		return err
-	}
-	return wire.Unmarshal(b, v)
-}
-
 // sendFiles passes descriptors, which it puts in blocking mode.
 func sendFiles(conn *net.UnixConn, files ...*os.File) error {
 	defer runtime.KeepAlive(files)

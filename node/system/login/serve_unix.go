@@ -13,6 +13,8 @@ import (
 	"runtime"
 	"sync"
 	"syscall"
+
+	"fleet/node/lib/wire"
 )
 
 // accountVariable holds "UID:GID" when the login process starts as root.
@@ -74,7 +76,7 @@ func serveCall(ctx context.Context, children *children, files []*os.File) {
 	// Signals that the agent has already sent can still be read after this.
 	defer context.AfterFunc(ctx, func() { _ = call.CloseRead() })()
 	var req request
-	switch err = receive(call, maxRequest, &req); {
+	switch err = wire.ReadMessage(call, maxRequest, &req); {
 	case err != nil:
 	case req.Command != nil:
 		err = children.run(call, req.Command, files[1:])
