@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"github.com/hashicorp/go-msgpack/v2/codec"
+
+	"fleet/node/lib/testcheck"
 )
 
 func testBelief() (*belief, *int) {
@@ -323,7 +325,7 @@ func TestGoldenStream(t *testing.T) {
 	if n, err := s.Write([]byte("message")); n != 7 || err != nil {
 		t.Fatalf("%d, %v", n, err)
 	}
-	golden(t, "stream.hex", []byte(hex.EncodeToString(conn.Bytes())+"\n"))
+	testcheck.Golden(t, "stream.hex", []byte(hex.EncodeToString(conn.Bytes())+"\n"))
 	if _, err := s.Write([]byte("more")); err == nil {
 		t.Error("a second message was written")
 	}
@@ -346,7 +348,7 @@ func TestGoldenPacket(t *testing.T) {
 		nonce[i] = byte(i)
 	}
 	sealed := k.sealWith(nonce, []byte("message"))
-	golden(t, "packet.hex", []byte(hex.EncodeToString(sealed)+"\n"))
+	testcheck.Golden(t, "packet.hex", []byte(hex.EncodeToString(sealed)+"\n"))
 	if plain, err := k.open(sealed); err != nil || string(plain) != "message" {
 		t.Errorf("opened %q, %v", plain, err)
 	}

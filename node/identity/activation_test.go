@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 	"fleet/node/lib/wire"
 )
 
@@ -104,7 +105,7 @@ func TestParseJoinTokenRefuses(t *testing.T) {
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
 			_, err := ParseJoinToken(c.token)
-			wantKind(t, err, fleet.Invalid, c.part)
+			testcheck.Error(t, err, fleet.Invalid, c.part)
 			if len(good) > 60 && strings.Contains(err.Error(), good[30:60]) {
 				t.Error("the error quotes the token")
 			}
@@ -160,7 +161,7 @@ func TestJoinRequest(t *testing.T) {
 	}
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
-			wantKind(t, c.r.Verify(c.activation), fleet.Unauthenticated, c.part)
+			testcheck.Error(t, c.r.Verify(c.activation), fleet.Unauthenticated, c.part)
 		})
 	}
 	if _, err := NewJoinRequest(want, testKey(99), code); err == nil {
@@ -202,7 +203,7 @@ func TestParseJoinRequestRefuses(t *testing.T) {
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
 			_, _, err := ParseJoinRequest(c.b)
-			wantKind(t, err, c.kind, "")
+			testcheck.Error(t, err, c.kind, "")
 		})
 	}
 	if _, _, err := ParseJoinRequest(build(1, func(p *JoinPayload) { p.Name = "" })); err != nil {

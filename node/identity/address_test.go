@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 	"fleet/node/lib/wire"
 )
 
@@ -47,12 +48,12 @@ func TestAddressChange(t *testing.T) {
 	if err := s.Verify(w.agent.Public()); err != nil {
 		t.Error(err)
 	}
-	wantKind(t, s.Verify(testKey(99).Public()), fleet.Unauthenticated, "not signed by")
+	testcheck.Error(t, s.Verify(testKey(99).Public()), fleet.Unauthenticated, "not signed by")
 	forged := *s
 	forged.Signature = testKey(99).Sign(UseAddress, s.Payload)
-	wantKind(t, forged.Verify(w.agent.Public()), fleet.Unauthenticated, "not signed by")
+	testcheck.Error(t, forged.Verify(w.agent.Public()), fleet.Unauthenticated, "not signed by")
 	forged.Signature = w.agent.Sign(UseJoin, s.Payload)
-	wantKind(t, forged.Verify(w.agent.Public()), fleet.Unauthenticated, "not signed by")
+	testcheck.Error(t, forged.Verify(w.agent.Public()), fleet.Unauthenticated, "not signed by")
 	if _, err := NewAddressChange(testChange(w), testKey(99)); err == nil {
 		t.Error("signed for another node")
 	}

@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 	"fleet/node/lib/wire"
 )
 
@@ -51,7 +52,7 @@ func TestCandidate(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			changed := *s
 			c.change(&changed)
-			wantKind(t, changed.Verify(c.agent), fleet.Unauthenticated, c.part)
+			testcheck.Error(t, changed.Verify(c.agent), fleet.Unauthenticated, c.part)
 		})
 	}
 	if _, err := NewCandidate(testCandidate(w), w.agent, w.issuer, w.quorum); err == nil {

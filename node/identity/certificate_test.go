@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 )
 
 func TestVerifyChainAccepts(t *testing.T) {
@@ -249,7 +250,7 @@ func TestVerifyChainRefuses(t *testing.T) {
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
 			peer, err := VerifyChain(c.chain, w.fleet, w.now)
-			wantKind(t, err, fleet.Unauthenticated, c.part)
+			testcheck.Error(t, err, fleet.Unauthenticated, c.part)
 			if peer != (Peer{}) {
 				t.Errorf("a refused chain gave the peer %+v", peer)
 			}
@@ -293,7 +294,7 @@ func TestVerifyChainRefuses(t *testing.T) {
 	for _, c := range times {
 		t.Run(c.name, func(t *testing.T) {
 			peer, err := VerifyChain(c.chain, w.fleet, c.now)
-			wantKind(t, err, c.kind, c.part)
+			testcheck.Error(t, err, c.kind, c.part)
 			if peer != (Peer{}) {
 				t.Errorf("a refused chain gave the peer %+v", peer)
 			}

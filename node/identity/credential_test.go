@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 )
 
 func testCredential(w *world) Credential {
@@ -38,10 +39,10 @@ func TestCredential(t *testing.T) {
 		want.Addresses = []string{"host3:7790"}
 	}
 	other := testCredential(newWorld(t, 101))
-	wantKind(t, SaveCredential(path, other), fleet.Conflict, "exists already")
+	testcheck.Error(t, SaveCredential(path, other), fleet.Conflict, "exists already")
 	rotated := testCredential(w)
 	rotated.Key = testKey(99)
-	wantKind(t, SaveCredential(path, rotated), fleet.Conflict, "exists already")
+	testcheck.Error(t, SaveCredential(path, rotated), fleet.Conflict, "exists already")
 	if entries, _ := os.ReadDir(filepath.Dir(path)); len(entries) != 1 {
 		t.Errorf("files left behind: %v", entries)
 	}
@@ -102,7 +103,7 @@ func TestLoadCredentialRefuses(t *testing.T) {
 				}
 				c.part = ""
 			}
-			wantKind(t, err, c.kind, c.part)
+			testcheck.Error(t, err, c.kind, c.part)
 		})
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 )
 
 func TestSaveAndLoadKey(t *testing.T) {
@@ -28,7 +29,7 @@ func TestSaveAndLoadKey(t *testing.T) {
 		t.Error("another key came back")
 	}
 	wantMode(t, path)
-	wantKind(t, SaveKey(path, testKey(10)), fleet.Conflict, "exists already")
+	testcheck.Error(t, SaveKey(path, testKey(10)), fleet.Conflict, "exists already")
 	if got, err := LoadKey(path); err != nil || got.Public() != key.Public() {
 		t.Errorf("a refused save changed the file: %v", err)
 	}
@@ -101,11 +102,11 @@ func TestLoadKeyRefuses(t *testing.T) {
 				t.Fatal(err)
 			}
 			_, err := LoadKey(path)
-			wantKind(t, err, c.kind, path)
+			testcheck.Error(t, err, c.kind, path)
 		})
 	}
 	_, err = LoadKey(dir)
-	wantKind(t, err, fleet.Invalid, "regular file")
+	testcheck.Error(t, err, fleet.Invalid, "regular file")
 }
 
 // A file system without hard links takes the other way to a new file, which

@@ -6,48 +6,13 @@ import (
 	"crypto/rand"
 	"crypto/x509"
 	"encoding/hex"
-	"flag"
 	"net/netip"
-	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 
 	"fleet/node/fleet"
 )
-
-var update = flag.Bool("update", false, "rewrite the golden files")
-
-// golden compares got with testdata/name, or writes it there with -update.
-func golden(t *testing.T, name string, got []byte) {
-	t.Helper()
-	path := filepath.Join("testdata", name)
-	if *update {
-		if err := os.WriteFile(path, got, 0o644); err != nil {
-			t.Fatal(err)
-		}
-		return
-	}
-	want, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if !bytes.Equal(got, want) {
-		t.Errorf("%s:\n got %s\nwant %s", name, got, want)
-	}
-}
-
-// hexLines writes bytes for a golden file that a person can compare.
-func hexLines(b []byte) []byte {
-	var out strings.Builder
-	for len(b) > 0 {
-		n := min(32, len(b))
-		out.WriteString(hex.EncodeToString(b[:n]) + "\n")
-		b = b[n:]
-	}
-	return []byte(out.String())
-}
 
 func fromHex(t testing.TB, b []byte) []byte {
 	t.Helper()
@@ -188,17 +153,4 @@ func forge(t testing.TB, model, parent *x509.Certificate, key any, by PrivateKey
 		t.Fatal(err)
 	}
 	return parseCert(t, der)
-}
-
-func wantKind(t *testing.T, err error, kind fleet.Kind, part string) {
-	t.Helper()
-	if err == nil {
-		t.Fatalf("accepted; want %s", kind)
-	}
-	if fleet.KindOf(err) != kind {
-		t.Errorf("kind of %q = %s, want %s", err, fleet.KindOf(err), kind)
-	}
-	if !strings.Contains(err.Error(), part) {
-		t.Errorf("error %q does not contain %q", err, part)
-	}
 }

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 	"fleet/node/lib/wire"
 )
 
@@ -100,7 +101,7 @@ func TestParseGenesisRefuses(t *testing.T) {
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
 			p, _, err := ParseGenesis(c.b, c.id)
-			wantKind(t, err, c.kind, c.part)
+			testcheck.Error(t, err, c.kind, c.part)
 			if p != nil {
 				t.Error("a refused genesis gave a payload")
 			}

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 )
 
 // goldenOnce is a file that was made once and is never made again by -update
@@ -16,7 +17,7 @@ func goldenOnce(t *testing.T, name string, make func() []byte) []byte {
 	t.Helper()
 	path := filepath.Join("testdata", name)
 	b, err := os.ReadFile(path)
-	if *update && errors.Is(err, fs.ErrNotExist) {
+	if *testcheck.Update && errors.Is(err, fs.ErrNotExist) {
 		b = make()
 		err = os.WriteFile(path, b, 0o644)
 	}
@@ -30,7 +31,7 @@ func goldenOnce(t *testing.T, name string, make func() []byte) []byte {
 // format, or a mistake.
 func TestGoldenFormats(t *testing.T) {
 	w := newWorld(t, 1)
-	rootDER := fromHex(t, goldenOnce(t, "root-certificate.hex", func() []byte { return hexLines(w.rootDER) }))
+	rootDER := fromHex(t, goldenOnce(t, "root-certificate.hex", func() []byte { return testcheck.HexLines(w.rootDER) }))
 	if _, err := VerifyRoot(rootDER, w.fleet); err != nil {
 		t.Fatal(err)
 	}
@@ -41,19 +42,19 @@ func TestGoldenFormats(t *testing.T) {
 		}
 		return b
 	}
-	golden(t, "trust-first.json", w.signedTrust(t))
-	golden(t, "trust.json", must(SignTrust(w.root, bigTrust(w))))
-	golden(t, "join-token.txt", []byte(testToken(w).Encode()+"\n"))
-	golden(t, "join-request.hex", hexLines(must(NewJoinRequest(w.joinPayload(), w.agent, Code{4, 5, 6}))))
-	golden(t, "address-change.hex", hexLines(must(NewAddressChange(testChange(w), w.agent))))
-	golden(t, "rejoin.hex", hexLines(must(NewRejoin(Rejoin{Fleet: w.fleet, Key: w.agent.Public(), Epoch: 1767225600}, w.agent))))
-	golden(t, "leave.hex", hexLines(must(NewLeave(testLeave(w), w.agent))))
-	golden(t, "node-record.hex", hexLines(must(SignNodeRecord(w.issuer, w.nodeRecord()))))
-	golden(t, "proof.hex", hexLines(SignProof(w.operator, w.proof())))
-	golden(t, "candidate.hex", hexLines(must(NewCandidate(testCandidate(w), w.agent, w.quorum, w.issuer))))
-	golden(t, "secret-key.hex", hexLines(SignSecretKey(SecretKey{w.fleet, 7, "age1secret", []fleet.PublicKey{w.quorum.Public()}, []byte("sealed")}, w.quorum).Encode()))
-	golden(t, "file-signature.json", must(SignFile(w.operator, testFileSignature(w))))
-	golden(t, "genesis.hex", hexLines(SignGenesis(w.root, w.genesis(t, rootDER))))
+	testcheck.Golden(t, "trust-first.json", w.signedTrust(t))
+	testcheck.Golden(t, "trust.json", must(SignTrust(w.root, bigTrust(w))))
+	testcheck.Golden(t, "join-token.txt", []byte(testToken(w).Encode()+"\n"))
+	testcheck.Golden(t, "join-request.hex", testcheck.HexLines(must(NewJoinRequest(w.joinPayload(), w.agent, Code{4, 5, 6}))))
+	testcheck.Golden(t, "address-change.hex", testcheck.HexLines(must(NewAddressChange(testChange(w), w.agent))))
+	testcheck.Golden(t, "rejoin.hex", testcheck.HexLines(must(NewRejoin(Rejoin{Fleet: w.fleet, Key: w.agent.Public(), Epoch: 1767225600}, w.agent))))
+	testcheck.Golden(t, "leave.hex", testcheck.HexLines(must(NewLeave(testLeave(w), w.agent))))
+	testcheck.Golden(t, "node-record.hex", testcheck.HexLines(must(SignNodeRecord(w.issuer, w.nodeRecord()))))
+	testcheck.Golden(t, "proof.hex", testcheck.HexLines(SignProof(w.operator, w.proof())))
+	testcheck.Golden(t, "candidate.hex", testcheck.HexLines(must(NewCandidate(testCandidate(w), w.agent, w.quorum, w.issuer))))
+	testcheck.Golden(t, "secret-key.hex", testcheck.HexLines(SignSecretKey(SecretKey{w.fleet, 7, "age1secret", []fleet.PublicKey{w.quorum.Public()}, []byte("sealed")}, w.quorum).Encode()))
+	testcheck.Golden(t, "file-signature.json", must(SignFile(w.operator, testFileSignature(w))))
+	testcheck.Golden(t, "genesis.hex", testcheck.HexLines(SignGenesis(w.root, w.genesis(t, rootDER))))
 
 	dir := t.TempDir()
 	file := func(name string, err error) []byte {
@@ -63,9 +64,9 @@ func TestGoldenFormats(t *testing.T) {
 		}
 		return must(os.ReadFile(filepath.Join(dir, name)))
 	}
-	golden(t, "credential.json", file("c", SaveCredential(filepath.Join(dir, "c"), testCredential(w))))
-	golden(t, "agent-key.pem", file("k", SaveKey(filepath.Join(dir, "k"), w.agent)))
-	golden(t, "root-key.json", file("r", CreateRootKeyFile(filepath.Join(dir, "r"), "acme", w.root, rootDER, nil, w.now)))
+	testcheck.Golden(t, "credential.json", file("c", SaveCredential(filepath.Join(dir, "c"), testCredential(w))))
+	testcheck.Golden(t, "agent-key.pem", file("k", SaveKey(filepath.Join(dir, "k"), w.agent)))
+	testcheck.Golden(t, "root-key.json", file("r", CreateRootKeyFile(filepath.Join(dir, "r"), "acme", w.root, rootDER, nil, w.now)))
 	goldenOnce(t, "root-key-sealed.json", func() []byte {
 		return file("s", CreateRootKeyFile(filepath.Join(dir, "s"), "acme", w.root, rootDER, []byte("golden"), w.now))
 	})

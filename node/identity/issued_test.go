@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 )
 
 func TestCheckIssued(t *testing.T) {
@@ -47,7 +48,7 @@ func TestCheckIssued(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			err := CheckIssued(c.der, c.root, c.role, c.node, c.key, c.now)
 			if c.part != "" {
-				wantKind(t, err, c.kind, c.part)
+				testcheck.Error(t, err, c.kind, c.part)
 			} else if err != nil {
 				t.Error(err)
 			}

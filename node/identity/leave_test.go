@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 	"fleet/node/lib/wire"
 )
 
@@ -27,7 +28,7 @@ func TestLeave(t *testing.T) {
 	if err := s.Verify(w.agent.Public()); err != nil {
 		t.Error(err)
 	}
-	wantKind(t, s.Verify(testKey(99).Public()), fleet.Unauthenticated, "not signed by")
+	testcheck.Error(t, s.Verify(testKey(99).Public()), fleet.Unauthenticated, "not signed by")
 	for name, signature := range map[string][]byte{
 		"another key": testKey(99).Sign(UseLeave, s.Payload), "another use": w.agent.Sign(UseAddress, s.Payload),
 	} {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 )
 
 func TestNodeRecord(t *testing.T) {
@@ -119,9 +120,9 @@ func TestVerifyNodeRecordRefuses(t *testing.T) {
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
 			_, err := VerifyNodeRecord(c.b, c.trust, c.now)
-			wantKind(t, err, c.kind, c.part)
+			testcheck.Error(t, err, c.kind, c.part)
 			_, err = seen.Verify(c.b, c.trust, c.now)
-			wantKind(t, err, c.kind, c.part)
+			testcheck.Error(t, err, c.kind, c.part)
 		})
 	}
 	if _, err := VerifyNodeRecord(good, &trust, w.now.Add(-10*time.Minute)); err != nil {

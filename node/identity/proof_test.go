@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 	"fleet/node/lib/wire"
 )
 
@@ -23,7 +24,7 @@ func TestProof(t *testing.T) {
 	if err := s.Verify(w.operator.Public()); err != nil {
 		t.Error(err)
 	}
-	wantKind(t, s.Verify(w.agent.Public()), fleet.Unauthenticated, "not signed by")
+	testcheck.Error(t, s.Verify(w.agent.Public()), fleet.Unauthenticated, "not signed by")
 	// Somebody who claims the operator's key but does not have it.
 	claimed := w.proof()
 	claimed.Key = w.operator.Public().ID()
@@ -31,8 +32,8 @@ func TestProof(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	wantKind(t, forged.Verify(w.operator.Public()), fleet.Unauthenticated, "not signed by")
-	wantKind(t, forged.Verify(w.agent.Public()), fleet.Unauthenticated, "not signed by")
+	testcheck.Error(t, forged.Verify(w.operator.Public()), fleet.Unauthenticated, "not signed by")
+	testcheck.Error(t, forged.Verify(w.agent.Public()), fleet.Unauthenticated, "not signed by")
 }
 
 func TestParseProofRefuses(t *testing.T) {
@@ -58,7 +59,7 @@ func TestParseProofRefuses(t *testing.T) {
 		}
 	}
 	_, err := ParseProof(make([]byte, MaxProof+1))
-	wantKind(t, err, fleet.TooLarge, "limit")
+	testcheck.Error(t, err, fleet.TooLarge, "limit")
 	// A nonce of 15 bytes would decode into 16 with a zero at the end.
 	type shortNonce struct {
 		Version uint8  `msgpack:"v"`
@@ -74,5 +75,5 @@ func TestParseProofRefuses(t *testing.T) {
 		1, string(w.fleet), "o", make([]byte, 8), "SendCommand", make([]byte, 32), make([]byte, 15), 5,
 	})
 	_, err = ParseProof(EncodeSigned(payload, make([]byte, 64)))
-	wantKind(t, err, fleet.Invalid, "")
+	testcheck.Error(t, err, fleet.Invalid, "")
 }

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 )
 
 func TestRootKeyFile(t *testing.T) {
@@ -21,7 +22,7 @@ func TestRootKeyFile(t *testing.T) {
 				t.Fatal(err)
 			}
 			wantMode(t, path)
-			wantKind(t, CreateRootKeyFile(path, "acme", w.root, w.rootDER, nil, w.now), fleet.Conflict, "exists already")
+			testcheck.Error(t, CreateRootKeyFile(path, "acme", w.root, w.rootDER, nil, w.now), fleet.Conflict, "exists already")
 			asked := 0
 			f, key, err := OpenRootKeyFile(path, func() ([]byte, error) { asked++; return phrase, nil })
 			if err != nil {
@@ -45,9 +46,9 @@ func TestRootKeyFile(t *testing.T) {
 				return
 			}
 			_, _, err = OpenRootKeyFile(path, nil)
-			wantKind(t, err, fleet.Denied, "sealed with a passphrase")
+			testcheck.Error(t, err, fleet.Denied, "sealed with a passphrase")
 			_, _, err = OpenRootKeyFile(path, func() ([]byte, error) { return []byte("wrong"), nil })
-			wantKind(t, err, fleet.Denied, "passphrase is wrong")
+			testcheck.Error(t, err, fleet.Denied, "passphrase is wrong")
 			stop := errors.New("terminal closed")
 			if _, _, err = OpenRootKeyFile(path, func() ([]byte, error) { return nil, stop }); !errors.Is(err, stop) {
 				t.Errorf("the prompt's error is lost: %v", err)
@@ -107,23 +108,23 @@ func TestRootKeyFileSignsOneOfAVersion(t *testing.T) {
 	// From here on the fleet has shown version 7.
 	one.Version = 6
 	_, err := open().SignTrust(w.root, one)
-	wantKind(t, err, fleet.Conflict, "the fleet shows version 6 of trust.json; it has shown version 7")
-	wantKind(t, open().CheckShown(6), fleet.Conflict, "it has shown version 7")
+	testcheck.Error(t, err, fleet.Conflict, "the fleet shows version 6 of trust.json; it has shown version 7")
+	testcheck.Error(t, open().CheckShown(6), fleet.Conflict, "it has shown version 7")
 	if err := open().NoteTrust(9); err != nil {
 		t.Fatal(err)
 	}
 	if err := errors.Join(open().NoteTrust(8), open().CheckShown(9)); err != nil {
 		t.Error(err)
 	}
-	wantKind(t, open().CheckShown(8), fleet.Conflict, "it has shown version 9")
+	testcheck.Error(t, open().CheckShown(8), fleet.Conflict, "it has shown version 9")
 
 	// Two who opened it at the same time.
 	one.Version = 9
 	a, b := open(), open()
 	sign(a, one, 10)
 	sign(b, other2(one), 11)
-	wantKind(t, a.record(10, 9, 1, []byte("x")), fleet.Conflict, "signed another trust.json of version 11")
-	wantKind(t, a.record(11, 9, 1, []byte("x")), fleet.Conflict, "signed another trust.json of version 11")
+	testcheck.Error(t, a.record(10, 9, 1, []byte("x")), fleet.Conflict, "signed another trust.json of version 11")
+	testcheck.Error(t, a.record(11, 9, 1, []byte("x")), fleet.Conflict, "signed another trust.json of version 11")
 	if want := other2(one).Epoch; open().Epoch != want {
 		t.Errorf("the file remembers epoch %d, want %d", open().Epoch, want)
 	}
@@ -151,7 +152,7 @@ func TestRootKeyFileThatCannotBeWritten(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, err = f.SignTrust(w.root, bigTrust(w))
-	wantKind(t, err, fleet.Unavailable, "nothing was signed, because the root-key file remembers what it signs")
+	testcheck.Error(t, err, fleet.Unavailable, "nothing was signed, because the root-key file remembers what it signs")
 	if !strings.Contains(fleet.HintOf(err), "make its medium writable") {
 		t.Errorf("%v; hint %q", err, fleet.HintOf(err))
 	}
@@ -167,8 +168,8 @@ func TestRootKeyFileRefuses(t *testing.T) {
 	dir := t.TempDir()
 	none := filepath.Join(dir, "none")
 	err := CreateRootKeyFile(none, "acme", w.root, other.rootDER, nil, w.now)
-	wantKind(t, err, fleet.Unauthenticated, "belongs to fleet")
-	wantKind(t, CreateRootKeyFile(none, "A b", w.root, w.rootDER, nil, w.now), fleet.Invalid, "fleet name")
+	testcheck.Error(t, err, fleet.Unauthenticated, "belongs to fleet")
+	testcheck.Error(t, CreateRootKeyFile(none, "A b", w.root, w.rootDER, nil, w.now), fleet.Invalid, "fleet name")
 	if err := CreateRootKeyFile(none, "acme", PrivateKey{}, w.rootDER, nil, w.now); err == nil {
 		t.Error("saved the zero key")
 	}
@@ -210,7 +211,7 @@ func TestRootKeyFileRefuses(t *testing.T) {
 				t.Fatal(err)
 			}
 			_, _, err := OpenRootKeyFile(path, func() ([]byte, error) { return []byte("x"), nil })
-			wantKind(t, err, c.kind, c.part)
+			testcheck.Error(t, err, c.kind, c.part)
 		})
 	}
 	needsModes(t, 0o640)
@@ -218,5 +219,5 @@ func TestRootKeyFileRefuses(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, err = ReadRootKeyFile(path)
-	wantKind(t, err, fleet.Invalid, "lets others read it")
+	testcheck.Error(t, err, fleet.Invalid, "lets others read it")
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 )
 
 // bigTrust is a later version with three voters, in order.
@@ -139,7 +140,7 @@ func TestTrustValidate(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			trust := sorted(bigTrust(w))
 			c.change(&trust)
-			wantKind(t, trust.Validate(), fleet.Invalid, c.part)
+			testcheck.Error(t, trust.Validate(), fleet.Invalid, c.part)
 		})
 	}
 }
@@ -247,7 +248,7 @@ func TestParseTrustRefuses(t *testing.T) {
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
 			trust, err := ParseTrust(c.file, c.root)
-			wantKind(t, err, c.kind, c.part)
+			testcheck.Error(t, err, c.kind, c.part)
 			if trust != nil {
 				t.Error("a refused file gave a Trust")
 			}

@@ -5,7 +5,6 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
-	"flag"
 	"fmt"
 	"io"
 	"io/fs"
@@ -26,9 +25,8 @@ import (
 	"go.etcd.io/bbolt"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 )
-
-var update = flag.Bool("update", false, "rewrite testdata")
 
 // nobody is a listener on which no peer ever calls.
 type nobody struct{ closed chan struct{} }
@@ -169,20 +167,7 @@ func TestCreate(t *testing.T) {
 
 // TestMark holds the content of store.uuid.
 func TestMark(t *testing.T) {
-	got := storeMark([16]byte{1, 2, 3}, nodeID(1))
-	const file = "testdata/store.uuid.golden"
-	if *update {
-		if err := os.MkdirAll("testdata", 0o755); err != nil {
-			t.Fatal(err)
-		}
-		if err := os.WriteFile(file, got, 0o644); err != nil {
-			t.Fatal(err)
-		}
-	}
-	want, err := os.ReadFile(file)
-	if err != nil || !bytes.Equal(got, want) {
-		t.Errorf("store.uuid is %q, want %q (%v)", got, want, err)
-	}
+	testcheck.Golden(t, "store.uuid.golden", storeMark([16]byte{1, 2, 3}, nodeID(1)))
 }
 
 // TestDamage: a store that is not whole is refused with words, and before

@@ -3,7 +3,6 @@ package backup
 import (
 	"bytes"
 	"errors"
-	"flag"
 	"io"
 	"os"
 	"path/filepath"
@@ -18,6 +17,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/testcheck"
 	"fleet/raftfsm"
 	"fleet/raftfsm/entry"
 )
@@ -122,13 +122,6 @@ func (f *founded) written(t testing.TB, to age.Recipient, parts ...part) []byte 
 	return b.Bytes()
 }
 
-func wantKind(t *testing.T, err error, kind fleet.Kind, text string) {
-	t.Helper()
-	if fleet.KindOf(err) != kind || !strings.Contains(err.Error(), text) {
-		t.Errorf("got %v (%v), want %v with %q", err, fleet.KindOf(err), kind, text)
-	}
-}
-
 func TestRoundTrip(t *testing.T) {
 	f, k := found(t), recipient(t)
 	key := bytes.Repeat([]byte("k"), 100)
@@ -175,8 +168,8 @@ func TestReadRefuses(t *testing.T) {
 		_, err := Read(bytes.NewReader(b), ids...)
 		return err
 	}
-	wantKind(t, read(whole, recipient(t)), fleet.Denied, "does not open")
-	wantKind(t, read([]byte("hello"), k), fleet.Corrupt, "no backup")
+	testcheck.Error(t, read(whole, recipient(t)), fleet.Denied, "does not open")
+	testcheck.Error(t, read([]byte("hello"), k), fleet.Corrupt, "no backup")
 	for cut := 1; cut < len(whole); cut += 97 {
 		if err := read(whole[:cut], k); err == nil {
 			t.Fatalf("a backup cut to %d of %d bytes is taken", cut, len(whole))
@@ -191,11 +184,11 @@ func TestReadRefuses(t *testing.T) {
 	}
 	damaged := bytes.Clone(state)
 	damaged[len(damaged)/2] ^= 1
-	wantKind(t, read(f.written(t, k.Recipient(), part{StatePart, damaged}), k), fleet.Corrupt, "snapshot")
-	wantKind(t, read(f.written(t, k.Recipient(), part{StatePart, state[:len(state)-1]}), k), fleet.Corrupt, "snapshot")
-	wantKind(t, read(f.written(t, k.Recipient(), part{StatePart, append(bytes.Clone(state), 0)}), k), fleet.Corrupt, "snapshot")
-	wantKind(t, read(f.written(t, k.Recipient(), part{StatePart, found(t).state(t)}), k), fleet.Corrupt, "")
-	wantKind(t, read(f.written(t, k.Recipient(), part{StatePart, state}, part{"keys/big", make([]byte, maxSmall+1)}), k), fleet.Corrupt, "over")
+	testcheck.Error(t, read(f.written(t, k.Recipient(), part{StatePart, damaged}), k), fleet.Corrupt, "snapshot")
+	testcheck.Error(t, read(f.written(t, k.Recipient(), part{StatePart, state[:len(state)-1]}), k), fleet.Corrupt, "snapshot")
+	testcheck.Error(t, read(f.written(t, k.Recipient(), part{StatePart, append(bytes.Clone(state), 0)}), k), fleet.Corrupt, "snapshot")
+	testcheck.Error(t, read(f.written(t, k.Recipient(), part{StatePart, found(t).state(t)}), k), fleet.Corrupt, "")
+	testcheck.Error(t, read(f.written(t, k.Recipient(), part{StatePart, state}, part{"keys/big", make([]byte, maxSmall+1)}), k), fleet.Corrupt, "over")
 }
 
 func TestWriterRefuses(t *testing.T) {
@@ -316,15 +309,13 @@ func TestForm(t *testing.T) {
 	newer := f.inner(t, state, f.end)
 	newer[len(magic)]++
 	_, err := readPlain(bytes.NewReader(newer))
-	wantKind(t, err, fleet.Invalid, "version 2")
+	testcheck.Error(t, err, fleet.Invalid, "version 2")
 }
-
-var update = flag.Bool("update", false, "rewrite the golden file")
 
 // TestGolden reads a backup of version 1 as it lies in somebody's safe.
 func TestGolden(t *testing.T) {
 	path := filepath.Join("testdata", "backup.v1")
-	if *update {
+	if *testcheck.Update {
 		f := found(t)
 		b := f.inner(t, f.stateStep(t), frame(framePart, "keys/a"), frame(frameData, "key"), f.end)
 		if err := os.WriteFile(path, b, 0o644); err != nil {

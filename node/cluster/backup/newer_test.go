@@ -11,6 +11,7 @@ import (
 	"filippo.io/age"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 	"fleet/node/lib/wire"
 	"fleet/raftfsm/entry"
 )
@@ -30,7 +31,7 @@ func TestNewerReleaseIsNotDamage(t *testing.T) {
 	newTable, newField := snapshotFrame("windows", map[string]any{"n": 1}), snapshotFrame("applied", map[string]any{"i": 1, "new": 1})
 	wantUpgrade := func(t *testing.T, err error, kind fleet.Kind) {
 		t.Helper()
-		wantKind(t, err, kind, "newer release")
+		testcheck.Error(t, err, kind, "newer release")
 		if !strings.Contains(fleet.HintOf(err), "upgrade fleet on this machine") {
 			t.Errorf("got the hint %q", fleet.HintOf(err))
 		}
@@ -66,6 +67,6 @@ func TestNewerReleaseIsNotDamage(t *testing.T) {
 	t.Run("unknown table at a known level", func(t *testing.T) {
 		state := slices.Concat([]byte(header), newTable, level(entry.MaxLevel))
 		_, err := Read(bytes.NewReader(f.written(t, k.Recipient(), part{StatePart, state})), k)
-		wantKind(t, err, fleet.Corrupt, "damaged")
+		testcheck.Error(t, err, fleet.Corrupt, "damaged")
 	})
 }

@@ -14,6 +14,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/testcheck"
 )
 
 var (
@@ -32,9 +33,9 @@ var (
 func rootDER(t testing.TB) []byte {
 	t.Helper()
 	path := filepath.Join("testdata", "root-certificate.hex")
-	if _, err := os.Stat(path); *update && errors.Is(err, fs.ErrNotExist) {
+	if _, err := os.Stat(path); *testcheck.Update && errors.Is(err, fs.ErrNotExist) {
 		der := must[[]byte](t)(identity.NewRootCertificate(testRoot, "acme", testStart))
-		if err := os.WriteFile(path, hexLines(der), 0o644); err != nil {
+		if err := os.WriteFile(path, testcheck.HexLines(der), 0o644); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -104,7 +105,7 @@ func TestGoldenFiles(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, name := range []string{"FORMAT", "fleet.json", "peers.json", "gossip.keys", "trust.json", GoneFile} {
-		golden(t, name, must[[]byte](t)(os.ReadFile(d.File(name))))
+		testcheck.Golden(t, name, must[[]byte](t)(os.ReadFile(d.File(name))))
 	}
 	if entries := must[[]os.DirEntry](t)(os.ReadDir(d.Path())); slices.ContainsFunc(entries, func(e os.DirEntry) bool {
 		return strings.HasPrefix(e.Name(), ".")
@@ -194,7 +195,7 @@ func TestOpenDirRefuses(t *testing.T) {
 			d := enrolled(t)
 			tc.damage(t, d)
 			_, _, err := OpenDir(d.Path())
-			wantError(t, err, tc.kind, tc.part)
+			testcheck.Error(t, err, tc.kind, tc.part)
 			if _, err := createDir(d.Path()); (err == nil) != (tc.kind == fleet.NotFound) {
 				t.Errorf("createDir over it: %v", err)
 			}

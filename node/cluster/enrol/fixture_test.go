@@ -1,14 +1,11 @@
 package enrol
 
 import (
-	"bytes"
 	"context"
 	"crypto/tls"
 	"encoding/base64"
-	"encoding/hex"
 	"encoding/json"
 	"errors"
-	"flag"
 	"fmt"
 	"io"
 	"io/fs"
@@ -16,7 +13,6 @@ import (
 	"net"
 	"os"
 	"path/filepath"
-	"strings"
 	"testing"
 	"time"
 
@@ -30,39 +26,7 @@ import (
 	"fleet/raftfsm/entry"
 )
 
-var update = flag.Bool("update", false, "rewrite the golden files")
-
 func quiet() *slog.Logger { return slog.New(slog.NewTextHandler(io.Discard, nil)) }
-
-// golden compares got with testdata/name, or writes it there with -update.
-func golden(t *testing.T, name string, got []byte) {
-	t.Helper()
-	path := filepath.Join("testdata", name)
-	if *update {
-		if err := os.WriteFile(path, got, 0o644); err != nil {
-			t.Fatal(err)
-		}
-		return
-	}
-	want, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if !bytes.Equal(got, want) {
-		t.Errorf("%s:\n got %s\nwant %s", name, got, want)
-	}
-}
-
-// hexLines writes bytes for a golden file that a person can compare.
-func hexLines(b []byte) []byte {
-	var out strings.Builder
-	for len(b) > 0 {
-		n := min(32, len(b))
-		out.WriteString(hex.EncodeToString(b[:n]) + "\n")
-		b = b[n:]
-	}
-	return []byte(out.String())
-}
 
 // testKey is a key that is the same in each run.
 func testKey(kind byte, n int) identity.PrivateKey {
@@ -77,19 +41,6 @@ func must[T any](t testing.TB) func(T, error) T {
 			t.Fatal(err)
 		}
 		return v
-	}
-}
-
-func wantError(t *testing.T, err error, kind fleet.Kind, part string) {
-	t.Helper()
-	if err == nil {
-		t.Fatalf("accepted; want an error of kind %s with %q", kind, part)
-	}
-	if fleet.KindOf(err) != kind {
-		t.Errorf("kind of %q is %s, want %s", err, fleet.KindOf(err), kind)
-	}
-	if !strings.Contains(err.Error(), part) {
-		t.Errorf("error %q does not contain %q", err, part)
 	}
 }
 

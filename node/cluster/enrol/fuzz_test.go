@@ -12,6 +12,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/testcheck"
 	"fleet/node/lib/wire"
 )
 
@@ -35,9 +36,9 @@ func fixedAnswer() *answer {
 
 // TestGoldenMessages: hosts of two releases must understand each other.
 func TestGoldenMessages(t *testing.T) {
-	golden(t, "hello.hex", hexLines(wire.MustMarshal(fixedHello(t))))
-	golden(t, "answer.hex", hexLines(wire.MustMarshal(fixedAnswer())))
-	golden(t, "refusal.hex", hexLines(wire.MustMarshal(&answer{
+	testcheck.Golden(t, "hello.hex", testcheck.HexLines(wire.MustMarshal(fixedHello(t))))
+	testcheck.Golden(t, "answer.hex", testcheck.HexLines(wire.MustMarshal(fixedAnswer())))
+	testcheck.Golden(t, "refusal.hex", testcheck.HexLines(wire.MustMarshal(&answer{
 		Version: 1, Time: testStart.UnixNano(), Kind: uint8(fleet.Expired), Code: codeActivation, Message: "activation x expired", Hint: "make another",
 	})))
 }

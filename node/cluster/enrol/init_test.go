@@ -12,6 +12,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/testcheck"
 )
 
 func TestInit(t *testing.T) {
@@ -151,7 +152,7 @@ func TestInitRefuses(t *testing.T) {
 			tc.change(t, base, &o)
 			before := files(t, base)
 			r, err := Init(t.Context(), o)
-			wantError(t, err, tc.kind, tc.part)
+			testcheck.Error(t, err, tc.kind, tc.part)
 			if r != nil {
 				t.Error("a result beside the error")
 			}
@@ -169,14 +170,14 @@ func TestInitTwice(t *testing.T) {
 	// The same command again: what is wrong is the fleet that is there, not the
 	// root key file that must not be moved away.
 	_, err := Init(t.Context(), o)
-	wantError(t, err, fleet.Conflict, "already holds host")
+	testcheck.Error(t, err, fleet.Conflict, "already holds host")
 	if hint := fleet.HintOf(err); hint == "" {
 		t.Error("no hint")
 	}
 	o.RootKeyPath += ".2"
 	o.CredentialPath += ".2"
 	_, err = Init(t.Context(), o)
-	wantError(t, err, fleet.Conflict, "already holds host")
+	testcheck.Error(t, err, fleet.Conflict, "already holds host")
 	if after := files(t, filepath.Dir(o.DataDir)); !slices.Equal(after, before) {
 		t.Errorf("files after: %v; before: %v", after, before)
 	}

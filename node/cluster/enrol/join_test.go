@@ -25,6 +25,7 @@ import (
 	"fleet/node/identity"
 	"fleet/node/lib/listeners"
 	"fleet/node/lib/memnet"
+	"fleet/node/lib/testcheck"
 	"fleet/node/lib/wire"
 )
 
@@ -57,7 +58,7 @@ func TestJoin(t *testing.T) {
 			t.Errorf("the activation was used %d times", w.used(token))
 		}
 		_, err := Join(t.Context(), o)
-		wantError(t, err, fleet.Conflict, "already holds host")
+		testcheck.Error(t, err, fleet.Conflict, "already holds host")
 		if w.used(token) != 1 {
 			t.Error("joining an enrolled host counted")
 		}
@@ -76,7 +77,7 @@ func TestJoin(t *testing.T) {
 			}
 		})
 		_, err := Join(t.Context(), w.joinOptions(w.activation(1, time.Hour, "10.0.0.2:7790")))
-		wantError(t, err, fleet.Unavailable, "10.0.0.2:7790")
+		testcheck.Error(t, err, fleet.Unavailable, "10.0.0.2:7790")
 		if heard.Version != 1 || len(heard.Request) != 0 {
 			t.Errorf("an ordinary host heard %+v", heard)
 		}
@@ -148,7 +149,7 @@ func TestJoin(t *testing.T) {
 		token := w.activation(1, time.Hour, "10.0.0.1:7790")
 		o := w.joinOptions(token)
 		_, err := Join(t.Context(), o)
-		wantError(t, err, fleet.Other, "could not decide")
+		testcheck.Error(t, err, fleet.Other, "could not decide")
 		if strings.Contains(err.Error(), "fire") {
 			t.Errorf("the joiner was told %q", err)
 		}
@@ -221,7 +222,7 @@ func TestWaits(t *testing.T) {
 		o.Token.Addresses = []string{"10.0.0.2:7790", "10.0.0.3:7790"}
 		o.Waits = func(addr string) { waited = append(waited, addr) }
 		_, err := Join(t.Context(), o)
-		wantError(t, err, fleet.Unavailable, "10.0.0.2:7790")
+		testcheck.Error(t, err, fleet.Unavailable, "10.0.0.2:7790")
 		if len(waited) != 1 { // of the last there is nothing to wait for
 			t.Errorf("waited for %q", waited)
 		}
@@ -264,15 +265,15 @@ func TestSilentHostsCostLittle(t *testing.T) {
 // silent besides may answer later.
 func TestSentToItself(t *testing.T) {
 	itself, silent := errItself("10.0.2.15:7790"), errors.New("10.0.0.1:7790: no answer")
-	wantError(t, noAnswer([]error{itself}), fleet.Conflict, "10.0.2.15:7790 is an address of this host itself")
-	wantError(t, noAnswer([]error{itself, silent}), fleet.Unavailable, "10.0.2.15:7790 is an address of this host itself")
+	testcheck.Error(t, noAnswer([]error{itself}), fleet.Conflict, "10.0.2.15:7790 is an address of this host itself")
+	testcheck.Error(t, noAnswer([]error{itself, silent}), fleet.Unavailable, "10.0.2.15:7790 is an address of this host itself")
 }
 
 // TestDiskFull: what a full disk stops says so, and what to do.
 func TestDiskFull(t *testing.T) {
 	d := &Dir{path: "/var/lib/fleet"}
 	err := d.writeError("trust.json", &fs.PathError{Op: "write", Path: "/var/lib/fleet/.new-1", Err: syscall.ENOSPC})
-	wantError(t, err, fleet.Unavailable, "the disk of /var/lib/fleet is full")
+	testcheck.Error(t, err, fleet.Unavailable, "the disk of /var/lib/fleet is full")
 	if hint := fleet.HintOf(err); !strings.Contains(hint, "free some space") {
 		t.Errorf("hint %q", hint)
 	}
@@ -290,7 +291,7 @@ func TestClockTooWrong(t *testing.T) {
 			o := w.joinOptions(w.activation(1, time.Hour, "10.0.0.1:7790"))
 			o.Now = func() time.Time { return time.Now().Add(off) }
 			_, err := Join(t.Context(), o)
-			wantError(t, err, fleet.Expired, "10.0.0.1:7790")
+			testcheck.Error(t, err, fleet.Expired, "10.0.0.1:7790")
 			if n := strings.Count(err.Error(), "10.0.0.1:7790"); n != 1 {
 				t.Errorf("the address stands %d times in %q", n, err)
 			}
@@ -358,7 +359,7 @@ func TestServerDecides(t *testing.T) {
 				t.Errorf("the quorum was asked: %v, want %v", asked, tc.asked)
 			}
 			if tc.part != "" {
-				wantError(t, err, tc.kind, tc.part)
+				testcheck.Error(t, err, tc.kind, tc.part)
 			} else if err != nil || len(a.Peers) != len(testPeers) || len(a.Certificate) != 0 {
 				t.Errorf("answer %+v, %v; want the quorum's addresses", a, err)
 			}
@@ -506,7 +507,7 @@ func TestJoinRefused(t *testing.T) {
 			token := tc.set(t, w)
 			o := w.joinOptions(token)
 			r, err := Join(t.Context(), o)
-			wantError(t, err, tc.kind, tc.part)
+			testcheck.Error(t, err, tc.kind, tc.part)
 			if hint := fleet.HintOf(err); !strings.Contains(hint, tc.hint) || strings.Contains(err.Error(), "secret") || strings.Contains(err.Error(), "%!") {
 				t.Errorf("error %q, hint %q; want %q", err, hint, tc.hint)
 			}
@@ -537,7 +538,7 @@ func TestJoinChecksOptions(t *testing.T) {
 			}
 			change(&o)
 			_, err := Join(t.Context(), o)
-			wantError(t, err, fleet.Invalid, "")
+			testcheck.Error(t, err, fleet.Invalid, "")
 			if _, err := os.Stat(o.DataDir); err == nil {
 				t.Error("a data directory was made")
 			}
@@ -669,7 +670,7 @@ func TestRedirectsAreBounded(t *testing.T) {
 			return dial(ctx, network, addr)
 		}
 		_, err := Join(t.Context(), o)
-		wantError(t, err, fleet.Unavailable, "no host of the fleet's quorum answered")
+		testcheck.Error(t, err, fleet.Unavailable, "no host of the fleet's quorum answered")
 		if dials > 1+maxRedirects {
 			t.Errorf("%d dials", dials)
 		}

@@ -9,6 +9,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/testcheck"
 )
 
 // host n has agent key A n, quorum key Q n and issuing key I n.
@@ -180,7 +181,7 @@ func TestPlanVotersRefuses(t *testing.T) {
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			plan, err := PlanVoters(trustOf(t, tc.voters...), tc.candidates(t), tc.keys)
-			wantError(t, err, tc.kind, tc.part)
+			testcheck.Error(t, err, tc.kind, tc.part)
 			if plan != nil {
 				t.Error("a plan beside the error")
 			}
@@ -217,7 +218,7 @@ func TestSignRefuses(t *testing.T) {
 			t.Fatal(err)
 		}
 		req, err := plan(t).Sign(testRoot, file, testStart)
-		wantError(t, err, fleet.Conflict, "it has shown version 9")
+		testcheck.Error(t, err, fleet.Conflict, "it has shown version 9")
 		if req != nil {
 			t.Error("a request beside the error")
 		}

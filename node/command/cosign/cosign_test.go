@@ -7,13 +7,13 @@ import (
 	"log/slog"
 	"maps"
 	"slices"
-	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/testcheck"
 	"fleet/node/peer/rpc"
 	"fleet/node/trust/ticket"
 	"fleet/raftfsm/state"
@@ -108,16 +108,6 @@ func quorum(t *testing.T, n int, c *fleet.Command) []*voter {
 	return voters
 }
 
-func wantError(t *testing.T, err error, kind fleet.Kind, part string) {
-	t.Helper()
-	if err == nil {
-		t.Fatalf("accepted; want an error of kind %s with %q", kind, part)
-	}
-	if fleet.KindOf(err) != kind || !strings.Contains(err.Error(), part) {
-		t.Errorf("got %q of kind %s; want kind %s with %q", err, fleet.KindOf(err), kind, part)
-	}
-}
-
 func TestSignable(t *testing.T) {
 	start := time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
 	remint := func(c *fleet.Command, at time.Duration) {
@@ -204,7 +194,7 @@ func TestAnswer(t *testing.T) {
 					t.Errorf("waited for index %d, want 7", v.waited)
 				}
 				if tc.kind != fleet.Other {
-					wantError(t, err, tc.kind, tc.part)
+					testcheck.Error(t, err, tc.kind, tc.part)
 					return
 				}
 				if err != nil {
@@ -303,7 +293,7 @@ func TestCollect(t *testing.T) {
 				c := voters[0].store.Command(command)
 				signed, err := voters[0].signer.Collect(t.Context(), c)
 				if tc.signers == nil {
-					wantError(t, err, tc.kind, tc.part)
+					testcheck.Error(t, err, tc.kind, tc.part)
 					got := slices.Sorted(maps.Keys(voters[0].signer.Refusals()))
 					if want := sorted(tc.refusals); !slices.Equal(got, want) {
 						t.Errorf("refusals of %v, want %v", got, want)

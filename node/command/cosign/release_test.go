@@ -7,6 +7,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/testcheck"
 	"fleet/node/trust/ticket"
 	"fleet/raftfsm/state"
 )
@@ -58,7 +59,7 @@ func TestRelease(t *testing.T) {
 		txn.Commit()
 		for _, c := range []*fleet.Command{c, &stopped} {
 			_, err = v.signer.Release(c, at, []uint32{0})
-			wantError(t, err, fleet.Conflict, "begins nowhere any more")
+			testcheck.Error(t, err, fleet.Conflict, "begins nowhere any more")
 		}
 		if _, err := v.signer.Cancel(c, []uint32{0, 2}); err != nil {
 			t.Errorf("cancel of those that are not to begin any more: %v", err)
@@ -70,9 +71,9 @@ func TestRelease(t *testing.T) {
 		}
 		v.signer.cfg.Key = func() identity.PrivateKey { return key('Q', 9) }
 		_, err = v.signer.Release(c, at, []uint32{0})
-		wantError(t, err, fleet.Unavailable, "does not vote")
+		testcheck.Error(t, err, fleet.Unavailable, "does not vote")
 		v.store = state.New()
 		_, err = v.signer.Release(c, at, []uint32{0})
-		wantError(t, err, fleet.Unavailable, "founded")
+		testcheck.Error(t, err, fleet.Unavailable, "founded")
 	})
 }

@@ -3,7 +3,6 @@ package journal
 import (
 	"bytes"
 	"errors"
-	"flag"
 	"fmt"
 	"io/fs"
 	"os"
@@ -17,9 +16,8 @@ import (
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 )
-
-var update = flag.Bool("update", false, "rewrite the golden files")
 
 const testOrigin = 1_700_000_000_000_000_000
 
@@ -674,23 +672,8 @@ func TestConcurrentUse(t *testing.T) {
 
 func TestGolden(t *testing.T) {
 	got, _ := written(t)
-	golden := filepath.Join("testdata", "journal.v1")
-	if *update {
-		if err := os.MkdirAll("testdata", 0o755); err != nil {
-			t.Fatal(err)
-		}
-		if err := os.WriteFile(golden, got, 0o644); err != nil {
-			t.Fatal(err)
-		}
-	}
-	want, err := os.ReadFile(golden)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if !bytes.Equal(got, want) {
-		t.Errorf("the bytes of a journal changed: that needs a new version of the format")
-	}
-	j, err := openBytes(t, want)
+	testcheck.Golden(t, "journal.v1", got)
+	j, err := openBytes(t, got)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -2,9 +2,6 @@ package runcmd
 
 import (
 	"bytes"
-	"flag"
-	"os"
-	"path/filepath"
 	"reflect"
 	"strings"
 	"testing"
@@ -12,11 +9,10 @@ import (
 
 	"fleet/node/document"
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 	"fleet/node/lib/wire"
 	"fleet/node/system/blob"
 )
-
-var update = flag.Bool("update", false, "rewrite the golden files")
 
 func inlineStream(text string) StreamDetail {
 	n := uint64(len(text))
@@ -51,19 +47,7 @@ func TestDetailRoundTripAndGolden(t *testing.T) {
 	if !got.Steps[2].Stdout.Truncated() || got.Steps[0].Stdout.Truncated() {
 		t.Error("wrong about what was cut")
 	}
-	golden := filepath.Join("testdata", "detail.v1")
-	if *update {
-		if err := os.MkdirAll("testdata", 0o755); err != nil {
-			t.Fatal(err)
-		}
-		if err := os.WriteFile(golden, b, 0o644); err != nil {
-			t.Fatal(err)
-		}
-	}
-	stored, err := os.ReadFile(golden)
-	if err != nil || !bytes.Equal(stored, b) {
-		t.Errorf("%v: the bytes changed: that needs a new version of the format", err)
-	}
+	testcheck.Golden(t, "detail.v1", b)
 }
 
 func TestParseDetailRefuses(t *testing.T) {

@@ -1,7 +1,6 @@
 package runcmd
 
 import (
-	"bytes"
 	"context"
 	"os"
 	"path/filepath"
@@ -11,6 +10,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/lib/sleep"
+	"fleet/node/lib/testcheck"
 	"fleet/node/lib/wire"
 	"fleet/node/system/process"
 )
@@ -126,14 +126,5 @@ func until(t *testing.T, what string, done func() bool) {
 
 func TestProgressGolden(t *testing.T) {
 	p := progress{Version: progressVersion, Exits: []bool{true}, Steps: []StepDetail{{Name: "a", Plugin: ActionShell, State: fleet.Success, Code: 168}}}
-	golden := filepath.Join("testdata", "progress.v1")
-	b := wire.MustMarshal(&p)
-	if *update {
-		if err := os.WriteFile(golden, b, 0o644); err != nil {
-			t.Fatal(err)
-		}
-	}
-	if stored, err := os.ReadFile(golden); err != nil || !bytes.Equal(stored, b) {
-		t.Errorf("%v: the bytes changed: that needs a new version of the format", err)
-	}
+	testcheck.Golden(t, "progress.v1", wire.MustMarshal(&p))
 }

@@ -4,12 +4,13 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"flag"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 	"time"
+
+	"fleet/node/lib/testcheck"
 )
 
 // keptScript is a script with a keeper, whose numbers go to the file in $F.
@@ -114,8 +115,6 @@ func TestKeptOutputIsBounded(t *testing.T) {
 	}
 }
 
-var update = flag.Bool("update", false, "rewrite the golden files")
-
 func TestKeptRecordGolden(t *testing.T) {
 	k := kept(t.TempDir())
 	if err := k.write(keptRecord{
@@ -128,13 +127,5 @@ func TestKeptRecordGolden(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	golden := filepath.Join("testdata", "kept.v1")
-	if *update {
-		if err := errors.Join(os.MkdirAll("testdata", 0o755), os.WriteFile(golden, b, 0o644)); err != nil {
-			t.Fatal(err)
-		}
-	}
-	if stored, err := os.ReadFile(golden); err != nil || !bytes.Equal(stored, b) {
-		t.Errorf("%v: the bytes changed: that needs a new version of the format", err)
-	}
+	testcheck.Golden(t, "kept.v1", b)
 }

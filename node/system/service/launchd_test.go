@@ -5,7 +5,6 @@ package service
 import (
 	"context"
 	"errors"
-	"flag"
 	"os"
 	"path/filepath"
 	"slices"
@@ -13,10 +12,9 @@ import (
 	"testing"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 	"fleet/node/system/config"
 )
-
-var update = flag.Bool("update", false, "rewrite the golden files")
 
 // mac is a root of a file system with a launchd that keeps one service.
 type mac struct {
@@ -114,16 +112,7 @@ func TestPlist(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			text, err := plist(spec, "/etc/fleet/fleet.yaml", true)
 			must(t, err)
-			file := filepath.Join("testdata", name+".plist")
-			if *update {
-				must(t, os.MkdirAll("testdata", 0o755))
-				must(t, os.WriteFile(file, []byte(text), 0o644))
-			}
-			want, err := os.ReadFile(file)
-			must(t, err)
-			if text != string(want) {
-				t.Errorf("got\n%s\nwant\n%s", text, want)
-			}
+			testcheck.Golden(t, name+".plist", []byte(text))
 			if facts := parsePlist([]byte(text)); !facts.ours || !facts.copied || facts.config != spec.Config {
 				t.Errorf("read back: %+v", facts)
 			}

@@ -8,6 +8,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/testcheck"
 )
 
 func testCancel(indexes ...uint32) *Cancel { return CancelOf(testCommand(), testFleet, 3, indexes) }
@@ -81,7 +82,7 @@ func TestSignedCancel(t *testing.T) {
 		t.Error(err)
 	}
 
-	wantKind(t, s.Verify(nil), fleet.Denied, "no voters")
+	testcheck.Error(t, s.Verify(nil), fleet.Denied, "no voters")
 	for name, key := range map[string]identity.PrivateKey{"a stranger": testKey(99), "an agent": testKey(40), "a voter that is none any more": testKey(13)} {
 		other, err := ParseSignedCancel(SignCancel(key, testCancel()))
 		if err != nil {
@@ -107,8 +108,8 @@ func TestSignedCancel(t *testing.T) {
 	}
 	epoch, otherFleet := testTrust(3), testTrust(3)
 	epoch.Epoch, otherFleet.Fleet = 4, fleet.IDOf(testKey(2).Public())
-	wantKind(t, s.Verify(epoch), fleet.Denied, "epoch 4")
-	wantKind(t, s.Verify(otherFleet), fleet.Denied, "of fleet")
+	testcheck.Error(t, s.Verify(epoch), fleet.Denied, "epoch 4")
+	testcheck.Error(t, s.Verify(otherFleet), fleet.Denied, "of fleet")
 }
 
 func TestSignedCancelRefuses(t *testing.T) {
@@ -142,7 +143,7 @@ func TestSignedCancelRefuses(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			_, err := ParseSignedCancel(c.b)
-			wantKind(t, err, fleet.Invalid, c.part)
+			testcheck.Error(t, err, fleet.Invalid, c.part)
 		})
 	}
 	if b := SignCancel(testKey(11), testCancel(4, 1)); b != nil {

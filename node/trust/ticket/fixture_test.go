@@ -1,9 +1,7 @@
 package ticket
 
 import (
-	"bytes"
 	"encoding/hex"
-	"flag"
 	"os"
 	"path/filepath"
 	"strings"
@@ -12,30 +10,14 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/testcheck"
 )
-
-var update = flag.Bool("update", false, "rewrite the golden files")
 
 // golden compares got, as hex, with testdata/name, or writes it there with
 // -update.
 func golden(t *testing.T, name string, got []byte) {
 	t.Helper()
-	path := filepath.Join("testdata", name)
-	if *update {
-		var out strings.Builder
-		for rest := got; len(rest) > 0; {
-			n := min(32, len(rest))
-			out.WriteString(hex.EncodeToString(rest[:n]) + "\n")
-			rest = rest[n:]
-		}
-		if err := os.WriteFile(path, []byte(out.String()), 0o644); err != nil {
-			t.Fatal(err)
-		}
-		return
-	}
-	if want := readGolden(t, name); !bytes.Equal(got, want) {
-		t.Errorf("%s:\n got %x\nwant %x", name, got, want)
-	}
+	testcheck.Golden(t, name, testcheck.HexLines(got))
 }
 
 func readGolden(t testing.TB, name string) []byte {
@@ -92,18 +74,5 @@ func testResult() Result {
 		Fleet: testFleet, Command: testCommand().ID, Attempt: 1, Index: 3, Node: fleet.NodeIDOf(testKey(40).Public()),
 		State: fleet.Failed, Code: 7, Started: testStart, Ended: testStart + 5, Detail: fleet.Sum([]byte("detail")),
 		DetailSize: 6, Reason: "step runScript exited with 7",
-	}
-}
-
-func wantKind(t *testing.T, err error, kind fleet.Kind, part string) {
-	t.Helper()
-	if err == nil {
-		t.Fatalf("accepted; want %s", kind)
-	}
-	if fleet.KindOf(err) != kind {
-		t.Errorf("kind of %q = %s, want %s", err, fleet.KindOf(err), kind)
-	}
-	if !strings.Contains(err.Error(), part) {
-		t.Errorf("error %q does not contain %q", err, part)
 	}
 }

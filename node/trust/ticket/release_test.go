@@ -9,6 +9,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/testcheck"
 )
 
 // stagedCommand waits for its turn on each of its targets.
@@ -88,7 +89,7 @@ func TestStagedTicket(t *testing.T) {
 	signed.Ticket = slices.Clone(signed.Ticket)
 	signed.Ticket[1] = KindCommand
 	_, err := signed.Verify(testTrust(3))
-	wantKind(t, err, fleet.Denied, "0 of 2")
+	testcheck.Error(t, err, fleet.Denied, "0 of 2")
 }
 
 func TestSignedRelease(t *testing.T) {
@@ -117,7 +118,7 @@ func TestSignedRelease(t *testing.T) {
 		t.Error(err)
 	}
 
-	wantKind(t, s.Verify(nil), fleet.Denied, "no voters")
+	testcheck.Error(t, s.Verify(nil), fleet.Denied, "no voters")
 	for name, key := range map[string]identity.PrivateKey{"a stranger": testKey(99), "an agent": testKey(40), "a voter that is none any more": testKey(13)} {
 		other, err := ParseSignedRelease(SignRelease(key, testRelease(1)))
 		if err != nil {
@@ -143,8 +144,8 @@ func TestSignedRelease(t *testing.T) {
 	}
 	epoch, otherFleet := testTrust(3), testTrust(3)
 	epoch.Epoch, otherFleet.Fleet = 4, fleet.IDOf(testKey(2).Public())
-	wantKind(t, s.Verify(epoch), fleet.Denied, "epoch 4")
-	wantKind(t, s.Verify(otherFleet), fleet.Denied, "of fleet")
+	testcheck.Error(t, s.Verify(epoch), fleet.Denied, "epoch 4")
+	testcheck.Error(t, s.Verify(otherFleet), fleet.Denied, "of fleet")
 }
 
 func TestSignedReleaseRefuses(t *testing.T) {
@@ -178,7 +179,7 @@ func TestSignedReleaseRefuses(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			_, err := ParseSignedRelease(c.b)
-			wantKind(t, err, fleet.Invalid, c.part)
+			testcheck.Error(t, err, fleet.Invalid, c.part)
 		})
 	}
 	for _, indexes := range [][]uint32{nil, {4, 1}} {

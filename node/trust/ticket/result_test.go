@@ -6,6 +6,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/testcheck"
 	"fleet/node/lib/wire"
 )
 
@@ -26,15 +27,15 @@ func TestResult(t *testing.T) {
 	if !identity.Verify(agent.Public(), identity.UseResult, want.Encode(), s.Signature) {
 		t.Error("the fields do not give the signed bytes again")
 	}
-	wantKind(t, s.Verify(testKey(41).Public()), fleet.Unauthenticated, "not signed by")
+	testcheck.Error(t, s.Verify(testKey(41).Public()), fleet.Unauthenticated, "not signed by")
 	forged, err := ParseResult(SignResult(testKey(41), want)) // in the name of 40
 	if err != nil {
 		t.Fatal(err)
 	}
-	wantKind(t, forged.Verify(testKey(41).Public()), fleet.Unauthenticated, "not signed by")
-	wantKind(t, forged.Verify(agent.Public()), fleet.Unauthenticated, "not signed by")
+	testcheck.Error(t, forged.Verify(testKey(41).Public()), fleet.Unauthenticated, "not signed by")
+	testcheck.Error(t, forged.Verify(agent.Public()), fleet.Unauthenticated, "not signed by")
 	s.Signature = agent.Sign(identity.UseTicket, s.Payload)
-	wantKind(t, s.Verify(agent.Public()), fleet.Unauthenticated, "not signed by")
+	testcheck.Error(t, s.Verify(agent.Public()), fleet.Unauthenticated, "not signed by")
 }
 
 func TestSignResultStates(t *testing.T) {
@@ -88,7 +89,7 @@ func TestParseResultRefuses(t *testing.T) {
 		}
 	}
 	_, err := ParseResult(make([]byte, MaxResult+1))
-	wantKind(t, err, fleet.TooLarge, "limit")
+	testcheck.Error(t, err, fleet.TooLarge, "limit")
 	_, err = ParseResult(nil)
-	wantKind(t, err, fleet.Invalid, "")
+	testcheck.Error(t, err, fleet.Invalid, "")
 }

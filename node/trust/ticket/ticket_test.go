@@ -9,6 +9,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/testcheck"
 )
 
 func TestForCommand(t *testing.T) {
@@ -129,7 +130,7 @@ func TestTicketRefuses(t *testing.T) {
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
 			_, err := Parse(c.b)
-			wantKind(t, err, fleet.Invalid, c.part)
+			testcheck.Error(t, err, fleet.Invalid, c.part)
 		})
 	}
 	for i := range good {
@@ -233,7 +234,7 @@ func TestSignedVerify(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			got, err := (&Signed{Ticket: b, Signatures: c.signs}).Verify(c.trust)
 			if c.part != "" {
-				wantKind(t, err, fleet.Denied, c.part)
+				testcheck.Error(t, err, fleet.Denied, c.part)
 				return
 			}
 			if err != nil || !bytes.Equal(got.Bytes(), b) {
@@ -242,9 +243,9 @@ func TestSignedVerify(t *testing.T) {
 		})
 	}
 	_, err := (&Signed{Ticket: append(bytes.Clone(b), 0), Signatures: []Signature{voter(0)}}).Verify(testTrust(1))
-	wantKind(t, err, fleet.Invalid, "follow")
+	testcheck.Error(t, err, fleet.Invalid, "follow")
 	_, err = (&Signed{Ticket: b, Signatures: make([]Signature, 6)}).Verify(testTrust(1))
-	wantKind(t, err, fleet.Invalid, "limit")
+	testcheck.Error(t, err, fleet.Invalid, "limit")
 }
 
 // No byte of a signed ticket can change.

@@ -1,0 +1,57 @@
+// Package testcheck has assertions that the tests of several packages share. It
+// defines the -update flag, so only tests may import it.
+package testcheck
+
+import (
+	"bytes"
+	"encoding/hex"
+	"errors"
+	"flag"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"fleet/node/fleet"
+)
+
+// Update is the -update flag.
+var Update = flag.Bool("update", false, "rewrite the golden files")
+
+// Golden compares got with testdata/name, or writes it there with -update.
+func Golden(t testing.TB, name string, got []byte) {
+	t.Helper()
+	path := filepath.Join("testdata", name)
+	if *Update {
+		if err := errors.Join(os.MkdirAll("testdata", 0o755), os.WriteFile(path, got, 0o644)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	want, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if !bytes.Equal(got, want) {
+		t.Errorf("%s changed (a change to a released format needs a new version):\n got %q\nwant %q", path, got, want)
+	}
+}
+
+// HexLines formats bytes for a golden file that a person can compare.
+func HexLines(b []byte) (out []byte) {
+	for line := range slices.Chunk(b, 32) {
+		out = append(hex.AppendEncode(out, line), '\n')
+	}
+	return out
+}
+
+// Error checks that err is of the given kind and that its message contains part.
+func Error(t testing.TB, err error, kind fleet.Kind, part string) {
+	t.Helper()
+	if err == nil {
+		t.Fatalf("accepted; want an error of kind %s with %q", kind, part)
+	}
+	if fleet.KindOf(err) != kind || !strings.Contains(err.Error(), part) {
+		t.Errorf("got %q of kind %s; want kind %s with %q", err, fleet.KindOf(err), kind, part)
+	}
+}
