@@ -17,6 +17,7 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/operator/targets"
 	"fleet/node/ssm"
 )
 
@@ -94,7 +95,7 @@ func (e *env) activationCreate(c *cli.Context) error {
 	}
 	if c.String("output") == formName && c.String("token-file") == "" {
 		return usagef("-o name prints the activation alone, and nobody would ever see its token").
-			withHint("keep the token in a file: --token-file FILE; or print both: -o json")
+			WithHint("keep the token in a file: --token-file FILE; or print both: -o json")
 	}
 	req, err := e.activationRequest(c)
 	if err != nil {
@@ -197,7 +198,7 @@ func (e *env) replaced(c *cli.Context, api *client.Client) (fleet.NodeView, erro
 	if c.String("replaces") == "" {
 		return fleet.NodeView{}, nil
 	}
-	n, err := oneNode(c, api, c.String("replaces"), true)
+	n, err := targets.One(c.Context, api, c.String("replaces"), true)
 	if err != nil {
 		return fleet.NodeView{}, err
 	}

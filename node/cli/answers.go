@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"fleet/node/fleet"
+	"fleet/node/spec/nodeset"
 )
 
 // answers is what the hosts of one command said.
@@ -150,11 +151,11 @@ func (a *answers) folds() []fold {
 	}
 	out := make([]fold, 0, len(all))
 	for _, f := range all {
-		slices.SortFunc(f.hosts, naturalCompare)
+		slices.SortFunc(f.hosts, nodeset.Compare)
 		out = append(out, *f)
 	}
 	slices.SortFunc(out, func(x, y fold) int {
-		return cmp.Or(cmp.Compare(len(y.hosts), len(x.hosts)), naturalCompare(x.hosts[0], y.hosts[0]))
+		return cmp.Or(cmp.Compare(len(y.hosts), len(x.hosts)), nodeset.Compare(x.hosts[0], y.hosts[0]))
 	})
 	return out
 }
@@ -177,7 +178,7 @@ func (e *env) writeFolded(w io.Writer, a *answers, raw bool) {
 
 // writeHead writes the line above a group's answer.
 func (e *env) writeHead(w io.Writer, f fold, more string) {
-	head := fmt.Sprintf("%s (%d)", foldNames(f.hosts), len(f.hosts))
+	head := fmt.Sprintf("%s (%d)", nodeset.Fold(f.hosts), len(f.hosts))
 	fmt.Fprint(w, e.paint(e.outTTY, bold, escapeCell(head)))
 	if f.example.Status != "Success" {
 		fmt.Fprintf(w, "  %s", e.paint(e.outTTY, red, escapeCell(outcome(f.example))))
@@ -248,7 +249,7 @@ func (e *env) writeDiff(w io.Writer, a *answers, raw bool) {
 			e.writeFold(w, a, f, raw)
 			continue
 		}
-		e.writeHead(w, f, "  differs from "+foldNames(folds[0].hosts))
+		e.writeHead(w, f, "  differs from "+nodeset.Fold(folds[0].hosts))
 		same := true
 		for _, s := range []struct {
 			name     string
@@ -339,21 +340,6 @@ func (e *env) sayCut(w io.Writer, indent string, a *answers, i fleet.InvocationE
 	}
 }
 
-func size(bytes uint64) string {
-	text := func(unit uint64, name string) string {
-		return strings.TrimSuffix(fmt.Sprintf("%.1f", float64(bytes)/float64(unit)), ".0") + " " + name
-	}
-	switch {
-	case bytes < 1<<10:
-		return fmt.Sprintf("%d bytes", bytes)
-	case bytes < 1<<20:
-		return text(1<<10, "KiB")
-	case bytes < 1<<30:
-		return text(1<<20, "MiB")
-	}
-	return text(1<<30, "GiB")
-}
-
 // outcome is a state for people, with the exit code where one says something.
 func outcome(i fleet.InvocationEvent) string {
 	if i.StatusDetails == "Failed" && i.ResponseCode > 0 {
@@ -442,7 +428,7 @@ func (e *env) writeFailures(w io.Writer, a *answers) {
 				k.reason = withoutCode(k.reason, code)
 			}
 			groups[k] = append(groups[k], labels[id])
-			if one, ok := first[k]; !ok || naturalCompare(labels[id], labels[one.InstanceId]) < 0 {
+			if one, ok := first[k]; !ok || nodeset.Compare(labels[id], labels[one.InstanceId]) < 0 {
 				first[k] = i
 			}
 		}
@@ -455,7 +441,7 @@ func (e *env) writeFailures(w io.Writer, a *answers) {
 	}
 	fmt.Fprintln(w, "\nnot successful:")
 	for _, k := range keys {
-		line := escapeCell(foldNames(groups[k])) + "  " + e.paint(e.errTTY, red, escapeCell(k.outcome))
+		line := escapeCell(nodeset.Fold(groups[k])) + "  " + e.paint(e.errTTY, red, escapeCell(k.outcome))
 		if k.reason != "" {
 			line += ": " + escapeCell(k.reason)
 		}
@@ -495,7 +481,7 @@ func (e *env) writeRemarks(w io.Writer, a *answers, labels map[fleet.NodeID]stri
 		fmt.Fprintln(w, "\nsuccessful, but:")
 	}
 	for _, reason := range slices.Sorted(maps.Keys(groups)) {
-		fmt.Fprintf(w, "  %s  %s\n", escapeCell(foldNames(groups[reason])), escapeCell(reason))
+		fmt.Fprintf(w, "  %s  %s\n", escapeCell(nodeset.Fold(groups[reason])), escapeCell(reason))
 	}
 }
 
@@ -518,7 +504,7 @@ func (a *answers) sorted() []fleet.InvocationEvent {
 		all = append(all, i)
 	}
 	slices.SortFunc(all, func(x, y fleet.InvocationEvent) int {
-		return cmp.Or(naturalCompare(x.Name, y.Name), strings.Compare(string(x.InstanceId), string(y.InstanceId)))
+		return cmp.Or(nodeset.Compare(x.Name, y.Name), strings.Compare(string(x.InstanceId), string(y.InstanceId)))
 	})
 	return all
 }

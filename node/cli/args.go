@@ -10,6 +10,9 @@ import (
 
 	"github.com/urfave/cli/v2"
 	"mvdan.cc/sh/v3/syntax"
+
+	"fleet/node/operator"
+	"fleet/node/operator/run"
 )
 
 // Values of --args and FLEET_ARGS.
@@ -54,23 +57,23 @@ func exactLine(words []string) string {
 func (e *env) commandLine(words []string, mode, shell string) (line, useShell string, err error) {
 	line = strings.Join(words, " ")
 	if strings.TrimSpace(line) == "" {
-		return "", "", usagef("what should run? The command is empty").withHint(sayWhatRunsHint)
+		return "", "", usagef("what should run? The command is empty").WithHint(sayWhatRunsHint)
 	}
 	if mode == argsExact {
-		if shell == shellPowerShell {
-			return "", "", usagef("exact arguments are not supported with PowerShell").withHint("use --args join and PowerShell's own quoting")
+		if shell == run.PowerShell {
+			return "", "", usagef("exact arguments are not supported with PowerShell").WithHint("use --args join and PowerShell's own quoting")
 		}
-		if err := checkText(line); err != nil {
-			return "", "", usagef("invalid command: %s", err).withHint("send binary data with --stdin")
+		if err := operator.CheckText(line); err != nil {
+			return "", "", usagef("invalid command: %s", err).WithHint("send binary data with --stdin")
 		}
 		exact := exactLine(words)
-		if exact != line && shell == shellAuto {
-			shell = shellSh // a Windows host must fail, not read these quotes as PowerShell
+		if exact != line && shell == run.Auto {
+			shell = run.Sh // a Windows host must fail, not read these quotes as PowerShell
 		}
 		return exact, shell, nil
 	}
 	if mode == argsAuto {
-		line = guessLine(words, shell != shellPowerShell && !strings.HasPrefix(line, "#!"))
+		line = guessLine(words, shell != run.PowerShell && !strings.HasPrefix(line, "#!"))
 	}
 	if line, err = scriptText([]byte(line), "the command"); err != nil {
 		return "", "", err
@@ -101,7 +104,7 @@ func guessLine(words []string, posix bool) string {
 	parts := slices.Clone(words)
 	for i, w := range words {
 		if i > 0 && (w == "" || strings.ContainsAny(w, " \t\n")) && !strings.ContainsAny(w, "|&;<>$`\\\"'*?") {
-			parts[i] = quoteWord(w)
+			parts[i] = run.Quote(w)
 		}
 	}
 	for posix && !slices.Equal(parts, words) {

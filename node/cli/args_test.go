@@ -8,6 +8,8 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"fleet/node/operator/run"
 )
 
 func TestGuessedCommandLine(t *testing.T) {
@@ -49,7 +51,7 @@ func TestGuessedCommandLine(t *testing.T) {
 		{[]string{"for i in 1 2;", "do echo x", "; done"}, "for i in 1 2; do echo x ; done", true},
 	} {
 		w := newWorld(t)
-		got, _, err := w.commandLine(tt.words, argsAuto, shellAuto)
+		got, _, err := w.commandLine(tt.words, argsAuto, run.Auto)
 		if got != tt.want || err != nil {
 			t.Errorf("%q: got %q, %v; want %q", tt.words, got, err, tt.want)
 		}
@@ -59,12 +61,12 @@ func TestGuessedCommandLine(t *testing.T) {
 			t.Errorf("%q: ambiguous is %v, but stderr is %q", tt.words, tt.ambiguous, note)
 		}
 		w.stderr.Reset()
-		if got, _, _ := w.commandLine(tt.words, argsJoin, shellAuto); got != strings.Join(tt.words, " ") || w.stderr.Len() > 0 {
+		if got, _, _ := w.commandLine(tt.words, argsJoin, run.Auto); got != strings.Join(tt.words, " ") || w.stderr.Len() > 0 {
 			t.Errorf("%q joined: got %q, stderr %q", tt.words, got, &w.stderr)
 		}
 	}
 	// In PowerShell a quoted string is a statement that works.
-	if got, _, _ := newWorld(t).commandLine([]string{"date;", "a b"}, argsAuto, shellPowerShell); got != "date; 'a b'" {
+	if got, _, _ := newWorld(t).commandLine([]string{"date;", "a b"}, argsAuto, run.PowerShell); got != "date; 'a b'" {
 		t.Errorf("PowerShell: got %q", got)
 	}
 }
@@ -95,7 +97,7 @@ func TestArgumentsAgainstShells(t *testing.T) {
 				t.Skip(err)
 			}
 			for mode, words := range map[string][]string{argsExact: all, argsAuto: quiet} {
-				line, _, err := newWorld(t).commandLine(words, mode, shellAuto)
+				line, _, err := newWorld(t).commandLine(words, mode, run.Auto)
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -111,8 +113,8 @@ func TestArgumentsAgainstShells(t *testing.T) {
 }
 
 func TestExactArgumentsNeedAPOSIXShell(t *testing.T) {
-	for word, want := range map[string]string{"plain": shellAuto, "it's": shellSh} {
-		if _, shell, err := newWorld(t).commandLine([]string{"echo", word}, argsExact, shellAuto); shell != want || err != nil {
+	for word, want := range map[string]string{"plain": run.Auto, "it's": run.Sh} {
+		if _, shell, err := newWorld(t).commandLine([]string{"echo", word}, argsExact, run.Auto); shell != want || err != nil {
 			t.Errorf("%s: got the shell %q, %v; want %q", word, shell, err, want)
 		}
 	}

@@ -108,7 +108,7 @@ func arrange(tree []*cli.Command, args []string) (*line, error) {
 		return l, nil
 	}
 	if len(below) > 0 {
-		return nil, usagef("%s: say what: one of %s", l.name(), strings.Join(names(below), ", ")).withHint("%s --help", l.name())
+		return nil, usagef("%s: say what: one of %s", l.name(), strings.Join(names(below), ", ")).WithHint("%s --help", l.name())
 	}
 	if err := l.checkRun(); err != nil {
 		return nil, err
@@ -179,24 +179,24 @@ func unknownFlag(l *line, arg, name string) error {
 			known = append(known, f.Names()[0])
 		}
 		if strings.Trim(name, "0123456789.") == "" && c.Name != "run" {
-			return err.withHint("an argument that begins with a dash comes after --")
+			return err.WithHint("an argument that begins with a dash comes after --")
 		}
-		if c.Name == "run" && suggest(known, name) == "" {
-			return err.withHint("what runs on the hosts comes after --: fleet run --all -- uname -r")
+		if c.Name == "run" && nodeset.Nearest(known, name) == "" {
+			return err.WithHint("what runs on the hosts comes after --: fleet run --all -- uname -r")
 		}
 	}
-	if s := suggest(known, name); s != "" {
-		return err.withHint("did you mean --%s?", s)
+	if s := nodeset.Nearest(known, name); s != "" {
+		return err.WithHint("did you mean --%s?", s)
 	}
-	return err.withHint("%s --help", l.name())
+	return err.WithHint("%s --help", l.name())
 }
 
 func unknownCommand(l *line, below []*cli.Command, word string) error {
 	err := usagef("%s has no command %q", l.name(), word)
-	if s := suggest(names(below), word); s != "" {
-		return err.withHint("did you mean %s %s?", l.name(), s)
+	if s := nodeset.Nearest(names(below), word); s != "" {
+		return err.WithHint("did you mean %s %s?", l.name(), s)
 	}
-	return err.withHint("%s --help lists what there is", l.name())
+	return err.WithHint("%s --help lists what there is", l.name())
 }
 
 func names(commands []*cli.Command) []string {
@@ -212,14 +212,11 @@ func unknownValue(flag, value string, known ...string) error {
 	err := usagef("%s %.80q is none of %s", flag, value, strings.Join(known, ", "))
 	for _, k := range known {
 		if strings.EqualFold(k, value) {
-			return err.withHint("did you mean %s?", k)
+			return err.WithHint("did you mean %s?", k)
 		}
 	}
-	if s := suggest(known, value); s != "" {
-		return err.withHint("did you mean %s?", s)
+	if s := nodeset.Nearest(known, value); s != "" {
+		return err.WithHint("did you mean %s?", s)
 	}
 	return err
 }
-
-// suggest is the word that was probably meant; "" when none is near.
-func suggest(words []string, typed string) string { return nodeset.Nearest(words, typed) }

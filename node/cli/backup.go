@@ -23,6 +23,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/savedtext"
+	"fleet/node/spec/nodeset"
 	"fleet/node/system/config"
 )
 
@@ -259,7 +260,7 @@ func (e *env) backupPrint(c *cli.Context, info *backupInfo) error {
 		}
 		properties(w, "backup", info.File, "size", size(uint64(info.Size)), "fleet", info.FleetName+"  "+string(info.FleetId), "signed by", by,
 			"made", date(info.Made), "last change", date(info.LastChange), "log index", fmt.Sprint(info.LogIndex),
-			"trust", fmt.Sprintf("version %d, epoch %d", info.Trust, info.Epoch), "voters", foldNames(info.Voters),
+			"trust", fmt.Sprintf("version %d, epoch %d", info.Trust, info.Epoch), "voters", nodeset.Fold(info.Voters),
 			"keys of", info.Keys, "holds", strings.Join([]string{
 				count(info.Hosts, "host"), count(info.Operators, "operator"), count(info.Targets, "saved target"), count(info.Commands, "command"),
 			}, ", "))
@@ -272,7 +273,7 @@ func (e *env) backupCreate(c *cli.Context) error {
 		return err
 	}
 	if c.Bool("with-keys") && c.String("recipients-file") == "" && len(c.StringSlice("recipient")) == 0 {
-		return usagef("--with-keys needs a recipient: a passphrase can be guessed").withHint("--recipient KEY")
+		return usagef("--with-keys needs a recipient: a passphrase can be guessed").WithHint("--recipient KEY")
 	}
 	recipients, err := e.recipients(c)
 	if err != nil {
@@ -428,7 +429,7 @@ func (e *env) backupPassphrase(fresh bool) ([]byte, error) {
 			flag = "--recipient"
 		}
 		return nil, usagef("what opens the backup?").
-			withHint("%s, or put the passphrase into a file and name that in %s", flag, BackupPassphraseFile)
+			WithHint("%s, or put the passphrase into a file and name that in %s", flag, BackupPassphraseFile)
 	}
 	if fresh {
 		return e.newPassphraseOf("the backup", BackupPassphraseFile)

@@ -187,7 +187,7 @@ func (e *env) backupSchedulePut(c *cli.Context) error {
 		return err
 	}
 	if c.String("directory") == "" {
-		return usagef("where shall the voters put their backups?").withHint("--directory DIR, an absolute path that there is on each of them")
+		return usagef("where shall the voters put their backups?").WithHint("--directory DIR, an absolute path that there is on each of them")
 	}
 	recipients, err := namedRecipients(c)
 	if err != nil {
@@ -195,7 +195,7 @@ func (e *env) backupSchedulePut(c *cli.Context) error {
 	}
 	if len(recipients) == 0 {
 		return usagef("who shall be able to open the backups?").
-			withHint("--recipient KEY; fleet backup keygen FILE makes one. A passphrase would lie on every voter")
+			WithHint("--recipient KEY; fleet backup keygen FILE makes one. A passphrase would lie on every voter")
 	}
 	req := fleet.ScheduleBackupRequest{
 		Name: name, Schedule: c.String("schedule"), Timezone: c.String("timezone"), Directory: c.String("directory"), Keep: c.Int("keep"),

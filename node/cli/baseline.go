@@ -71,19 +71,6 @@ Examples:
 	}
 }
 
-// builtInBaseline finds a baseline that needs no creating.
-func builtInBaseline(asked string) (*fleet.DefinitionView, error) {
-	name, selector := fleet.CutSelector(asked)
-	content, ok := definition.PredefinedBaseline(name)
-	if !ok || selector != "" && selector != "1" {
-		return nil, fleet.Errorf(fleet.NotFound, "there is no baseline %q", asked).
-			WithHint("those that need no creating: %s", strings.Join(definition.PredefinedBaselines(), ", "))
-	}
-	v := &fleet.DefinitionView{Name: name, Version: 1, Newest: 1, SHA256: fleet.Sum(content).String()}
-	v.SetBytes(content)
-	return v, nil
-}
-
 func (e *env) baselinePut(c *cli.Context) error {
 	return e.putFiles(c, baselines, definition.CheckBaselineName, func(path string, content []byte) (string, error) {
 		b, err := definition.ParseBaseline(content)

@@ -11,6 +11,7 @@ import (
 	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/operator/targets"
 )
 
 func (e *env) caCommand() *cli.Command {
@@ -67,7 +68,7 @@ func (e *env) caStatus(c *cli.Context, api *client.Client) error {
 	if err != nil {
 		return err
 	}
-	nodes, err := describeNodes(c, api, fleet.DescribeNodesRequest{Brief: true})
+	nodes, err := targets.Describe(c.Context, api, fleet.DescribeNodesRequest{Brief: true})
 	if err != nil {
 		return err
 	}

@@ -17,6 +17,8 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/fleet"
 	"fleet/node/lib/sleep"
+	"fleet/node/operator/run"
+	"fleet/node/spec/nodeset"
 	"fleet/node/ssm"
 	"fleet/raftfsm/entry"
 )
@@ -90,7 +92,7 @@ func (e *env) commandCancel(c *cli.Context) error {
 		d.keep(named)
 	}
 	err = e.print(c, result{value: d, names: []string{string(id)}, table: func(w io.Writer) { writeStates(w, d) }})
-	open := slices.DeleteFunc(slices.Clone(d.CommandInvocations), func(i ssm.CommandInvocation) bool { return isFinal(i.Status) })
+	open := slices.DeleteFunc(slices.Clone(d.CommandInvocations), func(i ssm.CommandInvocation) bool { return run.IsFinal(i.Status) })
 	if err != nil || len(open) == 0 {
 		return err
 	}
@@ -152,7 +154,7 @@ func (e *env) awaitCancelled(ctx context.Context, api *client.Client, id fleet.C
 			mu.Lock()
 			defer mu.Unlock()
 			fmt.Fprintf(e.err, "waiting for %s to confirm; an offline host is notified when it reconnects (Ctrl-C only stops the wait)\n",
-				escapeCell(firstOf(foldNames(a.missing()), "the hosts")))
+				escapeCell(firstOf(nodeset.Fold(a.missing()), "the hosts")))
 		}
 	})
 	err := api.Watch(ctx, fleet.WatchCommandRequest{CommandId: id}, func(ev fleet.WatchEvent) error {
@@ -192,7 +194,7 @@ func writeStates(w io.Writer, d *commandDetail) {
 	})
 	t := newTable("STATUS", "HOSTS", "NAMES", "WHY")
 	for _, f := range fates {
-		t.add(f.state, strconv.Itoa(len(hosts[f])), foldNames(hosts[f]), f.why)
+		t.add(f.state, strconv.Itoa(len(hosts[f])), nodeset.Fold(hosts[f]), f.why)
 	}
 	t.write(w)
 }

@@ -35,6 +35,7 @@ import (
 	"fleet/node/feature/session"
 	"fleet/node/feature/upgrade"
 	"fleet/node/fleet"
+	"fleet/node/operator"
 	"fleet/node/system/process"
 	"fleet/node/system/service"
 	"fleet/node/transport"
@@ -292,7 +293,7 @@ func (e *env) fail(err error) int {
 	if errors.As(err, &silent) {
 		return int(silent)
 	}
-	fmt.Fprintf(e.err, "%s %s\n", e.paint(e.errTTY, red, "error:"), indentRest(escape(withoutSecrets(err.Error()))))
+	fmt.Fprintf(e.err, "%s %s\n", e.paint(e.errTTY, red, "error:"), indentRest(escape(withoutSecrets(errorText(err)))))
 	if hint := hintOf(err); hint != "" {
 		fmt.Fprintf(e.err, "%s  %s\n", e.paint(e.errTTY, bold, "hint:"), indentRest(escape(withoutSecrets(hint))))
 	}
@@ -312,30 +313,27 @@ type exitError int
 
 func (exitError) Error() string { return "" }
 
-// usageError is a command line that says nothing we know.
-type usageError struct{ message, hint string }
+func usagef(format string, args ...any) *operator.UsageError { return operator.Usagef(format, args...) }
 
-func (u *usageError) Error() string { return u.message }
-
-func usagef(format string, args ...any) *usageError {
-	return &usageError{message: fmt.Sprintf(format, args...)}
-}
-
-func (u *usageError) withHint(format string, args ...any) *usageError {
-	u.hint = fmt.Sprintf(format, args...)
-	return u
+// errorText is the text of an error, with a library option spelled as its flag.
+func errorText(err error) string {
+	var option *operator.OptionError
+	if errors.As(err, &option) {
+		return strings.Replace(err.Error(), option.Error(), "--"+option.Error(), 1)
+	}
+	return err.Error()
 }
 
 func hintOf(err error) string {
-	var usage *usageError
+	var usage *operator.UsageError
 	if errors.As(err, &usage) {
-		return usage.hint
+		return usage.Hint
 	}
 	return fleet.HintOf(err)
 }
 
 func exitCode(err error) int {
-	var usage *usageError
+	var usage *operator.UsageError
 	if errors.As(err, &usage) {
 		return ExitUsage
 	}
@@ -372,10 +370,10 @@ func leaf(c *cli.Command, least, most int, action func(c *cli.Context) error) *c
 		n := ctx.Args().Len()
 		switch {
 		case n < least:
-			return usagef("fleet %s needs %s", commandName(ctx), c.ArgsUsage).withHint("fleet %s --help", commandName(ctx))
+			return usagef("fleet %s needs %s", commandName(ctx), c.ArgsUsage).WithHint("fleet %s --help", commandName(ctx))
 		case most >= 0 && n > most:
 			return usagef("fleet %s does not take the argument %q", commandName(ctx), ctx.Args().Get(most)).
-				withHint("fleet %s --help", commandName(ctx))
+				WithHint("fleet %s --help", commandName(ctx))
 		}
 		return offerStale(ctx, action(ctx))
 	}

@@ -13,6 +13,8 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
+	"fleet/node/operator/run"
+	"fleet/node/operator/targets"
 	"fleet/node/spec/nodeset"
 	"fleet/node/ssm"
 )
@@ -118,7 +120,7 @@ func (e *env) commandFilters(c *cli.Context) ([]ssm.CommandFilter, error) {
 	}
 	s := c.String("status")
 	if s == "Incomplete" || s == "NoInstancesInTag" {
-		return nil, usagef("--status %s is a way in which commands are Failed", s).withHint("--status Failed")
+		return nil, usagef("--status %s is a way in which commands are Failed", s).WithHint("--status Failed")
 	}
 	if s != "" && !slices.Contains(commandStates, s) {
 		return nil, unknownValue("--status", s, commandStates...)
@@ -154,7 +156,7 @@ func (e *env) commandLs(c *cli.Context) error {
 	defer api.Close()
 	req := ssm.ListCommandsRequest{Filters: filters}
 	if name := c.String("node"); name != "" {
-		n, err := oneNode(c, api, name, true)
+		n, err := targets.One(c.Context, api, name, true)
 		if fleet.KindOf(err) == fleet.NotFound { // what ran there stays known
 			n, err = removedNode(c, api, name, err)
 		}
@@ -175,7 +177,7 @@ func (e *env) commandLs(c *cli.Context) error {
 		t := newTable("COMMAND", "REQUESTED", "BY", "STATUS", "DONE", "ERRORS", "WHAT", "COMMENT")
 		for _, cmd := range all.Commands {
 			t.add(cmd.CommandId, date(fleet.Instant(cmd.RequestedDateTime)), cmd.Operator, statusText(cmd.Status, cmd.StatusDetails),
-				fmt.Sprintf("%d/%d", cmd.CompletedCount, cmd.TargetCount), strconv.Itoa(cmd.ErrorCount), cut(whatRan(cmd), 60), cmd.Comment)
+				fmt.Sprintf("%d/%d", cmd.CompletedCount, cmd.TargetCount), strconv.Itoa(cmd.ErrorCount), cut(run.Summary(cmd), 60), cmd.Comment)
 		}
 		t.write(w)
 	}})
@@ -277,7 +279,7 @@ func describeCommand(c *cli.Context, api *client.Client, id string) (*commandDet
 
 func (e *env) commandText(w io.Writer, d *commandDetail) {
 	cmd := d.Command
-	properties(w, "command", cmd.CommandId, "document", cmd.DocumentName+" "+cmd.DocumentVersion, "what", whatRan(cmd), "comment", cmd.Comment,
+	properties(w, "command", cmd.CommandId, "document", cmd.DocumentName+" "+cmd.DocumentVersion, "what", run.Summary(cmd), "comment", cmd.Comment,
 		"requested", date(fleet.Instant(cmd.RequestedDateTime)), "by", cmd.Operator, "as user", cmd.RunAs, "status", statusText(cmd.Status, cmd.StatusDetails),
 		"cancelled by", strings.Join(cmd.CancelledBy, " "), "targets", fmt.Sprintf("%d, %d done, %d with errors, %d not heard of in time", cmd.TargetCount, cmd.CompletedCount,
 			cmd.ErrorCount, cmd.DeliveryTimedOutCount),
@@ -285,7 +287,7 @@ func (e *env) commandText(w io.Writer, d *commandDetail) {
 		"expires", date(fleet.Instant(cmd.ExpiresAfter)))
 	fmt.Fprintln(w)
 	slices.SortFunc(d.CommandInvocations, func(a, b ssm.CommandInvocation) int {
-		return naturalCompare(a.InstanceName, b.InstanceName)
+		return nodeset.Compare(a.InstanceName, b.InstanceName)
 	})
 	t := newTable("NAME", "ID", "STATUS", "WHY")
 	for _, i := range d.CommandInvocations {
@@ -306,7 +308,7 @@ func (d *commandDetail) answers() *answers {
 	a := newAnswers(fleet.CommandID(d.Command.CommandId))
 	a.counts.TargetCount = d.Command.TargetCount
 	for _, i := range d.CommandInvocations {
-		if isFinal(i.Status) {
+		if run.IsFinal(i.Status) {
 			a.add(fleet.WatchEvent{Invocation: &fleet.InvocationEvent{InstanceId: fleet.NodeID(i.InstanceId), Name: i.InstanceName,
 				Status: i.Status, StatusDetails: i.StatusDetails, Reason: i.TraceOutput, Final: true}})
 		}
@@ -360,7 +362,7 @@ func (e *env) commandOutput(c *cli.Context) error {
 	if !c.Bool("raw") || e.outTTY {
 		w = &escapeWriter{w: e.out}
 	}
-	n, err := oneNode(c, api, names[0], true)
+	n, err := targets.One(c.Context, api, names[0], true)
 	if err == nil {
 		err = e.writeOutput(c, api, id, n, w)
 	}
@@ -391,15 +393,10 @@ func targetThatWent(c *cli.Context, api *client.Client, id fleet.CommandID, name
 // name. Those that have none, as they were not among the targets, are named at
 // the end.
 func (e *env) outputOfMany(c *cli.Context, api *client.Client, id fleet.CommandID, sets []string) error {
-	d, err := newDirectory(c, api)
+	nodes, err := expandSets(c, api, sets)
 	if err != nil {
 		return err
 	}
-	nodes, err := d.expand("NODE", sets)
-	if err != nil {
-		return err
-	}
-	slices.SortFunc(nodes, func(a, b fleet.NodeView) int { return naturalCompare(a.Name, b.Name) })
 	failed := false
 	for i := range nodes {
 		mark := ": "

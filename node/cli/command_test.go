@@ -123,7 +123,7 @@ func TestCommandVerbs(t *testing.T) {
 	w.check(t, 0, `^`+id+`\n`+failed+`\n$`, ``, "command", "ls", "--since", "1h", "-o", "name")
 	w.check(t, 0, `^$`, ``, "command", "ls", "--since", time.Now().Add(time.Hour).Format("2006-01-02T15:04"), "-o", "name")
 	w.check(t, 0, `^`+failed+`\n$`, ``, "command", "ls", "--node", "node03", "-o", "name")
-	w.check(t, 0, `^`+failed+`\n$`, ``, "command", "ls", "--status", "Failed", "--document", shellDocument, "-o", "name")
+	w.check(t, 0, `^`+failed+`\n$`, ``, "command", "ls", "--status", "Failed", "--document", "Fleet-RunShellScript", "-o", "name")
 	w.check(t, 0, `^$`, ``, "command", "ls", "--operator", "nobody", "-o", "name")
 	w.check(t, 0, `COMMAND +REQUESTED +BY +STATUS`, ``, "command", "ls")
 	by := regexp.MustCompile(`\d\d:\d\d:\d\d\S* +(\S+)`).FindStringSubmatch(w.stdout.String())

@@ -33,7 +33,7 @@ func checkCommandID(text string) error {
 		return nil
 	}
 	if _, err := fleet.ParseCommandID(text); err != nil {
-		return usagef("%s", err).withHint("see which there are: fleet command ls; the beginning of an ID is enough, from four characters on")
+		return usagef("%s", err).WithHint("see which there are: fleet command ls; the beginning of an ID is enough, from four characters on")
 	}
 	return nil
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/fleet"
+	"fleet/node/spec/nodeset"
 )
 
 // Completion: the shells' scripts ask the hidden command __complete what may
@@ -64,8 +65,8 @@ Exit codes: 0 done, 64 usage`,
 		script, ok := scripts[shell]
 		if !ok {
 			err := usagef("there is no completion for %.40q, but for %s", shell, strings.Join(shells, ", "))
-			if s := suggest(shells, shell); s != "" {
-				err = err.withHint("did you mean fleet completion %s?", s)
+			if s := nodeset.Nearest(shells, shell); s != "" {
+				err = err.WithHint("did you mean fleet completion %s?", s)
 			}
 			return err
 		}

@@ -14,7 +14,9 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/fleet"
 	"fleet/node/lib/savedtext"
+	"fleet/node/operator/query"
 	"fleet/node/spec/definition"
+	"fleet/node/spec/nodeset"
 	"fleet/raftfsm/entry"
 )
 
@@ -160,7 +162,7 @@ func (e *env) compliance(c *cli.Context, api *client.Client) error {
 	for i := range all.Definitions {
 		v := &all.Definitions[i]
 		s, err := judge(c, api, v.Name, v.Bytes())
-		if s != nil && (invalidQuery(err) || fleet.KindOf(err) == fleet.TooLarge) {
+		if s != nil && (query.Rejected(err) || fleet.KindOf(err) == fleet.TooLarge) {
 			err = s.fail(c, api, err) // the other rules can still be evaluated
 		}
 		if err != nil {
@@ -199,7 +201,7 @@ func (e *env) printCompliance(c *cli.Context, list []*standing) (err error) {
 	for host := range broken {
 		hosts = append(hosts, host)
 	}
-	slices.SortFunc(hosts, naturalCompare)
+	slices.SortFunc(hosts, nodeset.Compare)
 	switch {
 	case c.Bool("evidence"):
 		err = e.printEvidence(c, list, hosts)
@@ -258,7 +260,7 @@ func complianceTable(w io.Writer, list []*standing, hosts []string, broken map[s
 	}
 	t = newTable("HOSTS", "DO NOT COMPLY WITH")
 	for _, key := range order {
-		t.add(foldNames(same[key]), key)
+		t.add(nodeset.Fold(same[key]), key)
 	}
 	t.write(w)
 }

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"fleet/node/devfleet"
+	"fleet/node/operator/query"
 )
 
 func TestComplianceEvidence(t *testing.T) {
@@ -63,7 +64,7 @@ func TestComplianceEvidence(t *testing.T) {
 	put("SELECT node FROM node GROUP BY node HAVING count(*) > 1", "2 hosts not compliant")
 	put("SELECT node FROM node WHERE node NOT IN (SELECT node FROM file)", "2 hosts not compliant")
 	put("SELECT node, node_id FROM file", "1 host not compliant")
-	put("SELECT node, AgentVersion FROM instance WHERE node_id = "+sqlText(id), "1 host not compliant")
+	put("SELECT node, AgentVersion FROM instance WHERE node_id = "+query.Literal(id), "1 host not compliant")
 	run(ExitSome, `NON_COMPLIANT,`+id+`,7,,20.*""AgentVersion"":""1.2.3""`, "compliance", "--evidence", "-o", "csv")
 	run(ExitSome, `r +7 +node03 +mi-\w+ +COMPLIANT +20`, "compliance", "--evidence")
 	var x evidenceExport

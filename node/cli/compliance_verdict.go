@@ -11,14 +11,18 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
+	"fleet/node/operator"
+	"fleet/node/operator/patching"
+	"fleet/node/operator/query"
 	"fleet/node/spec/definition"
+	"fleet/node/spec/nodeset"
 )
 
 // Values of hostVerdict.Status.
 const (
-	verdictCompliant    = "COMPLIANT"
-	verdictNonCompliant = "NON_COMPLIANT"
-	verdictUnknown      = "UNKNOWN"
+	verdictCompliant    = patching.Compliant
+	verdictNonCompliant = patching.NonCompliant
+	verdictUnknown      = patching.Unknown
 )
 
 // hostVerdict is the result of one rule for one host.
@@ -49,7 +53,7 @@ type standing struct {
 
 // newStanding sorts and counts the verdicts of a rule.
 func newStanding(rule, title, severity string, hosts []hostVerdict) *standing {
-	slices.SortFunc(hosts, func(a, b hostVerdict) int { return cmp.Or(naturalCompare(a.Name, b.Name), cmp.Compare(a.ID, b.ID)) })
+	slices.SortFunc(hosts, func(a, b hostVerdict) int { return cmp.Or(nodeset.Compare(a.Name, b.Name), cmp.Compare(a.ID, b.ID)) })
 	s := &standing{Rule: rule, Title: title, Severity: severity, NonCompliant: []string{}, Unknown: []string{}, hosts: hosts}
 	for _, h := range hosts {
 		switch h.Status {
@@ -79,13 +83,10 @@ func queriedNodes(c *cli.Context, api *client.Client) (nodes []fleet.QueriedNode
 	var a fleet.QueryInventoryResult
 	err = api.Call(c.Context, "QueryInventory", fleet.QueryInventoryRequest{Query: "SELECT node_id, node FROM node ORDER BY 2, 1", At: c.String("at"), MaxRows: 100_000}, &a)
 	for _, row := range a.Rows {
-		nodes = append(nodes, fleet.QueriedNode{InstanceId: fleet.NodeID(cellText(row[0])), Name: cellText(row[1])})
+		nodes = append(nodes, fleet.QueriedNode{InstanceId: fleet.NodeID(operator.CellText(row[0])), Name: operator.CellText(row[1])})
 	}
 	return nodes, err
 }
-
-// invalidQuery reports whether the voter rejected a query, or a field that it does not know.
-func invalidQuery(err error) bool { return err != nil && fleet.KindOf(err) == fleet.Invalid }
 
 // judge evaluates a rule. If its query fails, the standing has no hosts.
 func judge(c *cli.Context, api *client.Client, name string, content []byte) (*standing, error) {
@@ -127,9 +128,9 @@ func runRule(c *cli.Context, api *client.Client, req fleet.QueryInventoryRequest
 		return nil, fleet.Errorf(fleet.Invalid, "no data for %s: the history starts later", req.At)
 	}
 	for _, row := range f.Rows {
-		host, values := foundHost{name: cellText(row[name])}, map[string]any{}
+		host, values := foundHost{name: operator.CellText(row[name])}, map[string]any{}
 		if id >= 0 {
-			host.id = cellText(row[id])
+			host.id = operator.CellText(row[id])
 		}
 		for i, key := range f.Columns {
 			for _, taken := values[key]; taken; _, taken = values[key] { // joins repeat column names
@@ -146,15 +147,15 @@ var readsPatchScans = regexp.MustCompile(`(?i)(\bfrom|\bjoin|,)\W+patch(_summary
 
 // runRuleOnOldVoter runs a rule on a voter that rejects ListNodes. Such a voter does not
 // check patch scans, so it cannot show that a host passes a rule about them.
-func runRuleOnOldVoter(c *cli.Context, api *client.Client, query string) (*findings, error) {
+func runRuleOnOldVoter(c *cli.Context, api *client.Client, sql string) (*findings, error) {
 	const problem = "the voter runs an older release that does not check patch scans or past outages: upgrade it"
-	f, err := runRule(c, api, fleet.QueryInventoryRequest{Query: query})
+	f, err := runRule(c, api, fleet.QueryInventoryRequest{Query: sql})
 	if err != nil {
 		return nil, err
 	}
 	f.Warnings = append(f.Warnings, problem)
 	f.Nodes, err = queriedNodes(c, api)
-	if readsPatchScans.MatchString(query) {
+	if readsPatchScans.MatchString(sql) {
 		for _, n := range f.Nodes {
 			f.Unknown = append(f.Unknown, fleet.UnknownFacts{InstanceId: n.InstanceId, Problem: problem})
 		}
@@ -163,10 +164,10 @@ func runRuleOnOldVoter(c *cli.Context, api *client.Client, query string) (*findi
 }
 
 // ruleVerdicts runs a rule's query and returns a verdict for every host.
-func ruleVerdicts(c *cli.Context, api *client.Client, query string) (hosts []hostVerdict, warnings []string, err error) {
-	f, err := runRule(c, api, fleet.QueryInventoryRequest{Query: query, ListNodes: true})
-	if invalidQuery(err) {
-		f, err = runRuleOnOldVoter(c, api, query)
+func ruleVerdicts(c *cli.Context, api *client.Client, sql string) (hosts []hostVerdict, warnings []string, err error) {
+	f, err := runRule(c, api, fleet.QueryInventoryRequest{Query: sql, ListNodes: true})
+	if query.Rejected(err) {
+		f, err = runRuleOnOldVoter(c, api, sql)
 	}
 	if err != nil {
 		return nil, nil, err
@@ -184,10 +185,10 @@ func ruleVerdicts(c *cli.Context, api *client.Client, query string) (hosts []hos
 	}
 	for _, u := range f.Unknown {
 		for _, h := range named[string(u.InstanceId)] {
-			h.Status, h.Reason = verdictUnknown, unknownCause(u)
+			h.Status, h.Reason = verdictUnknown, query.UnknownCause(u)
 		}
 	}
-	if err := separateNamesakes(c, api, query, named); err != nil {
+	if err := separateNamesakes(c, api, sql, named); err != nil {
 		return nil, nil, err
 	}
 	var others []hostVerdict // removed hosts, or names that the query made up
@@ -214,9 +215,9 @@ const maxNamesakes = 16
 
 // separateNamesakes finds out which of the hosts that share a name break a rule. Most
 // rules select, group or join by name, so it runs the rule with one such host at a time.
-func separateNamesakes(c *cli.Context, api *client.Client, query string, named map[string][]*hostVerdict) error {
+func separateNamesakes(c *cli.Context, api *client.Client, sql string, named map[string][]*hostVerdict) error {
 	for round := range maxNamesakes {
-		req := fleet.QueryInventoryRequest{Query: query}
+		req := fleet.QueryInventoryRequest{Query: sql}
 		var kept []*hostVerdict
 		for _, group := range named {
 			if len(group) < 2 || len(group) > maxNamesakes {
@@ -234,7 +235,7 @@ func separateNamesakes(c *cli.Context, api *client.Client, query string, named m
 			break
 		}
 		f, err := runRule(c, api, req)
-		if round == 0 && invalidQuery(err) {
+		if round == 0 && query.Rejected(err) {
 			break // an older voter
 		}
 		if err != nil {
@@ -247,14 +248,4 @@ func separateNamesakes(c *cli.Context, api *client.Client, query string, named m
 		}
 	}
 	return nil
-}
-
-func unknownCause(u fleet.UnknownFacts) string {
-	switch {
-	case u.Problem != "":
-		return u.Problem
-	case u.Reported == 0:
-		return "no report from this host"
-	}
-	return "offline or not reporting; last report " + time.Unix(0, u.Reported.Nanos()).UTC().Format(time.RFC3339)
 }

@@ -19,6 +19,7 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/spec/nodeset"
 )
 
 // contextFlags say whose key counts.
@@ -202,7 +203,7 @@ func (e *env) nameFleet(c *cli.Context, err error) error {
 			}
 		}
 		if len(voters) > 0 {
-			host = slices.MinFunc(voters, naturalCompare)
+			host = slices.MinFunc(voters, nodeset.Compare)
 		}
 	}
 	named := fleet.Errorf(fleet.Unauthenticated, "no operator credential for %s: run \"fleet login %s\"", status.FleetName, host).
@@ -230,7 +231,7 @@ func checkAddresses(name string, all []string) ([]string, error) {
 			full = net.JoinHostPort(strings.Trim(a, "[]"), strconv.Itoa(client.DefaultPort))
 		}
 		if identity.CheckAddress(full) != nil {
-			return nil, usagef("%s %q is not HOST:PORT", name, a).withHint("for example 10.0.0.5:7790")
+			return nil, usagef("%s %q is not HOST:PORT", name, a).WithHint("for example 10.0.0.5:7790")
 		}
 		addresses = append(addresses, full)
 	}
@@ -293,7 +294,7 @@ func durationFlag(c *cli.Context, name string) (time.Duration, error) {
 		return 0, nil
 	}
 	if n, err := strconv.ParseUint(text, 10, 32); err == nil && n > 0 {
-		return 0, usagef("--%s %s has no unit", name, text).withHint("--%s %ds, %dm or %dh", name, n, n, n)
+		return 0, usagef("--%s %s has no unit", name, text).WithHint("--%s %ds, %dm or %dh", name, n, n, n)
 	}
 	d, err := parseDuration(text)
 	if err != nil || d <= 0 {

@@ -17,6 +17,7 @@ import (
 	"fleet/node/identity"
 	"fleet/node/lib/private"
 	"fleet/node/lib/wire"
+	"fleet/node/spec/nodeset"
 )
 
 // A context is a credential in ~/.config/fleet by the name of its file, which
@@ -38,7 +39,7 @@ var contextPattern = onFirstUse(`^[a-zA-Z0-9][a-zA-Z0-9_.@-]{0,63}$`)
 func checkContext(name string) error {
 	if !contextPattern().MatchString(name) {
 		return usagef("%.80q is not the name of a context", name).
-			withHint("1 to 64 letters, digits and _.@-, beginning with a letter or digit; fleet context ls lists them")
+			WithHint("1 to 64 letters, digits and _.@-, beginning with a letter or digit; fleet context ls lists them")
 	}
 	return nil
 }
@@ -166,7 +167,7 @@ func (e *env) choose(c *cli.Context) (chosen, error) {
 	switch {
 	case isKey && reason == "--credential":
 		return chosen{}, usagef("--credential takes the name of a file, and this is the key itself: the list of processes shows it to others").
-			withHint("FLEET_CREDENTIAL takes a file or the key")
+			WithHint("FLEET_CREDENTIAL takes a file or the key")
 	case isKey:
 		return chosen{text: path, reason: reason}, nil
 	case path != "":
@@ -198,7 +199,7 @@ func (e *env) choose(c *cli.Context) (chosen, error) {
 		return chosen{path: filepath.Join(dir, name), name: name, reason: reason}, nil
 	case name != "" && len(found) > 0:
 		refused := fleet.Errorf(fleet.NotFound, "no operator credential for %s in %s", name, dir)
-		if s := suggest(found, name); s != "" {
+		if s := nodeset.Nearest(found, name); s != "" {
 			return chosen{}, refused.WithHint("did you mean %s? fleet context ls lists %s", s, strings.Join(found, ", "))
 		}
 		return chosen{}, refused.WithHint("the fleets that are known there: %s", strings.Join(found, ", "))
@@ -210,7 +211,7 @@ func (e *env) choose(c *cli.Context) (chosen, error) {
 		return chosen{path: filepath.Join(dir, found[0]), name: found[0], reason: "the only one"}, nil
 	}
 	return chosen{}, usagef("%d fleets are known here: which one?", len(found)).
-		withHint("fleet context use NAME, --context NAME or FLEET_CONTEXT, one of %s", strings.Join(found, ", "))
+		WithHint("fleet context use NAME, --context NAME or FLEET_CONTEXT, one of %s", strings.Join(found, ", "))
 }
 
 const credentialHint = "\"fleet init\" writes one on the first host; elsewhere: fleet login HOST; or name one: --credential FILE or FLEET_CREDENTIAL"
@@ -401,7 +402,7 @@ func (e *env) knownContext(name string) error {
 		return err
 	}
 	refused := fleet.Errorf(fleet.NotFound, "there is no context %q in %s", name, e.credentialDir())
-	if s := suggest(found, name); s != "" {
+	if s := nodeset.Nearest(found, name); s != "" {
 		return refused.WithHint("did you mean %s?", s)
 	}
 	return refused.WithHint("see which there are: fleet context ls")

@@ -13,6 +13,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/fleet"
+	"fleet/node/spec/nodeset"
 )
 
 func (e *env) debugCommand() *cli.Command {
@@ -57,7 +58,7 @@ Exit codes: 0 done, 1 the request failed, 4 not root, 64 usage`,
 		}
 		if !c.Args().Present() {
 			if c.IsSet("for") || c.IsSet("component") {
-				return usagef("--for and --component go with a LEVEL").withHint("debug, info, warn or error")
+				return usagef("--for and --component go with a LEVEL").WithHint("debug, info, warn or error")
 			}
 			levels, err := e.local(c).LogLevels(c.Context)
 			if err != nil {
@@ -73,15 +74,15 @@ Exit codes: 0 done, 1 the request failed, 4 not root, 64 usage`,
 		req.Seconds = d.Seconds()
 		switch known := []string{"debug", "info", "warn", "error"}; {
 		case req.Level == "default" && (d > 0 || req.Component != ""):
-			return usagef("default is the level of every component, for good").withHint("leave out --for and --component")
+			return usagef("default is the level of every component, for good").WithHint("leave out --for and --component")
 		case req.Level == "default":
 			req.Level = ""
 		case !slices.Contains(known, req.Level):
 			err := usagef("%q is no level", req.Level)
-			if s := suggest(known, req.Level); s != "" {
-				return err.withHint("did you mean %s?", s)
+			if s := nodeset.Nearest(known, req.Level); s != "" {
+				return err.WithHint("did you mean %s?", s)
 			}
-			return err.withHint("debug, info, warn, error or default")
+			return err.WithHint("debug, info, warn, error or default")
 		case d > 24*time.Hour:
 			return usagef("--for %s is over 24h", c.String("for"))
 		}
@@ -123,7 +124,7 @@ Exit codes: 0 done, 1 the request failed, 4 not root, 64 usage`,
 				known = append(known, k)
 			}
 			slices.Sort(known)
-			return usagef("%q is no profile", kind).withHint("one of %s", strings.Join(known, ", "))
+			return usagef("%q is no profile", kind).WithHint("one of %s", strings.Join(known, ", "))
 		}
 		d, err := durationFlag(c, "for")
 		if err != nil {

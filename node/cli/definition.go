@@ -15,6 +15,8 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/document"
 	"fleet/node/fleet"
+	"fleet/node/operator/definitions"
+	"fleet/node/spec/bind"
 	"fleet/node/spec/definition"
 )
 
@@ -138,9 +140,9 @@ func (e *env) definitionLs(c *cli.Context, api *client.Client, n *noun) error {
 func builtInsOf(n *noun) (names []string, find func(string) (*fleet.DefinitionView, error)) {
 	switch n {
 	case documents:
-		return document.BuiltinNames(), builtInDocument
+		return document.BuiltinNames(), bind.BuiltInDocument
 	case baselines:
-		return definition.PredefinedBaselines(), builtInBaseline
+		return definition.PredefinedBaselines(), bind.BuiltInBaseline
 	}
 	return nil, nil
 }
@@ -186,52 +188,6 @@ func versionText(v *fleet.DefinitionView) string {
 	return fmt.Sprintf("%d of %d", v.Version, v.Newest)
 }
 
-// findDefinition finds one version for reading. As in SSM, a top-level parameter is
-// found with or without its leading slash.
-func findDefinition(c *cli.Context, api *client.Client, n *noun, asked string) (*fleet.DefinitionView, error) {
-	return lookUpDefinition(c, api, n, asked, n.typ == definition.Parameter)
-}
-
-// lookUpDefinition finds one version. If the name does not exist, the error suggests
-// a similar one.
-func lookUpDefinition(c *cli.Context, api *client.Client, n *noun, asked string, eitherSpelling bool) (*fleet.DefinitionView, error) {
-	found, err := api.Definitions(c.Context, fleet.DescribeDefinitionsRequest{Type: n.typ, Names: []string{asked}, Contents: true})
-	if err != nil {
-		return nil, err
-	}
-	if len(found.Definitions) == 1 && !found.Definitions[0].Removed {
-		return &found.Definitions[0], nil
-	}
-	name, selector := fleet.CutSelector(asked)
-	list := fmt.Sprintf("see which there are: fleet %s ls", n.name)
-	all, err := api.Definitions(c.Context, fleet.DescribeDefinitionsRequest{Type: n.typ})
-	if err != nil {
-		return nil, err
-	}
-	var names []string
-	for _, v := range all.Definitions {
-		names = append(names, v.Name)
-	}
-	if slices.Contains(names, name) {
-		return nil, fleet.Errorf(fleet.NotFound, "%s %s has no version %q", n.name, name, selector).
-			WithHint("see which there are: fleet %s versions %s", n.name, name)
-	}
-	if other := definition.OtherSpelling(name); eitherSpelling && slices.Contains(names, other) {
-		return lookUpDefinition(c, api, n, other+asked[len(name):], false)
-	}
-	if s := suggest(names, name); s != "" {
-		list = fmt.Sprintf("did you mean %s? %s", s, list)
-	}
-	missing := fleet.Errorf(fleet.NotFound, "there is no %s %q", n.name, name).WithHint("%s", list)
-	if len(found.Definitions) == 1 {
-		missing.Err = hiddenError{errRemoved}
-	}
-	return nil, missing
-}
-
-// errRemoved is in the chain of errors about a definition that there was.
-var errRemoved = errors.New("removed")
-
 func (e *env) oneDefinition(c *cli.Context, n *noun) (*fleet.DefinitionView, error) {
 	if _, find := builtInsOf(n); find != nil && definition.BuiltIn(c.Args().First()) {
 		return find(c.Args().First())
@@ -241,7 +197,7 @@ func (e *env) oneDefinition(c *cli.Context, n *noun) (*fleet.DefinitionView, err
 		return nil, err
 	}
 	defer api.Close()
-	return findDefinition(c, api, n, c.Args().First())
+	return definitions.Find(c.Context, api, n.typ, c.Args().First())
 }
 
 func (e *env) definitionShow(c *cli.Context, n *noun) error {
@@ -273,7 +229,7 @@ func versionsOf(c *cli.Context, api *client.Client, n *noun, name string) ([]fle
 		return nil, err
 	}
 	if len(all.Definitions) == 0 {
-		_, err := lookUpDefinition(c, api, n, name, false)
+		_, err := definitions.FindExact(c.Context, api, n.typ, name)
 		return nil, err
 	}
 	return all.Definitions, nil
@@ -415,10 +371,10 @@ func (e *env) definitionRm(c *cli.Context, api *client.Client, n *noun) error {
 	var changes []client.Change
 	for _, name := range slices.Compact(slices.Sorted(slices.Values(c.Args().Slice()))) {
 		if _, selector := fleet.CutSelector(name); selector != "" {
-			return usagef("%q: versions are not removed one by one", name).withHint("all of it: fleet %s rm %s", n.name, strings.Split(name, ":")[0])
+			return usagef("%q: versions are not removed one by one", name).WithHint("all of it: fleet %s rm %s", n.name, strings.Split(name, ":")[0])
 		}
-		v, err := lookUpDefinition(c, api, n, name+":"+fleet.SelectNewest, false)
-		if errors.Is(err, errRemoved) {
+		v, err := definitions.FindExact(c.Context, api, n.typ, name+":"+fleet.SelectNewest)
+		if errors.Is(err, definitions.ErrRemoved) {
 			_ = e.removedBefore(err) // it is said
 			continue
 		}
@@ -531,7 +487,7 @@ func (e *env) putFiles(c *cli.Context, n *noun, checkName func(string) error, ch
 			return err
 		}
 		if name = firstOf(c.String("name"), name); name == "" {
-			return usagef("which name has the %s from the standard input?", n.name).withHint("fleet %s put --name NAME -", n.name)
+			return usagef("which name has the %s from the standard input?", n.name).WithHint("fleet %s put --name NAME -", n.name)
 		}
 		if err := checkName(name); err != nil {
 			return err

@@ -7,7 +7,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/urfave/cli/v2"
@@ -15,8 +14,8 @@ import (
 	"fleet/node/document"
 	"fleet/node/fleet"
 	"fleet/node/lib/savedtext"
+	"fleet/node/operator"
 	"fleet/node/spec/definition"
-	"fleet/node/ssm"
 )
 
 var documents = &noun{
@@ -235,7 +234,7 @@ func documentParameters(c *cli.Context) (map[string][]string, error) {
 		if !ok {
 			continue
 		}
-		if err := checkText(value); err != nil {
+		if err := operator.CheckText(value); err != nil {
 			return nil, usagef("parameter %.64q: %s", key, err)
 		}
 		if _, replaced := fromFile[key]; replaced { // the command line counts more
@@ -245,25 +244,6 @@ func documentParameters(c *cli.Context) (map[string][]string, error) {
 		all[key] = append(all[key], value)
 	}
 	return all, nil
-}
-
-// documentRequest makes the request to run a document; which content that is, and
-// where it runs, come later.
-func documentRequest(c *cli.Context) (*ssm.SendCommandRequest, error) {
-	for _, flag := range []string{"script", "shell", "env", "workdir", "timeout"} {
-		if c.IsSet(flag) {
-			return nil, usagef("--%s is for a command, and --document says itself what runs", flag).withHint("what it takes: fleet document show %s", c.String("document"))
-		}
-	}
-	req := &ssm.SendCommandRequest{Comment: c.String("comment"), RunAs: c.String("user")}
-	err := deliverWithin(c, req)
-	if err != nil {
-		return nil, err
-	}
-	if req.Parameters, err = documentParameters(c); err != nil {
-		return nil, err
-	}
-	return req, paceOf(c, req, fleet.Unlimited, fleet.Unlimited)
 }
 
 // runsDocument reports whether a line of fleet run is for a document: then its
@@ -295,32 +275,6 @@ func parametersOf(v *fleet.DefinitionView) (all []string) {
 // parameterNames are those of the document that the line names.
 func (e *completer) parameterNames(prefix, typed string) completion {
 	return completion{mode: modeNoSpace, values: e.dynamic(documents.typ+" "+e.given["document"], prefix, typed)}
-}
-
-// builtInDocument finds a document that every release brings.
-func builtInDocument(asked string) (*fleet.DefinitionView, error) {
-	name, _ := fleet.CutSelector(asked)
-	content, version, ok := document.Builtin(asked)
-	if equivalent := document.Equivalent(name); !ok && equivalent != "" {
-		return nil, fleet.Errorf(fleet.NotFound, "fleet does not include the document %q", name).WithHint("%s", equivalent)
-	}
-	if !ok {
-		return nil, fleet.Errorf(fleet.NotFound, "this program does not know the document %q", asked).
-			WithHint("it knows %s", strings.Join(document.BuiltinNames(), ", "))
-	}
-	n, err := strconv.ParseUint(version, 10, 32)
-	v := &fleet.DefinitionView{Name: name, Version: uint32(n), Newest: uint32(len(document.BuiltinVersions(name))), SHA256: fleet.Sum(content).String()}
-	v.SetBytes(content)
-	return v, err
-}
-
-// withBuiltInVersion appends the oldest version that has the parameters to the
-// bare name of a built-in document. Any other name is returned unchanged.
-func withBuiltInVersion(asked string, parameters map[string][]string) string {
-	if _, version, ok := document.BuiltinFor(asked, parameters); ok {
-		return asked + ":" + version
-	}
-	return asked
 }
 
 func (e *env) documentPut(c *cli.Context) error {

@@ -21,6 +21,8 @@ import (
 	"fleet/node/identity"
 	"fleet/node/lib/private"
 	"fleet/node/lib/wire"
+	"fleet/node/operator/run"
+	"fleet/node/spec/nodeset"
 	"fleet/node/ssm"
 	"fleet/raftfsm/entry"
 )
@@ -176,7 +178,7 @@ func ofNodes(kind string, n int, get func(i int) (string, fleet.NodeID, map[stri
 			all = append(all, name+"\t"+string(id), string(id)+"\t"+name)
 		}
 	}
-	slices.SortFunc(all, naturalCompare)
+	slices.SortFunc(all, nodeset.Compare)
 	return slices.Compact(all)
 }
 
@@ -214,7 +216,7 @@ func (e *env) ask(ctx context.Context, c *cli.Context, cred identity.Credential,
 			return nil, err
 		}
 		for _, cmd := range r.Commands {
-			all = append(all, cmd.CommandId+"\t"+cmd.Status+" "+strings.Map(oneLine, whatRan(cmd)))
+			all = append(all, cmd.CommandId+"\t"+cmd.Status+" "+strings.Map(oneLine, run.Summary(cmd)))
 		}
 	case dynamicActivations:
 		var r ssm.DescribeActivationsResult

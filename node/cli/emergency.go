@@ -34,7 +34,7 @@ func checkEmergencyFlags(c *cli.Context, _ string) error {
 	case c.IsSet("host-id") && err != nil:
 		return usagef("--host-id: %s", err)
 	case c.IsSet("connect"):
-		return usagef("--connect cannot be used with --root-key").withHint("specify the host's address as HOST")
+		return usagef("--connect cannot be used with --root-key").WithHint("specify the host's address as HOST")
 	case len(c.String("reason")) > fleet.MaxSessionReason:
 		return usagef("--reason is longer than %d bytes", fleet.MaxSessionReason)
 	}

@@ -51,7 +51,7 @@ func (e *env) exec(c *cli.Context) error {
 		command = strings.Join(c.Args().Tail(), " ")
 	}
 	if strings.TrimSpace(command) == "" { // an empty command would open a shell
-		return usagef("the command is empty").withHint("for an interactive shell, use fleet shell")
+		return usagef("the command is empty").WithHint("for an interactive shell, use fleet shell")
 	}
 	return e.inSession(c, remoteProgram{command: command, terminal: c.Bool("tty")})
 }

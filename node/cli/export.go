@@ -77,7 +77,7 @@ func (e *env) export(c *cli.Context) error {
 	case !slices.Contains([]string{formJSON, formCSV, formDir}, form):
 		return unknownValue("--format", form, "json", "csv", "dir")
 	case form == formDir && path == "-":
-		return usagef("a directory cannot go to the standard output").withHint("-o json or -o csv")
+		return usagef("a directory cannot go to the standard output").WithHint("-o json or -o csv")
 	case path == "":
 		return usagef("FILE has no name")
 	}

@@ -19,45 +19,28 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
+	"fleet/node/operator/run"
+	"fleet/node/operator/targets"
+	"fleet/node/spec/nodeset"
 	"fleet/node/ssm"
 	"fleet/raftfsm/entry"
 )
 
-// launch sends a command to nodes that are known, and follows it.
-func (e *env) launch(c *cli.Context, api *client.Client, req *ssm.SendCommandRequest, nodes []fleet.NodeView) error {
-	// Who will be asked is known before anything is decided: that it is
-	// nobody, that it is many, and later who is missing.
-	if len(nodes) == 0 {
-		return fleet.Errorf(fleet.NotFound, "no node matches").WithHint("see the labels: fleet node ls")
-	}
-	if c.Bool("dry-run") {
-		return e.dryRun(c, req, nodes)
-	}
-	if err := e.confirmMany(c, len(nodes)); err != nil {
+// send sends a command and follows it, unless --detach is given.
+func (e *env) send(c *cli.Context, api *client.Client, command *run.Command) error {
+	sent, err := command.Send(c.Context, api)
+	if err != nil {
 		return err
-	}
-	return e.send(c, api, req, nodes)
-}
-
-func (e *env) send(c *cli.Context, api *client.Client, req *ssm.SendCommandRequest, nodes []fleet.NodeView) error {
-	var sent ssm.SendCommandResult
-	if err := api.Call(c.Context, "SendCommand", req, &sent); err != nil {
-		return err
-	}
-	if sent.Command.TargetCount == 0 {
-		// The labels have changed since they were looked up.
-		return fleet.Errorf(fleet.NotFound, "no node matches: the command %s ran nowhere", sent.Command.CommandId).
-			WithHint("see the labels: fleet node ls")
 	}
 	if c.Bool("detach") {
-		return e.print(c, result{value: sent, names: []string{sent.Command.CommandId}, table: func(w io.Writer) {
-			fmt.Fprintln(w, sent.Command.CommandId)
-			fmt.Fprintf(e.err, "wait for its answers: fleet command attach %s\n", sent.Command.CommandId)
+		return e.print(c, result{value: ssm.SendCommandResult{Command: sent}, names: []string{sent.CommandId}, table: func(w io.Writer) {
+			fmt.Fprintln(w, sent.CommandId)
+			fmt.Fprintf(e.err, "wait for its answers: fleet command attach %s\n", sent.CommandId)
 		}})
 	}
-	a := newAnswers(fleet.CommandID(sent.Command.CommandId))
+	a := newAnswers(fleet.CommandID(sent.CommandId))
 	a.sent, a.expected = true, map[fleet.NodeID]string{}
-	for _, n := range nodes {
+	for _, n := range command.Nodes {
 		a.expected[n.InstanceId] = firstOf(n.Name, string(n.InstanceId))
 	}
 	return e.follow(c, api, a)
@@ -186,7 +169,7 @@ func (e *env) follow(c *cli.Context, api *client.Client, a *answers) error {
 			if late {
 				fmt.Fprintf(e.err, "not reached in time, and not to begin any more: %s\n  the last word on that: fleet command show %s\n", escapeCell(v.told), a.command)
 			} else if missing := a.missing(); err != nil && len(missing) > 0 {
-				text := foldNames(missing)
+				text := nodeset.Fold(missing)
 				if others := a.counts.TargetCount - len(a.final) - len(missing); others > 0 {
 					text += fmt.Sprintf(" and %d that did not begin", others)
 				}
@@ -352,7 +335,7 @@ func (v *viewer) askLost(ctx context.Context, found chan<- map[fleet.NodeID]flee
 		if len(names) != away {
 			return
 		}
-		if all, err := lost(ctx, v.api, names, late); err == nil && len(all) == away {
+		if all, err := targets.Offline(ctx, v.api, names, late); err == nil && len(all) == away {
 			select {
 			case found <- all:
 			case <-ctx.Done(): // the watch has ended
@@ -371,7 +354,7 @@ func (v *viewer) tellLost(lost map[fleet.NodeID]fleet.NodeView) {
 		}
 		names = append(names, firstOf(n.Name, string(id)))
 	}
-	text := foldNames(names)
+	text := nodeset.Fold(names)
 	v.lost = len(lost)
 	known := text == v.told
 	until := reachBy(v.a.counts)
@@ -516,7 +499,7 @@ func progressText(a *answers, elapsed time.Duration, now time.Time) string {
 		text += fmt.Sprintf(", %d not reached, given up in %s", away, short(left))
 	}
 	if missing := a.busy(); len(missing) > 0 && len(a.newest) == 0 {
-		text += ", waiting for " + foldNames(missing)
+		text += ", waiting for " + nodeset.Fold(missing)
 	}
 	return text
 }

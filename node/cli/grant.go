@@ -10,6 +10,7 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
+	"fleet/node/operator/targets"
 	"fleet/node/spec/definition"
 	"fleet/node/trust/authz"
 )
@@ -23,7 +24,7 @@ func grantName(arg string) (string, error) {
 	case name == "":
 		return "", usagef("cannot grant %q: specify a path below /, or a parameter name", arg)
 	case arg[0] != '/' && strings.Contains(arg, "/"):
-		return "", usagef("%q is not a path: a path must begin with /", arg).withHint("/%s", arg)
+		return "", usagef("%q is not a path: a path must begin with /", arg).WithHint("/%s", arg)
 	}
 	return name, nil
 }
@@ -72,7 +73,7 @@ Examples:
 						return usagef("--label %q is not KEY=VALUE", l)
 					}
 					if old, twice := reader.Labels[key]; twice && old != value || strings.Contains(value, ",") {
-						return usagef("the label %s has several values", key).withHint("give the command once for each: grants of a path add up")
+						return usagef("the label %s has several values", key).WithHint("give the command once for each: grants of a path add up")
 					}
 					if reader.Labels == nil {
 						reader.Labels = map[string]string{}
@@ -218,7 +219,7 @@ func (e *env) grantLs(c *cli.Context, api *client.Client) error {
 	if err != nil {
 		return err
 	}
-	nodes, err := describeNodes(c, api, fleet.DescribeNodesRequest{Brief: true})
+	nodes, err := targets.Describe(c.Context, api, fleet.DescribeNodesRequest{Brief: true})
 	if err != nil {
 		return err
 	}

@@ -83,7 +83,7 @@ func (e *env) grep(c *cli.Context) error {
 	pattern, err := regexp.Compile(text)
 	if err != nil {
 		return usagef("PATTERN: %s", strings.TrimPrefix(err.Error(), "error parsing regexp: ")).
-			withHint("what is meant as it stands needs a backslash: '\\[error\\]'; the syntax is that of RE2")
+			WithHint("what is meant as it stands needs a backslash: '\\[error\\]'; the syntax is that of RE2")
 	}
 	if c.Bool("hosts") && c.Bool("count") {
 		return usagef("--hosts and --count exclude each other")

@@ -50,7 +50,7 @@ Exit codes: 0 done, 1 a file could not be read or written, or the request failed
 func (e *env) importFiles(c *cli.Context) error {
 	im := &folder.Import{Prefix: c.String("prefix"), AsSecret: c.StringSlice("as-secret"), WithSecrets: c.Bool("secrets")}
 	if c.String("to") == "" && !im.WithSecrets {
-		return usagef("into which folder?").withHint("fleet import %s --to infra", strings.Join(c.Args().Slice(), " "))
+		return usagef("into which folder?").WithHint("fleet import %s --to infra", strings.Join(c.Args().Slice(), " "))
 	}
 	for _, name := range c.Args().Slice() {
 		b, err := e.readImported(name)

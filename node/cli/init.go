@@ -97,20 +97,20 @@ func (e *env) init(c *cli.Context) error {
 func (e *env) initOptions(c *cli.Context) (*enrol.InitOptions, error) {
 	name := c.String("name")
 	if name == "" {
-		return nil, usagef("what is the fleet called?").withHint("--name NAME")
+		return nil, usagef("what is the fleet called?").WithHint("--name NAME")
 	}
 	if err := fleet.CheckName(name); err != nil {
 		return nil, err
 	}
 	if c.String("root-key") == "" {
 		return nil, usagef("where should the root key go?").
-			withHint("--root-key FILE, best on removable media: it is needed again to add, remove or recover quorum hosts")
+			WithHint("--root-key FILE, best on removable media: it is needed again to add, remove or recover quorum hosts")
 	}
 	credential := c.String("credential")
 	if credential == "" {
 		dir := e.credentialDir()
 		if dir == "" {
-			return nil, usagef("the home directory is not known").withHint("--credential FILE")
+			return nil, usagef("the home directory is not known").WithHint("--credential FILE")
 		}
 		credential = filepath.Join(dir, name)
 	}

@@ -15,6 +15,10 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/feature/inventory"
 	"fleet/node/fleet"
+	"fleet/node/operator"
+	"fleet/node/operator/query"
+	"fleet/node/operator/targets"
+	"fleet/node/spec/nodeset"
 )
 
 func (e *env) inventoryCommand() *cli.Command {
@@ -97,9 +101,6 @@ func typeFlag() cli.Flag {
 	return &cli.StringSliceFlag{Name: "type", Usage: "only this table, `NAME` as in fleet query --schema; may be repeated"}
 }
 
-// sqlText writes a text for SQL.
-func sqlText(s string) string { return "'" + strings.ReplaceAll(s, "'", "''") + "'" }
-
 func (e *env) askAndPrint(c *cli.Context, sql string) error {
 	api, err := e.connect(c)
 	if err != nil {
@@ -118,9 +119,9 @@ func (e *env) inventoryPackage(c *cli.Context) error {
 	for _, name := range c.Args().Slice() {
 		if strings.Contains(name, "*") {
 			like := strings.NewReplacer(`\`, `\\`, "%", `\%`, "_", `\_`, "*", "%").Replace(name)
-			names = append(names, "name LIKE "+sqlText(like)+` ESCAPE '\'`)
+			names = append(names, "name LIKE "+query.Literal(like)+` ESCAPE '\'`)
 		} else {
-			names = append(names, "name = "+sqlText(name))
+			names = append(names, "name = "+query.Literal(name))
 		}
 	}
 	return e.askAndPrint(c, "SELECT node, name AS package, FullVersion AS version, Architecture AS architecture FROM application WHERE "+
@@ -193,7 +194,7 @@ func (e *env) inventoryShow(c *cli.Context, api *client.Client) error {
 	parts := []part{}
 	var last *fleet.QueryInventoryResult
 	for _, t := range tables {
-		a, err := ask(c, api, "SELECT * FROM "+t.Table+" WHERE node_id = "+sqlText(string(host.InstanceId)))
+		a, err := ask(c, api, "SELECT * FROM "+t.Table+" WHERE node_id = "+query.Literal(string(host.InstanceId)))
 		if err != nil {
 			return err
 		}
@@ -204,7 +205,7 @@ func (e *env) inventoryShow(c *cli.Context, api *client.Client) error {
 		for _, row := range a.Rows {
 			values := map[string]string{}
 			for i, v := range row {
-				if text := cellText(v); text != "" && i > 0 && i < len(row)-2 {
+				if text := operator.CellText(v); text != "" && i > 0 && i < len(row)-2 {
 					values[a.Columns[i]] = text
 				}
 			}
@@ -264,12 +265,12 @@ func (e *env) untold(c *cli.Context, api *client.Client, host *fleet.NodeView, t
 	}
 	var a fleet.QueryInventoryResult
 	err := api.Call(c.Context, "QueryInventory", fleet.QueryInventoryRequest{
-		Query: "SELECT type, problem FROM report WHERE problem <> '' AND problem NOT LIKE 'not supported%' AND node_id = " + sqlText(string(host.InstanceId)),
+		Query: "SELECT type, problem FROM report WHERE problem <> '' AND problem NOT LIKE 'not supported%' AND node_id = " + query.Literal(string(host.InstanceId)),
 	}, &a)
 	for _, row := range a.Rows {
-		typ := cellText(row[0])
+		typ := operator.CellText(row[0])
 		if !c.IsSet("type") || slices.ContainsFunc(tables, func(t inventory.Type) bool { return t.Name == typ }) {
-			e.notes([]string{fmt.Sprintf("%s cannot tell %s: %s", host.Name, typ, cellText(row[1]))})
+			e.notes([]string{fmt.Sprintf("%s cannot tell %s: %s", host.Name, typ, operator.CellText(row[1]))})
 		}
 	}
 	return err
@@ -281,7 +282,7 @@ func (e *env) inventoryDiff(c *cli.Context) error {
 		return err
 	}
 	if (since == "") == (c.Args().Len() == 1) {
-		return usagef("compare with what?").withHint("with another host: fleet inventory diff web1 web2; with what it was: fleet inventory diff web1 --since 7d")
+		return usagef("compare with what?").WithHint("with another host: fleet inventory diff web1 web2; with what it was: fleet inventory diff web1 --since 7d")
 	}
 	tables, err := tablesOf(c, inventory.Types, func(name string) bool { _, ok := differing[name]; return ok && name != "file" && name != "patch" })
 	if err != nil {
@@ -334,7 +335,7 @@ func (e *env) inventoryDiff(c *cli.Context) error {
 				keys = append(keys, key)
 			}
 		}
-		slices.SortFunc(keys, naturalCompare)
+		slices.SortFunc(keys, nodeset.Compare)
 		for _, key := range keys {
 			if left[key] != right[key] {
 				out.Rows = append(out.Rows, []any{t.Table, key, left[key], right[key]})
@@ -359,7 +360,7 @@ func (e *env) diffBase(c *cli.Context, api *client.Client, day string) (fleet.Qu
 		return fleet.QueryInventoryRequest{}, err
 	}
 	req := fleet.QueryInventoryRequest{Query: "SELECT 1", Rewind: fleet.InstantOf(at.UnixNano())}
-	if err := api.Call(c.Context, "QueryInventory", req, new(fleet.QueryInventoryResult)); !invalidQuery(err) {
+	if err := api.Call(c.Context, "QueryInventory", req, new(fleet.QueryInventoryResult)); !query.Rejected(err) {
 		return req, err
 	}
 	day = at.UTC().AddDate(0, 0, -1).Format(time.DateOnly)
@@ -371,7 +372,7 @@ func (e *env) diffBase(c *cli.Context, api *client.Client, day string) (fleet.Qu
 func rowsBy(c *cli.Context, api *client.Client, table string, by [2][]string, host fleet.NodeID, req fleet.QueryInventoryRequest, all *fleet.QueryInventoryResult) (map[string]string, error) {
 	var a fleet.QueryInventoryResult
 	req.MaxRows = 100_000
-	req.Query = "SELECT " + strings.Join(slices.Concat(by[0], by[1]), ", ") + " FROM " + table + " WHERE node_id = " + sqlText(string(host)) + " ORDER BY 1, 2"
+	req.Query = "SELECT " + strings.Join(slices.Concat(by[0], by[1]), ", ") + " FROM " + table + " WHERE node_id = " + query.Literal(string(host)) + " ORDER BY 1, 2"
 	if err := api.Call(c.Context, "QueryInventory", req, &a); err != nil {
 		return nil, err
 	}
@@ -384,7 +385,7 @@ func rowsBy(c *cli.Context, api *client.Client, table string, by [2][]string, ho
 	for _, row := range a.Rows {
 		var texts []string
 		for _, v := range row {
-			texts = append(texts, cellText(v))
+			texts = append(texts, operator.CellText(v))
 		}
 		n := len(by[0])
 		key, is := strings.TrimSpace(strings.Join(texts[:n], " ")), strings.TrimSpace(strings.Join(texts[n:], " "))
@@ -426,13 +427,13 @@ ORDER BY 1, 2, 3`)
 
 // labelSQL is a filter of labels in SQL.
 func labelSQL(l fleet.LabelFilter) string {
-	value := `(labels->>` + sqlText(`$."`+l.Key+`"`) + `)`
+	value := `(labels->>` + query.Literal(`$."`+l.Key+`"`) + `)`
 	if len(l.Values) == 0 {
 		return value + " IS NOT NULL"
 	}
 	var values []string
 	for _, v := range l.Values {
-		values = append(values, sqlText(v))
+		values = append(values, query.Literal(v))
 	}
 	return value + " IN (" + strings.Join(values, ", ") + ")"
 }
@@ -445,7 +446,7 @@ func (e *env) inventoryCollect(c *cli.Context, api *client.Client) (err error) {
 	if c.Args().Present() {
 		nodes, err = nodesOf(c, api, c.Args().Slice())
 	} else {
-		nodes, err = describeNodes(c, api, fleet.DescribeNodesRequest{Brief: true})
+		nodes, err = targets.Describe(c.Context, api, fleet.DescribeNodesRequest{Brief: true})
 	}
 	if err != nil {
 		return err
@@ -476,7 +477,7 @@ func (e *env) inventoryCollect(c *cli.Context, api *client.Client) (err error) {
 	err = e.print(c, result{value: all, names: told, table: func(w io.Writer) {
 		t := newTable("HOSTS", "INVENTORY")
 		for _, outcome := range slices.Sorted(maps.Keys(hosts)) {
-			t.add(foldNames(hosts[outcome]), outcome)
+			t.add(nodeset.Fold(hosts[outcome]), outcome)
 		}
 		t.write(w)
 	}})
@@ -488,14 +489,14 @@ func (e *env) inventoryCollect(c *cli.Context, api *client.Client) (err error) {
 
 func (e *env) inventoryAnsible(c *cli.Context) error {
 	if c.Bool("list") == (c.String("host") != "") {
-		return usagef("--list or --host NAME?").withHint("Ansible gives one of them itself: ansible -i FILE all -m ping")
+		return usagef("--list or --host NAME?").WithHint("Ansible gives one of them itself: ansible -i FILE all -m ping")
 	}
 	api, err := e.connect(c)
 	if err != nil {
 		return err
 	}
 	defer api.Close()
-	nodes, err := describeNodes(c, api, fleet.DescribeNodesRequest{Brief: true})
+	nodes, err := targets.Describe(c.Context, api, fleet.DescribeNodesRequest{Brief: true})
 	if err != nil {
 		return err
 	}
@@ -539,7 +540,7 @@ func (e *env) inventoryAnsible(c *cli.Context) error {
 		answer = v
 	}
 	for name, g := range groups {
-		slices.SortFunc(g.Hosts, naturalCompare)
+		slices.SortFunc(g.Hosts, nodeset.Compare)
 		all[name] = g
 	}
 	all["_meta"] = map[string]any{"hostvars": byHost}

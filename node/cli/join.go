@@ -54,7 +54,7 @@ func (e *env) join(c *cli.Context) error {
 		// Whatever it is, it is not repeated: it may be a token.
 		return usagef("fleet join takes no argument; a token does not belong on the command line, " +
 			"where every user of this host sees it").
-			withHint("--token-file FILE or FLEET_TOKEN; make a new activation if the token was typed here")
+			WithHint("--token-file FILE or FLEET_TOKEN; make a new activation if the token was typed here")
 	}
 	cfg, err := e.hostConfig(c)
 	if err != nil {
@@ -164,7 +164,7 @@ func (e *env) token(path string) (identity.JoinToken, error) {
 	}
 	if strings.TrimSpace(text) == "" {
 		return identity.JoinToken{}, usagef("there is no token").
-			withHint("--token-file FILE or FLEET_TOKEN; an operator makes one with \"fleet activation create\"")
+			WithHint("--token-file FILE or FLEET_TOKEN; an operator makes one with \"fleet activation create\"")
 	}
 	return identity.ParseJoinToken(text)
 }

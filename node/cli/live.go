@@ -16,7 +16,7 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
-	"fleet/node/peer/presence"
+	"fleet/node/spec/nodeset"
 	"fleet/node/ssm"
 )
 
@@ -159,7 +159,7 @@ const shownHosts = 5
 // they wrote last.
 func (a *answers) running(now time.Time) (lines []string) {
 	all := slices.SortedFunc(maps.Values(a.newest), func(x, y *newestOutput) int {
-		return cmp.Or(x.started.Compare(y.started), naturalCompare(x.name, y.name))
+		return cmp.Or(x.started.Compare(y.started), nodeset.Compare(x.name, y.name))
 	})
 	all = all[:min(len(all), shownHosts)]
 	width := 0
@@ -189,30 +189,6 @@ func (e *env) watch(ctx context.Context, api *client.Client, req fleet.WatchComm
 	}
 	req.Live, req.Output = nil, true
 	return api.Watch(ctx, req, f)
-}
-
-// lost asks which of the hosts that have not taken a command the quorum does not
-// hear of either: those are waited for in vain, most likely. Late is when
-// the time to reach them is over: then one missed word of a host is enough.
-func lost(ctx context.Context, api *client.Client, away map[fleet.NodeID]string, late bool) (map[fleet.NodeID]fleet.NodeView, error) {
-	found := map[fleet.NodeID]fleet.NodeView{}
-	for ids := range slices.Chunk(slices.Sorted(maps.Keys(away)), 1000) {
-		req := fleet.DescribeNodesRequest{}
-		for _, id := range ids {
-			req.Nodes = append(req.Nodes, string(id))
-		}
-		var page fleet.DescribeNodesResult
-		if err := api.Call(ctx, "DescribeNodes", req, &page); err != nil {
-			return nil, err
-		}
-		for _, n := range page.Nodes {
-			silent := api.Time().Sub(time.Unix(0, n.LastPing.Nanos())) > presence.DefaultInterval+askEvery
-			if n.PingStatus != fleet.PingOnline || late && silent {
-				found[n.InstanceId] = n
-			}
-		}
-	}
-	return found, nil
 }
 
 // pending are the hosts that have not taken a command.

@@ -103,7 +103,7 @@ func (e *env) login(c *cli.Context) error {
 		}
 	}
 	if e.credentialDir() == "" {
-		return usagef("the home directory is not known").withHint("set HOME or XDG_CONFIG_HOME")
+		return usagef("the home directory is not known").WithHint("set HOME or XDG_CONFIG_HOME")
 	}
 	var own *identity.PrivateKey
 	if path := c.String("key-file"); path != "" {
@@ -175,7 +175,7 @@ func (e *env) loginTarget(c *cli.Context) (*loginTarget, error) {
 	}
 	if len(t.addresses) == 0 {
 		if host == "" {
-			return nil, usagef("which fleet?").withHint("fleet login HOST, where HOST is one of its quorum hosts, a name or IP[:PORT]")
+			return nil, usagef("which fleet?").WithHint("fleet login HOST, where HOST is one of its quorum hosts, a name or IP[:PORT]")
 		}
 		if t.addresses, err = client.Resolve(c.Context, host); err != nil {
 			return nil, mayGoLater(err)
@@ -195,7 +195,7 @@ func (e *env) loginTarget(c *cli.Context) (*loginTarget, error) {
 		fmt.Fprintf(e.err, "%s is of the fleet %s\n  root key  %s\n  fleet ID  %s\n", address, firstOf(seen.Name, "(without a name)"),
 			seen.Root.Fingerprint(), id)
 		if !e.inTTY {
-			return nil, usagef("is that the fleet you mean?").withHint("there is no terminal to answer on: if it is, say --fleet %s", id)
+			return nil, usagef("is that the fleet you mean?").WithHint("there is no terminal to answer on: if it is, say --fleet %s", id)
 		}
 		if err := e.confirm("Is that the fleet you mean? Compare it with what somebody who is in it sees."); err != nil {
 			return nil, err
@@ -214,7 +214,7 @@ func fleetFlag(text string) (fleet.ID, error) {
 	id, err := fleet.ParseID(strings.ToLower(strings.ReplaceAll(text, "-", "")))
 	if err != nil {
 		return "", usagef("--fleet %.80q is not the ID of a fleet: 32 hex digits, with or without hyphens", text).
-			withHint("fleet status on a host of it shows the ID beside the name")
+			WithHint("fleet status on a host of it shows the ID beside the name")
 	}
 	return id, nil
 }
@@ -512,7 +512,7 @@ Exit codes: 0 done, 1 it failed, 4 there is none, 64 usage`,
 			}
 			if which.name == "" {
 				return usagef("%s names the file %s: logout deletes what is in ~/.config/fleet only", which.reason, which.path).
-					withHint("fleet logout NAME, one of \"fleet context ls\"")
+					WithHint("fleet logout NAME, one of \"fleet context ls\"")
 			}
 			name = which.name
 		}

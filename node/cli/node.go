@@ -12,6 +12,7 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
+	"fleet/node/operator/targets"
 	"fleet/node/spec/nodeset"
 	"fleet/node/ssm"
 )
@@ -136,17 +137,17 @@ func (e *env) nodeLs(c *cli.Context) error {
 		if err != nil {
 			return err
 		}
-		named, req.Nodes = namesOf(of), nil
+		named, req.Nodes = targets.NamesByID(of), nil
 	}
-	nodes, err := describeNodes(c, api, req)
+	nodes, err := targets.Describe(c.Context, api, req)
 	if err != nil {
 		return err
 	}
 	nodes = slices.DeleteFunc(nodes, func(n fleet.NodeView) bool {
-		return hasAny(n, without) || named != nil && named[n.InstanceId] == ""
+		return targets.HasAny(n, without) || named != nil && named[n.InstanceId] == ""
 	})
 	return e.print(c, result{
-		value: fleet.DescribeNodesResult{Nodes: nodes}, names: nodeNames(nodes),
+		value: fleet.DescribeNodesResult{Nodes: nodes}, names: targets.IDs(nodes),
 		table: func(w io.Writer) {
 			if req.Removed {
 				e.removedTable(w, nodes)
@@ -157,39 +158,15 @@ func (e *env) nodeLs(c *cli.Context) error {
 	})
 }
 
-// describeNodes fetches all pages.
-func describeNodes(c *cli.Context, api *client.Client, req fleet.DescribeNodesRequest) ([]fleet.NodeView, error) {
-	nodes := []fleet.NodeView{}
-	for {
-		var page fleet.DescribeNodesResult
-		if err := api.Call(c.Context, "DescribeNodes", req, &page); err != nil {
-			return nil, err
-		}
-		nodes = append(nodes, page.Nodes...)
-		if page.NextToken == "" {
-			return nodes, nil
-		}
-		req.NextToken = page.NextToken
-	}
-}
-
-func nodeNames(nodes []fleet.NodeView) []string {
-	all := make([]string, 0, len(nodes))
-	for _, n := range nodes {
-		all = append(all, string(n.InstanceId))
-	}
-	return all
-}
-
 func (e *env) nodeTable(w io.Writer, nodes []fleet.NodeView) {
 	slices.SortFunc(nodes, func(a, b fleet.NodeView) int {
-		if byName := naturalCompare(a.Name, b.Name); byName != 0 {
+		if byName := nodeset.Compare(a.Name, b.Name); byName != 0 {
 			return byName
 		}
 		return strings.Compare(string(a.InstanceId), string(b.InstanceId))
 	})
 	t := newTable("NAME", "ID", "ROLE", "STATUS", "HEARD", "REACH", "ADDRESS", "VERSION", "LABELS")
-	byID := namesOf(nodes)
+	byID := targets.NamesByID(nodes)
 	for _, n := range nodes {
 		t.add(n.Name, string(n.InstanceId), roleText(n.Role, n.Leader), n.PingStatus, ago(e.now(), n.LastPing), reachText(n.Reach, byID[n.ReachVia]), n.Address,
 			n.AgentVersion, labelText(n.Labels))
@@ -202,7 +179,7 @@ func (e *env) nodeTable(w io.Writer, nodes []fleet.NodeView) {
 		}
 	}
 	for _, code := range slices.Sorted(maps.Keys(warn)) {
-		e.warningLines([]fleet.Warning{{Message: foldNames(warn[code]) + ": " + code, Remedy: "fleet status on the host says more"}})
+		e.warningLines([]fleet.Warning{{Message: nodeset.Fold(warn[code]) + ": " + code, Remedy: "fleet status on the host says more"}})
 	}
 }
 
@@ -219,15 +196,6 @@ func reachText(reach, via string) string {
 		return strings.TrimSpace(reach + " " + via)
 	}
 	return reach
-}
-
-// namesOf are the names of nodes, where they differ from one another or not.
-func namesOf(nodes []fleet.NodeView) map[fleet.NodeID]string {
-	names := map[fleet.NodeID]string{}
-	for _, n := range nodes {
-		names[n.InstanceId] = n.Name
-	}
-	return names
 }
 
 func labelText(labels map[string]string) string {
@@ -253,7 +221,7 @@ func (e *env) localNodes(c *cli.Context, noCredential error) error {
 	}
 	fmt.Fprintf(e.err, "this host's own copy, confirmed %s (no operator credential)\n", ago(e.now(), local.AsOf))
 	return e.print(c, result{value: local, names: names, table: func(w io.Writer) {
-		slices.SortFunc(local.Nodes, func(a, b fleet.LocalNode) int { return naturalCompare(a.Name, b.Name) })
+		slices.SortFunc(local.Nodes, func(a, b fleet.LocalNode) int { return nodeset.Compare(a.Name, b.Name) })
 		t := newTable("NAME", "ID", "ROLE", "GOSSIP", "ADDRESS", "LABELS")
 		for _, n := range local.Nodes {
 			t.add(n.Name, string(n.InstanceId), n.Role, n.Gossip, n.Address, labelText(n.Labels))
@@ -262,26 +230,8 @@ func (e *env) localNodes(c *cli.Context, noCredential error) error {
 	}})
 }
 
-// oneNode finds the node that a person means.
-func oneNode(c *cli.Context, api *client.Client, name string, brief bool) (*fleet.NodeView, error) {
-	nodes, err := describeNodes(c, api, fleet.DescribeNodesRequest{Nodes: []string{name}, Brief: brief})
-	if err != nil {
-		return nil, err
-	}
-	return theOne(nodes, name)
-}
-
-// theOne refuses a name that several hosts have: each has an ID of its own.
-func theOne(nodes []fleet.NodeView, name string) (*fleet.NodeView, error) {
-	if len(nodes) == 1 {
-		return &nodes[0], nil
-	}
-	return nil, fleet.Errorf(fleet.Conflict, "%d nodes are called %s", len(nodes), name).
-		WithHint("name it by its ID: %s; or give one another name: fleet node rename ID NAME", strings.Join(nodeNames(nodes), ", "))
-}
-
 func (e *env) nodeShow(c *cli.Context, api *client.Client) error {
-	n, err := oneNode(c, api, c.Args().First(), false)
+	n, err := targets.One(c.Context, api, c.Args().First(), false)
 	if err != nil {
 		return e.showRemoved(c, api, c.Args().First(), err)
 	}
@@ -329,7 +279,7 @@ func (e *env) nodeLabel(c *cli.Context) error {
 	}
 	var tags ssm.ListTagsForResourceResult
 	for i := range nodes {
-		if tags, err = changeLabels(c, api, nodes[i].InstanceId, set, remove); err != nil {
+		if tags, err = targets.ChangeLabels(c.Context, api, nodes[i].InstanceId, set, remove); err != nil {
 			if i > 0 { // what is done is done
 				fmt.Fprintf(e.err, "%s labelled before that\n", count(i, "host"))
 			}
@@ -344,35 +294,11 @@ func (e *env) nodeLabel(c *cli.Context) error {
 	if nodeset.IsExpression(c.Args().First()) {
 		value = fleet.DescribeNodesResult{Nodes: nodes}
 	}
-	return e.print(c, result{value: value, names: nodeNames(nodes), table: func(w io.Writer) {
+	return e.print(c, result{value: value, names: targets.IDs(nodes), table: func(w io.Writer) {
 		for _, n := range nodes {
 			fmt.Fprintf(w, "%s  %s\n", escapeCell(n.Name), firstOf(escapeCell(labelText(n.Labels)), "no labels"))
 		}
 	}})
-}
-
-// changeLabels sets and removes labels of a host, and gives those that it has then.
-func changeLabels(c *cli.Context, api *client.Client, id fleet.NodeID, set []ssm.Tag, remove []string) (tags ssm.ListTagsForResourceResult, err error) {
-	if len(set) > 0 {
-		err = api.Call(c.Context, "AddTagsToResource", ssm.AddTagsToResourceRequest{
-			ResourceType: ssm.ResourceManagedInstance, ResourceId: string(id), Tags: set,
-		}, nil)
-		if err != nil {
-			return tags, err
-		}
-	}
-	if len(remove) > 0 {
-		err = api.Call(c.Context, "RemoveTagsFromResource", ssm.RemoveTagsFromResourceRequest{
-			ResourceType: ssm.ResourceManagedInstance, ResourceId: string(id), TagKeys: remove,
-		}, nil)
-		if err != nil {
-			return tags, err
-		}
-	}
-	err = api.Call(c.Context, "ListTagsForResource", ssm.ListTagsForResourceRequest{
-		ResourceType: ssm.ResourceManagedInstance, ResourceId: string(id),
-	}, &tags)
-	return tags, err
 }
 
 func (e *env) nodeRename(c *cli.Context) error {
@@ -388,9 +314,9 @@ func (e *env) nodeRename(c *cli.Context) error {
 		return err
 	}
 	defer api.Close()
-	n, err := oneNode(c, api, c.Args().First(), true)
+	n, err := targets.One(c.Context, api, c.Args().First(), true)
 	if fleet.KindOf(err) == fleet.NotFound { // typed twice, the first time has taken the old name away
-		if renamed, again := oneNode(c, api, name, true); again == nil {
+		if renamed, again := targets.One(c.Context, api, name, true); again == nil {
 			n, err = renamed, nil
 		}
 	}
@@ -406,7 +332,7 @@ func (e *env) nodeRename(c *cli.Context) error {
 		return err
 	}
 	// It is renamed: that others cannot be asked for is no failure of that.
-	if same, err := describeNodes(c, api, fleet.DescribeNodesRequest{Nodes: []string{name}, Brief: true}); err == nil && len(same) > 1 {
+	if same, err := targets.Describe(c.Context, api, fleet.DescribeNodesRequest{Nodes: []string{name}, Brief: true}); err == nil && len(same) > 1 {
 		e.warningLines([]fleet.Warning{{Message: fmt.Sprintf("%d hosts are called %s now: commands must name them by ID", len(same), name)}})
 	}
 	was := n.Name
@@ -423,19 +349,4 @@ func until(now time.Time, at fleet.Instant) string {
 		return "expired"
 	}
 	return "in " + short(d)
-}
-
-// named is the nodes that a word names: as it is written, or else in any letter
-// case, as host names are.
-func (d *directory) named(word string) []*fleet.NodeView {
-	if found := d.byWord[word]; len(found) > 0 {
-		return found
-	}
-	var found []*fleet.NodeView
-	for i := range d.all {
-		if n := &d.all[i]; strings.EqualFold(n.Name, word) {
-			found = append(found, n)
-		}
-	}
-	return found
 }

@@ -17,6 +17,7 @@ import (
 	"fleet/node/feature/doorway"
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/operator/run"
 	"fleet/node/ssm"
 	"fleet/node/trust/authz"
 )
@@ -135,12 +136,12 @@ func mayFlags(c *cli.Context) ([]string, error) {
 		operation, user, limited := strings.Cut(word, ":")
 		i := slices.IndexFunc(known, func(k string) bool { return strings.EqualFold(k, operation) })
 		if i < 0 {
-			return nil, usagef("--may %q is no operation that is granted", word).withHint("one of %s", strings.Join(grantable(), ", "))
+			return nil, usagef("--may %q is no operation that is granted", word).WithHint("one of %s", strings.Join(grantable(), ", "))
 		}
 		permission := known[i]
 		if limited {
 			if permission += ":" + user; !authz.IsUser(permission) || strings.ContainsAny(user, "*?") {
-				return nil, usagef("--may %q is not of the form StartSession:USER", word).withHint("name one account, or use StartSession for all accounts")
+				return nil, usagef("--may %q is not of the form StartSession:USER", word).WithHint("name one account, or use StartSession for all accounts")
 			}
 		}
 		if !slices.Contains(may, permission) {
@@ -228,10 +229,10 @@ func (e *env) operatorAdd(c *cli.Context) error {
 		return err
 	}
 	if len(may) == 0 {
-		return usagef("what may %s do?", name).withHint("--may OPERATION,... or --admin; fleet operator add --help lists the operations")
+		return usagef("what may %s do?", name).WithHint("--may OPERATION,... or --admin; fleet operator add --help lists the operations")
 	}
 	if c.String("root-key") != "" && slices.ContainsFunc(may, authz.IsUser) {
-		return usagef("StartSession:USER cannot be granted with --root-key").withHint("add an operator with --admin, who can then grant it")
+		return usagef("StartSession:USER cannot be granted with --root-key").WithHint("add an operator with --admin, who can then grant it")
 	}
 	until, err := untilFlag(c, e.now())
 	if err != nil {
@@ -240,7 +241,7 @@ func (e *env) operatorAdd(c *cli.Context) error {
 	path := c.String("new")
 	if (path == "") == (c.String("key") == "") {
 		return usagef("name the key: either --key PUBLICKEY or --new FILE").
-			withHint("\"fleet login\" on the other machine makes a key and shows it")
+			WithHint("\"fleet login\" on the other machine makes a key and shows it")
 	}
 	var public fleet.PublicKey
 	if path == "" {
@@ -317,7 +318,7 @@ func (e *env) appointer(c *cli.Context) (*appointer, func(), error) {
 // rootAppointer signs with the root key and asks through this host's agent.
 func (e *env) rootAppointer(c *cli.Context) (*appointer, error) {
 	if c.String("until") != "" {
-		return nil, usagef("--until and --root-key exclude each other").withHint("leave --until out, and then: fleet operator put %s --until %s",
+		return nil, usagef("--until and --root-key exclude each other").WithHint("leave --until out, and then: fleet operator put %s --until %s",
 			c.Args().First(), c.String("until"))
 	}
 	local := e.local(c)
@@ -384,7 +385,7 @@ func (e *env) operatorPut(c *cli.Context) error {
 		}
 	}
 	if len(req.May) == 0 && !c.IsSet("until") {
-		return usagef("what changes?").withHint("--may OPERATION,..., --admin or --until DATE")
+		return usagef("what changes?").WithHint("--may OPERATION,..., --admin or --until DATE")
 	}
 	api, err := e.connect(c)
 	if err != nil {
@@ -496,7 +497,7 @@ func (e *env) goesOn(c *cli.Context, api *client.Client, name fleet.OperatorName
 			continue // the host ends it, as he may not have it any more
 		}
 		if cmd.Status == "Pending" || cmd.Status == "InProgress" {
-			e.warningLines([]fleet.Warning{{Message: "a command of his goes on: " + whatRan(cmd), Remedy: "fleet command cancel " + cmd.CommandId}})
+			e.warningLines([]fleet.Warning{{Message: "a command of his goes on: " + run.Summary(cmd), Remedy: "fleet command cancel " + cmd.CommandId}})
 		}
 	}
 }

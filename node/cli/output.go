@@ -11,6 +11,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/lib/datafile"
+	"fleet/node/operator"
 )
 
 // Forms of output.
@@ -188,13 +189,9 @@ func date(at fleet.Instant) string {
 	return time.Unix(0, at.Nanos()).Format(dateForm)
 }
 
-// count is "1 host", "2 hosts".
-func count(n int, one string) string {
-	if n == 1 {
-		return "1 " + one
-	}
-	return fmt.Sprintf("%d %ss", n, one)
-}
+func size(n uint64) string { return operator.Size(n) }
+
+func count(n int, noun string) string { return operator.Count(n, noun) }
 
 // removedBefore turns the error that there is no such thing into a word about it, for who
 // removes it: what is typed twice has the effect of once.

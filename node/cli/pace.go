@@ -6,7 +6,6 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/fleet"
-	"fleet/node/ssm"
 )
 
 // paceFlags are the limits of how many hosts run a command at once, and of how
@@ -20,23 +19,13 @@ func paceFlags(unless string) []cli.Flag {
 	}
 }
 
-// paceOf puts the limits of the command line into a request. Without a flag the
-// limits of old hold.
-func paceOf(c *cli.Context, req *ssm.SendCommandRequest, oldConcurrency, oldErrors string) error {
-	req.MaxConcurrency, req.MaxErrors = oldConcurrency, oldErrors
-	if c.IsSet("concurrency") {
-		req.MaxConcurrency = c.String("concurrency")
-		if fleet.CheckConcurrency(req.MaxConcurrency) != nil {
-			return usagef("--concurrency %q is neither a number of hosts from 1 on nor 1%% to 100%% of them", req.MaxConcurrency).
-				withHint("for example 10, or 25%%")
-		}
+// checkPace validates --concurrency and --max-errors.
+func checkPace(c *cli.Context) error {
+	if n := c.String("concurrency"); c.IsSet("concurrency") && fleet.CheckConcurrency(n) != nil {
+		return usagef("--concurrency %q is neither a number of hosts from 1 on nor 1%% to 100%% of them", n).WithHint("for example 10, or 25%%")
 	}
-	if c.IsSet("max-errors") {
-		req.MaxErrors = c.String("max-errors")
-		if fleet.CheckMaxErrors(req.MaxErrors) != nil {
-			return usagef("--max-errors %q is neither a number of hosts nor 0%% to 100%% of them", req.MaxErrors).
-				withHint("for example 0, to stop at the first error, or 10%%")
-		}
+	if n := c.String("max-errors"); c.IsSet("max-errors") && fleet.CheckMaxErrors(n) != nil {
+		return usagef("--max-errors %q is neither a number of hosts nor 0%% to 100%% of them", n).WithHint("for example 0, to stop at the first error, or 10%%")
 	}
 	return nil
 }

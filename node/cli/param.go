@@ -11,6 +11,7 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
+	"fleet/node/operator/definitions"
 	"fleet/node/spec/definition"
 	"fleet/raftfsm/entry"
 )
@@ -118,14 +119,14 @@ func (e *env) assignments(c *cli.Context) ([]client.Change, error) {
 	}
 	if c.Bool("secret") && (len(args) > 1 || strings.Contains(args[0], "=")) {
 		return nil, usagef("a secret is no argument: other users of this machine and the shell's history would see it").
-			withHint("fleet param put NAME --secret asks for it, or reads it from a pipe or --file FILE")
+			WithHint("fleet param put NAME --secret asks for it, or reads it from a pipe or --file FILE")
 	}
 	if c.IsSet("file") && (len(args) > 1 || strings.Contains(args[0], "=")) {
 		return nil, usagef("the value is an argument or in the file of --file, not both")
 	}
 	if !strings.Contains(args[0], "=") {
 		if len(args) > 2 {
-			return nil, usagef("fleet param put takes one value, and there are %d", len(args)-1).withHint("a value with spaces in quotes; several: NAME=VALUE NAME=VALUE")
+			return nil, usagef("fleet param put takes one value, and there are %d", len(args)-1).WithHint("a value with spaces in quotes; several: NAME=VALUE NAME=VALUE")
 		}
 		if len(args) == 2 {
 			return []client.Change{change(args[0], args[1])}, nil
@@ -207,7 +208,7 @@ func (e *env) paramPut(c *cli.Context) error {
 		maps.DeleteFunc(i.Attributes, func(k, v string) bool { return v == "" || k == definition.ParameterType && v == definition.TypeString })
 		if isSecret(i.Attributes) && (c.NArg() > 1 || strings.Contains(c.Args().First(), "=")) {
 			return usagef("%s is a secret, and none is an argument: other users of this machine and the shell's history would see it", i.Name).
-				withHint("fleet param put %s --secret asks for it, or reads it from a pipe or --file FILE", i.Name)
+				WithHint("fleet param put %s --secret asks for it, or reads it from a pipe or --file FILE", i.Name)
 		}
 	}
 	var only *uint32
@@ -270,7 +271,7 @@ func (e *env) operatorsValues(c *cli.Context, path string, names []string, open 
 	if len(all.Missing) > 0 {
 		all.Definitions = nil
 		for _, name := range names {
-			v, err := findDefinition(c, api, parameters, name)
+			v, err := definitions.Find(c.Context, api, parameters.typ, name)
 			if err != nil {
 				return nil, err
 			}

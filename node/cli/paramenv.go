@@ -9,6 +9,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/fleet"
+	"fleet/node/operator/run"
 	"fleet/node/system/process"
 )
 
@@ -98,7 +99,7 @@ func (e *env) paramEnv(c *cli.Context) error {
 		if slices.Contains(shellVariables, v.name) {
 			e.warningLines([]fleet.Warning{v.warning("sets " + v.name + ", which bash or zsh reserves")})
 		}
-		fmt.Fprintf(e.out, "export %s=%s\n", v.name, quoteWord(v.value))
+		fmt.Fprintf(e.out, "export %s=%s\n", v.name, run.Quote(v.value))
 	}
 	return err
 }

@@ -1,23 +1,19 @@
 package cli
 
 import (
-	"cmp"
-	"encoding/json"
+	"errors"
 	"fmt"
-	"io"
-	"maps"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
-	"fleet/node/feature/patch"
 	"fleet/node/fleet"
-	"fleet/node/spec/definition"
-	"fleet/node/ssm"
+	"fleet/node/operator/patching"
+	"fleet/node/operator/rollout"
+	"fleet/node/operator/targets"
 )
 
 const patchExits = `
@@ -125,41 +121,23 @@ Examples:
 	}
 }
 
-// patchHost is what is known of one host's patches.
-type patchHost struct {
-	InstanceId fleet.NodeID  `json:"InstanceId"`
-	Name       string        `json:"Name"`
-	CommandId  string        `json:"CommandId,omitempty"`
-	Status     string        `json:"Status,omitempty"` // of the command there
-	Reason     string        `json:"Reason,omitempty"`
-	Report     *patch.Report `json:"Report,omitempty"` // absent: unknown
-	Silent     bool          `json:"Silent,omitempty"` // the report is the last of a host that says nothing any more
-
-	Compliance string   `json:"Compliance"` // COMPLIANT, NON_COMPLIANT or UNKNOWN
-	PatchGroup string   `json:"PatchGroup,omitempty"`
-	Legacy     bool     `json:"Legacy,omitempty"` // see patch.Report.Legacy
-	Warnings   []string `json:"Warnings,omitempty"`
-}
-
-func newPatchHost(n fleet.NodeView) *patchHost {
-	return &patchHost{InstanceId: n.InstanceId, Name: firstOf(n.Name, string(n.InstanceId)), PatchGroup: n.Labels[definition.PatchGroup]}
-}
-
-// untouched reports whether a command did nothing there.
-func (h *patchHost) untouched() bool { return h.Status == "" || h.Status == fleet.Terminated.Details() }
-
-// patching is one of these commands at work.
-type patching struct {
+// patchView prints the patches of some hosts.
+type patchView struct {
 	*env
-	c     *cli.Context
-	api   *client.Client
-	hosts map[fleet.NodeID]*patchHost
-	nodes []fleet.NodeView
+	*patching.Set
+	c   *cli.Context
+	api *client.Client
+}
+
+func (e *env) viewPatches(c *cli.Context, api *client.Client, nodes []fleet.NodeView) *patchView {
+	p := &patchView{e, patching.NewSet(nodes, e.now()), c, api}
+	p.At = c.String("at")
+	return p
 }
 
 // newPatching finds the hosts that are meant; without a word about that all of them, if
 // they may be.
-func (e *env) newPatching(c *cli.Context, all bool) (*patching, error) {
+func (e *env) newPatching(c *cli.Context, all bool) (*patchView, error) {
 	if err := checkForm(c); err != nil {
 		return nil, err
 	}
@@ -173,7 +151,7 @@ func (e *env) newPatching(c *cli.Context, all bool) (*patching, error) {
 			return nil, err
 		}
 	}
-	s, _, err := readSelection(c)
+	selector, err := readSelection(c)
 	if err != nil {
 		return nil, err
 	}
@@ -181,147 +159,32 @@ func (e *env) newPatching(c *cli.Context, all bool) (*patching, error) {
 	if err != nil {
 		return nil, err
 	}
-	p := &patching{env: e, c: c, api: api, hosts: map[fleet.NodeID]*patchHost{}}
-	if err := s.resolve(c, api); err != nil {
-		api.Close()
-		return nil, err
+	s, err := targets.Resolve(c.Context, api, selector)
+	if err == nil {
+		e.notes(s.Notes)
+		err = s.Require()
 	}
-	e.notes(s.notes)
-	if len(s.nodes) == 0 {
-		api.Close()
-		return nil, fleet.Errorf(fleet.NotFound, "no node matches").WithHint("see the labels: fleet node ls")
-	}
-	p.nodes = s.nodes
-	for _, n := range s.nodes {
-		p.hosts[n.InstanceId] = newPatchHost(n)
-	}
-	return p, nil
-}
-
-// sorted is the hosts by name.
-func (p *patching) sorted() []*patchHost {
-	return slices.SortedFunc(maps.Values(p.hosts), func(a, b *patchHost) int {
-		return cmp.Or(naturalCompare(a.Name, b.Name), cmp.Compare(a.InstanceId, b.InstanceId))
-	})
-}
-
-// parameters are those of every command of these.
-func (p *patching) parameters(operation string) (map[string][]string, error) {
-	params := map[string][]string{"Operation": {operation}, "Format": {"json"}}
-	timeout, err := durationFlag(p.c, "timeout")
-	switch {
-	case err != nil:
-		return nil, err
-	case timeout != 0 && (timeout < time.Minute || timeout > 48*time.Hour):
-		return nil, usagef("--timeout %s: from 1m to 48h", p.c.String("timeout"))
-	case timeout != 0:
-		params["executionTimeout"] = []string{strconv.Itoa(int(timeout / time.Second))}
-	}
-	if only := p.c.String("only"); only != "" {
-		params["InstallOverrideList"] = []string{only}
-	}
-	if p.c.IsSet("only") && strings.Trim(p.c.String("only"), ", \t\r\n") == "" {
-		return nil, usagef("--only names no patch").withHint("leave it out to install everything that the baseline approves")
-	}
-	if list := p.c.String("allow-remove"); list != "" {
-		params["AllowRemove"] = []string{list}
-	}
-	if when := p.c.String("reboot"); when != "" || p.c.IsSet("reboot") {
-		option, ok := map[string]string{"if-needed": "RebootIfNeeded", "never": "NoReboot"}[when]
-		if !ok {
-			return nil, usagef("--reboot %q is neither if-needed nor never", when)
-		}
-		params["RebootOption"] = []string{option}
-	}
-	if operation == patch.Scan && slices.ContainsFunc([]string{"only", "baseline", "allow-remove"}, p.c.IsSet) {
-		params["Preview"] = []string{"true"}
-	}
-	if name := p.c.String("baseline"); name != "" {
-		find := func() (*fleet.DefinitionView, error) { return findDefinition(p.c, p.api, baselines, name) }
-		if definition.BuiltIn(name) {
-			find = func() (*fleet.DefinitionView, error) { return builtInBaseline(name) }
-		}
-		v, err := find()
-		if err != nil {
-			return nil, err
-		}
-		params["Baselines"] = []string{patch.Carry(fmt.Sprintf("%s:%d", v.Name, v.Version), nil, v.Bytes())}
-	}
-	return params, nil
-}
-
-// run sends a command and takes the reports of hosts as they come.
-func (p *patching) run(nodes []fleet.NodeView, req *ssm.SendCommandRequest, done func(*patchHost)) error {
-	req.DocumentName = patch.Document
-	if err := nameDocument(req); err != nil {
-		return err
-	}
-	if err := p.bindPatches(p.c, p.api, req, nodes); err != nil {
-		return err
-	}
-	(&selection{named: true, nodes: nodes}).fill(req)
-	var sent ssm.SendCommandResult
-	if err := p.api.Call(p.c.Context, "SendCommand", req, &sent); err != nil {
-		return err
-	}
-	err := p.watch(sent.Command.CommandId, done)
 	if err != nil {
-		fmt.Fprintf(p.err, "it goes on without this terminal: fleet command attach %s, and then fleet patch status\n", sent.Command.CommandId)
+		api.Close()
+		return nil, err
 	}
-	return err
+	return e.viewPatches(c, api, s.Nodes), nil
 }
 
-// maxRollout is how long a terminal waits while the quorum does not answer.
-const maxRollout = 24 * time.Hour
-
-// watch takes what the hosts of a command say.
-func (p *patching) watch(id string, done func(*patchHost)) error {
-	heard := map[fleet.NodeID]bool{}
-	req := fleet.WatchCommandRequest{CommandId: fleet.CommandID(id), Output: true}
-	return p.untilOver(p.c, p.api, req, p.now().Add(maxRollout), func(i *fleet.InvocationEvent) error {
-		h := p.hosts[i.InstanceId]
-		if !i.Final || heard[i.InstanceId] || h == nil {
-			return nil
-		}
-		r, err := p.report(id, i)
-		if err != nil {
-			return err
-		}
-		heard[i.InstanceId] = true
-		h.CommandId, h.Status, h.Reason = id, i.StatusDetails, i.Reason
-		if r != nil {
-			if h.Report = r; r.Legacy() && r.Doubt() != "" && h.Status == "Success" {
-				h.Status, h.Reason = "Failed", r.Doubt() // as a current agent reports it
-			}
-		}
-		if done != nil {
-			done(h)
-		}
-		return nil
-	})
-}
-
-// maxPatchReport is far more than the report of a host of which every package is old.
-const maxPatchReport = 4 << 20
-
-// report reads what a host wrote; nil if it is no report.
-func (p *patching) report(command string, i *fleet.InvocationEvent) (*patch.Report, error) {
-	text := []byte(i.Stdout.Text)
-	if i.Stdout.Truncated {
-		out, err := p.api.Output(p.c.Context, fleet.GetCommandOutputRequest{CommandId: fleet.CommandID(command), InstanceId: i.InstanceId})
-		if err != nil {
-			return nil, err
-		}
-		text, err = io.ReadAll(io.LimitReader(out, maxPatchReport))
-		if err := cmp.Or(err, out.Close()); err != nil {
-			return nil, err
-		}
+// patchOptions reads the flags that scans and installations share.
+func patchOptions(c *cli.Context) (o patching.Options, err error) {
+	o = patching.Options{Only: c.String("only"), AllowRemove: c.String("allow-remove"), Baseline: c.String("baseline")}
+	o.Reboot = map[string]string{"if-needed": "RebootIfNeeded", "never": "NoReboot"}[c.String("reboot")]
+	switch o.Timeout, err = durationFlag(c, "timeout"); {
+	case err != nil:
+	case o.Timeout != 0 && (o.Timeout < time.Minute || o.Timeout > 48*time.Hour):
+		err = usagef("--timeout %s: from 1m to 48h", c.String("timeout"))
+	case c.IsSet("only") && strings.Trim(o.Only, ", \t\r\n") == "":
+		err = usagef("--only names no patch").WithHint("leave it out to install everything that the baseline approves")
+	case c.IsSet("reboot") && o.Reboot == "":
+		err = usagef("--reboot %q is neither if-needed nor never", c.String("reboot"))
 	}
-	r := new(patch.Report)
-	if json.Unmarshal(text, r) != nil || r.Operation == "" {
-		return nil, nil // somebody ran it by hand for text, or it never began
-	}
-	return r, nil
+	return o, err
 }
 
 func (e *env) patchScan(c *cli.Context, plan bool) error {
@@ -330,41 +193,17 @@ func (e *env) patchScan(c *cli.Context, plan bool) error {
 		return err
 	}
 	defer p.api.Close()
-	params, err := p.parameters(patch.Scan)
+	options, err := patchOptions(c)
 	if err != nil {
 		return err
 	}
-	silent, err := lost(c.Context, p.api, namesOf(p.nodes), false)
-	if err != nil {
-		return err
-	}
-	for id := range silent {
-		p.hosts[id].Reason = "the fleet does not hear it"
-	}
-	online := slices.DeleteFunc(slices.Clone(p.nodes), func(n fleet.NodeView) bool { _, is := silent[n.InstanceId]; return is })
-	if e.errTTY {
-		fmt.Fprintf(e.err, "%s read the lists of their mirrors ...\n", count(len(online), "host"))
-	}
-	if len(online) > 0 {
-		scan := func() error { // 50 at once spare the mirrors. A host that fails says nothing of the others.
-			return p.run(online, &ssm.SendCommandRequest{
-				Parameters: maps.Clone(params), TimeoutSeconds: int(defaultDelivery / time.Second), Comment: "look for missing patches", MaxConcurrency: "50", MaxErrors: fleet.Unlimited,
-			}, nil)
+	preview := slices.ContainsFunc([]string{"only", "baseline", "allow-remove"}, c.IsSet)
+	err = p.Scan(c.Context, p.api, options, preview, func(hosts int) {
+		if e.errTTY {
+			fmt.Fprintf(e.err, "%s read the lists of their mirrors ...\n", count(hosts, "host"))
 		}
-		err := scan()
-		if needsNewerVoters(err) && params["AllowRemove"] == nil {
-			e.notes([]string{"the voters run an older release without previews, so this plan replaces the hosts' status until the next scan"})
-			delete(params, "Preview")
-			err = scan()
-		}
-		if err != nil {
-			return err
-		}
-	}
-	if params["Preview"] == nil {
-		p.awaitIndex()
-	}
-	if err := p.checkBaselines(false); err != nil {
+	})
+	if p.report(err); err != nil {
 		return err
 	}
 	if plan {
@@ -372,29 +211,55 @@ func (e *env) patchScan(c *cli.Context, plan bool) error {
 	} else {
 		err = p.printStatus()
 	}
-	if err == nil && (p.matchedNothing() || slices.ContainsFunc(p.sorted(), func(h *patchHost) bool { return h.Status != "Success" })) {
+	if err == nil && (p.matchedNothing() || slices.ContainsFunc(p.Sorted(), func(h *patching.Host) bool { return h.Status != "Success" })) {
 		return exitError(ExitSome)
 	}
 	return err
 }
 
-// matchedNothing reports the patterns of --only that match on no host. Matching on only
-// some hosts is normal: not every host has every package.
-func (p *patching) matchedNothing() (some bool) {
-	hosts, misses := 0, map[string]int{}
-	for _, h := range p.hosts {
-		if h.Report != nil && h.Report.Product != "" {
-			hosts++
-			for _, pattern := range h.Report.Unmatched {
-				misses[pattern]++
-			}
+// report prints the notes of a scan or installation that ended with err.
+func (p *patchView) report(err error) {
+	p.notes(p.Notes)
+	if detached, ok := errors.AsType[*rollout.Detached](err); ok {
+		fmt.Fprintf(p.err, "it goes on without this terminal: fleet command attach %s, and then fleet patch status\n", detached.CommandID)
+	}
+}
+
+// matchedNothing reports the patterns of --only that match on no host.
+func (p *patchView) matchedNothing() bool {
+	patterns := p.Unmatched()
+	for _, pattern := range patterns {
+		fmt.Fprintf(p.err, "--only %s matches nothing: no installed package, update or advisory has that name\n", escapeCell(pattern))
+	}
+	return len(patterns) > 0
+}
+
+// load reads the stored results, and applies --max-age.
+func (p *patchView) load() error {
+	age, err := durationFlag(p.c, "max-age")
+	if err != nil {
+		return err
+	}
+	return p.Load(p.c.Context, p.api, patching.MaxAge{Duration: age, Text: p.c.String("max-age")})
+}
+
+func maxAgeFlag() cli.Flag {
+	return &cli.StringFlag{Name: "max-age", Usage: "count a host as unknown if its patch scan is older than `DURATION`, such as 7d"}
+}
+
+func (e *env) patchStatus(c *cli.Context) error {
+	p, err := e.newPatching(c, true)
+	if err != nil {
+		return err
+	}
+	defer p.api.Close()
+	if c.IsSet("at") {
+		if err := p.HostsOfTheDay(c.Context, p.api, !slices.ContainsFunc([]string{"node", "target", "exclude", "label"}, c.IsSet)); err != nil {
+			return err
 		}
 	}
-	for _, pattern := range slices.Sorted(maps.Keys(misses)) {
-		if misses[pattern] >= hosts {
-			fmt.Fprintf(p.err, "--only %s matches nothing: no installed package, update or advisory has that name\n", escapeCell(pattern))
-			some = true
-		}
+	if err := p.load(); err != nil {
+		return err
 	}
-	return some
+	return p.printStatus()
 }

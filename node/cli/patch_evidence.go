@@ -2,7 +2,6 @@ package cli
 
 import (
 	"encoding/csv"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -11,42 +10,21 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/feature/patch"
+	"fleet/node/operator/patching"
+	"fleet/node/operator/query"
 )
 
 // This file exports the patch state of hosts for auditors.
 
-// explain is everything that qualifies a host's status, apart from its patches.
-func (h *patchHost) explain() string {
-	all := []string{h.doubt()}
-	if r := h.Report; r != nil {
-		all = append(all, r.Error, withheld(r.Security))
-		for _, why := range r.Reboot {
-			all = append(all, "needs a reboot: "+why)
-		}
-		for _, name := range r.Restart {
-			all = append(all, "needs a restart: "+name)
-		}
-		if all = append(all, r.Notes...); r.Legacy() {
-			all = append(all, legacyResult)
-		}
-	}
-	return strings.Join(slices.DeleteFunc(slices.Compact(append(all, h.Warnings...)), func(s string) bool { return s == "" }), "; ")
-}
-
-// offending are the patches that make a host non-compliant.
-func offending(r *patch.Report) []patch.Patch {
-	return r.Of(patch.Missing, patch.Failed, patch.InstalledRejects, patch.PendingReboot)
-}
-
 // writeCSV writes one record per host. Counts that are not known are empty.
-func (p *patching) writeCSV() error {
+func (p *patchView) writeCSV() error {
 	header := []string{
 		"as_of", "host", "host_id", "status", "reason", "patch_group", "system", "baseline", "scanned", "scan_age_hours", "missing", "failed", "critical",
 		"patches", "pending_updates", "security_waiting", "security_rejected", "security_pinned", "security_not_approved",
 	}
-	rows, asOf := [][]string{header}, p.asOf()
-	for _, h := range p.sorted() {
-		row := []string{asOf.UTC().Format(time.RFC3339), h.Name, string(h.InstanceId), h.compliance(), h.explain(), h.PatchGroup}
+	rows, asOf := [][]string{header}, p.AsOf()
+	for _, h := range p.Sorted() {
+		row := []string{asOf.UTC().Format(time.RFC3339), h.Name, string(h.InstanceId), h.Verdict(), h.Explain(), h.PatchGroup}
 		numbers := func(all ...int) {
 			for _, n := range all {
 				row = append(row, strconv.Itoa(n))
@@ -55,7 +33,7 @@ func (p *patching) writeCSV() error {
 		if r := h.Report; r != nil && r.Product != "" {
 			var names []string
 			critical := 0
-			for _, one := range offending(r) {
+			for _, one := range patching.Offending(r) {
 				if names = append(names, one.Name+"="+firstOf(one.Offered, one.Version)); one.Critical() {
 					critical++
 				}
@@ -78,19 +56,19 @@ func (e *env) patchStanding(c *cli.Context, api *client.Client) (*standing, erro
 	if _, err := durationFlag(c, "max-age"); err != nil {
 		return nil, err
 	}
-	p := &patching{env: e, c: c, api: api}
-	if err := p.hostsOfTheDay(true); err != nil {
+	p := e.viewPatches(c, api, nil)
+	if err := p.HostsOfTheDay(c.Context, api, true); err != nil {
 		return nil, err
 	}
-	if err := p.known(); invalidQuery(err) {
+	if err := p.load(); query.Rejected(err) {
 		s := newStanding(name, title, severity, nil)
 		return s, s.fail(c, api, err)
 	} else if err != nil {
 		return nil, err
 	}
 	var verdicts []hostVerdict
-	for _, h := range p.hosts {
-		v := hostVerdict{ID: h.InstanceId, Name: h.Name, Status: h.compliance(), Reason: h.explain()}
+	for _, h := range p.Hosts {
+		v := hostVerdict{ID: h.InstanceId, Name: h.Name, Status: h.Verdict(), Reason: h.Explain()}
 		if r := h.Report; r != nil {
 			if v.Captured = r.Ended; r.Baseline != "" {
 				v.Reason = strings.TrimPrefix(v.Reason+"; baseline "+r.Baseline, "; ")
@@ -98,7 +76,7 @@ func (e *env) patchStanding(c *cli.Context, api *client.Client) (*standing, erro
 			if r.Legacy() && v.Status == verdictCompliant { // it never checked its evidence
 				v.Status = verdictUnknown
 			}
-			for _, one := range offending(r) {
+			for _, one := range patching.Offending(r) {
 				v.Status, v.Rows = verdictNonCompliant, append(v.Rows, map[string]any{
 					"Package": one.Name, "Installed": one.Version, "Offered": strings.TrimSpace(one.Replacement + " " + one.Offered), "State": one.State,
 					"Classification": one.Classification, "Severity": one.Severity, "IDs": strings.Join(one.IDs, ","), "Reason": one.Reason,

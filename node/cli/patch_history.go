@@ -2,7 +2,6 @@ package cli
 
 import (
 	"encoding/csv"
-	"fmt"
 	"io"
 	"strconv"
 	"strings"
@@ -13,13 +12,16 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/feature/patch"
 	"fleet/node/fleet"
+	"fleet/node/operator/patching"
+	"fleet/node/operator/targets"
+	"fleet/node/spec/nodeset"
 	"fleet/node/ssm"
 )
 
 func (e *env) patchHistory(c *cli.Context, api *client.Client) error {
 	req := ssm.ListCommandsRequest{Filters: []ssm.CommandFilter{{Key: "DocumentName", Value: patch.Document}}}
 	if host := c.Args().First(); host != "" {
-		node, err := oneNode(c, api, host, true)
+		node, err := targets.One(c.Context, api, host, true)
 		if err != nil {
 			return err
 		}
@@ -51,52 +53,37 @@ func (e *env) patchHistory(c *cli.Context, api *client.Client) error {
 
 // packageHistory lists the rows of patch_change, of one host or all.
 func (e *env) packageHistory(c *cli.Context, api *client.Client, host string) error {
-	sql := `SELECT strftime('%Y-%m-%dT%H:%M:%SZ', Time) AS Time, node AS Host, Name || '.' || Architecture AS Package, Action, OldVersion, NewVersion,
-Result, Reboot, Operator, ExecutionId AS CommandId, node_id AS InstanceId, IDs, Reason FROM patch_change c WHERE true`
-	if host != "" {
-		sql += " AND node_id = " + sqlText(host)
-	}
+	var since time.Time
+	var limit int
+	var err error
 	if c.IsSet("since") {
-		since, err := parseWhen("since", c.String("since"), e.now().UTC(), false)
-		if err != nil {
+		if since, err = parseWhen("since", c.String("since"), e.now().UTC(), false); err != nil {
 			return err
 		}
-		sql += " AND c.Time >= " + sqlText(since.UTC().Format(time.DateTime))
 	}
-	sql += " ORDER BY 1 DESC, 2, node_id, 3, 4"
-	if c.IsSet("limit") && c.Int("limit") > 0 {
-		sql = fmt.Sprintf("SELECT * FROM (%s LIMIT %d)", sql, c.Int("limit"))
+	if c.IsSet("limit") {
+		limit = c.Int("limit")
 	}
-	changes, names := []patch.Row{}, []string{}
-	a, err := eachRow(c, api, sql, func(row patch.Row) { changes, names = append(changes, row), append(names, row["Package"]) })
-	if invalidQuery(err) {
-		return fleet.Errorf(fleet.Invalid, "%w", err).WithHint("the package history requires upgraded voters; if they are, narrow it with a HOST or --since")
-	} else if err != nil {
+	h, err := patching.Changes(c.Context, api, host, since, limit)
+	if err != nil {
 		return err
 	}
-	var silent []string
-	for _, u := range a.Unknown {
-		if host == "" || host == string(u.InstanceId) {
-			silent = append(silent, u.Name)
-		}
+	if len(h.Unknown) > 0 {
+		e.notes([]string{"changes may be missing for hosts that are offline or run an older release: " + nodeset.Fold(h.Unknown)})
 	}
-	if len(silent) > 0 {
-		e.notes([]string{"changes may be missing for hosts that are offline or run an older release: " + foldNames(silent)})
-	}
+	var names []string
 	rows := [][]string{{"time", "host", "package", "action", "old_version", "new_version", "result", "reboot", "operator", "command_id", "host_id", "ids", "reason"}}
-	for _, change := range changes {
+	for _, change := range h.Changes {
 		var row []string
-		for _, column := range a.Columns {
+		for _, column := range h.Columns {
 			row = append(row, change[column])
 		}
-		rows = append(rows, row)
+		rows, names = append(rows, row), append(names, change["Package"])
 	}
 	if c.String("output") == formCSV {
 		return writeRows(csv.NewWriter(e.out), rows)
 	}
-	return e.print(c, result{value: struct {
-		Changes []patch.Row `json:"Changes"`
-	}{changes}, names: names, table: func(w io.Writer) {
+	return e.print(c, result{value: h, names: names, table: func(w io.Writer) {
 		header := []string{"TIME", "HOST", "PACKAGE", "ACTION", "OLD", "NEW", "RESULT", "REBOOT", "OPERATOR"}
 		t := newTable(header...)
 		for _, row := range rows[1:] {

@@ -3,7 +3,6 @@ package cli
 import (
 	"encoding/json"
 	"fmt"
-	"io"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -12,7 +11,6 @@ import (
 
 	"fleet/node/devfleet"
 	"fleet/node/feature/patch"
-	"fleet/node/fleet"
 )
 
 // The hosts have results in the form of 143d6b2, which needs no package manager to read.
@@ -65,31 +63,12 @@ func TestPatchStatus(t *testing.T) {
 	run(ExitUsage, "--only names no patch", "patch", "install", "node01", "--only", "")
 }
 
-func TestOnlyMustMatchSomewhere(t *testing.T) {
-	host := func(unmatched ...string) *patchHost {
-		return &patchHost{Report: &patch.Report{Product: "Debian12", Unmatched: unmatched}}
-	}
-	for want, other := range map[bool]*patchHost{false: host(), true: host("nginx")} {
-		p := &patching{env: &env{err: io.Discard}, hosts: map[fleet.NodeID]*patchHost{"a": host("nginx"), "b": other, "offline": {}}}
-		if got := p.matchedNothing(); got != want {
-			t.Errorf("beside a host that misses %q: %v, want %v", other.Report.Unmatched, got, want)
-		}
-	}
-}
-
 func TestPlanOfBrokenPackage(t *testing.T) {
 	r := &patch.Report{
 		Format: 2, Patches: []patch.Patch{{Name: "a.all", Version: "2", Offered: "3", State: patch.Failed, Reason: "not configured"}},
 		Plan: &patch.Plan{Repair: []string{"a.all"}, Steps: []patch.Step{{Action: patch.Upgrade, Name: "a.all", From: "2", To: "3"}}},
 	}
-	if got, want := fmt.Sprint(new(patching).planRows(r)), "[[upgrade a.all 2 3 patch] [repair a.all 2  not configured]]"; got != want {
+	if got, want := fmt.Sprint(new(patchView).planRows(r)), "[[upgrade a.all 2 3 patch] [repair a.all 2  not configured]]"; got != want {
 		t.Errorf("got %s, want %s", got, want)
-	}
-}
-
-func TestEvidenceNamesWithheldFixes(t *testing.T) {
-	h := patchHost{Report: &patch.Report{Format: 2, Product: "Debian12", Security: patch.Withheld{Unapproved: 8}}}
-	if got, want := h.explain(), "security fixes left out: 0 waiting, 0 rejected, 0 pinned, 8 not approved"; got != want {
-		t.Errorf("got %q, want %q", got, want)
 	}
 }

@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"cmp"
 	"fmt"
 	"io"
 	"maps"
@@ -15,103 +14,42 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/feature/patch"
 	"fleet/node/fleet"
+	"fleet/node/operator/patching"
+	"fleet/node/operator/targets"
+	"fleet/node/spec/nodeset"
 )
 
-// missingPatch is a patch with all hosts that miss it.
-type missingPatch struct {
-	patch.Patch
-	hosts []string
-}
-
-// patches groups what hosts miss: the critical first, then what has been missing for
-// longest.
-func (p *patching) patches(states ...patch.State) []*missingPatch {
-	by := map[string]*missingPatch{}
-	for _, h := range p.sorted() {
-		if h.Report == nil {
-			continue
-		}
-		for _, one := range h.Report.Of(states...) {
-			key := strings.Join([]string{one.Name, one.Offered, string(one.State), one.Reason}, "\n")
-			if by[key] == nil {
-				by[key] = &missingPatch{Patch: one}
-			}
-			m := by[key]
-			if m.hosts = append(m.hosts, h.Name); one.Since.Before(m.Since) {
-				m.Since = one.Since
-			}
-		}
-	}
-	rank := func(m *missingPatch) int {
-		switch {
-		case m.Critical():
-			return 0
-		case m.Classification == "Security":
-			return 1
-		}
-		return 2
-	}
-	return slices.SortedFunc(maps.Values(by), func(a, b *missingPatch) int {
-		return cmp.Or(cmp.Compare(rank(a), rank(b)), a.Since.Compare(b.Since), strings.Compare(a.Name, b.Name), strings.Compare(a.Reason, b.Reason))
-	})
-}
-
-// patchSums is the fleet in one line.
-type patchSums struct {
-	Compliant int `json:"Compliant"`
-	Missing   int `json:"Missing"`  // hosts that miss something
-	Critical  int `json:"Critical"` // of those: something critical
-	Unknown   int `json:"Unknown"`
-}
-
-func (p *patching) sums() (s patchSums) {
-	for _, h := range p.hosts {
-		switch h.compliance() {
-		case verdictUnknown:
-			s.Unknown++
-		case verdictCompliant:
-			s.Compliant++
-		default:
-			s.Missing++
-			if slices.ContainsFunc(h.Report.Of(patch.Missing, patch.Failed), func(p patch.Patch) bool { return p.Critical() }) {
-				s.Critical++
-			}
-		}
-	}
-	return s
-}
-
 // show prints the hosts, with a table of them for people.
-func (p *patching) show(table func(io.Writer)) error {
-	for _, h := range p.hosts {
-		h.Compliance, h.Legacy = h.compliance(), h.Report != nil && h.Report.Legacy()
+func (p *patchView) show(table func(io.Writer)) error {
+	for _, h := range p.Hosts {
+		h.Compliance, h.Legacy = h.Verdict(), h.Report != nil && h.Report.Legacy()
 	}
 	if p.c.String("output") == formCSV {
 		return p.writeCSV()
 	}
 	return p.print(p.c, result{value: struct {
-		Hosts patchSums    `json:"Hosts"`
-		Nodes []*patchHost `json:"Nodes"`
-	}{p.sums(), p.sorted()}, names: p.incompliant(), table: func(w io.Writer) {
+		Hosts patching.Sums    `json:"Hosts"`
+		Nodes []*patching.Host `json:"Nodes"`
+	}{p.Sums(), p.Sorted()}, names: p.incompliant(), table: func(w io.Writer) {
 		table(w)
 		p.remarks(w)
 	}})
 }
 
-func (p *patching) printStatus() error {
+func (p *patchView) printStatus() error {
 	return p.show(func(w io.Writer) {
-		s := p.sums()
+		s := p.Sums()
 		fmt.Fprintf(w, "hosts: %d compliant, %d missing (%d critical), %d unknown\n", s.Compliant, s.Missing, s.Critical, s.Unknown)
-		p.patchTable(w, p.patches(patch.Failed, patch.Missing, patch.InstalledRejects))
+		p.patchTable(w, p.Patches(patch.Failed, patch.Missing, patch.InstalledRejects))
 		p.changeTable(w)
 	})
 }
 
 // incompliant are the names of hosts of which somebody should do something.
-func (p *patching) incompliant() []string {
+func (p *patchView) incompliant() []string {
 	names := []string{}
-	for _, h := range p.sorted() {
-		if h.compliance() != verdictCompliant {
+	for _, h := range p.Sorted() {
+		if h.Verdict() != verdictCompliant {
 			names = append(names, h.Name)
 		}
 	}
@@ -121,7 +59,7 @@ func (p *patching) incompliant() []string {
 // reasonWidth is how much of a reason fits into a table. Longer ones are remarks too.
 const reasonWidth = 60
 
-func (p *patching) patchTable(w io.Writer, all []*missingPatch) {
+func (p *patchView) patchTable(w io.Writer, all []*patching.Missing) {
 	if len(all) == 0 {
 		return
 	}
@@ -140,21 +78,21 @@ func (p *patching) patchTable(w io.Writer, all []*missingPatch) {
 		if !m.Since.IsZero() {
 			since = m.Since.Format(time.DateOnly)
 		}
-		t.add(m.Name, strings.TrimSpace(m.Replacement+" "+firstOf(m.Offered, m.Version)), firstOf(m.Classification, "-"), firstOf(severity, "-"), since, state, strconv.Itoa(len(m.hosts)), foldNames(m.hosts))
+		t.add(m.Name, strings.TrimSpace(m.Replacement+" "+firstOf(m.Offered, m.Version)), firstOf(m.Classification, "-"), firstOf(severity, "-"), since, state, strconv.Itoa(len(m.Hosts)), nodeset.Fold(m.Hosts))
 	}
 	t.write(w)
 }
 
 // remarks says what else somebody should do, with the hosts that it is so on.
-func (p *patching) remarks(w io.Writer) {
+func (p *patchView) remarks(w io.Writer) {
 	by := map[string][]string{}
-	add := func(h *patchHost, format string, args ...any) {
+	add := func(h *patching.Host, format string, args ...any) {
 		text := fmt.Sprintf(format, args...)
 		by[text] = append(by[text], h.Name)
 	}
-	for _, h := range p.sorted() {
+	for _, h := range p.Sorted() {
 		r := h.Report
-		if why := h.doubt(); why != "" {
+		if why := h.Doubt(); why != "" {
 			add(h, "unknown: %s", why)
 		}
 		for _, text := range h.Warnings {
@@ -167,12 +105,12 @@ func (p *patching) remarks(w io.Writer) {
 			add(h, "%s", r.Error)
 		}
 		if r.Legacy() {
-			add(h, "%s", legacyResult)
+			add(h, "%s", patching.LegacyResult)
 		}
 		if h.CommandId == "" { // a stored result
 			add(h, "scanned %s", p.age(r))
 		}
-		if text := withheld(r.Security); text != "" {
+		if text := patching.Withheld(r.Security); text != "" {
 			add(h, "%s", text)
 		}
 		for _, one := range r.Of(patch.Missing, patch.Failed) {
@@ -206,18 +144,18 @@ func (p *patching) remarks(w io.Writer) {
 		fmt.Fprintln(w)
 	}
 	for _, text := range slices.Sorted(maps.Keys(by)) {
-		fmt.Fprintln(w, escapeCell(foldNames(by[text])+"  "+text))
+		fmt.Fprintln(w, escapeCell(nodeset.Fold(by[text])+"  "+text))
 	}
 }
 
 func (e *env) patchShow(c *cli.Context, api *client.Client) error {
-	node, err := oneNode(c, api, c.Args().First(), true)
+	node, err := targets.One(c.Context, api, c.Args().First(), true)
 	if err != nil {
 		return err
 	}
-	h := newPatchHost(*node)
-	p := &patching{env: e, c: c, api: api, hosts: map[fleet.NodeID]*patchHost{h.InstanceId: h}}
-	if err := p.known(); err != nil {
+	p := e.viewPatches(c, api, []fleet.NodeView{*node})
+	h := p.Hosts[node.InstanceId]
+	if err := p.load(); err != nil {
 		return err
 	}
 	if h.Report == nil {
@@ -227,16 +165,14 @@ func (e *env) patchShow(c *cli.Context, api *client.Client) error {
 		r := h.Report
 		properties(w, "host", h.Name, "system", r.Product, "baseline", r.Baseline, "state", r.Summary(), "seen", date(fleet.InstantOf(r.Ended.UnixNano())),
 			"installed", fmt.Sprintf("%d by the baseline, %d others", r.Counts[patch.Installed], r.Counts[patch.InstalledOther]))
-		p.patchTable(w, p.patches(patch.Failed, patch.Missing, patch.InstalledRejects, patch.PendingReboot, patch.InstalledOther, patch.NotApplicable))
+		p.patchTable(w, p.Patches(patch.Failed, patch.Missing, patch.InstalledRejects, patch.PendingReboot, patch.InstalledOther, patch.NotApplicable))
 		p.remarks(w)
 	}})
 }
 
-const legacyResult = "older release (143d6b2) on the host or voter: sources, dependencies, reboots and --only are not verified; upgrade fleet and scan again"
-
 // age is how old a report is, rounded so that hosts share a line.
-func (p *patching) age(r *patch.Report) string {
-	d := p.asOf().Sub(r.Ended)
+func (p *patchView) age(r *patch.Report) string {
+	d := p.AsOf().Sub(r.Ended)
 	switch {
 	case p.c.String("at") != "":
 		return "on " + r.Ended.Format(time.DateOnly)
@@ -249,9 +185,9 @@ func (p *patching) age(r *patch.Report) string {
 }
 
 // hostTable prints the rows of all hosts, each distinct row once with its hosts.
-func (p *patching) hostTable(w io.Writer, header []string, rows func(*patch.Report) [][]string) {
+func (p *patchView) hostTable(w io.Writer, header []string, rows func(*patch.Report) [][]string) {
 	hosts := map[string][]string{}
-	for _, h := range p.sorted() {
+	for _, h := range p.Sorted() {
 		if h.Report != nil {
 			for _, row := range rows(h.Report) {
 				for i := range row {
@@ -267,26 +203,18 @@ func (p *patching) hostTable(w io.Writer, header []string, rows func(*patch.Repo
 	}
 	t := newTable(append(header, "HOSTS")...)
 	for _, key := range slices.Sorted(maps.Keys(hosts)) {
-		t.add(append(strings.Split(key, "\n"), foldNames(hosts[key]))...)
+		t.add(append(strings.Split(key, "\n"), nodeset.Fold(hosts[key]))...)
 	}
 	fmt.Fprintln(w)
 	t.write(w)
 }
 
 // changeTable prints what an installation changed.
-func (p *patching) changeTable(w io.Writer) {
+func (p *patchView) changeTable(w io.Writer) {
 	p.hostTable(w, []string{"PACKAGE", "ACTION", "OLD", "NEW", "RESULT", "REBOOT"}, func(r *patch.Report) (rows [][]string) {
 		for _, c := range r.Changes {
 			rows = append(rows, []string{c.Name, c.Action, c.From, c.To, c.Result(), c.Reboot})
 		}
 		return rows
 	})
-}
-
-// withheld describes the security fixes that an installation leaves out, if there are any.
-func withheld(s patch.Withheld) string {
-	if s == (patch.Withheld{}) {
-		return ""
-	}
-	return fmt.Sprintf("security fixes left out: %d waiting, %d rejected, %d pinned, %d not approved", s.Waiting, s.Rejected, s.Pinned, s.Unapproved)
 }

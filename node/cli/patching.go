@@ -6,67 +6,56 @@ import (
 	"io"
 	"maps"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/feature/patch"
-	"fleet/node/feature/upgrade"
 	"fleet/node/fleet"
 	"fleet/node/lib/savedtext"
-	"fleet/node/ssm"
+	"fleet/node/operator"
+	"fleet/node/operator/patching"
+	"fleet/node/operator/rollout"
+	"fleet/node/spec/nodeset"
 )
 
-// This file is the rollout of patches: the canaries by one command, all others by
-// another. Who of those waits for whom the quorum decides (patch.Turns), so that it
-// holds for commands that were typed too, and without this terminal.
-
 const (
-	// patchDelivery is how long after its turn a host may begin: one that is cut off by
-	// a crash goes on by itself until then.
-	patchDelivery = 10 * time.Minute
-
 	canaryWatch = time.Minute // for which services of canaries must run
 	maxHook     = 32 << 10    // bytes of each script before and after
 )
 
-// order plans the phases: as those of an upgrade, of the hosts that are meant.
-func (p *patching) order() (upgrade.Plan, error) {
-	u := &upgrading{env: p.env, c: p.c, api: p.api, meant: func(id fleet.NodeID) bool { return p.hosts[id] != nil }}
-	choice, names, err := u.readChoice()
-	if err != nil {
-		return upgrade.Plan{}, err
+// order plans the phases and prints them.
+func (p *patchView) order() (plan rollout.Plan, o rollout.Options, err error) {
+	if o, err = rolloutOptions(p.c); err != nil {
+		return plan, o, err
 	}
-	plan, err := u.plan(choice, names)
-	if err != nil {
-		return plan, err
+	if plan, err = p.Plan(p.c.Context, p.api, o); err == nil {
+		p.phases(plan)
 	}
-	p.phases(plan)
-	return plan, nil
+	return plan, o, err
 }
 
-func (p *patching) printPlan() error {
-	if _, err := p.order(); err != nil {
+func (p *patchView) printPlan() error {
+	if _, _, err := p.order(); err != nil {
 		return err
 	}
 	return p.show(func(w io.Writer) {
-		wanted := slices.DeleteFunc(p.patches(patch.Missing), func(m *missingPatch) bool { return m.Reason != "" })
-		for _, m := range p.patches(patch.Failed) { // partly installed, with a newer version
-			if slices.ContainsFunc(p.sorted(), func(h *patchHost) bool { return h.Name == m.hosts[0] && planned(h.Report, m.Patch) }) {
+		wanted := slices.DeleteFunc(p.Patches(patch.Missing), func(m *patching.Missing) bool { return m.Reason != "" })
+		for _, m := range p.Patches(patch.Failed) { // partly installed, with a newer version
+			if slices.ContainsFunc(p.Sorted(), func(h *patching.Host) bool { return h.Name == m.Hosts[0] && planned(h.Report, m.Patch) }) {
 				wanted = append(wanted, m)
 			}
 		}
 		on, with := map[string]bool{}, map[string][]string{}
 		for _, m := range wanted {
-			for _, name := range m.hosts {
+			for _, name := range m.Hosts {
 				on[name] = true
 			}
 		}
 		fmt.Fprintf(w, "%s would be brought up to date on %s\n", count(len(wanted), "package"), count(len(on), "host"))
 		p.patchTable(w, wanted)
-		for _, h := range p.sorted() {
+		for _, h := range p.Sorted() {
 			if h.Report == nil {
 				continue
 			}
@@ -75,7 +64,7 @@ func (p *patching) printPlan() error {
 			}
 		}
 		for _, name := range slices.Sorted(maps.Keys(with)) {
-			fmt.Fprintf(w, "%s  comes with them: %s\n", escapeCell(foldNames(with[name])), escapeCell(name))
+			fmt.Fprintf(w, "%s  comes with them: %s\n", escapeCell(nodeset.Fold(with[name])), escapeCell(name))
 		}
 		p.hostTable(w, []string{"ACTION", "PACKAGE", "OLD", "NEW", "REASON"}, p.planRows)
 	})
@@ -87,7 +76,7 @@ func planned(r *patch.Report, one patch.Patch) bool {
 }
 
 // planRows are a host's whole transaction, and the missing patches that it leaves out.
-func (p *patching) planRows(r *patch.Report) (rows [][]string) {
+func (p *patchView) planRows(r *patch.Report) (rows [][]string) {
 	if r.Legacy() && p.c.String("reboot") != "never" {
 		return [][]string{{"reboot", "", "", "", "possible: this older release does not plan reboots"}}
 	}
@@ -121,7 +110,7 @@ func patchScript(c *cli.Context, flag string) ([]string, error) {
 		b, err = savedtext.Decode(b)
 	}
 	if err == nil {
-		err = checkText(string(b))
+		err = operator.CheckText(string(b))
 	}
 	if err == nil && len(strings.TrimSpace(string(b))) == 0 {
 		err = errNoContent
@@ -137,27 +126,30 @@ func (e *env) patchInstall(c *cli.Context) error {
 	if err != nil || watch > 10*time.Minute {
 		return usagef("--watch %s: up to 10m", c.String("watch"))
 	}
-	scripts := map[string][]string{}
-	for flag, name := range map[string]string{"before": "Before", "after": "After"} {
-		lines, err := patchScript(c, flag)
-		if err != nil {
-			return err
-		}
-		if lines != nil {
-			scripts[name] = lines
-		}
+	install := patching.Installation{Watch: watch, CanaryWatch: watch}
+	if !c.IsSet("watch") {
+		install.CanaryWatch = canaryWatch
+	}
+	if install.Before, err = patchScript(c, "before"); err != nil {
+		return err
+	}
+	if install.After, err = patchScript(c, "after"); err != nil {
+		return err
 	}
 	p, err := e.newPatching(c, false)
 	if err != nil {
 		return err
 	}
 	defer p.api.Close()
-	params, err := p.parameters(patch.Install)
+	options, err := patchOptions(c)
 	if err != nil {
 		return err
 	}
-	maps.Copy(params, scripts)
-	plan, err := p.order()
+	prepared, err := p.Prepare(c.Context, p.api, options, install)
+	if err != nil {
+		return err
+	}
+	plan, limits, err := p.order()
 	if err != nil {
 		return err
 	}
@@ -170,110 +162,55 @@ func (e *env) patchInstall(c *cli.Context) error {
 		}
 	}
 	e.finishes()
-	return p.finish(plan, p.roll(plan, params, watch))
-}
-
-// roll does the canaries, and then all others.
-func (p *patching) roll(plan upgrade.Plan, params map[string][]string, watch time.Duration) error {
-	var rest []upgrade.Host
-	for _, phase := range plan.Phases {
-		if phase.Name != upgrade.Canaries {
-			rest = append(rest, phase.Hosts...)
-			continue
-		}
-		own := watch
-		if !p.c.IsSet("watch") {
-			own = canaryWatch
-		}
-		if err := p.install(upgrade.Canaries, phase.Hosts, params, own, fleet.Unlimited, "0"); err != nil {
-			return err
-		}
-		for _, h := range phase.Hosts {
-			if p.hosts[h.ID].Status != "Success" {
-				return &phaseError{upgrade.Canaries, p.hosts[h.ID].Name + ": " + firstOf(p.hosts[h.ID].Reason, p.hosts[h.ID].Status)}
-			}
-		}
-	}
-	if len(rest) == 0 {
-		return nil
-	}
-	return p.install(upgrade.Rest, rest, params, watch, p.c.String("concurrency"), p.c.String("max-errors"))
-}
-
-// install patches some hosts by one command.
-func (p *patching) install(phase string, hosts []upgrade.Host, params map[string][]string, watch time.Duration, concurrency, maxErrors string) error {
-	params = maps.Clone(params) // what is bound to it is of these hosts
-	params["WatchServices"] = []string{strconv.Itoa(int(watch / time.Second))}
-	req := &ssm.SendCommandRequest{
-		Parameters: params, TimeoutSeconds: int(patchDelivery / time.Second), Comment: "install missing patches: " + phase,
-		MaxConcurrency: concurrency, MaxErrors: maxErrors,
-	}
-	nodes := slices.DeleteFunc(slices.Clone(p.nodes), func(n fleet.NodeView) bool {
-		return !slices.ContainsFunc(hosts, func(h upgrade.Host) bool { return h.ID == n.InstanceId })
+	err = prepared.Run(c.Context, p.api, plan, limits, rollout.Progress[patching.Host]{
+		Sent: func(phase string, hosts []rollout.Host, _ string) {
+			fmt.Fprintf(e.err, "%s: %s\n", phase, escapeCell(foldHosts(hosts)))
+		},
+		Finished: p.installed,
 	})
-	patchPace(req, len(nodes))
-	fmt.Fprintf(p.err, "%s: %s\n", phase, escapeCell(foldNames(hostNames(hosts))))
-	return p.run(nodes, req, func(h *patchHost) {
-		mark := "ok"
-		switch {
-		case h.untouched():
-			mark = "not begun"
-		case h.Status != "Success":
-			mark = p.paint(p.errTTY, red, h.Status) + ": " + escapeCell(firstOf(h.Reason, "no reason was given"))
-		case h.unmatched():
-			mark = "--only matches nothing here"
-		case h.Report != nil && len(h.Report.Reboot) > 0:
-			mark = "ok, needs a reboot"
-		case h.Report != nil && h.Report.Rebooted:
-			mark = "ok, rebooted"
-		}
-		fmt.Fprintf(p.err, "  %s  %s\n", escapeCell(h.Name), mark)
-	})
+	return p.finish(plan, err)
 }
 
-// finish prints what came of it.
-func (p *patching) finish(plan upgrade.Plan, err error) error {
-	var stopped *phaseError
-	if err != nil && !errors.As(err, &stopped) {
+// installed prints the result of one host.
+func (p *patchView) installed(h *patching.Host) {
+	mark := p.hostMark(h.Status, h.Reason)
+	switch {
+	case h.Untouched():
+		mark = "not begun"
+	case h.Status != "Success":
+	case h.Unmatched():
+		mark = "--only matches nothing here"
+	case h.Report != nil && len(h.Report.Reboot) > 0:
+		mark = "ok, needs a reboot"
+	case h.Report != nil && h.Report.Rebooted:
+		mark = "ok, rebooted"
+	}
+	fmt.Fprintf(p.err, "  %s  %s\n", escapeCell(h.Name), mark)
+}
+
+// finish prints the result of an installation that ended with err.
+func (p *patchView) finish(plan rollout.Plan, err error) error {
+	p.report(err)
+	stopped, early := errors.AsType[*rollout.Stopped](err)
+	if err != nil && !early {
 		return err
 	}
 	good, bad, untouched := 0, 0, 0
 	for _, phase := range plan.Phases {
-		for _, h := range phase.Hosts {
-			switch at := p.hosts[h.ID]; {
-			case at.Status == "Success" && at.unmatched():
-			case at.Status == "Success":
-				good++
-			case at.untouched():
+		for _, host := range phase.Hosts {
+			switch h := p.Hosts[host.ID]; {
+			case h == nil || h.Untouched():
 				untouched++
-			default:
+			case h.Status != "Success":
 				bad++
+			case !h.Unmatched():
+				good++
 			}
 		}
 	}
-	// Whom nothing was done to is as it was.
-	for id, h := range p.hosts {
-		if h.Report == nil && h.untouched() {
-			delete(p.hosts, id)
-		}
-	}
-	text := fmt.Sprintf("%s patched", count(good, "host"))
-	if bad > 0 {
-		text += fmt.Sprintf(", %d failed", bad)
-	}
-	if untouched > 0 {
-		text += fmt.Sprintf(", %d were not begun", untouched)
-	}
-	if len(plan.Away) > 0 {
-		text += fmt.Sprintf(", %d are away", len(plan.Away))
-	}
-	fmt.Fprintln(p.err, text)
-	if stopped != nil {
+	fmt.Fprintln(p.err, count(good, "host")+" patched"+unless0(bad, "failed")+unless0(untouched, "were not begun")+unless0(len(plan.Away), "are away"))
+	if early {
 		fmt.Fprintln(p.err, escapeCell(stopped.Error()))
-	}
-	p.awaitIndex()
-	if err := p.checkBaselines(false); err != nil {
-		p.notes([]string{"patch groups were not checked: " + err.Error()})
 	}
 	if err := p.printStatus(); err != nil {
 		return err
@@ -283,9 +220,4 @@ func (p *patching) finish(plan upgrade.Plan, err error) error {
 		return exitError(ExitSome)
 	}
 	return nil
-}
-
-// unmatched reports whether no pattern of --only matches anything on the host.
-func (h *patchHost) unmatched() bool {
-	return h.Report != nil && len(h.Report.Only) > 0 && len(h.Report.Unmatched) == len(h.Report.Only)
 }

@@ -17,7 +17,7 @@ import (
 // terminal it refuses and names the flag that answers.
 func (e *env) confirm(question string) error {
 	if !e.inTTY {
-		return usagef("%s", question).withHint("there is no terminal to answer on: say --yes")
+		return usagef("%s", question).WithHint("there is no terminal to answer on: say --yes")
 	}
 	fmt.Fprintf(e.err, "%s [y/N] ", escape(question))
 	answer, err := bufio.NewReader(io.LimitReader(e.in, 64)).ReadString('\n')

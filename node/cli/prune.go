@@ -40,7 +40,7 @@ func pruningOf(c *cli.Context) (pruning, error) {
 	p := pruning{on: c.Bool(pruneFlag) || c.IsSet(prunePathFlag)}
 	for _, path := range c.StringSlice(prunePathFlag) {
 		if !strings.HasPrefix(path, "/") || strings.ContainsAny(path, "*, ") {
-			return p, usagef("--prune-path %q is not a parameter path", path).withHint("for example --prune-path /app --prune-path /db")
+			return p, usagef("--prune-path %q is not a parameter path", path).WithHint("for example --prune-path /app --prune-path /db")
 		}
 		p.paths = append(p.paths, strings.TrimRight(path, "/"))
 	}
@@ -63,7 +63,7 @@ func (e *env) confirmPrune(c *cli.Context, removals []string, where string) erro
 	}
 	if !e.inTTY {
 		return usagef("--confirm needs a terminal to ask about deleting %s; nothing was changed", count(len(removals), "definition")).
-			withHint("if the list is right, repeat the command without --confirm")
+			WithHint("if the list is right, repeat the command without --confirm")
 	}
 	return e.confirm(fmt.Sprintf("Delete %s %s?", count(len(removals), "definition"), where))
 }

@@ -6,7 +6,6 @@ import (
 	"io"
 	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/urfave/cli/v2"
@@ -14,6 +13,9 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/feature/inventory"
 	"fleet/node/fleet"
+	"fleet/node/operator"
+	"fleet/node/operator/query"
+	"fleet/node/spec/nodeset"
 )
 
 const queryExits = `
@@ -72,7 +74,7 @@ func (e *env) query(c *cli.Context) error {
 		sql = string(b)
 	}
 	if strings.TrimSpace(sql) == "" {
-		return usagef("fleet query needs a question in SQL").withHint(`fleet query "SELECT node, version FROM application WHERE name = 'bash'"`)
+		return usagef("fleet query needs a question in SQL").WithHint(`fleet query "SELECT node, version FROM application WHERE name = 'bash'"`)
 	}
 	api, err := e.connect(c)
 	if err != nil {
@@ -106,7 +108,7 @@ func (e *env) printRows(c *cli.Context, a *fleet.QueryInventoryResult) error {
 	names := make([]string, len(a.Rows))
 	for i, row := range a.Rows {
 		for _, v := range row {
-			cells[i] = append(cells[i], cellText(v))
+			cells[i] = append(cells[i], operator.CellText(v))
 		}
 		if len(row) > 0 {
 			names[i] = cells[i][0]
@@ -175,18 +177,6 @@ func (e *env) unknownHosts(a *fleet.QueryInventoryResult) {
 	e.notes([]string{"nothing fresh is known of " + of + strings.Join(some, ", ") + more})
 }
 
-func cellText(v any) string {
-	switch v := v.(type) {
-	case nil:
-		return ""
-	case string:
-		return v
-	case float64: // JSON knows no other number
-		return strconv.FormatFloat(v, 'f', -1, 64)
-	}
-	return fmt.Sprint(v)
-}
-
 // rowsFlag is outputFlag for rows that spreadsheets can have too.
 func rowsFlag() []cli.Flag {
 	return []cli.Flag{&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Value: formTable,
@@ -211,7 +201,7 @@ var fleetTables = []inventory.Type{
 func customTables(c *cli.Context, api *client.Client, host fleet.NodeID) ([]inventory.Type, error) {
 	where := ""
 	if host != "" {
-		where = " AND node_id = " + sqlText(string(host))
+		where = " AND node_id = " + query.Literal(string(host))
 	}
 	var a fleet.QueryInventoryResult
 	err := api.Call(c.Context, "QueryInventory", fleet.QueryInventoryRequest{
@@ -219,8 +209,8 @@ func customTables(c *cli.Context, api *client.Client, host fleet.NodeID) ([]inve
 	}, &a)
 	var all []inventory.Type
 	for _, row := range a.Rows {
-		t := inventory.Type{Name: cellText(row[0]), Table: cellText(row[1]), Help: "told by a file in the inventory folder of hosts"}
-		for _, name := range strings.Split(cellText(row[2]), "\n") {
+		t := inventory.Type{Name: operator.CellText(row[0]), Table: operator.CellText(row[1]), Help: "told by a file in the inventory folder of hosts"}
+		for _, name := range strings.Split(operator.CellText(row[2]), "\n") {
 			t.Attributes = append(t.Attributes, inventory.Attribute{Name: name})
 		}
 		all = append(all, t)
@@ -291,56 +281,6 @@ func tableNames(tables []inventory.Type) (names []string) {
 	return names
 }
 
-// where keeps of the chosen hosts those that a query finds. What is signed is the
-// list that came of it: what hosts say can narrow a choice, and never widen one.
-func (e *env) where(c *cli.Context, api *client.Client, s *selection) error {
-	sql := strings.TrimSpace(c.String("where"))
-	if !c.IsSet("where") {
-		return nil
-	}
-	if !regexp.MustCompile(`(?i)^(SELECT\b|WITH\b|--|/\*)`).MatchString(sql) {
-		sql = "SELECT node_id FROM " + sql
-	}
-	var a fleet.QueryInventoryResult
-	if err := api.Call(c.Context, "QueryInventory", fleet.QueryInventoryRequest{Query: sql, MaxRows: 100_000}, &a); err != nil {
-		return fmt.Errorf("--where: %w", err)
-	}
-	if a.More {
-		return usagef("--where finds more than 100000 rows").withHint("SELECT DISTINCT node_id FROM ...")
-	}
-	column := slices.IndexFunc(a.Columns, func(name string) bool { return strings.EqualFold(name, "node_id") || strings.EqualFold(name, "node") })
-	if column < 0 {
-		return usagef("--where finds no hosts: its query has neither a column node nor node_id")
-	}
-	found := map[string]bool{}
-	for _, row := range a.Rows {
-		found[cellText(row[column])] = true
-	}
-	all := len(s.nodes)
-	chosen := map[string]bool{}
-	s.nodes = slices.DeleteFunc(s.nodes, func(n fleet.NodeView) bool {
-		chosen[n.Name] = true
-		return !found[string(n.InstanceId)] && !found[n.Name]
-	})
-	a.Unknown = slices.DeleteFunc(a.Unknown, func(u fleet.UnknownFacts) bool { return !chosen[u.Name] })
-	a.Hosts = all
-	e.queryWarnings(a.Warnings...)
-	e.unknownHosts(&a)
-	if len(s.nodes) == 0 {
-		return fleet.Errorf(fleet.NotFound, "--where finds none of %s", count(all, "host"))
-	}
-	if len(s.nodes) > maxNamed {
-		return usagef("%d hosts are named, %d can be", len(s.nodes), maxNamed).withHint("find fewer with --where")
-	}
-	var names []string
-	for _, n := range s.nodes {
-		names = append(names, n.Name)
-	}
-	e.notes([]string{fmt.Sprintf("--where finds %d of %s: %s", len(names), count(all, "host"), foldNames(names))})
-	s.named = true
-	return nil
-}
-
 func findTable(tables []inventory.Type, name string) (inventory.Type, error) {
 	i := slices.IndexFunc(tables, func(t inventory.Type) bool {
 		return strings.EqualFold(t.Name, name) || strings.EqualFold(t.Table, name)
@@ -349,7 +289,7 @@ func findTable(tables []inventory.Type, name string) (inventory.Type, error) {
 		return tables[i], nil
 	}
 	e := fleet.Errorf(fleet.NotFound, "there is no table %q", name)
-	if s := suggest(tableNames(tables), name); s != "" {
+	if s := nodeset.Nearest(tableNames(tables), name); s != "" {
 		return inventory.Type{}, e.WithHint("did you mean %s? see which there are: fleet query --schema", s)
 	}
 	return inventory.Type{}, e.WithHint("see which there are: fleet query --schema")

@@ -16,6 +16,8 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/sleep"
+	"fleet/node/operator/targets"
+	"fleet/node/spec/nodeset"
 	"fleet/node/system/config"
 )
 
@@ -178,7 +180,7 @@ func (e *env) showQuorum(c *cli.Context, q *fleet.DescribeQuorumResult) error {
 		ids = append(ids, string(m.InstanceId))
 	}
 	return e.print(c, result{value: q, names: ids, table: func(w io.Writer) {
-		slices.SortFunc(q.Members, func(a, b fleet.QuorumMember) int { return naturalCompare(a.Name, b.Name) })
+		slices.SortFunc(q.Members, func(a, b fleet.QuorumMember) int { return nodeset.Compare(a.Name, b.Name) })
 		t := newTable("NAME", "ID", "ROLE", "ANSWERS", "APPLIED", "ADDRESS", "EXPIRES", "QUORUM KEY")
 		for _, m := range q.Members {
 			answers := "no"
@@ -202,7 +204,7 @@ func (e *env) showQuorum(c *cli.Context, q *fleet.DescribeQuorumResult) error {
 // openRootKey reads the root key of this fleet. Its error says what to type.
 func (e *env) openRootKey(c *cli.Context) (*identity.RootKeyFile, identity.PrivateKey, error) {
 	if c.String("root-key") == "" {
-		return nil, identity.PrivateKey{}, usagef("which root key?").withHint("--root-key FILE, the file that \"fleet init\" wrote")
+		return nil, identity.PrivateKey{}, usagef("which root key?").WithHint("--root-key FILE, the file that \"fleet init\" wrote")
 	}
 	file, root, err := identity.OpenRootKeyFile(c.String("root-key"), e.passphrase)
 	var path *fs.PathError
@@ -263,7 +265,7 @@ func (e *env) read(r *rooted) (err error) {
 		return err
 	}
 	r.eligible = current.Eligible
-	r.nodes, err = describeNodes(r.c, r.api, fleet.DescribeNodesRequest{Brief: true})
+	r.nodes, err = targets.Describe(r.c.Context, r.api, fleet.DescribeNodesRequest{Brief: true})
 	return err
 }
 
@@ -278,7 +280,7 @@ func (r *rooted) names() map[fleet.NodeID]string {
 
 // node finds a host of this fleet by name or ID.
 func (r *rooted) node(name string) (fleet.NodeID, error) {
-	n, err := oneNode(r.c, r.api, name, true)
+	n, err := targets.One(r.c.Context, r.api, name, true)
 	if err != nil {
 		return "", err
 	}
@@ -629,6 +631,6 @@ func nameList(ids []fleet.NodeID, names map[fleet.NodeID]string) string {
 	for _, id := range ids {
 		all = append(all, firstOf(names[id], string(id)))
 	}
-	slices.SortFunc(all, naturalCompare)
+	slices.SortFunc(all, nodeset.Compare)
 	return strings.Join(all, ", ")
 }

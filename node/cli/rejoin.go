@@ -15,7 +15,7 @@ import (
 func (e *env) rejoin(c *cli.Context) error {
 	if c.IsSet("token-file") || c.IsSet("node-name") {
 		return usagef("--rejoin keeps the host's key and name: it takes neither --token-file nor --node-name").
-			withHint("a new node needs an empty --data-dir: fleet join --token-file FILE")
+			WithHint("a new node needs an empty --data-dir: fleet join --token-file FILE")
 	}
 	addresses, err := checkAddresses("ADDRESS", c.Args().Slice())
 	if err != nil {

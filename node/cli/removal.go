@@ -9,6 +9,7 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
+	"fleet/node/operator/targets"
 	"fleet/node/ssm"
 )
 
@@ -71,7 +72,7 @@ func (e *env) nodeRm(c *cli.Context) error {
 		removed = append(removed, n)
 	}
 	return e.print(c, result{
-		value: fleet.DescribeNodesResult{Nodes: removed}, names: nodeNames(removed),
+		value: fleet.DescribeNodesResult{Nodes: removed}, names: targets.IDs(removed),
 		table: func(w io.Writer) {
 			for _, n := range removed {
 				fmt.Fprintf(w, "removed %s %s\n", escapeCell(n.Name), n.InstanceId)
@@ -84,7 +85,7 @@ func (e *env) nodeRm(c *cli.Context) error {
 // which is said.
 func (e *env) notRemoved(c *cli.Context, api *client.Client, names []string) (left []string) {
 	for _, name := range names {
-		_, err := oneNode(c, api, name, true)
+		_, err := targets.One(c.Context, api, name, true)
 		if fleet.KindOf(err) == fleet.NotFound {
 			if _, err := removedNode(c, api, name, err); err == nil {
 				fmt.Fprintf(e.err, "nothing to do: %s was removed before\n", escapeCell(name))
@@ -150,7 +151,7 @@ func (e *env) showRemoved(c *cli.Context, api *client.Client, name string, notFo
 // formerNode finds a host that is to be of the quorum no more: one that was removed from
 // the fleet is found too.
 func formerNode(c *cli.Context, api *client.Client, name string, brief bool) (*fleet.NodeView, error) {
-	n, err := oneNode(c, api, name, brief)
+	n, err := targets.One(c.Context, api, name, brief)
 	if fleet.KindOf(err) == fleet.NotFound {
 		return removedNode(c, api, name, err)
 	}
@@ -160,9 +161,9 @@ func formerNode(c *cli.Context, api *client.Client, name string, brief bool) (*f
 // removedNode finds a host that was removed, by its ID or the name that it had; notFound
 // is why no other was found.
 func removedNode(c *cli.Context, api *client.Client, name string, notFound error) (*fleet.NodeView, error) {
-	nodes, err := describeNodes(c, api, fleet.DescribeNodesRequest{Nodes: []string{name}, Removed: true})
+	nodes, err := targets.Describe(c.Context, api, fleet.DescribeNodesRequest{Nodes: []string{name}, Removed: true})
 	if err != nil {
 		return nil, notFound
 	}
-	return theOne(nodes, name)
+	return targets.Only(nodes, name)
 }

@@ -2,17 +2,10 @@ package cli
 
 import (
 	"fmt"
-	"maps"
-	"slices"
-	"strings"
 
 	"github.com/urfave/cli/v2"
 
-	"fleet/node/api/client"
-	"fleet/node/feature/doorway"
-	"fleet/node/fleet"
-	"fleet/node/spec/definition"
-	"fleet/node/ssm"
+	"fleet/node/operator/run"
 )
 
 func (e *env) rerunCommand() *cli.Command {
@@ -49,14 +42,12 @@ func (e *env) rerun(c *cli.Context) error {
 	if err := checkCommandID(c.Args().First()); err != nil {
 		return err
 	}
-	if err := deliverWithin(c, &ssm.SendCommandRequest{}); err != nil {
+	r := run.Rerun{Failed: c.Bool("failed")}
+	var err error
+	if r.Options, err = runOptions(c); err != nil {
 		return err
 	}
-	timeout, err := executionTimeout(c)
-	if err != nil {
-		return err
-	}
-	if err := paceOf(c, &ssm.SendCommandRequest{}, fleet.Unlimited, fleet.Unlimited); err != nil {
+	if r.Timeout, err = executionTimeout(c); err != nil {
 		return err
 	}
 	api, id, end, err := e.reachCommand(c)
@@ -68,130 +59,15 @@ func (e *env) rerun(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	old := d.Command
-	if old.DocumentName == doorway.Document {
-		return usagef("%s is a session", id).withHint("open another: fleet shell HOST")
-	}
-	req := &ssm.SendCommandRequest{
-		DocumentName: old.DocumentName, DocumentVersion: old.DocumentVersion, Parameters: old.Parameters, RunAs: old.RunAs,
-		Comment: old.Comment,
-	}
-	if err := deliverWithin(c, req); err != nil {
+	if r.Sets, err = hostSets(c.StringSlice("node")); err != nil {
 		return err
 	}
-	if err := paceOf(c, req, old.MaxConcurrency, old.MaxErrors); err != nil {
+	command, notes, err := run.Again(c.Context, api, d.Command, d.CommandInvocations, r)
+	if e.notes(notes); err != nil {
 		return err
 	}
-	if timeout != nil {
-		req.Parameters = maps.Clone(req.Parameters)
-		if req.Parameters == nil {
-			req.Parameters = map[string][]string{}
-		}
-		req.Parameters["executionTimeout"] = timeout
+	if !c.Bool("dry-run") {
+		fmt.Fprintf(e.err, "again on %s (%d): %s\n", escapeCell(foldViews(command.Nodes)), len(command.Nodes), escapeCell(cut(run.Summary(d.Command), 100)))
 	}
-	err = bindDocument(c, api, old.DocumentName+":"+old.DocumentVersion, req)
-	if err != nil {
-		return err
-	}
-	s, err := again(c, api, d)
-	if err != nil {
-		return err
-	}
-	e.notes(s.notes)
-	if req.DocumentName == definition.PatchDocument {
-		if err := e.rebindPatches(c, api, req, s.nodes); err != nil {
-			return err
-		}
-	}
-	s.fill(req)
-	var names []string
-	for _, n := range s.nodes {
-		names = append(names, n.Name)
-	}
-	if !c.Bool("dry-run") && len(names) > 0 {
-		fmt.Fprintf(e.err, "again on %s (%d): %s\n", escapeCell(foldNames(names)), len(names), escapeCell(cut(whatRan(old), 100)))
-	}
-	return e.launch(c, api, req, s.nodes)
-}
-
-// whatRan is what a command runs, briefly; a comment stands beside it, never in its
-// place.
-func whatRan(cmd ssm.Command) string {
-	switch lines := cmd.Parameters["commands"]; {
-	case len(lines) > 1 && strings.HasPrefix(lines[0], carrier):
-		return lines[1]
-	case len(lines) > 0:
-		return lines[0]
-	}
-	return cmd.DocumentName
-}
-
-// again is the targets of a command that runs once more.
-func again(c *cli.Context, api *client.Client, d *commandDetail) (*selection, error) {
-	some := c.Bool("failed") || len(c.StringSlice("node")) > 0
-	if labels, all, ok := selectors(d.Command.Targets); ok && !some {
-		s := &selection{all: all, labels: labels}
-		return s, s.resolve(c, api)
-	}
-	fleetNow, err := newDirectory(c, api)
-	if err != nil {
-		return nil, err
-	}
-	var wanted []fleet.NodeView
-	if sets := c.StringSlice("node"); len(sets) > 0 {
-		if wanted, err = fleetNow.expand("--node", sets); err != nil {
-			return nil, err
-		}
-	}
-	var failed, gone []string
-	s := &selection{named: true}
-	for _, i := range d.CommandInvocations {
-		if c.Bool("failed") {
-			if !isFinal(i.Status) || i.Status == "Success" {
-				continue
-			}
-			failed = append(failed, i.InstanceId)
-		}
-		if len(wanted) > 0 && !slices.ContainsFunc(wanted, func(n fleet.NodeView) bool { return string(n.InstanceId) == i.InstanceId }) {
-			continue
-		}
-		if n := fleetNow.byWord[i.InstanceId]; len(n) == 1 {
-			s.nodes = append(s.nodes, *n[0])
-		} else {
-			gone = append(gone, firstOf(i.InstanceName, i.InstanceId))
-		}
-	}
-	switch {
-	case c.Bool("failed") && len(failed) == 0:
-		return nil, fleet.Errorf(fleet.NotFound, "no host of this command has failed").WithHint("its states: fleet command show %s", d.Command.CommandId)
-	case len(gone) > 0 && len(s.nodes) == 0:
-		return nil, fleet.Errorf(fleet.NotFound, "its hosts are not in the fleet any more: %s", foldNames(gone))
-	case len(s.nodes) == 0:
-		return nil, fleet.Errorf(fleet.NotFound, "none of these hosts had this command").WithHint("its hosts: fleet command show %s", d.Command.CommandId)
-	}
-	return s, nil
-}
-
-// selectors reads the targets of a command back into what run takes; false if
-// they name hosts.
-func selectors(targets []ssm.Target) (labels []fleet.LabelFilter, all, ok bool) {
-	for _, t := range targets {
-		key, isTag := strings.CutPrefix(t.Key, "tag:")
-		switch {
-		case t.Key == "InstanceIds" && slices.Equal(t.Values, []string{everyNode}):
-			all = true
-		case t.Key == "tag-key" && len(t.Values) == 1:
-			labels = append(labels, fleet.LabelFilter{Key: t.Values[0]})
-		case isTag:
-			labels = append(labels, fleet.LabelFilter{Key: key, Values: t.Values})
-		default:
-			return nil, false, false
-		}
-	}
-	return labels, all, len(targets) > 0
-}
-
-// isFinal reports whether an invocation of this status has ended.
-func isFinal(status string) bool {
-	return !slices.Contains([]string{"Pending", "InProgress", "Delayed", "Cancelling"}, status)
+	return e.launch(c, api, command)
 }

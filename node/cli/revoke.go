@@ -52,9 +52,9 @@ func (e *env) revoke(c *cli.Context) error {
 		}
 	}
 	if kind == fleet.RoleNameVoter || kind == "quorum" {
-		return usagef("a voter is taken out of the quorum, with the root key").withHint("fleet quorum replace OLD NEW --compromised --root-key FILE")
+		return usagef("a voter is taken out of the quorum, with the root key").WithHint("fleet quorum replace OLD NEW --compromised --root-key FILE")
 	}
-	return usagef("%q cannot be revoked", kind).withHint("one of node, operator, activation")
+	return usagef("%q cannot be revoked", kind).WithHint("one of node, operator, activation")
 }
 
 // withoutFirst is the same call without its first argument.

@@ -3,15 +3,18 @@ package cli
 import (
 	"errors"
 	"fmt"
-	"slices"
+	"math"
 	"strconv"
+	"strings"
 
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
 	"fleet/node/lib/sleep"
-	"fleet/node/ssm"
+	"fleet/node/operator/rollout"
+	"fleet/node/operator/run"
+	"fleet/node/spec/nodeset"
 )
 
 // rolloutFlags say on whom a command begins.
@@ -23,35 +26,6 @@ func rolloutFlags() []cli.Flag {
 	}
 }
 
-// onlyOnline leaves hosts out that the fleet does not hear.
-func (e *env) onlyOnline(c *cli.Context, api *client.Client, s *selection) error {
-	if !c.Bool("online") || len(s.nodes) == 0 {
-		return nil
-	}
-	silent, err := lost(c.Context, api, namesOf(s.nodes), false)
-	if err != nil || len(silent) == 0 {
-		return err
-	}
-	var out []string
-	s.nodes = slices.DeleteFunc(s.nodes, func(n fleet.NodeView) bool {
-		_, is := silent[n.InstanceId]
-		if is {
-			out = append(out, firstOf(n.Name, string(n.InstanceId)))
-		}
-		return is
-	})
-	if len(s.nodes) == 0 {
-		return fleet.Errorf(fleet.NotFound, "none of these hosts is online: %s", foldNames(out)).WithHint("since when: fleet node ls")
-	}
-	if s.named = true; len(s.nodes) > maxNamed {
-		return usagef("--online names the hosts, and %d are more than the %d that can be named", len(s.nodes), maxNamed).withHint(tooManyTargetsHint)
-	}
-	if !c.Bool("quiet") {
-		e.notes([]string{"left out, the fleet does not hear them: " + foldNames(out)})
-	}
-	return nil
-}
-
 // checkCanary refuses what cannot be rolled out in two steps.
 func (e *env) checkCanary(c *cli.Context) error {
 	pause, err := durationFlag(c, "pause")
@@ -59,7 +33,7 @@ func (e *env) checkCanary(c *cli.Context) error {
 	case err != nil:
 		return err
 	case c.String("canary") == "" && pause > 0:
-		return usagef("--pause is the time after the canaries").withHint("which they are: --canary 1")
+		return usagef("--pause is the time after the canaries").WithHint("which they are: --canary 1")
 	case c.String("canary") == "":
 		return nil
 	case c.Bool("detach"):
@@ -67,43 +41,113 @@ func (e *env) checkCanary(c *cli.Context) error {
 	case c.String("output") != formTable:
 		return usagef("--canary is two commands, --output %s the result of one", c.String("output"))
 	case pause == 0 && !e.inTTY && !c.Bool("yes") && !c.Bool("dry-run"):
-		return usagef("there is no terminal to answer on after the canaries").withHint("--pause 10m waits instead, --yes goes on at once")
+		return usagef("there is no terminal to answer on after the canaries").WithHint("--pause 10m waits instead, --yes goes on at once")
 	}
 	return nil
 }
 
-// roll runs a command, on the canaries first if there are any.
-func (e *env) roll(c *cli.Context, api *client.Client, req *ssm.SendCommandRequest, s *selection) error {
-	first, rest, err := canaries(c, api, s.nodes)
-	if err != nil {
+// readCanary reads --canary: a number from least to most, or a node set.
+func readCanary(c *cli.Context, o *rollout.Options, least, most int, allowed string) (err error) {
+	text := c.String("canary")
+	if o.Canary, err = strconv.Atoi(text); err == nil && (o.Canary < least || o.Canary > most) {
+		return usagef("--canary %s: a number %s, or names of hosts", text, allowed)
+	}
+	if err != nil && text != "" {
+		o.CanarySets, err = hostSets([]string{text})
 		return err
 	}
-	if len(first) == 0 || len(rest) == 0 {
-		return e.launch(c, api, req, s.nodes)
+	return nil
+}
+
+// launch sends a bound command and follows it, on the canaries first if there are any.
+func (e *env) launch(c *cli.Context, api *client.Client, command *run.Command) error {
+	var plan rollout.Plan
+	if c.String("canary") != "" {
+		o := rollout.Options{Plain: true}
+		err := readCanary(c, &o, 1, math.MaxInt, "from 1 on")
+		if err == nil {
+			plan, err = rollout.New(c.Context, api, command.Nodes, o)
+		}
+		if err != nil {
+			return err
+		}
 	}
-	others := fmt.Sprintf("the other %d", len(rest))
-	fmt.Fprintf(e.err, "first on %s, then on %s\n", escapeCell(foldViews(first)), others)
+	var others string
+	if len(plan.Phases) == 2 {
+		others = fmt.Sprintf("the other %d", len(plan.Phases[1].Hosts))
+		fmt.Fprintf(e.err, "first on %s, then on %s\n", escapeCell(foldHosts(plan.Phases[0].Hosts)), others)
+	}
 	if c.Bool("dry-run") {
-		return e.dryRun(c, req, s.nodes)
+		return e.dryRun(c, command)
 	}
-	if err := e.confirmMany(c, len(s.nodes)); err != nil {
+	if err := e.confirmMany(c, len(command.Nodes)); err != nil {
 		return err
 	}
-	on := func(nodes []fleet.NodeView) error {
-		part := *req
-		part.InstanceIds, part.Targets = nil, nil
-		(&selection{named: true, nodes: nodes}).fill(&part)
-		return e.send(c, api, &part, nodes)
+	if others == "" {
+		return e.send(c, api, command)
 	}
-	err = on(first)
-	if missing := exitError(ExitPart); err != nil && !errors.Is(err, missing) {
-		fmt.Fprintf(e.err, "it did not begin on %s: %s\n", others, escapeCell(foldViews(rest)))
-		return err
+	var incomplete error // the canaries succeeded, but some of their output is missing
+	return plan.Run(c.Context, api, func(phase rollout.Phase, hosts []rollout.Host) (int, error) {
+		part := command.On(rollout.Nodes(hosts, command.Nodes))
+		if phase.Name != rollout.Canaries {
+			if err := e.goOn(c, others); err != nil {
+				return 0, err
+			}
+			return 0, errors.Join(e.send(c, api, part), incomplete)
+		}
+		err := e.send(c, api, part)
+		if errors.Is(err, exitError(ExitPart)) {
+			incomplete, err = err, nil
+		} else if err != nil {
+			fmt.Fprintf(e.err, "it did not begin on %s: %s\n", others, escapeCell(foldHosts(plan.Phases[1].Hosts)))
+		}
+		return 0, err
+	})
+}
+
+func foldHosts(hosts []rollout.Host) string { return nodeset.Fold(rollout.Names(hosts)) }
+
+// phaseFlags set the canaries and the rate control of a patch rollout or an upgrade.
+func phaseFlags(verb string) []cli.Flag {
+	return []cli.Flag{
+		&cli.StringFlag{Name: "canary", Value: "1", Usage: "`N` hosts that come first, or their names: web01,web02 (default 1)"},
+		&cli.StringFlag{Name: "concurrency", Value: "10%", Usage: verb + " `N` or N% of the other hosts at a time (default 10%)"},
+		&cli.StringFlag{Name: "max-errors", Value: "0", Usage: "go on while no more than `N` or N% of the other hosts failed (default 0)"},
 	}
-	if err := e.goOn(c, others); err != nil {
-		return err
+}
+
+// rolloutOptions reads phaseFlags.
+func rolloutOptions(c *cli.Context) (o rollout.Options, err error) {
+	if o.AtOnce, err = rollout.ParsePortion(c.String("concurrency"), 1); err != nil {
+		return o, usagef("--concurrency: %s", err)
 	}
-	return errors.Join(on(rest), err)
+	if o.MaxErrors, err = rollout.ParsePortion(c.String("max-errors"), 0); err != nil {
+		return o, usagef("--max-errors: %s", err)
+	}
+	err = readCanary(c, &o, 0, 1000, "from 0 to 1000")
+	return o, err
+}
+
+// phases writes who comes when.
+func (e *env) phases(p rollout.Plan) {
+	for _, phase := range p.Phases {
+		fmt.Fprintf(e.err, "%-9s %s, %d at a time: %s\n", phase.Name, count(len(phase.Hosts), "host"), phase.AtOnce, escapeCell(planNames(phase)))
+	}
+	if len(p.Done) > 0 {
+		fmt.Fprintf(e.err, "%-9s %s run it already\n", "done", count(len(p.Done), "host"))
+	}
+	if len(p.Away) > 0 {
+		fmt.Fprintf(e.err, "%-9s %s, left as they are: %s\n", "away", count(len(p.Away), "host"), escapeCell(foldHosts(p.Away)))
+	}
+}
+
+// planNames are the names of a phase; of voters in their order.
+func planNames(p rollout.Phase) string {
+	names := rollout.Names(p.Hosts)
+	if p.Name == rollout.Voters {
+		return strings.Join(names, ", then ")
+	}
+	return nodeset.Fold(names)
 }
 
 // goOn waits or asks after the canaries.
@@ -125,58 +169,18 @@ func (e *env) goOn(c *cli.Context, others string) error {
 	return nil
 }
 
-// canaries parts hosts into those that come first and the others. Of a number they
-// are the first by name that the fleet hears: others would show nothing.
-func canaries(c *cli.Context, api *client.Client, nodes []fleet.NodeView) (first, rest []fleet.NodeView, err error) {
-	text := c.String("canary")
-	if text == "" {
-		return nil, nodes, nil
+// hostMark is the result of one host in a rollout's progress.
+func (e *env) hostMark(status, reason string) string {
+	if status == "Success" {
+		return "ok"
 	}
-	is := map[fleet.NodeID]bool{}
-	if n, err := strconv.Atoi(text); err != nil {
-		d, err := newDirectory(c, api)
-		if err != nil {
-			return nil, nil, err
-		}
-		named, err := d.expand("--canary", []string{text})
-		if err != nil {
-			return nil, nil, err
-		}
-		for _, n := range named {
-			if _, meant := namesOf(nodes)[n.InstanceId]; !meant {
-				return nil, nil, usagef("--canary %s: %s is none of the hosts that it shall run on", text, firstOf(n.Name, string(n.InstanceId)))
-			}
-			is[n.InstanceId] = true
-		}
-	} else {
-		if n < 1 {
-			return nil, nil, usagef("--canary %s: a number from 1 on, or names of hosts", text)
-		}
-		silent, err := lost(c.Context, api, namesOf(nodes), false)
-		if err != nil {
-			return nil, nil, err
-		}
-		byName := slices.SortedFunc(slices.Values(nodes), func(a, b fleet.NodeView) int { return naturalCompare(a.Name, b.Name) })
-		for _, node := range byName {
-			if _, away := silent[node.InstanceId]; !away && len(is) < n {
-				is[node.InstanceId] = true
-			}
-		}
-	}
-	for _, n := range nodes {
-		if is[n.InstanceId] {
-			first = append(first, n)
-		} else {
-			rest = append(rest, n)
-		}
-	}
-	return first, rest, nil
+	return e.paint(e.errTTY, red, status) + ": " + escapeCell(firstOf(reason, "no reason was given"))
 }
 
-func foldViews(nodes []fleet.NodeView) string {
-	var names []string
-	for _, n := range nodes {
-		names = append(names, firstOf(n.Name, string(n.InstanceId)))
+// unless0 is one more part of a summary line, or nothing if n is 0.
+func unless0(n int, text string) string {
+	if n == 0 {
+		return ""
 	}
-	return foldNames(names)
+	return fmt.Sprintf(", %d %s", n, text)
 }

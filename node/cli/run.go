@@ -1,43 +1,26 @@
 package cli
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
-	"unicode/utf8"
 
 	"github.com/urfave/cli/v2"
 
-	"fleet/node/api/client"
 	"fleet/node/command/runcmd"
 	"fleet/node/document"
-	"fleet/node/feature/patch"
 	"fleet/node/fleet"
-	"fleet/node/ssm"
-	"fleet/raftfsm/entry"
+	"fleet/node/operator"
+	"fleet/node/operator/run"
+	"fleet/node/operator/targets"
 )
 
-const (
-	shellDocument   = "Fleet-RunShellScript"
-	defaultDelivery = time.Minute
-	leastDelivery   = entry.MinDeliverySeconds * time.Second
-	sayWhatRunsHint = "fleet run --all -- uname -r"
-)
+const sayWhatRunsHint = "fleet run --all -- uname -r"
 
-// Words of --shell.
-const (
-	shellAuto       = "auto"
-	shellSh         = "sh"
-	shellBash       = "bash"
-	shellPowerShell = "powershell"
-)
-
-var shells = []string{shellAuto, shellSh, shellBash, shellPowerShell}
+var shells = []string{run.Auto, run.Sh, run.Bash, run.PowerShell}
 
 func (e *env) runCommand() *cli.Command {
 	return leaf(&cli.Command{
@@ -102,7 +85,7 @@ Exit codes: 0 all succeeded, 1 the request failed or the waiting ended,
 			&cli.StringFlag{Name: "timeout", Usage: "end it on a host after `DURATION`, 5s to 48h (default 1h)"},
 			&cli.StringFlag{Name: "script", Usage: "run `FILE` instead of a command; - is the standard input. What follows -- are its arguments"},
 			&cli.BoolFlag{Name: "stdin", Aliases: []string{"i"}, Usage: "give it the standard input of fleet, on every host all of it, up to 96 KiB"},
-			&cli.StringFlag{Name: "shell", Value: shellAuto,
+			&cli.StringFlag{Name: "shell", Value: run.Auto,
 				Usage: "`SHELL` that runs it: auto, sh, bash or powershell; auto is /bin/sh or what the first line names (#!), on Windows PowerShell"},
 			&cli.GenericFlag{Name: "env", Aliases: []string{"e"}, Value: &rawValues{}, Usage: "set a variable `NAME=VALUE` for it; NAME alone has its value here; may be repeated"},
 			&cli.StringFlag{Name: "user", Aliases: []string{"u"}, Usage: "run as `USER` of the host instead of root"},
@@ -131,15 +114,15 @@ func (l *line) runWord(args []string) (ours bool, err error) {
 	word, dashes := args[0], slices.Contains(args, "--")
 	switch {
 	case l.hosts != "" && dashes:
-		return false, usagef("%s %s: a comma is missing between hosts", l.hosts, word).withHint("fleet run %s,%s -- COMMAND", l.hosts, word)
+		return false, usagef("%s %s: a comma is missing between hosts", l.hosts, word).WithHint("fleet run %s,%s -- COMMAND", l.hosts, word)
 	case l.hosts != "":
-		return false, usagef("what should run on %s?", l.hosts).withHint("it begins after --: fleet run %s -- %s", l.hosts, strings.Join(args, " "))
+		return false, usagef("what should run on %s?", l.hosts).WithHint("it begins after --: fleet run %s -- %s", l.hosts, strings.Join(args, " "))
 	case !slices.ContainsFunc(l.flags, selects):
 		l.hosts, l.flags = word, append(l.flags, "--node="+word)
 		return true, nil
 	case len(args) > 1 && args[1] == "--":
 		return false, usagef("%s before -- is a host or a command? The flags say already on which hosts", word).
-			withHint("one host more: --node %s; a command that begins so: put a -- before it", word)
+			WithHint("one host more: --node %s; a command that begins so: put a -- before it", word)
 	}
 	return false, nil
 }
@@ -154,23 +137,29 @@ func (l *line) checkRun() error {
 		return nil
 	}
 	return usagef("%s: on which hosts, or what?", l.hosts).
-		withHint("fleet run --all -- %s, or fleet run %s -- COMMAND; which hosts: %s", l.hosts, l.hosts, selectTargetsHint)
+		WithHint("fleet run --all -- %s, or fleet run %s -- COMMAND; which hosts: %s", l.hosts, l.hosts, selectTargetsHint)
 }
 
 func (e *env) run(c *cli.Context) error {
 	if err := errors.Join(checkAnswerFlags(c), e.checkCanary(c)); err != nil {
 		return err
 	}
+	build := e.scriptToRun
 	if c.IsSet("document") {
 		if err := documentWords(c); err != nil {
 			return err
 		}
+		build = documentToRun
 	}
-	s, words, err := readSelection(c)
+	selector, err := readSelection(c)
 	if err != nil {
 		return err
 	}
-	req, err := e.sendRequest(c, words)
+	options, err := runOptions(c)
+	if err != nil {
+		return err
+	}
+	command, err := build(c, options)
 	if err != nil {
 		return err
 	}
@@ -179,143 +168,85 @@ func (e *env) run(c *cli.Context) error {
 		return err
 	}
 	defer api.Close()
-	if c.IsSet("document") {
-		if err := e.bindAndWarn(c, api, c.String("document"), req); err != nil {
-			return err
-		}
-	}
-	if err := s.resolve(c, api); err != nil {
+	hosts, err := targets.Resolve(c.Context, api, selector)
+	if err != nil {
 		return err
 	}
-	e.notes(s.notes)
-	e.changedTargets(api, s.targets)
-	if err := e.where(c, api, s); err != nil {
+	e.notes(hosts.Notes)
+	e.changedTargets(api, hosts.Saved)
+	if err := e.where(c, api, hosts); err != nil {
 		return err
 	}
-	if err := e.onlyOnline(c, api, s); err != nil {
+	if err := e.onlyOnline(c, api, hosts); err != nil {
 		return err
 	}
-	if req.DocumentName == patch.Document {
-		if err := e.bindPatches(c, api, req, s.nodes); err != nil {
-			return err
-		}
-		for flag, limit := range map[string]*string{"concurrency": &req.MaxConcurrency, "max-errors": &req.MaxErrors} {
-			if !c.IsSet(flag) {
-				*limit = "" // SSM's, for these
-			}
-		}
-		patchPace(req, len(s.nodes))
-	}
-	s.fill(req)
-	if b, err := json.Marshal(req); err == nil && len(b) > entry.MaxRequest {
-		return fleet.Errorf(fleet.TooLarge, "what should run, its input and its %d named hosts are %s together: %s can travel with a command",
-			len(s.nodes), size(uint64(len(b))), size(entry.MaxRequest)).
-			WithHint("put the large file on the hosts another way, and run it there; or select the hosts by --label")
+	notes, err := command.Bind(c.Context, api, hosts)
+	if e.notes(notes); err != nil {
+		return err
 	}
 	if !c.Bool("stdin") && waits(e.in) {
 		e.notes([]string{"the standard input was not passed on: --stdin does that"})
 	}
-	return e.roll(c, api, req, s)
+	return e.launch(c, api, command)
 }
 
-// sendRequest makes the request of what to run; where comes later.
-func (e *env) sendRequest(c *cli.Context, words []string) (*ssm.SendCommandRequest, error) {
-	if c.IsSet("document") {
-		if c.IsSet("args") {
-			return nil, usagef("--args cannot be used with --document").withHint("parameter values are always passed unchanged")
-		}
-		return documentRequest(c)
-	}
+// scriptToRun returns the command for a script and its flags.
+func (e *env) scriptToRun(c *cli.Context, options run.Options) (*run.Command, error) {
 	timeout, err := executionTimeout(c)
 	if err != nil {
 		return nil, err
 	}
 	if s := c.String("shell"); !slices.Contains(shells, s) {
 		return nil, usagef("--shell %q is none of %s", s, strings.Join(shells, ", ")).
-			withHint("another interpreter: a --script whose first line names it, such as #!/usr/bin/python3")
+			WithHint("another interpreter: a --script whose first line names it, such as #!/usr/bin/python3")
 	}
 	variables, err := e.variables(c)
 	if err != nil {
 		return nil, err
 	}
-	commands, shell, err := e.script(c, words)
+	s, err := e.script(c)
 	if err != nil {
 		return nil, err
 	}
-	req := &ssm.SendCommandRequest{
-		DocumentName: shellDocument, Parameters: map[string][]string{"commands": commands},
-		Comment: c.String("comment"), RunAs: c.String("user"),
-	}
-	if err := deliverWithin(c, req); err != nil {
-		return nil, err
-	}
-	if err := paceOf(c, req, fleet.Unlimited, fleet.Unlimited); err != nil {
-		return nil, err
-	}
-	if timeout != nil {
-		req.Parameters["executionTimeout"] = timeout
-	}
-	if len(variables) > 0 {
-		req.Parameters["environment"] = variables
-	}
-	if shell != shellAuto {
-		req.Parameters["shell"] = []string{shell}
-	}
-	if dir := c.String("workdir"); dir != "" {
-		req.Parameters["workingDirectory"] = []string{dir}
-	}
-	return req, nameDocument(req)
+	s.Env, s.Workdir, s.Timeout = variables, c.String("workdir"), timeout
+	return run.Shell(s, options)
 }
 
-// nameDocument says in the request, by its digest, which content of the
-// document is meant: it is signed, so that no voter puts another in its place.
-// Unless the request names a version, it picks the oldest that has its parameters.
-func nameDocument(req *ssm.SendCommandRequest) error {
-	asked := req.DocumentName
-	if req.DocumentVersion != "" {
-		asked += ":" + req.DocumentVersion
+// documentToRun returns the command for --document.
+func documentToRun(c *cli.Context, options run.Options) (*run.Command, error) {
+	if c.IsSet("args") {
+		return nil, usagef("--args cannot be used with --document").WithHint("parameter values are always passed unchanged")
 	}
-	v, err := builtInDocument(withBuiltInVersion(asked, req.Parameters))
-	if err != nil {
-		return err
+	for _, flag := range []string{"script", "shell", "env", "workdir", "timeout"} {
+		if c.IsSet(flag) {
+			return nil, usagef("--%s is for a command, and --document says itself what runs", flag).WithHint("what it takes: fleet document show %s", c.String("document"))
+		}
 	}
-	req.DocumentHash, req.DocumentHashType = v.SHA256, "Sha256"
-	return nil
+	parameters, err := documentParameters(c)
+	return run.Document(c.String("document"), parameters, options), err
 }
 
-// needsNewerVoters reports whether SendCommand failed because the voters do not
-// have the version of a built-in document that the request needs.
-func needsNewerVoters(err error) bool { return errors.Is(err, client.ErrOldVoters) }
-
-// executionTimeout is --timeout as the parameter of the built-in documents; nil
-// when it is not given.
-func executionTimeout(c *cli.Context) ([]string, error) {
+// executionTimeout returns --timeout, or 0 if it is not given.
+func executionTimeout(c *cli.Context) (time.Duration, error) {
 	timeout, err := durationFlag(c, "timeout")
-	switch {
-	case err != nil || timeout == 0:
-		return nil, err
-	case timeout < document.MinTimeout || timeout > document.MaxTimeout:
-		return nil, usagef("--timeout %s: from 5s to 48h", c.String("timeout"))
+	if err == nil && timeout != 0 && (timeout < document.MinTimeout || timeout > document.MaxTimeout) {
+		err = usagef("--timeout %s: from 5s to 48h", c.String("timeout"))
 	}
-	return []string{strconv.Itoa(int(timeout / time.Second))}, nil
+	return timeout, err
 }
 
-// deliverWithin puts --deliver-within into a request: as voters of the first releases
-// know it, where they do.
-func deliverWithin(c *cli.Context, req *ssm.SendCommandRequest) error {
-	deliver, err := durationFlag(c, "deliver-within")
-	switch {
-	case err != nil:
-		return err
-	case deliver == 0:
-		deliver = defaultDelivery
-	case deliver < leastDelivery:
-		return usagef("--deliver-within %s is less than %s", deliver, leastDelivery).withHint("hosts that do not answer now are left out with --online")
+// runOptions reads the flags that scripts, documents and reruns share.
+func runOptions(c *cli.Context) (o run.Options, err error) {
+	o = run.Options{User: c.String("user"), Comment: c.String("comment"), Concurrency: c.String("concurrency"), MaxErrors: c.String("max-errors")}
+	if c.IsSet("deliver-within") {
+		if o.DeliverWithin, err = durationFlag(c, "deliver-within"); err != nil {
+			return o, err
+		}
 	}
-	if req.TimeoutSeconds = int(deliver / time.Second); req.TimeoutSeconds < entry.MinTimeoutSeconds {
-		req.DeliverSeconds, req.TimeoutSeconds = req.TimeoutSeconds, 0
+	if o.DeliverWithin != 0 && o.DeliverWithin < run.MinDelivery {
+		return o, usagef("--deliver-within %s is less than %s", o.DeliverWithin, run.MinDelivery).WithHint("hosts that do not answer now are left out with --online")
 	}
-	return nil
+	return o, checkPace(c)
 }
 
 // rawValues is a flag that may be repeated and keeps each value as it is. The
@@ -349,13 +280,13 @@ func (e *env) variables(c *cli.Context) ([]string, error) {
 			value := e.getenv(name)
 			if value == "" {
 				return nil, usagef("--env %.64q is not NAME=VALUE, and no variable that is set here", name).
-					withHint("to set it to nothing: --env NAME=")
+					WithHint("to set it to nothing: --env NAME=")
 			}
 			v = name + "=" + value
 			all[i] = v
 		}
-		if err := checkText(v); err != nil {
-			return nil, usagef("--env %.64q: %s", name, err).withHint("bytes that are no text: encode them, for example with base64")
+		if err := operator.CheckText(v); err != nil {
+			return nil, usagef("--env %.64q: %s", name, err).WithHint("bytes that are no text: encode them, for example with base64")
 		}
 	}
 	if err := runcmd.CheckEnvironment(all); err != nil {
@@ -364,26 +295,19 @@ func (e *env) variables(c *cli.Context) ([]string, error) {
 	return all, nil
 }
 
-// checkText accepts what travels in JSON as it is: other bytes would silently
-// become other ones.
-func checkText(s string) error {
-	if !utf8.ValidString(s) || strings.IndexByte(s, 0) >= 0 {
-		return errors.New("it is not UTF-8 text without NUL")
-	}
-	return nil
-}
-
 // dryRun lists who would run a command.
-func (e *env) dryRun(c *cli.Context, req *ssm.SendCommandRequest, nodes []fleet.NodeView) error {
-	return e.print(c, result{value: fleet.DescribeNodesResult{Nodes: nodes}, names: nodeNames(nodes), table: func(w io.Writer) {
+func (e *env) dryRun(c *cli.Context, command *run.Command) error {
+	nodes := command.Nodes
+	return e.print(c, result{value: fleet.DescribeNodesResult{Nodes: nodes}, names: targets.IDs(nodes), table: func(w io.Writer) {
 		t := newTable("NAME", "ID", "LABELS")
-		slices.SortFunc(nodes, func(a, b fleet.NodeView) int { return naturalCompare(a.Name, b.Name) })
+		slices.SortFunc(nodes, targets.ByName)
 		for _, n := range nodes {
 			t.add(n.Name, string(n.InstanceId), labelText(n.Labels))
 		}
 		t.write(w)
 		text := count(len(nodes), "host") + " would run it"
-		if pace := paceText(req.MaxConcurrency, req.MaxErrors, len(nodes)); pace != "" {
+		concurrency, maxErrors := command.Limits()
+		if pace := paceText(concurrency, maxErrors, len(nodes)); pace != "" {
 			text += ": " + pace
 		}
 		fmt.Fprintln(e.err, text)

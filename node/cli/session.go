@@ -225,7 +225,7 @@ func (e *env) sessionReplay(c *cli.Context) error {
 		return err
 	}
 	if c.String("identity") == "" {
-		return usagef("whose key opens the recording?").withHint("--identity FILE, with the private key of an auditor")
+		return usagef("whose key opens the recording?").WithHint("--identity FILE, with the private key of an auditor")
 	}
 	keys, err := e.identities(c)
 	if err != nil {

@@ -13,6 +13,8 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/feature/recordings"
 	"fleet/node/fleet"
+	"fleet/node/operator/run"
+	"fleet/node/operator/targets"
 	"fleet/node/ssm"
 )
 
@@ -120,7 +122,7 @@ func commandSessions(c *cli.Context, api *client.Client, of ssm.ListCommandsRequ
 			if len(all) == limit || user != "" && user != s.User {
 				continue
 			}
-			if isFinal(cmd.Status) {
+			if run.IsFinal(cmd.Status) {
 				s.Ended = s.Began // unless its host says when: it may never have begun
 			}
 			index[cmd.CommandId] = len(all)
@@ -213,7 +215,7 @@ func (e *env) sessionQuery(c *cli.Context) (q fleet.ListSessionSummariesRequest,
 func (e *env) listSessions(c *cli.Context, api *client.Client, q fleet.ListSessionSummariesRequest, filters []ssm.CommandFilter, limit int) (all []sessionView, err error) {
 	var noHost error // summaries outlive the registry's record of a removed host
 	if q.Host != "" {
-		n, err := oneNode(c, api, q.Host, true)
+		n, err := targets.One(c.Context, api, q.Host, true)
 		if fleet.KindOf(err) == fleet.NotFound {
 			n, err = removedNode(c, api, q.Host, err)
 		}

@@ -8,6 +8,8 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
+	"fleet/node/operator"
+	"fleet/node/operator/query"
 )
 
 // sessionPolicy is a host's row of the inventory table session_policy.
@@ -25,12 +27,12 @@ func sessionPolicyOf(ctx context.Context, api *client.Client, id fleet.NodeID) *
 	defer cancel()
 	var a fleet.QueryInventoryResult
 	err := api.Call(ctx, "QueryInventory", fleet.QueryInventoryRequest{
-		Query: "SELECT Recording, RecordingRequired, RemoteForwarding, AgentForwarding FROM session_policy WHERE node_id = " + sqlText(string(id)),
+		Query: "SELECT Recording, RecordingRequired, RemoteForwarding, AgentForwarding FROM session_policy WHERE node_id = " + query.Literal(string(id)),
 	}, &a)
 	if err != nil || len(a.Rows) != 1 || len(a.Rows[0]) != 4 || slices.ContainsFunc(a.Unknown, func(u fleet.UnknownFacts) bool { return u.InstanceId == id }) {
 		return nil
 	}
-	on := func(column int) bool { return cellText(a.Rows[0][column]) == "1" }
+	on := func(column int) bool { return operator.CellText(a.Rows[0][column]) == "1" }
 	return &sessionPolicy{on(0), on(1), on(2), on(3)}
 }
 

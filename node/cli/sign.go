@@ -114,7 +114,7 @@ func (e *env) signer(c *cli.Context) (fleet.PublicKey, error) {
 	}
 	cred, _, err := e.credential(c)
 	if err != nil {
-		return fleet.PublicKey{}, usagef("whose signature counts? There is no credential here").withHint("--key KEY")
+		return fleet.PublicKey{}, usagef("whose signature counts? There is no credential here").WithHint("--key KEY")
 	}
 	return cred.Key.Public(), nil
 }

@@ -18,6 +18,7 @@ import (
 	"fleet/node/feature/session"
 	"fleet/node/fleet"
 	"fleet/node/lib/sleep"
+	"fleet/node/operator"
 )
 
 const (
@@ -44,7 +45,7 @@ func (e *env) inSession(c *cli.Context, p remoteProgram) error {
 		return err
 	}
 	v, err := e.openVisit(c, host, user)
-	if c.IsSet("root-key") && errors.As(err, new(*usageError)) { // any other failure to connect exits with 255
+	if c.IsSet("root-key") && errors.As(err, new(*operator.UsageError)) { // any other failure to connect exits with 255
 		return err
 	}
 	if err == nil {

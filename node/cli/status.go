@@ -16,6 +16,7 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
+	"fleet/node/spec/nodeset"
 	"fleet/node/system/config"
 )
 
@@ -254,7 +255,7 @@ func (e *env) statusText(w io.Writer, s statusResult) {
 			nodes += "  " + strings.Join(by, ", ")
 		}
 		if len(f.Unheard) > 0 {
-			nodes += ": " + foldNames(f.Unheard)
+			nodes += ": " + nodeset.Fold(f.Unheard)
 		}
 		properties(w, "fleet", f.Name+"  "+string(f.FleetId), "nodes", nodes,
 			"quorum", fmt.Sprintf("%d of %d voters answer, %d sign a ticket", f.Reachable, f.Voters, f.Threshold),

@@ -3,7 +3,6 @@ package cli
 import (
 	"fmt"
 	"io"
-	"reflect"
 	"slices"
 	"strings"
 
@@ -11,8 +10,8 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
+	"fleet/node/operator/targets"
 	"fleet/node/spec/nodeset"
-	"fleet/node/ssm"
 )
 
 func (e *env) targetCommand() *cli.Command {
@@ -70,58 +69,18 @@ Exit codes: 0 done, 1 the request failed, 3 no quorum, 4 not allowed, 64 usage`,
 	}
 }
 
-// describeTargets lists saved targets: those named, or all.
-func describeTargets(c *cli.Context, api *client.Client, names ...string) (*fleet.DescribeTargetsResult, error) {
-	all := &fleet.DescribeTargetsResult{Targets: []fleet.TargetView{}}
-	req := fleet.DescribeTargetsRequest{Names: names}
-	for {
-		var page fleet.DescribeTargetsResult
-		if err := api.Call(c.Context, "DescribeTargets", req, &page); err != nil {
-			return nil, err
-		}
-		all.Targets = append(all.Targets, page.Targets...)
-		if req.NextToken = page.NextToken; req.NextToken == "" {
-			return all, nil
-		}
-	}
-}
-
-// findTarget finds one saved target; for a name that there is not, it knows a
-// similar one.
-func findTarget(c *cli.Context, api *client.Client, name string) (*fleet.TargetView, error) {
-	found, err := describeTargets(c, api, name)
-	if err == nil {
-		return &found.Targets[0], nil
-	}
-	if fleet.KindOf(err) != fleet.NotFound {
-		return nil, err
-	}
-	all, allErr := describeTargets(c, api)
-	if allErr != nil {
-		return nil, err // the first says more
-	}
-	var names []string
-	for _, t := range all.Targets {
-		names = append(names, string(t.Name))
-	}
-	if s := suggest(names, name); s != "" {
-		return nil, fleet.Errorf(fleet.NotFound, "there is no target %q", name).WithHint("did you mean %s? see which there are: fleet target ls", s)
-	}
-	return nil, err
-}
-
 func (e *env) targetLs(c *cli.Context, api *client.Client) error {
-	all, err := describeTargets(c, api)
+	all, err := targets.ListSaved(c.Context, api)
 	if err != nil {
 		return err
 	}
 	names := []string{}
-	for _, t := range all.Targets {
+	for _, t := range all {
 		names = append(names, string(t.Name))
 	}
-	return e.print(c, result{value: all, names: names, table: func(w io.Writer) {
+	return e.print(c, result{value: fleet.DescribeTargetsResult{Targets: all}, names: names, table: func(w io.Writer) {
 		t := newTable("NAME", "NODES", "LABELS", "CHANGED", "BY", "DESCRIPTION")
-		for _, s := range all.Targets {
+		for _, s := range all {
 			t.add(string(s.Name), cut(s.NodeSet, 40), selectorText(s.Targets), date(s.Modified), string(s.Operator), s.Description)
 		}
 		t.write(w)
@@ -141,22 +100,17 @@ func selectorText(selectors []fleet.Target) string {
 	return strings.Join(all, " ")
 }
 
-// targetDetail is what target show prints as JSON.
-type targetDetail struct {
-	Target fleet.TargetView `json:"Target"`
-	Nodes  []fleet.NodeView `json:"Nodes"`
-}
-
 func (e *env) targetShow(c *cli.Context, api *client.Client) error {
-	t, err := findTarget(c, api, c.Args().First())
+	t, err := targets.FindSaved(c.Context, api, c.Args().First())
 	if err != nil {
 		return err
 	}
-	d, err := e.membersOf(c, api, *t)
+	d, err := targets.MembersOf(c.Context, api, *t)
 	if err != nil {
 		return err
 	}
-	return e.print(c, result{value: d, names: nodeNames(d.Nodes), table: func(w io.Writer) {
+	e.notes(d.Notes)
+	return e.print(c, result{value: d, names: targets.IDs(d.Nodes), table: func(w io.Writer) {
 		t := d.Target
 		properties(w, "name", string(t.Name), "description", t.Description, "nodes", t.NodeSet, "labels", selectorText(t.Targets),
 			"changed", date(t.Modified), "by", string(t.Operator), "hosts now", count(len(d.Nodes), "host"))
@@ -170,32 +124,6 @@ func (e *env) targetShow(c *cli.Context, api *client.Client) error {
 		}
 		rows.write(w)
 	}})
-}
-
-// membersOf is the hosts that a target means now.
-func (e *env) membersOf(c *cli.Context, api *client.Client, t fleet.TargetView) (*targetDetail, error) {
-	d, err := newDirectory(c, api)
-	if err != nil {
-		return nil, err
-	}
-	others := d.target
-	d.target = func(name string) (*fleet.TargetView, error) {
-		if name == string(t.Name) {
-			return &t, nil
-		}
-		return others(name)
-	}
-	ids, err := d.members(string(t.Name), nil)
-	if err != nil {
-		return nil, err
-	}
-	detail := &targetDetail{Target: t, Nodes: []fleet.NodeView{}}
-	for _, id := range ids {
-		detail.Nodes = append(detail.Nodes, *d.byWord[id][0])
-	}
-	slices.SortFunc(detail.Nodes, func(a, b fleet.NodeView) int { return naturalCompare(a.Name, b.Name) })
-	e.notes(d.notes)
-	return detail, nil
 }
 
 // notes writes what was noticed beside the result.
@@ -216,71 +144,33 @@ func (e *env) targetPut(c *cli.Context) error {
 	}
 	if len(without) > 0 {
 		return usagef("a target has no labels that hosts must not have").
-			withHint("put those hosts into a target of their own, and take them away: fleet target put %s '@*!@OTHER'", name)
+			WithHint("put those hosts into a target of their own, and take them away: fleet target put %s '@*!@OTHER'", name)
 	}
 	sets, err := hostSets(slices.Concat(c.StringSlice("node"), c.Args().Tail()))
 	if err != nil {
 		return err
 	}
 	for _, set := range sets {
-		if err := checkSet(set); err != nil {
+		if err := targets.CheckSet(set); err != nil {
 			return err
 		}
 	}
 	if len(sets) == 0 && len(labels) == 0 {
-		return usagef("which hosts is %s?", name).withHint("a node set, as in: fleet target put %s 'web[01-20]', or --label KEY=VALUE", name)
-	}
-	req := fleet.PutTargetRequest{Name: name, Description: c.String("description"), NodeSet: strings.Join(sets, ",")}
-	var send ssm.SendCommandRequest
-	(&selection{labels: labels}).fill(&send)
-	for _, t := range send.Targets {
-		req.Targets = append(req.Targets, fleet.Target(t))
+		return usagef("which hosts is %s?", name).WithHint("a node set, as in: fleet target put %s 'web[01-20]', or --label KEY=VALUE", name)
 	}
 	api, err := e.connect(c)
 	if err != nil {
 		return err
 	}
 	defer api.Close()
-	// Whom it means now is a help, and may be nobody yet. One that could not be used is
-	// not put in the place of one that can.
-	d, err := e.membersOf(c, api, fleet.TargetView{Name: name, NodeSet: req.NodeSet, Targets: req.Targets})
+	m, err := targets.Save(c.Context, api, name, c.String("description"), sets, labels)
 	if err != nil {
 		return err
 	}
-	var saved fleet.TargetView
-	if old, err := describeTargets(c, api, string(name)); err == nil && reflect.DeepEqual(req, fleet.PutTargetRequest{
-		Name: name, Description: old.Targets[0].Description, NodeSet: old.Targets[0].NodeSet, Targets: old.Targets[0].Targets,
-	}) {
-		saved = old.Targets[0] // it is so already: nobody is told that it changed
-	} else if err := api.Call(c.Context, "PutTarget", req, &saved); err != nil {
-		return err
-	}
-	return e.print(c, result{value: saved, names: []string{string(saved.Name)}, table: func(w io.Writer) {
-		var names []string
-		for _, n := range d.Nodes {
-			names = append(names, n.Name)
-		}
-		fmt.Fprintf(w, "%s  %s\n", saved.Name, escapeCell(strings.TrimSpace(count(len(names), "host")+"  "+foldNames(names))))
+	e.notes(m.Notes)
+	return e.print(c, result{value: m.Target, names: []string{string(name)}, table: func(w io.Writer) {
+		fmt.Fprintf(w, "%s  %s\n", name, escapeCell(strings.TrimSpace(count(len(m.Nodes), "host")+"  "+nodeset.Fold(targets.Names(m.Nodes)))))
 	}})
-}
-
-// checkSet reads a node set without a fleet: what is wrong with its form.
-func checkSet(set string) error {
-	if strings.TrimSpace(set) == "" {
-		return usagef("a node set is empty")
-	}
-	_, err := nodeset.Expand(set, maxNamed, nodeset.Fleet{
-		Group: func(name string) ([]string, error) {
-			if name != everyNode {
-				if _, err := fleet.ParseTargetName(name); err != nil {
-					return nil, err
-				}
-			}
-			return nil, nil
-		},
-		Match: func(string) []string { return nil },
-	})
-	return err
 }
 
 func (e *env) targetRm(c *cli.Context) error {

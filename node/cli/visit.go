@@ -19,6 +19,8 @@ import (
 	"fleet/node/lib/sleep"
 	"fleet/node/lib/stagger"
 	"fleet/node/lib/wire"
+	"fleet/node/operator/targets"
+	"fleet/node/spec/bind"
 	"fleet/node/ssm"
 	"fleet/node/transport"
 )
@@ -129,7 +131,7 @@ func (e *env) openNode(c *cli.Context, api *client.Client, node *fleet.NodeView,
 		DocumentName: doorway.Document, InstanceIds: []string{string(node.InstanceId)}, InstanceName: node.Name, Parameters: parameters,
 		TimeoutSeconds: int(sessionDelivery / time.Second), RunAs: user,
 	}
-	if err := nameDocument(req); err != nil {
+	if err := bind.BuiltIn(req); err != nil {
 		return nil, err
 	}
 	document, err := fleet.ParseDigest(req.DocumentHash)
@@ -196,7 +198,7 @@ func (e *env) hear(ctx context.Context, api *client.Client, node *fleet.NodeView
 			return
 		case <-ticker.C:
 		}
-		silent, err := lost(ctx, api, map[fleet.NodeID]string{node.InstanceId: node.Name}, true)
+		silent, err := targets.Offline(ctx, api, map[fleet.NodeID]string{node.InstanceId: node.Name}, true)
 		if ctx.Err() != nil {
 			return
 		}
@@ -217,7 +219,7 @@ func hostNamed(ctx context.Context, api *client.Client, name string) (*fleet.Nod
 	if err := api.CallStale(ctx, "DescribeNodes", fleet.DescribeNodesRequest{Nodes: []string{name}, Brief: true}, &found); err != nil {
 		return nil, err
 	}
-	return theOne(found.Nodes, name)
+	return targets.Only(found.Nodes, name)
 }
 
 // way opens a connection to the host: directly or, where that takes a moment, through

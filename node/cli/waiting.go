@@ -7,6 +7,8 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/lib/sleep"
+	"fleet/node/operator/targets"
+	"fleet/node/spec/nodeset"
 )
 
 // maxChecked is how many running hosts are checked for missed heartbeats at a time.
@@ -26,12 +28,12 @@ func (v *viewer) explainWait(ctx context.Context) {
 		}
 		if explainPause && len(open) > 0 && v.now().Sub(v.heard) >= saysWhy {
 			explainPause = false
-			fmt.Fprintf(v.err, "no new output; waiting for %s\n", escapeCell(foldNames(v.a.busy())))
+			fmt.Fprintf(v.err, "no new output; waiting for %s\n", escapeCell(nodeset.Fold(v.a.busy())))
 		}
 		v.screen.Unlock()
 
 		asking, cancel := context.WithTimeout(ctx, askEvery)
-		offline, _ := lost(asking, v.api, open, true) // retried in the next round
+		offline, _ := targets.Offline(asking, v.api, open, true) // retried in the next round
 		cancel()
 
 		v.screen.Lock()
@@ -43,7 +45,7 @@ func (v *viewer) explainWait(ctx context.Context) {
 		}
 		if len(names) > 0 {
 			v.progress.clear()
-			fmt.Fprintf(v.err, "no recent heartbeat from %s; waiting for a reconnect or the command's timeout\n", escapeCell(foldNames(names)))
+			fmt.Fprintf(v.err, "no recent heartbeat from %s; waiting for a reconnect or the command's timeout\n", escapeCell(nodeset.Fold(names)))
 		}
 		v.screen.Unlock()
 	}

@@ -40,7 +40,7 @@ func parseWhen(flag, text string, now time.Time, end bool) (time.Time, error) {
 		return at, nil
 	}
 	return time.Time{}, usagef("--%s %q is neither a duration nor a time", flag, text).
-		withHint("for example 2h, 7d, yesterday, monday 9:30, 2026-07-07 or 2026-07-07T09:30")
+		WithHint("for example 2h, 7d, yesterday, monday 9:30, 2026-07-07 or 2026-07-07T09:30")
 }
 
 // parseDay reads a day: its name, or its date. A day of the week is the last one
@@ -80,7 +80,7 @@ func dayFlag(c *cli.Context, name string, now time.Time) (string, error) {
 	}
 	at, err := parseWhen(name, text, now.UTC(), false)
 	if err != nil {
-		return "", usagef("--%s %q is no day", name, c.String(name)).withHint("for example 2026-11-30, yesterday, 7d or 2w")
+		return "", usagef("--%s %q is no day", name, c.String(name)).WithHint("for example 2026-11-30, yesterday, 7d or 2w")
 	}
 	return at.UTC().Format(time.DateOnly), nil
 }

@@ -45,7 +45,7 @@ const (
 const (
 	MaxSize    = 64 << 20 // bytes of a program: what a blob may have
 	maxOrdered = 8        // programs, each for a platform of its own
-	maxSources = 20
+	MaxSources = 20
 	maxSigned  = 16
 	maxVersion = 64
 
@@ -183,8 +183,8 @@ func ParseOrder(values map[string][]string) (Order, error) {
 	if o.Version = one("version"); len(o.Version) > maxVersion {
 		return o, fleet.Errorf(fleet.Invalid, "a version of %d characters: at most %d", len(o.Version), maxVersion)
 	}
-	if len(values["sources"]) > maxSources {
-		return o, fleet.Errorf(fleet.Invalid, "%d sources: at most %d", len(values["sources"]), maxSources)
+	if len(values["sources"]) > MaxSources {
+		return o, fleet.Errorf(fleet.Invalid, "%d sources: at most %d", len(values["sources"]), MaxSources)
 	}
 	for _, s := range values["sources"] {
 		id, err := fleet.ParseNodeID(s)

@@ -1,4 +1,4 @@
-package upgrade
+package rollout
 
 import (
 	"cmp"
@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"fleet/node/fleet"
+	"fleet/node/spec/nodeset"
 )
 
 // Host is a host as a plan sees it.
@@ -36,7 +37,7 @@ const (
 	Voters   = "voters"
 )
 
-// Plan is an upgrade of a fleet.
+// Plan is the order in which hosts take part in a rollout.
 type Plan struct {
 	Phases []Phase // none is empty
 	Done   []Host  // run the program already
@@ -75,30 +76,44 @@ func (p Portion) of(all, least int) int {
 	return max(least, min(n, all))
 }
 
-// Choice is what an operator said of a plan.
-type Choice struct {
-	Programs  map[fleet.Digest]bool
-	Canary    int            // so many hosts that do not vote
-	Named     []fleet.NodeID // these instead, whatever they are
-	AtOnce    Portion
-	MaxErrors Portion
+// Options choose the canaries and the rate of a rollout.
+type Options struct {
+	Canary     int      // how many online hosts go first
+	CanarySets []string // node sets that go first instead
+
+	// AtOnce and MaxErrors limit the hosts that are neither canaries nor voters.
+	AtOnce, MaxErrors Portion
+
+	// Plain is for ordinary commands: canaries are picked in order of name, voters are
+	// like other hosts, and offline hosts take part. Otherwise canaries are picked in
+	// order of ID, voters go last, and offline hosts are left out.
+	Plain bool
+
+	named     []fleet.NodeID        // CanarySets, resolved
+	installed map[fleet.Digest]bool // hosts that run one of these binaries are done
 }
 
-// MakePlan puts hosts into phases: canaries, the others, then voters one at a
+// makePlan puts hosts into phases: canaries, the others, then voters one at a
 // time, the leader last. The canaries of a number are the same ones each time:
 // who begins again after a failure goes on where it was.
-func MakePlan(hosts []Host, c Choice) Plan {
-	hosts = slices.SortedFunc(slices.Values(hosts), func(a, b Host) int { return strings.Compare(string(a.ID), string(b.ID)) })
+func makePlan(hosts []Host, c Options) Plan {
+	hosts = slices.SortedFunc(slices.Values(hosts), func(a, b Host) int {
+		if c.Plain {
+			return cmp.Or(nodeset.Compare(a.Name, b.Name), cmp.Compare(a.ID, b.ID))
+		}
+		return cmp.Compare(a.ID, b.ID)
+	})
 	var canaries, rest, voters []Host
 	left := c.Canary
 	for _, h := range hosts {
-		named := slices.Contains(c.Named, h.ID)
+		h.Voter = h.Voter && !c.Plain
+		named := slices.Contains(c.named, h.ID)
 		switch {
 		case named:
 			canaries = append(canaries, h)
 		case h.Voter:
 			voters = append(voters, h)
-		case len(c.Named) == 0 && left > 0 && h.Online:
+		case len(c.named) == 0 && left > 0 && h.Online:
 			left--
 			canaries = append(canaries, h)
 		default:
@@ -119,9 +134,9 @@ func MakePlan(hosts []Host, c Choice) Plan {
 		var todo []Host
 		for _, h := range all {
 			switch {
-			case c.Programs[h.Digest]:
+			case c.installed[h.Digest]:
 				p.Done = append(p.Done, h)
-			case !h.Online:
+			case !h.Online && !c.Plain:
 				p.Away = append(p.Away, h)
 			default:
 				todo = append(todo, h)
@@ -181,16 +196,3 @@ func (p Phase) Pace(hosts int) (concurrency, maxErrors string) {
 
 // Rounds is how often, one after the other, hosts of a command begin.
 func (p Phase) Rounds(hosts int) int { return (hosts + p.AtOnce - 1) / p.AtOnce }
-
-// Spread are hosts that have a program, for those that come next to ask: those
-// that were last, and not too many.
-func Spread(have []Host) []fleet.NodeID {
-	var ids []fleet.NodeID
-	for _, h := range slices.Backward(have) {
-		if len(ids) < maxSources && !slices.Contains(ids, h.ID) {
-			ids = append(ids, h.ID)
-		}
-	}
-	slices.SortFunc(ids, func(a, b fleet.NodeID) int { return cmp.Compare(a, b) })
-	return ids
-}

@@ -1,4 +1,4 @@
-package cli
+package nodeset
 
 import (
 	"cmp"
@@ -7,11 +7,11 @@ import (
 	"strings"
 )
 
-// foldNames writes names of hosts briefly: numbers that follow one another
+// Fold writes names of hosts briefly: numbers that follow one another
 // become a range, "web[01-17,19]". Names are given in any order.
-func foldNames(names []string) string {
+func Fold(names []string) string {
 	names = slices.Clone(names)
-	slices.SortFunc(names, naturalCompare)
+	slices.SortFunc(names, Compare)
 	type numbered struct{ prefix, digits, suffix string }
 	var parts []numbered
 	padded := map[string]bool{} // prefix, suffix and width of numbers with leading zeros
@@ -109,8 +109,8 @@ func splitNumber(name string) (prefix, digits, suffix string) {
 	return first[:begin], first[begin:end], first[end:] + rest
 }
 
-// naturalCompare orders names as people do: web2 before web10.
-func naturalCompare(a, b string) int {
+// Compare orders names as people do: web2 before web10.
+func Compare(a, b string) int {
 	x, y := a, b
 	for x != "" && y != "" {
 		nx, ny := leadingDigits(x), leadingDigits(y)

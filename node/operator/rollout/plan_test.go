@@ -1,4 +1,4 @@
-package upgrade
+package rollout
 
 import (
 	"fmt"
@@ -51,11 +51,11 @@ func TestPlan(t *testing.T) {
 		}
 		return all
 	}
-	choice := Choice{Programs: wanted, Canary: 2, AtOnce: Portion{50, true}, MaxErrors: Portion{0, false}}
+	choice := Options{installed: wanted, Canary: 2, AtOnce: Portion{50, true}, MaxErrors: Portion{0, false}}
 	tests := []struct {
 		name   string
 		hosts  []Host
-		choice Choice
+		choice Options
 		want   string
 	}{
 		{"all", fleetOf(nil), choice, "canaries/2/0: h4 h5; hosts/2/0: h6 h7 h8 h9; voters/1/0: h1 h3 h2"},
@@ -67,17 +67,17 @@ func TestPlan(t *testing.T) {
 		{"over", fleetOf(func(_ int, h *Host) { h.Digest = program }), choice, "done: h4 h5 h6 h7 h8 h9 h1 h3 h2"},
 		{"some are away", fleetOf(func(n int, h *Host) { h.Online = n != 4 && n != 1 && n != 9 }), choice,
 			"canaries/2/0: h5 h6; hosts/2/0: h7 h8; voters/1/0: h3 h2; away: h4 h9 h1"},
-		{"named canaries", fleetOf(nil), Choice{Programs: wanted, Canary: 2, Named: []fleet.NodeID{hostN(9).ID}, AtOnce: Portion{2, false}, MaxErrors: Portion{1, false}},
+		{"named canaries", fleetOf(nil), Options{installed: wanted, Canary: 2, named: []fleet.NodeID{hostN(9).ID}, AtOnce: Portion{2, false}, MaxErrors: Portion{1, false}},
 			"canaries/1/0: h9; hosts/2/1: h4 h5 h6 h7 h8; voters/1/0: h1 h3 h2"},
-		{"a voter as canary", fleetOf(nil), Choice{Programs: wanted, Named: []fleet.NodeID{hostN(1).ID, hostN(5).ID}, AtOnce: Portion{100, true}},
+		{"a voter as canary", fleetOf(nil), Options{installed: wanted, named: []fleet.NodeID{hostN(1).ID, hostN(5).ID}, AtOnce: Portion{100, true}},
 			"canaries/1/0: h1 h5; hosts/5/0: h4 h6 h7 h8 h9; voters/1/0: h3 h2"},
 		{"only voters", fleetOf(nil)[6:], choice, "voters/1/0: h1 h3 h2"},
-		{"a small share", fleetOf(nil), Choice{Programs: wanted, AtOnce: Portion{10, true}, MaxErrors: Portion{50, true}},
+		{"a small share", fleetOf(nil), Options{installed: wanted, AtOnce: Portion{10, true}, MaxErrors: Portion{50, true}},
 			"hosts/1/3: h4 h5 h6 h7 h8 h9; voters/1/0: h1 h3 h2"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			if got := describe(MakePlan(tt.hosts, tt.choice)); got != tt.want {
+			if got := describe(makePlan(tt.hosts, tt.choice)); got != tt.want {
 				t.Errorf("got\n%s\nwant\n%s", got, tt.want)
 			}
 		})
@@ -101,11 +101,11 @@ func TestPlanProperties(t *testing.T) {
 			}
 			hosts = append(hosts, h)
 		}
-		c := Choice{
-			Programs: map[fleet.Digest]bool{program: true}, Canary: r.IntN(4),
+		c := Options{
+			installed: map[fleet.Digest]bool{program: true}, Canary: r.IntN(4),
 			AtOnce: Portion{1 + r.IntN(50), r.IntN(2) == 0}, MaxErrors: Portion{r.IntN(5), r.IntN(2) == 0},
 		}
-		p := MakePlan(hosts, c)
+		p := makePlan(hosts, c)
 		seen := map[fleet.NodeID]int{}
 		for _, h := range append(append([]Host{}, p.Done...), p.Away...) {
 			seen[h.ID]++

@@ -1,0 +1,117 @@
+// Package operator holds what the operator library's packages share. The library,
+// in the folders below this one, contains the logic that every front end needs:
+// the CLI, and programs outside this repository.
+//
+// A library function takes a context, a client and plain values, and returns
+// values. It reads no flags and prints nothing. Warnings are returned as notes, and
+// progress is reported through callbacks. Like the API's errors, its errors may
+// carry a hint that names a CLI command.
+package operator
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+	"unicode/utf8"
+
+	"fleet/node/api/client"
+)
+
+// UsageError reports a mistake in the caller's input. The CLI exits with 64.
+type UsageError struct{ Message, Hint string }
+
+func (u *UsageError) Error() string { return u.Message }
+
+// Usagef returns a UsageError with a formatted message.
+func Usagef(format string, args ...any) *UsageError {
+	return &UsageError{Message: fmt.Sprintf(format, args...)}
+}
+
+// WithHint sets the advice that is shown with the error.
+func (u *UsageError) WithHint(format string, args ...any) *UsageError {
+	u.Hint = fmt.Sprintf(format, args...)
+	return u
+}
+
+// OptionError attributes an error to one of the caller's options. Its text starts
+// with the option's name, which a front end can spell in its own way.
+type OptionError struct {
+	Option string
+	Err    error
+}
+
+func (o *OptionError) Error() string { return o.Option + " " + o.Err.Error() }
+func (o *OptionError) Unwrap() error { return o.Err }
+
+// InOption attributes err to an option, unless the option has no name.
+func InOption(option string, err error) error {
+	if option == "" {
+		return err
+	}
+	return &OptionError{option, err}
+}
+
+// List calls a paged operation until the last page and returns all items. token
+// points to the NextToken field of *req; page returns a page's items and next token.
+func List[Req, Page, Item any](ctx context.Context, api *client.Client, operation string, req *Req, token *string,
+	page func(*Page) ([]Item, string)) ([]Item, error) {
+	all := []Item{}
+	for {
+		var p Page
+		if err := api.Call(ctx, operation, *req, &p); err != nil {
+			return nil, err
+		}
+		items, next := page(&p)
+		if all, *token = append(all, items...), next; next == "" {
+			return all, nil
+		}
+	}
+}
+
+// Count returns a number with its noun, such as "1 host" or "2 hosts".
+func Count(n int, noun string) string {
+	if n == 1 {
+		return "1 " + noun
+	}
+	return fmt.Sprintf("%d %ss", n, noun)
+}
+
+// CellText returns one value of an inventory query's result as text.
+func CellText(v any) string {
+	switch v := v.(type) {
+	case nil:
+		return ""
+	case string:
+		return v
+	case float64: // JSON knows no other number
+		return strconv.FormatFloat(v, 'f', -1, 64)
+	}
+	return fmt.Sprint(v)
+}
+
+// CheckText accepts what travels in JSON as it is: other bytes would silently
+// become other ones.
+func CheckText(s string) error {
+	if !utf8.ValidString(s) || strings.IndexByte(s, 0) >= 0 {
+		return errors.New("it is not UTF-8 text without NUL")
+	}
+	return nil
+}
+
+// Size returns a number of bytes with a binary unit.
+func Size(bytes uint64) string {
+	text := func(unit uint64, name string) string {
+		return strings.TrimSuffix(fmt.Sprintf("%.1f", float64(bytes)/float64(unit)), ".0") + " " + name
+	}
+	switch {
+	case bytes < 1<<10:
+		return fmt.Sprintf("%d bytes", bytes)
+	case bytes < 1<<20:
+		return text(1<<10, "KiB")
+	case bytes < 1<<30:
+		return text(1<<20, "MiB")
+	}
+	return text(1<<30, "GiB")
+}

@@ -1,0 +1,225 @@
+package patching
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"time"
+
+	"fleet/node/api/client"
+	"fleet/node/feature/patch"
+	"fleet/node/fleet"
+	"fleet/node/operator/definitions"
+	"fleet/node/operator/rollout"
+	"fleet/node/operator/run"
+	"fleet/node/operator/targets"
+	"fleet/node/spec/bind"
+	"fleet/node/spec/definition"
+)
+
+// Options apply to scans and installations.
+type Options struct {
+	Timeout     time.Duration // on each host; 0 is 30 minutes
+	Only        string        // comma-separated packages, advisories or CVEs, instead of the baseline's choice
+	AllowRemove string        // comma-separated packages that may be removed to resolve a conflict
+	Baseline    string        // instead of each host's own
+	Reboot      string        // RebootIfNeeded or NoReboot; empty is the document's default
+}
+
+func (p *Set) parameters(ctx context.Context, api *client.Client, operation string, o Options) (map[string][]string, error) {
+	params := map[string][]string{"Operation": {operation}, "Format": {"json"}}
+	if o.Timeout != 0 {
+		params["executionTimeout"] = run.Seconds(o.Timeout)
+	}
+	for name, value := range map[string]string{"InstallOverrideList": o.Only, "AllowRemove": o.AllowRemove, "RebootOption": o.Reboot} {
+		if value != "" {
+			params[name] = []string{value}
+		}
+	}
+	if p.baseline = o.Baseline; o.Baseline == "" {
+		return params, nil
+	}
+	v, err := bind.BuiltInBaseline(o.Baseline)
+	if !definition.BuiltIn(o.Baseline) {
+		v, err = definitions.Find(ctx, api, baselineType, o.Baseline)
+	}
+	if err != nil {
+		return nil, err
+	}
+	params["Baselines"] = []string{patch.Carry(fmt.Sprintf("%s:%d", v.Name, v.Version), nil, v.Bytes())}
+	return params, nil
+}
+
+// Scan scans the online hosts. A preview leaves their stored status as it is. started
+// receives the number of hosts.
+func (p *Set) Scan(ctx context.Context, api *client.Client, o Options, preview bool, started func(hosts int)) error {
+	params, err := p.parameters(ctx, api, patch.Scan, o)
+	if err != nil {
+		return err
+	}
+	if preview {
+		params["Preview"] = []string{"true"}
+	}
+	offline, err := targets.Offline(ctx, api, targets.NamesByID(p.nodes), false)
+	if err != nil {
+		return err
+	}
+	for id := range offline {
+		p.Hosts[id].Reason = "the fleet does not hear it"
+	}
+	online := slices.DeleteFunc(slices.Clone(p.nodes), func(n fleet.NodeView) bool { _, is := offline[n.InstanceId]; return is })
+	if started(len(online)); len(online) > 0 {
+		// 50 at a time spare the mirrors, and one host's failure says nothing about the others.
+		options := run.Options{Comment: "look for missing patches", Concurrency: "50", MaxErrors: fleet.Unlimited}
+		err := p.run(ctx, api, online, params, options, func(string) {}, func(*Host) {})
+		if errors.Is(err, client.ErrOldVoters) && o.AllowRemove == "" {
+			p.Notes = append(p.Notes, "the voters run an older release without previews, so this plan replaces the hosts' status until the next scan")
+			delete(params, "Preview")
+			err = p.run(ctx, api, online, params, options, func(string) {}, func(*Host) {})
+		}
+		if err != nil {
+			return err
+		}
+	}
+	if params["Preview"] == nil {
+		p.awaitIndex(ctx, api)
+	}
+	return p.checkBaselines(ctx, api, false)
+}
+
+// Plan returns the order in which Install would patch the hosts.
+func (p *Set) Plan(ctx context.Context, api *client.Client, o rollout.Options) (rollout.Plan, error) {
+	return rollout.New(ctx, api, p.nodes, o)
+}
+
+// Installation is a planned installation.
+type Installation struct {
+	Before, After []string // lines of the scripts that run around it on each host
+
+	// Watch is how long the services that ran before must keep running afterwards.
+	Watch, CanaryWatch time.Duration
+
+	set    *Set
+	params map[string][]string
+}
+
+// Prepare resolves the options of an installation.
+func (p *Set) Prepare(ctx context.Context, api *client.Client, o Options, i Installation) (*Installation, error) {
+	params, err := p.parameters(ctx, api, patch.Install, o)
+	if err != nil {
+		return nil, err
+	}
+	for name, lines := range map[string][]string{"Before": i.Before, "After": i.After} {
+		if lines != nil {
+			params[name] = lines
+		}
+	}
+	i.set, i.params = p, params
+	return &i, nil
+}
+
+// Run patches the canaries with one command and all other hosts with another. The leader
+// orders the hosts of each (patch.Turns). If a canary fails, the error is *rollout.Stopped.
+func (i *Installation) Run(ctx context.Context, api *client.Client, plan rollout.Plan, limits rollout.Options, progress rollout.Progress[Host]) error {
+	p := i.set
+	err := plan.LeaderOrdered().Run(ctx, api, func(phase rollout.Phase, hosts []rollout.Host) (int, error) {
+		o := run.Options{
+			DeliverWithin: run.PatchDelivery, Comment: "install missing patches: " + phase.Name,
+			Concurrency: limits.AtOnce.String(), MaxErrors: limits.MaxErrors.String(),
+		}
+		i.params["WatchServices"] = run.Seconds(i.Watch)
+		if phase.Name == rollout.Canaries {
+			o.Concurrency, o.MaxErrors, i.params["WatchServices"] = fleet.Unlimited, "0", run.Seconds(i.CanaryWatch)
+		}
+		sent := func(id string) { progress.Sent(phase.Name, hosts, id) }
+		if err := p.run(ctx, api, rollout.Nodes(hosts, p.nodes), i.params, o, sent, progress.Finished); err != nil {
+			return 0, err
+		}
+		for _, host := range hosts {
+			if h := p.Hosts[host.ID]; h.Status != "Success" && phase.Name == rollout.Canaries {
+				return 0, &rollout.Stopped{Phase: phase.Name, Reason: h.Name + ": " + cmp.Or(h.Reason, h.Status)}
+			}
+		}
+		return 0, nil
+	})
+	if _, stopped := errors.AsType[*rollout.Stopped](err); err != nil && !stopped {
+		return err
+	}
+	maps.DeleteFunc(p.Hosts, func(_ fleet.NodeID, h *Host) bool { return h.Report == nil && h.Untouched() })
+	p.awaitIndex(ctx, api)
+	if err := p.checkBaselines(ctx, api, false); err != nil {
+		p.Notes = append(p.Notes, "patch groups were not checked: "+err.Error())
+	}
+	return err
+}
+
+// maxRollout is how long a client waits while no voter answers.
+const maxRollout = 24 * time.Hour
+
+// run sends one command and records the reports as they arrive.
+func (p *Set) run(ctx context.Context, api *client.Client, nodes []fleet.NodeView, params map[string][]string, o run.Options, sent func(id string), done func(*Host)) error {
+	command, err := run.BuiltIn(patch.Document, params, o)
+	if err != nil {
+		return err
+	}
+	notes, err := command.Bind(ctx, api, targets.Named(nodes))
+	if p.Notes = append(p.Notes, notes...); err != nil {
+		return err
+	}
+	result, err := command.Send(ctx, api)
+	if err != nil {
+		return err
+	}
+	id := result.CommandId
+	sent(id)
+	err = run.Wait(ctx, api, fleet.WatchCommandRequest{CommandId: fleet.CommandID(id), Output: true}, maxRollout, func(i *fleet.InvocationEvent) error {
+		h := p.Hosts[i.InstanceId]
+		if h == nil {
+			return nil
+		}
+		r, err := readReport(ctx, api, id, i)
+		if err != nil {
+			return err
+		}
+		h.CommandId, h.Status, h.Reason = id, i.StatusDetails, i.Reason
+		if r != nil {
+			if h.Report = r; r.Legacy() && r.Doubt() != "" && h.Status == "Success" {
+				h.Status, h.Reason = "Failed", r.Doubt() // as a current agent reports it
+			}
+		}
+		done(h)
+		return nil
+	})
+	if err != nil {
+		return &rollout.Detached{CommandID: id, Err: err}
+	}
+	return nil
+}
+
+// maxPatchReport is far more than the report of a host of which every package is old.
+const maxPatchReport = 4 << 20
+
+// readReport reads what a host wrote; nil if it is no report.
+func readReport(ctx context.Context, api *client.Client, command string, i *fleet.InvocationEvent) (*patch.Report, error) {
+	text := []byte(i.Stdout.Text)
+	if i.Stdout.Truncated {
+		out, err := api.Output(ctx, fleet.GetCommandOutputRequest{CommandId: fleet.CommandID(command), InstanceId: i.InstanceId})
+		if err != nil {
+			return nil, err
+		}
+		text, err = io.ReadAll(io.LimitReader(out, maxPatchReport))
+		if err := cmp.Or(err, out.Close()); err != nil {
+			return nil, err
+		}
+	}
+	r := new(patch.Report)
+	if json.Unmarshal(text, r) != nil || r.Operation == "" {
+		return nil, nil // somebody ran it by hand for text, or it never began
+	}
+	return r, nil
+}

@@ -1,0 +1,103 @@
+package patching
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"fleet/node/feature/patch"
+	"fleet/node/fleet"
+	"fleet/node/spec/definition"
+)
+
+// Values of Host.Verdict.
+const (
+	Compliant    = "COMPLIANT"
+	NonCompliant = "NON_COMPLIANT"
+	Unknown      = "UNKNOWN"
+)
+
+// LegacyResult qualifies a report from release 143d6b2.
+const LegacyResult = "older release (143d6b2) on the host or voter: sources, dependencies, reboots and --only are not verified; upgrade fleet and scan again"
+
+// Host is what is known of one host's patches.
+type Host struct {
+	InstanceId fleet.NodeID  `json:"InstanceId"`
+	Name       string        `json:"Name"`
+	CommandId  string        `json:"CommandId,omitempty"`
+	Status     string        `json:"Status,omitempty"` // of the command there
+	Reason     string        `json:"Reason,omitempty"`
+	Report     *patch.Report `json:"Report,omitempty"` // absent: unknown
+	Silent     bool          `json:"Silent,omitempty"` // the report is the last of a host that says nothing any more
+
+	Compliance string   `json:"Compliance"` // COMPLIANT, NON_COMPLIANT or UNKNOWN
+	PatchGroup string   `json:"PatchGroup,omitempty"`
+	Legacy     bool     `json:"Legacy,omitempty"` // see patch.Report.Legacy
+	Warnings   []string `json:"Warnings,omitempty"`
+}
+
+func newHost(n fleet.NodeView) *Host {
+	return &Host{InstanceId: n.InstanceId, Name: cmp.Or(n.Name, string(n.InstanceId)), PatchGroup: n.Labels[definition.PatchGroup]}
+}
+
+// Untouched reports whether a command did nothing there.
+func (h *Host) Untouched() bool { return h.Status == "" || h.Status == fleet.Terminated.Details() }
+
+// Unmatched reports whether no pattern of --only matches anything on the host.
+func (h *Host) Unmatched() bool {
+	return h.Report != nil && len(h.Report.Only) > 0 && len(h.Report.Unmatched) == len(h.Report.Only)
+}
+
+// Doubt is why a host's patch state is unknown, or "".
+func (h *Host) Doubt() string {
+	switch {
+	case h.Report == nil:
+		return cmp.Or(h.Reason, "never scanned")
+	case h.Silent:
+		return cmp.Or(h.Reason, "not reporting")
+	}
+	return h.Report.Doubt()
+}
+
+// Verdict is Compliant, NonCompliant or Unknown.
+func (h *Host) Verdict() string {
+	switch {
+	case h.Doubt() != "":
+		return Unknown
+	case h.Report.Compliant():
+		return Compliant
+	}
+	return NonCompliant
+}
+
+// Explain is everything that qualifies a host's status, apart from its patches.
+func (h *Host) Explain() string {
+	all := []string{h.Doubt()}
+	if r := h.Report; r != nil {
+		all = append(all, r.Error, Withheld(r.Security))
+		for _, why := range r.Reboot {
+			all = append(all, "needs a reboot: "+why)
+		}
+		for _, name := range r.Restart {
+			all = append(all, "needs a restart: "+name)
+		}
+		if all = append(all, r.Notes...); r.Legacy() {
+			all = append(all, LegacyResult)
+		}
+	}
+	return strings.Join(slices.DeleteFunc(slices.Compact(append(all, h.Warnings...)), func(s string) bool { return s == "" }), "; ")
+}
+
+// Offending are the patches that make a host non-compliant.
+func Offending(r *patch.Report) []patch.Patch {
+	return r.Of(patch.Missing, patch.Failed, patch.InstalledRejects, patch.PendingReboot)
+}
+
+// Withheld describes the security fixes that an installation leaves out, if there are any.
+func Withheld(s patch.Withheld) string {
+	if s == (patch.Withheld{}) {
+		return ""
+	}
+	return fmt.Sprintf("security fixes left out: %d waiting, %d rejected, %d pinned, %d not approved", s.Waiting, s.Rejected, s.Pinned, s.Unapproved)
+}

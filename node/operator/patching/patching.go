@@ -1,0 +1,128 @@
+// Package patching scans hosts for missing patches, installs them in a rollout, and
+// judges the stored results. Missing or stale evidence makes a host unknown.
+package patching
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet/node/feature/patch"
+	"fleet/node/fleet"
+	"fleet/node/spec/nodeset"
+)
+
+// Set is some hosts and what is known of their patches.
+type Set struct {
+	Hosts map[fleet.NodeID]*Host
+	Notes []string // warnings for the user
+
+	At  string    // the past day whose results Load reads, as 2006-01-02; empty is now
+	Now time.Time // the current time
+
+	nodes    []fleet.NodeView
+	baseline string // that the operator chose for a scan or installation
+}
+
+// NewSet returns a set of hosts without results.
+func NewSet(nodes []fleet.NodeView, now time.Time) *Set {
+	p := &Set{Hosts: map[fleet.NodeID]*Host{}, Now: now, nodes: nodes}
+	for _, n := range nodes {
+		p.Hosts[n.InstanceId] = newHost(n)
+	}
+	return p
+}
+
+// Sorted is the hosts by name.
+func (p *Set) Sorted() []*Host {
+	return slices.SortedFunc(maps.Values(p.Hosts), func(a, b *Host) int {
+		return cmp.Or(nodeset.Compare(a.Name, b.Name), cmp.Compare(a.InstanceId, b.InstanceId))
+	})
+}
+
+// Missing is a patch with all hosts that miss it.
+type Missing struct {
+	patch.Patch
+	Hosts []string
+}
+
+// Patches groups what hosts miss: the critical first, then what has been missing for
+// longest.
+func (p *Set) Patches(states ...patch.State) []*Missing {
+	by := map[string]*Missing{}
+	for _, h := range p.Sorted() {
+		if h.Report == nil {
+			continue
+		}
+		for _, one := range h.Report.Of(states...) {
+			key := strings.Join([]string{one.Name, one.Offered, string(one.State), one.Reason}, "\n")
+			if by[key] == nil {
+				by[key] = &Missing{Patch: one}
+			}
+			m := by[key]
+			if m.Hosts = append(m.Hosts, h.Name); one.Since.Before(m.Since) {
+				m.Since = one.Since
+			}
+		}
+	}
+	rank := func(m *Missing) int {
+		switch {
+		case m.Critical():
+			return 0
+		case m.Classification == "Security":
+			return 1
+		}
+		return 2
+	}
+	return slices.SortedFunc(maps.Values(by), func(a, b *Missing) int {
+		return cmp.Or(cmp.Compare(rank(a), rank(b)), a.Since.Compare(b.Since), strings.Compare(a.Name, b.Name), strings.Compare(a.Reason, b.Reason))
+	})
+}
+
+// Sums is the fleet in one line.
+type Sums struct {
+	Compliant int `json:"Compliant"`
+	Missing   int `json:"Missing"`  // hosts that miss something
+	Critical  int `json:"Critical"` // of those: something critical
+	Unknown   int `json:"Unknown"`
+}
+
+// Sums counts the hosts by verdict.
+func (p *Set) Sums() (s Sums) {
+	for _, h := range p.Hosts {
+		switch h.Verdict() {
+		case Unknown:
+			s.Unknown++
+		case Compliant:
+			s.Compliant++
+		default:
+			s.Missing++
+			if slices.ContainsFunc(h.Report.Of(patch.Missing, patch.Failed), func(p patch.Patch) bool { return p.Critical() }) {
+				s.Critical++
+			}
+		}
+	}
+	return s
+}
+
+// Unmatched returns the patterns of Options.Only that match on no host. Matching on only
+// some hosts is normal: not every host has every package.
+func (p *Set) Unmatched() (patterns []string) {
+	hosts, misses := 0, map[string]int{}
+	for _, h := range p.Hosts {
+		if h.Report != nil && h.Report.Product != "" {
+			hosts++
+			for _, pattern := range h.Report.Unmatched {
+				misses[pattern]++
+			}
+		}
+	}
+	for _, pattern := range slices.Sorted(maps.Keys(misses)) {
+		if misses[pattern] >= hosts {
+			patterns = append(patterns, pattern)
+		}
+	}
+	return patterns
+}

@@ -1,0 +1,54 @@
+package patching
+
+import (
+	"testing"
+
+	"fleet/node/feature/patch"
+	"fleet/node/fleet"
+)
+
+func TestOnlyMustMatchSomewhere(t *testing.T) {
+	host := func(unmatched ...string) *Host {
+		return &Host{Report: &patch.Report{Product: "Debian12", Unmatched: unmatched}}
+	}
+	for want, other := range map[bool]*Host{false: host(), true: host("nginx")} {
+		p := &Set{Hosts: map[fleet.NodeID]*Host{"a": host("nginx"), "b": other, "offline": {}}}
+		if got := len(p.Unmatched()) > 0; got != want {
+			t.Errorf("beside a host that misses %q: %v, want %v", other.Report.Unmatched, got, want)
+		}
+	}
+}
+
+func TestEvidenceNamesWithheldFixes(t *testing.T) {
+	h := Host{Report: &patch.Report{Format: 2, Product: "Debian12", Security: patch.Withheld{Unapproved: 8}}}
+	if got, want := h.Explain(), "security fixes left out: 0 waiting, 0 rejected, 0 pinned, 8 not approved"; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+// Only a host that was looked at can be compliant.
+func TestPatchSums(t *testing.T) {
+	missing := func(p patch.Patch) *patch.Report {
+		p.State = patch.Missing
+		return &patch.Report{Product: "Debian12", Counts: map[patch.State]int{patch.Missing: 1}, Patches: []patch.Patch{p}}
+	}
+	for name, c := range map[string]struct {
+		host Host
+		want Sums
+	}{
+		"all is installed":        {Host{Report: &patch.Report{Product: "Debian12"}}, Sums{Compliant: 1}},
+		"it must restart":         {Host{Report: &patch.Report{Product: "Debian12", Reboot: []string{"kernel"}}}, Sums{Missing: 1}},
+		"something is missing":    {Host{Report: missing(patch.Patch{Severity: "Important"})}, Sums{Missing: 1}},
+		"something critical":      {Host{Report: missing(patch.Patch{Severity: "Critical"})}, Sums{Missing: 1, Critical: 1}},
+		"critical by baseline":    {Host{Report: missing(patch.Patch{Level: "CRITICAL"})}, Sums{Missing: 1, Critical: 1}},
+		"never scanned":           {Host{}, Sums{Unknown: 1}},
+		"Windows":                 {Host{Status: "Failed", Reason: "patches of windows are not supported"}, Sums{Unknown: 1}},
+		"another package manager": {Host{Report: &patch.Report{Error: "patches of Alpine are not supported"}}, Sums{Unknown: 1}},
+		"silent since":            {Host{Report: &patch.Report{Product: "Debian12"}, Silent: true}, Sums{Unknown: 1}},
+	} {
+		p := &Set{Hosts: map[fleet.NodeID]*Host{"a": &c.host}}
+		if got := p.Sums(); got != c.want {
+			t.Errorf("%s: %+v, want %+v", name, got, c.want)
+		}
+	}
+}

@@ -1,0 +1,171 @@
+package patching
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet/node/api/client"
+	"fleet/node/feature/patch"
+	"fleet/node/fleet"
+	"fleet/node/lib/sleep"
+	"fleet/node/operator"
+	"fleet/node/operator/query"
+	"fleet/node/spec/definition"
+)
+
+const baselineType = "Baseline"
+
+// AsOf is the time that the state is shown for.
+func (p *Set) AsOf() time.Time {
+	if day, err := time.Parse(time.DateOnly, p.At); err == nil && day.AddDate(0, 0, 1).Before(p.Now) {
+		return day.AddDate(0, 0, 1).Add(-time.Second)
+	}
+	return p.Now
+}
+
+// MaxAge is how old a scan may be before its host counts as unknown. Zero is any age.
+type MaxAge struct {
+	time.Duration
+	Text string // as the user wrote it
+}
+
+// Load reads the hosts' stored reports from the inventory.
+func (p *Set) Load(ctx context.Context, api *client.Client, maxAge MaxAge) error {
+	noData := fleet.Errorf(fleet.Invalid, "no data for %s: the history of these hosts starts later", p.At)
+	if len(p.Hosts) == 0 {
+		return noData
+	}
+	past := p.At != "" && p.At < p.Now.UTC().Format(time.DateOnly)
+	for some := range slices.Chunk(slices.Sorted(maps.Keys(p.Hosts)), 500) {
+		ids := make([]string, len(some))
+		for i, id := range some {
+			ids[i] = query.Literal(string(id))
+		}
+		of := " WHERE node_id IN (" + strings.Join(ids, ", ") + ") ORDER BY node_id"
+		a, err := query.EachRow(ctx, api, "SELECT * FROM patch_summary"+of, p.At, func(row patch.Row) {
+			if h := p.Hosts[fleet.NodeID(row["node_id"])]; h != nil {
+				if h.Report = row.Report(); past {
+					h.PatchGroup = row["PatchGroup"]
+				}
+				if maxAge.Duration > 0 && p.AsOf().Sub(h.Report.Ended) > maxAge.Duration {
+					h.Report.Stale = cmp.Or(h.Report.Stale, "the scan is older than "+maxAge.Text+"; run fleet patch scan")
+				}
+			}
+		})
+		if err != nil {
+			return err
+		}
+		if a.NoData {
+			return noData
+		}
+		if _, err := query.EachRow(ctx, api, "SELECT * FROM patch"+of+", Title", p.At, func(row patch.Row) {
+			if h := p.Hosts[fleet.NodeID(row["node_id"])]; h != nil && h.Report != nil { // else it was scanned since
+				h.Report.Patches = append(h.Report.Patches, row.Patch())
+			}
+		}); err != nil {
+			return err
+		}
+		for _, id := range some {
+			p.Hosts[id].Warnings = slices.Clone(a.Warnings)
+		}
+		for _, u := range a.Unknown {
+			if h := p.Hosts[u.InstanceId]; h != nil && h.Report != nil && !u.Current {
+				h.Silent, h.Reason = true, query.UnknownCause(u)
+			}
+		}
+	}
+	if !past { // which baselines applied on a past day is not stored
+		return p.checkBaselines(ctx, api, true)
+	}
+	return nil
+}
+
+// checkBaselines compares the baseline of each report with the one that its host has now.
+func (p *Set) checkBaselines(ctx context.Context, api *client.Client, stored bool) error {
+	all, err := api.Definitions(ctx, fleet.DescribeDefinitionsRequest{Type: baselineType, Contents: true})
+	if err != nil {
+		return err
+	}
+	type claim struct{ system, group string }
+	assigned, unassigned := map[claim]string{}, map[string]bool{"BaselineOverride": true}
+	for _, v := range all.Definitions {
+		b, err := definition.ParseBaseline(v.Bytes())
+		if err != nil {
+			continue // of a later release; patch commands report it
+		}
+		name := fmt.Sprintf("%s:%d", v.Name, v.Version)
+		for _, group := range b.PatchGroups {
+			assigned[claim{b.OperatingSystem, group}] = name
+		}
+		if b.Default {
+			assigned[claim{system: b.OperatingSystem}] = name
+		}
+		unassigned[name] = !b.Default && len(b.PatchGroups) == 0
+	}
+	chosen, _ := fleet.CutSelector(p.baseline)
+	for _, h := range p.Hosts {
+		r := h.Report
+		if r == nil || r.System() == "" {
+			continue
+		}
+		warn := func(format string, args ...any) { h.Warnings = append(h.Warnings, fmt.Sprintf(format, args...)) }
+		used, _ := fleet.CutSelector(r.Baseline)
+		own := assigned[claim{r.System(), h.PatchGroup}]
+		if own == "" && h.PatchGroup != "" && chosen == "" {
+			warn("no %s baseline names the patch group %q (letter case matters); %s was used", r.System(), h.PatchGroup, r.Baseline)
+		}
+		switch own = cmp.Or(own, assigned[claim{system: r.System()}]); {
+		case chosen != "" && !strings.EqualFold(chosen, used):
+			warn("the baseline %s is not for %s; %s was used", chosen, r.System(), r.Baseline)
+		case !stored || own == r.Baseline || own == "" && definition.BuiltIn(used):
+		case unassigned[r.Baseline] && own == "":
+			warn("scanned with %s instead of the default baseline", r.Baseline)
+		default:
+			r.Stale = cmp.Or(r.Stale, fmt.Sprintf("scanned with %s, but the baseline is now %s; run fleet patch scan", r.Baseline, cmp.Or(own, "the default")))
+		}
+	}
+	return nil
+}
+
+// indexWait is how long a command waits for its results to reach the inventory.
+const indexWait = 10 * time.Second
+
+// awaitIndex lets a status, history or compliance command that follows see these results.
+func (p *Set) awaitIndex(ctx context.Context, api *client.Client) {
+	waiting := map[string]time.Time{}
+	for id, h := range p.Hosts {
+		if h.Report != nil && h.Report.Product != "" {
+			waiting[string(id)] = h.Report.Ended
+		}
+	}
+	for deadline := time.Now().Add(indexWait); len(waiting) > 0; {
+		_, err := query.EachRow(ctx, api, "SELECT node_id, ExecutionId, OperationEndTime FROM patch_summary ORDER BY 1", p.At, func(row patch.Row) {
+			id, r := row["node_id"], row.Report()
+			if ended, ok := waiting[id]; ok && (r.Command == p.Hosts[fleet.NodeID(id)].CommandId || r.Ended.After(ended)) {
+				delete(waiting, id)
+			}
+		})
+		if len(waiting) > 0 && (err != nil || time.Now().After(deadline) || !sleep.For(ctx, 250*time.Millisecond)) {
+			p.Notes = append(p.Notes, "fleet patch status does not have the results of "+operator.Count(len(waiting), "host")+" yet")
+			return
+		}
+	}
+}
+
+// HostsOfTheDay replaces the hosts with those that were in the fleet on the day At: all of
+// them, or those that are selected.
+func (p *Set) HostsOfTheDay(ctx context.Context, api *client.Client, all bool) error {
+	selected := p.Hosts
+	p.Hosts = map[fleet.NodeID]*Host{}
+	_, err := query.EachRow(ctx, api, "SELECT node_id, node, labels->>'PatchGroup' AS PatchGroup FROM node ORDER BY 1", p.At, func(row patch.Row) {
+		if id := fleet.NodeID(row["node_id"]); all || selected[id] != nil {
+			p.Hosts[id] = &Host{InstanceId: id, Name: cmp.Or(row["node"], string(id)), PatchGroup: row["PatchGroup"]}
+		}
+	})
+	return err
+}

@@ -1,0 +1,73 @@
+package rollout
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"path/filepath"
+	"time"
+
+	"fleet/node/feature/upgrade"
+	"fleet/node/fleet"
+	"fleet/node/operator"
+	"fleet/node/system/service"
+)
+
+// Binaries are the files of an upgrade, one for each platform.
+type Binaries struct {
+	Order upgrade.Order           // what the hosts are told; set Healthy and Patience before the rollout
+	Paths map[fleet.Digest]string // of Order.Programs
+}
+
+// Add checks a binary and adds it. A binary for this platform is run to read its version.
+func (b *Binaries) Add(ctx context.Context, path string) error {
+	p, err := upgrade.Inspect(path)
+	if err != nil {
+		return err
+	}
+	if other, twice := b.Order.For(p.Platform); twice {
+		return operator.Usagef("%s and %s are both for %s", b.Paths[other.Digest], path, p.Platform)
+	}
+	if b.Paths == nil {
+		b.Paths = map[fleet.Digest]string{}
+	}
+	b.Order.Programs, b.Paths[p.Digest] = append(b.Order.Programs, p), path
+	if p.Platform == upgrade.ThisPlatform() {
+		b.Order.Version, err = askVersion(ctx, path)
+	}
+	return err
+}
+
+// Name returns the version of the binaries, or a digest if that is unknown.
+func (b *Binaries) Name() string {
+	return cmp.Or(b.Order.Version, "the program "+b.Order.Programs[0].Digest.String()[:12])
+}
+
+// askTime is what a program may take to say its version.
+const askTime = 30 * time.Second
+
+// askVersion has the program itself say what it is, as each host will.
+func askVersion(ctx context.Context, path string) (string, error) {
+	abs, err := filepath.Abs(path)
+	if err != nil {
+		return "", err
+	}
+	if abs, err = filepath.EvalSymlinks(abs); err != nil {
+		return "", err
+	}
+	asking, cancel := context.WithTimeout(ctx, askTime)
+	defer cancel()
+	out, err := service.Ask(asking, abs, "version", "-o", "json")
+	switch {
+	case asking.Err() != nil && ctx.Err() == nil:
+		return "", fleet.Errorf(fleet.Invalid, "%s did not say its version within %s, and would not on the hosts", path, askTime)
+	case err != nil:
+		return "", fleet.Errorf(fleet.Invalid, "the program does not say its version, and would not on the hosts: %w", err).
+			WithHint("is it executable (chmod +x)?")
+	}
+	var f upgrade.Facts
+	if err := json.Unmarshal(out, &f); err != nil || f.Version == "" || len(f.DataDirs) == 0 {
+		return "", fleet.Errorf(fleet.Invalid, "%s says its version otherwise than a release that can be upgraded to", path)
+	}
+	return f.Version, nil
+}

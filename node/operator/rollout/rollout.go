@@ -1,0 +1,174 @@
+// Package rollout applies a change to hosts in phases: canaries, the other hosts, and
+// then the voters. Ordinary commands, patching and upgrades share one plan and one
+// loop, and differ in Options.
+package rollout
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet/node/api/client"
+	"fleet/node/fleet"
+	"fleet/node/lib/sleep"
+	"fleet/node/operator"
+	"fleet/node/operator/targets"
+	"fleet/node/spec/nodeset"
+)
+
+// Hosts returns the current state of all hosts.
+func Hosts(ctx context.Context, api *client.Client) ([]Host, error) {
+	nodes, err := targets.Describe(ctx, api, fleet.DescribeNodesRequest{})
+	hosts := make([]Host, len(nodes))
+	for i, n := range nodes {
+		hosts[i] = Host{
+			ID: n.InstanceId, Name: cmp.Or(n.Name, string(n.InstanceId)), Version: n.AgentVersion,
+			Voter: n.Role == fleet.RoleNameVoter, Leader: n.Leader, Online: n.PingStatus == fleet.PingOnline,
+		}
+		if d, err := fleet.ParseDigest(n.AgentDigest); err == nil {
+			hosts[i].Digest = d
+		}
+	}
+	return hosts, err
+}
+
+// New plans a rollout on nodes, or on all hosts if nodes is nil.
+func New(ctx context.Context, api *client.Client, nodes []fleet.NodeView, o Options) (Plan, error) {
+	selected := targets.NamesByID(nodes)
+	excluded := func(id fleet.NodeID) bool {
+		_, ok := selected[id]
+		return nodes != nil && !ok
+	}
+	if len(o.CanarySets) > 0 {
+		named, err := targets.Expand(ctx, api, "canary", o.CanarySets)
+		if err != nil {
+			return Plan{}, err
+		}
+		for _, n := range named {
+			if o.Plain && excluded(n.InstanceId) {
+				return Plan{}, operator.InOption("canary", operator.Usagef("%s: %s is none of the hosts that it shall run on",
+					strings.Join(o.CanarySets, ","), cmp.Or(n.Name, string(n.InstanceId))))
+			}
+			o.named = append(o.named, n.InstanceId)
+		}
+	}
+	hosts, err := Hosts(ctx, api)
+	if err != nil {
+		return Plan{}, err
+	}
+	return makePlan(slices.DeleteFunc(hosts, func(h Host) bool { return excluded(h.ID) }), o), nil
+}
+
+// Names returns the names of hosts.
+func Names(hosts []Host) []string {
+	names := make([]string, 0, len(hosts))
+	for _, h := range hosts {
+		names = append(names, h.Name)
+	}
+	return names
+}
+
+// Nodes returns those of nodes that are among hosts.
+func Nodes(hosts []Host, nodes []fleet.NodeView) []fleet.NodeView {
+	is := map[fleet.NodeID]bool{}
+	for _, h := range hosts {
+		is[h.ID] = true
+	}
+	return slices.DeleteFunc(slices.Clone(nodes), func(n fleet.NodeView) bool { return !is[n.InstanceId] })
+}
+
+// LeaderOrdered returns the plan for a command whose hosts the leader puts in order,
+// voters last: one command for the canaries and one for all others. The second then
+// continues without the client, and enforces its own error limit.
+func (p Plan) LeaderOrdered() Plan {
+	phases := []Phase{{Name: Canaries}, {Name: Rest}}
+	for _, phase := range p.Phases {
+		to := &phases[1]
+		if phase.Name == Canaries {
+			to = &phases[0]
+		}
+		for _, h := range phase.Hosts {
+			h.Voter = false
+			to.Hosts = append(to.Hosts, h)
+		}
+	}
+	p.Phases = slices.DeleteFunc(phases, func(p Phase) bool { return len(p.Hosts) == 0 })
+	return p
+}
+
+// Stopped reports that a rollout did not continue after a phase.
+type Stopped struct {
+	Phase  string
+	Failed int // hosts in it
+	Reason string
+}
+
+func (s *Stopped) Error() string { return fmt.Sprintf("stopped at the %s: %s", s.Phase, s.Reason) }
+
+// Run calls step for the hosts of each phase in turn, and for each voter separately.
+// It ends with step's first error, or with *Stopped if too many hosts of a phase failed.
+func (p Plan) Run(ctx context.Context, api *client.Client, step func(Phase, []Host) (failed int, err error)) error {
+	for _, phase := range p.Phases {
+		done, failed := 0, 0
+		for next := phase.Next(0, 0); next != nil; next = phase.Next(done, failed) {
+			if next[0].Voter {
+				if err := awaitVoters(ctx, api, next[0]); err != nil {
+					return &Stopped{phase.Name, 0, err.Error()}
+				}
+			}
+			n, err := step(phase, next)
+			if err != nil {
+				return err
+			}
+			done, failed = done+len(next), failed+n
+		}
+		if failed > phase.MaxErrors {
+			return &Stopped{phase.Name, failed, operator.Count(failed, "host") + " failed"}
+		}
+	}
+	return nil
+}
+
+// awaitVoters waits until every voter answers: the next one's restart must not
+// be what loses the quorum.
+func awaitVoters(ctx context.Context, api *client.Client, next Host) error {
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
+	defer cancel()
+	for {
+		var q fleet.DescribeQuorumResult
+		err := api.Call(ctx, "DescribeQuorum", fleet.DescribeQuorumRequest{}, &q)
+		var silent []string
+		for _, m := range q.Members {
+			if m.Role == fleet.RoleNameVoter && !m.Reachable {
+				silent = append(silent, cmp.Or(m.Name, string(m.InstanceId)))
+			}
+		}
+		if err == nil && len(silent) == 0 {
+			return nil
+		}
+		if !sleep.For(ctx, time.Second) {
+			if err == nil {
+				err = fleet.Errorf(fleet.NoQuorum, "%s does not answer", nodeset.Fold(silent))
+			}
+			return fmt.Errorf("%s is not begun: every other voter must answer: %w", next.Name, err)
+		}
+	}
+}
+
+// Progress receives the events of a rollout. Both fields are required.
+type Progress[Result any] struct {
+	Sent     func(phase string, hosts []Host, commandID string)
+	Finished func(*Result)
+}
+
+// Detached reports that waiting for a command failed. The command continues.
+type Detached struct {
+	CommandID string
+	Err       error
+}
+
+func (d *Detached) Error() string { return d.Err.Error() }
+func (d *Detached) Unwrap() error { return d.Err }

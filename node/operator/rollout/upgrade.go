@@ -1,0 +1,177 @@
+package rollout
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+	"time"
+
+	"fleet/node/api/client"
+	"fleet/node/feature/upgrade"
+	"fleet/node/fleet"
+	"fleet/node/operator"
+	"fleet/node/operator/run"
+	"fleet/node/operator/targets"
+)
+
+// Upgrade is a planned upgrade, and its result once it has run.
+type Upgrade struct {
+	Version  string         `json:"Version,omitempty"`
+	Programs []string       `json:"Programs"` // OS/ARCH, SHA-256, size
+	Phases   []UpgradePhase `json:"Phases"`
+	Done     []UpgradedHost `json:"Done,omitempty"` // already ran the binary
+	Away     []UpgradedHost `json:"Away,omitempty"` // offline, and left out
+	Commands []PhaseCommand `json:"Commands,omitempty"`
+
+	Plan Plan `json:"-"`
+
+	binaries *Binaries
+	sources  []Host // run the binary, and can pass it on
+}
+
+// PhaseCommand is a command that an upgrade sent.
+type PhaseCommand struct {
+	CommandId string `json:"CommandId"`
+	Phase     string `json:"Phase"`
+}
+
+// UpgradePhase is a Phase with the result of each host.
+type UpgradePhase struct {
+	Name      string         `json:"Name"`
+	AtOnce    int            `json:"AtOnce"`
+	MaxErrors int            `json:"MaxErrors"`
+	Hosts     []UpgradedHost `json:"Hosts"`
+}
+
+// UpgradedHost is the result of one host. Status is empty if it has not finished.
+type UpgradedHost struct {
+	InstanceId fleet.NodeID `json:"InstanceId"`
+	Name       string       `json:"Name"`
+	Was        string       `json:"Was,omitempty"` // version
+	Status     string       `json:"Status,omitempty"`
+	Reason     string       `json:"Reason,omitempty"`
+	CommandId  string       `json:"CommandId,omitempty"`
+}
+
+// PlanUpgrade plans the upgrade of all hosts that do not run one of the binaries.
+func PlanUpgrade(ctx context.Context, api *client.Client, b *Binaries, o Options) (*Upgrade, error) {
+	u := &Upgrade{Version: b.Order.Version, binaries: b}
+	o.installed = map[fleet.Digest]bool{}
+	for _, p := range b.Order.Programs {
+		u.Programs, o.installed[p.Digest] = append(u.Programs, p.String()), true
+	}
+	var err error
+	if u.Plan, err = New(ctx, api, nil, o); err != nil {
+		return nil, err
+	}
+	results := func(hosts []Host) (all []UpgradedHost) {
+		for _, h := range hosts {
+			all = append(all, UpgradedHost{InstanceId: h.ID, Name: h.Name, Was: h.Version})
+		}
+		return all
+	}
+	u.Done, u.Away, u.sources = results(u.Plan.Done), results(u.Plan.Away), slices.Clone(u.Plan.Done)
+	for _, p := range u.Plan.Phases {
+		u.Phases = append(u.Phases, UpgradePhase{p.Name, p.AtOnce, p.MaxErrors, results(p.Hosts)})
+	}
+	return u, nil
+}
+
+// Run carries out the upgrade.
+func (u *Upgrade) Run(ctx context.Context, api *client.Client, progress Progress[UpgradedHost]) error {
+	results := map[fleet.NodeID]*UpgradedHost{}
+	for _, p := range u.Phases {
+		for i := range p.Hosts {
+			results[p.Hosts[i].InstanceId] = &p.Hosts[i]
+		}
+	}
+	err := u.Plan.Run(ctx, api, func(phase Phase, hosts []Host) (failed int, err error) {
+		id, err := u.send(ctx, api, phase, hosts)
+		if err != nil {
+			return 0, err
+		}
+		u.Commands = append(u.Commands, PhaseCommand{id, phase.Name})
+		for _, h := range hosts {
+			results[h.ID].CommandId = id
+		}
+		progress.Sent(phase.Name, hosts, id)
+		patience := time.Duration(phase.Rounds(len(hosts)))*u.deliverTime() + time.Hour
+		err = run.Wait(ctx, api, fleet.WatchCommandRequest{CommandId: fleet.CommandID(id)}, patience, func(ev *fleet.InvocationEvent) error {
+			switch r := results[ev.InstanceId]; {
+			case r == nil:
+			case ev.StatusDetails == fleet.Terminated.Details():
+				r.CommandId = "" // too many had failed before its turn
+			default:
+				r.Status, r.Reason = ev.StatusDetails, ev.Reason
+				progress.Finished(r)
+			}
+			return nil
+		})
+		if err != nil {
+			return 0, &Detached{id, err}
+		}
+		for _, h := range hosts {
+			if status := results[h.ID].Status; status == "Success" {
+				u.sources = append(u.sources, h)
+			} else if status != "" {
+				failed++
+			}
+		}
+		return failed, nil
+	})
+	if stopped, ok := errors.AsType[*Stopped](err); ok && stopped.Failed > 0 {
+		stopped.Reason = fmt.Sprintf("%s did not come to run %s", operator.Count(stopped.Failed, "host"), u.binaries.Name())
+	}
+	return err
+}
+
+// deliverTime is how long the command stays valid: a host that its own restart cuts off
+// reports its result until then. The 20 minutes cover the download and the restart.
+func (u *Upgrade) deliverTime() time.Duration {
+	o := u.binaries.Order
+	return cmp.Or(o.Healthy, upgrade.DefaultHealthy) + cmp.Or(o.Patience, upgrade.DefaultPatience) + 20*time.Minute
+}
+
+// send uploads the binaries and sends the command that upgrades some hosts.
+func (u *Upgrade) send(ctx context.Context, api *client.Client, phase Phase, hosts []Host) (commandID string, err error) {
+	order := u.binaries.Order
+	for _, p := range order.Programs {
+		path := u.binaries.Paths[p.Digest]
+		if err := api.PutProgram(ctx, p.Digest, p.Size, func() (io.ReadCloser, error) { return os.Open(path) }); err != nil {
+			return "", fmt.Errorf("give %s to the quorum: %w", path, err)
+		}
+	}
+	order.Sources = Spread(u.sources)
+	o := run.Options{DeliverWithin: u.deliverTime(), Comment: "upgrade to " + u.binaries.Name() + ": " + phase.Name}
+	o.Concurrency, o.MaxErrors = phase.Pace(len(hosts))
+	command, err := run.BuiltIn(upgrade.Document, order.Parameters(), o)
+	if err != nil {
+		return "", err
+	}
+	nodes := make([]fleet.NodeView, len(hosts))
+	for i, h := range hosts {
+		nodes[i].InstanceId = h.ID
+	}
+	if _, err := command.Bind(ctx, api, targets.Listed(nodes)); err != nil {
+		return "", err
+	}
+	sent, err := command.Send(ctx, api)
+	return sent.CommandId, err
+}
+
+// Spread are hosts that have a program, for those that come next to ask: those
+// that were last, and not too many.
+func Spread(have []Host) []fleet.NodeID {
+	var ids []fleet.NodeID
+	for _, h := range slices.Backward(have) {
+		if len(ids) < upgrade.MaxSources && !slices.Contains(ids, h.ID) {
+			ids = append(ids, h.ID)
+		}
+	}
+	slices.SortFunc(ids, func(a, b fleet.NodeID) int { return cmp.Compare(a, b) })
+	return ids
+}

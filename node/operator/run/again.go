@@ -1,0 +1,112 @@
+package run
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"fleet/node/api/client"
+	"fleet/node/feature/patch"
+	"fleet/node/fleet"
+	"fleet/node/operator"
+	"fleet/node/operator/targets"
+	"fleet/node/spec/definition"
+	"fleet/node/spec/nodeset"
+	"fleet/node/ssm"
+	"fleet/raftfsm/entry"
+)
+
+// Rerun says how a repeated command differs from the original.
+type Rerun struct {
+	Failed  bool          // only on the hosts that did not succeed
+	Sets    []string      // only on those of its hosts that are in these node sets
+	Timeout time.Duration // 0 is as before
+
+	// Of these, User and Comment are ignored, and empty limits are as before.
+	Options
+}
+
+// Again returns a bound command that repeats old, whose invocations are given. Labels
+// are evaluated again. Patching uses each host's current baseline, unless the original
+// named one.
+func Again(ctx context.Context, api *client.Client, old ssm.Command, invocations []ssm.CommandInvocation, r Rerun) (*Command, []string, error) {
+	if old.DocumentName == entry.SessionDocument {
+		return nil, nil, operator.Usagef("%s is a session", old.CommandId).WithHint("open another: fleet shell HOST")
+	}
+	parameters := map[string][]string{}
+	maps.Copy(parameters, old.Parameters)
+	if r.Timeout != 0 {
+		parameters["executionTimeout"] = Seconds(r.Timeout)
+	}
+	patches := old.DocumentName == patch.Document
+	if patches {
+		if definition.IsBound(parameters["Baselines"]) {
+			delete(parameters, "Baselines")
+		}
+		delete(parameters, "FirstSeen")
+		if slices.Contains(parameters["Operation"], patch.Install) {
+			r.DeliverWithin = cmp.Or(r.DeliverWithin, PatchDelivery)
+		}
+	}
+	c := Document(old.DocumentName+":"+old.DocumentVersion, parameters, Options{
+		User: old.RunAs, Comment: old.Comment, DeliverWithin: r.DeliverWithin,
+		Concurrency: cmp.Or(r.Concurrency, old.MaxConcurrency), MaxErrors: cmp.Or(r.MaxErrors, old.MaxErrors),
+	})
+	c.request.DocumentVersion = old.DocumentVersion
+	hosts, err := r.hosts(ctx, api, old, invocations)
+	if err != nil {
+		return nil, nil, err
+	}
+	notes, err := c.Bind(ctx, api, hosts)
+	if was, now := carriedNames(old.Parameters["Baselines"]), carriedNames(c.request.Parameters["Baselines"]); patches && err == nil && was != now {
+		notes = append(notes, fmt.Sprintf("using the current stored baselines (%s); the original command used %s", now, was))
+	}
+	return c, notes, err
+}
+
+func (r Rerun) hosts(ctx context.Context, api *client.Client, old ssm.Command, invocations []ssm.CommandInvocation) (*targets.Selection, error) {
+	if labels, all, ok := targets.FromTargets(old.Targets); ok && !r.Failed && len(r.Sets) == 0 {
+		return targets.Resolve(ctx, api, targets.Selector{All: all, Labels: labels})
+	}
+	d, err := targets.NewDirectory(ctx, api)
+	if err != nil {
+		return nil, err
+	}
+	named, err := d.Expand("node", r.Sets)
+	if err != nil {
+		return nil, err
+	}
+	wanted := targets.NamesByID(named)
+	var nodes []fleet.NodeView
+	var gone []string
+	anyFailed := false
+	for _, i := range invocations {
+		failed := IsFinal(i.Status) && i.Status != "Success"
+		anyFailed = anyFailed || failed
+		if _, is := wanted[fleet.NodeID(i.InstanceId)]; r.Failed && !failed || len(wanted) > 0 && !is {
+			continue
+		}
+		if n := d.Node(i.InstanceId); n != nil {
+			nodes = append(nodes, *n)
+		} else {
+			gone = append(gone, cmp.Or(i.InstanceName, i.InstanceId))
+		}
+	}
+	switch {
+	case r.Failed && !anyFailed:
+		return nil, fleet.Errorf(fleet.NotFound, "no host of this command has failed").WithHint("its states: fleet command show %s", old.CommandId)
+	case len(gone) > 0 && len(nodes) == 0:
+		return nil, fleet.Errorf(fleet.NotFound, "its hosts are not in the fleet any more: %s", nodeset.Fold(gone))
+	case len(nodes) == 0:
+		return nil, fleet.Errorf(fleet.NotFound, "none of these hosts had this command").WithHint("its hosts: fleet command show %s", old.CommandId)
+	}
+	return targets.Named(nodes), nil
+}
+
+// IsFinal reports whether an invocation of this status has ended.
+func IsFinal(status string) bool {
+	return !slices.Contains([]string{"Pending", "InProgress", "Delayed", "Cancelling"}, status)
+}

@@ -1,0 +1,68 @@
+package run
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet/node/api/client"
+	"fleet/node/feature/patch"
+	"fleet/node/fleet"
+	"fleet/node/operator"
+	"fleet/node/spec/bind"
+	"fleet/node/spec/definition"
+)
+
+// PatchDelivery is how long after its turn a host may start an installation. A host
+// that is interrupted by a crash continues by itself until then.
+const PatchDelivery = 10 * time.Minute
+
+// bindPatches adds each host's baseline, the patch ordering, and the dates on which the
+// fleet first saw the updates that wait for approval.
+func (c *Command) bindPatches(ctx context.Context, api *client.Client) (notes []string, err error) {
+	req := &c.request
+	if chosen := req.Parameters["Baselines"]; definition.IsBound(chosen) { // so that a rerun keeps the choice
+		req.Parameters["Baselines"] = append(slices.Clip(chosen), definition.ExplicitBaselines)
+	}
+	if err := api.BindBaselines(ctx, req, c.Nodes); err != nil {
+		return nil, err
+	}
+	bind.PatchOrder(req, len(c.Nodes))
+	if !delaysApproval(req.Parameters) {
+		return nil, nil
+	}
+	var a fleet.QueryInventoryResult
+	if err := api.Call(ctx, "QueryInventory", fleet.QueryInventoryRequest{Query: patch.AskFirstSeen}, &a); err != nil {
+		return []string{"days count from when each host saw a version itself: " + err.Error()}, nil
+	}
+	for _, row := range a.Rows {
+		req.Parameters["FirstSeen"] = append(req.Parameters["FirstSeen"], operator.CellText(row[0]))
+	}
+	return nil, nil
+}
+
+// delaysApproval reports whether a baseline in the parameters approves by date.
+func delaysApproval(parameters map[string][]string) bool {
+	texts := slices.Clone(parameters["BaselineOverride"])
+	for _, entry := range parameters["Baselines"] {
+		_, _, content := definition.Carried(entry)
+		texts = append(texts, string(content))
+	}
+	return slices.ContainsFunc(texts, func(text string) bool {
+		b, err := definition.ParseBaseline([]byte(text))
+		return err == nil && slices.ContainsFunc(b.Rules, func(r definition.Rule) bool { return r.AfterDays > 0 || !r.Until.IsZero() })
+	})
+}
+
+// carriedNames lists the stored baselines in a Baselines parameter.
+func carriedNames(entries []string) string {
+	var names []string
+	for _, entry := range entries {
+		if name, _, _ := definition.Carried(entry); !definition.BuiltIn(name) && !slices.Contains(names, name) {
+			names = append(names, name)
+		}
+	}
+	return cmp.Or(strings.Join(names, ", "), "none")
+}

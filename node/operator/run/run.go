@@ -1,0 +1,156 @@
+// Package run builds, sends and follows commands. Front ends never build a command
+// request themselves: they create a Command, bind it to hosts and send it.
+package run
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"maps"
+	"slices"
+	"time"
+
+	"fleet/node/api/client"
+	"fleet/node/document"
+	"fleet/node/feature/patch"
+	"fleet/node/fleet"
+	"fleet/node/lib/sleep"
+	"fleet/node/operator"
+	"fleet/node/operator/definitions"
+	"fleet/node/operator/targets"
+	"fleet/node/spec/bind"
+	"fleet/node/ssm"
+	"fleet/raftfsm/entry"
+)
+
+// Limits of Options.DeliverWithin.
+const (
+	DefaultDelivery = time.Minute
+	MinDelivery     = entry.MinDeliverySeconds * time.Second
+)
+
+// Options apply to every kind of command.
+type Options struct {
+	User    string // account on the hosts; empty is root
+	Comment string
+
+	// DeliverWithin is how long a host may take to start; 0 is DefaultDelivery.
+	DeliverWithin time.Duration
+
+	// Concurrency and MaxErrors are a number of hosts or a percentage. Empty is no
+	// limit, except that patching has SSM's defaults of 50 and 0.
+	Concurrency, MaxErrors string
+}
+
+// Command is a command that has not been sent yet.
+type Command struct {
+	Nodes []fleet.NodeView // the hosts that it is expected to run on; set by Bind
+
+	request  ssm.SendCommandRequest
+	document string // NAME or NAME:VERSION to bind; empty if the request has its digest
+}
+
+func newCommand(parameters map[string][]string, o Options) *Command {
+	req := ssm.SendCommandRequest{
+		Parameters: maps.Clone(parameters), Comment: o.Comment, RunAs: o.User, MaxConcurrency: o.Concurrency, MaxErrors: o.MaxErrors,
+	}
+	// The first releases know only TimeoutSeconds, so it is used whenever it can be.
+	if req.TimeoutSeconds = int(cmp.Or(o.DeliverWithin, DefaultDelivery) / time.Second); req.TimeoutSeconds < entry.MinTimeoutSeconds {
+		req.DeliverSeconds, req.TimeoutSeconds = req.TimeoutSeconds, 0
+	}
+	return &Command{request: req}
+}
+
+// Document returns a command that runs a stored or built-in document, NAME or
+// NAME:VERSION. Bind resolves references such as {{ssm:/path}} in its parameters.
+func Document(reference string, parameters map[string][]string, o Options) *Command {
+	c := newCommand(parameters, o)
+	c.document = reference
+	return c
+}
+
+// BuiltIn returns a command that runs a built-in document with its parameters unchanged.
+func BuiltIn(name string, parameters map[string][]string, o Options) (*Command, error) {
+	c := newCommand(parameters, o)
+	c.request.DocumentName = name
+	return c, bind.BuiltIn(&c.request)
+}
+
+// Bind completes the command for the selected hosts with the fleet's current documents,
+// parameters and baselines. It returns warnings for the user. Call it once.
+func (c *Command) Bind(ctx context.Context, api *client.Client, hosts *targets.Selection) (notes []string, err error) {
+	req := &c.request
+	if c.document != "" {
+		d, err := bind.Document(definitions.Store(ctx, api), c.document, req)
+		if err != nil {
+			return nil, err
+		}
+		notes = document.Warnings(d, req.Parameters)
+	}
+	if err := hosts.Require(); err != nil {
+		return notes, err
+	}
+	c.Nodes = hosts.Nodes
+	if req.DocumentName == patch.Document {
+		more, err := c.bindPatches(ctx, api)
+		if notes = append(notes, more...); err != nil {
+			return notes, err
+		}
+	} else {
+		req.MaxConcurrency, req.MaxErrors = cmp.Or(req.MaxConcurrency, fleet.Unlimited), cmp.Or(req.MaxErrors, fleet.Unlimited)
+	}
+	hosts.Fill(req)
+	if b, err := json.Marshal(req); err == nil && len(b) > entry.MaxRequest {
+		return notes, fleet.Errorf(fleet.TooLarge, "what should run, its input and its %d named hosts are %s together: %s can travel with a command",
+			len(c.Nodes), operator.Size(uint64(len(b))), operator.Size(entry.MaxRequest)).
+			WithHint("put the large file on the hosts another way, and run it there; or select the hosts by --label")
+	}
+	return notes, nil
+}
+
+// On returns a copy of a bound command for some of its hosts.
+func (c *Command) On(nodes []fleet.NodeView) *Command {
+	part := *c
+	part.Nodes = nodes
+	targets.Named(nodes).Fill(&part.request)
+	return &part
+}
+
+// Limits returns the rate control of a bound command.
+func (c *Command) Limits() (concurrency, maxErrors string) {
+	return c.request.MaxConcurrency, c.request.MaxErrors
+}
+
+// Send signs and sends a bound command. It runs whether or not anyone waits for it.
+func (c *Command) Send(ctx context.Context, api *client.Client) (ssm.Command, error) {
+	var sent ssm.SendCommandResult
+	if err := api.Call(ctx, "SendCommand", &c.request, &sent); err != nil {
+		return ssm.Command{}, err
+	}
+	if sent.Command.TargetCount == 0 { // the labels changed after they were looked up
+		return sent.Command, fleet.Errorf(fleet.NotFound, "no node matches: the command %s ran nowhere", sent.Command.CommandId).
+			WithHint("see the labels: fleet node ls")
+	}
+	return sent.Command, nil
+}
+
+// Wait calls done once with the result of each host, and returns when the command has
+// ended. While no voter answers it retries, unless patience has passed since the call.
+func Wait(ctx context.Context, api *client.Client, req fleet.WatchCommandRequest, patience time.Duration, done func(*fleet.InvocationEvent) error) error {
+	reported := map[fleet.NodeID]bool{}
+	for deadline := time.Now().Add(patience); ; {
+		err := api.Watch(ctx, req, func(ev fleet.WatchEvent) error {
+			i := ev.Invocation
+			if i == nil || !i.Final || reported[i.InstanceId] {
+				return nil
+			}
+			err := done(i)
+			reported[i.InstanceId] = err == nil
+			return err
+		})
+		retry := slices.Contains([]fleet.Kind{fleet.NoQuorum, fleet.Unavailable, fleet.Unknown, fleet.NotLeader}, fleet.KindOf(err))
+		if !retry || time.Now().After(deadline) || !sleep.For(ctx, time.Second) {
+			return err
+		}
+	}
+}

@@ -1,0 +1,243 @@
+package targets
+
+import (
+	"context"
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+
+	"fleet/node/api/client"
+	"fleet/node/fleet"
+	"fleet/node/operator"
+	"fleet/node/spec/nodeset"
+)
+
+// Directory is the whole fleet by name, to expand node sets in.
+type Directory struct {
+	all    []fleet.NodeView
+	byWord map[string][]*fleet.NodeView // by ID, one each, and by name
+
+	// target finds a saved target.
+	target func(name string) (*fleet.TargetView, error)
+	known  map[string][]string // IDs of the nodes of targets that were looked up
+	notes  []string            // what a person should know about them
+
+	targets []fleet.TargetView // those that were looked up
+}
+
+func NewDirectory(ctx context.Context, api *client.Client) (*Directory, error) {
+	all, err := Describe(ctx, api, fleet.DescribeNodesRequest{Brief: true})
+	if err != nil {
+		return nil, err
+	}
+	d := &Directory{all: all, target: func(name string) (*fleet.TargetView, error) { return FindSaved(ctx, api, name) }}
+	d.index()
+	return d, nil
+}
+
+// index enters every node by its ID and its name. A name in the form of an ID
+// is not entered: hosts choose their names when they join, and one that took
+// another's ID would get what is meant for that.
+func (d *Directory) index() {
+	d.byWord, d.known = map[string][]*fleet.NodeView{}, map[string][]string{}
+	for i := range d.all {
+		n := &d.all[i]
+		d.byWord[string(n.InstanceId)] = append(d.byWord[string(n.InstanceId)], n)
+		if _, err := fleet.ParseNodeID(n.Name); err != nil {
+			d.byWord[n.Name] = append(d.byWord[n.Name], n)
+		}
+	}
+}
+
+// Expand is the nodes of node sets. A name that no host has, or several have,
+// is refused wherever it stands: who takes away a host that does not exist has
+// mistyped one that does.
+func (d *Directory) Expand(option string, sets []string) ([]fleet.NodeView, error) {
+	var nodes []fleet.NodeView
+	seen := map[fleet.NodeID]bool{}
+	for _, text := range sets {
+		ids, missing, err := d.ids(text, nil)
+		switch {
+		case err != nil:
+			return nil, err
+		case len(missing) > 0:
+			return nil, d.unknown(missing)
+		case len(ids) == 0:
+			// It must not fall back to other selectors.
+			return nil, operator.InOption(option, fleet.Errorf(fleet.NotFound, "%s names no host", text).WithHint("see which there are: fleet node ls"))
+		}
+		for _, id := range ids {
+			if n := d.byWord[id][0]; !seen[n.InstanceId] {
+				seen[n.InstanceId] = true
+				nodes = append(nodes, *n)
+			}
+		}
+	}
+	return nodes, nil
+}
+
+// members is the IDs of the nodes of a saved target. within are the targets in
+// whose node sets it was met. A host of the set that the fleet does not have is
+// noted only: a target outlives hosts.
+func (d *Directory) members(name string, within []string) ([]string, error) {
+	if ids, ok := d.known[name]; ok {
+		return slices.Clone(ids), nil
+	}
+	path := append(slices.Clone(within), name)
+	if slices.Contains(within, name) {
+		return nil, fleet.Errorf(fleet.Invalid, "the target %s means itself: @%s", name, strings.Join(path, " is made of @")).
+			WithHint("replace one of them: fleet target put NAME SET")
+	}
+	t, err := d.target(name)
+	if err != nil {
+		return nil, err
+	}
+	d.targets = append(d.targets, *t)
+	labels, ok := targetLabels(*t)
+	if !ok && len(t.Targets) > 0 {
+		return nil, fleet.Errorf(fleet.Invalid, "the target %s has labels that this program does not understand", name).WithHint("a newer one may")
+	}
+	ids := IDs(d.all)
+	if t.NodeSet != "" {
+		var missing []string
+		if ids, missing, err = d.ids(t.NodeSet, path); err != nil {
+			return nil, err
+		}
+		if len(missing) > 0 {
+			d.notes = append(d.notes, fmt.Sprintf("target %s names hosts that are not in the fleet: %s", name, nodeset.Fold(missing)))
+		}
+	}
+	ids = slices.DeleteFunc(ids, func(id string) bool { return !fleet.HasLabels(d.byWord[id][0].Labels, labels) })
+	d.known[name] = ids
+	return slices.Clone(ids), nil
+}
+
+// ids is the IDs of the nodes of a node set, and the names in it, wherever they
+// stand, that no node has.
+func (d *Directory) ids(text string, within []string) (ids, missing []string, err error) {
+	var ambiguous error
+	names, err := nodeset.Expand(text, MaxNamed, nodeset.Fleet{
+		Group: func(name string) ([]string, error) {
+			if name == everyNode {
+				return IDs(d.all), nil
+			}
+			return d.members(name, within)
+		},
+		Match: func(pattern string) (ids []string) {
+			for _, n := range d.all {
+				if ok, err := path.Match(strings.ToLower(pattern), strings.ToLower(n.Name)); ok && err == nil {
+					ids = append(ids, string(n.InstanceId))
+				}
+			}
+			return ids
+		},
+		Name: func(word string) string {
+			switch found := d.named(word); len(found) {
+			case 0:
+				missing = append(missing, word)
+				return word
+			case 1:
+				return string(found[0].InstanceId)
+			default:
+				if ambiguous == nil {
+					ambiguous = sameName(found, word)
+				}
+				return word
+			}
+		},
+	})
+	switch {
+	case err != nil:
+		return nil, nil, err
+	case ambiguous != nil:
+		return nil, nil, ambiguous
+	}
+	slices.Sort(missing)
+	missing = slices.Compact(missing)
+	for _, id := range names {
+		if !slices.Contains(missing, id) {
+			ids = append(ids, id)
+		}
+	}
+	return ids, missing, nil
+}
+
+func sameName(nodes []*fleet.NodeView, name string) error {
+	views := make([]fleet.NodeView, len(nodes))
+	for i, n := range nodes {
+		views[i] = *n
+	}
+	_, err := Only(views, name)
+	return err
+}
+
+// unknown is the error for names that no host has, all at once.
+func (d *Directory) unknown(missing []string) error {
+	const hint = "see which there are: fleet node ls"
+	if len(missing) > 1 {
+		return fleet.Errorf(fleet.NotFound, "there are no nodes %s", nodeset.Fold(missing)).WithHint(hint)
+	}
+	var known []string
+	for _, n := range d.all {
+		known = append(known, n.Name)
+	}
+	e := fleet.Errorf(fleet.NotFound, "there is no node %q", missing[0])
+	if s := nodeset.Nearest(known, missing[0]); s != "" {
+		return e.WithHint("did you mean %s? "+hint, s)
+	}
+	return e.WithHint(hint)
+}
+
+// named is the nodes that a word names: as it is written, or else in any letter
+// case, as host names are.
+func (d *Directory) named(word string) []*fleet.NodeView {
+	if found := d.byWord[word]; len(found) > 0 {
+		return found
+	}
+	var found []*fleet.NodeView
+	for i := range d.all {
+		if n := &d.all[i]; strings.EqualFold(n.Name, word) {
+			found = append(found, n)
+		}
+	}
+	return found
+}
+
+// Node returns the node with an ID, or nil if it is not in the fleet.
+func (d *Directory) Node(id string) *fleet.NodeView {
+	if found := d.byWord[id]; len(found) == 1 {
+		return found[0]
+	}
+	return nil
+}
+
+// Expand returns the nodes of node sets, sorted by name. Errors name the option.
+func Expand(ctx context.Context, api *client.Client, option string, sets []string) ([]fleet.NodeView, error) {
+	d, err := NewDirectory(ctx, api)
+	if err != nil {
+		return nil, err
+	}
+	nodes, err := d.Expand(option, sets)
+	slices.SortFunc(nodes, ByName)
+	return nodes, err
+}
+
+// CheckSet reads a node set without a fleet: what is wrong with its form.
+func CheckSet(set string) error {
+	if strings.TrimSpace(set) == "" {
+		return operator.Usagef("a node set is empty")
+	}
+	_, err := nodeset.Expand(set, MaxNamed, nodeset.Fleet{
+		Group: func(name string) ([]string, error) {
+			if name != everyNode {
+				if _, err := fleet.ParseTargetName(name); err != nil {
+					return nil, err
+				}
+			}
+			return nil, nil
+		},
+		Match: func(string) []string { return nil },
+	})
+	return err
+}

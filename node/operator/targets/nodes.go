@@ -1,0 +1,127 @@
+package targets
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet/node/api/client"
+	"fleet/node/fleet"
+	"fleet/node/operator"
+	"fleet/node/peer/presence"
+	"fleet/node/spec/nodeset"
+	"fleet/node/ssm"
+)
+
+// Describe returns all nodes that match the request.
+func Describe(ctx context.Context, api *client.Client, req fleet.DescribeNodesRequest) ([]fleet.NodeView, error) {
+	return operator.List(ctx, api, "DescribeNodes", &req, &req.NextToken,
+		func(p *fleet.DescribeNodesResult) ([]fleet.NodeView, string) { return p.Nodes, p.NextToken })
+}
+
+// Names returns the name of each node, or its ID if it has none.
+func Names(nodes []fleet.NodeView) (names []string) {
+	for _, n := range nodes {
+		names = append(names, cmp.Or(n.Name, string(n.InstanceId)))
+	}
+	return names
+}
+
+// NamesByID maps the ID of each node to its name.
+func NamesByID(nodes []fleet.NodeView) map[fleet.NodeID]string {
+	names := map[fleet.NodeID]string{}
+	for _, n := range nodes {
+		names[n.InstanceId] = n.Name
+	}
+	return names
+}
+
+// ByName orders nodes by name, with web2 before web10, and then by ID.
+func ByName(a, b fleet.NodeView) int {
+	return cmp.Or(nodeset.Compare(a.Name, b.Name), cmp.Compare(a.InstanceId, b.InstanceId))
+}
+
+// IDs returns the ID of each node.
+func IDs(nodes []fleet.NodeView) []string {
+	all := make([]string, 0, len(nodes))
+	for _, n := range nodes {
+		all = append(all, string(n.InstanceId))
+	}
+	return all
+}
+
+// One finds the node that a person means.
+func One(ctx context.Context, api *client.Client, name string, brief bool) (*fleet.NodeView, error) {
+	nodes, err := Describe(ctx, api, fleet.DescribeNodesRequest{Nodes: []string{name}, Brief: brief})
+	if err != nil {
+		return nil, err
+	}
+	return Only(nodes, name)
+}
+
+// Only refuses a name that several hosts have: each has an ID of its own.
+func Only(nodes []fleet.NodeView, name string) (*fleet.NodeView, error) {
+	if len(nodes) == 1 {
+		return &nodes[0], nil
+	}
+	return nil, fleet.Errorf(fleet.Conflict, "%d nodes are called %s", len(nodes), name).
+		WithHint("name it by its ID: %s; or give one another name: fleet node rename ID NAME", strings.Join(IDs(nodes), ", "))
+}
+
+// ChangeLabels sets and removes labels of a host, and gives those that it has then.
+func ChangeLabels(ctx context.Context, api *client.Client, id fleet.NodeID, set []ssm.Tag, remove []string) (tags ssm.ListTagsForResourceResult, err error) {
+	if len(set) > 0 {
+		err = api.Call(ctx, "AddTagsToResource", ssm.AddTagsToResourceRequest{
+			ResourceType: ssm.ResourceManagedInstance, ResourceId: string(id), Tags: set,
+		}, nil)
+		if err != nil {
+			return tags, err
+		}
+	}
+	if len(remove) > 0 {
+		err = api.Call(ctx, "RemoveTagsFromResource", ssm.RemoveTagsFromResourceRequest{
+			ResourceType: ssm.ResourceManagedInstance, ResourceId: string(id), TagKeys: remove,
+		}, nil)
+		if err != nil {
+			return tags, err
+		}
+	}
+	err = api.Call(ctx, "ListTagsForResource", ssm.ListTagsForResourceRequest{
+		ResourceType: ssm.ResourceManagedInstance, ResourceId: string(id),
+	}, &tags)
+	return tags, err
+}
+
+// HasAny reports whether a node has a label that one of the filters keeps.
+func HasAny(n fleet.NodeView, filters []fleet.LabelFilter) bool {
+	return slices.ContainsFunc(filters, func(f fleet.LabelFilter) bool { return fleet.HasLabels(n.Labels, []fleet.LabelFilter{f}) })
+}
+
+// heartbeatGrace is how late a heartbeat may be before a strict check counts it as missed.
+const heartbeatGrace = 5 * time.Second
+
+// Offline returns those of the hosts that are offline. If strict, one missed heartbeat
+// is enough.
+func Offline(ctx context.Context, api *client.Client, hosts map[fleet.NodeID]string, strict bool) (map[fleet.NodeID]fleet.NodeView, error) {
+	found := map[fleet.NodeID]fleet.NodeView{}
+	for ids := range slices.Chunk(slices.Sorted(maps.Keys(hosts)), 1000) {
+		req := fleet.DescribeNodesRequest{}
+		for _, id := range ids {
+			req.Nodes = append(req.Nodes, string(id))
+		}
+		var page fleet.DescribeNodesResult
+		if err := api.Call(ctx, "DescribeNodes", req, &page); err != nil {
+			return nil, err
+		}
+		for _, n := range page.Nodes {
+			silent := api.Time().Sub(time.Unix(0, n.LastPing.Nanos())) > presence.DefaultInterval+heartbeatGrace
+			if n.PingStatus != fleet.PingOnline || strict && silent {
+				found[n.InstanceId] = n
+			}
+		}
+	}
+	return found, nil
+}

@@ -1,0 +1,108 @@
+package targets
+
+import (
+	"context"
+	"reflect"
+	"slices"
+	"strings"
+
+	"fleet/node/api/client"
+	"fleet/node/fleet"
+	"fleet/node/operator"
+	"fleet/node/spec/nodeset"
+	"fleet/node/ssm"
+)
+
+// ListSaved returns the named saved targets, or all of them.
+func ListSaved(ctx context.Context, api *client.Client, names ...string) ([]fleet.TargetView, error) {
+	req := fleet.DescribeTargetsRequest{Names: names}
+	return operator.List(ctx, api, "DescribeTargets", &req, &req.NextToken,
+		func(p *fleet.DescribeTargetsResult) ([]fleet.TargetView, string) { return p.Targets, p.NextToken })
+}
+
+// FindSaved finds one saved target; for a name that there is not, it knows a
+// similar one.
+func FindSaved(ctx context.Context, api *client.Client, name string) (*fleet.TargetView, error) {
+	found, err := ListSaved(ctx, api, name)
+	if err == nil {
+		return &found[0], nil
+	}
+	if fleet.KindOf(err) != fleet.NotFound {
+		return nil, err
+	}
+	all, allErr := ListSaved(ctx, api)
+	if allErr != nil {
+		return nil, err // the first says more
+	}
+	var names []string
+	for _, t := range all {
+		names = append(names, string(t.Name))
+	}
+	if s := nodeset.Nearest(names, name); s != "" {
+		return nil, fleet.Errorf(fleet.NotFound, "there is no target %q", name).WithHint("did you mean %s? see which there are: fleet target ls", s)
+	}
+	return nil, err
+}
+
+// targetLabels are the labels of a saved target.
+func targetLabels(t fleet.TargetView) ([]fleet.LabelFilter, bool) {
+	var targets []ssm.Target
+	for _, s := range t.Targets {
+		targets = append(targets, ssm.Target(s))
+	}
+	labels, _, ok := FromTargets(targets)
+	return labels, ok
+}
+
+// Members is a saved target with the hosts that it currently selects.
+type Members struct {
+	Target fleet.TargetView `json:"Target"`
+	Nodes  []fleet.NodeView `json:"Nodes"`
+	Notes  []string         `json:"-"`
+}
+
+// MembersOf resolves a target, which need not be saved yet.
+func MembersOf(ctx context.Context, api *client.Client, t fleet.TargetView) (*Members, error) {
+	d, err := NewDirectory(ctx, api)
+	if err != nil {
+		return nil, err
+	}
+	others := d.target
+	d.target = func(name string) (*fleet.TargetView, error) {
+		if name == string(t.Name) {
+			return &t, nil
+		}
+		return others(name)
+	}
+	ids, err := d.members(string(t.Name), nil)
+	if err != nil {
+		return nil, err
+	}
+	m := &Members{Target: t, Nodes: []fleet.NodeView{}, Notes: d.notes}
+	for _, id := range ids {
+		m.Nodes = append(m.Nodes, *d.Node(id))
+	}
+	slices.SortFunc(m.Nodes, ByName)
+	return m, nil
+}
+
+// Save stores a target. It may select no hosts yet, but one that cannot be resolved is
+// rejected. Saving an unchanged target changes nothing.
+func Save(ctx context.Context, api *client.Client, name fleet.TargetName, description string, sets []string, labels []fleet.LabelFilter) (*Members, error) {
+	req := fleet.PutTargetRequest{Name: name, Description: description, NodeSet: strings.Join(sets, ",")}
+	for _, t := range labelTargets(labels) {
+		req.Targets = append(req.Targets, fleet.Target(t))
+	}
+	m, err := MembersOf(ctx, api, fleet.TargetView{Name: name, NodeSet: req.NodeSet, Targets: req.Targets})
+	if err != nil {
+		return nil, err
+	}
+	if old, err := ListSaved(ctx, api, string(name)); err == nil && reflect.DeepEqual(req, fleet.PutTargetRequest{
+		Name: name, Description: old[0].Description, NodeSet: old[0].NodeSet, Targets: old[0].Targets,
+	}) {
+		m.Target = old[0]
+		return m, nil
+	}
+	m.Target = fleet.TargetView{}
+	return m, api.Call(ctx, "PutTarget", req, &m.Target)
+}

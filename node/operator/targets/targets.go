@@ -1,0 +1,186 @@
+// Package targets resolves names, node sets, labels and saved targets to hosts.
+//
+// Names and node sets become IDs here, and the IDs are signed. Labels are signed as
+// they are and evaluated again when the command is committed. Nothing that a host
+// reports can add it to a selection.
+package targets
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"strings"
+
+	"fleet/node/api/client"
+	"fleet/node/fleet"
+	"fleet/node/operator"
+	"fleet/node/ssm"
+	"fleet/raftfsm/entry"
+)
+
+// MaxNamed is the most hosts that one command can list by ID.
+const MaxNamed = entry.MaxTargetNodes
+
+const everyNode = "*"
+
+// Selector describes hosts. All conditions must hold.
+type Selector struct {
+	All     bool
+	Sets    []string // node sets, such as web[01-20] or @TARGET; their union
+	Exclude []string // node sets to leave out
+	Labels  []fleet.LabelFilter
+	Without []fleet.LabelFilter // hosts that match one of these are left out
+}
+
+// Selection is the result of resolving a Selector.
+type Selection struct {
+	Nodes []fleet.NodeView   // the hosts that match now
+	Notes []string           // warnings for the user
+	Saved []fleet.TargetView // the saved targets that were used
+
+	all    bool
+	labels []fleet.LabelFilter
+	named  bool // the request lists the IDs of Nodes
+	listed bool // in Targets, however few they are
+}
+
+// Named selects exactly these hosts.
+func Named(nodes []fleet.NodeView) *Selection { return &Selection{Nodes: nodes, named: true} }
+
+// Listed is Named for a request that always lists the IDs in Targets.
+func Listed(nodes []fleet.NodeView) *Selection {
+	return &Selection{Nodes: nodes, named: true, listed: true}
+}
+
+// Resolve looks up the hosts of a selector. An empty selector is an error, so that it
+// is never mistaken for all hosts.
+func Resolve(ctx context.Context, api *client.Client, sel Selector) (*Selection, error) {
+	if !sel.All && len(sel.Sets)+len(sel.Labels)+len(sel.Without) == 0 {
+		return nil, operator.Usagef("no hosts are selected")
+	}
+	s := &Selection{all: sel.All, labels: slices.Clone(sel.Labels)}
+	labelled, err := s.useLabelsOfTarget(ctx, api, sel)
+	if err != nil {
+		return nil, err
+	}
+	if labelled || len(sel.Sets)+len(sel.Exclude)+len(sel.Without) == 0 {
+		s.Nodes, err = Describe(ctx, api, fleet.DescribeNodesRequest{Labels: s.labels, Brief: true})
+		return s, err
+	}
+	d, err := NewDirectory(ctx, api)
+	if err != nil {
+		return nil, err
+	}
+	chosen := d.all
+	if len(sel.Sets) > 0 {
+		if chosen, err = d.Expand("node", sel.Sets); err != nil {
+			return nil, err
+		}
+	}
+	excluded, err := d.Expand("exclude", sel.Exclude)
+	if err != nil {
+		return nil, err
+	}
+	s.Nodes, s.Notes, s.Saved = chosen, d.notes, d.targets
+	out := NamesByID(excluded)
+	return s, s.Keep(func(n fleet.NodeView) bool {
+		_, isOut := out[n.InstanceId]
+		return !isOut && fleet.HasLabels(n.Labels, s.labels) && !HasAny(n, sel.Without)
+	})
+}
+
+// useLabelsOfTarget replaces a selector that is just one saved target, made of labels
+// only, with those labels. A host that gets them before the command is committed is
+// then included.
+func (s *Selection) useLabelsOfTarget(ctx context.Context, api *client.Client, sel Selector) (bool, error) {
+	if len(sel.Sets) != 1 || len(sel.Exclude)+len(sel.Without) > 0 {
+		return false, nil
+	}
+	name, ok := strings.CutPrefix(strings.TrimSpace(sel.Sets[0]), "@")
+	if _, err := fleet.ParseTargetName(name); !ok || err != nil {
+		return false, nil
+	}
+	t, err := FindSaved(ctx, api, name)
+	if err != nil {
+		return false, err
+	}
+	labels, ok := targetLabels(*t)
+	if !ok || t.NodeSet != "" {
+		return false, nil
+	}
+	s.labels, s.Saved = append(s.labels, labels...), append(s.Saved, *t)
+	return true, nil
+}
+
+// Keep narrows the selection. From then on it lists its hosts by ID.
+func (s *Selection) Keep(keep func(fleet.NodeView) bool) error {
+	s.Nodes = slices.DeleteFunc(s.Nodes, func(n fleet.NodeView) bool { return !keep(n) })
+	if s.named = true; len(s.Nodes) > MaxNamed {
+		return operator.Usagef("%d hosts are named, %d can be", len(s.Nodes), MaxNamed).WithHint("select more of them at once with --label")
+	}
+	return nil
+}
+
+// KeepOnline removes the offline hosts from the selection and returns them.
+func (s *Selection) KeepOnline(ctx context.Context, api *client.Client) ([]fleet.NodeView, error) {
+	offline, err := Offline(ctx, api, NamesByID(s.Nodes), false)
+	if err != nil || len(offline) == 0 {
+		return nil, err
+	}
+	return slices.Collect(maps.Values(offline)), s.Keep(func(n fleet.NodeView) bool {
+		_, is := offline[n.InstanceId]
+		return !is
+	})
+}
+
+// Fill writes the selection into a request, replacing its targets.
+func (s *Selection) Fill(req *ssm.SendCommandRequest) {
+	req.InstanceIds, req.Targets = nil, nil
+	switch ids := slices.Sorted(slices.Values(IDs(s.Nodes))); {
+	case s.named && !s.listed && len(s.labels) == 0 && len(ids) <= entry.MaxInstanceIDs:
+		req.InstanceIds = ids
+	case s.named:
+		req.Targets = []ssm.Target{{Key: "InstanceIds", Values: ids}}
+	case s.all:
+		req.Targets = []ssm.Target{{Key: "InstanceIds", Values: []string{everyNode}}}
+	}
+	req.Targets = append(req.Targets, labelTargets(s.labels)...)
+}
+
+func labelTargets(labels []fleet.LabelFilter) (all []ssm.Target) {
+	for _, l := range labels {
+		if len(l.Values) == 0 {
+			all = append(all, ssm.Target{Key: "tag-key", Values: []string{l.Key}})
+		} else {
+			all = append(all, ssm.Target{Key: "tag:" + l.Key, Values: l.Values})
+		}
+	}
+	return all
+}
+
+// FromTargets reads the targets of a command back into what run takes; false if
+// they name hosts.
+func FromTargets(targets []ssm.Target) (labels []fleet.LabelFilter, all, ok bool) {
+	for _, t := range targets {
+		key, isTag := strings.CutPrefix(t.Key, "tag:")
+		switch {
+		case t.Key == "InstanceIds" && slices.Equal(t.Values, []string{everyNode}):
+			all = true
+		case t.Key == "tag-key" && len(t.Values) == 1:
+			labels = append(labels, fleet.LabelFilter{Key: t.Values[0]})
+		case isTag:
+			labels = append(labels, fleet.LabelFilter{Key: key, Values: t.Values})
+		default:
+			return nil, false, false
+		}
+	}
+	return labels, all, len(targets) > 0
+}
+
+// Require returns an error if the selection has no hosts.
+func (s *Selection) Require() error {
+	if len(s.Nodes) == 0 {
+		return fleet.Errorf(fleet.NotFound, "no node matches").WithHint("see the labels: fleet node ls")
+	}
+	return nil
+}

@@ -1,0 +1,46 @@
+package targets
+
+import (
+	"context"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"fleet/node/api/client"
+	"fleet/node/fleet"
+	"fleet/node/operator"
+)
+
+const maxWhereRows = 100_000
+
+// Where narrows the selection to the hosts that an inventory query returns. The query
+// is a SELECT with a node or node_id column, or just the part after FROM. The result
+// has the query's warnings and the selected hosts whose inventory is unknown.
+func (s *Selection) Where(ctx context.Context, api *client.Client, sql string) (*fleet.QueryInventoryResult, error) {
+	if sql = strings.TrimSpace(sql); !regexp.MustCompile(`(?i)^(SELECT\b|WITH\b|--|/\*)`).MatchString(sql) {
+		sql = "SELECT node_id FROM " + sql
+	}
+	var a fleet.QueryInventoryResult
+	if err := api.Call(ctx, "QueryInventory", fleet.QueryInventoryRequest{Query: sql, MaxRows: maxWhereRows}, &a); err != nil {
+		return nil, operator.InOption("where", fmt.Errorf("query: %w", err))
+	}
+	if a.More {
+		return nil, operator.InOption("where", operator.Usagef("finds more than %d rows", maxWhereRows).WithHint("SELECT DISTINCT node_id FROM ..."))
+	}
+	column := slices.IndexFunc(a.Columns, func(name string) bool { return strings.EqualFold(name, "node_id") || strings.EqualFold(name, "node") })
+	if column < 0 {
+		return nil, operator.InOption("where", operator.Usagef("finds no hosts: its query has neither a column node nor node_id"))
+	}
+	found := map[string]bool{}
+	for _, row := range a.Rows {
+		found[operator.CellText(row[column])] = true
+	}
+	selected := map[string]bool{}
+	for _, n := range s.Nodes {
+		selected[n.Name] = true
+	}
+	a.Unknown = slices.DeleteFunc(a.Unknown, func(u fleet.UnknownFacts) bool { return !selected[u.Name] })
+	a.Hosts = len(s.Nodes)
+	return &a, s.Keep(func(n fleet.NodeView) bool { return found[string(n.InstanceId)] || found[n.Name] })
+}

@@ -1,0 +1,78 @@
+// Package bind turns an intent (a document's name, parameters and hosts) into a
+// complete command request: document contents, parameter values, each host's patch
+// baseline and patch ordering. All of it is signed, and the voters compare it with
+// their own state.
+//
+// Binding is pure. It reads only through Store and uses no clock, network or
+// randomness, so a client and a voter with the same state derive the same request.
+package bind
+
+import (
+	"fmt"
+
+	"fleet/node/document"
+	"fleet/node/fleet"
+	"fleet/node/spec/definition"
+	"fleet/node/ssm"
+)
+
+const documentType = "Document"
+
+// Store reads stored definitions.
+type Store interface {
+	// Find returns NAME or NAME:VERSION with its content, or a NotFound error.
+	Find(typ, reference string) (*fleet.DefinitionView, error)
+}
+
+// Document binds a document, NAME or NAME:VERSION, and everything that it refers to.
+func Document(store Store, asked string, req *ssm.SendCommandRequest) (*document.Document, error) {
+	types := map[string]string{} // of the stored parameters that were read
+	read := func(kind, asked string) ([]byte, error) {
+		typ := documentType
+		switch kind {
+		case document.StoredTypes:
+			return []byte(types[asked]), nil
+		case document.Stored:
+			typ = definition.Parameter
+		}
+		if typ == documentType && definition.BuiltIn(asked) {
+			v, err := BuiltInDocument(asked)
+			if err != nil {
+				return nil, err
+			}
+			return v.Bytes(), nil
+		}
+		v, err := store.Find(typ, asked)
+		if typ == documentType && fleet.KindOf(err) == fleet.NotFound && document.Equivalent(asked) != "" {
+			_, err = BuiltInDocument(asked) // some of AWS's names are not reserved
+		}
+		if err != nil {
+			return nil, err
+		}
+		_, selector := fleet.CutSelector(asked)
+		req.Uses = append(req.Uses, ssm.Use{Type: typ, Name: v.Name, Selector: selector, Version: v.Version, SHA256: v.SHA256})
+		if typ == definition.Parameter {
+			types[asked] = v.Attributes[definition.ParameterType]
+		}
+		if v.Attributes[definition.ParameterType] == definition.TypeSecureString {
+			return []byte(document.SecretMark(v.Name, v.Version)), nil
+		}
+		return v.Bytes(), nil
+	}
+	asked = document.NameOf(asked)
+	content, err := read(document.Documents, withBuiltInVersion(asked, req.Parameters))
+	if err != nil {
+		return nil, err
+	}
+	req.DocumentName, _ = fleet.CutSelector(asked)
+	req.DocumentHash, req.DocumentHashType = fleet.Sum(content).String(), "Sha256"
+	if len(req.Uses) > 0 {
+		req.DocumentVersion = fmt.Sprint(req.Uses[0].Version)
+	}
+	d, err := document.Parse(content)
+	if err != nil {
+		return nil, err
+	}
+	req.Parameters, err = document.Bind(d, req.Parameters, read)
+	return d, err
+}

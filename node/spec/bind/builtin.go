@@ -1,0 +1,66 @@
+package bind
+
+import (
+	"strconv"
+	"strings"
+
+	"fleet/node/document"
+	"fleet/node/fleet"
+	"fleet/node/spec/definition"
+	"fleet/node/ssm"
+)
+
+// BuiltIn completes a request for a built-in document whose parameters are passed
+// unchanged. Unless the request names a version, it picks the oldest that has its
+// parameters, which older voters and hosts are most likely to know.
+func BuiltIn(req *ssm.SendCommandRequest) error {
+	asked := req.DocumentName
+	if req.DocumentVersion != "" {
+		asked += ":" + req.DocumentVersion
+	}
+	v, err := BuiltInDocument(withBuiltInVersion(asked, req.Parameters))
+	if err != nil {
+		return err
+	}
+	req.DocumentHash, req.DocumentHashType = v.SHA256, "Sha256"
+	return nil
+}
+
+// BuiltInDocument finds a document that every release brings.
+func BuiltInDocument(asked string) (*fleet.DefinitionView, error) {
+	name, _ := fleet.CutSelector(asked)
+	content, version, ok := document.Builtin(asked)
+	if equivalent := document.Equivalent(name); !ok && equivalent != "" {
+		return nil, fleet.Errorf(fleet.NotFound, "fleet does not include the document %q", name).WithHint("%s", equivalent)
+	}
+	if !ok {
+		return nil, fleet.Errorf(fleet.NotFound, "this program does not know the document %q", asked).
+			WithHint("it knows %s", strings.Join(document.BuiltinNames(), ", "))
+	}
+	n, err := strconv.ParseUint(version, 10, 32)
+	v := &fleet.DefinitionView{Name: name, Version: uint32(n), Newest: uint32(len(document.BuiltinVersions(name))), SHA256: fleet.Sum(content).String()}
+	v.SetBytes(content)
+	return v, err
+}
+
+// withBuiltInVersion appends the oldest version that has the parameters to the
+// bare name of a built-in document. Any other name is returned unchanged.
+func withBuiltInVersion(asked string, parameters map[string][]string) string {
+	if _, version, ok := document.BuiltinFor(asked, parameters); ok {
+		return asked + ":" + version
+	}
+	return asked
+}
+
+// BuiltInBaseline returns a predefined patch baseline.
+func BuiltInBaseline(asked string) (*fleet.DefinitionView, error) {
+	name, selector := fleet.CutSelector(asked)
+	content, ok := definition.PredefinedBaseline(name)
+	if !ok || selector != "" && selector != "1" {
+		return nil, fleet.Errorf(fleet.NotFound, "there is no baseline %q", asked).
+			WithHint("those that need no creating: %s", strings.Join(definition.PredefinedBaselines(), ", "))
+	}
+	v := &fleet.DefinitionView{Name: name, Version: 1, Newest: 1, SHA256: fleet.Sum(content).String()}
+	v.SetBytes(content)
+	return v, nil
+}
