@@ -1,17 +1,17 @@
 package doctor
 
 import (
-	"bufio"
 	"bytes"
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
-	"strconv"
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"fleet/node/system/sysfile"
 )
 
 // mounted looks at how the file system of a directory is mounted and whether
@@ -89,7 +89,15 @@ func firewallRule(port string) string {
 func portOwner(port uint16) string {
 	inodes := map[string]bool{}
 	for _, table := range []string{"tcp", "tcp6", "udp", "udp6"} {
-		socketInodes("/proc/net/"+table, port, strings.HasPrefix(table, "tcp"), inodes)
+		b, err := os.ReadFile("/proc/net/" + table)
+		if err != nil {
+			continue // no such family here
+		}
+		for line := range strings.Lines(string(b)) {
+			if s, ok := sysfile.ParseSocket(table, line); ok && s.Port == port && (s.Listening || s.Protocol == "udp") {
+				inodes[s.Inode] = true
+			}
+		}
 	}
 	if len(inodes) == 0 {
 		return ""
@@ -123,27 +131,4 @@ func process(dir string) string {
 		name = []byte("?")
 	}
 	return fmt.Sprintf("process %s (%s)", filepath.Base(dir), strings.TrimSpace(string(name)))
-}
-
-// socketInodes collects the inodes of sockets bound to a port; of TCP only
-// those that listen.
-func socketInodes(table string, port uint16, tcp bool, into map[string]bool) {
-	f, err := os.Open(table)
-	if err != nil {
-		return // no such family here
-	}
-	defer f.Close() //nolint:errcheck // nothing is written
-	lines := bufio.NewScanner(f)
-	for lines.Scan() {
-		fields := strings.Fields(lines.Text())
-		if len(fields) < 10 {
-			continue
-		}
-		_, hex, ok := strings.Cut(fields[1], ":")
-		n, err := strconv.ParseUint(hex, 16, 16)
-		const listening = "0A"
-		if ok && err == nil && uint16(n) == port && (!tcp || fields[3] == listening) {
-			into[fields[9]] = true
-		}
-	}
 }
