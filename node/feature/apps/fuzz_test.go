@@ -1,0 +1,40 @@
+package apps
+
+import (
+	"os"
+	"testing"
+
+	"fleet/node/lib/wire"
+	"fleet/node/peer/rpc"
+	"fleet/node/secrets"
+)
+
+// A cache file is either loaded or deleted, whatever it decrypts to.
+func FuzzCache(f *testing.F) {
+	granted := rpc.GrantedResponse{Grants: []rpc.GrantedPath{{Path: "/shop"}}, Parameters: []rpc.GrantedParameter{{Name: "/shop/db"}}}
+	f.Add(wire.MustMarshal(&kept{Version: 1, Granted: granted}))
+	f.Add(wire.MustMarshal(&kept{Version: 2}))
+	host := corpusHost{dir: f.TempDir()}
+	f.Fuzz(func(t *testing.T, b []byte) {
+		c := &copied{host: host}
+		sealed, err := secrets.SealFile(b, host.Key().Public())
+		if err == nil {
+			err = os.WriteFile(c.file(), sealed, 0o600)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		if c.load() != nil {
+			if _, err := os.Stat(c.file()); err == nil || c.now != nil {
+				t.Error("an unreadable cache was kept")
+			}
+			return
+		}
+		if c.now.Version != 1 {
+			t.Errorf("loaded version %d", c.now.Version)
+		}
+		if p := c.now.find("/shop/db"); p != nil && p.Name != "/shop/db" {
+			t.Errorf("found %q for /shop/db", p.Name)
+		}
+	})
+}
