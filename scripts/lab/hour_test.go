@@ -32,29 +32,32 @@ func TestFirstHour(t *testing.T) {
 	host1 := h[0]
 
 	p.text(`# The first hour`,
-		`Typed by a script on eight hosts with systemd and shown as they answered (`+"`scripts/lab: TestFirstHour`"+`, which compares
-this page with each run). IDs, fingerprints, times and the kernel's release are replaced; of two voters that may win an
-election, host2 does.`,
-		`## A fleet`,
-		`fleet lies in /usr/local/bin of each host. The first host:`)
+		`In this tutorial you set up a fleet of eight Linux hosts, run commands on them, and see how fleet handles common mistakes,
+a full disk, a network partition and the loss of its leader. [Concepts](concepts.md) explains the terms.
+
+The prompt shows the host on which you type each command, as root. The output comes from a real run, with IDs, fingerprints,
+times and other values that vary replaced by examples.`,
+		`## Create a fleet`,
+		"You need hosts with systemd and the binary in `/usr/local/bin` (see [Installation](install.md)). Create the fleet on the first\n"+
+			"host, then create an activation, whose token lets six more hosts join:")
 	host1.Sh("mkdir -p /media/usb").OK()
 	p.run(host1, "fleet init --name acme --root-key /media/usb/acme.key", 0)
 	p.run(host1, "systemctl is-active fleet", 0)
 	p.run(host1, "fleet activation create --limit 6 --label env=prod --token-file t", 0)
 
-	p.text(`The token goes to the other hosts, by scp for instance.`)
+	p.text("Copy the token file to the other hosts, for example with `scp`, and join:")
 	for _, x := range h[1:7] {
 		host1.CopyTo(x, "/root/t")
 	}
 	p.run(h[1], "fleet join --token-file t", 0)
-	p.text(`It can also be typed, or pasted, at a prompt that shows nothing of it:`)
+	p.text(`You can also paste the token at a prompt, which does not echo it:`)
 	term := h[2].Terminal()
 	term.Type("fleet join")
 	term.Wait("Token: *$", time.Minute)
 	term.Type(strings.TrimSpace(host1.ReadFile("/root/t")))
 	p.screen(term.Wait(`(?s)node .*host3#$`, time.Minute))
 	term.Close()
-	p.text(`And so on, to host7.`)
+	p.text(`Join host4 to host7 in the same way, then list the hosts:`)
 	for _, x := range h[3:7] {
 		x.Fleet("join", "--token-file", "t").OK()
 	}
@@ -63,9 +66,9 @@ election, host2 does.`,
 	})
 	p.run(host1, "fleet node ls", 0)
 
-	p.text(`## Three voters`,
-		`One host decides alone so far. Two more are asked to; the root key says so, and the fingerprints are compared with what
-"fleet status" shows on those hosts.`)
+	p.text(`## Add two voters`,
+		"So far host1 is the only voter. With three voters, the fleet keeps working when one of them fails. Adding voters requires\n"+
+			"the root key. Before you confirm, compare each fingerprint with the one that `fleet status` shows on that host.")
 	for _, x := range h[:3] {
 		l.Wait(x.Name()+" to be told how it is reached", time.Minute, func() bool {
 			return strings.Contains(x.Fleet("status").Stdout, x.Address()+":7790  direct\n")
@@ -79,63 +82,66 @@ election, host2 does.`,
 	p.screen(term.Wait(`(?s)sign a ticket.*host1#$`, time.Minute))
 	p.run(host1, "fleet status", 0)
 
-	p.text(`## Commands`)
+	p.text(`## Run commands`,
+		`Select all hosts, or select by label or by name. Hosts with identical output are grouped. The last three examples fail:
+the command exits with an error, no hosts are selected, and host4 has no operator credential.`)
 	p.run(host1, "fleet run --all -- uname -r", 0)
 	p.run(host1, "fleet run --label env=prod -- uname -s", 0)
 	p.run(host1, "fleet run --node 'host[2-4]' -- 'test -e /etc/backup || { echo no backup; exit 3; }'", 2)
 	p.run(host1, "fleet run -- uname", 64)
 	p.run(h[3], "fleet run --all -- uname", 4)
 
-	p.text(`## The usual mistakes`, `A token that lost its end on the way:`)
+	p.text(`## When a host cannot join`, `The token was truncated when it was copied:`)
 	host8 := h[7]
 	host8.WriteFile("/root/t", host1.ReadFile("/root/t")[:40]+"\n")
 	p.run(host8, "fleet join --token-file t", 64)
-	p.text(`A token that is used up:`)
+	p.text(`The activation has reached its limit of six hosts:`)
 	host1.CopyTo(host8, "/root/t")
 	p.run(host8, "fleet join --token-file t", 1)
-	p.text(`A closed port: the firewall of host1 drops what comes to it.`)
+	p.text(`The token is valid, but a firewall on host1 blocks port 7790:`)
 	host1.Sh("rm t").OK()
 	p.run(host1, "fleet activation create --address 10.77.0.1:7790 --token-file t", 0)
 	host1.CopyTo(host8, "/root/t")
 	host1.ClosePort(7790)
 	p.run(host8, "fleet join --token-file t", 3)
-	p.text(`With the port open it joins, and a firewall of its own, which lets nothing in, keeps it from nothing:`)
+	p.text(`Once you open the port on host1, host8 can join and run commands, even though its own firewall drops all inbound connections:`)
 	host1.OpenFirewall()
 	host8.DropInbound()
 	p.run(host8, "nft list table inet firewall", 0)
 	p.run(host8, "fleet join --token-file t", 0)
 	p.run(host1, "fleet run --node host8 -- hostname", 0)
 
-	p.text(`## A full disk`, `/var/lib/fleet of host5 has 4 KiB left. A host starts nothing that it could not write down before, and a longer script does
-not fit: host5 does not take it, and when its time is over it is certain that it never will.`)
+	p.text(`## When a disk is full`, "A host records each command on disk before it starts it. Here host5 has only 4 KiB free in `/var/lib/fleet`, so it refuses\n"+
+		"the script `check.sh`. The status `Undeliverable` means that the script did not run there and will not run later.")
 	host1.WriteFile("/root/check.sh", "# "+strings.Repeat("long ", 2000)+"\nuname -s\n")
 	h[4].FillDisk("/var/lib/fleet")
 	h[4].Run("truncate", "-s", "-4096", "/var/lib/fleet/.lab-ballast").OK()
 	p.run(h[4], "df -h /var/lib/fleet", 0)
 	p.run(host1, "fleet run --all --deliver-within 30s --script check.sh", 2)
 	h[4].FreeDisk("/var/lib/fleet")
-	p.text("And when there is room again:")
+	p.text(`After you free some space, host5 accepts commands again:`)
 	p.run(host1, "fleet run --all -- uname -s", 0)
 
-	p.text(`## A cut minority`, `A switch fails: host3, a voter, and host7 see each other and nobody else.`)
+	p.text(`## When the network is partitioned`, `A switch fails. The voter host3 and the agent host7 can reach each other, but no other host:`)
 	l.Split([]*lab.Host{h[2], h[6]}, []*lab.Host{h[0], h[1], h[3], h[4], h[5], h[7]})
 	l.Wait("host3 to notice", time.Minute, func() bool {
 		s, err := h[2].Status()
 		return err == nil && !s.QuorumReachable
 	})
 	p.run(h[2], "fleet status", 3)
-	p.text("With an operator's credential there, it still decides nothing:")
+	p.text(`One voter of three is not a quorum, so you cannot run commands from host3, even with an operator credential:`)
 	host1.CopyTo(h[2], credential)
 	p.run(h[2], "fleet run --all -- uname -s", 3)
-	p.text("The majority goes on:")
+	p.text(`The side with two voters keeps working:`)
 	p.run(host1, "fleet run --node 'host[1-2,4-6,8]' -- uname -s", 0)
-	p.text("Mended, all answer again:")
+	p.text(`When the network is repaired, all hosts respond again:`)
 	l.Heal()
 	h[2].WaitReady()
 	h[6].WaitReady()
 	p.run(host1, "fleet run --all -- uname -s", 0)
 
-	p.text(`## A killed leader`, `host1 led so far. It loses its power, and another voter takes over; host2 has a copy of the credential.`)
+	p.text(`## When the leader fails`, `The leader, host1, loses power. The other two voters elect a new leader, in this example host2. With a copy of your
+credential on host2, you can continue from there:`)
 	host1.CopyTo(h[1], credential)
 	host1.PowerOff()
 	start := time.Now()
@@ -144,10 +150,13 @@ not fit: host5 does not take it, and when its time is over it is certain that it
 	p.swap = leader == h[2]
 	p.run(h[1], "fleet quorum ls", 0)
 	p.run(h[1], "fleet run --node 'host[2-8]' -- uname -s", 0)
-	p.text("Switched on again, its service starts and it follows:")
+	p.text(`When host1 boots, its service starts and it rejoins as a follower:`)
 	host1.Boot()
 	host1.WaitReady()
 	p.run(host1, "fleet run --all -- uname -s", 0)
+	p.text(`## Next steps`, `- [Targeting](targeting.md) and [running commands](commands.md)
+- [Shell sessions](sessions.md), [inventory](inventory.md) and [patching](patching.md)
+- [Operations](operations.md): backups, upgrades and recovery`)
 	p.done()
 }
 
