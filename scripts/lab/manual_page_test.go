@@ -1,0 +1,322 @@
+package lab_test
+
+// This file parses the examples of a user page and compares their output;
+// manual_test.go runs them. In a console block:
+//
+//	$ COMMAND             runs as root on ctl1, and must exit with 0
+//	web1# COMMAND         runs on that host; a final \ continues the line
+//	$ COMMAND  # exit 2   must exit with 2
+//	any other line        must be a whole line of the output, in this order
+//
+// Runs of spaces are ignored and "..." matches any text. IDs, digests, times,
+// durations and IPv4 addresses match by their form. Elsewhere on the page:
+//
+//	```yaml title="FILE"        writes FILE on ctl1; "web1:FILE" on that host
+//	<!-- setup: $ COMMAND -->   runs a command that readers do not see
+//	<!-- run by: TestName -->   another test runs the next block
+//	<!-- not run: REASON -->    the next block cannot run in the lab
+
+import (
+	"cmp"
+	"fmt"
+	"os"
+	"path/filepath"
+	"reflect"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+)
+
+// maxNotRun limits the blocks marked "not run" in the whole manual.
+const maxNotRun = 5
+
+// manualStep is a command to run or, if file is set, a file to write.
+type manualStep struct {
+	line       int
+	host, file string
+	text       string   // the command, or the content of the file
+	output     []string // expected lines
+	code       int      // expected exit code
+}
+
+type manualPage struct {
+	name, path string
+	steps      []manualStep
+	notRun     int
+	runBy      []string // tests that run blocks of this page themselves
+	problems   []string // "LINE: what is wrong"
+}
+
+var (
+	fenceLine   = regexp.MustCompile("^( *)(```+)(\\w*)(?: +title=\"(?:(\\w+):)?([^\"]+)\")?")
+	directive   = regexp.MustCompile(`^\s*<!-- (setup|not run|run by): (.+?) -->\s*$`)
+	promptLine  = regexp.MustCompile(`^(?:\$|([a-z]+\d+)#) (.+)`)
+	exitComment = regexp.MustCompile(`\s# exit (\d+)$`)
+	fleetLine   = regexp.MustCompile(`^\s*(?:\$ |\w*# )?(?:sudo )?fleet [a-z]`)
+)
+
+func parseManualPage(text string) (p manualPage) {
+	lines := strings.Split(strings.ReplaceAll(text, "\r\n", "\n"), "\n")
+	exempt := false // the next block is not run here
+	for i := 0; i < len(lines); i++ {
+		line := lines[i]
+		if m := directive.FindStringSubmatch(line); m != nil {
+			switch m[1] {
+			case "setup":
+				if !promptLine.MatchString(m[2]) {
+					m[2] = "$ " + m[2]
+				}
+				p.addCommands(i+1, m[2:])
+			case "not run":
+				p.notRun, exempt = p.notRun+1, true
+			case "run by":
+				p.runBy, exempt = append(p.runBy, m[2]), true
+			}
+			continue
+		}
+		m := fenceLine.FindStringSubmatch(line)
+		if m == nil {
+			indented := strings.HasPrefix(line, "    ") || strings.HasPrefix(line, "\t")
+			if indented && fleetLine.MatchString(line) {
+				p.problem(i+1, "fleet command in an indented block; use a console block")
+			}
+			if exempt && strings.TrimSpace(line) != "" {
+				p.problem(i+1, `"not run" and "run by" must directly precede a block`)
+				exempt = false
+			}
+			continue
+		}
+		first := i + 2
+		var body []string
+		for i++; i < len(lines) && strings.TrimSpace(lines[i]) != m[2]; i++ {
+			body = append(body, strings.TrimPrefix(lines[i], m[1]))
+		}
+		switch {
+		case i == len(lines):
+			p.problem(first-1, "block is not closed")
+		case exempt:
+			exempt = false
+		case m[5] != "":
+			p.steps = append(p.steps, manualStep{line: first, host: cmp.Or(m[4], "ctl1"), file: m[5], text: strings.Join(body, "\n") + "\n"})
+		case m[3] == "console":
+			p.addCommands(first, body)
+		case slices.ContainsFunc(body, fleetLine.MatchString):
+			p.problem(first, "fleet command in a block that is not run; use a console block")
+		}
+	}
+	return p
+}
+
+func (p *manualPage) problem(line int, what string) {
+	p.problems = append(p.problems, fmt.Sprintf("%d: %s", line, what))
+}
+
+// addCommands adds the commands of a console block whose first line has the given number.
+func (p *manualPage) addCommands(first int, lines []string) {
+	for i := 0; i < len(lines); i++ {
+		m := promptLine.FindStringSubmatch(lines[i])
+		switch {
+		case m != nil:
+			s := manualStep{line: first + i, host: cmp.Or(m[1], "ctl1"), text: m[2]}
+			for strings.HasSuffix(s.text, `\`) && i+1 < len(lines) {
+				i++
+				s.text += "\n" + lines[i]
+			}
+			if m := exitComment.FindStringSubmatch(s.text); m != nil {
+				s.code, _ = strconv.Atoi(m[1])
+			}
+			p.steps = append(p.steps, s)
+		case i == 0:
+			p.problem(first, "console block does not begin with a prompt")
+			return
+		case strings.TrimSpace(lines[i]) != "":
+			s := &p.steps[len(p.steps)-1]
+			s.output = append(s.output, lines[i])
+		}
+	}
+}
+
+// varying are the forms of values that differ between runs. The first idForms are identifiers.
+var varying = []string{
+	`mi-[0-9a-f]{17}`,
+	`[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}`,
+	`(?:[0-9a-f]{4}-){7}[0-9a-f]{4}`,
+	`[0-9a-f]{8,}`,
+	`\d{4}-\d\d-\d\d(?:[ T]\d\d:\d\d(?::\d\d(?:\.\d+)?)?Z?)?`,
+	`\d\d:\d\d:\d\d`,
+	`(?:\d+(?:\.\d+)?(?:ms|[smhd]))+`,
+	`\d+(?:\.\d+){3}`,
+}
+
+const idForms = 4
+
+var wildcard = regexp.MustCompile(` ?\.\.\. ?|\b(?:(` + strings.Join(varying, ")|(") + `))\b`)
+
+// linePattern turns an expected line into a regular expression, with one group for each identifier in ids.
+func linePattern(want string) (pattern *regexp.Regexp, ids []string) {
+	want = strings.Join(strings.Fields(want), " ")
+	expr, end := "^", 0
+	for _, m := range wildcard.FindAllStringSubmatchIndex(want, -1) {
+		expr, end = expr+regexp.QuoteMeta(want[end:m[0]]), m[1]
+		switch form := slices.Index(m[2:], m[0]) / 2; {
+		case strings.Contains(want[m[0]:m[1]], "..."):
+			expr += ".*"
+		case form < idForms:
+			expr, ids = expr+"("+varying[form]+")", append(ids, want[m[0]:m[1]])
+		default:
+			expr += varying[form]
+		}
+	}
+	return regexp.MustCompile(expr + regexp.QuoteMeta(want[end:]) + "$"), ids
+}
+
+// verify compares the result of a command with the page. It records in actual
+// which real identifier each one on the page stands for, so that later commands can use it.
+func (s manualStep) verify(output string, code int, actual map[string]string) error {
+	if code != s.code {
+		return fmt.Errorf("exit code %d, want %d", code, s.code)
+	}
+	lines := strings.Split(output, "\n")
+	for _, want := range s.output {
+		if strings.TrimSpace(want) == "..." {
+			continue
+		}
+		pattern, ids := linePattern(want)
+		var m []string
+		for ; m == nil && len(lines) > 0; lines = lines[1:] {
+			m = pattern.FindStringSubmatch(strings.Join(strings.Fields(lines[0]), " "))
+		}
+		if m == nil {
+			return fmt.Errorf("missing or out of order: %q", want)
+		}
+		for i, id := range ids {
+			actual[id] = m[i+1]
+		}
+	}
+	return nil
+}
+
+// manualPages parses the user pages, except first-hour.md, which TestFirstHour runs.
+func manualPages(t *testing.T) (pages []manualPage) {
+	t.Helper()
+	paths, _ := filepath.Glob("../../docs/*.md")
+	for _, path := range append([]string{"../../README.md"}, paths...) {
+		name := strings.TrimSuffix(filepath.Base(path), ".md")
+		if slices.Contains([]string{"ARCHITECTURE", "performance", "first-hour"}, name) {
+			continue
+		}
+		text, err := os.ReadFile(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		p := parseManualPage(string(text))
+		p.name, p.path = name, strings.TrimPrefix(filepath.ToSlash(path), "../../")
+		for _, problem := range p.problems {
+			t.Errorf("%s:%s", p.path, problem)
+		}
+		pages = append(pages, p)
+	}
+	return pages
+}
+
+// TestManualNotation checks, without a lab, that no example escapes TestManual unnoticed.
+func TestManualNotation(t *testing.T) {
+	var tests []byte
+	files, _ := filepath.Glob("*_test.go")
+	for _, file := range files {
+		source, err := os.ReadFile(file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		tests = append(tests, source...)
+	}
+	steps, notRun := 0, 0
+	for _, p := range manualPages(t) {
+		steps, notRun = steps+len(p.steps), notRun+p.notRun
+		for _, name := range p.runBy {
+			_, err := os.Stat("../../node/cli/testdata/script/" + strings.TrimPrefix(name, "TestScripts/") + ".txtar")
+			if err != nil && !strings.Contains(string(tests), "\nfunc "+name+"(t *testing.T)") {
+				t.Errorf("%s: %s is neither a lab test nor a CLI script", p.path, name)
+			}
+		}
+	}
+	if steps < 100 || notRun > maxNotRun {
+		t.Errorf(`%d steps and %d blocks marked "not run"; want at least 100 and at most %d`, steps, notRun, maxNotRun)
+	}
+}
+
+func TestManualParser(t *testing.T) {
+	parse := func(text string) manualPage { return parseManualPage(strings.ReplaceAll(text, "~~~", "```")) }
+	got := parse(`<!-- setup: web1# mkdir /srv/app -->
+~~~yaml title="web2:/etc/a"
+a: 1
+~~~
+- In a list:
+  ~~~console
+  $ fleet run \
+      --all -- false  # exit 2
+  6 Failed of 6
+  db1# true
+  ~~~
+<!-- not run: needs AWS -->
+~~~console
+$ aws ssm
+~~~
+<!-- run by: TestReadme -->
+
+~~~console
+host1# fleet init
+~~~`)
+	want := manualPage{notRun: 1, runBy: []string{"TestReadme"}, steps: []manualStep{
+		{line: 1, host: "web1", text: "mkdir /srv/app"},
+		{line: 3, host: "web2", file: "/etc/a", text: "a: 1\n"},
+		{line: 7, host: "ctl1", text: "fleet run \\\n    --all -- false  # exit 2", code: 2, output: []string{"6 Failed of 6"}},
+		{line: 10, host: "db1", text: "true"},
+	}}
+	if !reflect.DeepEqual(got, want) {
+		t.Errorf("got  %+v\nwant %+v", got, want)
+	}
+	for _, text := range []string{
+		"    fleet status",
+		"    host1# fleet status",
+		"~~~sh\nsudo fleet status\n~~~",
+		"~~~\n$ fleet status\n~~~",
+		"~~~console\nfleet status\n~~~",
+		"~~~console\n$ fleet status",
+		"<!-- not run: why -->\nText.\n~~~console\n$ fleet status\n~~~",
+	} {
+		if p := parse(text); len(p.problems) != 1 {
+			t.Errorf("%q: got the problems %q, want one", text, p.problems)
+		}
+	}
+}
+
+func TestManualMatcher(t *testing.T) {
+	const shown, id = "mi-00000000000000001", "mi-0123456789abcdef0"
+	const output = "NAME  ID\nweb1  " + id + "  10.77.0.4  2026-03-04 05:06:07\n2 Success of 2, 1m3s\n"
+	for want, ok := range map[string]bool{
+		"NAME ID\n...\n2 Success of 2, 0.5s":               true,
+		"web1 " + shown + " 192.0.2.1 2020-01-01 00:00:00": true,
+		"... Success ...":                                  true,
+		"3 Success of 3, 0.5s":                             false,
+		"2 Success":                                        false,
+		"2 Success ...\nNAME ID":                           false,
+		"NAME ID\nNAME ID":                                 false,
+		"web1 192.0.2.1 ...":                               false,
+		"N.ME ID":                                          false,
+	} {
+		if err := (manualStep{output: strings.Split(want, "\n")}).verify(output, 0, map[string]string{}); (err == nil) != ok {
+			t.Errorf("%q: got %v, want a match: %v", want, err, ok)
+		}
+	}
+	actual := map[string]string{}
+	s := manualStep{output: []string{"web1 " + shown + " ..."}, code: 2}
+	if s.verify(output, 0, actual) == nil || (manualStep{}).verify(output, 2, actual) == nil {
+		t.Error("a wrong exit code passes")
+	}
+	if err := s.verify(output, 2, actual); err != nil || actual[shown] != id {
+		t.Errorf("got %v and the identifiers %v", err, actual)
+	}
+}
