@@ -20,7 +20,6 @@ import (
 	"fleet/node/operator/run"
 	"fleet/node/spec/nodeset"
 	"fleet/node/ssm"
-	"fleet/raftfsm/entry"
 )
 
 func (e *env) commandCancelCommand() *cli.Command {
@@ -52,7 +51,7 @@ not said yet that it is over, 3 no quorum, 4 not allowed, 64 usage`,
 }
 
 func (e *env) commandCancel(c *cli.Context) error {
-	if err := checkCommandID(c.Args().First()); err != nil {
+	if err := run.CheckID(c.Args().First()); err != nil {
 		return err
 	}
 	for _, set := range c.StringSlice("node") {
@@ -74,7 +73,7 @@ func (e *env) commandCancel(c *cli.Context) error {
 	for _, n := range named {
 		nodes = append(nodes, n.InstanceId)
 	}
-	if err := cancelCommand(c.Context, api, id, nodes); err != nil {
+	if err := run.Cancel(c.Context, api, id, nodes); err != nil {
 		return err
 	}
 	if !c.Bool("detach") {
@@ -84,12 +83,12 @@ func (e *env) commandCancel(c *cli.Context) error {
 	}
 	// What has come is told, also when the waiting was cut short.
 	c.Context = context.WithoutCancel(unbounded)
-	d, err := describeCommand(c, api, string(id))
+	d, err := run.Describe(c.Context, api, id)
 	if err != nil {
 		return err
 	}
 	if len(nodes) > 0 {
-		d.keep(named)
+		d.Keep(named)
 	}
 	err = e.print(c, result{value: d, names: []string{string(id)}, table: func(w io.Writer) { writeStates(w, d) }})
 	open := slices.DeleteFunc(slices.Clone(d.CommandInvocations), func(i ssm.CommandInvocation) bool { return run.IsFinal(i.Status) })
@@ -111,26 +110,6 @@ func have(hosts int) string {
 		return "1 host has"
 	}
 	return fmt.Sprintf("%d hosts have", hosts)
-}
-
-// cancelCommand has the fleet decide that a command is cancelled, on these
-// nodes or, without any, on all. It returns when that is decided, which is
-// before it is over: who wants to see that watches the command. A command that
-// has ended is no error.
-func cancelCommand(ctx context.Context, api *client.Client, id fleet.CommandID, nodes []fleet.NodeID) error {
-	if len(nodes) == 0 {
-		return api.Call(ctx, "CancelCommand", ssm.CancelCommandRequest{CommandId: string(id)}, nil)
-	}
-	for part := range slices.Chunk(nodes, entry.MaxInstanceIDs) {
-		req := ssm.CancelCommandRequest{CommandId: string(id)}
-		for _, n := range part {
-			req.InstanceIds = append(req.InstanceIds, string(n))
-		}
-		if err := api.Call(ctx, "CancelCommand", req, nil); err != nil {
-			return err
-		}
-	}
-	return nil
 }
 
 // cancelNotice is how long a cancel may take before the wait is explained.
@@ -178,7 +157,7 @@ func (e *env) awaitCancelled(ctx context.Context, api *client.Client, id fleet.C
 }
 
 // writeStates writes what became of a command, the hosts of one fate together.
-func writeStates(w io.Writer, d *commandDetail) {
+func writeStates(w io.Writer, d *run.Detail) {
 	type fate struct{ state, why string }
 	hosts := map[fate][]string{}
 	var fates []fate

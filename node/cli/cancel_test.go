@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"fleet/node/operator/run"
 )
 
 // A command that sleeps on three hosts is cancelled on one, then everywhere,
@@ -63,7 +65,7 @@ func TestCommandCancel(t *testing.T) {
 	if code := w.run(t, "command", "cancel", ended, "-o", "json"); code != 0 {
 		t.Errorf("exit %d: %s", code, w.stderr.String())
 	}
-	var d commandDetail
+	var d run.Detail
 	if err := json.Unmarshal(w.stdout.Bytes(), &d); err != nil || d.Command.Status != "Success" || len(d.CommandInvocations) != 3 {
 		t.Errorf("%v: %s", err, w.stdout.String())
 	}

@@ -165,7 +165,7 @@ func (e *env) commandLs(c *cli.Context) error {
 		}
 		req.InstanceId = string(n.InstanceId)
 	}
-	all, err := newestCommands(c, api, req, limit)
+	all, err := run.Newest(c.Context, api, req, limit)
 	if err != nil {
 		return err
 	}
@@ -181,27 +181,6 @@ func (e *env) commandLs(c *cli.Context) error {
 		}
 		t.write(w)
 	}})
-}
-
-// commandsPage is how many commands are asked for at a time: each may name 5000
-// hosts and hold a script.
-const commandsPage = 20
-
-// newestCommands lists at most limit commands, newest first.
-func newestCommands(c *cli.Context, api *client.Client, req ssm.ListCommandsRequest, limit int) (*ssm.ListCommandsResult, error) {
-	all := &ssm.ListCommandsResult{Commands: []ssm.Command{}}
-	for len(all.Commands) < limit {
-		req.MaxResults = min(commandsPage, limit-len(all.Commands))
-		var page ssm.ListCommandsResult
-		if err := api.Call(c.Context, "ListCommands", req, &page); err != nil {
-			return nil, err
-		}
-		all.Commands = append(all.Commands, page.Commands...)
-		if req.NextToken = page.NextToken; req.NextToken == "" {
-			break
-		}
-	}
-	return all, nil
 }
 
 // statusText is the details, which say more, except where they say the same.
@@ -220,14 +199,8 @@ func cut(s string, n int) string {
 	return string(r[:n-3]) + "..."
 }
 
-// commandDetail is what command show prints as JSON.
-type commandDetail struct {
-	Command            ssm.Command             `json:"Command"`
-	CommandInvocations []ssm.CommandInvocation `json:"CommandInvocations"`
-}
-
 func (e *env) commandShow(c *cli.Context) error {
-	if err := checkCommandID(c.Args().First()); err != nil {
+	if err := run.CheckID(c.Args().First()); err != nil {
 		return err
 	}
 	api, err := e.connect(c)
@@ -235,11 +208,11 @@ func (e *env) commandShow(c *cli.Context) error {
 		return err
 	}
 	defer api.Close()
-	id, err := findCommandID(c, api, c.Args().First(), sentCommands)
+	id, err := run.Find(c.Context, api, c.Args().First(), run.Commands)
 	if err != nil {
 		return err
 	}
-	d, err := describeCommand(c, api, string(id))
+	d, err := run.Describe(c.Context, api, id)
 	if err != nil {
 		return err
 	}
@@ -248,36 +221,14 @@ func (e *env) commandShow(c *cli.Context) error {
 		if err != nil {
 			return err
 		}
-		if d.keep(nodes); len(d.CommandInvocations) == 0 {
+		if d.Keep(nodes); len(d.CommandInvocations) == 0 {
 			fmt.Fprintf(e.err, "the command was not sent to %s\n", escapeCell(strings.Join(sets, ",")))
 		}
 	}
 	return e.print(c, result{value: d, names: []string{d.Command.CommandId}, table: func(w io.Writer) { e.commandText(w, d) }})
 }
 
-func describeCommand(c *cli.Context, api *client.Client, id string) (*commandDetail, error) {
-	var commands ssm.ListCommandsResult
-	if err := api.Call(c.Context, "ListCommands", ssm.ListCommandsRequest{CommandId: id}, &commands); err != nil {
-		return nil, err
-	}
-	if len(commands.Commands) != 1 {
-		return nil, fleet.Errorf(fleet.NotFound, "there is no command %s", id)
-	}
-	d := &commandDetail{Command: commands.Commands[0], CommandInvocations: []ssm.CommandInvocation{}}
-	req := ssm.ListCommandInvocationsRequest{CommandId: id, MaxResults: 50}
-	for {
-		var page ssm.ListCommandInvocationsResult
-		if err := api.Call(c.Context, "ListCommandInvocations", req, &page); err != nil {
-			return nil, err
-		}
-		d.CommandInvocations = append(d.CommandInvocations, page.CommandInvocations...)
-		if req.NextToken = page.NextToken; req.NextToken == "" {
-			return d, nil
-		}
-	}
-}
-
-func (e *env) commandText(w io.Writer, d *commandDetail) {
+func (e *env) commandText(w io.Writer, d *run.Detail) {
 	cmd := d.Command
 	properties(w, "command", cmd.CommandId, "document", cmd.DocumentName+" "+cmd.DocumentVersion, "what", run.Summary(cmd), "comment", cmd.Comment,
 		"requested", date(fleet.Instant(cmd.RequestedDateTime)), "by", cmd.Operator, "as user", cmd.RunAs, "status", statusText(cmd.Status, cmd.StatusDetails),
@@ -300,11 +251,11 @@ func (e *env) commandText(w io.Writer, d *commandDetail) {
 	case cmd.CompletedCount > 0:
 		fmt.Fprintf(e.err, "output: fleet command output %s\n", cmd.CommandId)
 	}
-	e.writeFailures(e.err, d.answers())
+	e.writeFailures(e.err, answersOfDetail(d))
 }
 
 // answers is the final states as run has them, without output.
-func (d *commandDetail) answers() *answers {
+func answersOfDetail(d *run.Detail) *answers {
 	a := newAnswers(fleet.CommandID(d.Command.CommandId))
 	a.counts.TargetCount = d.Command.TargetCount
 	for _, i := range d.CommandInvocations {
@@ -320,7 +271,7 @@ func (e *env) commandAttach(c *cli.Context) error {
 	if err := checkAnswerFlags(c); err != nil {
 		return err
 	}
-	if err := checkCommandID(c.Args().First()); err != nil {
+	if err := run.CheckID(c.Args().First()); err != nil {
 		return err
 	}
 	api, id, end, err := e.reachCommand(c)
@@ -335,7 +286,7 @@ func (e *env) commandOutput(c *cli.Context) error {
 	if err := checkAnswerFlags(c); err != nil {
 		return err
 	}
-	if err := checkCommandID(c.Args().First()); err != nil {
+	if err := run.CheckID(c.Args().First()); err != nil {
 		return err
 	}
 	names := c.Args().Tail()
@@ -367,26 +318,11 @@ func (e *env) commandOutput(c *cli.Context) error {
 		err = e.writeOutput(c, api, id, n, w)
 	}
 	if fleet.KindOf(err) == fleet.NotFound {
-		if gone := targetThatWent(c, api, id, names[0], n); gone != nil {
+		if gone := run.RemovedTarget(c.Context, api, id, names[0], n); gone != nil {
 			return e.writeOutput(c, api, id, gone, w)
 		}
 	}
 	return err
-}
-
-// targetThatWent is the target of a command that has a name or an ID and is not now,
-// the host that the fleet has under it: one that was removed. Nil if there is none.
-func targetThatWent(c *cli.Context, api *client.Client, id fleet.CommandID, name string, now *fleet.NodeView) *fleet.NodeView {
-	d, err := describeCommand(c, api, string(id))
-	if err != nil {
-		return nil // the first error says more
-	}
-	for _, i := range d.CommandInvocations {
-		if (i.InstanceName == name || i.InstanceId == name) && (now == nil || i.InstanceId != string(now.InstanceId)) {
-			return &fleet.NodeView{InstanceId: fleet.NodeID(i.InstanceId), Name: i.InstanceName}
-		}
-	}
-	return nil
 }
 
 // outputOfMany writes one stream of several hosts, each line after the host's

@@ -210,7 +210,7 @@ func (e *env) ask(ctx context.Context, c *cli.Context, cred identity.Credential,
 		var r ssm.ListCommandsResult
 		req := ssm.ListCommandsRequest{MaxResults: 50}
 		if kind == dynamicSessions {
-			req.Filters = openedSessions.filters
+			req.Filters = run.Sessions.Filters
 		}
 		if err := api.Call(ctx, "ListCommands", req, &r); err != nil {
 			return nil, err

@@ -19,6 +19,7 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
+	"fleet/node/operator/run"
 )
 
 // Forms of an export besides formJSON.
@@ -58,7 +59,7 @@ read, 3 no quorum, 4 not allowed, 64 usage`,
 }
 
 func (e *env) export(c *cli.Context) error {
-	if err := checkCommandID(c.Args().First()); err != nil {
+	if err := run.CheckID(c.Args().First()); err != nil {
 		return err
 	}
 	path := c.Args().Get(1)
@@ -89,7 +90,7 @@ func (e *env) export(c *cli.Context) error {
 		return err
 	}
 	defer end()
-	d, err := describeCommand(c, api, string(id))
+	d, err := run.Describe(c.Context, api, id)
 	if err != nil {
 		return err
 	}
@@ -120,7 +121,7 @@ type exporter struct {
 	env        *env
 	c          *cli.Context
 	api        *client.Client
-	detail     *commandDetail
+	detail     *run.Detail
 	answers    *answers
 	incomplete bool // some output could not be read
 }

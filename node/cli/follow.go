@@ -285,7 +285,7 @@ func (v *viewer) await(ctx context.Context, ended <-chan error, stop context.Can
 			// While somebody thinks, nothing is written over the question.
 			v.screen.Lock()
 			next := v.whatNow(v.c, v.a, context.Cause(interrupt), v.progress, func(ctx context.Context) error {
-				return cancelCommand(ctx, v.api, v.a.command, nil)
+				return run.Cancel(ctx, v.api, v.a.command, nil)
 			})
 			v.screen.Unlock()
 			if next == nil {
@@ -330,7 +330,7 @@ func (v *viewer) askLost(ctx context.Context, found chan<- map[fleet.NodeID]flee
 		ctx, cancel := context.WithTimeout(ctx, askEvery)
 		defer cancel()
 		if names == nil {
-			names = pending(ctx, v.api, v.a.command)
+			names = run.Pending(ctx, v.api, v.a.command)
 		}
 		if len(names) != away {
 			return

@@ -13,6 +13,7 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
+	"fleet/node/operator/run"
 	"fleet/node/ssm"
 )
 
@@ -90,7 +91,7 @@ func (e *env) grep(c *cli.Context) error {
 	}
 	var ids []fleet.CommandID
 	for _, text := range c.Args().Tail() {
-		if err := checkCommandID(text); err != nil {
+		if err := run.CheckID(text); err != nil {
 			return err
 		}
 	}
@@ -107,14 +108,14 @@ func (e *env) grep(c *cli.Context) error {
 	}
 	defer end()
 	for _, text := range c.Args().Tail() {
-		id, err := findCommandID(c, api, text, sentCommands)
+		id, err := run.Find(c.Context, api, text, run.Commands)
 		if err != nil {
 			return err
 		}
 		ids = append(ids, id)
 	}
 	if len(ids) == 0 {
-		newest, err := newestCommands(c, api, ssm.ListCommandsRequest{}, last)
+		newest, err := run.Newest(c.Context, api, ssm.ListCommandsRequest{}, last)
 		if err != nil {
 			return err
 		}

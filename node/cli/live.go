@@ -17,7 +17,6 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/fleet"
 	"fleet/node/spec/nodeset"
-	"fleet/node/ssm"
 )
 
 // answerFlags say how answers are shown.
@@ -189,22 +188,4 @@ func (e *env) watch(ctx context.Context, api *client.Client, req fleet.WatchComm
 	}
 	req.Live, req.Output = nil, true
 	return api.Watch(ctx, req, f)
-}
-
-// pending are the hosts that have not taken a command.
-func pending(ctx context.Context, api *client.Client, id fleet.CommandID) map[fleet.NodeID]string {
-	names := map[fleet.NodeID]string{}
-	req := ssm.ListCommandInvocationsRequest{CommandId: string(id), MaxResults: 50, Filters: []ssm.CommandFilter{{Key: "Status", Value: "Pending"}}}
-	for {
-		var page ssm.ListCommandInvocationsResult
-		if err := api.Call(ctx, "ListCommandInvocations", req, &page); err != nil {
-			return nil
-		}
-		for _, i := range page.CommandInvocations {
-			names[fleet.NodeID(i.InstanceId)] = i.InstanceName
-		}
-		if req.NextToken = page.NextToken; req.NextToken == "" {
-			return names
-		}
-	}
 }

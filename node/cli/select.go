@@ -13,7 +13,6 @@ import (
 	"fleet/node/lib/savedtext"
 	"fleet/node/operator/targets"
 	"fleet/node/spec/nodeset"
-	"fleet/node/ssm"
 	"fleet/node/system/config"
 )
 
@@ -148,15 +147,6 @@ func expandSets(c *cli.Context, api *client.Client, args []string) ([]fleet.Node
 		return nil, err
 	}
 	return targets.Expand(c.Context, api, "", sets)
-}
-
-// keep leaves the invocations of these nodes in the detail of a command.
-func (d *commandDetail) keep(nodes []fleet.NodeView) {
-	named := targets.NamesByID(nodes)
-	d.CommandInvocations = slices.DeleteFunc(d.CommandInvocations, func(i ssm.CommandInvocation) bool {
-		_, ok := named[fleet.NodeID(i.InstanceId)]
-		return !ok
-	})
 }
 
 // where applies --where.

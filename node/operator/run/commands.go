@@ -1,0 +1,208 @@
+package run
+
+import (
+	"context"
+	"regexp"
+	"slices"
+	"strings"
+
+	"fleet/node/api/client"
+	"fleet/node/feature/doorway"
+	"fleet/node/fleet"
+	"fleet/node/operator"
+	"fleet/node/operator/targets"
+	"fleet/node/ssm"
+	"fleet/raftfsm/entry"
+)
+
+// lastCommand is the word for the newest command of who says it: what somebody else
+// has sent meanwhile is not his to cancel.
+const lastCommand = "last"
+
+// prefixesFrom is how many of the newest commands are searched for one whose ID
+// begins as was typed.
+const prefixesFrom = 200
+
+// IDPrefix matches an abbreviated command ID.
+var IDPrefix = regexp.MustCompile(`^[0-9a-f][0-9a-f-]{3,34}$`)
+
+// CheckID rejects text that Find cannot resolve in any fleet.
+func CheckID(text string) error {
+	if text == lastCommand || IDPrefix.MatchString(text) {
+		return nil
+	}
+	if _, err := fleet.ParseCommandID(text); err != nil {
+		return operator.Usagef("%s", err).WithHint("see which there are: fleet command ls; the beginning of an ID is enough, from four characters on")
+	}
+	return nil
+}
+
+// Kind is the kind of commands that Find searches.
+type Kind struct {
+	noun, verb, hint string // hint is how the first one is made
+	Filters          []ssm.CommandFilter
+}
+
+// SendHint shows how to send a first command.
+const SendHint = "fleet run --all -- uname -r"
+
+// The kinds of commands.
+var (
+	Commands = Kind{noun: "command", verb: "sent", hint: SendHint}
+	Sessions = Kind{"session", "opened", "fleet shell HOST", []ssm.CommandFilter{{Key: "DocumentName", Value: doorway.Document}}}
+)
+
+// Find resolves a command ID, a prefix of a recent command's ID (four characters or
+// more), or "last", which is the caller's newest command.
+func Find(ctx context.Context, api *client.Client, text string, of Kind) (fleet.CommandID, error) {
+	if id, err := fleet.ParseCommandID(text); err == nil {
+		return id, nil
+	}
+	if text == lastCommand {
+		return ownNewest(ctx, api, of)
+	}
+	newest, err := Newest(ctx, api, ssm.ListCommandsRequest{Filters: of.Filters}, prefixesFrom)
+	if err != nil {
+		return "", err
+	}
+	if len(newest.Commands) == 0 {
+		return "", fleet.Errorf(fleet.NotFound, "no %s has run yet", of.noun).WithHint("%s", of.hint)
+	}
+	var found []string
+	for _, cmd := range newest.Commands {
+		if strings.HasPrefix(cmd.CommandId, text) {
+			found = append(found, cmd.CommandId)
+		}
+	}
+	switch len(found) {
+	case 0:
+		return "", fleet.Errorf(fleet.NotFound, "none of the newest %d %ss begins with %s", len(newest.Commands), of.noun, text).
+			WithHint("see which there are: fleet %s ls", of.noun)
+	case 1:
+		return fleet.CommandID(found[0]), nil
+	}
+	return "", fleet.Errorf(fleet.Conflict, "%d %ss begin with %s", len(found), of.noun, text).WithHint("%s", strings.Join(found[:min(len(found), 5)], ", "))
+}
+
+// ownNewest is what "last" means. Who looks at a host in a session, and then cancels his
+// last command, does not mean that session.
+func ownNewest(ctx context.Context, api *client.Client, of Kind) (fleet.CommandID, error) {
+	req := ssm.ListCommandsRequest{MaxResults: 10, Filters: append(slices.Clip(of.Filters), ssm.CommandFilter{Key: "Operator", Value: string(api.Operator())})}
+	for {
+		var page ssm.ListCommandsResult
+		if err := api.Call(ctx, "ListCommands", req, &page); err != nil {
+			return "", err
+		}
+		for _, cmd := range page.Commands {
+			if cmd.DocumentName != doorway.Document || of.noun == Sessions.noun {
+				return fleet.CommandID(cmd.CommandId), nil
+			}
+		}
+		if req.NextToken = page.NextToken; req.NextToken == "" {
+			return "", fleet.Errorf(fleet.NotFound, "%s has %s no %s yet", api.Operator(), of.verb, of.noun).WithHint("those of others: fleet %s ls", of.noun)
+		}
+	}
+}
+
+// commandsPage is how many commands are asked for at a time: each may name 5000
+// hosts and hold a script.
+const commandsPage = 20
+
+// Newest lists at most limit commands, newest first.
+func Newest(ctx context.Context, api *client.Client, req ssm.ListCommandsRequest, limit int) (*ssm.ListCommandsResult, error) {
+	all := &ssm.ListCommandsResult{Commands: []ssm.Command{}}
+	for len(all.Commands) < limit {
+		req.MaxResults = min(commandsPage, limit-len(all.Commands))
+		var page ssm.ListCommandsResult
+		if err := api.Call(ctx, "ListCommands", req, &page); err != nil {
+			return nil, err
+		}
+		all.Commands = append(all.Commands, page.Commands...)
+		if req.NextToken = page.NextToken; req.NextToken == "" {
+			break
+		}
+	}
+	return all, nil
+}
+
+// Detail is a command with its invocations.
+type Detail struct {
+	Command            ssm.Command             `json:"Command"`
+	CommandInvocations []ssm.CommandInvocation `json:"CommandInvocations"`
+}
+
+// Describe returns a command and its invocations.
+func Describe(ctx context.Context, api *client.Client, id fleet.CommandID) (*Detail, error) {
+	var commands ssm.ListCommandsResult
+	if err := api.Call(ctx, "ListCommands", ssm.ListCommandsRequest{CommandId: string(id)}, &commands); err != nil {
+		return nil, err
+	}
+	if len(commands.Commands) != 1 {
+		return nil, fleet.Errorf(fleet.NotFound, "there is no command %s", id)
+	}
+	all, err := invocations(ctx, api, id)
+	if err != nil {
+		return nil, err
+	}
+	return &Detail{commands.Commands[0], all}, nil
+}
+
+func invocations(ctx context.Context, api *client.Client, id fleet.CommandID, filters ...ssm.CommandFilter) ([]ssm.CommandInvocation, error) {
+	req := ssm.ListCommandInvocationsRequest{CommandId: string(id), MaxResults: 50, Filters: filters}
+	return operator.List(ctx, api, "ListCommandInvocations", &req, &req.NextToken,
+		func(p *ssm.ListCommandInvocationsResult) ([]ssm.CommandInvocation, string) {
+			return p.CommandInvocations, p.NextToken
+		})
+}
+
+// Pending returns the names of the hosts that have not accepted a command, or none if it cannot ask.
+func Pending(ctx context.Context, api *client.Client, id fleet.CommandID) map[fleet.NodeID]string {
+	all, _ := invocations(ctx, api, id, ssm.CommandFilter{Key: "Status", Value: "Pending"})
+	names := map[fleet.NodeID]string{}
+	for _, i := range all {
+		names[fleet.NodeID(i.InstanceId)] = i.InstanceName
+	}
+	return names
+}
+
+// Keep removes the invocations of all other hosts.
+func (d *Detail) Keep(nodes []fleet.NodeView) {
+	named := targets.NamesByID(nodes)
+	d.CommandInvocations = slices.DeleteFunc(d.CommandInvocations, func(i ssm.CommandInvocation) bool {
+		_, ok := named[fleet.NodeID(i.InstanceId)]
+		return !ok
+	})
+}
+
+// RemovedTarget returns a command's target that has this name or ID and has left the
+// fleet, or nil. now is the host that has the name today, if any.
+func RemovedTarget(ctx context.Context, api *client.Client, id fleet.CommandID, name string, now *fleet.NodeView) *fleet.NodeView {
+	d, err := Describe(ctx, api, id)
+	if err != nil {
+		return nil // the first error says more
+	}
+	for _, i := range d.CommandInvocations {
+		if (i.InstanceName == name || i.InstanceId == name) && (now == nil || i.InstanceId != string(now.InstanceId)) {
+			return &fleet.NodeView{InstanceId: fleet.NodeID(i.InstanceId), Name: i.InstanceName}
+		}
+	}
+	return nil
+}
+
+// Cancel cancels a command on these hosts, or on all if there are none. It returns once
+// the cancellation is committed, before the hosts have stopped. A finished command is no error.
+func Cancel(ctx context.Context, api *client.Client, id fleet.CommandID, nodes []fleet.NodeID) error {
+	if len(nodes) == 0 {
+		return api.Call(ctx, "CancelCommand", ssm.CancelCommandRequest{CommandId: string(id)}, nil)
+	}
+	for part := range slices.Chunk(nodes, entry.MaxInstanceIDs) {
+		req := ssm.CancelCommandRequest{CommandId: string(id)}
+		for _, n := range part {
+			req.InstanceIds = append(req.InstanceIds, string(n))
+		}
+		if err := api.Call(ctx, "CancelCommand", req, nil); err != nil {
+			return err
+		}
+	}
+	return nil
+}
