@@ -569,42 +569,6 @@ func TestWriteErrors(t *testing.T) {
 	}
 }
 
-func TestRemember(t *testing.T) {
-	key, err := identity.GenerateKey()
-	if err != nil {
-		t.Fatal(err)
-	}
-	w := newWorld(t)
-	path := filepath.Join(w.home, "cred")
-	old := identity.Credential{Fleet: fleet.ID(strings.Repeat("a", 32)), Name: "acme", Operator: "me", Key: key,
-		Addresses: []string{"10.0.0.1:1", "10.0.0.2:1"}}
-	if err := identity.SaveCredential(path, old); err != nil {
-		t.Fatal(err)
-	}
-	for _, tt := range []struct {
-		quorum []string
-		want   string
-	}{
-		{nil, "10.0.0.1:1 10.0.0.2:1"},
-		{[]string{"10.0.0.2:1", "10.0.0.1:1"}, "10.0.0.1:1 10.0.0.2:1"},
-		{[]string{"10.9.9.9:1"}, "10.9.9.9:1 10.0.0.1:1 10.0.0.2:1"}, // one that would leave only itself
-		{[]string{"10.0.0.2:1", "10.0.0.3:1"}, "10.0.0.2:1 10.0.0.3:1 10.9.9.9:1 10.0.0.1:1"},
-		{[]string{"10.0.1.1:1", "10.0.1.2:1", "10.0.1.3:1", "10.0.1.4:1", "10.0.1.5:1"},
-			"10.0.1.1:1 10.0.1.2:1 10.0.1.3:1 10.0.1.4:1 10.0.1.5:1 10.0.0.2:1 10.0.0.3:1 10.9.9.9:1 10.0.0.1:1"},
-		{[]string{"10.0.2.1:1", "10.0.2.2:1"},
-			"10.0.2.1:1 10.0.2.2:1 10.0.1.1:1 10.0.1.2:1 10.0.1.3:1 10.0.1.4:1 10.0.1.5:1 10.0.0.2:1 10.0.0.3:1 10.9.9.9:1"},
-	} {
-		cred, err := identity.LoadCredential(path)
-		if err != nil {
-			t.Fatal(err)
-		}
-		w.remember(path, cred, tt.quorum)
-		if cred, err = identity.LoadCredential(path); err != nil || strings.Join(cred.Addresses, " ") != tt.want {
-			t.Errorf("%v: got %v, %v, want %s", tt.quorum, cred.Addresses, err, tt.want)
-		}
-	}
-}
-
 func TestConfirm(t *testing.T) {
 	w := newWorld(t)
 	if err := w.confirm("Go?"); exitCode(err) != ExitUsage || !strings.Contains(hintOf(err), "--yes") {

@@ -305,7 +305,7 @@ func (e *completer) valuesOf(kind, typed string) completion {
 	case "COMMANDSTATUS":
 		return choices(commandStates...)
 	case "CONTEXT":
-		names, err := e.contexts()
+		names, err := e.store().Contexts()
 		if err != nil {
 			return completion{}
 		}

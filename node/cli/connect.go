@@ -1,17 +1,13 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"net"
-	"os"
-	"path/filepath"
-	"slices"
 	"strconv"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -19,7 +15,7 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/fleet"
 	"fleet/node/identity"
-	"fleet/node/spec/nodeset"
+	"fleet/node/operator/credentials"
 )
 
 // contextFlags say whose key counts.
@@ -81,77 +77,12 @@ func (e *env) connect(c *cli.Context) (*client.Client, error) {
 		}
 	}
 	opts.Agent = e.local(c)
-	e.judgeBy(&opts, path)
 	e.sent = true
-	api, err := client.Open(c.Context, cred, opts)
+	api, err := credentials.Open(c.Context, cred, path, opts, e.say)
 	if err == nil {
 		e.askFrom = api.AskFrom()
 	}
-	if err == nil && path != "" {
-		quorum := api.Quorum()
-		if at := api.Address(); len(opts.Addresses) > 0 && !slices.Contains(quorum, at) {
-			quorum = append(quorum, at) // the voters may be at others, or those not lead here
-		}
-		e.remember(path, cred, quorum)
-	}
 	return api, err
-}
-
-// trustFile is where the newest trust.json is kept that was seen with a credential.
-func trustFile(credential string) string {
-	dir, name := filepath.Split(credential)
-	return filepath.Join(dir, "."+name+".trust")
-}
-
-// judgeBy has hosts judged by the newest trust.json that was seen with a credential.
-func (e *env) judgeBy(opts *client.Options, credential string) {
-	if credential == "" { // what was seen is kept nowhere, and counts for this connection
-		opts.KeepTrust = func(fleet.PublicKey, *identity.Trust) {}
-		return
-	}
-	file := trustFile(credential)
-	opts.SeenTrust, _ = os.ReadFile(file) // without one, the first host shows it
-	opts.KeepTrust = func(root fleet.PublicKey, t *identity.Trust) {
-		err := identity.SaveSeenTrust(file, root, t)
-		if err == nil || errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.EROFS) || errors.Is(err, fs.ErrNotExist) {
-			return // as in remember; beside /dev/fd/3 there is no place for a file
-		}
-		fmt.Fprintf(e.err, "who votes in the fleet is not kept: %s\n", escapeCell(err.Error()))
-	}
-}
-
-// maxRemembered is how many addresses a credential keeps: two quorums of five.
-const maxRemembered = 10
-
-// remember keeps where the voters answer in the credential, so that it still
-// leads to the fleet when the hosts that it began with are gone. What it held
-// stays, after the new: a host that lies about the quorum must not be able to
-// leave only itself.
-func (e *env) remember(path string, cred identity.Credential, quorum []string) {
-	all := mergeAddresses(quorum, cred.Addresses)
-	// The order of the voters changes from answer to answer and means nothing.
-	known := len(quorum) <= len(cred.Addresses) &&
-		slices.Equal(slices.Sorted(slices.Values(quorum)), slices.Sorted(slices.Values(cred.Addresses[:len(quorum)])))
-	if known {
-		return
-	}
-	cred.Addresses = all
-	err := identity.SaveCredential(path, cred)
-	if err == nil || errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.EROFS) {
-		return // it is a help for later, and the file may be read-only on purpose
-	}
-	fmt.Fprintf(e.err, "the addresses of the quorum are not kept: %s\n", escapeCell(err.Error()))
-}
-
-// mergeAddresses is the new addresses and then the old ones, each once.
-func mergeAddresses(news, old []string) []string {
-	var all []string
-	for _, a := range slices.Concat(news, old) {
-		if !slices.Contains(all, a) && len(all) < maxRemembered && identity.CheckAddress(a) == nil {
-			all = append(all, a)
-		}
-	}
-	return all
 }
 
 // bound makes --timeout, if it was given, the time that all which follows may
@@ -179,37 +110,6 @@ func (e *env) connectWithin(c *cli.Context) (_ *client.Client, end func(), err e
 		return nil, nil, err
 	}
 	return api, func() { api.Close(); cancel() }, nil
-}
-
-// nameFleet says which fleet a credential is missing for, and which host to ask
-// for one, if this host is of a fleet.
-func (e *env) nameFleet(c *cli.Context, err error) error {
-	if !isNoCredential(err) {
-		return err
-	}
-	local := e.local(c)
-	status, localErr := local.Status(c.Context)
-	if localErr != nil || fleet.CheckName(status.FleetName) != nil {
-		return err
-	}
-	// What the agent passes on came from others: only a name that is one is
-	// put into a command that somebody will type.
-	host := "HOST"
-	if nodes, localErr := local.Nodes(c.Context); localErr == nil {
-		var voters []string
-		for _, n := range nodes.Nodes {
-			if n.Role == fleet.RoleNameVoter && fleet.CheckNodeName(n.Name) == nil {
-				voters = append(voters, n.Name)
-			}
-		}
-		if len(voters) > 0 {
-			host = slices.MinFunc(voters, nodeset.Compare)
-		}
-	}
-	named := fleet.Errorf(fleet.Unauthenticated, "no operator credential for %s: run \"fleet login %s\"", status.FleetName, host).
-		WithHint("or name one that you have: --credential FILE or FLEET_CREDENTIAL; looked for in %s", firstOf(e.credentialDir(), "no directory"))
-	named.Err = hiddenError{errNoCredential}
-	return named
 }
 
 // addresses are those that the operator named, if any.
@@ -250,41 +150,14 @@ func splitCommas(lists []string) []string {
 	return all
 }
 
-// errNoCredential is in the chain of errors that say that there is none.
-var errNoCredential = errors.New("no credential")
-
-func isNoCredential(err error) bool { return errors.Is(err, errNoCredential) }
-
-// hiddenError can be found by errors.Is and prints nothing.
-type hiddenError struct{ error }
-
-func (hiddenError) Error() string   { return "" }
-func (h hiddenError) Unwrap() error { return h.error }
-
-// credentialDir is where an operator keeps credentials, one a fleet.
-func (e *env) credentialDir() string {
-	if dir := e.getenv("XDG_CONFIG_HOME"); filepath.IsAbs(dir) {
-		return filepath.Join(dir, "fleet")
-	}
-	if e.home == "" {
-		return ""
-	}
-	return filepath.Join(e.home, ".config", "fleet")
-}
+func isNoCredential(err error) bool { return errors.Is(err, credentials.ErrNone) }
 
 // local is the agent of this host, by its socket.
 func (e *env) local(c *cli.Context) *client.Local {
 	return client.OpenLocal(e.socket(c))
 }
 
-func firstOf(values ...string) string {
-	for _, v := range values {
-		if v != "" {
-			return v
-		}
-	}
-	return ""
-}
+func firstOf(values ...string) string { return cmp.Or(values...) }
 
 // durationFlag reads a flag like 90s, 10m, 24h or 7d; 0 when it was not given. A
 // number without a unit is refused: half of those who write it mean seconds.
@@ -312,4 +185,15 @@ func parseDuration(text string) (time.Duration, error) {
 		return time.Duration(n) * 24 * time.Hour, nil
 	}
 	return time.ParseDuration(text)
+}
+
+// store is the operator's credential directory.
+func (e *env) store() credentials.Dir {
+	return credentials.DefaultDir(e.getenv("XDG_CONFIG_HOME"), e.home)
+}
+
+func (e *env) credentialDir() string { return string(e.store()) }
+
+func (e *env) nameFleet(c *cli.Context, err error) error {
+	return e.store().Explain(c.Context, e.local(c), err)
 }

@@ -21,6 +21,7 @@ import (
 	"fleet/node/identity"
 	"fleet/node/lib/private"
 	"fleet/node/lib/wire"
+	"fleet/node/operator/credentials"
 	"fleet/node/operator/run"
 	"fleet/node/spec/nodeset"
 	"fleet/node/ssm"
@@ -189,7 +190,7 @@ func (e *env) ask(ctx context.Context, c *cli.Context, cred identity.Credential,
 		return nil, err
 	}
 	opts := client.Options{Dial: e.dial, Now: e.now, Stale: true, Addresses: addresses}
-	e.judgeBy(&opts, path)
+	credentials.PinTrust(&opts, path, e.say)
 	api, err := client.Open(ctx, cred, opts)
 	if err != nil {
 		return nil, err

@@ -17,6 +17,7 @@ import (
 	"fleet/node/feature/doorway"
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/operator/credentials"
 	"fleet/node/operator/run"
 	"fleet/node/ssm"
 	"fleet/node/trust/authz"
@@ -306,7 +307,7 @@ func (e *env) appointer(c *cli.Context) (*appointer, func(), error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	return &appointer{api.Fleet(), api.FleetName(), mergeAddresses(api.Quorum(), nil), func(req fleet.PutOperatorRequest) (*fleet.CreateOperatorResult, error) {
+	return &appointer{api.Fleet(), api.FleetName(), credentials.MergeAddresses(api.Quorum(), nil), func(req fleet.PutOperatorRequest) (*fleet.CreateOperatorResult, error) {
 		var made fleet.CreateOperatorResult
 		if req.Until != 0 || slices.ContainsFunc(req.May, authz.IsUser) { // CreateOperator accepts neither
 			return &made, api.Call(c.Context, "PutOperator", req, &made)
@@ -335,7 +336,7 @@ func (e *env) rootAppointer(c *cli.Context) (*appointer, error) {
 		return nil, fleet.Errorf(fleet.Invalid, "%s is the root key of another fleet: this host is of %s", file.Path, status.FleetName)
 	}
 	e.sent = true
-	return &appointer{id, status.FleetName, e.localVoters(c, ""), func(req fleet.PutOperatorRequest) (*fleet.CreateOperatorResult, error) {
+	return &appointer{id, status.FleetName, credentials.LocalVoters(c.Context, local, ""), func(req fleet.PutOperatorRequest) (*fleet.CreateOperatorResult, error) {
 		body, err := json.Marshal(fleet.CreateOperatorRequest{Name: req.Name, PublicKey: req.PublicKey, May: req.May})
 		if err != nil {
 			return nil, fmt.Errorf("encode: %w", err)

@@ -10,6 +10,8 @@ import (
 	"os"
 	"strings"
 
+	"github.com/urfave/cli/v2"
+
 	"fleet/node/fleet"
 )
 
@@ -110,3 +112,14 @@ func readPassphrase(variable, path string) ([]byte, error) {
 	}
 	return b, nil
 }
+
+// confirmUnlessYes is confirm, unless --yes was given.
+func (e *env) confirmUnlessYes(c *cli.Context, question string) error {
+	if c.Bool("yes") {
+		return nil
+	}
+	return e.confirm(question)
+}
+
+// say writes one line of untrusted text to stderr.
+func (e *env) say(text string) { fmt.Fprintln(e.err, escapeCell(text)) }

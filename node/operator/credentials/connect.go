@@ -1,0 +1,151 @@
+package credentials
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"syscall"
+
+	"fleet/node/api/client"
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/spec/nodeset"
+)
+
+// Connect opens a client with the named context. An empty name selects the
+// current context, or the only one. The caller closes the client.
+func Connect(ctx context.Context, dir Dir, name string) (*client.Client, error) {
+	which, err := dir.Choose(name, "context")
+	if err != nil {
+		return nil, err
+	}
+	cred, err := which.Load()
+	if err != nil {
+		return nil, err
+	}
+	return Open(ctx, cred, which.Path, client.Options{}, func(string) {})
+}
+
+// Open opens a client with pinned trust and saves the voters' addresses in the
+// credential file at path, unless path is empty. note is told if saving fails.
+func Open(ctx context.Context, cred identity.Credential, path string, opts client.Options, note func(string)) (*client.Client, error) {
+	PinTrust(&opts, path, note)
+	api, err := client.Open(ctx, cred, opts)
+	if err == nil && path != "" {
+		quorum := api.Quorum()
+		if at := api.Address(); len(opts.Addresses) > 0 && !slices.Contains(quorum, at) {
+			quorum = append(quorum, at) // the voters may be at others, or those not lead here
+		}
+		remember(path, cred, quorum, note)
+	}
+	return api, err
+}
+
+// trustFile is where the newest trust.json is kept that was seen with a credential.
+func trustFile(credential string) string {
+	dir, name := filepath.Split(credential)
+	return filepath.Join(dir, "."+name+".trust")
+}
+
+// PinTrust makes opts verify hosts against the newest trust.json seen with the
+// credential file, and save newer ones. note is told if saving fails.
+func PinTrust(opts *client.Options, credential string, note func(string)) {
+	if credential == "" { // what was seen is kept nowhere, and counts for this connection
+		opts.KeepTrust = func(fleet.PublicKey, *identity.Trust) {}
+		return
+	}
+	file := trustFile(credential)
+	opts.SeenTrust, _ = os.ReadFile(file) // without one, the first host shows it
+	opts.KeepTrust = func(root fleet.PublicKey, t *identity.Trust) {
+		err := identity.SaveSeenTrust(file, root, t)
+		if err == nil || errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.EROFS) || errors.Is(err, fs.ErrNotExist) {
+			return // as in remember; beside /dev/fd/3 there is no place for a file
+		}
+		note("who votes in the fleet is not kept: " + err.Error())
+	}
+}
+
+// maxRemembered is how many addresses a credential keeps: two quorums of five.
+const maxRemembered = 10
+
+// remember keeps where the voters answer in the credential, so that it still
+// leads to the fleet when the hosts that it began with are gone. What it held
+// stays, after the new: a host that lies about the quorum must not be able to
+// leave only itself.
+func remember(path string, cred identity.Credential, quorum []string, note func(string)) {
+	all := MergeAddresses(quorum, cred.Addresses)
+	// The order of the voters changes from answer to answer and means nothing.
+	known := len(quorum) <= len(cred.Addresses) &&
+		slices.Equal(slices.Sorted(slices.Values(quorum)), slices.Sorted(slices.Values(cred.Addresses[:len(quorum)])))
+	if known {
+		return
+	}
+	cred.Addresses = all
+	err := identity.SaveCredential(path, cred)
+	if err == nil || errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.EROFS) {
+		return // it is a help for later, and the file may be read-only on purpose
+	}
+	note("the addresses of the quorum are not kept: " + err.Error())
+}
+
+// MergeAddresses returns the valid new addresses, then the old ones, without duplicates.
+func MergeAddresses(news, old []string) []string {
+	var all []string
+	for _, a := range slices.Concat(news, old) {
+		if !slices.Contains(all, a) && len(all) < maxRemembered && identity.CheckAddress(a) == nil {
+			all = append(all, a)
+		}
+	}
+	return all
+}
+
+// Explain improves an ErrNone error with the fleet's name and a host to log in to,
+// if the local agent knows them.
+func (d Dir) Explain(ctx context.Context, local *client.Local, err error) error {
+	if !errors.Is(err, ErrNone) {
+		return err
+	}
+	status, localErr := local.Status(ctx)
+	if localErr != nil || fleet.CheckName(status.FleetName) != nil {
+		return err
+	}
+	// What the agent passes on came from others: only a name that is one is
+	// put into a command that somebody will type.
+	host := "HOST"
+	if nodes, localErr := local.Nodes(ctx); localErr == nil {
+		var voters []string
+		for _, n := range nodes.Nodes {
+			if n.Role == fleet.RoleNameVoter && fleet.CheckNodeName(n.Name) == nil {
+				voters = append(voters, n.Name)
+			}
+		}
+		if len(voters) > 0 {
+			host = slices.MinFunc(voters, nodeset.Compare)
+		}
+	}
+	named := fleet.Errorf(fleet.Unauthenticated, "no operator credential for %s: run \"fleet login %s\"", status.FleetName, host).
+		WithHint("or name one that you have: --credential FILE or FLEET_CREDENTIAL; looked for in %s", cmp.Or(string(d), "no directory"))
+	named.Err = hiddenError{ErrNone}
+	return named
+}
+
+// LocalVoters returns the addresses of the voters that the local agent knows: of
+// the one named host, or of all if host is empty.
+func LocalVoters(ctx context.Context, local *client.Local, host string) []string {
+	nodes, err := local.Nodes(ctx)
+	if err != nil {
+		return nil
+	}
+	var all []string
+	for _, n := range nodes.Nodes {
+		if n.Role == fleet.RoleNameVoter && (host == "" || n.Name == host || string(n.InstanceId) == host) &&
+			identity.CheckAddress(n.Address) == nil {
+			all = append(all, n.Address)
+		}
+	}
+	return all
+}

@@ -1,0 +1,329 @@
+// Package credentials manages an operator's credential directory and connects to
+// a fleet with a credential from it. A context is a credential file in that
+// directory, named after its fleet by default.
+package credentials
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/lib/private"
+	"fleet/node/lib/wire"
+	"fleet/node/operator"
+	"fleet/node/spec/nodeset"
+)
+
+// Dir is a credential directory. It is empty if the home directory is unknown.
+type Dir string
+
+// DefaultDir returns the directory that the CLI uses, given the value of
+// XDG_CONFIG_HOME and the user's home directory.
+func DefaultDir(configHome, home string) Dir {
+	if filepath.IsAbs(configHome) {
+		return Dir(filepath.Join(configHome, "fleet"))
+	}
+	if home == "" {
+		return ""
+	}
+	return Dir(filepath.Join(home, ".config", "fleet"))
+}
+
+// Path returns the path of a file in the directory.
+func (d Dir) Path(name string) string { return filepath.Join(string(d), name) }
+
+// contextFile holds the name of the current context. It begins with a dot, so
+// that it is no credential.
+const contextFile = ".context"
+
+// contextFileVersion is the version of its format.
+const contextFileVersion = 1
+
+const maxContextFile = 4 << 10
+
+// contextPattern leaves out hidden files and what editors leave behind (name~).
+var contextPattern = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[a-zA-Z0-9][a-zA-Z0-9_.@-]{0,63}$`) })
+
+// CheckName validates the name of a context.
+func CheckName(name string) error {
+	if !contextPattern().MatchString(name) {
+		return operator.Usagef("%.80q is not the name of a context", name).
+			WithHint("1 to 64 letters, digits and _.@-, beginning with a letter or digit; fleet context ls lists them")
+	}
+	return nil
+}
+
+type currentContext struct {
+	Version int    `json:"version"`
+	Current string `json:"current"`
+}
+
+func encodeContext(name string) ([]byte, error) {
+	b, err := json.Marshal(currentContext{contextFileVersion, name})
+	return append(b, '\n'), err
+}
+
+// parseContext reads the file of the current context.
+func parseContext(b []byte) (string, error) {
+	if len(b) > maxContextFile {
+		return "", fmt.Errorf("over %d bytes", maxContextFile)
+	}
+	var c currentContext
+	if err := wire.StrictJSON(b, &c); err != nil {
+		return "", err
+	}
+	if c.Version != contextFileVersion {
+		return "", fmt.Errorf("version %d: this release knows version %d", c.Version, contextFileVersion)
+	}
+	if !contextPattern().MatchString(c.Current) {
+		return "", fmt.Errorf("%.80q is not the name of a context", c.Current)
+	}
+	return c.Current, nil
+}
+
+// current is the name of the current context; "" when none was chosen.
+func (d Dir) current() (string, error) {
+	path := d.Path(contextFile)
+	f, err := os.Open(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return "", nil
+	}
+	if err != nil {
+		return "", fmt.Errorf("current context: %w", err)
+	}
+	b, err := io.ReadAll(io.LimitReader(f, maxContextFile+1))
+	if err = errors.Join(err, f.Close()); err != nil {
+		return "", fmt.Errorf("current context: %w", err)
+	}
+	name, err := parseContext(b)
+	if err != nil {
+		return "", fleet.Errorf(fleet.Corrupt, "the file of the current context, %s: %w", path, err).
+			WithHint("choose one anew: fleet context use NAME")
+	}
+	return name, nil
+}
+
+// setCurrent remembers the current context; "" forgets it.
+func (d Dir) setCurrent(name string) error {
+	path := d.Path(contextFile)
+	if name == "" {
+		if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return fmt.Errorf("current context: %w", err)
+		}
+		return nil
+	}
+	b, err := encodeContext(name)
+	if err != nil {
+		return err
+	}
+	if err := private.Replace(path, b, 0o600); err != nil {
+		return fmt.Errorf("current context: %w", err)
+	}
+	return nil
+}
+
+// Contexts returns the names of all stored credentials, sorted.
+func (d Dir) Contexts() ([]string, error) {
+	if d == "" {
+		return nil, nil
+	}
+	entries, err := os.ReadDir(string(d))
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, fmt.Errorf("look for a credential: %w", err)
+	}
+	var found []string
+	for _, entry := range entries {
+		if entry.Type().IsRegular() && contextPattern().MatchString(entry.Name()) {
+			found = append(found, entry.Name())
+		}
+	}
+	return found, nil
+}
+
+// Check returns an error unless a context of this name exists.
+func (d Dir) Check(name string) error {
+	if err := CheckName(name); err != nil {
+		return err
+	}
+	found, err := d.Contexts()
+	if err != nil || slices.Contains(found, name) {
+		return err
+	}
+	refused := fleet.Errorf(fleet.NotFound, "there is no context %q in %s", name, d)
+	if s := nodeset.Nearest(found, name); s != "" {
+		return refused.WithHint("did you mean %s?", s)
+	}
+	return refused.WithHint("see which there are: fleet context ls")
+}
+
+// Use makes an existing context the current one, if its credential is readable.
+func (d Dir) Use(name string) error {
+	if err := d.Check(name); err != nil {
+		return err
+	}
+	if _, err := identity.LoadCredential(d.Path(name)); err != nil {
+		return err
+	}
+	return d.setCurrent(name)
+}
+
+// deletedPrefix starts the name of the empty file that marks a deleted context, so
+// that deleting it again is not an error.
+const deletedPrefix = ".deleted-"
+
+// Delete removes a context from this machine. The fleet still accepts its key.
+func (d Dir) Delete(name string) error {
+	if err := CheckName(name); err != nil {
+		return err
+	}
+	if err := os.Remove(d.Path(name)); err != nil {
+		return fmt.Errorf("delete the credential: %w", err)
+	}
+	_ = os.WriteFile(d.Path(deletedPrefix+name), nil, 0o600) // without it the second time is an error
+	if err := os.Remove(trustFile(d.Path(name))); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("delete what was kept with the credential: %w", err)
+	}
+	if current, _ := d.current(); current == name {
+		return d.setCurrent("")
+	}
+	return nil
+}
+
+// Deleted reports whether a context of this name was deleted; "*" matches any.
+func (d Dir) Deleted(name string) bool {
+	if name == "*" {
+		found, _ := filepath.Glob(d.Path(deletedPrefix + name))
+		return len(found) > 0
+	}
+	_, err := os.Lstat(d.Path(deletedPrefix + name))
+	return err == nil
+}
+
+// Choice is a selected credential.
+type Choice struct {
+	Path   string
+	Name   string // of the context; "" when a file was named
+	Reason string // why it was selected
+	Text   string // the credential itself, if there is no Path
+}
+
+// Choose selects the named context, else the current one, else the only one.
+// reason says where the name came from.
+func (d Dir) Choose(name, reason string) (Choice, error) {
+	if name != "" && strings.ContainsAny(name, "/\\") || name == ".." {
+		return Choice{}, operator.Usagef("%s %q is not the name of a fleet", reason, name)
+	}
+	if d == "" {
+		return Choice{}, noCredential("no operator credential: the home directory is not known")
+	}
+	found, err := d.Contexts()
+	if err != nil {
+		return Choice{}, err
+	}
+	if name == "" && len(found) > 0 {
+		if name, err = d.current(); err != nil {
+			return Choice{}, err
+		}
+		reason = "current"
+		if name != "" && !slices.Contains(found, name) {
+			return Choice{}, fleet.Errorf(fleet.NotFound, "the current context is %s, and %s holds no credential for it", name, d).
+				WithHint("choose another: fleet context use NAME, one of %s", strings.Join(found, ", "))
+		}
+	}
+	switch {
+	case name != "" && slices.Contains(found, name):
+		return Choice{Path: d.Path(name), Name: name, Reason: reason}, nil
+	case name != "" && len(found) > 0:
+		refused := fleet.Errorf(fleet.NotFound, "no operator credential for %s in %s", name, d)
+		if s := nodeset.Nearest(found, name); s != "" {
+			return Choice{}, refused.WithHint("did you mean %s? fleet context ls lists %s", s, strings.Join(found, ", "))
+		}
+		return Choice{}, refused.WithHint("the fleets that are known there: %s", strings.Join(found, ", "))
+	case name != "": // who names a fleet does not mean this host's
+		return Choice{}, fleet.Errorf(fleet.Unauthenticated, "no operator credential for %s: %s holds none", name, d).WithHint(credentialHint)
+	case len(found) == 0:
+		return Choice{}, noCredential("no operator credential in %s", d)
+	case len(found) == 1:
+		return Choice{Path: d.Path(found[0]), Name: found[0], Reason: "the only one"}, nil
+	}
+	return Choice{}, operator.Usagef("%d fleets are known here: which one?", len(found)).
+		WithHint("fleet context use NAME, --context NAME or FLEET_CONTEXT, one of %s", strings.Join(found, ", "))
+}
+
+const credentialHint = "\"fleet init\" writes one on the first host; elsewhere: fleet login HOST; or name one: --credential FILE or FLEET_CREDENTIAL"
+
+func noCredential(format string, args ...any) error {
+	err := fleet.Errorf(fleet.Unauthenticated, format, args...).WithHint(credentialHint)
+	err.Err = hiddenError{ErrNone}
+	return err
+}
+
+// ErrNone is in the chain of errors that report that there is no credential.
+var ErrNone = errors.New("no credential")
+
+// hiddenError can be found by errors.Is and prints nothing.
+type hiddenError struct{ error }
+
+func (hiddenError) Error() string   { return "" }
+func (h hiddenError) Unwrap() error { return h.error }
+
+// Read reads the credential and returns file system errors unchanged.
+func (which Choice) Read() (identity.Credential, error) {
+	if which.Text != "" {
+		return identity.ParseCredential([]byte(which.Text), "the value of "+which.Reason)
+	}
+	return identity.LoadCredential(which.Path)
+}
+
+// Load is Read with errors that say what to do.
+func (which Choice) Load() (identity.Credential, error) {
+	cred, err := which.Read()
+	if errors.Is(err, fs.ErrNotExist) {
+		return cred, fleet.Errorf(fleet.NotFound, "there is no credential at %s", which.Path).
+			WithHint("name another: --credential FILE or FLEET_CREDENTIAL")
+	}
+	if errors.Is(err, fs.ErrPermission) {
+		return cred, fleet.Errorf(fleet.Denied, "the credential %s may not be read by this user", which.Path).
+			WithHint("use a credential of your own, which \"fleet login\" makes; name it: --credential FILE or FLEET_CREDENTIAL")
+	}
+	return cred, err
+}
+
+// View describes a context, without its private key.
+type View struct {
+	Name      string             `json:"Name"`
+	Current   bool               `json:"Current"`
+	Reason    string             `json:"Reason,omitempty"` // why it is the current one
+	File      string             `json:"File"`
+	FleetId   fleet.ID           `json:"FleetId,omitempty"`
+	FleetName string             `json:"FleetName,omitempty"`
+	Operator  fleet.OperatorName `json:"Operator,omitempty"`
+	KeyId     string             `json:"KeyId,omitempty"`
+	PublicKey string             `json:"PublicKey,omitempty"`
+	Addresses []string           `json:"Addresses,omitempty"`
+	Problem   string             `json:"Problem,omitempty"` // why it cannot be used
+}
+
+// View describes the chosen credential.
+func (which Choice) View() View {
+	v := View{Name: which.Name, File: which.Path}
+	cred, err := which.Read()
+	if err != nil {
+		v.Problem = err.Error()
+		return v
+	}
+	public := cred.Key.Public()
+	v.FleetId, v.FleetName, v.Operator, v.Addresses = cred.Fleet, cred.Name, cred.Operator, cred.Addresses
+	v.KeyId, v.PublicKey = public.ID().String(), public.Text()
+	return v
+}

@@ -1,0 +1,288 @@
+package credentials
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet/node/api/client"
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/lib/sleep"
+	"fleet/node/operator"
+	"fleet/node/transport"
+)
+
+// loginPause is between two looks whether the fleet knows the key.
+const loginPause = 2 * time.Second
+
+// pendingPrefix begins the name of the file that holds a key which the fleet
+// does not know yet; the fleet's ID follows. The same key is used when login
+// is repeated, so that what somebody was told to add stays right.
+const pendingPrefix = ".login-"
+
+// Login adds a credential to a directory. The steps are Find and Begin for a new
+// key, or Adopt for an existing credential; then Try or Wait; then Finish.
+type Login struct {
+	Dir     Dir
+	Context string             // a name that passes CheckName; "" is the fleet's name
+	Dial    transport.DialFunc // nil is the system's
+	Now     func() time.Time
+}
+
+// Target is a verified fleet and the addresses of its voters.
+type Target struct {
+	Fleet     fleet.ID
+	Name      string
+	Addresses []string
+}
+
+// LoginResult describes a finished or pending login.
+type LoginResult struct {
+	FleetId   fleet.ID           `json:"FleetId"`
+	FleetName string             `json:"FleetName"`
+	Operator  fleet.OperatorName `json:"Operator"`
+	PublicKey string             `json:"PublicKey"`
+	Known     bool               `json:"Known"`             // the fleet knows the key
+	Command   string             `json:"Command,omitempty"` // what lets it in
+	Context   string             `json:"Context,omitempty"`
+	File      string             `json:"File,omitempty"`
+	May       []string           `json:"May,omitempty"`
+}
+
+// Find identifies the fleet of host, or of the local agent, and checks that the
+// context is unused. If neither pinned nor the agent identifies the fleet, confirm
+// must accept its root key.
+func (l Login) Find(ctx context.Context, local *client.Local, host string, pinned fleet.ID,
+	confirm func(address string, seen transport.Seen) error) (*Target, error) {
+	t := &Target{Fleet: pinned}
+	reason := "--fleet"
+
+	// The agent of this host knows its fleet, and its hosts by name.
+	if status, err := local.Status(ctx); err == nil {
+		if id, err := fleet.ParseID(string(status.FleetId)); err == nil && (pinned == "" || pinned == id) {
+			if addresses := LocalVoters(ctx, local, host); len(addresses) > 0 {
+				t.Fleet, t.Addresses, reason = id, addresses, "this host's agent"
+			}
+		}
+	}
+	if len(t.Addresses) == 0 {
+		if host == "" {
+			return nil, operator.Usagef("which fleet?").WithHint("fleet login HOST, where HOST is one of its quorum hosts, a name or IP[:PORT]")
+		}
+		var err error
+		if t.Addresses, err = client.Resolve(ctx, host); err != nil {
+			return nil, err
+		}
+	}
+	seen, address, err := l.peek(ctx, t.Addresses)
+	if err != nil {
+		return nil, err
+	}
+	id := fleet.IDOf(seen.Root)
+	if t.Fleet != "" && t.Fleet != id {
+		return nil, fleet.Errorf(fleet.Unauthenticated, "%s proves to be of the fleet with the root key %s, not of %s (%s)",
+			address, seen.Root.Fingerprint(), fingerprintOf(t.Fleet), reason).
+			WithHint("it is a host of another fleet, or somebody stands between you and the host: nothing was sent")
+	}
+	if t.Fleet == "" {
+		if err := confirm(address, seen); err != nil {
+			return nil, err
+		}
+		t.Fleet = id
+	}
+	t.Name = cmp.Or(seen.Name, "fleet-"+string(id)[:8])
+	return t, l.checkFree(t.Name, t.Fleet, nil)
+}
+
+// fingerprintOf writes a fleet's ID as the fingerprint of its root key: both
+// are the first 16 bytes of one hash.
+func fingerprintOf(id fleet.ID) string {
+	var groups []string
+	for chunk := range slices.Chunk([]byte(id), 4) {
+		groups = append(groups, string(chunk))
+	}
+	return strings.Join(groups, "-")
+}
+
+// peek asks the addresses in turn which fleet they are of.
+func (l Login) peek(ctx context.Context, addresses []string) (seen transport.Seen, address string, _ error) {
+	var failures []error
+	for _, addr := range addresses {
+		seen, err := transport.Peek(ctx, l.Dial, addr, l.Now)
+		if err == nil {
+			return seen, addr, nil
+		}
+		failures = append(failures, err)
+	}
+	if len(failures) == 1 {
+		return seen, "", failures[0]
+	}
+	return seen, "", errors.Join(failures...)
+}
+
+// checkFree refuses a name under which another key is kept. own is the key
+// that may be there already.
+func (l Login) checkFree(fleetName string, id fleet.ID, own *identity.Credential) error {
+	name := cmp.Or(l.Context, fleetName)
+	path := l.Dir.Path(name)
+	old, err := identity.LoadCredential(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return fleet.Errorf(fleet.Conflict, "%s exists and cannot be read: %w", path, err).
+			WithHint("keep the new one under another name: --context NAME")
+	}
+	switch {
+	case own != nil && old.Key.Public() == own.Key.Public() && old.Fleet == id && old.Operator == own.Operator:
+		return nil
+	case old.Fleet != id:
+		return fleet.Errorf(fleet.Conflict, "the context %s is of another fleet, with the ID %s", name, old.Fleet).
+			WithHint("keep this one under another name: --context NAME")
+	}
+	return fleet.Errorf(fleet.Conflict, "there is a credential for %s already: operator %s, context %s", old.Name, old.Operator, name).
+		WithHint("use it (fleet whoami --context %s), delete it (fleet logout %s), or keep another beside it: --context NAME", name, name)
+}
+
+// Begin returns the credential that an operator has to add to the fleet, and the file
+// that holds it until then. It reuses the key of an earlier attempt, unless name or
+// own differs. own is an existing key or nil; name defaults to fallback.
+func (l Login) Begin(t *Target, name, fallback string, own *identity.PrivateKey) (cred identity.Credential, path string, err error) {
+	path = l.Dir.Path(pendingPrefix + string(t.Fleet))
+	cred, err = identity.LoadCredential(path)
+	switch {
+	case err == nil:
+		if (name == "" || name == string(cred.Operator)) && (own == nil || own.Public() == cred.Key.Public()) {
+			return cred, path, nil
+		}
+		if err := os.Remove(path); err != nil {
+			return cred, "", fmt.Errorf("replace the key of another name: %w", err)
+		}
+	case !errors.Is(err, fs.ErrNotExist):
+		return cred, "", err
+	}
+	who, err := fleet.ParseOperatorName(cmp.Or(name, fallback))
+	if err != nil {
+		return cred, "", err
+	}
+	if own == nil {
+		key, err := identity.GenerateKey()
+		if err != nil {
+			return cred, "", err
+		}
+		own = &key
+	}
+	cred = identity.Credential{Fleet: t.Fleet, Name: t.Name, Operator: who, Key: *own, Addresses: t.Addresses}
+	if err := os.MkdirAll(string(l.Dir), 0o700); err != nil {
+		return cred, "", fmt.Errorf("directory of credentials: %w", err)
+	}
+	return cred, path, identity.SaveCredential(path, cred)
+}
+
+// LoadKeyFile reads either a credential or a private key in PEM.
+func LoadKeyFile(path string) (*identity.Credential, *identity.PrivateKey, error) {
+	cred, err := identity.LoadCredential(path)
+	switch {
+	case err == nil:
+		return &cred, nil, nil
+	case errors.Is(err, fs.ErrNotExist):
+		return nil, nil, fleet.Errorf(fleet.NotFound, "--key-file: there is no file %s", path)
+	case fleet.KindOf(err) == fleet.Corrupt:
+		if key, keyErr := identity.LoadKey(path); keyErr == nil {
+			return nil, &key, nil
+		}
+		return nil, nil, fleet.Errorf(fleet.Invalid, "--key-file: %s is neither a credential nor a key in PEM", path)
+	}
+	return nil, nil, fleet.Errorf(fleet.KindOf(err), "--key-file: %w", err).WithHint("%s", fleet.HintOf(err))
+}
+
+// Adopt checks that an existing credential can be stored and returns the addresses
+// to try: those of host, which it adds to cred, or else the credential's.
+func (l Login) Adopt(ctx context.Context, cred *identity.Credential, host string) ([]string, error) {
+	if err := l.checkFree(cred.Name, cred.Fleet, cred); err != nil || host == "" {
+		return cred.Addresses, err
+	}
+	addresses, err := client.Resolve(ctx, host)
+	cred.Addresses = MergeAddresses(addresses, cred.Addresses)
+	return addresses, err
+}
+
+// Admission is a credential that the fleet has accepted.
+type Admission struct {
+	cred   identity.Credential
+	who    fleet.GetCallerIdentityResult
+	quorum []string
+}
+
+// Try asks the fleet once whether it accepts a credential.
+func (l Login) Try(ctx context.Context, cred identity.Credential, addresses []string) (*Admission, error) {
+	api, err := client.Open(ctx, cred, client.Options{Dial: l.Dial, Now: l.Now, Addresses: addresses})
+	if err != nil {
+		return nil, err
+	}
+	defer api.Close()
+	var who fleet.GetCallerIdentityResult
+	if err := api.Call(ctx, "GetCallerIdentity", fleet.GetCallerIdentityRequest{}, &who); err != nil {
+		return nil, err
+	}
+	return &Admission{cred, who, api.Quorum()}, nil
+}
+
+// Wait repeats Try until it succeeds or ctx ends. It calls waiting whenever the
+// reason changes: the fleet answered and rejected the key, or did not answer.
+func (l Login) Wait(ctx context.Context, cred identity.Credential, addresses []string, waiting func(answered bool)) (*Admission, error) {
+	for first, last := true, false; ; first = false {
+		admitted, err := l.Try(ctx, cred, addresses)
+		switch kind := fleet.KindOf(err); {
+		case err == nil:
+			return admitted, nil
+		case ctx.Err() != nil:
+		case !slices.Contains([]fleet.Kind{fleet.Unauthenticated, fleet.NoQuorum, fleet.Unavailable, fleet.Unknown, fleet.NotLeader}, kind):
+			return nil, err
+		case first || last != (kind == fleet.Unauthenticated):
+			last = kind == fleet.Unauthenticated
+			waiting(last)
+		}
+		if !sleep.For(ctx, loginPause) {
+			return nil, ctx.Err()
+		}
+	}
+}
+
+// Finish stores an accepted credential as the current context and deletes the file
+// that Begin returned, unless pending is empty.
+func (l Login) Finish(a *Admission, pending string) (*LoginResult, error) {
+	cred, who := a.cred, a.who
+	if fleet.CheckName(who.FleetName) == nil {
+		cred.Name = who.FleetName
+	}
+	if err := l.checkFree(cred.Name, cred.Fleet, &cred); err != nil {
+		return nil, err
+	}
+	cred.Addresses = MergeAddresses(a.quorum, cred.Addresses)
+	name := cmp.Or(l.Context, cred.Name)
+	path := l.Dir.Path(name)
+	if err := os.MkdirAll(string(l.Dir), 0o700); err != nil {
+		return nil, fmt.Errorf("directory of credentials: %w", err)
+	}
+	if err := identity.SaveCredential(path, cred); err != nil {
+		return nil, err
+	}
+	if err := l.Dir.setCurrent(name); err != nil {
+		return nil, err
+	}
+	if pending != "" {
+		if err := os.Remove(pending); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return nil, fmt.Errorf("delete %s: %w", pending, err)
+		}
+	}
+	return &LoginResult{FleetId: cred.Fleet, FleetName: cred.Name, Operator: cred.Operator, PublicKey: cred.Key.Public().Text(), Known: true,
+		Context: name, File: path, May: who.May}, nil
+}
