@@ -2,19 +2,21 @@ package cli
 
 import (
 	"encoding/csv"
+	"encoding/json"
 	"fmt"
 	"io"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
+	"time"
 
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
 	"fleet/node/lib/savedtext"
-	"fleet/node/operator/query"
+	"fleet/node/operator/compliance"
+	"fleet/node/operator/patching"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/nodeset"
 	"fleet/raftfsm/entry"
@@ -149,9 +151,13 @@ func (e *env) compliance(c *cli.Context, api *client.Client) error {
 	if err != nil {
 		return err
 	}
-	list := []*standing{}
+	var list []*compliance.Standing
 	if c.Bool("patches") {
-		s, err := e.patchStanding(c, api)
+		age, err := durationFlag(c, "max-age")
+		if err != nil {
+			return err
+		}
+		s, err := compliance.Patches(c.Context, api, c.String("at"), e.now(), patching.MaxAge{Duration: age, Text: c.String("max-age")})
 		if err != nil {
 			return err
 		}
@@ -159,23 +165,21 @@ func (e *env) compliance(c *cli.Context, api *client.Client) error {
 	} else if c.IsSet("max-age") {
 		return usagef("--max-age requires --patches")
 	}
-	for i := range all.Definitions {
-		v := &all.Definitions[i]
-		s, err := judge(c, api, v.Name, v.Bytes())
-		if s != nil && (query.Rejected(err) || fleet.KindOf(err) == fleet.TooLarge) {
-			err = s.fail(c, api, err) // the other rules can still be evaluated
-		}
-		if err != nil {
-			return err
-		}
-		s.version = v.Version
-		list = append(list, s)
+	stored, err := compliance.Rules(c.Context, api, c.String("at"), all.Definitions)
+	if err != nil {
+		return err
 	}
-	return e.printCompliance(c, list)
+	return e.printCompliance(c, append(list, stored...))
+}
+
+const verdictCompliant = patching.Compliant
+
+func judge(c *cli.Context, api *client.Client, name string, content []byte) (*compliance.Standing, error) {
+	return compliance.Judge(c.Context, api, "", name, content)
 }
 
 // ruleWarnings prints a rule's problem and warnings to stderr.
-func (e *env) ruleWarnings(s *standing) {
+func (e *env) ruleWarnings(s *compliance.Standing) {
 	for _, text := range append([]string{s.Problem}, s.Warnings...) {
 		if text != "" {
 			e.queryWarnings(s.Rule + ": " + text)
@@ -184,59 +188,47 @@ func (e *env) ruleWarnings(s *standing) {
 }
 
 // printCompliance prints the standings and returns the exit status.
-func (e *env) printCompliance(c *cli.Context, list []*standing) (err error) {
-	broken := map[string][]string{} // by host name
-	failed, unknown := false, false
+func (e *env) printCompliance(c *cli.Context, list []*compliance.Standing) (err error) {
 	for _, s := range list {
 		e.ruleWarnings(s)
-		for _, host := range slices.Compact(slices.Clone(s.NonCompliant)) {
-			broken[host] = append(broken[host], s.Rule)
-		}
-		failed, unknown = failed || s.Problem != "", unknown || len(s.Unknown) > 0
 	}
-	slices.SortStableFunc(list, func(a, b *standing) int {
-		return slices.Index(definition.Severities, a.Severity) - slices.Index(definition.Severities, b.Severity)
-	})
-	var hosts []string
-	for host := range broken {
-		hosts = append(hosts, host)
-	}
-	slices.SortFunc(hosts, nodeset.Compare)
-	switch {
+	r := compliance.NewReport(list)
+	switch asCSV := c.String("output") == formCSV; {
+	case c.Bool("evidence") && asCSV:
+		err = evidenceCSV(e.out, r.Evidence(c.String("at"), e.now()))
 	case c.Bool("evidence"):
-		err = e.printEvidence(c, list, hosts)
-	case c.String("output") == formCSV:
+		x := r.Evidence(c.String("at"), e.now())
+		err = e.print(c, result{value: x, names: r.Hosts, table: func(w io.Writer) { evidenceTable(w, x) }})
+	case asCSV:
 		rows := [][]string{{"host", "rule", "severity", "title", "status"}}
-		for _, s := range list {
+		for _, s := range r.Rules {
 			for _, host := range s.NonCompliant {
-				rows = append(rows, []string{host, s.Rule, s.Severity, s.Title, verdictNonCompliant})
+				rows = append(rows, []string{host, s.Rule, s.Severity, s.Title, patching.NonCompliant})
 			}
 			for _, host := range s.Unknown {
-				rows = append(rows, []string{host, s.Rule, s.Severity, s.Title, verdictUnknown})
+				rows = append(rows, []string{host, s.Rule, s.Severity, s.Title, patching.Unknown})
 			}
 		}
 		err = writeRows(csv.NewWriter(e.out), rows)
 	default:
-		err = e.print(c, result{value: struct {
-			Rules []*standing `json:"Rules"`
-		}{list}, names: hosts, table: func(w io.Writer) { complianceTable(w, list, hosts, broken) }})
+		err = e.print(c, result{value: r, names: r.Hosts, table: func(w io.Writer) { complianceTable(w, r) }})
 	}
 	switch {
 	case err != nil:
 		return err
 	case len(list) == 0:
 		e.notes([]string{"there are no rules yet: fleet rule put --help"})
-	case failed:
+	case r.Failed:
 		return exitError(ExitFailed)
-	case len(hosts) > 0, unknown && c.Bool("strict"):
+	case len(r.Hosts) > 0, r.Unknown && c.Bool("strict"):
 		return exitError(ExitSome)
 	}
 	return nil
 }
 
-func complianceTable(w io.Writer, list []*standing, hosts []string, broken map[string][]string) {
+func complianceTable(w io.Writer, r *compliance.Report) {
 	t := newTable("RULE", "SEVERITY", "COMPLIANT", "NOT", "UNKNOWN", "TITLE")
-	for _, s := range list {
+	for _, s := range r.Rules {
 		if s.Problem != "" {
 			t.add(s.Rule, strings.ToLower(s.Severity), "?", "?", "?", "cannot be asked: "+s.Problem)
 			continue
@@ -244,15 +236,15 @@ func complianceTable(w io.Writer, list []*standing, hosts []string, broken map[s
 		t.add(s.Rule, strings.ToLower(s.Severity), fmt.Sprint(s.Compliant), fmt.Sprint(len(s.NonCompliant)), fmt.Sprint(len(s.Unknown)), s.Title)
 	}
 	t.write(w)
-	if len(hosts) == 0 {
+	if len(r.Hosts) == 0 {
 		return
 	}
 	// Hosts that break the same rules are one line.
 	fmt.Fprintln(w)
 	var order []string
 	same := map[string][]string{}
-	for _, host := range hosts {
-		key := strings.Join(broken[host], " ")
+	for _, host := range r.Hosts {
+		key := strings.Join(r.Broken[host], " ")
 		if same[key] == nil {
 			order = append(order, key)
 		}
@@ -263,4 +255,46 @@ func complianceTable(w io.Writer, list []*standing, hosts []string, broken map[s
 		t.add(nodeset.Fold(same[key]), key)
 	}
 	t.write(w)
+}
+
+// evidenceCSV writes a record per offending row, because all of a host's rows may not fit
+// into one spreadsheet cell. A host without such rows has one record.
+func evidenceCSV(w io.Writer, x compliance.Evidence) error {
+	records := [][]string{{"host", "rule", "severity", "title", "status", "host_id", "rule_version", "reason", "captured", "as_of", "generated", "row"}}
+	for _, r := range x.Rules {
+		for _, h := range r.Hosts {
+			cells := make([]string, max(1, len(h.Rows)))
+			for i, row := range h.Rows {
+				b, err := json.Marshal(row)
+				if err != nil {
+					return err
+				}
+				cells[i] = escapeJSON(string(b))
+			}
+			for _, cell := range cells {
+				records = append(records, []string{
+					h.Name, r.Rule, r.Severity, r.Title, h.Status, string(h.ID), fmt.Sprint(r.Version), h.Reason, evidenceTime(h.Captured), x.AsOf, x.Generated, cell,
+				})
+			}
+		}
+	}
+	return writeRows(csv.NewWriter(w), records)
+}
+
+func evidenceTable(w io.Writer, x compliance.Evidence) {
+	fmt.Fprintf(w, "Evidence as of %s, generated %s\n\n", x.AsOf, x.Generated)
+	t := newTable("RULE", "VERSION", "HOST", "ID", "STATUS", "CAPTURED", "ROWS", "REASON")
+	for _, r := range x.Rules {
+		for _, h := range r.Hosts {
+			t.add(r.Rule, fmt.Sprint(r.Version), h.Name, string(h.ID), h.Status, evidenceTime(h.Captured), fmt.Sprint(len(h.Rows)), h.Reason)
+		}
+	}
+	t.write(w)
+}
+
+func evidenceTime(t time.Time) string {
+	if t.IsZero() {
+		return ""
+	}
+	return t.UTC().Format(time.RFC3339)
 }

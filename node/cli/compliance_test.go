@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"fleet/node/devfleet"
+	"fleet/node/operator/compliance"
+	"fleet/node/operator/patching"
 	"fleet/node/operator/query"
 )
 
@@ -67,12 +69,12 @@ func TestComplianceEvidence(t *testing.T) {
 	put("SELECT node, AgentVersion FROM instance WHERE node_id = "+query.Literal(id), "1 host not compliant")
 	run(ExitSome, `NON_COMPLIANT,`+id+`,7,,20.*""AgentVersion"":""1.2.3""`, "compliance", "--evidence", "-o", "csv")
 	run(ExitSome, `r +7 +node03 +mi-\w+ +COMPLIANT +20`, "compliance", "--evidence")
-	var x evidenceExport
+	var x compliance.Evidence
 	if err := json.Unmarshal([]byte(run(ExitSome, "", "compliance", "--evidence", "-o", "json")), &x); err != nil || len(x.Rules[0].Hosts) != 3 {
 		t.Fatalf("%+v, %v; want three hosts", x, err)
 	}
 	for _, h := range x.Rules[0].Hosts {
-		if fails := string(h.ID) == id; (h.Status == verdictNonCompliant) != fails || (len(h.Rows) == 1) != fails || h.Captured.IsZero() {
+		if fails := string(h.ID) == id; (h.Status == patching.NonCompliant) != fails || (len(h.Rows) == 1) != fails || h.Captured.IsZero() {
 			t.Errorf("%+v; only %s must fail", h, id)
 		}
 	}

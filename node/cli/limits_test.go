@@ -13,6 +13,7 @@ import (
 
 	"github.com/goccy/go-yaml"
 
+	"fleet/node/operator/compliance"
 	"fleet/scripts/memcap"
 )
 
@@ -98,7 +99,7 @@ func TestQueryLimits(t *testing.T) {
 			t.Fatal(stderr)
 		}
 		code, out, stderr := w.says(t, "compliance", "-o", "json")
-		var got struct{ Rules []standing }
+		var got struct{ Rules []compliance.Standing }
 		if err := json.Unmarshal([]byte(out), &got); err != nil || code != ExitFailed || len(got.Rules) != 3 {
 			t.Fatalf("exit code %d, %v\n%s%s", code, err, out, stderr)
 		}

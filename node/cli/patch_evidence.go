@@ -6,12 +6,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/urfave/cli/v2"
-
-	"fleet/node/api/client"
 	"fleet/node/feature/patch"
 	"fleet/node/operator/patching"
-	"fleet/node/operator/query"
 )
 
 // This file exports the patch state of hosts for auditors.
@@ -47,43 +43,4 @@ func (p *patchView) writeCSV() error {
 		rows = append(rows, append(row, make([]string, len(header)-len(row))...))
 	}
 	return writeRows(csv.NewWriter(p.out), rows)
-}
-
-// patchStanding is the patch state of all hosts as a compliance rule. No stored rule can
-// have its name. As with any rule, a finding counts even if the data is old or incomplete.
-func (e *env) patchStanding(c *cli.Context, api *client.Client) (*standing, error) {
-	const name, title, severity = "fleet:patches", "Hosts have the patches that their baseline approves", "HIGH"
-	if _, err := durationFlag(c, "max-age"); err != nil {
-		return nil, err
-	}
-	p := e.viewPatches(c, api, nil)
-	if err := p.HostsOfTheDay(c.Context, api, true); err != nil {
-		return nil, err
-	}
-	if err := p.load(); query.Rejected(err) {
-		s := newStanding(name, title, severity, nil)
-		return s, s.fail(c, api, err)
-	} else if err != nil {
-		return nil, err
-	}
-	var verdicts []hostVerdict
-	for _, h := range p.Hosts {
-		v := hostVerdict{ID: h.InstanceId, Name: h.Name, Status: h.Verdict(), Reason: h.Explain()}
-		if r := h.Report; r != nil {
-			if v.Captured = r.Ended; r.Baseline != "" {
-				v.Reason = strings.TrimPrefix(v.Reason+"; baseline "+r.Baseline, "; ")
-			}
-			if r.Legacy() && v.Status == verdictCompliant { // it never checked its evidence
-				v.Status = verdictUnknown
-			}
-			for _, one := range patching.Offending(r) {
-				v.Status, v.Rows = verdictNonCompliant, append(v.Rows, map[string]any{
-					"Package": one.Name, "Installed": one.Version, "Offered": strings.TrimSpace(one.Replacement + " " + one.Offered), "State": one.State,
-					"Classification": one.Classification, "Severity": one.Severity, "IDs": strings.Join(one.IDs, ","), "Reason": one.Reason,
-				})
-			}
-		}
-		verdicts = append(verdicts, v)
-	}
-	return newStanding(name, title, severity, verdicts), nil
 }

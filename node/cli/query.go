@@ -10,12 +10,9 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"fleet/node/api/client"
 	"fleet/node/feature/inventory"
 	"fleet/node/fleet"
-	"fleet/node/operator"
 	"fleet/node/operator/query"
-	"fleet/node/spec/nodeset"
 )
 
 const queryExits = `
@@ -76,42 +73,37 @@ func (e *env) query(c *cli.Context) error {
 	if strings.TrimSpace(sql) == "" {
 		return usagef("fleet query needs a question in SQL").WithHint(`fleet query "SELECT node, version FROM application WHERE name = 'bash'"`)
 	}
+	if releaseInVersion.MatchString(sql) {
+		return e.askAndPrint(c, sql, "the column version has no release, which stands behind the last dash: compare FullVersion with such a text")
+	}
+	return e.askAndPrint(c, sql)
+}
+
+// askAndPrint runs a query and prints its result, after the notes.
+func (e *env) askAndPrint(c *cli.Context, sql string, notes ...string) error {
 	api, err := e.connect(c)
 	if err != nil {
 		return err
 	}
 	defer api.Close()
-	answer, err := ask(c, api, sql)
+	a, err := query.Ask(c.Context, api, fleet.QueryInventoryRequest{Query: sql, At: c.String("at"), MaxRows: c.Int("limit")})
 	if err != nil {
 		return err
 	}
-	if releaseInVersion.MatchString(sql) {
-		e.notes([]string{"the column version has no release, which stands behind the last dash: compare FullVersion with such a text"})
-	}
-	return e.printRows(c, answer)
+	e.notes(notes)
+	return e.printRows(c, a)
 }
 
 // releaseInVersion finds version < '3.0.17-1~deb12u2', which would be true for
 // 3.0.17-9.
 var releaseInVersion = regexp.MustCompile(`(?i)\bversion"?\s*(<|>|=|!=)=?\s*'[^']*-[0-9][^']*'`)
 
-// ask asks one question; flags say for which day, and for how many rows.
-func ask(c *cli.Context, api *client.Client, sql string) (*fleet.QueryInventoryResult, error) {
-	var answer fleet.QueryInventoryResult
-	err := api.Call(c.Context, "QueryInventory", fleet.QueryInventoryRequest{Query: sql, At: c.String("at"), MaxRows: c.Int("limit")}, &answer)
-	return &answer, err
-}
-
 // printRows prints an answer, and on the standard error how far it goes.
 func (e *env) printRows(c *cli.Context, a *fleet.QueryInventoryResult) error {
-	cells := make([][]string, len(a.Rows))
-	names := make([]string, len(a.Rows))
-	for i, row := range a.Rows {
-		for _, v := range row {
-			cells[i] = append(cells[i], operator.CellText(v))
-		}
+	cells, names := query.Texts(a), make([]string, len(a.Rows))
+	for i, row := range cells {
 		if len(row) > 0 {
-			names[i] = cells[i][0]
+			names[i] = row[0]
 		}
 	}
 	if c.String("output") == formCSV {
@@ -183,52 +175,17 @@ func rowsFlag() []cli.Flag {
 		Usage: "`FORM` of the result: table, csv, json, yaml or name (default table)"}}
 }
 
-// fleetTables are about hosts themselves, beside what each of them tells.
-var fleetTables = []inventory.Type{
-	{Table: "node", Help: "hosts, with their labels", Attributes: []inventory.Attribute{
-		{Name: "reported", Kind: inventory.Moment, Help: "when the host last told something"},
-	}},
-	{Table: "report", Help: "what each host told last of each type, and what it could not tell", Attributes: []inventory.Attribute{
-		{Name: "type", Help: "AWS:Application"},
-		{Name: "table", Help: "its table, in quotes: \"table\""},
-		{Name: "columns", Help: "of the table, each on a line"},
-		{Name: "captured", Kind: inventory.Moment, Help: "when the host last found it so"},
-		{Name: "problem", Help: "why it is no newer, or absent"},
-	}},
-}
-
-// customTables are the types that users of hosts made up, of one host or, for "", of all.
-func customTables(c *cli.Context, api *client.Client, host fleet.NodeID) ([]inventory.Type, error) {
-	where := ""
-	if host != "" {
-		where = " AND node_id = " + query.Literal(string(host))
-	}
-	var a fleet.QueryInventoryResult
-	err := api.Call(c.Context, "QueryInventory", fleet.QueryInventoryRequest{
-		Query: `SELECT DISTINCT type, "table", columns FROM report WHERE type LIKE 'Custom:%' AND "table" <> ''` + where + " ORDER BY 2",
-	}, &a)
-	var all []inventory.Type
-	for _, row := range a.Rows {
-		t := inventory.Type{Name: operator.CellText(row[0]), Table: operator.CellText(row[1]), Help: "told by a file in the inventory folder of hosts"}
-		for _, name := range strings.Split(operator.CellText(row[2]), "\n") {
-			t.Attributes = append(t.Attributes, inventory.Attribute{Name: name})
-		}
-		all = append(all, t)
-	}
-	return all, err
-}
-
 // schema prints the tables, or the columns of some. Only tables that users made up are
 // asked for.
 func (e *env) schema(c *cli.Context) error {
 	named := c.Args().Slice()
-	tables := slices.Concat(fleetTables, inventory.Types)
+	tables := slices.Concat(query.FleetTables, inventory.Types)
 	if len(named) == 0 || slices.ContainsFunc(named, func(name string) bool { return strings.HasPrefix(strings.ToLower(name), "custom") }) {
 		api, err := e.connect(c)
 		if err == nil {
 			defer api.Close()
 			var custom []inventory.Type
-			custom, err = customTables(c, api, "")
+			custom, err = query.CustomTables(c.Context, api, "")
 			tables = append(tables, custom...)
 		}
 		if err != nil && len(named) > 0 {
@@ -239,7 +196,7 @@ func (e *env) schema(c *cli.Context) error {
 		}
 	}
 	if len(named) == 0 {
-		return e.print(c, result{value: tables, names: tableNames(tables), table: func(w io.Writer) {
+		return e.print(c, result{value: tables, names: query.TableNames(tables), table: func(w io.Writer) {
 			t := newTable("TABLE", "ROWS", "TYPE")
 			for _, typ := range tables {
 				t.add(typ.Table, typ.Help, typ.Name)
@@ -248,14 +205,12 @@ func (e *env) schema(c *cli.Context) error {
 			fmt.Fprintln(w, "\nColumns: fleet query --schema application")
 		}})
 	}
-	var types []inventory.Type
+	types, err := query.FindTables(tables, named)
+	if err != nil {
+		return err
+	}
 	var names []string
-	for _, name := range named {
-		typ, err := findTable(tables, name)
-		if err != nil {
-			return err
-		}
-		types = append(types, typ)
+	for _, typ := range types {
 		for _, a := range typ.Attributes {
 			names = append(names, a.Name)
 		}
@@ -272,25 +227,4 @@ func (e *env) schema(c *cli.Context) error {
 		}
 		t.write(w)
 	}})
-}
-
-func tableNames(tables []inventory.Type) (names []string) {
-	for _, t := range tables {
-		names = append(names, t.Table)
-	}
-	return names
-}
-
-func findTable(tables []inventory.Type, name string) (inventory.Type, error) {
-	i := slices.IndexFunc(tables, func(t inventory.Type) bool {
-		return strings.EqualFold(t.Name, name) || strings.EqualFold(t.Table, name)
-	})
-	if i >= 0 {
-		return tables[i], nil
-	}
-	e := fleet.Errorf(fleet.NotFound, "there is no table %q", name)
-	if s := nodeset.Nearest(tableNames(tables), name); s != "" {
-		return inventory.Type{}, e.WithHint("did you mean %s? see which there are: fleet query --schema", s)
-	}
-	return inventory.Type{}, e.WithHint("see which there are: fleet query --schema")
 }

@@ -1,4 +1,5 @@
-// Package query asks the inventory SQL questions.
+// Package query reads the inventory: SQL queries, its schema, comparisons of hosts, and
+// the inventory for Ansible.
 package query
 
 import (
@@ -13,24 +14,40 @@ import (
 	"fleet/node/operator"
 )
 
+// Ask runs one query. The result is not nil, even with an error.
+func Ask(ctx context.Context, api *client.Client, req fleet.QueryInventoryRequest) (*fleet.QueryInventoryResult, error) {
+	var a fleet.QueryInventoryResult
+	return &a, api.Call(ctx, "QueryInventory", req, &a)
+}
+
+// Texts returns the rows of a result as text.
+func Texts(a *fleet.QueryInventoryResult) [][]string {
+	rows := make([][]string, len(a.Rows))
+	for i, row := range a.Rows {
+		for _, v := range row {
+			rows[i] = append(rows[i], operator.CellText(v))
+		}
+	}
+	return rows
+}
+
 // EachRow passes every row of an ordered query to take, page by page, and returns the last page.
 // at is a past day, or empty for now.
 func EachRow(ctx context.Context, api *client.Client, sql, at string, take func(patch.Row)) (*fleet.QueryInventoryResult, error) {
 	for rows := 0; ; {
-		var a fleet.QueryInventoryResult
-		req := fleet.QueryInventoryRequest{Query: fmt.Sprintf("%s LIMIT -1 OFFSET %d", sql, rows), At: at, MaxRows: 10_000}
-		if err := api.Call(ctx, "QueryInventory", req, &a); err != nil {
+		a, err := Ask(ctx, api, fleet.QueryInventoryRequest{Query: fmt.Sprintf("%s LIMIT -1 OFFSET %d", sql, rows), At: at, MaxRows: 10_000})
+		if err != nil {
 			return nil, err
 		}
-		for _, cells := range a.Rows {
+		for _, cells := range Texts(a) {
 			row := patch.Row{}
 			for i, column := range a.Columns {
-				row[column] = operator.CellText(cells[i])
+				row[column] = cells[i]
 			}
 			take(row)
 		}
 		if rows += len(a.Rows); !a.More {
-			return &a, nil
+			return a, nil
 		}
 	}
 }

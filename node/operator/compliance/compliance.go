@@ -1,13 +1,13 @@
-package cli
+// Package compliance evaluates rules and patch state for every host, and collects the evidence.
+package compliance
 
 import (
 	"cmp"
+	"context"
 	"regexp"
 	"slices"
 	"strings"
 	"time"
-
-	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
@@ -18,25 +18,18 @@ import (
 	"fleet/node/spec/nodeset"
 )
 
-// Values of hostVerdict.Status.
-const (
-	verdictCompliant    = patching.Compliant
-	verdictNonCompliant = patching.NonCompliant
-	verdictUnknown      = patching.Unknown
-)
-
-// hostVerdict is the result of one rule for one host.
-type hostVerdict struct {
+// Verdict is the result of one rule for one host.
+type Verdict struct {
 	ID       fleet.NodeID     `json:"InstanceId"`
 	Name     string           `json:"Name"`
-	Status   string           `json:"Status"`
+	Status   string           `json:"Status"` // patching.Compliant, NonCompliant or Unknown
 	Reason   string           `json:"Reason,omitempty"`
 	Captured time.Time        `json:"Captured,omitzero"`
 	Rows     []map[string]any `json:"Rows,omitempty"` // the offending rows
 }
 
-// standing is the result of one rule for the fleet.
-type standing struct {
+// Standing is the result of one rule for the fleet.
+type Standing struct {
 	Rule         string   `json:"Rule"`
 	Title        string   `json:"Title"`
 	Severity     string   `json:"Severity"`
@@ -46,20 +39,20 @@ type standing struct {
 	Problem      string   `json:"Problem,omitempty"`
 	Warnings     []string `json:"Warnings,omitempty"`
 
-	version uint32 // 0 for a built-in rule
-	query   string
-	hosts   []hostVerdict
+	Version uint32    `json:"-"` // 0 for a built-in rule
+	Query   string    `json:"-"`
+	Hosts   []Verdict `json:"-"`
 }
 
 // newStanding sorts and counts the verdicts of a rule.
-func newStanding(rule, title, severity string, hosts []hostVerdict) *standing {
-	slices.SortFunc(hosts, func(a, b hostVerdict) int { return cmp.Or(nodeset.Compare(a.Name, b.Name), cmp.Compare(a.ID, b.ID)) })
-	s := &standing{Rule: rule, Title: title, Severity: severity, NonCompliant: []string{}, Unknown: []string{}, hosts: hosts}
+func newStanding(rule, title, severity string, hosts []Verdict) *Standing {
+	slices.SortFunc(hosts, func(a, b Verdict) int { return cmp.Or(nodeset.Compare(a.Name, b.Name), cmp.Compare(a.ID, b.ID)) })
+	s := &Standing{Rule: rule, Title: title, Severity: severity, NonCompliant: []string{}, Unknown: []string{}, Hosts: hosts}
 	for _, h := range hosts {
 		switch h.Status {
-		case verdictCompliant:
+		case patching.Compliant:
 			s.Compliant++
-		case verdictNonCompliant:
+		case patching.NonCompliant:
 			s.NonCompliant = append(s.NonCompliant, h.Name)
 		default:
 			s.Unknown = append(s.Unknown, h.Name)
@@ -69,35 +62,50 @@ func newStanding(rule, title, severity string, hosts []hostVerdict) *standing {
 }
 
 // fail records that the rule cannot be evaluated. The evidence still lists every host.
-func (s *standing) fail(c *cli.Context, api *client.Client, cause error) error {
+func (s *Standing) fail(ctx context.Context, api *client.Client, at string, cause error) error {
 	s.Problem = cause.Error()
-	nodes, err := queriedNodes(c, api)
+	nodes, err := queriedNodes(ctx, api, at)
 	for _, n := range nodes {
-		s.hosts = append(s.hosts, hostVerdict{ID: n.InstanceId, Name: n.Name, Status: verdictUnknown, Reason: s.Problem})
+		s.Hosts = append(s.Hosts, Verdict{ID: n.InstanceId, Name: n.Name, Status: patching.Unknown, Reason: s.Problem})
 	}
 	return err
 }
 
-// queriedNodes lists the hosts of the day that --at names, on a voter of any release.
-func queriedNodes(c *cli.Context, api *client.Client) (nodes []fleet.QueriedNode, err error) {
-	var a fleet.QueryInventoryResult
-	err = api.Call(c.Context, "QueryInventory", fleet.QueryInventoryRequest{Query: "SELECT node_id, node FROM node ORDER BY 2, 1", At: c.String("at"), MaxRows: 100_000}, &a)
-	for _, row := range a.Rows {
-		nodes = append(nodes, fleet.QueriedNode{InstanceId: fleet.NodeID(operator.CellText(row[0])), Name: operator.CellText(row[1])})
+// queriedNodes lists the hosts of a day, on a voter of any release.
+func queriedNodes(ctx context.Context, api *client.Client, at string) (nodes []fleet.QueriedNode, err error) {
+	a, err := query.Ask(ctx, api, fleet.QueryInventoryRequest{Query: "SELECT node_id, node FROM node ORDER BY 2, 1", At: at, MaxRows: 100_000})
+	for _, row := range query.Texts(a) {
+		nodes = append(nodes, fleet.QueriedNode{InstanceId: fleet.NodeID(row[0]), Name: row[1]})
 	}
 	return nodes, err
 }
 
-// judge evaluates a rule. If its query fails, the standing has no hosts.
-func judge(c *cli.Context, api *client.Client, name string, content []byte) (*standing, error) {
+// Judge evaluates a rule, now or on the past day at. If its query fails, the standing has no hosts.
+func Judge(ctx context.Context, api *client.Client, at, name string, content []byte) (*Standing, error) {
 	r, err := definition.ParseRule(content)
 	if err != nil {
 		return nil, err
 	}
-	hosts, warnings, err := ruleVerdicts(c, api, r.Query)
+	hosts, warnings, err := ruleVerdicts(ctx, api, at, r.Query)
 	s := newStanding(name, r.Title, r.Severity, hosts)
-	s.query, s.Warnings = r.Query, warnings
+	s.Query, s.Warnings = r.Query, warnings
 	return s, err
+}
+
+// Rules evaluates stored rules. A rule that cannot be evaluated gets a Problem.
+func Rules(ctx context.Context, api *client.Client, at string, rules []fleet.DefinitionView) (list []*Standing, err error) {
+	for _, v := range rules {
+		s, err := Judge(ctx, api, at, v.Name, v.Bytes())
+		if s != nil && (query.Rejected(err) || fleet.KindOf(err) == fleet.TooLarge) {
+			err = s.fail(ctx, api, at, err) // the other rules can still be evaluated
+		}
+		if err != nil {
+			return nil, err
+		}
+		s.Version = v.Version
+		list = append(list, s)
+	}
+	return list, nil
 }
 
 // findings is the result of a rule's query.
@@ -109,10 +117,10 @@ type findings struct {
 // foundHost is a host as a row names it. The ID is empty unless the rule selects node_id.
 type foundHost struct{ id, name string }
 
-func runRule(c *cli.Context, api *client.Client, req fleet.QueryInventoryRequest) (*findings, error) {
+func runRule(ctx context.Context, api *client.Client, at string, req fleet.QueryInventoryRequest) (*findings, error) {
 	f := &findings{rows: map[foundHost][]map[string]any{}}
-	req.At = c.String("at")
-	if err := api.Call(c.Context, "QueryInventory", req, &f.QueryInventoryResult); err != nil {
+	req.At = at
+	if err := api.Call(ctx, "QueryInventory", req, &f.QueryInventoryResult); err != nil {
 		return nil, err
 	}
 	column := func(name string) int {
@@ -147,14 +155,14 @@ var readsPatchScans = regexp.MustCompile(`(?i)(\bfrom|\bjoin|,)\W+patch(_summary
 
 // runRuleOnOldVoter runs a rule on a voter that rejects ListNodes. Such a voter does not
 // check patch scans, so it cannot show that a host passes a rule about them.
-func runRuleOnOldVoter(c *cli.Context, api *client.Client, sql string) (*findings, error) {
+func runRuleOnOldVoter(ctx context.Context, api *client.Client, at, sql string) (*findings, error) {
 	const problem = "the voter runs an older release that does not check patch scans or past outages: upgrade it"
-	f, err := runRule(c, api, fleet.QueryInventoryRequest{Query: sql})
+	f, err := runRule(ctx, api, at, fleet.QueryInventoryRequest{Query: sql})
 	if err != nil {
 		return nil, err
 	}
 	f.Warnings = append(f.Warnings, problem)
-	f.Nodes, err = queriedNodes(c, api)
+	f.Nodes, err = queriedNodes(ctx, api, at)
 	if readsPatchScans.MatchString(sql) {
 		for _, n := range f.Nodes {
 			f.Unknown = append(f.Unknown, fleet.UnknownFacts{InstanceId: n.InstanceId, Problem: problem})
@@ -164,18 +172,18 @@ func runRuleOnOldVoter(c *cli.Context, api *client.Client, sql string) (*finding
 }
 
 // ruleVerdicts runs a rule's query and returns a verdict for every host.
-func ruleVerdicts(c *cli.Context, api *client.Client, sql string) (hosts []hostVerdict, warnings []string, err error) {
-	f, err := runRule(c, api, fleet.QueryInventoryRequest{Query: sql, ListNodes: true})
+func ruleVerdicts(ctx context.Context, api *client.Client, at, sql string) (hosts []Verdict, warnings []string, err error) {
+	f, err := runRule(ctx, api, at, fleet.QueryInventoryRequest{Query: sql, ListNodes: true})
 	if query.Rejected(err) {
-		f, err = runRuleOnOldVoter(c, api, sql)
+		f, err = runRuleOnOldVoter(ctx, api, at, sql)
 	}
 	if err != nil {
 		return nil, nil, err
 	}
-	hosts = make([]hostVerdict, len(f.Nodes))
-	named := map[string][]*hostVerdict{} // by ID, and by name in lower case
+	hosts = make([]Verdict, len(f.Nodes))
+	named := map[string][]*Verdict{} // by ID, and by name in lower case
 	for i, n := range f.Nodes {
-		hosts[i] = hostVerdict{ID: n.InstanceId, Name: n.Name, Status: verdictCompliant}
+		hosts[i] = Verdict{ID: n.InstanceId, Name: n.Name, Status: patching.Compliant}
 		if n.Captured != 0 {
 			hosts[i].Captured = time.Unix(0, n.Captured.Nanos())
 		}
@@ -185,23 +193,23 @@ func ruleVerdicts(c *cli.Context, api *client.Client, sql string) (hosts []hostV
 	}
 	for _, u := range f.Unknown {
 		for _, h := range named[string(u.InstanceId)] {
-			h.Status, h.Reason = verdictUnknown, query.UnknownCause(u)
+			h.Status, h.Reason = patching.Unknown, query.UnknownCause(u)
 		}
 	}
-	if err := separateNamesakes(c, api, sql, named); err != nil {
+	if err := separateNamesakes(ctx, api, at, sql, named); err != nil {
 		return nil, nil, err
 	}
-	var others []hostVerdict // removed hosts, or names that the query made up
+	var others []Verdict // removed hosts, or names that the query made up
 	for found, rows := range f.rows {
 		matches := named[cmp.Or(found.id, strings.ToLower(found.name))]
 		if len(matches) == 0 {
-			others = append(others, hostVerdict{ID: fleet.NodeID(found.id), Name: found.name, Status: verdictNonCompliant, Rows: rows})
+			others = append(others, Verdict{ID: fleet.NodeID(found.id), Name: found.name, Status: patching.NonCompliant, Rows: rows})
 		}
-		if len(matches) > 1 && slices.ContainsFunc(matches, func(h *hostVerdict) bool { return h.Rows != nil }) {
+		if len(matches) > 1 && slices.ContainsFunc(matches, func(h *Verdict) bool { return h.Rows != nil }) {
 			continue
 		}
 		for _, h := range matches {
-			h.Status, h.Rows = verdictNonCompliant, rows
+			h.Status, h.Rows = patching.NonCompliant, rows
 			if len(matches) > 1 {
 				h.Reason = "several hosts have this name: select node_id in the rule to tell them apart"
 			}
@@ -215,10 +223,10 @@ const maxNamesakes = 16
 
 // separateNamesakes finds out which of the hosts that share a name break a rule. Most
 // rules select, group or join by name, so it runs the rule with one such host at a time.
-func separateNamesakes(c *cli.Context, api *client.Client, sql string, named map[string][]*hostVerdict) error {
+func separateNamesakes(ctx context.Context, api *client.Client, at, sql string, named map[string][]*Verdict) error {
 	for round := range maxNamesakes {
 		req := fleet.QueryInventoryRequest{Query: sql}
-		var kept []*hostVerdict
+		var kept []*Verdict
 		for _, group := range named {
 			if len(group) < 2 || len(group) > maxNamesakes {
 				continue
@@ -234,7 +242,7 @@ func separateNamesakes(c *cli.Context, api *client.Client, sql string, named map
 		if len(kept) == 0 {
 			break
 		}
-		f, err := runRule(c, api, req)
+		f, err := runRule(ctx, api, at, req)
 		if round == 0 && query.Rejected(err) {
 			break // an older voter
 		}
@@ -243,7 +251,7 @@ func separateNamesakes(c *cli.Context, api *client.Client, sql string, named map
 		}
 		for _, h := range kept {
 			if rows := slices.Concat(f.rows[foundHost{"", h.Name}], f.rows[foundHost{string(h.ID), h.Name}]); len(rows) > 0 {
-				h.Status, h.Rows = verdictNonCompliant, rows
+				h.Status, h.Rows = patching.NonCompliant, rows
 			}
 		}
 	}

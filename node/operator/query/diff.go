@@ -1,0 +1,117 @@
+package query
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet/node/api/client"
+	"fleet/node/feature/inventory"
+	"fleet/node/fleet"
+	"fleet/node/operator"
+	"fleet/node/spec/nodeset"
+)
+
+// differing are the columns by which hosts are compared: those that say which row it
+// is, a nil, and those that say how it is.
+var differing = map[string][2][]string{
+	"instance":    {{"PlatformName"}, {"PlatformVersion", "AgentVersion", "TimeZone"}},
+	"application": {{"Name", "Architecture"}, {"FullVersion"}},
+	"kernel":      {{"Running"}, {"Release"}},
+	"service":     {{"Name"}, {"Status", "StartType"}},
+	"port":        {{"Protocol", "Address", "Port"}, {"Program", "Owner"}},
+	"mount":       {{"Path"}, {"FileSystem", "Options"}},
+	"user":        {{"Name"}, {"UID", "Shell", "Groups", "Password"}},
+	"certificate": {{"Path", "Subject"}, {"Fingerprint"}},
+	"timer":       {{"Name"}, {"Schedule", "Command", "Enabled"}},
+	"file":        {{"Path"}, {"SHA256", "Mode", "Owner"}},
+	"patch":       {{"Title"}, {"State"}},
+}
+
+// DiffTables returns the named tables, or those that Diff compares by default.
+func DiffTables(names []string) ([]inventory.Type, error) {
+	return tablesOf(inventory.Types, names, func(name string) bool { _, ok := differing[name]; return ok && name != "file" && name != "patch" })
+}
+
+// Past is the end of a day or, if Time is set, a time on that day. The zero value is the present.
+type Past struct {
+	Day  string
+	Time fleet.Instant
+}
+
+// PastAt returns the state at a time, or at the end of the day before if only daily history is left.
+func PastAt(ctx context.Context, api *client.Client, at time.Time) (past Past, notes []string, err error) {
+	past = Past{at.UTC().Format(time.DateOnly), fleet.InstantOf(at.UnixNano())}
+	if _, err := Ask(ctx, api, fleet.QueryInventoryRequest{Query: "SELECT 1", Rewind: past.Time}); !Rejected(err) {
+		return past, nil, err
+	}
+	day := at.UTC().AddDate(0, 0, -1).Format(time.DateOnly)
+	return Past{Day: day}, []string{"only daily history is available for that time: comparing with the end of " + day + " (UTC)"}, nil
+}
+
+// Diff returns the rows in which host a, as of past, differs from host b as it is now.
+func Diff(ctx context.Context, api *client.Client, tables []inventory.Type, a, b *fleet.NodeView, past Past) (*fleet.QueryInventoryResult, error) {
+	out := &fleet.QueryInventoryResult{Columns: []string{"table", "what", cmp.Or(past.Day, a.Name), b.Name}, Rows: [][]any{}, Unknown: []fleet.UnknownFacts{}, Hosts: 2}
+	if past.Day != "" && a.InstanceId == b.InstanceId {
+		out.Hosts = 1
+	}
+	then := fleet.QueryInventoryRequest{Rewind: past.Time}
+	if past.Time == 0 {
+		then.At = past.Day
+	}
+	known := false // whether the left side has anything at all
+	for _, t := range tables {
+		by, ok := differing[t.Table]
+		if !ok {
+			return nil, operator.Usagef("hosts are not compared by %s", t.Table)
+		}
+		left, err := rowsBy(ctx, api, t.Table, by, a.InstanceId, then, out)
+		if err != nil {
+			return nil, err
+		}
+		right, err := rowsBy(ctx, api, t.Table, by, b.InstanceId, fleet.QueryInventoryRequest{}, out)
+		if err != nil {
+			return nil, err
+		}
+		known = known || len(left) > 0 || past.Time != 0 && len(right) > 0
+		both := maps.Clone(left)
+		maps.Copy(both, right)
+		for _, key := range slices.SortedFunc(maps.Keys(both), nodeset.Compare) {
+			if left[key] != right[key] {
+				out.Rows = append(out.Rows, []any{t.Table, key, left[key], right[key]})
+			}
+		}
+	}
+	if past.Day != "" && !known {
+		return nil, fleet.Errorf(fleet.NotFound, "nothing is known of what %s had on %s", a.Name, past.Day).WithHint("name a later day: --since DATE")
+	}
+	return out, nil
+}
+
+// rowsBy is what a host has in a table: how it is, by which it is.
+func rowsBy(ctx context.Context, api *client.Client, table string, by [2][]string, host fleet.NodeID, req fleet.QueryInventoryRequest, all *fleet.QueryInventoryResult) (map[string]string, error) {
+	req.MaxRows = 100_000
+	req.Query = "SELECT " + strings.Join(slices.Concat(by[0], by[1]), ", ") + " FROM " + table + " WHERE node_id = " + Literal(string(host)) + " ORDER BY 1, 2"
+	a, err := Ask(ctx, api, req)
+	if err != nil {
+		return nil, err
+	}
+	for _, u := range a.Unknown {
+		if u.InstanceId == host && !slices.ContainsFunc(all.Unknown, func(o fleet.UnknownFacts) bool { return o.InstanceId == host }) {
+			all.Unknown = append(all.Unknown, u)
+		}
+	}
+	rows := map[string]string{}
+	for _, texts := range Texts(a) {
+		n := len(by[0])
+		key, is := strings.TrimSpace(strings.Join(texts[:n], " ")), cmp.Or(strings.TrimSpace(strings.Join(texts[n:], " ")), "yes")
+		if rows[key] != "" {
+			is = rows[key] + ", " + is
+		}
+		rows[key] = is
+	}
+	return rows, nil
+}

@@ -1,0 +1,96 @@
+package query
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"fleet/node/api/client"
+	"fleet/node/feature/inventory"
+	"fleet/node/fleet"
+)
+
+// Host is the inventory of one host.
+type Host struct {
+	Parts   []Part
+	Unknown []fleet.UnknownFacts // set if its inventory is not current
+
+	id  fleet.NodeID
+	all bool // no types were named
+}
+
+// Part is a host's rows of one type, without empty values.
+type Part struct {
+	Type   string              `json:"Type"`
+	Rows   []map[string]string `json:"Rows"`
+	Schema inventory.Type      `json:"-"`
+}
+
+// OfHost returns the named types of a host's inventory, or all short ones. at is a past day, or empty.
+func OfHost(ctx context.Context, api *client.Client, id fleet.NodeID, types []string, at string) (*Host, error) {
+	custom, err := CustomTables(ctx, api, id)
+	if err != nil {
+		return nil, err
+	}
+	tables, err := tablesOf(slices.Concat(inventory.Types, custom), types, func(name string) bool {
+		return !slices.Contains([]string{"application", "file", "patch", "patch_summary", "patch_change", "service", "session_policy"}, name)
+	})
+	if err != nil {
+		return nil, err
+	}
+	h := &Host{id: id, all: len(types) == 0}
+	for _, t := range tables {
+		a, err := Ask(ctx, api, fleet.QueryInventoryRequest{Query: "SELECT * FROM " + t.Table + " WHERE node_id = " + Literal(string(id)), At: at})
+		if err != nil {
+			return nil, err
+		}
+		if slices.ContainsFunc(a.Unknown, func(u fleet.UnknownFacts) bool { return u.InstanceId == id && u.Problem == "" }) {
+			h.Unknown = slices.DeleteFunc(a.Unknown, func(u fleet.UnknownFacts) bool { return u.InstanceId != id })
+		}
+		p := Part{t.Name, []map[string]string{}, t}
+		for _, row := range Texts(a) {
+			values := map[string]string{}
+			for i, text := range row {
+				if text != "" && i > 0 && i < len(row)-2 {
+					values[a.Columns[i]] = text
+				}
+			}
+			p.Rows = append(p.Rows, values)
+		}
+		h.Parts = append(h.Parts, p)
+	}
+	return h, nil
+}
+
+// Problems returns a note for each type that the host cannot collect now, out of those that were named.
+func (h *Host) Problems(ctx context.Context, api *client.Client, name string) (notes []string, err error) {
+	a, err := Ask(ctx, api, fleet.QueryInventoryRequest{
+		Query: "SELECT type, problem FROM report WHERE problem <> '' AND problem NOT LIKE 'not supported%' AND node_id = " + Literal(string(h.id)),
+	})
+	for _, row := range Texts(a) {
+		if h.all || slices.ContainsFunc(h.Parts, func(p Part) bool { return p.Type == row[0] }) {
+			notes = append(notes, fmt.Sprintf("%s cannot tell %s: %s", name, row[0], row[1]))
+		}
+	}
+	return notes, err
+}
+
+// collectAtOnce is how many hosts one request asks to look anew.
+const collectAtOnce = 100
+
+// Collect makes hosts collect their inventory now, and waits for it.
+func Collect(ctx context.Context, api *client.Client, nodes []fleet.NodeView) (*fleet.CollectInventoryResult, error) {
+	all := &fleet.CollectInventoryResult{Nodes: []fleet.CollectedInventory{}}
+	for some := range slices.Chunk(nodes, collectAtOnce) {
+		var req fleet.CollectInventoryRequest
+		for _, n := range some {
+			req.InstanceIds = append(req.InstanceIds, n.InstanceId)
+		}
+		var part fleet.CollectInventoryResult
+		if err := api.Call(ctx, "CollectInventory", req, &part); err != nil {
+			return nil, err
+		}
+		all.Nodes = append(all.Nodes, part.Nodes...)
+	}
+	return all, nil
+}

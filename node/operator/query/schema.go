@@ -1,0 +1,80 @@
+package query
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"fleet/node/api/client"
+	"fleet/node/feature/inventory"
+	"fleet/node/fleet"
+	"fleet/node/spec/nodeset"
+)
+
+// FleetTables describe the hosts themselves, in addition to inventory.Types.
+var FleetTables = []inventory.Type{
+	{Table: "node", Help: "hosts, with their labels", Attributes: []inventory.Attribute{
+		{Name: "reported", Kind: inventory.Moment, Help: "when the host last told something"},
+	}},
+	{Table: "report", Help: "what each host told last of each type, and what it could not tell", Attributes: []inventory.Attribute{
+		{Name: "type", Help: "AWS:Application"},
+		{Name: "table", Help: "its table, in quotes: \"table\""},
+		{Name: "columns", Help: "of the table, each on a line"},
+		{Name: "captured", Kind: inventory.Moment, Help: "when the host last found it so"},
+		{Name: "problem", Help: "why it is no newer, or absent"},
+	}},
+}
+
+// CustomTables returns the custom inventory types of one host, or of all if host is empty.
+func CustomTables(ctx context.Context, api *client.Client, host fleet.NodeID) ([]inventory.Type, error) {
+	where := ""
+	if host != "" {
+		where = " AND node_id = " + Literal(string(host))
+	}
+	a, err := Ask(ctx, api, fleet.QueryInventoryRequest{
+		Query: `SELECT DISTINCT type, "table", columns FROM report WHERE type LIKE 'Custom:%' AND "table" <> ''` + where + " ORDER BY 2",
+	})
+	var all []inventory.Type
+	for _, row := range Texts(a) {
+		t := inventory.Type{Name: row[0], Table: row[1], Help: "told by a file in the inventory folder of hosts"}
+		for _, name := range strings.Split(row[2], "\n") {
+			t.Attributes = append(t.Attributes, inventory.Attribute{Name: name})
+		}
+		all = append(all, t)
+	}
+	return all, err
+}
+
+// TableNames returns the SQL names of tables.
+func TableNames(tables []inventory.Type) (names []string) {
+	for _, t := range tables {
+		names = append(names, t.Table)
+	}
+	return names
+}
+
+// FindTables returns the tables with these type or table names.
+func FindTables(tables []inventory.Type, names []string) (found []inventory.Type, err error) {
+	for _, name := range names {
+		i := slices.IndexFunc(tables, func(t inventory.Type) bool {
+			return strings.EqualFold(t.Name, name) || strings.EqualFold(t.Table, name)
+		})
+		if i < 0 {
+			hint := "see which there are: fleet query --schema"
+			if s := nodeset.Nearest(TableNames(tables), name); s != "" {
+				hint = "did you mean " + s + "? " + hint
+			}
+			return nil, fleet.Errorf(fleet.NotFound, "there is no table %q", name).WithHint("%s", hint)
+		}
+		found = append(found, tables[i])
+	}
+	return found, nil
+}
+
+// tablesOf returns the named tables or, without names, the usual ones.
+func tablesOf(tables []inventory.Type, names []string, usual func(table string) bool) ([]inventory.Type, error) {
+	if len(names) > 0 {
+		return FindTables(tables, names)
+	}
+	return slices.DeleteFunc(slices.Clone(tables), func(t inventory.Type) bool { return !usual(t.Table) }), nil
+}
