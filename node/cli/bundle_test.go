@@ -3,7 +3,6 @@ package cli
 import (
 	"archive/tar"
 	"compress/gzip"
-	"context"
 	"encoding/json"
 	"errors"
 	"io"
@@ -11,11 +10,9 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
-	"sync"
 	"testing"
-	"time"
 
-	"fleet/node/system/service"
+	"fleet/node/operator/doctor"
 )
 
 // unpack reads a bundle.
@@ -73,12 +70,7 @@ func TestBundleHoldsNoSecret(t *testing.T) {
 		t.Helper()
 		canary := "CANARY" + name + "0123456789abcdefXYZ"
 		canaries[path] = canary
-		if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
-			t.Fatal(err)
-		}
-		if err := os.WriteFile(path, []byte(strings.ReplaceAll(format, "CANARY", canary)), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		placeFile(t, path, strings.ReplaceAll(format, "CANARY", canary))
 	}
 	const pem = "-----BEGIN PRIVATE KEY-----\nCANARY\n-----END PRIVATE KEY-----\n"
 	for _, name := range []string{"agent", "quorum", "issuer"} {
@@ -88,7 +80,7 @@ func TestBundleHoldsNoSecret(t *testing.T) {
 	plant(filepath.Join(data, "journal"), "journal", "fleet journal v1\nCANARY\n")
 	plant(filepath.Join(data, "blob", strings.Repeat("ab", 32)), "output", "CANARY")
 	plant(filepath.Join(data, "work", "x", "script"), "script", "CANARY")
-	plant(filepath.Join(data, "quorum", "raft.db"), "raft", strings.Repeat("\x00", bundleHeader)+"CANARY")
+	plant(filepath.Join(data, "quorum", "raft.db"), "raft", strings.Repeat("\x00", 64)+"CANARY")
 	plant(filepath.Join(w.home, ".config", "fleet", "acme"), "credential", `{"version":1,"fleet":"f","key":"CANARY"}`)
 	// A key that lies in a file of certificates by mistake.
 	crt := filepath.Join(data, "keys", "agent.crt")
@@ -131,7 +123,7 @@ func TestBundleHoldsNoSecret(t *testing.T) {
 			t.Errorf("%s has no %q:\n%.600s", name, want, files[name])
 		}
 	}
-	if !strings.Contains(files["fleet/log.txt"], redacted) {
+	if !strings.Contains(files["fleet/log.txt"], doctor.Redacted) {
 		t.Error("nothing was redacted: the canaries did not get there")
 	}
 	if !strings.Contains(w.stderr.String(), "not in it: status.json: no agent runs") {
@@ -146,33 +138,12 @@ func TestBundleOfARunningHost(t *testing.T) {
 	}
 	f := &fakeService{}
 	w, dir := withService(t, f)
-	ctx, cancel := context.WithCancel(t.Context())
-	var agents sync.WaitGroup
-	defer agents.Wait()
-	defer cancel()
-	a := newWorld(t)
-	f.start = func() {
-		f.mu.Lock()
-		f.status = service.Status{Installed: true, Running: true, Config: f.spec.Config}
-		f.mu.Unlock()
-		a.now = time.Now
-		agents.Go(func() {
-			if code := a.main(ctx, []string{"fleet", "agent", "--config", f.spec.Config, "--log-level", "debug"}); code != 0 {
-				t.Errorf("agent: exit %d: %s", code, a.stderr.String())
-			}
-		})
-	}
+	f.runsAgent(t, "--log-level", "debug")
 	data := filepath.Join(dir, "d")
-	if code := w.run(t, "init", "--name", "acme", "--root-key", filepath.Join(dir, "k"), "--node-name", "host1", "--data-dir", data, "--listen", freePort(t)); code != 0 {
-		t.Fatalf("exit %d: %s", code, w.stderr.String())
-	}
-	if code := w.run(t, "run", "--all", "--", "echo CANARYparameter0123"); code != 0 {
-		t.Fatalf("exit %d: %s", code, w.stderr.String())
-	}
+	w.succeeds(t, "init", "--name", "acme", "--root-key", filepath.Join(dir, "k"), "--node-name", "host1", "--data-dir", data, "--listen", freePort(t))
+	w.succeeds(t, "run", "--all", "--", "echo CANARYparameter0123")
 	out := filepath.Join(dir, "b.tar.gz")
-	if code := w.run(t, "debug", "bundle", "-o", out); code != 0 {
-		t.Fatalf("exit %d: %s", code, w.stderr.String())
-	}
+	w.succeeds(t, "debug", "bundle", "-o", out)
 	files := unpack(t, out)
 	secrets := map[string]string{"parameter and output": "CANARYparameter"}
 	lines := func(path string) {

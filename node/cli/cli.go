@@ -36,6 +36,7 @@ import (
 	"fleet/node/feature/upgrade"
 	"fleet/node/fleet"
 	"fleet/node/operator"
+	"fleet/node/operator/setup"
 	"fleet/node/system/process"
 	"fleet/node/system/service"
 	"fleet/node/transport"
@@ -105,7 +106,7 @@ func mainWith(args []string, version string, manager func() (service.Manager, er
 		in: os.Stdin, out: os.Stdout, err: os.Stderr,
 		inTTY: isTerminal(os.Stdin), outTTY: isTerminal(os.Stdout), errTTY: isTerminal(os.Stderr),
 		getenv: os.Getenv, home: homeDir(), hostname: os.Hostname, now: time.Now, version: version,
-		manager: manager, program: programPath, readyTimeout: readyTimeout, keeps: true,
+		manager: manager, program: programPath, readyTimeout: setup.ReadyTimeout, keeps: true,
 		again:    func() (context.Context, context.CancelFunc) { return untilSignal(context.Background()) },
 		password: func() ([]byte, error) { return term.ReadPassword(int(os.Stdin.Fd())) },
 	}

@@ -23,6 +23,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/operator/setup"
 	"fleet/node/system/config"
 	"fleet/node/system/service"
 )
@@ -494,7 +495,7 @@ func TestYAMLGivesBack(t *testing.T) {
 // A system that starts has no network yet: that may go later, and is no wrong usage.
 func TestNoNetworkYet(t *testing.T) {
 	w := newWorld(t)
-	_, err := w.advertise(t.Context(), &config.Config{Listen: ":7790"}) // no route to anybody
+	_, err := setup.Advertise(t.Context(), &config.Config{Listen: ":7790"}) // no route to anybody
 	if code := w.fail(err); code != ExitNoQuorum || !strings.Contains(w.stderr.String(), "--advertise IP:PORT") {
 		t.Errorf("exit code %d, want %d\n%s", code, ExitNoQuorum, w.stderr.String())
 	}

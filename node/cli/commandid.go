@@ -26,18 +26,7 @@ func (e *env) reachCommand(c *cli.Context) (api *client.Client, id fleet.Command
 	return api, id, end, nil
 }
 
-type listed struct {
-	run.Kind
-	filters []ssm.CommandFilter
-}
-
-var openedSessions, idPrefix = listed{run.Sessions, run.Sessions.Filters}, run.IDPrefix
-
 func checkCommandID(text string) error { return run.CheckID(text) }
-
-func findCommandID(c *cli.Context, api *client.Client, text string, of listed) (fleet.CommandID, error) {
-	return run.Find(c.Context, api, text, of.Kind)
-}
 
 func newestCommands(c *cli.Context, api *client.Client, req ssm.ListCommandsRequest, limit int) (*ssm.ListCommandsResult, error) {
 	return run.Newest(c.Context, api, req, limit)
@@ -46,5 +35,3 @@ func newestCommands(c *cli.Context, api *client.Client, req ssm.ListCommandsRequ
 func describeCommand(c *cli.Context, api *client.Client, id string) (*run.Detail, error) {
 	return run.Describe(c.Context, api, fleet.CommandID(id))
 }
-
-var cancelCommand = run.Cancel

@@ -1,15 +1,13 @@
 package cli
 
 import (
-	"context"
 	"fmt"
 	"io"
-	"time"
 
 	"github.com/urfave/cli/v2"
 
-	"fleet/node/api/client"
 	"fleet/node/fleet"
+	"fleet/node/operator/setup"
 	"fleet/node/system/config"
 )
 
@@ -62,7 +60,7 @@ func (e *env) configShow(c *cli.Context) error {
 	}
 	r := configResult{File: cfg.File(), Values: cfg.Values(), Problems: cfg.Problems()}
 	var warnings []fleet.Warning
-	r.Running, warnings = compareWithAgent(c.Context, cfg)
+	r.Running, warnings = setup.CompareWithAgent(c.Context, cfg)
 	var keys []string
 	for _, v := range r.Values {
 		keys = append(keys, v.Key)
@@ -89,27 +87,4 @@ func (e *env) configShow(c *cli.Context) error {
 		return fleet.Errorf(fleet.KindOf(err), "%w", err).WithHint("each line says what is allowed; fleet agent does not start before that")
 	}
 	return nil
-}
-
-// compareWithAgent returns the running agent's values and warns of those that differ.
-func compareWithAgent(ctx context.Context, cfg *config.Config) (running map[string]string, warnings []fleet.Warning) {
-	const unknown = "the values in effect are unknown: "
-	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
-	defer cancel()
-	status, err := client.OpenLocal(cfg.Socket).Status(ctx)
-	if err != nil {
-		return nil, []fleet.Warning{{Message: unknown + err.Error()}}
-	}
-	if status.Settings == nil {
-		return nil, []fleet.Warning{{Message: unknown + "the running agent does not report them"}}
-	}
-	for _, v := range cfg.Values() {
-		if used, ok := status.Settings[v.Key]; ok && used != v.Value {
-			warnings = append(warnings, fleet.Warning{Message: fmt.Sprintf("%s: the running agent uses %q, not %q", v.Key, used, v.Value)})
-		}
-	}
-	if len(warnings) > 0 {
-		warnings[len(warnings)-1].Remedy = "restart the agent to apply the file; the agent's own flags and variables override it"
-	}
-	return status.Settings, warnings
 }

@@ -5,6 +5,8 @@ import (
 	"time"
 
 	"github.com/urfave/cli/v2"
+
+	"fleet/node/operator"
 )
 
 // Forms in which people type a day or a time. A day in numbers alone begins with
@@ -16,7 +18,7 @@ var (
 
 // parseInstant reads a time that names its zone, as programs and tables write it.
 func parseInstant(text string) (time.Time, bool) {
-	for _, form := range []string{time.RFC3339, dateForm} {
+	for _, form := range []string{time.RFC3339, operator.DateForm} {
 		if t, err := time.Parse(form, strings.ToUpper(strings.TrimSpace(text))); err == nil {
 			return t, true
 		}

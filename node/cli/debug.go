@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net/url"
 	"os"
 	"slices"
@@ -21,17 +22,6 @@ func (e *env) debugCommand() *cli.Command {
 		Name: "debug", Category: categoryHost, Usage: "look into this host's agent (root only); vouch for files",
 		Subcommands: []*cli.Command{e.debugBundle(), e.debugLogLevel(), e.debugProfile(), e.signCommand(), e.verifyCommand()},
 	}
-}
-
-// printLevels says what counts now.
-func (e *env) printLevels(c *cli.Context, levels *fleet.LogLevels) error {
-	t := newTable("COMPONENT", "LEVEL", "UNTIL")
-	var names []string
-	for _, l := range levels.Levels {
-		t.add(firstOf(l.Component, "(all)"), l.Level, firstOf(date(l.Until), "the agent ends"))
-		names = append(names, l.Level)
-	}
-	return e.print(c, result{value: levels, names: names, table: t.write})
 }
 
 func (e *env) debugLogLevel() *cli.Command {
@@ -56,43 +46,50 @@ Exit codes: 0 done, 1 the request failed, 4 not root, 64 usage`,
 		if err := checkForm(c); err != nil {
 			return err
 		}
-		if !c.Args().Present() {
-			if c.IsSet("for") || c.IsSet("component") {
-				return usagef("--for and --component go with a LEVEL").WithHint("debug, info, warn or error")
-			}
-			levels, err := e.local(c).LogLevels(c.Context)
-			if err != nil {
-				return err
-			}
-			return e.printLevels(c, levels)
-		}
-		req := fleet.SetLogLevelRequest{Level: c.Args().First(), Component: c.String("component")}
-		d, err := durationFlag(c, "for")
+		levels, err := e.logLevels(c)
 		if err != nil {
 			return err
 		}
-		req.Seconds = d.Seconds()
-		switch known := []string{"debug", "info", "warn", "error"}; {
-		case req.Level == "default" && (d > 0 || req.Component != ""):
-			return usagef("default is the level of every component, for good").WithHint("leave out --for and --component")
-		case req.Level == "default":
-			req.Level = ""
-		case !slices.Contains(known, req.Level):
-			err := usagef("%q is no level", req.Level)
-			if s := nodeset.Nearest(known, req.Level); s != "" {
-				return err.WithHint("did you mean %s?", s)
-			}
-			return err.WithHint("debug, info, warn, error or default")
-		case d > 24*time.Hour:
-			return usagef("--for %s is over 24h", c.String("for"))
+		t := newTable("COMPONENT", "LEVEL", "UNTIL")
+		var names []string
+		for _, l := range levels.Levels {
+			t.add(firstOf(l.Component, "(all)"), l.Level, firstOf(date(l.Until), "the agent ends"))
+			names = append(names, l.Level)
 		}
-		e.sent = true
-		levels, err := e.local(c).SetLogLevel(c.Context, req)
-		if err != nil {
-			return err
-		}
-		return e.printLevels(c, levels)
+		return e.print(c, result{value: levels, names: names, table: t.write})
 	})
+}
+
+// logLevels sets the level, if one is given, and returns the levels in effect.
+func (e *env) logLevels(c *cli.Context) (*fleet.LogLevels, error) {
+	if !c.Args().Present() {
+		if c.IsSet("for") || c.IsSet("component") {
+			return nil, usagef("--for and --component go with a LEVEL").WithHint("debug, info, warn or error")
+		}
+		return e.local(c).LogLevels(c.Context)
+	}
+	req := fleet.SetLogLevelRequest{Level: c.Args().First(), Component: c.String("component")}
+	d, err := durationFlag(c, "for")
+	if err != nil {
+		return nil, err
+	}
+	req.Seconds = d.Seconds()
+	switch known := []string{"debug", "info", "warn", "error"}; {
+	case req.Level == "default" && (d > 0 || req.Component != ""):
+		return nil, usagef("default is the level of every component, for good").WithHint("leave out --for and --component")
+	case req.Level == "default":
+		req.Level = ""
+	case !slices.Contains(known, req.Level):
+		err := usagef("%q is no level", req.Level)
+		if s := nodeset.Nearest(known, req.Level); s != "" {
+			return nil, err.WithHint("did you mean %s?", s)
+		}
+		return nil, err.WithHint("debug, info, warn, error or default")
+	case d > 24*time.Hour:
+		return nil, usagef("--for %s is over 24h", c.String("for"))
+	}
+	e.sent = true
+	return e.local(c).SetLogLevel(c.Context, req)
 }
 
 // profiles are those that the agent takes, and how.
@@ -119,12 +116,7 @@ Exit codes: 0 done, 1 the request failed, 4 not root, 64 usage`,
 		kind := c.Args().First()
 		name, ok := profiles[kind]
 		if !ok {
-			known := make([]string, 0, len(profiles))
-			for k := range profiles {
-				known = append(known, k)
-			}
-			slices.Sort(known)
-			return usagef("%q is no profile", kind).WithHint("one of %s", strings.Join(known, ", "))
+			return usagef("%q is no profile", kind).WithHint("one of %s", strings.Join(slices.Sorted(maps.Keys(profiles)), ", "))
 		}
 		d, err := durationFlag(c, "for")
 		if err != nil {

@@ -11,10 +11,10 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
-	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/operator/doctor"
+	"fleet/node/operator/setup"
 	"fleet/node/system/config"
 )
 
@@ -39,11 +39,6 @@ Exit codes: 0 nothing that keeps fleet from working, 1 a problem was found,
 	}, 0, -1, e.doctor)
 }
 
-// doctorResult is what doctor prints as JSON.
-type doctorResult struct {
-	Findings []doctor.Finding `json:"Findings"`
-}
-
 func (e *env) doctor(c *cli.Context) error {
 	if err := checkForm(c); err != nil {
 		return err
@@ -59,48 +54,27 @@ func (e *env) doctor(c *cli.Context) error {
 		}
 		addresses = append(addresses, a)
 	}
-	findings := e.examine(c, cfg, addresses)
+	findings := e.examine(c.Context, cfg, addresses)
 	var names []string // of what is wrong, for scripts
 	for _, f := range findings {
 		if f.State == doctor.Problem {
 			names = append(names, strings.TrimSpace(f.Host+" "+f.Check))
 		}
 	}
-	err = e.print(c, result{value: doctorResult{Findings: findings}, names: names, table: func(w io.Writer) { e.findings(w, findings) }})
-	if err != nil {
-		return err
+	err = e.print(c, result{value: struct{ Findings []doctor.Finding }{findings}, names: names, table: func(w io.Writer) { e.findings(w, findings) }})
+	if err == nil && len(names) > 0 {
+		return exitError(ExitFailed)
 	}
-	for _, f := range findings {
-		if f.State == doctor.Problem {
-			return exitError(ExitFailed)
-		}
-	}
-	return nil
+	return err
 }
 
 // examine looks at this host and the ways to others; with no addresses, to the
 // quorum that it knows.
-func (e *env) examine(c *cli.Context, cfg *config.Config, addresses []string) []doctor.Finding {
+func (e *env) examine(ctx context.Context, cfg *config.Config, addresses []string) []doctor.Finding {
 	o := doctor.Options{Config: cfg, Addresses: addresses, Getenv: e.getenv, Now: e.now, Dial: e.dial}
-	if name, err := e.nodeName(cfg); err == nil {
-		o.Name = name
-	}
-	if dir, info, err := enrol.OpenDir(cfg.DataDir); err == nil {
-		o.Fleet, o.Name = info.Fleet, info.NodeName
-		if gone, err := dir.Gone(); err == nil && gone != nil {
-			o.Gone = gone.Message
-		}
-		peers, err := dir.Peers()
-		for _, p := range peers {
-			if err == nil && len(addresses) == 0 && p.Node != info.Node {
-				o.Addresses = append(o.Addresses, p.Address)
-			}
-		}
-	}
-	if s, err := client.OpenLocal(cfg.Socket).Status(c.Context); err == nil {
-		o.Running, o.Containment = true, s.Containment
-	}
-	return doctor.Examine(c.Context, o)
+	o.Name, _ = setup.NodeName(cfg, e.hostname) // an empty name is reported as a finding
+	o.ReadHost(ctx)
+	return doctor.Examine(ctx, o)
 }
 
 // findings writes what was found, this host first.
@@ -139,10 +113,8 @@ func (e *env) explainJoin(c *cli.Context, cfg *config.Config, token identity.Joi
 		return
 	}
 	fmt.Fprintf(e.err, "no host answered; what \"fleet doctor\" finds on the way to the addresses of the token:\n")
-	ctx := *c
-	ctx.Context = context.WithoutCancel(c.Context)
 	var wrong []doctor.Finding
-	for _, f := range e.examine(&ctx, cfg, token.Addresses) {
+	for _, f := range e.examine(context.WithoutCancel(c.Context), cfg, token.Addresses) {
 		if f.State == doctor.Problem || f.State == doctor.Warning {
 			wrong = append(wrong, f)
 		}

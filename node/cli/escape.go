@@ -6,6 +6,8 @@ import (
 	"io"
 	"strings"
 	"unicode/utf8"
+
+	"fleet/node/operator/doctor"
 )
 
 // escape makes text that others wrote fit for a terminal: what could move the
@@ -27,7 +29,7 @@ func escapeCell(s string) string {
 var keyForms = onFirstUse(`(?s)fleet1_[\w-]+|AGE-SECRET-KEY-[\w-]+|-----BEGIN [A-Z ]*PRIVATE KEY-----.*?(-----END [A-Z ]*-----|$)|\\?"key\\?"\s*:\s*\\?"[^"]*"`)
 
 // withoutSecrets is text for people who read the logs of others.
-func withoutSecrets(s string) string { return keyForms().ReplaceAllString(s, redacted) }
+func withoutSecrets(s string) string { return keyForms().ReplaceAllString(s, doctor.Redacted) }
 
 func escapeWith(s string, keep func(rune) bool) string {
 	if clean(s, keep) {

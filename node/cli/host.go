@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"net"
 	"path/filepath"
 	"strings"
 	"sync"
@@ -19,6 +18,7 @@ import (
 	"fleet/node/feature/doorway"
 	"fleet/node/fleet"
 	"fleet/node/lib/logging"
+	"fleet/node/operator/setup"
 	"fleet/node/system/config"
 	"fleet/node/system/process"
 	"fleet/node/system/service"
@@ -55,7 +55,7 @@ func enrolFlags() []cli.Flag {
 }
 
 // checkService plans the service, unless a flag says what follows instead.
-func (e *env) checkService(c *cli.Context, cfg *config.Config) (*plan, error) {
+func (e *env) checkService(c *cli.Context, cfg *config.Config) (*setup.Plan, error) {
 	switch foreground, only := c.Bool("foreground"), c.Bool("enroll-only"); {
 	case foreground && only:
 		return nil, usagef("--foreground and --enroll-only exclude each other")
@@ -88,17 +88,31 @@ func (e *env) resume(c *cli.Context, cfg *config.Config, f *enrol.Fleet) error {
 	if err != nil {
 		return err
 	}
-	if c.Bool("enroll-only") {
-		fmt.Fprintf(e.out, "start it    %s\n", agentHint(c, cfg))
-	}
+	e.startHint(c, cfg)
 	return e.settle(c, cfg, plan)
 }
 
+// locations prints where the host keeps its files.
+func (e *env) locations(cfg *config.Config, p *setup.Plan) {
+	if p == nil {
+		fmt.Fprintf(e.out, "data        %s\n", cfg.DataDir)
+		return
+	}
+	_, logs := p.Manager.Commands()
+	fmt.Fprintf(e.out, "config      %s   data %s   logs %s\n", p.Spec.Config, cfg.DataDir, logs)
+}
+
+func (e *env) startHint(c *cli.Context, cfg *config.Config) {
+	if c.Bool("enroll-only") {
+		fmt.Fprintf(e.out, "start it    %s\n", agentHint(c, cfg))
+	}
+}
+
 // settle is what comes after enrolment.
-func (e *env) settle(c *cli.Context, cfg *config.Config, p *plan) error {
+func (e *env) settle(c *cli.Context, cfg *config.Config, p *setup.Plan) error {
 	switch {
 	case p != nil:
-		return e.carryOut(c.Context, p)
+		return e.startService(c.Context, p)
 	case c.Bool("enroll-only"):
 		return nil
 	}
@@ -137,52 +151,6 @@ func (e *env) configSources(c *cli.Context) (config.Sources, error) {
 		Getenv: e.getenv, Flags: given,
 	}, nil
 }
-
-// nodeName is the host's name: as configured, else the system's.
-func (e *env) nodeName(cfg *config.Config) (string, error) {
-	if cfg.Name != "" {
-		return cfg.Name, nil
-	}
-	name, err := e.hostname()
-	if err == nil {
-		err = fleet.CheckNodeName(name)
-	}
-	if err != nil {
-		return "", fleet.Errorf(fleet.Invalid, "the host name of this system does not serve as a node's name: %w", err).
-			WithHint("name the host: --node-name NAME, FLEET_NAME, or name: in the configuration file")
-	}
-	return name, nil
-}
-
-// advertise is where the others reach this host: as configured, else the local
-// address of the route to the first of the targets that has one.
-func (e *env) advertise(ctx context.Context, cfg *config.Config, targets ...string) (string, error) {
-	if cfg.Advertise != "" {
-		return cfg.Advertise, nil
-	}
-	host, port, err := net.SplitHostPort(cfg.Listen)
-	if err != nil {
-		return "", fmt.Errorf("listen address: %w", err)
-	}
-	if ip := net.ParseIP(host); ip != nil && !ip.IsUnspecified() {
-		return cfg.Listen, nil
-	}
-	for _, target := range targets {
-		if addr, err := client.LocalAddress(ctx, target); err == nil {
-			return net.JoinHostPort(addr.String(), port), nil
-		}
-	}
-	// As where no quorum host answers: a system that starts has no network yet.
-	return "", fleet.Errorf(fleet.NoQuorum, "the address where other hosts reach this one is not known: there is no route").
-		WithHint("--advertise IP:PORT, for example --advertise 10.0.0.5:%s", port)
-}
-
-// anywhere and anywhere6 are addresses of documentation (RFC 5737, RFC 3849): a
-// route to them is the default route. Nothing is sent to them.
-const (
-	anywhere  = "192.0.2.1:9"
-	anywhere6 = "[2001:db8::1]:9"
-)
 
 // logger is what an agent logs with, and its levels. With events it logs there
 // instead of to the standard error.
@@ -243,7 +211,7 @@ Exit codes: 0 stopped or ready, 1 it failed, 3 no quorum, 64 usage`,
 		}
 		e.sent = true
 		e.finishes()
-		return e.carryOut(c.Context, p)
+		return e.startService(c.Context, p)
 	})
 }
 

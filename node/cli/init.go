@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"net/netip"
 	"os/user"
 	"path/filepath"
 	"strings"
@@ -14,6 +13,7 @@ import (
 	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/operator/setup"
 	"fleet/node/system/config"
 )
 
@@ -62,14 +62,14 @@ func (e *env) init(c *cli.Context) error {
 			return e.resume(c, cfg, f)
 		}
 	}
-	if opts.NodeName, err = e.nodeName(cfg); err != nil {
+	if opts.NodeName, err = setup.NodeName(cfg, e.hostname); err != nil {
 		return err
 	}
 	if opts.Operator == "" {
 		opts.Operator = operatorName(opts.NodeName)
 	}
 	opts.DataDir = cfg.DataDir
-	if opts.Advertise, err = e.advertise(c.Context, cfg, anywhere, anywhere6); err != nil {
+	if opts.Advertise, err = setup.Advertise(c.Context, cfg, setup.DefaultRoute...); err != nil {
 		return err
 	}
 	plan, err := e.checkService(c, cfg)
@@ -134,7 +134,7 @@ func operatorName(host string) fleet.OperatorName {
 	return name
 }
 
-func (e *env) describeInit(c *cli.Context, cfg *config.Config, opts *enrol.InitOptions, r *enrol.InitResult, p *plan) {
+func (e *env) describeInit(c *cli.Context, cfg *config.Config, opts *enrol.InitOptions, r *enrol.InitResult, p *setup.Plan) {
 	fmt.Fprintf(e.out, "fleet       %s  %s\n", r.Name, r.Fleet)
 	fmt.Fprintf(e.out, "node        %s  %s  at %s\n", r.NodeName, r.Node, opts.Advertise)
 	e.otherAddresses(cfg, opts.Advertise, p)
@@ -142,41 +142,24 @@ func (e *env) describeInit(c *cli.Context, cfg *config.Config, opts *enrol.InitO
 	fmt.Fprintf(e.out, "credential  %s   yours: operator %q, may do everything\n", e.tilde(r.CredentialPath), opts.Operator)
 	fmt.Fprintf(e.out, "            whoever is root on this host is that operator; to end that, take the file to your own machine (there: fleet login --key-file FILE), and here: rm %s\n",
 		e.tilde(r.CredentialPath))
-	if p != nil {
-		_, logs := p.manager.Commands()
-		fmt.Fprintf(e.out, "config      %s   data %s   logs %s\n", p.spec.Config, opts.DataDir, logs)
-		return
+	e.locations(cfg, p)
+	e.startHint(c, cfg)
+	if p == nil {
+		e.warnOneVoter(r.NodeName)
 	}
-	fmt.Fprintf(e.out, "data        %s\n", opts.DataDir)
-	if c.Bool("enroll-only") {
-		fmt.Fprintf(e.out, "start it    %s\n", agentHint(c, cfg))
-	}
-	e.warnOneVoter(r.NodeName)
 }
 
 // otherAddresses says how another address of this host is taken than the one that was
 // found: where a NAT gives each machine the same one, no host would reach this one.
-func (e *env) otherAddresses(cfg *config.Config, taken string, p *plan) {
-	at, err := netip.ParseAddrPort(taken)
-	if err != nil || cfg.Advertise != "" {
-		return
-	}
-	if listen, err := netip.ParseAddrPort(cfg.Listen); err == nil && !listen.Addr().IsUnspecified() {
-		return // nobody answers at another one
-	}
-	var others []string
-	for _, addr := range enrol.OwnAddresses() {
-		if addr != at.Addr() && addr.Is4() == at.Addr().Is4() {
-			others = append(others, netip.AddrPortFrom(addr, at.Port()).String())
-		}
-	}
+func (e *env) otherAddresses(cfg *config.Config, taken string, p *setup.Plan) {
+	others := setup.OtherAddresses(cfg, taken)
 	if len(others) == 0 {
 		return
 	}
 	other := "run the agent with --advertise " + others[0]
 	if p != nil {
-		restart, _ := p.manager.Commands()
-		other = fmt.Sprintf("write \"advertise: %s\" into %s, then %s", others[0], p.spec.Config, restart)
+		restart, _ := p.Manager.Commands()
+		other = fmt.Sprintf("write \"advertise: %s\" into %s, then %s", others[0], p.Spec.Config, restart)
 	}
 	fmt.Fprintf(e.out, "address     %s   others must reach it there; this host has %s too; to take that: %s\n", taken, strings.Join(others, ", "), other)
 }

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"os"
+	"slices"
 	"strings"
 
 	"github.com/urfave/cli/v2"
@@ -13,6 +13,9 @@ import (
 	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/operator"
+	"fleet/node/operator/setup"
+	"fleet/node/system/service"
 )
 
 func (e *env) joinCommand() *cli.Command {
@@ -75,7 +78,7 @@ func (e *env) join(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	address, err := e.advertise(c.Context, cfg, append(token.Addresses[:len(token.Addresses):len(token.Addresses)], anywhere, anywhere6)...)
+	address, err := setup.Advertise(c.Context, cfg, slices.Concat(token.Addresses, setup.DefaultRoute)...)
 	if err != nil {
 		return err
 	}
@@ -88,10 +91,9 @@ func (e *env) join(c *cli.Context) error {
 	}
 	e.sent = true
 	r, err := enrol.Join(c.Context, opts)
-	var refused *fleet.Error
-	if errors.As(err, &refused) && refused.Code == fleet.CodeNoNodeName && opts.NodeName == "" {
+	if refused, ok := errors.AsType[*fleet.Error](err); ok && refused.Code == fleet.CodeNoNodeName && opts.NodeName == "" {
 		// The activation's name comes before the system's.
-		if opts.NodeName, err = e.nodeName(cfg); err != nil {
+		if opts.NodeName, err = setup.NodeName(cfg, e.hostname); err != nil {
 			return err
 		}
 		r, err = enrol.Join(c.Context, opts)
@@ -109,18 +111,11 @@ func (e *env) join(c *cli.Context) error {
 				r.NodeName, opts.NodeName, r.Node))
 		}
 	}
-	if plan != nil {
-		_, logs := plan.manager.Commands()
-		fmt.Fprintf(e.out, "config      %s   data %s   logs %s\n", plan.spec.Config, cfg.DataDir, logs)
-	} else {
-		fmt.Fprintf(e.out, "data        %s\n", cfg.DataDir)
-	}
+	e.locations(cfg, plan)
 	for _, warning := range r.Warnings {
 		e.warningLines([]fleet.Warning{{Message: warning}})
 	}
-	if c.Bool("enroll-only") {
-		fmt.Fprintf(e.out, "start it    %s\n", agentHint(c, cfg))
-	}
+	e.startHint(c, cfg)
 	return e.settle(c, cfg, plan)
 }
 
@@ -139,19 +134,15 @@ func (e *env) tokenFits(c *cli.Context, f *enrol.Fleet) bool {
 func (e *env) token(path string) (identity.JoinToken, error) {
 	text := e.getenv("FLEET_TOKEN")
 	switch {
-	case path == "-":
-		b, err := io.ReadAll(io.LimitReader(e.in, identity.MaxJoinToken+1))
-		if err != nil {
-			return identity.JoinToken{}, fleet.Errorf(fleet.Invalid, "--token-file: %w", err)
-		}
-		text = string(b)
 	case path != "":
-		f, err := os.Open(path)
-		if err != nil {
-			return identity.JoinToken{}, fleet.Errorf(fleet.Invalid, "--token-file: %w", err)
+		var b []byte
+		var err error
+		if path == "-" {
+			b, err = io.ReadAll(io.LimitReader(e.in, identity.MaxJoinToken+1))
+		} else {
+			b, err = operator.ReadPrefix(path, identity.MaxJoinToken+64)
 		}
-		b, err := io.ReadAll(io.LimitReader(f, identity.MaxJoinToken+64))
-		if err = errors.Join(err, f.Close()); err != nil {
+		if err != nil {
 			return identity.JoinToken{}, fleet.Errorf(fleet.Invalid, "--token-file: %w", err)
 		}
 		text = string(b)
@@ -167,4 +158,50 @@ func (e *env) token(path string) (identity.JoinToken, error) {
 			WithHint("--token-file FILE or FLEET_TOKEN; an operator makes one with \"fleet activation create\"")
 	}
 	return identity.ParseJoinToken(text)
+}
+
+// rejoin brings a host back that lost its fleet: one of them moved, or the host was
+// off until its certificate ended.
+func (e *env) rejoin(c *cli.Context) error {
+	if c.IsSet("token-file") || c.IsSet("node-name") {
+		return usagef("--rejoin keeps the host's key and name: it takes neither --token-file nor --node-name").
+			WithHint("a new node needs an empty --data-dir: fleet join --token-file FILE")
+	}
+	addresses, err := checkAddresses("ADDRESS", c.Args().Slice())
+	if err != nil {
+		return err
+	}
+	cfg, err := e.hostConfig(c)
+	if err != nil {
+		return err
+	}
+	e.sent = true
+	r, err := enrol.RejoinHost(c.Context, enrol.RejoinOptions{
+		DataDir: cfg.DataDir, Addresses: addresses, Now: e.now, Dial: e.dial,
+	})
+	if err != nil {
+		return err
+	}
+	fmt.Fprintf(e.out, "fleet  %s  %s\n", escapeCell(r.Name), r.Fleet)
+	state := "its certificate is renewed when the voters have found each other"
+	if r.Renewed {
+		state = "has a certificate of today"
+	}
+	fmt.Fprintf(e.out, "node        %s  %s  %s\n", escapeCell(r.NodeName), r.Node, state)
+	for _, p := range r.Answered {
+		fmt.Fprintf(e.out, "answers     %s  %s\n", p.Address, p.Node)
+	}
+	for _, addr := range r.Silent {
+		fmt.Fprintf(e.out, "silent      %s  is asked again until a host of the fleet answers\n", addr)
+	}
+	for _, warning := range r.Warnings {
+		e.warningLines([]fleet.Warning{{Message: warning}})
+	}
+	if c.Bool("foreground") {
+		return e.runAgent(c.Context, cfg, service.NewNotifier(e.getenv))
+	}
+	if _, err := e.local(c).Status(c.Context); err != nil { // one that runs goes on by itself
+		fmt.Fprintf(e.out, "start  %s\n", agentHint(c, cfg))
+	}
+	return nil
 }

@@ -1,16 +1,15 @@
 package cli
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"io"
-	"path/filepath"
 
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
+	"fleet/node/operator/setup"
 	"fleet/node/system/config"
 	"fleet/raftfsm"
 )
@@ -104,15 +103,7 @@ func (e *env) disableService(c *cli.Context, dataDir string) (bool, error) {
 	if err != nil {
 		return false, nil // no service manager that could have it
 	}
-	status, err := manager.Status(c.Context)
-	if err != nil || !status.Installed || status.Foreign {
-		return false, err
-	}
-	cfg, err := config.Load(config.Sources{File: status.Config})
-	if err != nil || filepath.Clean(cfg.DataDir) != filepath.Clean(dataDir) {
-		return false, nil // it runs another host, or nothing
-	}
-	return true, manager.Disable(context.WithoutCancel(c.Context)) // the host has left
+	return setup.DisableService(c.Context, manager, dataDir)
 }
 
 // leftHere is what the data directory of this host says if the host left its

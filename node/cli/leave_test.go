@@ -2,8 +2,6 @@ package cli
 
 import (
 	"context"
-	"log/slog"
-	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -47,26 +45,9 @@ func TestLeaveDisablesTheService(t *testing.T) {
 			f := &fakeService{}
 			w, dir := withService(t, f)
 			config := filepath.Join(dir, "service.yaml")
-			if err := os.WriteFile(config, []byte("version: 1\ndata-dir: "+filepath.Join(dir, c.runs)+"\n"), 0o600); err != nil {
-				t.Fatal(err)
-			}
+			placeFile(t, config, "version: 1\ndata-dir: "+filepath.Join(dir, c.runs)+"\n")
 			f.status = service.Status{Installed: c.installed, Running: c.installed, Config: config}
-			socket := filepath.Join(dir, "s")
-			l, err := api.ListenLocal(socket)
-			if err != nil {
-				t.Fatal(err)
-			}
-			ctx, cancel := context.WithCancel(t.Context())
-			ended := make(chan error, 1)
-			go func() {
-				ended <- api.ServeLocal(ctx, l, leaver{dir: filepath.Join(dir, "d"), role: c.role}, slog.New(slog.DiscardHandler))
-			}()
-			defer func() {
-				cancel()
-				if err := <-ended; err != nil {
-					t.Error(err)
-				}
-			}()
+			socket := serveLocal(t, dir, leaver{dir: filepath.Join(dir, "d"), role: c.role})
 			code := w.run(t, "leave", "--yes", "--socket", socket)
 			if both := w.stdout.String() + w.stderr.String(); code != c.code || !strings.Contains(both, c.want) {
 				t.Errorf("exit %d\n%s\nwant %q", code, both, c.want)

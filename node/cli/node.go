@@ -12,6 +12,7 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
+	"fleet/node/operator/sessions"
 	"fleet/node/operator/targets"
 	"fleet/node/spec/nodeset"
 	"fleet/node/ssm"
@@ -237,8 +238,8 @@ func (e *env) nodeShow(c *cli.Context, api *client.Client) error {
 	}
 	shown := struct {
 		*fleet.NodeView
-		SessionPolicy *sessionPolicy `json:"SessionPolicy"` // null if unknown
-	}{n, sessionPolicyOf(c.Context, api, n.InstanceId)}
+		SessionPolicy *sessions.Policy `json:"SessionPolicy"` // null if unknown
+	}{n, sessions.PolicyOf(c.Context, api, n.InstanceId)}
 	return e.print(c, result{value: shown, names: []string{string(n.InstanceId)}, table: func(w io.Writer) {
 		properties(w, "name", n.Name, "ID", string(n.InstanceId), "role", roleText(n.Role, n.Leader), "status", n.PingStatus,
 			"heard", ago(e.now(), n.LastPing), "reach", reachText(n.Reach, string(n.ReachVia)), "address", n.Address, "version", n.AgentVersion, "labels", labelText(n.Labels),

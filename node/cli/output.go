@@ -164,31 +164,6 @@ func ago(now time.Time, at fleet.Instant) string {
 	return short(d) + " ago"
 }
 
-func short(d time.Duration) string {
-	switch {
-	case d < 10*time.Second:
-		return fmt.Sprintf("%.1fs", d.Seconds())
-	case d < 2*time.Minute:
-		return fmt.Sprintf("%ds", int(d.Seconds()))
-	case d < 2*time.Hour:
-		return fmt.Sprintf("%dm", int(d.Minutes()))
-	case d < 48*time.Hour:
-		return fmt.Sprintf("%dh", int(d.Hours()))
-	}
-	return fmt.Sprintf("%dd", int(d.Hours()/24))
-}
-
-const dateForm = "2006-01-02 15:04:05Z07:00"
-
-// date is an instant for people, in their own zone, which it names: tables are sent to
-// others, and read from logs.
-func date(at fleet.Instant) string {
-	if at == 0 {
-		return ""
-	}
-	return time.Unix(0, at.Nanos()).Format(dateForm)
-}
-
 func size(n uint64) string { return operator.Size(n) }
 
 func count(n int, noun string) string { return operator.Count(n, noun) }
@@ -212,3 +187,5 @@ func (e *env) warningLines(warnings []fleet.Warning) {
 		}
 	}
 }
+
+var short, date = operator.Duration, operator.Date

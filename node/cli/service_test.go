@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -77,6 +78,42 @@ func (f *fakeService) called() string {
 	return strings.Join(f.calls, " ")
 }
 
+// runsAgent makes Start run an agent until the test ends. Like a real service, the
+// agent gets the configuration file and nothing from the command line of init or join.
+func (f *fakeService) runsAgent(t *testing.T, args ...string) {
+	a := newWorld(t)
+	a.now = time.Now
+	var agents sync.WaitGroup
+	t.Cleanup(agents.Wait)
+	f.start = func() {
+		f.mu.Lock()
+		defer f.mu.Unlock()
+		f.status = service.Status{Installed: true, Running: true, State: "active (running)", Config: f.spec.Config}
+		agents.Go(func() {
+			if code := a.main(t.Context(), append([]string{"fleet", "agent", "--config", f.spec.Config}, args...)); code != 0 {
+				t.Errorf("agent: exit %d: %s", code, a.stderr.String())
+			}
+		})
+	}
+}
+
+// placeFile writes a file and creates its directory.
+func placeFile(t *testing.T, path, content string) {
+	t.Helper()
+	if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o700), os.WriteFile(path, []byte(content), 0o600)); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func wantParts(t *testing.T, text string, parts ...string) {
+	t.Helper()
+	for _, part := range parts {
+		if !strings.Contains(text, part) {
+			t.Errorf("missing %q in:\n%s", part, text)
+		}
+	}
+}
+
 // withService gives a world a service manager and a place for its configuration.
 func withService(t *testing.T, f *fakeService) (*world, string) {
 	t.Helper()
@@ -94,29 +131,11 @@ func TestInitStartsTheService(t *testing.T) {
 	}
 	f := &fakeService{}
 	w, dir := withService(t, f)
-	ctx, cancel := context.WithCancel(t.Context())
-	var agents sync.WaitGroup
-	defer agents.Wait()
-	defer cancel()
-	// The service knows the configuration file and nothing of the command line.
-	f.start = func() {
-		f.mu.Lock()
-		f.status = service.Status{Installed: true, Running: true, State: "active (running)", Config: f.spec.Config}
-		f.mu.Unlock()
-		a := newWorld(t)
-		a.now = time.Now
-		agents.Go(func() {
-			if code := a.main(ctx, []string{"fleet", "agent", "--config", f.spec.Config}); code != 0 {
-				t.Errorf("agent: exit %d: %s", code, a.stderr.String())
-			}
-		})
-	}
+	f.runsAgent(t)
 	data, addr := filepath.Join(dir, "d"), freePort(t)
 	args := []string{"init", "--name", "acme", "--root-key", filepath.Join(dir, "k"), "--node-name", "host1",
 		"--data-dir", data, "--listen", addr, "--log-level", "warn"}
-	if code := w.run(t, args...); code != 0 {
-		t.Fatalf("exit %d\n%s%s", code, w.stdout.String(), w.stderr.String())
-	}
+	w.succeeds(t, args...)
 	for _, want := range []string{
 		`(?m)^config +` + w.vars["FLEET_CONFIG"] + `   data ` + data + `   logs journalctl -u fleet$`,
 		`(?m)^service +ready after [0-9.]+m?s, started at boot$`,
@@ -135,11 +154,7 @@ func TestInitStartsTheService(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, want := range []string{"version: 1\n", `data-dir: "` + data + `"`, `listen: "` + addr + `"`, `level: "warn"`} {
-		if !strings.Contains(string(b), want) {
-			t.Errorf("the configuration file\n%s\nhas no %s", b, want)
-		}
-	}
+	wantParts(t, string(b), "version: 1\n", `data-dir: "`+data+`"`, `listen: "`+addr+`"`, `level: "warn"`)
 
 	// Whoever asks without naming the socket finds it by the same file; root
 	// changes the level at run time.
@@ -215,25 +230,10 @@ func TestJoinUnderATakenName(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts two hosts")
 	}
-	ctx, cancel := context.WithCancel(t.Context())
-	var agents sync.WaitGroup
-	defer agents.Wait()
-	defer cancel()
 	host := func() (*world, string) {
 		f := &fakeService{}
 		w, dir := withService(t, f)
-		f.start = func() {
-			f.mu.Lock()
-			f.status = service.Status{Installed: true, Running: true, Config: f.spec.Config}
-			f.mu.Unlock()
-			a := newWorld(t)
-			a.now = time.Now
-			agents.Go(func() {
-				if code := a.main(ctx, []string{"fleet", "agent", "--config", f.spec.Config, "--log-level", "error"}); code != 0 {
-					t.Errorf("agent: exit %d: %s", code, a.stderr.String())
-				}
-			})
-		}
+		f.runsAgent(t, "--log-level", "error")
 		return w, dir
 	}
 	first, dir := host()
@@ -242,9 +242,7 @@ func TestJoinUnderATakenName(t *testing.T) {
 		{"init", "--name", "acme", "--root-key", filepath.Join(dir, "k"), "--node-name", "web1", "--data-dir", filepath.Join(dir, "d"), "--listen", freePort(t)},
 		{"activation", "create", "--limit", "2", "--token-file", token},
 	} {
-		if code := first.run(t, args...); code != 0 {
-			t.Fatalf("%s: exit %d\n%s%s", args[0], code, first.stdout.String(), first.stderr.String())
-		}
+		first.succeeds(t, args...)
 	}
 	if strings.Contains(first.stderr.String(), "too:") {
 		t.Errorf("the first host: %s", first.stderr.String())
@@ -281,23 +279,14 @@ func TestServiceIsRefusedBeforeAnythingIsDone(t *testing.T) {
 			f := &fakeService{refuses: tt.refuses}
 			w, dir := withService(t, f)
 			if tt.file != "" {
-				if err := os.MkdirAll(filepath.Dir(w.vars["FLEET_CONFIG"]), 0o755); err != nil {
-					t.Fatal(err)
-				}
-				if err := os.WriteFile(w.vars["FLEET_CONFIG"], []byte(tt.file), 0o600); err != nil {
-					t.Fatal(err)
-				}
+				placeFile(t, w.vars["FLEET_CONFIG"], tt.file)
 			}
 			key, data := filepath.Join(dir, "k"), filepath.Join(dir, "d")
 			code := w.run(t, "init", "--name", "acme", "--root-key", key, "--data-dir", data, "--listen", "127.0.0.1:2")
 			if code != tt.code {
 				t.Errorf("exit %d, want %d", code, tt.code)
 			}
-			for _, want := range tt.want {
-				if !strings.Contains(w.stderr.String(), want) {
-					t.Errorf("stderr\n%s\nwant %s", w.stderr.String(), want)
-				}
-			}
+			wantParts(t, w.stderr.String(), tt.want...)
 			for _, p := range []string{key, data} {
 				if _, err := os.Stat(p); err == nil {
 					t.Errorf("%s was made", p)
@@ -336,19 +325,32 @@ func TestAgentThatDoesNotStayUp(t *testing.T) {
 	if code != ExitFailed {
 		t.Errorf("exit %d", code)
 	}
-	for _, want := range []string{
+	wantParts(t, w.stderr.String(),
 		"the host is enrolled and its service installed, but its agent does not stay up (activating (auto-restart), exit-code)",
 		"the last lines of its log:\n  error: cannot listen \\x1b[31m\n", "journalctl -u fleet", "systemctl restart fleet",
-	} {
-		if !strings.Contains(w.stderr.String(), want) {
-			t.Errorf("stderr\n%s\nwant %s", w.stderr.String(), want)
-		}
-	}
+	)
 	// Once mended, the same host is taken up again.
 	f.start = nil
 	if code := w.run(t, "agent", "--service", "--data-dir", filepath.Join(dir, "none")); code != ExitFailed || !strings.Contains(w.stderr.String(), "fleet init") {
 		t.Errorf("agent --service without a host: exit %d: %s", code, w.stderr.String())
 	}
+}
+
+// serveLocal serves a fake agent in dir until the test ends, and returns its socket.
+func serveLocal(t *testing.T, dir string, agent api.Local) string {
+	socket := filepath.Join(dir, "s")
+	l, err := api.ListenLocal(socket)
+	if err != nil {
+		t.Fatal(err)
+	}
+	ended := make(chan error, 1)
+	go func() { ended <- api.ServeLocal(t.Context(), l, agent, slog.New(slog.DiscardHandler)) }()
+	t.Cleanup(func() {
+		if err := <-ended; err != nil {
+			t.Error(err)
+		}
+	})
+	return socket
 }
 
 // lonely is an agent that no voter answers.
@@ -363,20 +365,7 @@ func TestAgentWithoutAVoter(t *testing.T) {
 	w, dir := withService(t, f)
 	f.status.Config = w.vars["FLEET_CONFIG"]
 	w.readyTimeout = 500 * time.Millisecond
-	socket := filepath.Join(dir, "s")
-	l, err := api.ListenLocal(socket)
-	if err != nil {
-		t.Fatal(err)
-	}
-	ctx, cancel := context.WithCancel(t.Context())
-	ended := make(chan error, 1)
-	go func() { ended <- api.ServeLocal(ctx, l, lonely{}, slog.New(slog.DiscardHandler)) }()
-	defer func() {
-		cancel()
-		if err := <-ended; err != nil {
-			t.Error(err)
-		}
-	}()
+	socket := serveLocal(t, dir, lonely{})
 	code := w.run(t, "init", "--name", "acme", "--root-key", filepath.Join(dir, "k"), "--data-dir", filepath.Join(dir, "d"),
 		"--listen", freePort(t), "--socket", socket)
 	if code != ExitNoQuorum || !strings.Contains(w.stderr.String(), "no voter has answered it within 0.5s: it goes on trying") {

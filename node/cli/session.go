@@ -1,11 +1,9 @@
 package cli
 
 import (
-	"context"
-	"errors"
 	"fmt"
 	"io"
-	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -15,6 +13,9 @@ import (
 	"fleet/node/feature/recordings"
 	"fleet/node/feature/session"
 	"fleet/node/fleet"
+	"fleet/node/operator/run"
+	"fleet/node/operator/sessions"
+	"fleet/node/ssm"
 )
 
 func (e *env) sessionCommand() *cli.Command {
@@ -89,29 +90,6 @@ Exit codes: 0 it is over, or was so already, 1 the request failed, 3 no quorum,
 	}
 }
 
-// events are the lines of what a session did.
-func events(output string) []string {
-	return slices.DeleteFunc(strings.Split(output, "\n"), func(line string) bool { return line == "" })
-}
-
-// soFar is what a session that goes on did until now, if its host says it soon.
-func soFar(ctx context.Context, api *client.Client, id fleet.CommandID) string {
-	const first, next = 3 * time.Second, 300 * time.Millisecond // until a piece of it comes
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	late := time.AfterFunc(first, cancel)
-	defer late.Stop()
-	var did strings.Builder
-	_ = api.Watch(ctx, fleet.WatchCommandRequest{CommandId: id, Live: &fleet.LiveOutput{}}, func(ev fleet.WatchEvent) error {
-		if ev.Output != nil {
-			did.Write(ev.Output.Stdout)
-			late.Reset(next)
-		}
-		return nil
-	}) // it ends with an error, being cut off
-	return did.String()
-}
-
 func (e *env) sessionLs(c *cli.Context) error {
 	if c.Int("limit") < 1 {
 		return usagef("--limit %d shows nothing", c.Int("limit"))
@@ -125,7 +103,7 @@ func (e *env) sessionLs(c *cli.Context) error {
 		return err
 	}
 	defer api.Close()
-	all, err := e.listSessions(c, api, q, filters, c.Int("limit"))
+	all, err := e.sessions(api).List(c.Context, q, filters, c.Int("limit"))
 	if err != nil {
 		return err
 	}
@@ -134,7 +112,7 @@ func (e *env) sessionLs(c *cli.Context) error {
 		names = append(names, s.CommandId)
 	}
 	return e.print(c, result{value: struct {
-		Sessions []sessionView `json:"Sessions"`
+		Sessions []sessions.View `json:"Sessions"`
 	}{all}, names: names, table: func(w io.Writer) {
 		t := newTable("ID", "HOST", "USER", "OPERATOR", "BEGAN", "TOOK", "STATUS", "REASON", "DID", "EXIT", "ENDING", "SOURCE", "RECORDED")
 		cell := func(text string, width int) string { return cutWidth(escapeCell(text), width) }
@@ -150,8 +128,8 @@ func (e *env) sessionLs(c *cli.Context) error {
 					did += fmt.Sprintf(" (%d more)", more)
 				}
 			}
-			t.add(s.CommandId[:8], cell(s.Name, 64), cell(s.User, 32), cell(s.Operator, 64), date(s.Began), s.lasted(e.now()), s.Status,
-				cell(s.Reason, 32), did, s.exit(), s.Ending, cell(s.Source, 52), s.Recorded)
+			t.add(s.CommandId[:8], cell(s.Name, 64), cell(s.User, 32), cell(s.Operator, 64), date(s.Began), lasted(&s, e.now()), s.Status,
+				cell(s.Reason, 32), did, exitText(&s), s.Ending, cell(s.Source, 52), s.Recorded)
 		}
 		t.write(w)
 	}})
@@ -163,31 +141,13 @@ func (e *env) sessionShow(c *cli.Context) error {
 		return err
 	}
 	defer end()
-	s, err := e.findSession(c, api, true)
+	s, err := e.sessions(api).Describe(c.Context, c.Args().First())
 	if err != nil {
 		return err
 	}
-	switch {
-	case s.Emergency || s.Status == sessionArchived: // no command output
-	case s.Ended == 0:
-		s.Did = events(soFar(c.Context, api, fleet.CommandID(s.CommandId)))
-		if s.Status == "Pending" && len(s.Did) > 0 { // the voters learn of a start a moment later
-			s.Status = "InProgress"
-		}
-	default:
-		// All of it, where a list has the beginning.
-		out, err := api.Output(c.Context, fleet.GetCommandOutputRequest{CommandId: fleet.CommandID(s.CommandId), InstanceId: fleet.NodeID(s.InstanceId), Stream: "stdout"})
-		if err == nil {
-			b, readErr := io.ReadAll(out)
-			if err := errors.Join(readErr, out.Close()); err != nil {
-				return err
-			}
-			s.Did = events(string(b))
-		}
-	}
 	return e.print(c, result{value: s, names: []string{s.CommandId}, table: func(w io.Writer) {
 		properties(w, "ID", s.CommandId, "host", s.Name, "user", s.User, "operator", s.Operator, "reason", s.Reason, "began", date(s.Began),
-			"took", s.lasted(e.now()), "status", s.Status, "why", s.Why, "exit", s.exit(), "ending", s.Ending, "source", s.Source, "recorded", s.Recorded)
+			"took", lasted(s, e.now()), "status", s.Status, "why", s.Why, "exit", exitText(s), "ending", s.Ending, "source", s.Source, "recorded", s.Recorded)
 		for _, line := range s.Did {
 			fmt.Fprintln(w, escape(line))
 		}
@@ -200,7 +160,7 @@ func (e *env) sessionKill(c *cli.Context) error {
 		return err
 	}
 	defer end()
-	s, err := e.findSession(c, api, false)
+	s, err := e.sessions(api).Find(c.Context, c.Args().First(), false)
 	if err != nil {
 		return err
 	}
@@ -213,7 +173,7 @@ func (e *env) sessionKill(c *cli.Context) error {
 		return fleet.Errorf(fleet.Conflict, "%s is an emergency session, which voters cannot kill", id).
 			WithHint("restart the agent on %s to disconnect it", s.Name)
 	}
-	if err := cancelCommand(c.Context, api, id, nil); err != nil {
+	if err := run.Cancel(c.Context, api, id, nil); err != nil {
 		return err
 	}
 	return e.awaitCancelled(c.Context, api, id, nil)
@@ -236,7 +196,7 @@ func (e *env) sessionReplay(c *cli.Context) error {
 		return err
 	}
 	defer end()
-	id, err := e.findSessionID(c, api)
+	id, err := e.sessions(api).FindID(c.Context, c.Args().First())
 	if err != nil {
 		return err
 	}
@@ -255,4 +215,58 @@ func (e *env) sessionReplay(c *cli.Context) error {
 		return err
 	}
 	return session.Player{Speed: c.Float64("speed"), Pause: pause}.Play(c.Context, e.out, r)
+}
+
+// lasted is how long a session took, or takes so far.
+func lasted(s *sessions.View, now time.Time) string {
+	d := time.Duration(s.Seconds * float64(time.Second))
+	if s.Ending == sessions.EndingOpen {
+		d = now.Sub(time.Unix(0, s.Began.Nanos()))
+	}
+	switch {
+	case d <= 0:
+		return sessions.Unknown
+	case d < time.Second:
+		return max(d.Round(time.Millisecond), time.Millisecond).String()
+	}
+	return d.Round(time.Second).String()
+}
+
+func exitText(s *sessions.View) string {
+	switch {
+	case s.Ending == sessions.EndingOpen:
+		return ""
+	case s.ExitCode == nil:
+		return sessions.Unknown
+	case s.Signal != "":
+		return fmt.Sprintf("%d/%s", *s.ExitCode, s.Signal)
+	}
+	return strconv.Itoa(*s.ExitCode)
+}
+
+// sessionQuery reads the filters of session ls, for summaries and for commands.
+func (e *env) sessionQuery(c *cli.Context) (q fleet.ListSessionSummariesRequest, filters []ssm.CommandFilter, err error) {
+	q = fleet.ListSessionSummariesRequest{Host: c.String("host"), User: c.String("user"), Operator: c.String("operator")}
+	if c.Bool("emergency") {
+		if q.Operator != "" {
+			return q, nil, usagef("--emergency cannot be used with --operator")
+		}
+		q.Operator = recordings.RootOperator
+	}
+	if filters, err = e.commandFilters(c); err != nil {
+		return q, nil, err
+	}
+	bounds := map[string]*fleet.Instant{"InvokedAfter": &q.Since, "InvokedBefore": &q.Until}
+	for _, f := range filters {
+		if at, ok := parseInstant(f.Value); ok && bounds[f.Key] != nil {
+			*bounds[f.Key] = fleet.Instant(min(max(at.Unix(), 1), 1<<32))
+		}
+	}
+	return q, filters, nil
+}
+
+func (e *env) sessions(api *client.Client) sessions.Reader {
+	return sessions.Reader{API: api, Now: e.now, Incomplete: func(voters []string) {
+		fmt.Fprintf(e.err, "warning: session details may be incomplete; voters that are unreachable or need an upgrade: %s\n", escapeCell(strings.Join(voters, ", ")))
+	}}
 }

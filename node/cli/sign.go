@@ -12,6 +12,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/operator"
 )
 
 // signatureSuffix names the signature that lies beside a file.
@@ -135,7 +136,7 @@ func digestOf(path string) (_ fleet.Digest, size int64, err error) {
 
 // readCapped reads a small file.
 func readCapped(path string, limit int64) ([]byte, error) {
-	b, err := readSome(path, limit+1)
+	b, err := operator.ReadPrefix(path, limit+1)
 	if err != nil {
 		return nil, fleet.Errorf(fleet.NotFound, "%w", err)
 	}

@@ -1,20 +1,16 @@
 package cli
 
 import (
-	"bufio"
 	"context"
-	"errors"
 	"fmt"
 	"io"
-	"io/fs"
-	"os"
 	"path/filepath"
 	"strings"
 
 	"github.com/urfave/cli/v2"
-	"golang.org/x/crypto/ssh"
 
 	"fleet/node/fleet"
+	"fleet/node/operator/sessions"
 )
 
 func (e *env) sshConfigCommand() *cli.Command {
@@ -104,76 +100,37 @@ Host *.%[1]s
 }
 
 func (e *env) sshProxy(c *cli.Context) error {
-	typed, user, err := hostAndUser(c, c.Args().First())
+	typed, o, err := e.sessionOptions(c)
 	if err != nil {
 		return err
 	}
-	if err := e.proxy(c, typed, user); err != nil {
+	if err := e.proxy(c, typed, o); err != nil {
 		e.fail(err)
 		return exitError(exitSession)
 	}
 	return nil
 }
 
-func (e *env) proxy(c *cli.Context, typed, user string) error {
+func (e *env) proxy(c *cli.Context, typed string, o sessions.Options) error {
 	known, err := e.knownHosts()
 	if err != nil {
 		return err
 	}
-	api, err := e.connect(c)
+	o.Qualified = true
+	v, err := e.openSession(c, typed, o)
 	if err != nil {
 		return err
 	}
-	var v *visit
-	node, err := hostNamed(c.Context, api, withoutFleet(typed, api.FleetName()))
-	if err == nil {
-		v, err = e.openNode(c, api, node, user)
+	defer v.Conn.Close() //nolint:errcheck // the session is over
+	if err := v.KeepHostKey(known, typed); err != nil {
+		return fmt.Errorf("keys of the hosts: %w", err)
 	}
-	api.Close()
-	if err != nil {
-		return err
-	}
-	defer v.conn.Close() //nolint:errcheck // the session is over
-	if err := keepHostKey(known, typed, v.hostKey); err != nil {
-		return err
-	}
-	stop := context.AfterFunc(c.Context, func() { _ = v.conn.Close() })
+	stop := context.AfterFunc(c.Context, func() { _ = v.Conn.Close() })
 	defer stop()
 	go func() { // ends with this process: nothing ends a read of a pipe
-		_, _ = io.Copy(v.conn, e.in) // ssh may leave at any time
-		_ = v.conn.Close()
+		_, _ = io.Copy(v.Conn, e.in) // ssh may leave at any time
+		_ = v.Conn.Close()
 	}()
-	_, _ = io.Copy(e.out, v.conn) // SSH has its own farewell; one that is missing ssh tells of
-	return nil
-}
-
-// keepHostKey writes down the key of a host's SSH server, once. The key is made of the
-// host's own, so there is another line only for another host of that name. Lines are
-// added in one piece: many of these may run at once.
-func keepHostKey(file, host string, key ssh.PublicKey) error {
-	line := fmt.Sprintf("%[1]s,[%[1]s]:* %[2]s", strings.ToLower(host), ssh.MarshalAuthorizedKey(key))
-	old, err := os.Open(file)
-	switch {
-	case err == nil:
-		defer old.Close() //nolint:errcheck // only read
-		for lines := bufio.NewScanner(old); lines.Scan(); {
-			if lines.Text()+"\n" == line {
-				return nil
-			}
-		}
-	case !errors.Is(err, fs.ErrNotExist):
-		return fmt.Errorf("keys of the hosts: %w", err)
-	}
-	if err := os.MkdirAll(filepath.Dir(file), 0o700); err != nil {
-		return fmt.Errorf("keys of the hosts: %w", err)
-	}
-	f, err := os.OpenFile(file, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
-	if err != nil {
-		return fmt.Errorf("keys of the hosts: %w", err)
-	}
-	_, err = f.WriteString(line)
-	if err = errors.Join(err, f.Close()); err != nil {
-		return fmt.Errorf("keys of the hosts: %w", err)
-	}
+	_, _ = io.Copy(e.out, v.Conn) // SSH has its own farewell; one that is missing ssh tells of
 	return nil
 }

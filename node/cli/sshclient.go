@@ -6,10 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"os"
 	"strings"
-	"sync/atomic"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -19,15 +17,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/lib/sleep"
 	"fleet/node/operator"
-)
-
-const (
-	// The client tolerates an outage for as long as the host does.
-	keepaliveInterval = 10 * time.Second
-	keepaliveTimeout  = 90 * time.Second
-
-	// closeTimeout bounds the TLS shutdown, which blocks while the send buffer is full.
-	closeTimeout = 200 * time.Millisecond
+	"fleet/node/operator/sessions"
 )
 
 // remoteProgram is what shell or exec runs.
@@ -40,11 +30,15 @@ type remoteProgram struct {
 // inSession runs a program on the host that the first argument names, and returns its
 // exit code as an exitError.
 func (e *env) inSession(c *cli.Context, p remoteProgram) error {
-	host, user, err := hostAndUser(c, c.Args().First())
+	host, o, err := e.sessionOptions(c)
 	if err != nil {
 		return err
 	}
-	v, err := e.openVisit(c, host, user)
+	open := e.openSession
+	if c.IsSet("root-key") {
+		open = e.openEmergency
+	}
+	v, err := open(c, host, o)
 	if c.IsSet("root-key") && errors.As(err, new(*operator.UsageError)) { // any other failure to connect exits with 255
 		return err
 	}
@@ -80,10 +74,10 @@ func (e *env) sessionExit(ctx context.Context, err error) error {
 // runRemote runs the program and closes the connection. It never waits for the network
 // or for local I/O itself, so it can always restore the terminal and return. Goroutines
 // that are blocked on the standard streams end with the process.
-func (e *env) runRemote(ctx context.Context, v *visit, p remoteProgram) error {
+func (e *env) runRemote(ctx context.Context, v *sessions.Session, p remoteProgram) error {
 	ctx, abort := context.WithCancelCause(ctx)
 	defer abort(nil)
-	defer closePromptly(v.conn)
+	defer closePromptly(v.Conn)
 	in := e.in
 	if p.terminal && e.inTTY {
 		p.modes = session.TerminalModes(os.Stdin)
@@ -104,17 +98,18 @@ func (e *env) runRemote(ctx context.Context, v *visit, p remoteProgram) error {
 	}
 }
 
+// closePromptly limits the wait for the TLS shutdown, which blocks while the send buffer is full.
 func closePromptly(conn io.Closer) {
 	ctx, closed := context.WithCancel(context.Background())
 	go func() {
 		defer closed()
 		_ = conn.Close() // the session is over
 	}()
-	sleep.For(ctx, closeTimeout)
+	sleep.For(ctx, 200*time.Millisecond)
 }
 
-func (e *env) speakSSH(ctx context.Context, abort func(error), v *visit, p remoteProgram, in io.Reader) error {
-	client, err := v.client(ctx, abort)
+func (e *env) speakSSH(ctx context.Context, abort func(error), v *sessions.Session, p remoteProgram, in io.Reader) error {
+	client, err := v.Client(ctx, abort)
 	if err != nil {
 		return err
 	}
@@ -166,50 +161,5 @@ func (w abortingWriter) Write(b []byte) (int, error) {
 	if err != nil {
 		w.abort(exitError(exitSession)) // results.outcome reports errors of stdout
 	}
-	return n, err
-}
-
-// client starts SSH on the authenticated connection. Until ctx ends, it sends keepalives
-// and calls abort if the host stops responding.
-func (v *visit) client(ctx context.Context, abort func(error)) (*ssh.Client, error) {
-	watched := &watchedConn{Conn: v.conn}
-	go func() {
-		// Counting intervals, not elapsed time, leaves out time spent suspended.
-		for sleep.For(ctx, keepaliveInterval) && !watched.ended.Load() {
-			if time.Duration(watched.silent.Add(1))*keepaliveInterval > keepaliveTimeout {
-				abort(fleet.Errorf(fleet.Unavailable, "%s has not responded for %.0f seconds", v.host.Name, keepaliveTimeout.Seconds()))
-			}
-		}
-	}()
-	conn, channels, requests, err := ssh.NewClientConn(watched, v.host.Name, &ssh.ClientConfig{
-		User: v.account, HostKeyCallback: ssh.FixedHostKey(v.hostKey),
-		ClientVersion: "SSH-2.0-fleet",                                                                                       // the host limits its wait for output for this client
-		Config:        ssh.Config{KeyExchanges: []string{ssh.KeyExchangeCurve25519}, Ciphers: []string{ssh.CipherAES128GCM}}, // TLS is around it
-	})
-	if err != nil {
-		return nil, fmt.Errorf("speak with the host's SSH server: %w", err)
-	}
-	go func() {
-		for sleep.For(ctx, keepaliveInterval) {
-			if _, _, err := conn.SendRequest("keepalive@openssh.com", true, nil); err != nil {
-				return
-			}
-		}
-	}()
-	return ssh.NewClient(conn, channels, requests), nil
-}
-
-// watchedConn treats any received byte as a sign of life: on a slow link, the reply to
-// a keepalive can be queued behind megabytes of output.
-type watchedConn struct {
-	net.Conn
-	silent atomic.Int64 // keepalive intervals since the last read
-	ended  atomic.Bool  // the connection is closed; buffered output may still be draining
-}
-
-func (c *watchedConn) Read(b []byte) (int, error) {
-	n, err := c.Conn.Read(b)
-	c.silent.Store(0)
-	c.ended.Store(err != nil)
 	return n, err
 }

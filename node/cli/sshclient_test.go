@@ -16,7 +16,7 @@ import (
 
 	"golang.org/x/crypto/ssh"
 
-	"fleet/node/fleet"
+	"fleet/node/operator/sessions"
 )
 
 func TestEscapeSequences(t *testing.T) {
@@ -89,7 +89,7 @@ func runAgainst(t *testing.T, serve func(ssh.NewChannel, *lossyWriter)) (code in
 	}()
 	var out bytes.Buffer
 	e := &env{in: strings.NewReader(""), out: io.Discard, err: &out, getenv: func(string) string { return "" }}
-	err = e.runRemote(t.Context(), &visit{host: fleet.NodeView{Name: "web1"}, conn: local, hostKey: signer.PublicKey()}, remoteProgram{})
+	err = e.runRemote(t.Context(), &sessions.Session{Host: "web1", Conn: local, HostKey: signer.PublicKey()}, remoteProgram{})
 	return e.fail(e.sessionExit(t.Context(), err)), out.String()
 }
 
@@ -107,7 +107,7 @@ func TestKeepaliveNoticesDeadHost(t *testing.T) {
 			time.Sleep(time.Until(cut))
 			link.cut.Store(true)
 		})
-		if after := time.Since(cut); code != 255 || !strings.Contains(stderr, "web1 has not responded") || (after-keepaliveTimeout).Abs() > keepaliveInterval {
+		if after := time.Since(cut); code != 255 || !strings.Contains(stderr, "web1 has not responded") || (after-sessions.KeepaliveTimeout).Abs() > sessions.KeepaliveInterval {
 			t.Errorf("exit %d, %q, %s after the cut", code, stderr, after)
 		}
 	})

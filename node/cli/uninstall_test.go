@@ -17,15 +17,8 @@ func enrolled(t *testing.T) (w *world, f *fakeService, dir string) {
 	f = &fakeService{}
 	w, dir = withService(t, f)
 	file := w.vars["FLEET_CONFIG"]
-	if err := os.MkdirAll(filepath.Dir(file), 0o755); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.WriteFile(file, []byte("version: 1\ndata-dir: "+filepath.Join(dir, "d")+"\n"), 0o644); err != nil {
-		t.Fatal(err)
-	}
-	if code := w.run(t, "init", "--name", "acme", "--root-key", filepath.Join(dir, "k"), "--node-name", "host1", "--advertise", "127.0.0.1:7790", "--enroll-only"); code != 0 {
-		t.Fatalf("exit %d: %s", code, w.stderr.String())
-	}
+	placeFile(t, file, "version: 1\ndata-dir: "+filepath.Join(dir, "d")+"\n")
+	w.succeeds(t, "init", "--name", "acme", "--root-key", filepath.Join(dir, "k"), "--node-name", "host1", "--advertise", "127.0.0.1:7790", "--enroll-only")
 	f.status = service.Status{Installed: true, Running: true, State: "active (running)", Config: file, File: "/etc/systemd/system/fleet.service"}
 	return w, f, dir
 }
@@ -46,14 +39,10 @@ func TestUninstall(t *testing.T) {
 	if code := w.run(t, "uninstall", "--force", "--purge"); code == 0 || f.called() != "" {
 		t.Errorf("a no: exit %d, %s\n%s", code, f.called(), w.stderr.String())
 	}
-	for _, want := range []string{
-		"removes  /etc/systemd/system/fleet.service\n", "removes  " + data + " with everything in it", "removes  " + file + "\n",
+	wantParts(t, w.stderr.String(),
+		"removes  /etc/systemd/system/fleet.service\n", "removes  "+data+" with everything in it", "removes  "+file+"\n",
 		"stops    the service", "WARNING  host1 votes: the quorum keeps 0 of its 1 voters",
-	} {
-		if !strings.Contains(w.stderr.String(), want) {
-			t.Errorf("the list\n%s\nhas no %q", w.stderr.String(), want)
-		}
-	}
+	)
 	if _, err := os.Stat(filepath.Join(data, "FORMAT")); err != nil {
 		t.Errorf("after a no: %v", err)
 	}
@@ -68,9 +57,7 @@ func TestUninstall(t *testing.T) {
 		t.Errorf("there is no fleet left in which a row stays:\n%s", w.stderr.String())
 	}
 
-	if code := w.run(t, "uninstall", "--force", "--yes", "--purge"); code != 0 {
-		t.Errorf("exit %d\n%s", code, w.stderr.String())
-	}
+	w.succeeds(t, "uninstall", "--force", "--yes", "--purge")
 	for _, p := range []string{data, file, filepath.Dir(file)} {
 		if _, err := os.Stat(p); err == nil {
 			t.Errorf("%s is still there", p)
@@ -95,9 +82,7 @@ func TestUninstallKeepsOtherDirectories(t *testing.T) {
 		t.Fatal(err)
 	}
 	w.vars["FLEET_DATA_DIR"] = precious
-	if code := w.run(t, "uninstall", "--purge", "--yes"); code != 0 {
-		t.Errorf("exit %d\n%s", code, w.stderr.String())
-	}
+	w.succeeds(t, "uninstall", "--purge", "--yes")
 	if _, err := os.Stat(precious); err != nil {
 		t.Error(err)
 	}
@@ -110,9 +95,7 @@ func TestUninstallWithoutServiceManager(t *testing.T) {
 	if code := w.run(t, "uninstall", "--yes", "--force"); code != ExitFailed || !strings.Contains(w.stderr.String(), "systemd does not run this host") {
 		t.Errorf("exit %d\n%s", code, w.stderr.String())
 	}
-	if code := w.run(t, "uninstall", "--yes", "--force", "--purge"); code != 0 {
-		t.Errorf("exit %d\n%s", code, w.stderr.String())
-	}
+	w.succeeds(t, "uninstall", "--yes", "--force", "--purge")
 	if _, _, err := enrol.OpenDir(filepath.Join(dir, "d")); fleet.KindOf(err) != fleet.NotFound {
 		t.Errorf("the data directory: %v", err)
 	}
@@ -124,13 +107,9 @@ func TestUninstallOfAnOrdinaryHost(t *testing.T) {
 	f := &fakeService{}
 	w, dir := withService(t, f)
 	token, data := filepath.Join(dir, "t"), filepath.Join(dir, "d")
-	if code := founder.run(t, "activation", "create", "--token-file", token); code != 0 {
-		t.Fatalf("exit %d: %s", code, founder.stderr.String())
-	}
+	founder.succeeds(t, "activation", "create", "--token-file", token)
 	w.vars["FLEET_DATA_DIR"] = data
-	if code := w.run(t, "join", "--token-file", token, "--enroll-only", "--listen", freePort(t), "--node-name", "spare"); code != 0 {
-		t.Fatalf("exit %d: %s", code, w.stderr.String())
-	}
+	w.succeeds(t, "join", "--token-file", token, "--enroll-only", "--listen", freePort(t), "--node-name", "spare")
 	_, host, err := enrol.OpenDir(data)
 	if err != nil {
 		t.Fatal(err)
@@ -141,9 +120,7 @@ func TestUninstallOfAnOrdinaryHost(t *testing.T) {
 	}
 	// Of a host that was removed there is no row, and another may have its name.
 	gone := `{"version":1,"how":"` + enrol.GoneRemoved + `","message":"removed","at":0}`
-	if err := os.WriteFile(filepath.Join(data, enrol.GoneFile), []byte(gone), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	placeFile(t, filepath.Join(data, enrol.GoneFile), gone)
 	if code := w.run(t, "uninstall", "--purge", "--yes"); code != 0 || strings.Contains(w.stderr.String(), "the row of") {
 		t.Errorf("removed: exit %d\n%s", code, w.stderr.String())
 	}

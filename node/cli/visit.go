@@ -1,45 +1,15 @@
 package cli
 
 import (
-	"context"
-	"errors"
+	"cmp"
 	"fmt"
-	"net"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/urfave/cli/v2"
-	"golang.org/x/crypto/ssh"
 
-	"fleet/node/api/client"
-	"fleet/node/feature/doorway"
 	"fleet/node/fleet"
-	"fleet/node/identity"
-	"fleet/node/lib/sleep"
-	"fleet/node/lib/stagger"
-	"fleet/node/lib/wire"
-	"fleet/node/operator/targets"
-	"fleet/node/spec/bind"
-	"fleet/node/ssm"
-	"fleet/node/transport"
-)
-
-// This file is how every command that opens a session comes to its host: it signs
-// for the session and opens the connection while the quorum decides.
-
-const (
-	// sessionDelivery is how long the quorum tries to reach the host. Nobody waits
-	// longer at a prompt.
-	sessionDelivery = 30 * time.Second
-
-	// directPatience is how long only the host itself is tried: it may be behind a
-	// firewall that does not say so.
-	directPatience = 200 * time.Millisecond
-
-	// listenAfter is how long a session may take to begin before the fleet is asked
-	// what holds it up, and how often whether it still hears of the host.
-	listenAfter = time.Second
+	"fleet/node/operator/sessions"
 )
 
 // exitSession is the exit code when there was no session, or it broke off, as ssh
@@ -54,238 +24,82 @@ func sessionFlags() []cli.Flag {
 	}
 }
 
-// visit is a session that a host has let this program into.
-type visit struct {
-	id      fleet.CommandID
-	host    fleet.NodeView
-	account string
-	conn    net.Conn // what passes on it is SSH
-	hostKey ssh.PublicKey
-	fleet   string
-}
-
-// hostAndUser reads [USER@]HOST.
-func hostAndUser(c *cli.Context, word string) (host, user string, err error) {
-	user = c.String("user")
+// sessionOptions reads the argument [USER@]HOST and the session flags.
+func (e *env) sessionOptions(c *cli.Context) (host string, o sessions.Options, err error) {
+	word, user := c.Args().First(), c.String("user")
 	host = word
 	if i := strings.LastIndexByte(word, '@'); i >= 0 {
 		if user != "" && user != word[:i] {
-			return "", "", usagef("%s names another user than --user %s", word, user)
+			return "", o, usagef("%s names another user than --user %s", word, user)
 		}
 		host, user = word[i+1:], word[:i]
 		if user == "" {
-			return "", "", usagef("%q names no user before the @", word)
+			return "", o, usagef("%q names no user before the @", word)
 		}
 	}
 	if host == "" {
-		return "", "", usagef("%q names no host", word)
+		return "", o, usagef("%q names no host", word)
 	}
-	return host, user, nil
+	return host, sessions.Options{User: user, Reason: c.String("reason"), Dial: e.dial, Now: e.now, Waiting: func(host string, limit time.Duration) {
+		fmt.Fprintf(e.err, "waiting for %s, up to %s\n", escapeCell(host), short(limit))
+	}}, nil
 }
 
-// open opens a session on HOST or HOST.FLEET. A host with the full name takes precedence.
-func (e *env) open(c *cli.Context, api *client.Client, host, user string) (*visit, error) {
-	node, err := hostNamed(c.Context, api, host)
-	if name := withoutFleet(host, api.FleetName()); name != host && fleet.KindOf(err) == fleet.NotFound {
-		node, err = hostNamed(c.Context, api, name)
-	}
+// openSession connects to the quorum and opens a session on host.
+func (e *env) openSession(c *cli.Context, host string, o sessions.Options) (*sessions.Session, error) {
+	api, err := e.connect(c)
 	if err != nil {
 		return nil, err
 	}
-	return e.openNode(c, api, node, user)
+	defer api.Close()
+	return sessions.Open(c.Context, api, host, o)
 }
 
-// withoutFleet removes the suffix .FLEET from a host name.
-func withoutFleet(host, fleetName string) string {
-	if i := len(host) - len(fleetName) - 1; i > 0 && strings.EqualFold(host[i:], "."+fleetName) {
-		return host[:i]
+// shellFlags returns the flags that shell and exec share.
+func shellFlags() []cli.Flag {
+	return flags(sessionFlags(), []cli.Flag{
+		&cli.StringFlag{Name: "root-key", Action: checkEmergencyFlags,
+			Usage: "emergency access without a quorum, using the root key in `FILE`; HOST is a name or ADDRESS[:PORT]"},
+		&cli.StringFlag{Name: "host-id", Action: checkEmergencyFlags, Usage: "with --root-key, connect only if the host has this node `ID`"},
+	}, clientFlags())
+}
+
+func checkEmergencyFlags(c *cli.Context, _ string) error {
+	_, err := fleet.ParseNodeID(c.String("host-id"))
+	switch {
+	case c.String("root-key") == "":
+		return usagef("emergency access requires --root-key FILE")
+	case c.IsSet("host-id") && err != nil:
+		return usagef("--host-id: %s", err)
+	case c.IsSet("connect"):
+		return usagef("--connect cannot be used with --root-key").WithHint("specify the host's address as HOST")
+	case len(c.String("reason")) > fleet.MaxSessionReason:
+		return usagef("--reason is longer than %d bytes", fleet.MaxSessionReason)
 	}
-	return host
+	return nil
 }
 
-// sessionDenied names the permission that a session needs. Voters name SendCommand,
-// which carries the request but would grant much more.
-func sessionDenied(err error, operator fleet.OperatorName, user string) error {
-	if fleet.KindOf(err) != fleet.Denied || !strings.Contains(err.Error(), "may not SendCommand") {
-		return err
-	}
-	return fleet.Errorf(fleet.Denied, "operator %s may not StartSession as %s", operator, user).
-		WithHint("ask for the permission StartSession:%s, or StartSession for all accounts", user)
-}
-
-// openNode asks the fleet for a session with a host and enters it. The quorum checks
-// that the host's name and ID belong together.
-func (e *env) openNode(c *cli.Context, api *client.Client, node *fleet.NodeView, user string) (*visit, error) {
-	key, err := identity.GenerateKey()
+// openEmergency opens a session with the root key.
+func (e *env) openEmergency(c *cli.Context, host string, o sessions.Options) (*sessions.Session, error) {
+	file, root, err := e.openRootKey(c)
 	if err != nil {
 		return nil, err
 	}
-	if user == "root" {
-		user = ""
-	}
-	parameters := map[string][]string{"clientKey": {key.Public().Text()}}
-	if reason := c.String("reason"); reason != "" {
-		parameters["reason"] = []string{reason}
-	}
-	req := &ssm.SendCommandRequest{
-		DocumentName: doorway.Document, InstanceIds: []string{string(node.InstanceId)}, InstanceName: node.Name, Parameters: parameters,
-		TimeoutSeconds: int(sessionDelivery / time.Second), RunAs: user,
-	}
-	if err := bind.BuiltIn(req); err != nil {
-		return nil, err
-	}
-	document, err := fleet.ParseDigest(req.DocumentHash)
+	address, node, err := sessions.Locate(c.Context, e.local(c), file, host)
 	if err != nil {
 		return nil, err
 	}
-	v := &doorway.Visit{
-		Key: key, Node: node.InstanceId, Document: document, Parameters: fleet.Sum(wire.MustMarshal(wire.StringMap(parameters))),
-		Account: user, Trust: api.Trust(),
-	}
-
-	ctx, cancel := context.WithCancelCause(c.Context)
-	var hearing, dialling sync.WaitGroup
-	defer hearing.Wait()
-	defer cancel(nil)
-	hearing.Go(func() { e.hear(ctx, api, node, cancel) })
-	var conn *transport.Conn
-	var dialErr error
-	dialling.Go(func() {
-		if conn, dialErr = e.way(ctx, api, node); dialErr == nil {
-			dialErr = v.Knock(conn)
-		}
-	})
-	var sent ssm.SendCommandResult
-	err = api.Call(ctx, "SendCommand", req, &sent)
+	addresses, err := checkAddresses("host", []string{address})
 	if err != nil {
-		cancel(sessionDenied(err, api.Operator(), firstOf(user, "root")))
-	}
-	dialling.Wait()
-	if err == nil { // else the refusal ended the dialling
-		err = dialErr
-	}
-	if err != nil && ctx.Err() != nil {
-		err = context.Cause(ctx)
-	}
-	if err != nil {
-		if conn != nil {
-			_ = conn.Close() // the other error is the one that matters
-		}
 		return nil, err
 	}
-	id := fleet.CommandID(sent.Command.CommandId)
-	w, err := enter(ctx, api, id, v, conn)
+	s, peer, err := sessions.OpenEmergency(c.Context, file.Fleet, root, addresses[0], cmp.Or(fleet.NodeID(c.String("host-id")), node), o)
 	if err != nil {
-		_ = conn.Close() // the other error is the one that matters
 		return nil, err
 	}
-	hostKey, err := ssh.ParsePublicKey(w.HostKey)
-	if err != nil {
-		_ = conn.Close()
-		return nil, fmt.Errorf("the key of the host's SSH server: %w", err)
+	fmt.Fprintf(e.err, "emergency session %s on %s (%s)\n", s.ID, peer.Node, s.Host)
+	if e.now().After(peer.NotAfter) {
+		fmt.Fprintf(e.err, "warning: the host's certificate expired on %s\n", peer.NotAfter.UTC().Format(time.DateOnly))
 	}
-	return &visit{id: id, host: *node, account: firstOf(user, "root"), conn: conn, hostKey: hostKey, fleet: api.FleetName()}, nil
-}
-
-// hear says, when a session does not begin at once, whom it waits for. It ends the
-// waiting when the fleet does not hear of the host either: that is off, most likely.
-func (e *env) hear(ctx context.Context, api *client.Client, node *fleet.NodeView, end context.CancelCauseFunc) {
-	ticker := time.NewTicker(listenAfter)
-	defer ticker.Stop()
-	for n := 1; ; n++ {
-		select {
-		case <-ctx.Done():
-			return
-		case <-ticker.C:
-		}
-		silent, err := targets.Offline(ctx, api, map[fleet.NodeID]string{node.InstanceId: node.Name}, true)
-		if ctx.Err() != nil {
-			return
-		}
-		if host, ok := silent[node.InstanceId]; ok && err == nil && host.LastPing != 0 { // else this voter has only begun to listen
-			end(fleet.Errorf(fleet.Unavailable, "%s does not answer, and the fleet heard of it last at %s", node.Name, date(host.LastPing)).
-				WithHint("is it on, and its agent running? fleet node show %s", node.Name))
-			return
-		}
-		if n == 2 {
-			fmt.Fprintf(e.err, "waiting for %s, up to %s\n", escapeCell(node.Name), short(sessionDelivery))
-		}
-	}
-}
-
-// hostNamed finds one host by its name or ID, as the host that is asked knows it.
-func hostNamed(ctx context.Context, api *client.Client, name string) (*fleet.NodeView, error) {
-	var found fleet.DescribeNodesResult
-	if err := api.CallStale(ctx, "DescribeNodes", fleet.DescribeNodesRequest{Nodes: []string{name}, Brief: true}, &found); err != nil {
-		return nil, err
-	}
-	return targets.Only(found.Nodes, name)
-}
-
-// way opens a connection to the host: directly or, where that takes a moment, through
-// the quorum as well.
-func (e *env) way(ctx context.Context, api *client.Client, node *fleet.NodeView) (*transport.Conn, error) {
-	ctx, cancel := context.WithTimeout(ctx, sessionDelivery)
-	defer cancel()
-	ways := []transport.DialFunc{e.dial, func(ctx context.Context, _, _ string) (net.Conn, error) { return api.Reach(ctx, node.InstanceId) }}
-	conn, err := firstWay(ctx, len(ways), func(ctx context.Context, i int) (*transport.Conn, error) {
-		return transport.DialSession(ctx, ways[i], node.Address, api.Fleet(), node.InstanceId, e.now)
-	}, func(ctx context.Context) bool {
-		var now fleet.DescribeNodesResult
-		err := api.Call(ctx, "DescribeNodes", fleet.DescribeNodesRequest{Nodes: []string{string(node.InstanceId)}}, &now)
-		return err == nil && len(now.Nodes) == 1 && now.Nodes[0].PingStatus == fleet.PingOnline
-	})
-	if err != nil {
-		return nil, fleet.Errorf(fleet.Unavailable, "no way leads to %s: %w", node.Name, err).
-			WithHint("see how the fleet reaches it: fleet node show %s", node.Name)
-	}
-	return conn, nil
-}
-
-// firstWay tries all ways until one leads there, as long as the host is heard of: when
-// a firewall has just closed its port, the quorum takes some seconds to notice, and
-// the host to open a connection instead.
-func firstWay[T any](ctx context.Context, ways int, dial func(ctx context.Context, i int) (T, error), heard func(context.Context) bool) (T, error) {
-	for {
-		conn, failures := stagger.First(ctx, ways, directPatience, func(ctx context.Context, i int, _ func()) (T, error) { return dial(ctx, i) })
-		if failures == nil {
-			return conn, nil
-		}
-		err := errors.Join(failures...)
-		if err == nil {
-			err = context.Cause(ctx) // nobody was asked
-		}
-		if ctx.Err() != nil || !heard(ctx) {
-			return conn, err
-		}
-		if !sleep.For(ctx, time.Second) {
-			return conn, err
-		}
-	}
-}
-
-// enter waits for the host's welcome. When it does not come at once, what the fleet
-// knows of the session says why.
-func enter(ctx context.Context, api *client.Client, id fleet.CommandID, v *doorway.Visit, conn *transport.Conn) (*doorway.Welcome, error) {
-	ctx, cancel := context.WithCancelCause(ctx)
-	var listening sync.WaitGroup
-	defer listening.Wait()
-	defer cancel(nil)
-	stop := context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) }) // ends what waits, which reports it
-	listening.Go(func() {
-		if !sleep.For(ctx, listenAfter) {
-			return
-		}
-		cancel(api.Watch(ctx, fleet.WatchCommandRequest{CommandId: id}, func(ev fleet.WatchEvent) error {
-			if i := ev.Invocation; i != nil && i.Final {
-				return fleet.Errorf(fleet.Unavailable, "the session did not begin: %s", firstOf(i.Reason, i.StatusDetails))
-			}
-			return nil
-		}))
-	})
-	w, err := v.Enter(conn)
-	if !stop() && context.Cause(ctx) != nil {
-		return nil, context.Cause(ctx)
-	}
-	return w, err
+	return s, nil
 }

@@ -12,11 +12,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
+	"os"
 	"strconv"
 	"strings"
+	"time"
 	"unicode/utf8"
 
 	"fleet/node/api/client"
+	"fleet/node/fleet"
 )
 
 // UsageError reports a mistake in the caller's input. The CLI exits with 64.
@@ -114,4 +118,40 @@ func Size(bytes uint64) string {
 		return text(1<<20, "MiB")
 	}
 	return text(1<<30, "GiB")
+}
+
+// ReadPrefix reads the first bytes of a file.
+func ReadPrefix(path string, limit int64) ([]byte, error) {
+	f, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	b, err := io.ReadAll(io.LimitReader(f, limit))
+	return b, errors.Join(err, f.Close())
+}
+
+// Duration formats d in one unit, such as "1.5s" or "3h".
+func Duration(d time.Duration) string {
+	switch {
+	case d < 10*time.Second:
+		return fmt.Sprintf("%.1fs", d.Seconds())
+	case d < 2*time.Minute:
+		return fmt.Sprintf("%ds", int(d.Seconds()))
+	case d < 2*time.Hour:
+		return fmt.Sprintf("%dm", int(d.Minutes()))
+	case d < 48*time.Hour:
+		return fmt.Sprintf("%dh", int(d.Hours()))
+	}
+	return fmt.Sprintf("%dd", int(d.Hours()/24))
+}
+
+const DateForm = "2006-01-02 15:04:05Z07:00"
+
+// Date is an instant for people, in their own zone, which it names: tables are sent to
+// others, and read from logs.
+func Date(at fleet.Instant) string {
+	if at == 0 {
+		return ""
+	}
+	return time.Unix(0, at.Nanos()).Format(DateForm)
 }

@@ -76,6 +76,27 @@ type Options struct {
 	Dial   transport.DialFunc // nil: the system's
 }
 
+// ReadHost completes the options from the data directory and the running agent.
+// Without addresses, it takes those of the last known voters.
+func (o *Options) ReadHost(ctx context.Context) {
+	if dir, info, err := enrol.OpenDir(o.Config.DataDir); err == nil {
+		o.Fleet, o.Name = info.Fleet, info.NodeName
+		if gone, err := dir.Gone(); err == nil && gone != nil {
+			o.Gone = gone.Message
+		}
+		if peers, err := dir.Peers(); err == nil && len(o.Addresses) == 0 {
+			for _, p := range peers {
+				if p.Node != info.Node {
+					o.Addresses = append(o.Addresses, p.Address)
+				}
+			}
+		}
+	}
+	if s, err := client.OpenLocal(o.Config.Socket).Status(ctx); err == nil {
+		o.Running, o.Containment = true, s.Containment
+	}
+}
+
 // probeTime bounds what is asked of one other host.
 const probeTime = 25 * time.Second
 

@@ -1,4 +1,4 @@
-package cli
+package sessions
 
 import (
 	"context"
@@ -12,17 +12,17 @@ import (
 	"fleet/node/operator/query"
 )
 
-// sessionPolicy is a host's row of the inventory table session_policy.
-type sessionPolicy struct {
+// Policy is a host's row of the inventory table session_policy.
+type Policy struct {
 	Recording         bool `json:"Recording"`
 	RecordingRequired bool `json:"RecordingRequired"`
 	RemoteForwarding  bool `json:"RemoteForwarding"`
 	AgentForwarding   bool `json:"AgentForwarding"`
 }
 
-// sessionPolicyOf returns nil if the policy is unknown. That includes a failed query:
+// PolicyOf returns nil if the policy is unknown. That includes a failed query:
 // older voters lack the table, and "node show" must work without the inventory.
-func sessionPolicyOf(ctx context.Context, api *client.Client, id fleet.NodeID) *sessionPolicy {
+func PolicyOf(ctx context.Context, api *client.Client, id fleet.NodeID) *Policy {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
 	var a fleet.QueryInventoryResult
@@ -33,10 +33,10 @@ func sessionPolicyOf(ctx context.Context, api *client.Client, id fleet.NodeID) *
 		return nil
 	}
 	on := func(column int) bool { return operator.CellText(a.Rows[0][column]) == "1" }
-	return &sessionPolicy{on(0), on(1), on(2), on(3)}
+	return &Policy{on(0), on(1), on(2), on(3)}
 }
 
-func (p *sessionPolicy) String() string {
+func (p *Policy) String() string {
 	if p == nil {
 		return "unknown"
 	}

@@ -1,18 +1,18 @@
-package cli
+package sessions
 
 import (
 	"cmp"
-	"fmt"
+	"context"
+	"errors"
+	"io"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
-
-	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
 	"fleet/node/feature/recordings"
 	"fleet/node/fleet"
+	"fleet/node/operator"
 	"fleet/node/operator/run"
 	"fleet/node/operator/targets"
 	"fleet/node/ssm"
@@ -25,12 +25,13 @@ const (
 	sessionEmergency = "Emergency"
 	sessionArchived  = "Archived"
 
-	sessionOpen    = "open"
-	sessionUnknown = "unknown"
+	// Endings that a host does not report itself.
+	EndingOpen = "open"
+	Unknown    = "unknown"
 )
 
-// sessionView is one session.
-type sessionView struct {
+// View is one session.
+type View struct {
 	CommandId  string        `json:"CommandId"`
 	InstanceId string        `json:"InstanceId"`
 	Name       string        `json:"Name"`
@@ -53,8 +54,8 @@ type sessionView struct {
 }
 
 // viewOfSummary describes a session that has no command.
-func viewOfSummary(m fleet.SessionSummary) sessionView {
-	s := sessionView{
+func viewOfSummary(m fleet.SessionSummary) View {
+	s := View{
 		CommandId: string(m.CommandId), InstanceId: string(m.InstanceId), Name: m.Name, User: m.User, Operator: m.Operator,
 		Reason: m.Reason, Began: m.Began, Status: sessionArchived, Did: events(m.Events), Emergency: m.Emergency,
 	}
@@ -69,73 +70,53 @@ func viewOfSummary(m fleet.SessionSummary) sessionView {
 }
 
 // addSummary adds what the host reported; m is zero if it reported nothing.
-func (s *sessionView) addSummary(m fleet.SessionSummary) {
+func (s *View) addSummary(m fleet.SessionSummary) {
 	s.Seconds, s.ExitCode, s.Signal = cmp.Or(m.Seconds, s.Seconds), m.ExitCode, m.Signal
-	s.Ending, s.Source, s.Recorded = cmp.Or(m.Ending, sessionUnknown), cmp.Or(m.Source, sessionUnknown), cmp.Or(m.Recorded, sessionUnknown)
+	s.Ending, s.Source, s.Recorded = cmp.Or(m.Ending, Unknown), cmp.Or(m.Source, Unknown), cmp.Or(m.Recorded, Unknown)
 	if m.Ending == "" && s.Ended == 0 {
-		s.Ending = sessionOpen
+		s.Ending = EndingOpen
 	}
 }
 
-// lasted is how long a session took, or takes so far.
-func (s *sessionView) lasted(now time.Time) string {
-	d := time.Duration(s.Seconds * float64(time.Second))
-	if s.Ending == sessionOpen {
-		d = now.Sub(time.Unix(0, s.Began.Nanos()))
-	}
-	switch {
-	case d <= 0:
-		return sessionUnknown
-	case d < time.Second:
-		return max(d.Round(time.Millisecond), time.Millisecond).String()
-	}
-	return d.Round(time.Second).String()
+// Reader reads the list of sessions.
+type Reader struct {
+	API *client.Client
+	Now func() time.Time
+
+	// Incomplete is called with the voters that did not provide their summaries.
+	Incomplete func(voters []string)
 }
 
-func (s *sessionView) exit() string {
-	switch {
-	case s.Ending == sessionOpen:
-		return ""
-	case s.ExitCode == nil:
-		return sessionUnknown
-	case s.Signal != "":
-		return fmt.Sprintf("%d/%s", *s.ExitCode, s.Signal)
-	}
-	return strconv.Itoa(*s.ExitCode)
-}
-
-// commandSessions reads the newest sessions that still have a command. user may be empty.
-func commandSessions(c *cli.Context, api *client.Client, of ssm.ListCommandsRequest, user string, limit int) ([]sessionView, error) {
-	of.Filters = slices.Concat(openedSessions.filters, of.Filters)
-	var all []sessionView
-	index := map[string]int{}
-	for req := of; len(all) < limit; {
-		var page ssm.ListCommandsResult
-		if err := api.Call(c.Context, "ListCommands", req, &page); err != nil {
-			return nil, err
-		}
+// commands reads the newest sessions that still have a command. user may be empty.
+func (r Reader) commands(ctx context.Context, of ssm.ListCommandsRequest, user string, limit int) ([]View, error) {
+	of.Filters = slices.Concat(run.Sessions.Filters, of.Filters)
+	index, n := map[string]int{}, 0
+	all, err := operator.List(ctx, r.API, "ListCommands", &of, &of.NextToken, func(page *ssm.ListCommandsResult) (found []View, next string) {
 		for _, cmd := range page.Commands {
-			s := sessionView{
-				CommandId: cmd.CommandId, User: firstOf(cmd.RunAs, "root"), Operator: cmd.Operator,
-				Reason: strings.Join(cmd.Parameters["reason"], " "), Began: fleet.InstantOf(cmd.RequestedDateTime.Nanos()), Status: statusText(cmd.Status, cmd.StatusDetails),
+			s := View{
+				CommandId: cmd.CommandId, User: cmp.Or(cmd.RunAs, "root"), Operator: cmd.Operator,
+				Reason: strings.Join(cmd.Parameters["reason"], " "), Began: fleet.InstantOf(cmd.RequestedDateTime.Nanos()), Status: cmp.Or(cmd.StatusDetails, cmd.Status),
 			}
-			if len(all) == limit || user != "" && user != s.User {
+			if user != "" && user != s.User {
 				continue
 			}
 			if run.IsFinal(cmd.Status) {
 				s.Ended = s.Began // unless its host says when: it may never have begun
 			}
-			index[cmd.CommandId] = len(all)
-			all = append(all, s)
+			index[cmd.CommandId] = n
+			if found, n = append(found, s), n+1; n == limit {
+				return found, ""
+			}
 		}
-		if req.NextToken = page.NextToken; req.NextToken == "" {
-			break
-		}
+		return found, page.NextToken
+	})
+	if err != nil {
+		return nil, err
 	}
 	missing := len(all)
 	for req := (ssm.ListCommandInvocationsRequest{CommandId: of.CommandId, InstanceId: of.InstanceId, Filters: of.Filters, Details: true}); missing > 0; {
 		var page ssm.ListCommandInvocationsResult
-		if err := api.Call(c.Context, "ListCommandInvocations", req, &page); err != nil {
+		if err := r.API.Call(ctx, "ListCommandInvocations", req, &page); err != nil {
 			return nil, err
 		}
 		for _, inv := range page.CommandInvocations {
@@ -145,7 +126,7 @@ func commandSessions(c *cli.Context, api *client.Client, of ssm.ListCommandsRequ
 			}
 			missing--
 			s := &all[i]
-			s.InstanceId, s.Name, s.Why = inv.InstanceId, firstOf(inv.InstanceName, inv.InstanceId), inv.TraceOutput
+			s.InstanceId, s.Name, s.Why = inv.InstanceId, cmp.Or(inv.InstanceName, inv.InstanceId), inv.TraceOutput
 			for _, step := range inv.CommandPlugins {
 				s.Ended = max(s.Ended, fleet.InstantOf(step.ResponseFinishDateTime.Nanos()))
 				s.Seconds = max(0, time.Duration(step.ResponseFinishDateTime.Nanos()-step.ResponseStartDateTime.Nanos()).Seconds())
@@ -160,15 +141,15 @@ func commandSessions(c *cli.Context, api *client.Client, of ssm.ListCommandsRequ
 }
 
 // summaries reads the newest summaries that match req, by session ID.
-func (e *env) summaries(c *cli.Context, api *client.Client, req fleet.ListSessionSummariesRequest, limit int) (map[string]fleet.SessionSummary, error) {
+func (r Reader) summaries(ctx context.Context, req fleet.ListSessionSummariesRequest, limit int) (map[string]fleet.SessionSummary, error) {
 	all := map[string]fleet.SessionSummary{}
 	var unanswered []string
 	for len(all) < limit {
 		req.MaxResults = min(limit, fleet.MaxSessionsPage)
 		var page fleet.ListSessionSummariesResult
-		err := api.Call(c.Context, "ListSessionSummaries", req, &page)
+		err := r.API.Call(ctx, "ListSessionSummaries", req, &page)
 		if fleet.KindOf(err) == fleet.NotFound { // a release without this operation
-			page.Unanswered = []string{api.Address()}
+			page.Unanswered = []string{r.API.Address()}
 		} else if err != nil {
 			return nil, err
 		}
@@ -183,41 +164,22 @@ func (e *env) summaries(c *cli.Context, api *client.Client, req fleet.ListSessio
 			break
 		}
 	}
-	if slices.Sort(unanswered); len(unanswered) > 0 {
-		fmt.Fprintf(e.err, "warning: session details may be incomplete; voters that are unreachable or need an upgrade: %s\n",
-			escapeCell(strings.Join(slices.Compact(unanswered), ", ")))
+	if slices.Sort(unanswered); len(unanswered) > 0 && r.Incomplete != nil {
+		r.Incomplete(slices.Compact(unanswered))
 	}
 	return all, nil
 }
 
-// sessionQuery reads the filters of session ls, for summaries and for commands.
-func (e *env) sessionQuery(c *cli.Context) (q fleet.ListSessionSummariesRequest, filters []ssm.CommandFilter, err error) {
-	q = fleet.ListSessionSummariesRequest{Host: c.String("host"), User: c.String("user"), Operator: c.String("operator")}
-	if c.Bool("emergency") {
-		if q.Operator != "" {
-			return q, nil, usagef("--emergency cannot be used with --operator")
-		}
-		q.Operator = recordings.RootOperator
-	}
-	if filters, err = e.commandFilters(c); err != nil {
-		return q, nil, err
-	}
-	bounds := map[string]*fleet.Instant{"InvokedAfter": &q.Since, "InvokedBefore": &q.Until}
-	for _, f := range filters {
-		if at, ok := parseInstant(f.Value); ok && bounds[f.Key] != nil {
-			*bounds[f.Key] = fleet.Instant(min(max(at.Unix(), 1), 1<<32))
-		}
-	}
-	return q, filters, nil
-}
-
-// listSessions returns the newest sessions that match the result of sessionQuery.
-func (e *env) listSessions(c *cli.Context, api *client.Client, q fleet.ListSessionSummariesRequest, filters []ssm.CommandFilter, limit int) (all []sessionView, err error) {
+// List returns the newest sessions. q selects summaries; filters must select the
+// commands of the same operator and period.
+func (r Reader) List(ctx context.Context, q fleet.ListSessionSummariesRequest, filters []ssm.CommandFilter, limit int) (all []View, err error) {
 	var noHost error // summaries outlive the registry's record of a removed host
 	if q.Host != "" {
-		n, err := targets.One(c.Context, api, q.Host, true)
+		n, err := targets.One(ctx, r.API, q.Host, true)
 		if fleet.KindOf(err) == fleet.NotFound {
-			n, err = removedNode(c, api, q.Host, err)
+			if removed, failed := targets.Describe(ctx, r.API, fleet.DescribeNodesRequest{Nodes: []string{q.Host}, Removed: true}); failed == nil {
+				n, err = targets.Only(removed, q.Host)
+			}
 		}
 		if noHost = err; err == nil {
 			q.Host = string(n.InstanceId)
@@ -226,11 +188,11 @@ func (e *env) listSessions(c *cli.Context, api *client.Client, q fleet.ListSessi
 		}
 	}
 	if noHost == nil && q.Operator != recordings.RootOperator {
-		if all, err = commandSessions(c, api, ssm.ListCommandsRequest{InstanceId: q.Host, Filters: filters}, q.User, limit); err != nil {
+		if all, err = r.commands(ctx, ssm.ListCommandsRequest{InstanceId: q.Host, Filters: filters}, q.User, limit); err != nil {
 			return nil, err
 		}
 	}
-	summaries, err := e.summaries(c, api, q, limit)
+	summaries, err := r.summaries(ctx, q, limit)
 	if err != nil {
 		return nil, err
 	}
@@ -242,9 +204,9 @@ func (e *env) listSessions(c *cli.Context, api *client.Client, q fleet.ListSessi
 	}
 	for id, m := range summaries {
 		s := viewOfSummary(m)
-		if !m.Emergency && m.Began >= newest && e.now().Sub(time.Unix(0, m.Began.Nanos())) < 24*time.Hour {
+		if !m.Emergency && m.Began >= newest && r.Now().Sub(time.Unix(0, m.Began.Nanos())) < 24*time.Hour {
 			// It probably began between the two requests, and so is not archived.
-			late, err := commandSessions(c, api, ssm.ListCommandsRequest{CommandId: id}, "", 1)
+			late, err := r.commands(ctx, ssm.ListCommandsRequest{CommandId: id}, "", 1)
 			if err != nil && fleet.KindOf(err) != fleet.NotFound {
 				return nil, err
 			}
@@ -258,18 +220,17 @@ func (e *env) listSessions(c *cli.Context, api *client.Client, q fleet.ListSessi
 	if len(all) == 0 {
 		return nil, noHost
 	}
-	slices.SortStableFunc(all, func(a, b sessionView) int { return cmp.Compare(b.Began, a.Began) })
+	slices.SortStableFunc(all, func(a, b View) int { return cmp.Compare(b.Began, a.Began) })
 	return all[:min(len(all), limit)], nil
 }
 
-// findSessionID resolves the first argument: an ID, a prefix of one, or "last".
-func (e *env) findSessionID(c *cli.Context, api *client.Client) (fleet.CommandID, error) {
-	text := c.Args().First()
-	id, noCommand := findCommandID(c, api, text, openedSessions)
-	if fleet.KindOf(noCommand) != fleet.NotFound || !idPrefix.MatchString(text) {
+// FindID resolves a session ID, a prefix of one, or "last".
+func (r Reader) FindID(ctx context.Context, text string) (fleet.CommandID, error) {
+	id, noCommand := run.Find(ctx, r.API, text, run.Sessions)
+	if fleet.KindOf(noCommand) != fleet.NotFound || !run.IDPrefix.MatchString(text) {
 		return id, noCommand
 	}
-	found, err := e.summaries(c, api, fleet.ListSessionSummariesRequest{Prefix: text}, 2)
+	found, err := r.summaries(ctx, fleet.ListSessionSummariesRequest{Prefix: text}, 2)
 	if len(found) > 1 {
 		return "", fleet.Errorf(fleet.Conflict, "several sessions begin with %s", text).WithHint("list the full IDs: fleet session ls -o name")
 	}
@@ -279,15 +240,15 @@ func (e *env) findSessionID(c *cli.Context, api *client.Client) (fleet.CommandID
 	return "", cmp.Or(err, noCommand)
 }
 
-// findSession reads the session that the first argument names. Without details, it
+// Find reads the session that text names, as for FindID. Without details, it
 // consults summaries only if there is no command.
-func (e *env) findSession(c *cli.Context, api *client.Client, details bool) (*sessionView, error) {
-	id, err := e.findSessionID(c, api)
+func (r Reader) Find(ctx context.Context, text string, details bool) (*View, error) {
+	id, err := r.FindID(ctx, text)
 	if err != nil {
 		return nil, err
 	}
 	q := fleet.ListSessionSummariesRequest{Prefix: string(id)}
-	all, err := commandSessions(c, api, ssm.ListCommandsRequest{CommandId: string(id)}, "", 1)
+	all, err := r.commands(ctx, ssm.ListCommandsRequest{CommandId: string(id)}, "", 1)
 	switch {
 	case fleet.KindOf(err) == fleet.NotFound:
 	case err != nil:
@@ -299,7 +260,7 @@ func (e *env) findSession(c *cli.Context, api *client.Client, details bool) (*se
 	default:
 		q.Since, q.Until = all[0].Began-1, all[0].Began+1
 	}
-	summaries, err := e.summaries(c, api, q, 2) // a full page would end the search at the first version
+	summaries, err := r.summaries(ctx, q, 2) // a full page would end the search at the first version
 	if err != nil {
 		return nil, err
 	}
@@ -312,4 +273,54 @@ func (e *env) findSession(c *cli.Context, api *client.Client, details bool) (*se
 		return new(viewOfSummary(m)), nil
 	}
 	return nil, fleet.Errorf(fleet.NotFound, "there is no session %s", id).WithHint("see which there are: fleet session ls")
+}
+
+// events are the lines of what a session did.
+func events(output string) []string {
+	return slices.DeleteFunc(strings.Split(output, "\n"), func(line string) bool { return line == "" })
+}
+
+// soFar is what a session that goes on did until now, if its host says it soon.
+func soFar(ctx context.Context, api *client.Client, id fleet.CommandID) string {
+	const first, next = 3 * time.Second, 300 * time.Millisecond // until a piece of it comes
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	late := time.AfterFunc(first, cancel)
+	defer late.Stop()
+	var did strings.Builder
+	_ = api.Watch(ctx, fleet.WatchCommandRequest{CommandId: id, Live: &fleet.LiveOutput{}}, func(ev fleet.WatchEvent) error {
+		if ev.Output != nil {
+			did.Write(ev.Output.Stdout)
+			late.Reset(next)
+		}
+		return nil
+	}) // it ends with an error, being cut off
+	return did.String()
+}
+
+// Describe returns a session with its summary and its complete list of events.
+func (r Reader) Describe(ctx context.Context, text string) (*View, error) {
+	s, err := r.Find(ctx, text, true)
+	if err != nil {
+		return nil, err
+	}
+	switch {
+	case s.Emergency || s.Status == sessionArchived: // no command output
+	case s.Ended == 0:
+		s.Did = events(soFar(ctx, r.API, fleet.CommandID(s.CommandId)))
+		if s.Status == "Pending" && len(s.Did) > 0 { // the voters learn of a start a moment later
+			s.Status = "InProgress"
+		}
+	default:
+		// All of it, where a list has the beginning.
+		out, err := r.API.Output(ctx, fleet.GetCommandOutputRequest{CommandId: fleet.CommandID(s.CommandId), InstanceId: fleet.NodeID(s.InstanceId), Stream: "stdout"})
+		if err == nil {
+			b, readErr := io.ReadAll(out)
+			if err := errors.Join(readErr, out.Close()); err != nil {
+				return nil, err
+			}
+			s.Did = events(string(b))
+		}
+	}
+	return s, nil
 }

@@ -1,0 +1,308 @@
+package doctor
+
+import (
+	"archive/tar"
+	"bytes"
+	"cmp"
+	"compress/gzip"
+	"context"
+	"crypto/x509"
+	"encoding/hex"
+	"encoding/json"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet/node/api/client"
+	"fleet/node/fleet"
+	"fleet/node/operator"
+	"fleet/node/system/config"
+	"fleet/node/system/service"
+)
+
+// A bundle is for somebody else's eyes. Two things keep secrets out of it: what
+// holds one (keys, gossip keys, journal, outputs, replicated state) is listed
+// and never read into it, and all that is in it passes a redactor that knows
+// the words of this host's secrets and the forms of all.
+
+const (
+	bundleLines  = 2000     // of the log
+	maxMember    = 32 << 20 // bytes of one file in it
+	maxSecret    = 64 << 10 // bytes that are read of a file with a secret
+	bundleHeader = 64       // bytes of a store's file that are shown
+)
+
+// BundleOptions describes the host that a bundle is collected from.
+type BundleOptions struct {
+	Sources     config.Sources
+	Credentials string // directory of operator credentials, whose keys are redacted
+	Socket      string // overrides the configured socket
+	Version     any    // content of version.json
+	Manager     func() (service.Manager, error)
+}
+
+// Bundle is a host's redacted diagnostic data.
+type Bundle struct {
+	Missing []string // what could not be collected, and why
+	files   []bundleFile
+	hide    redactor
+}
+
+type bundleFile struct{ name, content string }
+
+// Collect gathers a bundle. It works without an agent and with a broken configuration.
+func Collect(ctx context.Context, o BundleOptions) *Bundle {
+	b := &Bundle{}
+	cfg, err := config.Load(o.Sources)
+	if err != nil {
+		cfg = config.Default()
+		cfg.DataDir = cmp.Or(o.Sources.Flags["data-dir"], cfg.DataDir)
+	}
+	b.hide.learn(cfg.DataDir, o.Credentials)
+	b.addJSON("config.json", cfg.Values(), err)
+	b.addJSON("version.json", o.Version, nil)
+	collectAgent(ctx, b, client.OpenLocal(cmp.Or(o.Socket, cfg.Socket, config.DefaultSocket)))
+	collectData(b, cfg.DataDir)
+	collectService(ctx, b, o.Manager)
+	collectSystem(b)
+	return b
+}
+
+// add takes one file. What could not be had is noted, in the bundle too.
+func (b *Bundle) add(name string, content []byte, err error) {
+	if err != nil {
+		b.Missing = append(b.Missing, b.hide.text(name+": "+err.Error()))
+		return
+	}
+	b.files = append(b.files, bundleFile{name, b.hide.text(string(content[:min(len(content), maxMember)]))})
+}
+
+func (b *Bundle) addJSON(name string, v any, err error) {
+	var content []byte
+	if err == nil {
+		content, err = json.MarshalIndent(v, "", "  ")
+	}
+	b.add(name, append(content, '\n'), err)
+}
+
+// Write writes the bundle as a tar.gz archive.
+func (b *Bundle) Write(w io.Writer, now time.Time) error {
+	z := gzip.NewWriter(w)
+	t := tar.NewWriter(z)
+	for _, f := range append(b.files, bundleFile{"missing.txt", strings.Join(append(b.Missing, ""), "\n")}) {
+		if err := t.WriteHeader(&tar.Header{Name: "fleet/" + f.name, Mode: 0o600, Size: int64(len(f.content)), ModTime: now, Format: tar.FormatPAX}); err != nil {
+			return err
+		}
+		if _, err := io.WriteString(t, f.content); err != nil {
+			return err
+		}
+	}
+	return errors.Join(t.Close(), z.Close())
+}
+
+// collectAgent asks the running agent.
+func collectAgent(ctx context.Context, b *Bundle, local *client.Local) {
+	status, err := local.Status(ctx)
+	b.addJSON("status.json", status, err)
+	if err != nil {
+		return // it does not run: one line about that is enough
+	}
+	nodes, err := local.Nodes(ctx)
+	b.addJSON("nodes.json", nodes, err)
+	facts, err := local.RuntimeFacts(ctx)
+	b.addJSON("runtime.json", facts, err)
+	var goroutines bytes.Buffer
+	err = local.Profile(ctx, "goroutine", "debug=2", &goroutines)
+	b.add("goroutines.txt", goroutines.Bytes(), err)
+	if facts == nil || facts.PID <= 0 {
+		return
+	}
+	for _, name := range []string{"limits", "cgroup", "status"} {
+		content, err := operator.ReadPrefix(fmt.Sprintf("/proc/%d/%s", facts.PID, name), maxSecret)
+		if !errors.Is(err, fs.ErrNotExist) {
+			b.add("process/"+name, content, err)
+		}
+	}
+}
+
+// collectData looks at the data directory: names and sizes of all, the content
+// of nothing but trust.json and certificates, which are public.
+func collectData(b *Bundle, dir string) {
+	var list strings.Builder
+	err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
+		if err != nil {
+			fmt.Fprintf(&list, "%s: %v\n", path, err)
+			return nil
+		}
+		info, err := d.Info()
+		if err != nil {
+			return nil // gone since
+		}
+		rel, _ := filepath.Rel(dir, path) // it is below dir
+		if d.IsDir() && (rel == "work" || rel == "blob") {
+			entries, err := os.ReadDir(path)
+			fmt.Fprintf(&list, "%s %12s %s %s (%d entries, %v)\n", info.Mode(), "", info.ModTime().UTC().Format(time.RFC3339), rel, len(entries), err)
+			return fs.SkipDir // what commands made is theirs
+		}
+		fmt.Fprintf(&list, "%s %12d %s %s\n", info.Mode(), info.Size(), info.ModTime().UTC().Format(time.RFC3339), rel)
+		return nil
+	})
+	b.add("data.txt", []byte(list.String()), err)
+	trust, err := operator.ReadPrefix(filepath.Join(dir, "trust.json"), maxMember)
+	b.add("trust.json", trust, err)
+	for _, name := range []string{"agent", "quorum", "issuer"} {
+		content, err := operator.ReadPrefix(filepath.Join(dir, "keys", name+".crt"), maxSecret)
+		if !errors.Is(err, fs.ErrNotExist) {
+			b.add("certificates/"+name+".txt", describeCertificates(content), err)
+		}
+	}
+	var headers strings.Builder
+	for _, name := range []string{"journal", "quorum"} {
+		_ = filepath.WalkDir(filepath.Join(dir, name), func(path string, d fs.DirEntry, err error) error { // errors go into the text
+			if errors.Is(err, fs.ErrNotExist) {
+				return nil // an ordinary host has no store of the quorum
+			}
+			if err != nil {
+				fmt.Fprintf(&headers, "%s: %v\n", path, err)
+				return nil
+			}
+			if !d.Type().IsRegular() || filepath.Base(path) != "journal" && filepath.Ext(path) != ".db" {
+				return nil
+			}
+			// The first bytes are a version or a page header, no content.
+			head, err := operator.ReadPrefix(path, bundleHeader)
+			if filepath.Base(path) == "journal" {
+				head, _, _ = bytes.Cut(head, []byte("\n"))
+			}
+			fmt.Fprintf(&headers, "%s: %v\n%s\n", filepath.Base(path), err, hex.Dump(head))
+			return nil
+		})
+	}
+	b.add("headers.txt", []byte(headers.String()), nil)
+}
+
+// describeCertificates says what certificates say; other blocks are left out.
+func describeCertificates(b []byte) []byte {
+	var text strings.Builder
+	for {
+		var block *pem.Block
+		if block, b = pem.Decode(b); block == nil {
+			return []byte(text.String())
+		}
+		if block.Type != "CERTIFICATE" {
+			fmt.Fprintf(&text, "a block of type %q, which is left out\n\n", block.Type)
+			continue
+		}
+		cert, err := x509.ParseCertificate(block.Bytes)
+		if err != nil {
+			fmt.Fprintf(&text, "a damaged certificate: %v\n\n", err)
+			continue
+		}
+		fmt.Fprintf(&text, "subject    %s\nnames      %v\nissuer     %s\nserial     %s\nfrom       %s\nto         %s\nkey        %s\nauthority  %t\nSHA-256    %s\n\n",
+			cert.Subject, cert.URIs, cert.Issuer, cert.SerialNumber, cert.NotBefore.UTC().Format(time.RFC3339), cert.NotAfter.UTC().Format(time.RFC3339),
+			cert.PublicKeyAlgorithm, cert.IsCA, fleet.Sum(block.Bytes))
+	}
+}
+
+func collectService(ctx context.Context, b *Bundle, manager func() (service.Manager, error)) {
+	m, err := manager()
+	if err != nil {
+		b.add("service.json", nil, err)
+		return
+	}
+	status, err := m.Status(ctx)
+	b.addJSON("service.json", status, err)
+	if status.File != "" {
+		unit, err := operator.ReadPrefix(status.File, maxSecret)
+		b.add("service.txt", unit, err)
+	}
+	lines, err := m.Logs(ctx, bundleLines)
+	b.add("log.txt", []byte(strings.Join(append(lines, ""), "\n")), err)
+}
+
+// collectSystem takes facts of the system that are nobody's secret.
+func collectSystem(b *Bundle) {
+	for _, path := range []string{
+		"/etc/os-release", "/proc/version", "/proc/uptime", "/proc/loadavg", "/proc/meminfo", "/proc/self/mountinfo", "/proc/cgroups",
+		"/proc/sys/kernel/random/boot_id", "/proc/net/dev", "/sys/fs/selinux/enforce",
+	} {
+		content, err := operator.ReadPrefix(path, maxSecret)
+		if err == nil {
+			b.add("system/"+strings.ReplaceAll(strings.TrimPrefix(path, "/"), "/", "-"), content, nil)
+		}
+	}
+}
+
+// redactor takes secrets out of text.
+type redactor struct{ words []string }
+
+// Redacted replaces a secret in text.
+const Redacted = "[redacted]"
+
+// secretWord matches the words of a secret file; shorter ones belong to its format.
+var secretWord = regexp.MustCompile(`[A-Za-z0-9+/_=-]{16,}`)
+
+// publicWords stand beside the keys in files that hold secrets.
+var publicWords = regexp.MustCompile(`^(mi-[0-9a-f]{17}|-+(BEGIN|END)|[A-Z]+-----)`)
+
+// learn reads what must not be in the bundle: every word of the files with
+// keys. Fields of a credential that are no key are public.
+func (r *redactor) learn(dataDir, credentials string) {
+	var files []string
+	for _, pattern := range []string{
+		filepath.Join(dataDir, "keys", "*.key"), filepath.Join(dataDir, "gossip.keys"), filepath.Join(credentials, "*"),
+	} {
+		found, _ := filepath.Glob(pattern) // the patterns are right
+		files = append(files, found...)
+	}
+	for _, path := range files {
+		b, err := operator.ReadPrefix(path, maxSecret)
+		if err != nil {
+			continue // nor can anybody else read it as this user
+		}
+		var cred struct {
+			Key   string `json:"key"`
+			Fleet string `json:"fleet"`
+		}
+		if json.Unmarshal(b, &cred) == nil && cred.Fleet != "" {
+			b = []byte(cred.Key)
+		}
+		for _, word := range secretWord.FindAllString(string(b), -1) {
+			if !publicWords.MatchString(word) {
+				r.words = append(r.words, word)
+			}
+		}
+	}
+	// The longer first: a word may be a part of another.
+	slices.SortFunc(r.words, func(a, b string) int { return len(b) - len(a) })
+}
+
+// secretForms are what looks like a secret, whoever's it is.
+var secretForms = []*regexp.Regexp{
+	regexp.MustCompile(`(?s)-----BEGIN [A-Z ]*(PRIVATE|SECRET) KEY-----.*?(-----END [A-Z ]*KEY-----|$)`),
+	regexp.MustCompile(`fleet1_[A-Za-z0-9_.=-]+`), // join tokens
+	regexp.MustCompile(`AGE-SECRET-KEY-1[A-Z0-9]+`),
+	regexp.MustCompile(`(?i)\b(password|passphrase|passwd|secret|token|seed|authorization)(["']?\s*[=:]\s*)("[^"]*"|[^\s,;]+)`),
+}
+
+func (r *redactor) text(s string) string {
+	for _, word := range r.words {
+		s = strings.ReplaceAll(s, word, Redacted)
+	}
+	for i, form := range secretForms {
+		to := Redacted
+		if i == len(secretForms)-1 {
+			to = "${1}${2}" + Redacted
+		}
+		s = form.ReplaceAllString(s, to)
+	}
+	return s
+}

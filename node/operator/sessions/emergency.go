@@ -1,0 +1,80 @@
+package sessions
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"golang.org/x/crypto/ssh"
+
+	"fleet/node/api/client"
+	"fleet/node/feature/doorway"
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/transport"
+)
+
+// OpenEmergency connects directly to a host and authenticates with the root key. If
+// node is not empty, the host must have that ID. The peer is the host as its
+// certificate describes it; the certificate may have expired.
+func OpenEmergency(ctx context.Context, id fleet.ID, root identity.PrivateKey, address string, node fleet.NodeID, o Options) (_ *Session, _ *identity.Peer, err error) {
+	conn, err := transport.DialEmergency(ctx, o.Dial, address, id, node)
+	switch {
+	case errors.Is(err, transport.ErrOtherProtocol):
+		return nil, nil, fleet.Errorf(fleet.Unavailable, "the agent at %s does not support emergency access", address).
+			WithHint("if it is starting or stopping, try again; otherwise use the host's console or SSH, and upgrade fleet there")
+	case fleet.KindOf(err) == fleet.Unavailable:
+		return nil, nil, fleet.Errorf(fleet.Unavailable, "%w", err).
+			WithHint("emergency access needs a running agent and a direct connection to its port; specify the host as ADDRESS[:PORT]")
+	case err != nil:
+		return nil, nil, err
+	}
+	abort := func() { _ = conn.Close() }
+	defer context.AfterFunc(ctx, abort)()
+	defer func() {
+		if err != nil {
+			abort()
+		}
+	}()
+	s := &Session{User: cmp.Or(o.User, "root"), Conn: conn}
+	opened, reply, err := doorway.EnterEmergency(conn, root, s.User, o.Reason)
+	if err != nil {
+		return nil, nil, err
+	}
+	if s.HostKey, err = ssh.ParsePublicKey(reply.HostKey); err != nil {
+		return nil, nil, fmt.Errorf("invalid SSH host key: %w", err)
+	}
+	if err := fleet.CheckNodeName(reply.Name); err != nil {
+		return nil, nil, err
+	}
+	s.ID, s.Host = opened, reply.Name
+	return s, &conn.Peer, nil
+}
+
+// Locate looks a host up in the local agent's node list. Without such an agent or a
+// match, host is a DNS name or an address.
+func Locate(ctx context.Context, local *client.Local, file *identity.RootKeyFile, host string) (address string, _ fleet.NodeID, _ error) {
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
+	defer cancel()
+	var nodes []fleet.LocalNode
+	if status, err := local.Status(ctx); err == nil && status.FleetId == file.Fleet {
+		if list, err := local.Nodes(ctx); err == nil {
+			nodes = slices.DeleteFunc(list.Nodes, func(n fleet.LocalNode) bool { return n.InstanceId == status.InstanceId })
+		}
+		nodes = append(nodes, fleet.LocalNode{InstanceId: status.InstanceId, Name: status.Name, Address: status.Address})
+	}
+	nodes = slices.DeleteFunc(nodes, func(n fleet.LocalNode) bool {
+		return n.Name != host && n.Name != strings.TrimSuffix(host, "."+file.Name) && string(n.InstanceId) != host
+	})
+	switch len(nodes) {
+	case 0:
+		return host, "", nil
+	case 1:
+		return cmp.Or(nodes[0].Address, host), nodes[0].InstanceId, nil
+	}
+	return "", "", fleet.Errorf(fleet.Conflict, "%d hosts are named %s", len(nodes), host).WithHint("specify a node ID or an address")
+}

@@ -1,0 +1,269 @@
+// Package sessions opens, lists and ends sessions on hosts. To open one, it signs a
+// request and connects to the host while the quorum commits it. An emergency session
+// uses the root key instead and needs no quorum. Both kinds carry SSH.
+package sessions
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"strings"
+	"sync"
+	"time"
+
+	"golang.org/x/crypto/ssh"
+
+	"fleet/node/api/client"
+	"fleet/node/feature/doorway"
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/lib/sleep"
+	"fleet/node/lib/stagger"
+	"fleet/node/lib/wire"
+	"fleet/node/operator"
+	"fleet/node/operator/targets"
+	"fleet/node/spec/bind"
+	"fleet/node/ssm"
+	"fleet/node/transport"
+)
+
+const (
+	// sessionDelivery is how long the quorum tries to reach the host. Nobody waits
+	// longer at a prompt.
+	sessionDelivery = 30 * time.Second
+
+	// directPatience is how long only the host itself is tried: it may be behind a
+	// firewall that does not say so.
+	directPatience = 200 * time.Millisecond
+
+	// listenAfter is how long a session may take to begin before the fleet is asked
+	// what holds it up, and how often whether it still hears of the host.
+	listenAfter = time.Second
+)
+
+// Options describes a session to open. All fields are optional.
+type Options struct {
+	User   string // account on the host; the default is root
+	Reason string
+
+	// Qualified always removes the suffix .FLEET from the host name. Otherwise a host
+	// with the full name takes precedence.
+	Qualified bool
+
+	Dial    transport.DialFunc
+	Now     func() time.Time
+	Waiting func(host string, limit time.Duration) // called once if the session is slow to start
+}
+
+// Session is an authenticated connection to a host's SSH server. The caller closes Conn.
+type Session struct {
+	ID      fleet.CommandID
+	Host    string
+	User    string
+	Conn    net.Conn
+	HostKey ssh.PublicKey
+}
+
+// Open opens a session on a host, given by its name, its ID or NAME.FLEET.
+func Open(ctx context.Context, api *client.Client, host string, o Options) (*Session, error) {
+	name := withoutFleet(host, api.FleetName())
+	if o.Qualified {
+		host = name
+	}
+	node, err := hostNamed(ctx, api, host)
+	if name != host && fleet.KindOf(err) == fleet.NotFound {
+		node, err = hostNamed(ctx, api, name)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return o.open(ctx, api, node)
+}
+
+// withoutFleet removes the suffix .FLEET from a host name.
+func withoutFleet(host, fleetName string) string {
+	if i := len(host) - len(fleetName) - 1; i > 0 && strings.EqualFold(host[i:], "."+fleetName) {
+		return host[:i]
+	}
+	return host
+}
+
+// sessionDenied names the permission that a session needs. Voters name SendCommand,
+// which carries the request but would grant much more.
+func sessionDenied(err error, who fleet.OperatorName, user string) error {
+	if fleet.KindOf(err) != fleet.Denied || !strings.Contains(err.Error(), "may not SendCommand") {
+		return err
+	}
+	return fleet.Errorf(fleet.Denied, "operator %s may not StartSession as %s", who, user).
+		WithHint("ask for the permission StartSession:%s, or StartSession for all accounts", user)
+}
+
+// open asks the fleet for a session with a host and enters it. The quorum checks
+// that the host's name and ID belong together.
+func (o *Options) open(ctx context.Context, api *client.Client, node *fleet.NodeView) (_ *Session, err error) {
+	key, err := identity.GenerateKey()
+	if err != nil {
+		return nil, err
+	}
+	user := o.User
+	if user == "root" {
+		user = ""
+	}
+	parameters := map[string][]string{"clientKey": {key.Public().Text()}}
+	if o.Reason != "" {
+		parameters["reason"] = []string{o.Reason}
+	}
+	req := &ssm.SendCommandRequest{
+		DocumentName: doorway.Document, InstanceIds: []string{string(node.InstanceId)}, InstanceName: node.Name, Parameters: parameters,
+		TimeoutSeconds: int(sessionDelivery / time.Second), RunAs: user,
+	}
+	if err := bind.BuiltIn(req); err != nil {
+		return nil, err
+	}
+	document, err := fleet.ParseDigest(req.DocumentHash)
+	if err != nil {
+		return nil, err
+	}
+	v := &doorway.Visit{
+		Key: key, Node: node.InstanceId, Document: document, Parameters: fleet.Sum(wire.MustMarshal(wire.StringMap(parameters))),
+		Account: user, Trust: api.Trust(),
+	}
+
+	ctx, cancel := context.WithCancelCause(ctx)
+	var hearing, dialling sync.WaitGroup
+	defer hearing.Wait()
+	defer cancel(nil)
+	hearing.Go(func() { o.hear(ctx, api, node, cancel) })
+	var conn *transport.Conn
+	defer func() {
+		if err != nil && conn != nil {
+			_ = conn.Close() // the other error is the one that matters
+		}
+	}()
+	var dialErr error
+	dialling.Go(func() {
+		if conn, dialErr = o.way(ctx, api, node); dialErr == nil {
+			dialErr = v.Knock(conn)
+		}
+	})
+	var sent ssm.SendCommandResult
+	err = api.Call(ctx, "SendCommand", req, &sent)
+	if err != nil {
+		cancel(sessionDenied(err, api.Operator(), cmp.Or(user, "root")))
+	}
+	dialling.Wait()
+	if err == nil { // else the refusal ended the dialling
+		err = dialErr
+	}
+	if err != nil && ctx.Err() != nil {
+		err = context.Cause(ctx)
+	}
+	if err != nil {
+		return nil, err
+	}
+	id := fleet.CommandID(sent.Command.CommandId)
+	w, err := enter(ctx, api, id, v, conn)
+	if err != nil {
+		return nil, err
+	}
+	hostKey, err := ssh.ParsePublicKey(w.HostKey)
+	if err != nil {
+		return nil, fmt.Errorf("the key of the host's SSH server: %w", err)
+	}
+	return &Session{ID: id, Host: node.Name, User: cmp.Or(user, "root"), Conn: conn, HostKey: hostKey}, nil
+}
+
+// hear says, when a session does not begin at once, whom it waits for. It ends the
+// waiting when the fleet does not hear of the host either: that is off, most likely.
+func (o *Options) hear(ctx context.Context, api *client.Client, node *fleet.NodeView, end context.CancelCauseFunc) {
+	for n := 1; sleep.For(ctx, listenAfter); n++ {
+		silent, err := targets.Offline(ctx, api, map[fleet.NodeID]string{node.InstanceId: node.Name}, true)
+		if ctx.Err() != nil {
+			return
+		}
+		if host, ok := silent[node.InstanceId]; ok && err == nil && host.LastPing != 0 { // else this voter has only begun to listen
+			end(fleet.Errorf(fleet.Unavailable, "%s does not answer, and the fleet heard of it last at %s", node.Name, operator.Date(host.LastPing)).
+				WithHint("is it on, and its agent running? fleet node show %s", node.Name))
+			return
+		}
+		if n == 2 && o.Waiting != nil {
+			o.Waiting(node.Name, sessionDelivery)
+		}
+	}
+}
+
+// hostNamed finds one host by its name or ID, as the host that is asked knows it.
+func hostNamed(ctx context.Context, api *client.Client, name string) (*fleet.NodeView, error) {
+	var found fleet.DescribeNodesResult
+	if err := api.CallStale(ctx, "DescribeNodes", fleet.DescribeNodesRequest{Nodes: []string{name}, Brief: true}, &found); err != nil {
+		return nil, err
+	}
+	return targets.Only(found.Nodes, name)
+}
+
+// way opens a connection to the host: directly or, where that takes a moment, through
+// the quorum as well.
+func (o *Options) way(ctx context.Context, api *client.Client, node *fleet.NodeView) (*transport.Conn, error) {
+	ctx, cancel := context.WithTimeout(ctx, sessionDelivery)
+	defer cancel()
+	ways := []transport.DialFunc{o.Dial, func(ctx context.Context, _, _ string) (net.Conn, error) { return api.Reach(ctx, node.InstanceId) }}
+	conn, err := firstWay(ctx, len(ways), func(ctx context.Context, i int) (*transport.Conn, error) {
+		return transport.DialSession(ctx, ways[i], node.Address, api.Fleet(), node.InstanceId, o.Now)
+	}, func(ctx context.Context) bool {
+		var now fleet.DescribeNodesResult
+		err := api.Call(ctx, "DescribeNodes", fleet.DescribeNodesRequest{Nodes: []string{string(node.InstanceId)}}, &now)
+		return err == nil && len(now.Nodes) == 1 && now.Nodes[0].PingStatus == fleet.PingOnline
+	})
+	if err != nil {
+		return nil, fleet.Errorf(fleet.Unavailable, "no way leads to %s: %w", node.Name, err).
+			WithHint("see how the fleet reaches it: fleet node show %s", node.Name)
+	}
+	return conn, nil
+}
+
+// firstWay tries all ways until one leads there, as long as the host is heard of: when
+// a firewall has just closed its port, the quorum takes some seconds to notice, and
+// the host to open a connection instead.
+func firstWay[T any](ctx context.Context, ways int, dial func(ctx context.Context, i int) (T, error), heard func(context.Context) bool) (T, error) {
+	for {
+		conn, failures := stagger.First(ctx, ways, directPatience, func(ctx context.Context, i int, _ func()) (T, error) { return dial(ctx, i) })
+		if failures == nil {
+			return conn, nil
+		}
+		err := errors.Join(failures...)
+		if err == nil {
+			err = context.Cause(ctx) // nobody was asked
+		}
+		if ctx.Err() != nil || !heard(ctx) || !sleep.For(ctx, time.Second) {
+			return conn, err
+		}
+	}
+}
+
+// enter waits for the host's welcome. When it does not come at once, what the fleet
+// knows of the session says why.
+func enter(ctx context.Context, api *client.Client, id fleet.CommandID, v *doorway.Visit, conn *transport.Conn) (*doorway.Welcome, error) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	var listening sync.WaitGroup
+	defer listening.Wait()
+	defer cancel(nil)
+	stop := context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) }) // ends what waits, which reports it
+	listening.Go(func() {
+		if !sleep.For(ctx, listenAfter) {
+			return
+		}
+		cancel(api.Watch(ctx, fleet.WatchCommandRequest{CommandId: id}, func(ev fleet.WatchEvent) error {
+			if i := ev.Invocation; i != nil && i.Final {
+				return fleet.Errorf(fleet.Unavailable, "the session did not begin: %s", cmp.Or(i.Reason, i.StatusDetails))
+			}
+			return nil
+		}))
+	})
+	w, err := v.Enter(conn)
+	if !stop() && context.Cause(ctx) != nil {
+		return nil, context.Cause(ctx)
+	}
+	return w, err
+}

@@ -1,0 +1,182 @@
+// Package setup sets up and removes fleet on the local host: its name and address,
+// its configuration file and its service. Each change is planned first, so that
+// a front end can refuse it or ask for confirmation before anything is modified.
+package setup
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"fleet/node/api/client"
+	"fleet/node/fleet"
+	"fleet/node/lib/private"
+	"fleet/node/lib/sleep"
+	"fleet/node/operator"
+	"fleet/node/system/config"
+	"fleet/node/system/service"
+)
+
+const (
+	// ReadyTimeout is the usual time limit for a started agent to become ready.
+	ReadyTimeout = 60 * time.Second
+
+	readyPoll = 200 * time.Millisecond
+	downTime  = 5 * time.Second // of a service that was started, before it counts as failed
+	failLines = 15              // of the log, when the agent does not become ready
+)
+
+// Plan is a checked installation of the service. Make it before the host is enrolled.
+type Plan struct {
+	Manager service.Manager
+	Spec    service.Spec
+	socket  string
+	content []byte // of the configuration file that is to be written; nil for none
+	running bool   // the service runs already
+}
+
+// PlanService checks that the service can be installed and will run with cfg.
+func PlanService(ctx context.Context, manager service.Manager, spec service.Spec, cfg *config.Config) (*Plan, error) {
+	content, err := configToWrite(spec.Config, cfg)
+	if err != nil {
+		return nil, err
+	}
+	if err := manager.Check(ctx, spec); err != nil {
+		return nil, err
+	}
+	status, err := manager.Status(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if other := dataDirOf(status); other != "" && filepath.Clean(other) != filepath.Clean(cfg.DataDir) {
+		if _, err := os.Stat(filepath.Join(other, "FORMAT")); !errors.Is(err, fs.ErrNotExist) { // a host is enrolled there
+			return nil, fleet.Errorf(fleet.Conflict, "the fleet service of this host runs another data directory: %s (by %s)", other, status.Config).
+				WithHint("a host has one service: --foreground runs a second agent in this terminal; or remove the first: fleet uninstall")
+		}
+	}
+	return &Plan{Manager: manager, Spec: spec, socket: cfg.Socket, content: content, running: status.Running}, nil
+}
+
+// dataDirOf returns the service's data directory, or "" if fleet has no usable service.
+func dataDirOf(status service.Status) string {
+	if status.Installed && !status.Foreign {
+		if cfg, err := config.Load(config.Sources{File: status.Config}); err == nil {
+			return cfg.DataDir
+		}
+	}
+	return ""
+}
+
+// configToWrite is what the configuration file must say so that the service
+// runs as this command line says. A file that is there is never changed: if it
+// says otherwise, that is an error.
+func configToWrite(file string, cfg *config.Config) ([]byte, error) {
+	if _, err := os.Stat(file); errors.Is(err, fs.ErrNotExist) {
+		return cfg.EncodeChanges(), nil
+	}
+	there, err := config.Load(config.Sources{File: file, FileRequired: true})
+	if err != nil {
+		return nil, err
+	}
+	differences := cfg.Differences(there)
+	if len(differences) == 0 {
+		return nil, nil
+	}
+	var lines []string
+	for _, d := range differences {
+		where := "by default"
+		if d.OtherDeclares {
+			where = "in the file"
+		}
+		lines = append(lines, fmt.Sprintf("%s is %q by %s, %q %s", d.Key, d.Mine, d.Source, d.Other, where))
+	}
+	return nil, fleet.Errorf(fleet.Conflict, "the service reads %s, which says otherwise than this command line:\n%s", file, strings.Join(lines, "\n")).
+		WithHint("change the file, which is left as it is, or leave out what differs")
+}
+
+// Apply installs and starts the service and returns how long the agent took to become
+// ready. If it is not ready within timeout, log holds the last lines of its log.
+func (p *Plan) Apply(ctx context.Context, timeout time.Duration) (took time.Duration, log []string, err error) {
+	restart, logs := p.Manager.Commands()
+	undone := func(what string, err error) error {
+		return fleet.Errorf(fleet.KindOf(err), "the host is enrolled, but %s: %w", what, err).
+			WithHint("mend that, then: fleet agent --service")
+	}
+	if p.content != nil {
+		if err := writeConfig(p.Spec.Config, p.content); err != nil {
+			return 0, nil, undone("its configuration was not written", err)
+		}
+	}
+	if err := p.Manager.Install(ctx, p.Spec); err != nil {
+		return 0, nil, undone("the service was not installed", err)
+	}
+	start := p.Manager.Start
+	if p.running {
+		start = p.Manager.Restart
+	}
+	began := time.Now()
+	before, err := p.Manager.Status(ctx)
+	if err == nil {
+		err = start(ctx)
+	}
+	if err != nil {
+		return 0, nil, undone("the service was not started", err)
+	}
+	if err := p.awaitReady(ctx, timeout, before.Restarts); err != nil {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
+		defer cancel()
+		log, _ = p.Manager.Logs(ctx, failLines) // the hint says where the log is
+		return 0, log, fleet.Errorf(fleet.KindOf(err), "the host is enrolled and its service installed, but %w", err).
+			WithHint("%s shows the whole log; when it is mended: %s, then fleet status", logs, restart)
+	}
+	return time.Since(began), nil, nil
+}
+
+// writeConfig writes a file that is not there yet, whole or not at all.
+func writeConfig(path string, b []byte) error {
+	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+		return err
+	}
+	return private.Replace(path, b, 0o644)
+}
+
+// awaitReady returns when a voter has answered the agent. It gives up at its
+// time, and sooner when the manager says that the agent fails to start.
+func (p *Plan) awaitReady(ctx context.Context, timeout time.Duration, restarts int) error {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	local := client.OpenLocal(p.socket)
+	var answered bool
+	lastUp := time.Now() // restarting, it is down for a moment
+	for {
+		status, err := local.Status(ctx)
+		answered = answered || err == nil
+		if err == nil && status.QuorumReachable {
+			return nil
+		}
+		if s, serr := p.Manager.Status(ctx); serr == nil && err != nil {
+			if s.Running {
+				lastUp = time.Now()
+			}
+			if s.Restarts > 0 && s.Restarts != restarts || time.Since(lastUp) > downTime {
+				state := cmp.Or(s.State, "not running")
+				if s.Result != "" && s.Result != "success" {
+					state += ", " + s.Result
+				}
+				return fleet.Errorf(fleet.Unavailable, "its agent does not stay up (%s)", state)
+			}
+		}
+		if !sleep.For(ctx, readyPoll) {
+			if answered {
+				return fleet.Errorf(fleet.NoQuorum, "no voter has answered it within %s: it goes on trying", operator.Duration(timeout))
+			}
+			return fleet.Errorf(fleet.Unavailable, "its agent did not answer at %s within %s", p.socket, operator.Duration(timeout))
+		}
+	}
+}

@@ -1,0 +1,174 @@
+package setup
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"syscall"
+
+	"fleet/node/api/client"
+	"fleet/node/cluster/enrol"
+	"fleet/node/fleet"
+	"fleet/node/system/config"
+	"fleet/node/system/service"
+)
+
+// Removal is a planned uninstallation.
+type Removal struct {
+	Manager service.Manager // nil if the host has none
+	Status  service.Status
+	Paths   []string     // that the manager removes
+	Host    *enrol.Fleet // nil if the host is not enrolled
+	Left    bool         // the host has left its fleet or was removed from it
+	Voter   bool
+	Others  int    // voters besides this host
+	Data    string // directory to be removed; "" keeps it
+	Config  string // file to be removed; "" keeps it
+	socket  string
+}
+
+// PlanRemoval finds what to remove: the service, and with purge also the data and
+// the configuration. manager may be nil. sources.File defaults to the service's file.
+func PlanRemoval(ctx context.Context, manager service.Manager, sources config.Sources, purge bool) (_ *Removal, err error) {
+	r := &Removal{Manager: manager}
+	if manager != nil {
+		if r.Status, err = manager.Status(ctx); err == nil {
+			r.Paths, err = manager.Removes(ctx)
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+	sources.File = cmp.Or(sources.File, r.Status.Config, config.DefaultFile)
+	cfg, err := config.Load(sources)
+	if err != nil {
+		return nil, err
+	}
+	r.socket = cfg.Socket
+	if err := r.look(cfg.DataDir); err != nil {
+		return nil, err
+	}
+	if purge && r.Host != nil {
+		r.Data = cfg.DataDir
+	}
+	if _, err := os.Stat(sources.File); purge && err == nil {
+		r.Config = sources.File
+	}
+	return r, nil
+}
+
+// look reads what the data directory says of this host. A directory that does
+// not hold a fleet is never removed.
+func (r *Removal) look(dir string) error {
+	d, host, err := enrol.OpenDir(dir)
+	if errors.Is(err, enrol.ErrNotEnrolled) {
+		return nil
+	}
+	if r.Left = errors.Is(err, enrol.ErrLeft); err != nil && !r.Left {
+		return err
+	}
+	r.Host = host
+	gone, err := d.Gone()
+	if err != nil {
+		return err
+	}
+	r.Left = r.Left || gone != nil // it was removed: there is no row of it
+	trust, err := d.Trust(host.Root())
+	if err != nil {
+		return err
+	}
+	for _, v := range trust.Voters {
+		if v.Node == host.Node {
+			r.Voter = true
+		} else {
+			r.Others++
+		}
+	}
+	return nil
+}
+
+// Check refuses a removal that is unsafe. With force, it permits removing a voter.
+func (r *Removal) Check(ctx context.Context, force bool) error {
+	if r.Voter && !force {
+		text := "nothing can be decided any more, and the fleet cannot be changed or told to run anything"
+		if r.Others > 0 {
+			text = fmt.Sprintf("%d voters stay, of %d that count: the fleet survives the loss of one less", r.Others, r.Others+1)
+		}
+		return fleet.Errorf(fleet.Conflict, "%s votes in the quorum of %s; without it %s", r.Host.NodeName, r.Host.Name, text).
+			WithHint("take it out of the quorum first; or, if that is meant, --force")
+	}
+	if r.Status.Foreign {
+		return fleet.Errorf(fleet.Conflict, "fleet did not write the service file %s", r.Status.File).
+			WithHint("systemctl disable --now fleet, and remove the file; then again")
+	}
+	if r.Status.Running {
+		return nil
+	}
+	if _, err := client.OpenLocal(r.socket).Status(ctx); err == nil {
+		return fleet.Errorf(fleet.Conflict, "an agent that is not the service runs on this host: it answers at %s", r.socket).
+			WithHint("stop it first")
+	}
+	return nil
+}
+
+// Apply performs the removal. Call Check first.
+func (r *Removal) Apply(ctx context.Context) error {
+	if r.Manager != nil {
+		if err := r.Manager.Uninstall(ctx); err != nil {
+			return err
+		}
+	}
+	if r.Data != "" {
+		// FORMAT last: what is left of a directory that could not be removed
+		// whole can still be recognised and removed by doing this again.
+		if err := removeTree(r.Data, "FORMAT", "fleet.json", "trust.json"); err != nil {
+			return fmt.Errorf("remove the data directory: %w", err)
+		}
+	}
+	if r.Config != "" {
+		if err := os.Remove(r.Config); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return fmt.Errorf("remove the configuration: %w", err)
+		}
+		_ = os.Remove(filepath.Dir(r.Config)) // if nothing else is in it
+	}
+	return nil
+}
+
+// removeTree removes a directory, the named files of it last. A directory that
+// something is mounted on stays, empty.
+func removeTree(dir string, last ...string) error {
+	entries, err := os.ReadDir(dir)
+	if err != nil {
+		return err
+	}
+	for _, entry := range entries {
+		if !slices.Contains(last, entry.Name()) {
+			if err := os.RemoveAll(filepath.Join(dir, entry.Name())); err != nil {
+				return err
+			}
+		}
+	}
+	for _, name := range slices.Backward(last) {
+		if err := os.Remove(filepath.Join(dir, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+	}
+	if err := os.Remove(dir); err != nil && !errors.Is(err, syscall.EBUSY) {
+		return err
+	}
+	return nil
+}
+
+// DisableService stops and disables the service if it runs dataDir, and reports whether it does.
+func DisableService(ctx context.Context, manager service.Manager, dataDir string) (bool, error) {
+	status, err := manager.Status(ctx)
+	if dir := dataDirOf(status); err != nil || dir == "" || filepath.Clean(dir) != filepath.Clean(dataDir) {
+		return false, err
+	}
+	return true, manager.Disable(context.WithoutCancel(ctx)) // the host has left
+}
