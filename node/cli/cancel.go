@@ -9,14 +9,11 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
-	"time"
 
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
-	"fleet/node/lib/sleep"
 	"fleet/node/operator/run"
 	"fleet/node/spec/nodeset"
 	"fleet/node/ssm"
@@ -112,48 +109,12 @@ func have(hosts int) string {
 	return fmt.Sprintf("%d hosts have", hosts)
 }
 
-// cancelNotice is how long a cancel may take before the wait is explained.
-const cancelNotice = 3 * time.Second
-
 // awaitCancelled waits until these targets, or all, have ended.
 func (e *env) awaitCancelled(ctx context.Context, api *client.Client, id fleet.CommandID, nodes []fleet.NodeID) error {
-	over := errors.New("over")
-	waiting := map[fleet.NodeID]bool{}
-	for _, n := range nodes {
-		waiting[n] = true
-	}
-	var mu sync.Mutex // guards a
-	a := newAnswers(id)
-	var notice sync.WaitGroup
-	defer notice.Wait()
-	ctx, stop := context.WithCancel(ctx)
-	defer stop()
-	notice.Go(func() {
-		if sleep.For(ctx, cancelNotice) {
-			mu.Lock()
-			defer mu.Unlock()
-			fmt.Fprintf(e.err, "waiting for %s to confirm; an offline host is notified when it reconnects (Ctrl-C only stops the wait)\n",
-				escapeCell(firstOf(nodeset.Fold(a.missing()), "the hosts")))
-		}
+	return run.AwaitCancelled(ctx, api, id, nodes, func(missing []string) {
+		fmt.Fprintf(e.err, "waiting for %s to confirm; an offline host is notified when it reconnects (Ctrl-C only stops the wait)\n",
+			escapeCell(firstOf(nodeset.Fold(missing), "the hosts")))
 	})
-	err := api.Watch(ctx, fleet.WatchCommandRequest{CommandId: id}, func(ev fleet.WatchEvent) error {
-		mu.Lock()
-		defer mu.Unlock()
-		if i := ev.Invocation; i != nil && (len(nodes) == 0 || waiting[i.InstanceId]) {
-			a.add(ev)
-		}
-		if ev.Invocation != nil && ev.Invocation.Final {
-			delete(waiting, ev.Invocation.InstanceId)
-		}
-		if len(nodes) > 0 && len(waiting) == 0 {
-			return over
-		}
-		return nil
-	})
-	if errors.Is(err, over) {
-		return nil
-	}
-	return err
 }
 
 // writeStates writes what became of a command, the hosts of one fate together.

@@ -1,8 +1,6 @@
 package cli
 
 import (
-	"context"
-	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -73,7 +71,7 @@ Examples:
 Exit codes: 0 all succeeded, 1 the request failed or the waiting ended,
 2 some hosts did not succeed, 3 no quorum, 4 not allowed, 5 output is missing, 64 usage`,
 				Flags: flags(answerFlags(), outputFlag(), clientFlags(), waitFlag()),
-			}, 1, 1, e.commandAttach),
+			}, 1, 1, e.commandOutput),
 			leaf(&cli.Command{
 				Name: "output", ArgsUsage: "COMMAND [NODE...]", Usage: "show what the hosts wrote",
 				Description: `Without a NODE it shows the answers of all hosts as "fleet run" does, and waits
@@ -251,35 +249,7 @@ func (e *env) commandText(w io.Writer, d *run.Detail) {
 	case cmd.CompletedCount > 0:
 		fmt.Fprintf(e.err, "output: fleet command output %s\n", cmd.CommandId)
 	}
-	e.writeFailures(e.err, answersOfDetail(d))
-}
-
-// answers is the final states as run has them, without output.
-func answersOfDetail(d *run.Detail) *answers {
-	a := newAnswers(fleet.CommandID(d.Command.CommandId))
-	a.counts.TargetCount = d.Command.TargetCount
-	for _, i := range d.CommandInvocations {
-		if run.IsFinal(i.Status) {
-			a.add(fleet.WatchEvent{Invocation: &fleet.InvocationEvent{InstanceId: fleet.NodeID(i.InstanceId), Name: i.InstanceName,
-				Status: i.Status, StatusDetails: i.StatusDetails, Reason: i.TraceOutput, Final: true}})
-		}
-	}
-	return a
-}
-
-func (e *env) commandAttach(c *cli.Context) error {
-	if err := checkAnswerFlags(c); err != nil {
-		return err
-	}
-	if err := run.CheckID(c.Args().First()); err != nil {
-		return err
-	}
-	api, id, end, err := e.reachCommand(c)
-	if err != nil {
-		return err
-	}
-	defer end()
-	return e.follow(c, api, newAnswers(id))
+	e.writeFailures(e.err, d.Answers())
 }
 
 func (e *env) commandOutput(c *cli.Context) error {
@@ -360,43 +330,17 @@ func (e *env) writeOutput(c *cli.Context, api *client.Client, id fleet.CommandID
 	if c.Bool("stderr") {
 		req.Stream = fleet.StreamStderr
 	}
-	out, err := api.Output(c.Context, req)
+	kept, total, err := run.Copy(c.Context, api, req, w)
 	if err != nil {
 		return err
-	}
-	defer out.Close() //nolint:errcheck // nothing is written
-	kept, err := io.Copy(w, counted{out})
-	var read readError
-	switch {
-	case errors.As(err, &read) && c.Context.Err() != nil:
-		return context.Cause(c.Context)
-	case errors.As(err, &read):
-		return fleet.Errorf(fleet.Unavailable, "the output ended early: %w", err).WithHint("try again")
-	case err != nil:
-		return err // of writing
 	}
 	if w, ok := w.(interface{ flush() error }); ok {
 		if err := w.flush(); err != nil {
 			return err
 		}
 	}
-	if uint64(kept) < out.Total {
-		fmt.Fprintf(e.err, "%s: kept %s of %s\n", escapeCell(n.Name), size(uint64(kept)), size(out.Total))
+	if kept < total {
+		fmt.Fprintf(e.err, "%s: kept %s of %s\n", escapeCell(n.Name), size(kept), size(total))
 	}
 	return nil
 }
-
-// counted marks the errors of reading, to tell them from those of writing.
-type counted struct{ io.Reader }
-
-func (c counted) Read(b []byte) (int, error) {
-	n, err := c.Reader.Read(b)
-	if err != nil && !errors.Is(err, io.EOF) {
-		err = readError{err}
-	}
-	return n, err
-}
-
-type readError struct{ error }
-
-func (r readError) Unwrap() error { return r.error }

@@ -9,7 +9,6 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -276,30 +275,30 @@ func TestInterruptOnATerminal(t *testing.T) {
 
 func TestProgressText(t *testing.T) {
 	a := newAnswers("c")
-	a.counts = fleet.CommandEvent{TargetCount: 200, CompletedCount: 50, ErrorCount: 2, InProgressCount: 30}
-	a.expected = map[fleet.NodeID]string{"mi-1": "web1", "mi-2": "web2"}
+	a.Counts = fleet.CommandEvent{TargetCount: 200, CompletedCount: 50, ErrorCount: 2, InProgressCount: 30}
+	a.Expected = map[fleet.NodeID]string{"mi-1": "web1", "mi-2": "web2"}
 	now := time.Unix(1000, 0)
 	if got, want := progressText(a, 10*time.Second, now), "50 of 200 done, 2 failed, 30 running, 10s (5.0/s, about 30s left), waiting for web[1-2]"; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
-	a.counts = fleet.CommandEvent{TargetCount: 3, CompletedCount: 1}
+	a.Counts = fleet.CommandEvent{TargetCount: 3, CompletedCount: 1}
 	if got, want := progressText(a, 100*time.Millisecond, now), "1 of 3 done, 0.1s, waiting for web[1-2]"; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
 	// Two are down.
-	a.counts = fleet.CommandEvent{TargetCount: 4, CompletedCount: 1, InProgressCount: 1, GivenUp: fleet.InstantOf(now.Add(140 * time.Second).UnixNano())}
+	a.Counts = fleet.CommandEvent{TargetCount: 4, CompletedCount: 1, InProgressCount: 1, GivenUp: fleet.InstantOf(now.Add(140 * time.Second).UnixNano())}
 	if got, want := progressText(a, 10*time.Second, now), "1 of 4 done, 1 running, 10s, 2 not reached, given up in 80s, waiting for web[1-2]"; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
-	a.counts = fleet.CommandEvent{TargetCount: 40, CompletedCount: 12, ErrorCount: 1, InProgressCount: 3, ReleasedCount: 1, StagedCount: 24}
-	a.open = map[fleet.NodeID]fleet.InvocationEvent{
+	a.Counts = fleet.CommandEvent{TargetCount: 40, CompletedCount: 12, ErrorCount: 1, InProgressCount: 3, ReleasedCount: 1, StagedCount: 24}
+	a.Open = map[fleet.NodeID]fleet.InvocationEvent{
 		"a": {Name: "web1", StatusDetails: "InProgress"}, "b": {Name: "web2", StatusDetails: "Released"}, "c": {Name: "web3", StatusDetails: "Staged"},
 	}
 	if got, want := progressText(a, time.Minute, now), "12 of 40 done, 1 failed, 3 running, 1 to begin, 24 waiting for their turn, 60s (0.2/s, about 2m left), waiting for web[1-2]"; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
-	a.counts = fleet.CommandEvent{TargetCount: 40, CompletedCount: 38, ErrorCount: 3, InProgressCount: 2, TerminatedCount: 20}
-	delete(a.open, "c")
+	a.Counts = fleet.CommandEvent{TargetCount: 40, CompletedCount: 38, ErrorCount: 3, InProgressCount: 2, TerminatedCount: 20}
+	delete(a.Open, "c")
 	if got, want := progressText(a, time.Minute, now), "38 of 40 done, 3 failed, 2 running, stopped after too many errors"; !strings.HasPrefix(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}
@@ -345,26 +344,6 @@ func TestParseWhen(t *testing.T) {
 	}
 	if got, err := parseWhen("until", "yesterday", now, true); err != nil || got.UTC().Format(time.RFC3339) != "2026-07-06T22:00:00Z" {
 		t.Errorf("until yesterday: %v, %v", got, err)
-	}
-}
-
-func TestEachLine(t *testing.T) {
-	long := strings.Repeat("x", maxGrepLine)
-	for _, c := range []struct {
-		in   string
-		want []string
-	}{
-		{"", nil}, {"a", []string{"1a"}}, {"a\n\nb\n", []string{"1a", "2", "3b"}}, {long + "y\nz", []string{"1" + long, "1y", "2z"}},
-		{long + "\nz\n", []string{"1" + long, "2z"}},
-	} {
-		var got []string
-		err := eachLine(strings.NewReader(c.in), func(n int, line []byte) error {
-			got = append(got, fmt.Sprintf("%d%s", n, line))
-			return nil
-		})
-		if err != nil || !slices.Equal(got, c.want) {
-			t.Errorf("%.20q: got %.60q, %v", c.in, got, err)
-		}
 	}
 }
 

@@ -13,7 +13,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"unicode/utf8"
 
 	"github.com/urfave/cli/v2"
 
@@ -94,7 +93,7 @@ func (e *env) export(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	a, err := present(c, api, id)
+	a, err := run.Present(c.Context, api, id)
 	if err != nil {
 		return err
 	}
@@ -108,7 +107,7 @@ func (e *env) export(c *cli.Context) error {
 		return err
 	}
 	if path != "-" {
-		fmt.Fprintf(e.err, "%s: %s of %d\n", path, count(len(a.final), "host"), a.counts.TargetCount)
+		fmt.Fprintf(e.err, "%s: %s of %d\n", path, count(len(a.Final), "host"), a.Counts.TargetCount)
 	}
 	if x.incomplete {
 		return exitError(ExitSome)
@@ -122,61 +121,16 @@ type exporter struct {
 	c          *cli.Context
 	api        *client.Client
 	detail     *run.Detail
-	answers    *answers
+	answers    *run.Answers
 	incomplete bool // some output could not be read
 }
 
-// whole is all that was kept of one stream. What cannot be read is said, and
-// the beginning taken, which is there.
-func (x *exporter) whole(i fleet.InvocationEvent, stream string) ([]byte, error) {
-	text := i.Stdout
-	if stream == fleet.StreamStderr {
-		text = i.Stderr
-	}
-	if !text.Truncated && i.OutputError == "" {
-		return []byte(streamText(text)), nil
-	}
-	b, err := x.read(i, stream)
-	switch kind := fleet.KindOf(err); {
-	case err == nil:
-		return b, nil
-	case x.c.Context.Err() != nil, kind == fleet.NoQuorum, kind == fleet.Denied, kind == fleet.Unauthenticated:
-		return nil, err
-	}
-	x.incomplete = true
-	fmt.Fprintf(x.env.err, "%s: %s not read: %s\n", escapeCell(firstOf(i.Name, string(i.InstanceId))), stream, escapeCell(err.Error()))
-	return []byte(streamText(text)), nil
-}
-
-func (x *exporter) read(i fleet.InvocationEvent, stream string) ([]byte, error) {
-	out, err := x.api.Output(x.c.Context, fleet.GetCommandOutputRequest{
-		CommandId: x.answers.command, InstanceId: i.InstanceId, Stream: stream,
-	})
-	if err != nil {
-		return nil, err
-	}
-	defer out.Close() //nolint:errcheck // nothing is written
-	b, err := io.ReadAll(out)
-	if err != nil {
-		return nil, fleet.Errorf(fleet.Unavailable, "the output ended early: %w", err)
-	}
-	return b, nil
-}
-
-// full is an invocation with its whole output.
+// full is an invocation with its whole output. What cannot be read is said.
 func (x *exporter) full(i fleet.InvocationEvent) (fleet.InvocationEvent, error) {
-	for stream, text := range map[string]*fleet.OutputText{fleet.StreamStdout: &i.Stdout, fleet.StreamStderr: &i.Stderr} {
-		b, err := x.whole(i, stream)
-		if err != nil {
-			return i, err
-		}
-		text.Text, text.Bytes = string(b), nil
-		if !utf8.Valid(b) {
-			text.Text, text.Bytes = "", b
-		}
-		text.Truncated = uint64(len(b)) < text.Total
-	}
-	return i, nil
+	return run.Whole(x.c.Context, x.api, x.answers.Command, i, func(stream string, err error) {
+		x.incomplete = true
+		fmt.Fprintf(x.env.err, "%s: %s not read: %s\n", escapeCell(firstOf(i.Name, string(i.InstanceId))), stream, escapeCell(err.Error()))
+	})
 }
 
 // file writes json or csv, host by host: all together may be more than memory.
@@ -207,7 +161,7 @@ func (x *exporter) json(w io.Writer) error {
 	if _, err := fmt.Fprintf(w, "{\"Command\":%s,\n\"Invocations\":[", escapeJSON(string(cmd))); err != nil {
 		return err
 	}
-	for n, i := range x.answers.sorted() {
+	for n, i := range x.answers.Sorted() {
 		i, err := x.full(i)
 		if err != nil {
 			return err
@@ -231,14 +185,14 @@ func (x *exporter) json(w io.Writer) error {
 func (x *exporter) csv(w io.Writer) error {
 	out := csv.NewWriter(w)
 	rows := [][]string{{"command", "node", "id", "status", "details", "exit_code", "reason", "started", "ended", "stdout", "stderr"}}
-	for _, i := range x.answers.sorted() {
+	for _, i := range x.answers.Sorted() {
 		i, err := x.full(i)
 		if err != nil {
 			return err
 		}
 		rows = append(rows, []string{
-			string(x.answers.command), i.Name, string(i.InstanceId), i.Status, i.StatusDetails, strconv.Itoa(i.ResponseCode), i.Reason,
-			date(i.Started), date(i.Ended), streamText(i.Stdout), streamText(i.Stderr),
+			string(x.answers.Command), i.Name, string(i.InstanceId), i.Status, i.StatusDetails, strconv.Itoa(i.ResponseCode), i.Reason,
+			date(i.Started), date(i.Ended), run.Text(i.Stdout), run.Text(i.Stderr),
 		})
 		if err := writeRows(out, rows); err != nil {
 			return err
@@ -295,27 +249,24 @@ func (x *exporter) directory(path string) error {
 		Invocations []entry `json:"Invocations"`
 	}{x.detail.Command, []entry{}}
 	taken := map[string]bool{}
-	for _, i := range x.answers.sorted() {
+	for _, i := range x.answers.Sorted() {
 		name := fileName(i.Name)
 		if lower := strings.ToLower(name); name == "" || taken[lower] {
 			name += "." + fileName(string(i.InstanceId))
 		}
 		taken[strings.ToLower(name)] = true
+		i, err := x.full(i)
+		if err != nil {
+			return err
+		}
 		en := entry{InvocationEvent: i, OutFile: name + ".out"}
-		for stream, file := range map[string]string{fleet.StreamStdout: name + ".out", fleet.StreamStderr: name + ".err"} {
-			b, err := x.whole(i, stream)
-			if err == nil && stream == fleet.StreamStderr && len(b) == 0 {
-				continue
-			}
-			if err == nil {
-				err = writeNew(root, file, b)
-			}
-			if err != nil {
-				return err
-			}
-			if stream == fleet.StreamStderr {
-				en.ErrFile = file
-			}
+		err = writeNew(root, en.OutFile, []byte(run.Text(i.Stdout)))
+		if text := run.Text(i.Stderr); err == nil && text != "" {
+			en.ErrFile = name + ".err"
+			err = writeNew(root, en.ErrFile, []byte(text))
+		}
+		if err != nil {
+			return err
 		}
 		for _, o := range []*fleet.OutputText{&en.Stdout, &en.Stderr} {
 			o.Text, o.Bytes, o.Truncated = "", nil, false

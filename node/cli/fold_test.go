@@ -22,9 +22,9 @@ func event(i int, name, details string, code int, stdout, stderr string) fleet.W
 func answersOf(events ...fleet.WatchEvent) *answers {
 	a := newAnswers("6d5f0c9e-2b1f-4d39-9f2e-6a1c4f6f1d0b")
 	for _, e := range events {
-		a.add(e)
+		a.Add(e)
 	}
-	a.counts.TargetCount = len(a.final)
+	a.Counts.TargetCount = len(a.Final)
 	return a
 }
 
@@ -90,18 +90,9 @@ func TestFoldedAnswers(t *testing.T) {
 			var out bytes.Buffer
 			w.writeFolded(&out, tt.all, false)
 			fmt.Fprintln(&out, "--")
-			fmt.Fprintln(&out, tt.all.totals())
-			w.writeFailures(&out, tt.all)
+			fmt.Fprintln(&out, tt.all.Totals())
+			w.writeFailures(&out, tt.all.Answers)
 			golden(t, "answers/"+tt.name+".txt", out.String())
 		})
-	}
-}
-
-// Every state that can end a host's part has an advice.
-func TestRemedies(t *testing.T) {
-	for s := fleet.Pending; s.Valid(); s++ {
-		if _, ok := remedies[s.Details()]; ok != (s.Final() && s != fleet.Success) {
-			t.Errorf("%v: advice is %v", s, ok)
-		}
 	}
 }

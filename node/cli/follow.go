@@ -23,7 +23,6 @@ import (
 	"fleet/node/operator/targets"
 	"fleet/node/spec/nodeset"
 	"fleet/node/ssm"
-	"fleet/raftfsm/entry"
 )
 
 // send sends a command and follows it, unless --detach is given.
@@ -39,9 +38,9 @@ func (e *env) send(c *cli.Context, api *client.Client, command *run.Command) err
 		}})
 	}
 	a := newAnswers(fleet.CommandID(sent.CommandId))
-	a.sent, a.expected = true, map[fleet.NodeID]string{}
+	a.sent, a.Expected = true, map[fleet.NodeID]string{}
 	for _, n := range command.Nodes {
-		a.expected[n.InstanceId] = firstOf(n.Name, string(n.InstanceId))
+		a.Expected[n.InstanceId] = firstOf(n.Name, string(n.InstanceId))
 	}
 	return e.follow(c, api, a)
 }
@@ -119,7 +118,7 @@ func (e *env) follow(c *cli.Context, api *client.Client, a *answers) error {
 	v := &viewer{env: e, c: c, api: api, a: a, raw: c.Bool("raw") && !e.outTTY, table: c.String("output") == formTable, stream: c.Bool("no-fold"), quiet: c.Bool("quiet")}
 	began := e.now()
 	v.progress = e.newProgress(v.table && !v.quiet, began)
-	req := fleet.WatchCommandRequest{CommandId: a.command, Output: true}
+	req := fleet.WatchCommandRequest{CommandId: a.Command, Output: true}
 	if c.Bool("live") {
 		v.live = &liveOutput{out: e.out, err: e.err, raw: v.raw, begun: map[string]*bytes.Buffer{}}
 		req.Live, req.Output = &fleet.LiveOutput{}, false
@@ -134,7 +133,12 @@ func (e *env) follow(c *cli.Context, api *client.Client, a *answers) error {
 	ctx, stop := context.WithCancelCause(context.WithoutCancel(c.Context))
 	defer stop(nil)
 	ended := make(chan error, 1)
-	go func() { ended <- e.watch(ctx, api, req, v.live != nil, v.event) }()
+	older := func() {
+		if v.live != nil {
+			fmt.Fprintln(e.err, "no live output: the voter that answers runs an older fleet; answers come when hosts are done")
+		}
+	}
+	go func() { ended <- run.Watch(ctx, api, req, older, v.event) }()
 	if !v.quiet {
 		v.asking.Go(func() { v.explainWait(ctx) })
 	}
@@ -146,36 +150,36 @@ func (e *env) follow(c *cli.Context, api *client.Client, a *answers) error {
 		err = nil
 	}
 	v.progress.clear()
-	if err != nil && a.counts.TargetCount == 0 {
+	if err != nil && a.Counts.TargetCount == 0 {
 		return e.leftBehind(a, err) // nothing has come
 	}
 	if !v.table {
-		for id, i := range a.final {
-			a.final[id] = a.full(i)
-			a.part = a.part || a.final[id].Stdout.Truncated || a.final[id].Stderr.Truncated
+		for id, i := range a.Final {
+			a.Final[id] = a.full(i)
+			a.part = a.part || a.Final[id].Stdout.Truncated || a.Final[id].Stderr.Truncated
 		}
 	}
-	if v.quiet && err == nil && a.counts.SuccessCount == a.counts.TargetCount {
+	if v.quiet && err == nil && a.Counts.SuccessCount == a.Counts.TargetCount {
 		return nil
 	}
-	for id, i := range a.final {
+	for id, i := range a.Final {
 		a.written[id] = a.written[id] || v.quiet && i.Status == "Success"
 	}
 	printErr := e.print(c, result{
-		value: runResult{Command: a.counts, Invocations: a.sorted(), OutputCut: a.outputCut()}, names: []string{string(a.command)},
+		value: runResult{Command: a.Counts, Invocations: a.Sorted(), OutputCut: a.OutputCut()}, names: []string{string(a.Command)},
 		table: func(w io.Writer) {
 			v.write()
-			fmt.Fprintf(e.err, "%s, %s\n", a.totals(), short(e.now().Sub(began)))
+			fmt.Fprintf(e.err, "%s, %s\n", a.Totals(), short(e.now().Sub(began)))
 			if late {
-				fmt.Fprintf(e.err, "not reached in time, and not to begin any more: %s\n  the last word on that: fleet command show %s\n", escapeCell(v.told), a.command)
-			} else if missing := a.missing(); err != nil && len(missing) > 0 {
+				fmt.Fprintf(e.err, "not reached in time, and not to begin any more: %s\n  the last word on that: fleet command show %s\n", escapeCell(v.told), a.Command)
+			} else if missing := a.Missing(); err != nil && len(missing) > 0 {
 				text := nodeset.Fold(missing)
-				if others := a.counts.TargetCount - len(a.final) - len(missing); others > 0 {
+				if others := a.Counts.TargetCount - len(a.Final) - len(missing); others > 0 {
 					text += fmt.Sprintf(" and %d that did not begin", others)
 				}
 				fmt.Fprintf(e.err, "no answer yet: %s\n", escapeCell(text))
 			}
-			e.writeFailures(e.err, a)
+			e.writeFailures(e.err, a.Answers)
 		},
 	})
 	switch {
@@ -183,7 +187,7 @@ func (e *env) follow(c *cli.Context, api *client.Client, a *answers) error {
 		return printErr
 	case err != nil:
 		return e.leftBehind(a, err)
-	case a.counts.SuccessCount < a.counts.TargetCount:
+	case a.Counts.SuccessCount < a.Counts.TargetCount:
 		return exitError(ExitSome)
 	case a.part:
 		return exitError(ExitPart)
@@ -195,7 +199,7 @@ func (e *env) follow(c *cli.Context, api *client.Client, a *answers) error {
 func (v *viewer) event(ev fleet.WatchEvent) error {
 	v.screen.Lock()
 	defer v.screen.Unlock()
-	v.a.add(ev)
+	v.a.Add(ev)
 	if ev.Output != nil || ev.Invocation != nil {
 		v.heard = v.now()
 	}
@@ -209,7 +213,7 @@ func (v *viewer) event(ev fleet.WatchEvent) error {
 		v.progress.clear()
 		v.live.take(ev.Output)
 	case ev.Output != nil:
-		v.a.hear(ev.Output)
+		v.a.Hear(ev.Output)
 	case v.live != nil && done:
 		v.progress.clear()
 		v.live.end(i)
@@ -239,19 +243,19 @@ func (v *viewer) write() {
 	switch {
 	case v.c.Bool("diff"):
 		v.writeDiff(v.out, v.a, v.raw)
-	case !v.outTTY && !v.stream && v.live == nil && v.a.counts.TargetCount == 1:
+	case !v.outTTY && !v.stream && v.live == nil && v.a.Counts.TargetCount == 1:
 		v.writePlain(v.a, v.raw)
 	default:
 		v.writeFolded(v.out, v.a, v.raw)
 	}
-	for id := range v.a.final {
+	for id := range v.a.Final {
 		v.a.written[id] = true
 	}
 }
 
 // whole fetches what was kept of an answer's output.
 func (v *viewer) whole(i fleet.InvocationEvent) fleet.InvocationEvent {
-	x := &exporter{env: v.env, c: v.c, api: v.api, answers: v.a}
+	x := &exporter{env: v.env, c: v.c, api: v.api, answers: v.a.Answers}
 	full, err := x.full(i)
 	if v.a.part = v.a.part || x.incomplete || err != nil; err != nil {
 		fmt.Fprintf(v.err, "%s: %s\n", escapeCell(i.Name), escapeCell(err.Error()))
@@ -273,7 +277,7 @@ func (v *viewer) await(ctx context.Context, ended <-chan error, stop context.Can
 			v.screen.Lock()
 			v.progress.show(v.a, v.now())
 			v.askLost(ctx, silent)
-			if left := v.a.counts.TargetCount - v.a.counts.CompletedCount; v.lost > 0 && left == v.lost && !v.api.Time().Before(reachBy(v.a.counts)) {
+			if left := v.a.Counts.TargetCount - v.a.Counts.CompletedCount; v.lost > 0 && left == v.lost && !v.api.Time().Before(run.ReachBy(v.a.Counts)) {
 				stop(errNotReached)
 			}
 			v.screen.Unlock()
@@ -285,7 +289,7 @@ func (v *viewer) await(ctx context.Context, ended <-chan error, stop context.Can
 			// While somebody thinks, nothing is written over the question.
 			v.screen.Lock()
 			next := v.whatNow(v.c, v.a, context.Cause(interrupt), v.progress, func(ctx context.Context) error {
-				return run.Cancel(ctx, v.api, v.a.command, nil)
+				return run.Cancel(ctx, v.api, v.a.Command, nil)
 			})
 			v.screen.Unlock()
 			if next == nil {
@@ -304,9 +308,6 @@ func (v *viewer) await(ctx context.Context, ended <-chan error, stop context.Can
 // holds by every clock of the fleet, which is a minute that nobody has to sit out.
 var errNotReached = errors.New("not reached in time")
 
-// reachBy is until when a host has to be reached.
-func reachBy(c fleet.CommandEvent) time.Time { return time.Unix(0, c.GivenUp.Nanos()).Add(-entry.Skew) }
-
 // askEvery is how often it is asked whether those that are waited for are lost.
 const askEvery = 5 * time.Second
 
@@ -314,23 +315,23 @@ const askEvery = 5 * time.Second
 // it, whether those are lost. One that is there and does not take it is waited for
 // longer: the log will say why.
 func (v *viewer) askLost(ctx context.Context, found chan<- map[fleet.NodeID]fleet.NodeView) {
-	now, n := v.now(), v.a.counts
+	now, n := v.now(), v.a.Counts
 	away := n.TargetCount - n.CompletedCount
 	if n.TargetCount == 0 || away == 0 || n.InProgressCount+n.CancellingCount+n.StagedCount+n.ReleasedCount > 0 ||
-		len(v.a.final) < n.CompletedCount || !v.asked.IsZero() && now.Sub(v.asked) < askEvery {
+		len(v.a.Final) < n.CompletedCount || !v.asked.IsZero() && now.Sub(v.asked) < askEvery {
 		return
 	}
 	v.asked = now
-	late := v.api.Time().After(reachBy(n))
+	late := v.api.Time().After(run.ReachBy(n))
 	var names map[fleet.NodeID]string
-	if v.a.expected != nil {
-		names = v.a.away()
+	if v.a.Expected != nil {
+		names = v.a.Away()
 	}
 	v.asking.Go(func() {
 		ctx, cancel := context.WithTimeout(ctx, askEvery)
 		defer cancel()
 		if names == nil {
-			names = run.Pending(ctx, v.api, v.a.command)
+			names = run.Pending(ctx, v.api, v.a.Command)
 		}
 		if len(names) != away {
 			return
@@ -349,7 +350,7 @@ func (v *viewer) askLost(ctx context.Context, found chan<- map[fleet.NodeID]flee
 func (v *viewer) tellLost(lost map[fleet.NodeID]fleet.NodeView) {
 	var names []string
 	for id, n := range lost {
-		if _, answered := v.a.final[id]; answered {
+		if _, answered := v.a.Final[id]; answered {
 			return // it came back
 		}
 		names = append(names, firstOf(n.Name, string(id)))
@@ -357,7 +358,7 @@ func (v *viewer) tellLost(lost map[fleet.NodeID]fleet.NodeView) {
 	text := nodeset.Fold(names)
 	v.lost = len(lost)
 	known := text == v.told
-	until := reachBy(v.a.counts)
+	until := run.ReachBy(v.a.Counts)
 	left := until.Sub(v.api.Time())
 	if v.told = text; known || left <= 0 || !v.table || v.quiet {
 		return
@@ -381,10 +382,10 @@ func (e *env) whatNow(c *cli.Context, a *answers, cause error, p *progress,
 	}
 	p.clear()
 	so := "no answer yet"
-	if a.counts.TargetCount > 0 {
-		so = a.totals()
+	if a.Counts.TargetCount > 0 {
+		so = a.Totals()
 	}
-	fmt.Fprintf(e.err, "\n%s: fleet command attach %s\n[d]etach (it goes on), [c]ancel, or continue waiting? [d/c/Enter] ", so, a.command)
+	fmt.Fprintf(e.err, "\n%s: fleet command attach %s\n[d]etach (it goes on), [c]ancel, or continue waiting? [d/c/Enter] ", so, a.Command)
 	answer, err := bufio.NewReader(io.LimitReader(e.in, 64)).ReadString('\n')
 	answer = strings.ToLower(strings.TrimSpace(answer))
 	switch {
@@ -403,8 +404,8 @@ func (e *env) whatNow(c *cli.Context, a *answers, cause error, p *progress,
 
 // leftBehind explains a wait that ended before the command did.
 func (e *env) leftBehind(a *answers, err error) error {
-	if a.sent || a.counts.TargetCount > 0 {
-		fmt.Fprintf(e.err, "the command goes on; wait for it again: fleet command attach %s\n", a.command)
+	if a.sent || a.Counts.TargetCount > 0 {
+		fmt.Fprintf(e.err, "the command goes on; wait for it again: fleet command attach %s\n", a.Command)
 	}
 	if errors.Is(err, context.Canceled) {
 		return exitError(ExitFailed)
@@ -470,21 +471,21 @@ const saysWhy = 5 * time.Second
 // progressText is how far it is, how fast, and until when: the rest at the rate
 // so far, which says something once a few have answered.
 func progressText(a *answers, elapsed time.Duration, now time.Time) string {
-	done, all := a.counts.CompletedCount, a.counts.TargetCount
+	done, all := a.Counts.CompletedCount, a.Counts.TargetCount
 	text := fmt.Sprintf("%d of %d done", done, all)
-	if a.counts.ErrorCount > 0 {
-		text += fmt.Sprintf(", %d failed", a.counts.ErrorCount)
+	if a.Counts.ErrorCount > 0 {
+		text += fmt.Sprintf(", %d failed", a.Counts.ErrorCount)
 	}
-	if running := a.counts.InProgressCount; running > 0 {
+	if running := a.Counts.InProgressCount; running > 0 {
 		text += fmt.Sprintf(", %d running", running)
 	}
-	if silent := a.counts.ReleasedCount; silent > 0 {
+	if silent := a.Counts.ReleasedCount; silent > 0 {
 		text += fmt.Sprintf(", %d to begin", silent)
 	}
-	if waiting := a.counts.StagedCount; waiting > 0 {
+	if waiting := a.Counts.StagedCount; waiting > 0 {
 		text += fmt.Sprintf(", %d waiting for their turn", waiting)
 	}
-	if a.counts.TerminatedCount > 0 {
+	if a.Counts.TerminatedCount > 0 {
 		text += ", stopped after too many errors"
 	}
 	text += ", " + short(elapsed)
@@ -494,11 +495,11 @@ func progressText(a *answers, elapsed time.Duration, now time.Time) string {
 	}
 	// A host that is down is waited for until it may not start any more: a wait
 	// that nobody can explain looks like one without an end.
-	away := all - done - a.counts.InProgressCount - a.counts.CancellingCount - a.counts.StagedCount - a.counts.ReleasedCount
-	if left := reachBy(a.counts).Sub(now); away > 0 && elapsed >= saysWhy && left > 0 {
+	away := all - done - a.Counts.InProgressCount - a.Counts.CancellingCount - a.Counts.StagedCount - a.Counts.ReleasedCount
+	if left := run.ReachBy(a.Counts).Sub(now); away > 0 && elapsed >= saysWhy && left > 0 {
 		text += fmt.Sprintf(", %d not reached, given up in %s", away, short(left))
 	}
-	if missing := a.busy(); len(missing) > 0 && len(a.newest) == 0 {
+	if missing := a.Busy(); len(missing) > 0 && len(a.Active) == 0 {
 		text += ", waiting for " + nodeset.Fold(missing)
 	}
 	return text

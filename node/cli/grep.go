@@ -1,11 +1,7 @@
 package cli
 
 import (
-	"bufio"
-	"bytes"
-	"errors"
 	"fmt"
-	"io"
 	"regexp"
 	"strings"
 
@@ -15,11 +11,6 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/operator/run"
 	"fleet/node/ssm"
-)
-
-const (
-	maxMatches  = 100_000 // in JSON, which is held in memory
-	maxGrepLine = 64 << 10
 )
 
 func (e *env) grepCommand() *cli.Command {
@@ -48,32 +39,6 @@ Exit codes: 0 a line matched, 1 none did or the request failed (which says so),
 			&cli.IntFlag{Name: "last", Value: 1, Usage: "search the newest `N` commands when none is named (default 1)"},
 		}, clientFlags(), waitFlag()),
 	}, 1, -1, e.grep)
-}
-
-// match is one line that was found.
-type match struct {
-	CommandId  fleet.CommandID `json:"CommandId"`
-	InstanceId fleet.NodeID    `json:"InstanceId"`
-	Name       string          `json:"Name"`
-	Stream     string          `json:"Stream"`
-	Line       int             `json:"Line"`
-	Text       string          `json:"Text"`
-}
-
-// search is one run of grep.
-type search struct {
-	env     *env
-	pattern *regexp.Regexp
-	invert  bool
-	hosts   bool
-	count   bool
-	ids     bool // the command's ID comes first
-	form    string
-
-	found      bool
-	incomplete bool
-	matches    []match  // for JSON
-	names      []string // for names
 }
 
 func (e *env) grep(c *cli.Context) error {
@@ -126,156 +91,68 @@ func (e *env) grep(c *cli.Context) error {
 			return fleet.Errorf(fleet.NotFound, "no command has run yet").WithHint(sayWhatRunsHint)
 		}
 	}
-	s := &search{env: e, pattern: pattern, invert: c.Bool("invert-match"), hosts: c.Bool("hosts"), count: c.Bool("count"),
-		ids: len(ids) > 1, form: c.String("output"), matches: []match{}}
-	for _, id := range ids {
-		if err := s.command(c, api, id); err != nil {
+	return e.search(c, api, ids, &run.Search{Pattern: pattern, Invert: c.Bool("invert-match"), Matches: []run.Match{}})
+}
+
+// search searches the answers that the commands have by now, and prints what it finds.
+func (e *env) search(c *cli.Context, api *client.Client, ids []fleet.CommandID, s *run.Search) error {
+	table, onlyHosts, onlyCounts := c.String("output") == formTable, c.Bool("hosts"), c.Bool("count")
+	var head string // of the lines of the current host
+	if table {
+		s.Each = func(m run.Match) (err error) {
+			mark := ":"
+			if m.Stream == fleet.StreamStderr {
+				mark = "!"
+			}
+			if !onlyHosts && !onlyCounts {
+				_, err = fmt.Fprintf(e.out, "%s%s%d:%s\n", head, mark, m.Line, escape(m.Text))
+			}
 			return err
 		}
 	}
-	if s.form != formTable {
-		if err := e.print(c, result{value: s.matches, names: s.names}); err != nil {
+	var found []string
+	incomplete := false
+	for _, id := range ids {
+		a, err := run.Present(c.Context, api, id)
+		if err != nil {
+			return err
+		}
+		if missing := a.Counts.TargetCount - len(a.Final); missing > 0 {
+			fmt.Fprintf(e.err, "%s: %s without an answer yet\n", id, count(missing, "host"))
+		}
+		labels := a.Labels()
+		for _, i := range a.Sorted() {
+			name := escapeCell(labels[i.InstanceId])
+			if head = name; len(ids) > 1 {
+				head = string(id)[:8] + " " + name
+			}
+			n, err := s.Host(c.Context, api, id, i, func(err error) {
+				incomplete = true
+				fmt.Fprintf(e.err, "%s: not searched: %s\n", name, escapeCell(err.Error()))
+			})
+			switch {
+			case err != nil:
+				return err
+			case table && onlyHosts && n > 0:
+				fmt.Fprintln(e.out, head)
+			case table && onlyCounts:
+				fmt.Fprintf(e.out, "%s:%d\n", head, n)
+			}
+			if n > 0 {
+				found = append(found, string(i.InstanceId))
+			}
+		}
+	}
+	if !table {
+		if err := e.print(c, result{value: s.Matches, names: found}); err != nil {
 			return err
 		}
 	}
 	switch {
-	case s.incomplete:
+	case incomplete:
 		return exitError(ExitSome)
-	case !s.found:
+	case len(found) == 0:
 		return exitError(ExitFailed)
 	}
 	return nil
 }
-
-// command searches the answers that one command has by now.
-func (s *search) command(c *cli.Context, api *client.Client, id fleet.CommandID) error {
-	a, err := present(c, api, id)
-	if err != nil {
-		return err
-	}
-	if missing := a.counts.TargetCount - len(a.final); missing > 0 {
-		fmt.Fprintf(s.env.err, "%s: %s without an answer yet\n", id, count(missing, "host"))
-	}
-	labels := a.labels()
-	for _, i := range a.sorted() {
-		n := 0
-		for _, stream := range []string{fleet.StreamStdout, fleet.StreamStderr} {
-			found, err := s.stream(c, api, id, i, labels[i.InstanceId], stream)
-			n += found
-			switch {
-			case errors.Is(err, errTooManyMatches):
-				return err
-			case err != nil && c.Context.Err() == nil && fleet.KindOf(err) != fleet.NoQuorum:
-				s.incomplete = true
-				fmt.Fprintf(s.env.err, "%s: not searched: %s\n", escapeCell(labels[i.InstanceId]), escapeCell(err.Error()))
-			case err != nil:
-				return err
-			}
-		}
-		s.found = s.found || n > 0
-		if n > 0 {
-			s.names = append(s.names, string(i.InstanceId))
-		}
-		if s.form != formTable {
-			continue
-		}
-		switch head := s.head(id) + escapeCell(labels[i.InstanceId]); {
-		case s.hosts && n > 0:
-			fmt.Fprintln(s.env.out, head)
-		case s.count:
-			fmt.Fprintf(s.env.out, "%s:%d\n", head, n)
-		}
-	}
-	return nil
-}
-
-func (s *search) head(id fleet.CommandID) string {
-	if !s.ids {
-		return ""
-	}
-	return string(id)[:8] + " "
-}
-
-var errTooManyMatches = fleet.Errorf(fleet.TooLarge, "more than %d lines match", maxMatches).
-	WithHint("a narrower PATTERN, or text instead of %s", "-o json")
-
-// stream searches one stream of one host.
-func (s *search) stream(c *cli.Context, api *client.Client, id fleet.CommandID, i fleet.InvocationEvent, name, stream string) (found int, err error) {
-	text, mark := i.Stdout, ":"
-	if stream == fleet.StreamStderr {
-		text, mark = i.Stderr, "!"
-	}
-	if text.Total == 0 && i.OutputError == "" {
-		return 0, nil
-	}
-	var src io.Reader = strings.NewReader(streamText(text))
-	if text.Truncated || i.OutputError != "" {
-		out, err := api.Output(c.Context, fleet.GetCommandOutputRequest{CommandId: id, InstanceId: i.InstanceId, Stream: stream})
-		if err != nil {
-			return 0, err
-		}
-		defer out.Close() //nolint:errcheck // nothing is written
-		src = out
-	}
-	err = eachLine(src, func(n int, line []byte) error {
-		if s.pattern.Match(line) == s.invert {
-			return nil
-		}
-		found++
-		switch {
-		case s.form != formTable:
-			if len(s.matches) == maxMatches {
-				return errTooManyMatches
-			}
-			s.matches = append(s.matches, match{id, i.InstanceId, i.Name, stream, n, strings.ToValidUTF8(string(line), "\ufffd")})
-		case !s.hosts && !s.count:
-			_, err := fmt.Fprintf(s.env.out, "%s%s%s%d:%s\n", s.head(id), escapeCell(name), mark, n, escape(string(line)))
-			return err
-		}
-		return nil
-	})
-	return found, err
-}
-
-// eachLine calls f with each line, without its end, and its number from 1. A
-// long line comes in parts of one number.
-func eachLine(src io.Reader, f func(n int, line []byte) error) error {
-	r := bufio.NewReaderSize(src, maxGrepLine)
-	for n, whole := 1, true; ; {
-		line, err := r.ReadSlice('\n')
-		if len(line) > 0 && (whole || len(bytes.TrimSuffix(line, []byte("\n"))) > 0) {
-			if ferr := f(n, bytes.TrimSuffix(line, []byte("\n"))); ferr != nil {
-				return ferr
-			}
-		}
-		switch whole = !errors.Is(err, bufio.ErrBufferFull); {
-		case errors.Is(err, io.EOF):
-			return nil
-		case err != nil && whole:
-			return fleet.Errorf(fleet.Unavailable, "the output ended early: %w", err)
-		case whole:
-			n++
-		}
-	}
-}
-
-// present is a command with the answers that it has by now; nothing is waited
-// for.
-func present(c *cli.Context, api *client.Client, id fleet.CommandID) (*answers, error) {
-	a := newAnswers(id)
-	// The present state of each target comes first, and then the counters.
-	err := api.Watch(c.Context, fleet.WatchCommandRequest{CommandId: id, Output: true}, func(ev fleet.WatchEvent) error {
-		a.add(ev)
-		if ev.Command != nil && !ev.Command.Ended {
-			return errSeenEnough
-		}
-		return nil
-	})
-	if errors.Is(err, errSeenEnough) {
-		err = nil
-	}
-	return a, err
-}
-
-// errSeenEnough ends a watch; no other attempt would show more.
-var errSeenEnough = fleet.Errorf(fleet.Invalid, "the present state has been seen")

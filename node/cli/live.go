@@ -3,8 +3,6 @@ package cli
 import (
 	"bytes"
 	"cmp"
-	"context"
-	"errors"
 	"fmt"
 	"io"
 	"maps"
@@ -14,8 +12,8 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"fleet/node/api/client"
 	"fleet/node/fleet"
+	"fleet/node/operator/run"
 	"fleet/node/spec/nodeset"
 )
 
@@ -119,73 +117,26 @@ func (l *liveOutput) write(id fleet.NodeID, name, stream string, b []byte, end b
 	_, _ = io.WriteString(w, lines.String())
 }
 
-// newestOutput is what a host that runs wrote last.
-type newestOutput struct {
-	name    string
-	started time.Time
-	line    string
-}
-
-// hear takes the end of what a host has written.
-func (a *answers) hear(p *fleet.OutputPiece) {
-	if _, done := a.final[p.Next.InstanceId]; done || p.Older {
-		return
-	}
-	n := a.newest[p.Next.InstanceId]
-	if n == nil {
-		n = &newestOutput{name: firstOf(p.Name, string(p.Next.InstanceId))}
-		a.newest[p.Next.InstanceId] = n
-	}
-	if p.Started != 0 {
-		n.started = time.Unix(0, p.Started.Nanos())
-	}
-	for _, b := range [][]byte{p.Stdout, p.Stderr} {
-		// A carriage return begins a line anew, as bars of progress do.
-		lines := strings.FieldsFunc(string(b), func(r rune) bool { return r == '\n' || r == '\r' })
-		for _, line := range slices.Backward(lines) {
-			if line = strings.TrimSpace(line); line != "" {
-				n.line = line
-				break
-			}
-		}
-	}
-}
-
 // shownHosts is how many hosts have a line of their own below the progress.
 const shownHosts = 5
 
 // running are lines about the hosts that have run longest: since when, and what
 // they wrote last.
 func (a *answers) running(now time.Time) (lines []string) {
-	all := slices.SortedFunc(maps.Values(a.newest), func(x, y *newestOutput) int {
-		return cmp.Or(x.started.Compare(y.started), nodeset.Compare(x.name, y.name))
+	all := slices.SortedFunc(maps.Values(a.Active), func(x, y *run.Activity) int {
+		return cmp.Or(x.Started.Compare(y.Started), nodeset.Compare(x.Name, y.Name))
 	})
 	all = all[:min(len(all), shownHosts)]
 	width := 0
 	for _, n := range all {
-		width = max(width, textWidth(n.name))
+		width = max(width, textWidth(n.Name))
 	}
 	for _, n := range all {
 		since := ""
-		if !n.started.IsZero() {
-			since = short(max(0, now.Sub(n.started)))
+		if !n.Started.IsZero() {
+			since = short(max(0, now.Sub(n.Started)))
 		}
-		lines = append(lines, fmt.Sprintf("  %s%s  %5s  %s", n.name, strings.Repeat(" ", width-textWidth(n.name)), since, n.line))
+		lines = append(lines, fmt.Sprintf("  %s%s  %5s  %s", n.Name, strings.Repeat(" ", width-textWidth(n.Name)), since, n.Line))
 	}
 	return lines
-}
-
-// watch follows a command. A voter of a release without live output refuses to be
-// asked for it.
-func (e *env) watch(ctx context.Context, api *client.Client, req fleet.WatchCommandRequest, live bool, f func(fleet.WatchEvent) error) error {
-	err := api.Watch(ctx, req, f)
-	var told *fleet.Error
-	if req.Live == nil || !errors.As(err, &told) || told.Code != "ValidationException" {
-		return err
-	}
-	if live {
-		fmt.Fprintln(e.err, "no live output: the voter that answers runs an older fleet; answers come when hosts are done")
-	}
-	req.Live, req.Output = nil, true
-	return api.Watch(ctx, req, f)
 }

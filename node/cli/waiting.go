@@ -3,7 +3,6 @@ package cli
 import (
 	"context"
 	"fmt"
-	"slices"
 
 	"fleet/node/fleet"
 	"fleet/node/lib/sleep"
@@ -21,14 +20,14 @@ func (v *viewer) explainWait(ctx context.Context) {
 	for sleep.For(ctx, askEvery) {
 		open := map[fleet.NodeID]string{}
 		v.screen.Lock()
-		for id, i := range v.a.open {
+		for id, i := range v.a.Open {
 			if !reported[id] && len(open) < maxChecked {
 				open[id] = firstOf(i.Name, string(id))
 			}
 		}
 		if explainPause && len(open) > 0 && v.now().Sub(v.heard) >= saysWhy {
 			explainPause = false
-			fmt.Fprintf(v.err, "no new output; waiting for %s\n", escapeCell(nodeset.Fold(v.a.busy())))
+			fmt.Fprintf(v.err, "no new output; waiting for %s\n", escapeCell(nodeset.Fold(v.a.Busy())))
 		}
 		v.screen.Unlock()
 
@@ -39,7 +38,7 @@ func (v *viewer) explainWait(ctx context.Context) {
 		v.screen.Lock()
 		var names []string
 		for id := range offline {
-			if _, waiting := v.a.open[id]; waiting {
+			if _, waiting := v.a.Open[id]; waiting {
 				reported[id], names = true, append(names, open[id])
 			}
 		}
@@ -49,15 +48,4 @@ func (v *viewer) explainWait(ctx context.Context) {
 		}
 		v.screen.Unlock()
 	}
-}
-
-// outputCut lists the hosts that stopped reading output which a background process held open.
-func (a *answers) outputCut() (hosts []fleet.NodeID) {
-	for id, i := range a.final {
-		if fleet.OutputWasCut(i.Reason) {
-			hosts = append(hosts, id)
-		}
-	}
-	slices.Sort(hosts)
-	return hosts
 }

@@ -1,0 +1,167 @@
+package run
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"fleet/node/fleet"
+	"fleet/node/spec/nodeset"
+)
+
+// Group is the hosts that gave the same answer.
+type Group struct {
+	Example fleet.InvocationEvent
+	Hosts   []string
+}
+
+// Groups groups the final answers except those in skip, the largest group first. Unless
+// exact is set, truncated outputs without a digest are equal if their beginnings are.
+func (a *Answers) Groups(skip map[fleet.NodeID]bool, exact bool) []Group {
+	labels := a.Labels()
+	byAnswer := map[string]Group{}
+	for id, i := range a.Final {
+		if skip[id] {
+			continue
+		}
+		key := fmt.Sprintf("%s\x00%d\x00%s\x00%q\x00%q",
+			i.StatusDetails, i.ResponseCode, i.OutputError, streamKey(i.Stdout), streamKey(i.Stderr))
+		if exact && (i.Stdout.Truncated && i.Stdout.Digest == "" || i.Stderr.Truncated && i.Stderr.Digest == "") {
+			key = string(id) // of an older voter: only the beginning is known to be the same
+		}
+		byAnswer[key] = Group{i, append(byAnswer[key].Hosts, labels[id])}
+	}
+	for _, g := range byAnswer {
+		slices.SortFunc(g.Hosts, nodeset.Compare)
+	}
+	return slices.SortedFunc(maps.Values(byAnswer), func(x, y Group) int {
+		return cmp.Or(cmp.Compare(len(y.Hosts), len(x.Hosts)), nodeset.Compare(x.Hosts[0], y.Hosts[0]))
+	})
+}
+
+func streamKey(o fleet.OutputText) string {
+	return fmt.Sprintf("%d\x00%s\x00%s\x00%s", o.Total, o.Digest, o.Text, o.Bytes)
+}
+
+// Outcome returns the state of an invocation, with the exit code if it has a meaning.
+func Outcome(i fleet.InvocationEvent) string {
+	if i.StatusDetails == "Failed" && i.ResponseCode > 0 {
+		return fmt.Sprintf("Failed, exit code %d", i.ResponseCode)
+	}
+	return i.StatusDetails
+}
+
+// fellSilent is a state of remedies that no invocation has: a host that did not
+// start a command in time, and one that may have run it, end as DeliveryTimedOut.
+const fellSilent = "FellSilent"
+
+// More such states: of a host that was removed while it ran a command, or before, and of
+// a failure that is no program's: it has no exit code, and maybe no output.
+const (
+	removedWithin = "Removed"
+	removedBefore = "RemovedBefore"
+	withoutExit   = "WithoutExit"
+	tooOld        = "TooOld"
+	waited        = "Waited"
+)
+
+// tooOldSays is in what hosts of the first releases answer to a document that they
+// could not read rightly.
+const tooOldSays = "not supported by this version of fleet"
+
+// busySays is in the reason of a command that waited for a place on its host in vain.
+const busySays = "the host is busy with other commands"
+
+// remedies says for each state that is not success what a person can do; %s is
+// the command's ID, NODE the first of the hosts.
+var remedies = map[string]string{
+	"Failed":            "read the output above, or fleet command output %s NODE --stderr",
+	"ExecutionTimedOut": "it was killed at its time limit: raise --timeout, or see what hangs",
+	"DeliveryTimedOut":  "it did not take it in time and will not start it: fleet node show NODE, then fleet command rerun %s --failed",
+	waited:              "see what has the places: fleet command ls --node NODE --status InProgress; what is urgent needs none: fleet exec NODE -- COMMAND",
+	fellSilent:          "it may have run, wholly or in part: look there (fleet node show NODE) before you run it again: fleet command rerun %s --node NODE",
+	removedWithin:       "what ran there goes on: a host that is of the fleet no more is not told to end it",
+	removedBefore:       "it is of the fleet no more: nobody will hear whether it ran there",
+	withoutExit:         "when that is mended: fleet command rerun %s --failed",
+	"Undeliverable":     "it refused to start it, for the reason given; nothing ran there",
+	tooOld:              "its fleet is too old for this document: fleet upgrade --file FILE, then fleet command rerun %s --node NODE",
+	"Interrupted":       "the host stopped in the middle; it is not run again by itself: look there, then fleet command rerun %s --node NODE",
+	"Cancelled":         "it was cancelled; to run it there after all: fleet command rerun %s --failed",
+	"Terminated":        "it was not started: too many others had failed; when that is mended: fleet command rerun %s --failed",
+	"InvalidPlatform":   "the document does not run on this platform",
+}
+
+// Failure is the hosts that did not succeed for the same reason.
+type Failure struct {
+	Hosts                  []string
+	State, Outcome, Reason string
+	Remedy                 string // for the first of the hosts; may be empty
+}
+
+// Failures groups the hosts that did not succeed by state and reason.
+func (a *Answers) Failures() []*Failure {
+	labels := a.Labels()
+	groups := map[[2]string]*Failure{}
+	for _, id := range slices.SortedFunc(maps.Keys(labels), func(x, y fleet.NodeID) int { return nodeset.Compare(labels[x], labels[y]) }) {
+		i := a.Final[id]
+		if i.Status == "Success" {
+			continue
+		}
+		outcome, reason := Outcome(i), i.Reason
+		if code := fmt.Sprintf("exit code %d", i.ResponseCode); strings.HasSuffix(outcome, code) {
+			reason = withoutCode(reason, code)
+		}
+		key := [2]string{outcome, reason}
+		if groups[key] == nil {
+			groups[key] = &Failure{State: i.StatusDetails, Outcome: outcome, Reason: reason, Remedy: a.remedy(i, reason)}
+		}
+		groups[key].Hosts = append(groups[key].Hosts, labels[id])
+	}
+	return slices.SortedFunc(maps.Values(groups), func(x, y *Failure) int {
+		return cmp.Or(strings.Compare(x.State, y.State), strings.Compare(x.Outcome, y.Outcome), strings.Compare(x.Reason, y.Reason))
+	})
+}
+
+func (a *Answers) remedy(i fleet.InvocationEvent, reason string) string {
+	state := i.StatusDetails
+	switch {
+	case fleet.FellSilent(reason):
+		state = fellSilent
+	case reason == fleet.ReasonRemoved || reason == fleet.ReasonReplaced:
+		state = removedWithin
+	case reason == fleet.ReasonRemovedBefore, reason == fleet.ReasonReplacedBefore, reason == fleet.ReasonLeftBefore:
+		state = removedBefore
+	case state == "Undeliverable" && strings.Contains(reason, tooOldSays):
+		state = tooOld
+	case state == "DeliveryTimedOut" && strings.Contains(reason, busySays):
+		state = waited
+	case state == "Failed" && i.ResponseCode < 0:
+		state = withoutExit
+	}
+	return strings.NewReplacer("%s", string(a.Command), "NODE", a.Argument(i)).Replace(remedies[state])
+}
+
+// Remarks returns the hosts that succeeded with a remark, by remark. Skipped steps are no remark.
+func (a *Answers) Remarks() map[string][]string {
+	groups := map[string][]string{}
+	for id, label := range a.Labels() {
+		if i := a.Final[id]; i.Status == "Success" && i.Reason != "" && !strings.HasPrefix(i.Reason, fleet.ReasonSkipped) {
+			groups[i.Reason] = append(groups[i.Reason], label)
+		}
+	}
+	return groups
+}
+
+// withoutCode is a reason without the exit code, which the outcome says.
+func withoutCode(reason, code string) string {
+	rest, begins := strings.CutPrefix(reason, code)
+	switch {
+	case begins && rest == "":
+		return ""
+	case begins && strings.HasPrefix(rest, "; "):
+		return rest[len("; "):]
+	}
+	return reason
+}

@@ -1,0 +1,96 @@
+package run
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io"
+	"strings"
+	"unicode/utf8"
+
+	"fleet/node/api/client"
+	"fleet/node/fleet"
+)
+
+// Text returns as much of a stream as the event carries.
+func Text(o fleet.OutputText) string {
+	if len(o.Bytes) > 0 {
+		return string(o.Bytes)
+	}
+	return o.Text
+}
+
+// Stream returns one of the two streams of an invocation.
+func Stream(i *fleet.InvocationEvent, stream string) *fleet.OutputText {
+	if stream == fleet.StreamStderr {
+		return &i.Stderr
+	}
+	return &i.Stdout
+}
+
+// open reads all that was kept of a stream: from the event if it is complete, else from the fleet.
+func open(ctx context.Context, api *client.Client, id fleet.CommandID, i fleet.InvocationEvent, stream string) (io.ReadCloser, error) {
+	if text := Stream(&i, stream); !text.Truncated && i.OutputError == "" {
+		return io.NopCloser(strings.NewReader(Text(*text))), nil
+	}
+	out, err := api.Output(ctx, fleet.GetCommandOutputRequest{CommandId: id, InstanceId: i.InstanceId, Stream: stream})
+	return &reader{ReadCloser: out}, err
+}
+
+// reader explains errors of reading, and keeps them to tell them from those of writing.
+type reader struct {
+	io.ReadCloser
+	failed *fleet.Error
+}
+
+func (r *reader) Read(b []byte) (int, error) {
+	n, err := r.ReadCloser.Read(b)
+	if err != nil && !errors.Is(err, io.EOF) {
+		r.failed = fleet.Errorf(fleet.Unavailable, "the output ended early: %w", err)
+		return n, r.failed
+	}
+	return n, err
+}
+
+// Copy writes all that was kept of a stream to w. total is how much the host wrote.
+func Copy(ctx context.Context, api *client.Client, req fleet.GetCommandOutputRequest, w io.Writer) (kept, total uint64, err error) {
+	out, err := api.Output(ctx, req)
+	if err != nil {
+		return 0, 0, err
+	}
+	defer out.Close() //nolint:errcheck // nothing is written
+	r := &reader{ReadCloser: out}
+	n, err := io.Copy(w, r)
+	if r.failed != nil {
+		err = cmp.Or(context.Cause(ctx), error(r.failed.WithHint("try again")))
+	}
+	return uint64(n), out.Total, err
+}
+
+// Whole returns an invocation with all the output that was kept. A stream that cannot
+// be read is reported to unread and keeps its beginning.
+func Whole(ctx context.Context, api *client.Client, id fleet.CommandID, i fleet.InvocationEvent, unread func(stream string, err error)) (fleet.InvocationEvent, error) {
+	for _, stream := range []string{fleet.StreamStdout, fleet.StreamStderr} {
+		var b []byte
+		r, err := open(ctx, api, id, i, stream)
+		if err == nil {
+			b, err = io.ReadAll(r)
+			_ = r.Close() // nothing is written
+		}
+		text := Stream(&i, stream)
+		switch kind := fleet.KindOf(err); {
+		case err == nil:
+		case ctx.Err() != nil, kind == fleet.NoQuorum, kind == fleet.Denied, kind == fleet.Unauthenticated:
+			return i, err
+		default:
+			unread(stream, err)
+			b = []byte(Text(*text))
+		}
+		text.Text, text.Bytes = string(b), nil
+		if !utf8.Valid(b) {
+			text.Text, text.Bytes = "", b
+		}
+		text.Truncated = uint64(len(b)) < text.Total
+	}
+	return i, nil
+}
