@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -121,15 +122,11 @@ func (e *env) awaitCancelled(ctx context.Context, api *client.Client, id fleet.C
 func writeStates(w io.Writer, d *run.Detail) {
 	type fate struct{ state, why string }
 	hosts := map[fate][]string{}
-	var fates []fate
 	for _, i := range d.CommandInvocations {
 		f := fate{statusText(i.Status, i.StatusDetails), i.TraceOutput}
-		if hosts[f] == nil {
-			fates = append(fates, f)
-		}
 		hosts[f] = append(hosts[f], firstOf(i.InstanceName, i.InstanceId))
 	}
-	slices.SortFunc(fates, func(a, b fate) int {
+	fates := slices.SortedFunc(maps.Keys(hosts), func(a, b fate) int {
 		return cmp.Or(cmp.Compare(len(hosts[b]), len(hosts[a])), strings.Compare(a.state, b.state), strings.Compare(a.why, b.why))
 	})
 	t := newTable("STATUS", "HOSTS", "NAMES", "WHY")

@@ -338,12 +338,6 @@ func (e *completer) valuesOf(kind, typed string) completion {
 	return completion{}
 }
 
-// notCompleted are the words for values that nobody but who types them knows.
-var notCompleted = []string{
-	"VALUE", "NAME", "PUBLICKEY", "TEXT", "DURATION", "N", "ID", "USER", "PATTERN", "GLOB", "WHEN", "ZONE", "NAME=VALUE", "ADDRESS", "IP:PORT", "ADDRESS:PORT", "SIZE",
-	"VERSION", "LABEL", "DATE", "SQL", "PROGRAM", "ARGUMENT",
-}
-
 // labelValues are the keys of labels and, behind a key, its values.
 func (e *completer) labelValues(typed string) completion {
 	all := e.dynamic(dynamicLabels, "", "")

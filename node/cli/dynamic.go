@@ -200,61 +200,46 @@ func (e *env) ask(ctx context.Context, c *cli.Context, cred identity.Credential,
 	switch kind {
 	case dynamicNodes, dynamicLabels:
 		var r fleet.DescribeNodesResult
-		if err := api.Call(ctx, "DescribeNodes", fleet.DescribeNodesRequest{Brief: true}, &r); err != nil {
-			return nil, err
-		}
+		err = api.Call(ctx, "DescribeNodes", fleet.DescribeNodesRequest{Brief: true}, &r)
 		return ofNodes(kind, len(r.Nodes), func(i int) (string, fleet.NodeID, map[string]string) {
 			n := r.Nodes[i]
 			return n.Name, n.InstanceId, n.Labels
-		}), nil
+		}), err
 	case dynamicCommands, dynamicSessions:
 		var r ssm.ListCommandsResult
 		req := ssm.ListCommandsRequest{MaxResults: 50}
 		if kind == dynamicSessions {
 			req.Filters = run.Sessions.Filters
 		}
-		if err := api.Call(ctx, "ListCommands", req, &r); err != nil {
-			return nil, err
-		}
+		err = api.Call(ctx, "ListCommands", req, &r)
 		for _, cmd := range r.Commands {
-			all = append(all, cmd.CommandId+"\t"+cmd.Status+" "+strings.Map(oneLine, run.Summary(cmd)))
+			all = append(all, cmd.CommandId+"\t"+cmd.Status+" "+oneLine.Replace(run.Summary(cmd)))
 		}
 	case dynamicActivations:
 		var r ssm.DescribeActivationsResult
-		if err := api.Call(ctx, "DescribeActivations", ssm.DescribeActivationsRequest{}, &r); err != nil {
-			return nil, err
-		}
+		err = api.Call(ctx, "DescribeActivations", ssm.DescribeActivationsRequest{}, &r)
 		for _, a := range r.ActivationList {
-			all = append(all, a.ActivationId+"\t"+strings.Map(oneLine, a.Description))
+			all = append(all, a.ActivationId+"\t"+oneLine.Replace(a.Description))
 		}
 	case dynamicTargets:
 		var r fleet.DescribeTargetsResult
-		if err := api.Call(ctx, "DescribeTargets", fleet.DescribeTargetsRequest{}, &r); err != nil {
-			return nil, err
-		}
+		err = api.Call(ctx, "DescribeTargets", fleet.DescribeTargetsRequest{}, &r)
 		for _, t := range r.Targets {
-			all = append(all, string(t.Name)+"\t"+strings.Map(oneLine, firstOf(t.Description, t.NodeSet)))
+			all = append(all, string(t.Name)+"\t"+oneLine.Replace(firstOf(t.Description, t.NodeSet)))
 		}
 	case dynamicOperators:
 		var r fleet.DescribeOperatorsResult
-		if err := api.Call(ctx, "DescribeOperators", fleet.DescribeOperatorsRequest{}, &r); err != nil {
-			return nil, err
-		}
+		err = api.Call(ctx, "DescribeOperators", fleet.DescribeOperatorsRequest{}, &r)
 		for _, o := range r.Operators {
 			all = append(all, string(o.Name))
 		}
 	default:
 		return askDefinitions(ctx, api, kind)
 	}
-	return all, nil
+	return all, err
 }
 
-func oneLine(r rune) rune {
-	if r == '\t' || r == '\n' || r == '\r' {
-		return ' '
-	}
-	return r
-}
+var oneLine = strings.NewReplacer("\t", " ", "\n", " ", "\r", " ")
 
 // completeFile is where the answers for a credential are kept for a moment; ""
 // when there is no place.
@@ -273,16 +258,11 @@ func (e *env) completeFile(credential string) string {
 
 // readOffered reads answers that are fresh.
 func (e *env) readOffered(path, kind string) ([]string, bool) {
-	f, err := os.Open(path)
-	if err != nil {
-		return nil, false
-	}
-	defer f.Close()
-	info, err := f.Stat()
+	info, err := os.Stat(path)
 	if err != nil || !info.Mode().IsRegular() || e.now().Sub(info.ModTime()).Abs() > completeFresh {
 		return nil, false
 	}
-	b, err := io.ReadAll(io.LimitReader(f, maxCompleteFile+1))
+	b, err := readCapped(path, maxCompleteFile)
 	if err != nil {
 		return nil, false
 	}

@@ -1,7 +1,7 @@
 package cli
 
 import (
-	"bytes"
+	"cmp"
 	"encoding/csv"
 	"encoding/json"
 	"errors"
@@ -62,17 +62,7 @@ func (e *env) export(c *cli.Context) error {
 		return err
 	}
 	path := c.Args().Get(1)
-	form := c.String("format")
-	if form == "" {
-		switch filepath.Ext(path) {
-		case ".json":
-			form = formJSON
-		case ".csv":
-			form = formCSV
-		default:
-			form = formDir
-		}
-	}
+	form := cmp.Or(c.String("format"), map[string]string{".json": formJSON, ".csv": formCSV}[filepath.Ext(path)], formDir)
 	switch {
 	case !slices.Contains([]string{formJSON, formCSV, formDir}, form):
 		return unknownValue("--format", form, "json", "csv", "dir")
@@ -135,13 +125,12 @@ func (x *exporter) full(i fleet.InvocationEvent) (fleet.InvocationEvent, error) 
 
 // file writes json or csv, host by host: all together may be more than memory.
 func (x *exporter) file(path, form string) error {
-	w := x.env.out
 	write := x.json
 	if form == formCSV {
 		write = x.csv
 	}
 	if path == "-" {
-		return write(w)
+		return write(x.env.out)
 	}
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
@@ -161,7 +150,8 @@ func (x *exporter) json(w io.Writer) error {
 	if _, err := fmt.Fprintf(w, "{\"Command\":%s,\n\"Invocations\":[", escapeJSON(string(cmd))); err != nil {
 		return err
 	}
-	for n, i := range x.answers.Sorted() {
+	separator := "\n"
+	for _, i := range x.answers.Sorted() {
 		i, err := x.full(i)
 		if err != nil {
 			return err
@@ -170,13 +160,10 @@ func (x *exporter) json(w io.Writer) error {
 		if err != nil {
 			return fmt.Errorf("export: %w", err)
 		}
-		separator := ",\n"
-		if n == 0 {
-			separator = "\n"
-		}
 		if _, err := io.WriteString(w, separator+escapeJSON(string(b))); err != nil {
 			return err
 		}
+		separator = ",\n"
 	}
 	_, err = io.WriteString(w, "\n]}\n")
 	return err
@@ -207,12 +194,8 @@ func writeRows(out *csv.Writer, rows [][]string) error {
 		for i := range row {
 			row[i] = csvCell(row[i])
 		}
-		if err := out.Write(row); err != nil {
-			return err
-		}
 	}
-	out.Flush()
-	return out.Error()
+	return out.WriteAll(rows)
 }
 
 // csvCell makes text of a host fit for a spreadsheet: what it would take for a
@@ -260,10 +243,10 @@ func (x *exporter) directory(path string) error {
 			return err
 		}
 		en := entry{InvocationEvent: i, OutFile: name + ".out"}
-		err = writeNew(root, en.OutFile, []byte(run.Text(i.Stdout)))
+		err = writeNew(root, en.OutFile, run.Text(i.Stdout))
 		if text := run.Text(i.Stderr); err == nil && text != "" {
 			en.ErrFile = name + ".err"
-			err = writeNew(root, en.ErrFile, []byte(text))
+			err = writeNew(root, en.ErrFile, text)
 		}
 		if err != nil {
 			return err
@@ -273,22 +256,20 @@ func (x *exporter) directory(path string) error {
 		}
 		index.Invocations = append(index.Invocations, en)
 	}
-	var b bytes.Buffer
-	enc := json.NewEncoder(&b)
-	enc.SetIndent("", "  ")
-	if err := enc.Encode(index); err != nil {
-		return fmt.Errorf("export: %w", err)
-	}
-	return writeNew(root, "index.json", []byte(escapeJSON(b.String())))
-}
-
-func writeNew(root *os.Root, name string, b []byte) error {
-	f, err := root.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	b, err := json.MarshalIndent(index, "", "  ")
 	if err != nil {
 		return fmt.Errorf("export: %w", err)
 	}
-	_, err = f.Write(b)
-	if err = errors.Join(err, f.Close()); err != nil {
+	return writeNew(root, "index.json", escapeJSON(string(b))+"\n")
+}
+
+func writeNew(root *os.Root, name, text string) error {
+	f, err := root.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	if err == nil {
+		_, err = f.WriteString(text)
+		err = errors.Join(err, f.Close())
+	}
+	if err != nil {
 		return fmt.Errorf("export: %w", err)
 	}
 	return nil
@@ -298,16 +279,13 @@ func writeNew(root *os.Root, name string, b []byte) error {
 var reservedNames = []string{"con", "prn", "aux", "nul", "com1", "com2", "com3", "com4", "com5", "com6", "com7", "com8", "com9",
 	"lpt1", "lpt2", "lpt3", "lpt4", "lpt5", "lpt6", "lpt7", "lpt8", "lpt9"}
 
+var notInFileName = onFirstUse(`[^a-zA-Z0-9.-]`)
+
 // fileName is a host's name as the name of a file: what is no letter, digit,
 // dot or hyphen becomes a hyphen. Names of hosts have none of these, but what
 // names files here came over the network.
 func fileName(s string) string {
-	s = strings.Map(func(r rune) rune {
-		if r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || r == '.' || r == '-' {
-			return r
-		}
-		return '-'
-	}, s)
+	s = notInFileName().ReplaceAllString(s, "-")
 	s = strings.TrimLeft(s[:min(len(s), 200)], ".-")
 	first, _, _ := strings.Cut(strings.ToLower(s), ".")
 	if slices.Contains(reservedNames, first) {

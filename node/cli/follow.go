@@ -19,6 +19,7 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
+	"fleet/node/lib/sleep"
 	"fleet/node/operator/run"
 	"fleet/node/operator/targets"
 	"fleet/node/spec/nodeset"
@@ -120,7 +121,7 @@ func (e *env) follow(c *cli.Context, api *client.Client, a *answers) error {
 	v.progress = e.newProgress(v.table && !v.quiet, began)
 	req := fleet.WatchCommandRequest{CommandId: a.Command, Output: true}
 	if c.Bool("live") {
-		v.live = &liveOutput{out: e.out, err: e.err, raw: v.raw, begun: map[string]*bytes.Buffer{}}
+		v.live = &liveOutput{out: e.out, raw: v.raw, begun: map[string]*bytes.Buffer{}}
 		req.Live, req.Output = &fleet.LiveOutput{}, false
 	} else if v.progress.w != nil {
 		req.Live = &fleet.LiveOutput{Newest: true}
@@ -473,18 +474,15 @@ const saysWhy = 5 * time.Second
 func progressText(a *answers, elapsed time.Duration, now time.Time) string {
 	done, all := a.Counts.CompletedCount, a.Counts.TargetCount
 	text := fmt.Sprintf("%d of %d done", done, all)
-	if a.Counts.ErrorCount > 0 {
-		text += fmt.Sprintf(", %d failed", a.Counts.ErrorCount)
+	add := func(n int, what string) {
+		if n > 0 {
+			text += fmt.Sprintf(", %d %s", n, what)
+		}
 	}
-	if running := a.Counts.InProgressCount; running > 0 {
-		text += fmt.Sprintf(", %d running", running)
-	}
-	if silent := a.Counts.ReleasedCount; silent > 0 {
-		text += fmt.Sprintf(", %d to begin", silent)
-	}
-	if waiting := a.Counts.StagedCount; waiting > 0 {
-		text += fmt.Sprintf(", %d waiting for their turn", waiting)
-	}
+	add(a.Counts.ErrorCount, "failed")
+	add(a.Counts.InProgressCount, "running")
+	add(a.Counts.ReleasedCount, "to begin")
+	add(a.Counts.StagedCount, "waiting for their turn")
 	if a.Counts.TerminatedCount > 0 {
 		text += ", stopped after too many errors"
 	}
@@ -509,5 +507,45 @@ func (p *progress) clear() {
 	if p.rows > 0 {
 		_, _ = io.WriteString(p.w, p.wipe())
 		p.rows = 0
+	}
+}
+
+// maxChecked is how many running hosts are checked for missed heartbeats at a time.
+const maxChecked = 1000
+
+// explainWait reports hosts that go offline after accepting the command, until ctx ends.
+func (v *viewer) explainWait(ctx context.Context) {
+	reported := map[fleet.NodeID]bool{}
+	explainPause := v.live != nil && v.progress.w == nil // else the progress line names them
+	for sleep.For(ctx, askEvery) {
+		open := map[fleet.NodeID]string{}
+		v.screen.Lock()
+		for id, i := range v.a.Open {
+			if !reported[id] && len(open) < maxChecked {
+				open[id] = firstOf(i.Name, string(id))
+			}
+		}
+		if explainPause && len(open) > 0 && v.now().Sub(v.heard) >= saysWhy {
+			explainPause = false
+			fmt.Fprintf(v.err, "no new output; waiting for %s\n", escapeCell(nodeset.Fold(v.a.Busy())))
+		}
+		v.screen.Unlock()
+
+		asking, cancel := context.WithTimeout(ctx, askEvery)
+		offline, _ := targets.Offline(asking, v.api, open, true) // retried in the next round
+		cancel()
+
+		v.screen.Lock()
+		var names []string
+		for id := range offline {
+			if _, waiting := v.a.Open[id]; waiting {
+				reported[id], names = true, append(names, open[id])
+			}
+		}
+		if len(names) > 0 {
+			v.progress.clear()
+			fmt.Fprintf(v.err, "no recent heartbeat from %s; waiting for a reconnect or the command's timeout\n", escapeCell(nodeset.Fold(names)))
+		}
+		v.screen.Unlock()
 	}
 }

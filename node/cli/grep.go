@@ -94,18 +94,17 @@ func (e *env) grep(c *cli.Context) error {
 	return e.search(c, api, ids, &run.Search{Pattern: pattern, Invert: c.Bool("invert-match"), Matches: []run.Match{}})
 }
 
+// streamMarks follow the name of a host before a line of its output.
+var streamMarks = map[string]string{fleet.StreamStdout: ":", fleet.StreamStderr: "!"}
+
 // search searches the answers that the commands have by now, and prints what it finds.
 func (e *env) search(c *cli.Context, api *client.Client, ids []fleet.CommandID, s *run.Search) error {
 	table, onlyHosts, onlyCounts := c.String("output") == formTable, c.Bool("hosts"), c.Bool("count")
 	var head string // of the lines of the current host
 	if table {
 		s.Each = func(m run.Match) (err error) {
-			mark := ":"
-			if m.Stream == fleet.StreamStderr {
-				mark = "!"
-			}
 			if !onlyHosts && !onlyCounts {
-				_, err = fmt.Fprintf(e.out, "%s%s%d:%s\n", head, mark, m.Line, escape(m.Text))
+				_, err = fmt.Fprintf(e.out, "%s%s%d:%s\n", head, streamMarks[m.Stream], m.Line, escape(m.Text))
 			}
 			return err
 		}

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -242,12 +243,10 @@ func (e *env) inventoryCollect(c *cli.Context, api *client.Client) (err error) {
 	var told []string
 	hosts := map[string][]string{} // by what stands beside them
 	for _, n := range all.Nodes {
-		outcome := "collected"
-		if n.Problem != "" {
-			outcome = n.Problem
-		} else {
+		if n.Problem == "" {
 			told = append(told, n.Name)
 		}
+		outcome := cmp.Or(n.Problem, "collected")
 		hosts[outcome] = append(hosts[outcome], n.Name)
 	}
 	err = e.print(c, result{value: all, names: told, table: func(w io.Writer) {

@@ -1,9 +1,8 @@
 package cli
 
 import (
-	"os"
 	"path/filepath"
-	"strings"
+	"regexp"
 	"testing"
 
 	"fleet/node/devfleet"
@@ -16,20 +15,11 @@ func TestInventoryCollect(t *testing.T) {
 	w, f := startFleet(t, 2, 1, func(o *devfleet.Options) { o.Inventory, dir = true, o.Dir })
 	write := func(host, name, text string) {
 		t.Helper()
-		folder := filepath.Join(dir, host, "inventory")
-		if err := os.MkdirAll(folder, 0o755); err != nil {
-			t.Fatal(err)
-		}
-		if err := os.WriteFile(filepath.Join(folder, name), []byte(text), 0o644); err != nil {
-			t.Fatal(err)
-		}
+		placeFile(t, filepath.Join(dir, host, "inventory", name), text)
 	}
 	wants := func(code int, stdout, stderr string, args ...string) {
 		t.Helper()
-		got, out, complaint := w.says(t, args...)
-		if got != code || !strings.Contains(out, stdout) || !strings.Contains(complaint, stderr) {
-			t.Errorf("fleet %q: exit code %d, want %d with %q and %q\n%s%s", args, got, code, stdout, stderr, out, complaint)
-		}
+		w.check(t, code, regexp.QuoteMeta(stdout), regexp.QuoteMeta(stderr), args...)
 	}
 	write("node02", "rack.json", `{"SchemaVersion": "1.0", "TypeName": "Custom:Rack", "Content": {"Room": "B12", "Unit": 7}}`)
 	wants(ExitDone, "node[01-02]  collected", "", "inventory", "collect")

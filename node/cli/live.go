@@ -51,10 +51,9 @@ const maxLine = 1 << 20
 
 // liveOutput writes lines of many hosts as they come, none into another.
 type liveOutput struct {
-	out, err io.Writer
-	raw      bool
-	plain    bool // of one host: its lines as they are
-	begun    map[string]*bytes.Buffer
+	out   io.Writer
+	raw   bool
+	begun map[string]*bytes.Buffer
 }
 
 // take writes the lines that a piece ends, and keeps the beginning of the next.
@@ -94,18 +93,7 @@ func (l *liveOutput) write(id fleet.NodeID, name, stream string, b []byte, end b
 	if !l.raw {
 		text = escape(text)
 	}
-	w, mark := l.out, ": "
-	if stream == fleet.StreamStderr {
-		mark = "! "
-	}
-	if l.plain {
-		if stream == fleet.StreamStderr {
-			w = l.err
-		}
-		_, _ = io.WriteString(w, text) // l.out keeps the error
-		return
-	}
-	before := escapeCell(firstOf(name, string(id))) + mark
+	before := escapeCell(firstOf(name, string(id))) + streamMarks[stream] + " "
 	var lines strings.Builder
 	for part := range strings.Lines(text) {
 		lines.WriteString(before)
@@ -114,7 +102,7 @@ func (l *liveOutput) write(id fleet.NodeID, name, stream string, b []byte, end b
 	if !strings.HasSuffix(text, "\n") {
 		lines.WriteByte('\n')
 	}
-	_, _ = io.WriteString(w, lines.String())
+	_, _ = io.WriteString(l.out, lines.String())
 }
 
 // shownHosts is how many hosts have a line of their own below the progress.

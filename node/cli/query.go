@@ -158,15 +158,14 @@ func (e *env) unknownHosts(a *fleet.QueryInventoryResult) {
 		}
 		some = append(some, fmt.Sprintf("%s (%s)", u.Name, why))
 	}
-	more := ""
 	if len(a.Unknown) > len(some) {
-		more = ", ..."
+		some = append(some, "...")
 	}
 	of := fmt.Sprintf("%d of %s: ", len(a.Unknown), count(a.Hosts, "host"))
 	if a.Hosts == 1 {
 		of = ""
 	}
-	e.notes([]string{"nothing fresh is known of " + of + strings.Join(some, ", ") + more})
+	e.notes([]string{"nothing fresh is known of " + of + strings.Join(some, ", ")})
 }
 
 // rowsFlag is outputFlag for rows that spreadsheets can have too.

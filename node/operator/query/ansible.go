@@ -3,12 +3,15 @@ package query
 import (
 	"fmt"
 	"maps"
+	"regexp"
 	"slices"
 	"strings"
 
 	"fleet/node/fleet"
 	"fleet/node/spec/nodeset"
 )
+
+var notInGroupName = regexp.MustCompile(`[^a-zA-Z0-9]`)
 
 // Ansible returns the nodes as a dynamic inventory: the answer to --list, each host's
 // variables, and a warning for each group that different labels map to.
@@ -23,7 +26,7 @@ func Ansible(nodes []fleet.NodeView, fleetName string) (list map[string]any, byH
 		byHost[name] = map[string]any{"ansible_host": name + "." + fleetName, "fleet_id": n.InstanceId, "fleet_labels": n.Labels}
 		groups["fleet"] = append(groups["fleet"], name)
 		for k, v := range n.Labels {
-			group := ansibleName(k + "_" + v)
+			group := notInGroupName.ReplaceAllString(k+"_"+v, "_")
 			groups[group], labels[group] = append(groups[group], name), append(labels[group], k+"="+v)
 		}
 	}
@@ -41,14 +44,4 @@ func Ansible(nodes []fleet.NodeView, fleetName string) (list map[string]any, byH
 	}
 	list["_meta"] = map[string]any{"hostvars": byHost}
 	return list, byHost, warnings
-}
-
-// ansibleName is text as names of groups may be.
-func ansibleName(s string) string {
-	return strings.Map(func(r rune) rune {
-		if r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' {
-			return r
-		}
-		return '_'
-	}, s)
 }

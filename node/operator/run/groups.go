@@ -156,12 +156,8 @@ func (a *Answers) Remarks() map[string][]string {
 
 // withoutCode is a reason without the exit code, which the outcome says.
 func withoutCode(reason, code string) string {
-	rest, begins := strings.CutPrefix(reason, code)
-	switch {
-	case begins && rest == "":
+	if reason == code {
 		return ""
-	case begins && strings.HasPrefix(rest, "; "):
-		return rest[len("; "):]
 	}
-	return reason
+	return strings.TrimPrefix(reason, code+"; ")
 }
