@@ -6,6 +6,8 @@ import (
 	"maps"
 	"slices"
 	"strings"
+
+	"fleet/node/lib/datafile"
 )
 
 // This file imports the output of "aws ssm" and reports what fleet does not carry over.
@@ -22,48 +24,43 @@ var awsListings = []struct{ key, name, what, next string }{
 }
 
 // field returns the text under a key, or "".
-func (v *value) field(key string) string {
-	if f := v.get(key); f != nil && f.isText {
-		return f.text
-	}
-	return ""
-}
+func field(v *value, key string) string { return textOf(get(v, key)) }
 
 // elements returns the list under a key, or nil.
-func (v *value) elements(key string) []*value {
-	if f := v.get(key); f != nil {
-		return f.list
+func elements(v *value, key string) []*value {
+	if f := get(v, key); f != nil {
+		return f.Items
 	}
 	return nil
 }
 
 // aws imports a tree if it is output of the AWS CLI, and reports whether it was.
 func (im *Import) aws(source string, tree *value) bool {
-	list := tree.get("Parameters")
+	list := get(tree, "Parameters")
 	switch {
-	case tree.get("Content") != nil && tree.get("Name") != nil && tree.get("Content").isText:
+	case get(tree, "Content") != nil && get(tree, "Name") != nil && isText(get(tree, "Content")):
 		im.awsDocument(source, tree)
-	case tree.get("Document") != nil && tree.get("Document").get("Name") != nil:
-		name := tree.get("Document").field("Name")
+	case get(tree, "Document") != nil && get(get(tree, "Document"), "Name") != nil:
+		name := field(get(tree, "Document"), "Name")
 		im.leave(`import the output of "aws ssm get-document --name NAME"`, "%s: describe-document has no content for %.140s", source, name)
-	case tree.get("Parameter") != nil && tree.get("Parameter").get("Name") != nil:
-		im.awsParameters(source, []*value{tree.get("Parameter")})
-	case isAWSList(list) || list != nil && list.isList && len(list.list) == 0 && len(foreignKeys(tree, "Parameters")) == 0:
-		im.awsParameters(source, list.list)
+	case get(tree, "Parameter") != nil && get(get(tree, "Parameter"), "Name") != nil:
+		im.awsParameters(source, []*value{get(tree, "Parameter")})
+	case isAWSList(list) || list != nil && list.Kind == datafile.List && len(list.Items) == 0 && len(foreignKeys(tree, "Parameters")) == 0:
+		im.awsParameters(source, list.Items)
 		for _, key := range foreignKeys(tree, "Parameters") {
 			im.leave("move it to a file of its own and import that", "%s: the key %.100q next to Parameters", source, key)
 		}
-		for _, name := range tree.elements("InvalidParameters") {
-			im.leave("check the name, account and region", "%s: AWS did not find %.140s", source, name.text)
+		for _, name := range elements(tree, "InvalidParameters") {
+			im.leave("check the name, account and region", "%s: AWS did not find %.140s", source, textOf(name))
 		}
 	case isAWSList(tree): // --query Parameters
-		im.awsParameters(source, tree.list)
-	case tree.get("Name") != nil && slices.Contains([]string{"String", stringList, secureString}, tree.field("Type")): // --query Parameter
+		im.awsParameters(source, tree.Items)
+	case get(tree, "Name") != nil && slices.Contains([]string{"String", stringList, secureString}, field(tree, "Type")): // --query Parameter
 		im.awsParameters(source, []*value{tree})
 	case !im.awsListing(source, tree):
 		return false
 	}
-	if tree.field("NextToken") != "" {
+	if field(tree, "NextToken") != "" {
 		im.warn("export again without --max-items, --max-results or --no-paginate, or import the remaining pages too",
 			"%s: the export is truncated: it has a NextToken, so AWS has more", source)
 	}
@@ -71,15 +68,15 @@ func (im *Import) aws(source string, tree *value) bool {
 }
 
 func isAWSList(v *value) bool {
-	return v != nil && len(v.list) > 0 && v.list[0].get("Name") != nil && (v.list[0].get("Type") != nil || v.list[0].get("Value") != nil)
+	return v != nil && len(v.Items) > 0 && get(v.Items[0], "Name") != nil && (get(v.Items[0], "Type") != nil || get(v.Items[0], "Value") != nil)
 }
 
 // foreignKeys returns the keys of a tree that AWS would not print next to a list.
 func foreignKeys(tree *value, list string) (keys []string) {
 	known := []string{list, "NextToken", "InvalidParameters", "ResponseMetadata"}
-	for _, p := range tree.table {
-		if !slices.ContainsFunc(known, func(key string) bool { return strings.EqualFold(key, p.key) }) {
-			keys = append(keys, p.key)
+	for _, p := range tree.Pairs {
+		if !slices.ContainsFunc(known, func(key string) bool { return strings.EqualFold(key, p.Key) }) {
+			keys = append(keys, p.Key)
 		}
 	}
 	return keys
@@ -87,12 +84,12 @@ func foreignKeys(tree *value, list string) (keys []string) {
 
 func (im *Import) awsListing(source string, tree *value) bool {
 	for _, l := range awsListings {
-		list := tree.get(l.key)
-		if list == nil || !list.isList || len(foreignKeys(tree, l.key)) > 0 || len(list.list) > 0 && list.list[0].get(l.name) == nil {
+		list := get(tree, l.key)
+		if list == nil || list.Kind != datafile.List || len(foreignKeys(tree, l.key)) > 0 || len(list.Items) > 0 && get(list.Items[0], l.name) == nil {
 			continue
 		}
-		for _, e := range list.list {
-			im.leave(l.next, "%s: the %s %.140s", source, l.what, e.field(l.name))
+		for _, e := range list.Items {
+			im.leave(l.next, "%s: the %s %.140s", source, l.what, field(e, l.name))
 		}
 		return true
 	}
@@ -101,9 +98,9 @@ func (im *Import) awsListing(source string, tree *value) bool {
 
 func (im *Import) awsParameters(source string, list []*value) {
 	for _, p := range list {
-		name, typ := p.field("Name"), p.field("Type")
+		name, typ := field(p, "Name"), field(p, "Type")
 		if name == "" {
-			im.leave(nextFixInput, "%s: %sa parameter has no name", source, p.at())
+			im.leave(nextFixInput, "%s: %sa parameter has no name", source, at(p))
 			continue
 		}
 		if _, path, ok := strings.Cut(name, ":parameter/"); ok && strings.HasPrefix(name, "arn:") { // shared by another account
@@ -114,19 +111,19 @@ func (im *Import) awsParameters(source string, list []*value) {
 		if typ == "" && im.Prefix != "" {
 			name = im.prefixed(name)
 		}
-		n := &imported{Item: Item{Type: Parameter, Name: name}, version: p.field("Version"), fromAWS: true}
+		n := &imported{Item: Item{Type: Parameter, Name: name}, version: field(p, "Version"), fromAWS: true}
 		n.typed, n.secret = typ != "", strings.EqualFold(typ, secureString)
 		if typ == stringList {
 			n.set(AttributeType, stringList)
 		}
-		n.set(AttributeDescription, p.field("Description"))
-		n.set(AttributePattern, p.field("AllowedPattern"))
+		n.set(AttributeDescription, field(p, "Description"))
+		n.set(AttributePattern, field(p, "AllowedPattern"))
 		// Only describe-parameters and get-parameter-history return these.
-		if slices.ContainsFunc([]string{"Description", "AllowedPattern", "Tier", "LastModifiedUser"}, func(key string) bool { return p.get(key) != nil }) {
+		if slices.ContainsFunc([]string{"Description", "AllowedPattern", "Tier", "LastModifiedUser"}, func(key string) bool { return get(p, key) != nil }) {
 			n.described = cmp.Or(n.version, "0")
 		}
-		if v := p.get("Value"); v != nil && v.isText {
-			n.Content, n.known = []byte(v.text), true
+		if v := get(p, "Value"); v != nil && isText(v) {
+			n.Content, n.known = []byte(textOf(v)), true
 			n.secret = n.secret || typ == "" && isCiphertext(n.Content)
 		}
 		im.linkScalars(source, name, p)
@@ -137,28 +134,28 @@ func (im *Import) awsParameters(source string, list []*value) {
 
 // awsExtras reports the properties of a parameter that fleet does not import.
 func (im *Import) awsExtras(source, name string, p *value) {
-	for _, policy := range p.elements("Policies") {
+	for _, policy := range elements(p, "Policies") {
 		im.leave("parameters do not expire or notify; schedule \"fleet param rm\" or a reminder yourself",
-			"%s: the %.40s policy of %.140s", source, cmp.Or(policy.field("PolicyType"), "parameter"), name)
+			"%s: the %.40s policy of %.140s", source, cmp.Or(field(policy, "PolicyType"), "parameter"), name)
 	}
-	for _, label := range p.elements("Labels") {
+	for _, label := range elements(p, "Labels") {
 		im.leave("after \"fleet apply\", set the labels that you need: fleet param label NAME LABEL",
-			"%s: the label %.100s on version %.20s of %.140s", source, label.text, p.field("Version"), name)
+			"%s: the label %.100s on version %.20s of %.140s", source, textOf(label), field(p, "Version"), name)
 	}
-	for _, tag := range p.elements("Tags") {
-		im.leave(awsListings[0].next, "%s: the tag %.140s of %.140s", source, tag.field("Key"), name)
+	for _, tag := range elements(p, "Tags") {
+		im.leave(awsListings[0].next, "%s: the tag %.140s of %.140s", source, field(tag, "Key"), name)
 	}
-	if t := p.field("DataType"); t != "" && t != "text" {
+	if t := field(p, "DataType"); t != "" && t != "text" {
 		im.leave("the value is imported as text; use a pattern to validate later values", "%s: %.140s is of the data type %.40s", source, name, t)
 	}
-	if key := p.field("KeyId"); key != "" && key != "alias/aws/ssm" {
+	if key := field(p, "KeyId"); key != "" && key != "alias/aws/ssm" {
 		im.leave("the fleet's key encrypts all secrets; limit access with \"fleet param grant\"", "%s: the KMS key of %.140s", source, name)
 	}
 }
 
 func (im *Import) awsDocument(source string, d *value) {
-	name := d.field("Name")
-	if t := d.field("DocumentType"); t != "" && t != "Command" {
+	name := field(d, "Name")
+	if t := field(d, "DocumentType"); t != "" && t != "Command" {
 		im.leave("fleet runs only Command documents; rewrite it as one, or as a script", "%s: %.140s is a document of the type %.40s", source, name, t)
 		return
 	}
@@ -169,11 +166,11 @@ func (im *Import) awsDocument(source string, d *value) {
 		im.leave(nextFixInput, "%s: its document has no name", source)
 		return
 	}
-	for _, a := range d.elements("AttachmentsContent") {
-		im.leave("serve the file yourself and fetch it with aws:downloadContent", "%s: the attachment %.140s of %.140s", source, a.field("Name"), name)
+	for _, a := range elements(d, "AttachmentsContent") {
+		im.leave("serve the file yourself and fetch it with aws:downloadContent", "%s: the attachment %.140s of %.140s", source, field(a, "Name"), name)
 	}
 	im.add(source, &imported{
-		Item: Item{Type: Document, Name: name, Content: []byte(d.field("Content"))}, known: true, fromAWS: true, version: d.field("DocumentVersion"),
+		Item: Item{Type: Document, Name: name, Content: []byte(field(d, "Content"))}, known: true, fromAWS: true, version: field(d, "DocumentVersion"),
 	})
 }
 

@@ -32,13 +32,13 @@ func (im *Import) linkScalars(source, name string, v *value) {
 	if !im.mayHaveAliases || v == nil {
 		return
 	}
-	if v.isText {
-		im.link(scalarID{source, v.position}, name, true)
+	if isText(v) {
+		im.link(scalarID{source, v.Position}, name, true)
 	}
-	for _, e := range v.list {
-		im.link(scalarID{source, e.position}, name, false)
+	for _, e := range v.Items {
+		im.link(scalarID{source, e.Position}, name, false)
 	}
-	im.linkScalars(source, name, v.get("value"))
+	im.linkScalars(source, name, get(v, "value"))
 }
 
 // markCopies makes a secret of every parameter that contains one.

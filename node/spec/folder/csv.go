@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strings"
 	"unicode"
+
+	"fleet/node/lib/datafile"
 )
 
 // columns are the names under which spreadsheets have what a parameter has.
@@ -112,7 +114,7 @@ func (im *Import) csv(source string, text, exact []byte) error {
 			return fmt.Errorf("it has more than %d rows", maxEntries)
 		}
 		line, _ := r.FieldPos(0)
-		v := &value{line: line + h.line}
+		v := &value{Kind: datafile.Map, Position: datafile.Position{Line: int32(line + h.line)}}
 		for column, i := range h.at {
 			if i >= len(row) || strings.TrimSpace(row[i]) == "" {
 				continue
@@ -122,22 +124,22 @@ func (im *Import) csv(source string, text, exact []byte) error {
 				text, doubt = h.restore(r, lines, row[i])
 			}
 			if doubt != "" {
-				im.warn(`check the value; double quotes keep its spaces, and "fleet param put --raw" keeps every byte`, "%s: %s%s", source, v.at(), doubt)
+				im.warn(`check the value; double quotes keep its spaces, and "fleet param put --raw" keeps every byte`, "%s: %s%s", source, at(v), doubt)
 			}
-			v.add(column, &value{isText: true, text: text})
+			v.Pairs = append(v.Pairs, datafile.Pair{Key: column, Value: &value{Kind: datafile.String, Text: text}})
 		}
-		name, typ := v.get("name"), v.get("type")
+		name, typ := get(v, "name"), get(v, "type")
 		switch {
-		case len(v.table) == 0:
+		case len(v.Pairs) == 0:
 		case name == nil:
-			im.leave(nextFixInput, "%s: %sthe row has no name", source, v.at())
+			im.leave(nextFixInput, "%s: %sthe row has no name", source, at(v))
 		case len(row) > h.width && strings.TrimSpace(strings.Join(row[h.width:], "")) != "":
 			im.leave("put double quotes around values that contain the separator, and import again",
-				"%s: %s%.100s: the row has more cells than the header", source, v.at(), name.text)
+				"%s: %s%.100s: the row has more cells than the header", source, at(v), textOf(name))
 		default:
-			secret := typ != nil && strings.EqualFold(typ.text, secureString)
-			v.table = slices.DeleteFunc(v.table, func(p pair) bool { return p.key == "name" || p.key == "type" && secret })
-			im.define(source, name.text, v, secret)
+			secret := typ != nil && strings.EqualFold(textOf(typ), secureString)
+			v.Pairs = slices.DeleteFunc(v.Pairs, func(p datafile.Pair) bool { return p.Key == "name" || p.Key == "type" && secret })
+			im.define(source, textOf(name), v, secret)
 		}
 	}
 }

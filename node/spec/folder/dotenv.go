@@ -7,6 +7,8 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+
+	"fleet/node/lib/datafile"
 )
 
 // This file parses .env files. They have no standard, so the parser follows the
@@ -243,7 +245,7 @@ func (im *Import) env(source string, entries []envEntry) {
 		}
 		switch winner := last[e.name]; {
 		case winner.line == e.line && winner.value == e.value:
-			im.define(source, e.name, &value{isText: true, text: e.value, line: e.line}, false)
+			im.define(source, e.name, &value{Kind: datafile.String, Text: e.value, Position: datafile.Position{Line: int32(e.line)}}, false)
 		case winner.value != e.value:
 			im.warn("remove the line that you do not want", "%s: line %d: %.100s is set again in line %d, which wins", source, e.line, e.name, winner.line)
 		}

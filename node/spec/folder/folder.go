@@ -22,6 +22,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -70,15 +71,7 @@ func (i *Item) Key() string { return i.Type + " " + i.Name }
 
 // Equal reports whether two items have the same content and attributes.
 func (i *Item) Equal(j *Item) bool {
-	if !bytes.Equal(i.Content, j.Content) || len(i.Attributes) != len(j.Attributes) {
-		return false
-	}
-	for k, v := range i.Attributes {
-		if w, ok := j.Attributes[k]; !ok || v != w {
-			return false
-		}
-	}
-	return true
+	return bytes.Equal(i.Content, j.Content) && maps.Equal(i.Attributes, j.Attributes)
 }
 
 // Read reads a folder. All problems of its files come at once. Files that are none
@@ -117,11 +110,7 @@ func Read(dir string) ([]*Item, error) {
 }
 
 func isDefinitionFile(path string) bool {
-	switch strings.ToLower(filepath.Ext(path)) {
-	case ".yaml", ".yml", ".json", ".sql":
-		return true
-	}
-	return false
+	return slices.Contains([]string{".yaml", ".yml", ".json", ".sql"}, strings.ToLower(filepath.Ext(path)))
 }
 
 func readFile(path, rel string) ([]*Item, error) {
@@ -151,10 +140,10 @@ func readFile(path, rel string) ([]*Item, error) {
 	case err != nil:
 		return nil, err
 	case isBaseline(tree):
-		return []*Item{{Type: Baseline, Name: strings.TrimSuffix(filepath.Base(path), filepath.Ext(path)), Content: text, File: rel}}, nil
-	case tree.get("schemaVersion") == nil:
+		return []*Item{{Type: Baseline, Name: name, Content: text, File: rel}}, nil
+	case get(tree, "schemaVersion") == nil:
 		read := parameters
-		if kind := tree.get("kind"); kind != nil && strings.EqualFold(kind.text, kindGrants) {
+		if kind := get(tree, "kind"); kind != nil && strings.EqualFold(textOf(kind), kindGrants) {
 			read = grants
 		}
 		items, err := read(tree)
@@ -168,8 +157,8 @@ func readFile(path, rel string) ([]*Item, error) {
 
 // isBaseline knows a patch baseline by its kind, or as SSM prints it.
 func isBaseline(tree *value) bool {
-	kind := tree.get("kind")
-	return kind != nil && strings.EqualFold(kind.text, Baseline) || kind == nil && tree.get("OperatingSystem") != nil
+	kind := get(tree, "kind")
+	return kind != nil && strings.EqualFold(textOf(kind), Baseline) || kind == nil && get(tree, "OperatingSystem") != nil
 }
 
 // sorted orders items by type and name.

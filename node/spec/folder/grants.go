@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/datafile"
 	"fleet/node/lib/wire"
 )
 
@@ -25,60 +26,60 @@ const kindGrants = "grants"
 
 // grants reads the table of such a file.
 func grants(tree *value) ([]*Item, error) {
-	list := tree.get(kindGrants)
-	if list == nil || len(list.table) == 0 {
+	list := get(tree, kindGrants)
+	if list == nil || len(list.Pairs) == 0 {
 		return nil, errors.New("it names no grants: under grants there is a table of paths")
 	}
 	var items []*Item
 	var problems []error
-	for _, p := range list.table {
-		readers := p.value.list
-		if !p.value.isList {
-			readers = []*value{p.value}
+	for _, p := range list.Pairs {
+		readers := p.Value.Items
+		if p.Value.Kind != datafile.List {
+			readers = []*value{p.Value}
 		}
-		if strings.Trim(p.key, "/") == "" {
-			problems = append(problems, fmt.Errorf("%scannot grant %q: specify a path below /, or a parameter name", p.value.at(), p.key))
+		if strings.Trim(p.Key, "/") == "" {
+			problems = append(problems, fmt.Errorf("%scannot grant %q: specify a path below /, or a parameter name", at(p.Value), p.Key))
 			continue
 		}
 		g := fleet.ReadGrant{}
 		for _, r := range readers {
 			reader, err := readerOf(r)
 			if err != nil {
-				problems = append(problems, fmt.Errorf("%s%s: %w", r.at(), p.key, err))
+				problems = append(problems, fmt.Errorf("%s%s: %w", at(r), p.Key, err))
 			}
 			g.Readers = append(g.Readers, reader)
 		}
-		items = append(items, &Item{Type: fleet.GrantType, Name: strings.TrimRight(p.key, "/"), Content: g.Encode(), Line: p.value.line})
+		items = append(items, &Item{Type: fleet.GrantType, Name: strings.TrimRight(p.Key, "/"), Content: g.Encode(), Line: int(p.Value.Line)})
 	}
 	return items, errors.Join(problems...)
 }
 
 func readerOf(v *value) (r fleet.Reader, err error) {
 	all := false
-	for _, p := range v.table {
-		texts := []*value{p.value}
-		if p.value.isList {
-			texts = p.value.list
+	for _, p := range v.Pairs {
+		texts := []*value{p.Value}
+		if p.Value.Kind == datafile.List {
+			texts = p.Value.Items
 		}
 		for _, t := range texts {
-			key, text, pair := strings.Cut(t.text, "=")
-			switch strings.ToLower(p.key) {
+			key, text, pair := strings.Cut(textOf(t), "=")
+			switch strings.ToLower(p.Key) {
 			case "label", "labels":
 				if !pair {
-					return r, fmt.Errorf("the label %.80q is not KEY=VALUE", t.text)
+					return r, fmt.Errorf("the label %.80q is not KEY=VALUE", textOf(t))
 				}
 				if r.Labels == nil {
 					r.Labels = map[string]string{}
 				}
 				r.Labels[key] = text
 			case "user", "users":
-				r.Users = append(r.Users, t.text)
+				r.Users = append(r.Users, textOf(t))
 			case "hosts":
-				if all = strings.EqualFold(t.text, "all"); !all {
-					return r, fmt.Errorf("hosts %.80q: there is all, or label", t.text)
+				if all = strings.EqualFold(textOf(t), "all"); !all {
+					return r, fmt.Errorf("hosts %.80q: there is all, or label", textOf(t))
 				}
 			default:
-				return r, fmt.Errorf("unknown key %.64q: there are label, hosts and user", p.key)
+				return r, fmt.Errorf("unknown key %.64q: there are label, hosts and user", p.Key)
 			}
 		}
 	}

@@ -13,6 +13,7 @@ import (
 	"slices"
 	"strings"
 
+	"fleet/node/lib/datafile"
 	"fleet/node/lib/savedtext"
 )
 
@@ -295,7 +296,7 @@ func (im *Import) file(name string, b []byte) error {
 		return im.csv(name, text, exact)
 	}
 	tree, err := parseTree(text)
-	if err != nil || tree.isText {
+	if err != nil || isText(tree) {
 		if looksLikeTable(text) {
 			return im.csv(name, text, exact)
 		}
@@ -311,29 +312,29 @@ func (im *Import) file(name string, b []byte) error {
 // tree imports JSON or YAML.
 func (im *Import) tree(source string, text []byte, tree *value) error {
 	for kind, read := range map[string]func(*value) ([]*Item, error){kindParameters: parameters, kindGrants: grants} {
-		if strings.EqualFold(tree.field("kind"), kind) && tree.get(kind) != nil {
+		if strings.EqualFold(field(tree, "kind"), kind) && get(tree, kind) != nil {
 			items, err := read(tree)
 			for _, item := range items {
 				im.add(source, &imported{Item: *item, known: true, typed: true})
 			}
-			for _, p := range tree.get(kind).table {
-				im.linkScalars(source, p.key, p.value)
+			for _, p := range get(tree, kind).Pairs {
+				im.linkScalars(source, p.Key, p.Value)
 			}
 			return err
 		}
 	}
 	name := strings.TrimSuffix(filepath.Base(source), filepath.Ext(source))
 	switch {
-	case tree.get("schemaVersion") != nil:
+	case get(tree, "schemaVersion") != nil:
 		im.add(source, &imported{Item: Item{Type: Document, Name: name, Content: text}, known: true})
-	case isBaseline(tree) && (tree.get("Name") != nil || tree.get("kind") != nil):
-		im.add(source, &imported{Item: Item{Type: Baseline, Name: cmp.Or(tree.field("Name"), name), Content: text}, known: true})
+	case isBaseline(tree) && (get(tree, "Name") != nil || get(tree, "kind") != nil):
+		im.add(source, &imported{Item: Item{Type: Baseline, Name: cmp.Or(field(tree, "Name"), name), Content: text}, known: true})
 	case im.aws(source, tree):
-	case tree.isList && len(tree.list) > 0:
+	case tree.Kind == datafile.List && len(tree.Items) > 0:
 		return errors.New("it is a list without names: each entry needs Name and Value, as from --query 'Parameters[].{Name:Name,Type:Type,Value:Value}'")
 	default:
-		for _, p := range tree.table {
-			im.plain(source, p.key, p.value)
+		for _, p := range tree.Pairs {
+			im.plain(source, p.Key, p.Value)
 		}
 	}
 	return nil
@@ -341,12 +342,12 @@ func (im *Import) tree(source string, text []byte, tree *value) error {
 
 // plain imports values that are named by where they stand.
 func (im *Import) plain(source, name string, v *value) {
-	if v.isText || v.isList || v.null || len(name) > maxName {
+	if v.Kind != datafile.Map || len(name) > maxName {
 		im.define(source, name, v, false)
 		return
 	}
-	for _, p := range v.table {
-		im.plain(source, name+"/"+p.key, p.value)
+	for _, p := range v.Pairs {
+		im.plain(source, name+"/"+p.Key, p.Value)
 	}
 }
 
@@ -362,7 +363,7 @@ func (im *Import) prefixed(name string) string {
 func (im *Import) define(source, name string, v *value, secret bool) {
 	if name = im.prefixed(name); len(name) > maxName || !validName.MatchString(name) {
 		im.leave(fmt.Sprintf("rename it: a name has up to %d letters, digits and _.- with single slashes between its parts", maxName),
-			"%s: %s%.100q is no name", source, v.at(), name)
+			"%s: %s%.100q is no name", source, at(v), name)
 		return
 	}
 	im.linkScalars(source, name, v)
@@ -373,10 +374,10 @@ func (im *Import) define(source, name string, v *value, secret bool) {
 	switch {
 	case errors.Is(err, errNoValue):
 		im.leave("parameters cannot be empty; give it a value, or let the application use its default. An earlier value stays in the folder until you delete it there",
-			"%s: %s%s: %v", source, v.at(), name, err)
+			"%s: %s%s: %v", source, at(v), name, err)
 	case err != nil:
-		im.leave(nextFixInput, "%s: %s%s: %v", source, v.at(), name, err)
+		im.leave(nextFixInput, "%s: %s%s: %v", source, at(v), name, err)
 	default:
-		im.add(source, &imported{Item: *item, known: true, typed: v.isList || v.get("type") != nil, secret: secret})
+		im.add(source, &imported{Item: *item, known: true, typed: v.Kind == datafile.List || get(v, "type") != nil, secret: secret})
 	}
 }

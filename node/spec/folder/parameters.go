@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"regexp"
 	"strings"
+
+	"fleet/node/lib/datafile"
 )
 
 const (
@@ -19,31 +21,31 @@ var errNoValue = errors.New("it has no value")
 
 // parameters reads a file with parameters.
 func parameters(tree *value) ([]*Item, error) {
-	kind := tree.get("kind")
+	kind := get(tree, "kind")
 	if kind == nil {
 		return nil, errors.New("it has neither schemaVersion, as documents have, nor kind: parameters")
 	}
-	if !strings.EqualFold(kind.text, kindParameters) && !strings.EqualFold(kind.text, Parameter) {
-		return nil, fmt.Errorf("%skind %.40q is not known: there are %s and %s", kind.at(), kind.text, kindParameters, kindGrants)
+	if !strings.EqualFold(textOf(kind), kindParameters) && !strings.EqualFold(textOf(kind), Parameter) {
+		return nil, fmt.Errorf("%skind %.40q is not known: there are %s and %s", at(kind), textOf(kind), kindParameters, kindGrants)
 	}
 	var problems []error
-	for _, p := range tree.table {
-		if !strings.EqualFold(p.key, "kind") && !strings.EqualFold(p.key, kindParameters) {
-			problems = append(problems, fmt.Errorf("%sunknown key %.64q: there are kind and parameters", p.value.at(), p.key))
+	for _, p := range tree.Pairs {
+		if !strings.EqualFold(p.Key, "kind") && !strings.EqualFold(p.Key, kindParameters) {
+			problems = append(problems, fmt.Errorf("%sunknown key %.64q: there are kind and parameters", at(p.Value), p.Key))
 		}
 	}
-	list := tree.get(kindParameters)
-	if list == nil || list.null {
+	list := get(tree, kindParameters)
+	if list == nil || list.Kind == datafile.Null {
 		return nil, errors.Join(append(problems, errors.New("it names no parameters"))...) // a slip, such as a wrong indent
 	}
-	if list.isText || list.isList {
-		return nil, fmt.Errorf("%sparameters are written as NAME: VALUE, one a line", list.at())
+	if list.Kind != datafile.Map {
+		return nil, fmt.Errorf("%sparameters are written as NAME: VALUE, one a line", at(list))
 	}
 	var items []*Item
-	for _, p := range list.table {
-		item, err := parameter(p.key, p.value)
+	for _, p := range list.Pairs {
+		item, err := parameter(p.Key, p.Value)
 		if err != nil {
-			problems = append(problems, fmt.Errorf("%s%s: %w", p.value.at(), p.key, err))
+			problems = append(problems, fmt.Errorf("%s%s: %w", at(p.Value), p.Key, err))
 			continue
 		}
 		items = append(items, item)
@@ -53,38 +55,38 @@ func parameters(tree *value) ([]*Item, error) {
 
 // parameter reads one parameter: a value, a list, or a table with more.
 func parameter(name string, v *value) (*Item, error) {
-	item := &Item{Type: Parameter, Name: name, Line: v.line}
+	item := &Item{Type: Parameter, Name: name, Line: int(v.Line)}
 	content := v
-	if !v.isText && !v.isList && !v.null {
+	if v.Kind == datafile.Map {
 		content = nil
-		for _, p := range v.table {
-			switch strings.ToLower(p.key) {
+		for _, p := range v.Pairs {
+			switch strings.ToLower(p.Key) {
 			case "value":
-				content = p.value
+				content = p.Value
 			case "type":
 				switch {
-				case strings.EqualFold(p.value.text, stringList):
+				case strings.EqualFold(textOf(p.Value), stringList):
 					item.set(AttributeType, stringList)
-				case !strings.EqualFold(p.value.text, "String"):
-					return nil, fmt.Errorf("type %.40q is neither String nor StringList", p.value.text)
+				case !strings.EqualFold(textOf(p.Value), "String"):
+					return nil, fmt.Errorf("type %.40q is neither String nor StringList", textOf(p.Value))
 				}
 			case "description":
-				item.set(AttributeDescription, p.value.text)
+				item.set(AttributeDescription, textOf(p.Value))
 			case "pattern", "allowedpattern":
-				item.set(AttributePattern, p.value.text)
+				item.set(AttributePattern, textOf(p.Value))
 			default:
-				return nil, fmt.Errorf("unknown key %.64q: there are value, type, description and pattern", p.key)
+				return nil, fmt.Errorf("unknown key %.64q: there are value, type, description and pattern", p.Key)
 			}
 		}
 	}
-	if content == nil || content.null {
+	if content == nil || content.Kind == datafile.Null {
 		return nil, errNoValue
 	}
-	text, err := content.scalar()
+	text, err := scalar(content)
 	if err != nil {
 		return nil, err
 	}
-	if content.isList {
+	if content.Kind == datafile.List {
 		item.set(AttributeType, stringList)
 	}
 	item.Content = []byte(text)
@@ -93,22 +95,22 @@ func parameter(name string, v *value) (*Item, error) {
 
 // scalar is the text of a value, or that of a list, joined by commas as SSM
 // keeps it.
-func (v *value) scalar() (string, error) {
-	if v.isText {
-		return v.text, nil
+func scalar(v *value) (string, error) {
+	if isText(v) {
+		return textOf(v), nil
 	}
-	if !v.isList {
+	if v.Kind != datafile.List {
 		return "", errors.New("its value is neither text nor a list of texts")
 	}
-	parts := make([]string, len(v.list))
-	for i, e := range v.list {
-		if !e.isText {
+	parts := make([]string, len(v.Items))
+	for i, e := range v.Items {
+		if !isText(e) {
 			return "", fmt.Errorf("element %d of the list is an object, a list or null, and a parameter can list only texts", i+1)
 		}
-		if strings.Contains(e.text, ",") {
+		if strings.Contains(textOf(e), ",") {
 			return "", errors.New("a StringList has texts without commas")
 		}
-		parts[i] = e.text
+		parts[i] = textOf(e)
 	}
 	return strings.Join(parts, ","), nil
 }
