@@ -7,16 +7,13 @@ import (
 	"io"
 	"maps"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
-	"fleet/node/document"
 	"fleet/node/fleet"
 	"fleet/node/operator/definitions"
-	"fleet/node/spec/bind"
 	"fleet/node/spec/definition"
 )
 
@@ -32,6 +29,9 @@ type noun struct {
 	columns []string // of ls, after name, version and labels
 	cells   func(v *fleet.DefinitionView) []string
 	show    func(w io.Writer, v *fleet.DefinitionView) // after the properties that all have
+
+	builtInNames func() []string // nil if the type has no built-ins
+	builtIn      func(name string) (*fleet.DefinitionView, error)
 
 	// ls may have flags of its own that leave some out.
 	lsFlags []cli.Flag
@@ -69,7 +69,7 @@ func (e *env) definitionVerbs(n *noun) []*cli.Command {
 	ofNoun := func(verb func(*cli.Context, *client.Client, *noun) error) cli.ActionFunc {
 		return e.connected(func(c *cli.Context, api *client.Client) error { return verb(c, api, n) })
 	}
-	if names, _ := builtInsOf(n); names != nil {
+	if n.builtIn != nil {
 		ls.Description = help("Examples:\n  fleet NOUN ls\n  fleet NOUN ls -o name\n  fleet NOUN ls --built-in")
 		ls.Flags = append(ls.Flags, &cli.BoolFlag{Name: "built-in", Usage: "list the built-in " + n.name + "s instead of the stored ones"})
 	}
@@ -114,7 +114,9 @@ Examples:
   fleet NOUN label EXAMPLE prod
   fleet NOUN label EXAMPLE prod --remove`),
 			Flags: flags([]cli.Flag{&cli.BoolFlag{Name: "remove", Usage: "take the labels away"}}, clientFlags(), timeoutFlag()),
-		}, 2, -1, func(c *cli.Context) error { return e.definitionLabel(c, n) }),
+		}, 2, -1, e.connected(func(c *cli.Context, api *client.Client) error {
+			return e.ifUnchanged(definitions.Label(c.Context, api, n.typ, c.Args().First(), c.Args().Tail(), c.Bool("remove")))
+		})),
 		leaf(&cli.Command{
 			Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "NAME...", Usage: "remove " + n.name + "s with all their versions",
 			Description: help("Example:\n  fleet NOUN rm EXAMPLE"), Flags: flags(clientFlags(), timeoutFlag()),
@@ -135,24 +137,11 @@ func (e *env) definitionLs(c *cli.Context, api *client.Client, n *noun) error {
 	return e.printDefinitions(c, n, all)
 }
 
-// builtInsOf returns the names of a noun's built-ins and a function that finds one,
-// or nil if the noun has none.
-func builtInsOf(n *noun) (names []string, find func(string) (*fleet.DefinitionView, error)) {
-	switch n {
-	case documents:
-		return document.BuiltinNames(), bind.BuiltInDocument
-	case baselines:
-		return definition.PredefinedBaselines(), bind.BuiltInBaseline
-	}
-	return nil, nil
-}
-
 // builtInLs lists the built-ins of this binary. It needs no connection.
 func (e *env) builtInLs(c *cli.Context, n *noun) error {
-	names, find := builtInsOf(n)
 	var all fleet.DescribeDefinitionsResult
-	for _, name := range names {
-		v, err := find(name)
+	for _, name := range n.builtInNames() {
+		v, err := n.builtIn(name)
 		if err != nil {
 			return err
 		}
@@ -162,11 +151,7 @@ func (e *env) builtInLs(c *cli.Context, n *noun) error {
 }
 
 func (e *env) printDefinitions(c *cli.Context, n *noun, all *fleet.DescribeDefinitionsResult) error {
-	names := []string{}
-	for _, v := range all.Definitions {
-		names = append(names, v.Name)
-	}
-	return e.print(c, result{value: all, names: names, table: func(w io.Writer) {
+	return e.print(c, result{value: all, names: definitions.Names(all.Definitions), table: func(w io.Writer) {
 		t := newTable(slices.Concat([]string{"NAME", "VERSION", "LABELS"}, n.columns, []string{"CHANGED", "BY"})...)
 		for i := range all.Definitions {
 			v := &all.Definitions[i]
@@ -188,20 +173,16 @@ func versionText(v *fleet.DefinitionView) string {
 	return fmt.Sprintf("%d of %d", v.Version, v.Newest)
 }
 
-func (e *env) oneDefinition(c *cli.Context, n *noun) (*fleet.DefinitionView, error) {
-	if _, find := builtInsOf(n); find != nil && definition.BuiltIn(c.Args().First()) {
-		return find(c.Args().First())
+func (e *env) definitionShow(c *cli.Context, n *noun) (err error) {
+	var v *fleet.DefinitionView
+	if name := c.Args().First(); n.builtIn != nil && definition.BuiltIn(name) {
+		v, err = n.builtIn(name)
+	} else {
+		err = e.connected(func(c *cli.Context, api *client.Client) (err error) {
+			v, err = definitions.Find(c.Context, api, n.typ, name)
+			return err
+		})(c)
 	}
-	api, err := e.connect(c)
-	if err != nil {
-		return nil, err
-	}
-	defer api.Close()
-	return definitions.Find(c.Context, api, n.typ, c.Args().First())
-}
-
-func (e *env) definitionShow(c *cli.Context, n *noun) error {
-	v, err := e.oneDefinition(c, n)
 	if err != nil {
 		return err
 	}
@@ -219,24 +200,8 @@ func (e *env) definitionShow(c *cli.Context, n *noun) error {
 	}})
 }
 
-// versionsOf is all versions of a name, oldest first.
-func versionsOf(c *cli.Context, api *client.Client, n *noun, name string) ([]fleet.DefinitionView, error) {
-	if _, selector := fleet.CutSelector(name); selector != "" {
-		return nil, usagef("%q: a name without a version belongs here", name)
-	}
-	all, err := api.Definitions(c.Context, fleet.DescribeDefinitionsRequest{Type: n.typ, Names: []string{name}, Versions: true, Contents: true})
-	if err != nil {
-		return nil, err
-	}
-	if len(all.Definitions) == 0 {
-		_, err := definitions.FindExact(c.Context, api, n.typ, name)
-		return nil, err
-	}
-	return all.Definitions, nil
-}
-
 func (e *env) definitionVersions(c *cli.Context, api *client.Client, n *noun) error {
-	all, err := versionsOf(c, api, n, c.Args().First())
+	all, err := definitions.Versions(c.Context, api, n.typ, c.Args().First())
 	if err != nil {
 		return err
 	}
@@ -263,34 +228,12 @@ func (e *env) definitionVersions(c *cli.Context, api *client.Client, n *noun) er
 }
 
 func (e *env) definitionDiff(c *cli.Context, api *client.Client, n *noun) error {
-	all, err := versionsOf(c, api, n, c.Args().First())
+	from, to, err := definitions.Pair(c.Context, api, n.typ, c.Args().First(), c.Args().Tail())
 	if err != nil {
 		return err
 	}
-	find := func(text string) (*fleet.DefinitionView, error) {
-		for i := range all {
-			if fmt.Sprint(all[i].Version) == text || slices.Contains(all[i].Labels, text) {
-				return &all[i], nil
-			}
-		}
-		return nil, fleet.Errorf(fleet.NotFound, "%s %s has no version %q", n.name, c.Args().First(), text).
-			WithHint("see which there are: fleet %s versions %s", n.name, c.Args().First())
-	}
-	if len(all) == 1 && c.NArg() == 1 {
-		return fleet.Errorf(fleet.NotFound, "%s %s has one version only", n.name, c.Args().First())
-	}
-	from, to := &all[max(0, len(all)-2)], &all[len(all)-1]
-	if c.NArg() > 1 {
-		if from, err = find(c.Args().Get(1)); err != nil {
-			return err
-		}
-	}
-	if c.NArg() > 2 {
-		if to, err = find(c.Args().Get(2)); err != nil {
-			return err
-		}
-	}
-	lines := slices.Concat(unifiedDiff(attributeText(from), attributeText(to)), unifiedDiff(contentText(from), contentText(to)))
+	a, b := definitions.DiffTexts(from), definitions.DiffTexts(to)
+	lines := slices.Concat(unifiedDiff(a[0], b[0]), unifiedDiff(a[1], b[1]))
 	return e.print(c, result{value: map[string]any{"From": from, "To": to}, names: lines, table: func(w io.Writer) {
 		if len(lines) == 0 {
 			fmt.Fprintf(e.err, "versions %d and %d are the same\n", from.Version, to.Version)
@@ -303,149 +246,12 @@ func (e *env) definitionDiff(c *cli.Context, api *client.Client, n *noun) error 
 	}})
 }
 
-// contentText is a content for people; that of a secret says only which it is.
-func contentText(v *fleet.DefinitionView) string {
-	if isSecret(v.Attributes) {
-		return fmt.Sprintf("sealed %.12s\n", v.SHA256)
-	}
-	return string(v.Bytes())
-}
-
-// attributeText has a line for each attribute.
-func attributeText(v *fleet.DefinitionView) string {
-	var text strings.Builder
-	for _, k := range slices.Sorted(maps.Keys(v.Attributes)) {
-		fmt.Fprintf(&text, "%s: %s\n", k, v.Attributes[k])
-	}
-	return text.String()
-}
-
-func (e *env) definitionLabel(c *cli.Context, n *noun) error {
-	name, selector := fleet.CutSelector(c.Args().First())
-	api, err := e.connect(c)
-	if err != nil {
-		return err
-	}
-	defer api.Close()
-	all, err := versionsOf(c, api, n, name)
-	if err != nil {
-		return err
-	}
-	newest := all[len(all)-1].Version
-	on := func(label string) uint32 {
-		for _, v := range all {
-			if slices.Contains(v.Labels, label) {
-				return v.Version
-			}
-		}
-		return 0
-	}
-	to := newest
-	if selector != "" {
-		if to = on(selector); to == 0 {
-			v, err := strconv.ParseUint(selector, 10, 32)
-			if err != nil {
-				return fleet.Errorf(fleet.NotFound, "%s %s has no version %q", n.name, name, selector)
-			}
-			to = uint32(v)
-		}
-	}
-	if c.Bool("remove") {
-		to = 0
-	}
-	item := fleet.DefineItem{Name: name, Expect: newest}
-	for _, label := range slices.Compact(slices.Sorted(slices.Values(c.Args().Tail()))) {
-		if from := on(label); from != to {
-			item.Labels = append(item.Labels, fleet.LabelMove{Label: label, From: from, To: to})
-		}
-	}
-	if len(item.Labels) == 0 {
-		fmt.Fprintln(e.err, "nothing to do: it is so already")
-		return nil
-	}
-	_, err = api.Define(c.Context, n.typ, []client.Change{{DefineItem: item}})
-	return err
-}
-
 func (e *env) definitionRm(c *cli.Context, api *client.Client, n *noun) error {
-	var changes []client.Change
-	for _, name := range slices.Compact(slices.Sorted(slices.Values(c.Args().Slice()))) {
-		if _, selector := fleet.CutSelector(name); selector != "" {
-			return usagef("%q: versions are not removed one by one", name).WithHint("all of it: fleet %s rm %s", n.name, strings.Split(name, ":")[0])
-		}
-		v, err := definitions.FindExact(c.Context, api, n.typ, name+":"+fleet.SelectNewest)
-		if errors.Is(err, definitions.ErrRemoved) {
-			_ = e.removedBefore(err) // it is said
-			continue
-		}
-		if err != nil {
-			return err
-		}
-		changes = append(changes, client.Change{DefineItem: fleet.DefineItem{Name: v.Name, Expect: v.Newest, Remove: true}})
+	gone, err := definitions.Remove(c.Context, api, n.typ, c.Args().Slice())
+	for _, note := range gone {
+		_ = e.removedBefore(note) // it is said
 	}
-	if len(changes) == 0 {
-		return nil
-	}
-	_, err := api.Define(c.Context, n.typ, changes)
 	return err
-}
-
-// put is what became of one name.
-type putResult struct {
-	Name      string `json:"Name"`
-	Version   uint32 `json:"Version"`
-	Unchanged bool   `json:"Unchanged,omitempty"` // it had this content already
-}
-
-// mostTries is how often a put is tried when somebody else changes the same.
-const mostTries = 5
-
-// putDefinitions makes new versions where content or attributes are others than
-// those of the newest ones. With a version in ifVersion that must be the newest.
-func putDefinitions(c *cli.Context, api *client.Client, typ string, items []client.Change, ifVersion *uint32) ([]putResult, error) {
-	made := map[string]bool{}
-	for try := 1; ; try++ {
-		names := make([]string, 0, len(items))
-		for _, i := range items {
-			names = append(names, i.Name+":"+fleet.SelectNewest)
-		}
-		now, err := api.Definitions(c.Context, fleet.DescribeDefinitionsRequest{Type: typ, Names: names})
-		if err != nil {
-			return nil, err
-		}
-		known := map[string]*fleet.DefinitionView{}
-		for i := range now.Definitions {
-			known[now.Definitions[i].Name] = &now.Definitions[i]
-		}
-		results := make([]putResult, 0, len(items))
-		var changes []client.Change
-		for _, i := range items {
-			v := known[i.Name]
-			if v == nil {
-				v = &fleet.DefinitionView{}
-			}
-			i.Expect = v.Version
-			if ifVersion != nil {
-				i.Expect = *ifVersion
-			}
-			if v.SHA256 == fleet.Sum(i.Content).String() && maps.Equal(v.Attributes, i.Attributes) && i.Expect == v.Version {
-				results = append(results, putResult{i.Name, v.Version, !made[i.Name]})
-				continue
-			}
-			changes = append(changes, i)
-			results = append(results, putResult{i.Name, i.Expect + 1, false})
-		}
-		if len(changes) == 0 {
-			return results, nil
-		}
-		done, err := api.Define(c.Context, typ, changes)
-		if fleet.KindOf(err) != fleet.Conflict || ifVersion != nil || try == mostTries {
-			return results, err
-		}
-		for _, d := range done {
-			made[d.Name] = true
-		}
-	}
 }
 
 // askDefinitions is what completion offers: names of a type, or, for the type and
@@ -460,18 +266,15 @@ func askDefinitions(ctx context.Context, api *client.Client, kind string) ([]str
 	if err != nil {
 		return nil, err
 	}
+	if name == "" {
+		return definitions.Names(found.Definitions), nil
+	}
 	var all []string
 	for i := range found.Definitions {
-		if name == "" {
-			all = append(all, found.Definitions[i].Name)
-			continue
-		}
 		all = append(all, parametersOf(&found.Definitions[i])...)
 	}
 	return all, nil
 }
-
-var errNoContent = errors.New("it is empty")
 
 // putFiles puts the files that are named as definitions of one type. check says what is
 // wrong with one, or else what it is, in a line.
@@ -498,17 +301,32 @@ func (e *env) putFiles(c *cli.Context, n *noun, checkName func(string) error, ch
 		if summaries[name], err = check(path, content); err != nil {
 			return err
 		}
-		items = append(items, client.Change{DefineItem: fleet.DefineItem{Name: name}, Content: content})
+		items = append(items, definitions.NewVersion(name, content, nil))
 	}
-	api, err := e.connect(c)
-	if err != nil {
-		return err
-	}
-	defer api.Close()
-	done, err := putDefinitions(c, api, n.typ, items, nil)
-	if err != nil {
-		return err
-	}
-	e.warnOfPinnedPuts(c, api, n.typ, done)
-	return e.printPut(c, done, func(name string) string { return summaries[name] })
+	return e.connected(func(c *cli.Context, api *client.Client) error {
+		done, err := putDefinitions(c, api, n.typ, items, nil)
+		if err != nil {
+			return err
+		}
+		e.warnOfPinnedPuts(c, api, n.typ, done)
+		return e.printPut(c, done, func(name string) string { return summaries[name] })
+	})(c)
 }
+
+// ifUnchanged reports that a successful request had nothing to change.
+func (e *env) ifUnchanged(changed bool, err error) error {
+	if err == nil && !changed {
+		fmt.Fprintln(e.err, "nothing to do: it is so already")
+	}
+	return err
+}
+
+func putDefinitions(c *cli.Context, api *client.Client, typ string, items []client.Change, ifVersion *uint32) ([]definitions.PutResult, error) {
+	return definitions.Put(c.Context, api, typ, items, ifVersion)
+}
+
+func (e *env) warnOfPinnedPuts(c *cli.Context, api *client.Client, typ string, done []definitions.PutResult) {
+	e.warningLines(definitions.PinWarnings(c.Context, api, typ, done))
+}
+
+var errNoContent = errors.New("it is empty")

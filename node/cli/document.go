@@ -4,8 +4,6 @@ import (
 	"fmt"
 	"io"
 	"maps"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 
@@ -13,8 +11,8 @@ import (
 
 	"fleet/node/document"
 	"fleet/node/fleet"
-	"fleet/node/lib/savedtext"
-	"fleet/node/operator"
+	"fleet/node/operator/definitions"
+	"fleet/node/spec/bind"
 	"fleet/node/spec/definition"
 )
 
@@ -28,7 +26,7 @@ var documents = &noun{
 		}
 		return []string{firstLine(d.Description)}
 	},
-	show: showDocument,
+	show: showDocument, builtInNames: document.BuiltinNames, builtIn: bind.BuiltInDocument,
 }
 
 func firstLine(s string) string {
@@ -47,7 +45,9 @@ Examples:
   fleet document put documents/*.json
   fleet document put --name rotate-logs - < logs.json` + definitionExits,
 		Flags: flags([]cli.Flag{&cli.StringFlag{Name: "name", Usage: "`NAME` of the document, of one file"}}, outputFlag(), clientFlags(), timeoutFlag()),
-	}, 1, -1, e.documentPut)
+	}, 1, -1, func(c *cli.Context) error {
+		return e.putFiles(c, documents, definition.CheckDocumentName, e.checkDocument)
+	})
 	validate := leaf(&cli.Command{
 		Name: "validate", ArgsUsage: "FILE...", Usage: "look for what is wrong with documents, without a fleet",
 		Description: `Example:
@@ -64,38 +64,15 @@ Exit codes: 0 nothing is wrong, 1 something is, 64 usage`,
 // readDocument reads a file and the name that it gives; "-" is the standard
 // input, which gives none.
 func (e *env) readDocument(path string) (name string, content []byte, err error) {
-	src := e.in
-	if path != "-" {
-		f, err := os.Open(path)
-		if err != nil {
-			return "", nil, fleet.Errorf(fleet.Invalid, "%w", err)
-		}
-		defer f.Close() //nolint:errcheck // nothing is written
-		src = f
-		name = filepath.Base(path)
-		for _, end := range []string{".json", ".yaml", ".yml"} {
-			if cut := len(name) - len(end); cut > 0 && strings.EqualFold(name[cut:], end) {
-				name = name[:cut]
-				break
-			}
-		}
-	}
-	b, err := io.ReadAll(io.LimitReader(src, 4*document.MaxContent))
+	b, err := e.readBytes(path, 4*document.MaxContent)
 	if err != nil {
 		return "", nil, fleet.Errorf(fleet.Invalid, "%w", err)
 	}
-	content, err = savedtext.Decode(b)
-	if err == nil && len(strings.TrimSpace(string(content))) == 0 {
-		err = errNoContent
-	}
-	if err != nil {
-		return "", nil, fleet.Errorf(fleet.Invalid, "%s: %w", path, err)
-	}
-	return name, content, nil
+	return definitions.DecodeFile(path, b)
 }
 
 // printPut says what became of each name.
-func (e *env) printPut(c *cli.Context, done []putResult, about func(name string) string) error {
+func (e *env) printPut(c *cli.Context, done []definitions.PutResult, about func(name string) string) error {
 	names := []string{}
 	for _, d := range done {
 		names = append(names, d.Name)
@@ -111,28 +88,6 @@ func (e *env) printPut(c *cli.Context, done []putResult, about func(name string)
 	}})
 }
 
-// checkDocument reads a document and says what is wrong with it, and what may
-// surprise.
-func (e *env) checkDocument(path string, content []byte) (*document.Document, error) {
-	d, problems := document.Read(content)
-	var wrong []string
-	for _, p := range problems {
-		text := path + ":" + p.String() // as compilers write it
-		if p.Line == 0 {
-			text = path + ": " + p.String()
-		}
-		if !p.Warning {
-			wrong = append(wrong, text)
-			continue
-		}
-		fmt.Fprintf(e.err, "note: %s\n", escapeCell(text))
-	}
-	if d == nil {
-		return nil, fleet.CodeErrorf(fleet.Invalid, "InvalidDocumentContent", "%s", strings.Join(wrong, "\n"))
-	}
-	return d, nil
-}
-
 func (e *env) documentValidate(c *cli.Context) error {
 	bad := false
 	for _, path := range c.Args().Slice() {
@@ -143,27 +98,18 @@ func (e *env) documentValidate(c *cli.Context) error {
 		if err != nil {
 			return err
 		}
-		d, err := e.checkDocument(path, content)
+		summary, err := e.checkDocument(path, content)
 		if err != nil {
 			bad = true
 			e.fail(err)
 			continue
 		}
-		fmt.Fprintln(e.out, escapeCell(path+": "+summaryOf(d)))
+		fmt.Fprintln(e.out, escapeCell(path+": "+summary))
 	}
 	if bad {
 		return exitError(ExitFailed)
 	}
 	return nil
-}
-
-// summaryOf is a document in a line: what it takes and how much it does.
-func summaryOf(d *document.Document) string {
-	text := fmt.Sprintf("schema %s, %s", d.SchemaVersion, count(len(d.Steps), "step"))
-	if parameters := slices.Sorted(maps.Keys(d.Parameters)); len(parameters) > 0 {
-		text += ", parameters: " + strings.Join(parameters, ", ")
-	}
-	return text
 }
 
 func showDocument(w io.Writer, v *fleet.DefinitionView) {
@@ -217,33 +163,11 @@ func documentWords(c *cli.Context) error {
 
 // documentParameters are those of the command line.
 func documentParameters(c *cli.Context) (map[string][]string, error) {
-	given, _ := c.Generic("param").(*rawValues) //nolint:errcheck // nil when it is not given
-	all := map[string][]string{}
-	if path := c.String("param-file"); path != "" {
-		if err := readParameters(path, all); err != nil {
-			return nil, fleet.Errorf(fleet.Invalid, "--param-file %s: %w", path, err)
-		}
+	words := c.Args().Slice()
+	if given, ok := c.Generic("param").(*rawValues); ok && given != nil {
+		words = slices.Concat(words, *given)
 	}
-	fromFile := maps.Clone(all)
-	words := slices.Clone(c.Args().Slice())
-	if given != nil {
-		words = append(words, *given...)
-	}
-	for _, word := range words {
-		key, value, ok := strings.Cut(word, "=")
-		if !ok {
-			continue
-		}
-		if err := operator.CheckText(value); err != nil {
-			return nil, usagef("parameter %.64q: %s", key, err)
-		}
-		if _, replaced := fromFile[key]; replaced { // the command line counts more
-			delete(fromFile, key)
-			all[key] = nil
-		}
-		all[key] = append(all[key], value)
-	}
-	return all, nil
+	return definitions.DocumentParameters(c.String("param-file"), words)
 }
 
 // runsDocument reports whether a line of fleet run is for a document: then its
@@ -277,12 +201,16 @@ func (e *completer) parameterNames(prefix, typed string) completion {
 	return completion{mode: modeNoSpace, values: e.dynamic(documents.typ+" "+e.given["document"], prefix, typed)}
 }
 
-func (e *env) documentPut(c *cli.Context) error {
-	return e.putFiles(c, documents, definition.CheckDocumentName, func(path string, content []byte) (string, error) {
-		d, err := e.checkDocument(path, content)
-		if err != nil {
-			return "", err
-		}
-		return summaryOf(d), nil
-	})
+// readBytes reads at most limit bytes of a file, or of stdin for "-".
+func (e *env) readBytes(path string, limit int64) ([]byte, error) {
+	if path == "-" {
+		return io.ReadAll(io.LimitReader(e.in, limit))
+	}
+	return definitions.ReadFile(path, limit)
+}
+
+func (e *env) checkDocument(path string, content []byte) (string, error) {
+	summary, notes, err := definitions.CheckDocument(path, content)
+	e.notes(notes)
+	return summary, err
 }

@@ -3,244 +3,266 @@ package cli
 import (
 	"errors"
 	"fmt"
+	"io"
 	"maps"
-	"path/filepath"
 	"slices"
-	"strings"
 
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
-	"fleet/node/spec/definition"
+	"fleet/node/operator/folders"
 	"fleet/node/spec/folder"
 )
 
-// This file compares a folder with the fleet, for apply, diff and export.
+// This file has the commands that compare a folder with the fleet: apply, diff and export.
 
-// folderChange is one difference between a folder and the fleet.
-type folderChange struct {
-	Change string `json:"Change"` // create, update or remove
-	Type   string `json:"Type"`
-	Name   string `json:"Name"`
-	From   uint32 `json:"From,omitempty"` // the version that the fleet has
-	To     uint32 `json:"To,omitempty"`   // the version that was made
+func (e *env) applyCommand() *cli.Command {
+	return leaf(&cli.Command{
+		Name: "apply", Category: categoryDaily, ArgsUsage: "DIR", Usage: "make the fleet have what a folder says",
+		Description: `A folder holds documents, parameters, grants, rules and baselines (docs/folder.md).
+Only what differs gets a new version, so you can repeat the command, also after
+an interruption. "fleet diff DIR" shows the changes without making them.
 
-	item *folder.Item
-	have *fleet.DefinitionView
+Pruning deletes definitions with all their versions. Limit it with --prune-path,
+and add --confirm to review the list first. Secrets are never pruned.
+
+Examples:
+  fleet apply infra/
+  fleet apply infra/ --prune-path /app --confirm
+
+Exit codes: 0 the fleet has what the folder says, 1 the request failed or you
+declined, 3 no quorum, 4 not allowed, 64 usage`,
+		Flags: flags(pruneFlags("delete everything that only the fleet has, of the types that the folder has"), confirmFlag(),
+			outputFlag(), clientFlags(), timeoutFlag()),
+	}, 1, 1, func(c *cli.Context) error { return e.withPlan(c, false, e.apply) })
+}
+
+func (e *env) diffCommand() *cli.Command {
+	return leaf(&cli.Command{
+		Name: "diff", Category: categoryDaily, ArgsUsage: "DIR", Usage: "show what \"fleet apply\" would change",
+		Description: `Examples:
+  fleet diff infra/
+  fleet diff infra/ --prune-path /app -o name
+
+Exit codes: 0 no difference, 1 there are differences, 2 the request failed,
+3 no quorum, 4 not allowed, 64 usage`,
+		Flags: flags(pruneFlags("include what apply --prune would delete"), outputFlag(), clientFlags(), timeoutFlag()),
+	}, 1, 1, func(c *cli.Context) error { return e.troubled(e.withPlan(c, true, e.diff)) })
+}
+
+// withPlan reads the named folder, compares it with the fleet and calls the action.
+func (e *env) withPlan(c *cli.Context, contents bool, action func(*cli.Context, *client.Client, *folders.Plan) error) error {
+	if err := checkForm(c); err != nil {
+		return err
+	}
+	prune, err := folders.NewScope(c.Bool(pruneFlag), c.StringSlice(prunePathFlag))
+	if err != nil {
+		return err
+	}
+	items, err := folders.Read(c.Args().First())
+	if err != nil {
+		return err
+	}
+	return e.connected(func(c *cli.Context, api *client.Client) error {
+		found, err := folders.Compare(c.Context, api, items, prune, contents)
+		if err != nil {
+			return err
+		}
+		return action(c, api, found)
+	})(c)
+}
+
+func (e *env) apply(c *cli.Context, api *client.Client, found *folders.Plan) error {
+	var wrong []error
+	var removals []string
+	for _, f := range found.Changes {
+		switch {
+		case f.Change == folders.Remove:
+			removals = append(removals, f.String())
+		case f.Type == folder.Rule: // it is asked before it is kept
+			if s, err := judge(c, api, f.Name, f.Item.Content); err != nil {
+				wrong = append(wrong, fmt.Errorf("%s: %w", f.Item.File, err))
+			} else {
+				e.ruleWarnings(s)
+			}
+		case f.Type == folder.Baseline:
+			_, _ = e.checkBaseline(f.Item.File, f.Item.Content) // for its warnings: folders.Read has validated it
+		}
+	}
+	if err := errors.Join(wrong...); err != nil {
+		return err
+	}
+	if err := e.confirmPrune(c, removals, "from the fleet, with all versions"); err != nil {
+		return err
+	}
+	if err := found.Apply(c.Context, api); err != nil {
+		return err
+	}
+	return e.printChanges(c, found, func(w io.Writer, f *folders.Change) { fmt.Fprintln(w, escapeCell(f.String())) })
+}
+
+func (e *env) printChanges(c *cli.Context, found *folders.Plan, show func(w io.Writer, f *folders.Change)) error {
+	changes, names := found.Changes, []string{}
+	for _, f := range changes {
+		names = append(names, f.Name)
+	}
+	err := e.print(c, result{value: found, names: names, table: func(w io.Writer) {
+		for i := range changes {
+			show(w, &changes[i])
+		}
+	}})
+	total := count(len(changes), "change")
+	if len(changes) == 0 {
+		total = "no changes"
+	}
+	if len(found.Pinned) > 0 {
+		total += "; " + count(len(found.Pinned), "definition") + " pinned to another version"
+	}
+	if found.Extra > 0 {
+		total += "; only the fleet has " + count(found.Extra, "definition") + " more"
+		if !c.IsSet(prunePathFlag) {
+			total += " (to delete: --prune-path PATH or --prune, with --confirm)"
+		}
+	}
+	fmt.Fprintln(e.err, total)
+	e.warningLines(found.Warnings())
+	return err
+}
+
+func (e *env) diff(c *cli.Context, _ *client.Client, found *folders.Plan) error {
+	err := e.printChanges(c, found, func(w io.Writer, f *folders.Change) {
+		fmt.Fprintln(w, escapeCell(f.String()))
+		if f.Change != folders.Update {
+			return
+		}
+		for _, line := range unifiedDiff(string(f.Have.Bytes()), string(f.Item.Content)) {
+			fmt.Fprintln(w, "    "+escape(line))
+		}
+		for _, k := range slices.Sorted(maps.Keys(f.Have.Attributes)) {
+			if f.Item.Attributes[k] != f.Have.Attributes[k] {
+				fmt.Fprintln(w, "    "+escapeCell("-"+k+": "+f.Have.Attributes[k]))
+			}
+		}
+		for _, k := range slices.Sorted(maps.Keys(f.Item.Attributes)) {
+			if f.Item.Attributes[k] != f.Have.Attributes[k] {
+				fmt.Fprintln(w, "    "+escapeCell("+"+k+": "+f.Item.Attributes[k]))
+			}
+		}
+	})
+	if err == nil && len(found.Changes) > 0 {
+		return exitError(ExitFailed) // as diff has it
+	}
+	return err
+}
+
+// troubled reports an error of a command that says "there are differences" by
+// the exit code 1, and gives it another.
+func (e *env) troubled(err error) error {
+	var said exitError
+	if err == nil || errors.As(err, &said) {
+		return err
+	}
+	code := e.fail(err)
+	if code == ExitFailed {
+		code = ExitSome
+	}
+	return exitError(code)
 }
 
 const (
-	created = "create"
-	updated = "update"
-	removed = "remove"
+	pruneFlag     = "prune"
+	prunePathFlag = "prune-path"
 )
 
-var changeSigns = map[string]string{created: "+", updated: "~", removed: "-"}
-
-func (f *folderChange) line() string {
-	text := fmt.Sprintf("%s %-9s  %s", changeSigns[f.Change], typeNoun(f.Type), f.Name)
-	switch {
-	case f.From > 0 && f.To > 0:
-		text += fmt.Sprintf("  version %d -> %d", f.From, f.To)
-	case f.To > 0:
-		text += fmt.Sprintf("  version %d", f.To)
+func pruneFlags(usage string) []cli.Flag {
+	return []cli.Flag{
+		&cli.BoolFlag{Name: pruneFlag, Usage: usage},
+		&cli.StringSliceFlag{Name: prunePathFlag, Usage: "like --prune, but only parameters and grants at or below `PATH`; may be repeated"},
 	}
-	return text
 }
 
-// typeNoun is the word for a type of definitions: "parameter", "rule".
-func typeNoun(typ string) string { return strings.TrimPrefix(strings.ToLower(typ), "compliance") }
-
-// typeCommand is the command that manages a type of definitions: "fleet param".
-func typeCommand(typ string) string {
-	if n := nounOf(func(n *noun) bool { return n.typ == typ }); n != nil {
-		return "fleet " + n.name
-	}
-	return "fleet " + parameters.name + " " + grantVerb
+func confirmFlag() []cli.Flag {
+	return []cli.Flag{&cli.BoolFlag{Name: "confirm", Usage: "list what would be pruned and ask before changing anything"}}
 }
 
-// readFolder reads a folder and checks what it says, all of it.
-func readFolder(dir string) ([]*folder.Item, error) {
-	items, err := folder.Read(dir)
-	problems := []error{err}
-	for _, item := range items {
-		if err := checkItem(item); err != nil {
-			problems = append(problems, fmt.Errorf("%s: %w", filepath.Join(dir, item.File), err))
+// confirmPrune lists removals and asks about them, if --confirm is set.
+func (e *env) confirmPrune(c *cli.Context, removals []string, where string) error {
+	if !c.Bool("confirm") || len(removals) == 0 {
+		return nil
+	}
+	for _, line := range removals {
+		fmt.Fprintln(e.err, escapeCell(line))
+	}
+	if !e.inTTY {
+		return usagef("--confirm needs a terminal to ask about deleting %s; nothing was changed", count(len(removals), "definition")).
+			WithHint("if the list is right, repeat the command without --confirm")
+	}
+	return e.confirm(fmt.Sprintf("Delete %s %s?", count(len(removals), "definition"), where))
+}
+
+func (e *env) exportFolderCommand() *cli.Command {
+	return leaf(&cli.Command{
+		Name: "export", Category: categoryDaily, ArgsUsage: "DIR", Usage: "write what the fleet has into a folder",
+		Description: `Writes the newest version of every definition except secrets. A definition stays
+in the file that already has it. A file that matches the fleet is not touched, so
+it keeps its comments.
+
+Examples:
+  fleet export infra/
+  fleet export infra/ --prune-path /app --confirm && git -C infra diff
+
+Exit codes: 0 done, 1 the request failed or you declined, 3 no quorum,
+4 not allowed, 64 usage`,
+		Flags: flags(pruneFlags("delete from the folder everything that the fleet does not have"), confirmFlag(), clientFlags(), timeoutFlag()),
+	}, 1, 1, e.connected(e.exportFolder))
+}
+
+func (e *env) exportFolder(c *cli.Context, api *client.Client) error {
+	prune, err := folders.NewScope(c.Bool(pruneFlag), c.StringSlice(prunePathFlag))
+	if err != nil {
+		return err
+	}
+	x, err := folders.PlanExport(c.Context, api, c.Args().First(), prune)
+	if err != nil {
+		return err
+	}
+	for _, item := range x.Extra {
+		fmt.Fprintf(e.err, "only the folder has %s (--prune removes it)\n", escapeCell(folders.Place(item)))
+	}
+	e.warningLines(x.Warnings)
+	var removals []string
+	for _, item := range x.Remove {
+		removals = append(removals, "- "+folders.Place(item))
+	}
+	if err := e.confirmPrune(c, removals, "from "+x.Folder.Dir); err != nil {
+		return err
+	}
+	e.warningLines(x.PinWarnings)
+	return e.writeFolder(x)
+}
+
+// writeFolder writes into a folder and says what it did.
+func (e *env) writeFolder(x *folders.Edit) error {
+	f := x.Folder
+	w, err := f.Write(x.Items, x.Remove)
+	if w != nil {
+		for _, file := range w.Files {
+			fmt.Fprintln(e.out, escapeCell(f.Path(file)))
+		}
+		for _, file := range w.Removed {
+			fmt.Fprintf(e.err, "removed %s\n", escapeCell(f.Path(file)))
+		}
+		for _, file := range w.Hidden {
+			e.warningLines([]fleet.Warning{{
+				Message: f.Path(file) + " is a hidden file: apply ignores it, and apply --prune deletes its definition",
+				Remedy:  "use a name that does not start with a dot",
+			}})
 		}
 	}
-	if err := errors.Join(problems...); err != nil {
-		return nil, fleet.Errorf(fleet.Invalid, "%w", err)
-	}
-	if len(items) == 0 {
-		return nil, fleet.Errorf(fleet.Invalid, "%s has no documents, parameters, rules or baselines", dir)
-	}
-	return items, nil
-}
-
-// checkItem says why the fleet cannot have a definition.
-func checkItem(item *folder.Item) error {
-	typ, err := definition.ByName(item.Type)
-	if err == nil {
-		err = typ.Check(item.Name, item.Content, item.Attributes)
-	}
 	if err != nil {
-		return fmt.Errorf("%s: %w", item.Name, err)
+		return err
 	}
+	fmt.Fprintf(e.err, "%s, %s written\n", count(len(x.Items), "definition"), count(len(w.Files), "file"))
 	return nil
-}
-
-// stored is what the fleet has of one type of definitions, by name.
-type stored struct {
-	newest map[string]*fleet.DefinitionView
-	pinned map[string]*fleet.DefinitionView // the version with the label "default"
-}
-
-func storedOf(c *cli.Context, api *client.Client, typ string, contents bool) (*stored, error) {
-	all, err := api.Definitions(c.Context, fleet.DescribeDefinitionsRequest{Type: typ})
-	if err != nil {
-		return nil, err
-	}
-	s := &stored{newest: map[string]*fleet.DefinitionView{}, pinned: map[string]*fleet.DefinitionView{}}
-	if len(all.Definitions) == 0 {
-		return s, nil
-	}
-	names := make([]string, 0, len(all.Definitions))
-	for i := range all.Definitions {
-		v := &all.Definitions[i]
-		names = append(names, v.Name+":"+fleet.SelectNewest)
-		if slices.Contains(v.Labels, fleet.DefaultLabel) {
-			s.pinned[v.Name] = v
-		}
-	}
-	found, err := api.Definitions(c.Context, fleet.DescribeDefinitionsRequest{Type: typ, Names: names, Contents: contents})
-	if err != nil {
-		return nil, err
-	}
-	for i := range found.Definitions {
-		if v := &found.Definitions[i]; !v.Removed {
-			s.newest[v.Name] = v
-		}
-	}
-	return s, nil
-}
-
-func sameDefinition(v *fleet.DefinitionView, item *folder.Item) bool {
-	return v.SHA256 == fleet.Sum(item.Content).String() && maps.Equal(v.Attributes, item.Attributes)
-}
-
-// pin is a definition whose "default" label keeps another version in use than the
-// one that was written or exported.
-type pin struct {
-	Type    string `json:"Type"`
-	Name    string `json:"Name"`
-	Version uint32 `json:"Version"` // the one in use
-}
-
-// pinOf returns the pin that overrides an item, if there is one.
-func (s *stored) pinOf(item *folder.Item) []pin {
-	if v := s.pinned[item.Name]; v != nil && !sameDefinition(v, item) {
-		return []pin{{item.Type, item.Name, v.Version}}
-	}
-	return nil
-}
-
-func (e *env) warnOfPins(pins []pin) {
-	for _, p := range pins {
-		e.warningLines([]fleet.Warning{{
-			Message: fmt.Sprintf(`%s %s is pinned to version %d by the label "default": newer versions are not used`, typeNoun(p.Type), p.Name, p.Version),
-			Remedy:  fmt.Sprintf("to use the newest version: %s label %s default --remove", typeCommand(p.Type), p.Name),
-		}})
-	}
-}
-
-// warnOfPinnedPuts warns of each result of a put that a pin keeps out of use.
-func (e *env) warnOfPinnedPuts(c *cli.Context, api *client.Client, typ string, done []putResult) {
-	var names []string
-	for _, d := range done {
-		if d.Version > 1 {
-			names = append(names, d.Name)
-		}
-	}
-	if len(names) == 0 {
-		return
-	}
-	inUse, err := api.Definitions(c.Context, fleet.DescribeDefinitionsRequest{Type: typ, Names: names})
-	if err != nil { // the put has succeeded
-		e.warningLines([]fleet.Warning{{Message: fmt.Sprintf("cannot check which version is in use: %v", err), Remedy: typeCommand(typ) + " versions NAME"}})
-		return
-	}
-	for i := range inUse.Definitions {
-		if v := &inUse.Definitions[i]; v.Version < v.Newest {
-			e.warnOfPins([]pin{{typ, v.Name, v.Version}})
-		}
-	}
-}
-
-// comparison is how a folder differs from the fleet.
-type comparison struct {
-	changes []folderChange
-	pins    []pin
-	extra   int                 // definitions of the folder's types that only the fleet has, and that stay
-	spared  map[string][]string // by type: what pruning keeps because the folder has nothing of that type
-}
-
-func compareFolder(c *cli.Context, api *client.Client, items []*folder.Item, prune pruning, contents bool) (*comparison, error) {
-	byType := map[string][]*folder.Item{}
-	for _, item := range items {
-		byType[item.Type] = append(byType[item.Type], item)
-	}
-	r := &comparison{spared: map[string][]string{}}
-	for _, t := range definition.Types {
-		managed := len(byType[t.Name]) > 0
-		if !managed && !prune.on {
-			continue
-		}
-		have, err := storedOf(c, api, t.Name, contents && managed)
-		if err != nil {
-			return nil, err
-		}
-		for _, item := range byType[t.Name] {
-			v := have.newest[item.Name]
-			delete(have.newest, item.Name)
-			r.pins = append(r.pins, have.pinOf(item)...)
-			switch {
-			case v == nil:
-				r.changes = append(r.changes, folderChange{Change: created, Type: item.Type, Name: item.Name, item: item})
-			case isSecret(v.Attributes):
-				return nil, fleet.Errorf(fleet.Conflict, "%s is a secret in the fleet, and the folder has a value for it", v.Name).
-					WithHint("take it out of the folder, and set it with: fleet param put %s --secret", v.Name)
-			case !sameDefinition(v, item):
-				r.changes = append(r.changes, folderChange{Change: updated, Type: item.Type, Name: item.Name, From: v.Version, item: item, have: v})
-			}
-		}
-		for _, name := range slices.Sorted(maps.Keys(have.newest)) {
-			switch v, covered := have.newest[name], prune.covers(name); {
-			case isSecret(v.Attributes): // never in a folder
-			case covered && managed:
-				r.changes = append(r.changes, folderChange{Change: removed, Type: t.Name, Name: name, From: v.Version, have: v})
-			case covered:
-				r.spared[t.Name] = append(r.spared[t.Name], name)
-			case managed:
-				r.extra++
-			}
-		}
-	}
-	slices.SortFunc(r.changes, compareChanges)
-	return r, nil
-}
-
-// compareChanges orders changes so that what others refer to comes first:
-// parameters before documents, and removals last.
-func compareChanges(a, b folderChange) int {
-	rank := func(f folderChange) string {
-		switch {
-		case f.Change == removed:
-			return "3"
-		case f.Type == folder.Parameter:
-			return "1"
-		}
-		return "2"
-	}
-	return strings.Compare(rank(a)+a.Type+" "+a.Name, rank(b)+b.Type+" "+b.Name)
 }

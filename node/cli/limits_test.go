@@ -14,6 +14,7 @@ import (
 	"github.com/goccy/go-yaml"
 
 	"fleet/node/operator/compliance"
+	"fleet/node/operator/definitions"
 	"fleet/scripts/memcap"
 )
 
@@ -163,7 +164,7 @@ func TestNoBreakSpaceIsNamed(t *testing.T) {
 
 func TestParameterFileKeepsSpelling(t *testing.T) {
 	got := map[string][]string{}
-	err := readParameters(fileWith(t, "p.yaml", "Version: 1.10\nMode: 0755\nOn: True\nList: [a, 1e3]\n"), got)
+	err := definitions.ReadParameters(fileWith(t, "p.yaml", "Version: 1.10\nMode: 0755\nOn: True\nList: [a, 1e3]\n"), got)
 	if want := (map[string][]string{"Version": {"1.10"}, "Mode": {"0755"}, "On": {"true"}, "List": {"a", "1e3"}}); err != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("got %q, %v; want %q", got, err, want)
 	}

@@ -1,9 +1,11 @@
 package cli
 
 import (
+	"bytes"
+	"errors"
 	"fmt"
 	"io"
-	"maps"
+	"io/fs"
 	"slices"
 	"strings"
 
@@ -12,8 +14,9 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/fleet"
 	"fleet/node/operator/definitions"
+	"fleet/node/operator/params"
+	"fleet/node/secrets"
 	"fleet/node/spec/definition"
-	"fleet/raftfsm/entry"
 )
 
 var parameters = &noun{
@@ -26,11 +29,8 @@ var parameters = &noun{
 		if !c.Bool("exposed") {
 			return all, nil
 		}
-		key, err := describeSecretKey(c, api)
-		if err != nil {
-			return nil, err
-		}
-		return exposed(c, api, all, key)
+		_, exposed, err := params.Exposed(c.Context, api, all)
+		return exposed, err
 	},
 }
 
@@ -114,9 +114,7 @@ Examples:
 // assignments reads the arguments of param put.
 func (e *env) assignments(c *cli.Context) ([]client.Change, error) {
 	args := c.Args().Slice()
-	change := func(name, value string) client.Change {
-		return client.Change{DefineItem: fleet.DefineItem{Name: name}, Content: []byte(value)}
-	}
+	change := func(name, value string) client.Change { return definitions.NewVersion(name, []byte(value), nil) }
 	if c.Bool("secret") && (len(args) > 1 || strings.Contains(args[0], "=")) {
 		return nil, usagef("a secret is no argument: other users of this machine and the shell's history would see it").
 			WithHint("fleet param put NAME --secret asks for it, or reads it from a pipe or --file FILE")
@@ -161,75 +159,30 @@ func (e *env) paramPut(c *cli.Context) error {
 			given[key] = c.String(flag)
 		}
 	}
-	for _, typ := range []string{definition.TypeString, definition.TypeStringList, definition.TypeSecureString} {
-		if strings.EqualFold(typ, c.String("type")) {
-			given[definition.ParameterType] = typ
-		}
-	}
 	if c.Bool("secret") {
 		given[definition.ParameterType] = definition.TypeSecureString
 	}
-	plain := maps.Clone(given)
-	if isSecret(plain) {
-		delete(plain, definition.ParameterType)
-	}
-	typ, err := definition.ByName(parameters.typ)
-	if err != nil {
+	if err := params.Prepare(items, given); err != nil {
 		return err
 	}
-	var names []string
-	for _, i := range items {
-		if err := entry.CheckDefinitionName(i.Name); err != nil {
+	return e.connected(func(c *cli.Context, api *client.Client) error {
+		opts := params.PutOptions{FromArguments: c.NArg() > 1 || strings.Contains(c.Args().First(), "=")}
+		if c.IsSet("if-version") {
+			n := uint32(max(0, c.Int("if-version")))
+			opts.IfVersion = &n
+		}
+		done, err := params.Put(c.Context, api, items, opts)
+		if err != nil {
 			return err
 		}
-		if err := typ.Check(i.Name, i.Content, plain); err != nil {
-			return err
-		}
-		names = append(names, i.Name+":"+fleet.SelectNewest)
-	}
-	api, err := e.connect(c)
-	if err != nil {
-		return err
-	}
-	defer api.Close()
-	now, err := api.Definitions(c.Context, fleet.DescribeDefinitionsRequest{Type: parameters.typ, Names: names})
-	if err != nil {
-		return err
-	}
-	for n := range items {
-		i := &items[n]
-		i.Attributes = map[string]string{}
-		for _, v := range now.Definitions {
-			if v.Name == i.Name {
-				maps.Copy(i.Attributes, v.Attributes)
+		for _, i := range items {
+			if definitions.IsSecret(i.Attributes) {
+				e.warningLines(params.PlaintextWarnings(c.Context, api, i.Name))
 			}
 		}
-		maps.Copy(i.Attributes, given)
-		maps.DeleteFunc(i.Attributes, func(k, v string) bool { return v == "" || k == definition.ParameterType && v == definition.TypeString })
-		if isSecret(i.Attributes) && (c.NArg() > 1 || strings.Contains(c.Args().First(), "=")) {
-			return usagef("%s is a secret, and none is an argument: other users of this machine and the shell's history would see it", i.Name).
-				WithHint("fleet param put %s --secret asks for it, or reads it from a pipe or --file FILE", i.Name)
-		}
-	}
-	var only *uint32
-	if c.IsSet("if-version") {
-		n := uint32(max(0, c.Int("if-version")))
-		only = &n
-	}
-	sealing := &sealer{api: api, clear: map[string][]byte{}}
-	done, err := sealing.put(c.Context, items, func(items []client.Change) ([]putResult, error) {
-		return putDefinitions(c, api, parameters.typ, items, only)
-	})
-	if err != nil {
-		return err
-	}
-	for _, i := range items {
-		if isSecret(i.Attributes) {
-			e.warnOfPlaintextVersions(c.Context, api, i.Name)
-		}
-	}
-	e.warnOfPinnedPuts(c, api, parameters.typ, done)
-	return e.printPut(c, done, func(string) string { return "" })
+		e.warnOfPinnedPuts(c, api, parameters.typ, done)
+		return e.printPut(c, done, func(string) string { return "" })
+	})(c)
 }
 
 func (e *env) paramGet(c *cli.Context) error {
@@ -240,63 +193,32 @@ func (e *env) paramGet(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	return e.printValues(c, &fleet.DescribeDefinitionsResult{Definitions: all})
+	return e.print(c, result{value: &fleet.DescribeDefinitionsResult{Definitions: all}, names: definitions.Names(all), table: func(w io.Writer) {
+		for _, v := range all {
+			fmt.Fprint(w, v.Content) // exactly: a program reads it
+			if !c.Bool("raw") && !params.IsKeyFile(v.Content) {
+				fmt.Fprintln(w)
+			}
+		}
+	}})
 }
 
 // values is the parameters below a path, or of some names; secret ones in clear if they
 // are to be opened.
 func (e *env) values(c *cli.Context, path string, names []string, open bool) ([]fleet.DefinitionView, error) {
-	all, err := e.operatorsValues(c, path, names, open)
+	var all []fleet.DefinitionView
+	api, err := e.connect(c)
+	if err == nil {
+		all, err = params.Get(c.Context, api, path, names, open)
+		api.Close()
+	}
 	if err != nil && open && e.hostAnswers(c, err) {
 		all, err = e.granted(c, err, path, names)
-		// For "/" a host also lists flat names, which operators do not get.
-		all = slices.DeleteFunc(all, func(v fleet.DefinitionView) bool { return !strings.HasPrefix(v.Name, path) })
 	}
 	if err == nil && len(all) == 0 {
 		err = fleet.Errorf(fleet.NotFound, "there is no parameter below %s", path).WithHint("see which there are: fleet param ls")
 	}
 	return all, err
-}
-
-func (e *env) operatorsValues(c *cli.Context, path string, names []string, open bool) ([]fleet.DefinitionView, error) {
-	api, err := e.connect(c)
-	if err != nil {
-		return nil, err
-	}
-	defer api.Close()
-	all, err := api.Definitions(c.Context, fleet.DescribeDefinitionsRequest{Type: parameters.typ, Path: path, Names: names, Contents: true})
-	if err != nil {
-		return nil, err
-	}
-	if len(all.Missing) > 0 {
-		all.Definitions = nil
-		for _, name := range names {
-			v, err := definitions.Find(c.Context, api, parameters.typ, name)
-			if err != nil {
-				return nil, err
-			}
-			all.Definitions = append(all.Definitions, *v)
-		}
-	}
-	if open {
-		err = openSecrets(c.Context, api, all.Definitions)
-	}
-	return all.Definitions, err
-}
-
-func (e *env) printValues(c *cli.Context, all *fleet.DescribeDefinitionsResult) error {
-	names := []string{}
-	for _, v := range all.Definitions {
-		names = append(names, v.Name)
-	}
-	return e.print(c, result{value: all, names: names, table: func(w io.Writer) {
-		for _, v := range all.Definitions {
-			fmt.Fprint(w, v.Content) // exactly: a program reads it
-			if !c.Bool("raw") && !isKeyFile(v.Content) {
-				fmt.Fprintln(w)
-			}
-		}
-	}})
 }
 
 // below is the parameters below a path, and the path with its slash.
@@ -314,11 +236,7 @@ func (e *env) paramTree(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	names := []string{}
-	for _, v := range all {
-		names = append(names, v.Name)
-	}
-	return e.print(c, result{value: all, names: names, table: func(w io.Writer) {
+	return e.print(c, result{value: all, names: definitions.Names(all), table: func(w io.Writer) {
 		fmt.Fprintln(w, path)
 		var last []string
 		for i := range all {
@@ -335,4 +253,81 @@ func (e *env) paramTree(c *cli.Context) error {
 			last = parts
 		}
 	}})
+}
+
+// shownValue is a parameter's value for people; a secret one is not shown.
+func shownValue(v *fleet.DefinitionView) string {
+	if definitions.IsSecret(v.Attributes) {
+		return "(sealed)"
+	}
+	return v.Content
+}
+
+// readValue prompts for the value of a parameter, or reads it from a file or stdin.
+func (e *env) readValue(c *cli.Context, name string) ([]byte, error) {
+	file := c.String("file")
+	if file == "" && e.inTTY {
+		first, err := e.secret("Value of " + name + ": ")
+		if err != nil || !c.Bool("secret") {
+			return first, err
+		}
+		again, err := e.secret("Again: ")
+		if err == nil && !bytes.Equal(first, again) {
+			err = fleet.Errorf(fleet.Invalid, "the two are not the same")
+		}
+		return first, err
+	}
+	b, err := e.readBytes(firstOf(file, "-"), 2*secrets.MaxValue+64<<10) // what is cut is too long, also as UTF-16
+	var named *fs.PathError
+	if errors.As(err, &named) && named.Op == "open" { // what was taken for a path may be the value
+		err = fmt.Errorf("the file that --file names: %w", named.Err)
+	}
+	if err == nil && !c.Bool("raw") {
+		b, err = params.TextValue(b)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("value of %s: %w", name, err)
+	}
+	return b, nil
+}
+
+// hostAnswers reports whether this host is to be asked for what could not be read as an
+// operator: there is no credential, or it is of this host's fleet, whose voters are away.
+func (e *env) hostAnswers(c *cli.Context, err error) bool {
+	if exitCode(mayGoLater(err)) != ExitNoQuorum {
+		return isNoCredential(err)
+	}
+	cred, _, err := e.credential(c)
+	if err != nil {
+		return false
+	}
+	host, err := e.local(c).Status(c.Context)
+	return err == nil && host.FleetId == cred.Fleet
+}
+
+// granted reads what grants give this host and this account, for who could not read as
+// an operator: why says so.
+func (e *env) granted(c *cli.Context, why error, path string, names []string) ([]fleet.DefinitionView, error) {
+	all, age, err := e.local(c).Granted(c.Context, path, names)
+	switch fleet.KindOf(err) {
+	case fleet.Unavailable, fleet.Other:
+		if err != nil && e.enrolledHere() {
+			return nil, exitError(e.fail(mayGoLater(err))) // --stale would not help
+		}
+		if err != nil { // this is no host of a fleet
+			return nil, why
+		}
+	case fleet.Denied:
+		if !isNoCredential(why) {
+			return nil, why
+		}
+		return nil, fleet.Errorf(fleet.Denied, "%w", err).WithHint("an operator lets this host read: fleet param grant put PATH --label KEY=VALUE --user NAME")
+	}
+	if err != nil {
+		return nil, err
+	}
+	if age > 0 {
+		fmt.Fprintf(e.err, "no voter answers: these values are %s old\n", age)
+	}
+	return params.FromHost(all, path), nil
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/fleet"
+	"fleet/node/operator/params"
 	"fleet/node/operator/run"
 	"fleet/node/system/process"
 )
@@ -31,75 +32,11 @@ func (l *line) joinPaths(command []string) {
 	}
 }
 
-// parameterVariable is an environment variable and the parameter that sets it.
-type parameterVariable struct {
-	name, value, parameter string
-}
-
-// systemVariables control how programs are found, loaded and run.
-var systemVariables = []string{
-	"PATH", "HOME", "USER", "LOGNAME", "SHELL", "PWD", "TMPDIR", "IFS", "CDPATH", "BASH_ENV", "PROMPT_COMMAND", "PS1", "PS4",
-	"LD_PRELOAD", "LD_LIBRARY_PATH", "LD_AUDIT", "DYLD_INSERT_LIBRARIES", "DYLD_LIBRARY_PATH",
-}
-
-// shellVariables are read-only or computed in bash or zsh, so an assignment fails or is lost.
-var shellVariables = []string{
-	"UID", "EUID", "GID", "EGID", "GROUPS", "USERNAME", "PPID", "RANDOM", "SECONDS", "LINENO", "OPTIND", "SHELLOPTS", "BASHOPTS", "BASHPID", "_",
-}
-
-// variablesBelow returns the parameters below the paths as variables. A later path
-// overrides an earlier one. Below one path nothing decides a conflict, so it is an error.
-func (e *env) variablesBelow(c *cli.Context, paths []string) ([]parameterVariable, error) {
-	var vars []parameterVariable
-	var warnings []fleet.Warning
-	index := map[string]int{}
-	underscores := strings.NewReplacer("/", "_", "-", "_", ".", "_")
-	for _, path := range paths {
-		all, prefix, err := e.below(c, path, true)
-		if err != nil {
-			return nil, err
-		}
-		from := map[string]string{}
-		for _, p := range all {
-			v := parameterVariable{underscores.Replace(strings.ToUpper(strings.TrimPrefix(p.Name, prefix))), p.Content, p.Name}
-			if v.name[0] >= '0' && v.name[0] <= '9' {
-				return nil, fleet.Errorf(fleet.Invalid, "%s would be the variable %s, and none begins with a digit", p.Name, v.name)
-			}
-			if other, twice := from[v.name]; twice {
-				return nil, fleet.Errorf(fleet.Invalid, "%s and %s are both the variable %s", other, p.Name, v.name).WithHint("rename or remove one of them")
-			}
-			from[v.name] = p.Name
-			i, twice := index[v.name]
-			if !twice {
-				index[v.name], vars = len(vars), append(vars, v)
-				continue
-			}
-			if vars[i].parameter != p.Name {
-				warnings = append(warnings, fleet.Warning{Message: fmt.Sprintf("%s overrides %s as %s", p.Name, vars[i].parameter, v.name)})
-			}
-			vars[i] = v
-		}
-	}
-	for _, v := range vars {
-		if slices.Contains(systemVariables, v.name) {
-			warnings = append(warnings, v.warning("replaces the system variable "+v.name))
-		}
-	}
-	e.warningLines(warnings)
-	return vars, nil
-}
-
-func (v parameterVariable) warning(problem string) fleet.Warning {
-	return fleet.Warning{Message: v.parameter + " " + problem, Remedy: "if that is not intended, rename the parameter"}
-}
-
 func (e *env) paramEnv(c *cli.Context) error {
 	vars, err := e.variablesBelow(c, c.Args().Slice())
 	for _, v := range vars {
-		if slices.Contains(shellVariables, v.name) {
-			e.warningLines([]fleet.Warning{v.warning("sets " + v.name + ", which bash or zsh reserves")})
-		}
-		fmt.Fprintf(e.out, "export %s=%s\n", v.name, run.Quote(v.value))
+		e.warningLines(v.ShellWarnings())
+		fmt.Fprintf(e.out, "export %s=%s\n", v.Name, run.Quote(v.Value))
 	}
 	return err
 }
@@ -111,10 +48,13 @@ func (e *env) paramExec(c *cli.Context) error {
 	}
 	env := os.Environ()
 	for _, v := range vars {
-		env = slices.DeleteFunc(env, func(old string) bool { return strings.HasPrefix(old, v.name+"=") })
-	}
-	for _, v := range vars {
-		env = append(env, v.name+"="+v.value)
+		env = append(slices.DeleteFunc(env, func(old string) bool { return strings.HasPrefix(old, v.Name+"=") }), v.Name+"="+v.Value)
 	}
 	return process.Become(c.Args().Tail(), env)
+}
+
+func (e *env) variablesBelow(c *cli.Context, paths []string) ([]params.Variable, error) {
+	vars, warnings, err := params.Variables(paths, func(path string) ([]fleet.DefinitionView, string, error) { return e.below(c, path, true) })
+	e.warningLines(warnings)
+	return vars, err
 }

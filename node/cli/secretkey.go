@@ -3,13 +3,14 @@ package cli
 import (
 	"fmt"
 	"io"
-	"strconv"
 	"strings"
 
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
+	"fleet/node/operator/definitions"
+	"fleet/node/operator/params"
 	"fleet/node/spec/definition"
 )
 
@@ -40,27 +41,18 @@ Example:
 	}
 }
 
-func describeSecretKey(c *cli.Context, api *client.Client) (*fleet.DescribeSecretKeyResult, error) {
-	result := new(fleet.DescribeSecretKeyResult)
-	return result, api.Call(c.Context, "DescribeSecretKey", fleet.DescribeSecretKeyRequest{}, result)
-}
-
 func (e *env) secretKeyStatus(c *cli.Context, api *client.Client) error {
-	key, err := describeSecretKey(c, api)
-	if err != nil {
-		return err
-	}
 	all, err := api.Definitions(c.Context, fleet.DescribeDefinitionsRequest{Type: definition.Parameter})
 	if err != nil {
 		return err
 	}
 	sealed := 0
 	for i := range all.Definitions {
-		if isSecret(all.Definitions[i].Attributes) {
+		if definitions.IsSecret(all.Definitions[i].Attributes) {
 			sealed++
 		}
 	}
-	known, err := exposed(c, api, all.Definitions, key)
+	key, known, err := params.Exposed(c.Context, api, all.Definitions)
 	if err != nil {
 		return err
 	}
@@ -73,42 +65,9 @@ func (e *env) secretKeyStatus(c *cli.Context, api *client.Client) error {
 	}})
 }
 
-// exposed is the secrets of all that somebody could read who votes no more: the
-// versions that count, and those that are read by a label.
-func exposed(c *cli.Context, api *client.Client, all []fleet.DefinitionView, key *fleet.DescribeSecretKeyResult) ([]fleet.DefinitionView, error) {
-	found := []fleet.DefinitionView{}
-	counts := map[string]uint32{}
-	var names []string
-	for i := range all {
-		if isSecret(all[i].Attributes) {
-			names, counts[all[i].Name] = append(names, all[i].Name), all[i].Version
-		}
-	}
-	if len(names) == 0 || key.Exposed == 0 {
-		return found, nil
-	}
-	versions, err := api.Definitions(c.Context, fleet.DescribeDefinitionsRequest{Type: definition.Parameter, Names: names, Versions: true})
-	if err != nil {
-		return nil, err
-	}
-	for _, v := range versions.Definitions {
-		if !isSecret(v.Attributes) || v.Version != counts[v.Name] && len(v.Labels) == 0 {
-			continue
-		}
-		if n, _ := strconv.Atoi(v.Attributes[definition.ParameterKey]); n <= key.Exposed { // it was checked when it was set
-			found = append(found, v)
-		}
-	}
-	return found, nil
-}
-
 func (e *env) secretKeyRotate(c *cli.Context, api *client.Client) error {
-	key, err := describeSecretKey(c, api)
+	made, err := params.RotateSecretKey(c.Context, api)
 	if err != nil {
-		return err
-	}
-	var made fleet.RotateSecretKeyResult
-	if err := api.Call(c.Context, "RotateSecretKey", fleet.RotateSecretKeyRequest{After: key.Number}, &made); err != nil {
 		return err
 	}
 	return e.print(c, result{value: made, names: []string{fmt.Sprint(made.Number)}, table: func(w io.Writer) {

@@ -3,14 +3,18 @@
 package definitions
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
+	"strconv"
 	"strings"
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
+	"fleet/node/operator"
 	"fleet/node/spec/bind"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/nodeset"
@@ -22,6 +26,25 @@ func Noun(typ string) string {
 		return "param"
 	}
 	return strings.ToLower(typ)
+}
+
+// word is Noun, with the short name of compliance rules.
+func word(typ string) string { return strings.TrimPrefix(Noun(typ), "compliance") }
+
+// TypeName returns a definition type's name in prose, such as "parameter" or "rule".
+func TypeName(typ string) string { return strings.TrimPrefix(strings.ToLower(typ), "compliance") }
+
+// Command returns the CLI command that manages a definition type, such as "fleet param".
+func Command(typ string) string {
+	if typ == fleet.GrantType {
+		return "fleet param grant"
+	}
+	return "fleet " + word(typ)
+}
+
+// IsSecret reports whether attributes are those of a SecureString parameter.
+func IsSecret(attributes map[string]string) bool {
+	return attributes[definition.ParameterType] == definition.TypeSecureString
 }
 
 // FindExact is Find without the alternative spelling of a parameter's name.
@@ -52,10 +75,7 @@ func lookUp(ctx context.Context, api *client.Client, typ string, asked string, e
 	if err != nil {
 		return nil, err
 	}
-	var names []string
-	for _, v := range all.Definitions {
-		names = append(names, v.Name)
-	}
+	names := Names(all.Definitions)
 	if slices.Contains(names, name) {
 		return nil, fleet.Errorf(fleet.NotFound, "%s %s has no version %q", noun, name, selector).
 			WithHint("see which there are: fleet %s versions %s", noun, name)
@@ -86,4 +106,142 @@ type store struct {
 
 func (s store) Find(typ, reference string) (*fleet.DefinitionView, error) {
 	return Find(s.ctx, s.api, typ, reference)
+}
+
+// Names returns the name of each version.
+func Names(all []fleet.DefinitionView) []string {
+	names := make([]string, len(all))
+	for i := range all {
+		names[i] = all[i].Name
+	}
+	return names
+}
+
+// Newest returns the newest version of each name that has one. It may record a removal.
+func Newest(ctx context.Context, api *client.Client, typ string, contents bool, names ...string) (map[string]fleet.DefinitionView, error) {
+	newest := map[string]fleet.DefinitionView{}
+	if len(names) == 0 {
+		return newest, nil
+	}
+	req := fleet.DescribeDefinitionsRequest{Type: typ, Contents: contents}
+	for _, name := range names {
+		req.Names = append(req.Names, name+":"+fleet.SelectNewest)
+	}
+	found, err := api.Definitions(ctx, req)
+	if err != nil {
+		return nil, err
+	}
+	for _, v := range found.Definitions {
+		newest[v.Name] = v
+	}
+	return newest, nil
+}
+
+// Versions returns all versions of a name, oldest first.
+func Versions(ctx context.Context, api *client.Client, typ, name string) ([]fleet.DefinitionView, error) {
+	if _, selector := fleet.CutSelector(name); selector != "" {
+		return nil, operator.Usagef("%q: a name without a version belongs here", name)
+	}
+	all, err := api.Definitions(ctx, fleet.DescribeDefinitionsRequest{Type: typ, Names: []string{name}, Versions: true, Contents: true})
+	if err != nil {
+		return nil, err
+	}
+	if len(all.Definitions) == 0 {
+		_, err := FindExact(ctx, api, typ, name)
+		return nil, err
+	}
+	return all.Definitions, nil
+}
+
+// Pair returns the two versions to compare. Up to two selectors, each a number or a
+// label, replace the defaults: the version before the newest, and the newest.
+func Pair(ctx context.Context, api *client.Client, typ, name string, selectors []string) (from, to *fleet.DefinitionView, err error) {
+	all, err := Versions(ctx, api, typ, name)
+	if err != nil {
+		return nil, nil, err
+	}
+	if len(all) == 1 && len(selectors) == 0 {
+		return nil, nil, fleet.Errorf(fleet.NotFound, "%s %s has one version only", word(typ), name)
+	}
+	pair := []int{max(0, len(all)-2), len(all) - 1}
+	for i, text := range selectors[:min(2, len(selectors))] {
+		pair[i] = slices.IndexFunc(all, func(v fleet.DefinitionView) bool {
+			return fmt.Sprint(v.Version) == text || slices.Contains(v.Labels, text)
+		})
+		if pair[i] < 0 {
+			return nil, nil, fleet.Errorf(fleet.NotFound, "%s %s has no version %q", word(typ), name, text).
+				WithHint("see which there are: fleet %s versions %s", word(typ), name)
+		}
+	}
+	return &all[pair[0]], &all[pair[1]], nil
+}
+
+// DiffTexts returns the texts by which versions are compared: the attributes, one per
+// line, and the content. A secret's content is only identified.
+func DiffTexts(v *fleet.DefinitionView) (texts [2]string) {
+	for _, k := range slices.Sorted(maps.Keys(v.Attributes)) {
+		texts[0] += k + ": " + v.Attributes[k] + "\n"
+	}
+	if texts[1] = string(v.Bytes()); IsSecret(v.Attributes) {
+		texts[1] = fmt.Sprintf("sealed %.12s\n", v.SHA256)
+	}
+	return texts
+}
+
+// Label moves labels to the version NAME[:VERSION], by default the newest, or removes them.
+func Label(ctx context.Context, api *client.Client, typ, reference string, labels []string, remove bool) (changed bool, err error) {
+	name, selector := fleet.CutSelector(reference)
+	all, err := Versions(ctx, api, typ, name)
+	if err != nil {
+		return false, err
+	}
+	on := map[string]uint32{}
+	for _, v := range all {
+		for _, label := range v.Labels {
+			on[label] = v.Version
+		}
+	}
+	item := fleet.DefineItem{Name: name, Expect: all[len(all)-1].Version}
+	to := cmp.Or(on[selector], item.Expect)
+	if selector != "" && on[selector] == 0 {
+		v, err := strconv.ParseUint(selector, 10, 32)
+		if err != nil {
+			return false, fleet.Errorf(fleet.NotFound, "%s %s has no version %q", word(typ), name, selector)
+		}
+		to = uint32(v)
+	}
+	if remove {
+		to = 0
+	}
+	for _, label := range slices.Compact(slices.Sorted(slices.Values(labels))) {
+		if from := on[label]; from != to {
+			item.Labels = append(item.Labels, fleet.LabelMove{Label: label, From: from, To: to})
+		}
+	}
+	if len(item.Labels) > 0 {
+		_, err = api.Define(ctx, typ, []client.Change{{DefineItem: item}})
+	}
+	return len(item.Labels) > 0, err
+}
+
+// Remove deletes definitions with all their versions. gone has a NotFound error for
+// each name that was already deleted.
+func Remove(ctx context.Context, api *client.Client, typ string, names []string) (gone []error, err error) {
+	var changes []client.Change
+	for _, name := range slices.Compact(slices.Sorted(slices.Values(names))) {
+		if _, selector := fleet.CutSelector(name); selector != "" {
+			return gone, operator.Usagef("%q: versions are not removed one by one", name).WithHint("all of it: fleet %s rm %s", word(typ), strings.Split(name, ":")[0])
+		}
+		v, err := FindExact(ctx, api, typ, name+":"+fleet.SelectNewest)
+		if errors.Is(err, ErrRemoved) {
+			gone = append(gone, err)
+			continue
+		}
+		if err != nil {
+			return gone, err
+		}
+		changes = append(changes, client.Change{DefineItem: fleet.DefineItem{Name: v.Name, Expect: v.Newest, Remove: true}})
+	}
+	_, err = api.Define(ctx, typ, changes)
+	return gone, err
 }

@@ -1,0 +1,165 @@
+package definitions
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"fleet/node/document"
+	"fleet/node/fleet"
+	"fleet/node/lib/datafile"
+	"fleet/node/lib/savedtext"
+	"fleet/node/operator"
+	"fleet/node/spec/definition"
+	"fleet/raftfsm/entry"
+)
+
+// ReadFile reads at most limit bytes of a file.
+func ReadFile(path string, limit int64) ([]byte, error) {
+	f, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close() //nolint:errcheck // nothing is written
+	return io.ReadAll(io.LimitReader(f, limit))
+}
+
+// DecodeFile returns the text of a document or baseline file, and the definition's
+// name: the file's name without its extension. The path "-" gives no name.
+func DecodeFile(path string, b []byte) (name string, content []byte, err error) {
+	if path != "-" {
+		name = filepath.Base(path)
+		if ext := filepath.Ext(name); ext != name && slices.Contains([]string{".json", ".yaml", ".yml"}, strings.ToLower(ext)) {
+			name = strings.TrimSuffix(name, ext)
+		}
+	}
+	content, err = savedtext.Decode(b)
+	if err == nil && len(strings.TrimSpace(string(content))) == 0 {
+		err = errors.New("it is empty")
+	}
+	if err != nil {
+		return "", nil, fleet.Errorf(fleet.Invalid, "%s: %w", path, err)
+	}
+	return name, content, nil
+}
+
+// CheckDocument validates a document. It returns a one-line summary, and notes about
+// anything that is valid but may surprise.
+func CheckDocument(path string, content []byte) (summary string, notes []string, err error) {
+	d, problems := document.Read(content)
+	var wrong []string
+	for _, p := range problems {
+		text := path + ":" + p.String() // as compilers write it
+		if p.Line == 0 {
+			text = path + ": " + p.String()
+		}
+		if p.Warning {
+			notes = append(notes, text)
+		} else {
+			wrong = append(wrong, text)
+		}
+	}
+	if d == nil {
+		return "", notes, fleet.CodeErrorf(fleet.Invalid, "InvalidDocumentContent", "%s", strings.Join(wrong, "\n"))
+	}
+	summary = fmt.Sprintf("schema %s, %s", d.SchemaVersion, operator.Count(len(d.Steps), "step"))
+	if parameters := slices.Sorted(maps.Keys(d.Parameters)); len(parameters) > 0 {
+		summary += ", parameters: " + strings.Join(parameters, ", ")
+	}
+	return summary, notes, nil
+}
+
+// CheckBaseline validates a baseline. It returns a one-line summary, and a warning for
+// each part that can never match.
+func CheckBaseline(path string, content []byte) (summary string, warnings []string, err error) {
+	b, err := definition.ParseBaseline(content)
+	if err != nil {
+		return "", nil, fleet.Errorf(fleet.Invalid, "%s: %w", path, err)
+	}
+	for _, flaw := range b.Flaws() {
+		warnings = append(warnings, path+": "+flaw+"; hosts with this baseline will be unknown")
+	}
+	return fmt.Sprintf("%s, %s, for %s", b.OperatingSystem, operator.Count(len(b.Rules), "rule"), BaselineHosts(b)), warnings, nil
+}
+
+// BaselineHosts describes the hosts that a baseline applies to.
+func BaselineHosts(b *definition.Baseline) string {
+	var parts []string
+	if len(b.PatchGroups) > 0 {
+		parts = append(parts, "group "+strings.Join(b.PatchGroups, ", "))
+	}
+	if b.Default {
+		parts = append(parts, "all others")
+	}
+	return cmp.Or(strings.Join(parts, "; "), "who names it")
+}
+
+// DocumentParameters merges the parameter file at path, if any, with the words of the
+// form KEY=VALUE. A repeated key makes a list.
+func DocumentParameters(path string, words []string) (map[string][]string, error) {
+	all := map[string][]string{}
+	if path != "" {
+		if err := ReadParameters(path, all); err != nil {
+			return nil, fleet.Errorf(fleet.Invalid, "--param-file %s: %w", path, err)
+		}
+	}
+	fromFile := maps.Clone(all)
+	for _, word := range words {
+		key, value, ok := strings.Cut(word, "=")
+		if !ok {
+			continue
+		}
+		if err := operator.CheckText(value); err != nil {
+			return nil, operator.Usagef("parameter %.64q: %s", key, err)
+		}
+		if _, replaced := fromFile[key]; replaced { // the command line counts more
+			delete(fromFile, key)
+			all[key] = nil
+		}
+		all[key] = append(all[key], value)
+	}
+	return all, nil
+}
+
+// ReadParameters reads a --param-file: a map of names to a value or a list of values.
+// Numbers keep their spelling.
+func ReadParameters(path string, to map[string][]string) error {
+	b, err := ReadFile(path, entry.MaxRequest+1)
+	if err != nil {
+		return err
+	}
+	if len(b) > entry.MaxRequest {
+		return fmt.Errorf("it is over %s", operator.Size(entry.MaxRequest))
+	}
+	root, err := datafile.Parse(b, datafile.Options{MaxSize: entry.MaxRequest})
+	if err != nil {
+		return err
+	}
+	if root.Kind != datafile.Map && root.Kind != datafile.Null {
+		return root.Errorf(`expected "name: value"`)
+	}
+	for _, p := range root.Pairs {
+		list := []*datafile.Node{p.Value}
+		if p.Value.Kind == datafile.List {
+			list = p.Value.Items
+		}
+		to[p.Key] = []string{}
+		for _, v := range list {
+			text := v.Text
+			switch v.Kind {
+			case datafile.Null, datafile.Map, datafile.List:
+				return p.Errorf("%s is neither text nor a list of texts", p.Key)
+			case datafile.Bool:
+				text = strings.ToLower(text)
+			}
+			to[p.Key] = append(to[p.Key], text)
+		}
+	}
+	return nil
+}

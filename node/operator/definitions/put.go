@@ -1,0 +1,127 @@
+package definitions
+
+import (
+	"context"
+	"fmt"
+	"maps"
+
+	"fleet/node/api/client"
+	"fleet/node/fleet"
+	"fleet/node/spec/definition"
+)
+
+// PutResult is the outcome for one name.
+type PutResult struct {
+	Name      string `json:"Name"`
+	Version   uint32 `json:"Version"`
+	Unchanged bool   `json:"Unchanged,omitempty"` // it had this content already
+}
+
+// MaxTries limits the attempts at a change that conflicts with concurrent ones.
+const MaxTries = 5
+
+// NewVersion returns the change that gives a name new content.
+func NewVersion(name string, content []byte, attributes map[string]string) client.Change {
+	return client.Change{DefineItem: fleet.DefineItem{Name: name, Attributes: attributes}, Content: content}
+}
+
+// ChangedNames returns the name of each change.
+func ChangedNames(changes []client.Change) (names []string) {
+	for i := range changes {
+		names = append(names, changes[i].Name)
+	}
+	return names
+}
+
+// Check returns the reason why the fleet would reject a version, if there is one.
+func Check(typ, name string, content []byte, attributes map[string]string) error {
+	t, err := definition.ByName(typ)
+	if err != nil {
+		return err
+	}
+	return t.Check(name, content, attributes)
+}
+
+// Matches reports whether a version has the given content and attributes.
+func Matches(v *fleet.DefinitionView, content []byte, attributes map[string]string) bool {
+	return v.SHA256 == fleet.Sum(content).String() && maps.Equal(v.Attributes, attributes)
+}
+
+// Put creates a version of each item whose content or attributes differ from the newest
+// version's. If ifVersion is set, it must be the newest version.
+func Put(ctx context.Context, api *client.Client, typ string, items []client.Change, ifVersion *uint32) ([]PutResult, error) {
+	made := map[string]bool{}
+	for try := 1; ; try++ {
+		known, err := Newest(ctx, api, typ, false, ChangedNames(items)...)
+		if err != nil {
+			return nil, err
+		}
+		results := make([]PutResult, 0, len(items))
+		var changes []client.Change
+		for _, i := range items {
+			v := known[i.Name]
+			i.Expect = v.Version
+			if ifVersion != nil {
+				i.Expect = *ifVersion
+			}
+			if Matches(&v, i.Content, i.Attributes) && i.Expect == v.Version {
+				results = append(results, PutResult{i.Name, v.Version, !made[i.Name]})
+				continue
+			}
+			changes = append(changes, i)
+			results = append(results, PutResult{i.Name, i.Expect + 1, false})
+		}
+		if len(changes) == 0 {
+			return results, nil
+		}
+		done, err := api.Define(ctx, typ, changes)
+		if fleet.KindOf(err) != fleet.Conflict || ifVersion != nil || try == MaxTries {
+			return results, err
+		}
+		for _, d := range done {
+			made[d.Name] = true
+		}
+	}
+}
+
+// Pin is a definition whose "default" label keeps another version in use than the
+// one that was written or exported.
+type Pin struct {
+	Type    string `json:"Type"`
+	Name    string `json:"Name"`
+	Version uint32 `json:"Version"` // the one in use
+}
+
+// Warnings explains pins and how to remove them.
+func Warnings(pins []Pin) (warnings []fleet.Warning) {
+	for _, p := range pins {
+		warnings = append(warnings, fleet.Warning{
+			Message: fmt.Sprintf(`%s %s is pinned to version %d by the label "default": newer versions are not used`, TypeName(p.Type), p.Name, p.Version),
+			Remedy:  fmt.Sprintf("to use the newest version: %s label %s default --remove", Command(p.Type), p.Name),
+		})
+	}
+	return warnings
+}
+
+// PinWarnings returns a warning for each result of a put that a pin keeps out of use.
+func PinWarnings(ctx context.Context, api *client.Client, typ string, done []PutResult) (warnings []fleet.Warning) {
+	var names []string
+	for _, d := range done {
+		if d.Version > 1 {
+			names = append(names, d.Name)
+		}
+	}
+	if len(names) == 0 {
+		return nil
+	}
+	inUse, err := api.Definitions(ctx, fleet.DescribeDefinitionsRequest{Type: typ, Names: names})
+	if err != nil { // the put has succeeded
+		return []fleet.Warning{{Message: fmt.Sprintf("cannot check which version is in use: %v", err), Remedy: Command(typ) + " versions NAME"}}
+	}
+	for i := range inUse.Definitions {
+		if v := &inUse.Definitions[i]; v.Version < v.Newest {
+			warnings = append(warnings, Warnings([]Pin{{typ, v.Name, v.Version}})...)
+		}
+	}
+	return warnings
+}

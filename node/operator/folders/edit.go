@@ -1,0 +1,162 @@
+package folders
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"fleet/node/api/client"
+	"fleet/node/fleet"
+	"fleet/node/operator/definitions"
+	"fleet/node/operator/params"
+	"fleet/node/secrets"
+	"fleet/node/spec/definition"
+	"fleet/node/spec/folder"
+	"fleet/raftfsm/entry"
+)
+
+// Edit is a planned change to a folder, which Folder.Write(Items, Remove) carries out.
+type Edit struct {
+	Folder        *folder.Folder
+	Items, Remove []*folder.Item
+	Extra         []*folder.Item  // only in the folder, and outside the pruning scope
+	Warnings      []fleet.Warning // about removals
+	PinWarnings   []fleet.Warning
+}
+
+// Place names an item and its file.
+func Place(item *folder.Item) string {
+	return fmt.Sprintf("%s %s in %s", strings.ToLower(item.Type), item.Name, item.File)
+}
+
+// remove plans the removal of an item, or warns if other folders may depend on it.
+func (x *Edit) remove(item *folder.Item) {
+	if !x.Folder.Shared(item) {
+		x.Remove = append(x.Remove, item)
+		return
+	}
+	x.Warnings = append(x.Warnings, fleet.Warning{
+		Message: Place(item) + " is not removed: a symbolic link leads to it, and other folders may use it",
+		Remedy:  "if none does, remove it from " + x.Folder.Path(item.File),
+	})
+}
+
+// PlanExport plans to write the newest version of every definition except secrets to dir.
+func PlanExport(ctx context.Context, api *client.Client, dir string, prune Scope) (*Edit, error) {
+	f, err := folder.Open(dir)
+	if err != nil {
+		return nil, err
+	}
+	x := &Edit{Folder: f}
+	exported := map[string]bool{}
+	for _, typ := range definition.Types {
+		have, err := storedOf(ctx, api, typ.Name, true)
+		if err != nil {
+			return nil, err
+		}
+		for _, name := range slices.Sorted(maps.Keys(have.newest)) {
+			if v := have.newest[name]; !definitions.IsSecret(v.Attributes) {
+				item := &folder.Item{Type: typ.Name, Name: name, Content: v.Bytes(), Attributes: v.Attributes}
+				x.Items, exported[item.Key()] = append(x.Items, item), true
+				x.PinWarnings = append(x.PinWarnings, definitions.Warnings(have.pinOf(item))...)
+			}
+		}
+	}
+	for _, item := range f.Items {
+		switch {
+		case exported[item.Key()]:
+		case prune.covers(item.Name):
+			x.remove(item)
+		default:
+			x.Extra = append(x.Extra, item)
+		}
+	}
+	return x, nil
+}
+
+// PlanImport plans to write what im has read to dir, and to remove the plaintext of its
+// secrets from there. Without a dir, only im.Secrets remain and the edit is empty.
+func PlanImport(im *folder.Import, dir string) (*Edit, error) {
+	x, err := &Edit{}, errors.Join(im.Failed...)
+	if err != nil {
+		return nil, err
+	}
+	if dir != "" {
+		if x.Folder, err = folder.Open(dir); err != nil {
+			return nil, err
+		}
+		im.Existing = x.Folder.Items
+	}
+	items := im.Items()
+	if err := errors.Join(im.Failed...); err != nil {
+		return nil, err
+	}
+	if x.Folder == nil {
+		for _, item := range items {
+			im.Left = append(im.Left, folder.Note{Text: item.Name + " is not a secret", Next: "add --to DIR to import it into a folder"})
+		}
+		items = nil
+	}
+	x.Items, im.Secrets = storable(im, items, entry.MaxDocument), storable(im, im.Secrets, secrets.MaxValue)
+	im.WarnOfCredentials(x.Items)
+	secret := map[string]bool{}
+	for _, item := range im.Secrets {
+		secret[item.Key()] = true
+	}
+	for _, item := range im.Existing {
+		if x.Folder != nil && secret[item.Key()] {
+			x.remove(item)
+		}
+	}
+	for _, item := range x.Remove {
+		x.Warnings = append(x.Warnings, fleet.Warning{
+			Message: fmt.Sprintf("removing the plaintext of %s from %s", item.Name, x.Folder.Path(item.File)),
+			Remedy:  "if that file was ever committed, change the secret: git keeps the old contents",
+		})
+	}
+	return x, nil
+}
+
+// storable leaves out the items that the fleet would refuse: a single one would keep
+// the whole folder from being applied.
+func storable(im *folder.Import, items []*folder.Item, maxSize int) []*folder.Item {
+	return slices.DeleteFunc(items, func(item *folder.Item) bool {
+		err := definitions.Check(item.Type, item.Name, item.Content, item.Attributes)
+		if err != nil {
+			err = fmt.Errorf("%s: %w", item.Name, err)
+		} else {
+			err = entry.CheckDefinitionName(item.Name)
+		}
+		if err == nil && len(item.Content) > maxSize {
+			err = fmt.Errorf("%s: %d bytes are over the limit of %d", item.Name, len(item.Content), maxSize)
+		}
+		if err == nil {
+			return false
+		}
+		next := "correct it in the input and import again"
+		switch {
+		case item.Type == folder.Document && definition.BuiltIn(item.Name):
+			next = `"fleet document ls --built-in" shows whether fleet has it; if not, import it under another name`
+		case item.Attributes[folder.AttributePattern] != "":
+			next += "; its pattern may come from the folder"
+		}
+		im.Left = append(im.Left, folder.Note{Text: err.Error(), Next: next})
+		return true
+	})
+}
+
+// PutSecrets encrypts the secrets of an import and stores them in the fleet. Descriptions
+// and patterns that the import does not state are kept.
+func PutSecrets(ctx context.Context, api *client.Client, items []*folder.Item) ([]definitions.PutResult, error) {
+	var changes []client.Change
+	for _, item := range items {
+		attributes := map[string]string{}
+		maps.Copy(attributes, item.Attributes)
+		attributes[definition.ParameterType] = definition.TypeSecureString
+		changes = append(changes, definitions.NewVersion(item.Name, item.Content, attributes))
+	}
+	return params.Put(ctx, api, changes, params.PutOptions{})
+}

@@ -1,0 +1,247 @@
+// Package folders compares a folder of definitions with the fleet, applies it, and
+// fills it by export or import.
+package folders
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"fleet/node/api/client"
+	"fleet/node/fleet"
+	"fleet/node/operator"
+	"fleet/node/operator/definitions"
+	"fleet/node/spec/definition"
+	"fleet/node/spec/folder"
+)
+
+// Change is one difference between a folder and the fleet.
+type Change struct {
+	Change string `json:"Change"` // create, update or remove
+	Type   string `json:"Type"`
+	Name   string `json:"Name"`
+	From   uint32 `json:"From,omitempty"` // the version that the fleet has
+	To     uint32 `json:"To,omitempty"`   // the version that was made
+
+	Item *folder.Item          `json:"-"` // nil for a removal
+	Have *fleet.DefinitionView `json:"-"` // nil for a creation
+}
+
+// The values of Change.Change.
+const (
+	Create = "create"
+	Update = "update"
+	Remove = "remove"
+)
+
+var changeSigns = map[string]string{Create: "+", Update: "~", Remove: "-"}
+
+// String describes the change in one line.
+func (f *Change) String() string {
+	text := fmt.Sprintf("%s %-9s  %s", changeSigns[f.Change], definitions.TypeName(f.Type), f.Name)
+	switch {
+	case f.From > 0 && f.To > 0:
+		text += fmt.Sprintf("  version %d -> %d", f.From, f.To)
+	case f.To > 0:
+		text += fmt.Sprintf("  version %d", f.To)
+	}
+	return text
+}
+
+// Read reads a folder and checks every definition in it.
+func Read(dir string) ([]*folder.Item, error) {
+	items, err := folder.Read(dir)
+	problems := []error{err}
+	for _, item := range items {
+		if err := definitions.Check(item.Type, item.Name, item.Content, item.Attributes); err != nil {
+			problems = append(problems, fmt.Errorf("%s: %s: %w", filepath.Join(dir, item.File), item.Name, err))
+		}
+	}
+	if err := errors.Join(problems...); err != nil {
+		return nil, fleet.Errorf(fleet.Invalid, "%w", err)
+	}
+	if len(items) == 0 {
+		return nil, fleet.Errorf(fleet.Invalid, "%s has no documents, parameters, rules or baselines", dir)
+	}
+	return items, nil
+}
+
+// Plan is how a folder differs from the fleet.
+type Plan struct {
+	Changes []Change            `json:"Changes"`
+	Pinned  []definitions.Pin   `json:"Pinned,omitempty"`
+	Extra   int                 `json:"-"` // definitions of the folder's types that only the fleet has, and that stay
+	spared  map[string][]string // by type: what pruning keeps because the folder has nothing of that type
+}
+
+// Compare plans the changes that make the fleet match the items. With contents, Change.Have
+// includes the content.
+func Compare(ctx context.Context, api *client.Client, items []*folder.Item, prune Scope, contents bool) (*Plan, error) {
+	byType := map[string][]*folder.Item{}
+	for _, item := range items {
+		byType[item.Type] = append(byType[item.Type], item)
+	}
+	r := &Plan{Changes: []Change{}, spared: map[string][]string{}}
+	for _, t := range definition.Types {
+		managed := len(byType[t.Name]) > 0
+		if !managed && !prune.on {
+			continue
+		}
+		have, err := storedOf(ctx, api, t.Name, contents && managed)
+		if err != nil {
+			return nil, err
+		}
+		for _, item := range byType[t.Name] {
+			v, exists := have.newest[item.Name]
+			delete(have.newest, item.Name)
+			r.Pinned = append(r.Pinned, have.pinOf(item)...)
+			switch {
+			case !exists:
+				r.Changes = append(r.Changes, Change{Change: Create, Type: item.Type, Name: item.Name, Item: item})
+			case definitions.IsSecret(v.Attributes):
+				return nil, fleet.Errorf(fleet.Conflict, "%s is a secret in the fleet, and the folder has a value for it", v.Name).
+					WithHint("take it out of the folder, and set it with: fleet param put %s --secret", v.Name)
+			case !definitions.Matches(&v, item.Content, item.Attributes):
+				r.Changes = append(r.Changes, Change{Change: Update, Type: item.Type, Name: item.Name, From: v.Version, Item: item, Have: &v})
+			}
+		}
+		for _, name := range slices.Sorted(maps.Keys(have.newest)) {
+			switch v, covered := have.newest[name], prune.covers(name); {
+			case definitions.IsSecret(v.Attributes): // never in a folder
+			case covered && managed:
+				r.Changes = append(r.Changes, Change{Change: Remove, Type: t.Name, Name: name, From: v.Version, Have: &v})
+			case covered:
+				r.spared[t.Name] = append(r.spared[t.Name], name)
+			case managed:
+				r.Extra++
+			}
+		}
+	}
+	slices.SortFunc(r.Changes, compareChanges)
+	return r, nil
+}
+
+// compareChanges orders changes so that what others refer to comes first:
+// parameters before documents, and removals last.
+func compareChanges(a, b Change) int {
+	rank := func(f Change) string {
+		switch {
+		case f.Change == Remove:
+			return "3"
+		case f.Type == folder.Parameter:
+			return "1"
+		}
+		return "2"
+	}
+	return strings.Compare(rank(a)+a.Type+" "+a.Name, rank(b)+b.Type+" "+b.Name)
+}
+
+// Apply makes the changes and records the new versions in them.
+func (r *Plan) Apply(ctx context.Context, api *client.Client) error {
+	for rest := r.Changes; len(rest) > 0; {
+		// One request takes changes of one type: new versions, or removals.
+		typ, remove := rest[0].Type, rest[0].Change == Remove
+		var batch []client.Change
+		for _, f := range rest {
+			if f.Type != typ || (f.Change == Remove) != remove {
+				break
+			}
+			if remove {
+				batch = append(batch, client.Change{DefineItem: fleet.DefineItem{Name: f.Name, Expect: f.From, Remove: true}})
+			} else {
+				batch = append(batch, definitions.NewVersion(f.Name, f.Item.Content, f.Item.Attributes))
+			}
+		}
+		var done []definitions.PutResult
+		var err error
+		if remove {
+			_, err = api.Define(ctx, typ, batch)
+		} else {
+			done, err = definitions.Put(ctx, api, typ, batch, nil)
+		}
+		if err != nil {
+			return err
+		}
+		for i := range done {
+			rest[i].To = done[i].Version
+		}
+		rest = rest[len(batch):]
+	}
+	return nil
+}
+
+// Warnings names the pins, and what pruning keeps because the folder has nothing of
+// its type, as happens when the last such file is deleted.
+func (r *Plan) Warnings() []fleet.Warning {
+	warnings := definitions.Warnings(r.Pinned)
+	for _, typ := range slices.Sorted(maps.Keys(r.spared)) {
+		names, noun := r.spared[typ], definitions.TypeName(typ)
+		remain := noun + "s remain in the fleet"
+		if typ == fleet.GrantType {
+			remain += " and still give access"
+		}
+		remedy := fmt.Sprintf("to remove them: %s rm %s", definitions.Command(typ), strings.Join(names, " "))
+		if len(names) > 10 {
+			remedy = fmt.Sprintf("list them with \"%[1]s ls\" and remove them with \"%[1]s rm NAME...\"", definitions.Command(typ))
+		}
+		warnings = append(warnings, fleet.Warning{
+			Message: fmt.Sprintf("%s, because a folder without any %s does not prune them: %s", remain, noun, folder.Sample(names)), Remedy: remedy,
+		})
+	}
+	return warnings
+}
+
+// Scope limits what may be pruned. The zero value allows nothing.
+type Scope struct {
+	on    bool
+	paths []string // without a trailing slash; none means everything
+}
+
+// NewScope allows pruning at or below the paths or, with all and no paths, everywhere.
+func NewScope(all bool, paths []string) (Scope, error) {
+	p := Scope{on: all || len(paths) > 0}
+	for _, path := range paths {
+		if !strings.HasPrefix(path, "/") || strings.ContainsAny(path, "*, ") {
+			return p, operator.Usagef("--prune-path %q is not a parameter path", path).WithHint("for example --prune-path /app --prune-path /db")
+		}
+		p.paths = append(p.paths, strings.TrimRight(path, "/"))
+	}
+	return p, nil
+}
+
+// covers reports whether a definition is in the scope. Only the names of parameters
+// and grants start with a slash.
+func (p Scope) covers(name string) bool {
+	return p.on && (len(p.paths) == 0 || slices.ContainsFunc(p.paths, func(path string) bool { return fleet.Covers(path, name) }))
+}
+
+// stored is what the fleet has of one type of definitions, by name.
+type stored struct {
+	newest, inUse map[string]fleet.DefinitionView
+}
+
+func storedOf(ctx context.Context, api *client.Client, typ string, contents bool) (*stored, error) {
+	all, err := api.Definitions(ctx, fleet.DescribeDefinitionsRequest{Type: typ})
+	if err != nil {
+		return nil, err
+	}
+	s := &stored{inUse: map[string]fleet.DefinitionView{}}
+	for _, v := range all.Definitions {
+		s.inUse[v.Name] = v
+	}
+	s.newest, err = definitions.Newest(ctx, api, typ, contents, definitions.Names(all.Definitions)...)
+	maps.DeleteFunc(s.newest, func(_ string, v fleet.DefinitionView) bool { return v.Removed })
+	return s, err
+}
+
+// pinOf returns the pin that overrides an item, if there is one.
+func (s *stored) pinOf(item *folder.Item) []definitions.Pin {
+	if v := s.inUse[item.Name]; slices.Contains(v.Labels, fleet.DefaultLabel) && !definitions.Matches(&v, item.Content, item.Attributes) {
+		return []definitions.Pin{{Type: item.Type, Name: item.Name, Version: v.Version}}
+	}
+	return nil
+}

@@ -1,0 +1,232 @@
+package params
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet/node/api/client"
+	"fleet/node/fleet"
+	"fleet/node/operator"
+	"fleet/node/operator/definitions"
+	"fleet/node/operator/targets"
+	"fleet/node/spec/definition"
+	"fleet/node/trust/authz"
+)
+
+// GrantName returns the name of the grant for a path or a flat parameter name.
+func GrantName(arg string) (string, error) {
+	name := strings.TrimRight(arg, "/")
+	switch {
+	case name == "":
+		return "", operator.Usagef("cannot grant %q: specify a path below /, or a parameter name", arg)
+	case arg[0] != '/' && strings.Contains(arg, "/"):
+		return "", operator.Usagef("%q is not a path: a path must begin with /", arg).WithHint("/%s", arg)
+	}
+	return name, nil
+}
+
+// GrantLabel returns a grant's name for display: a path ends in a slash.
+func GrantLabel(name string) string {
+	if strings.HasPrefix(name, "/") {
+		return name + "/"
+	}
+	return name
+}
+
+// NewReader selects accounts on the hosts that have all labels (KEY=VALUE), or on all hosts.
+func NewReader(labels []string, all bool, users []string) (fleet.Reader, error) {
+	reader := fleet.Reader{Users: users}
+	for _, l := range labels {
+		key, value, ok := strings.Cut(l, "=")
+		if !ok || key == "" || strings.HasSuffix(key, "!") {
+			return reader, operator.Usagef("--label %q is not KEY=VALUE", l)
+		}
+		if old, twice := reader.Labels[key]; twice && old != value || strings.Contains(value, ",") {
+			return reader, operator.Usagef("the label %s has several values", key).WithHint("give the command once for each: grants of a path add up")
+		}
+		if reader.Labels == nil {
+			reader.Labels = map[string]string{}
+		}
+		reader.Labels[key] = value
+	}
+	if (len(reader.Labels) > 0) == all {
+		return reader, operator.Usagef("say which hosts: --label KEY=VALUE, or --all")
+	}
+	return reader, nil
+}
+
+// PutGrant adds a reader to a grant, replacing one for the same hosts. It retries after
+// a concurrent change.
+func PutGrant(ctx context.Context, api *client.Client, name string, reader fleet.Reader, warn func([]fleet.Warning)) (none definitions.PutResult, _ error) {
+	warnings, err := spellingWarnings(ctx, api, name)
+	if err != nil {
+		return none, err
+	}
+	warn(warnings)
+	for try := 1; ; try++ {
+		newest, err := definitions.Newest(ctx, api, fleet.GrantType, true, name)
+		if err != nil {
+			return none, err
+		}
+		g, v := new(fleet.ReadGrant), newest[name]
+		if v.Version > 0 && !v.Removed {
+			if g, err = definition.ParseGrant(v.Bytes()); err != nil {
+				return none, err
+			}
+		}
+		before := string(g.Encode())
+		g.Readers = append(slices.DeleteFunc(g.Readers, func(r fleet.Reader) bool { return r.Hosts() == reader.Hosts() }), reader)
+		after := g.Encode()
+		// A grant counts with the rights of who signed it last: signed anew it is his.
+		if string(after) == before && v.Operator == api.Operator() {
+			return definitions.PutResult{Name: name, Version: v.Version, Unchanged: true}, nil
+		}
+		done, err := api.Define(ctx, fleet.GrantType, []client.Change{{DefineItem: fleet.DefineItem{Name: name, Expect: v.Version}, Content: after}})
+		switch {
+		case err == nil:
+			return definitions.PutResult{Name: name, Version: done[0].Version}, nil
+		case strings.Contains(err.Error(), "it is for a path, which begins with /"): // the error of release 143d6b2
+			return none, fleet.Errorf(fleet.Conflict, "the leader runs a release that cannot grant names without a leading /").
+				WithHint("upgrade the voters, then repeat the command")
+		case fleet.KindOf(err) != fleet.Conflict || try == definitions.MaxTries:
+			return none, err
+		}
+	}
+}
+
+// RemoveGrants ends the grants for paths or flat parameter names.
+func RemoveGrants(ctx context.Context, api *client.Client, paths []string) (changed bool, err error) {
+	var changes []client.Change
+	for _, path := range paths {
+		name := strings.TrimRight(path, "/")
+		newest, err := definitions.Newest(ctx, api, fleet.GrantType, false, name)
+		if err != nil {
+			return false, err
+		}
+		if v, ok := newest[name]; !ok {
+			return false, fleet.Errorf(fleet.NotFound, "there is no grant for %s", name).WithHint("see which there are: fleet param grant ls")
+		} else if !v.Removed {
+			changes = append(changes, client.Change{DefineItem: fleet.DefineItem{Name: name, Expect: v.Version, Remove: true}})
+		}
+	}
+	_, err = api.Define(ctx, fleet.GrantType, changes)
+	return len(changes) > 0, err
+}
+
+// spellingWarnings warns if a grant covers no parameter but would cover some
+// with its leading slash added or removed.
+func spellingWarnings(ctx context.Context, api *client.Client, name string) ([]fleet.Warning, error) {
+	other := definition.OtherSpelling(name)
+	if other == "" {
+		return nil, nil
+	}
+	covers := func(grant string) (bool, error) {
+		req := fleet.DescribeDefinitionsRequest{Type: definition.Parameter, Names: []string{grant}}
+		found, err := api.Definitions(ctx, req)
+		if err == nil && len(found.Definitions) == 0 && grant[0] == '/' {
+			req.Names, req.Path = nil, grant+"/"
+			found, err = api.Definitions(ctx, req)
+		}
+		return err == nil && len(found.Definitions) > 0, err
+	}
+	if some, err := covers(other); err != nil || !some {
+		return nil, err
+	}
+	if some, err := covers(name); err != nil || some {
+		return nil, err
+	}
+	return []fleet.Warning{{
+		Message: fmt.Sprintf("the grant for %s covers no parameter: it does not include %s", name, other),
+		Remedy:  "if you meant that, run fleet param grant put " + other + " with the same flags, and fleet param grant rm " + name,
+	}}, nil
+}
+
+// Access is the current effect of a grant for one of its readers.
+type Access struct {
+	Grant  *fleet.DefinitionView
+	Reader fleet.Reader
+	Gives  string // the number of parameters and hosts, or why there is no access
+}
+
+// Grants returns all grants and their effect at the given time.
+func Grants(ctx context.Context, api *client.Client, now time.Time) (*fleet.DescribeDefinitionsResult, []Access, error) {
+	all, err := api.Definitions(ctx, fleet.DescribeDefinitionsRequest{Type: fleet.GrantType, Contents: true})
+	if err != nil {
+		return nil, nil, err
+	}
+	nodes, err := targets.Describe(ctx, api, fleet.DescribeNodesRequest{Brief: true})
+	if err != nil {
+		return nil, nil, err
+	}
+	params, err := api.Definitions(ctx, fleet.DescribeDefinitionsRequest{Type: definition.Parameter})
+	if err != nil {
+		return nil, nil, err
+	}
+	var operators fleet.DescribeOperatorsResult
+	if err := api.Call(ctx, "DescribeOperators", fleet.DescribeOperatorsRequest{}, &operators); err != nil {
+		return nil, nil, err
+	}
+	readers := map[fleet.OperatorName]bool{}
+	for _, o := range operators.Operators {
+		readers[o.Name] = (o.Until == 0 || o.Until.Nanos() > now.UnixNano()) && authz.Allowed(fleet.Operator{Name: o.Name, May: o.May}, "GetSecrets") == nil
+	}
+	var access []Access
+	for i := range all.Definitions {
+		v := &all.Definitions[i]
+		g, err := definition.ParseGrant(v.Bytes())
+		if err != nil {
+			return nil, nil, err
+		}
+		for _, r := range g.Readers {
+			what := gives(v.Name, &r, params.Definitions, nodes)
+			if !readers[v.Operator] {
+				what = fmt.Sprintf("nothing: %s may not read secrets", v.Operator)
+			}
+			access = append(access, Access{v, r, what})
+		}
+	}
+	return all, access, nil
+}
+
+// gives says what a grant for a path lets one reader read now.
+func gives(path string, r *fleet.Reader, params []fleet.DefinitionView, nodes []fleet.NodeView) string {
+	hosts, below := 0, 0
+	for i := range nodes {
+		if r.Is(nodes[i].Labels) {
+			hosts++
+		}
+	}
+	for i := range params {
+		if fleet.Covers(path, params[i].Name) {
+			below++
+		}
+	}
+	switch {
+	case below == 0:
+		return "nothing: no parameter is there"
+	case hosts == 0:
+		return "nothing: no host has the label"
+	}
+	return operator.Count(below, "parameter") + ", " + operator.Count(hosts, "host")
+}
+
+// EndedGrantWarnings names the grants signed by an operator who may no longer read
+// secrets. Applications lose access to those parameters.
+func EndedGrantWarnings(ctx context.Context, api *client.Client, name fleet.OperatorName) (warnings []fleet.Warning) {
+	all, err := api.Definitions(ctx, fleet.DescribeDefinitionsRequest{Type: fleet.GrantType})
+	if err != nil {
+		return nil // the right has ended, which is what was asked for
+	}
+	for _, v := range all.Definitions {
+		if v.Operator == name {
+			warnings = append(warnings, fleet.Warning{
+				Message: fmt.Sprintf("hosts read nothing any more by the grant for %s, which %s signed", GrantLabel(v.Name), name),
+				Remedy:  "make it yours: fleet param grant put " + GrantLabel(v.Name) + " with the hosts and accounts that fleet param grant ls shows",
+			})
+		}
+	}
+	return warnings
+}

@@ -1,0 +1,143 @@
+// Package params reads and writes parameters, secrets and the grants that let hosts
+// read them. Secrets are encrypted here, before anything is signed, and decrypted by
+// a voter for those who may read them.
+package params
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+
+	"fleet/node/api/client"
+	"fleet/node/fleet"
+	"fleet/node/lib/savedtext"
+	"fleet/node/operator"
+	"fleet/node/operator/definitions"
+	"fleet/node/spec/definition"
+	"fleet/node/ssm"
+	"fleet/raftfsm/entry"
+)
+
+// Prepare gives every item the attributes and checks it without contacting the fleet.
+// The type may be in any letter case.
+func Prepare(items []client.Change, attributes map[string]string) error {
+	attributes = maps.Clone(attributes)
+	for _, typ := range []string{definition.TypeString, definition.TypeStringList, definition.TypeSecureString} {
+		if strings.EqualFold(typ, attributes[definition.ParameterType]) {
+			attributes[definition.ParameterType] = typ
+		}
+	}
+	for n := range items {
+		items[n].Attributes = attributes
+		if err := entry.CheckDefinitionName(items[n].Name); err != nil {
+			return err
+		}
+		if err := checkPlaintext(&items[n]); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// checkPlaintext checks a value before encryption, since voters cannot match a secret
+// against its pattern.
+func checkPlaintext(i *client.Change) error {
+	plain := maps.Clone(i.Attributes)
+	if definitions.IsSecret(plain) {
+		delete(plain, definition.ParameterType)
+	}
+	return definitions.Check(definition.Parameter, i.Name, i.Content, plain)
+}
+
+// PutOptions are the conditions of a Put.
+type PutOptions struct {
+	IfVersion     *uint32 // the version that must be the newest
+	FromArguments bool    // the values were on a command line, so secrets are refused
+}
+
+// Put stores parameters and encrypts the secret ones, again if the key changes meanwhile.
+// An attribute that an item lacks is inherited from the newest version, and an empty one
+// is removed. Put leaves the resulting attributes in items.
+func Put(ctx context.Context, api *client.Client, items []client.Change, opts PutOptions) ([]definitions.PutResult, error) {
+	newest, err := definitions.Newest(ctx, api, definition.Parameter, false, definitions.ChangedNames(items)...)
+	if err != nil {
+		return nil, err
+	}
+	for n, i := range items {
+		merged := map[string]string{}
+		maps.Copy(merged, newest[i.Name].Attributes)
+		maps.Copy(merged, i.Attributes)
+		maps.DeleteFunc(merged, func(k, v string) bool { return v == "" || k == definition.ParameterType && v == definition.TypeString })
+		if definitions.IsSecret(merged) && opts.FromArguments {
+			return nil, operator.Usagef("%s is a secret, and none is an argument: other users of this machine and the shell's history would see it", i.Name).
+				WithHint("fleet param put %s --secret asks for it, or reads it from a pipe or --file FILE", i.Name)
+		}
+		items[n].Attributes = merged
+	}
+	for try := 1; ; try++ {
+		sealed := slices.Clone(items) // items keeps the plaintext
+		for n := range sealed {
+			if err := seal(ctx, api, &sealed[n]); err != nil {
+				return nil, err
+			}
+		}
+		done, err := definitions.Put(ctx, api, definition.Parameter, sealed, opts.IfVersion)
+		var told *fleet.Error
+		if !errors.As(err, &told) || told.Code != fleet.CodeOldSecretKey || try == definitions.MaxTries {
+			return done, err
+		}
+	}
+}
+
+// Get returns the parameters below a path, or the named ones. With open, secrets are decrypted.
+func Get(ctx context.Context, api *client.Client, path string, names []string, open bool) ([]fleet.DefinitionView, error) {
+	all, err := api.Definitions(ctx, fleet.DescribeDefinitionsRequest{Type: definition.Parameter, Path: path, Names: names, Contents: true})
+	if err != nil {
+		return nil, err
+	}
+	if len(all.Missing) > 0 {
+		all.Definitions = nil
+		for _, name := range names {
+			v, err := definitions.Find(ctx, api, definition.Parameter, name)
+			if err != nil {
+				return nil, err
+			}
+			all.Definitions = append(all.Definitions, *v)
+		}
+	}
+	if open {
+		err = openSecrets(ctx, api, all.Definitions)
+	}
+	return all.Definitions, err
+}
+
+var keyFileEnd = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`\n-----END [A-Z0-9 ]+-----\r?\n$`) })
+
+// IsKeyFile reports whether a value ends like a PEM or OpenSSH key file, including
+// the final newline. OpenSSH rejects a private key without that newline.
+func IsKeyFile(value string) bool { return keyFileEnd().MatchString(value) }
+
+// TextValue converts a file to UTF-8 and removes the final newline, except from a key file.
+func TextValue(b []byte) ([]byte, error) {
+	b, err := savedtext.UTF8(b)
+	if err != nil || IsKeyFile(string(b)) {
+		return b, err
+	}
+	return []byte(strings.TrimSuffix(strings.TrimSuffix(string(b), "\n"), "\r")), nil
+}
+
+// FromHost converts what a host has read through its grants into what Get returns.
+func FromHost(all []ssm.Parameter, path string) []fleet.DefinitionView {
+	views := make([]fleet.DefinitionView, 0, len(all))
+	for _, p := range all {
+		views = append(views, fleet.DefinitionView{
+			Name: p.Name, Version: uint32(p.Version), Newest: uint32(p.Version), Content: p.Value, Modified: fleet.InstantOf(p.LastModifiedDate.Nanos()),
+		})
+	}
+	// For "/" a host also lists flat names, which operators do not get.
+	return slices.DeleteFunc(views, func(v fleet.DefinitionView) bool { return !strings.HasPrefix(v.Name, path) })
+}

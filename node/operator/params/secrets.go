@@ -1,0 +1,134 @@
+package params
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+
+	"fleet/node/api/client"
+	"fleet/node/fleet"
+	"fleet/node/operator"
+	"fleet/node/operator/definitions"
+	"fleet/node/secrets"
+	"fleet/node/spec/definition"
+)
+
+// seal encrypts the value of a secret. An unchanged value keeps its ciphertext, if this
+// operator may read it: encrypted again, it would look like a new value.
+func seal(ctx context.Context, api *client.Client, i *client.Change) error {
+	if !definitions.IsSecret(i.Attributes) {
+		delete(i.Attributes, definition.ParameterKey)
+		return nil
+	}
+	if err := checkPlaintext(i); err != nil {
+		return err
+	}
+	newest, err := definitions.Newest(ctx, api, definition.Parameter, true, i.Name)
+	if err != nil {
+		return err
+	}
+	if v := newest[i.Name]; !v.Removed && definitions.IsSecret(v.Attributes) {
+		known, err := api.Secrets(ctx, []string{fmt.Sprintf("%s:%d", v.Name, v.Version)})
+		if err == nil && known[0] == string(i.Content) {
+			i.Content, i.Attributes[definition.ParameterKey] = v.Bytes(), v.Attributes[definition.ParameterKey]
+			return nil
+		}
+		if kind := fleet.KindOf(err); err != nil && kind != fleet.Denied && kind != fleet.NotFound {
+			return err
+		}
+	}
+	key, err := api.SecretKey(ctx)
+	if err != nil {
+		return err
+	}
+	i.Attributes[definition.ParameterKey] = fmt.Sprint(key.N)
+	i.Content, err = secrets.Seal(key, i.Name, i.Content)
+	return err
+}
+
+// openSecrets puts the values of secret parameters in the place of what they are
+// sealed as, for an operator who may read them.
+func openSecrets(ctx context.Context, api *client.Client, all []fleet.DefinitionView) error {
+	var names []string
+	var at []int
+	for i := range all {
+		if definitions.IsSecret(all[i].Attributes) && !all[i].Removed {
+			names, at = append(names, fmt.Sprintf("%s:%d", all[i].Name, all[i].Version)), append(at, i)
+		}
+	}
+	values, err := api.Secrets(ctx, names)
+	if err != nil {
+		return err
+	}
+	for n, i := range at {
+		all[i].Content, all[i].Binary = values[n], nil
+	}
+	return nil
+}
+
+// PlaintextWarnings warns if the history of a secret has unencrypted versions.
+func PlaintextWarnings(ctx context.Context, api *client.Client, name string) []fleet.Warning {
+	found, err := api.Definitions(ctx, fleet.DescribeDefinitionsRequest{Type: definition.Parameter, Names: []string{name}, Versions: true})
+	if err != nil { // the secret is stored, so the command has succeeded
+		return []fleet.Warning{{
+			Message: fmt.Sprintf("cannot check %s for earlier plaintext versions: %v", name, err), Remedy: "fleet param versions " + name,
+		}}
+	}
+	plain, pinned := 0, ""
+	for _, v := range found.Definitions {
+		if v.Removed || definitions.IsSecret(v.Attributes) {
+			continue
+		}
+		plain++
+		if slices.Contains(v.Labels, fleet.DefaultLabel) {
+			pinned = fmt.Sprintf(`; plaintext version %d has the label "default" and is still in use`, v.Version)
+		}
+	}
+	if plain > 0 {
+		return []fleet.Warning{{
+			Message: fmt.Sprintf("%s still has %s, readable by every operator%s", name, operator.Count(plain, "plaintext version"), pinned),
+			Remedy: fmt.Sprintf("rotate the value, since the log and backups keep it; to delete the history: fleet param rm %s, then fleet param put %[1]s --secret",
+				name),
+		}}
+	}
+	return nil
+}
+
+// RotateSecretKey replaces the key that new secrets are encrypted to.
+func RotateSecretKey(ctx context.Context, api *client.Client) (made fleet.RotateSecretKeyResult, err error) {
+	var key fleet.DescribeSecretKeyResult
+	if err = api.Call(ctx, "DescribeSecretKey", fleet.DescribeSecretKeyRequest{}, &key); err == nil {
+		err = api.Call(ctx, "RotateSecretKey", fleet.RotateSecretKeyRequest{After: key.Number}, &made)
+	}
+	return made, err
+}
+
+// Exposed returns the secret key, and the secrets among all that a former voter could
+// read: the versions in use, and those with a label.
+func Exposed(ctx context.Context, api *client.Client, all []fleet.DefinitionView) (key fleet.DescribeSecretKeyResult, found []fleet.DefinitionView, err error) {
+	found, err = []fleet.DefinitionView{}, api.Call(ctx, "DescribeSecretKey", fleet.DescribeSecretKeyRequest{}, &key)
+	counts := map[string]uint32{}
+	var names []string
+	for i := range all {
+		if definitions.IsSecret(all[i].Attributes) {
+			names, counts[all[i].Name] = append(names, all[i].Name), all[i].Version
+		}
+	}
+	if err != nil || len(names) == 0 || key.Exposed == 0 {
+		return key, found, err
+	}
+	versions, err := api.Definitions(ctx, fleet.DescribeDefinitionsRequest{Type: definition.Parameter, Names: names, Versions: true})
+	if err != nil {
+		return key, nil, err
+	}
+	for _, v := range versions.Definitions {
+		if !definitions.IsSecret(v.Attributes) || v.Version != counts[v.Name] && len(v.Labels) == 0 {
+			continue
+		}
+		if n, _ := strconv.Atoi(v.Attributes[definition.ParameterKey]); n <= key.Exposed { // it was checked when it was set
+			found = append(found, v)
+		}
+	}
+	return key, found, nil
+}
