@@ -1,14 +1,9 @@
 package cli
 
 import (
-	"errors"
 	"fmt"
 	"io"
-	"io/fs"
-	"maps"
-	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"time"
 
@@ -17,14 +12,11 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/fleet"
 	"fleet/node/identity"
-	"fleet/node/operator/targets"
+	"fleet/node/operator/access"
 	"fleet/node/ssm"
 )
 
-const (
-	maxTokenAddresses = 5
-	maxExpires        = 30 * 24 * time.Hour
-)
+const maxExpires = 30 * 24 * time.Hour
 
 func (e *env) activationCommand() *cli.Command {
 	return &cli.Command{
@@ -97,17 +89,8 @@ func (e *env) activationCreate(c *cli.Context) error {
 		return usagef("-o name prints the activation alone, and nobody would ever see its token").
 			WithHint("keep the token in a file: --token-file FILE; or print both: -o json")
 	}
-	req, err := e.activationRequest(c)
+	o, err := activationOptions(c)
 	if err != nil {
-		return err
-	}
-	code, err := identity.NewCode()
-	if err != nil {
-		return err
-	}
-	key := code.Key().Public()
-	req.PublicKey = key[:]
-	if _, err := tokenAddresses(c); err != nil {
 		return err
 	}
 	api, err := e.connect(c)
@@ -115,97 +98,19 @@ func (e *env) activationCreate(c *cli.Context) error {
 		return err
 	}
 	defer api.Close()
-
-	now, err := api.FleetTime(c.Context) // by which it ends
+	made, err := access.CreateActivation(c.Context, api, *o)
 	if err != nil {
 		return err
 	}
-	req.ExpirationDate += ssm.Time(now.Sub(e.now()) / time.Second)
-	replaced, err := e.replaced(c, api)
-	if err != nil {
-		return err
+	if made.Existed {
+		e.say("nothing to do: it was made before")
+	} else if n := made.Replaces; n != nil {
+		e.say(fmt.Sprintf("the host that joins with it takes the place of %s (%s), which is then of the fleet no more", n.Name, n.InstanceId))
 	}
-	req.Replaces = string(replaced.InstanceId)
-
-	// All that can fail comes before the activation exists.
-	token, err := newToken(c, api, code)
-	if err != nil {
-		return err
-	}
-	path := c.String("token-file")
-	var file *os.File
-	if path != "" {
-		if file, err = os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600); err != nil {
-			refused := fleet.Errorf(fleet.Invalid, "--token-file: %w", err)
-			if errors.Is(err, fs.ErrExist) {
-				if made, old, ok := e.madeBefore(c, api, req, token); ok {
-					fmt.Fprintln(e.err, "nothing to do: it was made before")
-					return e.printActivation(c, made, old, path)
-				}
-				return refused.WithHint("name another file, or remove that one if its token is no longer needed")
-			}
-			return refused
-		}
-	}
-	var created ssm.CreateActivationResult
-	err = api.Call(c.Context, "CreateActivation", req, &created)
-	if err == nil {
-		token.Activation, err = fleet.ParseActivationID(created.ActivationId)
-	}
-	if file != nil {
-		if err == nil {
-			_, err = fmt.Fprintln(file, token.Encode())
-		}
-		if err = errors.Join(err, file.Close()); err != nil {
-			err = errors.Join(err, os.Remove(path))
-		}
-	}
-	if err != nil {
-		return err
-	}
-	if replaced.InstanceId != "" {
-		fmt.Fprintf(e.err, "the host that joins with it takes the place of %s (%s), which is then of the fleet no more\n",
-			escapeCell(replaced.Name), replaced.InstanceId)
-	}
-	return e.printActivation(c, created, token, path)
+	return e.printActivation(c, made.Token, o.TokenFile)
 }
 
-// madeBefore is the activation whose token is in --token-file, if it is what req asks
-// for and still counts: what is typed twice makes one.
-func (e *env) madeBefore(c *cli.Context, api *client.Client, req *ssm.CreateActivationRequest, wanted identity.JoinToken) (
-	made ssm.CreateActivationResult, token identity.JoinToken, ok bool) {
-	token, err := e.token(c.String("token-file"))
-	if err != nil || token.Root != wanted.Root || c.IsSet("address") && !slices.Equal(token.Addresses, wanted.Addresses) {
-		return made, token, false
-	}
-	all, err := describeActivations(c, api)
-	if err != nil {
-		return made, token, false
-	}
-	for _, a := range all.ActivationList {
-		if a.ActivationId == string(token.Activation) {
-			made.ActivationId = a.ActivationId
-			return made, token, !a.Expired && a.RegistrationLimit == req.RegistrationLimit && a.DefaultInstanceName == req.DefaultInstanceName &&
-				a.Description == req.Description && a.Replaces == req.Replaces && slices.Equal(a.Tags, req.Tags)
-		}
-	}
-	return made, token, false
-}
-
-// replaced is the host that --replaces names; the zero value when it is not
-// given.
-func (e *env) replaced(c *cli.Context, api *client.Client) (fleet.NodeView, error) {
-	if c.String("replaces") == "" {
-		return fleet.NodeView{}, nil
-	}
-	n, err := targets.One(c.Context, api, c.String("replaces"), true)
-	if err != nil {
-		return fleet.NodeView{}, err
-	}
-	return *n, nil
-}
-
-func (e *env) activationRequest(c *cli.Context) (*ssm.CreateActivationRequest, error) {
+func activationOptions(c *cli.Context) (*access.ActivationOptions, error) {
 	expires, err := durationFlag(c, "expires")
 	if err != nil {
 		return nil, err
@@ -228,11 +133,10 @@ func (e *env) activationRequest(c *cli.Context) (*ssm.CreateActivationRequest, e
 			return nil, usagef("--replaces excludes --label and --name: the host gets the name and the labels of the one that it replaces")
 		}
 	}
-	req := &ssm.CreateActivationRequest{
-		RegistrationLimit: limit, DefaultInstanceName: c.String("name"), Description: c.String("description"),
-		ExpirationDate: ssm.Time(e.now().Add(expires).Unix()),
+	o := &access.ActivationOptions{
+		Limit: limit, Name: c.String("name"), Description: c.String("description"), Lifetime: expires, Labels: map[string]string{},
+		Replaces: c.String("replaces"), TokenFile: c.String("token-file"),
 	}
-	labels := map[string]string{}
 	for _, text := range c.StringSlice("label") {
 		key, value, ok := strings.Cut(text, "=")
 		if !ok {
@@ -241,57 +145,14 @@ func (e *env) activationRequest(c *cli.Context) (*ssm.CreateActivationRequest, e
 		if err := fleet.CheckLabel(key, value); err != nil {
 			return nil, err
 		}
-		labels[key] = value
+		o.Labels[key] = value
 	}
-	for _, key := range slices.Sorted(maps.Keys(labels)) {
-		req.Tags = append(req.Tags, ssm.Tag{Key: key, Value: labels[key]})
-	}
-	return req, nil
-}
-
-// newToken makes the token but for the activation's ID: what joining hosts
-// trust, and whom they ask.
-func newToken(c *cli.Context, api *client.Client, code identity.Code) (identity.JoinToken, error) {
-	var trust fleet.GetTrustResult
-	if err := api.Call(c.Context, "GetTrust", fleet.GetTrustRequest{}, &trust); err != nil {
-		return identity.JoinToken{}, err
-	}
-	root, err := identity.VerifyRoot(trust.RootCertificate, api.Fleet())
-	if err != nil {
-		return identity.JoinToken{}, err
-	}
-	addresses, err := tokenAddresses(c)
-	if err == nil && len(addresses) == 0 {
-		addresses, err = quorumAddresses(c, api)
-	}
-	if err != nil {
-		return identity.JoinToken{}, err
-	}
-	return identity.JoinToken{Root: fleet.Sum(root[:]), Code: code, Addresses: addresses}, nil
-}
-
-// tokenAddresses are those that the operator named, if any.
-func tokenAddresses(c *cli.Context) ([]string, error) {
 	addresses := splitCommas(c.StringSlice("address"))
-	if len(addresses) > maxTokenAddresses {
-		return nil, usagef("%d addresses: a token holds %d", len(addresses), maxTokenAddresses)
+	if len(addresses) > access.MaxTokenAddresses {
+		return nil, usagef("%d addresses: a token holds %d", len(addresses), access.MaxTokenAddresses)
 	}
-	return checkAddresses("--address", addresses)
-}
-
-// quorumAddresses is where the voters answer.
-func quorumAddresses(c *cli.Context, api *client.Client) ([]string, error) {
-	var quorum fleet.DescribeQuorumResult
-	if err := api.Call(c.Context, "DescribeQuorum", fleet.DescribeQuorumRequest{}, &quorum); err != nil {
-		return nil, err
-	}
-	var addresses []string
-	for _, m := range quorum.Members {
-		if m.Role == fleet.RoleNameVoter && m.Address != "" && len(addresses) < maxTokenAddresses {
-			addresses = append(addresses, m.Address)
-		}
-	}
-	return addresses, nil
+	o.Addresses, err = checkAddresses("--address", addresses)
+	return o, err
 }
 
 // activationResult is what activation create prints as JSON.
@@ -301,8 +162,8 @@ type activationResult struct {
 	TokenFile    string `json:"TokenFile,omitempty"`
 }
 
-func (e *env) printActivation(c *cli.Context, created ssm.CreateActivationResult, token identity.JoinToken, path string) error {
-	r := activationResult{ActivationId: created.ActivationId, TokenFile: path}
+func (e *env) printActivation(c *cli.Context, token identity.JoinToken, path string) error {
+	r := activationResult{ActivationId: string(token.Activation), TokenFile: path}
 	if path == "" {
 		r.Token = token.Encode()
 	}
@@ -319,37 +180,22 @@ func (e *env) printActivation(c *cli.Context, created ssm.CreateActivationResult
 }
 
 func (e *env) activationLs(c *cli.Context, api *client.Client) error {
-	all, err := describeActivations(c, api)
+	all, err := access.Activations(c.Context, api)
 	if err != nil {
 		return err
 	}
 	var ids []string
-	for _, a := range all.ActivationList {
+	for _, a := range all {
 		ids = append(ids, a.ActivationId)
 	}
-	return e.print(c, result{value: all, names: ids, table: func(w io.Writer) {
+	return e.print(c, result{value: ssm.DescribeActivationsResult{ActivationList: all}, names: ids, table: func(w io.Writer) {
 		t := newTable("ACTIVATION", "USED", "EXPIRES", "BY", "NAME", "LABELS", "REPLACES", "DESCRIPTION")
-		for _, a := range all.ActivationList {
+		for _, a := range all {
 			t.add(a.ActivationId, usedText(a), e.expiry(a), a.Operator, a.DefaultInstanceName,
 				labelText(labelsOf(a.Tags)), firstOf(a.ReplacesName, a.Replaces), a.Description)
 		}
 		t.write(w)
 	}})
-}
-
-func describeActivations(c *cli.Context, api *client.Client) (all ssm.DescribeActivationsResult, err error) {
-	all.ActivationList = []ssm.Activation{}
-	var req ssm.DescribeActivationsRequest
-	for {
-		var page ssm.DescribeActivationsResult
-		if err := api.Call(c.Context, "DescribeActivations", req, &page); err != nil {
-			return all, err
-		}
-		all.ActivationList = append(all.ActivationList, page.ActivationList...)
-		if req.NextToken = page.NextToken; req.NextToken == "" {
-			return all, nil
-		}
-	}
 }
 
 func usedText(a ssm.Activation) string {
@@ -414,9 +260,6 @@ func (e *env) activationRm(c *cli.Context) error {
 		if _, err := fleet.ParseActivationID(id); err != nil {
 			return err
 		}
-	}
-	if err := checkForm(c); err != nil {
-		return err
 	}
 	api, err := e.connect(c)
 	if err != nil {

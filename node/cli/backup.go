@@ -1,18 +1,13 @@
 package cli
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
-	"maps"
 	"os"
-	"path/filepath"
-	"runtime"
 	"slices"
 	"strings"
-	"syscall"
 	"time"
 
 	"filippo.io/age"
@@ -21,8 +16,7 @@ import (
 	"fleet/node/cluster/backup"
 	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
-	"fleet/node/identity"
-	"fleet/node/lib/savedtext"
+	"fleet/node/operator/backups"
 	"fleet/node/spec/nodeset"
 	"fleet/node/system/config"
 )
@@ -30,13 +24,6 @@ import (
 // BackupPassphraseFile is the variable that names a file with the passphrase of
 // backups.
 const BackupPassphraseFile = "FLEET_BACKUP_PASSPHRASE_FILE"
-
-// maxGuess bounds what a backup may ask for one try of a passphrase, as a power of
-// two: 1 GiB of memory. Who made it would otherwise choose.
-const maxGuess = 20
-
-// maxKeyFile bounds the files that name recipients and identities, in bytes.
-const maxKeyFile = 64 << 10
 
 func (e *env) backupCommand() *cli.Command {
 	return &cli.Command{
@@ -136,43 +123,17 @@ does not open the backup, 64 usage`,
 func (e *env) backupKeygen(c *cli.Context) error {
 	path := c.Args().First()
 	e.sent = true // what is wrong from here on is wrong with the file
-	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
-	if errors.Is(err, fs.ErrExist) {
-		return e.showRecipient(path)
-	}
-	if err != nil {
-		return fleet.Errorf(fleet.Invalid, "write the key: %w", err)
-	}
-	key, err := age.GenerateX25519Identity()
-	if err == nil {
-		_, err = fmt.Fprintf(f, "# created: %s\n# public key: %s\n%s\n", e.now().Format(time.RFC3339), key.Recipient(), key)
-	}
-	if err == nil {
-		err = f.Sync()
-	}
-	if err = errors.Join(err, f.Close()); err != nil {
-		return errors.Join(fmt.Errorf("write the key: %w", err), os.Remove(path))
-	}
-	fmt.Fprintf(e.err, "%s opens the backups: keep it off the fleet's hosts, with the root key\n", escapeCell(path))
-	fmt.Fprintln(e.out, key.Recipient())
-	return nil
-}
-
-// showRecipient prints the public half of a key that is there already.
-func (e *env) showRecipient(path string) error {
-	b, err := readCapped(path, maxKeyFile)
+	recipient, created, err := backups.GenerateKey(path, e.now())
 	if err != nil {
 		return err
 	}
-	all, err := age.ParseIdentities(bytes.NewReader(b))
-	if err == nil && len(all) == 1 {
-		if key, ok := all[0].(*age.X25519Identity); ok {
-			fmt.Fprintf(e.err, "%s has a key already\n", escapeCell(path))
-			fmt.Fprintln(e.out, key.Recipient())
-			return nil
-		}
+	if created {
+		e.say(path + " opens the backups: keep it off the fleet's hosts, with the root key")
+	} else {
+		e.say(path + " has a key already")
 	}
-	return fleet.Errorf(fleet.Conflict, "%s is there already, and holds no key of this kind", path).WithHint("name a new file: nothing is overwritten")
+	fmt.Fprintln(e.out, recipient)
+	return nil
 }
 
 // dataDirFlags name the data directory of this host.
@@ -195,61 +156,7 @@ func identityFlag() []cli.Flag {
 	return []cli.Flag{&cli.StringFlag{Name: "identity", Aliases: []string{"i"}, Usage: "`FILE` with the age private key that opens it"}}
 }
 
-// backupInfo is what create and inspect print.
-type backupInfo struct {
-	File       string             `json:"File"`
-	Size       int64              `json:"Size"`
-	FleetId    fleet.ID           `json:"FleetId"`
-	FleetName  string             `json:"FleetName"`
-	Operator   fleet.OperatorName `json:"Operator"`        // whose key signed it
-	Voter      string             `json:"Voter,omitempty"` // who made it by that operator's schedule, and signed it with its own key
-	KnownKey   bool               `json:"KnownKey"`        // whether that key is an operator's or a voter's of the state itself
-	Made       fleet.Instant      `json:"Made"`            // by the clock of who signed it
-	LastChange fleet.Instant      `json:"LastChange"`      // by the fleet's time
-	LogIndex   uint64             `json:"LogIndex"`
-	Trust      uint32             `json:"Trust"`
-	Epoch      uint32             `json:"Epoch"`
-	Voters     []string           `json:"Voters"`
-	Keys       string             `json:"Keys,omitempty"` // the host whose private keys are in it
-	Hosts      int                `json:"Hosts"`
-	Operators  int                `json:"Operators"`
-	Targets    int                `json:"Targets"`
-	Commands   int                `json:"Commands"`
-}
-
-func infoOf(path string, b *backup.Backup) (*backupInfo, error) {
-	stat, err := os.Stat(path)
-	if err != nil {
-		return nil, fmt.Errorf("look at the backup: %w", err)
-	}
-	s := b.State()
-	f, trust := s.Fleet(), s.Trust()
-	info := &backupInfo{
-		File: path, Size: stat.Size(), FleetId: f.ID, FleetName: f.Name, Operator: b.Signature.Operator, KnownKey: b.Known(),
-		Made: fleet.InstantOf(time.Unix(b.Signature.Made, 0).UnixNano()), LastChange: fleet.InstantOf(s.LastStamp()), LogIndex: b.FSM.Applied(),
-		Trust: trust.Version, Epoch: trust.Epoch, Hosts: len(s.Nodes()), Operators: len(s.Operators()), Targets: len(s.SavedTargets()), Commands: len(s.Commands(0, "")),
-	}
-	host, err := enrol.KeptHost(b.Parts)
-	if err != nil {
-		return nil, err
-	}
-	if host != nil {
-		info.Keys = host.NodeName
-	}
-	if v := s.Node(b.Voter()); v != nil {
-		info.Voter = v.Name
-	}
-	for _, v := range trust.Voters {
-		name := string(v.Node)
-		if n := s.Node(v.Node); n != nil {
-			name = n.Name
-		}
-		info.Voters = append(info.Voters, name)
-	}
-	return info, nil
-}
-
-func (e *env) backupPrint(c *cli.Context, info *backupInfo) error {
+func (e *env) backupPrint(c *cli.Context, info *backups.Info) error {
 	return e.print(c, result{value: info, names: []string{info.File}, table: func(w io.Writer) {
 		by := string(info.Operator)
 		if info.Voter != "" {
@@ -290,7 +197,11 @@ func (e *env) backupCreate(c *cli.Context) error {
 	}
 	var keys map[string][]byte
 	if c.Bool("with-keys") {
-		if keys, err = e.hostKeys(c, cred.Fleet); err != nil {
+		cfg, err := e.hostConfig(c)
+		if err != nil {
+			return err
+		}
+		if keys, err = enrol.Kept(cfg.DataDir, cred.Fleet); err != nil {
 			return err
 		}
 	}
@@ -299,109 +210,16 @@ func (e *env) backupCreate(c *cli.Context) error {
 		return err
 	}
 	defer end()
-	state, err := api.State(c.Context)
-	if err != nil {
-		return err
-	}
-	b, err := e.writeBackup(path, cred, state, keys, recipients)
-	if err := errors.Join(err, state.Close()); err != nil {
-		return err
-	}
-	info, err := infoOf(path, b)
+	info, err := backups.Create(c.Context, api, cred, path, keys, recipients, e.now())
 	if err != nil {
 		return err
 	}
 	return e.backupPrint(c, info)
 }
 
-// writeBackup writes a whole backup or none: what lies under its name is
-// complete and on disk.
-func (e *env) writeBackup(path string, cred identity.Credential, state io.Reader, keys map[string][]byte, recipients []age.Recipient) (_ *backup.Backup, err error) {
-	f, err := os.CreateTemp(filepath.Dir(path), filepath.Base(path)+".*.partial") // 0600
-	if err != nil {
-		return nil, fleet.Errorf(fleet.Invalid, "write the backup: %w", err)
-	}
-	defer func() {
-		if err != nil {
-			err = errors.Join(err, os.Remove(f.Name()))
-		}
-	}()
-	b := &backup.Backup{Parts: keys, Signature: identity.FileSignature{
-		Fleet: cred.Fleet, Operator: cred.Operator, Key: cred.Key.Public(), Made: e.now().Unix(),
-	}}
-	w, err := backup.NewWriter(f, cred.Fleet, recipients...)
-	if err == nil {
-		b.FSM, err = w.State(cred.Fleet, state)
-	}
-	for _, name := range slices.Sorted(maps.Keys(keys)) {
-		if err == nil {
-			err = w.Part(name, bytes.NewReader(keys[name]))
-		}
-	}
-	if err == nil {
-		err = w.Close(cred.Key, b.Signature)
-	}
-	if err == nil {
-		err = f.Sync()
-	}
-	if err = errors.Join(err, f.Close()); err != nil {
-		return nil, fmt.Errorf("write the backup: %w", err)
-	}
-	return b, intoPlace(f.Name(), path)
-}
-
-// intoPlace gives a file its name, which nothing has yet, for good. A link fails
-// where the name exists by now; a rename would replace it, and is for file systems
-// without links, such as those of sticks.
-func intoPlace(made, path string) error {
-	err := os.Link(made, path)
-	if err == nil {
-		err = os.Remove(made)
-	} else if _, there := os.Lstat(path); errors.Is(there, fs.ErrNotExist) {
-		err = os.Rename(made, path)
-	}
-	if err != nil {
-		return fmt.Errorf("write the backup: %w", err)
-	}
-	if runtime.GOOS == "windows" {
-		return nil // a directory cannot be synced there
-	}
-	dir, err := os.Open(filepath.Dir(path))
-	if err != nil {
-		return fmt.Errorf("write the backup: %w", err)
-	}
-	if err := errors.Join(dir.Sync(), dir.Close()); err != nil && !errors.Is(err, syscall.EINVAL) { // some file systems cannot
-		return fmt.Errorf("write the backup: %w", err)
-	}
-	return nil
-}
-
-// hostKeys is what a backup with keys has of this host.
-func (e *env) hostKeys(c *cli.Context, of fleet.ID) (map[string][]byte, error) {
-	cfg, err := e.hostConfig(c)
-	if err != nil {
-		return nil, err
-	}
-	return enrol.Kept(cfg.DataDir, of)
-}
-
 // namedRecipients is who the flags say can open a backup; nil if they do not.
 func namedRecipients(c *cli.Context) ([]age.Recipient, error) {
-	lines := strings.Join(c.StringSlice("recipient"), "\n")
-	if path := c.String("recipients-file"); path != "" {
-		b, err := readCapped(path, maxKeyFile)
-		if err != nil {
-			return nil, err
-		}
-		if b, err = savedtext.Decode(b); err != nil {
-			return nil, usagef("--recipients-file: %s", err)
-		}
-		lines += "\n" + string(b)
-	}
-	if strings.TrimSpace(lines) == "" {
-		return nil, nil
-	}
-	return backup.ParseRecipients(lines)
+	return backups.Recipients(c.StringSlice("recipient"), c.String("recipients-file"))
 }
 
 // recipients is who can open the backup.
@@ -440,26 +258,13 @@ func (e *env) backupPassphrase(fresh bool) ([]byte, error) {
 // identities is what opens a backup.
 func (e *env) identities(c *cli.Context) ([]age.Identity, error) {
 	if path := c.String("identity"); path != "" {
-		b, err := readCapped(path, maxKeyFile)
-		if err != nil {
-			return nil, err
-		}
-		all, err := age.ParseIdentities(strings.NewReader(string(b)))
-		if err != nil {
-			return nil, fleet.Errorf(fleet.Invalid, "%s holds no age private key", path).WithHint("name the file that fleet backup keygen wrote, or age-keygen")
-		}
-		return all, nil
+		return backups.Identities(path)
 	}
 	phrase, err := e.backupPassphrase(false)
 	if err != nil {
 		return nil, err
 	}
-	i, err := age.NewScryptIdentity(string(phrase))
-	if err != nil {
-		return nil, fmt.Errorf("passphrase: %w", err)
-	}
-	i.SetMaxWorkFactor(maxGuess)
-	return []age.Identity{i}, nil
+	return backups.PassphraseIdentity(phrase)
 }
 
 // openBackup reads and verifies a backup.
@@ -486,7 +291,7 @@ func (e *env) backupInspect(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	info, err := infoOf(path, b)
+	info, err := backups.Describe(path, b)
 	if err != nil {
 		return err
 	}
@@ -518,10 +323,7 @@ func (e *env) backupRestore(c *cli.Context) error {
 		DataDir: cfg.DataDir, Backup: b, Root: root, File: file, Force: c.Bool("force"), Now: e.now, Dial: e.dial,
 		Confirm: func(r *enrol.Recoverable) error {
 			e.showRestorable(r, b)
-			if c.Bool("yes") {
-				return nil
-			}
-			return e.confirm(fmt.Sprintf("Make %s the only voter of the fleet %s, from this backup?", r.NodeName, r.Fleet))
+			return e.confirmUnlessYes(c, fmt.Sprintf("Make %s the only voter of the fleet %s, from this backup?", r.NodeName, r.Fleet))
 		},
 	})
 	if err != nil {

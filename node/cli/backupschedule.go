@@ -70,7 +70,9 @@ Example:
 
 Exit codes: 0 done, 1 the request failed, 3 no quorum, 4 not allowed, 64 usage`,
 				Flags: flags(clientFlags(), timeoutFlag()),
-			}, 1, -1, e.backupScheduleRm),
+			}, 1, -1, removeEach(e, fleet.ParseScheduleName, "ScheduleBackup", func(name fleet.ScheduleName) any {
+				return fleet.ScheduleBackupRequest{Name: name, Remove: true}
+			})),
 		},
 	}
 }
@@ -81,12 +83,7 @@ func (e *env) backupSchedules(c *cli.Context) (*fleet.DescribeBackupSchedulesRes
 		return nil, err
 	}
 	defer api.Close()
-	call := api.Call
-	if c.Bool("stale") {
-		call = api.CallStale
-	}
-	result := new(fleet.DescribeBackupSchedulesResult)
-	return result, call(c.Context, "DescribeBackupSchedules", fleet.DescribeBackupSchedulesRequest{}, result)
+	return ask[fleet.DescribeBackupSchedulesResult](c, api, "DescribeBackupSchedules", fleet.DescribeBackupSchedulesRequest{})
 }
 
 func (e *env) backupScheduleLs(c *cli.Context) error {
@@ -219,27 +216,4 @@ func (e *env) backupSchedulePut(c *cli.Context) error {
 		}
 		fmt.Fprintf(w, "%s  %s: fleet backup schedule show %s\n", saved.Name, what, saved.Name)
 	}})
-}
-
-func (e *env) backupScheduleRm(c *cli.Context) error {
-	var names []fleet.ScheduleName
-	for _, arg := range c.Args().Slice() {
-		name, err := fleet.ParseScheduleName(arg)
-		if err != nil {
-			return err
-		}
-		names = append(names, name)
-	}
-	api, err := e.connect(c)
-	if err != nil {
-		return err
-	}
-	defer api.Close()
-	for _, name := range names {
-		err := api.Call(c.Context, "ScheduleBackup", fleet.ScheduleBackupRequest{Name: name, Remove: true}, nil)
-		if err = e.removedBefore(err); err != nil {
-			return err
-		}
-	}
-	return nil
 }

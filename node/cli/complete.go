@@ -12,6 +12,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/fleet"
+	"fleet/node/operator/access"
 	"fleet/node/spec/nodeset"
 )
 
@@ -320,7 +321,7 @@ func (e *completer) valuesOf(kind, typed string) completion {
 	case "KEY", "KEY=VALUE":
 		return e.labelValues(typed)
 	case "OPERATION":
-		return choices(grantable()...)
+		return choices(access.Grantable()...)
 	case "COMMAND":
 		return completion{values: e.dynamic(dynamicCommands, "", typed)}
 	case "SESSION":

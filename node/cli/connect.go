@@ -197,3 +197,34 @@ func (e *env) credentialDir() string { return string(e.store()) }
 func (e *env) nameFleet(c *cli.Context, err error) error {
 	return e.store().Explain(c.Context, e.local(c), err)
 }
+
+// ask calls an operation and returns its result.
+func ask[Resp any](c *cli.Context, api *client.Client, operation string, req any) (*Resp, error) {
+	resp := new(Resp)
+	return resp, api.Call(c.Context, operation, req, resp)
+}
+
+// removeEach parses all arguments, connects and removes each. One that does not exist is not an error.
+func removeEach[Name any](e *env, parse func(string) (Name, error), operation string, request func(Name) any) cli.ActionFunc {
+	return func(c *cli.Context) error {
+		var names []Name
+		for _, arg := range c.Args().Slice() {
+			name, err := parse(arg)
+			if err != nil {
+				return err
+			}
+			names = append(names, name)
+		}
+		api, err := e.connect(c)
+		if err != nil {
+			return err
+		}
+		defer api.Close()
+		for _, name := range names {
+			if err := e.removedBefore(api.Call(c.Context, operation, request(name), nil)); err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+}

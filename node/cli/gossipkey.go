@@ -51,12 +51,7 @@ Exit codes: 0 done, 1 the request failed, 3 no quorum, 4 not allowed, 64 usage`,
 }
 
 func describeGossipKey(c *cli.Context, api *client.Client) (*fleet.DescribeGossipKeyResult, error) {
-	call := api.Call
-	if c.Bool("stale") {
-		call = api.CallStale
-	}
-	result := new(fleet.DescribeGossipKeyResult)
-	return result, call(c.Context, "DescribeGossipKey", fleet.DescribeGossipKeyRequest{}, result)
+	return ask[fleet.DescribeGossipKeyResult](c, api, "DescribeGossipKey", fleet.DescribeGossipKeyRequest{})
 }
 
 func (e *env) gossipKeyStatus(c *cli.Context, api *client.Client) error {

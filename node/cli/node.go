@@ -160,12 +160,7 @@ func (e *env) nodeLs(c *cli.Context) error {
 }
 
 func (e *env) nodeTable(w io.Writer, nodes []fleet.NodeView) {
-	slices.SortFunc(nodes, func(a, b fleet.NodeView) int {
-		if byName := nodeset.Compare(a.Name, b.Name); byName != 0 {
-			return byName
-		}
-		return strings.Compare(string(a.InstanceId), string(b.InstanceId))
-	})
+	slices.SortFunc(nodes, targets.ByName)
 	t := newTable("NAME", "ID", "ROLE", "STATUS", "HEARD", "REACH", "ADDRESS", "VERSION", "LABELS")
 	byID := targets.NamesByID(nodes)
 	for _, n := range nodes {
@@ -286,10 +281,7 @@ func (e *env) nodeLabel(c *cli.Context) error {
 			}
 			return err
 		}
-		nodes[i].Labels = map[string]string{}
-		for _, tag := range tags.TagList {
-			nodes[i].Labels[tag.Key] = tag.Value
-		}
+		nodes[i].Labels = labelsOf(tags.TagList)
 	}
 	value := any(tags) // of one host, as SSM has it
 	if nodeset.IsExpression(c.Args().First()) {

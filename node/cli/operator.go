@@ -1,25 +1,17 @@
 package cli
 
 import (
-	"crypto/rand"
-	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
-	"os"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
-	"fleet/node/feature/doorway"
 	"fleet/node/fleet"
 	"fleet/node/identity"
-	"fleet/node/operator/credentials"
-	"fleet/node/operator/run"
-	"fleet/node/ssm"
+	"fleet/node/operator/access"
 	"fleet/node/trust/authz"
 )
 
@@ -53,7 +45,7 @@ CreateBackup.
 SendCommand also permits sessions and cancelling your own commands; CancelCommand
 covers those of others. PutTarget and RenameNode can change which hosts other
 operators' commands reach. The permissions:
-  ` + strings.Join(grantable(), "\n  ") + `
+  ` + strings.Join(access.Grantable(), "\n  ") + `
 
 StartSession:USER permits sessions as that account only; repeat it for several.
 Granting it requires PutOperator.
@@ -106,8 +98,7 @@ Examples:
   fleet operator rm ada@laptop --yes
 
 Exit codes: 0 done, 1 the request failed, 3 no quorum, 4 not allowed, 64 usage`,
-				Flags: flags([]cli.Flag{&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do not ask before you end your own rights"}},
-					clientFlags(), timeoutFlag()),
+				Flags: flags(yesFlag("do not ask before you end your own rights"), clientFlags(), timeoutFlag()),
 			}, 1, -1, e.operatorRm),
 		},
 	}
@@ -131,42 +122,11 @@ func mayFlags(c *cli.Context) ([]string, error) {
 		}
 		return []string{authz.All}, nil
 	}
-	known := append(grantable(), authz.All)
-	var may []string
-	for _, word := range words {
-		operation, user, limited := strings.Cut(word, ":")
-		i := slices.IndexFunc(known, func(k string) bool { return strings.EqualFold(k, operation) })
-		if i < 0 {
-			return nil, usagef("--may %q is no operation that is granted", word).WithHint("one of %s", strings.Join(grantable(), ", "))
-		}
-		permission := known[i]
-		if limited {
-			if permission += ":" + user; !authz.IsUser(permission) || strings.ContainsAny(user, "*?") {
-				return nil, usagef("--may %q is not of the form StartSession:USER", word).WithHint("name one account, or use StartSession for all accounts")
-			}
-		}
-		if !slices.Contains(may, permission) {
-			may = append(may, permission)
-		}
-	}
-	return may, nil
-}
-
-// grantable is the operations that an operator may be granted.
-func grantable() []string {
-	all := []string{authz.ReadOnly}
-	for _, op := range authz.Operations {
-		if op.Class.Granted() {
-			all = append(all, op.Name)
-		}
-	}
-	slices.Sort(all)
-	return all
+	return access.ParsePermissions(words)
 }
 
 func describeOperators(c *cli.Context, api *client.Client) (*fleet.DescribeOperatorsResult, error) {
-	result := new(fleet.DescribeOperatorsResult)
-	return result, api.Call(c.Context, "DescribeOperators", fleet.DescribeOperatorsRequest{}, result)
+	return ask[fleet.DescribeOperatorsResult](c, api, "DescribeOperators", fleet.DescribeOperatorsRequest{})
 }
 
 func (e *env) operatorLs(c *cli.Context, api *client.Client) error {
@@ -244,112 +204,34 @@ func (e *env) operatorAdd(c *cli.Context) error {
 		return usagef("name the key: either --key PUBLICKEY or --new FILE").
 			WithHint("\"fleet login\" on the other machine makes a key and shows it")
 	}
-	var public fleet.PublicKey
+	req := fleet.PutOperatorRequest{Name: string(name), May: may, Until: until}
 	if path == "" {
-		if public, err = fleet.ParsePublicKey(c.String("key")); err != nil {
+		public, err := fleet.ParsePublicKey(c.String("key"))
+		if err != nil {
 			return err
 		}
+		req.PublicKey = public[:]
 	}
-	by, done, err := e.appointer(c)
-	if err != nil {
-		return err
-	}
-	defer done()
-	wrote := false
-	if path != "" {
-		// It is written first: a key that the fleet knows and nobody has would
-		// hold the name.
-		own := identity.Credential{Fleet: by.fleet, Name: by.name, Operator: name, Addresses: by.addresses}
-		if public, wrote, err = newCredential(path, own); err != nil {
+	add := func(by *access.Grantor) error {
+		made, err := by.Add(c.Context, req, path)
+		if err != nil {
 			return err
 		}
+		return e.printRights(c, made, path)
 	}
-	made, err := by.add(fleet.PutOperatorRequest{Name: string(name), PublicKey: public[:], May: may, Until: until})
-	if err != nil {
-		if wrote && fleet.KindOf(err) != fleet.Unknown {
-			err = errors.Join(err, os.Remove(path))
-		}
-		return err
+	if c.String("root-key") == "" {
+		return e.connected(func(_ *cli.Context, api *client.Client) error { return add(access.AsOperator(api)) })(c)
 	}
-	return e.printRights(c, made, path)
-}
-
-// newCredential makes a key and writes it to path. One of the same operator that
-// is there already, as when this is typed twice, is used as it is.
-func newCredential(path string, cred identity.Credential) (public fleet.PublicKey, wrote bool, err error) {
-	if _, err := os.Lstat(path); err == nil {
-		old, err := identity.LoadCredential(path)
-		if err != nil || old.Fleet != cred.Fleet || old.Operator != cred.Operator {
-			return public, false, fleet.Errorf(fleet.Conflict, "--new %s: the file exists", path).WithHint("name another file")
-		}
-		return old.Key.Public(), false, nil
-	}
-	if cred.Key, err = identity.GenerateKey(); err != nil {
-		return public, false, err
-	}
-	return cred.Key.Public(), true, identity.SaveCredential(path, cred)
-}
-
-// appointer is who makes an operator, and what he knows of the fleet.
-type appointer struct {
-	fleet     fleet.ID
-	name      string
-	addresses []string // of the quorum
-	add       func(fleet.PutOperatorRequest) (*fleet.CreateOperatorResult, error)
-}
-
-func (e *env) appointer(c *cli.Context) (*appointer, func(), error) {
-	if c.String("root-key") != "" {
-		by, err := e.rootAppointer(c)
-		return by, func() {}, err
-	}
-	api, err := e.connect(c)
-	if err != nil {
-		return nil, nil, err
-	}
-	return &appointer{api.Fleet(), api.FleetName(), credentials.MergeAddresses(api.Quorum(), nil), func(req fleet.PutOperatorRequest) (*fleet.CreateOperatorResult, error) {
-		var made fleet.CreateOperatorResult
-		if req.Until != 0 || slices.ContainsFunc(req.May, authz.IsUser) { // CreateOperator accepts neither
-			return &made, api.Call(c.Context, "PutOperator", req, &made)
-		}
-		return &made, api.Call(c.Context, "CreateOperator", fleet.CreateOperatorRequest{Name: req.Name, PublicKey: req.PublicKey, May: req.May}, &made)
-	}}, api.Close, nil
-}
-
-// rootAppointer signs with the root key and asks through this host's agent.
-func (e *env) rootAppointer(c *cli.Context) (*appointer, error) {
 	if c.String("until") != "" {
-		return nil, usagef("--until and --root-key exclude each other").WithHint("leave --until out, and then: fleet operator put %s --until %s",
+		return usagef("--until and --root-key exclude each other").WithHint("leave --until out, and then: fleet operator put %s --until %s",
 			c.Args().First(), c.String("until"))
 	}
-	local := e.local(c)
-	status, err := local.Status(c.Context)
+	by, err := access.AsRoot(c.Context, e.local(c), e.now, func() (*identity.RootKeyFile, identity.PrivateKey, error) { return e.openRootKey(c) })
 	if err != nil {
-		return nil, err
-	}
-	file, root, err := e.openRootKey(c)
-	if err != nil {
-		return nil, err
-	}
-	id := fleet.IDOf(root.Public())
-	if id != status.FleetId {
-		return nil, fleet.Errorf(fleet.Invalid, "%s is the root key of another fleet: this host is of %s", file.Path, status.FleetName)
+		return err
 	}
 	e.sent = true
-	return &appointer{id, status.FleetName, credentials.LocalVoters(c.Context, local, ""), func(req fleet.PutOperatorRequest) (*fleet.CreateOperatorResult, error) {
-		body, err := json.Marshal(fleet.CreateOperatorRequest{Name: req.Name, PublicKey: req.PublicKey, May: req.May})
-		if err != nil {
-			return nil, fmt.Errorf("encode: %w", err)
-		}
-		proof := identity.Proof{
-			Fleet: id, Operator: fleet.OperatorName(req.Name), Operation: "AppointOperator", Body: fleet.Sum(body),
-			NotAfter: e.now().Add(client.ProofValid).UnixNano(),
-		}
-		if _, err := rand.Read(proof.Nonce[:]); err != nil {
-			return nil, fmt.Errorf("make a nonce: %w", err)
-		}
-		return local.Appoint(c.Context, fleet.AppointOperatorRequest{Request: body, Proof: identity.SignProof(root, proof)})
-	}}, nil
+	return add(by)
 }
 
 // printRights says what an operator may now; path is that of a new credential.
@@ -393,32 +275,17 @@ func (e *env) operatorPut(c *cli.Context) error {
 		return err
 	}
 	defer api.Close()
-	all, err := describeOperators(c, api)
+	made, taken, err := access.Update(c.Context, api, req, never)
 	if err != nil {
 		return err
 	}
-	i := slices.IndexFunc(all.Operators, func(o fleet.OperatorView) bool { return o.Name == name })
-	if i < 0 {
-		return fleet.Errorf(fleet.NotFound, "there is no operator %q", name).WithHint("fleet operator ls shows who there is; fleet operator add makes one")
-	}
-	old := all.Operators[i]
-	if len(req.May) == 0 {
-		req.May = old.May
-	}
-	if req.Until == 0 && !never && old.Until != 0 {
-		req.Until = time.Unix(0, old.Until.Nanos()).Unix()
-	}
-	var made fleet.CreateOperatorResult
-	if err := api.Call(c.Context, "PutOperator", req, &made); err != nil {
-		return err
-	}
-	if taken := slices.DeleteFunc(old.May, func(word string) bool { return slices.Contains(made.Operator.May, word) }); len(taken) > 0 && !slices.Contains(made.Operator.May, authz.All) {
+	if len(taken) > 0 {
 		fmt.Fprintf(e.err, "%s may no more: %s\n", escapeCell(string(name)), escapeCell(grantText(taken)))
 		if !slices.Contains(made.Operator.May, "GetSecrets") {
 			e.grantsEnd(c, api, name)
 		}
 	}
-	return e.printRights(c, &made, "")
+	return e.printRights(c, made, "")
 }
 
 func (e *env) operatorRm(c *cli.Context) error {
@@ -438,67 +305,12 @@ func (e *env) operatorRm(c *cli.Context) error {
 	}
 	defer api.Close()
 	if slices.Contains(names, api.Operator()) {
-		if !c.Bool("yes") {
-			if err := e.confirm(fmt.Sprintf("End your own rights in the fleet %s (you are %s)?", api.FleetName(), api.Operator())); err != nil {
-				return err
-			}
-		}
-		// Last, since nothing can be asked for after it.
-		names = append(slices.DeleteFunc(names, func(n fleet.OperatorName) bool { return n == api.Operator() }), api.Operator())
-	}
-	for _, name := range names {
-		if err := api.Call(c.Context, "DeleteOperator", fleet.DeleteOperatorRequest{Name: string(name)}, nil); err != nil {
+		if err := e.confirmUnlessYes(c, fmt.Sprintf("End your own rights in the fleet %s (you are %s)?", api.FleetName(), api.Operator())); err != nil {
 			return err
 		}
-		fmt.Fprintf(e.err, "the rights of %s have ended\n", escapeCell(string(name)))
-		if name != api.Operator() {
-			e.goesOn(c, api, name)
-			e.grantsEnd(c, api, name)
-			if err := e.endTokens(c, api, name); err != nil {
-				return err
-			}
-		}
 	}
-	return nil
-}
-
-// endTokens ends the activations that an operator made and with which hosts could still
-// join.
-func (e *env) endTokens(c *cli.Context, api *client.Client, name fleet.OperatorName) error {
-	all, err := describeActivations(c, api)
-	if err != nil {
-		return err
-	}
-	for _, a := range all.ActivationList {
-		left := a.RegistrationLimit - a.RegistrationsCount
-		if a.Operator != string(name) || a.Expired || left <= 0 {
-			continue
-		}
-		err := api.Call(c.Context, "DeleteActivation", ssm.DeleteActivationRequest{ActivationId: a.ActivationId}, nil)
-		if err != nil && fleet.KindOf(err) != fleet.NotFound {
-			return fmt.Errorf("%s could still join with a token of %s: %w", count(left, "host"), name, err)
-		}
-		fmt.Fprintf(e.err, "activation %s ended, with which %s could still join\n", a.ActivationId, count(left, "host"))
-	}
-	return nil
-}
-
-// goesOn names those of the newest commands that an operator began and that run on
-// without him.
-func (e *env) goesOn(c *cli.Context, api *client.Client, name fleet.OperatorName) {
-	var newest ssm.ListCommandsResult
-	err := api.Call(c.Context, "ListCommands", ssm.ListCommandsRequest{
-		MaxResults: 50, Filters: []ssm.CommandFilter{{Key: "Operator", Value: string(name)}},
-	}, &newest)
-	if err != nil {
-		return // his rights have ended, which is what was asked for
-	}
-	for _, cmd := range newest.Commands {
-		if cmd.DocumentName == doorway.Document {
-			continue // the host ends it, as he may not have it any more
-		}
-		if cmd.Status == "Pending" || cmd.Status == "InProgress" {
-			e.warningLines([]fleet.Warning{{Message: "a command of his goes on: " + run.Summary(cmd), Remedy: "fleet command cancel " + cmd.CommandId}})
-		}
-	}
+	return access.Remove(c.Context, api, names, e.say, func(name fleet.OperatorName) {
+		e.warningLines(access.OpenCommands(c.Context, api, name))
+		e.grantsEnd(c, api, name)
+	})
 }

@@ -11,6 +11,7 @@ import (
 	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/operator/voters"
 	"fleet/node/system/config"
 )
 
@@ -44,10 +45,7 @@ Exit codes: 0 done, 1 it failed and nothing changed, 64 usage`,
 		Flags: flags([]cli.Flag{
 			rootKeyFlag(),
 			&cli.BoolFlag{Name: "force", Usage: "also if other voters answer, or this host is behind"},
-		}, yesFlag("do not ask"), []cli.Flag{
-			&cli.StringFlag{Name: "config", Usage: "`FILE` instead of " + config.DefaultFile},
-			&cli.StringFlag{Name: "data-dir", Usage: "`DIR` with the host's data (default: the configuration's)"},
-		}, outputFlag()),
+		}, yesFlag("do not ask"), dataDirFlags(), outputFlag()),
 	}, 0, 0, e.quorumRecover)
 }
 
@@ -67,10 +65,7 @@ func (e *env) quorumRecover(c *cli.Context) error {
 		DataDir: cfg.DataDir, Root: root, File: file, Force: c.Bool("force"), Now: e.now, Dial: e.dial,
 		Confirm: func(r *enrol.Recoverable) error {
 			e.showRecoverable(r)
-			if c.Bool("yes") {
-				return nil
-			}
-			return e.confirm(fmt.Sprintf("Make %s the only voter of the fleet %s?", r.NodeName, r.Fleet))
+			return e.confirmUnlessYes(c, fmt.Sprintf("Make %s the only voter of the fleet %s?", r.NodeName, r.Fleet))
 		},
 	})
 	if err != nil {
@@ -81,7 +76,7 @@ func (e *env) quorumRecover(c *cli.Context) error {
 
 // recovered says what was done, and what comes next.
 func (e *env) recovered(c *cli.Context, cfg *config.Config, file *identity.RootKeyFile, done *enrol.Recovered) error {
-	e.noteTrust(file, done.TrustVersion)
+	e.warningLines(voters.NoteTrust(file, done.TrustVersion))
 	return e.print(c, result{value: done, names: []string{string(done.Node)}, table: func(w io.Writer) {
 		fmt.Fprintf(w, "%s votes alone, in epoch %d, trust version %d\n", escapeCell(done.NodeName), done.Epoch, done.TrustVersion)
 		fmt.Fprintf(w, "start  %s\n", agentHint(c, cfg))
@@ -111,9 +106,9 @@ func aloneWarning(r *enrol.Recoverable) fleet.Warning {
 }
 
 // voterStates is the other voters, and whether they run.
-func voterStates(voters []enrol.RecoverableVoter) string {
+func voterStates(all []enrol.RecoverableVoter) string {
 	var gone []string
-	for _, v := range voters {
+	for _, v := range all {
 		state := "does not answer"
 		if v.Answered {
 			state = "ANSWERS"

@@ -10,6 +10,7 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/fleet"
 	"fleet/node/operator/targets"
+	"fleet/node/operator/voters"
 	"fleet/node/ssm"
 )
 
@@ -30,20 +31,11 @@ Examples:
   fleet node rm mi-0123456789abcdef0 'web[08-12]' --yes
 
 Exit codes: 0 done, 1 the request failed, 3 no quorum, 4 not allowed, 64 usage`,
-		Flags: flags([]cli.Flag{&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do not ask"}},
-			outputFlag(), clientFlags(), timeoutFlag()),
-	}, 1, -1, e.nodeRm)
+		Flags: flags(yesFlag("do not ask"), outputFlag(), clientFlags(), timeoutFlag()),
+	}, 1, -1, e.connected(e.nodeRm))
 }
 
-func (e *env) nodeRm(c *cli.Context) error {
-	if err := checkForm(c); err != nil {
-		return err
-	}
-	api, err := e.connect(c)
-	if err != nil {
-		return err
-	}
-	defer api.Close()
+func (e *env) nodeRm(c *cli.Context, api *client.Client) error {
 	args := c.Args().Slice()
 	nodes, err := nodesOf(c, api, args) // all are known before one is removed
 	if fleet.KindOf(err) == fleet.NotFound {
@@ -55,10 +47,8 @@ func (e *env) nodeRm(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	if !c.Bool("yes") {
-		if err := e.confirm(removalQuestion(api.FleetName(), nodes)); err != nil {
-			return err
-		}
+	if err := e.confirmUnlessYes(c, removalQuestion(api.FleetName(), nodes)); err != nil {
+		return err
 	}
 	removed := []fleet.NodeView{}
 	for _, n := range nodes {
@@ -85,8 +75,7 @@ func (e *env) nodeRm(c *cli.Context) error {
 // which is said.
 func (e *env) notRemoved(c *cli.Context, api *client.Client, names []string) (left []string) {
 	for _, name := range names {
-		_, err := targets.One(c.Context, api, name, true)
-		if fleet.KindOf(err) == fleet.NotFound {
+		if _, err := targets.One(c.Context, api, name, true); fleet.KindOf(err) == fleet.NotFound {
 			if _, err := removedNode(c, api, name, err); err == nil {
 				fmt.Fprintf(e.err, "nothing to do: %s was removed before\n", escapeCell(name))
 				continue
@@ -148,22 +137,6 @@ func (e *env) showRemoved(c *cli.Context, api *client.Client, name string, notFo
 	}})
 }
 
-// formerNode finds a host that is to be of the quorum no more: one that was removed from
-// the fleet is found too.
-func formerNode(c *cli.Context, api *client.Client, name string, brief bool) (*fleet.NodeView, error) {
-	n, err := targets.One(c.Context, api, name, brief)
-	if fleet.KindOf(err) == fleet.NotFound {
-		return removedNode(c, api, name, err)
-	}
-	return n, err
-}
-
-// removedNode finds a host that was removed, by its ID or the name that it had; notFound
-// is why no other was found.
 func removedNode(c *cli.Context, api *client.Client, name string, notFound error) (*fleet.NodeView, error) {
-	nodes, err := targets.Describe(c.Context, api, fleet.DescribeNodesRequest{Nodes: []string{name}, Removed: true})
-	if err != nil {
-		return nil, notFound
-	}
-	return targets.Only(nodes, name)
+	return voters.RemovedNode(c.Context, api, name, notFound)
 }

@@ -9,23 +9,9 @@ import (
 	"fleet/node/fleet"
 )
 
-// revocable says which command revokes a kind of thing.
-var revocable = []struct {
-	kind, does string
-	action     func(e *env, c *cli.Context) error
-}{
-	{"node", "fleet node rm", (*env).nodeRm},
-	{"operator", "fleet operator rm", (*env).operatorRm},
-	{"activation", "fleet activation rm", (*env).activationRm},
-}
-
 func (e *env) revokeCommand() *cli.Command {
-	kinds := make([]string, 0, len(revocable))
-	for _, r := range revocable {
-		kinds = append(kinds, r.kind)
-	}
 	return leaf(&cli.Command{
-		Name: "revoke", Category: categoryNouns, ArgsUsage: strings.Join(kinds, "|") + " NAME...", Usage: "end what a key may, everywhere",
+		Name: "revoke", Category: categoryNouns, ArgsUsage: "node|operator|activation NAME...", Usage: "end what a key may, everywhere",
 		Description: `The key of a host, an operator or an activation never counts again. Open
 connections and streams end within 30 seconds on every host: of a removed host
 also those over which it spoke Raft or was called, of an operator also the one
@@ -46,10 +32,13 @@ Exit codes: 0 done, 1 the request failed, 3 no quorum, 4 not allowed, 64 usage`,
 
 func (e *env) revoke(c *cli.Context) error {
 	kind := c.Args().First()
-	for _, r := range revocable {
-		if r.kind == strings.ToLower(kind) {
-			return r.action(e, withoutFirst(c))
-		}
+	switch strings.ToLower(kind) {
+	case "node":
+		return e.connected(e.nodeRm)(withoutFirst(c))
+	case "operator":
+		return e.operatorRm(withoutFirst(c))
+	case "activation":
+		return e.activationRm(withoutFirst(c))
 	}
 	if kind == fleet.RoleNameVoter || kind == "quorum" {
 		return usagef("a voter is taken out of the quorum, with the root key").WithHint("fleet quorum replace OLD NEW --compromised --root-key FILE")

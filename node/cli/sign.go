@@ -1,18 +1,13 @@
 package cli
 
 import (
-	"crypto/sha256"
-	"errors"
 	"fmt"
-	"io"
-	"os"
 	"time"
 
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/fleet"
-	"fleet/node/identity"
-	"fleet/node/operator"
+	"fleet/node/operator/credentials"
 )
 
 // signatureSuffix names the signature that lies beside a file.
@@ -59,19 +54,9 @@ func (e *env) sign(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	digest, size, err := digestOf(path)
-	if err != nil {
-		return err
-	}
-	b, err := identity.SignFile(cred.Key, identity.FileSignature{
-		Fleet: cred.Fleet, Operator: cred.Operator, Digest: digest, Size: size, Made: e.now().Unix(),
-	})
-	if err != nil {
-		return err
-	}
 	to := firstOf(c.String("signature"), path+signatureSuffix)
-	if err := os.WriteFile(to, b, 0o644); err != nil {
-		return fleet.Errorf(fleet.Invalid, "write the signature: %w", err)
+	if err := credentials.SignFile(cred, path, to, e.now()); err != nil {
+		return err
 	}
 	fmt.Fprintf(e.out, "%s  signed by %s, %s\n", to, cred.Operator, cred.Key.Public().Text())
 	return nil
@@ -84,25 +69,9 @@ func (e *env) verify(c *cli.Context) error {
 		return err
 	}
 	e.sent = true // what is wrong from here on is wrong with the files
-	b, err := readCapped(firstOf(c.String("signature"), path+signatureSuffix), identity.MaxFileSignature)
+	s, err := credentials.VerifyFile(want, path, firstOf(c.String("signature"), path+signatureSuffix))
 	if err != nil {
 		return err
-	}
-	s, err := identity.ParseFileSignature(b)
-	if err != nil {
-		return err
-	}
-	if s.Key != want {
-		return fleet.Errorf(fleet.Conflict, "%s was signed by %s with another key, %s", path, s.Operator, s.Key.Text()).
-			WithHint("--key KEY, if that is the key you trust")
-	}
-	digest, size, err := digestOf(path)
-	if err != nil {
-		return err
-	}
-	if digest != s.Digest || size != s.Size {
-		return fleet.Errorf(fleet.Corrupt, "%s is not the file that %s signed: its SHA-256 is %s, not %s", path, s.Operator, digest, s.Digest).
-			WithHint("get the file and its signature again from where they were published")
 	}
 	fmt.Fprintf(e.out, "%s  signed by %s at %s\n", escapeCell(path), s.Operator, time.Unix(s.Made, 0).UTC().Format(time.RFC3339))
 	return nil
@@ -120,28 +89,4 @@ func (e *env) signer(c *cli.Context) (fleet.PublicKey, error) {
 	return cred.Key.Public(), nil
 }
 
-// digestOf reads a file to its end.
-func digestOf(path string) (_ fleet.Digest, size int64, err error) {
-	f, err := os.Open(path)
-	if err != nil {
-		return fleet.Digest{}, 0, fleet.Errorf(fleet.NotFound, "%w", err)
-	}
-	defer func() { err = errors.Join(err, f.Close()) }()
-	h := sha256.New()
-	if size, err = io.Copy(h, f); err != nil {
-		return fleet.Digest{}, 0, fmt.Errorf("read %s: %w", path, err)
-	}
-	return fleet.Digest(h.Sum(nil)), size, nil
-}
-
-// readCapped reads a small file.
-func readCapped(path string, limit int64) ([]byte, error) {
-	b, err := operator.ReadPrefix(path, limit+1)
-	if err != nil {
-		return nil, fleet.Errorf(fleet.NotFound, "%w", err)
-	}
-	if int64(len(b)) > limit {
-		return nil, fleet.Errorf(fleet.TooLarge, "%s has over %d bytes", path, limit)
-	}
-	return b, nil
-}
+func readCapped(path string, limit int64) ([]byte, error) { return credentials.ReadFile(path, limit) }

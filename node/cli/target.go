@@ -64,7 +64,9 @@ Example:
 
 Exit codes: 0 done, 1 the request failed, 3 no quorum, 4 not allowed, 64 usage`,
 				Flags: flags(clientFlags(), timeoutFlag()),
-			}, 1, -1, e.targetRm),
+			}, 1, -1, removeEach(e, fleet.ParseTargetName, "DeleteTarget", func(name fleet.TargetName) any {
+				return fleet.DeleteTargetRequest{Name: name}
+			})),
 		},
 	}
 }
@@ -171,27 +173,4 @@ func (e *env) targetPut(c *cli.Context) error {
 	return e.print(c, result{value: m.Target, names: []string{string(name)}, table: func(w io.Writer) {
 		fmt.Fprintf(w, "%s  %s\n", name, escapeCell(strings.TrimSpace(count(len(m.Nodes), "host")+"  "+nodeset.Fold(targets.Names(m.Nodes)))))
 	}})
-}
-
-func (e *env) targetRm(c *cli.Context) error {
-	var names []fleet.TargetName
-	for _, arg := range c.Args().Slice() {
-		name, err := fleet.ParseTargetName(arg)
-		if err != nil {
-			return err
-		}
-		names = append(names, name)
-	}
-	api, err := e.connect(c)
-	if err != nil {
-		return err
-	}
-	defer api.Close()
-	for _, name := range names {
-		err := api.Call(c.Context, "DeleteTarget", fleet.DeleteTargetRequest{Name: name}, nil)
-		if err = e.removedBefore(err); err != nil {
-			return err
-		}
-	}
-	return nil
 }

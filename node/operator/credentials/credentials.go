@@ -7,7 +7,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -94,15 +93,11 @@ func parseContext(b []byte) (string, error) {
 // current is the name of the current context; "" when none was chosen.
 func (d Dir) current() (string, error) {
 	path := d.Path(contextFile)
-	f, err := os.Open(path)
+	b, err := operator.ReadPrefix(path, maxContextFile+1)
 	if errors.Is(err, fs.ErrNotExist) {
 		return "", nil
 	}
 	if err != nil {
-		return "", fmt.Errorf("current context: %w", err)
-	}
-	b, err := io.ReadAll(io.LimitReader(f, maxContextFile+1))
-	if err = errors.Join(err, f.Close()); err != nil {
 		return "", fmt.Errorf("current context: %w", err)
 	}
 	name, err := parseContext(b)

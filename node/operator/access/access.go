@@ -1,0 +1,241 @@
+// Package access manages who can use and join a fleet: operators with their
+// permissions, and activations with their join tokens.
+package access
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet/node/api/client"
+	"fleet/node/feature/doorway"
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/operator"
+	"fleet/node/operator/credentials"
+	"fleet/node/operator/run"
+	"fleet/node/ssm"
+	"fleet/node/trust/authz"
+)
+
+// ParsePermissions validates permissions and returns their canonical spelling, without duplicates.
+func ParsePermissions(words []string) ([]string, error) {
+	known := append(Grantable(), authz.All)
+	var may []string
+	for _, word := range words {
+		operation, user, limited := strings.Cut(word, ":")
+		i := slices.IndexFunc(known, func(k string) bool { return strings.EqualFold(k, operation) })
+		if i < 0 {
+			return nil, operator.Usagef("--may %q is no operation that is granted", word).WithHint("one of %s", strings.Join(Grantable(), ", "))
+		}
+		permission := known[i]
+		if limited {
+			if permission += ":" + user; !authz.IsUser(permission) || strings.ContainsAny(user, "*?") {
+				return nil, operator.Usagef("--may %q is not of the form StartSession:USER", word).WithHint("name one account, or use StartSession for all accounts")
+			}
+		}
+		if !slices.Contains(may, permission) {
+			may = append(may, permission)
+		}
+	}
+	return may, nil
+}
+
+// Grantable returns the permissions that can be granted, sorted.
+func Grantable() []string {
+	all := []string{authz.ReadOnly}
+	for _, op := range authz.Operations {
+		if op.Class.Granted() {
+			all = append(all, op.Name)
+		}
+	}
+	slices.Sort(all)
+	return all
+}
+
+// Grantor adds operators, on the authority of another operator or of the root key.
+type Grantor struct {
+	template identity.Credential // the fleet and its voters, for new credentials
+	add      func(context.Context, fleet.PutOperatorRequest) (*fleet.CreateOperatorResult, error)
+}
+
+// AsOperator returns a Grantor that acts as the client's operator.
+func AsOperator(api *client.Client) *Grantor {
+	template := identity.Credential{Fleet: api.Fleet(), Name: api.FleetName(), Addresses: credentials.MergeAddresses(api.Quorum(), nil)}
+	return &Grantor{template, func(ctx context.Context, req fleet.PutOperatorRequest) (*fleet.CreateOperatorResult, error) {
+		var made fleet.CreateOperatorResult
+		if req.Until != 0 || slices.ContainsFunc(req.May, authz.IsUser) { // CreateOperator accepts neither
+			return &made, api.Call(ctx, "PutOperator", req, &made)
+		}
+		return &made, api.Call(ctx, "CreateOperator", fleet.CreateOperatorRequest{Name: req.Name, PublicKey: req.PublicKey, May: req.May}, &made)
+	}}
+}
+
+// AsRoot returns a Grantor that signs with the root key and submits through the
+// local agent. It opens the key only once the agent has answered.
+func AsRoot(ctx context.Context, local *client.Local, now func() time.Time,
+	open func() (*identity.RootKeyFile, identity.PrivateKey, error)) (*Grantor, error) {
+	status, err := local.Status(ctx)
+	if err != nil {
+		return nil, err
+	}
+	file, root, err := open()
+	if err != nil {
+		return nil, err
+	}
+	id := fleet.IDOf(root.Public())
+	if id != status.FleetId {
+		return nil, fleet.Errorf(fleet.Invalid, "%s is the root key of another fleet: this host is of %s", file.Path, status.FleetName)
+	}
+	template := identity.Credential{Fleet: id, Name: status.FleetName, Addresses: credentials.LocalVoters(ctx, local, "")}
+	return &Grantor{template, func(ctx context.Context, req fleet.PutOperatorRequest) (*fleet.CreateOperatorResult, error) {
+		if req.Until != 0 { // the request cannot carry it
+			return nil, operator.Usagef("an expiry cannot be set with the root key")
+		}
+		body, err := json.Marshal(fleet.CreateOperatorRequest{Name: req.Name, PublicKey: req.PublicKey, May: req.May})
+		if err != nil {
+			return nil, fmt.Errorf("encode: %w", err)
+		}
+		proof := identity.Proof{
+			Fleet: id, Operator: fleet.OperatorName(req.Name), Operation: "AppointOperator", Body: fleet.Sum(body),
+			NotAfter: now().Add(client.ProofValid).UnixNano(),
+		}
+		if _, err := rand.Read(proof.Nonce[:]); err != nil {
+			return nil, fmt.Errorf("make a nonce: %w", err)
+		}
+		return local.Appoint(ctx, fleet.AppointOperatorRequest{Request: body, Proof: identity.SignProof(root, proof)})
+	}}, nil
+}
+
+// Add adds an operator. If path is not empty, the key is that of a new credential
+// written there, instead of req.PublicKey.
+func (g *Grantor) Add(ctx context.Context, req fleet.PutOperatorRequest, path string) (*fleet.CreateOperatorResult, error) {
+	if path == "" {
+		return g.add(ctx, req)
+	}
+	// It is written first: a key that the fleet knows and nobody has would
+	// hold the name.
+	own := g.template
+	own.Operator = fleet.OperatorName(req.Name)
+	public, wrote, err := newCredential(path, own)
+	if err != nil {
+		return nil, err
+	}
+	req.PublicKey = public[:]
+	made, err := g.add(ctx, req)
+	if err != nil && wrote && fleet.KindOf(err) != fleet.Unknown {
+		err = errors.Join(err, os.Remove(path))
+	}
+	return made, err
+}
+
+// newCredential makes a key and writes it to path. One of the same operator that
+// is there already, as when this is typed twice, is used as it is.
+func newCredential(path string, cred identity.Credential) (public fleet.PublicKey, wrote bool, err error) {
+	if _, err := os.Lstat(path); err == nil {
+		old, err := identity.LoadCredential(path)
+		if err != nil || old.Fleet != cred.Fleet || old.Operator != cred.Operator {
+			return public, false, fleet.Errorf(fleet.Conflict, "--new %s: the file exists", path).WithHint("name another file")
+		}
+		return old.Key.Public(), false, nil
+	}
+	if cred.Key, err = identity.GenerateKey(); err != nil {
+		return public, false, err
+	}
+	return cred.Key.Public(), true, identity.SaveCredential(path, cred)
+}
+
+// Update changes an operator and returns the permissions they lost. An empty req.May
+// keeps the permissions; a zero req.Until keeps the expiry unless clearUntil is set.
+func Update(ctx context.Context, api *client.Client, req fleet.PutOperatorRequest, clearUntil bool) (_ *fleet.CreateOperatorResult, lost []string, _ error) {
+	var all fleet.DescribeOperatorsResult
+	if err := api.Call(ctx, "DescribeOperators", fleet.DescribeOperatorsRequest{}, &all); err != nil {
+		return nil, nil, err
+	}
+	i := slices.IndexFunc(all.Operators, func(o fleet.OperatorView) bool { return string(o.Name) == req.Name })
+	if i < 0 {
+		return nil, nil, fleet.Errorf(fleet.NotFound, "there is no operator %q", req.Name).WithHint("fleet operator ls shows who there is; fleet operator add makes one")
+	}
+	old := all.Operators[i]
+	if len(req.May) == 0 {
+		req.May = old.May
+	}
+	if req.Until == 0 && !clearUntil && old.Until != 0 {
+		req.Until = time.Unix(0, old.Until.Nanos()).Unix()
+	}
+	var made fleet.CreateOperatorResult
+	if err := api.Call(ctx, "PutOperator", req, &made); err != nil {
+		return nil, nil, err
+	}
+	return &made, slices.DeleteFunc(old.May, func(word string) bool {
+		return slices.Contains(made.Operator.May, word) || slices.Contains(made.Operator.May, authz.All)
+	}), nil
+}
+
+// Remove revokes operators and their usable activations, and reports each step to
+// note. It calls removed after revoking each operator other than the caller.
+func Remove(ctx context.Context, api *client.Client, names []fleet.OperatorName, note func(string), removed func(fleet.OperatorName)) error {
+	if i := slices.Index(names, api.Operator()); i >= 0 { // last, since nothing can be asked for after it
+		names = slices.Concat(names[:i], names[i+1:], names[i:i+1])
+	}
+	for _, name := range names {
+		if err := api.Call(ctx, "DeleteOperator", fleet.DeleteOperatorRequest{Name: string(name)}, nil); err != nil {
+			return err
+		}
+		note(fmt.Sprintf("the rights of %s have ended", name))
+		if name != api.Operator() {
+			removed(name)
+			if err := endTokens(ctx, api, name, note); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// endTokens ends the activations that an operator made and with which hosts could still
+// join.
+func endTokens(ctx context.Context, api *client.Client, name fleet.OperatorName, note func(string)) error {
+	all, err := Activations(ctx, api)
+	if err != nil {
+		return err
+	}
+	for _, a := range all {
+		left := a.RegistrationLimit - a.RegistrationsCount
+		if a.Operator != string(name) || a.Expired || left <= 0 {
+			continue
+		}
+		err := api.Call(ctx, "DeleteActivation", ssm.DeleteActivationRequest{ActivationId: a.ActivationId}, nil)
+		if err != nil && fleet.KindOf(err) != fleet.NotFound {
+			return fmt.Errorf("%s could still join with a token of %s: %w", operator.Count(left, "host"), name, err)
+		}
+		note(fmt.Sprintf("activation %s ended, with which %s could still join", a.ActivationId, operator.Count(left, "host")))
+	}
+	return nil
+}
+
+// OpenCommands warns about those of a removed operator's newest commands that still run.
+func OpenCommands(ctx context.Context, api *client.Client, name fleet.OperatorName) (warnings []fleet.Warning) {
+	var newest ssm.ListCommandsResult
+	err := api.Call(ctx, "ListCommands", ssm.ListCommandsRequest{
+		MaxResults: 50, Filters: []ssm.CommandFilter{{Key: "Operator", Value: string(name)}},
+	}, &newest)
+	if err != nil {
+		return nil // his rights have ended, which is what was asked for
+	}
+	for _, cmd := range newest.Commands {
+		if cmd.DocumentName == doorway.Document {
+			continue // the host ends it, as he may not have it any more
+		}
+		if cmd.Status == "Pending" || cmd.Status == "InProgress" {
+			warnings = append(warnings, fleet.Warning{Message: "a command of his goes on: " + run.Summary(cmd), Remedy: "fleet command cancel " + cmd.CommandId})
+		}
+	}
+	return warnings
+}

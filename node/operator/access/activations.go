@@ -1,0 +1,150 @@
+package access
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"slices"
+	"time"
+
+	"fleet/node/api/client"
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/operator"
+	"fleet/node/operator/credentials"
+	"fleet/node/operator/targets"
+	"fleet/node/ssm"
+)
+
+// MaxTokenAddresses is how many addresses a join token holds.
+const MaxTokenAddresses = 5
+
+// ActivationOptions describes a new activation.
+type ActivationOptions struct {
+	Limit             int           // how many hosts can join
+	Lifetime          time.Duration // by the fleet's clock
+	Name, Description string
+	Labels            map[string]string
+	Replaces          string   // name or ID of the host to replace
+	Addresses         []string // for the token; by default, the voters'
+	TokenFile         string   // a new file for the token, if not empty
+}
+
+// Activation is the result of CreateActivation.
+type Activation struct {
+	Token    identity.JoinToken
+	Replaces *fleet.NodeView
+	Existed  bool // TokenFile already held the token of an equal, unexpired activation
+}
+
+// Activations returns all activations.
+func Activations(ctx context.Context, api *client.Client) ([]ssm.Activation, error) {
+	var req ssm.DescribeActivationsRequest
+	return operator.List(ctx, api, "DescribeActivations", &req, &req.NextToken,
+		func(p *ssm.DescribeActivationsResult) ([]ssm.Activation, string) {
+			return p.ActivationList, p.NextToken
+		})
+}
+
+// CreateActivation creates an activation and its join token. Only the public half
+// of the token's key is sent to the fleet.
+func CreateActivation(ctx context.Context, api *client.Client, o ActivationOptions) (*Activation, error) {
+	now, err := api.FleetTime(ctx)
+	if err != nil {
+		return nil, err
+	}
+	req := &ssm.CreateActivationRequest{
+		RegistrationLimit: o.Limit, DefaultInstanceName: o.Name, Description: o.Description, ExpirationDate: ssm.Time(now.Add(o.Lifetime).Unix()),
+	}
+	for _, key := range slices.Sorted(maps.Keys(o.Labels)) {
+		req.Tags = append(req.Tags, ssm.Tag{Key: key, Value: o.Labels[key]})
+	}
+	var a Activation
+	if o.Replaces != "" {
+		if a.Replaces, err = targets.One(ctx, api, o.Replaces, true); err != nil {
+			return nil, err
+		}
+		req.Replaces = string(a.Replaces.InstanceId)
+	}
+
+	// All that can fail comes before the activation exists.
+	if a.Token, err = newToken(ctx, api, o.Addresses); err != nil {
+		return nil, err
+	}
+	key := a.Token.Code.Key().Public()
+	req.PublicKey = key[:]
+	var file *os.File
+	if o.TokenFile != "" {
+		if file, err = os.OpenFile(o.TokenFile, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600); err != nil {
+			refused := fleet.Errorf(fleet.Invalid, "--token-file: %w", err)
+			if !errors.Is(err, fs.ErrExist) {
+				return nil, refused
+			}
+			if a.Token, a.Existed = madeBefore(ctx, api, o, req, a.Token); a.Existed {
+				return &a, nil
+			}
+			return nil, refused.WithHint("name another file, or remove that one if its token is no longer needed")
+		}
+	}
+	var created ssm.CreateActivationResult
+	err = api.Call(ctx, "CreateActivation", req, &created)
+	if err == nil {
+		a.Token.Activation, err = fleet.ParseActivationID(created.ActivationId)
+	}
+	if file != nil {
+		if err == nil {
+			_, err = fmt.Fprintln(file, a.Token.Encode())
+		}
+		if err = errors.Join(err, file.Close()); err != nil {
+			err = errors.Join(err, os.Remove(o.TokenFile))
+		}
+	}
+	return &a, err
+}
+
+// madeBefore is the token in the token file, if its activation is what req asks
+// for and still counts: what is typed twice makes one.
+func madeBefore(ctx context.Context, api *client.Client, o ActivationOptions, req *ssm.CreateActivationRequest, wanted identity.JoinToken) (
+	token identity.JoinToken, ok bool) {
+	text, err := credentials.ReadFile(o.TokenFile, identity.MaxJoinToken+64)
+	if err == nil {
+		token, err = identity.ParseJoinToken(string(text))
+	}
+	if err != nil || token.Root != wanted.Root || len(o.Addresses) > 0 && !slices.Equal(token.Addresses, wanted.Addresses) {
+		return token, false
+	}
+	all, err := Activations(ctx, api)
+	return token, err == nil && slices.ContainsFunc(all, func(a ssm.Activation) bool {
+		return a.ActivationId == string(token.Activation) && !a.Expired && a.RegistrationLimit == req.RegistrationLimit &&
+			a.DefaultInstanceName == req.DefaultInstanceName && a.Description == req.Description && a.Replaces == req.Replaces && slices.Equal(a.Tags, req.Tags)
+	})
+}
+
+// newToken makes the token but for the activation's ID: what joining hosts
+// trust, and whom they ask.
+func newToken(ctx context.Context, api *client.Client, addresses []string) (token identity.JoinToken, _ error) {
+	var trust fleet.GetTrustResult
+	if err := api.Call(ctx, "GetTrust", fleet.GetTrustRequest{}, &trust); err != nil {
+		return token, err
+	}
+	root, err := identity.VerifyRoot(trust.RootCertificate, api.Fleet())
+	if err != nil {
+		return token, err
+	}
+	if len(addresses) == 0 {
+		var quorum fleet.DescribeQuorumResult
+		if err := api.Call(ctx, "DescribeQuorum", fleet.DescribeQuorumRequest{}, &quorum); err != nil {
+			return token, err
+		}
+		for _, m := range quorum.Members {
+			if m.Role == fleet.RoleNameVoter && m.Address != "" && len(addresses) < MaxTokenAddresses {
+				addresses = append(addresses, m.Address)
+			}
+		}
+	}
+	code, err := identity.NewCode()
+	return identity.JoinToken{Root: fleet.Sum(root[:]), Code: code, Addresses: addresses}, err
+}

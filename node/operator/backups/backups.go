@@ -1,0 +1,244 @@
+// Package backups creates and describes backup files and manages the keys that
+// open them. Package backup defines the format, and package enrol restores one.
+package backups
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"filippo.io/age"
+
+	"fleet/node/api/client"
+	"fleet/node/cluster/backup"
+	"fleet/node/cluster/enrol"
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/lib/private"
+	"fleet/node/lib/savedtext"
+	"fleet/node/operator"
+	"fleet/node/operator/credentials"
+)
+
+// maxGuess bounds what a backup may ask for one try of a passphrase, as a power of
+// two: 1 GiB of memory. Who made it would otherwise choose.
+const maxGuess = 20
+
+// maxKeyFile bounds the files that name recipients and identities, in bytes.
+const maxKeyFile = 64 << 10
+
+// GenerateKey writes a new age key to path and returns its recipient. If the file
+// already holds a key, it returns that key's recipient.
+func GenerateKey(path string, now time.Time) (recipient string, created bool, _ error) {
+	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	if errors.Is(err, fs.ErrExist) {
+		recipient, err = recipientOf(path)
+		return recipient, false, err
+	}
+	if err != nil {
+		return "", false, fleet.Errorf(fleet.Invalid, "write the key: %w", err)
+	}
+	key, err := age.GenerateX25519Identity()
+	if err == nil {
+		_, err = fmt.Fprintf(f, "# created: %s\n# public key: %s\n%s\n", now.Format(time.RFC3339), key.Recipient(), key)
+	}
+	if err == nil {
+		err = f.Sync()
+	}
+	if err = errors.Join(err, f.Close()); err != nil {
+		return "", false, errors.Join(fmt.Errorf("write the key: %w", err), os.Remove(path))
+	}
+	return key.Recipient().String(), true, nil
+}
+
+// recipientOf is the public half of a key that is there already.
+func recipientOf(path string) (string, error) {
+	b, err := credentials.ReadFile(path, maxKeyFile)
+	if err != nil {
+		return "", err
+	}
+	all, err := age.ParseIdentities(bytes.NewReader(b))
+	if err == nil && len(all) == 1 {
+		if key, ok := all[0].(*age.X25519Identity); ok {
+			return key.Recipient().String(), nil
+		}
+	}
+	return "", fleet.Errorf(fleet.Conflict, "%s is there already, and holds no key of this kind", path).WithHint("name a new file: nothing is overwritten")
+}
+
+// Recipients parses age public keys, and those in the file at path unless that is empty.
+func Recipients(keys []string, path string) ([]age.Recipient, error) {
+	lines := strings.Join(keys, "\n")
+	if path != "" {
+		b, err := credentials.ReadFile(path, maxKeyFile)
+		if err != nil {
+			return nil, err
+		}
+		if b, err = savedtext.Decode(b); err != nil {
+			return nil, operator.Usagef("--recipients-file: %s", err)
+		}
+		lines += "\n" + string(b)
+	}
+	if strings.TrimSpace(lines) == "" {
+		return nil, nil
+	}
+	return backup.ParseRecipients(lines)
+}
+
+// Identities reads the age private keys in a file.
+func Identities(path string) ([]age.Identity, error) {
+	b, err := credentials.ReadFile(path, maxKeyFile)
+	if err != nil {
+		return nil, err
+	}
+	all, err := age.ParseIdentities(strings.NewReader(string(b)))
+	if err != nil {
+		return nil, fleet.Errorf(fleet.Invalid, "%s holds no age private key", path).WithHint("name the file that fleet backup keygen wrote, or age-keygen")
+	}
+	return all, nil
+}
+
+// PassphraseIdentity returns the identity for a passphrase, with a limit on the work that a backup can demand.
+func PassphraseIdentity(phrase []byte) ([]age.Identity, error) {
+	i, err := age.NewScryptIdentity(string(phrase))
+	if err != nil {
+		return nil, fmt.Errorf("passphrase: %w", err)
+	}
+	i.SetMaxWorkFactor(maxGuess)
+	return []age.Identity{i}, nil
+}
+
+// Info describes a backup file.
+type Info struct {
+	File       string             `json:"File"`
+	Size       int64              `json:"Size"`
+	FleetId    fleet.ID           `json:"FleetId"`
+	FleetName  string             `json:"FleetName"`
+	Operator   fleet.OperatorName `json:"Operator"`        // whose key signed it
+	Voter      string             `json:"Voter,omitempty"` // who made it by that operator's schedule, and signed it with its own key
+	KnownKey   bool               `json:"KnownKey"`        // whether that key is an operator's or a voter's of the state itself
+	Made       fleet.Instant      `json:"Made"`            // by the clock of who signed it
+	LastChange fleet.Instant      `json:"LastChange"`      // by the fleet's time
+	LogIndex   uint64             `json:"LogIndex"`
+	Trust      uint32             `json:"Trust"`
+	Epoch      uint32             `json:"Epoch"`
+	Voters     []string           `json:"Voters"`
+	Keys       string             `json:"Keys,omitempty"` // the host whose private keys are in it
+	Hosts      int                `json:"Hosts"`
+	Operators  int                `json:"Operators"`
+	Targets    int                `json:"Targets"`
+	Commands   int                `json:"Commands"`
+}
+
+// Describe returns the Info of b, which is stored at path.
+func Describe(path string, b *backup.Backup) (*Info, error) {
+	stat, err := os.Stat(path)
+	if err != nil {
+		return nil, fmt.Errorf("look at the backup: %w", err)
+	}
+	s := b.State()
+	f, trust := s.Fleet(), s.Trust()
+	info := &Info{
+		File: path, Size: stat.Size(), FleetId: f.ID, FleetName: f.Name, Operator: b.Signature.Operator, KnownKey: b.Known(),
+		Made: fleet.InstantOf(time.Unix(b.Signature.Made, 0).UnixNano()), LastChange: fleet.InstantOf(s.LastStamp()), LogIndex: b.FSM.Applied(),
+		Trust: trust.Version, Epoch: trust.Epoch, Hosts: len(s.Nodes()), Operators: len(s.Operators()), Targets: len(s.SavedTargets()), Commands: len(s.Commands(0, "")),
+	}
+	host, err := enrol.KeptHost(b.Parts)
+	if err != nil {
+		return nil, err
+	}
+	if host != nil {
+		info.Keys = host.NodeName
+	}
+	if v := s.Node(b.Voter()); v != nil {
+		info.Voter = v.Name
+	}
+	for _, v := range trust.Voters {
+		name := string(v.Node)
+		if n := s.Node(v.Node); n != nil {
+			name = n.Name
+		}
+		info.Voters = append(info.Voters, name)
+	}
+	return info, nil
+}
+
+// Create writes the fleet's state to a new file, signed with cred and encrypted to
+// recipients. keys is nil, or a voter's private keys from enrol.Kept.
+func Create(ctx context.Context, api *client.Client, cred identity.Credential, path string, keys map[string][]byte,
+	recipients []age.Recipient, now time.Time) (*Info, error) {
+	state, err := api.State(ctx)
+	if err != nil {
+		return nil, err
+	}
+	b, err := write(path, cred, state, keys, recipients, now)
+	if err := errors.Join(err, state.Close()); err != nil {
+		return nil, err
+	}
+	return Describe(path, b)
+}
+
+// write writes a whole backup or none: what lies under its name is
+// complete and on disk.
+func write(path string, cred identity.Credential, state io.Reader, keys map[string][]byte, recipients []age.Recipient, now time.Time) (_ *backup.Backup, err error) {
+	f, err := os.CreateTemp(filepath.Dir(path), filepath.Base(path)+".*.partial") // 0600
+	if err != nil {
+		return nil, fleet.Errorf(fleet.Invalid, "write the backup: %w", err)
+	}
+	defer func() {
+		if err != nil {
+			err = errors.Join(err, os.Remove(f.Name()))
+		}
+	}()
+	b := &backup.Backup{Parts: keys, Signature: identity.FileSignature{
+		Fleet: cred.Fleet, Operator: cred.Operator, Key: cred.Key.Public(), Made: now.Unix(),
+	}}
+	w, err := backup.NewWriter(f, cred.Fleet, recipients...)
+	if err == nil {
+		b.FSM, err = w.State(cred.Fleet, state)
+	}
+	for _, name := range slices.Sorted(maps.Keys(keys)) {
+		if err == nil {
+			err = w.Part(name, bytes.NewReader(keys[name]))
+		}
+	}
+	if err == nil {
+		err = w.Close(cred.Key, b.Signature)
+	}
+	if err == nil {
+		err = f.Sync()
+	}
+	if err = errors.Join(err, f.Close()); err != nil {
+		return nil, fmt.Errorf("write the backup: %w", err)
+	}
+	return b, intoPlace(f.Name(), path)
+}
+
+// intoPlace gives a file its name, which nothing has yet, for good. A link fails
+// where the name exists by now; a rename would replace it, and is for file systems
+// without links, such as those of sticks.
+func intoPlace(made, path string) error {
+	err := os.Link(made, path)
+	if err == nil {
+		err = os.Remove(made)
+	} else if _, there := os.Lstat(path); errors.Is(there, fs.ErrNotExist) {
+		err = os.Rename(made, path)
+	}
+	if err != nil {
+		return fmt.Errorf("write the backup: %w", err)
+	}
+	if err := private.SyncDir(filepath.Dir(path)); err != nil && !errors.Is(err, syscall.EINVAL) { // some file systems cannot
+		return fmt.Errorf("write the backup: %w", err)
+	}
+	return nil
+}

@@ -1,0 +1,83 @@
+package credentials
+
+import (
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"time"
+
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/operator"
+)
+
+// SignFile signs the file at path with a credential's key and writes the signature file.
+func SignFile(cred identity.Credential, path, signature string, now time.Time) error {
+	digest, size, err := digestOf(path)
+	if err != nil {
+		return err
+	}
+	b, err := identity.SignFile(cred.Key, identity.FileSignature{
+		Fleet: cred.Fleet, Operator: cred.Operator, Digest: digest, Size: size, Made: now.Unix(),
+	})
+	if err != nil {
+		return err
+	}
+	if err := os.WriteFile(signature, b, 0o644); err != nil {
+		return fleet.Errorf(fleet.Invalid, "write the signature: %w", err)
+	}
+	return nil
+}
+
+// VerifyFile checks that the signature file covers the file at path and was made with the key want.
+func VerifyFile(want fleet.PublicKey, path, signature string) (s identity.FileSignature, _ error) {
+	b, err := ReadFile(signature, identity.MaxFileSignature)
+	if err != nil {
+		return s, err
+	}
+	s, err = identity.ParseFileSignature(b)
+	if err != nil {
+		return s, err
+	}
+	if s.Key != want {
+		return s, fleet.Errorf(fleet.Conflict, "%s was signed by %s with another key, %s", path, s.Operator, s.Key.Text()).
+			WithHint("--key KEY, if that is the key you trust")
+	}
+	digest, size, err := digestOf(path)
+	if err != nil {
+		return s, err
+	}
+	if digest != s.Digest || size != s.Size {
+		return s, fleet.Errorf(fleet.Corrupt, "%s is not the file that %s signed: its SHA-256 is %s, not %s", path, s.Operator, digest, s.Digest).
+			WithHint("get the file and its signature again from where they were published")
+	}
+	return s, nil
+}
+
+// digestOf reads a file to its end.
+func digestOf(path string) (_ fleet.Digest, size int64, err error) {
+	f, err := os.Open(path)
+	if err != nil {
+		return fleet.Digest{}, 0, fleet.Errorf(fleet.NotFound, "%w", err)
+	}
+	defer func() { err = errors.Join(err, f.Close()) }()
+	h := sha256.New()
+	if size, err = io.Copy(h, f); err != nil {
+		return fleet.Digest{}, 0, fmt.Errorf("read %s: %w", path, err)
+	}
+	return fleet.Digest(h.Sum(nil)), size, nil
+}
+
+// ReadFile reads a key, token, signature or other file of at most limit bytes.
+func ReadFile(path string, limit int64) ([]byte, error) {
+	b, err := operator.ReadPrefix(path, limit+1)
+	if err != nil {
+		return nil, fleet.Errorf(fleet.NotFound, "%w", err)
+	}
+	if int64(len(b)) > limit {
+		return nil, fleet.Errorf(fleet.TooLarge, "%s has over %d bytes", path, limit)
+	}
+	return b, nil
+}

@@ -1,0 +1,374 @@
+// Package voters changes the quorum and rotates its issuing keys with the root key.
+// A change is planned first, so that a person can compare fingerprints, and then committed.
+package voters
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"fleet/node/api/client"
+	"fleet/node/cluster/enrol"
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/lib/sleep"
+	"fleet/node/operator/targets"
+)
+
+// Change is one change of the quorum. Set all fields of the first group, then call Load.
+type Change struct {
+	API  *client.Client
+	File *identity.RootKeyFile
+	Root identity.PrivateKey
+	Now  func() time.Time
+	Note func(string) // reports hosts that need no change
+	Warn func([]fleet.Warning)
+
+	Trust    *identity.Trust
+	Names    map[fleet.NodeID]string
+	eligible []fleet.NodeID
+	nodes    []fleet.NodeView
+}
+
+// Load reads the current quorum. The root key verifies trust.json, and its file
+// rejects a version older than one it has seen: otherwise a compromised leader
+// could get a removed voter signed in again.
+func (r *Change) Load(ctx context.Context) (err error) {
+	if r.File.Fleet != r.API.Fleet() {
+		return fleet.Errorf(fleet.Invalid, "%s is the root key of the fleet %s, not of %s", r.File.Path, r.File.Name, r.API.FleetName())
+	}
+	if r.Trust, r.eligible, err = r.readTrust(ctx); err != nil {
+		return err
+	}
+	if err := r.File.CheckShown(r.Trust.Version); err != nil {
+		return err
+	}
+	r.nodes, err = targets.Describe(ctx, r.API, fleet.DescribeNodesRequest{Brief: true})
+	r.Names = targets.NamesByID(r.nodes)
+	return err
+}
+
+func (r *Change) readTrust(ctx context.Context) (_ *identity.Trust, eligible []fleet.NodeID, _ error) {
+	var current fleet.GetTrustResult
+	if err := r.API.Call(ctx, "GetTrust", fleet.GetTrustRequest{}, &current); err != nil {
+		return nil, nil, err
+	}
+	trust, err := identity.ParseTrust(current.Trust, r.Root.Public())
+	return trust, current.Eligible, err
+}
+
+func (r *Change) voters() (ids []fleet.NodeID) {
+	for _, v := range r.Trust.Voters {
+		ids = append(ids, v.Node)
+	}
+	return ids
+}
+
+func (r *Change) votes(id fleet.NodeID) bool {
+	return slices.Contains(r.voters(), id)
+}
+
+// candidates fetches the requests of hosts.
+func (r *Change) candidates(ctx context.Context, ids []fleet.NodeID, newIssuer bool) ([][]byte, error) {
+	var all [][]byte
+	for _, id := range ids {
+		var candidate fleet.GetCandidateResult
+		req := fleet.GetCandidateRequest{InstanceId: id, NewIssuer: newIssuer}
+		if err := r.API.Call(ctx, "GetCandidate", req, &candidate); err != nil {
+			return nil, err
+		}
+		all = append(all, candidate.Candidate)
+	}
+	return all, nil
+}
+
+// keys gives the agent keys of the hosts whose requests were asked for. A node
+// ID is a hash of the key: what the fleet says cannot be another's.
+func (r *Change) keys(asked []fleet.NodeID) enrol.KeyOf {
+	return func(id fleet.NodeID) (fleet.PublicKey, error) {
+		for _, n := range r.nodes {
+			if n.InstanceId == id && slices.Contains(asked, id) && len(n.PublicKey) == len(fleet.PublicKey{}) {
+				if key := fleet.PublicKey(n.PublicKey); fleet.NodeIDOf(key) == id {
+					return key, nil
+				}
+			}
+		}
+		return fleet.PublicKey{}, fleet.Errorf(fleet.Unauthenticated, "the fleet sent the request of %s, which was not asked for", id)
+	}
+}
+
+// PlanAdd plans to make hosts voters. The plan is nil if all of them vote already.
+func (r *Change) PlanAdd(ctx context.Context, names []string) (*enrol.VoterPlan, error) {
+	ids := slices.Clone(r.eligible) // those that an earlier call left so
+	for _, id := range ids {
+		if _, err := r.candidates(ctx, []fleet.NodeID{id}, false); fleet.KindOf(err) == fleet.Unavailable {
+			name := cmp.Or(r.Names[id], string(id))
+			return nil, fleet.Errorf(fleet.Conflict, "%s is eligible and would vote too, and does not answer", name).
+				WithHint("start fleet there; if it is gone, take it out first: fleet quorum remove %s", name)
+		}
+	}
+	voting := 0
+	for _, name := range names {
+		n, err := targets.One(ctx, r.API, name, true)
+		if err != nil {
+			return nil, err
+		}
+		if r.votes(n.InstanceId) {
+			r.Note(name + " votes already")
+			voting++
+		} else if !slices.Contains(ids, n.InstanceId) {
+			ids = append(ids, n.InstanceId)
+		}
+	}
+	if voting == len(names) {
+		return nil, nil
+	}
+	candidates, err := r.candidates(ctx, ids, false)
+	if err != nil {
+		return nil, err
+	}
+	return enrol.PlanVoters(r.Trust, candidates, r.keys(ids))
+}
+
+// PlanRemove plans to remove voters and, if they are compromised, to revoke what
+// they certified. The plan is nil if there is nothing to do.
+func (r *Change) PlanRemove(ctx context.Context, names []string, compromised bool) (*enrol.VoterPlan, error) {
+	var ids []fleet.NodeID
+	for _, name := range names {
+		n, err := formerNode(ctx, r.API, name, true)
+		if err != nil {
+			return nil, err
+		}
+		id := n.InstanceId
+		if slices.Contains(r.eligible, id) {
+			return nil, fleet.Errorf(fleet.Invalid, "%s only follows the log", name).WithHint("remove it by itself: fleet quorum remove %s", name)
+		}
+		if !r.votes(id) {
+			r.Note(name + " is not of the quorum")
+			if !compromised || !enrol.Certifies(r.Trust, id) {
+				continue
+			}
+		}
+		ids = append(ids, id)
+	}
+	if len(ids) == 0 {
+		return nil, nil
+	}
+	return enrol.PlanRemoval(r.Trust, ids, compromised, r.Now())
+}
+
+// PlanReplace plans to replace one voter with another host. The plan is nil if that
+// has happened already; call PlanRemove then, in case the old one is compromised.
+func (r *Change) PlanReplace(ctx context.Context, oldName, newName string, compromised bool) (*enrol.VoterPlan, error) {
+	old, err := formerNode(ctx, r.API, oldName, true)
+	if err != nil {
+		return nil, err
+	}
+	by, err := targets.One(ctx, r.API, newName, true)
+	if err != nil {
+		return nil, err
+	}
+	if r.votes(by.InstanceId) && !r.votes(old.InstanceId) {
+		r.Note(newName + " votes already")
+		return nil, nil
+	}
+	ids := []fleet.NodeID{by.InstanceId}
+	candidates, err := r.candidates(ctx, ids, false)
+	if err != nil {
+		return nil, err
+	}
+	return enrol.PlanReplacement(r.Trust, old.InstanceId, candidates[0], r.keys(ids), compromised, r.Now())
+}
+
+// Commit signs a plan with the root key and submits it. force allows a change
+// after which fewer than a majority of the voters would be reachable.
+func (r *Change) Commit(ctx context.Context, plan *enrol.VoterPlan, force bool) (*fleet.ChangeQuorumResult, error) {
+	req, err := plan.Sign(r.Root, r.File, r.Now())
+	if err != nil {
+		return nil, err
+	}
+	req.Force = force
+	var done fleet.ChangeQuorumResult
+	if err := r.API.Call(ctx, "ChangeQuorum", req, &done); err != nil {
+		return nil, err
+	}
+	if plan.Changes() {
+		r.Warn(NoteTrust(r.File, done.TrustVersion))
+	}
+	return &done, nil
+}
+
+// NoteTrust records a committed trust version in the root key file. Failure is only
+// a warning: the medium may have been removed since the change was signed.
+func NoteTrust(file *identity.RootKeyFile, version uint32) []fleet.Warning {
+	if err := file.NoteTrust(version); err != nil {
+		return []fleet.Warning{{
+			Message: fmt.Sprintf("it is done, but %s does not remember that the fleet has trust version %d: %s", file.Path, version, err),
+			Remedy:  "nothing has to be repeated; the next command with the root key makes up for it",
+		}}
+	}
+	return nil
+}
+
+// Renew signs new certificates for the named voters, or for all if none is named.
+func (r *Change) Renew(ctx context.Context, names []string) (*fleet.ChangeQuorumResult, error) {
+	var ids []fleet.NodeID
+	for _, name := range names {
+		n, err := targets.One(ctx, r.API, name, true)
+		if err != nil {
+			return nil, err
+		}
+		if !r.votes(n.InstanceId) {
+			return nil, fleet.Errorf(fleet.Conflict, "%s does not vote", name)
+		}
+		ids = append(ids, n.InstanceId)
+	}
+	if len(ids) == 0 {
+		ids = r.voters()
+	}
+	candidates, err := r.candidates(ctx, ids, false)
+	if err != nil {
+		return nil, err
+	}
+	plan, err := enrol.PlanRenewal(r.Trust, candidates, r.keys(ids))
+	if err != nil {
+		return nil, err
+	}
+	return r.Commit(ctx, plan, false)
+}
+
+// ErrNeedsRootKey reports that RemoveEligible was given a voter.
+var ErrNeedsRootKey = errors.New("removing a voter requires the root key")
+
+// RemoveEligible removes hosts that only follow the log, which needs no root key.
+// The result is nil if none of them does.
+func RemoveEligible(ctx context.Context, api *client.Client, names []string, note func(string)) (*fleet.ChangeQuorumResult, error) {
+	var current fleet.GetTrustResult
+	if err := api.Call(ctx, "GetTrust", fleet.GetTrustRequest{}, &current); err != nil {
+		return nil, err
+	}
+	var req fleet.ChangeQuorumRequest
+	for _, name := range names {
+		switch n, err := formerNode(ctx, api, name, false); {
+		case err != nil:
+			return nil, err
+		case slices.Contains(current.Eligible, n.InstanceId):
+			req.Remove = append(req.Remove, n.InstanceId)
+		case n.Role == fleet.RoleNameVoter:
+			return nil, ErrNeedsRootKey
+		default:
+			note(name + " is not of the quorum")
+		}
+	}
+	if len(req.Remove) == 0 {
+		return nil, nil
+	}
+	done := new(fleet.ChangeQuorumResult)
+	return done, api.Call(ctx, "ChangeQuorum", req, done)
+}
+
+// decidedWait is how long a voter may take to hear of a change that the others
+// have decided.
+const decidedWait = 5 * time.Second
+
+// Await returns the quorum once it shows a committed change, or nil on an error or
+// timeout. Reads do not wait for Raft's configuration, so a voter may lag behind.
+func Await(ctx context.Context, api *client.Client, done *fleet.ChangeQuorumResult) *fleet.DescribeQuorumResult {
+	for deadline := time.Now().Add(decidedWait); time.Now().Before(deadline) && ctx.Err() == nil; sleep.For(ctx, 100*time.Millisecond) {
+		var q fleet.DescribeQuorumResult
+		if api.Call(ctx, "DescribeQuorum", fleet.DescribeQuorumRequest{}, &q) != nil {
+			break
+		}
+		if len(q.Members) == len(done.Voters)+len(done.Eligible) && !slices.ContainsFunc(q.Members, func(m fleet.QuorumMember) bool {
+			return (m.Role == fleet.RoleNameVoter) != slices.Contains(done.Voters, m.InstanceId)
+		}) {
+			return &q
+		}
+	}
+	return nil
+}
+
+// formerNode finds a host that is to be of the quorum no more: one that was removed from
+// the fleet is found too.
+func formerNode(ctx context.Context, api *client.Client, name string, brief bool) (*fleet.NodeView, error) {
+	n, err := targets.One(ctx, api, name, brief)
+	if fleet.KindOf(err) == fleet.NotFound {
+		return RemovedNode(ctx, api, name, err)
+	}
+	return n, err
+}
+
+// RemovedNode finds a removed host by its ID or former name. It returns notFound,
+// the error of the search among current hosts, if the lookup fails.
+func RemovedNode(ctx context.Context, api *client.Client, name string, notFound error) (*fleet.NodeView, error) {
+	nodes, err := targets.Describe(ctx, api, fleet.DescribeNodesRequest{Nodes: []string{name}, Removed: true})
+	if err != nil {
+		return nil, notFound
+	}
+	return targets.Only(nodes, name)
+}
+
+// Issuer is an issuing key that trust.json lists.
+type Issuer struct {
+	InstanceId  fleet.NodeID  `json:"InstanceId"`
+	Name        string        `json:"Name"`
+	Fingerprint string        `json:"Fingerprint"`
+	Until       fleet.Instant `json:"Until,omitempty"` // absent for one that is in use
+}
+
+// Issuers returns the fleet's issuing keys, verified against its root key.
+func Issuers(ctx context.Context, api *client.Client) ([]Issuer, error) {
+	var current fleet.GetTrustResult
+	if err := api.Call(ctx, "GetTrust", fleet.GetTrustRequest{}, &current); err != nil {
+		return nil, err
+	}
+	root, err := identity.VerifyRoot(current.RootCertificate, api.Fleet())
+	if err != nil {
+		return nil, err
+	}
+	trust, err := identity.ParseTrust(current.Trust, root)
+	if err != nil {
+		return nil, err
+	}
+	nodes, err := targets.Describe(ctx, api, fleet.DescribeNodesRequest{Brief: true})
+	return issuersOf(trust, targets.NamesByID(nodes)), err
+}
+
+func issuersOf(trust *identity.Trust, names map[fleet.NodeID]string) []Issuer {
+	keys := []Issuer{}
+	for _, i := range trust.Issuers {
+		k := Issuer{InstanceId: i.Node, Name: cmp.Or(names[i.Node], string(i.Node)), Fingerprint: i.Key.Fingerprint()}
+		if i.Until != 0 {
+			k.Until = fleet.InstantOf(i.Until)
+		}
+		keys = append(keys, k)
+	}
+	return keys
+}
+
+// RotateIssuers gives every voter a new issuing key, if confirm returns nil, and
+// returns all issuing keys.
+func (r *Change) RotateIssuers(ctx context.Context, confirm func() error) ([]Issuer, error) {
+	candidates, err := r.candidates(ctx, r.voters(), true)
+	if err != nil {
+		return nil, err
+	}
+	plan, err := enrol.PlanRotation(r.Trust, candidates, r.keys(r.voters()), r.Now())
+	if err != nil {
+		return nil, err
+	}
+	if err := confirm(); err != nil {
+		return nil, err
+	}
+	if _, err := r.Commit(ctx, plan, false); err != nil {
+		return nil, err
+	}
+	trust, _, err := r.readTrust(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return issuersOf(trust, r.Names), nil
+}
