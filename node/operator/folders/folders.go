@@ -141,7 +141,7 @@ func compareChanges(a, b Change) int {
 }
 
 // Apply makes the changes and records the new versions in them.
-func (r *Plan) Apply(ctx context.Context, api *client.Client) error {
+func (r *Plan) Apply(ctx context.Context, api *client.Client) (err error) {
 	for rest := r.Changes; len(rest) > 0; {
 		// One request takes changes of one type: new versions, or removals.
 		typ, remove := rest[0].Type, rest[0].Change == Remove
@@ -157,7 +157,6 @@ func (r *Plan) Apply(ctx context.Context, api *client.Client) error {
 			}
 		}
 		var done []definitions.PutResult
-		var err error
 		if remove {
 			_, err = api.Define(ctx, typ, batch)
 		} else {
