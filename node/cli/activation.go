@@ -13,6 +13,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/operator/access"
+	"fleet/node/operator/credentials"
 	"fleet/node/ssm"
 )
 
@@ -51,7 +52,7 @@ Exit codes: 0 done, 1 the request failed, 3 no quorum, 4 not allowed, 64 usage`,
 						Usage: "`IP:PORT` that joining hosts should ask, instead of the quorum's; may be repeated"},
 					&cli.StringFlag{Name: "token-file", Usage: "write the token to the new `FILE` instead of the standard output"},
 				}, outputFlag(), clientFlags(), timeoutFlag()),
-			}, 0, 0, e.activationCreate),
+			}, 0, 0, formChecked(e.activationCreate)),
 			leaf(&cli.Command{
 				Name: "ls", Aliases: []string{"list"}, Usage: "list activations",
 				Description: `Example:
@@ -82,9 +83,6 @@ Exit codes: 0 done, 1 the request failed, 3 no quorum, 4 not allowed, 64 usage`,
 }
 
 func (e *env) activationCreate(c *cli.Context) error {
-	if err := checkForm(c); err != nil {
-		return err
-	}
 	if c.String("output") == formName && c.String("token-file") == "" {
 		return usagef("-o name prints the activation alone, and nobody would ever see its token").
 			WithHint("keep the token in a file: --token-file FILE; or print both: -o json")
@@ -151,7 +149,7 @@ func activationOptions(c *cli.Context) (*access.ActivationOptions, error) {
 	if len(addresses) > access.MaxTokenAddresses {
 		return nil, usagef("%d addresses: a token holds %d", len(addresses), access.MaxTokenAddresses)
 	}
-	o.Addresses, err = checkAddresses("--address", addresses)
+	o.Addresses, err = credentials.ParseAddresses("--address", addresses)
 	return o, err
 }
 
@@ -215,13 +213,8 @@ func (e *env) activationShow(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	api, err := e.connect(c)
-	if err != nil {
-		return err
-	}
-	defer api.Close()
 	var page ssm.DescribeActivationsResult
-	err = api.Call(c.Context, "DescribeActivations", ssm.DescribeActivationsRequest{
+	err = e.callOnce(c, "DescribeActivations", ssm.DescribeActivationsRequest{
 		Filters: []ssm.DescribeActivationsFilter{{FilterKey: "ActivationIds", FilterValues: []string{string(id)}}},
 	}, &page)
 	if err != nil {

@@ -52,7 +52,7 @@ Exit codes: 0 done, 1 the request failed, 3 no quorum, 4 not allowed, 64 usage`,
 				Flags: flags(recipientFlags(), []cli.Flag{
 					&cli.BoolFlag{Name: "with-keys", Usage: "put the private keys of this host, a voter, into it; needs a recipient"},
 				}, dataDirFlags(), outputFlag(), staleFlag(), clientFlags(), waitFlag()),
-			}, 1, 1, e.backupCreate),
+			}, 1, 1, formChecked(e.backupCreate)),
 			leaf(&cli.Command{
 				Name: "keygen", ArgsUsage: "FILE", Usage: "make the key that opens backups, and show its public half",
 				Description: `FILE is for the private key, as "age-keygen" writes it. Keep it with the root key,
@@ -80,7 +80,7 @@ Examples:
 Exit codes: 0 it is whole, 1 it is damaged, not there or signed by a stranger, 4 the key or passphrase
 does not open it, 64 usage`,
 				Flags: flags(identityFlag(), outputFlag()),
-			}, 1, 1, e.backupInspect),
+			}, 1, 1, formChecked(e.backupInspect)),
 			leaf(&cli.Command{
 				Name: "restore", ArgsUsage: "FILE", Usage: "make this host decide alone from a backup, when every voter is lost",
 				Description: `Where a voter is left with its log, "fleet quorum recover" loses less.
@@ -113,7 +113,7 @@ does not open the backup, 64 usage`,
 					rootKeyFlag(),
 					&cli.BoolFlag{Name: "force", Usage: "also if voters answer, or a stranger signed the backup"},
 				}, yesFlag("do not ask"), dataDirFlags(), outputFlag()),
-			}, 1, 1, e.backupRestore),
+			}, 1, 1, formChecked(e.backupRestore)),
 			e.backupScheduleCommand(),
 		},
 	}
@@ -176,9 +176,6 @@ func (e *env) backupPrint(c *cli.Context, info *backups.Info) error {
 
 func (e *env) backupCreate(c *cli.Context) error {
 	path := c.Args().First()
-	if err := checkForm(c); err != nil {
-		return err
-	}
 	if c.Bool("with-keys") && c.String("recipients-file") == "" && len(c.StringSlice("recipient")) == 0 {
 		return usagef("--with-keys needs a recipient: a passphrase can be guessed").WithHint("--recipient KEY")
 	}
@@ -283,9 +280,6 @@ func (e *env) openBackup(c *cli.Context, path string) (_ *backup.Backup, err err
 }
 
 func (e *env) backupInspect(c *cli.Context) error {
-	if err := checkForm(c); err != nil {
-		return err
-	}
 	path := c.Args().First()
 	b, err := e.openBackup(c, path)
 	if err != nil {
@@ -304,9 +298,6 @@ func (e *env) backupInspect(c *cli.Context) error {
 }
 
 func (e *env) backupRestore(c *cli.Context) error {
-	if err := checkForm(c); err != nil {
-		return err
-	}
 	cfg, err := e.hostConfig(c)
 	if err != nil {
 		return err

@@ -78,12 +78,8 @@ Exit codes: 0 done, 1 the request failed, 3 no quorum, 4 not allowed, 64 usage`,
 }
 
 func (e *env) backupSchedules(c *cli.Context) (*fleet.DescribeBackupSchedulesResult, error) {
-	api, err := e.connect(c)
-	if err != nil {
-		return nil, err
-	}
-	defer api.Close()
-	return ask[fleet.DescribeBackupSchedulesResult](c, api, "DescribeBackupSchedules", fleet.DescribeBackupSchedulesRequest{})
+	all := new(fleet.DescribeBackupSchedulesResult)
+	return all, e.callOnce(c, "DescribeBackupSchedules", fleet.DescribeBackupSchedulesRequest{}, all)
 }
 
 func (e *env) backupScheduleLs(c *cli.Context) error {
@@ -200,13 +196,8 @@ func (e *env) backupSchedulePut(c *cli.Context) error {
 	for _, r := range recipients {
 		req.Recipients = append(req.Recipients, fmt.Sprint(r))
 	}
-	api, err := e.connect(c)
-	if err != nil {
-		return err
-	}
-	defer api.Close()
 	var saved fleet.BackupScheduleView
-	if err := api.Call(c.Context, "ScheduleBackup", req, &saved); err != nil {
+	if err := e.callOnce(c, "ScheduleBackup", req, &saved); err != nil {
 		return err
 	}
 	return e.print(c, result{value: saved, names: []string{string(saved.Name)}, table: func(w io.Writer) {

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"strconv"
 	"strings"
 	"time"
@@ -14,7 +13,6 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
-	"fleet/node/identity"
 	"fleet/node/operator/credentials"
 )
 
@@ -85,24 +83,17 @@ func (e *env) connect(c *cli.Context) (*client.Client, error) {
 	return api, err
 }
 
-// bound makes --timeout, if it was given, the time that all which follows may
-// take: waiting and reading included.
-func (e *env) bound(c *cli.Context) (cancel context.CancelFunc, err error) {
-	d, err := durationFlag(c, "timeout")
-	if err != nil || d == 0 {
-		return func() {}, err
-	}
-	c.Context, cancel = context.WithTimeoutCause(c.Context, d,
-		fleet.Errorf(fleet.Unknown, "not done within %s", d).WithHint("give it longer: --timeout DURATION"))
-	return cancel, nil
-}
-
-// connectWithin connects for what --timeout bounds as a whole; end closes the
-// connection.
+// connectWithin connects and makes --timeout, if given, the limit for all that
+// follows, including waiting and reading. end closes the connection.
 func (e *env) connectWithin(c *cli.Context) (_ *client.Client, end func(), err error) {
-	cancel, err := e.bound(c)
+	d, err := durationFlag(c, "timeout")
 	if err != nil {
 		return nil, nil, err
+	}
+	cancel := func() {}
+	if d > 0 {
+		c.Context, cancel = context.WithTimeoutCause(c.Context, d,
+			fleet.Errorf(fleet.Unknown, "not done within %s", d).WithHint("give it longer: --timeout DURATION"))
 	}
 	api, err := e.connect(c)
 	if err != nil {
@@ -118,24 +109,7 @@ func (e *env) addresses(c *cli.Context) ([]string, error) {
 	if len(all) == 0 && e.getenv("FLEET_ADDRESS") != "" {
 		name, all = "FLEET_ADDRESS", []string{e.getenv("FLEET_ADDRESS")}
 	}
-	return checkAddresses(name, splitCommas(all))
-}
-
-// checkAddresses takes addresses to dial, names too, which are looked up at each
-// try. What has no port has the usual one.
-func checkAddresses(name string, all []string) ([]string, error) {
-	addresses := make([]string, 0, len(all))
-	for _, a := range all {
-		full := a
-		if identity.CheckAddress(full) != nil {
-			full = net.JoinHostPort(strings.Trim(a, "[]"), strconv.Itoa(client.DefaultPort))
-		}
-		if identity.CheckAddress(full) != nil {
-			return nil, usagef("%s %q is not HOST:PORT", name, a).WithHint("for example 10.0.0.5:7790")
-		}
-		addresses = append(addresses, full)
-	}
-	return addresses, nil
+	return credentials.ParseAddresses(name, splitCommas(all))
 }
 
 func splitCommas(lists []string) []string {
@@ -198,12 +172,6 @@ func (e *env) nameFleet(c *cli.Context, err error) error {
 	return e.store().Explain(c.Context, e.local(c), err)
 }
 
-// ask calls an operation and returns its result.
-func ask[Resp any](c *cli.Context, api *client.Client, operation string, req any) (*Resp, error) {
-	resp := new(Resp)
-	return resp, api.Call(c.Context, operation, req, resp)
-}
-
 // removeEach parses all arguments, connects and removes each. One that does not exist is not an error.
 func removeEach[Name any](e *env, parse func(string) (Name, error), operation string, request func(Name) any) cli.ActionFunc {
 	return func(c *cli.Context) error {
@@ -227,4 +195,23 @@ func removeEach[Name any](e *env, parse func(string) (Name, error), operation st
 		}
 		return nil
 	}
+}
+
+// formChecked rejects an unknown output format before the action starts.
+func formChecked(action cli.ActionFunc) cli.ActionFunc {
+	return func(c *cli.Context) error {
+		if err := checkForm(c); err != nil {
+			return err
+		}
+		return action(c)
+	}
+}
+
+// callOnce connects for a single operation.
+func (e *env) callOnce(c *cli.Context, operation string, req, resp any) error {
+	return e.connected(func(c *cli.Context, api *client.Client) error { return api.Call(c.Context, operation, req, resp) })(c)
+}
+
+func checkAddresses(name string, all []string) ([]string, error) {
+	return credentials.ParseAddresses(name, all)
 }

@@ -64,7 +64,7 @@ Example:
 
 Exit codes: 0 done, 1 it failed, 64 usage`,
 				Flags: outputFlag(),
-			}, 0, 0, e.contextLs),
+			}, 0, 0, formChecked(e.contextLs)),
 			leaf(&cli.Command{
 				Name: "show", Aliases: []string{"get"}, ArgsUsage: "[NAME]", Usage: "show one, or the one that is used and why",
 				Description: `The one that is used is what --credential or --context says, else
@@ -76,7 +76,7 @@ Example:
 
 Exit codes: 0 done, 1 it failed, 4 there is none, 64 usage`,
 				Flags: flags(outputFlag(), contextFlags()),
-			}, 0, 1, e.contextShow),
+			}, 0, 1, formChecked(e.contextShow)),
 			leaf(&cli.Command{
 				Name: "use", ArgsUsage: "NAME", Usage: "use it from now on",
 				Description: `Example:
@@ -94,7 +94,7 @@ Example:
 
 Exit codes: 0 done, 1 it failed, 64 usage`,
 				Flags: yesFlag("do not ask whether the keys may go"),
-			}, 1, -1, e.contextRm),
+			}, 1, -1, func(c *cli.Context) error { return e.forget(c, c.Args().Slice()...) }),
 		},
 	}
 }
@@ -108,9 +108,6 @@ type contextsResult struct {
 }
 
 func (e *env) contextLs(c *cli.Context) error {
-	if err := checkForm(c); err != nil {
-		return err
-	}
 	names, err := e.store().Contexts()
 	if err != nil {
 		return err
@@ -148,9 +145,6 @@ func (e *env) contextLs(c *cli.Context) error {
 }
 
 func (e *env) contextShow(c *cli.Context) error {
-	if err := checkForm(c); err != nil {
-		return err
-	}
 	which, err := e.choose(c)
 	if name := c.Args().First(); name != "" {
 		if err := e.store().Check(name); err != nil {
@@ -185,37 +179,22 @@ func (e *env) contextUse(c *cli.Context) error {
 	return nil
 }
 
-func (e *env) contextRm(c *cli.Context) error {
+// forget deletes the credentials of contexts from this machine.
+func (e *env) forget(c *cli.Context, args ...string) error {
 	var names []string
-	for _, name := range c.Args().Slice() {
-		err := e.store().Check(name)
-		if e.deletedBefore(name, err) {
-			continue
-		}
-		if err != nil {
+	for _, name := range args {
+		switch err := e.store().Check(name); {
+		case fleet.KindOf(err) == fleet.NotFound && e.store().Deleted(name):
+			e.say("nothing to do: " + name + " was deleted before")
+		case err != nil:
 			return err
-		}
-		if !slices.Contains(names, name) {
+		case !slices.Contains(names, name):
 			names = append(names, name)
 		}
 	}
 	if len(names) == 0 {
 		return nil
 	}
-	return e.forget(c, names)
-}
-
-// deletedBefore says of a context that is not found that it was deleted, if it was.
-func (e *env) deletedBefore(name string, err error) bool {
-	if fleet.KindOf(err) != fleet.NotFound || !e.store().Deleted(name) {
-		return false
-	}
-	fmt.Fprintf(e.err, "nothing to do: %s was deleted before\n", escapeCell(name))
-	return true
-}
-
-// forget deletes the credentials of contexts from this machine.
-func (e *env) forget(c *cli.Context, names []string) error {
 	if err := e.confirmUnlessYes(c, fmt.Sprintf("Delete the key of %s? Without a copy of it elsewhere it is gone for good.", strings.Join(names, ", "))); err != nil {
 		return err
 	}

@@ -5,6 +5,9 @@ import (
 	"path/filepath"
 	"runtime"
 	"testing"
+
+	"fleet/node/fleet"
+	"fleet/node/operator/credentials"
 )
 
 // TestUnreadableCredential: what another user may not read is said so.
@@ -34,5 +37,23 @@ func TestKnownHostsAreNoFleet(t *testing.T) {
 	}
 	if all, err := w.store().Contexts(); err != nil || len(all) > 0 {
 		t.Errorf("fleets: %q, %v; want none", all, err)
+	}
+}
+
+// A Go program connects with the credential directory that the CLI uses.
+func TestConnectByContext(t *testing.T) {
+	w, _ := startFleet(t, 1, 1)
+	if code := w.run(t, "login", "--key-file", w.getenv("FLEET_CREDENTIAL"), "--context", "acme"); code != ExitDone {
+		t.Fatalf("exit %d: %s", code, w.stderr.String())
+	}
+	for name, found := range map[string]bool{"": true, "acme": true, "other": false} {
+		api, err := credentials.Connect(t.Context(), w.store(), name)
+		if err == nil {
+			err = api.Call(t.Context(), "GetCallerIdentity", fleet.GetCallerIdentityRequest{}, nil)
+			api.Close()
+		}
+		if found && err != nil || !found && fleet.KindOf(err) != fleet.NotFound {
+			t.Errorf("context %q: %v", name, err)
+		}
 	}
 }

@@ -4,13 +4,12 @@ import (
 	"fmt"
 	"io"
 	"strings"
-	"time"
 
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
-	"fleet/node/lib/sleep"
+	"fleet/node/operator/voters"
 )
 
 func (e *env) gossipKeyCommand() *cli.Command {
@@ -50,12 +49,8 @@ Exit codes: 0 done, 1 the request failed, 3 no quorum, 4 not allowed, 64 usage`,
 	}
 }
 
-func describeGossipKey(c *cli.Context, api *client.Client) (*fleet.DescribeGossipKeyResult, error) {
-	return ask[fleet.DescribeGossipKeyResult](c, api, "DescribeGossipKey", fleet.DescribeGossipKeyRequest{})
-}
-
 func (e *env) gossipKeyStatus(c *cli.Context, api *client.Client) error {
-	key, err := describeGossipKey(c, api)
+	key, err := voters.GossipKey(c.Context, api)
 	if err != nil {
 		return err
 	}
@@ -86,42 +81,28 @@ func gossipStage(key *fleet.DescribeGossipKeyResult) string {
 	return key.Stage
 }
 
-// rotationPoll is how often "rotate --wait" looks how far it is.
-const rotationPoll = time.Second
-
 func (e *env) gossipKeyRotate(c *cli.Context, api *client.Client) error {
-	var begun fleet.RotateGossipKeyResult
-	err := api.Call(c.Context, "RotateGossipKey", fleet.RotateGossipKeyRequest{}, &begun)
-	underWay := fleet.KindOf(err) == fleet.Conflict
-	if underWay {
-		key, unknown := describeGossipKey(c, api)
-		if unknown != nil {
-			return unknown
-		}
-		begun.Number = key.Number
-		fmt.Fprintf(e.err, "nothing to do: %s (%s)\n", escapeCell(err.Error()), escapeCell(fleet.HintOf(err)))
-	} else if err != nil {
+	begun, underWay, err := voters.RotateGossipKey(c.Context, api)
+	if err != nil {
 		return err
+	}
+	if underWay != "" {
+		e.say("nothing to do: " + underWay)
 	}
 	if !c.Bool("wait") {
 		return e.print(c, result{value: begun, names: []string{fmt.Sprint(begun.Number)}, table: func(w io.Writer) {
-			if underWay {
-				return // it is said
+			if underWay == "" {
+				fmt.Fprintf(w, "key %d is being spread; how far it is: fleet gossip-key status\n", begun.Number)
 			}
-			fmt.Fprintf(w, "key %d is being spread; how far it is: fleet gossip-key status\n", begun.Number)
 		}})
 	}
-	for {
-		key, err := describeGossipKey(c, api)
-		if err != nil {
-			return err
-		}
-		if key.Number > begun.Number || key.Stage == fleet.GossipKeySettled {
-			return e.printGossipKey(c, key)
-		}
-		if !sleep.For(c.Context, rotationPoll) {
-			return fleet.Errorf(fleet.Unknown, "key %d is %s %d of %d hosts have it", key.Number, gossipStage(key), key.Holding, key.Live).
-				WithHint("the rotation goes on without this command: fleet gossip-key status")
-		}
+	key, settled, err := voters.AwaitGossipKey(c.Context, api, begun)
+	if err != nil {
+		return err
 	}
+	if !settled {
+		return fleet.Errorf(fleet.Unknown, "key %d is %s %d of %d hosts have it", key.Number, gossipStage(key), key.Holding, key.Live).
+			WithHint("the rotation goes on without this command: fleet gossip-key status")
+	}
+	return e.printGossipKey(c, key)
 }

@@ -59,13 +59,10 @@ Exit codes: 0 done, 1 it failed or nobody let it in yet, 3 no quorum,
 			&cli.BoolFlag{Name: "no-wait", Usage: "show what has to be typed and stop; repeat the command to finish"},
 			&cli.StringFlag{Name: "timeout", Usage: "wait at most `DURATION` to be let in (default 10m)"},
 		}, socketFlag()),
-	}, 0, 1, e.login)
+	}, 0, 1, formChecked(e.login))
 }
 
 func (e *env) login(c *cli.Context) error {
-	if err := checkForm(c); err != nil {
-		return err
-	}
 	wait, err := durationFlag(c, "timeout")
 	if err != nil {
 		return err
@@ -126,7 +123,7 @@ func (e *env) login(c *cli.Context) error {
 }
 
 func (e *env) loginTarget(c *cli.Context, l credentials.Login) (*credentials.Target, error) {
-	pinned, err := fleetFlag(c.String("fleet"))
+	pinned, err := credentials.ParseFleetID(c.String("fleet"))
 	if err != nil {
 		return nil, err
 	}
@@ -140,19 +137,6 @@ func (e *env) loginTarget(c *cli.Context, l credentials.Login) (*credentials.Tar
 		return e.confirm("Is that the fleet you mean? Compare it with what somebody who is in it sees.")
 	})
 	return t, mayGoLater(err)
-}
-
-// fleetFlag reads a fleet's ID, written as an ID or as a fingerprint.
-func fleetFlag(text string) (fleet.ID, error) {
-	if text == "" {
-		return "", nil
-	}
-	id, err := fleet.ParseID(strings.ToLower(strings.ReplaceAll(text, "-", "")))
-	if err != nil {
-		return "", usagef("--fleet %.80q is not the ID of a fleet: 32 hex digits, with or without hyphens", text).
-			WithHint("fleet status on a host of it shows the ID beside the name")
-	}
-	return id, nil
 }
 
 // awaitAdmission waits until the fleet knows the key.
@@ -197,7 +181,7 @@ func (e *env) loginWithCredential(c *cli.Context, l credentials.Login, path stri
 	if c.String("operator") != "" {
 		return usagef("--operator and a credential exclude each other: %s names the operator", path)
 	}
-	pinned, err := fleetFlag(c.String("fleet"))
+	pinned, err := credentials.ParseFleetID(c.String("fleet"))
 	if err != nil {
 		return err
 	}
@@ -255,12 +239,7 @@ Exit codes: 0 done, 1 it failed, 4 there is none, 64 usage`,
 			}
 			name = which.Name
 		}
-		if err := e.store().Check(name); e.deletedBefore(name, err) {
-			return nil
-		} else if err != nil {
-			return err
-		}
-		return e.forget(c, []string{name})
+		return e.forget(c, name)
 	})
 }
 

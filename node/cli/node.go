@@ -12,6 +12,7 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
+	"fleet/node/operator/access"
 	"fleet/node/operator/sessions"
 	"fleet/node/operator/targets"
 	"fleet/node/spec/nodeset"
@@ -307,29 +308,18 @@ func (e *env) nodeRename(c *cli.Context) error {
 		return err
 	}
 	defer api.Close()
-	n, err := targets.One(c.Context, api, c.Args().First(), true)
-	if fleet.KindOf(err) == fleet.NotFound { // typed twice, the first time has taken the old name away
-		if renamed, again := targets.One(c.Context, api, name, true); again == nil {
-			n, err = renamed, nil
-		}
-	}
+	n, was, err := access.RenameNode(c.Context, api, c.Args().First(), name)
 	if err != nil {
 		return err
 	}
-	if n.Name == name {
+	if was == name {
 		fmt.Fprintf(e.err, "nothing to do: %s is called %s already\n", n.InstanceId, escapeCell(name))
 		return e.print(c, result{value: n, names: []string{string(n.InstanceId)}, table: func(io.Writer) {}})
-	}
-	err = api.Call(c.Context, "RenameNode", fleet.RenameNodeRequest{InstanceId: string(n.InstanceId), Name: name}, nil)
-	if err != nil {
-		return err
 	}
 	// It is renamed: that others cannot be asked for is no failure of that.
 	if same, err := targets.Describe(c.Context, api, fleet.DescribeNodesRequest{Nodes: []string{name}, Brief: true}); err == nil && len(same) > 1 {
 		e.warningLines([]fleet.Warning{{Message: fmt.Sprintf("%d hosts are called %s now: commands must name them by ID", len(same), name)}})
 	}
-	was := n.Name
-	n.Name = name
 	return e.print(c, result{value: n, names: []string{string(n.InstanceId)}, table: func(w io.Writer) {
 		fmt.Fprintf(w, "%s  %s  was %s\n", n.InstanceId, escapeCell(name), escapeCell(was))
 	}})

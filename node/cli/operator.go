@@ -69,7 +69,7 @@ Exit codes: 0 done, or it was so already, 1 the request failed, 3 no quorum,
 					&cli.StringFlag{Name: "new", Usage: "make a key and write a credential to the new `FILE`"},
 				}, rightsFlags("end the rights after this `DATE`, such as 2027-03-31, friday or 30d"),
 					[]cli.Flag{rootKeyFlag()}, outputFlag(), clientFlags(), timeoutFlag(), socketFlag()),
-			}, 1, 1, e.operatorAdd),
+			}, 1, 1, formChecked(e.operatorAdd)),
 			leaf(&cli.Command{
 				Name: "put", ArgsUsage: "NAME", Usage: "change what an operator may",
 				Description: `--may is all that he may from now on: what is not named is taken. What he has sent
@@ -85,7 +85,7 @@ Exit codes: 0 done, or it was so already, 1 the request failed, 3 no quorum,
 4 not allowed, 64 usage`,
 				Flags: flags(rightsFlags("end the rights after this `DATE`, such as 2027-03-31, friday or 30d; \"never\" takes the end away"),
 					outputFlag(), clientFlags(), timeoutFlag()),
-			}, 1, 1, e.operatorPut),
+			}, 1, 1, formChecked(e.operatorPut)),
 			leaf(&cli.Command{
 				Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "NAME...", Usage: "end operators' rights",
 				Description: `Open connections end at once, and the key never counts again. Activations that the
@@ -125,12 +125,8 @@ func mayFlags(c *cli.Context) ([]string, error) {
 	return access.ParsePermissions(words)
 }
 
-func describeOperators(c *cli.Context, api *client.Client) (*fleet.DescribeOperatorsResult, error) {
-	return ask[fleet.DescribeOperatorsResult](c, api, "DescribeOperators", fleet.DescribeOperatorsRequest{})
-}
-
 func (e *env) operatorLs(c *cli.Context, api *client.Client) error {
-	all, err := describeOperators(c, api)
+	all, err := access.Operators(c.Context, api)
 	if err != nil {
 		return err
 	}
@@ -178,9 +174,6 @@ func grantText(may []string) string {
 }
 
 func (e *env) operatorAdd(c *cli.Context) error {
-	if err := checkForm(c); err != nil {
-		return err
-	}
 	name, err := fleet.ParseOperatorName(c.Args().First())
 	if err != nil {
 		return usagef("%s", err)
@@ -250,9 +243,6 @@ func (e *env) printRights(c *cli.Context, made *fleet.CreateOperatorResult, path
 }
 
 func (e *env) operatorPut(c *cli.Context) error {
-	if err := checkForm(c); err != nil {
-		return err
-	}
 	name, err := fleet.ParseOperatorName(c.Args().First())
 	if err != nil {
 		return usagef("%s", err)

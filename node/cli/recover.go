@@ -46,13 +46,10 @@ Exit codes: 0 done, 1 it failed and nothing changed, 64 usage`,
 			rootKeyFlag(),
 			&cli.BoolFlag{Name: "force", Usage: "also if other voters answer, or this host is behind"},
 		}, yesFlag("do not ask"), dataDirFlags(), outputFlag()),
-	}, 0, 0, e.quorumRecover)
+	}, 0, 0, formChecked(e.quorumRecover))
 }
 
 func (e *env) quorumRecover(c *cli.Context) error {
-	if err := checkForm(c); err != nil {
-		return err
-	}
 	cfg, err := e.hostConfig(c)
 	if err != nil {
 		return err

@@ -9,9 +9,8 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
+	"fleet/node/operator/access"
 	"fleet/node/operator/targets"
-	"fleet/node/operator/voters"
-	"fleet/node/ssm"
 )
 
 func (e *env) nodeRmCommand() *cli.Command {
@@ -39,7 +38,7 @@ func (e *env) nodeRm(c *cli.Context, api *client.Client) error {
 	args := c.Args().Slice()
 	nodes, err := nodesOf(c, api, args) // all are known before one is removed
 	if fleet.KindOf(err) == fleet.NotFound {
-		if args = e.notRemoved(c, api, args); len(args) == 0 {
+		if args = access.NotRemoved(c.Context, api, args, e.say); len(args) == 0 {
 			return nil
 		}
 		nodes, err = nodesOf(c, api, args)
@@ -50,40 +49,17 @@ func (e *env) nodeRm(c *cli.Context, api *client.Client) error {
 	if err := e.confirmUnlessYes(c, removalQuestion(api.FleetName(), nodes)); err != nil {
 		return err
 	}
-	removed := []fleet.NodeView{}
-	for _, n := range nodes {
-		err := api.Call(c.Context, "DeregisterManagedInstance", ssm.DeregisterManagedInstanceRequest{InstanceId: string(n.InstanceId)}, nil)
-		if err != nil {
-			for _, done := range removed { // what is done is done
-				fmt.Fprintf(e.err, "removed %s %s\n", escapeCell(done.Name), done.InstanceId)
-			}
-			return err
+	removed, err := access.RemoveNodes(c.Context, api, nodes)
+	list := func(w io.Writer) {
+		for _, n := range removed {
+			fmt.Fprintf(w, "removed %s %s\n", escapeCell(n.Name), n.InstanceId)
 		}
-		removed = append(removed, n)
 	}
-	return e.print(c, result{
-		value: fleet.DescribeNodesResult{Nodes: removed}, names: targets.IDs(removed),
-		table: func(w io.Writer) {
-			for _, n := range removed {
-				fmt.Fprintf(w, "removed %s %s\n", escapeCell(n.Name), n.InstanceId)
-			}
-		},
-	})
-}
-
-// notRemoved is what is left of names without those of hosts that were removed before,
-// which is said.
-func (e *env) notRemoved(c *cli.Context, api *client.Client, names []string) (left []string) {
-	for _, name := range names {
-		if _, err := targets.One(c.Context, api, name, true); fleet.KindOf(err) == fleet.NotFound {
-			if _, err := removedNode(c, api, name, err); err == nil {
-				fmt.Fprintf(e.err, "nothing to do: %s was removed before\n", escapeCell(name))
-				continue
-			}
-		}
-		left = append(left, name)
+	if err != nil {
+		list(e.err) // what is done is done
+		return err
 	}
-	return left
+	return e.print(c, result{value: fleet.DescribeNodesResult{Nodes: removed}, names: targets.IDs(removed), table: list})
 }
 
 func removalQuestion(fleetName string, nodes []fleet.NodeView) string {
@@ -138,5 +114,5 @@ func (e *env) showRemoved(c *cli.Context, api *client.Client, name string, notFo
 }
 
 func removedNode(c *cli.Context, api *client.Client, name string, notFound error) (*fleet.NodeView, error) {
-	return voters.RemovedNode(c.Context, api, name, notFound)
+	return access.RemovedNode(c.Context, api, name, notFound)
 }

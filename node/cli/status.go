@@ -2,12 +2,9 @@ package cli
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -36,7 +33,7 @@ Examples:
 
 Exit codes: 0 done, 1 the request failed, 3 no quorum, 4 not allowed, 64 usage`,
 		Flags: flags([]cli.Flag{&cli.BoolFlag{Name: "check", Usage: "one line and exit codes for monitoring"}}, outputFlag(), staleFlag(), socketFlag(), clientFlags(), timeoutFlag()),
-	}, 0, 0, e.status)
+	}, 0, 0, formChecked(e.status))
 }
 
 // statusResult is what status prints as JSON; a part that there is not is null.
@@ -46,9 +43,6 @@ type statusResult struct {
 }
 
 func (e *env) status(c *cli.Context) error {
-	if err := checkForm(c); err != nil {
-		return err
-	}
 	if c.Bool("check") {
 		return e.check(c)
 	}
@@ -89,7 +83,7 @@ func (e *env) status(c *cli.Context) error {
 	}
 	printErr := e.print(c, result{value: s, names: names, table: func(w io.Writer) {
 		e.statusText(w, s)
-		if f := s.Fleet; f != nil && f.OnlyAdmin != "" && e.firstTime("only-admin-"+string(f.FleetId)) {
+		if f := s.Fleet; f != nil && f.OnlyAdmin != "" && e.store().FirstTime("only-admin-"+string(f.FleetId)) {
 			fmt.Fprintf(e.err, "advice   only %s may do everything: let somebody else in too, before that key is lost: fleet operator add NAME --admin --key PUBLICKEY\n",
 				escapeCell(string(f.OnlyAdmin)))
 		}
@@ -110,36 +104,10 @@ func (e *env) status(c *cli.Context) error {
 	return nil
 }
 
-// firstTime reports whether this was not said yet to who keeps credentials here, and
-// notes that it is now. Without a place for that note it is said again.
-func (e *env) firstTime(what string) bool {
-	if e.credentialDir() == "" {
-		return true
-	}
-	f, err := os.OpenFile(filepath.Join(e.credentialDir(), ".said-"+what), os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
-	if err != nil {
-		return !errors.Is(err, fs.ErrExist)
-	}
-	_ = f.Close() // it is empty
-	return true
-}
-
-// changedTargets says to a person which of the saved targets that he uses were changed
-// by somebody else since he did last: who may do that decides on which hosts he runs
-// what he types.
+// changedTargets tells a user at a terminal which saved targets others have changed.
 func (e *env) changedTargets(api *client.Client, used []fleet.TargetView) {
-	if !e.errTTY || e.credentialDir() == "" {
-		return
-	}
-	for _, t := range used {
-		path := filepath.Join(e.credentialDir(), fmt.Sprintf(".target-%s-%s", api.Fleet(), t.Name))
-		last, err := os.ReadFile(path)
-		if now := fmt.Sprint(t.Modified.Nanos()); string(last) != now {
-			if err == nil && t.Operator != api.Operator() {
-				e.notes([]string{fmt.Sprintf("%s changed the target %s, %s: fleet target show %s", t.Operator, t.Name, date(t.Modified), t.Name)})
-			}
-			_ = os.WriteFile(path, []byte(now), 0o600) // without it nothing is said the next time either
-		}
+	if e.errTTY {
+		e.notes(e.store().ChangedTargets(api, used))
 	}
 }
 

@@ -1,5 +1,5 @@
 // Package access manages who can use and join a fleet: operators with their
-// permissions, and activations with their join tokens.
+// permissions, activations with their join tokens, and enrolled hosts.
 package access
 
 import (
@@ -57,6 +57,12 @@ func Grantable() []string {
 	}
 	slices.Sort(all)
 	return all
+}
+
+// Operators returns the current and former operators.
+func Operators(ctx context.Context, api *client.Client) (*fleet.DescribeOperatorsResult, error) {
+	all := new(fleet.DescribeOperatorsResult)
+	return all, api.Call(ctx, "DescribeOperators", fleet.DescribeOperatorsRequest{}, all)
 }
 
 // Grantor adds operators, on the authority of another operator or of the root key.
@@ -154,8 +160,8 @@ func newCredential(path string, cred identity.Credential) (public fleet.PublicKe
 // Update changes an operator and returns the permissions they lost. An empty req.May
 // keeps the permissions; a zero req.Until keeps the expiry unless clearUntil is set.
 func Update(ctx context.Context, api *client.Client, req fleet.PutOperatorRequest, clearUntil bool) (_ *fleet.CreateOperatorResult, lost []string, _ error) {
-	var all fleet.DescribeOperatorsResult
-	if err := api.Call(ctx, "DescribeOperators", fleet.DescribeOperatorsRequest{}, &all); err != nil {
+	all, err := Operators(ctx, api)
+	if err != nil {
 		return nil, nil, err
 	}
 	i := slices.IndexFunc(all.Operators, func(o fleet.OperatorView) bool { return string(o.Name) == req.Name })

@@ -5,14 +5,18 @@ import (
 	"context"
 	"errors"
 	"io/fs"
+	"net"
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
+	"strings"
 	"syscall"
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/operator"
 	"fleet/node/spec/nodeset"
 )
 
@@ -148,4 +152,21 @@ func LocalVoters(ctx context.Context, local *client.Local, host string) []string
 		}
 	}
 	return all
+}
+
+// ParseAddresses validates host names or IP addresses and adds the default port
+// where it is missing. name is the option they came from.
+func ParseAddresses(name string, all []string) ([]string, error) {
+	addresses := make([]string, 0, len(all))
+	for _, a := range all {
+		full := a
+		if identity.CheckAddress(full) != nil {
+			full = net.JoinHostPort(strings.Trim(a, "[]"), strconv.Itoa(client.DefaultPort))
+		}
+		if identity.CheckAddress(full) != nil {
+			return nil, operator.Usagef("%s %q is not HOST:PORT", name, a).WithHint("for example 10.0.0.5:7790")
+		}
+		addresses = append(addresses, full)
+	}
+	return addresses, nil
 }

@@ -15,6 +15,7 @@ import (
 	"strings"
 	"sync"
 
+	"fleet/node/api/client"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/private"
@@ -321,4 +322,37 @@ func (which Choice) View() View {
 	v.FleetId, v.FleetName, v.Operator, v.Addresses = cred.Fleet, cred.Name, cred.Operator, cred.Addresses
 	v.KeyId, v.PublicKey = public.ID().String(), public.Text()
 	return v
+}
+
+// FirstTime reports whether a piece of advice has not been shown yet, and records that
+// it now has. If that cannot be recorded, it is shown again.
+func (d Dir) FirstTime(what string) bool {
+	if d == "" {
+		return true
+	}
+	f, err := os.OpenFile(d.Path(".said-"+what), os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
+	if err != nil {
+		return !errors.Is(err, fs.ErrExist)
+	}
+	_ = f.Close() // it is empty
+	return true
+}
+
+// ChangedTargets returns a note for each saved target that another operator has changed
+// since its last use here. Such a change decides which hosts a command reaches.
+func (d Dir) ChangedTargets(api *client.Client, used []fleet.TargetView) (notes []string) {
+	if d == "" {
+		return nil
+	}
+	for _, t := range used {
+		path := d.Path(fmt.Sprintf(".target-%s-%s", api.Fleet(), t.Name))
+		last, err := os.ReadFile(path)
+		if now := fmt.Sprint(t.Modified.Nanos()); string(last) != now {
+			if err == nil && t.Operator != api.Operator() {
+				notes = append(notes, fmt.Sprintf("%s changed the target %s, %s: fleet target show %s", t.Operator, t.Name, operator.Date(t.Modified), t.Name))
+			}
+			_ = os.WriteFile(path, []byte(now), 0o600) // without it nothing is said the next time either
+		}
+	}
+	return notes
 }

@@ -286,3 +286,16 @@ func (l Login) Finish(a *Admission, pending string) (*LoginResult, error) {
 	return &LoginResult{FleetId: cred.Fleet, FleetName: cred.Name, Operator: cred.Operator, PublicKey: cred.Key.Public().Text(), Known: true,
 		Context: name, File: path, May: who.May}, nil
 }
+
+// ParseFleetID accepts a fleet's ID or its root key's fingerprint. Empty text is no ID.
+func ParseFleetID(text string) (fleet.ID, error) {
+	if text == "" {
+		return "", nil
+	}
+	id, err := fleet.ParseID(strings.ToLower(strings.ReplaceAll(text, "-", "")))
+	if err != nil {
+		return "", operator.Usagef("--fleet %.80q is not the ID of a fleet: 32 hex digits, with or without hyphens", text).
+			WithHint("fleet status on a host of it shows the ID beside the name")
+	}
+	return id, nil
+}

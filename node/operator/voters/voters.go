@@ -1,4 +1,4 @@
-// Package voters changes the quorum and rotates its issuing keys with the root key.
+// Package voters changes the quorum with the root key, and rotates issuing and gossip keys.
 // A change is planned first, so that a person can compare fingerprints, and then committed.
 package voters
 
@@ -15,6 +15,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/sleep"
+	"fleet/node/operator/access"
 	"fleet/node/operator/targets"
 )
 
@@ -296,79 +297,7 @@ func Await(ctx context.Context, api *client.Client, done *fleet.ChangeQuorumResu
 func formerNode(ctx context.Context, api *client.Client, name string, brief bool) (*fleet.NodeView, error) {
 	n, err := targets.One(ctx, api, name, brief)
 	if fleet.KindOf(err) == fleet.NotFound {
-		return RemovedNode(ctx, api, name, err)
+		return access.RemovedNode(ctx, api, name, err)
 	}
 	return n, err
-}
-
-// RemovedNode finds a removed host by its ID or former name. It returns notFound,
-// the error of the search among current hosts, if the lookup fails.
-func RemovedNode(ctx context.Context, api *client.Client, name string, notFound error) (*fleet.NodeView, error) {
-	nodes, err := targets.Describe(ctx, api, fleet.DescribeNodesRequest{Nodes: []string{name}, Removed: true})
-	if err != nil {
-		return nil, notFound
-	}
-	return targets.Only(nodes, name)
-}
-
-// Issuer is an issuing key that trust.json lists.
-type Issuer struct {
-	InstanceId  fleet.NodeID  `json:"InstanceId"`
-	Name        string        `json:"Name"`
-	Fingerprint string        `json:"Fingerprint"`
-	Until       fleet.Instant `json:"Until,omitempty"` // absent for one that is in use
-}
-
-// Issuers returns the fleet's issuing keys, verified against its root key.
-func Issuers(ctx context.Context, api *client.Client) ([]Issuer, error) {
-	var current fleet.GetTrustResult
-	if err := api.Call(ctx, "GetTrust", fleet.GetTrustRequest{}, &current); err != nil {
-		return nil, err
-	}
-	root, err := identity.VerifyRoot(current.RootCertificate, api.Fleet())
-	if err != nil {
-		return nil, err
-	}
-	trust, err := identity.ParseTrust(current.Trust, root)
-	if err != nil {
-		return nil, err
-	}
-	nodes, err := targets.Describe(ctx, api, fleet.DescribeNodesRequest{Brief: true})
-	return issuersOf(trust, targets.NamesByID(nodes)), err
-}
-
-func issuersOf(trust *identity.Trust, names map[fleet.NodeID]string) []Issuer {
-	keys := []Issuer{}
-	for _, i := range trust.Issuers {
-		k := Issuer{InstanceId: i.Node, Name: cmp.Or(names[i.Node], string(i.Node)), Fingerprint: i.Key.Fingerprint()}
-		if i.Until != 0 {
-			k.Until = fleet.InstantOf(i.Until)
-		}
-		keys = append(keys, k)
-	}
-	return keys
-}
-
-// RotateIssuers gives every voter a new issuing key, if confirm returns nil, and
-// returns all issuing keys.
-func (r *Change) RotateIssuers(ctx context.Context, confirm func() error) ([]Issuer, error) {
-	candidates, err := r.candidates(ctx, r.voters(), true)
-	if err != nil {
-		return nil, err
-	}
-	plan, err := enrol.PlanRotation(r.Trust, candidates, r.keys(r.voters()), r.Now())
-	if err != nil {
-		return nil, err
-	}
-	if err := confirm(); err != nil {
-		return nil, err
-	}
-	if _, err := r.Commit(ctx, plan, false); err != nil {
-		return nil, err
-	}
-	trust, _, err := r.readTrust(ctx)
-	if err != nil {
-		return nil, err
-	}
-	return issuersOf(trust, r.Names), nil
 }

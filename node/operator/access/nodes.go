@@ -1,0 +1,63 @@
+package access
+
+import (
+	"context"
+
+	"fleet/node/api/client"
+	"fleet/node/fleet"
+	"fleet/node/operator/targets"
+	"fleet/node/ssm"
+)
+
+// RemovedNode finds a removed host by its ID or former name. It returns notFound,
+// the error of the search among current hosts, if the lookup fails.
+func RemovedNode(ctx context.Context, api *client.Client, name string, notFound error) (*fleet.NodeView, error) {
+	nodes, err := targets.Describe(ctx, api, fleet.DescribeNodesRequest{Nodes: []string{name}, Removed: true})
+	if err != nil {
+		return nil, notFound
+	}
+	return targets.Only(nodes, name)
+}
+
+// NotRemoved returns names without the hosts that were removed earlier, which it reports to note.
+func NotRemoved(ctx context.Context, api *client.Client, names []string, note func(string)) (left []string) {
+	for _, name := range names {
+		if _, err := targets.One(ctx, api, name, true); fleet.KindOf(err) == fleet.NotFound {
+			if _, err := RemovedNode(ctx, api, name, err); err == nil {
+				note("nothing to do: " + name + " was removed before")
+				continue
+			}
+		}
+		left = append(left, name)
+	}
+	return left
+}
+
+// RemoveNodes removes hosts from the fleet and returns those removed before any error.
+func RemoveNodes(ctx context.Context, api *client.Client, nodes []fleet.NodeView) ([]fleet.NodeView, error) {
+	removed := []fleet.NodeView{}
+	for _, n := range nodes {
+		if err := api.Call(ctx, "DeregisterManagedInstance", ssm.DeregisterManagedInstanceRequest{InstanceId: string(n.InstanceId)}, nil); err != nil {
+			return removed, err
+		}
+		removed = append(removed, n)
+	}
+	return removed, nil
+}
+
+// RenameNode renames a host and returns it with its previous name. Repeating it is not an error.
+func RenameNode(ctx context.Context, api *client.Client, host, name string) (_ *fleet.NodeView, was string, _ error) {
+	n, err := targets.One(ctx, api, host, true)
+	if fleet.KindOf(err) == fleet.NotFound { // typed twice, the first time has taken the old name away
+		if renamed, again := targets.One(ctx, api, name, true); again == nil {
+			n, err = renamed, nil
+		}
+	}
+	if err != nil {
+		return nil, "", err
+	}
+	if was, n.Name = n.Name, name; was != name {
+		err = api.Call(ctx, "RenameNode", fleet.RenameNodeRequest{InstanceId: string(n.InstanceId), Name: name}, nil)
+	}
+	return n, was, err
+}
