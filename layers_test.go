@@ -19,60 +19,47 @@ import (
 // in a child process would not be seen by the test cache, which would then
 // answer "ok (cached)" for a tree that broke a rule.
 //
-// To move a package, change rows below in the same commit, with the reason.
+// To move a package, change groups below in the same commit, with the reason.
 
 // module is the module's name and so the first part of its import paths.
 const module = "fleet"
 
-// row is a layer. A package imports only packages of lower rows; within a row
-// there are no imports, so the parts of a row can be read one at a time.
-type row struct {
+// A group is a layer. Its packages import only each other and those of lower groups.
+type group struct {
 	name     string
-	packages []string
+	packages []string // a trailing / includes everything below
 }
 
-// rows is the table, lowest first. A package that is not in it fails the test;
-// a name without a package yet is a place already decided.
-var rows = []row{
-	{"0", []string{"node/fleet", "node/lib/pkgversion", "node/lib/private", "node/lib/quota", "node/lib/savedtext", "node/lib/sleep", "node/ssm", "node/lib/wire"}},
-	{"0b", []string{"node/lib/datafile"}},
-	{"1a", []string{
-		"raftfsm/entry", "node/identity", "node/trust/authz", "node/document", "node/system/blob", "node/system/disk", "node/spec/schedule",
-		"node/system/config", "node/lib/life", "node/lib/logging", "node/spec/nodeset", "node/system/process", "node/system/outbound", "node/lib/memnet", "node/lib/failpoint",
-		"node/lib/stagger",
-	}},
-	{"1b", []string{"node/trust/ticket", "raftfsm/state", "node/secrets", "node/system/service", "node/spec/folder", "node/spec/definition", "node/system/login"}},
-	{"1c", []string{"raftfsm", "gossip", "node/transport", "node/command/journal", "node/peer/presence", "node/feature/upgrade"}},
-	{"2", []string{"raftfsm/quorum", "node/peer/rpc", "node/command/runcmd", "node/api/client"}},
-	// The relay is above rpc, whose streams it uses, and below dispatch: the
-	// leader is the first parent of every tree.
-	{"2b", []string{"node/feature/recordings", "node/command/relay", "node/cluster/backup", "node/feature/inventory", "node/peer/rpc/rpctest"}},
-	{"3", []string{
-		"node/cluster/control", "node/command/cosign", "node/command/dispatch", "node/feature/apps", "node/cluster/enrol", "node/feature/facts", "node/feature/keyring", "node/feature/patch", "node/feature/session", "node/feature/statemgr",
-	}},
-	// Parts that need those of row 3: see node/parts.go.
-	{"3b", []string{"node/command/archive", "node/command/copies", "node/cluster/crosscheck", "node/feature/doorway", "node/cluster/gossipkeys", "node/cluster/metrics", "node/feature/program", "node/peer/reach", "node/peer/reverse", "node/cluster/roster", "node/peer/splice"}},
-	{"4", []string{"node/api", "node/console", "node/operator/doctor", "node/command/orders"}},
-	{"5", []string{"node"}},
-	{"6", []string{"node/devfleet"}},
-	{"7", []string{"node/cli"}},
-	{"8", []string{"."}},
-	// Above the program: what builds hosts to run it on. Nothing imports it
-	// but its tests.
-	{"history", []string{"scripts/history", "scripts/memcap"}},
-	{"lab", []string{"scripts/lab", "scripts/faults"}},
+// groups is the order of the layers, lowest first. Packages that are listed beside a
+// folder belong to it, but keep their paths because programs that use the client import them.
+var groups = []group{
+	{"vocabulary", []string{"node/fleet", "node/ssm"}},
+	{"lib", []string{"node/lib/"}},
+	{"spec", []string{"node/spec/", "node/document"}},
+	{"trust", []string{"node/trust/", "node/identity", "node/secrets"}},
+	{"system", []string{"node/system/"}},
+	{"state", []string{"raftfsm/", "gossip"}},
+	{"peer", []string{"node/peer/", "node/transport"}},
+	{"command", []string{"node/command/"}},
+	{"cluster", []string{"node/cluster/"}},
+	{"feature", []string{"node/feature/"}},
+	{"api", []string{"node/api/"}},
+	{"operator", []string{"node/operator/"}},
+	{"agent", []string{"node", "node/devfleet"}},
+	{"front end", []string{"node/cli", "node/console", "node/gateway", "."}},
+	{"test tools", []string{"scripts/"}},
 }
 
 var (
 	// doers carry out what was decided; deciders decide. A doer that could
 	// reach a decider could order what it is meant to be ordered.
 	doers = []string{
-		"node/command/runcmd", "node/feature/patch", "node/feature/session", "node/feature/inventory", "node/feature/statemgr", "node/command/dispatch",
+		"node/command/runcmd", "node/feature/patch", "node/feature/session", "node/feature/inventory", "node/command/dispatch",
 	}
 	deciders = []string{"node/cluster/control", "raftfsm/quorum"}
 
-	// replicated packages give the same state for the same log on every voter.
-	replicated = []string{"raftfsm", "raftfsm/entry", "raftfsm/state"}
+	// replicated packages give the same result for the same input on every voter.
+	replicated = []string{"raftfsm", "raftfsm/entry", "raftfsm/state", "node/spec/bind"}
 
 	// node/system/process starts what a fleet was told to run. The lab starts fleet
 	// itself, and is no part of it. node/system/login starts the processes of a session.
@@ -255,22 +242,43 @@ var rules = []rule{
 		name:  "imports point down",
 		check: checkLayers,
 		bad: []example{
-			{"up", in("node/lib/wire/wire.go", `import _ "fleet/node/identity"`), "row 0 imports node/identity of row 1a"},
-			{"sideways", in("node/peer/rpc/rpc.go", `import _ "fleet/node/command/runcmd"`), "row 2 imports node/command/runcmd of row 2"},
-			{"sub-row up", in("node/identity/keys.go", `import _ "fleet/node/trust/ticket"`), "row 1a imports node/trust/ticket of row 1b"},
-			{"sub-row sideways", in("gossip/gossip.go", `import _ "fleet/node/transport"`), "row 1c imports node/transport of row 1c"},
-			{"a part imports the node", in("node/cluster/control/control.go", `import _ "fleet/node"`), "imports node of row 5"},
-			{"package not in the table", in("node/surprise/surprise.go", ""), "node/surprise is not in the table"},
-			{"import not in the table", in("node/node.go", `import _ "fleet/node/surprise"`), "imports node/surprise, which is not"},
-			{"main", in("node/cli/cli.go", `import _ "fleet"`), "imports . of row 8"},
+			{"up", in("node/lib/wire/wire.go", `import _ "fleet/node/identity"`), "group lib imports node/identity of group trust"},
+			{"a part imports the node", in("node/cluster/control/control.go", `import _ "fleet/node"`), "imports node of group agent"},
+			{"the library imports a front end", in("node/operator/run/run.go", `import _ "fleet/node/cli"`), "of group front end"},
+			{"package in no group", in("node/surprise/surprise.go", ""), "node/surprise is in no group"},
+			{"import in no group", in("node/node.go", `import _ "fleet/node/surprise"`), "imports node/surprise, which is in no group"},
 			{"second file beside main.go", in("other.go", ""), "only main.go"},
 			{"dot import", in("node/node.go", `import . "fleet/node/peer/rpc"`), "dot import"},
 		},
 		good: []example{
 			{"down", in("node/node.go", `import _ "fleet/node/peer/rpc"`), ""},
-			{"sub-row down", in("raftfsm/fsm.go", `import _ "fleet/raftfsm/state"`), ""},
+			{"within a group", in("raftfsm/fsm.go", `import _ "fleet/raftfsm/state"`), ""},
 			{"test imports anything", in("node/lib/wire/wire_test.go", `import _ "fleet/node/devfleet"`), ""},
 			{"others' packages", in("node/lib/wire/wire.go", `import _ "github.com/vmihailenco/msgpack/v5"`), ""},
+		},
+	},
+	{
+		name:  "front ends do not build command requests",
+		check: checkFrontEnds,
+		bad: []example{
+			{"request", in("node/cli/cli.go", `import "fleet/node/ssm"; var r ssm.SendCommandRequest`), "ssm.SendCommandRequest"},
+			{"call", in("node/console/console.go", `func f() { api.Call(ctx, "SendCommand", r, nil) }`), "calls SendCommand"},
+		},
+		good: []example{
+			{"library", in("node/operator/run/run.go", `import "fleet/node/ssm"; func f(r ssm.SendCommandRequest) { api.Call(ctx, "SendCommand", r, nil) }`), ""},
+			{"permission", in("node/cli/cli.go", `func f() { may("SendCommand") }`), ""},
+		},
+	},
+	{
+		name:  "the operator library reads no flags and prints nothing",
+		check: checkLibrary,
+		bad: []example{
+			{"flags", in("node/operator/run/run.go", `import "github.com/urfave/cli/v2"; var c *cli.Context`), "cli.Context"},
+			{"stream", in("node/operator/run/run.go", `import "os"; var w = os.Stderr`), "os.Stderr"},
+			{"print", in("node/operator/run/run.go", `import "fmt"; func f() { fmt.Println() }`), "fmt.Println"},
+		},
+		good: []example{
+			{"front end", in("node/cli/cli.go", `import "os"; var w = os.Stderr`), ""},
 		},
 	},
 	{
@@ -456,6 +464,11 @@ func TestArchitecture(t *testing.T) {
 	if len(files) < 10 {
 		t.Fatalf("read %d Go files: the tree was not found", len(files))
 	}
+	for _, p := range slices.Concat(doers, deciders, replicated, socketOpeners, processStarters, certificateSigners) {
+		if !files.has(p) {
+			t.Errorf("%s has a rule and no code", p)
+		}
+	}
 	for _, r := range rules {
 		t.Run(r.name, func(t *testing.T) {
 			for _, finding := range r.check(files) {
@@ -497,44 +510,65 @@ func TestArchitectureRulesCanFail(t *testing.T) {
 	}
 }
 
-// A package stands in the table once: twice would be two rules.
-func TestArchitectureTable(t *testing.T) {
-	seen := map[string]string{}
-	for _, r := range rows {
-		for _, p := range r.packages {
-			if other, twice := seen[p]; twice {
-				t.Errorf("%s is in row %s and in row %s", p, other, r.name)
-			}
-			seen[p] = r.name
-		}
-	}
-	for _, list := range [][]string{doers, deciders, replicated, socketOpeners, processStarters, certificateSigners} {
-		for _, p := range list {
-			if _, ok := seen[p]; !ok {
-				t.Errorf("%s has a rule and no row", p)
-			}
-		}
-	}
+// groupOf returns the index of a package's group.
+func groupOf(dir string) (int, bool) {
+	i := slices.IndexFunc(groups, func(g group) bool {
+		return slices.ContainsFunc(g.packages, func(p string) bool {
+			return p == dir || strings.HasSuffix(p, "/") && strings.HasPrefix(dir+"/", p)
+		})
+	})
+	return i, i >= 0
 }
 
-// rowOf is the place of a package in rows.
-func rowOf(dir string) (int, bool) {
-	for i, r := range rows {
-		if slices.Contains(r.packages, dir) {
-			return i, true
+// in calls f for each file of the program that belongs to a group.
+func (t tree) in(name string, f func(*source)) {
+	t.code(func(s *source) {
+		if i, ok := groupOf(s.dir); ok && groups[i].name == name {
+			f(s)
 		}
-	}
-	return 0, false
+	})
+}
+
+func checkFrontEnds(t tree) (findings []string) {
+	const advice = ": use node/operator/run"
+	t.in("front end", func(s *source) {
+		s.uses(func(n ast.Node, p, name string) {
+			if p == module+"/node/ssm" && name == "SendCommandRequest" {
+				findings = append(findings, s.at(n)+": ssm.SendCommandRequest"+advice)
+			}
+		})
+		ast.Inspect(s.file, func(n ast.Node) bool {
+			if call, ok := n.(*ast.CallExpr); ok && len(call.Args) == 4 { // as Client.Call has
+				if operation, ok := call.Args[1].(*ast.BasicLit); ok && operation.Value == `"SendCommand"` {
+					findings = append(findings, s.at(n)+": calls SendCommand"+advice)
+				}
+			}
+			return true
+		})
+	})
+	return findings
+}
+
+func checkLibrary(t tree) (findings []string) {
+	t.in("operator", func(s *source) {
+		s.uses(func(n ast.Node, p, name string) {
+			terminal := p == "os" && strings.HasPrefix(name, "Std") || p == "fmt" && strings.HasPrefix(name, "Print")
+			if s.file.Name.Name != "main" && (terminal || p == "flag" || strings.Contains(p, "urfave/cli")) {
+				findings = append(findings, s.at(n)+": "+localName(&ast.ImportSpec{}, p)+"."+name+" belongs in a front end")
+			}
+		})
+	})
+	return findings
 }
 
 func checkLayers(t tree) (findings []string) {
 	unplaced := map[string]bool{}
 	t.code(func(s *source) {
-		from, ok := rowOf(s.dir)
+		from, ok := groupOf(s.dir)
 		if !ok {
 			if !unplaced[s.dir] {
 				unplaced[s.dir] = true
-				findings = append(findings, s.dir+" is not in the table: give it a row, with the reason")
+				findings = append(findings, s.dir+" is in no group: put it in the folder of one")
 			}
 			return
 		}
@@ -550,13 +584,13 @@ func checkLayers(t tree) (findings []string) {
 			if !ok {
 				continue
 			}
-			to, ok := rowOf(dir)
+			to, ok := groupOf(dir)
 			switch {
 			case !ok:
-				findings = append(findings, fmt.Sprintf("%s: imports %s, which is not in the table", s.at(spec), dir))
-			case to >= from:
-				findings = append(findings, fmt.Sprintf("%s: row %s imports %s of row %s: imports point down",
-					s.at(spec), rows[from].name, dir, rows[to].name))
+				findings = append(findings, fmt.Sprintf("%s: imports %s, which is in no group", s.at(spec), dir))
+			case to > from:
+				findings = append(findings, fmt.Sprintf("%s: group %s imports %s of group %s: imports point down",
+					s.at(spec), groups[from].name, dir, groups[to].name))
 			}
 		}
 	})
