@@ -134,6 +134,27 @@ func (c *Command) Send(ctx context.Context, api *client.Client) (ssm.Command, er
 	return sent.Command, nil
 }
 
+// Run resolves the hosts, binds and sends the command, and returns each host's result
+// with the start of its output. Use the separate steps for warnings or progress.
+func (c *Command) Run(ctx context.Context, api *client.Client, on targets.Selector) (results []fleet.InvocationEvent, err error) {
+	hosts, err := targets.Resolve(ctx, api, on)
+	if err != nil {
+		return nil, err
+	}
+	if _, err := c.Bind(ctx, api, hosts); err != nil {
+		return nil, err
+	}
+	sent, err := c.Send(ctx, api)
+	if err != nil {
+		return nil, err
+	}
+	err = Wait(ctx, api, fleet.WatchCommandRequest{CommandId: fleet.CommandID(sent.CommandId), Output: true}, time.Hour, func(i *fleet.InvocationEvent) error {
+		results = append(results, *i)
+		return nil
+	})
+	return results, err
+}
+
 // Wait calls done once with the result of each host, and returns when the command has
 // ended. While no voter answers it retries, unless patience has passed since the call.
 func Wait(ctx context.Context, api *client.Client, req fleet.WatchCommandRequest, patience time.Duration, done func(*fleet.InvocationEvent) error) error {

@@ -1,0 +1,34 @@
+package cli
+
+import (
+	"bytes"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"testing"
+)
+
+// TestGoPrograms builds and runs a program written for the last release's client, and
+// the example in the manual.
+func TestGoPrograms(t *testing.T) {
+	w, _ := startFleet(t, 1, 1)
+	w.check(t, ExitDone, "", "", "node", "label", "node01", "role=web")
+	credential := w.vars["FLEET_CREDENTIAL"]
+	w.check(t, ExitDone, "", "", "login", "--key-file", credential)
+	bin := t.TempDir()
+	if out, err := exec.CommandContext(t.Context(), "go", "build", "-o", bin, "./testdata/released", "../operator/example").CombinedOutput(); err != nil {
+		t.Fatalf("%v\n%s", err, out)
+	}
+	for name, want := range map[string]string{"released": `^\[value\]\nnode01 Success hello\n$`, "example": `^node01: Success\n.+\n$`} {
+		cmd := exec.CommandContext(t.Context(), filepath.Join(bin, name))
+		cmd.Env = []string{"FLEET_CREDENTIAL=" + credential, "HOME=" + w.home}
+		if out, err := cmd.CombinedOutput(); err != nil || !regexp.MustCompile(want).Match(out) {
+			t.Errorf("%s: %v, output %q, want %s", name, err, out, want)
+		}
+	}
+	example, _ := os.ReadFile("../operator/example/main.go")
+	if page, err := os.ReadFile("../../docs/go-library.md"); err != nil || !bytes.Contains(page, example) {
+		t.Errorf("go-library.md does not show the example: %v", err)
+	}
+}
