@@ -57,7 +57,7 @@ func exactLine(words []string) string {
 func (e *env) commandLine(words []string, mode, shell string) (line, useShell string, err error) {
 	line = strings.Join(words, " ")
 	if strings.TrimSpace(line) == "" {
-		return "", "", usagef("what should run? The command is empty").WithHint(sayWhatRunsHint)
+		return "", "", usagef("what should run? The command is empty").WithHint(run.SendHint)
 	}
 	if mode == argsExact {
 		if shell == run.PowerShell {

@@ -357,13 +357,3 @@ func (e *env) reachCommand(c *cli.Context) (api *client.Client, id fleet.Command
 	}
 	return api, id, end, nil
 }
-
-func checkCommandID(text string) error { return run.CheckID(text) }
-
-func newestCommands(c *cli.Context, api *client.Client, req ssm.ListCommandsRequest, limit int) (*ssm.ListCommandsResult, error) {
-	return run.Newest(c.Context, api, req, limit)
-}
-
-func describeCommand(c *cli.Context, api *client.Client, id string) (*run.Detail, error) {
-	return run.Describe(c.Context, api, fleet.CommandID(id))
-}

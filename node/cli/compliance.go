@@ -18,6 +18,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/lib/savedtext"
 	"fleet/node/operator/compliance"
+	"fleet/node/operator/definitions"
 	"fleet/node/operator/patching"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/nodeset"
@@ -88,14 +89,14 @@ func (e *env) rulePut(c *cli.Context) error {
 	defer api.Close()
 	found := map[string]string{}
 	for _, i := range items {
-		s, err := judge(c, api, i.Name, i.Content)
+		s, err := compliance.Judge(c.Context, api, "", i.Name, i.Content)
 		if err != nil {
 			return fmt.Errorf("%s: %w", i.Name, err)
 		}
 		e.ruleWarnings(s)
 		found[i.Name] = fmt.Sprintf("%s not compliant, %d unknown", count(len(s.NonCompliant), "host"), len(s.Unknown))
 	}
-	done, err := putDefinitions(c, api, rules.typ, items, nil)
+	done, err := definitions.Put(c.Context, api, rules.typ, items, nil)
 	if err != nil {
 		return err
 	}
@@ -172,12 +173,6 @@ func (e *env) compliance(c *cli.Context, api *client.Client) error {
 		return err
 	}
 	return e.printCompliance(c, append(list, stored...))
-}
-
-const verdictCompliant = patching.Compliant
-
-func judge(c *cli.Context, api *client.Client, name string, content []byte) (*compliance.Standing, error) {
-	return compliance.Judge(c.Context, api, "", name, content)
 }
 
 // ruleWarnings prints a rule's problem and warnings to stderr.

@@ -304,7 +304,7 @@ func (e *env) putFiles(c *cli.Context, n *noun, checkName func(string) error, ch
 		items = append(items, definitions.NewVersion(name, content, nil))
 	}
 	return e.connected(func(c *cli.Context, api *client.Client) error {
-		done, err := putDefinitions(c, api, n.typ, items, nil)
+		done, err := definitions.Put(c.Context, api, n.typ, items, nil)
 		if err != nil {
 			return err
 		}
@@ -319,10 +319,6 @@ func (e *env) ifUnchanged(changed bool, err error) error {
 		fmt.Fprintln(e.err, "nothing to do: it is so already")
 	}
 	return err
-}
-
-func putDefinitions(c *cli.Context, api *client.Client, typ string, items []client.Change, ifVersion *uint32) ([]definitions.PutResult, error) {
-	return definitions.Put(c.Context, api, typ, items, ifVersion)
 }
 
 func (e *env) warnOfPinnedPuts(c *cli.Context, api *client.Client, typ string, done []definitions.PutResult) {

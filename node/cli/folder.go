@@ -11,6 +11,7 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
+	"fleet/node/operator/compliance"
 	"fleet/node/operator/folders"
 	"fleet/node/spec/folder"
 )
@@ -81,7 +82,7 @@ func (e *env) apply(c *cli.Context, api *client.Client, found *folders.Plan) err
 		case f.Change == folders.Remove:
 			removals = append(removals, f.String())
 		case f.Type == folder.Rule: // it is asked before it is kept
-			if s, err := judge(c, api, f.Name, f.Item.Content); err != nil {
+			if s, err := compliance.Judge(c.Context, api, "", f.Name, f.Item.Content); err != nil {
 				wrong = append(wrong, fmt.Errorf("%s: %w", f.Item.File, err))
 			} else {
 				e.ruleWarnings(s)

@@ -88,7 +88,7 @@ func (e *env) grep(c *cli.Context) error {
 			ids = append(ids, fleet.CommandID(cmd.CommandId))
 		}
 		if len(ids) == 0 {
-			return fleet.Errorf(fleet.NotFound, "no command has run yet").WithHint(sayWhatRunsHint)
+			return fleet.Errorf(fleet.NotFound, "no command has run yet").WithHint(run.SendHint)
 		}
 	}
 	return e.search(c, api, ids, &run.Search{Pattern: pattern, Invert: c.Bool("invert-match"), Matches: []run.Match{}})

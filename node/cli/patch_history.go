@@ -13,6 +13,7 @@ import (
 	"fleet/node/feature/patch"
 	"fleet/node/fleet"
 	"fleet/node/operator/patching"
+	"fleet/node/operator/run"
 	"fleet/node/operator/targets"
 	"fleet/node/spec/nodeset"
 	"fleet/node/ssm"
@@ -33,7 +34,7 @@ func (e *env) patchHistory(c *cli.Context, api *client.Client) error {
 	if c.IsSet("since") || c.String("output") == formCSV {
 		return usagef("--since and -o csv require --packages")
 	}
-	list, err := newestCommands(c, api, req, c.Int("limit"))
+	list, err := run.Newest(c.Context, api, req, c.Int("limit"))
 	if err != nil {
 		return err
 	}

@@ -49,7 +49,7 @@ func (p *patchView) printStatus() error {
 func (p *patchView) incompliant() []string {
 	names := []string{}
 	for _, h := range p.Sorted() {
-		if h.Verdict() != verdictCompliant {
+		if h.Verdict() != patching.Compliant {
 			names = append(names, h.Name)
 		}
 	}

@@ -39,7 +39,7 @@ func (e *env) rerun(c *cli.Context) error {
 	if err := checkAnswerFlags(c); err != nil {
 		return err
 	}
-	if err := checkCommandID(c.Args().First()); err != nil {
+	if err := run.CheckID(c.Args().First()); err != nil {
 		return err
 	}
 	r := run.Rerun{Failed: c.Bool("failed")}
@@ -55,7 +55,7 @@ func (e *env) rerun(c *cli.Context) error {
 		return err
 	}
 	defer end()
-	d, err := describeCommand(c, api, string(id))
+	d, err := run.Describe(c.Context, api, id)
 	if err != nil {
 		return err
 	}

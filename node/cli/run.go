@@ -18,8 +18,6 @@ import (
 	"fleet/node/operator/targets"
 )
 
-const sayWhatRunsHint = "fleet run --all -- uname -r"
-
 var shells = []string{run.Auto, run.Sh, run.Bash, run.PowerShell}
 
 func (e *env) runCommand() *cli.Command {

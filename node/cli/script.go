@@ -42,7 +42,7 @@ func (e *env) script(c *cli.Context) (s run.Script, err error) {
 		}
 		words = nil
 	case path == "" && (e.inTTY || c.Bool("stdin")):
-		return s, usagef("what should run?").WithHint(sayWhatRunsHint)
+		return s, usagef("what should run?").WithHint(run.SendHint)
 	case path == "":
 		path, what = "-", "the standard input"
 	}
@@ -96,7 +96,7 @@ func (e *env) scriptFile(path, what string) (string, error) {
 	case err != nil:
 		return "", err
 	case strings.TrimSpace(text) == "" && path == "-":
-		return "", usagef("what should run? The standard input is empty").WithHint(sayWhatRunsHint)
+		return "", usagef("what should run? The standard input is empty").WithHint(run.SendHint)
 	case strings.TrimSpace(text) == "":
 		return "", usagef("%s: it is empty", what)
 	}

@@ -25,11 +25,8 @@ func Noun(typ string) string {
 	if typ == definition.Parameter {
 		return "param"
 	}
-	return strings.ToLower(typ)
+	return TypeName(typ)
 }
-
-// word is Noun, with the short name of compliance rules.
-func word(typ string) string { return strings.TrimPrefix(Noun(typ), "compliance") }
 
 // TypeName returns a definition type's name in prose, such as "parameter" or "rule".
 func TypeName(typ string) string { return strings.TrimPrefix(strings.ToLower(typ), "compliance") }
@@ -39,7 +36,7 @@ func Command(typ string) string {
 	if typ == fleet.GrantType {
 		return "fleet param grant"
 	}
-	return "fleet " + word(typ)
+	return "fleet " + Noun(typ)
 }
 
 // IsSecret reports whether attributes are those of a SecureString parameter.
@@ -161,7 +158,7 @@ func Pair(ctx context.Context, api *client.Client, typ, name string, selectors [
 		return nil, nil, err
 	}
 	if len(all) == 1 && len(selectors) == 0 {
-		return nil, nil, fleet.Errorf(fleet.NotFound, "%s %s has one version only", word(typ), name)
+		return nil, nil, fleet.Errorf(fleet.NotFound, "%s %s has one version only", Noun(typ), name)
 	}
 	pair := []int{max(0, len(all)-2), len(all) - 1}
 	for i, text := range selectors[:min(2, len(selectors))] {
@@ -169,8 +166,8 @@ func Pair(ctx context.Context, api *client.Client, typ, name string, selectors [
 			return fmt.Sprint(v.Version) == text || slices.Contains(v.Labels, text)
 		})
 		if pair[i] < 0 {
-			return nil, nil, fleet.Errorf(fleet.NotFound, "%s %s has no version %q", word(typ), name, text).
-				WithHint("see which there are: fleet %s versions %s", word(typ), name)
+			return nil, nil, fleet.Errorf(fleet.NotFound, "%s %s has no version %q", Noun(typ), name, text).
+				WithHint("see which there are: fleet %s versions %s", Noun(typ), name)
 		}
 	}
 	return &all[pair[0]], &all[pair[1]], nil
@@ -206,7 +203,7 @@ func Label(ctx context.Context, api *client.Client, typ, reference string, label
 	if selector != "" && on[selector] == 0 {
 		v, err := strconv.ParseUint(selector, 10, 32)
 		if err != nil {
-			return false, fleet.Errorf(fleet.NotFound, "%s %s has no version %q", word(typ), name, selector)
+			return false, fleet.Errorf(fleet.NotFound, "%s %s has no version %q", Noun(typ), name, selector)
 		}
 		to = uint32(v)
 	}
@@ -230,7 +227,7 @@ func Remove(ctx context.Context, api *client.Client, typ string, names []string)
 	var changes []client.Change
 	for _, name := range slices.Compact(slices.Sorted(slices.Values(names))) {
 		if _, selector := fleet.CutSelector(name); selector != "" {
-			return gone, operator.Usagef("%q: versions are not removed one by one", name).WithHint("all of it: fleet %s rm %s", word(typ), strings.Split(name, ":")[0])
+			return gone, operator.Usagef("%q: versions are not removed one by one", name).WithHint("all of it: fleet %s rm %s", Noun(typ), strings.Split(name, ":")[0])
 		}
 		v, err := FindExact(ctx, api, typ, name+":"+fleet.SelectNewest)
 		if errors.Is(err, ErrRemoved) {

@@ -157,6 +157,35 @@ func TestPlanProperties(t *testing.T) {
 	}
 }
 
+// The options that ordinary commands and patching use.
+func TestPlanVariants(t *testing.T) {
+	hosts := []Host{hostN(1), hostN(2), hostN(3), hostN(4)}
+	hosts[0].Voter, hosts[1].Online, hosts[3].Name = true, false, "a"
+	for want, p := range map[string]Plan{
+		"canaries/1/0: h3; hosts/1/0: a; voters/1/0: h1; away: h2": makePlan(hosts, Options{Canary: 1}),
+		"canaries/2/0: a h1; hosts/1/0: h2 h3":                     makePlan(hosts, Options{Canary: 2, Plain: true}),
+		"canaries/0/0: h3; hosts/0/0: a h1; away: h2":              makePlan(hosts, Options{Canary: 1}).LeaderOrdered(),
+	} {
+		if got := describe(p); got != want {
+			t.Errorf("got %s, want %s", got, want)
+		}
+	}
+}
+
+func TestRunStopsAfterFailedCanaries(t *testing.T) {
+	plan := makePlan([]Host{hostN(1), hostN(2)}, Options{Canary: 1})
+	for failures, want := range []string{"h1 h2 <nil>", "h1 stopped at the canaries: 1 host failed"} {
+		got := ""
+		err := plan.Run(t.Context(), nil, func(_ Phase, hosts []Host) (int, error) {
+			got += hosts[0].Name + " "
+			return failures, nil
+		})
+		if got += fmt.Sprint(err); got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}
+
 func TestPortion(t *testing.T) {
 	for text, want := range map[string]int{"5": 5, "10%": 4, "100%": 40, "1%": 1, "500": 40, "1": 1} {
 		p, err := ParsePortion(text, 1)
