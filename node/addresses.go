@@ -75,7 +75,7 @@ func (n *Node) dialRPC(as fleet.Role) func(ctx context.Context, node fleet.NodeI
 func (n *Node) Dial(ctx context.Context, p transport.Proto, as fleet.Role, node fleet.NodeID, role fleet.Role) (net.Conn, error) {
 	addrs := n.addresses(node)
 	if len(addrs) == 0 {
-		return nil, fleet.Errorf(fleet.Unavailable, "no address is known for %s", node)
+		return nil, fleet.Errorf(fleet.Unavailable, "no known address for %s", node)
 	}
 	var taken atomic.Bool // one may answer while another has
 	conn, failures := stagger.First(ctx, len(addrs), dialPatience, func(ctx context.Context, i int, _ func()) (*transport.Conn, error) {
@@ -92,7 +92,7 @@ func (n *Node) Dial(ctx context.Context, p transport.Proto, as fleet.Role, node 
 		return conn, nil
 	})
 	if conn == nil {
-		return nil, fleet.Errorf(fleet.Unavailable, "%s does not answer: %w", node, cmp.Or(errors.Join(failures...), context.Cause(ctx)))
+		return nil, fleet.Errorf(fleet.Unavailable, "%s is unreachable: %w", node, cmp.Or(errors.Join(failures...), context.Cause(ctx)))
 	}
 	return conn, nil
 }

@@ -22,7 +22,7 @@ func (n *Node) Appoint(ctx context.Context, req fleet.AppointOperatorRequest) (*
 	}
 	result := new(fleet.CreateOperatorResult)
 	if err := json.Unmarshal(answer, result); err != nil {
-		return nil, fmt.Errorf("answer of the quorum: %w", err)
+		return nil, fmt.Errorf("response from the quorum: %w", err)
 	}
 	return result, nil
 }
@@ -44,6 +44,6 @@ func (n *Node) appoint(ctx context.Context, req *rpc.AppointRequest) ([]byte, er
 		}
 		return resp.Result, nil
 	}
-	return nil, fleet.Errorf(fleet.NoQuorum, "no voter took it: %w", errors.Join(failures...)).
-		WithHint("fleet status shows whether this host reaches the quorum")
+	return nil, fleet.Errorf(fleet.NoQuorum, "no voter accepted the request: %w", errors.Join(failures...)).
+		WithHint("check whether this host can reach the quorum: fleet status")
 }

@@ -159,7 +159,7 @@ func (m *member) issuing() (*enrol.Issuing, error) {
 	store := m.fsm.Store()
 	trust, issuer := store.Trust(), m.issuer.Load()
 	if trust == nil || !trust.Issuer(issuer.Key.Public(), m.n.cfg.Now()) {
-		return nil, fleet.Errorf(fleet.Unavailable, "this host does not vote yet: its issuing key is not in trust.json")
+		return nil, fleet.Errorf(fleet.Unavailable, "this host is not a voter yet: its issuing key is not in trust.json")
 	}
 	info := store.Fleet()
 	return &enrol.Issuing{
@@ -191,7 +191,7 @@ func parseChain(ders ...[]byte) ([]*x509.Certificate, error) {
 	for i, der := range ders {
 		cert, err := x509.ParseCertificate(der)
 		if err != nil {
-			return nil, fleet.Errorf(fleet.Invalid, "a certificate cannot be read: %w", err)
+			return nil, fleet.Errorf(fleet.Invalid, "cannot parse certificate: %w", err)
 		}
 		chain[i] = cert
 	}

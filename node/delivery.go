@@ -137,7 +137,7 @@ func (m *member) report(ctx context.Context, peer identity.Peer, req *rpc.Report
 
 func (m *member) decideReport(ctx context.Context, node fleet.NodeID, req *rpc.ReportRequest) (*rpc.ReportResponse, error) {
 	if !m.quorum.Ready() {
-		return nil, fleet.Errorf(fleet.Unavailable, "%s does not lead", m.n.info.Node)
+		return nil, fleet.Errorf(fleet.Unavailable, "%s is not the leader", m.n.info.Node)
 	}
 	m.n.orders.AtResult(failpoint.Received, req.Result)
 	index, err := m.dispatch.Report(ctx, node, req.Result, req.Detail)

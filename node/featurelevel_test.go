@@ -34,7 +34,7 @@ func TestFeatureLevel(t *testing.T) {
 			b.ready(name)
 		}
 		time.Sleep(time.Minute)
-		if err := propose(); fleet.KindOf(err) != fleet.Conflict || !strings.Contains(err.Error(), "this host knows level 1") && !strings.Contains(err.Error(), "runs a release") {
+		if err := propose(); fleet.KindOf(err) != fleet.Conflict || !strings.Contains(err.Error(), "this host supports level 1") && !strings.Contains(err.Error(), "not supported by the release") {
 			t.Errorf("with all of an older release: %v, want a conflict", err)
 		}
 		update("n1")
@@ -47,7 +47,7 @@ func TestFeatureLevel(t *testing.T) {
 			b.ready("n2")
 		}
 		err := propose()
-		if fleet.KindOf(err) != fleet.Conflict || !strings.Contains(err.Error(), "n2 of the quorum runs a release that does not know it") || fleet.HintOf(err) == "" {
+		if fleet.KindOf(err) != fleet.Conflict || !strings.Contains(err.Error(), "not supported by the release on voter n2") || fleet.HintOf(err) == "" {
 			t.Errorf("with n2 of an older release: %v (hint %q), want a conflict that names it", err, fleet.HintOf(err))
 		}
 		if got := level(); got != 1 {

@@ -27,7 +27,7 @@ const (
 // left is to call done, which stops the host: who asked should hear of it first.
 func (n *Node) Leave(ctx context.Context, req fleet.LeaveRequest) (result *fleet.LeaveResult, done func(), err error) {
 	if !n.leaveMu.TryLock() {
-		return nil, nil, fleet.Errorf(fleet.Conflict, "this host is leaving already")
+		return nil, nil, fleet.Errorf(fleet.Conflict, "this host is already leaving the fleet")
 	}
 	defer n.leaveMu.Unlock()
 	if gone := n.gone.Load(); gone != nil {
@@ -37,7 +37,7 @@ func (n *Node) Leave(ctx context.Context, req fleet.LeaveRequest) (result *fleet
 		return nil, nil, raftfsm.OfTheQuorum(&fleet.Node{ID: n.info.Node, Name: n.Name()})
 	}
 	if status := n.LocalStatus(); !status.QuorumReachable {
-		return nil, nil, noFarewell(n.info.Name, 0, fleet.Errorf(fleet.NoQuorum, "no voter that knows a leader has answered lately"))
+		return nil, nil, noFarewell(n.info.Name, 0, fleet.Errorf(fleet.NoQuorum, "no recent response from a voter that has a leader"))
 	}
 	n.leaving.Store(true) // nothing is started from here on
 	defer func() {
@@ -46,8 +46,8 @@ func (n *Node) Leave(ctx context.Context, req fleet.LeaveRequest) (result *fleet
 		}
 	}()
 	if open := n.orders.Settled(); open > 0 && !req.Force {
-		return nil, nil, fleet.Errorf(fleet.Conflict, "%d of the fleet's commands run or wait on this host", open).
-			WithHint("wait for their end: fleet status shows how many there are; or cancel them: fleet leave --force")
+		return nil, nil, fleet.Errorf(fleet.Conflict, "commands are still running or queued on this host (%d)", open).
+			WithHint("wait for them to finish (fleet status shows the count), or cancel them with: fleet leave --force")
 	}
 	departing, cancel := context.WithTimeout(ctx, departTime)
 	ended, left := n.orders.Depart(departing)
@@ -80,9 +80,9 @@ func noFarewell(name string, cancelled int, err error) error {
 	if cancelled > 0 {
 		changed = fmt.Sprintf("its %d commands were cancelled, and nothing else changed", cancelled)
 	}
-	e := fleet.Errorf(fleet.KindOf(err), "this host is still of fleet %s, %s: %w", name, changed, err)
+	e := fleet.Errorf(fleet.KindOf(err), "this host is still in fleet %s, %s: %w", name, changed, err)
 	if fleet.KindOf(err) == fleet.NoQuorum {
-		return e.WithHint("only the quorum can let it go: try again when fleet status says that it is reached")
+		return e.WithHint("leaving requires a quorum: try again when fleet status shows that the quorum is reachable")
 	}
 	var said *fleet.Error
 	if errors.As(err, &said) {
@@ -117,7 +117,7 @@ func (n *Node) sayFarewell(ctx context.Context) (int64, error) {
 	if n.askIfRemoved(ctx); n.gone.Load() != nil {
 		return n.cfg.Now().UnixNano(), nil
 	}
-	return 0, fleet.Errorf(fleet.NoQuorum, "no voter let it go: %w", errors.Join(failures...))
+	return 0, fleet.Errorf(fleet.NoQuorum, "no voter accepted the request to leave: %w", errors.Join(failures...))
 }
 
 // farewell is a voter's side: a host speaks for itself alone.
@@ -127,7 +127,7 @@ func (m *member) farewell(ctx context.Context, peer identity.Peer, req *rpc.Leav
 		return nil, err
 	}
 	if l.Node != peer.Node {
-		return nil, fleet.Errorf(fleet.Denied, "%s does not speak for %s", peer.Node, l.Node)
+		return nil, fleet.Errorf(fleet.Denied, "%s cannot act on behalf of %s", peer.Node, l.Node)
 	}
 	r, err := m.control.Leave(ctx, req.Farewell)
 	if err != nil {

@@ -311,7 +311,7 @@ func newInstance() (string, error) {
 	}
 	var drawn [8]byte
 	if _, err := rand.Read(drawn[:]); err != nil {
-		return "", fmt.Errorf("name this run: %w", err)
+		return "", fmt.Errorf("generate run ID: %w", err)
 	}
 	sum := fleet.Sum([]byte(boot))
 	return hex.EncodeToString(sum[:8]) + "-" + hex.EncodeToString(drawn[:]), nil
@@ -332,7 +332,7 @@ func (n *Node) loadIdentities() error {
 	}
 	n.key = agent.Key
 	if id := fleet.NodeIDOf(agent.Key.Public()); id != n.info.Node {
-		return fleet.Errorf(fleet.Corrupt, "the agent key in %s belongs to %s, fleet.json names %s", n.dir.Path(), id, n.info.Node)
+		return fleet.Errorf(fleet.Corrupt, "the agent key in %s belongs to %s, but fleet.json specifies %s", n.dir.Path(), id, n.info.Node)
 	}
 	cert := agent.TLS()
 	n.agentTLS.Store(&cert)
@@ -438,7 +438,7 @@ func (n *Node) Stop(ctx context.Context) error {
 	case <-n.life.Done():
 		return nil
 	case <-ctx.Done():
-		return fmt.Errorf("stop: parts are still running: %w", context.Cause(ctx))
+		return fmt.Errorf("stop: some components are still running: %w", context.Cause(ctx))
 	}
 }
 

@@ -52,7 +52,7 @@ func (m *machine) refused(name string) {
 		m.b.t.Errorf("%s does not pose as a voter: the test does not reach what it is for", name)
 	}
 	_, err := m.open(name)
-	if want := "calls itself of the quorum and is not, by trust.json version"; err == nil || fleet.KindOf(err) != fleet.NoQuorum || !strings.Contains(err.Error(), want) {
+	if want := "claims to be a voter, but is not one in trust.json version"; err == nil || fleet.KindOf(err) != fleet.NoQuorum || !strings.Contains(err.Error(), want) {
 		m.b.t.Errorf("%s, which votes no more: %v; want %q", name, err, want)
 	}
 	if hint := fleet.HintOf(err); !strings.Contains(hint, "--connect IP:PORT") {

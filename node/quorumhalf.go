@@ -288,11 +288,11 @@ func (m *member) lead(ctx context.Context, genesis []byte) error {
 	defer cancel()
 	if !m.fsm.Store().Fleet().Genesis {
 		if genesis == nil {
-			return fleet.Errorf(fleet.Corrupt, "this host leads a quorum without a fleet in its log, and has no genesis to found one")
+			return fleet.Errorf(fleet.Corrupt, "this host is the leader, but its log contains no fleet and it has no genesis to create one")
 		}
 		a, err := m.control.Propose(ctx, &entry.Genesis{Payload: genesis})
 		if err = errors.Join(err, a.Err); err != nil {
-			return fmt.Errorf("found the fleet: %w", err)
+			return fmt.Errorf("create the fleet: %w", err)
 		}
 		m.n.log.Info("fleet founded", "fleet", m.n.info.Name)
 	}

@@ -255,7 +255,7 @@ func (n *Node) candidate(newIssuer bool) ([]byte, error) {
 	name := enrol.Issuer
 	if newIssuer {
 		if n.member.Load() == nil {
-			return nil, fleet.Errorf(fleet.Conflict, "%s issues nothing: it is not of the quorum", n.Name())
+			return nil, fleet.Errorf(fleet.Conflict, "%s has no issuing key: it is not a voter", n.Name())
 		}
 		name = enrol.NextIssuer
 	}
@@ -306,7 +306,7 @@ func (n *Node) installQuorum(_ context.Context, req *rpc.InstallQuorumRequest) e
 	}
 	m := n.member.Load()
 	if m != nil && m.ending.Load() {
-		return fleet.Errorf(fleet.Unavailable, "%s is just leaving the quorum, and its keys with it", n.Name()).WithHint("run the command again")
+		return fleet.Errorf(fleet.Unavailable, "%s is leaving the quorum and removing its voter keys", n.Name()).WithHint("run the command again")
 	}
 	if m == nil && !n.cfg.Memory {
 		if err := quorum.Create(n.dir.File("quorum"), false, n.info.Node); err != nil && fleet.KindOf(err) != fleet.Conflict {
@@ -365,5 +365,5 @@ func (n *Node) issuerOf(der []byte, now time.Time) (name string, err error) {
 			}
 		}
 	}
-	return "", fleet.Errorf(fleet.Invalid, "the issuing certificate is for no key of this host")
+	return "", fleet.Errorf(fleet.Invalid, "the issuing certificate does not match any key on this host")
 }

@@ -336,7 +336,7 @@ func TestQuorumChangeIsRefused(t *testing.T) {
 		req := b.removeVoters(c, others[2], others[3])
 		before := b.trust(c).Version
 		_, err := b.change(c, req)
-		if fleet.KindOf(err) != fleet.Conflict || !strings.Contains(err.Error(), "voters would answer") || !strings.Contains(fleet.HintOf(err), "--force") {
+		if fleet.KindOf(err) != fleet.Conflict || !strings.Contains(err.Error(), "voters would be reachable") || !strings.Contains(fleet.HintOf(err), "--force") {
 			t.Errorf("removing two of the three that answer: %v", err)
 		}
 		if v := b.trust(c).Version; v != before {
@@ -601,21 +601,21 @@ func TestQuorumRecoverRefuses(t *testing.T) {
 			}
 		}
 		b.crash("n4")
-		refused("n4", "this host is no voter")
+		refused("n4", "this host is not a voter")
 		b.crash("n3")
-		refused("n3", "there is a quorum: n1, n2 of the 3 voters run")
+		refused("n3", "still has a quorum: this host and n1, n2 form a majority of the 3 voters")
 		b.crash("n2")
-		refused("n2", "there is a quorum: n1 of the 3 voters run")
+		refused("n2", "still has a quorum: this host and n1 form a majority of the 3 voters")
 		b.crash("n1")
 		b.skew("n1", -time.Hour)
-		refused("n1", "this host's clock says")
+		refused("n1", "this host's clock shows")
 		b.skew("n1", 0)
 		before, err := b.recover("n1", false)
 		if err != nil {
 			t.Fatal(err)
 		}
 		// The same again, from another one that does not know of the first.
-		refused("n2", "this host is behind")
+		refused("n2", "this host is out of date")
 		again, err := b.recover("n1", false) // cut short after it was done, as far as its caller knows
 		if err != nil || again.Epoch != before.Epoch+1 {
 			t.Errorf("the same host again: %+v, %v", again, err)

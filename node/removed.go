@@ -116,7 +116,7 @@ func (n *Node) askIfRemoved(ctx context.Context) {
 func (n *Node) askDoor(ctx context.Context, voter fleet.NodeID) (identity.Peer, *enrol.Renewal, error) {
 	addrs := n.addresses(voter)
 	if len(addrs) == 0 {
-		return identity.Peer{}, nil, fleet.Errorf(fleet.Unavailable, "no address is known for %s", voter)
+		return identity.Peer{}, nil, fleet.Errorf(fleet.Unavailable, "no known address for %s", voter)
 	}
 	r := &enrol.Rejoiner{Dir: n.dir, Info: n.info, Key: n.key, Now: n.cfg.Now, Dial: n.cfg.Dial}
 	who, got, err := r.Ask(ctx, addrs[:1])
@@ -151,7 +151,7 @@ func (m *member) rejoin(ctx context.Context, request []byte) (*fleet.Node, error
 		return nil, err
 	}
 	if p.Fleet != m.n.info.Fleet {
-		return nil, fleet.Errorf(fleet.Unauthenticated, "the host is of fleet %s, this is fleet %s", p.Fleet, m.n.info.Fleet)
+		return nil, fleet.Errorf(fleet.Unauthenticated, "the host belongs to fleet %s, but this is fleet %s", p.Fleet, m.n.info.Fleet)
 	}
 	id := fleet.NodeIDOf(p.Key)
 	if err := m.refuseRemoved(id); err != nil {

@@ -106,7 +106,7 @@ func peerOf(c net.Conn) (identity.Peer, bool) {
 func (n *Node) memberFor(peer identity.Peer) (*member, error) {
 	m := n.member.Load()
 	if m == nil {
-		return nil, fleet.CodeErrorf(fleet.Unavailable, fleet.CodeNotOfQuorum, "%s is not a host of the quorum", n.info.Node)
+		return nil, fleet.CodeErrorf(fleet.Unavailable, fleet.CodeNotOfQuorum, "%s is not a voter", n.info.Node)
 	}
 	if peer.Role == fleet.RoleQuorum && !m.admitRaft(peer, n.trust.Load()) {
 		return nil, fleet.CodeErrorf(fleet.Denied, fleet.CodeNotOfQuorum, "%s is not in this fleet's quorum", peer.Node)
@@ -147,7 +147,7 @@ func (n *Node) getBlob(_ context.Context, _ identity.Peer, head []byte, _ io.Rea
 // joinServer answers joiners: a quorum host enrols them, any other host says
 // where the quorum is.
 func (n *Node) joinServer() *enrol.Server {
-	outside := fleet.Errorf(fleet.Unavailable, "this host is not of the quorum")
+	outside := fleet.Errorf(fleet.Unavailable, "this host is not a voter")
 	ifMember := func(decide func(*member, context.Context, []byte) (*fleet.Node, error)) func(context.Context, []byte) (*fleet.Node, error) {
 		return func(ctx context.Context, request []byte) (*fleet.Node, error) {
 			if m := n.member.Load(); m != nil {

@@ -20,7 +20,7 @@ func createActivation(s *step, e *entry.CreateActivation, op *fleet.Operator) (s
 		return "", err
 	}
 	if s.Activation(a.ID) != nil || s.Request(entry.KindCreateActivation, e.ID) != nil {
-		return "", fleet.Errorf(fleet.Conflict, "an activation %s existed already", a.ID)
+		return "", fleet.Errorf(fleet.Conflict, "activation ID %s was already used", a.ID)
 	}
 	s.PutActivation(a)
 	s.keep(entry.KindCreateActivation, e.ID, &e.Authority)
@@ -70,6 +70,6 @@ func deleteActivation(s *step, e *entry.DeleteActivation, _ *fleet.Operator) (st
 func answerActivationID(_ *step, id string) any { return fleet.ActivationID(id) }
 
 func noActivation(code string, id fleet.ActivationID) error {
-	return fleet.CodeErrorf(fleet.NotFound, code, "there is no activation %s in this fleet", id).
-		WithHint("it may have been deleted; see: fleet activation ls")
+	return fleet.CodeErrorf(fleet.NotFound, code, "activation %s not found", id).
+		WithHint("it may have been deleted; list them with: fleet activation ls")
 }

@@ -48,7 +48,7 @@ func authorize(v state.View, find func(fleet.OperatorName, fleet.KeyID) (*fleet.
 	}
 	p, err := identity.ParseProof(proof)
 	if err != nil {
-		return refuse("the proof cannot be read: %w", err)
+		return refuse("cannot parse the proof: %w", err)
 	}
 	if id := v.Fleet().ID; p.Fleet != id {
 		return refuse("the proof is for fleet %s, this is fleet %s", p.Fleet, id)
@@ -57,7 +57,7 @@ func authorize(v state.View, find func(fleet.OperatorName, fleet.KeyID) (*fleet.
 		return refuse("the proof is for %s, not for %s", p.Operation, operation)
 	}
 	if p.Body != fleet.Sum(request) {
-		return refuse("the request is not the one that was signed")
+		return refuse("the request does not match its signature")
 	}
 	op, err := find(p.Operator, p.Key)
 	if err != nil {
@@ -65,7 +65,7 @@ func authorize(v state.View, find func(fleet.OperatorName, fleet.KeyID) (*fleet.
 	}
 	i := slices.IndexFunc(op.Keys, func(k fleet.PublicKey) bool { return k.ID() == p.Key })
 	if i < 0 {
-		return refuse("key %s is not one of operator %q", p.Key, p.Operator)
+		return refuse("key %s does not belong to operator %q", p.Key, p.Operator)
 	}
 	if err := p.Verify(op.Keys[i]); err != nil {
 		return nil, nil, err
@@ -74,7 +74,7 @@ func authorize(v state.View, find func(fleet.OperatorName, fleet.KeyID) (*fleet.
 		return nil, nil, err
 	}
 	if op.Over(stamp) {
-		return refuse("the rights of operator %q ended at %s", op.Name, formatTime(op.Until))
+		return refuse("the permissions of operator %q expired at %s", op.Name, formatTime(op.Until))
 	}
 	if !may(op, operation, level, request) {
 		return nil, nil, fleet.CodeErrorf(fleet.Denied, "AccessDeniedException", "operator %q may not %s", op.Name, operation)
@@ -100,14 +100,14 @@ func may(op *fleet.Operator, operation string, level uint32, request []byte) boo
 // checkLifetime accepts a proof that has not ended at stamp and does not last
 // longer than proofs may.
 func checkLifetime(notAfter, stamp int64) error {
-	const clock = "compare the clock of the machine that signed with that of the fleet"
+	const clock = "compare the signing machine's clock with fleet time"
 	if notAfter < stamp {
-		return fleet.Errorf(fleet.Expired, "the signed request ended at %s, and the fleet's time is %s",
+		return fleet.Errorf(fleet.Expired, "the signed request expired at %s; fleet time is %s",
 			formatTime(notAfter), formatTime(stamp)).WithHint(clock)
 	}
 	// notAfter is foreign and may be any number; stamp is not.
 	if notAfter > stamp+int64(identity.ProofLifetime) {
-		return fleet.Errorf(fleet.Expired, "the signed request lasts until %s, more than %s after the fleet's time %s",
+		return fleet.Errorf(fleet.Expired, "the signed request is valid until %s, more than %s after fleet time %s",
 			formatTime(notAfter), identity.ProofLifetime, formatTime(stamp)).WithHint(clock)
 	}
 	return nil

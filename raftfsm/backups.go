@@ -16,7 +16,7 @@ const opCreateBackup = "CreateBackup"
 // schedule gives that to whom it is encrypted to, every night.
 func mayBackUp(op *fleet.Operator) error {
 	if word, ok := lacks(op, []string{entry.KindScheduleBackup.Operation(), opCreateBackup}); ok {
-		return fleet.CodeErrorf(fleet.Denied, "AccessDeniedException", "operator %q may not %s, which scheduled backups need", op.Name, word)
+		return fleet.CodeErrorf(fleet.Denied, "AccessDeniedException", "operator %q may not %s, which scheduled backups require", op.Name, word)
 	}
 	return nil
 }
@@ -29,7 +29,7 @@ func scheduleBackup(s *step, e *entry.ScheduleBackup, op *fleet.Operator) (strin
 	known := s.BackupSchedule(fleet.ScheduleName(req.Name))
 	if req.Remove {
 		if known == nil {
-			return "", fleet.Errorf(fleet.NotFound, "there is no schedule %q", req.Name).WithHint("see which there are: fleet backup schedule ls")
+			return "", fleet.Errorf(fleet.NotFound, "backup schedule %q not found", req.Name).WithHint("list them with: fleet backup schedule ls")
 		}
 		s.DeleteBackupSchedule(known)
 		if r := s.Request(entry.KindScheduleBackup, req.Name); r != nil {
@@ -41,8 +41,8 @@ func scheduleBackup(s *step, e *entry.ScheduleBackup, op *fleet.Operator) (strin
 		return "", err
 	}
 	if known == nil && len(s.BackupSchedules()) >= entry.MaxBackupSchedules {
-		return "", fleet.Errorf(fleet.TooLarge, "this fleet has %d schedules of backups, which is the limit", entry.MaxBackupSchedules).
-			WithHint("end one: fleet backup schedule rm NAME")
+		return "", fleet.Errorf(fleet.TooLarge, "the fleet has reached the limit of %d backup schedules", entry.MaxBackupSchedules).
+			WithHint("remove one with: fleet backup schedule rm NAME")
 	}
 	s.PutBackupSchedule(newSchedule(req, op.Name, s.stamp))
 	s.keep(entry.KindScheduleBackup, req.Name, &e.Authority)

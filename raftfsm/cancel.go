@@ -56,8 +56,8 @@ func cancelCommand(s *step, e *entry.CancelCommand, by *fleet.Operator) (string,
 // mayCancel accepts an operator who may cancel commands, or sent this one.
 func mayCancel(by *fleet.Operator, c *fleet.Command) error {
 	if _, without := lacks(by, []string{entry.KindCancelCommand.Operation()}); without && c.Operator != by.Name {
-		return fleet.CodeErrorf(fleet.Denied, "AccessDeniedException", "operator %q may cancel his own commands, and %s is of %q", by.Name, c.ID, c.Operator).
-			WithHint("ask an operator who may for the permission CancelCommand")
+		return fleet.CodeErrorf(fleet.Denied, "AccessDeniedException", "operator %q may only cancel their own commands, and %s was sent by %q", by.Name, c.ID, c.Operator).
+			WithHint("ask an authorized operator to grant you the CancelCommand permission")
 	}
 	return nil
 }
@@ -71,8 +71,8 @@ func cancelScope(c *fleet.Command, req *entry.CancelCommandV1) (func(index uint3
 	for _, id := range req.InstanceIds {
 		index, ok := state.TargetIndex(c, fleet.NodeID(id))
 		if !ok {
-			return nil, fleet.CodeErrorf(fleet.Invalid, "InvalidInstanceId", "node %s is not a target of command %s", id, c.ID).
-				WithHint("see its targets with: fleet command show %s", c.ID)
+			return nil, fleet.CodeErrorf(fleet.Invalid, "InvalidInstanceId", "host %s is not a target of command %s", id, c.ID).
+				WithHint("list its targets with: fleet command show %s", c.ID)
 		}
 		named[index] = true
 	}

@@ -345,7 +345,7 @@ func TestForgedCancelSnapshots(t *testing.T) {
 		"one that is not cancelled any more": {row(0, fleet.Pending), "not what was signed"},
 		"one that runs on":                   {row(0, fleet.InProgress), "not what was signed"},
 		"a cancel of another command":        {other, "is kept as"},
-		"a cancel of more":                   {forged, "not the one that was signed"},
+		"a cancel of more":                   {forged, "does not match its signature"},
 		"a cancel twice":                     {add(tableRequests, signed), "twice"},
 		"a cancel before the command": {edit(t, tableRequests, func(r *state.Request) bool {
 			if r.Kind == entry.KindCancelCommand {

@@ -28,7 +28,7 @@ func sendCommand(s *step, e *entry.SendCommand, op *fleet.Operator) (string, err
 		return "", err
 	}
 	if s.Command(fleet.CommandID(e.ID)) != nil {
-		return "", fleet.Errorf(fleet.Conflict, "a command %s exists already", e.ID)
+		return "", fleet.Errorf(fleet.Conflict, "command %s already exists", e.ID)
 	}
 	c, err := newCommand(e, req, op.Name, s.stamp, targets)
 	if err != nil {
@@ -103,7 +103,7 @@ func mint(s *step, e *entry.Mint) (any, error) {
 	}
 	switch {
 	case !c.Open():
-		return nil, fleet.Errorf(fleet.Conflict, "command %s has ended", c.ID)
+		return nil, fleet.Errorf(fleet.Conflict, "command %s has finished", c.ID)
 	case c.Cancelled():
 		return nil, fleet.Errorf(fleet.Conflict, "command %s is cancelled", c.ID)
 	case e.N != c.Mint.N+1:

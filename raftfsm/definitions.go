@@ -42,7 +42,7 @@ func define(s *step, e *entry.Define, op *fleet.Operator) (string, error) {
 	s.DropUnreferred(s.index)
 	s.PruneRemovals(s.stamp-int64(entry.KeptRemoval), pruned) // after the items, which expect what their writer read
 	if n := s.DefinedBytes(); n > entry.MaxDefined && n > before && !removes {
-		return "", fleet.Errorf(fleet.TooLarge, "definitions take %d MiB of the %d that there are in a fleet", before>>20, entry.MaxDefined>>20).
+		return "", fleet.Errorf(fleet.TooLarge, "documents and parameters use %d MiB of the fleet's %d MiB limit", before>>20, entry.MaxDefined>>20).
 			WithHint(entry.DefinedRemedy)
 	}
 	return e.Type, nil
@@ -64,7 +64,7 @@ func checkContents(req *entry.DefineV1, contents [][]byte) error {
 		got = append(got, fleet.Sum(b))
 	}
 	if !slices.Equal(want, got) {
-		return fleet.Errorf(fleet.Invalid, "the contents are not those that were signed")
+		return fleet.Errorf(fleet.Invalid, "the contents do not match the signed request")
 	}
 	return nil
 }
@@ -78,11 +78,11 @@ func (s *step) defined(typ string, item *entry.DefineItemV1, op fleet.OperatorNa
 		newest, gone = old.Newest().N, old.Newest().Removed
 	}
 	if item.Expect != newest {
-		return nil, fleet.Errorf(fleet.Conflict, "%s %s was changed: its newest version is %d, not %d", noun, item.Name, newest, item.Expect).
-			WithHint("look at it, then do it again")
+		return nil, fleet.Errorf(fleet.Conflict, "%s %s has changed: its latest version is %d, not %d", noun, item.Name, newest, item.Expect).
+			WithHint("review the change, then try again")
 	}
 	if gone && item.SHA256 == "" {
-		return nil, fleet.Errorf(fleet.NotFound, "there is no %s %s", noun, item.Name)
+		return nil, fleet.Errorf(fleet.NotFound, "%s %s not found", noun, item.Name)
 	}
 	v := fleet.DefinitionVersion{
 		N: item.Next(), Removed: item.Remove, Content: item.Digest(), Attributes: item.Attributes, Operator: op, Stamp: s.stamp, Index: s.index,
@@ -100,7 +100,7 @@ func (s *step) defined(typ string, item *entry.DefineItemV1, op fleet.OperatorNa
 	for _, l := range item.Labels {
 		if at := d.Labelled(l.Label); at != l.From {
 			return nil, fleet.Errorf(fleet.Conflict, "the label %s of %s %s is on version %d, not %d", l.Label, noun, item.Name, at, l.From).
-				WithHint("look at it, then do it again")
+				WithHint("review the change, then try again")
 		}
 		if l.To != 0 && d.Version(l.To) == nil {
 			return nil, fleet.Errorf(fleet.NotFound, "%s %s has no version %d", noun, item.Name, l.To)
@@ -129,13 +129,13 @@ func (s *step) checkUses(req *entry.SendCommandV1) error {
 	if s.Features() < entry.KindDefine.Level() {
 		switch {
 		case len(req.Uses) > 0:
-			return fleet.Errorf(fleet.Unavailable, "not every host of the quorum knows documents of one's own yet")
+			return fleet.Errorf(fleet.Unavailable, "not all voters support custom documents yet")
 		case req.DeliverSeconds != 0:
-			return fleet.Errorf(fleet.Unavailable, "not every host of the quorum knows less than %d seconds to reach a host yet", entry.MinTimeoutSeconds)
+			return fleet.Errorf(fleet.Unavailable, "not all voters support a delivery timeout under %d seconds yet", entry.MinTimeoutSeconds)
 		case req.InstanceName != "":
-			return fleet.Errorf(fleet.Unavailable, "not every host of the quorum knows sessions yet").WithHint("upgrade them: fleet upgrade --help")
+			return fleet.Errorf(fleet.Unavailable, "not all voters support sessions yet").WithHint("upgrade them: fleet upgrade --help")
 		case req.Level() > entry.BaseLevel:
-			return fleet.Errorf(fleet.Unavailable, "not every host of the quorum takes %q for the name of a user yet", req.RunAs)
+			return fleet.Errorf(fleet.Unavailable, "not all voters accept %q as a user name yet", req.RunAs)
 		}
 		return nil
 	}
@@ -149,14 +149,14 @@ func (s *step) checkUses(req *entry.SendCommandV1) error {
 			return err
 		}
 		if v.N != u.Version || v.Content != u.Digest() {
-			return fleet.Errorf(fleet.Conflict, "%s %s is of version %d now, and the command was signed for another or for another content",
+			return fleet.Errorf(fleet.Conflict, "%s %s is now at version %d, but the command was signed for a different version or content",
 				state.DefinitionNoun(u.Type), u.Name, v.N).WithHint("send it again")
 		}
 		named = named || u.Type == entry.DocumentType && u.Name == req.DocumentName && req.DocumentVersion == fmt.Sprint(u.Version) &&
 			u.SHA256 == req.DocumentHash
 	}
 	if !named {
-		return fleet.CodeErrorf(fleet.Invalid, "InvalidDocument", "the request does not say which version of document %s it is for", req.DocumentName)
+		return fleet.CodeErrorf(fleet.Invalid, "InvalidDocument", "the request does not specify a version of document %s", req.DocumentName)
 	}
 	return nil
 }

@@ -46,8 +46,8 @@ func gossipKey(s *step, e *entry.GossipKey) (any, error) {
 		made := state.GossipKey{N: have.Keys[0].N + 1, Key: e.Key, Made: s.stamp}
 		next.Keys, next.Index = []state.GossipKey{have.Keys[0], made}, s.index
 	case e.Step == entry.GossipKeyMade:
-		return nil, fleet.Errorf(fleet.Conflict, "a rotation of the gossip key is under way").
-			WithHint("see how far it is: fleet gossip-key status")
+		return nil, fleet.Errorf(fleet.Conflict, "a gossip key rotation is already in progress").
+			WithHint("check its progress with: fleet gossip-key status")
 	case e.Step == entry.GossipKeyUsed && have.Spreading():
 		next.Keys = []state.GossipKey{have.Keys[1], have.Keys[0]}
 	case e.Step == entry.GossipKeyDropped && have.Retiring():

@@ -95,7 +95,7 @@ func TestLeaveRefused(t *testing.T) {
 			return resigned(w, 1, key('A', 1), identity.UseLeave, func(b []byte) []byte { return bytes.Replace(b, []byte(fleetID), []byte(other), 1) })
 		}, fleet.Unauthenticated, "this is fleet"},
 		"of a host that is not enrolled": {func(w *world) *entry.Leave { return w.leave(9) }, fleet.NotFound, ""},
-		"of a voter":                     {func(w *world) *entry.Leave { return w.leave(0) }, fleet.Conflict, "is of the quorum"},
+		"of a voter":                     {func(w *world) *entry.Leave { return w.leave(0) }, fleet.Conflict, "is a voter: it cannot leave"},
 		"kept and brought later": {func(w *world) *entry.Leave {
 			e := w.leave(1)
 			w.now += int64(maxFarewellAge) + second

@@ -47,7 +47,7 @@ func (r *restorer) loadFeatures(row *featuresRow) error {
 		return errTwice
 	}
 	if row.Level <= entry.BaseLevel || row.Level > entry.MaxLevel {
-		return fmt.Errorf("it has feature level %d, this release knows %d", row.Level, entry.MaxLevel)
+		return fmt.Errorf("it has feature level %d, this release supports %d", row.Level, entry.MaxLevel)
 	}
 	r.step.SetFeatures(row.Level)
 	return nil

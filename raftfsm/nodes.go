@@ -36,8 +36,8 @@ func enrol(s *step, e *entry.Enrol) (any, error) {
 		return nil, err
 	}
 	if s.Node(id) != nil {
-		return nil, fleet.Errorf(fleet.Conflict, "node %s is enrolled with another key", id).
-			WithHint("remove this host's data directory and join again: it will make another key")
+		return nil, fleet.Errorf(fleet.Conflict, "host %s is enrolled with a different key", id).
+			WithHint("remove this host's data directory and join again to generate a new key")
 	}
 	a := s.Activation(p.Activation)
 	if a == nil {
@@ -47,12 +47,12 @@ func enrol(s *step, e *entry.Enrol) (any, error) {
 		return nil, err
 	}
 	if s.stamp >= a.Expires {
-		return nil, fleet.CodeErrorf(fleet.Expired, "InvalidActivation", "activation %s expired at %s; the fleet's time is %s",
-			a.ID, formatTime(a.Expires), formatTime(s.stamp)).WithHint("make another with: fleet activation create")
+		return nil, fleet.CodeErrorf(fleet.Expired, "InvalidActivation", "activation %s expired at %s; fleet time is %s",
+			a.ID, formatTime(a.Expires), formatTime(s.stamp)).WithHint("create another with: fleet activation create")
 	}
 	if a.Used >= a.Limit {
-		return nil, fleet.CodeErrorf(fleet.Throttled, "InvalidActivation", "activation %s is spent: %d of %d hosts enrolled with it",
-			a.ID, a.Used, a.Limit).WithHint("make another with: fleet activation create --limit N")
+		return nil, fleet.CodeErrorf(fleet.Throttled, "InvalidActivation", "activation %s has reached its limit: %d of %d hosts enrolled",
+			a.ID, a.Used, a.Limit).WithHint("create another with: fleet activation create --limit N")
 	}
 	used := *a
 	used.Used++
@@ -131,7 +131,7 @@ func addTags(s *step, e *entry.AddTags, _ *fleet.Operator) (string, error) {
 			labels[t.Key] = t.Value
 		}
 		if len(labels) > entry.MaxLabels {
-			return fleet.CodeErrorf(fleet.Invalid, "TooManyTagsError", "node %s would have %d labels, over the limit of %d",
+			return fleet.CodeErrorf(fleet.Invalid, "TooManyTagsError", "host %s would have %d labels, exceeding the limit of %d",
 				req.ResourceId, len(labels), entry.MaxLabels)
 		}
 		return nil
@@ -158,7 +158,7 @@ func (s *step) relabel(id string, change func(labels map[string]string) error) (
 		if r := s.Removal(fleet.NodeID(id)); r != nil {
 			return "", fleet.CodeErrorf(fleet.NotFound, "InvalidResourceId", "%s", state.RemovedText(r))
 		}
-		return "", fleet.CodeErrorf(fleet.NotFound, "InvalidResourceId", "node %s is not enrolled in this fleet", id)
+		return "", fleet.CodeErrorf(fleet.NotFound, "InvalidResourceId", "host %s is not enrolled in this fleet", id)
 	}
 	changed := *n
 	changed.Labels = maps.Clone(n.Labels)

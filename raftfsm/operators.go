@@ -38,24 +38,24 @@ func (s *step) newOperator(req *entry.CreateOperatorV1, until int64, by *fleet.O
 		if s.Features() >= repeatable && slices.Equal(o.Keys, []fleet.PublicKey{key}) && sameWords(o.May, req.May) && o.Until == until {
 			return req.Name, nil
 		}
-		return "", fleet.Errorf(fleet.Conflict, "there is an operator %q already, with another key or other rights", name).
-			WithHint("fleet operator ls shows them; change his rights: fleet operator put %s; or end them first: fleet operator rm %s", name, name)
+		return "", fleet.Errorf(fleet.Conflict, "operator %q already exists with a different key or permissions", name).
+			WithHint("list operators with fleet operator ls; change the permissions with fleet operator put %s, or revoke them first with fleet operator rm %s", name, name)
 	}
 	all := s.Operators()
 	if len(all) >= entry.MaxOperators {
-		return "", fleet.Errorf(fleet.TooLarge, "this fleet has %d operators, which is the limit", entry.MaxOperators).
-			WithHint("end one's rights first: fleet operator rm NAME")
+		return "", fleet.Errorf(fleet.TooLarge, "the fleet has reached the limit of %d operators", entry.MaxOperators).
+			WithHint("revoke one first with: fleet operator rm NAME")
 	}
 	for _, o := range all {
 		if slices.Contains(o.Keys, key) {
-			return "", fleet.Errorf(fleet.Conflict, "the key is that of operator %q already", o.Name).
-				WithHint("each operator has a key of his own: make another")
+			return "", fleet.Errorf(fleet.Conflict, "the key already belongs to operator %q", o.Name).
+				WithHint("each operator needs their own key: generate a new one")
 		}
 	}
 	for _, o := range s.FormerOperators() {
 		if slices.Contains(o.Keys, key) {
-			return "", fleet.Errorf(fleet.Conflict, "the key was that of operator %q, whose rights ended at %s", o.Name, formatTime(o.Ended)).
-				WithHint("a key that was revoked does not come back: make another")
+			return "", fleet.Errorf(fleet.Conflict, "the key belonged to operator %q, who was revoked at %s", o.Name, formatTime(o.Ended)).
+				WithHint("a revoked key cannot be reused: generate a new one")
 		}
 	}
 	s.PutOperator(&fleet.Operator{Name: name, Keys: []fleet.PublicKey{key}, May: req.May, Created: s.stamp, Until: until})
@@ -67,14 +67,14 @@ func (s *step) newOperator(req *entry.CreateOperatorV1, until int64, by *fleet.O
 // them.
 func (s *step) mayGrant(by *fleet.Operator, may []string, until int64) error {
 	if word, ok := lacks(by, may); ok {
-		return fleet.CodeErrorf(fleet.Denied, "AccessDeniedException", "operator %q may not grant %q: he may not do it himself", by.Name, word)
+		return fleet.CodeErrorf(fleet.Denied, "AccessDeniedException", "operator %q may not grant %q without having that permission", by.Name, word)
 	}
 	if by.Until != 0 && (until == 0 || until > by.Until) {
-		return fleet.CodeErrorf(fleet.Denied, "AccessDeniedException", "operator %q may grant nothing for longer than his own rights last, until %s",
-			by.Name, formatTime(by.Until)).WithHint("--until %s", formatTime(by.Until))
+		return fleet.CodeErrorf(fleet.Denied, "AccessDeniedException", "operator %q may not grant permissions that outlast their own, which expire at %s",
+			by.Name, formatTime(by.Until)).WithHint("use --until %s", formatTime(by.Until))
 	}
 	if until != 0 && until <= s.stamp {
-		return fleet.Errorf(fleet.Invalid, "the end of the rights, %s, has passed", formatTime(until))
+		return fleet.Errorf(fleet.Invalid, "the expiry time %s is in the past", formatTime(until))
 	}
 	return nil
 }
@@ -129,7 +129,7 @@ func answerOperator(s *step, name string) any {
 func mayChange(by, o *fleet.Operator) error {
 	if word, ok := lacks(by, o.May); ok && o.Name != by.Name {
 		return fleet.CodeErrorf(fleet.Denied, "AccessDeniedException",
-			"operator %q may not change or end the rights of %q, who may more than he (%q)", by.Name, o.Name, word)
+			"operator %q may not change or revoke %q, who has a permission that they lack (%q)", by.Name, o.Name, word)
 	}
 	return nil
 }
@@ -142,8 +142,8 @@ func mayAll(o *fleet.Operator) bool {
 // keepLast refuses to take the rights of the last who may everything.
 func (s *step) keepLast(o *fleet.Operator) error {
 	if mayAll(o) && !slices.ContainsFunc(s.Operators(), func(other *fleet.Operator) bool { return other.Name != o.Name && mayAll(other) }) {
-		return fleet.Errorf(fleet.Conflict, "%q is the last operator who may do everything", o.Name).
-			WithHint("make another first: fleet operator add NAME --admin --key PUBLICKEY")
+		return fleet.Errorf(fleet.Conflict, "%q is the last operator with all permissions", o.Name).
+			WithHint("add another first: fleet operator add NAME --admin --key PUBLICKEY")
 	}
 	return nil
 }
@@ -178,10 +178,10 @@ func noOperator(v state.View, name fleet.OperatorName) error {
 	former := v.FormerOperators()
 	for _, o := range slices.Backward(former) {
 		if o.Name == name {
-			return fleet.Errorf(fleet.NotFound, "the rights of operator %q ended at %s", name, formatTime(o.Ended))
+			return fleet.Errorf(fleet.NotFound, "operator %q was revoked at %s", name, formatTime(o.Ended))
 		}
 	}
-	return fleet.Errorf(fleet.NotFound, "there is no operator %q", name).WithHint("see which there are: fleet operator ls")
+	return fleet.Errorf(fleet.NotFound, "operator %q not found", name).WithHint("list them with: fleet operator ls")
 }
 
 // sameWords reports whether two rows allow the same; in neither is a word twice.

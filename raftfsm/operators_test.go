@@ -45,7 +45,7 @@ func TestOperators(t *testing.T) {
 		return &entry.CreateOperator{Authority: w.signs("bob", bobs, "CreateOperator", "", newOperator(fmt.Sprint("friend", n), n, may...))}
 	}
 	for _, may := range [][]string{{"*"}, {"SendCommand", "AddTagsToResource"}, {"DeleteOperator"}} {
-		if err := w.refused(grant(5, may...), fleet.Denied); !strings.Contains(fmt.Sprint(err), "may not do it himself") {
+		if err := w.refused(grant(5, may...), fleet.Denied); !strings.Contains(fmt.Sprint(err), "without having that permission") {
 			t.Errorf("%q: %v", may, err)
 		}
 	}
@@ -78,7 +78,7 @@ func TestOperators(t *testing.T) {
 // TestTheLastWhoMayEverythingStays whoever asks for it.
 func TestTheLastWhoMayEverythingStays(t *testing.T) {
 	w := newWorld(t)
-	if err := w.refused(w.dismiss("ada"), fleet.Conflict); !strings.Contains(fmt.Sprint(err), "the last operator who may do everything") {
+	if err := w.refused(w.dismiss("ada"), fleet.Conflict); !strings.Contains(fmt.Sprint(err), "the last operator with all permissions") {
 		t.Errorf("dismiss: %v", err)
 	}
 	w.must(w.appoint("bob", 2, "SendCommand", "DeleteOperator", "CreateOperator"))
@@ -196,7 +196,7 @@ func TestRootKeyAppoints(t *testing.T) {
 		}
 		return true
 	}))
-	if _, err := restore(forged); !strings.Contains(fmt.Sprint(err), "not the one that was signed") {
+	if _, err := restore(forged); !strings.Contains(fmt.Sprint(err), "does not match its signature") {
 		t.Errorf("a snapshot with another key for eve: %v", err)
 	}
 }
@@ -244,7 +244,7 @@ func TestRightsChange(t *testing.T) {
 	w.refused(own("bob", 0, "SendCommand", "PutOperator"), fleet.Denied)
 	w.refused(own("bob", end+second, "SendCommand", "PutOperator"), fleet.Denied)
 	w.now = end
-	if err := w.refused(send(4), fleet.Unauthenticated); !strings.Contains(fmt.Sprint(err), "ended at 2026-01-01T00:01:02Z") {
+	if err := w.refused(send(4), fleet.Unauthenticated); !strings.Contains(fmt.Sprint(err), "expired at 2026-01-01T00:01:02Z") {
 		t.Errorf("after his end: %v", err)
 	}
 	w.must(put(0, "AddTagsToResource"))
@@ -281,7 +281,7 @@ func TestOwnCommandsCanBeCancelled(t *testing.T) {
 	w.refused(cancel(1), fleet.Denied)
 	w.must(&entry.Features{Stamp: w.now, Level: ownCancels})
 	w.must(cancel(1))
-	if err := w.refused(cancel(2), fleet.Denied); !strings.Contains(fmt.Sprint(err), "his own") {
+	if err := w.refused(cancel(2), fleet.Denied); !strings.Contains(fmt.Sprint(err), "their own") {
 		t.Errorf("ada's command: %v", err)
 	}
 	if f, err := restore(snapshotOf(t, w.fsm)); err != nil || f.Hash() != w.fsm.Hash() {

@@ -37,7 +37,7 @@ func release(s *step, e *entry.Release) (any, error) {
 	concurrency := places(c)
 	switch last := e.Indexes[len(e.Indexes)-1]; {
 	case !c.Open():
-		return nil, fleet.Errorf(fleet.Conflict, "command %s has ended", c.ID)
+		return nil, fleet.Errorf(fleet.Conflict, "command %s has finished", c.ID)
 	case !c.Staged():
 		return nil, fleet.Errorf(fleet.Conflict, "command %s has no limits: nothing of it waits", c.ID)
 	case c.Stopped():

@@ -38,7 +38,7 @@ func leave(s *step, e *entry.Leave) (any, error) {
 		return nil, err
 	}
 	if l.Fleet != s.fleet {
-		return nil, fleet.Errorf(fleet.Unauthenticated, "the farewell is to fleet %s, this is fleet %s", l.Fleet, s.fleet)
+		return nil, fleet.Errorf(fleet.Unauthenticated, "the leave request is for fleet %s, but this is fleet %s", l.Fleet, s.fleet)
 	}
 	if r := s.Removal(l.Node); r != nil {
 		if err := l.Verify(r.Node.Key); err != nil {
@@ -72,8 +72,8 @@ func leave(s *step, e *entry.Leave) (any, error) {
 func checkFarewellAge(l *identity.SignedLeave, stamp int64) error {
 	at := int64(l.Epoch) * int64(time.Second)
 	if at > stamp+int64(maxFarewellAge) || at < stamp-int64(maxFarewellAge) {
-		return fleet.Errorf(fleet.Expired, "the farewell of %s was signed at %s, and the fleet's time is %s", l.Node, formatTime(at), formatTime(stamp)).
-			WithHint("set the clock of %s", l.Node)
+		return fleet.Errorf(fleet.Expired, "the leave request of %s was signed at %s, but fleet time is %s", l.Node, formatTime(at), formatTime(stamp)).
+			WithHint("set the clock on %s", l.Node)
 	}
 	return nil
 }
@@ -95,8 +95,8 @@ func (s *step) removable(id fleet.NodeID) (*fleet.Node, error) {
 
 // OfTheQuorum is the refusal to remove or replace a host that decides.
 func OfTheQuorum(n *fleet.Node) error {
-	return fleet.Errorf(fleet.Conflict, "%s (%s) is of the quorum: it cannot leave the fleet, be removed or be replaced", n.Name, n.ID).
-		WithHint("take it out of the quorum first: fleet quorum remove or replace, with the root key")
+	return fleet.Errorf(fleet.Conflict, "%s (%s) is a voter: it cannot leave the fleet, be removed or be replaced", n.Name, n.ID).
+		WithHint("remove it from the quorum first with fleet quorum remove or fleet quorum replace (requires the root key)")
 }
 
 func votes(t *identity.Trust, id fleet.NodeID) bool {

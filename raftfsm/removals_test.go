@@ -113,14 +113,14 @@ func TestARemovalEndsACommand(t *testing.T) {
 func TestVotersAreNotRemoved(t *testing.T) {
 	w := newWorld(t)
 	w.hosts(4)
-	if err := w.refused(w.remove(0), fleet.Conflict); !strings.Contains(fmt.Sprint(err), "is of the quorum") {
+	if err := w.refused(w.remove(0), fleet.Conflict); !strings.Contains(fmt.Sprint(err), "is a voter: it cannot leave") {
 		t.Errorf("remove: %v", err)
 	}
 	w.must(&entry.Trust{Stamp: w.now, Trust: trustJSON(t, rootKey, 2, 0, 3)})
 	w.refused(w.remove(2), fleet.Conflict)
 	w.must(w.remove(3))
 	late := &entry.Trust{Stamp: w.now, Trust: trustJSON(t, rootKey, 3, 0, 5)}
-	if err := w.refused(late, fleet.Conflict); !strings.Contains(fmt.Sprint(err), "names a voter that is gone") {
+	if err := w.refused(late, fleet.Conflict); !strings.Contains(fmt.Sprint(err), "lists a voter that is no longer in the fleet") {
 		t.Errorf("trust: %v", err)
 	}
 }

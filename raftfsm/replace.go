@@ -20,7 +20,7 @@ import (
 func mayReplace(op *fleet.Operator) error {
 	if word, ok := lacks(op, []string{entry.KindRemoveNode.Operation()}); ok {
 		return fleet.CodeErrorf(fleet.Denied, "AccessDeniedException",
-			"operator %q may not %s, and an activation that replaces a host removes it", op.Name, word)
+			"operator %q may not %s, which is required for an activation that replaces a host", op.Name, word)
 	}
 	return nil
 }
@@ -39,8 +39,8 @@ func (s *step) replaceable(op *fleet.Operator, id fleet.NodeID) error {
 // use, and in them the host can have gone, or its operator.
 func (s *step) replace(a *fleet.Activation, n *fleet.Node) error {
 	if r := s.Removal(a.Replaces); r != nil {
-		return fleet.CodeErrorf(fleet.Conflict, "InvalidActivation", "activation %s replaces a host that is gone: %s", a.ID, state.RemovedText(r)).
-			WithHint("join with an activation of its own: fleet activation create")
+		return fleet.CodeErrorf(fleet.Conflict, "InvalidActivation", "activation %s replaces a host that is no longer in the fleet: %s", a.ID, state.RemovedText(r)).
+			WithHint("join with a new activation: fleet activation create")
 	}
 	old, err := s.removable(a.Replaces)
 	if err != nil {
@@ -67,8 +67,8 @@ func (s *step) stillMayReplace(a *fleet.Activation) error {
 	}
 	op := s.OperatorByKey(p.Key)
 	if op == nil || op.Name != a.Operator || op.Over(s.stamp) {
-		return fleet.CodeErrorf(fleet.Denied, "InvalidActivation", "activation %s replaces a host, and operator %q, who made it, has no rights any more",
-			a.ID, a.Operator).WithHint("ask another operator for one: fleet activation create --replaces %s", a.Replaces)
+		return fleet.CodeErrorf(fleet.Denied, "InvalidActivation", "activation %s replaces a host, but its creator, operator %q, no longer has any permissions",
+			a.ID, a.Operator).WithHint("ask another operator to create one: fleet activation create --replaces %s", a.Replaces)
 	}
 	return mayReplace(op)
 }

@@ -118,12 +118,12 @@ func TestReplacingActivationIsRefused(t *testing.T) {
 		kind fleet.Kind
 		want string
 	}{
-		"for two hosts":  {func(r *entry.CreateActivationV1) { r.RegistrationLimit = 2 }, fleet.Invalid, "one host takes the place of one"},
-		"with labels":    {func(r *entry.CreateActivationV1) { r.Tags = []entry.Tag{{Key: "a", Value: "b"}} }, fleet.Invalid, "Replaces excludes"},
-		"with a name":    {func(r *entry.CreateActivationV1) { r.DefaultInstanceName = "web" }, fleet.Invalid, "Replaces excludes"},
+		"for two hosts":  {func(r *entry.CreateActivationV1) { r.RegistrationLimit = 2 }, fleet.Invalid, "must be 1 with Replaces"},
+		"with labels":    {func(r *entry.CreateActivationV1) { r.Tags = []entry.Tag{{Key: "a", Value: "b"}} }, fleet.Invalid, "Replaces cannot be combined"},
+		"with a name":    {func(r *entry.CreateActivationV1) { r.DefaultInstanceName = "web" }, fleet.Invalid, "Replaces cannot be combined"},
 		"no ID":          {func(r *entry.CreateActivationV1) { r.Replaces = "web7" }, fleet.Invalid, "web7"},
-		"of nobody":      {func(r *entry.CreateActivationV1) { r.Replaces = string(nodeID(9)) }, fleet.NotFound, "no node"},
-		"of a voter":     {func(r *entry.CreateActivationV1) { r.Replaces = string(nodeID(0)) }, fleet.Conflict, "is of the quorum"},
+		"of nobody":      {func(r *entry.CreateActivationV1) { r.Replaces = string(nodeID(9)) }, fleet.NotFound, "is not enrolled"},
+		"of a voter":     {func(r *entry.CreateActivationV1) { r.Replaces = string(nodeID(0)) }, fleet.Conflict, "is a voter: it cannot leave"},
 		"of one removed": {func(r *entry.CreateActivationV1) { r.Replaces = string(nodeID(2)) }, fleet.NotFound, "was removed from the fleet"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -160,7 +160,7 @@ func TestReplaceNeedsBothRights(t *testing.T) {
 	w.refused(forged, fleet.Unauthenticated)
 	// The right ends with who had it.
 	w.must(w.dismiss("eve"))
-	if err := w.refused(w.join(2, 10), fleet.Denied); !strings.Contains(fmt.Sprint(err), "has no rights any more") {
+	if err := w.refused(w.join(2, 10), fleet.Denied); !strings.Contains(fmt.Sprint(err), "no longer has any permissions") {
 		t.Errorf("after eve: %v", err)
 	}
 	w.must(w.appoint("eve", 3, "*")) // another of that name
@@ -178,16 +178,16 @@ func TestReplaceTooLate(t *testing.T) {
 		kind   fleet.Kind
 		want   string
 	}{
-		"removed":        {func(w *world) { w.must(w.remove(1)) }, fleet.Conflict, "replaces a host that is gone: node " + string(nodeID(1)) + " (host2) was removed"},
+		"removed":        {func(w *world) { w.must(w.remove(1)) }, fleet.Conflict, "replaces a host that is no longer in the fleet: node " + string(nodeID(1)) + " (host2) was removed"},
 		"it left":        {func(w *world) { w.must(w.leave(1)) }, fleet.Conflict, "left the fleet by itself"},
 		"replaced":       {func(w *world) { w.must(w.createReplacing(2, 1)); w.must(w.join(2, 9)) }, fleet.Conflict, "was replaced by node"},
-		"it votes":       {func(w *world) { w.must(&entry.Trust{Stamp: w.now, Trust: trustJSON(t, rootKey, 2, 0, 3)}) }, fleet.Conflict, "is of the quorum"},
+		"it votes":       {func(w *world) { w.must(&entry.Trust{Stamp: w.now, Trust: trustJSON(t, rootKey, 2, 0, 3)}) }, fleet.Conflict, "is a voter: it cannot leave"},
 		"expired":        {func(w *world) { w.now += 25 * 3600 * second }, fleet.Expired, "expired"},
-		"used":           {func(w *world) { w.must(w.join(1, 9)) }, fleet.Throttled, "spent"},
-		"used, then out": {func(w *world) { w.must(w.join(1, 9)); w.must(w.remove(9)) }, fleet.Throttled, "spent"},
+		"used":           {func(w *world) { w.must(w.join(1, 9)) }, fleet.Throttled, "reached its limit"},
+		"used, then out": {func(w *world) { w.must(w.join(1, 9)); w.must(w.remove(9)) }, fleet.Throttled, "reached its limit"},
 		"deleted": {func(w *world) {
 			w.must(&entry.DeleteActivation{Authority: w.authority("DeleteActivation", "", entry.DeleteActivationV1{ActivationId: uuid(1)})})
-		}, fleet.NotFound, "no activation"},
+		}, fleet.NotFound, "activation " + uuid(1) + " not found"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := newWorld(t)

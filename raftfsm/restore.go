@@ -105,9 +105,9 @@ func (r *restorer) run(from io.Reader) error {
 		return errors.New("it does not begin as a snapshot does")
 	}
 	if v := head[len(magic)]; v > snapshotVersion {
-		return &NewerError{fmt.Sprintf("it has version %d, this release knows version %d", v, snapshotVersion)}
+		return &NewerError{fmt.Sprintf("it has version %d, this release supports version %d", v, snapshotVersion)}
 	} else if v != snapshotVersion {
-		return fmt.Errorf("it has version %d, this release knows version %d", v, snapshotVersion)
+		return fmt.Errorf("it has version %d, this release supports version %d", v, snapshotVersion)
 	}
 	in.sum.Write(head)
 	table := 0
@@ -151,7 +151,7 @@ func newerOr(in *frameReader, fr frame, cause error) error {
 	if wire.Unmarshal(fr.Row, &row) != nil || row.Level <= entry.MaxLevel {
 		return cause
 	}
-	return &NewerError{fmt.Sprintf("it has feature level %d, this release knows %d", row.Level, entry.MaxLevel)}
+	return &NewerError{fmt.Sprintf("it has feature level %d, this release supports %d", row.Level, entry.MaxLevel)}
 }
 
 // end checks the trailer, and what only the whole state can show.

@@ -15,15 +15,15 @@ func (s *step) checkSession(req *entry.SendCommandV1) error {
 		return nil
 	}
 	if req.InstanceName == "" {
-		return fleet.Errorf(fleet.Invalid, "a session says the name of its host: InstanceName")
+		return fleet.Errorf(fleet.Invalid, "a session requires InstanceName, the name of its host")
 	}
 	node, err := s.FindNode(fleet.NodeID(req.InstanceIds[0]))
 	if err != nil {
 		return err
 	}
 	if node.Name != req.InstanceName {
-		return fleet.Errorf(fleet.Conflict, "the host %s is %s, not %s", node.ID, node.Name, req.InstanceName).
-			WithHint("its name was changed, or the host of the quorum that was asked lies: ask another with --connect IP:PORT")
+		return fleet.Errorf(fleet.Conflict, "host %s is named %s, not %s", node.ID, node.Name, req.InstanceName).
+			WithHint("the host was renamed, or the responding voter is compromised: try another with --connect IP:PORT")
 	}
 	return nil
 }

@@ -421,8 +421,8 @@ func TestForgedSnapshots(t *testing.T) {
 		change func(string, []byte) [][]byte
 		want   string
 	}{
-		"an appointment nobody signed":   {edit(t, tableAppoint, func(a *state.Appointment) bool { a.Request[len(a.Request)-3] ^= 1; return true }), "not the one that was signed"},
-		"an operator who made himself":   {add(tableAppoint, mallorys), "no operator"},
+		"an appointment nobody signed":   {edit(t, tableAppoint, func(a *state.Appointment) bool { a.Request[len(a.Request)-3] ^= 1; return true }), "does not match its signature"},
+		"an operator who made himself":   {add(tableAppoint, mallorys), `operator "mallory" not found`},
 		"appointments out of order":      {edit(t, tableAppoint, func(a *state.Appointment) bool { a.Index = 7; return true }), "came later"},
 		"another appointment":            {edit(t, tableAppoint, func(a *state.Appointment) bool { a.Kind = entry.KindAddTags; return true }), "makes no operator"},
 		"an appointment at another time": {edit(t, tableAppoint, func(a *state.Appointment) bool { a.Stamp += 3000 * second; return true }), "after the state's last entry"},
@@ -431,10 +431,10 @@ func TestForgedSnapshots(t *testing.T) {
 				r.Stamp -= second
 			}
 			return true
-		}), "no operator"},
+		}), `operator "bob" not found`},
 		"another operator":        {add(tableOperators, &fleet.Operator{Name: "mallory", Keys: []fleet.PublicKey{mallory}, May: []string{"*"}}), "not what was signed"},
 		"another operator's key":  {edit(t, tableOperators, func(o *fleet.Operator) bool { o.Keys = append(o.Keys, mallory); return true }), "not what was signed"},
-		"no operator":             {edit(t, tableOperators, func(*fleet.Operator) bool { return false }), "no operator"},
+		"no operator":             {edit(t, tableOperators, func(*fleet.Operator) bool { return false }), `operator "ada" not found`},
 		"a genesis of another":    {edit(t, tableFleet, func(r *bytesRow) bool { r.Bytes[len(r.Bytes)-1] ^= 1; return true }), "not signed by the root key"},
 		"a trust.json of another": {edit(t, tableTrust, func(r *bytesRow) bool { r.Bytes = trustJSON(t, key('R', 1), 2, 0, 3); return true }), "not signed by the root key"},
 		"a command nobody signed": {add(tableCommands, &evil), "nobody signed"},
@@ -479,7 +479,7 @@ func TestForgedSnapshots(t *testing.T) {
 		"rows of a sealed command":  {edit(t, tableShards, func(s *state.Shard) bool { s.Command = fleet.CommandID(uuid(9)); return true }), "sealed and has rows"},
 		"a shard of no command":     {edit(t, tableShards, func(s *state.Shard) bool { s.Command = "x"; return true }), "no command"},
 		"a proof for another ID":    {add(tableRequests, &moved), "also said to have made"},
-		"a request nobody signed":   {add(tableRequests, &state.Request{Kind: entry.KindSendCommand, Object: uuid(50), Stamp: w.now, Request: send.Request, Proof: signed.Proof}), "not the one that was signed"},
+		"a request nobody signed":   {add(tableRequests, &state.Request{Kind: entry.KindSendCommand, Object: uuid(50), Stamp: w.now, Request: send.Request, Proof: signed.Proof}), "does not match its signature"},
 		"a request at another time": {edit(t, tableRequests, func(r *state.Request) bool { r.Stamp = w.now + 3000*second; return true }), "after the state's last entry"},
 		"a request long ago":        {edit(t, tableRequests, func(r *state.Request) bool { r.Stamp -= 3000 * second; return true }), "no rights yet"},
 		"what is not kept":          {add(tableRequests, &state.Request{Kind: entry.KindAddTags, Object: "x", Stamp: w.now}), "nothing is kept"},
@@ -563,8 +563,8 @@ func TestForgedSnapshots(t *testing.T) {
 		"a target that nobody signed": {edit(t, tableTargets, func(s *fleet.SavedTarget) bool { s.Name = "db"; return true }), "nobody signed for"},
 		"a mark twice":                {add(tableMarks, w.fsm.Store().Mark(firstNode)), "twice"},
 		"a feature level twice":       {add(tableFeatures, &featuresRow{entry.MaxLevel}), "twice"},
-		"a feature level too high":    {edit(t, tableFeatures, func(f *featuresRow) bool { f.Level++; return true }), "this release knows"},
-		"no feature level":            {edit(t, tableFeatures, func(f *featuresRow) bool { f.Level = 1; return true }), "this release knows"},
+		"a feature level too high":    {edit(t, tableFeatures, func(f *featuresRow) bool { f.Level++; return true }), "this release supports"},
+		"no feature level":            {edit(t, tableFeatures, func(f *featuresRow) bool { f.Level = 1; return true }), "this release supports"},
 		"backups for another":         {edit(t, tableSchedules, func(s *fleet.BackupSchedule) bool { s.Recipients[0] = "age1mallory"; return true }), "not what was signed"},
 		"backups elsewhere":           {edit(t, tableSchedules, func(s *fleet.BackupSchedule) bool { s.Directory = "/srv/www"; return true }), "not what was signed"},
 		"backups that nobody wants":   {edit(t, tableSchedules, func(s *fleet.BackupSchedule) bool { s.Name = "evil"; return true }), "nobody signed for"},

@@ -14,7 +14,7 @@ func putTarget(s *step, e *entry.PutTarget, op *fleet.Operator) (string, error) 
 	}
 	t := newTarget(req, op.Name, s.stamp)
 	if s.SavedTarget(t.Name) == nil && len(s.SavedTargets()) >= entry.MaxSavedTargets {
-		return "", fleet.Errorf(fleet.TooLarge, "this fleet has %d saved targets, which is the limit", entry.MaxSavedTargets).
+		return "", fleet.Errorf(fleet.TooLarge, "the fleet has reached the limit of %d saved targets", entry.MaxSavedTargets).
 			WithHint("remove one: fleet target rm NAME")
 	}
 	s.PutSavedTarget(t)
@@ -45,7 +45,7 @@ func deleteTarget(s *step, e *entry.DeleteTarget, _ *fleet.Operator) (string, er
 	}
 	t := s.SavedTarget(fleet.TargetName(req.Name))
 	if t == nil {
-		return "", fleet.Errorf(fleet.NotFound, "there is no target %q", req.Name).WithHint("see which there are: fleet target ls")
+		return "", fleet.Errorf(fleet.NotFound, "saved target %q not found", req.Name).WithHint("list them with: fleet target ls")
 	}
 	s.DeleteSavedTarget(t)
 	if r := s.Request(entry.KindPutTarget, req.Name); r != nil {

@@ -60,8 +60,8 @@ func trust(s *step, e *entry.Trust) (any, error) {
 	}
 	for _, v := range t.Voters {
 		if r := s.Removal(v.Node); r != nil {
-			return nil, fleet.Errorf(fleet.Conflict, "trust.json of version %d names a voter that is gone: %s", t.Version, state.RemovedText(r)).
-				WithHint("sign one without it: fleet quorum add with other hosts")
+			return nil, fleet.Errorf(fleet.Conflict, "trust.json version %d lists a voter that is no longer in the fleet: %s", t.Version, state.RemovedText(r)).
+				WithHint("run fleet quorum add again without that host")
 		}
 	}
 	s.PutTrust(t)

@@ -25,7 +25,7 @@ func describeActivations(_ context.Context, c *call, store *state.Store,
 			case "DefaultInstanceName":
 				keep = keep && slices.Contains(f.FilterValues, a.DefaultName)
 			default:
-				return nil, fleet.CodeErrorf(fleet.Invalid, ssm.InvalidFilter, "activations are not filtered by %.80q", f.FilterKey)
+				return nil, fleet.CodeErrorf(fleet.Invalid, ssm.InvalidFilter, "unsupported activation filter %.80q", f.FilterKey)
 			}
 		}
 		if keep {

@@ -67,7 +67,7 @@ func TestSignedOperationsNeedAProof(t *testing.T) {
 			continue
 		}
 		status, body := f.post(op.Name, `{}`, nil)
-		if status != http.StatusUnauthorized || !strings.Contains(body, "needs a proof") {
+		if status != http.StatusUnauthorized || !strings.Contains(body, "requires a proof") {
 			t.Errorf("%s without a proof: %d %s", op.Name, status, body)
 		}
 	}
@@ -173,10 +173,10 @@ func TestPreamble(t *testing.T) {
 		{"replay of another connection's", func(*transport.Conn) []byte { return f.proof(another, nil) }, fleet.Unauthenticated, ""},
 		{"a clock an hour behind", func(c *transport.Conn) []byte {
 			return f.proof(c, func(p *identity.Proof) { p.NotAfter -= int64(time.Hour) })
-		}, fleet.Expired, "this machine's clock is 1h0m0s behind the fleet's (2026-07-07 12:00:00 UTC): set it, then retry"},
+		}, fleet.Expired, "this machine's clock is 1h0m0s behind fleet time (2026-07-07 12:00:00 UTC): set the clock, then retry"},
 		{"a clock an hour ahead", func(c *transport.Conn) []byte {
 			return f.proof(c, func(p *identity.Proof) { p.NotAfter += int64(time.Hour) })
-		}, fleet.Expired, "this machine's clock is 1h0m0s ahead of the fleet's"},
+		}, fleet.Expired, "this machine's clock is 1h0m0s ahead of fleet time"},
 		{"a clock four minutes behind", func(c *transport.Conn) []byte {
 			return f.proof(c, func(p *identity.Proof) { p.NotAfter -= int64(4 * time.Minute) })
 		}, 0, ""},
@@ -236,7 +236,7 @@ func TestClientSaysHowTheClockIsOff(t *testing.T) {
 	_, err := f.open(func(_ *identity.Credential, o *client.Options) {
 		o.Now = func() time.Time { return epoch.Add(-time.Hour) }
 	})
-	if fleet.KindOf(err) != fleet.Expired || !strings.Contains(err.Error(), "clock is 1h0m0s behind the fleet's") {
+	if fleet.KindOf(err) != fleet.Expired || !strings.Contains(err.Error(), "clock is 1h0m0s behind fleet time") {
 		t.Errorf("got %v", err)
 	}
 	if fleet.HintOf(err) == "" {
@@ -297,7 +297,7 @@ func TestErrorMapping(t *testing.T) {
 		{"denied", fleet.Errorf(fleet.Denied, "may not"), 403, client.ErrorBody{Type: "Denied", Message: "may not", Kind: fleet.Denied}},
 		{"wrapped", fmt.Errorf("deep inside: %w", fleet.Errorf(fleet.Conflict, "exists")), 409,
 			client.ErrorBody{Type: "Conflict", Message: "exists", Kind: fleet.Conflict}},
-		{"ours", errOurs, 500, client.ErrorBody{Type: "Internal", Message: "internal error; the host's log has more", Kind: fleet.Other}},
+		{"ours", errOurs, 500, client.ErrorBody{Type: "Internal", Message: "internal error; see the host's log for details", Kind: fleet.Other}},
 		{"ours beneath a public one", &fleet.Error{Kind: fleet.Unavailable, Message: "try another", Err: errOurs}, 503,
 			client.ErrorBody{Type: "Unavailable", Message: "try another", Kind: fleet.Unavailable}},
 	}
@@ -369,7 +369,7 @@ func TestMutationSignedByAnother(t *testing.T) {
 	f := newFixture(t)
 	proof := identity.SignProof(f.cred.Key, identity.Proof{Fleet: f.cred.Fleet, Operator: "another", Operation: "SendCommand", NotAfter: epoch.UnixNano()})
 	status, body := f.post("SendCommand", `{}`, http.Header{client.ProofHeader: {encodeProof(proof)}})
-	if status != 401 || !strings.Contains(body, "on a connection of") {
+	if status != 401 || !strings.Contains(body, "but the connection belongs to") {
 		t.Errorf("got %d %s", status, body)
 	}
 }
@@ -579,10 +579,10 @@ func TestBodies(t *testing.T) {
 		{"another case", "DescribeNodes", `{"nodes":[]}`, 400, `unknown key`},
 		{"twice", "DescribeNodes", `{"Nodes":[],"Nodes":[]}`, 400, `occurs twice`},
 		{"two values", "DescribeNodes", `{}{}`, 400, `after the value`},
-		{"nothing", "DescribeNodes", ``, 400, `cannot be read`},
-		{"wrong type", "DescribeNodes", `{"Nodes":"x"}`, 400, `cannot be read`},
+		{"nothing", "DescribeNodes", ``, 400, `cannot parse the request`},
+		{"wrong type", "DescribeNodes", `{"Nodes":"x"}`, 400, `cannot parse the request`},
 		{"deep", "DescribeNodes", strings.Repeat("[", 100), 400, `nested deeper`},
-		{"too large", "DescribeNodes", `{"NextToken":"` + strings.Repeat("x", maxBody) + `"}`, 413, `over 1048576 bytes`},
+		{"too large", "DescribeNodes", `{"NextToken":"` + strings.Repeat("x", maxBody) + `"}`, 413, `exceeds 1048576 bytes`},
 		{"no such operation", "DropTables", `{}`, 404, `no operation at`},
 		{"local one", "LocalStatus", `{}`, 404, `no operation at`},
 		{"bad token", "DescribeNodes", `{"NextToken":"AAAA"}`, 400, `InvalidNextToken`},

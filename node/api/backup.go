@@ -32,7 +32,7 @@ func createBackup(ctx context.Context, c *call) error {
 	case c.backups <- struct{}{}:
 		defer func() { <-c.backups }()
 	default:
-		return fleet.Errorf(fleet.Throttled, "this host writes %d backups already", maxBackups).WithHint("try again when they are done")
+		return fleet.Errorf(fleet.Throttled, "this host is already writing %d backups", maxBackups).WithHint("try again when they finish")
 	}
 	c.w.Header().Set("Content-Type", "application/octet-stream")
 	return c.cfg.Control.WriteState(ctx, c.stale, patient{c})

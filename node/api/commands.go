@@ -118,8 +118,8 @@ func findCommand(store *state.Store, text string) (*fleet.Command, error) {
 	}
 	cmd := store.Command(id)
 	if cmd == nil {
-		return nil, fleet.CodeErrorf(fleet.NotFound, ssm.InvalidCommandId, "there is no command %s", id).
-			WithHint("see which there are: fleet command ls")
+		return nil, fleet.CodeErrorf(fleet.NotFound, ssm.InvalidCommandId, "command %s not found", id).
+			WithHint("list them with: fleet command ls")
 	}
 	return cmd, nil
 }
@@ -132,8 +132,8 @@ func parseInstance(store *state.Store, text string) (fleet.NodeID, error) {
 		return "", fleet.CodeErrorf(fleet.Invalid, ssm.InvalidInstanceId, "%v", err)
 	}
 	if store.Node(id) == nil && store.Removal(id) == nil {
-		return "", fleet.CodeErrorf(fleet.NotFound, ssm.InvalidInstanceId, "there is no node %s", id).
-			WithHint("see which there are: fleet node ls")
+		return "", fleet.CodeErrorf(fleet.NotFound, ssm.InvalidInstanceId, "host %s not found", id).
+			WithHint("list them with: fleet node ls")
 	}
 	return id, nil
 }
@@ -142,7 +142,7 @@ func parseInstance(store *state.Store, text string) (fleet.NodeID, error) {
 // status that counts, its own or that of an invocation.
 func commandFilter(filters []ssm.CommandFilter, stages bool) (func(cmd *fleet.Command, status string) bool, error) {
 	if len(filters) > 5 {
-		return nil, fleet.CodeErrorf(fleet.Invalid, ssm.InvalidFilterKey, "%d filters are over the limit of 5", len(filters))
+		return nil, fleet.CodeErrorf(fleet.Invalid, ssm.InvalidFilterKey, "%d filters exceed the limit of 5", len(filters))
 	}
 	var all []func(*fleet.Command, string) bool
 	for _, f := range filters {
@@ -152,7 +152,7 @@ func commandFilter(filters []ssm.CommandFilter, stages bool) (func(cmd *fleet.Co
 			at, err := time.Parse(timeLayoutInput, value)
 			if err != nil {
 				return nil, fleet.CodeErrorf(fleet.Invalid, ssm.InvalidFilterValue,
-					"%s %.40q is not a time like 2026-07-07T00:00:00Z", f.Key, value)
+					"invalid %s %.40q: expected a time such as 2026-07-07T00:00:00Z", f.Key, value)
 			}
 			limit, after := at.UnixNano(), f.Key == "InvokedAfter"
 			all = append(all, func(cmd *fleet.Command, _ string) bool {
@@ -166,12 +166,12 @@ func commandFilter(filters []ssm.CommandFilter, stages bool) (func(cmd *fleet.Co
 			all = append(all, func(cmd *fleet.Command, _ string) bool { return string(cmd.Operator) == value })
 		case f.Key == "ExecutionStage" && stages:
 			if value != stageExecuting && value != stageComplete {
-				return nil, fleet.CodeErrorf(fleet.Invalid, ssm.InvalidFilterValue, "ExecutionStage is %s or %s, not %.40q",
+				return nil, fleet.CodeErrorf(fleet.Invalid, ssm.InvalidFilterValue, "ExecutionStage must be %s or %s, not %.40q",
 					stageExecuting, stageComplete, value)
 			}
 			all = append(all, func(cmd *fleet.Command, _ string) bool { return cmd.Open() == (value == stageExecuting) })
 		default:
-			return nil, fleet.CodeErrorf(fleet.Invalid, ssm.InvalidFilterKey, "commands are not filtered by %.40q", f.Key)
+			return nil, fleet.CodeErrorf(fleet.Invalid, ssm.InvalidFilterKey, "unsupported command filter %.40q", f.Key)
 		}
 	}
 	return func(cmd *fleet.Command, status string) bool {
@@ -201,7 +201,7 @@ func parsePosition(token string) (*position, error) {
 	command, index, ok := strings.Cut(key, "/")
 	n, err := strconv.ParseUint(index, 10, 32)
 	if !ok || err != nil {
-		return nil, fleet.CodeErrorf(fleet.Invalid, ssm.InvalidNextToken, "the NextToken is not one that was given out")
+		return nil, fleet.CodeErrorf(fleet.Invalid, ssm.InvalidNextToken, "invalid NextToken")
 	}
 	return &position{fleet.CommandID(command), uint32(n)}, nil
 }
@@ -477,7 +477,7 @@ func (c *call) findInvocation(ctx context.Context, store *state.Store, command, 
 			}
 		}
 	}
-	return row{}, fleet.CodeErrorf(fleet.NotFound, ssm.InvocationDoesNotExist, "the command %s was not sent to %s", id, node)
+	return row{}, fleet.CodeErrorf(fleet.NotFound, ssm.InvocationDoesNotExist, "command %s was not sent to %s", id, node)
 }
 
 // elapsed is SSM's text for a duration: ISO 8601, seconds with milliseconds.

@@ -76,8 +76,8 @@ var debugRoutes = map[string]func(Debug, http.ResponseWriter, *http.Request) err
 		case "heap", "allocs", "goroutine", "block", "mutex", "threadcreate":
 			pprof.Handler(name).ServeHTTP(w, r)
 		default: // cmdline among them: the command line is nobody's business
-			return fleet.Errorf(fleet.NotFound, "there is no profile %.40q", name).
-				WithHint("profile, trace, heap, allocs, goroutine, block, mutex or threadcreate")
+			return fleet.Errorf(fleet.NotFound, "profile %.40q not found", name).
+				WithHint("use profile, trace, heap, allocs, goroutine, block, mutex or threadcreate")
 		}
 		return nil
 	},
@@ -184,18 +184,18 @@ func onlyOwner(ctx context.Context) error {
 	}
 	unix, ok := conn.(*net.UnixConn)
 	if !ok {
-		return fleet.Errorf(fleet.Denied, "this is served on the local socket only")
+		return fleet.Errorf(fleet.Denied, "this operation is only available on the local socket")
 	}
 	uid, err := peerUID(unix)
 	if err != nil {
-		return fleet.Errorf(fleet.Denied, "who asks is not known: %w", err)
+		return fleet.Errorf(fleet.Denied, "cannot identify the caller: %w", err)
 	}
 	if uid != 0 && uid != os.Geteuid() {
-		return fleet.Errorf(fleet.Denied, "this is for root only, user ID %d asked", uid).WithHint("become root: sudo fleet ...")
+		return fleet.Errorf(fleet.Denied, "this operation requires root, but the caller has user ID %d", uid).WithHint("run it as root: sudo fleet ...")
 	}
 	if err := peerIsOfThisHost(unix); err != nil {
-		return fleet.Errorf(fleet.Denied, "this is for root of the host itself: %w", err).
-			WithHint("ask on the host, not in a container on it")
+		return fleet.Errorf(fleet.Denied, "this operation requires root on the host itself: %w", err).
+			WithHint("run it on the host, not in a container")
 	}
 	return nil
 }
@@ -211,7 +211,7 @@ func setLogLevel(d Debug, req fleet.SetLogLevelRequest) error {
 		return nil // answerLevels says so
 	}
 	if req.Seconds < 0 || req.Seconds > maxLevelTime.Seconds() {
-		return fleet.Errorf(fleet.Invalid, "a level is set for at most %s", maxLevelTime)
+		return fleet.Errorf(fleet.Invalid, "the log level can be overridden for at most %s", maxLevelTime)
 	}
 	if req.Level == "" && req.Component == "" {
 		levels.Reset()
@@ -225,7 +225,7 @@ func setLogLevel(d Debug, req fleet.SetLogLevelRequest) error {
 			return err
 		}
 	default:
-		return fleet.Errorf(fleet.Invalid, "log level %.40q is none of debug, info, warn, error", req.Level)
+		return fleet.Errorf(fleet.Invalid, "invalid log level %.40q: expected debug, info, warn or error", req.Level)
 	}
 	lasting := time.Duration(req.Seconds * float64(time.Second))
 	if err := levels.Set(req.Component, level, lasting); err != nil {
@@ -238,7 +238,7 @@ func setLogLevel(d Debug, req fleet.SetLogLevelRequest) error {
 func answerLevels(w http.ResponseWriter, d Debug) error {
 	levels := d.Levels()
 	if levels == nil {
-		return fleet.Errorf(fleet.Unavailable, "the log of this agent is another's: its level is not known or changed here")
+		return fleet.Errorf(fleet.Unavailable, "this agent uses an external logger: its level cannot be read or changed here")
 	}
 	return answerJSON(w, fleet.LogLevels{Levels: levels.State()})
 }

@@ -101,7 +101,7 @@ func TestDebugIsRefusedToOthers(t *testing.T) {
 	}
 	out := askElsewhere(t, "TestDebugIsRefusedToOthers", &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: nobody, Gid: nobody}})
 	for _, what := range []string{"SetLogLevel", "LogLevels", "RuntimeFacts", "Leave", "heap", "goroutine"} {
-		if !strings.Contains(out, what+": denied: this is for root only, user ID 65534 asked") {
+		if !strings.Contains(out, what+": denied: this operation requires root, but the caller has user ID 65534") {
 			t.Errorf("%s was not refused to another user:\n%s", what, out)
 		}
 	}
@@ -125,7 +125,7 @@ func TestDebugIsRefusedToContainers(t *testing.T) {
 		Cloneflags: syscall.CLONE_NEWUSER, UidMappings: one, GidMappings: one,
 	})
 	for _, what := range []string{"SetLogLevel", "LogLevels", "RuntimeFacts", "Leave", "heap", "goroutine"} {
-		if !strings.Contains(out, what+": denied: this is for root of the host itself: it is in another user namespace") {
+		if !strings.Contains(out, what+": denied: this operation requires root on the host itself: the caller is in another user namespace") {
 			t.Errorf("%s was not refused to root of a container:\n%s", what, out)
 		}
 	}

@@ -34,7 +34,7 @@ func describeDefinitions(_ context.Context, _ *call, store *state.Store,
 	}
 	result := &fleet.DescribeDefinitionsResult{Definitions: []fleet.DefinitionView{}}
 	if len(req.Names) > fleet.MaxNames {
-		return nil, fleet.Errorf(fleet.Invalid, "%d names are over the limit of %d", len(req.Names), fleet.MaxNames)
+		return nil, fleet.Errorf(fleet.Invalid, "%d names exceed the limit of %d", len(req.Names), fleet.MaxNames)
 	}
 	for _, asked := range req.Names {
 		name, selector := fleet.CutSelector(asked)

@@ -38,9 +38,9 @@ func public(err error) *fleet.Error {
 		return &fleet.Error{Kind: e.Kind, Code: e.Code, Message: e.Message, Hint: fleet.HintOf(err), RetryAfter: e.RetryAfter}
 	}
 	if errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled) {
-		return fleet.Errorf(fleet.Unavailable, "the host did not finish in time")
+		return fleet.Errorf(fleet.Unavailable, "the request timed out on the host")
 	}
-	return fleet.Errorf(fleet.Other, "internal error; the host's log has more")
+	return fleet.Errorf(fleet.Other, "internal error; see the host's log for details")
 }
 
 // writeError answers with an error.

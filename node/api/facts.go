@@ -36,7 +36,7 @@ const (
 // collectInventory has hosts look anew.
 func collectInventory(ctx context.Context, c *call, store *state.Store, req *fleet.CollectInventoryRequest) (*fleet.CollectInventoryResult, error) {
 	if len(req.InstanceIds) == 0 || len(req.InstanceIds) > maxCollect {
-		return nil, fleet.Errorf(fleet.Invalid, "%d hosts are named: name 1 to %d", len(req.InstanceIds), maxCollect)
+		return nil, fleet.Errorf(fleet.Invalid, "%d hosts specified: expected 1 to %d", len(req.InstanceIds), maxCollect)
 	}
 	said, err := c.ask(ctx)
 	if err != nil {
@@ -48,7 +48,7 @@ func collectInventory(ctx context.Context, c *call, store *state.Store, req *fle
 	for i, id := range req.InstanceIds {
 		node := store.Node(id)
 		if node == nil {
-			return nil, fleet.Errorf(fleet.NotFound, "there is no host %.40q", id)
+			return nil, fleet.Errorf(fleet.NotFound, "host %.40q not found", id)
 		}
 		result.Nodes[i] = fleet.CollectedInventory{InstanceId: id, Name: node.Name}
 	}

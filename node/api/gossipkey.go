@@ -17,7 +17,7 @@ func describeGossipKey(ctx context.Context, c *call, store *state.Store,
 	_ *fleet.DescribeGossipKeyRequest) (*fleet.DescribeGossipKeyResult, error) {
 	keys := store.GossipKeys()
 	if keys == nil {
-		return nil, fleet.Errorf(fleet.Unavailable, "this host does not hold the fleet's first log entry yet")
+		return nil, fleet.Errorf(fleet.Unavailable, "this host has not received the fleet's first log entry yet")
 	}
 	newest := keys.Newest()
 	result := &fleet.DescribeGossipKeyResult{

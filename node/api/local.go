@@ -62,12 +62,12 @@ func ListenLocal(path string) (net.Listener, error) {
 	case err != nil:
 		return nil, fmt.Errorf("local socket: %w", err)
 	case info.Mode().Type() != fs.ModeSocket:
-		return nil, fleet.Errorf(fleet.Conflict, "the local socket %s: a file of another kind is there", path).
-			WithHint("name another path: --socket PATH")
+		return nil, fleet.Errorf(fleet.Conflict, "local socket %s: the path exists and is not a socket", path).
+			WithHint("specify another path with --socket PATH")
 	default:
 		if answers(path) {
-			return nil, fleet.Errorf(fleet.Conflict, "the local socket %s answers: an agent runs already", path).
-				WithHint("stop it, or give this one a data directory and a port of its own")
+			return nil, fleet.Errorf(fleet.Conflict, "local socket %s is in use: an agent is already running", path).
+				WithHint("stop it, or give this agent its own data directory and port")
 		}
 		if err := os.Remove(path); err != nil {
 			return nil, fmt.Errorf("stale local socket: %w", err)
@@ -75,8 +75,8 @@ func ListenLocal(path string) (net.Listener, error) {
 	}
 	l, err := net.Listen("unix", path)
 	if errors.Is(err, syscall.EINVAL) && len(path) > 100 {
-		return nil, fleet.Errorf(fleet.Invalid, "the local socket %s: systems take about 100 characters, and the path has %d", path, len(path)).
-			WithHint("name a shorter one: --socket PATH, or a shorter directory")
+		return nil, fleet.Errorf(fleet.Invalid, "local socket %s: the path is too long (%d characters; the limit is about 100)", path, len(path)).
+			WithHint("specify a shorter path with --socket PATH, or use a shorter directory")
 	}
 	if err != nil {
 		return nil, fmt.Errorf("local socket: %w", err)
@@ -104,8 +104,8 @@ func makeSocketDir(dir string) error {
 		return fmt.Errorf("directory of the local socket: %w", err)
 	}
 	if runtime.GOOS != "windows" && info.Mode()&0o002 != 0 && info.Mode()&fs.ModeSticky == 0 {
-		return fleet.Errorf(fleet.Denied, "the directory of the local socket, %s, may be written by everybody", dir).
-			WithHint("chmod o-w %s, or name another path: --socket PATH", dir)
+		return fleet.Errorf(fleet.Denied, "the local socket's directory %s is world-writable", dir).
+			WithHint("run chmod o-w %s, or specify another path with --socket PATH", dir)
 	}
 	return nil
 }
@@ -136,7 +136,7 @@ func ServeLocal(ctx context.Context, l net.Listener, local Local, log *slog.Logg
 	serveLeave(mux, local)
 	mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
 		writeError(w, fleet.Errorf(fleet.NotFound, "the local socket has no %.80q", r.URL.Path).
-			WithHint("operations on the fleet need an operator's credential"))
+			WithHint("fleet-wide operations require an operator credential"))
 	})
 	server := &http.Server{
 		Handler:           refuseBrowsers(mux),
@@ -167,7 +167,7 @@ func ServeLocal(ctx context.Context, l net.Listener, local Local, log *slog.Logg
 func refuseBrowsers(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Host != client.LocalHost || r.Header.Get("Origin") != "" || r.Header.Get("Referer") != "" {
-			writeError(w, fleet.Errorf(fleet.Denied, "the local socket does not answer to web pages or other hosts' names"))
+			writeError(w, fleet.Errorf(fleet.Denied, "the local socket rejects requests from web pages and for other host names"))
 			return
 		}
 		next.ServeHTTP(w, r)

@@ -140,7 +140,7 @@ func describeNodes(ctx context.Context, c *call, store *state.Store,
 		return nil, err
 	}
 	if req.Removed && len(req.PingStatus) > 0 {
-		return nil, fleet.CodeErrorf(fleet.Invalid, ssm.ValidationException, "Removed and PingStatus exclude each other")
+		return nil, fleet.CodeErrorf(fleet.Invalid, ssm.ValidationException, "Removed and PingStatus are mutually exclusive")
 	}
 	all := registry{node: store.Node, named: store.NodesByName, list: store.Nodes, gone: store.Removal}
 	if req.Removed {
@@ -151,10 +151,10 @@ func describeNodes(ctx context.Context, c *call, store *state.Store,
 		return nil, err
 	}
 	if len(req.Labels) > maxFilters || len(req.PingStatus) > maxFilters {
-		return nil, fleet.CodeErrorf(fleet.Invalid, ssm.ValidationException, "more than %d filters of one kind", maxFilters)
+		return nil, fleet.CodeErrorf(fleet.Invalid, ssm.ValidationException, "more than %d filters of the same type", maxFilters)
 	}
 	if req.Brief && len(req.PingStatus) > 0 {
-		return nil, fleet.CodeErrorf(fleet.Invalid, ssm.ValidationException, "Brief and PingStatus exclude each other")
+		return nil, fleet.CodeErrorf(fleet.Invalid, ssm.ValidationException, "Brief and PingStatus are mutually exclusive")
 	}
 	s := &said{}
 	if !req.Brief {
@@ -234,8 +234,8 @@ func nameOf(store *state.Store, id fleet.NodeID) string {
 
 // noNode says that there is no node of that name, and which was perhaps meant.
 func noNode(in registry, name string) error {
-	const hint = "see which there are: fleet node ls"
-	e := fleet.CodeErrorf(fleet.NotFound, ssm.InvalidInstanceId, "there is no node %.80q", name)
+	const hint = "list them with: fleet node ls"
+	e := fleet.CodeErrorf(fleet.NotFound, ssm.InvalidInstanceId, "host %.80q not found", name)
 	var known []string
 	for _, n := range in.list() {
 		known = append(known, n.Name)
@@ -253,7 +253,7 @@ func namedNodes(in registry, names []string) ([]*fleet.Node, error) {
 		return in.list(), nil
 	}
 	if len(names) > maxNodeFilter {
-		return nil, fleet.CodeErrorf(fleet.Invalid, ssm.ValidationException, "%d names are over the limit of %d",
+		return nil, fleet.CodeErrorf(fleet.Invalid, ssm.ValidationException, "%d names exceed the limit of %d",
 			len(names), maxNodeFilter)
 	}
 	found := map[fleet.NodeID]*fleet.Node{}
@@ -264,7 +264,7 @@ func namedNodes(in registry, names []string) ([]*fleet.Node, error) {
 				matches = append(matches, n)
 			} else if in.gone != nil && in.gone(id) != nil {
 				return nil, fleet.CodeErrorf(fleet.NotFound, ssm.InvalidInstanceId, "%s", state.RemovedText(in.gone(id))).
-					WithHint("what is known of it: fleet node show %s", id)
+					WithHint("show its record with: fleet node show %s", id)
 			}
 		} else {
 			matches = in.named(name)
@@ -299,7 +299,7 @@ func describeInstanceInformation(ctx context.Context, c *call, store *state.Stor
 	for _, f := range filters {
 		if len(f.Values) == 0 || len(f.Values) > 100 {
 			return nil, fleet.CodeErrorf(fleet.Invalid, ssm.InvalidInstanceInformationFilterValue,
-				"a filter has 1 to 100 values, %.80q has %d", f.Key, len(f.Values))
+				"a filter must have 1 to 100 values, but %.80q has %d", f.Key, len(f.Values))
 		}
 	}
 	s, err := c.ask(ctx)
@@ -373,13 +373,13 @@ func (s *said) matches(n *fleet.Node, f ssm.InstanceInformationStringFilter) (bo
 		value, has := n.Labels[label]
 		return has && slices.Contains(f.Values, value), nil
 	}
-	return false, fleet.CodeErrorf(fleet.Invalid, ssm.InvalidFilterKey, "nodes are not filtered by %.80q", f.Key)
+	return false, fleet.CodeErrorf(fleet.Invalid, ssm.InvalidFilterKey, "unsupported host filter %.80q", f.Key)
 }
 
 func listTagsForResource(_ context.Context, _ *call, store *state.Store,
 	req *ssm.ListTagsForResourceRequest) (*ssm.ListTagsForResourceResult, error) {
 	if req.ResourceType != ssm.ResourceManagedInstance {
-		return nil, fleet.CodeErrorf(fleet.Invalid, ssm.InvalidResourceType, "the resource type %.80q has no tags here; %s has",
+		return nil, fleet.CodeErrorf(fleet.Invalid, ssm.InvalidResourceType, "resource type %.80q does not support tags: use %s",
 			req.ResourceType, ssm.ResourceManagedInstance)
 	}
 	id, err := fleet.ParseNodeID(req.ResourceId)
@@ -388,7 +388,7 @@ func listTagsForResource(_ context.Context, _ *call, store *state.Store,
 	}
 	n := store.Node(id)
 	if n == nil {
-		return nil, fleet.CodeErrorf(fleet.NotFound, ssm.InvalidResourceId, "there is no node %s", id)
+		return nil, fleet.CodeErrorf(fleet.NotFound, ssm.InvalidResourceId, "host %s not found", id)
 	}
 	return &ssm.ListTagsForResourceResult{TagList: tagsOf(n.Labels)}, nil
 }

@@ -40,7 +40,7 @@ func findStep(d *runcmd.Detail, name string) (*runcmd.StepDetail, error) {
 		}
 		names = append(names, d.Steps[i].Name)
 	}
-	return nil, fleet.CodeErrorf(fleet.Invalid, ssm.InvalidPluginName, "name one of the steps: %s", strings.Join(names, ", "))
+	return nil, fleet.CodeErrorf(fleet.Invalid, ssm.InvalidPluginName, "specify one of the steps: %s", strings.Join(names, ", "))
 }
 
 // open gives what was kept of one stream.
@@ -173,7 +173,7 @@ func getCommandOutput(ctx context.Context, c *call) error {
 		case fleet.StreamStderr:
 			s = &steps[i].Stderr
 		default:
-			return fleet.Errorf(fleet.Invalid, "the stream is %s or %s, not %.40q", fleet.StreamStdout, fleet.StreamStderr, req.Stream)
+			return fleet.Errorf(fleet.Invalid, "the stream must be %s or %s, not %.40q", fleet.StreamStdout, fleet.StreamStderr, req.Stream)
 		}
 		streams = append(streams, s)
 		total += s.Total

@@ -26,7 +26,7 @@ func pageKey(token string) (string, error) {
 	b, err := base64.RawURLEncoding.DecodeString(token)
 	key, ok := strings.CutPrefix(string(b), tokenPrefix)
 	if err != nil || !ok || key == "" || len(key) > 1100 {
-		return "", fleet.CodeErrorf(fleet.Invalid, ssm.InvalidNextToken, "the NextToken is not one that was given out")
+		return "", fleet.CodeErrorf(fleet.Invalid, ssm.InvalidNextToken, "invalid NextToken")
 	}
 	return key, nil
 }
@@ -37,7 +37,7 @@ func pageSize(asked, least, most int) (int, error) {
 		return most, nil
 	}
 	if asked < least || asked > most {
-		return 0, fleet.CodeErrorf(fleet.Invalid, ssm.ValidationException, "MaxResults %d is not between %d and %d",
+		return 0, fleet.CodeErrorf(fleet.Invalid, ssm.ValidationException, "invalid MaxResults %d: expected %d to %d",
 			asked, least, most)
 	}
 	return asked, nil

@@ -27,7 +27,7 @@ func sameNamespace(fd int) error {
 		return err
 	}
 	if cred.Pid <= 0 {
-		return errors.New("its process is not seen from here")
+		return errors.New("the calling process is not visible to the agent")
 	}
 	// A number is given again when its process has ended. Where the kernel can
 	// say so (6.5 and later), the process that was looked at is the one that asks.
@@ -54,15 +54,15 @@ func sameNamespace(fd int) error {
 		return nil
 	}
 	if err != nil {
-		return fmt.Errorf("its user namespace: %w", err)
+		return fmt.Errorf("user namespace of the caller: %w", err)
 	}
 	if pidfd >= 0 {
 		if err := unix.PidfdSendSignal(pidfd, 0, nil, 0); errors.Is(err, unix.ESRCH) {
-			return errors.New("its process has ended")
+			return errors.New("the calling process has exited")
 		}
 	}
 	if !os.SameFile(own, its) {
-		return errors.New("it is in another user namespace")
+		return errors.New("the caller is in another user namespace")
 	}
 	return nil
 }

@@ -9,7 +9,7 @@ import (
 
 // peerUID has no answer here.
 func peerUID(*net.UnixConn) (int, error) {
-	return -1, errors.New("this system does not say who opened a local socket")
+	return -1, errors.New("this system cannot identify the user of a local socket connection")
 }
 
 // peerIsOfThisHost is never reached: peerUID has refused.

@@ -115,9 +115,9 @@ func clockError(notAfter int64, now time.Time) error {
 	if offset < 0 {
 		offset, direction = -offset, "behind"
 	}
-	return fleet.Errorf(fleet.Expired, "this machine's clock is %s %s the fleet's (%s): set it, then retry",
+	return fleet.Errorf(fleet.Expired, "this machine's clock is %s %s fleet time (%s): set the clock, then retry",
 		offset, direction, now.UTC().Format("2006-01-02 15:04:05 UTC")).
-		WithHint("on this machine: timedatectl set-ntp true, or set the time by hand")
+		WithHint("run timedatectl set-ntp true on this machine, or set the time manually")
 }
 
 // operator finds the row that has the key: in what this host has and, since
@@ -133,7 +133,7 @@ func (s *Server) operator(ctx context.Context, name fleet.OperatorName, key flee
 		}
 	}
 	return nil, nil, fleet.Errorf(fleet.Unauthenticated, "the key of operator %q is not known to the fleet", name).
-		WithHint("the credential was revoked or belongs to a fleet that was made anew: use another with --credential FILE, or become an operator again: fleet logout, then fleet login")
+		WithHint("the credential was revoked, or the fleet was re-created: use another with --credential FILE, or run fleet logout and then fleet login")
 }
 
 func holds(o *fleet.Operator, key fleet.KeyID) bool {

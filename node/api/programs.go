@@ -42,9 +42,9 @@ func putProgram(ctx context.Context, c *call) error {
 	size := c.req.ContentLength
 	switch {
 	case size <= 0:
-		return fleet.Errorf(fleet.Invalid, "the request does not say how long the program is")
+		return fleet.Errorf(fleet.Invalid, "the request does not specify the size of the binary")
 	case size > upgrade.MaxSize:
-		return fleet.Errorf(fleet.TooLarge, "a program of %d bytes: at most %d", size, upgrade.MaxSize)
+		return fleet.Errorf(fleet.TooLarge, "binary of %d bytes exceeds the limit of %d", size, upgrade.MaxSize)
 	}
 	ctx, cancel := context.WithTimeout(ctx, uploadTime)
 	defer cancel()

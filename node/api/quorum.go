@@ -55,7 +55,7 @@ func describeQuorum(ctx context.Context, c *call, store *state.Store,
 func getTrust(ctx context.Context, c *call, store *state.Store, _ *fleet.GetTrustRequest) (*fleet.GetTrustResult, error) {
 	trust := store.Trust()
 	if trust == nil {
-		return nil, fleet.Errorf(fleet.Unavailable, "this host does not hold the fleet's first log entry yet")
+		return nil, fleet.Errorf(fleet.Unavailable, "this host has not received the fleet's first log entry yet")
 	}
 	eligible, err := c.cfg.Control.Eligible(ctx)
 	if err != nil {

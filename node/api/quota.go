@@ -29,8 +29,8 @@ func (s *Server) refuseOver(who caller) error {
 	if wait == 0 {
 		return nil
 	}
-	return fleet.CodeErrorf(fleet.Throttled, "ThrottlingException", "operator %s asks for more than %g things a second", who.operator, s.cfg.OperatorRate.PerSecond).
-		WithHint("try again in a moment, or ask for less at once").RetryIn(wait)
+	return fleet.CodeErrorf(fleet.Throttled, "ThrottlingException", "operator %s exceeded the limit of %g requests per second", who.operator, s.cfg.OperatorRate.PerSecond).
+		WithHint("try again in a moment, or send fewer requests at once").RetryIn(wait)
 }
 
 // admit gives a connection its place among those of its operator, or an error if
@@ -45,8 +45,8 @@ func (s *Server) admit(conn *provedConn, who caller) error {
 		}
 	}
 	if most := max(1, s.cfg.MaxConns/operatorConns); held >= most {
-		return fleet.CodeErrorf(fleet.Throttled, "ThrottlingException", "operator %s holds %d connections to this host, his share", who.operator, held).
-			WithHint("run fewer commands at once, or ask another host of the quorum: --connect").RetryIn(time.Second)
+		return fleet.CodeErrorf(fleet.Throttled, "ThrottlingException", "operator %s has reached the limit of %d connections to this host", who.operator, held).
+			WithHint("run fewer commands at once, or use another voter with --connect").RetryIn(time.Second)
 	}
 	conn.caller = who
 	s.open[conn] = struct{}{}

@@ -105,7 +105,7 @@ func pathOf(operation string) string { return client.PathPrefix + operation }
 
 func (s *Server) notFound(w http.ResponseWriter, r *http.Request) {
 	if r.Method != http.MethodPost {
-		writeError(w, fleet.Errorf(fleet.Invalid, "operations are asked for with POST, not %.16q", r.Method))
+		writeError(w, fleet.Errorf(fleet.Invalid, "operations require POST, not %.16q", r.Method))
 		return
 	}
 	writeError(w, fleet.Errorf(fleet.NotFound, "there is no operation at %.80q", r.URL.Path))
@@ -172,9 +172,9 @@ func (c *call) run(req *http.Request, r route) (err error) {
 	if c.body, err = io.ReadAll(http.MaxBytesReader(c.w.ResponseWriter, req.Body, maxBody)); err != nil {
 		var large *http.MaxBytesError
 		if errors.As(err, &large) {
-			return fleet.Errorf(fleet.TooLarge, "the request is over %d bytes", maxBody)
+			return fleet.Errorf(fleet.TooLarge, "the request exceeds %d bytes", maxBody)
 		}
-		return fleet.Errorf(fleet.Invalid, "the request ended early")
+		return fleet.Errorf(fleet.Invalid, "the request is truncated")
 	}
 	// The server's timeout for reading would end a long operation: net/http
 	// reads on to notice a client that leaves.
@@ -262,14 +262,14 @@ func (t *trackedWriter) Unwrap() http.ResponseWriter { return t.ResponseWriter }
 func mutate(ctx context.Context, c *call) error {
 	proof, err := base64.RawURLEncoding.DecodeString(c.header.Get(client.ProofHeader))
 	if err != nil || len(proof) == 0 || len(proof) > identity.MaxProof {
-		return fleet.Errorf(fleet.Unauthenticated, "%s needs a proof in the header %s", c.op.Name, client.ProofHeader)
+		return fleet.Errorf(fleet.Unauthenticated, "%s requires a proof in the %s header", c.op.Name, client.ProofHeader)
 	}
 	p, err := identity.ParseProof(proof)
 	if err != nil {
 		return err
 	}
 	if p.Operator != c.caller.operator {
-		return fleet.Errorf(fleet.Unauthenticated, "the request is signed by %q on a connection of %q",
+		return fleet.Errorf(fleet.Unauthenticated, "the request is signed by %q, but the connection belongs to %q",
 			p.Operator, c.caller.operator)
 	}
 	answer, err := c.cfg.Control.Mutate(ctx, c.op.Name, c.body, proof)
@@ -305,7 +305,7 @@ func read[Req, Resp any](f func(context.Context, *call, *state.Store, *Req) (*Re
 func decode[Req any](body []byte) (*Req, error) {
 	req := new(Req)
 	if err := wire.StrictJSON(body, req); err != nil {
-		return nil, fleet.CodeErrorf(fleet.Invalid, "ValidationException", "the request cannot be read: %v", err)
+		return nil, fleet.CodeErrorf(fleet.Invalid, "ValidationException", "cannot parse the request: %v", err)
 	}
 	return req, nil
 }

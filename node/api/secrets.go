@@ -33,8 +33,8 @@ func describeSecretKey(ctx context.Context, c *call, store *state.Store,
 	}
 	key := store.SecretKey()
 	if key == nil {
-		return nil, fleet.Errorf(fleet.Unavailable, "the fleet has no key for secrets yet").
-			WithHint("it makes one when all hosts of the quorum run a release that knows secrets: fleet quorum ls")
+		return nil, fleet.Errorf(fleet.Unavailable, "the fleet has no encryption key for secrets yet").
+			WithHint("the key is created once all voters run a release that supports secrets; check them with: fleet quorum ls")
 	}
 	signed, err := identity.ParseSecretKey(key.Signed)
 	if err != nil {
@@ -55,7 +55,7 @@ func describeSecretKey(ctx context.Context, c *call, store *state.Store,
 // getSecrets opens secret parameters, for an operator who may (authz).
 func getSecrets(_ context.Context, c *call, store *state.Store, req *fleet.GetSecretsRequest) (*fleet.GetSecretsResult, error) {
 	if len(req.Names) > fleet.MaxNames {
-		return nil, fleet.Errorf(fleet.Invalid, "%d names are over the limit of %d", len(req.Names), fleet.MaxNames)
+		return nil, fleet.Errorf(fleet.Invalid, "%d names exceed the limit of %d", len(req.Names), fleet.MaxNames)
 	}
 	result := &fleet.GetSecretsResult{Values: make([]string, 0, len(req.Names))}
 	for _, asked := range req.Names {

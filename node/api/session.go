@@ -25,7 +25,7 @@ const longestSession = 49 * time.Hour
 
 func startSession(ctx context.Context, c *call) error {
 	if !strings.EqualFold(c.header.Get("Upgrade"), client.SpliceProtocol) {
-		return fleet.Errorf(fleet.Invalid, "%s is for connections that change to %s", c.op.Name, client.SpliceProtocol)
+		return fleet.Errorf(fleet.Invalid, "%s requires a connection upgrade to %s", c.op.Name, client.SpliceProtocol)
 	}
 	req, err := decode[fleet.StartSessionRequest](c.body)
 	if err != nil {

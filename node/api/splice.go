@@ -43,15 +43,15 @@ type splicer struct {
 
 func (s *splicer) serve(w http.ResponseWriter, r *http.Request) {
 	if !strings.EqualFold(r.Header.Get("Upgrade"), client.SpliceProtocol) || r.ContentLength != 0 {
-		writeError(w, fleet.Errorf(fleet.Invalid, "%s is for connections that change to %s", client.SpliceName, client.SpliceProtocol))
+		writeError(w, fleet.Errorf(fleet.Invalid, "%s requires a connection upgrade to %s", client.SpliceName, client.SpliceProtocol))
 		return
 	}
 	select {
 	case s.slots <- struct{}{}:
 		defer func() { <-s.slots }()
 	default:
-		writeError(w, fleet.Errorf(fleet.Throttled, "%d operators are connected through this host's agent already", maxSplices).
-			WithHint("wait until one of them is done"))
+		writeError(w, fleet.Errorf(fleet.Throttled, "%d operators are already connected through this host's agent", maxSplices).
+			WithHint("wait until one of them disconnects"))
 		return
 	}
 	s.open.Add(1) // the server waits for nobody whose connection was taken over

@@ -22,7 +22,7 @@ func describeTargets(_ context.Context, _ *call, store *state.Store,
 			return nil, err
 		}
 		if store.SavedTarget(fleet.TargetName(name)) == nil {
-			return nil, fleet.Errorf(fleet.NotFound, "there is no target %q", name).WithHint("see which there are: fleet target ls")
+			return nil, fleet.Errorf(fleet.NotFound, "saved target %q not found", name).WithHint("list them with: fleet target ls")
 		}
 	}
 	if len(req.Names) > 0 {

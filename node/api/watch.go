@@ -126,7 +126,7 @@ func (w *watcher) beat(ctx context.Context) error {
 func (w *watcher) report(ctx context.Context, store *state.Store) (ended bool, err error) {
 	cmd := store.Command(w.req.CommandId)
 	if cmd == nil {
-		return false, fleet.Errorf(fleet.NotFound, "the command %s is gone", w.req.CommandId)
+		return false, fleet.Errorf(fleet.NotFound, "command %s no longer exists", w.req.CommandId)
 	}
 	rows := store.Invocations(cmd.ID)
 	if cmd.History != nil {

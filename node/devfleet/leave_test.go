@@ -20,10 +20,10 @@ func TestLeave(t *testing.T) {
 	id := s.send(t, s.sign(t, "SendCommand", s.script("sleep 600", gone.ID())))
 	await(t, "the host runs the command", func() bool { return s.states(t, id)[gone.ID()] == "InProgress" })
 
-	if _, _, err := voter.Leave(t.Context(), fleet.LeaveRequest{Force: true}); fleet.KindOf(err) != fleet.Conflict || !strings.Contains(err.Error(), "is of the quorum") {
+	if _, _, err := voter.Leave(t.Context(), fleet.LeaveRequest{Force: true}); fleet.KindOf(err) != fleet.Conflict || !strings.Contains(err.Error(), "is a voter: it cannot leave") {
 		t.Errorf("a voter: %v", err)
 	}
-	if _, _, err := gone.Leave(t.Context(), fleet.LeaveRequest{}); fleet.KindOf(err) != fleet.Conflict || !strings.Contains(err.Error(), "1 of the fleet's commands") {
+	if _, _, err := gone.Leave(t.Context(), fleet.LeaveRequest{}); fleet.KindOf(err) != fleet.Conflict || !strings.Contains(err.Error(), "running or queued on this host (1)") {
 		t.Errorf("while it runs a command: %v", err)
 	}
 	if got := s.states(t, id)[gone.ID()]; got != "InProgress" {
@@ -69,7 +69,7 @@ func TestLeave(t *testing.T) {
 	if err := voter.Stop(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	if _, _, err := alone.Leave(t.Context(), fleet.LeaveRequest{}); fleet.KindOf(err) != fleet.NoQuorum || !strings.Contains(err.Error(), "still of fleet dev, nothing changed") {
+	if _, _, err := alone.Leave(t.Context(), fleet.LeaveRequest{}); fleet.KindOf(err) != fleet.NoQuorum || !strings.Contains(err.Error(), "still in fleet dev, nothing changed") {
 		t.Errorf("without a quorum: %v", err)
 	}
 	if _, _, err := enrol.OpenDir(f.dataDir(3)); err != nil {

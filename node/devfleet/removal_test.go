@@ -29,7 +29,7 @@ func TestRemovedHost(t *testing.T) {
 	await(t, "the host runs the command", func() bool { return s.states(t, id)[gone.ID()] == "InProgress" })
 
 	err := c.Call(t.Context(), "DeregisterManagedInstance", ssm.DeregisterManagedInstanceRequest{InstanceId: string(s.host("node02").ID())}, nil)
-	if fleet.KindOf(err) != fleet.Conflict || !strings.Contains(err.Error(), "is of the quorum") {
+	if fleet.KindOf(err) != fleet.Conflict || !strings.Contains(err.Error(), "is a voter: it cannot leave") {
 		t.Errorf("removing a voter: %v", err)
 	}
 	s.call(t, "DeregisterManagedInstance", ssm.DeregisterManagedInstanceRequest{InstanceId: string(gone.ID())}, nil)

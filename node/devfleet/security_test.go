@@ -62,12 +62,12 @@ func (s *scene) testClock(t *testing.T) {
 		door, mutation *regexp.Regexp // the time until it is judged shows in the seconds
 	}{
 		{
-			-time.Hour, regexp.MustCompile(`this machine's clock is 1h0m[0-9]+s behind the fleet's`),
-			regexp.MustCompile(`expired 55m[0-9]+s ago by the fleet's clock`),
+			-time.Hour, regexp.MustCompile(`this machine's clock is 1h0m[0-9]+s behind fleet time`),
+			regexp.MustCompile(`expired 55m[0-9]+s ago in fleet time`),
 		},
 		{
-			time.Hour, regexp.MustCompile(`this machine's clock is (1h0m0s|59m[0-9]+s) ahead of the fleet's`),
-			regexp.MustCompile(`the clock that signed it is at least 5[45]m[0-9]+s ahead of the fleet's`),
+			time.Hour, regexp.MustCompile(`this machine's clock is (1h0m0s|59m[0-9]+s) ahead of fleet time`),
+			regexp.MustCompile(`the signer's clock is at least 5[45]m[0-9]+s ahead of fleet time`),
 		},
 	} {
 		t.Run(c.off.String(), func(t *testing.T) {
@@ -126,7 +126,7 @@ func (s *scene) testActivation(t *testing.T) {
 		t.Helper()
 		var e *fleet.Error
 		if !errors.As(err, &e) || e.Kind != fleet.Throttled || e.Code != "InvalidActivation" ||
-			!strings.Contains(e.Message, fmt.Sprintf("activation %s is spent: 1 of 1 hosts enrolled with it", token.Activation)) ||
+			!strings.Contains(e.Message, fmt.Sprintf("activation %s has reached its limit: 1 of 1 hosts enrolled", token.Activation)) ||
 			!strings.Contains(fleet.HintOf(err), "fleet activation create") {
 			t.Errorf("racer %d: %+v", i, err)
 		}

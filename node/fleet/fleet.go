@@ -83,7 +83,7 @@ func (d Digest) String() string        { return hex.EncodeToString(d[:]) }
 func ParseDigest(s string) (Digest, error) {
 	b, err := hex.DecodeString(s)
 	if err != nil || len(b) != len(Digest{}) || hex.EncodeToString(b) != s {
-		return Digest{}, Errorf(Invalid, "%.80q is not a SHA-256 in lower-case hex", s)
+		return Digest{}, Errorf(Invalid, "invalid digest %.80q: expected a SHA-256 in lower-case hex", s)
 	}
 	return Digest(b), nil
 }
@@ -123,8 +123,8 @@ func ParsePublicKey(s string) (PublicKey, error) {
 	text, ok := strings.CutPrefix(strings.TrimSpace(s), publicKeyPrefix)
 	b, err := base64.RawURLEncoding.Strict().DecodeString(text)
 	if !ok || err != nil || len(b) != len(PublicKey{}) || PublicKey(b).IsZero() {
-		return PublicKey{}, Errorf(Invalid, "public key %.80q is not %s and 43 letters, digits, - and _", s, publicKeyPrefix).
-			WithHint("copy the whole word that \"fleet login\" shows")
+		return PublicKey{}, Errorf(Invalid, "invalid public key %.80q: expected %s followed by 43 letters, digits, - and _", s, publicKeyPrefix).
+			WithHint("copy the entire key printed by \"fleet login\"")
 	}
 	return PublicKey(b), nil
 }
@@ -171,7 +171,7 @@ var (
 // ParseID parses a fleet ID.
 func ParseID(s string) (ID, error) {
 	if !fleetIDPattern.MatchString(s) {
-		return "", Errorf(Invalid, "fleet ID %.64q is not 32 hex digits", s)
+		return "", Errorf(Invalid, "invalid fleet ID %.64q: expected 32 hex digits", s)
 	}
 	return ID(s), nil
 }
@@ -179,7 +179,7 @@ func ParseID(s string) (ID, error) {
 // ParseNodeID parses a node ID.
 func ParseNodeID(s string) (NodeID, error) {
 	if !nodeIDPattern.MatchString(s) {
-		return "", Errorf(Invalid, "node ID %.64q is not mi- and 17 hex digits", s)
+		return "", Errorf(Invalid, "invalid node ID %.64q: expected mi- followed by 17 hex digits", s)
 	}
 	return NodeID(s), nil
 }
@@ -187,7 +187,7 @@ func ParseNodeID(s string) (NodeID, error) {
 // ParseCommandID parses a command ID.
 func ParseCommandID(s string) (CommandID, error) {
 	if !uuidPattern.MatchString(s) {
-		return "", Errorf(Invalid, "command ID %.64q is not a lower-case UUID", s).WithHint("see which there are: fleet command ls")
+		return "", Errorf(Invalid, "invalid command ID %.64q: expected a lower-case UUID", s).WithHint("list them with: fleet command ls")
 	}
 	return CommandID(s), nil
 }
@@ -195,7 +195,7 @@ func ParseCommandID(s string) (CommandID, error) {
 // ParseActivationID parses an activation ID.
 func ParseActivationID(s string) (ActivationID, error) {
 	if !uuidPattern.MatchString(s) {
-		return "", Errorf(Invalid, "activation ID %.64q is not a lower-case UUID", s).WithHint("see which there are: fleet activation ls")
+		return "", Errorf(Invalid, "invalid activation ID %.64q: expected a lower-case UUID", s).WithHint("list them with: fleet activation ls")
 	}
 	return ActivationID(s), nil
 }
@@ -249,7 +249,7 @@ func CheckLabel(key, value string) error {
 	if !labelKeyPattern.MatchString(key) {
 		err := Errorf(Invalid, "label key %.140q: use 1 to 128 letters, digits and _./-, beginning with a letter or digit", key)
 		if strings.EqualFold(key, "Patch Group") {
-			return err.WithHint("the label of SSM's patch groups is PatchGroup here")
+			return err.WithHint("use the label PatchGroup for SSM's patch groups")
 		}
 		return err
 	}

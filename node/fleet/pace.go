@@ -20,7 +20,7 @@ func CheckConcurrency(s string) error {
 	if len(s) <= 7 && concurrencyPattern().MatchString(s) {
 		return nil
 	}
-	return CodeErrorf(Invalid, "ValidationException", "MaxConcurrency %.16q is neither a number from 1 on nor 1%% to 100%%", s).
+	return CodeErrorf(Invalid, "ValidationException", "invalid MaxConcurrency %.16q: expected a number of at least 1, or 1%% to 100%%", s).
 		WithHint("for example 10, or 25%% of the targets")
 }
 
@@ -29,7 +29,7 @@ func CheckMaxErrors(s string) error {
 	if len(s) <= 7 && maxErrorsPattern().MatchString(s) {
 		return nil
 	}
-	return CodeErrorf(Invalid, "ValidationException", "MaxErrors %.16q is neither a number from 0 on nor 0%% to 100%%", s).
+	return CodeErrorf(Invalid, "ValidationException", "invalid MaxErrors %.16q: expected a number of at least 0, or 0%% to 100%%", s).
 		WithHint("for example 0, to stop at the first error, or 10%% of the targets")
 }
 

@@ -32,7 +32,7 @@ type Code [32]byte
 func NewCode() (Code, error) {
 	var c Code
 	if _, err := rand.Read(c[:]); err != nil {
-		return Code{}, fmt.Errorf("draw activation code: %w", err)
+		return Code{}, fmt.Errorf("generate activation code: %w", err)
 	}
 	return c, nil
 }
@@ -43,7 +43,7 @@ func ParseCode(s string) (Code, error) {
 	b, err := codeText.DecodeString(s)
 	if err != nil || len(b) != len(Code{}) || codeText.EncodeToString(b) != s {
 		// The text is not quoted: it may be a code with one letter wrong.
-		return Code{}, fleet.Errorf(fleet.Invalid, "the activation code is not %d letters A to Z and digits 2 to 7",
+		return Code{}, fleet.Errorf(fleet.Invalid, "invalid activation code: expected %d characters from A-Z and 2-7",
 			codeText.EncodedLen(len(Code{})))
 	}
 	return Code(b), nil
@@ -112,30 +112,30 @@ func (t JoinToken) Encode() string {
 func ParseJoinToken(s string) (JoinToken, error) {
 	bad := func(format string, args ...any) (JoinToken, error) {
 		return JoinToken{}, fleet.Errorf(fleet.Invalid, "join token: "+format, args...).
-			WithHint(`copy the whole word that begins with %s, as "fleet activation create" printed it`, tokenPrefix)
+			WithHint(`copy the entire token, starting with %s, as printed by "fleet activation create"`, tokenPrefix)
 	}
 	s = strings.TrimSpace(s)
 	if len(s) > MaxJoinToken {
-		return bad("%d characters are over the limit of %d", len(s), MaxJoinToken)
+		return bad("%d characters exceed the limit of %d", len(s), MaxJoinToken)
 	}
 	body, ok := strings.CutPrefix(s, tokenPrefix)
 	if !ok {
-		return bad("it does not begin with %s", tokenPrefix)
+		return bad("it does not start with %s", tokenPrefix)
 	}
 	// Strict refuses stray bits, and the decoder would skip line breaks.
 	b, err := base64.RawURLEncoding.Strict().DecodeString(body)
 	if err != nil || strings.ContainsAny(body, "\r\n") {
-		return bad("it is cut off or has foreign characters")
+		return bad("it is truncated or contains invalid characters")
 	}
 	var w joinToken
 	if err := decodeExact(b, MaxJoinToken, "join token", &w); err != nil {
-		return bad("it is damaged")
+		return bad("it is corrupt")
 	}
 	if _, err := fleet.ParseActivationID(string(w.Activation)); err != nil {
-		return bad("it is damaged")
+		return bad("it is corrupt")
 	}
 	if len(w.Addresses) > maxTokenAddresses {
-		return bad("%d addresses are over the limit of %d", len(w.Addresses), maxTokenAddresses)
+		return bad("%d addresses exceed the limit of %d", len(w.Addresses), maxTokenAddresses)
 	}
 	for _, a := range w.Addresses {
 		if err := CheckAddress(a); err != nil {
@@ -241,7 +241,7 @@ func (r *JoinRequest) Verify(activation fleet.PublicKey) error {
 	}
 	if !Verify(activation, UseJoin, r.Payload, r.CodeSig) {
 		return fleet.Errorf(fleet.Unauthenticated, "join request: the activation code is wrong").
-			WithHint("make a new activation, and copy the whole token")
+			WithHint("create a new activation and copy the entire join token")
 	}
 	return nil
 }

@@ -89,17 +89,17 @@ func TestParseJoinTokenRefuses(t *testing.T) {
 		return token.Encode()
 	}
 	cases := []struct{ name, token, part string }{
-		{"empty", "", "begin with"},
-		{"other version", "fleet2_" + good[7:], "begin with"},
-		{"upper case", strings.ToUpper(good), "begin with"},
+		{"empty", "", "start with"},
+		{"other version", "fleet2_" + good[7:], "start with"},
+		{"upper case", strings.ToUpper(good), "start with"},
 		{"cut off", good[:len(good)-9], ""},
 		{"one letter missing", good[:20] + good[21:], ""},
-		{"space inside", good[:20] + " " + good[20:], "foreign characters"},
-		{"line break inside", good[:20] + "\n" + good[20:], "foreign characters"},
-		{"padding", good + "=", "foreign characters"},
+		{"space inside", good[:20] + " " + good[20:], "invalid characters"},
+		{"line break inside", good[:20] + "\n" + good[20:], "invalid characters"},
+		{"padding", good + "=", "invalid characters"},
 		{"too long", good + strings.Repeat("A", MaxJoinToken), "limit"},
-		{"no body", tokenPrefix, "damaged"},
-		{"bad activation", with(func(t *JoinToken) { t.Activation = "x" }), "damaged"},
+		{"no body", tokenPrefix, "corrupt"},
+		{"bad activation", with(func(t *JoinToken) { t.Activation = "x" }), "corrupt"},
 		{"bad address", with(func(t *JoinToken) { t.Addresses[0] = "host1" }), "HOST:PORT"},
 	}
 	for _, c := range cases {

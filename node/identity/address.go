@@ -34,7 +34,7 @@ func CheckAddress(s string) error {
 }
 
 func badAddress(s string) error {
-	return fleet.Errorf(fleet.Invalid, "address %.300q is not HOST:PORT that another host can dial", s)
+	return fleet.Errorf(fleet.Invalid, "invalid address %.300q: expected a HOST:PORT that other hosts can connect to", s)
 }
 
 // MaxAddressChange is the size of the largest signed address change, in bytes.

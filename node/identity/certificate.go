@@ -302,17 +302,17 @@ func checkSignature(c *x509.Certificate, by fleet.PublicKey) error {
 }
 
 func checkTime(c *x509.Certificate, role string, now time.Time) error {
-	hint := "compare this machine's clock with the other's (date -u) and set the wrong one (chronyc makestep, or timedatectl set-ntp true); " +
-		"if both are right, the certificate must be renewed"
+	hint := "compare the clocks on both machines (date -u) and set the wrong one (chronyc makestep, or timedatectl set-ntp true); " +
+		"if both are correct, the certificate must be renewed"
 	if role == "quorum" {
-		hint += ": stop fleet on the voter, then type there fleet quorum renew --here --root-key FILE"
+		hint += ": stop fleet on the voter, then run there: fleet quorum renew --here --root-key FILE"
 	}
 	if now.Before(c.NotBefore) {
-		return fleet.Errorf(fleet.Expired, "the %s certificate is valid from %s, but here it is %s",
+		return fleet.Errorf(fleet.Expired, "the %s certificate is not valid until %s; the current time is %s",
 			role, clock(c.NotBefore), clock(now)).WithHint("%s", hint)
 	}
 	if now.After(c.NotAfter) {
-		return fleet.Errorf(fleet.Expired, "the %s certificate was valid until %s, but here it is %s",
+		return fleet.Errorf(fleet.Expired, "the %s certificate expired at %s; the current time is %s",
 			role, clock(c.NotAfter), clock(now)).WithHint("%s", hint)
 	}
 	return nil

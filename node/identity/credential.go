@@ -82,7 +82,7 @@ func ParseCredential(b []byte, from string) (Credential, error) {
 		return Credential{}, fleet.Errorf(fleet.Corrupt, "%s is not a credential: %w", from, err)
 	}
 	if file.Version != 1 {
-		return Credential{}, fleet.Errorf(fleet.Invalid, "credential %s of version %d: this release knows version 1",
+		return Credential{}, fleet.Errorf(fleet.Invalid, "credential %s has version %d; this release supports version 1",
 			from, file.Version)
 	}
 	c, err := file.credential()
@@ -122,7 +122,7 @@ func (f *credentialFile) credential() (Credential, error) {
 	}
 	c.Key = KeyFromSeed([32]byte(f.Key))
 	if len(f.Addresses) == 0 || len(f.Addresses) > maxCredentialAddresses {
-		return Credential{}, fmt.Errorf("%d addresses; 1 to %d are needed", len(f.Addresses), maxCredentialAddresses)
+		return Credential{}, fmt.Errorf("%d addresses: expected 1 to %d", len(f.Addresses), maxCredentialAddresses)
 	}
 	for _, a := range f.Addresses {
 		if err := CheckAddress(a); err != nil {

@@ -39,10 +39,10 @@ func TestCredential(t *testing.T) {
 		want.Addresses = []string{"host3:7790"}
 	}
 	other := testCredential(newWorld(t, 101))
-	testcheck.Error(t, SaveCredential(path, other), fleet.Conflict, "exists already")
+	testcheck.Error(t, SaveCredential(path, other), fleet.Conflict, "already exists")
 	rotated := testCredential(w)
 	rotated.Key = testKey(99)
-	testcheck.Error(t, SaveCredential(path, rotated), fleet.Conflict, "exists already")
+	testcheck.Error(t, SaveCredential(path, rotated), fleet.Conflict, "already exists")
 	if entries, _ := os.ReadDir(filepath.Dir(path)); len(entries) != 1 {
 		t.Errorf("files left behind: %v", entries)
 	}

@@ -52,11 +52,11 @@ func LoadKey(path string) (PrivateKey, error) {
 	parsed, err := x509.ParsePKCS8PrivateKey(block.Bytes)
 	if err != nil {
 		// The parser's text may quote what it read: it is not passed on.
-		return PrivateKey{}, fleet.Errorf(fleet.Corrupt, "key file %s is damaged", path)
+		return PrivateKey{}, fleet.Errorf(fleet.Corrupt, "key file %s is corrupt", path)
 	}
 	key, ok := parsed.(ed25519.PrivateKey)
 	if !ok {
-		return PrivateKey{}, fleet.Errorf(fleet.Corrupt, "key file %s does not hold an Ed25519 key", path)
+		return PrivateKey{}, fleet.Errorf(fleet.Corrupt, "key file %s does not contain an Ed25519 key", path)
 	}
 	return privateKey(key), nil
 }
@@ -83,7 +83,7 @@ func readPrivate(path string, loose bool) ([]byte, error) {
 			return nil, fmt.Errorf("read private file: %w", err)
 		}
 		if why != "" {
-			return nil, fleet.Errorf(fleet.Invalid, "%s holds a secret, but %s", path, why).
+			return nil, fleet.Errorf(fleet.Invalid, "%s contains a secret, but %s", path, why).
 				WithHint("if nobody else has read it, run: %s", private.Repair(path))
 		}
 	}
@@ -135,17 +135,17 @@ func writeInPlace(path string, data []byte) error {
 // saveError says what was not saved; an existing file gets its own words.
 func saveError(what, path string, err error) error {
 	if errors.Is(err, fs.ErrExist) {
-		return fleet.Errorf(fleet.Conflict, "%s file %s exists already and is not overwritten", what, path).
+		return fleet.Errorf(fleet.Conflict, "%s file %s already exists and will not be overwritten", what, path).
 			WithHint("choose another path, or move the old file away if it is no longer needed")
 	}
 	if errors.Is(err, syscall.ENOSPC) {
-		return fleet.Errorf(fleet.Unavailable, "%s file %s is not written: the disk is full", what, path).
-			WithHint("free some space there and repeat the command; a join that is repeated is counted once")
+		return fleet.Errorf(fleet.Unavailable, "cannot write %s file %s: the disk is full", what, path).
+			WithHint("free some space and run the command again; a repeated join counts only once")
 	}
 	// The error names a temporary file beside it, which says nothing to anybody.
 	if dir := filepath.Dir(path); errors.Is(err, fs.ErrNotExist) {
-		return fleet.Errorf(fleet.NotFound, "%s file %s is not written: there is no directory %s", what, path, dir).
-			WithHint("make it, or mount the medium that it is on")
+		return fleet.Errorf(fleet.NotFound, "cannot write %s file %s: directory %s does not exist", what, path, dir).
+			WithHint("create the directory, or mount its file system")
 	}
 	return fmt.Errorf("save %s %s: %w", what, path, err)
 }

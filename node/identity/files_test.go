@@ -29,7 +29,7 @@ func TestSaveAndLoadKey(t *testing.T) {
 		t.Error("another key came back")
 	}
 	wantMode(t, path)
-	testcheck.Error(t, SaveKey(path, testKey(10)), fleet.Conflict, "exists already")
+	testcheck.Error(t, SaveKey(path, testKey(10)), fleet.Conflict, "already exists")
 	if got, err := LoadKey(path); err != nil || got.Public() != key.Public() {
 		t.Errorf("a refused save changed the file: %v", err)
 	}
@@ -133,11 +133,11 @@ func TestSaveError(t *testing.T) {
 		t.Fatal(err)
 	}
 	err = SaveKey(missing, key)
-	if fleet.KindOf(err) != fleet.NotFound || !strings.HasSuffix(err.Error(), "there is no directory "+filepath.Dir(missing)) || !strings.Contains(fleet.HintOf(err), "mount") {
+	if fleet.KindOf(err) != fleet.NotFound || !strings.HasSuffix(err.Error(), "directory "+filepath.Dir(missing)+" does not exist") || !strings.Contains(fleet.HintOf(err), "mount") {
 		t.Errorf("got %v with %q", err, fleet.HintOf(err))
 	}
 	err = saveError("key", "/data/agent.key", &fs.PathError{Op: "write", Path: "/data/.agent.key-1", Err: syscall.ENOSPC})
-	if err.Error() != "key file /data/agent.key is not written: the disk is full" || !strings.Contains(fleet.HintOf(err), "free some space") {
+	if err.Error() != "cannot write key file /data/agent.key: the disk is full" || !strings.Contains(fleet.HintOf(err), "free some space") {
 		t.Errorf("got %v with %q", err, fleet.HintOf(err))
 	}
 }

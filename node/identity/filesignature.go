@@ -67,18 +67,18 @@ func ParseBackupSignature(b []byte) (FileSignature, error) { return parseFileSig
 
 func parseFileSignature(b []byte, use Use) (FileSignature, error) {
 	if len(b) > MaxFileSignature {
-		return FileSignature{}, fleet.Errorf(fleet.TooLarge, "a file signature of over %d bytes", MaxFileSignature)
+		return FileSignature{}, fleet.Errorf(fleet.TooLarge, "the file signature exceeds %d bytes", MaxFileSignature)
 	}
 	var file trustFile
 	if err := wire.StrictJSON(b, &file); err != nil {
-		return FileSignature{}, fleet.Errorf(fleet.Invalid, "this is not a file signature: %w", err)
+		return FileSignature{}, fleet.Errorf(fleet.Invalid, "not a file signature: %w", err)
 	}
 	var p fileSignaturePayload
 	if err := wire.StrictJSON(file.Payload, &p); err != nil {
-		return FileSignature{}, fleet.Errorf(fleet.Invalid, "this is not a file signature: %w", err)
+		return FileSignature{}, fleet.Errorf(fleet.Invalid, "not a file signature: %w", err)
 	}
 	if p.Format != 1 {
-		return FileSignature{}, fleet.Errorf(fleet.Invalid, "a file signature of format %d: this release knows format 1", p.Format)
+		return FileSignature{}, fleet.Errorf(fleet.Invalid, "the file signature has format %d; this release supports format 1", p.Format)
 	}
 	s := FileSignature{Operator: fleet.OperatorName(p.Operator), Size: p.Size, Made: p.Made}
 	if len(p.Key) != len(s.Key) {
@@ -98,7 +98,7 @@ func parseFileSignature(b []byte, use Use) (FileSignature, error) {
 		return FileSignature{}, err
 	}
 	if !Verify(s.Key, use, file.Payload, file.Signature) {
-		return FileSignature{}, fleet.Errorf(fleet.Unauthenticated, "the signature is not that of the key that it names")
+		return FileSignature{}, fleet.Errorf(fleet.Unauthenticated, "the signature does not match its public key")
 	}
 	return s, nil
 }

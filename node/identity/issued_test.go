@@ -42,7 +42,7 @@ func TestCheckIssued(t *testing.T) {
 		{"malformed root", w.quorumDER, nil, fleet.RoleQuorum, w.node, quorum, w.now,
 			fleet.Unauthenticated, "root certificate"},
 		{"expired", w.quorumDER, w.rootDER, fleet.RoleQuorum, w.node, quorum, w.now.Add(QuorumValidity + 1),
-			fleet.Expired, "valid until"},
+			fleet.Expired, "expired at"},
 	}
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {

@@ -95,8 +95,8 @@ func CreateRootKeyFile(path, name string, root PrivateKey, certDER, passphrase [
 		return fmt.Errorf("save root key %s: %w", path, err)
 	}
 	if why != "" && file.Sealed == "" {
-		refused := fleet.Errorf(fleet.Invalid, "%s lies on a file system that lets others read every file", path).
-			WithHint("give a passphrase, or choose a path on a file system with permissions")
+		refused := fleet.Errorf(fleet.Invalid, "%s is on a file system where other users can read every file", path).
+			WithHint("set a passphrase, or choose a file system that supports permissions")
 		return errors.Join(refused, os.Remove(path))
 	}
 	return nil
@@ -113,7 +113,7 @@ func OpenRootKeyFile(path string, passphrase func() ([]byte, error)) (*RootKeyFi
 	seed := raw.Key
 	if f.Sealed {
 		if passphrase == nil {
-			return nil, PrivateKey{}, fleet.Errorf(fleet.Denied, "root-key file %s is sealed with a passphrase", path)
+			return nil, PrivateKey{}, fleet.Errorf(fleet.Denied, "root key file %s is encrypted with a passphrase", path)
 		}
 		phrase, err := passphrase()
 		if err != nil {
@@ -124,11 +124,11 @@ func OpenRootKeyFile(path string, passphrase func() ([]byte, error)) (*RootKeyFi
 		}
 	}
 	if len(seed) != 32 {
-		return nil, PrivateKey{}, fleet.Errorf(fleet.Corrupt, "root-key file %s: the key is damaged", path)
+		return nil, PrivateKey{}, fleet.Errorf(fleet.Corrupt, "root key file %s: the key is corrupt", path)
 	}
 	root := KeyFromSeed([32]byte(seed))
 	if fleet.IDOf(root.Public()) != f.Fleet {
-		return nil, PrivateKey{}, fleet.Errorf(fleet.Corrupt, "root-key file %s: its key is not that of fleet %s", path, f.Fleet)
+		return nil, PrivateKey{}, fleet.Errorf(fleet.Corrupt, "root key file %s: the key does not belong to fleet %s", path, f.Fleet)
 	}
 	return f, root, nil
 }
@@ -148,13 +148,13 @@ func readRootKeyFile(path string) (*RootKeyFile, *rootKeyFile, error) {
 	}
 	var raw rootKeyFile
 	if err := wire.StrictJSON(b, &raw); err != nil {
-		return nil, nil, fleet.Errorf(fleet.Corrupt, "root-key file %s: %w", path, err).WithHint("specify the file that \"fleet init --root-key\" created")
+		return nil, nil, fleet.Errorf(fleet.Corrupt, "root key file %s: %w", path, err).WithHint("specify the file that \"fleet init --root-key\" created")
 	}
 	if raw.Version != 1 {
-		return nil, nil, fleet.Errorf(fleet.Invalid, "root-key file %s of version %d: this release knows version 1", path, raw.Version)
+		return nil, nil, fleet.Errorf(fleet.Invalid, "root key file %s has version %d; this release supports version 1", path, raw.Version)
 	}
 	if (len(raw.Key) == 0) == (raw.Sealed == "") {
-		return nil, nil, fleet.Errorf(fleet.Corrupt, "root-key file %s does not hold exactly one key", path)
+		return nil, nil, fleet.Errorf(fleet.Corrupt, "root key file %s must contain exactly one key", path)
 	}
 	if raw.Sealed == "" {
 		if _, err := readPrivate(path, false); err != nil {
@@ -180,9 +180,9 @@ func readRootKeyFile(path string) (*RootKeyFile, *rootKeyFile, error) {
 func rootKeyError(path string, err error) error {
 	var wrong *age.NoIdentityMatchError
 	if errors.As(err, &wrong) {
-		return fleet.Errorf(fleet.Denied, "root-key file %s: the passphrase is wrong", path)
+		return fleet.Errorf(fleet.Denied, "root key file %s: wrong passphrase", path)
 	}
-	return fleet.Errorf(fleet.Corrupt, "root-key file %s: %w", path, err)
+	return fleet.Errorf(fleet.Corrupt, "root key file %s: %w", path, err)
 }
 
 func seal(secret, passphrase []byte) (string, error) {

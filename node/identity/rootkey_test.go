@@ -22,7 +22,7 @@ func TestRootKeyFile(t *testing.T) {
 				t.Fatal(err)
 			}
 			wantMode(t, path)
-			testcheck.Error(t, CreateRootKeyFile(path, "acme", w.root, w.rootDER, nil, w.now), fleet.Conflict, "exists already")
+			testcheck.Error(t, CreateRootKeyFile(path, "acme", w.root, w.rootDER, nil, w.now), fleet.Conflict, "already exists")
 			asked := 0
 			f, key, err := OpenRootKeyFile(path, func() ([]byte, error) { asked++; return phrase, nil })
 			if err != nil {
@@ -46,9 +46,9 @@ func TestRootKeyFile(t *testing.T) {
 				return
 			}
 			_, _, err = OpenRootKeyFile(path, nil)
-			testcheck.Error(t, err, fleet.Denied, "sealed with a passphrase")
+			testcheck.Error(t, err, fleet.Denied, "encrypted with a passphrase")
 			_, _, err = OpenRootKeyFile(path, func() ([]byte, error) { return []byte("wrong"), nil })
-			testcheck.Error(t, err, fleet.Denied, "passphrase is wrong")
+			testcheck.Error(t, err, fleet.Denied, "wrong passphrase")
 			stop := errors.New("terminal closed")
 			if _, _, err = OpenRootKeyFile(path, func() ([]byte, error) { return nil, stop }); !errors.Is(err, stop) {
 				t.Errorf("the prompt's error is lost: %v", err)
@@ -108,23 +108,23 @@ func TestRootKeyFileSignsOneOfAVersion(t *testing.T) {
 	// From here on the fleet has shown version 7.
 	one.Version = 6
 	_, err := open().SignTrust(w.root, one)
-	testcheck.Error(t, err, fleet.Conflict, "the fleet shows version 6 of trust.json; it has shown version 7")
-	testcheck.Error(t, open().CheckShown(6), fleet.Conflict, "it has shown version 7")
+	testcheck.Error(t, err, fleet.Conflict, "the fleet reports trust.json version 6, but version 7 was already recorded")
+	testcheck.Error(t, open().CheckShown(6), fleet.Conflict, "version 7 was already recorded")
 	if err := open().NoteTrust(9); err != nil {
 		t.Fatal(err)
 	}
 	if err := errors.Join(open().NoteTrust(8), open().CheckShown(9)); err != nil {
 		t.Error(err)
 	}
-	testcheck.Error(t, open().CheckShown(8), fleet.Conflict, "it has shown version 9")
+	testcheck.Error(t, open().CheckShown(8), fleet.Conflict, "version 9 was already recorded")
 
 	// Two who opened it at the same time.
 	one.Version = 9
 	a, b := open(), open()
 	sign(a, one, 10)
 	sign(b, other2(one), 11)
-	testcheck.Error(t, a.record(10, 9, 1, []byte("x")), fleet.Conflict, "signed another trust.json of version 11")
-	testcheck.Error(t, a.record(11, 9, 1, []byte("x")), fleet.Conflict, "signed another trust.json of version 11")
+	testcheck.Error(t, a.record(10, 9, 1, []byte("x")), fleet.Conflict, "signed a different trust.json with version 11")
+	testcheck.Error(t, a.record(11, 9, 1, []byte("x")), fleet.Conflict, "signed a different trust.json with version 11")
 	if want := other2(one).Epoch; open().Epoch != want {
 		t.Errorf("the file remembers epoch %d, want %d", open().Epoch, want)
 	}
@@ -152,8 +152,8 @@ func TestRootKeyFileThatCannotBeWritten(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, err = f.SignTrust(w.root, bigTrust(w))
-	testcheck.Error(t, err, fleet.Unavailable, "nothing was signed, because the root-key file remembers what it signs")
-	if !strings.Contains(fleet.HintOf(err), "make its medium writable") {
+	testcheck.Error(t, err, fleet.Unavailable, "nothing was signed, because the signature could not be recorded in the root key file")
+	if !strings.Contains(fleet.HintOf(err), "make its file system writable") {
 		t.Errorf("%v; hint %q", err, fleet.HintOf(err))
 	}
 }

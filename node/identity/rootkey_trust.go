@@ -63,9 +63,9 @@ func (f *RootKeyFile) CheckShown(version uint32) error {
 
 func checkShown(path string, raw *rootKeyFile, version uint32) error {
 	if version < raw.TrustShown {
-		return fleet.Errorf(fleet.Conflict, "the fleet shows version %d of trust.json; it has shown version %d to root-key file %s before",
+		return fleet.Errorf(fleet.Conflict, "the fleet reports trust.json version %d, but version %d was already recorded in root key file %s",
 			version, raw.TrustShown, path).
-			WithHint("the host that answers may be old or not honest: ask another with --connect IP:PORT")
+			WithHint("the responding host may be out of date or compromised: try another with --connect IP:PORT")
 	}
 	return nil
 }
@@ -93,9 +93,9 @@ func (f *RootKeyFile) record(version, shown, epoch uint32, signed []byte) error 
 	digest := fleet.Sum(signed).String()
 	switch {
 	case now.Fleet != f.Fleet:
-		return fleet.Errorf(fleet.Conflict, "root-key file %s now belongs to fleet %s", f.Path, now.Fleet)
+		return fleet.Errorf(fleet.Conflict, "root key file %s now belongs to fleet %s", f.Path, now.Fleet)
 	case version < raw.Trust || version == raw.Trust && raw.TrustDigest != "" && raw.TrustDigest != digest:
-		return fleet.Errorf(fleet.Conflict, "root-key file %s signed another trust.json of version %d in the meantime", f.Path, raw.Trust).
+		return fleet.Errorf(fleet.Conflict, "root key file %s has since signed a different trust.json with version %d", f.Path, raw.Trust).
 			WithHint("run the command again")
 	}
 	raw.Trust, raw.TrustDigest, raw.TrustShown = version, digest, max(raw.TrustShown, shown)
@@ -103,8 +103,8 @@ func (f *RootKeyFile) record(version, shown, epoch uint32, signed []byte) error 
 		raw.Epoch = max(raw.Epoch, epoch)
 	}
 	if err := f.write(raw); err != nil {
-		return fleet.Errorf(fleet.Unavailable, "nothing was signed, because the root-key file remembers what it signs: %w", err).
-			WithHint("make its medium writable (mount -o remount,rw), or free some space there, then run the command again")
+		return fleet.Errorf(fleet.Unavailable, "nothing was signed, because the signature could not be recorded in the root key file: %w", err).
+			WithHint("make its file system writable (mount -o remount,rw) or free some space, then run the command again")
 	}
 	f.LastTrust, f.Epoch = version, raw.Epoch
 	return nil

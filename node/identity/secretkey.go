@@ -96,7 +96,7 @@ func (s *SignedSecretKey) Verify(t *Trust, root fleet.PublicKey) error {
 		}
 	}
 	if s.Fleet != t.Fleet || voters < t.K && !s.SignedBy(root) {
-		return fleet.Errorf(fleet.Unauthenticated, "%d of the %d voters that are needed vouch for secret key %d", voters, t.K, s.N)
+		return fleet.Errorf(fleet.Unauthenticated, "only %d of the %d required voters signed secret key %d", voters, t.K, s.N)
 	}
 	return nil
 }

@@ -239,7 +239,7 @@ func ParseTrust(b []byte, root fleet.PublicKey) (*Trust, error) {
 
 func (p *trustPayload) trust() (*Trust, error) {
 	if p.Format != 1 {
-		return nil, fleet.Errorf(fleet.Invalid, "trust.json of format %d: this release knows format 1", p.Format)
+		return nil, fleet.Errorf(fleet.Invalid, "trust.json has format %d; this release supports format 1", p.Format)
 	}
 	t := &Trust{Fleet: fleet.ID(p.Fleet), Epoch: p.Epoch, Version: p.Version, K: p.K}
 	var err error

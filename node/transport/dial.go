@@ -37,7 +37,7 @@ func (t *Transport) DialPeer(ctx context.Context, p Proto, as fleet.Role, addr s
 	}
 	cert := t.certificate(as)
 	if cert == nil {
-		return nil, fleet.Errorf(fleet.Unavailable, "this host holds no %s certificate", as)
+		return nil, fleet.Errorf(fleet.Unavailable, "this host has no %s certificate", as)
 	}
 	c, err := dial(ctx, t.cfg.Dial, addr, target{
 		proto: p,
@@ -157,7 +157,7 @@ func DialJoin(ctx context.Context, dialer DialFunc, addr string, root fleet.Dige
 	c, _, err := dialJoin(ctx, dialer, addr, now, func(key fleet.PublicKey) error {
 		if fleet.Sum(key[:]) != root {
 			return fleet.Errorf(fleet.Unauthenticated, "it belongs to another fleet (root fingerprint %s) than the join token", key.Fingerprint()).
-				WithHint("check the addresses in the token, or make a new one on the fleet you mean")
+				WithHint("check the addresses in the join token, or create a new token in the intended fleet")
 		}
 		return nil
 	})
@@ -222,7 +222,7 @@ func dial(ctx context.Context, dialer DialFunc, addr string, to target) (*Conn, 
 		InsecureSkipVerify: true,
 		VerifyConnection: func(cs tls.ConnectionState) error {
 			if Proto(cs.NegotiatedProtocol) != to.proto {
-				return fleet.Errorf(fleet.Unavailable, "it does not speak %s", to.proto)
+				return fleet.Errorf(fleet.Unavailable, "it does not support %s", to.proto)
 			}
 			var err error
 			peer, err = to.verify(cs.PeerCertificates, to.now())
@@ -254,7 +254,7 @@ const noProtocol tls.AlertError = 120
 
 // ErrOtherProtocol is in the chain of a dial's error if the host answers but
 // does not speak the protocol that was asked for: it does not hold the role.
-var ErrOtherProtocol = errors.New("it does not speak this protocol")
+var ErrOtherProtocol = errors.New("it does not support this protocol")
 
 // dialError says which host an error is about and keeps its kind and hint.
 func dialError(addr string, err error) error {
@@ -265,10 +265,10 @@ func dialError(addr string, err error) error {
 	if errors.As(err, &op) && op.Op == "remote error" { // a TLS alert of the other side
 		if op.Err.Error() == noProtocol.Error() { // its type is not exported
 			return fleet.Errorf(fleet.Unavailable, "host at %s refused the connection: %w", addr, ErrOtherProtocol).
-				WithHint("it may not hold the role that was asked for, or not be the host that was meant")
+				WithHint("it may not have the requested role, or may not be the intended host")
 		}
 		return fleet.Errorf(fleet.Unavailable, "host at %s refused the connection: %w", addr, op.Err).
-			WithHint("it may not hold the role that was asked for, or not be the host that was meant")
+			WithHint("it may not have the requested role, or may not be the intended host")
 	}
 	return fleet.Errorf(fleet.Unavailable, "host at %s: TLS handshake: %w", addr, err)
 }
@@ -309,7 +309,7 @@ func rootKey(chain []*x509.Certificate) (fleet.PublicKey, error) {
 	}
 	key, ok := chain[len(chain)-1].PublicKey.(ed25519.PublicKey)
 	if !ok || len(key) != ed25519.PublicKeySize {
-		return fleet.PublicKey{}, fleet.Errorf(fleet.Unauthenticated, "its certificates are not a fleet's")
+		return fleet.PublicKey{}, fleet.Errorf(fleet.Unauthenticated, "its certificates are not fleet certificates")
 	}
 	return fleet.PublicKey(key), nil
 }

@@ -156,7 +156,7 @@ func New(cfg Config) (*Transport, error) {
 func Listen(addr string) (net.Listener, net.PacketConn, error) {
 	host, port, err := net.SplitHostPort(addr)
 	if err != nil {
-		return nil, nil, fleet.Errorf(fleet.Invalid, "listen address %q is not host:port", addr)
+		return nil, nil, fleet.Errorf(fleet.Invalid, "invalid listen address %q: expected host:port", addr)
 	}
 	const attempts = 16 // a free TCP port may be taken on UDP
 	for attempt := 1; ; attempt++ {
@@ -178,8 +178,8 @@ func Listen(addr string) (net.Listener, net.PacketConn, error) {
 
 func listenError(addr string, err error) error {
 	if errors.Is(err, syscall.EADDRINUSE) {
-		return fleet.Errorf(fleet.Conflict, "listen on %s: the port is taken: %w", addr, err).
-			WithHint("another fleet agent or program uses it: stop that, or choose another address with --listen")
+		return fleet.Errorf(fleet.Conflict, "listen on %s: the port is in use: %w", addr, err).
+			WithHint("stop the fleet agent or other process that uses it, or choose another address with --listen")
 	}
 	return fmt.Errorf("listen on %s: %w", addr, err)
 }

@@ -73,10 +73,10 @@ func (r *CreateActivationV1) check() error {
 		r.RegistrationLimit = 1
 	}
 	if r.RegistrationLimit < 1 || r.RegistrationLimit > MaxRegistrations {
-		return invalidf(validation, "RegistrationLimit %d is not between 1 and %d", r.RegistrationLimit, MaxRegistrations)
+		return invalidf(validation, "invalid RegistrationLimit %d: expected 1 to %d", r.RegistrationLimit, MaxRegistrations)
 	}
 	if r.ExpirationDate < 0 || r.ExpirationDate > maxSecondsOfExpiry {
-		return invalidf(validation, "ExpirationDate is not a time between 1970 and 2200 in Unix seconds")
+		return invalidf(validation, "invalid ExpirationDate: expected a time between 1970 and 2200 in Unix seconds")
 	}
 	if err := checkTags(r.Tags); err != nil {
 		return err
@@ -91,10 +91,10 @@ func (r *CreateActivationV1) check() error {
 		return err
 	}
 	if r.RegistrationLimit != 1 {
-		return invalidf(validation, "RegistrationLimit %d with Replaces: one host takes the place of one", r.RegistrationLimit)
+		return invalidf(validation, "invalid RegistrationLimit %d: must be 1 with Replaces", r.RegistrationLimit)
 	}
 	if r.DefaultInstanceName != "" || len(r.Tags) > 0 {
-		return invalidf(validation, "Replaces excludes DefaultInstanceName and Tags: the host gets the name and the labels of the one that it replaces")
+		return invalidf(validation, "Replaces cannot be combined with DefaultInstanceName or Tags: the new host inherits the name and labels of the one it replaces")
 	}
 	return nil
 }
@@ -118,7 +118,7 @@ func (r *CreateActivationV1) Expires(stamp int64) (int64, error) {
 	// products, so that every processor gets the same number.
 	expires := int64(math.Round(r.ExpirationDate*1000)) * int64(time.Millisecond)
 	if expires <= stamp {
-		return 0, invalidf("InvalidParameters", "ExpirationDate %s has passed", formatTime(expires))
+		return 0, invalidf("InvalidParameters", "ExpirationDate %s is in the past", formatTime(expires))
 	}
 	if expires > stamp+int64(MaxActivationLife) {
 		return 0, invalidf("InvalidParameters", "ExpirationDate %s is more than 30 days ahead", formatTime(expires))
@@ -149,7 +149,7 @@ func decodeKey(s string) (fleet.PublicKey, error) {
 	var key fleet.PublicKey
 	b, err := base64.StdEncoding.Strict().DecodeString(s)
 	if err != nil || len(b) != len(key) || base64.StdEncoding.EncodeToString(b) != s {
-		return key, invalidf(validation, "PublicKey is not the base64 of 32 bytes")
+		return key, invalidf(validation, "invalid PublicKey: expected 32 bytes in base64")
 	}
 	copy(key[:], b)
 	return key, nil

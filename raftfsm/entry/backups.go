@@ -59,17 +59,17 @@ func (r *ScheduleBackupV1) check() error {
 	}
 	if r.Remove {
 		if r.Schedule+r.Timezone+r.Directory != "" || r.Keep != 0 || len(r.Recipients) != 0 {
-			return invalidf(validation, "Remove ends a schedule and says nothing more of it")
+			return invalidf(validation, "Remove cannot be combined with other schedule settings")
 		}
 		return nil
 	}
 	if len(r.Schedule) > maxExpression {
-		return invalidf(validation, "Schedule of %d characters is over the limit of %d", len(r.Schedule), maxExpression)
+		return invalidf(validation, "Schedule of %d characters exceeds the limit of %d", len(r.Schedule), maxExpression)
 	}
 	if err := checkPattern("Schedule", r.Schedule, expressionPattern, "cron(...) or rate(...)"); err != nil {
 		return err
 	}
-	if err := checkPattern("Timezone", r.Timezone, zonePattern(), "the name of a time zone"); err != nil {
+	if err := checkPattern("Timezone", r.Timezone, zonePattern(), "a time zone name"); err != nil {
 		return err
 	}
 	if err := checkText("Directory", r.Directory, maxDirectory); err != nil {
@@ -79,16 +79,16 @@ func (r *ScheduleBackupV1) check() error {
 		return err
 	}
 	if r.Keep < 1 || r.Keep > MaxBackupsKept {
-		return invalidf(validation, "Keep is %d, and has to be between 1 and %d", r.Keep, MaxBackupsKept)
+		return invalidf(validation, "invalid Keep %d: expected 1 to %d", r.Keep, MaxBackupsKept)
 	}
 	if len(r.Recipients) == 0 || len(r.Recipients) > MaxRecipients {
-		return invalidf(validation, "%d Recipients: there have to be between 1 and %d", len(r.Recipients), MaxRecipients)
+		return invalidf(validation, "%d Recipients specified: expected 1 to %d", len(r.Recipients), MaxRecipients)
 	}
 	for _, key := range r.Recipients {
 		if len(key) > maxRecipient {
-			return invalidf(validation, "a recipient of %d characters is over the limit of %d", len(key), maxRecipient)
+			return invalidf(validation, "a recipient of %d characters exceeds the limit of %d", len(key), maxRecipient)
 		}
-		if err := checkPattern("the recipient", key, recipientPattern, "an age public key"); err != nil {
+		if err := checkPattern("recipient", key, recipientPattern, "an age public key"); err != nil {
 			return err
 		}
 	}

@@ -38,7 +38,7 @@ func (r *CancelCommandV1) check() error {
 // checkInstanceIDs accepts nodes that are named, each once.
 func checkInstanceIDs(ids []string) error {
 	if len(ids) > MaxInstanceIDs {
-		return invalidf(validation, "%d InstanceIds are over the limit of %d", len(ids), MaxInstanceIDs)
+		return invalidf(validation, "%d InstanceIds exceed the limit of %d", len(ids), MaxInstanceIDs)
 	}
 	seen := make(map[string]bool, len(ids))
 	for _, id := range ids {
@@ -46,7 +46,7 @@ func checkInstanceIDs(ids []string) error {
 			return invalidf("InvalidInstanceId", "%v", err)
 		}
 		if seen[id] {
-			return invalidf("DuplicateInstanceId", "node %s is named twice", id)
+			return invalidf("DuplicateInstanceId", "host %s is specified twice", id)
 		}
 		seen[id] = true
 	}

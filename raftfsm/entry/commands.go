@@ -45,10 +45,10 @@ func (e *SendCommand) Check() error {
 		return err
 	}
 	if !documentVersionPattern.MatchString(e.Version) {
-		return fleet.Errorf(fleet.Invalid, "document version %.32q is not a number", e.Version)
+		return fleet.Errorf(fleet.Invalid, "invalid document version %.32q: expected a number", e.Version)
 	}
 	if e.ExecutionSeconds < 1 || e.ExecutionSeconds > MaxExecutionSeconds {
-		return fleet.Errorf(fleet.Invalid, "an execution time of %d s is not between 1 s and 30 days", e.ExecutionSeconds)
+		return fleet.Errorf(fleet.Invalid, "invalid execution timeout of %d s: expected 1 s to 30 days", e.ExecutionSeconds)
 	}
 	return nil
 }
@@ -260,10 +260,10 @@ func (r *SendCommandV1) check() error {
 		return err
 	}
 	if r.DocumentHashType != "Sha256" {
-		return invalidf(validation, "DocumentHashType %.16q is not Sha256", r.DocumentHashType)
+		return invalidf(validation, "invalid DocumentHashType %.16q: expected Sha256", r.DocumentHashType)
 	}
 	if !isDigest(r.DocumentHash) {
-		return invalidf(validation, "DocumentHash is not a SHA-256 in lower-case hex")
+		return invalidf(validation, "invalid DocumentHash: expected a SHA-256 in lower-case hex")
 	}
 	if err := r.checkTargets(); err != nil {
 		return err
@@ -303,14 +303,14 @@ func (r *SendCommandV1) checkDelivery() error {
 	field, least := "TimeoutSeconds", int64(MinTimeoutSeconds)
 	switch {
 	case r.DeliverSeconds != 0 && r.TimeoutSeconds != 0 && r.DeliverSeconds != r.TimeoutSeconds:
-		return invalidf(validation, "DeliverSeconds %d and TimeoutSeconds %d are two answers to one question", r.DeliverSeconds, r.TimeoutSeconds)
+		return invalidf(validation, "DeliverSeconds %d conflicts with TimeoutSeconds %d", r.DeliverSeconds, r.TimeoutSeconds)
 	case r.DeliverSeconds != 0:
 		field, least, r.TimeoutSeconds = "DeliverSeconds", MinDeliverySeconds, r.DeliverSeconds
 	case r.TimeoutSeconds == 0:
 		r.TimeoutSeconds = DefaultDeliverySeconds
 	}
 	if r.TimeoutSeconds < least || r.TimeoutSeconds > MaxDeliverySeconds {
-		return invalidf(validation, "%s %d is not between %d and %d", field, r.TimeoutSeconds, least, MaxDeliverySeconds)
+		return invalidf(validation, "invalid %s %d: expected %d to %d", field, r.TimeoutSeconds, least, MaxDeliverySeconds)
 	}
 	return nil
 }
@@ -322,7 +322,7 @@ func checkRunAs(name string) error {
 		!strings.ContainsFunc(name, func(r rune) bool { return unicode.IsControl(r) || r == ' ' || r == ':' || r == '/' }) {
 		return nil
 	}
-	return invalidf(validation, "RunAs %.140q is not a user name of at most %d bytes", name, MaxRunAs)
+	return invalidf(validation, "invalid RunAs %.140q: expected a user name of at most %d bytes", name, MaxRunAs)
 }
 
 // checkSession accepts a session with one host, by its ID and its name.
@@ -331,28 +331,28 @@ func (r *SendCommandV1) checkSession() error {
 	case r.InstanceName == "":
 		return nil // whether a session may lack it depends on the feature level
 	case r.DocumentName != SessionDocument:
-		return invalidf(validation, "InstanceName is for %s alone", SessionDocument)
+		return invalidf(validation, "InstanceName is only valid for %s", SessionDocument)
 	case len(r.InstanceIds) != 1:
-		return invalidf(validation, "a session is with one host, not with %d", len(r.InstanceIds))
+		return invalidf(validation, "a session requires exactly one host, not %d", len(r.InstanceIds))
 	}
 	return fleet.CheckNodeName(r.InstanceName)
 }
 
 func (r *SendCommandV1) checkTargets() error {
 	if len(r.InstanceIds) > 0 && len(r.Targets) > 0 {
-		return invalidf(validation, "InstanceIds and Targets exclude each other")
+		return invalidf(validation, "InstanceIds and Targets are mutually exclusive")
 	}
 	if len(r.InstanceIds) == 0 && len(r.Targets) == 0 {
-		return invalidf(validation, "neither InstanceIds nor Targets says where to run")
+		return invalidf(validation, "either InstanceIds or Targets is required")
 	}
 	if len(r.InstanceIds) > MaxInstanceIDs {
-		return invalidf(validation, "%d InstanceIds are over the limit of %d: use Targets", len(r.InstanceIds), MaxInstanceIDs)
+		return invalidf(validation, "%d InstanceIds exceed the limit of %d: use Targets", len(r.InstanceIds), MaxInstanceIDs)
 	}
 	if err := checkInstanceIDs(r.InstanceIds); err != nil {
 		return err
 	}
 	if len(r.Targets) > MaxTargets {
-		return invalidf(validation, "%d Targets are over the limit of %d", len(r.Targets), MaxTargets)
+		return invalidf(validation, "%d Targets exceed the limit of %d", len(r.Targets), MaxTargets)
 	}
 	for _, t := range r.Targets {
 		if err := checkTarget(t); err != nil {
@@ -385,7 +385,7 @@ func checkTarget(t fleet.Target) error {
 		case isTag:
 			err = fleet.CheckLabel(label, v)
 		default:
-			return invalidf("InvalidTarget", "the target key %.170q is not InstanceIds, tag:KEY or tag-key", t.Key)
+			return invalidf("InvalidTarget", "invalid target key %.170q: expected InstanceIds, tag:KEY or tag-key", t.Key)
 		}
 		if err != nil {
 			return invalidf("InvalidTarget", "target %.170q: %v", t.Key, err)
@@ -396,11 +396,11 @@ func checkTarget(t fleet.Target) error {
 
 func (r *SendCommandV1) checkParameters() error {
 	if len(r.Parameters) > MaxParameters {
-		return invalidf("InvalidParameters", "%d parameters are over the limit of %d", len(r.Parameters), MaxParameters)
+		return invalidf("InvalidParameters", "%d parameters exceed the limit of %d", len(r.Parameters), MaxParameters)
 	}
 	for name := range r.Parameters {
 		if !parameterNamePattern().MatchString(name) {
-			return invalidf("InvalidParameters", "a parameter's name is not 1 to 128 letters and digits")
+			return invalidf("InvalidParameters", "invalid parameter name: expected 1 to 128 letters and digits")
 		}
 	}
 	return nil

@@ -42,7 +42,7 @@ var definitionTypePattern = regexp.MustCompile(`^[A-Z][a-zA-Z0-9]{1,31}$`)
 // Check accepts the form.
 func (e *Define) Check() error {
 	if !definitionTypePattern.MatchString(e.Type) {
-		return fleet.Errorf(fleet.Invalid, "%.40q is no type of definitions", e.Type)
+		return fleet.Errorf(fleet.Invalid, "unknown definition type %.40q", e.Type)
 	}
 	for _, b := range e.Contents {
 		if err := checkBytes("content", b, MaxDocument); err != nil {
@@ -99,7 +99,7 @@ var (
 
 func (r *DefineV1) check() error {
 	if len(r.Items) == 0 || len(r.Items) > MaxDefineItems {
-		return invalidf(validation, "%d items are not between 1 and %d", len(r.Items), MaxDefineItems)
+		return invalidf(validation, "%d items specified: expected 1 to %d", len(r.Items), MaxDefineItems)
 	}
 	seen := make(map[string]bool, len(r.Items))
 	for i := range r.Items {
@@ -118,14 +118,14 @@ func (r *DefineV1) check() error {
 // CheckDefinitionName accepts a name: segments joined by "/".
 func CheckDefinitionName(name string) error {
 	if len(name) > MaxDefinitionName {
-		return invalidf(validation, "a name of %d bytes is over the limit of %d", len(name), MaxDefinitionName)
+		return invalidf(validation, "a name of %d bytes exceeds the limit of %d", len(name), MaxDefinitionName)
 	}
-	if err := checkPattern("the name", name, definitionNamePattern, "made of letters, digits and _.- with single / between them"); err != nil {
+	if err := checkPattern("name", name, definitionNamePattern, "letters, digits and _.- in segments separated by a single /"); err != nil {
 		return err
 	}
 	for segment := range strings.SplitSeq(name, "/") {
 		if segment == "." || segment == ".." {
-			return invalidf(validation, "the name %.140q has a part that is %s", name, segment)
+			return invalidf(validation, "invalid name %.140q: a segment cannot be %s", name, segment)
 		}
 	}
 	return nil
@@ -140,16 +140,16 @@ func (i *DefineItemV1) check() error {
 	}
 	switch {
 	case i.SHA256 != "" && i.Remove:
-		return invalidf(validation, "%.140q is changed and removed at once", i.Name)
+		return invalidf(validation, "%.140q cannot be changed and removed in the same request", i.Name)
 	case i.Remove && len(i.Labels) > 0:
-		return invalidf(validation, "%.140q is removed, and labels go with it", i.Name)
+		return invalidf(validation, "%.140q cannot be labelled and removed in the same request", i.Name)
 	case i.SHA256 == "" && len(i.Attributes) > 0:
-		return invalidf(validation, "%.140q has attributes without a content", i.Name)
+		return invalidf(validation, "%.140q has attributes but no content", i.Name)
 	case i.SHA256 == "" && !i.Remove && len(i.Labels) == 0:
-		return invalidf(validation, "nothing is said of %.140q", i.Name)
+		return invalidf(validation, "no change specified for %.140q", i.Name)
 	}
 	if i.SHA256 != "" && !isDigest(i.SHA256) {
-		return invalidf(validation, "the SHA256 of %.140q is none in lower-case hex", i.Name)
+		return invalidf(validation, "invalid SHA256 for %.140q: expected lower-case hex", i.Name)
 	}
 	if err := i.checkAttributes(); err != nil {
 		return err
@@ -164,18 +164,18 @@ func (i *DefineItemV1) checkAttributes() error {
 	for k, v := range i.Attributes {
 		size += len(k) + len(v)
 		if k == "" || len(k) > 128 || strings.HasPrefix(k, "fleet:") || !utf8.ValidString(k) || !utf8.ValidString(v) {
-			return invalidf(validation, "an attribute of %.140q has no key, one over 128 bytes, or one that begins with fleet:", i.Name)
+			return invalidf(validation, "an attribute key of %.140q is empty, exceeds 128 bytes or starts with fleet:", i.Name)
 		}
 	}
 	if size > MaxAttributes {
-		return invalidf(validation, "attributes of %d bytes of %.140q are over the limit of %d", size, i.Name, MaxAttributes)
+		return invalidf(validation, "%d bytes of attributes for %.140q exceed the limit of %d", size, i.Name, MaxAttributes)
 	}
 	return nil
 }
 
 func (i *DefineItemV1) checkLabels() error {
 	if len(i.Labels) > MaxDefinitionLabels {
-		return invalidf(validation, "%d labels are over the limit of %d", len(i.Labels), MaxDefinitionLabels)
+		return invalidf(validation, "%d labels exceed the limit of %d", len(i.Labels), MaxDefinitionLabels)
 	}
 	seen := map[string]bool{}
 	for _, l := range i.Labels {
@@ -183,7 +183,7 @@ func (i *DefineItemV1) checkLabels() error {
 			return err
 		}
 		if seen[l.Label] || l.From == l.To {
-			return invalidf(validation, "the label %q of %.140q moves twice or not at all", l.Label, i.Name)
+			return invalidf(validation, "label %q of %.140q is specified twice or does not change version", l.Label, i.Name)
 		}
 		seen[l.Label] = true
 	}
@@ -192,7 +192,7 @@ func (i *DefineItemV1) checkLabels() error {
 
 // CheckDefinitionLabel accepts the label of a version. It is never a number.
 func CheckDefinitionLabel(label string) error {
-	return checkPattern("the label", label, labelPattern(), "1 to 100 letters, digits and _.- that do not begin with a digit")
+	return checkPattern("label", label, labelPattern(), "1 to 100 letters, digits and _.-, not starting with a digit")
 }
 
 // Digest is the digest of the content; zero without one.
@@ -245,11 +245,11 @@ var selectorPattern = sync.OnceValue(func() *regexp.Regexp {
 
 func checkUses(uses []UseV1) error {
 	if len(uses) > MaxUses {
-		return invalidf(validation, "%d Uses are over the limit of %d", len(uses), MaxUses)
+		return invalidf(validation, "%d Uses exceed the limit of %d", len(uses), MaxUses)
 	}
 	for _, u := range uses {
 		if !definitionTypePattern.MatchString(u.Type) || !isDigest(u.SHA256) || !selectorPattern().MatchString(u.Selector) {
-			return invalidf(validation, "what is used of %.140q has no type, selector or SHA256", u.Name)
+			return invalidf(validation, "the Uses entry for %.140q is missing a type, selector or SHA256", u.Name)
 		}
 		if err := CheckDefinitionName(u.Name); err != nil {
 			return err

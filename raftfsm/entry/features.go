@@ -71,7 +71,7 @@ func decodeFeatures(b []byte) (Body, error) {
 		return nil, err
 	}
 	if level := body.(*Features).Level; level > MaxLevel {
-		return nil, fmt.Errorf("feature level %d, this release knows %d", level, MaxLevel)
+		return nil, fmt.Errorf("feature level %d, this release supports %d", level, MaxLevel)
 	}
 	return body, nil
 }

@@ -110,7 +110,7 @@ func (r *RemoveTagsFromResourceV1) check() error {
 // checkResource accepts the name of a node as a resource that has labels.
 func checkResource(kind, id string) error {
 	if kind != "ManagedInstance" {
-		return invalidf("InvalidResourceType", "ResourceType %.64q has no labels here: use ManagedInstance", kind)
+		return invalidf("InvalidResourceType", "ResourceType %.64q does not support labels: use ManagedInstance", kind)
 	}
 	if _, err := fleet.ParseNodeID(id); err != nil {
 		return invalidf("InvalidResourceId", "%v", err)

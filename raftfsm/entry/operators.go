@@ -93,7 +93,7 @@ func (r *CreateOperatorV1) checkWith(users bool) error {
 		return err
 	}
 	if key.IsZero() {
-		return invalidf(validation, "PublicKey is no key")
+		return invalidf(validation, "PublicKey is not a valid key")
 	}
 	return checkMay(r.May, users)
 }
@@ -102,7 +102,7 @@ func (r *CreateOperatorV1) checkWith(users bool) error {
 // users that may be taken in sessions.
 func checkMay(may []string, users bool) error {
 	if len(may) == 0 || len(may) > MaxMay {
-		return invalidf(validation, "May names %d operations; 1 to %d are needed", len(may), MaxMay)
+		return invalidf(validation, "May lists %d operations: expected 1 to %d", len(may), MaxMay)
 	}
 	seen := map[string]bool{}
 	for _, word := range may {
@@ -110,11 +110,11 @@ func checkMay(may []string, users bool) error {
 		switch {
 		case users && ofUser && user != "" && checkRunAs(user) == nil:
 		case word == AllOperations && len(may) > 1:
-			return invalidf(validation, "May has * and other words: * is all of them")
+			return invalidf(validation, "May cannot combine * with other operations: * includes all of them")
 		case word != AllOperations && !operationPattern().MatchString(word):
-			return invalidf(validation, "May: %.80q is not the name of an operation", word)
+			return invalidf(validation, "May: invalid operation name %.80q", word)
 		case seen[word]:
-			return invalidf(validation, "May names %s twice", word)
+			return invalidf(validation, "May lists %s twice", word)
 		}
 		seen[word] = true
 	}
@@ -143,7 +143,7 @@ func ParsePutOperator(b []byte) (*PutOperatorV1, error) { return parse[PutOperat
 
 func (r *PutOperatorV1) check() error {
 	if r.Until < 0 || r.Until > MaxStamp/int64(time.Second) {
-		return invalidf(validation, "Until is not a time between 1970 and 2200 in Unix seconds")
+		return invalidf(validation, "invalid Until: expected a time between 1970 and 2200 in Unix seconds")
 	}
 	if r.PublicKey != "" {
 		return r.New().checkWith(true)

@@ -23,11 +23,11 @@ func parse[T any, P interface {
 	check() error
 }](b []byte) (P, error) {
 	if len(b) > MaxRequest {
-		return nil, fleet.CodeErrorf(fleet.TooLarge, validation, "a request of %d bytes is over the limit of %d", len(b), MaxRequest)
+		return nil, fleet.CodeErrorf(fleet.TooLarge, validation, "a request of %d bytes exceeds the limit of %d", len(b), MaxRequest)
 	}
 	req := P(new(T))
 	if err := wire.StrictJSON(b, req); err != nil {
-		return nil, invalidf(validation, "the request cannot be read: %v", err)
+		return nil, invalidf(validation, "cannot parse the request: %v", err)
 	}
 	if err := req.check(); err != nil {
 		return nil, err
@@ -48,7 +48,7 @@ const MaxLabels = 50
 // checkTags accepts tags that may become labels.
 func checkTags(tags []Tag) error {
 	if len(tags) > MaxLabels {
-		return invalidf("TooManyTagsError", "%d tags are over the limit of %d", len(tags), MaxLabels)
+		return invalidf("TooManyTagsError", "%d tags exceed the limit of %d", len(tags), MaxLabels)
 	}
 	seen := make(map[string]bool, len(tags))
 	for _, t := range tags {
@@ -82,11 +82,11 @@ func checkText(field, s string, max int) error {
 		return invalidf(validation, "%s is not valid UTF-8", field)
 	}
 	if n := utf8.RuneCountInString(s); n > max {
-		return invalidf(validation, "%s of %d characters is over the limit of %d", field, n, max)
+		return invalidf(validation, "%s of %d characters exceeds the limit of %d", field, n, max)
 	}
 	for _, r := range s {
 		if r < 0x20 || r >= 0x7f && r < 0xa0 {
-			return invalidf(validation, "%s has the control character %U", field, r)
+			return invalidf(validation, "%s contains the control character %U", field, r)
 		}
 	}
 	return nil
@@ -95,7 +95,7 @@ func checkText(field, s string, max int) error {
 // checkPattern accepts text that matches a pattern.
 func checkPattern(field, s string, pattern *regexp.Regexp, form string) error {
 	if !pattern.MatchString(s) {
-		return invalidf(validation, "%s %.140q is not %s", field, s, form)
+		return invalidf(validation, "invalid %s %.140q: expected %s", field, s, form)
 	}
 	return nil
 }

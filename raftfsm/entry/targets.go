@@ -58,20 +58,20 @@ func (r *PutTargetV1) check() error {
 		return err
 	}
 	if len(r.NodeSet) > MaxNodeSet {
-		return invalidf(validation, "NodeSet of %d bytes is over the limit of %d", len(r.NodeSet), MaxNodeSet)
+		return invalidf(validation, "NodeSet of %d bytes exceeds the limit of %d", len(r.NodeSet), MaxNodeSet)
 	}
-	if err := checkPattern("NodeSet", r.NodeSet, nodeSetPattern, "made of names, ranges, groups and operators"); err != nil {
+	if err := checkPattern("NodeSet", r.NodeSet, nodeSetPattern, "names, ranges, groups and operators"); err != nil {
 		return err
 	}
 	if strings.TrimSpace(r.NodeSet) == "" && len(r.Targets) == 0 {
-		return invalidf(validation, "neither NodeSet nor Targets says which nodes")
+		return invalidf(validation, "either NodeSet or Targets is required")
 	}
 	if len(r.Targets) > MaxTargetLabels {
-		return invalidf(validation, "%d Targets are over the limit of %d", len(r.Targets), MaxTargetLabels)
+		return invalidf(validation, "%d Targets exceed the limit of %d", len(r.Targets), MaxTargetLabels)
 	}
 	for _, t := range r.Targets {
 		if t.Key == "InstanceIds" {
-			return invalidf("InvalidTarget", "the target key InstanceIds does not belong here: nodes stand in NodeSet")
+			return invalidf("InvalidTarget", "the target key InstanceIds is not allowed here: list hosts in NodeSet")
 		}
 		if err := checkTarget(t); err != nil {
 			return err

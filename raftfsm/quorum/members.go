@@ -118,7 +118,7 @@ func (q *Quorum) change(ctx context.Context, id fleet.NodeID, voter bool) error 
 // await is wait with a context; errors are explained.
 func (q *Quorum) await(ctx context.Context, call func() raft.Future) error {
 	if err := ctx.Err(); err != nil {
-		return fleet.Errorf(fleet.Unavailable, "not begun: %w", err)
+		return fleet.Errorf(fleet.Unavailable, "not started: %w", err)
 	}
 	done := make(chan error, 1) // explained
 	if !q.calls.enter() {
@@ -165,7 +165,7 @@ func (q *Quorum) CaughtUp(ctx context.Context, id fleet.NodeID) error {
 			return errStopping()
 		case <-ctx.Done():
 			if err != nil {
-				return fleet.Errorf(fleet.Unavailable, "%s does not say how far it has come: %w", id, err)
+				return fleet.Errorf(fleet.Unavailable, "%s did not report its replication progress: %w", id, err)
 			}
 			return fleet.Errorf(fleet.Unavailable, "%s has applied the log up to %d of %d", id, got, want)
 		}

@@ -281,7 +281,7 @@ func storeError(dir string, err error) error {
 	}
 	if errors.Is(err, syscall.ENOSPC) {
 		return fleet.Errorf(fleet.Unavailable, "quorum store: %w", err).
-			WithHint("free some space on the disk of the data directory: the service starts again by itself, an agent in a terminal with fleet agent")
+			WithHint("free some space on the disk of the data directory; the service restarts automatically, but a foreground agent must be restarted with: fleet agent")
 	}
 	return fmt.Errorf("quorum store: %w", err)
 }
@@ -378,7 +378,7 @@ func (q *Quorum) finish(ctx context.Context) error {
 //	Unknown      it may be decided now, later or never
 func (q *Quorum) Propose(ctx context.Context, b []byte) (raftfsm.Answer, error) {
 	if len(b) > entry.MaxSize {
-		return raftfsm.Answer{}, fleet.Errorf(fleet.TooLarge, "log entry of %d bytes: at most %d", len(b), entry.MaxSize)
+		return raftfsm.Answer{}, fleet.Errorf(fleet.TooLarge, "log entry of %d bytes exceeds the limit of %d", len(b), entry.MaxSize)
 	}
 	// An entry that no voter can read would stop them all.
 	if _, err := entry.Decode(b); err != nil {
@@ -388,7 +388,7 @@ func (q *Quorum) Propose(ctx context.Context, b []byte) (raftfsm.Answer, error) 
 		return raftfsm.Answer{}, fleet.Errorf(fleet.Unavailable, "not proposed: %w", err)
 	}
 	if !q.reserve(len(b)) {
-		return raftfsm.Answer{}, fleet.Errorf(fleet.Throttled, "too many proposals are under way").
+		return raftfsm.Answer{}, fleet.Errorf(fleet.Throttled, "too many proposals are in progress").
 			WithHint("try again in a moment").RetryIn(time.Second)
 	}
 	if !q.calls.enter() {
@@ -411,7 +411,7 @@ func (q *Quorum) Propose(ctx context.Context, b []byte) (raftfsm.Answer, error) 
 	case o := <-done:
 		return o.answer, o.err
 	case <-ctx.Done():
-		return raftfsm.Answer{}, fleet.Errorf(fleet.Unknown, "proposed, and not decided in time: %w", context.Cause(ctx))
+		return raftfsm.Answer{}, fleet.Errorf(fleet.Unknown, "proposed, but not committed in time: %w", context.Cause(ctx))
 	case <-q.dead:
 		return raftfsm.Answer{}, fleet.Errorf(fleet.Unknown, "proposed, then the store of %s failed", q.cfg.Self)
 	}
@@ -454,7 +454,7 @@ func (q *Quorum) explain(err error, inLog bool) error {
 	case errors.Is(err, raft.ErrRaftShutdown):
 		return errStopping()
 	case errors.Is(err, raft.ErrEnqueueTimeout):
-		return fleet.Errorf(fleet.Unavailable, "raft did not take the call within %s: %w", enqueueTimeout, err)
+		return fleet.Errorf(fleet.Unavailable, "raft did not accept the call within %s: %w", enqueueTimeout, err)
 	}
 	return fleet.Errorf(fleet.Unknown, "outcome unknown: %w", err)
 }
@@ -472,9 +472,9 @@ func (q *Quorum) notLeader() error {
 	leader := q.Leader()
 	if leader == "" || leader == q.cfg.Self {
 		return fleet.Errorf(fleet.NoQuorum, "no leader is elected").
-			WithHint("try again in a moment; if it lasts, fewer than half of the voters reach each other")
+			WithHint("try again in a moment; if this persists, a majority of the voters cannot reach each other")
 	}
-	return &fleet.Error{Kind: fleet.NotLeader, Message: fmt.Sprintf("%s does not lead", q.cfg.Self), Err: &NotLeaderError{Leader: leader}}
+	return &fleet.Error{Kind: fleet.NotLeader, Message: fmt.Sprintf("%s is not the leader", q.cfg.Self), Err: &NotLeaderError{Leader: leader}}
 }
 
 // Stats is for people; nothing is decided by it.

@@ -61,8 +61,8 @@ func (r *Recovery) findLast() error {
 	}
 	if last <= r.Index {
 		if r.Index == 0 {
-			return fleet.Errorf(fleet.NotFound, "quorum store %s is empty: this host has nothing to recover the fleet from", r.dir).
-				WithHint("run it on a voter that has the log")
+			return fleet.Errorf(fleet.NotFound, "quorum store %s is empty: the fleet cannot be recovered from this host", r.dir).
+				WithHint("run this on a voter that has the log")
 		}
 		return nil
 	}
@@ -93,7 +93,7 @@ func (r *Recovery) Load(fsm raft.FSM) error {
 		}
 	}
 	if len(metas) > 0 && covered == 0 {
-		return damaged(r.dir, "no snapshot can be read")
+		return damaged(r.dir, "no readable snapshot")
 	}
 	last, err := r.logs.LastIndex()
 	if err != nil {

@@ -69,23 +69,23 @@ func Create(dir string, bootstrap bool, self fleet.NodeID) error {
 
 func create(dir string, fill func(made string) error) error {
 	if entries, err := os.ReadDir(dir); err == nil && len(entries) > 0 {
-		return fleet.Errorf(fleet.Conflict, "quorum store %s exists already", dir)
+		return fleet.Errorf(fleet.Conflict, "quorum store %s already exists", dir)
 	} else if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("make quorum store: %w", err)
+		return fmt.Errorf("create quorum store: %w", err)
 	}
 	// Made aside and moved into place, so that a crash leaves none or all.
 	made := dir + ".new"
 	if err := os.RemoveAll(made); err != nil {
-		return fmt.Errorf("make quorum store: remove an unfinished one: %w", err)
+		return fmt.Errorf("create quorum store: remove an incomplete one: %w", err)
 	}
 	if err := fill(made); err != nil {
-		return fmt.Errorf("make quorum store %s: %w", dir, err)
+		return fmt.Errorf("create quorum store %s: %w", dir, err)
 	}
 	if err := os.Rename(made, dir); err != nil {
-		return fmt.Errorf("make quorum store: %w", err)
+		return fmt.Errorf("create quorum store: %w", err)
 	}
 	if err := private.SyncDir(filepath.Dir(dir)); err != nil {
-		return fmt.Errorf("make quorum store: %w", err)
+		return fmt.Errorf("create quorum store: %w", err)
 	}
 	return nil
 }

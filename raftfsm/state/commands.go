@@ -33,8 +33,8 @@ func (v View) FindCommand(id fleet.CommandID) (*fleet.Command, error) {
 	if c := v.Command(id); c != nil {
 		return c, nil
 	}
-	return nil, fleet.CodeErrorf(fleet.NotFound, "InvalidCommandId", "there is no command %.40q in this fleet", string(id)).
-		WithHint("see the commands with: fleet command ls; those that ended more than 30 days ago are gone")
+	return nil, fleet.CodeErrorf(fleet.NotFound, "InvalidCommandId", "command %.40q not found", string(id)).
+		WithHint("list them with: fleet command ls; commands are deleted 30 days after they finish")
 }
 
 // Commands is at most limit commands, newest first, beginning after the command
@@ -233,7 +233,7 @@ func (v View) named(ids []string) ([]fleet.NodeID, error) {
 	}
 	slices.Sort(out)
 	if twice := slices.Compact(slices.Clone(out)); len(twice) != len(out) {
-		return nil, fleet.CodeErrorf(fleet.Invalid, "DuplicateInstanceId", "a node is named twice")
+		return nil, fleet.CodeErrorf(fleet.Invalid, "DuplicateInstanceId", "a host is specified twice")
 	}
 	return out, nil
 }

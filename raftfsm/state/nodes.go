@@ -17,8 +17,8 @@ func (v View) FindNode(id fleet.NodeID) (*fleet.Node, error) {
 	if r := v.Removal(id); r != nil {
 		return nil, fleet.CodeErrorf(fleet.NotFound, "InvalidInstanceId", "%s", RemovedText(r))
 	}
-	return nil, fleet.CodeErrorf(fleet.NotFound, "InvalidInstanceId", "no node %.32q is enrolled in this fleet", string(id)).
-		WithHint("see the enrolled nodes with: fleet node ls")
+	return nil, fleet.CodeErrorf(fleet.NotFound, "InvalidInstanceId", "host %.32q is not enrolled in this fleet", string(id)).
+		WithHint("list them with: fleet node ls")
 }
 
 // NodeByKey is the node with this agent key; nil if there is none.

@@ -36,7 +36,7 @@ func (t *Txn) PutRemoval(r *fleet.Removal) { t.put("removals", r) }
 // that it is taken for an answer.
 func Removed(r *fleet.Removal) error {
 	return fleet.CodeErrorf(fleet.Denied, fleet.CodeNodeRemoved, "%s", RemovedText(r)).
-		WithHint("it never counts again under this key: to make the host a new node of the fleet, " +
+		WithHint("its key is permanently revoked: to enrol it as a new host, " +
 			"remove its data directory and join with a new activation")
 }
 

@@ -78,7 +78,7 @@ func (v View) FindOperator(name fleet.OperatorName) (*fleet.Operator, error) {
 	if o := v.Operator(name); o != nil {
 		return o, nil
 	}
-	return nil, fleet.Errorf(fleet.Unauthenticated, "there is no operator %.80q in this fleet", string(name))
+	return nil, fleet.Errorf(fleet.Unauthenticated, "operator %.80q not found", string(name))
 }
 
 // OperatorByKey is an operator that has a key of this ID; nil if there is

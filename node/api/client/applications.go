@@ -77,7 +77,7 @@ func (l *Local) askDoor(ctx context.Context, operation string, req, into any) (t
 	defer res.Body.Close() //nolint:errcheck // nothing is written
 	b, err := io.ReadAll(io.LimitReader(res.Body, maxAnswer))
 	if err != nil {
-		return 0, fmt.Errorf("read answer of %s: %w", l.socket, err)
+		return 0, fmt.Errorf("read response to %s: %w", l.socket, err)
 	}
 	if res.StatusCode != http.StatusOK {
 		var said struct {
@@ -85,7 +85,7 @@ func (l *Local) askDoor(ctx context.Context, operation string, req, into any) (t
 			Message string `json:"message"`
 		}
 		if err := json.Unmarshal(b, &said); err != nil {
-			return 0, fmt.Errorf("answer of %s: %w", l.socket, err)
+			return 0, fmt.Errorf("response to %s: %w", l.socket, err)
 		}
 		return 0, fleet.CodeErrorf(doorKinds[said.Type], said.Type, "%s", said.Message)
 	}

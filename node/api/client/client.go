@@ -133,8 +133,8 @@ func Open(ctx context.Context, cred identity.Credential, opts Options) (*Client,
 	}
 	agent := opts.Agent != nil && len(opts.Addresses) == 0 && opts.Agent.there()
 	if len(c.addresses) == 0 && !agent {
-		return nil, fleet.Errorf(fleet.Invalid, "the credential of %s names no address", cred.Operator).
-			WithHint("name a quorum host: --connect IP:PORT or FLEET_ADDRESS")
+		return nil, fleet.Errorf(fleet.Invalid, "the credential of %s contains no address", cred.Operator).
+			WithHint("specify a voter with --connect IP:PORT or FLEET_ADDRESS")
 	}
 	rand.Shuffle(len(c.addresses), func(i, j int) { c.addresses[i], c.addresses[j] = c.addresses[j], c.addresses[i] })
 	if agent {
@@ -291,7 +291,7 @@ func (c *Client) dialOne(ctx context.Context, addr string) (_ *transport.Conn, q
 			return err // an answer
 		}
 		if ctx.Err() != nil || errors.As(err, &timeout) && timeout.Timeout() {
-			return fleet.Errorf(fleet.Unavailable, "no answer within %s", time.Since(began).Round(100*time.Millisecond))
+			return fleet.Errorf(fleet.Unavailable, "no response within %s", time.Since(began).Round(100*time.Millisecond))
 		}
 		return err
 	}
@@ -355,7 +355,7 @@ func (c *Client) avoid() {
 
 // errHungUp is what a host does that has nobody to pass an operator on to. It
 // could be no host of the fleet at all.
-var errHungUp = errors.New("it hung up without a word, as a host does that is not of the quorum and reaches no quorum host")
+var errHungUp = errors.New("connection closed without a response; the host may be a non-voter that cannot reach any voter")
 
 // silent can be found by errors.Is and prints nothing.
 type silent struct{ error }
@@ -403,13 +403,13 @@ func (c *Client) noneAnswered(failures []dialFailure) error {
 			return fleet.Errorf(chosen.Kind, "%s: %s", failures[0].addr, failures[0].err).WithHint("%s", hint)
 		}
 		if addrs := sameAnswer(failures); addrs != nil {
-			return fleet.Errorf(chosen.Kind, "no quorum host of %s accepts %s: %s (asked: %s)",
+			return fleet.Errorf(chosen.Kind, "no voter of %s accepts %s: %s (tried: %s)",
 				c.cred.Name, c.cred.Operator, failures[0].err, strings.Join(addrs, ", ")).WithHint("%s", hint)
 		}
-		return fleet.Errorf(chosen.Kind, "no quorum host of %s accepts %s:%s", c.cred.Name, c.cred.Operator, text.String()).
+		return fleet.Errorf(chosen.Kind, "no voter of %s accepts %s:%s", c.cred.Name, c.cred.Operator, text.String()).
 			WithHint("%s", hint)
 	}
-	e := fleet.Errorf(fleet.NoQuorum, "no quorum host of %s answers:%s", c.cred.Name, text.String())
+	e := fleet.Errorf(fleet.NoQuorum, "no voter of %s is reachable:%s", c.cred.Name, text.String())
 	e.Err = silent{errNoneAnswered}
 	for _, f := range failures {
 		var stolen noVoter
@@ -417,8 +417,8 @@ func (c *Client) noneAnswered(failures []dialFailure) error {
 			return e.WithHint("%s", fleet.HintOf(f.err))
 		}
 	}
-	return e.WithHint("check that the hosts run (fleet status on one of them) and that this machine may reach the port; " +
-		"other addresses: --connect IP:PORT")
+	return e.WithHint("check that the hosts are running (fleet status on one of them) and that this machine can reach the port; " +
+		"to try another address, use --connect IP:PORT")
 }
 
 // sameAnswer is the addresses of failures that all say the same; else nil.
@@ -474,7 +474,7 @@ func (c *Client) call(ctx context.Context, operation string, req, resp any, stal
 			timeout = max(timeout, longestOperation)
 		}
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeoutCause(ctx, timeout, fleet.Errorf(fleet.Unknown, "not done within %s", timeout))
+		ctx, cancel = context.WithTimeoutCause(ctx, timeout, fleet.Errorf(fleet.Unknown, "timed out after %s", timeout))
 		defer cancel()
 	}
 	r := request{operation, body, proof, stale}
@@ -489,7 +489,7 @@ func (c *Client) call(ctx context.Context, operation string, req, resp any, stal
 		return nil
 	}
 	if err := json.Unmarshal(answer, resp); err != nil {
-		return fmt.Errorf("answer of %s: %w", operation, err)
+		return fmt.Errorf("response to %s: %w", operation, err)
 	}
 	return nil
 }
@@ -574,7 +574,7 @@ func (c *Client) repeat(ctx context.Context, f func(context.Context) ([]byte, er
 type skipKey struct{}
 
 // errNoneAnswered is in the chain of the error that no address answered.
-var errNoneAnswered = errors.New("no address answered")
+var errNoneAnswered = errors.New("no address responded")
 
 // again reports whether the same request may succeed later or elsewhere.
 func again(err error) bool {
@@ -606,10 +606,10 @@ func (c *Client) once(ctx context.Context, r request) ([]byte, error) {
 		return nil, noAnswer(ctx, r)
 	}
 	if err != nil {
-		return nil, fleet.Errorf(fleet.Unknown, "the connection ended in the answer: %w", err)
+		return nil, fleet.Errorf(fleet.Unknown, "connection closed during the response: %w", err)
 	}
 	if len(answer) > maxAnswer {
-		return nil, fleet.Errorf(fleet.TooLarge, "the answer of %s is over %d bytes", r.operation, maxAnswer)
+		return nil, fleet.Errorf(fleet.TooLarge, "the response to %s exceeds %d bytes", r.operation, maxAnswer)
 	}
 	return answer, nil
 }
@@ -638,7 +638,7 @@ func (c *Client) post(ctx context.Context, r request) (*http.Response, error) {
 		defer res.Body.Close() //nolint:errcheck // nothing is written
 		b, err := io.ReadAll(io.LimitReader(res.Body, maxError))
 		if err != nil {
-			return nil, fleet.Errorf(fleet.Unknown, "the connection ended in the answer: %w", err)
+			return nil, fleet.Errorf(fleet.Unknown, "connection closed during the response: %w", err)
 		}
 		refused := explainOldVoter(r.operation, ParseError(res.StatusCode, b))
 		if refused.Kind == fleet.Throttled {
@@ -657,16 +657,16 @@ func noAnswer(ctx context.Context, r request) error {
 	case r.operation == watchOperation && errors.As(cause, &e):
 		return e
 	case errors.Is(ctx.Err(), context.Canceled):
-		e = fleet.Errorf(fleet.Unknown, "interrupted before the answer to %s came", r.operation)
+		e = fleet.Errorf(fleet.Unknown, "interrupted while waiting for the response to %s", r.operation)
 	case errors.As(cause, &e):
-		e = fleet.Errorf(e.Kind, "no answer to %s: %s", r.operation, e.Message)
+		e = fleet.Errorf(e.Kind, "no response to %s: %s", r.operation, e.Message)
 	default:
-		e = fleet.Errorf(fleet.Unknown, "no answer to %s came in time", r.operation)
+		e = fleet.Errorf(fleet.Unknown, "timed out waiting for the response to %s", r.operation)
 	}
 	if r.proof != nil {
-		return e.WithHint("it may have been done: look before you repeat it")
+		return e.WithHint("the operation may have succeeded: check before you retry")
 	}
-	return e.WithHint("wait longer (--timeout), or ask what one host knows where that is enough (--stale)")
+	return e.WithHint("increase --timeout, or use --stale if one host's local state is enough")
 }
 
 // sendError classifies what went wrong between sending and the answer.
@@ -680,5 +680,5 @@ func sendError(ctx context.Context, r request, err error) error {
 	case ctx.Err() != nil:
 		return noAnswer(ctx, r)
 	}
-	return fleet.Errorf(fleet.Unknown, "the connection ended before the answer: %w", unwrapURL(err))
+	return fleet.Errorf(fleet.Unknown, "connection closed before the response: %w", unwrapURL(err))
 }

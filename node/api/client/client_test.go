@@ -35,9 +35,9 @@ func TestReadEvents(t *testing.T) {
 		{"only signs of life", ": alive\n\n: alive\n\n", 0, false, ""},
 		{"events of a later release", "event: later\ndata: {}\n\n" + one + ended, 2, true, ""},
 		{"an error", one + "event: error\ndata: {\"__type\":\"NoQuorum\",\"message\":\"no quorum\",\"kind\":6}\n\n", 1, false, "no quorum"},
-		{"damaged", "event: event\ndata: {\n\n", 0, false, "damaged"},
-		{"damaged error", "event: error\ndata: {\n\n", 0, false, "damaged"},
-		{"too long", "data: " + strings.Repeat("x", maxEventLine), 0, false, "over"},
+		{"damaged", "event: event\ndata: {\n\n", 0, false, "malformed event"},
+		{"damaged error", "event: error\ndata: {\n\n", 0, false, "malformed event"},
+		{"too long", "data: " + strings.Repeat("x", maxEventLine), 0, false, "exceeds"},
 		{"the reader stops", one + strings.Replace(one, "web", "stop", 1) + one, 1, false, "enough"},
 	}
 	for _, tt := range tests {
@@ -109,7 +109,7 @@ func TestNoneAccepts(t *testing.T) {
 	c := &Client{cred: identity.Credential{Name: "acme", Operator: "ada"}}
 	unknown := func() error { return fleet.Errorf(fleet.Unauthenticated, "the key is not known").WithHint("log in") }
 	err := c.noneAnswered([]dialFailure{{addr: "10.0.0.1:7790", err: unknown()}, {addr: "10.0.0.2:7790", err: unknown()}})
-	if want := "no quorum host of acme accepts ada: the key is not known (asked: 10.0.0.1:7790, 10.0.0.2:7790)"; err.Error() != want || fleet.HintOf(err) != "log in" {
+	if want := "no voter of acme accepts ada: the key is not known (tried: 10.0.0.1:7790, 10.0.0.2:7790)"; err.Error() != want || fleet.HintOf(err) != "log in" {
 		t.Errorf("got %q with %q, want %q", err, fleet.HintOf(err), want)
 	}
 	err = c.noneAnswered([]dialFailure{{addr: "10.0.0.1:7790", err: unknown()}, {addr: "10.0.0.2:7790", err: errors.New("refused")}})

@@ -72,7 +72,7 @@ func ParseError(status int, body []byte) *fleet.Error {
 	}
 	text := string(body)
 	if len(text) > 200 || !utf8.ValidString(text) {
-		text = "no text"
+		text = "no message"
 	}
 	return fleet.Errorf(fleet.Other, "status %d: %s", status, strings.TrimSpace(text))
 }

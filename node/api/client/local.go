@@ -93,7 +93,7 @@ func (l *Local) Profile(ctx context.Context, name, query string, w io.Writer) er
 	if res.StatusCode != http.StatusOK {
 		b, err := io.ReadAll(io.LimitReader(res.Body, maxAnswer))
 		if err != nil {
-			return fmt.Errorf("read answer of %s: %w", l.socket, err)
+			return fmt.Errorf("read response to %s: %w", l.socket, err)
 		}
 		return ParseError(res.StatusCode, b)
 	}
@@ -151,13 +151,13 @@ func (l *Local) do(ctx context.Context, with *http.Client, method, path string, 
 	defer res.Body.Close() //nolint:errcheck // nothing is written
 	b, err := io.ReadAll(io.LimitReader(res.Body, maxAnswer))
 	if err != nil {
-		return fmt.Errorf("read answer of %s: %w", l.socket, err)
+		return fmt.Errorf("read response to %s: %w", l.socket, err)
 	}
 	if res.StatusCode != http.StatusOK {
 		return explainOldAgent(strings.TrimPrefix(path, PathPrefix), ParseError(res.StatusCode, b))
 	}
 	if err := json.Unmarshal(b, into); err != nil {
-		return fmt.Errorf("answer of %s: %w", l.socket, err)
+		return fmt.Errorf("response to %s: %w", l.socket, err)
 	}
 	return nil
 }
@@ -170,10 +170,10 @@ func (l *Local) dialError(err error) error {
 	switch {
 	case errors.Is(err, fs.ErrNotExist), errors.Is(err, syscall.ECONNREFUSED):
 		return fleet.Errorf(fleet.Unavailable, "no agent runs on this host (no answer at %s)", l.socket).
-			WithHint("start it: fleet agent --service, or fleet agent in this terminal; or name its socket: --socket PATH")
+			WithHint("start it with fleet agent --service (or fleet agent in the foreground), or specify its socket with --socket PATH")
 	case errors.Is(err, fs.ErrPermission):
-		return fleet.Errorf(fleet.Denied, "the agent's socket %s may not be opened by this user", l.socket).
-			WithHint("become root or a member of the group fleet")
+		return fleet.Errorf(fleet.Denied, "permission denied for the agent socket %s", l.socket).
+			WithHint("run as root or as a member of the fleet group")
 	}
 	return fleet.Errorf(fleet.Unavailable, "the agent at %s: %w", l.socket, unwrapURL(err))
 }

@@ -22,7 +22,7 @@ func (c *Client) PutProgram(ctx context.Context, d fleet.Digest, size int64, ope
 	if err := c.Call(ctx, "DescribeProgram", fleet.DescribeProgramRequest{Digest: d.String()}, &there); err != nil || there.Here {
 		return err
 	}
-	ctx, cancel := context.WithTimeoutCause(ctx, programTime, fleet.Errorf(fleet.Unknown, "not done within %s", programTime))
+	ctx, cancel := context.WithTimeoutCause(ctx, programTime, fleet.Errorf(fleet.Unknown, "timed out after %s", programTime))
 	defer cancel()
 	_, err := c.repeat(ctx, func(ctx context.Context) ([]byte, error) {
 		body, err := open()
@@ -50,14 +50,14 @@ func (c *Client) putOnce(ctx context.Context, d fleet.Digest, size int64, body i
 	defer func() { err = errors.Join(err, res.Body.Close()) }()
 	answer, err := io.ReadAll(io.LimitReader(res.Body, maxError))
 	if err != nil {
-		return nil, fleet.Errorf(fleet.Unknown, "the connection ended in the answer: %w", err)
+		return nil, fleet.Errorf(fleet.Unknown, "connection closed during the response: %w", err)
 	}
 	if res.StatusCode/100 != 2 {
 		return nil, explainOldVoter("PutProgram", ParseError(res.StatusCode, answer))
 	}
 	var put fleet.PutProgramResult
 	if err := json.Unmarshal(answer, &put); err != nil {
-		return nil, fmt.Errorf("answer of %s: %w", r.operation, err)
+		return nil, fmt.Errorf("response to %s: %w", r.operation, err)
 	}
 	return answer, nil
 }

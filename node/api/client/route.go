@@ -26,16 +26,16 @@ func Resolve(ctx context.Context, text string) ([]string, error) {
 		host, port = h, p
 	}
 	if n, err := strconv.ParseUint(port, 10, 16); err != nil || n == 0 {
-		return nil, fleet.Errorf(fleet.Invalid, "%.80q: the port is not a number from 1 to 65535", text)
+		return nil, fleet.Errorf(fleet.Invalid, "invalid port in %.80q: expected a number from 1 to 65535", text)
 	}
 	if ip, err := netip.ParseAddr(host); err == nil {
 		if ip.IsUnspecified() {
-			return nil, fleet.Errorf(fleet.Invalid, "%.80q names no host", text)
+			return nil, fleet.Errorf(fleet.Invalid, "missing host in %.80q", text)
 		}
 		return []string{net.JoinHostPort(ip.Unmap().String(), port)}, nil
 	}
 	if err := fleet.CheckNodeName(host); err != nil {
-		return nil, fleet.Errorf(fleet.Invalid, "%.80q is neither a host name nor IP:PORT", text).
+		return nil, fleet.Errorf(fleet.Invalid, "invalid address %.80q: expected a host name or IP:PORT", text).
 			WithHint("for example 10.0.0.5, 10.0.0.5:7790 or host1.example.net")
 	}
 	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
@@ -44,10 +44,10 @@ func Resolve(ctx context.Context, text string) ([]string, error) {
 	if err != nil {
 		var dns *net.DNSError
 		if errors.As(err, &dns) && dns.IsNotFound {
-			return nil, fleet.Errorf(fleet.NotFound, "the name %s leads to no address from here", host).
-				WithHint("say its address: IP:PORT")
+			return nil, fleet.Errorf(fleet.NotFound, "cannot resolve %s to an address", host).
+				WithHint("specify the address as IP:PORT")
 		}
-		return nil, fleet.Errorf(fleet.Unavailable, "look up %s: %w", host, err).WithHint("say its address: IP:PORT")
+		return nil, fleet.Errorf(fleet.Unavailable, "look up %s: %w", host, err).WithHint("specify the address as IP:PORT")
 	}
 	var all []string
 	for _, ip := range ips[:min(len(ips), maxQuorum)] {

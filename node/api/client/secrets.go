@@ -22,7 +22,7 @@ func (c *Client) SecretKey(ctx context.Context) (*identity.SecretKey, error) {
 	trust, root := c.trust, c.root
 	c.mu.Unlock()
 	if trust == nil {
-		return nil, fleet.Errorf(fleet.Invalid, "without the fleet's trust.json nobody can tell whose secret key this is")
+		return nil, fleet.Errorf(fleet.Invalid, "cannot verify the encryption key for secrets without the fleet's trust.json")
 	}
 	if err := signed.Verify(trust, root); err != nil {
 		return nil, err

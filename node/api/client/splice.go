@@ -46,7 +46,7 @@ func (l *Local) Splice(ctx context.Context) (_ net.Conn, err error) {
 	var refused *fleet.Error
 	switch {
 	case errors.As(err, &refused) && refused.Kind == fleet.NotFound:
-		return nil, fleet.Errorf(fleet.Unavailable, "the agent of this host is of a release that passes nobody on")
+		return nil, fleet.Errorf(fleet.Unavailable, "the agent on this host runs a release that cannot forward connections")
 	case err != nil && !errors.As(err, &refused):
 		return nil, l.dialError(err)
 	}

@@ -72,9 +72,9 @@ func (c *Client) FleetTime(ctx context.Context) (time.Time, error) {
 	if ahead, ok := c.agreed(); ok {
 		return now.Add(ahead), nil
 	}
-	return time.Time{}, fleet.Errorf(fleet.Expired, "%s says that the fleet's time is %s ahead of this machine's clock, and another voter must say so too before anything is signed for then",
+	return time.Time{}, fleet.Errorf(fleet.Expired, "%s reports that fleet time is %s ahead of this machine's clock; a second voter must confirm this before requests are signed with that time",
 		c.Node(), heard.Round(time.Second)).
-		WithHint("compare the clocks (date -u). If they are right, type it on a host of the fleet, or where two voters are reached")
+		WithHint("compare the clocks (date -u); if they are correct, run the command on a host in the fleet, or on a machine that can reach two voters")
 }
 
 // agreed is how far the fleet's time is ahead by the word of k voters: the earlier

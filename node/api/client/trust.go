@@ -48,13 +48,13 @@ func (c *Client) judge(ctx context.Context, conn *transport.Conn, w *Welcome) er
 		newest = c.newestTrust(root, shown)
 	}
 	if newest == nil {
-		return fleet.Errorf(fleet.Unavailable, "%s shows no trust.json of the fleet", conn.Peer.Node)
+		return fleet.Errorf(fleet.Unavailable, "%s did not present a trust.json for this fleet", conn.Peer.Node)
 	}
 	if !newest.IsVoter(conn.Peer.Node, conn.Peer.Key) {
-		return noVoter{fleet.Errorf(fleet.Unavailable, "%s calls itself of the quorum and is not, by trust.json version %d, which this machine has seen",
+		return noVoter{fleet.Errorf(fleet.Unavailable, "%s claims to be a voter, but is not one in trust.json version %d, which this machine has seen",
 			conn.Peer.Node, newest.Version).
-			WithHint("nothing was asked of it. It was a voter once: if its machine is yours, restart fleet there, else it was stolen. " +
-				"Name another host of the fleet: --connect IP:PORT")}
+			WithHint("no request was sent to it. It is a former voter: if you control the machine, restart fleet there; otherwise treat it as stolen. " +
+				"Use another host with --connect IP:PORT")}
 	}
 	return nil
 }
@@ -111,7 +111,7 @@ func askTrust(ctx context.Context, conn *transport.Conn) ([]byte, error) {
 		return nil, fmt.Errorf("ask for trust.json: %w", err)
 	}
 	if res.Close || r.Buffered() > 0 {
-		return nil, fleet.Errorf(fleet.Unavailable, "the host ends the connection after its trust.json")
+		return nil, fleet.Errorf(fleet.Unavailable, "the host closed the connection after sending trust.json")
 	}
 	if !stop() {
 		return nil, ctx.Err() // the deadline is being set

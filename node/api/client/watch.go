@@ -107,7 +107,7 @@ func (c *Client) stream(ctx context.Context, body []byte, f func(fleet.WatchEven
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	quiet := time.AfterFunc(silence, func() {
-		cancel(fleet.Errorf(fleet.Unavailable, "the host said nothing for %s", silence))
+		cancel(fleet.Errorf(fleet.Unavailable, "no data from the host for %s", silence))
 	})
 	defer quiet.Stop()
 
@@ -153,7 +153,7 @@ func readEvents(r io.Reader, alive func(), f func(fleet.WatchEvent) error) (even
 		name, data = "", nil
 	}
 	if errors.Is(lines.Err(), bufio.ErrTooLong) {
-		return events, false, fleet.Errorf(fleet.TooLarge, "an event is over %d bytes", maxEventLine)
+		return events, false, fleet.Errorf(fleet.TooLarge, "an event exceeds %d bytes", maxEventLine)
 	}
 	return events, false, nil
 }
@@ -171,13 +171,13 @@ func handleEvent(name string, data []byte, f func(fleet.WatchEvent) error) (done
 	case EventError:
 		var b ErrorBody
 		if err := json.Unmarshal(data, &b); err != nil {
-			return false, fleet.Errorf(fleet.Unavailable, "an event is damaged: %w", err)
+			return false, fleet.Errorf(fleet.Unavailable, "malformed event: %w", err)
 		}
 		return false, b.Err()
 	case EventData:
 		var e fleet.WatchEvent
 		if err := json.Unmarshal(data, &e); err != nil {
-			return false, fleet.Errorf(fleet.Unavailable, "an event is damaged: %w", err)
+			return false, fleet.Errorf(fleet.Unavailable, "malformed event: %w", err)
 		}
 		if err := f(e); err != nil {
 			return false, err
@@ -211,7 +211,7 @@ func (c *Client) Output(ctx context.Context, req fleet.GetCommandOutputRequest) 
 	out := &Output{ReadCloser: res.Body}
 	if text := res.Header.Get(TotalHeader); text != "" {
 		if out.Total, err = strconv.ParseUint(text, 10, 64); err != nil {
-			return nil, errors.Join(fmt.Errorf("answer of GetCommandOutput: %w", err), res.Body.Close())
+			return nil, errors.Join(fmt.Errorf("response to GetCommandOutput: %w", err), res.Body.Close())
 		}
 	}
 	return out, nil

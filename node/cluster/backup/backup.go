@@ -203,17 +203,17 @@ func Read(from io.Reader, identities ...age.Identity) (*Backup, error) {
 	if err != nil {
 		var none *age.NoIdentityMatchError
 		if errors.As(err, &none) {
-			return nil, fleet.Errorf(fleet.Denied, "the key or passphrase does not open the backup")
+			return nil, fleet.Errorf(fleet.Denied, "cannot decrypt the backup with this key or passphrase")
 		}
-		return nil, fleet.Errorf(fleet.Corrupt, "this is no backup of a fleet: %w", err)
+		return nil, fleet.Errorf(fleet.Corrupt, "not a fleet backup: %w", err)
 	}
 	b, err := readPlain(plain)
 	var newer *raftfsm.NewerError
 	switch {
 	case errors.As(err, &newer):
-		return nil, fleet.Errorf(fleet.Invalid, "the backup was made by a newer release: %w", newer).WithHint(upgradeHint)
+		return nil, fleet.Errorf(fleet.Invalid, "the backup was created by a newer release: %w", newer).WithHint(upgradeHint)
 	case err != nil:
-		return nil, fleet.Errorf(fleet.Corrupt, "the backup is damaged: %w", err)
+		return nil, fleet.Errorf(fleet.Corrupt, "the backup is corrupt: %w", err)
 	}
 	return b, nil
 }
@@ -256,7 +256,7 @@ func (r *reader) frame() (kind byte, body []byte, signed fleet.Digest, size int6
 	}
 	n := binary.BigEndian.Uint32(head[1:])
 	if n > maxData {
-		return 0, nil, signed, 0, fmt.Errorf("a frame of %d bytes is over the limit of %d", n, maxData)
+		return 0, nil, signed, 0, fmt.Errorf("a frame of %d bytes exceeds the limit of %d", n, maxData)
 	}
 	if body, err = r.take(int(n)); err != nil {
 		return 0, nil, signed, 0, err
@@ -273,12 +273,12 @@ func (r *reader) read() (_ *Backup, err error) {
 		return nil, err
 	}
 	if string(head[:len(magic)]) != magic {
-		return nil, errors.New("it does not begin as a backup does")
+		return nil, errors.New("invalid header")
 	}
 	if v := head[len(magic)]; v > version {
-		return nil, fleet.Errorf(fleet.Invalid, "%w", &raftfsm.NewerError{Detail: fmt.Sprintf("it has version %d, this release knows version %d", v, version)})
+		return nil, fleet.Errorf(fleet.Invalid, "%w", &raftfsm.NewerError{Detail: fmt.Sprintf("it has version %d, this release supports version %d", v, version)})
 	} else if v != version {
-		return nil, fmt.Errorf("no release writes version %d", v)
+		return nil, fmt.Errorf("invalid version %d", v)
 	}
 	id, err := fleet.ParseID(string(head[len(magic)+1:]))
 	if err != nil {
@@ -302,7 +302,7 @@ func (r *reader) read() (_ *Backup, err error) {
 		case framePart:
 			part = string(body)
 			if _, twice := b.Parts[part]; twice || len(part) > maxName || !partName.MatchString(part) || (st == nil) != (part == StatePart) || len(b.Parts) == maxParts-1 {
-				return nil, fmt.Errorf("the part %.70q cannot stand where it does", part)
+				return nil, fmt.Errorf("unexpected part %.70q", part)
 			}
 			if part == StatePart {
 				st = readState(id)
@@ -312,30 +312,30 @@ func (r *reader) read() (_ *Backup, err error) {
 		case frameData:
 			switch {
 			case part == "":
-				return nil, errors.New("data stands before the first part")
+				return nil, errors.New("data before the first part")
 			case part == StatePart:
 				if _, err := st.Write(body); err != nil {
 					return nil, err
 				}
 			case len(b.Parts[part])+len(body) > maxSmall:
-				return nil, fmt.Errorf("the part %s has over %d bytes", part, maxSmall)
+				return nil, fmt.Errorf("part %s exceeds %d bytes", part, maxSmall)
 			default:
 				b.Parts[part] = append(b.Parts[part], body...)
 			}
 		case frameSignature:
 			if st == nil {
-				return nil, errors.New("it has no state")
+				return nil, errors.New("the state is missing")
 			}
 			if err := st.end(); err != nil {
 				return nil, err
 			}
 			b.FSM = st.fsm
 			if _, err := r.take(1); !errors.Is(err, io.ErrUnexpectedEOF) {
-				return nil, errors.Join(errors.New("something follows its end"), err)
+				return nil, errors.Join(errors.New("trailing data"), err)
 			}
 			return b, b.verify(body, signed, size)
 		default:
-			return nil, fmt.Errorf("a frame of kind %d is not known", kind)
+			return nil, fmt.Errorf("unknown frame type %d", kind)
 		}
 	}
 }
@@ -347,10 +347,10 @@ func (b *Backup) verify(signature []byte, signed fleet.Digest, size int64) error
 		return err
 	}
 	if s.Digest != signed || s.Size != size {
-		return fleet.Errorf(fleet.Corrupt, "the backup is not what %s signed", s.Operator)
+		return fleet.Errorf(fleet.Corrupt, "the backup does not match the signature of %s", s.Operator)
 	}
 	if id := b.State().Fleet().ID; s.Fleet != id {
-		return fleet.Errorf(fleet.Corrupt, "the backup is signed for fleet %s and holds the state of %s", s.Fleet, id)
+		return fleet.Errorf(fleet.Corrupt, "the backup is signed for fleet %s but contains the state of %s", s.Fleet, id)
 	}
 	b.Signature = s
 	return nil

@@ -168,8 +168,8 @@ func TestReadRefuses(t *testing.T) {
 		_, err := Read(bytes.NewReader(b), ids...)
 		return err
 	}
-	testcheck.Error(t, read(whole, recipient(t)), fleet.Denied, "does not open")
-	testcheck.Error(t, read([]byte("hello"), k), fleet.Corrupt, "no backup")
+	testcheck.Error(t, read(whole, recipient(t)), fleet.Denied, "cannot decrypt the backup")
+	testcheck.Error(t, read([]byte("hello"), k), fleet.Corrupt, "not a fleet backup")
 	for cut := 1; cut < len(whole); cut += 97 {
 		if err := read(whole[:cut], k); err == nil {
 			t.Fatalf("a backup cut to %d of %d bytes is taken", cut, len(whole))
@@ -188,7 +188,7 @@ func TestReadRefuses(t *testing.T) {
 	testcheck.Error(t, read(f.written(t, k.Recipient(), part{StatePart, state[:len(state)-1]}), k), fleet.Corrupt, "snapshot")
 	testcheck.Error(t, read(f.written(t, k.Recipient(), part{StatePart, append(bytes.Clone(state), 0)}), k), fleet.Corrupt, "snapshot")
 	testcheck.Error(t, read(f.written(t, k.Recipient(), part{StatePart, found(t).state(t)}), k), fleet.Corrupt, "")
-	testcheck.Error(t, read(f.written(t, k.Recipient(), part{StatePart, state}, part{"keys/big", make([]byte, maxSmall+1)}), k), fleet.Corrupt, "over")
+	testcheck.Error(t, read(f.written(t, k.Recipient(), part{StatePart, state}, part{"keys/big", make([]byte, maxSmall+1)}), k), fleet.Corrupt, "exceeds")
 }
 
 func TestWriterRefuses(t *testing.T) {
@@ -283,14 +283,14 @@ func TestForm(t *testing.T) {
 		want  string
 	}{
 		"data before a part":     {[]func(*Writer) error{frame(frameData, "x"), state, f.end}, "before the first part"},
-		"no state":               {[]func(*Writer) error{f.end}, "no state"},
-		"a key before the state": {[]func(*Writer) error{frame(framePart, "keys/a"), state, f.end}, "cannot stand"},
-		"two states":             {[]func(*Writer) error{state, frame(framePart, StatePart), f.end}, "cannot stand"},
-		"a part twice":           {[]func(*Writer) error{state, frame(framePart, "keys/a"), frame(framePart, "keys/a"), f.end}, "cannot stand"},
-		"a path":                 {[]func(*Writer) error{state, frame(framePart, "/etc/passwd"), f.end}, "cannot stand"},
-		"an unknown frame":       {[]func(*Writer) error{state, frame(9, "x"), f.end}, "kind 9"},
-		"something behind":       {[]func(*Writer) error{state, late}, "follows its end"},
-		"another content":        {[]func(*Writer) error{state, unsigned}, "not what ada@desk signed"},
+		"no state":               {[]func(*Writer) error{f.end}, "the state is missing"},
+		"a key before the state": {[]func(*Writer) error{frame(framePart, "keys/a"), state, f.end}, "unexpected part"},
+		"two states":             {[]func(*Writer) error{state, frame(framePart, StatePart), f.end}, "unexpected part"},
+		"a part twice":           {[]func(*Writer) error{state, frame(framePart, "keys/a"), frame(framePart, "keys/a"), f.end}, "unexpected part"},
+		"a path":                 {[]func(*Writer) error{state, frame(framePart, "/etc/passwd"), f.end}, "unexpected part"},
+		"an unknown frame":       {[]func(*Writer) error{state, frame(9, "x"), f.end}, "frame type 9"},
+		"something behind":       {[]func(*Writer) error{state, late}, "trailing data"},
+		"another content":        {[]func(*Writer) error{state, unsigned}, "does not match the signature of ada@desk"},
 		"another fleet": {[]func(*Writer) error{state, other(func(s *identity.FileSignature) {
 			s.Fleet = fleet.ID(strings.Repeat("0", 32))
 		})}, "signed for fleet"},

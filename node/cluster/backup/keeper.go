@@ -283,11 +283,11 @@ func ParseRecipients(lines string) ([]age.Recipient, error) {
 	to, err := age.ParseRecipients(strings.NewReader(lines))
 	if err != nil {
 		return nil, fleet.Errorf(fleet.Invalid, "a recipient is not an age public key: %w", err).
-			WithHint("fleet backup keygen FILE makes a pair: the public key begins with age1")
+			WithHint("generate a key pair with fleet backup keygen FILE; the public key starts with age1")
 	}
 	if _, err := age.Encrypt(io.Discard, to...); err != nil { // only age knows which keys go together
-		return nil, fleet.Errorf(fleet.Invalid, "no backup can be made for these recipients together: %w", err).
-			WithHint("keys that begin with age1pq1 stand alone, others with their like")
+		return nil, fleet.Errorf(fleet.Invalid, "these recipients cannot be combined: %w", err).
+			WithHint("keys that start with age1pq1 cannot be mixed with other key types")
 	}
 	return to, nil
 }

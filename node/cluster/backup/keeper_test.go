@@ -555,7 +555,7 @@ func TestParseRecipients(t *testing.T) {
 			t.Errorf("%.20s: %v", lines, err)
 		}
 	}
-	if _, err := ParseRecipients(a + "\n" + b); err == nil || !strings.Contains(err.Error(), "no backup can be made for these recipients together") {
+	if _, err := ParseRecipients(a + "\n" + b); err == nil || !strings.Contains(err.Error(), "these recipients cannot be combined") {
 		t.Errorf("a schedule by which no backup can be made: %v", err)
 	}
 }

@@ -67,6 +67,6 @@ func TestNewerReleaseIsNotDamage(t *testing.T) {
 	t.Run("unknown table at a known level", func(t *testing.T) {
 		state := slices.Concat([]byte(header), newTable, level(entry.MaxLevel))
 		_, err := Read(bytes.NewReader(f.written(t, k.Recipient(), part{StatePart, state})), k)
-		testcheck.Error(t, err, fleet.Corrupt, "damaged")
+		testcheck.Error(t, err, fleet.Corrupt, "the backup is corrupt")
 	})
 }

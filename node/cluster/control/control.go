@@ -163,7 +163,7 @@ func (c *Control) route(ctx context.Context, operation string, body, proof []byt
 		switch kind := fleet.KindOf(err); {
 		case kind == fleet.Denied && errors.As(err, &told) && told.Code == fleet.CodeNotOfQuorum:
 			// The change that this host passes on may be its own end.
-			return nil, fleet.Errorf(fleet.Unavailable, "this host is of the quorum no more").WithHint("ask another host of the quorum")
+			return nil, fleet.Errorf(fleet.Unavailable, "this host is no longer a voter").WithHint("connect to another voter")
 		case kind == fleet.NotLeader, kind == fleet.NoQuorum, kind == fleet.Unavailable && operation != opChangeQuorum:
 			// The leader changed or is gone; nothing was decided by this try.
 			// (A change of the quorum asks other hosts, whose silence is an answer.)
@@ -200,7 +200,7 @@ func (c *Control) hope(ctx context.Context) (context.Context, func()) {
 // decide decides on this host, which must lead.
 func (c *Control) decide(ctx context.Context, operation string, body, proof []byte) ([]byte, error) {
 	if !c.cfg.Quorum.Ready() {
-		return nil, fleet.Errorf(fleet.NotLeader, "%s does not lead", c.cfg.Self)
+		return nil, fleet.Errorf(fleet.NotLeader, "%s is not the leader", c.cfg.Self)
 	}
 	switch operation {
 	case opEnrol:
@@ -237,7 +237,7 @@ func (c *Control) authenticate(operation string, body, proof []byte) error {
 	store := c.cfg.FSM.Store()
 	operator := store.Operator(p.Operator)
 	if operator == nil {
-		return fleet.Errorf(fleet.Unauthenticated, "no operator %.64q in this fleet", p.Operator)
+		return fleet.Errorf(fleet.Unauthenticated, "operator %.64q not found", p.Operator)
 	}
 	if err := VerifyProof(p, store.Fleet().ID, operator, operation, fleet.Sum(body), c.cfg.Now()); err != nil {
 		return err
@@ -263,8 +263,8 @@ func VerifyProof(p *identity.SignedProof, id fleet.ID, operator *fleet.Operator,
 		return err
 	}
 	if operator.Over(now.UnixNano()) {
-		return fleet.Errorf(fleet.Unauthenticated, "the rights of operator %s ended at %s", operator.Name, time.Unix(0, operator.Until).UTC().Format(time.RFC3339)).
-			WithHint("an operator who may can prolong them: fleet operator put %s --until DATE", operator.Name)
+		return fleet.Errorf(fleet.Unauthenticated, "the permissions of operator %s expired at %s", operator.Name, time.Unix(0, operator.Until).UTC().Format(time.RFC3339)).
+			WithHint("an authorized operator can extend them with: fleet operator put %s --until DATE", operator.Name)
 	}
 	switch {
 	case p.Fleet != id:
@@ -272,16 +272,16 @@ func VerifyProof(p *identity.SignedProof, id fleet.ID, operator *fleet.Operator,
 	case p.Operation != operation:
 		return fleet.Errorf(fleet.Unauthenticated, "the request was signed for %.64s, not %s", p.Operation, operation)
 	case p.Body != body:
-		return fleet.Errorf(fleet.Unauthenticated, "the request is not the one that was signed")
+		return fleet.Errorf(fleet.Unauthenticated, "the request does not match its signature")
 	}
 	left := time.Unix(0, p.NotAfter).Sub(now)
 	if left < 0 {
-		return fleet.Errorf(fleet.Expired, "the signed request expired %s ago by the fleet's clock (%s)", (-left).Round(time.Second), clock(now)).
-			WithHint("set the clock of the machine that signs, then try again")
+		return fleet.Errorf(fleet.Expired, "the signed request expired %s ago in fleet time (%s)", (-left).Round(time.Second), clock(now)).
+			WithHint("set the clock on the signing machine, then try again")
 	}
 	if left > identity.ProofLifetime {
-		return fleet.Errorf(fleet.Expired, "the signed request is from the future: the clock that signed it is at least %s ahead of the fleet's (%s)",
-			(left - identity.ProofLifetime).Round(time.Second), clock(now)).WithHint("set the clock of the machine that signs, then try again")
+		return fleet.Errorf(fleet.Expired, "the signed request is dated in the future: the signer's clock is at least %s ahead of fleet time (%s)",
+			(left - identity.ProofLifetime).Round(time.Second), clock(now)).WithHint("set the clock on the signing machine, then try again")
 	}
 	return nil
 }
@@ -310,7 +310,7 @@ func (c *Control) propose(ctx context.Context, body entry.Body) (any, error) {
 			return nil, err
 		}
 		if err := c.cfg.FSM.WaitApplied(ctx, index); err != nil {
-			return nil, fleet.Errorf(fleet.Unavailable, "this host has not caught up with what was decided: %w", err)
+			return nil, fleet.Errorf(fleet.Unavailable, "this host has not caught up with the committed log: %w", err)
 		}
 		if a := c.cfg.FSM.Try(body); a.Err != nil {
 			return nil, a.Err
@@ -428,7 +428,7 @@ func (c *Control) noQuorum(ctx context.Context, cause error) error {
 	defer cancel()
 	view, err := c.Quorum(ctx)
 	if err != nil {
-		return fleet.Errorf(fleet.NoQuorum, "nothing can be decided now: %w", errors.Join(cause, err))
+		return fleet.Errorf(fleet.NoQuorum, "no quorum: %w", errors.Join(cause, err))
 	}
 	voters, reachable, silent := c.answering(view)
 	if len(silent) == 0 {
@@ -460,8 +460,8 @@ func (c *Control) answering(view QuorumView) (voters, reachable int, silent []st
 }
 
 func noMajority(voters, reachable int, silent []string) error {
-	return fleet.Errorf(fleet.NoQuorum, "no quorum: %d of %d voters can be reached from here; no answer from %s", reachable, voters, strings.Join(silent, ", ")).
-		WithHint("nothing can be decided until %d voters run and reach each other: start fleet on %s", voters/2+1, strings.Join(silent, ", "))
+	return fleet.Errorf(fleet.NoQuorum, "no quorum: %d of %d voters are reachable from here; no response from %s", reachable, voters, strings.Join(silent, ", ")).
+		WithHint("changes require %d running voters that can reach each other: start fleet on %s", voters/2+1, strings.Join(silent, ", "))
 }
 
 // QuorumView is who decides, as this host sees it.
@@ -578,7 +578,7 @@ func (c *Control) Presence(ctx context.Context) map[fleet.NodeID]presence.Seen {
 func newUUID() (string, error) {
 	var b [16]byte
 	if _, err := rand.Read(b[:]); err != nil {
-		return "", fmt.Errorf("make an ID: %w", err)
+		return "", fmt.Errorf("generate ID: %w", err)
 	}
 	b[6] = b[6]&0x0f | 0x40
 	b[8] = b[8]&0x3f | 0x80

@@ -17,7 +17,7 @@ import (
 func (c *Control) define(ctx context.Context, t definition.Type, body, proof []byte) ([]byte, error) {
 	var sent fleet.SignedDefine
 	if err := wire.StrictJSON(body, &sent); err != nil {
-		return nil, fleet.Errorf(fleet.Invalid, "the request cannot be read: %v", err)
+		return nil, fleet.Errorf(fleet.Invalid, "cannot parse the request: %v", err)
 	}
 	if err := c.authenticate(t.Operation(), sent.Request, proof); err != nil {
 		return nil, err
@@ -66,7 +66,7 @@ func (c *Control) documentOf(req *entry.SendCommandV1) (content []byte, version 
 	v, err := store.FindVersion(entry.DocumentType, req.DocumentName, req.DocumentVersion)
 	if err != nil {
 		e := fleet.CodeErrorf(fleet.NotFound, "InvalidDocument", "%v", err)
-		return nil, "", e.WithHint("see which there are: fleet document ls")
+		return nil, "", e.WithHint("list them with: fleet document ls")
 	}
 	return store.DefinedContent(v.Content), fmt.Sprint(v.N), nil
 }

@@ -89,13 +89,13 @@ func (c *Control) raise(ctx context.Context, need uint32) error {
 	sort.Strings(silent)
 	switch {
 	case len(behind) > 0:
-		return fleet.Errorf(fleet.Conflict, "this needs feature level %d, and %s of the quorum runs a release that does not know it",
-			need, strings.Join(behind, ", ")).WithHint("update fleet on %s, then try again", strings.Join(behind, ", "))
+		return fleet.Errorf(fleet.Conflict, "this requires feature level %d, which is not supported by the release on voter %s",
+			need, strings.Join(behind, ", ")).WithHint("upgrade fleet on %s, then try again", strings.Join(behind, ", "))
 	case len(silent) > 0:
-		return fleet.Errorf(fleet.Conflict, "this needs feature level %d, and %s of the quorum does not answer whether it knows it",
+		return fleet.Errorf(fleet.Conflict, "this requires feature level %d, which cannot be confirmed: no response from voter %s",
 			need, strings.Join(silent, ", ")).WithHint("start fleet on %s, then try again", strings.Join(silent, ", "))
 	case lowest < need:
-		return fleet.Errorf(fleet.Conflict, "this needs feature level %d, and this host knows level %d", need, lowest)
+		return fleet.Errorf(fleet.Conflict, "this requires feature level %d, but this host supports level %d", need, lowest)
 	}
 	a, err := c.Propose(ctx, &entry.Features{Stamp: c.cfg.Now().UnixNano(), Level: lowest})
 	if err != nil {

@@ -25,7 +25,7 @@ func (c *Control) rotateGossipKey(ctx context.Context, body, proof []byte) ([]by
 	}
 	key := make([]byte, entry.GossipKeySize)
 	if _, err := rand.Read(key); err != nil {
-		return nil, fmt.Errorf("make a gossip key: %w", err)
+		return nil, fmt.Errorf("generate gossip key: %w", err)
 	}
 	keys, err := decideEntry[*state.GossipKeys](ctx, c, &entry.GossipKey{
 		Stamp: c.cfg.Now().UnixNano(), Step: entry.GossipKeyMade, Version: c.cfg.FSM.Store().GossipKeys().Version, Key: key,

@@ -81,10 +81,10 @@ func (c *Control) FetchHistory(ctx context.Context, cmd *fleet.Command) error {
 	}
 	err = errors.Join(failures...)
 	if err == nil {
-		err = errors.New("there is no other")
+		err = errors.New("no other voter")
 	}
-	return fleet.Errorf(fleet.Unavailable, "what became of command %s on each host is sealed, and neither this host of the quorum has it nor another that answers: %w", cmd.ID, err).
-		WithHint("start the voters that are down; fleet command ls shows how many hosts succeeded, and a backup of that time has the rest")
+	return fleet.Errorf(fleet.Unavailable, "the per-host results of command %s are archived, and no reachable voter has the archive: %w", cmd.ID, err).
+		WithHint("start the offline voters; fleet command ls shows how many hosts succeeded, and a backup from that time contains the details")
 }
 
 // WriteState writes a snapshot of a state that covers every write acknowledged

@@ -198,8 +198,8 @@ func (c *Control) enrol(ctx context.Context, request []byte) ([]byte, error) {
 			defer done()
 		} else if p.Name == "" && a.DefaultName == "" {
 			// Its ID would become its name: the host knows a better one.
-			return nil, fleet.CodeErrorf(fleet.Invalid, fleet.CodeNoNodeName, "the host gives no name, and activation %s has none", a.ID).
-				WithHint("name the host: --node-name NAME")
+			return nil, fleet.CodeErrorf(fleet.Invalid, fleet.CodeNoNodeName, "the host has no name, and activation %s has no default name", a.ID).
+				WithHint("specify one with --node-name NAME")
 		}
 	}
 	node, err := decideEntry[*fleet.Node](ctx, c, body)
@@ -242,7 +242,7 @@ func encodeNode(n *fleet.Node) ([]byte, error) { return wire.Marshal(n) }
 func parseNode(b []byte) (*fleet.Node, error) {
 	var n fleet.Node
 	if err := wire.Unmarshal(b, &n); err != nil {
-		return nil, fmt.Errorf("answer of the leader: %w", err)
+		return nil, fmt.Errorf("response from the leader: %w", err)
 	}
 	return &n, nil
 }

@@ -46,7 +46,7 @@ func (c *Control) decideOperator(ctx context.Context, may []string, body entry.B
 	for _, word := range may {
 		if !authz.Grantable(word) {
 			return nil, fleet.CodeErrorf(fleet.Invalid, "ValidationException", "there is no operation %.64q to grant", word).
-				WithHint("see which there are: fleet operator add --help")
+				WithHint("list them with: fleet operator add --help")
 		}
 	}
 	o, err := decideEntry[*fleet.Operator](ctx, c, body)

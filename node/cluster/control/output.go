@@ -171,7 +171,7 @@ func (c *Control) find(ctx context.Context, host fleet.NodeID, d fleet.Digest, c
 	if r, err := c.cfg.Blobs.Get(d); err == nil {
 		return r, nil
 	}
-	return nil, fleet.Errorf(fleet.Unavailable, "the output is on no host that answers: %w", errors.Join(failures...))
+	return nil, fleet.Errorf(fleet.Unavailable, "no reachable host has the output: %w", errors.Join(failures...))
 }
 
 // fetch brings a blob here, if what came is what was asked for.

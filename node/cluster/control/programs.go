@@ -59,7 +59,7 @@ func (c *Control) KeepProgram(ctx context.Context, d fleet.Digest, size int64, b
 		copies++
 	}
 	if copies < due {
-		return copies, fleet.Errorf(fleet.Unavailable, "the program is on %d voters, and should be on %d: %w", copies, due, errors.Join(failures...))
+		return copies, fleet.Errorf(fleet.Unavailable, "the binary is stored on %d voters, but %d are required: %w", copies, due, errors.Join(failures...))
 	}
 	return copies, nil
 }
@@ -78,7 +78,7 @@ func (c *Control) takeProgram(d fleet.Digest, size int64, body io.Reader) error 
 	}
 	n, err := io.Copy(w, body)
 	if err = ended(err); err == nil && (n != size || w.Digest() != d) {
-		err = fleet.Errorf(fleet.Invalid, "the program that came is %s with %d bytes, and not %s with %d", w.Digest(), n, d, size)
+		err = fleet.Errorf(fleet.Invalid, "the uploaded binary is %s (%d bytes), expected %s (%d bytes)", w.Digest(), n, d, size)
 	}
 	if err != nil {
 		return errors.Join(err, w.Abort())
@@ -92,7 +92,7 @@ func (c *Control) takeProgram(d fleet.Digest, size int64, body io.Reader) error 
 
 func ended(err error) error {
 	if err != nil {
-		return fleet.Errorf(fleet.Unknown, "the program did not come whole: %w", err)
+		return fleet.Errorf(fleet.Unknown, "incomplete upload of the binary: %w", err)
 	}
 	return nil
 }

@@ -29,17 +29,17 @@ func (c *Control) Candidate(ctx context.Context, node fleet.NodeID, newIssuer bo
 	}
 	n := store.Node(node)
 	if n == nil {
-		return nil, fleet.Errorf(fleet.NotFound, "no node %s", node)
+		return nil, fleet.Errorf(fleet.NotFound, "host %s not found", node)
 	}
 	resp, err := rpc.Call[rpc.CandidateRequest, rpc.CandidateResponse](ctx, c.cfg.RPC, rpc.Target{Node: node, Role: fleet.RoleAgent}, rpc.MethodCandidate,
 		&rpc.CandidateRequest{NewIssuer: newIssuer})
 	if err != nil {
-		return nil, fleet.Errorf(fleet.Unavailable, "%s (%s) does not give its request to become a voter: %w", n.Name, n.Address, err).
-			WithHint("check that fleet runs on %s and that %s can be reached from the quorum", n.Name, n.Address)
+		return nil, fleet.Errorf(fleet.Unavailable, "cannot get a request to become a voter from %s (%s): %w", n.Name, n.Address, err).
+			WithHint("check that fleet is running on %s and that the voters can reach %s", n.Name, n.Address)
 	}
 	if level, need := max(resp.Level, entry.BaseLevel), store.Features(); level < need {
-		return nil, fleet.Errorf(fleet.Conflict, "%s runs a release that knows feature level %d, and level %d is decided: it could not read the log", n.Name, level, need).
-			WithHint("update fleet on %s, then try again", n.Name)
+		return nil, fleet.Errorf(fleet.Conflict, "%s runs a release that supports feature level %d, but the fleet is at level %d: it could not read the log", n.Name, level, need).
+			WithHint("upgrade fleet on %s, then try again", n.Name)
 	}
 	return resp.Candidate, nil
 }
@@ -89,7 +89,7 @@ func (c *Control) changeQuorum(ctx context.Context, body []byte) ([]byte, error)
 	}
 	for _, id := range req.Remove {
 		if err := c.cfg.Quorum.RemoveServer(ctx, id); err != nil {
-			return nil, fmt.Errorf("take %s out of the quorum: %w", id, err)
+			return nil, fmt.Errorf("remove %s from the quorum: %w", id, err)
 		}
 	}
 	servers, err := c.cfg.Quorum.Servers()
@@ -120,7 +120,7 @@ func (c *Control) takeTurn(ctx context.Context) (done func(), _ error) {
 	case c.membership <- struct{}{}:
 		return func() { <-c.membership }, nil
 	case <-ctx.Done():
-		return nil, fleet.Errorf(fleet.Conflict, "another change of the quorum is under way").WithHint("wait for it to end: fleet quorum ls")
+		return nil, fleet.Errorf(fleet.Conflict, "another quorum change is in progress").WithHint("wait for it to finish; check with: fleet quorum ls")
 	}
 }
 
@@ -131,7 +131,7 @@ func (c *Control) takeTurn(ctx context.Context) (done func(), _ error) {
 func (c *Control) nextTrust(store *state.Store, raw []byte, after uint32) (*identity.Trust, error) {
 	current := store.Trust()
 	if current == nil {
-		return nil, fleet.Errorf(fleet.Unavailable, "the fleet has not been founded yet")
+		return nil, fleet.Errorf(fleet.Unavailable, "the fleet is not initialized yet")
 	}
 	if len(raw) == 0 || bytes.Equal(raw, current.Raw()) {
 		return current, nil
@@ -141,15 +141,15 @@ func (c *Control) nextTrust(store *state.Store, raw []byte, after uint32) (*iden
 		return nil, err
 	}
 	if next.Version <= current.Version {
-		return nil, fleet.Errorf(fleet.Conflict, "the signed trust.json has version %d, and the fleet has version %d", next.Version, current.Version).
-			WithHint("another change came first: run the command again")
+		return nil, fleet.Errorf(fleet.Conflict, "the signed trust.json has version %d, but the fleet has version %d", next.Version, current.Version).
+			WithHint("another change was committed first: run the command again")
 	}
 	if after != 0 && after != current.Version {
-		return nil, fleet.Errorf(fleet.Conflict, "the signed trust.json was made from version %d, and the fleet has version %d by now", after, current.Version).
-			WithHint("another change came first: see fleet quorum ls, then run the command again")
+		return nil, fleet.Errorf(fleet.Conflict, "the signed trust.json is based on version %d, but the fleet now has version %d", after, current.Version).
+			WithHint("another change was committed first: check fleet quorum ls, then run the command again")
 	}
 	if next.Epoch != current.Epoch {
-		return nil, fleet.Errorf(fleet.Conflict, "the signed trust.json is of epoch %d, the fleet of epoch %d: epochs rise only when a fleet is recovered by force",
+		return nil, fleet.Errorf(fleet.Conflict, "the signed trust.json has epoch %d, but the fleet has epoch %d: only a forced recovery changes the epoch",
 			next.Epoch, current.Epoch)
 	}
 	return next, nil
@@ -163,7 +163,7 @@ func (c *Control) checkRemovals(next *identity.Trust, remove []fleet.NodeID) err
 	}
 	for _, id := range remove {
 		if votes(next, id) || slices.ContainsFunc(servers, func(s quorum.Server) bool { return s.ID == id && s.Voter }) {
-			return fleet.Errorf(fleet.Invalid, "%s votes: only a trust.json that does not name it takes its vote", id)
+			return fleet.Errorf(fleet.Invalid, "%s is a voter: removing it requires a trust.json that does not list it", id)
 		}
 	}
 	return nil
@@ -200,7 +200,7 @@ func (c *Control) handOver(ctx context.Context, next *identity.Trust) error {
 			continue
 		}
 		c.cfg.Logger.Info("leadership handed over: this host is to leave the quorum", "peer", id)
-		return fleet.Errorf(fleet.NotLeader, "%s does not lead any more", c.cfg.Self)
+		return fleet.Errorf(fleet.NotLeader, "%s is no longer the leader", c.cfg.Self)
 	}
 	return nil // nobody who stays votes yet: seat hands over when somebody does
 }
@@ -300,10 +300,10 @@ func steps(now []fleet.NodeID, next *identity.Trust, answers map[fleet.NodeID]bo
 			}
 		}
 		if answering := len(voting) - len(silent); err == nil && answering < len(voting)/2+1 {
-			err = fleet.Errorf(fleet.Conflict, "%d of %d voters would answer: nothing could be decided any more; no answer from %s",
+			err = fleet.Errorf(fleet.Conflict, "only %d of %d voters would be reachable, leaving no quorum; no response from %s",
 				answering, len(voting), strings.Join(silent, ", ")).
-				WithHint("start fleet there, or replace those first; --force goes on all the same: if they do not come back, " +
-					"only fleet quorum recover helps, which may lose what was decided")
+				WithHint("start fleet on those hosts, or replace them first; --force continues anyway, but if they stay offline, " +
+					"you will need fleet quorum recover, which may lose committed changes")
 		}
 	}
 	return all, err
@@ -313,15 +313,15 @@ func steps(now []fleet.NodeID, next *identity.Trust, answers map[fleet.NodeID]bo
 func (c *Control) admit(ctx context.Context, store *state.Store, cand fleet.NewVoter) error {
 	n := store.Node(cand.InstanceId)
 	if n == nil {
-		return fleet.Errorf(fleet.NotFound, "no node %s", cand.InstanceId)
+		return fleet.Errorf(fleet.NotFound, "host %s not found", cand.InstanceId)
 	}
 	_, err := rpc.Call[rpc.InstallQuorumRequest, rpc.Empty](ctx, c.cfg.RPC, rpc.Target{Node: n.ID, Role: fleet.RoleAgent}, rpc.MethodInstallQuorum,
 		&rpc.InstallQuorumRequest{QuorumCert: cand.QuorumCertificate, IssuerCert: cand.IssuerCertificate, Trust: store.Trust().Raw()})
 	if err != nil {
-		return fleet.Errorf(fleet.KindOf(err), "%s (%s) did not take its quorum certificate: %w", n.Name, n.Address, err)
+		return fleet.Errorf(fleet.KindOf(err), "%s (%s) did not accept its quorum certificate: %w", n.Name, n.Address, err)
 	}
 	if err := c.cfg.Quorum.AddNonvoter(ctx, n.ID); err != nil {
-		return fmt.Errorf("let %s follow the log: %w", n.Name, err)
+		return fmt.Errorf("replicate the log to %s: %w", n.Name, err)
 	}
 	c.cfg.Logger.Info("host holds certificates of the quorum", "peer", n.ID)
 	return nil
@@ -341,7 +341,7 @@ func (c *Control) promote(ctx context.Context, store *state.Store, next *identit
 	for _, v := range next.Voters {
 		votes, known := voting[v.Node]
 		if !known {
-			return fleet.Errorf(fleet.Invalid, "the signed trust.json names %s, which neither votes nor is among the candidates", v.Node)
+			return fleet.Errorf(fleet.Invalid, "the signed trust.json lists %s, which is not a voter or a candidate", v.Node)
 		}
 		if votes {
 			continue // one that is away must not keep another from taking its place
@@ -396,10 +396,10 @@ func (c *Control) seat(ctx context.Context, trust *identity.Trust) error {
 			if err := c.handOver(ctx, trust); err != nil {
 				return err // the next leader goes on: see Reconcile
 			}
-			return fleet.Errorf(fleet.Unavailable, "no other voter answers that could lead in the place of %s, which is to leave the quorum", c.cfg.Self)
+			return fleet.Errorf(fleet.Unavailable, "no other voter is reachable to take over as leader from %s, which is leaving the quorum", c.cfg.Self)
 		default:
 			if err := c.cfg.Quorum.RemoveServer(ctx, step.node); err != nil {
-				return fmt.Errorf("take the vote of %s: %w", step.node, err)
+				return fmt.Errorf("demote voter %s: %w", step.node, err)
 			}
 			c.cfg.Logger.Info("host votes no more", "peer", step.node)
 		}

@@ -41,7 +41,7 @@ func (c *Control) Leave(ctx context.Context, farewell []byte) (*fleet.Removal, e
 	}
 	var r fleet.Removal
 	if err := wire.Unmarshal(b, &r); err != nil {
-		return nil, fmt.Errorf("answer of the leader: %w", err)
+		return nil, fmt.Errorf("response from the leader: %w", err)
 	}
 	return &r, nil
 }

@@ -18,7 +18,7 @@ import (
 func (c *Control) rotateSecretKey(ctx context.Context, body, _ []byte) ([]byte, error) {
 	var req fleet.RotateSecretKeyRequest
 	if err := wire.StrictJSON(body, &req); err != nil {
-		return nil, fleet.Errorf(fleet.Invalid, "the request cannot be read: %v", err)
+		return nil, fleet.Errorf(fleet.Invalid, "cannot parse the request: %v", err)
 	}
 	key := c.cfg.FSM.Store().SecretKey()
 	if key == nil || int64(key.N) == int64(req.After) {
@@ -38,8 +38,8 @@ func (c *Control) checkSealed(name string, attributes map[string]string) error {
 	}
 	store := c.cfg.FSM.Store().Snapshot()
 	if key := store.SecretKey(); key == nil || attributes[definition.ParameterKey] != fmt.Sprint(key.N) || store.SecretKeyDue() {
-		return fleet.CodeErrorf(fleet.Conflict, fleet.CodeOldSecretKey, "%s is sealed to secret key %.20s, which is not the newest", name, attributes[definition.ParameterKey]).
-			WithHint("seal it again: fleet param put %s --secret", name)
+		return fleet.CodeErrorf(fleet.Conflict, fleet.CodeOldSecretKey, "%s is encrypted with secret key %.20s, which is not the latest", name, attributes[definition.ParameterKey]).
+			WithHint("encrypt it again with: fleet param put %s --secret", name)
 	}
 	return nil
 }
@@ -75,7 +75,7 @@ func (c *Control) mayLabel(proof []byte, tags []entry.Tag, joins bool) error {
 				}
 			}
 			if who != "" {
-				return fleet.CodeErrorf(fleet.Denied, "AccessDeniedException", "%s may read %s, and operator %s may not", who, d.Name, operator.Name).
+				return fleet.CodeErrorf(fleet.Denied, "AccessDeniedException", "%s may read %s, but operator %s may not", who, d.Name, operator.Name).
 					WithHint("ask an operator who has the permission GetSecrets")
 			}
 		}

@@ -40,10 +40,10 @@ type clockState struct {
 func (s *clockState) err(now time.Time) error {
 	switch {
 	case s == nil || !s.known || s.jumped(now):
-		return fleet.Errorf(fleet.Unavailable, "this leader has not compared its clock with another voter's yet")
+		return fleet.Errorf(fleet.Unavailable, "the leader has not compared its clock with another voter's yet")
 	case s.offset.Abs() > entry.Skew:
-		return fleet.Errorf(fleet.Unavailable, "the leader's clock is %s off the other voters': it decides nothing", s.offset.Abs().Round(time.Second)).
-			WithHint("set the clocks of the quorum hosts: chronyc makestep, or timedatectl set-ntp true")
+		return fleet.Errorf(fleet.Unavailable, "the leader's clock differs from the other voters' by %s: it cannot commit changes", s.offset.Abs().Round(time.Second)).
+			WithHint("set the clocks on the voters: chronyc makestep, or timedatectl set-ntp true")
 	}
 	return nil
 }

@@ -91,13 +91,13 @@ func OpenDir(path string) (*Dir, *Fleet, error) {
 	format, err := os.ReadFile(d.File("FORMAT"))
 	if errors.Is(err, fs.ErrNotExist) {
 		e := fleet.Errorf(fleet.NotFound, "no fleet in %s: %w", path, ErrNotEnrolled)
-		return nil, nil, e.WithHint(`"fleet init" starts a fleet, "fleet join" enrols in one; or name another --data-dir`)
+		return nil, nil, e.WithHint(`create a fleet with "fleet init", join one with "fleet join", or specify another --data-dir`)
 	}
 	if err != nil {
 		return nil, nil, fmt.Errorf("open data directory: %w", err)
 	}
 	if got := strings.TrimSpace(string(format)); got != Format {
-		e := fleet.Errorf(fleet.Corrupt, "the data directory %s has format %.20q; this program reads format %s", path, got, Format)
+		e := fleet.Errorf(fleet.Corrupt, "the data directory %s has format %.20q; this release supports format %s", path, got, Format)
 		return nil, nil, e.WithHint("run the release of fleet that wrote it")
 	}
 	if err := refuseUsurped(path); err != nil {
@@ -108,21 +108,21 @@ func OpenDir(path string) (*Dir, *Fleet, error) {
 		return nil, nil, err
 	}
 	if f.Version != 1 {
-		return nil, nil, fleet.Errorf(fleet.Corrupt, "%s has version %d; this program reads version 1", d.File("fleet.json"), f.Version)
+		return nil, nil, fleet.Errorf(fleet.Corrupt, "%s has version %d; this release supports version 1", d.File("fleet.json"), f.Version)
 	}
 	root, err := identity.VerifyRoot(f.RootCertificate, f.Fleet)
 	if err != nil || len(f.RootKey) != len(root) || f.Root() != root {
-		return nil, nil, fleet.Errorf(fleet.Corrupt, "%s is damaged: the root key in it does not belong to fleet %.40q", d.File("fleet.json"), f.Fleet)
+		return nil, nil, fleet.Errorf(fleet.Corrupt, "%s is corrupt: its root key does not belong to fleet %.40q", d.File("fleet.json"), f.Fleet)
 	}
 	if _, err := fleet.ParseNodeID(string(f.Node)); err != nil {
-		return nil, nil, fleet.Errorf(fleet.Corrupt, "%s is damaged: %w", d.File("fleet.json"), err)
+		return nil, nil, fleet.Errorf(fleet.Corrupt, "%s is corrupt: %w", d.File("fleet.json"), err)
 	}
 	if gone, err := d.Gone(); err != nil {
 		return nil, nil, err
 	} else if gone != nil && gone.How == GoneLeft {
 		e := fleet.Errorf(fleet.NotFound, "%s", gone.Message)
 		e.Err = ErrLeft
-		return d, &f, e.WithHint(`"fleet join" makes it a new node, with a new activation`)
+		return d, &f, e.WithHint(`to enrol it as a new host, run "fleet join" with a new activation`)
 	}
 	return d, &f, nil
 }
@@ -156,8 +156,8 @@ func refuseEnrolled(path string) error {
 // Holds is the error of who wants the host of a data directory to be of another
 // fleet.
 func (f *Fleet) Holds(path string) error {
-	return fleet.Errorf(fleet.Conflict, "%s already holds host %s of fleet %s (%s)", path, f.Node, f.Name, f.Fleet).
-		WithHint(`"fleet status" shows it, "fleet agent --service" starts it if it does not run; to enrol in another fleet give it an empty --data-dir`)
+	return fleet.Errorf(fleet.Conflict, "%s already contains host %s of fleet %s (%s)", path, f.Node, f.Name, f.Fleet).
+		WithHint(`check it with "fleet status", or start it with "fleet agent --service"; to join another fleet, specify an empty --data-dir`)
 }
 
 // refuseUsurped refuses a directory in which another user of the host could put
@@ -168,8 +168,8 @@ func refuseUsurped(path string) error {
 		return fmt.Errorf("data directory: %w", err)
 	}
 	if why != "" {
-		return fleet.Errorf(fleet.Denied, "the data directory %s is not safe: %s", path, why).
-			WithHint("remove it, or if all in it is yours: %s", private.Repair(path))
+		return fleet.Errorf(fleet.Denied, "the data directory %s is insecure: %s", path, why).
+			WithHint("remove it or, if you trust its contents, run: %s", private.Repair(path))
 	}
 	return nil
 }
@@ -255,7 +255,7 @@ func (d *Dir) Peers() ([]Peer, error) {
 		return nil, nil
 	}
 	if err == nil && p.Version != 1 {
-		err = fleet.Errorf(fleet.Corrupt, "%s has version %d; this program reads version 1", d.File("peers.json"), p.Version)
+		err = fleet.Errorf(fleet.Corrupt, "%s has version %d; this release supports version 1", d.File("peers.json"), p.Version)
 	}
 	return p.Peers, err
 }
@@ -280,7 +280,7 @@ func (d *Dir) GossipKeys() ([][]byte, error) {
 		keys = append(keys, k)
 	}
 	if len(keys) == 0 {
-		return nil, fleet.Errorf(fleet.Corrupt, "%s holds no key", d.File("gossip.keys"))
+		return nil, fleet.Errorf(fleet.Corrupt, "%s contains no key", d.File("gossip.keys"))
 	}
 	return keys, nil
 }
@@ -343,7 +343,7 @@ func (d *Dir) LoadIdentity(name string) (*Identity, error) {
 		id.Chain = append(id.Chain, block.Bytes)
 	}
 	if len(id.Chain) < 2 {
-		return nil, fleet.Errorf(fleet.Corrupt, "%s does not hold a certificate chain", d.File("keys/"+name+".crt"))
+		return nil, fleet.Errorf(fleet.Corrupt, "%s does not contain a certificate chain", d.File("keys/"+name+".crt"))
 	}
 	return id, nil
 }
@@ -380,7 +380,7 @@ func (d *Dir) readJSON(name string, v any) error {
 		return fmt.Errorf("read %s: %w", name, err)
 	}
 	if err := wire.StrictJSON(b, v); err != nil {
-		return fleet.Errorf(fleet.Corrupt, "%s is damaged: %w", d.File(name), err)
+		return fleet.Errorf(fleet.Corrupt, "%s is corrupt: %w", d.File(name), err)
 	}
 	return nil
 }
@@ -402,8 +402,8 @@ func (d *Dir) write(name string, b []byte, mode fs.FileMode) error {
 
 func (d *Dir) writeError(name string, err error) error {
 	if errors.Is(err, syscall.ENOSPC) {
-		return fleet.Errorf(fleet.Unavailable, "write %s: the disk of %s is full", name, d.path).
-			WithHint("free some space there and repeat the command; a join that is repeated is counted once")
+		return fleet.Errorf(fleet.Unavailable, "write %s: the disk containing %s is full", name, d.path).
+			WithHint("free some space and run the command again; a repeated join counts only once")
 	}
 	if err != nil {
 		return fmt.Errorf("write %s: %w", name, err)

@@ -175,12 +175,12 @@ func TestOpenDirRefuses(t *testing.T) {
 		part   string
 	}{
 		{"no FORMAT", func(t *testing.T, d *Dir) { os.Remove(d.File("FORMAT")) }, fleet.NotFound, "not enrolled"},
-		{"a later format", write("FORMAT", "2\n"), fleet.Corrupt, `has format "2"; this program reads format 1`},
+		{"a later format", write("FORMAT", "2\n"), fleet.Corrupt, `has format "2"; this release supports format 1`},
 		{"an empty FORMAT", write("FORMAT", ""), fleet.Corrupt, `has format ""`},
 		{"a FORMAT that begins right", write("FORMAT", "1.5"), fleet.Corrupt, `has format "1.5"`},
 		{"no fleet.json", func(t *testing.T, d *Dir) { os.Remove(d.File("fleet.json")) }, fleet.Other, "fleet.json"},
-		{"an empty fleet.json", write("fleet.json", ""), fleet.Corrupt, "fleet.json is damaged"},
-		{"fleet.json cut off", write("fleet.json", `{"version": 1, "fleet": "`), fleet.Corrupt, "fleet.json is damaged"},
+		{"an empty fleet.json", write("fleet.json", ""), fleet.Corrupt, "fleet.json is corrupt"},
+		{"fleet.json cut off", write("fleet.json", `{"version": 1, "fleet": "`), fleet.Corrupt, "fleet.json is corrupt"},
 		{"fleet.json with more", write("fleet.json", `{"version": 1, "surprise": 2}`), fleet.Corrupt, "surprise"},
 		{"a later fleet.json", edit(func(f *Fleet) { f.Version = 2 }), fleet.Corrupt, "has version 2"},
 		{"another root key", edit(func(f *Fleet) { f.RootKey = other[:] }), fleet.Corrupt, "does not belong to fleet"},
@@ -208,11 +208,11 @@ func TestDirRefusesDamagedFiles(t *testing.T) {
 		name, file, content string
 		part                string
 	}{
-		{"peers", "peers.json", `{"version": 1, "peers": 5}`, "peers.json is damaged"},
+		{"peers", "peers.json", `{"version": 1, "peers": 5}`, "peers.json is corrupt"},
 		{"peers of a later version", "peers.json", `{"version": 2, "peers": []}`, "version 2"},
 		{"gossip key too short", "gossip.keys", "abcd\n", "not 64 hex digits"},
 		{"gossip key not hex", "gossip.keys", strings.Repeat("z", 64), "not 64 hex digits"},
-		{"no gossip key", "gossip.keys", "\n", "holds no key"},
+		{"no gossip key", "gossip.keys", "\n", "contains no key"},
 		{"chain of one", "keys/agent.crt", "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n", "certificate chain"},
 		{"no chain", "keys/agent.crt", "nothing", "certificate chain"},
 		{"trust", "trust.json", "{}", "trust.json"},

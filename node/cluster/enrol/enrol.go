@@ -76,7 +76,7 @@ type wirePeer struct {
 // and not in Apply, because a host without a name is named by its own ID.
 func refuseForeignID(name string, own fleet.NodeID) error {
 	if id, err := fleet.ParseNodeID(name); err == nil && id != own {
-		return fleet.Errorf(fleet.Invalid, "the name %s has the form of a node ID", name).WithHint("choose another: --node-name NAME")
+		return fleet.Errorf(fleet.Invalid, "the name %s has the form of a node ID", name).WithHint("choose another with --node-name NAME")
 	}
 	return nil
 }

@@ -51,7 +51,7 @@ func TestRefusal(t *testing.T) {
 	}{
 		{"ours", fleet.CodeErrorf(fleet.Expired, "InvalidActivation", "it expired").WithHint("make another"),
 			answer{Kind: uint8(fleet.Expired), Code: "InvalidActivation", Message: "it expired", Hint: "make another"}},
-		{"internal", os.ErrPermission, answer{Message: "the host could not decide this request; its log says why"}},
+		{"internal", os.ErrPermission, answer{Message: "the host could not process this request; see its log for details"}},
 		{"without a message", &fleet.Error{Kind: fleet.Denied, Err: os.ErrPermission}, answer{Kind: uint8(fleet.Denied), Message: "denied"}},
 	} {
 		t.Run(tc.name, func(t *testing.T) {

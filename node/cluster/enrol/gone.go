@@ -37,7 +37,7 @@ func (d *Dir) Gone() (*Gone, error) {
 	case err != nil:
 		return nil, err
 	case g.Version != 1 || g.How != GoneRemoved && g.How != GoneLeft:
-		return nil, fleet.Errorf(fleet.Corrupt, "%s has version %d and says %.20q; this program reads version 1", d.File(GoneFile), g.Version, g.How)
+		return nil, fleet.Errorf(fleet.Corrupt, "%s has version %d and state %.20q; this release supports version 1", d.File(GoneFile), g.Version, g.How)
 	}
 	return &g, nil
 }

@@ -124,7 +124,7 @@ func Init(_ context.Context, o InitOptions) (_ *InitResult, err error) {
 	}
 	gossipKey := make([]byte, 32)
 	if _, err := rand.Read(gossipKey); err != nil {
-		return nil, fmt.Errorf("make gossip key: %w", err)
+		return nil, fmt.Errorf("generate gossip key: %w", err)
 	}
 	genesis := identity.SignGenesis(root, identity.GenesisPayload{
 		Trust: trust, RootCertificate: rootDER, FleetName: o.Name, GossipKey: gossipKey,
@@ -194,11 +194,11 @@ func checkInit(o *InitOptions) error {
 		return err
 	}
 	if o.RootKeyPath == "" {
-		return fleet.Errorf(fleet.Invalid, "where should the root key go? It is needed to add, remove or recover quorum hosts").
-			WithHint("--root-key FILE, best on removable media")
+		return fleet.Errorf(fleet.Invalid, "no path specified for the root key, which is required to add, remove or recover voters").
+			WithHint("specify --root-key FILE, preferably on removable media")
 	}
 	if o.CredentialPath == "" {
-		return fleet.Errorf(fleet.Invalid, "where should the first operator's credential go?").WithHint("--credential FILE")
+		return fleet.Errorf(fleet.Invalid, "no path specified for the first operator's credential").WithHint("specify --credential FILE")
 	}
 	// Before the files below: they are there too, and must not be moved away,
 	// if this fleet was started already.
@@ -214,16 +214,16 @@ func checkInit(o *InitOptions) error {
 		return fmt.Errorf("root key file: %w", err)
 	}
 	if within(resolve(data), resolve(key)) {
-		return fleet.Errorf(fleet.Invalid, "the root key would lie in the data directory %s: whoever steals this host would own the fleet", data).
-			WithHint("--root-key FILE outside it, best on removable media")
+		return fleet.Errorf(fleet.Invalid, "the root key must not be in the data directory %s: anyone who stole this host would control the fleet", data).
+			WithHint("specify --root-key FILE outside it, preferably on removable media")
 	}
 	if err := forgetUnfinished(o); err != nil {
 		return err
 	}
 	for _, file := range []struct{ what, path string }{{"root key file", o.RootKeyPath}, {"credential", o.CredentialPath}} {
 		if _, err := os.Lstat(file.path); err == nil {
-			return fleet.Errorf(fleet.Conflict, "the %s %s exists already", file.what, file.path).
-				WithHint("name another path, or move the old file away")
+			return fleet.Errorf(fleet.Conflict, "%s %s already exists", file.what, file.path).
+				WithHint("specify another path, or move the existing file")
 		}
 	}
 	return nil
@@ -249,11 +249,11 @@ func forgetUnfinished(o *InitOptions) error {
 	}
 	if c, err := identity.LoadCredential(o.CredentialPath); err == nil && c.Fleet == key.Fleet {
 		if err := os.Remove(o.CredentialPath); err != nil {
-			return fmt.Errorf("remove the credential of a start that was cut off: %w", err)
+			return fmt.Errorf("remove the credential left by an interrupted init: %w", err)
 		}
 	}
 	if err := os.Remove(o.RootKeyPath); err != nil {
-		return fmt.Errorf("remove the root key of a start that was cut off: %w", err)
+		return fmt.Errorf("remove the root key left by an interrupted init: %w", err)
 	}
 	return nil
 }
@@ -291,8 +291,8 @@ func within(dir, path string) bool {
 func checkAdvertise(addr string) error {
 	ap, err := netip.ParseAddrPort(addr)
 	if err != nil || ap.Port() == 0 || ap.Addr().IsUnspecified() || ap.Addr().Zone() != "" {
-		return fleet.Errorf(fleet.Invalid, "the address %.100q that other hosts should use is not IP:PORT", addr).
-			WithHint("--advertise IP:PORT, for example --advertise 10.0.0.5:7790")
+		return fleet.Errorf(fleet.Invalid, "invalid advertised address %.100q: expected IP:PORT", addr).
+			WithHint("use --advertise IP:PORT, for example --advertise 10.0.0.5:7790")
 	}
 	return nil
 }

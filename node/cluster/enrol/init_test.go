@@ -75,7 +75,7 @@ func TestInit(t *testing.T) {
 }
 
 func TestInitRefuses(t *testing.T) {
-	inside := "would lie in the data directory"
+	inside := "must not be in the data directory"
 	for _, tc := range []struct {
 		name   string
 		change func(t *testing.T, base string, o *InitOptions)
@@ -85,14 +85,14 @@ func TestInitRefuses(t *testing.T) {
 		{"fleet name", func(_ *testing.T, _ string, o *InitOptions) { o.Name = "Acme!" }, fleet.Invalid, "fleet name"},
 		{"no node name", func(_ *testing.T, _ string, o *InitOptions) { o.NodeName = "" }, fleet.Invalid, "node name"},
 		{"operator", func(_ *testing.T, _ string, o *InitOptions) { o.Operator = "a b" }, fleet.Invalid, "operator name"},
-		{"no address", func(_ *testing.T, _ string, o *InitOptions) { o.Advertise = "" }, fleet.Invalid, "not IP:PORT"},
-		{"a host name", func(_ *testing.T, _ string, o *InitOptions) { o.Advertise = "host1:7790" }, fleet.Invalid, "not IP:PORT"},
-		{"port 0", func(_ *testing.T, _ string, o *InitOptions) { o.Advertise = "10.0.0.1:0" }, fleet.Invalid, "not IP:PORT"},
-		{"any address", func(_ *testing.T, _ string, o *InitOptions) { o.Advertise = "0.0.0.0:7790" }, fleet.Invalid, "not IP:PORT"},
-		{"any IPv6 address", func(_ *testing.T, _ string, o *InitOptions) { o.Advertise = "[::]:7790" }, fleet.Invalid, "not IP:PORT"},
-		{"a zone", func(_ *testing.T, _ string, o *InitOptions) { o.Advertise = "[fe80::1%eth0]:7790" }, fleet.Invalid, "not IP:PORT"},
-		{"no root key path", func(_ *testing.T, _ string, o *InitOptions) { o.RootKeyPath = "" }, fleet.Invalid, "where should the root key go"},
-		{"no credential path", func(_ *testing.T, _ string, o *InitOptions) { o.CredentialPath = "" }, fleet.Invalid, "where should"},
+		{"no address", func(_ *testing.T, _ string, o *InitOptions) { o.Advertise = "" }, fleet.Invalid, "expected IP:PORT"},
+		{"a host name", func(_ *testing.T, _ string, o *InitOptions) { o.Advertise = "host1:7790" }, fleet.Invalid, "expected IP:PORT"},
+		{"port 0", func(_ *testing.T, _ string, o *InitOptions) { o.Advertise = "10.0.0.1:0" }, fleet.Invalid, "expected IP:PORT"},
+		{"any address", func(_ *testing.T, _ string, o *InitOptions) { o.Advertise = "0.0.0.0:7790" }, fleet.Invalid, "expected IP:PORT"},
+		{"any IPv6 address", func(_ *testing.T, _ string, o *InitOptions) { o.Advertise = "[::]:7790" }, fleet.Invalid, "expected IP:PORT"},
+		{"a zone", func(_ *testing.T, _ string, o *InitOptions) { o.Advertise = "[fe80::1%eth0]:7790" }, fleet.Invalid, "expected IP:PORT"},
+		{"no root key path", func(_ *testing.T, _ string, o *InitOptions) { o.RootKeyPath = "" }, fleet.Invalid, "no path specified for the root key"},
+		{"no credential path", func(_ *testing.T, _ string, o *InitOptions) { o.CredentialPath = "" }, fleet.Invalid, "no path specified for the first operator's credential"},
 		{"root key in the data directory", func(_ *testing.T, _ string, o *InitOptions) {
 			o.RootKeyPath = filepath.Join(o.DataDir, "root.key")
 		}, fleet.Invalid, inside},
@@ -127,11 +127,11 @@ func TestInitRefuses(t *testing.T) {
 			link(t, filepath.Join(base, "a"), filepath.Join(base, "b"))
 			o.RootKeyPath = filepath.Join(base, "a", "root.key")
 		}, fleet.Other, "too many"},
-		{"root key file exists", func(t *testing.T, _ string, o *InitOptions) { write(t, o.RootKeyPath) }, fleet.Conflict, "the root key file"},
+		{"root key file exists", func(t *testing.T, _ string, o *InitOptions) { write(t, o.RootKeyPath) }, fleet.Conflict, "root.key already exists"},
 		{"credential exists", func(t *testing.T, _ string, o *InitOptions) {
 			mkdir(t, filepath.Dir(o.CredentialPath))
 			write(t, o.CredentialPath)
-		}, fleet.Conflict, "the credential"},
+		}, fleet.Conflict, "ada.json already exists"},
 		{"root key and credential in one file", func(_ *testing.T, _ string, o *InitOptions) { o.CredentialPath = o.RootKeyPath }, fleet.Conflict, "root.key"},
 		{"no directory for the root key", func(_ *testing.T, base string, o *InitOptions) {
 			o.RootKeyPath = filepath.Join(base, "missing", "root.key")
@@ -170,14 +170,14 @@ func TestInitTwice(t *testing.T) {
 	// The same command again: what is wrong is the fleet that is there, not the
 	// root key file that must not be moved away.
 	_, err := Init(t.Context(), o)
-	testcheck.Error(t, err, fleet.Conflict, "already holds host")
+	testcheck.Error(t, err, fleet.Conflict, "already contains host")
 	if hint := fleet.HintOf(err); hint == "" {
 		t.Error("no hint")
 	}
 	o.RootKeyPath += ".2"
 	o.CredentialPath += ".2"
 	_, err = Init(t.Context(), o)
-	testcheck.Error(t, err, fleet.Conflict, "already holds host")
+	testcheck.Error(t, err, fleet.Conflict, "already contains host")
 	if after := files(t, filepath.Dir(o.DataDir)); !slices.Equal(after, before) {
 		t.Errorf("files after: %v; before: %v", after, before)
 	}

@@ -105,7 +105,7 @@ func Join(ctx context.Context, o JoinOptions) (*JoinResult, error) {
 		return hello{Request: request}, err
 	}}
 	if len(o.Token.Addresses) == 0 {
-		return nil, fleet.Errorf(fleet.Invalid, "the token names no address").WithHint("make a new one: fleet activation create --address IP:PORT")
+		return nil, fleet.Errorf(fleet.Invalid, "the join token contains no address").WithHint("create a new one with: fleet activation create --address IP:PORT")
 	}
 	f, err := j.askPatiently(ctx, o.Token.Addresses, o.Busy)
 	if err != nil {
@@ -149,7 +149,7 @@ type found struct {
 }
 
 // errBusy is how a host turns away who is one too many at a time: it hangs up.
-var errBusy error = fleet.Errorf(fleet.Unavailable, "it hung up: it is busy, or it is just stopping").
+var errBusy error = fleet.Errorf(fleet.Unavailable, "the host closed the connection: it is busy or shutting down").
 	WithHint("run the same command again in a few minutes")
 
 // askPatiently asks again for a while when this host was turned away, also when
@@ -184,7 +184,7 @@ func mayPass(f *found, err error) bool {
 }
 
 func interrupted(ctx context.Context) error {
-	return fmt.Errorf("ask the fleet's quorum: %w", context.Cause(ctx))
+	return fmt.Errorf("contact the voters: %w", context.Cause(ctx))
 }
 
 // ask asks at the addresses, and at those it is sent to, in random order, until
@@ -217,7 +217,7 @@ func (j *joiner) askAny(ctx context.Context, addresses []string, rounds int) *fo
 		if f := j.askAt(ctx, addrs[i], rounds); f != nil {
 			return f, nil
 		}
-		return nil, errors.New("no answer")
+		return nil, errors.New("no response")
 	})
 	return f
 }
@@ -237,7 +237,7 @@ func (j *joiner) askAt(ctx context.Context, addr string, rounds int) *found {
 		err = errItself(addr)
 	}
 	if err == nil && len(redirect) == 0 {
-		err = errors.New("it is not of the quorum and knows no other address of it")
+		err = errors.New("the host is not a voter and knows no other voter address")
 	}
 	if err != nil {
 		if !strings.Contains(err.Error(), addr) {
@@ -257,8 +257,8 @@ func (j *joiner) askAt(ctx context.Context, addr string, rounds int) *found {
 
 // errItself is that a host was sent to itself, which no waiting mends.
 func errItself(addr string) error {
-	return fleet.Errorf(fleet.Conflict, "%s is an address of this host itself, as where a NAT gives each machine the same one", addr).
-		WithHint("give the host that is meant the address that others reach (advertise: IP:PORT in its fleet.yaml), restart fleet there, and make another token")
+	return fleet.Errorf(fleet.Conflict, "%s is this host's own address, which can happen when NAT gives every machine the same one", addr).
+		WithHint("set a reachable address on the intended host (advertise: IP:PORT in its fleet.yaml), restart fleet there, and create a new join token")
 }
 
 // begin reports whether an address is to be asked, and counts it.
@@ -295,7 +295,7 @@ func (j *joiner) tellOf(addr string) {
 // be reached. That there was nobody to ask but this host itself stays so.
 func noAnswer(failures []error) error {
 	all := errors.Join(failures...)
-	e := fleet.Errorf(fleet.Unavailable, "no host of the fleet's quorum answered: %w", all)
+	e := fleet.Errorf(fleet.Unavailable, "no voter responded: %w", all)
 	hint := fleet.HintOf(all)
 	if len(failures) > 0 && !slices.ContainsFunc(failures, func(err error) bool { return fleet.KindOf(err) != fleet.Conflict }) {
 		e.Kind = fleet.Conflict
@@ -309,7 +309,7 @@ func noAnswer(failures []error) error {
 		}
 	}
 	if hint == "" {
-		hint = "check that these hosts run and that this host reaches their TCP port"
+		hint = "check that these hosts are running and that this host can reach their TCP port"
 	}
 	return e.WithHint("%s", hint)
 }
@@ -347,7 +347,7 @@ func (j *joiner) askOne(ctx context.Context, addr string) (_ *found, redirect []
 	if err = writeMessage(conn, &msg); err != nil {
 		err = fmt.Errorf("send join request: %w", err)
 	} else if err = wire.ReadMessage(conn, maxAnswer, &a); err != nil {
-		err = fmt.Errorf("read the answer: %w", err)
+		err = fmt.Errorf("read response: %w", err)
 	}
 	if ctx.Err() == nil && fleet.HungUp(err) {
 		return nil, nil, errBusy
@@ -356,7 +356,7 @@ func (j *joiner) askOne(ctx context.Context, addr string) (_ *found, redirect []
 		return nil, nil, err
 	}
 	if a.Version != 1 {
-		return nil, nil, fleet.Errorf(fleet.Invalid, "the host speaks version %d of the join protocol, this program version 1", a.Version)
+		return nil, nil, fleet.Errorf(fleet.Invalid, "the host uses join protocol version %d; this release supports version 1", a.Version)
 	}
 	if a.Message != "" {
 		err := &fleet.Error{Kind: fleet.Kind(a.Kind), Code: a.Code, Message: a.Message, Hint: a.Hint}
@@ -401,14 +401,14 @@ type renewed struct {
 func (j *joiner) check(a *answer, offset time.Duration) (*renewed, error) {
 	rootCert, err := x509.ParseCertificate(a.Root)
 	if err != nil {
-		return nil, fleet.Errorf(fleet.Invalid, "the root certificate in the answer cannot be read: %w", err)
+		return nil, fleet.Errorf(fleet.Invalid, "cannot parse the root certificate in the response: %w", err)
 	}
 	root, err := identity.CertificateKey(rootCert)
 	if err != nil {
 		return nil, err
 	}
 	if fleet.Sum(root[:]) != j.root {
-		return nil, fleet.Errorf(fleet.Unauthenticated, "the answer carries another root key than the token")
+		return nil, fleet.Errorf(fleet.Unauthenticated, "the root key in the response does not match the join token")
 	}
 	trust, err := identity.ParseTrust(a.Trust, root)
 	if err != nil {
@@ -418,7 +418,7 @@ func (j *joiner) check(a *answer, offset time.Duration) (*renewed, error) {
 	for _, der := range [][]byte{a.Certificate, a.Issuer, a.Root} {
 		cert, err := x509.ParseCertificate(der)
 		if err != nil {
-			return nil, fleet.Errorf(fleet.Invalid, "a certificate in the answer cannot be read: %w", err)
+			return nil, fleet.Errorf(fleet.Invalid, "cannot parse a certificate in the response: %w", err)
 		}
 		chain = append(chain, cert)
 	}
@@ -426,10 +426,10 @@ func (j *joiner) check(a *answer, offset time.Duration) (*renewed, error) {
 	// warned of, not a reason to stay out.
 	peer, err := identity.VerifyChain(chain, trust.Fleet, j.now().Add(offset))
 	if err != nil {
-		return nil, fmt.Errorf("check the certificate in the answer: %w", err)
+		return nil, fmt.Errorf("verify the certificate in the response: %w", err)
 	}
 	if peer.Key != j.key.Public() {
-		return nil, fleet.Errorf(fleet.Unauthenticated, "the certificate in the answer is for another key")
+		return nil, fleet.Errorf(fleet.Unauthenticated, "the certificate in the response is for another key")
 	}
 	peers := make([]Peer, 0, len(a.Peers))
 	for _, p := range a.Peers {
@@ -489,7 +489,7 @@ func twinWarning(name string, node fleet.NodeID, twins []string) string {
 	if len(ids) == 0 {
 		return ""
 	}
-	return fmt.Sprintf("another host is called %s too (%s): commands must name them by ID; to give this one another name: fleet node rename %s NAME",
+	return fmt.Sprintf("another host is also named %s (%s): target them by ID, or rename this one with: fleet node rename %s NAME",
 		name, strings.Join(ids, ", "), node)
 }
 
@@ -498,7 +498,7 @@ func clockWarning(offset time.Duration) string {
 	if offset.Abs() <= ClockWarning {
 		return ""
 	}
-	return ClockText(offset) + ": commands still run by the fleet's clock; set this host's (chronyc makestep, timedatectl)"
+	return ClockText(offset) + ": commands still use fleet time; set this host's clock (chronyc makestep, timedatectl)"
 }
 
 // ClockText says how far this host's clock is off, for a person.

@@ -58,7 +58,7 @@ func TestJoin(t *testing.T) {
 			t.Errorf("the activation was used %d times", w.used(token))
 		}
 		_, err := Join(t.Context(), o)
-		testcheck.Error(t, err, fleet.Conflict, "already holds host")
+		testcheck.Error(t, err, fleet.Conflict, "already contains host")
 		if w.used(token) != 1 {
 			t.Error("joining an enrolled host counted")
 		}
@@ -149,7 +149,7 @@ func TestJoin(t *testing.T) {
 		token := w.activation(1, time.Hour, "10.0.0.1:7790")
 		o := w.joinOptions(token)
 		_, err := Join(t.Context(), o)
-		testcheck.Error(t, err, fleet.Other, "could not decide")
+		testcheck.Error(t, err, fleet.Other, "could not process")
 		if strings.Contains(err.Error(), "fire") {
 			t.Errorf("the joiner was told %q", err)
 		}
@@ -205,7 +205,7 @@ func TestTakenName(t *testing.T) {
 		}
 		twins, o.DataDir = []fleet.NodeID{first.Node, "no ID"}, t.TempDir()
 		r := must[*JoinResult](t)(Join(t.Context(), o))
-		want := "another host is called web01 too (" + string(first.Node) + "): "
+		want := "another host is also named web01 (" + string(first.Node) + "): "
 		rename := "fleet node rename " + string(r.Node) + " NAME"
 		if len(r.Warnings) != 1 || !strings.HasPrefix(r.Warnings[0], want) || !strings.HasSuffix(r.Warnings[0], rename) {
 			t.Errorf("warnings %q, want one that begins with %q and ends with %q", r.Warnings, want, rename)
@@ -265,15 +265,15 @@ func TestSilentHostsCostLittle(t *testing.T) {
 // silent besides may answer later.
 func TestSentToItself(t *testing.T) {
 	itself, silent := errItself("10.0.2.15:7790"), errors.New("10.0.0.1:7790: no answer")
-	testcheck.Error(t, noAnswer([]error{itself}), fleet.Conflict, "10.0.2.15:7790 is an address of this host itself")
-	testcheck.Error(t, noAnswer([]error{itself, silent}), fleet.Unavailable, "10.0.2.15:7790 is an address of this host itself")
+	testcheck.Error(t, noAnswer([]error{itself}), fleet.Conflict, "10.0.2.15:7790 is this host's own address")
+	testcheck.Error(t, noAnswer([]error{itself, silent}), fleet.Unavailable, "10.0.2.15:7790 is this host's own address")
 }
 
 // TestDiskFull: what a full disk stops says so, and what to do.
 func TestDiskFull(t *testing.T) {
 	d := &Dir{path: "/var/lib/fleet"}
 	err := d.writeError("trust.json", &fs.PathError{Op: "write", Path: "/var/lib/fleet/.new-1", Err: syscall.ENOSPC})
-	testcheck.Error(t, err, fleet.Unavailable, "the disk of /var/lib/fleet is full")
+	testcheck.Error(t, err, fleet.Unavailable, "the disk containing /var/lib/fleet is full")
 	if hint := fleet.HintOf(err); !strings.Contains(hint, "free some space") {
 		t.Errorf("hint %q", hint)
 	}
@@ -336,7 +336,7 @@ func TestServerDecides(t *testing.T) {
 		{"another version", &hello{Version: 2}, nil, false, fleet.Invalid, "version 2"},
 		{"no version", &hello{Request: request(t, "10.0.0.9:7790")}, nil, false, fleet.Invalid, "version 0"},
 		{"garbage", &hello{Version: 1, Request: []byte("x")}, nil, false, fleet.Invalid, "join request"},
-		{"an address that fits no node record", &hello{Version: 1, Request: request(t, "web01.example.org:7790")}, nil, false, fleet.Invalid, "not IP:PORT"},
+		{"an address that fits no node record", &hello{Version: 1, Request: request(t, "web01.example.org:7790")}, nil, false, fleet.Invalid, "expected IP:PORT"},
 		{"named as another's ID", &hello{Version: 1, Request: named(t, "mi-0123456789abcdef0")}, nil, false, fleet.Invalid, "form of a node ID"},
 		{"named as its own ID", &hello{Version: 1, Request: named(t, own)}, nil, true, fleet.Denied, "says the quorum"},
 		{"this host does not vote", &hello{Version: 1, Request: request(t, "10.0.0.9:7790")}, fleet.Errorf(fleet.Unavailable, "not yet"), false, fleet.Other, ""},
@@ -448,7 +448,7 @@ func TestJoinRefused(t *testing.T) {
 			token := w.activation(1, time.Hour, at)
 			must[*JoinResult](t)(Join(t.Context(), w.joinOptions(token)))
 			return token
-		}, fleet.Throttled, "is spent: 1 of 1", "activation create --limit N"},
+		}, fleet.Throttled, "has reached its limit: 1 of 1", "activation create --limit N"},
 		{"unknown activation", func(_ *testing.T, w *world) identity.JoinToken {
 			token := w.activation(1, time.Hour, at)
 			token.Activation = "00000000-0000-4000-8000-ffffffffffff"
@@ -458,33 +458,33 @@ func TestJoinRefused(t *testing.T) {
 			token := w.activation(1, time.Hour, at)
 			token.Code[5] ^= 1
 			return token
-		}, fleet.Unauthenticated, "code is wrong", "whole token"},
+		}, fleet.Unauthenticated, "code is wrong", "entire join token"},
 		{"another fleet's token", func(t *testing.T, w *world) identity.JoinToken {
 			token := newWorld(t, w.net).activation(1, time.Hour, at)
 			return token
-		}, fleet.Unauthenticated, "belongs to another fleet (root fingerprint", "addresses in the token"},
+		}, fleet.Unauthenticated, "belongs to another fleet (root fingerprint", "addresses in the join token"},
 		{"another fleet's and a dead address", func(t *testing.T, w *world) identity.JoinToken {
 			token := newWorld(t, w.net).activation(1, time.Hour, "10.0.0.4:7790", at, "10.0.0.5:7790")
 			w.net.Host("10.0.0.4")
 			w.net.Host("10.0.0.5")
 			return token
-		}, fleet.Unauthenticated, "belongs to another fleet (root fingerprint", "addresses in the token"},
+		}, fleet.Unauthenticated, "belongs to another fleet (root fingerprint", "addresses in the join token"},
 		{"nobody there", func(_ *testing.T, w *world) identity.JoinToken {
 			w.net.Host("10.0.0.4")
 			return w.activation(1, time.Hour, "10.0.0.4:7790")
-		}, fleet.Unavailable, "10.0.0.4:7790", "check that these hosts run"},
-		{"no address", func(_ *testing.T, w *world) identity.JoinToken { return w.activation(1, time.Hour) }, fleet.Invalid, "names no address", "--address"},
+		}, fleet.Unavailable, "10.0.0.4:7790", "check that these hosts are running"},
+		{"no address", func(_ *testing.T, w *world) identity.JoinToken { return w.activation(1, time.Hour) }, fleet.Invalid, "contains no address", "--address"},
 		{"redirected in a circle", func(_ *testing.T, w *world) identity.JoinToken {
 			w.serve("10.0.0.2", nil, w.agentCert(), func(c *ServerConfig) {
 				c.Enrol = nil
 				c.Peers = func() []Peer { return []Peer{{Address: "10.0.0.2:7790"}} }
 			})
 			return w.activation(1, time.Hour, "10.0.0.2:7790")
-		}, fleet.Unavailable, "10.0.0.2:7790: it is not of the quorum and knows no other address", ""},
+		}, fleet.Unavailable, "10.0.0.2:7790: the host is not a voter and knows no other voter address", ""},
 		{"redirected nowhere", func(_ *testing.T, w *world) identity.JoinToken {
 			w.serve("10.0.0.2", nil, w.agentCert(), func(c *ServerConfig) { c.Enrol, c.Peers = nil, func() []Peer { return nil } })
 			return w.activation(1, time.Hour, "10.0.0.2:7790")
-		}, fleet.Unavailable, "not of the quorum", ""},
+		}, fleet.Unavailable, "not a voter", ""},
 		{"no leader", func(_ *testing.T, w *world) identity.JoinToken {
 			w.quorumHostAt("10.0.0.2", func(c *ServerConfig) {
 				c.Enrol = func(context.Context, []byte) (*fleet.Node, error) {
@@ -557,18 +557,18 @@ func TestJoinAgainstStrangeServers(t *testing.T) {
 		part   string
 		waits  time.Duration
 	}{
-		{"never answers", func(*world) []byte { return nil }, true, "read the answer", joinTimeout},
-		{"stops in the middle", func(*world) []byte { return append(frame(100), "half"...) }, true, "read the answer", joinTimeout},
-		{"hangs up", func(*world) []byte { return nil }, false, "it hung up: it is busy", busyFor}, // and is asked again
+		{"never answers", func(*world) []byte { return nil }, true, "read response", joinTimeout},
+		{"stops in the middle", func(*world) []byte { return append(frame(100), "half"...) }, true, "read response", joinTimeout},
+		{"hangs up", func(*world) []byte { return nil }, false, "closed the connection: it is busy", busyFor}, // and is asked again
 		{"over the limit", func(*world) []byte { return frame(maxAnswer + 1) }, true, "over the limit", 0},
-		{"garbage", func(*world) []byte { return append(frame(5), 0xdd, 0xff, 0xff, 0xff, 0xff) }, false, "read the answer", 0},
-		{"another version", func(*world) []byte { return framed(&answer{Version: 2}) }, false, "version 2 of the join protocol", 0},
-		{"nothing in it", func(*world) []byte { return framed(&answer{Version: 1}) }, false, "not of the quorum", 0},
+		{"garbage", func(*world) []byte { return append(frame(5), 0xdd, 0xff, 0xff, 0xff, 0xff) }, false, "read response", 0},
+		{"another version", func(*world) []byte { return framed(&answer{Version: 2}) }, false, "join protocol version 2", 0},
+		{"nothing in it", func(*world) []byte { return framed(&answer{Version: 1}) }, false, "not a voter", 0},
 		{"another root", func(w *world) []byte {
 			a := w.goodAnswer()
 			a.Root = must[[]byte](w.t)(identity.NewRootCertificate(testKey('R', 9), "acme", time.Now()))
 			return framed(a)
-		}, false, "another root key", 0},
+		}, false, "root key in the response does not match", 0},
 		{"no root", func(w *world) []byte { a := w.goodAnswer(); a.Root = nil; return framed(a) }, false, "root certificate", 0},
 		{"another trust.json", func(w *world) []byte {
 			a := w.goodAnswer()
@@ -670,7 +670,7 @@ func TestRedirectsAreBounded(t *testing.T) {
 			return dial(ctx, network, addr)
 		}
 		_, err := Join(t.Context(), o)
-		testcheck.Error(t, err, fleet.Unavailable, "no host of the fleet's quorum answered")
+		testcheck.Error(t, err, fleet.Unavailable, "no voter responded")
 		if dials > 1+maxRedirects {
 			t.Errorf("%d dials", dials)
 		}
@@ -867,7 +867,7 @@ func TestInterruptedWhileItWaits(t *testing.T) {
 		o := w.joinOptions(w.activation(1, time.Hour, "10.0.0.1:7790"))
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 		defer cancel()
-		if _, err := Join(ctx, o); !errors.Is(err, context.DeadlineExceeded) || strings.Contains(err.Error(), "answered") {
+		if _, err := Join(ctx, o); !errors.Is(err, context.DeadlineExceeded) || strings.Contains(err.Error(), "responded") {
 			t.Errorf("got %v", err)
 		}
 	})

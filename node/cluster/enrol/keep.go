@@ -32,17 +32,17 @@ func Kept(dataDir string, of fleet.ID) (map[string][]byte, error) {
 		return nil, err
 	}
 	if f.Fleet != of {
-		return nil, fleet.Errorf(fleet.Conflict, "the host of %s is of the fleet %s, which is another", dataDir, f.Name)
+		return nil, fleet.Errorf(fleet.Conflict, "the host in %s belongs to a different fleet, %s", dataDir, f.Name)
 	}
 	parts := map[string][]byte{}
 	for _, name := range keptParts {
 		b, err := os.ReadFile(d.File(name))
 		if errors.Is(err, fs.ErrNotExist) && strings.HasPrefix(name, "keys/") {
-			return nil, fleet.Errorf(fleet.Conflict, "the host %s is not one of the quorum: it has no %s", f.NodeName, filepath.Base(name)).
-				WithHint("run it on a voter; fleet quorum ls names them")
+			return nil, fleet.Errorf(fleet.Conflict, "host %s is not a voter: it has no %s", f.NodeName, filepath.Base(name)).
+				WithHint("run this on a voter; list them with: fleet quorum ls")
 		}
 		if err != nil {
-			return nil, fmt.Errorf("read what is to be kept of this host: %w", err)
+			return nil, fmt.Errorf("read this host's files for the backup: %w", err)
 		}
 		parts[keptPrefix+name] = b
 	}
@@ -57,17 +57,17 @@ func KeptHost(parts map[string][]byte) (*Fleet, error) {
 	}
 	var f Fleet
 	if err := wire.StrictJSON(b, &f); err != nil {
-		return nil, fleet.Errorf(fleet.Corrupt, "the host in the backup: %w", err)
+		return nil, fleet.Errorf(fleet.Corrupt, "host data in the backup: %w", err)
 	}
 	if f.Version != 1 {
-		return nil, fleet.Errorf(fleet.Corrupt, "the host in the backup is written in version %d; this program reads version 1", f.Version)
+		return nil, fleet.Errorf(fleet.Corrupt, "host data in the backup has version %d; this release supports version 1", f.Version)
 	}
 	root, err := identity.VerifyRoot(f.RootCertificate, f.Fleet)
 	if err != nil {
 		return nil, err
 	}
 	if !bytes.Equal(f.RootKey, root[:]) {
-		return nil, fleet.Errorf(fleet.Corrupt, "the host in the backup names a root key that is not its fleet's")
+		return nil, fleet.Errorf(fleet.Corrupt, "host data in the backup has a root key that does not match its fleet")
 	}
 	if _, err := fleet.ParseNodeID(string(f.Node)); err != nil {
 		return nil, err
@@ -80,7 +80,7 @@ func KeptHost(parts map[string][]byte) (*Fleet, error) {
 func restoreHost(path string, f *Fleet, parts map[string][]byte, origin int64) (d *Dir, finish func() error, err error) {
 	for _, name := range keptParts {
 		if _, ok := parts[keptPrefix+name]; !ok {
-			return nil, nil, fleet.Errorf(fleet.Corrupt, "the backup lacks %s of the host %s", name, f.NodeName)
+			return nil, nil, fleet.Errorf(fleet.Corrupt, "the backup is missing %s for host %s", name, f.NodeName)
 		}
 	}
 	if d, err = createDir(path); err != nil {

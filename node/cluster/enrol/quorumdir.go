@@ -25,7 +25,7 @@ func (d *Dir) UseNextIssuer() error {
 	defer d.mu.Unlock()
 	for _, ext := range []string{".crt", ".key"} {
 		if err := os.Rename(d.File("keys/"+NextIssuer+ext), d.File("keys/"+Issuer+ext)); err != nil {
-			return fmt.Errorf("take the new issuing key into use: %w", err)
+			return fmt.Errorf("activate the new issuing key: %w", err)
 		}
 	}
 	return nil
@@ -50,10 +50,10 @@ func (d *Dir) LoadIssuer() (*Identity, error) {
 	}
 	next, err := identity.LoadKey(d.File("keys/" + NextIssuer + ".key"))
 	if err != nil || next.Public() != certified {
-		return nil, fleet.Errorf(fleet.Corrupt, "the issuing certificate in %s is not for the key beside it", d.File("keys"))
+		return nil, fleet.Errorf(fleet.Corrupt, "the issuing certificate in %s does not match its key", d.File("keys"))
 	}
 	if err := os.Rename(d.File("keys/"+NextIssuer+".key"), d.File("keys/"+Issuer+".key")); err != nil {
-		return nil, fmt.Errorf("take the new issuing key into use: %w", err)
+		return nil, fmt.Errorf("activate the new issuing key: %w", err)
 	}
 	return d.LoadIdentity(Issuer)
 }
@@ -84,7 +84,7 @@ func (d *Dir) Retired() (*Retired, error) {
 	case err != nil:
 		return nil, err
 	case r.Version != 1:
-		return nil, fleet.Errorf(fleet.Corrupt, "%s has version %d; this program reads version 1", d.File(RetiredFile), r.Version)
+		return nil, fleet.Errorf(fleet.Corrupt, "%s has version %d; this release supports version 1", d.File(RetiredFile), r.Version)
 	}
 	return &r, nil
 }
@@ -110,19 +110,19 @@ func (d *Dir) FinishRetiring() error {
 	}
 	if _, err := os.Lstat(d.File("quorum")); err == nil {
 		if err := os.RemoveAll(d.File(RetiredDir)); err != nil {
-			return fmt.Errorf("set the log aside: %w", err)
+			return fmt.Errorf("archive the log: %w", err)
 		}
 		if err := os.Rename(d.File("quorum"), d.File(RetiredDir)); err != nil {
-			return fmt.Errorf("set the log aside: %w", err)
+			return fmt.Errorf("archive the log: %w", err)
 		}
 	}
 	if err := os.RemoveAll(d.File("facts")); err != nil {
-		return fmt.Errorf("forget what hosts said of themselves: %w", err)
+		return fmt.Errorf("remove inventory data: %w", err)
 	}
 	for _, name := range []string{Quorum, Issuer, NextIssuer} {
 		for _, ext := range []string{".crt", ".key"} {
 			if err := os.Remove(d.File("keys/" + name + ext)); err != nil && !errors.Is(err, fs.ErrNotExist) {
-				return fmt.Errorf("remove the keys of the quorum: %w", err)
+				return fmt.Errorf("remove the voter keys: %w", err)
 			}
 		}
 	}

@@ -70,9 +70,9 @@ func checkClock(stamp int64, now time.Time) error {
 	if !now.Before(newest.Add(-maxSkew)) {
 		return nil
 	}
-	return fleet.Errorf(fleet.Conflict, "this host's clock says %s, and the last change was decided at %s",
+	return fleet.Errorf(fleet.Conflict, "this host's clock shows %s, but the last change was committed at %s",
 		now.UTC().Format(time.RFC3339), newest.UTC().Format(time.RFC3339)).
-		WithHint("set the clock (timedatectl set-time, or chronyc makestep), then run the command again; if it is right, --force goes on")
+		WithHint("set the clock (timedatectl set-time, or chronyc makestep), then run the command again; if the clock is correct, use --force")
 }
 
 // answerTime bounds the question to the other voters whether they are there.
@@ -89,12 +89,12 @@ func RecoverFleet(ctx context.Context, o RecoverOptions) (_ *Recovered, err erro
 		return nil, err
 	}
 	if o.File.Fleet != info.Fleet {
-		return nil, fleet.Errorf(fleet.Invalid, "%s is the root key of the fleet %s, and this host is of %s", o.File.Path, o.File.Name, info.Name)
+		return nil, fleet.Errorf(fleet.Invalid, "%s is the root key of fleet %s, but this host belongs to %s", o.File.Path, o.File.Name, info.Name)
 	}
 	keys := map[string]identity.PrivateKey{}
 	for _, name := range []string{Quorum, Issuer} {
 		if keys[name], err = identity.LoadKey(dir.File("keys/" + name + ".key")); err != nil {
-			return nil, fleet.Errorf(fleet.Conflict, "this host is no voter: it has no %s key", name).WithHint("run it on one of the voters")
+			return nil, fleet.Errorf(fleet.Conflict, "this host is not a voter: it has no %s key", name).WithHint("run this on a voter")
 		}
 	}
 	store, err := quorum.OpenRecovery(dir.File("quorum"), info.Node)
@@ -111,13 +111,13 @@ func RecoverFleet(ctx context.Context, o RecoverOptions) (_ *Recovered, err erro
 		return nil, err
 	}
 	if !trust.IsVoter(info.Node, keys[Quorum].Public()) {
-		return nil, fleet.Errorf(fleet.Conflict, "this host is no voter by trust.json version %d", trust.Version).WithHint("run it on one of the voters")
+		return nil, fleet.Errorf(fleet.Conflict, "this host is not a voter in trust.json version %d", trust.Version).WithHint("run this on a voter")
 	}
 	if trust.Version < o.File.TrustShown && !o.Force {
-		return nil, fleet.Errorf(fleet.Conflict, "this host is behind: it knows trust.json version %d, and the fleet has shown version %d to the root key",
+		return nil, fleet.Errorf(fleet.Conflict, "this host is out of date: it has trust.json version %d, but the root key file has recorded version %d",
 			trust.Version, o.File.TrustShown).
-			WithHint("another host was recovered, or the quorum was changed, without this one: start fleet here and see fleet status; " +
-				"if no other voter is left, --force recovers from this one")
+			WithHint("another host was recovered, or the quorum changed without this host: start fleet here and check fleet status; " +
+				"if no other voter is left, use --force to recover from this one")
 	}
 	trust = newestOf(trust, o.File)
 	if err := checkClock(state.Store().LastStamp(), o.Now()); err != nil && !o.Force {
@@ -160,7 +160,7 @@ func RecoverFleet(ctx context.Context, o RecoverOptions) (_ *Recovered, err erro
 		return nil, err
 	}
 	if t := after.Store().Trust(); t == nil || t.Version != next.Version || t.Epoch != next.Epoch {
-		return nil, fmt.Errorf("recover: the log does not take trust.json version %d", next.Version)
+		return nil, fmt.Errorf("recover: the log rejected trust.json version %d", next.Version)
 	}
 	if err := dir.SaveTrust(next); err != nil {
 		return nil, err
@@ -185,7 +185,7 @@ func newestTrust(dir *Dir, info *Fleet, state *raftfsm.FSM) (*identity.Trust, er
 	}
 	logged := state.Store().Trust()
 	if logged == nil {
-		return nil, fleet.Errorf(fleet.NotFound, "the log of this host holds no fleet yet: there is nothing to recover")
+		return nil, fleet.Errorf(fleet.NotFound, "this host's log contains no fleet yet: there is nothing to recover")
 	}
 	if held.NewerThan(logged.Epoch, logged.Version) {
 		return held, nil
@@ -254,9 +254,9 @@ func (o *RecoverOptions) askOthers(ctx context.Context, info *Fleet, state *raft
 	}
 	slices.Sort(there)
 	if len(there)+1 >= len(trust.Voters)/2+1 && len(there) > 0 && !o.Force {
-		return fleet.Errorf(fleet.Conflict, "there is a quorum: %s of the %d voters run, and with this host they are a majority",
+		return fleet.Errorf(fleet.Conflict, "the fleet still has a quorum: this host and %s form a majority of the %d voters",
 			strings.Join(there, ", "), len(trust.Voters)).
-			WithHint("start fleet on this host. A recovery would make two fleets of one; --force does it all the same")
+			WithHint("start fleet on this host instead; recovery would split the fleet in two (use --force to recover anyway)")
 	}
 	return nil
 }
@@ -270,7 +270,7 @@ func RenewHere(dataDir string, root identity.PrivateKey, file *identity.RootKeyF
 		return until, err
 	}
 	if file.Fleet != info.Fleet {
-		return until, fleet.Errorf(fleet.Invalid, "%s is the root key of the fleet %s, and this host is of %s", file.Path, file.Name, info.Name)
+		return until, fleet.Errorf(fleet.Invalid, "%s is the root key of fleet %s, but this host belongs to %s", file.Path, file.Name, info.Name)
 	}
 	trust, err := dir.Trust(info.Root())
 	if err != nil {
@@ -279,11 +279,11 @@ func RenewHere(dataDir string, root identity.PrivateKey, file *identity.RootKeyF
 	keys := map[string]identity.PrivateKey{}
 	for _, name := range []string{Quorum, Issuer} {
 		if keys[name], err = identity.LoadKey(dir.File("keys/" + name + ".key")); err != nil {
-			return until, fleet.Errorf(fleet.Conflict, "this host is no voter: it has no %s key", name)
+			return until, fleet.Errorf(fleet.Conflict, "this host is not a voter: it has no %s key", name)
 		}
 	}
 	if !trust.IsVoter(info.Node, keys[Quorum].Public()) {
-		return until, fleet.Errorf(fleet.Conflict, "this host is no voter by trust.json version %d", trust.Version)
+		return until, fleet.Errorf(fleet.Conflict, "this host is not a voter in trust.json version %d", trust.Version)
 	}
 	store, err := quorum.OpenRecovery(dir.File("quorum"), info.Node) // its lock: an agent would not notice
 	if err != nil {

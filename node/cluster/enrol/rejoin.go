@@ -66,7 +66,7 @@ func (r *Rejoiner) Ask(ctx context.Context, addresses []string) (identity.Peer, 
 		return f.peer, nil, err
 	}
 	if checked.peer.Node != r.Info.Node || checked.peer.Role != fleet.RoleAgent {
-		return f.peer, nil, fleet.Errorf(fleet.Unauthenticated, "the certificate in the answer is for %s", checked.peer.Node)
+		return f.peer, nil, fleet.Errorf(fleet.Unauthenticated, "the certificate in the response is for %s", checked.peer.Node)
 	}
 	return f.peer, &Renewal{
 		Certificate: a.Certificate, Issuer: a.Issuer, NodeRecord: a.NodeRecord, Trust: checked.trust.Raw(), IssuedBy: checked.peer.Issuer,
@@ -132,8 +132,8 @@ func RejoinHost(ctx context.Context, o RejoinOptions) (*Rejoined, error) {
 		}
 	}
 	if len(ask) == 0 {
-		return nil, fleet.Errorf(fleet.Invalid, "no address of the fleet is written down in %s", dir.Path()).
-			WithHint("name one: fleet join --rejoin IP:PORT")
+		return nil, fleet.Errorf(fleet.Invalid, "no fleet address is stored in %s", dir.Path()).
+			WithHint("specify one with: fleet join --rejoin IP:PORT")
 	}
 	_, renewal, err := (&Rejoiner{Dir: dir, Info: info, Key: id.Key, Now: o.Now, Dial: o.Dial}).Ask(ctx, ask)
 	if kind := fleet.KindOf(err); len(r.Answered) > 0 && (kind == fleet.Unavailable || kind == fleet.NoQuorum) && o.Now().Before(id.TLS().Leaf.NotAfter) {

@@ -43,11 +43,11 @@ type RestoreOptions struct {
 func RestoreFleet(ctx context.Context, o RestoreOptions) (_ *Recovered, err error) {
 	b, store := o.Backup, o.Backup.State()
 	if id := store.Fleet().ID; o.File.Fleet != id {
-		return nil, fleet.Errorf(fleet.Invalid, "%s is the root key of the fleet %s, and the backup is of %s (%s)", o.File.Path, o.File.Name, store.Fleet().Name, id)
+		return nil, fleet.Errorf(fleet.Invalid, "%s is the root key of fleet %s, but the backup belongs to %s (%s)", o.File.Path, o.File.Name, store.Fleet().Name, id)
 	}
 	if !b.Known() && !o.Force {
-		return nil, fleet.Errorf(fleet.Denied, "the backup is signed by %s with a key that the fleet did not know as an operator's or a voter's", b.Signature.Operator).
-			WithHint("--force, if you know where it comes from: all in it but that was verified")
+		return nil, fleet.Errorf(fleet.Denied, "the backup is signed by %s with a key that did not belong to any operator or voter of the fleet", b.Signature.Operator).
+			WithHint("use --force if you trust its source; everything else in the backup was verified")
 	}
 	at, err := o.target()
 	if err != nil {
@@ -56,8 +56,8 @@ func RestoreFleet(ctx context.Context, o RestoreOptions) (_ *Recovered, err erro
 	info := at.info
 	node := store.Node(info.Node)
 	if node == nil {
-		return nil, fleet.Errorf(fleet.Conflict, "the backup does not know this host, %s (%s)", info.NodeName, info.Node).
-			WithHint("run it on a host that was enrolled when the backup was made")
+		return nil, fleet.Errorf(fleet.Conflict, "this host, %s (%s), is not in the backup", info.NodeName, info.Node).
+			WithHint("run this on a host that was enrolled when the backup was created")
 	}
 	trust := o.trust(at.held)
 	if err := checkClock(store.LastStamp(), o.Now()); err != nil && !o.Force {
@@ -82,7 +82,7 @@ func RestoreFleet(ctx context.Context, o RestoreOptions) (_ *Recovered, err erro
 		return nil, err
 	}
 	if keys[Agent].Public() != node.Key {
-		return nil, fleet.Errorf(fleet.Conflict, "the key of this host is not the one that the backup knows %s by", info.Node)
+		return nil, fleet.Errorf(fleet.Conflict, "this host's key does not match the key for %s in the backup", info.Node)
 	}
 	for _, name := range []string{Quorum, Issuer} {
 		if keys[name], err = dir.LoadOrCreateKey(name); err != nil {
@@ -115,7 +115,7 @@ func RestoreFleet(ctx context.Context, o RestoreOptions) (_ *Recovered, err erro
 		return nil, err
 	}
 	if t := after.Store().Trust(); t == nil || t.Version != next.Version || t.Epoch != next.Epoch {
-		return nil, errors.Join(fleet.Errorf(fleet.Corrupt, "the state of the backup does not take trust.json version %d", next.Version),
+		return nil, errors.Join(fleet.Errorf(fleet.Corrupt, "the state in the backup rejected trust.json version %d", next.Version),
 			os.RemoveAll(dir.File("quorum")))
 	}
 	for _, step := range []func() error{
@@ -169,11 +169,11 @@ func (o *RestoreOptions) target() (*restoreTarget, error) {
 		return nil, err
 	}
 	if info.Fleet != o.File.Fleet {
-		return nil, fleet.Errorf(fleet.Conflict, "the host of %s is of the fleet %s, the backup of %s", o.DataDir, info.Name, fleetName)
+		return nil, fleet.Errorf(fleet.Conflict, "the host in %s belongs to fleet %s, but the backup belongs to %s", o.DataDir, info.Name, fleetName)
 	}
 	if entries, err := os.ReadDir(dir.File("quorum")); err == nil && len(entries) > 0 {
-		return nil, fleet.Errorf(fleet.Conflict, "this host has a log of the fleet, in %s", dir.File("quorum")).
-			WithHint("fleet quorum recover --root-key FILE goes on from it and loses less; if it cannot be read, move it away and restore again")
+		return nil, fleet.Errorf(fleet.Conflict, "this host already has a quorum log in %s", dir.File("quorum")).
+			WithHint("recover from that log to lose less data: fleet quorum recover --root-key FILE; if it is unreadable, move it away and restore again")
 	}
 	held, err := dir.Trust(info.Root())
 	if err != nil {
@@ -188,11 +188,11 @@ func (o *RestoreOptions) keptTarget() (*restoreTarget, error) {
 		return nil, err
 	}
 	if info == nil {
-		return nil, fleet.Errorf(fleet.Conflict, "there is no host in %s, and the backup has no host's keys", o.DataDir).
-			WithHint("run it on a host that is left of the fleet; a backup that is made with --with-keys is enough for an empty machine")
+		return nil, fleet.Errorf(fleet.Conflict, "no host found in %s, and the backup contains no host keys", o.DataDir).
+			WithHint("run this on a surviving host of the fleet; restoring to an empty machine requires a backup created with --with-keys")
 	}
 	if info.Fleet != o.File.Fleet {
-		return nil, fleet.Errorf(fleet.Corrupt, "the host in the backup is of another fleet than its state")
+		return nil, fleet.Errorf(fleet.Corrupt, "the host data and the state in the backup belong to different fleets")
 	}
 	held, err := identity.ParseTrust(o.Backup.Parts[keptPrefix+"trust.json"], info.Root())
 	if err != nil {

@@ -22,7 +22,7 @@ func secretKeyFor(store *state.Store, next *identity.Trust, root identity.Privat
 	}
 	ring, err := secrets.OpenRing(&last.SecretKey, root)
 	if err != nil {
-		return nil, fmt.Errorf("open the fleet's secrets with the root key: %w", err)
+		return nil, fmt.Errorf("decrypt the fleet's secrets with the root key: %w", err)
 	}
 	k, err := secrets.Next(ring, last.N+1, next, root.Public())
 	if err != nil {

@@ -89,7 +89,7 @@ func (i *Issuing) Certify(n *fleet.Node, now time.Time) (certificate, record []b
 func SignRecord(issuer identity.PrivateKey, node fleet.NodeID, address, cell string, now time.Time) ([]byte, error) {
 	addr, err := netip.ParseAddrPort(address)
 	if err != nil {
-		return nil, fleet.Errorf(fleet.Invalid, "the address %.100q of node %s is not IP:PORT", address, node)
+		return nil, fleet.Errorf(fleet.Invalid, "invalid address %.100q for host %s: expected IP:PORT", address, node)
 	}
 	return identity.SignNodeRecord(issuer, identity.NodeRecord{
 		Role: fleet.RoleAgent, Node: node, Addr: addr, Cell: cell,
@@ -175,8 +175,8 @@ func (s *Server) answer(ctx context.Context, conn net.Conn) {
 
 func (s *Server) decide(ctx context.Context, h *hello) (*answer, error) {
 	if h.Version != 1 {
-		return nil, fleet.Errorf(fleet.Invalid, "version %d of the join protocol is not known here; this host speaks version 1", h.Version).
-			WithHint("join with the release of fleet that the quorum runs")
+		return nil, fleet.Errorf(fleet.Invalid, "unsupported join protocol version %d; this host supports version 1", h.Version).
+			WithHint("join with the same fleet release as the voters")
 	}
 	a := &answer{}
 	for _, p := range s.cfg.Peers() {
@@ -285,7 +285,7 @@ func (s *Server) certify(a *answer, node *fleet.Node) error {
 func refusal(err error) *answer {
 	var e *fleet.Error
 	if !errors.As(err, &e) {
-		return &answer{Kind: uint8(fleet.Other), Message: "the host could not decide this request; its log says why"}
+		return &answer{Kind: uint8(fleet.Other), Message: "the host could not process this request; see its log for details"}
 	}
 	a := &answer{Kind: uint8(e.Kind), Code: e.Code, Message: e.Message, Hint: fleet.HintOf(err)}
 	if a.Message == "" { // an answer without one is no refusal

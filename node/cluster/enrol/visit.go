@@ -40,11 +40,11 @@ func Visit(ctx context.Context, o VisitOptions) (identity.Peer, []Peer, error) {
 		return identity.Peer{}, nil, err
 	}
 	if err := writeMessage(conn, &hello{Version: 1, Record: o.Record}); err != nil {
-		return identity.Peer{}, nil, fmt.Errorf("ask %s: %w", o.Address, err)
+		return identity.Peer{}, nil, fmt.Errorf("query %s: %w", o.Address, err)
 	}
 	var a answer
 	if err := wire.ReadMessage(conn, maxAnswer, &a); err != nil {
-		return identity.Peer{}, nil, fmt.Errorf("read the answer of %s: %w", o.Address, err)
+		return identity.Peer{}, nil, fmt.Errorf("read response from %s: %w", o.Address, err)
 	}
 	return conn.Peer, a.peers(), nil
 }

@@ -40,12 +40,12 @@ func PlanVoters(trust *identity.Trust, candidates [][]byte, keys KeyOf) (*VoterP
 			return nil, err
 		}
 		if isVoter(trust, c.Node) {
-			return nil, fleet.Errorf(fleet.Conflict, "%s votes already", c.Node)
+			return nil, fleet.Errorf(fleet.Conflict, "%s is already a voter", c.Node)
 		}
 	}
 	total := len(trust.Voters) + len(plan.Candidates)
 	if total > maxVoters {
-		return nil, fleet.Errorf(fleet.Invalid, "%d voters and %d candidates make %d: at most %d hosts vote", len(trust.Voters), len(plan.Candidates), total, maxVoters)
+		return nil, fleet.Errorf(fleet.Invalid, "%d voters plus %d candidates would be %d voters: the maximum is %d", len(trust.Voters), len(plan.Candidates), total, maxVoters)
 	}
 	promoted := len(plan.Candidates)
 	if total%2 == 0 {
@@ -79,19 +79,19 @@ func PlanRemoval(trust *identity.Trust, remove []fleet.NodeID, compromised bool,
 	plan.begin(trust)
 	for _, id := range remove {
 		if !isVoter(trust, id) && !(compromised && Certifies(trust, id)) {
-			return nil, fleet.Errorf(fleet.Conflict, "%s does not vote", id)
+			return nil, fleet.Errorf(fleet.Conflict, "%s is not a voter", id)
 		}
 		plan.unseat(id, compromised, now)
 	}
 	switch left := len(plan.next.Voters); left {
 	case 1, 3, len(trust.Voters):
 	case 0:
-		return nil, fleet.Errorf(fleet.Invalid, "nobody would vote any more").
-			WithHint("replace the voter by another host: fleet quorum replace OLD NEW --root-key FILE")
+		return nil, fleet.Errorf(fleet.Invalid, "no voters would remain").
+			WithHint("replace the voter with another host: fleet quorum replace OLD NEW --root-key FILE")
 	default:
-		return nil, fleet.Errorf(fleet.Invalid, "%d of %d voters would be left: 1, 3 or 5 hosts vote, since an even number survives no more losses than one less",
+		return nil, fleet.Errorf(fleet.Invalid, "%d of %d voters would remain: a fleet needs 1, 3 or 5, since an even number adds no fault tolerance",
 			left, len(trust.Voters)).
-			WithHint("replace it (fleet quorum replace OLD NEW --root-key FILE), or name so many that %d vote afterwards", left-1)
+			WithHint("replace the voter (fleet quorum replace OLD NEW --root-key FILE), or remove enough voters to leave %d", left-1)
 	}
 	for _, v := range plan.next.Voters {
 		plan.Voters = append(plan.Voters, v.Node)
@@ -115,9 +115,9 @@ func PlanReplacement(trust *identity.Trust, old fleet.NodeID, candidate []byte, 
 	}
 	switch {
 	case !isVoter(trust, old):
-		return nil, fleet.Errorf(fleet.Conflict, "%s does not vote", old).WithHint("make a host a voter: fleet quorum add NODE --root-key FILE")
+		return nil, fleet.Errorf(fleet.Conflict, "%s is not a voter", old).WithHint("add a voter with: fleet quorum add NODE --root-key FILE")
 	case isVoter(trust, c.Node):
-		return nil, fleet.Errorf(fleet.Conflict, "%s votes already", c.Node)
+		return nil, fleet.Errorf(fleet.Conflict, "%s is already a voter", c.Node)
 	}
 	plan.begin(trust)
 	plan.unseat(old, compromised, now)
@@ -137,10 +137,10 @@ func PlanRenewal(trust *identity.Trust, candidates [][]byte, keys KeyOf) (*Voter
 			return nil, err
 		}
 		if !trust.IsVoter(c.Node, c.Quorum) {
-			return nil, fleet.Errorf(fleet.Conflict, "%s does not vote with the key that it names", c.Node)
+			return nil, fleet.Errorf(fleet.Conflict, "%s is not a voter with the key that it presented", c.Node)
 		}
 		if !slices.ContainsFunc(trust.Issuers, func(i identity.TrustIssuer) bool { return i.Key == c.Issuer && i.Until == 0 }) {
-			return nil, fleet.Errorf(fleet.Conflict, "the issuing key that %s names is not its current one", c.Node)
+			return nil, fleet.Errorf(fleet.Conflict, "the issuing key that %s presented is not its current one", c.Node)
 		}
 	}
 	for _, v := range trust.Voters {
@@ -160,10 +160,10 @@ func PlanRotation(trust *identity.Trust, candidates [][]byte, keys KeyOf, now ti
 			return nil, err
 		}
 		if !trust.IsVoter(c.Node, c.Quorum) {
-			return nil, fleet.Errorf(fleet.Conflict, "%s does not vote with the key that it names", c.Node)
+			return nil, fleet.Errorf(fleet.Conflict, "%s is not a voter with the key that it presented", c.Node)
 		}
 		if slices.ContainsFunc(trust.Issuers, func(i identity.TrustIssuer) bool { return i.Key == c.Issuer }) {
-			return nil, fleet.Errorf(fleet.Conflict, "the issuing key that %s names is not new", c.Node)
+			return nil, fleet.Errorf(fleet.Conflict, "the issuing key that %s presented is not new", c.Node)
 		}
 		plan.retireIssuers(c.Node, false, now)
 		plan.next.Issuers = append(plan.next.Issuers, identity.TrustIssuer{Node: c.Node, Key: c.Issuer})
@@ -178,8 +178,8 @@ func PlanRotation(trust *identity.Trust, candidates [][]byte, keys KeyOf, now ti
 // the others decide or sign from then on counts nowhere.
 func PlanRecovery(trust *identity.Trust, self fleet.NodeID, issuer fleet.PublicKey, now time.Time) (*VoterPlan, error) {
 	if !isVoter(trust, self) {
-		return nil, fleet.Errorf(fleet.Conflict, "%s does not vote: only a voter has the whole of the log", self).
-			WithHint("run it on one of the voters")
+		return nil, fleet.Errorf(fleet.Conflict, "%s is not a voter: only voters have the complete log", self).
+			WithHint("run this on a voter")
 	}
 	plan := &VoterPlan{Voters: []fleet.NodeID{self}}
 	plan.begin(trust)
@@ -212,10 +212,10 @@ func (p *VoterPlan) take(trust *identity.Trust, b []byte, keys KeyOf) (*identity
 		return nil, err
 	}
 	if c.Fleet != trust.Fleet {
-		return nil, fleet.Errorf(fleet.Denied, "%s asks to vote in fleet %s", c.Node, c.Fleet)
+		return nil, fleet.Errorf(fleet.Denied, "%s requested to become a voter in a different fleet, %s", c.Node, c.Fleet)
 	}
 	if slices.ContainsFunc(p.Candidates, func(o *identity.SignedCandidate) bool { return o.Node == c.Node }) {
-		return nil, fleet.Errorf(fleet.Conflict, "%s is named twice", c.Node)
+		return nil, fleet.Errorf(fleet.Conflict, "%s is specified twice", c.Node)
 	}
 	p.Candidates = append(p.Candidates, c)
 	return c, nil

@@ -164,12 +164,12 @@ func TestPlanVotersRefuses(t *testing.T) {
 		kind       fleet.Kind
 		part       string
 	}{
-		{"5+1", []int{1, 2, 3, 4, 5}, func(t *testing.T) [][]byte { return [][]byte{candidate(t, 6)} }, agentKey, fleet.Invalid, "at most 5 hosts vote"},
+		{"5+1", []int{1, 2, 3, 4, 5}, func(t *testing.T) [][]byte { return [][]byte{candidate(t, 6)} }, agentKey, fleet.Invalid, "the maximum is 5"},
 		{"3+3", []int{1, 2, 3}, func(t *testing.T) [][]byte { return [][]byte{candidate(t, 4), candidate(t, 5), candidate(t, 6)} },
-			agentKey, fleet.Invalid, "at most 5 hosts vote"},
-		{"a voter", []int{1, 2, 3}, func(t *testing.T) [][]byte { return [][]byte{candidate(t, 2)} }, agentKey, fleet.Conflict, "votes already"},
-		{"named twice", []int{1}, func(t *testing.T) [][]byte { return [][]byte{candidate(t, 2), candidate(t, 2)} }, agentKey, fleet.Conflict, "named twice"},
-		{"another fleet", []int{1}, func(t *testing.T) [][]byte { return [][]byte{foreign(t)} }, agentKey, fleet.Denied, "asks to vote in fleet"},
+			agentKey, fleet.Invalid, "the maximum is 5"},
+		{"a voter", []int{1, 2, 3}, func(t *testing.T) [][]byte { return [][]byte{candidate(t, 2)} }, agentKey, fleet.Conflict, "is already a voter"},
+		{"named twice", []int{1}, func(t *testing.T) [][]byte { return [][]byte{candidate(t, 2), candidate(t, 2)} }, agentKey, fleet.Conflict, "specified twice"},
+		{"another fleet", []int{1}, func(t *testing.T) [][]byte { return [][]byte{foreign(t)} }, agentKey, fleet.Denied, "become a voter in a different fleet"},
 		{"altered", []int{1}, func(t *testing.T) [][]byte { return [][]byte{altered(candidate(t, 2)), candidate(t, 3)} }, agentKey,
 			fleet.Unauthenticated, "does not show that it has the keys"},
 		{"a row with another key", []int{1}, func(t *testing.T) [][]byte { return [][]byte{candidate(t, 2)} },
@@ -218,7 +218,7 @@ func TestSignRefuses(t *testing.T) {
 			t.Fatal(err)
 		}
 		req, err := plan(t).Sign(testRoot, file, testStart)
-		testcheck.Error(t, err, fleet.Conflict, "it has shown version 9")
+		testcheck.Error(t, err, fleet.Conflict, "version 9 was already recorded")
 		if req != nil {
 			t.Error("a request beside the error")
 		}

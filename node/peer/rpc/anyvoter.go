@@ -50,7 +50,7 @@ func CallAnyVoterUntil[Req, Resp any](ctx context.Context, c *Client, voters []f
 		if err := errors.Join(append(failures, context.Cause(ctx))...); err != nil {
 			return nil, err
 		}
-		return nil, fleet.Errorf(fleet.Unavailable, "there is no voter to ask")
+		return nil, fleet.Errorf(fleet.Unavailable, "no voter is available")
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -333,7 +333,7 @@ func readError(resp *http.Response) error {
 }
 
 func noAnswer(to Target, name string, err error) error {
-	return fleet.Errorf(fleet.Unknown, "no answer from %s to %s: %w", to, name, err)
+	return fleet.Errorf(fleet.Unknown, "no response from %s to %s: %w", to, name, err)
 }
 
 // conn gives a connection to a target, made now or kept. The caller gives it

@@ -37,9 +37,9 @@ func toBody(err error) errorBody {
 	var e *fleet.Error
 	if !errors.As(err, &e) {
 		if errors.Is(err, context.DeadlineExceeded) || errors.Is(err, os.ErrDeadlineExceeded) || errors.Is(err, context.Canceled) {
-			return errorBody{Kind: uint8(fleet.Unknown), Message: "the peer was interrupted before it had an answer"}
+			return errorBody{Kind: uint8(fleet.Unknown), Message: "the peer was interrupted before it could respond"}
 		}
-		return errorBody{Kind: uint8(fleet.Other), Message: "internal error; the peer's log has the detail"}
+		return errorBody{Kind: uint8(fleet.Other), Message: "internal error; see the peer's log for details"}
 	}
 	b := errorBody{Kind: uint8(e.Kind), Code: clean(e.Code, maxErrorCode), Message: clean(e.Message, maxErrorText),
 		Hint: clean(fleet.HintOf(err), maxErrorText)}

@@ -62,6 +62,6 @@ func (q quotas) take(m Method, peer identity.Peer, now time.Time) error {
 	if wait == 0 {
 		return nil
 	}
-	return fleet.Errorf(fleet.Throttled, "%s asked for %s more often than %g times a second", peer.Node, m.Name, rate.PerSecond).
+	return fleet.Errorf(fleet.Throttled, "%s called %s more than %g times per second", peer.Node, m.Name, rate.PerSecond).
 		WithHint("try again in %s", max(wait.Round(time.Second), time.Second)).RetryIn(wait)
 }

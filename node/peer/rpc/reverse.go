@@ -299,7 +299,7 @@ func (c *Client) relayThrough(ctx context.Context, by, node fleet.NodeID, m Meth
 	case err != nil:
 		return nil, false, err
 	case !resp.Found:
-		return nil, false, fleet.Errorf(fleet.Unavailable, "%s has no connection of %s", by, node)
+		return nil, false, fleet.Errorf(fleet.Unavailable, "%s has no connection from %s", by, node)
 	case resp.Error != nil:
 		return nil, true, resp.Err()
 	case len(resp.Body) > m.MaxResponse:

@@ -231,7 +231,7 @@ func TestErrorsCross(t *testing.T) {
 		{"wrapped", fmt.Errorf("apply: %w", fleet.Errorf(fleet.Conflict, "exists")), fleet.Error{Kind: fleet.Conflict, Message: "exists"}},
 		{"detail stays", &fleet.Error{Kind: fleet.Corrupt, Message: "damaged", Err: cause},
 			fleet.Error{Kind: fleet.Corrupt, Message: "damaged"}},
-		{"plain", cause, fleet.Error{Kind: fleet.Other, Message: "internal error; the peer's log has the detail"}},
+		{"plain", cause, fleet.Error{Kind: fleet.Other, Message: "internal error; see the peer's log for details"}},
 		{"terminal codes", fleet.Errorf(fleet.Invalid, "a\x1b[2J\nb\u202ec\xff"),
 			fleet.Error{Kind: fleet.Invalid, Message: `a\x1b[2J\nb\u202ec\xff`}},
 		{"long", fleet.Errorf(fleet.Invalid, "%s", strings.Repeat("x", 5000)),

@@ -394,7 +394,7 @@ func (s *Server) enter(m Method, peer identity.Peer) (leave func(), err error) {
 	defer s.mu.Unlock()
 	if s.inFlight[key] >= m.InFlightPerPeer {
 		return nil, fleet.Errorf(fleet.Throttled, "%d calls of %s are running for this peer", m.InFlightPerPeer, m.Name).
-			WithHint("wait for one of them to end").RetryIn(time.Second)
+			WithHint("wait for one of them to finish").RetryIn(time.Second)
 	}
 	s.inFlight[key]++
 	return func() {

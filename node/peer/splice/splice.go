@@ -89,8 +89,8 @@ func (s *Splicer) Open(ctx context.Context) (net.Conn, error) {
 		return conn, err
 	})
 	if conn == nil {
-		return nil, fleet.Errorf(fleet.NoQuorum, "this host reaches no quorum host: %w", cmp.Or(errors.Join(failures...), context.Cause(ctx))).
-			WithHint("check that the quorum hosts run and that this host reaches their port; fleet node ls names them")
+		return nil, fleet.Errorf(fleet.NoQuorum, "this host cannot reach any voter: %w", cmp.Or(errors.Join(failures...), context.Cause(ctx))).
+			WithHint("check that the voters are running and that this host can reach their port; list them with: fleet node ls")
 	}
 	return conn, nil
 }

@@ -170,7 +170,7 @@ func Allowed(operator fleet.Operator, operation string) error {
 		return fleet.Errorf(fleet.NotFound, "there is no operation %.64q", operation)
 	}
 	if operator.Name == "" {
-		return fleet.Errorf(fleet.Denied, "%s needs an operator", op.Name)
+		return fleet.Errorf(fleet.Denied, "%s requires an operator credential", op.Name)
 	}
 	switch op.Class {
 	case Read:
@@ -192,8 +192,8 @@ func Allowed(operator fleet.Operator, operation string) error {
 			return nil
 		}
 		return fleet.Errorf(fleet.Denied, "operator %s may not %s", operator.Name, op.Name).
-			WithHint("ask an operator who may for the permission %s", op.Permission)
+			WithHint("ask an authorized operator to grant you the %s permission", op.Permission)
 	default:
-		return fleet.Errorf(fleet.Denied, "%s is served on the local socket only", op.Name)
+		return fleet.Errorf(fleet.Denied, "%s is only available on the local socket", op.Name)
 	}
 }
