@@ -101,7 +101,7 @@ func Bind(d *Document, parameters map[string][]string, other Find) (map[string][
 		switch {
 		case builtin:
 		case other == nil:
-			return nil, fleet.CodeErrorf(fleet.NotFound, "InvalidDocument", "there is no document or parameter %.140q", name)
+			return nil, fleet.CodeErrorf(fleet.NotFound, "InvalidDocument", "document or parameter %.140q not found", name)
 		default:
 			content, err = other(kind, asked)
 			if err == nil && kind == Documents {
@@ -142,7 +142,7 @@ func Bind(d *Document, parameters map[string][]string, other Find) (map[string][
 	slices.Sort(all[Stored])
 	slices.Sort(all[StoredTypes])
 	if size > maxCarried {
-		return nil, fleet.CodeErrorf(fleet.TooLarge, codeSize, "the documents and stored parameters that this one refers to have %d bytes, a command carries at most %d",
+		return nil, fleet.CodeErrorf(fleet.TooLarge, codeSize, "the documents and stored parameters that this document references total %d bytes; the limit per command is %d",
 			size, maxCarried)
 	}
 	return all, nil
@@ -159,7 +159,7 @@ func CarriedBy(parameters map[string][]string) Find {
 		if kind == StoredTypes {
 			return nil, nil
 		}
-		return nil, fleet.CodeErrorf(fleet.Invalid, "InvalidDocument", "the command does not carry %.140q, which its document refers to", name)
+		return nil, fleet.CodeErrorf(fleet.Invalid, "InvalidDocument", "the command does not include %.140q, which its document references", name)
 	}
 }
 
@@ -222,7 +222,7 @@ func seconds(d *Document, parameters map[string][]string, find Find, depth int) 
 
 func nested(content []byte, parameters map[string][]string, find Find, depth int) (int, error) {
 	if depth > MaxNesting {
-		return 0, fleet.CodeErrorf(fleet.Invalid, codeContent, "documents run documents deeper than %d", MaxNesting)
+		return 0, fleet.CodeErrorf(fleet.Invalid, codeContent, "documents are nested more than %d levels deep", MaxNesting)
 	}
 	d, err := Parse(content)
 	if err != nil {
@@ -263,7 +263,7 @@ func (s *Step) Document(find Find) (Inner, error) {
 			return in, err
 		}
 		if source.Git != nil && source.Git.Path == "" {
-			return in, s.wrongInput("sourceInfo", "it needs path, the document's file in the repository")
+			return in, s.wrongInput("sourceInfo", "path is required: the document's file in the repository")
 		}
 		if in.Path = source.Info["name"]; !source.Carried() {
 			in.Source, in.Local = &source, true
@@ -271,10 +271,10 @@ func (s *Step) Document(find Find) (Inner, error) {
 	case strings.EqualFold(kind, "LocalPath"):
 		in.Local = true
 	case !strings.EqualFold(kind, sourceDocument):
-		return in, s.wrongInput("documentType", "it must be %s or LocalPath", sourceDocument)
+		return in, s.wrongInput("documentType", "expected %s or LocalPath", sourceDocument)
 	}
 	if in.Path == "" && in.Source == nil {
-		return in, s.wrongInput("documentPath", "it must name the document")
+		return in, s.wrongInput("documentPath", "a document name or path is required")
 	}
 	parameters, err := mapInput(s.Inputs["documentParameters"])
 	if err != nil {
@@ -313,7 +313,7 @@ func mapInput(v any) (map[string]any, error) {
 	}
 	m, ok := v.(map[string]any)
 	if !ok {
-		return nil, fmt.Errorf("it must be a map, not %s", kindOf(v))
+		return nil, fmt.Errorf("expected a map, got %s", kindOf(v))
 	}
 	return m, nil
 }

@@ -118,12 +118,12 @@ func (s *Step) control(key string, v any) error {
 	case "onFailure":
 		text, _ := v.(string)
 		if s.OnFailure = OnFailure(text); s.OnFailure != FailureExit && s.OnFailure != FailureSuccess {
-			return fmt.Errorf("it must be %s or %s", FailureExit, FailureSuccess)
+			return fmt.Errorf("expected %s or %s", FailureExit, FailureSuccess)
 		}
 	case "onSuccess":
 		text, _ := v.(string)
 		if s.OnSuccess = OnSuccess(text); s.OnSuccess != SuccessExit {
-			return fmt.Errorf("it must be %s", SuccessExit)
+			return fmt.Errorf("expected %s", SuccessExit)
 		}
 	case "finallyStep":
 		switch v {
@@ -131,7 +131,7 @@ func (s *Step) control(key string, v any) error {
 			s.Finally = true
 		case false, "false":
 		default:
-			return fmt.Errorf("it must be true or false")
+			return fmt.Errorf("expected true or false")
 		}
 	}
 	return nil
@@ -163,9 +163,9 @@ func timeout(v any) (time.Duration, error) {
 	seconds, err := strconv.ParseInt(strings.TrimSpace(text), 10, 32)
 	switch {
 	case !ok || err != nil:
-		return 0, errors.New("it is not a whole number")
+		return 0, errors.New("expected an integer")
 	case seconds < int64(MinTimeout/time.Second) || seconds > int64(MaxTimeout/time.Second):
-		return 0, fmt.Errorf("it must be %d to %d, not %d", MinTimeout/time.Second, MaxTimeout/time.Second, seconds)
+		return 0, fmt.Errorf("expected %d to %d, got %d", MinTimeout/time.Second, MaxTimeout/time.Second, seconds)
 	}
 	return time.Duration(seconds) * time.Second, nil
 }
@@ -203,11 +203,11 @@ func Strings(v any) ([]string, bool) {
 func kindOf(v any) string {
 	switch v.(type) {
 	case nil:
-		return "nothing"
+		return "null"
 	case string:
-		return "text"
+		return "a string"
 	case bool:
-		return "true or false"
+		return "a boolean"
 	case int64, float64, spelledNumber:
 		return "a number"
 	case []any:

@@ -46,7 +46,7 @@ func parseRepository(gitHub bool, info map[string]string) (*Repository, error) {
 	if gitHub {
 		owner := strings.TrimSpace(info["owner"])
 		if !gitHubName.MatchString(owner) || !gitHubName.MatchString(r.URL) {
-			return nil, errors.New("it needs owner and repository as names, as in github.com/OWNER/REPOSITORY")
+			return nil, errors.New("owner and repository must be names, as in github.com/OWNER/REPOSITORY")
 		}
 		r.URL = "https://github.com/" + owner + "/" + strings.TrimSuffix(r.URL, ".git") + ".git"
 		if r.Password = info["tokenInfo"]; r.Password != "" {

@@ -16,11 +16,11 @@ func (d *Document) lint() (all []Problem) {
 		inputs := s.spot.key("inputs")
 		for _, ref := range storeReferences(s.Inputs) {
 			if _, err := storedName(ref); err != nil {
-				warn(inputs, "the document is refused when it is to run: %v", err)
+				warn(inputs, "the document will be rejected at run time: %v", err)
 			}
 		}
 		if v, ok := s.Inputs["finallyStep"]; ok && i < len(d.Steps)-1 && v != false && v != "false" {
-			warn(inputs.key("finallyStep"), "only the last step can be the final one: here it has no effect")
+			warn(inputs.key("finallyStep"), "has no effect here: only the last step can be a finallyStep")
 		}
 		if s.Precondition != nil {
 			for _, platform := range platforms {
@@ -38,7 +38,7 @@ func (d *Document) lint() (all []Problem) {
 			warn(at, "%s", text)
 		}
 		if next := d.after(i); next != nil && s.Inputs["onFailure"] == nil {
-			warn(s.spot, "when step %s fails, %s runs all the same: inputs.onFailure: exit ends the document", s.Name, next.Name)
+			warn(s.spot, "if step %s fails, %s still runs; to stop the document, set inputs.onFailure: exit", s.Name, next.Name)
 		}
 		if script, ok := scriptInputs[s.Action]; ok {
 			d.lintScript(inputs.key(script.input), s.Inputs[script.input], script.shell, warn)
@@ -101,9 +101,9 @@ func (d *Document) lintScript(s spot, v any, sh shell, warn func(s spot, format 
 			free := len(p.AllowedValues) == 0 && p.pattern == nil
 			switch {
 			case !there:
-				warn(at, "%s is no parameter and stays as it is", shorten(ref, maxName))
+				warn(at, "%s is not a declared parameter and is left unchanged", shorten(ref, maxName))
 			case p.Interpolation == AsText && free && p.Type == String:
-				warn(at, "parameter %s is put into the script as text and may hold any command: declare allowedPattern or allowedValues, "+
+				warn(at, "parameter %s is inserted into the script as text, which allows command injection: declare allowedPattern or allowedValues, "+
 					"or use interpolationType %s", name, EnvVar)
 			case p.Interpolation != AsText && free && p.Type == String:
 				where = append(where, at)
@@ -119,7 +119,7 @@ func (d *Document) lintScript(s spot, v any, sh shell, warn func(s spot, format 
 	for i, place := range sh.places(strings.Join(texts, "\n")+"\n", marks) {
 		if name := marks.names[i]; place != "" && !said[name] {
 			said[name] = true
-			warn(where[i], "{{ %s }} stands %s: values with other signs than letters, digits and %s are refused", name, place, harmlessSigns)
+			warn(where[i], "{{ %s }} is %s: values with characters other than letters, digits and %s are rejected", name, place, harmlessSigns)
 		}
 	}
 }

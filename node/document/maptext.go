@@ -96,7 +96,7 @@ func (t *template) parse(input string) (map[string]any, error) {
 		return nil, err
 	}
 	if root.Kind != datafile.Map {
-		return nil, root.Errorf("it must be a map")
+		return nil, root.Errorf("expected a map")
 	}
 	v, err := t.value(root, input)
 	m, _ := v.(map[string]any)
@@ -110,11 +110,11 @@ func (t *template) value(n *datafile.Node, input string) (any, error) {
 		m := make(map[string]any, len(n.Pairs))
 		for _, p := range n.Pairs {
 			if _, marked := t.values[p.Key]; marked && p.Value.Kind == datafile.Null {
-				return nil, p.Errorf("a reference is in the place of a key and its value")
+				return nil, p.Errorf("a reference cannot replace a whole key-value pair")
 			}
 			key := t.fill(p.Key)
 			if _, repeated := m[key]; repeated {
-				return nil, p.Errorf("a key occurs twice")
+				return nil, p.Errorf("duplicate key")
 			}
 			var err error
 			if m[key], err = t.value(p.Value, input); err != nil {

@@ -95,35 +95,35 @@ func (r *reader) parameter(s spot, v any) Parameter {
 		return p
 	}
 	if !slices.Contains([]string{"", "textfield", "textarea"}, p.DisplayType) {
-		r.warn(s.key("displayType"), "it is neither textfield nor textarea, and is ignored")
+		r.warn(s.key("displayType"), "ignored: expected textfield or textarea")
 	}
 	switch p.Interpolation {
 	case ByDefault, AsText:
 	case EnvVar:
 		if p.Type != String {
-			r.fail(s.key("interpolationType"), "%s is for parameters of type %s", EnvVar, String)
+			r.fail(s.key("interpolationType"), "%s requires a parameter of type %s", EnvVar, String)
 		}
 	default:
-		r.fail(s.key("interpolationType"), "it must be %s or %s", EnvVar, AsText)
+		r.fail(s.key("interpolationType"), "expected %s or %s", EnvVar, AsText)
 	}
 	if p.AllowedPattern != "" {
 		var err error
 		if len(p.AllowedPattern) > maxPattern {
-			r.fail(s.key("allowedPattern"), "it has %d bytes, at most %d are allowed", len(p.AllowedPattern), maxPattern)
+			r.fail(s.key("allowedPattern"), "too long: %d bytes, the limit is %d", len(p.AllowedPattern), maxPattern)
 		} else if p.pattern, err = regexp.Compile(`^(?:` + p.AllowedPattern + `)$`); err != nil {
-			r.fail(s.key("allowedPattern"), "it is not a pattern of RE2 (which has no look-ahead and no back-references): %s",
+			r.fail(s.key("allowedPattern"), "invalid RE2 pattern (lookahead and backreferences are not supported): %s",
 				strings.TrimPrefix(err.Error(), "error parsing regexp: "))
 		}
 	}
 	if v, there := m["allowedValues"]; there {
 		list, ok := v.([]any)
 		if !ok {
-			r.fail(s.key("allowedValues"), "it must be a list, not %s", kindOf(v))
+			r.fail(s.key("allowedValues"), "expected a list, got %s", kindOf(v))
 		}
 		for i, e := range list {
 			text, ok := scalarText(e)
 			if !ok {
-				r.fail(s.key("allowedValues").item(i), "a value must be text, not %s", kindOf(e))
+				r.fail(s.key("allowedValues").item(i), "expected a string, got %s", kindOf(e))
 			}
 			p.AllowedValues = append(p.AllowedValues, text)
 		}
@@ -133,7 +133,7 @@ func (r *reader) parameter(s spot, v any) Parameter {
 		if p.Default, err = p.typedDefault(v); err != nil {
 			r.fail(s.key("default"), "%v", err)
 		} else if err := p.allows(p.Default); err != nil && v != "" && len(storeReferences(v)) == 0 { // "" stands for none in many documents
-			r.warn(s.key("default"), "no caller could give it: %v", err)
+			r.warn(s.key("default"), "the default is not an allowed value: %v", err)
 		}
 	}
 	return p
@@ -147,7 +147,7 @@ func (r *reader) count(s spot, m map[string]any, key string, absent int) int {
 	text, _ := scalarText(v)
 	n, err := strconv.ParseInt(text, 10, 32)
 	if err != nil || n < 0 || n > 1<<30 {
-		r.fail(s.key(key), "it must be a whole number, 0 or more")
+		r.fail(s.key(key), "expected a non-negative integer")
 	}
 	return int(n)
 }
@@ -167,7 +167,7 @@ func scalarText(v any) (string, bool) {
 
 // typed turns a value of a document into one of the parameter's type.
 func (p *Parameter) typed(v any) (any, error) {
-	wrong := fmt.Errorf("%s is not a %s", kindOf(v), p.Type)
+	wrong := fmt.Errorf("expected a %s, got %s", p.Type, kindOf(v))
 	switch p.Type {
 	case String:
 		if s, ok := scalarText(v); ok {
@@ -195,7 +195,7 @@ func (p *Parameter) typed(v any) (any, error) {
 			for _, e := range list {
 				s, ok := scalarText(e)
 				if !ok {
-					return nil, fmt.Errorf("%s is not text in a %s", kindOf(e), p.Type)
+					return nil, fmt.Errorf("%s items must be strings, got %s", p.Type, kindOf(e))
 				}
 				texts = append(texts, s)
 			}
@@ -209,7 +209,7 @@ func (p *Parameter) typed(v any) (any, error) {
 		if list, ok := v.([]any); ok {
 			for _, e := range list {
 				if _, ok := e.(map[string]any); !ok {
-					return nil, fmt.Errorf("%s is not a map in a %s", kindOf(e), p.Type)
+					return nil, fmt.Errorf("%s items must be maps, got %s", p.Type, kindOf(e))
 				}
 			}
 			return list, nil
@@ -236,7 +236,7 @@ func (p *Parameter) typedDefault(v any) (any, error) {
 	}
 	tree, _, err := parseJSON([]byte(text))
 	if err != nil {
-		return nil, fmt.Errorf("text is not a %s, unless it is valid JSON: %w", p.Type, err)
+		return nil, fmt.Errorf("a %s given as a string must be valid JSON: %w", p.Type, err)
 	}
 	return p.typed(tree)
 }
@@ -245,7 +245,7 @@ func (p *Parameter) typedDefault(v any) (any, error) {
 func (p *Parameter) given(values []string) (any, error) {
 	for _, s := range values {
 		if !utf8.ValidString(s) || strings.IndexByte(s, 0) >= 0 {
-			return nil, fmt.Errorf("a value is not UTF-8 text without NUL")
+			return nil, fmt.Errorf("values must be UTF-8 text without NUL bytes")
 		}
 	}
 	if p.Type == StringList {
@@ -267,7 +267,7 @@ func (p *Parameter) given(values []string) (any, error) {
 		return p.typed(list)
 	}
 	if len(values) != 1 {
-		return nil, fmt.Errorf("it takes one value, not %d", len(values))
+		return nil, fmt.Errorf("expected one value, got %d", len(values))
 	}
 	if p.Type == StringMap {
 		v, _, err := parseJSON([]byte(values[0]))
@@ -309,20 +309,20 @@ func (p *Parameter) allows(v any) error {
 
 func (p *Parameter) allowsItems(n int) error {
 	if n < p.MinItems || p.MaxItems >= 0 && n > p.MaxItems {
-		return fmt.Errorf("it has %d items, allowed are %s", n, span(p.MinItems, p.MaxItems))
+		return fmt.Errorf("got %d items, expected %s", n, span(p.MinItems, p.MaxItems))
 	}
 	return nil
 }
 
 func (p *Parameter) allowsText(s string) error {
 	if n := utf8.RuneCountInString(s); n < p.MinChars || p.MaxChars >= 0 && n > p.MaxChars {
-		return fmt.Errorf("it has %d characters, allowed are %s", n, span(p.MinChars, p.MaxChars))
+		return fmt.Errorf("got %d characters, expected %s", n, span(p.MinChars, p.MaxChars))
 	}
 	if len(p.AllowedValues) > 0 && !slices.Contains(p.AllowedValues, s) {
-		return fmt.Errorf("it must be one of %s", shorten(strings.Join(p.AllowedValues, ", "), maxText))
+		return fmt.Errorf("expected one of %s", shorten(strings.Join(p.AllowedValues, ", "), maxText))
 	}
 	if p.pattern != nil && !p.pattern.MatchString(s) {
-		return fmt.Errorf("it does not match %s", shorten(p.AllowedPattern, maxText))
+		return fmt.Errorf("the value does not match %s", shorten(p.AllowedPattern, maxText))
 	}
 	return nil
 }
@@ -339,7 +339,7 @@ func (d *Document) values(given map[string][]string, find Find) (map[string]any,
 	for _, name := range slices.Sorted(maps.Keys(given)) {
 		if _, ok := d.Parameters[name]; !ok && !IsCarried(name) {
 			return nil, fleet.CodeErrorf(fleet.Invalid, codeParameters, "the document has no parameter %.64q", name).
-				WithHint("it has %s", d.parameterNames())
+				WithHint("available parameters: %s", d.parameterNames())
 		}
 	}
 	values := make(map[string]any, len(d.Parameters))
@@ -348,7 +348,7 @@ func (d *Document) values(given map[string][]string, find Find) (map[string]any,
 		texts, ok := given[name]
 		if !ok {
 			if p.Default == nil {
-				return nil, fleet.CodeErrorf(fleet.Invalid, codeParameters, "parameter %s needs a value", name)
+				return nil, fleet.CodeErrorf(fleet.Invalid, codeParameters, "parameter %s is required", name)
 			}
 			var err error
 			if values[name], err = p.stored(name, find); err != nil {

@@ -84,7 +84,7 @@ func sortProblems(problems []Problem) {
 
 func read(content []byte) (*Document, []Problem) {
 	if len(content) > MaxContent {
-		return nil, []Problem{{Text: fmt.Sprintf("it has %d bytes, at most %d are allowed", len(content), MaxContent)}}
+		return nil, []Problem{{Text: fmt.Sprintf("too large: %d bytes, the limit is %d", len(content), MaxContent)}}
 	}
 	tree, at, err := parseTree(content)
 	if err != nil {
@@ -155,7 +155,7 @@ func (r *reader) warn(s spot, format string, args ...any) {
 func (r *reader) object(s spot, v any) map[string]any {
 	m, ok := v.(map[string]any)
 	if !ok {
-		r.fail(s, "it must be a map, not %s", kindOf(v))
+		r.fail(s, "expected a map, got %s", kindOf(v))
 		return nil
 	}
 	m = maps.Clone(m)
@@ -177,11 +177,11 @@ func (r *reader) keys(s spot, m map[string]any, known, idle []string) {
 		}
 		switch {
 		case meant == "":
-			r.warn(s.key(k), "it means nothing here and is ignored")
+			r.warn(s.key(k), "unknown key, ignored")
 		case m[meant] != nil:
-			r.fail(s.key(k), "%.64q is not a key here, and %s is there too: remove one", k, meant)
+			r.fail(s.key(k), "unknown key %.64q, and %s is also set: remove one", k, meant)
 		default:
-			r.fail(s.key(k), "%.64q is not a key here: did you mean %s?", k, meant)
+			r.fail(s.key(k), "unknown key %.64q: did you mean %s?", k, meant)
 		}
 	}
 }
@@ -209,7 +209,7 @@ func (r *reader) text(s spot, m map[string]any, key string) string {
 	v, there := m[key]
 	text, ok := scalarText(v)
 	if there && !ok {
-		r.fail(s.key(key), "it must be text, not %s", kindOf(v))
+		r.fail(s.key(key), "expected a string, got %s", kindOf(v))
 	}
 	return text
 }
@@ -242,19 +242,19 @@ func (r *reader) document(s spot, tree any) *Document {
 	r.keys(s, m, []string{"schemaVersion", "description", "parameters", steps, "idempotent"}, []string{other})
 	d.Description = r.text(s, m, "description")
 	if !slices.Contains(schemas, d.SchemaVersion) {
-		text := fmt.Sprintf("%.20q is not a version that is known", d.SchemaVersion)
+		text := fmt.Sprintf("unknown version %.20q", d.SchemaVersion)
 		if m["schemaVersion"] == nil {
-			text = "it is missing"
+			text = "missing"
 		} else if kind := otherSchemas[d.SchemaVersion]; kind != "" {
-			text = fmt.Sprintf("%s is %s, which no host can run", d.SchemaVersion, kind)
+			text = fmt.Sprintf("%s is %s, which hosts cannot run", d.SchemaVersion, kind)
 		}
-		r.fail(s.key("schemaVersion"), "%s: documents of type Command have \"1.2\", \"2.0\" or \"2.2\"", text)
+		r.fail(s.key("schemaVersion"), "%s: Command documents use \"1.2\", \"2.0\" or \"2.2\"", text)
 		return nil // its keys are others
 	}
 	if v, there := m["idempotent"]; there {
 		b, ok := v.(bool)
 		if !ok {
-			r.fail(s.key("idempotent"), "it must be true or false, not %s", kindOf(v))
+			r.fail(s.key("idempotent"), "expected true or false, got %s", kindOf(v))
 		}
 		d.Idempotent = b
 	}
@@ -262,15 +262,15 @@ func (r *reader) document(s spot, tree any) *Document {
 		s := s.key("parameters")
 		parameters := r.object(s, v)
 		if len(parameters) > MaxParameters {
-			r.fail(s, "there are %d, at most %d are allowed", len(parameters), MaxParameters)
+			r.fail(s, "too many parameters: %d, the limit is %d", len(parameters), MaxParameters)
 			return nil
 		}
 		for _, name := range slices.Sorted(maps.Keys(parameters)) {
 			if !parameterName().MatchString(name) {
-				r.fail(s.key(name), "a name is of 1 to 128 letters and digits")
+				r.fail(s.key(name), "a parameter name must be 1 to 128 letters and digits")
 			}
 			if IsCarried(name) {
-				r.fail(s.key(name), "this name is fleet's own")
+				r.fail(s.key(name), "this name is reserved by fleet")
 			}
 			d.Parameters[name] = r.parameter(s.key(name), parameters[name])
 		}
@@ -286,7 +286,7 @@ func (r *reader) document(s spot, tree any) *Document {
 func (r *reader) steps(s spot, d *Document, v any) {
 	steps, ok := v.([]any)
 	if !ok || len(steps) == 0 || len(steps) > MaxSteps {
-		r.fail(s, "there must be a list of 1 to %d steps", MaxSteps)
+		r.fail(s, "expected a list of 1 to %d steps", MaxSteps)
 		return
 	}
 	for i, v := range steps {
@@ -298,7 +298,7 @@ func (r *reader) steps(s spot, d *Document, v any) {
 func (r *reader) add(s spot, d *Document, step Step) {
 	for i := range d.Steps {
 		if step.Name != "" && d.Steps[i].Name == step.Name {
-			r.fail(s.key("name"), "a step before has the name %.64q", step.Name)
+			r.fail(s.key("name"), "duplicate step name %.64q", step.Name)
 		}
 	}
 	step.spot, step.Old = s, d.SchemaVersion != "2.2"
@@ -326,12 +326,12 @@ func (r *reader) step(s spot, v any) Step {
 		r.fail(s.key("name"), "a step needs a name of 1 to %d characters", maxName)
 	}
 	if len(step.Action) > maxName || !actionName.MatchString(step.Action) {
-		r.fail(s.key("action"), "an action looks like aws:runShellScript")
+		r.fail(s.key("action"), "expected an action such as aws:runShellScript")
 	}
 	if v, there := m["inputs"]; there {
 		step.Inputs = r.inputs(s.key("inputs"), step.Action, r.object(s.key("inputs"), v))
 	} else if inputsOf[step.Action].needs != "" {
-		r.fail(s, "it has no inputs: %s needs %s", step.Action, inputsOf[step.Action].needs)
+		r.fail(s, "missing inputs: %s requires %s", step.Action, inputsOf[step.Action].needs)
 	}
 	if v, there := m["precondition"]; there {
 		step.Precondition = r.precondition(s.key("precondition"), v)
@@ -346,7 +346,7 @@ func unprintable(r rune) bool { return !strconv.IsPrint(r) }
 func (r *reader) plugins(s spot, d *Document, v any) {
 	plugins, ok := v.(map[string]any)
 	if !ok || len(plugins) == 0 {
-		r.fail(s, "there must be a map of at least one plugin, such as aws:runShellScript")
+		r.fail(s, "expected a map with at least one plugin, such as aws:runShellScript")
 		return
 	}
 	// In the order in which they stand: a map has none, and SSM takes any.
@@ -357,7 +357,7 @@ func (r *reader) plugins(s spot, d *Document, v any) {
 	for _, action := range names {
 		s := s.key(action)
 		if len(action) > maxName || !actionName.MatchString(action) {
-			r.fail(s, "a plugin looks like aws:runShellScript")
+			r.fail(s, "expected a plugin name such as aws:runShellScript")
 		}
 		m := r.object(s, plugins[action])
 		r.keys(s, m, []string{"properties"}, idleKeys)
@@ -367,7 +367,7 @@ func (r *reader) plugins(s spot, d *Document, v any) {
 			list = []any{m["properties"]}
 		}
 		if len(list) == 0 || len(d.Steps)+len(list) > MaxSteps {
-			r.fail(s, "there must be a list of 1 to %d", MaxSteps)
+			r.fail(s, "expected a list of 1 to %d items", MaxSteps)
 			return
 		}
 		for i, v := range list {
@@ -426,7 +426,7 @@ func (r *reader) inputs(s spot, action string, m map[string]any) map[string]any 
 		r.keys(s, m, all, []string{"maxAttempts"})
 		maps.DeleteFunc(m, func(k string, _ any) bool { return !slices.Contains(all, k) })
 		if _, there := m[known.needs]; !there {
-			r.fail(s, "%s needs %s", action, known.needs)
+			r.fail(s, "%s requires %s", action, known.needs)
 		}
 	}
 	// Those that take no parameter can be checked now.
@@ -439,7 +439,7 @@ func (r *reader) inputs(s spot, action string, m map[string]any) map[string]any 
 	}
 	if v, there := m["timeoutSeconds"]; there && !isTemplate(v) {
 		if _, err := timeout(v); err != nil {
-			r.warn(s.key("timeoutSeconds"), "%v; %d is taken, as SSM does", err, DefaultTimeout/1e9)
+			r.warn(s.key("timeoutSeconds"), "%v; using %d, as SSM does", err, DefaultTimeout/1e9)
 			delete(m, "timeoutSeconds")
 		}
 	}
@@ -453,13 +453,13 @@ func (r *reader) precondition(s spot, v any) Precondition {
 		s := s.key(operator)
 		list, ok := m[operator].([]any)
 		if !ok {
-			r.fail(s, "it must be a list, not %s", kindOf(m[operator]))
+			r.fail(s, "expected a list, got %s", kindOf(m[operator]))
 		}
 		p[operator] = make([]Argument, 0, len(list))
 		for i, a := range list {
 			text, ok := scalarText(a)
 			if !ok {
-				r.fail(s.item(i), "an argument must be text, not %s", kindOf(a))
+				r.fail(s.item(i), "an argument must be a string, got %s", kindOf(a))
 			}
 			p[operator] = append(p[operator], Argument{Initial: text, Resolved: text})
 		}

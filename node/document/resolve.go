@@ -78,7 +78,7 @@ func Resolve(d *Document, parameters map[string][]string, find Find) ([]Step, []
 	env := make([]string, 0, len(r.env))
 	for _, name := range slices.Sorted(maps.Keys(r.env)) {
 		if len(r.env[name]) > maxEnvValue {
-			return nil, nil, fleet.CodeErrorf(fleet.Invalid, codeParameters, "parameter %s has %d bytes, an environment variable at most %d",
+			return nil, nil, fleet.CodeErrorf(fleet.Invalid, codeParameters, "parameter %s is %d bytes; the limit for an environment variable is %d",
 				strings.TrimPrefix(name, EnvPrefix), len(r.env[name]), maxEnvValue)
 		}
 		env = append(env, name+"="+r.env[name])
@@ -179,7 +179,7 @@ func isStoredReference(text string) bool {
 func storedName(ref string) (string, error) {
 	m := wholeReference.FindStringSubmatch(ref)
 	if m == nil {
-		return "", fleet.CodeErrorf(fleet.Invalid, codeContent, "%s names no stored parameter, as {{ssm:/path}}, {{ssm:/path:3}} and {{ssm:/path:label}} do", clip(ref))
+		return "", fleet.CodeErrorf(fleet.Invalid, codeContent, "invalid parameter reference %s: expected {{ssm:/path}}, {{ssm:/path:3}} or {{ssm:/path:label}}", clip(ref))
 	}
 	return m[1], nil
 }
@@ -342,13 +342,13 @@ func (r *resolver) refuse(s *Step, name, where string, sh shell) error {
 	if s.spot.at != nil && s.spot.at.line > 0 {
 		place += fmt.Sprintf(" (line %d of the document)", s.spot.at.line)
 	}
-	way := fmt.Sprintf("let the program read %s from its environment, or declare interpolationType: %s if the value is meant to be code", EnvPrefix+name, AsText)
+	way := fmt.Sprintf("have the program read %s from its environment, or declare interpolationType: %s if the value is meant to be code", EnvPrefix+name, AsText)
 	if _, stored := cutStored(name); stored {
 		way = fmt.Sprintf("or declare a parameter with default: %q, which the program reads from its environment", "{{"+name+"}}")
 	}
 	return fleet.CodeErrorf(fleet.Invalid, codeParameters,
-		"parameter %s: its value has signs that could be taken for more than text where %s puts it: {{ %s }} stands %s", name, place, name, where).
-		WithHint("give a value of letters, digits and %s; or change the document: put {{ %s }} in double quotes, %s", harmlessSigns, name, way)
+		"parameter %s: the value contains special characters that are unsafe in %s: {{ %s }} is %s", name, place, name, where).
+		WithHint("use only letters, digits and %s in the value; or change the document: put {{ %s }} in double quotes, %s", harmlessSigns, name, way)
 }
 
 // harmlessSigns are the signs that no shell and no language takes for more than

@@ -140,7 +140,7 @@ func TestPlaces(t *testing.T) {
 		{`for i in {{ p }}; do echo $i; done`, "variable"},
 		{`[[ {{ p }} == a ]] && true # {{ p }}`, "variable"},
 		{`bash /opt/x.sh "{{ p }}"`, "variable"},
-		{`ssh "{{ p }}" uptime`, "given to ssh"},
+		{`ssh "{{ p }}" uptime`, "argument of ssh"},
 		{`echo '{{ p }}'`, "single quotes"},
 		{`echo "CORP\{{ p }}"`, "after a backslash"},
 		{`echo "CORP\\{{ p }}"`, "variable"},
@@ -148,17 +148,17 @@ func TestPlaces(t *testing.T) {
 		{"cat <<'END'\n{{ p }}\nEND", "here-document"},
 		{"cat <<\\END\n{{ p }}\nEND", "here-document"},
 		{`awk 'BEGIN { print "{{ p }}" }'`, "single quotes"},
-		{`awk "BEGIN { print \"{{ p }}\" }"`, "given to awk"},
-		{`sudo -u app bash -lc "{{ p }}"`, "given to bash"},
-		{`eval "{{ p }}"`, "given to eval"},
-		{"python3 - <<END\nprint('{{ p }}')\nEND", "given to python3"},
+		{`awk "BEGIN { print \"{{ p }}\" }"`, "argument of awk"},
+		{`sudo -u app bash -lc "{{ p }}"`, "argument of bash"},
+		{`eval "{{ p }}"`, "argument of eval"},
+		{"python3 - <<END\nprint('{{ p }}')\nEND", "input of python3"},
 		{`echo $(( {{ p }} + 1 ))`, "arithmetic"},
 		{`[[ 1 -lt {{ p }} ]]`, "comparison"},
-		{`{{ p }}`, "name of a command"},
-		{`{{ p }}=1`, "expands no variable"},
-		{"#!/usr/bin/env python3\nprint('{{ p }}')", "script of python3"},
+		{`{{ p }}`, "position of a command name"},
+		{`{{ p }}=1`, "does not expand variables"},
+		{"#!/usr/bin/env python3\nprint('{{ p }}')", "script for python3"},
 		{"#!/bin/bash\necho {{ p }}", "variable"},
-		{`echo "{{ p }}`, "cannot be read"},
+		{`echo "{{ p }}`, "cannot be parsed"},
 	}
 	for _, test := range tests {
 		t.Run(test.script, func(t *testing.T) {
@@ -280,9 +280,9 @@ func TestResolveRefuses(t *testing.T) {
 		given  string
 		want   string
 	}{
-		{"stored, in single quotes", `{"runCommand":["echo '{{ssm:/a;b}}'"]}`, "x", "no stored parameter"},
+		{"stored, in single quotes", `{"runCommand":["echo '{{ssm:/a;b}}'"]}`, "x", "invalid parameter reference"},
 		{"stored, not in the fleet", `{"x":{"y":["{{  ssm:missing }}"]}}`, "x", "missing"},
-		{"secure reference", `{"tokenInfo":"{{ssm-secure:key}}"}`, "x", `does not carry "key"`},
+		{"secure reference", `{"tokenInfo":"{{ssm-secure:key}}"}`, "x", `does not include "key"`},
 		{"control from a parameter", `{"onFailure":"{{ p }}"}`, "restart", "onFailure"},
 		{"too long for a variable", `{"runCommand":["true"]}`, strings.Repeat("x", maxEnvValue+1), "environment variable"},
 	}
@@ -396,9 +396,9 @@ func TestLint(t *testing.T) {
 		{"text outside of a script", withInputs(`{"type":"String","interpolationType":"text"}`, `{"x":"{{ p }}"}`), ""},
 		{"single quotes", withInputs("", `{"runCommand":["a 'b'\necho '{{ p }}'"]}`), "single quotes"},
 		{"after single quotes", withInputs("", `{"runCommand":["echo 'a' {{ p }}"]}`), ""},
-		{"unknown parameter", withInputs("", `{"runCommand":["echo {{ q }}"]}`), "no parameter"},
+		{"unknown parameter", withInputs("", `{"runCommand":["echo {{ q }}"]}`), "not a declared parameter"},
 		{"finallyStep too early", `{"schemaVersion":"2.2","mainSteps":[{"action":"a:b","name":"x","inputs":{"finallyStep":true,"onFailure":"exit"}},{"action":"a:b","name":"y"}]}`, "no effect"},
-		{"goes on after a failure", `{"schemaVersion":"2.2","mainSteps":[{"action":"a:b","name":"x"},{"action":"a:b","name":"y"}]}`, "y runs all the same"},
+		{"goes on after a failure", `{"schemaVersion":"2.2","mainSteps":[{"action":"a:b","name":"x"},{"action":"a:b","name":"y"}]}`, "y still runs"},
 		{"steps of other platforms", `{"schemaVersion":"2.2","mainSteps":[{"action":"a:b","name":"x","precondition":{"StringEquals":["platformType","Windows"]}},
 			{"action":"a:b","name":"y","precondition":{"StringEquals":["platformType","Linux"]}}]}`, ""},
 		{"finallyStep last", `{"schemaVersion":"2.2","mainSteps":[{"action":"a:b","name":"x"},{"action":"a:b","name":"y","inputs":{"finallyStep":true}}]}`, ""},

@@ -51,5 +51,5 @@ func refuseSecret(s *Step, input string, v any) error {
 	if s.runsDocument() || s.downloads() && input == "sourceInfo" || !secretMark.MatchString(asText(v)) {
 		return nil
 	}
-	return fleet.CodeErrorf(fleet.Invalid, codeParameters, "step %s: %s: a secret parameter can only be a variable of a script or a credential of a download", s.Name, input)
+	return fleet.CodeErrorf(fleet.Invalid, codeParameters, "step %s: %s: a secret parameter can only be used as a script variable or a download credential", s.Name, input)
 }

@@ -27,7 +27,7 @@ var (
 
 // asCommand is the place of a command's name. A variable there is split into
 // words, but never read as a script.
-const asCommand = "where the name of a command is expected"
+const asCommand = "in the position of a command name"
 
 // marks stand for references in a script while it is looked at: words of letters
 // and digits, so that the script is read as it would be with a harmless value.
@@ -109,7 +109,7 @@ var interpreters = append([]string{
 const maxNested = 2000
 
 func bournePlaces(script string, m *marks) (places []string) {
-	const unreadable = "in a script that cannot be read"
+	const unreadable = "in a script that cannot be parsed"
 	defer func() {
 		if recover() != nil { // the parser's fault, and no reason for a host to end
 			places = m.everywhere(unreadable)
@@ -121,7 +121,7 @@ func bournePlaces(script string, m *marks) (places []string) {
 			words = slices.DeleteFunc(words[1:], func(w string) bool { return strings.HasPrefix(w, "-") })
 		}
 		if len(words) > 0 && !slices.Contains(shells, path.Base(words[0])) {
-			return m.everywhere("in a script of " + clip(path.Base(words[0])))
+			return m.everywhere("in a script for " + clip(path.Base(words[0])))
 		}
 	}
 	if strings.Count(script, "$(")+strings.Count(script, "$[")+strings.Count(script, "<(") > maxNested {
@@ -131,7 +131,7 @@ func bournePlaces(script string, m *marks) (places []string) {
 	if err != nil {
 		return m.everywhere(fmt.Sprintf("%s (%s)", unreadable, shorten(err.Error(), maxText)))
 	}
-	places = m.everywhere("where the shell expands no variable")
+	places = m.everywhere("where the shell does not expand variables")
 	var above []syntax.Node
 	syntax.Walk(file, func(n syntax.Node) bool {
 		switch n := n.(type) {
@@ -139,14 +139,14 @@ func bournePlaces(script string, m *marks) (places []string) {
 			above = above[:len(above)-1]
 			return true
 		case *syntax.SglQuoted:
-			m.each(n.Value, func(i int) { places[i] = "in single quotes, where the shell expands no variable" })
+			m.each(n.Value, func(i int) { places[i] = "in single quotes, where the shell does not expand variables" })
 		case *syntax.Comment:
 			m.each(n.Text, func(i int) { places[i], m.syntax[i] = "", commentSyntax })
 		case *syntax.Lit:
 			m.each(n.Value, func(i int) {
 				places[i], m.syntax[i] = literalPlace(n, above, places[i]), syntaxBelow(above)
 				if before, _, _ := strings.Cut(n.Value, m.mark(i)); (len(before)-len(strings.TrimRight(before, `\`)))%2 == 1 {
-					places[i] = "after a backslash, where the shell expands no variable"
+					places[i] = "after a backslash, where the shell does not expand variables"
 				}
 			})
 		}
@@ -170,22 +170,22 @@ func literalPlace(lit *syntax.Lit, above []syntax.Node, other string) string {
 			}
 			continue
 		case *syntax.ArithmExp, *syntax.ArithmCmd, *syntax.LetClause, *syntax.BinaryArithm, *syntax.UnaryArithm, *syntax.ParenArithm, *syntax.CStyleLoop:
-			return "in arithmetic, where the shell would take it for more than a number"
+			return "in an arithmetic expression, where the shell would evaluate it"
 		case *syntax.BinaryTest:
 			if n.Op >= syntax.TsEql && n.Op <= syntax.TsGtr {
-				return "in a comparison of numbers, where the shell would take it for more"
+				return "in a numeric comparison, where the shell would evaluate it"
 			}
 		case *syntax.Redirect:
 			if n.Hdoc != word {
 				break
 			}
 			if quoted(n.Word) {
-				return "in a here-document whose end is quoted, where the shell expands no variable"
+				return "in a here-document with a quoted delimiter, where the shell does not expand variables"
 			}
 			if stmt, ok := above[i-1].(*syntax.Stmt); ok {
 				if call, ok := stmt.Cmd.(*syntax.CallExpr); ok {
 					if name := interpreter(call.Args); name != "" {
-						return "in what is given to " + name + ", which would take it for code"
+						return "in the input of " + name + ", which would run it as code"
 					}
 				}
 			}
@@ -195,7 +195,7 @@ func literalPlace(lit *syntax.Lit, above []syntax.Node, other string) string {
 				return asCommand
 			}
 			if name := interpreter(n.Args[:max(at, 0)]); name != "" && (!alone(word, lit) || takesCode(n.Args[at-1])) {
-				return "in what is given to " + name + ", which would take it for code"
+				return "in an argument of " + name + ", which would run it as code"
 			}
 		}
 		break //nolint:staticcheck // the first node that is no part of the word decides
@@ -248,7 +248,7 @@ func powerShellPlaces(script string, m *marks) []string {
 	end, from := "", 0 // what ends the quote that is open, and where it began
 	take := func(to int) {
 		if end == "'" || end == "\n'@" {
-			m.each(script[from:to], func(i int) { places[i] = "in single quotes, where PowerShell expands no variable" })
+			m.each(script[from:to], func(i int) { places[i] = "in single quotes, where PowerShell does not expand variables" })
 		} else if end != "" {
 			m.each(script[from:to], func(i int) { m.syntax[i] = quotedSyntax })
 		}

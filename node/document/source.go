@@ -61,7 +61,7 @@ func (s *Step) Download(find Find) (Source, error) {
 	in := Source{Info: map[string]string{}}
 	kind, _ := s.Inputs["sourceType"].(string)
 	if in.Type = spelling(sourceTypes, kind); in.Type == "" {
-		return in, s.wrongInput("sourceType", "it must be one of %s", strings.Join(sourceTypes, ", "))
+		return in, s.wrongInput("sourceType", "expected one of %s", strings.Join(sourceTypes, ", "))
 	}
 	if in.Type == "S3" && s.Action != ActionDownload { // a user's document may tolerate the failed step
 		return in, s.wrongInput("sourceType", "%w", ErrNoS3)
@@ -75,7 +75,7 @@ func (s *Step) Download(find Find) (Source, error) {
 		key, value := spelling(keys, given), asText(info[given])
 		switch credential := slices.Contains(credentialKeys, key); {
 		case key == "" && in.Type != "S3" && !in.Carried():
-			return in, s.wrongInput("sourceInfo", "%.64q is not one of %s", given, strings.Join(keys, ", "))
+			return in, s.wrongInput("sourceInfo", "unknown key %.64q: expected one of %s", given, strings.Join(keys, ", "))
 		case key == "" || info[given] == nil && in.Type != "HTTP": // a null sha256 must fail
 			continue
 		case !credential && secretMark.MatchString(value):
@@ -91,7 +91,7 @@ func (s *Step) Download(find Find) (Source, error) {
 		in.Info[key] = value
 	}
 	if len(keys) > 0 && in.Info[keys[0]] == "" {
-		return in, s.wrongInput("sourceInfo", "it needs %s", keys[0])
+		return in, s.wrongInput("sourceInfo", "%s is required", keys[0])
 	}
 	if m := in.Info["authMethod"]; m != "" && !strings.EqualFold(m, "None") && !strings.EqualFold(m, "Basic") {
 		return in, s.wrongInput("sourceInfo", "authMethod must be None or Basic")

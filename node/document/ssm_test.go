@@ -82,7 +82,7 @@ func TestDefaultsAsText(t *testing.T) {
 			t.Errorf("%s: got %#v, want %#v", parameter, got, want)
 		}
 	}
-	if _, err := Parse([]byte(withInputs(`{"type":"StringMap","default":"[1]"}`, `{}`))); err == nil || !strings.Contains(err.Error(), "not a StringMap") {
+	if _, err := Parse([]byte(withInputs(`{"type":"StringMap","default":"[1]"}`, `{}`))); err == nil || !strings.Contains(err.Error(), "expected a StringMap") {
 		t.Errorf("a list as a StringMap: %v", err)
 	}
 }
@@ -169,14 +169,14 @@ func TestGitSources(t *testing.T) {
 		}
 	}
 	for info, want := range map[string]string{
-		`{}`:                                   "needs repository",
+		`{}`:                                   "repository is required",
 		`{"repository":"example.org/a"}`:       "must be a URL",
 		`{"repository":"--help:a"}`:            "must be a URL",
 		`{"repository":"helper::a"}`:           "must be a URL",
 		`{"repository":"https://u:hush@h/a"}`:  "contains a password",
 		`{"repository":"http://h/a"}`:          "not encrypted",
 		`{"repository":"/a","path":"../b"}`:    "inside the repository",
-		`{"repository":"/a","branch":"b"}`:     `"branch" is not one of`,
+		`{"repository":"/a","branch":"b"}`:     `unknown key "branch": expected one of`,
 		`{"repository":"/a","getOptions":"b"}`: "getOptions",
 		`{"repository":"/a","getOptions":"branch:a,commitID:` + hash + `"}`: "getOptions",
 		`{"repository":"/a","getOptions":"branch:refs/heads/"}`:             "getOptions",

@@ -36,7 +36,7 @@ func (e *syntaxError) Error() string { return e.text }
 func parseTree(content []byte) (any, *place, error) {
 	content, err := savedtext.Decode(content)
 	if err == nil && bytes.IndexByte(content, 0) >= 0 {
-		err = errors.New("it is not text: it has zero bytes")
+		err = errors.New("not a text file: it contains NUL bytes")
 	}
 	if err != nil {
 		return nil, nil, err
@@ -73,7 +73,7 @@ func checkSpaces(content []byte, tree any, at *place) error {
 // has a type of its own that keeps the spelling.
 func Tree(content []byte) (any, error) {
 	if len(content) > MaxContent {
-		return nil, fmt.Errorf("it has %d bytes, at most %d are allowed", len(content), MaxContent)
+		return nil, fmt.Errorf("too large: %d bytes, the limit is %d", len(content), MaxContent)
 	}
 	v, _, err := parseTree(content)
 	var there *syntaxError
@@ -96,7 +96,7 @@ func parseAs(format datafile.Format, content []byte) (v any, at *place, err erro
 	switch {
 	case err != nil:
 	case root.Line == 0:
-		err = errors.New("it is empty")
+		err = errors.New("the content is empty")
 	default:
 		v, at, err = typed(root)
 	}
@@ -134,7 +134,7 @@ func typed(n *datafile.Node) (any, *place, error) {
 		at.keys = make(map[string]*place, len(n.Pairs))
 		for _, p := range n.Pairs {
 			if p.KeyKind != datafile.String {
-				return nil, nil, p.Errorf("a key is not text: write it in quotes")
+				return nil, nil, p.Errorf("a key must be a string: put it in quotes")
 			}
 			v, inner, err := typed(p.Value)
 			if err != nil {
@@ -152,13 +152,13 @@ func number(n *datafile.Node) (any, error) {
 	i, err := strconv.ParseInt(n.Text, 10, 64)
 	switch {
 	case n.Kind == datafile.Integer && (err != nil || strconv.FormatInt(i, 10) != n.Text):
-		return nil, n.Errorf("%.40s: write a number in plain decimal digits, or text in quotes", n.Text)
+		return nil, n.Errorf("%.40s: write numbers in plain decimal digits, and strings in quotes", n.Text)
 	case err == nil:
 		return i, nil
 	}
 	f, err := strconv.ParseFloat(n.Text, 64)
 	if err != nil || math.IsInf(f, 0) || math.IsNaN(f) {
-		return nil, n.Errorf("%.40s is not a number that can be held", n.Text)
+		return nil, n.Errorf("the number %.40s is out of range", n.Text)
 	}
 	if asJSON(f) != n.Text {
 		return spelledNumber{n.Text, f}, nil

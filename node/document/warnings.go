@@ -64,7 +64,7 @@ func (s *Step) unsupported() (key, text string) {
 	name, _ := s.Inputs["documentPath"].(string)
 	switch {
 	case !known && s.Action != ActionInventory && strings.HasPrefix(s.Action, "aws:"):
-		text = fmt.Sprintf("fleet has no plugin %s: hosts skip the step, or fail in it", s.Action)
+		text = fmt.Sprintf("fleet has no plugin %s: hosts skip or fail the step", s.Action)
 		if equivalent := Equivalent(s.Action); equivalent != "" {
 			text += "; " + equivalent
 		}

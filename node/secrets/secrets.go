@@ -42,7 +42,7 @@ type content struct {
 // Seal seals a value for a parameter. The caller has verified the key.
 func Seal(to *identity.SecretKey, name string, value []byte) ([]byte, error) {
 	if len(value) > MaxValue {
-		return nil, fleet.Errorf(fleet.TooLarge, "a secret of %d bytes is over the limit of %d", len(value), MaxValue)
+		return nil, fleet.Errorf(fleet.TooLarge, "the secret is too large: %d bytes, the limit is %d", len(value), MaxValue)
 	}
 	recipient, err := age.ParseX25519Recipient(to.Public)
 	if err != nil {
@@ -61,7 +61,7 @@ func seal(plain []byte, to ...age.Recipient) ([]byte, error) {
 		err = w.Close()
 	}
 	if err != nil {
-		return nil, fmt.Errorf("seal: %w", err)
+		return nil, fmt.Errorf("encrypt secret: %w", err)
 	}
 	return out.Bytes(), nil
 }
@@ -134,15 +134,15 @@ func (r Ring) Open(of fleet.ID, name string, sealed []byte) ([]byte, error) {
 	}
 	plain, err := unseal(sealed, with...)
 	if err != nil {
-		return nil, fleet.Errorf(fleet.Corrupt, "the secret of %s cannot be opened: %w", name, err)
+		return nil, fleet.Errorf(fleet.Corrupt, "cannot decrypt secret %s: %w", name, err)
 	}
 	var c content
 	if err := wire.UnmarshalStrict(plain, &c); err != nil || c.Version != 1 {
-		return nil, fleet.Errorf(fleet.Corrupt, "the secret of %s has no form that this release knows", name)
+		return nil, fleet.Errorf(fleet.Corrupt, "secret %s has a format that this release does not support", name)
 	}
 	if c.Fleet != of || c.Name != name {
-		return nil, fleet.Errorf(fleet.Denied, "what is kept as %s was sealed for another parameter or another fleet", name).
-			WithHint("set it anew: fleet param put %s --secret", name)
+		return nil, fleet.Errorf(fleet.Denied, "the value stored as %s was encrypted for another parameter or another fleet", name).
+			WithHint("set it again: fleet param put %s --secret", name)
 	}
 	return c.Value, nil
 }
@@ -152,7 +152,7 @@ func (r Ring) Open(of fleet.ID, name string, sealed []byte) ([]byte, error) {
 func Next(older Ring, n uint32, t *identity.Trust, root fleet.PublicKey) (identity.SecretKey, error) {
 	made, err := age.GenerateX25519Identity()
 	if err != nil {
-		return identity.SecretKey{}, fmt.Errorf("make a secret key: %w", err)
+		return identity.SecretKey{}, fmt.Errorf("generate a secret key: %w", err)
 	}
 	var lines strings.Builder
 	for _, k := range older.all() {
@@ -210,14 +210,14 @@ func identityOf(key identity.PrivateKey) (age.Identity, error) {
 }
 
 // errNotSealedFor is that a ring is not sealed for a key.
-var errNotSealedFor = errors.New("it is not sealed for the key of this host")
+var errNotSealedFor = errors.New("not encrypted for this host's key")
 
 // OpenRing opens the private halves with a quorum key or the root key, and holds
 // that the public half is that of the last of them.
 func OpenRing(k *identity.SecretKey, with identity.PrivateKey) (Ring, error) {
 	by, err := identityOf(with)
 	if err != nil {
-		return Ring{}, fmt.Errorf("open secret key %d: %w", k.N, err)
+		return Ring{}, fmt.Errorf("decrypt secret key %d: %w", k.N, err)
 	}
 	plain, err := unseal(k.Ring, by)
 	var none *age.NoIdentityMatchError

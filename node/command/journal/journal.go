@@ -60,7 +60,7 @@ const (
 
 // ErrFailed is wrapped by every change after the journal could not be written
 // or synced: what is on disk is not known, and the process must exit.
-var ErrFailed = errors.New("the journal failed and may no longer be believed")
+var ErrFailed = errors.New("the journal failed and can no longer be trusted")
 
 // Key names one run of one command: the unit that happens at most once.
 type Key struct {
@@ -192,7 +192,7 @@ func open(path string, hooks Hooks) (*Journal, error) {
 // load locks, reads and mends the open file. Nobody else knows j yet.
 func (j *Journal) load() error {
 	if err := lock(j.f); err != nil {
-		return fleet.Errorf(fleet.Conflict, "it is in use: another agent runs on this data directory (%w)", err)
+		return fleet.Errorf(fleet.Conflict, "in use by another agent on this data directory (%w)", err)
 	}
 	b, err := os.ReadFile(j.path)
 	if err != nil {
@@ -204,7 +204,7 @@ func (j *Journal) load() error {
 	}
 	if good < len(b) {
 		if err := j.f.Truncate(int64(good)); err != nil {
-			return fmt.Errorf("cut off a torn record: %w", err)
+			return fmt.Errorf("truncate an incomplete record: %w", err)
 		}
 	}
 	// What was read may be in the page cache only; acting on it needs more.

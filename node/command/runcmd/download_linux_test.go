@@ -245,7 +245,7 @@ func TestRemoteScriptsAndDocuments(t *testing.T) {
 		{name: "S3", given: script("S3", "true", in{"path": "x"}), state: fleet.Undeliverable, want: "presigned URL"},
 		{name: "document from Git", document: "AWS-RunDocument", given: greet("Git", in{"repository": repository, "path": "greet.json"}), want: "hello you\n"},
 		{name: "document by HTTP", document: "AWS-RunDocument", given: greet("HTTP", login("url", "/greet.json")), want: "hello you\n"},
-		{name: "document without path", document: "AWS-RunDocument", given: greet("Git", in{"repository": repository}), state: fleet.Undeliverable, want: "needs path"},
+		{name: "document without path", document: "AWS-RunDocument", given: greet("Git", in{"repository": repository}), state: fleet.Undeliverable, want: "path is required"},
 		{name: "download twice", want: "next\n-rw", document: fmt.Sprintf(`{"schemaVersion":"2.2","mainSteps":[
 			{"action":"aws:downloadContent","name":"a","inputs":{"sourceType":"Git","sourceInfo":{"repository":%[1]q},"destinationPath":%[2]q}},
 			{"action":"aws:downloadContent","name":"b","inputs":{"sourceType":"Git","sourceInfo":{"repository":%[1]q,"getOptions":"branch:next"},"destinationPath":%[2]q}},

@@ -63,9 +63,9 @@ func TestDownloadsAndDocuments(t *testing.T) {
 		{"a built-in one", []step{run("SSMDocument", "AWS-RunShellScript", in{"commands": []string{"echo 1", "echo 2"}})}, fleet.Success, "1\n2\n", "", false},
 		{"its failure", []step{run("SSMDocument", "greet", in{"who": "x", "code": "7"})}, fleet.Failed, "hello x\n", "step end: exit code 7", false},
 		{"its 168 is its own", []step{run("SSMDocument", "greet", in{"who": "x", "code": "168"}), shell("echo after")}, fleet.Success, "hello x\nafter\n", "", false},
-		{"missing parameter", []step{run("SSMDocument", "greet", nil)}, 0, "", "parameter who needs a value", true},
+		{"missing parameter", []step{run("SSMDocument", "greet", nil)}, 0, "", "parameter who is required", true},
 		{"missing document", []step{run("SSMDocument", "nothing", nil)}, 0, "", "no document", true},
-		{"endless", []step{run("SSMDocument", "endless", nil)}, 0, "", "deeper than 3", true},
+		{"endless", []step{run("SSMDocument", "endless", nil)}, 0, "", "nested more than 3 levels deep", true},
 		{"a script by HTTP", []step{get("/x/run.sh", ""), shell("sh run.sh here")}, fleet.Success, "script here\n", "", false},
 		{"to a path", []step{get("/run.sh", dir+"/a/b"), get("/run.sh", dir+"/c/"), shell("cat '" + dir + "/a/b' '" + dir + "/c/run.sh'")},
 			fleet.Success, "echo script $1\necho script $1\n", "", false},
@@ -76,7 +76,7 @@ func TestDownloadsAndDocuments(t *testing.T) {
 		{"outside", []step{get("/run.sh", "../../x")}, fleet.Failed, "", "leaves", false},
 		{"another source", []step{{document.ActionDownload, in{"sourceType": "S3", "sourceInfo": in{"path": "x"}}}}, fleet.Failed, "", "sourceType HTTP", false},
 		{"a slip of the digest", []step{{document.ActionDownload, in{"sourceType": "HTTP", "sourceInfo": in{"url": server.URL, "sha-256": "x"}}}},
-			0, "", `"sha-256" is not one of`, true},
+			0, "", `unknown key "sha-256": expected one of`, true},
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {

@@ -238,7 +238,7 @@ func (d *Apps) answer(r *http.Request) (any, time.Duration, error) {
 	operation, _ := strings.CutPrefix(r.Header.Get("X-Amz-Target"), target)
 	serve, known := operations[operation]
 	if !known {
-		return nil, 0, refuse("UnknownOperationException", "%.80q is not answered here: parameters are read, and set with fleet param put", operation)
+		return nil, 0, refuse("UnknownOperationException", "unsupported operation %.80q: this endpoint only reads parameters; set them with fleet param put", operation)
 	}
 	body, err := readBody(r.Body)
 	if err != nil {
@@ -262,26 +262,26 @@ func (d *Apps) answer(r *http.Request) (any, time.Duration, error) {
 func (d *Apps) refuse(r *http.Request, who caller) error {
 	denied := func(format string, args ...any) error { return refuse("AccessDeniedException", format, args...) }
 	if who.err != nil {
-		return denied("which account asks is not known: %v", who.err)
+		return denied("cannot identify the calling account: %v", who.err)
 	}
 	for _, header := range []string{"Origin", "Referer", "Forwarded", "X-Forwarded-For", "X-Forwarded-Host", "X-Real-Ip", "Via"} {
 		if r.Header.Get(header) != "" {
-			return denied("requests of browsers and proxies are not answered (%s)", header)
+			return denied("requests from browsers and proxies are not allowed (%s)", header)
 		}
 	}
 	switch {
 	case r.Method != http.MethodPost || r.URL.Path != "/":
-		return denied("requests are POST /, as SDKs send them")
+		return denied("only POST / is supported, as sent by the AWS SDKs")
 	case !strings.HasPrefix(r.Header.Get("X-Amz-Target"), target):
-		return denied("the request has no X-Amz-Target of SSM")
+		return denied("the request has no X-Amz-Target header for SSM")
 	case who.local:
 		return nil
 	case !strings.HasPrefix(r.Header.Get("Authorization"), "AWS4-"):
-		return denied("the request is not signed: any key will do, as AWS_ACCESS_KEY_ID=fleet AWS_SECRET_ACCESS_KEY=fleet")
+		return denied("the request is not signed: any key works, for example AWS_ACCESS_KEY_ID=fleet AWS_SECRET_ACCESS_KEY=fleet")
 	}
 	_, port, _ := net.SplitHostPort(d.address)
 	if r.Host != d.address && r.Host != "localhost:"+port {
-		return denied("the request is for the host %.100q, and this is %s", r.Host, d.address)
+		return denied("invalid Host header %.100q: expected %s", r.Host, d.address)
 	}
 	return nil
 }

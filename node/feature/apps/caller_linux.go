@@ -70,11 +70,11 @@ const (
 func tcpUID(far, near netip.AddrPort) (uint32, error) {
 	fd, err := unix.Socket(unix.AF_NETLINK, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, unix.NETLINK_SOCK_DIAG)
 	if err != nil {
-		return 0, fmt.Errorf("ask the kernel for sockets: %w", err)
+		return 0, fmt.Errorf("query socket owner: %w", err)
 	}
 	defer unix.Close(fd) //nolint:errcheck // nothing is lost
 	if err := unix.SetsockoptTimeval(fd, unix.SOL_SOCKET, unix.SO_RCVTIMEO, &unix.Timeval{Sec: 1}); err != nil {
-		return 0, fmt.Errorf("ask the kernel for sockets: %w", err)
+		return 0, fmt.Errorf("query socket owner: %w", err)
 	}
 	const size = int(unsafe.Sizeof(inetDiagRequest{}))
 	req := inetDiagRequest{
@@ -90,15 +90,15 @@ func tcpUID(far, near netip.AddrPort) (uint32, error) {
 	binary.BigEndian.PutUint16(req.near[:], far.Port())
 	binary.BigEndian.PutUint16(req.far[:], near.Port())
 	if err := unix.Sendto(fd, unsafe.Slice((*byte)(unsafe.Pointer(&req)), size), 0, &unix.SockaddrNetlink{Family: unix.AF_NETLINK}); err != nil {
-		return 0, fmt.Errorf("ask the kernel for a socket: %w", err)
+		return 0, fmt.Errorf("query socket owner: %w", err)
 	}
 	b := make([]byte, 4096)
 	n, _, err := unix.Recvfrom(fd, b, 0)
 	if err != nil {
-		return 0, fmt.Errorf("ask the kernel for a socket: %w", err)
+		return 0, fmt.Errorf("query socket owner: %w", err)
 	}
 	if b = b[:n]; n < unix.SizeofNlMsghdr+4 || binary.NativeEndian.Uint16(b[4:]) != unix.SOCK_DIAG_BY_FAMILY {
-		return 0, errors.New("the kernel does not know the connection")
+		return 0, errors.New("connection not found in the kernel")
 	}
 	if b = b[unix.SizeofNlMsghdr:]; len(b) < diagSize || b[diagState] != unix.BPF_TCP_ESTABLISHED || binary.NativeEndian.Uint32(b[diagInode:]) == 0 {
 		return 0, errors.New("the connection is closed")

@@ -113,7 +113,7 @@ func (c *copied) saveLocked() error {
 // is then. With anew nothing counts that was asked before.
 func (c *copied) get(ctx context.Context, anew bool) (_ *kept, age time.Duration, err error) {
 	if c.host.Left() {
-		return nil, 0, errors.Join(fleet.Errorf(fleet.Denied, "this host is of the fleet no more"), c.forget())
+		return nil, 0, errors.Join(fleet.Errorf(fleet.Denied, "this host is no longer a member of the fleet"), c.forget())
 	}
 	asked := c.host.Now()
 	answeredSince, failedSince := asked.Add(-fresh), asked.Add(-respite)
@@ -153,11 +153,11 @@ func (c *copied) forget() error {
 
 func (c *copied) oldLocked() (*kept, time.Duration, error) {
 	if c.now == nil {
-		return nil, 0, fleet.Errorf(fleet.Unavailable, "no voter answers, and this host knows no parameters from before")
+		return nil, 0, fleet.Errorf(fleet.Unavailable, "no voter is reachable, and this host has no cached parameters")
 	}
 	age := c.host.Now().Sub(time.Unix(0, c.now.At))
 	if age < 0 || age > MaxAge {
-		return nil, 0, fleet.Errorf(fleet.Unavailable, "no voter answers, and the last known parameters are older than %s", MaxAge)
+		return nil, 0, fleet.Errorf(fleet.Unavailable, "no voter is reachable, and the cached parameters are older than %s", MaxAge)
 	}
 	return c.now, age, nil
 }
@@ -215,7 +215,7 @@ func (c *copied) ask(done chan struct{}) {
 func (c *copied) askVoters(ctx context.Context, req *rpc.GrantedRequest, wait time.Duration) (*rpc.GrantedResponse, error) {
 	resp, err := rpc.CallAnyVoter[rpc.GrantedRequest, rpc.GrantedResponse](ctx, c.host.RPC(), c.host.Voters(), wait/2, rpc.MethodGranted, req)
 	if err != nil && fleet.KindOf(err) != fleet.Denied {
-		err = fleet.Errorf(fleet.Unavailable, "no voter answers: %w", err)
+		err = fleet.Errorf(fleet.Unavailable, "no voter is reachable: %w", err)
 	}
 	return resp, err
 }

@@ -49,7 +49,7 @@ func cutLabelFilter(filters []ssm.ParameterStringFilter) (labels []string, other
 			continue
 		}
 		if f.Option != "" && f.Option != "Equals" {
-			return nil, nil, refuse("InvalidFilterOption", "the filter Label has no option %.80q", f.Option)
+			return nil, nil, refuse("InvalidFilterOption", "the filter Label does not support the option %.80q", f.Option)
 		}
 		if err := checkValues(f); err != nil {
 			return nil, nil, err
@@ -88,7 +88,7 @@ func compileFilters(filters []ssm.ParameterStringFilter) (filter, error) {
 func compileFilter(f ssm.ParameterStringFilter) (filter, error) {
 	field := filterFields[f.Key]
 	if field == nil {
-		return nil, refuse("InvalidFilterKey", "the filter %.80q is none of Name, Path, Type, KeyId, Tier and DataType", f.Key)
+		return nil, refuse("InvalidFilterKey", "invalid filter key %.80q: expected Name, Path, Type, KeyId, Tier or DataType", f.Key)
 	}
 	option := cmp.Or(f.Option, "Equals")
 	var match func(text, value string) bool
@@ -102,7 +102,7 @@ func compileFilter(f ssm.ParameterStringFilter) (filter, error) {
 	case f.Key == "Name" && option == "Contains":
 		match = strings.Contains
 	default:
-		return nil, refuse("InvalidFilterOption", "the filter %s has no option %.80q", f.Key, f.Option)
+		return nil, refuse("InvalidFilterOption", "the filter %s does not support the option %.80q", f.Key, f.Option)
 	}
 	if err := checkValues(f); err != nil {
 		return nil, err
@@ -119,7 +119,7 @@ func compileFilter(f ssm.ParameterStringFilter) (filter, error) {
 		case f.Key == "Path" && values[i][0] != '/':
 			return nil, refuse("InvalidFilterValue", "the path %.200q does not begin with /", values[i])
 		case enum != nil && option == "Equals" && !slices.Contains(enum, values[i]):
-			return nil, refuse("InvalidFilterValue", "the %s %.80q is none of %s", f.Key, values[i], strings.Join(enum, ", "))
+			return nil, refuse("InvalidFilterValue", "invalid %s %.80q: expected one of %s", f.Key, values[i], strings.Join(enum, ", "))
 		case f.Key == "Name" && option != "Contains":
 			values[i] = rooted(values[i])
 		}

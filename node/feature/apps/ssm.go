@@ -48,7 +48,7 @@ func handle[Req, Resp any](f func(*view, *Req) (*Resp, error)) func(*view, []byt
 	return func(v *view, body []byte) (any, error) {
 		req := new(Req)
 		if err := wire.StrictJSON(body, req); err != nil {
-			return nil, refuse("ValidationException", "the request cannot be read: %v", err)
+			return nil, refuse("ValidationException", "invalid request: %v", err)
 		}
 		return f(v, req)
 	}
@@ -57,10 +57,10 @@ func handle[Req, Resp any](f func(*view, *Req) (*Resp, error)) func(*view, []byt
 func readBody(r io.Reader) ([]byte, error) {
 	b, err := io.ReadAll(io.LimitReader(r, maxRequest+1))
 	if err == nil && len(b) > maxRequest {
-		err = errors.New("it is too large")
+		err = errors.New("the body is too large")
 	}
 	if err != nil {
-		return nil, refuse("ValidationException", "the request cannot be read: %v", err)
+		return nil, refuse("ValidationException", "cannot read the request: %v", err)
 	}
 	if len(b) == 0 {
 		return []byte("{}"), nil
@@ -154,7 +154,7 @@ func (v *view) one(asked string) (p *rpc.GrantedParameter, name, selector string
 		p, name, err = v.lookUp(r)
 	}
 	if err == nil && p == nil {
-		err = refuse("ParameterNotFound", "there is no parameter %s", r.name)
+		err = refuse("ParameterNotFound", "parameter %s not found", r.name)
 	}
 	return p, name, r.selector, err
 }
@@ -232,7 +232,7 @@ func (v *view) getParameter(req *ssm.GetParameterRequest) (*ssm.GetParameterResu
 
 func (v *view) getParameters(req *ssm.GetParametersRequest) (*ssm.GetParametersResult, error) {
 	if n := len(req.Names); n < 1 || n > 10 {
-		return nil, refuse("ValidationException", "%d Names: there must be 1 to 10", n)
+		return nil, refuse("ValidationException", "Names must have 1 to 10 items, got %d", n)
 	}
 	result := &ssm.GetParametersResult{Parameters: []ssm.Parameter{}, InvalidParameters: []string{}}
 	seen := map[string]bool{}

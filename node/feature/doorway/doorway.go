@@ -94,11 +94,11 @@ func (v *Visit) Knock(conn *transport.Conn) error {
 func (v *Visit) Enter(conn *transport.Conn) (*Welcome, error) {
 	b, err := wire.ReadFrame(conn, maxWelcome)
 	if err != nil {
-		return nil, fleet.Errorf(fleet.Unavailable, "the host ended the connection before the session: %w", err)
+		return nil, fleet.Errorf(fleet.Unavailable, "the host closed the connection before the session started: %w", err)
 	}
 	var w Welcome
 	if err := wire.Unmarshal(b, &w); err != nil {
-		return nil, fmt.Errorf("the host's welcome: %w", err)
+		return nil, fmt.Errorf("invalid session greeting from the host: %w", err)
 	}
 	signed, err := ticket.ParseSigned(w.Ticket)
 	if err != nil {
@@ -109,7 +109,7 @@ func (v *Visit) Enter(conn *transport.Conn) (*Welcome, error) {
 		return nil, err
 	}
 	if t.Document != v.Document || t.Parameters != v.Parameters || t.RunAs != v.Account || !ticket.VerifyPath(t.Root, t.Targets, 0, v.Node, nil) {
-		return nil, fleet.Errorf(fleet.Denied, "the host shows the quorum's order for another session")
+		return nil, fleet.Errorf(fleet.Denied, "the host presented a ticket for a different session")
 	}
 	return &w, nil
 }

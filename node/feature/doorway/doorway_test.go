@@ -145,10 +145,10 @@ func TestOnlyTheQuorumsOrderIsBelieved(t *testing.T) {
 		{"as asked", func(*fleet.Command) {}, both, ""},
 		{"signed by one voter", func(*fleet.Command) {}, w.voters[:1], "sign"},
 		{"signed twice by one voter", func(*fleet.Command) {}, []identity.PrivateKey{w.voters[0], w.voters[0]}, "sign"},
-		{"for another program", func(c *fleet.Command) { c.ParametersDigest[0]++ }, both, "another session"},
-		{"for another account", func(c *fleet.Command) { c.RunAs = "" }, both, "another session"},
-		{"of another document", func(c *fleet.Command) { c.Document[0]++ }, both, "another session"},
-		{"for another host", func(c *fleet.Command) { c.Targets = []fleet.NodeID{w.trust.Voters[0].Node} }, both, "another session"},
+		{"for another program", func(c *fleet.Command) { c.ParametersDigest[0]++ }, both, "a different session"},
+		{"for another account", func(c *fleet.Command) { c.RunAs = "" }, both, "a different session"},
+		{"of another document", func(c *fleet.Command) { c.Document[0]++ }, both, "a different session"},
+		{"for another host", func(c *fleet.Command) { c.Targets = []fleet.NodeID{w.trust.Voters[0].Node} }, both, "a different session"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			v, command := w.visit()

@@ -112,7 +112,7 @@ func (w *Ways) Reach(ctx context.Context, node fleet.NodeID, source string) (net
 			return nil, err
 		case <-ctx.Done():
 			w.forget(want, here)
-			return nil, fleet.Errorf(fleet.Unavailable, "%s did not open a connection: %w", node, context.Cause(ctx))
+			return nil, fleet.Errorf(fleet.Unavailable, "%s did not connect back: %w", node, context.Cause(ctx))
 		}
 	}
 }
@@ -135,7 +135,7 @@ func (p *Part) Answer(s *rpc.Server) { rpc.Handle(s, rpc.MethodMeet, p.meet) }
 // meet opens a connection to a voter and serves it as one that came to the port.
 func (p *Part) meet(ctx context.Context, _ identity.Peer, req *rpc.MeetRequest) (*rpc.Empty, error) {
 	if !slices.Contains(p.host.Voters(), req.At) {
-		return nil, fleet.Errorf(fleet.Denied, "%s does not vote", req.At)
+		return nil, fleet.Errorf(fleet.Denied, "%s is not a voter", req.At)
 	}
 	conn, err := p.host.Dial(ctx, transport.Return, fleet.RoleAgent, req.At, fleet.RoleQuorum)
 	if err != nil {

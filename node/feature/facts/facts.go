@@ -225,7 +225,7 @@ func (f *Facts) use(ctx context.Context, fn func() error) error {
 		if err := f.open(ctx); err != nil {
 			f.close()
 			f.again = time.Now().Add(openPause)
-			f.broken = fleet.Errorf(fleet.Unavailable, "what hosts say of themselves cannot be kept: %w", err)
+			f.broken = fleet.Errorf(fleet.Unavailable, "the inventory store is unavailable: %w", err)
 			f.host.Log("facts").Error("the files cannot be opened", "err", err)
 			return f.broken
 		}

@@ -59,7 +59,7 @@ func TestTimeLimit(t *testing.T) {
 			"SELECT count(*) FROM application a, application b, application c WHERE a.version || b.version < c.version COLLATE DEB",
 		} {
 			all.Go(func() {
-				if _, err := h.ask(f, query, ""); fleet.KindOf(err) != fleet.Invalid || !strings.Contains(err.Error(), "takes longer than 100ms") {
+				if _, err := h.ask(f, query, ""); fleet.KindOf(err) != fleet.Invalid || !strings.Contains(err.Error(), "timed out after 100ms") {
 					t.Errorf("%s: got %v, want the time limit", query, err)
 				}
 			})
@@ -97,11 +97,11 @@ func TestMemoryLimit(t *testing.T) {
 		for _, tt := range []struct{ query, want string }{
 			{"SELECT a.name, b.name, c.name FROM application a, application b, application c ORDER BY a.name || b.name || c.name", memory},
 			{"WITH RECURSIVE n(v) AS (SELECT zeroblob(1000000) UNION ALL SELECT v FROM n, application) SELECT count(*) FROM n", memory},
-			{"SELECT group_concat(a.name) FROM application a, application b", "more than 6 MiB"},
-			{"SELECT zeroblob(1e9)", "more than 6 MiB"},
-			{wide("zeroblob(5000000)"), "more than 6 MiB"},
-			{doubling + " SELECT * FROM t9", "more than 6 MiB"},
-			{"SELECT printf('%.*c', 6000000, char(1))", "more than 6 MiB"},
+			{"SELECT group_concat(a.name) FROM application a, application b", "larger than 6 MiB"},
+			{"SELECT zeroblob(1e9)", "larger than 6 MiB"},
+			{wide("zeroblob(5000000)"), "larger than 6 MiB"},
+			{doubling + " SELECT * FROM t9", "larger than 6 MiB"},
+			{"SELECT printf('%.*c', 6000000, char(1))", "larger than 6 MiB"},
 			{"SELECT json_set('{}', '$' || replace(printf('%.*c', 50000, 'x'), 'x', '.a'), 1)", "nested too deeply"},
 			{"SELECT " + strings.Repeat("[", 60_000), "unrecognized token"},
 		} {

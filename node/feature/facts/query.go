@@ -54,7 +54,7 @@ func (f *Facts) Query(ctx context.Context, q Question) (*fleet.QueryInventoryRes
 		return nil, fleet.Errorf(fleet.Invalid, "MaxRows %d is not between 1 and %d", q.MaxRows, maxRows)
 	}
 	if len(q.Query) > queryText || strings.ContainsRune(q.Query, 0) {
-		return nil, fleet.Errorf(fleet.Invalid, "a query is text of at most %d bytes", queryText)
+		return nil, fleet.Errorf(fleet.Invalid, "a query must be text of at most %d bytes", queryText)
 	}
 	at, err := parseDay(q.At, dayOf(f.host.Stamp()))
 	if err != nil {
@@ -64,7 +64,7 @@ func (f *Facts) Query(ctx context.Context, q Question) (*fleet.QueryInventoryRes
 	case f.places <- struct{}{}:
 		defer func() { <-f.places }()
 	case <-ctx.Done():
-		return nil, fleet.Errorf(fleet.Unavailable, "too many queries at once").WithHint("try again in a minute")
+		return nil, fleet.Errorf(fleet.Unavailable, "too many concurrent queries").WithHint("try again in a minute")
 	}
 	var tables []*table
 	if err := f.use(ctx, func() error {
@@ -91,11 +91,11 @@ func parseDay(text string, today day) (*day, error) {
 	}
 	t, err := time.Parse(time.DateOnly, text)
 	if err != nil {
-		return nil, fleet.Errorf(fleet.Invalid, "the day %.40q is not of the form 2026-11-30", text)
+		return nil, fleet.Errorf(fleet.Invalid, "invalid date %.40q: expected YYYY-MM-DD", text)
 	}
 	d := dayOf(t)
 	if d > today {
-		return nil, fleet.Errorf(fleet.Invalid, "%s is not over yet", text)
+		return nil, fleet.Errorf(fleet.Invalid, "%s is in the future", text)
 	}
 	if d == today {
 		return nil, nil
@@ -104,8 +104,8 @@ func parseDay(text string, today day) (*day, error) {
 }
 
 func (f *Facts) answer(ctx context.Context, q Question, at *day, tables []*table) (result *fleet.QueryInventoryResult, err error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, f.queryTime, fleet.Errorf(fleet.Invalid, "the query takes longer than %s", f.queryTime).
-		WithHint("ask for less: a WHERE on name, or fewer tables"))
+	ctx, cancel := context.WithTimeoutCause(ctx, f.queryTime, fleet.Errorf(fleet.Invalid, "the query timed out after %s", f.queryTime).
+		WithHint("narrow the query: filter on name with WHERE, or use fewer tables"))
 	defer cancel()
 	db, err := openDatabase(sqlite3.WithMaxMemory(ctx, queryMemory), f.indexFile(), toRead)
 	if err != nil {
@@ -305,11 +305,11 @@ func (a *answering) run() (*fleet.QueryInventoryResult, error) {
 		return nil, explain(err)
 	}
 	if s == nil {
-		return nil, fleet.Errorf(fleet.Invalid, "the query is empty").WithHint(`as in: fleet query "SELECT node, version FROM application WHERE name = 'bash'"`)
+		return nil, fleet.Errorf(fleet.Invalid, "the query is empty").WithHint(`for example: fleet query "SELECT node, version FROM application WHERE name = 'bash'"`)
 	}
 	if next, _, err := a.db.Prepare(tail); next != nil || err != nil { // comments may follow
 		_, _ = s.Close(), next.Close() // they never ran
-		return nil, fleet.Errorf(fleet.Invalid, "there is more after the end of the query: %.60q", strings.TrimSpace(tail)).WithHint("ask one question at a time")
+		return nil, fleet.Errorf(fleet.Invalid, "unexpected text after the end of the query: %.60q", strings.TrimSpace(tail)).WithHint("run one statement at a time")
 	}
 	result, size := &fleet.QueryInventoryResult{Columns: []string{}, Rows: [][]any{}}, 0
 	for i := range s.ColumnCount() {
@@ -399,13 +399,13 @@ func explain(err error) error {
 	e := fleet.Errorf(fleet.Invalid, "query: %.1000s", text)
 	switch {
 	case errors.Is(err, sqlite3.AUTH):
-		return fleet.Errorf(fleet.Invalid, "a query can only read: SELECT").WithHint(`as in: fleet query "SELECT node, version FROM application WHERE name = 'bash'"`)
+		return fleet.Errorf(fleet.Invalid, "queries are read-only: only SELECT is allowed").WithHint(`for example: fleet query "SELECT node, version FROM application WHERE name = 'bash'"`)
 	case errors.Is(err, sqlite3.NOMEM):
-		return fleet.Errorf(fleet.Invalid, "the query needs more than %d MiB of memory", queryMemory>>20).WithHint("ask for less: a WHERE on name, or fewer tables")
+		return fleet.Errorf(fleet.Invalid, "the query needs more than %d MiB of memory", queryMemory>>20).WithHint("narrow the query: filter on name with WHERE, or use fewer tables")
 	case errors.Is(err, sqlite3.TOOBIG):
-		return fleet.Errorf(fleet.TooLarge, "one value or row of the answer has more than %d MiB", maxAnswer>>20).WithHint("ask for less of it")
+		return fleet.Errorf(fleet.TooLarge, "a value or row of the result is larger than %d MiB", maxAnswer>>20).WithHint("select less data")
 	case strings.Contains(text, "no such"):
-		return e.WithHint("see which tables and columns there are: fleet query --schema")
+		return e.WithHint("list the tables and columns with: fleet query --schema")
 	}
 	return e
 }

@@ -16,7 +16,7 @@ func TestCustomLimits(t *testing.T) {
 		}
 		for rows, want := range map[string]string{
 			sparse.String():             "line 51: more than 50 attributes",
-			strings.Repeat("[", 50_000): "line 1: it is nested deeper than 32",
+			strings.Repeat("[", 50_000): "line 1: nested more than 32 levels deep",
 		} {
 			if _, _, err := parseCustom([]byte(`{"TypeName": "Custom:A", "Content": [` + rows + "{}]}")); err == nil || err.Error() != want {
 				t.Errorf("got %v, want %s", err, want)

@@ -147,7 +147,7 @@ func (p *Puller) Pull(ctx context.Context, node fleet.NodeID, collect bool) (*Si
 			contents[fleet.Sum(b)] = b
 		}
 		if len(contents) == before && again.Digest == list.Digest {
-			return nil, fleet.Errorf(fleet.Invalid, "%s does not give what its list names", row.Name)
+			return nil, fleet.Errorf(fleet.Invalid, "%s did not send the data that its inventory report lists", row.Name)
 		}
 		list = again // it may have looked anew meanwhile
 	}

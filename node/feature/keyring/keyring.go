@@ -228,7 +228,7 @@ func (k *Keyring) made(ctx context.Context, why error) (*identity.SignedSecretKe
 		}
 		failures = append(failures, fmt.Errorf("%s: %w", voter, err))
 	}
-	return nil, fleet.Errorf(fleet.Unavailable, "no voter has the older secret keys: %w", errors.Join(failures...))
+	return nil, fleet.Errorf(fleet.Unavailable, "no voter provided the older secret keys: %w", errors.Join(failures...))
 }
 
 // collect adds the signatures of the voters that answer in time.

@@ -72,7 +72,7 @@ func next(r io.Reader) (n uint32, sealed []byte, err error) {
 		return 0, nil, err
 	}
 	if len(b) < 4 {
-		return 0, nil, fleet.Errorf(fleet.Corrupt, "a piece of the recording has no number")
+		return 0, nil, fleet.Errorf(fleet.Corrupt, "a chunk of the recording has no sequence number")
 	}
 	return binary.BigEndian.Uint32(b), b[4:], nil
 }
@@ -95,19 +95,19 @@ func (o *opened) Read(b []byte) (int, error) {
 			return 0, err
 		}
 		if n != o.n {
-			return 0, fleet.Errorf(fleet.Corrupt, "the recording has a gap: pieces %d to %d are on no voter that answers", o.n, n-1)
+			return 0, fleet.Errorf(fleet.Corrupt, "the recording has a gap: no reachable voter has chunks %d to %d", o.n, n-1)
 		}
 		o.n++
 		plain, err := age.Decrypt(bytes.NewReader(sealed), o.keys...)
 		if err != nil {
-			return 0, fmt.Errorf("open the recording: %w", err)
+			return 0, fmt.Errorf("decrypt the recording: %w", err)
 		}
 		z, err := gzip.NewReader(plain)
 		if err != nil {
-			return 0, fmt.Errorf("open the recording: %w", err)
+			return 0, fmt.Errorf("decompress the recording: %w", err)
 		}
 		if o.plain, err = io.ReadAll(io.LimitReader(z, maxPlain+1)); err != nil {
-			return 0, fmt.Errorf("open the recording: %w", err)
+			return 0, fmt.Errorf("decompress the recording: %w", err)
 		}
 	}
 	n := copy(b, o.plain)

@@ -167,7 +167,7 @@ func (c *channel) request(r *ssh.Request) bool {
 		c.agent = socket
 		return true
 	case "x11-req":
-		c.say("X11 is not forwarded: who is root on a host could read your keyboard and screen")
+		c.say("X11 forwarding is not supported: root on the host could read your keyboard and screen")
 	}
 	return false
 }

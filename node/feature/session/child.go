@@ -28,7 +28,7 @@ func Child(what string) error {
 	case childLogin:
 		return login.Serve()
 	}
-	return fmt.Errorf("%s %s: this is a part of a session's work and nothing to type", ChildCommand, what)
+	return fmt.Errorf("%s %s: this command is internal to sessions and cannot be run directly", ChildCommand, what)
 }
 
 func (s *session) shell() string { return cmp.Or(s.Account.Shell, "/bin/sh") }

@@ -150,7 +150,7 @@ func TestRefused(t *testing.T) {
 	if err != nil || string(out) != "C\n" {
 		t.Errorf("%q, %v", out, err)
 	}
-	for _, want := range []string{"agent forwarding is off", "X11 is not forwarded", "remote forwarding is off"} {
+	for _, want := range []string{"agent forwarding is off", "X11 forwarding is not supported", "remote forwarding is off"} {
 		if !strings.Contains(errs.String(), want) {
 			t.Errorf("the user reads %q, want %q", errs.String(), want)
 		}

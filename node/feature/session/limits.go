@@ -75,7 +75,7 @@ func (s *session) end() (end time.Time, before time.Duration, why error) {
 		end, before, why = whole, min(warning, s.Whole/4), endError{errors.New("the time limit is " + short(s.Whole)), TimeLimit}
 	}
 	if leave := s.leaves.Add(leaveIn); !s.leaves.IsZero() && (end.IsZero() || leave.Before(end)) {
-		end, before, why = leave, leaveIn, endError{errors.New("the agent of this host restarts"), AgentStopped}
+		end, before, why = leave, leaveIn, endError{errors.New("the agent on this host is restarting"), AgentStopped}
 	}
 	return end, before, why
 }

@@ -56,7 +56,7 @@ func OpenRecording(from io.Reader) (*Recording, error) {
 		return nil, err
 	}
 	if h.Version != 2 {
-		return nil, fmt.Errorf("recording: version %d is not known to this program", h.Version)
+		return nil, fmt.Errorf("recording: this release does not support version %d", h.Version)
 	}
 	r.Began, r.Title, r.Size = time.Unix(h.Timestamp, 0), h.Title, size{Columns: h.Width, Rows: h.Height}.String()
 	return r, nil
@@ -96,13 +96,13 @@ func (r *Recording) Next() (Event, error) {
 	if numbered {
 		n, err := strconv.Atoi(number)
 		if err != nil {
-			return e, fmt.Errorf("recording: line %d: channel %.20q", r.line, number)
+			return e, fmt.Errorf("recording: line %d: invalid channel %.20q", r.line, number)
 		}
 		e.Channel = n
 	}
 	switch e.Kind {
 	case "":
-		return e, fmt.Errorf("recording: line %d: %.20q is not known to this program", r.line, code)
+		return e, fmt.Errorf("recording: line %d: this release does not support event type %.20q", r.line, code)
 	case "stdin", "stdout", "stderr":
 		b, err := base64.StdEncoding.DecodeString(e.Text)
 		if err != nil {

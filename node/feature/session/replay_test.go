@@ -82,12 +82,12 @@ func TestDamagedRecording(t *testing.T) {
 	const head = `{"version":2,"width":80,"height":24}` + "\n"
 	for recording, want := range map[string]string{
 		"":                              "nothing was recorded",
-		`{"version":3}`:                 "version 3 is not known",
+		`{"version":3}`:                 "does not support version 3",
 		"<html>":                        "line 1: invalid character",
 		head + `[1,"o"`:                 "line 2: unexpected end",
-		head + `[1,"stdout.x","YQ=="]`:  `line 2: channel "x"`,
+		head + `[1,"stdout.x","YQ=="]`:  `line 2: invalid channel "x"`,
 		head + `[1,"stdout.1","%"]`:     "line 2: illegal base64",
-		head + `[1,"later","x"]`:        `line 2: "later" is not known`,
+		head + `[1,"later","x"]`:        `line 2: this release does not support event type "later"`,
 		head + strings.Repeat(" ", 3e6): "line 2: bufio.Scanner: token too long",
 		head + `["1","o","x"]`:          "line 2: json: cannot unmarshal string",
 	} {

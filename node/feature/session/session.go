@@ -266,7 +266,7 @@ func (s *session) accept(n ssh.NewChannel) {
 	select {
 	case s.places <- struct{}{}:
 	default:
-		_ = n.Reject(ssh.ResourceShortage, fmt.Sprintf("a session has at most %d channels at once", maxChannels))
+		_ = n.Reject(ssh.ResourceShortage, fmt.Sprintf("a session can have at most %d open channels", maxChannels))
 		return
 	}
 	serve := s.serveChannel
@@ -276,7 +276,7 @@ func (s *session) accept(n ssh.NewChannel) {
 		serve = s.serveForward
 	default:
 		<-s.places
-		_ = n.Reject(ssh.UnknownChannelType, fmt.Sprintf("a session of fleet has no %.64q", n.ChannelType()))
+		_ = n.Reject(ssh.UnknownChannelType, fmt.Sprintf("unsupported channel type %.64q", n.ChannelType()))
 		return
 	}
 	s.busy.Go(func() {

@@ -10,7 +10,7 @@ import (
 )
 
 func openTerminal(process.Account, size, string) (child, screen *os.File, err error) {
-	return nil, nil, errors.New("hosts with Windows have no terminals for sessions; use fleet run")
+	return nil, nil, errors.New("sessions on Windows hosts do not support terminals; use fleet run")
 }
 
 func resize(*os.File, size) error { return nil }

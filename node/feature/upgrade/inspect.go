@@ -29,24 +29,24 @@ func Inspect(path string) (p Program, err error) {
 	info, err := f.Stat()
 	switch {
 	case err != nil:
-		return p, fmt.Errorf("look at %s: %w", path, err)
+		return p, fmt.Errorf("inspect %s: %w", path, err)
 	case !info.Mode().IsRegular():
-		return p, fleet.Errorf(fleet.Invalid, "%s is no file", path)
+		return p, fleet.Errorf(fleet.Invalid, "%s is not a regular file", path)
 	case info.Size() == 0:
 		return p, fleet.Errorf(fleet.Invalid, "%s is empty", path)
 	case info.Size() > MaxSize:
-		return p, fleet.Errorf(fleet.TooLarge, "%s has %d bytes; a program has at most %d", path, info.Size(), MaxSize)
+		return p, fleet.Errorf(fleet.TooLarge, "%s is %d bytes; the limit for a binary is %d", path, info.Size(), MaxSize)
 	}
 	if p.Platform, err = platformOf(f); err != nil {
-		return p, fleet.Errorf(fleet.Invalid, "%s is no program that a host could run: %w", path, err)
+		return p, fleet.Errorf(fleet.Invalid, "%s is not a binary that hosts can run: %w", path, err)
 	}
 	build, err := buildinfo.Read(f)
 	if err != nil || build.Main.Path != modulePath {
 		what := "it was not built with Go"
 		if err == nil {
-			what = fmt.Sprintf("it is %.80q", build.Main.Path)
+			what = fmt.Sprintf("its module is %.80q", build.Main.Path)
 		}
-		return p, fleet.Errorf(fleet.Invalid, "%s is a program for %s, and not fleet: %s", path, p.Platform, what)
+		return p, fleet.Errorf(fleet.Invalid, "%s is a binary for %s, but not fleet: %s", path, p.Platform, what)
 	}
 	h := sha256.New()
 	if p.Size, err = io.Copy(h, io.NewSectionReader(f, 0, MaxSize+1)); err != nil {
@@ -60,7 +60,7 @@ func Inspect(path string) (p Program, err error) {
 func platformOf(f io.ReaderAt) (string, error) {
 	head := make([]byte, 4)
 	if _, err := f.ReadAt(head, 0); err != nil {
-		return "", errors.New("it is too short")
+		return "", errors.New("the file is too short")
 	}
 	var system, arch string
 	switch {
@@ -94,10 +94,10 @@ func platformOf(f io.ReaderAt) (string, error) {
 		}
 		system, arch = "darwin", map[macho.Cpu]string{macho.CpuAmd64: "amd64", macho.CpuArm64: "arm64"}[m.Cpu]
 	default:
-		return "", errors.New("it is neither ELF nor PE nor Mach-O")
+		return "", errors.New("not an ELF, PE or Mach-O file")
 	}
 	if arch == "" {
-		return "", errors.New("it is for a processor that fleet is not built for")
+		return "", errors.New("unsupported CPU architecture")
 	}
 	return system + "/" + arch, nil
 }

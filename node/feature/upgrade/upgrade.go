@@ -73,12 +73,12 @@ func ThisPlatform() string { return runtime.GOOS + "/" + runtime.GOARCH }
 func ParseProgram(s string) (Program, error) {
 	parts := strings.Split(s, " ")
 	if len(parts) != 3 {
-		return Program{}, fleet.Errorf(fleet.Invalid, "%.120q is not OS/ARCH, SHA-256 and size", s)
+		return Program{}, fleet.Errorf(fleet.Invalid, "invalid binary %.120q: expected OS/ARCH, SHA-256 and size", s)
 	}
 	p := Program{Platform: parts[0]}
 	system, arch, ok := strings.Cut(p.Platform, "/")
 	if !ok || !word(system) || !word(arch) {
-		return Program{}, fleet.Errorf(fleet.Invalid, "%.40q is no platform, such as linux/amd64", p.Platform)
+		return Program{}, fleet.Errorf(fleet.Invalid, "invalid platform %.40q: expected OS/ARCH, such as linux/amd64", p.Platform)
 	}
 	var err error
 	if p.Digest, err = fleet.ParseDigest(parts[1]); err != nil {
@@ -86,7 +86,7 @@ func ParseProgram(s string) (Program, error) {
 	}
 	p.Size, err = strconv.ParseInt(parts[2], 10, 64)
 	if err != nil || p.Size <= 0 || p.Size > MaxSize || parts[2] != strconv.FormatInt(p.Size, 10) {
-		return Program{}, fleet.Errorf(fleet.Invalid, "%.20q is no size of a program, from 1 to %d bytes", parts[2], MaxSize)
+		return Program{}, fleet.Errorf(fleet.Invalid, "invalid binary size %.20q: expected 1 to %d bytes", parts[2], MaxSize)
 	}
 	return p, nil
 }
@@ -168,7 +168,7 @@ func ParseOrder(values map[string][]string) (Order, error) {
 		return ""
 	}
 	if n := len(values["programs"]); n == 0 || n > maxOrdered {
-		return o, fleet.Errorf(fleet.Invalid, "%d programs: from 1 to %d", n, maxOrdered)
+		return o, fleet.Errorf(fleet.Invalid, "got %d binaries, expected 1 to %d", n, maxOrdered)
 	}
 	for _, s := range values["programs"] {
 		p, err := ParseProgram(s)
@@ -176,15 +176,15 @@ func ParseOrder(values map[string][]string) (Order, error) {
 			return o, err
 		}
 		if _, twice := o.For(p.Platform); twice {
-			return o, fleet.Errorf(fleet.Invalid, "two programs for %s", p.Platform)
+			return o, fleet.Errorf(fleet.Invalid, "more than one binary for %s", p.Platform)
 		}
 		o.Programs = append(o.Programs, p)
 	}
 	if o.Version = one("version"); len(o.Version) > maxVersion {
-		return o, fleet.Errorf(fleet.Invalid, "a version of %d characters: at most %d", len(o.Version), maxVersion)
+		return o, fleet.Errorf(fleet.Invalid, "the version is too long: %d characters, the limit is %d", len(o.Version), maxVersion)
 	}
 	if len(values["sources"]) > MaxSources {
-		return o, fleet.Errorf(fleet.Invalid, "%d sources: at most %d", len(values["sources"]), MaxSources)
+		return o, fleet.Errorf(fleet.Invalid, "too many sources: %d, the limit is %d", len(values["sources"]), MaxSources)
 	}
 	for _, s := range values["sources"] {
 		id, err := fleet.ParseNodeID(s)
@@ -194,7 +194,7 @@ func ParseOrder(values map[string][]string) (Order, error) {
 		o.Sources = append(o.Sources, id)
 	}
 	if len(values["signatures"]) > maxSigned {
-		return o, fleet.Errorf(fleet.Invalid, "%d signatures: at most %d", len(values["signatures"]), maxSigned)
+		return o, fleet.Errorf(fleet.Invalid, "too many signatures: %d, the limit is %d", len(values["signatures"]), maxSigned)
 	}
 	for _, s := range values["signatures"] {
 		o.Signatures = append(o.Signatures, []byte(s))

@@ -121,7 +121,7 @@ func (p Position) overLimit(format string, args ...any) error {
 // gives a Null without a position.
 func Parse(b []byte, o Options) (*Node, error) {
 	if len(b) > o.MaxSize {
-		return nil, fmt.Errorf("it has %d bytes, at most %d are allowed", len(b), o.MaxSize)
+		return nil, fmt.Errorf("too large: %d bytes, the limit is %d", len(b), o.MaxSize)
 	}
 	text, err := savedtext.Decode(b)
 	if err != nil {
@@ -173,9 +173,9 @@ func (b *budget) take(at Position, depth int) error {
 	b.used++
 	switch {
 	case depth > MaxDepth:
-		return at.overLimit("it is nested deeper than %d", MaxDepth)
+		return at.overLimit("nested more than %d levels deep", MaxDepth)
 	case b.used > b.max:
-		return at.overLimit("it has more than %d values", b.max)
+		return at.overLimit("more than %d values", b.max)
 	}
 	return nil
 }

@@ -92,15 +92,15 @@ func TestParse(t *testing.T) {
 		{"```yaml\na: 1\n```\n", Options{}, "line 1: remove the Markdown fence"},
 		{"\n// note\n{\n\"a\": 1}", Options{}, "line 2: JSON and YAML have no // comments"},
 		{"a:\n\tb: 1\n", Options{}, "line 2 begins with a tab"},
-		{"a: 1\nb: 2\na: 3\n", Options{}, `line 3: key "a" occurs twice`},
-		{"{\"a\": 1,\n\"a\": 2}", Options{}, `line 2: key "a" occurs twice`},
-		{"{\"a\": 1,\n\"b\": [2,\n", Options{}, "line 3: invalid JSON or YAML: it is cut off"},
-		{"{}\n{}", Options{Format: JSON}, "line 2: JSON: something follows"},
+		{"a: 1\nb: 2\na: 3\n", Options{}, `line 3: duplicate key "a"`},
+		{"{\"a\": 1,\n\"a\": 2}", Options{}, `line 2: duplicate key "a"`},
+		{"{\"a\": 1,\n\"b\": [2,\n", Options{}, "line 3: invalid JSON or YAML: unexpected end of input"},
+		{"{}\n{}", Options{Format: JSON}, "line 2: JSON: unexpected text after the end"},
 		{"a: 1\nb: 'x\n", Options{}, "line 2: YAML: could not find end character"},
 		{"a:\n    b: 1\n  c: 2\n", Options{}, "line 3: YAML: unexpected key"},
 		{"a: &a [*a]\n", Options{}, `line 1: the anchor "a" is not defined`},
 		{"a: !Ref b\n", Options{}, `line 1: tags such as "!Ref"`},
-		{"- 1\n- 2\n- 3\n", Options{MaxValues: 3}, "line 3: it has more than 3 values"},
+		{"- 1\n- 2\n- 3\n", Options{MaxValues: 3}, "line 3: more than 3 values"},
 	} {
 		if got := outcome(tt.text, tt.o); !strings.HasPrefix(got, tt.want) {
 			t.Errorf("%q with %+v:\ngot  %s\nwant %s", tt.text, tt.o, got, tt.want)
@@ -118,20 +118,20 @@ func laughs(levels int) string {
 
 func TestLimits(t *testing.T) {
 	memcap.Run(t, func(t *testing.T) {
-		if got := outcome(strings.Repeat(" ", testSize+1), Options{}); !strings.HasPrefix(got, "it has 67108865 bytes") {
+		if got := outcome(strings.Repeat(" ", testSize+1), Options{}); !strings.HasPrefix(got, "too large: 67108865 bytes") {
 			t.Errorf("size: got %.200s", got)
 		}
 		long := strings.Repeat("x", 100_000)
 		for name, tt := range map[string]struct{ text, want string }{
-			"aliases":           {laughs(9), "line 6: its aliases expand to more than 100000 values"},
-			"aliases of a text": {"a: &a " + long + "\nb: [" + strings.Repeat("*a, ", 1000) + "]", "line 2: its aliases and nested keys expand"},
-			"a long key":        {long + ": [" + strings.Repeat("1, ", 1000) + "]", "line 1: its aliases and nested keys expand"},
-			"deep by aliases":   {"- &a x\n" + strings.Repeat("- &a [*a]\n", 40), "line 17: it is nested deeper than 32"},
-			"deep JSON":         {strings.Repeat("[", 50_000) + strings.Repeat("]", 50_000), "line 1: it is nested deeper than 32"},
-			"deep brackets":     {"a: " + strings.Repeat("[", 50_000), "line 1: it is nested deeper than 32"},
-			"deep lists":        {strings.Repeat("- ", 50_000), "line 1: it is nested deeper than 32"},
+			"aliases":           {laughs(9), "line 6: aliases expand to more than 100000 values"},
+			"aliases of a text": {"a: &a " + long + "\nb: [" + strings.Repeat("*a, ", 1000) + "]", "line 2: aliases and nested keys expand"},
+			"a long key":        {long + ": [" + strings.Repeat("1, ", 1000) + "]", "line 1: aliases and nested keys expand"},
+			"deep by aliases":   {"- &a x\n" + strings.Repeat("- &a [*a]\n", 40), "line 17: nested more than 32 levels deep"},
+			"deep JSON":         {strings.Repeat("[", 50_000) + strings.Repeat("]", 50_000), "line 1: nested more than 32 levels deep"},
+			"deep brackets":     {"a: " + strings.Repeat("[", 50_000), "line 1: nested more than 32 levels deep"},
+			"deep lists":        {strings.Repeat("- ", 50_000), "line 1: nested more than 32 levels deep"},
 			"one long entry":    {"a: 1\nb: " + strings.Repeat("[", 8<<20), "line 2: YAML: one entry is longer than 1 MiB"},
-			"JSON values":       {"[" + strings.Repeat("1,", 4<<20) + "1]", "line 1: it has more than 1000000 values"},
+			"JSON values":       {"[" + strings.Repeat("1,", 4<<20) + "1]", "line 1: more than 1000000 values"},
 			"blank lines":       {"a: |\n " + long + strings.Repeat("\n", 100_000) + "b: 1", "line 186: YAML: too many consecutive blank lines"},
 			"tabs":              {`a: "` + strings.Repeat("x\t", 400_000) + `"`, "line 1: YAML: too many tabs"},
 			"angle brackets":    {"a: " + strings.Repeat("<", 800_000), "line 1: YAML: too many tabs or <"},

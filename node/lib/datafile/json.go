@@ -34,7 +34,7 @@ func (p *jsonParser) root() (*Node, error) {
 	}
 	at := p.position()
 	if _, err := p.dec.Token(); !errors.Is(err, io.EOF) {
-		return nil, at.Errorf("JSON: something follows the end of the document")
+		return nil, at.Errorf("JSON: unexpected text after the end of the document")
 	}
 	return root, nil
 }
@@ -54,7 +54,7 @@ func (p *jsonParser) token() (json.Token, Position, error) {
 	t, err := p.dec.Token()
 	switch {
 	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF):
-		err = at.Errorf("JSON: it is cut off")
+		err = at.Errorf("JSON: unexpected end of input")
 	case err != nil:
 		err = at.Errorf("JSON: %v", err)
 	}
@@ -105,7 +105,7 @@ func (p *jsonParser) entry(n *Node, depth int) error {
 	}
 	key, ok := t.(string)
 	if !ok {
-		return at.Errorf("JSON: a key is not text")
+		return at.Errorf("JSON: a key must be a string")
 	}
 	value, err := p.value(depth)
 	n.Pairs = append(n.Pairs, Pair{at, key, String, value})

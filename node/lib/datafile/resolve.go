@@ -20,14 +20,14 @@ func (r *resolver) resolve(n *Node, depth, path int) (*Node, error) {
 	if r.via != nil {
 		at = r.via.Position
 		if r.aliased++; r.aliased > maxAliased {
-			return nil, at.overLimit("its aliases expand to more than %d values", maxAliased)
+			return nil, at.overLimit("aliases expand to more than %d values", maxAliased)
 		}
 	}
 	if err := r.take(at, depth); err != nil {
 		return nil, err
 	}
 	if r.bytes -= path + len(n.Text); r.bytes < 0 {
-		return nil, at.overLimit("its aliases and nested keys expand to more than %d MiB", maxGrowth>>20)
+		return nil, at.overLimit("aliases and nested keys expand to more than %d MiB", maxGrowth>>20)
 	}
 	switch n.Kind {
 	case anchor:
@@ -76,7 +76,7 @@ func (r *resolver) resolveMap(n *Node, depth, path int) (*Node, error) {
 	var merged []*Node
 	for _, p := range pairs {
 		if seen[p.Key] && !r.Repeats {
-			return nil, p.Errorf("key %.64q occurs twice", p.Key)
+			return nil, p.Errorf("duplicate key %.64q", p.Key)
 		}
 		seen[p.Key] = true
 		var err error

@@ -128,7 +128,7 @@ func lineOffset(text []byte, line int) (offset int) {
 func tokenize(text string) (all token.Tokens, err error) {
 	defer func() {
 		if recover() != nil {
-			all, err = nil, Position{1, 1}.Errorf("YAML: it cannot be read")
+			all, err = nil, Position{1, 1}.Errorf("YAML: invalid syntax")
 		}
 	}()
 	var s scanner.Scanner
@@ -143,7 +143,7 @@ func tokenize(text string) (all token.Tokens, err error) {
 		case errors.As(err, &invalid):
 			return all, positionOf(invalid.Token).Errorf("YAML: %.200s", invalid.Token.Error)
 		case err != nil:
-			return all, Position{1, 1}.Errorf("YAML: it cannot be read")
+			return all, Position{1, 1}.Errorf("YAML: invalid syntax")
 		}
 	}
 }

@@ -89,7 +89,7 @@ func (z *symbolizer) add(t *token.Token) error {
 	case !known && marks[t.Type] == 0:
 		return at.Errorf("YAML: %.20q is not accepted here", t.Value)
 	case len(z.symbols) > 2*z.MaxValues+window:
-		return at.overLimit("it has more than %d values", z.MaxValues)
+		return at.overLimit("more than %d values", z.MaxValues)
 	}
 	s := symbol{Position: at, text: t.Value, kind: kind, mark: marks[t.Type]}
 	if tagged {

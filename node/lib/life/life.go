@@ -16,7 +16,7 @@ import (
 
 // ErrStopped is the reason of an ordered stop. Whoever is still served hears it, and
 // asks another host.
-var ErrStopped = fleet.Errorf(fleet.Unavailable, "this host is being stopped")
+var ErrStopped = fleet.Errorf(fleet.Unavailable, "this host is stopping")
 
 // Life begins with New.
 type Life struct {

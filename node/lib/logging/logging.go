@@ -91,8 +91,8 @@ func (l *Levels) Set(component string, level slog.Level, d time.Duration) error 
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if component != "" && !l.known[component] {
-		return fleet.Errorf(fleet.NotFound, "there is no component %.60q", component).
-			WithHint("one of %s; without --component it is all of them", strings.Join(slices.Sorted(maps.Keys(l.known)), ", "))
+		return fleet.Errorf(fleet.NotFound, "component %.60q not found", component).
+			WithHint("use one of %s, or omit --component for all components", strings.Join(slices.Sorted(maps.Keys(l.known)), ", "))
 	}
 	if component == "" {
 		for name := range l.one {

@@ -36,7 +36,7 @@ func MakePassable(path string) error {
 			err = os.Chmod(dir, info.Mode().Perm()|0o111)
 		}
 		if err != nil {
-			return fmt.Errorf("let others pass through: %w", err)
+			return fmt.Errorf("make the directory traversable: %w", err)
 		}
 	}
 	return nil

@@ -94,7 +94,7 @@ func Usurped(path string) (why string, err error) {
 func others(sd *windows.SECURITY_DESCRIPTOR, rights windows.ACCESS_MASK) (why string, err error) {
 	dacl, _, err := sd.DACL()
 	if errors.Is(err, windows.ERROR_OBJECT_NOT_FOUND) || err == nil && dacl == nil {
-		return "it has no access list: everybody may do everything", nil
+		return "it has no access list, so everyone has full access", nil
 	}
 	if err != nil {
 		return "", fmt.Errorf("access list: %w", err)
@@ -108,11 +108,11 @@ func others(sd *windows.SECURITY_DESCRIPTOR, rights windows.ACCESS_MASK) (why st
 		case ace.Header.AceType == windows.ACCESS_DENIED_ACE_TYPE, ace.Header.AceFlags&windows.INHERIT_ONLY_ACE != 0, ace.Mask&rights == 0:
 			continue
 		case ace.Header.AceType != windows.ACCESS_ALLOWED_ACE_TYPE:
-			return "its access list has entries of a kind that is not understood", nil
+			return "its access list has entries of an unsupported type", nil
 		}
 		sid := (*windows.SID)(unsafe.Pointer(&ace.SidStart))
 		if ok, err := trusted(sid); err != nil || !ok {
-			return "its access list lets in " + name(sid), err
+			return "its access list grants access to " + name(sid), err
 		}
 	}
 	return "", nil

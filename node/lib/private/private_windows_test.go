@@ -55,11 +55,11 @@ func TestRestrict(t *testing.T) {
 		t.Fatal(err)
 	}
 	setList(t, file, "D:P(A;;FA;;;"+user.String()+")(A;;FR;;;WD)")
-	if why := loose(t, file); !strings.Contains(why, "lets in") {
+	if why := loose(t, file); !strings.Contains(why, "grants access to") {
 		t.Errorf("a file that everyone may read is called private: %q", why)
 	}
 	setList(t, dir, "D:P(A;OICI;FA;;;"+user.String()+")(A;OICI;FA;;;WD)")
-	if why, err := Usurped(dir); err != nil || !strings.Contains(why, "lets in") {
+	if why, err := Usurped(dir); err != nil || !strings.Contains(why, "grants access to") {
 		t.Errorf("a directory that everyone may change: %q, %v", why, err)
 	}
 	for _, path := range []string{dir, file} {

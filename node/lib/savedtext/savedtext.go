@@ -53,7 +53,7 @@ func UTF8(b []byte) ([]byte, error) {
 		return b, nil
 	}
 	if len(b)%2 != 0 {
-		return nil, errors.New("it is UTF-16 text that is cut off in the middle of a character")
+		return nil, errors.New("the UTF-16 text is truncated in the middle of a character")
 	}
 	units := make([]uint16, len(b)/2)
 	for i := range units {

@@ -23,7 +23,7 @@ func TestDecode(t *testing.T) {
 	}
 	for name, tt := range map[string]struct{ saved, want string }{
 		"a code page":   {"eins\nna\xEFve\n", "line 2 is not UTF-8 text (byte 0xef)"},
-		"half a UTF-16": {"\xFF\xFEn\x00a", "cut off"},
+		"half a UTF-16": {"\xFF\xFEn\x00a", "truncated"},
 	} {
 		if got, err := Decode([]byte(tt.saved)); err == nil || !strings.Contains(err.Error(), tt.want) {
 			t.Errorf("%s: %q, %v; want an error with %q", name, got, err, tt.want)

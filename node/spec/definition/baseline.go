@@ -90,11 +90,11 @@ func checkBaseline(name string, content []byte, _ map[string]string) error {
 // CheckBaselineName accepts the name of a baseline of one's own.
 func CheckBaselineName(name string) error {
 	if !baselineName().MatchString(name) {
-		return fleet.CodeErrorf(fleet.Invalid, "ValidationException", "the name %.140q of a baseline is not 3 to 128 letters, digits and _.-", name)
+		return fleet.CodeErrorf(fleet.Invalid, "ValidationException", "invalid baseline name %.140q: expected 3 to 128 letters, digits and _.-", name)
 	}
 	if BuiltIn(name) {
-		return fleet.CodeErrorf(fleet.Invalid, "ValidationException", "%s: names that begin with AWS- or Fleet- are those of built-in baselines", name).
-			WithHint("give yours another name: --name NAME")
+		return fleet.CodeErrorf(fleet.Invalid, "ValidationException", "%s: names that begin with AWS- or Fleet- are reserved for built-in baselines", name).
+			WithHint("choose another name with --name NAME")
 	}
 	return nil
 }
@@ -106,7 +106,7 @@ func ParseBaseline(content []byte) (*Baseline, error) {
 		return nil, fleet.CodeErrorf(fleet.Invalid, "ValidationException", "baseline: %w", err)
 	}
 	r := &baselineReader{}
-	b := r.baseline(r.table("it", tree))
+	b := r.baseline(r.table("the content", tree))
 	if len(r.problems) > 0 {
 		return nil, fleet.CodeErrorf(fleet.Invalid, "ValidationException", "baseline: %w", datafile.ExplainSpace(content, errors.New(strings.Join(r.problems, "; "))))
 	}
@@ -149,7 +149,7 @@ func take(m map[string]any, key string) any {
 // rest names the keys that nobody has taken.
 func (r *baselineReader) rest(where string, m map[string]any, known string) {
 	for _, k := range slices.Sorted(maps.Keys(m)) {
-		r.wrong("%s%.64q is not a key here: there are %s", where, k, known)
+		r.wrong("%sunknown key %.64q: valid keys are %s", where, k, known)
 	}
 }
 
@@ -163,18 +163,18 @@ func (r *baselineReader) texts(what string, v any, most int) []string {
 	for _, v := range list {
 		switch v.(type) {
 		case nil, map[string]any, []any:
-			r.wrong("%s must be texts", what)
+			r.wrong("%s must be a list of strings", what)
 			return nil
 		}
 		text := strings.TrimSpace(fmt.Sprint(v))
 		if _, err := path.Match(text, ""); err != nil || text == "" || len(text) > 256 {
-			r.wrong("%s: %.64q is no name or pattern", what, text)
+			r.wrong("%s: invalid name or pattern %.64q", what, text)
 			continue
 		}
 		all = append(all, text)
 	}
 	if len(all) > most {
-		r.wrong("%s: %d are over the limit of %d", what, len(all), most)
+		r.wrong("%s: too many values: %d, the limit is %d", what, len(all), most)
 	}
 	return all
 }
@@ -193,7 +193,7 @@ func (r *baselineReader) word(what string, v any, allowed []string) string {
 	}
 	word := strings.ToUpper(strings.NewReplacer(" ", "_", "-", "_").Replace(strings.TrimSpace(fmt.Sprint(v))))
 	if !slices.Contains(allowed, word) {
-		r.wrong("%s %.40q is none of %s", what, word, strings.Join(allowed, ", "))
+		r.wrong("%s %.40q is invalid: expected one of %s", what, word, strings.Join(allowed, ", "))
 	}
 	return word
 }
@@ -209,13 +209,13 @@ func (r *baselineReader) baseline(m map[string]any) *Baseline {
 		Block:           r.word("RejectedPatchesAction", take(m, "rejectedpatchesaction"), []string{"ALLOW_AS_DEPENDENCY", "BLOCK"}) == "BLOCK",
 	}
 	if b.OperatingSystem == "" {
-		r.wrong("OperatingSystem is missing: one of %s", strings.Join(patchSystems, ", "))
+		r.wrong("OperatingSystem is required: expected one of %s", strings.Join(patchSystems, ", "))
 	}
 	if text := take(m, "description"); text != nil {
 		b.Description = fmt.Sprint(text)
 	}
 	if list, _ := take(m, "sources").([]any); len(list) > 0 { //nolint:errcheck // absent is none
-		r.wrong("Sources: hosts have their patches from the repositories that they are set up with")
+		r.wrong("Sources is not supported: hosts get patches from their configured repositories")
 	}
 	b.Global = r.filters("GlobalFilters", take(m, "globalfilters"))
 	rules := take(m, "approvalrules")
@@ -229,7 +229,7 @@ func (r *baselineReader) baseline(m map[string]any) *Baseline {
 		r.wrong("ApprovalRules must be a list of rules")
 	}
 	if len(list) > maxRules {
-		r.wrong("%d rules are over the limit of %d", len(list), maxRules)
+		r.wrong("too many rules: %d, the limit is %d", len(list), maxRules)
 	}
 	for i, v := range list {
 		b.Rules = append(b.Rules, r.rule(fmt.Sprintf("rule %d: ", i+1), v))
@@ -242,7 +242,7 @@ func (r *baselineReader) baseline(m map[string]any) *Baseline {
 }
 
 func (r *baselineReader) rule(where string, v any) Rule {
-	m := r.table(where+"it", v)
+	m := r.table(where+"the rule", v)
 	rule := Rule{
 		Level:       r.word(where+"ComplianceLevel", take(m, "compliancelevel"), Levels),
 		NonSecurity: r.yes(where+"EnableNonSecurity", take(m, "enablenonsecurity")),
@@ -252,16 +252,16 @@ func (r *baselineReader) rule(where string, v any) Rule {
 	if days != nil {
 		n, err := fmt.Sscan(fmt.Sprint(days), &rule.AfterDays)
 		if n != 1 || err != nil || rule.AfterDays < 0 || rule.AfterDays > maxDays {
-			r.wrong("%sApproveAfterDays %.20v is no number from 0 to %d", where, days, maxDays)
+			r.wrong("%sinvalid ApproveAfterDays %.20v: expected a number from 0 to %d", where, days, maxDays)
 		}
 	}
 	if until != nil {
 		day, err := time.Parse(time.DateOnly, fmt.Sprint(until))
 		if err != nil {
-			r.wrong("%sApproveUntilDate %.20v is no date such as 2026-07-01", where, until)
+			r.wrong("%sinvalid ApproveUntilDate %.20v: expected a date such as 2026-07-01", where, until)
 		}
 		if rule.Until = day.AddDate(0, 0, 1); days != nil {
-			r.wrong("%sApproveAfterDays and ApproveUntilDate exclude each other", where)
+			r.wrong("%sApproveAfterDays and ApproveUntilDate are mutually exclusive", where)
 		}
 	}
 	for _, key := range filterKeys {
@@ -281,7 +281,7 @@ func (r *baselineReader) filters(where string, v any) (all []Filter) {
 		r.wrong("%s has no PatchFilters", where)
 	}
 	if len(list) > maxFilters {
-		r.wrong("%s: %d filters are over the limit of %d", where, len(list), maxFilters)
+		r.wrong("%s: too many filters: %d, the limit is %d", where, len(list), maxFilters)
 	}
 	for _, v := range list {
 		m := r.table(where, v)

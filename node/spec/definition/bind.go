@@ -96,14 +96,14 @@ type claims map[string]string
 func (c claims) add(name string, b *Baseline) error {
 	var sets []string
 	for _, group := range b.PatchGroups {
-		sets = append(sets, "the patch group "+group+" of "+b.OperatingSystem)
+		sets = append(sets, "patch group "+group+" on "+b.OperatingSystem)
 	}
 	if b.Default {
-		sets = append(sets, "all others of "+b.OperatingSystem)
+		sets = append(sets, "all other hosts on "+b.OperatingSystem)
 	}
 	for _, set := range sets {
 		if other := c[set]; other != "" && other != name {
-			return fleet.Errorf(fleet.Invalid, "the baselines %s and %s are both for %s", other, name, set).
+			return fleet.Errorf(fleet.Invalid, "baselines %s and %s both apply to %s", other, name, set).
 				WithHint("remove it from one of them: fleet baseline show %s --content", name)
 		}
 		c[set] = name

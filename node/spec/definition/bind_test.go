@@ -63,7 +63,7 @@ func TestCheckBaselines(t *testing.T) {
 		"left the group":       {[]string{other}, []string{carry("a:1", "web1")}, "out of date"},
 		"--baseline":           {[]string{group}, []string{carry("a:2")}, ""},
 		"marked as explicit":   {[]string{group}, []string{carry("a:2", "web1"), ExplicitBaselines}, ""},
-		"two claim the group":  {[]string{group, group}, nil, "a and b are both for the patch group web of DEBIAN"},
+		"two claim the group":  {[]string{group, group}, nil, "a and b both apply to patch group web on DEBIAN"},
 		"own list, none saved": {nil, []string{carry("mine", "web1")}, ""},
 	} {
 		err := CheckBaselines(c.entries, storedBaselines(c.stored...), map[fleet.NodeID]string{"web1": "web"})

@@ -39,7 +39,7 @@ func find(same func(Type) bool) (Type, error) {
 	if i := slices.IndexFunc(Types, same); i >= 0 {
 		return Types[i], nil
 	}
-	return Type{}, fleet.Errorf(fleet.NotFound, "there is no such type of definitions in this release")
+	return Type{}, fleet.Errorf(fleet.NotFound, "this release does not support this definition type")
 }
 
 // ByName finds a type by its name.

@@ -23,11 +23,11 @@ func checkDocument(name string, content []byte, _ map[string]string) error {
 // begin with AWS- or Fleet- are of the built-in ones, in any letter case.
 func CheckDocumentName(name string) error {
 	if !documentName().MatchString(name) {
-		return fleet.CodeErrorf(fleet.Invalid, "ValidationException", "the name %.140q of a document is not 3 to 128 letters, digits and _.-", name)
+		return fleet.CodeErrorf(fleet.Invalid, "ValidationException", "invalid document name %.140q: expected 3 to 128 letters, digits and _.-", name)
 	}
 	if BuiltIn(name) {
-		return fleet.CodeErrorf(fleet.Invalid, "ValidationException", "%s: names that begin with AWS- or Fleet- are those of built-in documents", name).
-			WithHint("give yours another name: --name NAME")
+		return fleet.CodeErrorf(fleet.Invalid, "ValidationException", "%s: names that begin with AWS- or Fleet- are reserved for built-in documents", name).
+			WithHint("choose another name with --name NAME")
 	}
 	return nil
 }

@@ -19,7 +19,7 @@ var accountName = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompi
 func ParseGrant(content []byte) (*fleet.ReadGrant, error) {
 	g := new(fleet.ReadGrant)
 	if err := wire.StrictJSON(content, g); err != nil {
-		return nil, fleet.Errorf(fleet.Invalid, "the grant cannot be read: %v", err)
+		return nil, fleet.Errorf(fleet.Invalid, "invalid grant: %v", err)
 	}
 	return g, nil
 }
@@ -35,21 +35,21 @@ func checkGrant(name string, content []byte, attributes map[string]string) error
 	case name[0] != '/' && strings.Contains(name, "/"):
 		return wrong("a path must begin with /")
 	case len(attributes) > 0:
-		return wrong("it has no attributes")
+		return wrong("attributes are not allowed")
 	case len(g.Readers) == 0 || len(g.Readers) > maxReaders:
-		return wrong("%d readers are not between 1 and %d", len(g.Readers), maxReaders)
+		return wrong("got %d readers, expected 1 to %d", len(g.Readers), maxReaders)
 	case !bytes.Equal(content, g.Encode()):
-		return wrong("it is not written as fleet writes it")
+		return wrong("the content is not in canonical form")
 	}
 	for _, r := range g.Readers {
 		for _, user := range r.Users {
 			if !accountName().MatchString(user) {
-				return wrong("%.80q is no account", user)
+				return wrong("invalid account name %.80q", user)
 			}
 		}
 		for key := range r.Labels {
 			if key == "" || len(key) > 128 {
-				return wrong("%.80q is no label", key)
+				return wrong("invalid label key %.80q", key)
 			}
 		}
 	}

@@ -61,21 +61,21 @@ func checkParameter(name string, value []byte, attributes map[string]string) err
 	typ := attributes[ParameterType]
 	switch {
 	case strings.HasPrefix(first, "aws") || strings.HasPrefix(first, "ssm"):
-		return wrong("names that begin with aws or ssm are not for parameters")
+		return wrong("names that begin with aws or ssm are reserved")
 	case strings.Count(strings.TrimPrefix(name, "/"), "/") >= maxLevels:
-		return wrong("a name has at most %d parts", maxLevels)
+		return wrong("a name can have at most %d levels", maxLevels)
 	case strings.Contains(name, "/") && name[0] != '/':
-		return wrong("a path begins with /").WithHint("/%s", name)
+		return wrong("a path must begin with /").WithHint("/%s", name)
 	case typ == TypeSecureString && !(bytes.HasPrefix(value, []byte(sealed)) && secretKeyNumber.MatchString(attributes[ParameterKey])):
-		return wrong("its type is %s, and the value is not sealed", typ).WithHint("fleet param put %s --secret seals it", name)
+		return wrong("the type is %s, but the value is not encrypted", typ).WithHint("encrypt it with: fleet param put %s --secret", name)
 	case typ == TypeSecureString:
 		return nil
 	case typ != "" && typ != TypeString && typ != TypeStringList:
-		return wrong("the type %.40q is not %s, %s or %s", typ, TypeString, TypeStringList, TypeSecureString)
+		return wrong("invalid type %.40q: expected %s, %s or %s", typ, TypeString, TypeStringList, TypeSecureString)
 	case len(value) == 0:
 		return wrong("the value is empty")
 	case !utf8.Valid(value) || slices.Contains(value, 0):
-		return wrong("the value is not UTF-8 text without NUL").WithHint("encode binary data first, for example with base64")
+		return wrong("the value must be UTF-8 text without NUL bytes").WithHint("encode binary data first, for example with base64")
 	}
 	pattern := attributes[ParameterPattern]
 	allowed, err := regexp.Compile(pattern)

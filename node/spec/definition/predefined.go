@@ -55,7 +55,7 @@ func PredefinedBaseline(name string) ([]byte, bool) {
 func DefaultBaseline(system string) (name string, b *Baseline, err error) {
 	p, ok := predefined[system]
 	if !ok {
-		return "", nil, fleet.Errorf(fleet.NotFound, "there is no patch baseline for %s", system)
+		return "", nil, fleet.Errorf(fleet.NotFound, "no predefined patch baseline for %s", system)
 	}
 	content, _ := PredefinedBaseline(p.name)
 	b, err = ParseBaseline(content)

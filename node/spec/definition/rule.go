@@ -38,7 +38,7 @@ var (
 func ParseRule(content []byte) (ComplianceRule, error) {
 	r := ComplianceRule{Severity: "UNSPECIFIED", Query: string(content)}
 	if !utf8.Valid(content) || bytes.ContainsRune(content, 0) {
-		return r, fleet.Errorf(fleet.Invalid, "a rule is text in UTF-8")
+		return r, fleet.Errorf(fleet.Invalid, "a rule must be UTF-8 text")
 	}
 	asks := false
 	for line := range strings.Lines(r.Query) {
@@ -51,19 +51,19 @@ func ParseRule(content []byte) (ComplianceRule, error) {
 			r.Title = m[2]
 		default:
 			if r.Severity = strings.ToUpper(m[2]); !slices.Contains(Severities, r.Severity) {
-				return r, fleet.Errorf(fleet.Invalid, "the severity %.40q is none of %s", m[2], strings.ToLower(strings.Join(Severities, ", ")))
+				return r, fleet.Errorf(fleet.Invalid, "invalid severity %.40q: expected one of %s", m[2], strings.ToLower(strings.Join(Severities, ", ")))
 			}
 		}
 	}
 	if !asks {
-		return r, fleet.Errorf(fleet.Invalid, "the rule asks nothing").WithHint("write a query that finds the hosts that do not comply: SELECT node FROM ...")
+		return r, fleet.Errorf(fleet.Invalid, "the rule has no query").WithHint("write a query that returns the non-compliant hosts: SELECT node FROM ...")
 	}
 	return r, nil
 }
 
 func checkRule(name string, content []byte, _ map[string]string) error {
 	if !ruleName().MatchString(name) {
-		return fleet.Errorf(fleet.Invalid, "the name %.140q of a rule is not of letters, digits and _.-", name)
+		return fleet.Errorf(fleet.Invalid, "invalid rule name %.140q: expected letters, digits and _.-", name)
 	}
 	_, err := ParseRule(content)
 	return err

@@ -73,17 +73,17 @@ func TestExpandRefuses(t *testing.T) {
 		expr, want string
 		kind       fleet.Kind
 	}{
-		{"@", "character 1: the name of a target is missing after @", fleet.Invalid},
-		{"web1,@ ", "character 6: the name of a target is missing after @", fleet.Invalid},
+		{"@", "character 1: missing saved target name after @", fleet.Invalid},
+		{"web1,@ ", "character 6: missing saved target name after @", fleet.Invalid},
 		{"@nothere", "there is no target nothere", fleet.NotFound},
 		{"@rack[1-3]", "there is no target rack3", fleet.NotFound},
-		{"@@web", "groups are not known", fleet.Invalid},
-		{"a@web", "groups are not known", fleet.Invalid},
-		{"@we b", "a space within a name", fleet.Invalid},
-		{"web[1-2]*", `"[" beside a wildcard`, fleet.Invalid},
-		{"@web*", "wildcards are not known here", fleet.Invalid},
-		{"w/b*", `"/" cannot be in the name`, fleet.Invalid},
-		{"@web!", "a name is missing after", fleet.Invalid},
+		{"@@web", "groups are not supported", fleet.Invalid},
+		{"a@web", "groups are not supported", fleet.Invalid},
+		{"@we b", "a name cannot contain spaces", fleet.Invalid},
+		{"web[1-2]*", `"[" cannot be combined with a wildcard`, fleet.Invalid},
+		{"@web*", "wildcards are not supported here", fleet.Invalid},
+		{"w/b*", `invalid character "/" in a host name`, fleet.Invalid},
+		{"@web!", "missing name after", fleet.Invalid},
 	} {
 		_, err := Expand(c.expr, 100, f)
 		if err == nil || !strings.Contains(err.Error(), c.want) || fleet.KindOf(err) != c.kind {

@@ -134,7 +134,7 @@ func (p *parser) fail(pos int, format string, args ...any) *fleet.Error {
 }
 
 func (p *parser) tooMany(pos int) *fleet.Error {
-	return p.fail(pos, "more than %d names", p.max).WithHint("write a smaller range, or select the nodes by a label")
+	return p.fail(pos, "more than %d names", p.max).WithHint("use a smaller range, or select the hosts by label")
 }
 
 func quote(s string) string {
@@ -194,7 +194,7 @@ func (p *parser) group(start int) ([]string, error) {
 	if end := p.operandEnd(); strings.Trim(p.expr[p.pos:end], space) == "*" {
 		groups, p.pos = []string{"*"}, end
 	} else if strings.Trim(p.expr[p.pos:end], space) == "" {
-		return nil, p.fail(start, "the name of a target is missing after @").WithHint("see which there are: fleet target ls")
+		return nil, p.fail(start, "missing saved target name after @").WithHint("list them with: fleet target ls")
 	} else {
 		var err error
 		if groups, err = p.names(first, p.pos); err != nil {
@@ -216,7 +216,7 @@ func (p *parser) group(start int) ([]string, error) {
 func (p *parser) match(start, end int) ([]string, error) {
 	pattern := strings.TrimRight(p.expr[start:end], space)
 	if i := strings.IndexAny(pattern, "[]@"); i >= 0 {
-		return nil, p.fail(start+i, "%q beside a wildcard", string(pattern[i])).WithHint("write web* or web[1-3], one of the two")
+		return nil, p.fail(start+i, "%q cannot be combined with a wildcard", string(pattern[i])).WithHint("use either web* or web[1-3]")
 	}
 	if err := p.checkText(strings.NewReplacer("*", "x", "?", "x").Replace(pattern), start); err != nil {
 		return nil, err
@@ -251,7 +251,7 @@ func (p *parser) canonical(names []string) []string {
 }
 
 func (p *parser) overBudget(pos int) *fleet.Error {
-	return p.fail(pos, "all operands together have more than %d names", p.max*repeats).WithHint("name each node once")
+	return p.fail(pos, "the operands expand to more than %d names in total", p.max*repeats).WithHint("list each host only once")
 }
 
 // names reads an operand that is written out. op is what stands before it.
@@ -279,7 +279,7 @@ func (p *parser) names(op byte, start int) ([]string, error) {
 		}
 		n := strings.IndexByte(p.expr[from:], ']')
 		if n < 0 {
-			return nil, p.fail(from, "this [ is not closed").WithHint("write a range as web[1-3]")
+			return nil, p.fail(from, "unclosed [").WithHint("write a range as web[1-3]")
 		}
 		p.pos += n + 1
 		parts = append(parts, part{ranges: p.expr[from+1 : from+n], pos: from})
@@ -289,8 +289,8 @@ func (p *parser) names(op byte, start int) ([]string, error) {
 		if op == first {
 			where, neighbour = "before", p.expr[p.pos] // not the end: Parse knows an empty expression
 		}
-		return nil, p.fail(start, "a name is missing %s %q", where, string(neighbour)).
-			WithHint("remove the operator, or write a node or a set on both sides of it: a,b[1-3]")
+		return nil, p.fail(start, "missing name %s %q", where, string(neighbour)).
+			WithHint("remove the operator, or put a host or a set on both sides of it: a,b[1-3]")
 	}
 	return p.expand(parts)
 }
@@ -302,16 +302,16 @@ func (p *parser) checkText(text string, pos int) error {
 		case isDigit(c), c >= 'a' && c <= 'z', c >= 'A' && c <= 'Z', c == '-', c == '.':
 			continue
 		case strings.IndexByte(space, c) >= 0:
-			return p.fail(pos+i, "a space within a name").WithHint("separate names by commas: a,b[1-3]")
+			return p.fail(pos+i, "a name cannot contain spaces").WithHint("separate names with commas: a,b[1-3]")
 		case c == ']':
-			return p.fail(pos+i, "a ] without its [").WithHint("write a range as web[1-3]")
+			return p.fail(pos+i, "unmatched ]").WithHint("write a range as web[1-3]")
 		case c == '@':
-			return p.fail(pos+i, "groups are not known here").WithHint("write the names of the nodes, or select them by a label")
+			return p.fail(pos+i, "groups are not supported here").WithHint("list the hosts by name, or select them by label")
 		case c == '*', c == '?':
-			return p.fail(pos+i, "wildcards are not known here").WithHint("write a range, web[01-20], or select the nodes by a label")
+			return p.fail(pos+i, "wildcards are not supported here").WithHint("use a range such as web[01-20], or select the hosts by label")
 		default:
 			r := []rune(text[i:])[0]
-			return p.fail(pos+i, "%q cannot be in the name of a node", string(r)).
+			return p.fail(pos+i, "invalid character %q in a host name", string(r)).
 				WithHint("use letters, digits, dots and hyphens; operators are , ! & and ^")
 		}
 	}
@@ -346,11 +346,11 @@ func (p *parser) expand(parts []part) ([]string, error) {
 		first.WriteString(part.numbers[0])
 	}
 	if longest > maxName {
-		return nil, p.fail(parts[0].pos, "a name of %d characters", longest).WithHint("a node's name has at most %d", maxName)
+		return nil, p.fail(parts[0].pos, "name too long: %d characters", longest).WithHint("a host name can have at most %d characters", maxName)
 	}
 	if err := fleet.CheckNodeName(first.String()); err != nil {
-		return nil, p.fail(parts[0].pos, "%q is no name of a node", first.String()).
-			WithHint("a name begins and ends with a letter or digit")
+		return nil, p.fail(parts[0].pos, "invalid host name %q", first.String()).
+			WithHint("a name must begin and end with a letter or digit")
 	}
 	if count > p.max {
 		return nil, p.tooMany(parts[0].pos)
@@ -383,7 +383,7 @@ func (p *parser) checkNeighbours(parts []part, i int) error {
 		before--
 	}
 	if before >= 0 && parts[before].text == "" {
-		return p.fail(parts[i].pos, "two ranges make one number").
+		return p.fail(parts[i].pos, "two adjacent ranges form a single number").
 			WithHint("write it as one range, web[11-14,21-24], or put a letter, dot or hyphen between them")
 	}
 	return nil
@@ -429,8 +429,8 @@ func (p *parser) numbers(own *part, parts []part, i, room int) ([]string, error)
 		for _, n := range out {
 			// A range over the edge from 9 to 10, 99 to 100, …
 			if strings.Trim(n, "9") == "" && seen["1"+strings.Repeat("0", len(n))] {
-				return nil, p.fail(own.pos, "digits before a range from %s to 1%s could mean two things", n, strings.Repeat("0", len(n))).
-					WithHint("put all digits into the brackets: for web1[8-12] write web[18-19,110-112], or web[18-112]")
+				return nil, p.fail(own.pos, "digits before a range from %s to 1%s are ambiguous", n, strings.Repeat("0", len(n))).
+					WithHint("put all digits inside the brackets: instead of web1[8-12], write web[18-19,110-112] or web[18-112]")
 			}
 		}
 	}
@@ -439,16 +439,16 @@ func (p *parser) numbers(own *part, parts []part, i, room int) ([]string, error)
 
 // span reads one item of a range: "7", "01-20" or "1-9/2".
 func (p *parser) span(item string, pos int, trailing bool) (begin, end string, step uint64, err error) {
-	const how = "write numbers and ranges: web[1,3-5], web[01-20], web[1-9/2]"
+	const how = "use numbers and ranges: web[1,3-5], web[01-20], web[1-9/2]"
 	bounds, stepText, stepped := strings.Cut(item, "/")
 	step = 1
 	if stepped {
 		stepText = strings.Trim(stepText, space)
 		if trailing {
-			return "", "", 0, p.fail(pos, "a step, and digits after the brackets").WithHint("put the digits into the brackets: for web[1-5/2]0 write web[10-50/20]")
+			return "", "", 0, p.fail(pos, "a step cannot be combined with digits after the brackets").WithHint("put the digits inside the brackets: instead of web[1-5/2]0, write web[10-50/20]")
 		}
 		if !isNumber(stepText) || len(stepText) > maxDigits || strings.Trim(stepText, "0") == "" {
-			return "", "", 0, p.fail(pos, "%s is no step", quote(stepText)).WithHint("write a step as web[1-9/2]")
+			return "", "", 0, p.fail(pos, "invalid step %s", quote(stepText)).WithHint("write a step as web[1-9/2]")
 		}
 		step, _ = strconv.ParseUint(stepText, 10, 64)
 	}
@@ -459,25 +459,25 @@ func (p *parser) span(item string, pos int, trailing bool) (begin, end string, s
 	}
 	switch {
 	case strings.Trim(item, space) == "":
-		return "", "", 0, p.fail(pos, "an empty range").WithHint(how)
+		return "", "", 0, p.fail(pos, "empty range").WithHint(how)
 	case ranged && begin == "":
-		return "", "", 0, p.fail(pos, "a negative number").WithHint("write the hyphen before the brackets: web-[1-3]")
+		return "", "", 0, p.fail(pos, "negative numbers are not allowed").WithHint("write the hyphen before the brackets: web-[1-3]")
 	case !isNumber(begin) || !isNumber(end):
-		return "", "", 0, p.fail(pos, "%s is no range of numbers", quote(item)).WithHint(how)
+		return "", "", 0, p.fail(pos, "invalid numeric range %s", quote(item)).WithHint(how)
 	case !ranged && step != 1:
-		return "", "", 0, p.fail(pos, "a step without a range").WithHint("write a step as web[1-9/2]")
+		return "", "", 0, p.fail(pos, "a step requires a range").WithHint("write a step as web[1-9/2]")
 	case !ranged && len(begin) > maxName:
-		return "", "", 0, p.fail(pos, "a number of %d digits", len(begin)).WithHint("a node's name has at most %d characters", maxName)
+		return "", "", 0, p.fail(pos, "number too long: %d digits", len(begin)).WithHint("a host name can have at most %d characters", maxName)
 	case !ranged:
 		return begin, end, step, nil
 	case len(begin) > maxDigits || len(end) > maxDigits:
-		return "", "", 0, p.fail(pos, "a range of numbers with more than %d digits", maxDigits).WithHint("write these numbers one by one")
+		return "", "", 0, p.fail(pos, "numbers in a range can have at most %d digits", maxDigits).WithHint("list these numbers individually")
 	case (padded(begin) || padded(end) || trailing && begin == "0") && len(begin) != len(end):
 		width := max(len(begin), len(end))
 		return "", "", 0, p.fail(pos, "%s and %s differ in length, and one has leading zeros", begin, end).
 			WithHint("write %s-%s, or the numbers without leading zeros", pad(begin, width), pad(end, width))
 	case len(begin) > len(end) || len(begin) == len(end) && begin > end:
-		return "", "", 0, p.fail(pos, "%s is after %s", begin, end).WithHint("write %s-%s", end, begin)
+		return "", "", 0, p.fail(pos, "range start %s is greater than its end %s", begin, end).WithHint("write %s-%s", end, begin)
 	}
 	return begin, end, step, nil
 }

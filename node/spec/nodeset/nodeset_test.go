@@ -55,36 +55,36 @@ func sorted(names string) []string {
 
 func TestParseRefuses(t *testing.T) {
 	for _, c := range []struct{ expr, want, hint string }{
-		{"a,,b", `character 3: a name is missing after ","`, "a,b[1-3]"},
-		{" ,a", `character 2: a name is missing before ","`, "a,b[1-3]"},
-		{"a! ", `character 4: a name is missing after "!"`, "a,b[1-3]"},
-		{"web[1-3", "character 4: this [ is not closed", "web[1-3]"},
-		{"web1-3]", "character 7: a ] without its [", "web[1-3]"},
-		{"a b", "character 2: a space within a name", "commas"},
+		{"a,,b", `character 3: missing name after ","`, "a,b[1-3]"},
+		{" ,a", `character 2: missing name before ","`, "a,b[1-3]"},
+		{"a! ", `character 4: missing name after "!"`, "a,b[1-3]"},
+		{"web[1-3", "character 4: unclosed [", "web[1-3]"},
+		{"web1-3]", "character 7: unmatched ]", "web[1-3]"},
+		{"a b", "character 2: a name cannot contain spaces", "commas"},
 		{"a,@db", "character 3: groups", "label"},
 		{"web*", "character 4: wildcards", "label"},
-		{"wéb", `character 2: "é" cannot`, "letters"},
+		{"wéb", `character 2: invalid character "é"`, "letters"},
 		{"w\xffb", "character 2: ", "letters"},
-		{"web[]", "character 5: an empty range", "web[1,3-5]"},
-		{"web[1,x-3]", `character 7: "x-3" is no range`, "web[1,3-5]"},
-		{"web[1-2-3]", `"1-2-3" is no range`, "web[1,3-5]"},
-		{"web[5-1]", "character 5: 5 is after 1", "write 1-5"},
-		{"web[-5]", "character 5: a negative number", "web-[1-3]"},
+		{"web[]", "character 5: empty range", "web[1,3-5]"},
+		{"web[1,x-3]", `character 7: invalid numeric range "x-3"`, "web[1,3-5]"},
+		{"web[1-2-3]", `invalid numeric range "1-2-3"`, "web[1,3-5]"},
+		{"web[5-1]", "character 5: range start 5 is greater than its end 1", "write 1-5"},
+		{"web[-5]", "character 5: negative numbers", "web-[1-3]"},
 		{"web[01-100]", "01 and 100 differ in length", "001-100"},
-		{"web[1-9/0]", `"0" is no step`, "web[1-9/2]"},
-		{"web[5/2]", "a step without a range", "web[1-9/2]"},
-		{"a[1-2][3-4]", "character 7: two ranges make one number", "[11-14,21-24]"},
-		{"a[1-2]0[3-4]", "two ranges make one number", "[11-14,21-24]"},
-		{"a[1-5/2]0", "a step, and digits after", "web[10-50/20]"},
+		{"web[1-9/0]", `invalid step "0"`, "web[1-9/2]"},
+		{"web[5/2]", "a step requires a range", "web[1-9/2]"},
+		{"a[1-2][3-4]", "character 7: two adjacent ranges form a single number", "[11-14,21-24]"},
+		{"a[1-2]0[3-4]", "two adjacent ranges form a single number", "[11-14,21-24]"},
+		{"a[1-5/2]0", "a step cannot be combined with digits after", "web[10-50/20]"},
 		{"web1[8-12]", "character 5: digits before a range from 9 to 10", "web[18-19,110-112]"},
 		{"web[1-101]", "character 5: more than 100 names", "label"},
 		{"a[1-99],b[1-2]", "more than 100 names", "label"},
 		{"a[1-20]b[1-20]", "character 10: more than 100 names", "label"},
 		{"a[0-999999999999999999]", "more than 100 names", "label"},
-		{"a[0-9999999999999999999]", "more than 18 digits", "one by one"},
-		{strings.Repeat("a[1-100],", 9) + "b", "all operands together have more than 800 names", "once"},
-		{"-[1-2]", `"-1" is no name`, "begins and ends"},
-		{strings.Repeat("a", 254), "a name of 254 characters", "253"},
+		{"a[0-9999999999999999999]", "at most 18 digits", "individually"},
+		{strings.Repeat("a[1-100],", 9) + "b", "the operands expand to more than 800 names", "once"},
+		{"-[1-2]", `invalid host name "-1"`, "begin and end"},
+		{strings.Repeat("a", 254), "name too long: 254 characters", "253"},
 	} {
 		s, err := Expand(c.expr, 100, Fleet{})
 		if err == nil {
@@ -157,7 +157,7 @@ func TestAgainstClusterShell(t *testing.T) {
 
 // deliberate are the refusals of what ClusterShell accepts.
 var deliberate = []string{
-	"could mean two things", "a space within a name", "is no name of a node", "a negative number", "is no range of numbers",
+	"are ambiguous", "a name cannot contain spaces", "invalid host name", "negative numbers", "invalid numeric range",
 }
 
 // compare checks an expression against ClusterShell's answer: all of it, but

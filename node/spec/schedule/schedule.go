@@ -58,8 +58,8 @@ var units = map[string]time.Duration{"minute": time.Minute, "hour": time.Hour, "
 func Parse(expression, zone string, from time.Time) (*Schedule, error) {
 	m := form.FindStringSubmatch(expression)
 	if m == nil {
-		return nil, fleet.Errorf(fleet.Invalid, "%.80q is no schedule", expression).
-			WithHint("every night at two: cron(0 2 * * ? *); every twelve hours: rate(12 hours)")
+		return nil, fleet.Errorf(fleet.Invalid, "invalid schedule %.80q", expression).
+			WithHint("for example, daily at 02:00: cron(0 2 * * ? *); every 12 hours: rate(12 hours)")
 	}
 	if m[1] == "rate" {
 		return parseRate(m[2], zone, from)
@@ -70,10 +70,10 @@ func Parse(expression, zone string, from time.Time) (*Schedule, error) {
 	}
 	var err error
 	if s.zone, err = time.LoadLocation(zone); err != nil || zone == "Local" || zone == "localtime" { // which each host has of its own
-		return nil, fleet.Errorf(fleet.Invalid, "there is no time zone %.64q", zone).WithHint("name one as Europe/Berlin or UTC")
+		return nil, fleet.Errorf(fleet.Invalid, "unknown time zone %.64q", zone).WithHint("use a name such as Europe/Berlin or UTC")
 	}
 	if s.Next(from).IsZero() {
-		return nil, fleet.Errorf(fleet.Invalid, "%s never comes: no such day lies ahead", expression)
+		return nil, fleet.Errorf(fleet.Invalid, "%s matches no future date", expression)
 	}
 	return s, nil
 }
@@ -81,10 +81,10 @@ func Parse(expression, zone string, from time.Time) (*Schedule, error) {
 func parseRate(text, zone string, from time.Time) (*Schedule, error) {
 	m := rateForm.FindStringSubmatch(text)
 	if m == nil || (m[1] == "1") != (m[3] == "") {
-		return nil, fleet.Errorf(fleet.Invalid, "rate(%.40s) is no rate", text).WithHint("write rate(30 minutes), rate(1 hour) or rate(2 days)")
+		return nil, fleet.Errorf(fleet.Invalid, "invalid rate expression rate(%.40s)", text).WithHint("for example: rate(30 minutes), rate(1 hour) or rate(2 days)")
 	}
 	if zone != "" {
-		return nil, fleet.Errorf(fleet.Invalid, "a rate has no time zone").WithHint("leave it out, or use cron(...)")
+		return nil, fleet.Errorf(fleet.Invalid, "a rate expression cannot have a time zone").WithHint("omit the time zone, or use cron(...)")
 	}
 	n, err := strconv.Atoi(m[1])
 	every := time.Duration(n) * units[m[2]]
@@ -114,17 +114,17 @@ func (s *Schedule) parseCron(text string) error {
 	f := strings.Fields(text)
 	if len(f) == 7 {
 		if f[0] != "0" {
-			return fleet.Errorf(fleet.Invalid, "cron(%.80s) begins with a second that is not 0", text).WithHint("leave that field out, or write 0")
+			return fleet.Errorf(fleet.Invalid, "cron(%.80s): the seconds field must be 0", text).WithHint("omit that field, or set it to 0")
 		}
 		f = f[1:]
 	}
 	if len(f) != 6 {
-		return fleet.Errorf(fleet.Invalid, "cron(%.80s) has %d fields, not six", text, len(f)).
-			WithHint("minute, hour, day of the month, month, day of the week, year: cron(0 2 * * ? *)")
+		return fleet.Errorf(fleet.Invalid, "cron(%.80s) has %d fields, expected 6", text, len(f)).
+			WithHint("the fields are minute, hour, day of the month, month, day of the week and year: cron(0 2 * * ? *)")
 	}
 	if (f[2] == "?") == (f[4] == "?") {
-		return fleet.Errorf(fleet.Invalid, "cron(%.80s) has to have ? for the day of the month or for that of the week, and not for both", text).
-			WithHint("every Sunday at two: cron(0 2 ? * SUN *)")
+		return fleet.Errorf(fleet.Invalid, "cron(%.80s): exactly one of day of the month and day of the week must be ?", text).
+			WithHint("for example, Sundays at 02:00: cron(0 2 ? * SUN *)")
 	}
 	for _, part := range []struct {
 		field
@@ -144,8 +144,8 @@ func (s *Schedule) parseCron(text string) error {
 			continue
 		}
 		if at-before < minRate {
-			return fleet.Errorf(fleet.Invalid, "cron(%.80s) comes more often than every %d minutes", text, minRate/time.Minute).
-				WithHint("every hour: cron(0 * * * ? *)")
+			return fleet.Errorf(fleet.Invalid, "cron(%.80s) runs more often than every %d minutes", text, minRate/time.Minute).
+				WithHint("for example, hourly: cron(0 * * * ? *)")
 		}
 		before = at
 	}
@@ -159,7 +159,7 @@ func (s *Schedule) parseCron(text string) error {
 }
 
 func (f *field) refuse(item string) error {
-	return fleet.Errorf(fleet.Invalid, "%.40q is no %s, which goes from %d to %d", item, f.name, f.lo, f.hi)
+	return fleet.Errorf(fleet.Invalid, "invalid %s %.40q: expected %d to %d", f.name, item, f.lo, f.hi)
 }
 
 // add reads one item: *, a value, a range, and any of them with a step.
@@ -174,7 +174,7 @@ func (f *field) add(item string, to *set) error {
 	case ranged:
 		var known bool
 		if hi, known = f.value(last); ok && known && lo > hi {
-			return fleet.Errorf(fleet.Invalid, "%.40q ends before it begins: the %s goes from %d to %d", item, f.name, f.lo, f.hi).
+			return fleet.Errorf(fleet.Invalid, "range %.40q ends before it starts: the %s ranges from %d to %d", item, f.name, f.lo, f.hi).
 				WithHint("write %s-%d,%d-%s", first, f.hi, f.lo, last)
 		}
 		ok = ok && known

@@ -68,7 +68,7 @@ func parseProcesses(v string) (uint64, error) {
 	}
 	n, err := strconv.ParseUint(v, 10, 31)
 	if err != nil || n < minProcesses {
-		return 0, fmt.Errorf("%.40q is neither \"none\" nor a number from %d on", v, minProcesses)
+		return 0, fmt.Errorf("%.40q is not \"none\" or a number of at least %d", v, minProcesses)
 	}
 	return n, nil
 }
@@ -82,7 +82,7 @@ func parseAskFrom(v string) (uint64, error) {
 	}
 	n, err := strconv.ParseUint(v, 10, 31)
 	if err != nil || n == 0 {
-		return 0, fmt.Errorf("%.40q is neither \"none\" nor a number from 1 on", v)
+		return 0, fmt.Errorf("%.40q is not \"none\" or a number of at least 1", v)
 	}
 	return n, nil
 }
@@ -103,7 +103,7 @@ func parseMemory(v string, of uint64) (uint64, error) {
 	if share, ok := strings.CutSuffix(v, "%"); ok {
 		n, err := strconv.ParseUint(share, 10, 8)
 		if err != nil || n < 1 || n > 100 {
-			return 0, fmt.Errorf("%.40q is not a share from 1%% to 100%%", v)
+			return 0, fmt.Errorf("%.40q is not a percentage from 1%% to 100%%", v)
 		}
 		return of / 100 * n, nil
 	}
@@ -115,7 +115,7 @@ func parseMemory(v string, of uint64) (uint64, error) {
 	}
 	n, err := strconv.ParseUint(number, 10, 63)
 	if err != nil || n > math.MaxInt64>>shift {
-		return 0, fmt.Errorf("%.40q is neither \"none\", a share as 80%%, nor bytes as 512M or 2G", v)
+		return 0, fmt.Errorf("%.40q is not \"none\", a percentage such as 80%%, or a size such as 512M or 2G", v)
 	}
 	if n <<= shift; n < minMemory {
 		return 0, fmt.Errorf("%.40q is less than 16M", v)
@@ -129,7 +129,7 @@ func parseCPU(v string) (float64, error) {
 	}
 	n, err := strconv.ParseFloat(v, 64)
 	if err != nil || !(n >= minCPU && n <= 100_000) {
-		return 0, fmt.Errorf("%.40q is neither \"none\" nor a number of processors as 0.5 or 4", v)
+		return 0, fmt.Errorf("%.40q is not \"none\" or a number of CPUs such as 0.5 or 4", v)
 	}
 	return n, nil
 }

@@ -123,11 +123,11 @@ type setting struct {
 
 var settings = []setting{
 	{"name", "node-name", "FLEET_NAME", func(c *Config) *string { return &c.Name }, optional(fleet.CheckNodeName),
-		"a host name, at most 253 characters"},
+		"a host name of at most 253 characters"},
 	{"listen", "listen", "FLEET_LISTEN", func(c *Config) *string { return &c.Listen }, checkListen,
 		"IP:PORT, or :PORT for all addresses"},
 	{"advertise", "advertise", "FLEET_ADVERTISE", func(c *Config) *string { return &c.Advertise }, optional(checkAdvertise),
-		"IP:PORT where others reach this host"},
+		"the IP:PORT at which other hosts reach this host"},
 	{"data-dir", "data-dir", "FLEET_DATA_DIR", func(c *Config) *string { return &c.DataDir }, checkPath, "an absolute path"},
 	{"socket", "socket", "FLEET_SOCKET", func(c *Config) *string { return &c.Socket }, checkSocket,
 		"an absolute path of at most 107 bytes"},
@@ -138,15 +138,15 @@ var settings = []setting{
 	{"commands.max-processes", "", "FLEET_COMMANDS_MAX_PROCESSES", func(c *Config) *string { return &c.Commands.MaxProcesses },
 		checked(parseProcesses), "a number of processes, or none"},
 	{"commands.max-memory", "", "FLEET_COMMANDS_MAX_MEMORY", func(c *Config) *string { return &c.Commands.MaxMemory },
-		checked(func(v string) (uint64, error) { return parseMemory(v, 1<<40) }), "a size, a part of the host's memory such as 80%, or none"},
+		checked(func(v string) (uint64, error) { return parseMemory(v, 1<<40) }), "a size, a percentage of the host's memory such as 80%, or none"},
 	{"commands.max-cpu", "", "FLEET_COMMANDS_MAX_CPU", func(c *Config) *string { return &c.Commands.MaxCPU }, checked(parseCPU),
-		"a number of processors such as 1.5, or none"},
+		"a number of CPUs such as 1.5, or none"},
 	{"upgrade.signers", "", "FLEET_UPGRADE_SIGNERS", func(c *Config) *string { return &c.Upgrade.Signers }, checked(parseSigners),
-		"public keys of operators, ed25519:..., separated by commas"},
+		"comma-separated operator public keys (ed25519:...)"},
 	{"sessions.auditors", "", "FLEET_SESSIONS_AUDITORS", func(c *Config) *string { return &c.Sessions.Auditors }, checked(parseAuditors),
-		"public keys of age, age1..., separated by commas"},
+		"comma-separated age public keys (age1...)"},
 	{"sessions.recording", "", "FLEET_SESSIONS_RECORDING", func(c *Config) *string { return &c.Sessions.Recording }, optional(oneOf(recordingRequired)),
-		"required, or nothing"},
+		"\"required\" or no value"},
 	{"sessions.remote-forwarding", "", "FLEET_SESSIONS_REMOTE_FORWARDING", func(c *Config) *string { return &c.Sessions.RemoteForwarding },
 		checked(parseSwitch), switchValues},
 	{"sessions.agent-forwarding", "", "FLEET_SESSIONS_AGENT_FORWARDING", func(c *Config) *string { return &c.Sessions.AgentForwarding },
@@ -158,7 +158,7 @@ var settings = []setting{
 	{"disk-budget", "disk-budget", "FLEET_DISK_BUDGET", func(c *Config) *string { return &c.DiskBudget }, checkBudget,
 		"64MiB to 16TiB"},
 	{"ask-from", "", "FLEET_ASK_FROM", func(c *Config) *string { return &c.AskFrom }, optional(checked(parseAskFrom)),
-		"a number of hosts from 1 on, or none"},
+		"a number of hosts (1 or more), or none"},
 }
 
 // fromDataDir is the source of a socket that nobody named.
@@ -237,7 +237,7 @@ func readFile(path string) ([]byte, error) {
 		return nil, err
 	}
 	if info.Size() > maxFile {
-		return nil, fmt.Errorf("%d bytes is over the limit of %d", info.Size(), maxFile)
+		return nil, fmt.Errorf("too large: %d bytes, the limit is %d", info.Size(), maxFile)
 	}
 	return os.ReadFile(path)
 }
@@ -282,10 +282,10 @@ func (c *Config) found() []problem {
 		if err == nil {
 			continue
 		}
-		p := problem{text: fmt.Sprintf("%s (%s): %s; allowed is %s", set.key, c.Source(set.key), err, set.allowed)}
+		p := problem{text: fmt.Sprintf("%s (%s): %s; expected %s", set.key, c.Source(set.key), err, set.allowed)}
 		if c.Source(set.key) == c.file && c.file != "" {
 			p.line = c.lines[set.key]
-			p.text = fmt.Sprintf("line %d: %s: %s; allowed is %s", p.line, set.key, err, set.allowed)
+			p.text = fmt.Sprintf("line %d: %s: %s; expected %s", p.line, set.key, err, set.allowed)
 		}
 		problems = append(problems, p)
 	}
@@ -317,7 +317,7 @@ func oneOf(words ...string) func(string) error {
 		if slices.Contains(words, v) {
 			return nil
 		}
-		return fmt.Errorf("%.40q is unknown", v)
+		return fmt.Errorf("invalid value %.40q", v)
 	}
 }
 
@@ -350,7 +350,7 @@ func checkAdvertise(v string) error {
 		return fmt.Errorf("%.80q is not IP:PORT", v)
 	}
 	if addr.Addr().IsUnspecified() {
-		return fmt.Errorf("%.80q names no host that others can reach", v)
+		return fmt.Errorf("%.80q is not an address that other hosts can reach", v)
 	}
 	return nil
 }
@@ -361,7 +361,7 @@ func checkDoor(v string) error {
 	}
 	at, err := netip.ParseAddrPort(v)
 	if err != nil || !at.Addr().IsLoopback() || at.Port() == 0 || at.Port() >= 1024 {
-		return fmt.Errorf("%.80q is not an address of the loopback interface with a port below 1024", v)
+		return fmt.Errorf("%.80q is not a loopback address with a port below 1024", v)
 	}
 	return nil
 }
@@ -398,7 +398,7 @@ func checkSocket(v string) error {
 		return err
 	}
 	if len(v) > maxSocketPath {
-		return fmt.Errorf("the path has %d bytes, a socket's at most %d", len(v), maxSocketPath)
+		return fmt.Errorf("the path is %d bytes; the limit for a socket is %d", len(v), maxSocketPath)
 	}
 	return nil
 }

@@ -108,21 +108,21 @@ func TestSocketOfDefaultDataDir(t *testing.T) {
 
 func TestRefusedFiles(t *testing.T) {
 	tests := []struct{ name, text, want string }{
-		{"version of another release", "version: 2\n", "version is 2"},
+		{"version of another release", "version: 2\n", "unsupported version 2"},
 		{"unknown key", "version: 1\nlissten: :1\n", "lissten"},
 		{"unknown key of a group", "version: 1\nlog:\n  color: red\n", "color"},
 		{"key twice", "version: 1\nlisten: :1\nlisten: :2\n", "listen"},
-		{"wrong type", "version: 1\nlog: loud\n", "line 2: log is a group"},
+		{"wrong type", "version: 1\nlog: loud\n", "line 2: log is a section"},
 		{"no YAML", "version: [1\n", `line 1: YAML: the closing "]" is missing`},
-		{"a list", "version: 1\nlisten: [a]\n", "line 2: listen is a list; allowed is IP:PORT"},
-		{"a group too many", "version: 1\nlog:\n  level:\n    x: y\n", "line 3: log.level is a group of values; allowed is debug"},
+		{"a list", "version: 1\nlisten: [a]\n", "line 2: listen is a list; expected IP:PORT"},
+		{"a group too many", "version: 1\nlog:\n  level:\n    x: y\n", "line 3: log.level is a map; expected debug"},
 		{"nothing", "version: 1\nlisten:\n", "line 2: listen is empty"},
 		{"an alias to nothing", "version: 1\nadvertise: *a\n", `line 2: the anchor "a" is not defined`},
-		{"too deep", "listen: " + strings.Repeat("[", 50_000), "line 1: it is nested deeper than 32"},
+		{"too deep", "listen: " + strings.Repeat("[", 50_000), "line 1: nested more than 32 levels deep"},
 		{"a no-break space", "version: 1\nlisten:\u00a0:1\n", "line 2 has a no-break space"},
-		{"no mapping", "- a\n", "\"key: value\" is expected"},
+		{"no mapping", "- a\n", "expected \"key: value\""},
 		{"a bad value names the file", "version: 1\nlisten: nowhere\n", "configuration file FILE: line 2: listen: \"nowhere\" is not host:port"},
-		{"too large", "version: 1\n#" + strings.Repeat("x", maxFile), "over the limit"},
+		{"too large", "version: 1\n#" + strings.Repeat("x", maxFile), "too large: "},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -289,7 +289,7 @@ func TestAskFrom(t *testing.T) {
 			return ""
 		}})
 		if want < 0 {
-			if err == nil || !strings.Contains(err.Error(), "allowed is a number of hosts from 1 on, or none") {
+			if err == nil || !strings.Contains(err.Error(), "expected a number of hosts (1 or more), or none") {
 				t.Errorf("%q: %v", value, err)
 			}
 		} else if err != nil || c.AskFromHosts() != want {

@@ -28,7 +28,7 @@ type entry struct {
 // with the form is in the error; what is wrong with the values is for Validate.
 func (c *Config) merge(b []byte, name string) error {
 	if len(b) > maxFile {
-		return fleet.Errorf(fleet.TooLarge, "configuration file %s: over %d bytes", name, maxFile)
+		return fleet.Errorf(fleet.TooLarge, "configuration file %s: larger than %d bytes", name, maxFile)
 	}
 	entries, err := parseFile(b)
 	if err != nil {
@@ -39,14 +39,14 @@ func (c *Config) merge(b []byte, name string) error {
 	first := map[string]int{} // key -> line
 	for _, e := range entries {
 		if line, twice := first[e.key]; twice {
-			c.bad(e.line, "%s stands here again, after line %d", e.key, line)
+			c.bad(e.line, "duplicate key %s, first set on line %d", e.key, line)
 			continue
 		}
 		first[e.key] = e.line
 		c.take(e)
 	}
 	if c.Version != Version && c.Version != 0 {
-		c.bad(first["version"], "version is %d, this program reads version %d", c.Version, Version)
+		c.bad(first["version"], "unsupported version %d: this release reads version %d", c.Version, Version)
 	}
 	return nil
 }
@@ -65,15 +65,15 @@ func (c *Config) take(e entry) {
 	set := settingOf(e.key)
 	switch {
 	case set == nil && isGroup(e.key):
-		c.bad(e.line, "%s is a group: its values stand indented below it: %s", e.key, strings.Join(keysBelow(e.key), ", "))
+		c.bad(e.line, "%s is a section: indent its keys below it: %s", e.key, strings.Join(keysBelow(e.key), ", "))
 	case set == nil:
-		hint := "what there is: " + strings.Join(keys(), ", ")
+		hint := "valid keys: " + strings.Join(keys(), ", ")
 		if s := similar(e.key); s != "" {
 			hint = "did you mean " + s + "?"
 		}
-		c.bad(e.line, "there is no key %.60q; %s", e.key, hint)
+		c.bad(e.line, "unknown key %.60q; %s", e.key, hint)
 	case e.kind != "":
-		c.bad(e.line, "%s is %s; allowed is %s", e.key, e.kind, set.allowed)
+		c.bad(e.line, "%s is %s; expected %s", e.key, e.kind, set.allowed)
 	default:
 		*set.field(c) = e.value
 		c.sources[e.key], c.lines[e.key] = c.file, e.line
@@ -110,7 +110,7 @@ func parseFile(b []byte) ([]entry, error) {
 	case root.Line == 0:
 		return nil, nil
 	case root.Kind != datafile.Map:
-		return nil, datafile.ExplainSpace(text, root.Errorf(`"key: value" is expected`))
+		return nil, datafile.ExplainSpace(text, root.Errorf(`expected "key: value"`))
 	}
 	entries := flatten("", root)
 	if len(entries) > maxEntries {
@@ -128,7 +128,7 @@ func flatten(prefix string, n *datafile.Node) (entries []entry) {
 				entries = append(entries, flatten(e.key+".", p.Value)...)
 				continue
 			}
-			e.kind = "a group of values"
+			e.kind = "a map"
 		case datafile.Null:
 			e.kind = "empty"
 		case datafile.List:

@@ -45,7 +45,7 @@ func parseKeys[K any](v string, most int, parse func(string) (K, error)) ([]K, e
 		keys = append(keys, k)
 	}
 	if len(keys) > most {
-		return nil, fmt.Errorf("%d keys, at most %d are allowed", len(keys), most)
+		return nil, fmt.Errorf("too many keys: %d, the limit is %d", len(keys), most)
 	}
 	return keys, nil
 }

@@ -73,7 +73,7 @@ func CheckOwnDir(path string) error {
 	case !ownedByUs(info):
 		wrong = "belongs to another user"
 	case runtime.GOOS != "windows" && info.Mode().Perm()&0o022 != 0:
-		wrong = fmt.Sprintf("can be written to by others (mode %o)", info.Mode().Perm())
+		wrong = fmt.Sprintf("is writable by other users (mode %o)", info.Mode().Perm())
 	default:
 		if wrong, err = private.Usurped(path); err != nil {
 			return fmt.Errorf("directory of commands: %w", err)
@@ -82,6 +82,6 @@ func CheckOwnDir(path string) error {
 	if wrong == "" {
 		return nil
 	}
-	return fleet.Errorf(fleet.Denied, "%s %s: what commands run could be put there by others", path, wrong).
-		WithHint("move it away; it is made anew at the next start")
+	return fleet.Errorf(fleet.Denied, "%s %s: other users could change what commands run", path, wrong).
+		WithHint("move it away; it is recreated at the next start")
 }

@@ -86,16 +86,16 @@ func (l *launchd) own() (facts unitFacts, content []byte, err error) {
 // Check says what keeps Install from succeeding.
 func (l *launchd) Check(ctx context.Context, spec Spec) error {
 	if os.Geteuid() != 0 && l.root == "" {
-		return fleet.Errorf(fleet.Denied, "installing the service needs root").
-			WithHint("sudo fleet ...; or run the agent as yourself: --foreground")
+		return fleet.Errorf(fleet.Denied, "installing the service requires root").
+			WithHint("run the command with sudo, or use --foreground to run the agent as the current user")
 	}
 	facts, content, err := l.own()
 	if err != nil {
 		return err
 	}
 	if content != nil && !facts.ours && !spec.Force {
-		return fleet.Errorf(fleet.Conflict, "there is a service file that fleet did not write: %s", launchdPlist).
-			WithHint("remove it, or replace it: --force")
+		return fleet.Errorf(fleet.Conflict, "a service file exists that was not created by fleet: %s", launchdPlist).
+			WithHint("remove it, or use --force to replace it")
 	}
 	if _, err := plist(spec, config.DefaultFile, false); err != nil {
 		return err
@@ -121,7 +121,7 @@ func (l *launchd) Install(ctx context.Context, spec Spec) error {
 	}
 	if copied {
 		if err := copyProgram(spec.Binary, l.path(launchdProgram)); err != nil {
-			return fmt.Errorf("install the program: %w", err)
+			return fmt.Errorf("install the binary: %w", err)
 		}
 	}
 	copied = copied || before.ours && before.copied // an earlier installation put it there
@@ -202,7 +202,7 @@ func (l *launchd) unload(ctx context.Context) error {
 			return nil
 		}
 		if !sleep.For(ctx, launchdPoll) {
-			return errors.Join(fleet.Errorf(fleet.Unavailable, "launchd still has %s after %s", launchdTarget, launchdEnd), bootout)
+			return errors.Join(fleet.Errorf(fleet.Unavailable, "launchd has not unloaded %s after %s", launchdTarget, launchdEnd), bootout)
 		}
 	}
 }
@@ -247,8 +247,8 @@ func (l *launchd) Uninstall(ctx context.Context) error {
 		return err
 	}
 	if st.Foreign {
-		return fleet.Errorf(fleet.Conflict, "fleet did not write the service file %s", st.File).
-			WithHint("launchctl bootout %s, and remove the file", launchdTarget)
+		return fleet.Errorf(fleet.Conflict, "the service file %s was not created by fleet", st.File).
+			WithHint("run launchctl bootout %s, then remove the file", launchdTarget)
 	}
 	removes, err := l.Removes(ctx)
 	if err != nil {

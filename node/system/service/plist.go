@@ -74,7 +74,7 @@ func plist(spec Spec, defaultConfig string, copied bool) (string, error) {
 // plistText writes a path as text of XML.
 func plistText(path string) (string, error) {
 	if !utf8.ValidString(path) || strings.ContainsFunc(path, func(r rune) bool { return r < ' ' || r == 0x7f }) {
-		return "", fleet.Errorf(fleet.Invalid, "the path %.200q cannot stand in a service file: it holds a control character, or bytes that are not UTF-8", path)
+		return "", fleet.Errorf(fleet.Invalid, "the path %.200q cannot be used in a service file: it contains a control character or invalid UTF-8", path)
 	}
 	var b bytes.Buffer
 	if err := xml.EscapeText(&b, []byte(path)); err != nil {

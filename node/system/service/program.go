@@ -34,11 +34,11 @@ func (p program) mustCopy(ctx context.Context, spec Spec) (bool, error) {
 		return true, nil
 	}
 	if err != nil {
-		return false, fmt.Errorf("look at the installed program: %w", err)
+		return false, fmt.Errorf("inspect the installed binary: %w", err)
 	}
 	mine, err := os.Stat(spec.Binary)
 	if err != nil {
-		return false, fmt.Errorf("look at this program: %w", err)
+		return false, fmt.Errorf("inspect this binary: %w", err)
 	}
 	if os.SameFile(there, mine) {
 		return false, nil
@@ -56,9 +56,9 @@ func (p program) mustCopy(ctx context.Context, spec Spec) (bool, error) {
 		newer = there.ModTime().After(mine.ModTime())
 	}
 	if newer {
-		return false, fleet.Errorf(fleet.Conflict, "%s is another fleet, and newer: %s; this one is %s", p.name,
-			cmp.Or(other, "of an unknown version"), spec.Version).
-			WithHint("use that one: %s ...; or replace it: --force", p.name)
+		return false, fleet.Errorf(fleet.Conflict, "%s is a newer fleet binary (%s); this one is %s", p.name,
+			cmp.Or(other, "unknown version"), spec.Version).
+			WithHint("run %s instead, or use --force to replace it", p.name)
 	}
 	return true, nil
 }

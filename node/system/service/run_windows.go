@@ -29,7 +29,7 @@ const (
 func Supervised(ctx context.Context, getenv func(string) string, agent func(context.Context, *Notifier) error) error {
 	service, err := svc.IsWindowsService()
 	if err != nil {
-		return fmt.Errorf("find out what started this process: %w", err)
+		return fmt.Errorf("detect whether this process is a service: %w", err)
 	}
 	if !service {
 		return agent(ctx, NewNotifier(getenv))
@@ -42,7 +42,7 @@ func Supervised(ctx context.Context, getenv func(string) string, agent func(cont
 	h.events = log
 	defer log.Close()
 	if err := svc.Run(scmName, h); err != nil {
-		return errors.Join(h.err, fmt.Errorf("speak to the service control manager: %w", err))
+		return errors.Join(h.err, fmt.Errorf("communicate with the service control manager: %w", err))
 	}
 	return h.err
 }

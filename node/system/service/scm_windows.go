@@ -55,7 +55,7 @@ type scm struct{}
 func connect(access uint32) (*mgr.Mgr, error) {
 	h, err := windows.OpenSCManager(nil, nil, access)
 	if err != nil {
-		return nil, scmError("reach the service control manager", err)
+		return nil, scmError("connect to the service control manager", err)
 	}
 	return &mgr.Mgr{Handle: h}, nil
 }
@@ -67,7 +67,7 @@ func scmError(doing string, err error) error {
 		return fleet.Errorf(fleet.Denied, "%s: %w", doing, err).WithHint("run it as an administrator")
 	case errors.Is(err, windows.ERROR_SERVICE_MARKED_FOR_DELETE):
 		return fleet.Errorf(fleet.Conflict, "%s: %w", doing, err).
-			WithHint("something still looks at the service that is being removed: close the Services window, then again")
+			WithHint("the service is marked for deletion but still open in another program: close the Services window and try again")
 	}
 	return fmt.Errorf("%s: %w", doing, err)
 }
@@ -131,19 +131,19 @@ func writeFacts(f unitFacts) (err error) {
 // Check says what keeps Install from succeeding.
 func (s scm) Check(ctx context.Context, spec Spec) error {
 	if !windows.GetCurrentProcessToken().IsElevated() {
-		return fleet.Errorf(fleet.Denied, "installing the service needs an administrator").
-			WithHint("in a terminal that runs as administrator; or run the agent as yourself: --foreground")
+		return fleet.Errorf(fleet.Denied, "installing the service requires administrator privileges").
+			WithHint("run the command in an elevated terminal, or use --foreground to run the agent as the current user")
 	}
 	there, facts, err := s.state()
 	if err != nil {
 		return err
 	}
 	if there && !facts.ours && !spec.Force {
-		return fleet.Errorf(fleet.Conflict, "there is a service %q that fleet did not install", scmName).
-			WithHint("remove it: sc.exe delete %s; or replace it: --force", scmName)
+		return fleet.Errorf(fleet.Conflict, "a service %q exists that was not installed by fleet", scmName).
+			WithHint("remove it with sc.exe delete %s, or use --force to replace it", scmName)
 	}
 	if strings.ContainsFunc(spec.Config, func(r rune) bool { return r < ' ' || r == '"' }) {
-		return fleet.Errorf(fleet.Invalid, "the path %.200q cannot stand in a command line: it holds a control character or a quote", spec.Config)
+		return fleet.Errorf(fleet.Invalid, "the path %.200q cannot be used in a command line: it contains a control character or a quote", spec.Config)
 	}
 	_, err = s.program().mustCopy(ctx, spec)
 	return err
@@ -174,13 +174,13 @@ func (s scm) Install(ctx context.Context, spec Spec) error {
 	}
 	if copied {
 		if err := copyProgram(spec.Binary, Place); err != nil {
-			return fmt.Errorf("install the program: %w", err)
+			return fmt.Errorf("install the binary: %w", err)
 		}
 	}
 	// Before the service exists: one without its source would log what nobody
 	// can read.
 	if err := addEventSource(); err != nil {
-		return fmt.Errorf("tell the event log of fleet: %w", err)
+		return fmt.Errorf("register the event log source: %w", err)
 	}
 	if !there {
 		if err := create(spec); err != nil {
@@ -237,15 +237,15 @@ func configure(s *mgr.Service) error {
 	// The last action counts for all failures that follow.
 	again := []mgr.RecoveryAction{{Type: mgr.ServiceRestart, Delay: scmRestart}}
 	if err := known(s.SetRecoveryActions(again, uint32(scmCalm.Seconds()))); err != nil {
-		return fmt.Errorf("recovery: %w", err)
+		return fmt.Errorf("set recovery actions: %w", err)
 	}
 	// Also when the agent says itself that it failed.
 	if err := known(s.SetRecoveryActionsOnNonCrashFailures(true)); err != nil {
-		return fmt.Errorf("recovery: %w", err)
+		return fmt.Errorf("set recovery actions: %w", err)
 	}
 	wait := struct{ milliseconds uint32 }{uint32(scmPreShutdown.Milliseconds())}
 	if err := known(windows.ChangeServiceConfig2(s.Handle, windows.SERVICE_CONFIG_PRESHUTDOWN_INFO, (*byte)(unsafe.Pointer(&wait)))); err != nil {
-		return fmt.Errorf("time to stop before a shutdown: %w", err)
+		return fmt.Errorf("set the preshutdown timeout: %w", err)
 	}
 	return nil
 }
@@ -268,7 +268,7 @@ func addEventSource() error {
 	return eventlog.InstallAsEventCreate(scmName, eventlog.Info|eventlog.Warning|eventlog.Error)
 }
 
-var errNotInstalled = fleet.Errorf(fleet.NotFound, "the service is not installed").WithHint("fleet agent --service")
+var errNotInstalled = fleet.Errorf(fleet.NotFound, "the service is not installed").WithHint("install it with: fleet agent --service")
 
 // Start starts the service and does not wait until it is ready.
 func (s scm) Start(context.Context) error {
@@ -323,7 +323,7 @@ func stopService(ctx context.Context, s *mgr.Service) error {
 	for {
 		now, err := s.Query()
 		if err != nil {
-			return scmError("ask for the service's state", err)
+			return scmError("query the service status", err)
 		}
 		switch now.State {
 		case svc.Stopped:
@@ -340,7 +340,7 @@ func stopService(ctx context.Context, s *mgr.Service) error {
 		select {
 		case <-ctx.Done():
 			return fleet.Errorf(fleet.Unavailable, "the service has not stopped within %s", scmEnd).
-				WithHint("sc.exe queryex %s shows its process", scmName)
+				WithHint("find its process with: sc.exe queryex %s", scmName)
 		case <-ticker.C:
 		}
 	}
@@ -360,7 +360,7 @@ func (s scm) Status(context.Context) (Status, error) {
 	there, err := s.with(windows.SERVICE_QUERY_STATUS, func(service *mgr.Service) error {
 		now, err := service.Query()
 		if err != nil {
-			return scmError("ask for the service's state", err)
+			return scmError("query the service status", err)
 		}
 		scmFacts{state: uint32(now.State), pid: now.ProcessId, exit: now.Win32ExitCode, specific: now.ServiceSpecificExitCode}.describe(&st)
 		return nil
@@ -400,7 +400,7 @@ func (s scm) Uninstall(ctx context.Context) error {
 		return err
 	}
 	if st.Foreign {
-		return fleet.Errorf(fleet.Conflict, "fleet did not install the service %q", scmName).WithHint("sc.exe delete %s", scmName)
+		return fleet.Errorf(fleet.Conflict, "the service %q was not installed by fleet", scmName).WithHint("remove it with: sc.exe delete %s", scmName)
 	}
 	_, err = s.with(windows.SERVICE_STOP|windows.SERVICE_QUERY_STATUS|windows.DELETE, func(service *mgr.Service) error {
 		if err := stopService(ctx, service); err != nil {
@@ -419,7 +419,7 @@ func (s scm) Uninstall(ctx context.Context) error {
 		return fmt.Errorf("remove the service's parameters: %w", err)
 	}
 	if err := eventlog.Remove(scmName); err != nil && !errors.Is(err, registry.ErrNotExist) {
-		return fmt.Errorf("remove fleet from the event log: %w", err)
+		return fmt.Errorf("remove the event log source: %w", err)
 	}
 	if !st.Copied {
 		return nil
@@ -460,7 +460,7 @@ func removeAtBoot(path string) error {
 		return err
 	}
 	if err := windows.MoveFileEx(p, nil, windows.MOVEFILE_DELAY_UNTIL_REBOOT); err != nil {
-		return fmt.Errorf("remove %s at the next start of the system: %w", path, err)
+		return fmt.Errorf("schedule removal of %s at the next reboot: %w", path, err)
 	}
 	return nil
 }

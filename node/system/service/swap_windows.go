@@ -20,7 +20,7 @@ func swap(from, to string) error {
 	}
 	aside := to + asideSuffix
 	if err := os.Remove(aside); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("the program that was replaced the last time still runs: %w", err)
+		return fmt.Errorf("the previously replaced binary is still running: %w", err)
 	}
 	if err := os.Rename(to, aside); err != nil {
 		return err

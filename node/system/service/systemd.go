@@ -45,15 +45,15 @@ func openSystemd(root string, run Run) (*systemd, error) {
 
 // noSystemd says what runs this host instead.
 func (s *systemd) noSystemd() error {
-	what := "systemd does not run this host, which looks like a container"
+	what := "systemd is not running on this host, which looks like a container"
 	switch {
 	case s.exists("/run/openrc"):
-		what = "this host is run by OpenRC, for which fleet has no service"
+		what = "this host uses OpenRC, for which fleet cannot install a service"
 	case s.exists("/etc/inittab"):
-		what = "this host is run by sysvinit, for which fleet has no service"
+		what = "this host uses sysvinit, for which fleet cannot install a service"
 	}
 	return fleet.Errorf(fleet.Unavailable, "%s", what).
-		WithHint("--foreground runs the agent in this terminal or container; --enroll-only stops after enrolling, and your init system runs \"fleet agent\"")
+		WithHint("use --foreground to run the agent in this terminal or container, or use --enroll-only and have your init system run \"fleet agent\"")
 }
 
 func (s *systemd) program() program {
@@ -105,16 +105,16 @@ func (s *systemd) own() (facts unitFacts, there bool, err error) {
 // Check says what keeps Install from succeeding.
 func (s *systemd) Check(ctx context.Context, spec Spec) error {
 	if os.Geteuid() != 0 && s.root == "" {
-		return fleet.Errorf(fleet.Denied, "installing the service needs root").
-			WithHint("sudo fleet ...; or run the agent as yourself: --foreground")
+		return fleet.Errorf(fleet.Denied, "installing the service requires root").
+			WithHint("run the command with sudo, or use --foreground to run the agent as the current user")
 	}
 	facts, there, err := s.own()
 	if err != nil {
 		return err
 	}
 	if there && !facts.ours && !spec.Force {
-		return fleet.Errorf(fleet.Conflict, "there is a service file that fleet did not write: %s", ownUnit).
-			WithHint("remove it, or replace it: --force")
+		return fleet.Errorf(fleet.Conflict, "a service file exists that was not created by fleet: %s", ownUnit).
+			WithHint("remove it, or use --force to replace it")
 	}
 	if _, err := unitWord(spec.Config); err != nil {
 		return err
@@ -138,7 +138,7 @@ func (s *systemd) Install(ctx context.Context, spec Spec) error {
 	}
 	if copied {
 		if err := copyProgram(spec.Binary, s.path(ProgramPath)); err != nil {
-			return fmt.Errorf("install the program: %w", err)
+			return fmt.Errorf("install the binary: %w", err)
 		}
 	}
 	// What an earlier installation put there is still ours.
@@ -175,7 +175,7 @@ func (s *systemd) relabel(ctx context.Context, spec Spec) error {
 		}
 	}
 	if _, err := s.run(ctx, args...); err != nil {
-		return fmt.Errorf("restore the contexts of SELinux: %w", err)
+		return fmt.Errorf("restore SELinux contexts: %w", err)
 	}
 	return nil
 }
@@ -262,8 +262,8 @@ func (s *systemd) Uninstall(ctx context.Context) error {
 		return err
 	}
 	if st.Foreign {
-		return fleet.Errorf(fleet.Conflict, "fleet did not write the service file %s", st.File).
-			WithHint("systemctl disable --now fleet, and remove the file")
+		return fleet.Errorf(fleet.Conflict, "the service file %s was not created by fleet", st.File).
+			WithHint("run systemctl disable --now fleet, then remove the file")
 	}
 	removes, err := s.Removes(ctx)
 	if err != nil {

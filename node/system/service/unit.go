@@ -41,7 +41,7 @@ func unit(spec Spec, defaultConfig string, copied bool) (string, error) {
 // unitWord writes a path as one word of a command line of systemd.
 func unitWord(path string) (string, error) {
 	if strings.ContainsFunc(path, func(r rune) bool { return r < ' ' || r == 0x7f }) {
-		return "", fleet.Errorf(fleet.Invalid, "the path %.200q cannot stand in a service file: it holds a control character", path)
+		return "", fleet.Errorf(fleet.Invalid, "the path %.200q cannot be used in a service file: it contains a control character", path)
 	}
 	return `"` + strings.NewReplacer(`\`, `\\`, `"`, `\"`, `%`, `%%`, `$`, `$$`).Replace(path) + `"`, nil
 }
