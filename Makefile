@@ -1,4 +1,4 @@
-# fleet: `make help` lists what there is.
+# fleet: `make help` lists the targets.
 
 GO             ?= go
 BIN            := $(CURDIR)/bin
@@ -51,7 +51,7 @@ cross: ## build and vet for every release platform, and check that each binary i
 PREFIX ?= /usr/local
 
 .PHONY: install
-install: $(BIN)/fleet ## install bin/fleet, its man pages and completions (PREFIX=/usr/local, DESTDIR=); "fleet init" and "fleet join" make the service
+install: $(BIN)/fleet ## install bin/fleet, its man pages and completions (PREFIX=/usr/local, DESTDIR=); "fleet init" and "fleet join" install the service
 	install -d $(addprefix $(DESTDIR)$(PREFIX)/,bin share/man/man1 share/bash-completion/completions share/zsh/site-functions share/fish/vendor_completions.d)
 	install -m 0755 $(BIN)/fleet $(DESTDIR)$(PREFIX)/bin/fleet
 	$(BIN)/fleet man $(DESTDIR)$(PREFIX)/share/man/man1
@@ -66,7 +66,7 @@ $(BIN)/fleet: $(shell find go.mod go.sum main.go gossip node raftfsm -name testd
 	$(GOBUILD) -o $@ .
 
 .PHONY: demo
-demo: build ## start five nodes on loopback and run a command on all (DEMO_ONCE=1 stops by itself)
+demo: build ## start five nodes on loopback with sample data (DEMO_ONCE=1 runs the suggested commands and stops)
 	FLEET=$(BIN)/fleet scripts/demo.sh
 
 # Tests that take about ten seconds or more. "make test" skips them, "make test-long"
@@ -101,7 +101,7 @@ test-released: ## run the last release's CLI scripts against this tree
 test-race: ## test everything under the race detector (needs a C compiler)
 	CGO_ENABLED=1 GORACE=atexit_sleep_ms=10 $(GO) test -race -cpu 1 -parallel 2 -timeout $(RACE_TIMEOUT) ./...
 
-# The fault programme: what docs/internals/reliability.md reports. All of it takes less than
+# The fault tests that docs/internals/reliability.md reports. All of it takes less than
 # an hour on 2 cores; each part runs alone. ROUNDS=1 is the quick form for CI.
 #   ROUNDS       rounds of scripts/faults.sh, 3
 #   KILLS        in each cell of the kill table, in virtual time
@@ -117,14 +117,14 @@ REAL_FAULTS ?= 24
 FAULTS_TEST  = FLEET_SEED=$(SEED) $(GO) test -vet=off -count=1 -timeout 60m -v
 
 .PHONY: test-faults
-test-faults: test-faults-loopback test-faults-processes test-faults-bubble ## leaders and hosts killed, paused and cut off (ROUNDS=1 is quick; see the Makefile)
+test-faults: test-faults-loopback test-faults-processes test-faults-bubble ## kill, pause and disconnect leaders and hosts (ROUNDS=1 is quick; see the Makefile)
 
 .PHONY: test-faults-loopback
 test-faults-loopback: build ## real processes on loopback: kill -9 of the leader and of agents (ROUNDS=3)
 	ROUNDS=$(or $(ROUNDS),3) scripts/faults.sh
 
 .PHONY: test-faults-processes
-test-faults-processes: ## real processes ended at exact steps of a command, and paused (REAL_KILLS=3 REAL_FAULTS=24)
+test-faults-processes: ## kill real processes at exact steps of a command, and pause them (REAL_KILLS=3 REAL_FAULTS=24)
 ifeq ($(ROUNDS),1)
 	FLEET_KILLS=1 FLEET_FAULTS=4 $(FAULTS_TEST) -short -tags faults ./scripts/faults
 else
@@ -132,7 +132,7 @@ else
 endif
 
 .PHONY: test-faults-bubble
-test-faults-bubble: ## the same in virtual time, many times (KILLS=20 FAULTS=100 VOTERS=5); with ROUNDS=1 nothing: make test-long has it
+test-faults-bubble: ## simulate those faults many times (KILLS=20 FAULTS=100 VOTERS=5); skipped with ROUNDS=1, as test-long covers it
 ifneq ($(ROUNDS),1)
 	FLEET_KILLS=$(KILLS) $(FAULTS_TEST) -run '^TestKillTable(Relay)?$$' ./node
 	FLEET_FAULTS=$(FAULTS) FLEET_VOTERS=$(VOTERS) $(FAULTS_TEST) -run '^TestHistories$$' ./node
@@ -143,7 +143,7 @@ test-faults-disks: ## as root: real voters on disks that are full, slow, hung, b
 	FLEET_MINUTES=$(or $(MINUTES),10) $(FAULTS_TEST) -tags 'faults disks' -run 'Disk$$|^TestPowerCuts$$|^TestPausedVoter$$' ./scripts/faults
 
 .PHONY: test-upgrade
-test-upgrade: ## real processes of this version and the one before in one fleet, exchanged in random orders (ORDERS=2 SEED=1)
+test-upgrade: ## upgrade and downgrade real processes between this tree and the last release, in random order (ORDERS=2 SEED=1)
 	$(GO) test -count=1 -tags upgrade -timeout 30m -v -run '^TestMixedVersions$$' ./scripts/lab
 
 .PHONY: corpus
@@ -151,11 +151,11 @@ corpus: ## at a release: keep samples of its wire formats and stored data under 
 	scripts/upgrade/corpus.sh $(VERSION)
 
 .PHONY: test-planted
-test-planted: ## build with one planted bug at a time: the test that must find it fails, or this does
+test-planted: ## mutation tests: build with one deliberate bug at a time and check that a test finds it
 	GO="$(GO)" scripts/planted.sh
 
 .PHONY: test-process
-test-process: ## as root: ROUNDS=50 ends of each tree of processes, OUTPUT_MB=10240 of each output
+test-process: ## as root: kill each process tree ROUNDS=50 times, and read OUTPUT_MB=10240 of output
 	FLEET_ROUNDS=$(or $(ROUNDS),50) $(GO) test -count=1 -timeout 60m -v -run '^TestTorture$$' ./node/system/process
 	FLEET_OUTPUT_MB=$(or $(OUTPUT_MB),10240) $(GO) test -count=1 -timeout 60m -v -run '^TestAnyOutput$$' ./node/command/runcmd
 
@@ -164,22 +164,22 @@ test-scale: ## rings of hundreds and a day of partition in virtual time, floods 
 	FLEET_SCALE=1 $(GO) test -count=1 -p 1 -timeout 60m -v -run '^(TestLongPartition|TestScale.*|TestFlappingHost|TestFlood|TestPaceAgainstModel|TestDamagedSnapshots)$$' ./gossip ./node ./node/devfleet ./node/command/dispatch ./raftfsm
 
 .PHONY: test-windows
-test-windows: ## what Wine can run of the Windows program; says so where there is no Wine
+test-windows: ## run the Windows tests that work under Wine; skipped without Wine
 	scripts/wine/test.sh
 
 .PHONY: test-lab
-test-lab: ## hosts in namespaces, cut, slowed, filled and killed; the first hour (root; LAB_RUN=TestFaults)
+test-lab: ## all lab tests, on hosts in namespaces (root; LAB_RUN=TestFaults)
 	LAB=1 $(GO) test -vet=off -count=1 -tags lab -timeout 45m -parallel 4 -run '$(LAB_RUN)' ./scripts/lab/...
 
-LAB_CI_TESTS := Readme Patch.* AgainstOpenSSH LoginPolicy DetachedWork KillWhileCutOff EmergencyAccess \
+LAB_CI_TESTS := Readme Manual Patch.* AgainstOpenSSH LoginPolicy DetachedWork KillWhileCutOff EmergencyAccess \
 	CommandScope RunExplainsItself SessionClient SessionOnFullDisk Sessions SessionsUpgrade
 
 .PHONY: test-lab-ci
-test-lab-ci: ## the lab's README, patch and session tests (root)
+test-lab-ci: ## the lab's README, manual, patch and session tests (root)
 	LAB_HOSTS=8 LAB=1 $(GO) test -vet=off -count=1 -tags lab -timeout 30m -parallel 4 -run '$(call pattern,$(LAB_CI_TESTS))' ./scripts/lab
 
 .PHONY: lab-clean
-lab-clean: ## remove what a lab left that could not remove itself
+lab-clean: ## remove what an interrupted lab left behind
 	scripts/lab/clean.sh --dead
 
 .PHONY: fuzz
@@ -187,15 +187,15 @@ fuzz: ## run every fuzz target for FUZZTIME (default 60s each)
 	GO="$(GO)" FUZZTIME="$(FUZZTIME)" scripts/fuzz.sh
 
 .PHONY: bench
-bench: ## the figures of docs/performance.md
+bench: ## run the benchmarks of docs/performance.md
 	$(GO) test -run '^$$' -bench '$(BENCH)' -benchtime $(BENCHTIME) -timeout 60m $(BENCH_PACKAGES)
 
 .PHONY: bench-idle
-bench-idle: build ## what a host costs while nothing happens, in a ring of 100 (root; about seven minutes)
+bench-idle: build ## measure an idle host in a fleet of 100 (root; about seven minutes)
 	FLEET=$(BIN)/fleet $(GO) test -v -count=1 -tags idle -run '^TestIdle$$' -timeout 30m ./node/devfleet
 
 .PHONY: bench-rivals
-bench-rivals: build ## fleet beside ClusterShell, pdsh, ansible, serf and a bare server (root; TARGETS="100 200" ROUNDS=5)
+bench-rivals: build ## compare fleet with ClusterShell, pdsh, ansible, serf and a bare server (root; TARGETS="100 200" ROUNDS=5)
 	FLEET=$(BIN)/fleet scripts/bench/rivals.sh
 
 .PHONY: packages
