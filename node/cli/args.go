@@ -28,7 +28,7 @@ var argsModes = []string{argsExact, argsJoin, argsAuto}
 
 func argsFlag() []cli.Flag {
 	return []cli.Flag{&cli.StringFlag{Name: "args",
-		Usage: "`MODE` for the words after --: exact (each unchanged), join (for the shell, like ssh) or auto (" + argsVariable + ")"}}
+		Usage: "`MODE` for the words after --: exact (pass each unchanged), join (join for the shell, like ssh) or auto (" + argsVariable + ")"}}
 }
 
 // argsMode returns the value of --args, or else of FLEET_ARGS.
@@ -57,7 +57,7 @@ func exactLine(words []string) string {
 func (e *env) commandLine(words []string, mode, shell string) (line, useShell string, err error) {
 	line = strings.Join(words, " ")
 	if strings.TrimSpace(line) == "" {
-		return "", "", usagef("what should run? The command is empty").WithHint(run.SendHint)
+		return "", "", usagef("the command is empty").WithHint(run.SendHint)
 	}
 	if mode == argsExact {
 		if shell == run.PowerShell {

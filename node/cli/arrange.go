@@ -67,7 +67,7 @@ func arrange(tree []*cli.Command, args []string) (*line, error) {
 			if !hasValue {
 				i++
 				if i == len(args) {
-					return nil, usagef("%s needs a value", arg)
+					return nil, usagef("%s requires a value", arg)
 				}
 				value = args[i]
 			}
@@ -108,7 +108,7 @@ func arrange(tree []*cli.Command, args []string) (*line, error) {
 		return l, nil
 	}
 	if len(below) > 0 {
-		return nil, usagef("%s: say what: one of %s", l.name(), strings.Join(names(below), ", ")).WithHint("%s --help", l.name())
+		return nil, usagef("%s requires a subcommand: %s", l.name(), strings.Join(names(below), ", ")).WithHint("%s --help", l.name())
 	}
 	if err := l.checkRun(); err != nil {
 		return nil, err
@@ -179,10 +179,10 @@ func unknownFlag(l *line, arg, name string) error {
 			known = append(known, f.Names()[0])
 		}
 		if strings.Trim(name, "0123456789.") == "" && c.Name != "run" {
-			return err.WithHint("an argument that begins with a dash comes after --")
+			return err.WithHint("put -- before an argument that starts with a dash")
 		}
 		if c.Name == "run" && nodeset.Nearest(known, name) == "" {
-			return err.WithHint("what runs on the hosts comes after --: fleet run --all -- uname -r")
+			return err.WithHint("put the remote command after --: fleet run --all -- uname -r")
 		}
 	}
 	if s := nodeset.Nearest(known, name); s != "" {
@@ -196,7 +196,7 @@ func unknownCommand(l *line, below []*cli.Command, word string) error {
 	if s := nodeset.Nearest(names(below), word); s != "" {
 		return err.WithHint("did you mean %s %s?", l.name(), s)
 	}
-	return err.WithHint("%s --help lists what there is", l.name())
+	return err.WithHint("list the commands with: %s --help", l.name())
 }
 
 func names(commands []*cli.Command) []string {
@@ -209,7 +209,7 @@ func names(commands []*cli.Command) []string {
 
 // unknownValue refuses a value that is none of those that there are.
 func unknownValue(flag, value string, known ...string) error {
-	err := usagef("%s %.80q is none of %s", flag, value, strings.Join(known, ", "))
+	err := usagef("invalid %s %.80q: expected one of %s", flag, value, strings.Join(known, ", "))
 	for _, k := range known {
 		if strings.EqualFold(k, value) {
 			return err.WithHint("did you mean %s?", k)

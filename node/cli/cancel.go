@@ -22,14 +22,13 @@ import (
 
 func (e *env) commandCancelCommand() *cli.Command {
 	return leaf(&cli.Command{
-		Name: "cancel", ArgsUsage: "COMMAND", Usage: "cancel a command, everywhere or on some hosts",
-		Description: `Where the command runs, its processes are ended: SIGTERM, a few seconds later
-SIGKILL. What they had written is kept. Where it has not begun, it never does.
-Where it has ended, nothing changes: cancelling too late or twice is no error.
+		Name: "cancel", ArgsUsage: "COMMAND", Usage: "cancel a command on all or some hosts",
+		Description: `Cancels a command. Running processes get SIGTERM, then SIGKILL a few seconds later,
+and their output is kept. Hosts that have not started never will. Cancelling twice or
+too late is not an error.
 
-It waits until each host has said how it ended. A host that cannot be reached is
-"Cancelling" until the time to deliver the command is over; Ctrl-C and --timeout
-stop the waiting, not the cancelling.
+Waits for each host to confirm. An unreachable host stays "Cancelling" until the
+delivery timeout. Ctrl-C and --timeout only stop the wait.
 
 ` + commandIs + `
 
@@ -38,12 +37,12 @@ Examples:
   fleet command cancel 6d5f0c9e-2b1f-4d39-9f2e-6a1c4f6f1d0b --node web[01-03]
   fleet command cancel 6d5f --detach
 
-Exit codes: 0 it is over on all hosts, 1 the request failed, 2 some hosts have
-not said yet that it is over, 3 no quorum, 4 not allowed, 64 usage`,
+Exit codes: 0 finished on all hosts, 1 request failed,
+2 some hosts have not confirmed, 3 no quorum, 4 permission denied, 64 usage error`,
 		Flags: flags(outputFlag(), []cli.Flag{
 			&cli.StringSliceFlag{Name: "node", Aliases: []string{"w"},
-				Usage: "cancel on the hosts `SET`: names or IDs, web[01-20], web*; several with commas or repeated (default: all)"},
-			&cli.BoolFlag{Name: "detach", Usage: "do not wait until it is over"},
+				Usage: "cancel only on the hosts in `SET`: names, IDs, web[01-20], web*; comma-separated or repeated (default: all)"},
+			&cli.BoolFlag{Name: "detach", Usage: "do not wait for the hosts to confirm"},
 		}, clientFlags(), waitFlag()),
 	}, 1, 1, e.commandCancel)
 }
@@ -54,7 +53,7 @@ func (e *env) commandCancel(c *cli.Context) error {
 	}
 	for _, set := range c.StringSlice("node") {
 		if strings.Trim(set, ", ") == "" {
-			return usagef("--node names no host") // must not mean all of them
+			return usagef("--node is empty") // must not mean all of them
 		}
 	}
 	unbounded := c.Context
@@ -93,7 +92,7 @@ func (e *env) commandCancel(c *cli.Context) error {
 	if err != nil || len(open) == 0 {
 		return err
 	}
-	fmt.Fprintf(e.err, "the cancel stands; %s not said yet that it is over: fleet command show %s\n", have(len(open)), id)
+	fmt.Fprintf(e.err, "cancellation requested; %s not confirmed yet: fleet command show %s\n", have(len(open)), id)
 	switch {
 	case errors.Is(unbounded.Err(), context.Canceled):
 		return exitError(ExitFailed)

@@ -371,7 +371,7 @@ func leaf(c *cli.Command, least, most int, action func(c *cli.Context) error) *c
 		n := ctx.Args().Len()
 		switch {
 		case n < least:
-			return usagef("fleet %s needs %s", commandName(ctx), c.ArgsUsage).WithHint("fleet %s --help", commandName(ctx))
+			return usagef("fleet %s requires %s", commandName(ctx), c.ArgsUsage).WithHint("fleet %s --help", commandName(ctx))
 		case most >= 0 && n > most:
 			return usagef("fleet %s does not take the argument %q", commandName(ctx), ctx.Args().Get(most)).
 				WithHint("fleet %s --help", commandName(ctx))
@@ -392,7 +392,7 @@ func offerStale(ctx *cli.Context, err error) error {
 		return err
 	}
 	offered := fleet.Errorf(e.Kind, "%w", err)
-	return offered.WithHint("%s", strings.TrimPrefix(fleet.HintOf(err)+"; what one host remembers: --stale", "; "))
+	return offered.WithHint("%s", strings.TrimPrefix(fleet.HintOf(err)+"; to read one host's possibly outdated copy, use --stale", "; "))
 }
 
 // commandName is the path of the running command: "node ls".

@@ -20,12 +20,12 @@ import (
 
 func (e *env) commandCommand() *cli.Command {
 	return &cli.Command{
-		Name: "command", Aliases: []string{"commands"}, Category: categoryNouns, Usage: "commands that ran or are running",
+		Name: "command", Aliases: []string{"commands"}, Category: categoryNouns, Usage: "inspect, cancel and rerun commands",
 		Subcommands: []*cli.Command{
 			leaf(&cli.Command{
 				Name: "ls", Aliases: []string{"list"}, Usage: "list commands, newest first",
-				Description: `--since and --until take how long ago (90s, 2h, 7d) or a time: yesterday, monday 9:30,
-14:00, 2026-07-07, 2026-07-07T09:30Z; without a zone in that of this machine.
+				Description: `Lists commands. --since and --until take a duration (90s, 2h, 7d) or a time:
+yesterday, monday 9:30, 14:00, 2026-07-07, 2026-07-07T09:30Z (default zone: local).
 
 Examples:
   fleet command ls
@@ -33,35 +33,36 @@ Examples:
   fleet command ls --since yesterday --until yesterday
   fleet command ls --node web1 --operator ci
 
-Exit codes: 0 done, 1 the request failed, 3 no quorum, 4 not allowed, 64 usage`,
+Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
+64 usage error`,
 				Flags: flags(outputFlag(), []cli.Flag{
-					&cli.IntFlag{Name: "limit", Value: 20, Usage: "at most `N` commands (default 20)"},
+					&cli.IntFlag{Name: "limit", Value: 20, Usage: "list at most `N` commands (default 20)"},
 					&cli.StringFlag{Name: "status",
-						Usage: "only commands that are `STATUS`: " + strings.Join(commandStates, ", ")},
-					&cli.StringFlag{Name: "node", Usage: "only commands that `NODE`, a name or an ID, is a target of"},
-					&cli.StringFlag{Name: "operator", Usage: "only commands that the operator `NAME` sent"},
+						Usage: "only commands with this `STATUS`: " + strings.Join(commandStates, ", ")},
+					&cli.StringFlag{Name: "node", Usage: "only commands that target `NODE`, a name or an ID"},
+					&cli.StringFlag{Name: "operator", Usage: "only commands sent by the operator `NAME`"},
 					&cli.StringFlag{Name: "since", Usage: "only commands sent after `WHEN`, a duration or a time"},
-					&cli.StringFlag{Name: "until", Usage: "only commands sent before `WHEN`, a duration or a time; of a day, before its end"},
+					&cli.StringFlag{Name: "until", Usage: "only commands sent before `WHEN`, a duration or a time; a date includes that day"},
 					&cli.StringFlag{Name: "document", Usage: "only commands that ran the document `NAME`"},
 				}, staleFlag(), clientFlags(), timeoutFlag()),
 			}, 0, 0, e.commandLs),
 			leaf(&cli.Command{
-				Name: "show", Aliases: []string{"get"}, ArgsUsage: "COMMAND", Usage: "show one command, the state of each host and what to do",
+				Name: "show", Aliases: []string{"get"}, ArgsUsage: "COMMAND", Usage: "show a command, its status on each host and how to fix failures",
 				Description: commandIs + `
 
 Examples:
   fleet command show 6d5f0c9e-2b1f-4d39-9f2e-6a1c4f6f1d0b
   fleet command show last --node 'web[01-03]'
 
-Exit codes: 0 done, 1 the request failed, 3 no quorum, 4 not allowed, 64 usage`,
+Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
+64 usage error`,
 				Flags: flags(outputFlag(), []cli.Flag{
-					&cli.StringSliceFlag{Name: "node", Aliases: []string{"w"}, Usage: "only the hosts `SET` of it"},
+					&cli.StringSliceFlag{Name: "node", Aliases: []string{"w"}, Usage: "show only the hosts in `SET`"},
 				}, staleFlag(), clientFlags(), timeoutFlag()),
 			}, 1, 1, e.commandShow),
 			leaf(&cli.Command{
-				Name: "attach", ArgsUsage: "COMMAND", Usage: "wait for a command and show its answers, as run does",
-				Description: `It goes on where the command is now: what has come is shown, for the rest it
-waits. Ctrl-C asks, as in run.
+				Name: "attach", ArgsUsage: "COMMAND", Usage: "wait for a command and show its results",
+				Description: `Shows the results so far and waits for the rest. Ctrl-C works as in "fleet run".
 
 ` + commandIs + `
 
@@ -69,18 +70,18 @@ Examples:
   fleet command attach 6d5f0c9e-2b1f-4d39-9f2e-6a1c4f6f1d0b
   fleet command attach last
 
-Exit codes: 0 all succeeded, 1 the request failed or the waiting ended,
-2 some hosts did not succeed, 3 no quorum, 4 not allowed, 5 output is missing, 64 usage`,
+Exit codes: 0 success, 1 request failed or wait interrupted, 2 some hosts failed,
+3 no quorum, 4 permission denied, 5 output incomplete, 64 usage error`,
 				Flags: flags(answerFlags(), outputFlag(), clientFlags(), waitFlag()),
 			}, 1, 1, e.commandOutput),
 			leaf(&cli.Command{
-				Name: "output", ArgsUsage: "COMMAND [NODE...]", Usage: "show what the hosts wrote",
-				Description: `Without a NODE it shows the answers of all hosts as "fleet run" does, and waits
-for those that are missing; --timeout bounds the waiting. With one NODE it writes
-all that was kept of one stream of that host, byte for byte when the standard
-output is not a terminal and --raw is given, and says if that is not all that
-was written. With several, or a node set, each line comes after the name of its
-host.
+				Name: "output", ArgsUsage: "COMMAND [NODE...]", Usage: "show the output of a command",
+				Description: `Shows the results of all hosts, like "fleet run", and waits for missing ones until
+--timeout.
+
+With one NODE, writes that host's stored stdout or stderr and reports any truncation.
+With --raw, redirected output is written byte for byte. With several hosts or a node
+set, each line is prefixed with the host name.
 
 ` + commandIs + `
 
@@ -89,11 +90,11 @@ Examples:
   fleet command output 6d5f0c9e-2b1f-4d39-9f2e-6a1c4f6f1d0b web1 --raw > web1.out
   fleet command output 6d5f0c9e-2b1f-4d39-9f2e-6a1c4f6f1d0b 'web[01-20]' --stderr
 
-Exit codes: 0 done, 1 the request failed, 2 some hosts did not succeed,
-3 no quorum, 4 not allowed, 64 usage`,
+Exit codes: 0 success, 1 request failed, 2 some hosts failed, 3 no quorum,
+4 permission denied, 5 output incomplete, 64 usage error`,
 				Flags: flags(outputFlag(), []cli.Flag{
-					&cli.BoolFlag{Name: "stderr", Usage: "the error stream instead of the output; needs a NODE"},
-					&cli.StringFlag{Name: "step", Usage: "`NAME` of the step, of a document with several; needs a NODE"},
+					&cli.BoolFlag{Name: "stderr", Usage: "show stderr instead of stdout; requires a NODE"},
+					&cli.StringFlag{Name: "step", Usage: "show the step `NAME` of a multi-step document; requires a NODE"},
 				}, answerFlags(), clientFlags(), waitFlag()),
 			}, 1, -1, e.commandOutput),
 			e.grepCommand(), e.exportCommand(), e.commandCancelCommand(), e.rerunCommand(),
@@ -119,7 +120,7 @@ func (e *env) commandFilters(c *cli.Context) ([]ssm.CommandFilter, error) {
 	}
 	s := c.String("status")
 	if s == "Incomplete" || s == "NoInstancesInTag" {
-		return nil, usagef("--status %s is a way in which commands are Failed", s).WithHint("--status Failed")
+		return nil, usagef("cannot filter by --status %s: such commands have the status Failed", s).WithHint("use --status Failed")
 	}
 	if s != "" && !slices.Contains(commandStates, s) {
 		return nil, unknownValue("--status", s, commandStates...)
@@ -142,7 +143,7 @@ func (e *env) commandFilters(c *cli.Context) ([]ssm.CommandFilter, error) {
 func (e *env) commandLs(c *cli.Context) error {
 	limit := c.Int("limit")
 	if limit < 1 || limit > 10000 {
-		return usagef("--limit %d is not between 1 and 10000", limit)
+		return usagef("invalid --limit %d: expected 1 to 10000", limit)
 	}
 	filters, err := e.commandFilters(c)
 	if err != nil {
@@ -241,7 +242,7 @@ func (e *env) commandText(w io.Writer, d *run.Detail) {
 	t.write(w)
 	switch {
 	case cmd.CompletedCount < cmd.TargetCount:
-		fmt.Fprintf(e.err, "wait for the rest: fleet command attach %s\n", cmd.CommandId)
+		fmt.Fprintf(e.err, "wait for the remaining hosts: fleet command attach %s\n", cmd.CommandId)
 	case cmd.CompletedCount > 0:
 		fmt.Fprintf(e.err, "output: fleet command output %s\n", cmd.CommandId)
 	}
@@ -258,11 +259,11 @@ func (e *env) commandOutput(c *cli.Context) error {
 	names := c.Args().Tail()
 	switch {
 	case len(names) == 0 && (c.Bool("stderr") || c.String("step") != ""):
-		return usagef("--stderr and --step need a NODE")
+		return usagef("--stderr and --step require a NODE")
 	case len(names) > 0 && c.String("output") != formTable:
-		return usagef("--output goes with the answers of all hosts: with a NODE the bytes of one stream are written as they are")
+		return usagef("--output cannot be used with a NODE, whose output is written unformatted")
 	case len(names) > 0 && (c.Bool("diff") || c.Bool("no-fold")):
-		return usagef("--diff and --no-fold go with the answers of all hosts")
+		return usagef("--diff and --no-fold cannot be used with a NODE")
 	}
 	api, id, end, err := e.reachCommand(c)
 	if err != nil {
@@ -336,14 +337,14 @@ func (e *env) writeOutput(c *cli.Context, api *client.Client, id fleet.CommandID
 		}
 	}
 	if kept < total {
-		fmt.Fprintf(e.err, "%s: kept %s of %s\n", escapeCell(n.Name), size(kept), size(total))
+		fmt.Fprintf(e.err, "%s: output truncated: stored %s of %s\n", escapeCell(n.Name), size(kept), size(total))
 	}
 	return nil
 }
 
 // commandIs explains the argument COMMAND.
-const commandIs = `COMMAND is an ID, the first characters of one (four or more), or "last", which is
-the newest of your own.`
+const commandIs = `COMMAND is an ID, a prefix of one (four or more characters), or "last" for your own
+most recent command.`
 
 // reachCommand connects, within --timeout, and finds the command that the first
 // argument means; end closes the connection.

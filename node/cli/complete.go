@@ -50,9 +50,9 @@ func (e *env) completionCommand() *cli.Command {
 	scripts := map[string]string{"bash": bashCompletion, "zsh": zshCompletion, "fish": fishCompletion}
 	shells := []string{"bash", "zsh", "fish"}
 	return leaf(&cli.Command{
-		Name: "completion", Category: categoryMe, ArgsUsage: "bash|zsh|fish", Usage: "print the completion of commands, flags and hosts for a shell",
-		Description: `Names of hosts and labels come from this host's agent, or from the fleet with
-the operator's credential; when neither answers at once there are none.
+		Name: "completion", Category: categoryMe, ArgsUsage: "bash|zsh|fish", Usage: "print a shell completion script",
+		Description: `Completes commands, flags, host names and labels. Names and labels come from the
+local agent or, with a credential, from the fleet, if either responds quickly.
 
 Examples:
   source <(fleet completion bash)
@@ -60,12 +60,12 @@ Examples:
   fleet completion zsh > "${fpath[1]}/_fleet"
   fleet completion fish > ~/.config/fish/completions/fleet.fish
 
-Exit codes: 0 done, 64 usage`,
+Exit codes: 0 success, 64 usage error`,
 	}, 1, 1, func(c *cli.Context) error {
 		shell := c.Args().First()
 		script, ok := scripts[shell]
 		if !ok {
-			err := usagef("there is no completion for %.40q, but for %s", shell, strings.Join(shells, ", "))
+			err := usagef("unsupported shell %.40q: expected one of %s", shell, strings.Join(shells, ", "))
 			if s := nodeset.Nearest(shells, shell); s != "" {
 				err = err.WithHint("did you mean fleet completion %s?", s)
 			}
@@ -196,9 +196,9 @@ func commandNames(commands []*cli.Command) completion {
 
 // flagNames are the flags of the command that were not given yet.
 func (e *completer) flagNames(path []*cli.Command) completion {
-	r := completion{values: []candidate{{"--help", "say more"}}}
+	r := completion{values: []candidate{{"--help", "show help"}}}
 	if len(path) == 0 {
-		r.values = append(r.values, candidate{"--version", "say which version this is"})
+		r.values = append(r.values, candidate{"--version", "print the version"})
 		return r
 	}
 	for _, f := range path[len(path)-1].Flags {

@@ -19,25 +19,25 @@ import (
 // contextFlags say whose key counts.
 func contextFlags() []cli.Flag {
 	return []cli.Flag{
-		&cli.StringFlag{Name: "credential", Usage: "`FILE` with the operator's key (FLEET_CREDENTIAL)"},
-		&cli.StringFlag{Name: "context", Usage: "`NAME` of the fleet, of several credentials in ~/.config/fleet (FLEET_CONTEXT)"},
+		&cli.StringFlag{Name: "credential", Usage: "read the operator credential from `FILE` (FLEET_CREDENTIAL)"},
+		&cli.StringFlag{Name: "context", Usage: "use the credential for the fleet `NAME` in ~/.config/fleet (FLEET_CONTEXT)"},
 	}
 }
 
 // clientFlags are shared by all commands that speak to the quorum.
 func clientFlags() []cli.Flag {
 	return append(contextFlags(), &cli.StringSliceFlag{Name: "connect",
-		Usage: "`ADDRESS` of a voter, instead of the credential's: DNS name or IP, optional :PORT; repeatable (FLEET_ADDRESS)"})
+		Usage: "connect to the voter at `ADDRESS` instead of those in the credential: DNS name or IP, optional :PORT; repeatable (FLEET_ADDRESS)"})
 }
 
 // timeoutFlag bounds the request; run has another --timeout.
 func timeoutFlag() []cli.Flag {
-	return []cli.Flag{&cli.StringFlag{Name: "timeout", Usage: "`DURATION` to wait for the fleet's answer, such as 30s (default 20s)"}}
+	return []cli.Flag{&cli.StringFlag{Name: "timeout", Usage: "wait at most `DURATION` for a response, such as 30s (default 20s)"}}
 }
 
 func staleFlag() []cli.Flag {
 	return []cli.Flag{&cli.BoolFlag{Name: "stale",
-		Usage: "answer from the memory of the host that is asked, also without a quorum"}}
+		Usage: "read the contacted host's copy, which may be outdated; works without a quorum"}}
 }
 
 func socketFlag() []cli.Flag {
@@ -93,7 +93,7 @@ func (e *env) connectWithin(c *cli.Context) (_ *client.Client, end func(), err e
 	cancel := func() {}
 	if d > 0 {
 		c.Context, cancel = context.WithTimeoutCause(c.Context, d,
-			fleet.Errorf(fleet.Unknown, "not done within %s", d).WithHint("give it longer: --timeout DURATION"))
+			fleet.Errorf(fleet.Unknown, "timed out after %s", d).WithHint("allow more time with --timeout DURATION"))
 	}
 	api, err := e.connect(c)
 	if err != nil {
@@ -141,11 +141,11 @@ func durationFlag(c *cli.Context, name string) (time.Duration, error) {
 		return 0, nil
 	}
 	if n, err := strconv.ParseUint(text, 10, 32); err == nil && n > 0 {
-		return 0, usagef("--%s %s has no unit", name, text).WithHint("--%s %ds, %dm or %dh", name, n, n, n)
+		return 0, usagef("--%s %s has no unit", name, text).WithHint("use --%s %ds, %dm or %dh", name, n, n, n)
 	}
 	d, err := parseDuration(text)
 	if err != nil || d <= 0 {
-		return 0, usagef("--%s %q is not a duration like 90s, 10m or 24h", name, text)
+		return 0, usagef("invalid --%s %q: expected a duration such as 90s, 10m or 24h", name, text)
 	}
 	return d, nil
 }

@@ -71,10 +71,10 @@ func untilFlag(c *cli.Context, now time.Time) (int64, error) {
 	}
 	end, ok := parseEnd(text, now)
 	if !ok {
-		return 0, usagef("--until %q is no day or time", text).WithHint("for example 2027-03-31, friday, 30d or \"2027-03-31 18:00\"")
+		return 0, usagef("invalid --until %q: expected a date or time", text).WithHint("for example 2027-03-31, friday, 30d or \"2027-03-31 18:00\"")
 	}
 	if !end.After(now) {
-		return 0, usagef("--until %q has passed", text)
+		return 0, usagef("--until %q is in the past", text)
 	}
 	return end.Unix(), nil
 }

@@ -8,9 +8,9 @@ import (
 
 func (e *env) shellCommand() *cli.Command {
 	return leaf(&cli.Command{
-		Name: "shell", Category: categoryDaily, Usage: "a shell on one host", ArgsUsage: "[USER@]HOST",
-		Description: `It needs no SSH port and no key on the host, and the host may be behind a firewall
-that lets nobody in. "fleet session ls" shows it, with what was done.
+		Name: "shell", Category: categoryDaily, Usage: "open a shell on a host", ArgsUsage: "[USER@]HOST",
+		Description: `Opens an interactive shell. The host needs no SSH port or key, and its firewall may
+block all inbound connections. "fleet session ls" lists the session.
 
 HOST is a name, an ID or NAME.FLEET.
 
@@ -21,19 +21,19 @@ Examples:
   fleet shell web1
   fleet shell deploy@web1 --reason "disk full, ticket 4711"
 
-Exit codes: 0 the last command of the shell succeeded, else its own code; 255
-there was no session, or it broke off, 64 usage`,
+Exit codes: 0 success, otherwise the shell's exit code;
+255 connection failed or lost, 64 usage error`,
 		Flags: shellFlags(),
 	}, 1, 1, func(c *cli.Context) error { return e.inSession(c, remoteProgram{terminal: e.inTTY && e.outTTY}) })
 }
 
 func (e *env) execCommand() *cli.Command {
 	return leaf(&cli.Command{
-		Name: "exec", Category: categoryDaily, Usage: "run one program on one host, joined to this terminal or pipe",
+		Name: "exec", Category: categoryDaily, Usage: "run a program on one host, attached to this terminal or pipe",
 		ArgsUsage: "[USER@]HOST -- PROGRAM [ARGUMENT...]",
-		Description: `Its standard input, output and errors are those of this command, byte for byte,
-and so is its exit code. It needs no SSH port and no key on the host, and the
-host may be behind a firewall that lets nobody in.
+		Description: `Runs a program and passes its stdin, stdout, stderr and exit code through unchanged.
+The host needs no SSH port or key, and its firewall may block all inbound
+connections.
 
 Each argument arrives unchanged. For pipes and patterns, run "sh -c" or use
 --args join, which joins the words for the user's shell as ssh does.
@@ -43,10 +43,10 @@ program does not see the end of piped input.
 
 After the program exits, exec waits for the end of its output. If a background
 process keeps the output open, exec returns after 10 seconds of silence or a minute
-in total, and reports the cut on stderr. If signal N kills the program, the exit
-code is 128+N.
+in total, and reports the cut on stderr. If signal N kills the program, the exit code
+is 128+N.
 
-For many hosts at once, and for what shall go on without you: fleet run.
+For many hosts, or for work that must survive a disconnect, use "fleet run".
 
 Examples:
   fleet exec web1 -- systemctl status nginx
@@ -54,8 +54,8 @@ Examples:
   fleet exec postgres@db1 -- pg_dump shop > shop.sql
   fleet exec web1 -- sh -c 'ls /var/log | wc -l'
 
-Exit codes: 0 the program succeeded, else its own code; 255 there was no session,
-or it broke off, 64 usage`,
+Exit codes: 0 success, otherwise the program's exit code;
+255 connection failed or lost, 64 usage error`,
 		Flags: flags([]cli.Flag{
 			&cli.BoolFlag{Name: "tty", Aliases: []string{"t"}, Usage: "run the program in a terminal, even if stdin is not one (like ssh -tt)"},
 		}, argsFlag(), shellFlags()),

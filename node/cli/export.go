@@ -29,18 +29,18 @@ const (
 
 func (e *env) exportCommand() *cli.Command {
 	return leaf(&cli.Command{
-		Name: "export", ArgsUsage: "COMMAND FILE", Usage: "write a command and all that was kept of its output to files",
-		Description: `FILE is new: nothing is overwritten; - is the standard output, for json and csv.
+		Name: "export", ArgsUsage: "COMMAND FILE", Usage: "export a command and its stored output to files",
+		Description: `Writes the command to FILE, which must not exist. For json and csv, - is stdout.
 
-json  {Command, Invocations}, each with its whole output: text, or base64 in
-      Bytes when it is not UTF-8.
-csv   a line for each host. A cell that a spreadsheet could take for a formula
-      begins with a single quote; control characters are shown as escapes.
-dir   FILE becomes a directory: index.json with the states, and for each host
-      NAME.out and, if it wrote errors, NAME.err, byte for byte.
+json  {Command, Invocations}, each with its full output: as text, or as base64 in
+      Bytes if it is not UTF-8.
+csv   one row per host. Cells that a spreadsheet could treat as formulas start with
+      a single quote; control characters are escaped.
+dir   a directory with the statuses in index.json, and each host's exact output in
+      NAME.out and, if it wrote to stderr, NAME.err.
 
-The files are readable by their owner only. A command that has not ended is
-exported with what has come.
+Only the owner can read the files. An unfinished command is exported with its results
+so far.
 
 ` + commandIs + `
 
@@ -49,10 +49,10 @@ Examples:
   fleet command export 6d5f0c9e-2b1f-4d39-9f2e-6a1c4f6f1d0b -o csv - > out.csv
   fleet command export 6d5f0c9e-2b1f-4d39-9f2e-6a1c4f6f1d0b -o dir ./out
 
-Exit codes: 0 done, 1 the request failed, 2 some of the output could not be
-read, 3 no quorum, 4 not allowed, 64 usage`,
+Exit codes: 0 success, 1 request failed, 2 some output could not be read,
+3 no quorum, 4 permission denied, 64 usage error`,
 		Flags: flags([]cli.Flag{
-			&cli.StringFlag{Name: "format", Aliases: []string{"o"}, Usage: "`FORM`: json, csv or dir (default: by the end of FILE's name, else dir)"},
+			&cli.StringFlag{Name: "format", Aliases: []string{"o"}, Usage: "output `FORM`: json, csv or dir (default: from the extension of FILE, otherwise dir)"},
 		}, clientFlags(), waitFlag()),
 	}, 2, 2, e.export)
 }
@@ -67,12 +67,12 @@ func (e *env) export(c *cli.Context) error {
 	case !slices.Contains([]string{formJSON, formCSV, formDir}, form):
 		return unknownValue("--format", form, "json", "csv", "dir")
 	case form == formDir && path == "-":
-		return usagef("a directory cannot go to the standard output").WithHint("-o json or -o csv")
+		return usagef("cannot write a directory to stdout").WithHint("use -o json or -o csv")
 	case path == "":
-		return usagef("FILE has no name")
+		return usagef("the FILE argument is empty")
 	}
 	if _, err := os.Lstat(path); path != "-" && !errors.Is(err, fs.ErrNotExist) {
-		return fleet.Errorf(fleet.Conflict, "%s is there already", path).WithHint("name a new one: nothing is overwritten")
+		return fleet.Errorf(fleet.Conflict, "%s already exists", path).WithHint("choose a new path; export never overwrites")
 	}
 	api, id, end, err := e.reachCommand(c)
 	if err != nil {
@@ -119,7 +119,7 @@ type exporter struct {
 func (x *exporter) full(i fleet.InvocationEvent) (fleet.InvocationEvent, error) {
 	return run.Whole(x.c.Context, x.api, x.answers.Command, i, func(stream string, err error) {
 		x.incomplete = true
-		fmt.Fprintf(x.env.err, "%s: %s not read: %s\n", escapeCell(firstOf(i.Name, string(i.InstanceId))), stream, escapeCell(err.Error()))
+		fmt.Fprintf(x.env.err, "%s: cannot read %s: %s\n", escapeCell(firstOf(i.Name, string(i.InstanceId))), stream, escapeCell(err.Error()))
 	})
 }
 

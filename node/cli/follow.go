@@ -35,7 +35,7 @@ func (e *env) send(c *cli.Context, api *client.Client, command *run.Command) err
 	if c.Bool("detach") {
 		return e.print(c, result{value: ssm.SendCommandResult{Command: sent}, names: []string{sent.CommandId}, table: func(w io.Writer) {
 			fmt.Fprintln(w, sent.CommandId)
-			fmt.Fprintf(e.err, "wait for its answers: fleet command attach %s\n", sent.CommandId)
+			fmt.Fprintf(e.err, "wait for the results: fleet command attach %s\n", sent.CommandId)
 		}})
 	}
 	a := newAnswers(fleet.CommandID(sent.CommandId))
@@ -136,7 +136,7 @@ func (e *env) follow(c *cli.Context, api *client.Client, a *answers) error {
 	ended := make(chan error, 1)
 	older := func() {
 		if v.live != nil {
-			fmt.Fprintln(e.err, "no live output: the voter that answers runs an older fleet; answers come when hosts are done")
+			fmt.Fprintln(e.err, "no live output: the voter runs an older release; output is shown as each host finishes")
 		}
 	}
 	go func() { ended <- run.Watch(ctx, api, req, older, v.event) }()
@@ -172,13 +172,13 @@ func (e *env) follow(c *cli.Context, api *client.Client, a *answers) error {
 			v.write()
 			fmt.Fprintf(e.err, "%s, %s\n", a.Totals(), short(e.now().Sub(began)))
 			if late {
-				fmt.Fprintf(e.err, "not reached in time, and not to begin any more: %s\n  the last word on that: fleet command show %s\n", escapeCell(v.told), a.Command)
+				fmt.Fprintf(e.err, "not reached in time, so the command will not start on: %s\n  check the final status: fleet command show %s\n", escapeCell(v.told), a.Command)
 			} else if missing := a.Missing(); err != nil && len(missing) > 0 {
 				text := nodeset.Fold(missing)
 				if others := a.Counts.TargetCount - len(a.Final) - len(missing); others > 0 {
-					text += fmt.Sprintf(" and %d that did not begin", others)
+					text += fmt.Sprintf(" and %d that did not start", others)
 				}
-				fmt.Fprintf(e.err, "no answer yet: %s\n", escapeCell(text))
+				fmt.Fprintf(e.err, "no result yet: %s\n", escapeCell(text))
 			}
 			e.writeFailures(e.err, a.Answers)
 		},
@@ -209,7 +209,7 @@ func (v *viewer) event(ev fleet.WatchEvent) error {
 	switch {
 	case v.live != nil && ev.Output != nil && ev.Output.Older:
 		v.progress.clear()
-		fmt.Fprintf(v.err, "no live output: %s runs an older fleet; its lines come when it is done\n", escapeCell(ev.Output.Name))
+		fmt.Fprintf(v.err, "no live output: %s runs an older release; its output is shown when it finishes\n", escapeCell(ev.Output.Name))
 	case v.live != nil && ev.Output != nil:
 		v.progress.clear()
 		v.live.take(ev.Output)
@@ -233,7 +233,7 @@ func (v *viewer) event(ev fleet.WatchEvent) error {
 	case i != nil && !done && i.Reason != "" && !v.busy:
 		v.busy = true // one line is enough for all
 		v.progress.clear()
-		fmt.Fprintf(v.err, "%s waits: %s\n", escapeCell(i.Name), escapeCell(i.Reason))
+		fmt.Fprintf(v.err, "%s is waiting: %s\n", escapeCell(i.Name), escapeCell(i.Reason))
 	}
 	v.progress.show(v.a, v.now())
 	return nil
@@ -368,7 +368,7 @@ func (v *viewer) tellLost(lost map[fleet.NodeID]fleet.NodeView) {
 	if !v.c.Bool("diff") {
 		v.write()
 	}
-	fmt.Fprintf(v.err, "waiting until %s (%s) for %s, which the fleet does not hear; --online leaves such hosts out\n",
+	fmt.Fprintf(v.err, "waiting until %s (%s) for offline hosts: %s; use --online to skip them\n",
 		until.Format("15:04:05"), short(left), escapeCell(text))
 }
 
@@ -382,11 +382,11 @@ func (e *env) whatNow(c *cli.Context, a *answers, cause error, p *progress,
 		return nil
 	}
 	p.clear()
-	so := "no answer yet"
+	so := "no result yet"
 	if a.Counts.TargetCount > 0 {
 		so = a.Totals()
 	}
-	fmt.Fprintf(e.err, "\n%s: fleet command attach %s\n[d]etach (it goes on), [c]ancel, or continue waiting? [d/c/Enter] ", so, a.Command)
+	fmt.Fprintf(e.err, "\n%s: fleet command attach %s\n[d]etach (it keeps running), [c]ancel, or continue waiting? [d/c/Enter] ", so, a.Command)
 	answer, err := bufio.NewReader(io.LimitReader(e.in, 64)).ReadString('\n')
 	answer = strings.ToLower(strings.TrimSpace(answer))
 	switch {
@@ -395,9 +395,9 @@ func (e *env) whatNow(c *cli.Context, a *answers, cause error, p *progress,
 	case strings.HasPrefix(answer, "c"):
 		// The context of the command line has ended.
 		if err := cancel(context.WithoutCancel(c.Context)); err != nil {
-			fmt.Fprintf(e.err, "it is not cancelled: %s\n", escapeCell(err.Error()))
+			fmt.Fprintf(e.err, "cannot cancel the command: %s\n", escapeCell(err.Error()))
 		} else {
-			fmt.Fprintln(e.err, "cancelled; waiting until the hosts say that it is over")
+			fmt.Fprintln(e.err, "cancelled; waiting for the hosts to confirm")
 		}
 	}
 	return e.again
@@ -406,7 +406,7 @@ func (e *env) whatNow(c *cli.Context, a *answers, cause error, p *progress,
 // leftBehind explains a wait that ended before the command did.
 func (e *env) leftBehind(a *answers, err error) error {
 	if a.sent || a.Counts.TargetCount > 0 {
-		fmt.Fprintf(e.err, "the command goes on; wait for it again: fleet command attach %s\n", a.Command)
+		fmt.Fprintf(e.err, "the command continues on the hosts; reattach with: fleet command attach %s\n", a.Command)
 	}
 	if errors.Is(err, context.Canceled) {
 		return exitError(ExitFailed)
@@ -481,8 +481,8 @@ func progressText(a *answers, elapsed time.Duration, now time.Time) string {
 	}
 	add(a.Counts.ErrorCount, "failed")
 	add(a.Counts.InProgressCount, "running")
-	add(a.Counts.ReleasedCount, "to begin")
-	add(a.Counts.StagedCount, "waiting for their turn")
+	add(a.Counts.ReleasedCount, "starting")
+	add(a.Counts.StagedCount, "queued")
 	if a.Counts.TerminatedCount > 0 {
 		text += ", stopped after too many errors"
 	}
@@ -495,7 +495,7 @@ func progressText(a *answers, elapsed time.Duration, now time.Time) string {
 	// that nobody can explain looks like one without an end.
 	away := all - done - a.Counts.InProgressCount - a.Counts.CancellingCount - a.Counts.StagedCount - a.Counts.ReleasedCount
 	if left := run.ReachBy(a.Counts).Sub(now); away > 0 && elapsed >= saysWhy && left > 0 {
-		text += fmt.Sprintf(", %d not reached, given up in %s", away, short(left))
+		text += fmt.Sprintf(", %d not reached, giving up in %s", away, short(left))
 	}
 	if missing := a.Busy(); len(missing) > 0 && len(a.Active) == 0 {
 		text += ", waiting for " + nodeset.Fold(missing)

@@ -15,12 +15,13 @@ import (
 
 func (e *env) grepCommand() *cli.Command {
 	return leaf(&cli.Command{
-		Name: "grep", ArgsUsage: "PATTERN [COMMAND...]", Usage: "search what the hosts wrote",
-		Description: `It searches both streams of every host, all that was kept of them, line by line:
-"web1:12:text" is line 12 of the output, "web1!3:text" line 3 of the error
-stream. PATTERN is a regular expression (RE2). Without a COMMAND it searches the
-newest one, or the newest N with --last; with several, the beginning of each
-command's ID comes first. A line over 64 KiB is searched in parts.
+		Name: "grep", ArgsUsage: "PATTERN [COMMAND...]", Usage: "search the output of commands",
+		Description: `Searches the stored stdout and stderr of every host for PATTERN, an RE2 regular
+expression. "web1:12:text" is line 12 of stdout, "web1!3:text" line 3 of stderr.
+Lines over 64 KiB are searched in parts.
+
+Without a COMMAND, searches the newest one, or the newest N with --last. With several
+commands, each line starts with a short command ID.
 
 ` + commandIs + `
 
@@ -29,14 +30,14 @@ Examples:
   fleet command grep -i -l warning 6d5f0c9e-2b1f-4d39-9f2e-6a1c4f6f1d0b
   fleet command grep -c . --last 5
 
-Exit codes: 0 a line matched, 1 none did or the request failed (which says so),
-2 some of the output could not be searched, 3 no quorum, 4 not allowed, 64 usage`,
+Exit codes: 0 a line matched, 1 no match or request failed,
+2 some output could not be searched, 3 no quorum, 4 permission denied, 64 usage error`,
 		Flags: flags(outputFlag(), []cli.Flag{
-			&cli.BoolFlag{Name: "ignore-case", Aliases: []string{"i"}, Usage: "capitals and small letters are the same"},
-			&cli.BoolFlag{Name: "invert-match", Aliases: []string{"v"}, Usage: "the lines that do not match"},
-			&cli.BoolFlag{Name: "hosts", Aliases: []string{"l"}, Usage: "only the names of hosts with such a line"},
-			&cli.BoolFlag{Name: "count", Aliases: []string{"c"}, Usage: "only how many such lines each host has"},
-			&cli.IntFlag{Name: "last", Value: 1, Usage: "search the newest `N` commands when none is named (default 1)"},
+			&cli.BoolFlag{Name: "ignore-case", Aliases: []string{"i"}, Usage: "match case-insensitively"},
+			&cli.BoolFlag{Name: "invert-match", Aliases: []string{"v"}, Usage: "select lines that do not match"},
+			&cli.BoolFlag{Name: "hosts", Aliases: []string{"l"}, Usage: "print only the names of hosts with a matching line"},
+			&cli.BoolFlag{Name: "count", Aliases: []string{"c"}, Usage: "print only the number of matching lines per host"},
+			&cli.IntFlag{Name: "last", Value: 1, Usage: "search the newest `N` commands if no COMMAND is given (default 1)"},
 		}, clientFlags(), waitFlag()),
 	}, 1, -1, e.grep)
 }
@@ -48,11 +49,11 @@ func (e *env) grep(c *cli.Context) error {
 	}
 	pattern, err := regexp.Compile(text)
 	if err != nil {
-		return usagef("PATTERN: %s", strings.TrimPrefix(err.Error(), "error parsing regexp: ")).
-			WithHint("what is meant as it stands needs a backslash: '\\[error\\]'; the syntax is that of RE2")
+		return usagef("invalid PATTERN: %s", strings.TrimPrefix(err.Error(), "error parsing regexp: ")).
+			WithHint("the syntax is RE2; escape special characters with a backslash: '\\[error\\]'")
 	}
 	if c.Bool("hosts") && c.Bool("count") {
-		return usagef("--hosts and --count exclude each other")
+		return usagef("--hosts cannot be used with --count")
 	}
 	var ids []fleet.CommandID
 	for _, text := range c.Args().Tail() {
@@ -63,9 +64,9 @@ func (e *env) grep(c *cli.Context) error {
 	last := c.Int("last")
 	switch {
 	case last < 1 || last > 1000:
-		return usagef("--last %d is not between 1 and 1000", last)
+		return usagef("invalid --last %d: expected 1 to 1000", last)
 	case c.Args().Len() > 1 && c.IsSet("last"):
-		return usagef("--last is for when no COMMAND is named")
+		return usagef("--last cannot be used with a COMMAND")
 	}
 	api, end, err := e.connectWithin(c)
 	if err != nil {
@@ -117,7 +118,7 @@ func (e *env) search(c *cli.Context, api *client.Client, ids []fleet.CommandID, 
 			return err
 		}
 		if missing := a.Counts.TargetCount - len(a.Final); missing > 0 {
-			fmt.Fprintf(e.err, "%s: %s without an answer yet\n", id, count(missing, "host"))
+			fmt.Fprintf(e.err, "%s: %s with no result yet\n", id, count(missing, "host"))
 		}
 		labels := a.Labels()
 		for _, i := range a.Sorted() {

@@ -11,10 +11,10 @@ import (
 
 // Categories of the program's help.
 const (
-	categoryDaily = "daily"
-	categoryHost  = "host"
-	categoryMe    = "me"
-	categoryNouns = "nouns"
+	categoryDaily = "Common commands:"
+	categoryHost  = "Setup and maintenance:"
+	categoryMe    = "Client configuration:"
+	categoryNouns = "Management commands:"
 )
 
 // writeHelp writes the help of the whole program, of a noun or of a command.
@@ -30,7 +30,7 @@ func (e *env) writeHelp(tree, path []*cli.Command) {
 }
 
 func programHelp(w io.Writer, tree []*cli.Command) {
-	fmt.Fprint(w, "fleet: manage hosts from any of them; no server to install, no cloud to reach\n\n"+
+	fmt.Fprint(w, "fleet: manage your hosts without a central server or a cloud account\n\n"+
 		"Usage: fleet COMMAND [ARGUMENTS] [FLAGS]\n")
 	for _, category := range []string{categoryDaily, categoryHost, categoryMe, categoryNouns} {
 		fmt.Fprintf(w, "\n%s\n", category)
@@ -47,7 +47,7 @@ func programHelp(w io.Writer, tree []*cli.Command) {
 		}
 		writePairs(w, rows)
 	}
-	fmt.Fprint(w, "\nfleet COMMAND --help says more.\n")
+	fmt.Fprint(w, "\nRun \"fleet COMMAND --help\" for details.\n")
 }
 
 func nounHelp(w io.Writer, path []*cli.Command) {
@@ -58,7 +58,7 @@ func nounHelp(w io.Writer, path []*cli.Command) {
 		rows = append(rows, [2]string{strings.TrimSpace(sub.Name + " " + sub.ArgsUsage), sub.Usage})
 	}
 	writePairs(w, rows)
-	fmt.Fprintf(w, "\n%s COMMAND --help says more.\n", name)
+	fmt.Fprintf(w, "\nRun \"%s COMMAND --help\" for details.\n", name)
 }
 
 func commandHelp(w io.Writer, path []*cli.Command) {
@@ -66,7 +66,7 @@ func commandHelp(w io.Writer, path []*cli.Command) {
 	name := (&line{path: path}).name()
 	fmt.Fprintf(w, "%s: %s\n\nUsage: %s\n", name, c.Usage, strings.TrimSpace(name+" [FLAGS] "+c.ArgsUsage))
 	if len(c.Aliases) > 0 {
-		fmt.Fprintf(w, "Also: %s\n", strings.Join(c.Aliases, ", "))
+		fmt.Fprintf(w, "Aliases: %s\n", strings.Join(c.Aliases, ", "))
 	}
 	if c.Description != "" {
 		fmt.Fprintf(w, "\n%s\n", strings.TrimSpace(c.Description))

@@ -20,11 +20,11 @@ import (
 // answerFlags say how answers are shown.
 func answerFlags() []cli.Flag {
 	return []cli.Flag{
-		&cli.BoolFlag{Name: "live", Aliases: []string{"follow"}, Usage: "show lines when hosts write them, each after the name of its host"},
-		&cli.BoolFlag{Name: "diff", Usage: "show how answers differ from those of the largest group"},
-		&cli.BoolFlag{Name: "no-fold", Usage: "show each answer when its host is done, not all at the end, each line after the name of the host"},
-		&cli.BoolFlag{Name: "quiet", Aliases: []string{"q"}, Usage: "say nothing of hosts where it succeeded, and nothing at all if it did everywhere: for cron"},
-		&cli.BoolFlag{Name: "raw", Usage: "do not escape control characters in output; not on a terminal"},
+		&cli.BoolFlag{Name: "live", Aliases: []string{"follow"}, Usage: "stream output as it is written, each line prefixed with the host name"},
+		&cli.BoolFlag{Name: "diff", Usage: "show how results differ from the most common one"},
+		&cli.BoolFlag{Name: "no-fold", Usage: "show each result when its host finishes, each line prefixed with the host name"},
+		&cli.BoolFlag{Name: "quiet", Aliases: []string{"q"}, Usage: "print nothing for hosts that succeed, and nothing at all if all do (for cron)"},
+		&cli.BoolFlag{Name: "raw", Usage: "do not escape control characters in output; ignored on a terminal"},
 	}
 }
 
@@ -34,13 +34,13 @@ func checkAnswerFlags(c *cli.Context) error {
 	}
 	switch {
 	case c.Bool("diff") && c.Bool("no-fold"):
-		return usagef("--diff and --no-fold exclude each other: differences are known when all have answered")
+		return usagef("--diff cannot be used with --no-fold: it needs the results of all hosts")
 	case c.Bool("diff") && c.Bool("live"):
-		return usagef("--diff and --live exclude each other: differences are known when all have answered")
+		return usagef("--diff cannot be used with --live: it needs the results of all hosts")
 	case c.Bool("quiet") && (c.Bool("live") || c.Bool("diff") || c.Bool("detach")):
-		return usagef("--quiet shows who failed when all is over: not with --live, --diff or --detach")
+		return usagef("--quiet cannot be used with --live, --diff or --detach")
 	case c.Bool("live") && c.String("output") != formTable:
-		return usagef("--live shows lines, --output %s comes when all is over: choose one", c.String("output"))
+		return usagef("--live cannot be used with --output %s", c.String("output"))
 	}
 	return nil
 }

@@ -19,17 +19,17 @@ import (
 // manCommand is not in the help: it is for who builds packages.
 func (e *env) manCommand() *cli.Command {
 	return leaf(&cli.Command{
-		Name: "man", Hidden: true, ArgsUsage: "DIR", Usage: "write the manual pages into a directory",
-		Description: `The directory is made if it is not there; pages that are there are replaced.
+		Name: "man", Hidden: true, ArgsUsage: "DIR", Usage: "write the manual pages to a directory",
+		Description: `Creates the directory if necessary and overwrites existing pages.
 
 Example:
   fleet man /usr/share/man/man1
 
-Exit codes: 0 done, 1 it failed, 64 usage`,
+Exit codes: 0 success, 1 failure, 64 usage error`,
 	}, 1, 1, func(c *cli.Context) error {
 		dir := c.Args().First()
 		if err := os.MkdirAll(dir, 0o755); err != nil {
-			return fleet.Errorf(fleet.Invalid, "the directory of the manual pages: %w", err)
+			return fleet.Errorf(fleet.Invalid, "cannot create the directory for the manual pages: %w", err)
 		}
 		pages := manPages(e.commands(), e.version)
 		var failures []error
@@ -66,7 +66,7 @@ func manPages(tree []*cli.Command, version string) map[string][]byte {
 	}
 	walk(tree, nil)
 	var b bytes.Buffer
-	roffHead(&b, "fleet", version, "manage hosts from any of them")
+	roffHead(&b, "fleet", version, "manage your hosts without a central server")
 	fmt.Fprint(&b, ".SH SYNOPSIS\n.B fleet\n.I COMMAND\n[\\,\\fIARGUMENTS\\fR] [\\fIFLAGS\\fR]\n.SH DESCRIPTION\n.nf\n")
 	var help bytes.Buffer
 	programHelp(&help, tree)

@@ -21,58 +21,62 @@ import (
 
 func (e *env) nodeCommand() *cli.Command {
 	return &cli.Command{
-		Name: "node", Aliases: []string{"nodes"}, Category: categoryNouns, Usage: "the hosts of the fleet",
+		Name: "node", Aliases: []string{"nodes"}, Category: categoryNouns, Usage: "manage hosts",
 		Subcommands: []*cli.Command{
 			leaf(&cli.Command{
 				Name: "ls", Aliases: []string{"list"}, ArgsUsage: "[NODE...]", Usage: "list hosts",
-				Description: `A NODE is a name, an ID or a node set, as "fleet run" takes it. Without an
-operator's credential the list is this host's own copy, with its age.
+				Description: `Lists hosts. NODE is a name, an ID or a node set, as in "fleet run". Without an
+operator credential, shows this host's local copy and its age.
 
 Examples:
   fleet node ls
   fleet node ls 'web[01-20]!web07' --label role!=db
   fleet node ls --label env=prod,test --status ConnectionLost -o name
 
-Exit codes: 0 done, 1 the request failed, 3 no quorum, 4 not allowed, 64 usage`,
+Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
+64 usage error`,
 				Flags: flags(outputFlag(), labelFlag(), []cli.Flag{
 					&cli.StringFlag{Name: "status",
-						Usage: "only hosts that are `STATUS`: Online, ConnectionLost, Unknown; several with commas"},
-					&cli.BoolFlag{Name: "removed", Usage: "the hosts that were removed from the fleet, or left it"},
+						Usage: "only hosts with this `STATUS`: Online, ConnectionLost, Unknown; comma-separated"},
+					&cli.BoolFlag{Name: "removed", Usage: "list hosts that were removed or left the fleet"},
 				}, staleFlag(), socketFlag(), clientFlags(), timeoutFlag()),
 			}, 0, -1, e.nodeLs),
 			leaf(&cli.Command{
-				Name: "show", Aliases: []string{"get"}, ArgsUsage: "NODE", Usage: "show one host",
-				Description: `"sessions" is the policy of the running agent. It is unknown if the host is offline
-or has an older agent. For all hosts, query the table session_policy.
+				Name: "show", Aliases: []string{"get"}, ArgsUsage: "NODE", Usage: "show a host",
+				Description: `Shows a host. "sessions" is the running agent's policy, unknown if the host is
+offline or has an older agent. For all hosts, query the table session_policy.
 
 Example:
   fleet node show web1
 
-Exit codes: 0 done, 1 the request failed, 3 no quorum, 4 not allowed, 64 usage`,
+Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
+64 usage error`,
 				Flags: flags(outputFlag(), staleFlag(), clientFlags(), timeoutFlag()),
 			}, 1, 1, e.connected(e.nodeShow)),
 			leaf(&cli.Command{
-				Name: "label", ArgsUsage: "NODE KEY=VALUE... [KEY-...]", Usage: "set labels of a host, or remove them",
-				Description: `KEY=VALUE sets a label, KEY- removes it. Labels select hosts for commands, so
-only operators set them. A NODE may be a node set: each of its hosts is labelled.
+				Name: "label", ArgsUsage: "NODE KEY=VALUE... [KEY-...]", Usage: "set or remove host labels",
+				Description: `Sets a label with KEY=VALUE, or removes it with KEY-. Only operators can set labels,
+because labels select hosts for commands. NODE may be a node set.
 
 Examples:
   fleet node label web1 env=prod rack=b7
   fleet node label 'web[02-04]' role=web
   fleet node label web1 rack-
 
-Exit codes: 0 done, 1 the request failed, 3 no quorum, 4 not allowed, 64 usage`,
+Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
+64 usage error`,
 				Flags: flags(outputFlag(), clientFlags(), timeoutFlag()),
 			}, 2, -1, e.nodeLabel),
 			leaf(&cli.Command{
-				Name: "rename", ArgsUsage: "NODE NAME", Usage: "give a host another name",
-				Description: `Names are for people and need not be unique; a host is its ID. The system's own
-host name is not changed.
+				Name: "rename", ArgsUsage: "NODE NAME", Usage: "rename a host",
+				Description: `Changes a host's name in the fleet, not its system hostname. Names need not be
+unique; IDs are.
 
 Example:
   fleet node rename mi-0123456789abcdef0 web1
 
-Exit codes: 0 done, 1 the request failed, 3 no quorum, 4 not allowed, 64 usage`,
+Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
+64 usage error`,
 				Flags: flags(outputFlag(), clientFlags(), timeoutFlag()),
 			}, 2, 2, e.nodeRename),
 			e.nodeRmCommand(),
@@ -82,7 +86,7 @@ Exit codes: 0 done, 1 the request failed, 3 no quorum, 4 not allowed, 64 usage`,
 
 func labelFlag() []cli.Flag {
 	return []cli.Flag{&cli.StringSliceFlag{Name: "label", Aliases: []string{"l"},
-		Usage: "only hosts with the label `KEY=VALUE`; KEY=A,B is either, KEY!=VALUE all others; repeated, all must hold"}}
+		Usage: "only hosts with the label `KEY=VALUE`; KEY=A,B matches either, KEY!=VALUE negates; if repeated, all must match"}}
 }
 
 // labelFilters reads --label: what hosts must have, and with KEY!=VALUE what they must
@@ -92,7 +96,7 @@ func labelFilters(c *cli.Context) (with, without []fleet.LabelFilter, err error)
 		key, values, hasValues := strings.Cut(text, "=")
 		key, not := strings.CutSuffix(key, "!")
 		if key == "" || not && !hasValues {
-			return nil, nil, usagef("--label %q is not KEY, KEY=VALUE or KEY!=VALUE", text)
+			return nil, nil, usagef("invalid --label %q: expected KEY, KEY=VALUE or KEY!=VALUE", text)
 		}
 		if err := fleet.CheckLabel(key, ""); err != nil { // no host can have it
 			return nil, nil, err
@@ -118,7 +122,7 @@ func (e *env) nodeLs(c *cli.Context) error {
 	req := fleet.DescribeNodesRequest{Nodes: c.Args().Slice(), Labels: labels,
 		PingStatus: splitCommas([]string{c.String("status")}), Removed: c.Bool("removed")}
 	if req.Removed && len(req.PingStatus) > 0 {
-		return usagef("--removed and --status exclude each other")
+		return usagef("--removed cannot be used with --status")
 	}
 	for _, s := range req.PingStatus {
 		if s != fleet.PingOnline && s != fleet.PingConnectionLost && s != fleet.PingUnknown {
@@ -176,7 +180,7 @@ func (e *env) nodeTable(w io.Writer, nodes []fleet.NodeView) {
 		}
 	}
 	for _, code := range slices.Sorted(maps.Keys(warn)) {
-		e.warningLines([]fleet.Warning{{Message: nodeset.Fold(warn[code]) + ": " + code, Remedy: "fleet status on the host says more"}})
+		e.warningLines([]fleet.Warning{{Message: nodeset.Fold(warn[code]) + ": " + code, Remedy: "for details, run fleet status on the host"}})
 	}
 }
 
@@ -216,7 +220,7 @@ func (e *env) localNodes(c *cli.Context, noCredential error) error {
 	for _, n := range local.Nodes {
 		names = append(names, string(n.InstanceId))
 	}
-	fmt.Fprintf(e.err, "this host's own copy, confirmed %s (no operator credential)\n", ago(e.now(), local.AsOf))
+	fmt.Fprintf(e.err, "showing this host's local copy, last confirmed %s (no operator credential)\n", ago(e.now(), local.AsOf))
 	return e.print(c, result{value: local, names: names, table: func(w io.Writer) {
 		slices.SortFunc(local.Nodes, func(a, b fleet.LocalNode) int { return nodeset.Compare(a.Name, b.Name) })
 		t := newTable("NAME", "ID", "ROLE", "GOSSIP", "ADDRESS", "LABELS")
@@ -262,7 +266,7 @@ func (e *env) nodeLabel(c *cli.Context) error {
 			}
 			remove = append(remove, removed)
 		default:
-			return usagef("%q is neither KEY=VALUE nor KEY-", arg)
+			return usagef("invalid label %q: expected KEY=VALUE or KEY-", arg)
 		}
 	}
 	api, err := e.connect(c)
@@ -278,7 +282,7 @@ func (e *env) nodeLabel(c *cli.Context) error {
 	for i := range nodes {
 		if tags, err = targets.ChangeLabels(c.Context, api, nodes[i].InstanceId, set, remove); err != nil {
 			if i > 0 { // what is done is done
-				fmt.Fprintf(e.err, "%s labelled before that\n", count(i, "host"))
+				fmt.Fprintf(e.err, "%s labelled before the error\n", count(i, "host"))
 			}
 			return err
 		}
@@ -301,7 +305,7 @@ func (e *env) nodeRename(c *cli.Context) error {
 		return usagef("%s", err)
 	}
 	if _, err := fleet.ParseNodeID(name); err == nil {
-		return usagef("the name %s has the form of a node ID", name)
+		return usagef("invalid name %s: it looks like a node ID", name)
 	}
 	api, err := e.connect(c)
 	if err != nil {
@@ -313,12 +317,12 @@ func (e *env) nodeRename(c *cli.Context) error {
 		return err
 	}
 	if was == name {
-		fmt.Fprintf(e.err, "nothing to do: %s is called %s already\n", n.InstanceId, escapeCell(name))
+		fmt.Fprintf(e.err, "nothing to do: %s is already named %s\n", n.InstanceId, escapeCell(name))
 		return e.print(c, result{value: n, names: []string{string(n.InstanceId)}, table: func(io.Writer) {}})
 	}
 	// It is renamed: that others cannot be asked for is no failure of that.
 	if same, err := targets.Describe(c.Context, api, fleet.DescribeNodesRequest{Nodes: []string{name}, Brief: true}); err == nil && len(same) > 1 {
-		e.warningLines([]fleet.Warning{{Message: fmt.Sprintf("%d hosts are called %s now: commands must name them by ID", len(same), name)}})
+		e.warningLines([]fleet.Warning{{Message: fmt.Sprintf("%d hosts are now named %s: refer to them by ID", len(same), name)}})
 	}
 	return e.print(c, result{value: n, names: []string{string(n.InstanceId)}, table: func(w io.Writer) {
 		fmt.Fprintf(w, "%s  %s  was %s\n", n.InstanceId, escapeCell(name), escapeCell(was))

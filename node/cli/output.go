@@ -25,7 +25,7 @@ const (
 // outputFlag is -o.
 func outputFlag() []cli.Flag {
 	return []cli.Flag{&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Value: formTable,
-		Usage: "`FORM` of the result: table, json, yaml or name (default table)"}}
+		Usage: "output `FORM`: table, json, yaml or name (default table)"}}
 }
 
 // result is what a command prints: the API's struct for programs, a table for

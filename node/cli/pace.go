@@ -13,19 +13,19 @@ import (
 func paceFlags(unless string) []cli.Flag {
 	return []cli.Flag{
 		&cli.StringFlag{Name: "concurrency",
-			Usage: "run it on `N` hosts at once, or on N% of them, one after another as they end (default " + unless + ")"},
+			Usage: "run on at most `N` or N% of the hosts at a time (default " + unless + ")"},
 		&cli.StringFlag{Name: "max-errors",
-			Usage: "begin nowhere any more when more than `N` hosts, or N% of them, have failed; 0 stops at the first (default " + unless + ")"},
+			Usage: "start no more hosts once more than `N` or N% have failed; 0 stops at the first failure (default " + unless + ")"},
 	}
 }
 
 // checkPace validates --concurrency and --max-errors.
 func checkPace(c *cli.Context) error {
 	if n := c.String("concurrency"); c.IsSet("concurrency") && fleet.CheckConcurrency(n) != nil {
-		return usagef("--concurrency %q is neither a number of hosts from 1 on nor 1%% to 100%% of them", n).WithHint("for example 10, or 25%%")
+		return usagef("invalid --concurrency %q: expected a number of hosts (1 or more) or 1%% to 100%%", n).WithHint("for example 10, or 25%%")
 	}
 	if n := c.String("max-errors"); c.IsSet("max-errors") && fleet.CheckMaxErrors(n) != nil {
-		return usagef("--max-errors %q is neither a number of hosts nor 0%% to 100%% of them", n).WithHint("for example 0, to stop at the first error, or 10%%")
+		return usagef("invalid --max-errors %q: expected a number of hosts or 0%% to 100%%", n).WithHint("for example 0, to stop at the first error, or 10%%")
 	}
 	return nil
 }

@@ -19,7 +19,7 @@ import (
 // terminal it refuses and names the flag that answers.
 func (e *env) confirm(question string) error {
 	if !e.inTTY {
-		return usagef("%s", question).WithHint("there is no terminal to answer on: say --yes")
+		return usagef("%s", question).WithHint("stdin is not a terminal; confirm with --yes")
 	}
 	fmt.Fprintf(e.err, "%s [y/N] ", escape(question))
 	answer, err := bufio.NewReader(io.LimitReader(e.in, 64)).ReadString('\n')
@@ -30,13 +30,13 @@ func (e *env) confirm(question string) error {
 	case "y", "yes":
 		return nil
 	}
-	return errors.New("nothing was done")
+	return errors.New("aborted")
 }
 
 // secret asks for a line that is not shown.
 func (e *env) secret(prompt string) ([]byte, error) {
 	if !e.inTTY {
-		return nil, errors.New("there is no terminal to ask on")
+		return nil, errors.New("cannot prompt: stdin is not a terminal")
 	}
 	fmt.Fprint(e.err, prompt)
 	b, err := e.password()
@@ -65,10 +65,10 @@ func (e *env) passphraseOf(what, variable string) ([]byte, error) {
 	if path := e.getenv(variable); path != "" {
 		return readPassphrase(variable, path)
 	}
-	b, err := e.secret("Passphrase of " + what + ": ")
+	b, err := e.secret("Passphrase for " + what + ": ")
 	if err != nil {
-		return nil, fleet.Errorf(fleet.Invalid, "%s has a passphrase: %w", what, err).
-			WithHint("put it into a file and name that in %s", variable)
+		return nil, fleet.Errorf(fleet.Invalid, "%s requires a passphrase: %w", what, err).
+			WithHint("put the passphrase in a file and set %s to its path", variable)
 	}
 	return b, nil
 }
@@ -78,17 +78,17 @@ func (e *env) newPassphraseOf(what, variable string) ([]byte, error) {
 	if path := e.getenv(variable); path != "" {
 		return readPassphrase(variable, path)
 	}
-	first, err := e.secret("Passphrase for " + what + ": ")
+	first, err := e.secret("New passphrase for " + what + ": ")
 	if err != nil {
-		return nil, fleet.Errorf(fleet.Invalid, "a passphrase for %s: %w", what, err).
-			WithHint("put it into a file and name that in %s", variable)
+		return nil, fleet.Errorf(fleet.Invalid, "cannot read a new passphrase for %s: %w", what, err).
+			WithHint("put the passphrase in a file and set %s to its path", variable)
 	}
-	again, err := e.secret("Again: ")
+	again, err := e.secret("Repeat the passphrase: ")
 	if err != nil {
 		return nil, err
 	}
 	if len(first) == 0 || !bytes.Equal(first, again) {
-		return nil, fleet.Errorf(fleet.Invalid, "the passphrase is empty, or the two are not the same")
+		return nil, fleet.Errorf(fleet.Invalid, "the passphrases are empty or do not match")
 	}
 	return first, nil
 }
@@ -100,7 +100,7 @@ func readPassphrase(variable, path string) ([]byte, error) {
 		if errors.As(err, &named) {
 			err = named.Err
 		}
-		return nil, fleet.Errorf(fleet.Invalid, "%s does not name a file that can be read: %w", variable, err)
+		return nil, fleet.Errorf(fleet.Invalid, "cannot read the file named by %s: %w", variable, err)
 	}
 	b, err := io.ReadAll(io.LimitReader(f, 4<<10))
 	if err = errors.Join(err, f.Close()); err != nil {

@@ -10,14 +10,13 @@ import (
 
 func (e *env) rerunCommand() *cli.Command {
 	return leaf(&cli.Command{
-		Name: "rerun", ArgsUsage: "COMMAND", Usage: "run a command again, as a new one",
-		Description: `The same document and parameters, as the same user, with the same --concurrency
-and --max-errors, on the same targets: what labels selected is looked up again,
-hosts that were named are those hosts.
---failed runs it only on the hosts of the command that did not succeed, --node
-only on some of its hosts. It is shown and asked about as "fleet run" does.
-A patch scan or install uses each host's current baseline, unless the original
-command named one.
+		Name: "rerun", ArgsUsage: "COMMAND", Usage: "run a command again",
+		Description: `Sends a new command with the same document, parameters, user, --concurrency,
+--max-errors and targets. Label selectors are evaluated again; named hosts stay the
+same. Output and prompts are as in "fleet run".
+
+--failed and --node narrow the original hosts. A patch scan or install uses each
+host's current baseline, unless the original command named one.
 
 ` + commandIs + `
 
@@ -25,12 +24,12 @@ Examples:
   fleet command rerun last --failed
   fleet command rerun 6d5f0c9e-2b1f-4d39-9f2e-6a1c4f6f1d0b --node 'web[01-20]' --dry-run
 
-Exit codes: 0 all succeeded, 1 the request failed or the waiting ended,
-2 some hosts did not succeed, 3 no quorum, 4 not allowed, 5 output is missing, 64 usage`,
+Exit codes: 0 success, 1 request failed or wait interrupted, 2 some hosts failed,
+3 no quorum, 4 permission denied, 5 output incomplete, 64 usage error`,
 		Flags: flags([]cli.Flag{
-			&cli.BoolFlag{Name: "failed", Usage: "only on hosts that ended otherwise than with Success"},
-			&cli.StringSliceFlag{Name: "node", Aliases: []string{"w"}, Usage: "only on the hosts `SET` of those that had it"},
-			&cli.StringFlag{Name: "timeout", Usage: "it is ended on a host after `DURATION`, 5s to 48h (default: as before)"},
+			&cli.BoolFlag{Name: "failed", Usage: "run only on hosts that finished without success"},
+			&cli.StringSliceFlag{Name: "node", Aliases: []string{"w"}, Usage: "run only on the original hosts that are in `SET`"},
+			&cli.StringFlag{Name: "timeout", Usage: "kill the command on a host after `DURATION`, 5s to 48h (default: as before)"},
 		}, paceFlags("as before"), sendFlags(), answerFlags(), outputFlag(), clientFlags()),
 	}, 1, 1, e.rerun)
 }
@@ -67,7 +66,7 @@ func (e *env) rerun(c *cli.Context) error {
 		return err
 	}
 	if !c.Bool("dry-run") {
-		fmt.Fprintf(e.err, "again on %s (%d): %s\n", escapeCell(foldViews(command.Nodes)), len(command.Nodes), escapeCell(cut(run.Summary(d.Command), 100)))
+		fmt.Fprintf(e.err, "rerunning on %s (%d): %s\n", escapeCell(foldViews(command.Nodes)), len(command.Nodes), escapeCell(cut(run.Summary(d.Command), 100)))
 	}
 	return e.launch(c, api, command)
 }

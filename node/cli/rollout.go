@@ -20,9 +20,9 @@ import (
 // rolloutFlags say on whom a command begins.
 func rolloutFlags() []cli.Flag {
 	return []cli.Flag{
-		&cli.BoolFlag{Name: "online", Usage: "leave out the hosts that the fleet does not hear now, and name them"},
-		&cli.StringFlag{Name: "canary", Usage: "run it first on `N` of the hosts, or on those named: web01,web02; on the others when it succeeded there and you say so"},
-		&cli.StringFlag{Name: "pause", Usage: "after the canaries wait `DURATION` instead of asking"},
+		&cli.BoolFlag{Name: "online", Usage: "skip offline hosts and list them"},
+		&cli.StringFlag{Name: "canary", Usage: "run first on `N` hosts, or on named ones (web01,web02); continue if they succeed and you confirm"},
+		&cli.StringFlag{Name: "pause", Usage: "wait `DURATION` after the canaries instead of prompting"},
 	}
 }
 
@@ -33,15 +33,15 @@ func (e *env) checkCanary(c *cli.Context) error {
 	case err != nil:
 		return err
 	case c.String("canary") == "" && pause > 0:
-		return usagef("--pause is the time after the canaries").WithHint("which they are: --canary 1")
+		return usagef("--pause requires --canary").WithHint("for example, add --canary 1")
 	case c.String("canary") == "":
 		return nil
 	case c.Bool("detach"):
-		return usagef("--canary and --detach exclude each other: somebody has to see how it went")
+		return usagef("--canary cannot be used with --detach: the client must check the canaries' results")
 	case c.String("output") != formTable:
-		return usagef("--canary is two commands, --output %s the result of one", c.String("output"))
+		return usagef("--canary cannot be used with --output %s: it sends two commands", c.String("output"))
 	case pause == 0 && !e.inTTY && !c.Bool("yes") && !c.Bool("dry-run"):
-		return usagef("there is no terminal to answer on after the canaries").WithHint("--pause 10m waits instead, --yes goes on at once")
+		return usagef("cannot prompt after the canaries: stdin is not a terminal").WithHint("use --pause 10m to wait instead, or --yes to continue immediately")
 	}
 	return nil
 }
@@ -50,7 +50,7 @@ func (e *env) checkCanary(c *cli.Context) error {
 func readCanary(c *cli.Context, o *rollout.Options, least, most int, allowed string) (err error) {
 	text := c.String("canary")
 	if o.Canary, err = strconv.Atoi(text); err == nil && (o.Canary < least || o.Canary > most) {
-		return usagef("--canary %s: a number %s, or names of hosts", text, allowed)
+		return usagef("invalid --canary %s: expected a number %s, or host names", text, allowed)
 	}
 	if err != nil && text != "" {
 		o.CanarySets, err = hostSets([]string{text})
@@ -64,7 +64,7 @@ func (e *env) launch(c *cli.Context, api *client.Client, command *run.Command) e
 	var plan rollout.Plan
 	if c.String("canary") != "" {
 		o := rollout.Options{Plain: true}
-		err := readCanary(c, &o, 1, math.MaxInt, "from 1 on")
+		err := readCanary(c, &o, 1, math.MaxInt, "of 1 or more")
 		if err == nil {
 			plan, err = rollout.New(c.Context, api, command.Nodes, o)
 		}
@@ -99,7 +99,7 @@ func (e *env) launch(c *cli.Context, api *client.Client, command *run.Command) e
 		if errors.Is(err, exitError(ExitPart)) {
 			incomplete, err = err, nil
 		} else if err != nil {
-			fmt.Fprintf(e.err, "it did not begin on %s: %s\n", others, escapeCell(foldHosts(plan.Phases[1].Hosts)))
+			fmt.Fprintf(e.err, "not started on %s: %s\n", others, escapeCell(foldHosts(plan.Phases[1].Hosts)))
 		}
 		return 0, err
 	})
@@ -110,9 +110,9 @@ func foldHosts(hosts []rollout.Host) string { return nodeset.Fold(rollout.Names(
 // phaseFlags set the canaries and the rate control of a patch rollout or an upgrade.
 func phaseFlags(verb string) []cli.Flag {
 	return []cli.Flag{
-		&cli.StringFlag{Name: "canary", Value: "1", Usage: "`N` hosts that come first, or their names: web01,web02 (default 1)"},
+		&cli.StringFlag{Name: "canary", Value: "1", Usage: "start with `N` canary hosts, or with named ones: web01,web02 (default 1)"},
 		&cli.StringFlag{Name: "concurrency", Value: "10%", Usage: verb + " `N` or N% of the other hosts at a time (default 10%)"},
-		&cli.StringFlag{Name: "max-errors", Value: "0", Usage: "go on while no more than `N` or N% of the other hosts failed (default 0)"},
+		&cli.StringFlag{Name: "max-errors", Value: "0", Usage: "stop once more than `N` or N% of the other hosts have failed (default 0)"},
 	}
 }
 
@@ -134,10 +134,10 @@ func (e *env) phases(p rollout.Plan) {
 		fmt.Fprintf(e.err, "%-9s %s, %d at a time: %s\n", phase.Name, count(len(phase.Hosts), "host"), phase.AtOnce, escapeCell(planNames(phase)))
 	}
 	if len(p.Done) > 0 {
-		fmt.Fprintf(e.err, "%-9s %s run it already\n", "done", count(len(p.Done), "host"))
+		fmt.Fprintf(e.err, "%-9s %s already up to date\n", "done", count(len(p.Done), "host"))
 	}
 	if len(p.Away) > 0 {
-		fmt.Fprintf(e.err, "%-9s %s, left as they are: %s\n", "away", count(len(p.Away), "host"), escapeCell(foldHosts(p.Away)))
+		fmt.Fprintf(e.err, "%-9s %s, skipped: %s\n", "offline", count(len(p.Away), "host"), escapeCell(foldHosts(p.Away)))
 	}
 }
 
@@ -155,16 +155,16 @@ func (e *env) goOn(c *cli.Context, others string) error {
 	pause, _ := durationFlag(c, "pause") // it was checked
 	switch {
 	case pause > 0:
-		fmt.Fprintf(e.err, "%s follow at %s; Ctrl-C leaves them as they are\n", others, e.now().Add(pause).Format("15:04:05"))
+		fmt.Fprintf(e.err, "continuing with %s at %s; press Ctrl-C to stop here\n", others, e.now().Add(pause).Format("15:04:05"))
 		if !sleep.For(c.Context, pause) {
-			return fleet.Errorf(fleet.Invalid, "it did not begin on %s", others)
+			return fleet.Errorf(fleet.Invalid, "not started on %s", others)
 		}
 		return nil
 	case c.Bool("yes"):
 		return nil
 	}
-	if err := e.confirm("Go on with " + others + "?"); err != nil {
-		return fmt.Errorf("it did not begin on %s: %w", others, err)
+	if err := e.confirm("Continue with " + others + "?"); err != nil {
+		return fmt.Errorf("not started on %s: %w", others, err)
 	}
 	return nil
 }

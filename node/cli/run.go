@@ -22,49 +22,45 @@ var shells = []string{run.Auto, run.Sh, run.Bash, run.PowerShell}
 
 func (e *env) runCommand() *cli.Command {
 	return leaf(&cli.Command{
-		Name: "run", Category: categoryDaily, ArgsUsage: "SET [FLAGS] -- COMMAND...  |  run FLAGS [--] COMMAND...", Usage: "run a command on hosts and show every answer",
-		Description: `The command stands after --; where flags say on which hosts, it may also begin at
-the first word that is no flag. What follows is the command's, its flags too.
+		Name: "run", Category: categoryDaily, ArgsUsage: "SET [FLAGS] -- COMMAND...  |  run FLAGS [--] COMMAND...", Usage: "run a command on hosts and show the results",
+		Description: `Runs a command on the selected hosts, as root by default. Put the command after --.
+If flags select the hosts, it may also start at the first word that is not a flag.
+All later words, including flags, belong to the command.
 
-A single quoted word is a script for the shell of each host, run as root. If there
-are several words and one has spaces or shell syntax, choose a mode: --args exact
-passes each word unchanged, and --args join joins them for the shell, as ssh does.
-Without a mode, fleet guesses and prints on stderr what the hosts will run.
+A single quoted word is a script for each host's shell. If there are several words
+and one has spaces or shell syntax, choose a mode: --args exact passes each word
+unchanged, and --args join joins them for the shell, as ssh does. Without a mode,
+fleet guesses and prints on stderr what the hosts will run.
 
-Without a command it is read from --script, whose arguments follow --, or from the
-standard input, if that is not a terminal. A command gets no input unless --stdin
-brings it.
+Without a command, the script is read from --script (its arguments follow --) or from
+redirected stdin. The command gets no input unless you pass --stdin.
 
-Which hosts: --all is every host. --node takes names, IDs and node sets as
-ClusterShell writes them: web[01-20], web[1-9/2], rack[1-2]n[01-04], web* and
-@* (all), @NAME for a saved target; "," adds, "!" takes away, "&" keeps what is in both, "^" what is in one.
---label KEY=VALUE selects by label: KEY=A,B is either, KEY alone any value;
-repeated labels must all hold. --exclude takes hosts away from all of that. Quote a set for your shell.
+Select hosts with --all, --node, --target or --label, and remove some with --exclude.
+--node takes names, IDs and ClusterShell node sets: web[01-20], web[1-9/2],
+rack[1-2]n[01-04], web*, @* (all) and @NAME (a saved target). Combine sets with ","
+(union), "!" (difference), "&" (intersection) and "^" (symmetric difference), and
+quote them for your shell. --label KEY=A,B matches either value and KEY alone any
+value; repeated labels must all match.
 
-A host's output comes when it is done, or with --live. Equal answers are shown
-once, with the names of their hosts; --diff shows how the others differ from the
-largest group; --no-fold shows each answer when its host is done, each line after
-the host's name (a "!" instead of the ":" marks the error stream). At the end
-stand one line of totals, and who did not succeed with what to do.
+Identical results are shown once, with their hosts, followed by totals and advice for
+each failure. --diff compares results with the most common one. --no-fold shows each
+result when its host finishes, and --live streams output. Both prefix lines with
+"HOST:" for stdout and "HOST!" for stderr.
 
---document NAME runs a document ("fleet document ls") instead of a command: words
-KEY=VALUE are its parameters. NAME:VERSION is another version than the one that
-counts.
+--document NAME runs a document ("fleet document ls") with KEY=VALUE arguments as its
+parameters. NAME:VERSION overrides the default version.
 
-The script gets a small environment of its own (PATH, HOME, LANG and what says
-which command and host it is) and what --env adds: values arrive byte for byte,
-whatever they hold. They are kept with the command, for every operator to read:
-they are no place for secrets.
+The script gets a minimal environment (PATH, HOME, LANG and variables that identify
+the command and host) plus --env values, passed unchanged. These are stored with the
+command, where other operators can read them: do not use them for secrets.
 
---concurrency runs it on some hosts at a time, --max-errors ends that when too
-many have failed: those that run go on, the others end as Terminated. All hosts
-take the command at once and wait; the first to run is one alone, then two more
-for each that begins, up to the limit. A host that falls silent in its turn keeps
-its place until its time is over, so that there are never more.
+--concurrency limits how many hosts run at a time. All hosts accept the command and
+wait; one starts first, then two more for each that starts, up to the limit. A host
+that goes offline keeps its concurrency slot until its timeout. Once --max-errors is
+exceeded, running hosts finish and the rest end as Terminated.
 
-The command is a decided thing of its own: Ctrl-C on a terminal asks whether to
-cancel it or only to stop waiting; elsewhere it stops waiting. The command goes
-on unless it is cancelled, and "fleet command attach" waits for it again.
+The command keeps running if the client exits. On a terminal, Ctrl-C asks whether to
+cancel or detach; otherwise it detaches. Reattach with "fleet command attach".
 
 Examples:
   fleet run --all -- uname -r
@@ -77,19 +73,19 @@ Examples:
   fleet run 'web*' --stdin -- tee /etc/motd < motd
   fleet run 'web*' --document rotate-logs Days=7
 
-Exit codes: 0 all succeeded, 1 the request failed or the waiting ended,
-2 some hosts did not succeed, 3 no quorum, 4 not allowed, 5 output is missing, 64 usage`,
+Exit codes: 0 success, 1 request failed or wait interrupted, 2 some hosts failed,
+3 no quorum, 4 permission denied, 5 output incomplete, 64 usage error`,
 		Flags: flags(selectFlags(), []cli.Flag{
-			&cli.StringFlag{Name: "timeout", Usage: "end it on a host after `DURATION`, 5s to 48h (default 1h)"},
-			&cli.StringFlag{Name: "script", Usage: "run `FILE` instead of a command; - is the standard input. What follows -- are its arguments"},
-			&cli.BoolFlag{Name: "stdin", Aliases: []string{"i"}, Usage: "give it the standard input of fleet, on every host all of it, up to 96 KiB"},
+			&cli.StringFlag{Name: "timeout", Usage: "kill the command on a host after `DURATION`, 5s to 48h (default 1h)"},
+			&cli.StringFlag{Name: "script", Usage: "run the script in `FILE` (- for stdin); the words after -- are its arguments"},
+			&cli.BoolFlag{Name: "stdin", Aliases: []string{"i"}, Usage: "send stdin, up to 96 KiB, to the command on every host"},
 			&cli.StringFlag{Name: "shell", Value: run.Auto,
-				Usage: "`SHELL` that runs it: auto, sh, bash or powershell; auto is /bin/sh or what the first line names (#!), on Windows PowerShell"},
-			&cli.GenericFlag{Name: "env", Aliases: []string{"e"}, Value: &rawValues{}, Usage: "set a variable `NAME=VALUE` for it; NAME alone has its value here; may be repeated"},
-			&cli.StringFlag{Name: "user", Aliases: []string{"u"}, Usage: "run as `USER` of the host instead of root"},
-			&cli.StringFlag{Name: "workdir", Usage: "begin in `DIRECTORY` of the host, absolute or below the home of its user (the default)"},
-			&cli.StringFlag{Name: "comment", Usage: "`TEXT` that is kept with the command"},
-			&cli.StringFlag{Name: "where", Usage: "of those hosts, only the ones that fleet query finds with this `SQL`: \"application WHERE name = 'nginx'\""},
+				Usage: "`SHELL` to use: auto, sh, bash or powershell; auto is the #! line or /bin/sh, and PowerShell on Windows"},
+			&cli.GenericFlag{Name: "env", Aliases: []string{"e"}, Value: &rawValues{}, Usage: "set the environment variable `NAME=VALUE`; NAME alone passes its local value; repeatable"},
+			&cli.StringFlag{Name: "user", Aliases: []string{"u"}, Usage: "run as `USER` instead of root"},
+			&cli.StringFlag{Name: "workdir", Usage: "run in `DIRECTORY`, absolute or relative to the user's home (default: the home directory)"},
+			&cli.StringFlag{Name: "comment", Usage: "`TEXT` to store with the command"},
+			&cli.StringFlag{Name: "where", Usage: "keep only the selected hosts that this inventory `SQL` query returns: \"application WHERE name = 'nginx'\""},
 		}, argsFlag(), documentFlags(), paceFlags("all"), sendFlags(), rolloutFlags(), answerFlags(), outputFlag(), clientFlags()),
 	}, 0, -1, e.run)
 }
@@ -98,10 +94,10 @@ Exit codes: 0 all succeeded, 1 the request failed or the waiting ended,
 func sendFlags() []cli.Flag {
 	return []cli.Flag{
 		&cli.StringFlag{Name: "deliver-within", Value: "60s",
-			Usage: "do not start it on hosts that are not reached within `DURATION`, 5s or more, of sending it and of their turn (default 60s)"},
-		&cli.BoolFlag{Name: "detach", Usage: "do not wait for answers; print the command's ID"},
-		&cli.BoolFlag{Name: "dry-run", Usage: "list the hosts that would run it, and stop"},
-		&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do not ask; else it does on a terminal, from 51 hosts on or what ask-from in the fleet.yaml of the voters says"},
+			Usage: "skip hosts that are not reached within `DURATION` (5s or more) of sending, or of getting a concurrency slot (default 60s)"},
+		&cli.BoolFlag{Name: "detach", Usage: "print the command ID and do not wait for results"},
+		&cli.BoolFlag{Name: "dry-run", Usage: "list the target hosts without running anything"},
+		&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do not prompt; on a terminal, fleet prompts for 51 or more hosts (ask-from in the voters' fleet.yaml)"},
 	}
 }
 
@@ -112,15 +108,15 @@ func (l *line) runWord(args []string) (ours bool, err error) {
 	word, dashes := args[0], slices.Contains(args, "--")
 	switch {
 	case l.hosts != "" && dashes:
-		return false, usagef("%s %s: a comma is missing between hosts", l.hosts, word).WithHint("fleet run %s,%s -- COMMAND", l.hosts, word)
+		return false, usagef("%s %s: separate hosts with a comma", l.hosts, word).WithHint("fleet run %s,%s -- COMMAND", l.hosts, word)
 	case l.hosts != "":
-		return false, usagef("what should run on %s?", l.hosts).WithHint("it begins after --: fleet run %s -- %s", l.hosts, strings.Join(args, " "))
+		return false, usagef("no command specified for %s", l.hosts).WithHint("put the command after --: fleet run %s -- %s", l.hosts, strings.Join(args, " "))
 	case !slices.ContainsFunc(l.flags, selects):
 		l.hosts, l.flags = word, append(l.flags, "--node="+word)
 		return true, nil
 	case len(args) > 1 && args[1] == "--":
-		return false, usagef("%s before -- is a host or a command? The flags say already on which hosts", word).
-			WithHint("one host more: --node %s; a command that begins so: put a -- before it", word)
+		return false, usagef("ambiguous argument %s before --: the flags already select hosts", word).
+			WithHint("if it is a host, use --node %s; if it starts the command, put -- before it", word)
 	}
 	return false, nil
 }
@@ -134,8 +130,8 @@ func (l *line) checkRun() error {
 	if l.hosts == "" || l.dashes || slices.ContainsFunc(l.flags, brings) {
 		return nil
 	}
-	return usagef("%s: on which hosts, or what?", l.hosts).
-		WithHint("fleet run --all -- %s, or fleet run %s -- COMMAND; which hosts: %s", l.hosts, l.hosts, selectTargetsHint)
+	return usagef("%s: specify both target hosts and a command", l.hosts).
+		WithHint("fleet run --all -- %s, or fleet run %s -- COMMAND; select hosts with %s", l.hosts, l.hosts, selectTargetsHint)
 }
 
 func (e *env) run(c *cli.Context) error {
@@ -183,7 +179,7 @@ func (e *env) run(c *cli.Context) error {
 		return err
 	}
 	if !c.Bool("stdin") && waits(e.in) {
-		e.notes([]string{"the standard input was not passed on: --stdin does that"})
+		e.notes([]string{"stdin was not sent to the hosts; use --stdin to send it"})
 	}
 	return e.launch(c, api, command)
 }
@@ -195,8 +191,8 @@ func (e *env) scriptToRun(c *cli.Context, options run.Options) (*run.Command, er
 		return nil, err
 	}
 	if s := c.String("shell"); !slices.Contains(shells, s) {
-		return nil, usagef("--shell %q is none of %s", s, strings.Join(shells, ", ")).
-			WithHint("another interpreter: a --script whose first line names it, such as #!/usr/bin/python3")
+		return nil, usagef("invalid --shell %q: expected one of %s", s, strings.Join(shells, ", ")).
+			WithHint("for another interpreter, use a --script that starts with a line such as #!/usr/bin/python3")
 	}
 	variables, err := e.variables(c)
 	if err != nil {
@@ -217,7 +213,7 @@ func documentToRun(c *cli.Context, options run.Options) (*run.Command, error) {
 	}
 	for _, flag := range []string{"script", "shell", "env", "workdir", "timeout"} {
 		if c.IsSet(flag) {
-			return nil, usagef("--%s is for a command, and --document says itself what runs", flag).WithHint("what it takes: fleet document show %s", c.String("document"))
+			return nil, usagef("--%s cannot be used with --document", flag).WithHint("list its parameters with: fleet document show %s", c.String("document"))
 		}
 	}
 	parameters, err := documentParameters(c)
@@ -228,7 +224,7 @@ func documentToRun(c *cli.Context, options run.Options) (*run.Command, error) {
 func executionTimeout(c *cli.Context) (time.Duration, error) {
 	timeout, err := durationFlag(c, "timeout")
 	if err == nil && timeout != 0 && (timeout < document.MinTimeout || timeout > document.MaxTimeout) {
-		err = usagef("--timeout %s: from 5s to 48h", c.String("timeout"))
+		err = usagef("invalid --timeout %s: expected 5s to 48h", c.String("timeout"))
 	}
 	return timeout, err
 }
@@ -242,7 +238,7 @@ func runOptions(c *cli.Context) (o run.Options, err error) {
 		}
 	}
 	if o.DeliverWithin != 0 && o.DeliverWithin < run.MinDelivery {
-		return o, usagef("--deliver-within %s is less than %s", o.DeliverWithin, run.MinDelivery).WithHint("hosts that do not answer now are left out with --online")
+		return o, usagef("invalid --deliver-within %s: expected at least %s", o.DeliverWithin, run.MinDelivery).WithHint("to skip offline hosts, use --online")
 	}
 	return o, checkPace(c)
 }
@@ -277,14 +273,14 @@ func (e *env) variables(c *cli.Context) ([]string, error) {
 		if !ok {
 			value := e.getenv(name)
 			if value == "" {
-				return nil, usagef("--env %.64q is not NAME=VALUE, and no variable that is set here", name).
-					WithHint("to set it to nothing: --env NAME=")
+				return nil, usagef("invalid --env %.64q: expected NAME=VALUE or the name of a variable that is set locally", name).
+					WithHint("to set an empty value, use --env NAME=")
 			}
 			v = name + "=" + value
 			all[i] = v
 		}
 		if err := operator.CheckText(v); err != nil {
-			return nil, usagef("--env %.64q: %s", name, err).WithHint("bytes that are no text: encode them, for example with base64")
+			return nil, usagef("invalid --env %.64q: %s", name, err).WithHint("encode binary data, for example with base64")
 		}
 	}
 	if err := runcmd.CheckEnvironment(all); err != nil {

@@ -35,19 +35,19 @@ func (e *env) script(c *cli.Context) (s run.Script, err error) {
 	case path != "" && len(words) > 0 && c.String("args") == argsJoin:
 		return s, usagef("--args join cannot be used with --script").WithHint("a script's arguments are always passed unchanged")
 	case path == "" && len(words) == 1 && words[0] == "-":
-		path, what, words = "-", "the standard input", nil
+		path, what, words = "-", "stdin", nil
 	case path == "" && len(words) > 0:
 		if text, shell, err = e.commandLine(words, mode, shell); err != nil {
 			return s, err
 		}
 		words = nil
 	case path == "" && (e.inTTY || c.Bool("stdin")):
-		return s, usagef("what should run?").WithHint(run.SendHint)
+		return s, usagef("no command specified").WithHint(run.SendHint)
 	case path == "":
-		path, what = "-", "the standard input"
+		path, what = "-", "stdin"
 	}
 	if path == "-" && c.Bool("stdin") {
-		return s, usagef("the standard input cannot be the script and its input").WithHint("--script FILE --stdin")
+		return s, usagef("stdin cannot be both the script and its input").WithHint("use --script FILE --stdin")
 	}
 	if path != "" {
 		if text, err = e.scriptFile(path, what); err != nil {
@@ -55,7 +55,7 @@ func (e *env) script(c *cli.Context) (s run.Script, err error) {
 		}
 	}
 	if shell == run.PowerShell && (c.Bool("stdin") || len(words) > 0) {
-		return s, usagef("PowerShell gets no --stdin and no arguments").WithHint("--env NAME=VALUE brings values")
+		return s, usagef("PowerShell scripts do not support --stdin or arguments").WithHint("pass values with --env NAME=VALUE")
 	}
 	s = run.Script{Text: text, Shell: shell, Args: words}
 	if c.Bool("stdin") {
@@ -71,8 +71,8 @@ func readUpTo(r io.Reader, what string, most int) ([]byte, error) {
 	case err != nil:
 		return nil, fleet.Errorf(fleet.Invalid, "%s: %w", what, err)
 	case len(b) > most:
-		return nil, fleet.Errorf(fleet.TooLarge, "%s: it is over %s", what, size(uint64(most))).
-			WithHint("put the file on the hosts another way, and run it there")
+		return nil, fleet.Errorf(fleet.TooLarge, "%s: larger than the limit of %s", what, size(uint64(most))).
+			WithHint("copy the file to the hosts separately, then run it there")
 	}
 	return b, nil
 }
@@ -96,9 +96,9 @@ func (e *env) scriptFile(path, what string) (string, error) {
 	case err != nil:
 		return "", err
 	case strings.TrimSpace(text) == "" && path == "-":
-		return "", usagef("what should run? The standard input is empty").WithHint(run.SendHint)
+		return "", usagef("no command specified, and stdin is empty").WithHint(run.SendHint)
 	case strings.TrimSpace(text) == "":
-		return "", usagef("%s: it is empty", what)
+		return "", usagef("%s: the file is empty", what)
 	}
 	return text, nil
 }
@@ -108,15 +108,15 @@ func (e *env) scriptFile(path, what string) (string, error) {
 func scriptText(b []byte, what string) (string, error) {
 	if windows := bytes.Count(b, []byte("\r\n")); windows > 0 && windows < bytes.Count(b, []byte("\n")) {
 		before, _, _ := bytes.Cut(b, []byte("\r\n"))
-		return "", usagef("%s: line %d ends as on Windows, in CR and LF, and others do not", what, 1+bytes.Count(before, []byte("\n"))).
-			WithHint("make them alike, as dos2unix does; to print a CR, write printf '\\r'")
+		return "", usagef("%s: mixed line endings: line %d ends in CRLF, but others end in LF", what, 1+bytes.Count(before, []byte("\n"))).
+			WithHint("convert the line endings, for example with dos2unix; to print a CR, use printf '\\r'")
 	}
 	text, err := savedtext.Decode(b)
 	if err == nil {
 		err = operator.CheckText(string(text))
 	}
 	if err != nil {
-		return "", usagef("%s cannot travel: %s", what, err).WithHint("bytes that are no text travel by --stdin")
+		return "", usagef("cannot send %s: %s", what, err).WithHint("send binary data with --stdin")
 	}
 	return strings.TrimSuffix(string(text), "\r"), nil
 }

@@ -21,13 +21,13 @@ const selectTargetsHint = "--all, --node SET, --target NAME or --label KEY=VALUE
 // selectFlags say on which hosts. The short ones are those of ClusterShell.
 func selectFlags() []cli.Flag {
 	return []cli.Flag{
-		&cli.BoolFlag{Name: "all", Aliases: []string{"a"}, Usage: "run on every host"},
+		&cli.BoolFlag{Name: "all", Aliases: []string{"a"}, Usage: "select all hosts"},
 		&cli.StringSliceFlag{Name: "node", Aliases: []string{"w"},
-			Usage: "run on the hosts `SET`: names or IDs, web[01-20], web*, @TARGET, @*, @./FILE with such; several with commas or repeated"},
-		&cli.StringSliceFlag{Name: "target", Aliases: []string{"g"}, Usage: "run on the hosts of the saved target `NAME`, as --node @NAME; may be repeated"},
-		&cli.StringSliceFlag{Name: "exclude", Aliases: []string{"x"}, Usage: "do not run on the hosts `SET`, whatever else selects them"},
+			Usage: "select the hosts in `SET`: names, IDs, web[01-20], web*, @TARGET, @*, @./FILE; comma-separated or repeated"},
+		&cli.StringSliceFlag{Name: "target", Aliases: []string{"g"}, Usage: "select the hosts of the saved target `NAME`, like --node @NAME; repeatable"},
+		&cli.StringSliceFlag{Name: "exclude", Aliases: []string{"x"}, Usage: "exclude the hosts in `SET` from the selection"},
 		&cli.StringSliceFlag{Name: "label", Aliases: []string{"l"},
-			Usage: "run on hosts with the label `KEY=VALUE`; KEY=A,B is either, KEY!=VALUE all others; repeated, all must hold"},
+			Usage: "select hosts with the label `KEY=VALUE`; KEY=A,B matches either, KEY!=VALUE negates; if repeated, all must match"},
 	}
 }
 
@@ -63,7 +63,7 @@ func hostSets(values []string) ([]string, error) {
 			v = strings.Join(hosts, ",")
 		}
 		if isFile && v == "" {
-			return nil, usagef("%s names no host", path)
+			return nil, usagef("%s lists no hosts", path)
 		}
 		sets = append(sets, v)
 	}
@@ -93,19 +93,19 @@ func readSelection(c *cli.Context) (s targets.Selector, err error) {
 	for flag, sets := range map[string][]string{"--node": s.Sets, "--exclude": s.Exclude} {
 		for _, set := range sets {
 			if strings.TrimSpace(set) == "" {
-				return s, usagef("%s names no host", flag)
+				return s, usagef("%s is empty", flag)
 			}
 		}
 	}
 	switch {
 	case s.All && (len(s.Sets) > 0 || labels > 0):
-		return s, usagef("--all is every host: --node and --label would mean fewer").WithHint("all but some: --all --exclude SET")
+		return s, usagef("--all cannot be used with --node, --target or --label").WithHint("to leave out some hosts, use --all --exclude SET")
 	case none && len(s.Exclude) > 0:
-		return s, usagef("on which hosts?").WithHint("--exclude takes hosts away from others: --all --exclude SET")
+		return s, usagef("no target hosts specified").WithHint("--exclude only narrows a selection: use --all --exclude SET")
 	case none && c.Command.Name != "run":
-		return s, usagef("on which hosts?").WithHint(selectTargetsHint)
+		return s, usagef("no target hosts specified").WithHint(selectTargetsHint)
 	case none:
-		return s, usagef("on which hosts?").WithHint(selectTargetsHint + "; or the hosts first: fleet run SET -- COMMAND")
+		return s, usagef("no target hosts specified").WithHint(selectTargetsHint + "; or put the hosts first: fleet run SET -- COMMAND")
 	}
 	// What no fleet could mean is said before one is asked.
 	for _, set := range slices.Concat(s.Sets, s.Exclude) {
@@ -161,9 +161,9 @@ func (e *env) where(c *cli.Context, api *client.Client, s *targets.Selection) er
 	e.queryWarnings(a.Warnings...)
 	e.unknownHosts(a)
 	if len(s.Nodes) == 0 {
-		return fleet.Errorf(fleet.NotFound, "--where finds none of %s", count(a.Hosts, "host"))
+		return fleet.Errorf(fleet.NotFound, "--where matches none of %s", count(a.Hosts, "host"))
 	}
-	e.notes([]string{fmt.Sprintf("--where finds %d of %s: %s", len(s.Nodes), count(a.Hosts, "host"), foldViews(s.Nodes))})
+	e.notes([]string{fmt.Sprintf("--where matches %d of %s: %s", len(s.Nodes), count(a.Hosts, "host"), foldViews(s.Nodes))})
 	return nil
 }
 
@@ -177,9 +177,9 @@ func (e *env) onlyOnline(c *cli.Context, api *client.Client, s *targets.Selectio
 	case err != nil || len(offline) == 0:
 		return err
 	case len(s.Nodes) == 0:
-		return fleet.Errorf(fleet.NotFound, "none of these hosts is online: %s", foldViews(offline)).WithHint("since when: fleet node ls")
+		return fleet.Errorf(fleet.NotFound, "none of these hosts is online: %s", foldViews(offline)).WithHint("see when they were last online: fleet node ls")
 	case !c.Bool("quiet"):
-		e.notes([]string{"left out, the fleet does not hear them: " + foldViews(offline)})
+		e.notes([]string{"skipping offline hosts: " + foldViews(offline)})
 	}
 	return nil
 }

@@ -20,26 +20,27 @@ import (
 
 func (e *env) sessionCommand() *cli.Command {
 	return &cli.Command{
-		Name: "session", Aliases: []string{"sessions"}, Category: categoryNouns, Usage: "who was on which host, and what was done there",
+		Name: "session", Aliases: []string{"sessions"}, Category: categoryNouns, Usage: "list, replay and kill sessions",
 		Subcommands: []*cli.Command{
 			leaf(&cli.Command{
-				Name: "ls", Aliases: []string{"list"}, Usage: "list sessions, the newest first",
-				Description: `Shells, commands of "fleet exec", and all that came by ssh.
+				Name: "ls", Aliases: []string{"list"}, Usage: "list sessions, newest first",
+				Description: `Lists sessions opened with "fleet shell", "fleet exec" or ssh.
 
-Recorded and emergency sessions are listed for a year, others for 30 days.
---since and --until take a duration (2h, 7d) or a time (yesterday, 2026-07-07).
-The table shortens long values; JSON does not.
+Recorded and emergency sessions are listed for a year, others for 30 days. --since
+and --until take a duration (2h, 7d) or a time (yesterday, 2026-07-07). The table
+shortens long values; JSON does not.
 
 Examples:
   fleet session ls
   fleet session ls --host web1 --operator kim --since 7d
   fleet session ls --limit 200 -o json
 
-Exit codes: 0 done, 1 the request failed, 3 no quorum, 4 not allowed, 64 usage`,
+Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
+64 usage error`,
 				Flags: flags([]cli.Flag{
-					&cli.IntFlag{Name: "limit", Value: 50, Usage: "show the newest `N` (default 50)"},
+					&cli.IntFlag{Name: "limit", Value: 50, Usage: "list at most `N` sessions (default 50)"},
 					&cli.StringFlag{Name: "host", Aliases: []string{"node"}, Usage: "only sessions on `NODE`, a name or an ID"},
-					&cli.StringFlag{Name: "operator", Usage: "only sessions that the operator `NAME` opened"},
+					&cli.StringFlag{Name: "operator", Usage: "only sessions opened by the operator `NAME`"},
 					&cli.StringFlag{Name: "user", Usage: "only sessions of the host account `NAME`"},
 					&cli.StringFlag{Name: "since", Usage: "only sessions opened after `WHEN`, a duration or a time"},
 					&cli.StringFlag{Name: "until", Usage: "only sessions opened before `WHEN`; a date includes that day"},
@@ -47,43 +48,45 @@ Exit codes: 0 done, 1 the request failed, 3 no quorum, 4 not allowed, 64 usage`,
 				}, outputFlag(), staleFlag(), clientFlags(), timeoutFlag()),
 			}, 0, 0, e.sessionLs),
 			leaf(&cli.Command{
-				Name: "show", Aliases: []string{"get"}, ArgsUsage: "SESSION", Usage: "show a session: commands, files and forwarded addresses",
+				Name: "show", Aliases: []string{"get"}, ArgsUsage: "SESSION", Usage: "show a session's commands, files and forwarded addresses",
 				Description: `Examples:
   fleet session show 6d5f
   fleet session show last
 
-Exit codes: 0 done, 1 the request failed, 3 no quorum, 4 not allowed, 64 usage`,
+Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
+64 usage error`,
 				Flags: flags(outputFlag(), staleFlag(), clientFlags(), timeoutFlag()),
 			}, 1, 1, e.sessionShow),
 			leaf(&cli.Command{
-				Name: "replay", ArgsUsage: "SESSION --identity FILE", Usage: "show the recording of a session as it was",
-				Description: `Recordings are sealed to the auditors of the host (sessions.auditors in its
-fleet.yaml): only who holds the private key of one can see them, and only who may
-ReplaySession gets them. A session that goes on is shown as far as it is.
+				Name: "replay", ArgsUsage: "SESSION --identity FILE", Usage: "replay the recording of a session",
+				Description: `Replays a recording, even of an open session. Requires the ReplaySession permission
+and the private key of one of the host's auditors (sessions.auditors in its
+fleet.yaml), to whom recordings are encrypted.
 
 Examples:
   fleet session replay 6d5f --identity auditor.key
   fleet session replay 6d5f --identity auditor.key --speed 4 --pause 2s
   fleet session replay 6d5f --identity auditor.key --cast > session.cast
 
-Exit codes: 0 done, 1 the request failed, 3 no quorum, 4 not allowed, 64 usage`,
+Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
+64 usage error`,
 				Flags: flags(identityFlag(), []cli.Flag{
-					&cli.Float64Flag{Name: "speed", Value: 1, Usage: "`N` times as fast as it was; 0 shows all at once (default 1)"},
-					&cli.StringFlag{Name: "pause", Usage: "`DURATION` of the longest pause, such as 2s"},
-					&cli.BoolFlag{Name: "cast", Usage: "write the recording itself, for asciinema"},
+					&cli.Float64Flag{Name: "speed", Value: 1, Usage: "play at `N` times the original speed; 0 prints everything at once (default 1)"},
+					&cli.StringFlag{Name: "pause", Usage: "limit pauses to `DURATION`, such as 2s"},
+					&cli.BoolFlag{Name: "cast", Usage: "write the decrypted recording in asciinema format"},
 				}, clientFlags()),
 			}, 1, 1, e.sessionReplay),
 			leaf(&cli.Command{
-				Name: "kill", ArgsUsage: "SESSION", Usage: "end a session, and all that runs in it",
-				Description: `What was typed there is read no more, and its processes are ended, also those that
-were to go on without a terminal. Who may SendCommand or StartSession may end his
-own, with CancelCommand those of others.
+				Name: "kill", ArgsUsage: "SESSION", Usage: "kill a session and all its processes",
+				Description: `Stops the session's input and kills its processes, including detached ones.
+SendCommand or StartSession permits killing your own sessions, CancelCommand those of
+other operators.
 
 Examples:
   fleet session kill 6d5f
 
-Exit codes: 0 it is over, or was so already, 1 the request failed, 3 no quorum,
-4 not allowed, 64 usage`,
+Exit codes: 0 killed or already ended, 1 request failed, 3 no quorum,
+4 permission denied, 64 usage error`,
 				Flags: flags(clientFlags(), timeoutFlag()),
 			}, 1, 1, e.sessionKill),
 		},
@@ -92,7 +95,7 @@ Exit codes: 0 it is over, or was so already, 1 the request failed, 3 no quorum,
 
 func (e *env) sessionLs(c *cli.Context) error {
 	if c.Int("limit") < 1 {
-		return usagef("--limit %d shows nothing", c.Int("limit"))
+		return usagef("invalid --limit %d: expected 1 or more", c.Int("limit"))
 	}
 	q, filters, err := e.sessionQuery(c)
 	if err != nil {
@@ -166,7 +169,7 @@ func (e *env) sessionKill(c *cli.Context) error {
 	}
 	id := fleet.CommandID(s.CommandId)
 	if s.Ended != 0 {
-		fmt.Fprintf(e.err, "nothing to do: %s ended before\n", id)
+		fmt.Fprintf(e.err, "nothing to do: %s has already ended\n", id)
 		return nil
 	}
 	if s.Emergency {
@@ -185,7 +188,7 @@ func (e *env) sessionReplay(c *cli.Context) error {
 		return err
 	}
 	if c.String("identity") == "" {
-		return usagef("whose key opens the recording?").WithHint("--identity FILE, with the private key of an auditor")
+		return usagef("--identity is required to decrypt the recording").WithHint("use --identity FILE with an auditor's private key")
 	}
 	keys, err := e.identities(c)
 	if err != nil {

@@ -15,9 +15,9 @@ import (
 
 func (e *env) sshConfigCommand() *cli.Command {
 	return leaf(&cli.Command{
-		Name: "ssh-config", Category: categoryDaily, Usage: "have ssh, scp, sftp, rsync and Ansible reach the hosts by their names",
-		Description: `Prints lines for ~/.ssh/config. With them HOST.FLEET is a host of the fleet for
-whatever uses ssh. The hosts need no SSH server, and nobody a key on them.
+		Name: "ssh-config", Category: categoryDaily, Usage: "print an SSH configuration for ssh, scp, sftp, rsync and Ansible",
+		Description: `Prints lines for ~/.ssh/config that let any tool that uses ssh connect to HOST.FLEET.
+Hosts need no SSH server or authorized keys.
 
 Examples:
   fleet ssh-config >> ~/.ssh/config
@@ -25,25 +25,25 @@ Examples:
   rsync -a site/ web1.acme:/srv/site/
   ansible all -i web1.acme,web2.acme -m setup
 
-Exit codes: 0 done, 1 the request failed, 3 no quorum, 4 not allowed, 64 usage`,
+Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
+64 usage error`,
 		Flags: flags([]cli.Flag{
-			&cli.StringFlag{Name: "user", Aliases: []string{"u"}, Value: "root", Usage: "the user `NAME` of the hosts when none is named (default root)"},
+			&cli.StringFlag{Name: "user", Aliases: []string{"u"}, Value: "root", Usage: "log in as the user `NAME` unless another is given (default root)"},
 		}, clientFlags(), timeoutFlag()),
 	}, 0, 0, e.sshConfig)
 }
 
 func (e *env) sshProxyCommand() *cli.Command {
 	return leaf(&cli.Command{
-		Name: "ssh-proxy", Category: categoryDaily, Hidden: true, Usage: "the way of ssh to a host", ArgsUsage: "[USER@]HOST",
-		Description: `For ssh, as its ProxyCommand: see "fleet ssh-config". It joins the standard input
-and output to the SSH server of the host's agent, and writes that server's key
-down before it says anything, so that ssh knows it.
+		Name: "ssh-proxy", Category: categoryDaily, Hidden: true, Usage: "connect ssh to a host, as its ProxyCommand", ArgsUsage: "[USER@]HOST",
+		Description: `Connects stdin and stdout to the SSH server in the host's agent, after saving that
+server's host key for ssh to verify. See "fleet ssh-config".
 
 Examples:
   fleet ssh-proxy root@web1.acme
   ssh -o ProxyCommand="fleet ssh-proxy %r@%h" web1.acme
 
-Exit codes: 0 the session is over, 255 there was none, 64 usage`,
+Exit codes: 0 session ended, 255 connection failed, 64 usage error`,
 		Flags: flags(sessionFlags(), clientFlags()),
 	}, 1, 1, e.sshProxy)
 }
@@ -53,7 +53,7 @@ Exit codes: 0 the session is over, 255 there was none, 64 usage`,
 func (e *env) knownHosts() (string, error) {
 	dir := e.credentialDir()
 	if dir == "" {
-		return "", fleet.Errorf(fleet.Invalid, "there is no home directory for the keys of the hosts").WithHint("set HOME or XDG_CONFIG_HOME")
+		return "", fleet.Errorf(fleet.Invalid, "cannot store SSH host keys: no home directory").WithHint("set HOME or XDG_CONFIG_HOME")
 	}
 	return filepath.Join(dir, ".known_hosts"), nil
 }
@@ -123,7 +123,7 @@ func (e *env) proxy(c *cli.Context, typed string, o sessions.Options) error {
 	}
 	defer v.Conn.Close() //nolint:errcheck // the session is over
 	if err := v.KeepHostKey(known, typed); err != nil {
-		return fmt.Errorf("keys of the hosts: %w", err)
+		return fmt.Errorf("cannot store the SSH host key: %w", err)
 	}
 	stop := context.AfterFunc(c.Context, func() { _ = v.Conn.Close() })
 	defer stop()

@@ -65,7 +65,7 @@ func (e *env) sessionExit(ctx context.Context, err error) error {
 	case errors.As(err, &refused) && refused.Message != "":
 		err = errors.New(refused.Message)
 	case errors.As(err, new(*ssh.ExitMissingError)):
-		err = fleet.Errorf(fleet.Unavailable, "the session broke off")
+		err = fleet.Errorf(fleet.Unavailable, "the session was disconnected")
 	}
 	e.fail(err)
 	return exitError(exitSession)
@@ -115,7 +115,7 @@ func (e *env) speakSSH(ctx context.Context, abort func(error), v *sessions.Sessi
 	}
 	s, err := client.NewSession()
 	if err != nil {
-		return fmt.Errorf("begin the session: %w", err)
+		return fmt.Errorf("start the session: %w", err)
 	}
 	s.Stdout, s.Stderr = abortingWriter{e.out, abort}, abortingWriter{e.err, abort}
 	stdin, err := s.StdinPipe()

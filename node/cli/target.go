@@ -16,7 +16,7 @@ import (
 
 func (e *env) targetCommand() *cli.Command {
 	return &cli.Command{
-		Name: "target", Aliases: []string{"targets"}, Category: categoryNouns, Usage: "choices of hosts that are saved under a name",
+		Name: "target", Aliases: []string{"targets"}, Category: categoryNouns, Usage: "manage saved targets",
 		Subcommands: []*cli.Command{
 			leaf(&cli.Command{
 				Name: "ls", Aliases: []string{"list"}, Usage: "list saved targets",
@@ -24,45 +24,49 @@ func (e *env) targetCommand() *cli.Command {
   fleet target ls
   fleet target ls -o name
 
-Exit codes: 0 done, 1 the request failed, 3 no quorum, 4 not allowed, 64 usage`,
+Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
+64 usage error`,
 				Flags: flags(outputFlag(), staleFlag(), clientFlags(), timeoutFlag()),
 			}, 0, 0, e.connected(e.targetLs)),
 			leaf(&cli.Command{
-				Name: "show", Aliases: []string{"get"}, ArgsUsage: "NAME", Usage: "show a saved target and the hosts that it means now",
+				Name: "show", Aliases: []string{"get"}, ArgsUsage: "NAME", Usage: "show a saved target and the hosts it currently selects",
 				Description: `Example:
   fleet target show web
 
-Exit codes: 0 done, 1 the request failed, 3 no quorum, 4 not allowed, 64 usage`,
+Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
+64 usage error`,
 				Flags: flags(outputFlag(), staleFlag(), clientFlags(), timeoutFlag()),
 			}, 1, 1, e.connected(e.targetShow)),
 			leaf(&cli.Command{
-				Name: "put", ArgsUsage: "NAME [SET...]", Usage: "save a target, or replace it",
-				Description: `A SET is a node set as "fleet run" takes it, other targets (@db) included. Labels
-narrow it; without a SET they select by themselves. The target is the definition,
-not the hosts: those are looked up when it is used, "fleet run" shows and signs
-them. Use it as --target NAME, or as @NAME in a node set.
+				Name: "put", ArgsUsage: "NAME [SET...]", Usage: "create or replace a saved target",
+				Description: `Saves a selection for use as --target NAME, or as @NAME in a node set. SET is a node
+set as in "fleet run" and may include other targets (@db). Labels narrow SET, or
+select hosts on their own. Hosts are resolved each time the target is used;
+"fleet run" shows and signs them.
 
 Examples:
   fleet target put web 'web[01-20]' --description "the front row"
   fleet target put prod-db --label env=prod --label role=db
   fleet target put canary '@web&*1'
 
-Exit codes: 0 done, 1 the request failed, 3 no quorum, 4 not allowed, 64 usage`,
+Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
+64 usage error`,
 				Flags: flags(outputFlag(), []cli.Flag{
-					&cli.StringSliceFlag{Name: "node", Aliases: []string{"w"}, Usage: "the hosts `SET`, as the argument"},
+					&cli.StringSliceFlag{Name: "node", Aliases: []string{"w"}, Usage: "select the hosts in `SET`, like the argument"},
 					&cli.StringSliceFlag{Name: "label", Aliases: []string{"l"},
-						Usage: "hosts with the label `KEY=VALUE`; KEY=A,B is either; repeated, all must hold"},
-					&cli.StringFlag{Name: "description", Usage: "`TEXT` that is kept with it"},
+						Usage: "select hosts with the label `KEY=VALUE`; KEY=A,B matches either; if repeated, all must match"},
+					&cli.StringFlag{Name: "description", Usage: "`TEXT` that describes the target"},
 				}, clientFlags(), timeoutFlag()),
 			}, 1, -1, e.targetPut),
 			leaf(&cli.Command{
-				Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "NAME...", Usage: "forget saved targets",
-				Description: `The hosts and the commands that ran on them stay.
+				Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "NAME...", Usage: "delete saved targets",
+				Description: `Deletes saved targets. Hosts and command history are not affected.
 
 Example:
   fleet target rm web
 
-Exit codes: 0 done, 1 the request failed, 3 no quorum, 4 not allowed, 64 usage`,
+Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
+64 usage error`,
 				Flags: flags(clientFlags(), timeoutFlag()),
 			}, 1, -1, removeEach(e, fleet.ParseTargetName, "DeleteTarget", func(name fleet.TargetName) any {
 				return fleet.DeleteTargetRequest{Name: name}
@@ -145,8 +149,8 @@ func (e *env) targetPut(c *cli.Context) error {
 		return err
 	}
 	if len(without) > 0 {
-		return usagef("a target has no labels that hosts must not have").
-			WithHint("put those hosts into a target of their own, and take them away: fleet target put %s '@*!@OTHER'", name)
+		return usagef("saved targets do not support --label KEY!=VALUE").
+			WithHint("save the hosts to exclude as another target, then subtract it: fleet target put %s '@*!@OTHER'", name)
 	}
 	sets, err := hostSets(slices.Concat(c.StringSlice("node"), c.Args().Tail()))
 	if err != nil {
@@ -158,7 +162,7 @@ func (e *env) targetPut(c *cli.Context) error {
 		}
 	}
 	if len(sets) == 0 && len(labels) == 0 {
-		return usagef("which hosts is %s?", name).WithHint("a node set, as in: fleet target put %s 'web[01-20]', or --label KEY=VALUE", name)
+		return usagef("no hosts specified for target %s", name).WithHint("give a node set, as in fleet target put %s 'web[01-20]', or --label KEY=VALUE", name)
 	}
 	api, err := e.connect(c)
 	if err != nil {

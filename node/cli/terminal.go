@@ -24,7 +24,7 @@ const resizeEvery = 250 * time.Millisecond
 func (e *env) requestTerminal(ctx context.Context, s *ssh.Session, modes ssh.TerminalModes) error {
 	width, height := terminalSize()
 	if err := s.RequestPty(firstOf(e.getenv("TERM"), "xterm"), height, width, modes); err != nil {
-		return fmt.Errorf("ask for a terminal: %w", err)
+		return fmt.Errorf("request a terminal: %w", err)
 	}
 	go func() {
 		for sleep.For(ctx, resizeEvery) {
@@ -55,7 +55,7 @@ func rawTerminal(ctx context.Context, abort func(error)) (restore func(), err er
 	before, err := term.MakeRaw(in)
 	if err != nil {
 		stop()
-		return nil, fmt.Errorf("take this terminal: %w", err)
+		return nil, fmt.Errorf("put the terminal into raw mode: %w", err)
 	}
 	return func() {
 		_ = term.Restore(in, before) // there is nothing else to try

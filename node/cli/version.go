@@ -23,11 +23,11 @@ type versionResult struct {
 
 func (e *env) versionCommand() *cli.Command {
 	return leaf(&cli.Command{
-		Name: "version", Category: categoryHost, Usage: "say which version this is",
+		Name: "version", Category: categoryHost, Usage: "print the version",
 		Description: `Example:
   fleet version -o json
 
-Exit codes: 0 done, 64 usage`,
+Exit codes: 0 success, 64 usage error`,
 		Flags: outputFlag(),
 	}, 0, 0, func(c *cli.Context) error {
 		v := versionResult{Version: e.version, Go: runtime.Version(), Platform: upgrade.ThisPlatform(), DataDirs: []string{enrol.Format}}

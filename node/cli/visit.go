@@ -19,8 +19,8 @@ const exitSession = 255
 // sessionFlags are those of each command that opens a session.
 func sessionFlags() []cli.Flag {
 	return []cli.Flag{
-		&cli.StringFlag{Name: "user", Aliases: []string{"u"}, Usage: "open it as the user `NAME` of the host (default root); USER@HOST says the same"},
-		&cli.StringFlag{Name: "reason", Usage: "`TEXT` that says what the session is for; fleet session ls shows it"},
+		&cli.StringFlag{Name: "user", Aliases: []string{"u"}, Usage: "log in as the user `NAME`, like USER@HOST (default root)"},
+		&cli.StringFlag{Name: "reason", Usage: "`TEXT` that explains the session's purpose, shown by fleet session ls"},
 	}
 }
 
@@ -30,15 +30,15 @@ func (e *env) sessionOptions(c *cli.Context) (host string, o sessions.Options, e
 	host = word
 	if i := strings.LastIndexByte(word, '@'); i >= 0 {
 		if user != "" && user != word[:i] {
-			return "", o, usagef("%s names another user than --user %s", word, user)
+			return "", o, usagef("the user in %s conflicts with --user %s", word, user)
 		}
 		host, user = word[i+1:], word[:i]
 		if user == "" {
-			return "", o, usagef("%q names no user before the @", word)
+			return "", o, usagef("missing user before the @ in %q", word)
 		}
 	}
 	if host == "" {
-		return "", o, usagef("%q names no host", word)
+		return "", o, usagef("missing host in %q", word)
 	}
 	return host, sessions.Options{User: user, Reason: c.String("reason"), Dial: e.dial, Now: e.now, Waiting: func(host string, limit time.Duration) {
 		fmt.Fprintf(e.err, "waiting for %s, up to %s\n", escapeCell(host), short(limit))

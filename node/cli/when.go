@@ -39,7 +39,7 @@ func parseWhen(flag, text string, now time.Time, end bool) (time.Time, error) {
 	} else if ok {
 		return at, nil
 	}
-	return time.Time{}, usagef("--%s %q is neither a duration nor a time", flag, text).
+	return time.Time{}, usagef("invalid --%s %q: expected a duration or a time", flag, text).
 		WithHint("for example 2h, 7d, yesterday, monday 9:30, 2026-07-07 or 2026-07-07T09:30")
 }
 
@@ -80,7 +80,7 @@ func dayFlag(c *cli.Context, name string, now time.Time) (string, error) {
 	}
 	at, err := parseWhen(name, text, now.UTC(), false)
 	if err != nil {
-		return "", usagef("--%s %q is no day", name, c.String(name)).WithHint("for example 2026-11-30, yesterday, 7d or 2w")
+		return "", usagef("invalid --%s %q: expected a date", name, c.String(name)).WithHint("for example 2026-11-30, yesterday, 7d or 2w")
 	}
 	return at.UTC().Format(time.DateOnly), nil
 }

@@ -99,7 +99,7 @@ func CellText(v any) string {
 // become other ones.
 func CheckText(s string) error {
 	if !utf8.ValidString(s) || strings.IndexByte(s, 0) >= 0 {
-		return errors.New("it is not UTF-8 text without NUL")
+		return errors.New("not valid UTF-8, or contains a NUL byte")
 	}
 	return nil
 }

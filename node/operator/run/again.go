@@ -34,7 +34,7 @@ type Rerun struct {
 // named one.
 func Again(ctx context.Context, api *client.Client, old ssm.Command, invocations []ssm.CommandInvocation, r Rerun) (*Command, []string, error) {
 	if old.DocumentName == entry.SessionDocument {
-		return nil, nil, operator.Usagef("%s is a session", old.CommandId).WithHint("open another: fleet shell HOST")
+		return nil, nil, operator.Usagef("%s is a session and cannot be rerun", old.CommandId).WithHint("open a new one with: fleet shell HOST")
 	}
 	parameters := map[string][]string{}
 	maps.Copy(parameters, old.Parameters)
@@ -97,11 +97,11 @@ func (r Rerun) hosts(ctx context.Context, api *client.Client, old ssm.Command, i
 	}
 	switch {
 	case r.Failed && !anyFailed:
-		return nil, fleet.Errorf(fleet.NotFound, "no host of this command has failed").WithHint("its states: fleet command show %s", old.CommandId)
+		return nil, fleet.Errorf(fleet.NotFound, "the command has not failed on any host").WithHint("check its status with: fleet command show %s", old.CommandId)
 	case len(gone) > 0 && len(nodes) == 0:
-		return nil, fleet.Errorf(fleet.NotFound, "its hosts are not in the fleet any more: %s", nodeset.Fold(gone))
+		return nil, fleet.Errorf(fleet.NotFound, "the command's hosts are no longer in the fleet: %s", nodeset.Fold(gone))
 	case len(nodes) == 0:
-		return nil, fleet.Errorf(fleet.NotFound, "none of these hosts had this command").WithHint("its hosts: fleet command show %s", old.CommandId)
+		return nil, fleet.Errorf(fleet.NotFound, "the command was not sent to any of these hosts").WithHint("list its hosts with: fleet command show %s", old.CommandId)
 	}
 	return targets.Named(nodes), nil
 }

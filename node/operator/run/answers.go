@@ -150,7 +150,7 @@ func (a *Answers) Totals() string {
 		parts = append(parts, fmt.Sprintf("%d %s", byState[state], state))
 	}
 	if left := a.Counts.TargetCount - len(a.Final); left > 0 {
-		parts = append(parts, fmt.Sprintf("%d without an answer yet", left))
+		parts = append(parts, fmt.Sprintf("%d with no result yet", left))
 	}
 	return fmt.Sprintf("%s of %d", cmp.Or(strings.Join(parts, ", "), "no host"), a.Counts.TargetCount)
 }

@@ -32,7 +32,7 @@ func CheckID(text string) error {
 		return nil
 	}
 	if _, err := fleet.ParseCommandID(text); err != nil {
-		return operator.Usagef("%s", err).WithHint("see which there are: fleet command ls; the beginning of an ID is enough, from four characters on")
+		return operator.Usagef("%s", err).WithHint("list them with: fleet command ls; the first four or more characters of an ID are enough")
 	}
 	return nil
 }
@@ -76,12 +76,12 @@ func Find(ctx context.Context, api *client.Client, text string, of Kind) (fleet.
 	}
 	switch len(found) {
 	case 0:
-		return "", fleet.Errorf(fleet.NotFound, "none of the newest %d %ss begins with %s", len(newest.Commands), of.noun, text).
-			WithHint("see which there are: fleet %s ls", of.noun)
+		return "", fleet.Errorf(fleet.NotFound, "none of the newest %d %ss has an ID that starts with %s", len(newest.Commands), of.noun, text).
+			WithHint("list them with: fleet %s ls", of.noun)
 	case 1:
 		return fleet.CommandID(found[0]), nil
 	}
-	return "", fleet.Errorf(fleet.Conflict, "%d %ss begin with %s", len(found), of.noun, text).WithHint("%s", strings.Join(found[:min(len(found), 5)], ", "))
+	return "", fleet.Errorf(fleet.Conflict, "%d %ss have an ID that starts with %s", len(found), of.noun, text).WithHint("%s", strings.Join(found[:min(len(found), 5)], ", "))
 }
 
 // ownNewest is what "last" means. Who looks at a host in a session, and then cancels his
@@ -99,7 +99,7 @@ func ownNewest(ctx context.Context, api *client.Client, of Kind) (fleet.CommandI
 			}
 		}
 		if req.NextToken = page.NextToken; req.NextToken == "" {
-			return "", fleet.Errorf(fleet.NotFound, "%s has %s no %s yet", api.Operator(), of.verb, of.noun).WithHint("those of others: fleet %s ls", of.noun)
+			return "", fleet.Errorf(fleet.NotFound, "%s has not %s any %ss yet", api.Operator(), of.verb, of.noun).WithHint("list those of all operators with: fleet %s ls", of.noun)
 		}
 	}
 }
@@ -138,7 +138,7 @@ func Describe(ctx context.Context, api *client.Client, id fleet.CommandID) (*Det
 		return nil, err
 	}
 	if len(commands.Commands) != 1 {
-		return nil, fleet.Errorf(fleet.NotFound, "there is no command %s", id)
+		return nil, fleet.Errorf(fleet.NotFound, "command %s not found", id)
 	}
 	all, err := invocations(ctx, api, id)
 	if err != nil {

@@ -77,19 +77,19 @@ const busySays = "the host is busy with other commands"
 // remedies says for each state that is not success what a person can do; %s is
 // the command's ID, NODE the first of the hosts.
 var remedies = map[string]string{
-	"Failed":            "read the output above, or fleet command output %s NODE --stderr",
-	"ExecutionTimedOut": "it was killed at its time limit: raise --timeout, or see what hangs",
-	"DeliveryTimedOut":  "it did not take it in time and will not start it: fleet node show NODE, then fleet command rerun %s --failed",
-	waited:              "see what has the places: fleet command ls --node NODE --status InProgress; what is urgent needs none: fleet exec NODE -- COMMAND",
-	fellSilent:          "it may have run, wholly or in part: look there (fleet node show NODE) before you run it again: fleet command rerun %s --node NODE",
-	removedWithin:       "what ran there goes on: a host that is of the fleet no more is not told to end it",
-	removedBefore:       "it is of the fleet no more: nobody will hear whether it ran there",
-	withoutExit:         "when that is mended: fleet command rerun %s --failed",
-	"Undeliverable":     "it refused to start it, for the reason given; nothing ran there",
-	tooOld:              "its fleet is too old for this document: fleet upgrade --file FILE, then fleet command rerun %s --node NODE",
-	"Interrupted":       "the host stopped in the middle; it is not run again by itself: look there, then fleet command rerun %s --node NODE",
-	"Cancelled":         "it was cancelled; to run it there after all: fleet command rerun %s --failed",
-	"Terminated":        "it was not started: too many others had failed; when that is mended: fleet command rerun %s --failed",
+	"Failed":            "see the output above, or run: fleet command output %s NODE --stderr",
+	"ExecutionTimedOut": "the command was killed at its timeout: raise --timeout, or find out why it hangs",
+	"DeliveryTimedOut":  "the host did not accept the command in time and will not start it: fleet node show NODE, then fleet command rerun %s --failed",
+	waited:              "see what is running there: fleet command ls --node NODE --status InProgress; to bypass the queue: fleet exec NODE -- COMMAND",
+	fellSilent:          "the command may have run, fully or partly: check the host (fleet node show NODE) before you retry: fleet command rerun %s --node NODE",
+	removedWithin:       "the command may still be running: a removed host is not told to stop it",
+	removedBefore:       "the host is no longer in the fleet, so whether the command ran there is unknown",
+	withoutExit:         "fix the cause, then run: fleet command rerun %s --failed",
+	"Undeliverable":     "the host rejected the command for the reason shown; nothing ran",
+	tooOld:              "the host's release is too old for this document: fleet upgrade --file FILE, then fleet command rerun %s --node NODE",
+	"Interrupted":       "the host stopped during the command, which is not retried automatically: check the host, then run: fleet command rerun %s --node NODE",
+	"Cancelled":         "the command was cancelled; to run it again: fleet command rerun %s --failed",
+	"Terminated":        "not started because too many other hosts failed; fix the cause, then run: fleet command rerun %s --failed",
 	"InvalidPlatform":   "the document does not run on this platform",
 }
 

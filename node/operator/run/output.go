@@ -104,7 +104,7 @@ const (
 )
 
 var errTooManyMatches = fleet.Errorf(fleet.TooLarge, "more than %d lines match", maxMatches).
-	WithHint("a narrower PATTERN, or text instead of %s", "-o json")
+	WithHint("use a narrower PATTERN, or text output instead of %s", "-o json")
 
 // Match is one line that was found.
 type Match struct {

@@ -35,7 +35,7 @@ func (c *Command) bindPatches(ctx context.Context, api *client.Client) (notes []
 	}
 	var a fleet.QueryInventoryResult
 	if err := api.Call(ctx, "QueryInventory", fleet.QueryInventoryRequest{Query: patch.AskFirstSeen}, &a); err != nil {
-		return []string{"days count from when each host saw a version itself: " + err.Error()}, nil
+		return []string{"approval delays count from when each host first saw an update, because the inventory query failed: " + err.Error()}, nil
 	}
 	for _, row := range a.Rows {
 		req.Parameters["FirstSeen"] = append(req.Parameters["FirstSeen"], operator.CellText(row[0]))

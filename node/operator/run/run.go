@@ -101,9 +101,9 @@ func (c *Command) Bind(ctx context.Context, api *client.Client, hosts *targets.S
 	}
 	hosts.Fill(req)
 	if b, err := json.Marshal(req); err == nil && len(b) > entry.MaxRequest {
-		return notes, fleet.Errorf(fleet.TooLarge, "what should run, its input and its %d named hosts are %s together: %s can travel with a command",
+		return notes, fleet.Errorf(fleet.TooLarge, "the command, its input and the IDs of its %d hosts total %s; the limit is %s",
 			len(c.Nodes), operator.Size(uint64(len(b))), operator.Size(entry.MaxRequest)).
-			WithHint("put the large file on the hosts another way, and run it there; or select the hosts by --label")
+			WithHint("copy large files to the hosts separately, or select the hosts with --label")
 	}
 	return notes, nil
 }
@@ -128,8 +128,8 @@ func (c *Command) Send(ctx context.Context, api *client.Client) (ssm.Command, er
 		return ssm.Command{}, err
 	}
 	if sent.Command.TargetCount == 0 { // the labels changed after they were looked up
-		return sent.Command, fleet.Errorf(fleet.NotFound, "no node matches: the command %s ran nowhere", sent.Command.CommandId).
-			WithHint("see the labels: fleet node ls")
+		return sent.Command, fleet.Errorf(fleet.NotFound, "no hosts match: command %s did not run", sent.Command.CommandId).
+			WithHint("list hosts and their labels with: fleet node ls")
 	}
 	return sent.Command, nil
 }

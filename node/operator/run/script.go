@@ -84,7 +84,7 @@ func carry(script, shell string, args []string, input []byte) ([]string, error) 
 	}
 	for _, a := range args {
 		if err := operator.CheckText(a); err != nil {
-			return nil, operator.Usagef("the argument %.64q: %s", a, err)
+			return nil, operator.Usagef("invalid argument %.64q: %s", a, err)
 		}
 		run += " " + Quote(a)
 	}

@@ -232,7 +232,7 @@ func (r Reader) FindID(ctx context.Context, text string) (fleet.CommandID, error
 	}
 	found, err := r.summaries(ctx, fleet.ListSessionSummariesRequest{Prefix: text}, 2)
 	if len(found) > 1 {
-		return "", fleet.Errorf(fleet.Conflict, "several sessions begin with %s", text).WithHint("list the full IDs: fleet session ls -o name")
+		return "", fleet.Errorf(fleet.Conflict, "several sessions have an ID that starts with %s", text).WithHint("list the full IDs: fleet session ls -o name")
 	}
 	for _, m := range found {
 		return m.CommandId, nil
@@ -254,7 +254,7 @@ func (r Reader) Find(ctx context.Context, text string, details bool) (*View, err
 	case err != nil:
 		return nil, err
 	case len(all) == 0:
-		return nil, fleet.Errorf(fleet.NotFound, "%s is no session", id).WithHint("fleet session ls; a command: fleet command show %s", id)
+		return nil, fleet.Errorf(fleet.NotFound, "%s is not a session", id).WithHint("list sessions with: fleet session ls; for a command, use: fleet command show %s", id)
 	case !details:
 		return &all[0], nil
 	default:
@@ -272,7 +272,7 @@ func (r Reader) Find(ctx context.Context, text string, details bool) (*View, err
 	case ok:
 		return new(viewOfSummary(m)), nil
 	}
-	return nil, fleet.Errorf(fleet.NotFound, "there is no session %s", id).WithHint("see which there are: fleet session ls")
+	return nil, fleet.Errorf(fleet.NotFound, "session %s not found", id).WithHint("list them with: fleet session ls")
 }
 
 // events are the lines of what a session did.

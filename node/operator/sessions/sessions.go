@@ -170,7 +170,7 @@ func (o *Options) open(ctx context.Context, api *client.Client, node *fleet.Node
 	}
 	hostKey, err := ssh.ParsePublicKey(w.HostKey)
 	if err != nil {
-		return nil, fmt.Errorf("the key of the host's SSH server: %w", err)
+		return nil, fmt.Errorf("invalid SSH host key: %w", err)
 	}
 	return &Session{ID: id, Host: node.Name, User: cmp.Or(user, "root"), Conn: conn, HostKey: hostKey}, nil
 }
@@ -184,8 +184,8 @@ func (o *Options) hear(ctx context.Context, api *client.Client, node *fleet.Node
 			return
 		}
 		if host, ok := silent[node.InstanceId]; ok && err == nil && host.LastPing != 0 { // else this voter has only begun to listen
-			end(fleet.Errorf(fleet.Unavailable, "%s does not answer, and the fleet heard of it last at %s", node.Name, operator.Date(host.LastPing)).
-				WithHint("is it on, and its agent running? fleet node show %s", node.Name))
+			end(fleet.Errorf(fleet.Unavailable, "%s is not responding; its last heartbeat was at %s", node.Name, operator.Date(host.LastPing)).
+				WithHint("check that the host is up and its agent is running: fleet node show %s", node.Name))
 			return
 		}
 		if n == 2 && o.Waiting != nil {
@@ -217,8 +217,8 @@ func (o *Options) way(ctx context.Context, api *client.Client, node *fleet.NodeV
 		return err == nil && len(now.Nodes) == 1 && now.Nodes[0].PingStatus == fleet.PingOnline
 	})
 	if err != nil {
-		return nil, fleet.Errorf(fleet.Unavailable, "no way leads to %s: %w", node.Name, err).
-			WithHint("see how the fleet reaches it: fleet node show %s", node.Name)
+		return nil, fleet.Errorf(fleet.Unavailable, "cannot connect to %s: %w", node.Name, err).
+			WithHint("check its address and connectivity: fleet node show %s", node.Name)
 	}
 	return conn, nil
 }
@@ -256,7 +256,7 @@ func enter(ctx context.Context, api *client.Client, id fleet.CommandID, v *doorw
 		}
 		cancel(api.Watch(ctx, fleet.WatchCommandRequest{CommandId: id}, func(ev fleet.WatchEvent) error {
 			if i := ev.Invocation; i != nil && i.Final {
-				return fleet.Errorf(fleet.Unavailable, "the session did not begin: %s", cmp.Or(i.Reason, i.StatusDetails))
+				return fleet.Errorf(fleet.Unavailable, "the session did not start: %s", cmp.Or(i.Reason, i.StatusDetails))
 			}
 			return nil
 		}))

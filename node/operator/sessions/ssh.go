@@ -42,7 +42,7 @@ func (s *Session) Client(ctx context.Context, abort func(error)) (*ssh.Client, e
 		Config:        ssh.Config{KeyExchanges: []string{ssh.KeyExchangeCurve25519}, Ciphers: []string{ssh.CipherAES128GCM}}, // TLS is around it
 	})
 	if err != nil {
-		return nil, fmt.Errorf("speak with the host's SSH server: %w", err)
+		return nil, fmt.Errorf("SSH handshake with the host: %w", err)
 	}
 	go func() {
 		for sleep.For(ctx, KeepaliveInterval) {

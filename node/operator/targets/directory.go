@@ -65,7 +65,7 @@ func (d *Directory) Expand(option string, sets []string) ([]fleet.NodeView, erro
 			return nil, d.unknown(missing)
 		case len(ids) == 0:
 			// It must not fall back to other selectors.
-			return nil, operator.InOption(option, fleet.Errorf(fleet.NotFound, "%s names no host", text).WithHint("see which there are: fleet node ls"))
+			return nil, operator.InOption(option, fleet.Errorf(fleet.NotFound, "%s matches no hosts", text).WithHint("list them with: fleet node ls"))
 		}
 		for _, id := range ids {
 			if n := d.byWord[id][0]; !seen[n.InstanceId] {
@@ -86,8 +86,8 @@ func (d *Directory) members(name string, within []string) ([]string, error) {
 	}
 	path := append(slices.Clone(within), name)
 	if slices.Contains(within, name) {
-		return nil, fleet.Errorf(fleet.Invalid, "the target %s means itself: @%s", name, strings.Join(path, " is made of @")).
-			WithHint("replace one of them: fleet target put NAME SET")
+		return nil, fleet.Errorf(fleet.Invalid, "saved target %s refers to itself: @%s", name, strings.Join(path, " includes @")).
+			WithHint("redefine one of them with: fleet target put NAME SET")
 	}
 	t, err := d.target(name)
 	if err != nil {
@@ -96,7 +96,7 @@ func (d *Directory) members(name string, within []string) ([]string, error) {
 	d.targets = append(d.targets, *t)
 	labels, ok := targetLabels(*t)
 	if !ok && len(t.Targets) > 0 {
-		return nil, fleet.Errorf(fleet.Invalid, "the target %s has labels that this program does not understand", name).WithHint("a newer one may")
+		return nil, fleet.Errorf(fleet.Invalid, "saved target %s has label selectors that this release does not support", name).WithHint("upgrade the client")
 	}
 	ids := IDs(d.all)
 	if t.NodeSet != "" {
@@ -174,15 +174,15 @@ func sameName(nodes []*fleet.NodeView, name string) error {
 
 // unknown is the error for names that no host has, all at once.
 func (d *Directory) unknown(missing []string) error {
-	const hint = "see which there are: fleet node ls"
+	const hint = "list them with: fleet node ls"
 	if len(missing) > 1 {
-		return fleet.Errorf(fleet.NotFound, "there are no nodes %s", nodeset.Fold(missing)).WithHint(hint)
+		return fleet.Errorf(fleet.NotFound, "hosts not found: %s", nodeset.Fold(missing)).WithHint(hint)
 	}
 	var known []string
 	for _, n := range d.all {
 		known = append(known, n.Name)
 	}
-	e := fleet.Errorf(fleet.NotFound, "there is no node %q", missing[0])
+	e := fleet.Errorf(fleet.NotFound, "host %q not found", missing[0])
 	if s := nodeset.Nearest(known, missing[0]); s != "" {
 		return e.WithHint("did you mean %s? "+hint, s)
 	}
@@ -226,7 +226,7 @@ func Expand(ctx context.Context, api *client.Client, option string, sets []strin
 // CheckSet reads a node set without a fleet: what is wrong with its form.
 func CheckSet(set string) error {
 	if strings.TrimSpace(set) == "" {
-		return operator.Usagef("a node set is empty")
+		return operator.Usagef("the node set is empty")
 	}
 	_, err := nodeset.Expand(set, MaxNamed, nodeset.Fleet{
 		Group: func(name string) ([]string, error) {

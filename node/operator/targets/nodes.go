@@ -67,8 +67,8 @@ func Only(nodes []fleet.NodeView, name string) (*fleet.NodeView, error) {
 	if len(nodes) == 1 {
 		return &nodes[0], nil
 	}
-	return nil, fleet.Errorf(fleet.Conflict, "%d nodes are called %s", len(nodes), name).
-		WithHint("name it by its ID: %s; or give one another name: fleet node rename ID NAME", strings.Join(IDs(nodes), ", "))
+	return nil, fleet.Errorf(fleet.Conflict, "%d hosts are named %s", len(nodes), name).
+		WithHint("specify an ID (%s), or rename one host: fleet node rename ID NAME", strings.Join(IDs(nodes), ", "))
 }
 
 // ChangeLabels sets and removes labels of a host, and gives those that it has then.

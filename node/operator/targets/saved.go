@@ -39,7 +39,7 @@ func FindSaved(ctx context.Context, api *client.Client, name string) (*fleet.Tar
 		names = append(names, string(t.Name))
 	}
 	if s := nodeset.Nearest(names, name); s != "" {
-		return nil, fleet.Errorf(fleet.NotFound, "there is no target %q", name).WithHint("did you mean %s? see which there are: fleet target ls", s)
+		return nil, fleet.Errorf(fleet.NotFound, "saved target %q not found", name).WithHint("did you mean %s? list them with: fleet target ls", s)
 	}
 	return nil, err
 }

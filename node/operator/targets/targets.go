@@ -116,7 +116,7 @@ func (s *Selection) useLabelsOfTarget(ctx context.Context, api *client.Client, s
 func (s *Selection) Keep(keep func(fleet.NodeView) bool) error {
 	s.Nodes = slices.DeleteFunc(s.Nodes, func(n fleet.NodeView) bool { return !keep(n) })
 	if s.named = true; len(s.Nodes) > MaxNamed {
-		return operator.Usagef("%d hosts are named, %d can be", len(s.Nodes), MaxNamed).WithHint("select more of them at once with --label")
+		return operator.Usagef("%d hosts are selected by name; the limit is %d", len(s.Nodes), MaxNamed).WithHint("use --label to select more hosts")
 	}
 	return nil
 }
@@ -180,7 +180,7 @@ func FromTargets(targets []ssm.Target) (labels []fleet.LabelFilter, all, ok bool
 // Require returns an error if the selection has no hosts.
 func (s *Selection) Require() error {
 	if len(s.Nodes) == 0 {
-		return fleet.Errorf(fleet.NotFound, "no node matches").WithHint("see the labels: fleet node ls")
+		return fleet.Errorf(fleet.NotFound, "no hosts match").WithHint("list hosts and their labels with: fleet node ls")
 	}
 	return nil
 }

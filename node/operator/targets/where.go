@@ -26,11 +26,11 @@ func (s *Selection) Where(ctx context.Context, api *client.Client, sql string) (
 		return nil, operator.InOption("where", fmt.Errorf("query: %w", err))
 	}
 	if a.More {
-		return nil, operator.InOption("where", operator.Usagef("finds more than %d rows", maxWhereRows).WithHint("SELECT DISTINCT node_id FROM ..."))
+		return nil, operator.InOption("where", operator.Usagef("query returns more than %d rows", maxWhereRows).WithHint("use SELECT DISTINCT node_id FROM ..."))
 	}
 	column := slices.IndexFunc(a.Columns, func(name string) bool { return strings.EqualFold(name, "node_id") || strings.EqualFold(name, "node") })
 	if column < 0 {
-		return nil, operator.InOption("where", operator.Usagef("finds no hosts: its query has neither a column node nor node_id"))
+		return nil, operator.InOption("where", operator.Usagef("query must return a node or node_id column"))
 	}
 	found := map[string]bool{}
 	for _, row := range a.Rows {

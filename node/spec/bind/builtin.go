@@ -34,8 +34,8 @@ func BuiltInDocument(asked string) (*fleet.DefinitionView, error) {
 		return nil, fleet.Errorf(fleet.NotFound, "fleet does not include the document %q", name).WithHint("%s", equivalent)
 	}
 	if !ok {
-		return nil, fleet.Errorf(fleet.NotFound, "this program does not know the document %q", asked).
-			WithHint("it knows %s", strings.Join(document.BuiltinNames(), ", "))
+		return nil, fleet.Errorf(fleet.NotFound, "built-in document %q not found in this release", asked).
+			WithHint("built-in documents: %s", strings.Join(document.BuiltinNames(), ", "))
 	}
 	n, err := strconv.ParseUint(version, 10, 32)
 	v := &fleet.DefinitionView{Name: name, Version: uint32(n), Newest: uint32(len(document.BuiltinVersions(name))), SHA256: fleet.Sum(content).String()}
@@ -57,8 +57,8 @@ func BuiltInBaseline(asked string) (*fleet.DefinitionView, error) {
 	name, selector := fleet.CutSelector(asked)
 	content, ok := definition.PredefinedBaseline(name)
 	if !ok || selector != "" && selector != "1" {
-		return nil, fleet.Errorf(fleet.NotFound, "there is no baseline %q", asked).
-			WithHint("those that need no creating: %s", strings.Join(definition.PredefinedBaselines(), ", "))
+		return nil, fleet.Errorf(fleet.NotFound, "baseline %q not found", asked).
+			WithHint("predefined baselines: %s", strings.Join(definition.PredefinedBaselines(), ", "))
 	}
 	v := &fleet.DefinitionView{Name: name, Version: 1, Newest: 1, SHA256: fleet.Sum(content).String()}
 	v.SetBytes(content)
