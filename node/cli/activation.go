@@ -21,36 +21,36 @@ const maxExpires = 30 * 24 * time.Hour
 
 func (e *env) activationCommand() *cli.Command {
 	return &cli.Command{
-		Name: "activation", Aliases: []string{"activations"}, Category: categoryNouns, Usage: "permissions to join the fleet",
+		Name: "activation", Aliases: []string{"activations"}, Category: categoryNouns, Usage: "manage activations, which let hosts join",
 		Subcommands: []*cli.Command{
 			leaf(&cli.Command{
-				Name: "create", Usage: "let hosts join, and print the token they need",
-				Description: `The token is shown once. Whoever has it can enrol as many hosts as --limit
-says, until --expires. The hosts get the labels.
+				Name: "create", Usage: "create an activation and print its join token",
+				Description: `Create an activation and print its join token, once. Anyone with the token can enrol
+up to --limit hosts until it expires. The hosts get the activation's labels.
 
-With --replaces, the one host that joins with it takes the place of NODE: its
-name and its labels. In the same moment NODE is of the fleet no more, as after
-"fleet node rm"; until then nothing changes for it. What ran on it stays with
-its ID. A host of the quorum is not replaced. It needs the right to remove hosts
-as well, DeregisterManagedInstance.
+With --replaces, the one host that joins takes over the name and labels of NODE.
+NODE is removed at that moment, as by "fleet node rm", and its history stays under
+its old ID. Voters cannot be replaced this way. --replaces also requires the
+DeregisterManagedInstance permission.
 
 Examples:
   fleet activation create --limit 2 --label env=prod --token-file t
   fleet activation create --expires 2h --name web3
   fleet activation create --replaces web7 --token-file t
 
-Exit codes: 0 done, 1 the request failed, 3 no quorum, 4 not allowed, 64 usage`,
+Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
+64 usage error`,
 				Flags: flags([]cli.Flag{
-					&cli.IntFlag{Name: "limit", Value: 1, Usage: "`N` hosts may join with it, 1 to 1000 (default 1)"},
-					&cli.StringFlag{Name: "expires", Value: "24h", Usage: "it ends after `DURATION`, at most 30d (default 24h)"},
+					&cli.IntFlag{Name: "limit", Value: 1, Usage: "allow `N` hosts to join, 1 to 1000 (default 1)"},
+					&cli.StringFlag{Name: "expires", Value: "24h", Usage: "expire after `DURATION`, at most 30d (default 24h)"},
 					&cli.StringSliceFlag{Name: "label", Aliases: []string{"l"},
-						Usage: "each host gets the label `KEY=VALUE`; may be repeated"},
-					&cli.StringFlag{Name: "name", Usage: "`NAME` of a host that gives none"},
-					&cli.StringFlag{Name: "replaces", Usage: "the host that joins takes the place of `NODE`, which is then of the fleet no more"},
-					&cli.StringFlag{Name: "description", Usage: "`TEXT` that is kept with it"},
+						Usage: "give each host the label `KEY=VALUE`; may be repeated"},
+					&cli.StringFlag{Name: "name", Usage: "default `NAME` for a host that joins without one"},
+					&cli.StringFlag{Name: "replaces", Usage: "replace `NODE` with the host that joins; NODE is then removed"},
+					&cli.StringFlag{Name: "description", Usage: "description `TEXT` for the activation"},
 					&cli.StringSliceFlag{Name: "address",
-						Usage: "`IP:PORT` that joining hosts should ask, instead of the quorum's; may be repeated"},
-					&cli.StringFlag{Name: "token-file", Usage: "write the token to the new `FILE` instead of the standard output"},
+						Usage: "`IP:PORT` for joining hosts to contact instead of the voters' addresses; may be repeated"},
+					&cli.StringFlag{Name: "token-file", Usage: "write the token to a new `FILE` instead of stdout"},
 				}, outputFlag(), clientFlags(), timeoutFlag()),
 			}, 0, 0, formChecked(e.activationCreate)),
 			leaf(&cli.Command{
@@ -58,24 +58,27 @@ Exit codes: 0 done, 1 the request failed, 3 no quorum, 4 not allowed, 64 usage`,
 				Description: `Example:
   fleet activation ls
 
-Exit codes: 0 done, 1 the request failed, 3 no quorum, 4 not allowed, 64 usage`,
+Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
+64 usage error`,
 				Flags: flags(outputFlag(), staleFlag(), clientFlags(), timeoutFlag()),
 			}, 0, 0, e.connected(e.activationLs)),
 			leaf(&cli.Command{
-				Name: "show", Aliases: []string{"get"}, ArgsUsage: "ACTIVATION", Usage: "show one activation",
+				Name: "show", Aliases: []string{"get"}, ArgsUsage: "ACTIVATION", Usage: "show an activation",
 				Description: `Example:
   fleet activation show 6d5f0c9e-2b1f-4d39-9f2e-6a1c4f6f1d0b
 
-Exit codes: 0 done, 1 the request failed, 3 no quorum, 4 not allowed, 64 usage`,
+Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
+64 usage error`,
 				Flags: flags(outputFlag(), staleFlag(), clientFlags(), timeoutFlag()),
 			}, 1, 1, e.activationShow),
 			leaf(&cli.Command{
 				Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "ACTIVATION...",
-				Usage: "end activations; hosts that joined with them stay",
+				Usage: "revoke activations; hosts that already joined stay",
 				Description: `Example:
   fleet activation rm 6d5f0c9e-2b1f-4d39-9f2e-6a1c4f6f1d0b
 
-Exit codes: 0 done, 1 the request failed, 3 no quorum, 4 not allowed, 64 usage`,
+Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
+64 usage error`,
 				Flags: flags(outputFlag(), clientFlags(), timeoutFlag()),
 			}, 1, -1, e.activationRm),
 		},
@@ -84,8 +87,8 @@ Exit codes: 0 done, 1 the request failed, 3 no quorum, 4 not allowed, 64 usage`,
 
 func (e *env) activationCreate(c *cli.Context) error {
 	if c.String("output") == formName && c.String("token-file") == "" {
-		return usagef("-o name prints the activation alone, and nobody would ever see its token").
-			WithHint("keep the token in a file: --token-file FILE; or print both: -o json")
+		return usagef("-o name requires --token-file: it prints only the activation ID, so the token would be lost").
+			WithHint("save the token with --token-file FILE, or print both with -o json")
 	}
 	o, err := activationOptions(c)
 	if err != nil {
@@ -101,9 +104,9 @@ func (e *env) activationCreate(c *cli.Context) error {
 		return err
 	}
 	if made.Existed {
-		e.say("nothing to do: it was made before")
+		e.say("nothing to do: the activation already exists")
 	} else if n := made.Replaces; n != nil {
-		e.say(fmt.Sprintf("the host that joins with it takes the place of %s (%s), which is then of the fleet no more", n.Name, n.InstanceId))
+		e.say(fmt.Sprintf("the host that joins with this token replaces %s (%s), which is then removed from the fleet", n.Name, n.InstanceId))
 	}
 	return e.printActivation(c, made.Token, o.TokenFile)
 }
@@ -114,21 +117,21 @@ func activationOptions(c *cli.Context) (*access.ActivationOptions, error) {
 		return nil, err
 	}
 	if expires > maxExpires {
-		return nil, usagef("--expires %s is over 30d", c.String("expires"))
+		return nil, usagef("--expires %s exceeds the maximum of 30d", c.String("expires"))
 	}
 	limit := c.Int("limit")
 	if limit < 1 || limit > 1000 {
-		return nil, usagef("--limit %d is not between 1 and 1000", limit)
+		return nil, usagef("invalid --limit %d: expected 1 to 1000", limit)
 	}
 	if c.IsSet("replaces") {
 		if c.String("replaces") == "" {
-			return nil, usagef("--replaces names no host")
+			return nil, usagef("--replaces requires a host")
 		}
 		if limit != 1 {
-			return nil, usagef("--limit %d and --replaces exclude each other: one host takes the place of one", limit)
+			return nil, usagef("--limit %d cannot be used with --replaces: exactly one host can be the replacement", limit)
 		}
 		if len(c.StringSlice("label")) > 0 || c.String("name") != "" {
-			return nil, usagef("--replaces excludes --label and --name: the host gets the name and the labels of the one that it replaces")
+			return nil, usagef("--label and --name cannot be used with --replaces: the new host inherits the old host's name and labels")
 		}
 	}
 	o := &access.ActivationOptions{
@@ -138,7 +141,7 @@ func activationOptions(c *cli.Context) (*access.ActivationOptions, error) {
 	for _, text := range c.StringSlice("label") {
 		key, value, ok := strings.Cut(text, "=")
 		if !ok {
-			return nil, usagef("--label %q is not KEY=VALUE", text)
+			return nil, usagef("invalid --label %q: expected KEY=VALUE", text)
 		}
 		if err := fleet.CheckLabel(key, value); err != nil {
 			return nil, err
@@ -147,7 +150,7 @@ func activationOptions(c *cli.Context) (*access.ActivationOptions, error) {
 	}
 	addresses := splitCommas(c.StringSlice("address"))
 	if len(addresses) > access.MaxTokenAddresses {
-		return nil, usagef("%d addresses: a token holds %d", len(addresses), access.MaxTokenAddresses)
+		return nil, usagef("too many addresses (%d): a join token holds at most %d", len(addresses), access.MaxTokenAddresses)
 	}
 	o.Addresses, err = credentials.ParseAddresses("--address", addresses)
 	return o, err
@@ -168,12 +171,12 @@ func (e *env) printActivation(c *cli.Context, token identity.JoinToken, path str
 	return e.print(c, result{value: r, names: []string{r.ActivationId}, table: func(w io.Writer) {
 		if path == "" {
 			fmt.Fprintln(w, r.Token)
-			fmt.Fprintf(e.err, "activation %s; the token is not shown again. On the host, which asks for it:\n"+
+			fmt.Fprintf(e.err, "created activation %s; the token is not shown again. Run this on the host and enter the token:\n"+
 				"  fleet join\n", r.ActivationId)
 			return
 		}
 		fmt.Fprintln(w, r.ActivationId)
-		fmt.Fprintf(e.err, "the token is in %s. Copy it to the host; there:\n  fleet join --token-file %s\n", path, filepath.Base(path))
+		fmt.Fprintf(e.err, "token written to %s. Copy it to the host and run:\n  fleet join --token-file %s\n", path, filepath.Base(path))
 	}})
 }
 
@@ -221,7 +224,7 @@ func (e *env) activationShow(c *cli.Context) error {
 		return err
 	}
 	if len(page.ActivationList) != 1 {
-		return fleet.Errorf(fleet.NotFound, "there is no activation %s", id).WithHint("it may have been ended; see: fleet activation ls")
+		return fleet.Errorf(fleet.NotFound, "activation %s not found", id).WithHint("it may have been revoked; list them with: fleet activation ls")
 	}
 	a := page.ActivationList[0]
 	return e.print(c, result{value: a, names: []string{a.ActivationId}, table: func(w io.Writer) {

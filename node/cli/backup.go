@@ -27,78 +27,81 @@ const BackupPassphraseFile = "FLEET_BACKUP_PASSPHRASE_FILE"
 
 func (e *env) backupCommand() *cli.Command {
 	return &cli.Command{
-		Name: "backup", Aliases: []string{"backups"}, Category: categoryNouns, Usage: "what was decided, in a file outside of the fleet",
+		Name: "backup", Aliases: []string{"backups"}, Category: categoryNouns, Usage: "back up and restore fleet state",
 		Subcommands: []*cli.Command{
 			leaf(&cli.Command{
-				Name: "create", ArgsUsage: "FILE", Usage: "write a backup of what the fleet has decided",
-				Description: `It holds hosts, labels, operators, activations, saved targets, commands and their
-outcomes; not the output of commands, and no private key unless --with-keys says
-so: then the keys of this host, a voter's, with which an empty machine can become
-it again. Who opens such a backup has stolen that voter. It is encrypted, to
-those who hold the key of a --recipient or to a passphrase, and signed with your
-operator key. FILE is new: nothing is overwritten.
+				Name: "create", ArgsUsage: "FILE", Usage: "write a backup of the fleet state",
+				Description: `Back up hosts, labels, operators, activations, saved targets, and commands with their
+results, but not their output. FILE must not exist. The backup is signed with your
+operator key and encrypted to each --recipient or with a passphrase.
 
-A recipient is an age public key ("fleet backup keygen" makes one); its private key
-is not needed here, so that no machine that makes backups can read them. Without one a
-passphrase is asked for, or read from the file that ` + BackupPassphraseFile + `
-names. To restore a backup the root key is needed as well.
+Private keys are excluded unless you pass --with-keys, which adds this voter's keys
+so that you can restore it on an empty machine. Anyone who can decrypt such a backup
+can impersonate the voter.
+
+A recipient is an age public key (see "fleet backup keygen"); its private key is not
+needed to create backups. Without one, you are prompted for a passphrase, or it is
+read from the file named by ` + BackupPassphraseFile + `.
+Restoring a backup also requires the root key.
 
 Examples:
   fleet backup create acme-2026-11-26.backup --recipient age1qyqszq...
   fleet backup create voter1.backup --recipient age1qyqszq... --with-keys
   fleet backup create /mnt/safe/acme.backup --recipients-file /etc/fleet/backup.pub
 
-Exit codes: 0 done, 1 the request failed, 3 no quorum, 4 not allowed, 64 usage`,
+Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
+64 usage error`,
 				Flags: flags(recipientFlags(), []cli.Flag{
-					&cli.BoolFlag{Name: "with-keys", Usage: "put the private keys of this host, a voter, into it; needs a recipient"},
+					&cli.BoolFlag{Name: "with-keys", Usage: "include this voter's private keys; requires a recipient"},
 				}, dataDirFlags(), outputFlag(), staleFlag(), clientFlags(), waitFlag()),
 			}, 1, 1, formChecked(e.backupCreate)),
 			leaf(&cli.Command{
-				Name: "keygen", ArgsUsage: "FILE", Usage: "make the key that opens backups, and show its public half",
-				Description: `FILE is for the private key, as "age-keygen" writes it. Keep it with the root key,
-not on a host of the fleet: who has it reads every backup, and without it none can
-be restored. What is printed is the recipient. A FILE that has a key is left as it
-is, and its public half shown.
+				Name: "keygen", ArgsUsage: "FILE", Usage: "generate a key for backups or recordings and print its public key",
+				Description: `Write an age private key to FILE, in "age-keygen" format, and print its public key
+(the recipient). If FILE already holds a key, only print its public key.
+
+Store FILE with the root key, not on a fleet host. It decrypts every backup or
+recording encrypted to it, and they are unreadable without it.
 
 Examples:
   fleet backup keygen /media/usb/backup.key
   fleet backup create acme.backup --recipient "$(fleet backup keygen /media/usb/backup.key)"
 
-Exit codes: 0 done, or it was there already, 1 it failed, 64 usage`,
+Exit codes: 0 success or key already exists, 1 failed, 64 usage error`,
 			}, 1, 1, e.backupKeygen),
 			leaf(&cli.Command{
-				Name: "inspect", Aliases: []string{"show"}, ArgsUsage: "FILE", Usage: "verify a backup and say what it holds",
-				Description: `All of it is read and every signature in it is checked, as a restore would: that
-the root key of the fleet that is shown began it, and that an operator or a voter
-of that fleet made it. No host is asked. Without --identity the passphrase is asked for, or read from the
-file that ` + BackupPassphraseFile + ` names.
+				Name: "inspect", Aliases: []string{"show"}, ArgsUsage: "FILE", Usage: "verify a backup and show its contents",
+				Description: `Read the whole backup and verify its signatures, as a restore does: the state must
+originate from the root key of the fleet shown, and an operator or voter of that
+fleet must have signed it. No host is contacted.
+
+Without --identity, you are prompted for the passphrase, or it is read from the file
+named by ` + BackupPassphraseFile + `.
 
 Examples:
   fleet backup inspect acme.backup --identity backup.key
   fleet backup inspect acme.backup -o json
 
-Exit codes: 0 it is whole, 1 it is damaged, not there or signed by a stranger, 4 the key or passphrase
-does not open it, 64 usage`,
+Exit codes: 0 valid, 1 damaged, missing or signed by an unknown key,
+4 wrong key or passphrase, 64 usage error`,
 				Flags: flags(identityFlag(), outputFlag()),
 			}, 1, 1, formChecked(e.backupInspect)),
 			leaf(&cli.Command{
-				Name: "restore", ArgsUsage: "FILE", Usage: "make this host decide alone from a backup, when every voter is lost",
-				Description: `Where a voter is left with its log, "fleet quorum recover" loses less.
+				Name: "restore", ArgsUsage: "FILE", Usage: "restore the fleet from a backup after losing every voter",
+				Description: `Restore a backup and make this host the only voter. If a voter survives with its log,
+use "fleet quorum recover" instead, which loses less.
 
-It runs as root, with the agent stopped, where the root key is: on a host that
-was of the fleet when the backup was made, or, with a backup that was made with
---with-keys, on an empty machine, which then is the host of those keys. It has to
-answer at the address that the fleet knows that host by.
+Run it as root, with the agent stopped, on a host that was in the fleet at the time
+of the backup. A --with-keys backup also works on an empty machine, which becomes the
+host that owned the keys. It must be reachable at that host's known address.
 
-What was decided after the backup is lost: hosts that joined later have to join
-again; hosts and operators that were removed later are back, and have to be
-removed again; commands that were sent later are not known any more. The fleet
-enters a new epoch, in which this host alone votes and one signature makes a
-ticket, until others are made voters again. The lost voters are fenced off: if
-they come back, no host believes them.
+Changes after the backup are lost: newer hosts must join again, removed hosts and
+operators must be removed again, and newer commands are forgotten. The fleet enters a
+new epoch, in which this host's signature alone authorises commands until you add
+voters. The lost voters are fenced: no host trusts them if they return.
 
-Without --identity the passphrase of the backup is asked for, or read from the
-file that ` + BackupPassphraseFile + ` names; that of the root key likewise from
+You are prompted for the passphrases of the backup (without --identity) and the root
+key, or they are read from the files named by ` + BackupPassphraseFile + ` and
 ` + PassphraseFile + `.
 
 Example:
@@ -107,12 +110,12 @@ Example:
   systemctl start fleet
   fleet quorum add host2 host3 --root-key /media/usb/acme.key
 
-Exit codes: 0 done, 1 it failed and the fleet is as it was, 4 the key or passphrase
-does not open the backup, 64 usage`,
+Exit codes: 0 success, 1 failed and the fleet is unchanged,
+4 wrong key or passphrase, 64 usage error`,
 				Flags: flags(identityFlag(), []cli.Flag{
 					rootKeyFlag(),
-					&cli.BoolFlag{Name: "force", Usage: "also if voters answer, or a stranger signed the backup"},
-				}, yesFlag("do not ask"), dataDirFlags(), outputFlag()),
+					&cli.BoolFlag{Name: "force", Usage: "restore even if voters are reachable or an unknown key signed the backup"},
+				}, yesFlag("skip the confirmation prompt"), dataDirFlags(), outputFlag()),
 			}, 1, 1, formChecked(e.backupRestore)),
 			e.backupScheduleCommand(),
 		},
@@ -128,9 +131,9 @@ func (e *env) backupKeygen(c *cli.Context) error {
 		return err
 	}
 	if created {
-		e.say(path + " opens the backups: keep it off the fleet's hosts, with the root key")
+		e.say(path + " decrypts the backups or recordings encrypted to this key: store it with the root key, not on a fleet host")
 	} else {
-		e.say(path + " has a key already")
+		e.say(path + " already contains a key")
 	}
 	fmt.Fprintln(e.out, recipient)
 	return nil
@@ -139,21 +142,21 @@ func (e *env) backupKeygen(c *cli.Context) error {
 // dataDirFlags name the data directory of this host.
 func dataDirFlags() []cli.Flag {
 	return []cli.Flag{
-		&cli.StringFlag{Name: "config", Usage: "`FILE` instead of " + config.DefaultFile},
-		&cli.StringFlag{Name: "data-dir", Usage: "`DIR` with the host's data (default: the configuration's)"},
+		&cli.StringFlag{Name: "config", Usage: "configuration `FILE` to use instead of " + config.DefaultFile},
+		&cli.StringFlag{Name: "data-dir", Usage: "data directory `DIR` (default: from the configuration)"},
 	}
 }
 
 // recipientFlags say who can open a backup.
 func recipientFlags() []cli.Flag {
 	return []cli.Flag{
-		&cli.StringSliceFlag{Name: "recipient", Aliases: []string{"r"}, Usage: "age public `KEY` that can open it; may be repeated"},
-		&cli.StringFlag{Name: "recipients-file", Aliases: []string{"R"}, Usage: "`FILE` with such keys, one in a line"},
+		&cli.StringSliceFlag{Name: "recipient", Aliases: []string{"r"}, Usage: "encrypt to the age public `KEY`; may be repeated"},
+		&cli.StringFlag{Name: "recipients-file", Aliases: []string{"R"}, Usage: "`FILE` with age public keys, one per line"},
 	}
 }
 
 func identityFlag() []cli.Flag {
-	return []cli.Flag{&cli.StringFlag{Name: "identity", Aliases: []string{"i"}, Usage: "`FILE` with the age private key that opens it"}}
+	return []cli.Flag{&cli.StringFlag{Name: "identity", Aliases: []string{"i"}, Usage: "`FILE` with the age private key that decrypts the backup"}}
 }
 
 func (e *env) backupPrint(c *cli.Context, info *backups.Info) error {
@@ -177,14 +180,14 @@ func (e *env) backupPrint(c *cli.Context, info *backups.Info) error {
 func (e *env) backupCreate(c *cli.Context) error {
 	path := c.Args().First()
 	if c.Bool("with-keys") && c.String("recipients-file") == "" && len(c.StringSlice("recipient")) == 0 {
-		return usagef("--with-keys needs a recipient: a passphrase can be guessed").WithHint("--recipient KEY")
+		return usagef("--with-keys requires a recipient, because a passphrase can be guessed").WithHint("use --recipient KEY")
 	}
 	recipients, err := e.recipients(c)
 	if err != nil {
 		return err
 	}
 	if _, err := os.Lstat(path); err == nil {
-		return fleet.Errorf(fleet.Conflict, "%s is there already", path).WithHint("name a new one: nothing is overwritten")
+		return fleet.Errorf(fleet.Conflict, "%s already exists", path).WithHint("choose a new file name; existing files are never overwritten")
 	} else if !errors.Is(err, fs.ErrNotExist) {
 		return fleet.Errorf(fleet.Invalid, "write the backup: %w", err)
 	}
@@ -243,8 +246,8 @@ func (e *env) backupPassphrase(fresh bool) ([]byte, error) {
 		if fresh {
 			flag = "--recipient"
 		}
-		return nil, usagef("what opens the backup?").
-			WithHint("%s, or put the passphrase into a file and name that in %s", flag, BackupPassphraseFile)
+		return nil, usagef("the backup requires a key or a passphrase").
+			WithHint("use %s, or put the passphrase in a file and set %s to its path", flag, BackupPassphraseFile)
 	}
 	if fresh {
 		return e.newPassphraseOf("the backup", BackupPassphraseFile)
@@ -293,8 +296,8 @@ func (e *env) backupInspect(c *cli.Context) error {
 	if err := e.backupPrint(c, info); err != nil || info.KnownKey {
 		return err
 	}
-	return fleet.Errorf(fleet.Other, "it is signed by %s with a key that the fleet did not know as an operator's or a voter's", info.Operator).
-		WithHint("find out who made it before you rely on it")
+	return fleet.Errorf(fleet.Other, "the backup was signed by %s with a key that did not belong to an operator or voter of the fleet", info.Operator).
+		WithHint("find out who created it before you rely on it")
 }
 
 func (e *env) backupRestore(c *cli.Context) error {
@@ -314,7 +317,7 @@ func (e *env) backupRestore(c *cli.Context) error {
 		DataDir: cfg.DataDir, Backup: b, Root: root, File: file, Force: c.Bool("force"), Now: e.now, Dial: e.dial,
 		Confirm: func(r *enrol.Recoverable) error {
 			e.showRestorable(r, b)
-			return e.confirmUnlessYes(c, fmt.Sprintf("Make %s the only voter of the fleet %s, from this backup?", r.NodeName, r.Fleet))
+			return e.confirmUnlessYes(c, fmt.Sprintf("Restore this backup and make %s the only voter of fleet %s?", r.NodeName, r.Fleet))
 		},
 	})
 	if err != nil {
@@ -324,7 +327,7 @@ func (e *env) backupRestore(c *cli.Context) error {
 	for _, s := range b.State().BackupSchedules() {
 		if dirErr := backup.CheckDirectory(cfg.DataDir, s.Directory); dirErr != nil {
 			e.warningLines([]fleet.Warning{{
-				Message: fmt.Sprintf("the schedule of backups %s came along, and none is made now: %v", s.Name, dirErr), Remedy: fleet.HintOf(dirErr),
+				Message: fmt.Sprintf("backup schedule %s was restored, but cannot run: %v", s.Name, dirErr), Remedy: fleet.HintOf(dirErr),
 			}})
 		}
 	}
@@ -338,6 +341,6 @@ func (e *env) showRestorable(r *enrol.Recoverable, b *backup.Backup) {
 	fmt.Fprintf(e.err, "last change   %s, %s ago\n", r.Written.UTC().Format(time.RFC3339), e.now().Sub(r.Written).Round(time.Second))
 	fmt.Fprintf(e.err, "other voters  %s\n", escapeCell(voterStates(r.Voters)))
 	e.warningLines([]fleet.Warning{{
-		Message: "what was decided after the last change is lost: later hosts have to join again, hosts and operators that were removed later are back",
+		Message: "everything after the last change is lost: newer hosts must join again, and hosts and operators removed since then are restored",
 	}, aloneWarning(r)})
 }

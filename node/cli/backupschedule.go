@@ -14,61 +14,64 @@ import (
 
 func (e *env) backupScheduleCommand() *cli.Command {
 	return &cli.Command{
-		Name: "schedule", Aliases: []string{"schedules"}, Usage: "backups that the voters make by themselves",
+		Name: "schedule", Aliases: []string{"schedules"}, Usage: "manage scheduled backups",
 		Subcommands: []*cli.Command{
 			leaf(&cli.Command{
-				Name: "ls", Aliases: []string{"list"}, Usage: "list schedules, and when the last good backup was made",
+				Name: "ls", Aliases: []string{"list"}, Usage: "list backup schedules and their last successful backup",
 				Description: `Examples:
   fleet backup schedule ls
   fleet backup schedule ls -o json
 
-Exit codes: 0 done, 1 the request failed, 3 no quorum, 4 not allowed, 64 usage`,
+Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
+64 usage error`,
 				Flags: flags(outputFlag(), staleFlag(), clientFlags(), timeoutFlag()),
 			}, 0, 0, e.backupScheduleLs),
 			leaf(&cli.Command{
-				Name: "show", Aliases: []string{"get"}, ArgsUsage: "NAME", Usage: "show a schedule, and where each voter has its last good backup",
+				Name: "show", Aliases: []string{"get"}, ArgsUsage: "NAME", Usage: "show a schedule and each voter's last successful backup",
 				Description: `Example:
   fleet backup schedule show nightly
 
-Exit codes: 0 done, 1 the request failed, 3 no quorum, 4 not allowed, 64 usage`,
+Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
+64 usage error`,
 				Flags: flags(outputFlag(), staleFlag(), clientFlags(), timeoutFlag()),
 			}, 1, 1, e.backupScheduleShow),
 			leaf(&cli.Command{
-				Name: "put", ArgsUsage: "NAME", Usage: "have every voter make backups by a schedule, or replace one",
-				Description: `Each voter writes its own, into a directory of its own disk that has to be there,
-so that no backup is lost with another voter. The first one is made at once; the
-same schedule put again changes nothing. Old ones are removed when a newer one is
-whole and verified; no other file is.
+				Name: "put", ArgsUsage: "NAME", Usage: "create or replace a backup schedule",
+				Description: `Make every voter write backups to an existing directory on its own disk. The first
+backup starts immediately; repeating the same schedule changes nothing. Old backups
+are deleted once a newer one is complete and verified. Other files are never deleted.
 
-They hold what "fleet backup create" writes, for those who hold the key of a
-recipient, and never the private keys of hosts: those leave a host only by the
-hand of its root. You need the right CreateBackup too, and as long as they are to
-be made: when your rights end, another operator has to sign the schedule.
+The backups have the same contents as "fleet backup create", are encrypted to the
+recipients, and never include private keys. You also need the CreateBackup permission
+for as long as the schedule runs. If you lose it, another operator must put the
+schedule again.
 
-A schedule is written as SSM's: cron(MINUTE HOUR DAY MONTH WEEKDAY YEAR), with ?
-for one of the two days, or rate(12 hours).
+Schedules use SSM syntax: cron(MINUTE HOUR DAY MONTH WEEKDAY YEAR), with ? for either
+DAY or WEEKDAY, or rate(12 hours).
 
 Examples:
   fleet backup schedule put nightly --directory /srv/backup --recipient age1qyqszq...
   fleet backup schedule put sundays --schedule 'cron(30 3 ? * SUN *)' --timezone Europe/Berlin \
     --keep 52 --directory /mnt/safe --recipients-file backup.pub
 
-Exit codes: 0 done, 1 the request failed, 3 no quorum, 4 not allowed, 64 usage`,
+Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
+64 usage error`,
 				Flags: flags(outputFlag(), []cli.Flag{
-					&cli.StringFlag{Name: "schedule", Value: "cron(0 2 * * ? *)", Usage: "`WHEN` one is made: cron(...) or rate(...) (default cron(0 2 * * ? *), every night at two)"},
-					&cli.StringFlag{Name: "timezone", Usage: "the `ZONE` of cron, as Europe/Berlin (default: UTC)"},
-					&cli.StringFlag{Name: "directory", Usage: "absolute path of the `DIR` on every voter"},
-					&cli.IntFlag{Name: "keep", Value: 14, Usage: "keep `N` of them on each voter (default 14)"},
+					&cli.StringFlag{Name: "schedule", Value: "cron(0 2 * * ? *)", Usage: "`WHEN` to back up: cron(...) or rate(...) (default cron(0 2 * * ? *), daily at 02:00)"},
+					&cli.StringFlag{Name: "timezone", Usage: "time `ZONE` for cron, such as Europe/Berlin (default: UTC)"},
+					&cli.StringFlag{Name: "directory", Usage: "absolute path of the backup `DIR` on every voter"},
+					&cli.IntFlag{Name: "keep", Value: 14, Usage: "keep `N` backups on each voter (default 14)"},
 				}, recipientFlags(), clientFlags(), timeoutFlag()),
 			}, 1, 1, e.backupSchedulePut),
 			leaf(&cli.Command{
-				Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "NAME...", Usage: "make no more backups by a schedule",
-				Description: `Those that were made stay.
+				Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "NAME...", Usage: "delete backup schedules",
+				Description: `Existing backups are kept.
 
 Example:
   fleet backup schedule rm nightly
 
-Exit codes: 0 done, 1 the request failed, 3 no quorum, 4 not allowed, 64 usage`,
+Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
+64 usage error`,
 				Flags: flags(clientFlags(), timeoutFlag()),
 			}, 1, -1, removeEach(e, fleet.ParseScheduleName, "ScheduleBackup", func(name fleet.ScheduleName) any {
 				return fleet.ScheduleBackupRequest{Name: name, Remove: true}
@@ -151,7 +154,7 @@ func (e *env) backupScheduleShow(c *cli.Context) error {
 	}
 	i := slices.IndexFunc(all.Schedules, func(s fleet.BackupScheduleView) bool { return s.Name == name })
 	if i < 0 {
-		return fleet.Errorf(fleet.NotFound, "there is no schedule %q", name).WithHint("see which there are: fleet backup schedule ls")
+		return fleet.Errorf(fleet.NotFound, "backup schedule %q not found", name).WithHint("list them with: fleet backup schedule ls")
 	}
 	s := all.Schedules[i]
 	return e.print(c, result{value: s, names: []string{string(s.Name)}, table: func(w io.Writer) {
@@ -180,15 +183,15 @@ func (e *env) backupSchedulePut(c *cli.Context) error {
 		return err
 	}
 	if c.String("directory") == "" {
-		return usagef("where shall the voters put their backups?").WithHint("--directory DIR, an absolute path that there is on each of them")
+		return usagef("--directory is required").WithHint("use --directory DIR with an absolute path that exists on every voter")
 	}
 	recipients, err := namedRecipients(c)
 	if err != nil {
 		return err
 	}
 	if len(recipients) == 0 {
-		return usagef("who shall be able to open the backups?").
-			WithHint("--recipient KEY; fleet backup keygen FILE makes one. A passphrase would lie on every voter")
+		return usagef("a backup schedule requires a recipient").
+			WithHint("use --recipient KEY (create one with: fleet backup keygen FILE); a passphrase would have to be stored on every voter")
 	}
 	req := fleet.ScheduleBackupRequest{
 		Name: name, Schedule: c.String("schedule"), Timezone: c.String("timezone"), Directory: c.String("directory"), Keep: c.Int("keep"),

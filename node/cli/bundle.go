@@ -15,20 +15,20 @@ import (
 
 func (e *env) debugBundle() *cli.Command {
 	return leaf(&cli.Command{
-		Name: "bundle", Usage: "collect what a person needs who shall find a fault of this host",
-		Description: `A tar.gz with versions, configuration, status, this host's list of nodes,
-trust.json, certificates, sizes of the stores, the end of the log, goroutines
-and facts of the system. No key, token, parameter, output or command is in it;
-read it all the same before you send it away. The agent need not run.
+		Name: "bundle", Usage: "collect diagnostic data about this host",
+		Description: `Write a tar.gz with versions, configuration, status, this host's node list,
+trust.json, certificates, store sizes, recent logs, goroutines and system details. It
+contains no keys, tokens, parameters, commands or output, but review it before you
+share it. The agent need not be running.
 
 Example:
   fleet debug bundle --file /tmp/host1.tar.gz
 
-Exit codes: 0 done, 1 it failed, 4 not root, 64 usage`,
+Exit codes: 0 success, 1 failed, 4 not root, 64 usage error`,
 		Flags: []cli.Flag{
-			&cli.StringFlag{Name: "file", Aliases: []string{"o"}, Usage: "write it to the new `FILE` (default fleet-HOST-TIME.tar.gz)"},
-			&cli.StringFlag{Name: "config", Usage: "`FILE` with the configuration of the host"},
-			&cli.StringFlag{Name: "data-dir", Usage: "`DIR` with the host's data (default: the configuration's)"},
+			&cli.StringFlag{Name: "file", Aliases: []string{"o"}, Usage: "write the bundle to a new `FILE` (default fleet-HOST-TIME.tar.gz)"},
+			&cli.StringFlag{Name: "config", Usage: "host configuration `FILE`"},
+			&cli.StringFlag{Name: "data-dir", Usage: "data directory `DIR` (default: from the configuration)"},
 		},
 	}, 0, 0, func(c *cli.Context) error {
 		b := doctor.Collect(c.Context, e.bundleOptions(c))
@@ -41,7 +41,7 @@ Exit codes: 0 done, 1 it failed, 4 not root, 64 usage`,
 			return err
 		}
 		for _, problem := range b.Missing {
-			fmt.Fprintf(e.err, "not in it: %s\n", escapeCell(problem))
+			fmt.Fprintf(e.err, "not included: %s\n", escapeCell(problem))
 		}
 		return nil
 	})

@@ -12,32 +12,32 @@ import (
 
 func (e *env) caCommand() *cli.Command {
 	return &cli.Command{
-		Name: "ca", Category: categoryNouns, Usage: "the keys that sign hosts' certificates",
+		Name: "ca", Category: categoryNouns, Usage: "manage the keys that sign host certificates",
 		Subcommands: []*cli.Command{
 			leaf(&cli.Command{
-				Name: "status", Aliases: []string{"ls", "list", "show"}, Usage: "list the issuing keys that count",
-				Description: `Each voter has one; what it signed counts while trust.json names it. A key that
-was taken out of use counts until the date that is shown, so that hosts have time
-to renew.
+				Name: "status", Aliases: []string{"ls", "list", "show"}, Usage: "list the trusted issuing keys",
+				Description: `List the issuing keys in trust.json, one per voter. Certificates signed by a retired
+key stay valid until the date shown, so that hosts have time to renew.
 
 Example:
   fleet ca status
 
-Exit codes: 0 done, 1 the request failed, 3 no quorum, 4 not allowed, 64 usage`,
+Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
+64 usage error`,
 				Flags: flags(outputFlag(), staleFlag(), clientFlags(), timeoutFlag()),
 			}, 0, 0, e.connected(e.caStatus)),
 			leaf(&cli.Command{
-				Name: "rotate", Usage: "have the voters issue with new keys",
-				Description: `Each voter makes another issuing key, which the root key certifies; no private
-key travels. What the old ones signed counts for 7 more days, in which every host
-that is on renews by itself. A host that was off for longer renews with
-"fleet join --rejoin", or by itself when it hears from a voter.
+				Name: "rotate", Usage: "rotate the voters' issuing keys",
+				Description: `Make each voter generate a new issuing key, which the root key certifies. No private
+key is transferred. Old certificates stay valid for 7 days, during which online hosts
+renew automatically. A host that was offline for longer renews when it hears from a
+voter, or with "fleet join --rejoin".
 
 Example:
   fleet ca rotate --root-key /media/usb/acme.key
 
 ` + rootKeyHelp,
-				Flags: flags([]cli.Flag{rootKeyFlag()}, yesFlag("do not ask"), outputFlag(), clientFlags(), timeoutFlag()),
+				Flags: flags([]cli.Flag{rootKeyFlag()}, yesFlag("skip the confirmation prompt"), outputFlag(), clientFlags(), timeoutFlag()),
 			}, 0, 0, e.withRootKey(e.caRotate)),
 		},
 	}
@@ -70,7 +70,7 @@ func (e *env) printIssuers(c *cli.Context, keys []voters.Issuer) error {
 
 func (e *env) caRotate(c *cli.Context, r *voters.Change) error {
 	keys, err := r.RotateIssuers(c.Context, func() error {
-		return e.confirmUnlessYes(c, fmt.Sprintf("Give the %s of the fleet %s new issuing keys?", count(len(r.Trust.Voters), "voter"), r.API.FleetName()))
+		return e.confirmUnlessYes(c, fmt.Sprintf("Rotate the issuing keys of the %s of fleet %s?", count(len(r.Trust.Voters), "voter"), r.API.FleetName()))
 	})
 	if err != nil {
 		return err

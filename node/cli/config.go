@@ -13,22 +13,22 @@ import (
 
 func (e *env) configCommand() *cli.Command {
 	return &cli.Command{
-		Name: "config", Category: categoryHost, Usage: "what this host is told about itself",
+		Name: "config", Category: categoryHost, Usage: "inspect this host's configuration",
 		Subcommands: []*cli.Command{
 			leaf(&cli.Command{
-				Name: "show", Aliases: []string{"get", "ls", "list"}, Usage: "show every value and where it comes from",
-				Description: `A value comes from the first of a flag, a variable, the file and the default.
-The flags are those of "fleet agent": say them as you would there. All that is
-wrong is listed at once, and the exit code is 1 then.
+				Name: "show", Aliases: []string{"get", "ls", "list"}, Usage: "show every setting and its source",
+				Description: `Show every setting. The order of precedence is flag, environment variable, file,
+default. The flags are those of "fleet agent". All invalid values are reported
+together, with exit code 1.
 
-An agent keeps the values that it started with. Each one that differs is reported
-on stderr; with -o json, Running has all of the agent's values.
+A running agent keeps the values it started with. Differences are reported on stderr;
+with -o json, Running has all of the agent's values.
 
 Examples:
   fleet config show
   fleet config show --config ./fleet.yaml -o json
 
-Exit codes: 0 done, 1 a value is wrong or the file cannot be read, 64 usage`,
+Exit codes: 0 success, 1 invalid value or unreadable file, 64 usage error`,
 				Flags: flags(outputFlag(), hostFlags()),
 			}, 0, 0, e.configShow),
 		},
@@ -76,7 +76,7 @@ func (e *env) configShow(c *cli.Context) error {
 		}
 		t.write(w)
 		if r.File == "" {
-			fmt.Fprintf(e.err, "there is no configuration file %s\n", escapeCell(sources.File))
+			fmt.Fprintf(e.err, "configuration file %s not found\n", escapeCell(sources.File))
 		}
 	}})
 	if err != nil {
@@ -84,7 +84,7 @@ func (e *env) configShow(c *cli.Context) error {
 	}
 	e.warningLines(warnings)
 	if err := cfg.Validate(); err != nil {
-		return fleet.Errorf(fleet.KindOf(err), "%w", err).WithHint("each line says what is allowed; fleet agent does not start before that")
+		return fleet.Errorf(fleet.KindOf(err), "%w", err).WithHint("correct the values listed; the agent does not start with an invalid configuration")
 	}
 	return nil
 }

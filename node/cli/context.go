@@ -18,7 +18,7 @@ import (
 func (e *env) choose(c *cli.Context) (credentials.Choice, error) {
 	path, name, reason := c.String("credential"), c.String("context"), "--credential"
 	if path != "" && name != "" {
-		return credentials.Choice{}, usagef("--credential and --context exclude each other: each names a credential")
+		return credentials.Choice{}, usagef("--credential cannot be used with --context: both select a credential")
 	}
 	if path == "" && name == "" {
 		path, name, reason = e.getenv("FLEET_CREDENTIAL"), e.getenv("FLEET_CONTEXT"), "FLEET_CREDENTIAL"
@@ -31,8 +31,8 @@ func (e *env) choose(c *cli.Context) (credentials.Choice, error) {
 	isKey := strings.HasPrefix(strings.TrimSpace(path), "{") // what CI systems keep as secrets are values, not files
 	switch {
 	case isKey && reason == "--credential":
-		return credentials.Choice{}, usagef("--credential takes the name of a file, and this is the key itself: the list of processes shows it to others").
-			WithHint("FLEET_CREDENTIAL takes a file or the key")
+		return credentials.Choice{}, usagef("--credential takes a file name, not the key itself, which other users can see in the process list").
+			WithHint("FLEET_CREDENTIAL accepts either a file name or the key")
 	case isKey:
 		return credentials.Choice{Text: path, Reason: reason}, nil
 	case path != "":
@@ -53,47 +53,47 @@ func (e *env) credential(c *cli.Context) (_ identity.Credential, path string, _ 
 
 func (e *env) contextCommand() *cli.Command {
 	return &cli.Command{
-		Name: "context", Aliases: []string{"contexts"}, Category: categoryMe, Usage: "the fleets that you have a credential for",
+		Name: "context", Aliases: []string{"contexts"}, Category: categoryMe, Usage: "manage the credentials stored on this machine",
 		Subcommands: []*cli.Command{
 			leaf(&cli.Command{
-				Name: "ls", Aliases: []string{"list"}, Usage: "list them; * is the one that is used",
-				Description: `Nothing is asked: it lists the files in ~/.config/fleet.
+				Name: "ls", Aliases: []string{"list"}, Usage: "list contexts; * marks the current one",
+				Description: `List the credentials in ~/.config/fleet. No host is contacted.
 
 Example:
   fleet context ls
 
-Exit codes: 0 done, 1 it failed, 64 usage`,
+Exit codes: 0 success, 1 failed, 64 usage error`,
 				Flags: outputFlag(),
 			}, 0, 0, formChecked(e.contextLs)),
 			leaf(&cli.Command{
-				Name: "show", Aliases: []string{"get"}, ArgsUsage: "[NAME]", Usage: "show one, or the one that is used and why",
-				Description: `The one that is used is what --credential or --context says, else
-FLEET_CREDENTIAL or FLEET_CONTEXT, else what "fleet context use" chose, else the
-only one.
+				Name: "show", Aliases: []string{"get"}, ArgsUsage: "[NAME]", Usage: "show a context, or the current one and why it is selected",
+				Description: `Show a context. The current one is selected by --credential or --context, then
+FLEET_CREDENTIAL or FLEET_CONTEXT, then "fleet context use". If there is only one
+context, it is the default.
 
 Example:
   fleet context show
 
-Exit codes: 0 done, 1 it failed, 4 there is none, 64 usage`,
+Exit codes: 0 success, 1 failed, 4 no credential, 64 usage error`,
 				Flags: flags(outputFlag(), contextFlags()),
 			}, 0, 1, formChecked(e.contextShow)),
 			leaf(&cli.Command{
-				Name: "use", ArgsUsage: "NAME", Usage: "use it from now on",
+				Name: "use", ArgsUsage: "NAME", Usage: "set the current context",
 				Description: `Example:
   fleet context use acme
 
-Exit codes: 0 done, 1 there is no such context, 64 usage`,
+Exit codes: 0 success, 1 context not found, 64 usage error`,
 			}, 1, 1, e.contextUse),
 			leaf(&cli.Command{
-				Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "NAME...", Usage: "delete the credentials of contexts",
-				Description: `It does what "fleet logout" does, for contexts by name: the key is gone from
-this machine, and the fleet still knows it.
+				Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "NAME...", Usage: "delete contexts and their credentials",
+				Description: `Delete credentials from this machine, as "fleet logout" does. The fleet still accepts
+their keys.
 
 Example:
   fleet context rm acme
 
-Exit codes: 0 done, 1 it failed, 64 usage`,
-				Flags: yesFlag("do not ask whether the keys may go"),
+Exit codes: 0 success, 1 failed, 64 usage error`,
+				Flags: yesFlag("skip the confirmation prompt"),
 			}, 1, -1, func(c *cli.Context) error { return e.forget(c, c.Args().Slice()...) }),
 		},
 	}
@@ -122,10 +122,10 @@ func (e *env) contextLs(c *cli.Context) error {
 		r.Contexts = append(r.Contexts, v)
 	}
 	if len(names) == 0 {
-		fmt.Fprintf(e.err, "%s holds no credential; fleet login HOST makes one\n", firstOf(e.tilde(e.credentialDir()), "~/.config/fleet"))
+		fmt.Fprintf(e.err, "no credentials in %s; create one with: fleet login HOST\n", firstOf(e.tilde(e.credentialDir()), "~/.config/fleet"))
 	}
 	if chooseErr == nil && which.Name == "" {
-		fmt.Fprintf(e.err, "%s is used, by %s\n", escapeCell(firstOf(which.Path, "a key without a file")), which.Reason)
+		fmt.Fprintf(e.err, "using %s, selected by %s\n", escapeCell(firstOf(which.Path, "an inline key")), which.Reason)
 	}
 	return e.print(c, result{value: r, names: names, table: func(w io.Writer) {
 		t := newTable("", "NAME", "FLEET", "OPERATOR", "KEY", "ADDRESSES")
@@ -174,7 +174,7 @@ func (e *env) contextUse(c *cli.Context) error {
 	if err := e.store().Use(name); err != nil {
 		return err
 	}
-	fmt.Fprintf(e.err, "the context is %s\n", name)
+	fmt.Fprintf(e.err, "switched to context %s\n", name)
 	e.warnOverride()
 	return nil
 }
@@ -185,7 +185,7 @@ func (e *env) forget(c *cli.Context, args ...string) error {
 	for _, name := range args {
 		switch err := e.store().Check(name); {
 		case fleet.KindOf(err) == fleet.NotFound && e.store().Deleted(name):
-			e.say("nothing to do: " + name + " was deleted before")
+			e.say("nothing to do: " + name + " was already deleted")
 		case err != nil:
 			return err
 		case !slices.Contains(names, name):
@@ -195,7 +195,7 @@ func (e *env) forget(c *cli.Context, args ...string) error {
 	if len(names) == 0 {
 		return nil
 	}
-	if err := e.confirmUnlessYes(c, fmt.Sprintf("Delete the key of %s? Without a copy of it elsewhere it is gone for good.", strings.Join(names, ", "))); err != nil {
+	if err := e.confirmUnlessYes(c, fmt.Sprintf("Delete the key for %s? It cannot be recovered unless you have a copy.", strings.Join(names, ", "))); err != nil {
 		return err
 	}
 	for _, name := range names {
@@ -208,7 +208,7 @@ func (e *env) forget(c *cli.Context, args ...string) error {
 			fmt.Fprintf(e.err, "%s deleted\n", e.tilde(path))
 			continue
 		}
-		fmt.Fprintf(e.err, "%s deleted. %s still knows operator %s and its key; to end that: fleet operator rm %s\n",
+		fmt.Fprintf(e.err, "%s deleted. Fleet %s still accepts the key of operator %s; revoke it with: fleet operator rm %s\n",
 			e.tilde(path), cred.Name, cred.Operator, cred.Operator)
 	}
 	return nil
@@ -218,7 +218,7 @@ func (e *env) forget(c *cli.Context, args ...string) error {
 func (e *env) warnOverride() {
 	for _, variable := range []string{"FLEET_CREDENTIAL", "FLEET_CONTEXT"} {
 		if e.getenv(variable) != "" {
-			e.warningLines([]fleet.Warning{{Message: variable + " is set and comes first", Remedy: "unset " + variable}})
+			e.warningLines([]fleet.Warning{{Message: variable + " is set and takes precedence", Remedy: "unset " + variable}})
 		}
 	}
 }

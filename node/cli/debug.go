@@ -19,17 +19,17 @@ import (
 
 func (e *env) debugCommand() *cli.Command {
 	return &cli.Command{
-		Name: "debug", Category: categoryHost, Usage: "look into this host's agent (root only); vouch for files",
+		Name: "debug", Category: categoryHost, Usage: "debug this host's agent (root only); sign and verify files",
 		Subcommands: []*cli.Command{e.debugBundle(), e.debugLogLevel(), e.debugProfile(), e.signCommand(), e.verifyCommand()},
 	}
 }
 
 func (e *env) debugLogLevel() *cli.Command {
 	return leaf(&cli.Command{
-		Name: "log-level", Usage: "show or change what the running agent logs", ArgsUsage: "[LEVEL]",
-		Description: `LEVEL is debug, info, warn or error, or "default" for what the configuration
-says. Without --for it counts until the agent ends. It is not written down.
-Without LEVEL it shows what counts now.
+		Name: "log-level", Usage: "show or change the running agent's log level", ArgsUsage: "[LEVEL]",
+		Description: `Set the log level, or show it if LEVEL is omitted. LEVEL is debug, info, warn, error,
+or "default" for the configured level. The change is not saved: without --for, it
+lasts until the agent exits.
 
 Example:
   fleet debug log-level
@@ -37,10 +37,10 @@ Example:
   fleet debug log-level debug --component gossip --for 1h
   fleet debug log-level default
 
-Exit codes: 0 done, 1 the request failed, 4 not root, 64 usage`,
+Exit codes: 0 success, 1 request failed, 4 not root, 64 usage error`,
 		Flags: flags([]cli.Flag{
-			&cli.StringFlag{Name: "for", Usage: "`DURATION` after which the configured level counts again, such as 10m; at most 24h"},
-			&cli.StringFlag{Name: "component", Usage: "only this part of the agent, by `NAME`, such as gossip, quorum, transport or runcmd"},
+			&cli.StringFlag{Name: "for", Usage: "restore the configured level after `DURATION`, such as 10m; at most 24h"},
+			&cli.StringFlag{Name: "component", Usage: "change only the component `NAME`, such as gossip, quorum, transport or runcmd"},
 		}, outputFlag(), socketFlag()),
 	}, 0, 1, func(c *cli.Context) error {
 		if err := checkForm(c); err != nil {
@@ -64,7 +64,7 @@ Exit codes: 0 done, 1 the request failed, 4 not root, 64 usage`,
 func (e *env) logLevels(c *cli.Context) (*fleet.LogLevels, error) {
 	if !c.Args().Present() {
 		if c.IsSet("for") || c.IsSet("component") {
-			return nil, usagef("--for and --component go with a LEVEL").WithHint("debug, info, warn or error")
+			return nil, usagef("--for and --component require a LEVEL").WithHint("use debug, info, warn or error")
 		}
 		return e.local(c).LogLevels(c.Context)
 	}
@@ -76,17 +76,17 @@ func (e *env) logLevels(c *cli.Context) (*fleet.LogLevels, error) {
 	req.Seconds = d.Seconds()
 	switch known := []string{"debug", "info", "warn", "error"}; {
 	case req.Level == "default" && (d > 0 || req.Component != ""):
-		return nil, usagef("default is the level of every component, for good").WithHint("leave out --for and --component")
+		return nil, usagef("\"default\" resets every component and has no time limit").WithHint("omit --for and --component")
 	case req.Level == "default":
 		req.Level = ""
 	case !slices.Contains(known, req.Level):
-		err := usagef("%q is no level", req.Level)
+		err := usagef("invalid log level %q", req.Level)
 		if s := nodeset.Nearest(known, req.Level); s != "" {
 			return nil, err.WithHint("did you mean %s?", s)
 		}
-		return nil, err.WithHint("debug, info, warn, error or default")
+		return nil, err.WithHint("use debug, info, warn, error or default")
 	case d > 24*time.Hour:
-		return nil, usagef("--for %s is over 24h", c.String("for"))
+		return nil, usagef("--for %s exceeds the maximum of 24h", c.String("for"))
 	}
 	e.sent = true
 	return e.local(c).SetLogLevel(c.Context, req)
@@ -100,23 +100,23 @@ var profiles = map[string]string{
 
 func (e *env) debugProfile() *cli.Command {
 	return leaf(&cli.Command{
-		Name: "profile", Usage: "take a profile of the running agent", ArgsUsage: "cpu|heap|allocs|goroutine|mutex|block|threads|trace",
-		Description: `It is in the format of "go tool pprof" or "go tool trace". The agent gives it out
-on its local socket alone, to root and to the user that it runs as.
+		Name: "profile", Usage: "profile the running agent", ArgsUsage: "cpu|heap|allocs|goroutine|mutex|block|threads|trace",
+		Description: `Write a profile for "go tool pprof" or "go tool trace". The agent serves profiles
+only on its local socket, to root and to the user it runs as.
 
 Example:
   fleet debug profile cpu --for 30s --file cpu.pprof
 
-Exit codes: 0 done, 1 the request failed, 4 not root, 64 usage`,
+Exit codes: 0 success, 1 request failed, 4 not root, 64 usage error`,
 		Flags: flags([]cli.Flag{
-			&cli.StringFlag{Name: "for", Usage: "`DURATION` over which cpu or trace is taken (default 10s)"},
-			&cli.StringFlag{Name: "file", Usage: "write it to the new `FILE` (default such as cpu.pprof)"},
+			&cli.StringFlag{Name: "for", Usage: "`DURATION` of a cpu profile or trace (default 10s)"},
+			&cli.StringFlag{Name: "file", Usage: "write the profile to a new `FILE` (default: named after the profile, such as cpu.pprof)"},
 		}, socketFlag()),
 	}, 1, 1, func(c *cli.Context) (err error) {
 		kind := c.Args().First()
 		name, ok := profiles[kind]
 		if !ok {
-			return usagef("%q is no profile", kind).WithHint("one of %s", strings.Join(slices.Sorted(maps.Keys(profiles)), ", "))
+			return usagef("unknown profile %q", kind).WithHint("use one of %s", strings.Join(slices.Sorted(maps.Keys(profiles)), ", "))
 		}
 		d, err := durationFlag(c, "for")
 		if err != nil {
@@ -125,9 +125,9 @@ Exit codes: 0 done, 1 the request failed, 4 not root, 64 usage`,
 		timed := kind == "cpu" || kind == "trace"
 		switch {
 		case d > 0 && !timed:
-			return usagef("--for goes with cpu and trace")
+			return usagef("--for applies only to cpu and trace")
 		case d > 2*time.Minute:
-			return usagef("--for %s is over 2m", c.String("for"))
+			return usagef("--for %s exceeds the maximum of 2m", c.String("for"))
 		case d == 0:
 			d = 10 * time.Second
 		}
@@ -148,7 +148,7 @@ func (e *env) writeFile(path string, write func(io.Writer) error) (err error) {
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
 		if errors.Is(err, os.ErrExist) {
-			return fleet.Errorf(fleet.Conflict, "%s is there already", path).WithHint("name another: --file FILE")
+			return fleet.Errorf(fleet.Conflict, "%s already exists", path).WithHint("choose another name with --file FILE")
 		}
 		return fleet.Errorf(fleet.Invalid, "%w", err)
 	}

@@ -17,20 +17,21 @@ import (
 
 func (e *env) devCommand() *cli.Command {
 	return leaf(&cli.Command{
-		Name: "dev", Category: categoryHost, Usage: "run a whole fleet in this terminal, to try things",
-		Description: `Real nodes, certificates and Raft, in one process on loopback. When the fleet
-is ready, DIR/env holds what a shell needs to speak to it, and DIR/auditor.key what
-"fleet session replay" needs. Ctrl-C stops it; a
-DIR that was not named is removed then.
+		Name: "dev", Category: categoryHost, Usage: "run a local test fleet in this terminal",
+		Description: `Run real hosts, certificates and Raft in one process on loopback. When the fleet is
+ready, source DIR/env to use it from a shell. DIR/auditor.key is the key for
+"fleet session replay".
+
+Ctrl-C stops the fleet and, unless you set --dir, deletes DIR.
 
 Example:
   fleet dev --nodes 5 --quorum 3 --dir /tmp/dev
 
-Exit codes: 0 stopped, 1 it failed, 64 usage`,
+Exit codes: 0 stopped, 1 failed, 64 usage error`,
 		Flags: []cli.Flag{
-			&cli.IntFlag{Name: "nodes", Value: 3, Usage: "`N` nodes, 1 to 1000 (default 3)"},
-			&cli.IntFlag{Name: "quorum", Usage: "`N` of them vote: 1, 3 or 5 (default 3, or 1 of fewer than 3 nodes)"},
-			&cli.StringFlag{Name: "dir", Usage: "new `DIR` for everything (default: a temporary one)"},
+			&cli.IntFlag{Name: "nodes", Value: 3, Usage: "run `N` hosts, 1 to 1000 (default 3)"},
+			&cli.IntFlag{Name: "quorum", Usage: "make `N` hosts voters: 1, 3 or 5 (default 3, or 1 with fewer than 3 hosts)"},
+			&cli.StringFlag{Name: "dir", Usage: "new `DIR` for all files (default: a temporary directory)"},
 			&cli.StringFlag{Name: "log-level", Value: "error", Usage: "debug, info, warn or error (default error)"},
 		},
 	}, 0, 0, e.dev)
@@ -62,7 +63,7 @@ func (e *env) dev(c *cli.Context) (err error) {
 	log, _ := e.logger(&config.Config{Log: config.Log{Level: level.String(), Format: "text"}}, nil)
 	auditor, err := age.GenerateX25519Identity()
 	if err != nil {
-		return fmt.Errorf("make an auditor's key: %w", err)
+		return fmt.Errorf("generate the auditor key: %w", err)
 	}
 	f, err := devfleet.Start(c.Context, devfleet.Options{
 		Dir: dir, Nodes: c.Int("nodes"), Quorum: voters, Version: e.version, Logger: log, Inventory: true, Auditors: []age.Recipient{auditor.Recipient()},
@@ -82,7 +83,7 @@ func (e *env) dev(c *cli.Context) (err error) {
 		return err
 	}
 	if err := os.WriteFile(filepath.Join(dir, "auditor.key"), []byte(auditor.String()+"\n"), 0o600); err != nil {
-		return fmt.Errorf("keep the auditor's key: %w", err)
+		return fmt.Errorf("save the auditor key: %w", err)
 	}
 	fmt.Fprintf(e.out, `%s, %s. In another terminal:
 

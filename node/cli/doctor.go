@@ -20,21 +20,19 @@ import (
 
 func (e *env) doctorCommand() *cli.Command {
 	return leaf(&cli.Command{
-		Name: "doctor", Category: categoryHost, Usage: "find out why this host does not join or is not reached",
+		Name: "doctor", Category: categoryHost, Usage: "diagnose why this host cannot join or is unreachable",
 		ArgsUsage: "[ADDRESS...]",
-		Description: `Looks at this host (name, data directory, port, clock, firewall) and, for each
-ADDRESS of another, whether its name, TCP, UDP in both directions, packet size
-and clock are in order. Without an ADDRESS the quorum's last known addresses
-are taken, where this host is enrolled. An ADDRESS without a port means 7790.
+		Description: `Check this host's name, data directory, port, clock and firewall. For each ADDRESS,
+check name resolution, TCP, UDP in both directions, packet size and clock offset. An
+enrolled host defaults to the voters' last known addresses. The default port is 7790.
 
-It changes nothing and needs neither an agent nor a credential. While no agent
-runs here it opens the port for a moment, so that the other host can try it.
+It changes nothing and needs no agent or credential. If no agent is running, it opens
+the port briefly so that the other host can test it.
 
 Example:
   fleet doctor 10.0.0.5:7790
 
-Exit codes: 0 nothing that keeps fleet from working, 1 a problem was found,
-64 usage`,
+Exit codes: 0 no problems, 1 problem found, 64 usage error`,
 		Flags: flags(outputFlag(), hostFlags()),
 	}, 0, -1, e.doctor)
 }
@@ -112,7 +110,7 @@ func (e *env) explainJoin(c *cli.Context, cfg *config.Config, token identity.Joi
 	if fleet.KindOf(err) != fleet.Unavailable || c.Context.Err() != nil {
 		return
 	}
-	fmt.Fprintf(e.err, "no host answered; what \"fleet doctor\" finds on the way to the addresses of the token:\n")
+	fmt.Fprintf(e.err, "no host responded; \"fleet doctor\" results for the addresses in the join token:\n")
 	var wrong []doctor.Finding
 	for _, f := range e.examine(context.WithoutCancel(c.Context), cfg, token.Addresses) {
 		if f.State == doctor.Problem || f.State == doctor.Warning {

@@ -14,35 +14,36 @@ import (
 
 func (e *env) gossipKeyCommand() *cli.Command {
 	return &cli.Command{
-		Name: "gossip-key", Category: categoryNouns, Usage: "the key under which hosts gossip",
+		Name: "gossip-key", Category: categoryNouns, Usage: "manage the key that encrypts gossip",
 		Subcommands: []*cli.Command{
 			leaf(&cli.Command{
-				Name: "status", Aliases: []string{"show"}, Usage: "how old it is, and who has the new one",
-				Description: `The key is changed by itself: every 30 days, and when a host is removed or left.
-The hosts get the new one with their heartbeats; when each that is heard of has it,
-they use it; when each does that, the old one counts no more. A host that is away
-gets it when it comes back.
+				Name: "status", Aliases: []string{"show"}, Usage: "show the gossip key's age and rotation progress",
+				Description: `The key rotates automatically every 30 days and when a host leaves or is removed.
+Hosts receive it with their heartbeats and switch once all online hosts have it. The
+old key is then retired. Offline hosts receive the new key when they return.
 
 Example:
   fleet gossip-key status
 
-Exit codes: 0 done, 1 the request failed, 3 no quorum, 4 not allowed, 64 usage`,
+Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
+64 usage error`,
 				Flags: flags(outputFlag(), staleFlag(), clientFlags(), timeoutFlag()),
 			}, 0, 0, e.connected(e.gossipKeyStatus)),
 			leaf(&cli.Command{
-				Name: "rotate", Usage: "make a new one now",
-				Description: `It takes a minute or two until the old key counts no more, ten minutes for each
-step when a host that is heard of does not take it. --wait waits for it; what
-interrupts that does not stop the rotation.
+				Name: "rotate", Usage: "rotate the gossip key now",
+				Description: `Start a rotation. It takes a minute or two, or ten minutes per stage if an online
+host does not accept the key. Interrupting --wait does not stop the rotation.
 
-The key grants nothing: whoever has it reads and forges gossip, which is a hint.
+The key grants no permissions. Its holder can read and forge gossip, which is only
+advisory.
 
 Examples:
   fleet gossip-key rotate
   fleet gossip-key rotate --wait
 
-Exit codes: 0 done, 1 the request failed, 3 no quorum, 4 not allowed, 64 usage`,
-				Flags: flags([]cli.Flag{&cli.BoolFlag{Name: "wait", Usage: "return when the old key counts no more"}},
+Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
+64 usage error`,
+				Flags: flags([]cli.Flag{&cli.BoolFlag{Name: "wait", Usage: "wait until the old key is retired"}},
 					outputFlag(), clientFlags(), timeoutFlag()),
 			}, 0, 0, e.connected(e.gossipKeyRotate)),
 		},
@@ -101,8 +102,8 @@ func (e *env) gossipKeyRotate(c *cli.Context, api *client.Client) error {
 		return err
 	}
 	if !settled {
-		return fleet.Errorf(fleet.Unknown, "key %d is %s %d of %d hosts have it", key.Number, gossipStage(key), key.Holding, key.Live).
-			WithHint("the rotation goes on without this command: fleet gossip-key status")
+		return fleet.Errorf(fleet.Unknown, "stopped waiting for key %d in stage %s: %d of %d hosts have it", key.Number, key.Stage, key.Holding, key.Live).
+			WithHint("the rotation continues; check it with: fleet gossip-key status")
 	}
 	return e.printGossipKey(c, key)
 }

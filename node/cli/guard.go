@@ -18,8 +18,8 @@ func (e *env) keeper() (service.Keeper, error) {
 	}
 	keeper, ok := manager.(service.Keeper)
 	if !ok {
-		return nil, fleet.Errorf(fleet.Unavailable, "upgrades by the fleet need systemd in this release").
-			WithHint("replace the program by hand: run the new one as \"fleet agent --service\"")
+		return nil, fleet.Errorf(fleet.Unavailable, "managed upgrades require systemd in this release").
+			WithHint("upgrade manually: run \"fleet agent --service\" with the new binary")
 	}
 	return keeper, nil
 }

@@ -30,12 +30,12 @@ const stopTimeout = 20 * time.Second
 // hostFlags are what a host is told, in any way that config knows.
 func hostFlags() []cli.Flag {
 	return []cli.Flag{
-		&cli.StringFlag{Name: "config", Usage: "`FILE` with the configuration (default " + config.DefaultFile + ", if it exists)"},
-		&cli.StringFlag{Name: "data-dir", Usage: "`DIR` with keys, journal and replicated state (default " + config.DefaultDataDir + ")"},
-		&cli.StringFlag{Name: "listen", Usage: "`ADDRESS:PORT` of the one port, TCP and UDP (default :7790)"},
-		&cli.StringFlag{Name: "advertise", Usage: "`IP:PORT` where the other hosts reach this one (default: found from the route)"},
+		&cli.StringFlag{Name: "config", Usage: "configuration `FILE` (default " + config.DefaultFile + ", if it exists)"},
+		&cli.StringFlag{Name: "data-dir", Usage: "data directory `DIR` for keys, journal and replicated state (default " + config.DefaultDataDir + ")"},
+		&cli.StringFlag{Name: "listen", Usage: "`ADDRESS:PORT` to listen on, TCP and UDP (default :7790)"},
+		&cli.StringFlag{Name: "advertise", Usage: "`IP:PORT` at which other hosts reach this one (default: detected from the route)"},
 		&cli.StringFlag{Name: "socket",
-			Usage: "`PATH` of the local socket (default " + config.DefaultSocket + ", or in the data directory if that is not the default)"},
+			Usage: "`PATH` of the local socket (default " + config.DefaultSocket + ", or inside a non-default data directory)"},
 		&cli.StringFlag{Name: "log-level", Usage: "debug, info, warn or error (default info)"},
 		&cli.StringFlag{Name: "log-format", Usage: "text or json (default text)"},
 		&cli.StringFlag{Name: "disk-budget", Usage: "total `SIZE` of command output and history, journal, recordings and inventory, but not the Raft log (default 1GiB)"},
@@ -43,13 +43,13 @@ func hostFlags() []cli.Flag {
 }
 
 // replaceUsage says what --force is for.
-var replaceUsage = "replace a newer program in " + filepath.Dir(service.Place) + ", and a service file that fleet did not write"
+var replaceUsage = "overwrite a newer binary in " + filepath.Dir(service.Place) + " and a service file that fleet did not write"
 
 // enrolFlags say what follows enrolment.
 func enrolFlags() []cli.Flag {
 	return []cli.Flag{
-		&cli.BoolFlag{Name: "foreground", Usage: "run the agent in this terminal or container instead of a service"},
-		&cli.BoolFlag{Name: "enroll-only", Usage: "stop after enrolling; \"fleet agent\" runs it later"},
+		&cli.BoolFlag{Name: "foreground", Usage: "run the agent in this terminal or container instead of as a service"},
+		&cli.BoolFlag{Name: "enroll-only", Usage: "enrol without starting the agent; start it later with \"fleet agent\""},
 		&cli.BoolFlag{Name: "force", Usage: replaceUsage},
 	}
 }
@@ -58,7 +58,7 @@ func enrolFlags() []cli.Flag {
 func (e *env) checkService(c *cli.Context, cfg *config.Config) (*setup.Plan, error) {
 	switch foreground, only := c.Bool("foreground"), c.Bool("enroll-only"); {
 	case foreground && only:
-		return nil, usagef("--foreground and --enroll-only exclude each other")
+		return nil, usagef("--foreground cannot be used with --enroll-only")
 	case foreground || only:
 		return nil, nil
 	}
@@ -71,7 +71,7 @@ func (e *env) resume(c *cli.Context, cfg *config.Config, f *enrol.Fleet) error {
 	fmt.Fprintf(e.out, "fleet       %s  %s\n", escapeCell(f.Name), f.Fleet)
 	fmt.Fprintf(e.out, "node        %s  %s  enrolled already\n", escapeCell(f.NodeName), f.Node)
 	if name := c.String("node-name"); name != "" && name != f.NodeName {
-		e.warningLines([]fleet.Warning{{Message: fmt.Sprintf("it is called %s, and not %s", f.NodeName, name),
+		e.warningLines([]fleet.Warning{{Message: fmt.Sprintf("this host is named %s, not %s", f.NodeName, name),
 			Remedy: fmt.Sprintf("fleet node rename %s %s", f.Node, name)}})
 	}
 	if !c.Bool("foreground") && !c.Bool("enroll-only") {
@@ -172,19 +172,20 @@ func (e *env) logger(cfg *config.Config, events logging.Events) (*slog.Logger, *
 
 func (e *env) agentCommand() *cli.Command {
 	return leaf(&cli.Command{
-		Name: "agent", Category: categoryHost, Usage: "run an enrolled host, in this terminal or as a service",
-		Description: `The first Ctrl-C stops it in order, the second at once. With --service it is
-installed as a service and started, as "fleet init" and "fleet join" do; a service
-that runs is started anew. Commands go on meanwhile, where there are control groups
-for them ("fleet status" says so), and the next agent brings their results.
+		Name: "agent", Category: categoryHost, Usage: "run the agent of an enrolled host, in this terminal or as a service",
+		Description: `Run the agent. The first Ctrl-C stops it gracefully, the second immediately.
+
+--service installs and starts the service, as "fleet init" and "fleet join" do, or
+restarts it. Where cgroups are available (see "fleet status"), commands keep running
+during a restart and the new agent reports their results.
 
 Example:
   fleet agent --data-dir ` + config.DefaultDataDir + `
   fleet agent --service
 
-Exit codes: 0 stopped or ready, 1 it failed, 3 no quorum, 64 usage`,
+Exit codes: 0 stopped or ready, 1 failed, 3 no quorum, 64 usage error`,
 		Flags: flags([]cli.Flag{
-			&cli.BoolFlag{Name: "service", Usage: "install it as a service and start that, anew if it runs"},
+			&cli.BoolFlag{Name: "service", Usage: "install and start the service, or restart it if it is running"},
 			&cli.BoolFlag{Name: "force", Usage: "with --service: " + replaceUsage},
 		}, hostFlags()),
 	}, 0, 0, func(c *cli.Context) error {

@@ -19,25 +19,26 @@ import (
 
 func (e *env) initCommand() *cli.Command {
 	return leaf(&cli.Command{
-		Name: "init", Category: categoryHost, Usage: "start a new fleet with this host as its first",
-		Description: `It makes the root key, which is needed again only to change the quorum and
-belongs on removable media, and the credential of the first operator. Then it
-installs and starts the service and returns when the agent is ready. What the
-command line says of the host is written to ` + config.DefaultFile + `. Typed again it
-finishes what was cut off, or says that all is done.
+		Name: "init", Category: categoryHost, Usage: "create a new fleet with this host as its first voter",
+		Description: `Create the root key and the first operator's credential, install and start the
+service, and wait until the agent is ready. Keep the root key on removable media: you
+need it only to change the quorum and for recovery.
+
+Host settings given as flags are saved to ` + config.DefaultFile + `.
+If init is interrupted, run it again to finish.
 
 Example:
   fleet init --name acme --root-key /media/usb/acme.key
 
-Exit codes: 0 done, 1 it failed, 3 no quorum, 64 usage`,
+Exit codes: 0 success, 1 failed, 3 no quorum, 64 usage error`,
 		Flags: flags([]cli.Flag{
 			&cli.StringFlag{Name: "name", Usage: "`NAME` of the fleet"},
-			&cli.StringFlag{Name: "root-key", Usage: "write the root key to the new `FILE`, outside the data directory"},
+			&cli.StringFlag{Name: "root-key", Usage: "write the root key to a new `FILE`, outside the data directory"},
 			&cli.BoolFlag{Name: "passphrase",
-				Usage: "protect the root key; asked for, or read from the file that FLEET_ROOT_PASSPHRASE_FILE names"},
+				Usage: "encrypt the root key with a passphrase, prompted for or read from the file named by FLEET_ROOT_PASSPHRASE_FILE"},
 			&cli.StringFlag{Name: "node-name", Usage: "`NAME` of this host (default: the system's host name)"},
 			&cli.StringFlag{Name: "operator", Usage: "`NAME` of the first operator (default: user@host)"},
-			&cli.StringFlag{Name: "credential", Usage: "write the operator's key to the new `FILE` (default ~/.config/fleet/NAME)"},
+			&cli.StringFlag{Name: "credential", Usage: "write the operator's credential to a new `FILE` (default ~/.config/fleet/NAME)"},
 		}, enrolFlags(), hostFlags()),
 	}, 0, 0, e.init)
 }
@@ -56,7 +57,7 @@ func (e *env) init(c *cli.Context) error {
 		key, err := identity.ReadRootKeyFile(opts.RootKeyPath)
 		switch {
 		case errors.Is(err, fs.ErrNotExist): // it is stored offline, as it should be
-			fmt.Fprintf(e.err, "%s is not there: the root key was made when the fleet was started\n", opts.RootKeyPath)
+			fmt.Fprintf(e.err, "%s not found; the root key was generated when the fleet was created\n", opts.RootKeyPath)
 			return e.resume(c, cfg, f)
 		case err == nil && key.Fleet == f.Fleet:
 			return e.resume(c, cfg, f)
@@ -97,20 +98,20 @@ func (e *env) init(c *cli.Context) error {
 func (e *env) initOptions(c *cli.Context) (*enrol.InitOptions, error) {
 	name := c.String("name")
 	if name == "" {
-		return nil, usagef("what is the fleet called?").WithHint("--name NAME")
+		return nil, usagef("--name is required").WithHint("name the fleet with --name NAME")
 	}
 	if err := fleet.CheckName(name); err != nil {
 		return nil, err
 	}
 	if c.String("root-key") == "" {
-		return nil, usagef("where should the root key go?").
-			WithHint("--root-key FILE, best on removable media: it is needed again to add, remove or recover quorum hosts")
+		return nil, usagef("--root-key is required").
+			WithHint("use --root-key FILE, preferably on removable media; you need the key to add, remove or recover voters")
 	}
 	credential := c.String("credential")
 	if credential == "" {
 		dir := e.credentialDir()
 		if dir == "" {
-			return nil, usagef("the home directory is not known").WithHint("--credential FILE")
+			return nil, usagef("cannot determine the home directory").WithHint("use --credential FILE")
 		}
 		credential = filepath.Join(dir, name)
 	}
@@ -165,7 +166,7 @@ func (e *env) otherAddresses(cfg *config.Config, taken string, p *setup.Plan) {
 }
 
 func (e *env) warnOneVoter(name string) {
-	fmt.Fprintf(e.err, "%s     one voter: when %s stops, nothing can be decided. Next: let two more hosts join (fleet activation create), then fleet quorum add\n",
+	fmt.Fprintf(e.err, "%s     only one voter: if %s stops, the fleet has no quorum. Next, join two more hosts (fleet activation create) and run fleet quorum add\n",
 		e.paint(e.errTTY, yellow, "WARNING"), name)
 }
 

@@ -20,31 +20,30 @@ import (
 
 func (e *env) joinCommand() *cli.Command {
 	return leaf(&cli.Command{
-		Name: "join", Category: categoryHost, ArgsUsage: "[ADDRESS...]", Usage: "make this host part of a fleet",
-		Description: `The token comes from --token-file, from FLEET_TOKEN, or is asked for: an
-argument would be seen by every user of this host. When the host is enrolled,
-the service is installed and started, and join returns when the agent is ready.
-With a token of "fleet activation create --replaces" the host takes the name of
-the one that it replaces.
+		Name: "join", Category: categoryHost, ArgsUsage: "[ADDRESS...]", Usage: "join this host to a fleet",
+		Description: `Enrol this host, install and start the service, and wait until the agent is ready. If
+join is interrupted, run it again to finish.
 
-Typed again it finishes what was cut off, or says that all is done.
+The join token comes from --token-file, FLEET_TOKEN or a prompt, never an argument,
+which other users could see. With a token from "fleet activation create --replaces",
+the host takes the name of the host it replaces.
 
---rejoin brings back a host that has lost its fleet, with the key, ID and name that
-it has, and renews its certificate; it needs no token. Where all addresses changed,
-name the new ones, of any hosts, on one voter: whoever answers learns where the
-voters are. A running agent goes on by itself from there.
+--rejoin reconnects a host that lost contact with its fleet and renews its
+certificate. The host keeps its key, ID and name, and needs no token. If all
+addresses changed, run it on one voter with the new addresses of any hosts; those
+that respond learn where the voters are. A running agent continues automatically.
 
 Examples:
   fleet join --token-file t
   fleet join --rejoin
   fleet join --rejoin 10.0.0.5:7790 10.0.0.6:7790
 
-Exit codes: 0 done, 1 it failed, 3 no quorum, 4 not allowed, 64 usage`,
+Exit codes: 0 success, 1 failed, 3 no quorum, 4 permission denied, 64 usage error`,
 		Flags: flags([]cli.Flag{
 			&cli.StringFlag{Name: "token-file",
-				Usage: "`FILE` with the token that \"fleet activation create\" made; - is the standard input"},
-			&cli.BoolFlag{Name: "rejoin", Usage: "bring this host back, which enrolled before; arguments are addresses (HOST:PORT) of hosts of its fleet"},
-			&cli.StringFlag{Name: "node-name", Usage: "`NAME` of this host (default: the activation's, else the system's host name)"},
+				Usage: "`FILE` with the join token from \"fleet activation create\"; - reads stdin"},
+			&cli.BoolFlag{Name: "rejoin", Usage: "reconnect this previously enrolled host; arguments are addresses (HOST:PORT) of hosts in its fleet"},
+			&cli.StringFlag{Name: "node-name", Usage: "`NAME` of this host (default: from the activation, or the system's host name)"},
 		}, enrolFlags(), hostFlags()),
 	}, 0, -1, e.join)
 }
@@ -55,9 +54,9 @@ func (e *env) join(c *cli.Context) error {
 	}
 	if c.Args().Present() {
 		// Whatever it is, it is not repeated: it may be a token.
-		return usagef("fleet join takes no argument; a token does not belong on the command line, " +
-			"where every user of this host sees it").
-			WithHint("--token-file FILE or FLEET_TOKEN; make a new activation if the token was typed here")
+		return usagef("fleet join takes no arguments; do not pass a token on the command line, " +
+			"where every user of this host can see it").
+			WithHint("use --token-file FILE or FLEET_TOKEN; if you typed a token here, create a new activation")
 	}
 	cfg, err := e.hostConfig(c)
 	if err != nil {
@@ -84,9 +83,9 @@ func (e *env) join(c *cli.Context) error {
 	}
 	opts := enrol.JoinOptions{
 		DataDir: cfg.DataDir, Token: token, NodeName: cfg.Name, Advertise: address, Now: e.now, Dial: e.dial,
-		Waits: func(addr string) { fmt.Fprintf(e.err, "%s gives no answer; asking the next host\n", addr) },
+		Waits: func(addr string) { fmt.Fprintf(e.err, "no response from %s; trying the next host\n", addr) },
 		Busy: func() {
-			fmt.Fprintln(e.err, "turned away, as when many hosts join at once; asking again for two minutes")
+			fmt.Fprintln(e.err, "the fleet is busy, possibly with other joining hosts; retrying for two minutes")
 		},
 	}
 	e.sent = true
@@ -107,7 +106,7 @@ func (e *env) join(c *cli.Context) error {
 	if r.Replaces != "" {
 		fmt.Fprintf(e.out, "replaces    %s, which is of the fleet no more\n", r.Replaces)
 		if opts.NodeName != "" && opts.NodeName != r.NodeName {
-			r.Warnings = append(r.Warnings, fmt.Sprintf("it is called %s, as the host that it replaces, and not %s; to give it another name: fleet node rename %s NAME",
+			r.Warnings = append(r.Warnings, fmt.Sprintf("this host is named %s, after the host it replaces, not %s; rename it with: fleet node rename %s NAME",
 				r.NodeName, opts.NodeName, r.Node))
 		}
 	}
@@ -154,8 +153,8 @@ func (e *env) token(path string) (identity.JoinToken, error) {
 		text = string(b)
 	}
 	if strings.TrimSpace(text) == "" {
-		return identity.JoinToken{}, usagef("there is no token").
-			WithHint("--token-file FILE or FLEET_TOKEN; an operator makes one with \"fleet activation create\"")
+		return identity.JoinToken{}, usagef("no join token given").
+			WithHint("use --token-file FILE or FLEET_TOKEN; an operator can create one with: fleet activation create")
 	}
 	return identity.ParseJoinToken(text)
 }
@@ -164,8 +163,8 @@ func (e *env) token(path string) (identity.JoinToken, error) {
 // off until its certificate ended.
 func (e *env) rejoin(c *cli.Context) error {
 	if c.IsSet("token-file") || c.IsSet("node-name") {
-		return usagef("--rejoin keeps the host's key and name: it takes neither --token-file nor --node-name").
-			WithHint("a new node needs an empty --data-dir: fleet join --token-file FILE")
+		return usagef("--token-file and --node-name cannot be used with --rejoin, which keeps the host's key and name").
+			WithHint("to join as a new host, use an empty --data-dir and run: fleet join --token-file FILE")
 	}
 	addresses, err := checkAddresses("ADDRESS", c.Args().Slice())
 	if err != nil {

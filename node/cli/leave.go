@@ -16,24 +16,25 @@ import (
 
 func (e *env) leaveCommand() *cli.Command {
 	return leaf(&cli.Command{
-		Name: "leave", Category: categoryHost, Usage: "take this host out of its fleet for good, cleanly",
-		Description: `The quorum removes the host, its key never counts again, and its agent stops;
-an installed service is stopped and does not start at boot any more. While
-commands run here it refuses; --force cancels them and reports that first. The
-data directory stays until "fleet uninstall --purge", and the fleet keeps the
-history: what ran here, and that the host left. "fleet join" makes the machine
-a new node, with a new key.
-A host of the quorum cannot leave, and without a quorum nothing changes. From
-another host: fleet node rm.
+		Name: "leave", Category: categoryHost, Usage: "permanently remove this host from its fleet",
+		Description: `Remove this host from the fleet, revoke its key, stop its agent and disable its
+service. It refuses while commands are running here; --force cancels them and reports
+their results first.
+
+The data directory stays until "fleet uninstall --purge", and the fleet keeps the
+host's history. "fleet join" enrols the machine as a new host with a new key.
+
+Leaving requires a quorum, and voters cannot leave. To remove a host remotely, use
+"fleet node rm".
 
 Example:
   fleet leave
   fleet leave --force --yes
 
-Exit codes: 0 done, 1 the request failed, 3 no quorum, 4 not root, 64 usage`,
+Exit codes: 0 success, 1 request failed, 3 no quorum, 4 not root, 64 usage error`,
 		Flags: flags([]cli.Flag{
-			&cli.BoolFlag{Name: "force", Usage: "cancel the fleet's commands that run here"},
-			&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do not ask"},
+			&cli.BoolFlag{Name: "force", Usage: "cancel fleet commands that are running on this host"},
+			&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "skip the confirmation prompt"},
 		}, outputFlag(), socketFlag()),
 	}, 0, 0, e.leave)
 }
@@ -57,9 +58,9 @@ func (e *env) leave(c *cli.Context) error {
 	if !c.Bool("yes") {
 		running := ""
 		if n := status.OpenInvocations; n > 0 && c.Bool("force") {
-			running = fmt.Sprintf(", cancels %s that run here", count(n, "command"))
+			running = fmt.Sprintf(", cancelling %s running here", count(n, "command"))
 		}
-		question := fmt.Sprintf("%s (%s) goes out of fleet %s for good%s, and its agent stops. %s stays until fleet uninstall --purge; nothing of the history is lost. Leave the fleet?",
+		question := fmt.Sprintf("%s (%s) will permanently leave fleet %s%s, and its agent will stop. %s stays until fleet uninstall --purge, and the fleet keeps the host's history. Leave the fleet?",
 			status.Name, status.InstanceId, status.FleetName, running, status.DataDir)
 		if err := e.confirm(question); err != nil {
 			return err
@@ -86,13 +87,13 @@ func (e *env) leave(c *cli.Context) error {
 	}})
 	if left.Unreported > 0 {
 		e.warningLines([]fleet.Warning{{
-			Code: "Unreported", Message: fmt.Sprintf("the quorum did not take %s in time: it says that they were interrupted", count(left.Unreported, "result")),
-			Remedy: "the outputs are in " + left.DataDir,
+			Code: "Unreported", Message: fmt.Sprintf("the quorum did not accept %s in time and records the commands as interrupted", count(left.Unreported, "result")),
+			Remedy: "the output is in " + left.DataDir,
 		}})
 	}
 	if serviceErr != nil {
 		return errors.Join(printErr, fleet.Errorf(fleet.KindOf(serviceErr), "the host left the fleet, but its service was not disabled: %w", serviceErr).
-			WithHint("the host has left; keep its service from starting: fleet uninstall --purge"))
+			WithHint("prevent the service from starting with: fleet uninstall --purge"))
 	}
 	return printErr
 }

@@ -25,39 +25,38 @@ const (
 )
 
 // grantHint says what of the command is for who types it to decide.
-const grantHint = "you can then run, cancel and read; --admin instead of --may is everything"
+const grantHint = "this lets you run, cancel and read; use --admin instead of --may for all permissions"
 
 func (e *env) loginCommand() *cli.Command {
 	return leaf(&cli.Command{
-		Name: "login", Category: categoryMe, ArgsUsage: "[HOST]", Usage: "become an operator of a fleet on this machine",
-		Description: `It makes a key here, which never leaves this machine, shows what an operator who
-may has to type to let it in, and waits for that. Ctrl-C stops the waiting; the
-same command goes on with the same key.
+		Name: "login", Category: categoryMe, ArgsUsage: "[HOST]", Usage: "log in to a fleet as an operator",
+		Description: `Generate a key that never leaves this machine, print the command that an
+administrator must run to add it, and wait. After Ctrl-C, run login again to continue
+with the same key.
 
-HOST is a quorum host, a name or IP[:PORT]. On a host of the fleet it may be left
-out. The fleet is known by its root key: compare the fingerprint with the one
-that another operator's "fleet context show" or "fleet status" shows as the
-fleet's ID, or give it with --fleet; a host that cannot prove itself under that
-key is refused.
+HOST is a voter's name or IP[:PORT], and is optional on a fleet host. Compare the
+root key fingerprint with the fleet ID in another operator's "fleet context show" or
+"fleet status", or pass the ID with --fleet. A host that cannot authenticate under
+that root key is rejected.
 
---key-file takes a key that exists instead: a credential, such as a copy of the
-one that "fleet init" wrote, which is complete, or a key alone.
+--key-file imports an existing private key, or a complete credential such as the one
+that "fleet init" wrote.
 
 Examples:
   fleet login host1
   fleet login 10.0.0.5 --fleet 5b2e0c6f8d1a4e7793c0a1b2c3d4e5f6 --operator ada@laptop
   fleet login --key-file /media/usb/ada.credential
 
-Exit codes: 0 done, 1 it failed or nobody let it in yet, 3 no quorum,
-4 not allowed, 64 usage`,
+Exit codes: 0 success, 1 failed or not added yet, 3 no quorum, 4 permission denied,
+64 usage error`,
 		Flags: flags(outputFlag(), []cli.Flag{
-			&cli.StringFlag{Name: "operator", Usage: "`NAME` under which the fleet shall know you (default: user@host)"},
+			&cli.StringFlag{Name: "operator", Usage: "your operator `NAME` (default: user@host)"},
 			&cli.StringFlag{Name: "fleet", Aliases: []string{"root"},
-				Usage: "`ID` of the fleet, which is the fingerprint of its root key: no other is accepted, and nothing is asked"},
-			&cli.StringFlag{Name: "context", Usage: "keep it under this `NAME` (default: the fleet's)"},
-			&cli.StringFlag{Name: "key-file", Usage: "`FILE` with a credential, or with an Ed25519 key in PEM, to use instead of a new key"},
-			&cli.BoolFlag{Name: "no-wait", Usage: "show what has to be typed and stop; repeat the command to finish"},
-			&cli.StringFlag{Name: "timeout", Usage: "wait at most `DURATION` to be let in (default 10m)"},
+				Usage: "expected fleet `ID` (the root key's fingerprint); skips the prompt and rejects any other fleet"},
+			&cli.StringFlag{Name: "context", Usage: "save the context as `NAME` (default: the fleet's name)"},
+			&cli.StringFlag{Name: "key-file", Usage: "use the credential or PEM Ed25519 key in `FILE` instead of a new key"},
+			&cli.BoolFlag{Name: "no-wait", Usage: "print the command for the administrator and exit; run login again to finish"},
+			&cli.StringFlag{Name: "timeout", Usage: "wait at most `DURATION` to be added (default 10m)"},
 		}, socketFlag()),
 	}, 0, 1, formChecked(e.login))
 }
@@ -68,7 +67,7 @@ func (e *env) login(c *cli.Context) error {
 		return err
 	}
 	if wait > longestLogin {
-		return usagef("--timeout %s is over 24h", c.String("timeout"))
+		return usagef("--timeout %s exceeds the maximum of 24h", c.String("timeout"))
 	}
 	if name := c.String("context"); name != "" {
 		if err := credentials.CheckName(name); err != nil {
@@ -76,7 +75,7 @@ func (e *env) login(c *cli.Context) error {
 		}
 	}
 	if e.credentialDir() == "" {
-		return usagef("the home directory is not known").WithHint("set HOME or XDG_CONFIG_HOME")
+		return usagef("cannot determine the home directory").WithHint("set HOME or XDG_CONFIG_HOME")
 	}
 	l := credentials.Login{Dir: e.store(), Context: c.String("context"), Dial: e.dial, Now: e.now}
 	var own *identity.PrivateKey
@@ -111,7 +110,7 @@ func (e *env) login(c *cli.Context) error {
 		}
 		return e.print(c, result{value: r, names: []string{r.PublicKey}, table: func(w io.Writer) {
 			fmt.Fprintln(w, r.Command)
-			fmt.Fprintf(e.err, "that is for an operator who may; %s; then repeat: fleet login %s --fleet %s\n", grantHint, firstOf(c.Args().First(), t.Addresses[0]),
+			fmt.Fprintf(e.err, "ask an administrator to run this command (%s), then run: fleet login %s --fleet %s\n", grantHint, firstOf(c.Args().First(), t.Addresses[0]),
 				t.Fleet)
 		}})
 	}
@@ -129,12 +128,12 @@ func (e *env) loginTarget(c *cli.Context, l credentials.Login) (*credentials.Tar
 	}
 	t, err := l.Find(c.Context, e.local(c), c.Args().First(), pinned, func(address string, seen transport.Seen) error {
 		id := fleet.IDOf(seen.Root)
-		fmt.Fprintf(e.err, "%s is of the fleet %s\n  root key  %s\n  fleet ID  %s\n", address, firstOf(seen.Name, "(without a name)"),
+		fmt.Fprintf(e.err, "%s belongs to fleet %s\n  root key  %s\n  fleet ID  %s\n", address, firstOf(seen.Name, "(unnamed)"),
 			seen.Root.Fingerprint(), id)
 		if !e.inTTY {
-			return usagef("is that the fleet you mean?").WithHint("there is no terminal to answer on: if it is, say --fleet %s", id)
+			return usagef("cannot confirm the fleet's identity without a terminal").WithHint("if this is the right fleet, pass --fleet %s", id)
 		}
-		return e.confirm("Is that the fleet you mean? Compare it with what somebody who is in it sees.")
+		return e.confirm("Compare the fleet ID with the one that another operator sees. Is this the right fleet?")
 	})
 	return t, mayGoLater(err)
 }
@@ -146,21 +145,21 @@ func (e *env) awaitAdmission(c *cli.Context, l credentials.Login, cred identity.
 	defer cancel()
 	admitted, err := l.Wait(ctx, cred, t.Addresses, func(answered bool) {
 		if !answered {
-			e.say("the quorum does not answer now; trying on")
+			e.say("the quorum is not responding; retrying")
 			return
 		}
-		fmt.Fprintf(e.err, "operator  %s\nkey       %s\nto be let in, somebody who may types\n  %s\n  (%s)\nwaiting for that, %s at most; Ctrl-C stops, the same command goes on\n",
+		fmt.Fprintf(e.err, "operator  %s\nkey       %s\nask an administrator to run:\n  %s\n  (%s)\nwaiting up to %s; after Ctrl-C, run the same command to continue\n",
 			cred.Operator, cred.Key.Public().ID(), command, grantHint, short(wait))
 	})
 	if err == nil || !errors.Is(err, ctx.Err()) {
 		return admitted, err
 	}
-	what := fmt.Sprintf("nobody has let %s in within %s", cred.Operator, short(wait))
+	what := fmt.Sprintf("operator %s was not added within %s", cred.Operator, short(wait))
 	if c.Context.Err() != nil {
-		what = "interrupted before somebody let " + string(cred.Operator) + " in"
+		what = "interrupted before operator " + string(cred.Operator) + " was added"
 	}
 	return nil, fleet.Errorf(fleet.Unknown, "%s", what).
-		WithHint("have an operator who may type: %s; then repeat: fleet login %s --fleet %s", command, firstOf(c.Args().First(), t.Addresses[0]), t.Fleet)
+		WithHint("ask an administrator to run: %s; then run: fleet login %s --fleet %s", command, firstOf(c.Args().First(), t.Addresses[0]), t.Fleet)
 }
 
 // keep finishes a login and prints the result.
@@ -179,14 +178,14 @@ func (e *env) keep(c *cli.Context, l credentials.Login, admitted *credentials.Ad
 // loginWithCredential takes over a credential that exists.
 func (e *env) loginWithCredential(c *cli.Context, l credentials.Login, path string, cred identity.Credential) error {
 	if c.String("operator") != "" {
-		return usagef("--operator and a credential exclude each other: %s names the operator", path)
+		return usagef("--operator cannot be used with a credential: %s already names the operator", path)
 	}
 	pinned, err := credentials.ParseFleetID(c.String("fleet"))
 	if err != nil {
 		return err
 	}
 	if pinned != "" && pinned != cred.Fleet {
-		return fleet.Errorf(fleet.Invalid, "%s is of the fleet %s, not of %s", path, cred.Fleet, pinned)
+		return fleet.Errorf(fleet.Invalid, "%s belongs to fleet %s, not %s", path, cred.Fleet, pinned)
 	}
 	addresses, err := l.Adopt(c.Context, &cred, c.Args().First())
 	if err != nil {
@@ -214,28 +213,28 @@ func mayText(may []string) string {
 func (e *env) logoutCommand() *cli.Command {
 	return leaf(&cli.Command{
 		Name: "logout", Category: categoryMe, ArgsUsage: "[NAME]", Usage: "delete a credential from this machine",
-		Description: `NAME is a context of "fleet context ls"; without one it is the one that is used.
-The fleet still knows the operator and the key until "fleet operator rm".
+		Description: `Delete the credential of context NAME (see "fleet context ls"), by default the
+current one. The fleet accepts the key until you run "fleet operator rm".
 
 Example:
   fleet logout acme
 
-Exit codes: 0 done, 1 it failed, 4 there is none, 64 usage`,
-		Flags: flags(yesFlag("do not ask whether the key may go"), contextFlags()[1:]),
+Exit codes: 0 success, 1 failed, 4 no credential, 64 usage error`,
+		Flags: flags(yesFlag("skip the confirmation prompt"), contextFlags()[1:]),
 	}, 0, 1, func(c *cli.Context) error {
 		name := c.Args().First()
 		if name == "" {
 			which, err := e.choose(c)
 			if isNoCredential(err) && e.store().Deleted("*") { // a named context gives another error
-				e.say("nothing to do: it was deleted before")
+				e.say("nothing to do: the credential was already deleted")
 				return nil
 			}
 			if err != nil {
 				return e.nameFleet(c, err)
 			}
 			if which.Name == "" {
-				return usagef("%s names the file %s: logout deletes what is in ~/.config/fleet only", which.Reason, which.Path).
-					WithHint("fleet logout NAME, one of \"fleet context ls\"")
+				return usagef("%s selects the file %s, but logout deletes only credentials in ~/.config/fleet", which.Reason, which.Path).
+					WithHint("run fleet logout NAME; list the names with: fleet context ls")
 			}
 			name = which.Name
 		}
@@ -245,13 +244,14 @@ Exit codes: 0 done, 1 it failed, 4 there is none, 64 usage`,
 
 func (e *env) whoamiCommand() *cli.Command {
 	return leaf(&cli.Command{
-		Name: "whoami", Category: categoryMe, Usage: "say who you are to the fleet, and what you may do",
-		Description: `The fleet is asked: the answer proves that it knows the key.
+		Name: "whoami", Category: categoryMe, Usage: "show your operator name and permissions",
+		Description: `Query the fleet, which confirms that it accepts your key.
 
 Example:
   fleet whoami
 
-Exit codes: 0 done, 1 the request failed, 3 no quorum, 4 not allowed, 64 usage`,
+Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
+64 usage error`,
 		Flags: flags(outputFlag(), staleFlag(), clientFlags(), timeoutFlag()),
 	}, 0, 0, e.connected(func(c *cli.Context, api *client.Client) error {
 		var who fleet.GetCallerIdentityResult

@@ -17,30 +17,31 @@ import (
 
 func (e *env) operatorCommand() *cli.Command {
 	return &cli.Command{
-		Name: "operator", Aliases: []string{"operators"}, Category: categoryNouns, Usage: "the people and programs who may sign requests",
+		Name: "operator", Aliases: []string{"operators"}, Category: categoryNouns, Usage: "manage operators and their permissions",
 		Subcommands: []*cli.Command{
 			leaf(&cli.Command{
-				Name: "ls", Aliases: []string{"list"}, Usage: "list operators and what they may",
+				Name: "ls", Aliases: []string{"list"}, Usage: "list operators and their permissions",
 				Description: `Example:
   fleet operator ls
   fleet operator ls --former
 
-Exit codes: 0 done, 1 the request failed, 3 no quorum, 4 not allowed, 64 usage`,
-				Flags: flags([]cli.Flag{&cli.BoolFlag{Name: "former", Usage: "those whose rights have ended"}},
+Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
+64 usage error`,
+				Flags: flags([]cli.Flag{&cli.BoolFlag{Name: "former", Usage: "list former operators instead"}},
 					outputFlag(), staleFlag(), clientFlags(), timeoutFlag()),
 			}, 0, 0, e.connected(e.operatorLs)),
 			leaf(&cli.Command{
-				Name: "add", Aliases: []string{"create"}, ArgsUsage: "NAME", Usage: "let somebody sign requests",
-				Description: `The key is made where it stays: "fleet login" on the other machine shows what to
-type here, and --key takes what it shows. --new makes a credential file here, to
-be carried to another machine; only the public key goes to the fleet.
+				Name: "add", Aliases: []string{"create"}, ArgsUsage: "NAME", Usage: "add an operator",
+				Description: `Add an operator. Pass --key the public key that "fleet login" prints on their
+machine, or use --new to write a credential file that you copy there. Only the public
+key is sent to the fleet.
 
 --may names permissions; --admin grants all. You can grant only those you have.
 
-Every operator can read hosts, inventory, documents, non-secret parameters, the
-list of sessions, and all commands with their arguments and output. Read grants
-only that. Secrets require GetSecrets, recordings ReplaySession, and backups
-CreateBackup.
+Every operator can read hosts, operators, activations, inventory, documents,
+non-secret parameters, the list of sessions, and all commands with their arguments
+and output. Read grants only that. Secrets require GetSecrets, recordings
+ReplaySession, and backups CreateBackup.
 
 SendCommand also permits sessions and cancelling your own commands; CancelCommand
 covers those of others. PutTarget and RenameNode can change which hosts other
@@ -50,10 +51,10 @@ operators' commands reach. The permissions:
 StartSession:USER permits sessions as that account only; repeat it for several.
 Granting it requires PutOperator.
 
---until ends the rights by themselves: at the end of that day, or at a time.
+--until makes the permissions expire at the end of a day or at a given time.
 
---root-key lets somebody in when no operator is left who could: as root, on any
-host of the fleet whose agent runs. No credential is needed.
+Use --root-key if no remaining operator can add one. Run it as root on any host with
+a running agent. No credential is needed.
 
 Examples:
   fleet operator add ada@laptop --key ed25519:pQ... --admin
@@ -62,18 +63,18 @@ Examples:
   fleet operator add kim --key ed25519:zH... --may SendCommand --until 2027-03-31
   sudo fleet operator add ada --new ada.credential --admin --root-key /media/usb/acme.key
 
-Exit codes: 0 done, or it was so already, 1 the request failed, 3 no quorum,
-4 not allowed, 64 usage`,
+Exit codes: 0 success or no change needed, 1 request failed, 3 no quorum,
+4 permission denied, 64 usage error`,
 				Flags: flags([]cli.Flag{
-					&cli.StringFlag{Name: "key", Usage: "`PUBLICKEY` that \"fleet login\" showed"},
-					&cli.StringFlag{Name: "new", Usage: "make a key and write a credential to the new `FILE`"},
-				}, rightsFlags("end the rights after this `DATE`, such as 2027-03-31, friday or 30d"),
+					&cli.StringFlag{Name: "key", Usage: "`PUBLICKEY` printed by \"fleet login\""},
+					&cli.StringFlag{Name: "new", Usage: "generate a key and write the credential to a new `FILE`"},
+				}, rightsFlags("expire the permissions after `DATE`, such as 2027-03-31, friday or 30d"),
 					[]cli.Flag{rootKeyFlag()}, outputFlag(), clientFlags(), timeoutFlag(), socketFlag()),
 			}, 1, 1, formChecked(e.operatorAdd)),
 			leaf(&cli.Command{
-				Name: "put", ArgsUsage: "NAME", Usage: "change what an operator may",
-				Description: `--may is all that he may from now on: what is not named is taken. What he has sent
-and made stays. Without --may only the end changes.
+				Name: "put", ArgsUsage: "NAME", Usage: "change an operator's permissions or expiry",
+				Description: `--may replaces all of the operator's permissions. Without it, only the expiry
+changes. Their commands and anything they created are kept.
 
 Examples:
   fleet operator put ci --may SendCommand,CancelCommand
@@ -81,24 +82,24 @@ Examples:
   fleet operator put kim --until 2027-03-31
   fleet operator put kim --until never
 
-Exit codes: 0 done, or it was so already, 1 the request failed, 3 no quorum,
-4 not allowed, 64 usage`,
-				Flags: flags(rightsFlags("end the rights after this `DATE`, such as 2027-03-31, friday or 30d; \"never\" takes the end away"),
+Exit codes: 0 success or no change needed, 1 request failed, 3 no quorum,
+4 permission denied, 64 usage error`,
+				Flags: flags(rightsFlags("expire the permissions after `DATE`, such as 2027-03-31, friday or 30d; \"never\" removes the expiry"),
 					outputFlag(), clientFlags(), timeoutFlag()),
 			}, 1, 1, formChecked(e.operatorPut)),
 			leaf(&cli.Command{
-				Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "NAME...", Usage: "end operators' rights",
-				Description: `Open connections end at once, and the key never counts again. Activations that the
-operator made end too: nobody joins with his tokens any more. Commands that he has
-sent go on, and are named; his sessions end within half a minute. The last operator
-who may everything stays.
+				Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "NAME...", Usage: "remove operators and revoke their keys",
+				Description: `Permanently revoke the operator's key and activations. Their connections close
+immediately and their sessions within 30 seconds. Commands they already sent keep
+running and are listed. The last administrator cannot be removed.
 
 Examples:
   fleet operator rm ci
   fleet operator rm ada@laptop --yes
 
-Exit codes: 0 done, 1 the request failed, 3 no quorum, 4 not allowed, 64 usage`,
-				Flags: flags(yesFlag("do not ask before you end your own rights"), clientFlags(), timeoutFlag()),
+Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
+64 usage error`,
+				Flags: flags(yesFlag("skip the confirmation prompt when removing yourself"), clientFlags(), timeoutFlag()),
 			}, 1, -1, e.operatorRm),
 		},
 	}
@@ -107,8 +108,8 @@ Exit codes: 0 done, 1 the request failed, 3 no quorum, 4 not allowed, 64 usage`,
 // rightsFlags say what an operator may.
 func rightsFlags(until string) []cli.Flag {
 	return []cli.Flag{
-		&cli.StringSliceFlag{Name: "may", Usage: "`OPERATION` to allow; several with commas, or repeated"},
-		&cli.BoolFlag{Name: "admin", Usage: "allow everything"},
+		&cli.StringSliceFlag{Name: "may", Usage: "`OPERATION` to allow; comma-separated or repeated"},
+		&cli.BoolFlag{Name: "admin", Usage: "grant all permissions"},
 		&cli.StringFlag{Name: "until", Usage: until},
 	}
 }
@@ -118,7 +119,7 @@ func mayFlags(c *cli.Context) ([]string, error) {
 	words := splitCommas(c.StringSlice("may"))
 	if c.Bool("admin") {
 		if len(words) > 0 {
-			return nil, usagef("--admin and --may exclude each other: --admin is everything")
+			return nil, usagef("--may cannot be used with --admin, which grants all permissions")
 		}
 		return []string{authz.All}, nil
 	}
@@ -183,7 +184,7 @@ func (e *env) operatorAdd(c *cli.Context) error {
 		return err
 	}
 	if len(may) == 0 {
-		return usagef("what may %s do?", name).WithHint("--may OPERATION,... or --admin; fleet operator add --help lists the operations")
+		return usagef("no permissions specified for %s", name).WithHint("use --may OPERATION,... or --admin; list the permissions with: fleet operator add --help")
 	}
 	if c.String("root-key") != "" && slices.ContainsFunc(may, authz.IsUser) {
 		return usagef("StartSession:USER cannot be granted with --root-key").WithHint("add an operator with --admin, who can then grant it")
@@ -194,8 +195,8 @@ func (e *env) operatorAdd(c *cli.Context) error {
 	}
 	path := c.String("new")
 	if (path == "") == (c.String("key") == "") {
-		return usagef("name the key: either --key PUBLICKEY or --new FILE").
-			WithHint("\"fleet login\" on the other machine makes a key and shows it")
+		return usagef("specify exactly one of --key PUBLICKEY and --new FILE").
+			WithHint("run \"fleet login\" on the operator's machine to generate and print a key")
 	}
 	req := fleet.PutOperatorRequest{Name: string(name), May: may, Until: until}
 	if path == "" {
@@ -216,7 +217,7 @@ func (e *env) operatorAdd(c *cli.Context) error {
 		return e.connected(func(_ *cli.Context, api *client.Client) error { return add(access.AsOperator(api)) })(c)
 	}
 	if c.String("until") != "" {
-		return usagef("--until and --root-key exclude each other").WithHint("leave --until out, and then: fleet operator put %s --until %s",
+		return usagef("--until cannot be used with --root-key").WithHint("omit --until, then run: fleet operator put %s --until %s",
 			c.Args().First(), c.String("until"))
 	}
 	by, err := access.AsRoot(c.Context, e.local(c), e.now, func() (*identity.RootKeyFile, identity.PrivateKey, error) { return e.openRootKey(c) })
@@ -258,7 +259,7 @@ func (e *env) operatorPut(c *cli.Context) error {
 		}
 	}
 	if len(req.May) == 0 && !c.IsSet("until") {
-		return usagef("what changes?").WithHint("--may OPERATION,..., --admin or --until DATE")
+		return usagef("no change specified").WithHint("use --may OPERATION,..., --admin or --until DATE")
 	}
 	api, err := e.connect(c)
 	if err != nil {
@@ -270,7 +271,7 @@ func (e *env) operatorPut(c *cli.Context) error {
 		return err
 	}
 	if len(taken) > 0 {
-		fmt.Fprintf(e.err, "%s may no more: %s\n", escapeCell(string(name)), escapeCell(grantText(taken)))
+		fmt.Fprintf(e.err, "permissions revoked from %s: %s\n", escapeCell(string(name)), escapeCell(grantText(taken)))
 		if !slices.Contains(made.Operator.May, "GetSecrets") {
 			e.grantsEnd(c, api, name)
 		}
@@ -295,7 +296,7 @@ func (e *env) operatorRm(c *cli.Context) error {
 	}
 	defer api.Close()
 	if slices.Contains(names, api.Operator()) {
-		if err := e.confirmUnlessYes(c, fmt.Sprintf("End your own rights in the fleet %s (you are %s)?", api.FleetName(), api.Operator())); err != nil {
+		if err := e.confirmUnlessYes(c, fmt.Sprintf("Revoke your own access to fleet %s (you are %s)?", api.FleetName(), api.Operator())); err != nil {
 			return err
 		}
 	}

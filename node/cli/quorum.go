@@ -22,76 +22,75 @@ import (
 
 func (e *env) quorumCommand() *cli.Command {
 	return &cli.Command{
-		Name: "quorum", Category: categoryNouns, Usage: "the hosts that decide",
+		Name: "quorum", Category: categoryNouns, Usage: "manage the voters",
 		Subcommands: []*cli.Command{
 			leaf(&cli.Command{
 				Name: "ls", Aliases: []string{"list", "show"}, Usage: "list voters and eligible hosts",
 				Description: `Example:
   fleet quorum ls --stale
 
-Exit codes: 0 done, 1 the request failed, 3 no quorum, 4 not allowed, 64 usage`,
+Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
+64 usage error`,
 				Flags: flags(outputFlag(), staleFlag(), clientFlags(), timeoutFlag()),
 			}, 0, 0, e.quorumLs),
 			leaf(&cli.Command{
 				Name: "add", ArgsUsage: "NODE...", Usage: "make hosts voters",
-				Description: `It runs where the root key is. Each host's request is fetched and its
-fingerprint shown: compare it with the one that "fleet status" shows on that
-host. No private key travels. One, three or five hosts vote; of an even number
-the last stays eligible until another joins it.
+				Description: `Make hosts voters, using the root key. Compare each fingerprint shown with the one in
+"fleet status" on that host. No private key is transferred.
+
+A fleet has one, three or five voters. With an even number, the last host stays
+eligible until you add another.
 
 Example:
   fleet quorum add host2 host3 --root-key /media/usb/acme.key
 
 ` + rootKeyHelp,
-				Flags: flags([]cli.Flag{rootKeyFlag()}, yesFlag("do not ask whether the fingerprints are right"), outputFlag(), clientFlags(), timeoutFlag()),
+				Flags: flags([]cli.Flag{rootKeyFlag()}, yesFlag("skip the fingerprint confirmation"), outputFlag(), clientFlags(), timeoutFlag()),
 			}, 1, -1, e.withRootKey(e.quorumAdd)),
 			leaf(&cli.Command{
-				Name: "remove", Aliases: []string{"rm", "delete"}, ArgsUsage: "NODE...", Usage: "take hosts out of the quorum",
-				Description: `The host votes no more, its quorum certificate counts nowhere, and it goes on as
-an ordinary host. A leader hands over first. What its issuing key certified
-counts for 7 more days, in which the hosts renew; with --compromised for no
-second, and they renew at once. To remove it from the fleet too, run "fleet node
-rm" afterwards.
+				Name: "remove", Aliases: []string{"rm", "delete"}, ArgsUsage: "NODE...", Usage: "remove hosts from the quorum",
+				Description: `Demote voters to ordinary hosts and revoke their quorum certificates. A leader
+transfers leadership first. Certificates they issued stay valid for 7 days while
+hosts renew; --compromised revokes them immediately and hosts renew at once. To
+remove a host from the fleet too, run "fleet node rm" afterwards.
 
-One, three or five hosts vote, so from three voters none can be removed alone:
-replace it, or name two. With one voter left one signature makes a ticket, and
-when that host stops nothing can be decided. A host that only follows the log
-(eligible) is removed without the root key.
+A fleet has one, three or five voters, so you cannot remove just one of three:
+replace it, or remove two. A single voter authorises commands alone, and there is no
+quorum while it is down. Removing an eligible host does not require the root key.
 
-What would leave fewer than a majority that answers is refused: nothing could be
-decided any more. --force goes on all the same; if those that are silent do not
-come back, only "fleet quorum recover" helps, which may lose what was decided.
+A change that would leave no reachable majority is refused without --force. If the
+unreachable voters then never return, you need "fleet quorum recover", which may lose
+committed changes.
 
 Examples:
   fleet quorum remove host4 host5 --root-key /media/usb/acme.key
   fleet quorum remove host4 host5 --compromised --root-key /media/usb/acme.key
 
 ` + rootKeyHelp,
-				Flags: flags([]cli.Flag{rootKeyFlag(), compromisedFlag(), forceFlag()}, yesFlag("do not ask"), outputFlag(), clientFlags(), timeoutFlag()),
+				Flags: flags([]cli.Flag{rootKeyFlag(), compromisedFlag(), forceFlag()}, yesFlag("skip the confirmation prompt"), outputFlag(), clientFlags(), timeoutFlag()),
 			}, 1, -1, e.quorumRemove),
 			leaf(&cli.Command{
-				Name: "replace", ArgsUsage: "NODE NODE", Usage: "have a host vote in the place of another",
-				Description: `The second host votes in the place of the first, in one step of trust.json, so
-that the number of voters stays what it is. It follows the log first and votes
-when it has caught up; then the first votes no more, as with "fleet quorum
-remove". The first may be dead. Compare the fingerprint with the one that "fleet
-status" shows on the second.
+				Name: "replace", ArgsUsage: "NODE NODE", Usage: "replace a voter with another host",
+				Description: `Replace the first host with the second in a single update of trust.json, keeping the
+number of voters. The second host votes once it has caught up with the log. The
+first, which may be offline, is then demoted as by "fleet quorum remove".
+
+Compare the fingerprint with the one in "fleet status" on the second host.
 
 Example:
   fleet quorum replace host2 host4 --root-key /media/usb/acme.key
 
 ` + rootKeyHelp,
-				Flags: flags([]cli.Flag{rootKeyFlag(), compromisedFlag(), forceFlag()}, yesFlag("do not ask whether the fingerprint is right"), outputFlag(), clientFlags(), timeoutFlag()),
+				Flags: flags([]cli.Flag{rootKeyFlag(), compromisedFlag(), forceFlag()}, yesFlag("skip the fingerprint confirmation"), outputFlag(), clientFlags(), timeoutFlag()),
 			}, 2, 2, e.withRootKey(e.quorumReplace)),
 			leaf(&cli.Command{
-				Name: "renew", ArgsUsage: "[NODE...]", Usage: "sign new certificates for voters",
-				Description: `Certificates of the quorum last 400 days; "fleet status" warns 60 days before, and
-"fleet quorum ls" shows when they end. The keys stay, and trust.json does: only
-certificates are signed and sent. Without NODE, for all voters.
+				Name: "renew", ArgsUsage: "[NODE...]", Usage: "renew voter certificates",
+				Description: `Renew the certificates of the named voters, or of all. Keys and trust.json do not
+change. Certificates last 400 days; "fleet quorum ls" shows when they expire, and
+"fleet status" warns 60 days before.
 
-When those of too many voters have ended they do not speak with each other any
-more. --here then renews those of this host, whose agent must be stopped; do so
-on each voter, and start them.
+If too many have expired, the voters cannot connect to each other. On each voter,
+stop the agent, renew with --here, and start it again ("systemctl start fleet").
 
 Examples:
   fleet quorum renew --root-key /media/usb/acme.key
@@ -100,9 +99,9 @@ Examples:
 ` + rootKeyHelp,
 				Flags: flags([]cli.Flag{
 					rootKeyFlag(),
-					&cli.BoolFlag{Name: "here", Usage: "renew the certificates in this host's data directory, without the fleet"},
-					&cli.StringFlag{Name: "config", Usage: "`FILE` instead of " + config.DefaultFile + ", for --here"},
-					&cli.StringFlag{Name: "data-dir", Usage: "`DIR` with the host's data, for --here (default: the configuration's)"},
+					&cli.BoolFlag{Name: "here", Usage: "renew the certificates in this host's data directory, without contacting the fleet"},
+					&cli.StringFlag{Name: "config", Usage: "configuration `FILE` to use instead of " + config.DefaultFile + ", for --here"},
+					&cli.StringFlag{Name: "data-dir", Usage: "data directory `DIR`, for --here (default: from the configuration)"},
 				}, outputFlag(), clientFlags(), timeoutFlag()),
 			}, 0, -1, e.quorumRenew),
 			e.quorumRecoverCommand(),
@@ -110,21 +109,22 @@ Examples:
 	}
 }
 
-const rootKeyHelp = `The passphrase of the root key, if it has one, is asked for, or read from the
-file that FLEET_ROOT_PASSPHRASE_FILE names.
+const rootKeyHelp = `If the root key has a passphrase, you are prompted for it, or it is read from the
+file named by FLEET_ROOT_PASSPHRASE_FILE.
 
-Exit codes: 0 done, 1 the request failed, 3 no quorum, 4 not allowed, 64 usage`
+Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
+64 usage error`
 
 func rootKeyFlag() cli.Flag {
 	return &cli.StringFlag{Name: "root-key", Usage: "`FILE` with the fleet's root key"}
 }
 
 func compromisedFlag() cli.Flag {
-	return &cli.BoolFlag{Name: "compromised", Usage: "the host or its keys may be in wrong hands: what it certified counts no more at once"}
+	return &cli.BoolFlag{Name: "compromised", Usage: "treat the host as compromised: immediately revoke the certificates it issued"}
 }
 
 func forceFlag() cli.Flag {
-	return &cli.BoolFlag{Name: "force", Usage: "also if fewer than a majority of the voters would answer"}
+	return &cli.BoolFlag{Name: "force", Usage: "proceed even if no majority of voters would be reachable"}
 }
 
 func (e *env) quorumLs(c *cli.Context) error {
@@ -133,7 +133,7 @@ func (e *env) quorumLs(c *cli.Context) error {
 		// A voter that started without the others has no state yet, and knows no
 		// operator. Its agent knows who votes.
 		if h, localErr := e.local(c).Health(c.Context); localErr == nil && len(h.Members) > 0 {
-			fmt.Fprintf(e.err, "%s; no more is known until a majority of the voters runs\n", escapeCell(h.Message))
+			fmt.Fprintf(e.err, "%s; details are unavailable until a majority of voters is running\n", escapeCell(h.Message))
 			return e.showQuorum(c, &fleet.DescribeQuorumResult{Members: h.Members})
 		}
 	}
@@ -182,7 +182,7 @@ func (e *env) showQuorum(c *cli.Context, q *fleet.DescribeQuorumResult) error {
 		}
 		t.write(w)
 		if q.Threshold > 0 {
-			fmt.Fprintf(e.err, "%s to sign a ticket; trust version %d\n", count(q.Threshold, "voter"), q.TrustVersion)
+			fmt.Fprintf(e.err, "%s required to authorise a command; trust version %d\n", count(q.Threshold, "voter"), q.TrustVersion)
 		}
 	}})
 }
@@ -190,12 +190,12 @@ func (e *env) showQuorum(c *cli.Context, q *fleet.DescribeQuorumResult) error {
 // openRootKey reads the root key of this fleet. Its error says what to type.
 func (e *env) openRootKey(c *cli.Context) (*identity.RootKeyFile, identity.PrivateKey, error) {
 	if c.String("root-key") == "" {
-		return nil, identity.PrivateKey{}, usagef("which root key?").WithHint("--root-key FILE, the file that \"fleet init\" wrote")
+		return nil, identity.PrivateKey{}, usagef("--root-key is required").WithHint("use --root-key FILE with the file that \"fleet init\" wrote")
 	}
 	file, root, err := identity.OpenRootKeyFile(c.String("root-key"), e.passphrase)
 	var path *fs.PathError
 	if errors.As(err, &path) {
-		err = fleet.Errorf(fleet.NotFound, "--root-key: %w", path).WithHint("the file that \"fleet init\" wrote, on the media where it is kept")
+		err = fleet.Errorf(fleet.NotFound, "--root-key: %w", path).WithHint("specify the file that \"fleet init\" wrote, and check that its storage is mounted")
 	}
 	return file, root, err
 }
@@ -231,7 +231,7 @@ func (e *env) commitQuorum(c *cli.Context, r *voters.Change, plan *enrol.VoterPl
 		return err
 	}
 	if len(plan.Removed) == 0 && len(plan.Eligible) > 0 {
-		fmt.Fprintf(e.err, "eligible: %s; one more host makes a quorum of %d: fleet quorum add NODE --root-key %s\n",
+		fmt.Fprintf(e.err, "eligible: %s; add one more host to reach %d voters: fleet quorum add NODE --root-key %s\n",
 			escapeCell(nameList(plan.Eligible, r.Names)), len(plan.Voters)+2, r.File.Path)
 	}
 	return e.printDecided(c, r.API, done)
@@ -246,7 +246,7 @@ func (e *env) quorumAdd(c *cli.Context, r *voters.Change) error {
 		return e.printQuorum(c, r.API)
 	}
 	e.showPlan(plan, r.Names)
-	return e.commitQuorum(c, r, plan, "Are these the fingerprints that \"fleet status\" shows on those hosts?")
+	return e.commitQuorum(c, r, plan, "Do these fingerprints match \"fleet status\" on those hosts?")
 }
 
 func (e *env) quorumRemove(c *cli.Context) error {
@@ -278,13 +278,13 @@ func (e *env) takeOut(c *cli.Context, r *voters.Change, names []string) error {
 	if plan == nil {
 		return e.printQuorum(c, r.API)
 	}
-	e.say("voters then: " + nameList(plan.Voters, r.Names))
+	e.say("voters after this change: " + nameList(plan.Voters, r.Names))
 	if len(plan.Voters) == 1 && len(r.Trust.Voters) > 1 {
 		e.warningLines([]fleet.Warning{{
-			Message: "with one voter, one stolen host is enough to make every host run something, and nothing is decided while it is away",
+			Message: "with one voter, compromising that host is enough to run commands on every host, and there is no quorum while it is offline",
 		}})
 	}
-	return e.commitQuorum(c, r, plan, fmt.Sprintf("Take %s out of the quorum of the fleet %s?", nameList(plan.Removed, r.Names), r.API.FleetName()))
+	return e.commitQuorum(c, r, plan, fmt.Sprintf("Remove %s from the quorum of fleet %s?", nameList(plan.Removed, r.Names), r.API.FleetName()))
 }
 
 func (e *env) quorumReplace(c *cli.Context, r *voters.Change) error {
@@ -296,7 +296,7 @@ func (e *env) quorumReplace(c *cli.Context, r *voters.Change) error {
 		return e.takeOut(c, r, c.Args().Slice()[:1])
 	}
 	e.showPlan(plan, r.Names)
-	return e.commitQuorum(c, r, plan, "Is this the fingerprint that \"fleet status\" shows on that host?")
+	return e.commitQuorum(c, r, plan, "Does this fingerprint match \"fleet status\" on that host?")
 }
 
 func (e *env) quorumRenew(c *cli.Context) error {
@@ -304,7 +304,7 @@ func (e *env) quorumRenew(c *cli.Context) error {
 		return e.renewHere(c)
 	}
 	if c.IsSet("data-dir") || c.IsSet("config") {
-		return usagef("--data-dir and --config are for --here")
+		return usagef("--data-dir and --config require --here")
 	}
 	return e.withRootKey(func(c *cli.Context, r *voters.Change) error {
 		done, err := r.Renew(c.Context, c.Args().Slice())
@@ -318,7 +318,7 @@ func (e *env) quorumRenew(c *cli.Context) error {
 // renewHere renews the certificates in a data directory.
 func (e *env) renewHere(c *cli.Context) error {
 	if c.Args().Present() {
-		return usagef("--here is this host: it takes no NODE")
+		return usagef("--here applies to this host and takes no NODE")
 	}
 	cfg, err := e.hostConfig(c)
 	if err != nil {
@@ -347,7 +347,7 @@ func (e *env) showPlan(plan *enrol.VoterPlan, names map[fleet.NodeID]string) {
 		t.add(names[candidate.Node], string(candidate.Node), will, candidate.Fingerprint())
 	}
 	t.write(e.err)
-	fmt.Fprintf(e.err, "voters then: %s\n", escapeCell(nameList(plan.Voters, names)))
+	fmt.Fprintf(e.err, "voters after this change: %s\n", escapeCell(nameList(plan.Voters, names)))
 }
 
 func nameList(ids []fleet.NodeID, names map[fleet.NodeID]string) string {

@@ -17,20 +17,19 @@ import (
 
 func (e *env) quorumRecoverCommand() *cli.Command {
 	return leaf(&cli.Command{
-		Name: "recover", Usage: "make one voter decide alone, when the others are lost",
-		Description: `For a fleet that can decide nothing any more because too many voters are gone for
-good. It runs on a voter that is left, as root, with its agent stopped, where
-the root key is. If several are left, choose the one with the highest index.
+		Name: "recover", Usage: "recover a lost quorum from one surviving voter",
+		Description: `Make this host the only voter after a majority is permanently lost. Run it as root on
+a surviving voter, with its agent stopped. If several survive, choose the one with
+the highest index.
 
-What this host's log holds counts from then on, also what no majority ever had;
-what only the others had is lost. The fleet enters a new epoch, in which this
-host alone votes and one signature makes a ticket, until others are made voters
-again. The lost ones are fenced off: if they come back, no host believes them,
-and they say so; "fleet quorum add" makes them voters again, with new keys.
+Everything in this host's log becomes committed, even entries that never reached a
+majority. Entries that only other voters had are lost. The fleet enters a new epoch,
+in which this host's signature alone authorises commands until you add voters. The
+lost voters are fenced: if they return, no host trusts them and they report it.
+"fleet quorum add" makes them voters again, with new keys.
 
-It is refused while so many others answer that there is a quorum: a recovery
-would make two fleets of one. --force does it all the same, and also from a host
-that was away when the quorum changed last.
+Recovery is refused if enough voters respond to form a quorum, which would split the
+fleet, or if this host missed the last quorum change. --force overrides both checks.
 
 Example:
   systemctl stop fleet
@@ -38,14 +37,14 @@ Example:
   systemctl start fleet
   fleet quorum add host2 host3 --root-key /media/usb/acme.key
 
-The passphrase of the root key, if it has one, is asked for, or read from the
-file that FLEET_ROOT_PASSPHRASE_FILE names.
+If the root key has a passphrase, you are prompted for it, or it is read from the
+file named by FLEET_ROOT_PASSPHRASE_FILE.
 
-Exit codes: 0 done, 1 it failed and nothing changed, 64 usage`,
+Exit codes: 0 success, 1 failed and nothing changed, 64 usage error`,
 		Flags: flags([]cli.Flag{
 			rootKeyFlag(),
-			&cli.BoolFlag{Name: "force", Usage: "also if other voters answer, or this host is behind"},
-		}, yesFlag("do not ask"), dataDirFlags(), outputFlag()),
+			&cli.BoolFlag{Name: "force", Usage: "recover even if other voters are reachable or this host is behind"},
+		}, yesFlag("skip the confirmation prompt"), dataDirFlags(), outputFlag()),
 	}, 0, 0, formChecked(e.quorumRecover))
 }
 
@@ -62,7 +61,7 @@ func (e *env) quorumRecover(c *cli.Context) error {
 		DataDir: cfg.DataDir, Root: root, File: file, Force: c.Bool("force"), Now: e.now, Dial: e.dial,
 		Confirm: func(r *enrol.Recoverable) error {
 			e.showRecoverable(r)
-			return e.confirmUnlessYes(c, fmt.Sprintf("Make %s the only voter of the fleet %s?", r.NodeName, r.Fleet))
+			return e.confirmUnlessYes(c, fmt.Sprintf("Make %s the only voter of fleet %s?", r.NodeName, r.Fleet))
 		},
 	})
 	if err != nil {
@@ -83,22 +82,22 @@ func (e *env) recovered(c *cli.Context, cfg *config.Config, file *identity.RootK
 
 // showRecoverable says what counts from now on and what may be lost.
 func (e *env) showRecoverable(r *enrol.Recoverable) {
-	written := "at a time that is not known"
+	written := "time unknown"
 	if !r.Written.IsZero() {
-		written = fmt.Sprintf("made at %s, %s ago", r.Written.UTC().Format(time.RFC3339), e.now().Sub(r.Written).Round(time.Second))
+		written = fmt.Sprintf("written at %s, %s ago", r.Written.UTC().Format(time.RFC3339), e.now().Sub(r.Written).Round(time.Second))
 	}
-	fmt.Fprintf(e.err, "newest entry here  %d, %s\n", r.Index, written)
+	fmt.Fprintf(e.err, "last log entry     %d, %s\n", r.Index, written)
 	fmt.Fprintf(e.err, "this host's clock  %s\n", e.now().UTC().Format(time.RFC3339))
 	fmt.Fprintf(e.err, "other voters       %s\n", escapeCell(voterStates(r.Voters)))
 	e.warningLines([]fleet.Warning{{
-		Message: "what the others decided after that entry is lost, if they decided anything; what this host has counts, also if no majority ever had it",
+		Message: "anything the other voters committed after that entry is lost; everything in this host's log becomes committed, even if it never reached a majority",
 	}, aloneWarning(r)})
 }
 
 // aloneWarning is what it means that one host votes.
 func aloneWarning(r *enrol.Recoverable) fleet.Warning {
 	return fleet.Warning{
-		Message: fmt.Sprintf("from then on %s alone decides and signs, in epoch %d: one stolen host is enough to make every host run something, until three hosts vote", r.NodeName, r.Epoch),
+		Message: fmt.Sprintf("%s will be the only voter, in epoch %d: until there are three voters, compromising one host is enough to run commands on every host", r.NodeName, r.Epoch),
 	}
 }
 
@@ -106,7 +105,7 @@ func aloneWarning(r *enrol.Recoverable) fleet.Warning {
 func voterStates(all []enrol.RecoverableVoter) string {
 	var gone []string
 	for _, v := range all {
-		state := "does not answer"
+		state := "unreachable"
 		if v.Answered {
 			state = "ANSWERS"
 		}

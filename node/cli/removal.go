@@ -15,22 +15,22 @@ import (
 
 func (e *env) nodeRmCommand() *cli.Command {
 	return leaf(&cli.Command{
-		Name: "rm", Aliases: []string{"delete", "remove"}, ArgsUsage: "NODE...", Usage: "remove hosts from the fleet for good",
-		Description: `The registry forgets the host, every quorum host closes its connections, and
-its key never counts again. What was open on it ends, as Undeliverable or
-Interrupted. To bring the machine back, let it join as a new node, with a new
-activation: "fleet join" in its data directory makes another key. To have another
-machine take its place, name and labels, leave it and make an activation with
-"fleet activation create --replaces".
-Hosts of the quorum cannot be removed. A host that goes by itself says so with
+		Name: "rm", Aliases: []string{"delete", "remove"}, ArgsUsage: "NODE...", Usage: "permanently remove hosts from the fleet",
+		Description: `Remove hosts, revoke their keys and close their connections to the voters. Their
+unfinished commands end as Undeliverable or Interrupted. Voters cannot be removed.
+
+To bring a machine back, run "fleet join" with a new activation; it joins as a new
+host with a new key. To pass a host's name and labels to another machine, use
+"fleet activation create --replaces" instead. A host can remove itself with
 "fleet leave".
 
 Examples:
   fleet node rm web7
   fleet node rm mi-0123456789abcdef0 'web[08-12]' --yes
 
-Exit codes: 0 done, 1 the request failed, 3 no quorum, 4 not allowed, 64 usage`,
-		Flags: flags(yesFlag("do not ask"), outputFlag(), clientFlags(), timeoutFlag()),
+Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
+64 usage error`,
+		Flags: flags(yesFlag("skip the confirmation prompt"), outputFlag(), clientFlags(), timeoutFlag()),
 	}, 1, -1, e.connected(e.nodeRm))
 }
 
@@ -72,7 +72,7 @@ func removalQuestion(fleetName string, nodes []fleet.NodeView) string {
 	if len(nodes) > most {
 		text += fmt.Sprintf(" and %d more", len(nodes)-most)
 	}
-	return fmt.Sprintf("Remove %s from the fleet %s for good: %s?", count(len(nodes), "host"), fleetName, text)
+	return fmt.Sprintf("Permanently remove %s from fleet %s: %s?", count(len(nodes), "host"), fleetName, text)
 }
 
 // removedTable lists hosts that are of the fleet no more.

@@ -11,22 +11,22 @@ import (
 
 func (e *env) revokeCommand() *cli.Command {
 	return leaf(&cli.Command{
-		Name: "revoke", Category: categoryNouns, ArgsUsage: "node|operator|activation NAME...", Usage: "end what a key may, everywhere",
-		Description: `The key of a host, an operator or an activation never counts again. Open
-connections and streams end within 30 seconds on every host: of a removed host
-also those over which it spoke Raft or was called, of an operator also the one
-that he uses at the moment.
+		Name: "revoke", Category: categoryNouns, ArgsUsage: "node|operator|activation NAME...", Usage: "revoke a node, operator or activation",
+		Description: `Permanently revoke a key, as "fleet node rm", "fleet operator rm" and
+"fleet activation rm" do. Open connections and streams close within 30 seconds on
+every host, including a host's Raft and inbound connections and the one that an
+operator is using.
 
-A host that votes is taken out of the quorum first, which the root key has to
-sign: "fleet quorum replace OLD NEW --compromised". It is the same as "fleet node
-rm", "fleet operator rm" and "fleet activation rm".
+Remove a voter from the quorum first, which requires the root key:
+"fleet quorum replace OLD NEW --compromised".
 
 Examples:
   fleet revoke node web7
   fleet revoke operator ada@laptop --yes
 
-Exit codes: 0 done, 1 the request failed, 3 no quorum, 4 not allowed, 64 usage`,
-		Flags: flags(yesFlag("do not ask"), outputFlag(), clientFlags(), timeoutFlag()),
+Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
+64 usage error`,
+		Flags: flags(yesFlag("skip the confirmation prompt"), outputFlag(), clientFlags(), timeoutFlag()),
 	}, 2, -1, e.revoke)
 }
 
@@ -41,9 +41,9 @@ func (e *env) revoke(c *cli.Context) error {
 		return e.activationRm(withoutFirst(c))
 	}
 	if kind == fleet.RoleNameVoter || kind == "quorum" {
-		return usagef("a voter is taken out of the quorum, with the root key").WithHint("fleet quorum replace OLD NEW --compromised --root-key FILE")
+		return usagef("to revoke a voter, remove it from the quorum with the root key").WithHint("fleet quorum replace OLD NEW --compromised --root-key FILE")
 	}
-	return usagef("%q cannot be revoked", kind).WithHint("one of node, operator, activation")
+	return usagef("%q cannot be revoked", kind).WithHint("use node, operator or activation")
 }
 
 // withoutFirst is the same call without its first argument.

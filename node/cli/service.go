@@ -21,7 +21,7 @@ func (e *env) planService(c *cli.Context, cfg *config.Config) (*setup.Plan, erro
 	}
 	program, err := e.program()
 	if err != nil {
-		return nil, fmt.Errorf("where this program lies: %w", err)
+		return nil, fmt.Errorf("locate this binary: %w", err)
 	}
 	file, err := e.configFile(c)
 	if err != nil {
@@ -43,7 +43,7 @@ func (e *env) configFile(c *cli.Context) (string, error) {
 func (e *env) startService(ctx context.Context, p *setup.Plan) error {
 	took, log, err := p.Apply(ctx, e.readyTimeout)
 	if len(log) > 0 {
-		fmt.Fprintln(e.err, "the last lines of its log:")
+		fmt.Fprintln(e.err, "last lines of the agent's log:")
 	}
 	for _, line := range log {
 		fmt.Fprintf(e.err, "  %s\n", escapeCell(line))

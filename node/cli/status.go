@@ -19,20 +19,21 @@ import (
 
 func (e *env) statusCommand() *cli.Command {
 	return leaf(&cli.Command{
-		Name: "status", Category: categoryDaily, Usage: "show this host and the fleet, and what is wrong with them",
-		Description: `This host is shown if its agent runs, the fleet if there is an operator's
-credential. Each warning, on the standard error, says what to do.
+		Name: "status", Category: categoryDaily, Usage: "show the status of this host and the fleet",
+		Description: `Show this host, if its agent is running, and the fleet, if you have a credential.
+Warnings and their remedies are printed to stderr.
 
---check is for monitoring, such as Nagios: one line, and exit code 0 when all is
-well, 1 when one more voter lost means that nothing can be decided, 2 when nothing
-can be decided or this host's agent does not run, 3 when there is nobody to ask.
+--check prints one line for monitoring systems such as Nagios. It exits with 0 if
+healthy, 1 if losing one more voter would lose the quorum, 2 if there is no quorum or
+this host's agent is down, and 3 if there is no agent or credential to check with.
 
 Examples:
   fleet status
   fleet status --check
 
-Exit codes: 0 done, 1 the request failed, 3 no quorum, 4 not allowed, 64 usage`,
-		Flags: flags([]cli.Flag{&cli.BoolFlag{Name: "check", Usage: "one line and exit codes for monitoring"}}, outputFlag(), staleFlag(), socketFlag(), clientFlags(), timeoutFlag()),
+Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
+64 usage error`,
+		Flags: flags([]cli.Flag{&cli.BoolFlag{Name: "check", Usage: "print one line and use monitoring exit codes"}}, outputFlag(), staleFlag(), socketFlag(), clientFlags(), timeoutFlag()),
 	}, 0, 0, formChecked(e.status))
 }
 
@@ -84,7 +85,7 @@ func (e *env) status(c *cli.Context) error {
 	printErr := e.print(c, result{value: s, names: names, table: func(w io.Writer) {
 		e.statusText(w, s)
 		if f := s.Fleet; f != nil && f.OnlyAdmin != "" && e.store().FirstTime("only-admin-"+string(f.FleetId)) {
-			fmt.Fprintf(e.err, "advice   only %s may do everything: let somebody else in too, before that key is lost: fleet operator add NAME --admin --key PUBLICKEY\n",
+			fmt.Fprintf(e.err, "advice   %s is the only administrator; add another in case that key is lost: fleet operator add NAME --admin --key PUBLICKEY\n",
 				escapeCell(string(f.OnlyAdmin)))
 		}
 	}})

@@ -11,22 +11,23 @@ import (
 
 func (e *env) uninstallCommand() *cli.Command {
 	return leaf(&cli.Command{
-		Name: "uninstall", Category: categoryHost, Usage: "remove the service from this host, with --purge all of fleet's data",
-		Description: `It lists what it removes and asks first. Without --purge the host keeps its
-identity: "fleet agent --service" brings the service back. The host's row stays
-in the fleet until "fleet node rm NAME"; "fleet leave", before this, is the
-clean way. What a package installed goes with the package.
+		Name: "uninstall", Category: categoryHost, Usage: "remove the service from this host, and with --purge its data",
+		Description: `List what will be removed, ask for confirmation, and remove it. Without --purge, the
+host keeps its identity and "fleet agent --service" restores the service. Files from
+a package are left to the package manager.
+
+Run "fleet leave" first, or the host stays registered until "fleet node rm NAME".
 
 Example:
   fleet uninstall
   fleet uninstall --purge --yes
 
-Exit codes: 0 done, 1 it failed, 4 not root, 64 usage`,
+Exit codes: 0 success, 1 failed, 4 not root, 64 usage error`,
 		Flags: []cli.Flag{
-			&cli.BoolFlag{Name: "purge", Usage: "also remove the data directory with this host's keys, and the configuration"},
-			&cli.BoolFlag{Name: "yes", Usage: "do not ask"},
-			&cli.BoolFlag{Name: "force", Usage: "also when this host votes: the quorum then has one voter less that answers"},
-			&cli.StringFlag{Name: "config", Usage: "`FILE` with the configuration of the host (default: the service's)"},
+			&cli.BoolFlag{Name: "purge", Usage: "also remove the configuration and the data directory, including this host's keys"},
+			&cli.BoolFlag{Name: "yes", Usage: "skip the confirmation prompt"},
+			&cli.BoolFlag{Name: "force", Usage: "uninstall even if this host is a voter, leaving one fewer reachable voter"},
+			&cli.StringFlag{Name: "config", Usage: "host configuration `FILE` (default: the one the service uses)"},
 		},
 	}, 0, 0, e.uninstall)
 }
@@ -45,7 +46,7 @@ func (e *env) uninstall(c *cli.Context) error {
 		return err
 	}
 	if len(r.Paths) == 0 && r.Data == "" && r.Config == "" && !r.Status.Running {
-		fmt.Fprintln(e.err, "there is nothing to remove")
+		fmt.Fprintln(e.err, "nothing to remove")
 		return nil
 	}
 	if err := r.Check(c.Context, c.Bool("force")); err != nil {
@@ -53,7 +54,7 @@ func (e *env) uninstall(c *cli.Context) error {
 	}
 	e.listRemoval(r)
 	if !c.Bool("yes") {
-		if err := e.confirm("Remove this?"); err != nil {
+		if err := e.confirm("Uninstall?"); err != nil {
 			return err
 		}
 	}
@@ -63,7 +64,7 @@ func (e *env) uninstall(c *cli.Context) error {
 	fmt.Fprintln(e.out, "removed")
 	if r.Host != nil && !r.Left && (!r.Voter || r.Others > 0) { // else there is nobody left who keeps rows
 		// By its ID: another host may have its name by now.
-		fmt.Fprintf(e.err, "the row of %s stays in fleet %s: fleet node rm %s, on a host that stays, forgets it\n",
+		fmt.Fprintf(e.err, "%s is still registered in fleet %s; remove it from another host with: fleet node rm %s\n",
 			escapeCell(r.Host.NodeName), escapeCell(r.Host.Name), r.Host.Node)
 	}
 	return nil
@@ -71,27 +72,27 @@ func (e *env) uninstall(c *cli.Context) error {
 
 func (e *env) listRemoval(r *setup.Removal) {
 	if r.Status.Running {
-		fmt.Fprintf(e.err, "stops    the service, %s; commands that run on this host are ended\n", r.Status.State)
+		fmt.Fprintf(e.err, "stops    the service, %s; commands running on this host are killed\n", r.Status.State)
 	}
 	for _, p := range r.Paths {
 		fmt.Fprintf(e.err, "removes  %s\n", p)
 	}
 	if r.Data != "" {
-		fmt.Fprintf(e.err, "removes  %s with everything in it: this host's keys, journal and outputs, and its copy of what was decided\n", r.Data)
+		fmt.Fprintf(e.err, "removes  %s and all its contents: this host's keys, journal, command output and copy of the fleet state\n", r.Data)
 	}
 	if r.Config != "" {
 		fmt.Fprintf(e.err, "removes  %s\n", r.Config)
 	}
 	if r.Status.Packaged {
-		fmt.Fprintln(e.err, "keeps    the program and the service file, which belong to a package")
+		fmt.Fprintln(e.err, "keeps    the binary and the service file, which belong to a package")
 	}
 	if r.Data == "" && r.Host != nil {
 		fmt.Fprintln(e.err, "keeps    the data directory and the configuration (--purge removes them)")
 	}
 	if r.Manager != nil {
-		fmt.Fprintln(e.err, "keeps    what the system's log holds of it")
+		fmt.Fprintln(e.err, "keeps    the service's entries in the system log")
 	}
 	if r.Voter {
-		fmt.Fprintf(e.err, "%s  %s votes: the quorum keeps %d of its %d voters\n", e.paint(e.errTTY, yellow, "WARNING"), escapeCell(r.Host.NodeName), r.Others, r.Others+1)
+		fmt.Fprintf(e.err, "%s  %s is a voter: %d of %d voters will remain\n", e.paint(e.errTTY, yellow, "WARNING"), escapeCell(r.Host.NodeName), r.Others, r.Others+1)
 	}
 }

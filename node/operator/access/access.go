@@ -32,12 +32,12 @@ func ParsePermissions(words []string) ([]string, error) {
 		operation, user, limited := strings.Cut(word, ":")
 		i := slices.IndexFunc(known, func(k string) bool { return strings.EqualFold(k, operation) })
 		if i < 0 {
-			return nil, operator.Usagef("--may %q is no operation that is granted", word).WithHint("one of %s", strings.Join(Grantable(), ", "))
+			return nil, operator.Usagef("invalid --may %q: not a grantable permission", word).WithHint("use one of %s", strings.Join(Grantable(), ", "))
 		}
 		permission := known[i]
 		if limited {
 			if permission += ":" + user; !authz.IsUser(permission) || strings.ContainsAny(user, "*?") {
-				return nil, operator.Usagef("--may %q is not of the form StartSession:USER", word).WithHint("name one account, or use StartSession for all accounts")
+				return nil, operator.Usagef("invalid --may %q: expected StartSession:USER", word).WithHint("name one account, or use StartSession for all accounts")
 			}
 		}
 		if !slices.Contains(may, permission) {
@@ -97,7 +97,7 @@ func AsRoot(ctx context.Context, local *client.Local, now func() time.Time,
 	}
 	id := fleet.IDOf(root.Public())
 	if id != status.FleetId {
-		return nil, fleet.Errorf(fleet.Invalid, "%s is the root key of another fleet: this host is of %s", file.Path, status.FleetName)
+		return nil, fleet.Errorf(fleet.Invalid, "%s is the root key of another fleet: this host belongs to %s", file.Path, status.FleetName)
 	}
 	template := identity.Credential{Fleet: id, Name: status.FleetName, Addresses: credentials.LocalVoters(ctx, local, "")}
 	return &Grantor{template, func(ctx context.Context, req fleet.PutOperatorRequest) (*fleet.CreateOperatorResult, error) {
@@ -113,7 +113,7 @@ func AsRoot(ctx context.Context, local *client.Local, now func() time.Time,
 			NotAfter: now().Add(client.ProofValid).UnixNano(),
 		}
 		if _, err := rand.Read(proof.Nonce[:]); err != nil {
-			return nil, fmt.Errorf("make a nonce: %w", err)
+			return nil, fmt.Errorf("generate a nonce: %w", err)
 		}
 		return local.Appoint(ctx, fleet.AppointOperatorRequest{Request: body, Proof: identity.SignProof(root, proof)})
 	}}, nil
@@ -147,7 +147,7 @@ func newCredential(path string, cred identity.Credential) (public fleet.PublicKe
 	if _, err := os.Lstat(path); err == nil {
 		old, err := identity.LoadCredential(path)
 		if err != nil || old.Fleet != cred.Fleet || old.Operator != cred.Operator {
-			return public, false, fleet.Errorf(fleet.Conflict, "--new %s: the file exists", path).WithHint("name another file")
+			return public, false, fleet.Errorf(fleet.Conflict, "--new %s: file already exists", path).WithHint("choose another file name")
 		}
 		return old.Key.Public(), false, nil
 	}
@@ -166,7 +166,7 @@ func Update(ctx context.Context, api *client.Client, req fleet.PutOperatorReques
 	}
 	i := slices.IndexFunc(all.Operators, func(o fleet.OperatorView) bool { return string(o.Name) == req.Name })
 	if i < 0 {
-		return nil, nil, fleet.Errorf(fleet.NotFound, "there is no operator %q", req.Name).WithHint("fleet operator ls shows who there is; fleet operator add makes one")
+		return nil, nil, fleet.Errorf(fleet.NotFound, "operator %q not found", req.Name).WithHint("list them with: fleet operator ls; add one with: fleet operator add")
 	}
 	old := all.Operators[i]
 	if len(req.May) == 0 {
@@ -194,7 +194,7 @@ func Remove(ctx context.Context, api *client.Client, names []fleet.OperatorName,
 		if err := api.Call(ctx, "DeleteOperator", fleet.DeleteOperatorRequest{Name: string(name)}, nil); err != nil {
 			return err
 		}
-		note(fmt.Sprintf("the rights of %s have ended", name))
+		note(fmt.Sprintf("revoked operator %s", name))
 		if name != api.Operator() {
 			removed(name)
 			if err := endTokens(ctx, api, name, note); err != nil {
@@ -219,9 +219,9 @@ func endTokens(ctx context.Context, api *client.Client, name fleet.OperatorName,
 		}
 		err := api.Call(ctx, "DeleteActivation", ssm.DeleteActivationRequest{ActivationId: a.ActivationId}, nil)
 		if err != nil && fleet.KindOf(err) != fleet.NotFound {
-			return fmt.Errorf("%s could still join with a token of %s: %w", operator.Count(left, "host"), name, err)
+			return fmt.Errorf("%s can still join with a token created by %s: %w", operator.Count(left, "host"), name, err)
 		}
-		note(fmt.Sprintf("activation %s ended, with which %s could still join", a.ActivationId, operator.Count(left, "host")))
+		note(fmt.Sprintf("revoked activation %s, which was still valid for %s", a.ActivationId, operator.Count(left, "host")))
 	}
 	return nil
 }
@@ -240,7 +240,7 @@ func OpenCommands(ctx context.Context, api *client.Client, name fleet.OperatorNa
 			continue // the host ends it, as he may not have it any more
 		}
 		if cmd.Status == "Pending" || cmd.Status == "InProgress" {
-			warnings = append(warnings, fleet.Warning{Message: "a command of his goes on: " + run.Summary(cmd), Remedy: "fleet command cancel " + cmd.CommandId})
+			warnings = append(warnings, fleet.Warning{Message: "a command from this operator is still running: " + run.Summary(cmd), Remedy: "fleet command cancel " + cmd.CommandId})
 		}
 	}
 	return warnings

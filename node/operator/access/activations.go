@@ -86,7 +86,7 @@ func CreateActivation(ctx context.Context, api *client.Client, o ActivationOptio
 			if a.Token, a.Existed = madeBefore(ctx, api, o, req, a.Token); a.Existed {
 				return &a, nil
 			}
-			return nil, refused.WithHint("name another file, or remove that one if its token is no longer needed")
+			return nil, refused.WithHint("choose another file name, or delete the file if its token is no longer needed")
 		}
 	}
 	var created ssm.CreateActivationResult

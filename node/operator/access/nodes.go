@@ -24,7 +24,7 @@ func NotRemoved(ctx context.Context, api *client.Client, names []string, note fu
 	for _, name := range names {
 		if _, err := targets.One(ctx, api, name, true); fleet.KindOf(err) == fleet.NotFound {
 			if _, err := RemovedNode(ctx, api, name, err); err == nil {
-				note("nothing to do: " + name + " was removed before")
+				note("nothing to do: " + name + " was already removed")
 				continue
 			}
 		}

@@ -73,7 +73,7 @@ func recipientOf(path string) (string, error) {
 			return key.Recipient().String(), nil
 		}
 	}
-	return "", fleet.Errorf(fleet.Conflict, "%s is there already, and holds no key of this kind", path).WithHint("name a new file: nothing is overwritten")
+	return "", fleet.Errorf(fleet.Conflict, "%s already exists and does not contain a single age X25519 key", path).WithHint("choose a new file name; existing files are never overwritten")
 }
 
 // Recipients parses age public keys, and those in the file at path unless that is empty.
@@ -103,7 +103,7 @@ func Identities(path string) ([]age.Identity, error) {
 	}
 	all, err := age.ParseIdentities(strings.NewReader(string(b)))
 	if err != nil {
-		return nil, fleet.Errorf(fleet.Invalid, "%s holds no age private key", path).WithHint("name the file that fleet backup keygen wrote, or age-keygen")
+		return nil, fleet.Errorf(fleet.Invalid, "%s does not contain an age private key", path).WithHint("specify a file written by fleet backup keygen or age-keygen")
 	}
 	return all, nil
 }
@@ -144,7 +144,7 @@ type Info struct {
 func Describe(path string, b *backup.Backup) (*Info, error) {
 	stat, err := os.Stat(path)
 	if err != nil {
-		return nil, fmt.Errorf("look at the backup: %w", err)
+		return nil, fmt.Errorf("stat the backup: %w", err)
 	}
 	s := b.State()
 	f, trust := s.Fleet(), s.Trust()

@@ -69,7 +69,7 @@ func PinTrust(opts *client.Options, credential string, note func(string)) {
 		if err == nil || errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.EROFS) || errors.Is(err, fs.ErrNotExist) {
 			return // as in remember; beside /dev/fd/3 there is no place for a file
 		}
-		note("who votes in the fleet is not kept: " + err.Error())
+		note("cannot save the fleet's trusted voters: " + err.Error())
 	}
 }
 
@@ -93,7 +93,7 @@ func remember(path string, cred identity.Credential, quorum []string, note func(
 	if err == nil || errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.EROFS) {
 		return // it is a help for later, and the file may be read-only on purpose
 	}
-	note("the addresses of the quorum are not kept: " + err.Error())
+	note("cannot save the voters' addresses: " + err.Error())
 }
 
 // MergeAddresses returns the valid new addresses, then the old ones, without duplicates.
@@ -132,7 +132,7 @@ func (d Dir) Explain(ctx context.Context, local *client.Local, err error) error 
 		}
 	}
 	named := fleet.Errorf(fleet.Unauthenticated, "no operator credential for %s: run \"fleet login %s\"", status.FleetName, host).
-		WithHint("or name one that you have: --credential FILE or FLEET_CREDENTIAL; looked for in %s", cmp.Or(string(d), "no directory"))
+		WithHint("or select an existing one with --credential FILE or FLEET_CREDENTIAL; searched %s", cmp.Or(string(d), "no directory"))
 	named.Err = hiddenError{ErrNone}
 	return named
 }
@@ -164,7 +164,7 @@ func ParseAddresses(name string, all []string) ([]string, error) {
 			full = net.JoinHostPort(strings.Trim(a, "[]"), strconv.Itoa(client.DefaultPort))
 		}
 		if identity.CheckAddress(full) != nil {
-			return nil, operator.Usagef("%s %q is not HOST:PORT", name, a).WithHint("for example 10.0.0.5:7790")
+			return nil, operator.Usagef("invalid %s %q: expected HOST:PORT", name, a).WithHint("for example 10.0.0.5:7790")
 		}
 		addresses = append(addresses, full)
 	}

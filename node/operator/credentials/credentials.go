@@ -57,8 +57,8 @@ var contextPattern = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCo
 // CheckName validates the name of a context.
 func CheckName(name string) error {
 	if !contextPattern().MatchString(name) {
-		return operator.Usagef("%.80q is not the name of a context", name).
-			WithHint("1 to 64 letters, digits and _.@-, beginning with a letter or digit; fleet context ls lists them")
+		return operator.Usagef("invalid context name %.80q", name).
+			WithHint("use 1 to 64 letters, digits and _.@-, starting with a letter or digit; list contexts with: fleet context ls")
 	}
 	return nil
 }
@@ -76,17 +76,17 @@ func encodeContext(name string) ([]byte, error) {
 // parseContext reads the file of the current context.
 func parseContext(b []byte) (string, error) {
 	if len(b) > maxContextFile {
-		return "", fmt.Errorf("over %d bytes", maxContextFile)
+		return "", fmt.Errorf("larger than %d bytes", maxContextFile)
 	}
 	var c currentContext
 	if err := wire.StrictJSON(b, &c); err != nil {
 		return "", err
 	}
 	if c.Version != contextFileVersion {
-		return "", fmt.Errorf("version %d: this release knows version %d", c.Version, contextFileVersion)
+		return "", fmt.Errorf("unsupported version %d: this release supports version %d", c.Version, contextFileVersion)
 	}
 	if !contextPattern().MatchString(c.Current) {
-		return "", fmt.Errorf("%.80q is not the name of a context", c.Current)
+		return "", fmt.Errorf("invalid context name %.80q", c.Current)
 	}
 	return c.Current, nil
 }
@@ -103,8 +103,8 @@ func (d Dir) current() (string, error) {
 	}
 	name, err := parseContext(b)
 	if err != nil {
-		return "", fleet.Errorf(fleet.Corrupt, "the file of the current context, %s: %w", path, err).
-			WithHint("choose one anew: fleet context use NAME")
+		return "", fleet.Errorf(fleet.Corrupt, "invalid current context file %s: %w", path, err).
+			WithHint("select a context again with: fleet context use NAME")
 	}
 	return name, nil
 }
@@ -135,7 +135,7 @@ func (d Dir) Contexts() ([]string, error) {
 	}
 	entries, err := os.ReadDir(string(d))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("look for a credential: %w", err)
+		return nil, fmt.Errorf("list credentials: %w", err)
 	}
 	var found []string
 	for _, entry := range entries {
@@ -155,11 +155,11 @@ func (d Dir) Check(name string) error {
 	if err != nil || slices.Contains(found, name) {
 		return err
 	}
-	refused := fleet.Errorf(fleet.NotFound, "there is no context %q in %s", name, d)
+	refused := fleet.Errorf(fleet.NotFound, "context %q not found in %s", name, d)
 	if s := nodeset.Nearest(found, name); s != "" {
 		return refused.WithHint("did you mean %s?", s)
 	}
-	return refused.WithHint("see which there are: fleet context ls")
+	return refused.WithHint("list them with: fleet context ls")
 }
 
 // Use makes an existing context the current one, if its credential is readable.
@@ -187,7 +187,7 @@ func (d Dir) Delete(name string) error {
 	}
 	_ = os.WriteFile(d.Path(deletedPrefix+name), nil, 0o600) // without it the second time is an error
 	if err := os.Remove(trustFile(d.Path(name))); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("delete what was kept with the credential: %w", err)
+		return fmt.Errorf("delete the credential's trust file: %w", err)
 	}
 	if current, _ := d.current(); current == name {
 		return d.setCurrent("")
@@ -217,10 +217,10 @@ type Choice struct {
 // reason says where the name came from.
 func (d Dir) Choose(name, reason string) (Choice, error) {
 	if name != "" && strings.ContainsAny(name, "/\\") || name == ".." {
-		return Choice{}, operator.Usagef("%s %q is not the name of a fleet", reason, name)
+		return Choice{}, operator.Usagef("invalid %s %q: expected a context name", reason, name)
 	}
 	if d == "" {
-		return Choice{}, noCredential("no operator credential: the home directory is not known")
+		return Choice{}, noCredential("no operator credential: cannot determine the home directory")
 	}
 	found, err := d.Contexts()
 	if err != nil {
@@ -232,8 +232,8 @@ func (d Dir) Choose(name, reason string) (Choice, error) {
 		}
 		reason = "current"
 		if name != "" && !slices.Contains(found, name) {
-			return Choice{}, fleet.Errorf(fleet.NotFound, "the current context is %s, and %s holds no credential for it", name, d).
-				WithHint("choose another: fleet context use NAME, one of %s", strings.Join(found, ", "))
+			return Choice{}, fleet.Errorf(fleet.NotFound, "the current context is %s, but %s has no credential for it", name, d).
+				WithHint("select another with: fleet context use NAME (available: %s)", strings.Join(found, ", "))
 		}
 	}
 	switch {
@@ -242,21 +242,21 @@ func (d Dir) Choose(name, reason string) (Choice, error) {
 	case name != "" && len(found) > 0:
 		refused := fleet.Errorf(fleet.NotFound, "no operator credential for %s in %s", name, d)
 		if s := nodeset.Nearest(found, name); s != "" {
-			return Choice{}, refused.WithHint("did you mean %s? fleet context ls lists %s", s, strings.Join(found, ", "))
+			return Choice{}, refused.WithHint("did you mean %s? Available contexts: %s", s, strings.Join(found, ", "))
 		}
-		return Choice{}, refused.WithHint("the fleets that are known there: %s", strings.Join(found, ", "))
+		return Choice{}, refused.WithHint("available contexts: %s", strings.Join(found, ", "))
 	case name != "": // who names a fleet does not mean this host's
-		return Choice{}, fleet.Errorf(fleet.Unauthenticated, "no operator credential for %s: %s holds none", name, d).WithHint(credentialHint)
+		return Choice{}, fleet.Errorf(fleet.Unauthenticated, "no operator credential for %s: %s contains no credentials", name, d).WithHint(credentialHint)
 	case len(found) == 0:
 		return Choice{}, noCredential("no operator credential in %s", d)
 	case len(found) == 1:
 		return Choice{Path: d.Path(found[0]), Name: found[0], Reason: "the only one"}, nil
 	}
-	return Choice{}, operator.Usagef("%d fleets are known here: which one?", len(found)).
-		WithHint("fleet context use NAME, --context NAME or FLEET_CONTEXT, one of %s", strings.Join(found, ", "))
+	return Choice{}, operator.Usagef("%d contexts exist and none is selected", len(found)).
+		WithHint("select one with fleet context use NAME, --context NAME or FLEET_CONTEXT (available: %s)", strings.Join(found, ", "))
 }
 
-const credentialHint = "\"fleet init\" writes one on the first host; elsewhere: fleet login HOST; or name one: --credential FILE or FLEET_CREDENTIAL"
+const credentialHint = "run fleet login HOST, or select one with --credential FILE or FLEET_CREDENTIAL; \"fleet init\" writes one on the first host"
 
 func noCredential(format string, args ...any) error {
 	err := fleet.Errorf(fleet.Unauthenticated, format, args...).WithHint(credentialHint)
@@ -285,12 +285,12 @@ func (which Choice) Read() (identity.Credential, error) {
 func (which Choice) Load() (identity.Credential, error) {
 	cred, err := which.Read()
 	if errors.Is(err, fs.ErrNotExist) {
-		return cred, fleet.Errorf(fleet.NotFound, "there is no credential at %s", which.Path).
-			WithHint("name another: --credential FILE or FLEET_CREDENTIAL")
+		return cred, fleet.Errorf(fleet.NotFound, "credential %s not found", which.Path).
+			WithHint("select another with --credential FILE or FLEET_CREDENTIAL")
 	}
 	if errors.Is(err, fs.ErrPermission) {
-		return cred, fleet.Errorf(fleet.Denied, "the credential %s may not be read by this user", which.Path).
-			WithHint("use a credential of your own, which \"fleet login\" makes; name it: --credential FILE or FLEET_CREDENTIAL")
+		return cred, fleet.Errorf(fleet.Denied, "cannot read credential %s: permission denied", which.Path).
+			WithHint("create your own with \"fleet login\", and select it with --credential FILE or FLEET_CREDENTIAL")
 	}
 	return cred, err
 }
@@ -349,7 +349,7 @@ func (d Dir) ChangedTargets(api *client.Client, used []fleet.TargetView) (notes 
 		last, err := os.ReadFile(path)
 		if now := fmt.Sprint(t.Modified.Nanos()); string(last) != now {
 			if err == nil && t.Operator != api.Operator() {
-				notes = append(notes, fmt.Sprintf("%s changed the target %s, %s: fleet target show %s", t.Operator, t.Name, operator.Date(t.Modified), t.Name))
+				notes = append(notes, fmt.Sprintf("%s changed saved target %s on %s; review it with: fleet target show %s", t.Operator, t.Name, operator.Date(t.Modified), t.Name))
 			}
 			_ = os.WriteFile(path, []byte(now), 0o600) // without it nothing is said the next time either
 		}

@@ -74,7 +74,7 @@ func (l Login) Find(ctx context.Context, local *client.Local, host string, pinne
 	}
 	if len(t.Addresses) == 0 {
 		if host == "" {
-			return nil, operator.Usagef("which fleet?").WithHint("fleet login HOST, where HOST is one of its quorum hosts, a name or IP[:PORT]")
+			return nil, operator.Usagef("no fleet specified").WithHint("run fleet login HOST, where HOST is a voter's name or IP[:PORT]")
 		}
 		var err error
 		if t.Addresses, err = client.Resolve(ctx, host); err != nil {
@@ -87,9 +87,9 @@ func (l Login) Find(ctx context.Context, local *client.Local, host string, pinne
 	}
 	id := fleet.IDOf(seen.Root)
 	if t.Fleet != "" && t.Fleet != id {
-		return nil, fleet.Errorf(fleet.Unauthenticated, "%s proves to be of the fleet with the root key %s, not of %s (%s)",
+		return nil, fleet.Errorf(fleet.Unauthenticated, "%s belongs to the fleet with root key %s, but expected %s (from %s)",
 			address, seen.Root.Fingerprint(), fingerprintOf(t.Fleet), reason).
-			WithHint("it is a host of another fleet, or somebody stands between you and the host: nothing was sent")
+			WithHint("the host is in another fleet, or the connection is being intercepted; nothing was sent")
 	}
 	if t.Fleet == "" {
 		if err := confirm(address, seen); err != nil {
@@ -138,17 +138,17 @@ func (l Login) checkFree(fleetName string, id fleet.ID, own *identity.Credential
 	}
 	if err != nil {
 		return fleet.Errorf(fleet.Conflict, "%s exists and cannot be read: %w", path, err).
-			WithHint("keep the new one under another name: --context NAME")
+			WithHint("save the new credential under another name with --context NAME")
 	}
 	switch {
 	case own != nil && old.Key.Public() == own.Key.Public() && old.Fleet == id && old.Operator == own.Operator:
 		return nil
 	case old.Fleet != id:
-		return fleet.Errorf(fleet.Conflict, "the context %s is of another fleet, with the ID %s", name, old.Fleet).
-			WithHint("keep this one under another name: --context NAME")
+		return fleet.Errorf(fleet.Conflict, "context %s belongs to another fleet, with ID %s", name, old.Fleet).
+			WithHint("save this one under another name with --context NAME")
 	}
-	return fleet.Errorf(fleet.Conflict, "there is a credential for %s already: operator %s, context %s", old.Name, old.Operator, name).
-		WithHint("use it (fleet whoami --context %s), delete it (fleet logout %s), or keep another beside it: --context NAME", name, name)
+	return fleet.Errorf(fleet.Conflict, "a credential for %s already exists: operator %s, context %s", old.Name, old.Operator, name).
+		WithHint("use it (fleet whoami --context %s), delete it (fleet logout %s), or add another with --context NAME", name, name)
 }
 
 // Begin returns the credential that an operator has to add to the fleet, and the file
@@ -163,7 +163,7 @@ func (l Login) Begin(t *Target, name, fallback string, own *identity.PrivateKey)
 			return cred, path, nil
 		}
 		if err := os.Remove(path); err != nil {
-			return cred, "", fmt.Errorf("replace the key of another name: %w", err)
+			return cred, "", fmt.Errorf("replace the key of an earlier login attempt: %w", err)
 		}
 	case !errors.Is(err, fs.ErrNotExist):
 		return cred, "", err
@@ -181,7 +181,7 @@ func (l Login) Begin(t *Target, name, fallback string, own *identity.PrivateKey)
 	}
 	cred = identity.Credential{Fleet: t.Fleet, Name: t.Name, Operator: who, Key: *own, Addresses: t.Addresses}
 	if err := os.MkdirAll(string(l.Dir), 0o700); err != nil {
-		return cred, "", fmt.Errorf("directory of credentials: %w", err)
+		return cred, "", fmt.Errorf("create the credential directory: %w", err)
 	}
 	return cred, path, identity.SaveCredential(path, cred)
 }
@@ -193,12 +193,12 @@ func LoadKeyFile(path string) (*identity.Credential, *identity.PrivateKey, error
 	case err == nil:
 		return &cred, nil, nil
 	case errors.Is(err, fs.ErrNotExist):
-		return nil, nil, fleet.Errorf(fleet.NotFound, "--key-file: there is no file %s", path)
+		return nil, nil, fleet.Errorf(fleet.NotFound, "--key-file: %s not found", path)
 	case fleet.KindOf(err) == fleet.Corrupt:
 		if key, keyErr := identity.LoadKey(path); keyErr == nil {
 			return nil, &key, nil
 		}
-		return nil, nil, fleet.Errorf(fleet.Invalid, "--key-file: %s is neither a credential nor a key in PEM", path)
+		return nil, nil, fleet.Errorf(fleet.Invalid, "invalid --key-file %s: expected a credential or a PEM key", path)
 	}
 	return nil, nil, fleet.Errorf(fleet.KindOf(err), "--key-file: %w", err).WithHint("%s", fleet.HintOf(err))
 }
@@ -270,7 +270,7 @@ func (l Login) Finish(a *Admission, pending string) (*LoginResult, error) {
 	name := cmp.Or(l.Context, cred.Name)
 	path := l.Dir.Path(name)
 	if err := os.MkdirAll(string(l.Dir), 0o700); err != nil {
-		return nil, fmt.Errorf("directory of credentials: %w", err)
+		return nil, fmt.Errorf("create the credential directory: %w", err)
 	}
 	if err := identity.SaveCredential(path, cred); err != nil {
 		return nil, err
@@ -294,8 +294,8 @@ func ParseFleetID(text string) (fleet.ID, error) {
 	}
 	id, err := fleet.ParseID(strings.ToLower(strings.ReplaceAll(text, "-", "")))
 	if err != nil {
-		return "", operator.Usagef("--fleet %.80q is not the ID of a fleet: 32 hex digits, with or without hyphens", text).
-			WithHint("fleet status on a host of it shows the ID beside the name")
+		return "", operator.Usagef("invalid --fleet %.80q: expected a fleet ID of 32 hex digits, with or without hyphens", text).
+			WithHint("run fleet status on one of its hosts; the ID follows the fleet's name")
 	}
 	return id, nil
 }

@@ -42,16 +42,16 @@ func VerifyFile(want fleet.PublicKey, path, signature string) (s identity.FileSi
 		return s, err
 	}
 	if s.Key != want {
-		return s, fleet.Errorf(fleet.Conflict, "%s was signed by %s with another key, %s", path, s.Operator, s.Key.Text()).
-			WithHint("--key KEY, if that is the key you trust")
+		return s, fleet.Errorf(fleet.Conflict, "%s was signed by %s with a different key, %s", path, s.Operator, s.Key.Text()).
+			WithHint("if you trust that key, pass it with --key KEY")
 	}
 	digest, size, err := digestOf(path)
 	if err != nil {
 		return s, err
 	}
 	if digest != s.Digest || size != s.Size {
-		return s, fleet.Errorf(fleet.Corrupt, "%s is not the file that %s signed: its SHA-256 is %s, not %s", path, s.Operator, digest, s.Digest).
-			WithHint("get the file and its signature again from where they were published")
+		return s, fleet.Errorf(fleet.Corrupt, "%s does not match the file that %s signed: its SHA-256 is %s, not %s", path, s.Operator, digest, s.Digest).
+			WithHint("download the file and its signature again")
 	}
 	return s, nil
 }
@@ -77,7 +77,7 @@ func ReadFile(path string, limit int64) ([]byte, error) {
 		return nil, fleet.Errorf(fleet.NotFound, "%w", err)
 	}
 	if int64(len(b)) > limit {
-		return nil, fleet.Errorf(fleet.TooLarge, "%s has over %d bytes", path, limit)
+		return nil, fleet.Errorf(fleet.TooLarge, "%s is larger than %d bytes", path, limit)
 	}
 	return b, nil
 }

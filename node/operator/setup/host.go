@@ -23,8 +23,8 @@ func NodeName(cfg *config.Config, hostname func() (string, error)) (string, erro
 		err = fleet.CheckNodeName(name)
 	}
 	if err != nil {
-		return "", fleet.Errorf(fleet.Invalid, "the host name of this system does not serve as a node's name: %w", err).
-			WithHint("name the host: --node-name NAME, FLEET_NAME, or name: in the configuration file")
+		return "", fleet.Errorf(fleet.Invalid, "cannot use the system's host name: %w", err).
+			WithHint("set a name with --node-name NAME, FLEET_NAME, or name: in the configuration file")
 	}
 	return name, nil
 }
@@ -48,8 +48,8 @@ func Advertise(ctx context.Context, cfg *config.Config, targets ...string) (stri
 		}
 	}
 	// As where no quorum host answers: a system that starts has no network yet.
-	return "", fleet.Errorf(fleet.NoQuorum, "the address where other hosts reach this one is not known: there is no route").
-		WithHint("--advertise IP:PORT, for example --advertise 10.0.0.5:%s", port)
+	return "", fleet.Errorf(fleet.NoQuorum, "cannot determine the address to advertise to other hosts: no route").
+		WithHint("use --advertise IP:PORT, for example --advertise 10.0.0.5:%s", port)
 }
 
 // DefaultRoute holds documentation addresses (RFC 5737, RFC 3849): a route to them is

@@ -56,8 +56,8 @@ func PlanService(ctx context.Context, manager service.Manager, spec service.Spec
 	}
 	if other := dataDirOf(status); other != "" && filepath.Clean(other) != filepath.Clean(cfg.DataDir) {
 		if _, err := os.Stat(filepath.Join(other, "FORMAT")); !errors.Is(err, fs.ErrNotExist) { // a host is enrolled there
-			return nil, fleet.Errorf(fleet.Conflict, "the fleet service of this host runs another data directory: %s (by %s)", other, status.Config).
-				WithHint("a host has one service: --foreground runs a second agent in this terminal; or remove the first: fleet uninstall")
+			return nil, fleet.Errorf(fleet.Conflict, "this host's fleet service uses another data directory: %s (configured by %s)", other, status.Config).
+				WithHint("a host has only one service: run a second agent with --foreground, or remove the first with: fleet uninstall")
 		}
 	}
 	return &Plan{Manager: manager, Spec: spec, socket: cfg.Socket, content: content, running: status.Running}, nil
@@ -94,10 +94,10 @@ func configToWrite(file string, cfg *config.Config) ([]byte, error) {
 		if d.OtherDeclares {
 			where = "in the file"
 		}
-		lines = append(lines, fmt.Sprintf("%s is %q by %s, %q %s", d.Key, d.Mine, d.Source, d.Other, where))
+		lines = append(lines, fmt.Sprintf("%s is %q from %s, but %q %s", d.Key, d.Mine, d.Source, d.Other, where))
 	}
-	return nil, fleet.Errorf(fleet.Conflict, "the service reads %s, which says otherwise than this command line:\n%s", file, strings.Join(lines, "\n")).
-		WithHint("change the file, which is left as it is, or leave out what differs")
+	return nil, fleet.Errorf(fleet.Conflict, "the service's configuration file %s conflicts with this command line:\n%s", file, strings.Join(lines, "\n")).
+		WithHint("edit the file (fleet does not modify it), or omit the conflicting settings")
 }
 
 // Apply installs and starts the service and returns how long the agent took to become
@@ -106,7 +106,7 @@ func (p *Plan) Apply(ctx context.Context, timeout time.Duration) (took time.Dura
 	restart, logs := p.Manager.Commands()
 	undone := func(what string, err error) error {
 		return fleet.Errorf(fleet.KindOf(err), "the host is enrolled, but %s: %w", what, err).
-			WithHint("mend that, then: fleet agent --service")
+			WithHint("fix the problem, then run: fleet agent --service")
 	}
 	if p.content != nil {
 		if err := writeConfig(p.Spec.Config, p.content); err != nil {
@@ -132,8 +132,8 @@ func (p *Plan) Apply(ctx context.Context, timeout time.Duration) (took time.Dura
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
 		defer cancel()
 		log, _ = p.Manager.Logs(ctx, failLines) // the hint says where the log is
-		return 0, log, fleet.Errorf(fleet.KindOf(err), "the host is enrolled and its service installed, but %w", err).
-			WithHint("%s shows the whole log; when it is mended: %s, then fleet status", logs, restart)
+		return 0, log, fleet.Errorf(fleet.KindOf(err), "the host is enrolled and its service is installed, but %w", err).
+			WithHint("see the full log with: %s; after fixing the problem, run %s, then fleet status", logs, restart)
 	}
 	return time.Since(began), nil, nil
 }
@@ -169,14 +169,14 @@ func (p *Plan) awaitReady(ctx context.Context, timeout time.Duration, restarts i
 				if s.Result != "" && s.Result != "success" {
 					state += ", " + s.Result
 				}
-				return fleet.Errorf(fleet.Unavailable, "its agent does not stay up (%s)", state)
+				return fleet.Errorf(fleet.Unavailable, "its agent does not stay running (%s)", state)
 			}
 		}
 		if !sleep.For(ctx, readyPoll) {
 			if answered {
-				return fleet.Errorf(fleet.NoQuorum, "no voter has answered it within %s: it goes on trying", operator.Duration(timeout))
+				return fleet.Errorf(fleet.NoQuorum, "no voter responded within %s; the agent keeps trying", operator.Duration(timeout))
 			}
-			return fleet.Errorf(fleet.Unavailable, "its agent did not answer at %s within %s", p.socket, operator.Duration(timeout))
+			return fleet.Errorf(fleet.Unavailable, "its agent did not respond at %s within %s", p.socket, operator.Duration(timeout))
 		}
 	}
 }

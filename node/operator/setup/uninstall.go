@@ -95,22 +95,22 @@ func (r *Removal) look(dir string) error {
 // Check refuses a removal that is unsafe. With force, it permits removing a voter.
 func (r *Removal) Check(ctx context.Context, force bool) error {
 	if r.Voter && !force {
-		text := "nothing can be decided any more, and the fleet cannot be changed or told to run anything"
+		text := "the fleet has no quorum and cannot accept changes or run commands"
 		if r.Others > 0 {
-			text = fmt.Sprintf("%d voters stay, of %d that count: the fleet survives the loss of one less", r.Others, r.Others+1)
+			text = fmt.Sprintf("%d of %d voters remain, and the fleet tolerates one fewer failure", r.Others, r.Others+1)
 		}
-		return fleet.Errorf(fleet.Conflict, "%s votes in the quorum of %s; without it %s", r.Host.NodeName, r.Host.Name, text).
-			WithHint("take it out of the quorum first; or, if that is meant, --force")
+		return fleet.Errorf(fleet.Conflict, "%s is a voter of fleet %s; without it, %s", r.Host.NodeName, r.Host.Name, text).
+			WithHint("remove it from the quorum first, or use --force")
 	}
 	if r.Status.Foreign {
 		return fleet.Errorf(fleet.Conflict, "fleet did not write the service file %s", r.Status.File).
-			WithHint("systemctl disable --now fleet, and remove the file; then again")
+			WithHint("run systemctl disable --now fleet, delete the file, and try again")
 	}
 	if r.Status.Running {
 		return nil
 	}
 	if _, err := client.OpenLocal(r.socket).Status(ctx); err == nil {
-		return fleet.Errorf(fleet.Conflict, "an agent that is not the service runs on this host: it answers at %s", r.socket).
+		return fleet.Errorf(fleet.Conflict, "an agent is running outside the service, at %s", r.socket).
 			WithHint("stop it first")
 	}
 	return nil

@@ -39,7 +39,7 @@ type Change struct {
 // could get a removed voter signed in again.
 func (r *Change) Load(ctx context.Context) (err error) {
 	if r.File.Fleet != r.API.Fleet() {
-		return fleet.Errorf(fleet.Invalid, "%s is the root key of the fleet %s, not of %s", r.File.Path, r.File.Name, r.API.FleetName())
+		return fleet.Errorf(fleet.Invalid, "%s is the root key of fleet %s, not %s", r.File.Path, r.File.Name, r.API.FleetName())
 	}
 	if r.Trust, r.eligible, err = r.readTrust(ctx); err != nil {
 		return err
@@ -97,7 +97,7 @@ func (r *Change) keys(asked []fleet.NodeID) enrol.KeyOf {
 				}
 			}
 		}
-		return fleet.PublicKey{}, fleet.Errorf(fleet.Unauthenticated, "the fleet sent the request of %s, which was not asked for", id)
+		return fleet.PublicKey{}, fleet.Errorf(fleet.Unauthenticated, "the fleet sent an unexpected certificate request for %s", id)
 	}
 }
 
@@ -107,8 +107,8 @@ func (r *Change) PlanAdd(ctx context.Context, names []string) (*enrol.VoterPlan,
 	for _, id := range ids {
 		if _, err := r.candidates(ctx, []fleet.NodeID{id}, false); fleet.KindOf(err) == fleet.Unavailable {
 			name := cmp.Or(r.Names[id], string(id))
-			return nil, fleet.Errorf(fleet.Conflict, "%s is eligible and would vote too, and does not answer", name).
-				WithHint("start fleet there; if it is gone, take it out first: fleet quorum remove %s", name)
+			return nil, fleet.Errorf(fleet.Conflict, "%s is eligible and would also become a voter, but is unreachable", name).
+				WithHint("start its agent, or if the host is gone, remove it first: fleet quorum remove %s", name)
 		}
 	}
 	voting := 0
@@ -118,7 +118,7 @@ func (r *Change) PlanAdd(ctx context.Context, names []string) (*enrol.VoterPlan,
 			return nil, err
 		}
 		if r.votes(n.InstanceId) {
-			r.Note(name + " votes already")
+			r.Note(name + " is already a voter")
 			voting++
 		} else if !slices.Contains(ids, n.InstanceId) {
 			ids = append(ids, n.InstanceId)
@@ -145,10 +145,10 @@ func (r *Change) PlanRemove(ctx context.Context, names []string, compromised boo
 		}
 		id := n.InstanceId
 		if slices.Contains(r.eligible, id) {
-			return nil, fleet.Errorf(fleet.Invalid, "%s only follows the log", name).WithHint("remove it by itself: fleet quorum remove %s", name)
+			return nil, fleet.Errorf(fleet.Invalid, "%s is eligible, not a voter", name).WithHint("remove it separately: fleet quorum remove %s", name)
 		}
 		if !r.votes(id) {
-			r.Note(name + " is not of the quorum")
+			r.Note(name + " is not in the quorum")
 			if !compromised || !enrol.Certifies(r.Trust, id) {
 				continue
 			}
@@ -173,7 +173,7 @@ func (r *Change) PlanReplace(ctx context.Context, oldName, newName string, compr
 		return nil, err
 	}
 	if r.votes(by.InstanceId) && !r.votes(old.InstanceId) {
-		r.Note(newName + " votes already")
+		r.Note(newName + " is already a voter")
 		return nil, nil
 	}
 	ids := []fleet.NodeID{by.InstanceId}
@@ -207,8 +207,8 @@ func (r *Change) Commit(ctx context.Context, plan *enrol.VoterPlan, force bool) 
 func NoteTrust(file *identity.RootKeyFile, version uint32) []fleet.Warning {
 	if err := file.NoteTrust(version); err != nil {
 		return []fleet.Warning{{
-			Message: fmt.Sprintf("it is done, but %s does not remember that the fleet has trust version %d: %s", file.Path, version, err),
-			Remedy:  "nothing has to be repeated; the next command with the root key makes up for it",
+			Message: fmt.Sprintf("the change succeeded, but %s could not be updated to trust version %d: %s", file.Path, version, err),
+			Remedy:  "no action is needed; the next command that uses the root key updates the file",
 		}}
 	}
 	return nil
@@ -223,7 +223,7 @@ func (r *Change) Renew(ctx context.Context, names []string) (*fleet.ChangeQuorum
 			return nil, err
 		}
 		if !r.votes(n.InstanceId) {
-			return nil, fleet.Errorf(fleet.Conflict, "%s does not vote", name)
+			return nil, fleet.Errorf(fleet.Conflict, "%s is not a voter", name)
 		}
 		ids = append(ids, n.InstanceId)
 	}
@@ -261,7 +261,7 @@ func RemoveEligible(ctx context.Context, api *client.Client, names []string, not
 		case n.Role == fleet.RoleNameVoter:
 			return nil, ErrNeedsRootKey
 		default:
-			note(name + " is not of the quorum")
+			note(name + " is not in the quorum")
 		}
 	}
 	if len(req.Remove) == 0 {
