@@ -31,9 +31,9 @@ var baselines = &noun{
 
 func (e *env) baselineCommand() *cli.Command {
 	put := leaf(&cli.Command{
-		Name: "put", ArgsUsage: "FILE...", Usage: "keep patch baselines, or new versions of them",
-		Description: `A baseline says which patches hosts are to have: SSM's, in JSON or YAML, as "aws
-ssm get-patch-baseline" prints it, or shorter:
+		Name: "put", ArgsUsage: "FILE...", Usage: "create or update patch baselines",
+		Description: `Stores patch baselines, which define the patches that hosts must have. Use the JSON
+or YAML output of "aws ssm get-patch-baseline", or this short form:
 
   kind: baseline
   OperatingSystem: DEBIAN
@@ -43,19 +43,19 @@ ssm get-patch-baseline" prints it, or shorter:
       ApproveAfterDays: 3
   RejectedPatches: [nginx]
 
-With DefaultBaseline: true it is for all hosts of its system that no group has.
-Without one they have SSM's own: fleet baseline show AWS-DebianDefaultPatchBaseline.
-Its name is that of the file without its ending.
+The name is the file name without its extension. DefaultBaseline: true covers all
+hosts of that OS that no patch group covers. By default, hosts use SSM's predefined
+baselines: fleet baseline show AWS-DebianDefaultPatchBaseline.
 
 Examples:
   fleet baseline put web.yaml
   fleet baseline put --name web - < baseline.json` + definitionExits,
-		Flags: flags([]cli.Flag{&cli.StringFlag{Name: "name", Usage: "`NAME` of the baseline, of one file"}}, outputFlag(), clientFlags(), timeoutFlag()),
+		Flags: flags([]cli.Flag{&cli.StringFlag{Name: "name", Usage: "baseline `NAME`, instead of the file name (one file only)"}}, outputFlag(), clientFlags(), timeoutFlag()),
 	}, 1, -1, func(c *cli.Context) error {
 		return e.putFiles(c, baselines, definition.CheckBaselineName, e.checkBaseline)
 	})
 	return &cli.Command{
-		Name: "baseline", Aliases: []string{"baselines"}, Category: categoryNouns, Usage: "which patches hosts are to have, kept under a name with versions",
+		Name: "baseline", Aliases: []string{"baselines"}, Category: categoryNouns, Usage: "manage patch baselines",
 		Subcommands: append([]*cli.Command{put}, e.definitionVerbs(baselines)...),
 	}
 }

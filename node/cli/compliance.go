@@ -37,11 +37,11 @@ var rules = &noun{
 
 func (e *env) ruleCommand() *cli.Command {
 	return &cli.Command{
-		Name: "rule", Aliases: []string{"rules"}, Category: categoryNouns, Usage: "what hosts must comply with: queries that must find nothing",
+		Name: "rule", Aliases: []string{"rules"}, Category: categoryNouns, Usage: "manage compliance rules",
 		Subcommands: append([]*cli.Command{leaf(&cli.Command{
-			Name: "put", ArgsUsage: "FILE...", Usage: "keep rules, each a file of SQL",
-			Description: `The query finds the hosts that do not comply, in the column node. It is asked
-before it is kept. Title and severity stand above it; the name is that of the file:
+			Name: "put", ArgsUsage: "FILE...", Usage: "create or update rules from SQL files",
+			Description: `Runs each rule once, then stores it under the name of its file. The query must return
+the non-compliant hosts in the column "node". Comments set the title and severity:
 
   -- title: OpenSSL has the fixed version
   -- severity: high
@@ -52,7 +52,7 @@ Severities are critical, high, medium, low, informational and unspecified.
 Examples:
   fleet rule put old-openssl.sql
   fleet rule put - --name old-openssl < question.sql` + definitionExits,
-			Flags: flags([]cli.Flag{&cli.StringFlag{Name: "name", Usage: "`NAME` of the rule, instead of that of its file"}}, outputFlag(), clientFlags(), timeoutFlag()),
+			Flags: flags([]cli.Flag{&cli.StringFlag{Name: "name", Usage: "rule `NAME`, instead of the file name (one file only)"}}, outputFlag(), clientFlags(), timeoutFlag()),
 		}, 1, -1, e.rulePut)}, e.definitionVerbs(rules)...),
 	}
 }
@@ -63,9 +63,9 @@ func (e *env) rulePut(c *cli.Context) error {
 		name := c.String("name")
 		switch {
 		case name != "" && c.Args().Len() > 1:
-			return usagef("--name is for one file")
+			return usagef("--name requires a single file")
 		case name == "" && path == "-":
-			return usagef("a rule from the standard input needs --name NAME")
+			return usagef("--name is required to read a rule from stdin")
 		case name == "":
 			name = strings.TrimSuffix(filepath.Base(path), filepath.Ext(path))
 		}
@@ -106,7 +106,7 @@ func (e *env) rulePut(c *cli.Context) error {
 
 // readInput reads a text file that people saved; - is the standard input.
 func (e *env) readInput(path string, most int) ([]byte, error) {
-	src, what := e.in, "the standard input"
+	src, what := e.in, "stdin"
 	if path != "-" {
 		f, err := os.Open(path)
 		if err != nil {
@@ -120,29 +120,30 @@ func (e *env) readInput(path string, most int) ([]byte, error) {
 		return nil, fleet.Errorf(fleet.Invalid, "%s: %w", what, err)
 	}
 	if len(b) > most {
-		return nil, fleet.Errorf(fleet.TooLarge, "%s: it is over %s", what, size(uint64(most)))
+		return nil, fleet.Errorf(fleet.TooLarge, "%s: exceeds the limit of %s", what, size(uint64(most)))
 	}
 	return savedtext.Decode(b)
 }
 
 func (e *env) complianceCommand() *cli.Command {
 	return leaf(&cli.Command{
-		Name: "compliance", Category: categoryDaily, Usage: "show which hosts do not comply with the rules",
-		Description: `A rule is a query that must find no host: see fleet rule --help. A host without
-current data is unknown, unless its last report already breaks the rule.
---at applies today's rules to the data of a past day.
+		Name: "compliance", Category: categoryDaily, Usage: "check hosts against compliance rules",
+		Description: `Checks every host against the rules (see "fleet rule --help"). A host without current
+data is unknown, unless its last report already violates the rule. --at applies the
+current rules to the data of a past day.
 
 Examples:
   fleet compliance
   fleet compliance --patches --strict
   fleet compliance --evidence --at 2026-11-30 -o csv
 
-Exit codes: 0 no host breaks a rule, 1 the request failed or --at has no data, 2 some
-hosts do not comply (with --strict: or are unknown), 3 no quorum, 4 not allowed, 64 usage`,
+Exit codes: 0 no violations, 1 request failed or no data for --at, 2 some hosts are
+non-compliant (or unknown, with --strict), 3 no quorum, 4 permission denied,
+64 usage error`,
 		Flags: flags([]cli.Flag{
 			e.atFlag(),
-			&cli.BoolFlag{Name: "evidence", Usage: "list every host for every rule, with capture times, causes and offending rows"},
-			&cli.BoolFlag{Name: "patches", Usage: "add each host's patch state as the rule fleet:patches"},
+			&cli.BoolFlag{Name: "evidence", Usage: "list every host for every rule, with capture times, reasons and offending rows"},
+			&cli.BoolFlag{Name: "patches", Usage: "include each host's patch status as the rule fleet:patches"},
 			maxAgeFlag(),
 			&cli.BoolFlag{Name: "strict", Usage: "exit with code 2 if any host is unknown"},
 		}, rowsFlag(), staleFlag(), clientFlags(), timeoutFlag()),
@@ -214,7 +215,7 @@ func (e *env) printCompliance(c *cli.Context, list []*compliance.Standing) (err 
 	case err != nil:
 		return err
 	case len(list) == 0:
-		e.notes([]string{"there are no rules yet: fleet rule put --help"})
+		e.notes([]string{"no rules are defined; to add one, see: fleet rule put --help"})
 	case r.Failed:
 		return exitError(ExitFailed)
 	case len(r.Hosts) > 0, r.Unknown && c.Bool("strict"):

@@ -51,7 +51,8 @@ func nounOf(is func(*noun) bool) *noun {
 
 const definitionExits = `
 
-Exit codes: 0 done, 1 the request failed, 3 no quorum, 4 not allowed, 64 usage`
+Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
+64 usage error`
 
 // definitionVerbs are the commands that every noun has.
 func (e *env) definitionVerbs(n *noun) []*cli.Command {
@@ -60,7 +61,7 @@ func (e *env) definitionVerbs(n *noun) []*cli.Command {
 		return strings.NewReplacer("NOUN", n.name, "EXAMPLE", n.example).Replace(text) + definitionExits
 	}
 	ls, most := &cli.Command{
-		Name: "ls", Aliases: []string{"list"}, Usage: "list " + n.name + "s, each as it counts now",
+		Name: "ls", Aliases: []string{"list"}, Usage: "list " + n.name + "s",
 		Description: help("Examples:\n  fleet NOUN ls\n  fleet NOUN ls -o name"), Flags: append(read(), n.lsFlags...),
 	}, 0
 	if n.paths {
@@ -82,43 +83,42 @@ func (e *env) definitionVerbs(n *noun) []*cli.Command {
 		}),
 		leaf(&cli.Command{
 			Name: "show", Aliases: n.showAliases, ArgsUsage: "NAME[:VERSION]", Usage: "show one version of a " + n.name,
-			Description: help(`VERSION is a number or a label. Without one it is the version with the label
-"default", else the newest.
+			Description: help(`Shows the given VERSION, which is a number or a label. Without one, shows the version
+labeled "default", or else the newest.
 
 Examples:
   fleet NOUN show EXAMPLE
   fleet NOUN show EXAMPLE:2 --content > old`),
-			Flags: append(read(), &cli.BoolFlag{Name: "content", Usage: "print the content alone, byte for byte"}),
+			Flags: append(read(), &cli.BoolFlag{Name: "content", Usage: "print only the content, byte for byte"}),
 		}, 1, 1, func(c *cli.Context) error { return e.definitionShow(c, n) }),
 		leaf(&cli.Command{
-			Name: "versions", Aliases: []string{"history"}, ArgsUsage: "NAME", Usage: "list the versions of a " + n.name + ", with who made them",
-			Description: help("The newest 100 are kept, and those with a label.\n\nExample:\n  fleet NOUN versions EXAMPLE"), Flags: read(),
+			Name: "versions", Aliases: []string{"history"}, ArgsUsage: "NAME", Usage: "list the versions of a " + n.name + " and their authors",
+			Description: help("Lists the stored versions: the newest 100, and any that have a label.\n\nExample:\n  fleet NOUN versions EXAMPLE"), Flags: read(),
 		}, 1, 1, ofNoun(e.definitionVersions)),
 		leaf(&cli.Command{
-			Name: "diff", ArgsUsage: "NAME [VERSION [VERSION]]", Usage: "show how two versions of a " + n.name + " differ",
-			Description: help(`Without a VERSION it is the newest and the one before it, with one that one and
-the newest. A VERSION is a number or a label.
+			Name: "diff", ArgsUsage: "NAME [VERSION [VERSION]]", Usage: "compare two versions of a " + n.name,
+			Description: help(`Compares the newest version with the previous one, or with VERSION. With two
+VERSIONs, compares those. A VERSION is a number or a label.
 
 Examples:
   fleet NOUN diff EXAMPLE
   fleet NOUN diff EXAMPLE prod`), Flags: read(),
 		}, 1, 3, ofNoun(e.definitionDiff)),
 		leaf(&cli.Command{
-			Name: "label", ArgsUsage: "NAME[:VERSION] LABEL...", Usage: "put labels on a version of a " + n.name,
-			Description: help(`A label is on one version at most: it moves there. Without a VERSION it is the
-newest. The version with the label "default" is the one that counts when none is
-named.
+			Name: "label", ArgsUsage: "NAME[:VERSION] LABEL...", Usage: "label a version of a " + n.name,
+			Description: help(`Adds labels to VERSION, or to the newest version. A label that is already on another
+version is moved. The version labeled "default" is used when no version is specified.
 
 Examples:
   fleet NOUN label EXAMPLE:3 default
   fleet NOUN label EXAMPLE prod
   fleet NOUN label EXAMPLE prod --remove`),
-			Flags: flags([]cli.Flag{&cli.BoolFlag{Name: "remove", Usage: "take the labels away"}}, clientFlags(), timeoutFlag()),
+			Flags: flags([]cli.Flag{&cli.BoolFlag{Name: "remove", Usage: "remove the labels"}}, clientFlags(), timeoutFlag()),
 		}, 2, -1, e.connected(func(c *cli.Context, api *client.Client) error {
 			return e.ifUnchanged(definitions.Label(c.Context, api, n.typ, c.Args().First(), c.Args().Tail(), c.Bool("remove")))
 		})),
 		leaf(&cli.Command{
-			Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "NAME...", Usage: "remove " + n.name + "s with all their versions",
+			Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "NAME...", Usage: "delete " + n.name + "s and all their versions",
 			Description: help("Example:\n  fleet NOUN rm EXAMPLE"), Flags: flags(clientFlags(), timeoutFlag()),
 		}, 1, -1, ofNoun(e.definitionRm)),
 	}
@@ -236,7 +236,7 @@ func (e *env) definitionDiff(c *cli.Context, api *client.Client, n *noun) error 
 	lines := slices.Concat(unifiedDiff(a[0], b[0]), unifiedDiff(a[1], b[1]))
 	return e.print(c, result{value: map[string]any{"From": from, "To": to}, names: lines, table: func(w io.Writer) {
 		if len(lines) == 0 {
-			fmt.Fprintf(e.err, "versions %d and %d are the same\n", from.Version, to.Version)
+			fmt.Fprintf(e.err, "versions %d and %d are identical\n", from.Version, to.Version)
 			return
 		}
 		fmt.Fprintf(w, "--- %s:%d\n+++ %s:%d\n", from.Name, from.Version, to.Name, to.Version)
@@ -280,7 +280,7 @@ func askDefinitions(ctx context.Context, api *client.Client, kind string) ([]str
 // wrong with one, or else what it is, in a line.
 func (e *env) putFiles(c *cli.Context, n *noun, checkName func(string) error, check func(path string, content []byte) (string, error)) error {
 	if c.IsSet("name") && c.NArg() > 1 {
-		return usagef("--name is for one file, not %d", c.NArg())
+		return usagef("--name requires a single file, got %d", c.NArg())
 	}
 	var items []client.Change
 	summaries := map[string]string{}
@@ -290,13 +290,13 @@ func (e *env) putFiles(c *cli.Context, n *noun, checkName func(string) error, ch
 			return err
 		}
 		if name = firstOf(c.String("name"), name); name == "" {
-			return usagef("which name has the %s from the standard input?", n.name).WithHint("fleet %s put --name NAME -", n.name)
+			return usagef("--name is required to read a %s from stdin", n.name).WithHint("fleet %s put --name NAME -", n.name)
 		}
 		if err := checkName(name); err != nil {
 			return err
 		}
 		if _, twice := summaries[name]; twice {
-			return usagef("two files give the %s %s", n.name, name)
+			return usagef("two files define the %s %s", n.name, name)
 		}
 		if summaries[name], err = check(path, content); err != nil {
 			return err
@@ -316,7 +316,7 @@ func (e *env) putFiles(c *cli.Context, n *noun, checkName func(string) error, ch
 // ifUnchanged reports that a successful request had nothing to change.
 func (e *env) ifUnchanged(changed bool, err error) error {
 	if err == nil && !changed {
-		fmt.Fprintln(e.err, "nothing to do: it is so already")
+		fmt.Fprintln(e.err, "nothing to do: no change is needed")
 	}
 	return err
 }
@@ -325,4 +325,4 @@ func (e *env) warnOfPinnedPuts(c *cli.Context, api *client.Client, typ string, d
 	e.warningLines(definitions.PinWarnings(c.Context, api, typ, done))
 }
 
-var errNoContent = errors.New("it is empty")
+var errNoContent = errors.New("file is empty")

@@ -36,27 +36,27 @@ func firstLine(s string) string {
 
 func (e *env) documentCommand() *cli.Command {
 	put := leaf(&cli.Command{
-		Name: "put", ArgsUsage: "FILE...", Usage: "keep documents, or new versions of them",
-		Description: `A document is SSM's, in JSON or YAML. Its name is that of the file without its
-ending. The same content again makes no new version.
+		Name: "put", ArgsUsage: "FILE...", Usage: "create or update documents",
+		Description: `Stores SSM documents, in JSON or YAML. The name is the file name without its
+extension. Unchanged content does not create a new version.
 
 Examples:
   fleet document put rotate-logs.yaml
   fleet document put documents/*.json
   fleet document put --name rotate-logs - < logs.json` + definitionExits,
-		Flags: flags([]cli.Flag{&cli.StringFlag{Name: "name", Usage: "`NAME` of the document, of one file"}}, outputFlag(), clientFlags(), timeoutFlag()),
+		Flags: flags([]cli.Flag{&cli.StringFlag{Name: "name", Usage: "document `NAME`, instead of the file name (one file only)"}}, outputFlag(), clientFlags(), timeoutFlag()),
 	}, 1, -1, func(c *cli.Context) error {
 		return e.putFiles(c, documents, definition.CheckDocumentName, e.checkDocument)
 	})
 	validate := leaf(&cli.Command{
-		Name: "validate", ArgsUsage: "FILE...", Usage: "look for what is wrong with documents, without a fleet",
+		Name: "validate", ArgsUsage: "FILE...", Usage: "check documents for errors without contacting the fleet",
 		Description: `Example:
   fleet document validate rotate-logs.yaml
 
-Exit codes: 0 nothing is wrong, 1 something is, 64 usage`,
+Exit codes: 0 all documents are valid, 1 some are invalid, 64 usage error`,
 	}, 1, -1, e.documentValidate)
 	return &cli.Command{
-		Name: "document", Aliases: []string{"documents", "doc"}, Category: categoryNouns, Usage: "what hosts run, kept under a name with versions",
+		Name: "document", Aliases: []string{"documents", "doc"}, Category: categoryNouns, Usage: "manage SSM documents",
 		Subcommands: append([]*cli.Command{put, validate}, e.definitionVerbs(documents)...),
 	}
 }
@@ -142,9 +142,9 @@ func showDocument(w io.Writer, v *fleet.DefinitionView) {
 // documentFlags say of fleet run that it runs a document instead of a command.
 func documentFlags() []cli.Flag {
 	return []cli.Flag{
-		&cli.StringFlag{Name: "document", Usage: "run the document `NAME`, or NAME:VERSION, instead of a command; words KEY=VALUE are its parameters"},
-		&cli.GenericFlag{Name: "param", Value: &rawValues{}, Usage: "a parameter `KEY=VALUE` of the document; repeated, a list"},
-		&cli.StringFlag{Name: "param-file", Usage: "parameters of the document from `FILE`, JSON or YAML, as for aws ssm send-command --parameters"},
+		&cli.StringFlag{Name: "document", Usage: "run the document `NAME` or NAME:VERSION instead of a command; KEY=VALUE arguments set its parameters"},
+		&cli.GenericFlag{Name: "param", Value: &rawValues{}, Usage: "set the document parameter `KEY=VALUE`; repeat a key to pass a list"},
+		&cli.StringFlag{Name: "param-file", Usage: "read document parameters from `FILE`, in JSON or YAML, as for aws ssm send-command --parameters"},
 	}
 }
 

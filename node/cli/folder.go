@@ -20,10 +20,10 @@ import (
 
 func (e *env) applyCommand() *cli.Command {
 	return leaf(&cli.Command{
-		Name: "apply", Category: categoryDaily, ArgsUsage: "DIR", Usage: "make the fleet have what a folder says",
-		Description: `A folder holds documents, parameters, grants, rules and baselines (docs/folder.md).
-Only what differs gets a new version, so you can repeat the command, also after
-an interruption. "fleet diff DIR" shows the changes without making them.
+		Name: "apply", Category: categoryDaily, ArgsUsage: "DIR", Usage: "apply a folder of definitions to the fleet",
+		Description: `Applies the documents, parameters, grants, rules and baselines in DIR (see
+docs/folder.md). Only changed definitions get a new version, so it is safe to run
+again, even after an interruption. "fleet diff DIR" previews the changes.
 
 Pruning deletes definitions with all their versions. Limit it with --prune-path,
 and add --confirm to review the list first. Secrets are never pruned.
@@ -32,9 +32,9 @@ Examples:
   fleet apply infra/
   fleet apply infra/ --prune-path /app --confirm
 
-Exit codes: 0 the fleet has what the folder says, 1 the request failed or you
-declined, 3 no quorum, 4 not allowed, 64 usage`,
-		Flags: flags(pruneFlags("delete everything that only the fleet has, of the types that the folder has"), confirmFlag(),
+Exit codes: 0 success, 1 request failed or you declined, 3 no quorum,
+4 permission denied, 64 usage error`,
+		Flags: flags(pruneFlags("delete definitions that are not in the folder, but only of types that the folder contains"), confirmFlag(),
 			outputFlag(), clientFlags(), timeoutFlag()),
 	}, 1, 1, func(c *cli.Context) error { return e.withPlan(c, false, e.apply) })
 }
@@ -46,8 +46,8 @@ func (e *env) diffCommand() *cli.Command {
   fleet diff infra/
   fleet diff infra/ --prune-path /app -o name
 
-Exit codes: 0 no difference, 1 there are differences, 2 the request failed,
-3 no quorum, 4 not allowed, 64 usage`,
+Exit codes: 0 no differences, 1 differences found, 2 request failed, 3 no quorum,
+4 permission denied, 64 usage error`,
 		Flags: flags(pruneFlags("include what apply --prune would delete"), outputFlag(), clientFlags(), timeoutFlag()),
 	}, 1, 1, func(c *cli.Context) error { return e.troubled(e.withPlan(c, true, e.diff)) })
 }
@@ -94,7 +94,7 @@ func (e *env) apply(c *cli.Context, api *client.Client, found *folders.Plan) err
 	if err := errors.Join(wrong...); err != nil {
 		return err
 	}
-	if err := e.confirmPrune(c, removals, "from the fleet, with all versions"); err != nil {
+	if err := e.confirmPrune(c, removals, "from the fleet, including all versions"); err != nil {
 		return err
 	}
 	if err := found.Apply(c.Context, api); err != nil {
@@ -121,7 +121,7 @@ func (e *env) printChanges(c *cli.Context, found *folders.Plan, show func(w io.W
 		total += "; " + count(len(found.Pinned), "definition") + " pinned to another version"
 	}
 	if found.Extra > 0 {
-		total += "; only the fleet has " + count(found.Extra, "definition") + " more"
+		total += "; " + count(found.Extra, "definition") + " only in the fleet"
 		if !c.IsSet(prunePathFlag) {
 			total += " (to delete: --prune-path PATH or --prune, with --confirm)"
 		}
@@ -184,7 +184,7 @@ func pruneFlags(usage string) []cli.Flag {
 }
 
 func confirmFlag() []cli.Flag {
-	return []cli.Flag{&cli.BoolFlag{Name: "confirm", Usage: "list what would be pruned and ask before changing anything"}}
+	return []cli.Flag{&cli.BoolFlag{Name: "confirm", Usage: "list what would be pruned and ask for confirmation"}}
 }
 
 // confirmPrune lists removals and asks about them, if --confirm is set.
@@ -196,26 +196,26 @@ func (e *env) confirmPrune(c *cli.Context, removals []string, where string) erro
 		fmt.Fprintln(e.err, escapeCell(line))
 	}
 	if !e.inTTY {
-		return usagef("--confirm needs a terminal to ask about deleting %s; nothing was changed", count(len(removals), "definition")).
-			WithHint("if the list is right, repeat the command without --confirm")
+		return usagef("--confirm requires a terminal to confirm deleting %s; nothing was changed", count(len(removals), "definition")).
+			WithHint("if the list is correct, run the command again without --confirm")
 	}
 	return e.confirm(fmt.Sprintf("Delete %s %s?", count(len(removals), "definition"), where))
 }
 
 func (e *env) exportFolderCommand() *cli.Command {
 	return leaf(&cli.Command{
-		Name: "export", Category: categoryDaily, ArgsUsage: "DIR", Usage: "write what the fleet has into a folder",
-		Description: `Writes the newest version of every definition except secrets. A definition stays
-in the file that already has it. A file that matches the fleet is not touched, so
-it keeps its comments.
+		Name: "export", Category: categoryDaily, ArgsUsage: "DIR", Usage: "export the fleet's definitions to a folder",
+		Description: `Writes the newest version of every definition except secrets to DIR. A definition
+stays in the file that already contains it. Files that match the fleet are not
+rewritten, so they keep their comments.
 
 Examples:
   fleet export infra/
   fleet export infra/ --prune-path /app --confirm && git -C infra diff
 
-Exit codes: 0 done, 1 the request failed or you declined, 3 no quorum,
-4 not allowed, 64 usage`,
-		Flags: flags(pruneFlags("delete from the folder everything that the fleet does not have"), confirmFlag(), clientFlags(), timeoutFlag()),
+Exit codes: 0 success, 1 request failed or you declined, 3 no quorum,
+4 permission denied, 64 usage error`,
+		Flags: flags(pruneFlags("delete definitions from the folder that are not in the fleet"), confirmFlag(), clientFlags(), timeoutFlag()),
 	}, 1, 1, e.connected(e.exportFolder))
 }
 
@@ -229,7 +229,7 @@ func (e *env) exportFolder(c *cli.Context, api *client.Client) error {
 		return err
 	}
 	for _, item := range x.Extra {
-		fmt.Fprintf(e.err, "only the folder has %s (--prune removes it)\n", escapeCell(folders.Place(item)))
+		fmt.Fprintf(e.err, "%s exists only in the folder (--prune removes it)\n", escapeCell(folders.Place(item)))
 	}
 	e.warningLines(x.Warnings)
 	var removals []string

@@ -16,16 +16,16 @@ const grantVerb = "grant"
 
 func (e *env) grantCommand() *cli.Command {
 	return &cli.Command{
-		Name: grantVerb, Usage: "which hosts, and accounts on them, may read parameters",
+		Name: grantVerb, Usage: "manage which hosts and accounts can read parameters",
 		Subcommands: []*cli.Command{
 			leaf(&cli.Command{
-				Name: "put", ArgsUsage: "PATH|NAME", Usage: "let hosts read the parameters below a path, or one parameter",
-				Description: `Applications on those hosts then read them with no credential: "fleet param get",
-"fleet param exec", and every program that knows SSM (docs/secrets.md). Root may,
-and the accounts that --user names.
+				Name: "put", ArgsUsage: "PATH|NAME", Usage: "allow hosts to read a parameter, or all parameters under a path",
+				Description: `Lets root and the --user accounts on the selected hosts read parameters without a
+credential, using "fleet param get", "fleet param exec" or any SSM client (see
+docs/secrets.md).
 
-It counts while you may read secrets yourself (GetSecrets). Who gives a host a label
-that a grant names needs that too.
+The grant is valid only while you have the GetSecrets permission. Giving a host a
+label that a grant uses also requires GetSecrets.
 
 A NAME without a slash grants only that parameter. Before a PATH, "put" is optional.
 
@@ -34,23 +34,23 @@ Examples:
   fleet param grant put /app/ --label role=web --user app
   fleet param grant put db-password --label role=db` + definitionExits,
 				Flags: flags([]cli.Flag{
-					&cli.StringSliceFlag{Name: "label", Aliases: []string{"l"}, Usage: "hosts with the label `KEY=VALUE`; repeated, all must hold"},
-					&cli.BoolFlag{Name: "all", Aliases: []string{"a"}, Usage: "every host"},
-					&cli.StringSliceFlag{Name: "user", Usage: "the account `NAME` on those hosts besides root; may be repeated"},
+					&cli.StringSliceFlag{Name: "label", Aliases: []string{"l"}, Usage: "select hosts with the label `KEY=VALUE`; if repeated, all must match"},
+					&cli.BoolFlag{Name: "all", Aliases: []string{"a"}, Usage: "select all hosts"},
+					&cli.StringSliceFlag{Name: "user", Usage: "allow the account `NAME` in addition to root; may be repeated"},
 				}, outputFlag(), clientFlags(), timeoutFlag()),
 			}, 1, 1, e.grantPut),
 			leaf(&cli.Command{
 				Name: "ls", Aliases: []string{"list"}, Usage: "list grants",
-				Description: `GIVES is how many parameters it lets how many hosts read now, or why nobody reads
-anything by it.
+				Description: `Lists grants. The GIVES column shows how many parameters and hosts each grant
+currently covers, or why it has no effect.
 
 Example:
   fleet param grant ls` + definitionExits, Flags: flags(outputFlag(), staleFlag(), clientFlags(), timeoutFlag()),
 			}, 0, 0, e.connected(e.grantLs)),
 			leaf(&cli.Command{
-				Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "PATH|NAME...", Usage: "end grants",
-				Description: `Hosts forget what they knew by a grant when they next hear from a voter, within
-minutes. What an application has read it keeps: change it where it is used.
+				Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "PATH|NAME...", Usage: "revoke grants",
+				Description: `Revokes grants. Hosts drop cached values when they next reach a voter, within
+minutes. Applications keep the values they have already read, so rotate any secrets.
 
 Example:
   fleet param grant rm /app/` + definitionExits, Flags: flags(clientFlags(), timeoutFlag()),

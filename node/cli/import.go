@@ -19,11 +19,11 @@ func (e *env) importCommand() *cli.Command {
 		Name: "import", Category: categoryDaily, ArgsUsage: "FILE...", Usage: "convert SSM exports and other files into a folder for \"fleet apply\"",
 		Description: `Reads the output of "aws ssm get-parameters-by-path", "describe-parameters" and
 "get-document", .env files, JSON, YAML, and CSV with the columns name and value.
-- is the standard input. Whatever is not carried over is listed on stderr with the
-next step. See docs/migrating.md.
+Use - for stdin. Anything that is not imported is listed on stderr, with the next
+step to take. See docs/migrating.md.
 
-SecureStrings are never written to the folder. With --secrets they are encrypted on
-this machine and stored in the fleet at once. Without it the fleet is not contacted.
+SecureStrings are never written to the folder. --secrets encrypts them locally and
+stores them in the fleet immediately. Without it, the fleet is not contacted.
 
 Examples:
   aws ssm get-parameters-by-path --path / --recursive --with-decryption |
@@ -31,11 +31,11 @@ Examples:
   fleet import prod.env --prefix /app/prod --to infra
   fleet import prod.env --prefix /app/prod --to infra --secrets --as-secret '*PASSWORD'
 
-Exit codes: 0 done, 1 a file could not be read or written, or the request failed,
-3 no quorum, 4 not allowed, 64 usage`,
+Exit codes: 0 success, 1 file error or request failed, 3 no quorum,
+4 permission denied, 64 usage error`,
 		Flags: flags([]cli.Flag{
-			&cli.StringFlag{Name: "to", Usage: "`DIR` of the folder; it is created if necessary"},
-			&cli.StringFlag{Name: "prefix", Usage: "`PATH` before names that have none, as those of .env"},
+			&cli.StringFlag{Name: "to", Usage: "write to the folder `DIR`, creating it if necessary"},
+			&cli.StringFlag{Name: "prefix", Usage: "prepend `PATH` to names without a path, such as those in .env files"},
 			&cli.BoolFlag{Name: "secrets", Usage: "encrypt SecureStrings and store them in the fleet"},
 			&cli.StringSliceFlag{Name: "as-secret", Usage: "treat parameters as SecureStrings if their name or its last part matches `GLOB`; may be repeated"},
 		}, clientFlags(), timeoutFlag()),
@@ -45,12 +45,12 @@ Exit codes: 0 done, 1 a file could not be read or written, or the request failed
 func (e *env) importFiles(c *cli.Context) error {
 	im := &folder.Import{Prefix: c.String("prefix"), AsSecret: c.StringSlice("as-secret"), WithSecrets: c.Bool("secrets")}
 	if c.String("to") == "" && !im.WithSecrets {
-		return usagef("into which folder?").WithHint("fleet import %s --to infra", strings.Join(c.Args().Slice(), " "))
+		return usagef("specify the destination folder with --to").WithHint("fleet import %s --to infra", strings.Join(c.Args().Slice(), " "))
 	}
 	for _, name := range c.Args().Slice() {
 		b, err := e.readBytes(name, folder.MaxImport+1)
 		if err == nil && len(b) > folder.MaxImport {
-			err = fmt.Errorf("%s is over the limit of %d MiB", name, folder.MaxImport>>20)
+			err = fmt.Errorf("%s exceeds the limit of %d MiB", name, folder.MaxImport>>20)
 		}
 		if err != nil {
 			return fleet.Errorf(fleet.Invalid, "%w", err)
@@ -61,7 +61,7 @@ func (e *env) importFiles(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	e.importNotes("left out:", im.Left)
+	e.importNotes("skipped:", im.Left)
 	e.importNotes(e.paint(e.errTTY, yellow, "warning:"), im.Warnings)
 	if len(x.Items)+len(im.Secrets) == 0 {
 		return fleet.Errorf(fleet.NotFound, "nothing to import in %s", strings.Join(c.Args().Slice(), ", "))

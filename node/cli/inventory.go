@@ -22,11 +22,11 @@ import (
 func (e *env) inventoryCommand() *cli.Command {
 	read := func() []cli.Flag { return flags(rowsFlag(), staleFlag(), clientFlags(), timeoutFlag()) }
 	return &cli.Command{
-		Name: "inventory", Aliases: []string{"inv"}, Category: categoryNouns, Usage: "what hosts have, without SQL",
+		Name: "inventory", Aliases: []string{"inv"}, Category: categoryNouns, Usage: "view and compare host inventory",
 		Subcommands: []*cli.Command{
 			leaf(&cli.Command{
-				Name: "package", Aliases: []string{"packages"}, ArgsUsage: "NAME...", Usage: "show which hosts have a package, in which version",
-				Description: `A * in a NAME is any text.
+				Name: "package", Aliases: []string{"packages"}, ArgsUsage: "NAME...", Usage: "show which hosts have a package, and which version",
+				Description: `Lists the hosts that have a package installed. A * in NAME matches any text.
 
 Examples:
   fleet inventory package openssl
@@ -34,9 +34,9 @@ Examples:
 				Flags: flags([]cli.Flag{e.atFlag()}, read()),
 			}, 1, -1, func(c *cli.Context) error { return e.askAndPrint(c, query.PackageSQL(c.Args().Slice())) }),
 			leaf(&cli.Command{
-				Name: "show", ArgsUsage: "HOST", Usage: "show what a host has",
-				Description: `Without --type it is all but packages, files and patches, of which there are many.
-The session policy is shown only with --type session_policy.
+				Name: "show", ArgsUsage: "HOST", Usage: "show a host's inventory",
+				Description: `Shows a host's inventory. Packages, files, patches and the session policy are shown
+only if you select them, for example with --type session_policy.
 
 Examples:
   fleet inventory show web1
@@ -44,44 +44,44 @@ Examples:
 				Flags: flags([]cli.Flag{typeFlag(), e.atFlag()}, outputFlag(), staleFlag(), clientFlags(), timeoutFlag()),
 			}, 1, 1, e.connected(e.inventoryShow)),
 			leaf(&cli.Command{
-				Name: "diff", ArgsUsage: "HOST [HOST]", Usage: "show how two hosts differ, or one from what it was",
-				Description: `Times, sizes and what else is never the same are left out.
+				Name: "diff", ArgsUsage: "HOST [HOST]", Usage: "compare two hosts, or a host with its earlier state",
+				Description: `Compares inventories, ignoring values that always differ, such as times and sizes.
 
 Examples:
   fleet inventory diff web1 web2
   fleet inventory diff web1 --since 7d
   fleet inventory diff web1 --since 2026-11-30 --type application` + queryExits,
-				Flags: flags([]cli.Flag{typeFlag(), &cli.StringFlag{Name: "since", Usage: "compare with the end of that day: a `DATE`, or days and weeks ago, 7d, 2w; or with hours ago, 1h"}},
+				Flags: flags([]cli.Flag{typeFlag(), &cli.StringFlag{Name: "since", Usage: "compare with the end of `DATE` (2026-11-30, 7d, 2w), or with a time some hours ago (1h)"}},
 					rowsFlag(), staleFlag(), clientFlags(), timeoutFlag()),
 			}, 1, 2, e.inventoryDiff),
 			leaf(&cli.Command{
-				Name: "outliers", Usage: "show packages in which few hosts differ from most",
-				Description: `Of hosts that should be alike: packages, or versions of them, that only a minority
-has, and those that a minority lacks.
+				Name: "outliers", Usage: "show packages that differ from the majority of hosts",
+				Description: `Compares hosts that should be identical. Lists the packages and versions that only a
+minority of them has, and those that a minority lacks.
 
 Example:
   fleet inventory outliers --label role=web` + queryExits,
 				Flags: flags([]cli.Flag{&cli.StringSliceFlag{Name: "label", Aliases: []string{"l"},
-					Usage: "compare hosts with the label `KEY=VALUE`; KEY=A,B is either; repeated, all must hold"}}, read()),
+					Usage: "compare hosts with the label `KEY=VALUE`; KEY=A,B matches either; if repeated, all must match"}}, read()),
 			}, 0, 0, e.inventoryOutliers),
 			leaf(&cli.Command{
-				Name: "collect", ArgsUsage: "[HOST...]", Usage: "have hosts look anew at what they have",
-				Description: `Hosts look by themselves every ten minutes, and within seconds of a change to their
-packages. With no HOST all are asked. What they found is known when the command ends.
+				Name: "collect", ArgsUsage: "[HOST...]", Usage: "collect inventory now",
+				Description: `Collects inventory from the given hosts, or from all, and waits for the results.
+Hosts also collect it every ten minutes, and within seconds of a package change.
 
 Examples:
   fleet inventory collect
   fleet inventory collect web[1-20]
 
-Exit codes: 0 done, 1 the request failed, 2 some hosts did not tell all, 3 no quorum,
-4 not allowed, 64 usage`,
+Exit codes: 0 success, 1 request failed, 2 some hosts reported incomplete inventory,
+3 no quorum, 4 permission denied, 64 usage error`,
 				Flags: flags(outputFlag(), clientFlags(), timeoutFlag()),
 			}, 0, -1, e.connected(e.inventoryCollect)),
 			leaf(&cli.Command{
-				Name: "ansible", Usage: "be an inventory of Ansible",
-				Description: `Labels are groups: role=web is role_web. Ansible reaches the hosts through fleet,
-without a key on them, once fleet ssh-config >> ~/.ssh/config has told ssh how. Make
-an executable file of two lines, and give it to Ansible with -i:
+				Name: "ansible", Usage: "act as a dynamic inventory for Ansible",
+				Description: `Prints hosts as an Ansible dynamic inventory. Labels become groups: role=web is
+role_web. After "fleet ssh-config >> ~/.ssh/config", Ansible connects through fleet
+and hosts need no SSH keys. Save this as an executable file and pass it with -i:
 
   #!/bin/sh
   exec fleet inventory ansible "$@"
@@ -96,7 +96,7 @@ Example:
 }
 
 func typeFlag() cli.Flag {
-	return &cli.StringSliceFlag{Name: "type", Usage: "only this table, `NAME` as in fleet query --schema; may be repeated"}
+	return &cli.StringSliceFlag{Name: "type", Usage: "include only the table `NAME` (see fleet query --schema); may be repeated"}
 }
 
 // findHost finds the one host of a name or ID.
@@ -106,7 +106,7 @@ func findHost(c *cli.Context, api *client.Client, word string) (*fleet.NodeView,
 		return nil, err
 	}
 	if len(nodes) != 1 {
-		return nil, usagef("%s is %s: name one", word, count(len(nodes), "host"))
+		return nil, usagef("%s matches %s: specify exactly one", word, count(len(nodes), "host"))
 	}
 	return &nodes[0], nil
 }
@@ -170,7 +170,7 @@ func (e *env) inventoryDiff(c *cli.Context) error {
 		return err
 	}
 	if (since == "") == (c.Args().Len() == 1) {
-		return usagef("compare with what?").WithHint("with another host: fleet inventory diff web1 web2; with what it was: fleet inventory diff web1 --since 7d")
+		return usagef("specify either a second host or --since").WithHint("to compare two hosts: fleet inventory diff web1 web2; to compare with an earlier state: fleet inventory diff web1 --since 7d")
 	}
 	tables, err := query.DiffTables(c.StringSlice("type"))
 	if err != nil {
@@ -264,7 +264,7 @@ func (e *env) inventoryCollect(c *cli.Context, api *client.Client) (err error) {
 
 func (e *env) inventoryAnsible(c *cli.Context) error {
 	if c.Bool("list") == (c.String("host") != "") {
-		return usagef("--list or --host NAME?").WithHint("Ansible gives one of them itself: ansible -i FILE all -m ping")
+		return usagef("specify either --list or --host NAME").WithHint("Ansible passes these flags itself: ansible -i FILE all -m ping")
 	}
 	api, err := e.connect(c)
 	if err != nil {
@@ -285,7 +285,7 @@ func (e *env) inventoryAnsible(c *cli.Context) error {
 	case host == "":
 		e.warningLines(warnings)
 	case byHost[host] == nil:
-		return fleet.Errorf(fleet.NotFound, "there is no host %q", host)
+		return fleet.Errorf(fleet.NotFound, "host %q not found", host)
 	default:
 		answer = byHost[host]
 	}

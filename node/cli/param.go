@@ -24,7 +24,7 @@ var parameters = &noun{
 	columns: []string{"VALUE"},
 	cells:   func(v *fleet.DefinitionView) []string { return []string{cut(firstLine(shownValue(v)), 60)} },
 	show:    func(w io.Writer, v *fleet.DefinitionView) { properties(w, "value", shownValue(v)) },
-	lsFlags: []cli.Flag{&cli.BoolFlag{Name: "exposed", Usage: "only secrets that somebody could read who votes no more: change them"}},
+	lsFlags: []cli.Flag{&cli.BoolFlag{Name: "exposed", Usage: "list only secrets that a former voter could have read, which you should rotate"}},
 	only: func(c *cli.Context, api *client.Client, all []fleet.DefinitionView) ([]fleet.DefinitionView, error) {
 		if !c.Bool("exposed") {
 			return all, nil
@@ -39,14 +39,14 @@ func (e *env) paramCommand() *cli.Command {
 	own := []*cli.Command{
 		leaf(&cli.Command{
 			Name: "put", ArgsUsage: "NAME [VALUE]  |  put NAME=VALUE...", Usage: "set parameters",
-			Description: `Without a VALUE, fleet prompts for it or reads stdin or --file. The final newline is
-removed, except from PEM and OpenSSH key files; --raw keeps every byte.
+			Description: `Sets a parameter to VALUE, or to a value from a prompt, stdin or --file. A final
+newline is removed, except from PEM and OpenSSH key files; --raw keeps every byte.
 
-Several NAME=VALUE are set together or not at all. Type, description and pattern
-stay what they are unless a flag changes them.
+Multiple NAME=VALUE pairs are set atomically. The type, description and pattern are
+kept unless you change them with a flag.
 
-Every operator can read the values, but those of --secret: they are sealed on this
-machine. Who may read them needs the permission GetSecrets.
+Every operator can read plaintext values. --secret encrypts the value on this
+machine, and reading it requires the GetSecrets permission.
 
 Examples:
   fleet param put /app/db/url postgres://db1/app
@@ -55,19 +55,19 @@ Examples:
   fleet param put /app/db/password --secret
   fleet param put /app/deploy-key --secret --file id_ed25519` + definitionExits,
 			Flags: flags([]cli.Flag{
-				&cli.BoolFlag{Name: "secret", Usage: "seal the value; it is asked for or read, and never an argument"},
+				&cli.BoolFlag{Name: "secret", Usage: "encrypt the value, which must come from a prompt, stdin or --file"},
 				&cli.StringFlag{Name: "file", Usage: "read the value from `FILE`"},
 				&cli.BoolFlag{Name: "raw", Usage: "store the exact bytes of the file or stdin, which must be UTF-8 text"},
-				&cli.StringFlag{Name: "type", Usage: "String, SecureString as --secret, or StringList, whose elements are parted by commas (`VALUE`, default String)"},
-				&cli.StringFlag{Name: "description", Usage: "`TEXT` that is kept with it"},
-				&cli.StringFlag{Name: "pattern", Usage: "`PATTERN` that values must match, a regular expression"},
-				&cli.IntFlag{Name: "if-version", Usage: "set it only while its newest version is `N`; 0: while there is none"},
+				&cli.StringFlag{Name: "type", Usage: "set the type to `VALUE`: String, SecureString (same as --secret) or StringList (comma-separated) (default String)"},
+				&cli.StringFlag{Name: "description", Usage: "set the description to `TEXT`"},
+				&cli.StringFlag{Name: "pattern", Usage: "require values to match the regular expression `PATTERN`"},
+				&cli.IntFlag{Name: "if-version", Usage: "set the parameter only if its newest version is `N`; 0 means that it must not exist"},
 			}, outputFlag(), clientFlags(), timeoutFlag()),
 		}, 1, -1, e.paramPut),
 		leaf(&cli.Command{
-			Name: "get", ArgsUsage: "NAME[:VERSION]...", Usage: "print values, one a line",
-			Description: `VERSION is a number or a label. Without an operator's credential it reads what a
-grant gives this host and your account ("fleet param grant").
+			Name: "get", ArgsUsage: "NAME[:VERSION]...", Usage: "print parameter values",
+			Description: `Prints parameter values. VERSION is a number or a label. Without an operator
+credential, it reads what is granted to this host and account ("fleet param grant").
 
 A newline follows each value, unless it is a key file that already ends in one.
 
@@ -81,23 +81,23 @@ Examples:
 			Name: "tree", ArgsUsage: "[PATH]", Usage: "show parameters as a tree", Description: "Example:\n  fleet param tree /app" + definitionExits, Flags: read(),
 		}, 0, 1, e.paramTree),
 		leaf(&cli.Command{
-			Name: "env", ArgsUsage: "PATH...", Usage: "print parameters below paths as variables for a shell",
-			Description: `A variable has the name below the path, in capitals: /app/db/url is DB_URL. If
-several paths set a variable, the last one wins, with a warning. You also get a
-warning for a variable such as PATH, HOME or LD_PRELOAD.
+			Name: "env", ArgsUsage: "PATH...", Usage: "print parameters as shell variables",
+			Description: `Prints an export statement for each parameter, named after its relative path:
+/app/db/url becomes DB_URL. If several paths set a variable, the last one wins, with
+a warning. Variables such as PATH, HOME and LD_PRELOAD also cause a warning.
 
 Examples:
   fleet param env /app
   eval "$(fleet param env /app)"` + definitionExits, Flags: flags(staleFlag(), clientFlags(), timeoutFlag()),
 		}, 1, -1, e.paramEnv),
 		leaf(&cli.Command{
-			Name: "exec", ArgsUsage: "PATH... -- COMMAND...", Usage: "run a program here, with the parameters below paths in its environment",
-			Description: `The program takes the place of fleet: its exit code is the answer. Without an
-operator's credential it gets what a grant gives this host and your account
-("fleet param grant"), also while no voter answers.
+			Name: "exec", ArgsUsage: "PATH... -- COMMAND...", Usage: "run a local command with parameters as environment variables",
+			Description: `Runs COMMAND on this machine and exits with its exit code. Without an operator
+credential, it reads what is granted to this host and account ("fleet param grant"),
+even while the voters are unreachable.
 
-Variables and warnings are those of "fleet param env". If the second PATH is also an
-executable file, it is taken as the command; end it with a slash to prevent that.
+Variables and warnings are as for "fleet param env". If the second PATH is also an
+executable file, it is treated as the command; add a trailing slash to prevent that.
 
 Examples:
   fleet param exec /app -- ./server
@@ -106,7 +106,7 @@ Examples:
 	}
 	own = append(own, e.grantCommand())
 	return &cli.Command{
-		Name: "param", Aliases: []string{"params", "parameter", "parameters"}, Category: categoryNouns, Usage: "settings of applications, kept under paths with versions",
+		Name: "param", Aliases: []string{"params", "parameter", "parameters"}, Category: categoryNouns, Usage: "manage parameters and secrets",
 		Subcommands: append(own, e.definitionVerbs(parameters)...),
 	}
 }
@@ -116,15 +116,15 @@ func (e *env) assignments(c *cli.Context) ([]client.Change, error) {
 	args := c.Args().Slice()
 	change := func(name, value string) client.Change { return definitions.NewVersion(name, []byte(value), nil) }
 	if c.Bool("secret") && (len(args) > 1 || strings.Contains(args[0], "=")) {
-		return nil, usagef("a secret is no argument: other users of this machine and the shell's history would see it").
-			WithHint("fleet param put NAME --secret asks for it, or reads it from a pipe or --file FILE")
+		return nil, usagef("cannot pass a secret as an argument: it would be visible to other local users and in the shell history").
+			WithHint("use fleet param put NAME --secret, which prompts for the value or reads it from stdin or --file FILE")
 	}
 	if c.IsSet("file") && (len(args) > 1 || strings.Contains(args[0], "=")) {
-		return nil, usagef("the value is an argument or in the file of --file, not both")
+		return nil, usagef("specify either a value argument or --file, not both")
 	}
 	if !strings.Contains(args[0], "=") {
 		if len(args) > 2 {
-			return nil, usagef("fleet param put takes one value, and there are %d", len(args)-1).WithHint("a value with spaces in quotes; several: NAME=VALUE NAME=VALUE")
+			return nil, usagef("fleet param put takes one value, got %d", len(args)-1).WithHint("quote a value that contains spaces; to set several parameters, use NAME=VALUE NAME=VALUE")
 		}
 		if len(args) == 2 {
 			return []client.Change{change(args[0], args[1])}, nil
@@ -136,7 +136,7 @@ func (e *env) assignments(c *cli.Context) ([]client.Change, error) {
 	for i, arg := range args { // which may be a secret: no error shows it
 		name, value, ok := strings.Cut(arg, "=")
 		if !ok {
-			return nil, usagef("argument %d is not NAME=VALUE, as the first is", i+1)
+			return nil, usagef("invalid argument %d: expected NAME=VALUE, like the first argument", i+1)
 		}
 		if slices.ContainsFunc(all, func(c client.Change) bool { return c.Name == name }) {
 			return nil, usagef("%s is set twice", name)
@@ -187,7 +187,7 @@ func (e *env) paramPut(c *cli.Context) error {
 
 func (e *env) paramGet(c *cli.Context) error {
 	if c.Bool("raw") && (c.NArg() > 1 || c.String("output") != formTable) {
-		return usagef("--raw takes one name and no --output")
+		return usagef("--raw requires a single name and cannot be used with --output")
 	}
 	all, err := e.values(c, "", c.Args().Slice(), true)
 	if err != nil {
@@ -216,7 +216,7 @@ func (e *env) values(c *cli.Context, path string, names []string, open bool) ([]
 		all, err = e.granted(c, err, path, names)
 	}
 	if err == nil && len(all) == 0 {
-		err = fleet.Errorf(fleet.NotFound, "there is no parameter below %s", path).WithHint("see which there are: fleet param ls")
+		err = fleet.Errorf(fleet.NotFound, "no parameters found under %s", path).WithHint("list them with: fleet param ls")
 	}
 	return all, err
 }
@@ -225,7 +225,7 @@ func (e *env) values(c *cli.Context, path string, names []string, open bool) ([]
 func (e *env) below(c *cli.Context, path string, open bool) ([]fleet.DefinitionView, string, error) {
 	prefix := strings.TrimRight(path, "/") + "/"
 	if prefix[0] != '/' {
-		return nil, "", usagef("%q is no path: it begins with /", path)
+		return nil, "", usagef("invalid path %q: must begin with /", path)
 	}
 	all, err := e.values(c, prefix, nil, open)
 	return all, prefix, err
@@ -271,16 +271,16 @@ func (e *env) readValue(c *cli.Context, name string) ([]byte, error) {
 		if err != nil || !c.Bool("secret") {
 			return first, err
 		}
-		again, err := e.secret("Again: ")
+		again, err := e.secret("Repeat the value: ")
 		if err == nil && !bytes.Equal(first, again) {
-			err = fleet.Errorf(fleet.Invalid, "the two are not the same")
+			err = fleet.Errorf(fleet.Invalid, "the values do not match")
 		}
 		return first, err
 	}
 	b, err := e.readBytes(firstOf(file, "-"), 2*secrets.MaxValue+64<<10) // what is cut is too long, also as UTF-16
 	var named *fs.PathError
 	if errors.As(err, &named) && named.Op == "open" { // what was taken for a path may be the value
-		err = fmt.Errorf("the file that --file names: %w", named.Err)
+		err = fmt.Errorf("cannot open --file: %w", named.Err)
 	}
 	if err == nil && !c.Bool("raw") {
 		b, err = params.TextValue(b)
@@ -321,13 +321,13 @@ func (e *env) granted(c *cli.Context, why error, path string, names []string) ([
 		if !isNoCredential(why) {
 			return nil, why
 		}
-		return nil, fleet.Errorf(fleet.Denied, "%w", err).WithHint("an operator lets this host read: fleet param grant put PATH --label KEY=VALUE --user NAME")
+		return nil, fleet.Errorf(fleet.Denied, "%w", err).WithHint("an operator can grant this host access with: fleet param grant put PATH --label KEY=VALUE --user NAME")
 	}
 	if err != nil {
 		return nil, err
 	}
 	if age > 0 {
-		fmt.Fprintf(e.err, "no voter answers: these values are %s old\n", age)
+		fmt.Fprintf(e.err, "no voter is reachable: these cached values are %s old\n", age)
 	}
 	return params.FromHost(all, path), nil
 }

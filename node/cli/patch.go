@@ -18,33 +18,33 @@ import (
 
 const patchExits = `
 
-Exit codes: 0 done, 1 the request failed, 2 some hosts did not succeed,
-3 no quorum, 4 not allowed, 64 usage`
+Exit codes: 0 success, 1 request failed, 2 some hosts failed, 3 no quorum,
+4 permission denied, 64 usage error`
 
 func (e *env) patchCommand() *cli.Command {
 	with := func(groups ...[]cli.Flag) []cli.Flag {
 		return flags(append([][]cli.Flag{selectFlags()}, append(groups, outputFlag(), clientFlags())...)...)
 	}
 	wait := func() []cli.Flag {
-		return []cli.Flag{&cli.StringFlag{Name: "timeout", Usage: "end it on a host after `DURATION`, 1m to 48h (default 30m)"}}
+		return []cli.Flag{&cli.StringFlag{Name: "timeout", Usage: "time out on each host after `DURATION`, 1m to 48h (default 30m)"}}
 	}
 	what := func() []cli.Flag {
 		return []cli.Flag{
-			&cli.StringFlag{Name: "only", Usage: "only the patches `PATTERN`, whatever the baseline says: packages, advisories, CVEs; several with commas"},
-			&cli.StringFlag{Name: "baseline", Usage: "the baseline `NAME`, instead of those that the hosts have"},
-			&cli.StringFlag{Name: "allow-remove", Usage: "allow removing the packages `PATTERN` if an update conflicts with them; comma-separated"},
+			&cli.StringFlag{Name: "only", Usage: "select only packages, advisories or CVEs that match `PATTERN`, regardless of the baseline; comma-separated"},
+			&cli.StringFlag{Name: "baseline", Usage: "use the baseline `NAME` instead of each host's own"},
+			&cli.StringFlag{Name: "allow-remove", Usage: "allow removing packages that match `PATTERN` if an update conflicts with them; comma-separated"},
 			&cli.StringFlag{Name: "reboot", Value: "if-needed", Usage: "reboot hosts `WHEN`: if-needed or never (default if-needed)"},
 		}
 	}
 	return &cli.Command{
-		Name: "patch", Aliases: []string{"patches"}, Category: categoryNouns, Usage: "which hosts miss which patches, and install them a few hosts at a time",
+		Name: "patch", Aliases: []string{"patches"}, Category: categoryNouns, Usage: "scan for and install operating system patches",
 		Subcommands: []*cli.Command{
 			leaf(&cli.Command{
-				Name: "status", Aliases: []string{"ls", "list"}, ArgsUsage: "[SET]", Usage: "who misses what, how severe, since when",
+				Name: "status", Aliases: []string{"ls", "list"}, ArgsUsage: "[SET]", Usage: "show missing patches with their severity and age",
 				Description: `Shows the result of each host's last scan or installation, without contacting it.
-A host is unknown if it was never scanned, is offline, has sources that cannot answer
-its baseline, or has changed since the scan. The exit code does not depend on the
-result; for that, use "fleet compliance --patches --strict".
+A host is unknown if it was never scanned, is offline, has changed since the scan, or
+its package sources lack data that its baseline needs. The exit code does not depend
+on the result; for that, use "fleet compliance --patches --strict".
 
 Examples:
   fleet patch status
@@ -53,9 +53,9 @@ Examples:
 				Flags: flags(selectFlags(), []cli.Flag{e.atFlag(), maxAgeFlag()}, rowsFlag(), clientFlags()),
 			}, 0, 1, e.patchStatus),
 			leaf(&cli.Command{
-				Name: "scan", ArgsUsage: "[SET]", Usage: "look on hosts which patches are missing",
-				Description: `Each host reads the lists of its own mirrors and compares them with its baseline
-("fleet baseline --help"). Nothing is installed. Without a SET it is every host.
+				Name: "scan", ArgsUsage: "[SET]", Usage: "scan hosts for missing patches",
+				Description: `Compares the package lists of each host's own mirrors with its baseline (see "fleet
+baseline --help"). Nothing is installed. Without a SET, all hosts are scanned.
 The exit code is 2 if any host is unknown.
 
 Examples:
@@ -64,9 +64,9 @@ Examples:
 				Flags: with(wait()),
 			}, 0, 1, func(c *cli.Context) error { return e.patchScan(c, false) }),
 			leaf(&cli.Command{
-				Name: "plan", ArgsUsage: "[SET]", Usage: "show what \"fleet patch install\" would install where, and in which order",
+				Name: "plan", ArgsUsage: "[SET]", Usage: "preview what \"fleet patch install\" would do",
 				Description: `Scans the hosts and lists every upgrade, new package, removal and expected reboot.
-With --baseline, --only or --allow-remove it is a preview and leaves their status as it is.
+With --baseline, --only or --allow-remove, their patch status is not updated.
 
 Examples:
   fleet patch plan --label env=prod
@@ -74,29 +74,29 @@ Examples:
 				Flags: with(what(), phaseFlags("patch"), wait()),
 			}, 0, 1, func(c *cli.Context) error { return e.patchScan(c, true) }),
 			leaf(&cli.Command{
-				Name: "install", ArgsUsage: "SET", Usage: "install missing patches, a few hosts first",
-				Description: `First come the canaries, then --concurrency of the others at a time, then the voters
-one by one, the leader last. Hosts with the same label "cluster" are never patched
-at once. When more than --max-errors hosts have failed, nothing more begins. A host
-has failed too when a service that ran before does not run afterwards.
+				Name: "install", ArgsUsage: "SET", Usage: "install missing patches, starting with canaries",
+				Description: `Patches the canaries, then the other hosts --concurrency at a time, then the voters
+one at a time, leader last. Hosts with the same "cluster" label are never patched at
+the same time. The rollout stops when more than --max-errors hosts fail. A host also
+fails if a service that was running before is not running afterwards.
 
-Old configuration files are kept, and new ones listed for merging. Each host plans as
-"fleet patch plan" does, and installs, removes and reboots only according to that plan.
+Each host plans as "fleet patch plan" does, and installs, removes and reboots only as
+planned. Existing configuration files are kept, and new ones are listed for merging.
 
---before is a script that takes a host out of service, --after one that puts it back:
-it runs whenever --before began, also after a crash or a restart.
+Use --before to take a host out of service and --after to put it back. If --before
+has started, --after always runs, even after a crash or a reboot.
 
-Given again it goes on where it stopped: what is installed is not missing any more.
+To resume a rollout, run the command again; installed patches are skipped.
 
 Examples:
   fleet patch install --label env=prod --canary 2
   fleet patch install web1 --only openssl --reboot never
   fleet patch install --all --before ./drain.sh --after ./undrain.sh --yes` + patchExits,
 				Flags: with(what(), phaseFlags("patch"), []cli.Flag{
-					&cli.StringFlag{Name: "before", Usage: "run the script `FILE` on a host before anything is installed there"},
-					&cli.StringFlag{Name: "after", Usage: "and the script `FILE` when all is done"},
-					&cli.StringFlag{Name: "watch", Value: "10s", Usage: "all services that ran before must have run for `DURATION`, up to 10m (default 10s; 60s on canaries)"},
-					&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do not ask"},
+					&cli.StringFlag{Name: "before", Usage: "run the script `FILE` on each host before installing"},
+					&cli.StringFlag{Name: "after", Usage: "run the script `FILE` on each host afterwards"},
+					&cli.StringFlag{Name: "watch", Value: "10s", Usage: "require previously running services to stay up for `DURATION`, up to 10m (default 10s; 60s on canaries)"},
+					&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do not ask for confirmation"},
 				}, wait()),
 			}, 0, 1, e.patchInstall),
 			leaf(&cli.Command{
@@ -112,9 +112,9 @@ Examples:
   fleet patch history web1 --packages
   fleet patch history --packages --since 30d -o csv` + patchExits,
 				Flags: flags([]cli.Flag{
-					&cli.IntFlag{Name: "limit", Value: 20, Usage: "at most `N` lines (default 20 commands, or all packages)"},
+					&cli.IntFlag{Name: "limit", Value: 20, Usage: "print at most `N` rows (default 20 commands, or all packages)"},
 					&cli.BoolFlag{Name: "packages", Usage: "list changed packages, with versions, operator and reboot"},
-					&cli.StringFlag{Name: "since", Usage: "with --packages: only changes since `WHEN`: 2026-11-30, 12h or 30d (UTC)"},
+					&cli.StringFlag{Name: "since", Usage: "with --packages, list only changes since `WHEN`: 2026-11-30, 12h or 30d (UTC)"},
 				}, rowsFlag(), clientFlags()),
 			}, 0, 1, e.connected(e.patchHistory)),
 		},
@@ -178,11 +178,11 @@ func patchOptions(c *cli.Context) (o patching.Options, err error) {
 	switch o.Timeout, err = durationFlag(c, "timeout"); {
 	case err != nil:
 	case o.Timeout != 0 && (o.Timeout < time.Minute || o.Timeout > 48*time.Hour):
-		err = usagef("--timeout %s: from 1m to 48h", c.String("timeout"))
+		err = usagef("invalid --timeout %s: expected 1m to 48h", c.String("timeout"))
 	case c.IsSet("only") && strings.Trim(o.Only, ", \t\r\n") == "":
-		err = usagef("--only names no patch").WithHint("leave it out to install everything that the baseline approves")
+		err = usagef("--only requires at least one patch").WithHint("omit it to install everything that the baseline approves")
 	case c.IsSet("reboot") && o.Reboot == "":
-		err = usagef("--reboot %q is neither if-needed nor never", c.String("reboot"))
+		err = usagef("invalid --reboot %q: expected if-needed or never", c.String("reboot"))
 	}
 	return o, err
 }
@@ -200,7 +200,7 @@ func (e *env) patchScan(c *cli.Context, plan bool) error {
 	preview := slices.ContainsFunc([]string{"only", "baseline", "allow-remove"}, c.IsSet)
 	err = p.Scan(c.Context, p.api, options, preview, func(hosts int) {
 		if e.errTTY {
-			fmt.Fprintf(e.err, "%s read the lists of their mirrors ...\n", count(hosts, "host"))
+			fmt.Fprintf(e.err, "scanning %s ...\n", count(hosts, "host"))
 		}
 	})
 	if p.report(err); err != nil {
@@ -221,7 +221,7 @@ func (e *env) patchScan(c *cli.Context, plan bool) error {
 func (p *patchView) report(err error) {
 	p.notes(p.Notes)
 	if detached, ok := errors.AsType[*rollout.Detached](err); ok {
-		fmt.Fprintf(p.err, "it goes on without this terminal: fleet command attach %s, and then fleet patch status\n", detached.CommandID)
+		fmt.Fprintf(p.err, "the command continues in the background; follow it with: fleet command attach %s, then run: fleet patch status\n", detached.CommandID)
 	}
 }
 

@@ -159,7 +159,7 @@ func (e *env) patchShow(c *cli.Context, api *client.Client) error {
 		return err
 	}
 	if h.Report == nil {
-		return fleet.Errorf(fleet.NotFound, "the patches of %s are not known", h.Name).WithHint("fleet patch scan %s", h.Name)
+		return fleet.Errorf(fleet.NotFound, "no patch data for %s", h.Name).WithHint("scan it with: fleet patch scan %s", h.Name)
 	}
 	return e.print(c, result{value: h, names: []string{h.Name}, table: func(w io.Writer) {
 		r := h.Report

@@ -124,7 +124,7 @@ func patchScript(c *cli.Context, flag string) ([]string, error) {
 func (e *env) patchInstall(c *cli.Context) error {
 	watch, err := durationFlag(c, "watch")
 	if err != nil || watch > 10*time.Minute {
-		return usagef("--watch %s: up to 10m", c.String("watch"))
+		return usagef("invalid --watch %s: expected a duration of at most 10m", c.String("watch"))
 	}
 	install := patching.Installation{Watch: watch, CanaryWatch: watch}
 	if !c.IsSet("watch") {
@@ -154,7 +154,7 @@ func (e *env) patchInstall(c *cli.Context) error {
 		return err
 	}
 	if plan.Hosts() == 0 {
-		return fleet.Errorf(fleet.Unavailable, "none of these hosts is online").WithHint("since when: fleet node ls")
+		return fleet.Errorf(fleet.Unavailable, "none of the selected hosts is online").WithHint("see when they were last seen with: fleet node ls")
 	}
 	if !c.Bool("yes") {
 		if err := e.confirm(fmt.Sprintf("Install missing patches on %s?", count(plan.Hosts(), "host"))); err != nil {
@@ -176,7 +176,7 @@ func (p *patchView) installed(h *patching.Host) {
 	mark := p.hostMark(h.Status, h.Reason)
 	switch {
 	case h.Untouched():
-		mark = "not begun"
+		mark = "not started"
 	case h.Status != "Success":
 	case h.Unmatched():
 		mark = "--only matches nothing here"
@@ -208,7 +208,7 @@ func (p *patchView) finish(plan rollout.Plan, err error) error {
 			}
 		}
 	}
-	fmt.Fprintln(p.err, count(good, "host")+" patched"+unless0(bad, "failed")+unless0(untouched, "were not begun")+unless0(len(plan.Away), "are away"))
+	fmt.Fprintln(p.err, count(good, "host")+" patched"+unless0(bad, "failed")+unless0(untouched, "not started")+unless0(len(plan.Away), "offline"))
 	if early {
 		fmt.Fprintln(p.err, escapeCell(stopped.Error()))
 	}
@@ -216,7 +216,7 @@ func (p *patchView) finish(plan rollout.Plan, err error) error {
 		return err
 	}
 	if p.matchedNothing() || bad+untouched+len(plan.Away) > 0 {
-		fmt.Fprintln(p.err, "fix the cause and run the command again; it continues where it stopped")
+		fmt.Fprintln(p.err, "fix the cause and run the command again to resume")
 		return exitError(ExitSome)
 	}
 	return nil

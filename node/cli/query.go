@@ -17,17 +17,18 @@ import (
 
 const queryExits = `
 
-Exit codes: 0 done, 1 the request failed, 3 no quorum, 4 not allowed, 64 usage`
+Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
+64 usage error`
 
 func (e *env) queryCommand() *cli.Command {
 	return leaf(&cli.Command{
-		Name: "query", Category: categoryDaily, ArgsUsage: "SQL", Usage: "ask in SQL what runs where",
-		Description: `Hosts say what they have: packages, services, addresses, users and more. Each kind
-is a table with the columns node, node_id and labels; --schema shows them. Hosts
-that are off answer with what they said last. Of how many nothing fresh is known is
-on the standard error. SQL is that of SQLite, and can only read.
+		Name: "query", Category: categoryDaily, ArgsUsage: "SQL", Usage: "query the inventory with SQL",
+		Description: `Runs a read-only SQLite query on the inventory: packages, services, addresses, users
+and more. Every table has the columns node, node_id and labels; --schema lists the
+tables. For offline hosts, the last report is used. The number of hosts without
+current data is printed to stderr.
 
-Versions compare as package managers do. Times are UTC: 2026-12-31 23:59:59.
+Versions compare as they do in package managers. Times are UTC: 2026-12-31 23:59:59.
 
 Examples:
   fleet query "SELECT node, version FROM application WHERE name = 'openssl' AND version < '3.0.17'"
@@ -36,7 +37,7 @@ Examples:
   fleet query --schema application
   fleet query - < question.sql` + queryExits,
 		Flags: flags([]cli.Flag{
-			&cli.BoolFlag{Name: "schema", Usage: "show the tables, or the columns of the one that is named"},
+			&cli.BoolFlag{Name: "schema", Usage: "list the tables, or the columns of the given table"},
 			e.atFlag(),
 			&cli.IntFlag{Name: "limit", Usage: "print at most `N` rows (default 10000)"},
 		}, rowsFlag(), staleFlag(), clientFlags(), timeoutFlag()),
@@ -45,7 +46,7 @@ Examples:
 
 // atFlag takes a day as people type it, and holds it as the API wants it.
 func (e *env) atFlag() cli.Flag {
-	return &cli.StringFlag{Name: "at", Usage: "answer for the end of a `DATE` that is over: 2026-11-30, yesterday (UTC)",
+	return &cli.StringFlag{Name: "at", Usage: "use the data as of the end of a past `DATE`: 2026-11-30, yesterday (UTC)",
 		Action: func(c *cli.Context, _ string) error {
 			day, err := dayFlag(c, "at", e.now())
 			if err != nil {
@@ -71,10 +72,10 @@ func (e *env) query(c *cli.Context) error {
 		sql = string(b)
 	}
 	if strings.TrimSpace(sql) == "" {
-		return usagef("fleet query needs a question in SQL").WithHint(`fleet query "SELECT node, version FROM application WHERE name = 'bash'"`)
+		return usagef("fleet query requires an SQL query").WithHint(`fleet query "SELECT node, version FROM application WHERE name = 'bash'"`)
 	}
 	if releaseInVersion.MatchString(sql) {
-		return e.askAndPrint(c, sql, "the column version has no release, which stands behind the last dash: compare FullVersion with such a text")
+		return e.askAndPrint(c, sql, "the version column omits the release (the part after the last dash): compare this value with FullVersion instead")
 	}
 	return e.askAndPrint(c, sql)
 }
@@ -126,7 +127,7 @@ func (e *env) printRows(c *cli.Context, a *fleet.QueryInventoryResult) error {
 		return err
 	}
 	if a.More {
-		e.notes([]string{fmt.Sprintf("there are more than these %d rows: ask for fewer, or for more with --limit", len(a.Rows))})
+		e.notes([]string{fmt.Sprintf("result truncated to %d rows: narrow the query or raise --limit", len(a.Rows))})
 	}
 	if a.NoData {
 		e.notes([]string{"no data for " + c.String("at")})
@@ -149,12 +150,12 @@ func (e *env) unknownHosts(a *fleet.QueryInventoryResult) {
 	}
 	var some []string
 	for _, u := range a.Unknown[:min(len(a.Unknown), 5)] {
-		why := "never said it"
+		why := "never reported"
 		switch {
 		case u.Problem != "":
 			why = u.Problem
 		case u.Reported != 0:
-			why = "last " + ago(e.now(), u.Reported)
+			why = "last reported " + ago(e.now(), u.Reported)
 		}
 		some = append(some, fmt.Sprintf("%s (%s)", u.Name, why))
 	}
@@ -165,13 +166,13 @@ func (e *env) unknownHosts(a *fleet.QueryInventoryResult) {
 	if a.Hosts == 1 {
 		of = ""
 	}
-	e.notes([]string{"nothing fresh is known of " + of + strings.Join(some, ", ")})
+	e.notes([]string{"no current data for " + of + strings.Join(some, ", ")})
 }
 
 // rowsFlag is outputFlag for rows that spreadsheets can have too.
 func rowsFlag() []cli.Flag {
 	return []cli.Flag{&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Value: formTable,
-		Usage: "`FORM` of the result: table, csv, json, yaml or name (default table)"}}
+		Usage: "output `FORM`: table, csv, json, yaml or name (default table)"}}
 }
 
 // schema prints the tables, or the columns of some. Only tables that users made up are
@@ -191,7 +192,7 @@ func (e *env) schema(c *cli.Context) error {
 			return err
 		}
 		if err != nil {
-			e.notes([]string{"tables that hosts have from their inventory folder are not shown: " + err.Error()})
+			e.notes([]string{"custom inventory tables are not shown: " + err.Error()})
 		}
 	}
 	if len(named) == 0 {
@@ -217,12 +218,12 @@ func (e *env) schema(c *cli.Context) error {
 	return e.print(c, result{value: types, names: names, table: func(w io.Writer) {
 		t := newTable("TABLE", "COLUMN", "TYPE", "WHAT IT IS")
 		for _, typ := range types {
-			t.add(typ.Table, "node", inventory.Text.String(), "name of the host")
+			t.add(typ.Table, "node", inventory.Text.String(), "host name")
 			for _, a := range typ.Attributes {
 				t.add(typ.Table, a.Name, a.Kind.String(), a.Help)
 			}
-			t.add(typ.Table, "node_id", inventory.Text.String(), "ID of the host")
-			t.add(typ.Table, "labels", inventory.Text.String(), "labels of the host: labels->>'role' = 'web'")
+			t.add(typ.Table, "node_id", inventory.Text.String(), "host ID")
+			t.add(typ.Table, "labels", inventory.Text.String(), "host labels: labels->>'role' = 'web'")
 		}
 		t.write(w)
 	}})

@@ -16,22 +16,22 @@ import (
 
 func (e *env) secretKeyCommand() *cli.Command {
 	return &cli.Command{
-		Name: "secret-key", Category: categoryNouns, Usage: "the key that secret parameters are sealed to",
+		Name: "secret-key", Category: categoryNouns, Usage: "manage the key that encrypts secrets",
 		Subcommands: []*cli.Command{
 			leaf(&cli.Command{
-				Name: "status", Aliases: []string{"show"}, Usage: "which key it is, who opens secrets, and which secrets to change",
-				Description: `The voters have the private half, and the root key opens it. When the voters change
-there is a new key by itself. Who votes no more could read what was sealed before:
-those secrets are to be changed where they are used, and then set anew.
+				Name: "status", Aliases: []string{"show"}, Usage: "show the current key, who can decrypt secrets, and how many to rotate",
+				Description: `Shows the key that encrypts secrets. The voters hold the private key, and the root
+key can recover it. It is rotated whenever the voters change. A former voter could
+have read older secrets: change them where they are used, then store the new values.
 
 Example:
   fleet secret-key status` + definitionExits,
 				Flags: flags(outputFlag(), staleFlag(), clientFlags(), timeoutFlag()),
 			}, 0, 0, e.connected(e.secretKeyStatus)),
 			leaf(&cli.Command{
-				Name: "rotate", Usage: "make a new one now",
-				Description: `What is sealed from now on is sealed to the new key. The voters keep the old ones, so
-that all secrets can be read as before.
+				Name: "rotate", Usage: "rotate the secret key now",
+				Description: `Creates a new key, which encrypts all secrets stored from now on. The voters keep the
+old keys, so existing secrets remain readable.
 
 Example:
   fleet secret-key rotate` + definitionExits,

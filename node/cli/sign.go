@@ -17,33 +17,33 @@ const signatureSuffix = ".sig"
 // checksums of a release, above all. They need no fleet that answers.
 func (e *env) signCommand() *cli.Command {
 	return leaf(&cli.Command{
-		Name: "sign", Usage: "vouch for a file with an operator's key", ArgsUsage: "FILE",
-		Description: `Writes FILE.sig, which names FILE by its SHA-256 and the operator by key.
-No host is asked. "fleet debug verify" checks it.
+		Name: "sign", Usage: "sign a file with an operator's key", ArgsUsage: "FILE",
+		Description: `Writes the signature FILE.sig, which contains the file's SHA-256 and the operator's
+public key. No host is contacted. Check the signature with "fleet debug verify".
 
 Example:
   fleet debug sign dist/SHA256SUMS
 
-Exit codes: 0 done, 1 it failed, 64 usage`,
+Exit codes: 0 success, 1 signing failed, 64 usage error`,
 		Flags: flags([]cli.Flag{
-			&cli.StringFlag{Name: "signature", Usage: "write the signature to `FILE` (default: the signed file's name and .sig)"},
+			&cli.StringFlag{Name: "signature", Usage: "write the signature to `FILE` (default: the signed file's name plus .sig)"},
 		}, clientFlags()),
 	}, 1, 1, e.sign)
 }
 
 func (e *env) verifyCommand() *cli.Command {
 	return leaf(&cli.Command{
-		Name: "verify", Usage: "check a file that an operator vouched for", ArgsUsage: "FILE",
-		Description: `Compares FILE with FILE.sig and the key that made it with the one that --key
-names, or else with the key of the credential here. No host is asked.
+		Name: "verify", Usage: "verify an operator's signature on a file", ArgsUsage: "FILE",
+		Description: `Checks that FILE.sig is a valid signature of FILE, made with --key or, by default,
+with the key of your credential. No host is contacted.
 
 Example:
   fleet debug verify SHA256SUMS --key ed25519:zH0...
 
-Exit codes: 0 it is what the operator signed, 1 it is not, 64 usage`,
+Exit codes: 0 valid signature, 1 verification failed, 64 usage error`,
 		Flags: flags([]cli.Flag{
-			&cli.StringFlag{Name: "signature", Usage: "`FILE` with the signature (default: the signed file's name and .sig)"},
-			&cli.StringFlag{Name: "key", Usage: "`KEY` of the operator, as \"fleet operator ls\" and \"fleet whoami\" show it"},
+			&cli.StringFlag{Name: "signature", Usage: "read the signature from `FILE` (default: the signed file's name plus .sig)"},
+			&cli.StringFlag{Name: "key", Usage: "public `KEY` of the signer, as shown by \"fleet operator ls\" and \"fleet whoami\""},
 		}, clientFlags()),
 	}, 1, 1, e.verify)
 }
@@ -84,7 +84,7 @@ func (e *env) signer(c *cli.Context) (fleet.PublicKey, error) {
 	}
 	cred, _, err := e.credential(c)
 	if err != nil {
-		return fleet.PublicKey{}, usagef("whose signature counts? There is no credential here").WithHint("--key KEY")
+		return fleet.PublicKey{}, usagef("no credential found, so the signer's key is unknown").WithHint("specify it with --key KEY")
 	}
 	return cred.Key.Public(), nil
 }

@@ -26,21 +26,20 @@ import (
 
 func (e *env) upgradeCommand() *cli.Command {
 	return leaf(&cli.Command{
-		Name: "upgrade", Category: categoryHost, Usage: "replace the program of the hosts, a few first", ArgsUsage: "--file FILE | upgrade ls",
-		Description: `The file is checked here, given to the quorum, and from there goes from host to
-host. First come the canaries, then the other hosts, --concurrency of them at a
-time, then the voters one by one, the leader last. On each host the new program
-is made to say its version before it gets its place, and has to be answered by
-the quorum after it started: where that does not happen within --healthy-within,
-or the program ends again and again, the host goes back to the one it had, by
-itself. Past --max-errors of them nothing more begins.
+		Name: "upgrade", Category: categoryHost, Usage: "upgrade the fleet binary on all hosts", ArgsUsage: "--file FILE | upgrade ls",
+		Description: `Checks the binary and uploads it to the voters; hosts then pass it on. Upgrades the
+canaries, then the other hosts --concurrency at a time, then the voters one at a
+time, leader last. The rollout stops when more than --max-errors hosts fail.
 
-It is a command of the document Fleet-Upgrade: who may send commands may
-upgrade. What runs on a host is waited for. Given again it goes on where it
-stopped; hosts that run the program count as done, those that are away are left
-out. An older version is a downgrade, and goes the same way.
+Each host waits for its running commands, and checks that the new binary reports its
+version before installing it. The host rolls back automatically if the new agent
+keeps exiting or does not reach the quorum within --healthy-within.
 
-"fleet upgrade ls" shows which programs the hosts run.
+The upgrade runs the document Fleet-Upgrade and requires the SendCommand permission.
+To resume, run the command again; upgraded and offline hosts are skipped. To
+downgrade, pass an older binary.
+
+"fleet upgrade ls" shows which binaries the hosts run.
 
 Examples:
   fleet upgrade --file ./fleet --canary 5 --concurrency 10%
@@ -48,16 +47,16 @@ Examples:
   fleet upgrade --file ./fleet-amd64 --file ./fleet-arm64 --yes
   fleet upgrade ls
 
-Exit codes: 0 all hosts run it, 1 the request failed, 2 some hosts do not run it,
-3 no quorum, 4 not allowed, 64 usage`,
+Exit codes: 0 success, 1 request failed, 2 some hosts were not upgraded, 3 no quorum,
+4 permission denied, 64 usage error`,
 		Flags: flags([]cli.Flag{
-			&cli.StringSliceFlag{Name: "file", Usage: "`FILE` of the new program; repeated, one for each platform"},
+			&cli.StringSliceFlag{Name: "file", Usage: "`FILE` with the new binary; repeat for each platform"},
 		}, phaseFlags("upgrade"), []cli.Flag{
-			&cli.StringFlag{Name: "healthy-within", Usage: "`DURATION` that the new program may take to be answered by the quorum, 20s to 1h (default 3m)"},
-			&cli.StringFlag{Name: "wait-for-commands", Usage: "`DURATION` that a host waits for the end of what runs on it, up to 1h (default 10m)"},
-			&cli.StringSliceFlag{Name: "signature", Usage: "`FILE` with a builder's signature; may be repeated (default: the program's name and .sig, if there is one)"},
-			&cli.BoolFlag{Name: "dry-run", Usage: "show the plan, and stop"},
-			&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do not ask"},
+			&cli.StringFlag{Name: "healthy-within", Usage: "roll back if the new agent does not reach the quorum within `DURATION`, 20s to 1h (default 3m)"},
+			&cli.StringFlag{Name: "wait-for-commands", Usage: "wait at most `DURATION` for running commands on each host, up to 1h (default 10m)"},
+			&cli.StringSliceFlag{Name: "signature", Usage: "`FILE` with a builder's signature; may be repeated (default: the binary's name plus .sig, if it exists)"},
+			&cli.BoolFlag{Name: "dry-run", Usage: "show the plan without upgrading"},
+			&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do not ask for confirmation"},
 		}, outputFlag(), clientFlags(), timeoutFlag()),
 	}, 0, 1, func(c *cli.Context) error {
 		switch c.Args().First() {
@@ -66,7 +65,7 @@ Exit codes: 0 all hosts run it, 1 the request failed, 2 some hosts do not run it
 		case "":
 			return e.upgrade(c)
 		}
-		return usagef("fleet upgrade does not take the argument %q", c.Args().First()).WithHint("fleet upgrade --file FILE, or fleet upgrade ls")
+		return usagef("unexpected argument %q for fleet upgrade", c.Args().First()).WithHint("fleet upgrade --file FILE, or fleet upgrade ls")
 	})
 }
 
@@ -110,7 +109,7 @@ func (e *env) upgrade(c *cli.Context) error {
 		},
 	})
 	if detached, ok := errors.AsType[*rollout.Detached](err); ok {
-		fmt.Fprintf(e.err, "the hosts that have begun go on; see what becomes of them: fleet command attach %s\n", detached.CommandID)
+		fmt.Fprintf(e.err, "upgrades that have started continue; follow them with: fleet command attach %s\n", detached.CommandID)
 	}
 	return e.upgraded(c, u, binaries.Name(), err)
 }
@@ -119,7 +118,7 @@ func (e *env) upgrade(c *cli.Context) error {
 func readBinaries(c *cli.Context) (*rollout.Binaries, error) {
 	paths := c.StringSlice("file")
 	if len(paths) == 0 {
-		return nil, usagef("which program?").WithHint("fleet upgrade --file FILE, or fleet upgrade ls")
+		return nil, usagef("specify the new binary with --file").WithHint("fleet upgrade --file FILE, or fleet upgrade ls")
 	}
 	b, signatures := &rollout.Binaries{}, c.StringSlice("signature")
 	for _, path := range paths {
@@ -140,7 +139,7 @@ func readBinaries(c *cli.Context) (*rollout.Binaries, error) {
 			return nil, fmt.Errorf("--signature %s: %w", path, err)
 		}
 		if b.Paths[s.Digest] == "" {
-			return nil, fleet.Errorf(fleet.Invalid, "--signature %s is of another file, with the SHA-256 %s", path, s.Digest)
+			return nil, fleet.Errorf(fleet.Invalid, "--signature %s is for a different file, with SHA-256 %s", path, s.Digest)
 		}
 		b.Order.Signatures = append(b.Order.Signatures, text)
 	}
@@ -154,7 +153,7 @@ func readBinaries(c *cli.Context) (*rollout.Binaries, error) {
 			return nil, err
 		}
 		if v != 0 && (v < d.least || v > d.most) {
-			return nil, usagef("--%s %s: from %s to %s", d.flag, c.String(d.flag), d.least, d.most)
+			return nil, usagef("invalid --%s %s: expected %s to %s", d.flag, c.String(d.flag), d.least, d.most)
 		}
 		*d.to = v
 	}
@@ -165,7 +164,7 @@ func readBinaries(c *cli.Context) (*rollout.Binaries, error) {
 // showUpgrade prints the binaries and the plan.
 func (e *env) showUpgrade(b *rollout.Binaries, p rollout.Plan) {
 	for _, program := range b.Order.Programs {
-		fmt.Fprintf(e.err, "%s: %s, %s, %.1f MiB, SHA-256 %s\n", escapeCell(b.Paths[program.Digest]), firstOf(b.Order.Version, "a version that cannot be asked here"),
+		fmt.Fprintf(e.err, "%s: %s, %s, %.1f MiB, SHA-256 %s\n", escapeCell(b.Paths[program.Digest]), firstOf(b.Order.Version, "unknown version (built for another platform)"),
 			program.Platform, float64(program.Size)/(1<<20), program.Digest)
 	}
 	var newer []string
@@ -178,7 +177,7 @@ func (e *env) showUpgrade(b *rollout.Binaries, p rollout.Plan) {
 	}
 	e.phases(p)
 	if len(newer) > 0 {
-		fmt.Fprintf(e.err, "%s %s run a newer version: this is a downgrade. A voter whose log holds what %s does not know goes back by itself\n",
+		fmt.Fprintf(e.err, "%s this is a downgrade for %s. A voter rolls back automatically if its log has entries that %s cannot read\n",
 			e.paint(e.errTTY, red, "warning:"), escapeCell(nodeset.Fold(newer)), b.Name())
 	}
 }
@@ -212,7 +211,7 @@ func (e *env) upgraded(c *cli.Context, u *rollout.Upgrade, version string, err e
 	case printErr != nil:
 		return printErr
 	case errors.As(err, &stopped):
-		fmt.Fprintf(e.err, "%s\nmend what is wrong, then give the same command again: it goes on from there\n", escapeCell(err.Error()))
+		fmt.Fprintf(e.err, "%s\nfix the cause and run the command again to resume\n", escapeCell(err.Error()))
 		return exitError(ExitSome)
 	case err == nil && !c.Bool("dry-run") && bad+len(u.Away) > 0:
 		return exitError(ExitSome)
@@ -265,7 +264,7 @@ func (e *env) upgradeLs(c *cli.Context, api *client.Client) error {
 		}
 		t.write(w)
 		if len(views) > 1 {
-			fmt.Fprintf(e.err, "the hosts run %s; bring them to one: fleet upgrade --file FILE\n", count(len(views), "program"))
+			fmt.Fprintf(e.err, "the hosts run %s; to align them: fleet upgrade --file FILE\n", count(len(views), "program"))
 		}
 	}})
 }

@@ -412,7 +412,7 @@ func (x *index) learn(p inventory.Part, c inventory.Content) error {
 		if len(x.tables) >= len(inventory.Types)+maxCustom {
 			return nil
 		}
-		n := inventory.Type{Name: p.Type, Table: customTable(p.Type), Help: "told by a file in the inventory folder of hosts"}
+		n := inventory.Type{Name: p.Type, Table: customTable(p.Type), Help: "custom table, from a file in the hosts' inventory directory"}
 		for x.taken(n.Table) {
 			n.Table += "_"
 		}

@@ -5,40 +5,40 @@ import "time"
 // PatchSummary is AWS:PatchSummary.
 type PatchSummary struct {
 	PatchGroup                       string    `help:"the host's PatchGroup label at the time of the scan"`
-	BaselineId                       string    `help:"baseline that was compared with"`
-	SnapshotId                       string    `help:"what the baseline said at that time"`
-	OwnerInformation                 string    `help:"note of the operator"`
+	BaselineId                       string    `help:"baseline used for the scan"`
+	SnapshotId                       string    `help:"identifies the baseline's content at that time"`
+	OwnerInformation                 string    `help:"operator's note"`
 	InstalledCount                   Number    `help:"approved and installed"`
-	InstalledPendingRebootCount      Number    `help:"installed, and the host must restart"`
-	InstalledOtherCount              Number    `help:"installed, and not of the baseline"`
-	InstalledRejectedCount           Number    `help:"installed, and rejected since"`
-	NotApplicableCount               Number    `help:"approved, and not for this host"`
-	UnreportedNotApplicableCount     Number    `help:"the same, and not listed"`
-	MissingCount                     Number    `help:"approved and not installed"`
-	FailedCount                      Number    `help:"approved, and not to be installed"`
+	InstalledPendingRebootCount      Number    `help:"installed, pending a reboot"`
+	InstalledOtherCount              Number    `help:"installed, but not in the baseline"`
+	InstalledRejectedCount           Number    `help:"installed, but since rejected"`
+	NotApplicableCount               Number    `help:"approved, but not applicable to this host"`
+	UnreportedNotApplicableCount     Number    `help:"not applicable and not listed individually"`
+	MissingCount                     Number    `help:"approved, but not installed"`
+	FailedCount                      Number    `help:"approved, but could not be installed"`
 	OperationType                    string    `help:"Scan or Install"`
-	OperationStartTime               time.Time `help:"when the last one began"`
-	OperationEndTime                 time.Time `help:"when it ended"`
+	OperationStartTime               time.Time `help:"when the last operation started"`
+	OperationEndTime                 time.Time `help:"when the last operation ended"`
 	InstallOverrideList              string    `help:"list that was used instead of the baseline"`
 	RebootOption                     string    `help:"RebootIfNeeded or NoReboot"`
-	LastNoRebootInstallOperationTime time.Time `help:"last installation that did not restart the host"`
-	ExecutionId                      string    `help:"command that did it"`
-	NonCompliantSeverity             string    `help:"greatest severity of what is missing"`
+	LastNoRebootInstallOperationTime time.Time `help:"time of the last installation without a reboot"`
+	ExecutionId                      string    `help:"command ID"`
+	NonCompliantSeverity             string    `help:"highest severity of the missing patches"`
 	SecurityNonCompliantCount        Number    `help:"missing security fixes, critical ones included"`
-	CriticalNonCompliantCount        Number    `help:"missing that are critical"`
-	OtherNonCompliantCount           Number    `help:"missing besides these"`
-	NeedsReboot                      string    `help:"why the host must restart; empty if it need not"`
-	Problem                          string    `help:"why the host could not be looked at, or was not patched"`
+	CriticalNonCompliantCount        Number    `help:"missing critical patches"`
+	OtherNonCompliantCount           Number    `help:"other missing patches"`
+	NeedsReboot                      string    `help:"why the host needs a reboot; empty if it does not"`
+	Problem                          string    `help:"why the scan or installation failed"`
 	Drained                          string    `help:"why the host is not back in service"`
-	Stopped                          string    `help:"services that ran before the installation and not since"`
-	ToMerge                          string    `help:"configuration files that packages brought and nobody has merged"`
-	Notes                            string    `help:"what went wrong on the way"`
-	Product                          string    `help:"system whose patches these are: Debian12"`
+	Stopped                          string    `help:"services that were running before the installation but not after it"`
+	ToMerge                          string    `help:"new configuration files from packages that have not been merged"`
+	Notes                            string    `help:"other problems during the operation"`
+	Product                          string    `help:"operating system that the patches are for: Debian12"`
 	ScanFormat                       Number    `help:"2 if the agent verifies its sources and whole transactions; empty for older agents"`
 	Unknown                          string    `help:"why the scan cannot establish compliance, and the remedy; empty if it can"`
 	Stale                            string    `help:"why the scan no longer describes the host; empty if it does"`
 	PendingCount                     Number    `help:"packages with an available update, approved or not"`
-	SecurityWaitingCount             Number    `help:"security fixes that wait for their approval date"`
+	SecurityWaitingCount             Number    `help:"security fixes waiting for their approval date"`
 	SecurityRejectedCount            Number    `help:"security fixes that the baseline rejects"`
 	SecurityPinnedCount              Number    `help:"security fixes that the host pins, holds or excludes"`
 	SecurityUnapprovedCount          Number    `help:"security fixes that no rule approves"`
@@ -48,16 +48,16 @@ type PatchSummary struct {
 // Patch is AWS:PatchCompliance.
 type Patch struct {
 	Title          string    `help:"package or patch"`
-	KBId           string    `help:"its name and version: openssl.amd64:3.0.17-1"`
+	KBId           string    `help:"name and version: openssl.amd64:3.0.17-1"`
 	Classification string    `help:"Security, Bugfix, ..."`
 	Severity       string    `help:"Critical, Important, ..."`
 	State          string    `help:"Installed, Missing, Failed, InstalledOther, InstalledRejected, InstalledPendingReboot or NotApplicable"`
 	InstalledTime  time.Time `help:"when it was installed"`
 	Version        string    `help:"the installed version"`
-	Since          time.Time `help:"since when the patch is offered"`
+	Since          time.Time `help:"when the patch became available"`
 	Reason         string    `help:"why it is not approved, or could not be installed"`
-	Level          string    `help:"of compliance, as the baseline has it: CRITICAL, HIGH, ..."`
-	IDs            string    `help:"advisories and CVEs, with commas"`
+	Level          string    `help:"compliance level from the baseline: CRITICAL, HIGH, ..."`
+	IDs            string    `help:"advisories and CVEs, comma-separated"`
 	Repository     string    `help:"repository that offers the patch"`
 	Replacement    string    `help:"package that obsoletes this one and has the version in KBId"`
 }

@@ -129,9 +129,9 @@ func runRule(ctx context.Context, api *client.Client, at string, req fleet.Query
 	name, id := column("node"), column("node_id")
 	switch {
 	case name < 0:
-		return nil, fleet.Errorf(fleet.Invalid, "the query has no column node: whom does it find?").WithHint("SELECT node, ... FROM ...")
+		return nil, fleet.Errorf(fleet.Invalid, "the query must return a column named node").WithHint("SELECT node, ... FROM ...")
 	case f.More: // the hosts of the rest would count as compliant
-		return nil, fleet.Errorf(fleet.Invalid, "the query finds more than %d rows: have it name each host once, by SELECT DISTINCT node", len(f.Rows))
+		return nil, fleet.Errorf(fleet.Invalid, "the query returns more than %d rows: use SELECT DISTINCT node to list each host once", len(f.Rows))
 	case f.NoData, f.Hosts == 0 && req.At != "":
 		return nil, fleet.Errorf(fleet.Invalid, "no data for %s: the history starts later", req.At)
 	}

@@ -67,7 +67,7 @@ func lookUp(ctx context.Context, api *client.Client, typ string, asked string, e
 	}
 	name, selector := fleet.CutSelector(asked)
 	noun := Noun(typ)
-	list := fmt.Sprintf("see which there are: fleet %s ls", noun)
+	list := fmt.Sprintf("list them with: fleet %s ls", noun)
 	all, err := api.Definitions(ctx, fleet.DescribeDefinitionsRequest{Type: typ})
 	if err != nil {
 		return nil, err
@@ -75,7 +75,7 @@ func lookUp(ctx context.Context, api *client.Client, typ string, asked string, e
 	names := Names(all.Definitions)
 	if slices.Contains(names, name) {
 		return nil, fleet.Errorf(fleet.NotFound, "%s %s has no version %q", noun, name, selector).
-			WithHint("see which there are: fleet %s versions %s", noun, name)
+			WithHint("list them with: fleet %s versions %s", noun, name)
 	}
 	if other := definition.OtherSpelling(name); eitherSpelling && slices.Contains(names, other) {
 		return lookUp(ctx, api, typ, other+asked[len(name):], false)
@@ -83,7 +83,7 @@ func lookUp(ctx context.Context, api *client.Client, typ string, asked string, e
 	if s := nodeset.Nearest(names, name); s != "" {
 		list = fmt.Sprintf("did you mean %s? %s", s, list)
 	}
-	missing := fleet.Errorf(fleet.NotFound, "there is no %s %q", noun, name).WithHint("%s", list)
+	missing := fleet.Errorf(fleet.NotFound, "%s %q not found", noun, name).WithHint("%s", list)
 	if len(found.Definitions) == 1 {
 		missing.Err = ErrRemoved
 	}
@@ -137,7 +137,7 @@ func Newest(ctx context.Context, api *client.Client, typ string, contents bool, 
 // Versions returns all versions of a name, oldest first.
 func Versions(ctx context.Context, api *client.Client, typ, name string) ([]fleet.DefinitionView, error) {
 	if _, selector := fleet.CutSelector(name); selector != "" {
-		return nil, operator.Usagef("%q: a name without a version belongs here", name)
+		return nil, operator.Usagef("invalid name %q: expected a name without a version", name)
 	}
 	all, err := api.Definitions(ctx, fleet.DescribeDefinitionsRequest{Type: typ, Names: []string{name}, Versions: true, Contents: true})
 	if err != nil {
@@ -158,7 +158,7 @@ func Pair(ctx context.Context, api *client.Client, typ, name string, selectors [
 		return nil, nil, err
 	}
 	if len(all) == 1 && len(selectors) == 0 {
-		return nil, nil, fleet.Errorf(fleet.NotFound, "%s %s has one version only", Noun(typ), name)
+		return nil, nil, fleet.Errorf(fleet.NotFound, "%s %s has only one version", Noun(typ), name)
 	}
 	pair := []int{max(0, len(all)-2), len(all) - 1}
 	for i, text := range selectors[:min(2, len(selectors))] {
@@ -167,7 +167,7 @@ func Pair(ctx context.Context, api *client.Client, typ, name string, selectors [
 		})
 		if pair[i] < 0 {
 			return nil, nil, fleet.Errorf(fleet.NotFound, "%s %s has no version %q", Noun(typ), name, text).
-				WithHint("see which there are: fleet %s versions %s", Noun(typ), name)
+				WithHint("list them with: fleet %s versions %s", Noun(typ), name)
 		}
 	}
 	return &all[pair[0]], &all[pair[1]], nil
@@ -227,7 +227,7 @@ func Remove(ctx context.Context, api *client.Client, typ string, names []string)
 	var changes []client.Change
 	for _, name := range slices.Compact(slices.Sorted(slices.Values(names))) {
 		if _, selector := fleet.CutSelector(name); selector != "" {
-			return gone, operator.Usagef("%q: versions are not removed one by one", name).WithHint("all of it: fleet %s rm %s", Noun(typ), strings.Split(name, ":")[0])
+			return gone, operator.Usagef("%q: cannot delete a single version", name).WithHint("delete all versions with: fleet %s rm %s", Noun(typ), strings.Split(name, ":")[0])
 		}
 		v, err := FindExact(ctx, api, typ, name+":"+fleet.SelectNewest)
 		if errors.Is(err, ErrRemoved) {

@@ -41,7 +41,7 @@ func DecodeFile(path string, b []byte) (name string, content []byte, err error) 
 	}
 	content, err = savedtext.Decode(b)
 	if err == nil && len(strings.TrimSpace(string(content))) == 0 {
-		err = errors.New("it is empty")
+		err = errors.New("file is empty")
 	}
 	if err != nil {
 		return "", nil, fleet.Errorf(fleet.Invalid, "%s: %w", path, err)
@@ -135,7 +135,7 @@ func ReadParameters(path string, to map[string][]string) error {
 		return err
 	}
 	if len(b) > entry.MaxRequest {
-		return fmt.Errorf("it is over %s", operator.Size(entry.MaxRequest))
+		return fmt.Errorf("file exceeds the limit of %s", operator.Size(entry.MaxRequest))
 	}
 	root, err := datafile.Parse(b, datafile.Options{MaxSize: entry.MaxRequest})
 	if err != nil {
@@ -154,7 +154,7 @@ func ReadParameters(path string, to map[string][]string) error {
 			text := v.Text
 			switch v.Kind {
 			case datafile.Null, datafile.Map, datafile.List:
-				return p.Errorf("%s is neither text nor a list of texts", p.Key)
+				return p.Errorf("%s must be a string or a list of strings", p.Key)
 			case datafile.Bool:
 				text = strings.ToLower(text)
 			}

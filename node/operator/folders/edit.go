@@ -39,7 +39,7 @@ func (x *Edit) remove(item *folder.Item) {
 		return
 	}
 	x.Warnings = append(x.Warnings, fleet.Warning{
-		Message: Place(item) + " is not removed: a symbolic link leads to it, and other folders may use it",
+		Message: Place(item) + " was not removed: it is reached through a symbolic link, and other folders may use it",
 		Remedy:  "if none does, remove it from " + x.Folder.Path(item.File),
 	})
 }
@@ -131,7 +131,7 @@ func storable(im *folder.Import, items []*folder.Item, maxSize int) []*folder.It
 			err = entry.CheckDefinitionName(item.Name)
 		}
 		if err == nil && len(item.Content) > maxSize {
-			err = fmt.Errorf("%s: %d bytes are over the limit of %d", item.Name, len(item.Content), maxSize)
+			err = fmt.Errorf("%s: %d bytes exceeds the limit of %d", item.Name, len(item.Content), maxSize)
 		}
 		if err == nil {
 			return false

@@ -103,8 +103,8 @@ func Compare(ctx context.Context, api *client.Client, items []*folder.Item, prun
 			case !exists:
 				r.Changes = append(r.Changes, Change{Change: Create, Type: item.Type, Name: item.Name, Item: item})
 			case definitions.IsSecret(v.Attributes):
-				return nil, fleet.Errorf(fleet.Conflict, "%s is a secret in the fleet, and the folder has a value for it", v.Name).
-					WithHint("take it out of the folder, and set it with: fleet param put %s --secret", v.Name)
+				return nil, fleet.Errorf(fleet.Conflict, "%s is a secret in the fleet, but the folder has a plaintext value for it", v.Name).
+					WithHint("remove it from the folder, and set it with: fleet param put %s --secret", v.Name)
 			case !definitions.Matches(&v, item.Content, item.Attributes):
 				r.Changes = append(r.Changes, Change{Change: Update, Type: item.Type, Name: item.Name, From: v.Version, Item: item, Have: &v})
 			}
@@ -181,7 +181,7 @@ func (r *Plan) Warnings() []fleet.Warning {
 		names, noun := r.spared[typ], definitions.TypeName(typ)
 		remain := noun + "s remain in the fleet"
 		if typ == fleet.GrantType {
-			remain += " and still give access"
+			remain += " and still grant access"
 		}
 		remedy := fmt.Sprintf("to remove them: %s rm %s", definitions.Command(typ), strings.Join(names, " "))
 		if len(names) > 10 {

@@ -42,10 +42,10 @@ func NewReader(labels []string, all bool, users []string) (fleet.Reader, error) 
 	for _, l := range labels {
 		key, value, ok := strings.Cut(l, "=")
 		if !ok || key == "" || strings.HasSuffix(key, "!") {
-			return reader, operator.Usagef("--label %q is not KEY=VALUE", l)
+			return reader, operator.Usagef("invalid --label %q: expected KEY=VALUE", l)
 		}
 		if old, twice := reader.Labels[key]; twice && old != value || strings.Contains(value, ",") {
-			return reader, operator.Usagef("the label %s has several values", key).WithHint("give the command once for each: grants of a path add up")
+			return reader, operator.Usagef("label %s has more than one value", key).WithHint("run the command once for each value; grants on the same path are cumulative")
 		}
 		if reader.Labels == nil {
 			reader.Labels = map[string]string{}
@@ -53,7 +53,7 @@ func NewReader(labels []string, all bool, users []string) (fleet.Reader, error) 
 		reader.Labels[key] = value
 	}
 	if (len(reader.Labels) > 0) == all {
-		return reader, operator.Usagef("say which hosts: --label KEY=VALUE, or --all")
+		return reader, operator.Usagef("specify the hosts with --label KEY=VALUE or --all")
 	}
 	return reader, nil
 }
@@ -107,7 +107,7 @@ func RemoveGrants(ctx context.Context, api *client.Client, paths []string) (chan
 			return false, err
 		}
 		if v, ok := newest[name]; !ok {
-			return false, fleet.Errorf(fleet.NotFound, "there is no grant for %s", name).WithHint("see which there are: fleet param grant ls")
+			return false, fleet.Errorf(fleet.NotFound, "no grant found for %s", name).WithHint("list them with: fleet param grant ls")
 		} else if !v.Removed {
 			changes = append(changes, client.Change{DefineItem: fleet.DefineItem{Name: name, Expect: v.Version, Remove: true}})
 		}
@@ -223,8 +223,8 @@ func EndedGrantWarnings(ctx context.Context, api *client.Client, name fleet.Oper
 	for _, v := range all.Definitions {
 		if v.Operator == name {
 			warnings = append(warnings, fleet.Warning{
-				Message: fmt.Sprintf("hosts read nothing any more by the grant for %s, which %s signed", GrantLabel(v.Name), name),
-				Remedy:  "make it yours: fleet param grant put " + GrantLabel(v.Name) + " with the hosts and accounts that fleet param grant ls shows",
+				Message: fmt.Sprintf("the grant for %s no longer gives hosts access, because it was signed by %s", GrantLabel(v.Name), name),
+				Remedy:  "to sign it yourself, run: fleet param grant put " + GrantLabel(v.Name) + " with the hosts and accounts shown by fleet param grant ls",
 			})
 		}
 	}

@@ -73,8 +73,8 @@ func Put(ctx context.Context, api *client.Client, items []client.Change, opts Pu
 		maps.Copy(merged, i.Attributes)
 		maps.DeleteFunc(merged, func(k, v string) bool { return v == "" || k == definition.ParameterType && v == definition.TypeString })
 		if definitions.IsSecret(merged) && opts.FromArguments {
-			return nil, operator.Usagef("%s is a secret, and none is an argument: other users of this machine and the shell's history would see it", i.Name).
-				WithHint("fleet param put %s --secret asks for it, or reads it from a pipe or --file FILE", i.Name)
+			return nil, operator.Usagef("%s is a secret and cannot be passed as an argument: it would be visible to other local users and in the shell history", i.Name).
+				WithHint("use fleet param put %s --secret, which prompts for the value or reads it from stdin or --file FILE", i.Name)
 		}
 		items[n].Attributes = merged
 	}

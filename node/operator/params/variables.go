@@ -42,10 +42,10 @@ func Variables(paths []string, below func(path string) (all []fleet.DefinitionVi
 		for _, p := range all {
 			v := Variable{underscores.Replace(strings.ToUpper(strings.TrimPrefix(p.Name, prefix))), p.Content, p.Name}
 			if v.Name[0] >= '0' && v.Name[0] <= '9' {
-				return nil, nil, fleet.Errorf(fleet.Invalid, "%s would be the variable %s, and none begins with a digit", p.Name, v.Name)
+				return nil, nil, fleet.Errorf(fleet.Invalid, "%s maps to the invalid variable name %s: names cannot begin with a digit", p.Name, v.Name)
 			}
 			if other, twice := from[v.Name]; twice {
-				return nil, nil, fleet.Errorf(fleet.Invalid, "%s and %s are both the variable %s", other, p.Name, v.Name).WithHint("rename or remove one of them")
+				return nil, nil, fleet.Errorf(fleet.Invalid, "%s and %s both map to the variable %s", other, p.Name, v.Name).WithHint("rename or remove one of them")
 			}
 			from[v.Name] = p.Name
 			i, twice := index[v.Name]

@@ -36,7 +36,7 @@ Result, Reboot, Operator, ExecutionId AS CommandId, node_id AS InstanceId, IDs, 
 	h := &History{Changes: []patch.Row{}}
 	a, err := query.EachRow(ctx, api, sql, "", func(row patch.Row) { h.Changes = append(h.Changes, row) })
 	if query.Rejected(err) {
-		return nil, fleet.Errorf(fleet.Invalid, "%w", err).WithHint("the package history requires upgraded voters; if they are, narrow it with a HOST or --since")
+		return nil, fleet.Errorf(fleet.Invalid, "%w", err).WithHint("package history requires upgraded voters; if they are already upgraded, narrow the request with a HOST or --since")
 	} else if err != nil {
 		return nil, err
 	}

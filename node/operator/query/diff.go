@@ -66,7 +66,7 @@ func Diff(ctx context.Context, api *client.Client, tables []inventory.Type, a, b
 	for _, t := range tables {
 		by, ok := differing[t.Table]
 		if !ok {
-			return nil, operator.Usagef("hosts are not compared by %s", t.Table)
+			return nil, operator.Usagef("cannot compare hosts by %s", t.Table)
 		}
 		left, err := rowsBy(ctx, api, t.Table, by, a.InstanceId, then, out)
 		if err != nil {
@@ -86,7 +86,7 @@ func Diff(ctx context.Context, api *client.Client, tables []inventory.Type, a, b
 		}
 	}
 	if past.Day != "" && !known {
-		return nil, fleet.Errorf(fleet.NotFound, "nothing is known of what %s had on %s", a.Name, past.Day).WithHint("name a later day: --since DATE")
+		return nil, fleet.Errorf(fleet.NotFound, "no inventory found for %s on %s", a.Name, past.Day).WithHint("specify a later day with --since DATE")
 	}
 	return out, nil
 }

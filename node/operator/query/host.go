@@ -69,7 +69,7 @@ func (h *Host) Problems(ctx context.Context, api *client.Client, name string) (n
 	})
 	for _, row := range Texts(a) {
 		if h.all || slices.ContainsFunc(h.Parts, func(p Part) bool { return p.Type == row[0] }) {
-			notes = append(notes, fmt.Sprintf("%s cannot tell %s: %s", name, row[0], row[1]))
+			notes = append(notes, fmt.Sprintf("%s cannot report %s: %s", name, row[0], row[1]))
 		}
 	}
 	return notes, err

@@ -14,14 +14,14 @@ import (
 // FleetTables describe the hosts themselves, in addition to inventory.Types.
 var FleetTables = []inventory.Type{
 	{Table: "node", Help: "hosts, with their labels", Attributes: []inventory.Attribute{
-		{Name: "reported", Kind: inventory.Moment, Help: "when the host last told something"},
+		{Name: "reported", Kind: inventory.Moment, Help: "time of the host's last report"},
 	}},
-	{Table: "report", Help: "what each host told last of each type, and what it could not tell", Attributes: []inventory.Attribute{
+	{Table: "report", Help: "each host's last report of each type, and any collection error", Attributes: []inventory.Attribute{
 		{Name: "type", Help: "AWS:Application"},
-		{Name: "table", Help: "its table, in quotes: \"table\""},
-		{Name: "columns", Help: "of the table, each on a line"},
-		{Name: "captured", Kind: inventory.Moment, Help: "when the host last found it so"},
-		{Name: "problem", Help: "why it is no newer, or absent"},
+		{Name: "table", Help: "table name; quote this column as \"table\""},
+		{Name: "columns", Help: "column names, one per line"},
+		{Name: "captured", Kind: inventory.Moment, Help: "when the host last collected this data"},
+		{Name: "problem", Help: "why the data is stale or missing"},
 	}},
 }
 
@@ -36,7 +36,7 @@ func CustomTables(ctx context.Context, api *client.Client, host fleet.NodeID) ([
 	})
 	var all []inventory.Type
 	for _, row := range Texts(a) {
-		t := inventory.Type{Name: row[0], Table: row[1], Help: "told by a file in the inventory folder of hosts"}
+		t := inventory.Type{Name: row[0], Table: row[1], Help: "custom table, from a file in the hosts' inventory directory"}
 		for _, name := range strings.Split(row[2], "\n") {
 			t.Attributes = append(t.Attributes, inventory.Attribute{Name: name})
 		}
@@ -60,11 +60,11 @@ func FindTables(tables []inventory.Type, names []string) (found []inventory.Type
 			return strings.EqualFold(t.Name, name) || strings.EqualFold(t.Table, name)
 		})
 		if i < 0 {
-			hint := "see which there are: fleet query --schema"
+			hint := "list them with: fleet query --schema"
 			if s := nodeset.Nearest(TableNames(tables), name); s != "" {
 				hint = "did you mean " + s + "? " + hint
 			}
-			return nil, fleet.Errorf(fleet.NotFound, "there is no table %q", name).WithHint("%s", hint)
+			return nil, fleet.Errorf(fleet.NotFound, "table %q not found", name).WithHint("%s", hint)
 		}
 		found = append(found, tables[i])
 	}

@@ -60,14 +60,14 @@ func askVersion(ctx context.Context, path string) (string, error) {
 	out, err := service.Ask(asking, abs, "version", "-o", "json")
 	switch {
 	case asking.Err() != nil && ctx.Err() == nil:
-		return "", fleet.Errorf(fleet.Invalid, "%s did not say its version within %s, and would not on the hosts", path, askTime)
+		return "", fleet.Errorf(fleet.Invalid, "%s did not report its version within %s, so hosts would reject it", path, askTime)
 	case err != nil:
-		return "", fleet.Errorf(fleet.Invalid, "the program does not say its version, and would not on the hosts: %w", err).
-			WithHint("is it executable (chmod +x)?")
+		return "", fleet.Errorf(fleet.Invalid, "the binary does not report its version, so hosts would reject it: %w", err).
+			WithHint("check that it is executable (chmod +x)")
 	}
 	var f upgrade.Facts
 	if err := json.Unmarshal(out, &f); err != nil || f.Version == "" || len(f.DataDirs) == 0 {
-		return "", fleet.Errorf(fleet.Invalid, "%s says its version otherwise than a release that can be upgraded to", path)
+		return "", fleet.Errorf(fleet.Invalid, "%s is not a release that supports upgrades: unexpected version output", path)
 	}
 	return f.Version, nil
 }

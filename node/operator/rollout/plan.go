@@ -55,7 +55,7 @@ func ParsePortion(s string, least int) (Portion, error) {
 	text, percent := strings.CutSuffix(s, "%")
 	n, err := strconv.Atoi(text)
 	if err != nil || n < least || percent && n > 100 || n > 1<<20 || text != strconv.Itoa(n) {
-		return Portion{}, fleet.Errorf(fleet.Invalid, "%.20q is neither a number of hosts from %d on, nor a share of them such as 10%%", s, least)
+		return Portion{}, fleet.Errorf(fleet.Invalid, "invalid value %.20q: expected a number of hosts (at least %d) or a percentage such as 10%%", s, least)
 	}
 	return Portion{n, percent}, nil
 }

@@ -49,7 +49,7 @@ func New(ctx context.Context, api *client.Client, nodes []fleet.NodeView, o Opti
 		}
 		for _, n := range named {
 			if o.Plain && excluded(n.InstanceId) {
-				return Plan{}, operator.InOption("canary", operator.Usagef("%s: %s is none of the hosts that it shall run on",
+				return Plan{}, operator.InOption("canary", operator.Usagef("%s: %s is not one of the target hosts",
 					strings.Join(o.CanarySets, ","), cmp.Or(n.Name, string(n.InstanceId))))
 			}
 			o.named = append(o.named, n.InstanceId)
@@ -151,9 +151,9 @@ func awaitVoters(ctx context.Context, api *client.Client, next Host) error {
 		}
 		if !sleep.For(ctx, time.Second) {
 			if err == nil {
-				err = fleet.Errorf(fleet.NoQuorum, "%s does not answer", nodeset.Fold(silent))
+				err = fleet.Errorf(fleet.NoQuorum, "cannot reach %s", nodeset.Fold(silent))
 			}
-			return fmt.Errorf("%s is not begun: every other voter must answer: %w", next.Name, err)
+			return fmt.Errorf("did not start on %s: all other voters must be reachable: %w", next.Name, err)
 		}
 	}
 }

@@ -124,7 +124,7 @@ func (u *Upgrade) Run(ctx context.Context, api *client.Client, progress Progress
 		return failed, nil
 	})
 	if stopped, ok := errors.AsType[*Stopped](err); ok && stopped.Failed > 0 {
-		stopped.Reason = fmt.Sprintf("%s did not come to run %s", operator.Count(stopped.Failed, "host"), u.binaries.Name())
+		stopped.Reason = fmt.Sprintf("%s failed to upgrade to %s", operator.Count(stopped.Failed, "host"), u.binaries.Name())
 	}
 	return err
 }
@@ -142,7 +142,7 @@ func (u *Upgrade) send(ctx context.Context, api *client.Client, phase Phase, hos
 	for _, p := range order.Programs {
 		path := u.binaries.Paths[p.Digest]
 		if err := api.PutProgram(ctx, p.Digest, p.Size, func() (io.ReadCloser, error) { return os.Open(path) }); err != nil {
-			return "", fmt.Errorf("give %s to the quorum: %w", path, err)
+			return "", fmt.Errorf("upload %s to the voters: %w", path, err)
 		}
 	}
 	order.Sources = Spread(u.sources)

@@ -62,7 +62,7 @@ func (im *Import) aws(source string, tree *value) bool {
 	}
 	if field(tree, "NextToken") != "" {
 		im.warn("export again without --max-items, --max-results or --no-paginate, or import the remaining pages too",
-			"%s: the export is truncated: it has a NextToken, so AWS has more", source)
+			"%s: the export is truncated: it has a NextToken", source)
 	}
 	return true
 }
@@ -146,7 +146,7 @@ func (im *Import) awsExtras(source, name string, p *value) {
 		im.leave(awsListings[0].next, "%s: the tag %.140s of %.140s", source, field(tag, "Key"), name)
 	}
 	if t := field(p, "DataType"); t != "" && t != "text" {
-		im.leave("the value is imported as text; use a pattern to validate later values", "%s: %.140s is of the data type %.40s", source, name, t)
+		im.leave("the value is imported as text; use a pattern to validate later values", "%s: %.140s has the data type %.40s", source, name, t)
 	}
 	if key := field(p, "KeyId"); key != "" && key != "alias/aws/ssm" {
 		im.leave("the fleet's key encrypts all secrets; limit access with \"fleet param grant\"", "%s: the KMS key of %.140s", source, name)
@@ -156,14 +156,14 @@ func (im *Import) awsExtras(source, name string, p *value) {
 func (im *Import) awsDocument(source string, d *value) {
 	name := field(d, "Name")
 	if t := field(d, "DocumentType"); t != "" && t != "Command" {
-		im.leave("fleet runs only Command documents; rewrite it as one, or as a script", "%s: %.140s is a document of the type %.40s", source, name, t)
+		im.leave("fleet runs only Command documents; rewrite it as one, or as a script", "%s: %.140s has the document type %.40s", source, name, t)
 		return
 	}
 	if i := strings.LastIndexByte(name, '/'); i >= 0 { // shared ones are named by their ARN
 		name = name[i+1:]
 	}
 	if name == "" {
-		im.leave(nextFixInput, "%s: its document has no name", source)
+		im.leave(nextFixInput, "%s: the document has no name", source)
 		return
 	}
 	for _, a := range elements(d, "AttachmentsContent") {

@@ -85,10 +85,10 @@ func looksLikeTable(text []byte) bool { return csvHeader(text) != nil }
 func (im *Import) csv(source string, text, exact []byte) error {
 	h := csvHeader(text)
 	if h == nil {
-		return errors.New("no row of it is a header with name and value")
+		return errors.New("no header row with the columns name and value")
 	}
 	if bytes.Count(h.rest, []byte{byte(h.comma)}) > maxSeparators {
-		return fmt.Errorf("it has more than %d separators: split the file", maxSeparators)
+		return fmt.Errorf("more than %d separators: split the file", maxSeparators)
 	}
 	for _, column := range h.repeated {
 		im.warn("rename or remove the other columns", "%s: line %d: several columns give the %s; the last, column %d, is used", source, h.line, column, h.at[column]+1)
@@ -111,7 +111,7 @@ func (im *Import) csv(source string, text, exact []byte) error {
 			return err
 		}
 		if rows == maxEntries {
-			return fmt.Errorf("it has more than %d rows", maxEntries)
+			return fmt.Errorf("more than %d rows", maxEntries)
 		}
 		line, _ := r.FieldPos(0)
 		v := &value{Kind: datafile.Map, Position: datafile.Position{Line: int32(line + h.line)}}

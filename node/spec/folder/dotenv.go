@@ -67,7 +67,7 @@ func parseEnv(text string) ([]envEntry, error) {
 		}
 		m := envAssignment.FindStringSubmatch(p.rest)
 		if m == nil {
-			return nil, fmt.Errorf("line %d is not NAME=VALUE", line)
+			return nil, fmt.Errorf("line %d: expected NAME=VALUE", line)
 		}
 		p.rest, p.doubts, p.uses = p.rest[len(m[0]):], nil, map[string]string{}
 		value, err := p.value()
@@ -247,7 +247,7 @@ func (im *Import) env(source string, entries []envEntry) {
 		case winner.line == e.line && winner.value == e.value:
 			im.define(source, e.name, &value{Kind: datafile.String, Text: e.value, Position: datafile.Position{Line: int32(e.line)}}, false)
 		case winner.value != e.value:
-			im.warn("remove the line that you do not want", "%s: line %d: %.100s is set again in line %d, which wins", source, e.line, e.name, winner.line)
+			im.warn("remove the line that you do not want", "%s: line %d: %.100s is overridden on line %d", source, e.line, e.name, winner.line)
 		}
 	}
 }

@@ -48,7 +48,7 @@ func TestEnvValues(t *testing.T) {
 		{"A=1\nE=\nV=${A:+a}.${A+b}.${A-c}.${E:+d}.${E+e}.${E:-f}.${E-g}", "a.b.1..e.f.", ""},
 		{"A=1\nV=${A%x}", "${A%x}", "is not supported"},
 		{"A=1\nV=${A:+'x'}", "${A:+'x'}", "is not supported"},
-		{"V=1\nV=2", "2", "line 1: V is set again in line 2"},
+		{"V=1\nV=2", "2", "line 1: V is overridden on line 2"},
 	} {
 		t.Run(tt.text, func(t *testing.T) {
 			im := &Import{}
@@ -77,7 +77,7 @@ func TestEnvErrors(t *testing.T) {
 		bomb += fmt.Sprintf("A%d=$A%d$A%[2]d\n", i+1, i)
 	}
 	for text, want := range map[string]string{
-		"A=1\nhunter2\n":        "line 2 is not NAME=VALUE",
+		"A=1\nhunter2\n":        "line 2: expected NAME=VALUE",
 		"A=1\nV=\"hunter2\nB=1": "line 2: the closing quote is missing",
 		`V="hunter2\"`:          "line 1: the closing quote is missing",
 		`V="{"hunter2": 1}"`:    "line 1: text follows the closing quote",

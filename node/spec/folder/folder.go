@@ -82,7 +82,7 @@ func Read(dir string) ([]*Item, error) {
 		return nil, err
 	}
 	if !info.IsDir() {
-		return nil, fmt.Errorf("%s is a file: name the folder that it is in", dir)
+		return nil, fmt.Errorf("%s is a file: specify the folder that contains it", dir)
 	}
 	files, err := definitionFiles(dir)
 	var (
@@ -99,7 +99,7 @@ func Read(dir string) ([]*Item, error) {
 		}
 		for _, item := range found {
 			if other, twice := places[item.Key()]; twice {
-				problems = append(problems, fmt.Errorf("%s: %s stands in %s too", path, item.Name, other))
+				problems = append(problems, fmt.Errorf("%s: %s is also defined in %s", path, item.Name, other))
 				continue
 			}
 			places[item.Key()] = path
@@ -119,7 +119,7 @@ func readFile(path, rel string) ([]*Item, error) {
 		return nil, err
 	}
 	if info.Size() > MaxFile {
-		return nil, fmt.Errorf("%d bytes are over the limit of %d", info.Size(), MaxFile)
+		return nil, fmt.Errorf("%d bytes exceeds the limit of %d", info.Size(), MaxFile)
 	}
 	b, err := os.ReadFile(path)
 	if err != nil {

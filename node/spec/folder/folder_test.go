@@ -99,17 +99,17 @@ func TestReadRefuses(t *testing.T) {
 		want  []string
 	}{
 		"all at once": {map[string]string{"a.yaml": "x: 1\n", "b.yaml": "kind: parameters\nparameters:\n  /a:\n"},
-			[]string{"a.yaml: it has neither schemaVersion", "b.yaml: line 3: /a: it has no value"}},
+			[]string{"a.yaml: unrecognized file: expected schemaVersion", "b.yaml: line 3: /a: missing value"}},
 		"twice in two files": {map[string]string{"a.yaml": "kind: parameters\nparameters: {/a: 1}\n", "b.yaml": "kind: parameters\nparameters: {/a: 1}\n"},
-			[]string{"b.yaml: /a stands in", "a.yaml too"}},
+			[]string{"b.yaml: /a is also defined in", "a.yaml"}},
 		"twice in one":   {map[string]string{"a.yaml": "kind: parameters\nparameters:\n  /a: 1\n  /a: 2\n"}, []string{"/a"}},
-		"another kind":   {map[string]string{"a.yaml": "kind: Deployment\n"}, []string{"line 1: kind \"Deployment\" is not known"}},
+		"another kind":   {map[string]string{"a.yaml": "kind: Deployment\n"}, []string{"line 1: unknown kind \"Deployment\""}},
 		"a slip":         {map[string]string{"a.yaml": "kind: parameters\nparameters:\n  /a: {valeu: 1}\n"}, []string{`unknown key "valeu"`}},
 		"two documents":  {map[string]string{"a.yaml": "kind: parameters\n---\nkind: parameters\n"}, []string{"2 documents"}},
 		"a tab":          {map[string]string{"a.yaml": "kind: parameters\nparameters:\n\t/a: 1\n"}, []string{"line 3 begins with a tab"}},
 		"a hard space":   {map[string]string{"a.yaml": "kind: parameters\nparameters:\n  /a:\u00a01\n"}, []string{"line 3 has a no-break space"}},
-		"nothing":        {map[string]string{"a.yaml": "kind: parameters\nparameters:\n/a: 1\n"}, []string{"it names no parameters", "unknown key \"/a\""}},
-		"a comma inside": {map[string]string{"a.yaml": "kind: parameters\nparameters: {/a: ['x,y', z]}\n"}, []string{"without commas"}},
+		"nothing":        {map[string]string{"a.yaml": "kind: parameters\nparameters:\n/a: 1\n"}, []string{"no parameters defined", "unknown key \"/a\""}},
+		"a comma inside": {map[string]string{"a.yaml": "kind: parameters\nparameters: {/a: ['x,y', z]}\n"}, []string{"cannot contain commas"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()

@@ -28,7 +28,7 @@ const kindGrants = "grants"
 func grants(tree *value) ([]*Item, error) {
 	list := get(tree, kindGrants)
 	if list == nil || len(list.Pairs) == 0 {
-		return nil, errors.New("it names no grants: under grants there is a table of paths")
+		return nil, errors.New("no grants defined: expected a map of paths under grants")
 	}
 	var items []*Item
 	var problems []error
@@ -66,7 +66,7 @@ func readerOf(v *value) (r fleet.Reader, err error) {
 			switch strings.ToLower(p.Key) {
 			case "label", "labels":
 				if !pair {
-					return r, fmt.Errorf("the label %.80q is not KEY=VALUE", textOf(t))
+					return r, fmt.Errorf("invalid label %.80q: expected KEY=VALUE", textOf(t))
 				}
 				if r.Labels == nil {
 					r.Labels = map[string]string{}
@@ -76,15 +76,15 @@ func readerOf(v *value) (r fleet.Reader, err error) {
 				r.Users = append(r.Users, textOf(t))
 			case "hosts":
 				if all = strings.EqualFold(textOf(t), "all"); !all {
-					return r, fmt.Errorf("hosts %.80q: there is all, or label", textOf(t))
+					return r, fmt.Errorf("invalid hosts %.80q: expected all, or use label instead", textOf(t))
 				}
 			default:
-				return r, fmt.Errorf("unknown key %.64q: there are label, hosts and user", p.Key)
+				return r, fmt.Errorf("unknown key %.64q: expected label, hosts or user", p.Key)
 			}
 		}
 	}
 	if all == (len(r.Labels) > 0) {
-		return r, errors.New("say which hosts: label: [KEY=VALUE], or hosts: all")
+		return r, errors.New("specify the hosts with either label: [KEY=VALUE] or hosts: all")
 	}
 	return r, nil
 }

@@ -36,13 +36,13 @@ func TestGrants(t *testing.T) {
 		t.Errorf("written and read again: %v, %v", again, err)
 	}
 	for wrong, want := range map[string]string{
-		"kind: grants\n": "names no grants",
+		"kind: grants\n": "no grants defined",
 		"kind: grants\ngrants:\n  /: {hosts: all}\n":              "line 3: cannot grant",
-		"kind: grants\ngrants:\n  /a: {user: app}\n":              "say which hosts",
-		"kind: grants\ngrants:\n  /a: {label: role}\n":            "not KEY=VALUE",
+		"kind: grants\ngrants:\n  /a: {user: app}\n":              "specify the hosts",
+		"kind: grants\ngrants:\n  /a: {label: role}\n":            "expected KEY=VALUE",
 		"kind: grants\ngrants:\n  /a: {labl: role=web}\n":         `unknown key "labl"`,
-		"kind: grants\ngrants:\n  /a: {hosts: some}\n":            "there is all",
-		"kind: grants\ngrants:\n  /a: {hosts: all, label: a=b}\n": "say which hosts",
+		"kind: grants\ngrants:\n  /a: {hosts: some}\n":            "expected all",
+		"kind: grants\ngrants:\n  /a: {hosts: all, label: a=b}\n": "specify the hosts",
 	} {
 		if err := os.WriteFile(filepath.Join(dir, "who.yaml"), []byte(wrong), 0o600); err != nil {
 			t.Fatal(err)

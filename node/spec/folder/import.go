@@ -102,9 +102,9 @@ func (im *Import) add(source string, n *imported) {
 	}
 	switch differs := o.known && n.known && !bytes.Equal(o.Content, n.Content); {
 	case differs && n.version == o.version:
-		im.Failed = append(im.Failed, fmt.Errorf("%s: %s has another value in %s", n.source, n.Name, o.source))
+		im.Failed = append(im.Failed, fmt.Errorf("%s: %s has a different value in %s", n.source, n.Name, o.source))
 	case differs && o.version == "":
-		im.leave("remove it from one of the files", "%s: the value of %s, because %s has another", o.source, n.Name, n.source)
+		im.leave("remove it from one of the files", "%s: the value of %s, because %s has a different one", o.source, n.Name, n.source)
 	}
 	n.inherit(o)
 	n.secret = n.secret || o.secret
@@ -161,10 +161,10 @@ func (im *Import) Items() []*Item {
 		case n.Type == Parameter && !n.fromAWS && encryptedValue().Match(n.Content):
 			im.leave(nextDecrypt, "%s: the value of %s is still encrypted by sops or Ansible Vault", n.source, n.Name)
 		case n.secret && !im.WithSecrets:
-			im.leave("import again with --secrets, which encrypts them straight into the fleet; export from AWS with --with-decryption",
-				"%s: %s is a SecureString: secrets are not kept in folders", n.source, n.Name)
+			im.leave("import again with --secrets, which encrypts them and stores them in the fleet; export from AWS with --with-decryption",
+				"%s: %s is a SecureString: secrets are not stored in folders", n.source, n.Name)
 		case !n.known:
-			im.leave(fmt.Sprintf("import the output of %q in the same command", exportValues), "%s: %s has no value there", n.source, n.Name)
+			im.leave(fmt.Sprintf("import the output of %q in the same command", exportValues), "%s: %s has no value in this file", n.source, n.Name)
 		case n.secret:
 			secrets = append(secrets, n)
 		default:
@@ -268,7 +268,7 @@ func (im *Import) file(name string, b []byte) error {
 		return nil
 	}
 	if isEncryptedFile(text) {
-		return errors.New("it is still encrypted by sops or Ansible Vault: " + nextDecrypt)
+		return errors.New("file is still encrypted by sops or Ansible Vault: " + nextDecrypt)
 	}
 	im.mayHaveAliases = false
 	exact, err := savedtext.UTF8(b) // a quoted value in .env or CSV may contain CRLF
@@ -301,7 +301,7 @@ func (im *Import) file(name string, b []byte) error {
 			return im.csv(name, text, exact)
 		}
 		if err == nil {
-			err = errors.New("it is none of: JSON or YAML output of the AWS CLI, .env, JSON, YAML, CSV with name and value")
+			err = errors.New("unrecognized format: expected AWS CLI output (JSON or YAML), .env, JSON, YAML, or CSV with name and value")
 		}
 		return err
 	}
@@ -331,7 +331,7 @@ func (im *Import) tree(source string, text []byte, tree *value) error {
 		im.add(source, &imported{Item: Item{Type: Baseline, Name: cmp.Or(field(tree, "Name"), name), Content: text}, known: true})
 	case im.aws(source, tree):
 	case tree.Kind == datafile.List && len(tree.Items) > 0:
-		return errors.New("it is a list without names: each entry needs Name and Value, as from --query 'Parameters[].{Name:Name,Type:Type,Value:Value}'")
+		return errors.New("list entries have no names: each needs Name and Value, as from --query 'Parameters[].{Name:Name,Type:Type,Value:Value}'")
 	default:
 		for _, p := range tree.Pairs {
 			im.plain(source, p.Key, p.Value)
@@ -362,8 +362,8 @@ func (im *Import) prefixed(name string) string {
 // define imports a parameter from a source other than AWS.
 func (im *Import) define(source, name string, v *value, secret bool) {
 	if name = im.prefixed(name); len(name) > maxName || !validName.MatchString(name) {
-		im.leave(fmt.Sprintf("rename it: a name has up to %d letters, digits and _.- with single slashes between its parts", maxName),
-			"%s: %s%.100q is no name", source, at(v), name)
+		im.leave(fmt.Sprintf("rename it: a name can have up to %d letters, digits and _.- with single slashes between its parts", maxName),
+			"%s: %s%.100q is not a valid name", source, at(v), name)
 		return
 	}
 	im.linkScalars(source, name, v)

@@ -38,22 +38,22 @@ func TestImport(t *testing.T) {
 	}{
 		"get-parameters-by-path": {map[string]string{"out.json": byPath},
 			"Parameter /app/ami=ami-1\nParameter /app/db/url=postgres://db1/app\nParameter /app/hosts=web1,web2 Type=StringList\n",
-			[]string{"/app/password is a SecureString", "/app/ami is of the data type aws:ec2:image"}},
+			[]string{"/app/password is a SecureString", "/app/ami has the data type aws:ec2:image"}},
 		"with describe-parameters": {map[string]string{
 			"a.json": `{"Parameters": [{"Name": "/app/mode", "Type": "String", "Description": "how", "AllowedPattern": "a|b", "Version": 2}, {"Name": "/x", "Type": "String"}]}`,
 			"b.json": `{"Parameters": [{"Name": "/app/mode", "Type": "String", "Value": "a", "Version": 2}]}`},
-			"Parameter /app/mode=a Description=how AllowedPattern=a|b\n", []string{"/x has no value there"}},
+			"Parameter /app/mode=a Description=how AllowedPattern=a|b\n", []string{"/x has no value in this file"}},
 		"get-parameter-history": {map[string]string{"h.json": `{"Parameters": [{"Name": "/a", "Type": "String", "Value": "old", "Version": 9}, {"Name": "/a", "Type": "String", "Value": "new", "Version": 10}]}`},
 			"Parameter /a=new\n", nil},
 		"YAML of the CLI": {map[string]string{"-": "Parameters:\n- ARN: arn:x\n  Name: /a\n  Type: String\n  Value: '1.10'\n  Version: 1\n"}, "Parameter /a=1.10\n", nil},
 		"get-document": {map[string]string{"d.json": `{"Name": "rotate", "DocumentVersion": "1", "Status": "Active", "Content": "schemaVersion: '2.2'\n", "DocumentType": "Command", "DocumentFormat": "YAML"}`,
 			"e.json": `{"Document": {"Name": "other", "Hash": "x"}}`, "f.json": `{"Name": "flow", "Content": "{}", "DocumentType": "Automation"}`},
-			"Document rotate=schemaVersion: '2.2'\n\n", []string{"describe-document has no content", "flow is a document of the type Automation"}},
+			"Document rotate=schemaVersion: '2.2'\n\n", []string{"describe-document has no content", "flow has the document type Automation"}},
 		".env": {map[string]string{"prod.env": "# ours\nexport DB_URL=\"postgres://db1/app?a=b\"\r\nMODE='fast one'\nEMPTY=\n"},
-			"Parameter /app/DB_URL=postgres://db1/app?a=b\nParameter /app/MODE=fast one\n", []string{"/app/EMPTY: it has no value"}},
+			"Parameter /app/DB_URL=postgres://db1/app?a=b\nParameter /app/MODE=fast one\n", []string{"/app/EMPTY: missing value"}},
 		"JSON": {map[string]string{"c.json": `{"db": {"port": 5432, "tls": true, "none": null}, "hosts": ["a", "b"], "bad name": 1, "deep": [{"x": 1}]}`},
 			"Parameter /app/db/port=5432\nParameter /app/db/tls=true\nParameter /app/hosts=a,b Type=StringList\n",
-			[]string{"/app/db/none: it has no value", `"/app/bad name" is no name`, "/app/deep: element 1 of the list is an object"}},
+			[]string{"/app/db/none: missing value", `"/app/bad name" is not a valid name`, "/app/deep: list element 1 is an object"}},
 		"YAML": {map[string]string{"c.yaml": "db:\n  version: 1.10\n  zip: 0123\n"}, "Parameter /app/db/version=1.10\nParameter /app/db/zip=0123\n", nil},
 		"CSV of a spreadsheet": {map[string]string{"c.csv": "\xEF\xBB\xBFOur parameters;;\r\n;;\r\nName ;Value;Type\r\n/a;1,5;String \r\n;;\r\nhosts;x,y;stringlist\r\n/s;geheim;SecureString\r\n;7;\r\n"},
 			"Parameter /a=1,5\nParameter /app/hosts=x,y Type=StringList\n", []string{"/s is a SecureString", "line 8: the row has no name"}},
@@ -83,12 +83,12 @@ func TestImport(t *testing.T) {
 
 func TestImportRefuses(t *testing.T) {
 	for name, tt := range map[string]struct{ file, text, want string }{
-		"no header":        {"a.csv", "/a,1\n/b,2\n", "no row of it is a header with name and value"},
-		"prose":            {"-", "Dear all,\nhere it is.\n", "it is none of"},
-		"an env that ends": {"a.env", "PASSWORD 'secret\n", "line 1 is not NAME=VALUE"},
+		"no header":        {"a.csv", "/a,1\n/b,2\n", "no header row with the columns name and value"},
+		"prose":            {"-", "Dear all,\nhere it is.\n", "unrecognized format"},
+		"an env that ends": {"a.env", "PASSWORD 'secret\n", "line 1: expected NAME=VALUE"},
 		"YAML with a tab":  {"a.yaml", "app:\n\tport: 80\n\tsecret: x\n", "line 2 begins with a tab"},
 		"broken JSON":      {"a.json", `{"a": `, "YAML"},
-		"two values":       {"a.csv", "name,value\n/a,1\n/a,2\n", "/a has another value in a.csv"},
+		"two values":       {"a.csv", "name,value\n/a,1\n/a,2\n", "/a has a different value in a.csv"},
 		"a code page":      {"a.env", "A=\xE4\n", "line 1 is not UTF-8"},
 	} {
 		im := &Import{}

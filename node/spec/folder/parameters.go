@@ -17,29 +17,29 @@ const (
 	secureString   = "SecureString"
 )
 
-var errNoValue = errors.New("it has no value")
+var errNoValue = errors.New("missing value")
 
 // parameters reads a file with parameters.
 func parameters(tree *value) ([]*Item, error) {
 	kind := get(tree, "kind")
 	if kind == nil {
-		return nil, errors.New("it has neither schemaVersion, as documents have, nor kind: parameters")
+		return nil, errors.New("unrecognized file: expected schemaVersion (for a document) or kind: parameters")
 	}
 	if !strings.EqualFold(textOf(kind), kindParameters) && !strings.EqualFold(textOf(kind), Parameter) {
-		return nil, fmt.Errorf("%skind %.40q is not known: there are %s and %s", at(kind), textOf(kind), kindParameters, kindGrants)
+		return nil, fmt.Errorf("%sunknown kind %.40q: expected %s or %s", at(kind), textOf(kind), kindParameters, kindGrants)
 	}
 	var problems []error
 	for _, p := range tree.Pairs {
 		if !strings.EqualFold(p.Key, "kind") && !strings.EqualFold(p.Key, kindParameters) {
-			problems = append(problems, fmt.Errorf("%sunknown key %.64q: there are kind and parameters", at(p.Value), p.Key))
+			problems = append(problems, fmt.Errorf("%sunknown key %.64q: expected kind or parameters", at(p.Value), p.Key))
 		}
 	}
 	list := get(tree, kindParameters)
 	if list == nil || list.Kind == datafile.Null {
-		return nil, errors.Join(append(problems, errors.New("it names no parameters"))...) // a slip, such as a wrong indent
+		return nil, errors.Join(append(problems, errors.New("no parameters defined"))...) // a slip, such as a wrong indent
 	}
 	if list.Kind != datafile.Map {
-		return nil, fmt.Errorf("%sparameters are written as NAME: VALUE, one a line", at(list))
+		return nil, fmt.Errorf("%sparameters must be NAME: VALUE pairs, one per line", at(list))
 	}
 	var items []*Item
 	for _, p := range list.Pairs {
@@ -68,14 +68,14 @@ func parameter(name string, v *value) (*Item, error) {
 				case strings.EqualFold(textOf(p.Value), stringList):
 					item.set(AttributeType, stringList)
 				case !strings.EqualFold(textOf(p.Value), "String"):
-					return nil, fmt.Errorf("type %.40q is neither String nor StringList", textOf(p.Value))
+					return nil, fmt.Errorf("invalid type %.40q: expected String or StringList", textOf(p.Value))
 				}
 			case "description":
 				item.set(AttributeDescription, textOf(p.Value))
 			case "pattern", "allowedpattern":
 				item.set(AttributePattern, textOf(p.Value))
 			default:
-				return nil, fmt.Errorf("unknown key %.64q: there are value, type, description and pattern", p.Key)
+				return nil, fmt.Errorf("unknown key %.64q: expected value, type, description or pattern", p.Key)
 			}
 		}
 	}
@@ -100,15 +100,15 @@ func scalar(v *value) (string, error) {
 		return textOf(v), nil
 	}
 	if v.Kind != datafile.List {
-		return "", errors.New("its value is neither text nor a list of texts")
+		return "", errors.New("value must be a string or a list of strings")
 	}
 	parts := make([]string, len(v.Items))
 	for i, e := range v.Items {
 		if !isText(e) {
-			return "", fmt.Errorf("element %d of the list is an object, a list or null, and a parameter can list only texts", i+1)
+			return "", fmt.Errorf("list element %d is an object, a list or null: expected a string", i+1)
 		}
 		if strings.Contains(textOf(e), ",") {
-			return "", errors.New("a StringList has texts without commas")
+			return "", errors.New("StringList elements cannot contain commas")
 		}
 		parts[i] = textOf(e)
 	}
