@@ -153,7 +153,8 @@ func typed(p *history.Process, h *lab.Host, name string, verb history.Verb, valu
 		}
 		r := h.Fleet(append(args, "--timeout", "5s")...)
 		switch {
-		case (verb == history.Read && r.Code == 1 || verb == history.Delete && r.Code == 0) && strings.Contains(r.Stderr, "there is no target"):
+		case (verb == history.Read && r.Code == 1 || verb == history.Delete && r.Code == 0) &&
+			strings.Contains(r.Stderr, fmt.Sprintf("saved target %q not found", name)):
 			return history.Result{Absent: true}
 		case r.Code != 0:
 			return history.Result{Unknown: true}

@@ -79,7 +79,7 @@ times and other values that vary replaced by examples.`,
 	term.Type("fleet quorum add host2 host3 --root-key /media/usb/acme.key")
 	term.Wait(`\[y/N\]`, time.Minute)
 	term.Type("y")
-	p.screen(term.Wait(`(?s)sign a ticket.*host1#$`, time.Minute))
+	p.screen(term.Wait(`(?s)required to authorise a command.*host1#$`, time.Minute))
 	p.run(host1, "fleet status", 0)
 
 	p.text(`## Run commands`,

@@ -71,7 +71,7 @@ func TestInventory(t *testing.T) {
 		if !strings.Contains(r.Stdout, want[0]) {
 			t.Fatalf("of a host that is off, fleet query has %q, want %q", r.Stdout, want)
 		}
-		return regexp.MustCompile(`nothing fresh is known of 1 of 3 hosts: ` + host.Name() + ` \(last [0-9]+[sm] ago\)`).MatchString(r.Stderr)
+		return regexp.MustCompile(`no current data for 1 of 3 hosts: ` + host.Name() + ` \(last reported [0-9]+[sm] ago\)`).MatchString(r.Stderr)
 	})
 	asked.Fleet("inventory", "collect", host.Name()).Want(2)
 }

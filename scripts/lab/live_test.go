@@ -30,7 +30,7 @@ func TestLive(t *testing.T) {
 		t.Errorf("the first lines came with the last ones:\n%s", log)
 	}
 	p.WaitLog(`host3: over`)
-	p.WaitLog(`left out.*host4`)
+	p.WaitLog(`skipping offline hosts: host4`)
 
 	began := time.Now()
 	r := h[0].RunIn(lab.Input{Limit: 2 * time.Minute}, "fleet", "run", "--all", "--deliver-within", "30s", "--", "echo hi").Want(2)

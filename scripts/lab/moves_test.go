@@ -88,7 +88,7 @@ func TestOddAddresses(t *testing.T) {
 	first.WaitReady()
 	first.Fleet("activation", "create", "--token-file", "/root/t").OK()
 	first.CopyTo(h[1], "/root/t")
-	t.Log(h[1].Fleet("join", "--token-file", "/root/t", "--enroll-only").Want(1).Has("10.0.2.15:7790 is an address of this host itself").Stderr)
+	t.Log(h[1].Fleet("join", "--token-file", "/root/t", "--enroll-only").Want(1).Has("10.0.2.15:7790 is this host's own address").Stderr)
 
 	agent.Stop()
 	first.Start("fleet", "agent", "--advertise", "10.77.0.1:7790")

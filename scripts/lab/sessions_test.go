@@ -172,7 +172,7 @@ func TestSessions(t *testing.T) {
 		far.Run("pgrep", "-f", "^sleep 7001").OK()
 		first.Fleet("operator", "rm", "kim", "--yes").OK()
 		began := time.Now()
-		term.Wait(`the session broke off|operator "kim" may open no sessions`, 30*time.Second) // by the voter that passed it on, or by its host
+		term.Wait(`the session was disconnected|operator "kim" may open no sessions`, 30*time.Second) // by the voter that passed it on, or by its host
 		l.Wait("what ran in it to end", 30*time.Second-time.Since(began), func() bool { return far.Run("pgrep", "-f", "^sleep 7001").Code == 1 })
 		t.Logf("ended after %s", time.Since(began).Round(time.Second))
 	})
@@ -196,7 +196,7 @@ func TestSessions(t *testing.T) {
 		l.In(t)
 		far.PowerOff()
 		began := time.Now()
-		r := first.Fleet("exec", far.Name(), "--", "true").Want(255).Has(`waiting for ` + far.Name()).Has(`does not answer, and the fleet heard of it last at`)
+		r := first.Fleet("exec", far.Name(), "--", "true").Want(255).Has(`waiting for ` + far.Name()).Has(`is not responding; its last heartbeat was at`)
 		if took := time.Since(began); took > 28*time.Second {
 			t.Errorf("it took %s:\n%s", took, r.Stderr)
 		}
@@ -244,8 +244,8 @@ func TestSessionsUpgrade(t *testing.T) {
 	term.Wait(`^\S*`+far.Name()+`:~# ?$`, time.Minute)
 	began := time.Now()
 	p := first.Start("fleet", "upgrade", "--yes", "--file", "/root/fleet", "--canary", far.Name())
-	term.Wait(`this session ends in 1m0s: the agent of this host restarts`, time.Minute)
-	term.Wait(`this session has ended: the agent of this host restarts`, 70*time.Second)
+	term.Wait(`this session ends in 1m0s: the agent on this host is restarting`, time.Minute)
+	term.Wait(`this session has ended: the agent on this host is restarting`, 70*time.Second)
 	l.Wait("the upgrade", 4*time.Minute, func() bool { return !p.Running() })
 	t.Logf("upgraded after %s:\n%s", time.Since(began).Round(time.Second), p.Log())
 	l.Wait("both hosts to say their version", time.Minute, func() bool { return fmt.Sprint(versions(first)) == "map[host1:2.0.0 host2:2.0.0]" })
