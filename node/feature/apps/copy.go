@@ -81,7 +81,10 @@ func (c *copied) load() error {
 	if err == nil {
 		err = wire.UnmarshalStrict(b, &k)
 	}
-	if err != nil || k.Version != 1 {
+	if err == nil && k.Version != 1 {
+		err = fmt.Errorf("unsupported version %d", k.Version)
+	}
+	if err != nil {
 		return errors.Join(fmt.Errorf("last known parameters in %s: %w", c.file(), err), os.Remove(c.file()))
 	}
 	c.mu.Lock()

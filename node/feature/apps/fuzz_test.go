@@ -16,14 +16,7 @@ func FuzzCache(f *testing.F) {
 	f.Add(wire.MustMarshal(&kept{Version: 2}))
 	host := corpusHost{dir: f.TempDir()}
 	f.Fuzz(func(t *testing.T, b []byte) {
-		c := &copied{host: host}
-		sealed, err := secrets.SealFile(b, host.Key().Public())
-		if err == nil {
-			err = os.WriteFile(c.file(), sealed, 0o600)
-		}
-		if err != nil {
-			t.Fatal(err)
-		}
+		c := cacheOf(t, host, b)
 		if c.load() != nil {
 			if _, err := os.Stat(c.file()); err == nil || c.now != nil {
 				t.Error("an unreadable cache was kept")
@@ -37,4 +30,26 @@ func FuzzCache(f *testing.F) {
 			t.Errorf("found %q for /shop/db", p.Name)
 		}
 	})
+}
+
+// cacheOf returns a cache whose file decrypts to plain.
+func cacheOf(t *testing.T, host Host, plain []byte) *copied {
+	t.Helper()
+	c := &copied{host: host}
+	sealed, err := secrets.SealFile(plain, host.Key().Public())
+	if err == nil {
+		err = os.WriteFile(c.file(), sealed, 0o600)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	return c
+}
+
+func TestCacheOfUnknownVersion(t *testing.T) {
+	c := cacheOf(t, corpusHost{dir: t.TempDir()}, wire.MustMarshal(&kept{Version: 2}))
+	want := "last known parameters in " + c.file() + ": unsupported version 2"
+	if err := c.load(); err == nil || err.Error() != want {
+		t.Errorf("got %v, want %s", err, want)
+	}
 }
