@@ -18,12 +18,7 @@ const (
 // retire removes them while this host leads: the log's state, and with it every
 // snapshot, is bounded. The hosts keep their outputs by a budget of their own.
 func (a *Archivist) retire(ctx context.Context) {
-	wait := retireFirst
-	for {
-		if !sleep.For(ctx, wait) {
-			return
-		}
-		wait = retireEvery
+	for wait := retireFirst; sleep.For(ctx, wait); wait = retireEvery {
 		if a.host.FSM().Store().Features() < entry.KindRetire.Level() {
 			continue
 		}

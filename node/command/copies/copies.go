@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"maps"
 	"math"
 	"slices"
 	"sync"
@@ -164,13 +165,13 @@ func (k *Keeper) CopyDetails(ctx context.Context, digests []fleet.Digest) {
 func (k *Keeper) CopyBlob(ctx context.Context, d fleet.Digest) {
 	ctx, cancel := context.WithTimeout(ctx, 2*blobPatience)
 	defer cancel()
-	k.copy(ctx, &k.blobs, []fleet.Digest{d}, func(ctx context.Context, voter fleet.NodeID) error {
-		return k.send(ctx, voter, rpc.BlobHead{Digest: d})
-	})
+	k.copy(ctx, &k.blobs, []fleet.Digest{d}, k.sender(rpc.BlobHead{Digest: d}))
 }
 
-func (k *Keeper) send(ctx context.Context, voter fleet.NodeID, head rpc.BlobHead) error {
-	return Send(ctx, k.host.QuorumRPC(), k.host.Blobs(), voter, rpc.MethodCopyBlob, head)
+func (k *Keeper) sender(head rpc.BlobHead) func(context.Context, fleet.NodeID) error {
+	return func(ctx context.Context, voter fleet.NodeID) error {
+		return Send(ctx, k.host.QuorumRPC(), k.host.Blobs(), voter, rpc.MethodCopyBlob, head)
+	}
 }
 
 // Send brings a blob that is in a store to a voter.
@@ -291,16 +292,11 @@ func (k *Keeper) Run(ctx context.Context) error {
 // pay makes the copies that are owed, until one is not taken.
 func (k *Keeper) pay(ctx context.Context) {
 	k.mu.Lock()
-	owed := make([]fleet.Digest, 0, len(k.owed))
-	for d := range k.owed {
-		owed = append(owed, d)
-	}
+	owed := slices.Collect(maps.Keys(k.owed))
 	k.mu.Unlock()
 	for _, d := range owed {
 		if k.host.Blobs().Has(d) {
-			_, err := k.second(ctx, owedPatience, func(ctx context.Context, voter fleet.NodeID) error {
-				return k.send(ctx, voter, rpc.BlobHead{Digest: d})
-			})
+			_, err := k.second(ctx, owedPatience, k.sender(rpc.BlobHead{Digest: d}))
 			if err != nil {
 				k.owe(nil, err)
 				return
@@ -340,9 +336,7 @@ func (k *Keeper) sweep(ctx context.Context) error {
 			if ref.Size >= room || !slices.Contains(ask.Digests, ref.Digest) || !k.host.Blobs().Has(ref.Digest) {
 				continue
 			}
-			_, err := k.second(ctx, owedPatience, func(ctx context.Context, voter fleet.NodeID) error {
-				return k.send(ctx, voter, rpc.BlobHead{Digest: ref.Digest, Spare: true})
-			})
+			_, err := k.second(ctx, owedPatience, k.sender(rpc.BlobHead{Digest: ref.Digest, Spare: true}))
 			switch {
 			case err == nil, !k.host.Blobs().Has(ref.Digest): // it was given up meanwhile, or found damaged
 			case fleet.KindOf(err) == fleet.TooLarge:

@@ -196,7 +196,5 @@ func (s *Signer) note(voter fleet.NodeID, err error) {
 func (s *Signer) Refusals() map[fleet.NodeID]error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	m := make(map[fleet.NodeID]error, len(s.refusals))
-	maps.Copy(m, s.refusals)
-	return m
+	return maps.Clone(s.refusals)
 }

@@ -2,6 +2,7 @@ package dispatch
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"time"
 
@@ -39,13 +40,8 @@ func (d *Dispatcher) blame(f relay.Failure, command fleet.CommandID) {
 	b := d.blamed[f.Child]
 	if b == nil {
 		if len(d.blamed) >= maxBlamed {
-			oldest := ""
-			for id, other := range d.blamed {
-				if oldest == "" || other.At.Before(d.blamed[fleet.NodeID(oldest)].At) {
-					oldest = string(id)
-				}
-			}
-			delete(d.blamed, fleet.NodeID(oldest))
+			oldest := slices.MinFunc(slices.Collect(maps.Values(d.blamed)), func(a, b *Blame) int { return a.At.Compare(b.At) })
+			delete(d.blamed, oldest.Relay)
 		}
 		b = &Blame{Relay: f.Child}
 		d.blamed[f.Child] = b
@@ -53,8 +49,6 @@ func (d *Dispatcher) blame(f relay.Failure, command fleet.CommandID) {
 	if b.Command != command {
 		d.cfg.Logger.Warn("relay did not do its part", "relay", f.Child, "command", command, "reason", f.Why,
 			"taken", f.Taken, "false", f.False, "again", f.Again)
-	}
-	if b.Command != command {
 		b.Times++
 	}
 	b.Command, b.Why, b.At = command, f.Why, now

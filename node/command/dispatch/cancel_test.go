@@ -176,12 +176,7 @@ func TestCancel(t *testing.T) {
 func TestCancelUnreachable(t *testing.T) {
 	bubble(t, "", 2, func(t *testing.T, w *world) {
 		c := w.send(1)
-		w.host = func(n int, req *rpc.DeliverRequest) (*rpc.DeliverResponse, error) {
-			if n == 1 {
-				return accepts(n, req)
-			}
-			return nil, errors.New("nobody there")
-		}
+		w.host = onlySecondAccepts
 		w.lead()
 		time.Sleep(10 * time.Second)
 		w.cancel(c)
@@ -286,12 +281,7 @@ func TestCancelOvertakesADelivery(t *testing.T) {
 func TestCancelNewLeader(t *testing.T) {
 	bubble(t, "", 2, func(t *testing.T, w *world) {
 		c := w.send(1)
-		w.host = func(n int, req *rpc.DeliverRequest) (*rpc.DeliverResponse, error) {
-			if n == 1 {
-				return accepts(n, req)
-			}
-			return nil, errors.New("nobody there")
-		}
+		w.host = onlySecondAccepts
 		_, stop := w.lead()
 		time.Sleep(time.Second)
 		stop()

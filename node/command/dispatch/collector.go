@@ -209,10 +209,7 @@ func (c *collector) propose(ctx context.Context, replies *sync.WaitGroup, batch 
 			}
 			slices.SortFunc(e.Rows, func(a, b fleet.Invocation) int { return cmp.Compare(a.Index, b.Index) })
 			a, err := c.cfg.Propose(ctx, e)
-			if err == nil {
-				err = a.Err
-			}
-			if err != nil {
+			if err = cmp.Or(err, a.Err); err != nil {
 				c.cfg.Logger.Warn("results not decided", "command", key.command, "err", err)
 				g.answer(decided{err: err})
 				return

@@ -117,12 +117,7 @@ func TestUnreachable(t *testing.T) {
 	})
 	bubble(t, "one of two", 2, func(t *testing.T, w *world) {
 		c := w.send(1)
-		w.host = func(n int, req *rpc.DeliverRequest) (*rpc.DeliverResponse, error) {
-			if n == 1 {
-				return accepts(n, req)
-			}
-			return nil, errors.New("nobody there")
-		}
+		w.host = onlySecondAccepts
 		w.lead()
 		w.until("ended", w.ended(c))
 		wantTimes(t, "deliveries", w.delivered(0), tries)
@@ -448,12 +443,7 @@ func TestRemint(t *testing.T) {
 func TestLostMark(t *testing.T) {
 	bubble(t, "", 2, func(t *testing.T, w *world) {
 		c := w.send(1)
-		w.host = func(n int, req *rpc.DeliverRequest) (*rpc.DeliverResponse, error) {
-			if n == 1 {
-				return accepts(n, req)
-			}
-			return nil, errors.New("nobody there")
-		}
+		w.host = onlySecondAccepts
 		w.propose = func(b entry.Body) error {
 			if b.Kind() == entry.KindResults && w.now() < time.Second {
 				return fleet.Errorf(fleet.Throttled, "too many proposals")
@@ -739,4 +729,12 @@ func FuzzAccept(f *testing.F) {
 			t.Errorf("%x became %+v", result, row)
 		}
 	})
+}
+
+// onlySecondAccepts lets host 1 accept; all other hosts are unreachable.
+func onlySecondAccepts(n int, req *rpc.DeliverRequest) (*rpc.DeliverResponse, error) {
+	if n == 1 {
+		return accepts(n, req)
+	}
+	return nil, errors.New("nobody there")
 }

@@ -112,10 +112,9 @@ func (d *Dispatcher) follow(ctx context.Context, id fleet.CommandID) error {
 		if err != nil {
 			d.cfg.Logger.Warn("command waits", "command", id, "err", err)
 		}
-		timer := time.NewTimer(wait)
 		select {
 		case <-ctx.Done():
-		case <-timer.C:
+		case <-time.After(wait):
 		case <-retrust:
 		case <-changed:
 		case <-abandoned:
@@ -125,7 +124,6 @@ func (d *Dispatcher) follow(ctx context.Context, id fleet.CommandID) error {
 				f.take(ctx, c, <-f.outcomes)
 			}
 		}
-		timer.Stop()
 		if ctx.Err() != nil {
 			return nil
 		}
@@ -338,10 +336,7 @@ func (f *follower) authorise(ctx context.Context, c *fleet.Command, now time.Tim
 		a, err := f.d.cfg.Propose(ctx, &entry.Mint{
 			Stamp: now.UnixNano(), Command: c.ID, Attempt: c.Attempt, N: c.Mint.N + 1, NotBefore: now.UnixNano(),
 		})
-		if err == nil {
-			err = a.Err
-		}
-		if err != nil {
+		if err = cmp.Or(err, a.Err); err != nil {
 			return fmt.Errorf("mint: %w", err)
 		}
 		if c = f.d.cfg.Store().Command(c.ID); c == nil {

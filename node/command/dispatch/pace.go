@@ -1,6 +1,7 @@
 package dispatch
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -101,10 +102,7 @@ func (f *follower) turns(ctx context.Context, c *fleet.Command, rows []fleet.Inv
 	}
 	f.turnAt = time.Time{}
 	a, err := f.d.cfg.Propose(ctx, &entry.Release{Stamp: now.UnixNano(), Command: c.ID, Attempt: c.Attempt, Indexes: next})
-	if err == nil {
-		err = a.Err
-	}
-	if err != nil {
+	if err = cmp.Or(err, a.Err); err != nil {
 		f.turnAt = now.Add(time.Second)
 		return time.Second, fmt.Errorf("release: %w", err)
 	}

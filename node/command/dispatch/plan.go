@@ -19,20 +19,15 @@ const (
 )
 
 // Plan makes the tree by which a command reaches items: the subtrees of the
-// leader's children, each in the form of an order. Nil for so few that the leader
-// delivers itself.
+// leader's children, each in the form of an order. Nil for at most direct items,
+// which the leader delivers itself.
 //
 // Who carries is drawn anew for the commands of each hour, by the hash of hour and
 // node: the work goes round, and the next in the order, who takes over from one
 // that fails, is known to all. Not for each command: the second one for the same
 // hosts finds their connections open, and to make those costs more than all else
 // that a relay does.
-func Plan(created time.Time, items []rpc.CarryItem) [][]rpc.CarryItem {
-	return planAbove(created, items, MaxDirect)
-}
-
-// planAbove is Plan with the number up to which the leader delivers itself.
-func planAbove(created time.Time, items []rpc.CarryItem, direct int) [][]rpc.CarryItem {
+func Plan(created time.Time, items []rpc.CarryItem, direct int) [][]rpc.CarryItem {
 	n := len(items)
 	if n <= direct {
 		return nil

@@ -49,7 +49,7 @@ func TestPlan(t *testing.T) {
 				tc.width = 123 // no subtree above the limit of an order
 			}
 			items := planItems(tc.n)
-			plan := Plan(planHour(1), items)
+			plan := Plan(planHour(1), items, MaxDirect)
 			if len(plan) != tc.width || depth(plan) != tc.depth {
 				t.Fatalf("%d branches of depth %d, want %d and %d", len(plan), depth(plan), tc.width, tc.depth)
 			}
@@ -88,8 +88,8 @@ func TestPlanIsDrawn(t *testing.T) {
 	slices.Reverse(turned)
 	carries := map[fleet.NodeID]int{}
 	for h := range hours {
-		plan := Plan(planHour(h), items)
-		if h < 10 && !reflect.DeepEqual(plan, Plan(planHour(h).Truncate(time.Hour), turned)) {
+		plan := Plan(planHour(h), items, MaxDirect)
+		if h < 10 && !reflect.DeepEqual(plan, Plan(planHour(h).Truncate(time.Hour), turned, MaxDirect)) {
 			t.Fatalf("hour %d has two plans", h)
 		}
 		for _, b := range plan {

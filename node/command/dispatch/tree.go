@@ -108,7 +108,7 @@ func (f *follower) carry(lead, ctx context.Context, store *state.Store, c *fleet
 			direct = append(direct, index)
 		}
 	}
-	plan := planAbove(time.Unix(0, c.Created), items, cmp.Or(cfg.Direct, MaxDirect))
+	plan := Plan(time.Unix(0, c.Created), items, cmp.Or(cfg.Direct, MaxDirect))
 	if plan == nil {
 		return ready
 	}

@@ -547,7 +547,7 @@ func (f *forest) heads(c *fleet.Command) (heads []*simHost) {
 	for i, node := range c.Targets {
 		items = append(items, rpc.CarryItem{Node: node, Index: uint32(i)})
 	}
-	for _, b := range Plan(time.Unix(0, c.Created), items) {
+	for _, b := range Plan(time.Unix(0, c.Created), items, MaxDirect) {
 		heads = append(heads, f.hosts[f.world.hosts[b[0].Node]])
 	}
 	return heads

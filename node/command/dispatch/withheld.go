@@ -2,6 +2,7 @@ package dispatch
 
 import (
 	"context"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"time"
@@ -117,11 +118,7 @@ func (d *Dispatcher) withheld(doubts map[doubtful]*doubt, most int) map[fleet.Co
 			}
 		}
 	}
-	for of := range doubts {
-		if !open[of] {
-			delete(doubts, of)
-		}
-	}
+	maps.DeleteFunc(doubts, func(of doubtful, _ *doubt) bool { return !open[of] })
 	// Each voter in an order of its own: together they are done sooner.
 	rand.Shuffle(len(due), func(i, j int) { due[i], due[j] = due[j], due[i] })
 	some := map[fleet.CommandID][]uint32{}

@@ -18,10 +18,8 @@ func (o *Orders) AtTicket(p failpoint.Point, signed []byte) {
 	if o.at == nil {
 		return
 	}
-	if s, err := ticket.ParseSigned(signed); err == nil {
-		if t, err := ticket.Parse(s.Ticket); err == nil {
-			o.at.Reach(p, t.Command)
-		}
+	if t, err := ticket.ParseUnverified(signed); err == nil {
+		o.at.Reach(p, t.Command)
 	}
 }
 

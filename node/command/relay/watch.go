@@ -1,6 +1,7 @@
 package relay
 
 import (
+	"cmp"
 	"sync"
 	"time"
 )
@@ -56,12 +57,7 @@ func (p *Pace) Missed(since, now time.Time) {
 	p.estimate, p.doubled = min(2*p.getLocked(), maxAccept), now
 }
 
-func (p *Pace) getLocked() time.Duration {
-	if p.estimate == 0 {
-		return firstEstimate
-	}
-	return p.estimate
-}
+func (p *Pace) getLocked() time.Duration { return cmp.Or(p.estimate, firstEstimate) }
 
 // Quiet is how long a child that accepted may take for the next word about a
 // target that nothing was heard of: its own children may have to be given up

@@ -162,11 +162,7 @@ func (r *Runner) execute(ctx, running context.Context, k journal.Key) {
 
 // revive reads an accepted command from the journal.
 func (r *Runner) revive(e *journal.Entry) (*ticket.Ticket, *job, error) {
-	signed, err := ticket.ParseSigned(e.Ticket)
-	if err != nil {
-		return nil, nil, err
-	}
-	t, err := ticket.Parse(signed.Ticket)
+	t, err := ticket.ParseUnverified(e.Ticket)
 	if err != nil {
 		return nil, nil, err
 	}

@@ -48,7 +48,7 @@ func judge(t *ticket.Ticket, now time.Time, known bool, admits error) ruling {
 		reason := fmt.Sprintf("the ticket counts from %s on, it is %s", stamp(t.NotBefore), stamp(now.UnixNano()))
 		return ruling{state: NotReady, reason: reason}
 	case now.UnixNano() > t.NotAfter:
-		return ruling{state: Refused, result: fleet.DeliveryTimedOut, reason: lateReason(t, now)}
+		return ruling{state: Refused, result: fleet.DeliveryTimedOut, reason: tooLate(t.NotAfter, now)}
 	}
 	return ruling{state: Accepted}
 }
@@ -68,8 +68,6 @@ func judgeAdmission(known bool, admits error) (_ ruling, settled bool) {
 	}
 	return ruling{}, false
 }
-
-func lateReason(t *ticket.Ticket, now time.Time) string { return tooLate(t.NotAfter, now) }
 
 func tooLate(by int64, now time.Time) string {
 	return fmt.Sprintf("it was to start by %s, it is %s", stamp(by), stamp(now.UnixNano()))

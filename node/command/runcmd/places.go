@@ -38,10 +38,8 @@ func queuedOf(e *journal.Entry) queued {
 	if e.Starts > 0 {
 		return queued{runs: true}
 	}
-	if signed, err := ticket.ParseSigned(e.Ticket); err == nil {
-		if t, err := ticket.Parse(signed.Ticket); err == nil {
-			return queued{by: t.NotAfter}
-		}
+	if t, err := ticket.ParseUnverified(e.Ticket); err == nil {
+		return queued{by: t.NotAfter}
 	}
 	return queued{}
 }

@@ -3,6 +3,7 @@ package runcmd
 import (
 	"context"
 	"math/rand/v2"
+	"slices"
 	"time"
 
 	"fleet/node/command/journal"
@@ -90,16 +91,14 @@ func (r *Runner) report(ctx context.Context) {
 		if stopping && busy == 0 {
 			return
 		}
-		timer := time.NewTimer(next)
 		select {
 		case <-done:
 		case <-r.news:
-		case <-timer.C:
+		case <-time.After(next):
 		case a := <-answers:
 			busy--
 			r.acknowledge(waiting, a)
 		}
-		timer.Stop()
 	}
 }
 
@@ -122,13 +121,8 @@ func (r *Runner) send(ctx context.Context, k journal.Key) reported {
 	if e.Finished == nil {
 		return reported{key: k, err: fleet.Errorf(fleet.Corrupt, "the journal has no result of %s", k)}
 	}
-	blobs := make([]fleet.Digest, 0, len(e.Finished.Blobs))
-	for _, d := range e.Finished.Blobs {
-		// One that the disk lost must not keep the result from the quorum.
-		if r.cfg.Blobs.Has(d) {
-			blobs = append(blobs, d)
-		}
-	}
+	// One that the disk lost must not keep the result from the quorum.
+	blobs := slices.DeleteFunc(slices.Clone(e.Finished.Blobs), func(d fleet.Digest) bool { return !r.cfg.Blobs.Has(d) })
 	index, err := r.cfg.Report(ctx, e.Finished.Result, e.Finished.Detail, blobs)
 	if err == nil && index == 0 {
 		err = fleet.Errorf(fleet.Unknown, "the quorum took the result without saying at which index")

@@ -29,6 +29,7 @@
 package runcmd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -295,15 +296,9 @@ func (c Config) withDefaults() Config {
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
-	if c.MaxParallel == 0 {
-		c.MaxParallel = DefaultMaxParallel
-	}
-	if c.MaxQueue == 0 {
-		c.MaxQueue = DefaultMaxQueue
-	}
-	if c.StreamCap == 0 {
-		c.StreamCap = DefaultStreamCap
-	}
+	c.MaxParallel = cmp.Or(c.MaxParallel, DefaultMaxParallel)
+	c.MaxQueue = cmp.Or(c.MaxQueue, DefaultMaxQueue)
+	c.StreamCap = cmp.Or(c.StreamCap, DefaultStreamCap)
 	return c
 }
 

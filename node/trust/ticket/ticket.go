@@ -254,6 +254,15 @@ func ParseSigned(b []byte) (*Signed, error) {
 	return s, nil
 }
 
+// ParseUnverified returns the ticket of a signed ticket without verifying the signatures.
+func ParseUnverified(b []byte) (*Ticket, error) {
+	s, err := ParseSigned(b)
+	if err != nil {
+		return nil, err
+	}
+	return Parse(s.Ticket)
+}
+
 // Verify reads the ticket and accepts it if it is of the fleet and epoch of t
 // and at least t.K different voters of t signed it; else the error is of kind
 // Denied. Signatures of others neither help nor harm.
