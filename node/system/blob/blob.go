@@ -606,10 +606,7 @@ func (w *Writer) Abort() error {
 	err := w.f.Close()
 	w.f = nil
 	w.store.release(w.reserved)
-	if rerr := w.store.root.Remove(w.name); rerr != nil {
-		err = errors.Join(err, rerr)
-	}
-	if err != nil {
+	if err = errors.Join(err, w.store.root.Remove(w.name)); err != nil {
 		return fmt.Errorf("give up a blob: %w", err)
 	}
 	return nil
@@ -660,25 +657,14 @@ func (s *Store) adopt(w *Writer, ref Ref) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	b, there := s.blobs[ref.Digest]
+	var err error
 	if there && b.pack != nil {
-		if err := s.root.Remove(w.name); err != nil {
-			return s.plain("store a blob", err)
-		}
-		s.used -= w.reserved
-		b.written = time.Now()
-		if w.pin {
-			b.pins++
-		}
-		return nil
-	}
-	switch err := s.root.Rename(w.name, ref.Digest.String()); {
-	case err == nil:
-	case there && errors.Is(err, fs.ErrPermission):
+		err = s.root.Remove(w.name)
+	} else if err = s.root.Rename(w.name, ref.Digest.String()); there && errors.Is(err, fs.ErrPermission) {
 		// Windows does not replace a file that somebody reads. It has these bytes.
-		if err := s.root.Remove(w.name); err != nil {
-			return s.plain("store a blob", err)
-		}
-	default:
+		err = s.root.Remove(w.name)
+	}
+	if err != nil {
 		return s.plain("store a blob", err)
 	}
 	s.used -= w.reserved

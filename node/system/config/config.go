@@ -129,7 +129,7 @@ var settings = []setting{
 	{"advertise", "advertise", "FLEET_ADVERTISE", func(c *Config) *string { return &c.Advertise }, optional(checkAdvertise),
 		"the IP:PORT at which other hosts reach this host"},
 	{"data-dir", "data-dir", "FLEET_DATA_DIR", func(c *Config) *string { return &c.DataDir }, checkPath, "an absolute path"},
-	{"socket", "socket", "FLEET_SOCKET", func(c *Config) *string { return &c.Socket }, checkSocket,
+	{"socket", "socket", "FLEET_SOCKET", func(c *Config) *string { return &c.Socket }, optional(checkSocket),
 		"an absolute path of at most 107 bytes"},
 	{"log.level", "log-level", "FLEET_LOG_LEVEL", func(c *Config) *string { return &c.Log.Level },
 		oneOf("debug", "info", "warn", "error"), "debug, info, warn or error"},
@@ -289,7 +289,7 @@ func (c *Config) found() []problem {
 		}
 		problems = append(problems, p)
 	}
-	sortProblems(problems)
+	slices.SortStableFunc(problems, func(a, b problem) int { return a.line - b.line })
 	return problems
 }
 
@@ -391,9 +391,6 @@ func checkPath(v string) error {
 }
 
 func checkSocket(v string) error {
-	if v == "" {
-		return nil
-	}
 	if err := checkPath(v); err != nil {
 		return err
 	}

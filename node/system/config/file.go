@@ -3,7 +3,6 @@ package config
 import (
 	"bytes"
 	"fmt"
-	"slices"
 	"strconv"
 	"strings"
 
@@ -272,10 +271,6 @@ func (c *Config) Values() []Value {
 		all = append(all, Value{set.key, *set.field(c), c.Source(set.key), line, flag, set.env, set.allowed})
 	}
 	return all
-}
-
-func sortProblems(all []problem) {
-	slices.SortStableFunc(all, func(a, b problem) int { return a.line - b.line })
 }
 
 // Settings returns the values that a running agent uses, by key. The name is left

@@ -74,10 +74,8 @@ func (b *Budget) Part(name string, used func() int64) {
 // the budget, and never so much that the file system falls to the floor.
 func (b *Budget) Room(name string, used int64) int64 {
 	room := b.limit
-	for other, bytes := range b.others(name) {
-		if other != name {
-			room -= bytes
-		}
+	for _, bytes := range b.others(name) {
+		room -= bytes
 	}
 	return b.aboveFloor(room, used)
 }

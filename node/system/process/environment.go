@@ -1,7 +1,6 @@
 package process
 
 import (
-	"path/filepath"
 	"regexp"
 	"strings"
 	"sync"
@@ -77,5 +76,3 @@ func matches(patterns []string, name string) bool {
 func validMark(s string) bool { return markPattern().MatchString(s) }
 
 func hasNUL(s string) bool { return strings.IndexByte(s, 0) >= 0 }
-
-func isAbs(path string) bool { return filepath.IsAbs(path) }

@@ -36,12 +36,14 @@
 package process
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"slices"
 	"sync"
 	"time"
@@ -303,16 +305,14 @@ func (p *Process) Wait() Exit {
 
 // checked is the spec with its defaults, or the first thing wrong with it.
 func (s Spec) checked() (Spec, error) {
-	if len(s.Args) == 0 || !isAbs(s.Args[0]) {
+	if len(s.Args) == 0 || !filepath.IsAbs(s.Args[0]) {
 		return s, fleet.Errorf(fleet.Invalid, "start: the program must be an absolute path")
 	}
 	if slices.ContainsFunc(s.Args, hasNUL) {
 		return s, fleet.Errorf(fleet.Invalid, "start %s: an argument holds a NUL byte", s.Args[0])
 	}
-	if s.Dir == "" {
-		s.Dir = rootDir
-	}
-	if !isAbs(s.Dir) || hasNUL(s.Dir) {
+	s.Dir = cmp.Or(s.Dir, rootDir)
+	if !filepath.IsAbs(s.Dir) || hasNUL(s.Dir) {
 		return s, fleet.Errorf(fleet.Invalid, "start %s: working directory %.200q is not an absolute path", s.Args[0], s.Dir)
 	}
 	if err := CheckEnv(s.Env); err != nil {
@@ -324,12 +324,8 @@ func (s Spec) checked() (Spec, error) {
 	if s.Timeout < 0 || s.Grace < 0 || s.Drain < 0 {
 		return s, fleet.Errorf(fleet.Invalid, "start %s: a negative duration", s.Args[0])
 	}
-	if s.Grace == 0 {
-		s.Grace = DefaultGrace
-	}
-	if s.Drain == 0 {
-		s.Drain = DefaultDrain
-	}
+	s.Grace = cmp.Or(s.Grace, DefaultGrace)
+	s.Drain = cmp.Or(s.Drain, DefaultDrain)
 	switch info, err := os.Stat(s.Dir); {
 	case errors.Is(err, os.ErrNotExist):
 		return s, fleet.Errorf(fleet.NotFound, "working directory %s does not exist", s.Dir)
@@ -359,9 +355,7 @@ func (p *Process) supervise(ctx context.Context) {
 	w := p.watch()
 	var deadline <-chan time.Time
 	if p.spec.Timeout > 0 {
-		t := time.NewTimer(p.spec.Timeout)
-		defer t.Stop()
-		deadline = t.C
+		deadline = time.After(p.spec.Timeout)
 	}
 	select {
 	case <-w.ended:
@@ -433,9 +427,7 @@ func (p *Process) drain(ctx context.Context, deadline <-chan time.Time) {
 			pump.interrupt()
 		}
 		<-pump.done
-		if p.exit.Output == nil {
-			p.exit.Output = pump.err
-		}
+		p.exit.Output = cmp.Or(p.exit.Output, pump.err)
 	}
 	p.closePipes()
 }

@@ -203,9 +203,7 @@ func exitCode(state *os.ProcessState) (code, signal int) {
 
 // signalGroup signals a process group. That it is gone is no error.
 func signalGroup(pgid int, s syscall.Signal) {
-	if err := syscall.Kill(-pgid, s); err != nil && !errors.Is(err, syscall.ESRCH) {
-		// EPERM: members that changed their user; the walk over all
-		// processes meets them again.
-		return
-	}
+	// EPERM: members that changed their user; the walk over all
+	// processes meets them again.
+	_ = syscall.Kill(-pgid, s)
 }

@@ -112,12 +112,10 @@ func (p *Process) killTree(ended <-chan struct{}) (survivors int) {
 	} else {
 		_ = p.cmd.Process.Kill() // it may have ended; who is still there is counted below
 	}
-	patience := time.NewTimer(killPatience)
-	defer patience.Stop()
 	select {
 	case <-ended:
 		return survivors
-	case <-patience.C:
+	case <-time.After(killPatience):
 		return max(1, survivors)
 	}
 }

@@ -9,19 +9,15 @@ import (
 // killTree ends the child's process group.
 func (p *Process) killTree(ended <-chan struct{}) (survivors int) {
 	signalGroup(p.id.PID, syscall.SIGTERM)
-	grace := time.NewTimer(p.spec.Grace)
-	defer grace.Stop()
 	select {
 	case <-ended:
-	case <-grace.C:
+	case <-time.After(p.spec.Grace):
 	}
 	signalGroup(p.id.PID, syscall.SIGKILL)
-	patience := time.NewTimer(killPatience)
-	defer patience.Stop()
 	select {
 	case <-ended:
 		return 0
-	case <-patience.C:
+	case <-time.After(killPatience):
 		return 1
 	}
 }

@@ -5,6 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
+	"maps"
 	"os"
 	"slices"
 	"strconv"
@@ -136,9 +138,7 @@ func (t tree) walk() (members []stat, spared bool) {
 		}
 	}
 	inside := t.group.processes()
-	for pid := range inside { // may be younger than the list
-		pids[pid] = true
-	}
+	maps.Copy(pids, inside) // may be younger than the list
 	self := os.Getpid()
 	ours := t.numbered()
 	var all []stat
@@ -216,15 +216,7 @@ func marked(pid int, mark string) bool {
 	}
 	defer f.Close()
 	want := []byte(MarkVariable + "=" + mark)
-	buf := make([]byte, 0, 16<<10)
-	chunk := make([]byte, 16<<10)
-	for len(buf) < maxEnviron {
-		n, err := f.Read(chunk)
-		buf = append(buf, chunk[:n]...)
-		if err != nil || n == 0 {
-			break
-		}
-	}
+	buf, _ := io.ReadAll(io.LimitReader(f, maxEnviron)) // search whatever could be read
 	for entry := range bytes.SplitSeq(buf, []byte{0}) {
 		if bytes.Equal(entry, want) {
 			return true

@@ -9,7 +9,6 @@ import (
 	"io"
 	"io/fs"
 	"os"
-	"path/filepath"
 	"strconv"
 	"strings"
 	"time"
@@ -41,18 +40,10 @@ const (
 
 // launchd is the manager of macOS.
 type launchd struct {
-	root string // before every path; "" outside tests
-	run  Run
+	machine
 	// base is how often launchd had started the agent before this process told
 	// it to: it counts those starts too, and Status.Restarts does not.
 	base int
-}
-
-func (l *launchd) path(p string) string { return filepath.Join(l.root, p) }
-
-func (l *launchd) exists(p string) bool {
-	_, err := os.Lstat(l.path(p))
-	return err == nil
 }
 
 func (l *launchd) program() program {
@@ -115,14 +106,9 @@ func (l *launchd) Install(ctx context.Context, spec Spec) error {
 	if err != nil {
 		return err
 	}
-	copied, err := l.program().mustCopy(ctx, spec)
+	copied, err := l.program().install(ctx, spec)
 	if err != nil {
 		return err
-	}
-	if copied {
-		if err := copyProgram(spec.Binary, l.path(launchdProgram)); err != nil {
-			return fmt.Errorf("install the binary: %w", err)
-		}
 	}
 	copied = copied || before.ours && before.copied // an earlier installation put it there
 	text, err := plist(spec, config.DefaultFile, copied)

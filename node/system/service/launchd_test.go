@@ -29,7 +29,7 @@ type mac struct {
 func newMac(t *testing.T) *mac {
 	t.Helper()
 	m := &mac{runs: "1", state: "running"}
-	m.launchd = &launchd{root: t.TempDir(), run: m.answer}
+	m.launchd = &launchd{machine: machine{t.TempDir(), m.answer}}
 	return m
 }
 

@@ -4,7 +4,7 @@ package service
 const Place = launchdProgram
 
 // Open finds the service manager of this host.
-func Open() (Manager, error) { return &launchd{run: runCommand}, nil }
+func Open() (Manager, error) { return &launchd{machine: machine{run: runCommand}}, nil }
 
 // commandEnv is the environment of a program of the system.
 func commandEnv() []string {

@@ -190,3 +190,14 @@ func replaceFile(path string, content io.Reader, mode fs.FileMode, like fs.FileI
 	}
 	return private.SyncDir(dir)
 }
+
+// install copies the binary into place if mustCopy requires it, and reports whether it did.
+func (p program) install(ctx context.Context, spec Spec) (copied bool, err error) {
+	if must, err := p.mustCopy(ctx, spec); err != nil || !must {
+		return false, err
+	}
+	if err := copyProgram(spec.Binary, p.path); err != nil {
+		return false, fmt.Errorf("install the binary: %w", err)
+	}
+	return true, nil
+}

@@ -95,6 +95,15 @@ func (scm) with(access uint32, do func(*mgr.Service) error) (there bool, err err
 	return true, do(s)
 }
 
+// withInstalled is like with, but a missing service is an error.
+func (s scm) withInstalled(access uint32, do func(*mgr.Service) error) error {
+	there, err := s.with(access, do)
+	if err == nil && !there {
+		return errNotInstalled
+	}
+	return err
+}
+
 func (scm) program() program { return program{path: Place, name: Place, run: runCommand} }
 
 // facts are what Install wrote; ours is false when there is nothing of it.
@@ -168,14 +177,9 @@ func (s scm) Install(ctx context.Context, spec Spec) error {
 	if err != nil {
 		return err
 	}
-	copied, err := s.program().mustCopy(ctx, spec)
+	copied, err := s.program().install(ctx, spec)
 	if err != nil {
 		return err
-	}
-	if copied {
-		if err := copyProgram(spec.Binary, Place); err != nil {
-			return fmt.Errorf("install the binary: %w", err)
-		}
 	}
 	// Before the service exists: one without its source would log what nobody
 	// can read.
@@ -272,33 +276,25 @@ var errNotInstalled = fleet.Errorf(fleet.NotFound, "the service is not installed
 
 // Start starts the service and does not wait until it is ready.
 func (s scm) Start(context.Context) error {
-	there, err := s.with(windows.SERVICE_START, func(service *mgr.Service) error {
+	return s.withInstalled(windows.SERVICE_START, func(service *mgr.Service) error {
 		if err := service.Start(); err != nil && !errors.Is(err, windows.ERROR_SERVICE_ALREADY_RUNNING) {
 			return scmError("start the service", err)
 		}
 		return nil
 	})
-	if err == nil && !there {
-		return errNotInstalled
-	}
-	return err
 }
 
 // Stop stops the service and waits for its end.
 func (s scm) Stop(ctx context.Context) error {
-	there, err := s.with(windows.SERVICE_STOP|windows.SERVICE_QUERY_STATUS, func(service *mgr.Service) error {
+	return s.withInstalled(windows.SERVICE_STOP|windows.SERVICE_QUERY_STATUS, func(service *mgr.Service) error {
 		return stopService(ctx, service)
 	})
-	if err == nil && !there {
-		return errNotInstalled
-	}
-	return err
 }
 
 // Disable keeps the service from starting at boot, and stops it.
 func (s scm) Disable(ctx context.Context) error {
 	const access = windows.SERVICE_STOP | windows.SERVICE_QUERY_STATUS | windows.SERVICE_QUERY_CONFIG | windows.SERVICE_CHANGE_CONFIG
-	there, err := s.with(access, func(service *mgr.Service) error {
+	return s.withInstalled(access, func(service *mgr.Service) error {
 		cfg, err := service.Config()
 		if err != nil {
 			return scmError("read the service's configuration", err)
@@ -309,10 +305,6 @@ func (s scm) Disable(ctx context.Context) error {
 		}
 		return stopService(ctx, service)
 	})
-	if err == nil && !there {
-		return errNotInstalled
-	}
-	return err
 }
 
 func stopService(ctx context.Context, s *mgr.Service) error {

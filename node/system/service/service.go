@@ -22,6 +22,8 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"os"
+	"path/filepath"
 	"strings"
 	"time"
 
@@ -120,4 +122,17 @@ func (l *limited) Write(b []byte) (int, error) {
 		_, _ = l.Buffer.Write(b[:min(room, len(b))]) // a buffer never fails
 	}
 	return len(b), nil
+}
+
+// machine gives systemd and launchd access to the host's files and programs.
+type machine struct {
+	root string // before every path; "" outside tests
+	run  Run
+}
+
+func (m machine) path(p string) string { return filepath.Join(m.root, p) }
+
+func (m machine) exists(p string) bool {
+	_, err := os.Lstat(m.path(p))
+	return err == nil
 }

@@ -1,6 +1,7 @@
 package service
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -30,13 +31,12 @@ var packageUnits = []string{"/usr/lib/systemd/system/" + unitName, "/lib/systemd
 
 // systemd is the manager of most Linux systems.
 type systemd struct {
-	root string // before every path; "" outside tests
-	run  Run
+	machine
 }
 
 // openSystemd finds systemd below root.
 func openSystemd(root string, run Run) (*systemd, error) {
-	s := &systemd{root: root, run: run}
+	s := &systemd{machine{root, run}}
 	if !s.exists("/run/systemd/system") { // as sd_booted(3)
 		return nil, s.noSystemd()
 	}
@@ -58,13 +58,6 @@ func (s *systemd) noSystemd() error {
 
 func (s *systemd) program() program {
 	return program{path: s.path(ProgramPath), name: ProgramPath, run: s.run}
-}
-
-func (s *systemd) path(p string) string { return filepath.Join(s.root, p) }
-
-func (s *systemd) exists(p string) bool {
-	_, err := os.Lstat(s.path(p))
-	return err == nil
 }
 
 // ctl runs systemctl.
@@ -132,14 +125,9 @@ func (s *systemd) Install(ctx context.Context, spec Spec) error {
 	if err != nil {
 		return err
 	}
-	copied, err := s.program().mustCopy(ctx, spec)
+	copied, err := s.program().install(ctx, spec)
 	if err != nil {
 		return err
-	}
-	if copied {
-		if err := copyProgram(spec.Binary, s.path(ProgramPath)); err != nil {
-			return fmt.Errorf("install the binary: %w", err)
-		}
 	}
 	// What an earlier installation put there is still ours.
 	copied = copied || there && before.ours && before.copied
@@ -210,9 +198,7 @@ func (s *systemd) Status(ctx context.Context) (Status, error) {
 	switch {
 	case there:
 		st.File, st.Foreign, st.Copied = ownUnit, !facts.ours, facts.copied
-		if facts.config != "" {
-			st.Config = facts.config
-		}
+		st.Config = cmp.Or(facts.config, st.Config)
 	case pkg != "":
 		st.File, st.Packaged = pkg, true
 	default:
