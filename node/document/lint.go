@@ -68,10 +68,8 @@ func (d *Document) after(i int) *Step {
 
 func (s *Step) usesParameters() bool {
 	for _, arguments := range s.Precondition {
-		for _, a := range arguments {
-			if isTemplate(a.Initial) {
-				return true
-			}
+		if slices.ContainsFunc(arguments, func(a Argument) bool { return isTemplate(a.Initial) }) {
+			return true
 		}
 	}
 	return false

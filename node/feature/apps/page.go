@@ -2,6 +2,7 @@ package apps
 
 import (
 	"bytes"
+	"cmp"
 	"crypto/sha256"
 	"encoding/base64"
 	"slices"
@@ -22,9 +23,7 @@ func page[T any](all []T, key func(*T) string, listing, token string, size, limi
 	if size < 0 || size > limit {
 		return nil, "", refuse("ValidationException", "MaxResults %d is not between 1 and %d", size, limit)
 	}
-	if size == 0 {
-		size = limit
-	}
+	size = cmp.Or(size, limit)
 	if token != "" {
 		b, err := base64.StdEncoding.DecodeString(token)
 		if err != nil || len(b) < tokenSum || !bytes.Equal(b, nextToken(listing, b[tokenSum:])) {

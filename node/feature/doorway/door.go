@@ -93,12 +93,10 @@ func (d *door) receive(ctx context.Context, conn *transport.Conn) error {
 	}
 	m, leave := d.enter(h.Key)
 	defer leave()
-	timer := time.NewTimer(patience)
-	defer timer.Stop()
 	select {
 	case m.conn <- conn:
 		return nil
-	case <-timer.C:
+	case <-time.After(patience):
 		return fleet.Errorf(fleet.Expired, "no ticket names its key")
 	case <-ctx.Done():
 		return context.Cause(ctx)
@@ -110,8 +108,6 @@ func (d *door) receive(ctx context.Context, conn *transport.Conn) error {
 func (d *door) admit(ctx context.Context, key fleet.PublicKey, w Welcome) (*transport.Conn, error) {
 	m, leave := d.enter(key)
 	defer leave()
-	timer := time.NewTimer(patience)
-	defer timer.Stop()
 	select {
 	case conn := <-m.conn:
 		err := wire.WriteFrame(conn, wire.MustMarshal(w))
@@ -123,7 +119,7 @@ func (d *door) admit(ctx context.Context, key fleet.PublicKey, w Welcome) (*tran
 			return nil, fmt.Errorf("greet the operator's program: %w", err)
 		}
 		return conn, nil
-	case <-timer.C:
+	case <-time.After(patience):
 		return nil, fleet.Errorf(fleet.Expired, "the operator's program did not come within %s", patience)
 	case <-ctx.Done():
 		return nil, context.Cause(ctx)

@@ -24,8 +24,7 @@ func rebootReasons(root string, f *found) (why, restart []string) {
 	running := readLine(filepath.Join(root, "proc/sys/kernel/osrelease"))
 	newest := running
 	flavour, version := pkgversion.Kernel(running)
-	modules, _ := filepath.Glob(filepath.Join(root, "lib/modules/*/modules.dep")) //nolint:errcheck // the pattern is right
-	for _, m := range modules {
+	for _, m := range matchingFiles(filepath.Join(root, "lib/modules/*/modules.dep")) {
 		name := filepath.Base(filepath.Dir(m))
 		if kind, v := pkgversion.Kernel(name); kind == flavour && f.compare(v, version) > 0 {
 			newest, version = name, v
@@ -149,9 +148,8 @@ func runningCode(root string) (all []code) {
 	if err != nil {
 		return nil
 	}
-	self, _ := ownProgram()                                      //nolint:errcheck // then it is listed like any other program
-	dirs, _ := filepath.Glob(filepath.Join(root, "proc/[0-9]*")) //nolint:errcheck // the pattern is right
-	for _, dir := range dirs {
+	self, _ := ownProgram() //nolint:errcheck // then it is listed like any other program
+	for _, dir := range matchingFiles(filepath.Join(root, "proc/[0-9]*")) {
 		if ns, err := os.Readlink(filepath.Join(dir, "ns/pid")); err != nil || ns != own {
 			continue
 		}

@@ -2,7 +2,6 @@ package patch
 
 import (
 	"cmp"
-	"os"
 	"strings"
 
 	"fleet/node/fleet"
@@ -34,8 +33,7 @@ func managerOf(t *tools) (manager, release, error) {
 type release map[string]string
 
 func readRelease(path string) release {
-	b, _ := os.ReadFile(path) //nolint:errcheck // a system without one is not known, and that is said
-	return sysfile.OSRelease(string(b))
+	return sysfile.OSRelease(string(readSmall(path))) // a system without one is not known, and that is said
 }
 
 var systems = map[string]struct{ system, product string }{

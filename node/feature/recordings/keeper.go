@@ -295,12 +295,7 @@ func (k *Keeper) Read(ctx context.Context, id fleet.CommandID, to io.Writer) err
 		parts = append(parts, p)
 		p.advance()
 	}
-	f, err := k.open(id)
-	if err != nil {
-		add(nil, err)
-	} else {
-		add(f, nil)
-	}
+	add(k.open(id))
 	for _, voter := range k.host.OtherVoters() {
 		add(rpc.CallStream(ctx, k.host.QuorumRPC(), rpc.Target{Node: voter, Role: fleet.RoleQuorum}, rpc.MethodReadRecord, &rpc.RecordHead{Command: id}, nil))
 	}

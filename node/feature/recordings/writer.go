@@ -139,11 +139,9 @@ func (w *Writer) run() {
 
 // pause waits until something is to be sent at once, or for a while.
 func (w *Writer) pause() {
-	timer := time.NewTimer(every)
-	defer timer.Stop()
 	select {
 	case <-w.wake:
-	case <-timer.C:
+	case <-time.After(every):
 	}
 }
 

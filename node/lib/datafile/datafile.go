@@ -11,6 +11,7 @@ package datafile
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"regexp"
@@ -127,9 +128,7 @@ func Parse(b []byte, o Options) (*Node, error) {
 	if err != nil {
 		return nil, err
 	}
-	if o.MaxValues == 0 {
-		o.MaxValues = MaxValues
-	}
+	o.MaxValues = cmp.Or(o.MaxValues, MaxValues)
 	root, err := parse(text, o)
 	if err != nil {
 		return nil, ExplainSpace(text, explainStart(text, err))

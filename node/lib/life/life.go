@@ -96,11 +96,9 @@ func (l *Life) Finish(within time.Duration, closing func()) {
 		l.parts.Wait()
 		closing()
 	}()
-	late := time.NewTimer(within)
-	defer late.Stop()
 	select {
 	case <-ended:
-	case <-late.C:
+	case <-time.After(within):
 		l.log.Error("some parts did not end", "after", within.String())
 	}
 	close(l.done)

@@ -20,6 +20,7 @@ package memnet
 
 import (
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"net/netip"
 	"sync"
@@ -160,11 +161,7 @@ func (n *Network) Heal(a, b *Host) {
 func (n *Network) HealHost(h *Host) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	for p := range n.cuts {
-		if p.from == h.addr || p.to == h.addr {
-			delete(n.cuts, p)
-		}
-	}
+	maps.DeleteFunc(n.cuts, func(p path, _ time.Time) bool { return p.from == h.addr || p.to == h.addr })
 	n.wakeAllLocked()
 }
 
@@ -234,19 +231,14 @@ func (n *Network) waitLocked(changed, done <-chan struct{}, moments ...time.Time
 	}
 	n.mu.Unlock()
 	defer n.mu.Lock()
-	if first.IsZero() {
-		select {
-		case <-changed:
-		case <-done:
-		}
-		return
+	var due <-chan time.Time
+	if !first.IsZero() {
+		due = time.After(time.Until(first))
 	}
-	timer := time.NewTimer(time.Until(first))
-	defer timer.Stop()
 	select {
 	case <-changed:
 	case <-done:
-	case <-timer.C:
+	case <-due:
 	}
 }
 

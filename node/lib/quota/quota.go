@@ -44,8 +44,7 @@ func (l *Limiter[K]) Take(who K, now time.Time) time.Duration {
 	defer l.mu.Unlock()
 	b, known := l.buckets[who]
 	if !known && len(l.buckets) >= l.most && !l.makePlaceLocked(now) {
-		wait := l.take(&l.rest, now)
-		return wait
+		return l.take(&l.rest, now)
 	}
 	wait := l.take(&b, now)
 	l.buckets[who] = b

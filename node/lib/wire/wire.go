@@ -13,7 +13,8 @@ import (
 	"encoding/binary"
 	"fmt"
 	"io"
-	"sort"
+	"maps"
+	"slices"
 
 	"github.com/vmihailenco/msgpack/v5"
 )
@@ -69,15 +70,10 @@ type StringMap map[string][]string
 
 // EncodeMsgpack writes the keys in ascending order.
 func (m StringMap) EncodeMsgpack(enc *msgpack.Encoder) error {
-	keys := make([]string, 0, len(m))
-	for k := range m {
-		keys = append(keys, k)
-	}
-	sort.Strings(keys)
 	if err := enc.EncodeMapLen(len(m)); err != nil {
 		return err
 	}
-	for _, k := range keys {
+	for _, k := range slices.Sorted(maps.Keys(m)) {
 		if err := enc.EncodeString(k); err != nil {
 			return err
 		}

@@ -5,10 +5,8 @@ import (
 	"fmt"
 	"maps"
 	"path"
-	"regexp"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"fleet/node/document"
@@ -67,7 +65,6 @@ var (
 	idleBaseline = []string{
 		"kind", "baselineid", "name", "createddate", "modifieddate", "approvedpatchesenablenonsecurity", "availablesecurityupdatescompliancestatus",
 	}
-	baselineName = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[a-zA-Z0-9_.-]{3,128}$`) })
 )
 
 // Limits of a baseline, as in SSM.
@@ -88,16 +85,7 @@ func checkBaseline(name string, content []byte, _ map[string]string) error {
 }
 
 // CheckBaselineName accepts the name of a baseline of one's own.
-func CheckBaselineName(name string) error {
-	if !baselineName().MatchString(name) {
-		return fleet.CodeErrorf(fleet.Invalid, "ValidationException", "invalid baseline name %.140q: expected 3 to 128 letters, digits and _.-", name)
-	}
-	if BuiltIn(name) {
-		return fleet.CodeErrorf(fleet.Invalid, "ValidationException", "%s: names that begin with AWS- or Fleet- are reserved for built-in baselines", name).
-			WithHint("choose another name with --name NAME")
-	}
-	return nil
-}
+func CheckBaselineName(name string) error { return checkName("baseline", name) }
 
 // ParseBaseline reads a baseline, JSON or YAML. The error has all problems.
 func ParseBaseline(content []byte) (*Baseline, error) {

@@ -21,12 +21,14 @@ func checkDocument(name string, content []byte, _ map[string]string) error {
 
 // CheckDocumentName accepts the name of a document of one's own. Those that
 // begin with AWS- or Fleet- are of the built-in ones, in any letter case.
-func CheckDocumentName(name string) error {
+func CheckDocumentName(name string) error { return checkName("document", name) }
+
+func checkName(kind, name string) error {
 	if !documentName().MatchString(name) {
-		return fleet.CodeErrorf(fleet.Invalid, "ValidationException", "invalid document name %.140q: expected 3 to 128 letters, digits and _.-", name)
+		return fleet.CodeErrorf(fleet.Invalid, "ValidationException", "invalid %s name %.140q: expected 3 to 128 letters, digits and _.-", kind, name)
 	}
 	if BuiltIn(name) {
-		return fleet.CodeErrorf(fleet.Invalid, "ValidationException", "%s: names that begin with AWS- or Fleet- are reserved for built-in documents", name).
+		return fleet.CodeErrorf(fleet.Invalid, "ValidationException", "%s: names that begin with AWS- or Fleet- are reserved for built-in %ss", name, kind).
 			WithHint("choose another name with --name NAME")
 	}
 	return nil

@@ -2,6 +2,7 @@ package nodeset
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 	"strconv"
 	"strings"
@@ -63,10 +64,7 @@ func Fold(names []string) string {
 
 // ranges writes ascending numbers: one as it is, several in brackets.
 func ranges(numbers []uint64, width int) string {
-	text := func(n uint64) string {
-		s := strconv.FormatUint(n, 10)
-		return strings.Repeat("0", max(0, width-len(s))) + s
-	}
+	text := func(n uint64) string { return fmt.Sprintf("%0*d", width, n) }
 	var parts []string
 	for i := 0; i < len(numbers); {
 		j := i
@@ -130,10 +128,4 @@ func Compare(a, b string) int {
 	return cmp.Or(cmp.Compare(len(x), len(y)), strings.Compare(a, b))
 }
 
-func leadingDigits(s string) int {
-	n := 0
-	for n < len(s) && s[n] >= '0' && s[n] <= '9' {
-		n++
-	}
-	return n
-}
+func leadingDigits(s string) int { return len(s) - len(strings.TrimLeft(s, "0123456789")) }
