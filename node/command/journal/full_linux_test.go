@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 )
 
 func TestAFullDiskIsSurvived(t *testing.T) {
@@ -22,9 +23,7 @@ func TestAFullDiskIsSurvived(t *testing.T) {
 		}
 	})
 	path := filepath.Join(dir, "journal")
-	if err := Create(path, testOrigin); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, Create(path, testOrigin))
 	j, err := Open(path)
 	if err != nil {
 		t.Fatal(err)
@@ -53,9 +52,7 @@ func TestAFullDiskIsSurvived(t *testing.T) {
 	if err := j.Accept(key(2000), acceptedOf(2000)); fleet.KindOf(err) != fleet.Unavailable {
 		t.Errorf("after a start with a full disk: %v", err)
 	}
-	if err := os.Remove(filler); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, os.Remove(filler))
 	if err := j.Accept(key(1000), acceptedOf(1000)); err != nil {
 		t.Fatalf("with room again: %v", err)
 	}

@@ -54,9 +54,7 @@ func spawnedOf(n int) Spawned {
 func create(t testing.TB) (*Journal, string) {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "journal")
-	if err := Create(path, testOrigin); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, Create(path, testOrigin))
 	return reopen(t, path), path
 }
 
@@ -146,9 +144,7 @@ func TestReopenAfterEveryStep(t *testing.T) {
 		if err := s.do(j); err != nil {
 			t.Fatalf("%s: %v", s.name, err)
 		}
-		if err := j.Close(); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, j.Close())
 		j = reopen(t, path)
 		if got := j.Entries(); !reflect.DeepEqual(got, want[i+1]) {
 			t.Fatalf("after %q: got %+v, want %+v", s.name, got, want[i+1])
@@ -204,9 +200,7 @@ func TestWrongStepsAreRefusedAndChangeNothing(t *testing.T) {
 		t.Run(test.name, func(t *testing.T) {
 			j, path := create(t)
 			for _, do := range test.before {
-				if err := do(j); err != nil {
-					t.Fatal(err)
-				}
+				testcheck.NoError(t, do(j))
 			}
 			before, size := j.Entries(), j.Size()
 			if err := test.wrong(j); err == nil || errors.Is(err, ErrFailed) {
@@ -229,9 +223,7 @@ func written(t testing.TB) (b []byte, frames []int) {
 	t.Helper()
 	j, path := create(t)
 	for _, s := range life() {
-		if err := s.do(j); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, s.do(j))
 	}
 	b, err := os.ReadFile(path)
 	if err != nil {
@@ -251,9 +243,7 @@ func written(t testing.TB) (b []byte, frames []int) {
 func openBytes(t testing.TB, b []byte) (*Journal, error) {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "journal")
-	if err := os.WriteFile(path, b, 0o600); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, os.WriteFile(path, b, 0o600))
 	j, err := Open(path)
 	if err == nil {
 		t.Cleanup(func() { _ = j.Close() })
@@ -297,9 +287,7 @@ func TestTornAtEveryByte(t *testing.T) {
 			if err != nil {
 				t.Fatalf("cut at %d, tail %.10q: %v", cut, tail, err)
 			}
-			if err := j.Accept(key(9), acceptedOf(9)); err != nil {
-				t.Fatal(err)
-			}
+			testcheck.NoError(t, j.Accept(key(9), acceptedOf(9)))
 			path := j.path
 			_ = j.Close()
 			if _, ok := reopen(t, path).Lookup(key(9)); !ok {
@@ -417,9 +405,7 @@ func TestOneProcessAtATime(t *testing.T) {
 	if _, err := Open(path); fleet.KindOf(err) != fleet.Conflict {
 		t.Errorf("second open: %v", err)
 	}
-	if err := j.Compact(testOrigin); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, j.Compact(testOrigin))
 	if _, err := Open(path); fleet.KindOf(err) != fleet.Conflict {
 		t.Errorf("second open after a compaction: %v", err)
 	}
@@ -429,15 +415,9 @@ func TestOneProcessAtATime(t *testing.T) {
 
 func TestAdmits(t *testing.T) {
 	j, _ := create(t)
-	if err := j.Refuse(key(1), Accepted{Ticket: []byte("t"), Created: testOrigin, Expires: testOrigin + 100}, finishedOf(1)); err != nil {
-		t.Fatal(err)
-	}
-	if err := j.Acknowledge(key(1), 1); err != nil {
-		t.Fatal(err)
-	}
-	if err := j.Compact(testOrigin + 101 + int64(Retention)); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, j.Refuse(key(1), Accepted{Ticket: []byte("t"), Created: testOrigin, Expires: testOrigin + 100}, finishedOf(1)))
+	testcheck.NoError(t, j.Acknowledge(key(1), 1))
+	testcheck.NoError(t, j.Compact(testOrigin+101+int64(Retention)))
 	if _, ok := j.Lookup(key(1)); ok {
 		t.Fatal("the entry was not dropped")
 	}
@@ -471,12 +451,8 @@ func TestALostJournalWaitsForTheTime(t *testing.T) {
 	if err := j.Begin(0); err == nil {
 		t.Error("began at 0")
 	}
-	if err := j.Begin(testOrigin); err != nil {
-		t.Fatal(err)
-	}
-	if err := j.Begin(testOrigin + 5); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, j.Begin(testOrigin))
+	testcheck.NoError(t, j.Begin(testOrigin+5))
 	_ = j.Close()
 	j = reopen(t, path)
 	if j.Origin() != testOrigin {
@@ -493,16 +469,12 @@ func TestALostJournalWaitsForTheTime(t *testing.T) {
 func TestCompact(t *testing.T) {
 	j, path := create(t)
 	for _, s := range life() {
-		if err := s.do(j); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, s.do(j))
 	}
 	all := j.Entries()
 	expect := func(now time.Duration, want ...int) {
 		t.Helper()
-		if err := j.Compact(testOrigin + int64(now)); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, j.Compact(testOrigin+int64(now)))
 		for range 2 { // as it is, and as it is read again
 			var got []int
 			for _, e := range j.Entries() {
@@ -527,9 +499,7 @@ func TestCompact(t *testing.T) {
 	expect(5*time.Hour+Retention+1, 3, 4)
 	expect(4*time.Hour+AnswerRetention, 3, 4)
 	expect(4*time.Hour+AnswerRetention+1, 3)
-	if err := j.Finish(key(3), finishedOf(3)); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, j.Finish(key(3), finishedOf(3)))
 }
 
 func TestCompactShrinksAFileOfFinishedCommands(t *testing.T) {
@@ -537,17 +507,11 @@ func TestCompactShrinksAFileOfFinishedCommands(t *testing.T) {
 	for n := range 20 {
 		a := acceptedOf(n)
 		a.Document = make([]byte, 60<<10)
-		if err := j.Accept(key(n), a); err != nil {
-			t.Fatal(err)
-		}
-		if err := j.Finish(key(n), finishedOf(n)); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, j.Accept(key(n), a))
+		testcheck.NoError(t, j.Finish(key(n), finishedOf(n)))
 	}
 	before := j.Entries()
-	if err := j.Compact(testOrigin); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, j.Compact(testOrigin))
 	if info, err := os.Stat(path); err != nil || info.Size() > 20_000 || info.Size() != j.Size() {
 		t.Errorf("file %v, %v, size %d", info, err, j.Size())
 	}
@@ -560,9 +524,7 @@ func TestCompactShrinksAFileOfFinishedCommands(t *testing.T) {
 func TestDamageOfACompactedFileIsNoticed(t *testing.T) {
 	j, _ := create(t)
 	for _, s := range life() {
-		if err := s.do(j); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, s.do(j))
 	}
 	b := append([]byte(header), j.snapshot(0, nil)...)
 	last := bytes.LastIndex(b, encode(record{Kind: kindMarks, Origin: testOrigin})[frameHead:][:3]) - frameHead
@@ -578,13 +540,9 @@ func TestDamageOfACompactedFileIsNoticed(t *testing.T) {
 
 func TestACrashInACompactionLeavesTheOldFile(t *testing.T) {
 	j, path := create(t)
-	if err := j.Accept(key(1), acceptedOf(1)); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, j.Accept(key(1), acceptedOf(1)))
 	_ = j.Close()
-	if err := os.WriteFile(newName(path), []byte("half"), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, os.WriteFile(newName(path), []byte("half"), 0o600))
 	j = reopen(t, path)
 	if _, ok := j.Lookup(key(1)); !ok {
 		t.Error("the entry is lost")
@@ -613,9 +571,7 @@ func TestACompactionWhoseNameIsNotOnDiskIsFinal(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer j.Close()
-	if err := errors.Join(j.Accept(key(1), acceptedOf(1)), j.Finish(key(1), finishedOf(1)), j.Acknowledge(key(1), 1)); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, errors.Join(j.Accept(key(1), acceptedOf(1)), j.Finish(key(1), finishedOf(1)), j.Acknowledge(key(1), 1)))
 	broken = true
 	if err := j.Compact(testOrigin + int64(10*Retention)); !errors.Is(err, ErrFailed) {
 		t.Errorf("compact: %v, want ErrFailed", err)
@@ -627,9 +583,7 @@ func TestACompactionWhoseNameIsNotOnDiskIsFinal(t *testing.T) {
 
 func TestAFailedWriteIsFinal(t *testing.T) {
 	j, _ := create(t)
-	if err := j.Accept(key(1), acceptedOf(1)); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, j.Accept(key(1), acceptedOf(1)))
 	_ = j.f.Close()
 	for range 2 {
 		if err := j.Start(key(1), 1, 0); !errors.Is(err, ErrFailed) {

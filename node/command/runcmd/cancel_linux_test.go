@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 )
 
 // treeScript writes the numbers of its processes to dir/tree: itself, a child in
@@ -127,9 +128,7 @@ func agentThatCancels(h *host, w *world, dir string) {
 func TestCancelAndKillTheAgent(t *testing.T) {
 	dir := t.TempDir()
 	for name, content := range map[string]string{"begin": strconv.FormatInt(time.Now().UnixNano(), 10), cancelFile: ""} {
-		if err := os.WriteFile(filepath.Join(dir, name), []byte(content), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte(content), 0o600))
 	}
 	lines := make(chan string, 16)
 	start := func() *exec.Cmd {
@@ -137,9 +136,7 @@ func TestCancelAndKillTheAgent(t *testing.T) {
 		cmd.Env = append(os.Environ(), agentVariable+"="+dir)
 		cmd.Stderr = os.Stderr
 		cmd.Stdout = lineWriter(lines)
-		if err := cmd.Start(); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, cmd.Start())
 		t.Cleanup(func() { _ = cmd.Process.Kill(); _ = cmd.Wait() })
 		return cmd
 	}
@@ -161,9 +158,7 @@ func TestCancelAndKillTheAgent(t *testing.T) {
 		t.Fatalf("it says %q", got)
 	}
 	pids := tree(t, dir)
-	if err := first.Process.Kill(); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, first.Process.Kill())
 	_ = first.Wait()
 	left := 0
 	for _, pid := range pids {

@@ -27,6 +27,7 @@ import (
 
 	"fleet/node/document"
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 	"fleet/node/system/process"
 )
 
@@ -203,9 +204,7 @@ func TestRemoteScriptsAndDocuments(t *testing.T) {
 	}))
 	t.Cleanup(server.Close)
 	ca := filepath.Join(t.TempDir(), "ca.pem")
-	if err := os.WriteFile(ca, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw}), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, os.WriteFile(ca, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw}), 0o600))
 	t.Setenv("SSL_CERT_FILE", ca)
 	t.Setenv("NO_PROXY", "*")
 
@@ -324,9 +323,7 @@ func TestAnsibleIsInstalledOnRequest(t *testing.T) {
 		root, _ := os.OpenRoot(dir)
 		defer root.Close()
 		stub := "#!/bin/sh\necho \"$@\"\ncase $* in *--list-hosts*) echo '    hosts (1):' ;; esac\n[ -e ansible-playbook ] || /bin/ln -s \"$0\" ansible-playbook\n"
-		if err := errors.Join(process.WriteScript(root, test.manager, []byte(stub), process.Account{Own: true}), root.WriteFile("site.yml", nil, 0o600)); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, errors.Join(process.WriteScript(root, test.manager, []byte(stub), process.Account{Own: true}), root.WriteFile("site.yml", nil, 0o600)))
 		cmd := exec.Command("/bin/sh", "-c", strings.Join(lines, "\n"))
 		cmd.Dir, cmd.Env = dir, []string{"PATH=" + dir, "SSM_PlaybookFile=site.yml", "SSM_Verbose=-v", "SSM_InstallDependencies=" + test.install}
 		if out, err := cmd.CombinedOutput(); string(out) != test.want || (err == nil) != strings.Contains(test.want, "--inventory") {

@@ -108,9 +108,7 @@ func TestCommandOutlivesTheAgent(t *testing.T) {
 
 func write(t *testing.T, path string) {
 	t.Helper()
-	if err := os.WriteFile(path, nil, 0o600); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, os.WriteFile(path, nil, 0o600))
 }
 
 func until(t *testing.T, what string, done func() bool) {

@@ -14,6 +14,7 @@ import (
 	"fleet/node/command/journal"
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/testcheck"
 	"fleet/node/system/process"
 	"fleet/node/trust/ticket"
 )
@@ -270,9 +271,7 @@ func stagedAndCrash(t *testing.T, idempotent bool) {
 	seen := map[state]bool{}
 	for _, cut := range cuts(whole, int(beginning)) {
 		crashed := t.TempDir()
-		if err := os.WriteFile(filepath.Join(crashed, "journal"), whole[:cut], 0o600); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, os.WriteFile(filepath.Join(crashed, "journal"), whole[:cut], 0o600))
 		again := &children{}
 		h := w.newHost(t, crashed, func(cfg *Config) {
 			cfg.Starter = again.start
@@ -333,9 +332,7 @@ func TestIdempotentBeginsAgainInItsTurnOnly(t *testing.T) {
 		{"action":"aws:runShellScript","name":"a","inputs":{"runCommand":["x"]}}]}`))
 	h := w.newHost(t, dir, nil)
 	h.deliver(t, d)
-	if err := h.journal.Start(commandKey(1), 1, w.begin.Add(time.Minute).UnixNano()); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, h.journal.Start(commandKey(1), 1, w.begin.Add(time.Minute).UnixNano()))
 	_, _ = h.journal.Close(), h.blobs.Close()
 	c := &children{}
 	h = w.newHost(t, dir, func(cfg *Config) { cfg.Starter = c.start })

@@ -17,6 +17,7 @@ import (
 	"fleet/node/document"
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/testcheck"
 	"fleet/node/system/process"
 	"fleet/node/trust/ticket"
 )
@@ -459,9 +460,7 @@ func crashEverywhere(t *testing.T, idempotent bool) {
 	seen := map[state]bool{}
 	for _, cut := range cuts(whole, int(beginning)) {
 		crashed := t.TempDir()
-		if err := os.WriteFile(filepath.Join(crashed, "journal"), whole[:cut], 0o600); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, os.WriteFile(filepath.Join(crashed, "journal"), whole[:cut], 0o600))
 		j, err := journal.Open(filepath.Join(crashed, "journal"))
 		if err != nil {
 			t.Fatalf("cut at %d: %v", cut, err)
@@ -538,15 +537,9 @@ func TestARestartOfTheHostIsTold(t *testing.T) {
 	w := newWorld(time.Now().Round(0))
 	dir := t.TempDir()
 	h := w.newHost(t, dir, nil)
-	if err := h.journal.Accept(commandKey(1), acceptedOf(&w.shell(1, "x").ticket, w.delivery(w.shell(1, "x")), w.begin)); err != nil {
-		t.Fatal(err)
-	}
-	if err := h.journal.Start(commandKey(1), 1, 0); err != nil {
-		t.Fatal(err)
-	}
-	if err := h.journal.Spawn(commandKey(1), journal.Spawned{PID: 99999, Start: 1, Boot: "an earlier one", Mark: "m"}); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, h.journal.Accept(commandKey(1), acceptedOf(&w.shell(1, "x").ticket, w.delivery(w.shell(1, "x")), w.begin)))
+	testcheck.NoError(t, h.journal.Start(commandKey(1), 1, 0))
+	testcheck.NoError(t, h.journal.Spawn(commandKey(1), journal.Spawned{PID: 99999, Start: 1, Boot: "an earlier one", Mark: "m"}))
 	_ = h.journal.Close()
 	_ = h.blobs.Close()
 	h = w.newHost(t, dir, nil)

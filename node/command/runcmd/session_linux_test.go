@@ -15,6 +15,7 @@ import (
 	"fleet/node/command/journal"
 	"fleet/node/document"
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 	"fleet/node/system/process"
 	"fleet/raftfsm/entry"
 )
@@ -39,12 +40,8 @@ func TestSessionAfterCrash(t *testing.T) {
 			d := w.delivery(w.order(1, sessionSteps, nil))
 			d.DocumentName = entry.SessionDocument
 			h.deliver(t, d)
-			if err := h.journal.Start(commandKey(1), time.Now().UnixNano(), 0); err != nil {
-				t.Fatal(err)
-			}
-			if err := h.journal.Spawn(commandKey(1), journal.Spawned{PID: 7}); err != nil {
-				t.Fatal(err)
-			}
+			testcheck.NoError(t, h.journal.Start(commandKey(1), time.Now().UnixNano(), 0))
+			testcheck.NoError(t, h.journal.Spawn(commandKey(1), journal.Spawned{PID: 7}))
 			if name == "killed before recovery" {
 				h.cancel(t, w.cancellation(1))
 			}

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 	"fleet/node/system/process"
 	"fleet/node/trust/ticket"
 )
@@ -259,16 +260,12 @@ func TestRunsAsAnotherUser(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = os.RemoveAll(dir) })
-	if err := os.Chmod(dir, 0o711); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, os.Chmod(dir, 0o711))
 	w := newWorld(time.Now().Round(0))
 	h := w.newHost(t, dir, nil)
 	h.start()
 	closed := filepath.Join(dir, "closed")
-	if err := os.Mkdir(closed, 0o700); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, os.Mkdir(closed, 0o700))
 	doc := steps(
 		in{"runCommand": `id -un; touch "$(dirname "$0")/mine" && echo made; echo $USER $LOGNAME`, "workingDirectory": "/"},
 		in{"runCommand": "#!/bin/sh\ncat /etc/shadow", "workingDirectory": "/"},
@@ -339,9 +336,7 @@ func (*agentTest) Fatal(args ...any) { panic(fmt.Sprint(args...)) }
 
 func TestAnAgentThatIsKilledNeverRunsACommandTwice(t *testing.T) {
 	dir := t.TempDir()
-	if err := os.WriteFile(filepath.Join(dir, "begin"), []byte(strconv.FormatInt(time.Now().UnixNano(), 10)), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, os.WriteFile(filepath.Join(dir, "begin"), []byte(strconv.FormatInt(time.Now().UnixNano(), 10)), 0o600))
 	start := func() (*exec.Cmd, *bufio.Scanner) {
 		t.Helper()
 		cmd := exec.Command(os.Args[0])
@@ -388,9 +383,7 @@ func TestAnAgentThatIsKilledNeverRunsACommandTwice(t *testing.T) {
 		t.Fatalf("first delivery: %q", got)
 	}
 	tree := append(numbers("witness"), numbers("pids")...)
-	if err := first.Process.Signal(syscall.SIGKILL); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, first.Process.Signal(syscall.SIGKILL))
 	_ = first.Wait()
 	for _, pid := range tree {
 		if syscall.Kill(pid, 0) != nil {

@@ -9,6 +9,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/testcheck"
 	"fleet/node/peer/rpc"
 )
 
@@ -38,9 +39,7 @@ func TestCorpus(t *testing.T) {
 	}
 	if dir := os.Getenv("FLEET_CORPUS"); dir != "" {
 		c := &copied{host: corpusHost{dir: dir}, now: &kept{Version: 1, At: at, Granted: want}}
-		if err := c.saveLocked(); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, c.saveLocked())
 	}
 	dirs, _ := filepath.Glob("testdata/corpus/*")
 	if len(dirs) == 0 {
@@ -48,9 +47,7 @@ func TestCorpus(t *testing.T) {
 	}
 	for _, dir := range dirs {
 		h := corpusHost{dir: t.TempDir()} // load deletes a file that it cannot read
-		if err := os.CopyFS(h.dir, os.DirFS(dir)); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, os.CopyFS(h.dir, os.DirFS(dir)))
 		c := &copied{host: h}
 		if err := c.load(); err != nil {
 			t.Fatalf("%s: %v", dir, err)

@@ -18,6 +18,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/memnet"
+	"fleet/node/lib/testcheck"
 	"fleet/node/lib/wire"
 	"fleet/node/transport"
 	"fleet/node/trust/ticket"
@@ -159,9 +160,7 @@ func TestOnlyTheQuorumsOrderIsBelieved(t *testing.T) {
 				t.Fatal(err)
 			}
 			defer conn.Close() //nolint:errcheck // all was said
-			if err := v.Knock(conn); err != nil {
-				t.Fatal(err)
-			}
+			testcheck.NoError(t, v.Knock(conn))
 			_, err = v.Enter(conn)
 			if c.want == "" && err != nil || c.want != "" && (err == nil || !strings.Contains(err.Error(), c.want)) {
 				t.Errorf("%v, want %q", err, c.want)
@@ -189,15 +188,11 @@ func TestOnlyTheProgramOfTheTicketIsLetIn(t *testing.T) {
 	other, _ := w.visit()
 	stranger := must(w.dial())
 	defer stranger.Close() //nolint:errcheck // all was said
-	if err := other.Knock(stranger); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, other.Knock(stranger))
 
 	liar := must(w.dial())
 	defer liar.Close() //nolint:errcheck // all was said
-	if err := claim(liar, v.Key.Public(), other.Key); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, claim(liar, v.Key.Public(), other.Key))
 	if _, err := v.Enter(liar); fleet.KindOf(err) != fleet.Unavailable {
 		t.Errorf("who does not hold the key: %v", err)
 	}
@@ -208,9 +203,7 @@ func TestOnlyTheProgramOfTheTicketIsLetIn(t *testing.T) {
 	}
 
 	right := must(w.dial())
-	if err := v.Knock(right); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, v.Knock(right))
 	if _, err := v.Enter(right); err != nil {
 		t.Fatal(err)
 	}
@@ -276,9 +269,7 @@ func TestWhoPassesItOnReadsNothing(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer conn.Close() //nolint:errcheck // all was said
-	if err := v.Knock(conn); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, v.Knock(conn))
 	if _, err := v.Enter(conn); err != nil {
 		t.Fatal(err)
 	}

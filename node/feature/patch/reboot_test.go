@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"fleet/node/lib/pkgversion"
+	"fleet/node/lib/testcheck"
 )
 
 // A host restarts for a newer kernel of its flavour, or when its own was replaced.
@@ -26,12 +27,8 @@ func TestRebootForKernel(t *testing.T) {
 		}
 		for path, text := range files {
 			path = filepath.Join(root, path)
-			if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
-				t.Fatal(err)
-			}
-			if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
-				t.Fatal(err)
-			}
+			testcheck.NoError(t, os.MkdirAll(filepath.Dir(path), 0o755))
+			testcheck.NoError(t, os.WriteFile(path, []byte(text), 0o600))
 		}
 		why, _ := rebootReasons(root, &found{compare: pkgversion.Deb, packages: []pkg{{target: target{name: c.replaced}, installed: time.Unix(2000, 0)}}})
 		if got := strings.Join(why, "; "); got != c.want {

@@ -15,6 +15,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/testcheck"
 	"fleet/node/lib/wire"
 	"fleet/node/peer/rpc"
 	"fleet/node/peer/rpc/rpctest"
@@ -45,9 +46,7 @@ func TestRecording(t *testing.T) {
 	if _, err := io.WriteString(w, text); err != nil {
 		t.Fatal(err)
 	}
-	if err := w.Close(); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, w.Close())
 	if got, err := io.ReadAll(Open(bytes.NewReader(kept), auditor)); err != nil || string(got) != text {
 		t.Errorf("%d bytes of %d came back: %v", len(got), len(text), err)
 	}
@@ -146,9 +145,7 @@ func TestRoom(t *testing.T) {
 		return k.keep(&rpc.RecordRequest{Command: "6d5f1bb4-0000-4000-8000-000000000001", N: n, Sealed: make([]byte, 2000)})
 	}
 	for n := range uint32(2) {
-		if err := piece(n); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, piece(n))
 	}
 	if w := k.Warnings(); len(w) != 0 {
 		t.Errorf("warned early: %v", w)

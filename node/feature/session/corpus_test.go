@@ -10,6 +10,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"fleet/node/lib/testcheck"
 )
 
 // writeCorpus records one event of each kind. It runs in virtual time.
@@ -19,18 +21,12 @@ func writeCorpus(t *testing.T, dir string) {
 	for channel := 1; channel <= 2; channel++ {
 		shown, resize, err := r.terminal(channel, "xterm", size{Columns: 100, Rows: 30})
 		time.Sleep(1500 * time.Millisecond)
-		if err := errors.Join(err, (&stream{r: r, code: shown, text: true}).write([]byte("\x1b[1mé\r\n")), r.write(resize, "120x40")); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, errors.Join(err, (&stream{r: r, code: shown, text: true}).write([]byte("\x1b[1mé\r\n")), r.write(resize, "120x40")))
 	}
 	for _, code := range []string{"stdin.3", "stdout.3", "stderr.3"} {
-		if err := (&stream{r: r, code: code}).write([]byte("\x00\xff")); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, (&stream{r: r, code: code}).write([]byte("\x00\xff")))
 	}
-	if err := errors.Join(r.write(codeMark, "exit 0"), os.WriteFile(filepath.Join(dir, "session.cast"), b.Bytes(), 0o644)); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, errors.Join(r.write(codeMark, "exit 0"), os.WriteFile(filepath.Join(dir, "session.cast"), b.Bytes(), 0o644)))
 }
 
 // The recordings of every release are read with all of their events.

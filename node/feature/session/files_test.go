@@ -13,6 +13,8 @@ import (
 	"testing"
 
 	"github.com/pkg/sftp"
+
+	"fleet/node/lib/testcheck"
 )
 
 func TestFiles(t *testing.T) {
@@ -30,9 +32,7 @@ func TestFiles(t *testing.T) {
 	if _, err := f.ReadFrom(bytes.NewReader(got)); err != nil {
 		t.Fatal(err)
 	}
-	if err := f.Close(); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, f.Close())
 	if f, err = c.Open(put); err != nil {
 		t.Fatal(err)
 	}
@@ -42,15 +42,11 @@ func TestFiles(t *testing.T) {
 	if _, err := c.Open(filepath.Join(dir, "none")); !os.IsNotExist(err) {
 		t.Errorf("a file that is not there: %v", err)
 	}
-	if err := c.PosixRename(put, filepath.Join(dir, "c")); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, c.PosixRename(put, filepath.Join(dir, "c")))
 	if err := c.Remove(put); err == nil {
 		t.Error("a file was removed that had another name")
 	}
-	if err := c.Remove(filepath.Join(dir, "c")); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, c.Remove(filepath.Join(dir, "c")))
 	_ = c.Close()
 	err = h.end()
 	want := strings.ReplaceAll(`sftp
@@ -83,9 +79,7 @@ func FuzzPackets(f *testing.F) {
 			}}
 			for rest := b; len(rest) > 0; {
 				n := min(size, len(rest))
-				if err := p.write(rest[:n]); err != nil {
-					t.Fatal(err)
-				}
+				testcheck.NoError(t, p.write(rest[:n]))
 				rest = rest[n:]
 			}
 			return seen.String()

@@ -12,6 +12,7 @@ import (
 
 	"github.com/pkg/sftp"
 
+	"fleet/node/lib/testcheck"
 	"fleet/node/system/process"
 )
 
@@ -81,16 +82,12 @@ func TestAsAnother(t *testing.T) {
 	}
 	account.Shell = "/bin/sh" // his own lets nobody in
 	dir := t.TempDir()
-	if err := os.Chmod(filepath.Dir(dir), 0o755); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, os.Chmod(filepath.Dir(dir), 0o755))
 	open, closed := filepath.Join(dir, "open"), filepath.Join(dir, "closed")
 	echo(t, "unix", open)
 	echo(t, "unix", closed)
 	for path, mode := range map[string]os.FileMode{dir: 0o755, open: 0o666, closed: 0o600} {
-		if err := os.Chmod(path, mode); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, os.Chmod(path, mode))
 	}
 	h := serve(t, func(c *Config) { c.Account = account })
 	for range 2 {
@@ -102,9 +99,7 @@ func TestAsAnother(t *testing.T) {
 		}
 	}
 	secret := filepath.Join(dir, "secret")
-	if err := os.WriteFile(secret, []byte("of root"), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, os.WriteFile(secret, []byte("of root"), 0o600))
 	out, err := h.session(t).CombinedOutput("id -u; cat " + secret)
 	if err == nil || !strings.Contains(string(out), account.UID+"\n") || strings.Contains(string(out), "of root") {
 		t.Errorf("a command: %q, %v", out, err)

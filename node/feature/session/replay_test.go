@@ -8,6 +8,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"fleet/node/lib/testcheck"
 )
 
 func play(t *testing.T, p Player, recording string) string {
@@ -17,9 +19,7 @@ func play(t *testing.T, p Player, recording string) string {
 		t.Fatal(err)
 	}
 	var out strings.Builder
-	if err := p.Play(t.Context(), &out, r); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, p.Play(t.Context(), &out, r))
 	return strings.ReplaceAll(out.String(), restored, "")
 }
 
@@ -117,9 +117,7 @@ func TestSafeScreen(t *testing.T) {
 		var out strings.Builder
 		s := safeScreen{to: &out}
 		for _, r := range in { // each by itself, as writes may cut them
-			if err := s.write(string(r)); err != nil {
-				t.Fatal(err)
-			}
+			testcheck.NoError(t, s.write(string(r)))
 		}
 		if out.String() != want {
 			t.Errorf("%q becomes %q, want %q", in, out.String(), want)
@@ -134,9 +132,7 @@ func FuzzSafeScreen(f *testing.F) {
 	f.Add("a\x1b[1;31mred\x1b]52;c;x\x07\x1b[6n")
 	f.Fuzz(func(t *testing.T, in string) {
 		var once, twice strings.Builder
-		if err := (&safeScreen{to: &once}).write(in); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, (&safeScreen{to: &once}).write(in))
 		if err := (&safeScreen{to: &twice}).write(once.String()); err != nil || twice.String() != once.String() {
 			t.Errorf("%q, and again %q", once.String(), twice.String())
 		}

@@ -22,6 +22,7 @@ import (
 
 	"golang.org/x/crypto/ssh"
 
+	"fleet/node/lib/testcheck"
 	"fleet/node/system/process"
 )
 
@@ -158,9 +159,7 @@ func TestCommand(t *testing.T) {
 func (h *host) shell(t *testing.T) (s *ssh.Session, in io.Writer, out *bufio.Reader) {
 	t.Helper()
 	s = h.session(t)
-	if err := s.RequestPty("vt100", 30, 100, ssh.TerminalModes{ssh.ECHO: 0}); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, s.RequestPty("vt100", 30, 100, ssh.TerminalModes{ssh.ECHO: 0}))
 	in, err := s.StdinPipe()
 	if err != nil {
 		t.Fatal(err)
@@ -169,9 +168,7 @@ func (h *host) shell(t *testing.T) (s *ssh.Session, in io.Writer, out *bufio.Rea
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := s.Shell(); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, s.Shell())
 	return s, in, bufio.NewReader(shown)
 }
 
@@ -192,9 +189,7 @@ func TestTerminal(t *testing.T) {
 	}
 	_, _ = io.WriteString(in, "PS1='# '; stty size; echo $TERM-$FLEET_SESSION; tty\n")
 	until("30 100\r\nvt100-session-1\r\n/dev/")
-	if err := s.WindowChange(40, 120); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, s.WindowChange(40, 120))
 	_, _ = io.WriteString(in, "stty size\n")
 	until("40 120\r\n")
 	until("# ")

@@ -17,6 +17,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"fleet/node/lib/testcheck"
 )
 
 // sftpServers returns the command lines of OpenSSH's server and of ours.
@@ -267,15 +269,11 @@ func probeSFTP(t *testing.T, requests func(*sftpProbe)) {
 		cmd := sftpShell(t, dir, "exec "+server)
 		in, inErr := cmd.StdinPipe()
 		out, outErr := cmd.StdoutPipe()
-		if err := errors.Join(inErr, outErr, cmd.Start()); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, errors.Join(inErr, outErr, cmd.Start()))
 		s := &sftpProbe{t: t, in: in, out: out}
 		s.call(sftpInit)
 		requests(s)
-		if err := errors.Join(in.Close(), cmd.Wait()); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, errors.Join(in.Close(), cmd.Wait()))
 		return s.lines
 	})
 }
@@ -300,9 +298,7 @@ pwd
 `
 	compareSFTP(t, func(dir, server string) []string {
 		wrapper := filepath.Join(t.TempDir(), "server") // scp -D takes no arguments
-		if err := os.WriteFile(wrapper, []byte("#!/bin/sh\nexec "+server), 0o700); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, os.WriteFile(wrapper, []byte("#!/bin/sh\nexec "+server), 0o700))
 		cmd := sftpShell(t, dir, "S="+wrapper+`; sftp -b - -D $S && scp -D $S file "host:~daemon/../../..$PWD/empty/" &&
 scp -rp -D $S empty host:~/new && ! scp -D $S file host:~no-such-user/`)
 		cmd.Stdin = strings.NewReader(batch)

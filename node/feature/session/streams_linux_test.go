@@ -13,6 +13,8 @@ import (
 	"github.com/pkg/sftp"
 	"golang.org/x/crypto/ssh"
 	"golang.org/x/crypto/ssh/agent"
+
+	"fleet/node/lib/testcheck"
 )
 
 const openSSH = "SSH-2.0-OpenSSH_9.2"
@@ -74,9 +76,7 @@ func TestKilledCommandDoesNotSucceed(t *testing.T) {
 func TestClosedStdoutSignalsTheCommand(t *testing.T) {
 	h := serveClient(t, openSSH, nil)
 	s := h.session(t)
-	if err := s.Start("exec yes"); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, s.Start("exec yes"))
 	must(s.SendRequest("eow@openssh.com", false, nil))
 	if exit, ok := errors.AsType[*ssh.ExitError](s.Wait()); !ok || exit.Signal() != "PIPE" {
 		t.Errorf("ended with %v", exit)
@@ -127,9 +127,7 @@ func TestRemoteAndAgentForwarding(t *testing.T) {
 		})
 	}
 	s := h.session(t)
-	if err := errors.Join(agent.ForwardToAgent(h.client, agent.NewKeyring()), agent.RequestAgentForwarding(s)); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, errors.Join(agent.ForwardToAgent(h.client, agent.NewKeyring()), agent.RequestAgentForwarding(s)))
 	socket := string(must(s.Output(`printf %s "$SSH_AUTH_SOCK"`)))
 	conn := must(net.Dial("unix", socket))
 	defer conn.Close()

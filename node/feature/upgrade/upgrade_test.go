@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"flag"
 	"fmt"
 	"io"
 	"log/slog"
@@ -20,10 +19,9 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/testcheck"
 	"fleet/node/system/service"
 )
-
-var rewrite = flag.Bool("update", false, "rewrite the golden files")
 
 const command = fleet.CommandID("00000000-0000-4000-8000-000000000001")
 
@@ -120,15 +118,8 @@ func newHost(t *testing.T) *host {
 	h := &host{t: t, manager: &manager{dir: t.TempDir()}, data: t.TempDir(), self: fleet.Sum(oldText), send: newText}
 	h.facts = fmt.Sprintf(`{"Version":"2.0.0","Platform":%q,"DataDirs":["1"]}`, ThisPlatform())
 	h.alone = func(context.Context) (func(), error) { return func() { h.released++ }, nil }
-	must(t, os.WriteFile(h.Program(), oldText, 0o755))
+	testcheck.NoError(t, os.WriteFile(h.Program(), oldText, 0o755))
 	return h
-}
-
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
 }
 
 func order() Order {
@@ -159,14 +150,14 @@ func (h *host) run(o Order, n int) error {
 func (h *host) inPlace() string {
 	h.t.Helper()
 	b, err := os.ReadFile(h.Program())
-	must(h.t, err)
+	testcheck.NoError(h.t, err)
 	return string(b)
 }
 
 func (h *host) record() *Record {
 	h.t.Helper()
 	r, err := Load(h.data)
-	must(h.t, err)
+	testcheck.NoError(h.t, err)
 	return r
 }
 
@@ -220,7 +211,7 @@ func TestRefusals(t *testing.T) {
 	}{
 		{"no program for this platform", func(_ *host, o *Order) { o.Programs[0].Platform = "plan9/mips" }, "no program for " + ThisPlatform()},
 		{"not run by the manager", func(h *host, _ *Order) { h.runsErr = fleet.Errorf(fleet.Unavailable, "not started by systemd") }, "not started by systemd"},
-		{"another program in the place", func(h *host, _ *Order) { must(h.t, os.WriteFile(h.Program(), []byte("other"), 0o755)) }, "is not the program that runs"},
+		{"another program in the place", func(h *host, _ *Order) { testcheck.NoError(h.t, os.WriteFile(h.Program(), []byte("other"), 0o755)) }, "is not the program that runs"},
 		{"other bytes", func(h *host, _ *Order) { h.send = big }, "not the program of the order"},
 		{"too short", func(h *host, _ *Order) { h.send = newText[:3] }, "bytes short"},
 		{"too long", func(h *host, _ *Order) { h.send = append(bytes.Clone(newText), 'x') }, "more bytes came"},
@@ -266,8 +257,8 @@ func TestReadOnly(t *testing.T) {
 		t.Skip("root may write everywhere")
 	}
 	h := newHost(t)
-	must(t, os.Chmod(h.dir, 0o555))
-	defer func() { must(t, os.Chmod(h.dir, 0o755)) }()
+	testcheck.NoError(t, os.Chmod(h.dir, 0o555))
+	defer func() { testcheck.NoError(t, os.Chmod(h.dir, 0o755)) }()
 	if err := h.run(order(), 1); !OfThisHost(err) || fleet.KindOf(err) != fleet.Denied {
 		t.Errorf("got %v", err)
 	}
@@ -338,7 +329,7 @@ func TestGuard(t *testing.T) {
 		{"confirmed", func(h *host) {
 			time.Sleep(10 * time.Second)
 			_, err := Confirm(h.data, fleet.Sum(newText), time.Now())
-			must(h.t, err)
+			testcheck.NoError(h.t, err)
 		}, false, "", 12 * time.Second},
 		{"ends again and again", func(h *host) {
 			h.manager.log = []string{
@@ -351,7 +342,7 @@ func TestGuard(t *testing.T) {
 			}
 		}, true, "ended 3 times before it was well; it last said: the store is damaged", 25 * time.Second},
 		{"never well", func(*host) {}, true, "not answered it within 1m0s", 95 * time.Second},
-		{"replaced by hand", func(h *host) { must(h.t, os.WriteFile(h.Program(), []byte("by hand"), 0o755)) }, true, "was not in its place", 95 * time.Second},
+		{"replaced by hand", func(h *host) { testcheck.NoError(h.t, os.WriteFile(h.Program(), []byte("by hand"), 0o755)) }, true, "was not in its place", 95 * time.Second},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -361,9 +352,7 @@ func TestGuard(t *testing.T) {
 					t.Fatal(err)
 				}
 				began := time.Now()
-				if err := h.guard(func() { tt.do(h) }); err != nil {
-					t.Fatal(err)
-				}
+				testcheck.NoError(t, h.guard(func() { tt.do(h) }))
 				if took := time.Since(began); took > tt.within {
 					t.Errorf("it took %s", took)
 				}
@@ -412,7 +401,7 @@ func TestGuardAsksAgain(t *testing.T) {
 			if err := h.guard(func() {
 				time.Sleep(10 * time.Second)
 				_, err := Confirm(h.data, fleet.Sum(newText), time.Now())
-				must(t, err)
+				testcheck.NoError(t, err)
 			}); err != nil || h.record().Stage != Done {
 				t.Errorf("%v, record %+v", err, h.record())
 			}
@@ -440,8 +429,8 @@ func TestGuardAsksAgain(t *testing.T) {
 func (h *host) fullDisk() (room func()) {
 	h.t.Helper()
 	tmp := filepath.Join(h.data, RecordFile+".tmp")
-	must(h.t, os.Mkdir(tmp, 0o700))
-	return func() { must(h.t, os.Remove(tmp)) }
+	testcheck.NoError(h.t, os.Mkdir(tmp, 0o700))
+	return func() { testcheck.NoError(h.t, os.Remove(tmp)) }
 }
 
 // Where the record cannot be written the old program still gets its place, and
@@ -499,7 +488,7 @@ func TestPowerCut(t *testing.T) {
 			t.Fatal(err)
 		}
 		// Before the exchange: the record was written, the old program is there.
-		must(t, place{h.Program()}.putBack())
+		testcheck.NoError(t, place{h.Program()}.putBack())
 		prove, err := Begin(h.data, fleet.Sum(oldText), time.Now())
 		if err != nil || prove || h.record().Stage != Back {
 			t.Errorf("before the exchange: prove %t, %v, %+v", prove, err, h.record())
@@ -531,7 +520,7 @@ func TestSigned(t *testing.T) {
 	p := Program{ThisPlatform(), fleet.Sum(newText), int64(len(newText))}
 	sign := func(k identity.PrivateKey, of fleet.ID, d fleet.Digest, size int64) []byte {
 		s, err := identity.SignFile(k, identity.FileSignature{Fleet: of, Operator: "builder", Digest: d, Size: size})
-		must(t, err)
+		testcheck.NoError(t, err)
 		return s
 	}
 	good := sign(a, id, p.Digest, p.Size)
@@ -599,9 +588,7 @@ func TestFollow(t *testing.T) {
 	dir := t.TempDir()
 	file := func(name, text string) string {
 		path := filepath.Join(dir, name)
-		if err := os.WriteFile(path, []byte(text), 0o755); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, os.WriteFile(path, []byte(text), 0o755))
 		return path
 	}
 	defer func(was []string) { ahead = was }(ahead)
@@ -616,9 +603,7 @@ func TestFollow(t *testing.T) {
 		finds string
 	}{{Pending, "old"}, {Done, "new"}, {Done, "new"}} {
 		r.Stage = tt.stage
-		if err := errors.Join(save(dir, r), Follow(dir)); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, errors.Join(save(dir, r), Follow(dir)))
 		for path, want := range map[string]string{old: tt.finds, other: "of another hand"} {
 			if b, err := os.ReadFile(path); err != nil || string(b) != want {
 				t.Errorf("%s, %s: %q, %v, want %q", tt.stage, path, b, err, want)
@@ -634,14 +619,14 @@ func TestRecordGolden(t *testing.T) {
 		Reason: "it ended 3 times before it was well",
 	}
 	b, err := r.Encode()
-	must(t, err)
+	testcheck.NoError(t, err)
 	const golden = "testdata/upgrade.json"
-	if *rewrite {
-		must(t, os.MkdirAll("testdata", 0o755))
-		must(t, os.WriteFile(golden, b, 0o644))
+	if *testcheck.Update {
+		testcheck.NoError(t, os.MkdirAll("testdata", 0o755))
+		testcheck.NoError(t, os.WriteFile(golden, b, 0o644))
 	}
 	want, err := os.ReadFile(golden)
-	must(t, err)
+	testcheck.NoError(t, err)
 	if !bytes.Equal(b, want) {
 		t.Errorf("got\n%s\nwant\n%s", b, want)
 	}
@@ -692,9 +677,9 @@ func FuzzParseProgram(f *testing.F) {
 // Inspect knows this test's program as one of fleet for this platform.
 func TestInspect(t *testing.T) {
 	self, err := os.Executable()
-	must(t, err)
+	testcheck.NoError(t, err)
 	digest, err := DigestOf(self)
-	must(t, err)
+	testcheck.NoError(t, err)
 	if p, err := Inspect(self); err != nil || p.Platform != ThisPlatform() || p.Digest != digest {
 		t.Errorf("this test: %+v, %v", p, err)
 	}
@@ -709,7 +694,7 @@ func TestInspect(t *testing.T) {
 		"empty": "", "short": "x", "script": "#!/bin/sh\necho\n", "cut.elf": "\x7fELF\x02\x01\x01", "cut.exe": "MZ\x00\x00", "cut.mach": "\xcf\xfa\xed\xfe\x00",
 	} {
 		p := filepath.Join(dir, name)
-		must(t, os.WriteFile(p, []byte(content), 0o755))
+		testcheck.NoError(t, os.WriteFile(p, []byte(content), 0o755))
 		if got, err := Inspect(p); fleet.KindOf(err) != fleet.Invalid {
 			t.Errorf("%s: %+v, %v", name, got, err)
 		}

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 )
 
 func TestJournalLines(t *testing.T) {
@@ -49,9 +50,7 @@ func TestLevelsOfComponents(t *testing.T) {
 	}
 	set := func(component string, level slog.Level) {
 		t.Helper()
-		if err := levels.Set(component, level, 0); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, levels.Set(component, level, 0))
 	}
 	check("at first", false, false, false)
 	set("gossip", slog.LevelDebug)
@@ -129,9 +128,7 @@ func TestCalm(t *testing.T) {
 	stopping = true
 	log.Error("second")
 	log.Info("third")
-	if err := levels.Set("", slog.LevelDebug, 0); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, levels.Set("", slog.LevelDebug, 0))
 	log.With("a", 1).Error("fourth")
 	want := "<3>first component=gossip\n<6>third component=gossip\n<7>fourth component=gossip a=1\n"
 	if b.String() != want {

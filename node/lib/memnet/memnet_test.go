@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"golang.org/x/net/nettest"
+
+	"fleet/node/lib/testcheck"
 )
 
 // pair opens a stream between two hosts: the dialler's end and the other.
@@ -122,9 +124,7 @@ func TestCutHoldsBackTheEnd(t *testing.T) {
 		n.Cut(a, b)
 		time.Sleep(time.Second)
 		write(t, ca, "last words")
-		if err := ca.Close(); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, ca.Close())
 		write(t, cb, "into the void")
 		expect(t, cb, false, "")
 		n.Heal(a, b)
@@ -206,16 +206,12 @@ func TestWindowIsBounded(t *testing.T) {
 		n := New(1)
 		defer n.Close()
 		c, s := pair(t, n.Host("10.0.0.1"), n.Host("10.0.0.2"))
-		if err := c.SetWriteDeadline(time.Now().Add(time.Second)); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, c.SetWriteDeadline(time.Now().Add(time.Second)))
 		k, err := c.Write(make([]byte, 2*window))
 		if k != window || !errors.Is(err, os.ErrDeadlineExceeded) {
 			t.Errorf("wrote %d, %v; want %d and a timeout", k, err, window)
 		}
-		if err := c.SetWriteDeadline(time.Time{}); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, c.SetWriteDeadline(time.Time{}))
 		var wg sync.WaitGroup
 		wg.Go(func() { _, _ = c.Write(make([]byte, 3*window)) })
 		if _, err := io.ReadFull(s, make([]byte, 4*window)); err != nil {
@@ -327,9 +323,7 @@ func TestPackets(t *testing.T) {
 		if _, err := pa.WriteTo(make([]byte, maxPacket+1), pb.LocalAddr()); !errors.Is(err, syscall.EMSGSIZE) {
 			t.Errorf("too large: %v", err)
 		}
-		if err := pb.SetReadDeadline(time.Now().Add(time.Second)); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, pb.SetReadDeadline(time.Now().Add(time.Second)))
 		if _, _, err := pb.ReadFrom(buf); !errors.Is(err, os.ErrDeadlineExceeded) {
 			t.Errorf("read %v, want a timeout", err)
 		}
@@ -339,9 +333,7 @@ func TestPackets(t *testing.T) {
 		if s := n.Stats(); s.Dropped != 3+5 || s.Packets != 4+packetQueue+5 {
 			t.Errorf("stats %+v", s)
 		}
-		if err := pb.Close(); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, pb.Close())
 		if _, _, err := pb.ReadFrom(buf); !errors.Is(err, net.ErrClosed) {
 			t.Errorf("read after close: %v", err)
 		}

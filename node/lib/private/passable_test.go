@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"syscall"
 	"testing"
+
+	"fleet/node/lib/testcheck"
 )
 
 // TestMakePassable: whoever enrols a host under umask 077 must not lock out the
@@ -15,13 +17,9 @@ func TestMakePassable(t *testing.T) {
 	top := t.TempDir()
 	old := syscall.Umask(0o077)
 	defer syscall.Umask(old)
-	if err := os.Mkdir(filepath.Join(top, "before"), 0o700); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, os.Mkdir(filepath.Join(top, "before"), 0o700))
 	for _, path := range []string{"new/data/work", "before"} {
-		if err := MakePassable(filepath.Join(top, path)); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, MakePassable(filepath.Join(top, path)))
 	}
 	for _, path := range []string{"new", "new/data", "new/data/work", "before"} {
 		info, err := os.Stat(filepath.Join(top, path))

@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"golang.org/x/sys/windows"
+
+	"fleet/node/lib/testcheck"
 )
 
 // setList gives a file another access list.
@@ -43,13 +45,9 @@ func loose(t *testing.T, path string) string {
 
 func TestRestrict(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "dir")
-	if err := os.Mkdir(dir, 0o700); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, os.Mkdir(dir, 0o700))
 	file := filepath.Join(dir, "file")
-	if err := os.WriteFile(file, []byte("x"), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, os.WriteFile(file, []byte("x"), 0o600))
 	user, err := ownSID()
 	if err != nil {
 		t.Fatal(err)
@@ -63,9 +61,7 @@ func TestRestrict(t *testing.T) {
 		t.Errorf("a directory that everyone may change: %q, %v", why, err)
 	}
 	for _, path := range []string{dir, file} {
-		if err := Restrict(path); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, Restrict(path))
 	}
 	if why := loose(t, file); why != "" {
 		t.Errorf("after Restrict: %s", why)
@@ -78,9 +74,7 @@ func TestRestrict(t *testing.T) {
 		t.Errorf("we cannot read it any more: %q, %v", b, err)
 	}
 	later := filepath.Join(dir, "later")
-	if err := os.WriteFile(later, nil, 0o600); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, os.WriteFile(later, nil, 0o600))
 	if why := loose(t, later); why != "" {
 		t.Errorf("what is made in a private directory: %s", why)
 	}
@@ -123,9 +117,7 @@ func TestAFileWithoutAListIsEverybodys(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := sd.SetDACL(nil, true, false); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, sd.SetDACL(nil, true, false))
 	if why, err := others(sd, reading); err != nil || why == "" {
 		t.Errorf("got %q, %v", why, err)
 	}

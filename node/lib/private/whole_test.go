@@ -4,6 +4,8 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+
+	"fleet/node/lib/testcheck"
 )
 
 // TestReplace: the new file has its own mode, whatever the old one's was, and
@@ -11,12 +13,8 @@ import (
 func TestReplace(t *testing.T) {
 	dir := t.TempDir()
 	path := filepath.Join(dir, "state")
-	if err := os.WriteFile(path, []byte("the old one, and longer"), 0o644); err != nil {
-		t.Fatal(err)
-	}
-	if err := Replace(path, []byte("new"), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, os.WriteFile(path, []byte("the old one, and longer"), 0o644))
+	testcheck.NoError(t, Replace(path, []byte("new"), 0o600))
 	if b, err := os.ReadFile(path); err != nil || string(b) != "new" {
 		t.Errorf("%q, %v", b, err)
 	}
@@ -27,12 +25,8 @@ func TestReplace(t *testing.T) {
 	if why, err := Loose(f); why != "" || err != nil {
 		t.Errorf("others may read it: %s, %v", why, err)
 	}
-	if err := f.Close(); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.MkdirAll(filepath.Join(dir, "taken", "by"), 0o700); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, f.Close())
+	testcheck.NoError(t, os.MkdirAll(filepath.Join(dir, "taken", "by"), 0o700))
 	if err := Replace(filepath.Join(dir, "taken"), []byte("new"), 0o600); err == nil {
 		t.Error("a directory was replaced")
 	}

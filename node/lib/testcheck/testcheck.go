@@ -55,3 +55,11 @@ func Error(t testing.TB, err error, kind fleet.Kind, part string) {
 		t.Errorf("got %q of kind %s; want kind %s with %q", err, fleet.KindOf(err), kind, part)
 	}
 }
+
+// NoError stops the test if err is not nil.
+func NoError(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"testing"
 	"testing/iotest"
+
+	"fleet/node/lib/testcheck"
 )
 
 type inner struct {
@@ -71,9 +73,7 @@ func TestUnmarshal(t *testing.T) {
 func TestRoundTrip(t *testing.T) {
 	b := MustMarshal(full(map[string]string{"k": "v", "a": ""}))
 	var v outer
-	if err := UnmarshalStrict(b, &v); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, UnmarshalStrict(b, &v))
 	if again := MustMarshal(&v); !bytes.Equal(again, b) {
 		t.Errorf("encoded again: %x; want %x", again, b)
 	}
@@ -142,9 +142,7 @@ func TestStringMap(t *testing.T) {
 				t.Errorf("got %x, want %x", b, tc.want)
 			}
 			var m map[string][]string
-			if err := UnmarshalStrict(b, &m); err != nil {
-				t.Fatal(err)
-			}
+			testcheck.NoError(t, UnmarshalStrict(b, &m))
 			if again := MustMarshal(StringMap(m)); !bytes.Equal(again, b) {
 				t.Errorf("encoded again: %x, want %x", again, b)
 			}
@@ -192,9 +190,7 @@ func (w *writes) Write(b []byte) (int, error) { w.n++; return len(b), nil }
 func TestWriteFrame(t *testing.T) {
 	var buf bytes.Buffer
 	for _, body := range []string{"", "x", strings.Repeat("long ", 1000)} {
-		if err := WriteFrame(&buf, []byte(body)); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, WriteFrame(&buf, []byte(body)))
 	}
 	for _, want := range []string{"", "x", strings.Repeat("long ", 1000)} {
 		if got, err := ReadFrame(&buf, 5000); err != nil || string(got) != want {

@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 )
 
 func open(t *testing.T, dir string, budget int64) *Store {
@@ -156,9 +157,7 @@ func TestAbortLeavesNothing(t *testing.T) {
 	if s.Used() < 10_000 {
 		t.Errorf("%d bytes reserved while writing", s.Used())
 	}
-	if err := w.Abort(); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, w.Abort())
 	if names := files(t, dir); len(names) != 0 || s.Used() != 0 {
 		t.Errorf("left %v, %d used", names, s.Used())
 	}
@@ -180,9 +179,7 @@ func TestOpenAfterACrash(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, _ = w.Write(content(2, 5000)) // and then the crash
-	if err := os.WriteFile(filepath.Join(dir, "README"), []byte("not a blob"), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, os.WriteFile(filepath.Join(dir, "README"), []byte("not a blob"), 0o600))
 	s = open(t, dir, 1<<20)
 	if names := files(t, dir); strings.Join(names, " ") != ref.Digest.String()+" README" && strings.Join(names, " ") != "README "+ref.Digest.String() {
 		t.Errorf("files %v", names)
@@ -211,9 +208,7 @@ func TestDamageIsNoticedWhenRead(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if err := os.WriteFile(path, damage(b), 0o600); err != nil {
-				t.Fatal(err)
-			}
+			testcheck.NoError(t, os.WriteFile(path, damage(b), 0o600))
 			r, err := s.Get(ref.Digest)
 			if err != nil {
 				t.Fatal(err)
@@ -371,9 +366,7 @@ func TestOpenRefusals(t *testing.T) {
 		t.Error("no budget was accepted")
 	}
 	file := filepath.Join(t.TempDir(), "file")
-	if err := os.WriteFile(file, nil, 0o600); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, os.WriteFile(file, nil, 0o600))
 	if _, err := Open(file, 1); err == nil {
 		t.Error("a file was opened as a store")
 	}
@@ -421,9 +414,7 @@ func TestRoomThatShrinks(t *testing.T) {
 		t.Errorf("within its room: %v, dropped %v", err, room.dropped)
 	}
 	room.room = 450 << 10
-	if err := s.Trim(); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, s.Trim())
 	if !s.Has(pinned) || s.Has(old) || !s.Has(young) || len(room.dropped) != 1 || room.dropped[0] != 200<<10 {
 		t.Errorf("pinned %t, old %t, young %t, dropped %v", s.Has(pinned), s.Has(old), s.Has(young), room.dropped)
 	}

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 )
 
 // filesOf counts the files in a directory and the blocks that they take.
@@ -50,17 +51,13 @@ func TestPack(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if err := s.Pack(); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, s.Pack())
 		before, blocks := filesOf(t, dir)
 		if before != all {
 			t.Errorf("%d files at once, want each blob in one until nobody reads it", before)
 		}
 		time.Sleep(packAfter)
-		if err := s.Pack(); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, s.Pack())
 		files, packed := filesOf(t, dir)
 		t.Logf("%d files of %d KiB became %d of %d KiB", before, blocks>>10, files, packed>>10)
 		if files > packLeast+all/packLeast || packed > blocks/4 {
@@ -79,9 +76,7 @@ func TestPack(t *testing.T) {
 				t.Errorf("%s: %d files and %d blobs, want %d and %d", when, now, len(s.List()), files, all)
 			}
 			used := s.Used()
-			if err := s.Close(); err != nil {
-				t.Fatal(err)
-			}
+			testcheck.NoError(t, s.Close())
 			if s, err = Open(dir, 1<<30); err != nil {
 				t.Fatal(err)
 			}
@@ -89,9 +84,7 @@ func TestPack(t *testing.T) {
 				t.Errorf("%s: %d bytes are used, after opening %d", when, used, s.Used())
 			}
 		}
-		if err := s.Close(); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, s.Close())
 	})
 }
 
@@ -108,9 +101,7 @@ func packedStore(t *testing.T, dir string, budget int64) *Store {
 		}
 	}
 	time.Sleep(packAfter)
-	if err := s.Pack(); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, s.Pack())
 	return s
 }
 
@@ -148,12 +139,8 @@ func TestPackAndCrash(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := packedStore(t, dir, 64<<20)
 		used := s.Used()
-		if err := s.Close(); err != nil {
-			t.Fatal(err)
-		}
-		if err := os.WriteFile(filepath.Join(dir, fleet.Sum(small(3)).String()), small(3), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, s.Close())
+		testcheck.NoError(t, os.WriteFile(filepath.Join(dir, fleet.Sum(small(3)).String()), small(3), 0o600))
 		s, err := Open(dir, 64<<20)
 		if err != nil {
 			t.Fatal(err)
@@ -161,9 +148,7 @@ func TestPackAndCrash(t *testing.T) {
 		if files, _ := filesOf(t, dir); files != 1 || s.Used() != used {
 			t.Errorf("%d files, %d bytes used, want 1 and %d", files, s.Used(), used)
 		}
-		if err := s.Close(); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, s.Close())
 		packs, err := filepath.Glob(filepath.Join(dir, packPrefix+"*"))
 		if err != nil || len(packs) != 1 {
 			t.Fatal(packs, err)
@@ -173,9 +158,7 @@ func TestPackAndCrash(t *testing.T) {
 			t.Fatal(err)
 		}
 		b[len(b)-1] ^= 1
-		if err := os.WriteFile(packs[0], b, 0o600); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, os.WriteFile(packs[0], b, 0o600))
 		if s, err = Open(dir, 64<<20); err != nil {
 			t.Fatal(err)
 		}
@@ -191,12 +174,8 @@ func TestPackAndCrash(t *testing.T) {
 		if damaged != 1 {
 			t.Errorf("%d blobs are damaged, want 1", damaged)
 		}
-		if err := s.Close(); err != nil {
-			t.Fatal(err)
-		}
-		if err := os.Truncate(packs[0], 5000); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, s.Close())
+		testcheck.NoError(t, os.Truncate(packs[0], 5000))
 		if s, err = Open(dir, 64<<20); err != nil || len(s.List()) != 0 {
 			t.Errorf("a pack that was cut off: %v", err)
 		}

@@ -1,7 +1,6 @@
 package config
 
 import (
-	"flag"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -13,26 +12,8 @@ import (
 	"github.com/goccy/go-yaml"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 )
-
-var update = flag.Bool("update", false, "rewrite the golden files")
-
-func golden(t *testing.T, name string, got []byte) {
-	t.Helper()
-	path := filepath.Join("testdata", name)
-	if *update {
-		if err := os.WriteFile(path, got, 0o644); err != nil {
-			t.Fatal(err)
-		}
-	}
-	want, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if string(got) != string(want) {
-		t.Errorf("%s: got\n%s\nwant\n%s", name, got, want)
-	}
-}
 
 // linuxPlaces skips a test whose files have the places of Linux in them.
 func linuxPlaces(t *testing.T) {
@@ -51,7 +32,7 @@ func TestGoldenFile(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		golden(t, name, b)
+		testcheck.Golden(t, name, b)
 		back, err := Load(Sources{File: filepath.Join("testdata", name), FileRequired: true})
 		if err != nil {
 			t.Fatalf("%s: %v", name, err)
@@ -66,9 +47,7 @@ func TestPrecedence(t *testing.T) {
 	linuxPlaces(t)
 	file := filepath.Join(t.TempDir(), "fleet.yaml")
 	text := "version: 1\nlisten: 10.0.0.1:1111\nadvertise: 10.0.0.2:1111\nlog:\n  level: warn\n"
-	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, os.WriteFile(file, []byte(text), 0o600))
 	env := map[string]string{"FLEET_ADVERTISE": "10.0.0.3:2222", "FLEET_LOG_LEVEL": "error"}
 	c, err := Load(Sources{
 		File: file, FileRequired: true,
@@ -127,9 +106,7 @@ func TestRefusedFiles(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			file := filepath.Join(t.TempDir(), "fleet.yaml")
-			if err := os.WriteFile(file, []byte(tt.text), 0o600); err != nil {
-				t.Fatal(err)
-			}
+			testcheck.NoError(t, os.WriteFile(file, []byte(tt.text), 0o600))
 			_, err := Load(Sources{File: file})
 			want := strings.ReplaceAll(tt.want, "FILE", file)
 			if err == nil || !strings.Contains(err.Error(), want) {
@@ -158,14 +135,12 @@ advertise:
 level: info
 disk-budget: 1KiB
 `
-	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, os.WriteFile(file, []byte(text), 0o600))
 	_, err := Load(Sources{File: file, Flags: map[string]string{"socket": "relative"}})
 	if err == nil {
 		t.Fatal("no error")
 	}
-	golden(t, "file-problems.txt", []byte(strings.ReplaceAll(err.Error(), file, "FILE")+"\n"))
+	testcheck.Golden(t, "file-problems.txt", []byte(strings.ReplaceAll(err.Error(), file, "FILE")+"\n"))
 }
 
 func TestEncodeChanges(t *testing.T) {
@@ -180,11 +155,9 @@ func TestEncodeChanges(t *testing.T) {
 		t.Fatal(err)
 	}
 	b := c.EncodeChanges()
-	golden(t, "changes.yaml", b)
+	testcheck.Golden(t, "changes.yaml", b)
 	file := filepath.Join(t.TempDir(), "fleet.yaml")
-	if err := os.WriteFile(file, b, 0o600); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, os.WriteFile(file, b, 0o600))
 	back, err := Load(Sources{File: file, FileRequired: true})
 	if err != nil {
 		t.Fatal(err)
@@ -207,9 +180,7 @@ func TestEncodeChanges(t *testing.T) {
 
 func TestValues(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "fleet.yaml")
-	if err := os.WriteFile(file, []byte("version: 1\n\nlog:\n  level: warn\nlisten: \":7790\"\n"), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, os.WriteFile(file, []byte("version: 1\n\nlog:\n  level: warn\nlisten: \":7790\"\n"), 0o600))
 	c, err := Load(Sources{File: file, Flags: map[string]string{"log-format": "json"}})
 	if err != nil {
 		t.Fatal(err)
@@ -265,7 +236,7 @@ func TestValidateNamesAllProblems(t *testing.T) {
 	if err == nil {
 		t.Fatal("no error")
 	}
-	golden(t, "problems.txt", []byte(err.Error()+"\n"))
+	testcheck.Golden(t, "problems.txt", []byte(err.Error()+"\n"))
 }
 
 func FuzzFile(f *testing.F) {
@@ -320,9 +291,7 @@ func TestExamplesOfThePages(t *testing.T) {
 			}
 			tried++
 			file := filepath.Join(t.TempDir(), "fleet.yaml")
-			if err := os.WriteFile(file, []byte(block), 0o600); err != nil {
-				t.Fatal(err)
-			}
+			testcheck.NoError(t, os.WriteFile(file, []byte(block), 0o600))
 			if _, err := Load(Sources{File: file, FileRequired: true, Getenv: func(string) string { return "" }}); err != nil {
 				t.Errorf("%s:\n%s\n%v", page, block, err)
 			}

@@ -20,6 +20,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"fleet/node/lib/testcheck"
 )
 
 func fetch(t *testing.T, r Request) (string, error) {
@@ -45,9 +47,7 @@ func serveTLS(t *testing.T, h http.HandlerFunc) (*httptest.Server, string) {
 	s.StartTLS()
 	t.Cleanup(s.Close)
 	bundle := filepath.Join(t.TempDir(), "ca.pem")
-	if err := os.WriteFile(bundle, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: s.Certificate().Raw}), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, os.WriteFile(bundle, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: s.Certificate().Raw}), 0o600))
 	t.Setenv("SSL_CERT_FILE", bundle)
 	t.Setenv("SSL_CERT_DIR", t.TempDir())
 	return s, bundle
@@ -111,9 +111,7 @@ func TestTrustedCAsAreReread(t *testing.T) {
 	s, bundle := serveTLS(t, echoPassword)
 	ca, _ := os.ReadFile(bundle)
 	for _, content := range [][]byte{nil, ca, nil} {
-		if err := os.WriteFile(bundle, content, 0o600); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, os.WriteFile(bundle, content, 0o600))
 		_, err := fetch(t, Request{URL: s.URL})
 		if trusted := content != nil; trusted != (err == nil) || !trusted && !strings.Contains(err.Error(), "unknown authority") {
 			t.Errorf("CA installed: %v, got %v", trusted, err)

@@ -40,9 +40,7 @@ func TestKeptChildIsTakenBack(t *testing.T) {
 	spec, first := keptScript(t, `echo one; echo begun >>$F; until [ -f $F.go ]; do sleep 0.01; done; echo two; exit 7`)
 	file := strings.TrimPrefix(spec.Env[1], "F=")
 	until(t, spec)
-	if err := os.WriteFile(file+".go", nil, 0o600); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, os.WriteFile(file+".go", nil, 0o600))
 	second := new(bytes.Buffer)
 	spec.Stdout = second
 	for range 2 { // also what has ended by then

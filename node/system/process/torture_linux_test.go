@@ -11,6 +11,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"fleet/node/lib/testcheck"
 )
 
 // roundsVariable is how often each kind of tree is ended; "make test-process"
@@ -99,19 +101,11 @@ func torture(t *testing.T, groups *Cgroups, text string, tasks uint64, user stri
 	}
 	defer func() { _ = os.RemoveAll(dir) }()
 	for name, content := range map[string]string{"run": "#!/bin/sh\neval \"$1\"\n", "ready": ""} {
-		if err := os.WriteFile(filepath.Join(dir, name), []byte(content), 0o700); err != nil {
-			t.Fatal(err)
-		}
-		if err := os.Chmod(filepath.Join(dir, name), 0o777); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte(content), 0o700))
+		testcheck.NoError(t, os.Chmod(filepath.Join(dir, name), 0o777))
 	}
-	if err := os.Symlink("/bin/sleep", filepath.Join(dir, "sleep")); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.Chmod(dir, 0o755); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, os.Symlink("/bin/sleep", filepath.Join(dir, "sleep")))
+	testcheck.NoError(t, os.Chmod(dir, 0o755))
 	const timeout = 400 * time.Millisecond
 	spec := script(t, text)
 	spec.Args = append(spec.Args, dir) // $0: in the command line

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 )
 
 // leaky runs a script as another user below a parent that has much to leak,
@@ -162,12 +163,8 @@ func TestScriptsAreNotWrittenThroughWhatOthersPutThere(t *testing.T) {
 		"directory": func(p string) error { return os.Mkdir(p, 0o777) },
 		"file":      func(p string) error { return os.WriteFile(p, nil, 0o777) },
 	} {
-		if err := os.WriteFile(victim, []byte("keep"), 0o600); err != nil {
-			t.Fatal(err)
-		}
-		if err := put(filepath.Join(dir, name)); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, os.WriteFile(victim, []byte("keep"), 0o600))
+		testcheck.NoError(t, put(filepath.Join(dir, name)))
 		if err := WriteScript(root, name, []byte("#!/bin/sh\n"), own); err == nil {
 			t.Errorf("%s: a script was written", name)
 		}
@@ -187,24 +184,14 @@ func TestADirectoryOfOthersIsRefused(t *testing.T) {
 	dir := t.TempDir()
 	path := func(name string) string { return filepath.Join(dir, name) }
 	for name, mode := range map[string]os.FileMode{"good": 0o711, "private": 0o700, "group": 0o720, "all": 0o702, "theirs": 0o711} {
-		if err := os.Mkdir(path(name), 0o700); err != nil {
-			t.Fatal(err)
-		}
-		if err := os.Chmod(path(name), mode); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, os.Mkdir(path(name), 0o700))
+		testcheck.NoError(t, os.Chmod(path(name), mode))
 	}
-	if err := os.Symlink("good", path("link")); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.WriteFile(path("file"), nil, 0o600); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, os.Symlink("good", path("link")))
+	testcheck.NoError(t, os.WriteFile(path("file"), nil, 0o600))
 	want := map[string]bool{"good": true, "private": true, "group": false, "all": false, "link": false, "file": false, "missing": false}
 	if os.Geteuid() == 0 {
-		if err := os.Chown(path("theirs"), 65534, 65534); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, os.Chown(path("theirs"), 65534, 65534))
 		want["theirs"] = false
 	}
 	for name, good := range want {

@@ -100,7 +100,7 @@ const printed = `system/local.fleet = {
 func (m *mac) spec(t *testing.T, content string) Spec {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "fleet")
-	must(t, os.WriteFile(path, []byte(content), 0o755))
+	testcheck.NoError(t, os.WriteFile(path, []byte(content), 0o755))
 	return Spec{Binary: path, Version: "1.2.3", Config: config.DefaultFile, DataDir: config.DefaultDataDir}
 }
 
@@ -111,7 +111,7 @@ func TestPlist(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			text, err := plist(spec, "/etc/fleet/fleet.yaml", true)
-			must(t, err)
+			testcheck.NoError(t, err)
 			testcheck.Golden(t, name+".plist", []byte(text))
 			if facts := parsePlist([]byte(text)); !facts.ours || !facts.copied || facts.config != spec.Config {
 				t.Errorf("read back: %+v", facts)
@@ -135,7 +135,7 @@ func TestLaunchd(t *testing.T) {
 	spec := m.spec(t, "program")
 	expect := func(step string, err error, want ...string) {
 		t.Helper()
-		must(t, err)
+		testcheck.NoError(t, err)
 		if !slices.Equal(m.calls, want) {
 			t.Errorf("%s: calls %q, want %q", step, m.calls, want)
 		}
@@ -144,13 +144,13 @@ func TestLaunchd(t *testing.T) {
 	ctx := t.Context()
 	expect("install", m.Install(ctx, spec), "/bin/launchctl enable system/local.fleet")
 	st, err := m.Status(ctx)
-	must(t, err)
+	testcheck.NoError(t, err)
 	if !st.Installed || !st.Copied || st.Foreign || st.Running || st.State != "not loaded" || st.Program != launchdProgram {
 		t.Errorf("installed: %+v", st)
 	}
 	expect("start", m.Start(ctx), "/bin/launchctl bootstrap system /Library/LaunchDaemons/local.fleet.plist")
 	st, err = m.Status(ctx)
-	must(t, err)
+	testcheck.NoError(t, err)
 	if !st.Running || st.State != "running" || st.Restarts != 0 || st.Result != "" {
 		t.Errorf("started: %+v", st)
 	}
@@ -177,10 +177,10 @@ func TestLaunchd(t *testing.T) {
 	expect("stop", m.Stop(ctx), "/bin/launchctl bootout system/local.fleet")
 	expect("stop again", m.Stop(ctx))
 
-	must(t, m.Start(ctx))
+	testcheck.NoError(t, m.Start(ctx))
 	m.calls = nil
 	removes, err := m.Removes(ctx)
-	must(t, err)
+	testcheck.NoError(t, err)
 	if !slices.Equal(removes, []string{launchdPlist, launchdProgram}) {
 		t.Errorf("removes %q", removes)
 	}
@@ -193,8 +193,8 @@ func TestLaunchd(t *testing.T) {
 
 func TestLaunchdFileOfAnother(t *testing.T) {
 	m := newMac(t)
-	must(t, os.MkdirAll(filepath.Dir(m.path(launchdPlist)), 0o755))
-	must(t, os.WriteFile(m.path(launchdPlist), []byte("<plist><dict/></plist>"), 0o644))
+	testcheck.NoError(t, os.MkdirAll(filepath.Dir(m.path(launchdPlist)), 0o755))
+	testcheck.NoError(t, os.WriteFile(m.path(launchdPlist), []byte("<plist><dict/></plist>"), 0o644))
 	spec := m.spec(t, "program")
 	if err := m.Install(t.Context(), spec); fleet.KindOf(err) != fleet.Conflict || !strings.Contains(fleet.HintOf(err), "--force") {
 		t.Errorf("install: %v", err)
@@ -206,7 +206,7 @@ func TestLaunchdFileOfAnother(t *testing.T) {
 		t.Errorf("uninstall: %v", err)
 	}
 	spec.Force = true
-	must(t, m.Install(t.Context(), spec))
+	testcheck.NoError(t, m.Install(t.Context(), spec))
 }
 
 func TestLaunchdJobs(t *testing.T) {
@@ -231,7 +231,7 @@ func TestLaunchdJobs(t *testing.T) {
 func TestLaunchdDisable(t *testing.T) {
 	m := newMac(t)
 	m.loaded = true
-	must(t, m.Disable(t.Context()))
+	testcheck.NoError(t, m.Disable(t.Context()))
 	want := []string{"disable " + launchdTarget, "bootout " + launchdTarget}
 	var got []string
 	for _, call := range m.calls {
@@ -248,9 +248,9 @@ func TestLaunchdLogs(t *testing.T) {
 	if err != nil || lines != nil {
 		t.Errorf("without a log: %q, %v", lines, err)
 	}
-	must(t, os.MkdirAll(filepath.Dir(m.path(launchdLog)), 0o755))
+	testcheck.NoError(t, os.MkdirAll(filepath.Dir(m.path(launchdLog)), 0o755))
 	long := strings.Repeat("x", 1000) + "\n"
-	must(t, os.WriteFile(m.path(launchdLog), []byte(strings.Repeat(long, 400)+"one\ntwo\n"), 0o644))
+	testcheck.NoError(t, os.WriteFile(m.path(launchdLog), []byte(strings.Repeat(long, 400)+"one\ntwo\n"), 0o644))
 	lines, err = m.Logs(t.Context(), 2)
 	if err != nil || !slices.Equal(lines, []string{"one", "two"}) {
 		t.Errorf("got %q, %v", lines, err)

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 	"fleet/node/system/config"
 )
 
@@ -59,12 +60,8 @@ func (h *host) run(_ context.Context, args ...string) ([]byte, error) {
 func (h *host) write(t *testing.T, path, content string, mode os.FileMode) {
 	t.Helper()
 	p := filepath.Join(h.root, path)
-	if err := os.MkdirAll(filepath.Dir(p), 0o755); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.WriteFile(p, []byte(content), mode); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, os.MkdirAll(filepath.Dir(p), 0o755))
+	testcheck.NoError(t, os.WriteFile(p, []byte(content), mode))
 }
 
 func (h *host) read(t *testing.T, path string) string {
@@ -80,30 +77,21 @@ func (h *host) read(t *testing.T, path string) string {
 func (h *host) spec(t *testing.T, version, content string) Spec {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "fleet")
-	if err := os.WriteFile(path, []byte(content), 0o755); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, os.WriteFile(path, []byte(content), 0o755))
 	return Spec{Binary: path, Version: version, Config: config.DefaultFile, DataDir: config.DefaultDataDir}
-}
-
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
 }
 
 func TestInstall(t *testing.T) {
 	h := newHost(t)
 	spec := h.spec(t, "1.2.3", "program")
 	old := time.Now().Add(-time.Hour).Truncate(time.Second)
-	must(t, os.Chtimes(spec.Binary, old, old))
-	must(t, h.Install(t.Context(), spec))
+	testcheck.NoError(t, os.Chtimes(spec.Binary, old, old))
+	testcheck.NoError(t, h.Install(t.Context(), spec))
 	if got := h.read(t, ProgramPath); got != "program" {
 		t.Errorf("program: %q", got)
 	}
 	info, err := os.Stat(h.path(ProgramPath))
-	must(t, err)
+	testcheck.NoError(t, err)
 	if info.Mode().Perm() != 0o755 || !info.ModTime().Equal(old) {
 		t.Errorf("program: mode %v, age %v, want 0755 and that of the original", info.Mode(), info.ModTime())
 	}
@@ -121,35 +109,35 @@ func TestInstall(t *testing.T) {
 		t.Errorf("calls %q, want %q", h.calls, want)
 	}
 	st, err := h.Status(t.Context())
-	must(t, err)
+	testcheck.NoError(t, err)
 	if !st.Installed || !st.Copied || st.File != ownUnit || st.Config != config.DefaultFile || st.Packaged || st.Foreign {
 		t.Errorf("status %+v", st)
 	}
 
 	// Again, from its place and with another configuration: still ours to remove.
 	spec.Binary, spec.Config = h.path(ProgramPath), "/srv/a b/$x%.yaml"
-	must(t, h.Install(t.Context(), spec))
+	testcheck.NoError(t, h.Install(t.Context(), spec))
 	if text := h.read(t, ownUnit); !strings.Contains(text, `ExecStart=/usr/bin/fleet agent --config "/srv/a b/$$x%%.yaml"`+"\n") {
 		t.Errorf("with a configuration of its own:\n%s", text)
 	}
 	st, err = h.Status(t.Context())
-	must(t, err)
+	testcheck.NoError(t, err)
 	if !st.Copied || st.Config != "/srv/a b/$x%.yaml" {
 		t.Errorf("status %+v", st)
 	}
 	h.write(t, ProgramPath+PreviousSuffix, "program", 0o755) // of an upgrade
 	removes, err := h.Removes(t.Context())
-	must(t, err)
+	testcheck.NoError(t, err)
 	if want := []string{ownUnit, ProgramPath, ProgramPath + PreviousSuffix}; !slices.Equal(removes, want) {
 		t.Errorf("removes %q, want %q", removes, want)
 	}
 	h.calls = nil
-	must(t, h.Disable(t.Context()))
+	testcheck.NoError(t, h.Disable(t.Context()))
 	if len(h.calls) != 1 || !strings.HasSuffix(h.calls[0], "disable --now fleet.service") || !h.exists(ownUnit) {
 		t.Errorf("disabled by %q", h.calls)
 	}
 	h.calls = nil
-	must(t, h.Uninstall(t.Context()))
+	testcheck.NoError(t, h.Uninstall(t.Context()))
 	for _, p := range removes {
 		if h.exists(p) {
 			t.Errorf("%s is still there", p)
@@ -158,7 +146,7 @@ func TestInstall(t *testing.T) {
 	if !slices.ContainsFunc(h.calls, func(c string) bool { return strings.HasSuffix(c, "disable --now fleet.service") }) {
 		t.Errorf("calls %q: it was not stopped", h.calls)
 	}
-	must(t, h.Uninstall(t.Context())) // again: there is nothing
+	testcheck.NoError(t, h.Uninstall(t.Context())) // again: there is nothing
 }
 
 func TestPackageIsLeftAlone(t *testing.T) {
@@ -167,7 +155,7 @@ func TestPackageIsLeftAlone(t *testing.T) {
 	h.write(t, ProgramPath, "program", 0o755)
 	spec := h.spec(t, "1.2.3", "")
 	spec.Binary = h.path(ProgramPath)
-	must(t, h.Install(t.Context(), spec))
+	testcheck.NoError(t, h.Install(t.Context(), spec))
 	if h.exists(ownUnit) {
 		t.Error("a service file was written beside the package's")
 	}
@@ -175,7 +163,7 @@ func TestPackageIsLeftAlone(t *testing.T) {
 	if err != nil || len(removes) != 0 {
 		t.Errorf("removes %q, %v: what a package brought goes with the package", removes, err)
 	}
-	must(t, h.Uninstall(t.Context()))
+	testcheck.NoError(t, h.Uninstall(t.Context()))
 	if !h.exists(ProgramPath) || !h.exists(packageUnits[0]) {
 		t.Error("the package's files were removed")
 	}
@@ -208,7 +196,7 @@ func TestAnotherProgram(t *testing.T) {
 				age = -age
 			}
 			then := time.Now().Add(-2 * age)
-			must(t, os.Chtimes(h.path(ProgramPath), then, then))
+			testcheck.NoError(t, os.Chtimes(h.path(ProgramPath), then, then))
 			h.answers[ProgramPath+" version -o json"] = fmt.Sprintf(`{"Version": %q}`, tt.there)
 			if tt.there == "" {
 				h.fails[ProgramPath+" version"] = "exec format error"
@@ -246,7 +234,7 @@ func TestServiceFileOfAnother(t *testing.T) {
 		t.Errorf("uninstall: %v", err)
 	}
 	spec.Force = true
-	must(t, h.Install(t.Context(), spec))
+	testcheck.NoError(t, h.Install(t.Context(), spec))
 	if !strings.Contains(h.read(t, ownUnit), unitSection) {
 		t.Error("forced, it was not replaced")
 	}
@@ -258,10 +246,10 @@ func TestStatus(t *testing.T) {
 	if err != nil || st.Installed || len(h.calls) > 0 {
 		t.Errorf("nothing installed: %+v, %v, %q", st, err, h.calls)
 	}
-	must(t, h.Install(t.Context(), h.spec(t, "1.2.3", "p")))
+	testcheck.NoError(t, h.Install(t.Context(), h.spec(t, "1.2.3", "p")))
 	h.answers["show fleet.service"] = "ActiveState=activating\nSubState=auto-restart\nResult=exit-code\nNRestarts=3\n"
 	st, err = h.Status(t.Context())
-	must(t, err)
+	testcheck.NoError(t, err)
 	if !st.Running || st.State != "activating (auto-restart)" || st.Restarts != 3 || st.Result != "exit-code" {
 		t.Errorf("%+v", st)
 	}
@@ -281,7 +269,7 @@ func TestContextsOfSELinux(t *testing.T) {
 	h.write(t, restorecon, "", 0o755)
 	h.write(t, selinux, "1", 0o644)
 	h.write(t, config.DefaultFile, "", 0o644)
-	must(t, h.Install(t.Context(), h.spec(t, "1.2.3", "p")))
+	testcheck.NoError(t, h.Install(t.Context(), h.spec(t, "1.2.3", "p")))
 	want := restorecon + " -R " + ProgramPath + " " + ownUnit + " /etc/fleet"
 	if !slices.Contains(h.calls, want) {
 		t.Errorf("calls %q, want %q", h.calls, want)
@@ -319,7 +307,7 @@ func TestRunCommand(t *testing.T) {
 func TestNotify(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "n")
 	l, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: path, Net: "unixgram"})
-	must(t, err)
+	testcheck.NoError(t, err)
 	defer l.Close()
 	env := map[string]string{"NOTIFY_SOCKET": path, "WATCHDOG_USEC": "30000000", "WATCHDOG_PID": fmt.Sprint(os.Getpid())}
 	n := NewNotifier(func(k string) string { return env[k] })
@@ -336,9 +324,9 @@ func TestNotify(t *testing.T) {
 		{func() error { return n.State("busy") }, "STATUS=busy"},
 		{n.Stopping, "STOPPING=1\nSTATUS=stopping"},
 	} {
-		must(t, tt.tell())
+		testcheck.NoError(t, tt.tell())
 		buf := make([]byte, 100)
-		must(t, l.SetReadDeadline(time.Now().Add(10*time.Second)))
+		testcheck.NoError(t, l.SetReadDeadline(time.Now().Add(10*time.Second)))
 		k, _, err := l.ReadFromUnix(buf)
 		if err != nil || string(buf[:k]) != tt.want {
 			t.Errorf("got %q, %v, want %q", buf[:k], err, tt.want)
@@ -375,7 +363,7 @@ func TestNewerVersion(t *testing.T) {
 
 func TestGuardService(t *testing.T) {
 	h := newHost(t)
-	must(t, h.Guard(t.Context(), []string{"/usr/bin/fleet.previous", "__upgrade-guard", "/srv/a b/$x"}))
+	testcheck.NoError(t, h.Guard(t.Context(), []string{"/usr/bin/fleet.previous", "__upgrade-guard", "/srv/a b/$x"}))
 	text := h.read(t, guardUnit)
 	if !strings.Contains(text, `ExecStart=/usr/bin/fleet.previous __upgrade-guard "/srv/a b/$$x"`+"\n") || !strings.Contains(text, "WantedBy=multi-user.target") {
 		t.Errorf("the guard's service file:\n%s", text)
@@ -387,12 +375,12 @@ func TestGuardService(t *testing.T) {
 	if want := []string{"daemon-reload", "enable fleet-upgrade.service", "restart fleet-upgrade.service"}; !slices.Equal(verbs, want) {
 		t.Errorf("calls %q, want %q", verbs, want)
 	}
-	must(t, h.Unguard(t.Context()))
+	testcheck.NoError(t, h.Unguard(t.Context()))
 	if h.exists(guardUnit) {
 		t.Error("the guard's service file is still there")
 	}
 	h.calls = nil
-	must(t, h.Unguard(t.Context()))
+	testcheck.NoError(t, h.Unguard(t.Context()))
 	if len(h.calls) != 0 {
 		t.Errorf("without a guard: %q", h.calls)
 	}
