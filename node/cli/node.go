@@ -42,7 +42,7 @@ Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
 				}, staleFlag(), socketFlag(), clientFlags(), timeoutFlag()),
 			}, 0, -1, e.nodeLs),
 			leaf(&cli.Command{
-				Name: "show", Aliases: []string{"get"}, ArgsUsage: "NODE", Usage: "show a host",
+				Name: "show", Aliases: []string{"get"}, ArgsUsage: "NODE", Usage: "show one host",
 				Description: `Shows a host. "sessions" is the running agent's policy, unknown if the host is
 offline or has an older agent. For all hosts, query the table session_policy.
 

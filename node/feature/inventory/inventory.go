@@ -116,7 +116,7 @@ func (i *Inventory) want(types ...string) {
 // Collect collects everything and returns when that is signed.
 func (i *Inventory) Collect(ctx context.Context) error {
 	if i.folder == "" {
-		return fleet.Errorf(fleet.Unavailable, "this host does not collect inventory")
+		return fleet.Errorf(fleet.Unavailable, "this host keeps no inventory")
 	}
 	done := make(chan struct{})
 	i.mu.Lock()

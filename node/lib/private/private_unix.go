@@ -13,7 +13,7 @@ func Loose(f *os.File) (why string, err error) {
 	if err != nil || info.Mode().Perm()&0o077 == 0 {
 		return "", err
 	}
-	return fmt.Sprintf("its mode %#o allows access by other users", info.Mode().Perm()), nil
+	return fmt.Sprintf("its mode %#o lets others read it", info.Mode().Perm()), nil
 }
 
 // Repair is what a person types to make a file private.
