@@ -179,13 +179,13 @@ func (e *env) sayCut(w io.Writer, indent string, a *answers, i fleet.InvocationE
 	}
 	switch {
 	case o.Kept == 0:
-		fmt.Fprintf(w, "%s... truncated: %s in total, none stored\n", indent, size(o.Total))
+		fmt.Fprintf(w, "%s... of %s, which were not kept\n", indent, size(o.Total))
 	case o.Kept < o.Total && a.whole != nil:
 		fmt.Fprintf(w, "%s... truncated: %s in total, first %s stored\n", indent, size(o.Total), size(o.Kept))
 	case o.Kept < o.Total:
-		fmt.Fprintf(w, "%s... truncated: %s in total, %s stored: %s\n", indent, size(o.Total), size(o.Kept), more)
+		fmt.Fprintf(w, "%s... of %s, of which %s are kept: %s\n", indent, size(o.Total), size(o.Kept), more)
 	default:
-		fmt.Fprintf(w, "%s... truncated: %s in total: %s\n", indent, size(o.Total), more)
+		fmt.Fprintf(w, "%s... of %s: %s\n", indent, size(o.Total), more)
 	}
 }
 
