@@ -27,7 +27,7 @@ func contextFlags() []cli.Flag {
 // clientFlags are shared by all commands that speak to the quorum.
 func clientFlags() []cli.Flag {
 	return append(contextFlags(), &cli.StringSliceFlag{Name: "connect",
-		Usage: "connect to the voter at `ADDRESS` instead of those in the credential: DNS name or IP, optional :PORT; repeatable (FLEET_ADDRESS)"})
+		Usage: "voter `ADDRESS` to use instead of those in the credential: DNS name or IP, optional :PORT; repeatable (FLEET_ADDRESS)"})
 }
 
 // timeoutFlag bounds the request; run has another --timeout.
