@@ -117,7 +117,7 @@ func TestApplicationStartsWithoutQuorum(t *testing.T) {
 	}
 	// Root on the host where the fleet began has an operator's credential.
 	for _, credential := range []string{"", filepath.Join(filepath.Dir(f.RootKeyFile()), "operator.credential")} {
-		if out, err := start(credential); err != nil || !regexp.MustCompile(`^no voter answers: these values are .* old\nhttp://db1\n$`).MatchString(out) {
+		if out, err := start(credential); err != nil || !regexp.MustCompile(`^no voter is reachable: these cached values are .* old\nhttp://db1\n$`).MatchString(out) {
 			t.Errorf("with one of three voters and the credential %q: %v, %s", credential, err, out)
 		}
 	}

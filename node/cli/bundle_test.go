@@ -126,7 +126,7 @@ func TestBundleHoldsNoSecret(t *testing.T) {
 	if !strings.Contains(files["fleet/log.txt"], doctor.Redacted) {
 		t.Error("nothing was redacted: the canaries did not get there")
 	}
-	if !strings.Contains(w.stderr.String(), "not in it: status.json: no agent runs") {
+	if !strings.Contains(w.stderr.String(), "not included: status.json: no agent runs") {
 		t.Errorf("it does not say what is missing: %s", w.stderr.String())
 	}
 }

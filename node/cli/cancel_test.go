@@ -28,8 +28,8 @@ func TestCommandCancel(t *testing.T) {
 		code     int
 		out, err string
 	}{
-		{[]string{"--node", "node04"}, 1, ``, `there is no node "node04"`},
-		{[]string{"--node", ""}, 64, ``, `--node names no host`},
+		{[]string{"--node", "node04"}, 1, ``, `host "node04" not found`},
+		{[]string{"--node", ""}, 64, ``, `--node is empty`},
 		{[]string{"--node", "node02"}, 0, `^STATUS +HOSTS +NAMES +WHY\nCancelled +1 +node02 +cancelled while it ran\n$`, `^$`},
 		{[]string{"--node", "node02"}, 0, `\nCancelled +1 +node02 `, `^$`},
 		{[]string{"--detach"}, 0, `(?m)^Cancel(led|ling) `, ``},
@@ -47,7 +47,7 @@ func TestCommandCancel(t *testing.T) {
 		t.Errorf("exit %d: %s", code, w.stdout.String())
 	}
 	// The output until then is there.
-	if code := w.run(t, "command", "output", id); code != ExitSome || !strings.Contains(w.stdout.String(), "begun") || !strings.Contains(w.stderr.String(), "it was cancelled") {
+	if code := w.run(t, "command", "output", id); code != ExitSome || !strings.Contains(w.stdout.String(), "begun") || !strings.Contains(w.stderr.String(), "the command was cancelled") {
 		t.Errorf("exit %d: %s%s", code, w.stdout.String(), w.stderr.String())
 	}
 	if code := w.run(t, "command", "ls", "--status", "Cancelled", "-o", "name"); code != 0 || w.stdout.String() != id+"\n" {
@@ -69,7 +69,7 @@ func TestCommandCancel(t *testing.T) {
 	if err := json.Unmarshal(w.stdout.Bytes(), &d); err != nil || d.Command.Status != "Success" || len(d.CommandInvocations) != 3 {
 		t.Errorf("%v: %s", err, w.stdout.String())
 	}
-	if code := w.run(t, "command", "cancel", "00000000-0000-4000-8000-000000000000"); code != ExitFailed || !strings.Contains(w.stderr.String(), "there is no command") {
+	if code := w.run(t, "command", "cancel", "00000000-0000-4000-8000-000000000000"); code != ExitFailed || !strings.Contains(w.stderr.String(), `command "00000000-0000-4000-8000-000000000000" not found`) {
 		t.Errorf("exit %d: %s", code, w.stderr.String())
 	}
 }
@@ -90,7 +90,7 @@ func TestCommandCancelOfAHostThatIsAway(t *testing.T) {
 		t.Errorf("exit %d, want %d: %s", code, ExitSome, w.stderr.String())
 	}
 	want := `(?s)\nCancelled +1 +node01 .*\nCancelling +1 +node02 +-\n$`
-	if !regexp.MustCompile(want).MatchString(w.stdout.String()) || !strings.Contains(w.stderr.String(), "the cancel stands; 1 host has not said yet that it is over") {
+	if !regexp.MustCompile(want).MatchString(w.stdout.String()) || !strings.Contains(w.stderr.String(), "cancellation requested; 1 host has not confirmed yet") {
 		t.Errorf("stdout\n%s\nstderr\n%s", w.stdout.String(), w.stderr.String())
 	}
 }

@@ -153,7 +153,7 @@ func TestHelp(t *testing.T) {
 		}
 	}
 	walk(w.commands(), nil)
-	if w.run(t); !strings.HasPrefix(w.stdout.String(), "fleet: manage hosts") {
+	if w.run(t); !strings.HasPrefix(w.stdout.String(), "fleet: manage your hosts") {
 		t.Error("no arguments: no help")
 	}
 }
@@ -213,66 +213,66 @@ func TestMistakes(t *testing.T) {
 	}{
 		{"unknown command", []string{"nodde", "ls"}, `fleet has no command "nodde"` + "\nhint:  did you mean fleet node?"},
 		{"unknown subcommand", []string{"node", "shwo", "x"}, `did you mean fleet node show?`},
-		{"nothing like it", []string{"frobnicate"}, `fleet --help lists what there is`},
-		{"half a command", []string{"node"}, `one of ls, show, label`},
+		{"nothing like it", []string{"frobnicate"}, `list the commands with: fleet --help`},
+		{"half a command", []string{"node"}, `fleet node requires a subcommand: ls, show, label`},
 		{"unknown flag", []string{"node", "ls", "--outptu", "json"}, `did you mean --output?`},
 		{"beginning of a flag", []string{"run", "--detac", "--all", "--", "x"}, `did you mean --detach?`},
 		{"one dash", []string{"node", "ls", "-output", "json"}, `no flag "-output"`},
 		{"two dashes", []string{"node", "ls", "--o", "json"}, `no flag "--o"`},
 		{"another command's flag", []string{"--detach", "node", "ls"}, `fleet node ls has no flag "--detach"`},
-		{"flag of the remote command", []string{"run", "--all", "-r", "uname"}, `what runs on the hosts comes after --`},
+		{"flag of the remote command", []string{"run", "--all", "-r", "uname"}, `put the remote command after --`},
 		{"flag after the remote command", []string{"run", "uname", "--all"}, `fleet run --all -- uname`},
-		{"a command and no hosts", []string{"run", "uptime"}, `uptime: on which hosts, or what?`},
-		{"hosts with a space between", []string{"run", "h1", "h2", "--", "x"}, "h1 h2: a comma is missing between hosts\nhint:  fleet run h1,h2 -- COMMAND"},
+		{"a command and no hosts", []string{"run", "uptime"}, `uptime: specify both target hosts and a command`},
+		{"hosts with a space between", []string{"run", "h1", "h2", "--", "x"}, "h1 h2: separate hosts with a comma\nhint:  fleet run h1,h2 -- COMMAND"},
 		{"hosts and a command without --", []string{"run", "h1", "uname", "-r"}, `fleet run h1 -- uname -r`},
-		{"an empty command", []string{"run", "h1", "--", ""}, `what should run? The command is empty`},
-		{"an empty command of spaces", []string{"run", "--all", " ", ""}, `what should run? The command is empty`},
-		{"flag without its value", []string{"node", "ls", "-o"}, `-o needs a value`},
+		{"an empty command", []string{"run", "h1", "--", ""}, `the command is empty`},
+		{"an empty command of spaces", []string{"run", "--all", " ", ""}, `the command is empty`},
+		{"flag without its value", []string{"node", "ls", "-o"}, `-o requires a value`},
 		{"not a number", []string{"command", "ls", "--limit", "many"}, `invalid value "many"`},
-		{"too few arguments", []string{"node", "show"}, `fleet node show needs NODE`},
+		{"too few arguments", []string{"node", "show"}, `fleet node show requires NODE`},
 		{"too many arguments", []string{"node", "show", "a", "b"}, `does not take the argument "b"`},
-		{"unknown form", []string{"version", "-o", "xml"}, `none of table, json, yaml, name`},
+		{"unknown form", []string{"version", "-o", "xml"}, `expected one of table, json, yaml, name`},
 		{"misspelt form", []string{"version", "-o", "yml"}, "name\nhint:  did you mean yaml?"},
 		{"misspelt state", []string{"command", "ls", "--status", "inprogress"}, "did you mean InProgress?"},
 		{"misspelt status", []string{"node", "ls", "--status", "onlin"}, "did you mean Online?"},
 		{"a path for a command", []string{"/app"}, `fleet has no command "/app"`},
-		{"a number below zero", []string{"param", "put", "/a", "-1"}, `comes after --`},
-		{"run nothing", []string{"run", "--all"}, `what should run?`},
-		{"run nowhere", []string{"run", "--", "uname"}, `on which hosts?`},
-		{"run everywhere and somewhere", []string{"run", "--all", "--node", "a", "--", "uname"}, `--all is every host`},
-		{"a word before --, and flags that select", []string{"run", "--label", "env=prod", "web4", "--", "uname"}, `web4 before -- is a host or a command`},
-		{"label without a key", []string{"run", "--label", "=x", "--", "uname"}, `not KEY`},
-		{"deliver at once", []string{"run", "--all", "--deliver-within", "4s", "--", "uname"}, `less than 5s`},
-		{"no duration", []string{"run", "--all", "--timeout", "soon", "--", "uname"}, `not a duration`},
-		{"script and input in one", []string{"run", "--all", "--stdin", "--script", "-"}, `cannot be the script and its input`},
-		{"input for PowerShell", []string{"run", "--all", "--stdin", "--shell", "powershell", "--", "x"}, `PowerShell gets no --stdin`},
-		{"init without a name", []string{"init", "--enroll-only"}, `what is the fleet called?`},
-		{"init without a root key", []string{"init", "--enroll-only", "--name", "acme"}, `where should the root key go?`},
-		{"join both ways", []string{"join", "--foreground", "--enroll-only"}, `exclude each other`},
-		{"join without a token", []string{"join", "--enroll-only"}, `there is no token`},
-		{"quorum add without the key", []string{"quorum", "add", "x"}, `which root key?`},
-		{"bad status", []string{"node", "ls", "--status", "fine"}, `none of Online`},
-		{"credential and context", []string{"node", "ls", "--credential", "f", "--context", "acme"}, `--credential and --context exclude each other`},
+		{"a number below zero", []string{"param", "put", "/a", "-1"}, `put -- before an argument that starts with a dash`},
+		{"run nothing", []string{"run", "--all"}, `no command specified`},
+		{"run nowhere", []string{"run", "--", "uname"}, `no target hosts specified`},
+		{"run everywhere and somewhere", []string{"run", "--all", "--node", "a", "--", "uname"}, `--all cannot be used with --node`},
+		{"a word before --, and flags that select", []string{"run", "--label", "env=prod", "web4", "--", "uname"}, `ambiguous argument web4 before --`},
+		{"label without a key", []string{"run", "--label", "=x", "--", "uname"}, `invalid --label "=x": expected KEY`},
+		{"deliver at once", []string{"run", "--all", "--deliver-within", "4s", "--", "uname"}, `expected at least 5s`},
+		{"no duration", []string{"run", "--all", "--timeout", "soon", "--", "uname"}, `invalid --timeout "soon": expected a duration`},
+		{"script and input in one", []string{"run", "--all", "--stdin", "--script", "-"}, `cannot be both the script and its input`},
+		{"input for PowerShell", []string{"run", "--all", "--stdin", "--shell", "powershell", "--", "x"}, `PowerShell scripts do not support --stdin`},
+		{"init without a name", []string{"init", "--enroll-only"}, `--name is required`},
+		{"init without a root key", []string{"init", "--enroll-only", "--name", "acme"}, `--root-key is required`},
+		{"join both ways", []string{"join", "--foreground", "--enroll-only"}, `--foreground cannot be used with --enroll-only`},
+		{"join without a token", []string{"join", "--enroll-only"}, `no join token given`},
+		{"quorum add without the key", []string{"quorum", "add", "x"}, `--root-key is required`},
+		{"bad status", []string{"node", "ls", "--status", "fine"}, `expected one of Online`},
+		{"credential and context", []string{"node", "ls", "--credential", "f", "--context", "acme"}, `--credential cannot be used with --context`},
 		{"bad name of a fleet", []string{"init", "--enroll-only", "--name", "A", "--root-key", "/k"}, `fleet name "A"`},
 		{"bad log level", []string{"agent", "--log-level", "loud"}, `log.level (--log-level)`},
 		{"bad listen", []string{"agent", "--listen", "x"}, `listen (--listen)`},
 		{"bad host name", []string{"join", "--enroll-only", "--node-name", "a b"}, `name (--node-name)`},
 		{"not a command's ID", []string{"command", "show", "xx"}, `"xx"`},
 		{"not a command's ID of output", []string{"command", "output", "xx"}, `"xx"`},
-		{"not a command's state", []string{"command", "ls", "--status", "bogus"}, `none of Pending, InProgress, Success, Failed, TimedOut, Cancelling, Cancelled`},
-		{"form of a stream", []string{"command", "output", "00000000-0000-4000-8000-000000000000", "web1", "-o", "json"}, `--output goes with the answers of all hosts`},
+		{"not a command's state", []string{"command", "ls", "--status", "bogus"}, `expected one of Pending, InProgress, Success, Failed, TimedOut, Cancelling, Cancelled`},
+		{"form of a stream", []string{"command", "output", "00000000-0000-4000-8000-000000000000", "web1", "-o", "json"}, `--output cannot be used with a NODE`},
 		{"not an activation's ID", []string{"activation", "rm", "nonsense"}, `"nonsense"`},
 		{"bad label", []string{"node", "label", "web1", "aws:x=y"}, `label key "aws:x"`},
 		{"bad label to remove", []string{"node", "label", "web1", "@-"}, `label key "@"`},
-		{"expires", []string{"activation", "create", "--expires", "40d"}, `--expires 40d is over 30d`},
-		{"bad address of a token", []string{"activation", "create", "--address", "host 1"}, `--address "host 1" is not HOST:PORT`},
-		{"target of nothing", []string{"target", "put", "web"}, `which hosts is web?`},
+		{"expires", []string{"activation", "create", "--expires", "40d"}, `--expires 40d exceeds the maximum of 30d`},
+		{"bad address of a token", []string{"activation", "create", "--address", "host 1"}, `invalid --address "host 1": expected HOST:PORT`},
+		{"target of nothing", []string{"target", "put", "web"}, `no hosts specified for target web`},
 		{"bad name of a target", []string{"target", "put", "a/b", "web1"}, `target name "a/b"`},
-		{"bad node set of a target", []string{"target", "put", "web", "web[1"}, `this [ is not closed`},
-		{"bad target in a target", []string{"target", "put", "web", "@-"}, `"-" is no name`},
-		{"short time limit", []string{"run", "--all", "--timeout", "1s", "x"}, `--timeout 1s: from 5s to 48h`},
+		{"bad node set of a target", []string{"target", "put", "web", "web[1"}, `unclosed [`},
+		{"bad target in a target", []string{"target", "put", "web", "@-"}, `invalid host name "-"`},
+		{"short time limit", []string{"run", "--all", "--timeout", "1s", "x"}, `invalid --timeout 1s: expected 5s to 48h`},
 		{"two voters", []string{"dev", "--quorum", "2"}, `2 voters of 3 nodes`},
-		{"limit", []string{"activation", "create", "--limit", "0"}, `not between 1 and 1000`},
+		{"limit", []string{"activation", "create", "--limit", "0"}, `invalid --limit 0: expected 1 to 1000`},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -326,7 +326,7 @@ func TestTokenIsNeverAnArgument(t *testing.T) {
 	token := identity.JoinToken{Activation: "6d5f0c9e-2b1f-4d39-9f2e-6a1c4f6f1d0b", Code: identity.Code{1}, Addresses: []string{"10.0.0.1:7790"}}.Encode()
 	for _, args := range [][]string{{"join", token}, {"join", "--enroll-only", token}, {"join", "--", token}} {
 		w := newWorld(t)
-		if code := w.run(t, args...); code != ExitUsage || !strings.Contains(w.stderr.String(), "does not belong on the command line") {
+		if code := w.run(t, args...); code != ExitUsage || !strings.Contains(w.stderr.String(), "do not pass a token on the command line") {
 			t.Errorf("%d: %s", code, w.stderr.String())
 		}
 		if strings.Contains(w.stdout.String()+w.stderr.String(), token[:20]) {
@@ -633,7 +633,7 @@ func TestStaleIsOffered(t *testing.T) {
 		args  []string
 		want  string
 	}{
-		{staleFlag(), nil, "start it; what one host remembers: --stale"},
+		{staleFlag(), nil, "start it; to read one host's possibly outdated copy, use --stale"},
 		{staleFlag(), []string{"--stale"}, "start it"},
 		{nil, nil, "start it"},
 	} {

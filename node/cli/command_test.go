@@ -58,9 +58,9 @@ func TestRunWhereAndHow(t *testing.T) {
 	w.check(t, 0, `^node03: x\n`, ``, "run", "--no-fold", "-l", "env=dev", "-x", "node02", "--", "echo", "x")
 	w.check(t, 0, `^node\[01-03\] \(3\)\n`, ``, "run", "-w", "@*", "--", "echo", "x")
 	w.check(t, 0, `^node02: x\n`, ``, "run", "--no-fold", "-w", "*2", "--", "echo", "x")
-	w.check(t, 1, `^$`, `there are no nodes node\[04-09\]\n`, "run", "-w", "node[01-09]", "--", "echo", "x")
-	w.check(t, 1, `^$`, `there is no node "nodo02"\nhint: +did you mean node02\?`, "run", "--all", "-x", "nodo02", "--", "echo", "x")
-	w.check(t, 1, `^$`, `no node matches`, "run", "--all", "-x", "@*", "--", "echo", "x")
+	w.check(t, 1, `^$`, `hosts not found: node\[04-09\]\n`, "run", "-w", "node[01-09]", "--", "echo", "x")
+	w.check(t, 1, `^$`, `host "nodo02" not found\nhint: +did you mean node02\?`, "run", "--all", "-x", "nodo02", "--", "echo", "x")
+	w.check(t, 1, `^$`, `no hosts match`, "run", "--all", "-x", "@*", "--", "echo", "x")
 	w.check(t, 0, `(?s)^NAME.*node01.*node03`, `^2 hosts would run it\n$`, "run", "--all", "-x", "node02", "--dry-run", "--", "rm", "-rf", "/")
 
 	// What.
@@ -68,16 +68,16 @@ func TestRunWhereAndHow(t *testing.T) {
 		"run", "-w", "node01", "--env", "V="+nasty, "--env", "E=", "--", `printf '|%s|%s' "$V" "$E"; test "${E-x}" = ""`)
 	w.check(t, 0, `^\| a,b=c \|\|\|\n`, ``, "run", "-w", "node01", "-e", "V= a,b=c ", "-e", "E=", "--", `echo "|$V||$E|"`)
 	w.check(t, 0, `^/usr/bin\n$`, ``, "run", "-w", "node01", "--workdir", "/usr/bin", "--", "pwd")
-	w.check(t, 64, `^$`, `--env "V" is not NAME=VALUE`, "run", "-w", "node01", "--env", "V", "--", "x")
+	w.check(t, 64, `^$`, `invalid --env "V": expected NAME=VALUE`, "run", "-w", "node01", "--env", "V", "--", "x")
 	w.check(t, 64, `^$`, `"1V" is not the name of a variable`, "run", "-w", "node01", "--env", "1V=x", "--", "x")
 	w.check(t, 64, `^$`, `LD_PRELOAD may not be set: it would make other code run`, "run", "-w", "node01", "--env", "LD_PRELOAD=secret", "--", "x")
 	if strings.Contains(w.stderr.String(), "secret") {
 		t.Errorf("a value is shown: %s", w.stderr.String())
 	}
 	w.check(t, 64, `^$`, `fleet's own`, "run", "-w", "node01", "--env", "FLEET_X=1", "--", "x")
-	w.check(t, 64, `^$`, `not UTF-8`, "run", "-w", "node01", "--env", "V=\xff", "--", "x")
-	w.check(t, 64, `^$`, `cannot travel`, "run", "-w", "node01", "--", "echo \xff")
-	w.check(t, 64, `^$`, `--shell "zsh" is none of auto, sh, bash, powershell`, "run", "-w", "node01", "--shell", "zsh", "--", "x")
+	w.check(t, 64, `^$`, `invalid --env "V": not valid UTF-8`, "run", "-w", "node01", "--env", "V=\xff", "--", "x")
+	w.check(t, 64, `^$`, `cannot send .*\nhint: +send binary data with --stdin`, "run", "-w", "node01", "--", "echo \xff")
+	w.check(t, 64, `^$`, `invalid --shell "zsh": expected one of auto, sh, bash, powershell`, "run", "-w", "node01", "--shell", "zsh", "--", "x")
 	w.check(t, 2, `^$`, `PowerShell is not installed on this host`, "run", "-w", "node01", "--shell", "powershell", "--", "x")
 	write("#!/usr/bin/env -S sed -n 2p\nsecond\n")
 	w.check(t, 0, `^second\n$`, ``, "run", "-w", "node01", "--script", script)
@@ -90,8 +90,8 @@ func TestRunWhereAndHow(t *testing.T) {
 	w.check(t, 0, `^from stdin\n$`, ``, "run", "-w", "node01", "-")
 	w.stdin.WriteString("echo from stdin\n")
 	w.check(t, 0, `^from stdin\n$`, ``, "run", "-w", "node01", "--script", "-")
-	w.check(t, 64, `^$`, `what should run\? The standard input is empty`, "run", "-w", "node01")
-	w.check(t, 64, `^$`, `--diff and --no-fold exclude each other`, "run", "--all", "--diff", "--no-fold", "--", "x")
+	w.check(t, 64, `^$`, `no command specified, and stdin is empty`, "run", "-w", "node01")
+	w.check(t, 64, `^$`, `--diff cannot be used with --no-fold`, "run", "--all", "--diff", "--no-fold", "--", "x")
 
 	// How answers are shown.
 	w.check(t, 0, `(?s)^node\[01,03\] \(2\)\n  a\n  b\nnode02 \(1\)  differs from node\[01,03\]\n  @@ -1,2 \+1,2 @@\n   a\n  -b\n  \+\\x1b\[31mc\n$`, ``,
@@ -130,23 +130,23 @@ func TestCommandVerbs(t *testing.T) {
 		t.Fatalf("nobody sent it: %s", w.stdout.String())
 	}
 	w.check(t, 0, `^`+id+`\n`+failed+`\n$`, ``, "command", "ls", "--operator", by[1], "-o", "name")
-	w.check(t, 64, `^$`, `--since "soon" is neither a duration nor a time\nhint: +for example 2h`, "command", "ls", "--since", "soon")
+	w.check(t, 64, `^$`, `invalid --since "soon": expected a duration or a time\nhint: +for example 2h`, "command", "ls", "--since", "soon")
 	w.check(t, 0, `^`+id+`\n`+failed+`\n$`, ``, "command", "ls", "--since", "yesterday", "--until", "today", "-o", "name")
 	w.check(t, 0, `^$`, ``, "command", "ls", "--until", "yesterday", "-o", "name")
 
 	// attach and show.
 	w.check(t, 2, `^node\[01-03\]|(?s)^node\[01,03\] \(2\)\n  hello\nnode02 \(1\)  Failed, exit code 3\n  hello\n$`, `2 Success, 1 Failed of 3`, "command", "attach", failed)
 	w.check(t, 2, `(?m)^node02: hello$`, ``, "command", "attach", failed, "--no-fold")
-	w.check(t, 0, `(?s)^command .*by  +`+by[1]+`.*node02 +mi-.* Failed`, `(?s)output: fleet command output.*not successful:\n  node02  Failed.*\n    read the output above, or fleet command output `+failed+` node02 --stderr`,
+	w.check(t, 0, `(?s)^command .*by  +`+by[1]+`.*node02 +mi-.* Failed`, `(?s)output: fleet command output.*not successful:\n  node02  Failed.*\n    see the output above, or run: fleet command output `+failed+` node02 --stderr`,
 		"command", "show", failed)
-	w.check(t, 1, `^$`, `there is no command`, "command", "attach", "00000000-0000-4000-8000-000000000000")
+	w.check(t, 1, `^$`, `command 00000000-0000-4000-8000-000000000000 not found`, "command", "attach", "00000000-0000-4000-8000-000000000000")
 
 	// A command's ID is long; its beginning will do, and the newest is "last".
 	w.check(t, 0, `^`+id+`\n$`, ``, "command", "show", "last", "-o", "name")
 	w.check(t, 0, `^`+failed+`\n$`, ``, "command", "show", failed[:9], "-o", "name")
 	w.check(t, 0, `^node02: hello\n`, `^$`, "command", "output", failed[:9], "node[02]")
 	w.check(t, 0, `^node01:1:hello\n`, `^$`, "command", "grep", "hello", failed[:9])
-	w.check(t, 1, `^$`, `none of the newest 2 commands begins with 00000000-0000\nhint: .*command ls`, "command", "show", "00000000-0000")
+	w.check(t, 1, `^$`, `none of the newest 2 commands has an ID that starts with 00000000-0000\nhint: .*command ls`, "command", "show", "00000000-0000")
 	w.check(t, 64, `^$`, `"las"`, "command", "show", "las")
 	w.check(t, 64, `^$`, `"abc"`, "command", "attach", "abc")
 
@@ -154,7 +154,7 @@ func TestCommandVerbs(t *testing.T) {
 	w.check(t, 0, `^node01: hello\nnode02: hello\n$`, `^$`, "command", "output", failed, "node[01-02]")
 	w.check(t, 0, `(?m)^node02: \\x1b\]0;owned\\x07 match\nnode02: \\xff$`, `^$`, "command", "output", id, "node01", "node02")
 	w.check(t, 0, `^node01! err match\nnode02! err match\n$`, ``, "command", "output", id, "node[01-02]", "--stderr")
-	w.check(t, 2, `^node01: plain\n`, `node03: the command .* was not sent to`, "command", "output", id, "node[01,03]")
+	w.check(t, 2, `^node01: plain\n`, `node03: command .* was not sent to`, "command", "output", id, "node[01,03]")
 	w.check(t, 0, "^node01: plain\nnode01: =cmd.calc\nnode01: \x1b", ``, "command", "output", id, "node[01]", "--raw")
 
 	// grep.
@@ -183,7 +183,7 @@ func TestCommandVerbs(t *testing.T) {
 	if err := json.Unmarshal(file("out.json"), &r); err != nil || len(r.Invocations) != 2 || !bytes.HasSuffix(r.Invocations[0].Stdout.Bytes, []byte("\xff\n")) || r.Invocations[0].Stderr.Text != "err match\n" {
 		t.Errorf("json: %v %+v", err, r)
 	}
-	w.check(t, 1, `^$`, `out.json is there already`, "command", "export", id, filepath.Join(dir, "out.json"))
+	w.check(t, 1, `^$`, `out.json already exists`, "command", "export", id, filepath.Join(dir, "out.json"))
 	w.check(t, 0, `^$`, ``, "command", "export", id, filepath.Join(dir, "d"))
 	if got := string(file("d/node01.out")); got != "plain\n=cmd|calc\n\x1b]0;owned\x07 match\n\xff\n" {
 		t.Errorf("node01.out: %q", got)
@@ -211,13 +211,13 @@ func TestCommandVerbs(t *testing.T) {
 	w.check(t, 0, `^node01:1\n$`, `^$`, "command", "grep", "-c", "=", long)
 
 	// rerun.
-	w.check(t, 2, `^hello\n$`, `^again on node02 \(1\): echo hello; test`, "command", "rerun", failed, "--failed")
-	w.check(t, 2, `node\[01,03\] \(2\)`, `again on node\[01-03\] \(3\)`, "command", "rerun", failed)
+	w.check(t, 2, `^hello\n$`, `^rerunning on node02 \(1\): echo hello; test`, "command", "rerun", failed, "--failed")
+	w.check(t, 2, `node\[01,03\] \(2\)`, `rerunning on node\[01-03\] \(3\)`, "command", "rerun", failed)
 	w.check(t, 0, `^hello\n$`, ``, "command", "rerun", failed, "--node", "node03")
 	w.check(t, 0, `node02`, `^1 host would run it`, "command", "rerun", failed, "--failed", "--dry-run")
-	w.check(t, 1, `^$`, `no host of this command has failed`, "command", "rerun", id, "--failed")
-	w.check(t, 1, `^$`, `none of these hosts had this command`, "command", "rerun", id, "--node", "node03")
-	w.check(t, 0, `^[0-9a-f-]{36}\n$`, `again on node\[01-02\] \(2\)`, "command", "rerun", id, "--detach")
+	w.check(t, 1, `^$`, `the command has not failed on any host`, "command", "rerun", id, "--failed")
+	w.check(t, 1, `^$`, `the command was not sent to any of these hosts`, "command", "rerun", id, "--node", "node03")
+	w.check(t, 0, `^[0-9a-f-]{36}\n$`, `rerunning on node\[01-02\] \(2\)`, "command", "rerun", id, "--detach")
 	if again := strings.TrimSpace(w.stdout.String()); again == id {
 		t.Error("it is the same command")
 	}
@@ -247,7 +247,7 @@ func TestInterruptOnATerminal(t *testing.T) {
 	}
 	interrupt, done := begin("d\n")
 	interrupt()
-	if code := <-done; code != ExitFailed || !regexp.MustCompile(`(?s)1 without an answer yet of 1: fleet command attach .*\n\[d\]etach.*goes on; wait for it again: fleet command attach [0-9a-f-]{36}\n$`).MatchString(w.stderr.String()) {
+	if code := <-done; code != ExitFailed || !regexp.MustCompile(`(?s)1 with no result yet of 1: fleet command attach .*\n\[d\]etach.*continues on the hosts; reattach with: fleet command attach [0-9a-f-]{36}\n$`).MatchString(w.stderr.String()) {
 		t.Errorf("detached: exit %d: %s", code, w.stderr.String())
 	}
 	interrupt, done = begin("\n")
@@ -287,14 +287,14 @@ func TestProgressText(t *testing.T) {
 	}
 	// Two are down.
 	a.Counts = fleet.CommandEvent{TargetCount: 4, CompletedCount: 1, InProgressCount: 1, GivenUp: fleet.InstantOf(now.Add(140 * time.Second).UnixNano())}
-	if got, want := progressText(a, 10*time.Second, now), "1 of 4 done, 1 running, 10s, 2 not reached, given up in 80s, waiting for web[1-2]"; got != want {
+	if got, want := progressText(a, 10*time.Second, now), "1 of 4 done, 1 running, 10s, 2 not reached, giving up in 80s, waiting for web[1-2]"; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
 	a.Counts = fleet.CommandEvent{TargetCount: 40, CompletedCount: 12, ErrorCount: 1, InProgressCount: 3, ReleasedCount: 1, StagedCount: 24}
 	a.Open = map[fleet.NodeID]fleet.InvocationEvent{
 		"a": {Name: "web1", StatusDetails: "InProgress"}, "b": {Name: "web2", StatusDetails: "Released"}, "c": {Name: "web3", StatusDetails: "Staged"},
 	}
-	if got, want := progressText(a, time.Minute, now), "12 of 40 done, 1 failed, 3 running, 1 to begin, 24 waiting for their turn, 60s (0.2/s, about 2m left), waiting for web[1-2]"; got != want {
+	if got, want := progressText(a, time.Minute, now), "12 of 40 done, 1 failed, 3 running, 1 starting, 24 queued, 60s (0.2/s, about 2m left), waiting for web[1-2]"; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
 	a.Counts = fleet.CommandEvent{TargetCount: 40, CompletedCount: 38, ErrorCount: 3, InProgressCount: 2, TerminatedCount: 20}

@@ -19,7 +19,7 @@ func TestUnreadableCredential(t *testing.T) {
 	if err := os.WriteFile(file, nil, 0); err != nil {
 		t.Fatal(err)
 	}
-	newWorld(t).check(t, 4, `^$`, `may not be read by this user\nhint: +use a credential of your own`, "whoami", "--credential", file)
+	newWorld(t).check(t, 4, `^$`, `cannot read credential .*: permission denied\nhint: +create your own with "fleet login"`, "whoami", "--credential", file)
 }
 
 // The keys of hosts that ssh was led to lie beside the credentials, and are none.

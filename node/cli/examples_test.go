@@ -94,7 +94,7 @@ func TestExamples(t *testing.T) {
 		}
 		w.stdin.WriteString("true")
 		code := w.run(t, args[1:]...)
-		if said := w.stderr.String(); code == ExitUsage && !strings.Contains(said, "no such file") && !strings.Contains(said, "there is no terminal") {
+		if said := w.stderr.String(); code == ExitUsage && !strings.Contains(said, "no such file") && !strings.Contains(said, "stdin is not a terminal") && !strings.Contains(said, "without a terminal") {
 			t.Errorf("%s\n\t%s", line, said)
 		}
 	}

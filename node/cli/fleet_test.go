@@ -81,14 +81,15 @@ func TestVerbs(t *testing.T) {
 		code     int
 		out, err string // patterns
 	}{
-		{"status", 0, `(?s)host +node01.*quorum +reached.*nodes +3  3 Online`, `^WARNING  one voter.*\n +fleet quorum add.*\nadvice   only dev may do everything.*\n$`},
+		{"status", 0, `(?s)host +node01.*quorum +reached.*nodes +3  3 Online`, `^WARNING  one voter.*\n +fleet quorum add.*\nadvice   dev is the only administrator.*\n$`},
 		{"status -o name", 0, `^dev\n$`, ``},
 		{"status -o json", 0, `"LeaderName": "node01"`, ``},
 		{"node ls", 0, `(?s)NAME +ID +ROLE.*node01 .* leader +Online.*node02 .*env=dev`, ``},
 		{"nodes list -o name", 0, `^(mi-[0-9a-f]{17}\n){3}$`, ``},
 		{"node ls --label env=dev -o yaml", 0, `(?s)Nodes:.*Name: node0[23]`, ``},
 		{"node ls --label env=prod", 0, `^NAME[^\n]*\n$`, ``},
-		{"node ls nothere", 1, ``, `there is no node "nothere"\nhint: +see which there are: fleet node ls`},
+		{"node ls nothere", 1, ``, `host "nothere" not found\nhint: +list them with: fleet node ls`},
+		{"rule show nosuch", 1, ``, `^error: rule "nosuch" not found\nhint: .*fleet rule ls\n$`},
 		{"node show node02", 0, `(?m)^labels +env=dev$`, ``},
 		{"node label node02 rack=b7 env=prod", 0, `node02  env=prod rack=b7`, ``},
 		{"node label node02 rack-", 0, `node02  env=prod\n`, ``},
@@ -97,16 +98,16 @@ func TestVerbs(t *testing.T) {
 		{"run --all echo -n hello --all", 0, `  hello --all\n`, ``},
 		{"run --node node01,node03 -- echo some", 0, `^node\[01,03\] \(2\)\n  some\n$`, `2 Success of 2`},
 		{"run -l env=dev,prod -- echo labelled", 0, `^node\[02-03\] \(2\)`, ``},
-		{"run -l env=none -- true", 1, ``, `no node matches`},
+		{"run -l env=none -- true", 1, ``, `no hosts match`},
 		{"command ls --limit 1", 0, `\n.*echo labelled`, ``}, // that one was not sent
-		{"run --node nothere -- true", 1, ``, `there is no node "nothere"`},
+		{"run --node nothere -- true", 1, ``, `host "nothere" not found`},
 		{"run --all -- echo out; echo err >&2; exit 3", 2, `^node\[01-03\] \(3\)  Failed, exit code 3\n  out\n  stderr:\n    err\n$`,
-			`(?s)3 Failed of 3.*not successful:\n  node\[01-03\]  Failed, exit code 3\n    read the output`},
+			`(?s)3 Failed of 3.*not successful:\n  node\[01-03\]  Failed, exit code 3\n    see the output`},
 		{"run --all --no-fold --node-typo -- x", 64, ``, `no flag "--node-typo"`},
 		{"run --all --no-fold -- echo a; echo b >&2", 0, `(?m)^node02: a\nnode02! b$`, ``},
 		{"run --node node01 --timeout 5s -- sleep 60", 2, ``, `(?s)1 ExecutionTimedOut of 1.*raise --timeout`},
 		{"run --all --dry-run -- rm -rf /", 0, `(?s)NAME +ID.*node03`, `3 hosts would run it`},
-		{"run --all --detach -- echo later", 0, `^[0-9a-f-]{36}\n$`, `^wait for its answers: fleet command attach [0-9a-f-]{36}\n$`},
+		{"run --all --detach -- echo later", 0, `^[0-9a-f-]{36}\n$`, `^wait for the results: fleet command attach [0-9a-f-]{36}\n$`},
 		{"command show LAST", 0, `(?s)what +echo later.*node01.*`, ``},
 		{"command output LAST", 0, `node\[01-03\] \(3\)\n  later`, `3 Success`},
 		{"command output LAST node02", 0, `^later\n$`, ``},
@@ -114,22 +115,22 @@ func TestVerbs(t *testing.T) {
 		{"command output 00000000-0000-4000-8000-000000000000", 1, ``, `^error: [^\n]*(\nhint:[^\n]*)?\n$`},
 		{"run --node node01 --timeout 1m -- head -c 12000000 /dev/zero | tr '\\0' x", ExitPart, `^x+\n?$`, `11.4 MiB.*10 MiB`},
 		{"run --node node01 --no-fold -- head -c 12000000 /dev/zero | tr '\\0' x", ExitPart, `^node01: x+\n?$`, `11.4 MiB.*10 MiB`},
-		{"command output LAST node02 --step none", 1, ``, `name one of the steps: runShellScript`},
+		{"command output LAST node02 --step none", 1, ``, `specify one of the steps: runShellScript`},
 		{"command ls --limit 2", 0, `^COMMAND.*(\n.*/dev/zero.*){2}\n$`, ``},
 		{"command ls --status Failed -o name", 0, `^[0-9a-f-]{36}\n`, ``},
-		{"command show 00000000-0000-4000-8000-000000000000", 1, ``, `there is no command`},
-		{"node rm node03", 64, ``, `Remove 1 host from the fleet dev for good: node03 \(mi-[0-9a-f]{17}\)\?\nhint: +there is no terminal`},
-		{"node rm nothere --yes", 1, ``, `there is no node "nothere"`},
-		{"node rm node01 --yes", 1, ``, `node01 \(mi-[0-9a-f]{17}\) is of the quorum: it cannot leave the fleet, be removed or be replaced\nhint`},
+		{"command show 00000000-0000-4000-8000-000000000000", 1, ``, `command 00000000-0000-4000-8000-000000000000 not found`},
+		{"node rm node03", 64, ``, `Permanently remove 1 host from fleet dev: node03 \(mi-[0-9a-f]{17}\)\?\nhint: +stdin is not a terminal`},
+		{"node rm nothere --yes", 1, ``, `host "nothere" not found`},
+		{"node rm node01 --yes", 1, ``, `node01 \(mi-[0-9a-f]{17}\) is a voter: it cannot leave the fleet, be removed or be replaced\nhint`},
 		{"node rm node03 node03 --yes", 0, `^removed node03 mi-[0-9a-f]{17}\n$`, `^$`},
 		{"node ls", 0, `^NAME[^\n]*\nnode01[^\n]*\nnode02[^\n]*\n$`, ``},
 		{"node ls --removed", 0, `^NAME[^\n]*REMOVED[^\n]*\nnode03 +mi-[^\n]* dev `, ``},
 		{"node show node03", 0, `(?m)^removed +.* by dev$`, ``},
-		{"node rm node03 --yes", 0, `^$`, `^nothing to do: node03 was removed before\n$`},
+		{"node rm node03 --yes", 0, `^$`, `^nothing to do: node03 was already removed\n$`},
 		{"command ls --node node03", 0, `echo later`, ``},
 		{"run --all -- echo left", 0, `^node\[01-02\] \(2\)`, ``},
 		{"command output LAST", 0, `node\[01-03\] \(3\)\n  later`, `3 Success`},
-		{"quorum ls", 0, `(?s)node01 .* leader +yes `, `1 voter to sign`},
+		{"quorum ls", 0, `(?s)node01 .* leader +yes `, `1 voter required to authorise`},
 		{"activation create --limit 2 --label env=test --name spare -o json", 0, `"Token": "fleet1_`, ``},
 		{"activation ls", 0, `0/2 +in 23h +dev +spare +env=test`, ``},
 		{"activation rm 00000000-0000-4000-8000-000000000000", 0, ``, `(?i)activation`},
@@ -170,7 +171,7 @@ func TestVerbs(t *testing.T) {
 		{"run -w @mine -- true", true},
 		{"run -w @mine -- true", false},
 	} {
-		if code := w.run(t, words(s.args)...); code != 0 || strings.Contains(w.stderr.String(), "other changed the target mine") != s.says {
+		if code := w.run(t, words(s.args)...); code != 0 || strings.Contains(w.stderr.String(), "other changed saved target mine") != s.says {
 			t.Errorf("%s: exit %d, %s", s.args, code, w.stderr.String())
 		}
 	}
@@ -236,7 +237,7 @@ func TestInterruptedRun(t *testing.T) {
 	case <-time.After(5 * time.Second):
 		t.Fatal("it waits on")
 	}
-	if !regexp.MustCompile(`the command goes on; wait for it again: fleet command attach [0-9a-f-]{36}\n$`).MatchString(w.stderr.String()) {
+	if !regexp.MustCompile(`the command continues on the hosts; reattach with: fleet command attach [0-9a-f-]{36}\n$`).MatchString(w.stderr.String()) {
 		t.Errorf("stderr: %q", w.stderr.String())
 	}
 	await(t, marker)
@@ -257,7 +258,7 @@ func TestPartialAnswers(t *testing.T) {
 	if !regexp.MustCompile(`^node0[12] \(1\)\n  early\n$`).MatchString(w.stdout.String()) {
 		t.Errorf("stdout: %q", w.stdout.String())
 	}
-	want := `^1 Success, 1 without an answer yet of 2, .*\nno answer yet: node0[12]\nthe command goes on; wait for it again: .*\nerror: not done within 3s\nhint: .*\n$`
+	want := `^1 Success, 1 with no result yet of 2, .*\nno result yet: node0[12]\nthe command continues on the hosts; reattach with: .*\nerror: timed out after 3s\nhint: .*\n$`
 	if !regexp.MustCompile(want).MatchString(w.stderr.String()) {
 		t.Errorf("stderr: %q", w.stderr.String())
 	}
@@ -386,14 +387,14 @@ func TestFirstHour(t *testing.T) {
 
 	addr1 := freePort(t)
 	host1 := []string{"--data-dir", data(1), "--listen", addr1, "--node-name", "host1", "--enroll-only"}
-	mustFail(64, `root key would lie in the data directory`, append([]string{"init", "--name", "acme", "--root-key", filepath.Join(data(1), "k")}, host1...)...)
+	mustFail(64, `root key must not be in the data directory`, append([]string{"init", "--name", "acme", "--root-key", filepath.Join(data(1), "k")}, host1...)...)
 	out := must(append([]string{"init", "--name", "acme", "--root-key", key}, host1...)...)
 	for _, want := range []string{"root key    " + key + "   store it offline", `credential  ~/.config/fleet/acme   yours: operator "`} {
 		if !strings.Contains(out, want) {
 			t.Errorf("init says\n%s\nwithout %s", out, want)
 		}
 	}
-	mustFail(1, `already holds host mi-`, append([]string{"init", "--name", "other", "--root-key", key + "2"}, host1...)...)
+	mustFail(1, `already contains host mi-`, append([]string{"init", "--name", "other", "--root-key", key + "2"}, host1...)...)
 	agent(data(1), addr1)
 	mustFail(1, `taken|answers|running|use`, "agent", "--data-dir", data(1), "--listen", addr1)
 
@@ -408,12 +409,12 @@ func TestFirstHour(t *testing.T) {
 		must("join", "--token-file", token, "--data-dir", data(i), "--listen", addr, "--node-name", fmt.Sprintf("host%d", i), "--enroll-only")
 		agent(data(i), addr)
 	}
-	mustFail(1, `spent`, "join", "--token-file", token, "--data-dir", data(4), "--listen", freePort(t), "--node-name", "host4", "--enroll-only")
+	mustFail(1, `has reached its limit`, "join", "--token-file", token, "--data-dir", data(4), "--listen", freePort(t), "--node-name", "host4", "--enroll-only")
 
 	// A lone second host stays eligible; the third makes a quorum.
-	mustFail(64, `there is no terminal to answer on: say --yes`, "quorum", "add", "host2", "--root-key", key)
+	mustFail(64, `stdin is not a terminal; confirm with --yes`, "quorum", "add", "host2", "--root-key", key)
 	out = must("quorum", "add", "host2", "--root-key", key, "--yes")
-	if !strings.Contains(w.stderr.String(), "eligible: host2; one more host makes a quorum of 3") || !regexp.MustCompile(`host2 .* eligible`).MatchString(out) {
+	if !strings.Contains(w.stderr.String(), "eligible: host2; add one more host to reach 3 voters") || !regexp.MustCompile(`host2 .* eligible`).MatchString(out) {
 		t.Errorf("after one: %s%s", out, w.stderr.String())
 	}
 	fingerprint := regexp.MustCompile(`([0-9a-f]{4}-){7}[0-9a-f]{4}`)
@@ -424,10 +425,10 @@ func TestFirstHour(t *testing.T) {
 	if shown == "" || !regexp.MustCompile(`host3 .* voter +`+shown).MatchString(w.stderr.String()) {
 		t.Errorf("host3 says %q, quorum add showed\n%s", shown, w.stderr.String())
 	}
-	if !strings.Contains(w.stderr.String(), "2 voters to sign a ticket; trust version 2") {
+	if !strings.Contains(w.stderr.String(), "2 voters required to authorise a command; trust version 2") {
 		t.Errorf("after two: %s%s", out, w.stderr.String())
 	}
-	if must("quorum", "add", "host3", "--root-key", key, "--yes"); !strings.Contains(w.stderr.String(), "host3 votes already") {
+	if must("quorum", "add", "host3", "--root-key", key, "--yes"); !strings.Contains(w.stderr.String(), "host3 is already a voter") {
 		t.Errorf("typed twice: %s", w.stderr.String())
 	}
 	if got := must("run", "--all", "--", "echo hello"); got != "host[1-3] (3)\n  hello\n" {
@@ -443,7 +444,7 @@ func TestFirstHour(t *testing.T) {
 	// Without a credential: what this host knows, and no more.
 	stranger := newWorld(t)
 	stranger.vars["FLEET_SOCKET"] = filepath.Join(data(2), "fleet.sock")
-	if code := stranger.run(t, "node", "ls"); code != 0 || !strings.Contains(stranger.stdout.String(), "host3") || !strings.Contains(stranger.stderr.String(), "own copy") {
+	if code := stranger.run(t, "node", "ls"); code != 0 || !strings.Contains(stranger.stdout.String(), "host3") || !strings.Contains(stranger.stderr.String(), "this host's local copy") {
 		t.Errorf("node ls of a stranger: %d\n%s%s", code, stranger.stdout.String(), stranger.stderr.String())
 	}
 	if code := stranger.run(t, "run", "--all", "--", "id"); code != ExitNotAllowed || !strings.Contains(stranger.stderr.String(), "no operator credential for acme") {
@@ -520,7 +521,7 @@ func TestWithoutQuorum(t *testing.T) {
 
 	// An answer that did not come in time is that, whatever the reason.
 	if code := w.run(t, "node", "ls", "--timeout", "1s"); code != ExitFailed ||
-		!strings.Contains(w.stderr.String(), "error: no answer to DescribeNodes: not done within 1s\nhint:") {
+		!strings.Contains(w.stderr.String(), "error: no response to DescribeNodes: timed out after 1s\nhint:") {
 		t.Errorf("short timeout: exit %d: %s", code, w.stderr.String())
 	}
 

@@ -105,7 +105,7 @@ func TestApplyPrunes(t *testing.T) {
 	if err := os.Remove(filepath.Join(dir, "gone.json")); err != nil {
 		t.Fatal(err)
 	}
-	if code, out, stderr := w.says(t, "apply", dir); code != ExitDone || out != "" || !strings.Contains(stderr, "only the fleet has 1 definition more") {
+	if code, out, stderr := w.says(t, "apply", dir); code != ExitDone || out != "" || !strings.Contains(stderr, "1 definition only in the fleet") {
 		t.Errorf("without --prune: %d %q %q", code, out, stderr)
 	}
 	for _, want := range []string{"- document   gone\n", ""} { // typed twice

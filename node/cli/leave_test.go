@@ -36,10 +36,10 @@ func TestLeaveDisablesTheService(t *testing.T) {
 		want       string // in either stream
 	}{
 		"its own":         {fleet.RoleNameAgent, "d", true, 0, "disable", "service    stopped, and not started at boot any more"},
-		"another's":       {fleet.RoleNameAgent, "other", true, 0, "", "did not take 2 results in time"},
+		"another's":       {fleet.RoleNameAgent, "other", true, 0, "", "did not accept 2 results in time"},
 		"none":            {fleet.RoleNameAgent, "d", false, 0, "", "left       fleet acme on "},
-		"of an eligible":  {fleet.RoleNameEligible, "d", true, 1, "", "is of the quorum"},
-		"of a voting one": {fleet.RoleNameVoter, "d", true, 1, "", "is of the quorum"},
+		"of an eligible":  {fleet.RoleNameEligible, "d", true, 1, "", "is a voter: it cannot leave the fleet"},
+		"of a voting one": {fleet.RoleNameVoter, "d", true, 1, "", "is a voter: it cannot leave the fleet"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := &fakeService{}

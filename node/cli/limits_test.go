@@ -40,7 +40,7 @@ func TestInputLimits(t *testing.T) {
 		}
 		for path, want := range map[string]string{
 			fileWith(t, "aliases.yaml", aliases):                  "values",
-			fileWith(t, "deep.json", strings.Repeat("[", 50_000)): "it is nested deeper than 32",
+			fileWith(t, "deep.json", strings.Repeat("[", 50_000)): "nested more than 32 levels deep",
 		} {
 			for _, args := range [][]string{
 				{"import", path, "--to", t.TempDir()}, {"diff", filepath.Dir(path)}, {"document", "validate", path}, {"baseline", "put", path},

@@ -44,11 +44,11 @@ func TestSelectionInThePlaceOfACommand(t *testing.T) {
 		{"run -g web/x -- x", "", "", "target name"},
 		{"run @web!web1 -- x", "@web!web1", "x", ""},
 		{"run @web/ -- x", "", "", "open web/: no such file"},
-		{"run web[1- -- x", "", "", "this [ is not closed"},
-		{"run -x web1 -- x", "", "", "on which hosts?"},
-		{"run --all -x web[1 -- x", "", "", "this [ is not closed"},
-		{"run --all -w a -- x", "", "", "--all is every host"},
-		{"run -w= -- x", "", "", "--node names no host"},
+		{"run web[1- -- x", "", "", "unclosed ["},
+		{"run -x web1 -- x", "", "", "no target hosts specified"},
+		{"run --all -x web[1 -- x", "", "", "unclosed ["},
+		{"run --all -w a -- x", "", "", "--all cannot be used with --node"},
+		{"run -w= -- x", "", "", "--node is empty"},
 	} {
 		line := runContext(t, c.line)
 		s, err := readSelection(line)

@@ -50,7 +50,7 @@ func TestPatchStatus(t *testing.T) {
 	run(ExitFailed, "no data for 2020-01-01", "patch", "status", "--at", "2020-01-01")
 	run(ExitDone, `REBOOT +OPERATOR\n\S+ +node02 +bash.amd64 +upgrade +1 +2 +Success +- +-\n$`, "patch", "history", "node02", "--packages")
 	run(ExitDone, `^time,.*,reason\n$`, "patch", "history", "--packages", "--since", "2d", "-o", "csv")
-	run(ExitDone, "no rules yet", "compliance")
+	run(ExitDone, "no rules are defined", "compliance")
 	run(ExitSome, `(?s)node01,fleet:patches,[^\n]*,UNKNOWN[^\n]*older release.*NON_COMPLIANT.*=ssl.all.*UNKNOWN.*refused`, "compliance", "--patches", "--evidence", "-o", "csv")
 	run(ExitFailed, "no data", "compliance", "--patches", "--at", "2020-01-01")
 
@@ -60,7 +60,7 @@ func TestPatchStatus(t *testing.T) {
 	run(ExitDone, `node01  warning: no DEBIAN baseline names the patch group "G"`, "patch", "status", "node01")
 	run(ExitDone, "", "node", "label", "node01", "PatchGroup=g")
 	run(ExitDone, "unknown: stale: .* the baseline is now web:1", "patch", "status", "node01")
-	run(ExitUsage, "--only names no patch", "patch", "install", "node01", "--only", "")
+	run(ExitUsage, "--only requires at least one patch", "patch", "install", "node01", "--only", "")
 }
 
 func TestPlanOfBrokenPackage(t *testing.T) {

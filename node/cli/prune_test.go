@@ -58,7 +58,7 @@ func TestPrune(t *testing.T) {
 	w.succeeds(t, "apply", prod)
 
 	wants(ExitUsage, "not a parameter path", "apply", prod, "--prune", "--prune-path", "")
-	wants(ExitUsage, "--confirm needs a terminal", "apply", prod, "--prune", "--confirm")
+	wants(ExitUsage, "--confirm requires a terminal", "apply", prod, "--prune", "--confirm")
 	answer("n")
 	wants(ExitFailed, "- parameter  /app/old\n- parameter  /apple\nDelete 2 definitions", "apply", prod, "--prune", "--confirm")
 	has("after no", "/app/a /app/old /apple /ntp")
@@ -72,7 +72,7 @@ func TestPrune(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, verb := range []string{"diff", "apply"} {
-		wants(ExitDone, "grants remain in the fleet and still give access", verb, prod, "--prune")
+		wants(ExitDone, "grants remain in the fleet and still grant access", verb, prod, "--prune")
 		wants(ExitDone, "fleet param grant rm /app\n", verb, prod, "--prune-path", "/app")
 	}
 
@@ -80,11 +80,11 @@ func TestPrune(t *testing.T) {
 	exists := func(name string) bool { _, err := os.Stat(filepath.Join(dir, name)); return err == nil }
 	answer("n")
 	wants(ExitFailed, "- parameter /app/a in app.yaml\nDelete 1 definition", "export", prod, "--prune", "--confirm")
-	wants(ExitDone, "only the folder has parameter /app/a", "export", prod, "--prune-path", "/other")
+	wants(ExitDone, "parameter /app/a in app.yaml exists only in the folder", "export", prod, "--prune-path", "/other")
 	if !exists("prod/app.yaml") {
 		t.Error("export pruned after no, or outside --prune-path")
 	}
-	wants(ExitDone, "/ntp in common/ntp.yaml is not removed", "export", prod, "--prune")
+	wants(ExitDone, "/ntp in common/ntp.yaml was not removed", "export", prod, "--prune")
 	if exists("prod/app.yaml") || !exists("common/ntp.yaml") {
 		t.Error("export --prune must delete the folder's own file and keep the linked one")
 	}

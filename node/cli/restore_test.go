@@ -159,8 +159,8 @@ func TestRestore(t *testing.T) {
 
 	plain, keys := filepath.Join(h.dir, "plain.backup"), filepath.Join(h.dir, "keys.backup")
 	must("backup", "create", plain, "--recipient", backupPublic)
-	mustFail(64, `needs a recipient`, "backup", "create", keys, "--with-keys", "--data-dir", h.data(1))
-	mustFail(1, `not one of the quorum`, "backup", "create", keys, "--with-keys", "--recipient", backupPublic, "--data-dir", h.data(2))
+	mustFail(64, `requires a recipient`, "backup", "create", keys, "--with-keys", "--data-dir", h.data(1))
+	mustFail(1, `is not a voter`, "backup", "create", keys, "--with-keys", "--recipient", backupPublic, "--data-dir", h.data(2))
 	if out := must("backup", "create", keys, "--with-keys", "--recipient", backupPublic, "--data-dir", h.data(1)); !strings.Contains(out, "keys of      host1\n") {
 		t.Errorf("backup with keys: %s", out)
 	}
@@ -169,19 +169,19 @@ func TestRestore(t *testing.T) {
 	restore := func(i int, file string, more ...string) []string {
 		return append([]string{"backup", "restore", file, "--identity", identity, "--root-key", root, "--data-dir", h.data(i)}, more...)
 	}
-	mustFail(1, `host1 of the 1 voters run|there is a quorum`, restore(2, plain, "--yes")...)
+	mustFail(1, `the fleet still has a quorum`, restore(2, plain, "--yes")...)
 
 	h.halt(1)
 	burnt := h.data(1) + ".burnt"
 	if err := os.Rename(h.data(1), burnt); err != nil {
 		t.Fatal(err)
 	}
-	mustFail(1, `no host in .* and the backup has no host's keys`, restore(5, plain, "--yes")...)
+	mustFail(1, `no host found in .* and the backup contains no host keys`, restore(5, plain, "--yes")...)
 	h.halt(4)
-	mustFail(1, `does not know this host, host4`, restore(4, plain, "--yes")...)
+	mustFail(1, `this host, host4 .* is not in the backup`, restore(4, plain, "--yes")...)
 	h.halt(2)
-	mustFail(64, `say --yes`, restore(2, plain)...)
-	if !strings.Contains(w.stderr.String(), "host1 (does not answer)") || !strings.Contains(w.stderr.String(), "later hosts have to join again") {
+	mustFail(64, `confirm with --yes`, restore(2, plain)...)
+	if !strings.Contains(w.stderr.String(), "host1 (unreachable)") || !strings.Contains(w.stderr.String(), "newer hosts must join again") {
 		t.Errorf("before the question: %s", w.stderr.String())
 	}
 	moved := safe + ".moved" // the disk of backups is in another machine now
@@ -189,10 +189,10 @@ func TestRestore(t *testing.T) {
 		t.Fatal(err)
 	}
 	must(restore(2, filepath.Join(moved, filepath.Base(scheduled[0])), "--yes")...)
-	if said := w.stderr.String(); !strings.Contains(said, "backups daily came along, and none is made now: there is no directory "+safe) {
+	if said := w.stderr.String(); !strings.Contains(said, "backup schedule daily was restored, but cannot run: there is no directory "+safe) {
 		t.Errorf("of the schedule: %s", said)
 	}
-	mustFail(1, `has a log of the fleet`, restore(2, plain, "--yes")...)
+	mustFail(1, `already has a quorum log`, restore(2, plain, "--yes")...)
 	h.start(2)
 	h.wait(2, `voter`)
 

@@ -45,7 +45,7 @@ func TestWhatReachesTheHosts(t *testing.T) {
 	answer(fmt.Sprintf("%x  -", sha256.Sum256(input)), "command", "rerun", "last")
 	w.stdin.Write(input)
 	w.stdin.WriteByte(0)
-	w.check(t, 1, `^$`, `--stdin: it is over 96 KiB`, "run", "--all", "--stdin", "--", "sha256sum")
+	w.check(t, 1, `^$`, `--stdin: larger than the limit of 96 KiB`, "run", "--all", "--stdin", "--", "sha256sum")
 	w.stdin.Reset()
 	answer(`0`, "run", "--all", "--stdin", "--", "wc -c")
 	w.stdin.WriteString("echo not me\n")
@@ -69,24 +69,24 @@ func TestWhatReachesTheHosts(t *testing.T) {
 		answer(`made`, "run", "--all", "--script", file)
 	}
 	save("echo a\necho b\r\n")
-	w.check(t, 64, `^$`, `--script: line 2 ends as on Windows`, "run", "--all", "--script", file)
+	w.check(t, 64, `^$`, `--script: mixed line endings: line 2 ends in CRLF`, "run", "--all", "--script", file)
 	save("echo a\necho \xe9\n")
-	w.check(t, 64, `^$`, `--script cannot travel: line 2 is not UTF-8`, "run", "--all", "--script", file)
+	w.check(t, 64, `^$`, `cannot send --script: line 2 is not UTF-8`, "run", "--all", "--script", file)
 
 	// Long ones.
 	save("# " + strings.Repeat("x", maxScript-10) + "\necho x")
 	answer(`x`, "run", "--all", "--script", file)
 	w.stdin.Write(input)
-	w.check(t, 1, `^$`, `are 25\d\.\d KiB together: 192 KiB can travel`, "run", "--all", "-i", "--script", file)
+	w.check(t, 1, `^$`, `total 25\d\.\d KiB; the limit is 192 KiB`, "run", "--all", "-i", "--script", file)
 	w.stdin.Reset()
 	save(strings.Repeat("x", maxScript+1))
-	w.check(t, 1, `^$`, `--script: it is over 128 KiB`, "run", "--all", "--script", file)
+	w.check(t, 1, `^$`, `--script: larger than the limit of 128 KiB`, "run", "--all", "--script", file)
 
 	// A comment stands beside what ran.
 	answer(`x`, "run", "--all", "--comment", "apt-get update", "--", "echo x")
 	w.check(t, 0, `echo x +apt-get update\n`, ``, "command", "ls", "--limit", "1")
 	w.check(t, 0, `(?m)^what +echo x\ncomment +apt-get update$`, ``, "command", "show", "last")
-	w.check(t, 0, ``, `^again on node\[01-02\] \(2\): echo x\n`, "command", "rerun", "last")
+	w.check(t, 0, ``, `^rerunning on node\[01-02\] \(2\): echo x\n`, "command", "rerun", "last")
 
 	// A credential may be a value.
 	key, err := os.ReadFile(w.vars["FLEET_CREDENTIAL"])
@@ -100,7 +100,7 @@ func TestWhatReachesTheHosts(t *testing.T) {
 	// "last" is one's own.
 	other := filepath.Join(t.TempDir(), "other")
 	w.check(t, 0, ``, ``, "operator", "add", "other", "--new", other, "--may", "SendCommand,CancelCommand")
-	w.check(t, 1, ``, `other has sent no command yet\nhint: +those of others: fleet command ls`, "command", "cancel", "last", "--credential", other)
+	w.check(t, 1, ``, `other has not sent any commands yet\nhint: +list those of all operators with: fleet command ls`, "command", "cancel", "last", "--credential", other)
 	w.check(t, 0, ``, ``, "run", "--all", "--credential", other, "--", "echo theirs")
 	w.check(t, 0, ``, `: echo x\n`, "command", "rerun", "last")
 	w.check(t, 0, ``, `: echo theirs\n`, "command", "rerun", "last", "--credential", other)
@@ -122,17 +122,17 @@ func TestHostsAreNamedAlike(t *testing.T) {
 		w.check(t, 0, `^node\[01-02\] \(2\)\n`, ``, "run", "-w", "@"+file, "--", "echo x")
 		w.check(t, 0, `^node\[03-04\] \(2\)\n`, ``, "run", "--all", "-x", strings.TrimPrefix(kept, "\ufeff"), "--", "echo x")
 	}
-	w.check(t, 64, `^$`, `hosts.txt names no host`, "run", "-w", "@"+emptied(t, file), "--", "echo x")
+	w.check(t, 64, `^$`, `hosts.txt lists no hosts`, "run", "-w", "@"+emptied(t, file), "--", "echo x")
 	w.check(t, 1, `^$`, `open .*/none: no such file`, "run", "-w", "@"+filepath.Dir(file)+"/none", "--", "echo x")
 
 	w.check(t, 0, `^node02  env=dev role=web\nnode03  env=dev role=web\n$`, ``, "node", "label", "node[02-03]", "role=web")
 	w.check(t, 0, `(?s)"Name": "node02".*"role": "web".*"Name": "node03"`, ``, "node", "label", "node[02-03]", "role=web", "-o", "json")
 	w.check(t, 0, `^NAME[^\n]*\nnode02[^\n]*\nnode03[^\n]*\n$`, ``, "node", "ls", "node[02-04]", "--label", "role=web")
 	w.check(t, 0, `^NAME[^\n]*\nnode04[^\n]*\n$`, ``, "node", "ls", "node[02-04]", "--label", "role!=web")
-	w.check(t, 1, `^$`, `there is no node "node05"`, "node", "ls", "node[04-05]")
+	w.check(t, 1, `^$`, `host "node05" not found`, "node", "ls", "node[04-05]")
 	w.check(t, 0, `^node\[01,04\] \(2\)\n`, ``, "run", "-l", "role!=web", "--", "echo x")
 	w.check(t, 0, `^node\[01,04\] \(2\)\n`, ``, "run", "node*", "-l", "role!=db,web", "--", "echo x")
-	w.check(t, 64, `^$`, `a target has no labels that hosts must not have`, "target", "put", "x", "-l", "role!=web")
+	w.check(t, 64, `^$`, `saved targets do not support --label KEY!=VALUE`, "target", "put", "x", "-l", "role!=web")
 	w.check(t, 0, ``, ``, "run", "--all", "--", "true")
 	w.check(t, 0, `(?s)node02.*node03`, ``, "command", "show", "last", "--node", "node[02-03]")
 	if strings.Contains(w.stdout.String(), "node04") {
@@ -142,7 +142,7 @@ func TestHostsAreNamedAlike(t *testing.T) {
 	// From how many hosts on it asks is the fleet's to say.
 	w.inTTY = true
 	w.stdin.WriteString("n\n")
-	w.check(t, 1, `^$`, `^Run on 4 hosts\? \[y/N\] error: nothing was done\n`, "run", "--all", "--", "echo x")
+	w.check(t, 1, `^$`, `^Run on 4 hosts\? \[y/N\] error: aborted\n`, "run", "--all", "--", "echo x")
 	w.check(t, 0, `x\n`, ``, "run", "node[01-02]", "--", "echo x")
 	w.check(t, 0, `x\n`, ``, "run", "--all", "--yes", "--", "echo x")
 	w.inTTY = false

@@ -144,7 +144,7 @@ func TestInitStartsTheService(t *testing.T) {
 			t.Errorf("stdout\n%s\nwant %s", w.stdout.String(), want)
 		}
 	}
-	if !strings.HasPrefix(w.stderr.String(), "WARNING     one voter") {
+	if !strings.HasPrefix(w.stderr.String(), "WARNING     only one voter") {
 		t.Errorf("stderr %q", w.stderr.String())
 	}
 	if f.called() != "install start" {
@@ -169,9 +169,9 @@ func TestInitStartsTheService(t *testing.T) {
 		{"debug log-level debug --for 10m --component gossip", 0, `(?s)\(all\) +warn +the agent ends\ngossip +debug +20`},
 		{"debug log-level error", 0, `\(all\) +error`},
 		{"debug log-level default -o name", 0, `^warn\n$`},
-		{"debug log-level debug --component nothing", 1, `no component "nothing"\nhint: .*gossip`},
+		{"debug log-level debug --component nothing", 1, `component "nothing" not found\nhint: .*gossip`},
 		{"debug profile heap --file " + filepath.Join(dir, "heap"), 0, `heap\n$`},
-		{"debug profile heap --file " + filepath.Join(dir, "heap"), 1, `is there already`},
+		{"debug profile heap --file " + filepath.Join(dir, "heap"), 1, `already exists`},
 	} {
 		if code := w.run(t, strings.Fields(s.args)...); code != s.code || !regexp.MustCompile(s.want).MatchString(w.stdout.String()+w.stderr.String()) {
 			t.Errorf("%s: exit %d\n%s%s\nwant %s", s.args, code, w.stdout.String(), w.stderr.String(), s.want)
@@ -189,7 +189,7 @@ func TestInitStartsTheService(t *testing.T) {
 	// A second host of this machine would take the service away from the first.
 	w.vars["FLEET_CONFIG"] = filepath.Join(dir, "other.yaml")
 	code := w.run(t, "init", "--name", "other", "--root-key", filepath.Join(dir, "k2"), "--data-dir", filepath.Join(dir, "d2"), "--listen", freePort(t))
-	if code != 1 || !strings.Contains(w.stderr.String(), "runs another data directory: "+data) {
+	if code != 1 || !strings.Contains(w.stderr.String(), "uses another data directory: "+data) {
 		t.Errorf("a second host: exit %d: %s", code, w.stderr.String())
 	}
 	if _, err := os.Stat(filepath.Join(dir, "k2")); err == nil {
@@ -244,7 +244,7 @@ func TestJoinUnderATakenName(t *testing.T) {
 	} {
 		first.succeeds(t, args...)
 	}
-	if strings.Contains(first.stderr.String(), "too:") {
+	if strings.Contains(first.stderr.String(), "another host") {
 		t.Errorf("the first host: %s", first.stderr.String())
 	}
 	for _, tt := range []struct {
@@ -253,7 +253,7 @@ func TestJoinUnderATakenName(t *testing.T) {
 	}{{"web1", 1}, {"web2", 0}} {
 		w, dir := host()
 		code := w.run(t, "join", "--token-file", token, "--node-name", tt.name, "--data-dir", filepath.Join(dir, "d"), "--listen", freePort(t))
-		told := regexp.MustCompile(`another host is called web1 too \(mi-[0-9a-f]{17}\): .*fleet node rename mi-[0-9a-f]{17} NAME\n`).FindAllString(w.stderr.String(), -1)
+		told := regexp.MustCompile(`another host is also named web1 \(mi-[0-9a-f]{17}\): .*fleet node rename mi-[0-9a-f]{17} NAME\n`).FindAllString(w.stderr.String(), -1)
 		if code != 0 || len(told) != tt.told || strings.Count(w.stderr.String(), "another host") != tt.told {
 			t.Errorf("join as %s: exit %d, told %q\n%s%s", tt.name, code, told, w.stdout.String(), w.stderr.String())
 		}
@@ -268,11 +268,11 @@ func TestServiceIsRefusedBeforeAnythingIsDone(t *testing.T) {
 		code    int
 		want    []string
 	}{
-		{"the manager refuses", fleet.Errorf(fleet.Denied, "installing the service needs root"), "", ExitNotAllowed, []string{"needs root"}},
+		{"the manager refuses", fleet.Errorf(fleet.Denied, "installing the service requires root"), "", ExitNotAllowed, []string{"requires root"}},
 		{"the file says otherwise", nil, "version: 1\nlisten: 127.0.0.1:1\nlog:\n  level: debug\n", ExitFailed, []string{
-			"which says otherwise than this command line", `listen is "127.0.0.1:2" by --listen, "127.0.0.1:1" in the file`, `/var/lib/fleet" by default`,
+			"conflicts with this command line", `listen is "127.0.0.1:2" from --listen, but "127.0.0.1:1" in the file`, `/var/lib/fleet" by default`,
 		}},
-		{"the file is wrong", nil, "version: 1\nadvertise: x\nlgo: y\n", ExitUsage, []string{"line 2: advertise", `line 3: there is no key "lgo"`}},
+		{"the file is wrong", nil, "version: 1\nadvertise: x\nlgo: y\n", ExitUsage, []string{"line 2: advertise", `line 3: unknown key "lgo"`}},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -326,8 +326,8 @@ func TestAgentThatDoesNotStayUp(t *testing.T) {
 		t.Errorf("exit %d", code)
 	}
 	wantParts(t, w.stderr.String(),
-		"the host is enrolled and its service installed, but its agent does not stay up (activating (auto-restart), exit-code)",
-		"the last lines of its log:\n  error: cannot listen \\x1b[31m\n", "journalctl -u fleet", "systemctl restart fleet",
+		"the host is enrolled and its service is installed, but its agent does not stay running (activating (auto-restart), exit-code)",
+		"last lines of the agent's log:\n  error: cannot listen \\x1b[31m\n", "journalctl -u fleet", "systemctl restart fleet",
 	)
 	// Once mended, the same host is taken up again.
 	f.start = nil
@@ -368,7 +368,7 @@ func TestAgentWithoutAVoter(t *testing.T) {
 	socket := serveLocal(t, dir, lonely{})
 	code := w.run(t, "init", "--name", "acme", "--root-key", filepath.Join(dir, "k"), "--data-dir", filepath.Join(dir, "d"),
 		"--listen", freePort(t), "--socket", socket)
-	if code != ExitNoQuorum || !strings.Contains(w.stderr.String(), "no voter has answered it within 0.5s: it goes on trying") {
+	if code != ExitNoQuorum || !strings.Contains(w.stderr.String(), "no voter responded within 0.5s; the agent keeps trying") {
 		t.Errorf("exit %d: %s", code, w.stderr.String())
 	}
 	if f.called() != "install restart" { // it ran already

@@ -63,7 +63,7 @@ func TestOrdinaryHost(t *testing.T) {
 		}
 	}
 	if code := host.run(t, "node", "ls", "--timeout", "5s"); code != ExitNoQuorum ||
-		!strings.Contains(host.stderr.String(), "through this host's agent: this host reaches no quorum host") {
+		!strings.Contains(host.stderr.String(), "through this host's agent: this host cannot reach any voter") {
 		t.Errorf("with the quorum gone: exit %d: %s", code, host.stderr.String())
 	}
 }

@@ -28,10 +28,10 @@ func TestUninstall(t *testing.T) {
 	data, file := filepath.Join(dir, "d"), w.vars["FLEET_CONFIG"]
 
 	if code := w.run(t, "uninstall", "--yes"); code != ExitFailed ||
-		!strings.Contains(w.stderr.String(), "host1 votes in the quorum of acme; without it nothing can be decided any more") || f.called() != "" {
+		!strings.Contains(w.stderr.String(), "host1 is a voter of fleet acme; without it, the fleet has no quorum") || f.called() != "" {
 		t.Errorf("a voter: exit %d, %s\n%s", code, f.called(), w.stderr.String())
 	}
-	if code := w.run(t, "uninstall", "--force"); code != ExitUsage || !strings.Contains(w.stderr.String(), "say --yes") || f.called() != "" {
+	if code := w.run(t, "uninstall", "--force"); code != ExitUsage || !strings.Contains(w.stderr.String(), "confirm with --yes") || f.called() != "" {
 		t.Errorf("without a terminal: exit %d, %s\n%s", code, f.called(), w.stderr.String())
 	}
 	w.inTTY = true
@@ -40,8 +40,8 @@ func TestUninstall(t *testing.T) {
 		t.Errorf("a no: exit %d, %s\n%s", code, f.called(), w.stderr.String())
 	}
 	wantParts(t, w.stderr.String(),
-		"removes  /etc/systemd/system/fleet.service\n", "removes  "+data+" with everything in it", "removes  "+file+"\n",
-		"stops    the service", "WARNING  host1 votes: the quorum keeps 0 of its 1 voters",
+		"removes  /etc/systemd/system/fleet.service\n", "removes  "+data+" and all its contents", "removes  "+file+"\n",
+		"stops    the service", "WARNING  host1 is a voter: 0 of 1 voters will remain",
 	)
 	if _, err := os.Stat(filepath.Join(data, "FORMAT")); err != nil {
 		t.Errorf("after a no: %v", err)
@@ -115,13 +115,13 @@ func TestUninstallOfAnOrdinaryHost(t *testing.T) {
 		t.Fatal(err)
 	}
 	if code := w.run(t, "uninstall", "--yes"); code != 0 || f.called() != "uninstall" ||
-		!strings.Contains(w.stderr.String(), "the row of spare stays in fleet dev: fleet node rm "+string(host.Node)) {
+		!strings.Contains(w.stderr.String(), "spare is still registered in fleet dev; remove it from another host with: fleet node rm "+string(host.Node)) {
 		t.Errorf("exit %d, %s\n%s", code, f.called(), w.stderr.String())
 	}
 	// Of a host that was removed there is no row, and another may have its name.
 	gone := `{"version":1,"how":"` + enrol.GoneRemoved + `","message":"removed","at":0}`
 	placeFile(t, filepath.Join(data, enrol.GoneFile), gone)
-	if code := w.run(t, "uninstall", "--purge", "--yes"); code != 0 || strings.Contains(w.stderr.String(), "the row of") {
+	if code := w.run(t, "uninstall", "--purge", "--yes"); code != 0 || strings.Contains(w.stderr.String(), "is still registered") {
 		t.Errorf("removed: exit %d\n%s", code, w.stderr.String())
 	}
 	if _, err := os.Stat(data); err == nil {

@@ -28,7 +28,7 @@ func someDirectory(names string) *Directory {
 			t.Name = fleet.TargetName(name)
 			return &t, nil
 		}
-		return nil, fleet.Errorf(fleet.NotFound, "there is no target %q", name)
+		return nil, fleet.Errorf(fleet.NotFound, "saved target %q not found", name)
 	}}
 	for i, name := range strings.Fields(names) {
 		labels := map[string]string{"kind": strings.TrimRight(name, "0123456789")}
@@ -48,16 +48,16 @@ func TestNodeSets(t *testing.T) {
 		{"web*", "web01 web02 web03", ""},
 		{"@*!web*!db*!cron", "twin twin", ""},
 		{"mi-00000000000000003", "db1", ""},
-		{"db1!mi-00000000000000003", "", "node db1!mi-00000000000000003 names no host"},
-		{"web[01-02]&db1", "", "names no host"},
-		{"zzz*", "", "node zzz* names no host"},
-		{"web9", "", `there is no node "web9"`},
-		{"wbe01", "", `there is no node "wbe01"`},
-		{"web[01-05],db[1-4]", "", "there are no nodes db[3-4],web[04-05]"},
-		{"web01!web77", "", `there is no node "web77"`},
-		{"twin", "", "2 nodes are called twin"},
-		{"web01!twin", "", "2 nodes are called twin"},
-		{"@nothere", "", `there is no target "nothere"`},
+		{"db1!mi-00000000000000003", "", "node db1!mi-00000000000000003 matches no hosts"},
+		{"web[01-02]&db1", "", "matches no hosts"},
+		{"zzz*", "", "node zzz* matches no hosts"},
+		{"web9", "", `host "web9" not found`},
+		{"wbe01", "", `host "wbe01" not found`},
+		{"web[01-05],db[1-4]", "", "hosts not found: db[3-4],web[04-05]"},
+		{"web01!web77", "", `host "web77" not found`},
+		{"twin", "", "2 hosts are named twin"},
+		{"web01!twin", "", "2 hosts are named twin"},
+		{"@nothere", "", `saved target "nothere" not found`},
 		{"@front", "web01 web02", ""},
 		{"@front!web01", "web02", ""},
 		{"@kind", "db1 db2", ""},
@@ -66,10 +66,10 @@ func TestNodeSets(t *testing.T) {
 		{"@front&web[01-03]!mi-00000000000000000", "web02", ""},
 		{"@front^web[02-03]", "web01 web03", ""},
 		{"@old", "web01 web02", ""},
-		{"@a", "", "the target a means itself: @a is made of @b is made of @a"},
-		{"@broken", "", "this [ is not closed"},
-		{"@future", "", "labels that this program does not understand"},
-		{"web[1", "", "this [ is not closed"},
+		{"@a", "", "saved target a refers to itself: @a includes @b includes @a"},
+		{"@broken", "", "unclosed ["},
+		{"@future", "", "label selectors that this release does not support"},
+		{"web[1", "", "unclosed ["},
 	} {
 		nodes, err := d.Expand("node", strings.Fields(c.sets))
 		var got []string
