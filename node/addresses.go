@@ -190,14 +190,7 @@ func (n *Node) others() []fleet.NodeID {
 }
 
 // Voters are the hosts that trust.json names.
-func (n *Node) Voters() []fleet.NodeID {
-	trust := n.trust.Load()
-	ids := make([]fleet.NodeID, len(trust.Voters))
-	for i, v := range trust.Voters {
-		ids[i] = v.Node
-	}
-	return ids
-}
+func (n *Node) Voters() []fleet.NodeID { return n.trust.Load().VoterIDs() }
 
 // Leader is who leads the quorum; "" when nobody is known to.
 func (n *Node) Leader() fleet.NodeID {

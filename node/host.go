@@ -37,9 +37,7 @@ func (n *Node) Name() string { return *n.nodeName.Load() }
 // NameOf is the name of any host, or its ID where the name is not known.
 func (n *Node) NameOf(id fleet.NodeID) string {
 	if m := n.member.Load(); m != nil {
-		if row := m.fsm.Store().Node(id); row != nil {
-			return row.Name
-		}
+		return m.fsm.Store().NodeName(id)
 	}
 	return string(id)
 }

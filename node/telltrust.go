@@ -3,7 +3,6 @@ package node
 import (
 	"context"
 	"math/rand/v2"
-	"slices"
 	"sync"
 	"time"
 
@@ -46,7 +45,7 @@ func (m *member) tellFormer(ctx context.Context) {
 			mu.Lock()
 			knows := told[id] == trust
 			mu.Unlock()
-			if i.Until == 0 || knows || slices.ContainsFunc(trust.Voters, func(v identity.TrustVoter) bool { return v.Node == id }) {
+			if i.Until == 0 || knows || trust.HasVoter(id) {
 				continue
 			}
 			wg.Go(func() {

@@ -56,7 +56,7 @@ func leave(s *step, e *entry.Leave) (any, error) {
 	if err := l.Verify(n.Key); err != nil {
 		return nil, err
 	}
-	if votes(s.Trust(), n.ID) {
+	if s.Trust().HasVoter(n.ID) {
 		return nil, OfTheQuorum(n)
 	}
 	if err := checkFarewellAge(l, s.stamp); err != nil {
@@ -87,7 +87,7 @@ func (s *step) removable(id fleet.NodeID) (*fleet.Node, error) {
 	if err != nil {
 		return nil, err
 	}
-	if votes(s.Trust(), id) {
+	if s.Trust().HasVoter(id) {
 		return nil, OfTheQuorum(n)
 	}
 	return n, nil
@@ -97,10 +97,6 @@ func (s *step) removable(id fleet.NodeID) (*fleet.Node, error) {
 func OfTheQuorum(n *fleet.Node) error {
 	return fleet.Errorf(fleet.Conflict, "%s (%s) is a voter: it cannot leave the fleet, be removed or be replaced", n.Name, n.ID).
 		WithHint("remove it from the quorum first with fleet quorum remove or fleet quorum replace (requires the root key)")
-}
-
-func votes(t *identity.Trust, id fleet.NodeID) bool {
-	return t != nil && slices.ContainsFunc(t.Voters, func(v identity.TrustVoter) bool { return v.Node == id })
 }
 
 // remove takes a node out of the fleet. Whatever was still open on it ends: no

@@ -519,7 +519,7 @@ func (r *restorer) loadRemoval(row *fleet.Removal) error {
 	if err := r.checkNode(&row.Node); err != nil {
 		return err
 	}
-	if votes(r.step.Trust(), id) {
+	if r.step.Trust().HasVoter(id) {
 		return fmt.Errorf("node %s is removed, and trust.json says that it votes", id)
 	}
 	check := r.checkRemoved

@@ -160,10 +160,7 @@ func (s *said) warnings(store *state.Store, r *fleet.GetStatusResult) []fleet.Wa
 			}
 			continue
 		}
-		name := string(server.ID)
-		if n := store.Node(server.ID); n != nil {
-			name = n.Name
-		}
+		name := store.NodeName(server.ID)
 		if slices.Contains(s.seen[server.ID].Warnings, fleet.WarnQuorumStore) {
 			all = append(all, fleet.Warning{
 				Code: fleet.WarnQuorumStore, Message: fmt.Sprintf("%s does not vote: its quorum store was refused", name),
@@ -184,10 +181,7 @@ func (s *said) warnings(store *state.Store, r *fleet.GetStatusResult) []fleet.Wa
 		if server.Level == 0 || server.Level == newest {
 			continue
 		}
-		name := string(server.ID)
-		if n := store.Node(server.ID); n != nil {
-			name = n.Name
-		}
+		name := store.NodeName(server.ID)
 		all = append(all, fleet.Warning{
 			Code: "QuorumHostBehind", Message: fmt.Sprintf("%s of the quorum knows feature level %d, others %d: what needs it is not decided", name, server.Level, newest),
 			Remedy: "update fleet on " + name,

@@ -307,6 +307,21 @@ func (t *Trust) IsVoter(node fleet.NodeID, key fleet.PublicKey) bool {
 	return slices.Contains(t.Voters, TrustVoter{Node: node, Key: key})
 }
 
+// HasVoter reports whether t lists the node as a voter, with any key. A nil t
+// has no voters. Use IsVoter to authenticate a peer.
+func (t *Trust) HasVoter(node fleet.NodeID) bool {
+	return t != nil && slices.ContainsFunc(t.Voters, func(v TrustVoter) bool { return v.Node == node })
+}
+
+// VoterIDs returns the IDs of the voters, in the order of t.Voters.
+func (t *Trust) VoterIDs() []fleet.NodeID {
+	ids := make([]fleet.NodeID, len(t.Voters))
+	for i, v := range t.Voters {
+		ids[i] = v.Node
+	}
+	return ids
+}
+
 // Issuer reports whether what this issuing key signs counts at now.
 func (t *Trust) Issuer(key fleet.PublicKey, now time.Time) bool {
 	return slices.ContainsFunc(t.Issuers, func(i TrustIssuer) bool { return i.Key == key && i.counts(now) })

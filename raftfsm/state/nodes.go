@@ -44,3 +44,11 @@ func (v View) WatchNodes() <-chan struct{} { return v.watch("nodes") }
 
 // PutNode adds or replaces a node.
 func (t *Txn) PutNode(n *fleet.Node) { t.put("nodes", n) }
+
+// NodeName returns the name of an enrolled host, or its ID if it is not enrolled.
+func (v View) NodeName(id fleet.NodeID) string {
+	if n := v.Node(id); n != nil {
+		return n.Name
+	}
+	return string(id)
+}

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"fleet/node/fleet"
-	"fleet/node/identity"
 )
 
 // This file is for a fleet whose time is ahead of the clocks, since a voter's was
@@ -90,7 +89,7 @@ func (c *Client) agreed() (time.Duration, bool) {
 	}
 	var said []time.Duration
 	for voter, ahead := range c.ahead {
-		if c.trust == nil || slices.ContainsFunc(c.trust.Voters, func(v identity.TrustVoter) bool { return v.Node == voter }) {
+		if c.trust == nil || c.trust.HasVoter(voter) {
 			said = append(said, ahead)
 		}
 	}

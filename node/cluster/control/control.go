@@ -449,11 +449,7 @@ func (c *Control) answering(view QuorumView) (voters, reachable int, silent []st
 			reachable++
 			continue
 		}
-		name := string(s.ID)
-		if n := store.Node(s.ID); n != nil {
-			name = n.Name
-		}
-		silent = append(silent, name)
+		silent = append(silent, store.NodeName(s.ID))
 	}
 	sort.Strings(silent)
 	return voters, reachable, silent
@@ -524,7 +520,7 @@ func (c *Control) Eligible(context.Context) ([]fleet.NodeID, error) {
 	var ids []fleet.NodeID
 	trust := c.cfg.FSM.Store().Trust()
 	for _, s := range servers {
-		if !s.Voter && !votes(trust, s.ID) {
+		if !s.Voter && !trust.HasVoter(s.ID) {
 			ids = append(ids, s.ID)
 		}
 	}

@@ -73,10 +73,7 @@ func (c *Control) raise(ctx context.Context, need uint32) error {
 	var behind, silent []string
 	lowest := c.cfg.Level()
 	for id, level := range levels {
-		name := string(id)
-		if n := c.cfg.FSM.Store().Node(id); n != nil {
-			name = n.Name
-		}
+		name := c.cfg.FSM.Store().NodeName(id)
 		switch {
 		case level == 0:
 			silent = append(silent, name)
@@ -122,9 +119,7 @@ func (c *Control) levels(ctx context.Context) (map[fleet.NodeID]uint32, error) {
 		ids = append(ids, s.ID)
 	}
 	if t := c.cfg.FSM.Store().Trust(); t != nil {
-		for _, v := range t.Voters {
-			ids = append(ids, v.Node)
-		}
+		ids = append(ids, t.VoterIDs()...)
 	}
 	slices.Sort(ids)
 	ids = slices.Compact(ids)

@@ -162,7 +162,7 @@ func (c *Control) checkRemovals(next *identity.Trust, remove []fleet.NodeID) err
 		return err
 	}
 	for _, id := range remove {
-		if votes(next, id) || slices.ContainsFunc(servers, func(s quorum.Server) bool { return s.ID == id && s.Voter }) {
+		if next.HasVoter(id) || slices.ContainsFunc(servers, func(s quorum.Server) bool { return s.ID == id && s.Voter }) {
 			return fleet.Errorf(fleet.Invalid, "%s is a voter: removing it requires a trust.json that does not list it", id)
 		}
 	}
@@ -173,7 +173,7 @@ func (c *Control) checkRemovals(next *identity.Trust, remove []fleet.NodeID) err
 // own signature would not count, and nobody can take himself out of the quorum.
 // Nothing of the request is done yet; whoever leads now does all of it.
 func (c *Control) handOver(ctx context.Context, next *identity.Trust) error {
-	if votes(next, c.cfg.Self) {
+	if next.HasVoter(c.cfg.Self) {
 		return nil
 	}
 	servers, err := c.cfg.Quorum.Servers()
@@ -281,7 +281,7 @@ func steps(now []fleet.NodeID, next *identity.Trust, answers map[fleet.NodeID]bo
 	}
 	for _, silent := range []bool{true, false} {
 		for _, id := range now {
-			if !votes(next, id) && answers[id] != silent {
+			if !next.HasVoter(id) && answers[id] != silent {
 				all = append(all, change{id, false})
 			}
 		}
@@ -456,10 +456,6 @@ const (
 	// less than its caller waits, who is told why.
 	membershipWait = time.Minute
 )
-
-func votes(trust *identity.Trust, id fleet.NodeID) bool {
-	return trust != nil && slices.ContainsFunc(trust.Voters, func(v identity.TrustVoter) bool { return v.Node == id })
-}
 
 // CertificateWarning is how long before its end a quorum certificate is warned
 // of: it lasts 400 days, and the root key that signs the next one is offline.

@@ -39,7 +39,7 @@ func PlanVoters(trust *identity.Trust, candidates [][]byte, keys KeyOf) (*VoterP
 		if err != nil {
 			return nil, err
 		}
-		if isVoter(trust, c.Node) {
+		if trust.HasVoter(c.Node) {
 			return nil, fleet.Errorf(fleet.Conflict, "%s is already a voter", c.Node)
 		}
 	}
@@ -57,9 +57,7 @@ func PlanVoters(trust *identity.Trust, candidates [][]byte, keys KeyOf) (*VoterP
 			plan.seat(c)
 		}
 	}
-	for _, v := range trust.Voters {
-		plan.Voters = append(plan.Voters, v.Node)
-	}
+	plan.Voters = trust.VoterIDs()
 	for _, c := range plan.Candidates[:promoted] {
 		plan.Voters = append(plan.Voters, c.Node)
 	}
@@ -78,7 +76,7 @@ func PlanRemoval(trust *identity.Trust, remove []fleet.NodeID, compromised bool,
 	plan := &VoterPlan{}
 	plan.begin(trust)
 	for _, id := range remove {
-		if !isVoter(trust, id) && !(compromised && Certifies(trust, id)) {
+		if !trust.HasVoter(id) && !(compromised && Certifies(trust, id)) {
 			return nil, fleet.Errorf(fleet.Conflict, "%s is not a voter", id)
 		}
 		plan.unseat(id, compromised, now)
@@ -93,9 +91,7 @@ func PlanRemoval(trust *identity.Trust, remove []fleet.NodeID, compromised bool,
 			left, len(trust.Voters)).
 			WithHint("replace the voter (fleet quorum replace OLD NEW --root-key FILE), or remove enough voters to leave %d", left-1)
 	}
-	for _, v := range plan.next.Voters {
-		plan.Voters = append(plan.Voters, v.Node)
-	}
+	plan.Voters = plan.next.VoterIDs()
 	return plan, nil
 }
 
@@ -114,17 +110,15 @@ func PlanReplacement(trust *identity.Trust, old fleet.NodeID, candidate []byte, 
 		return nil, err
 	}
 	switch {
-	case !isVoter(trust, old):
+	case !trust.HasVoter(old):
 		return nil, fleet.Errorf(fleet.Conflict, "%s is not a voter", old).WithHint("add a voter with: fleet quorum add NODE --root-key FILE")
-	case isVoter(trust, c.Node):
+	case trust.HasVoter(c.Node):
 		return nil, fleet.Errorf(fleet.Conflict, "%s is already a voter", c.Node)
 	}
 	plan.begin(trust)
 	plan.unseat(old, compromised, now)
 	plan.seat(c)
-	for _, v := range plan.next.Voters {
-		plan.Voters = append(plan.Voters, v.Node)
-	}
+	plan.Voters = plan.next.VoterIDs()
 	return plan, nil
 }
 
@@ -143,9 +137,7 @@ func PlanRenewal(trust *identity.Trust, candidates [][]byte, keys KeyOf) (*Voter
 			return nil, fleet.Errorf(fleet.Conflict, "the issuing key that %s presented is not its current one", c.Node)
 		}
 	}
-	for _, v := range trust.Voters {
-		plan.Voters = append(plan.Voters, v.Node)
-	}
+	plan.Voters = trust.VoterIDs()
 	return plan, nil
 }
 
@@ -168,16 +160,14 @@ func PlanRotation(trust *identity.Trust, candidates [][]byte, keys KeyOf, now ti
 		plan.retireIssuers(c.Node, false, now)
 		plan.next.Issuers = append(plan.next.Issuers, identity.TrustIssuer{Node: c.Node, Key: c.Issuer})
 	}
-	for _, v := range trust.Voters {
-		plan.Voters = append(plan.Voters, v.Node)
-	}
+	plan.Voters = trust.VoterIDs()
 	return plan, nil
 }
 
 // PlanRecovery decides that one host votes alone, in the next epoch: whatever
 // the others decide or sign from then on counts nowhere.
 func PlanRecovery(trust *identity.Trust, self fleet.NodeID, issuer fleet.PublicKey, now time.Time) (*VoterPlan, error) {
-	if !isVoter(trust, self) {
+	if !trust.HasVoter(self) {
 		return nil, fleet.Errorf(fleet.Conflict, "%s is not a voter: only voters have the complete log", self).
 			WithHint("run this on a voter")
 	}
@@ -310,8 +300,4 @@ func (p *VoterPlan) Sign(root identity.PrivateKey, file *identity.RootKeyFile, n
 	}
 	req.Trust = trust
 	return req, nil
-}
-
-func isVoter(trust *identity.Trust, id fleet.NodeID) bool {
-	return slices.ContainsFunc(trust.Voters, func(v identity.TrustVoter) bool { return v.Node == id })
 }
