@@ -11,11 +11,13 @@
 package control
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"sort"
 	"strings"
 	"sync"
@@ -483,31 +485,56 @@ func (c *Control) Quorum(ctx context.Context) (QuorumView, error) {
 	if err != nil {
 		return QuorumView{}, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
-	defer cancel()
 	view := QuorumView{Leader: c.cfg.Quorum.Leader(), Trust: c.cfg.FSM.Store().Trust(), Servers: make([]ServerView, len(servers))}
-	var wg sync.WaitGroup
 	for i, s := range servers {
 		view.Servers[i] = ServerView{ID: s.ID, Voter: s.Voter}
 		if s.ID == c.cfg.Self {
 			view.Servers[i].Reachable, view.Servers[i].Applied, view.Servers[i].Level = true, c.cfg.FSM.Applied(), c.cfg.Level()
 			view.Servers[i].Expires = c.cfg.Expires()
+		}
+	}
+	for i, resp := range askOthers[rpc.AppliedResponse](ctx, c, idsOf(servers), rpc.MethodApplied) {
+		if resp == nil {
+			continue
+		}
+		s := &view.Servers[i]
+		s.Reachable, s.Applied, s.Level = true, resp.Index, max(resp.Level, entry.BaseLevel)
+		if resp.Expires > 0 {
+			s.Expires = time.Unix(0, resp.Expires)
+		}
+	}
+	slices.SortFunc(view.Servers, func(a, b ServerView) int { return cmp.Compare(a.ID, b.ID) })
+	return view, nil
+}
+
+// askOthers calls a method on the given quorum hosts concurrently and waits at
+// most askTimeout. The responses are in the order of ids; they are nil for this
+// host and for calls that failed.
+func askOthers[Resp any](ctx context.Context, c *Control, ids []fleet.NodeID, method string) []*Resp {
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
+	responses := make([]*Resp, len(ids))
+	var wg sync.WaitGroup
+	for i, id := range ids {
+		if id == c.cfg.Self {
 			continue
 		}
 		wg.Go(func() {
-			resp, err := rpc.Call[rpc.Empty, rpc.AppliedResponse](ctx, c.cfg.RPC, rpc.QuorumHost(s.ID), rpc.MethodApplied, &rpc.Empty{})
-			if err == nil {
-				view.Servers[i].Reachable, view.Servers[i].Applied = true, resp.Index
-				view.Servers[i].Level = max(resp.Level, entry.BaseLevel)
-				if resp.Expires > 0 {
-					view.Servers[i].Expires = time.Unix(0, resp.Expires)
-				}
+			if resp, err := rpc.Call[rpc.Empty, Resp](ctx, c.cfg.RPC, rpc.QuorumHost(id), method, &rpc.Empty{}); err == nil {
+				responses[i] = resp
 			}
 		})
 	}
 	wg.Wait()
-	sort.Slice(view.Servers, func(i, j int) bool { return view.Servers[i].ID < view.Servers[j].ID })
-	return view, nil
+	return responses
+}
+
+func idsOf(servers []quorum.Server) []fleet.NodeID {
+	ids := make([]fleet.NodeID, len(servers))
+	for i, s := range servers {
+		ids[i] = s.ID
+	}
+	return ids
 }
 
 // Eligible lists the hosts that hold a quorum certificate but do not vote and
@@ -546,23 +573,7 @@ func (c *Control) Presence(ctx context.Context) map[fleet.NodeID]presence.Seen {
 		c.cfg.Logger.Warn("presence of other voters not asked", "err", err)
 		return all
 	}
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
-	defer cancel()
-	answers := make([]*rpc.PresenceResponse, len(servers))
-	var wg sync.WaitGroup
-	for i, s := range servers {
-		if s.ID == c.cfg.Self {
-			continue
-		}
-		wg.Go(func() {
-			resp, err := rpc.Call[rpc.Empty, rpc.PresenceResponse](ctx, c.cfg.RPC, rpc.QuorumHost(s.ID), rpc.MethodPresence, &rpc.Empty{})
-			if err == nil {
-				answers[i] = resp
-			}
-		})
-	}
-	wg.Wait()
-	for i, a := range answers {
+	for i, a := range askOthers[rpc.PresenceResponse](ctx, c, idsOf(servers), rpc.MethodPresence) {
 		if a != nil {
 			merge(servers[i].ID, a)
 		}

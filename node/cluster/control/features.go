@@ -114,41 +114,23 @@ func (c *Control) levels(ctx context.Context) (map[fleet.NodeID]uint32, error) {
 	if err != nil {
 		return nil, err
 	}
-	var ids []fleet.NodeID
-	for _, s := range servers {
-		ids = append(ids, s.ID)
-	}
+	ids := idsOf(servers)
 	if t := c.cfg.FSM.Store().Trust(); t != nil {
 		ids = append(ids, t.VoterIDs()...)
 	}
 	slices.Sort(ids)
 	ids = slices.Compact(ids)
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
-	defer cancel()
-	var mu sync.Mutex // guards levels
 	levels := map[fleet.NodeID]uint32{}
-	for _, id := range ids {
-		levels[id] = 0
-	}
-	var wg sync.WaitGroup
-	for _, id := range ids {
-		if id == c.cfg.Self {
-			mu.Lock()
+	for i, resp := range askOthers[rpc.AppliedResponse](ctx, c, ids, rpc.MethodApplied) {
+		switch id := ids[i]; {
+		case id == c.cfg.Self:
 			levels[id] = c.cfg.Level()
-			mu.Unlock()
-			continue
-		}
-		wg.Go(func() {
-			resp, err := rpc.Call[rpc.Empty, rpc.AppliedResponse](ctx, c.cfg.RPC, rpc.QuorumHost(id), rpc.MethodApplied, &rpc.Empty{})
-			if err != nil {
-				return
-			}
-			mu.Lock()
-			defer mu.Unlock()
+		case resp == nil:
+			levels[id] = 0
+		default:
 			levels[id] = max(resp.Level, entry.BaseLevel)
-		})
+		}
 	}
-	wg.Wait()
 	return levels, nil
 }
 

@@ -1,14 +1,13 @@
 package control
 
 import (
+	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"sync"
 
 	"fleet/node/fleet"
-	"fleet/node/lib/stagger"
 	"fleet/node/peer/rpc"
 	"fleet/node/system/blob"
 	"fleet/raftfsm/entry"
@@ -69,20 +68,11 @@ func (c *Control) FetchHistory(ctx context.Context, cmd *fleet.Command) error {
 			targets = append(targets, rpc.QuorumHost(s.ID))
 		}
 	}
-	_, failures := stagger.First(ctx, len(targets), fetchPatience, func(ctx context.Context, i int, answering func()) (struct{}, error) {
-		err := c.fetch(ctx, c.cfg.Histories, (*blob.Store).Create, targets[i], cmd.History.Digest, answering)
-		if err != nil {
-			err = fmt.Errorf("%s: %w", targets[i].Node, err)
-		}
-		return struct{}{}, err
-	})
+	failures := c.fetchAny(ctx, c.cfg.Histories, (*blob.Store).Create, targets, cmd.History.Digest)
 	if c.cfg.Histories.Has(cmd.History.Digest) {
 		return nil
 	}
-	err = errors.Join(failures...)
-	if err == nil {
-		err = errors.New("no other voter")
-	}
+	err = cmp.Or(errors.Join(failures...), errors.New("no other voter"))
 	return fleet.Errorf(fleet.Unavailable, "the per-host results of command %s are archived, and no reachable voter has the archive: %w", cmd.ID, err).
 		WithHint("start the offline voters; fleet command ls shows how many hosts succeeded, and a backup from that time contains the details")
 }

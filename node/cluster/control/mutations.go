@@ -170,11 +170,7 @@ func (c *Control) cancelCommand(ctx context.Context, body, proof []byte) ([]byte
 // Enrol decides a join request, here or on the leader. It checks what can be
 // checked before the log: Apply checks it all again.
 func (c *Control) Enrol(ctx context.Context, request []byte) (*fleet.Node, error) {
-	b, err := c.route(ctx, opEnrol, request, nil)
-	if err != nil {
-		return nil, err
-	}
-	return parseNode(b)
+	return routeForHost[fleet.Node](ctx, c, opEnrol, request)
 }
 
 func (c *Control) enrol(ctx context.Context, request []byte) ([]byte, error) {
@@ -188,7 +184,7 @@ func (c *Control) enrol(ctx context.Context, request []byte) ([]byte, error) {
 		if a := c.cfg.FSM.Try(body); a.Err != nil {
 			return nil, a.Err
 		}
-		return encodeNode(row)
+		return wire.Marshal(row)
 	} else if a := c.cfg.FSM.Store().Activation(p.Activation); row == nil && a != nil {
 		if a.Replaces != "" {
 			done, err := c.refuseMember(ctx, a.Replaces)
@@ -209,16 +205,12 @@ func (c *Control) enrol(ctx context.Context, request []byte) ([]byte, error) {
 	if node.Replaces != "" {
 		c.cfg.Logger.Info("node replaced", "node", node.Replaces, "name", node.Name, "by", node.ID)
 	}
-	return encodeNode(node)
+	return wire.Marshal(node)
 }
 
 // ChangeAddress decides a host's signed word that it answers elsewhere now.
 func (c *Control) ChangeAddress(ctx context.Context, change []byte) (*fleet.Node, error) {
-	b, err := c.route(ctx, opChangeAddress, change, nil)
-	if err != nil {
-		return nil, err
-	}
-	return parseNode(b)
+	return routeForHost[fleet.Node](ctx, c, opChangeAddress, change)
 }
 
 func (c *Control) changeAddress(ctx context.Context, change []byte) ([]byte, error) {
@@ -227,22 +219,25 @@ func (c *Control) changeAddress(ctx context.Context, change []byte) ([]byte, err
 		return nil, err
 	}
 	if row := c.cfg.FSM.Store().Node(p.Node); row != nil && row.Address == p.Address && p.Verify(row.Key) == nil {
-		return encodeNode(row)
+		return wire.Marshal(row)
 	}
 	node, err := decideEntry[*fleet.Node](ctx, c, &entry.Address{Stamp: c.cfg.Now().UnixNano(), Request: change})
 	if err != nil {
 		return nil, err
 	}
-	return encodeNode(node)
+	return wire.Marshal(node)
 }
 
-// encodeNode and parseNode carry a row between two quorum hosts.
-func encodeNode(n *fleet.Node) ([]byte, error) { return wire.Marshal(n) }
-
-func parseNode(b []byte) (*fleet.Node, error) {
-	var n fleet.Node
-	if err := wire.Unmarshal(b, &n); err != nil {
+// routeForHost sends a request that a host signed to the leader, and decodes
+// the row in the response.
+func routeForHost[Row any](ctx context.Context, c *Control, operation string, request []byte) (*Row, error) {
+	b, err := c.route(ctx, operation, request, nil)
+	if err != nil {
+		return nil, err
+	}
+	row := new(Row)
+	if err := wire.Unmarshal(b, row); err != nil {
 		return nil, fmt.Errorf("response from the leader: %w", err)
 	}
-	return &n, nil
+	return row, nil
 }

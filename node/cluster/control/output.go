@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"slices"
 	"time"
 
 	"fleet/node/command/runcmd"
@@ -147,31 +148,32 @@ func (c *Control) find(ctx context.Context, host fleet.NodeID, d fleet.Digest, c
 	if err != nil {
 		return nil, err
 	}
-	var others []fleet.NodeID
-	for _, s := range servers {
-		if s.ID != c.cfg.Self {
-			others = append(others, s.ID)
-		}
-	}
+	others := slices.DeleteFunc(idsOf(servers), func(id fleet.NodeID) bool { return id == c.cfg.Self })
 	rpc.AskFirst(others, c.cfg.Quorum.Leader()) // hosts bring it their results
 	var targets []rpc.Target
 	for _, id := range others {
 		targets = append(targets, rpc.QuorumHost(id))
 	}
 	targets = append(targets, rpc.Target{Node: host, Role: fleet.RoleAgent})
+	failures := c.fetchAny(ctx, c.cfg.Blobs, create, targets, d)
+	if r, err := c.cfg.Blobs.Get(d); err == nil {
+		return r, nil
+	}
+	return nil, fleet.Errorf(fleet.Unavailable, "no reachable host has the output: %w", errors.Join(failures...))
+}
+
+// fetchAny fetches a blob from the first target that has it, and returns the failures.
+func (c *Control) fetchAny(ctx context.Context, into *blob.Store, create creator, targets []rpc.Target, d fleet.Digest) []error {
 	// One of them may be cut off: whoever waits for it has no time left for those
 	// who have the blob.
 	_, failures := stagger.First(ctx, len(targets), fetchPatience, func(ctx context.Context, i int, answering func()) (struct{}, error) {
-		err := c.fetch(ctx, c.cfg.Blobs, create, targets[i], d, answering)
+		err := c.fetch(ctx, into, create, targets[i], d, answering)
 		if err != nil {
 			err = fmt.Errorf("%s: %w", targets[i].Node, err)
 		}
 		return struct{}{}, err
 	})
-	if r, err := c.cfg.Blobs.Get(d); err == nil {
-		return r, nil
-	}
-	return nil, fleet.Errorf(fleet.Unavailable, "no reachable host has the output: %w", errors.Join(failures...))
+	return failures
 }
 
 // fetch brings a blob here, if what came is what was asked for.

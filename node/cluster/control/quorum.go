@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"fleet/node/fleet"
@@ -207,24 +206,9 @@ func (c *Control) handOver(ctx context.Context, next *identity.Trust) error {
 
 // answers asks hosts whether they are there.
 func (c *Control) answers(ctx context.Context, ids []fleet.NodeID) map[fleet.NodeID]bool {
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
-	defer cancel()
-	said := make([]bool, len(ids))
-	var wg sync.WaitGroup
-	for i, id := range ids {
-		if id == c.cfg.Self {
-			said[i] = true
-			continue
-		}
-		wg.Go(func() {
-			_, err := rpc.Call[rpc.Empty, rpc.AppliedResponse](ctx, c.cfg.RPC, rpc.QuorumHost(id), rpc.MethodApplied, &rpc.Empty{})
-			said[i] = err == nil
-		})
-	}
-	wg.Wait()
 	all := map[fleet.NodeID]bool{}
-	for i, id := range ids {
-		all[id] = said[i]
+	for i, resp := range askOthers[rpc.AppliedResponse](ctx, c, ids, rpc.MethodApplied) {
+		all[ids[i]] = resp != nil || ids[i] == c.cfg.Self
 	}
 	return all
 }

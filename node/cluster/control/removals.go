@@ -3,7 +3,6 @@ package control
 import (
 	"context"
 	"encoding/json"
-	"fmt"
 	"slices"
 
 	"fleet/node/fleet"
@@ -35,15 +34,7 @@ func (c *Control) removeNode(ctx context.Context, body, proof []byte) ([]byte, e
 
 // Leave decides a host's signed word that it goes out of the fleet.
 func (c *Control) Leave(ctx context.Context, farewell []byte) (*fleet.Removal, error) {
-	b, err := c.route(ctx, opLeave, farewell, nil)
-	if err != nil {
-		return nil, err
-	}
-	var r fleet.Removal
-	if err := wire.Unmarshal(b, &r); err != nil {
-		return nil, fmt.Errorf("response from the leader: %w", err)
-	}
-	return &r, nil
+	return routeForHost[fleet.Removal](ctx, c, opLeave, farewell)
 }
 
 func (c *Control) leave(ctx context.Context, farewell []byte) ([]byte, error) {
