@@ -21,10 +21,7 @@ const maxBackups = 2
 // createBackup streams the fleet's state as a snapshot; the client makes a
 // backup of it. What was sent is whole if its trailer is: the client verifies
 // it, and a broken connection is an error besides.
-func createBackup(ctx context.Context, c *call) error {
-	if _, err := decode[fleet.CreateBackupRequest](c.body); err != nil {
-		return err
-	}
+func createBackup(ctx context.Context, c *call, _ *fleet.CreateBackupRequest) error {
 	if err := c.checkClientLevel(ctx); err != nil {
 		return err
 	}

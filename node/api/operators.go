@@ -2,7 +2,9 @@ package api
 
 import (
 	"context"
+	"maps"
 	"net"
+	"slices"
 	"time"
 
 	"fleet/node/cluster/control"
@@ -83,11 +85,7 @@ func untilNextEnd(all []*fleet.Operator, now int64) time.Duration {
 func (s *Server) connections() []*provedConn {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	all := make([]*provedConn, 0, len(s.open))
-	for c := range s.open {
-		all = append(all, c)
-	}
-	return all
+	return slices.Collect(maps.Keys(s.open))
 }
 
 func (s *Server) untrack(c *provedConn) {

@@ -107,9 +107,7 @@ func joinOutput(stdout, stderr string) string {
 	out, errs := utf8.RuneCountInString(stdout), utf8.RuneCountInString(stderr)
 	outRoom := room / 2
 	switch {
-	case out+errs <= room:
-		outRoom = out
-	case out <= room/2:
+	case out+errs <= room, out <= room/2:
 		outRoom = out
 	case errs <= room/2:
 		outRoom = room - errs
@@ -132,11 +130,7 @@ func outputError(err error) string {
 }
 
 // getCommandOutput streams the bytes of one stream of one step.
-func getCommandOutput(ctx context.Context, c *call) error {
-	req, err := decode[fleet.GetCommandOutputRequest](c.body)
-	if err != nil {
-		return err
-	}
+func getCommandOutput(ctx context.Context, c *call, req *fleet.GetCommandOutputRequest) error {
 	store, err := c.cfg.Control.Read(ctx, c.stale)
 	if err != nil {
 		return err

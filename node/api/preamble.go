@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"runtime/debug"
+	"slices"
 	"time"
 
 	"fleet/node/api/client"
@@ -137,12 +138,7 @@ func (s *Server) operator(ctx context.Context, name fleet.OperatorName, key flee
 }
 
 func holds(o *fleet.Operator, key fleet.KeyID) bool {
-	for _, k := range o.Keys {
-		if k.ID() == key {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(o.Keys, func(k fleet.PublicKey) bool { return k.ID() == key })
 }
 
 // authorize asks anew whether the caller is an operator and may do op. It

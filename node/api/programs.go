@@ -21,11 +21,7 @@ const (
 )
 
 // describeProgram asks no quorum: it is about this host.
-func describeProgram(_ context.Context, c *call) error {
-	req, err := decode[fleet.DescribeProgramRequest](c.body)
-	if err != nil {
-		return err
-	}
+func describeProgram(_ context.Context, c *call, req *fleet.DescribeProgramRequest) error {
 	d, err := fleet.ParseDigest(req.Digest)
 	if err != nil {
 		return err

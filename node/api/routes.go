@@ -65,14 +65,14 @@ var routes = slices.Concat(definitionRoutes(), []route{
 	{"GetTrust", readTime, read(getTrust)},
 	{"GetCandidate", readTime, read(getCandidate)},
 
-	{"DescribeProgram", readTime, describeProgram},
+	{"DescribeProgram", readTime, decoded(describeProgram)},
 	{"PutProgram", upload, putProgram},
 
-	{"WatchCommand", stream, watchCommand},
-	{"GetCommandOutput", stream, getCommandOutput},
-	{"CreateBackup", stream, createBackup},
+	{"WatchCommand", stream, decoded(watchCommand)},
+	{"GetCommandOutput", stream, decoded(getCommandOutput)},
+	{"CreateBackup", stream, decoded(createBackup)},
 	{"StartSession", stream, startSession},
-	{"ReplaySession", stream, replaySession},
+	{"ReplaySession", stream, decoded(replaySession)},
 })
 
 // Times of a route that bounds itself: one that answers a stream, and one that
@@ -281,11 +281,7 @@ func mutate(ctx context.Context, c *call) error {
 
 // read makes a handler of a function from a state and a request to a result.
 func read[Req, Resp any](f func(context.Context, *call, *state.Store, *Req) (*Resp, error)) func(context.Context, *call) error {
-	return func(ctx context.Context, c *call) error {
-		req, err := decode[Req](c.body)
-		if err != nil {
-			return err
-		}
+	return decoded(func(ctx context.Context, c *call, req *Req) error {
 		store, err := c.cfg.Control.Read(ctx, c.stale)
 		if err != nil {
 			return err
@@ -294,11 +290,18 @@ func read[Req, Resp any](f func(context.Context, *call, *state.Store, *Req) (*Re
 		if err != nil {
 			return err
 		}
-		b, err := json.Marshal(resp)
+		return c.writeJSON(resp)
+	})
+}
+
+// decoded adapts a handler that takes its request decoded.
+func decoded[Req any](f func(context.Context, *call, *Req) error) func(context.Context, *call) error {
+	return func(ctx context.Context, c *call) error {
+		req, err := decode[Req](c.body)
 		if err != nil {
-			return fmt.Errorf("encode answer: %w", err)
+			return err
 		}
-		return c.write(b)
+		return f(ctx, c, req)
 	}
 }
 

@@ -63,11 +63,7 @@ func startSession(ctx context.Context, c *call) error {
 }
 
 // replaySession gives the recording of a session, which auditors can open.
-func replaySession(ctx context.Context, c *call) error {
-	req, err := decode[fleet.ReplaySessionRequest](c.body)
-	if err != nil {
-		return err
-	}
+func replaySession(ctx context.Context, c *call, req *fleet.ReplaySessionRequest) error {
 	id, err := fleet.ParseCommandID(req.CommandId)
 	if err != nil {
 		return err

@@ -30,11 +30,7 @@ const eventFetch = 10 * time.Second
 // each change, until it ended. The stream follows the state of this host and
 // asks the quorum at every heartbeat whether that is still the fleet's; if not,
 // it says so and ends, and the client goes to another host.
-func watchCommand(ctx context.Context, c *call) error {
-	req, err := decode[fleet.WatchCommandRequest](c.body)
-	if err != nil {
-		return err
-	}
+func watchCommand(ctx context.Context, c *call, req *fleet.WatchCommandRequest) error {
 	store, err := c.confirmed(ctx)
 	if err != nil {
 		return err
@@ -188,13 +184,11 @@ func (w *watcher) events(ctx context.Context, store *state.Store, rows []row) []
 }
 
 func (w *watcher) event(store *state.Store, r row) *fleet.InvocationEvent {
-	e := &fleet.InvocationEvent{
-		InstanceId: r.node(), Status: r.inv.State.Status(), StatusDetails: r.inv.State.Details(),
+	return &fleet.InvocationEvent{
+		InstanceId: r.node(), Name: nameOf(store, r.node()), Status: r.inv.State.Status(), StatusDetails: r.inv.State.Details(),
 		ResponseCode: int(r.inv.Code), Reason: r.inv.Reason, Final: r.inv.State.Final(),
 		Started: fleet.InstantOf(r.inv.Started), Ended: fleet.InstantOf(r.inv.Ended),
 	}
-	e.Name = nameOf(store, r.node())
-	return e
 }
 
 func (w *watcher) addOutput(ctx context.Context, e *fleet.InvocationEvent, r row) {

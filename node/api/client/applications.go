@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"strconv"
 	"time"
@@ -64,12 +63,7 @@ func (l *Local) askDoor(ctx context.Context, operation string, req, into any) (t
 		return 0, fmt.Errorf("make request: %w", err)
 	}
 	asked.Header.Set("X-Amz-Target", "AmazonSSM."+operation)
-	door := &http.Client{Timeout: 2 * localTimeout, Transport: &http.Transport{
-		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-			return new(net.Dialer).DialContext(ctx, "unix", l.socket+applicationsSuffix)
-		},
-		DisableKeepAlives: true,
-	}}
+	door := &http.Client{Timeout: 2 * localTimeout, Transport: socketTransport(l.socket + applicationsSuffix)}
 	res, err := door.Do(asked)
 	if err != nil {
 		return 0, l.dialError(err)

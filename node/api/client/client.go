@@ -511,14 +511,7 @@ func (c *Client) sign(ctx context.Context, operation string, body []byte) ([]byt
 	if err != nil {
 		return nil, err
 	}
-	nonce, err := newNonce()
-	if err != nil {
-		return nil, err
-	}
-	return identity.SignProof(c.cred.Key, identity.Proof{
-		Fleet: c.cred.Fleet, Operator: c.cred.Operator, Key: c.cred.Key.Public().ID(), Operation: operation,
-		Body: fleet.Sum(body), Nonce: nonce, NotAfter: now.Add(ProofValid).UnixNano(),
-	}), nil
+	return newProof(c.cred, operation, fleet.Sum(body), now), nil
 }
 
 // repeat calls f until it succeeds, fails for good or the time is up.

@@ -32,14 +32,18 @@ type Local struct {
 
 // OpenLocal names the socket; nothing is dialled yet.
 func OpenLocal(socket string) *Local {
-	transport := &http.Transport{
+	transport := socketTransport(socket)
+	return &Local{
+		socket: socket, http: &http.Client{Timeout: localTimeout, Transport: transport}, long: &http.Client{Transport: transport},
+	}
+}
+
+func socketTransport(socket string) *http.Transport {
+	return &http.Transport{
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 			return new(net.Dialer).DialContext(ctx, "unix", socket)
 		},
 		DisableKeepAlives: true,
-	}
-	return &Local{
-		socket: socket, http: &http.Client{Timeout: localTimeout, Transport: transport}, long: &http.Client{Transport: transport},
 	}
 }
 

@@ -67,10 +67,6 @@ func greet(ctx context.Context, conn *transport.Conn, cred identity.Credential, 
 	if err != nil {
 		return nil, err
 	}
-	nonce, err := newNonce()
-	if err != nil {
-		return nil, err
-	}
 	if deadline, ok := ctx.Deadline(); ok {
 		if err := conn.SetDeadline(deadline); err != nil {
 			return nil, fmt.Errorf("set deadline: %w", err)
@@ -78,19 +74,12 @@ func greet(ctx context.Context, conn *transport.Conn, cred identity.Credential, 
 	}
 	stop := context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) }) // ends what waits, which reports it
 	defer stop()
-	proof := identity.SignProof(cred.Key, identity.Proof{
-		Fleet: cred.Fleet, Operator: cred.Operator, Key: cred.Key.Public().ID(), Operation: identity.OperationConnect,
-		Body: binding, Nonce: nonce, NotAfter: now.Add(ProofValid).UnixNano(),
-	})
+	proof := newProof(cred, identity.OperationConnect, binding, now)
 	if err := wire.WriteFrame(conn, proof); err != nil {
 		return nil, fmt.Errorf("greet: %w", err)
 	}
-	b, err := wire.ReadFrame(conn, MaxPreamble)
-	if err != nil {
-		return nil, fmt.Errorf("greet: %w", err)
-	}
 	var w Welcome
-	if err := wire.Unmarshal(b, &w); err != nil {
+	if err := wire.ReadMessage(conn, MaxPreamble, &w); err != nil {
 		return nil, fmt.Errorf("greet: %w", err)
 	}
 	if !w.OK {
@@ -106,11 +95,14 @@ func greet(ctx context.Context, conn *transport.Conn, cred identity.Credential, 
 	return &w, conn.SetDeadline(time.Time{})
 }
 
-func newNonce() (nonce [16]byte, err error) {
-	if _, err := rand.Read(nonce[:]); err != nil {
-		return nonce, fmt.Errorf("make nonce: %w", err)
-	}
-	return nonce, nil
+// newProof signs an operation on a body with the operator's key and a new nonce.
+func newProof(cred identity.Credential, operation string, body fleet.Digest, now time.Time) []byte {
+	var nonce [16]byte
+	rand.Read(nonce[:])
+	return identity.SignProof(cred.Key, identity.Proof{
+		Fleet: cred.Fleet, Operator: cred.Operator, Key: cred.Key.Public().ID(), Operation: operation,
+		Body: body, Nonce: nonce, NotAfter: now.Add(ProofValid).UnixNano(),
+	})
 }
 
 // unwrapURL removes the method and URL that net/http puts before an error: the

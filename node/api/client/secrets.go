@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"slices"
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
@@ -33,16 +34,15 @@ func (c *Client) SecretKey(ctx context.Context) (*identity.SecretKey, error) {
 // Secrets reads parameters in clear; each name may have a selector.
 func (c *Client) Secrets(ctx context.Context, names []string) ([]string, error) {
 	var all []string
-	for len(names) > 0 {
-		n := min(len(names), fleet.MaxNames)
+	for part := range slices.Chunk(names, fleet.MaxNames) {
 		var page fleet.GetSecretsResult
-		if err := c.Call(ctx, "GetSecrets", fleet.GetSecretsRequest{Names: names[:n]}, &page); err != nil {
+		if err := c.Call(ctx, "GetSecrets", fleet.GetSecretsRequest{Names: part}, &page); err != nil {
 			return nil, err
 		}
-		if len(page.Values) != n {
-			return nil, fleet.Errorf(fleet.Corrupt, "%d values for %d names", len(page.Values), n)
+		if len(page.Values) != len(part) {
+			return nil, fleet.Errorf(fleet.Corrupt, "%d values for %d names", len(page.Values), len(part))
 		}
-		all, names = append(all, page.Values...), names[n:]
+		all = append(all, page.Values...)
 	}
 	return all, nil
 }
