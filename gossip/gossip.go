@@ -36,6 +36,7 @@
 package gossip
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -189,9 +190,7 @@ func New(cfg Config) (*Ring, error) {
 	if len(problems) > 0 {
 		return nil, fmt.Errorf("gossip: %w", errors.Join(problems...))
 	}
-	if cfg.MaxMembers == 0 {
-		cfg.MaxMembers = DefaultMaxMembers
-	}
+	cfg.MaxMembers = cmp.Or(cfg.MaxMembers, DefaultMaxMembers)
 	cfg.Advertise = netip.AddrPortFrom(cfg.Advertise.Addr().Unmap(), cfg.Advertise.Port())
 	r := &Ring{
 		cfg: cfg, counts: new(counters),

@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
-	"fmt"
 	"slices"
 	"time"
 
@@ -42,12 +41,9 @@ func (n *Node) askVoter(ctx context.Context, voter fleet.NodeID) (time.Time, err
 
 		Inventory: n.inventory.Digest(),
 	}
-	if _, err := rand.Read(req.Nonce[:]); err != nil {
-		return time.Time{}, fmt.Errorf("make nonce: %w", err)
-	}
+	rand.Read(req.Nonce[:])
 	resp, err := rpc.Call[rpc.HeartbeatRequest, rpc.HeartbeatResponse](ctx, n.rpc, rpc.QuorumHost(voter), rpc.MethodHeartbeat, req)
-	var told *fleet.Error
-	if errors.As(err, &told) && told.Code == fleet.CodeNotOfQuorum {
+	if told, ok := errors.AsType[*fleet.Error](err); ok && told.Code == fleet.CodeNotOfQuorum {
 		// It voted once, and knows who does now.
 		return time.Time{}, errors.Join(err, n.exchangeTrust(ctx, n.rpc, rpc.Target{Node: voter, Role: fleet.RoleAgent}))
 	}

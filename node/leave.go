@@ -84,8 +84,7 @@ func noFarewell(name string, cancelled int, err error) error {
 	if fleet.KindOf(err) == fleet.NoQuorum {
 		return e.WithHint("leaving requires a quorum: try again when fleet status shows that the quorum is reachable")
 	}
-	var said *fleet.Error
-	if errors.As(err, &said) {
+	if said, ok := errors.AsType[*fleet.Error](err); ok {
 		e.Hint = said.Hint
 	}
 	return e

@@ -215,9 +215,7 @@ func New(cfg Config) (_ *Node, err error) {
 	if cfg.Now == nil {
 		cfg.Now = time.Now
 	}
-	if cfg.DiskBudget == 0 {
-		cfg.DiskBudget = DefaultDiskBudget
-	}
+	cfg.DiskBudget = cmp.Or(cfg.DiskBudget, DefaultDiskBudget)
 	own, err := program.Begin(program.Config{
 		DataDir: cfg.DataDir, Path: cfg.Program, Version: cfg.Version, Keeper: cfg.Keeper, Signers: cfg.Signers, Now: cfg.Now, Logger: cfg.Logger,
 	})
@@ -310,9 +308,7 @@ func newInstance() (string, error) {
 		return "", err
 	}
 	var drawn [8]byte
-	if _, err := rand.Read(drawn[:]); err != nil {
-		return "", fmt.Errorf("generate run ID: %w", err)
-	}
+	rand.Read(drawn[:])
 	sum := fleet.Sum([]byte(boot))
 	return hex.EncodeToString(sum[:8]) + "-" + hex.EncodeToString(drawn[:]), nil
 }

@@ -73,10 +73,7 @@ func (m *member) tellFormer(ctx context.Context) {
 // neither side takes the other's certificates, so nothing else would end the older
 // of two quorums.
 func (m *member) askSilent(ctx context.Context) {
-	for {
-		if !sleep.For(ctx, silentEvery) {
-			return
-		}
+	for sleep.For(ctx, silentEvery) {
 		var wg sync.WaitGroup
 		for _, id := range m.OtherVoters() {
 			wg.Go(func() {

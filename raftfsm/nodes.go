@@ -1,6 +1,7 @@
 package raftfsm
 
 import (
+	"cmp"
 	"maps"
 	"time"
 
@@ -76,12 +77,7 @@ func newNode(p *identity.JoinPayload, defaultName string, stamp int64) *fleet.No
 		ID: fleet.NodeIDOf(p.Key), Name: p.Name, Key: p.Key, Address: p.Address, AddressEpoch: p.Epoch,
 		Activation: p.Activation, Enrolled: stamp,
 	}
-	if n.Name == "" {
-		n.Name = defaultName
-	}
-	if n.Name == "" {
-		n.Name = string(n.ID)
-	}
+	n.Name = cmp.Or(n.Name, defaultName, string(n.ID))
 	// A host may enrol with any clock, but its next change of address must be
 	// able to follow.
 	n.AddressEpoch = uint32(min(int64(p.Epoch), stamp/int64(time.Second)))

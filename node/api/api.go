@@ -19,6 +19,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -171,21 +172,13 @@ type Server struct {
 
 // NewServer makes a server; Serve starts it.
 func NewServer(cfg Config) *Server {
-	if cfg.Lost == 0 {
-		cfg.Lost = 3 * presence.DefaultInterval
-	}
-	if cfg.MaxConns == 0 {
-		cfg.MaxConns = defaultMaxConns
-	}
-	if cfg.OperatorRate == (quota.Rate{}) {
-		cfg.OperatorRate = operatorRate
-	}
+	cfg.Lost = cmp.Or(cfg.Lost, 3*presence.DefaultInterval)
+	cfg.MaxConns = cmp.Or(cfg.MaxConns, defaultMaxConns)
+	cfg.OperatorRate = cmp.Or(cfg.OperatorRate, operatorRate)
 	if cfg.FleetTime == nil {
 		cfg.FleetTime = cfg.Now
 	}
-	if cfg.Heartbeat == 0 {
-		cfg.Heartbeat = 5 * time.Second
-	}
+	cfg.Heartbeat = cmp.Or(cfg.Heartbeat, 5*time.Second)
 	s := &Server{
 		cfg: cfg, mux: http.NewServeMux(), backups: make(chan struct{}, maxBackups), refusals: transport.NewRefusalLog(cfg.Logger),
 		noted: quota.New[fleet.KeyID](refusalRate, maxOperators),

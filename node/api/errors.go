@@ -33,8 +33,7 @@ var statuses = map[fleet.Kind]int{
 // public is what of an error the caller may see. An error without a kind is
 // ours: its text is for the log.
 func public(err error) *fleet.Error {
-	var e *fleet.Error
-	if errors.As(err, &e) {
+	if e, ok := errors.AsType[*fleet.Error](err); ok {
 		return &fleet.Error{Kind: e.Kind, Code: e.Code, Message: e.Message, Hint: fleet.HintOf(err), RetryAfter: e.RetryAfter}
 	}
 	if errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled) {

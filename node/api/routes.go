@@ -170,8 +170,7 @@ func (c *call) run(req *http.Request, r route) (err error) {
 		return r.serve(req.Context(), c)
 	}
 	if c.body, err = io.ReadAll(http.MaxBytesReader(c.w.ResponseWriter, req.Body, maxBody)); err != nil {
-		var large *http.MaxBytesError
-		if errors.As(err, &large) {
+		if _, ok := errors.AsType[*http.MaxBytesError](err); ok {
 			return fleet.Errorf(fleet.TooLarge, "the request exceeds %d bytes", maxBody)
 		}
 		return fleet.Errorf(fleet.Invalid, "the request is truncated")

@@ -165,9 +165,7 @@ func (f *Fleet) checkFiles() error {
 const maxTasks = 4096
 
 func (o *Options) check() error {
-	if o.Name == "" {
-		o.Name = "dev"
-	}
+	o.Name = cmp.Or(o.Name, "dev")
 	if !o.Address.IsValid() {
 		o.Address = netip.AddrFrom4([4]byte{127, 0, 0, 1})
 	}

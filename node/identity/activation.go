@@ -31,9 +31,7 @@ type Code [32]byte
 // NewCode draws a code.
 func NewCode() (Code, error) {
 	var c Code
-	if _, err := rand.Read(c[:]); err != nil {
-		return Code{}, fmt.Errorf("generate activation code: %w", err)
-	}
+	rand.Read(c[:])
 	return c, nil
 }
 

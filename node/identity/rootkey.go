@@ -178,8 +178,7 @@ func readRootKeyFile(path string) (*RootKeyFile, *rootKeyFile, error) {
 }
 
 func rootKeyError(path string, err error) error {
-	var wrong *age.NoIdentityMatchError
-	if errors.As(err, &wrong) {
+	if _, ok := errors.AsType[*age.NoIdentityMatchError](err); ok {
 		return fleet.Errorf(fleet.Denied, "root key file %s: wrong passphrase", path)
 	}
 	return fleet.Errorf(fleet.Corrupt, "root key file %s: %w", path, err)

@@ -116,8 +116,7 @@ func (f *RootKeyFile) write(raw *rootKeyFile) error {
 		return fmt.Errorf("write %s: %w", f.Path, err)
 	}
 	err = private.Replace(f.Path, b, 0o600)
-	var path *fs.PathError
-	if errors.As(err, &path) { // it names a temporary file
+	if path, ok := errors.AsType[*fs.PathError](err); ok { // it names a temporary file
 		err = path.Err
 	}
 	if err != nil {

@@ -242,8 +242,7 @@ func dial(ctx context.Context, dialer DialFunc, addr string, to target) (*Conn, 
 
 // connectError names the address once.
 func connectError(addr string, err error) error {
-	var op *net.OpError
-	if errors.As(err, &op) && op.Op == "dial" {
+	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "dial" {
 		err = op.Err // the rest of it says the address again
 	}
 	return fleet.Errorf(fleet.Unavailable, "connect to %s: %w", addr, err)
@@ -261,8 +260,7 @@ func dialError(addr string, err error) error {
 	if kind := fleet.KindOf(err); kind != fleet.Other {
 		return fleet.Errorf(kind, "host at %s: %w", addr, err)
 	}
-	var op *net.OpError
-	if errors.As(err, &op) && op.Op == "remote error" { // a TLS alert of the other side
+	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "remote error" { // a TLS alert of the other side
 		if op.Err.Error() == noProtocol.Error() { // its type is not exported
 			return fleet.Errorf(fleet.Unavailable, "host at %s refused the connection: %w", addr, ErrOtherProtocol).
 				WithHint("it may not have the requested role, or may not be the intended host")

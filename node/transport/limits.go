@@ -1,6 +1,7 @@
 package transport
 
 import (
+	"cmp"
 	"net"
 	"net/netip"
 	"sync"
@@ -58,22 +59,17 @@ func DefaultLimits() Limits {
 
 func (l Limits) withDefaults() Limits {
 	d := DefaultLimits()
-	for _, f := range []struct{ have, def *int }{
-		{&l.Total, &d.Total}, {&l.Handshakes, &d.Handshakes}, {&l.PerSource, &d.PerSource}, {&l.PerPeer, &d.PerPeer},
-	} {
-		if *f.have == 0 {
-			*f.have = *f.def
-		}
-	}
+	l.Total = cmp.Or(l.Total, d.Total)
+	l.Handshakes = cmp.Or(l.Handshakes, d.Handshakes)
+	l.PerSource = cmp.Or(l.PerSource, d.PerSource)
+	l.PerPeer = cmp.Or(l.PerPeer, d.PerPeer)
 	if l.PerPeerProto == nil {
 		l.PerPeerProto = d.PerPeerProto
 	}
 	if l.PerProto == nil {
 		l.PerProto = d.PerProto
 	}
-	if l.Handshake == 0 {
-		l.Handshake = d.Handshake
-	}
+	l.Handshake = cmp.Or(l.Handshake, d.Handshake)
 	return l
 }
 

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -121,11 +122,7 @@ func (m *marks) of(id fleet.NodeID) mark {
 func (m *marks) keep(ids []fleet.NodeID) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	for id := range m.rows {
-		if !slices.Contains(ids, id) {
-			delete(m.rows, id)
-		}
-	}
+	maps.DeleteFunc(m.rows, func(id fleet.NodeID, _ *mark) bool { return !slices.Contains(ids, id) })
 }
 
 // standing reads how far stores have come, before Raft has them.

@@ -95,9 +95,7 @@ func fill(dir string, bootstrap bool, self fleet.NodeID) (err error) {
 		return err
 	}
 	var id [16]byte
-	if _, err := rand.Read(id[:]); err != nil {
-		return err
-	}
+	rand.Read(id[:])
 	mark := storeMark(id, self)
 	s, err := openFiles(dir, slog.New(slog.DiscardHandler))
 	if err != nil {

@@ -15,6 +15,7 @@ package client
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/base64"
 	"encoding/json"
@@ -121,9 +122,7 @@ func Open(ctx context.Context, cred identity.Credential, opts Options) (*Client,
 	if opts.Now == nil {
 		opts.Now = time.Now
 	}
-	if opts.Timeout == 0 {
-		opts.Timeout = defaultTimeout
-	}
+	opts.Timeout = cmp.Or(opts.Timeout, defaultTimeout)
 	if opts.Dial == nil {
 		opts.Dial = new(net.Dialer).DialContext
 	}

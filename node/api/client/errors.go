@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"encoding/json"
 	"strconv"
 	"strings"
@@ -21,14 +22,7 @@ type ErrorBody struct {
 // BodyOf is what of an error crosses to the caller. What has no kind stays
 // here: its text is for the log.
 func BodyOf(err *fleet.Error) ErrorBody {
-	b := ErrorBody{Type: err.Code, Message: err.Message, Hint: err.Hint, Kind: err.Kind}
-	if b.Hint == "" {
-		b.Hint = fleet.HintOf(err)
-	}
-	if b.Type == "" {
-		b.Type = typeName(err.Kind)
-	}
-	return b
+	return ErrorBody{Type: cmp.Or(err.Code, typeName(err.Kind)), Message: err.Message, Hint: cmp.Or(err.Hint, fleet.HintOf(err)), Kind: err.Kind}
 }
 
 // typeName is a kind as the name of an error: "no quorum" is NoQuorum.

@@ -108,8 +108,7 @@ func newProof(cred identity.Credential, operation string, body fleet.Digest, now
 // unwrapURL removes the method and URL that net/http puts before an error: the
 // URL is a fiction.
 func unwrapURL(err error) error {
-	var u *url.Error
-	if errors.As(err, &u) {
+	if u, ok := errors.AsType[*url.Error](err); ok {
 		return u.Err
 	}
 	return err

@@ -42,8 +42,7 @@ func Resolve(ctx context.Context, text string) ([]string, error) {
 	defer cancel()
 	ips, err := net.DefaultResolver.LookupNetIP(ctx, "ip", host)
 	if err != nil {
-		var dns *net.DNSError
-		if errors.As(err, &dns) && dns.IsNotFound {
+		if dns, ok := errors.AsType[*net.DNSError](err); ok && dns.IsNotFound {
 			return nil, fleet.Errorf(fleet.NotFound, "cannot resolve %s to an address", host).
 				WithHint("specify the address as IP:PORT")
 		}

@@ -115,8 +115,7 @@ func (w *Writer) State(id fleet.ID, from io.Reader) (*raftfsm.FSM, error) {
 		err = st.end()
 	}
 	st.stop(err)
-	var newer *raftfsm.NewerError
-	if errors.As(err, &newer) {
+	if newer, ok := errors.AsType[*raftfsm.NewerError](err); ok {
 		err = fleet.Errorf(fleet.Conflict, "the fleet runs a newer release than this client: %w", newer).WithHint(upgradeHint)
 	}
 	return st.fsm, err
@@ -201,8 +200,7 @@ func (b *Backup) Known() bool { return b.SignedByOperator() || b.Voter() != "" }
 func Read(from io.Reader, identities ...age.Identity) (*Backup, error) {
 	plain, err := age.Decrypt(from, identities...)
 	if err != nil {
-		var none *age.NoIdentityMatchError
-		if errors.As(err, &none) {
+		if _, ok := errors.AsType[*age.NoIdentityMatchError](err); ok {
 			return nil, fleet.Errorf(fleet.Denied, "cannot decrypt the backup with this key or passphrase")
 		}
 		return nil, fleet.Errorf(fleet.Corrupt, "not a fleet backup: %w", err)

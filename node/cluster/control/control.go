@@ -18,7 +18,6 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
-	"sort"
 	"strings"
 	"sync"
 	"time"
@@ -422,8 +421,7 @@ func (c *Control) readIndex(ctx context.Context) (uint64, error) {
 // noQuorum says who answers and who does not, because that is what the reader
 // has to mend. ctx is that of the waiting, which has ended.
 func (c *Control) noQuorum(ctx context.Context, cause error) error {
-	var known *fleet.Error
-	if errors.As(context.Cause(ctx), &known) && known.Kind == fleet.NoQuorum {
+	if known, ok := errors.AsType[*fleet.Error](context.Cause(ctx)); ok && known.Kind == fleet.NoQuorum {
 		return known
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), askTimeout)
@@ -453,7 +451,7 @@ func (c *Control) answering(view QuorumView) (voters, reachable int, silent []st
 		}
 		silent = append(silent, store.NodeName(s.ID))
 	}
-	sort.Strings(silent)
+	slices.Sort(silent)
 	return voters, reachable, silent
 }
 
@@ -582,12 +580,10 @@ func (c *Control) Presence(ctx context.Context) map[fleet.NodeID]presence.Seen {
 }
 
 // newUUID makes a random (version 4) UUID.
-func newUUID() (string, error) {
+func newUUID() string {
 	var b [16]byte
-	if _, err := rand.Read(b[:]); err != nil {
-		return "", fmt.Errorf("generate ID: %w", err)
-	}
+	rand.Read(b[:])
 	b[6] = b[6]&0x0f | 0x40
 	b[8] = b[8]&0x3f | 0x80
-	return fmt.Sprintf("%x-%x-%x-%x-%x", b[0:4], b[4:6], b[6:8], b[8:10], b[10:16]), nil
+	return fmt.Sprintf("%x-%x-%x-%x-%x", b[0:4], b[4:6], b[6:8], b[8:10], b[10:16])
 }

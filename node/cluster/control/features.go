@@ -3,7 +3,6 @@ package control
 import (
 	"context"
 	"slices"
-	"sort"
 	"strings"
 	"sync"
 	"time"
@@ -82,8 +81,8 @@ func (c *Control) raise(ctx context.Context, need uint32) error {
 		}
 		lowest = min(lowest, level)
 	}
-	sort.Strings(behind)
-	sort.Strings(silent)
+	slices.Sort(behind)
+	slices.Sort(silent)
 	switch {
 	case len(behind) > 0:
 		return fleet.Errorf(fleet.Conflict, "this requires feature level %d, which is not supported by the release on voter %s",

@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/json"
-	"fmt"
 	"time"
 
 	"fleet/node/fleet"
@@ -24,9 +23,7 @@ func (c *Control) rotateGossipKey(ctx context.Context, body, proof []byte) ([]by
 		return nil, err
 	}
 	key := make([]byte, entry.GossipKeySize)
-	if _, err := rand.Read(key); err != nil {
-		return nil, fmt.Errorf("generate gossip key: %w", err)
-	}
+	rand.Read(key)
 	keys, err := decideEntry[*state.GossipKeys](ctx, c, &entry.GossipKey{
 		Stamp: c.cfg.Now().UnixNano(), Step: entry.GossipKeyMade, Version: c.cfg.FSM.Store().GossipKeys().Version, Key: key,
 		Request: body, Proof: proof,

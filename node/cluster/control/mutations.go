@@ -41,11 +41,10 @@ func (c *Control) authority(body, proof []byte) entry.Authority {
 }
 
 // creation is authority for an entry that creates an object.
-func (c *Control) creation(body, proof []byte) (entry.Authority, error) {
+func (c *Control) creation(body, proof []byte) entry.Authority {
 	a := c.authority(body, proof)
-	var err error
-	a.ID, err = newUUID()
-	return a, err
+	a.ID = newUUID()
+	return a
 }
 
 // decideEntry proposes an authority entry and checks the type of the answer.
@@ -77,11 +76,7 @@ func (c *Control) createActivation(ctx context.Context, body, proof []byte) ([]b
 		return nil, err
 	}
 	defer done()
-	a, err := c.creation(body, proof)
-	if err != nil {
-		return nil, err
-	}
-	activation, err := decideEntry[*fleet.Activation](ctx, c, &entry.CreateActivation{Authority: a})
+	activation, err := decideEntry[*fleet.Activation](ctx, c, &entry.CreateActivation{Authority: c.creation(body, proof)})
 	if err != nil {
 		return nil, err
 	}
@@ -139,11 +134,7 @@ func (c *Control) sendCommand(ctx context.Context, body, proof []byte) ([]byte, 
 	if err != nil {
 		return nil, err
 	}
-	a, err := c.creation(body, proof)
-	if err != nil {
-		return nil, err
-	}
-	e := &entry.SendCommand{Authority: a, Document: content, Version: version, ExecutionSeconds: uint32(seconds)}
+	e := &entry.SendCommand{Authority: c.creation(body, proof), Document: content, Version: version, ExecutionSeconds: uint32(seconds)}
 	if err := c.checkPatchSteps(req, doc, e); err != nil {
 		return nil, err
 	}

@@ -123,9 +123,7 @@ func Init(_ context.Context, o InitOptions) (_ *InitResult, err error) {
 		return nil, err
 	}
 	gossipKey := make([]byte, 32)
-	if _, err := rand.Read(gossipKey); err != nil {
-		return nil, fmt.Errorf("generate gossip key: %w", err)
-	}
+	rand.Read(gossipKey)
 	genesis := identity.SignGenesis(root, identity.GenesisPayload{
 		Trust: trust, RootCertificate: rootDER, FleetName: o.Name, GossipKey: gossipKey,
 		Operator: fleet.Operator{Name: o.Operator, Keys: []fleet.PublicKey{operatorKey.Public()}, May: []string{"*"}, Created: now.UnixNano()},

@@ -1,6 +1,7 @@
 package enrol
 
 import (
+	"cmp"
 	"context"
 	"crypto/x509"
 	"errors"
@@ -308,10 +309,7 @@ func noAnswer(failures []error) error {
 			}
 		}
 	}
-	if hint == "" {
-		hint = "check that these hosts are running and that this host can reach their TCP port"
-	}
-	return e.WithHint("%s", hint)
+	return e.WithHint("%s", cmp.Or(hint, "check that these hosts are running and that this host can reach their TCP port"))
 }
 
 // askOne asks one host. It finds an answer, or addresses of others, or an error

@@ -119,9 +119,7 @@ func (r *Rotation) take(ctx context.Context, step entry.GossipStep, version uint
 	e := &entry.GossipKey{Stamp: r.host.Stamp().UnixNano(), Step: step, Version: version}
 	if step == entry.GossipKeyMade {
 		e.Key = make([]byte, entry.GossipKeySize)
-		if _, err := rand.Read(e.Key); err != nil {
-			return err
-		}
+		rand.Read(e.Key)
 	}
 	answer, err := r.host.Propose(ctx, e)
 	if err == nil {

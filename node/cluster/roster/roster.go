@@ -6,7 +6,6 @@ import (
 	"cmp"
 	"maps"
 	"slices"
-	"sort"
 	"sync"
 	"time"
 
@@ -150,15 +149,8 @@ func (v *View) List() ([]rpc.ViewRow, time.Time) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	rows := make([]rpc.ViewRow, 0, len(v.rows))
-	for _, row := range v.rows {
-		rows = append(rows, row)
-	}
-	sort.Slice(rows, func(i, j int) bool {
-		if rows[i].Name != rows[j].Name {
-			return rows[i].Name < rows[j].Name
-		}
-		return rows[i].ID < rows[j].ID
-	})
+	rows = slices.AppendSeq(rows, maps.Values(v.rows))
+	slices.SortFunc(rows, func(a, b rpc.ViewRow) int { return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.ID, b.ID)) })
 	return rows, v.asOf
 }
 

@@ -1,12 +1,13 @@
 package presence
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/binary"
 	"log/slog"
 	"math/rand/v2"
-	"sort"
+	"slices"
 	"sync"
 	"time"
 
@@ -46,9 +47,7 @@ type Beats struct {
 
 // NewBeats makes the loop; Run starts it.
 func NewBeats(cfg BeatsConfig) *Beats {
-	if cfg.Interval == 0 {
-		cfg.Interval = DefaultInterval
-	}
+	cfg.Interval = cmp.Or(cfg.Interval, DefaultInterval)
 	return &Beats{cfg: cfg, kick: make(chan struct{}, 1)}
 }
 
@@ -173,9 +172,7 @@ func (b *Beats) order() []fleet.NodeID {
 		sum := sha256.Sum256([]byte(string(b.cfg.Self) + "\x00" + string(v)))
 		return binary.BigEndian.Uint64(sum[:8]) | 1
 	}
-	sorted := append([]fleet.NodeID(nil), voters...)
-	sort.Slice(sorted, func(i, j int) bool { return weight(sorted[i]) < weight(sorted[j]) })
-	return sorted
+	return slices.SortedFunc(slices.Values(voters), func(x, y fleet.NodeID) int { return cmp.Compare(weight(x), weight(y)) })
 }
 
 // jitter is d give or take a fifth, so that hosts that started together do not

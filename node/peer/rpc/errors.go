@@ -1,6 +1,7 @@
 package rpc
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"os"
@@ -46,9 +47,7 @@ func toBody(err error) errorBody {
 	if e.RetryAfter > 0 {
 		b.After = uint32(min(max(e.RetryAfter.Milliseconds(), 1), maxAfter))
 	}
-	if b.Message == "" {
-		b.Message = e.Kind.String()
-	}
+	b.Message = cmp.Or(b.Message, e.Kind.String())
 	return b
 }
 
@@ -61,9 +60,7 @@ func (b errorBody) toError() *fleet.Error {
 	}
 	e := &fleet.Error{Kind: kind, Code: clean(b.Code, maxErrorCode), Message: clean(b.Message, maxErrorText),
 		Hint: clean(b.Hint, maxErrorText), RetryAfter: time.Duration(min(b.After, maxAfter)) * time.Millisecond}
-	if e.Message == "" {
-		e.Message = kind.String()
-	}
+	e.Message = cmp.Or(e.Message, kind.String())
 	return e
 }
 
