@@ -21,9 +21,7 @@ import (
 func (b *bubble) invocations(c *client.Client, id fleet.CommandID) []ssm.CommandInvocation {
 	b.t.Helper()
 	var list ssm.ListCommandInvocationsResult
-	if err := c.Call(b.t.Context(), "ListCommandInvocations", ssm.ListCommandInvocationsRequest{CommandId: string(id), Details: true}, &list); err != nil {
-		b.t.Fatal(err)
-	}
+	b.mustCall(c, "ListCommandInvocations", ssm.ListCommandInvocationsRequest{CommandId: string(id), Details: true}, &list)
 	return list.CommandInvocations
 }
 
@@ -44,10 +42,7 @@ func TestEndedCommandsAreSealed(t *testing.T) {
 		defer b.stopAll()
 		c := b.client()
 		defer c.Close()
-		id, err := b.send(c)
-		if err != nil {
-			t.Fatal(err)
-		}
+		id := b.mustSend(c)
 		b.judge(id)
 		b.setOn(entry.SealedAfter - 3*time.Minute)
 		time.Sleep(2 * time.Minute)
@@ -99,7 +94,7 @@ func TestEndedCommandsAreSealed(t *testing.T) {
 			}
 			b.nodes[name].member.Load().control.ForgetHistory()
 		}
-		err = again.Call(t.Context(), "ListCommandInvocations", ssm.ListCommandInvocationsRequest{CommandId: string(id)}, nil)
+		err := again.Call(t.Context(), "ListCommandInvocations", ssm.ListCommandInvocationsRequest{CommandId: string(id)}, nil)
 		if fleet.KindOf(err) != fleet.Unavailable || !strings.Contains(err.Error(), string(id)) || fleet.HintOf(err) == "" {
 			t.Errorf("of a command whose history is lost: %v", err)
 		}
@@ -120,10 +115,7 @@ func TestSealWithoutABlob(t *testing.T) {
 		defer b.stopAll()
 		c := b.client()
 		defer c.Close()
-		id, err := b.send(c)
-		if err != nil {
-			t.Fatal(err)
-		}
+		id := b.mustSend(c)
 		b.judge(id)
 		leader := b.nodes[b.awaitLeader("")]
 		store := leader.member.Load().fsm.Store()

@@ -311,9 +311,7 @@ func (b *bubble) setOn(by time.Duration) {
 func (b *bubble) addVoters(c *client.Client, voters int) {
 	b.t.Helper()
 	var done fleet.ChangeQuorumResult
-	if err := c.Call(b.t.Context(), "ChangeQuorum", b.votersRequest(c, voters), &done); err != nil {
-		b.t.Fatal(err)
-	}
+	b.mustCall(c, "ChangeQuorum", b.votersRequest(c, voters), &done)
 	if len(done.Voters) != voters {
 		b.t.Fatalf("%d voters after quorum add, want %d", len(done.Voters), voters)
 	}
@@ -327,9 +325,7 @@ func (b *bubble) votersRequest(c *client.Client, voters int) *fleet.ChangeQuorum
 		b.t.Fatal(err)
 	}
 	var trusted fleet.GetTrustResult
-	if err := c.Call(b.t.Context(), "GetTrust", fleet.GetTrustRequest{}, &trusted); err != nil {
-		b.t.Fatal(err)
-	}
+	b.mustCall(c, "GetTrust", fleet.GetTrustRequest{}, &trusted)
 	trust, err := identity.ParseTrust(trusted.Trust, root.Public())
 	if err != nil {
 		b.t.Fatal(err)
@@ -340,9 +336,7 @@ func (b *bubble) votersRequest(c *client.Client, voters int) *fleet.ChangeQuorum
 		n := b.nodes[fmt.Sprintf("n%d", i)]
 		keys[n.ID()] = n.key.Public()
 		var got fleet.GetCandidateResult
-		if err := c.Call(b.t.Context(), "GetCandidate", fleet.GetCandidateRequest{InstanceId: n.ID()}, &got); err != nil {
-			b.t.Fatal(err)
-		}
+		b.mustCall(c, "GetCandidate", fleet.GetCandidateRequest{InstanceId: n.ID()}, &got)
 		candidates = append(candidates, got.Candidate)
 		b.cred.Addresses = append(b.cred.Addresses, n.Address())
 	}
@@ -368,6 +362,24 @@ func (b *bubble) send(c *client.Client) (fleet.CommandID, error) {
 		MaxConcurrency: "100%", MaxErrors: "100%", TimeoutSeconds: 60,
 	}, &sent)
 	return fleet.CommandID(sent.Command.CommandId), err
+}
+
+// mustSend is send for a quorum that must accept the command.
+func (b *bubble) mustSend(c *client.Client) fleet.CommandID {
+	b.t.Helper()
+	id, err := b.send(c)
+	if err != nil {
+		b.t.Fatal(err)
+	}
+	return id
+}
+
+// mustCall calls an operation that must succeed.
+func (b *bubble) mustCall(c *client.Client, operation string, req, resp any) {
+	b.t.Helper()
+	if err := c.Call(b.t.Context(), operation, req, resp); err != nil {
+		b.t.Fatal(err)
+	}
 }
 
 // await waits until a command has ended and gives its row and the states of
@@ -465,10 +477,7 @@ func TestCommandOnEveryHost(t *testing.T) {
 		defer b.stopAll()
 		c := b.client()
 		defer c.Close()
-		id, err := b.send(c)
-		if err != nil {
-			t.Fatal(err)
-		}
+		id := b.mustSend(c)
 		var last fleet.CommandEvent
 		outputs := map[string]string{}
 		if err := c.Watch(t.Context(), fleet.WatchCommandRequest{CommandId: id, Output: true}, func(e fleet.WatchEvent) error {
@@ -494,13 +503,14 @@ func TestCommandOnEveryHost(t *testing.T) {
 	})
 }
 
-// TestLeadersComeAndGo crashes and isolates leaders in the middle of commands.
-func TestLeadersComeAndGo(t *testing.T) {
-	t.Parallel()
-	for _, tc := range []struct {
-		name    string
-		disturb func(b *bubble, leader string) (mend func())
-	}{
+// leaderFault is a way to take the leader away.
+type leaderFault struct {
+	name    string
+	disturb func(b *bubble, leader string) (mend func())
+}
+
+func leaderFaults() []leaderFault {
+	return []leaderFault{
 		{"crash", func(b *bubble, leader string) func() {
 			b.crash(leader)
 			return func() { b.start(leader) }
@@ -517,19 +527,25 @@ func TestLeadersComeAndGo(t *testing.T) {
 			}
 			return b.net.HealAll
 		}},
-		{"alone with the operator and an agent", func(b *bubble, leader string) func() {
-			var left, right []*memnet.Host
-			for name, h := range b.hosts {
-				if name == leader || name == "n4" {
-					left = append(left, h)
-				} else {
-					right = append(right, h)
-				}
+	}
+}
+
+// TestLeadersComeAndGo crashes and isolates leaders in the middle of commands.
+func TestLeadersComeAndGo(t *testing.T) {
+	t.Parallel()
+	alone := leaderFault{"alone with the operator and an agent", func(b *bubble, leader string) func() {
+		var left, right []*memnet.Host
+		for name, h := range b.hosts {
+			if name == leader || name == "n4" {
+				left = append(left, h)
+			} else {
+				right = append(right, h)
 			}
-			b.net.Partition(append(left, b.host), right)
-			return b.net.HealAll
-		}},
-	} {
+		}
+		b.net.Partition(append(left, b.host), right)
+		return b.net.HealAll
+	}}
+	for _, tc := range append(leaderFaults(), alone) {
 		t.Run(tc.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				b := newBubble(t, 3, 2)
@@ -538,10 +554,7 @@ func TestLeadersComeAndGo(t *testing.T) {
 					// A point of time somewhere in the life of the command: before
 					// delivery, while it runs, while the answers come in.
 					c := b.client()
-					id, err := b.send(c)
-					if err != nil {
-						t.Fatal(err)
-					}
+					id := b.mustSend(c)
 					time.Sleep(time.Duration(rand.N(2500)) * time.Millisecond)
 					leader := b.awaitLeader("")
 					mend := tc.disturb(b, leader)
@@ -567,10 +580,7 @@ func TestAgentCrashes(t *testing.T) {
 		defer c.Close()
 		seen := map[fleet.InvocationState]int{}
 		for range 12 {
-			id, err := b.send(c)
-			if err != nil {
-				t.Fatal(err)
-			}
+			id := b.mustSend(c)
 			time.Sleep(time.Duration(rand.N(3000)) * time.Millisecond)
 			b.crash("n3")
 			time.Sleep(time.Duration(rand.N(5000)) * time.Millisecond)
@@ -631,10 +641,7 @@ func TestQuorumAddIsFinishedByTheNextLeader(t *testing.T) {
 		}
 		c2 := b.client()
 		defer c2.Close()
-		id, err := b.send(c2)
-		if err != nil {
-			t.Fatal(err)
-		}
+		id := b.mustSend(c2)
 		b.judge(id)
 	})
 }
@@ -678,10 +685,7 @@ func TestLeaderWithAWrongClockDecidesNothing(t *testing.T) {
 		defer b.stopAll()
 		c := b.client()
 		defer c.Close()
-		id, err := b.send(c)
-		if err != nil {
-			t.Fatal(err)
-		}
+		id := b.mustSend(c)
 		wrong := b.awaitLeader("")
 		b.skew(wrong, 5*24*time.Hour)
 		time.Sleep(2 * time.Minute)
@@ -693,7 +697,7 @@ func TestLeaderWithAWrongClockDecidesNothing(t *testing.T) {
 			t.Errorf("the command ended with %v, want 4 successes", counts)
 		}
 		b.skew(wrong, 0)
-		id, err = b.send(c)
+		id, err := b.send(c)
 		if err != nil {
 			t.Fatalf("a command after the clock was set right: %v", err)
 		}
@@ -717,9 +721,7 @@ func TestClonedIdentity(t *testing.T) {
 		defer c.Close()
 		status := func() (found []fleet.Warning) {
 			var s fleet.GetStatusResult
-			if err := c.Call(t.Context(), "GetStatus", fleet.GetStatusRequest{}, &s); err != nil {
-				t.Fatal(err)
-			}
+			b.mustCall(c, "GetStatus", fleet.GetStatusRequest{}, &s)
 			for _, w := range s.Warnings {
 				if w.Code == fleet.WarnCloned {
 					found = append(found, w)
@@ -753,10 +755,7 @@ func TestClonedIdentity(t *testing.T) {
 				t.Errorf("%s does not warn", name)
 			}
 		}
-		id, err := b.send(c)
-		if err != nil {
-			t.Fatal(err)
-		}
+		id := b.mustSend(c)
 		if _, states := b.await(id); states["n2"] != fleet.DeliveryTimedOut || states["n1"] != fleet.Success {
 			t.Errorf("states %v; want that only n1 got it", states)
 		}
@@ -769,9 +768,7 @@ func TestClonedIdentity(t *testing.T) {
 		b.crash("copy")
 		delete(b.hosts, "copy")
 		time.Sleep(2 * time.Minute)
-		if id, err = b.send(c); err != nil {
-			t.Fatal(err)
-		}
+		id = b.mustSend(c)
 		b.await(id)
 		b.mu.Lock()
 		runs := b.runs[string(id)+" n2"]

@@ -275,10 +275,7 @@ func TestCancelInDisorder(t *testing.T) {
 		for round := range 8 {
 			c := b.client()
 			b.long(time.Duration(rand.N(12000)) * time.Millisecond)
-			id, err := b.send(c)
-			if err != nil {
-				t.Fatal(err)
-			}
+			id := b.mustSend(c)
 			b.net.SetLoss(0.2)
 			time.Sleep(time.Duration(rand.N(4000)) * time.Millisecond)
 			agent := fmt.Sprintf("n%d", 4+rand.N(3))

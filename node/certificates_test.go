@@ -57,9 +57,7 @@ func TestQuorumRenew(t *testing.T) {
 		defer c.Close()
 		warned := func() (names []string) {
 			var s fleet.GetStatusResult
-			if err := c.Call(t.Context(), "GetStatus", fleet.GetStatusRequest{}, &s); err != nil {
-				t.Fatal(err)
-			}
+			b.mustCall(c, "GetStatus", fleet.GetStatusRequest{}, &s)
 			for _, w := range s.Warnings {
 				if w.Code == "QuorumCertificateExpiring" {
 					names = append(names, strings.Fields(w.Message)[4])
@@ -100,9 +98,7 @@ func TestQuorumRenew(t *testing.T) {
 		}
 		b.awaitLeader("")
 		var q fleet.DescribeQuorumResult
-		if err := c.Call(t.Context(), "DescribeQuorum", fleet.DescribeQuorumRequest{}, &q); err != nil {
-			t.Fatal(err)
-		}
+		b.mustCall(c, "DescribeQuorum", fleet.DescribeQuorumRequest{}, &q)
 		for _, m := range q.Members {
 			if m.Role != fleet.RoleNameVoter {
 				t.Errorf("%s is %s", m.Name, m.Role)
@@ -138,10 +134,7 @@ func TestCARotate(t *testing.T) {
 				return !current[b.nodes[name].member.Load().issuer.Load().Key.Public()]
 			})
 		})
-		id, err := b.send(c)
-		if err != nil {
-			t.Fatal(err)
-		}
+		id := b.mustSend(c)
 		if counts := b.judge(id); counts[fleet.Success] != 4 {
 			t.Errorf("right after the rotation: %v", counts)
 		}
@@ -212,9 +205,7 @@ func TestRevocation(t *testing.T) {
 			t.Fatal(err)
 		}
 		public := key.Public()
-		if err := c.Call(t.Context(), "CreateOperator", fleet.CreateOperatorRequest{Name: "eve", PublicKey: public[:], May: []string{"SendCommand"}}, nil); err != nil {
-			t.Fatal(err)
-		}
+		b.mustCall(c, "CreateOperator", fleet.CreateOperatorRequest{Name: "eve", PublicKey: public[:], May: []string{"SendCommand"}}, nil)
 		cred := b.cred
 		cred.Operator, cred.Key = "eve", key
 		far := b.net.Host("10.0.7.7")
@@ -239,10 +230,7 @@ func TestRevocation(t *testing.T) {
 		b.mu.Lock()
 		b.takes = time.Hour
 		b.mu.Unlock()
-		id, err := b.send(eve)
-		if err != nil {
-			t.Fatal(err)
-		}
+		id := b.mustSend(eve)
 		watching, stop := context.WithCancel(t.Context())
 		defer stop()
 		watched := make(chan error, 1)
@@ -272,12 +260,8 @@ func TestRevocation(t *testing.T) {
 		}
 
 		b.mustChange(c, b.replaceVoter(c, "n1", "n5", true))
-		if err := c.Call(t.Context(), "DeregisterManagedInstance", ssm.DeregisterManagedInstanceRequest{InstanceId: string(b.id("n1"))}, nil); err != nil {
-			t.Fatal(err)
-		}
-		if err := c.Call(t.Context(), "DeleteOperator", fleet.DeleteOperatorRequest{Name: "eve"}, nil); err != nil {
-			t.Fatal(err)
-		}
+		b.mustCall(c, "DeregisterManagedInstance", ssm.DeregisterManagedInstanceRequest{InstanceId: string(b.id("n1"))}, nil)
+		b.mustCall(c, "DeleteOperator", fleet.DeleteOperatorRequest{Name: "eve"}, nil)
 		revoked := time.Now()
 		worst := time.Duration(0)
 		for what, conn := range th.held {

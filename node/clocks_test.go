@@ -132,10 +132,7 @@ func TestClocks(t *testing.T) {
 			// Whoever was wrong is as good as before.
 			c := b.client()
 			defer c.Close()
-			id, err := b.send(c)
-			if err != nil {
-				t.Fatal(err)
-			}
+			id := b.mustSend(c)
 			if counts := b.judge(id); counts[fleet.Success] != len(b.hosts) {
 				t.Errorf("when all clocks are right again: %v", counts)
 			}
@@ -191,9 +188,7 @@ func TestClocksThatWereAhead(t *testing.T) {
 				c := b.client()
 				defer c.Close()
 				var s fleet.GetStatusResult
-				if err := c.Call(t.Context(), "GetStatus", fleet.GetStatusRequest{}, &s); err != nil {
-					t.Fatal(err)
-				}
+				b.mustCall(c, "GetStatus", fleet.GetStatusRequest{}, &s)
 				i := slices.IndexFunc(s.Warnings, func(w fleet.Warning) bool { return w.Code == fleet.WarnTimeAhead })
 				if i < 0 || !regexp.MustCompile(`(1h0m|59m|58m)\d*s ahead of the clock of n`).MatchString(s.Warnings[i].Message) {
 					t.Errorf("the status warns of %+v, want that the fleet's time is an hour ahead", s.Warnings)
@@ -243,10 +238,7 @@ func TestCertificatesOfClocksThatWereAhead(t *testing.T) {
 		time.Sleep(5 * time.Minute)
 		c := b.client()
 		defer c.Close()
-		id, err := b.send(c)
-		if err != nil {
-			t.Fatal(err)
-		}
+		id := b.mustSend(c)
 		if counts := b.judge(id); counts[fleet.Success] != 2 {
 			t.Errorf("the command ended with %v, want 2 successes", counts)
 		}
@@ -278,10 +270,7 @@ func TestFoundedYearsAhead(t *testing.T) {
 		time.Sleep(10 * time.Minute)
 		c := b.client()
 		defer c.Close()
-		id, err := b.send(c)
-		if err != nil {
-			t.Fatal(err)
-		}
+		id := b.mustSend(c)
 		if counts := b.judge(id); counts[fleet.Success] != 2 {
 			t.Errorf("the command ended with %v, want 2 successes", counts)
 		}

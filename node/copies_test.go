@@ -115,9 +115,7 @@ func TestOutputIsOnTwoVoters(t *testing.T) {
 					}
 					heard <- len(refs)
 				})
-				if _, err := b.send(c); err != nil {
-					t.Fatal(err)
-				}
+				b.mustSend(c)
 				if n := <-heard; n != 2 {
 					t.Errorf("%d blobs of a command that printed 36 kB", n)
 				}
@@ -163,10 +161,7 @@ func TestOutputOnOneVoter(t *testing.T) {
 		}
 		c := b.client()
 		defer c.Close()
-		id, err := b.send(c)
-		if err != nil {
-			t.Fatal(err)
-		}
+		id := b.mustSend(c)
 		began := time.Now()
 		b.until("n4 has heard that its result is decided", func() bool { return slices.Contains(b.met(id, "n4"), failpoint.Acknowledge) })
 		if took := time.Since(began); took > time.Minute {

@@ -66,10 +66,7 @@ func TestVoterWithADamagedStore(t *testing.T) {
 				defer b.stopAll()
 				c := b.client()
 				defer c.Close()
-				first, err := b.send(c)
-				if err != nil {
-					t.Fatal(err)
-				}
+				first := b.mustSend(c)
 				b.judge(first)
 				time.Sleep(time.Minute) // every host has heard who votes
 				victim := "n2"
@@ -97,9 +94,7 @@ func TestVoterWithADamagedStore(t *testing.T) {
 				}
 				time.Sleep(time.Minute) // its heartbeats have told
 				var got fleet.GetStatusResult
-				if err := c.Call(t.Context(), "GetStatus", fleet.GetStatusRequest{}, &got); err != nil {
-					t.Fatal(err)
-				}
+				b.mustCall(c, "GetStatus", fleet.GetStatusRequest{}, &got)
 				if !slices.ContainsFunc(got.Warnings, func(w fleet.Warning) bool {
 					return w.Code == fleet.WarnQuorumStore && strings.HasPrefix(w.Message, victim+" does not vote")
 				}) {

@@ -36,9 +36,7 @@ func TestHugeTextIsRefusedAtTheEdge(t *testing.T) {
 		}
 		key := code.Key().Public()
 		var made ssm.CreateActivationResult
-		if err := c.Call(t.Context(), "CreateActivation", ssm.CreateActivationRequest{RegistrationLimit: 1, PublicKey: key[:]}, &made); err != nil {
-			t.Fatal(err)
-		}
+		b.mustCall(c, "CreateActivation", ssm.CreateActivationRequest{RegistrationLimit: 1, PublicKey: key[:]}, &made)
 		m := b.nodes["n1"].member.Load()
 		hash, entries := m.fsm.Hash(), m.fsm.Applied()
 		tag := func(tags ...ssm.Tag) any {

@@ -55,9 +55,7 @@ func TestFeatureLevel(t *testing.T) {
 		}
 		c := b.client()
 		var status fleet.GetStatusResult
-		if err := c.Call(t.Context(), "GetStatus", fleet.GetStatusRequest{}, &status); err != nil {
-			t.Fatal(err)
-		}
+		b.mustCall(c, "GetStatus", fleet.GetStatusRequest{}, &status)
 		if status.FeatureLevel != 1 || !slices.ContainsFunc(status.Warnings, func(w fleet.Warning) bool {
 			return w.Code == "QuorumHostBehind" && strings.HasPrefix(w.Message, "n2 ")
 		}) {
@@ -113,10 +111,7 @@ func TestVoterWithAnOlderStore(t *testing.T) {
 			b.start(victim)
 			b.ready(victim)
 			for range 3 {
-				id, err := b.send(c)
-				if err != nil {
-					t.Fatal(err)
-				}
+				id := b.mustSend(c)
 				b.judge(id)
 			}
 			time.Sleep(2 * crosscheck.MarkEvery) // the log says how far they have come
@@ -157,10 +152,7 @@ func TestVoterWithAnOlderStore(t *testing.T) {
 			}
 			c.Close()
 			c = b.client()
-			id, err := b.send(c)
-			if err != nil {
-				t.Fatal(err)
-			}
+			id := b.mustSend(c)
 			if got := b.judge(id)[fleet.Success]; got != len(b.hosts) {
 				t.Errorf("%d of %d hosts ran it", got, len(b.hosts))
 			}

@@ -65,10 +65,7 @@ func TestVoterWithAFullDisk(t *testing.T) {
 		t.Logf("stopped: %v", b.nodes[full].Err())
 		delete(b.nodes, full)
 		b.hosts[full].Kill()
-		id, err := b.send(c)
-		if err != nil {
-			t.Fatal(err)
-		}
+		id := b.mustSend(c)
 		time.Sleep(5 * time.Second)
 		for name := range b.nodes {
 			if s := b.row(id, name).State; s != fleet.Success {

@@ -192,10 +192,7 @@ func TestForgedGossip(t *testing.T) {
 				}
 			}
 			if i%(5*each) == each {
-				id, err := b.send(c)
-				if err != nil {
-					t.Fatal(err)
-				}
+				id := b.mustSend(c)
 				commands = append(commands, id)
 			}
 			if i%each == 0 {
@@ -247,9 +244,7 @@ func TestGossipKeyAfterARemoval(t *testing.T) {
 		b.crash("n6") // away
 		time.Sleep(2 * time.Minute)
 
-		if err := c.Call(t.Context(), "DeregisterManagedInstance", ssm.DeregisterManagedInstanceRequest{InstanceId: string(gone)}, nil); err != nil {
-			t.Fatal(err)
-		}
+		b.mustCall(c, "DeregisterManagedInstance", ssm.DeregisterManagedInstanceRequest{InstanceId: string(gone)}, nil)
 		began := time.Now()
 		out := b.nodes["n5"]
 		delete(b.nodes, "n5")
@@ -409,9 +404,7 @@ func TestFlappingHost(t *testing.T) {
 					t.Errorf("the log grew by %d entries, %d are the leader's own", grown, own)
 				}
 				var status fleet.GetStatusResult
-				if err := c.Call(t.Context(), "GetStatus", fleet.GetStatusRequest{}, &status); err != nil {
-					t.Fatal(err)
-				}
+				b.mustCall(c, "GetStatus", fleet.GetStatusRequest{}, &status)
 				if !slices.ContainsFunc(status.Warnings, func(w fleet.Warning) bool { return w.Code == fleet.WarnUnstable && strings.Contains(w.Message, "n4") }) {
 					t.Errorf("nobody says that the host is unstable: %+v", status.Warnings)
 				}
@@ -467,9 +460,7 @@ func TestGossipKeyFile(t *testing.T) {
 		was := b.keysOf("n1")[0]
 		c := b.client()
 		defer c.Close()
-		if err := c.Call(t.Context(), "RotateGossipKey", fleet.RotateGossipKeyRequest{}, nil); err != nil {
-			t.Fatal(err)
-		}
+		b.mustCall(c, "RotateGossipKey", fleet.RotateGossipKeyRequest{}, nil)
 		for began := time.Now(); bytes.Equal(b.keysOf("n5")[0], was); time.Sleep(time.Second) {
 			if time.Since(began) > 5*time.Minute {
 				t.Fatal("a host with a full disk has the old gossip key after five minutes")

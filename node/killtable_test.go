@@ -225,7 +225,7 @@ func (k *killer) round(i int) {
 		c.Close()
 	case "S15":
 		k.judge(id)
-		k.later(journal.Retention + time.Hour)
+		k.setOn(journal.Retention + time.Hour)
 		k.crash(theHost) // a host that starts looks at once what it may forget
 		k.onStrike(strike)
 		k.start(theHost)
@@ -357,16 +357,6 @@ func (k *killer) only(before map[fleet.CommandID]bool, name string) (id fleet.Co
 		k.t.Fatalf("%d commands came of one request", came)
 	}
 	return id
-}
-
-// later moves the clocks of all hosts at once.
-func (k *killer) later(by time.Duration) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	for name := range k.hosts {
-		k.skewed[name] += by
-	}
-	k.skewed[operators] += by
 }
 
 // verdict is what the table demands.

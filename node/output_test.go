@@ -18,10 +18,7 @@ func TestOutputBehindACut(t *testing.T) {
 		defer b.stopAll()
 		c := b.client()
 		defer c.Close()
-		id, err := b.send(c)
-		if err != nil {
-			t.Fatal(err)
-		}
+		id := b.mustSend(c)
 		b.await(id)
 		detail := b.row(id, "n4").Detail
 		var reader string

@@ -144,27 +144,7 @@ func seeded(t *testing.T) *rand.Rand {
 func TestPacedThroughLeaderChanges(t *testing.T) {
 	t.Parallel()
 	r := seeded(t)
-	for _, tc := range []struct {
-		name    string
-		disturb func(b *bubble, leader string) (mend func())
-	}{
-		{"crash", func(b *bubble, leader string) func() {
-			b.crash(leader)
-			return func() { b.start(leader) }
-		}},
-		{"isolated", func(b *bubble, leader string) func() {
-			b.net.Isolate(b.hosts[leader])
-			return b.net.HealAll
-		}},
-		{"cannot be heard", func(b *bubble, leader string) func() {
-			for _, h := range b.hosts {
-				if h != b.hosts[leader] {
-					b.net.CutOneWay(b.hosts[leader], h)
-				}
-			}
-			return b.net.HealAll
-		}},
-	} {
+	for _, tc := range leaderFaults() {
 		t.Run(tc.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				b := newBubble(t, 3, 3)

@@ -41,9 +41,7 @@ func (b *bubble) trust(c *client.Client) *identity.Trust {
 	b.t.Helper()
 	_, root := b.rootKey()
 	var got fleet.GetTrustResult
-	if err := c.Call(b.t.Context(), "GetTrust", fleet.GetTrustRequest{}, &got); err != nil {
-		b.t.Fatal(err)
-	}
+	b.mustCall(c, "GetTrust", fleet.GetTrustRequest{}, &got)
 	trust, err := identity.ParseTrust(got.Trust, root.Public())
 	if err != nil {
 		b.t.Fatal(err)
@@ -216,10 +214,7 @@ func TestQuorumRemove(t *testing.T) {
 				t.Errorf("%s warns as if the fleet had been recovered: %+v", gone, ws)
 			}
 		}
-		id, err := b.send(c)
-		if err != nil {
-			t.Fatal(err)
-		}
+		id := b.mustSend(c)
 		if counts := b.judge(id); counts[fleet.Success] != 6 {
 			t.Errorf("after 5 became 3: %v", counts)
 		}
@@ -243,9 +238,7 @@ func TestQuorumRemove(t *testing.T) {
 		last := stay[0]
 		b.mustChange(c, b.removeVoters(c, stay[1], stay[2]))
 		b.wait(30*time.Second, "one voter is left", b.votes(last))
-		if id, err = b.send(c); err != nil {
-			t.Fatal(err)
-		}
+		id = b.mustSend(c)
 		if counts := b.judge(id); counts[fleet.Success] != 6 {
 			t.Errorf("after 3 became 1: %v", counts)
 		}
@@ -284,10 +277,7 @@ func TestQuorumReplace(t *testing.T) {
 				c := b.client()
 				defer c.Close()
 				old := tc.old(b)
-				id, err := b.send(c)
-				if err != nil {
-					t.Fatal(err)
-				}
+				id := b.mustSend(c)
 				before := b.trust(c).Version
 				b.mustChange(c, b.replaceVoter(c, old, by, false))
 				want := []string{by}
@@ -306,9 +296,7 @@ func TestQuorumReplace(t *testing.T) {
 				}
 				b.wait(time.Minute, old+" is an ordinary host", func() bool { return b.nodes[old].member.Load() == nil })
 				b.judge(id)
-				if id, err = b.send(c); err != nil {
-					t.Fatal(err)
-				}
+				id = b.mustSend(c)
 				if counts := b.judge(id); counts[fleet.Success] != tc.voters+2 {
 					t.Errorf("after the replacement: %v", counts)
 				}
@@ -325,12 +313,7 @@ func TestQuorumChangeIsRefused(t *testing.T) {
 		c := b.client()
 		defer c.Close()
 		leader := b.awaitLeader("")
-		var others []string
-		for _, name := range []string{"n1", "n2", "n3", "n4", "n5"} {
-			if name != leader {
-				others = append(others, name)
-			}
-		}
+		others := slices.DeleteFunc([]string{"n1", "n2", "n3", "n4", "n5"}, func(name string) bool { return name == leader })
 		b.crash(others[0])
 		b.crash(others[1])
 		req := b.removeVoters(c, others[2], others[3])
@@ -361,12 +344,7 @@ func TestQuorumRemoveIsFinishedByTheNextLeader(t *testing.T) {
 		c := b.client()
 		defer c.Close()
 		leader := b.awaitLeader("")
-		var others []string
-		for _, name := range []string{"n1", "n2", "n3", "n4", "n5"} {
-			if name != leader {
-				others = append(others, name)
-			}
-		}
+		others := slices.DeleteFunc([]string{"n1", "n2", "n3", "n4", "n5"}, func(name string) bool { return name == leader })
 		req := b.removeVoters(c, others[0], others[1])
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
@@ -570,10 +548,7 @@ func TestQuorumRecover(t *testing.T) {
 			if ws := b.nodes[survivor].LocalStatus().Warnings; slices.ContainsFunc(ws, func(w fleet.Warning) bool { return w.Code == WarnRecovered }) {
 				t.Errorf("three vote, and it still warns: %+v", ws)
 			}
-			id, err := b.send(c)
-			if err != nil {
-				t.Fatal(err)
-			}
+			id := b.mustSend(c)
 			if counts := b.judge(id); counts[fleet.Success] != 4 {
 				t.Errorf("round %d: %v", round, counts)
 			}
@@ -627,10 +602,7 @@ func TestQuorumRecoverRefuses(t *testing.T) {
 		}
 		c := b.client()
 		defer c.Close()
-		id, err := b.send(c)
-		if err != nil {
-			t.Fatal(err)
-		}
+		id := b.mustSend(c)
 		if counts := b.judge(id); counts[fleet.Success] != 4 {
 			t.Errorf("after the recovery: %v", counts)
 		}
@@ -817,9 +789,7 @@ func TestLostVotersReturnLate(t *testing.T) {
 		}},
 		{name: "they were removed, after a month", off: month, meanwhile: func(b *bubble, c *client.Client) {
 			for _, name := range []string{"n2", "n3"} {
-				if err := c.Call(b.t.Context(), "DeregisterManagedInstance", ssm.DeregisterManagedInstanceRequest{InstanceId: string(b.id(name))}, nil); err != nil {
-					b.t.Fatal(err)
-				}
+				b.mustCall(c, "DeregisterManagedInstance", ssm.DeregisterManagedInstanceRequest{InstanceId: string(b.id(name))}, nil)
 			}
 		}},
 	} {

@@ -35,10 +35,7 @@ func TestTreeOfWholeNodes(t *testing.T) {
 		send := func(dead int) {
 			t.Helper()
 			before := carried()
-			id, err := b.send(c)
-			if err != nil {
-				t.Fatal(err)
-			}
+			id := b.mustSend(c)
 			cmd, _ := b.await(id)
 			if got := b.judge(id); got[fleet.Success] != hosts-dead {
 				t.Errorf("states %v, want %d successes", got, hosts-dead)

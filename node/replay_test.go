@@ -19,10 +19,7 @@ import (
 func TestReplayedTickets(t *testing.T) {
 	t.Parallel()
 	inBubble(t, 3, 2, func(t *testing.T, b *bubble, c *client.Client) {
-		id, err := b.send(c)
-		if err != nil {
-			t.Fatal(err)
-		}
+		id := b.mustSend(c)
 		if counts := b.judge(id); counts[fleet.Success] != 5 {
 			t.Fatalf("the command: %v", counts)
 		}

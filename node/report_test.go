@@ -19,10 +19,7 @@ func TestResultsPassASilentLeader(t *testing.T) {
 		c := b.client()
 		defer c.Close()
 		leader := b.awaitLeader("")
-		id, err := b.send(c)
-		if err != nil {
-			t.Fatal(err)
-		}
+		id := b.mustSend(c)
 		time.Sleep(9800 * time.Millisecond) // all run, for a moment more
 		b.net.Isolate(b.hosts[leader])
 		b.awaitLeader(leader)

@@ -77,10 +77,7 @@ func TestOutboundOnlyHost(t *testing.T) {
 					t.Errorf("%s leads and has no connection of n5", next)
 				}
 				c := b.client()
-				id, err := b.send(c)
-				if err != nil {
-					t.Fatal(err)
-				}
+				id := b.mustSend(c)
 				c.Close()
 				time.Sleep(soon)
 				m := b.nodes[next].member.Load()
@@ -189,9 +186,7 @@ func TestRelayRefuses(t *testing.T) {
 func (b *bubble) reach(c *client.Client, host string) (how string, via fleet.NodeID) {
 	b.t.Helper()
 	var got fleet.DescribeNodesResult
-	if err := c.Call(b.t.Context(), "DescribeNodes", fleet.DescribeNodesRequest{Nodes: []string{host}}, &got); err != nil {
-		b.t.Fatal(err)
-	}
+	b.mustCall(c, "DescribeNodes", fleet.DescribeNodesRequest{Nodes: []string{host}}, &got)
 	return got.Nodes[0].Reach, got.Nodes[0].ReachVia
 }
 

@@ -324,9 +324,7 @@ func TestUpgradeInABubble(t *testing.T) {
 		}
 		// The quorum is told, by the heartbeats of the new programs.
 		var nodes fleet.DescribeNodesResult
-		if err := c.Call(t.Context(), "DescribeNodes", fleet.DescribeNodesRequest{}, &nodes); err != nil {
-			t.Fatal(err)
-		}
+		b.mustCall(c, "DescribeNodes", fleet.DescribeNodesRequest{}, &nodes)
 		for _, n := range nodes.Nodes {
 			if n.AgentVersion != "2.0.0" || n.AgentDigest != good.Digest.String() {
 				t.Errorf("%s runs %s, %s", n.Name, n.AgentVersion, n.AgentDigest)

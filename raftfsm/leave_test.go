@@ -17,16 +17,7 @@ func TestLeave(t *testing.T) {
 	w := newWorld(t)
 	w.hosts(4)
 	w.must(w.send(1, nil))
-	at := func(n int) uint32 {
-		for i, id := range w.command(1).Targets {
-			if id == nodeID(n) {
-				return uint32(i)
-			}
-		}
-		t.Fatalf("host %d is no target", n)
-		return 0
-	}
-	w.must(w.results(w.command(1), fleet.Invocation{Index: at(2), State: fleet.InProgress, Code: -1, Started: w.now}))
+	w.must(w.results(w.command(1), fleet.Invocation{Index: w.targetIndex(1, 2), State: fleet.InProgress, Code: -1, Started: w.now}))
 	w.now += second
 	watch := w.fsm.Store().WatchRemovals()
 	first := w.leave(1)
@@ -41,7 +32,7 @@ func TestLeave(t *testing.T) {
 	}
 	w.must(w.leave(2))
 	for n, want := range map[int]fleet.InvocationState{1: fleet.Undeliverable, 2: fleet.Interrupted} {
-		row := w.fsm.Store().Invocation(w.command(1).ID, at(n))
+		row := w.fsm.Store().Invocation(w.command(1).ID, w.targetIndex(1, n))
 		if row.State != want || row.Decided == 0 || !strings.Contains(row.Reason, "the host left the fleet before") {
 			t.Errorf("host %d: %+v; want %s", n, row, want)
 		}

@@ -3,6 +3,7 @@ package raftfsm
 import (
 	"bytes"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -36,17 +37,8 @@ func TestRemoveNode(t *testing.T) {
 	w := newWorld(t)
 	w.hosts(4)
 	w.must(w.send(1, nil)) // of hosts 0 to 3
-	at := func(n int) uint32 {
-		for i, id := range w.command(1).Targets {
-			if id == nodeID(n) {
-				return uint32(i)
-			}
-		}
-		t.Fatalf("host %d is no target", n)
-		return 0
-	}
-	w.must(w.results(w.command(1), fleet.Invocation{Index: at(2), State: fleet.InProgress, Code: -1, Started: w.now}))
-	w.must(w.results(w.command(1), fleet.Invocation{Index: at(3), State: fleet.Success, Started: w.now, Ended: w.now}))
+	w.must(w.results(w.command(1), fleet.Invocation{Index: w.targetIndex(1, 2), State: fleet.InProgress, Code: -1, Started: w.now}))
+	w.must(w.results(w.command(1), fleet.Invocation{Index: w.targetIndex(1, 3), State: fleet.Success, Started: w.now, Ended: w.now}))
 	w.now += second
 	watch := w.fsm.Store().WatchRemovals()
 	r := w.must(w.remove(1)).(*fleet.Removal)
@@ -61,7 +53,7 @@ func TestRemoveNode(t *testing.T) {
 	w.must(w.remove(2))
 	w.must(w.remove(3))
 	for n, want := range map[int]fleet.InvocationState{1: fleet.Undeliverable, 2: fleet.Interrupted, 3: fleet.Success} {
-		row := w.fsm.Store().Invocation(w.command(1).ID, at(n))
+		row := w.fsm.Store().Invocation(w.command(1).ID, w.targetIndex(1, n))
 		if row.State != want || row.Decided == 0 || want != fleet.Success && !strings.Contains(row.Reason, "removed from the fleet") {
 			t.Errorf("host %d: %+v; want %s", n, row, want)
 		}
@@ -88,7 +80,7 @@ func TestRemoveNode(t *testing.T) {
 		t.Errorf("targets %v; want the first host alone", c.Targets)
 	}
 	// The last open row was that of host 0.
-	w.must(w.results(w.command(1), fleet.Invocation{Index: at(0), State: fleet.Success, Started: w.now, Ended: w.now}))
+	w.must(w.results(w.command(1), fleet.Invocation{Index: w.targetIndex(1, 0), State: fleet.Success, Started: w.now, Ended: w.now}))
 	if c := w.command(1); c.Open() || c.Counts[fleet.Undeliverable] != 1 || c.Counts[fleet.Interrupted] != 1 || c.Counts[fleet.Success] != 2 {
 		t.Errorf("command %+v", c)
 	}
@@ -153,4 +145,14 @@ func TestForgedRemoval(t *testing.T) {
 			}
 		})
 	}
+}
+
+// targetIndex returns the position of a host among the targets of a command.
+func (w *world) targetIndex(command, host int) uint32 {
+	w.tb.Helper()
+	i := slices.Index(w.command(command).Targets, nodeID(host))
+	if i < 0 {
+		w.tb.Fatalf("host %d is no target", host)
+	}
+	return uint32(i)
 }

@@ -100,15 +100,21 @@ func golden(tb testing.TB, name string, b []byte) []byte {
 			tb.Fatal(err)
 		}
 	}
+	return readHex(tb, path)
+}
+
+// readHex decodes a file of hexadecimal lines.
+func readHex(tb testing.TB, path string) []byte {
+	tb.Helper()
 	text, err := os.ReadFile(path)
 	if err != nil {
 		tb.Fatal(err)
 	}
-	out, err := hex.DecodeString(string(bytes.ReplaceAll(text, []byte("\n"), nil)))
+	b, err := hex.DecodeString(string(bytes.ReplaceAll(text, []byte("\n"), nil)))
 	if err != nil {
 		tb.Fatal(err)
 	}
-	return out
+	return b
 }
 
 // world is a replica and the people around it.
@@ -139,15 +145,7 @@ func storedGenesis(tb testing.TB) []byte {
 	if _, err := os.Stat(path); err != nil && *update {
 		return golden(tb, "genesis.hex", identity.SignGenesis(rootKey, genesisPayload(tb, rootKey)))
 	}
-	text, err := os.ReadFile(path)
-	if err != nil {
-		tb.Fatal(err)
-	}
-	b, err := hex.DecodeString(string(bytes.ReplaceAll(text, []byte("\n"), nil)))
-	if err != nil {
-		tb.Fatal(err)
-	}
-	return b
+	return readHex(tb, path)
 }
 
 // apply applies one entry, and checks that one that is refused changes nothing.

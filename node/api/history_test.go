@@ -2,6 +2,7 @@ package api
 
 import (
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 
@@ -31,10 +32,7 @@ func (f *fixture) seal(i int) fleet.Digest {
 func TestSealedCommands(t *testing.T) {
 	f := newFixture(t)
 	f.fill(70)
-	states := make([]fleet.InvocationState, 70)
-	for i := range states {
-		states[i] = fleet.Success
-	}
+	states := slices.Repeat([]fleet.InvocationState{fleet.Success}, 70)
 	states[4] = fleet.Failed
 	f.send(1, states...)
 	f.send(2, fleet.Success, fleet.Failed)
@@ -51,17 +49,8 @@ func TestSealedCommands(t *testing.T) {
 	}
 	all := func() (a answers) {
 		a.Commands = ask[ssm.ListCommandsResult](t, c, "ListCommands", ssm.ListCommandsRequest{InstanceId: string(nodeID(2))})
-		list := func(req ssm.ListCommandInvocationsRequest) (all []ssm.CommandInvocation) {
-			for {
-				page := ask[ssm.ListCommandInvocationsResult](t, c, "ListCommandInvocations", req)
-				all = append(all, page.CommandInvocations...)
-				if req.NextToken = page.NextToken; req.NextToken == "" {
-					return all
-				}
-			}
-		}
-		a.Invocations = list(ssm.ListCommandInvocationsRequest{Details: true, MaxResults: 30})
-		a.Failed = list(ssm.ListCommandInvocationsRequest{Filters: []ssm.CommandFilter{{Key: "Status", Value: "Failed"}}})
+		a.Invocations = allInvocations(t, c, ssm.ListCommandInvocationsRequest{Details: true, MaxResults: 30})
+		a.Failed = allInvocations(t, c, ssm.ListCommandInvocationsRequest{Filters: []ssm.CommandFilter{{Key: "Status", Value: "Failed"}}})
 		a.Of = ask[ssm.ListCommandInvocationsResult](t, c, "ListCommandInvocations", ssm.ListCommandInvocationsRequest{CommandId: uuid(2), InstanceId: string(nodeID(2))})
 		a.One = ask[ssm.GetCommandInvocationResult](t, c, "GetCommandInvocation", ssm.GetCommandInvocationRequest{CommandId: uuid(1), InstanceId: string(nodeID(1))})
 		if err := c.Watch(t.Context(), fleet.WatchCommandRequest{CommandId: fleet.CommandID(uuid(1)), Output: true}, func(e fleet.WatchEvent) error {

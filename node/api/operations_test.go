@@ -381,41 +381,41 @@ func TestListCommands(t *testing.T) {
 	}
 }
 
+// allInvocations reads every page of ListCommandInvocations.
+func allInvocations(t *testing.T, c *client.Client, req ssm.ListCommandInvocationsRequest) (all []ssm.CommandInvocation) {
+	t.Helper()
+	for {
+		page := ask[ssm.ListCommandInvocationsResult](t, c, "ListCommandInvocations", req)
+		all = append(all, page.CommandInvocations...)
+		if req.NextToken = page.NextToken; req.NextToken == "" {
+			return all
+		}
+	}
+}
+
 func TestListCommandInvocations(t *testing.T) {
 	f := newFixture(t)
 	f.fill(70)
-	states := make([]fleet.InvocationState, 70)
-	for i := range states {
-		states[i] = fleet.Success
-	}
+	states := slices.Repeat([]fleet.InvocationState{fleet.Success}, 70)
 	states[4] = fleet.Failed
 	f.send(1, states...)
 	f.send(2, fleet.Success, fleet.InProgress)
 	f.wrote(1, "Linux\n", "warning\n")
 	c := f.client()
-	list := func(req ssm.ListCommandInvocationsRequest) (all []ssm.CommandInvocation) {
-		for {
-			page := ask[ssm.ListCommandInvocationsResult](t, c, "ListCommandInvocations", req)
-			all = append(all, page.CommandInvocations...)
-			if req.NextToken = page.NextToken; req.NextToken == "" {
-				return all
-			}
-		}
-	}
-	if got := list(ssm.ListCommandInvocationsRequest{CommandId: uuid(1)}); len(got) != 70 {
+	if got := allInvocations(t, c, ssm.ListCommandInvocationsRequest{CommandId: uuid(1)}); len(got) != 70 {
 		t.Errorf("of one command: got %d, want 70", len(got))
 	}
-	if got := list(ssm.ListCommandInvocationsRequest{MaxResults: 7}); len(got) != 72 || got[0].CommandId != uuid(2) {
+	if got := allInvocations(t, c, ssm.ListCommandInvocationsRequest{MaxResults: 7}); len(got) != 72 || got[0].CommandId != uuid(2) {
 		t.Errorf("of all: got %d, want 72, newest first", len(got))
 	}
-	if got := list(ssm.ListCommandInvocationsRequest{InstanceId: string(nodeID(2)), MaxResults: 1}); len(got) != 2 || got[0].Status != "InProgress" {
+	if got := allInvocations(t, c, ssm.ListCommandInvocationsRequest{InstanceId: string(nodeID(2)), MaxResults: 1}); len(got) != 2 || got[0].Status != "InProgress" {
 		t.Errorf("of one node: got %+v", got)
 	}
-	failed := list(ssm.ListCommandInvocationsRequest{Filters: []ssm.CommandFilter{{Key: "Status", Value: "Failed"}}})
+	failed := allInvocations(t, c, ssm.ListCommandInvocationsRequest{Filters: []ssm.CommandFilter{{Key: "Status", Value: "Failed"}}})
 	if len(failed) != 1 || failed[0].InstanceName != "web5" {
 		t.Errorf("failed: got %+v", failed)
 	}
-	detailed := list(ssm.ListCommandInvocationsRequest{CommandId: uuid(2), Details: true})
+	detailed := allInvocations(t, c, ssm.ListCommandInvocationsRequest{CommandId: uuid(2), Details: true})
 	byName := map[string]ssm.CommandInvocation{}
 	for _, i := range detailed {
 		byName[i.InstanceName] = i
