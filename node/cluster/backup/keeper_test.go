@@ -478,7 +478,7 @@ func TestKeeperRefuses(t *testing.T) {
 			must(k.t, os.Symlink(k.keeper.cfg.DataDir, filepath.Join(k.dir, "link")))
 			r.Directory = filepath.Join(k.dir, "link", "b")
 		}, "lies in the data directory"},
-		"words of another release": {func(_ *kept, r *entry.ScheduleBackupV1) { r.Schedule = "sometimes(often)" }, "is no schedule"},
+		"words of another release": {func(_ *kept, r *entry.ScheduleBackupV1) { r.Schedule = "sometimes(often)" }, "invalid schedule"},
 		"a key of another release": {func(_ *kept, r *entry.ScheduleBackupV1) { r.Recipients = []string{"age1new"} }, "not an age public key"},
 	} {
 		t.Run(name, func(t *testing.T) {
