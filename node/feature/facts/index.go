@@ -245,10 +245,9 @@ func (x *index) take(list *inventory.Signed, content func(fleet.Digest) ([]byte,
 		if p.Digest.IsZero() {
 			continue
 		}
-		if same, err := x.says(list.Node, p); err != nil || same {
-			if err != nil {
-				return err
-			}
+		if same, err := x.says(list.Node, p); err != nil {
+			return err
+		} else if same {
 			continue
 		}
 		packed, err := content(p.Digest)

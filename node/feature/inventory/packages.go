@@ -2,6 +2,7 @@ package inventory
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -128,9 +129,7 @@ func parseDpkg(r io.Reader) ([]Application, error) {
 	}, func() {
 		if here && a.Name != "" && len(list) <= MaxRows {
 			a.Manager = "dpkg"
-			if a.Source == "" {
-				a.Source = a.Name
-			}
+			a.Source = cmp.Or(a.Source, a.Name)
 			a.split("-")
 			list = append(list, a)
 		}

@@ -1,6 +1,7 @@
 package inventory
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io/fs"
@@ -38,10 +39,7 @@ func (h host) ports(ctx context.Context) ([]Port, error) {
 	names := h.names("/etc/passwd")
 	var list []Port
 	for _, s := range sockets {
-		p := Port{Protocol: s.Protocol, Address: s.Address, Port: N(s.Port), Owner: names[s.UID]}
-		if p.Owner == "" {
-			p.Owner = s.UID
-		}
+		p := Port{Protocol: s.Protocol, Address: s.Address, Port: N(s.Port), Owner: cmp.Or(names[s.UID], s.UID)}
 		if pid := holders[s.Inode]; pid != "" {
 			p.Program, p.Service = h.line("/proc/"+pid+"/comm"), h.serviceOf(pid)
 		}

@@ -1,7 +1,6 @@
 package inventory
 
 import (
-	"bufio"
 	"bytes"
 	"cmp"
 	"os"
@@ -25,9 +24,7 @@ func (h host) instance() Instance {
 		PlatformType: map[string]string{"linux": "Linux", "windows": "Windows", "darwin": "MacOS"}[runtime.GOOS],
 		TimeZone:     h.timeZone(), StartTime: h.started(),
 	}
-	if i.PlatformName == "" {
-		i.PlatformName = i.PlatformType
-	}
+	i.PlatformName = cmp.Or(i.PlatformName, i.PlatformType)
 	// Debian's VERSION_ID has no point release, and "testing" is no number.
 	if v := h.line("/etc/debian_version"); i.PlatformId == "debian" && v != "" && v[0] >= '0' && v[0] <= '9' {
 		i.PlatformVersion = v
@@ -258,12 +255,10 @@ func (h host) lines(name string) ([]string, error) {
 		return nil, err
 	}
 	var lines []string
-	in := bufio.NewScanner(bytes.NewReader(b))
-	in.Buffer(nil, maxFile+1)
-	for in.Scan() {
-		if line := strings.TrimSpace(in.Text()); line != "" && line[0] != '#' {
+	for line := range strings.Lines(string(b)) {
+		if line = strings.TrimSpace(line); line != "" && line[0] != '#' {
 			lines = append(lines, line)
 		}
 	}
-	return lines, in.Err()
+	return lines, nil
 }
