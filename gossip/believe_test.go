@@ -279,9 +279,7 @@ func FuzzBelieveStream(f *testing.F) {
 
 func FuzzOpen(f *testing.F) {
 	k, err := newKeyring(testKeys, "label")
-	if err != nil {
-		f.Fatal(err)
-	}
+	testcheck.NoError(f, err)
 	f.Add([]byte{})
 	f.Add(k.sealWith([24]byte{}, []byte("message")))
 	f.Fuzz(func(t *testing.T, b []byte) {
@@ -340,9 +338,7 @@ func TestGoldenStream(t *testing.T) {
 // The bytes that leave a host, for good.
 func TestGoldenPacket(t *testing.T) {
 	k, err := newKeyring([][]byte{bytes.Repeat([]byte{1}, 32)}, label(testFleet, "east"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	var nonce [24]byte
 	for i := range nonce {
 		nonce[i] = byte(i)

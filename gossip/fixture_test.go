@@ -14,6 +14,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/memnet"
+	"fleet/node/lib/testcheck"
 )
 
 const testFleet = fleet.ID("00112233445566778899aabbccddeeff")
@@ -64,9 +65,7 @@ func (s *sim) record(i int, change func(*identity.NodeRecord)) []byte {
 		change(&r)
 	}
 	raw, err := identity.SignNodeRecord(s.issuer, r)
-	if err != nil {
-		s.t.Fatal(err)
-	}
+	testcheck.NoError(s.t, err)
 	return raw
 }
 
@@ -82,13 +81,9 @@ func (s *sim) config(i int) Config {
 	s.t.Helper()
 	h := s.host(i)
 	l, err := h.Listen("tcp", 7790)
-	if err != nil {
-		s.t.Fatal(err)
-	}
+	testcheck.NoError(s.t, err)
 	p, err := h.ListenPacket(7790)
-	if err != nil {
-		s.t.Fatal(err)
-	}
+	testcheck.NoError(s.t, err)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.records[i] == nil {
@@ -117,12 +112,8 @@ func (s *sim) start(i int, change func(*Config)) *Ring {
 		change(&cfg)
 	}
 	r, err := New(cfg)
-	if err != nil {
-		s.t.Fatal(err)
-	}
-	if err := r.Start(); err != nil {
-		s.t.Fatal(err)
-	}
+	testcheck.NoError(s.t, err)
+	testcheck.NoError(s.t, r.Start())
 	s.t.Cleanup(func() { _ = r.Close() })
 	return r
 }

@@ -14,6 +14,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/testcheck"
 )
 
 // memberlist's messages as its net.go declares them.
@@ -59,9 +60,7 @@ func encode(t testing.TB, kind byte, values ...any) []byte {
 	out := bytes.NewBuffer([]byte{kind})
 	enc := codec.NewEncoder(out, &codec.MsgpackHandle{})
 	for _, v := range values {
-		if err := enc.Encode(v); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, enc.Encode(v))
 	}
 	return out.Bytes()
 }
@@ -102,13 +101,9 @@ const evil = 666
 func (s *sim) attacker(t *testing.T) *attacker {
 	t.Helper()
 	p, err := s.host(evil).ListenPacket(7790)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	k, err := newKeyring(testKeys, label(testFleet, ""))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	return &attacker{t: t, s: s, socket: p, keys: k}
 }
 
@@ -126,9 +121,7 @@ func (a *attacker) say(message []byte, to ...int) {
 func (a *attacker) exchange(to int, message []byte) bool {
 	a.t.Helper()
 	conn, err := a.s.host(evil).DialContext(a.t.Context(), "tcp", hostAddr(to).String())
-	if err != nil {
-		a.t.Fatal(err)
-	}
+	testcheck.NoError(a.t, err)
 	defer conn.Close()
 	_ = conn.SetDeadline(time.Now().Add(time.Minute))
 	s := &stream{Conn: conn, label: label(testFleet, ""), limit: 64 << 20, onClose: func() {},
@@ -394,9 +387,7 @@ func TestGhosts(t *testing.T) {
 			Role: fleet.RoleAgent, Node: nodeID(50), Addr: hostAddr(50),
 			Epoch: uint32(time.Now().Unix()), Expiry: uint32(time.Now().Unix()) + 1000,
 		})
-		if err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
 		broken := bytes.Clone(s.record(50, nil))
 		broken[len(broken)-1] ^= 1
 		now := time.Now()
@@ -483,13 +474,9 @@ func TestHostileStreamsAndPackets(t *testing.T) {
 			}
 		}
 		other, err := newKeyring([][]byte{bytes.Repeat([]byte{8}, 32)}, label(testFleet, ""))
-		if err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
 		cell, err := newKeyring(testKeys, label(testFleet, "b"))
-		if err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
 		suspect := encode(t, msgSuspect, accusation{5, string(nodeID(2)), "x"})
 		sealed := a.keys.seal(suspect)
 		flipped := bytes.Clone(sealed)
@@ -513,9 +500,7 @@ func TestHostileStreamsAndPackets(t *testing.T) {
 		}
 		open := func() net.Conn {
 			c, err := s.host(evil).DialContext(t.Context(), "tcp", hostAddr(1).String())
-			if err != nil {
-				t.Fatal(err)
-			}
+			testcheck.NoError(t, err)
 			_ = c.SetDeadline(time.Now().Add(5 * time.Minute))
 			return c
 		}
@@ -563,8 +548,6 @@ func TestHostileStreamsAndPackets(t *testing.T) {
 func mustParse(t testing.TB, raw []byte) identity.NodeRecord {
 	t.Helper()
 	r, err := identity.ParseNodeRecord(raw)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	return r
 }

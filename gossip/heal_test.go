@@ -9,6 +9,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/testcheck"
 )
 
 // The fleet is cut in two for long, and one side removes a host that the other
@@ -136,9 +137,7 @@ func flood(t *testing.T, member bool) {
 		s.mu.Lock()
 		s.records[i] = raw
 		s.mu.Unlock()
-		if err := rings[i-1].UpdateRecord(); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, rings[i-1].UpdateRecord())
 	}
 	converged(t, rings)
 	a := s.attacker(t)
@@ -152,9 +151,7 @@ func flood(t *testing.T, member bool) {
 	ghost := mustParse(t, s.records[1])
 	ghost.Node = nodeID(7777)
 	forged, err := identity.SignNodeRecord(stranger, ghost)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	most, lost := 0, 0
 	for i := range seconds * 1000 {
 		who := i%n + 1

@@ -17,6 +17,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/testcheck"
 	"fleet/node/transport"
 )
 
@@ -172,9 +173,7 @@ func TestStartWithoutItself(t *testing.T) {
 			return s.verify(raw)
 		}
 		r, err := New(cfg)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
 		if err := r.Start(); err == nil {
 			t.Error("the ring started without its own host")
 		}
@@ -206,9 +205,7 @@ func TestLeaveAndClose(t *testing.T) {
 		leaver := rings[3]
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
-		if err := leaver.Leave(ctx); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, leaver.Leave(ctx))
 		if err := leaver.Leave(ctx); err != nil {
 			t.Errorf("second leave: %v", err)
 		}
@@ -218,9 +215,7 @@ func TestLeaveAndClose(t *testing.T) {
 		if err := leaver.UpdateRecord(); !errors.Is(err, errNotRunning) {
 			t.Errorf("update after leave: %v", err)
 		}
-		if err := leaver.Close(); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, leaver.Close())
 		if err := leaver.Close(); err != nil {
 			t.Errorf("second close: %v", err)
 		}
@@ -244,17 +239,11 @@ func TestLeaveAndClose(t *testing.T) {
 			t.Errorf("the listener is open: %v", err)
 		}
 		l, err := s.host(4).Listen("tcp", 7790)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
 		cfg.Listener = l
 		again, err := New(cfg)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := again.Start(); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
+		testcheck.NoError(t, again.Start())
 		defer again.Close()
 		rings[3] = again
 		converged(t, rings)
@@ -306,9 +295,7 @@ func TestNewRefuses(t *testing.T) {
 			raw := s.record(i, c.change)
 			cfg.Record = func() []byte { return raw }
 			r, err := New(cfg)
-			if err != nil {
-				t.Fatal(err)
-			}
+			testcheck.NoError(t, err)
 			if err := r.Start(); fleet.KindOf(err) != c.kind {
 				t.Errorf("%s: %v, want %s", name, err, c.kind)
 			}
@@ -336,9 +323,7 @@ func TestUpdateRecord(t *testing.T) {
 		for _, r := range rings {
 			<-drained(r.Changed())
 		}
-		if err := rings[0].UpdateRecord(); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, rings[0].UpdateRecord())
 		eventually(t, 10*time.Second, "all hold the new record", func() bool {
 			for _, r := range rings {
 				if m, _ := find(r, 1); m.Epoch != epoch || m.State != Alive {
@@ -359,21 +344,13 @@ func TestUpdateRecord(t *testing.T) {
 		// The way to move: leave, close, and a new ring at the new address.
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 		defer cancel()
-		if err := rings[0].Leave(ctx); err != nil {
-			t.Fatal(err)
-		}
-		if err := rings[0].Close(); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, rings[0].Leave(ctx))
+		testcheck.NoError(t, rings[0].Close())
 		cfg := s.config(1000)
 		cfg.Self, cfg.Record, cfg.Seeds = nodeID(1), rings[0].cfg.Record, rings[0].cfg.Seeds
 		r, err := New(cfg)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := r.Start(); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
+		testcheck.NoError(t, r.Start())
 		defer r.Close()
 		rings[0] = r
 		there := func() bool {
@@ -412,9 +389,7 @@ func TestRecheck(t *testing.T) {
 			Role: fleet.RoleAgent, Node: nodeID(4), Addr: hostAddr(4),
 			Epoch: uint32(time.Now().Unix()), Expiry: uint32(time.Now().Unix()) + 1e6,
 		})
-		if err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
 		s.records[4] = raw
 		s.mu.Unlock()
 		four := s.start(4, func(c *Config) { c.Seeds = func() []Seed { return s.seeds } })
@@ -444,9 +419,7 @@ func TestRecheck(t *testing.T) {
 		s.mu.Lock()
 		s.records[4] = s.record(4, nil)
 		s.mu.Unlock()
-		if err := four.UpdateRecord(); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, four.UpdateRecord())
 		eventually(t, 5*time.Minute, "it is back", func() bool {
 			for _, r := range rings {
 				if m, _ := find(r, 4); m.State != Alive {
@@ -467,9 +440,7 @@ func TestKeyRotation(t *testing.T) {
 		old, next := testKeys[0], bytes.Repeat([]byte{9}, 32)
 		for _, keys := range [][][]byte{{old, next}, {next, old}, {next}} {
 			for _, r := range rings {
-				if err := r.SetKeys(keys); err != nil {
-					t.Fatal(err)
-				}
+				testcheck.NoError(t, r.SetKeys(keys))
 				time.Sleep(3 * time.Second)
 			}
 		}
@@ -483,9 +454,7 @@ func TestKeyRotation(t *testing.T) {
 			t.Error("no keys were accepted")
 		}
 		// A host that keeps the old key is cut off.
-		if err := rings[0].SetKeys([][]byte{old}); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, rings[0].SetKeys([][]byte{old}))
 		time.Sleep(time.Minute)
 		if rings[1].Stats().PacketsRefused == 0 {
 			t.Error("packets under the old key were opened")
@@ -524,13 +493,9 @@ func TestOverTransport(t *testing.T) {
 		id := fleet.IDOf(root.Public())
 		now := time.Now()
 		rootDER, err := identity.NewRootCertificate(root, "test", now)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
 		issDER, err := identity.IssueIssuer(root, rootDER, nodeID(1), s.issuer.Public(), now)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
 		const n = 4
 		nodes := make([]fleet.NodeID, n)
 		var seeds []Seed
@@ -545,18 +510,14 @@ func TestOverTransport(t *testing.T) {
 		for i := range n {
 			key := identity.KeyFromSeed([32]byte{4, byte(i)})
 			der, err := identity.IssueAgent(s.issuer, issDER, nodes[i], key.Public(), now)
-			if err != nil {
-				t.Fatal(err)
-			}
+			testcheck.NoError(t, err)
 			cert := identity.TLSCertificate(key, der, issDER, rootDER)
 			cfg := s.config(i + 1)
 			tr, err := transport.New(transport.Config{
 				Fleet: id, Listener: cfg.Listener, Packet: cfg.Packet, Dial: s.host(i + 1).DialContext,
 				Agent: func() *tls.Certificate { return &cert }, Logger: slog.New(slog.DiscardHandler),
 			})
-			if err != nil {
-				t.Fatal(err)
-			}
+			testcheck.NoError(t, err)
 			ends.Go(func() { _ = tr.Run(ctx) })
 			raw := s.record(i+1, func(r *identity.NodeRecord) { r.Node = nodes[i] })
 			cfg.Fleet, cfg.Self, cfg.Record = id, nodes[i], func() []byte { return raw }
@@ -566,12 +527,8 @@ func TestOverTransport(t *testing.T) {
 			}
 			cfg.Seeds = func() []Seed { return seeds[:1] }
 			r, err := New(cfg)
-			if err != nil {
-				t.Fatal(err)
-			}
-			if err := r.Start(); err != nil {
-				t.Fatal(err)
-			}
+			testcheck.NoError(t, err)
+			testcheck.NoError(t, r.Start())
 			t.Cleanup(func() { _ = r.Close() })
 			rings = append(rings, r)
 		}

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 )
 
 func TestStanding(t *testing.T) {
@@ -127,9 +128,7 @@ func TestOlderRecordIsNoticed(t *testing.T) {
 		s.mu.Lock()
 		s.records[1] = raw
 		s.mu.Unlock()
-		if err := rings[0].UpdateRecord(); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, rings[0].UpdateRecord())
 		time.Sleep(time.Minute)
 		_ = rings[0].Close()
 		s.host(1).Down()

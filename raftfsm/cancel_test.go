@@ -11,6 +11,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/testcheck"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
@@ -356,9 +357,7 @@ func TestForgedCancelSnapshots(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			_, err := restore(rewrite(t, b, c.change))
-			if fleet.KindOf(err) != fleet.Corrupt || !strings.Contains(fmt.Sprint(err), c.want) {
-				t.Errorf("%v; want it refused with %q", err, c.want)
-			}
+			testcheck.Error(t, err, fleet.Corrupt, c.want)
 		})
 	}
 	// A replica that knows of the cancel is not talked out of it.

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 	"fleet/node/lib/wire"
 	"fleet/raftfsm/entry"
 )
@@ -19,9 +20,7 @@ func (w *world) results(c *fleet.Command, rows ...fleet.Invocation) *entry.Resul
 func (w *world) command(n int) *fleet.Command {
 	w.tb.Helper()
 	c, err := w.fsm.Store().FindCommand(fleet.CommandID(uuid(n)))
-	if err != nil {
-		w.tb.Fatal(err)
-	}
+	testcheck.NoError(w.tb, err)
 	return c
 }
 

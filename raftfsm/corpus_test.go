@@ -10,6 +10,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"fleet/node/lib/testcheck"
 	"fleet/raftfsm/entry"
 )
 
@@ -23,9 +24,7 @@ func TestCorpus(t *testing.T) {
 	}
 	read := func(dir, name string) []byte {
 		text, err := os.ReadFile(filepath.Join(dir, name))
-		if err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
 		b, err := hex.DecodeString(string(bytes.ReplaceAll(text, []byte("\n"), nil)))
 		if err != nil {
 			t.Fatalf("%s: %s: %v", dir, name, err)

@@ -10,6 +10,8 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+
+	"fleet/node/lib/testcheck"
 )
 
 // forbiddenImports are packages that replicated code must not see: two
@@ -33,18 +35,14 @@ func TestReplicatedCodeIsPure(t *testing.T) {
 	files := 0
 	for _, dir := range []string{".", "entry", "state"} {
 		names, err := filepath.Glob(filepath.Join(dir, "*.go"))
-		if err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
 		for _, name := range names {
 			if strings.HasSuffix(name, "_test.go") || strings.HasSuffix(name, "_planted.go") {
 				continue // planted bugs are in no normal build: layers_test.go
 			}
 			files++
 			src, err := os.ReadFile(name)
-			if err != nil {
-				t.Fatal(err)
-			}
+			testcheck.NoError(t, err)
 			for _, fault := range impurities(t, name, src) {
 				t.Errorf("%s", fault)
 			}
@@ -60,17 +58,13 @@ func impurities(t *testing.T, name string, src []byte) []string {
 	t.Helper()
 	set := token.NewFileSet()
 	file, err := parser.ParseFile(set, name, src, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	var faults []string
 	fault := func(at ast.Node, text string) { faults = append(faults, set.Position(at.Pos()).String()+": "+text) }
 	called := map[string]string{} // local name of an import to its path
 	for _, spec := range file.Imports {
 		path, err := strconv.Unquote(spec.Path.Value)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
 		if slices.Contains(forbiddenImports, path) {
 			fault(spec, "imports "+path)
 		}

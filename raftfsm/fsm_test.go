@@ -13,6 +13,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/testcheck"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
@@ -280,9 +281,7 @@ func TestRetriedRequestIsAnsweredOnce(t *testing.T) {
 func proofOf(tb testing.TB, b []byte) *identity.SignedProof {
 	tb.Helper()
 	p, err := identity.ParseProof(b)
-	if err != nil {
-		tb.Fatal(err)
-	}
+	testcheck.NoError(tb, err)
 	return p
 }
 
@@ -317,9 +316,7 @@ func TestRetriesOfEveryKind(t *testing.T) {
 // replay is the authority of the entry at an index after genesis.
 func (w *world) replay(n int) entry.Authority {
 	body, err := entry.Decode(w.log[n])
-	if err != nil {
-		w.tb.Fatal(err)
-	}
+	testcheck.NoError(w.tb, err)
 	return *body.(authority).Signed()
 }
 
@@ -472,9 +469,7 @@ func randomLog(w *world, seed uint64, n int) {
 			change, err := identity.NewAddressChange(identity.AddressChange{
 				Fleet: fleetID, Node: nodeID(host), Address: fmt.Sprintf("10.1.0.%d:7790", r.IntN(256)), Epoch: uint32(w.now/second) + uint32(r.IntN(700)),
 			}, key('A', host))
-			if err != nil {
-				w.tb.Fatal(err)
-			}
+			testcheck.NoError(w.tb, err)
 			w.apply(&entry.Address{Stamp: w.now, Request: change})
 		case 17:
 			if r.IntN(2) == 0 {

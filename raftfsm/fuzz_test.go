@@ -9,6 +9,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 	"fleet/node/lib/wire"
 	"fleet/raftfsm/entry"
 )
@@ -30,9 +31,7 @@ func FuzzApply(f *testing.F) {
 		&entry.Expire{Stamp: w.now + 1000*second, Command: w.command(2).ID, Attempt: 1},
 	} {
 		b, err := entry.Encode(body)
-		if err != nil {
-			f.Fatal(err)
-		}
+		testcheck.NoError(f, err)
 		f.Add(b)
 	}
 	hash := w.fsm.Hash()
@@ -67,9 +66,7 @@ func FuzzRestore(f *testing.F) {
 	in := &frameReader{r: bytes.NewReader(b[len(magic)+1:]), sum: sha256.New()}
 	for {
 		fr, _, err := in.next()
-		if err != nil {
-			f.Fatal(err)
-		}
+		testcheck.NoError(f, err)
 		if fr.Table == tableEnd {
 			break
 		}

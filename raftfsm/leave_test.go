@@ -8,6 +8,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/testcheck"
 	"fleet/raftfsm/entry"
 )
 
@@ -59,9 +60,7 @@ func TestLeave(t *testing.T) {
 func TestLeaveRefused(t *testing.T) {
 	resigned := func(w *world, n int, by identity.PrivateKey, use identity.Use, edit func(payload []byte) []byte) *entry.Leave {
 		l, err := identity.ParseLeave(w.leave(n).Request)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
 		payload := edit(l.Payload)
 		return &entry.Leave{Stamp: w.now, Request: identity.EncodeSigned(payload, by.Sign(use, payload))}
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 	"fleet/raftfsm/entry"
 )
 
@@ -89,9 +90,7 @@ func TestFeatures(t *testing.T) {
 		t.Errorf("feature level %d, want %d", got, entry.MaxLevel)
 	}
 	b, err := entry.Encode(&entry.Features{Stamp: w.now, Level: entry.MaxLevel + 1})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	if _, err := entry.Decode(b); err == nil {
 		t.Error("a feature level of a later release is read")
 	}
@@ -154,9 +153,7 @@ func TestHashAt(t *testing.T) {
 		t.Error("a state that was changed beside the log has the same hash")
 	}
 	f, err := restore(snapshotOf(t, w.fsm))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	if _, known := f.HashAt(at); known {
 		t.Error("a restored replica says what its state was at an entry it did not apply")
 	}

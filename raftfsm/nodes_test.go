@@ -9,6 +9,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/testcheck"
 	"fleet/raftfsm/entry"
 )
 
@@ -53,9 +54,7 @@ func TestEnrolRefuses(t *testing.T) {
 	type payload = identity.JoinPayload
 	sign := func(p payload, agent identity.PrivateKey, c identity.Code) *entry.Enrol {
 		b, err := identity.NewJoinRequest(p, agent, c)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
 		return &entry.Enrol{Stamp: start, Request: b}
 	}
 	valid := func(n int) payload {
@@ -165,9 +164,7 @@ func TestNames(t *testing.T) {
 			Fleet: fleetID, Activation: fleet.ActivationID(uuid(c.activation)), Key: key('A', 10+i).Public(), Name: c.name,
 			Address: "h.example:7790", Epoch: 1<<32 - 1, // a clock far ahead
 		}, key('A', 10+i), code(c.activation))
-		if err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
 		n := w.must(&entry.Enrol{Stamp: w.now, Request: b}).(*fleet.Node)
 		if n.Name != c.want || int64(n.AddressEpoch) != w.now/second {
 			t.Errorf("node %+v; want the name %s and the epoch of the stamp", n, c.want)
@@ -182,16 +179,12 @@ func TestAddress(t *testing.T) {
 		p := identity.AddressChange{Fleet: fleetID, Node: nodeID(node), Address: address, Epoch: uint32(epoch)}
 		if by == node {
 			b, err := identity.NewAddressChange(p, key('A', by))
-			if err != nil {
-				t.Fatal(err)
-			}
+			testcheck.NoError(t, err)
 			return &entry.Address{Stamp: w.now, Request: b}
 		}
 		p.Node = nodeID(by)
 		b, err := identity.NewAddressChange(p, key('A', by))
-		if err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
 		return &entry.Address{Stamp: w.now, Request: b}
 	}
 	now := w.now / second

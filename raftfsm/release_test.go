@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
@@ -414,9 +415,7 @@ func TestForgedPaceSnapshots(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			_, err := restore(rewrite(t, b, c.change))
-			if fleet.KindOf(err) != fleet.Corrupt || !strings.Contains(fmt.Sprint(err), c.want) {
-				t.Errorf("%v; want it refused with %q", err, c.want)
-			}
+			testcheck.Error(t, err, fleet.Corrupt, c.want)
 		})
 	}
 }

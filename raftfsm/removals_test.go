@@ -9,6 +9,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/testcheck"
 	"fleet/raftfsm/entry"
 )
 
@@ -18,9 +19,7 @@ func addressOf(tb testing.TB, n int, now int64) []byte {
 	b, err := identity.NewAddressChange(identity.AddressChange{
 		Fleet: fleetID, Node: nodeID(n), Address: "10.7.7.7:7790", Epoch: uint32(now/second) + 5,
 	}, key('A', n))
-	if err != nil {
-		tb.Fatal(err)
-	}
+	testcheck.NoError(tb, err)
 	return b
 }
 

@@ -13,6 +13,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/testcheck"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
@@ -85,9 +86,7 @@ func TestReplaceTheFirst(t *testing.T) {
 		trust.Issuers = append(trust.Issuers, identity.TrustIssuer{Node: nodeID(i), Key: key('I', i).Public()})
 	}
 	b, err := identity.SignTrust(rootKey, trust)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	w.refused(w.createReplacing(1, 0), fleet.Conflict)
 	w.must(&entry.Trust{Stamp: w.now, Trust: b})
 	w.must(w.createReplacing(2, 0))
@@ -99,9 +98,7 @@ func TestReplaceTheFirst(t *testing.T) {
 	w.must(&entry.CreateActivation{Authority: w.authority("CreateActivation", uuid(3), nameless)})
 	request, err := identity.NewJoinRequest(identity.JoinPayload{Fleet: fleetID, Activation: fleet.ActivationID(uuid(3)), Key: key('A', 11).Public(),
 		Address: "10.0.0.11:7790", Epoch: uint32(w.now / second)}, key('A', 11), code(3))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	w.must(&entry.Enrol{Stamp: w.now, Request: request})
 	w.must(w.createReplacing(4, 11))
 	if n := w.must(w.join(4, 12)).(*fleet.Node); n.Name != "host13" {
@@ -355,9 +352,7 @@ func TestHostsThatReplaceInACircle(t *testing.T) {
 		r.step.PutRequest(&state.Request{Kind: entry.KindEnrol, Object: string(nodeID(10 + i)), Stamp: w.now, Request: w.join(1+i, 10+i).Request})
 	}
 	n, err := r.enrolled(nodeID(10))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	if name, err := r.named(n); err == nil || !strings.Contains(err.Error(), "in a circle") {
 		t.Errorf("named = %q, %v", name, err)
 	}

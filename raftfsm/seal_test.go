@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 	"fleet/raftfsm/entry"
 )
 
@@ -92,9 +93,7 @@ func TestSeal(t *testing.T) {
 
 	// One that has the rows takes their seal, and no other.
 	old, err := restore(before)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	if err := old.Restore(io.NopCloser(bytes.NewReader(after))); err != nil {
 		t.Errorf("a replica that has the rows refuses their seal: %v", err)
 	}

@@ -17,6 +17,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/testcheck"
 	"fleet/node/lib/wire"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
@@ -39,9 +40,7 @@ func fullWorld(tb testing.TB) *world {
 	change, err := identity.NewAddressChange(identity.AddressChange{
 		Fleet: fleetID, Node: nodeID(1), Address: "10.5.5.5:7790", Epoch: uint32(w.now/second) + 9,
 	}, key('A', 1))
-	if err != nil {
-		tb.Fatal(err)
-	}
+	testcheck.NoError(tb, err)
 	w.must(&entry.Address{Stamp: w.now, Request: change})
 	w.must(w.send(9, func(r *entry.SendCommandV1) { r.Targets, r.InstanceIds = nil, []string{string(nodeID(1))} }))
 	w.end(9)
@@ -229,9 +228,7 @@ func TestRestoreWakesWatchers(t *testing.T) {
 	if err := <-waiting; err != nil {
 		t.Error(err)
 	}
-	if err := w.fsm.Restore(io.NopCloser(bytes.NewReader(b))); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, w.fsm.Restore(io.NopCloser(bytes.NewReader(b))))
 	select {
 	case <-old.Abandoned():
 	default:
@@ -295,9 +292,7 @@ func (failing) Read([]byte) (int, error) { return 0, errDisk }
 func TestPersistCancels(t *testing.T) {
 	w := fullWorld(t)
 	s, err := w.fsm.Snapshot()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	sink := &memorySink{limit: 10}
 	if err := s.Persist(sink); err == nil || sink.closed || !sink.cancelled {
 		t.Errorf("Persist = %v, closed %v, cancelled %v", err, sink.closed, sink.cancelled)
@@ -308,14 +303,10 @@ func TestSnapshotIsOfItsMoment(t *testing.T) {
 	w := fullWorld(t)
 	hash, index := w.fsm.Hash(), w.index
 	s, err := w.fsm.Snapshot()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	randomLog(w, 1, 20)
 	sink := &memorySink{}
-	if err := s.Persist(sink); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, s.Persist(sink))
 	if f, err := restore(sink.Bytes()); err != nil || f.Hash() != hash || f.Applied() != index {
 		t.Errorf("restored: %v", err)
 	}
@@ -328,26 +319,18 @@ func rewrite(tb testing.TB, b []byte, change func(table string, row []byte) [][]
 	var out bytes.Buffer
 	w := &frameWriter{w: &out, sum: sha256.New()}
 	in := &frameReader{r: bytes.NewReader(b[len(magic)+1:]), sum: sha256.New()}
-	if err := w.write(b[:len(magic)+1]); err != nil {
-		tb.Fatal(err)
-	}
+	testcheck.NoError(tb, w.write(b[:len(magic)+1]))
 	for {
 		f, _, err := in.next()
-		if err != nil {
-			tb.Fatal(err)
-		}
+		testcheck.NoError(tb, err)
 		if f.Table == tableEnd {
 			break
 		}
 		for _, row := range change(f.Table, f.Row) {
-			if err := w.body(wire.MustMarshal(&frame{f.Table, row})); err != nil {
-				tb.Fatal(err)
-			}
+			testcheck.NoError(tb, w.body(wire.MustMarshal(&frame{f.Table, row})))
 		}
 	}
-	if err := w.frame(tableEnd, &trailer{w.frames, fleet.Digest(w.sum.Sum(nil))}); err != nil {
-		tb.Fatal(err)
-	}
+	testcheck.NoError(tb, w.frame(tableEnd, &trailer{w.frames, fleet.Digest(w.sum.Sum(nil))}))
 	return out.Bytes()
 }
 
@@ -358,9 +341,7 @@ func edit[T any](tb testing.TB, table string, change func(*T) bool) func(string,
 			return [][]byte{b}
 		}
 		row := new(T)
-		if err := wire.UnmarshalStrict(b, row); err != nil {
-			tb.Fatal(err)
-		}
+		testcheck.NoError(tb, wire.UnmarshalStrict(b, row))
 		if !change(row) {
 			return nil
 		}
@@ -514,9 +495,7 @@ func TestForgedSnapshots(t *testing.T) {
 		"a farewell that another signed": {edit(t, tableRequests, func(r *state.Request) bool {
 			if r.Kind == entry.KindLeave {
 				l, err := identity.ParseLeave(r.Request)
-				if err != nil {
-					t.Fatal(err)
-				}
+				testcheck.NoError(t, err)
 				r.Request = identity.EncodeSigned(l.Payload, key('A', 1).Sign(identity.UseLeave, l.Payload))
 			}
 			return true
@@ -526,9 +505,7 @@ func TestForgedSnapshots(t *testing.T) {
 				return edit(t, tableRequests, func(r *state.Request) bool {
 					if r.Kind == entry.KindLeave {
 						b, err := identity.NewLeave(identity.Leave{Fleet: fleetID, Node: nodeID(5), Epoch: uint32(start/second) - 3600}, key('A', 5))
-						if err != nil {
-							t.Fatal(err)
-						}
+						testcheck.NoError(t, err)
 						r.Request = b
 					}
 					return true
@@ -584,9 +561,7 @@ func TestForgedSnapshots(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			_, err := restore(rewrite(t, b, c.change))
-			if fleet.KindOf(err) != fleet.Corrupt || !strings.Contains(fmt.Sprint(err), c.want) {
-				t.Errorf("%v; want it refused with %q", err, c.want)
-			}
+			testcheck.Error(t, err, fleet.Corrupt, c.want)
 		})
 	}
 }

@@ -5,7 +5,6 @@ import (
 	"encoding/base64"
 	"encoding/hex"
 	"encoding/json"
-	"flag"
 	"fmt"
 	"io"
 	"os"
@@ -17,10 +16,9 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/testcheck"
 	"fleet/raftfsm/entry"
 )
-
-var update = flag.Bool("update", false, "write the golden files")
 
 const (
 	start    = int64(1767225600_000000000) // 2026-01-01, when the fleet was made
@@ -59,9 +57,7 @@ func trustJSON(tb testing.TB, root identity.PrivateKey, version, epoch uint32, v
 		t.FirstOperator = &identity.TrustOperator{Name: "ada", Key: operatorKey.Public()}
 	}
 	b, err := identity.SignTrust(root, t)
-	if err != nil {
-		tb.Fatal(err)
-	}
+	testcheck.NoError(tb, err)
 	return b
 }
 
@@ -70,9 +66,7 @@ func trustJSON(tb testing.TB, root identity.PrivateKey, version, epoch uint32, v
 func genesisPayload(tb testing.TB, root identity.PrivateKey) identity.GenesisPayload {
 	tb.Helper()
 	cert, err := identity.NewRootCertificate(root, "test", time.Unix(0, start))
-	if err != nil {
-		tb.Fatal(err)
-	}
+	testcheck.NoError(tb, err)
 	return identity.GenesisPayload{
 		Trust: trustJSON(tb, root, 1, 0, 1), RootCertificate: cert, FleetName: "test",
 		Operator: fleet.Operator{Name: "ada", Keys: []fleet.PublicKey{operatorKey.Public()}, May: []string{"*"}, Created: start},
@@ -89,16 +83,14 @@ func genesisPayload(tb testing.TB, root identity.PrivateKey) identity.GenesisPay
 func golden(tb testing.TB, name string, b []byte) []byte {
 	tb.Helper()
 	path := filepath.Join("testdata", name)
-	if *update {
+	if *testcheck.Update {
 		var lines bytes.Buffer
 		for rest := hex.EncodeToString(b); rest != ""; {
 			n := min(len(rest), 120)
 			lines.WriteString(rest[:n] + "\n")
 			rest = rest[n:]
 		}
-		if err := os.WriteFile(path, lines.Bytes(), 0o644); err != nil {
-			tb.Fatal(err)
-		}
+		testcheck.NoError(tb, os.WriteFile(path, lines.Bytes(), 0o644))
 	}
 	return readHex(tb, path)
 }
@@ -107,13 +99,9 @@ func golden(tb testing.TB, name string, b []byte) []byte {
 func readHex(tb testing.TB, path string) []byte {
 	tb.Helper()
 	text, err := os.ReadFile(path)
-	if err != nil {
-		tb.Fatal(err)
-	}
+	testcheck.NoError(tb, err)
 	b, err := hex.DecodeString(string(bytes.ReplaceAll(text, []byte("\n"), nil)))
-	if err != nil {
-		tb.Fatal(err)
-	}
+	testcheck.NoError(tb, err)
 	return b
 }
 
@@ -142,7 +130,7 @@ func newWorld(tb testing.TB) *world {
 func storedGenesis(tb testing.TB) []byte {
 	tb.Helper()
 	path := filepath.Join("testdata", "genesis.hex")
-	if _, err := os.Stat(path); err != nil && *update {
+	if _, err := os.Stat(path); err != nil && *testcheck.Update {
 		return golden(tb, "genesis.hex", identity.SignGenesis(rootKey, genesisPayload(tb, rootKey)))
 	}
 	return readHex(tb, path)
@@ -152,9 +140,7 @@ func storedGenesis(tb testing.TB) []byte {
 func (w *world) apply(body entry.Body) Answer {
 	w.tb.Helper()
 	b, err := entry.Encode(body)
-	if err != nil {
-		w.tb.Fatal(err)
-	}
+	testcheck.NoError(w.tb, err)
 	return w.applyBytes(b)
 }
 
@@ -216,9 +202,7 @@ func (w *world) authority(operation, id string, request any) entry.Authority {
 func encodeJSON(tb testing.TB, v any) []byte {
 	tb.Helper()
 	b, err := json.Marshal(v)
-	if err != nil {
-		tb.Fatal(err)
-	}
+	testcheck.NoError(tb, err)
 	return b
 }
 
@@ -255,9 +239,7 @@ func (w *world) join(a, n int) *entry.Enrol {
 		Fleet: fleetID, Activation: fleet.ActivationID(uuid(a)), Key: key('A', n).Public(), Name: fmt.Sprintf("host%d", n+1),
 		Address: fmt.Sprintf("10.0.%d.%d:7790", n>>8, n&255), Epoch: uint32(w.now / second),
 	}, key('A', n), code(a))
-	if err != nil {
-		w.tb.Fatal(err)
-	}
+	testcheck.NoError(w.tb, err)
 	return &entry.Enrol{Stamp: w.now, Request: b}
 }
 
@@ -281,9 +263,7 @@ func (w *world) remove(n int) *entry.RemoveNode {
 func (w *world) leave(n int) *entry.Leave {
 	w.tb.Helper()
 	b, err := identity.NewLeave(identity.Leave{Fleet: fleetID, Node: nodeID(n), Epoch: uint32(w.now / second)}, key('A', n))
-	if err != nil {
-		w.tb.Fatal(err)
-	}
+	testcheck.NoError(w.tb, err)
 	return &entry.Leave{Stamp: w.now, Request: b}
 }
 
@@ -403,13 +383,9 @@ func (w *world) noBackups(name string) *entry.ScheduleBackup {
 func snapshotOf(tb testing.TB, f *FSM) []byte {
 	tb.Helper()
 	s, err := f.Snapshot()
-	if err != nil {
-		tb.Fatal(err)
-	}
+	testcheck.NoError(tb, err)
 	sink := &memorySink{}
-	if err := s.Persist(sink); err != nil {
-		tb.Fatal(err)
-	}
+	testcheck.NoError(tb, s.Persist(sink))
 	s.Release()
 	if !sink.closed {
 		tb.Error("the sink was not closed")

@@ -5,7 +5,6 @@ import (
 	"bytes"
 	"encoding/hex"
 	"errors"
-	"flag"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -13,10 +12,9 @@ import (
 	"testing"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 	"fleet/node/lib/wire"
 )
-
-var update = flag.Bool("update", false, "write the golden files")
 
 const (
 	testStamp   = int64(1767225600_000000000) // 2026-01-01
@@ -79,9 +77,7 @@ func TestEveryKindIsDecoded(t *testing.T) {
 			t.Errorf("%s: Check: %v", body.Kind(), err)
 		}
 		b, err := Encode(body)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
 		got, err := Decode(b)
 		if err != nil {
 			t.Errorf("%s: %v", body.Kind(), err)
@@ -104,38 +100,28 @@ func TestEveryKindIsDecoded(t *testing.T) {
 // TestGolden holds the bytes of each kind: the logs of running fleets have them.
 func TestGolden(t *testing.T) {
 	path := filepath.Join("testdata", "entries.txt")
-	if *update {
+	if *testcheck.Update {
 		var out strings.Builder
 		for _, body := range samples() {
 			b, err := Encode(body)
-			if err != nil {
-				t.Fatal(err)
-			}
+			testcheck.NoError(t, err)
 			fmt.Fprintf(&out, "%s %x\n", body.Kind(), b)
 		}
-		if err := os.WriteFile(path, []byte(out.String()), 0o644); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, os.WriteFile(path, []byte(out.String()), 0o644))
 	}
 	file, err := os.Open(path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	defer file.Close()
 	golden := map[string][]byte{}
 	for lines := bufio.NewScanner(file); lines.Scan(); {
 		name, digits, _ := strings.Cut(lines.Text(), " ")
 		b, err := hex.DecodeString(digits)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
 		golden[name] = b
 	}
 	for _, body := range samples() {
 		b, err := Encode(body)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
 		if want := golden[body.Kind().String()]; !bytes.Equal(b, want) {
 			t.Errorf("%s is written as\n%x, and logs have\n%x", body.Kind(), b, want)
 		}
@@ -144,9 +130,7 @@ func TestGolden(t *testing.T) {
 
 func TestDecodeRefuses(t *testing.T) {
 	mint, err := Encode(samples()[8])
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	with := func(i int, v byte) []byte {
 		b := bytes.Clone(mint)
 		b[i] = v
@@ -290,9 +274,7 @@ func TestCheckRefuses(t *testing.T) {
 func FuzzDecode(f *testing.F) {
 	for _, body := range samples() {
 		b, err := Encode(body)
-		if err != nil {
-			f.Fatal(err)
-		}
+		testcheck.NoError(f, err)
 		f.Add(b)
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {

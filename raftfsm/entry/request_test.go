@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 )
 
 const (
@@ -293,9 +294,7 @@ func TestRequests(t *testing.T) {
 
 func TestDefaults(t *testing.T) {
 	a, err := ParseCreateActivation([]byte(object("PublicKey", `"`+testKey+`"`)))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	if a.RegistrationLimit != 1 || a.Key().IsZero() {
 		t.Errorf("activation %+v; want a limit of 1 and a key", a)
 	}
@@ -303,9 +302,7 @@ func TestDefaults(t *testing.T) {
 		t.Errorf("it expires at %d (%v); want a day later", e, err)
 	}
 	c, err := ParseSendCommand([]byte(command()))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	if c.TimeoutSeconds != 3600 || c.Digest() != fleet.Sum([]byte("{}")) {
 		t.Errorf("command %+v; want an hour and the digest of {}", c)
 	}
@@ -366,9 +363,7 @@ func FuzzRequests(f *testing.F) {
 			return
 		}
 		again, err := json.Marshal(req)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
 		if len(again) > MaxRequest {
 			return // escapes made it longer
 		}

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 )
 
 // sealedCommand is a command of two targets, and its rows.
@@ -26,15 +27,11 @@ func TestHistoryGolden(t *testing.T) {
 	c, rows := sealedCommand()
 	b := EncodeHistory(c, rows)
 	path := filepath.Join("testdata", "history.hex")
-	if *update {
-		if err := os.WriteFile(path, []byte(hex.EncodeToString(b)+"\n"), 0o644); err != nil {
-			t.Fatal(err)
-		}
+	if *testcheck.Update {
+		testcheck.NoError(t, os.WriteFile(path, []byte(hex.EncodeToString(b)+"\n"), 0o644))
 	}
 	text, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	if got := hex.EncodeToString(b); got != strings.TrimSpace(string(text)) {
 		t.Errorf("history is %s, want %s", got, text)
 	}

@@ -21,6 +21,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/lib/memnet"
+	"fleet/node/lib/testcheck"
 	"fleet/raftfsm"
 	"fleet/raftfsm/entry"
 )
@@ -164,9 +165,7 @@ func newCluster(t *testing.T, n int) *cluster {
 		config.Logger = bridge(c.log)
 		err := raft.BootstrapCluster(config, &logStore{m.mem, &guard{}}, &stableStore{StableStore: m.mem, guard: &guard{}}, m.snaps, nil,
 			raft.Configuration{Servers: servers})
-		if err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
 		m.start()
 	}
 	t.Cleanup(c.stop)

@@ -12,6 +12,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 )
 
 // sickDisk delays every write of a host, which bbolt syncs twice: what it means,
@@ -155,9 +156,7 @@ func TestDiskProbe(t *testing.T) {
 	dir := t.TempDir()
 	probe := diskProbe(dir)
 	for range 3 {
-		if err := probe(); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, probe())
 	}
 	info, err := os.Stat(filepath.Join(dir, probeFile))
 	if err != nil || info.Size() != 21 {

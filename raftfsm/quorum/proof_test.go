@@ -14,6 +14,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 )
 
 // TestAgain: a vote is asked for again on another connection when the peer had hung
@@ -53,9 +54,7 @@ func TestAgainAfterAReset(t *testing.T) {
 	defer ours.Close()
 	defer theirs.Close()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	dials := 0
 	layer := newStreamLayer(t.Context(), Config{Self: "n1", Listener: listener, Dial: func(context.Context, fleet.NodeID) (net.Conn, error) {
 		if dials++; dials == 1 {

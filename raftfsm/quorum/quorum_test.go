@@ -15,6 +15,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 )
 
 func TestElectAndReplicate(t *testing.T) {
@@ -302,9 +303,7 @@ func TestReadIndexCountsVotersOnly(t *testing.T) {
 		for range 2 {
 			m := c.add()
 			m.start()
-			if err := slow.q.AddNonvoter(t.Context(), m.id); err != nil {
-				t.Fatal(err)
-			}
+			testcheck.NoError(t, slow.q.AddNonvoter(t.Context(), m.id))
 		}
 		if _, err := slow.q.ReadIndex(t.Context()); err != nil {
 			t.Fatalf("a leader that all hear: %v", err)
@@ -568,12 +567,8 @@ func TestSnapshots(t *testing.T) {
 		}
 		m := c.add()
 		m.start()
-		if err := l.q.AddNonvoter(t.Context(), m.id); err != nil {
-			t.Fatal(err)
-		}
-		if err := l.q.CaughtUp(t.Context(), m.id); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, l.q.AddNonvoter(t.Context(), m.id))
+		testcheck.NoError(t, l.q.CaughtUp(t.Context(), m.id))
 		want := c.converge()
 		l.crash()
 		l.start()
@@ -698,17 +693,11 @@ func TestStoreFails(t *testing.T) {
 			victim = c.nodes[1]
 		}
 		last, err := victim.mem.LastIndex()
-		if err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
 		var e raft.Log
-		if err := victim.mem.GetLog(last, &e); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, victim.mem.GetLog(last, &e))
 		e.Term++
-		if err := victim.mem.StoreLog(&e); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, victim.mem.StoreLog(&e))
 		eventually(t, "the host finds the damage when it leads and has to send the entry", func() bool {
 			if now := c.leader(); now != victim {
 				_ = now.q.TransferLeadership(t.Context())
@@ -816,9 +805,7 @@ func TestOutside(t *testing.T) {
 		}
 		c.net.HealAll()
 		l = c.leader()
-		if err := l.q.RemoveServer(t.Context(), other.id); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, l.q.RemoveServer(t.Context(), other.id))
 		if !l.q.Outside(other.id) || l.q.Outside(l.id) {
 			t.Error("the one that was removed is not outside, or the leader is")
 		}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"fleet/node/lib/testcheck"
 	"fleet/raftfsm/entry"
 )
 
@@ -28,9 +29,7 @@ func TestRecoveryIsAllOrNothing(t *testing.T) {
 	recovery := func() *Recovery {
 		t.Helper()
 		r, err := OpenRecovery(dir, nodeID(1))
-		if err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
 		return r
 	}
 	added := &entry.Address{Stamp: 1, Request: []byte("recovered=yes")}
@@ -40,27 +39,19 @@ func TestRecoveryIsAllOrNothing(t *testing.T) {
 	if err := r.Run(newRegisters(), added, time.Now()); err == nil || !strings.Contains(err.Error(), syscall.ENOSPC.Error()) {
 		t.Fatalf("recovery on a full disk: %v", err)
 	}
-	if err := r.Close(); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, r.Close())
 	r = recovery()
 	if r.Index != before {
 		t.Errorf("after a recovery that failed the store ends at entry %d, before at %d", r.Index, before)
 	}
 	fsm := newRegisters()
-	if err := r.Run(fsm, added, time.Now()); err != nil {
-		t.Fatal(err)
-	}
-	if err := r.Close(); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, r.Run(fsm, added, time.Now()))
+	testcheck.NoError(t, r.Close())
 	if fsm.get("recovered") != "yes" || fsm.Applied() != before+1 {
 		t.Errorf("recovered to %d without the entry; want %d", fsm.Applied(), before+1)
 	}
 	q, fsm, err := openDir(t, dir, nodeID(1))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	defer closeQuorum(t, q)
 	waitReady(t, q)
 	if fsm.get("recovered") != "yes" {

@@ -12,6 +12,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 )
 
 // TestMissing: what of a store shows that it is an older copy, and what does
@@ -217,9 +218,7 @@ func TestRollback(t *testing.T) {
 			m := c.add()
 			c.trusts(m)
 			m.start()
-			if err := l.q.AddNonvoter(t.Context(), m.id); err != nil {
-				t.Fatal(err)
-			}
+			testcheck.NoError(t, l.q.AddNonvoter(t.Context(), m.id))
 		}
 		c.propose("k", "1")
 		c.converge()
@@ -241,22 +240,14 @@ func TestRollback(t *testing.T) {
 		v := follower(c)
 		v.crash()
 		l := c.leader()
-		if err := l.q.raft.RemoveServer(raft.ServerID(v.id), 0, 0).Error(); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, l.q.raft.RemoveServer(raft.ServerID(v.id), 0, 0).Error())
 		v.restore(raft.NewInmemStore())
 		v.start()
-		if err := l.q.AddNonvoter(t.Context(), v.id); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, l.q.AddNonvoter(t.Context(), v.id))
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
-		if err := l.q.CaughtUp(ctx, v.id); err != nil {
-			t.Fatal(err)
-		}
-		if err := l.q.AddVoter(t.Context(), v.id); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, l.q.CaughtUp(ctx, v.id))
+		testcheck.NoError(t, l.q.AddVoter(t.Context(), v.id))
 		v.crash()
 		v.start()
 		c.propose("k", "last")

@@ -80,13 +80,9 @@ func closeQuorum(t *testing.T, q *Quorum) {
 func madeStore(t *testing.T, entries int) (dir string, want string) {
 	t.Helper()
 	dir = filepath.Join(t.TempDir(), "quorum")
-	if err := Create(dir, true, nodeID(1)); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, Create(dir, true, nodeID(1)))
 	q, fsm, err := openDir(t, dir, nodeID(1))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	waitReady(t, q)
 	var group sync.WaitGroup
 	for i := range entries { // together, so that they share writes to the disk
@@ -105,9 +101,7 @@ func madeStore(t *testing.T, entries int) (dir string, want string) {
 func copyDir(t *testing.T, from string) string {
 	t.Helper()
 	to := filepath.Join(t.TempDir(), "quorum")
-	if err := os.CopyFS(to, os.DirFS(from)); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, os.CopyFS(to, os.DirFS(from)))
 	return to
 }
 
@@ -115,9 +109,7 @@ func TestReopen(t *testing.T) {
 	dir, want := madeStore(t, 50)
 	for range 3 {
 		q, fsm, err := openDir(t, dir, nodeID(1))
-		if err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
 		waitReady(t, q)
 		if got := fmt.Sprint(fsm.all()); got != want {
 			t.Errorf("after reopening %s, want %s", got, want)
@@ -140,16 +132,12 @@ func TestCreate(t *testing.T) {
 	if err := os.MkdirAll(filepath.Join(dir+".new", "left"), 0o700); err != nil { // by a crash
 		t.Fatal(err)
 	}
-	if err := Create(dir, false, nodeID(1)); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, Create(dir, false, nodeID(1)))
 	if err := Create(dir, false, nodeID(1)); fleet.KindOf(err) != fleet.Conflict {
 		t.Errorf("a second time: %v, want conflict", err)
 	}
 	q, _, err := openDir(t, dir, nodeID(1))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	if servers, err := q.Servers(); err != nil || len(servers) != 0 {
 		t.Errorf("without bootstrap: servers %v, %v; want none", servers, err)
 	}
@@ -175,23 +163,15 @@ func TestMark(t *testing.T) {
 func TestDamage(t *testing.T) {
 	whole, _ := madeStore(t, 300)
 	other := filepath.Join(t.TempDir(), "other")
-	if err := Create(other, true, nodeID(2)); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, Create(other, true, nodeID(2)))
 	twin := filepath.Join(t.TempDir(), "twin") // another store of the same host
-	if err := Create(twin, true, nodeID(1)); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, Create(twin, true, nodeID(1)))
 	file := func(change func(b []byte) []byte) func(*testing.T, string) {
 		return func(t *testing.T, dir string) {
 			path := filepath.Join(dir, boltFile)
 			b, err := os.ReadFile(path)
-			if err != nil {
-				t.Fatal(err)
-			}
-			if err := os.WriteFile(path, change(b), 0o600); err != nil {
-				t.Fatal(err)
-			}
+			testcheck.NoError(t, err)
+			testcheck.NoError(t, os.WriteFile(path, change(b), 0o600))
 		}
 	}
 	page := os.Getpagesize()
@@ -203,12 +183,8 @@ func TestDamage(t *testing.T) {
 	}
 	take := func(t *testing.T, dir, from, name string) {
 		b, err := os.ReadFile(filepath.Join(from, name))
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := os.WriteFile(filepath.Join(dir, name), b, 0o600); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
+		testcheck.NoError(t, os.WriteFile(filepath.Join(dir, name), b, 0o600))
 	}
 	for _, test := range []struct {
 		name string
@@ -229,9 +205,7 @@ func TestDamage(t *testing.T) {
 		{"bit of the commit number", file(func(b []byte) []byte { b[16+48] ^= 2; return b }), "damaged"},
 		{"store.uuid missing", func(t *testing.T, dir string) { remove(t, dir, uuidFile) }, "store.uuid is missing"},
 		{"store.uuid empty", func(t *testing.T, dir string) {
-			if err := os.WriteFile(filepath.Join(dir, uuidFile), nil, 0o600); err != nil {
-				t.Fatal(err)
-			}
+			testcheck.NoError(t, os.WriteFile(filepath.Join(dir, uuidFile), nil, 0o600))
 		}, "store.uuid does not hold"},
 		{"all of another host", func(t *testing.T, dir string) {
 			take(t, dir, other, boltFile)
@@ -242,12 +216,8 @@ func TestDamage(t *testing.T) {
 		{"raft.db made by bbolt", func(t *testing.T, dir string) {
 			remove(t, dir, boltFile)
 			s, err := raftboltdb.New(raftboltdb.Options{Path: filepath.Join(dir, boltFile), BoltOptions: &bbolt.Options{NoFreelistSync: true}})
-			if err != nil {
-				t.Fatal(err)
-			}
-			if err := errors.Join(s.Set([]byte("x"), []byte("y")), s.Close()); err != nil {
-				t.Fatal(err)
-			}
+			testcheck.NoError(t, err)
+			testcheck.NoError(t, errors.Join(s.Set([]byte("x"), []byte("y")), s.Close()))
 		}, "not of the same store"},
 		{"the log's beginning is gone and no snapshot has it", func(t *testing.T, dir string) {
 			change(t, dir, func(s *stores) error { return s.logs.DeleteRange(1, 10) })
@@ -291,9 +261,7 @@ func TestDamage(t *testing.T) {
 
 func remove(t *testing.T, dir, name string) {
 	t.Helper()
-	if err := os.RemoveAll(filepath.Join(dir, name)); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, os.RemoveAll(filepath.Join(dir, name)))
 }
 
 // used is how many bytes of a bbolt file are within its high water mark.
@@ -313,12 +281,8 @@ func used(b []byte) int {
 func change(t *testing.T, dir string, f func(*stores) error) {
 	t.Helper()
 	s, err := openFiles(dir, slog.New(slog.DiscardHandler))
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := errors.Join(f(s), s.close()); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
+	testcheck.NoError(t, errors.Join(f(s), s.close()))
 }
 
 // TestRandomDamage flips bits and cuts anywhere. Either the store is refused,
@@ -327,9 +291,7 @@ func TestRandomDamage(t *testing.T) {
 	whole, _ := madeStore(t, 300)
 	path := filepath.Join(whole, boltFile)
 	b, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	b = b[:used(b)]
 	content := func(dir string) string {
 		s, err := openStores(dir, nodeID(1), slog.New(slog.DiscardHandler))
@@ -393,9 +355,7 @@ func TestRandomDamage(t *testing.T) {
 			copy(damagedBytes[to*os.Getpagesize():(to+1)*os.Getpagesize()], b[from*os.Getpagesize():])
 			what = fmt.Sprintf("page %d in the place of page %d", from, to)
 		}
-		if err := os.WriteFile(filepath.Join(dir, boltFile), damagedBytes, 0o600); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, os.WriteFile(filepath.Join(dir, boltFile), damagedBytes, 0o600))
 		switch got := content(dir); got {
 		case "":
 			refused++
@@ -452,9 +412,7 @@ func bytesInUse(t *testing.T, b []byte) (places []int) {
 	}
 	meta, err := readMeta(bytes.NewReader(b), 0, 0)
 	second, err2 := readMeta(bytes.NewReader(b), int64(meta.pageSize), 1)
-	if err := errors.Join(err, err2); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, errors.Join(err, err2))
 	if second.commit > meta.commit {
 		meta = second
 	}
@@ -466,22 +424,16 @@ func bytesInUse(t *testing.T, b []byte) (places []int) {
 // before and the log, or the store is refused.
 func TestSnapshotDamage(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "quorum")
-	if err := Create(dir, true, nodeID(1)); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, Create(dir, true, nodeID(1)))
 	q, _, err := openDir(t, dir, nodeID(1))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	waitReady(t, q)
 	for i := range 60 {
 		if _, err := q.Propose(t.Context(), set("k", i)); err != nil {
 			t.Fatal(err)
 		}
 		if i == 20 || i == 40 {
-			if err := q.raft.Snapshot().Error(); err != nil {
-				t.Fatal(err)
-			}
+			testcheck.NoError(t, q.raft.Snapshot().Error())
 		}
 	}
 	closeQuorum(t, q)
@@ -492,13 +444,9 @@ func TestSnapshotDamage(t *testing.T) {
 	spoil := func(t *testing.T, dir string, snapshot string) {
 		path := filepath.Join(dir, "snapshots", filepath.Base(filepath.Dir(snapshot)), "state.bin")
 		b, err := os.ReadFile(path)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
 		b[len(b)/2] ^= 1
-		if err := os.WriteFile(path, b, 0o600); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, os.WriteFile(path, b, 0o600))
 	}
 	cutLog := func(t *testing.T, dir string, last uint64) {
 		change(t, dir, func(s *stores) error { return s.logs.DeleteRange(1, last) })
@@ -524,9 +472,7 @@ func TestSnapshotDamage(t *testing.T) {
 		{"the newest says that it holds more", func(t *testing.T, dir string) {
 			path := filepath.Join(dir, "snapshots", filepath.Base(filepath.Dir(metas[1])), "meta.json")
 			b, err := os.ReadFile(path)
-			if err != nil {
-				t.Fatal(err)
-			}
+			testcheck.NoError(t, err)
 			more := regexp.MustCompile(`"Index":4`).ReplaceAll(b, []byte(`"Index":5`))
 			if err := os.WriteFile(path, more, 0o600); err != nil || bytes.Equal(more, b) {
 				t.Fatalf("%s: %v", b, err)
@@ -557,16 +503,10 @@ func TestSnapshotDamage(t *testing.T) {
 func TestUnfinishedSnapshots(t *testing.T) {
 	dir, want := madeStore(t, 5)
 	left := filepath.Join(dir, "snapshots", "2-7-1700000000000.tmp")
-	if err := os.MkdirAll(left, 0o700); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.WriteFile(filepath.Join(left, "state.bin"), make([]byte, 1<<10), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, os.MkdirAll(left, 0o700))
+	testcheck.NoError(t, os.WriteFile(filepath.Join(left, "state.bin"), make([]byte, 1<<10), 0o600))
 	q, fsm, err := openDir(t, dir, nodeID(1))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	waitReady(t, q)
 	if got := fmt.Sprint(fsm.all()); got != want {
 		t.Errorf("state %s, want %s", got, want)
@@ -583,9 +523,7 @@ func TestCheckBolt(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "raft.db")
 	s, err := raftboltdb.New(raftboltdb.Options{Path: path, NoSync: true,
 		BoltOptions: &bbolt.Options{NoFreelistSync: true, FreelistType: bbolt.FreelistMapType}})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	random := rand.New(rand.NewPCG(3, 4))
 	next, first := uint64(1), uint64(1)
 	for round := range 400 {
@@ -598,24 +536,16 @@ func TestCheckBolt(t *testing.T) {
 			logs = append(logs, &raft.Log{Index: next, Data: make([]byte, size)})
 			next++
 		}
-		if err := s.StoreLogs(logs); err != nil {
-			t.Fatal(err)
-		}
-		if err := s.Set([]byte("CurrentTerm"), binary.BigEndian.AppendUint64(nil, uint64(round))); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, s.StoreLogs(logs))
+		testcheck.NoError(t, s.Set([]byte("CurrentTerm"), binary.BigEndian.AppendUint64(nil, uint64(round))))
 		switch random.IntN(6) {
 		case 0: // compaction
 			to := first + uint64(random.IntN(int(next-first)+1))
-			if err := s.DeleteRange(first, to); err != nil {
-				t.Fatal(err)
-			}
+			testcheck.NoError(t, s.DeleteRange(first, to))
 			first = min(to+1, next)
 		case 1: // another leader's entries take their place
 			from := max(first, next-min(next-first, uint64(random.IntN(50))))
-			if err := s.DeleteRange(from, next); err != nil {
-				t.Fatal(err)
-			}
+			testcheck.NoError(t, s.DeleteRange(from, next))
 			next = from
 		}
 		if round%20 == 0 || round < 20 {
@@ -624,9 +554,7 @@ func TestCheckBolt(t *testing.T) {
 			}
 		}
 	}
-	if err := errors.Join(s.Close(), checkBolt(path)); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, errors.Join(s.Close(), checkBolt(path)))
 }
 
 // FuzzBolt: no file makes the check panic, run for ever or take more memory
@@ -636,25 +564,15 @@ func FuzzBolt(f *testing.F) {
 	path := filepath.Join(dir, "raft.db")
 	s, err := raftboltdb.New(raftboltdb.Options{Path: path, NoSync: true,
 		BoltOptions: &bbolt.Options{NoFreelistSync: true, PageSize: 1024}})
-	if err != nil {
-		f.Fatal(err)
-	}
+	testcheck.NoError(f, err)
 	for i := range 40 {
-		if err := s.StoreLog(&raft.Log{Index: uint64(i + 1), Data: make([]byte, 50*(i%5))}); err != nil {
-			f.Fatal(err)
-		}
+		testcheck.NoError(f, s.StoreLog(&raft.Log{Index: uint64(i + 1), Data: make([]byte, 50*(i%5))}))
 	}
-	if err := s.Close(); err != nil {
-		f.Fatal(err)
-	}
+	testcheck.NoError(f, s.Close())
 	b, err := os.ReadFile(path)
-	if err != nil {
-		f.Fatal(err)
-	}
+	testcheck.NoError(f, err)
 	b = b[:used(b)]
-	if err := checkBoltData(bytes.NewReader(b), int64(len(b))); err != nil {
-		f.Fatal(err)
-	}
+	testcheck.NoError(f, checkBoltData(bytes.NewReader(b), int64(len(b))))
 	f.Add(uint32(0), []byte{0}, uint32(0), true)
 	f.Add(uint32(1024+16+16), []byte{9}, uint32(0), true) // the root of meta page 1
 	f.Add(uint32(3*1024), []byte{0, 0, 0, 0, 0, 0, 0, 0, 1, 0, 255, 255, 255}, uint32(0), false)
