@@ -12,9 +12,7 @@ import (
 
 func TestCode(t *testing.T) {
 	code, err := NewCode()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	text := code.Text()
 	spaced := " " + strings.ToLower(text[:10]) + "-" + text[10:20] + " " + text[20:] + "\n"
 	for _, s := range []string{text, spaced} {
@@ -57,9 +55,7 @@ func TestJoinToken(t *testing.T) {
 	}
 	for _, s := range []string{token.Encode(), "  " + token.Encode() + "\r\n"} {
 		got, err := ParseJoinToken(s)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
 		if !reflect.DeepEqual(got, token) {
 			t.Error("another token came back")
 		}
@@ -68,9 +64,7 @@ func TestJoinToken(t *testing.T) {
 	long := strings.Repeat("a", 200) + ".example:7790"
 	token.Addresses = []string{"10.0.0.1:7790", long, long, long, long, long}
 	got, err := ParseJoinToken(token.Encode())
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	if n := len(got.Addresses); n != 4 && n != 3 || got.Addresses[0] != "10.0.0.1:7790" {
 		t.Errorf("%d addresses left", n)
 	}
@@ -121,20 +115,14 @@ func TestJoinRequest(t *testing.T) {
 	code := Code{4, 5, 6}
 	want := w.joinPayload()
 	b, err := NewJoinRequest(want, w.agent, code)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	got, r, err := ParseJoinRequest(b)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	if got != want {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
 	activation := code.Key().Public()
-	if err := r.Verify(activation); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, r.Verify(activation))
 	resign := func(change func(*JoinPayload), agent, coder PrivateKey) *JoinRequest {
 		p := w.joinPayload()
 		change(&p)

@@ -35,13 +35,9 @@ func testChange(w *world) AddressChange {
 func TestAddressChange(t *testing.T) {
 	w := newWorld(t, 1)
 	b, err := NewAddressChange(testChange(w), w.agent)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	s, err := ParseAddressChange(b)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	if s.AddressChange != testChange(w) {
 		t.Errorf("got %+v", s.AddressChange)
 	}

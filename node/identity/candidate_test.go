@@ -15,13 +15,9 @@ func testCandidate(w *world) Candidate {
 func TestCandidate(t *testing.T) {
 	w := newWorld(t, 1)
 	b, err := NewCandidate(testCandidate(w), w.agent, w.quorum, w.issuer)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	s, err := ParseCandidate(b)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	if s.Candidate != testCandidate(w) {
 		t.Errorf("got %+v", s.Candidate)
 	}

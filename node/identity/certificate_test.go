@@ -25,18 +25,14 @@ import (
 func TestVerifyChainAccepts(t *testing.T) {
 	w := newWorld(t, 1)
 	quorum, err := VerifyChain([]*x509.Certificate{w.quorumCert, w.rootCert}, w.fleet, w.now)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	want := Peer{Fleet: w.fleet, Role: fleet.RoleQuorum, Node: w.node, Key: w.quorum.Public(),
 		NotBefore: w.now.Add(-NotBeforeSlack), NotAfter: w.now.Add(QuorumValidity)}
 	if quorum != want {
 		t.Errorf("quorum peer = %+v, want %+v", quorum, want)
 	}
 	agent, err := VerifyChain([]*x509.Certificate{w.agentCert, w.issuerCert, w.rootCert}, w.fleet, w.now)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	want = Peer{Fleet: w.fleet, Role: fleet.RoleAgent, Node: w.node, Key: w.agent.Public(), Issuer: w.issuer.Public(),
 		NotBefore: w.now.Add(-NotBeforeSlack), NotAfter: w.now.Add(AgentValidity)}
 	if agent != want {
@@ -53,9 +49,7 @@ func TestVerifyChainAccepts(t *testing.T) {
 func sanExtension(t *testing.T, names ...asn1.RawValue) pkix.Extension {
 	t.Helper()
 	b, err := asn1.Marshal(names)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	return pkix.Extension{Id: subjectAltName, Value: b}
 }
 
@@ -94,17 +88,13 @@ func TestVerifyChainRefuses(t *testing.T) {
 		return "fleet://" + string(f) + "/" + role + "/" + string(n)
 	}
 	ecdsaKey, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	ecdsaSelf := func() *x509.Certificate {
 		der, err := x509.CreateCertificate(rand.Reader, &x509.Certificate{
 			SerialNumber: big.NewInt(1), Subject: w.rootCert.Subject, NotBefore: w.rootCert.NotBefore, NotAfter: w.rootCert.NotAfter,
 			KeyUsage: x509.KeyUsageCertSign, BasicConstraintsValid: true, IsCA: true,
 		}, &x509.Certificate{Subject: w.rootCert.Subject}, ecdsaKey.Public(), ecdsaKey)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
 		return parseCert(t, der)
 	}
 	// A stranger's root that calls itself by our root's name.
@@ -370,9 +360,7 @@ func TestAgentNeverOutlivesIssuer(t *testing.T) {
 	w := newWorld(t, 1)
 	now := w.now.Add(QuorumValidity - 10*24*time.Hour)
 	der, err := IssueAgent(w.issuer, w.issuerDER, w.node, w.agent.Public(), now)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	if c := parseCert(t, der); !c.NotAfter.Equal(w.issuerCert.NotAfter) {
 		t.Errorf("agent until %s, issuer until %s", c.NotAfter, w.issuerCert.NotAfter)
 	}
@@ -396,9 +384,7 @@ func TestTLSCertificateHandshake(t *testing.T) {
 	client := tls.Client(clientConn, config(TLSCertificate(w.agent, w.agentDER, w.issuerDER, w.rootDER), &atClient))
 	done := make(chan error, 1)
 	go func() { done <- server.HandshakeContext(context.Background()) }()
-	if err := errors.Join(client.HandshakeContext(context.Background()), <-done); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, errors.Join(client.HandshakeContext(context.Background()), <-done))
 	if atServer.Role != fleet.RoleAgent || atClient.Role != fleet.RoleQuorum {
 		t.Errorf("server saw %s, client saw %s", atServer.Role, atClient.Role)
 	}

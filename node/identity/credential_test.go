@@ -24,14 +24,10 @@ func TestCredential(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "acme")
 	want := testCredential(w)
 	for range 2 { // the second replaces, with other addresses
-		if err := SaveCredential(path, want); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, SaveCredential(path, want))
 		wantMode(t, path)
 		got, err := LoadCredential(path)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
 		if got.Key.Public() != want.Key.Public() || got.Fleet != want.Fleet || got.Name != want.Name ||
 			got.Operator != want.Operator || !reflect.DeepEqual(got.Addresses, want.Addresses) {
 			t.Errorf("got %+v, want %+v", got, want)
@@ -63,13 +59,9 @@ func TestCredential(t *testing.T) {
 func TestLoadCredentialRefuses(t *testing.T) {
 	w := newWorld(t, 1)
 	path := filepath.Join(t.TempDir(), "acme")
-	if err := SaveCredential(path, testCredential(w)); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, SaveCredential(path, testCredential(w)))
 	b, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	good := string(b)
 	cases := []struct {
 		name     string
@@ -90,12 +82,8 @@ func TestLoadCredentialRefuses(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			needsModes(t, c.mode)
 			path := filepath.Join(t.TempDir(), "c")
-			if err := os.WriteFile(path, []byte(strings.Replace(good, c.old, c.new, 1)), 0o600); err != nil {
-				t.Fatal(err)
-			}
-			if err := os.Chmod(path, c.mode); err != nil {
-				t.Fatal(err)
-			}
+			testcheck.NoError(t, os.WriteFile(path, []byte(strings.Replace(good, c.old, c.new, 1)), 0o600))
+			testcheck.NoError(t, os.Chmod(path, c.mode))
 			_, err := LoadCredential(path)
 			if c.part == "chmod" {
 				if !strings.Contains(fleet.HintOf(err), "chmod 600 "+path) {
@@ -116,16 +104,10 @@ func TestSaveSeenTrust(t *testing.T) {
 	save := func(w *world, trust Trust) []byte {
 		t.Helper()
 		b, err := SignTrust(w.root, trust)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
 		parsed, err := ParseTrust(b, w.root.Public())
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := SaveSeenTrust(path, w.root.Public(), parsed); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
+		testcheck.NoError(t, SaveSeenTrust(path, w.root.Public(), parsed))
 		return b
 	}
 	holds := func(what string, want []byte) {
@@ -140,8 +122,6 @@ func TestSaveSeenTrust(t *testing.T) {
 	save(w, w.trust())
 	holds("the newest, after an older one", newest)
 	holds("one of another fleet", save(other, other.trust()))
-	if err := os.WriteFile(path, []byte("{"), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, os.WriteFile(path, []byte("{"), 0o600))
 	holds("one after a damaged file", save(other, other.trust()))
 }

@@ -18,13 +18,9 @@ func TestSaveAndLoadKey(t *testing.T) {
 	dir := t.TempDir()
 	path := filepath.Join(dir, "agent.key")
 	key := testKey(9)
-	if err := SaveKey(path, key); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, SaveKey(path, key))
 	got, err := LoadKey(path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	if got.Public() != key.Public() {
 		t.Error("another key came back")
 	}
@@ -48,9 +44,7 @@ func TestSaveAndLoadKey(t *testing.T) {
 func wantMode(t *testing.T, path string) {
 	t.Helper()
 	info, err := os.Stat(path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	if runtime.GOOS != "windows" && info.Mode().Perm() != 0o600 {
 		t.Errorf("mode %#o, want 0600", info.Mode().Perm())
 	}
@@ -68,13 +62,9 @@ func needsModes(t *testing.T, mode os.FileMode) {
 func TestLoadKeyRefuses(t *testing.T) {
 	dir := t.TempDir()
 	good := filepath.Join(dir, "good")
-	if err := SaveKey(good, testKey(9)); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, SaveKey(good, testKey(9)))
 	text, err := os.ReadFile(good)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	cases := []struct {
 		name    string
 		content string
@@ -95,12 +85,8 @@ func TestLoadKeyRefuses(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			needsModes(t, c.mode)
 			path := filepath.Join(t.TempDir(), "key")
-			if err := os.WriteFile(path, []byte(c.content), 0o600); err != nil {
-				t.Fatal(err)
-			}
-			if err := os.Chmod(path, c.mode); err != nil {
-				t.Fatal(err)
-			}
+			testcheck.NoError(t, os.WriteFile(path, []byte(c.content), 0o600))
+			testcheck.NoError(t, os.Chmod(path, c.mode))
 			_, err := LoadKey(path)
 			testcheck.Error(t, err, c.kind, path)
 		})
@@ -113,9 +99,7 @@ func TestLoadKeyRefuses(t *testing.T) {
 // must not overwrite either.
 func TestWriteInPlace(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "key")
-	if err := writeInPlace(path, []byte("one")); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, writeInPlace(path, []byte("one")))
 	wantMode(t, path)
 	if err := writeInPlace(path, []byte("two")); !errors.Is(err, fs.ErrExist) {
 		t.Errorf("second write: %v", err)
@@ -129,9 +113,7 @@ func TestWriteInPlace(t *testing.T) {
 func TestSaveError(t *testing.T) {
 	missing := filepath.Join(t.TempDir(), "usb", "acme.key")
 	key, err := GenerateKey()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	err = SaveKey(missing, key)
 	if fleet.KindOf(err) != fleet.NotFound || !strings.HasSuffix(err.Error(), "directory "+filepath.Dir(missing)+" does not exist") || !strings.Contains(fleet.HintOf(err), "mount") {
 		t.Errorf("got %v with %q", err, fleet.HintOf(err))

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 )
 
 func testFileSignature(w *world) FileSignature {
@@ -16,22 +17,16 @@ func testFileSignature(w *world) FileSignature {
 func TestFileSignature(t *testing.T) {
 	w := newWorld(t, 1)
 	b, err := SignFile(w.operator, testFileSignature(w))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	got, err := ParseFileSignature(b)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	want := testFileSignature(w)
 	want.Key = w.operator.Public()
 	if got != want {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
 	other, err := SignFile(testKey(99), testFileSignature(w))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	payload := func(b []byte) []byte { return bytes.SplitN(b, []byte(`","`), 2)[0] }
 	for name, b := range map[string][]byte{
 		"empty":                   nil,
@@ -55,14 +50,10 @@ func TestFileSignature(t *testing.T) {
 func forOtherUse(t *testing.T, w *world, b []byte) []byte {
 	t.Helper()
 	var file trustFile
-	if err := json.Unmarshal(b, &file); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, json.Unmarshal(b, &file))
 	file.Signature = w.operator.Sign(UseTrust, file.Payload)
 	b, err := json.Marshal(&file)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	return b
 }
 
@@ -75,9 +66,7 @@ func flip(b []byte, at int) []byte {
 func FuzzParseFileSignature(f *testing.F) {
 	w := newWorld(f, 1)
 	b, err := SignFile(w.operator, testFileSignature(w))
-	if err != nil {
-		f.Fatal(err)
-	}
+	testcheck.NoError(f, err)
 	f.Add(b)
 	f.Add([]byte(`{"payload":"","signature":""}`))
 	f.Fuzz(func(t *testing.T, b []byte) {

@@ -12,14 +12,13 @@ import (
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 )
 
 func fromHex(t testing.TB, b []byte) []byte {
 	t.Helper()
 	out, err := hex.DecodeString(strings.Join(strings.Fields(string(b)), ""))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	return out
 }
 
@@ -53,9 +52,7 @@ func newWorld(t testing.TB, seed byte) *world {
 	w.node = fleet.NodeIDOf(w.agent.Public())
 	der := func(b []byte, err error) []byte {
 		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
 		return b
 	}
 	w.rootDER = der(NewRootCertificate(w.root, "acme", w.now))
@@ -80,9 +77,7 @@ func (w *world) trust() Trust {
 func (w *world) signedTrust(t testing.TB) []byte {
 	t.Helper()
 	b, err := SignTrust(w.root, w.trust())
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	return b
 }
 
@@ -124,9 +119,7 @@ func (w *world) nodeRecord() NodeRecord {
 func parseCert(t testing.TB, der []byte) *x509.Certificate {
 	t.Helper()
 	c, err := x509.ParseCertificate(der)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	return c
 }
 
@@ -149,8 +142,6 @@ func forge(t testing.TB, model, parent *x509.Certificate, key any, by PrivateKey
 	name := *parent
 	name.PublicKey = nil // the library would insist that the parent's key signs
 	der, err := x509.CreateCertificate(rand.Reader, &c, &name, key, by.Signer())
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	return parseCert(t, der)
 }

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 	"fleet/node/lib/wire"
 )
 
@@ -18,9 +19,7 @@ import (
 func seedGolden(f *testing.F, names ...string) {
 	for _, name := range names {
 		b, err := os.ReadFile(filepath.Join("testdata", name))
-		if err != nil {
-			f.Fatal(err)
-		}
+		testcheck.NoError(f, err)
 		f.Add(fromHex(f, b))
 	}
 }
@@ -28,16 +27,12 @@ func seedGolden(f *testing.F, names ...string) {
 func FuzzParseTrust(f *testing.F) {
 	w := newWorld(f, 1)
 	big, err := SignTrust(w.root, bigTrust(w))
-	if err != nil {
-		f.Fatal(err)
-	}
+	testcheck.NoError(f, err)
 	f.Add(w.signedTrust(f), true)
 	f.Add(big, true)
 	for _, b := range [][]byte{w.signedTrust(f), big} {
 		var file trustFile
-		if err := wire.StrictJSON(b, &file); err != nil {
-			f.Fatal(err)
-		}
+		testcheck.NoError(f, wire.StrictJSON(b, &file))
 		f.Add(file.Payload, false)
 	}
 	f.Fuzz(func(t *testing.T, b []byte, whole bool) {
@@ -187,9 +182,7 @@ func FuzzParseGenesis(f *testing.F) {
 	f.Add(good, true)
 	var g genesis
 	payload, _, err := DecodeSigned(good, MaxGenesis, "genesis", &g)
-	if err != nil {
-		f.Fatal(err)
-	}
+	testcheck.NoError(f, err)
 	f.Add(payload, false)
 	f.Fuzz(func(t *testing.T, b []byte, whole bool) {
 		if !whole {
@@ -249,17 +242,13 @@ func FuzzParseCode(f *testing.F) {
 func FuzzPrivateFiles(f *testing.F) {
 	for _, name := range []string{"credential.json", "agent-key.pem", "root-key.json"} {
 		b, err := os.ReadFile(filepath.Join("testdata", name))
-		if err != nil {
-			f.Fatal(err)
-		}
+		testcheck.NoError(f, err)
 		f.Add(b)
 	}
 	dir := f.TempDir()
 	f.Fuzz(func(t *testing.T, b []byte) {
 		path := filepath.Join(dir, "file")
-		if err := os.WriteFile(path, b, 0o600); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, os.WriteFile(path, b, 0o600))
 		if k, err := LoadKey(path); err == nil && k.IsZero() {
 			t.Fatal("no key and no error")
 		}

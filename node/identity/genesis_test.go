@@ -14,9 +14,7 @@ func TestGenesis(t *testing.T) {
 	want := w.genesis(t, w.rootDER)
 	b := SignGenesis(w.root, want)
 	got, trust, err := ParseGenesis(b, w.fleet)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	if !reflect.DeepEqual(*got, want) {
 		t.Errorf("got %+v, want %+v", *got, want)
 	}
@@ -37,9 +35,7 @@ func TestParseGenesisRefuses(t *testing.T) {
 			tr := w.trust()
 			change(&tr)
 			b, err := SignTrust(w.root, tr)
-			if err != nil {
-				t.Fatal(err)
-			}
+			testcheck.NoError(t, err)
 			p.Trust = b
 		})
 	}

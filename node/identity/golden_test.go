@@ -21,9 +21,7 @@ func goldenOnce(t *testing.T, name string, make func() []byte) []byte {
 		b = make()
 		err = os.WriteFile(path, b, 0o644)
 	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	return b
 }
 
@@ -37,9 +35,7 @@ func TestGoldenFormats(t *testing.T) {
 	}
 	must := func(b []byte, err error) []byte {
 		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
 		return b
 	}
 	testcheck.Golden(t, "trust-first.json", w.signedTrust(t))
@@ -59,9 +55,7 @@ func TestGoldenFormats(t *testing.T) {
 	dir := t.TempDir()
 	file := func(name string, err error) []byte {
 		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
 		return must(os.ReadFile(filepath.Join(dir, name)))
 	}
 	testcheck.Golden(t, "credential.json", file("c", SaveCredential(filepath.Join(dir, "c"), testCredential(w))))
@@ -78,15 +72,11 @@ func TestGoldenFormatsAreRead(t *testing.T) {
 	read := func(name string) []byte {
 		t.Helper()
 		b, err := os.ReadFile(filepath.Join("testdata", name))
-		if err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
 		return b
 	}
 	trust, err := ParseTrust(read("trust-first.json"), w.root.Public())
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	check := func(name string, err error) {
 		t.Helper()
 		if err != nil {
@@ -125,9 +115,7 @@ func TestGoldenFormatsAreRead(t *testing.T) {
 	// Private files are refused as they lie in a work tree: with their mode.
 	private := func(name string) string {
 		path := filepath.Join(t.TempDir(), name)
-		if err := os.WriteFile(path, read(name), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, os.WriteFile(path, read(name), 0o600))
 		return path
 	}
 	credential, err := LoadCredential(private("credential.json"))

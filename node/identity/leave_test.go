@@ -15,13 +15,9 @@ func testLeave(w *world) Leave {
 func TestLeave(t *testing.T) {
 	w := newWorld(t, 1)
 	b, err := NewLeave(testLeave(w), w.agent)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	s, err := ParseLeave(b)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	if s.Leave != testLeave(w) {
 		t.Errorf("got %+v", s.Leave)
 	}

@@ -25,9 +25,7 @@ func TestNodeRecord(t *testing.T) {
 			want := w.nodeRecord()
 			change(&want)
 			b, err := SignNodeRecord(w.issuer, want)
-			if err != nil {
-				t.Fatal(err)
-			}
+			testcheck.NoError(t, err)
 			if len(b) > 122 || len(b) != 42+len(want.Cell)+64 {
 				t.Errorf("%d bytes", len(b))
 			}
@@ -41,9 +39,7 @@ func TestNodeRecord(t *testing.T) {
 	mapped := w.nodeRecord()
 	mapped.Addr = netip.MustParseAddrPort("[::ffff:10.0.0.7]:7790")
 	b, err := SignNodeRecord(w.issuer, mapped)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	if got, err := ParseNodeRecord(b); err != nil || got.Addr != w.nodeRecord().Addr {
 		t.Errorf("a mapped address came back as %s, %v", got.Addr, err)
 	}
@@ -77,20 +73,14 @@ func TestVerifyNodeRecordRefuses(t *testing.T) {
 	w := newWorld(t, 1)
 	trust := w.trust()
 	good, err := SignNodeRecord(w.issuer, w.nodeRecord())
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	sign := func(key PrivateKey, use Use) []byte {
 		b, err := SignNodeRecord(w.issuer, w.nodeRecord())
-		if err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
 		return append(b[:len(b)-64], key.Sign(use, b[:len(b)-64])...)
 	}
 	foreign, err := SignNodeRecord(w.agent, w.nodeRecord())
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	removed := w.trust()
 	removed.Issuers = []TrustIssuer{{Node: w.node, Key: w.issuer.Public(), Until: w.now.UnixNano() - 1}}
 	cases := []struct {
@@ -141,9 +131,7 @@ func TestVerifyNodeRecordRefuses(t *testing.T) {
 func TestNodeRecordTriesEachIssuer(t *testing.T) {
 	w := newWorld(t, 1)
 	b, err := SignNodeRecord(w.issuer, w.nodeRecord())
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	trust := w.trust()
 	trust.Issuers = []TrustIssuer{{Key: w.issuer.Public(), Until: 1}, {Key: testKey(98).Public()}, {Key: w.issuer.Public()}}
 	if _, err := VerifyNodeRecord(b, &trust, w.now); err != nil {

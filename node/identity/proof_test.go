@@ -13,9 +13,7 @@ func TestProof(t *testing.T) {
 	w := newWorld(t, 1)
 	b := SignProof(w.operator, w.proof())
 	s, err := ParseProof(b)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	want := w.proof()
 	want.Key = w.operator.Public().ID()
 	if s.Proof != want {
@@ -29,9 +27,7 @@ func TestProof(t *testing.T) {
 	claimed := w.proof()
 	claimed.Key = w.operator.Public().ID()
 	forged, err := ParseProof(SignProof(w.agent, claimed))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	testcheck.Error(t, forged.Verify(w.operator.Public()), fleet.Unauthenticated, "not signed by")
 	testcheck.Error(t, forged.Verify(w.agent.Public()), fleet.Unauthenticated, "not signed by")
 }

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 	"fleet/node/lib/wire"
 )
 
@@ -12,9 +13,7 @@ func TestParseRejoinRefuses(t *testing.T) {
 	w := newWorld(t, 1)
 	p := Rejoin{Fleet: w.fleet, Key: w.agent.Public(), Epoch: 7}
 	valid, err := NewRejoin(p, w.agent)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	if got, err := ParseRejoin(valid); err != nil || *got != p {
 		t.Fatalf("ParseRejoin = %+v, %v; want %+v", got, err, p)
 	}
@@ -46,9 +45,7 @@ func TestParseRejoinRefuses(t *testing.T) {
 func FuzzParseRejoin(f *testing.F) {
 	w := newWorld(f, 1)
 	b, err := NewRejoin(Rejoin{Fleet: w.fleet, Key: w.agent.Public(), Epoch: 7}, w.agent)
-	if err != nil {
-		f.Fatal(err)
-	}
+	testcheck.NoError(f, err)
 	f.Add(b)
 	f.Fuzz(func(t *testing.T, b []byte) {
 		p, err := ParseRejoin(b)

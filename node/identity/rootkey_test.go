@@ -18,16 +18,12 @@ func TestRootKeyFile(t *testing.T) {
 	for name, passphrase := range map[string][]byte{"in the clear": nil, "sealed": phrase} {
 		t.Run(name, func(t *testing.T) {
 			path := filepath.Join(t.TempDir(), "acme.key")
-			if err := CreateRootKeyFile(path, "acme", w.root, w.rootDER, passphrase, w.now); err != nil {
-				t.Fatal(err)
-			}
+			testcheck.NoError(t, CreateRootKeyFile(path, "acme", w.root, w.rootDER, passphrase, w.now))
 			wantMode(t, path)
 			testcheck.Error(t, CreateRootKeyFile(path, "acme", w.root, w.rootDER, nil, w.now), fleet.Conflict, "already exists")
 			asked := 0
 			f, key, err := OpenRootKeyFile(path, func() ([]byte, error) { asked++; return phrase, nil })
-			if err != nil {
-				t.Fatal(err)
-			}
+			testcheck.NoError(t, err)
 			if key.Public() != w.root.Public() || f.Fleet != w.fleet || f.Name != "acme" || f.LastTrust != 0 ||
 				!bytes.Equal(f.Certificate, w.rootDER) || !f.Created.Equal(w.now) || f.Sealed != (passphrase != nil) {
 				t.Errorf("got %+v", f)
@@ -36,9 +32,7 @@ func TestRootKeyFile(t *testing.T) {
 				t.Errorf("asked %d times for the passphrase", asked)
 			}
 			content, err := os.ReadFile(path)
-			if err != nil {
-				t.Fatal(err)
-			}
+			testcheck.NoError(t, err)
 			if f.Sealed && bytes.Contains(content, []byte(`"key"`)) {
 				t.Error("a sealed file holds the key in the clear")
 			}
@@ -54,9 +48,7 @@ func TestRootKeyFile(t *testing.T) {
 				t.Errorf("the prompt's error is lost: %v", err)
 			}
 			// A sealed key may lie where everybody can read it.
-			if err := os.Chmod(path, 0o644); err != nil {
-				t.Fatal(err)
-			}
+			testcheck.NoError(t, os.Chmod(path, 0o644))
 			if _, err := ReadRootKeyFile(path); err != nil {
 				t.Error(err)
 			}
@@ -69,15 +61,11 @@ func TestRootKeyFile(t *testing.T) {
 func TestRootKeyFileSignsOneOfAVersion(t *testing.T) {
 	w := newWorld(t, 1)
 	path := filepath.Join(t.TempDir(), "acme.key")
-	if err := CreateRootKeyFile(path, "acme", w.root, w.rootDER, nil, w.now); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, CreateRootKeyFile(path, "acme", w.root, w.rootDER, nil, w.now))
 	open := func() *RootKeyFile {
 		t.Helper()
 		f, err := ReadRootKeyFile(path)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
 		return f
 	}
 	one := bigTrust(w)
@@ -87,9 +75,7 @@ func TestRootKeyFileSignsOneOfAVersion(t *testing.T) {
 	sign := func(f *RootKeyFile, tr Trust, want uint32) []byte {
 		t.Helper()
 		b, err := f.SignTrust(w.root, tr)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
 		signed, err := ParseTrust(b, w.root.Public())
 		if err != nil || signed.Version != want || f.LastTrust != want || open().LastTrust != want {
 			t.Fatalf("signed %+v, %v, the file says %d; want version %d", signed, err, open().LastTrust, want)
@@ -110,9 +96,7 @@ func TestRootKeyFileSignsOneOfAVersion(t *testing.T) {
 	_, err := open().SignTrust(w.root, one)
 	testcheck.Error(t, err, fleet.Conflict, "the fleet reports trust.json version 6, but version 7 was already recorded")
 	testcheck.Error(t, open().CheckShown(6), fleet.Conflict, "version 7 was already recorded")
-	if err := open().NoteTrust(9); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, open().NoteTrust(9))
 	if err := errors.Join(open().NoteTrust(8), open().CheckShown(9)); err != nil {
 		t.Error(err)
 	}
@@ -144,13 +128,9 @@ func TestRootKeyFileThatCannotBeWritten(t *testing.T) {
 	// Beside a name this long there is no room for that of a temporary file.
 	path := filepath.Join(t.TempDir(), strings.Repeat("a", 250))
 	made := filepath.Join(filepath.Dir(path), "made")
-	if err := errors.Join(CreateRootKeyFile(made, "acme", w.root, w.rootDER, nil, w.now), os.Rename(made, path)); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, errors.Join(CreateRootKeyFile(made, "acme", w.root, w.rootDER, nil, w.now), os.Rename(made, path)))
 	f, err := ReadRootKeyFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	_, err = f.SignTrust(w.root, bigTrust(w))
 	testcheck.Error(t, err, fleet.Unavailable, "nothing was signed, because the signature could not be recorded in the root key file")
 	if !strings.Contains(fleet.HintOf(err), "make its file system writable") {
@@ -177,13 +157,9 @@ func TestRootKeyFileRefuses(t *testing.T) {
 		t.Errorf("files left behind: %v", entries)
 	}
 	path := filepath.Join(dir, "good")
-	if err := CreateRootKeyFile(path, "acme", w.root, w.rootDER, nil, w.now); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, CreateRootKeyFile(path, "acme", w.root, w.rootDER, nil, w.now))
 	b, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	good := string(b)
 	cases := []struct {
 		name     string
@@ -207,17 +183,13 @@ func TestRootKeyFileRefuses(t *testing.T) {
 			if c.name == "neither" {
 				text = good[:strings.Index(good, `"key"`)] + `"key": ""}`
 			}
-			if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
-				t.Fatal(err)
-			}
+			testcheck.NoError(t, os.WriteFile(path, []byte(text), 0o600))
 			_, _, err := OpenRootKeyFile(path, func() ([]byte, error) { return []byte("x"), nil })
 			testcheck.Error(t, err, c.kind, c.part)
 		})
 	}
 	needsModes(t, 0o640)
-	if err := os.Chmod(path, 0o640); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, os.Chmod(path, 0o640))
 	_, err = ReadRootKeyFile(path)
 	testcheck.Error(t, err, fleet.Invalid, "lets others read it")
 }

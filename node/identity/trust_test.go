@@ -30,13 +30,9 @@ func TestTrustRoundTrip(t *testing.T) {
 	for name, want := range map[string]Trust{"first": w.trust(), "later": bigTrust(w)} {
 		t.Run(name, func(t *testing.T) {
 			b, err := SignTrust(w.root, want)
-			if err != nil {
-				t.Fatal(err)
-			}
+			testcheck.NoError(t, err)
 			got, err := ParseTrust(b, w.root.Public())
-			if err != nil {
-				t.Fatal(err)
-			}
+			testcheck.NoError(t, err)
 			if !bytes.Equal(got.Raw(), b) {
 				t.Error("Raw is not the file")
 			}
@@ -133,9 +129,7 @@ func TestTrustValidate(t *testing.T) {
 		}, "also a host's"},
 	}
 	base := sorted(bigTrust(w))
-	if err := base.Validate(); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, base.Validate())
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
 			trust := sorted(bigTrust(w))
@@ -194,9 +188,7 @@ func TestParseTrustRefuses(t *testing.T) {
 	// signed is a file with any payload under the right key.
 	signed := func(change func(string) string) []byte {
 		var file trustFile
-		if err := json.Unmarshal(good, &file); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, json.Unmarshal(good, &file))
 		before := string(file.Payload)
 		file.Payload = []byte(change(before))
 		if string(file.Payload) == before {
@@ -204,9 +196,7 @@ func TestParseTrustRefuses(t *testing.T) {
 		}
 		file.Signature = w.root.Sign(UseTrust, file.Payload)
 		b, err := json.Marshal(&file)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
 		return b
 	}
 	swap := func(old, new string) []byte {

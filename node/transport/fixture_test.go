@@ -17,6 +17,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/memnet"
+	"fleet/node/lib/testcheck"
 )
 
 // world is a fleet with a voter's issuing key.
@@ -33,18 +34,14 @@ type world struct {
 func key(t testing.TB) identity.PrivateKey {
 	t.Helper()
 	k, err := identity.GenerateKey()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	return k
 }
 
 func must[T any](t testing.TB) func(T, error) T {
 	return func(v T, err error) T {
 		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
 		return v
 	}
 }
@@ -88,9 +85,7 @@ func (w *world) agentCert(h *host, now time.Time) *tls.Certificate {
 func (w *world) forged(uri, commonName string) *tls.Certificate {
 	t := w.t
 	pub, priv, err := ed25519.GenerateKey(rand.Reader)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	u := must[*url.URL](t)(url.Parse(uri))
 	parent := must[*x509.Certificate](t)(x509.ParseCertificate(w.issDER))
 	der := must[[]byte](t)(x509.CreateCertificate(rand.Reader, &x509.Certificate{

@@ -8,15 +8,14 @@ import (
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 )
 
 // loopback opens a UDP socket until the test ends.
 func loopback(t testing.TB) net.PacketConn {
 	t.Helper()
 	p, err := net.ListenPacket("udp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	t.Cleanup(func() { _ = p.Close() })
 	return p
 }
@@ -79,9 +78,7 @@ func TestFreshProbeComesFromAnotherPort(t *testing.T) {
 	}
 	_ = conn.SetReadDeadline(time.Now().Add(10 * time.Second))
 	n, from, err := conn.ReadFrom(make([]byte, maxDatagram))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	if n != len(ask) || from.String() == server.LocalAddr().String() {
 		t.Errorf("%d bytes from %s, want %d from another port than %s", n, from, len(ask), server.LocalAddr())
 	}

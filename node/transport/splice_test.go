@@ -13,6 +13,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/lib/memnet"
+	"fleet/node/lib/testcheck"
 )
 
 // spied is a connection that keeps what is written to it.
@@ -57,9 +58,7 @@ func TestPassOn(t *testing.T) {
 			c, err := dial(ctx, network, addr)
 			return spied{c, &said}, err
 		}, "10.0.0.2:7790", w.id, "", nil)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
 		if c.Peer.Node != voter.node || c.Peer.Role != fleet.RoleQuorum {
 			t.Errorf("met %+v, want the voter", c.Peer)
 		}
@@ -95,9 +94,7 @@ func TestPassOn(t *testing.T) {
 			{"quorum", nil, nil},
 		} {
 			raw, err := dial(t.Context(), "tcp", "10.0.0.2:7790")
-			if err != nil {
-				t.Fatal(err)
-			}
+			testcheck.NoError(t, err)
 			cfg := &tls.Config{ServerName: c.name, NextProtos: c.offer, InsecureSkipVerify: true}
 			if c.cert != nil {
 				cfg.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return c.cert, nil }
@@ -127,9 +124,7 @@ func TestPassOnNowhere(t *testing.T) {
 				h.quorum = nil
 				tr := w.serve(n, "10.0.0.2", h, func(c *Config) { c.Splice = pass })
 				raw, err := n.Host("10.0.0.9").DialContext(t.Context(), "tcp", "10.0.0.2:7790")
-				if err != nil {
-					t.Fatal(err)
-				}
+				testcheck.NoError(t, err)
 				began := time.Now()
 				heard := &heard{Conn: raw}
 				err = tls.Client(heard, &tls.Config{ServerName: "quorum", NextProtos: []string{"fleet-api"}, InsecureSkipVerify: true}).Handshake()
@@ -170,9 +165,7 @@ func TestPassOnIsBounded(t *testing.T) {
 		h := w.host()
 		h.quorum = nil
 		sink, err := n.Host("10.0.0.1").Listen("tcp", 7790)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
 		tr := w.serve(n, "10.0.0.2", h, func(c *Config) {
 			c.Splice = func(ctx context.Context) (net.Conn, error) {
 				return n.Host("10.0.0.2").DialContext(ctx, "tcp", sink.Addr().String())
@@ -190,9 +183,7 @@ func TestPassOnIsBounded(t *testing.T) {
 		} {
 			for range stranger.asks {
 				raw, err := n.Host(stranger.addr).DialContext(t.Context(), "tcp", "10.0.0.2:7790")
-				if err != nil {
-					t.Fatal(err)
-				}
+				testcheck.NoError(t, err)
 				strangers = append(strangers, raw)
 				go func() {
 					_ = tls.Client(raw, &tls.Config{ServerName: "quorum", NextProtos: []string{"fleet-api"}, InsecureSkipVerify: true}).Handshake()
@@ -217,9 +208,7 @@ func TestPassOnIsBounded(t *testing.T) {
 			"HTTP":              []byte("GET / HTTP/1.1\r\n\r\n"),
 		} {
 			raw, err := n.Host("10.0.0.9").DialContext(t.Context(), "tcp", "10.0.0.2:7790")
-			if err != nil {
-				t.Fatal(err)
-			}
+			testcheck.NoError(t, err)
 			go func() { _, _ = raw.Write(junk); _, _ = io.Copy(io.Discard, raw); _ = raw.Close() }()
 			time.Sleep(DefaultLimits().Handshake + time.Second)
 			if s := tr.Stats(); s.Open != 0 {

@@ -17,6 +17,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/memnet"
+	"fleet/node/lib/testcheck"
 )
 
 var protos = []Proto{RPC, Raft, Gossip, Reverse, API, Join}
@@ -106,9 +107,7 @@ func TestMatrix(t *testing.T) {
 func tryTLS(t *testing.T, n *memnet.Network, cert *tls.Certificate, name string, offer ...string) bool {
 	t.Helper()
 	raw, err := n.Host("10.0.0.99").DialContext(t.Context(), "tcp", "10.0.0.1:7790")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	cfg := &tls.Config{ServerName: name, NextProtos: offer, InsecureSkipVerify: true}
 	if cert != nil {
 		cfg.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return cert, nil }
@@ -123,9 +122,7 @@ func TestOnlyTLS13AndNoTickets(t *testing.T) {
 		tr := w.serve(n, "10.0.0.1", w.host(), nil)
 		greet(t, tr.Listener(API))
 		raw, err := n.Host("10.0.0.9").DialContext(t.Context(), "tcp", "10.0.0.1:7790")
-		if err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
 		if admitted(tls.Client(raw, &tls.Config{
 			ServerName: "quorum", NextProtos: []string{string(API)}, InsecureSkipVerify: true, MaxVersion: tls.VersionTLS12,
 		})) {
@@ -133,9 +130,7 @@ func TestOnlyTLS13AndNoTickets(t *testing.T) {
 		}
 		cache := tls.NewLRUClientSessionCache(1)
 		raw, err = n.Host("10.0.0.9").DialContext(t.Context(), "tcp", "10.0.0.1:7790")
-		if err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
 		if !admitted(tls.Client(raw, &tls.Config{
 			ServerName: "quorum", NextProtos: []string{string(API)}, InsecureSkipVerify: true, ClientSessionCache: cache,
 		})) {
@@ -201,9 +196,7 @@ func TestDialPeer(t *testing.T) {
 		ct := w.serve(n, "10.0.0.2", client, nil)
 
 		c, err := ct.DialPeer(t.Context(), RPC, fleet.RoleQuorum, "10.0.0.1:7790", fleet.RoleAgent, server.node)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
 		s := <-got
 		if c.Peer.Node != server.node || c.Peer.Role != fleet.RoleAgent || c.Proto != RPC || c.Peer.Key != server.agentKey.Public() {
 			t.Errorf("dialled %+v", c.Peer)
@@ -280,9 +273,7 @@ func TestDialChecksTheServer(t *testing.T) {
 			{"expired", w.agentCert(server, time.Now().Add(-identity.AgentValidity-time.Hour)), fleet.Expired, "clock"},
 		}
 		l, err := n.Host("10.0.0.1").Listen("tcp", 7790)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
 		for _, c := range cases {
 			go func() {
 				raw, err := l.Accept()
@@ -425,9 +416,7 @@ func TestPeekIsNotFooled(t *testing.T) {
 			{"a quorum certificate that the issuing key signed", w.forged(fmt.Sprintf("fleet://%s/quorum/%s", w.id, server.node), "q")},
 		}
 		l, err := n.Host("10.0.0.1").Listen("tcp", 7790)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
 		for _, c := range cases {
 			go func() {
 				raw, err := l.Accept()
@@ -476,13 +465,9 @@ func TestAdmitAndRecheck(t *testing.T) {
 		}
 		set(server.node, false)
 		c, err := dial()
-		if err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
 		s, err := l.Accept()
-		if err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
 		st.Recheck()
 		ct.Recheck()
 		go func() { _, _ = s.Write([]byte{1}) }()
@@ -512,9 +497,7 @@ func TestAdmitAndRecheck(t *testing.T) {
 			t.Fatal(err)
 		}
 		s, err = l.Accept()
-		if err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
 		time.Sleep(identity.AgentValidity + time.Hour) // the certificate runs out under an open connection
 		st.Recheck()
 		if _, err := s.Read(make([]byte, 1)); !errors.Is(err, net.ErrClosed) {
@@ -544,9 +527,7 @@ func TestLimits(t *testing.T) {
 			greet(t, tr.Listener(API))
 			silent := func(ip string) net.Conn {
 				c, err := n.Host(ip).DialContext(t.Context(), "tcp", addr)
-				if err != nil {
-					t.Fatal(err)
-				}
+				testcheck.NoError(t, err)
 				synctest.Wait()
 				return c
 			}
@@ -598,9 +579,7 @@ func TestLimits(t *testing.T) {
 				t.Error("the limit of 3 for the protocol does not hold")
 			}
 			c, err := l.Accept()
-			if err != nil {
-				t.Fatal(err)
-			}
+			testcheck.NoError(t, err)
 			_ = c.Close()
 			if !open("10.0.0.7") {
 				t.Error("a closed connection keeps its place")
@@ -637,9 +616,7 @@ func TestLimits(t *testing.T) {
 			}
 			for _, l := range []net.Listener{ring, ring, ring, rpc} {
 				c, err := l.Accept()
-				if err != nil {
-					t.Fatal(err)
-				}
+				testcheck.NoError(t, err)
 				_ = c.Close()
 			}
 			if got := tr.Stats(); got.Open != 0 || len(tr.limits.peers)+len(tr.limits.sources)+len(tr.limits.protos) != 0 {
@@ -665,9 +642,7 @@ func TestLimits(t *testing.T) {
 			if s := tr.Stats(); s.Accepted != listenBacklog || s.Refused != 1 {
 				t.Errorf("%+v", s)
 			}
-			if err := l.Close(); err != nil {
-				t.Fatal(err)
-			}
+			testcheck.NoError(t, l.Close())
 			if s := tr.Stats(); s.Open != 0 {
 				t.Errorf("a closed listener keeps %d connections", s.Open)
 			}
@@ -703,21 +678,13 @@ func TestRunEnds(t *testing.T) {
 		go func() { done <- tr.Run(ctx) }()
 		dial := n.Host("10.0.0.9").DialContext
 		kept, err := DialAPI(t.Context(), dial, "10.0.0.1:7790", w.id, "", nil)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
 		yielded, err := l.Accept()
-		if err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
 		waiting, err := DialAPI(t.Context(), dial, "10.0.0.1:7790", w.id, "", nil)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
 		silent, err := dial(t.Context(), "tcp", "10.0.0.1:7790")
-		if err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
 		synctest.Wait()
 		cancel()
 		start := time.Now()
@@ -761,9 +728,7 @@ func TestListen(t *testing.T) {
 	if fleet.KindOf(err) != fleet.Conflict || fleet.HintOf(err) == "" {
 		t.Errorf("a taken port: %v", err)
 	}
-	if err := tr.Close(); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, tr.Close())
 	again, err := New(cfg)
 	if err != nil {
 		t.Fatalf("the port after Close: %v", err)
@@ -771,9 +736,7 @@ func TestListen(t *testing.T) {
 	defer again.Close()
 	// A UDP port that is taken gives the TCP port back.
 	udp, err := net.ListenPacket("udp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	defer udp.Close()
 	cfg.Listen = udp.LocalAddr().String()
 	if _, err := New(cfg); fleet.KindOf(err) != fleet.Conflict {
@@ -802,9 +765,7 @@ func TestSourceOf(t *testing.T) {
 	}
 	for _, c := range cases {
 		addr, err := net.ResolveTCPAddr("tcp", c.addr)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
 		if got := SourceOf(addr).String(); got != c.want {
 			t.Errorf("%s: %s, want %s", c.addr, got, c.want)
 		}

@@ -9,6 +9,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/testcheck"
 	"fleet/node/peer/rpc"
 	"fleet/node/peer/rpc/rpctest"
 )
@@ -43,9 +44,7 @@ func TestCallAnyVoter(t *testing.T) {
 			awake.Store(id)
 			began := time.Now()
 			for range 20 {
-				if err := call(1); err != nil {
-					t.Fatal(err)
-				}
+				testcheck.NoError(t, call(1))
 			}
 			if err := call(0); fleet.KindOf(err) != fleet.Denied {
 				t.Errorf("a refusal: %v", err)

@@ -9,6 +9,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/testcheck"
 )
 
 // TestCarry: messages go both ways at the same time over one stream, which
@@ -41,9 +42,7 @@ func TestCarry(t *testing.T) {
 		order := &CarryOrder{Ticket: []byte("t"), Document: make([]byte, 60<<10), Items: carryItems(MaxCarried)}
 		open := func() *CarryStream {
 			s, err := OpenCarry(t.Context(), c, atB, order)
-			if err != nil {
-				t.Fatal(err)
-			}
+			testcheck.NoError(t, err)
 			if up, err := s.Recv(); err != nil || up.Accepted != MaxCarried {
 				t.Fatalf("the first message: %+v, %v", up, err)
 			}
@@ -51,9 +50,7 @@ func TestCarry(t *testing.T) {
 		}
 		stream := open()
 		for i := range 5 {
-			if err := stream.Send(&CarryDown{Ack: make([]byte, i)}); err != nil {
-				t.Fatal(err)
-			}
+			testcheck.NoError(t, stream.Send(&CarryDown{Ack: make([]byte, i)}))
 			if up, err := stream.Recv(); err != nil || int(up.Heard) != i {
 				t.Fatalf("message %d: %+v, %v", i, up, err)
 			}
@@ -66,9 +63,7 @@ func TestCarry(t *testing.T) {
 			t.Error("the child does not see the end")
 		}
 		stream = open()
-		if err := stream.Send(&CarryDown{Ack: []byte("end")}); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, stream.Send(&CarryDown{Ack: []byte("end")}))
 		if _, err := stream.Recv(); !errors.Is(err, io.EOF) && fleet.KindOf(err) != fleet.Invalid {
 			t.Errorf("after the child's end: %v", err)
 		}
@@ -149,9 +144,7 @@ func TestSilentParent(t *testing.T) {
 			}
 		})
 		stream, err := OpenCarry(t.Context(), c, atB, &CarryOrder{Items: carryItems(1)})
-		if err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
 		defer stream.Close()
 		start := time.Now()
 		<-ended

@@ -14,6 +14,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/listeners"
+	"fleet/node/lib/testcheck"
 )
 
 // agentB is the host that opens connections, atHost how it is called.
@@ -50,9 +51,7 @@ func newVoterSide(t *testing.T) *voterSide {
 func (v *voterSide) opens(t *testing.T) net.Conn {
 	t.Helper()
 	c, err := v.n.dialAs(agentB)(t.Context(), nodeA, fleet.RoleQuorum)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	return c
 }
 
@@ -99,9 +98,7 @@ func TestReverse(t *testing.T) {
 				t.Errorf("Candidate: %q, %v; want the voter's own ID, as the host sees it", got, err)
 			}
 			r, err := CallStream(t.Context(), v.Client, atHost, MethodGetBlob, BlobHead{Digest: fleet.Sum(nil)}, nil)
-			if err != nil {
-				t.Fatal(err)
-			}
+			testcheck.NoError(t, err)
 			if b, err := io.ReadAll(r); err != nil || string(b) != "blob" {
 				t.Errorf("GetBlob: %q, %v", b, err)
 			}
@@ -287,9 +284,7 @@ func TestHostileReverse(t *testing.T) {
 	bubble(t, "who is no host", func(t *testing.T) {
 		v := newVoterSide(t)
 		c, err := v.n.dialAs(voter)(t.Context(), nodeA, fleet.RoleQuorum)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
 		if _, err := c.Read(make([]byte, 1)); err != io.EOF {
 			t.Errorf("a quorum host's reverse connection: %v, want it closed", err)
 		}

@@ -9,7 +9,6 @@ import (
 	"crypto/x509"
 	"encoding/binary"
 	"encoding/hex"
-	"flag"
 	"fmt"
 	"go/ast"
 	"go/parser"
@@ -28,10 +27,9 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/testcheck"
 	"fleet/node/lib/wire"
 )
-
-var update = flag.Bool("update", false, "rewrite testdata")
 
 // samples holds one filled value of every body.
 func samples() []any {
@@ -150,18 +148,14 @@ func TestEveryFieldHasASample(t *testing.T) {
 		walk(reflect.ValueOf(v))
 	}
 	files, err := filepath.Glob("*.go")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	fields := 0
 	for _, name := range files {
 		if strings.HasSuffix(name, "_test.go") {
 			continue
 		}
 		file, err := parser.ParseFile(token.NewFileSet(), name, nil, 0)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
 		ast.Inspect(file, func(n ast.Node) bool {
 			spec, ok := n.(*ast.TypeSpec)
 			if !ok {
@@ -194,9 +188,7 @@ func TestGolden(t *testing.T) {
 	var got strings.Builder
 	for _, v := range samples() {
 		frame, err := encodeFrame(v)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
 		fmt.Fprintf(&got, "%s %s\n", reflect.TypeOf(v).Elem().Name(), hex.EncodeToString(frame))
 
 		body, err := readFrame(iotest.OneByteReader(bytes.NewReader(frame)), len(frame))
@@ -211,18 +203,12 @@ func TestGolden(t *testing.T) {
 		}
 	}
 	const file = "testdata/frames.golden"
-	if *update {
-		if err := os.MkdirAll("testdata", 0o755); err != nil {
-			t.Fatal(err)
-		}
-		if err := os.WriteFile(file, []byte(got.String()), 0o644); err != nil {
-			t.Fatal(err)
-		}
+	if *testcheck.Update {
+		testcheck.NoError(t, os.MkdirAll("testdata", 0o755))
+		testcheck.NoError(t, os.WriteFile(file, []byte(got.String()), 0o644))
 	}
 	want, err := os.ReadFile(file)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	if got.String() != string(want) {
 		t.Errorf("frames changed; a new field is added with a new name, nothing else. Got:\n%s\nwant:\n%s", got.String(), want)
 	}
@@ -341,14 +327,10 @@ func TestRawRequests(t *testing.T) {
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			req, err := http.NewRequestWithContext(t.Context(), test.method, "http://b", bytes.NewReader(test.body))
-			if err != nil {
-				t.Fatal(err)
-			}
+			testcheck.NoError(t, err)
 			req.URL.Path = test.path
 			resp, err := transport.RoundTrip(req)
-			if err != nil {
-				t.Fatal(err)
-			}
+			testcheck.NoError(t, err)
 			defer resp.Body.Close()
 			if err := readError(resp); resp.StatusCode != statusError || fleet.KindOf(err) != test.want {
 				t.Errorf("status %d, %v: want kind %v", resp.StatusCode, err, test.want)
@@ -369,9 +351,7 @@ func TestOtherProtocols(t *testing.T) {
 		t.Errorf("without a peer: got %q, %v; want the end", got, err)
 	}
 	conn, err := n.dialAs(voter)(t.Context(), nodeB, fleet.RoleQuorum)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	go func() {
 		_, _ = conn.Write([]byte("POST /fleet/Applied HTTP/1.1\r\nHost: b\r\nContent-Length: 6\r\n\r\n\x01\x00\x00\x00\x01\x80"))
 	}()
@@ -387,22 +367,16 @@ func TestOverTLS(t *testing.T) {
 	template := &x509.Certificate{SerialNumber: big.NewInt(1), DNSNames: []string{"b"},
 		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour)}
 	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	cert, err := x509.ParseCertificate(der)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	roots := x509.NewCertPool()
 	roots.AddCert(cert)
 	l, err := tls.Listen("tcp", "127.0.0.1:0", &tls.Config{
 		Certificates: []tls.Certificate{{Certificate: [][]byte{der}, PrivateKey: key}},
 		NextProtos:   []string{"h2"}, MinVersion: tls.VersionTLS13,
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	s := NewServer(quiet(), Methods, func(c net.Conn) (identity.Peer, bool) { _, ok := c.(*tls.Conn); return voter, ok })
 	blob := bytes.Repeat([]byte("0123456789abcdef"), 1<<18) // 4 MiB
 	HandleStream(s, MethodGetBlob, func(_ context.Context, _ identity.Peer, head []byte, _ io.Reader, w io.Writer) error {
@@ -419,9 +393,7 @@ func TestOverTLS(t *testing.T) {
 	}))
 	for range 2 {
 		r, err := CallStream(t.Context(), c, atB, MethodGetBlob, BlobHead{Digest: fleet.Sum(blob)}, nil)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
 		got, err := io.ReadAll(r)
 		if err != nil || !bytes.Equal(got, blob) {
 			t.Errorf("got %d bytes, %v; want the blob of %d", len(got), err, len(blob))
@@ -439,9 +411,7 @@ func TestOverTLS(t *testing.T) {
 func FuzzFrame(f *testing.F) {
 	for i, v := range samples() {
 		frame, err := encodeFrame(v)
-		if err != nil {
-			f.Fatal(err)
-		}
+		testcheck.NoError(f, err)
 		f.Add(uint8(i), frame)
 	}
 	f.Add(uint8(1), []byte{1, 0, 0, 0, 5, 0xdd, 0xff, 0xff, 0xff, 0xff})
@@ -466,9 +436,7 @@ func FuzzFrame(f *testing.F) {
 			}
 		}
 		again, err := encodeFrame(v)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
 		back := reflect.New(kind).Interface()
 		if err := decodeBody(again[frameHeader:], back); err != nil {
 			t.Fatalf("%+v does not decode again: %v", v, err)
