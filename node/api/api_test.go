@@ -21,6 +21,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/logging"
+	"fleet/node/lib/testcheck"
 	"fleet/node/lib/wire"
 	"fleet/node/ssm"
 	"fleet/node/transport"
@@ -84,16 +85,12 @@ func (f *fixture) post(operation, body string, header http.Header) (int, string)
 		DialContext: func(context.Context, string, string) (net.Conn, error) { return conn, nil }, DisableKeepAlives: true,
 	}}
 	req, err := http.NewRequestWithContext(f.t.Context(), http.MethodPost, "http://fleet/v1/"+operation, strings.NewReader(body))
-	if err != nil {
-		f.t.Fatal(err)
-	}
+	testcheck.NoError(f.t, err)
 	for k, v := range header {
 		req.Header[k] = v
 	}
 	res, err := c.Do(req)
-	if err != nil {
-		f.t.Fatal(err)
-	}
+	testcheck.NoError(f.t, err)
 	defer res.Body.Close()
 	var b bytes.Buffer
 	if _, err := b.ReadFrom(res.Body); err != nil {
@@ -106,9 +103,7 @@ func (f *fixture) post(operation, body string, header http.Header) (int, string)
 func (f *fixture) proof(conn *transport.Conn, change func(*identity.Proof)) []byte {
 	f.t.Helper()
 	binding, err := client.Binding(conn.ConnectionState())
-	if err != nil {
-		f.t.Fatal(err)
-	}
+	testcheck.NoError(f.t, err)
 	p := identity.Proof{
 		Fleet: f.cred.Fleet, Operator: f.cred.Operator, Key: f.cred.Key.Public().ID(), Operation: identity.OperationConnect,
 		Body: binding, NotAfter: f.clock().Add(client.ProofValid).UnixNano(),
@@ -121,17 +116,11 @@ func (f *fixture) proof(conn *transport.Conn, change func(*identity.Proof)) []by
 
 func (f *fixture) greet(conn *transport.Conn, proof []byte) client.Welcome {
 	f.t.Helper()
-	if err := wire.WriteFrame(conn, proof); err != nil {
-		f.t.Fatal(err)
-	}
+	testcheck.NoError(f.t, wire.WriteFrame(conn, proof))
 	b, err := wire.ReadFrame(conn, client.MaxPreamble)
-	if err != nil {
-		f.t.Fatal(err)
-	}
+	testcheck.NoError(f.t, err)
 	var w client.Welcome
-	if err := wire.Unmarshal(b, &w); err != nil {
-		f.t.Fatal(err)
-	}
+	testcheck.NoError(f.t, wire.Unmarshal(b, &w))
 	return w
 }
 
@@ -148,16 +137,12 @@ func TestPreamble(t *testing.T) {
 		{"right", func(c *transport.Conn) []byte { return f.proof(c, nil) }, 0, ""},
 		{"wrong key", func(c *transport.Conn) []byte {
 			p, err := identity.ParseProof(f.proof(c, nil))
-			if err != nil {
-				t.Fatal(err)
-			}
+			testcheck.NoError(t, err)
 			return identity.SignProof(other, p.Proof) // names the operator's key, is signed by another
 		}, fleet.Unauthenticated, ""},
 		{"unknown key", func(c *transport.Conn) []byte {
 			p, err := identity.ParseProof(f.proof(c, nil))
-			if err != nil {
-				t.Fatal(err)
-			}
+			testcheck.NoError(t, err)
 			p.Proof.Key = other.Public().ID()
 			return identity.SignProof(other, p.Proof)
 		}, fleet.Unauthenticated, "not known to the fleet"},
@@ -236,9 +221,7 @@ func TestClientSaysHowTheClockIsOff(t *testing.T) {
 	_, err := f.open(func(_ *identity.Credential, o *client.Options) {
 		o.Now = func() time.Time { return epoch.Add(-time.Hour) }
 	})
-	if fleet.KindOf(err) != fleet.Expired || !strings.Contains(err.Error(), "clock is 1h0m0s behind fleet time") {
-		t.Errorf("got %v", err)
-	}
+	testcheck.Error(t, err, fleet.Expired, "clock is 1h0m0s behind fleet time")
 	if fleet.HintOf(err) == "" {
 		t.Error("no hint")
 	}
@@ -249,21 +232,15 @@ func TestClientOfAnotherFleet(t *testing.T) {
 	root, _ := newRoot(t)
 	_, err := f.open(func(c *identity.Credential, _ *client.Options) { c.Fleet = fleet.IDOf(root.Public()) })
 	want := "belongs to another fleet (root fingerprint " + f.store.Fleet().Root.Fingerprint()
-	if fleet.KindOf(err) != fleet.Unauthenticated || !strings.Contains(err.Error(), want) {
-		t.Errorf("got %v, want %q", err, want)
-	}
+	testcheck.Error(t, err, fleet.Unauthenticated, want)
 }
 
 func TestClientListsWhatEachAddressSaid(t *testing.T) {
 	f := newFixture(t)
 	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	dead := l.Addr().String()
-	if err := l.Close(); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, l.Close())
 	_, err = f.open(func(_ *identity.Credential, o *client.Options) { o.Addresses = []string{dead, "127.0.0.1:1"} })
 	if fleet.KindOf(err) != fleet.NoQuorum || !strings.Contains(err.Error(), dead) || !strings.Contains(err.Error(), "127.0.0.1:1:") {
 		t.Errorf("got %v, want both addresses", err)
@@ -357,9 +334,7 @@ func TestMutationPassesBytesOn(t *testing.T) {
 		t.Fatalf("got %d %s", status, answer)
 	}
 	p, err := identity.ParseProof([]byte(got.proof))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	if got.operation != "SendCommand" || got.body != body || p.Body != fleet.Sum([]byte(body)) {
 		t.Errorf("control got %q", got)
 	}
@@ -396,15 +371,11 @@ func TestClientRepeatsWithTheSameProof(t *testing.T) {
 	})
 	c := f.client()
 	var result ssm.CreateActivationResult
-	if err := c.Call(t.Context(), "CreateActivation", ssm.CreateActivationRequest{}, &result); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, c.Call(t.Context(), "CreateActivation", ssm.CreateActivationRequest{}, &result))
 	if result.ActivationId != "a" || len(proofs) != 3 || proofs[0] != proofs[1] || proofs[1] != proofs[2] {
 		t.Errorf("result %+v after %d tries, same proof: %v", result, len(proofs), proofs[0] == proofs[len(proofs)-1])
 	}
-	if err := c.Call(t.Context(), "CreateActivation", ssm.CreateActivationRequest{}, nil); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, c.Call(t.Context(), "CreateActivation", ssm.CreateActivationRequest{}, nil))
 	if proofs[3] == proofs[2] {
 		t.Error("another request has the same proof")
 	}
@@ -432,9 +403,7 @@ func TestClientGoesPastAHostWithoutQuorum(t *testing.T) {
 	cutOff.control.set(func(c *fakeControl) { c.readErr = fleet.Errorf(fleet.NoQuorum, "no quorum: 1 of 3 voters") })
 	c := cutOff.client(func(_ *identity.Credential, o *client.Options) { o.Addresses = []string{cutOff.addr, "127.0.0.1:1"} })
 	err := c.Call(t.Context(), "DescribeNodes", nil, nil)
-	if fleet.KindOf(err) != fleet.NoQuorum || !strings.Contains(err.Error(), "1 of 3 voters") {
-		t.Errorf("got %v, want what the host said", err)
-	}
+	testcheck.Error(t, err, fleet.NoQuorum, "1 of 3 voters")
 	cutOff.control.set(func(c *fakeControl) { reads = c.reads })
 	if reads != 1 {
 		t.Errorf("the host was asked %d times, want once", reads)
@@ -456,9 +425,7 @@ func TestClientGivesUpInTime(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 	defer cancel()
 	err := c.Call(ctx, "DescribeNodes", nil, nil)
-	if fleet.KindOf(err) != fleet.Unavailable || !strings.Contains(err.Error(), "is stopping") {
-		t.Errorf("got %v, want what the host said", err)
-	}
+	testcheck.Error(t, err, fleet.Unavailable, "is stopping")
 }
 
 func TestStaleReadsNeedNoQuorum(t *testing.T) {
@@ -474,9 +441,7 @@ func TestStaleReadsNeedNoQuorum(t *testing.T) {
 func TestRevokedOperator(t *testing.T) {
 	f := newFixture(t)
 	c := f.client()
-	if err := c.Call(t.Context(), "DescribeNodes", nil, nil); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, c.Call(t.Context(), "DescribeNodes", nil, nil))
 	f.write(func(txn *state.Txn) {
 		txn.PutOperator(&fleet.Operator{Name: f.cred.Operator, Keys: []fleet.PublicKey{newKey(t).Public()}, May: []string{"*"}})
 	})
@@ -506,9 +471,7 @@ func TestWhoDidIt(t *testing.T) {
 	f := newFixture(t)
 	c := f.client()
 	label := ssm.AddTagsToResourceRequest{ResourceType: ssm.ResourceManagedInstance, ResourceId: string(nodeID(7)), Tags: []ssm.Tag{{Key: "k", Value: "a value"}}}
-	if err := c.Call(t.Context(), "AddTagsToResource", label, nil); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, c.Call(t.Context(), "AddTagsToResource", label, nil))
 	f.write(func(txn *state.Txn) {
 		o := *txn.Operator(f.cred.Operator)
 		o.May = nil
@@ -546,9 +509,7 @@ func TestWhoDidIt(t *testing.T) {
 // The log names what a change was for, in whatever form it travels.
 func TestTargetOf(t *testing.T) {
 	define, err := json.Marshal(fleet.DefineRequest{Items: []fleet.DefineItem{{Name: "/app/a"}, {Name: "/app/b"}}})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	for _, tc := range []struct {
 		request any
 		want    string
@@ -558,9 +519,7 @@ func TestTargetOf(t *testing.T) {
 		{fleet.ScheduleBackupRequest{Name: "nightly", Remove: true}, "nightly"},
 	} {
 		body, err := json.Marshal(tc.request)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
 		if got := targetOf(body); got != tc.want {
 			t.Errorf("%s: got %q, want %q", body, got, tc.want)
 		}
@@ -725,9 +684,7 @@ func (fakeLocal) LocalNodes() fleet.LocalNodes {
 func TestLocal(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "run", "fleet.sock")
 	l, err := ListenLocal(path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	if _, err := ListenLocal(path); fleet.KindOf(err) != fleet.Conflict {
 		t.Errorf("a second agent: got %v, want a conflict", err)
 	}
@@ -767,18 +724,14 @@ func TestLocal(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			conn, err := net.Dial("unix", path)
-			if err != nil {
-				t.Fatal(err)
-			}
+			testcheck.NoError(t, err)
 			defer conn.Close()
 			if _, err := conn.Write([]byte(tt.request)); err != nil {
 				t.Fatal(err)
 			}
 			buf := make([]byte, 512)
 			n, err := conn.Read(buf)
-			if err != nil {
-				t.Fatal(err)
-			}
+			testcheck.NoError(t, err)
 			if !strings.HasPrefix(string(buf[:n]), "HTTP/1.1 "+tt.status) {
 				t.Errorf("got %s, want %s", buf[:n], tt.status)
 			}
@@ -789,13 +742,9 @@ func TestLocal(t *testing.T) {
 func TestLocalSocketOfADeadAgent(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "fleet.sock")
 	l, err := net.ListenUnix("unix", &net.UnixAddr{Name: path, Net: "unix"})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	l.SetUnlinkOnClose(false)
-	if err := l.Close(); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, l.Close())
 	again, err := ListenLocal(path)
 	if err != nil {
 		t.Fatalf("a socket that nobody serves: %v", err)
@@ -804,9 +753,7 @@ func TestLocalSocketOfADeadAgent(t *testing.T) {
 		t.Error(err)
 	}
 	_, err = client.OpenLocal(filepath.Join(t.TempDir(), "none")).Status(t.Context())
-	if fleet.KindOf(err) != fleet.Unavailable || !strings.Contains(err.Error(), "no agent runs on this host") {
-		t.Errorf("no socket: got %v", err)
-	}
+	testcheck.Error(t, err, fleet.Unavailable, "no agent runs on this host")
 }
 
 // TestLocalSocketWhereAnybodyWrites: in such a directory another user could put
@@ -817,9 +764,7 @@ func TestLocalSocketWhereAnybodyWrites(t *testing.T) {
 	}
 	for mode, refused := range map[fs.FileMode]bool{0o777: true, 0o702: true, 0o777 | fs.ModeSticky: false, 0o775: false, 0o755: false} {
 		dir := t.TempDir()
-		if err := os.Chmod(dir, mode); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, os.Chmod(dir, mode))
 		l, err := ListenLocal(filepath.Join(dir, "fleet.sock"))
 		if err == nil {
 			if err := l.Close(); err != nil {

@@ -15,25 +15,20 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 )
 
 // debugSocket serves the local socket, open to all users.
 func debugSocket(t *testing.T) string {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "fleet")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	t.Cleanup(func() { _ = os.RemoveAll(dir) })
 	path := filepath.Join(dir, "s")
 	l, err := ListenLocal(path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	for p, mode := range map[string]os.FileMode{dir: 0o755, path: 0o666} {
-		if err := os.Chmod(p, mode); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, os.Chmod(p, mode))
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	ended := make(chan error, 1)
@@ -140,13 +135,9 @@ func askElsewhere(t *testing.T, test string, as *syscall.SysProcAttr) string {
 	t.Helper()
 	socket := debugSocket(t)
 	program, err := os.ReadFile(os.Args[0]) // which lies where another user may not look
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	path := filepath.Join(filepath.Dir(socket), "test")
-	if err := os.WriteFile(path, program, 0o755); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, os.WriteFile(path, program, 0o755))
 	cmd := exec.Command(path, "-test.run=^"+test+"$")
 	cmd.Env = []string{"FLEET_TEST_SOCKET=" + socket}
 	cmd.Dir = "/"

@@ -18,6 +18,7 @@ import (
 	"fleet/node/command/runcmd"
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/testcheck"
 	"fleet/node/peer/presence"
 	"fleet/node/peer/rpc"
 	"fleet/node/transport"
@@ -55,18 +56,14 @@ func newFixture(t *testing.T, change ...func(*Config)) *fixture {
 	quorumKey := newKey(t)
 	f.self = nodeID(1)
 	der, err := identity.IssueQuorum(root, rootDER, f.self, quorumKey.Public(), epoch)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	cert := identity.TLSCertificate(quorumKey, der, rootDER)
 	log := slog.New(slog.NewTextHandler(f.logged, &slog.HandlerOptions{Level: slog.LevelDebug}))
 
 	tr, err := transport.New(transport.Config{
 		Fleet: fleetID, Listen: "127.0.0.1:0", Quorum: func() *tls.Certificate { return &cert }, Now: f.clock, Logger: log,
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	f.addr = tr.Addr().String()
 
 	operator := newKey(t)
@@ -114,9 +111,7 @@ func (f *fixture) write(change func(*state.Txn)) {
 func (f *fixture) client(change ...func(*identity.Credential, *client.Options)) *client.Client {
 	f.t.Helper()
 	c, err := f.open(change...)
-	if err != nil {
-		f.t.Fatal(err)
-	}
+	testcheck.NoError(f.t, err)
 	f.t.Cleanup(c.Close)
 	return c
 }
@@ -133,9 +128,7 @@ func (f *fixture) open(change ...func(*identity.Credential, *client.Options)) (*
 func (f *fixture) dial() *transport.Conn {
 	f.t.Helper()
 	conn, err := transport.DialAPI(f.t.Context(), nil, f.addr, f.cred.Fleet, "", f.clock)
-	if err != nil {
-		f.t.Fatal(err)
-	}
+	testcheck.NoError(f.t, err)
 	f.t.Cleanup(func() { _ = conn.Close() })
 	return conn
 }
@@ -143,9 +136,7 @@ func (f *fixture) dial() *transport.Conn {
 func newKey(t *testing.T) identity.PrivateKey {
 	t.Helper()
 	k, err := identity.GenerateKey()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	return k
 }
 
@@ -153,9 +144,7 @@ func newRoot(t *testing.T) (identity.PrivateKey, []byte) {
 	t.Helper()
 	root := newKey(t)
 	der, err := identity.NewRootCertificate(root, "acme", epoch)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	return root, der
 }
 
@@ -167,13 +156,9 @@ func newTrust(t *testing.T, root identity.PrivateKey, node fleet.NodeID, key fle
 		Issuers:       []identity.TrustIssuer{{Node: node, Key: newKey(t).Public()}},
 		FirstOperator: &identity.TrustOperator{Name: "first", Key: newKey(t).Public()},
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	trust, err := identity.ParseTrust(raw, root.Public())
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	return trust
 }
 

@@ -18,6 +18,7 @@ import (
 	"fleet/node/command/runcmd"
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/testcheck"
 	"fleet/node/lib/wire"
 	"fleet/node/peer/presence"
 	"fleet/node/ssm"
@@ -592,9 +593,7 @@ func TestWatchCommand(t *testing.T) {
 	// One change while a heartbeat is due, then the rest in one.
 	time.Sleep(120 * time.Millisecond)
 	f.send(1, fleet.Success, fleet.Success, fleet.DeliveryTimedOut)
-	if err := <-done; err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, <-done)
 	want := []string{"web2 InProgress", "InProgress 0/3", "web1 Success", "InProgress 1/3"}
 	if !slices.Equal(got[:4], want) {
 		t.Errorf("got %q, want %q first", got, want)

@@ -13,6 +13,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/quota"
+	"fleet/node/lib/testcheck"
 	"fleet/node/transport"
 )
 
@@ -23,9 +24,7 @@ func TestOperatorsAreLimited(t *testing.T) {
 	c := f.client(func(_ *identity.Credential, o *client.Options) { o.Timeout = 30 * time.Second })
 	began := time.Now()
 	for range 5 {
-		if err := c.Call(t.Context(), "GetCallerIdentity", nil, nil); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, c.Call(t.Context(), "GetCallerIdentity", nil, nil))
 	}
 	if took := time.Since(began); took < 500*time.Millisecond {
 		t.Errorf("five calls at two a second and three at once took %s", took)

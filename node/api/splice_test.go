@@ -12,6 +12,7 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 )
 
 // localSocket serves a local socket whose splices are made by f.
@@ -19,9 +20,7 @@ func localSocket(t *testing.T, f func(context.Context) (net.Conn, error)) (socke
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "fleet.sock")
 	l, err := ListenLocal(path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)
 	go func() { done <- ServeLocal(ctx, l, fakeLocal{f}, discard()) }()
@@ -63,9 +62,7 @@ func TestSplice(t *testing.T) {
 		}
 	}
 	first, err := socket.Splice(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	say(first)
 	if err := first.Close(); err != nil {
 		t.Error(err)

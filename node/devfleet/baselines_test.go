@@ -7,6 +7,7 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/document"
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 	"fleet/node/spec/definition"
 	"fleet/node/ssm"
 )
@@ -15,9 +16,7 @@ import (
 func TestSendCommandBindsBaselines(t *testing.T) {
 	must := func(err error) {
 		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
 	}
 	c, err := client.Open(t.Context(), startFleet(t, 2, 1).Credential(), client.Options{})
 	must(err)

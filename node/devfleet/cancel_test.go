@@ -12,6 +12,7 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/document"
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 	"fleet/node/ssm"
 )
 
@@ -24,9 +25,7 @@ func TestCancelARealTree(t *testing.T) {
 	}
 	f := startFleet(t, 5, 3)
 	c, err := client.Open(t.Context(), f.Credential(), client.Options{})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	defer c.Close()
 	dir := t.TempDir()
 	script := fmt.Sprintf(`trap '' TERM
@@ -75,9 +74,7 @@ echo begun; sleep 600`, dir)
 		}
 		return nil
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	if last.Status != "Cancelled" || !last.Ended || len(saw) != 5 {
 		t.Errorf("the last event is %+v, of %d hosts", last, len(saw))
 	}

@@ -11,6 +11,7 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/document"
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 	"fleet/node/ssm"
 )
 
@@ -25,9 +26,7 @@ func startFleet(t *testing.T, nodes, quorum int) *Fleet {
 		Progress: func(line string) { t.Log(line) },
 		Logger:   slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: level})),
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	t.Cleanup(func() {
 		if err := f.Stop(context.Background()); err != nil {
 			t.Error(err)
@@ -41,9 +40,7 @@ func TestSmoke(t *testing.T) {
 	f := startFleet(t, 5, 3)
 	t.Log("started in", time.Since(start))
 	c, err := client.Open(t.Context(), f.Credential(), client.Options{})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	defer c.Close()
 	content, _, _ := document.Builtin("AWS-RunShellScript")
 	var sent ssm.SendCommandResult
@@ -63,7 +60,5 @@ func TestSmoke(t *testing.T) {
 		}
 		return nil
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 }

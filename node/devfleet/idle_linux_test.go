@@ -29,6 +29,7 @@ import (
 	"fleet/node"
 	"fleet/node/api/client"
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 )
 
 // TestIdle measures what one host costs while nothing happens: an agent, then
@@ -249,9 +250,7 @@ func (n *idleNet) self(namespace, role, _ string) *helper {
 	h.cmd.Env = append(os.Environ(), "FLEET_IDLE_ROLE="+role, "FLEET_IDLE_DIR="+h.dir)
 	h.cmd.Stderr = os.Stderr
 	out, err := h.cmd.StdoutPipe()
-	if err != nil {
-		n.t.Fatal(err)
-	}
+	testcheck.NoError(n.t, err)
 	h.start(n.t)
 	if _, err := io.ReadFull(out, make([]byte, len("ready\n"))); err != nil {
 		n.t.Fatalf("%s: %v", role, err)
@@ -275,9 +274,7 @@ func (h *helper) start(t *testing.T) {
 	if h.stdin, err = h.cmd.StdinPipe(); err != nil {
 		t.Fatal(err)
 	}
-	if err := h.cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, h.cmd.Start())
 	h.process = h.cmd.Process // "ip netns exec" becomes the program
 	t.Cleanup(func() { _ = h.process.Kill() })
 }
@@ -367,9 +364,7 @@ func (n *idleNet) measure(name string, pid int, dir string) idleRow {
 		rss: statusField(n.t, pid, "VmRSS:"), own: statusField(n.t, pid, "RssAnon:"), threads: statusField(n.t, pid, "Threads:"),
 	}
 	files, err := os.ReadDir(fmt.Sprintf("/proc/%d/fd", pid))
-	if err != nil {
-		n.t.Fatal(err)
-	}
+	testcheck.NoError(n.t, err)
 	row.files = len(files)
 	_ = filepath.WalkDir(dir, func(_ string, d os.DirEntry, err error) error {
 		if err == nil && d.Type().IsRegular() {
@@ -401,17 +396,13 @@ func (n *idleNet) counters() [3]uint64 {
 func cpuSeconds(t *testing.T, pid int) float64 {
 	t.Helper()
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	_, rest, _ := strings.Cut(string(b), ") ")
 	fields := strings.Fields(rest) // from the third on
 	ticks := 0
 	for _, f := range fields[11:13] { // utime, stime
 		n, err := strconv.Atoi(f)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
 		ticks += n
 	}
 	return float64(ticks) / 100
@@ -420,15 +411,11 @@ func cpuSeconds(t *testing.T, pid int) float64 {
 func statusField(t *testing.T, pid int, field string) int {
 	t.Helper()
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	for line := range strings.Lines(string(b)) {
 		if rest, ok := strings.CutPrefix(line, field); ok {
 			n, err := strconv.Atoi(strings.Fields(rest)[0])
-			if err != nil {
-				t.Fatal(err)
-			}
+			testcheck.NoError(t, err)
 			return n
 		}
 	}

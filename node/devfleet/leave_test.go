@@ -7,6 +7,7 @@ import (
 
 	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 )
 
 // TestLeave lets a host go by itself, and not while it runs something, decides,
@@ -30,9 +31,7 @@ func TestLeave(t *testing.T) {
 		t.Errorf("the command is %q after a refusal", got)
 	}
 	r, done, err := gone.Leave(t.Context(), fleet.LeaveRequest{Force: true})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	if r.Cancelled != 1 || r.Unreported != 0 || r.InstanceId != gone.ID() || r.Name != "node02" {
 		t.Errorf("result %+v", r)
 	}
@@ -57,18 +56,14 @@ func TestLeave(t *testing.T) {
 		t.Errorf("its directory: %v", err)
 	}
 	token, err := f.Token(t.Context(), c, 1)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	again, err := enrol.Join(t.Context(), enrol.JoinOptions{DataDir: dir, Token: token, NodeName: "back", Advertise: gone.Address()})
 	if err != nil || again.Node == gone.ID() {
 		t.Errorf("join as a new host: %+v, %v", again, err)
 	}
 
 	// Without a quorum nobody goes.
-	if err := voter.Stop(t.Context()); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, voter.Stop(t.Context()))
 	if _, _, err := alone.Leave(t.Context(), fleet.LeaveRequest{}); fleet.KindOf(err) != fleet.NoQuorum || !strings.Contains(err.Error(), "still in fleet dev, nothing changed") {
 		t.Errorf("without a quorum: %v", err)
 	}

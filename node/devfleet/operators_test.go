@@ -6,6 +6,7 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/testcheck"
 )
 
 // TestDismissedOperator ends an operator's rights while he watches a command
@@ -15,9 +16,7 @@ func TestDismissedOperator(t *testing.T) {
 	s := &scene{Fleet: f, dir: t.TempDir()}
 	s.connect(t)
 	key, err := identity.GenerateKey()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	public := key.Public()
 	s.call(t, "CreateOperator", fleet.CreateOperatorRequest{Name: "bob", PublicKey: public[:], May: []string{"SendCommand"}}, nil)
 	bob := f.Credential()

@@ -11,6 +11,7 @@ import (
 	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/testcheck"
 	"fleet/node/ssm"
 )
 
@@ -29,9 +30,7 @@ func TestRemovedHost(t *testing.T) {
 	await(t, "the host runs the command", func() bool { return s.states(t, id)[gone.ID()] == "InProgress" })
 
 	err := c.Call(t.Context(), "DeregisterManagedInstance", ssm.DeregisterManagedInstanceRequest{InstanceId: string(s.host("node02").ID())}, nil)
-	if fleet.KindOf(err) != fleet.Conflict || !strings.Contains(err.Error(), "is a voter: it cannot leave") {
-		t.Errorf("removing a voter: %v", err)
-	}
+	testcheck.Error(t, err, fleet.Conflict, "is a voter: it cannot leave")
 	s.call(t, "DeregisterManagedInstance", ssm.DeregisterManagedInstanceRequest{InstanceId: string(gone.ID())}, nil)
 
 	await(t, "its invocation ended, as Interrupted", func() bool {
@@ -64,18 +63,12 @@ func TestRemovedHost(t *testing.T) {
 		t.Errorf("rejoin: %v", err)
 	}
 	token, err := f.Token(t.Context(), c, 2)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := gone.Stop(t.Context()); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
+	testcheck.NoError(t, gone.Stop(t.Context()))
 	again := filepath.Join(t.TempDir(), "copy")
 	copyKey(t, dir, again)
 	_, err = enrol.Join(t.Context(), enrol.JoinOptions{DataDir: again, Token: token, NodeName: "back", Advertise: gone.Address()})
-	if fleet.KindOf(err) != fleet.Denied || !strings.Contains(err.Error(), "was removed from the fleet") {
-		t.Errorf("join with the old key: %v", err)
-	}
+	testcheck.Error(t, err, fleet.Denied, "was removed from the fleet")
 	// Its directory may become that of a new host, which has a key of its own.
 	r, err := enrol.Join(t.Context(), enrol.JoinOptions{DataDir: dir, Token: token, NodeName: "back", Advertise: gone.Address()})
 	if err != nil || r.Node == gone.ID() {
@@ -97,13 +90,9 @@ func TestReplacedHost(t *testing.T) {
 	await(t, "the host runs the command", func() bool { return s.states(t, id)[old.ID()] == "InProgress" })
 
 	code, err := identity.NewCode()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	token, err := f.Token(t.Context(), s.client, 1)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	key := code.Key().Public()
 	var made ssm.CreateActivationResult
 	s.call(t, "CreateActivation", ssm.CreateActivationRequest{PublicKey: key[:], Replaces: string(old.ID())}, &made)
@@ -160,7 +149,5 @@ func copyKey(t *testing.T, from, to string) {
 	if err == nil {
 		err = os.WriteFile(filepath.Join(to, "keys", "agent.key"), b, 0o600)
 	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 }

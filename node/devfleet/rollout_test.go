@@ -10,6 +10,7 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/document"
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 	"fleet/node/ssm"
 )
 
@@ -18,17 +19,13 @@ import (
 func TestRollout(t *testing.T) {
 	f := startFleet(t, 7, 3)
 	c, err := client.Open(t.Context(), f.Credential(), client.Options{})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	defer c.Close()
 	witness := filepath.Join(t.TempDir(), "witness")
 	content, _, _ := document.Builtin("AWS-RunShellScript")
 	send := func(script, concurrency, errors string) fleet.CommandID {
 		t.Helper()
-		if err := os.WriteFile(witness, nil, 0o666); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, os.WriteFile(witness, nil, 0o666))
 		var sent ssm.SendCommandResult
 		if err := c.Call(t.Context(), "SendCommand", ssm.SendCommandRequest{
 			DocumentName: "AWS-RunShellScript", DocumentHash: fleet.Sum(content).String(), DocumentHashType: "Sha256",
@@ -62,9 +59,7 @@ func TestRollout(t *testing.T) {
 	seen := func() (began, peak int) {
 		t.Helper()
 		b, err := os.ReadFile(witness)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
 		now := 0
 		for line := range strings.Lines(string(b)) {
 			switch strings.TrimSpace(line) {

@@ -29,6 +29,7 @@ import (
 	"fleet/node/feature/doorway"
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/testcheck"
 	"fleet/node/lib/wire"
 	"fleet/node/peer/rpc"
 	"fleet/node/ssm"
@@ -103,9 +104,7 @@ func (s *scene) testClock(t *testing.T) {
 func (s *scene) testActivation(t *testing.T) {
 	const racers = 100
 	token, err := s.Token(t.Context(), s.client, 1)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	token.Addresses = s.Credential().Addresses
 	join := func(i int) (*enrol.JoinResult, error) {
 		return enrol.Join(t.Context(), enrol.JoinOptions{
@@ -233,9 +232,7 @@ func (s *scene) testReplay(t *testing.T) {
 
 	before, ran := s.image(t), s.seen.all()
 	proof, err := identity.ParseProof(captured.proof)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	other := s.sign(t, "SendCommand", s.script("echo other >> '"+out+"'", targets...))
 	sameNonce := s.proof(t, "SendCommand", other.body)
 	sameNonce.Nonce = proof.Nonce
@@ -296,17 +293,13 @@ func (s *scene) restartVoters(t *testing.T) {
 	s.mu.Unlock()
 	for _, n := range voters {
 		port, err := portAt(n.Address())
-		if err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
 		if _, err := s.start(t.Context(), index(n.Name()), port); err != nil {
 			t.Fatal(err)
 		}
 	}
 	for _, n := range s.voters() {
-		if err := s.waitReady(t.Context(), n); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, s.waitReady(t.Context(), n))
 	}
 	await(t, "the voters elect a leader", func() bool { return s.Leader() != nil })
 	s.connect(t)
@@ -396,17 +389,11 @@ func (s *scene) testTheft(t *testing.T) {
 func (s *scene) certify(t *testing.T, l loot) *enrol.Identity {
 	t.Helper()
 	file, root, err := identity.OpenRootKeyFile(s.root, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	key, err := identity.GenerateKey()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	der, err := identity.IssueQuorum(root, file.Certificate, l.info.Node, key.Public(), time.Now())
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	return &enrol.Identity{Key: key, Chain: [][]byte{der, file.Certificate}}
 }
 
@@ -449,9 +436,7 @@ func (r *raid) protocols(t *testing.T) {
 func protosOfTransport(t *testing.T) []transport.Proto {
 	t.Helper()
 	file, err := parser.ParseFile(token.NewFileSet(), filepath.Join("..", "transport", "proto.go"), nil, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	var all []transport.Proto
 	ast.Inspect(file, func(n ast.Node) bool {
 		spec, ok := n.(*ast.ValueSpec)
@@ -465,9 +450,7 @@ func protosOfTransport(t *testing.T) []transport.Proto {
 					t.Fatalf("%s: not a literal", spec.Names[0].Name)
 				}
 				text, err := strconv.Unquote(lit.Value)
-				if err != nil {
-					t.Fatal(err)
-				}
+				testcheck.NoError(t, err)
 				all = append(all, transport.Proto(text))
 			}
 		}

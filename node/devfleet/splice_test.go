@@ -15,6 +15,7 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/testcheck"
 )
 
 // nowhere is an address at which nobody answers.
@@ -85,16 +86,12 @@ func TestThroughAnOrdinaryHost(t *testing.T) {
 
 	// The voters go, the client hears it, and finds the others again.
 	c, err := open(f.agentOf("node04"), client.Options{Timeout: time.Minute})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	defer c.Close()
 	gone := c.Node()
 	for _, n := range f.Nodes() {
 		if n.ID() == gone {
-			if err := n.Stop(t.Context()); err != nil {
-				t.Fatal(err)
-			}
+			testcheck.NoError(t, n.Stop(t.Context()))
 		}
 	}
 	if err := c.Call(t.Context(), "DescribeQuorum", fleet.DescribeQuorumRequest{}, nil); err != nil {
@@ -121,9 +118,7 @@ func direct(addr string) func(context.Context) (net.Conn, error) {
 func TestAgentThatLies(t *testing.T) {
 	f, other := startFleet(t, 2, 1), startFleet(t, 1, 1)
 	web, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	server := &http.Server{Handler: http.NotFoundHandler(), ReadHeaderTimeout: time.Second}
 	var serving sync.WaitGroup
 	serving.Go(func() { _ = server.Serve(web) })
@@ -144,9 +139,7 @@ func TestAgentThatLies(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			path := filepath.Join(t.TempDir(), "s")
 			l, err := api.ListenLocal(path)
-			if err != nil {
-				t.Fatal(err)
-			}
+			testcheck.NoError(t, err)
 			ctx, cancel := context.WithCancel(t.Context())
 			done := make(chan error, 1)
 			go func() { done <- api.ServeLocal(ctx, l, lyingAgent{to: tc.to}, slog.New(slog.DiscardHandler)) }()

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 )
 
 // A node that cannot start says why and is gone at once.
@@ -16,9 +17,7 @@ func TestStartWithALongPath(t *testing.T) {
 	_, err := Start(t.Context(), Options{
 		Dir: filepath.Join(t.TempDir(), strings.Repeat("x", 120)), Nodes: 1, Quorum: 1, Logger: slog.New(slog.DiscardHandler),
 	})
-	if fleet.KindOf(err) != fleet.Invalid || !strings.Contains(err.Error(), "characters; the limit is about 100") {
-		t.Errorf("%v, want one about the length of the path", err)
-	}
+	testcheck.Error(t, err, fleet.Invalid, "characters; the limit is about 100")
 	if took := time.Since(began); took > 10*time.Second { // half a second; 15 when nobody ends its parts
 		t.Errorf("it took %v", took)
 	}

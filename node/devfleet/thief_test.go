@@ -28,6 +28,7 @@ import (
 	"fleet/node/document"
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/testcheck"
 	"fleet/node/lib/wire"
 	"fleet/node/peer/rpc"
 	"fleet/node/ssm"
@@ -127,9 +128,7 @@ func newScene(t *testing.T) *scene {
 		Dir: filepath.Join(t.TempDir(), "fleet"), Nodes: 5, Quorum: 3, Starter: s.seen.start,
 		Logger: slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: level})),
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	t.Cleanup(func() {
 		if err := s.Stop(context.Background()); err != nil {
 			t.Error(err)
@@ -209,9 +208,7 @@ func (s *scene) proof(t *testing.T, operation string, body []byte) identity.Proo
 func (s *scene) sign(t *testing.T, operation string, req any) request {
 	t.Helper()
 	body, err := json.Marshal(req)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	return request{operation, body, identity.SignProof(s.cred.Key, s.proof(t, operation, body))}
 }
 
@@ -233,9 +230,7 @@ func (s *scene) script(script string, hosts ...fleet.NodeID) ssm.SendCommandRequ
 func (s *scene) send(t *testing.T, r request) fleet.CommandID {
 	t.Helper()
 	id, err := s.sendTo(t, s.voters()[0].Address(), r)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	return id
 }
 
@@ -260,9 +255,7 @@ func (s *scene) sendTo(t *testing.T, addr string, r request) (id fleet.CommandID
 func commandOf(t *testing.T, answer []byte) fleet.CommandID {
 	t.Helper()
 	var sent ssm.SendCommandResult
-	if err := json.Unmarshal(answer, &sent); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, json.Unmarshal(answer, &sent))
 	return fleet.CommandID(sent.Command.CommandId)
 }
 
@@ -332,9 +325,7 @@ func (s *scene) image(t *testing.T) string {
 		all.Roles[m.InstanceId] = m.Role
 	}
 	b, err := json.MarshalIndent(all, "", " ")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	return string(b)
 }
 
@@ -434,9 +425,7 @@ type loot struct {
 func (s *scene) steal(t *testing.T, name string) loot {
 	t.Helper()
 	dir, info, err := enrol.OpenDir(s.dataDir(index(name)))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	l := loot{info: info}
 	if l.agent, err = dir.LoadIdentity(enrol.Agent); err != nil {
 		t.Fatal(err)
@@ -533,21 +522,15 @@ func closed(ctx context.Context, addr string, p transport.Proto, name string, ce
 func (s *scene) impersonate(t *testing.T, name string, l loot) <-chan *rpc.DeliverRequest {
 	t.Helper()
 	n := s.host(name)
-	if err := n.Stop(t.Context()); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, n.Stop(t.Context()))
 	port, err := portAt(n.Address())
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	cert := l.agent.TLS()
 	log := slog.New(slog.DiscardHandler)
 	tr, err := transport.New(transport.Config{
 		Fleet: l.info.Fleet, Listener: port.tcp, Packet: port.udp, Agent: func() *tls.Certificate { return &cert }, Logger: log,
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	came := make(chan *rpc.DeliverRequest, 16)
 	server := rpc.NewServer(log, rpc.Methods, func(c net.Conn) (identity.Peer, bool) { return c.(*transport.Conn).Peer, true })
 	deliver := func(_ context.Context, _ identity.Peer, req *rpc.DeliverRequest) (*rpc.DeliverResponse, error) {

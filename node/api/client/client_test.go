@@ -9,14 +9,13 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/testcheck"
 )
 
 func TestReadEvents(t *testing.T) {
 	event := func(v fleet.WatchEvent) string {
 		b, err := json.Marshal(v)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
 		return "event: event\ndata: " + string(b) + "\n\n"
 	}
 	one := event(fleet.WatchEvent{Invocation: &fleet.InvocationEvent{Name: "web: 1\n"}})
@@ -64,9 +63,7 @@ func TestErrorBody(t *testing.T) {
 		for _, code := range []string{"", "InvalidInstanceId"} {
 			e := &fleet.Error{Kind: kind, Code: code, Message: "what", Hint: "do"}
 			b, err := json.Marshal(BodyOf(e))
-			if err != nil {
-				t.Fatal(err)
-			}
+			testcheck.NoError(t, err)
 			back := ParseError(500, b)
 			if back.Kind != kind || back.Code != code || back.Message != "what" || back.Hint != "do" {
 				t.Errorf("%v %q: got %+v from %s", kind, code, back, b)

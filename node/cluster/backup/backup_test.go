@@ -38,36 +38,28 @@ func found(t testing.TB) *founded {
 	now := time.Now()
 	key := func() identity.PrivateKey {
 		k, err := identity.GenerateKey()
-		if err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
 		return k
 	}
 	root, operator, agent := key(), key(), key()
 	f := &founded{id: fleet.IDOf(root.Public()), operator: operator, voter: key(), node: fleet.NodeIDOf(agent.Public())}
 	f.fsm = raftfsm.New(f.id)
 	cert, err := identity.NewRootCertificate(root, "acme", now)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	trust, err := identity.SignTrust(root, identity.Trust{
 		Fleet: f.id, Epoch: 1, Version: 1, K: 1,
 		Issuers:       []identity.TrustIssuer{{Node: f.node, Key: key().Public()}},
 		Voters:        []identity.TrustVoter{{Node: f.node, Key: f.voter.Public()}},
 		FirstOperator: &identity.TrustOperator{Name: first, Key: operator.Public()},
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	genesis := identity.SignGenesis(root, identity.GenesisPayload{
 		Trust: trust, RootCertificate: cert, FleetName: "acme", GossipKey: bytes.Repeat([]byte{7}, 32),
 		Operator: fleet.Operator{Name: first, Keys: []fleet.PublicKey{operator.Public()}, May: []string{"*"}, Created: now.UnixNano()},
 		Node:     fleet.Node{ID: f.node, Name: "host1", Key: agent.Public(), Address: "10.0.0.1:7790", AddressEpoch: uint32(now.Unix()), Enrolled: now.UnixNano()},
 	})
 	body, err := entry.Encode(&entry.Genesis{Payload: genesis})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	if a := f.fsm.Apply(&raft.Log{Index: 1, Data: body}).(raftfsm.Answer); a.Err != nil {
 		t.Fatal(a.Err)
 	}
@@ -78,9 +70,7 @@ func found(t testing.TB) *founded {
 func (f *founded) state(t testing.TB) []byte {
 	t.Helper()
 	var b bytes.Buffer
-	if err := f.fsm.WriteState(&b); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, f.fsm.WriteState(&b))
 	return b.Bytes()
 }
 
@@ -91,9 +81,7 @@ func (f *founded) signature() identity.FileSignature {
 func recipient(t testing.TB) *age.X25519Identity {
 	t.Helper()
 	k, err := age.GenerateX25519Identity()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	return k
 }
 
@@ -108,17 +96,11 @@ func (f *founded) written(t testing.TB, to age.Recipient, parts ...part) []byte 
 	t.Helper()
 	var b bytes.Buffer
 	w, err := NewWriter(&b, f.id, to)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	for _, p := range parts {
-		if err := w.part(p.name, bytes.NewReader(p.data)); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, w.part(p.name, bytes.NewReader(p.data)))
 	}
-	if err := w.Close(f.operator, f.signature()); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, w.Close(f.operator, f.signature()))
 	return b.Bytes()
 }
 
@@ -130,9 +112,7 @@ func TestRoundTrip(t *testing.T) {
 		t.Error("the backup is not encrypted")
 	}
 	got, err := Read(bytes.NewReader(b), k)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	if got.FSM.Hash() != f.fsm.Hash() || got.FSM.Applied() != 1 {
 		t.Error("another state than was written")
 	}
@@ -147,14 +127,10 @@ func TestRoundTrip(t *testing.T) {
 func TestAStrangersSignatureIsSeen(t *testing.T) {
 	f, k := found(t), recipient(t)
 	stranger, err := identity.GenerateKey()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	f.operator = stranger
 	got, err := Read(bytes.NewReader(f.written(t, k.Recipient(), part{StatePart, f.state(t)})), k)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	if got.SignedByOperator() {
 		t.Error("a stranger's backup counts as an operator's")
 	}
@@ -196,9 +172,7 @@ func TestWriterRefuses(t *testing.T) {
 	var b plain
 	begin := func() *Writer {
 		w, err := newWriter(&b, f.id)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
 		return w
 	}
 	state := f.state(t)
@@ -234,13 +208,9 @@ func (f *founded) inner(t testing.TB, steps ...func(*Writer) error) []byte {
 	t.Helper()
 	var b plain
 	w, err := newWriter(&b, f.id)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	for _, step := range steps {
-		if err := step(w); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, step(w))
 	}
 	return b.Bytes()
 }
@@ -318,18 +288,12 @@ func TestGolden(t *testing.T) {
 	if *testcheck.Update {
 		f := found(t)
 		b := f.inner(t, f.stateStep(t), frame(framePart, "keys/a"), frame(frameData, "key"), f.end)
-		if err := os.WriteFile(path, b, 0o644); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, os.WriteFile(path, b, 0o644))
 	}
 	b, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	got, err := readPlain(bytes.NewReader(b))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	if nodes := got.State().Nodes(); len(nodes) != 1 || nodes[0].Name != "host1" || string(got.Parts["keys/a"]) != "key" || !got.SignedByOperator() {
 		t.Errorf("got %+v with %v", nodes, got.Parts)
 	}

@@ -6,6 +6,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"fleet/node/lib/testcheck"
 )
 
 // TestKeeperFullDisk: backups leave room for the log of the fleet, which may lie on
@@ -15,16 +17,16 @@ func TestKeeperFullDisk(t *testing.T) {
 		if err := syscall.Mount("fleet-test", k.dir, "tmpfs", 0, "size=12m,mode=700"); err != nil {
 			k.t.Skipf("needs a small disk: %v", err)
 		}
-		defer func() { must(t, syscall.Unmount(k.dir, syscall.MNT_DETACH)) }()
+		defer func() { testcheck.NoError(t, syscall.Unmount(k.dir, syscall.MNT_DETACH)) }()
 		k.schedule("nightly", nightly, nil)
 		k.pass(3 * day)
 		k.want("nightly", "20000101T020000", "20000102T020000", "20000103T020000")
 		filler := filepath.Join(k.dir, "filler")
-		must(t, os.WriteFile(filler, make([]byte, 3<<20), 0o600))
+		testcheck.NoError(t, os.WriteFile(filler, make([]byte, 3<<20), 0o600))
 		k.pass(2 * day)
 		k.want("nightly", "20000101T020000", "20000102T020000", "20000103T020000")
 		k.warns("BackupFailed: no backup by the schedule nightly: DiskFull: ")
-		must(t, os.Remove(filler))
+		testcheck.NoError(t, os.Remove(filler))
 		k.pass((pause + 1) * time.Minute)
 		k.warns("")
 		if got := k.times("nightly"); len(got) != 3 || got[0] != "20000102T020000" {

@@ -23,6 +23,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/private"
+	"fleet/node/lib/testcheck"
 	"fleet/raftfsm"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
@@ -47,9 +48,7 @@ type kept struct {
 func keeping(t *testing.T, test func(k *kept)) {
 	synctest.Test(t, func(t *testing.T) {
 		k := &kept{founded: found(t), t: t, key: recipient(t), dir: filepath.Join(t.TempDir(), "backups"), index: 1}
-		if err := os.Mkdir(k.dir, 0o700); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, os.Mkdir(k.dir, 0o700))
 		k.votes.Store(true)
 		k.keeper = NewKeeper(KeeperConfig{
 			Self: k.node, Fleet: k.id, DataDir: t.TempDir(), Store: k.fsm.Store, Now: k.now,
@@ -81,9 +80,7 @@ func (k *kept) now() time.Time { return time.Now().Add(time.Duration(k.skew.Load
 func (k *kept) apply(operation string, req any, make func(entry.Authority) entry.Body) {
 	k.t.Helper()
 	b, err := json.Marshal(req)
-	if err != nil {
-		k.t.Fatal(err)
-	}
+	testcheck.NoError(k.t, err)
 	k.nonce++
 	k.index++
 	proof := identity.SignProof(k.operator, identity.Proof{
@@ -91,9 +88,7 @@ func (k *kept) apply(operation string, req any, make func(entry.Authority) entry
 		Nonce: [16]byte{k.nonce}, NotAfter: time.Now().Add(time.Minute).UnixNano(),
 	})
 	log, err := entry.Encode(make(entry.Authority{Stamp: time.Now().UnixNano(), Request: b, Proof: proof}))
-	if err != nil {
-		k.t.Fatal(err)
-	}
+	testcheck.NoError(k.t, err)
 	if a := k.fsm.Apply(&raft.Log{Index: k.index, Data: log}).(raftfsm.Answer); a.Err != nil {
 		k.t.Fatal(a.Err)
 	}
@@ -122,9 +117,7 @@ var madeAt = regexp.MustCompile(`^([0-9]{8}T[0-9]{6})Z\.[1-9][0-9]*\.backup$`)
 func (k *kept) times(name string) []string {
 	k.t.Helper()
 	listed, err := os.ReadDir(k.dir)
-	if err != nil {
-		k.t.Fatal(err)
-	}
+	testcheck.NoError(k.t, err)
 	var all []string
 	for _, e := range listed {
 		rest, ours := strings.CutPrefix(e.Name(), name+"."+string(k.node)+".")
@@ -134,9 +127,7 @@ func (k *kept) times(name string) []string {
 		}
 		all = append(all, made[1])
 		f, err := os.Open(filepath.Join(k.dir, e.Name()))
-		if err != nil {
-			k.t.Fatal(err)
-		}
+		testcheck.NoError(k.t, err)
 		if why, err := private.Loose(f); why != "" || err != nil {
 			k.t.Errorf("%s: %s, %v", e.Name(), why, err)
 		}
@@ -144,9 +135,7 @@ func (k *kept) times(name string) []string {
 		if err != nil || b.Voter() != k.node || !b.Known() || b.SignedByOperator() || b.Signature.Operator != first {
 			k.t.Errorf("%s: %v", e.Name(), err)
 		}
-		if err := f.Close(); err != nil {
-			k.t.Fatal(err)
-		}
+		testcheck.NoError(k.t, f.Close())
 	}
 	return all
 }
@@ -183,13 +172,9 @@ func TestKeeper(t *testing.T) {
 			"nightly." + string(k.node) + ".19990101T020000Z.backup", "nightly." + string(k.node) + ".19990101T020000Z.01.backup",
 		}
 		for _, name := range foreign {
-			if err := os.WriteFile(filepath.Join(k.dir, name), []byte("x"), 0o644); err != nil {
-				t.Fatal(err)
-			}
+			testcheck.NoError(t, os.WriteFile(filepath.Join(k.dir, name), []byte("x"), 0o644))
 		}
-		if err := os.Symlink("notes.txt", filepath.Join(k.dir, ours)); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, os.Symlink("notes.txt", filepath.Join(k.dir, ours)))
 		k.pass(12 * time.Hour)
 		k.schedule("nightly", nightly, nil)
 		k.want("nightly", "20000101T120000") // a new one shows at once whether it works
@@ -278,20 +263,16 @@ func TestKeeperDamage(t *testing.T) {
 		k.pass(2*day + time.Minute)
 		k.want("nightly", "20000101T000000", "20000101T020000", "20000102T020000")
 		newest := k.keeper.Kept()[0].File
-		if err := os.Truncate(newest, 100); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, os.Truncate(newest, 100))
 		k.pass(time.Minute)
 		k.want("nightly", "20000101T000000", "20000101T020000", "20000103T000200")
 		newest = k.keeper.Kept()[0].File
-		if err := os.Remove(newest); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, os.Remove(newest))
 		k.pass(time.Minute)
 		k.want("nightly", "20000101T000000", "20000101T020000", "20000103T000300")
 		older, err := filepath.Glob(filepath.Join(k.dir, "*.20000101T020000Z.*"))
-		must(t, err)
-		must(t, os.Truncate(older[0], 0))
+		testcheck.NoError(t, err)
+		testcheck.NoError(t, os.Truncate(older[0], 0))
 		k.pass(2 * time.Hour)
 		k.want("nightly", "20000101T000000", "20000103T000300", "20000103T020000")
 		// The newest is cut off, and no other can be made for a while: it does not
@@ -299,9 +280,7 @@ func TestKeeperDamage(t *testing.T) {
 		broken := func(context.Context, io.Writer) error { return fleet.Errorf(fleet.NoQuorum, "no quorum") }
 		k.state.Store(&broken)
 		newest = k.keeper.Kept()[0].File
-		if err := os.Truncate(newest, 100); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, os.Truncate(newest, 100))
 		k.pass(30 * time.Minute)
 		k.warns("no quorum; the newest was made at 2000-01-03T00:03:00Z")
 		k.state.Store(nil)
@@ -311,15 +290,13 @@ func TestKeeperDamage(t *testing.T) {
 		newest = k.keeper.Kept()[0].File
 		k.votes.Store(false)
 		k.pass(time.Minute)
-		must(t, os.Truncate(newest, 100))
+		testcheck.NoError(t, os.Truncate(newest, 100))
 		k.votes.Store(true)
 		k.pass(time.Minute)
 		k.want("nightly", "20000101T000000", "20000103T000300", "20000103T024600")
 		// A host that died while it wrote.
 		partial := filepath.Join(k.dir, ".nightly."+string(k.node)+".partial")
-		if err := os.WriteFile(partial, []byte("half"), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, os.WriteFile(partial, []byte("half"), 0o600))
 		k.pass(day)
 		k.want("nightly", "20000103T000300", "20000103T024600", "20000104T020000")
 		if _, err := os.Lstat(partial); err == nil {
@@ -334,17 +311,13 @@ func TestKeeperFails(t *testing.T) {
 	aside := ""
 	away := func(k *kept) {
 		aside = k.dir + ".aside"
-		if err := os.Rename(k.dir, aside); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, os.Rename(k.dir, aside))
 	}
 	back := func(k *kept) {
 		if err := os.Remove(k.dir); err != nil && !os.IsNotExist(err) {
 			t.Fatal(err)
 		}
-		if err := os.Rename(aside, k.dir); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, os.Rename(aside, k.dir))
 	}
 	writes := func(f func(ctx context.Context, k *kept, to io.Writer) error) func(k *kept) {
 		return func(k *kept) {
@@ -361,18 +334,14 @@ func TestKeeperFails(t *testing.T) {
 		"no directory": {away, back, "BackupFailed: no backup by the schedule nightly: there is no directory ", "20000102T030100"},
 		"a link": {func(k *kept) {
 			away(k)
-			if err := os.Symlink(aside, k.dir); err != nil {
-				t.Fatal(err)
-			}
+			testcheck.NoError(t, os.Symlink(aside, k.dir))
 		}, back, "is a symbolic link; the newest was made at 2000-01-01T02:00:00Z", "20000102T030100"},
 		"a file": {func(k *kept) {
 			away(k)
-			if err := os.WriteFile(k.dir, nil, 0o600); err != nil {
-				t.Fatal(err)
-			}
+			testcheck.NoError(t, os.WriteFile(k.dir, nil, 0o600))
 		}, back, "is no directory", "20000102T030100"},
 		"open to all": {
-			func(k *kept) { must(t, os.Chmod(k.dir, 0o777)) }, func(k *kept) { must(t, os.Chmod(k.dir, 0o700)) },
+			func(k *kept) { testcheck.NoError(t, os.Chmod(k.dir, 0o777)) }, func(k *kept) { testcheck.NoError(t, os.Chmod(k.dir, 0o700)) },
 			"others can change what is in", "20000102T030100",
 		},
 		"no quorum": {writes(func(context.Context, *kept, io.Writer) error {
@@ -414,13 +383,6 @@ func TestKeeperFails(t *testing.T) {
 	}
 }
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
 // TestKeeperHangs: a server that never answers again holds up no other directory,
 // nor the end of the quorum half of this host.
 func TestKeeperHangs(t *testing.T) {
@@ -443,7 +405,7 @@ func TestKeeperHangs(t *testing.T) {
 		}
 		k.state.Store(nil)
 		k.dir = t.TempDir()
-		must(t, os.Chmod(k.dir, 0o700))
+		testcheck.NoError(t, os.Chmod(k.dir, 0o700))
 		k.schedule("a", nightly, nil)
 		k.apply("ScheduleBackup", entry.ScheduleBackupV1{Name: "b", Remove: true}, func(a entry.Authority) entry.Body { return &entry.ScheduleBackup{Authority: a} })
 		k.pass((late + 1) * time.Minute)
@@ -474,8 +436,8 @@ func TestKeeperRefuses(t *testing.T) {
 	}{
 		"in the data directory": {func(k *kept, r *entry.ScheduleBackupV1) { r.Directory = k.keeper.cfg.DataDir }, "lies in the data directory"},
 		"below it, by a link": {func(k *kept, r *entry.ScheduleBackupV1) {
-			must(k.t, os.Mkdir(filepath.Join(k.keeper.cfg.DataDir, "b"), 0o700))
-			must(k.t, os.Symlink(k.keeper.cfg.DataDir, filepath.Join(k.dir, "link")))
+			testcheck.NoError(k.t, os.Mkdir(filepath.Join(k.keeper.cfg.DataDir, "b"), 0o700))
+			testcheck.NoError(k.t, os.Symlink(k.keeper.cfg.DataDir, filepath.Join(k.dir, "link")))
 			r.Directory = filepath.Join(k.dir, "link", "b")
 		}, "lies in the data directory"},
 		"words of another release": {func(_ *kept, r *entry.ScheduleBackupV1) { r.Schedule = "sometimes(often)" }, "invalid schedule"},
@@ -529,12 +491,12 @@ func TestKeeperOfADismissedOperator(t *testing.T) {
 // TestReread holds that a disk that does not keep what it is given is noticed.
 func TestReread(t *testing.T) {
 	dir, err := os.OpenRoot(t.TempDir())
-	must(t, err)
+	testcheck.NoError(t, err)
 	defer dir.Close()
-	must(t, dir.WriteFile("a", []byte("what"), 0o600))
+	testcheck.NoError(t, dir.WriteFile("a", []byte("what"), 0o600))
 	sum := fleet.Sum([]byte("what"))
-	must(t, reread(dir, "a", sum[:]))
-	must(t, dir.WriteFile("a", bytes.Repeat([]byte{0}, 4), 0o600))
+	testcheck.NoError(t, reread(dir, "a", sum[:]))
+	testcheck.NoError(t, dir.WriteFile("a", bytes.Repeat([]byte{0}, 4), 0o600))
 	if err := reread(dir, "a", sum[:]); fleet.KindOf(err) != fleet.Corrupt {
 		t.Errorf("zeros in place of it: %v", err)
 	}
@@ -542,13 +504,9 @@ func TestReread(t *testing.T) {
 
 func TestParseRecipients(t *testing.T) {
 	classic, err := age.GenerateX25519Identity()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	hybrid, err := age.GenerateHybridIdentity()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	a, b := classic.Recipient().String(), hybrid.Recipient().String()
 	for _, lines := range []string{a, b, a + "\n" + a, "# both\r\n" + b + "\r\n"} {
 		if _, err := ParseRecipients(lines); err != nil {

@@ -47,9 +47,7 @@ func TestNewerReleaseIsNotDamage(t *testing.T) {
 			_, err := Read(bytes.NewReader(f.written(t, k.Recipient(), part{StatePart, state})), k)
 			wantUpgrade(t, err, fleet.Invalid)
 			w, err := newWriter(new(plain), f.id)
-			if err != nil {
-				t.Fatal(err)
-			}
+			testcheck.NoError(t, err)
 			_, err = w.State(f.id, bytes.NewReader(state))
 			wantUpgrade(t, err, fleet.Conflict)
 		})
@@ -57,10 +55,10 @@ func TestNewerReleaseIsNotDamage(t *testing.T) {
 	t.Run("backup version", func(t *testing.T) {
 		var file bytes.Buffer
 		w, err := age.Encrypt(&file, k.Recipient())
-		must(t, err)
+		testcheck.NoError(t, err)
 		_, err = w.Write(append([]byte(magic+"\x02"), f.id...))
-		must(t, err)
-		must(t, w.Close())
+		testcheck.NoError(t, err)
+		testcheck.NoError(t, w.Close())
 		_, err = Read(&file, k)
 		wantUpgrade(t, err, fleet.Invalid)
 	})

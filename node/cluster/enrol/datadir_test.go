@@ -35,9 +35,7 @@ func rootDER(t testing.TB) []byte {
 	path := filepath.Join("testdata", "root-certificate.hex")
 	if _, err := os.Stat(path); *testcheck.Update && errors.Is(err, fs.ErrNotExist) {
 		der := must[[]byte](t)(identity.NewRootCertificate(testRoot, "acme", testStart))
-		if err := os.WriteFile(path, testcheck.HexLines(der), 0o644); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, os.WriteFile(path, testcheck.HexLines(der), 0o644))
 	}
 	text := must[[]byte](t)(os.ReadFile(path))
 	return must[[]byte](t)(hex.DecodeString(strings.Join(strings.Fields(string(text)), "")))
@@ -65,9 +63,7 @@ func enrolled(t testing.TB) *Dir {
 		d.SaveNodeRecord([]byte("record")),
 		d.finish(&Fleet{Fleet: testFleet, Name: "acme", Node: testNode, NodeName: "web01", RootCertificate: rootDER(t), RootKey: root[:]}),
 	} {
-		if err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
 	}
 	return d
 }
@@ -75,9 +71,7 @@ func enrolled(t testing.TB) *Dir {
 func TestDirRoundTrip(t *testing.T) {
 	made := enrolled(t)
 	d, f, err := OpenDir(made.Path())
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	if f.Fleet != testFleet || f.Name != "acme" || f.Node != testNode || f.NodeName != "web01" || f.Root() != testRoot.Public() ||
 		!bytes.Equal(f.RootCertificate, rootDER(t)) {
 		t.Errorf("fleet.json: %+v", f)
@@ -101,9 +95,7 @@ func TestDirRoundTrip(t *testing.T) {
 
 func TestGoldenFiles(t *testing.T) {
 	d := enrolled(t)
-	if err := d.SaveGone(Gone{How: GoneRemoved, Message: "node web1 was removed", At: 1772366400}); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, d.SaveGone(Gone{How: GoneRemoved, Message: "node web1 was removed", At: 1772366400}))
 	for _, name := range []string{"FORMAT", "fleet.json", "peers.json", "gossip.keys", "trust.json", GoneFile} {
 		testcheck.Golden(t, name, must[[]byte](t)(os.ReadFile(d.File(name))))
 	}
@@ -119,9 +111,7 @@ func TestFileModes(t *testing.T) {
 	if _, err := d.LoadOrCreateKey(Agent); err != nil {
 		t.Fatal(err)
 	}
-	if err := d.SaveChain(Agent, []byte("a"), []byte("b")); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, d.SaveChain(Agent, []byte("a"), []byte("b")))
 	for _, name := range files(t, d.Path()) {
 		want := fs.FileMode(0o600)
 		switch name {
@@ -135,12 +125,8 @@ func TestFileModes(t *testing.T) {
 		}
 	}
 	// Replacing a file that somebody opened up closes it again.
-	if err := os.Chmod(d.File("peers.json"), 0o666); err != nil {
-		t.Fatal(err)
-	}
-	if err := d.SavePeers(nil); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, os.Chmod(d.File("peers.json"), 0o666))
+	testcheck.NoError(t, d.SavePeers(nil))
 	if info, err := os.Stat(d.File("peers.json")); err != nil || info.Mode() != 0o600 {
 		t.Errorf("peers.json: mode %v, %v", info.Mode(), err)
 	}
@@ -153,16 +139,12 @@ func TestOpenDirRefuses(t *testing.T) {
 		root := testRoot.Public()
 		f := &Fleet{Version: 1, Fleet: testFleet, Name: "acme", Node: testNode, RootCertificate: rootDER(t), RootKey: root[:]}
 		change(f)
-		if err := d.writeJSON("fleet.json", f, 0o600); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, d.writeJSON("fleet.json", f, 0o600))
 	}
 	write := func(name, content string) func(*testing.T, *Dir) {
 		return func(t *testing.T, d *Dir) {
 			t.Helper()
-			if err := os.WriteFile(d.File(name), []byte(content), 0o600); err != nil {
-				t.Fatal(err)
-			}
+			testcheck.NoError(t, os.WriteFile(d.File(name), []byte(content), 0o600))
 		}
 	}
 	edit := func(change func(*Fleet)) func(*testing.T, *Dir) {
@@ -222,9 +204,7 @@ func TestDirRefusesDamagedFiles(t *testing.T) {
 			if _, err := d.LoadOrCreateKey(Agent); err != nil {
 				t.Fatal(err)
 			}
-			if err := os.WriteFile(d.File(tc.file), []byte(tc.content), 0o600); err != nil {
-				t.Fatal(err)
-			}
+			testcheck.NoError(t, os.WriteFile(d.File(tc.file), []byte(tc.content), 0o600))
 			_, perr := d.Peers()
 			_, gerr := d.GossipKeys()
 			_, ierr := d.LoadIdentity(Agent)
@@ -252,17 +232,13 @@ func TestKeys(t *testing.T) {
 	if first.Public() != again.Public() {
 		t.Error("the second call made another key")
 	}
-	if err := d.SaveChain(Quorum, []byte("leaf"), []byte("root")); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, d.SaveChain(Quorum, []byte("leaf"), []byte("root")))
 	id := must[*Identity](t)(d.LoadIdentity(Quorum))
 	if id.Key.Public() != first.Public() || len(id.Chain) != 2 || string(id.Chain[0]) != "leaf" || string(id.Chain[1]) != "root" {
 		t.Errorf("identity %v", id)
 	}
 	// A damaged key is not replaced by a new one: the host would become another.
-	if err := os.WriteFile(d.File("keys/quorum.key"), []byte("damaged"), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, os.WriteFile(d.File("keys/quorum.key"), []byte("damaged"), 0o600))
 	if _, err := d.LoadOrCreateKey(Quorum); err == nil {
 		t.Error("a damaged key was replaced")
 	}

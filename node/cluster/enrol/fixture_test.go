@@ -21,6 +21,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/memnet"
+	"fleet/node/lib/testcheck"
 	"fleet/node/transport"
 	"fleet/raftfsm"
 	"fleet/raftfsm/entry"
@@ -37,9 +38,7 @@ func testKey(kind byte, n int) identity.PrivateKey {
 func must[T any](t testing.TB) func(T, error) T {
 	return func(v T, err error) T {
 		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
 		return v
 	}
 }
@@ -69,9 +68,7 @@ func newWorld(t *testing.T, n *memnet.Network) *world {
 	w := &world{t: t, net: n, options: initOptions(t.TempDir())}
 	w.result = must[*InitResult](t)(Init(t.Context(), w.options))
 	dir, _, err := OpenDir(w.options.DataDir)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	w.dir = dir
 	w.fsm = raftfsm.New(w.result.Fleet)
 	genesis := must[[]byte](t)(os.ReadFile(dir.File(GenesisFile)))
@@ -247,8 +244,6 @@ func files(t *testing.T, path string) (names []string) {
 		}
 		return err
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	return names
 }

@@ -165,9 +165,7 @@ func FuzzFleetFile(f *testing.F) {
 	f.Add(bytes.Replace(good, []byte("acme"), []byte("a"), 1))
 	f.Add(good[:len(good)/2])
 	f.Fuzz(func(t *testing.T, b []byte) {
-		if err := os.WriteFile(d.File("fleet.json"), b, 0o600); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, os.WriteFile(d.File("fleet.json"), b, 0o600))
 		_, got, err := OpenDir(d.Path())
 		if err != nil {
 			return

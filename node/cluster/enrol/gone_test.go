@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 )
 
 // TestGone is the directory of a host that is of its fleet no more: it opens to
@@ -19,29 +20,21 @@ func TestGone(t *testing.T) {
 	if err := refuseEnrolled(d.Path()); fleet.KindOf(err) != fleet.Conflict {
 		t.Errorf("an enrolled directory: %v", err)
 	}
-	if err := d.SaveGone(Gone{How: GoneRemoved, Message: "removed by ada"}); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, d.SaveGone(Gone{How: GoneRemoved, Message: "removed by ada"}))
 	if _, _, err := OpenDir(d.Path()); err != nil {
 		t.Errorf("OpenDir of a removed host: %v", err)
 	}
 	if g, err := d.Gone(); err != nil || g.Message != "removed by ada" {
 		t.Errorf("Gone = %+v, %v", g, err)
 	}
-	if err := d.SaveGone(Gone{How: GoneLeft, Message: "this host left fleet acme"}); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, d.SaveGone(Gone{How: GoneLeft, Message: "this host left fleet acme"}))
 	if _, _, err := OpenDir(d.Path()); !errors.Is(err, ErrLeft) || err.Error() != "this host left fleet acme" {
 		t.Errorf("OpenDir of a host that left: %v", err)
 	}
 	key, err := d.LoadOrCreateKey(Agent)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	again, err := createDir(d.Path())
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	if next, err := again.LoadOrCreateKey(Agent); err != nil || next.Public() == key.Public() {
 		t.Errorf("the directory of a new host has the old key (%v)", err)
 	}
@@ -51,9 +44,7 @@ func TestGone(t *testing.T) {
 		}
 	}
 	for _, text := range []string{`{"version":2,"how":"left","message":"","at":0}`, `{"version":1,"how":"bored","message":"","at":0}`, `{}`, `x`} {
-		if err := os.WriteFile(d.File(GoneFile), []byte(text), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, os.WriteFile(d.File(GoneFile), []byte(text), 0o600))
 		if _, err := d.Gone(); fleet.KindOf(err) != fleet.Corrupt || !strings.Contains(err.Error(), GoneFile) {
 			t.Errorf("%s: %v", text, err)
 		}

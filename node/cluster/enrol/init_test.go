@@ -19,9 +19,7 @@ func TestInit(t *testing.T) {
 	o := initOptions(t.TempDir())
 	r := must[*InitResult](t)(Init(t.Context(), o))
 	d, f, err := OpenDir(o.DataDir)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	if f.Fleet != r.Fleet || f.Name != "acme" || f.Node != r.Node || f.NodeName != "host1" || f.Root() != r.Root || fleet.IDOf(r.Root) != r.Fleet {
 		t.Errorf("fleet.json %+v, result %+v", f, r)
 	}
@@ -194,9 +192,7 @@ func TestInitCanBeRepeatedAfterAFailure(t *testing.T) {
 		t.Errorf("left behind: %v", after)
 	}
 	notEnrolled(t, o.DataDir)
-	if err := os.Remove(filepath.Join(base, "cred")); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, os.Remove(filepath.Join(base, "cred")))
 	r := must[*InitResult](t)(Init(t.Context(), o))
 	if _, f, err := OpenDir(o.DataDir); err != nil || f.Fleet != r.Fleet {
 		t.Errorf("after the second try: %+v, %v", f, err)
@@ -224,16 +220,12 @@ func TestFailedInitKeepsWhatWasThere(t *testing.T) {
 
 func mkdir(t *testing.T, path string) {
 	t.Helper()
-	if err := os.MkdirAll(path, 0o700); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, os.MkdirAll(path, 0o700))
 }
 
 func write(t *testing.T, path string) {
 	t.Helper()
-	if err := os.WriteFile(path, []byte("something else"), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, os.WriteFile(path, []byte("something else"), 0o600))
 }
 
 func link(t *testing.T, to, path string) {

@@ -307,9 +307,7 @@ func TestClockTooWrong(t *testing.T) {
 func TestServerDecides(t *testing.T) {
 	named := func(t *testing.T, name string) []byte {
 		p, _, err := identity.ParseJoinRequest(fixedHello(t).Request)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
 		p.Name = name
 		return must[[]byte](t)(identity.NewJoinRequest(p, testKey('A', 1), identity.Code{4, 5, 6}))
 	}
@@ -317,9 +315,7 @@ func TestServerDecides(t *testing.T) {
 	request := func(t *testing.T, addr string) []byte {
 		h := fixedHello(t)
 		p, _, err := identity.ParseJoinRequest(h.Request)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
 		p.Address = addr
 		return must[[]byte](t)(identity.NewJoinRequest(p, testKey('A', 1), identity.Code{4, 5, 6}))
 	}
@@ -397,9 +393,7 @@ func TestOrigin(t *testing.T) {
 func checkJoined(t *testing.T, w *world, o JoinOptions, r *JoinResult) {
 	t.Helper()
 	d, f, err := OpenDir(o.DataDir)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	if f.Fleet != w.result.Fleet || r.Fleet != w.result.Fleet || f.Node != r.Node || f.Name != "acme" || f.Root() != w.result.Root || f.NodeName != r.NodeName {
 		t.Errorf("fleet.json %+v, result %+v", f, r)
 	}
@@ -615,9 +609,7 @@ func (w *world) goodAnswer() *answer {
 	issuing := must[*Issuing](w.t)(w.issuing())
 	key := testKey('A', 88).Public()
 	cert, record, err := issuing.Certify(&fleet.Node{ID: fleet.NodeIDOf(key), Key: key, Address: "10.0.0.9:7790"}, time.Now())
-	if err != nil {
-		w.t.Fatal(err)
-	}
+	testcheck.NoError(w.t, err)
 	return &answer{
 		Version: 1, Time: time.Now().UnixNano(), FleetName: "acme", NodeName: "web01", Certificate: cert, Issuer: issuing.Issuer,
 		Root: issuing.Root, Trust: issuing.Trust, GossipKeys: issuing.GossipKeys, NodeRecord: record,
@@ -770,9 +762,7 @@ func (w *world) dialRaw(addr string) net.Conn {
 	conn := tls.Client(raw, &tls.Config{
 		MinVersion: tls.VersionTLS13, ServerName: "join", NextProtos: []string{"fleet-join"}, InsecureSkipVerify: true, //nolint:gosec // a test
 	})
-	if err := conn.Handshake(); err != nil {
-		w.t.Fatal(err)
-	}
+	testcheck.NoError(w.t, conn.Handshake())
 	return conn
 }
 

@@ -15,6 +15,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/lib/memnet"
+	"fleet/node/lib/testcheck"
 	"fleet/node/transport"
 )
 
@@ -137,9 +138,7 @@ func TestProbe(t *testing.T) {
 		Address: "10.0.0.1:7790", CallBack: 7790, Dial: w.net.Host("10.0.0.9").DialContext,
 		Now: func() time.Time { return time.Now().Add(time.Duration(tried.Load())) },
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	if r.Took >= time.Hour {
 		t.Errorf("the host answered after %s, which counts its try to call back", r.Took)
 	}

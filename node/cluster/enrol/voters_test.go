@@ -113,9 +113,7 @@ func TestPlanVoters(t *testing.T) {
 func rootKeyFile(t *testing.T) *identity.RootKeyFile {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "root.key")
-	if err := identity.CreateRootKeyFile(path, "acme", testRoot, rootDER(t), nil, testStart); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, identity.CreateRootKeyFile(path, "acme", testRoot, rootDER(t), nil, testStart))
 	return must[*identity.RootKeyFile](t)(identity.ReadRootKeyFile(path))
 }
 
@@ -214,9 +212,7 @@ func TestSignRefuses(t *testing.T) {
 	})
 	t.Run("after an older version than was shown", func(t *testing.T) {
 		file := rootKeyFile(t)
-		if err := file.NoteTrust(9); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, file.NoteTrust(9))
 		req, err := plan(t).Sign(testRoot, file, testStart)
 		testcheck.Error(t, err, fleet.Conflict, "version 9 was already recorded")
 		if req != nil {

@@ -16,6 +16,7 @@ import (
 	"github.com/prometheus/common/model"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 )
 
 type host struct{ health fleet.Health }
@@ -32,14 +33,10 @@ func (host) Gauges(context.Context) []Gauge {
 func get(t *testing.T, server *httptest.Server, path string) (int, string) {
 	t.Helper()
 	resp, err := server.Client().Get(server.URL + path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	defer resp.Body.Close() //nolint:errcheck // read only
 	b, err := io.ReadAll(resp.Body)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	return resp.StatusCode, string(b)
 }
 
@@ -104,22 +101,16 @@ func TestAlerts(t *testing.T) {
 		t.Skip("promtool is not installed (Debian: prometheus)")
 	}
 	page, err := os.ReadFile("../../../docs/monitoring.md")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	rules := regexp.MustCompile("(?s)```yaml\n(groups:.*?)```").FindSubmatch(page)
 	if rules == nil {
 		t.Fatal("docs/monitoring.md has no rules")
 	}
 	dir := t.TempDir()
 	cases, err := os.ReadFile("testdata/alerts_test.yml")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	for name, b := range map[string][]byte{"alerts.yml": rules[1], "cases.yml": cases} {
-		if err := os.WriteFile(filepath.Join(dir, name), b, 0o600); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, os.WriteFile(filepath.Join(dir, name), b, 0o600))
 	}
 	if out, err := exec.Command(promtool, "test", "rules", filepath.Join(dir, "cases.yml")).CombinedOutput(); err != nil {
 		t.Errorf("%v:\n%s", err, out)
