@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"fleet/node/feature/inventory"
+	"fleet/node/lib/testcheck"
 )
 
 // formats starts a fleet with a host per package manager. All have the same versions.
@@ -74,9 +75,7 @@ func TestVersionWarnings(t *testing.T) {
 			"name = 'z' AND v < '1.3.1'":                         []string{"", "COLLATE DEB"}[len(managers)-1],
 		} {
 			r, err := h.ask(f, "SELECT node, version AS v FROM application WHERE "+where, "")
-			if err != nil {
-				t.Fatal(err)
-			}
+			testcheck.NoError(t, err)
 			if got := strings.Join(r.Warnings, "\n"); !strings.Contains(got, want) || want == "" && got != "" {
 				t.Errorf("%v, %s: warnings %q, want %q", managers, where, got, want)
 			}

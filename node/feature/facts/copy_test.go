@@ -9,6 +9,7 @@ import (
 	"fleet/node/feature/inventory"
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/testcheck"
 	"fleet/node/peer/rpc/rpctest"
 )
 
@@ -58,16 +59,12 @@ func TestUnreadableContent(t *testing.T) {
 	r := inventory.Report{Fleet: testFleet, Node: fleet.NodeIDOf(h.keys["odd"].Public()), Made: h.now.UnixNano(),
 		Parts: []inventory.Part{{Type: "AWS:Application", Digest: fleet.Sum(junk), Size: uint32(len(junk)), Captured: h.now.UnixNano()}}}
 	list, err := inventory.ParseReport(r.Sign(h.keys["odd"]))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	if f.Take(t.Context(), list, map[fleet.Digest][]byte{fleet.Sum(junk): junk}) == nil {
 		t.Error("it was taken")
 	}
 	stop()
-	if err := os.Remove(f.indexFile()); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, os.Remove(f.indexFile()))
 	f, _ = h.start(t)
 	h.want(t, f, versions, "", "web1 1 ?odd")
 }

@@ -12,6 +12,7 @@ import (
 	"fleet/node/feature/inventory"
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/testcheck"
 )
 
 // corpusHost is a voter whose fleet has the same two hosts in every run.
@@ -51,18 +52,14 @@ func writeCorpus(t *testing.T, dir string) {
 					{BaselineId: "web:3", OperationType: "Scan", OperationStartTime: h.now, OperationEndTime: h.now, MissingCount: inventory.N(missing)},
 				}),
 			})
-			if err := f.Take(t.Context(), list, packed); err != nil {
-				t.Fatal(err)
-			}
+			testcheck.NoError(t, f.Take(t.Context(), list, packed))
 		}
 		h.now = h.now.Add(24 * time.Hour)
 	}
 	stop()
 	var b bytes.Buffer
 	z := zip.NewWriter(&b)
-	if err := errors.Join(z.AddFS(os.DirFS(h.File("facts"))), z.Close(), os.WriteFile(filepath.Join(dir, "facts.zip"), b.Bytes(), 0o644)); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, errors.Join(z.AddFS(os.DirFS(h.File("facts"))), z.Close(), os.WriteFile(filepath.Join(dir, "facts.zip"), b.Bytes(), 0o644)))
 }
 
 // The reports, the index and its daily copy of every release open with all rows.
@@ -80,20 +77,14 @@ func TestCorpus(t *testing.T) {
 				h := corpusHost(t)
 				h.now = h.now.Add(48 * time.Hour)
 				z, err := zip.OpenReader(file)
-				if err != nil {
-					t.Fatal(err)
-				}
-				if err := errors.Join(os.CopyFS(h.File("facts"), z), z.Close()); err != nil {
-					t.Fatal(err)
-				}
+				testcheck.NoError(t, err)
+				testcheck.NoError(t, errors.Join(os.CopyFS(h.File("facts"), z), z.Close()))
 				lost, _ := filepath.Glob(h.File("facts/" + others))
 				if len(lost) == 0 {
 					t.Fatalf("the corpus has no %s", others)
 				}
 				for _, name := range lost {
-					if err := os.Remove(name); err != nil {
-						t.Fatal(err)
-					}
+					testcheck.NoError(t, os.Remove(name))
 				}
 				f, _ := h.start(t)
 				const (

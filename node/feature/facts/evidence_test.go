@@ -10,6 +10,7 @@ import (
 
 	"fleet/node/feature/inventory"
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 )
 
 type parts = map[string]inventory.Content
@@ -23,17 +24,13 @@ const missingPatches = "SELECT node FROM patch WHERE State = 'Missing'"
 func (h *quorumHost) send(t testing.TB, f *Facts, name string, p parts) {
 	t.Helper()
 	list, packed := h.report(t, name, p)
-	if err := f.Take(t.Context(), list, packed); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, f.Take(t.Context(), list, packed))
 }
 
 func (h *quorumHost) query(t testing.TB, f *Facts, req fleet.QueryInventoryRequest) *fleet.QueryInventoryResult {
 	t.Helper()
 	r, err := f.Query(t.Context(), Question{req, h.store, func(id fleet.NodeID) bool { return !h.off[h.store.Node(id).Name] }})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	return r
 }
 
@@ -97,9 +94,7 @@ func TestOutagesInThePast(t *testing.T) {
 		h.packages(t, f, "web1", "bash=2")
 	}
 	stop()
-	if err := remove(f.indexFile()); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, remove(f.indexFile()))
 	f, _ = h.start(t)
 	for d, want := range map[int]string{19: " ?web1", 20: "web1 1", 21: "web1 1 ?web1", 22: "web1 1 ?web1", 23: "web1 2"} {
 		at := fmt.Sprint("2026-12-", d)

@@ -16,6 +16,7 @@ import (
 	"fleet/node/feature/inventory"
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/testcheck"
 	"fleet/node/peer/rpc"
 	"fleet/node/system/disk"
 	"fleet/raftfsm/state"
@@ -54,9 +55,7 @@ func (h *quorumHost) Disk() *disk.Budget      { return disk.New(h.dir, h.budget,
 func (h *quorumHost) enrol(t testing.TB, name string, labels map[string]string) {
 	t.Helper()
 	key, err := identity.GenerateKey()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	h.keys[name] = key
 	tx := h.store.Write()
 	tx.PutNode(&fleet.Node{ID: fleet.NodeIDOf(key.Public()), Name: name, Key: key.Public(), Labels: labels})
@@ -71,16 +70,12 @@ func (h *quorumHost) report(t testing.TB, name string, contents map[string]inven
 	packed := map[fleet.Digest][]byte{}
 	for _, typ := range slices.Sorted(maps.Keys(contents)) {
 		b, err := contents[typ].Pack()
-		if err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
 		packed[fleet.Sum(b)] = b
 		r.Parts = append(r.Parts, inventory.Part{Type: typ, Digest: fleet.Sum(b), Size: uint32(len(b)), Captured: h.now.UnixNano()})
 	}
 	list, err := inventory.ParseReport(r.Sign(key))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	return list, packed
 }
 
@@ -93,9 +88,7 @@ func (h *quorumHost) packages(t testing.TB, f *Facts, name string, packages ...s
 		rows = append(rows, inventory.Application{Name: name, Version: upstream, Release: release, FullVersion: version, Manager: "dpkg", InstalledTime: h.now})
 	}
 	list, packed := h.report(t, name, map[string]inventory.Content{"AWS:Application": inventory.Rows(rows)})
-	if err := f.Take(t.Context(), list, packed); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, f.Take(t.Context(), list, packed))
 }
 
 func (h *quorumHost) start(t testing.TB) (f *Facts, stop func()) {
@@ -197,9 +190,7 @@ func TestQuery(t *testing.T) {
 		"foreign": func(name string) error { return os.WriteFile(name, []byte(strings.Repeat("no database", 1000)), 0o600) },
 	} {
 		stop()
-		if err := damage(filepath.Join(h.dir, "facts", "index.db")); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, damage(filepath.Join(h.dir, "facts", "index.db")))
 		f, stop = h.start(t)
 		h.want(t, f, strings.Replace(all, "full_version", "FullVersion", 1), "", "web1 bash 5.2-1; web1 openssl 3.0.17-1; web2 openssl 3.0.17-1 ?db1")
 		h.want(t, f, old, "2026-12-20", "web1 3.0.9 ?db1")
@@ -219,9 +210,7 @@ func TestIndexOfAnotherRelease(t *testing.T) {
 	h.packages(t, f, "web1", "openssl=3.0.17-1")
 	stop()
 	x, err := openIndex(f.indexFile())
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	if err := errors.Join(x.db.Exec(`ALTER TABLE row_application DROP COLUMN "URL";
 ALTER TABLE row_application ADD COLUMN "Colour" TEXT;
 UPDATE type SET attributes = replace(attributes, 'URL', 'Colour') WHERE name = 'AWS:Application';
@@ -243,20 +232,14 @@ func TestReportTable(t *testing.T) {
 	h.enrol(t, "web2", nil)
 	rack := inventory.Content{Attributes: []string{"Room", "Unit"}, Rows: [][]string{{"B12", "7"}}}
 	list, packed := h.report(t, "web1", map[string]inventory.Content{"Custom:Rack": rack})
-	if err := f.Take(t.Context(), list, packed); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, f.Take(t.Context(), list, packed))
 	key := h.keys["web2"]
 	broken := inventory.Report{Fleet: testFleet, Node: fleet.NodeIDOf(key.Public()), Made: h.now.UnixNano(), Parts: []inventory.Part{
 		{Type: "Custom:rack", Problem: "rack.json: line 3", Captured: h.now.UnixNano()},
 	}}
 	list, err := inventory.ParseReport(broken.Sign(key))
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := f.Take(t.Context(), list, nil); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
+	testcheck.NoError(t, f.Take(t.Context(), list, nil))
 	h.want(t, f, `SELECT node, "table", replace(columns, char(10), '+'), captured FROM report WHERE type = 'custom:RACK' AND problem = ''`, "",
 		"web1 custom_rack Room+Unit 2026-12-20 12:00:00")
 	h.want(t, f, "SELECT node, problem FROM report WHERE problem <> ''", "", "web2 rack.json: line 3")

@@ -9,6 +9,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/testcheck"
 	"fleet/node/peer/rpc/rpctest"
 )
 
@@ -53,16 +54,12 @@ func TestHistoryOfANewVoter(t *testing.T) {
 		t.Errorf("the files take %d bytes", used)
 	}
 	stop()
-	if err := os.RemoveAll(voter.File("facts")); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, os.RemoveAll(voter.File("facts")))
 	g, _ = voter.start(t)
 	until(voter, g)
 	voter.want(t, g, all, "2026-12-20", "openssl 3.0.9-1 ?other")
 
-	if err := os.WriteFile(f.copies()[0], []byte("no database"), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, os.WriteFile(f.copies()[0], []byte("no database"), 0o600))
 	voter, g, _ = joins()
 	until(voter, g)
 	voter.want(t, g, all, "2026-12-20", " ?other ?web1")

@@ -8,15 +8,14 @@ import (
 	"time"
 
 	"fleet/node/feature/inventory"
+	"fleet/node/lib/testcheck"
 )
 
 // The questions of docs/inventory.md find the host of which they are true, and not the
 // one of which they are not.
 func TestQuestionsOfThePage(t *testing.T) {
 	page, err := os.ReadFile("../../../docs/inventory.md")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	questions := regexp.MustCompile("(?m)^\\| ([^|]+\\?) \\| `([^`]+)` \\|$").FindAllStringSubmatch(string(page), -1)
 	if len(questions) < 10 {
 		t.Fatalf("%d questions on the page: the test does not see them", len(questions))
@@ -28,9 +27,7 @@ func TestQuestionsOfThePage(t *testing.T) {
 		t.Helper()
 		h.enrol(t, name, map[string]string{"role": "web"})
 		list, packed := h.report(t, name, contents)
-		if err := f.Take(t.Context(), list, packed); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, f.Take(t.Context(), list, packed))
 	}
 	soon, later := h.now.Add(10*24*time.Hour), h.now.Add(300*24*time.Hour)
 	tell("sick", map[string]inventory.Content{
@@ -75,9 +72,7 @@ func TestQuestionsOfThePage(t *testing.T) {
 		}
 	}
 	rules, err := os.ReadFile("../../../docs/compliance.md")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	page = append(page, rules...)
 	others := regexp.MustCompile(`(?m)^\$ fleet query "(.+)"$|^(SELECT .+)$`).FindAllStringSubmatch(string(page), -1)
 	if len(others) != 4 {

@@ -6,6 +6,7 @@ import (
 	"fleet/node/feature/inventory"
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/testcheck"
 	"fleet/node/peer/rpc/rpctest"
 	"fleet/raftfsm/state"
 )
@@ -70,9 +71,7 @@ func TestChangeLog(t *testing.T) {
 	h.want(t, f, log, "2026-12-20", "web1 a alice rebooted ?old")
 
 	stop()
-	if err := remove(f.indexFile()); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, remove(f.indexFile()))
 	f, _ = h.start(t)
 	h.want(t, f, log, "", both)
 
@@ -85,9 +84,7 @@ func TestChangeLog(t *testing.T) {
 	net.Serve(t, leader, f.Answer)
 	voter.store, voter.now, voter.rpc = h.store, h.now, net.Client(t, identity.Peer{Role: fleet.RoleQuorum, Node: "mi-00000000000000002"})
 	g, _ := voter.start(t)
-	if err := g.inherit(t.Context(), leader); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, g.inherit(t.Context(), leader))
 	voter.want(t, g, log, "", both)
 
 	days(2)

@@ -13,6 +13,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/testcheck"
 )
 
 // tree lays out files as a host has them.
@@ -21,12 +22,8 @@ func tree(t *testing.T, files map[string]string) host {
 	root := t.TempDir()
 	for name, text := range files {
 		at := filepath.Join(root, name)
-		if err := os.MkdirAll(filepath.Dir(at), 0o700); err != nil {
-			t.Fatal(err)
-		}
-		if err := os.WriteFile(at, []byte(text), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, os.MkdirAll(filepath.Dir(at), 0o700))
+		testcheck.NoError(t, os.WriteFile(at, []byte(text), 0o600))
 	}
 	return host{root}
 }
@@ -83,9 +80,7 @@ func TestDpkgStatus(t *testing.T) {
 	}
 	for _, text := range []string{debianStatus, strings.ReplaceAll(debianStatus, "\n", "\r\n"), debianStatus[:len(debianStatus)-1]} {
 		got, err := parseDpkg(strings.NewReader(text))
-		if err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
 		equal(t, got, want)
 	}
 }
@@ -94,9 +89,7 @@ func TestApk(t *testing.T) {
 	h := tree(t, map[string]string{"/lib/apk/db/installed": "C:Q1abc=\nP:busybox\nV:1.36.1-r29\nA:x86_64\nS:1\nT:Size optimized toolbox\nU:https://example.org/\nL:GPL\no:busybox\n" +
 		"m:Someone <s@example.org>\nt:1718000000\nD:so:libc.musl-x86_64.so.1\nF:bin\nR:busybox\na:0:0:755\n\nP:musl\nV:1.2.5-r0\nA:x86_64\n\n"})
 	got, err := h.applications(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	equal(t, got, []Application{
 		{Name: "busybox", Publisher: "Someone <s@example.org>", Version: "1.36.1", Release: "r29", Architecture: "x86_64", URL: "https://example.org/",
 			Summary: "Size optimized toolbox", FullVersion: "1.36.1-r29", Source: "busybox", Manager: "apk"},
@@ -129,9 +122,7 @@ func TestOpenRC(t *testing.T) {
 		"/run/openrc/started/sshd": "", "/run/openrc/failed/nginx": "", "/etc/runlevels/default/sshd": "", "/etc/runlevels/default/nginx": "",
 	})
 	got, err := h.services(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	equal(t, got, []Service{
 		{Name: "crond", Status: "Stopped", StartType: "Manual"}, {Name: "nginx", Status: "Failed", StartType: "Automatic"},
 		{Name: "sshd", Status: "Running", StartType: "Automatic"},
@@ -149,9 +140,7 @@ func TestTimers(t *testing.T) {
 		"/etc/systemd/system/timers.target.wants/fstrim.timer": "",
 	})
 	got, err := h.timers()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	equal(t, got, []Timer{
 		{Name: "/etc/crontab 2", Manager: "cron", Schedule: "17 * * * *", Owner: "root", Command: "cd / && run-parts /etc/cron.hourly", Enabled: "1"},
 		{Name: "/etc/cron.d/backup 1", Manager: "cron", Schedule: "@daily", Owner: "backup", Command: "/usr/bin/backup --password *** --to https://me:***@example.org/", Enabled: "1"},
@@ -168,9 +157,7 @@ func TestUsers(t *testing.T) {
 		"/etc/shadow": "root:*:19000:0:99999:7:::\nalice:$y$j9T$aaaa:20000:0:99999:7::20500:\n",
 	})
 	got, err := h.users()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	equal(t, got[1:3], []User{
 		{Name: "alice", UID: "1000", GID: "1000", FullName: "Alice", Home: "/home/alice", Shell: "/bin/sh", Groups: "sudo", Password: "set",
 			PasswordChanged: time.Unix(20000*86400, 0), Expires: time.Unix(20500*86400, 0)},
@@ -188,9 +175,7 @@ func TestMounts(t *testing.T) {
 			"3 1 8:1 /var/lib/app /srv/app rw - ext4 /dev/sda1 rw\n4 1 8:2 / /my\\040disk ro - ext4 /dev/sda2 rw\n5 1 0:44 / /home rw - nfs4 nas:/home rw\n",
 	})
 	got, err := h.mounts()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	if p := lines(got, func(m Mount) string { return m.Path + " " + m.Device }); !slices.Equal(p, []string{"/ /dev/sda1", "/my disk /dev/sda2", "/home nas:/home"}) {
 		t.Errorf("mounts are %q", p)
 	}
@@ -212,9 +197,7 @@ func TestFiles(t *testing.T) {
 		{"etc/*", "line 1: \"etc/*\" does not begin with /"},
 		{"/etc/[a", "line 1: \"/etc/[a\": a [ without its ]"},
 	} {
-		if err := os.WriteFile(filepath.Join(folder, patternFile), []byte(c.patterns), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, os.WriteFile(filepath.Join(folder, patternFile), []byte(c.patterns), 0o600))
 		list, err := h.files(t.Context(), folder)
 		got := strings.Join(lines(list, func(f File) string { return f.Path }), " ")
 		if err != nil {
@@ -237,9 +220,7 @@ func TestCustom(t *testing.T) {
 		"f.json": `{"TypeName": "Custom:Case", "Content": {"Ab": "1", "B": "2", "ab": "3"}}`,
 		"notes":  "no JSON",
 	} {
-		if err := os.WriteFile(filepath.Join(folder, name), []byte(text), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, os.WriteFile(filepath.Join(folder, name), []byte(text), 0o600))
 	}
 	var got []string
 	for _, f := range (host{"/"}).custom(folder) {
@@ -275,9 +256,7 @@ func TestReport(t *testing.T) {
 		{Type: "AWS:Application", Digest: fleet.Sum([]byte("x")), Size: 1, Captured: 7}, {Type: "AWS:Service", Problem: "not supported on this host"},
 	}}
 	s, err := ParseReport(r.Sign(key))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	if !reflect.DeepEqual(s.Report, r) || s.Verify(r.Fleet, key.Public()) != nil {
 		t.Errorf("read %+v, %v", s.Report, s.Verify(r.Fleet, key.Public()))
 	}
@@ -298,9 +277,7 @@ func TestReport(t *testing.T) {
 func TestContent(t *testing.T) {
 	c := Rows([]Kernel{{Release: "6.1", Running: "1"}})
 	packed, err := c.Pack()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	again, err := c.Pack()
 	if err != nil || !bytes.Equal(packed, again) {
 		t.Error("equal contents give other bytes", err)
@@ -337,9 +314,7 @@ func TestBrokenCollector(t *testing.T) {
 		i.Refresh()
 		i.collect(t.Context())
 		s, err := ParseReport(i.signed)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
 		if len(s.Parts) != 2 || s.Parts[0].Digest.IsZero() || (s.Parts[0].Problem != "") != fails || !s.Parts[1].Unsupported() || !s.Parts[1].Digest.IsZero() {
 			t.Errorf("broken %t: %+v", fails, s.Parts)
 		}
@@ -351,9 +326,7 @@ func TestBrokenCollector(t *testing.T) {
 
 func FuzzUnpack(f *testing.F) {
 	packed, err := Rows([]Kernel{{Release: "6.1"}}).Pack()
-	if err != nil {
-		f.Fatal(err)
-	}
+	testcheck.NoError(f, err)
 	f.Add(packed)
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if c, err := Unpack(b); err == nil {

@@ -12,6 +12,7 @@ import (
 	"fleet/node/document"
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/testcheck"
 )
 
 func TestGatherSoftwareInventory(t *testing.T) {
@@ -28,15 +29,11 @@ func TestGatherSoftwareInventory(t *testing.T) {
 	defer func() { cancel(); <-ended }()
 	content, _, _ := document.Builtin("AWS-GatherSoftwareInventory")
 	d, err := document.Parse(content)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	gather := func(parameters map[string][]string, state fleet.InvocationState, want string) fleet.Digest {
 		t.Helper()
 		steps, _, err := document.Resolve(d, parameters, nil)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
 		var out bytes.Buffer
 		o := i.Plugins()[steps[0].Action].Run(ctx, &runcmd.Task{Step: &steps[0], Stdout: &out})
 		if o.State != state || !strings.Contains(out.String()+o.Reason, want) {
@@ -50,9 +47,7 @@ func TestGatherSoftwareInventory(t *testing.T) {
 		t.Error("the second run did not collect the changed packages")
 	}
 	gather(map[string][]string{"files": {`[{"Path":"/etc"}]`}}, fleet.Failed, folder)
-	if err := os.WriteFile(filepath.Join(folder, "Rack.json"), []byte("{"), 0o644); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, os.WriteFile(filepath.Join(folder, "Rack.json"), []byte("{"), 0o644))
 	gather(nil, fleet.Failed, "not collected: Custom:Rack")
 	gather(map[string][]string{"customInventory": {"Disabled"}}, fleet.Success, "Custom:Rack: not collected")
 }

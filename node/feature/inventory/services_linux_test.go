@@ -5,14 +5,14 @@ import (
 	"testing"
 
 	"github.com/godbus/dbus/v5"
+
+	"fleet/node/lib/testcheck"
 )
 
 // Old systemd has neither the ByPatterns methods nor the state "alias".
 func TestAliasOnOldSystemd(t *testing.T) {
 	h := tree(t, map[string]string{"/units/ssh.service": ""})
-	if err := os.Symlink("ssh.service", h.path("/units/sshd.service")); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, os.Symlink("ssh.service", h.path("/units/sshd.service")))
 	got, err := h.systemdServices(func(method string, result any, _ ...any) error {
 		switch method {
 		case "ListUnits":
@@ -24,8 +24,6 @@ func TestAliasOnOldSystemd(t *testing.T) {
 		}
 		return nil
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	equal(t, got, []Service{{"ssh.service", "SSH", "Running", "Automatic"}, {"sshd.service", "SSH", "Running", "Automatic"}})
 }

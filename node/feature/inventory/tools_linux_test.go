@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"fleet/node/lib/testcheck"
 )
 
 // What the tools of the trade say of this machine, the collectors say too. A tool
@@ -59,9 +61,7 @@ func TestAgainstDpkg(t *testing.T) {
 		}
 	}
 	list, err := host{"/"}.dpkg(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	same(t, "dpkg-query", lines(list, func(a Application) string {
 		return fmt.Sprintf("%s %s %s %s", a.Name, a.FullVersion, a.Architecture, a.Source)
 	}), want)
@@ -71,9 +71,7 @@ func TestAgainstDpkg(t *testing.T) {
 func TestAgainstRpm(t *testing.T) {
 	root := t.TempDir()
 	db := filepath.Join(root, "var/lib/rpm")
-	if err := os.MkdirAll(db, 0o700); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, os.MkdirAll(db, 0o700))
 	packages, err := filepath.Glob("testdata/rpm/*.rpm")
 	if err != nil || len(packages) == 0 {
 		t.Fatal("no packages", err)
@@ -81,9 +79,7 @@ func TestAgainstRpm(t *testing.T) {
 	tool(t, append([]string{"rpm", "--dbpath", db, "-i", "--justdb", "--nodeps", "--nosignature", "--ignorearch", "--force-debian"}, packages...)...)
 	want := tool(t, "rpm", "--dbpath", db, "-qa", "--qf", "%{NAME} %|EPOCH?{%{EPOCH}:}|%{VERSION}-%{RELEASE} %{ARCH} %{SUMMARY}\n")
 	list, err := host{root}.applications(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	same(t, "rpm", lines(list, func(a Application) string {
 		return fmt.Sprintf("%s %s %s %s", a.Name, a.FullVersion, a.Architecture, a.Summary)
 	}), want)
@@ -103,9 +99,7 @@ func TestAgainstRpm(t *testing.T) {
 		for _, pages := range [][2]int{{1, 2}, {2, 3}, {len(whole)/4096 - 1, len(whole) / 4096}, {1, len(whole) / 4096}} {
 			damaged := slices.Clone(whole)
 			clear(damaged[pages[0]*4096 : pages[1]*4096])
-			if err := os.WriteFile(file, damaged, 0o600); err != nil {
-				t.Fatal(err)
-			}
+			testcheck.NoError(t, os.WriteFile(file, damaged, 0o600))
 			got, err := host{root}.rpm(t.Context())
 			if err != nil {
 				failures++
@@ -130,9 +124,7 @@ func TestAgainstIP(t *testing.T) {
 			Prefix        int `json:"prefixlen"`
 		} `json:"addr_info"`
 	}
-	if err := json.Unmarshal([]byte(strings.Join(tool(t, "ip", "-j", "address"), "\n")), &links); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, json.Unmarshal([]byte(strings.Join(tool(t, "ip", "-j", "address"), "\n")), &links))
 	var want []string
 	for _, l := range links {
 		want = append(want, fmt.Sprintf("%s mtu %d", l.Name, l.MTU))
@@ -146,9 +138,7 @@ func TestAgainstIP(t *testing.T) {
 		}
 	}
 	list, err := host{"/"}.network()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	var got []string
 	for _, n := range list {
 		got = append(got, fmt.Sprintf("%s mtu %s", n.Name, n.MTU))
@@ -183,9 +173,7 @@ func TestAgainstSS(t *testing.T) {
 	}
 	before := ask()
 	list, err := host{"/"}.ports(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	after := ask()
 	got := lines(list, func(p Port) string { return p.Protocol + " " + strings.Trim(p.Address, "[]") + " " + string(p.Port) })
 	for _, s := range before {
@@ -203,9 +191,7 @@ func TestAgainstSS(t *testing.T) {
 func TestAgainstGetent(t *testing.T) {
 	want := tool(t, "getent", "-s", "files", "passwd")
 	list, err := host{"/"}.users()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	same(t, "getent", lines(list, func(u User) string { return fmt.Sprintf("%s:%s:%s:%s:%s", u.Name, u.UID, u.GID, u.Home, u.Shell) }),
 		lines(want, func(s string) string {
 			f := strings.Split(s, ":")
@@ -221,9 +207,7 @@ func TestAgainstLsblk(t *testing.T) {
 		}
 	}
 	list, err := host{"/"}.disks()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	same(t, "lsblk", lines(list, func(d Disk) string { return d.Name + " " + string(d.Size) }), want)
 }
 
@@ -233,9 +217,7 @@ func TestAgainstDf(t *testing.T) {
 		want = append(want, strings.Join(strings.Fields(line), " "))
 	}
 	list, err := host{"/"}.mounts()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	same(t, "df", lines(list, func(m Mount) string { return m.Path + " " + m.FileSystem + " " + string(m.Size) }), want)
 }
 
@@ -246,9 +228,7 @@ func TestAgainstLscpu(t *testing.T) {
 		said[strings.TrimSpace(key)] = strings.TrimSpace(value)
 	}
 	list, err := host{"/"}.system()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	s := list[0]
 	for _, c := range []struct{ what, got, want string }{
 		{"Model name", s.CPUModel, said["Model name"]}, {"CPU(s)", string(s.CPUs), said["CPU(s)"]}, {"Socket(s)", string(s.CPUSockets), said["Socket(s)"]},
@@ -270,9 +250,7 @@ func TestAgainstSystemctl(t *testing.T) {
 		}
 	}
 	list, err := host{"/"}.services(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	got := lines(list, func(s Service) string { return s.Name + " " + s.Status })
 	known := map[string]bool{}
 	for _, s := range want {
@@ -317,9 +295,7 @@ func TestAgainstSystemctlTimers(t *testing.T) {
 		}
 	}
 	list, err := host{"/"}.timers()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	list = slices.DeleteFunc(list, func(t Timer) bool { return t.Manager != "systemd" })
 	same(t, "systemctl", lines(list, func(t Timer) string { return fmt.Sprintf("%s %t", t.Name, t.Enabled == "1") }), want)
 }
@@ -352,9 +328,7 @@ func TestAgainstOpenssl(t *testing.T) {
 
 func TestAgainstUname(t *testing.T) {
 	list, err := host{"/"}.kernels()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	said := strings.Fields(tool(t, "uname", "-r", "-m", "-n")[0]) // name, release, machine
 	i := host{"/"}.instance()
 	if got := []string{i.ComputerName, list[0].Release, i.Architecture}; list[0].Running != "1" || !slices.Equal(got, said) {

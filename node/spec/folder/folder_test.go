@@ -7,18 +7,16 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"fleet/node/lib/testcheck"
 )
 
 func write(t *testing.T, dir string, files map[string]string) {
 	t.Helper()
 	for name, text := range files {
 		path := filepath.Join(dir, name)
-		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
-			t.Fatal(err)
-		}
-		if err := os.WriteFile(path, []byte(text), 0o644); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, os.MkdirAll(filepath.Dir(path), 0o755))
+		testcheck.NoError(t, os.WriteFile(path, []byte(text), 0o644))
 	}
 }
 
@@ -34,9 +32,7 @@ func read(t *testing.T, dir string) map[string]string {
 		files[filepath.ToSlash(rel)] = string(b)
 		return err
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	return files
 }
 
@@ -77,9 +73,7 @@ func TestRead(t *testing.T) {
 			"  /app/hosts: [web1, web2]\r\n  /app/mode:\r\n    value: fast\r\n    description: how it starts\r\n    pattern: fast|slow\r\n",
 	})
 	items, err := Read(dir)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	want := `Document hello={"schemaVersion": "1.2", "runtimeConfig": {}}
 Document rotate=` + doc + `
 Parameter /app/hosts=web1,web2 Type=StringList

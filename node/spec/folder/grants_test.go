@@ -7,14 +7,13 @@ import (
 	"testing"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 )
 
 func TestGrants(t *testing.T) {
 	dir := t.TempDir()
 	text := "kind: grants\r\ngrants:\r\n  /app/:\r\n    label: role=web\r\n  /motd:\r\n    - hosts: all\r\n    - {label: [role=db, env=prod], user: [app, www]}\r\n"
-	if err := os.WriteFile(filepath.Join(dir, "who.yaml"), []byte(text), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, os.WriteFile(filepath.Join(dir, "who.yaml"), []byte(text), 0o600))
 	items, err := Read(dir)
 	if err != nil || len(items) != 2 {
 		t.Fatalf("%d grants, %v", len(items), err)
@@ -44,9 +43,7 @@ func TestGrants(t *testing.T) {
 		"kind: grants\ngrants:\n  /a: {hosts: some}\n":            "expected all",
 		"kind: grants\ngrants:\n  /a: {hosts: all, label: a=b}\n": "specify the hosts",
 	} {
-		if err := os.WriteFile(filepath.Join(dir, "who.yaml"), []byte(wrong), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, os.WriteFile(filepath.Join(dir, "who.yaml"), []byte(wrong), 0o600))
 		if _, err := Read(dir); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q: %v; want %q", wrong, err, want)
 		}
