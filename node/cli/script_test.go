@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -73,9 +74,15 @@ func runScripts(t *testing.T, dir string) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	// The operator scripts add administrators or rely on dev being the only one.
+	var administrators sync.Mutex
 	testscript.Run(t, testscript.Params{
 		Dir: dir, UpdateScripts: *update, RequireExplicitExec: true, RequireUniqueNames: true,
 		Setup: func(e *testscript.Env) error {
+			if strings.HasPrefix(filepath.Base(e.WorkDir), "script-operator-") {
+				administrators.Lock()
+				e.Defer(administrators.Unlock)
+			}
 			home := filepath.Join(e.WorkDir, "home")
 			if err := os.Mkdir(home, 0o700); err != nil && !errors.Is(err, os.ErrExist) {
 				return err
