@@ -162,6 +162,10 @@ func (e *env) run(c *cli.Context) error {
 		return err
 	}
 	defer api.Close()
+	notes, err := command.BindDocument(c.Context, api)
+	if e.notes(notes); err != nil {
+		return err
+	}
 	hosts, err := targets.Resolve(c.Context, api, selector)
 	if err != nil {
 		return err
@@ -174,7 +178,7 @@ func (e *env) run(c *cli.Context) error {
 	if err := e.onlyOnline(c, api, hosts); err != nil {
 		return err
 	}
-	notes, err := command.Bind(c.Context, api, hosts)
+	notes, err = command.Bind(c.Context, api, hosts)
 	if e.notes(notes); err != nil {
 		return err
 	}

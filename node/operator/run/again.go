@@ -56,6 +56,9 @@ func Again(ctx context.Context, api *client.Client, old ssm.Command, invocations
 		Concurrency: cmp.Or(r.Concurrency, old.MaxConcurrency), MaxErrors: cmp.Or(r.MaxErrors, old.MaxErrors),
 	})
 	c.request.DocumentVersion = old.DocumentVersion
+	if _, err := c.BindDocument(ctx, api); err != nil { // the original command showed its warnings
+		return nil, nil, err
+	}
 	hosts, err := r.hosts(ctx, api, old, invocations)
 	if err != nil {
 		return nil, nil, err

@@ -47,7 +47,7 @@ type Command struct {
 	Nodes []fleet.NodeView // the hosts that it is expected to run on; set by Bind
 
 	request  ssm.SendCommandRequest
-	document string // NAME or NAME:VERSION to bind; empty if the request has its digest
+	document string // NAME or NAME:VERSION to bind, unless the request has its digest
 }
 
 func newCommand(parameters map[string][]string, o Options) *Command {
@@ -76,16 +76,25 @@ func BuiltIn(name string, parameters map[string][]string, o Options) (*Command, 
 	return c, bind.BuiltIn(&c.request)
 }
 
+// BindDocument is the part of Bind that needs no hosts. Call it first to report a wrong
+// document or parameter before the hosts are looked up.
+func (c *Command) BindDocument(ctx context.Context, api *client.Client) (notes []string, err error) {
+	if c.request.DocumentHash != "" {
+		return nil, nil
+	}
+	d, err := bind.Document(definitions.Store(ctx, api), c.document, &c.request)
+	if err != nil {
+		return nil, err
+	}
+	return document.Warnings(d, c.request.Parameters), nil
+}
+
 // Bind completes the command for the selected hosts with the fleet's current documents,
 // parameters and baselines. It returns warnings for the user. Call it once.
 func (c *Command) Bind(ctx context.Context, api *client.Client, hosts *targets.Selection) (notes []string, err error) {
 	req := &c.request
-	if c.document != "" {
-		d, err := bind.Document(definitions.Store(ctx, api), c.document, req)
-		if err != nil {
-			return nil, err
-		}
-		notes = document.Warnings(d, req.Parameters)
+	if notes, err = c.BindDocument(ctx, api); err != nil {
+		return nil, err
 	}
 	if err := hosts.Require(); err != nil {
 		return notes, err
