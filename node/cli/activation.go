@@ -36,10 +36,7 @@ DeregisterManagedInstance permission.
 Examples:
   fleet activation create --limit 2 --label env=prod --token-file t
   fleet activation create --expires 2h --name web3
-  fleet activation create --replaces web7 --token-file t
-
-Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
-64 usage error`,
+  fleet activation create --replaces web7 --token-file t` + requestExits,
 				Flags: flags([]cli.Flag{
 					&cli.IntFlag{Name: "limit", Value: 1, Usage: "allow `N` hosts to join, 1 to 1000 (default 1)"},
 					&cli.StringFlag{Name: "expires", Value: "24h", Usage: "expire after `DURATION`, at most 30d (default 24h)"},
@@ -56,29 +53,20 @@ Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
 			leaf(&cli.Command{
 				Name: "ls", Aliases: []string{"list"}, Usage: "list activations",
 				Description: `Example:
-  fleet activation ls
-
-Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
-64 usage error`,
-				Flags: flags(outputFlag(), staleFlag(), clientFlags(), timeoutFlag()),
+  fleet activation ls` + requestExits,
+				Flags: readFlags(),
 			}, 0, 0, e.connected(e.activationLs)),
 			leaf(&cli.Command{
 				Name: "show", Aliases: []string{"get"}, ArgsUsage: "ACTIVATION", Usage: "show an activation",
 				Description: `Example:
-  fleet activation show 6d5f0c9e-2b1f-4d39-9f2e-6a1c4f6f1d0b
-
-Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
-64 usage error`,
-				Flags: flags(outputFlag(), staleFlag(), clientFlags(), timeoutFlag()),
+  fleet activation show 6d5f0c9e-2b1f-4d39-9f2e-6a1c4f6f1d0b` + requestExits,
+				Flags: readFlags(),
 			}, 1, 1, e.activationShow),
 			leaf(&cli.Command{
 				Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "ACTIVATION...",
 				Usage: "revoke activations; hosts that already joined stay",
 				Description: `Example:
-  fleet activation rm 6d5f0c9e-2b1f-4d39-9f2e-6a1c4f6f1d0b
-
-Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
-64 usage error`,
+  fleet activation rm 6d5f0c9e-2b1f-4d39-9f2e-6a1c4f6f1d0b` + requestExits,
 				Flags: flags(outputFlag(), clientFlags(), timeoutFlag()),
 			}, 1, -1, e.activationRm),
 		},

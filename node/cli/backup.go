@@ -47,10 +47,7 @@ Restoring a backup also requires the root key.
 Examples:
   fleet backup create acme-2026-11-26.backup --recipient age1qyqszq...
   fleet backup create voter1.backup --recipient age1qyqszq... --with-keys
-  fleet backup create /mnt/safe/acme.backup --recipients-file /etc/fleet/backup.pub
-
-Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
-64 usage error`,
+  fleet backup create /mnt/safe/acme.backup --recipients-file /etc/fleet/backup.pub` + requestExits,
 				Flags: flags(recipientFlags(), []cli.Flag{
 					&cli.BoolFlag{Name: "with-keys", Usage: "include this voter's private keys; requires a recipient"},
 				}, dataDirFlags(), outputFlag(), staleFlag(), clientFlags(), waitFlag()),

@@ -20,20 +20,14 @@ func (e *env) backupScheduleCommand() *cli.Command {
 				Name: "ls", Aliases: []string{"list"}, Usage: "list backup schedules and their last successful backup",
 				Description: `Examples:
   fleet backup schedule ls
-  fleet backup schedule ls -o json
-
-Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
-64 usage error`,
-				Flags: flags(outputFlag(), staleFlag(), clientFlags(), timeoutFlag()),
+  fleet backup schedule ls -o json` + requestExits,
+				Flags: readFlags(),
 			}, 0, 0, e.backupScheduleLs),
 			leaf(&cli.Command{
 				Name: "show", Aliases: []string{"get"}, ArgsUsage: "NAME", Usage: "show a schedule and each voter's last successful backup",
 				Description: `Example:
-  fleet backup schedule show nightly
-
-Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
-64 usage error`,
-				Flags: flags(outputFlag(), staleFlag(), clientFlags(), timeoutFlag()),
+  fleet backup schedule show nightly` + requestExits,
+				Flags: readFlags(),
 			}, 1, 1, e.backupScheduleShow),
 			leaf(&cli.Command{
 				Name: "put", ArgsUsage: "NAME", Usage: "create or replace a backup schedule",
@@ -52,10 +46,7 @@ DAY or WEEKDAY, or rate(12 hours).
 Examples:
   fleet backup schedule put nightly --directory /srv/backup --recipient age1qyqszq...
   fleet backup schedule put sundays --schedule 'cron(30 3 ? * SUN *)' --timezone Europe/Berlin \
-    --keep 52 --directory /mnt/safe --recipients-file backup.pub
-
-Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
-64 usage error`,
+    --keep 52 --directory /mnt/safe --recipients-file backup.pub` + requestExits,
 				Flags: flags(outputFlag(), []cli.Flag{
 					&cli.StringFlag{Name: "schedule", Value: "cron(0 2 * * ? *)", Usage: "`WHEN` to back up: cron(...) or rate(...) (default cron(0 2 * * ? *), daily at 02:00)"},
 					&cli.StringFlag{Name: "timezone", Usage: "time `ZONE` for cron, such as Europe/Berlin (default: UTC)"},
@@ -68,10 +59,7 @@ Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
 				Description: `Existing backups are kept.
 
 Example:
-  fleet backup schedule rm nightly
-
-Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
-64 usage error`,
+  fleet backup schedule rm nightly` + requestExits,
 				Flags: flags(clientFlags(), timeoutFlag()),
 			}, 1, -1, removeEach(e, fleet.ParseScheduleName, "ScheduleBackup", func(name fleet.ScheduleName) any {
 				return fleet.ScheduleBackupRequest{Name: name, Remove: true}

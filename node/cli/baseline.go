@@ -49,7 +49,7 @@ baselines: fleet baseline show AWS-DebianDefaultPatchBaseline.
 
 Examples:
   fleet baseline put web.yaml
-  fleet baseline put --name web - < baseline.json` + definitionExits,
+  fleet baseline put --name web - < baseline.json` + requestExits,
 		Flags: flags([]cli.Flag{&cli.StringFlag{Name: "name", Usage: "baseline `NAME`, instead of the file name (one file only)"}}, outputFlag(), clientFlags(), timeoutFlag()),
 	}, 1, -1, func(c *cli.Context) error {
 		return e.putFiles(c, baselines, definition.CheckBaselineName, e.checkBaseline)

@@ -20,11 +20,8 @@ func (e *env) caCommand() *cli.Command {
 key stay valid until the date shown, so that hosts have time to renew.
 
 Example:
-  fleet ca status
-
-Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
-64 usage error`,
-				Flags: flags(outputFlag(), staleFlag(), clientFlags(), timeoutFlag()),
+  fleet ca status` + requestExits,
+				Flags: readFlags(),
 			}, 0, 0, e.connected(e.caStatus)),
 			leaf(&cli.Command{
 				Name: "rotate", Usage: "rotate the voters' issuing keys",

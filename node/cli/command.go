@@ -31,10 +31,7 @@ Examples:
   fleet command ls
   fleet command ls --limit 200 --status Failed --since 24h
   fleet command ls --since yesterday --until yesterday
-  fleet command ls --node web1 --operator ci
-
-Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
-64 usage error`,
+  fleet command ls --node web1 --operator ci` + requestExits,
 				Flags: flags(outputFlag(), []cli.Flag{
 					&cli.IntFlag{Name: "limit", Value: 20, Usage: "list at most `N` commands (default 20)"},
 					&cli.StringFlag{Name: "status",
@@ -52,10 +49,7 @@ Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
 
 Examples:
   fleet command show 6d5f0c9e-2b1f-4d39-9f2e-6a1c4f6f1d0b
-  fleet command show last --node 'web[01-03]'
-
-Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
-64 usage error`,
+  fleet command show last --node 'web[01-03]'` + requestExits,
 				Flags: flags(outputFlag(), []cli.Flag{
 					&cli.StringSliceFlag{Name: "node", Aliases: []string{"w"}, Usage: "show only the hosts in `SET`"},
 				}, staleFlag(), clientFlags(), timeoutFlag()),

@@ -51,7 +51,7 @@ Severities are critical, high, medium, low, informational and unspecified.
 
 Examples:
   fleet rule put old-openssl.sql
-  fleet rule put - --name old-openssl < question.sql` + definitionExits,
+  fleet rule put - --name old-openssl < question.sql` + requestExits,
 			Flags: flags([]cli.Flag{&cli.StringFlag{Name: "name", Usage: "rule `NAME`, instead of the file name (one file only)"}}, outputFlag(), clientFlags(), timeoutFlag()),
 		}, 1, -1, e.rulePut)}, e.definitionVerbs(rules)...),
 	}

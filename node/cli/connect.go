@@ -40,6 +40,9 @@ func staleFlag() []cli.Flag {
 		Usage: "read the contacted host's copy, which may be outdated; works without a quorum"}}
 }
 
+// readFlags are those of a command that reads from the quorum and prints the result.
+func readFlags() []cli.Flag { return flags(outputFlag(), staleFlag(), clientFlags(), timeoutFlag()) }
+
 func socketFlag() []cli.Flag {
 	return []cli.Flag{&cli.StringFlag{Name: "socket", Usage: "`PATH` of the local agent's socket (FLEET_SOCKET)"}}
 }

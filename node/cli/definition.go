@@ -49,20 +49,14 @@ func nounOf(is func(*noun) bool) *noun {
 	return nil
 }
 
-const definitionExits = `
-
-Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
-64 usage error`
-
 // definitionVerbs are the commands that every noun has.
 func (e *env) definitionVerbs(n *noun) []*cli.Command {
-	read := func() []cli.Flag { return flags(outputFlag(), staleFlag(), clientFlags(), timeoutFlag()) }
 	help := func(text string) string {
-		return strings.NewReplacer("NOUN", n.name, "EXAMPLE", n.example).Replace(text) + definitionExits
+		return strings.NewReplacer("NOUN", n.name, "EXAMPLE", n.example).Replace(text) + requestExits
 	}
 	ls, most := &cli.Command{
 		Name: "ls", Aliases: []string{"list"}, Usage: "list " + n.name + "s",
-		Description: help("Examples:\n  fleet NOUN ls\n  fleet NOUN ls -o name"), Flags: append(read(), n.lsFlags...),
+		Description: help("Examples:\n  fleet NOUN ls\n  fleet NOUN ls -o name"), Flags: append(readFlags(), n.lsFlags...),
 	}, 0
 	if n.paths {
 		ls.ArgsUsage, most = "[PATH]", 1
@@ -89,11 +83,11 @@ labeled "default", or else the newest.
 Examples:
   fleet NOUN show EXAMPLE
   fleet NOUN show EXAMPLE:2 --content > old`),
-			Flags: append(read(), &cli.BoolFlag{Name: "content", Usage: "print only the content, byte for byte"}),
+			Flags: append(readFlags(), &cli.BoolFlag{Name: "content", Usage: "print only the content, byte for byte"}),
 		}, 1, 1, func(c *cli.Context) error { return e.definitionShow(c, n) }),
 		leaf(&cli.Command{
 			Name: "versions", Aliases: []string{"history"}, ArgsUsage: "NAME", Usage: "list the versions of a " + n.name + " and their authors",
-			Description: help("Lists the stored versions: the newest 100, and any that have a label.\n\nExample:\n  fleet NOUN versions EXAMPLE"), Flags: read(),
+			Description: help("Lists the stored versions: the newest 100, and any that have a label.\n\nExample:\n  fleet NOUN versions EXAMPLE"), Flags: readFlags(),
 		}, 1, 1, ofNoun(e.definitionVersions)),
 		leaf(&cli.Command{
 			Name: "diff", ArgsUsage: "NAME [VERSION [VERSION]]", Usage: "compare two versions of a " + n.name,
@@ -102,7 +96,7 @@ VERSIONs, compares those. A VERSION is a number or a label.
 
 Examples:
   fleet NOUN diff EXAMPLE
-  fleet NOUN diff EXAMPLE prod`), Flags: read(),
+  fleet NOUN diff EXAMPLE prod`), Flags: readFlags(),
 		}, 1, 3, ofNoun(e.definitionDiff)),
 		leaf(&cli.Command{
 			Name: "label", ArgsUsage: "NAME[:VERSION] LABEL...", Usage: "label a version of a " + n.name,

@@ -43,7 +43,7 @@ extension. Unchanged content does not create a new version.
 Examples:
   fleet document put rotate-logs.yaml
   fleet document put documents/*.json
-  fleet document put --name rotate-logs - < logs.json` + definitionExits,
+  fleet document put --name rotate-logs - < logs.json` + requestExits,
 		Flags: flags([]cli.Flag{&cli.StringFlag{Name: "name", Usage: "document `NAME`, instead of the file name (one file only)"}}, outputFlag(), clientFlags(), timeoutFlag()),
 	}, 1, -1, func(c *cli.Context) error {
 		return e.putFiles(c, documents, definition.CheckDocumentName, e.checkDocument)

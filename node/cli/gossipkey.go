@@ -23,11 +23,8 @@ Hosts receive it with their heartbeats and switch once all online hosts have it.
 old key is then retired. Offline hosts receive the new key when they return.
 
 Example:
-  fleet gossip-key status
-
-Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
-64 usage error`,
-				Flags: flags(outputFlag(), staleFlag(), clientFlags(), timeoutFlag()),
+  fleet gossip-key status` + requestExits,
+				Flags: readFlags(),
 			}, 0, 0, e.connected(e.gossipKeyStatus)),
 			leaf(&cli.Command{
 				Name: "rotate", Usage: "rotate the gossip key now",
@@ -39,10 +36,7 @@ advisory.
 
 Examples:
   fleet gossip-key rotate
-  fleet gossip-key rotate --wait
-
-Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
-64 usage error`,
+  fleet gossip-key rotate --wait` + requestExits,
 				Flags: flags([]cli.Flag{&cli.BoolFlag{Name: "wait", Usage: "wait until the old key is retired"}},
 					outputFlag(), clientFlags(), timeoutFlag()),
 			}, 0, 0, e.connected(e.gossipKeyRotate)),

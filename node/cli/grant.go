@@ -32,7 +32,7 @@ A NAME without a slash grants only that parameter. Before a PATH, "put" is optio
 Examples:
   fleet param grant /app/ --label role=web
   fleet param grant put /app/ --label role=web --user app
-  fleet param grant put db-password --label role=db` + definitionExits,
+  fleet param grant put db-password --label role=db` + requestExits,
 				Flags: flags([]cli.Flag{
 					&cli.StringSliceFlag{Name: "label", Aliases: []string{"l"}, Usage: "select hosts with the label `KEY=VALUE`; if repeated, all must match"},
 					&cli.BoolFlag{Name: "all", Aliases: []string{"a"}, Usage: "select all hosts"},
@@ -45,7 +45,7 @@ Examples:
 currently covers, or why it has no effect.
 
 Example:
-  fleet param grant ls` + definitionExits, Flags: flags(outputFlag(), staleFlag(), clientFlags(), timeoutFlag()),
+  fleet param grant ls` + requestExits, Flags: readFlags(),
 			}, 0, 0, e.connected(e.grantLs)),
 			leaf(&cli.Command{
 				Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "PATH|NAME...", Usage: "revoke grants",
@@ -53,7 +53,7 @@ Example:
 minutes. Applications keep the values they have already read, so rotate any secrets.
 
 Example:
-  fleet param grant rm /app/` + definitionExits, Flags: flags(clientFlags(), timeoutFlag()),
+  fleet param grant rm /app/` + requestExits, Flags: flags(clientFlags(), timeoutFlag()),
 			}, 1, -1, e.connected(func(c *cli.Context, api *client.Client) error {
 				return e.ifUnchanged(params.RemoveGrants(c.Context, api, c.Args().Slice()))
 			})),

@@ -17,6 +17,12 @@ const (
 	categoryNouns = "Management commands:"
 )
 
+// requestExits ends the description of a command that only makes requests.
+const requestExits = `
+
+Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
+64 usage error`
+
 // writeHelp writes the help of the whole program, of a noun or of a command.
 func (e *env) writeHelp(tree, path []*cli.Command) {
 	switch {

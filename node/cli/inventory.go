@@ -30,7 +30,7 @@ func (e *env) inventoryCommand() *cli.Command {
 
 Examples:
   fleet inventory package openssl
-  fleet inventory package 'linux-image-*' -o csv` + queryExits,
+  fleet inventory package 'linux-image-*' -o csv` + requestExits,
 				Flags: flags([]cli.Flag{e.atFlag()}, read()),
 			}, 1, -1, func(c *cli.Context) error { return e.askAndPrint(c, query.PackageSQL(c.Args().Slice())) }),
 			leaf(&cli.Command{
@@ -40,8 +40,8 @@ only if you select them, for example with --type session_policy.
 
 Examples:
   fleet inventory show web1
-  fleet inventory show web1 --type network --type port` + queryExits,
-				Flags: flags([]cli.Flag{typeFlag(), e.atFlag()}, outputFlag(), staleFlag(), clientFlags(), timeoutFlag()),
+  fleet inventory show web1 --type network --type port` + requestExits,
+				Flags: flags([]cli.Flag{typeFlag(), e.atFlag()}, readFlags()),
 			}, 1, 1, e.connected(e.inventoryShow)),
 			leaf(&cli.Command{
 				Name: "diff", ArgsUsage: "HOST [HOST]", Usage: "compare two hosts, or a host with its earlier state",
@@ -50,7 +50,7 @@ Examples:
 Examples:
   fleet inventory diff web1 web2
   fleet inventory diff web1 --since 7d
-  fleet inventory diff web1 --since 2026-11-30 --type application` + queryExits,
+  fleet inventory diff web1 --since 2026-11-30 --type application` + requestExits,
 				Flags: flags([]cli.Flag{typeFlag(), &cli.StringFlag{Name: "since", Usage: "compare with the end of `DATE` (2026-11-30, 7d, 2w), or with a time some hours ago (1h)"}},
 					rowsFlag(), staleFlag(), clientFlags(), timeoutFlag()),
 			}, 1, 2, e.inventoryDiff),
@@ -60,7 +60,7 @@ Examples:
 minority of them has, and those that a minority lacks.
 
 Example:
-  fleet inventory outliers --label role=web` + queryExits,
+  fleet inventory outliers --label role=web` + requestExits,
 				Flags: flags([]cli.Flag{&cli.StringSliceFlag{Name: "label", Aliases: []string{"l"},
 					Usage: "compare hosts with the label `KEY=VALUE`; KEY=A,B matches either; if repeated, all must match"}}, read()),
 			}, 0, 0, e.inventoryOutliers),
@@ -87,7 +87,7 @@ and hosts need no SSH keys. Save this as an executable file and pass it with -i:
   exec fleet inventory ansible "$@"
 
 Example:
-  fleet inventory ansible --list` + queryExits,
+  fleet inventory ansible --list` + requestExits,
 				Flags: flags([]cli.Flag{&cli.BoolFlag{Name: "list", Usage: "print all groups and hosts"},
 					&cli.StringFlag{Name: "host", Usage: "print the variables of the host `NAME`"}}, staleFlag(), clientFlags(), timeoutFlag()),
 			}, 0, 0, e.inventoryAnsible),

@@ -248,11 +248,8 @@ func (e *env) whoamiCommand() *cli.Command {
 		Description: `Query the fleet, which confirms that it accepts your key.
 
 Example:
-  fleet whoami
-
-Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
-64 usage error`,
-		Flags: flags(outputFlag(), staleFlag(), clientFlags(), timeoutFlag()),
+  fleet whoami` + requestExits,
+		Flags: readFlags(),
 	}, 0, 0, e.connected(func(c *cli.Context, api *client.Client) error {
 		var who fleet.GetCallerIdentityResult
 		if err := api.Call(c.Context, "GetCallerIdentity", fleet.GetCallerIdentityRequest{}, &who); err != nil {

@@ -31,10 +31,7 @@ operator credential, shows this host's local copy and its age.
 Examples:
   fleet node ls
   fleet node ls 'web[01-20]!web07' --label role!=db
-  fleet node ls --label env=prod,test --status ConnectionLost -o name
-
-Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
-64 usage error`,
+  fleet node ls --label env=prod,test --status ConnectionLost -o name` + requestExits,
 				Flags: flags(outputFlag(), labelFlag(), []cli.Flag{
 					&cli.StringFlag{Name: "status",
 						Usage: "only hosts with this `STATUS`: Online, ConnectionLost, Unknown; comma-separated"},
@@ -47,11 +44,8 @@ Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
 offline or has an older agent. For all hosts, query the table session_policy.
 
 Example:
-  fleet node show web1
-
-Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
-64 usage error`,
-				Flags: flags(outputFlag(), staleFlag(), clientFlags(), timeoutFlag()),
+  fleet node show web1` + requestExits,
+				Flags: readFlags(),
 			}, 1, 1, e.connected(e.nodeShow)),
 			leaf(&cli.Command{
 				Name: "label", ArgsUsage: "NODE KEY=VALUE... [KEY-...]", Usage: "set or remove host labels",
@@ -61,10 +55,7 @@ because labels select hosts for commands. NODE may be a node set.
 Examples:
   fleet node label web1 env=prod rack=b7
   fleet node label 'web[02-04]' role=web
-  fleet node label web1 rack-
-
-Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
-64 usage error`,
+  fleet node label web1 rack-` + requestExits,
 				Flags: flags(outputFlag(), clientFlags(), timeoutFlag()),
 			}, 2, -1, e.nodeLabel),
 			leaf(&cli.Command{
@@ -73,10 +64,7 @@ Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
 unique; IDs are.
 
 Example:
-  fleet node rename mi-0123456789abcdef0 web1
-
-Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
-64 usage error`,
+  fleet node rename mi-0123456789abcdef0 web1` + requestExits,
 				Flags: flags(outputFlag(), clientFlags(), timeoutFlag()),
 			}, 2, 2, e.nodeRename),
 			e.nodeRmCommand(),

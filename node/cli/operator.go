@@ -23,12 +23,9 @@ func (e *env) operatorCommand() *cli.Command {
 				Name: "ls", Aliases: []string{"list"}, Usage: "list operators and their permissions",
 				Description: `Example:
   fleet operator ls
-  fleet operator ls --former
-
-Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
-64 usage error`,
+  fleet operator ls --former` + requestExits,
 				Flags: flags([]cli.Flag{&cli.BoolFlag{Name: "former", Usage: "list former operators instead"}},
-					outputFlag(), staleFlag(), clientFlags(), timeoutFlag()),
+					readFlags()),
 			}, 0, 0, e.connected(e.operatorLs)),
 			leaf(&cli.Command{
 				Name: "add", Aliases: []string{"create"}, ArgsUsage: "NAME", Usage: "add an operator",
@@ -95,10 +92,7 @@ running and are listed. The last administrator cannot be removed.
 
 Examples:
   fleet operator rm ci
-  fleet operator rm ada@laptop --yes
-
-Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
-64 usage error`,
+  fleet operator rm ada@laptop --yes` + requestExits,
 				Flags: flags(yesFlag("skip the confirmation prompt when removing yourself"), clientFlags(), timeoutFlag()),
 			}, 1, -1, e.operatorRm),
 		},

@@ -35,7 +35,6 @@ var parameters = &noun{
 }
 
 func (e *env) paramCommand() *cli.Command {
-	read := func() []cli.Flag { return flags(outputFlag(), staleFlag(), clientFlags(), timeoutFlag()) }
 	own := []*cli.Command{
 		leaf(&cli.Command{
 			Name: "put", ArgsUsage: "NAME [VALUE]  |  put NAME=VALUE...", Usage: "set parameters",
@@ -53,7 +52,7 @@ Examples:
   fleet param put /app/hosts web1,web2 --type StringList
   fleet param put /app/motd < motd
   fleet param put /app/db/password --secret
-  fleet param put /app/deploy-key --secret --file id_ed25519` + definitionExits,
+  fleet param put /app/deploy-key --secret --file id_ed25519` + requestExits,
 			Flags: flags([]cli.Flag{
 				&cli.BoolFlag{Name: "secret", Usage: "encrypt the value, which must come from a prompt, stdin or --file"},
 				&cli.StringFlag{Name: "file", Usage: "read the value from `FILE`"},
@@ -74,11 +73,11 @@ A newline follows each value, unless it is a key file that already ends in one.
 Examples:
   fleet param get /app/db/url
   fleet param get /app/db/url:prod
-  fleet param get /app/license --raw > license.txt` + definitionExits,
-			Flags: append(read(), &cli.BoolFlag{Name: "raw", Usage: "print the exact bytes of one value, without adding a newline"}),
+  fleet param get /app/license --raw > license.txt` + requestExits,
+			Flags: append(readFlags(), &cli.BoolFlag{Name: "raw", Usage: "print the exact bytes of one value, without adding a newline"}),
 		}, 1, -1, e.paramGet),
 		leaf(&cli.Command{
-			Name: "tree", ArgsUsage: "[PATH]", Usage: "show parameters as a tree", Description: "Example:\n  fleet param tree /app" + definitionExits, Flags: read(),
+			Name: "tree", ArgsUsage: "[PATH]", Usage: "show parameters as a tree", Description: "Example:\n  fleet param tree /app" + requestExits, Flags: readFlags(),
 		}, 0, 1, e.paramTree),
 		leaf(&cli.Command{
 			Name: "env", ArgsUsage: "PATH...", Usage: "print parameters as shell variables",
@@ -88,7 +87,7 @@ a warning. Variables such as PATH, HOME and LD_PRELOAD also cause a warning.
 
 Examples:
   fleet param env /app
-  eval "$(fleet param env /app)"` + definitionExits, Flags: flags(staleFlag(), clientFlags(), timeoutFlag()),
+  eval "$(fleet param env /app)"` + requestExits, Flags: flags(staleFlag(), clientFlags(), timeoutFlag()),
 		}, 1, -1, e.paramEnv),
 		leaf(&cli.Command{
 			Name: "exec", ArgsUsage: "PATH... -- COMMAND...", Usage: "run a local command with parameters as environment variables",
@@ -101,7 +100,7 @@ executable file, it is treated as the command; add a trailing slash to prevent t
 
 Examples:
   fleet param exec /app -- ./server
-  fleet param exec /common /app -- ./server` + definitionExits, Flags: flags(staleFlag(), clientFlags(), timeoutFlag()),
+  fleet param exec /common /app -- ./server` + requestExits, Flags: flags(staleFlag(), clientFlags(), timeoutFlag()),
 		}, 2, -1, e.paramExec),
 	}
 	own = append(own, e.grantCommand())

@@ -15,11 +15,6 @@ import (
 	"fleet/node/operator/query"
 )
 
-const queryExits = `
-
-Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
-64 usage error`
-
 func (e *env) queryCommand() *cli.Command {
 	return leaf(&cli.Command{
 		Name: "query", Category: categoryDaily, ArgsUsage: "SQL", Usage: "query the inventory with SQL",
@@ -35,7 +30,7 @@ Examples:
   fleet query "SELECT node, name FROM service WHERE status = 'failed'"
   fleet query "SELECT node FROM kernel WHERE running AND labels->>'role' = 'web'" -o name
   fleet query --schema application
-  fleet query - < question.sql` + queryExits,
+  fleet query - < question.sql` + requestExits,
 		Flags: flags([]cli.Flag{
 			&cli.BoolFlag{Name: "schema", Usage: "list the tables, or the columns of the given table"},
 			e.atFlag(),

@@ -27,11 +27,8 @@ func (e *env) quorumCommand() *cli.Command {
 			leaf(&cli.Command{
 				Name: "ls", Aliases: []string{"list", "show"}, Usage: "list voters and eligible hosts",
 				Description: `Example:
-  fleet quorum ls --stale
-
-Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
-64 usage error`,
-				Flags: flags(outputFlag(), staleFlag(), clientFlags(), timeoutFlag()),
+  fleet quorum ls --stale` + requestExits,
+				Flags: readFlags(),
 			}, 0, 0, e.quorumLs),
 			leaf(&cli.Command{
 				Name: "add", ArgsUsage: "NODE...", Usage: "make hosts voters",
@@ -110,10 +107,7 @@ Examples:
 }
 
 const rootKeyHelp = `If the root key has a passphrase, you are prompted for it, or it is read from the
-file named by FLEET_ROOT_PASSPHRASE_FILE.
-
-Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
-64 usage error`
+file named by FLEET_ROOT_PASSPHRASE_FILE.` + requestExits
 
 func rootKeyFlag() cli.Flag {
 	return &cli.StringFlag{Name: "root-key", Usage: "`FILE` with the fleet's root key"}

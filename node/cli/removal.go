@@ -26,10 +26,7 @@ host with a new key. To pass a host's name and labels to another machine, use
 
 Examples:
   fleet node rm web7
-  fleet node rm mi-0123456789abcdef0 'web[08-12]' --yes
-
-Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
-64 usage error`,
+  fleet node rm mi-0123456789abcdef0 'web[08-12]' --yes` + requestExits,
 		Flags: flags(yesFlag("skip the confirmation prompt"), outputFlag(), clientFlags(), timeoutFlag()),
 	}, 1, -1, e.connected(e.nodeRm))
 }

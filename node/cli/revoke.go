@@ -22,10 +22,7 @@ Remove a voter from the quorum first, which requires the root key:
 
 Examples:
   fleet revoke node web7
-  fleet revoke operator ada@laptop --yes
-
-Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
-64 usage error`,
+  fleet revoke operator ada@laptop --yes` + requestExits,
 		Flags: flags(yesFlag("skip the confirmation prompt"), outputFlag(), clientFlags(), timeoutFlag()),
 	}, 2, -1, e.revoke)
 }

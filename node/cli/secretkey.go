@@ -25,8 +25,8 @@ key can recover it. It is rotated whenever the voters change. A former voter cou
 have read older secrets: change them where they are used, then store the new values.
 
 Example:
-  fleet secret-key status` + definitionExits,
-				Flags: flags(outputFlag(), staleFlag(), clientFlags(), timeoutFlag()),
+  fleet secret-key status` + requestExits,
+				Flags: readFlags(),
 			}, 0, 0, e.connected(e.secretKeyStatus)),
 			leaf(&cli.Command{
 				Name: "rotate", Usage: "rotate the secret key now",
@@ -34,7 +34,7 @@ Example:
 old keys, so existing secrets remain readable.
 
 Example:
-  fleet secret-key rotate` + definitionExits,
+  fleet secret-key rotate` + requestExits,
 				Flags: flags(outputFlag(), clientFlags(), timeoutFlag()),
 			}, 0, 0, e.connected(e.secretKeyRotate)),
 		},

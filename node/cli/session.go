@@ -33,10 +33,7 @@ shortens long values; JSON does not.
 Examples:
   fleet session ls
   fleet session ls --host web1 --operator kim --since 7d
-  fleet session ls --limit 200 -o json
-
-Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
-64 usage error`,
+  fleet session ls --limit 200 -o json` + requestExits,
 				Flags: flags([]cli.Flag{
 					&cli.IntFlag{Name: "limit", Value: 50, Usage: "list at most `N` sessions (default 50)"},
 					&cli.StringFlag{Name: "host", Aliases: []string{"node"}, Usage: "only sessions on `NODE`, a name or an ID"},
@@ -45,17 +42,14 @@ Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
 					&cli.StringFlag{Name: "since", Usage: "only sessions opened after `WHEN`, a duration or a time"},
 					&cli.StringFlag{Name: "until", Usage: "only sessions opened before `WHEN`; a date includes that day"},
 					&cli.BoolFlag{Name: "emergency", Usage: "only sessions opened with the root key"},
-				}, outputFlag(), staleFlag(), clientFlags(), timeoutFlag()),
+				}, readFlags()),
 			}, 0, 0, e.sessionLs),
 			leaf(&cli.Command{
 				Name: "show", Aliases: []string{"get"}, ArgsUsage: "SESSION", Usage: "show a session's commands, files and forwarded addresses",
 				Description: `Examples:
   fleet session show 6d5f
-  fleet session show last
-
-Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
-64 usage error`,
-				Flags: flags(outputFlag(), staleFlag(), clientFlags(), timeoutFlag()),
+  fleet session show last` + requestExits,
+				Flags: readFlags(),
 			}, 1, 1, e.sessionShow),
 			leaf(&cli.Command{
 				Name: "replay", ArgsUsage: "SESSION --identity FILE", Usage: "replay the recording of a session",
@@ -66,10 +60,7 @@ fleet.yaml), to whom recordings are encrypted.
 Examples:
   fleet session replay 6d5f --identity auditor.key
   fleet session replay 6d5f --identity auditor.key --speed 4 --pause 2s
-  fleet session replay 6d5f --identity auditor.key --cast > session.cast
-
-Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
-64 usage error`,
+  fleet session replay 6d5f --identity auditor.key --cast > session.cast` + requestExits,
 				Flags: flags(identityFlag(), []cli.Flag{
 					&cli.Float64Flag{Name: "speed", Value: 1, Usage: "play at `N` times the original speed; 0 prints everything at once (default 1)"},
 					&cli.StringFlag{Name: "pause", Usage: "limit pauses to `DURATION`, such as 2s"},

@@ -23,10 +23,7 @@ Examples:
   fleet ssh-config >> ~/.ssh/config
   ssh web1.acme
   rsync -a site/ web1.acme:/srv/site/
-  ansible all -i web1.acme,web2.acme -m setup
-
-Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
-64 usage error`,
+  ansible all -i web1.acme,web2.acme -m setup` + requestExits,
 		Flags: flags([]cli.Flag{
 			&cli.StringFlag{Name: "user", Aliases: []string{"u"}, Value: "root", Usage: "log in as the user `NAME` unless another is given (default root)"},
 		}, clientFlags(), timeoutFlag()),

@@ -29,10 +29,7 @@ this host's agent is down, and 3 if there is no agent or credential to check wit
 
 Examples:
   fleet status
-  fleet status --check
-
-Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
-64 usage error`,
+  fleet status --check` + requestExits,
 		Flags: flags([]cli.Flag{&cli.BoolFlag{Name: "check", Usage: "print one line and use monitoring exit codes"}}, outputFlag(), staleFlag(), socketFlag(), clientFlags(), timeoutFlag()),
 	}, 0, 0, formChecked(e.status))
 }

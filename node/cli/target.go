@@ -22,20 +22,14 @@ func (e *env) targetCommand() *cli.Command {
 				Name: "ls", Aliases: []string{"list"}, Usage: "list saved targets",
 				Description: `Examples:
   fleet target ls
-  fleet target ls -o name
-
-Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
-64 usage error`,
-				Flags: flags(outputFlag(), staleFlag(), clientFlags(), timeoutFlag()),
+  fleet target ls -o name` + requestExits,
+				Flags: readFlags(),
 			}, 0, 0, e.connected(e.targetLs)),
 			leaf(&cli.Command{
 				Name: "show", Aliases: []string{"get"}, ArgsUsage: "NAME", Usage: "show a saved target and the hosts it currently selects",
 				Description: `Example:
-  fleet target show web
-
-Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
-64 usage error`,
-				Flags: flags(outputFlag(), staleFlag(), clientFlags(), timeoutFlag()),
+  fleet target show web` + requestExits,
+				Flags: readFlags(),
 			}, 1, 1, e.connected(e.targetShow)),
 			leaf(&cli.Command{
 				Name: "put", ArgsUsage: "NAME [SET...]", Usage: "create or replace a saved target",
@@ -47,10 +41,7 @@ select hosts on their own. Hosts are resolved each time the target is used;
 Examples:
   fleet target put web 'web[01-20]' --description "the front row"
   fleet target put prod-db --label env=prod --label role=db
-  fleet target put canary '@web&*1'
-
-Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
-64 usage error`,
+  fleet target put canary '@web&*1'` + requestExits,
 				Flags: flags(outputFlag(), []cli.Flag{
 					&cli.StringSliceFlag{Name: "node", Aliases: []string{"w"}, Usage: "select the hosts in `SET`, like the argument"},
 					&cli.StringSliceFlag{Name: "label", Aliases: []string{"l"},
@@ -63,10 +54,7 @@ Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
 				Description: `Deletes saved targets. Hosts and command history are not affected.
 
 Example:
-  fleet target rm web
-
-Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
-64 usage error`,
+  fleet target rm web` + requestExits,
 				Flags: flags(clientFlags(), timeoutFlag()),
 			}, 1, -1, removeEach(e, fleet.ParseTargetName, "DeleteTarget", func(name fleet.TargetName) any {
 				return fleet.DeleteTargetRequest{Name: name}
