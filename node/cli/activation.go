@@ -177,14 +177,12 @@ func (e *env) activationLs(c *cli.Context, api *client.Client) error {
 	for _, a := range all {
 		ids = append(ids, a.ActivationId)
 	}
-	return e.print(c, result{value: ssm.DescribeActivationsResult{ActivationList: all}, names: ids, table: func(w io.Writer) {
-		t := newTable("ACTIVATION", "USED", "EXPIRES", "BY", "NAME", "LABELS", "REPLACES", "DESCRIPTION")
-		for _, a := range all {
-			t.add(a.ActivationId, usedText(a), e.expiry(a), a.Operator, a.DefaultInstanceName,
-				labelText(labelsOf(a.Tags)), firstOf(a.ReplacesName, a.Replaces), a.Description)
-		}
-		t.write(w)
-	}})
+	t := newTable("ACTIVATION", "USED", "EXPIRES", "BY", "NAME", "LABELS", "REPLACES", "DESCRIPTION")
+	for _, a := range all {
+		t.add(a.ActivationId, usedText(a), e.expiry(a), a.Operator, a.DefaultInstanceName,
+			labelText(labelsOf(a.Tags)), firstOf(a.ReplacesName, a.Replaces), a.Description)
+	}
+	return e.print(c, result{value: ssm.DescribeActivationsResult{ActivationList: all}, names: ids, table: t.write})
 }
 
 func usedText(a ssm.Activation) string {
@@ -251,6 +249,11 @@ func (e *env) activationRm(c *cli.Context) error {
 	}
 	defer api.Close()
 	ended := endedActivations{ActivationIds: []string{}}
+	list := func(w io.Writer) {
+		for _, id := range ended.ActivationIds {
+			fmt.Fprintf(w, "activation %s ended\n", id)
+		}
+	}
 	for _, id := range c.Args().Slice() {
 		err := api.Call(c.Context, "DeleteActivation", ssm.DeleteActivationRequest{ActivationId: id}, nil)
 		if fleet.KindOf(err) == fleet.NotFound {
@@ -258,16 +261,10 @@ func (e *env) activationRm(c *cli.Context) error {
 			continue
 		}
 		if err != nil {
-			for _, done := range ended.ActivationIds { // what is done is done
-				fmt.Fprintf(e.err, "activation %s ended\n", done)
-			}
+			list(e.err) // what is done is done
 			return err
 		}
 		ended.ActivationIds = append(ended.ActivationIds, id)
 	}
-	return e.print(c, result{value: ended, names: ended.ActivationIds, table: func(w io.Writer) {
-		for _, id := range ended.ActivationIds {
-			fmt.Fprintf(w, "activation %s ended\n", id)
-		}
-	}})
+	return e.print(c, result{value: ended, names: ended.ActivationIds, table: list})
 }

@@ -254,8 +254,7 @@ func (r *results) Write(b []byte) (int, error) {
 	}
 	n, err := r.w.Write(b)
 	if err != nil {
-		var path *fs.PathError
-		if errors.As(err, &path) {
+		if path, ok := errors.AsType[*fs.PathError](err); ok {
 			err = path.Err // the path would be a fiction: /dev/stdout
 		}
 		r.err = fmt.Errorf("write output: %w", err)
@@ -290,8 +289,7 @@ func (e *env) fail(err error) int {
 	if err == nil {
 		return ExitDone
 	}
-	var silent exitError
-	if errors.As(err, &silent) {
+	if silent, ok := errors.AsType[exitError](err); ok {
 		return int(silent)
 	}
 	fmt.Fprintf(e.err, "%s %s\n", e.paint(e.errTTY, red, "error:"), indentRest(escape(withoutSecrets(errorText(err)))))
@@ -318,24 +316,21 @@ func usagef(format string, args ...any) *operator.UsageError { return operator.U
 
 // errorText is the text of an error, with a library option spelled as its flag.
 func errorText(err error) string {
-	var option *operator.OptionError
-	if errors.As(err, &option) {
+	if option, ok := errors.AsType[*operator.OptionError](err); ok {
 		return strings.Replace(err.Error(), option.Error(), "--"+option.Error(), 1)
 	}
 	return err.Error()
 }
 
 func hintOf(err error) string {
-	var usage *operator.UsageError
-	if errors.As(err, &usage) {
+	if usage, ok := errors.AsType[*operator.UsageError](err); ok {
 		return usage.Hint
 	}
 	return fleet.HintOf(err)
 }
 
 func exitCode(err error) int {
-	var usage *operator.UsageError
-	if errors.As(err, &usage) {
+	if errors.As(err, new(*operator.UsageError)) {
 		return ExitUsage
 	}
 	switch fleet.KindOf(err) {

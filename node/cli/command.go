@@ -150,10 +150,7 @@ func (e *env) commandLs(c *cli.Context) error {
 	defer api.Close()
 	req := ssm.ListCommandsRequest{Filters: filters}
 	if name := c.String("node"); name != "" {
-		n, err := targets.One(c.Context, api, name, true)
-		if fleet.KindOf(err) == fleet.NotFound { // what ran there stays known
-			n, err = removedNode(c, api, name, err)
-		}
+		n, err := targets.OneOrRemoved(c.Context, api, name, true) // what ran there stays known
 		if err != nil {
 			return err
 		}
@@ -167,14 +164,12 @@ func (e *env) commandLs(c *cli.Context) error {
 	for _, cmd := range all.Commands {
 		ids = append(ids, cmd.CommandId)
 	}
-	return e.print(c, result{value: all, names: ids, table: func(w io.Writer) {
-		t := newTable("COMMAND", "REQUESTED", "BY", "STATUS", "DONE", "ERRORS", "WHAT", "COMMENT")
-		for _, cmd := range all.Commands {
-			t.add(cmd.CommandId, date(fleet.Instant(cmd.RequestedDateTime)), cmd.Operator, statusText(cmd.Status, cmd.StatusDetails),
-				fmt.Sprintf("%d/%d", cmd.CompletedCount, cmd.TargetCount), strconv.Itoa(cmd.ErrorCount), cut(run.Summary(cmd), 60), cmd.Comment)
-		}
-		t.write(w)
-	}})
+	t := newTable("COMMAND", "REQUESTED", "BY", "STATUS", "DONE", "ERRORS", "WHAT", "COMMENT")
+	for _, cmd := range all.Commands {
+		t.add(cmd.CommandId, date(fleet.Instant(cmd.RequestedDateTime)), cmd.Operator, statusText(cmd.Status, cmd.StatusDetails),
+			fmt.Sprintf("%d/%d", cmd.CompletedCount, cmd.TargetCount), strconv.Itoa(cmd.ErrorCount), cut(run.Summary(cmd), 60), cmd.Comment)
+	}
+	return e.print(c, result{value: all, names: ids, table: t.write})
 }
 
 // statusText is the details, which say more, except where they say the same.

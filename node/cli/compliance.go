@@ -73,14 +73,10 @@ func (e *env) rulePut(c *cli.Context) error {
 		if err != nil {
 			return err
 		}
-		typ, err := definition.ByName(rules.typ)
-		if err == nil {
-			err = typ.Check(name, b, nil)
-		}
-		if err != nil {
+		if err := definitions.Check(rules.typ, name, b, nil); err != nil {
 			return fmt.Errorf("%s: %w", path, err)
 		}
-		items = append(items, client.Change{DefineItem: fleet.DefineItem{Name: name}, Content: b})
+		items = append(items, definitions.NewVersion(name, b, nil))
 	}
 	api, err := e.connect(c)
 	if err != nil {

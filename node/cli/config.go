@@ -30,7 +30,7 @@ Examples:
 
 Exit codes: 0 success, 1 invalid value or unreadable file, 64 usage error`,
 				Flags: flags(outputFlag(), hostFlags()),
-			}, 0, 0, e.configShow),
+			}, 0, 0, formChecked(e.configShow)),
 		},
 	}
 }
@@ -46,9 +46,6 @@ type configResult struct {
 }
 
 func (e *env) configShow(c *cli.Context) error {
-	if err := checkForm(c); err != nil {
-		return err
-	}
 	sources, err := e.configSources(c)
 	if err != nil {
 		return err

@@ -214,7 +214,3 @@ func formChecked(action cli.ActionFunc) cli.ActionFunc {
 func (e *env) callOnce(c *cli.Context, operation string, req, resp any) error {
 	return e.connected(func(c *cli.Context, api *client.Client) error { return api.Call(c.Context, operation, req, resp) })(c)
 }
-
-func checkAddresses(name string, all []string) ([]string, error) {
-	return credentials.ParseAddresses(name, all)
-}

@@ -2,7 +2,6 @@ package cli
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"maps"
@@ -318,5 +317,3 @@ func (e *env) ifUnchanged(changed bool, err error) error {
 func (e *env) warnOfPinnedPuts(c *cli.Context, api *client.Client, typ string, done []definitions.PutResult) {
 	e.warningLines(definitions.PinWarnings(c.Context, api, typ, done))
 }
-
-var errNoContent = errors.New("file is empty")

@@ -34,13 +34,10 @@ Example:
 
 Exit codes: 0 no problems, 1 problem found, 64 usage error`,
 		Flags: flags(outputFlag(), hostFlags()),
-	}, 0, -1, e.doctor)
+	}, 0, -1, formChecked(e.doctor))
 }
 
 func (e *env) doctor(c *cli.Context) error {
-	if err := checkForm(c); err != nil {
-		return err
-	}
 	cfg, err := e.hostConfig(c)
 	if err != nil {
 		return err

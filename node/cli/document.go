@@ -11,6 +11,7 @@ import (
 
 	"fleet/node/document"
 	"fleet/node/fleet"
+	"fleet/node/operator"
 	"fleet/node/operator/definitions"
 	"fleet/node/spec/bind"
 	"fleet/node/spec/definition"
@@ -206,7 +207,7 @@ func (e *env) readBytes(path string, limit int64) ([]byte, error) {
 	if path == "-" {
 		return io.ReadAll(io.LimitReader(e.in, limit))
 	}
-	return definitions.ReadFile(path, limit)
+	return operator.ReadPrefix(path, limit)
 }
 
 func (e *env) checkDocument(path string, content []byte) (string, error) {

@@ -262,7 +262,7 @@ func (e *env) readOffered(path, kind string) ([]string, bool) {
 	if err != nil || !info.Mode().IsRegular() || e.now().Sub(info.ModTime()).Abs() > completeFresh {
 		return nil, false
 	}
-	b, err := readCapped(path, maxCompleteFile)
+	b, err := credentials.ReadFile(path, maxCompleteFile)
 	if err != nil {
 		return nil, false
 	}

@@ -160,8 +160,7 @@ func (e *env) diff(c *cli.Context, _ *client.Client, found *folders.Plan) error 
 // troubled reports an error of a command that says "there are differences" by
 // the exit code 1, and gives it another.
 func (e *env) troubled(err error) error {
-	var said exitError
-	if err == nil || errors.As(err, &said) {
+	if err == nil || errors.As(err, new(exitError)) {
 		return err
 	}
 	code := e.fail(err)

@@ -474,15 +474,8 @@ const saysWhy = 5 * time.Second
 func progressText(a *answers, elapsed time.Duration, now time.Time) string {
 	done, all := a.Counts.CompletedCount, a.Counts.TargetCount
 	text := fmt.Sprintf("%d of %d done", done, all)
-	add := func(n int, what string) {
-		if n > 0 {
-			text += fmt.Sprintf(", %d %s", n, what)
-		}
-	}
-	add(a.Counts.ErrorCount, "failed")
-	add(a.Counts.InProgressCount, "running")
-	add(a.Counts.ReleasedCount, "starting")
-	add(a.Counts.StagedCount, "queued")
+	text += unless0(a.Counts.ErrorCount, "failed") + unless0(a.Counts.InProgressCount, "running")
+	text += unless0(a.Counts.ReleasedCount, "starting") + unless0(a.Counts.StagedCount, "queued")
 	if a.Counts.TerminatedCount > 0 {
 		text += ", stopped after too many errors"
 	}

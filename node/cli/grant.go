@@ -1,13 +1,11 @@
 package cli
 
 import (
-	"io"
 	"strings"
 
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
-	"fleet/node/fleet"
 	"fleet/node/operator/definitions"
 	"fleet/node/operator/params"
 )
@@ -71,7 +69,7 @@ func (e *env) grantLs(c *cli.Context, api *client.Client) error {
 		t.add(params.GrantLabel(a.Grant.Name), a.Reader.Hosts(), strings.Join(append([]string{"root"}, a.Reader.Users...), " "), a.Gives,
 			date(a.Grant.Modified), string(a.Grant.Operator))
 	}
-	return e.print(c, result{value: all, names: definitions.Names(all.Definitions), table: func(w io.Writer) { t.write(w) }})
+	return e.print(c, result{value: all, names: definitions.Names(all.Definitions), table: t.write})
 }
 
 func (e *env) grantPut(c *cli.Context) error {
@@ -90,8 +88,4 @@ func (e *env) grantPut(c *cli.Context) error {
 		}
 		return e.printPut(c, []definitions.PutResult{done}, func(string) string { return "" })
 	})(c)
-}
-
-func (e *env) grantsEnd(c *cli.Context, api *client.Client, name fleet.OperatorName) {
-	e.warningLines(params.EndedGrantWarnings(c.Context, api, name))
 }

@@ -78,7 +78,7 @@ func (e *env) init(c *cli.Context) error {
 		return err
 	}
 	if c.Bool("passphrase") || e.getenv(PassphraseFile) != "" {
-		if opts.Passphrase, err = e.newPassphrase(); err != nil {
+		if opts.Passphrase, err = e.newPassphraseOf("the root key", PassphraseFile); err != nil {
 			return err
 		}
 	}

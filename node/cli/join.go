@@ -14,6 +14,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/operator"
+	"fleet/node/operator/credentials"
 	"fleet/node/operator/setup"
 	"fleet/node/system/service"
 )
@@ -166,7 +167,7 @@ func (e *env) rejoin(c *cli.Context) error {
 		return usagef("--token-file and --node-name cannot be used with --rejoin, which keeps the host's key and name").
 			WithHint("to join as a new host, use an empty --data-dir and run: fleet join --token-file FILE")
 	}
-	addresses, err := checkAddresses("ADDRESS", c.Args().Slice())
+	addresses, err := credentials.ParseAddresses("ADDRESS", c.Args().Slice())
 	if err != nil {
 		return err
 	}

@@ -36,13 +36,10 @@ Exit codes: 0 success, 1 request failed, 3 no quorum, 4 not root, 64 usage error
 			&cli.BoolFlag{Name: "force", Usage: "cancel fleet commands that are running on this host"},
 			&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "skip the confirmation prompt"},
 		}, outputFlag(), socketFlag()),
-	}, 0, 0, e.leave)
+	}, 0, 0, formChecked(e.leave))
 }
 
 func (e *env) leave(c *cli.Context) error {
-	if err := checkForm(c); err != nil {
-		return err
-	}
 	local := e.local(c)
 	status, err := local.Status(c.Context)
 	if err != nil {

@@ -47,7 +47,7 @@ Exit codes: 0 success, 1 failure, 64 usage error`,
 // manPages are all pages by the name of their file.
 func manPages(tree []*cli.Command, version string) map[string][]byte {
 	pages := map[string][]byte{}
-	var all []string
+	var all []string // references to the pages
 	var walk func(tree, path []*cli.Command)
 	walk = func(tree, path []*cli.Command) {
 		for _, c := range tree {
@@ -60,7 +60,7 @@ func manPages(tree []*cli.Command, version string) map[string][]byte {
 				continue
 			}
 			name := "fleet-" + strings.Join(names(here), "-")
-			all = append(all, name)
+			all = append(all, ".BR "+roff(name)+" (1)")
 			pages[name+".1"] = manPage(here, version)
 		}
 	}
@@ -72,13 +72,7 @@ func manPages(tree []*cli.Command, version string) map[string][]byte {
 	programHelp(&help, tree)
 	fmt.Fprint(&b, roffLines(help.String()))
 	fmt.Fprint(&b, ".fi\n.SH SEE ALSO\n")
-	for i, name := range all {
-		comma := ","
-		if i == len(all)-1 {
-			comma = ""
-		}
-		fmt.Fprintf(&b, ".BR %s (1)%s\n", roff(name), comma)
-	}
+	fmt.Fprintln(&b, strings.Join(all, ",\n"))
 	pages["fleet.1"] = b.Bytes()
 	return pages
 }

@@ -220,9 +220,12 @@ func (e *env) localNodes(c *cli.Context, noCredential error) error {
 }
 
 func (e *env) nodeShow(c *cli.Context, api *client.Client) error {
-	n, err := targets.One(c.Context, api, c.Args().First(), false)
+	n, err := targets.OneOrRemoved(c.Context, api, c.Args().First(), false)
 	if err != nil {
-		return e.showRemoved(c, api, c.Args().First(), err)
+		return err
+	}
+	if n.Removed != nil {
+		return e.showRemoved(c, n)
 	}
 	shown := struct {
 		*fleet.NodeView

@@ -12,6 +12,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/operator/access"
+	"fleet/node/operator/params"
 	"fleet/node/trust/authz"
 )
 
@@ -267,7 +268,7 @@ func (e *env) operatorPut(c *cli.Context) error {
 	if len(taken) > 0 {
 		fmt.Fprintf(e.err, "permissions revoked from %s: %s\n", escapeCell(string(name)), escapeCell(grantText(taken)))
 		if !slices.Contains(made.Operator.May, "GetSecrets") {
-			e.grantsEnd(c, api, name)
+			e.warningLines(params.EndedGrantWarnings(c.Context, api, name))
 		}
 	}
 	return e.printRights(c, made, "")
@@ -296,6 +297,6 @@ func (e *env) operatorRm(c *cli.Context) error {
 	}
 	return access.Remove(c.Context, api, names, e.say, func(name fleet.OperatorName) {
 		e.warningLines(access.OpenCommands(c.Context, api, name))
-		e.grantsEnd(c, api, name)
+		e.warningLines(params.EndedGrantWarnings(c.Context, api, name))
 	})
 }

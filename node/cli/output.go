@@ -62,7 +62,7 @@ func (e *env) print(c *cli.Context, r result) error {
 
 // checkForm refuses an unknown form before anything is done.
 func checkForm(c *cli.Context) error {
-	switch form := c.String("output"); form {
+	switch c.String("output") {
 	case formTable, formJSON, formYAML, formName:
 		return nil
 	case formCSV:
@@ -71,10 +71,8 @@ func checkForm(c *cli.Context) error {
 				return nil
 			}
 		}
-		return unknownForm(form)
-	default:
-		return unknownForm(form)
 	}
+	return unknownForm(c.String("output"))
 }
 
 func unknownForm(form string) error {

@@ -42,14 +42,12 @@ func (e *env) patchHistory(c *cli.Context, api *client.Client) error {
 	for _, command := range list.Commands {
 		names = append(names, command.CommandId)
 	}
-	return e.print(c, result{value: list, names: names, table: func(w io.Writer) {
-		t := newTable("SENT", "COMMAND", "WHAT", "STATUS", "HOSTS", "FAILED", "COMMENT")
-		for _, command := range list.Commands {
-			what := strings.Join(command.Parameters["Operation"], "")
-			t.add(date(fleet.Instant(command.RequestedDateTime)), command.CommandId, what, statusText(command.Status, command.StatusDetails), strconv.Itoa(command.TargetCount), strconv.Itoa(command.ErrorCount), command.Comment)
-		}
-		t.write(w)
-	}})
+	t := newTable("SENT", "COMMAND", "WHAT", "STATUS", "HOSTS", "FAILED", "COMMENT")
+	for _, command := range list.Commands {
+		what := strings.Join(command.Parameters["Operation"], "")
+		t.add(date(fleet.Instant(command.RequestedDateTime)), command.CommandId, what, statusText(command.Status, command.StatusDetails), strconv.Itoa(command.TargetCount), strconv.Itoa(command.ErrorCount), command.Comment)
+	}
+	return e.print(c, result{value: list, names: names, table: t.write})
 }
 
 // packageHistory lists the rows of patch_change, of one host or all.
@@ -88,9 +86,6 @@ func (e *env) packageHistory(c *cli.Context, api *client.Client, host string) er
 		header := []string{"TIME", "HOST", "PACKAGE", "ACTION", "OLD", "NEW", "RESULT", "REBOOT", "OPERATOR"}
 		t := newTable(header...)
 		for _, row := range rows[1:] {
-			for i := range row {
-				row[i] = firstOf(row[i], "-")
-			}
 			t.add(row[:len(header)]...)
 		}
 		t.write(w)

@@ -78,7 +78,7 @@ func (p *patchView) patchTable(w io.Writer, all []*patching.Missing) {
 		if !m.Since.IsZero() {
 			since = m.Since.Format(time.DateOnly)
 		}
-		t.add(m.Name, strings.TrimSpace(m.Replacement+" "+firstOf(m.Offered, m.Version)), firstOf(m.Classification, "-"), firstOf(severity, "-"), since, state, strconv.Itoa(len(m.Hosts)), nodeset.Fold(m.Hosts))
+		t.add(m.Name, strings.TrimSpace(m.Replacement+" "+firstOf(m.Offered, m.Version)), m.Classification, severity, since, state, strconv.Itoa(len(m.Hosts)), nodeset.Fold(m.Hosts))
 	}
 	t.write(w)
 }

@@ -15,6 +15,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/lib/savedtext"
 	"fleet/node/operator"
+	"fleet/node/operator/credentials"
 	"fleet/node/operator/patching"
 	"fleet/node/operator/rollout"
 	"fleet/node/spec/nodeset"
@@ -105,7 +106,7 @@ func patchScript(c *cli.Context, flag string) ([]string, error) {
 	if path == "" {
 		return nil, nil
 	}
-	b, err := readCapped(path, maxHook)
+	b, err := credentials.ReadFile(path, maxHook)
 	if err == nil {
 		b, err = savedtext.Decode(b)
 	}
@@ -113,7 +114,7 @@ func patchScript(c *cli.Context, flag string) ([]string, error) {
 		err = operator.CheckText(string(b))
 	}
 	if err == nil && len(strings.TrimSpace(string(b))) == 0 {
-		err = errNoContent
+		err = errors.New("file is empty")
 	}
 	if err != nil {
 		return nil, fleet.Errorf(fleet.Invalid, "--%s %s: %w", flag, path, err)
@@ -156,10 +157,8 @@ func (e *env) patchInstall(c *cli.Context) error {
 	if plan.Hosts() == 0 {
 		return fleet.Errorf(fleet.Unavailable, "none of the selected hosts is online").WithHint("see when they were last seen with: fleet node ls")
 	}
-	if !c.Bool("yes") {
-		if err := e.confirm(fmt.Sprintf("Install missing patches on %s?", count(plan.Hosts(), "host"))); err != nil {
-			return err
-		}
+	if err := e.confirmUnlessYes(c, fmt.Sprintf("Install missing patches on %s?", count(plan.Hosts(), "host"))); err != nil {
+		return err
 	}
 	e.finishes()
 	err = prepared.Run(c.Context, p.api, plan, limits, rollout.Progress[patching.Host]{

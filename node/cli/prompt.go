@@ -54,11 +54,6 @@ const PassphraseFile = "FLEET_ROOT_PASSPHRASE_FILE"
 // passphrase gives that of an existing root key.
 func (e *env) passphrase() ([]byte, error) { return e.passphraseOf("the root key", PassphraseFile) }
 
-// newPassphrase asks twice for that of a new root key.
-func (e *env) newPassphrase() ([]byte, error) {
-	return e.newPassphraseOf("the root key", PassphraseFile)
-}
-
 // passphraseOf gives the passphrase of what there is: from the file that a
 // variable names, or the terminal.
 func (e *env) passphraseOf(what, variable string) ([]byte, error) {

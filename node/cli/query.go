@@ -36,7 +36,7 @@ Examples:
 			e.atFlag(),
 			&cli.IntFlag{Name: "limit", Usage: "print at most `N` rows (default 10000)"},
 		}, rowsFlag(), staleFlag(), clientFlags(), timeoutFlag()),
-	}, 0, -1, e.query)
+	}, 0, -1, formChecked(e.query))
 }
 
 // atFlag takes a day as people type it, and holds it as the API wants it.
@@ -52,9 +52,6 @@ func (e *env) atFlag() cli.Flag {
 }
 
 func (e *env) query(c *cli.Context) error {
-	if err := checkForm(c); err != nil {
-		return err
-	}
 	if c.Bool("schema") {
 		return e.schema(c)
 	}
@@ -111,8 +108,7 @@ func (e *env) printRows(c *cli.Context, a *fleet.QueryInventoryResult) error {
 		for _, name := range a.Columns {
 			head = append(head, strings.ToUpper(name))
 		}
-		t := newTable()
-		t.rows = nil
+		t := &table{}
 		t.add(head...)
 		for _, row := range cells {
 			t.add(row...)

@@ -187,8 +187,7 @@ func (e *env) openRootKey(c *cli.Context) (*identity.RootKeyFile, identity.Priva
 		return nil, identity.PrivateKey{}, usagef("--root-key is required").WithHint("use --root-key FILE with the file that \"fleet init\" wrote")
 	}
 	file, root, err := identity.OpenRootKeyFile(c.String("root-key"), e.passphrase)
-	var path *fs.PathError
-	if errors.As(err, &path) {
+	if path, ok := errors.AsType[*fs.PathError](err); ok {
 		err = fleet.Errorf(fleet.NotFound, "--root-key: %w", path).WithHint("specify the file that \"fleet init\" wrote, and check that its storage is mounted")
 	}
 	return file, root, err

@@ -94,22 +94,10 @@ func removedBy(r *fleet.RemovedView) string {
 	return string(r.Operator)
 }
 
-// showRemoved looks for a host among those that are gone, if that is why it was
-// not found.
-func (e *env) showRemoved(c *cli.Context, api *client.Client, name string, notFound error) error {
-	if fleet.KindOf(notFound) != fleet.NotFound {
-		return notFound
-	}
-	n, err := removedNode(c, api, name, notFound)
-	if err != nil {
-		return err
-	}
+// showRemoved prints a host that is no longer in the fleet.
+func (e *env) showRemoved(c *cli.Context, n *fleet.NodeView) error {
 	return e.print(c, result{value: n, names: []string{string(n.InstanceId)}, table: func(w io.Writer) {
 		properties(w, "name", n.Name, "ID", string(n.InstanceId), "removed", date(n.Removed.At)+" by "+removedBy(n.Removed),
 			"address", n.Address, "labels", labelText(n.Labels), "enrolled", date(n.Enrolled), "activation", string(n.ActivationId), "replaces", string(n.Replaces))
 	}})
-}
-
-func removedNode(c *cli.Context, api *client.Client, name string, notFound error) (*fleet.NodeView, error) {
-	return access.RemovedNode(c.Context, api, name, notFound)
 }

@@ -171,7 +171,9 @@ func (e *env) run(c *cli.Context) error {
 		return err
 	}
 	e.notes(hosts.Notes)
-	e.changedTargets(api, hosts.Saved)
+	if e.errTTY {
+		e.notes(e.store().ChangedTargets(api, hosts.Saved))
+	}
 	if err := e.where(c, api, hosts); err != nil {
 		return err
 	}
@@ -297,12 +299,8 @@ func (e *env) variables(c *cli.Context) ([]string, error) {
 func (e *env) dryRun(c *cli.Context, command *run.Command) error {
 	nodes := command.Nodes
 	return e.print(c, result{value: fleet.DescribeNodesResult{Nodes: nodes}, names: targets.IDs(nodes), table: func(w io.Writer) {
-		t := newTable("NAME", "ID", "LABELS")
 		slices.SortFunc(nodes, targets.ByName)
-		for _, n := range nodes {
-			t.add(n.Name, string(n.InstanceId), labelText(n.Labels))
-		}
-		t.write(w)
+		writeHosts(w, nodes)
 		text := count(len(nodes), "host") + " would run it"
 		concurrency, maxErrors := command.Limits()
 		if pace := paceText(concurrency, maxErrors, len(nodes)); pace != "" {

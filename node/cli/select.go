@@ -11,6 +11,7 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/fleet"
 	"fleet/node/lib/savedtext"
+	"fleet/node/operator/credentials"
 	"fleet/node/operator/targets"
 	"fleet/node/spec/nodeset"
 	"fleet/node/system/config"
@@ -43,7 +44,7 @@ func hostSets(values []string) ([]string, error) {
 		v = strings.TrimPrefix(v, "\ufeff")
 		path, isFile := strings.CutPrefix(v, "@")
 		if isFile = isFile && strings.ContainsAny(path, `/\`); isFile {
-			b, err := readCapped(path, maxHostFile)
+			b, err := credentials.ReadFile(path, maxHostFile)
 			if err != nil {
 				return nil, err
 			}

@@ -105,28 +105,26 @@ func (e *env) sessionLs(c *cli.Context) error {
 	for _, s := range all {
 		names = append(names, s.CommandId)
 	}
+	t := newTable("ID", "HOST", "USER", "OPERATOR", "BEGAN", "TOOK", "STATUS", "REASON", "DID", "EXIT", "ENDING", "SOURCE", "RECORDED")
+	cell := func(text string, width int) string { return cutWidth(escapeCell(text), width) }
+	for _, s := range all {
+		did, lines := "", s.Did
+		if len(lines) > 1 && strings.HasSuffix(lines[0], " sftp") {
+			lines = lines[1:] // the files say more
+		}
+		if len(lines) > 0 {
+			_, did, _ = strings.Cut(lines[0], " ") // without the time
+			did = cell(did, 48)
+			if more := len(lines) - 1; more > 0 {
+				did += fmt.Sprintf(" (%d more)", more)
+			}
+		}
+		t.add(s.CommandId[:8], cell(s.Name, 64), cell(s.User, 32), cell(s.Operator, 64), date(s.Began), lasted(&s, e.now()), s.Status,
+			cell(s.Reason, 32), did, exitText(&s), s.Ending, cell(s.Source, 52), s.Recorded)
+	}
 	return e.print(c, result{value: struct {
 		Sessions []sessions.View `json:"Sessions"`
-	}{all}, names: names, table: func(w io.Writer) {
-		t := newTable("ID", "HOST", "USER", "OPERATOR", "BEGAN", "TOOK", "STATUS", "REASON", "DID", "EXIT", "ENDING", "SOURCE", "RECORDED")
-		cell := func(text string, width int) string { return cutWidth(escapeCell(text), width) }
-		for _, s := range all {
-			did, lines := "", s.Did
-			if len(lines) > 1 && strings.HasSuffix(lines[0], " sftp") {
-				lines = lines[1:] // the files say more
-			}
-			if len(lines) > 0 {
-				_, did, _ = strings.Cut(lines[0], " ") // without the time
-				did = cell(did, 48)
-				if more := len(lines) - 1; more > 0 {
-					did += fmt.Sprintf(" (%d more)", more)
-				}
-			}
-			t.add(s.CommandId[:8], cell(s.Name, 64), cell(s.User, 32), cell(s.Operator, 64), date(s.Began), lasted(&s, e.now()), s.Status,
-				cell(s.Reason, 32), did, exitText(&s), s.Ending, cell(s.Source, 52), s.Recorded)
-		}
-		t.write(w)
-	}})
+	}{all}, names: names, table: t.write})
 }
 
 func (e *env) sessionShow(c *cli.Context) error {

@@ -88,5 +88,3 @@ func (e *env) signer(c *cli.Context) (fleet.PublicKey, error) {
 	}
 	return cred.Key.Public(), nil
 }
-
-func readCapped(path string, limit int64) ([]byte, error) { return credentials.ReadFile(path, limit) }

@@ -102,13 +102,6 @@ func (e *env) status(c *cli.Context) error {
 	return nil
 }
 
-// changedTargets tells a user at a terminal which saved targets others have changed.
-func (e *env) changedTargets(api *client.Client, used []fleet.TargetView) {
-	if e.errTTY {
-		e.notes(e.store().ChangedTargets(api, used))
-	}
-}
-
 // Exit codes of --check, which are Nagios'.
 var checkCodes = map[string]int{fleet.HealthOK: 0, fleet.HealthWarning: 1, fleet.HealthCritical: 2, healthUnknown: 3}
 
@@ -199,11 +192,10 @@ func (e *env) statusText(w io.Writer, s statusResult) {
 		if h.QuorumReachable {
 			quorum = "reached, last answer " + heard
 		}
-		candidate := h.Candidate
 		properties(w, "host", h.Name+"  "+string(h.InstanceId), "fleet", h.FleetName+"  "+string(h.FleetId), "role", h.Role,
 			"address", strings.TrimSpace(h.Address+"  "+reachText(h.Reach, "")),
 			"quorum", quorum, "ring", fmt.Sprintf("%d alive", h.RingAlive), "running", fmt.Sprint(h.OpenInvocations), "containment", h.Containment,
-			"data", h.DataDir, "disk", diskText(h.Disk), "version", h.Version, "fingerprint", candidate)
+			"data", h.DataDir, "disk", diskText(h.Disk), "version", h.Version, "fingerprint", h.Candidate)
 		e.warningLines(h.Warnings)
 	}
 	if s.Host != nil && s.Fleet != nil {

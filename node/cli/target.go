@@ -72,13 +72,11 @@ func (e *env) targetLs(c *cli.Context, api *client.Client) error {
 	for _, t := range all {
 		names = append(names, string(t.Name))
 	}
-	return e.print(c, result{value: fleet.DescribeTargetsResult{Targets: all}, names: names, table: func(w io.Writer) {
-		t := newTable("NAME", "NODES", "LABELS", "CHANGED", "BY", "DESCRIPTION")
-		for _, s := range all {
-			t.add(string(s.Name), cut(s.NodeSet, 40), selectorText(s.Targets), date(s.Modified), string(s.Operator), s.Description)
-		}
-		t.write(w)
-	}})
+	t := newTable("NAME", "NODES", "LABELS", "CHANGED", "BY", "DESCRIPTION")
+	for _, s := range all {
+		t.add(string(s.Name), cut(s.NodeSet, 40), selectorText(s.Targets), date(s.Modified), string(s.Operator), s.Description)
+	}
+	return e.print(c, result{value: fleet.DescribeTargetsResult{Targets: all}, names: names, table: t.write})
 }
 
 // selectorText writes selectors as they are typed: "env=prod,test rack".
@@ -112,12 +110,16 @@ func (e *env) targetShow(c *cli.Context, api *client.Client) error {
 			return
 		}
 		fmt.Fprintln(w)
-		rows := newTable("NAME", "ID", "LABELS")
-		for _, n := range d.Nodes {
-			rows.add(n.Name, string(n.InstanceId), labelText(n.Labels))
-		}
-		rows.write(w)
+		writeHosts(w, d.Nodes)
 	}})
+}
+
+func writeHosts(w io.Writer, nodes []fleet.NodeView) {
+	t := newTable("NAME", "ID", "LABELS")
+	for _, n := range nodes {
+		t.add(n.Name, string(n.InstanceId), labelText(n.Labels))
+	}
+	t.write(w)
 }
 
 // notes writes what was noticed beside the result.

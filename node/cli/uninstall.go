@@ -53,10 +53,8 @@ func (e *env) uninstall(c *cli.Context) error {
 		return err
 	}
 	e.listRemoval(r)
-	if !c.Bool("yes") {
-		if err := e.confirm("Uninstall?"); err != nil {
-			return err
-		}
+	if err := e.confirmUnlessYes(c, "Uninstall?"); err != nil {
+		return err
 	}
 	if err := r.Apply(c.Context); err != nil {
 		return err

@@ -19,6 +19,7 @@ import (
 	"fleet/node/feature/upgrade"
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/operator/credentials"
 	"fleet/node/operator/rollout"
 	"fleet/node/spec/nodeset"
 	"fleet/node/system/service"
@@ -94,10 +95,8 @@ func (e *env) upgrade(c *cli.Context) error {
 	if c.Bool("dry-run") || u.Plan.Hosts() == 0 {
 		return e.upgraded(c, u, binaries.Name(), nil)
 	}
-	if !c.Bool("yes") {
-		if err := e.confirm(fmt.Sprintf("Upgrade %s to %s?", count(u.Plan.Hosts(), "host"), binaries.Name())); err != nil {
-			return err
-		}
+	if err := e.confirmUnlessYes(c, fmt.Sprintf("Upgrade %s to %s?", count(u.Plan.Hosts(), "host"), binaries.Name())); err != nil {
+		return err
 	}
 	e.finishes()
 	err = u.Run(c.Context, api, rollout.Progress[rollout.UpgradedHost]{
@@ -130,7 +129,7 @@ func readBinaries(c *cli.Context) (*rollout.Binaries, error) {
 		}
 	}
 	for _, path := range signatures {
-		text, err := readCapped(path, identity.MaxFileSignature)
+		text, err := credentials.ReadFile(path, identity.MaxFileSignature)
 		if err != nil {
 			return nil, err
 		}

@@ -9,6 +9,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/fleet"
+	"fleet/node/operator/credentials"
 	"fleet/node/operator/sessions"
 )
 
@@ -89,7 +90,7 @@ func (e *env) openEmergency(c *cli.Context, host string, o sessions.Options) (*s
 	if err != nil {
 		return nil, err
 	}
-	addresses, err := checkAddresses("host", []string{address})
+	addresses, err := credentials.ParseAddresses("host", []string{address})
 	if err != nil {
 		return nil, err
 	}

@@ -9,26 +9,14 @@ import (
 	"fleet/node/ssm"
 )
 
-// RemovedNode finds a removed host by its ID or former name. It returns notFound,
-// the error of the search among current hosts, if the lookup fails.
-func RemovedNode(ctx context.Context, api *client.Client, name string, notFound error) (*fleet.NodeView, error) {
-	nodes, err := targets.Describe(ctx, api, fleet.DescribeNodesRequest{Nodes: []string{name}, Removed: true})
-	if err != nil {
-		return nil, notFound
-	}
-	return targets.Only(nodes, name)
-}
-
 // NotRemoved returns names without the hosts that were removed earlier, which it reports to note.
 func NotRemoved(ctx context.Context, api *client.Client, names []string, note func(string)) (left []string) {
 	for _, name := range names {
-		if _, err := targets.One(ctx, api, name, true); fleet.KindOf(err) == fleet.NotFound {
-			if _, err := RemovedNode(ctx, api, name, err); err == nil {
-				note("nothing to do: " + name + " was already removed")
-				continue
-			}
+		if n, err := targets.OneOrRemoved(ctx, api, name, true); err == nil && n.Removed != nil {
+			note("nothing to do: " + name + " was already removed")
+		} else {
+			left = append(left, name)
 		}
-		left = append(left, name)
 	}
 	return left
 }

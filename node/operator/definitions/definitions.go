@@ -44,11 +44,6 @@ func IsSecret(attributes map[string]string) bool {
 	return attributes[definition.ParameterType] == definition.TypeSecureString
 }
 
-// FindExact is Find without the alternative spelling of a parameter's name.
-func FindExact(ctx context.Context, api *client.Client, typ, asked string) (*fleet.DefinitionView, error) {
-	return lookUp(ctx, api, typ, asked, false)
-}
-
 // Find finds one version for reading. As in SSM, a top-level parameter is
 // found with or without its leading slash.
 func Find(ctx context.Context, api *client.Client, typ string, asked string) (*fleet.DefinitionView, error) {
@@ -144,7 +139,7 @@ func Versions(ctx context.Context, api *client.Client, typ, name string) ([]flee
 		return nil, err
 	}
 	if len(all.Definitions) == 0 {
-		_, err := FindExact(ctx, api, typ, name)
+		_, err := lookUp(ctx, api, typ, name, false)
 		return nil, err
 	}
 	return all.Definitions, nil
@@ -229,7 +224,7 @@ func Remove(ctx context.Context, api *client.Client, typ string, names []string)
 		if _, selector := fleet.CutSelector(name); selector != "" {
 			return gone, operator.Usagef("%q: cannot delete a single version", name).WithHint("delete all versions with: fleet %s rm %s", Noun(typ), strings.Split(name, ":")[0])
 		}
-		v, err := FindExact(ctx, api, typ, name+":"+fleet.SelectNewest)
+		v, err := lookUp(ctx, api, typ, name+":"+fleet.SelectNewest, false)
 		if errors.Is(err, ErrRemoved) {
 			gone = append(gone, err)
 			continue

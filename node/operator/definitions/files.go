@@ -4,9 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"io"
 	"maps"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -19,16 +17,6 @@ import (
 	"fleet/node/spec/definition"
 	"fleet/raftfsm/entry"
 )
-
-// ReadFile reads at most limit bytes of a file.
-func ReadFile(path string, limit int64) ([]byte, error) {
-	f, err := os.Open(path)
-	if err != nil {
-		return nil, err
-	}
-	defer f.Close() //nolint:errcheck // nothing is written
-	return io.ReadAll(io.LimitReader(f, limit))
-}
 
 // DecodeFile returns the text of a document or baseline file, and the definition's
 // name: the file's name without its extension. The path "-" gives no name.
@@ -130,7 +118,7 @@ func DocumentParameters(path string, words []string) (map[string][]string, error
 // ReadParameters reads a --param-file: a map of names to a value or a list of values.
 // Numbers keep their spelling.
 func ReadParameters(path string, to map[string][]string) error {
-	b, err := ReadFile(path, entry.MaxRequest+1)
+	b, err := operator.ReadPrefix(path, entry.MaxRequest+1)
 	if err != nil {
 		return err
 	}

@@ -19,6 +19,7 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -128,10 +129,7 @@ func Examine(ctx context.Context, o Options) []Finding {
 		})
 	}
 	wg.Wait()
-	for _, f := range found {
-		e.found = append(e.found, f...)
-	}
-	return e.found
+	return append(e.found, slices.Concat(found...)...)
 }
 
 // examination is one run.

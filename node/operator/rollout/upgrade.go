@@ -172,6 +172,6 @@ func Spread(have []Host) []fleet.NodeID {
 			ids = append(ids, h.ID)
 		}
 	}
-	slices.SortFunc(ids, func(a, b fleet.NodeID) int { return cmp.Compare(a, b) })
+	slices.Sort(ids)
 	return ids
 }

@@ -175,12 +175,7 @@ func (r Reader) summaries(ctx context.Context, req fleet.ListSessionSummariesReq
 func (r Reader) List(ctx context.Context, q fleet.ListSessionSummariesRequest, filters []ssm.CommandFilter, limit int) (all []View, err error) {
 	var noHost error // summaries outlive the registry's record of a removed host
 	if q.Host != "" {
-		n, err := targets.One(ctx, r.API, q.Host, true)
-		if fleet.KindOf(err) == fleet.NotFound {
-			if removed, failed := targets.Describe(ctx, r.API, fleet.DescribeNodesRequest{Nodes: []string{q.Host}, Removed: true}); failed == nil {
-				n, err = targets.Only(removed, q.Host)
-			}
-		}
+		n, err := targets.OneOrRemoved(ctx, r.API, q.Host, true)
 		if noHost = err; err == nil {
 			q.Host = string(n.InstanceId)
 		} else if fleet.KindOf(err) != fleet.NotFound {

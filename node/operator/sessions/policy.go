@@ -25,10 +25,9 @@ type Policy struct {
 func PolicyOf(ctx context.Context, api *client.Client, id fleet.NodeID) *Policy {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
-	var a fleet.QueryInventoryResult
-	err := api.Call(ctx, "QueryInventory", fleet.QueryInventoryRequest{
+	a, err := query.Ask(ctx, api, fleet.QueryInventoryRequest{
 		Query: "SELECT Recording, RecordingRequired, RemoteForwarding, AgentForwarding FROM session_policy WHERE node_id = " + query.Literal(string(id)),
-	}, &a)
+	})
 	if err != nil || len(a.Rows) != 1 || len(a.Rows[0]) != 4 || slices.ContainsFunc(a.Unknown, func(u fleet.UnknownFacts) bool { return u.InstanceId == id }) {
 		return nil
 	}

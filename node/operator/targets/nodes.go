@@ -62,6 +62,18 @@ func One(ctx context.Context, api *client.Client, name string, brief bool) (*fle
 	return Only(nodes, name)
 }
 
+// OneOrRemoved is One, but also finds a removed host by its ID or former name. Such a
+// host has Removed set.
+func OneOrRemoved(ctx context.Context, api *client.Client, name string, brief bool) (*fleet.NodeView, error) {
+	n, err := One(ctx, api, name, brief)
+	if fleet.KindOf(err) == fleet.NotFound {
+		if removed, failed := Describe(ctx, api, fleet.DescribeNodesRequest{Nodes: []string{name}, Removed: true}); failed == nil {
+			return Only(removed, name)
+		}
+	}
+	return n, err
+}
+
 // Only refuses a name that several hosts have: each has an ID of its own.
 func Only(nodes []fleet.NodeView, name string) (*fleet.NodeView, error) {
 	if len(nodes) == 1 {

@@ -15,7 +15,6 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/sleep"
-	"fleet/node/operator/access"
 	"fleet/node/operator/targets"
 )
 
@@ -139,7 +138,7 @@ func (r *Change) PlanAdd(ctx context.Context, names []string) (*enrol.VoterPlan,
 func (r *Change) PlanRemove(ctx context.Context, names []string, compromised bool) (*enrol.VoterPlan, error) {
 	var ids []fleet.NodeID
 	for _, name := range names {
-		n, err := formerNode(ctx, r.API, name, true)
+		n, err := targets.OneOrRemoved(ctx, r.API, name, true)
 		if err != nil {
 			return nil, err
 		}
@@ -164,7 +163,7 @@ func (r *Change) PlanRemove(ctx context.Context, names []string, compromised boo
 // PlanReplace plans to replace one voter with another host. The plan is nil if that
 // has happened already; call PlanRemove then, in case the old one is compromised.
 func (r *Change) PlanReplace(ctx context.Context, oldName, newName string, compromised bool) (*enrol.VoterPlan, error) {
-	old, err := formerNode(ctx, r.API, oldName, true)
+	old, err := targets.OneOrRemoved(ctx, r.API, oldName, true)
 	if err != nil {
 		return nil, err
 	}
@@ -253,7 +252,7 @@ func RemoveEligible(ctx context.Context, api *client.Client, names []string, not
 	}
 	var req fleet.ChangeQuorumRequest
 	for _, name := range names {
-		switch n, err := formerNode(ctx, api, name, false); {
+		switch n, err := targets.OneOrRemoved(ctx, api, name, false); {
 		case err != nil:
 			return nil, err
 		case slices.Contains(current.Eligible, n.InstanceId):
@@ -290,14 +289,4 @@ func Await(ctx context.Context, api *client.Client, done *fleet.ChangeQuorumResu
 		}
 	}
 	return nil
-}
-
-// formerNode finds a host that is to be of the quorum no more: one that was removed from
-// the fleet is found too.
-func formerNode(ctx context.Context, api *client.Client, name string, brief bool) (*fleet.NodeView, error) {
-	n, err := targets.One(ctx, api, name, brief)
-	if fleet.KindOf(err) == fleet.NotFound {
-		return access.RemovedNode(ctx, api, name, err)
-	}
-	return n, err
 }
