@@ -12,6 +12,7 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/operator"
 	"fleet/node/operator/access"
 	"fleet/node/operator/credentials"
 	"fleet/node/ssm"
@@ -173,10 +174,7 @@ func (e *env) activationLs(c *cli.Context, api *client.Client) error {
 	if err != nil {
 		return err
 	}
-	var ids []string
-	for _, a := range all {
-		ids = append(ids, a.ActivationId)
-	}
+	ids := operator.Map(all, func(a ssm.Activation) string { return a.ActivationId })
 	t := newTable("ACTIVATION", "USED", "EXPIRES", "BY", "NAME", "LABELS", "REPLACES", "DESCRIPTION")
 	for _, a := range all {
 		t.add(a.ActivationId, usedText(a), e.expiry(a), a.Operator, a.DefaultInstanceName,

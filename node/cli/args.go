@@ -45,11 +45,7 @@ func (e *env) argsMode(c *cli.Context) (string, error) {
 
 // exactLine quotes words so that a POSIX shell passes each on unchanged.
 func exactLine(words []string) string {
-	quoted := make([]string, len(words))
-	for i, w := range words {
-		quoted[i] = shellWord(w)
-	}
-	return strings.Join(quoted, " ")
+	return strings.Join(operator.Map(words, shellWord), " ")
 }
 
 // commandLine returns the script for the words of "fleet run", and the shell that

@@ -6,6 +6,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/operator"
 	"fleet/node/spec/nodeset"
 )
 
@@ -23,12 +24,7 @@ type line struct {
 // args is the line as urfave/cli reads it: flags first, and a double dash, so
 // that it takes no argument for a flag.
 func (l *line) args() []string {
-	args := []string{"fleet"}
-	for _, c := range l.path {
-		args = append(args, c.Name)
-	}
-	args = append(args, l.flags...)
-	return append(append(args, "--"), l.rest...)
+	return slices.Concat([]string{"fleet"}, names(l.path), l.flags, []string{"--"}, l.rest)
 }
 
 // arrange finds the command and puts its flags, wherever they stand, before
@@ -117,11 +113,7 @@ func arrange(tree []*cli.Command, args []string) (*line, error) {
 }
 
 func (l *line) name() string {
-	words := []string{"fleet"}
-	for _, c := range l.path {
-		words = append(words, c.Name)
-	}
-	return strings.Join(words, " ")
+	return strings.Join(append([]string{"fleet"}, names(l.path)...), " ")
 }
 
 // checkFlags refuses flags that stood before the command and are another's.
@@ -200,11 +192,7 @@ func unknownCommand(l *line, below []*cli.Command, word string) error {
 }
 
 func names(commands []*cli.Command) []string {
-	var all []string
-	for _, c := range commands {
-		all = append(all, c.Name)
-	}
-	return all
+	return operator.Map(commands, func(c *cli.Command) string { return c.Name })
 }
 
 // unknownValue refuses a value that is none of those that there are.

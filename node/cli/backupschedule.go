@@ -9,6 +9,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/fleet"
+	"fleet/node/operator"
 	"fleet/node/spec/schedule"
 )
 
@@ -78,10 +79,7 @@ func (e *env) backupScheduleLs(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	names := []string{}
-	for _, s := range all.Schedules {
-		names = append(names, string(s.Name))
-	}
+	names := operator.Map(all.Schedules, func(s fleet.BackupScheduleView) string { return string(s.Name) })
 	return e.print(c, result{value: all, names: names, table: func(w io.Writer) {
 		t := newTable("NAME", "SCHEDULE", "LAST", "NEXT", "KEEP", "DIRECTORY", "WELL")
 		for _, s := range all.Schedules {

@@ -15,6 +15,7 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
+	"fleet/node/operator"
 	"fleet/node/operator/run"
 	"fleet/node/spec/nodeset"
 	"fleet/node/ssm"
@@ -66,10 +67,7 @@ func (e *env) commandCancel(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	var nodes []fleet.NodeID
-	for _, n := range named {
-		nodes = append(nodes, n.InstanceId)
-	}
+	nodes := operator.Map(named, func(n fleet.NodeView) fleet.NodeID { return n.InstanceId })
 	if err := run.Cancel(c.Context, api, id, nodes); err != nil {
 		return err
 	}

@@ -12,6 +12,7 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
+	"fleet/node/operator"
 	"fleet/node/operator/run"
 	"fleet/node/operator/targets"
 	"fleet/node/spec/nodeset"
@@ -160,10 +161,7 @@ func (e *env) commandLs(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	var ids []string
-	for _, cmd := range all.Commands {
-		ids = append(ids, cmd.CommandId)
-	}
+	ids := operator.Map(all.Commands, func(cmd ssm.Command) string { return cmd.CommandId })
 	t := newTable("COMMAND", "REQUESTED", "BY", "STATUS", "DONE", "ERRORS", "WHAT", "COMMENT")
 	for _, cmd := range all.Commands {
 		t.add(cmd.CommandId, date(fleet.Instant(cmd.RequestedDateTime)), cmd.Operator, statusText(cmd.Status, cmd.StatusDetails),

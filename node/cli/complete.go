@@ -12,6 +12,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/fleet"
+	"fleet/node/operator"
 	"fleet/node/operator/access"
 	"fleet/node/spec/nodeset"
 )
@@ -277,11 +278,7 @@ func (e *completer) argumentValues(path []*cli.Command, n int, typed string) com
 }
 
 func choices(values ...string) completion {
-	var r completion
-	for _, v := range values {
-		r.values = append(r.values, candidate{value: v})
-	}
-	return r
+	return completion{values: operator.Map(values, func(v string) candidate { return candidate{value: v} })}
 }
 
 // valuesOf are the values of a kind, as the help calls it.

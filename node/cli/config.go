@@ -7,6 +7,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/fleet"
+	"fleet/node/operator"
 	"fleet/node/operator/setup"
 	"fleet/node/system/config"
 )
@@ -58,10 +59,7 @@ func (e *env) configShow(c *cli.Context) error {
 	r := configResult{File: cfg.File(), Values: cfg.Values(), Problems: cfg.Problems()}
 	var warnings []fleet.Warning
 	r.Running, warnings = setup.CompareWithAgent(c.Context, cfg)
-	var keys []string
-	for _, v := range r.Values {
-		keys = append(keys, v.Key)
-	}
+	keys := operator.Map(r.Values, func(v config.Value) string { return v.Key })
 	err = e.print(c, result{value: r, names: keys, table: func(w io.Writer) {
 		t := newTable("KEY", "VALUE", "FROM", "FLAG", "VARIABLE")
 		for _, v := range r.Values {

@@ -12,6 +12,7 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
+	"fleet/node/operator"
 	"fleet/node/operator/definitions"
 	"fleet/node/spec/definition"
 )
@@ -199,10 +200,7 @@ func (e *env) definitionVersions(c *cli.Context, api *client.Client, n *noun) er
 		return err
 	}
 	slices.Reverse(all)
-	names := []string{}
-	for _, v := range all {
-		names = append(names, fmt.Sprintf("%s:%d", v.Name, v.Version))
-	}
+	names := operator.Map(all, func(v fleet.DefinitionView) string { return fmt.Sprintf("%s:%d", v.Name, v.Version) })
 	return e.print(c, result{value: fleet.DescribeDefinitionsResult{Definitions: all}, names: names, table: func(w io.Writer) {
 		t := newTable(slices.Concat([]string{"VERSION", "LABELS"}, n.columns, []string{"CHANGED", "BY", "SHA256"})...)
 		for i := range all {

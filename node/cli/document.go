@@ -74,10 +74,7 @@ func (e *env) readDocument(path string) (name string, content []byte, err error)
 
 // printPut says what became of each name.
 func (e *env) printPut(c *cli.Context, done []definitions.PutResult, about func(name string) string) error {
-	names := []string{}
-	for _, d := range done {
-		names = append(names, d.Name)
-	}
+	names := operator.Map(done, func(d definitions.PutResult) string { return d.Name })
 	return e.print(c, result{value: done, names: names, table: func(w io.Writer) {
 		for _, d := range done {
 			text := about(d.Name)

@@ -11,6 +11,7 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
+	"fleet/node/operator"
 	"fleet/node/operator/compliance"
 	"fleet/node/operator/folders"
 	"fleet/node/spec/folder"
@@ -104,10 +105,8 @@ func (e *env) apply(c *cli.Context, api *client.Client, found *folders.Plan) err
 }
 
 func (e *env) printChanges(c *cli.Context, found *folders.Plan, show func(w io.Writer, f *folders.Change)) error {
-	changes, names := found.Changes, []string{}
-	for _, f := range changes {
-		names = append(names, f.Name)
-	}
+	changes := found.Changes
+	names := operator.Map(changes, func(f folders.Change) string { return f.Name })
 	err := e.print(c, result{value: found, names: names, table: func(w io.Writer) {
 		for i := range changes {
 			show(w, &changes[i])
@@ -231,10 +230,7 @@ func (e *env) exportFolder(c *cli.Context, api *client.Client) error {
 		fmt.Fprintf(e.err, "%s exists only in the folder (--prune removes it)\n", escapeCell(folders.Place(item)))
 	}
 	e.warningLines(x.Warnings)
-	var removals []string
-	for _, item := range x.Remove {
-		removals = append(removals, "- "+folders.Place(item))
-	}
+	removals := operator.Map(x.Remove, func(item *folder.Item) string { return "- " + folders.Place(item) })
 	if err := e.confirmPrune(c, removals, "from "+x.Folder.Dir); err != nil {
 		return err
 	}

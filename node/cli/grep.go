@@ -9,6 +9,7 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
+	"fleet/node/operator"
 	"fleet/node/operator/run"
 	"fleet/node/ssm"
 )
@@ -85,9 +86,7 @@ func (e *env) grep(c *cli.Context) error {
 		if err != nil {
 			return err
 		}
-		for _, cmd := range newest.Commands {
-			ids = append(ids, fleet.CommandID(cmd.CommandId))
-		}
+		ids = operator.Map(newest.Commands, func(cmd ssm.Command) fleet.CommandID { return fleet.CommandID(cmd.CommandId) })
 		if len(ids) == 0 {
 			return fleet.Errorf(fleet.NotFound, "no command has run yet").WithHint(run.SendHint)
 		}

@@ -7,6 +7,8 @@ import (
 	"strings"
 
 	"github.com/urfave/cli/v2"
+
+	"fleet/node/operator"
 )
 
 // Categories of the program's help.
@@ -77,10 +79,7 @@ func commandHelp(w io.Writer, path []*cli.Command) {
 	if c.Description != "" {
 		fmt.Fprintf(w, "\n%s\n", strings.TrimSpace(c.Description))
 	}
-	var rows [][2]string
-	for _, f := range c.Flags {
-		rows = append(rows, flagRow(f))
-	}
+	rows := operator.Map(c.Flags, flagRow)
 	if len(rows) > 0 {
 		fmt.Fprint(w, "\nFlags:\n")
 		writePairs(w, rows)

@@ -12,6 +12,7 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
+	"fleet/node/operator"
 	"fleet/node/operator/access"
 	"fleet/node/operator/sessions"
 	"fleet/node/operator/targets"
@@ -188,10 +189,7 @@ func reachText(reach, via string) string {
 }
 
 func labelText(labels map[string]string) string {
-	var all []string
-	for _, k := range slices.Sorted(maps.Keys(labels)) {
-		all = append(all, k+"="+labels[k])
-	}
+	all := operator.Map(slices.Sorted(maps.Keys(labels)), func(k string) string { return k + "=" + labels[k] })
 	return strings.Join(all, " ")
 }
 
@@ -204,10 +202,7 @@ func (e *env) localNodes(c *cli.Context, noCredential error) error {
 	if err != nil {
 		return noCredential
 	}
-	names := make([]string, 0, len(local.Nodes))
-	for _, n := range local.Nodes {
-		names = append(names, string(n.InstanceId))
-	}
+	names := operator.Map(local.Nodes, func(n fleet.LocalNode) string { return string(n.InstanceId) })
 	fmt.Fprintf(e.err, "showing this host's local copy, last confirmed %s (no operator credential)\n", ago(e.now(), local.AsOf))
 	return e.print(c, result{value: local, names: names, table: func(w io.Writer) {
 		slices.SortFunc(local.Nodes, func(a, b fleet.LocalNode) int { return nodeset.Compare(a.Name, b.Name) })

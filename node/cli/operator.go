@@ -11,6 +11,7 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/operator"
 	"fleet/node/operator/access"
 	"fleet/node/operator/params"
 	"fleet/node/trust/authz"
@@ -130,10 +131,7 @@ func (e *env) operatorLs(c *cli.Context, api *client.Client) error {
 	if c.Bool("former") {
 		list = all.Former
 	}
-	names := make([]string, 0, len(list))
-	for _, o := range list {
-		names = append(names, string(o.Name))
-	}
+	names := operator.Map(list, func(o fleet.OperatorView) string { return string(o.Name) })
 	return e.print(c, result{value: all, names: names, table: func(w io.Writer) {
 		former := c.Bool("former")
 		ends := slices.ContainsFunc(list, func(o fleet.OperatorView) bool { return o.Until != 0 })

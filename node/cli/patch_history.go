@@ -12,6 +12,7 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/feature/patch"
 	"fleet/node/fleet"
+	"fleet/node/operator"
 	"fleet/node/operator/patching"
 	"fleet/node/operator/run"
 	"fleet/node/operator/targets"
@@ -38,10 +39,7 @@ func (e *env) patchHistory(c *cli.Context, api *client.Client) error {
 	if err != nil {
 		return err
 	}
-	names := []string{}
-	for _, command := range list.Commands {
-		names = append(names, command.CommandId)
-	}
+	names := operator.Map(list.Commands, func(command ssm.Command) string { return command.CommandId })
 	t := newTable("SENT", "COMMAND", "WHAT", "STATUS", "HOSTS", "FAILED", "COMMENT")
 	for _, command := range list.Commands {
 		what := strings.Join(command.Parameters["Operation"], "")
@@ -73,10 +71,7 @@ func (e *env) packageHistory(c *cli.Context, api *client.Client, host string) er
 	var names []string
 	rows := [][]string{{"time", "host", "package", "action", "old_version", "new_version", "result", "reboot", "operator", "command_id", "host_id", "ids", "reason"}}
 	for _, change := range h.Changes {
-		var row []string
-		for _, column := range h.Columns {
-			row = append(row, change[column])
-		}
+		row := operator.Map(h.Columns, func(column string) string { return change[column] })
 		rows, names = append(rows, row), append(names, change["Package"])
 	}
 	if c.String("output") == formCSV {

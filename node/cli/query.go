@@ -12,6 +12,7 @@ import (
 
 	"fleet/node/feature/inventory"
 	"fleet/node/fleet"
+	"fleet/node/operator"
 	"fleet/node/operator/query"
 )
 
@@ -104,12 +105,8 @@ func (e *env) printRows(c *cli.Context, a *fleet.QueryInventoryResult) error {
 			return err
 		}
 	} else if err := e.print(c, result{value: a, names: slices.Compact(names), table: func(w io.Writer) {
-		var head []string
-		for _, name := range a.Columns {
-			head = append(head, strings.ToUpper(name))
-		}
 		t := &table{}
-		t.add(head...)
+		t.add(operator.Map(a.Columns, strings.ToUpper)...)
 		for _, row := range cells {
 			t.add(row...)
 		}

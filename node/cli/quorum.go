@@ -15,6 +15,7 @@ import (
 	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/operator"
 	"fleet/node/operator/voters"
 	"fleet/node/spec/nodeset"
 	"fleet/node/system/config"
@@ -155,10 +156,7 @@ func (e *env) printDecided(c *cli.Context, api *client.Client, done *fleet.Chang
 }
 
 func (e *env) showQuorum(c *cli.Context, q *fleet.DescribeQuorumResult) error {
-	var ids []string
-	for _, m := range q.Members {
-		ids = append(ids, string(m.InstanceId))
-	}
+	ids := operator.Map(q.Members, func(m fleet.QuorumMember) string { return string(m.InstanceId) })
 	return e.print(c, result{value: q, names: ids, table: func(w io.Writer) {
 		slices.SortFunc(q.Members, func(a, b fleet.QuorumMember) int { return nodeset.Compare(a.Name, b.Name) })
 		t := newTable("NAME", "ID", "ROLE", "ANSWERS", "APPLIED", "ADDRESS", "EXPIRES", "QUORUM KEY")
@@ -344,10 +342,7 @@ func (e *env) showPlan(plan *enrol.VoterPlan, names map[fleet.NodeID]string) {
 }
 
 func nameList(ids []fleet.NodeID, names map[fleet.NodeID]string) string {
-	all := make([]string, 0, len(ids))
-	for _, id := range ids {
-		all = append(all, firstOf(names[id], string(id)))
-	}
+	all := operator.Map(ids, func(id fleet.NodeID) string { return firstOf(names[id], string(id)) })
 	slices.SortFunc(all, nodeset.Compare)
 	return strings.Join(all, ", ")
 }

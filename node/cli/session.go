@@ -13,6 +13,7 @@ import (
 	"fleet/node/feature/recordings"
 	"fleet/node/feature/session"
 	"fleet/node/fleet"
+	"fleet/node/operator"
 	"fleet/node/operator/run"
 	"fleet/node/operator/sessions"
 	"fleet/node/ssm"
@@ -101,10 +102,7 @@ func (e *env) sessionLs(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	var names []string
-	for _, s := range all {
-		names = append(names, s.CommandId)
-	}
+	names := operator.Map(all, func(s sessions.View) string { return s.CommandId })
 	t := newTable("ID", "HOST", "USER", "OPERATOR", "BEGAN", "TOOK", "STATUS", "REASON", "DID", "EXIT", "ENDING", "SOURCE", "RECORDED")
 	cell := func(text string, width int) string { return cutWidth(escapeCell(text), width) }
 	for _, s := range all {

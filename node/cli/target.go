@@ -10,6 +10,7 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
+	"fleet/node/operator"
 	"fleet/node/operator/targets"
 	"fleet/node/spec/nodeset"
 )
@@ -68,10 +69,7 @@ func (e *env) targetLs(c *cli.Context, api *client.Client) error {
 	if err != nil {
 		return err
 	}
-	names := []string{}
-	for _, t := range all {
-		names = append(names, string(t.Name))
-	}
+	names := operator.Map(all, func(t fleet.TargetView) string { return string(t.Name) })
 	t := newTable("NAME", "NODES", "LABELS", "CHANGED", "BY", "DESCRIPTION")
 	for _, s := range all {
 		t.add(string(s.Name), cut(s.NodeSet, 40), selectorText(s.Targets), date(s.Modified), string(s.Operator), s.Description)

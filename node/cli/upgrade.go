@@ -19,6 +19,7 @@ import (
 	"fleet/node/feature/upgrade"
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/operator"
 	"fleet/node/operator/credentials"
 	"fleet/node/operator/rollout"
 	"fleet/node/spec/nodeset"
@@ -246,19 +247,13 @@ func (e *env) upgradeLs(c *cli.Context, api *client.Client) error {
 	views := slices.SortedFunc(maps.Values(groups), func(a, b *programView) int {
 		return cmp.Or(cmp.Compare(len(b.Hosts), len(a.Hosts)), strings.Compare(a.Version, b.Version), strings.Compare(a.Digest, b.Digest))
 	})
-	var versions []string
-	for _, v := range views {
-		versions = append(versions, firstOf(v.Version, "unknown"))
-	}
+	versions := operator.Map(views, func(v *programView) string { return firstOf(v.Version, "unknown") })
 	return e.print(c, result{value: struct {
 		Programs []*programView `json:"Programs"`
 	}{views}, names: versions, table: func(w io.Writer) {
 		t := newTable("VERSION", "PROGRAM", "COUNT", "HOSTS")
 		for _, v := range views {
-			var names []string
-			for _, h := range v.Hosts {
-				names = append(names, h.Name)
-			}
+			names := operator.Map(v.Hosts, func(h rollout.UpgradedHost) string { return h.Name })
 			t.add(firstOf(v.Version, "not heard of"), firstOf(v.Digest, "-")[:min(12, len(firstOf(v.Digest, "-")))], strconv.Itoa(len(v.Hosts)), nodeset.Fold(names))
 		}
 		t.write(w)

@@ -74,6 +74,15 @@ func List[Req, Page, Item any](ctx context.Context, api *client.Client, operatio
 	}
 }
 
+// Map returns the result of f for each item. It never returns nil.
+func Map[In, Out any](items []In, f func(In) Out) []Out {
+	all := make([]Out, len(items))
+	for i, item := range items {
+		all[i] = f(item)
+	}
+	return all
+}
+
 // Count returns a number with its noun, such as "1 host" or "2 hosts".
 func Count(n int, noun string) string {
 	if n == 1 {

@@ -102,11 +102,7 @@ func (s store) Find(typ, reference string) (*fleet.DefinitionView, error) {
 
 // Names returns the name of each version.
 func Names(all []fleet.DefinitionView) []string {
-	names := make([]string, len(all))
-	for i := range all {
-		names[i] = all[i].Name
-	}
-	return names
+	return operator.Map(all, func(v fleet.DefinitionView) string { return v.Name })
 }
 
 // Newest returns the newest version of each name that has one. It may record a removal.
@@ -116,9 +112,7 @@ func Newest(ctx context.Context, api *client.Client, typ string, contents bool, 
 		return newest, nil
 	}
 	req := fleet.DescribeDefinitionsRequest{Type: typ, Contents: contents}
-	for _, name := range names {
-		req.Names = append(req.Names, name+":"+fleet.SelectNewest)
-	}
+	req.Names = operator.Map(names, func(name string) string { return name + ":" + fleet.SelectNewest })
 	found, err := api.Definitions(ctx, req)
 	if err != nil {
 		return nil, err

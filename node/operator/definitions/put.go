@@ -7,6 +7,7 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
+	"fleet/node/operator"
 	"fleet/node/spec/definition"
 )
 
@@ -26,11 +27,8 @@ func NewVersion(name string, content []byte, attributes map[string]string) clien
 }
 
 // ChangedNames returns the name of each change.
-func ChangedNames(changes []client.Change) (names []string) {
-	for i := range changes {
-		names = append(names, changes[i].Name)
-	}
-	return names
+func ChangedNames(changes []client.Change) []string {
+	return operator.Map(changes, func(c client.Change) string { return c.Name })
 }
 
 // Check returns the reason why the fleet would reject a version, if there is one.

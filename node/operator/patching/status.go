@@ -42,10 +42,7 @@ func (p *Set) Load(ctx context.Context, api *client.Client, maxAge MaxAge) error
 	}
 	past := p.At != "" && p.At < p.Now.UTC().Format(time.DateOnly)
 	for some := range slices.Chunk(slices.Sorted(maps.Keys(p.Hosts)), 500) {
-		ids := make([]string, len(some))
-		for i, id := range some {
-			ids[i] = query.Literal(string(id))
-		}
+		ids := operator.Map(some, func(id fleet.NodeID) string { return query.Literal(string(id)) })
 		of := " WHERE node_id IN (" + strings.Join(ids, ", ") + ") ORDER BY node_id"
 		a, err := query.EachRow(ctx, api, "SELECT * FROM patch_summary"+of, p.At, func(row patch.Row) {
 			if h := p.Hosts[fleet.NodeID(row["node_id"])]; h != nil {

@@ -8,6 +8,7 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/feature/inventory"
 	"fleet/node/fleet"
+	"fleet/node/operator"
 )
 
 // Host is the inventory of one host.
@@ -83,9 +84,7 @@ func Collect(ctx context.Context, api *client.Client, nodes []fleet.NodeView) (*
 	all := &fleet.CollectInventoryResult{Nodes: []fleet.CollectedInventory{}}
 	for some := range slices.Chunk(nodes, collectAtOnce) {
 		var req fleet.CollectInventoryRequest
-		for _, n := range some {
-			req.InstanceIds = append(req.InstanceIds, n.InstanceId)
-		}
+		req.InstanceIds = operator.Map(some, func(n fleet.NodeView) fleet.NodeID { return n.InstanceId })
 		var part fleet.CollectInventoryResult
 		if err := api.Call(ctx, "CollectInventory", req, &part); err != nil {
 			return nil, err

@@ -22,13 +22,7 @@ func Ask(ctx context.Context, api *client.Client, req fleet.QueryInventoryReques
 
 // Texts returns the rows of a result as text.
 func Texts(a *fleet.QueryInventoryResult) [][]string {
-	rows := make([][]string, len(a.Rows))
-	for i, row := range a.Rows {
-		for _, v := range row {
-			rows[i] = append(rows[i], operator.CellText(v))
-		}
-	}
-	return rows
+	return operator.Map(a.Rows, func(row []any) []string { return operator.Map(row, operator.CellText) })
 }
 
 // EachRow passes every row of an ordered query to take, page by page, and returns the last page.
@@ -112,9 +106,6 @@ func labelSQL(l fleet.LabelFilter) string {
 	if len(l.Values) == 0 {
 		return value + " IS NOT NULL"
 	}
-	var values []string
-	for _, v := range l.Values {
-		values = append(values, Literal(v))
-	}
+	values := operator.Map(l.Values, Literal)
 	return value + " IN (" + strings.Join(values, ", ") + ")"
 }

@@ -8,6 +8,7 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/feature/inventory"
 	"fleet/node/fleet"
+	"fleet/node/operator"
 	"fleet/node/spec/nodeset"
 )
 
@@ -46,11 +47,8 @@ func CustomTables(ctx context.Context, api *client.Client, host fleet.NodeID) ([
 }
 
 // TableNames returns the SQL names of tables.
-func TableNames(tables []inventory.Type) (names []string) {
-	for _, t := range tables {
-		names = append(names, t.Table)
-	}
-	return names
+func TableNames(tables []inventory.Type) []string {
+	return operator.Map(tables, func(t inventory.Type) string { return t.Table })
 }
 
 // FindTables returns the tables with these type or table names.

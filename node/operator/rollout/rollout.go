@@ -64,11 +64,7 @@ func New(ctx context.Context, api *client.Client, nodes []fleet.NodeView, o Opti
 
 // Names returns the names of hosts.
 func Names(hosts []Host) []string {
-	names := make([]string, 0, len(hosts))
-	for _, h := range hosts {
-		names = append(names, h.Name)
-	}
-	return names
+	return operator.Map(hosts, func(h Host) string { return h.Name })
 }
 
 // Nodes returns those of nodes that are among hosts.

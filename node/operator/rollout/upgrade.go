@@ -152,10 +152,7 @@ func (u *Upgrade) send(ctx context.Context, api *client.Client, phase Phase, hos
 	if err != nil {
 		return "", err
 	}
-	nodes := make([]fleet.NodeView, len(hosts))
-	for i, h := range hosts {
-		nodes[i].InstanceId = h.ID
-	}
+	nodes := operator.Map(hosts, func(h Host) fleet.NodeView { return fleet.NodeView{InstanceId: h.ID} })
 	if _, err := command.Bind(ctx, api, targets.Listed(nodes)); err != nil {
 		return "", err
 	}

@@ -197,9 +197,7 @@ func Cancel(ctx context.Context, api *client.Client, id fleet.CommandID, nodes [
 	}
 	for part := range slices.Chunk(nodes, entry.MaxInstanceIDs) {
 		req := ssm.CancelCommandRequest{CommandId: string(id)}
-		for _, n := range part {
-			req.InstanceIds = append(req.InstanceIds, string(n))
-		}
+		req.InstanceIds = operator.Map(part, func(n fleet.NodeID) string { return string(n) })
 		if err := api.Call(ctx, "CancelCommand", req, nil); err != nil {
 			return err
 		}

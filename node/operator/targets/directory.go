@@ -164,10 +164,7 @@ func (d *Directory) ids(text string, within []string) (ids, missing []string, er
 }
 
 func sameName(nodes []*fleet.NodeView, name string) error {
-	views := make([]fleet.NodeView, len(nodes))
-	for i, n := range nodes {
-		views[i] = *n
-	}
+	views := operator.Map(nodes, func(n *fleet.NodeView) fleet.NodeView { return *n })
 	_, err := Only(views, name)
 	return err
 }
@@ -178,10 +175,7 @@ func (d *Directory) unknown(missing []string) error {
 	if len(missing) > 1 {
 		return fleet.Errorf(fleet.NotFound, "hosts not found: %s", nodeset.Fold(missing)).WithHint(hint)
 	}
-	var known []string
-	for _, n := range d.all {
-		known = append(known, n.Name)
-	}
+	known := operator.Map(d.all, func(n fleet.NodeView) string { return n.Name })
 	e := fleet.Errorf(fleet.NotFound, "host %q not found", missing[0])
 	if s := nodeset.Nearest(known, missing[0]); s != "" {
 		return e.WithHint("did you mean %s? "+hint, s)

@@ -23,11 +23,8 @@ func Describe(ctx context.Context, api *client.Client, req fleet.DescribeNodesRe
 }
 
 // Names returns the name of each node, or its ID if it has none.
-func Names(nodes []fleet.NodeView) (names []string) {
-	for _, n := range nodes {
-		names = append(names, cmp.Or(n.Name, string(n.InstanceId)))
-	}
-	return names
+func Names(nodes []fleet.NodeView) []string {
+	return operator.Map(nodes, func(n fleet.NodeView) string { return cmp.Or(n.Name, string(n.InstanceId)) })
 }
 
 // NamesByID maps the ID of each node to its name.
@@ -46,11 +43,7 @@ func ByName(a, b fleet.NodeView) int {
 
 // IDs returns the ID of each node.
 func IDs(nodes []fleet.NodeView) []string {
-	all := make([]string, 0, len(nodes))
-	for _, n := range nodes {
-		all = append(all, string(n.InstanceId))
-	}
-	return all
+	return operator.Map(nodes, func(n fleet.NodeView) string { return string(n.InstanceId) })
 }
 
 // One finds the node that a person means.
@@ -121,9 +114,7 @@ func Offline(ctx context.Context, api *client.Client, hosts map[fleet.NodeID]str
 	found := map[fleet.NodeID]fleet.NodeView{}
 	for ids := range slices.Chunk(slices.Sorted(maps.Keys(hosts)), 1000) {
 		req := fleet.DescribeNodesRequest{}
-		for _, id := range ids {
-			req.Nodes = append(req.Nodes, string(id))
-		}
+		req.Nodes = operator.Map(ids, func(id fleet.NodeID) string { return string(id) })
 		var page fleet.DescribeNodesResult
 		if err := api.Call(ctx, "DescribeNodes", req, &page); err != nil {
 			return nil, err

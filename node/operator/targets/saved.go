@@ -34,10 +34,7 @@ func FindSaved(ctx context.Context, api *client.Client, name string) (*fleet.Tar
 	if allErr != nil {
 		return nil, err // the first says more
 	}
-	var names []string
-	for _, t := range all {
-		names = append(names, string(t.Name))
-	}
+	names := operator.Map(all, func(t fleet.TargetView) string { return string(t.Name) })
 	if s := nodeset.Nearest(names, name); s != "" {
 		return nil, fleet.Errorf(fleet.NotFound, "saved target %q not found", name).WithHint("did you mean %s? list them with: fleet target ls", s)
 	}
@@ -46,10 +43,7 @@ func FindSaved(ctx context.Context, api *client.Client, name string) (*fleet.Tar
 
 // targetLabels are the labels of a saved target.
 func targetLabels(t fleet.TargetView) ([]fleet.LabelFilter, bool) {
-	var targets []ssm.Target
-	for _, s := range t.Targets {
-		targets = append(targets, ssm.Target(s))
-	}
+	targets := operator.Map(t.Targets, func(s fleet.Target) ssm.Target { return ssm.Target(s) })
 	labels, _, ok := FromTargets(targets)
 	return labels, ok
 }
@@ -78,10 +72,8 @@ func MembersOf(ctx context.Context, api *client.Client, t fleet.TargetView) (*Me
 	if err != nil {
 		return nil, err
 	}
-	m := &Members{Target: t, Nodes: []fleet.NodeView{}, Notes: d.notes}
-	for _, id := range ids {
-		m.Nodes = append(m.Nodes, *d.Node(id))
-	}
+	m := &Members{Target: t, Notes: d.notes}
+	m.Nodes = operator.Map(ids, func(id string) fleet.NodeView { return *d.Node(id) })
 	slices.SortFunc(m.Nodes, ByName)
 	return m, nil
 }

@@ -15,6 +15,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/sleep"
+	"fleet/node/operator"
 	"fleet/node/operator/targets"
 )
 
@@ -60,11 +61,8 @@ func (r *Change) readTrust(ctx context.Context) (_ *identity.Trust, eligible []f
 	return trust, current.Eligible, err
 }
 
-func (r *Change) voters() (ids []fleet.NodeID) {
-	for _, v := range r.Trust.Voters {
-		ids = append(ids, v.Node)
-	}
-	return ids
+func (r *Change) voters() []fleet.NodeID {
+	return operator.Map(r.Trust.Voters, func(v identity.TrustVoter) fleet.NodeID { return v.Node })
 }
 
 func (r *Change) votes(id fleet.NodeID) bool {
