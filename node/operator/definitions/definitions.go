@@ -80,13 +80,13 @@ func lookUp(ctx context.Context, api *client.Client, typ string, asked string, e
 	}
 	missing := fleet.Errorf(fleet.NotFound, "%s %q not found", noun, name).WithHint("%s", list)
 	if len(found.Definitions) == 1 {
-		missing.Err = ErrRemoved
+		missing.Err = errRemoved
 	}
 	return nil, missing
 }
 
-// ErrRemoved is in the chain of errors about a definition that there was.
-var ErrRemoved = errors.New("") // no text, so that it adds nothing to the message
+// errRemoved is in the chain of errors about a definition that there was.
+var errRemoved = errors.New("") // no text, so that it adds nothing to the message
 
 // Store returns the fleet's definitions as the binder reads them.
 func Store(ctx context.Context, api *client.Client) bind.Store { return store{ctx, api} }
@@ -219,7 +219,7 @@ func Remove(ctx context.Context, api *client.Client, typ string, names []string)
 			return gone, operator.Usagef("%q: cannot delete a single version", name).WithHint("delete all versions with: fleet %s rm %s", Noun(typ), strings.Split(name, ":")[0])
 		}
 		v, err := lookUp(ctx, api, typ, name+":"+fleet.SelectNewest, false)
-		if errors.Is(err, ErrRemoved) {
+		if errors.Is(err, errRemoved) {
 			gone = append(gone, err)
 			continue
 		}

@@ -194,5 +194,5 @@ func (p Phase) Pace(hosts int) (concurrency, maxErrors string) {
 	return strconv.Itoa(min(p.AtOnce, hosts)), strconv.Itoa(min(p.MaxErrors, hosts))
 }
 
-// Rounds is how often, one after the other, hosts of a command begin.
-func (p Phase) Rounds(hosts int) int { return (hosts + p.AtOnce - 1) / p.AtOnce }
+// rounds is how often, one after the other, hosts of a command begin.
+func (p Phase) rounds(hosts int) int { return (hosts + p.AtOnce - 1) / p.AtOnce }

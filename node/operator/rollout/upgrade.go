@@ -99,7 +99,7 @@ func (u *Upgrade) Run(ctx context.Context, api *client.Client, progress Progress
 			results[h.ID].CommandId = id
 		}
 		progress.Sent(phase.Name, hosts, id)
-		patience := time.Duration(phase.Rounds(len(hosts)))*u.deliverTime() + time.Hour
+		patience := time.Duration(phase.rounds(len(hosts)))*u.deliverTime() + time.Hour
 		err = run.Wait(ctx, api, fleet.WatchCommandRequest{CommandId: fleet.CommandID(id)}, patience, func(ev *fleet.InvocationEvent) error {
 			switch r := results[ev.InstanceId]; {
 			case r == nil:
@@ -145,7 +145,7 @@ func (u *Upgrade) send(ctx context.Context, api *client.Client, phase Phase, hos
 			return "", fmt.Errorf("upload %s to the voters: %w", path, err)
 		}
 	}
-	order.Sources = Spread(u.sources)
+	order.Sources = spread(u.sources)
 	o := run.Options{DeliverWithin: u.deliverTime(), Comment: "upgrade to " + u.binaries.Name() + ": " + phase.Name}
 	o.Concurrency, o.MaxErrors = phase.Pace(len(hosts))
 	command, err := run.BuiltIn(upgrade.Document, order.Parameters(), o)
@@ -160,9 +160,9 @@ func (u *Upgrade) send(ctx context.Context, api *client.Client, phase Phase, hos
 	return sent.CommandId, err
 }
 
-// Spread are hosts that have a program, for those that come next to ask: those
+// spread are hosts that have a program, for those that come next to ask: those
 // that were last, and not too many.
-func Spread(have []Host) []fleet.NodeID {
+func spread(have []Host) []fleet.NodeID {
 	var ids []fleet.NodeID
 	for _, h := range slices.Backward(have) {
 		if len(ids) < upgrade.MaxSources && !slices.Contains(ids, h.ID) {

@@ -117,7 +117,7 @@ func (d *Directory) members(name string, within []string) ([]string, error) {
 // stand, that no node has.
 func (d *Directory) ids(text string, within []string) (ids, missing []string, err error) {
 	var ambiguous error
-	names, err := nodeset.Expand(text, MaxNamed, nodeset.Fleet{
+	names, err := nodeset.Expand(text, maxNamed, nodeset.Fleet{
 		Group: func(name string) ([]string, error) {
 			if name == everyNode {
 				return IDs(d.all), nil
@@ -222,7 +222,7 @@ func CheckSet(set string) error {
 	if strings.TrimSpace(set) == "" {
 		return operator.Usagef("the node set is empty")
 	}
-	_, err := nodeset.Expand(set, MaxNamed, nodeset.Fleet{
+	_, err := nodeset.Expand(set, maxNamed, nodeset.Fleet{
 		Group: func(name string) ([]string, error) {
 			if name != everyNode {
 				if _, err := fleet.ParseTargetName(name); err != nil {

@@ -18,8 +18,8 @@ import (
 	"fleet/raftfsm/entry"
 )
 
-// MaxNamed is the most hosts that one command can list by ID.
-const MaxNamed = entry.MaxTargetNodes
+// maxNamed is the most hosts that one command can list by ID.
+const maxNamed = entry.MaxTargetNodes
 
 const everyNode = "*"
 
@@ -115,8 +115,8 @@ func (s *Selection) useLabelsOfTarget(ctx context.Context, api *client.Client, s
 // Keep narrows the selection. From then on it lists its hosts by ID.
 func (s *Selection) Keep(keep func(fleet.NodeView) bool) error {
 	s.Nodes = slices.DeleteFunc(s.Nodes, func(n fleet.NodeView) bool { return !keep(n) })
-	if s.named = true; len(s.Nodes) > MaxNamed {
-		return operator.Usagef("%d hosts are selected by name; the limit is %d", len(s.Nodes), MaxNamed).WithHint("use --label to select more hosts")
+	if s.named = true; len(s.Nodes) > maxNamed {
+		return operator.Usagef("%d hosts are selected by name; the limit is %d", len(s.Nodes), maxNamed).WithHint("use --label to select more hosts")
 	}
 	return nil
 }
