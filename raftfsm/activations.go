@@ -71,5 +71,5 @@ func answerActivationID(_ *step, id string) any { return fleet.ActivationID(id) 
 
 func noActivation(code string, id fleet.ActivationID) error {
 	return fleet.CodeErrorf(fleet.NotFound, code, "activation %s not found", id).
-		WithHint("it may have been deleted; list them with: fleet activation ls")
+		WithHint("it may have been revoked; list them with: fleet activation ls")
 }

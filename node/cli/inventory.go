@@ -279,7 +279,7 @@ func (e *env) inventoryAnsible(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	list, byHost, warnings := query.Ansible(nodes, string(cred.Name))
+	list, byHost, warnings := query.Ansible(nodes, cred.Name)
 	var answer any = list
 	switch host := c.String("host"); {
 	case host == "":

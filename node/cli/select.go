@@ -104,9 +104,9 @@ func readSelection(c *cli.Context) (s targets.Selector, err error) {
 	case none && len(s.Exclude) > 0:
 		return s, usagef("no target hosts specified").WithHint("--exclude only narrows a selection: use --all --exclude SET")
 	case none && c.Command.Name != "run":
-		return s, usagef("no target hosts specified").WithHint(selectTargetsHint)
+		return s, usagef("no target hosts specified").WithHint("use " + selectTargetsHint)
 	case none:
-		return s, usagef("no target hosts specified").WithHint(selectTargetsHint + "; or put the hosts first: fleet run SET -- COMMAND")
+		return s, usagef("no target hosts specified").WithHint("use " + selectTargetsHint + "; or put the hosts first: fleet run SET -- COMMAND")
 	}
 	// What no fleet could mean is said before one is asked.
 	for _, set := range slices.Concat(s.Sets, s.Exclude) {

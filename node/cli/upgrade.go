@@ -258,7 +258,7 @@ func (e *env) upgradeLs(c *cli.Context, api *client.Client) error {
 		}
 		t.write(w)
 		if len(views) > 1 {
-			fmt.Fprintf(e.err, "the hosts run %s; to align them: fleet upgrade --file FILE\n", count(len(views), "program"))
+			fmt.Fprintf(e.err, "the hosts run %s; to align them: fleet upgrade --file FILE\n", count(len(views), "different build"))
 		}
 	}})
 }

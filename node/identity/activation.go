@@ -123,7 +123,7 @@ func ParseJoinToken(s string) (JoinToken, error) {
 	// Strict refuses stray bits, and the decoder would skip line breaks.
 	b, err := base64.RawURLEncoding.Strict().DecodeString(body)
 	if err != nil || strings.ContainsAny(body, "\r\n") {
-		return bad("it is truncated or contains invalid characters")
+		return bad("truncated, or contains invalid characters")
 	}
 	var w joinToken
 	if err := decodeExact(b, MaxJoinToken, "join token", &w); err != nil {

@@ -457,7 +457,7 @@ func (c *Control) answering(view QuorumView) (voters, reachable int, silent []st
 
 func noMajority(voters, reachable int, silent []string) error {
 	return fleet.Errorf(fleet.NoQuorum, "no quorum: %d of %d voters are reachable from here; no response from %s", reachable, voters, strings.Join(silent, ", ")).
-		WithHint("changes require %d running voters that can reach each other: start fleet on %s", voters/2+1, strings.Join(silent, ", "))
+		WithHint("commands and changes require %d running voters that can reach each other: start fleet on %s", voters/2+1, strings.Join(silent, ", "))
 }
 
 // QuorumView is who decides, as this host sees it.
