@@ -80,8 +80,9 @@ type Apps struct {
 
 // account is what the system said of a name.
 type account struct {
-	uid string // "" if there is none of this name
-	at  time.Time
+	uid     string // "" if there is none of this name
+	at      time.Time
+	claimed string // the UID of the caller with this name that caused the lookup, if any
 }
 
 // New makes one that answers at an address of the loopback interface and beside the agent's
@@ -253,7 +254,7 @@ func (d *Apps) answer(r *http.Request) (any, time.Duration, error) {
 	if u, err := user.LookupId(number); err == nil {
 		name = u.Username
 	}
-	v := &view{kept: has, operation: operation, account: name, same: func(user string) bool { return d.isAccount(user, number) }}
+	v := &view{kept: has, operation: operation, account: name, same: func(user string) bool { return d.isAccount(user, number, name) }}
 	result, err := serve(v, body)
 	return result, age, err
 }
@@ -287,7 +288,9 @@ func (d *Apps) refuse(r *http.Request, who caller) error {
 }
 
 // isAccount reports whether a name in a grant is of the account with a number.
-func (d *Apps) isAccount(name, uid string) bool {
+// callerName is that account's current name. If it contradicts the cache, the account
+// is new or was renumbered, which causes one early lookup.
+func (d *Apps) isAccount(name, uid, callerName string) bool {
 	if name == "root" {
 		return uid == "0" || uid == strconv.Itoa(os.Geteuid()) // an unprivileged agent's account has its keys
 	}
@@ -298,12 +301,16 @@ func (d *Apps) isAccount(name, uid string) bool {
 	known, there := d.accounts[name]
 	d.mu.Unlock()
 	now := d.host.Now()
-	if !there || now.Sub(known.at).Abs() > knownFor {
+	changed := name == callerName && known.uid != uid && known.claimed != uid
+	if !there || changed || now.Sub(known.at).Abs() > knownFor {
 		a, err := process.LookupUser(cmp.Or(name, "nobody"))
 		if err != nil {
 			a.UID = ""
 		}
-		known = account{a.UID, now}
+		known = account{uid: a.UID, at: now}
+		if name == callerName {
+			known.claimed = uid
+		}
 		d.mu.Lock()
 		d.accounts[name] = known // as many as grants name
 		d.mu.Unlock()

@@ -5,8 +5,10 @@ import (
 	"errors"
 	"net/http"
 	"net/http/httptest"
+	"os/user"
 	"strings"
 	"testing"
+	"time"
 )
 
 // What a browser, a proxy or a forward sends is refused before anything is read.
@@ -37,5 +39,42 @@ func TestRefused(t *testing.T) {
 		if err := d.refuse(r, c.who); (err == nil) != c.ok {
 			t.Errorf("%s: %v; want it served: %v", name, err, c.ok)
 		}
+	}
+}
+
+// tickingHost has a clock that advances on every reading.
+type tickingHost struct {
+	Host
+	now time.Time
+}
+
+func (h *tickingHost) Now() time.Time {
+	h.now = h.now.Add(time.Millisecond)
+	return h.now
+}
+
+func TestNewAccount(t *testing.T) {
+	u, err := user.Current()
+	if err == nil && u.Uid == "0" {
+		u, err = user.Lookup("nobody") // root is never looked up
+	}
+	if err != nil {
+		t.Skip(err)
+	}
+	d := New(&tickingHost{}, "", "")
+	missing := account{at: d.host.Now()}
+	d.accounts[u.Username] = missing
+	if d.isAccount(u.Username, "54321", "other") || d.accounts[u.Username] != missing {
+		t.Error("another account was accepted or caused a lookup")
+	}
+	if !d.isAccount(u.Username, u.Uid, u.Username) {
+		t.Error("an account created after the last lookup is denied")
+	}
+	if d.isAccount(u.Username, "54321", u.Username) {
+		t.Error("the name was accepted with another UID")
+	}
+	before := d.accounts[u.Username]
+	if d.isAccount(u.Username, "54321", u.Username) || d.accounts[u.Username] != before {
+		t.Error("a repeated request was accepted or caused another lookup")
 	}
 }
