@@ -14,7 +14,9 @@ func (e *env) uninstallCommand() *cli.Command {
 		Name: "uninstall", Category: categoryHost, Usage: "remove the service from this host, and with --purge its data",
 		Description: `List what will be removed, ask for confirmation, and remove it. Without --purge, the
 host keeps its identity and "fleet agent --service" restores the service. Files from
-a package are left to the package manager.
+a package are left to the package manager. Operator credentials and the binary you
+copied to /usr/local/bin are kept, even with --purge. If an upgrade replaced that
+binary with a link, it becomes a copy of the current binary.
 
 Run "fleet leave" first, or the host stays registered until "fleet node rm NAME".
 

@@ -149,6 +149,23 @@ func TestInstall(t *testing.T) {
 	testcheck.NoError(t, h.Uninstall(t.Context())) // again: there is nothing
 }
 
+func TestUninstallAfterUpgrade(t *testing.T) {
+	h := newHost(t)
+	testcheck.NoError(t, h.Install(t.Context(), h.spec(t, "1.2.3", "program")))
+	const ours, other = "/usr/local/bin/fleet", "/usr/local/sbin/fleet"
+	for link, to := range map[string]string{ours: ProgramPath, other: "/opt/fleet"} {
+		testcheck.NoError(t, os.MkdirAll(filepath.Dir(h.path(link)), 0o755))
+		testcheck.NoError(t, os.Symlink(to, h.path(link)))
+	}
+	testcheck.NoError(t, h.Uninstall(t.Context()))
+	if info, err := os.Lstat(h.path(ours)); err != nil || info.Mode() != 0o755 || h.read(t, ours) != "program" {
+		t.Errorf("%s is not a copy of the binary: %v, %v", ours, info, err)
+	}
+	if to, err := os.Readlink(h.path(other)); to != "/opt/fleet" {
+		t.Errorf("an unrelated link was changed: %q, %v", to, err)
+	}
+}
+
 func TestPackageIsLeftAlone(t *testing.T) {
 	h := newHost(t)
 	h.write(t, packageUnits[0], "of a package", 0o644)

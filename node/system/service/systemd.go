@@ -1,6 +1,7 @@
 package service
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -8,6 +9,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -258,6 +260,11 @@ func (s *systemd) Uninstall(ctx context.Context) error {
 	if _, err := s.ctl(ctx, "disable", "--now", unitName); err != nil {
 		return err
 	}
+	if slices.Contains(removes, ProgramPath) {
+		if err := s.replaceLinks(); err != nil {
+			return err
+		}
+	}
 	for _, p := range removes {
 		if err := os.Remove(s.path(p)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return fmt.Errorf("remove: %w", err)
@@ -268,6 +275,24 @@ func (s *systemd) Uninstall(ctx context.Context) error {
 	}
 	_, err = s.ctl(ctx, "daemon-reload")
 	return err
+}
+
+// replaceLinks turns the links that an upgrade made (upgrade.Follow) back into
+// copies of the binary, so that the fleet command outlives ProgramPath.
+func (s *systemd) replaceLinks() error {
+	for _, link := range []string{"/usr/local/sbin/fleet", "/usr/local/bin/fleet"} {
+		if to, err := os.Readlink(s.path(link)); err != nil || to != ProgramPath {
+			continue
+		}
+		binary, err := os.ReadFile(s.path(ProgramPath))
+		if err == nil {
+			err = replaceFile(s.path(link), bytes.NewReader(binary), 0o755, nil)
+		}
+		if err != nil {
+			return fmt.Errorf("replace the link %s with the binary: %w", link, err)
+		}
+	}
+	return nil
 }
 
 // Commands are what a person types.
