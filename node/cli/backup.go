@@ -31,9 +31,10 @@ func (e *env) backupCommand() *cli.Command {
 		Subcommands: []*cli.Command{
 			leaf(&cli.Command{
 				Name: "create", ArgsUsage: "FILE", Usage: "write a backup of the fleet state",
-				Description: `Back up hosts, labels, operators, activations, saved targets, and commands with their
-results, but not their output. FILE must not exist. The backup is signed with your
-operator key and encrypted to each --recipient or with a passphrase.
+				Description: `Back up hosts, labels, operators, activations, saved targets, documents, parameters,
+secrets, and commands with their results, but not their output. FILE must not exist.
+The backup is signed with your operator key and encrypted to each --recipient or with
+a passphrase.
 
 Private keys are excluded unless you pass --with-keys, which adds this voter's keys
 so that you can restore it on an empty machine. Anyone who can decrypt such a backup
@@ -95,7 +96,11 @@ host that owned the keys. It must be reachable at that host's known address.
 Changes after the backup are lost: newer hosts must join again, removed hosts and
 operators must be removed again, and newer commands are forgotten. The fleet enters a
 new epoch, in which this host's signature alone authorises commands until you add
-voters. The lost voters are fenced: no host trusts them if they return.
+voters.
+
+Keep the lost voters off, or wipe their data directories before they reconnect.
+Hosts that have learned of the restore reject them, but they may never learn of it
+themselves: if a majority of them returns, they can run as a second fleet.
 
 You are prompted for the passphrases of the backup (without --identity) and the root
 key, or they are read from the files named by ` + BackupPassphraseFile + ` and
@@ -216,7 +221,13 @@ func (e *env) backupCreate(c *cli.Context) error {
 
 // namedRecipients is who the flags say can open a backup; nil if they do not.
 func namedRecipients(c *cli.Context) ([]age.Recipient, error) {
-	return backups.Recipients(c.StringSlice("recipient"), c.String("recipients-file"))
+	all, err := backups.Recipients(c.StringSlice("recipient"), c.String("recipients-file"))
+	for _, key := range c.StringSlice("recipient") {
+		if _, statErr := os.Stat(key); err != nil && statErr == nil {
+			return nil, fleet.Errorf(fleet.KindOf(err), "%w", err).WithHint("--recipient takes a key; for a file, use --recipients-file %s", key)
+		}
+	}
+	return all, err
 }
 
 // recipients is who can open the backup.

@@ -169,7 +169,7 @@ func TestRestore(t *testing.T) {
 	restore := func(i int, file string, more ...string) []string {
 		return append([]string{"backup", "restore", file, "--identity", identity, "--root-key", root, "--data-dir", h.data(i)}, more...)
 	}
-	mustFail(1, `the fleet still has a quorum`, restore(2, plain, "--yes")...)
+	mustFail(1, `the fleet still has reachable voters: \w+.* \(\d of \d\)`, restore(2, plain, "--yes")...)
 
 	h.halt(1)
 	burnt := h.data(1) + ".burnt"

@@ -174,7 +174,8 @@ func (l *Local) dialError(err error) error {
 	switch {
 	case errors.Is(err, fs.ErrNotExist), errors.Is(err, syscall.ECONNREFUSED):
 		return fleet.Errorf(fleet.Unavailable, "no agent runs on this host (no answer at %s)", l.socket).
-			WithHint("start it with fleet agent --service (or fleet agent in the foreground), or specify its socket with --socket PATH")
+			WithHint("start it with fleet agent --service (or fleet agent in the foreground), or specify its socket with --socket PATH; " +
+				"on a new host, run fleet init or fleet join first")
 	case errors.Is(err, fs.ErrPermission):
 		return fleet.Errorf(fleet.Denied, "permission denied for the agent socket %s", l.socket).
 			WithHint("run as root or as a member of the fleet group")

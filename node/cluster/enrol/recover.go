@@ -97,7 +97,7 @@ func RecoverFleet(ctx context.Context, o RecoverOptions) (_ *Recovered, err erro
 			return nil, fleet.Errorf(fleet.Conflict, "this host is not a voter: it has no %s key", name).WithHint("run this on a voter")
 		}
 	}
-	store, err := quorum.OpenRecovery(dir.File("quorum"), info.Node)
+	store, err := openStopped(dir, info)
 	if err != nil {
 		return nil, err
 	}
@@ -166,6 +166,15 @@ func RecoverFleet(ctx context.Context, o RecoverOptions) (_ *Recovered, err erro
 		return nil, err
 	}
 	return &Recovered{Recoverable: *found, TrustVersion: next.Version}, nil
+}
+
+// openStopped opens the log of a voter whose agent must be stopped.
+func openStopped(dir *Dir, info *Fleet) (*quorum.Recovery, error) {
+	store, err := quorum.OpenRecovery(dir.File("quorum"), info.Node)
+	if fleet.KindOf(err) == fleet.Conflict { // the store is locked
+		return nil, fleet.Errorf(fleet.Conflict, "%w", err).WithHint("stop the agent first: systemctl stop fleet")
+	}
+	return store, err
 }
 
 // newestOf is trust with the version and the epoch that the root key knows of, where
@@ -254,6 +263,10 @@ func (o *RecoverOptions) askOthers(ctx context.Context, info *Fleet, state *raft
 	}
 	slices.Sort(there)
 	if len(there)+1 >= len(trust.Voters)/2+1 && len(there) > 0 && !o.Force {
+		if !trust.HasVoter(info.Node) {
+			return fleet.Errorf(fleet.Conflict, "the fleet still has reachable voters: %s (%d of %d)", strings.Join(there, ", "), len(there), len(trust.Voters)).
+				WithHint("if they have no quorum, run fleet quorum recover on one of them; a restore could split the fleet in two (use --force to restore anyway)")
+		}
 		return fleet.Errorf(fleet.Conflict, "the fleet still has a quorum: this host and %s form a majority of the %d voters",
 			strings.Join(there, ", "), len(trust.Voters)).
 			WithHint("start fleet on this host instead; recovery would split the fleet in two (use --force to recover anyway)")
@@ -285,7 +298,7 @@ func RenewHere(dataDir string, root identity.PrivateKey, file *identity.RootKeyF
 	if !trust.IsVoter(info.Node, keys[Quorum].Public()) {
 		return until, fleet.Errorf(fleet.Conflict, "this host is not a voter in trust.json version %d", trust.Version)
 	}
-	store, err := quorum.OpenRecovery(dir.File("quorum"), info.Node) // its lock: an agent would not notice
+	store, err := openStopped(dir, info) // its lock: an agent would not notice
 	if err != nil {
 		return until, err
 	}
