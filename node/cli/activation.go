@@ -47,7 +47,7 @@ Examples:
 					&cli.StringFlag{Name: "replaces", Usage: "replace `NODE` with the host that joins; NODE is then removed"},
 					&cli.StringFlag{Name: "description", Usage: "description `TEXT` for the activation"},
 					&cli.StringSliceFlag{Name: "address",
-						Usage: "`IP:PORT` for joining hosts to contact instead of the voters' addresses; may be repeated"},
+						Usage: "`ADDRESS` (DNS name or IP, optional :PORT) for joining hosts to contact instead of the voters' addresses; may be repeated"},
 					&cli.StringFlag{Name: "token-file", Usage: "write the token to a new `FILE` instead of stdout"},
 				}, outputFlag(), clientFlags(), timeoutFlag()),
 			}, 0, 0, formChecked(e.activationCreate)),

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 
@@ -183,8 +184,40 @@ func unknownFlag(l *line, arg, name string) error {
 	return err.WithHint("%s --help", l.name())
 }
 
+// dashNotes reports arguments before -- that look like flags mangled by a word processor.
+func dashNotes(args []string) (notes []string) {
+	for _, arg := range args {
+		if arg == "--" {
+			break
+		}
+		if name, _, _ := strings.Cut(arg, "="); strings.IndexAny(name, "\u2013\u2014") == 0 {
+			notes = append(notes, fmt.Sprintf("%.40q starts with an en or em dash and is not read as a flag; retype it with hyphens (--)", name))
+		}
+	}
+	return notes
+}
+
+// labelNotes reports --label a=1,b=2, which means two labels in kubectl but one here.
+func (l *line) labelNotes() (notes []string) {
+	for _, f := range l.flags {
+		text, ok := strings.CutPrefix(f, "--label=")
+		if repeated := nextLabel().ReplaceAllString(text, " --label $1"); ok && repeated != text {
+			notes = append(notes, fmt.Sprintf("--label %s is read as one label; for several labels, use --label %s", text, repeated))
+		}
+	}
+	return notes
+}
+
+var nextLabel = onFirstUse(`,([^,=]+=)`)
+
+// commandFor maps words that users try to the commands that do the job.
+var commandFor = map[string]string{"rerun": "command rerun", "secret": "param", "secrets": "param", "ssh": "shell"}
+
 func unknownCommand(l *line, below []*cli.Command, word string) error {
 	err := usagef("%s has no command %q", l.name(), word)
+	if s := commandFor[word]; s != "" && len(l.path) == 0 {
+		return err.WithHint("did you mean fleet %s?", s)
+	}
 	if s := nodeset.Nearest(names(below), word); s != "" {
 		return err.WithHint("did you mean %s %s?", l.name(), s)
 	}

@@ -214,10 +214,12 @@ func (e *env) main(ctx context.Context, args []string) int {
 
 func (e *env) invoke(ctx context.Context, args []string) error {
 	tree := e.commands()
+	e.notes(dashNotes(args))
 	line, err := arrange(tree, args[min(1, len(args)):])
 	if err != nil {
 		return err
 	}
+	e.notes(line.labelNotes())
 	if line.help {
 		e.writeHelp(tree, line.path)
 		return nil

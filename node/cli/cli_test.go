@@ -213,6 +213,10 @@ func TestMistakes(t *testing.T) {
 	}{
 		{"unknown command", []string{"nodde", "ls"}, `fleet has no command "nodde"` + "\nhint:  did you mean fleet node?"},
 		{"unknown subcommand", []string{"node", "shwo", "x"}, `did you mean fleet node show?`},
+		{"subcommand alone", []string{"rerun", "last"}, `did you mean fleet command rerun?`},
+		{"secret", []string{"secret", "ls"}, `did you mean fleet param?`},
+		{"ssh", []string{"ssh", "host2"}, `did you mean fleet shell?`},
+		{"en dash", []string{"node", "show", "a", "\u2013-timeout", "5s"}, "\"\u2013-timeout\" starts with an en or em dash"},
 		{"nothing like it", []string{"frobnicate"}, `list the commands with: fleet --help`},
 		{"half a command", []string{"node"}, `fleet node requires a subcommand: ls, show, label`},
 		{"unknown flag", []string{"node", "ls", "--outptu", "json"}, `did you mean --output?`},
@@ -582,6 +586,12 @@ func TestConfirm(t *testing.T) {
 		if err := w.confirm("Go?"); (err == nil) != yes {
 			t.Errorf("%q: %v", answer, err)
 		}
+	}
+}
+
+func TestOfflineAdvice(t *testing.T) {
+	if without, with := offlineAdvice("a", false), offlineAdvice("a", true); without != "a; use --online to skip them" || with != "a" {
+		t.Errorf("without --online: %q, with it: %q", without, with)
 	}
 }
 

@@ -368,8 +368,16 @@ func (v *viewer) tellLost(lost map[fleet.NodeID]fleet.NodeView) {
 	if !v.c.Bool("diff") {
 		v.write()
 	}
-	fmt.Fprintf(v.err, "waiting until %s (%s) for offline hosts: %s; use --online to skip them\n",
-		until.Format("15:04:05"), short(left), escapeCell(text))
+	fmt.Fprintf(v.err, "waiting until %s (%s) for offline hosts: %s\n",
+		until.Format("15:04:05"), short(left), offlineAdvice(escapeCell(text), v.c.Bool("online")))
+}
+
+// offlineAdvice suggests --online after the names of hosts, unless it was given.
+func offlineAdvice(hosts string, online bool) string {
+	if online {
+		return hosts
+	}
+	return hosts + "; use --online to skip them"
 }
 
 // whatNow asks what Ctrl-C meant. The answer is how to go on waiting, or nil

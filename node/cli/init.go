@@ -22,7 +22,8 @@ func (e *env) initCommand() *cli.Command {
 		Name: "init", Category: categoryHost, Usage: "create a new fleet with this host as its first voter",
 		Description: `Create the root key and the first operator's credential, install and start the
 service, and wait until the agent is ready. Keep the root key on removable media: you
-need it only to change the quorum and for recovery.
+need it to change the quorum, for "fleet quorum renew" and "fleet ca rotate", for
+emergency sessions and for recovery.
 
 Host settings given as flags are saved to ` + config.DefaultFile + `.
 If init is interrupted, run it again to finish.

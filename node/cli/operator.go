@@ -44,7 +44,11 @@ ReplaySession, and backups CreateBackup.
 
 SendCommand also permits sessions and cancelling your own commands; CancelCommand
 covers those of others. PutTarget and RenameNode can change which hosts other
-operators' commands reach. The permissions:
+operators' commands reach.
+
+AddTagsToResource sets host labels and RemoveTagsFromResource removes them.
+DeregisterManagedInstance removes hosts, CreateActivation creates join tokens, and
+DefineGrant lets hosts read parameters. The permissions:
   ` + strings.Join(access.Grantable(), "\n  ") + `
 
 StartSession:USER permits sessions as that account only; repeat it for several.

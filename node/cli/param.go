@@ -213,6 +213,9 @@ func (e *env) values(c *cli.Context, path string, names []string, open bool) ([]
 	}
 	if err != nil && open && e.hostAnswers(c, err) {
 		all, err = e.granted(c, err, path, names)
+	} else if fleet.KindOf(err) == fleet.Denied && strings.Contains(err.Error(), "GetSecrets") {
+		err = fleet.Errorf(fleet.Denied, "%w", err).WithHint("ask an authorized operator for the GetSecrets permission. To use this host's grant instead,\n" +
+			"run without a credential: FLEET_CREDENTIAL= FLEET_CONTEXT= XDG_CONFIG_HOME=/nonexistent fleet param ...")
 	}
 	if err == nil && len(all) == 0 {
 		err = fleet.Errorf(fleet.NotFound, "no parameters found under %s", path).WithHint("list them with: fleet param ls")

@@ -49,7 +49,7 @@ on the result; for that, use "fleet compliance --patches --strict".
 Examples:
   fleet patch status
   fleet patch status --label env=prod --max-age 7d
-  fleet patch status --at 2026-11-30 -o csv` + patchExits,
+  fleet patch status --at 2026-11-30 -o csv` + requestExits,
 				Flags: flags(selectFlags(), []cli.Flag{e.atFlag(), maxAgeFlag()}, rowsFlag(), clientFlags()),
 			}, 0, 1, e.patchStatus),
 			leaf(&cli.Command{
@@ -101,7 +101,7 @@ Examples:
 			}, 0, 1, e.patchInstall),
 			leaf(&cli.Command{
 				Name: "show", Aliases: []string{"get"}, ArgsUsage: "HOST", Usage: "show the patches of one host",
-				Description: "Example:\n  fleet patch show web1" + patchExits, Flags: flags(outputFlag(), clientFlags()),
+				Description: "Example:\n  fleet patch show web1" + requestExits, Flags: flags(outputFlag(), clientFlags()),
 			}, 1, 1, e.connected(e.patchShow)),
 			leaf(&cli.Command{
 				Name: "history", ArgsUsage: "[HOST]", Usage: "list installations and scans, newest first",
@@ -110,7 +110,7 @@ Examples:
 Examples:
   fleet patch history
   fleet patch history web1 --packages
-  fleet patch history --packages --since 30d -o csv` + patchExits,
+  fleet patch history --packages --since 30d -o csv` + requestExits,
 				Flags: flags([]cli.Flag{
 					&cli.IntFlag{Name: "limit", Value: 20, Usage: "print at most `N` rows (default 20 commands, or all packages)"},
 					&cli.BoolFlag{Name: "packages", Usage: "list changed packages, with versions, operator and reboot"},

@@ -19,7 +19,7 @@ import (
 // terminal it refuses and names the flag that answers.
 func (e *env) confirm(question string) error {
 	if !e.inTTY {
-		return usagef("%s", question).WithHint("stdin is not a terminal; confirm with --yes")
+		return usagef("confirmation required: %s", question).WithHint("stdin is not a terminal; confirm with --yes")
 	}
 	fmt.Fprintf(e.err, "%s [y/N] ", escape(question))
 	answer, err := bufio.NewReader(io.LimitReader(e.in, 64)).ReadString('\n')

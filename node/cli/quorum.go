@@ -34,7 +34,8 @@ func (e *env) quorumCommand() *cli.Command {
 			leaf(&cli.Command{
 				Name: "add", ArgsUsage: "NODE...", Usage: "make hosts voters",
 				Description: `Make hosts voters, using the root key. Compare each fingerprint shown with the one in
-"fleet status" on that host. No private key is transferred.
+"fleet status" on that host. It covers the host's ID and two keys, so it differs from
+the QUORUM KEY shown afterwards. No private key is transferred.
 
 A fleet has one, three or five voters. With an even number, the last host stays
 eligible until you add another.

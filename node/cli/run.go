@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
 	"slices"
 	"strings"
 	"time"
@@ -110,7 +111,11 @@ func (l *line) runWord(args []string) (ours bool, err error) {
 	case l.hosts != "" && dashes:
 		return false, usagef("%s %s: separate hosts with a comma", l.hosts, word).WithHint("fleet run %s,%s -- COMMAND", l.hosts, word)
 	case l.hosts != "":
-		return false, usagef("no command specified for %s", l.hosts).WithHint("put the command after --: fleet run %s -- %s", l.hosts, strings.Join(args, " "))
+		hint := fmt.Sprintf("put the command after --: fleet run %s -- %s", l.hosts, strings.Join(args, " "))
+		if info, err := os.Stat(word); err == nil && info.Mode().IsRegular() {
+			hint += fmt.Sprintf("; to run the local file: fleet run %s --script %s", l.hosts, word)
+		}
+		return false, usagef("no command specified for %s", l.hosts).WithHint("%s", hint)
 	case !slices.ContainsFunc(l.flags, selects):
 		l.hosts, l.flags = word, append(l.flags, "--node="+word)
 		return true, nil
@@ -304,7 +309,10 @@ func (e *env) dryRun(c *cli.Context, command *run.Command) error {
 		text := count(len(nodes), "host") + " would run it"
 		concurrency, maxErrors := command.Limits()
 		if pace := paceText(concurrency, maxErrors, len(nodes)); pace != "" {
-			text += ": " + pace
+			// The wording of paceText is fixed because "command show" prints it on stdout.
+			text += ": " + strings.NewReplacer("all at once when the first ones have begun", "no concurrency limit",
+				", whatever fails", "; continues after failures", ", until one fails", "; stops after the first failure",
+				", until ", "; stops after ", " fail", " failures").Replace(pace)
 		}
 		fmt.Fprintln(e.err, text)
 	}})

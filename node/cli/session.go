@@ -47,7 +47,9 @@ Examples:
 			}, 0, 0, e.sessionLs),
 			leaf(&cli.Command{
 				Name: "show", Aliases: []string{"get"}, ArgsUsage: "SESSION", Usage: "show a session's commands, files and forwarded addresses",
-				Description: `Examples:
+				Description: `SESSION is an ID, a prefix of one, or "last" for your own most recent session.
+
+Examples:
   fleet session show 6d5f
   fleet session show last` + requestExits,
 				Flags: readFlags(),

@@ -92,6 +92,7 @@ func TestParse(t *testing.T) {
 		{"```yaml\na: 1\n```\n", Options{}, "line 1: remove the Markdown fence"},
 		{"\n// note\n{\n\"a\": 1}", Options{}, "line 2: JSON and YAML have no // comments"},
 		{"a:\n\tb: 1\n", Options{}, "line 2 begins with a tab"},
+		{"a: \"1\"\n\t\nb: 2\n", Options{}, "line 2: YAML: found a tab"},
 		{"a: 1\nb: 2\na: 3\n", Options{}, `line 3: duplicate key "a"`},
 		{"{\"a\": 1,\n\"a\": 2}", Options{}, `line 2: duplicate key "a"`},
 		{"{\"a\": 1,\n\"b\": [2,\n", Options{}, "line 3: invalid JSON or YAML: unexpected end of input"},

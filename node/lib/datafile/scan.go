@@ -140,6 +140,8 @@ func tokenize(text string) (all token.Tokens, err error) {
 		switch {
 		case errors.Is(err, io.EOF):
 			return all, nil
+		case errors.As(err, &invalid) && strings.Contains(invalid.Token.Error, "'\t'"):
+			return all, positionOf(invalid.Token).Errorf("YAML: found a tab: remove it or indent with spaces")
 		case errors.As(err, &invalid):
 			return all, positionOf(invalid.Token).Errorf("YAML: %.200s", invalid.Token.Error)
 		case err != nil:

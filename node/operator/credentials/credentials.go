@@ -292,6 +292,11 @@ func (which Choice) Load() (identity.Credential, error) {
 		return cred, fleet.Errorf(fleet.Denied, "cannot read credential %s: permission denied", which.Path).
 			WithHint("create your own with \"fleet login\", and select it with --credential FILE or FLEET_CREDENTIAL")
 	}
+	if fleet.KindOf(err) == fleet.Corrupt {
+		if _, notRoot := identity.ReadRootKeyFile(which.Path); notRoot == nil {
+			return cred, fleet.Errorf(fleet.Corrupt, "%s is the root key, not a credential", which.Path).WithHint(credentialHint)
+		}
+	}
 	return cred, err
 }
 

@@ -44,6 +44,9 @@ func New(ctx context.Context, api *client.Client, nodes []fleet.NodeView, o Opti
 	}
 	if len(o.CanarySets) > 0 {
 		named, err := targets.Expand(ctx, api, "canary", o.CanarySets)
+		if fleet.KindOf(err) == fleet.Invalid && strings.HasSuffix(o.CanarySets[0], "%") {
+			err = operator.InOption("canary", fleet.Errorf(fleet.Invalid, "takes a number or host names, not a percentage: %s", o.CanarySets[0]))
+		}
 		if err != nil {
 			return Plan{}, err
 		}

@@ -58,7 +58,7 @@ func Outcome(i fleet.InvocationEvent) string {
 const fellSilent = "FellSilent"
 
 // More such states: of a host that was removed while it ran a command, or before, and of
-// a failure that is no program's: it has no exit code, and maybe no output.
+// a failure without an exit code or without output.
 const (
 	removedWithin = "Removed"
 	removedBefore = "RemovedBefore"
@@ -137,7 +137,7 @@ func (a *Answers) remedy(i fleet.InvocationEvent, reason string) string {
 		state = tooOld
 	case state == "DeliveryTimedOut" && strings.Contains(reason, busySays):
 		state = waited
-	case state == "Failed" && i.ResponseCode < 0:
+	case state == "Failed" && (i.ResponseCode < 0 || i.ResponseCode > 0 && i.Stdout.Total+i.Stderr.Total == 0):
 		state = withoutExit
 	}
 	return strings.NewReplacer("%s", string(a.Command), "NODE", a.Argument(i)).Replace(remedies[state])

@@ -177,6 +177,12 @@ func (d *Directory) unknown(missing []string) error {
 	}
 	known := operator.Map(d.all, func(n fleet.NodeView) string { return n.Name })
 	e := fleet.Errorf(fleet.NotFound, "host %q not found", missing[0])
+	if missing[0] == "all" {
+		return e.WithHint("to select all hosts, use --all or '@*'")
+	}
+	if _, err := d.target(missing[0]); err == nil {
+		return e.WithHint("for the saved target, use @%s", missing[0])
+	}
 	if s := nodeset.Nearest(known, missing[0]); s != "" {
 		return e.WithHint("did you mean %s? "+hint, s)
 	}

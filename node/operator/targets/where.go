@@ -23,7 +23,13 @@ func (s *Selection) Where(ctx context.Context, api *client.Client, sql string) (
 	}
 	var a fleet.QueryInventoryResult
 	if err := api.Call(ctx, "QueryInventory", fleet.QueryInventoryRequest{Query: sql, MaxRows: maxWhereRows}, &a); err != nil {
-		return nil, operator.InOption("where", fmt.Errorf("query: %w", err))
+		if !strings.HasPrefix(err.Error(), "query: ") {
+			err = fmt.Errorf("query: %w", err)
+		}
+		if strings.Contains(err.Error(), "syntax error") {
+			err = fleet.Errorf(fleet.KindOf(err), "%w", err).WithHint(`use TABLE WHERE CONDITION, such as "application WHERE name = 'bash'", or a full SELECT`)
+		}
+		return nil, operator.InOption("where", err)
 	}
 	if a.More {
 		return nil, operator.InOption("where", operator.Usagef("query returns more than %d rows", maxWhereRows).WithHint("use SELECT DISTINCT node_id FROM ..."))

@@ -306,7 +306,7 @@ func (p *parser) checkText(text string, pos int) error {
 		case c == ']':
 			return p.fail(pos+i, "unmatched ]").WithHint("write a range as web[1-3]")
 		case c == '@':
-			return p.fail(pos+i, "groups are not supported here").WithHint("list the hosts by name, or select them by label")
+			return p.fail(pos+i, "groups are not supported here").WithHint("list the hosts by name, or select them by label; instead of USER@HOST, use HOST --user USER")
 		case c == '*', c == '?':
 			return p.fail(pos+i, "wildcards are not supported here").WithHint("use a range such as web[01-20], or select the hosts by label")
 		default:
