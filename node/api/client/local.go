@@ -178,7 +178,7 @@ func (l *Local) dialError(err error) error {
 				"on a new host, run fleet init or fleet join first")
 	case errors.Is(err, fs.ErrPermission):
 		return fleet.Errorf(fleet.Denied, "permission denied for the agent socket %s", l.socket).
-			WithHint("run as root or as a member of the fleet group")
+			WithHint("run as root or as a member of the fleet group; if that group is missing, create it and restart the agent")
 	}
 	return fleet.Errorf(fleet.Unavailable, "the agent at %s: %w", l.socket, unwrapURL(err))
 }
