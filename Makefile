@@ -171,12 +171,17 @@ test-windows: ## run the Windows tests that work under Wine; skipped without Win
 test-lab: ## all lab tests, on hosts in namespaces (root; LAB_RUN=TestFaults)
 	LAB=1 $(GO) test -vet=off -count=1 -tags lab -timeout 45m -parallel 4 -run '$(LAB_RUN)' ./scripts/lab/...
 
-LAB_CI_TESTS := Readme Manual Patch.* AgainstOpenSSH LoginPolicy DetachedWork KillWhileCutOff EmergencyAccess \
+LAB_CI_TESTS := Patch.* AgainstOpenSSH LoginPolicy DetachedWork KillWhileCutOff EmergencyAccess \
 	CommandScope RunExplainsItself SessionClient SessionOnFullDisk Sessions SessionsUpgrade
 
+LAB_CI_RUN = LAB_HOSTS=8 LAB=1 $(GO) test -vet=off -count=1 -tags lab -timeout 30m -parallel 4 ./scripts/lab -run
+
+# The documentation tests mostly wait, so a second process runs them beside the
+# patch tests, which run one at a time.
 .PHONY: test-lab-ci
 test-lab-ci: ## the lab's README, manual, patch and session tests (root)
-	LAB_HOSTS=8 LAB=1 $(GO) test -vet=off -count=1 -tags lab -timeout 30m -parallel 4 -run '$(call pattern,$(LAB_CI_TESTS))' ./scripts/lab
+	$(LAB_CI_RUN) '$(call pattern,Readme Manual)' & docs=$$!; \
+	$(LAB_CI_RUN) '$(call pattern,$(LAB_CI_TESTS))'; rest=$$?; wait $$docs && exit $$rest
 
 .PHONY: lab-clean
 lab-clean: ## remove what an interrupted lab left behind
