@@ -19,6 +19,8 @@ func TestLoginPolicy(t *testing.T) {
 		noPython = "rm /usr/bin/python3; "
 		noPAM    = "rm -rf /etc/pam.d; "
 	)
+	// The kernel counts a UID's processes across all labs, so the nproc case needs its own.
+	server.Sh("usermod -u 4001 deploy && tar -C / -rf /root/policy.tar etc/passwd").OK()
 	server.Sh("tar -C / -rPf /root/policy.tar /usr/bin/python3 /usr/lib/python3*/ctypes").OK()
 	for _, c := range []struct {
 		name, setup, user string
@@ -31,13 +33,13 @@ func TestLoginPolicy(t *testing.T) {
 		{"root with hanging PAM", "echo session required pam_exec.so /bin/sleep 1000 >>/etc/pam.d/sshd", "root", 0, "without PAM: .* within 10s"},
 		{"others with broken PAM", "echo session required pam_absent.so >>/etc/pam.d/sshd", "deploy", 255, "Module is unknown"},
 		{"a service for fleet", "cp /etc/pam.d/sshd /etc/pam.d/fleet; " + denyAll, "deploy", 0, "^deploy "},
-		{"sshd purged", "rm /etc/pam.d/sshd; " + umask, "deploy", 0, "^deploy 0077 /run/user/4000\n"},
+		{"sshd purged", "rm /etc/pam.d/sshd; " + umask, "deploy", 0, "^deploy 0077 /run/user/4001\n"},
 		{"sshd purged, expired", "rm /etc/pam.d/sshd; " + expired, "deploy", 255, "has expired"},
 		{"binary only for root", "chmod 700 /proc/$(systemctl show -P MainPID fleet)/exe", "deploy", 0, "^deploy "},
 		{"small address space", "echo deploy - as 200000 >/etc/security/limits.conf", "deploy", 255, "1.5 GB of address space"},
 		{"tight limits", `printf 'deploy - nproc 15\ndeploy - as 1500000\n' >/etc/security/limits.conf`, "deploy", 0, "^deploy "},
-		{"no Python", noPython + umask, "deploy", 0, "^deploy 0077 /run/user/4000\n"},
-		{"no ctypes", "rm -r /usr/lib/python3*/ctypes; " + umask, "deploy", 0, "^deploy 0077 /run/user/4000\n"},
+		{"no Python", noPython + umask, "deploy", 0, "^deploy 0077 /run/user/4001\n"},
+		{"no ctypes", "rm -r /usr/lib/python3*/ctypes; " + umask, "deploy", 0, "^deploy 0077 /run/user/4001\n"},
 		{"no Python, expired", noPython + expired, "deploy", 255, "has expired"},
 		{"no Python, pam_access", noPython + denyAll, "deploy", 255, "install python3 .*pam_access"},
 		{"no Python, root", noPython + denyAll + "chage -E 1 root", "root", 0, "root 0022"},
