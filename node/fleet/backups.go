@@ -10,6 +10,7 @@ type ScheduleBackupRequest struct {
 	Directory  string       `json:"Directory,omitempty"`
 	Keep       int          `json:"Keep,omitempty"`
 	Recipients []string     `json:"Recipients,omitempty"`
+	Owner      OperatorName `json:"Owner,omitempty"` // a service account; absent: the signer
 }
 
 // DescribeBackupSchedulesRequest has no members.
@@ -34,6 +35,7 @@ type BackupScheduleView struct {
 	Next       Instant       `json:"Next,omitempty"`
 	Unchanged  bool          `json:"Unchanged,omitempty"` // answer of ScheduleBackup: it stood so already
 	Voters     []VoterBackup `json:"Voters,omitempty"`    // not in the answer of ScheduleBackup
+	Owner      OperatorName  `json:"Owner,omitempty"`     // a service account; absent if Operator owns it
 }
 
 // VoterBackup is how one voter stands with a schedule.
@@ -51,6 +53,6 @@ type VoterBackup struct {
 func BackupScheduleOf(s *BackupSchedule) BackupScheduleView {
 	return BackupScheduleView{
 		Name: s.Name, Schedule: s.Schedule, Timezone: s.Timezone, Directory: s.Directory, Keep: s.Keep, Recipients: s.Recipients,
-		Operator: s.Operator, Modified: InstantOf(s.Modified),
+		Operator: s.Operator, Modified: InstantOf(s.Modified), Owner: s.Owner,
 	}
 }

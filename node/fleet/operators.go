@@ -17,7 +17,9 @@ type PutOperatorRequest struct {
 	Name      string   `json:"Name"`
 	PublicKey []byte   `json:"PublicKey,omitempty"` // of an operator who is to be made; absent, there is one
 	May       []string `json:"May"`
-	Until     int64    `json:"Until,omitempty"` // Unix seconds; absent, his rights do not end by themselves
+	Until     int64    `json:"Until,omitempty"`   // Unix seconds; absent, his rights do not end by themselves
+	Roles     []string `json:"Roles,omitempty"`   // instead of May
+	Service   bool     `json:"Service,omitempty"` // create a service account, which has no PublicKey
 }
 
 // AppointOperatorRequest is a CreateOperatorRequest that the root key signed, as
@@ -53,4 +55,6 @@ type OperatorView struct {
 	Created Instant      `json:"Created"`
 	Until   Instant      `json:"Until,omitempty"` // when his rights end, or ended, by themselves
 	Ended   Instant      `json:"Ended,omitempty"`
+	Roles   []string     `json:"Roles,omitempty"`
+	Service bool         `json:"Service,omitempty"`
 }

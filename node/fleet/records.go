@@ -1,6 +1,9 @@
 package fleet
 
-import "fmt"
+import (
+	"fmt"
+	"slices"
+)
 
 // Node is the decided row of one enrolled host.
 type Node struct {
@@ -52,11 +55,29 @@ type Operator struct {
 
 	Until int64   `msgpack:"-"` // when his rights end by themselves, Unix nanoseconds; 0 is never
 	Past  []Grant `msgpack:"-"` // what he might before, oldest first: what he signed then is judged by it
+
+	// Roles replace May, which is then empty, or "*" if one of them is admin.
+	Roles []string `msgpack:"-"`
+
+	Held   []HeldRole   `msgpack:"-"` // Roles with their rules; set only by the lookups that return a principal
+	Parent OperatorName `msgpack:"-"` // set if this is a lease: the operator who issued it
+}
+
+// Limited reports whether an operator's permissions, including reads, come only from roles.
+func (o *Operator) Limited() bool { return len(o.May) == 0 }
+
+// Service reports whether an operator is a service account, which has no key.
+func (o *Operator) Service() bool { return len(o.Keys) == 0 }
+
+// HasKey reports whether a key belongs to an operator.
+func (o *Operator) HasKey(key KeyID) bool {
+	return slices.ContainsFunc(o.Keys, func(k PublicKey) bool { return k.ID() == key })
 }
 
 // Grant is what an operator might until it was changed.
 type Grant struct {
 	May     []string
+	Roles   []string
 	Until   int64
 	Changed int64 // stamp
 }
@@ -108,7 +129,8 @@ type BackupSchedule struct {
 	Keep       int          `msgpack:"k"` // how many on each voter
 	Recipients []string     `msgpack:"r"` // age public keys, each of which opens them
 	Operator   OperatorName `msgpack:"o"`
-	Modified   int64        `msgpack:"m"` // stamp
+	Modified   int64        `msgpack:"m"`           // stamp
+	Owner      OperatorName `msgpack:"w,omitempty"` // a service account; empty if Operator owns it
 }
 
 // VoterMark is how far a voter's log had come: it had stored the entry Index

@@ -176,6 +176,9 @@ type GetCallerIdentityResult struct {
 	May       []string     `json:"May"`   // operations that change something; "*" is all
 	Created   Instant      `json:"Created"`
 	Until     Instant      `json:"Until,omitempty"` // when the rights end by themselves
+
+	Roles  []HeldRole   `json:"Roles,omitempty"`  // with roles other than admin, May is empty
+	Parent OperatorName `json:"Parent,omitempty"` // of a lease: the operator who issued it
 }
 
 // DescribeQuorumRequest has no members.

@@ -11,6 +11,7 @@ import (
 	"slices"
 
 	"fleet/node/fleet"
+	"fleet/node/spec/policy"
 )
 
 // Type is one type of definitions.
@@ -29,6 +30,7 @@ var Types = []Type{
 	{fleet.GrantType, checkGrant},
 	{"Baseline", checkBaseline},
 	{RuleType, checkRule},
+	{fleet.RoleType, checkRole},
 }
 
 // Operation is what an operator signs to change definitions of the type.
@@ -48,4 +50,9 @@ func ByName(name string) (Type, error) { return find(func(t Type) bool { return 
 // ByOperation finds the type that an operation changes.
 func ByOperation(operation string) (Type, error) {
 	return find(func(t Type) bool { return t.Operation() == operation })
+}
+
+func checkRole(name string, content []byte, _ map[string]string) error {
+	_, err := policy.Parse(name, content)
+	return err
 }

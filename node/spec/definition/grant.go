@@ -34,8 +34,8 @@ func checkGrant(name string, content []byte, attributes map[string]string) error
 		return err
 	case name[0] != '/' && strings.Contains(name, "/"):
 		return wrong("a path must begin with /")
-	case len(attributes) > 0:
-		return wrong("attributes are not allowed")
+	case len(attributes) > 1 || len(attributes) == 1 && attributes[fleet.OwnerAttribute] == "":
+		return wrong("attributes other than %s are not allowed", fleet.OwnerAttribute)
 	case len(g.Readers) == 0 || len(g.Readers) > maxReaders:
 		return wrong("got %d readers, expected 1 to %d", len(g.Readers), maxReaders)
 	case !bytes.Equal(content, g.Encode()):

@@ -1,0 +1,157 @@
+package fleet
+
+// RoleType is the definition type of roles. The content is an AccessRole in JSON.
+const RoleType = "Role"
+
+// OwnerAttribute is the attribute of a definition that names the service account
+// that owns it. Without it, the signer is the owner.
+const OwnerAttribute = "fleet:owner"
+
+// CodeUnsignedLabels is the error code for a role that names a label which some hosts
+// received before feature level 5, so that no signed request proves it.
+const CodeUnsignedLabels = "UnsignedLabels"
+
+// AccessRole is a named set of permissions. A request is allowed if any rule allows it.
+type AccessRole struct {
+	Description string       `json:"Description,omitempty"`
+	Rules       []AccessRule `json:"Rules"`
+}
+
+// AccessRule allows operations within limits. node/spec/policy defines which limit
+// applies to which operation.
+type AccessRule struct {
+	Operations []string `json:"Operations"`
+
+	// Labels selects the hosts that have all of them. Voters are excluded unless
+	// Voters is set. Without Labels the rule covers every host, including voters.
+	Labels map[string]string `json:"Labels,omitempty"`
+	Voters bool              `json:"Voters,omitempty"`
+
+	Documents []DocumentRule `json:"Documents,omitempty"` // absent: any document
+	Accounts  []string       `json:"Accounts,omitempty"`  // on the host; absent: any account
+
+	// Paths are parameter paths without a trailing slash; "/" covers all parameters.
+	// A rule that has other limits and no Paths covers no parameters.
+	Paths []string `json:"Paths,omitempty"`
+
+	// Prefixes limits by name which documents, saved targets and compliance rules
+	// can be changed.
+	Prefixes []string `json:"Prefixes,omitempty"`
+}
+
+// DocumentRule allows one document with fixed content, so that editing the document
+// does not change what the rule allows.
+type DocumentRule struct {
+	Name   string   `json:"Name"`
+	SHA256 []string `json:"SHA256,omitempty"` // of each allowed version; required when stored
+
+	// Parameters lists the parameters that may be passed. One with an empty list may
+	// have any value. One with values must be passed, and only with those values.
+	Parameters map[string][]string `json:"Parameters,omitempty"`
+
+	// Includes has the SHA-256 of each document that this one runs or downloads, by
+	// the name under which a command carries it.
+	Includes map[string]string `json:"Includes,omitempty"`
+}
+
+// HeldRole is a role of an operator or lease, with its rules.
+type HeldRole struct {
+	Name  string       `json:"Name"`
+	Rules []AccessRule `json:"Rules"`
+}
+
+// CreateLeaseRequest gives a key permissions until a time. Exactly one of May and
+// Roles is set. Repeating it for an active lease with the same key changes Until.
+type CreateLeaseRequest struct {
+	Name      string   `json:"Name"`
+	PublicKey []byte   `json:"PublicKey"` // Ed25519
+	May       []string `json:"May,omitempty"`
+	Roles     []string `json:"Roles,omitempty"`
+	Until     int64    `json:"Until"` // Unix seconds
+}
+
+// CreateLeaseResult is the lease that was created or renewed.
+type CreateLeaseResult struct {
+	Lease LeaseView `json:"Lease"`
+}
+
+// RevokeLeaseRequest ends the lease that has this name and key. Revoking a lease
+// that has already ended is not an error.
+type RevokeLeaseRequest struct {
+	Name      string `json:"Name"`
+	PublicKey []byte `json:"PublicKey"`
+}
+
+// RevokeLeaseResult has no members.
+type RevokeLeaseResult struct{}
+
+// DescribeLeasesRequest asks for a page of leases. Empty fields match all.
+type DescribeLeasesRequest struct {
+	Name       string `json:"Name,omitempty"`
+	Parent     string `json:"Parent,omitempty"`
+	Ended      bool   `json:"Ended,omitempty"` // also list expired and revoked leases that are still stored
+	MaxResults int    `json:"MaxResults,omitempty"`
+	NextToken  string `json:"NextToken,omitempty"`
+}
+
+// DescribeLeasesResult is a page of leases.
+type DescribeLeasesResult struct {
+	Leases    []LeaseView `json:"Leases"`
+	NextToken string      `json:"NextToken,omitempty"`
+}
+
+// Values of LeaseView.Status.
+const (
+	LeaseActive    = "active"
+	LeaseExpired   = "expired"
+	LeaseRevoked   = "revoked"   // the lease or its parent
+	LeaseSuspended = "suspended" // the parent no longer has all of its permissions
+)
+
+// LeaseView is one lease.
+type LeaseView struct {
+	Name    OperatorName `json:"Name"`
+	Key     string       `json:"Key"`    // as PublicKey.Text writes it
+	Parent  OperatorName `json:"Parent"` // the operator who issued it
+	May     []string     `json:"May,omitempty"`
+	Roles   []string     `json:"Roles,omitempty"`
+	Created Instant      `json:"Created"`
+	Until   Instant      `json:"Until"`
+	Status  string       `json:"Status"`
+}
+
+// CheckAccessRequest asks whether an operator or lease may do something. The answer
+// ignores limits on whatever is left empty.
+type CheckAccessRequest struct {
+	Operator   string              `json:"Operator,omitempty"` // absent: the caller
+	Operation  string              `json:"Operation"`
+	Host       string              `json:"Host,omitempty"`     // name or ID
+	Document   string              `json:"Document,omitempty"` // NAME or NAME:VERSION
+	Parameters map[string][]string `json:"Parameters,omitempty"`
+	Account    string              `json:"Account,omitempty"`
+	Name       string              `json:"Name,omitempty"` // of a parameter, grant, document or saved target
+}
+
+// CheckAccessResult is a decision and its reason.
+type CheckAccessResult struct {
+	Allowed bool        `json:"Allowed"`
+	Reason  string      `json:"Reason"`
+	Role    string      `json:"Role,omitempty"` // whose rule allows it, or comes closest
+	Rule    *AccessRule `json:"Rule,omitempty"`
+}
+
+// DescribeDependentsRequest asks what would stop if an operator were removed.
+type DescribeDependentsRequest struct {
+	Name string `json:"Name"`
+}
+
+// DescribeDependentsResult lists the objects that depend on an operator.
+type DescribeDependentsResult struct {
+	Dependents []Dependent `json:"Dependents"`
+}
+
+// Dependent is an object that works only while its owner has the permission.
+type Dependent struct {
+	Type string `json:"Type"` // "grant", "backup schedule", "lease" or "activation"
+	Name string `json:"Name"`
+}

@@ -1,0 +1,212 @@
+package policy
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"fleet/node/fleet"
+)
+
+// Host is what a decision needs to know about a host.
+type Host struct {
+	Name   string // for messages
+	Labels map[string]string
+	Voter  bool
+
+	// Had replaces Labels when a past request is verified: it reports whether the
+	// host may have had a label.
+	Had func(key, value string) bool
+}
+
+func (h Host) hasAll(labels map[string]string) bool {
+	for key, value := range labels {
+		if h.Had != nil {
+			if !h.Had(key, value) {
+				return false
+			}
+		} else if have, ok := h.Labels[key]; !ok || have != value {
+			return false
+		}
+	}
+	return true
+}
+
+func (one *permission) coversHost(h Host) bool {
+	return (one.voters || !h.Voter) && h.hasAll(one.labels)
+}
+
+// Request is one thing that an operator wants to do. A permission with a limit does
+// not allow a request that leaves the corresponding field empty, unless Partial is set.
+type Request struct {
+	Operation string
+	Host      *Host
+	Account   string // "root" for a command without RunAs
+	Name      string // of a parameter, grant, document or saved target
+
+	// SendCommand compares all three. Other operations compare only Document.
+	Document   string
+	SHA256     string
+	Parameters map[string][]string
+
+	// Partial ignores the limits on empty fields. It is for questions, not for enforcement.
+	Partial bool
+}
+
+// Account returns the account that a command with this RunAs uses.
+func Account(runAs string) string { return cmp.Or(runAs, "root") }
+
+// Decision is the answer to a Request.
+type Decision struct {
+	Allowed bool
+	Reason  string
+	Role    string            // whose rule allows the request, or comes closest; empty without one
+	Rule    *fleet.AccessRule // nil when Role is empty
+}
+
+// Decide answers a request and explains the answer.
+func (p *Permissions) Decide(r Request) Decision {
+	if p.all {
+		return Decision{Allowed: true, Reason: fmt.Sprintf("%s has all permissions", p.operator)}
+	}
+	closest, best := Decision{Reason: "the permission " + r.Operation + " is missing"}, -1
+	for i := range p.list {
+		one := &p.list[i]
+		if one.operation != r.Operation {
+			continue
+		}
+		passed, problem := one.check(&r)
+		if problem != "" && passed <= best {
+			continue
+		}
+		source := "role " + one.role
+		closest, best = Decision{Allowed: problem == "", Role: one.role, Rule: one.rule}, passed
+		if one.role == "" {
+			source, closest.Rule = "the operator's --may list", nil
+		}
+		if closest.Allowed {
+			closest.Reason = fmt.Sprintf("%s allows %s", source, one)
+			break
+		}
+		closest.Reason = source + " " + problem
+	}
+	return closest
+}
+
+// Allows reports whether a request is allowed.
+func (p *Permissions) Allows(r Request) bool {
+	return p.all || slices.ContainsFunc(p.list, func(one permission) bool {
+		if one.operation != r.Operation || r.Host != nil && !one.coversHost(*r.Host) {
+			return false
+		}
+		_, problem := one.check(&r)
+		return problem == ""
+	})
+}
+
+// Check returns nil if a request is allowed, otherwise an error of kind Denied that
+// names the missing permission.
+func (p *Permissions) Check(r Request) error {
+	d := p.Decide(r)
+	if d.Allowed {
+		return nil
+	}
+	what := r.Operation
+	if r.Name != "" {
+		what += " for " + r.Name
+	}
+	if r.Host != nil {
+		what += " on " + r.Host.Name
+	}
+	return Denied("operator %q may not %s: %s", p.operator, what, d.Reason)
+}
+
+// Denied returns an error of kind Denied.
+func Denied(format string, args ...any) error {
+	return fleet.CodeErrorf(fleet.Denied, "AccessDeniedException", format, args...).WithHint("show your permissions with: fleet whoami")
+}
+
+// Hosts returns a test for the hosts on which a request is allowed. It ignores r.Host,
+// and is faster than calling Allows for each host.
+func (p *Permissions) Hosts(r Request) func(Host) bool {
+	var matching []*permission
+	for i := range p.list {
+		if one := &p.list[i]; one.operation == r.Operation {
+			if _, problem := one.checkContent(&r); problem == "" {
+				matching = append(matching, one)
+			}
+		}
+	}
+	return func(h Host) bool {
+		return p.all || slices.ContainsFunc(matching, func(one *permission) bool { return one.coversHost(h) })
+	}
+}
+
+// NewHost checks the labels that an activation gives to hosts. A rule with Labels must
+// select those hosts, and must itself name each of their labels that is reserved.
+func (p *Permissions) NewHost(labels map[string]string, reserved func(key string) bool) error {
+	r := Request{Operation: "CreateActivation", Host: &Host{Name: "a host with these labels", Labels: labels}}
+	if err := p.Check(r); err != nil || p.Unlimited(r.Operation) || p.Has(ChangeAccessLabels) {
+		return err
+	}
+	keys, extra := slices.Sorted(maps.Keys(labels)), ""
+	for _, one := range p.list {
+		if one.operation != r.Operation || !one.coversHost(*r.Host) {
+			continue
+		}
+		i := slices.IndexFunc(keys, func(key string) bool { _, named := one.labels[key]; return !named && reserved(key) })
+		if i < 0 {
+			return nil
+		}
+		extra = keys[i]
+	}
+	return p.ReservedLabel(extra)
+}
+
+// ReservedLabel is the denial for a label key that roles use.
+func (p *Permissions) ReservedLabel(key string) error {
+	return Denied("operator %q may not set or remove the label %s: roles select hosts by it, and the permission %s is missing",
+		p.operator, key, ChangeAccessLabels)
+}
+
+// check returns why a permission does not allow a request, and how many tests passed first.
+func (one *permission) check(r *Request) (passed int, problem string) {
+	switch {
+	case len(one.labels) == 0, r.Host == nil && r.Partial:
+	case r.Host == nil || !r.Host.hasAll(one.labels):
+		return 0, "allows it only on " + one.hosts()
+	case !one.coversHost(*r.Host):
+		return 1, "excludes voters"
+	}
+	return one.checkContent(r)
+}
+
+func (one *permission) checkContent(r *Request) (passed int, problem string) {
+	applies := func(limits int, field string) bool { return limits > 0 && (field != "" || !r.Partial) }
+	switch {
+	case applies(len(one.names), r.Name) && !one.coversName(r.Name):
+		return 2, "allows it only for " + one.nameLimit()
+	case applies(len(one.accounts), r.Account) && !slices.Contains(one.accounts, r.Account):
+		return 3, "allows it only as " + strings.Join(one.accounts, " or ")
+	case !applies(len(one.documents), r.Document):
+		return 0, ""
+	}
+	passed, problem = 2, "allows only "+one.documentNames()
+	for i := range one.documents {
+		d := &one.documents[i]
+		switch {
+		case one.operation == ReadDocuments && includes(d, r.Document):
+			return 0, ""
+		case d.Name != r.Document:
+		case one.operation != SendCommand:
+			return 0, ""
+		default:
+			if passed, problem = 4, checkDocument(d, r); problem == "" {
+				return 0, ""
+			}
+		}
+	}
+	return passed, problem
+}

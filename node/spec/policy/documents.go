@@ -1,0 +1,82 @@
+package policy
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"fleet/node/fleet"
+)
+
+// The parameters in which a command carries what its document refers to (see
+// node/document). Each value is a name, a line feed and the content.
+const (
+	CarriedDocuments  = "FleetDocuments"
+	CarriedParameters = "FleetParameters"
+)
+
+// SecretMark starts the text that a host replaces with a secret.
+const SecretMark = "{{fleet-secret:"
+
+func isCarried(parameter string) bool {
+	return slices.Contains([]string{CarriedDocuments, CarriedParameters, "FleetStoredTypes", "FleetNeedsUpgrade"}, parameter)
+}
+
+// IsSession reports whether a command is a session and nothing else.
+func IsSession(document, sha256 string, parameters map[string][]string) bool {
+	return document == sessionDocument.Name &&
+		checkDocument(&sessionDocument, &Request{SHA256: sha256, Parameters: parameters}) == ""
+}
+
+func includes(d *fleet.DocumentRule, document string) bool {
+	for reference := range d.Includes {
+		if _, after, isARN := strings.Cut(reference, ":document/"); isARN {
+			reference = after
+		}
+		if name, _ := fleet.CutSelector(reference); name == document {
+			return true
+		}
+	}
+	return false
+}
+
+// checkDocument returns why a rule for the request's document does not allow the request.
+// The caller must compare carried parameter values with the stored ones.
+func checkDocument(d *fleet.DocumentRule, r *Request) (problem string) {
+	if (r.SHA256 != "" || !r.Partial) && !slices.Contains(d.SHA256, r.SHA256) {
+		return fmt.Sprintf("allows a different version of %s; an administrator must put the role again to allow this one", d.Name)
+	}
+	for _, carried := range r.Parameters[CarriedDocuments] {
+		if name, content, _ := strings.Cut(carried, "\n"); d.Includes[name] != fleet.Sum([]byte(content)).String() {
+			return fmt.Sprintf("does not allow %s to run this version of document %.140q; an administrator must put the role again to allow it", d.Name, name)
+		}
+	}
+	if r.Partial && len(r.Parameters) == 0 {
+		return ""
+	}
+	for _, name := range slices.Sorted(maps.Keys(r.Parameters)) {
+		if !isCarried(name) && slices.ContainsFunc(r.Parameters[name], func(value string) bool { return strings.Contains(value, SecretMark[2:]) }) {
+			return fmt.Sprintf("does not allow a secret in the parameter %s of %s", name, d.Name)
+		}
+	}
+	return checkParameters(d, r.Parameters)
+}
+
+// checkParameters compares the parameters of a request, or of another rule, with a rule.
+// Values are not quoted, because they may be confidential.
+func checkParameters(d *fleet.DocumentRule, parameters map[string][]string) (problem string) {
+	for _, name := range slices.Sorted(maps.Keys(parameters)) {
+		if _, listed := d.Parameters[name]; !listed && !isCarried(name) {
+			return fmt.Sprintf("does not allow the parameter %s of %s", name, d.Name)
+		}
+	}
+	// A restricted parameter is required, because its default may not be an allowed value.
+	for _, name := range slices.Sorted(maps.Keys(d.Parameters)) {
+		allowed := d.Parameters[name]
+		if !within(parameters[name], allowed, func(value string) bool { return slices.Contains(allowed, value) }) {
+			return fmt.Sprintf("requires the parameter %s of %s to be %s", name, d.Name, strings.Join(allowed, " or "))
+		}
+	}
+	return ""
+}

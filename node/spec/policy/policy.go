@@ -1,0 +1,314 @@
+// Package policy decides what the roles of an operator allow.
+//
+// Rules only allow, and compare by equality or prefix. "Nobody grants what they lack"
+// is therefore a subset test (Permissions.Lacks), and a decision needs no state beyond
+// the request and the host's labels.
+//
+// Voters call this package while they apply the log, so its decisions are part of
+// feature level 5. After that level is released, a different decision needs a new level.
+package policy
+
+import (
+	"maps"
+	"slices"
+	"strings"
+
+	"fleet/node/fleet"
+)
+
+// Operations that this package treats individually.
+const (
+	All           = "*"
+	Read          = "Read"
+	SendCommand   = "SendCommand"
+	StartSession  = "StartSession"
+	CancelCommand = "CancelCommand"
+	ReplaySession = "ReplaySession"
+	AddTags       = "AddTagsToResource"
+	RemoveTags    = "RemoveTagsFromResource"
+
+	// ActAs permits making a service account the owner of an object.
+	ActAs = "ActAs"
+
+	// ChangeAccessLabels permits setting and removing the label keys that roles use.
+	ChangeAccessLabels = "ChangeAccessLabels"
+)
+
+// Reads. They are not granted by name: other operations imply them.
+const (
+	ReadHosts      = "ReadHosts"      // hosts, their inventory and their activations
+	ReadCommands   = "ReadCommands"   // commands, output and sessions of other operators
+	ReadDocuments  = "ReadDocuments"  // stored documents
+	ReadParameters = "ReadParameters" // parameters without secret values, and grants
+	ReadFleet      = "ReadFleet"      // everything else, such as operators, roles and backup schedules
+)
+
+// A Scope says which limits of a rule apply to an operation.
+type Scope uint8
+
+// Scopes.
+const (
+	FleetWide  Scope = iota // none; only a rule without limits allows it
+	OnHosts                 // Labels; also Documents and Accounts where there is a command
+	OnPaths                 // Paths
+	OnNames                 // Prefixes
+	Delegating              // none; it reaches only permissions that the operator has
+)
+
+// ScopeOf returns the scope of an operation.
+func ScopeOf(operation string) Scope {
+	operation, _, _ = strings.Cut(operation, ":")
+	switch operation {
+	case Read, ReadHosts, ReadCommands, SendCommand, StartSession, CancelCommand, ReplaySession, AddTags, RemoveTags,
+		"RenameNode", "DeregisterManagedInstance", "CreateActivation", "DeleteActivation":
+		return OnHosts
+	case ReadParameters, "GetSecrets", "DefineParameter", "DefineGrant":
+		return OnPaths
+	case "PutTarget", "DeleteTarget", "DefineDocument", "DefineComplianceRule":
+		return OnNames
+	case ActAs, "CreateLease", "RevokeLease", "CreateOperator", "PutOperator", "DeleteOperator", "DefineRole":
+		return Delegating
+	}
+	return FleetWide
+}
+
+// permission is one operation with the limits that apply to it. An empty limit
+// allows everything.
+type permission struct {
+	operation string
+	labels    map[string]string
+	voters    bool
+	documents []fleet.DocumentRule
+	accounts  []string
+	names     []string // paths or prefixes
+
+	role string
+	rule *fleet.AccessRule
+}
+
+// Permissions is everything that one operator or lease may do.
+type Permissions struct {
+	operator fleet.OperatorName
+	all      bool
+	list     []permission
+}
+
+// Of returns the permissions of an operator whose roles have been resolved.
+func Of(o *fleet.Operator) *Permissions {
+	p := &Permissions{operator: o.Name, all: slices.Contains(o.May, All)}
+	if !o.Limited() {
+		// Permissions that are granted by name have no limits, and include all reads.
+		operations := append(slices.Clip(o.May), Read)
+		if slices.Contains(o.May, AddTags) || slices.Contains(o.May, RemoveTags) {
+			operations = append(operations, ChangeAccessLabels)
+		}
+		p.add("", &fleet.AccessRule{Operations: operations})
+		return p
+	}
+	for _, role := range o.Held {
+		for i := range role.Rules {
+			p.add(role.Name, &role.Rules[i])
+		}
+	}
+	return p
+}
+
+// OfRules returns the permissions that a role with these rules gives.
+func OfRules(rules []fleet.AccessRule) *Permissions {
+	return Of(&fleet.Operator{Held: []fleet.HeldRole{{Rules: rules}}})
+}
+
+func hasLimits(r *fleet.AccessRule) bool {
+	return hasHostLimits(r) || len(r.Paths)+len(r.Prefixes) > 0
+}
+
+func hasHostLimits(r *fleet.AccessRule) bool {
+	return len(r.Labels)+len(r.Documents)+len(r.Accounts) > 0
+}
+
+// add expands a rule into its operations and the reads that they imply.
+func (p *Permissions) add(role string, r *fleet.AccessRule) {
+	limited := hasLimits(r)
+	put := func(one permission) {
+		one.role, one.rule = role, r
+		p.list = append(p.list, one)
+	}
+	onHosts := func(operation string, documents []fleet.DocumentRule, accounts []string) {
+		put(permission{operation: operation, labels: r.Labels, voters: r.Voters || len(r.Labels) == 0, documents: documents, accounts: accounts})
+	}
+	readCommands := func() {
+		onHosts(ReadCommands, r.Documents, r.Accounts)
+		put(permission{operation: ReadDocuments, documents: r.Documents})
+	}
+	paths := r.Paths
+	if slices.Contains(paths, "/") {
+		paths = nil
+	}
+	readsParameters := len(r.Paths) > 0
+	for _, word := range r.Operations {
+		operation, account, oneAccount := strings.Cut(word, ":")
+		switch scope := ScopeOf(operation); {
+		case operation == Read && limited && !hasHostLimits(r): // only parameters
+		case scope == OnHosts:
+			onHosts(ReadHosts, nil, nil)
+			switch operation {
+			case Read:
+				readCommands()
+			case SendCommand, CancelCommand:
+				onHosts(operation, r.Documents, r.Accounts)
+				readCommands()
+				if operation == SendCommand && len(r.Documents) == 0 {
+					onHosts(StartSession, nil, r.Accounts)
+				}
+			case StartSession:
+				if oneAccount {
+					onHosts(operation, nil, []string{account})
+				} else {
+					onHosts(operation, nil, r.Accounts)
+				}
+			case ReplaySession:
+				onHosts(operation, nil, r.Accounts)
+				onHosts(ReadCommands, []fleet.DocumentRule{sessionDocument}, r.Accounts)
+			default:
+				onHosts(operation, nil, nil)
+			}
+			readsParameters = readsParameters || !limited && (operation == Read || operation == SendCommand)
+		case scope == OnPaths && (!limited || len(r.Paths) > 0):
+			put(permission{operation: operation, names: paths})
+			readsParameters = true
+		case scope == OnNames && (!limited || len(r.Prefixes) > 0):
+			put(permission{operation: operation, names: r.Prefixes})
+			if operation == "DefineDocument" {
+				put(permission{operation: ReadDocuments})
+			}
+		case scope == Delegating, !limited:
+			put(permission{operation: operation})
+		}
+		if operation == Read && !limited {
+			put(permission{operation: ReadFleet})
+		}
+	}
+	if readsParameters {
+		put(permission{operation: ReadParameters, names: paths})
+	}
+}
+
+// Has reports whether the operation is allowed anywhere.
+func (p *Permissions) Has(operation string) bool {
+	return p.all || slices.ContainsFunc(p.list, func(one permission) bool { return one.operation == operation })
+}
+
+// Unlimited reports whether the operation is allowed without any limit.
+func (p *Permissions) Unlimited(operation string) bool {
+	return p.covers(&permission{operation: operation, voters: true})
+}
+
+// Lacks describes a permission of other that p does not have. One rule of p must
+// cover it alone, so the test can reject what several rules cover together.
+func (p *Permissions) Lacks(other *Permissions) (what string, lacks bool) {
+	if other.all && !p.all {
+		return "all permissions", true
+	}
+	// Report a granted operation in preference to a read that it implies.
+	for i := range other.list {
+		if one := &other.list[i]; !p.covers(one) && (!lacks || !strings.HasPrefix(one.operation, Read)) {
+			if what, lacks = one.String(), true; !strings.HasPrefix(one.operation, Read) {
+				break
+			}
+		}
+	}
+	return what, lacks
+}
+
+func (p *Permissions) covers(want *permission) bool {
+	return p.all || slices.ContainsFunc(p.list, func(have permission) bool {
+		if want.operation == "CreateActivation" && len(have.labels) > 0 && len(want.labels) > len(have.labels) && !p.Has(ChangeAccessLabels) {
+			return false // the rule could give new hosts each additional label: see NewHost
+		}
+		return have.operation == want.operation && (have.voters || !want.voters || ScopeOf(want.operation) != OnHosts) &&
+			(Host{Labels: want.labels}).hasAll(have.labels) &&
+			within(want.accounts, have.accounts, func(account string) bool { return slices.Contains(have.accounts, account) }) &&
+			within(want.names, have.names, have.coversName) &&
+			within(want.documents, have.documents, have.coversDocument)
+	})
+}
+
+// within reports whether the limit want is at most the limit have.
+func within[T any](want, have []T, covered func(T) bool) bool {
+	return len(have) == 0 || len(want) > 0 && !slices.ContainsFunc(want, func(v T) bool { return !covered(v) })
+}
+
+func (one *permission) coversName(name string) bool {
+	return slices.ContainsFunc(one.names, func(limit string) bool {
+		if ScopeOf(one.operation) == OnPaths {
+			return fleet.Covers(limit, name)
+		}
+		return strings.HasPrefix(name, limit)
+	})
+}
+
+func (one *permission) coversDocument(want fleet.DocumentRule) bool {
+	return slices.ContainsFunc(one.documents, func(have fleet.DocumentRule) bool {
+		if have.Name != want.Name || !within(want.SHA256, have.SHA256, func(digest string) bool { return slices.Contains(have.SHA256, digest) }) {
+			return false
+		}
+		for name, digest := range want.Includes {
+			if have.Includes[name] != digest {
+				return false
+			}
+		}
+		return checkParameters(&have, want.Parameters) == ""
+	})
+}
+
+// String describes a permission, such as "SendCommand on hosts with role=web as deploy".
+func (one *permission) String() string {
+	text := one.operation
+	switch ScopeOf(one.operation) {
+	case OnHosts:
+		text += " on " + one.hosts()
+	case OnPaths, OnNames:
+		text += " for " + one.nameLimit()
+	case FleetWide, Delegating:
+	}
+	if len(one.documents) > 0 {
+		text += " with " + one.documentNames()
+	}
+	if len(one.accounts) > 0 {
+		text += " as " + strings.Join(one.accounts, " or ")
+	}
+	return text
+}
+
+func (one *permission) nameLimit() string {
+	all, some := "all names", "names that start with "
+	if ScopeOf(one.operation) == OnPaths {
+		all, some = "all parameters", "parameters below "
+	}
+	if len(one.names) == 0 {
+		return all
+	}
+	return some + strings.Join(one.names, " or ")
+}
+
+func (one *permission) hosts() string {
+	if len(one.labels) == 0 {
+		return "all hosts"
+	}
+	var pairs []string
+	for _, key := range slices.Sorted(maps.Keys(one.labels)) {
+		pairs = append(pairs, key+"="+one.labels[key])
+	}
+	if one.voters {
+		return "hosts and voters with " + strings.Join(pairs, " ")
+	}
+	return "hosts with " + strings.Join(pairs, " ")
+}
+
+func (one *permission) documentNames() string {
+	var names []string
+	for _, d := range one.documents {
+		names = append(names, d.Name)
+	}
+	return "document " + strings.Join(names, " or ")
+}

@@ -1,0 +1,179 @@
+package policy
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+
+	"fleet/node/fleet"
+	"fleet/node/lib/wire"
+)
+
+// Limits of roles.
+const (
+	MaxRoles     = 500      // in one fleet
+	MaxHeld      = 10       // roles of one operator or lease
+	MaxRules     = 20       // in one role
+	MaxItems     = 50       // in each list of a rule
+	MaxRoleBytes = 32 << 10 // of a role's JSON
+)
+
+func pattern(expression string) func() *regexp.Regexp {
+	return sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(expression) })
+}
+
+const accountForm = `[^\x00-\x20\x7f:/*?,-][^\x00-\x20\x7f:/*?,]{0,127}`
+
+var (
+	namePattern      = pattern(`^[a-zA-Z0-9][a-zA-Z0-9_.-]{0,63}$`)
+	operationPattern = pattern(`^([A-Z][A-Za-z0-9]{2,63}|StartSession:` + accountForm + `)$`)
+	accountPattern   = pattern(`^` + accountForm + `$`)
+	pathPattern      = pattern(`^(/|(/[a-zA-Z0-9_.-]+)+|[a-zA-Z0-9_.-]+)$`)
+	prefixPattern    = pattern(`^[a-zA-Z0-9_./-]{1,128}$`)
+	digestPattern    = pattern(`^[0-9a-f]{64}$`)
+)
+
+// CheckName accepts the name of a role.
+func CheckName(name string) error {
+	if !namePattern().MatchString(name) {
+		return fleet.Errorf(fleet.Invalid, "invalid role name %.80q: use 1 to 64 letters, digits and _.-, beginning with a letter or digit", name)
+	}
+	return nil
+}
+
+// Encode returns the stored form of a role.
+func Encode(role *fleet.AccessRole) []byte {
+	b, err := json.Marshal(role)
+	if err != nil {
+		panic(fmt.Sprintf("encode a role: %v", err)) // strings always encode
+	}
+	return b
+}
+
+// Parse reads and checks the stored form of a role.
+func Parse(name string, content []byte) (*fleet.AccessRole, error) {
+	invalid := func(format string, args ...any) (*fleet.AccessRole, error) {
+		return nil, fleet.CodeErrorf(fleet.Invalid, "ValidationException", format, args...)
+	}
+	if err := CheckName(name); err != nil {
+		return nil, err
+	}
+	if BuiltIn(strings.ToLower(name)) != nil {
+		return invalid("%s is a built-in role and cannot be changed", name)
+	}
+	if len(content) > MaxRoleBytes {
+		return invalid("a role of %d bytes exceeds the limit of %d", len(content), MaxRoleBytes)
+	}
+	role := new(fleet.AccessRole)
+	if err := wire.StrictJSON(content, role); err != nil {
+		return invalid("invalid role: %v", err)
+	}
+	if len(role.Description) > 1024 {
+		return invalid("the description exceeds 1024 bytes")
+	}
+	if len(role.Rules) == 0 || len(role.Rules) > MaxRules {
+		return invalid("the role has %d rules: expected 1 to %d", len(role.Rules), MaxRules)
+	}
+	for i := range role.Rules {
+		if err := checkRule(&role.Rules[i]); err != nil {
+			return invalid("rule %d: %v", i+1, err)
+		}
+	}
+	return role, nil
+}
+
+func checkRule(r *fleet.AccessRule) error {
+	switch {
+	case len(r.Operations) == 0:
+		return errors.New("no Operations specified")
+	case slices.Contains(r.Operations, All):
+		return errors.New("a role cannot contain *: list the operations, or use the built-in role admin")
+	case max(len(r.Labels), len(r.Documents)) > MaxItems:
+		return fmt.Errorf("more than %d Labels or Documents", MaxItems)
+	}
+	for _, err := range []error{
+		checkList("Operations", r.Operations, operationPattern, "an operation such as SendCommand or StartSession:deploy"),
+		checkList("Accounts", r.Accounts, accountPattern, "an account name without wildcards"),
+		checkList("Paths", r.Paths, pathPattern, "a parameter path such as /web, without wildcards or a trailing slash"),
+		checkList("Prefixes", r.Prefixes, prefixPattern, "the start of a name, without wildcards"),
+	} {
+		if err != nil {
+			return err
+		}
+	}
+	for _, key := range slices.Sorted(maps.Keys(r.Labels)) {
+		if err := fleet.CheckLabel(key, r.Labels[key]); err != nil {
+			return err
+		}
+	}
+	for _, d := range r.Documents {
+		if !prefixPattern().MatchString(d.Name) {
+			return fmt.Errorf("invalid document name %.140q: name each document, without wildcards", d.Name)
+		}
+		if len(d.SHA256) == 0 {
+			return fmt.Errorf("document %s has no SHA256", d.Name)
+		}
+		digests := slices.Concat(d.SHA256, slices.Sorted(maps.Values(d.Includes)))
+		if err := checkList("the digests of "+d.Name, digests, digestPattern, "a SHA-256 in lower-case hex"); err != nil {
+			return err
+		}
+	}
+	return checkLimits(r)
+}
+
+func checkList(field string, items []string, form func() *regexp.Regexp, expected string) error {
+	if len(items) > MaxItems {
+		return fmt.Errorf("%d items in %s exceed the limit of %d", len(items), field, MaxItems)
+	}
+	for _, item := range items {
+		if !form().MatchString(item) {
+			return fmt.Errorf("invalid value %.140q in %s: expected %s", item, field, expected)
+		}
+	}
+	return nil
+}
+
+// checkLimits rejects a rule that looks more confined than it is, or that lists an
+// operation which it would not allow.
+func checkLimits(r *fleet.AccessRule) error {
+	has := func(operations ...string) bool {
+		return slices.ContainsFunc(r.Operations, func(word string) bool { return slices.Contains(operations, word) })
+	}
+	hasScope := func(scope Scope) bool {
+		return slices.ContainsFunc(r.Operations, func(word string) bool { return ScopeOf(word) == scope })
+	}
+	switch {
+	case has(ReadHosts, ReadCommands, ReadDocuments, ReadParameters, ReadFleet):
+		return errors.New("individual reads cannot be granted: use Read")
+	case r.Voters && len(r.Labels) == 0:
+		return errors.New("the Voters setting requires Labels: a rule without Labels already covers the voters")
+	case len(r.Labels) > 0 && !hasScope(OnHosts):
+		return errors.New("the rule has Labels, but no operation that acts on hosts")
+	case len(r.Prefixes) > 0 && !hasScope(OnNames):
+		return errors.New("the rule has Prefixes, but no operation that changes documents, saved targets or compliance rules")
+	case len(r.Documents) > 0 && !has(SendCommand, CancelCommand, Read):
+		return errors.New("the rule has Documents, but none of SendCommand, CancelCommand and Read")
+	case len(r.Accounts) > 0 && !has(SendCommand, CancelCommand, Read, StartSession, ReplaySession):
+		return errors.New("the rule has Accounts, but no operation that uses an account")
+	case len(r.Accounts) > 0 && has(SendCommand) && len(r.Documents) == 0:
+		return errors.New("SendCommand with Accounts requires Documents, because some steps always run as root")
+	case !hasLimits(r):
+		return nil
+	}
+	for _, word := range r.Operations {
+		switch scope := ScopeOf(word); {
+		case scope == FleetWide:
+			return fmt.Errorf("%s applies to the whole fleet: put it in a rule without limits", word)
+		case scope == OnPaths && len(r.Paths) == 0:
+			return fmt.Errorf("%s requires Paths in a rule with other limits: use / for all parameters", word)
+		case scope == OnNames && len(r.Prefixes) == 0:
+			return fmt.Errorf("%s requires Prefixes in a rule with other limits, because all teams share these names", word)
+		}
+	}
+	return nil
+}
