@@ -6,6 +6,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/spec/policy"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
@@ -23,7 +24,7 @@ const MaxNonces = 1 << 17
 // Rights are compared here and not in a table of operations that could change
 // with a release: voters of two releases must decide alike.
 func Authorize(v state.View, operation string, stamp int64, request, proof []byte) (*identity.SignedProof, *fleet.Operator, error) {
-	find := func(name fleet.OperatorName, _ fleet.KeyID) (*fleet.Operator, error) { return v.FindOperator(name) }
+	find := v.Principal
 	if operation == entry.KindAppointOperator.Operation() {
 		find = func(name fleet.OperatorName, _ fleet.KeyID) (*fleet.Operator, error) {
 			return &fleet.Operator{Name: name, Keys: []fleet.PublicKey{v.Fleet().Root}, May: []string{entry.AllOperations}}, nil
@@ -76,6 +77,9 @@ func authorize(v state.View, find func(fleet.OperatorName, fleet.KeyID) (*fleet.
 	if op.Over(stamp) {
 		return refuse("the permissions of operator %q expired at %s", op.Name, formatTime(op.Until))
 	}
+	if op.Parent != "" && (changesAccess(operation) || operation == entry.KindCreateLease.Operation()) {
+		return nil, nil, fleet.CodeErrorf(fleet.Denied, "AccessDeniedException", "lease %q may not %s: a lease cannot change operators, roles or leases", op.Name, operation)
+	}
 	if !may(op, operation, level, request) {
 		return nil, nil, fleet.CodeErrorf(fleet.Denied, "AccessDeniedException", "operator %q may not %s", op.Name, operation)
 	}
@@ -87,14 +91,24 @@ func authorize(v state.View, find func(fleet.OperatorName, fleet.KeyID) (*fleet.
 func may(op *fleet.Operator, operation string, level uint32, request []byte) bool {
 	_, without := lacks(op, []string{operation})
 	switch {
-	case !without:
+	case !without, operation == entry.KindRevokeLease.Operation(): // revokeLease decides whose
+		return true
+	case op.Limited(): // the limits are checked in confine.go
+		p := policy.Of(op)
+		ofCommands := operation == policy.SendCommand || operation == policy.CancelCommand
+		return p.Has(operation) || ofCommands && (p.Has(policy.SendCommand) || p.Has(policy.StartSession))
 	case operation == entry.KindCancelCommand.Operation() && level >= ownCancels:
 		_, without = lacks(op, []string{entry.KindSendCommand.Operation()})
 		return !without || slices.ContainsFunc(op.May, entry.OfSession)
 	case operation == entry.KindSendCommand.Operation() && level >= visits:
 		return mayVisit(op, request)
 	}
-	return !without
+	return false
+}
+
+// changesAccess reports whether an operation is stored as an appointment.
+func changesAccess(operation string) bool {
+	return slices.Contains([]string{"CreateOperator", "PutOperator", "DeleteOperator", "AppointOperator", entry.DefineOperation + fleet.RoleType}, operation)
 }
 
 // checkLifetime accepts a proof that has not ended at stamp and does not last
@@ -130,7 +144,12 @@ func signed[B authority](do func(*step, B, *fleet.Operator) (object string, err 
 		if e, ok := body.(*entry.Define); ok {
 			operation = e.Operation()
 		}
-		s.at(a.Stamp)
+		stamp := a.Stamp
+		if s.Features() >= entry.RoleLevel && changesAccess(operation) {
+			// With a stamp of its own, the change is ordered against every stored request.
+			stamp = max(stamp, s.LastStamp()+1)
+		}
+		s.at(stamp)
 		p, op, err := Authorize(s.View, operation, s.stamp, a.Request, a.Proof)
 		if err != nil {
 			return nil, err
@@ -144,6 +163,9 @@ func signed[B authority](do func(*step, B, *fleet.Operator) (object string, err 
 		if s.NonceCount(p.Key) >= MaxNonces {
 			return nil, fleet.Errorf(fleet.Throttled, "operator %q made more than %d requests in %s",
 				op.Name, MaxNonces, identity.ProofLifetime).WithHint("wait a few minutes")
+		}
+		if err := confine(s.View, op, s.stamp).check(operation, a.Request); err != nil {
+			return nil, err
 		}
 		object, err := do(s, body.(B), op)
 		if err != nil {

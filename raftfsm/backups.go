@@ -4,7 +4,6 @@ import (
 	"fmt"
 
 	"fleet/node/fleet"
-	"fleet/node/identity"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
@@ -25,6 +24,11 @@ func scheduleBackup(s *step, e *entry.ScheduleBackup, op *fleet.Operator) (strin
 	req, err := entry.ParseScheduleBackup(e.Request)
 	if err != nil {
 		return "", err
+	}
+	if entry.NeedsRoleLevel(e.Request) {
+		if err := s.requireRoles(); err != nil {
+			return "", err
+		}
 	}
 	known := s.BackupSchedule(fleet.ScheduleName(req.Name))
 	if req.Remove {
@@ -53,7 +57,7 @@ func scheduleBackup(s *step, e *entry.ScheduleBackup, op *fleet.Operator) (strin
 func newSchedule(req *entry.ScheduleBackupV1, op fleet.OperatorName, stamp int64) *fleet.BackupSchedule {
 	return &fleet.BackupSchedule{
 		Name: fleet.ScheduleName(req.Name), Schedule: req.Schedule, Timezone: req.Timezone, Directory: req.Directory, Keep: req.Keep,
-		Recipients: req.Recipients, Operator: op, Modified: stamp,
+		Recipients: req.Recipients, Operator: op, Modified: stamp, Owner: fleet.OperatorName(req.Owner),
 	}
 }
 
@@ -69,16 +73,16 @@ func answerSchedule(s *step, name string) any {
 // key that signed it: who may not read everything any more does not go on
 // getting it by what he left behind, and neither does who stole his key.
 func StillMayBackUp(v state.View, row *fleet.BackupSchedule) error {
-	ev := v.Request(entry.KindScheduleBackup, string(row.Name))
-	if ev == nil {
-		return fmt.Errorf("nobody signed for the schedule %s", row.Name)
+	if row.Owner != "" {
+		owner := v.Owner(row.Owner, row.Modified)
+		if owner == nil || owner.Over(v.LastStamp()) {
+			return fleet.Errorf(fleet.Denied, "its owner, service account %s, was removed or has expired", row.Owner).
+				WithHint("give it another owner: fleet backup schedule put %s", row.Name)
+		}
+		return mayBackUp(owner)
 	}
-	p, err := identity.ParseProof(ev.Proof)
-	if err != nil {
-		return err
-	}
-	op := v.OperatorByKey(p.Key)
-	if op == nil || op.Name != row.Operator || op.Over(v.LastStamp()) {
+	op, err := v.Signer(entry.KindScheduleBackup, string(row.Name))
+	if err != nil || op.Over(v.LastStamp()) {
 		return fleet.Errorf(fleet.Denied, "the schedule was signed by %s, whose key has no rights any more", row.Operator).
 			WithHint("have another operator sign it: fleet backup schedule put %s", row.Name)
 	}

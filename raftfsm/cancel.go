@@ -8,6 +8,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/spec/policy"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
@@ -24,12 +25,17 @@ func cancelCommand(s *step, e *entry.CancelCommand, by *fleet.Operator) (string,
 	if err != nil {
 		return "", err
 	}
-	if err := mayCancel(by, c); err != nil {
+	if err := mayCancel(s.View, by, c); err != nil {
 		return "", err
 	}
 	covered, err := cancelScope(c, req)
 	if err != nil {
 		return "", err
+	}
+	if by.Limited() && !s.SentBy(c, by) {
+		if err := confine(s.View, by, s.stamp).cancel(c, covered); err != nil {
+			return "", err
+		}
 	}
 	changed := s.changing(c)
 	for n := uint32(0); uint64(n)*fleet.ShardSize < uint64(len(c.Targets)); n++ {
@@ -54,8 +60,9 @@ func cancelCommand(s *step, e *entry.CancelCommand, by *fleet.Operator) (string,
 }
 
 // mayCancel accepts an operator who may cancel commands, or sent this one.
-func mayCancel(by *fleet.Operator, c *fleet.Command) error {
-	if _, without := lacks(by, []string{entry.KindCancelCommand.Operation()}); without && c.Operator != by.Name {
+func mayCancel(v state.View, by *fleet.Operator, c *fleet.Command) error {
+	sameName := c.Operator == by.Name && !by.Limited() && by.Parent == "" // as below entry.RoleLevel
+	if !sameName && !v.SentBy(c, by) && !policy.Of(by).Has(policy.CancelCommand) {
 		return fleet.CodeErrorf(fleet.Denied, "AccessDeniedException", "operator %q may only cancel their own commands, and %s was sent by %q", by.Name, c.ID, c.Operator).
 			WithHint("ask an authorized operator to grant you the CancelCommand permission")
 	}
@@ -124,7 +131,7 @@ func (r *restorer) checkCancels() error {
 		if err != nil {
 			return err
 		}
-		if err := mayCancel(by, c); err != nil {
+		if err := mayCancel(r.step.View, by, c); err != nil {
 			return err
 		}
 		scope, err := cancelScope(c, req)

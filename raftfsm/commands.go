@@ -20,10 +20,16 @@ func sendCommand(s *step, e *entry.SendCommand, op *fleet.Operator) (string, err
 	if err != nil {
 		return "", err
 	}
-	if err := s.checkUses(req); err != nil {
-		return "", err
+	var targets []fleet.NodeID
+	if op.Limited() { // first, because the other errors reveal names and values
+		targets, err = confine(s.View, op, s.stamp).commandTargets(req)
 	}
-	targets, err := s.Resolve(req.InstanceIds, req.Targets)
+	if err == nil {
+		err = s.checkUses(req)
+	}
+	if err == nil && !op.Limited() {
+		targets, err = s.Resolve(req.InstanceIds, req.Targets)
+	}
 	if err != nil {
 		return "", err
 	}

@@ -1,6 +1,7 @@
 package raftfsm
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"maps"
@@ -22,6 +23,15 @@ func define(s *step, e *entry.Define, op *fleet.Operator) (string, error) {
 		return "", err
 	}
 	if err := checkContents(req, e.Contents); err != nil {
+		return "", err
+	}
+	if req.HasOwner() {
+		err = s.requireRoles()
+	}
+	if err == nil && e.Type == fleet.RoleType && s.Features() >= entry.RoleLevel {
+		err = s.defineRoles(e, op)
+	}
+	if err != nil {
 		return "", err
 	}
 	before := s.DefinedBytes()
@@ -198,10 +208,15 @@ func (r *restorer) loadDefineRequest(row *state.DefineRequest) error {
 	if !ok {
 		return fmt.Errorf("%s defines nothing", p.Operation)
 	}
-	if _, _, err := authorize(r.step.View, r.operatorAt(row.Stamp), entry.MaxLevel, p.Operation, row.Stamp, row.Request, row.Proof); err != nil {
-		return err
+	// A change of roles was verified as an appointment, by the rules before it.
+	if a := r.step.Appointment(row.Index); a == nil || a.Stamp != row.Stamp || !bytes.Equal(a.Request, row.Request) || !bytes.Equal(a.Proof, row.Proof) {
+		_, by, err := authorize(r.step.View, r.operatorAt(row.Stamp), entry.MaxLevel, p.Operation, row.Stamp, row.Request, row.Proof)
+		if err != nil {
+			return err
+		}
+		r.confineLater(by, p.Operation, &state.Request{Kind: entry.KindDefine, Object: fmt.Sprint(row.Index), Stamp: row.Stamp, Request: row.Request, Proof: row.Proof})
 	}
-	if err := r.once(proofID{p.Key, p.Nonce}, objectID{entry.KindDefine, fmt.Sprint(row.Index)}); err != nil {
+	if err := r.once(proofID{p.Key, p.Nonce}, entryID(entry.KindDefine, row.Index)); err != nil {
 		return err
 	}
 	if r.old.DefineRequest(row.Index) == nil && row.Stamp < r.old.LastStamp() {

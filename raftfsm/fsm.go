@@ -57,6 +57,7 @@ type Answer struct {
 	//	Retire                         int, how many commands are gone
 	//	Features                       uint32, the level
 	//	Marks, Define                  nil
+	//	CreateLease, RevokeLease       *state.Lease
 	//	ScheduleBackup                 *fleet.BackupSchedule; only its name when it was ended
 	Value any
 
@@ -169,6 +170,8 @@ type step struct {
 	fleet fleet.ID
 	index uint64
 	stamp int64 // the entry's, raised to the last one if it was below
+
+	replay bool // Restore is repeating an appointment, before it has the feature level
 }
 
 // handler applies the entries of one kind.
@@ -206,6 +209,8 @@ var handlers = map[entry.Kind]handler{
 	entry.KindPutOperator:      signed(putOperator, answerOperator),
 	entry.KindDefine:           signed(define, answerDefined),
 	entry.KindSecretKey:        on(secretKey),
+	entry.KindCreateLease:      signed(createLease, answerLease),
+	entry.KindRevokeLease:      signed(revokeLease, answerLease),
 }
 
 // on makes a handler of a typed function.
@@ -240,4 +245,5 @@ const pruned = 1024
 func (s *step) at(stamp int64) {
 	s.stamp = max(stampOf(stamp), s.LastStamp())
 	s.PruneNonces(s.stamp, pruned)
+	s.pruneLeases()
 }

@@ -14,7 +14,7 @@ func features(s *step, e *entry.Features) (any, error) {
 	if level := s.Features(); e.Level <= level {
 		return nil, fleet.Errorf(fleet.Conflict, "feature level %d cannot follow level %d", e.Level, level)
 	}
-	s.SetFeatures(e.Level)
+	s.SetFeatures(e.Level, s.stamp)
 	return e.Level, nil
 }
 
@@ -39,7 +39,8 @@ func marks(s *step, e *entry.Marks) (any, error) {
 }
 
 type featuresRow struct {
-	Level uint32 `msgpack:"l"`
+	Level      uint32 `msgpack:"l"`
+	RolesSince int64  `msgpack:"r,omitempty"`
 }
 
 func (r *restorer) loadFeatures(row *featuresRow) error {
@@ -49,7 +50,10 @@ func (r *restorer) loadFeatures(row *featuresRow) error {
 	if row.Level <= entry.BaseLevel || row.Level > entry.MaxLevel {
 		return fmt.Errorf("it has feature level %d, this release supports %d", row.Level, entry.MaxLevel)
 	}
-	r.step.SetFeatures(row.Level)
+	if known := r.old.RolesSince(); (row.Level >= entry.RoleLevel) != (row.RolesSince > 0) || known != 0 && row.Level >= entry.RoleLevel && known != row.RolesSince {
+		return fmt.Errorf("it has the wrong time for feature level %d", entry.RoleLevel)
+	}
+	r.step.SetFeatures(row.Level, row.RolesSince)
 	return nil
 }
 

@@ -61,6 +61,9 @@ func enrol(s *step, e *entry.Enrol) (any, error) {
 	n := newNode(&p, a.DefaultName, s.stamp)
 	n.Labels = maps.Clone(a.Labels)
 	n.Index = s.index
+	if err := s.stillMayEnrol(a, n); err != nil {
+		return nil, err
+	}
 	if a.Replaces != "" {
 		if err := s.replace(a, n); err != nil {
 			return nil, err
@@ -122,7 +125,7 @@ func addTags(s *step, e *entry.AddTags, _ *fleet.Operator) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	return s.relabel(req.ResourceId, func(labels map[string]string) error {
+	return s.relabel(req.ResourceId, &e.Authority, func(labels map[string]string) error {
 		for _, t := range req.Tags {
 			labels[t.Key] = t.Value
 		}
@@ -139,7 +142,7 @@ func removeTags(s *step, e *entry.RemoveTags, _ *fleet.Operator) (string, error)
 	if err != nil {
 		return "", err
 	}
-	return s.relabel(req.ResourceId, func(labels map[string]string) error {
+	return s.relabel(req.ResourceId, nil, func(labels map[string]string) error {
 		for _, key := range req.TagKeys {
 			delete(labels, key)
 		}
@@ -147,8 +150,8 @@ func removeTags(s *step, e *entry.RemoveTags, _ *fleet.Operator) (string, error)
 	})
 }
 
-// relabel changes the labels of a node.
-func (s *step) relabel(id string, change func(labels map[string]string) error) (string, error) {
+// relabel changes the labels of a node. added is the request if it sets labels.
+func (s *step) relabel(id string, added *entry.Authority, change func(labels map[string]string) error) (string, error) {
 	n := s.Node(fleet.NodeID(id))
 	if n == nil {
 		if r := s.Removal(fleet.NodeID(id)); r != nil {
@@ -169,7 +172,7 @@ func (s *step) relabel(id string, change func(labels map[string]string) error) (
 	}
 	changed.Index = s.index
 	s.PutNode(&changed)
-	return id, nil
+	return id, s.keepLabels(n.ID, added)
 }
 
 func answerNode(s *step, id string) any { return s.Node(fleet.NodeID(id)) }

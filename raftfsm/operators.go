@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/spec/policy"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
@@ -15,7 +16,7 @@ func createOperator(s *step, e *entry.CreateOperator, by *fleet.Operator) (strin
 	if err != nil {
 		return "", err
 	}
-	return s.newOperator(req, 0, by, e.Kind(), &e.Authority)
+	return s.newOperator(operatorOf(req), by, e.Kind(), &e.Authority)
 }
 
 // appointOperator is createOperator by the root key, which may grant everything.
@@ -24,96 +25,134 @@ func appointOperator(s *step, e *entry.AppointOperator, root *fleet.Operator) (s
 	if err != nil {
 		return "", err
 	}
-	return s.newOperator(req, 0, root, e.Kind(), &e.Authority)
+	return s.newOperator(operatorOf(req), root, e.Kind(), &e.Authority)
 }
 
-// newOperator makes an operator. Nobody grants what he lacks: a key that may
-// make operators must not be worth more than its owner.
-func (s *step) newOperator(req *entry.CreateOperatorV1, until int64, by *fleet.Operator, kind entry.Kind, a *entry.Authority) (string, error) {
-	name, key := fleet.OperatorName(req.Name), req.Key()
-	if err := s.mayGrant(by, req.May, until); err != nil {
+func operatorOf(req *entry.CreateOperatorV1) *fleet.Operator {
+	return &fleet.Operator{Name: fleet.OperatorName(req.Name), Keys: []fleet.PublicKey{req.Key()}, May: req.May}
+}
+
+// newOperator creates an operator or service account.
+func (s *step) newOperator(o, by *fleet.Operator, kind entry.Kind, a *entry.Authority) (string, error) {
+	if err := s.mayGrant(by, o); err != nil {
 		return "", err
 	}
-	if o := s.Operator(name); o != nil {
-		if s.Features() >= repeatable && slices.Equal(o.Keys, []fleet.PublicKey{key}) && sameWords(o.May, req.May) && o.Until == until {
-			return req.Name, nil
+	if old := s.Operator(o.Name); old != nil {
+		if s.Features() >= repeatable && slices.Equal(old.Keys, o.Keys) && samePermissions(old, o) {
+			return string(o.Name), nil
 		}
-		return "", fleet.Errorf(fleet.Conflict, "operator %q already exists with a different key or permissions", name).
-			WithHint("list operators with fleet operator ls; change the permissions with fleet operator put %s, or revoke them first with fleet operator rm %s", name, name)
+		return "", fleet.Errorf(fleet.Conflict, "operator %q already exists with a different key or permissions", o.Name).
+			WithHint("list operators with fleet operator ls; change the permissions with fleet operator put %s, or revoke them first with fleet operator rm %s", o.Name, o.Name)
 	}
-	all := s.Operators()
-	if len(all) >= entry.MaxOperators {
+	if s.LeaseNamed(o.Name, s.stamp) != nil {
+		return "", fleet.Errorf(fleet.Conflict, "%q is the name of a lease", o.Name).WithHint("choose another name, or revoke it first with: fleet revoke %s", o.Name)
+	}
+	if len(s.Operators()) >= entry.MaxOperators {
 		return "", fleet.Errorf(fleet.TooLarge, "the fleet has reached the limit of %d operators", entry.MaxOperators).
 			WithHint("revoke one first with: fleet operator rm NAME")
 	}
-	for _, o := range all {
-		if slices.Contains(o.Keys, key) {
-			return "", fleet.Errorf(fleet.Conflict, "the key already belongs to operator %q", o.Name).
-				WithHint("each operator needs their own key: generate a new one")
+	for _, key := range o.Keys {
+		if err := s.checkNewKey(key); err != nil {
+			return "", err
 		}
+	}
+	o.Created = s.stamp
+	s.PutOperator(o)
+	s.appoint(kind, a)
+	return string(o.Name), nil
+}
+
+// checkNewKey rejects a key of an operator, a former operator or a stored lease.
+func (s *step) checkNewKey(key fleet.PublicKey) error {
+	const own = "each operator needs their own key: generate a new one"
+	if o := s.OperatorByKey(key.ID()); o != nil {
+		return fleet.Errorf(fleet.Conflict, "the key already belongs to operator %q", o.Name).WithHint(own)
+	}
+	if l := s.Lease(key.ID()); l != nil {
+		return fleet.Errorf(fleet.Conflict, "the key already belongs to lease %q", l.Name).WithHint(own)
 	}
 	for _, o := range s.FormerOperators() {
 		if slices.Contains(o.Keys, key) {
-			return "", fleet.Errorf(fleet.Conflict, "the key belonged to operator %q, who was revoked at %s", o.Name, formatTime(o.Ended)).
+			return fleet.Errorf(fleet.Conflict, "the key belonged to operator %q, who was revoked at %s", o.Name, formatTime(o.Ended)).
 				WithHint("a revoked key cannot be reused: generate a new one")
 		}
-	}
-	s.PutOperator(&fleet.Operator{Name: name, Keys: []fleet.PublicKey{key}, May: req.May, Created: s.stamp, Until: until})
-	s.appoint(kind, a)
-	return req.Name, nil
-}
-
-// mayGrant accepts rights that an operator has himself, for no longer than he has
-// them.
-func (s *step) mayGrant(by *fleet.Operator, may []string, until int64) error {
-	if word, ok := lacks(by, may); ok {
-		return fleet.CodeErrorf(fleet.Denied, "AccessDeniedException", "operator %q may not grant %q without having that permission", by.Name, word)
-	}
-	if by.Until != 0 && (until == 0 || until > by.Until) {
-		return fleet.CodeErrorf(fleet.Denied, "AccessDeniedException", "operator %q may not grant permissions that outlast their own, which expire at %s",
-			by.Name, formatTime(by.Until)).WithHint("use --until %s", formatTime(by.Until))
-	}
-	if until != 0 && until <= s.stamp {
-		return fleet.Errorf(fleet.Invalid, "the expiry time %s is in the past", formatTime(until))
 	}
 	return nil
 }
 
-// putOperator changes what an operator may, or makes one whose rights end by
-// themselves.
+// mayGrant accepts the permissions of o if by has all of them for at least as long.
+func (s *step) mayGrant(by, o *fleet.Operator) error {
+	for _, role := range o.Roles {
+		if s.RulesAt(role, state.Present) == nil {
+			return fleet.Errorf(fleet.NotFound, "role %q not found", role).WithHint("list them with: fleet role ls")
+		}
+	}
+	if what, exceeds := s.exceeds(by, o); exceeds {
+		return fleet.CodeErrorf(fleet.Denied, "AccessDeniedException", "operator %q may not grant %s without having that permission", by.Name, what)
+	}
+	if by.Until != 0 && (o.Until == 0 || o.Until > by.Until) {
+		return fleet.CodeErrorf(fleet.Denied, "AccessDeniedException", "operator %q may not grant permissions that outlast their own, which expire at %s",
+			by.Name, formatTime(by.Until)).WithHint("use --until %s", formatTime(by.Until))
+	}
+	if o.Until != 0 && o.Until <= s.stamp {
+		return fleet.Errorf(fleet.Invalid, "the expiry time %s is in the past", formatTime(o.Until))
+	}
+	return nil
+}
+
+// putOperator changes an operator's permissions, or creates an operator that
+// CreateOperator cannot express.
 func putOperator(s *step, e *entry.PutOperator, by *fleet.Operator) (string, error) {
 	req, err := entry.ParsePutOperator(e.Request)
+	if err == nil && entry.NeedsRoleLevel(e.Request) {
+		err = s.requireRoles()
+	}
 	if err != nil {
 		return "", err
 	}
-	until := req.Until * int64(time.Second)
+	next := &fleet.Operator{Name: fleet.OperatorName(req.Name), May: mayOf(req.May, req.Roles), Roles: req.Roles, Until: req.Until * int64(time.Second)}
 	if req.PublicKey != "" {
-		return s.newOperator(req.New(), until, by, e.Kind(), &e.Authority)
+		next.Keys = []fleet.PublicKey{req.Key()}
 	}
-	o := s.Operator(fleet.OperatorName(req.Name))
+	if req.PublicKey != "" || req.Service {
+		return s.newOperator(next, by, e.Kind(), &e.Authority)
+	}
+	o := s.Operator(next.Name)
 	if o == nil {
-		return "", noOperator(s.View, fleet.OperatorName(req.Name))
+		return "", noOperator(s.View, next.Name)
 	}
-	if err := mayChange(by, o); err != nil {
+	if err := s.mayChange(by, o); err != nil {
 		return "", err
 	}
-	if err := s.mayGrant(by, req.May, until); err != nil {
+	if err := s.mayGrant(by, next); err != nil {
 		return "", err
 	}
-	if sameWords(o.May, req.May) && o.Until == until {
+	if samePermissions(o, next) {
 		return req.Name, nil
 	}
-	next := *o
-	next.May, next.Until = req.May, until
-	next.Past = append(slices.Clip(o.Past), fleet.Grant{May: o.May, Until: o.Until, Changed: s.stamp})
-	if !mayAll(&next) {
+	next.Keys, next.Created = o.Keys, o.Created
+	next.Past = append(slices.Clip(o.Past), fleet.Grant{May: o.May, Roles: o.Roles, Until: o.Until, Changed: s.stamp})
+	if !mayAll(next) {
 		if err := s.keepLast(o); err != nil {
 			return "", err
 		}
 	}
-	s.PutOperator(&next)
+	s.PutOperator(next)
 	s.appoint(e.Kind(), &e.Authority)
 	return req.Name, nil
+}
+
+func samePermissions(a, b *fleet.Operator) bool {
+	return sameWords(a.May, b.May) && sameWords(a.Roles, b.Roles) && a.Until == b.Until
+}
+
+// mayChange accepts a change or removal of o if by has all of o's permissions.
+func (s *step) mayChange(by, o *fleet.Operator) error {
+	if what, exceeds := s.exceeds(by, o); exceeds && o.Name != by.Name {
+		return fleet.CodeErrorf(fleet.Denied, "AccessDeniedException",
+			"operator %q may not change or revoke %q, who has a permission that they lack (%s)", by.Name, o.Name, what)
+	}
+	return nil
 }
 
 // answerOperator is the operator; only the name is known once his rights ended.
@@ -124,19 +163,9 @@ func answerOperator(s *step, name string) any {
 	return &fleet.Operator{Name: fleet.OperatorName(name)}
 }
 
-// mayChange accepts an operator who has no less than the one whose rights he
-// changes or ends: else the least of those who may would be above all others.
-func mayChange(by, o *fleet.Operator) error {
-	if word, ok := lacks(by, o.May); ok && o.Name != by.Name {
-		return fleet.CodeErrorf(fleet.Denied, "AccessDeniedException",
-			"operator %q may not change or revoke %q, who has a permission that they lack (%q)", by.Name, o.Name, word)
-	}
-	return nil
-}
-
 // mayAll reports whether an operator may do everything, for good.
 func mayAll(o *fleet.Operator) bool {
-	return slices.Contains(o.May, entry.AllOperations) && o.Until == 0
+	return slices.Contains(o.May, entry.AllOperations) && o.Until == 0 && !o.Service()
 }
 
 // keepLast refuses to take the rights of the last who may everything.
@@ -161,7 +190,7 @@ func deleteOperator(s *step, e *entry.DeleteOperator, by *fleet.Operator) (strin
 		}
 		return "", noOperator(s.View, fleet.OperatorName(req.Name))
 	}
-	if err := mayChange(by, o); err != nil {
+	if err := s.mayChange(by, o); err != nil {
 		return "", err
 	}
 	if err := s.keepLast(o); err != nil {
@@ -195,6 +224,9 @@ func lacks(o *fleet.Operator, may []string) (word string, any bool) {
 		return "", false
 	}
 	for _, word := range may {
+		if o.Limited() && policy.Of(o).Unlimited(word) {
+			continue
+		}
 		// Who may take any account of a host may take each.
 		if !slices.Contains(o.May, word) && !(entry.OfSession(word) && slices.Contains(o.May, entry.StartSession)) {
 			return word, true
@@ -228,6 +260,7 @@ func (r *restorer) loadAppointment(row *state.Appointment) error {
 	}
 	a := entry.Authority{Stamp: row.Stamp, Request: row.Request, Proof: row.Proof}
 	var body authority
+	operation := row.Kind.Operation()
 	switch row.Kind {
 	case entry.KindCreateOperator:
 		body = &entry.CreateOperator{Authority: a}
@@ -237,20 +270,23 @@ func (r *restorer) loadAppointment(row *state.Appointment) error {
 		body = &entry.AppointOperator{Authority: a}
 	case entry.KindPutOperator:
 		body = &entry.PutOperator{Authority: a}
+	case entry.KindDefine:
+		e := &entry.Define{Authority: a, Type: fleet.RoleType, Contents: row.Contents}
+		body, operation = e, e.Operation()
 	default:
 		return fmt.Errorf("%s makes no operator", row.Kind)
 	}
 	if err := body.Check(); err != nil {
 		return err
 	}
-	p, by, err := Authorize(r.step.View, row.Kind.Operation(), row.Stamp, row.Request, row.Proof)
+	p, by, err := Authorize(r.step.View, operation, row.Stamp, row.Request, row.Proof)
 	if err != nil {
 		return err
 	}
-	if err := r.once(proofID{p.Key, p.Nonce}, objectID{row.Kind, fmt.Sprint("entry ", row.Index)}); err != nil {
+	if err := r.once(proofID{p.Key, p.Nonce}, entryID(row.Kind, row.Index)); err != nil {
 		return err
 	}
-	s := &step{Txn: r.step.Txn, fleet: r.step.fleet, index: row.Index, stamp: row.Stamp}
+	s := &step{Txn: r.step.Txn, fleet: r.step.fleet, index: row.Index, stamp: row.Stamp, replay: true}
 	switch body := body.(type) {
 	case *entry.CreateOperator:
 		_, err = createOperator(s, body, by)
@@ -260,6 +296,8 @@ func (r *restorer) loadAppointment(row *state.Appointment) error {
 		_, err = appointOperator(s, body, by)
 	case *entry.PutOperator:
 		_, err = putOperator(s, body, by)
+	case *entry.Define:
+		err = s.defineRoles(body, by)
 	}
 	return err
 }
@@ -282,47 +320,9 @@ func (r *restorer) checkAppointments() error {
 	return nil
 }
 
-// operatorAt finds an operator by name as he was at a time, with a key: rows
-// that were signed long ago stand when who signed them has gone.
-func (r *restorer) operatorAt(stamp int64) func(name fleet.OperatorName, key fleet.KeyID) (*fleet.Operator, error) {
+// operatorAt finds principals as they were at a time, because stored requests outlive their signers.
+func (r *restorer) operatorAt(stamp int64) func(fleet.OperatorName, fleet.KeyID) (*fleet.Operator, error) {
 	return func(name fleet.OperatorName, key fleet.KeyID) (*fleet.Operator, error) {
-		for _, f := range r.step.FormerOperators() {
-			if f.Name == name && f.Created <= stamp && stamp <= f.Ended && holds(&f.Operator, key) {
-				return asOf(&f.Operator, stamp), nil
-			}
-		}
-		o, err := r.step.FindOperator(name)
-		if err == nil && o.Created > stamp {
-			err = fleet.Errorf(fleet.Unauthenticated, "operator %q had no rights yet at %s", name, formatTime(stamp))
-		}
-		if err == nil && !holds(o, key) { // another of that name
-			err = fleet.Errorf(fleet.Unauthenticated, "key %s is not one of operator %q", key, name)
-		}
-		if err != nil {
-			return nil, err
-		}
-		return asOf(o, stamp), nil
+		return r.step.PrincipalAt(name, key, stamp)
 	}
-}
-
-// asOf is an operator with what he might at a time. Entries can share a stamp: at
-// that of a change he has what he might before and after.
-func asOf(o *fleet.Operator, stamp int64) *fleet.Operator {
-	was := *o
-	for _, g := range slices.Backward(o.Past) {
-		switch {
-		case g.Changed > stamp:
-			was.May, was.Until = g.May, g.Until
-		case g.Changed == stamp:
-			was.May = slices.Concat(was.May, g.May)
-			if was.Until != 0 && (g.Until == 0 || g.Until > was.Until) {
-				was.Until = g.Until
-			}
-		}
-	}
-	return &was
-}
-
-func holds(o *fleet.Operator, key fleet.KeyID) bool {
-	return slices.ContainsFunc(o.Keys, func(k fleet.PublicKey) bool { return k.ID() == key })
 }

@@ -7,6 +7,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/spec/policy"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
@@ -18,7 +19,7 @@ import (
 // mayReplace accepts an operator who may also remove hosts: else the right to
 // let hosts in would be enough to take others out.
 func mayReplace(op *fleet.Operator) error {
-	if word, ok := lacks(op, []string{entry.KindRemoveNode.Operation()}); ok {
+	if word := entry.KindRemoveNode.Operation(); !policy.Of(op).Has(word) {
 		return fleet.CodeErrorf(fleet.Denied, "AccessDeniedException",
 			"operator %q may not %s, which is required for an activation that replaces a host", op.Name, word)
 	}
@@ -57,16 +58,8 @@ func (s *step) replace(a *fleet.Activation, n *fleet.Node) error {
 // stillMayReplace accepts an activation whose operator could make it now: who
 // may remove no hosts any more does not do it by what he left behind.
 func (s *step) stillMayReplace(a *fleet.Activation) error {
-	ev := s.Request(entry.KindCreateActivation, string(a.ID))
-	if ev == nil {
-		return fmt.Errorf("nobody signed for activation %s", a.ID)
-	}
-	p, err := identity.ParseProof(ev.Proof)
-	if err != nil {
-		return err
-	}
-	op := s.OperatorByKey(p.Key)
-	if op == nil || op.Name != a.Operator || op.Over(s.stamp) {
+	op, err := s.Signer(entry.KindCreateActivation, string(a.ID))
+	if err != nil || op.Over(s.stamp) {
 		return fleet.CodeErrorf(fleet.Denied, "InvalidActivation", "activation %s replaces a host, but its creator, operator %q, no longer has any permissions",
 			a.ID, a.Operator).WithHint("ask another operator to create one: fleet activation create --replaces %s", a.Replaces)
 	}

@@ -51,6 +51,8 @@ type restorer struct {
 	names map[fleet.NodeID]*string // what named found; nil while it looks
 
 	defines map[uint64]*signedDefine // by index
+
+	confined []confinedRequest
 }
 
 // tables says how the rows of each table come back, in the order in which they
@@ -65,6 +67,7 @@ var tables = []struct {
 	{tableClock, loader((*restorer).loadClock)},
 	{tableOperators, loader((*restorer).loadOperator)},
 	{tableAppoint, loader((*restorer).loadAppointment)},
+	{tableLeases, loader((*restorer).loadLease)},
 	{tableRequests, loader((*restorer).loadRequest)},
 	{tableActivations, loader((*restorer).loadActivation)},
 	{tableNodes, loader((*restorer).loadNode)},
@@ -220,8 +223,10 @@ func (r *restorer) checkWhole() error {
 	if err := r.checkReplacements(); err != nil {
 		return err
 	}
-	if err := r.checkDefinitions(); err != nil {
-		return err
+	for _, check := range []func() error{r.checkDefinitions, r.checkRoles, r.checkLeases, r.checkConfined} {
+		if err := check(); err != nil {
+			return err
+		}
 	}
 	for _, c := range s.Commands(0, "") {
 		if err := r.checkHistory(c); err != nil {
@@ -291,7 +296,7 @@ func (r *restorer) loadFleet(row *bytesRow) error {
 		if err != nil {
 			return err
 		}
-		r.objects[proofID{p.Key, p.Nonce}] = objectID{entry.KindDefine, fmt.Sprint(ev.Index)}
+		r.objects[proofID{p.Key, p.Nonce}] = entryID(entry.KindDefine, ev.Index)
 	}
 	return nil
 }
@@ -355,6 +360,11 @@ type (
 	}
 )
 
+// entryID identifies an object by the log entry that made it.
+func entryID(kind entry.Kind, index uint64) objectID {
+	return objectID{kind, fmt.Sprint("entry ", index)}
+}
+
 // loadRequest verifies what an operator signed, at the time when it was
 // applied. One proof makes one object, so an old command cannot come back
 // under a new ID.
@@ -373,7 +383,7 @@ func (r *restorer) loadRequest(row *state.Request) error {
 	}
 	switch row.Kind {
 	case entry.KindCreateActivation, entry.KindSendCommand, entry.KindRemoveNode, entry.KindRenameNode, entry.KindPutTarget, entry.KindCancelCommand,
-		entry.KindScheduleBackup:
+		entry.KindScheduleBackup, entry.KindAddTags:
 		p, op, err := authorize(r.step.View, r.operatorAt(row.Stamp), entry.MaxLevel, row.Kind.Operation(), row.Stamp, row.Request, row.Proof)
 		if err != nil {
 			return err
@@ -381,11 +391,16 @@ func (r *restorer) loadRequest(row *state.Request) error {
 		if err := checkMayReplace(row, op); err != nil {
 			return err
 		}
-		if row.Kind == entry.KindScheduleBackup {
-			if err := mayBackUp(op); err != nil {
-				return err
-			}
+		switch row.Kind { //nolint:exhaustive // the others need no more
+		case entry.KindScheduleBackup:
+			err = mayBackUp(op)
+		case entry.KindAddTags:
+			err = checkLabelObject(row)
 		}
+		if err != nil {
+			return err
+		}
+		r.confineLater(op, row.Kind.Operation(), row)
 		if err := r.once(proofID{p.Key, p.Nonce}, objectID{row.Kind, row.Object}); err != nil {
 			return err
 		}
@@ -463,8 +478,8 @@ func (r *restorer) loadActivation(row *fleet.Activation) error {
 	return nil
 }
 
-// loadNode verifies that the host was let in. Its labels, and where it
-// answers, are the sum of many entries and cannot be verified.
+// loadNode verifies that the host was let in. checkLabels verifies its labels; its
+// address cannot be verified.
 func (r *restorer) loadNode(row *fleet.Node) error {
 	if r.genesis == nil {
 		return errNoGenesis
@@ -655,6 +670,9 @@ func (r *restorer) loadCommand(row *fleet.Command) error {
 	}
 	if err := checkSelected(row.Targets, req.Targets); err != nil {
 		return fmt.Errorf("command %s: %w", row.ID, err)
+	}
+	if known := r.old.Command(row.ID); known != nil && (known.Request != row.Request || !slices.Equal(known.Targets, row.Targets)) {
+		return fmt.Errorf("command %s has another request or other targets than this replica knows", row.ID)
 	}
 	m := row.Mint
 	if m.N == 0 || m.NotBefore < row.Created || m.NotBefore > row.Expires+int64(entry.Skew) {

@@ -45,6 +45,7 @@ const (
 	tableClock       = "clock"
 	tableOperators   = "operators"
 	tableAppoint     = "appointments"
+	tableLeases      = "leases"
 	tableRequests    = "requests"
 	tableActivations = "activations"
 	tableNodes       = "nodes"
@@ -106,6 +107,7 @@ func rows(v state.View, emit func(table string, row any) error) error {
 	for _, content := range []func() error{
 		func() error { return emit(tableOperators, firstOperator(v)) },
 		func() error { return emitAll(emit, tableAppoint, v.Appointments()) },
+		func() error { return emitAll(emit, tableLeases, v.Leases()) },
 		func() error { return emitAll(emit, tableRequests, v.Requests()) },
 		func() error { return emitAll(emit, tableActivations, v.Activations()) },
 		func() error { return emitAll(emit, tableNodes, v.Nodes()) },
@@ -130,7 +132,7 @@ func rows(v state.View, emit func(table string, row any) error) error {
 		},
 		func() error {
 			if level := v.Features(); level != entry.BaseLevel {
-				return emit(tableFeatures, &featuresRow{level})
+				return emit(tableFeatures, &featuresRow{level, v.RolesSince()})
 			}
 			return nil
 		},

@@ -136,7 +136,7 @@ func TestBackupForAnOlderClient(t *testing.T) {
 		{5, "5", "all of it"},
 		{5, "five", "not a number"},
 	} {
-		f.write(func(txn *state.Txn) { txn.SetFeatures(tt.fleet) })
+		f.write(func(txn *state.Txn) { txn.SetFeatures(tt.fleet, 1) })
 		if _, body := f.post("CreateBackup", "{}", http.Header{client.LevelHeader: {tt.client}}); !strings.Contains(body, tt.want) {
 			t.Errorf("fleet at level %d, client at %q: got %s, want %q", tt.fleet, tt.client, body, tt.want)
 		}

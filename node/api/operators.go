@@ -40,11 +40,11 @@ func (s *Server) endConnections(ctx context.Context) {
 		if err != nil {
 			return // stopped: a stale read has no other error
 		}
-		changed, abandoned := store.WatchOperators(), store.Abandoned()
+		operators, leases, roles, abandoned := store.WatchOperators(), store.WatchLeases(), store.WatchRoles(), store.Abandoned()
 		now := s.cfg.Now().UnixNano()
 		var ended []*provedConn
 		for _, c := range s.connections() {
-			if o := store.Operator(c.caller.operator); o != nil && holds(o, c.caller.key) && !o.Over(now) || !store.Fleet().Genesis {
+			if _, err := s.principal(store, c.caller); err == nil || !store.Fleet().Genesis {
 				continue
 			}
 			ended = append(ended, c)
@@ -56,12 +56,14 @@ func (s *Server) endConnections(ctx context.Context) {
 			s.cfg.Logger.Info("connection closed: the operator's rights have ended", "operator", c.caller.operator, "addr", c.RemoteAddr())
 			c.abort()
 		}
-		next := time.NewTimer(untilNextEnd(store.Operators(), now))
+		next := time.NewTimer(untilNextEnd(store, now))
 		select {
 		case <-ctx.Done():
 			next.Stop()
 			return
-		case <-changed:
+		case <-operators:
+		case <-leases:
+		case <-roles:
 		case <-abandoned:
 		case <-next.C:
 		}
@@ -69,14 +71,19 @@ func (s *Server) endConnections(ctx context.Context) {
 	}
 }
 
-// untilNextEnd is how long it takes until the rights of one of the operators end
-// by themselves; a day at most.
-func untilNextEnd(all []*fleet.Operator, now int64) time.Duration {
+// untilNextEnd returns the time until the next operator or lease expires, at most a day.
+func untilNextEnd(store *state.Store, now int64) time.Duration {
 	wait := 24 * time.Hour
-	for _, o := range all {
-		if o.Until != 0 && !o.Over(now) {
-			wait = min(wait, time.Duration(o.Until-now))
+	consider := func(until int64) {
+		if until > now {
+			wait = min(wait, time.Duration(until-now))
 		}
+	}
+	for _, o := range store.Operators() {
+		consider(o.Until)
+	}
+	for _, l := range store.Leases() {
+		consider(l.Until)
 	}
 	return wait
 }

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"net"
 	"runtime/debug"
-	"slices"
 	"time"
 
 	"fleet/node/api/client"
@@ -121,36 +120,47 @@ func clockError(notAfter int64, now time.Time) error {
 		WithHint("run timedatectl set-ntp true on this machine, or set the time manually")
 }
 
-// operator finds the row that has the key: in what this host has and, since
-// that may be old, in what the quorum has.
+// operator finds the operator or lease that has the key: in this host's state and,
+// since that may be old, in the quorum's.
 func (s *Server) operator(ctx context.Context, name fleet.OperatorName, key fleet.KeyID) (*state.Store, *fleet.Operator, error) {
-	for _, stale := range []bool{true, false} {
+	for stale := true; ; stale = false {
 		store, err := s.cfg.Control.Read(ctx, stale)
 		if err != nil {
 			return nil, nil, err
 		}
-		if o := store.Operator(name); o != nil && holds(o, key) {
+		o, err := store.Principal(name, key)
+		switch {
+		case err == nil:
 			return store, o, nil
+		case stale:
+		case store.Lease(key) != nil:
+			return nil, nil, err
+		default:
+			return nil, nil, fleet.Errorf(fleet.Unauthenticated, "the key of operator %q is not known to the fleet", name).
+				WithHint("the credential was revoked or has expired, or the fleet was re-created: use another with --credential FILE, or run fleet logout and then fleet login")
 		}
 	}
-	return nil, nil, fleet.Errorf(fleet.Unauthenticated, "the key of operator %q is not known to the fleet", name).
-		WithHint("the credential was revoked, or the fleet was re-created: use another with --credential FILE, or run fleet logout and then fleet login")
 }
 
-func holds(o *fleet.Operator, key fleet.KeyID) bool {
-	return slices.ContainsFunc(o.Keys, func(k fleet.PublicKey) bool { return k.ID() == key })
+// principal returns the caller with their current permissions.
+func (s *Server) principal(store *state.Store, c caller) (*fleet.Operator, error) {
+	o, err := store.Principal(c.operator, c.key)
+	if err != nil || o.Over(s.cfg.Now().UnixNano()) {
+		return nil, fleet.Errorf(fleet.Unauthenticated, "the key of operator %q is no longer known to the fleet", c.operator)
+	}
+	return o, nil
 }
 
-// authorize asks anew whether the caller is an operator and may do op. It
-// reads what this host has: a revocation counts here when it has arrived here.
+// authorize checks again that the caller may do op. It reads this host's state, so a
+// revocation counts here once it has arrived here.
 func (s *Server) authorize(ctx context.Context, c caller, op authz.Operation) error {
 	store, err := s.cfg.Control.Read(ctx, true)
 	if err != nil {
 		return err
 	}
-	o := store.Operator(c.operator)
-	if o == nil || !holds(o, c.key) || o.Over(s.cfg.Now().UnixNano()) {
-		return fleet.Errorf(fleet.Unauthenticated, "the key of operator %q is no longer known to the fleet", c.operator)
+	o, err := s.principal(store, c)
+	if err != nil {
+		return err
 	}
 	return authz.Allowed(*o, op.Name)
 }

@@ -41,6 +41,8 @@ var routes = slices.Concat(definitionRoutes(), []route{
 	{"PutOperator", mutateTime, mutate},
 	{"RotateGossipKey", mutateTime, mutate},
 	{"RotateSecretKey", mutateTime, mutate},
+	{"CreateLease", mutateTime, mutate},
+	{"RevokeLease", mutateTime, mutate},
 
 	{"GetCallerIdentity", readTime, read(getCallerIdentity)},
 	{"DescribeInstanceInformation", readTime, read(describeInstanceInformation)},
@@ -48,6 +50,9 @@ var routes = slices.Concat(definitionRoutes(), []route{
 	{"ListTagsForResource", readTime, read(listTagsForResource)},
 	{"DescribeActivations", readTime, read(describeActivations)},
 	{"DescribeOperators", readTime, read(describeOperators)},
+	{"DescribeLeases", readTime, read(describeLeases)},
+	{"DescribeDependents", readTime, read(describeDependents)},
+	{"CheckAccess", readTime, read(checkAccess)},
 	{"DescribeTargets", readTime, read(describeTargets)},
 	{"DescribeDefinitions", readTime, read(describeDefinitions)},
 	{"ListCommands", readTime, read(listCommands)},

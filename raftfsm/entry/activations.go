@@ -100,13 +100,7 @@ func (r *CreateActivationV1) check() error {
 }
 
 // Key is the activation's public key. It is zero unless the request was parsed.
-func (r *CreateActivationV1) Key() fleet.PublicKey {
-	key, err := decodeKey(r.PublicKey)
-	if err != nil {
-		return fleet.PublicKey{}
-	}
-	return key
-}
+func (r *CreateActivationV1) Key() fleet.PublicKey { return keyOf(r.PublicKey) }
 
 // Expires is when the activation ends if it is created at stamp. It refuses
 // times that have passed or lie more than MaxActivationLife ahead.

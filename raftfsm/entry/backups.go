@@ -48,6 +48,7 @@ type ScheduleBackupV1 struct {
 	Directory  string   `json:"Directory,omitempty"`  // on each voter
 	Keep       int      `json:"Keep,omitempty"`       // 1 to MaxBackupsKept, on each voter
 	Recipients []string `json:"Recipients,omitempty"` // age public keys
+	Owner      string   `json:"Owner,omitempty"`      // a service account; requires RoleLevel
 }
 
 // ParseScheduleBackup reads the request of a ScheduleBackup.
@@ -58,7 +59,7 @@ func (r *ScheduleBackupV1) check() error {
 		return invalidf(validation, "%v", err)
 	}
 	if r.Remove {
-		if r.Schedule+r.Timezone+r.Directory != "" || r.Keep != 0 || len(r.Recipients) != 0 {
+		if r.Schedule+r.Timezone+r.Directory+r.Owner != "" || r.Keep != 0 || len(r.Recipients) != 0 {
 			return invalidf(validation, "Remove cannot be combined with other schedule settings")
 		}
 		return nil

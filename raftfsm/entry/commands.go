@@ -8,6 +8,7 @@ import (
 	"unicode/utf8"
 
 	"fleet/node/fleet"
+	"fleet/node/spec/policy"
 )
 
 // SendCommand creates a command. Its request is a SendCommandV1, its ID the
@@ -409,3 +410,14 @@ func (r *SendCommandV1) checkParameters() error {
 // Digest is the digest of the document's content. It is zero unless the
 // request was parsed.
 func (r *SendCommandV1) Digest() fleet.Digest { return digestOf(r.DocumentHash) }
+
+// Permission returns the permission that the request needs on each target.
+func (r *SendCommandV1) Permission() policy.Request {
+	need := policy.Request{
+		Operation: policy.SendCommand, Account: policy.Account(r.RunAs), Document: r.DocumentName, SHA256: r.DocumentHash, Parameters: r.Parameters,
+	}
+	if policy.IsSession(r.DocumentName, r.DocumentHash, r.Parameters) {
+		need.Operation = policy.StartSession
+	}
+	return need
+}

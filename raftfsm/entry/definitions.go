@@ -3,6 +3,7 @@ package entry
 import (
 	"encoding/hex"
 	"regexp"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -31,8 +32,11 @@ func (*Define) Kind() Kind { return KindDefine }
 // DefineOperation begins the operation that an operator signs for a type.
 const DefineOperation = "Define"
 
-// DocumentType is the one type that Apply knows by name: commands run documents.
-const DocumentType = "Document"
+// Types that Apply knows by name, besides fleet.RoleType and fleet.GrantType.
+const (
+	DocumentType  = "Document"
+	ParameterType = "Parameter"
+)
 
 // Operation is what the proof must name.
 func (e *Define) Operation() string { return DefineOperation + e.Type }
@@ -87,6 +91,11 @@ type LabelMoveV1 struct {
 	Label string `json:"Label"`
 	From  uint32 `json:"From,omitempty"`
 	To    uint32 `json:"To,omitempty"`
+}
+
+// HasOwner reports whether any item names an owner.
+func (r *DefineV1) HasOwner() bool {
+	return slices.ContainsFunc(r.Items, func(item DefineItemV1) bool { return item.Attributes[fleet.OwnerAttribute] != "" })
 }
 
 // ParseDefine reads the request of a Define.
@@ -158,12 +167,12 @@ func (i *DefineItemV1) check() error {
 }
 
 // checkAttributes leaves keys that begin with "fleet:" to later levels, which
-// may give them a meaning for Apply.
+// may give them a meaning for Apply. fleet.OwnerAttribute requires RoleLevel.
 func (i *DefineItemV1) checkAttributes() error {
 	size := 0
 	for k, v := range i.Attributes {
 		size += len(k) + len(v)
-		if k == "" || len(k) > 128 || strings.HasPrefix(k, "fleet:") || !utf8.ValidString(k) || !utf8.ValidString(v) {
+		if k == "" || len(k) > 128 || strings.HasPrefix(k, "fleet:") && (k != fleet.OwnerAttribute || v == "") || !utf8.ValidString(k) || !utf8.ValidString(v) {
 			return invalidf(validation, "an attribute key of %.140q is empty, exceeds 128 bytes or starts with fleet:", i.Name)
 		}
 	}

@@ -95,6 +95,8 @@ const (
 	KindPutOperator      Kind = 33
 	KindDefine           Kind = 35
 	KindSecretKey        Kind = 36
+	KindCreateLease      Kind = 37
+	KindRevokeLease      Kind = 38
 )
 
 // Body is the decoded body of an entry: a pointer to one of the types below.
@@ -146,6 +148,8 @@ var kinds = map[Kind]kindInfo{
 	KindPutOperator:      {"PutOperator", "PutOperator", decode[PutOperator]},
 	KindDefine:           {"Define", "", decode[Define]}, // see Define.Operation
 	KindSecretKey:        {"SecretKey", "", decode[SecretKey]},
+	KindCreateLease:      {"CreateLease", "CreateLease", decode[CreateLease]},
+	KindRevokeLease:      {"RevokeLease", "RevokeLease", decode[RevokeLease]},
 }
 
 func (k Kind) String() string {

@@ -1,6 +1,7 @@
 package entry
 
 import (
+	"encoding/json"
 	"fmt"
 
 	"fleet/node/fleet"
@@ -15,8 +16,9 @@ import (
 // means, has the next.
 const (
 	BaseLevel uint32 = 1 // before any Features entry
-	MaxLevel  uint32 = 4 // what this release knows
+	MaxLevel  uint32 = 5 // what this release knows
 	PackLevel uint32 = 4 // voters pack small outputs (node/system/blob): no program that comes back is older
+	RoleLevel uint32 = 5 // roles, leases, service accounts and signed labels
 )
 
 // levels is the level that a kind needs; kinds that are not here are of
@@ -34,6 +36,9 @@ var levels = map[Kind]uint32{
 	KindPutOperator:     4,
 	KindDefine:          4,
 	KindSecretKey:       4,
+
+	KindCreateLease: RoleLevel,
+	KindRevokeLease: RoleLevel,
 }
 
 // Level is the feature level that must be decided before an entry of this kind
@@ -74,4 +79,11 @@ func decodeFeatures(b []byte) (Body, error) {
 		return nil, fmt.Errorf("feature level %d, this release supports %d", level, MaxLevel)
 	}
 	return body, nil
+}
+
+// NeedsRoleLevel reports whether a PutOperatorV1 or ScheduleBackupV1 has a field that
+// voters below RoleLevel reject. They reject it even if its value is empty.
+func NeedsRoleLevel(request []byte) bool {
+	var fields map[string]json.RawMessage
+	return json.Unmarshal(request, &fields) == nil && (fields["Roles"] != nil || fields["Service"] != nil || fields["Owner"] != nil)
 }

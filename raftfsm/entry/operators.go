@@ -82,20 +82,32 @@ type CreateOperatorV1 struct {
 // ParseCreateOperator reads the request of a CreateOperator.
 func ParseCreateOperator(b []byte) (*CreateOperatorV1, error) { return parse[CreateOperatorV1](b) }
 
-func (r *CreateOperatorV1) check() error { return r.checkWith(false) }
-
-func (r *CreateOperatorV1) checkWith(users bool) error {
-	if _, err := fleet.ParseOperatorName(r.Name); err != nil {
-		return invalidf(validation, "%v", err)
-	}
-	key, err := decodeKey(r.PublicKey)
-	if err != nil {
+func (r *CreateOperatorV1) check() error {
+	if err := checkHolder(r.Name, r.PublicKey); err != nil {
 		return err
 	}
-	if key.IsZero() {
+	return checkMay(r.May, false)
+}
+
+// Key is the operator's key. It is zero unless the request was parsed.
+func (r *CreateOperatorV1) Key() fleet.PublicKey { return keyOf(r.PublicKey) }
+
+// checkHolder accepts the name and key of an operator or lease.
+func checkHolder(name, publicKey string) error {
+	if _, err := fleet.ParseOperatorName(name); err != nil {
+		return invalidf(validation, "%v", err)
+	}
+	key, err := decodeKey(publicKey)
+	if err == nil && key.IsZero() {
 		return invalidf(validation, "PublicKey is not a valid key")
 	}
-	return checkMay(r.May, users)
+	return err
+}
+
+// keyOf decodes a public key. It is zero if the text is not one.
+func keyOf(text string) fleet.PublicKey {
+	key, _ := decodeKey(text) //nolint:errcheck // the key is zero on error
+	return key
 }
 
 // checkMay accepts names of operations and, from the level of PutOperator on, of the
@@ -121,22 +133,20 @@ func checkMay(may []string, users bool) error {
 	return nil
 }
 
-// Key is the operator's key. It is zero unless the request was parsed.
-func (r *CreateOperatorV1) Key() fleet.PublicKey {
-	key, err := decodeKey(r.PublicKey)
-	if err != nil {
-		return fleet.PublicKey{}
-	}
-	return key
-}
-
 // PutOperatorV1 is the signed request for what an operator may.
 type PutOperatorV1 struct {
 	Name      string   `json:"Name"`
 	PublicKey string   `json:"PublicKey,omitempty"` // of an operator who is to be made; absent, there is one
 	May       []string `json:"May"`                 // all that he may from now on
 	Until     int64    `json:"Until,omitempty"`     // Unix seconds; absent or 0, his rights do not end by themselves
+
+	// These require RoleLevel.
+	Roles   []string `json:"Roles,omitempty"`   // instead of May
+	Service bool     `json:"Service,omitempty"` // create a service account, which has no key
 }
+
+// Key is the new operator's key. It is zero if the request has none.
+func (r *PutOperatorV1) Key() fleet.PublicKey { return keyOf(r.PublicKey) }
 
 // ParsePutOperator reads the request of a PutOperator.
 func ParsePutOperator(b []byte) (*PutOperatorV1, error) { return parse[PutOperatorV1](b) }
@@ -145,18 +155,18 @@ func (r *PutOperatorV1) check() error {
 	if r.Until < 0 || r.Until > MaxStamp/int64(time.Second) {
 		return invalidf(validation, "invalid Until: expected a time between 1970 and 2200 in Unix seconds")
 	}
-	if r.PublicKey != "" {
-		return r.New().checkWith(true)
-	}
 	if _, err := fleet.ParseOperatorName(r.Name); err != nil {
 		return invalidf(validation, "%v", err)
 	}
-	return checkMay(r.May, true)
-}
-
-// New is the request for the operator that is to be made, without the end.
-func (r *PutOperatorV1) New() *CreateOperatorV1 {
-	return &CreateOperatorV1{Name: r.Name, PublicKey: r.PublicKey, May: r.May}
+	if r.PublicKey != "" {
+		if r.Service {
+			return invalidf(validation, "a service account cannot have a PublicKey")
+		}
+		if err := checkHolder(r.Name, r.PublicKey); err != nil {
+			return err
+		}
+	}
+	return checkPermissions(r.May, r.Roles)
 }
 
 // DeleteOperatorV1 is the signed request to end an operator's rights.

@@ -1,6 +1,8 @@
 package state
 
 import (
+	"strings"
+
 	"fleet/node/fleet"
 	"fleet/raftfsm/entry"
 )
@@ -86,6 +88,18 @@ func (v View) Request(kind entry.Kind, object string) *Request {
 
 // Requests is all of them, by kind and object.
 func (v View) Requests() []*Request { return all[Request](v, "requests", "id") }
+
+// RequestsBelow returns the requests of a kind whose object starts with prefix, by object.
+func (v View) RequestsBelow(kind entry.Kind, prefix string) (rows []*Request) {
+	it, err := v.begin().LowerBound("requests", "id", requestKey(kind, prefix))
+	if err != nil {
+		panic(err) // the schema is a constant
+	}
+	for row := it.Next(); row != nil && row.(*Request).Kind == kind && strings.HasPrefix(row.(*Request).Object, prefix); row = it.Next() {
+		rows = append(rows, row.(*Request))
+	}
+	return rows
+}
 
 // PutRequest adds what was signed for an object.
 func (t *Txn) PutRequest(r *Request) { t.put("requests", r) }

@@ -8,7 +8,7 @@ import (
 )
 
 // Appointment is one change of who may sign requests, as it was signed: the
-// making or the end of an operator. All are kept, in the order of the log: who
+// making or the end of an operator, or a change of roles. All are kept, in the order of the log: who
 // the operators are is their sum, and what somebody signed is judged by who he
 // was then.
 //
@@ -23,10 +23,17 @@ type Appointment struct {
 	Stamp   int64      `msgpack:"s"` // of the entry, as applied
 	Request []byte     `msgpack:"q"`
 	Proof   []byte     `msgpack:"p"`
+
+	Contents [][]byte `msgpack:"c,omitempty"` // of a Define of roles
 }
 
 // Appointments is all of them, in the order of the log.
 func (v View) Appointments() []*Appointment { return all[Appointment](v, "appointments", "id") }
+
+// Appointment is the appointment of a log entry, or nil.
+func (v View) Appointment(index uint64) *Appointment {
+	return first[Appointment](v, "appointments", "id", indexKey(index))
+}
 
 // PutAppointment adds a change of who may sign.
 func (t *Txn) PutAppointment(a *Appointment) { t.put("appointments", a) }

@@ -1,11 +1,16 @@
 package state
 
 import (
+	"cmp"
+
 	"fleet/node/fleet"
 	"fleet/raftfsm/entry"
 )
 
-type featuresRow struct{ level uint32 }
+type featuresRow struct {
+	level      uint32
+	rolesSince int64
+}
 
 // Features is the decided feature level: entries of kinds that need a higher one
 // are not proposed.
@@ -16,8 +21,22 @@ func (v View) Features() uint32 {
 	return entry.BaseLevel
 }
 
-// SetFeatures sets Features.
-func (t *Txn) SetFeatures(level uint32) { t.put("features", &featuresRow{level}) }
+// RolesSince is the stamp at which the feature level reached entry.RoleLevel, or 0.
+func (v View) RolesSince() int64 {
+	if row := first[featuresRow](v, "features", "id", ""); row != nil {
+		return row.rolesSince
+	}
+	return 0
+}
+
+// SetFeatures sets Features at stamp.
+func (t *Txn) SetFeatures(level uint32, stamp int64) {
+	row := &featuresRow{level: level}
+	if level >= entry.RoleLevel {
+		row.rolesSince = cmp.Or(t.RolesSince(), stamp)
+	}
+	t.put("features", row)
+}
 
 // Mark is how far a voter's log had come when a leader last said so; nil if none
 // did.

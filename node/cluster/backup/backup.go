@@ -175,8 +175,8 @@ func (b *Backup) State() *state.Store { return b.FSM.Store() }
 // SignedByOperator reports whether the key that made the signature is that of
 // an operator of the state itself.
 func (b *Backup) SignedByOperator() bool {
-	o := b.State().Operator(b.Signature.Operator)
-	return o != nil && slices.Contains(o.Keys, b.Signature.Key)
+	o, err := b.State().Principal(b.Signature.Operator, b.Signature.Key.ID())
+	return err == nil && slices.Contains(o.Keys, b.Signature.Key)
 }
 
 // Voter is whose key made the signature if a voter made the backup by a

@@ -16,6 +16,11 @@ func (c *Control) scheduleBackup(ctx context.Context, body, proof []byte) ([]byt
 	if err != nil {
 		return nil, err
 	}
+	if entry.NeedsRoleLevel(body) {
+		if err := c.requireLevel(ctx, entry.RoleLevel); err != nil {
+			return nil, err
+		}
+	}
 	e := &entry.ScheduleBackup{Authority: c.authority(body, proof)}
 	if !req.Remove { // Apply looks at the form only
 		if _, _, err := backup.ParseSchedule(&fleet.BackupSchedule{
@@ -32,7 +37,7 @@ func (c *Control) scheduleBackup(ctx context.Context, body, proof []byte) ([]byt
 	}
 	if known := store.BackupSchedule(fleet.ScheduleName(req.Name)); known != nil && raftfsm.StillMayBackUp(store.View, known) == nil &&
 		known.Schedule == req.Schedule && known.Timezone == req.Timezone && known.Directory == req.Directory && known.Keep == req.Keep &&
-		slices.Equal(known.Recipients, req.Recipients) {
+		slices.Equal(known.Recipients, req.Recipients) && string(known.Owner) == req.Owner {
 		view := fleet.BackupScheduleOf(known)
 		view.Unchanged = true
 		return json.Marshal(view)

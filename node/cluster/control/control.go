@@ -236,14 +236,23 @@ func (c *Control) authenticate(operation string, body, proof []byte) error {
 		return err
 	}
 	store := c.cfg.FSM.Store()
-	operator := store.Operator(p.Operator)
-	if operator == nil {
-		return fleet.Errorf(fleet.Unauthenticated, "operator %.64q not found", p.Operator)
+	operator, err := store.Principal(p.Operator, p.Key)
+	if err != nil {
+		return err
 	}
 	if err := VerifyProof(p, store.Fleet().ID, operator, operation, fleet.Sum(body), c.cfg.Now()); err != nil {
 		return err
 	}
 	return authz.Allowed(*operator, operation)
+}
+
+// signer returns the principal whose proof authenticate has accepted.
+func (c *Control) signer(proof []byte) (*fleet.Operator, error) {
+	p, err := identity.ParseProof(proof)
+	if err != nil {
+		return nil, err
+	}
+	return c.cfg.FSM.Store().Principal(p.Operator, p.Key)
 }
 
 // VerifyProof checks everything about a proof except whether it was used
@@ -262,6 +271,10 @@ func VerifyProof(p *identity.SignedProof, id fleet.ID, operator *fleet.Operator,
 	}
 	if err := p.Verify(key); err != nil {
 		return err
+	}
+	if operator.Over(now.UnixNano()) && operator.Parent != "" {
+		return fleet.Errorf(fleet.Unauthenticated, "lease %s expired at %s", operator.Name, time.Unix(0, operator.Until).UTC().Format(time.RFC3339)).
+			WithHint("ask an operator for a new one: fleet lease create")
 	}
 	if operator.Over(now.UnixNano()) {
 		return fleet.Errorf(fleet.Unauthenticated, "the permissions of operator %s expired at %s", operator.Name, time.Unix(0, operator.Until).UTC().Format(time.RFC3339)).
@@ -299,7 +312,7 @@ func (c *Control) propose(ctx context.Context, body entry.Body) (any, error) {
 	if err := c.cfg.Clock(); err != nil {
 		return nil, err
 	}
-	if err := c.mayPropose(ctx, body.Kind()); err != nil {
+	if err := c.requireLevel(ctx, body.Kind().Level()); err != nil {
 		return nil, err
 	}
 	if c.cfg.FSM.Try(body).Err != nil {
@@ -336,8 +349,10 @@ func (c *Control) Propose(ctx context.Context, body entry.Body) (raftfsm.Answer,
 	if err := c.cfg.Clock(); err != nil {
 		return raftfsm.Answer{}, err
 	}
-	if err := c.mayPropose(ctx, body.Kind()); err != nil {
-		return raftfsm.Answer{}, err
+	if kind := body.Kind(); kind != entry.KindFeatures {
+		if err := c.requireLevel(ctx, kind.Level()); err != nil {
+			return raftfsm.Answer{}, err
+		}
 	}
 	log, err := entry.Encode(body)
 	if err != nil {

@@ -26,6 +26,11 @@ func (c *Control) define(ctx context.Context, t definition.Type, body, proof []b
 	if err != nil {
 		return nil, err
 	}
+	if t.Name == fleet.RoleType || req.HasOwner() {
+		if err := c.requireLevel(ctx, entry.RoleLevel); err != nil {
+			return nil, err
+		}
+	}
 	contents := map[fleet.Digest][]byte{}
 	for _, b := range sent.Contents {
 		contents[fleet.Sum(b)] = b
@@ -40,7 +45,13 @@ func (c *Control) define(ctx context.Context, t definition.Type, body, proof []b
 			if err := c.checkSealed(item.Name, item.Attributes); err != nil {
 				return nil, err
 			}
-			if err := c.mayGrant(t, proof); err != nil {
+			switch t.Name {
+			case fleet.GrantType:
+				err = c.mayGrant(item, proof)
+			case fleet.RoleType:
+				err = checkRole(item.Name, b)
+			}
+			if err != nil {
 				return nil, err
 			}
 		}

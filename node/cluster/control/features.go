@@ -35,10 +35,9 @@ type raising struct {
 	err error
 }
 
-// mayPropose is nil when every host of the quorum can read an entry of a kind.
-func (c *Control) mayPropose(ctx context.Context, kind entry.Kind) error {
-	need := kind.Level()
-	if kind == entry.KindFeatures || need <= c.cfg.FSM.Store().Features() {
+// requireLevel is nil when a feature level is in force. It raises the level if it can.
+func (c *Control) requireLevel(ctx context.Context, need uint32) error {
+	if need <= c.cfg.FSM.Store().Features() {
 		return nil
 	}
 	select {

@@ -32,6 +32,8 @@ var mutations = map[string]func(c *Control, ctx context.Context, body, proof []b
 	"DeleteTarget":              (*Control).deleteTarget,
 	"RotateGossipKey":           (*Control).rotateGossipKey,
 	"RotateSecretKey":           (*Control).rotateSecretKey,
+	"CreateLease":               (*Control).createLease,
+	"RevokeLease":               (*Control).revokeLease,
 }
 
 // authority stamps a request: all that is not determined by it is decided
@@ -135,6 +137,9 @@ func (c *Control) sendCommand(ctx context.Context, body, proof []byte) ([]byte, 
 		return nil, err
 	}
 	e := &entry.SendCommand{Authority: c.creation(body, proof), Document: content, Version: version, ExecutionSeconds: uint32(seconds)}
+	if err := c.checkEligibleTargets(ctx, req, e); err != nil {
+		return nil, err
+	}
 	if err := c.checkPatchSteps(req, doc, e); err != nil {
 		return nil, err
 	}

@@ -36,24 +36,24 @@ func (c *Control) putOperator(ctx context.Context, body, proof []byte) ([]byte, 
 	if err != nil {
 		return nil, err
 	}
+	if entry.NeedsRoleLevel(body) {
+		if err := c.requireLevel(ctx, entry.RoleLevel); err != nil {
+			return nil, err
+		}
+	}
 	return c.decideOperator(ctx, req.May, &entry.PutOperator{Authority: c.authority(body, proof)})
 }
 
 // decideOperator proposes what somebody may from now on.
 func (c *Control) decideOperator(ctx context.Context, may []string, body entry.Body) ([]byte, error) {
-	// Apply takes any name: which operations there are changes with releases. A
-	// word that means nothing is a mistake of whoever typed it.
-	for _, word := range may {
-		if !authz.Grantable(word) {
-			return nil, fleet.CodeErrorf(fleet.Invalid, "ValidationException", "there is no operation %.64q to grant", word).
-				WithHint("list them with: fleet operator add --help")
-		}
+	if err := checkGrantable(may); err != nil {
+		return nil, err
 	}
 	o, err := decideEntry[*fleet.Operator](ctx, c, body)
 	if err != nil {
 		return nil, err
 	}
-	c.cfg.Logger.Info("operator's rights decided", "operator", o.Name, "may", o.May, "by", body.Kind())
+	c.cfg.Logger.Info("operator's rights decided", "operator", o.Name, "may", o.May, "roles", o.Roles, "by", body.Kind())
 	return json.Marshal(fleet.CreateOperatorResult{Operator: OperatorView(o)})
 }
 
@@ -71,7 +71,9 @@ func (c *Control) deleteOperator(ctx context.Context, body, proof []byte) ([]byt
 
 // OperatorView is an operator as the API shows him.
 func OperatorView(o *fleet.Operator) fleet.OperatorView {
-	v := fleet.OperatorView{Name: o.Name, May: o.May, Created: fleet.InstantOf(o.Created)}
+	v := fleet.OperatorView{
+		Name: o.Name, Keys: []string{}, May: append([]string{}, o.May...), Created: fleet.InstantOf(o.Created), Roles: o.Roles, Service: o.Service(),
+	}
 	if o.Until != 0 {
 		v.Until = fleet.InstantOf(o.Until)
 	}
@@ -79,4 +81,16 @@ func OperatorView(o *fleet.Operator) fleet.OperatorView {
 		v.Keys = append(v.Keys, k.Text())
 	}
 	return v
+}
+
+// checkGrantable rejects unknown operations. Apply accepts any name, because the
+// operations change with releases.
+func checkGrantable(words []string) error {
+	for _, word := range words {
+		if !authz.Grantable(word) {
+			return fleet.CodeErrorf(fleet.Invalid, "ValidationException", "there is no operation %.64q to grant", word).
+				WithHint("list them with: fleet operator add --help")
+		}
+	}
+	return nil
 }

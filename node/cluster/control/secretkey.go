@@ -6,11 +6,12 @@ import (
 	"fmt"
 
 	"fleet/node/fleet"
-	"fleet/node/identity"
 	"fleet/node/lib/wire"
 	"fleet/node/spec/definition"
+	"fleet/node/spec/policy"
 	"fleet/node/trust/authz"
 	"fleet/raftfsm/entry"
+	"fleet/raftfsm/state"
 )
 
 // rotateSecretKey makes another key that secrets are sealed to, if nobody did since
@@ -47,17 +48,13 @@ func (c *Control) checkSealed(name string, attributes map[string]string) error {
 // mayLabel refuses labels that a grant names to who may not read what it gives: he
 // could give them to a host of his own. One that joins reads what every host may, too.
 func (c *Control) mayLabel(proof []byte, tags []entry.Tag, joins bool) error {
-	p, err := identity.ParseProof(proof)
+	operator, err := c.signer(proof)
 	if err != nil {
 		return err
 	}
-	store := c.cfg.FSM.Store()
-	operator := store.Operator(p.Operator)
-	if operator == nil || authz.Allowed(*operator, "GetSecrets") == nil {
-		return nil // Apply refuses who is none
-	}
+	store, may := c.cfg.FSM.Store(), policy.Of(operator)
 	for _, d := range store.Definitions(fleet.GrantType, "", "", 0) {
-		if d.Newest().Removed {
+		if d.Newest().Removed || may.Allows(policy.Request{Operation: "GetSecrets", Name: d.Name}) {
 			continue
 		}
 		g, err := definition.ParseGrant(store.DefinedContent(d.Newest().Content))
@@ -83,19 +80,22 @@ func (c *Control) mayLabel(proof []byte, tags []entry.Tag, joins bool) error {
 	return nil
 }
 
-// mayGrant refuses a grant of who may not read secrets himself: it would count for
-// nothing.
-func (c *Control) mayGrant(t definition.Type, proof []byte) error {
-	if t.Name != fleet.GrantType {
-		return nil
-	}
-	p, err := identity.ParseProof(proof)
+// mayGrant rejects a grant unless its signer and its owner may read the secrets below
+// its path. It would be dormant otherwise.
+func (c *Control) mayGrant(item *entry.DefineItemV1, proof []byte) error {
+	operator, err := c.signer(proof)
 	if err != nil {
 		return err
 	}
-	operator := c.cfg.FSM.Store().Operator(p.Operator)
-	if operator == nil {
-		return nil // Apply refuses him
+	if err := authz.Allowed(*operator, "GetSecrets"); err != nil {
+		return err
 	}
-	return authz.Allowed(*operator, "GetSecrets")
+	read := policy.Request{Operation: "GetSecrets", Name: item.Name}
+	if err := policy.Of(operator).Check(read); err != nil {
+		return err
+	}
+	if owner := c.cfg.FSM.Store().ServiceAccountAt(fleet.OperatorName(item.Attributes[fleet.OwnerAttribute]), state.Present); owner != nil {
+		return policy.Of(owner).Check(read)
+	}
+	return nil // Apply rejects an unknown owner
 }

@@ -70,7 +70,7 @@ func TestEndedCommandsGo(t *testing.T) {
 		}
 		txn := v.fsm.Store().Write()
 		txn.PutFleet(state.Fleet{ID: "fleet", Genesis: true})
-		txn.SetFeatures(entry.MaxLevel)
+		txn.SetFeatures(entry.MaxLevel, 1)
 		txn.PutCommand(old)
 		txn.PutRequest(&state.Request{Kind: entry.KindSendCommand, Object: string(old.ID)})
 		txn.Commit()

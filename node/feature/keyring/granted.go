@@ -11,7 +11,7 @@ import (
 	"fleet/node/identity"
 	"fleet/node/peer/rpc"
 	"fleet/node/spec/definition"
-	"fleet/node/trust/authz"
+	"fleet/node/spec/policy"
 	"fleet/raftfsm/state"
 )
 
@@ -109,7 +109,7 @@ func (k *Keyring) parameter(store *state.Store, d *fleet.Definition, history *in
 }
 
 // GrantsFor is what a host with these labels may read, by path. A grant counts while
-// its last signer may read secrets himself.
+// its owner may read those secrets.
 func GrantsFor(store *state.Store, labels map[string]string) []rpc.GrantedPath {
 	var all []rpc.GrantedPath
 	for _, d := range store.Definitions(fleet.GrantType, "", "", 0) {
@@ -135,13 +135,13 @@ func GrantsFor(store *state.Store, labels map[string]string) []rpc.GrantedPath {
 	return all
 }
 
-// Dormant reports whether a grant gives nothing: it was removed, or who signed it
-// last may not read secrets any more.
+// Dormant reports whether a grant gives nothing: it was removed, or its owner may no
+// longer read the secrets below its path.
 func Dormant(store *state.Store, d *fleet.Definition) bool {
 	v := d.Newest()
 	if v.Removed {
 		return true
 	}
-	operator := store.Operator(v.Operator)
-	return operator == nil || operator.Over(store.LastStamp()) || authz.Allowed(*operator, "GetSecrets") != nil
+	owner := store.Owner(state.OwnerName(v), v.Stamp)
+	return owner == nil || owner.Over(store.LastStamp()) || !policy.Of(owner).Allows(policy.Request{Operation: "GetSecrets", Name: d.Name})
 }

@@ -1,7 +1,6 @@
 package recordings
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -20,8 +19,9 @@ import (
 	"fleet/node/lib/sleep"
 	"fleet/node/lib/wire"
 	"fleet/node/peer/rpc"
+	"fleet/node/spec/policy"
 	"fleet/node/system/disk"
-	"fleet/node/trust/authz"
+	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
 
@@ -143,8 +143,9 @@ func (k *Keeper) Answer(s *rpc.Server) {
 			}
 		}
 		// A session ends with the right to it: its host asks, also with nothing to keep.
-		user := cmp.Or(c.RunAs, "root")
-		if o := k.host.Store().Operator(c.Operator); o == nil || o.Over(k.host.Now().UnixNano()) || !authz.MayTake(*o, user) {
+		store, user := k.host.Store(), policy.Account(c.RunAs)
+		need := policy.Request{Operation: policy.StartSession, Host: store.Host(peer.Node), Account: user}
+		if o, err := store.Signer(entry.KindSendCommand, string(c.ID)); err != nil || o.Over(k.host.Now().UnixNano()) || !policy.Of(o).Allows(need) {
 			return nil, fleet.Errorf(fleet.Denied, "operator %q %s %s", c.Operator, revocation, user)
 		}
 		if len(req.Sealed) == 0 && wasKilled(k.host.Store(), c) { // the host may have missed the Cancel

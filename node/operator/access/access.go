@@ -20,6 +20,7 @@ import (
 	"fleet/node/operator"
 	"fleet/node/operator/credentials"
 	"fleet/node/operator/run"
+	"fleet/node/spec/policy"
 	"fleet/node/ssm"
 	"fleet/node/trust/authz"
 )
@@ -49,7 +50,7 @@ func ParsePermissions(words []string) ([]string, error) {
 
 // Grantable returns the permissions that can be granted, sorted.
 func Grantable() []string {
-	all := []string{authz.ReadOnly}
+	all := []string{authz.ReadOnly, policy.ActAs, policy.ChangeAccessLabels}
 	for _, op := range authz.Operations {
 		if op.Class.Granted() {
 			all = append(all, op.Name)

@@ -12,10 +12,10 @@
 package authz
 
 import (
-	"slices"
 	"strings"
 
 	"fleet/node/fleet"
+	"fleet/node/spec/policy"
 )
 
 // Class is what a caller must bring for an operation.
@@ -48,7 +48,7 @@ const ReadOnly = "Read"
 // Grantable reports whether a word may stand in an operator's row.
 func Grantable(word string) bool {
 	op, ok := Lookup(word)
-	return word == All || word == ReadOnly || IsUser(word) || ok && op.Class.Granted()
+	return word == All || word == ReadOnly || word == policy.ActAs || word == policy.ChangeAccessLabels || IsUser(word) || ok && op.Class.Granted()
 }
 
 // Operation is one row of the table.
@@ -85,6 +85,9 @@ var Operations = []Operation{
 	{"DefineGrant", Signed, "DefineGrant"},
 	{"DefineComplianceRule", Signed, "DefineComplianceRule"},
 	{"DefineBaseline", Signed, "DefineBaseline"},
+	{"DefineRole", Signed, "DefineRole"},
+	{"CreateLease", Signed, "CreateLease"},
+	{"RevokeLease", Signed, "RevokeLease"},
 
 	{"GetCallerIdentity", Read, "GetCallerIdentity"},
 	{"DescribeInstanceInformation", Read, "DescribeNodes"},
@@ -92,6 +95,9 @@ var Operations = []Operation{
 	{"ListTagsForResource", Read, "DescribeNodes"},
 	{"DescribeActivations", Read, "DescribeActivations"},
 	{"DescribeOperators", Read, "DescribeOperators"},
+	{"DescribeLeases", Read, "DescribeOperators"},
+	{"DescribeDependents", Read, "DescribeOperators"},
+	{"CheckAccess", Read, "DescribeOperators"},
 	{"DescribeTargets", Read, "DescribeNodes"},
 	{"DescribeDefinitions", Read, "DescribeDefinitions"},
 	{"ListCommands", Read, "ListCommands"},
@@ -140,13 +146,6 @@ func IsUser(word string) bool {
 	return ok && user != ""
 }
 
-// MayTake reports whether an operator may have sessions as a user of hosts.
-func MayTake(operator fleet.Operator, user string) bool {
-	return slices.ContainsFunc(operator.May, func(word string) bool {
-		return word == All || word == "SendCommand" || word == startSession || word == startSession+":"+user
-	})
-}
-
 var byName = func() map[string]Operation {
 	m := make(map[string]Operation, len(Operations))
 	for _, op := range Operations {
@@ -163,7 +162,8 @@ func Lookup(name string) (Operation, bool) {
 
 // Allowed reports whether the operator of this row may do the operation: nil,
 // or an error of kind Denied (NotFound for an operation that there is not).
-// The caller has verified that the operator made the request.
+// The caller has verified that the operator made the request. The limits of roles
+// are not checked here: the log checks them for changes, and node/api for reads.
 func Allowed(operator fleet.Operator, operation string) error {
 	op, ok := byName[operation]
 	if !ok {
@@ -176,19 +176,7 @@ func Allowed(operator fleet.Operator, operation string) error {
 	case Read:
 		return nil
 	case Signed, Guarded, Content:
-		// Who may send commands may cancel his own: which they are, the log knows.
-		if op.Name == "CancelCommand" && slices.Contains(operator.May, "SendCommand") {
-			return nil
-		}
-		// A session is a command of one document: whether a command is such a one, and
-		// for a user whom the operator may take, the log decides. Who may send any
-		// command may do all that one does in a session.
-		session := slices.ContainsFunc(operator.May, func(word string) bool { return word == startSession || IsUser(word) })
-		if session && (op.Name == startSession || op.Name == "SendCommand" || op.Name == "CancelCommand") ||
-			op.Name == startSession && slices.Contains(operator.May, "SendCommand") {
-			return nil
-		}
-		if slices.Contains(operator.May, op.Permission) || slices.Contains(operator.May, All) {
+		if mayAttempt(policy.Of(&operator), op) {
 			return nil
 		}
 		return fleet.Errorf(fleet.Denied, "operator %s may not %s", operator.Name, op.Name).
@@ -196,4 +184,19 @@ func Allowed(operator fleet.Operator, operation string) error {
 	default:
 		return fleet.Errorf(fleet.Denied, "%s is only available on the local socket", op.Name)
 	}
+}
+
+// mayAttempt reports whether permissions allow an operation on anything.
+func mayAttempt(may *policy.Permissions, op Operation) bool {
+	switch op.Name {
+	case policy.SendCommand: // a session is a command
+		return may.Has(op.Name) || may.Has(startSession)
+	case policy.CancelCommand: // everyone can cancel their own
+		return may.Has(op.Name) || may.Has(policy.SendCommand) || may.Has(startSession)
+	case "RevokeLease": // everyone can revoke their own
+		return true
+	case "PutProgram":
+		return may.Allows(policy.Request{Operation: policy.SendCommand, Document: "Fleet-Upgrade", Partial: true})
+	}
+	return may.Has(op.Permission)
 }

@@ -1,0 +1,182 @@
+package api
+
+import (
+	"context"
+
+	"fleet/node/cluster/control"
+	"fleet/node/document"
+	"fleet/node/fleet"
+	"fleet/node/spec/definition"
+	"fleet/node/spec/policy"
+	"fleet/node/trust/authz"
+	"fleet/raftfsm/entry"
+	"fleet/raftfsm/state"
+)
+
+const leasesPage = 1000
+
+// oversees reports whether one principal may read another's permissions: their own, those
+// of their leases, and those that they could change. Read without limits covers all.
+func oversees(by, o *fleet.Operator) bool {
+	may := policy.Of(by)
+	if may.Has(policy.ReadFleet) || o.Name == by.Name || o.Parent == by.Name {
+		return true
+	}
+	_, lacks := may.Lacks(policy.Of(o))
+	return !lacks && (may.Has("CreateOperator") || may.Has("PutOperator") || may.Has("DeleteOperator") ||
+		o.Parent != "" && may.Has("RevokeLease") || o.Service() && may.Has(policy.ActAs))
+}
+
+// overseen returns the named operator or lease, or the caller if name is empty.
+func (c *call) overseen(store *state.Store, name string) (by, o *fleet.Operator, err error) {
+	if by, err = c.principal(store, c.caller); err != nil || name == "" {
+		return by, by, err
+	}
+	o, err = store.PrincipalNamed(fleet.OperatorName(name), c.cfg.Now().UnixNano())
+	if err == nil && oversees(by, o) || policy.Of(by).Has(policy.ReadFleet) {
+		return by, o, err
+	}
+	return nil, nil, policy.Denied("operator %q may not read the permissions of %.80q: that requires Read without limits", by.Name, name)
+}
+
+func describeLeases(_ context.Context, c *call, store *state.Store, req *fleet.DescribeLeasesRequest) (*fleet.DescribeLeasesResult, error) {
+	size, err := pageSize(req.MaxResults, 1, leasesPage)
+	if err != nil {
+		return nil, err
+	}
+	by, err := c.principal(store, c.caller)
+	if err != nil {
+		return nil, err
+	}
+	now := c.cfg.Now().UnixNano()
+	var kept []*state.Lease
+	for _, l := range store.Leases() {
+		matches := (req.Name == "" || req.Name == string(l.Name)) && (req.Parent == "" || req.Parent == string(l.Parent))
+		namesake := l.Name == by.Name && !by.HasKey(l.Key.ID()) && !policy.Of(by).Has(policy.ReadFleet)
+		if matches && !namesake && (req.Ended || store.LeaseInUse(l, now)) && oversees(by, store.WithRules(l.Holder(), state.Present)) {
+			kept = append(kept, l)
+		}
+	}
+	page, next, err := pageOf(kept, func(l *state.Lease) string { return l.Key.ID().String() }, req.NextToken, size)
+	if err != nil {
+		return nil, err
+	}
+	result := &fleet.DescribeLeasesResult{Leases: make([]fleet.LeaseView, 0, len(page)), NextToken: next}
+	for _, l := range page {
+		result.Leases = append(result.Leases, control.LeaseView(store.View, l, now))
+	}
+	return result, nil
+}
+
+// describeDependents lists what stops when an operator is removed.
+func describeDependents(_ context.Context, c *call, store *state.Store, req *fleet.DescribeDependentsRequest) (*fleet.DescribeDependentsResult, error) {
+	_, o, err := c.overseen(store, req.Name)
+	if err != nil {
+		return nil, err
+	}
+	now, result := c.cfg.Now().UnixNano(), &fleet.DescribeDependentsResult{Dependents: []fleet.Dependent{}}
+	add := func(depends bool, typ, name string) {
+		if depends {
+			result.Dependents = append(result.Dependents, fleet.Dependent{Type: typ, Name: name})
+		}
+	}
+	owns := func(name fleet.OperatorName, stamp int64) bool {
+		return name == o.Name && store.Owner(name, stamp) != nil
+	}
+	signed := func(kind entry.Kind, object string) bool {
+		signer, err := store.Signer(kind, object)
+		return err == nil && (signer.Name == o.Name || signer.Parent == o.Name)
+	}
+	for _, d := range store.Definitions(fleet.GrantType, "", "", 0) {
+		v := d.Newest()
+		add(!v.Removed && owns(state.OwnerName(v), v.Stamp), "grant", d.Name)
+	}
+	for _, s := range store.BackupSchedules() {
+		add(owns(s.Owner, s.Modified) || s.Owner == "" && signed(entry.KindScheduleBackup, string(s.Name)), "backup schedule", string(s.Name))
+	}
+	for _, l := range store.Leases() {
+		add(o.HasKey(l.ParentKey) && store.LeaseInUse(l, now), "lease", string(l.Name))
+	}
+	for _, a := range store.Activations() {
+		add(a.Used < a.Limit && a.Expires > now && signed(entry.KindCreateActivation, string(a.ID)), "activation", string(a.ID))
+	}
+	return result, nil
+}
+
+// checkAccess explains a decision. It uses the same rules as the log.
+func checkAccess(_ context.Context, c *call, store *state.Store, req *fleet.CheckAccessRequest) (*fleet.CheckAccessResult, error) {
+	by, o, err := c.overseen(store, req.Operator)
+	if err != nil {
+		return nil, err
+	}
+	if !authz.Grantable(req.Operation) || authz.IsUser(req.Operation) || req.Operation == policy.All {
+		return nil, fleet.Errorf(fleet.Invalid, "unknown operation %.64q", req.Operation).WithHint("list them with: fleet operator add --help")
+	}
+	if o.Over(c.cfg.Now().UnixNano()) {
+		return &fleet.CheckAccessResult{Reason: "the permissions of " + string(o.Name) + " have expired"}, nil
+	}
+	r := policy.Request{Operation: req.Operation, Account: req.Account, Name: req.Name, Parameters: req.Parameters, Partial: true}
+	if req.Document != "" {
+		r.Document, r.SHA256 = documentDigest(store, req.Document)
+	}
+	if req.Host != "" {
+		if r.Host, err = hostToCheck(store, policy.Of(by), req.Host); err != nil {
+			return nil, err
+		}
+	}
+	if r.Operation == policy.Read {
+		r.Operation = readOf(req)
+	}
+	d := policy.Of(o).Decide(r)
+	return &fleet.CheckAccessResult{Allowed: d.Allowed, Reason: d.Reason, Role: d.Role, Rule: d.Rule}, nil
+}
+
+// readOf returns the read that a question about Read means.
+func readOf(req *fleet.CheckAccessRequest) string {
+	switch {
+	case req.Name != "":
+		return policy.ReadParameters
+	case req.Host != "" && req.Document != "":
+		return policy.ReadCommands
+	case req.Host != "":
+		return policy.ReadHosts
+	case req.Document != "":
+		return policy.ReadDocuments
+	}
+	return policy.ReadFleet
+}
+
+// documentDigest returns the name and digest of the version that a reference selects.
+// The digest is empty if there is none.
+func documentDigest(store *state.Store, reference string) (name, digest string) {
+	name, selector := fleet.CutSelector(reference)
+	if content, _, ok := document.Builtin(reference); ok && definition.BuiltIn(name) {
+		return name, fleet.Sum(content).String()
+	}
+	if v, err := store.FindVersion(entry.DocumentType, name, selector); err == nil {
+		return name, v.Content.String()
+	}
+	return name, ""
+}
+
+// hostToCheck finds one host by name or ID. To a caller who cannot read all hosts, one
+// that is hidden and one that does not exist both appear as a host without labels.
+func hostToCheck(store *state.Store, may *policy.Permissions, name string) (*policy.Host, error) {
+	nodes, err := namedNodes(registry{node: store.Node, named: store.NodesByName, list: store.Nodes, gone: store.Removal}, []string{name})
+	if err != nil && may.Unlimited(policy.ReadHosts) {
+		return nil, err
+	}
+	var found []*policy.Host
+	for _, n := range nodes {
+		if h := store.Host(n.ID); may.Allows(policy.Request{Operation: policy.ReadHosts, Host: h}) {
+			found = append(found, h)
+		}
+	}
+	switch len(found) {
+	case 0:
+		return &policy.Host{Name: name}, nil
+	case 1:
+		return found[0], nil
+	}
+	return nil, fleet.Errorf(fleet.Invalid, "%d hosts are named %s", len(found), name).WithHint("use the host's ID")
+}

@@ -1,0 +1,84 @@
+package control
+
+import (
+	"context"
+	"encoding/json"
+	"slices"
+
+	"fleet/node/fleet"
+	"fleet/node/spec/policy"
+	"fleet/raftfsm/entry"
+	"fleet/raftfsm/state"
+)
+
+func (c *Control) createLease(ctx context.Context, body, proof []byte) ([]byte, error) {
+	req, err := entry.ParseCreateLease(body)
+	if err != nil {
+		return nil, err
+	}
+	if err := checkGrantable(req.May); err != nil {
+		return nil, err
+	}
+	l, err := decideEntry[*state.Lease](ctx, c, &entry.CreateLease{Authority: c.authority(body, proof)})
+	if err != nil {
+		return nil, err
+	}
+	view := LeaseView(c.cfg.FSM.Store().View, l, c.cfg.Now().UnixNano())
+	c.cfg.Logger.Info("lease issued", "lease", l.Name, "key", view.Key, "parent", l.Parent, "may", l.May, "roles", l.Roles)
+	return json.Marshal(fleet.CreateLeaseResult{Lease: view})
+}
+
+func (c *Control) revokeLease(ctx context.Context, body, proof []byte) ([]byte, error) {
+	if _, err := c.propose(ctx, &entry.RevokeLease{Authority: c.authority(body, proof)}); err != nil {
+		return nil, err
+	}
+	return json.Marshal(fleet.RevokeLeaseResult{})
+}
+
+// LeaseView returns a lease as the API shows it.
+func LeaseView(v state.View, l *state.Lease, now int64) fleet.LeaseView {
+	return fleet.LeaseView{
+		Name: l.Name, Key: l.Key.Text(), Parent: l.Parent, May: l.May, Roles: l.Roles,
+		Created: fleet.InstantOf(l.Created), Until: fleet.InstantOf(l.Until), Status: v.LeaseStatus(l, now),
+	}
+}
+
+// checkRole rejects a role with an unknown operation.
+func checkRole(name string, content []byte) error {
+	role, err := policy.Parse(name, content)
+	if err != nil {
+		return err
+	}
+	for _, rule := range role.Rules {
+		if err := checkGrantable(rule.Operations); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// checkEligibleTargets applies the exclusion of voters to eligible hosts, which also store
+// the whole log. Apply cannot do that: only Raft's configuration lists them.
+func (c *Control) checkEligibleTargets(ctx context.Context, req *entry.SendCommandV1, e *entry.SendCommand) error {
+	by, err := c.signer(e.Proof)
+	if err != nil || !by.Limited() {
+		return err
+	}
+	eligible, err := c.Eligible(ctx)
+	if err != nil || len(eligible) == 0 {
+		return err
+	}
+	cmd, _ := c.cfg.FSM.Try(e).Value.(*fleet.Command)
+	for _, id := range eligible {
+		host := c.cfg.FSM.Store().Host(id)
+		if cmd == nil || host == nil || !slices.Contains(cmd.Targets, id) {
+			continue
+		}
+		r := req.Permission()
+		r.Host, host.Voter = host, true
+		if !policy.Of(by).Allows(r) {
+			return policy.Denied("operator %q may not %s on %s: it is eligible to vote and stores the log, and their roles exclude voters", by.Name, r.Operation, host.Name)
+		}
+	}
+	return nil
+}

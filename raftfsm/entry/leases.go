@@ -1,0 +1,99 @@
+package entry
+
+import (
+	"slices"
+	"time"
+
+	"fleet/node/fleet"
+	"fleet/node/spec/policy"
+)
+
+// CreateLease gives a key permissions until a time. Its request is a CreateLeaseV1.
+type CreateLease struct{ Authority }
+
+// Kind is KindCreateLease.
+func (*CreateLease) Kind() Kind { return KindCreateLease }
+
+// Check accepts the form.
+func (e *CreateLease) Check() error { return e.check(false) }
+
+// RevokeLease ends a lease. Its request is a RevokeLeaseV1.
+type RevokeLease struct{ Authority }
+
+// Kind is KindRevokeLease.
+func (*RevokeLease) Kind() Kind { return KindRevokeLease }
+
+// Check accepts the form.
+func (e *RevokeLease) Check() error { return e.check(false) }
+
+// Limits of leases.
+const (
+	MaxLeases    = 20000 // stored for one operator, including ended ones
+	MaxLeaseLife = 90 * 24 * time.Hour
+
+	// KeptLease is how long an ended lease is stored at least. It exceeds the lifetime
+	// of a proof, so the request that created the lease cannot be applied again.
+	KeptLease = time.Hour
+)
+
+// CreateLeaseV1 is the signed request for a lease.
+type CreateLeaseV1 struct {
+	Name      string   `json:"Name"`
+	PublicKey string   `json:"PublicKey"` // Ed25519, standard base64
+	May       []string `json:"May,omitempty"`
+	Roles     []string `json:"Roles,omitempty"`
+	Until     int64    `json:"Until"` // Unix seconds
+}
+
+// ParseCreateLease reads the request of a CreateLease.
+func ParseCreateLease(b []byte) (*CreateLeaseV1, error) { return parse[CreateLeaseV1](b) }
+
+func (r *CreateLeaseV1) check() error {
+	if r.Until <= 0 || r.Until > MaxStamp/int64(time.Second) {
+		return invalidf(validation, "invalid Until: a lease requires a time between 1970 and 2200 in Unix seconds")
+	}
+	if err := checkHolder(r.Name, r.PublicKey); err != nil {
+		return err
+	}
+	return checkPermissions(r.May, r.Roles)
+}
+
+// Key is the lease's key. It is zero unless the request was parsed.
+func (r *CreateLeaseV1) Key() fleet.PublicKey { return keyOf(r.PublicKey) }
+
+// RevokeLeaseV1 is the signed request to end a lease. It has the key, because names
+// are reused.
+type RevokeLeaseV1 struct {
+	Name      string `json:"Name"`
+	PublicKey string `json:"PublicKey"`
+}
+
+// ParseRevokeLease reads the request of a RevokeLease.
+func ParseRevokeLease(b []byte) (*RevokeLeaseV1, error) { return parse[RevokeLeaseV1](b) }
+
+func (r *RevokeLeaseV1) check() error { return checkHolder(r.Name, r.PublicKey) }
+
+// Key is the lease's key. It is zero unless the request was parsed.
+func (r *RevokeLeaseV1) Key() fleet.PublicKey { return keyOf(r.PublicKey) }
+
+// checkPermissions accepts either operations or roles. They cannot be combined, because
+// an operator with May reads everything.
+func checkPermissions(may, roles []string) error {
+	switch {
+	case len(roles) == 0:
+		return checkMay(may, true)
+	case len(may) > 0:
+		return invalidf(validation, "May and Roles are mutually exclusive")
+	case len(roles) > policy.MaxHeld:
+		return invalidf(validation, "%d Roles exceed the limit of %d", len(roles), policy.MaxHeld)
+	}
+	for i, name := range roles {
+		if err := policy.CheckName(name); err != nil {
+			return invalidf(validation, "%v", err)
+		}
+		if slices.Contains(roles[:i], name) {
+			return invalidf(validation, "Roles lists %s twice", name)
+		}
+	}
+	return nil
+}

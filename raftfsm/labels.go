@@ -1,0 +1,177 @@
+package raftfsm
+
+// Roles select hosts by label, so a snapshot must prove the labels. From entry.RoleLevel,
+// the newest signed request behind each label is stored. A label is also proved by the
+// activation that a host joined with, or by the host that it replaced.
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/spec/nodeset"
+	"fleet/raftfsm/entry"
+	"fleet/raftfsm/state"
+)
+
+// keepLabels stores a request that set labels, if there is one, and deletes those that
+// prove nothing any more. Labels that a role has used stay provable after their removal,
+// because requests that the role allowed are verified by them.
+func (s *step) keepLabels(id fleet.NodeID, a *entry.Authority) error {
+	if s.Features() < entry.RoleLevel {
+		return nil
+	}
+	if a != nil {
+		s.keep(entry.KindAddTags, fmt.Sprintf("%s/%016x", id, s.index), a)
+	}
+	labels, proved := s.Node(id).Labels, map[state.Label]bool{}
+	for _, row := range slices.Backward(s.RequestsBelow(entry.KindAddTags, string(id)+"/")) {
+		req, err := entry.ParseAddTags(row.Request)
+		if err != nil {
+			return err
+		}
+		needed := false
+		for _, tag := range req.Tags {
+			value, has := labels[tag.Key]
+			if l := state.Label(tag); !proved[l] && (has && value == tag.Value || s.IsAccessLabel(l)) {
+				proved[l], needed = true, true
+			}
+		}
+		if !needed {
+			s.DeleteRequest(row)
+		}
+	}
+	return nil
+}
+
+type labelSet map[state.Label]bool
+
+func (set labelSet) add(labels map[string]string) {
+	for key, value := range labels {
+		set[state.Label{Key: key, Value: value}] = true
+	}
+}
+
+// labelProofs finds the labels that hosts provably have or had.
+type labelProofs struct {
+	state.View
+
+	// known is an earlier state that is trusted, or nil. For the hosts in it, only its
+	// labels and later requests count, so that a removed label cannot return.
+	known *state.Store
+
+	hosts       map[fleet.NodeID]labelSet
+	activations map[fleet.ActivationID]map[string]string
+}
+
+func newLabelProofs(v state.View, known *state.Store) *labelProofs {
+	return &labelProofs{View: v, known: known, hosts: map[fleet.NodeID]labelSet{}, activations: map[fleet.ActivationID]map[string]string{}}
+}
+
+// of returns the provable labels of an enrolled or removed host. What cannot be read proves nothing.
+func (p *labelProofs) of(id fleet.NodeID) labelSet {
+	if set, ok := p.hosts[id]; ok {
+		return set
+	}
+	set := labelSet{}
+	p.hosts[id] = set
+	n := p.Node(id)
+	if r := p.Removal(id); r != nil {
+		n = &r.Node
+	}
+	switch {
+	case n == nil:
+		return set
+	case p.known != nil && p.known.Host(id) != nil:
+		set.add(p.known.Host(id).Labels)
+	case n.Replaces != "":
+		maps.Copy(set, p.of(n.Replaces))
+	default:
+		set.add(p.enrolledWith(n.Activation))
+	}
+	for _, row := range p.RequestsBelow(entry.KindAddTags, string(id)+"/") {
+		req, err := entry.ParseAddTags(row.Request)
+		if err == nil && req.ResourceId == string(id) && (p.known == nil || p.known.Request(row.Kind, row.Object) == nil) {
+			set.add(entry.Labels(req.Tags))
+		}
+	}
+	return set
+}
+
+// enrolledWith returns the labels that an activation gives. The first host has no activation.
+func (p *labelProofs) enrolledWith(id fleet.ActivationID) map[string]string {
+	labels, ok := p.activations[id]
+	if ok {
+		return labels
+	}
+	if id == "" {
+		if genesis, _, err := identity.ParseGenesis(p.Fleet().Signed, p.Fleet().ID); err == nil {
+			labels = genesis.Node.Labels
+		}
+	} else if row := p.Request(entry.KindCreateActivation, string(id)); row != nil {
+		if req, err := entry.ParseCreateActivation(row.Request); err == nil {
+			labels = entry.Labels(req.Tags)
+		}
+	}
+	p.activations[id] = labels
+	return labels
+}
+
+// requireSignedLabels rejects rules that select a host by a label that cannot be proved.
+// An operator sets such a label again, which signs it.
+func (s *step) requireSignedLabels(rules []fleet.AccessRule) error {
+	proofs := newLabelProofs(s.View, nil)
+	for _, rule := range rules {
+		for _, key := range slices.Sorted(maps.Keys(rule.Labels)) {
+			label := state.Label{Key: key, Value: rule.Labels[key]}
+			if s.IsAccessLabel(label) {
+				continue // checked when a role first used it
+			}
+			var names []string
+			for _, n := range s.Nodes() {
+				if value, has := n.Labels[key]; has && value == label.Value && !proofs.of(n.ID)[label] {
+					names = append(names, n.Name)
+				}
+			}
+			if len(names) > 0 {
+				hosts := nodeset.Fold(names)
+				return fleet.CodeErrorf(fleet.Conflict, fleet.CodeUnsignedLabels,
+					"the label %s=%s was set on %.400s by an earlier release, which did not keep its signature", key, label.Value, hosts).
+					WithHint("check that these hosts should have it, then set it again: fleet node label '%.400s' '%s=%s'", hosts, key, label.Value)
+			}
+		}
+	}
+	return nil
+}
+
+// checkLabels requires a proof for each label that differs from what this replica knows.
+// A replica that knows nothing from entry.RoleLevel requires one for each label that a role uses.
+func (r *restorer) checkLabels(proofs *labelProofs) error {
+	nodes := r.step.Nodes()
+	if proofs.known != nil {
+		for _, removal := range r.step.Removals() {
+			nodes = append(nodes, &removal.Node)
+		}
+	}
+	for _, n := range nodes {
+		for _, key := range slices.Sorted(maps.Keys(n.Labels)) {
+			label := state.Label{Key: key, Value: n.Labels[key]}
+			if (proofs.known != nil || r.step.IsAccessLabel(label)) && !proofs.of(n.ID)[label] {
+				return fmt.Errorf("nobody signed for the label %s=%s of node %s", key, label.Value, n.ID)
+			}
+		}
+	}
+	return nil
+}
+
+// checkLabelObject requires that a request for labels is stored under its host.
+func checkLabelObject(row *state.Request) error {
+	req, err := entry.ParseAddTags(row.Request)
+	if err == nil && !strings.HasPrefix(row.Object, req.ResourceId+"/") {
+		err = fmt.Errorf("the request for labels of node %s is stored as %.64s", req.ResourceId, row.Object)
+	}
+	return err
+}

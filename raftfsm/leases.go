@@ -1,0 +1,175 @@
+package raftfsm
+
+import (
+	"bytes"
+	"fmt"
+	"slices"
+	"time"
+
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/spec/policy"
+	"fleet/raftfsm/entry"
+	"fleet/raftfsm/state"
+)
+
+// leaseReview is how often an ended lease that signed a stored request is checked again.
+const leaseReview = 24 * time.Hour
+
+// readLease fills in the fields of a lease that follow from its request and proof.
+func readLease(l *state.Lease) error {
+	req, err := entry.ParseCreateLease(l.Request)
+	if err != nil {
+		return err
+	}
+	p, err := identity.ParseProof(l.Proof)
+	if err != nil {
+		return err
+	}
+	l.Name, l.Key, l.May, l.Roles = fleet.OperatorName(req.Name), req.Key(), mayOf(req.May, req.Roles), req.Roles
+	l.Until, l.Parent, l.ParentKey = req.Until*int64(time.Second), p.Operator, p.Key
+	if l.Until > l.Stamp+int64(entry.MaxLeaseLife) {
+		return fleet.Errorf(fleet.Invalid, "a lease can last at most %d days", entry.MaxLeaseLife/(24*time.Hour)).
+			WithHint("for longer access, use: fleet operator add NAME --until DATE")
+	}
+	return nil
+}
+
+// createLease creates a lease, or changes the expiry of an active one with the same key.
+func createLease(s *step, e *entry.CreateLease, by *fleet.Operator) (string, error) {
+	if err := s.requireRoles(); err != nil {
+		return "", err
+	}
+	l := &state.Lease{Stamp: s.stamp, Request: e.Request, Proof: e.Proof, Created: s.stamp}
+	if err := readLease(l); err != nil {
+		return "", err
+	}
+	if err := s.mayGrant(by, l.Holder()); err != nil {
+		return "", err
+	}
+	old, named := s.Lease(l.Key.ID()), s.LeaseNamed(l.Name, s.stamp)
+	switch {
+	case named != nil && (named != old || old.ParentKey != l.ParentKey || !sameWords(old.May, l.May) || !sameWords(old.Roles, l.Roles)):
+		return "", fleet.Errorf(fleet.Conflict, "lease %q already exists with a different key, issuer or permissions, until %s", l.Name, formatTime(named.Until)).
+			WithHint("choose another name, or revoke it first with: fleet revoke %s", l.Name)
+	case named != nil:
+		l.Created = old.Created
+	case old != nil:
+		return "", fleet.Errorf(fleet.Conflict, "the key was already used for lease %q", old.Name).WithHint("generate a new key")
+	case s.Operator(l.Name) != nil || slices.ContainsFunc(s.FormerOperators(), func(f *state.FormerOperator) bool { return f.Name == l.Name }):
+		return "", fleet.Errorf(fleet.Conflict, "%q is the name of a current or former operator", l.Name).WithHint("choose another name for the lease")
+	case s.LeaseCount(l.ParentKey) >= entry.MaxLeases:
+		return "", fleet.Errorf(fleet.TooLarge, "operator %q has reached the limit of %d leases", by.Name, entry.MaxLeases).
+			WithHint("a lease is deleted an hour after it ends, or with the last command that it sent")
+	default:
+		if err := s.checkNewKey(l.Key); err != nil {
+			return "", err
+		}
+	}
+	return s.putLease(l), nil
+}
+
+// putLease stores a lease and returns the object that answerLease reads.
+func (s *step) putLease(l *state.Lease) string {
+	l.Review = l.End() + int64(entry.KeptLease)
+	s.PutLease(l)
+	return l.Key.Text()
+}
+
+func answerLease(s *step, object string) any {
+	key, err := fleet.ParsePublicKey(object)
+	if err != nil {
+		return (*state.Lease)(nil)
+	}
+	return s.Lease(key.ID())
+}
+
+// revokeLease ends a lease. Its holder and its parent need no permission for that.
+func revokeLease(s *step, e *entry.RevokeLease, by *fleet.Operator) (string, error) {
+	if err := s.requireRoles(); err != nil {
+		return "", err
+	}
+	req, err := entry.ParseRevokeLease(e.Request)
+	if err != nil {
+		return "", err
+	}
+	l := s.Lease(req.Key().ID())
+	if l == nil || string(l.Name) != req.Name {
+		return "", fleet.Errorf(fleet.NotFound, "lease %q not found", req.Name).WithHint("list them with: fleet lease ls")
+	}
+	if !by.HasKey(l.Key.ID()) && !by.HasKey(l.ParentKey) {
+		if err := policy.Of(by).Check(policy.Request{Operation: e.Kind().Operation(), Name: req.Name}); err != nil {
+			return "", err
+		}
+		if what, exceeds := s.exceeds(by, l.Holder()); exceeds {
+			return "", policy.Denied("operator %q may not revoke lease %q without having %s", by.Name, l.Name, what)
+		}
+	}
+	ended := *l
+	if l.Revoked == 0 && s.stamp < l.Until {
+		ended.Revoked = s.stamp
+	}
+	return s.putLease(&ended), nil
+}
+
+// pruneLeases deletes ended leases that no stored request needs for its verification.
+func (s *step) pruneLeases() {
+	for _, l := range s.LeasesToReview(s.stamp, pruned) {
+		if !s.HasSigned(l.Key.ID()) {
+			s.DeleteLease(l)
+			continue
+		}
+		kept := *l
+		kept.Review = s.stamp + int64(leaseReview)
+		s.PutLease(&kept)
+	}
+}
+
+// loadLease verifies that an operator signed for a lease. That the parent has the
+// lease's permissions is checked whenever the lease is used.
+func (r *restorer) loadLease(l *state.Lease) error {
+	if r.genesis == nil {
+		return errNoGenesis
+	}
+	if err := entry.CheckStamp(l.Stamp); err != nil {
+		return err
+	}
+	if err := readLease(l); err != nil {
+		return err
+	}
+	if r.step.Lease(l.Key.ID()) != nil {
+		return errTwice
+	}
+	if _, _, err := authorize(r.step.View, r.operatorAt(l.Stamp), entry.MaxLevel, entry.KindCreateLease.Operation(), l.Stamp, l.Request, l.Proof); err != nil {
+		return err
+	}
+	if l.Created <= 0 || l.Created > l.Stamp || l.Stamp > r.step.LastStamp() || l.Revoked != 0 && (l.Revoked < l.Stamp || l.Revoked >= l.Until) ||
+		l.Review < l.End()+int64(entry.KeptLease) {
+		return fmt.Errorf("lease %s has invalid times", l.Name)
+	}
+	if err := r.step.checkNewKey(l.Key); err != nil {
+		return err
+	}
+	known := r.old.Lease(l.Key.ID())
+	seen := known != nil && known.Stamp == l.Stamp && bytes.Equal(known.Proof, l.Proof)
+	if !seen && l.Stamp < r.old.LastStamp() {
+		return fmt.Errorf("lease %s is of %s, and this replica has not seen it", l.Name, formatTime(l.Stamp))
+	}
+	r.step.PutLease(l)
+	return nil
+}
+
+// checkLeases rejects a snapshot that undoes a revocation.
+func (r *restorer) checkLeases() error {
+	for _, known := range r.old.Leases() {
+		if known.Revoked == 0 {
+			continue
+		}
+		// Once the lease is deleted, its key can be used for a new one.
+		l, deletable := r.step.Lease(known.Key.ID()), known.Revoked+int64(entry.KeptLease)
+		if l == nil && r.step.LastStamp() <= deletable || l != nil && l.Revoked != known.Revoked && l.Stamp <= deletable {
+			return fmt.Errorf("lease %s was revoked, and it says otherwise", known.Name)
+		}
+	}
+	return nil
+}

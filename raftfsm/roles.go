@@ -1,0 +1,138 @@
+package raftfsm
+
+import (
+	"fmt"
+	"slices"
+
+	"fleet/node/fleet"
+	"fleet/node/spec/policy"
+	"fleet/raftfsm/entry"
+	"fleet/raftfsm/state"
+)
+
+// requireRoles rejects a request field that voters below entry.RoleLevel do not know.
+func (s *step) requireRoles() error {
+	if s.replay || s.Features() >= entry.RoleLevel {
+		return nil
+	}
+	return fleet.Errorf(fleet.Unavailable, "not all voters support roles, leases and service accounts yet").WithHint("upgrade them: fleet upgrade --help")
+}
+
+// defineRoles applies a Define of roles. It is also an appointment, because requests are
+// verified by the rules that applied when they were signed.
+func (s *step) defineRoles(e *entry.Define, by *fleet.Operator) error {
+	req, err := entry.ParseDefine(e.Request)
+	if err != nil {
+		return err
+	}
+	if err := checkContents(req, e.Contents); err != nil {
+		return err
+	}
+	for i := range req.Items {
+		item := &req.Items[i]
+		var rules []fleet.AccessRule
+		switch {
+		case len(item.Labels)+len(item.Attributes) > 0:
+			return fleet.Errorf(fleet.Invalid, "role %s cannot have version labels or attributes", item.Name)
+		case !item.Remove:
+			content := e.Contents[slices.IndexFunc(e.Contents, func(b []byte) bool { return fleet.Sum(b) == item.Digest() })]
+			role, err := policy.Parse(item.Name, content)
+			if err != nil {
+				return err
+			}
+			rules = role.Rules
+		}
+		if err := s.checkRoleChange(by, item.Name, rules); err != nil {
+			return err
+		}
+		s.AddRoleVersion(item.Name, state.RoleVersion{Stamp: s.stamp, Index: s.index, Rules: rules})
+	}
+	s.PutAppointment(&state.Appointment{
+		Index: s.index, Kind: entry.KindDefine, Stamp: s.stamp, Request: e.Request, Proof: e.Proof, Contents: e.Contents,
+	})
+	return nil
+}
+
+// checkRoleChange accepts new rules for a role, or nil for its removal. The signer must
+// have everything that the role allows, before and after.
+func (s *step) checkRoleChange(by *fleet.Operator, name string, rules []fleet.AccessRule) error {
+	if policy.BuiltIn(name) != nil {
+		return fleet.Errorf(fleet.Invalid, "%s is a built-in role and cannot be changed", name)
+	}
+	old := s.RulesAt(name, state.Present)
+	if what, lacks := policy.Of(by).Lacks(policy.OfRules(slices.Concat(old, rules))); lacks {
+		return policy.Denied("operator %q may not change role %s without having %s", by.Name, name, what)
+	}
+	_, widens := policy.OfRules(old).Lacks(policy.OfRules(rules))
+	for _, holder := range s.holders(name) {
+		switch {
+		case rules == nil:
+			return fleet.Errorf(fleet.Conflict, "role %s is held by %q", name, holder.Name).
+				WithHint("list its holders with fleet role show %s, and change or revoke them first", name)
+		case widens && by.Until != 0 && (holder.Until == 0 || holder.Until > by.Until):
+			return policy.Denied("operator %q may not add permissions to role %s: %q would have them after %s, when their own expire",
+				by.Name, name, holder.Name, formatTime(by.Until))
+		}
+	}
+	if old == nil && len(slices.DeleteFunc(s.Roles(), func(r *state.Role) bool { return r.At(state.Present) == nil })) >= policy.MaxRoles {
+		return fleet.Errorf(fleet.TooLarge, "the fleet has reached the limit of %d roles", policy.MaxRoles).WithHint("remove one with: fleet role rm NAME")
+	}
+	return s.requireSignedLabels(rules)
+}
+
+// holders returns the operators and leases that hold a role.
+func (s *step) holders(role string) []*fleet.Operator {
+	holders := slices.DeleteFunc(s.Operators(), func(o *fleet.Operator) bool { return !slices.Contains(o.Roles, role) })
+	for _, l := range s.Leases() {
+		if slices.Contains(l.Roles, role) && s.LeaseInUse(l, s.stamp) {
+			holders = append(holders, l.Holder())
+		}
+	}
+	return holders
+}
+
+// mayOf returns the May of a row. It is "*" for the role admin, and empty for other roles.
+func mayOf(may, roles []string) []string {
+	if slices.Contains(roles, policy.Admin) {
+		return []string{entry.AllOperations}
+	}
+	return may
+}
+
+// exceeds describes a permission of o that by does not have.
+func (s *step) exceeds(by, o *fleet.Operator) (what string, exceeds bool) {
+	if !by.Limited() && !o.Limited() && o.Parent == "" {
+		word, exceeds := lacks(by, o.May) // as below entry.RoleLevel
+		return fmt.Sprintf("%q", word), exceeds
+	}
+	return policy.Of(by).Lacks(policy.Of(s.WithRules(o, state.Present)))
+}
+
+// checkOwner accepts a service account as the owner of an object that by signs at stamp.
+// The account may outlive the signer, but must not be able to do more.
+func checkOwner(v state.View, by *fleet.Operator, name string, stamp int64) (*fleet.Operator, error) {
+	mine := policy.Of(by)
+	if err := mine.Check(policy.Request{Operation: policy.ActAs, Name: name}); err != nil {
+		return nil, err
+	}
+	owner := v.ServiceAccountAt(fleet.OperatorName(name), stamp)
+	if owner == nil || owner.Over(stamp) {
+		return nil, fleet.Errorf(fleet.NotFound, "service account %.80q not found, or expired", name).
+			WithHint("add one with: fleet operator add NAME --service --role ROLE")
+	}
+	if what, lacks := mine.Lacks(policy.Of(owner)); lacks {
+		return nil, policy.Denied("operator %q may not act as %q without having %s", by.Name, name, what)
+	}
+	return owner, nil
+}
+
+// checkRoles requires that the definition of each role shows the rules that apply.
+func (r *restorer) checkRoles() error {
+	for _, role := range r.step.Roles() {
+		last, d := role.Versions[len(role.Versions)-1], r.step.Definition(fleet.RoleType, role.Name)
+		if d == nil && last.Rules != nil || d != nil && d.Newest().Index != last.Index {
+			return fmt.Errorf("the definition of role %s does not match its last change", role.Name)
+		}
+	}
+	return nil
+}

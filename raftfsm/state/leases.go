@@ -1,0 +1,146 @@
+package state
+
+import (
+	"fleet/node/fleet"
+	"fleet/node/identity"
+)
+
+// Lease gives a key permissions until a time.
+type Lease struct {
+	Stamp   int64  `msgpack:"s"` // of the entry that created or last renewed it
+	Request []byte `msgpack:"q"`
+	Proof   []byte `msgpack:"p"`
+	Created int64  `msgpack:"c"`
+	Revoked int64  `msgpack:"r,omitempty"` // stamp; 0 unless it was revoked
+	Review  int64  `msgpack:"v"`           // when to check next whether it can be deleted
+
+	// The remaining fields are read from the request and the proof.
+
+	Name      fleet.OperatorName `msgpack:"-"`
+	Key       fleet.PublicKey    `msgpack:"-"`
+	May       []string           `msgpack:"-"`
+	Roles     []string           `msgpack:"-"`
+	Until     int64              `msgpack:"-"`
+	Parent    fleet.OperatorName `msgpack:"-"`
+	ParentKey fleet.KeyID        `msgpack:"-"`
+}
+
+// End is when a lease expires or was revoked.
+func (l *Lease) End() int64 {
+	if l.Revoked != 0 {
+		return l.Revoked
+	}
+	return l.Until
+}
+
+func leaseKey(l *Lease) string { id := l.Key.ID(); return string(id[:]) }
+
+func leaseNameKey(name fleet.OperatorName, end int64) string {
+	return string(name) + "\x00" + ordered(end)
+}
+
+// Lease returns the lease with a key, which may have ended, or nil.
+func (v View) Lease(key fleet.KeyID) *Lease { return first[Lease](v, "leases", "id", string(key[:])) }
+
+// Leases returns all stored leases, by key ID.
+func (v View) Leases() []*Lease { return all[Lease](v, "leases", "id") }
+
+// LeaseNamed returns the lease with this name that has not ended at stamp and whose
+// parent still exists, or nil.
+func (v View) LeaseNamed(name fleet.OperatorName, stamp int64) *Lease {
+	it, err := v.begin().LowerBound("leases", "name", leaseNameKey(name, stamp+1))
+	if err != nil {
+		panic(err) // the schema is a constant
+	}
+	for row := it.Next(); row != nil && row.(*Lease).Name == name; row = it.Next() {
+		if l := row.(*Lease); v.LeaseInUse(l, stamp) {
+			return l
+		}
+	}
+	return nil
+}
+
+// LeaseInUse reports whether a lease is active or suspended at stamp.
+func (v View) LeaseInUse(l *Lease, stamp int64) bool {
+	status := v.LeaseStatus(l, stamp)
+	return status == fleet.LeaseActive || status == fleet.LeaseSuspended
+}
+
+// LeaseStatus returns one of the values of fleet.LeaseView.Status.
+func (v View) LeaseStatus(l *Lease, now int64) string {
+	parent := v.OperatorByKey(l.ParentKey)
+	switch {
+	case l.Revoked != 0:
+		return fleet.LeaseRevoked
+	case now >= l.Until:
+		return fleet.LeaseExpired
+	case parent == nil:
+		return fleet.LeaseRevoked
+	case parent.Over(now):
+		return fleet.LeaseSuspended // the parent's expiry can be extended
+	}
+	if _, err := v.leaseHolder(l, Present); err != nil {
+		return fleet.LeaseSuspended
+	}
+	return fleet.LeaseActive
+}
+
+// WatchLeases is closed when a lease changes.
+func (v View) WatchLeases() <-chan struct{} { return v.watch("leases") }
+
+type leaseCount struct {
+	parent fleet.KeyID
+	n      int
+}
+
+// LeaseCount is how many leases of an operator key are stored.
+func (v View) LeaseCount(parent fleet.KeyID) int {
+	if row := first[leaseCount](v, "leasecounts", "id", string(parent[:])); row != nil {
+		return row.n
+	}
+	return 0
+}
+
+// PutLease adds or replaces a lease.
+func (t *Txn) PutLease(l *Lease) {
+	if t.Lease(l.Key.ID()) == nil {
+		t.put("leasecounts", &leaseCount{l.ParentKey, t.LeaseCount(l.ParentKey) + 1})
+	}
+	t.put("leases", l)
+}
+
+// DeleteLease removes a stored lease.
+func (t *Txn) DeleteLease(l *Lease) {
+	t.remove("leases", l)
+	t.put("leasecounts", &leaseCount{l.ParentKey, t.LeaseCount(l.ParentKey) - 1})
+}
+
+// LeasesToReview returns at most limit leases whose Review is before stamp.
+func (v View) LeasesToReview(stamp int64, limit int) (due []*Lease) {
+	it, err := v.begin().Get("leases", "review")
+	if err != nil {
+		panic(err) // the schema is a constant
+	}
+	for row := it.Next(); row != nil && row.(*Lease).Review < stamp && len(due) < limit; row = it.Next() {
+		due = append(due, row.(*Lease))
+	}
+	return due
+}
+
+// HasSigned reports whether a stored request was signed with a key.
+func (v View) HasSigned(key fleet.KeyID) bool {
+	return first[Request](v, "requests", "signer", string(key[:])) != nil ||
+		first[defined[*DefineRequest]](v, "definedrequests", "signer", string(key[:])) != nil
+}
+
+// signerKey is the index key of a request. It has none if a host signed it.
+func signerKey(proof []byte) (string, bool) {
+	if proof == nil {
+		return "", false
+	}
+	p, err := identity.ParseProof(proof)
+	if err != nil {
+		return "", false
+	}
+	return string(p.Key[:]), true
+}

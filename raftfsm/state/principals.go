@@ -1,0 +1,189 @@
+package state
+
+// A principal is an operator or a lease, with the rules of its roles filled in. Use one
+// for every permission check: the stored row of a role holder allows nothing.
+
+import (
+	"math"
+	"slices"
+	"time"
+
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/spec/policy"
+	"fleet/raftfsm/entry"
+)
+
+// Present is the stamp that selects the current state instead of a past one.
+const Present int64 = math.MaxInt64
+
+func unauthenticated(format string, args ...any) error {
+	return fleet.Errorf(fleet.Unauthenticated, format, args...)
+}
+
+// Principal returns the operator or lease that has this name and key. The caller checks
+// expiry with Over. The error is of kind Unauthenticated.
+func (v View) Principal(name fleet.OperatorName, key fleet.KeyID) (*fleet.Operator, error) {
+	return v.PrincipalAt(name, key, Present)
+}
+
+// PrincipalAt returns a principal as it was at a time.
+func (v View) PrincipalAt(name fleet.OperatorName, key fleet.KeyID, stamp int64) (*fleet.Operator, error) {
+	if l := v.Lease(key); l != nil && l.Name == name && l.Created <= stamp {
+		return v.leaseHolder(l, stamp)
+	}
+	return v.operatorAt(name, key, stamp)
+}
+
+// PrincipalNamed returns the operator, service account or lease that has a name now.
+func (v View) PrincipalNamed(name fleet.OperatorName, now int64) (*fleet.Operator, error) {
+	if o := v.Operator(name); o != nil {
+		return v.WithRules(o, Present), nil
+	}
+	if l := v.LeaseNamed(name, now); l != nil {
+		return v.leaseHolder(l, Present)
+	}
+	return nil, fleet.Errorf(fleet.NotFound, "operator or lease %.80q not found", name).WithHint("list them with: fleet operator ls, fleet lease ls")
+}
+
+func (v View) operatorAt(name fleet.OperatorName, key fleet.KeyID, stamp int64) (*fleet.Operator, error) {
+	if stamp != Present {
+		for _, f := range v.FormerOperators() {
+			if f.Name == name && f.Created <= stamp && stamp <= f.Ended && f.HasKey(key) {
+				return v.WithRules(asOf(&f.Operator, stamp), stamp), nil
+			}
+		}
+	}
+	o, err := v.FindOperator(name)
+	switch {
+	case err != nil:
+		return nil, err
+	case o.Created > stamp:
+		return nil, unauthenticated("operator %q had no permissions yet at %s", name, formatTime(stamp))
+	case !o.HasKey(key):
+		return nil, unauthenticated("key %s does not belong to operator %q", key, name)
+	}
+	return v.WithRules(asOf(o, stamp), stamp), nil
+}
+
+// asOf returns an operator with the permissions of a time. Below feature level 5 a
+// change can share its stamp with earlier entries, so at that stamp both the old and
+// the new permissions count. Roles and service accounts exist only from level 5.
+func asOf(o *fleet.Operator, stamp int64) *fleet.Operator {
+	was := *o
+	for _, g := range slices.Backward(o.Past) {
+		switch {
+		case g.Changed > stamp:
+			was.May, was.Roles, was.Until = g.May, g.Roles, g.Until
+		case g.Changed == stamp && len(was.Roles)+len(g.Roles) == 0 && !o.Service():
+			was.May = slices.Concat(was.May, g.May)
+			if was.Until != 0 && (g.Until == 0 || g.Until > was.Until) {
+				was.Until = g.Until
+			}
+		}
+	}
+	return &was
+}
+
+// WithRules returns a copy of an operator with the rules that its roles had at a time.
+func (v View) WithRules(o *fleet.Operator, stamp int64) *fleet.Operator {
+	resolved := *o
+	resolved.Held = nil
+	for _, name := range o.Roles {
+		resolved.Held = append(resolved.Held, fleet.HeldRole{Name: name, Rules: v.RulesAt(name, stamp)})
+	}
+	return &resolved
+}
+
+// leaseHolder returns a lease as a principal. A lease works only while its parent has
+// all of its permissions, and no longer than its parent.
+func (v View) leaseHolder(l *Lease, stamp int64) (*fleet.Operator, error) {
+	if l.Revoked != 0 && l.Revoked < stamp {
+		return nil, unauthenticated("lease %q was revoked at %s", l.Name, formatTime(l.Revoked))
+	}
+	parent, err := v.operatorAt(l.Parent, l.ParentKey, stamp)
+	if err != nil {
+		return nil, unauthenticated("lease %q ended when operator %q, who issued it, was removed", l.Name, l.Parent)
+	}
+	o := v.WithRules(l.Holder(), stamp)
+	if parent.Until != 0 {
+		o.Until = min(o.Until, parent.Until)
+	}
+	if what, lacks := policy.Of(parent).Lacks(policy.Of(o)); lacks {
+		return nil, unauthenticated("lease %q is suspended: operator %q, who issued it, no longer has %s", l.Name, l.Parent, what)
+	}
+	return o, nil
+}
+
+// Holder returns a lease in the form of an operator row.
+func (l *Lease) Holder() *fleet.Operator {
+	return &fleet.Operator{
+		Name: l.Name, Keys: []fleet.PublicKey{l.Key}, May: l.May, Roles: l.Roles, Created: l.Created, Until: l.Until, Parent: l.Parent,
+	}
+}
+
+// Signer returns the principal that signed for an object, as it is now. A later operator
+// or lease with the same name is not the signer.
+func (v View) Signer(kind entry.Kind, object string) (*fleet.Operator, error) {
+	p, err := v.proofOf(kind, object)
+	if err != nil {
+		return nil, err
+	}
+	return v.Principal(p.Operator, p.Key)
+}
+
+func (v View) proofOf(kind entry.Kind, object string) (*identity.SignedProof, error) {
+	r := v.Request(kind, object)
+	if r == nil {
+		return nil, unauthenticated("there is no signed request for %s %s", kind, object)
+	}
+	return identity.ParseProof(r.Proof)
+}
+
+// SentBy reports whether a command was sent by a principal, or by a lease that it issued.
+func (v View) SentBy(c *fleet.Command, o *fleet.Operator) bool {
+	if c.Operator != o.Name && (len(o.Keys) == 0 || v.LeaseCount(o.Keys[0].ID()) == 0) {
+		return false
+	}
+	p, err := v.proofOf(entry.KindSendCommand, string(c.ID))
+	if err != nil {
+		return false
+	}
+	l := v.Lease(p.Key)
+	return o.HasKey(p.Key) || l != nil && o.HasKey(l.ParentKey)
+}
+
+// ServiceAccountAt returns the service account that had a name at a time, or nil.
+func (v View) ServiceAccountAt(name fleet.OperatorName, stamp int64) *fleet.Operator {
+	o := v.Operator(name)
+	for _, f := range v.FormerOperators() {
+		if f.Name == name && f.Created <= stamp && stamp < f.Ended {
+			o = &f.Operator
+		}
+	}
+	if o == nil || !o.Service() || o.Created > stamp {
+		return nil
+	}
+	return v.WithRules(asOf(o, stamp), stamp)
+}
+
+// Owner returns the operator or service account that owns an object stored at stamp, or
+// nil if it was removed. One that was created later under the same name inherits nothing,
+// unless it was created before feature level 5.
+func (v View) Owner(name fleet.OperatorName, stamp int64) *fleet.Operator {
+	o := v.Operator(name)
+	if since := v.RolesSince(); o == nil || since != 0 && o.Created > max(stamp, since) {
+		return nil
+	}
+	return v.WithRules(o, Present)
+}
+
+// OwnerName returns the name of the owner of a definition's version.
+func OwnerName(version *fleet.DefinitionVersion) fleet.OperatorName {
+	if name := version.Attributes[fleet.OwnerAttribute]; name != "" {
+		return fleet.OperatorName(name)
+	}
+	return version.Operator
+}
+
+func formatTime(ns int64) string { return time.Unix(0, ns).UTC().Format(time.RFC3339) }
