@@ -287,6 +287,7 @@ func (s *Server) refuse(conn net.Conn, why error) {
 type caller struct {
 	operator fleet.OperatorName
 	key      fleet.KeyID
+	limited  bool // when the connection was opened
 }
 
 type callerKey struct{}

@@ -150,6 +150,9 @@ func describeNodes(ctx context.Context, c *call, store *state.Store,
 	if err != nil {
 		return nil, err
 	}
+	if nodes, err = c.scope.permitted(nodes, req.Permits); err != nil {
+		return nil, err
+	}
 	if len(req.Labels) > maxFilters || len(req.PingStatus) > maxFilters {
 		return nil, fleet.CodeErrorf(fleet.Invalid, ssm.ValidationException, "more than %d filters of the same type", maxFilters)
 	}

@@ -43,7 +43,7 @@ func (s *Server) prove(ctx context.Context, conn *provedConn) (err error) {
 	}
 	w := client.Welcome{OK: err == nil, Time: s.cfg.FleetTime().UnixNano()}
 	if err == nil {
-		w.Quorum, w.AskFrom = voterAddresses(store), s.cfg.AskFrom
+		w.Quorum, w.AskFrom, w.Limited = voterAddresses(store), s.cfg.AskFrom, who.limited
 		if t := store.Trust(); t != nil {
 			w.TrustEpoch, w.TrustVersion = t.Epoch, t.Version
 		}
@@ -89,7 +89,7 @@ func (s *Server) check(ctx context.Context, conn net.Conn, proof []byte) (caller
 	if err != nil {
 		return caller{}, nil, err
 	}
-	return caller{operator: p.Operator, key: p.Key}, store, nil
+	return caller{operator: p.Operator, key: p.Key, limited: operator.Limited()}, store, nil
 }
 
 // voterAddresses is where the voters answer.

@@ -99,6 +99,7 @@ type call struct {
 	op     authz.Operation
 	req    *http.Request // of an upload: its body is the handler's to read
 	caller caller
+	scope  *scope // set by read
 	stale  bool
 	body   []byte
 	header http.Header
@@ -290,7 +291,10 @@ func read[Req, Resp any](f func(context.Context, *call, *state.Store, *Req) (*Re
 		if err != nil {
 			return err
 		}
-		resp, err := f(ctx, c, store.Snapshot(), req)
+		if c.scope, err = c.scopeIn(store); err != nil {
+			return err
+		}
+		resp, err := f(ctx, c, c.scope.store, req)
 		if err != nil {
 			return err
 		}

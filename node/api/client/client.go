@@ -115,6 +115,7 @@ type Client struct {
 	root      fleet.PublicKey                // that signed it
 	ahead     map[fleet.NodeID]time.Duration // how far the fleet's time is ahead of this machine's clock, by each voter's word
 	askFrom   int
+	limited   bool
 }
 
 // Open connects to a quorum host. Its errors list what each address said.
@@ -196,6 +197,14 @@ func (c *Client) AskFrom() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.askFrom
+}
+
+// Limited reports whether the operator's permissions came only from roles when the
+// last connection was opened. Reads then return only what those roles allow.
+func (c *Client) Limited() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.limited
 }
 
 // Quorum is where the voters answer, as the host says that answered last.
@@ -314,7 +323,7 @@ func (c *Client) dialOne(ctx context.Context, addr string) (_ *transport.Conn, q
 	}
 	c.hear(conn.Peer.Node, w.Time)
 	c.mu.Lock()
-	c.askFrom = w.AskFrom
+	c.askFrom, c.limited = w.AskFrom, w.Limited
 	c.mu.Unlock()
 	return conn, w.Quorum[:min(len(w.Quorum), maxQuorum)], nil
 }

@@ -47,6 +47,9 @@ type Welcome struct {
 	// TrustEpoch and TrustVersion are of the trust.json that the host holds.
 	TrustEpoch   uint32 `msgpack:"te,omitempty"`
 	TrustVersion uint32 `msgpack:"tv,omitempty"`
+
+	// Limited is set if the operator's permissions come only from roles.
+	Limited bool `msgpack:"l,omitempty"`
 }
 
 // Binding is what ties a proof to one TLS connection: both ends compute it, a
