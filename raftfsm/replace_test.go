@@ -298,7 +298,7 @@ func TestReplacedByAnotherOfThatName(t *testing.T) {
 			return requests(table, b)
 		}
 	}
-	if _, err := restore(rewrite(t, b, at(w.now))); err == nil || !strings.Contains(err.Error(), "is not one of operator") {
+	if _, err := restore(rewrite(t, b, at(w.now))); err == nil || !strings.Contains(err.Error(), "does not belong to operator") {
 		t.Errorf("%v; want it refused: the key is not that of who has the name", err)
 	}
 }

@@ -25,6 +25,22 @@ import (
 
 // fullWorld has a row in every table.
 func fullWorld(tb testing.TB) *world {
+	w := levelFourWorld(tb)
+	w.must(&entry.Features{Stamp: w.now, Level: entry.RoleLevel})
+	w.must(w.label(2, "team=shop"))
+	w.must(w.role("shop", rule("team=shop", "SendCommand", "CreateLease")))
+	w.must(w.holder("lin", "shop"))
+	w.must(w.putOperator("archive", entry.PutOperatorV1{Service: true, Roles: []string{"admin"}}))
+	w.must(w.backups("owned", func(r *entry.ScheduleBackupV1) { r.Owner = "archive" }))
+	w.must(w.as("lin", w.lease("ci", 3600, "shop")))
+	w.must(w.as("ci", w.sendTo(10)))
+	w.must(w.lease("visitor", 60, "viewer"))
+	w.must(w.revoke("visitor"))
+	return w
+}
+
+// levelFourWorld has a row in every table of feature level 4.
+func levelFourWorld(tb testing.TB) *world {
 	w := newWorld(tb)
 	w.must(&entry.Trust{Stamp: w.now, Trust: trustJSON(tb, rootKey, 2, 0, 3)})
 	w.createActivation(1, 4, entry.Tag{Key: "role", Value: "web"}, entry.Tag{Key: "site", Value: "lund"})
@@ -91,7 +107,7 @@ func fullWorld(tb testing.TB) *world {
 	w.must(w.rotate(1, 77))
 	w.must(w.rotation(entry.GossipKeyUsed, 2))
 	w.must(&entry.Retire{Stamp: w.now})
-	w.must(&entry.Features{Stamp: w.now, Level: entry.MaxLevel})
+	w.must(&entry.Features{Stamp: w.now, Level: 4})
 	w.must(w.marks(fleet.VoterMark{Node: firstNode, Term: 2, Index: 40}, fleet.VoterMark{Node: nodeID(2)}))
 	w.must(w.backups("nightly", nil))
 	w.must(w.backups("hourly", func(r *entry.ScheduleBackupV1) { r.Schedule, r.Timezone = "rate(1 hour)", "" }))
@@ -462,8 +478,8 @@ func TestForgedSnapshots(t *testing.T) {
 		"a proof for another ID":    {add(tableRequests, &moved), "also said to have made"},
 		"a request nobody signed":   {add(tableRequests, &state.Request{Kind: entry.KindSendCommand, Object: uuid(50), Stamp: w.now, Request: send.Request, Proof: signed.Proof}), "does not match its signature"},
 		"a request at another time": {edit(t, tableRequests, func(r *state.Request) bool { r.Stamp = w.now + 3000*second; return true }), "after the state's last entry"},
-		"a request long ago":        {edit(t, tableRequests, func(r *state.Request) bool { r.Stamp -= 3000 * second; return true }), "no rights yet"},
-		"what is not kept":          {add(tableRequests, &state.Request{Kind: entry.KindAddTags, Object: "x", Stamp: w.now}), "nothing is kept"},
+		"a request long ago":        {edit(t, tableRequests, func(r *state.Request) bool { r.Stamp -= 3000 * second; return true }), "no permissions yet"},
+		"what is not kept":          {add(tableRequests, &state.Request{Kind: entry.KindRemoveTags, Object: "x", Stamp: w.now}), "nothing is kept"},
 		"a host nobody let in": {add(tableNodes, &fleet.Node{
 			ID: fleet.NodeIDOf(mallory), Key: mallory, Activation: fleet.ActivationID(uuid(1)), Address: "10.0.0.9:7790", Enrolled: w.now,
 		}), "never asked"},
@@ -539,7 +555,7 @@ func TestForgedSnapshots(t *testing.T) {
 		"another's target":            {edit(t, tableTargets, func(s *fleet.SavedTarget) bool { s.Operator = "mallory"; return true }), "not what was signed"},
 		"a target that nobody signed": {edit(t, tableTargets, func(s *fleet.SavedTarget) bool { s.Name = "db"; return true }), "nobody signed for"},
 		"a mark twice":                {add(tableMarks, w.fsm.Store().Mark(firstNode)), "twice"},
-		"a feature level twice":       {add(tableFeatures, &featuresRow{Level: entry.MaxLevel}), "twice"},
+		"a feature level twice":       {add(tableFeatures, &featuresRow{Level: entry.MaxLevel, RolesSince: w.now}), "twice"},
 		"a feature level too high":    {edit(t, tableFeatures, func(f *featuresRow) bool { f.Level++; return true }), "this release supports"},
 		"no feature level":            {edit(t, tableFeatures, func(f *featuresRow) bool { f.Level = 1; return true }), "this release supports"},
 		"backups for another":         {edit(t, tableSchedules, func(s *fleet.BackupSchedule) bool { s.Recipients[0] = "age1mallory"; return true }), "not what was signed"},
@@ -605,7 +621,7 @@ func TestSnapshotCannotTakeBack(t *testing.T) {
 	kept.now += 3600 * second
 	kept.createActivation(9, 1)
 	forged = rewrite(t, snapshotOf(t, kept.fsm), after(tableAppoint, len(last), &state.Appointment{
-		Index: last[len(last)-1].Index + 1, Kind: entry.KindCreateOperator, Stamp: e.Stamp, Request: e.Request, Proof: e.Proof,
+		Index: last[len(last)-1].Index + 1, Kind: entry.KindCreateOperator, Stamp: last[len(last)-1].Stamp, Request: e.Request, Proof: e.Proof,
 	}))
 	if err := kept.fsm.Restore(io.NopCloser(bytes.NewReader(forged))); !strings.Contains(fmt.Sprint(err), "has not seen it") {
 		t.Errorf("an operator by a request that has ended: %v", err)

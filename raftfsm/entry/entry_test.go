@@ -66,6 +66,8 @@ func samples() []Body {
 		&PutOperator{authority("")},
 		&Define{Authority: authority(""), Type: "Document", Contents: [][]byte{[]byte("{}")}},
 		&SecretKey{Stamp: testStamp, Key: []byte("secret key")},
+		&CreateLease{authority("")},
+		&RevokeLease{authority("")},
 	}
 }
 

@@ -36,6 +36,8 @@ var parsers = map[string]func([]byte) (any, error){
 	"RotateGossipKey":           func(b []byte) (any, error) { return ParseRotateGossipKey(b) },
 	"DeleteTarget":              func(b []byte) (any, error) { return ParseDeleteTarget(b) },
 	"ScheduleBackup":            func(b []byte) (any, error) { return ParseScheduleBackup(b) },
+	"CreateLease":               func(b []byte) (any, error) { return ParseCreateLease(b) },
+	"RevokeLease":               func(b []byte) (any, error) { return ParseRevokeLease(b) },
 }
 
 // object writes JSON with keys in order and values as they are.
@@ -347,6 +349,9 @@ func FuzzRequests(f *testing.F) {
 	f.Add("DeregisterManagedInstance", []byte(object("InstanceId", `"mi-0123456789abcdef0"`)))
 	f.Add("RenameNode", []byte(object("InstanceId", `"mi-0123456789abcdef0"`, "Name", `"web2"`)))
 	f.Add("CreateOperator", []byte(object("Name", `"eve"`, "PublicKey", `"`+testKey+`"`, "May", `["SendCommand"]`)))
+	f.Add("PutOperator", []byte(object("Name", `"eve"`, "Roles", `["viewer"]`, "Service", "true")))
+	f.Add("CreateLease", []byte(object("Name", `"ci"`, "PublicKey", `"`+testKey+`"`, "Roles", `["web"]`, "Until", "1767225600")))
+	f.Add("RevokeLease", []byte(object("Name", `"ci"`, "PublicKey", `"`+testKey+`"`)))
 	f.Add("DeleteOperator", []byte(object("Name", `"eve"`)))
 	f.Add("SendCommand", []byte(command("Parameters", `{"commands":["true"]}`)))
 	f.Add("CancelCommand", []byte(object("CommandId", `"`+testID+`"`, "InstanceIds", `["mi-0123456789abcdef0"]`)))
