@@ -15,6 +15,10 @@ import (
 
 const leasesPage = 1000
 
+// hiddenName replaces the name of a dependent that the caller may not read. It is still
+// listed, because it would stop.
+const hiddenName = "(outside your roles)"
+
 // oversees reports whether one principal may read another's permissions: their own, those
 // of their leases, and those that they could change. Read without limits covers all.
 func oversees(by, o *fleet.Operator) bool {
@@ -28,15 +32,16 @@ func oversees(by, o *fleet.Operator) bool {
 }
 
 // overseen returns the named operator or lease, or the caller if name is empty.
-func (c *call) overseen(store *state.Store, name string) (by, o *fleet.Operator, err error) {
-	if by, err = c.principal(store, c.caller); err != nil || name == "" {
-		return by, by, err
+func (c *call) overseen(store *state.Store, name string) (*fleet.Operator, error) {
+	by := c.scope.by
+	if name == "" {
+		return by, nil
 	}
-	o, err = store.PrincipalNamed(fleet.OperatorName(name), c.cfg.Now().UnixNano())
-	if err == nil && oversees(by, o) || policy.Of(by).Has(policy.ReadFleet) {
-		return by, o, err
+	o, err := store.PrincipalNamed(fleet.OperatorName(name), c.cfg.Now().UnixNano())
+	if c.scope.all || err == nil && oversees(by, o) {
+		return o, err
 	}
-	return nil, nil, policy.Denied("operator %q may not read the permissions of %.80q: that requires Read without limits", by.Name, name)
+	return nil, policy.Denied("operator %q may not read the permissions of %.80q: that requires Read without limits", by.Name, name)
 }
 
 func describeLeases(_ context.Context, c *call, store *state.Store, req *fleet.DescribeLeasesRequest) (*fleet.DescribeLeasesResult, error) {
@@ -44,16 +49,15 @@ func describeLeases(_ context.Context, c *call, store *state.Store, req *fleet.D
 	if err != nil {
 		return nil, err
 	}
-	by, err := c.principal(store, c.caller)
-	if err != nil {
-		return nil, err
-	}
-	now := c.cfg.Now().UnixNano()
+	by, now := c.scope.by, c.cfg.Now().UnixNano()
 	var kept []*state.Lease
 	for _, l := range store.Leases() {
 		matches := (req.Name == "" || req.Name == string(l.Name)) && (req.Parent == "" || req.Parent == string(l.Parent))
-		namesake := l.Name == by.Name && !by.HasKey(l.Key.ID()) && !policy.Of(by).Has(policy.ReadFleet)
-		if matches && !namesake && (req.Ended || store.LeaseInUse(l, now)) && oversees(by, store.WithRules(l.Holder(), state.Present)) {
+		if !matches || !req.Ended && !store.LeaseInUse(l, now) {
+			continue
+		}
+		namesake := l.Name == by.Name && !by.HasKey(l.Key.ID()) || l.Parent == by.Name && !by.HasKey(l.ParentKey)
+		if c.scope.all || !namesake && oversees(by, store.WithRules(l.Holder(), state.Present)) {
 			kept = append(kept, l)
 		}
 	}
@@ -70,12 +74,15 @@ func describeLeases(_ context.Context, c *call, store *state.Store, req *fleet.D
 
 // describeDependents lists what stops when an operator is removed.
 func describeDependents(_ context.Context, c *call, store *state.Store, req *fleet.DescribeDependentsRequest) (*fleet.DescribeDependentsResult, error) {
-	_, o, err := c.overseen(store, req.Name)
+	o, err := c.overseen(store, req.Name)
 	if err != nil {
 		return nil, err
 	}
 	now, result := c.cfg.Now().UnixNano(), &fleet.DescribeDependentsResult{Dependents: []fleet.Dependent{}}
-	add := func(depends bool, typ, name string) {
+	add := func(depends, visible bool, typ, name string) {
+		if !visible {
+			name = hiddenName
+		}
 		if depends {
 			result.Dependents = append(result.Dependents, fleet.Dependent{Type: typ, Name: name})
 		}
@@ -89,23 +96,24 @@ func describeDependents(_ context.Context, c *call, store *state.Store, req *fle
 	}
 	for _, d := range store.Definitions(fleet.GrantType, "", "", 0) {
 		v := d.Newest()
-		add(!v.Removed && owns(state.OwnerName(v), v.Stamp), "grant", d.Name)
+		add(!v.Removed && owns(state.OwnerName(v), v.Stamp), c.scope.seesDefinition(d.Type, d.Name), "grant", d.Name)
 	}
 	for _, s := range store.BackupSchedules() {
-		add(owns(s.Owner, s.Modified) || s.Owner == "" && signed(entry.KindScheduleBackup, string(s.Name)), "backup schedule", string(s.Name))
+		add(owns(s.Owner, s.Modified) || s.Owner == "" && signed(entry.KindScheduleBackup, string(s.Name)),
+			c.scope.all || c.scope.hasAny("ScheduleBackup"), "backup schedule", string(s.Name))
 	}
 	for _, l := range store.Leases() {
-		add(o.HasKey(l.ParentKey) && store.LeaseInUse(l, now), "lease", string(l.Name))
+		add(o.HasKey(l.ParentKey) && store.LeaseInUse(l, now), true, "lease", string(l.Name))
 	}
 	for _, a := range store.Activations() {
-		add(a.Used < a.Limit && a.Expires > now && signed(entry.KindCreateActivation, string(a.ID)), "activation", string(a.ID))
+		add(a.Used < a.Limit && a.Expires > now && signed(entry.KindCreateActivation, string(a.ID)), c.scope.seesActivation(a), "activation", string(a.ID))
 	}
 	return result, nil
 }
 
 // checkAccess explains a decision. It uses the same rules as the log.
 func checkAccess(_ context.Context, c *call, store *state.Store, req *fleet.CheckAccessRequest) (*fleet.CheckAccessResult, error) {
-	by, o, err := c.overseen(store, req.Operator)
+	o, err := c.overseen(store, req.Operator)
 	if err != nil {
 		return nil, err
 	}
@@ -120,7 +128,7 @@ func checkAccess(_ context.Context, c *call, store *state.Store, req *fleet.Chec
 		r.Document, r.SHA256 = documentDigest(store, req.Document)
 	}
 	if req.Host != "" {
-		if r.Host, err = hostToCheck(store, policy.Of(by), req.Host); err != nil {
+		if r.Host, err = hostToCheck(c.scope, req.Host); err != nil {
 			return nil, err
 		}
 	}
@@ -161,22 +169,16 @@ func documentDigest(store *state.Store, reference string) (name, digest string) 
 
 // hostToCheck finds one host by name or ID. To a caller who cannot read all hosts, one
 // that is hidden and one that does not exist both appear as a host without labels.
-func hostToCheck(store *state.Store, may *policy.Permissions, name string) (*policy.Host, error) {
-	nodes, err := namedNodes(registry{node: store.Node, named: store.NodesByName, list: store.Nodes, gone: store.Removal}, []string{name})
-	if err != nil && may.Unlimited(policy.ReadHosts) {
+func hostToCheck(s *scope, name string) (*policy.Host, error) {
+	nodes, err := namedNodes(s.enrolled(), []string{name})
+	if err != nil && s.readable == nil {
 		return nil, err
 	}
-	var found []*policy.Host
-	for _, n := range nodes {
-		if h := store.Host(n.ID); may.Allows(policy.Request{Operation: policy.ReadHosts, Host: h}) {
-			found = append(found, h)
-		}
-	}
-	switch len(found) {
+	switch len(nodes) {
 	case 0:
 		return &policy.Host{Name: name}, nil
 	case 1:
-		return found[0], nil
+		return s.store.Host(nodes[0].ID), nil
 	}
-	return nil, fleet.Errorf(fleet.Invalid, "%d hosts are named %s", len(found), name).WithHint("use the host's ID")
+	return nil, fleet.Errorf(fleet.Invalid, "%d hosts are named %s", len(nodes), name).WithHint("use the host's ID")
 }

@@ -17,7 +17,7 @@ func describeActivations(_ context.Context, c *call, store *state.Store,
 	}
 	var kept []*fleet.Activation
 	for _, a := range store.Activations() {
-		keep := true
+		keep := c.scope.seesActivation(a)
 		for _, f := range req.Filters {
 			switch f.FilterKey {
 			case "ActivationIds":

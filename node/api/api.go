@@ -162,6 +162,7 @@ type Server struct {
 	cfg      Config
 	mux      *http.ServeMux
 	quota    *quota.Limiter[fleet.KeyID]
+	leases   *quota.Limiter[fleet.KeyID] // by parent; in addition to quota
 	noted    *quota.Limiter[fleet.KeyID] // refusals that are logged
 	backups  chan struct{}               // a token for each backup that is being written
 	refusals *transport.RefusalLog
@@ -181,8 +182,9 @@ func NewServer(cfg Config) *Server {
 	cfg.Heartbeat = cmp.Or(cfg.Heartbeat, 5*time.Second)
 	s := &Server{
 		cfg: cfg, mux: http.NewServeMux(), backups: make(chan struct{}, maxBackups), refusals: transport.NewRefusalLog(cfg.Logger),
-		noted: quota.New[fleet.KeyID](refusalRate, maxOperators),
-		quota: quota.New[fleet.KeyID](cfg.OperatorRate, maxOperators), open: map[*provedConn]struct{}{},
+		leases: quota.New[fleet.KeyID](leaseRate(cfg.OperatorRate), maxOperators),
+		noted:  quota.New[fleet.KeyID](refusalRate, maxOperators),
+		quota:  quota.New[fleet.KeyID](cfg.OperatorRate, maxOperators), open: map[*provedConn]struct{}{},
 	}
 	for _, r := range routes {
 		op, _ := authz.Lookup(r.name) // a test holds that every route is in the table
@@ -287,7 +289,9 @@ func (s *Server) refuse(conn net.Conn, why error) {
 type caller struct {
 	operator fleet.OperatorName
 	key      fleet.KeyID
-	limited  bool // when the connection was opened
+	limited  bool               // when the connection was opened
+	parent   fleet.OperatorName // of a lease
+	payer    fleet.KeyID        // whose quota it uses: its own, or its parent's
 }
 
 type callerKey struct{}

@@ -10,11 +10,7 @@ import (
 // getCallerIdentity tells an operator who the fleet takes them for.
 func getCallerIdentity(_ context.Context, c *call, store *state.Store,
 	_ *fleet.GetCallerIdentityRequest) (*fleet.GetCallerIdentityResult, error) {
-	o, err := c.principal(store, c.caller)
-	if err != nil {
-		return nil, err
-	}
-	f := store.Fleet()
+	o, f := c.scope.by, store.Fleet()
 	who := &fleet.GetCallerIdentityResult{
 		FleetId: f.ID, FleetName: f.Name, Operator: o.Name, KeyId: c.caller.key.String(), Keys: len(o.Keys),
 		May: append([]string{}, o.May...), Created: fleet.InstantOf(o.Created), Roles: o.Held, Parent: o.Parent,

@@ -47,7 +47,7 @@ func commandsAfter(store *state.Store, after fleet.CommandID) iter.Seq[*fleet.Co
 	}
 }
 
-func listCommands(_ context.Context, _ *call, store *state.Store, req *ssm.ListCommandsRequest) (*ssm.ListCommandsResult, error) {
+func listCommands(ctx context.Context, c *call, store *state.Store, req *ssm.ListCommandsRequest) (*ssm.ListCommandsResult, error) {
 	size, err := pageSize(req.MaxResults, 1, commandsPage)
 	if err != nil {
 		return nil, err
@@ -58,7 +58,7 @@ func listCommands(_ context.Context, _ *call, store *state.Store, req *ssm.ListC
 	}
 	var node fleet.NodeID
 	if req.InstanceId != "" {
-		if node, err = parseInstance(store, req.InstanceId); err != nil {
+		if node, err = c.scope.parseInstance(req.InstanceId); err != nil {
 			return nil, err
 		}
 	}
@@ -68,18 +68,33 @@ func listCommands(_ context.Context, _ *call, store *state.Store, req *ssm.ListC
 	}
 	commands := commandsAfter(store, fleet.CommandID(after))
 	if req.CommandId != "" {
-		cmd, err := findCommand(store, req.CommandId)
+		p, err := c.scope.findCommand(req.CommandId)
 		if err != nil {
 			return nil, err
 		}
-		commands = func(yield func(*fleet.Command) bool) { yield(cmd) }
+		commands = func(yield func(*fleet.Command) bool) { yield(p.cmd) }
+	}
+	// Reducing a command can read an archive, so the filters that need no counts come first.
+	matches, err := commandFilter(slices.DeleteFunc(req.Filters, func(f ssm.CommandFilter) bool { return f.Key == "Status" || f.Key == "ExecutionStage" }), false)
+	if err != nil {
+		return nil, err
 	}
 	result := &ssm.ListCommandsResult{Commands: []ssm.Command{}}
-	for cmd := range commands {
-		if _, ok := state.TargetIndex(cmd, node); node != "" && !ok {
+	for stored := range commands {
+		if _, ok := state.TargetIndex(stored, node); node != "" && !ok || !matches(stored, "") {
 			continue
 		}
+		p := c.scope.portionOf(stored)
+		if p == nil || node != "" && !p.has(node) {
+			continue
+		}
+		cmd, lost := c.reduced(ctx, p)
 		status, _ := control.CommandStatus(cmd)
+		if lost != nil {
+			if status = ""; req.CommandId != "" || ctx.Err() != nil {
+				return nil, lost
+			}
+		}
 		if !keep(cmd, status) {
 			continue
 		}
@@ -88,7 +103,10 @@ func listCommands(_ context.Context, _ *call, store *state.Store, req *ssm.ListC
 			break
 		}
 		view := control.CommandView(cmd)
-		if req.CommandId != "" {
+		if lost != nil {
+			view.Status, view.StatusDetails = "", ""
+		}
+		if req.CommandId != "" && (!p.hidesTargets() || cmd.Count(fleet.Cancelled, fleet.CancelPending, fleet.CancelInProgress) > 0) {
 			view.CancelledBy = cancelledBy(store, cmd.ID)
 		}
 		result.Commands = append(result.Commands, view)
@@ -110,28 +128,31 @@ func cancelledBy(store *state.Store, id fleet.CommandID) []string {
 	return all
 }
 
-// findCommand parses an ID and finds its command.
-func findCommand(store *state.Store, text string) (*fleet.Command, error) {
+// findCommand parses an ID and finds its command. A hidden command is not found.
+func (s *scope) findCommand(text string) (*portion, error) {
 	id, err := fleet.ParseCommandID(text)
 	if err != nil {
 		return nil, fleet.CodeErrorf(fleet.Invalid, ssm.InvalidCommandId, "%v", err)
 	}
-	cmd := store.Command(id)
-	if cmd == nil {
+	p := s.portionOf(s.store.Command(id))
+	if p == nil {
 		return nil, fleet.CodeErrorf(fleet.NotFound, ssm.InvalidCommandId, "command %s not found", id).
 			WithHint("list them with: fleet command ls")
 	}
-	return cmd, nil
+	return p, nil
 }
 
 // parseInstance parses the ID of a node that is, or was, of the fleet: what ran
 // on a host can be read when it is gone.
-func parseInstance(store *state.Store, text string) (fleet.NodeID, error) {
+func (s *scope) parseInstance(text string) (fleet.NodeID, error) {
 	id, err := fleet.ParseNodeID(text)
 	if err != nil {
 		return "", fleet.CodeErrorf(fleet.Invalid, ssm.InvalidInstanceId, "%v", err)
 	}
-	if store.Node(id) == nil && store.Removal(id) == nil {
+	if !s.sees(id) {
+		return "", s.noHost(text)
+	}
+	if s.store.Node(id) == nil && s.store.Removal(id) == nil {
 		return "", fleet.CodeErrorf(fleet.NotFound, ssm.InvalidInstanceId, "host %s not found", id).
 			WithHint("list them with: fleet node ls")
 	}
@@ -189,21 +210,42 @@ func commandFilter(filters []ssm.CommandFilter, stages bool) (func(cmd *fleet.Co
 type position struct {
 	command fleet.CommandID
 	index   uint32
+	node    fleet.NodeID // replaces index for a limited caller, to whom it would reveal hidden targets
 }
 
-func (p position) token() string { return pageToken(fmt.Sprintf("%s/%d", p.command, p.index)) }
+func (p position) token(byNode bool) string {
+	if byNode {
+		return pageToken(fmt.Sprintf("%s/%s", p.command, p.node))
+	}
+	return pageToken(fmt.Sprintf("%s/%d", p.command, p.index))
+}
 
-func parsePosition(token string) (*position, error) {
+// next returns the index of the first target after the position.
+func (p position) next(cmd *fleet.Command) uint32 {
+	if p.node == "" {
+		return p.index + 1
+	}
+	i, found := state.TargetIndex(cmd, p.node)
+	if found {
+		i++
+	}
+	return i
+}
+
+func parsePosition(token string, byNode bool) (*position, error) {
 	key, err := pageKey(token)
 	if err != nil || key == "" {
 		return nil, err
 	}
 	command, index, ok := strings.Cut(key, "/")
+	if node, err := fleet.ParseNodeID(index); err == nil {
+		return &position{command: fleet.CommandID(command), node: node}, nil
+	}
 	n, err := strconv.ParseUint(index, 10, 32)
-	if !ok || err != nil {
+	if !ok || err != nil || byNode {
 		return nil, fleet.CodeErrorf(fleet.Invalid, ssm.InvalidNextToken, "invalid NextToken")
 	}
-	return &position{fleet.CommandID(command), uint32(n)}, nil
+	return &position{command: fleet.CommandID(command), index: uint32(n)}, nil
 }
 
 func listCommandInvocations(ctx context.Context, c *call, store *state.Store,
@@ -216,7 +258,7 @@ func listCommandInvocations(ctx context.Context, c *call, store *state.Store,
 	if err != nil {
 		return nil, err
 	}
-	from, err := parsePosition(req.NextToken)
+	from, err := parsePosition(req.NextToken, !c.scope.all)
 	if err != nil {
 		return nil, err
 	}
@@ -244,7 +286,7 @@ func listCommandInvocations(ctx context.Context, c *call, store *state.Store,
 		}
 		if len(kept) == size {
 			last := kept[size-1]
-			result.NextToken = position{last.cmd.ID, last.inv.Index}.token()
+			result.NextToken = position{last.cmd.ID, last.inv.Index, last.node()}.token(!c.scope.all)
 			break
 		}
 		kept = append(kept, r)
@@ -300,17 +342,17 @@ func (c *call) invocations(ctx context.Context, store *state.Store, command, ins
 	var node fleet.NodeID
 	var err error
 	if instance != "" {
-		if node, err = parseInstance(store, instance); err != nil {
+		if node, err = c.scope.parseInstance(instance); err != nil {
 			return nil, err
 		}
 	}
 	var commands iter.Seq[*fleet.Command]
 	if command != "" {
-		cmd, err := findCommand(store, command)
+		p, err := c.scope.findCommand(command)
 		if err != nil {
 			return nil, err
 		}
-		commands = func(yield func(*fleet.Command) bool) { yield(cmd) }
+		commands = func(yield func(*fleet.Command) bool) { yield(p.cmd) }
 	} else {
 		commands = func(yield func(*fleet.Command) bool) {
 			if from == nil {
@@ -329,9 +371,13 @@ func (c *call) invocations(ctx context.Context, store *state.Store, command, ins
 			if !may(cmd) {
 				continue
 			}
+			p := c.scope.portionOf(cmd)
+			if p == nil {
+				continue
+			}
 			first, end := uint32(0), uint32(len(cmd.Targets))
 			if from != nil && cmd.ID == from.command {
-				first = from.index + 1
+				first = from.next(cmd)
 			}
 			if node != "" {
 				i, ok := state.TargetIndex(cmd, node)
@@ -341,6 +387,9 @@ func (c *call) invocations(ctx context.Context, store *state.Store, command, ins
 				first, end = i, i+1
 			}
 			for i := first; i < end; i++ {
+				if p.hidesTargets() && !p.has(cmd.Targets[i]) {
+					continue
+				}
 				inv, lost := c.invocation(ctx, store, cmd, i)
 				if lost != nil {
 					inv = &fleet.Invocation{Index: i}
@@ -466,15 +515,14 @@ func (c *call) findInvocation(ctx context.Context, store *state.Store, command, 
 	if err != nil {
 		return row{}, fleet.CodeErrorf(fleet.Invalid, ssm.InvalidInstanceId, "%v", err)
 	}
-	if cmd := store.Command(id); cmd != nil {
-		if i, ok := state.TargetIndex(cmd, node); ok {
-			inv, err := c.invocation(ctx, store, cmd, i)
-			if err != nil {
-				return row{}, err
-			}
-			if inv != nil {
-				return row{cmd: cmd, inv: inv}, nil
-			}
+	if p := c.scope.portionOf(store.Command(id)); p != nil && p.has(node) {
+		i, _ := state.TargetIndex(p.cmd, node)
+		inv, err := c.invocation(ctx, store, p.cmd, i)
+		if err != nil {
+			return row{}, err
+		}
+		if inv != nil {
+			return row{cmd: p.cmd, inv: inv}, nil
 		}
 	}
 	return row{}, fleet.CodeErrorf(fleet.NotFound, ssm.InvocationDoesNotExist, "command %s was not sent to %s", id, node)

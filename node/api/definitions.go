@@ -23,7 +23,7 @@ func definitionRoutes() []route {
 }
 
 // describeDefinitions reads definitions of every type.
-func describeDefinitions(_ context.Context, _ *call, store *state.Store,
+func describeDefinitions(_ context.Context, c *call, store *state.Store,
 	req *fleet.DescribeDefinitionsRequest) (*fleet.DescribeDefinitionsResult, error) {
 	if _, err := definition.ByName(req.Type); err != nil {
 		return nil, err
@@ -38,20 +38,24 @@ func describeDefinitions(_ context.Context, _ *call, store *state.Store,
 	}
 	for _, asked := range req.Names {
 		name, selector := fleet.CutSelector(asked)
-		d := store.Definition(req.Type, name)
+		d, err := c.scope.definition(req.Type, name)
 		switch {
+		case err != nil:
+			return nil, err
 		case d == nil:
 			result.Missing = append(result.Missing, asked)
 		case req.Versions:
 			for i := range d.Versions {
-				result.Definitions = append(result.Definitions, viewOfDefinition(store, d, &d.Versions[i], req.Contents))
+				if v := &d.Versions[i]; c.scope.seesVersion(d, v) {
+					result.Definitions = append(result.Definitions, viewOfDefinition(store, d, v, req.Contents))
+				}
 			}
 		default:
 			v := d.Select(selector)
 			if v == nil && selector == fleet.SelectNewest {
 				v = d.Newest() // who writes must know that it was removed
 			}
-			if v == nil {
+			if v == nil || !c.scope.seesVersion(d, v) {
 				result.Missing = append(result.Missing, asked)
 				continue
 			}
@@ -65,10 +69,13 @@ func describeDefinitions(_ context.Context, _ *call, store *state.Store,
 	if err != nil {
 		return nil, err
 	}
+	if err := c.scope.checkPath(req.Type, req.Path); err != nil {
+		return nil, err
+	}
 	bytes := 0
 	for _, d := range store.Definitions(req.Type, req.Path, after, 0) {
 		v := d.Select("")
-		if v == nil {
+		if v == nil || !c.scope.seesDefinition(d.Type, d.Name) {
 			continue
 		}
 		if req.Contents {

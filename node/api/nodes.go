@@ -133,7 +133,7 @@ func (s *said) reach(id fleet.NodeID) (how string, via fleet.NodeID) {
 
 func nodeKey(n *fleet.Node) string { return string(n.ID) }
 
-func describeNodes(ctx context.Context, c *call, store *state.Store,
+func describeNodes(ctx context.Context, c *call, _ *state.Store,
 	req *fleet.DescribeNodesRequest) (*fleet.DescribeNodesResult, error) {
 	size, err := pageSize(req.MaxResults, 1, maxNodesPage)
 	if err != nil {
@@ -142,9 +142,9 @@ func describeNodes(ctx context.Context, c *call, store *state.Store,
 	if req.Removed && len(req.PingStatus) > 0 {
 		return nil, fleet.CodeErrorf(fleet.Invalid, ssm.ValidationException, "Removed and PingStatus are mutually exclusive")
 	}
-	all := registry{node: store.Node, named: store.NodesByName, list: store.Nodes, gone: store.Removal}
+	all := c.scope.enrolled()
 	if req.Removed {
-		all, req.Brief = removedNodes(store), true // nothing is said about them any more
+		all, req.Brief = removedNodes(c.scope), true // nothing is said about them any more
 	}
 	nodes, err := namedNodes(all, req.Nodes)
 	if err != nil {
@@ -175,11 +175,12 @@ func describeNodes(ctx context.Context, c *call, store *state.Store,
 	result := &fleet.DescribeNodesResult{Nodes: make([]fleet.NodeView, 0, len(page)), NextToken: next}
 	for _, n := range page {
 		v := s.view(n)
+		v.Replaces, v.ReachVia = c.scope.mention(v.Replaces), c.scope.mention(v.ReachVia)
 		if req.Brief {
 			v.Role, v.PingStatus, v.Reach, v.ReachVia = "", "", "", ""
 		}
 		if req.Removed {
-			v.Removed = removedView(store.Removal(n.ID))
+			v.Removed = removedView(c.scope.removal(n.ID))
 		}
 		result.Nodes = append(result.Nodes, v)
 	}
@@ -188,6 +189,7 @@ func describeNodes(ctx context.Context, c *call, store *state.Store,
 
 // registry is a list of nodes in which names are looked up.
 type registry struct {
+	scope *scope
 	node  func(fleet.NodeID) *fleet.Node
 	named func(string) []*fleet.Node
 	list  func() []*fleet.Node
@@ -196,14 +198,16 @@ type registry struct {
 
 // removedNodes is the rows of the hosts that are of the fleet no more, as they
 // were last.
-func removedNodes(store *state.Store) registry {
+func removedNodes(s *scope) registry {
 	var rows []*fleet.Node
-	for _, r := range store.Removals() {
+	for _, r := range s.store.Removals() {
 		rows = append(rows, &r.Node)
 	}
+	rows = s.visible(rows)
 	return registry{
+		scope: s,
 		node: func(id fleet.NodeID) *fleet.Node {
-			if r := store.Removal(id); r != nil {
+			if r := s.removal(id); r != nil {
 				return &r.Node
 			}
 			return nil
@@ -239,6 +243,9 @@ func nameOf(store *state.Store, id fleet.NodeID) string {
 func noNode(in registry, name string) error {
 	const hint = "list them with: fleet node ls"
 	e := fleet.CodeErrorf(fleet.NotFound, ssm.InvalidInstanceId, "host %.80q not found", name)
+	if in.scope.readable != nil {
+		e = in.scope.noHost(name)
+	}
 	var known []string
 	for _, n := range in.list() {
 		known = append(known, n.Name)
@@ -289,7 +296,7 @@ func namedNodes(in registry, names []string) ([]*fleet.Node, error) {
 	return slices.SortedFunc(maps.Values(found), func(a, b *fleet.Node) int { return cmp.Compare(a.ID, b.ID) }), nil
 }
 
-func describeInstanceInformation(ctx context.Context, c *call, store *state.Store,
+func describeInstanceInformation(ctx context.Context, c *call, _ *state.Store,
 	req *ssm.DescribeInstanceInformationRequest) (*ssm.DescribeInstanceInformationResult, error) {
 	size, err := pageSize(req.MaxResults, 5, 50)
 	if err != nil {
@@ -310,7 +317,7 @@ func describeInstanceInformation(ctx context.Context, c *call, store *state.Stor
 		return nil, err
 	}
 	var kept []*fleet.Node
-	for _, n := range store.Nodes() {
+	for _, n := range c.scope.nodes() {
 		keep := true
 		for _, f := range filters {
 			matches, err := s.matches(n, f)
@@ -379,7 +386,7 @@ func (s *said) matches(n *fleet.Node, f ssm.InstanceInformationStringFilter) (bo
 	return false, fleet.CodeErrorf(fleet.Invalid, ssm.InvalidFilterKey, "unsupported host filter %.80q", f.Key)
 }
 
-func listTagsForResource(_ context.Context, _ *call, store *state.Store,
+func listTagsForResource(_ context.Context, c *call, store *state.Store,
 	req *ssm.ListTagsForResourceRequest) (*ssm.ListTagsForResourceResult, error) {
 	if req.ResourceType != ssm.ResourceManagedInstance {
 		return nil, fleet.CodeErrorf(fleet.Invalid, ssm.InvalidResourceType, "resource type %.80q does not support tags: use %s",
@@ -388,6 +395,9 @@ func listTagsForResource(_ context.Context, _ *call, store *state.Store,
 	id, err := fleet.ParseNodeID(req.ResourceId)
 	if err != nil {
 		return nil, fleet.CodeErrorf(fleet.Invalid, ssm.InvalidResourceId, "%v", err)
+	}
+	if !c.scope.sees(id) {
+		return nil, c.scope.noHost(string(id))
 	}
 	n := store.Node(id)
 	if n == nil {

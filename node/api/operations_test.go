@@ -768,13 +768,13 @@ func TestWholeRunes(t *testing.T) {
 
 func FuzzPageToken(f *testing.F) {
 	f.Add(pageToken("x"))
-	f.Add(position{fleet.CommandID(uuid(1)), 7}.token())
+	f.Add(position{command: fleet.CommandID(uuid(1)), index: 7}.token(false))
 	f.Fuzz(func(t *testing.T, token string) {
 		key, err := pageKey(token)
 		if err == nil && key != "" && pageToken(key) == "" {
 			t.Error("no token")
 		}
-		if p, err := parsePosition(token); err == nil && p != nil && p.token() == "" {
+		if p, err := parsePosition(token, false); err == nil && p != nil && p.token(p.node != "") == "" {
 			t.Error("no token")
 		}
 	})

@@ -13,11 +13,16 @@ import (
 	"fleet/raftfsm/state"
 )
 
-func describeOperators(_ context.Context, _ *call, store *state.Store,
+func describeOperators(_ context.Context, c *call, store *state.Store,
 	_ *fleet.DescribeOperatorsRequest) (*fleet.DescribeOperatorsResult, error) {
 	result := &fleet.DescribeOperatorsResult{Operators: []fleet.OperatorView{}}
 	for _, o := range store.Operators() {
-		result.Operators = append(result.Operators, control.OperatorView(o))
+		if c.scope.all || oversees(c.scope.by, store.WithRules(o, state.Present)) {
+			result.Operators = append(result.Operators, control.OperatorView(o))
+		}
+	}
+	if !c.scope.all {
+		return result, nil
 	}
 	for _, f := range store.FormerOperators() {
 		v := control.OperatorView(&f.Operator)

@@ -131,11 +131,10 @@ func outputError(err error) string {
 
 // getCommandOutput streams the bytes of one stream of one step.
 func getCommandOutput(ctx context.Context, c *call, req *fleet.GetCommandOutputRequest) error {
-	store, err := c.cfg.Control.Read(ctx, c.stale)
-	if err != nil {
+	if err := c.readScope(ctx); err != nil {
 		return err
 	}
-	r, err := c.findInvocation(ctx, store.Snapshot(), string(req.CommandId), string(req.InstanceId))
+	r, err := c.findInvocation(ctx, c.scope.store, string(req.CommandId), string(req.InstanceId))
 	if err != nil {
 		return err
 	}

@@ -89,7 +89,11 @@ func (s *Server) check(ctx context.Context, conn net.Conn, proof []byte) (caller
 	if err != nil {
 		return caller{}, nil, err
 	}
-	return caller{operator: p.Operator, key: p.Key, limited: operator.Limited()}, store, nil
+	who := caller{operator: p.Operator, key: p.Key, limited: operator.Limited(), parent: operator.Parent, payer: p.Key}
+	if l := store.Lease(p.Key); l != nil && who.parent != "" {
+		who.payer = l.ParentKey
+	}
+	return who, store, nil
 }
 
 // voterAddresses is where the voters answer.
@@ -151,16 +155,15 @@ func (s *Server) principal(store *state.Store, c caller) (*fleet.Operator, error
 	return o, nil
 }
 
-// authorize checks again that the caller may do op. It reads this host's state, so a
-// revocation counts here once it has arrived here.
-func (s *Server) authorize(ctx context.Context, c caller, op authz.Operation) error {
-	store, err := s.cfg.Control.Read(ctx, true)
+// authorize checks again that the caller may do the operation, and sets c.scope. It reads
+// this host's state, so a revocation counts here once it has arrived here.
+func (c *call) authorize(ctx context.Context) error {
+	store, err := c.cfg.Control.Read(ctx, true)
 	if err != nil {
 		return err
 	}
-	o, err := s.principal(store, c)
-	if err != nil {
+	if c.scope, err = c.scopeIn(store); err != nil {
 		return err
 	}
-	return authz.Allowed(*o, op.Name)
+	return authz.Allowed(*c.scope.by, c.op.Name)
 }

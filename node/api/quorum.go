@@ -18,6 +18,13 @@ import (
 
 func describeQuorum(ctx context.Context, c *call, store *state.Store,
 	_ *fleet.DescribeQuorumRequest) (*fleet.DescribeQuorumResult, error) {
+	// A join token needs the voters' addresses, and a rollout that includes a voter waits for the others.
+	manages := c.scope.all || c.scope.hasAny("ChangeQuorum")
+	if !manages && !slices.ContainsFunc(store.Trust().VoterIDs(), c.scope.sees) {
+		if err := c.scope.require(c.op.Name, "ChangeQuorum", "CreateActivation"); err != nil {
+			return nil, err
+		}
+	}
 	view, err := c.cfg.Control.Quorum(ctx)
 	if err != nil {
 		return nil, err
@@ -27,6 +34,10 @@ func describeQuorum(ctx context.Context, c *call, store *state.Store,
 		result.Threshold, result.TrustVersion, result.TrustEpoch = t.K, t.Version, t.Epoch
 	}
 	for _, server := range view.Servers {
+		hidden := !manages && !c.scope.sees(server.ID)
+		if hidden && !server.Voter {
+			continue
+		}
 		m := fleet.QuorumMember{
 			InstanceId: server.ID, Role: fleet.RoleNameEligible, Leader: server.ID == view.Leader,
 			Reachable: server.Reachable, AppliedIndex: server.Applied,
@@ -39,6 +50,9 @@ func describeQuorum(ctx context.Context, c *call, store *state.Store,
 		}
 		if n := store.Node(server.ID); n != nil {
 			m.Name, m.Address = n.Name, n.Address
+		}
+		if hidden {
+			m.Name = string(server.ID)
 		}
 		if view.Trust != nil {
 			for _, v := range view.Trust.Voters {
@@ -61,12 +75,15 @@ func getTrust(ctx context.Context, c *call, store *state.Store, _ *fleet.GetTrus
 	if err != nil {
 		return nil, err
 	}
+	if !c.scope.all && !c.scope.hasAny("ChangeQuorum") {
+		eligible = slices.DeleteFunc(slices.Clone(eligible), func(id fleet.NodeID) bool { return !c.scope.sees(id) })
+	}
 	return &fleet.GetTrustResult{Trust: trust.Raw(), RootCertificate: store.Fleet().RootCertificate, Eligible: eligible}, nil
 }
 
-func getCandidate(ctx context.Context, c *call, store *state.Store,
+func getCandidate(ctx context.Context, c *call, _ *state.Store,
 	req *fleet.GetCandidateRequest) (*fleet.GetCandidateResult, error) {
-	id, err := parseInstance(store, string(req.InstanceId))
+	id, err := c.scope.parseInstance(string(req.InstanceId))
 	if err != nil {
 		return nil, err
 	}
@@ -82,24 +99,26 @@ func getCandidate(ctx context.Context, c *call, store *state.Store,
 func getStatus(ctx context.Context, c *call, store *state.Store, _ *fleet.GetStatusRequest) (*fleet.GetStatusResult, error) {
 	var backups []fleet.BackupScheduleView
 	var asking sync.WaitGroup
-	asking.Go(func() { backups = c.backupSchedules(ctx, store) })
+	if c.scope.all {
+		asking.Go(func() { backups = c.backupSchedules(ctx, store) })
+	}
 	s, err := c.ask(ctx)
 	asking.Wait()
 	if err != nil {
 		return nil, err
 	}
-	nodes := store.Nodes()
+	nodes := c.scope.nodes()
 	f := store.Fleet()
 	result := &fleet.GetStatusResult{
 		FleetId: f.ID, Name: f.Name, Time: fleet.InstantOf(c.cfg.Now().UnixNano()), Answered: c.cfg.Self, Version: c.cfg.Version,
-		Leader: s.quorum.Leader, Nodes: len(nodes), PingStatus: map[string]int{}, OpenCommands: len(store.OpenCommands()),
+		Leader: s.quorum.Leader, Nodes: len(nodes), PingStatus: map[string]int{}, OpenCommands: c.openCommands(ctx),
 		FeatureLevel: store.Features(), Backups: backups,
 	}
 	if t := s.quorum.Trust; t != nil {
 		result.Threshold, result.TrustVersion = t.K, t.Version
 	}
 	if n := store.Node(s.quorum.Leader); n != nil {
-		result.LeaderName = n.Name
+		result.LeaderName = c.scope.voterName(n)
 	}
 	admins := 0
 	for _, o := range store.Operators() {
@@ -108,7 +127,7 @@ func getStatus(ctx context.Context, c *call, store *state.Store, _ *fleet.GetSta
 			result.OnlyAdmin = o.Name
 		}
 	}
-	if admins > 1 {
+	if admins > 1 || !c.scope.all {
 		result.OnlyAdmin = ""
 	}
 	for _, server := range s.quorum.Servers {
@@ -126,17 +145,17 @@ func getStatus(ctx context.Context, c *call, store *state.Store, _ *fleet.GetSta
 			result.Unheard = append(result.Unheard, cmp.Or(n.Name, string(n.ID)))
 		}
 	}
-	if c.cfg.Warnings != nil {
+	if c.cfg.Warnings != nil && c.scope.all {
 		result.Warnings = c.cfg.Warnings()
 	}
-	result.Warnings = append(result.Warnings, s.warnings(store, result)...)
+	result.Warnings = append(result.Warnings, s.warnings(c.scope, nodes, result)...)
 	return result, nil
 }
 
 // unstable names the hosts that start again and again.
-func (s *said) unstable(store *state.Store) []fleet.Warning {
+func (s *said) unstable(nodes []*fleet.Node) []fleet.Warning {
 	var hosts []string
-	for _, n := range store.Nodes() {
+	for _, n := range nodes {
 		if starts := s.seen[n.ID].Starts; starts >= fleet.UnstableStarts {
 			hosts = append(hosts, fmt.Sprintf("%s (%d times)", n.Name, starts))
 		}
@@ -151,9 +170,11 @@ func (s *said) unstable(store *state.Store) []fleet.Warning {
 }
 
 // warnings is what the answers of the voters and the heartbeats say is wrong.
-func (s *said) warnings(store *state.Store, r *fleet.GetStatusResult) []fleet.Warning {
+func (s *said) warnings(sc *scope, nodes []*fleet.Node, r *fleet.GetStatusResult) []fleet.Warning {
 	var all []fleet.Warning
-	for _, server := range s.quorum.Servers {
+	store := sc.store
+	servers := slices.DeleteFunc(slices.Clone(s.quorum.Servers), func(server control.ServerView) bool { return !sc.sees(server.ID) })
+	for _, server := range servers {
 		if server.Reachable {
 			if left := server.Expires.Sub(s.now); !server.Expires.IsZero() && left < control.CertificateWarning {
 				all = append(all, control.CertificateEnds(nameOf(store, server.ID), left))
@@ -177,7 +198,7 @@ func (s *said) warnings(store *state.Store, r *fleet.GetStatusResult) []fleet.Wa
 	for _, server := range s.quorum.Servers {
 		newest = max(newest, server.Level)
 	}
-	for _, server := range s.quorum.Servers {
+	for _, server := range servers {
 		if server.Level == 0 || server.Level == newest {
 			continue
 		}
@@ -187,14 +208,14 @@ func (s *said) warnings(store *state.Store, r *fleet.GetStatusResult) []fleet.Wa
 			Remedy: "update fleet on " + name,
 		})
 	}
-	if r.Reachable < r.Voters && r.Reachable == r.Voters/2+1 {
+	if sc.all && r.Reachable < r.Voters && r.Reachable == r.Voters/2+1 {
 		all = append(all, fleet.Warning{
 			Code:    "NoSpareVoter",
 			Message: fmt.Sprintf("%d of %d voters answer: one less and nothing can be decided", r.Reachable, r.Voters),
 			Remedy:  "bring the other voters back",
 		})
 	}
-	for _, n := range store.Nodes() {
+	for _, n := range nodes {
 		if clones := s.seen[n.ID].Clones; clones != nil {
 			all = append(all, fleet.Warning{
 				Code: fleet.WarnCloned,
@@ -204,19 +225,19 @@ func (s *said) warnings(store *state.Store, r *fleet.GetStatusResult) []fleet.Wa
 			})
 		}
 	}
-	if n := store.DefinedBytes(); n >= entry.MaxDefined/10*9 {
+	if n := store.DefinedBytes(); sc.all && n >= entry.MaxDefined/10*9 {
 		all = append(all, fleet.Warning{
 			Code: "DefinitionsNearlyFull", Remedy: entry.DefinedRemedy,
 			Message: fmt.Sprintf("documents and parameters take %d MiB of the %d that there are in a fleet", n>>20, entry.MaxDefined>>20),
 		})
 	}
-	all = append(all, s.unstable(store)...)
+	all = append(all, s.unstable(nodes)...)
 	known := map[string]bool{fleet.WarnCloned: true, fleet.WarnQuorumStore: true} // what the host that answers has said itself
 	for _, w := range r.Warnings {
 		known[w.Code] = true
 	}
 	hosts := map[string][]string{}
-	for _, n := range store.Nodes() {
+	for _, n := range nodes {
 		for _, code := range s.seen[n.ID].Warnings {
 			if !known[code] {
 				hosts[code] = append(hosts[code], n.Name)

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"fmt"
 	"time"
 
 	"fleet/node/fleet"
@@ -23,14 +24,38 @@ const (
 	strangerConns = 2
 )
 
+// leaseShare is how much of an operator's requests and connections their leases may use
+// together. The rest stays free, so that the operator can always revoke a lease.
+const leaseShare = 0.75
+
+func leaseRate(r quota.Rate) quota.Rate {
+	return quota.Rate{PerSecond: r.PerSecond * leaseShare, Burst: max(1, int(float64(r.Burst)*leaseShare))}
+}
+
 // refuseOver is an error for an operator who asks too often.
 func (s *Server) refuseOver(who caller) error {
-	wait := s.quota.Take(who.key, time.Now()) // elapsed time, not the fleet's
+	now := time.Now() // elapsed time, not the fleet's
+	var wait time.Duration
+	rate := s.cfg.OperatorRate
+	if who.parent != "" {
+		wait, rate = s.leases.Take(who.payer, now), leaseRate(rate)
+	}
+	if wait == 0 {
+		wait = s.quota.Take(who.payer, now)
+	}
 	if wait == 0 {
 		return nil
 	}
-	return fleet.CodeErrorf(fleet.Throttled, "ThrottlingException", "operator %s exceeded the limit of %g requests per second", who.operator, s.cfg.OperatorRate.PerSecond).
+	return fleet.CodeErrorf(fleet.Throttled, "ThrottlingException", "%s exceeded the limit of %g requests per second", who.limitHolder(), rate.PerSecond).
 		WithHint("try again in a moment, or send fewer requests at once").RetryIn(wait)
+}
+
+// limitHolder names the caller in an error about a limit.
+func (c caller) limitHolder() string {
+	if c.parent != "" {
+		return fmt.Sprintf("lease %s, together with operator %s and their other leases,", c.operator, c.parent)
+	}
+	return "operator " + string(c.operator)
 }
 
 // admit gives a connection its place among those of its operator, or an error if
@@ -40,12 +65,16 @@ func (s *Server) admit(conn *provedConn, who caller) error {
 	defer s.mu.Unlock()
 	held := 0
 	for c := range s.open {
-		if c.caller.key == who.key {
+		if c.caller.payer == who.payer {
 			held++
 		}
 	}
-	if most := max(1, s.cfg.MaxConns/operatorConns); held >= most {
-		return fleet.CodeErrorf(fleet.Throttled, "ThrottlingException", "operator %s has reached the limit of %d connections to this host", who.operator, held).
+	most := s.cfg.MaxConns / operatorConns
+	if who.parent != "" {
+		most = int(float64(most) * leaseShare)
+	}
+	if held >= max(1, most) {
+		return fleet.CodeErrorf(fleet.Throttled, "ThrottlingException", "%s has reached the limit of %d connections to this host", who.limitHolder(), held).
 			WithHint("run fewer commands at once, or use another voter with --connect").RetryIn(time.Second)
 	}
 	conn.caller = who

@@ -62,15 +62,15 @@ var routes = slices.Concat(definitionRoutes(), []route{
 	{"QueryInventory", readTime, read(queryInventory)},
 	{"CollectInventory", readTime, read(collectInventory)},
 	{"DescribeQuorum", readTime, read(describeQuorum)},
-	{"DescribeGossipKey", readTime, read(describeGossipKey)},
+	{"DescribeGossipKey", readTime, requiring("RotateGossipKey", read(describeGossipKey))},
 	{"DescribeSecretKey", readTime, read(describeSecretKey)},
 	{"GetSecrets", readTime, read(getSecrets)},
-	{"DescribeBackupSchedules", readTime, read(describeBackupSchedules)},
+	{"DescribeBackupSchedules", readTime, requiring("ScheduleBackup", read(describeBackupSchedules))},
 	{"GetStatus", readTime, read(getStatus)},
 	{"GetTrust", readTime, read(getTrust)},
-	{"GetCandidate", readTime, read(getCandidate)},
+	{"GetCandidate", readTime, requiring("ChangeQuorum", read(getCandidate))},
 
-	{"DescribeProgram", readTime, decoded(describeProgram)},
+	{"DescribeProgram", readTime, requiring("PutProgram", decoded(describeProgram))},
 	{"PutProgram", upload, putProgram},
 
 	{"WatchCommand", stream, decoded(watchCommand)},
@@ -99,7 +99,7 @@ type call struct {
 	op     authz.Operation
 	req    *http.Request // of an upload: its body is the handler's to read
 	caller caller
-	scope  *scope // set by read
+	scope  *scope // in this host's state; read replaces it
 	stale  bool
 	body   []byte
 	header http.Header
@@ -131,6 +131,9 @@ func (s *Server) wrap(op authz.Operation, r route) http.Handler {
 		err := c.run(req, r)
 		dur := time.Since(began)
 		line := []any{"operation", op.Name, "operator", who.operator, "target", targetOf(c.body), "addr", req.RemoteAddr, "dur", dur}
+		if who.parent != "" {
+			line = append(line, "parent", who.parent)
+		}
 		switch kind := fleet.KindOf(err); {
 		case err == nil && op.Class.Granted():
 			s.cfg.Logger.Info("operation done", line...)
@@ -138,7 +141,7 @@ func (s *Server) wrap(op authz.Operation, r route) http.Handler {
 			s.cfg.Logger.Debug("operation", line...)
 		case kind == fleet.Other && req.Context().Err() == nil:
 			s.cfg.Logger.Error("operation failed", append(line, "err", err)...)
-		case (op.Class == authz.Signed || kind == fleet.Denied || kind == fleet.Unauthenticated) && s.noted.Take(who.key, began) == 0:
+		case (op.Class == authz.Signed || kind == fleet.Denied || kind == fleet.Unauthenticated) && s.noted.Take(who.payer, began) == 0:
 			s.cfg.Logger.Info("operation refused", append(line, "err", err)...)
 		default:
 			s.cfg.Logger.Debug("operation", append(line, "err", err)...)
@@ -163,7 +166,7 @@ func (c *call) run(req *http.Request, r route) (err error) {
 			err = fmt.Errorf("panic: %v\n%s", p, debug.Stack())
 		}
 	}()
-	if err := c.authorize(req.Context(), c.caller, c.op); err != nil {
+	if err := c.authorize(req.Context()); err != nil {
 		if r.time != upload {
 			c.body, _ = io.ReadAll(http.MaxBytesReader(c.w.ResponseWriter, req.Body, maxBody)) // the log says what it was for
 		}
@@ -287,11 +290,7 @@ func mutate(ctx context.Context, c *call) error {
 // read makes a handler of a function from a state and a request to a result.
 func read[Req, Resp any](f func(context.Context, *call, *state.Store, *Req) (*Resp, error)) func(context.Context, *call) error {
 	return decoded(func(ctx context.Context, c *call, req *Req) error {
-		store, err := c.cfg.Control.Read(ctx, c.stale)
-		if err != nil {
-			return err
-		}
-		if c.scope, err = c.scopeIn(store); err != nil {
+		if err := c.readScope(ctx); err != nil {
 			return err
 		}
 		resp, err := f(ctx, c, c.scope.store, req)

@@ -1,7 +1,11 @@
 package api
 
 import (
+	"cmp"
+	"context"
+	"fmt"
 	"slices"
+	"strings"
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
@@ -10,25 +14,80 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// A scope is what one caller may read in one snapshot of the state. Handlers take hosts,
-// commands and definitions from it instead of from the store.
+// A scope is what one caller may read in one state. Handlers take hosts, commands and
+// definitions from it instead of from the store. It is not safe for concurrent use.
 type scope struct {
 	store *state.Store
 	trust *identity.Trust
 	by    *fleet.Operator
 	may   *policy.Permissions
-	all   bool // the caller may read everything
+
+	all      bool                   // the caller may read everything
+	readable func(*fleet.Node) bool // nil if the caller may read all hosts
+
+	commandTests map[commandKind]func(fleet.NodeID) bool
 }
 
-// scopeIn returns the caller's scope in a snapshot of store.
+// scopeIn returns the caller's scope in a state.
 func (c *call) scopeIn(store *state.Store) (*scope, error) {
-	store = store.Snapshot()
 	by, err := c.principal(store, c.caller)
 	if err != nil {
 		return nil, err
 	}
-	may := policy.Of(by)
-	return &scope{store: store, trust: store.Trust(), by: by, may: may, all: may.Has(policy.ReadFleet)}, nil
+	s := &scope{store: store, trust: store.Trust(), by: by, may: policy.Of(by)}
+	if s.all = s.may.Has(policy.ReadFleet); !s.all && !s.may.Unlimited(policy.ReadHosts) {
+		s.readable = s.hostTest(policy.Request{Operation: policy.ReadHosts})
+	}
+	return s, nil
+}
+
+// readScope sets c.scope to a snapshot with the consistency that the caller asked for.
+func (c *call) readScope(ctx context.Context) error {
+	store, err := c.cfg.Control.Read(ctx, c.stale)
+	if err == nil {
+		c.scope, err = c.scopeIn(store.Snapshot())
+	}
+	return err
+}
+
+// hasAny reports whether the caller is allowed one of the operations anywhere.
+func (s *scope) hasAny(operations ...string) bool {
+	return slices.ContainsFunc(operations, func(name string) bool { return authz.Allowed(*s.by, name) == nil })
+}
+
+// require accepts a caller who may read everything, or who has one of the operations
+// that need a read.
+func (s *scope) require(read string, operations ...string) error {
+	if s.all || s.hasAny(operations...) {
+		return nil
+	}
+	for i, name := range operations {
+		op, _ := authz.Lookup(name)
+		operations[i] = op.Permission
+	}
+	return policy.Denied("operator %q may not %s: that requires Read without limits, or %s", s.by.Name, read, strings.Join(operations, " or "))
+}
+
+// requiring restricts a read about the whole fleet to the callers that require accepts.
+func requiring(operation string, serve func(context.Context, *call) error) func(context.Context, *call) error {
+	return func(ctx context.Context, c *call) error {
+		if err := c.scope.require(c.op.Name, operation); err != nil {
+			return err
+		}
+		return serve(ctx, c)
+	}
+}
+
+// outside is the denial for something that is not within a read permission. It does not
+// depend on whether that exists.
+func (s *scope) outside(what, read string) *fleet.Error {
+	return fleet.CodeErrorf(fleet.Denied, "AccessDeniedException", "%s is not within the roles of operator %q, which allow reading %s",
+		what, s.by.Name, cmp.Or(s.may.Extent(read), "none")).WithHint("show your permissions with: fleet whoami")
+}
+
+// noHost is the denial for a host that is hidden or does not exist.
+func (s *scope) noHost(name string) *fleet.Error {
+	return s.outside(fmt.Sprintf("host %.80q", name), policy.ReadHosts)
 }
 
 // hostTest returns a test for the hosts on which the caller may do something.
@@ -37,6 +96,82 @@ func (s *scope) hostTest(r policy.Request) func(*fleet.Node) bool {
 	return func(n *fleet.Node) bool {
 		return permitted(policy.Host{Labels: n.Labels, Voter: s.trust.HasVoter(n.ID)})
 	}
+}
+
+// row returns an enrolled or removed host, even a hidden one. An unknown host has no labels.
+func (s *scope) row(id fleet.NodeID) *fleet.Node {
+	if n := s.store.Node(id); n != nil {
+		return n
+	}
+	if r := s.store.Removal(id); r != nil {
+		return &r.Node
+	}
+	return &fleet.Node{ID: id}
+}
+
+// sees reports whether the caller may read a host. To a caller who may not read all
+// hosts, one that does not exist is hidden.
+func (s *scope) sees(id fleet.NodeID) bool { return s.readable == nil || s.readable(s.row(id)) }
+
+// mention returns the ID of a host that another record refers to, or "" if it is hidden.
+func (s *scope) mention(id fleet.NodeID) fleet.NodeID {
+	if id == "" || s.sees(id) {
+		return id
+	}
+	return ""
+}
+
+// voterName returns the name of a voter, or its ID if it is hidden. The IDs are in
+// trust.json, which every client needs.
+func (s *scope) voterName(n *fleet.Node) string {
+	if s.sees(n.ID) {
+		return n.Name
+	}
+	return string(n.ID)
+}
+
+// visible removes the hidden hosts from nodes.
+func (s *scope) visible(nodes []*fleet.Node) []*fleet.Node {
+	if s.readable == nil {
+		return nodes
+	}
+	return slices.DeleteFunc(nodes, func(n *fleet.Node) bool { return !s.readable(n) })
+}
+
+// nodes returns the visible hosts, by ID.
+func (s *scope) nodes() []*fleet.Node { return s.visible(s.store.Nodes()) }
+
+// removal returns the record of a visible removed host, or nil.
+func (s *scope) removal(id fleet.NodeID) *fleet.Removal {
+	r := s.store.Removal(id)
+	if r == nil || !s.sees(id) {
+		return nil
+	}
+	shown := *r
+	shown.ReplacedBy = s.mention(r.ReplacedBy)
+	return &shown
+}
+
+// enrolled returns the visible hosts for lookups by name.
+func (s *scope) enrolled() registry {
+	return registry{
+		scope: s, list: s.nodes, gone: s.removal,
+		named: func(name string) []*fleet.Node { return s.visible(s.store.NodesByName(name)) },
+		node: func(id fleet.NodeID) *fleet.Node {
+			if !s.sees(id) {
+				return nil
+			}
+			return s.store.Node(id)
+		},
+	}
+}
+
+// seesActivation reports whether the hosts of an activation would be visible.
+func (s *scope) seesActivation(a *fleet.Activation) bool {
+	if a.Replaces != "" {
+		return s.sees(a.Replaces)
+	}
+	return s.readable == nil || s.readable(&fleet.Node{Labels: a.Labels})
 }
 
 // permitted removes the hosts on which the caller lacks a permission.

@@ -8,6 +8,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/spec/definition"
+	"fleet/node/spec/policy"
 	"fleet/raftfsm/state"
 )
 
@@ -45,7 +46,7 @@ func describeSecretKey(ctx context.Context, c *call, store *state.Store,
 	}
 	for _, v := range store.Trust().Voters {
 		if n := store.Node(v.Node); n != nil && slices.Contains(signed.Voters, v.Key) {
-			result.Voters = append(result.Voters, n.Name)
+			result.Voters = append(result.Voters, c.scope.voterName(n))
 		}
 	}
 	slices.Sort(result.Voters)
@@ -60,6 +61,9 @@ func getSecrets(_ context.Context, c *call, store *state.Store, req *fleet.GetSe
 	result := &fleet.GetSecretsResult{Values: make([]string, 0, len(req.Names))}
 	for _, asked := range req.Names {
 		name, selector := fleet.CutSelector(asked)
+		if err := c.scope.may.Check(policy.Request{Operation: c.op.Name, Name: name}); err != nil {
+			return nil, err
+		}
 		v, err := store.FindVersion(definition.Parameter, name, selector)
 		if err != nil {
 			return nil, err

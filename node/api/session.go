@@ -3,12 +3,15 @@ package api
 import (
 	"context"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
+	"fleet/node/spec/policy"
 	"fleet/node/transport"
+	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
 
@@ -31,12 +34,15 @@ func startSession(ctx context.Context, c *call) error {
 	if err != nil {
 		return err
 	}
-	store, err := c.cfg.Control.Read(ctx, true)
+	id := fleet.NodeID(req.InstanceId)
+	if !c.scope.sees(id) {
+		return c.scope.noHost(req.InstanceId)
+	}
+	node, err := c.scope.store.FindNode(id)
 	if err != nil {
 		return err
 	}
-	node, err := store.FindNode(fleet.NodeID(req.InstanceId))
-	if err != nil {
+	if err := c.scope.may.Check(policy.Request{Operation: policy.StartSession, Host: c.scope.store.Host(id), Partial: true}); err != nil {
 		return err
 	}
 	reaching, cancel := context.WithTimeout(ctx, reachTime)
@@ -68,8 +74,38 @@ func replaySession(ctx context.Context, c *call, req *fleet.ReplaySessionRequest
 	if err != nil {
 		return err
 	}
+	if err := c.checkReplay(ctx, id); err != nil {
+		return err
+	}
 	c.w.Header().Set("Content-Type", "application/octet-stream")
 	return c.cfg.Recording(ctx, id, c.w)
+}
+
+// checkReplay requires ReplaySession for the host and account of a session. They are taken
+// from its command, or from its summary once the command is pruned.
+func (c *call) checkReplay(ctx context.Context, id fleet.CommandID) error {
+	if c.scope.may.Unlimited(policy.ReplaySession) {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, readTime)
+	defer cancel()
+	if err := c.readScope(ctx); err != nil {
+		return err
+	}
+	s := c.scope
+	var session fleet.SessionSummary // an unknown host and account match no limit
+	if cmd := s.store.Command(id); cmd != nil && cmd.DocumentName == entry.SessionDocument && len(cmd.Targets) == 1 {
+		session.InstanceId, session.User = cmd.Targets[0], policy.Account(cmd.RunAs)
+	} else if found, err := c.cfg.Sessions(ctx, &fleet.ListSessionSummariesRequest{Prefix: string(id), MaxResults: 1}); err != nil {
+		return err
+	} else if len(found.Sessions) > 0 {
+		session = found.Sessions[0]
+	}
+	if s.hostTest(policy.Request{Operation: policy.ReplaySession, Account: session.User})(s.row(session.InstanceId)) {
+		return nil
+	}
+	return policy.Denied("operator %q may not replay session %s: it is not a session on a host and account for which they have %s",
+		s.by.Name, id, policy.ReplaySession)
 }
 
 func listSessionSummaries(ctx context.Context, c *call, _ *state.Store, req *fleet.ListSessionSummariesRequest) (_ *fleet.ListSessionSummariesResult, err error) {
@@ -82,9 +118,65 @@ func listSessionSummaries(ctx context.Context, c *call, _ *state.Store, req *fle
 	if req.NextToken, err = pageKey(req.NextToken); err != nil {
 		return nil, err
 	}
-	result, err := c.cfg.Sessions(ctx, req)
+	list := c.cfg.Sessions
+	if !c.scope.all {
+		list = c.visibleSessions
+	}
+	result, err := list(ctx, req)
 	if err == nil && result.NextToken != "" {
 		result.NextToken = pageToken(result.NextToken)
 	}
 	return result, err
+}
+
+// sessionSearch is how long one request may search for visible sessions. After that it
+// returns a short page.
+const sessionSearch = readTime / 2
+
+// visibleSessions fills a page with the summaries that the caller may read.
+func (c *call) visibleSessions(ctx context.Context, req *fleet.ListSessionSummariesRequest) (*fleet.ListSessionSummariesResult, error) {
+	result := &fleet.ListSessionSummariesResult{Sessions: []fleet.SessionSummary{}}
+	query, began, last := *req, time.Now(), req.NextToken
+	query.MaxResults = fleet.MaxSessionsPage
+	for {
+		page, err := c.cfg.Sessions(ctx, &query)
+		if err != nil {
+			return nil, err
+		}
+		for _, name := range page.Unanswered {
+			if name = c.scope.unanswered(name); !slices.Contains(result.Unanswered, name) {
+				result.Unanswered = append(result.Unanswered, name)
+			}
+		}
+		for i := range page.Sessions {
+			if summary := &page.Sessions[i]; c.scope.seesSession(summary) {
+				result.Sessions, last = append(result.Sessions, *summary), summary.Position()
+			}
+			if len(result.Sessions) == req.MaxResults {
+				result.NextToken = last
+				return result, nil
+			}
+		}
+		if query.NextToken = page.NextToken; page.NextToken == "" {
+			return result, nil
+		}
+		if time.Since(began) > sessionSearch {
+			// Continue at the time of the last summary, without revealing its ID: "~" sorts after all IDs.
+			at := fleet.SessionSummary{CommandId: "~", Began: page.Sessions[len(page.Sessions)-1].Began}
+			if result.NextToken = at.Position(); last != "" {
+				result.NextToken = min(result.NextToken, last)
+			}
+			return result, nil
+		}
+	}
+}
+
+// unanswered returns how to name a voter that did not answer.
+func (s *scope) unanswered(name string) string {
+	for _, id := range s.trust.VoterIDs() {
+		if n := s.row(id); n.Name == name {
+			return s.voterName(n)
+		}
+	}
+	return "a voter"
 }

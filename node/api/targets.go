@@ -10,18 +10,18 @@ import (
 
 const targetsPage = 100
 
-func describeTargets(_ context.Context, _ *call, store *state.Store,
+func describeTargets(_ context.Context, c *call, _ *state.Store,
 	req *fleet.DescribeTargetsRequest) (*fleet.DescribeTargetsResult, error) {
 	size, err := pageSize(req.MaxResults, 1, targetsPage)
 	if err != nil {
 		return nil, err
 	}
-	targets := store.SavedTargets()
+	targets := c.scope.savedTargets()
 	for _, name := range req.Names {
 		if _, err := fleet.ParseTargetName(name); err != nil {
 			return nil, err
 		}
-		if store.SavedTarget(fleet.TargetName(name)) == nil {
+		if !slices.ContainsFunc(targets, func(t *fleet.SavedTarget) bool { return string(t.Name) == name }) {
 			return nil, fleet.Errorf(fleet.NotFound, "saved target %q not found", name).WithHint("list them with: fleet target ls")
 		}
 	}

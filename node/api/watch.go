@@ -6,6 +6,7 @@ import (
 	"encoding/hex"
 	"encoding/json"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 	"unicode/utf8"
@@ -14,6 +15,7 @@ import (
 	"fleet/node/cluster/control"
 	"fleet/node/command/runcmd"
 	"fleet/node/fleet"
+	"fleet/node/spec/policy"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
@@ -35,12 +37,16 @@ func watchCommand(ctx context.Context, c *call, req *fleet.WatchCommandRequest) 
 	if err != nil {
 		return err
 	}
-	if _, err := findCommand(store, string(req.CommandId)); err != nil {
+	if c.scope, err = c.scopeIn(store); err != nil {
+		return err
+	}
+	p, err := c.scope.findCommand(string(req.CommandId))
+	if err != nil {
 		return err
 	}
 	c.w.Header().Set("Content-Type", "text/event-stream")
 	c.w.Header().Set("Cache-Control", "no-store")
-	w := &watcher{call: c, req: req, sent: map[uint32]fleet.InvocationState{}}
+	w := &watcher{call: c, req: req, targets: p.targets, sent: map[uint32]fleet.InvocationState{}}
 	if req.Live != nil {
 		w.live = newLive(w)
 	}
@@ -68,6 +74,8 @@ type watcher struct {
 	last fleet.CommandEvent
 	live *live // nil: nobody asked for it
 	tick *time.Ticker
+
+	targets []fleet.NodeID // that were visible when the stream began
 
 	writing sync.Mutex // held for one event
 }
@@ -108,33 +116,56 @@ func (w *watcher) follow(ctx context.Context, store *state.Store) error {
 
 // beat says that the stream lives, if it should.
 func (w *watcher) beat(ctx context.Context) error {
-	if err := w.authorize(ctx, w.caller, w.op); err != nil {
+	if err := w.authorize(ctx); err != nil {
 		return err
 	}
-	if _, err := w.confirmed(ctx); err != nil {
+	store, err := w.confirmed(ctx)
+	if err != nil {
+		return err
+	}
+	if _, err := w.portion(store); err != nil {
 		return err
 	}
 	return w.write([]byte(": alive\n\n"))
 }
 
+// portion returns the visible part of the command in a state. If that has changed, the
+// stream ends, and with it all live output; the client then opens a new one.
+func (w *watcher) portion(store *state.Store) (*portion, error) {
+	s, err := w.scopeIn(store)
+	if err != nil {
+		return nil, err
+	}
+	cmd := store.Command(w.req.CommandId)
+	if cmd == nil {
+		return nil, fleet.Errorf(fleet.NotFound, "command %s no longer exists", w.req.CommandId)
+	}
+	p := s.portionOf(cmd)
+	switch {
+	case p == nil:
+		return nil, policy.Denied("operator %q may no longer read command %s", s.by.Name, cmd.ID)
+	case len(p.targets) != len(w.targets) || p.hidesTargets() && !slices.Equal(p.targets, w.targets):
+		return nil, fleet.Errorf(fleet.Unavailable, "the hosts of command %s that operator %q may read have changed", cmd.ID, s.by.Name)
+	}
+	return p, nil
+}
+
 // report sends what changed since the last report; ended is whether that was
 // all there will be.
 func (w *watcher) report(ctx context.Context, store *state.Store) (ended bool, err error) {
-	cmd := store.Command(w.req.CommandId)
-	if cmd == nil {
-		return false, fleet.Errorf(fleet.NotFound, "command %s no longer exists", w.req.CommandId)
+	p, err := w.portion(store)
+	if err != nil {
+		return false, err
 	}
-	rows := store.Invocations(cmd.ID)
-	if cmd.History != nil {
-		if rows, err = w.cfg.Control.History(ctx, cmd); err != nil {
-			return false, err
-		}
+	rows, err := w.rows(ctx, store, p)
+	if err != nil {
+		return false, err
 	}
 	var changed []row
 	for i := range rows {
 		inv := &rows[i]
 		if inv.State != fleet.Pending && w.sent[inv.Index] != inv.State {
-			changed = append(changed, row{cmd: cmd, inv: inv})
+			changed = append(changed, row{cmd: p.cmd, inv: inv})
 		}
 	}
 	if w.live != nil {
@@ -152,6 +183,7 @@ func (w *watcher) report(ctx context.Context, store *state.Store) (ended bool, e
 			w.sent[part[i].inv.Index] = part[i].inv.State
 		}
 	}
+	cmd := p.counted(rows)
 	if now := commandEvent(cmd); now != w.last {
 		if w.live != nil && now.Ended {
 			if err := w.live.drain(ctx); err != nil {

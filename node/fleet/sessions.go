@@ -1,5 +1,7 @@
 package fleet
 
+import "time"
+
 // Values of SessionSummary.Recorded.
 const (
 	RecordedYes     = "yes"
@@ -38,6 +40,11 @@ type SessionSummary struct {
 	Signal   string  `json:"Signal,omitempty" msgpack:"g,omitempty"`
 	Seconds  float64 `json:"Seconds,omitempty" msgpack:"s,omitempty"` // duration
 	Events   string  `json:"Events,omitempty" msgpack:"v,omitempty"`  // one per line; emergency sessions only
+}
+
+// Position is the key by which summaries are paged. It starts with the day.
+func (s *SessionSummary) Position() string {
+	return time.Unix(0, s.Began.Nanos()).UTC().Format("2006-01-02T15:04:05.000000/") + string(s.CommandId)
 }
 
 // Validate checks the ID, the numbers and the length of each field.

@@ -212,11 +212,6 @@ func newPage(q *fleet.ListSessionSummariesRequest) *page {
 	return &page{q, min(max(q.MaxResults, 1), fleet.MaxSessionsPage), map[fleet.CommandID]fleet.SessionSummary{}}
 }
 
-// position is the key from which the next page continues. It starts with the day.
-func position(s *fleet.SessionSummary) string {
-	return time.Unix(0, s.Began.Nanos()).UTC().Format("2006-01-02T15:04:05.000000/") + string(s.CommandId)
-}
-
 func (p *page) add(s *fleet.SessionSummary) {
 	q := p.query
 	switch {
@@ -226,7 +221,7 @@ func (p *page) add(s *fleet.SessionSummary) {
 		q.Operator != "" && q.Operator != s.Operator,
 		s.Began <= q.Since,
 		q.Until != 0 && s.Began >= q.Until,
-		q.NextToken != "" && position(s) >= q.NextToken:
+		q.NextToken != "" && s.Position() >= q.NextToken:
 		return
 	}
 	if have, ok := p.found[s.CommandId]; !ok || stage(s) > stage(&have) {

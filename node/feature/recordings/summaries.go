@@ -171,7 +171,7 @@ func (k *Keeper) List(ctx context.Context, q *fleet.ListSessionSummariesRequest)
 		p.add(&all[i])
 	}
 	if result.Sessions = p.trim(); len(result.Sessions) == p.size {
-		result.NextToken = position(&result.Sessions[p.size-1])
+		result.NextToken = result.Sessions[p.size-1].Position()
 	}
 	return &result, nil
 }

@@ -1,0 +1,165 @@
+package api
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+
+	"fleet/node/fleet"
+	"fleet/node/spec/policy"
+	"fleet/raftfsm/entry"
+	"fleet/raftfsm/state"
+)
+
+// commandKind is what read permissions distinguish commands by, apart from their hosts.
+type commandKind struct{ document, account string }
+
+// commandTest returns a test for the hosts on which the caller may read the commands of
+// others. It caches its answers, because a list asks about each host once per command.
+func (s *scope) commandTest(kind commandKind) func(fleet.NodeID) bool {
+	if test := s.commandTests[kind]; test != nil {
+		return test
+	}
+	permitted := s.hostTest(policy.Request{Operation: policy.ReadCommands, Document: kind.document, Account: kind.account})
+	answers := map[fleet.NodeID]bool{}
+	if s.commandTests == nil {
+		s.commandTests = map[commandKind]func(fleet.NodeID) bool{}
+	}
+	s.commandTests[kind] = func(id fleet.NodeID) bool {
+		answer, known := answers[id]
+		if !known {
+			answer = permitted(s.row(id))
+			answers[id] = answer
+		}
+		return answer
+	}
+	return s.commandTests[kind]
+}
+
+// A portion is the part of a command that a caller may read.
+type portion struct {
+	cmd     *fleet.Command // as stored
+	whole   bool           // nothing is hidden, not even in the selectors
+	targets []fleet.NodeID // the visible ones, ascending
+}
+
+// portionOf returns the visible part of a command, or nil if there is none or cmd is nil.
+func (s *scope) portionOf(cmd *fleet.Command) *portion {
+	if cmd == nil {
+		return nil
+	}
+	if s.all || s.store.SentBy(cmd, s.by) {
+		return &portion{cmd: cmd, whole: true, targets: cmd.Targets}
+	}
+	p, covered := &portion{cmd: cmd}, s.commandTest(commandKind{cmd.DocumentName, policy.Account(cmd.RunAs)})
+	for _, id := range cmd.Targets {
+		if covered(id) {
+			p.targets = append(p.targets, id)
+		}
+	}
+	if len(p.targets) == 0 {
+		return nil
+	}
+	return p
+}
+
+// has reports whether a host is a visible target.
+func (p *portion) has(id fleet.NodeID) bool {
+	_, found := slices.BinarySearch(p.targets, id)
+	return found
+}
+
+func (p *portion) hidesTargets() bool { return len(p.targets) < len(p.cmd.Targets) }
+
+// rows returns the invocations of the visible targets.
+func (c *call) rows(ctx context.Context, store *state.Store, p *portion) (rows []fleet.Invocation, err error) {
+	if p.cmd.History == nil {
+		rows = store.Invocations(p.cmd.ID)
+	} else if rows, err = c.cfg.Control.History(ctx, p.cmd); err != nil {
+		return nil, err
+	}
+	if !p.hidesTargets() {
+		return rows, nil
+	}
+	return slices.DeleteFunc(slices.Clone(rows), func(inv fleet.Invocation) bool { return !p.has(p.cmd.Targets[inv.Index]) }), nil
+}
+
+// counted returns the command as if it had only the visible targets, whose invocations
+// are rows. Invocation indexes do not apply to the result.
+func (p *portion) counted(rows []fleet.Invocation) *fleet.Command {
+	if !p.hidesTargets() {
+		return p.cmd
+	}
+	cmd := *p.cmd
+	cmd.Targets, cmd.Counts, cmd.Silent = p.targets, make([]uint32, len(cmd.Counts)), 0
+	for i := range rows {
+		inv := &rows[i]
+		cmd.Counts[inv.State]++
+		if inv.Released != 0 && inv.State == fleet.DeliveryTimedOut && fleet.FellSilent(inv.Reason) {
+			cmd.Silent++
+		}
+	}
+	if cmd.Unfinished() == 0 {
+		cmd.Ended = cmp.Or(cmd.Ended, cmd.Created) // only used to tell that it has ended
+	}
+	return &cmd
+}
+
+// reduced returns the command as the caller sees it. If its archived invocations cannot
+// be read, it returns the command without counts, and the error.
+func (c *call) reduced(ctx context.Context, p *portion) (_ *fleet.Command, err error) {
+	if p.whole {
+		return p.cmd, nil
+	}
+	var rows []fleet.Invocation
+	if p.hidesTargets() {
+		rows, err = c.rows(ctx, c.scope.store, p)
+	}
+	cmd := *p.counted(rows)
+	cmd.Selectors = nil
+	for _, selector := range p.cmd.Selectors {
+		values := slices.DeleteFunc(slices.Clone(selector.Values), func(value string) bool { return !c.scope.selects(p, selector.Key, value) })
+		if len(values) > 0 {
+			cmd.Selectors = append(cmd.Selectors, fleet.Target{Key: selector.Key, Values: values})
+		}
+	}
+	return &cmd, err
+}
+
+// selects reports whether one value of a selector matches a visible target.
+func (s *scope) selects(p *portion, key, value string) bool {
+	if key == "InstanceIds" {
+		return value == "*" || p.has(fleet.NodeID(value))
+	}
+	filter := []fleet.LabelFilter{{Key: value}} // tag-key
+	if label, ok := strings.CutPrefix(key, "tag:"); ok {
+		filter[0] = fleet.LabelFilter{Key: label, Values: []string{value}}
+	}
+	return slices.ContainsFunc(p.targets, func(id fleet.NodeID) bool { return fleet.HasLabels(s.row(id).Labels, filter) })
+}
+
+// openCommands counts the commands that have not ended on a visible target.
+func (c *call) openCommands(ctx context.Context) (n int) {
+	for _, cmd := range c.scope.store.OpenCommands() {
+		if p := c.scope.portionOf(cmd); p != nil {
+			if shown, _ := c.reduced(ctx, p); shown.Open() { // only ended commands are archived, so it cannot fail
+				n++
+			}
+		}
+	}
+	return n
+}
+
+// seesSession reports whether the caller may read the summary of a session, which can
+// outlive its command.
+func (s *scope) seesSession(summary *fleet.SessionSummary) bool {
+	if s.all || s.commandTest(commandKind{entry.SessionDocument, summary.User})(summary.InstanceId) {
+		return true
+	}
+	if cmd := s.store.Command(summary.CommandId); cmd != nil {
+		return s.store.SentBy(cmd, s.by)
+	}
+	// An earlier operator with the same name is not the caller.
+	return summary.Operator == string(s.by.Name) && summary.Began >= fleet.InstantOf(s.by.Created)
+}
