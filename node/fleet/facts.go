@@ -1,6 +1,7 @@
 package fleet
 
-// QueryInventoryRequest asks what hosts say of themselves, in SQL.
+// QueryInventoryRequest asks what hosts say of themselves, in SQL. The query and its
+// result cover only the hosts that the caller may read.
 type QueryInventoryRequest struct {
 	Query   string `json:"Query"`
 	At      string `json:"At,omitempty"`      // a day that is over, 2026-11-30; absent: what is so now

@@ -66,3 +66,33 @@ func BenchmarkFleet(b *testing.B) {
 		})
 	}
 }
+
+// BenchmarkScope compares scoped and unscoped queries of 10,000 hosts with 50 packages each.
+func BenchmarkScope(b *testing.B) {
+	const hosts, packages = 10_000, 50
+	h := newQuorumHost(b)
+	f, _ := h.start(b)
+	for i := range hosts {
+		name, names := fmt.Sprintf("%s%d-%d", []string{"web", "db"}[i%2], i%10, i), make([]string, packages)
+		for p := range names {
+			names[p] = fmt.Sprintf("package-%d=%d.%d-1", p, p%7, (i+p)%10)
+		}
+		h.enrol(b, name, nil)
+		h.packages(b, f, name, names...)
+	}
+	for name, query := range map[string]string{
+		"nodes":   "SELECT node FROM node",
+		"package": "SELECT node, version FROM application WHERE name = 'package-7' AND version < '3'",
+	} {
+		for visible, scope := range map[string]*Scope{"unscoped": nil, "all": h.scopeOf(""), "half": h.scopeOf("web"), "tenth": h.scopeOf("web0")} {
+			b.Run(name+"/"+visible, func(b *testing.B) {
+				h.scope = scope
+				for b.Loop() {
+					if _, err := h.ask(f, query, ""); err != nil {
+						b.Fatal(err)
+					}
+				}
+			})
+		}
+	}
+}

@@ -35,6 +35,7 @@ type quorumHost struct {
 	leader fleet.NodeID
 	rpc    *rpc.Client
 	budget int64
+	scope  *Scope
 }
 
 func newQuorumHost(t testing.TB) *quorumHost {
@@ -112,7 +113,7 @@ func (h *quorumHost) start(t testing.TB) (f *Facts, stop func()) {
 
 func (h *quorumHost) ask(f *Facts, query, at string) (*fleet.QueryInventoryResult, error) {
 	return f.Query(context.Background(), Question{
-		QueryInventoryRequest: fleet.QueryInventoryRequest{Query: query, At: at}, Store: h.store,
+		QueryInventoryRequest: fleet.QueryInventoryRequest{Query: query, At: at}, Store: h.store, Scope: h.scope,
 		Online: func(id fleet.NodeID) bool { return !h.off[h.store.Node(id).Name] },
 	})
 }

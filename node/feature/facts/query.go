@@ -43,6 +43,7 @@ type Question struct {
 
 	Store  *state.Store
 	Online func(fleet.NodeID) bool // whether the host was heard of lately
+	Scope  *Scope                  // nil for a caller who may read all hosts
 }
 
 // Query answers a question.
@@ -112,16 +113,21 @@ func (f *Facts) answer(ctx context.Context, q Question, at *day, tables []*table
 		return nil, cmp.Or(context.Cause(ctx), err)
 	}
 	err = db.guard(ctx, func() (err error) {
-		result, err = f.evaluate(db, q, at, tables)
+		result, err = f.evaluate(ctx, db, q, at, tables)
 		return err
 	})
 	return result, err
 }
 
-func (f *Facts) evaluate(db *database, q Question, at *day, tables []*table) (*fleet.QueryInventoryResult, error) {
+func (f *Facts) evaluate(ctx context.Context, db *database, q Question, at *day, tables []*table) (result *fleet.QueryInventoryResult, err error) {
 	db.Limit(sqlite3.LIMIT_LENGTH, maxAnswer)
 	a := &answering{db: db, q: q, at: at, asked: map[string]bool{}, reads: map[string]int{}}
 	db.Begin() // one state of the index for all that follows; closing ends it
+	if q.Scope != nil {
+		if tables, err = a.confine(tables); err != nil {
+			return nil, err
+		}
+	}
 	if err := a.checkRewind(f.host.Stamp()); err != nil {
 		return nil, err
 	}
@@ -131,6 +137,15 @@ func (f *Facts) evaluate(db *database, q Question, at *day, tables []*table) (*f
 	if err := a.arrange(tables); err != nil {
 		return nil, err
 	}
+	if q.Scope != nil {
+		if err := a.describeViews(tables); err != nil {
+			return nil, err
+		}
+		if err := a.checkNames(ctx, q.Query); err != nil {
+			return nil, err
+		}
+		db.SetLastInsertRowID(0) // row IDs also count hidden hosts
+	}
 	types := map[string]string{}
 	for _, t := range tables {
 		types["has_"+t.Table] = t.Name
@@ -139,8 +154,12 @@ func (f *Facts) evaluate(db *database, q Question, at *day, tables []*table) (*f
 		return nil, err
 	}
 	a.tagged = a.tagVersions()
-	result, err := a.run()
-	if err != nil {
+	if q.Scope != nil && a.tagged != q.Query {
+		if err := a.checkNames(ctx, a.tagged); err != nil {
+			return nil, err
+		}
+	}
+	if result, err = a.run(); err != nil {
 		return nil, err
 	}
 	if err := db.SetAuthorizer(nil); err != nil {
@@ -164,6 +183,8 @@ type answering struct {
 	reads  map[string]int // references to each "table.column", in lower case
 	order  *packageOrder
 	tagged string // the query as it is run: see tagVersions
+
+	emptyViews string // SQL for checkNames
 }
 
 // arrange makes the tables that people see.
@@ -243,9 +264,9 @@ func (a *answering) view(t *table) string {
 	for _, attribute := range t.Attributes {
 		name := sqlite3.QuoteIdentifier(attribute.Name)
 		if attribute.Kind == inventory.Moment {
-			fmt.Fprintf(&columns, ", datetime(h.%s, 'unixepoch') AS %s", name, name)
+			fmt.Fprintf(&columns, ", %s AS %s", a.masked(t, attribute, "datetime(h."+name+", 'unixepoch')"), name)
 		} else {
-			fmt.Fprintf(&columns, ", r.%s%s AS %[1]s", name, collation(t.Table, attribute.Name))
+			fmt.Fprintf(&columns, ", %s%s AS %s", a.masked(t, attribute, "r."+name), collation(t.Table, attribute.Name), name)
 		}
 	}
 	has, hosts := `"has_`+t.Table+`"`, "all hosts"
@@ -273,13 +294,13 @@ func (a *answering) nodes() []*fleet.Node {
 	return slices.DeleteFunc(a.included(all), func(n *fleet.Node) bool { return dayOf(time.Unix(0, n.Enrolled)) > *a.at })
 }
 
-// included drops the hosts that the request excludes.
+// included drops the hosts that the request excludes or the scope hides.
 func (a *answering) included(nodes []*fleet.Node) []*fleet.Node {
 	excluded := map[fleet.NodeID]bool{}
 	for _, id := range a.q.Exclude {
 		excluded[id] = true
 	}
-	return slices.DeleteFunc(nodes, func(n *fleet.Node) bool { return excluded[n.ID] })
+	return slices.DeleteFunc(nodes, func(n *fleet.Node) bool { return excluded[n.ID] || a.q.Scope != nil && !a.q.Scope.Host(n.ID) })
 }
 
 // allow lets a query read and reckon, and nothing else.

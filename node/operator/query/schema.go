@@ -38,7 +38,7 @@ func CustomTables(ctx context.Context, api *client.Client, host fleet.NodeID) ([
 	var all []inventory.Type
 	for _, row := range Texts(a) {
 		t := inventory.Type{Name: row[0], Table: row[1], Help: "custom table, from a file in the hosts' inventory directory"}
-		for _, name := range strings.Split(row[2], "\n") {
+		for name := range strings.FieldsFuncSeq(row[2], func(r rune) bool { return r == '\n' }) {
 			t.Attributes = append(t.Attributes, inventory.Attribute{Name: name})
 		}
 		all = append(all, t)

@@ -1,0 +1,226 @@
+package facts
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"regexp"
+	"strings"
+
+	"github.com/ncruces/go-sqlite3"
+
+	"fleet/node/feature/inventory"
+	"fleet/node/fleet"
+)
+
+// A scoped query is confined in two ways.
+//
+// It can name only the documented views. checkNames enforces that by compiling it in an
+// empty database. An authorizer cannot: SQLite does not call it for the columns of a USING
+// clause, and reports a CTE exactly as it reports a view.
+//
+// The views never pass a hidden value to its expressions. A join with the visible hosts is
+// not enough, because SQLite can evaluate a condition before the join, and an error would
+// reveal the value. So temporary copies with only the visible rows shadow the index's
+// tables. The has_ tables are too large to copy, and the views mask their columns instead.
+//
+// Each query has its own connection, so no scope outlives its query.
+
+// Scope limits what a query can read.
+type Scope struct {
+	// Host reports whether the caller may read a current or removed host.
+	Host func(fleet.NodeID) bool
+
+	// Command reports whether the caller may read who sent a patch command to a host.
+	Command func(fleet.NodeID, fleet.CommandID) bool
+}
+
+const visibleHosts = "(SELECT id FROM temp.host)"
+
+// confine shadows the tables that the query needs, and returns the inventory tables that
+// it may use.
+func (a *answering) confine(tables []*table) (visible []*table, err error) {
+	ids, total := []int64{}, 0
+	err = a.db.run("SELECT id, node FROM main.host", func(s *sqlite3.Stmt) error {
+		if total++; a.q.Scope.Host(fleet.NodeID(s.ColumnText(1))) {
+			ids = append(ids, s.ColumnInt64(0))
+		}
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	list, err := json.Marshal(ids)
+	if err != nil {
+		return nil, err
+	}
+	if err := errors.Join(a.shadow("host", "id IN (SELECT value FROM json_each(?))", string(list)), a.shadow("type", "false")); err != nil {
+		return nil, err
+	}
+	query := strings.ToLower(a.q.Query)
+	report := strings.Contains(query, "report")
+	for _, t := range tables {
+		custom := strings.HasPrefix(t.Name, customPrefix)
+		// Patch versions compare by the format of the host's packages: see addCollations.
+		if strings.Contains(query, t.Table) || custom && report || t.Table == "application" && strings.Contains(query, "patch") {
+			if err := a.shadowRows(t, len(ids) < total/8); err != nil {
+				return nil, err
+			}
+		} else if custom {
+			continue
+		}
+		if custom {
+			if t, err = a.visiblePart(t); err != nil {
+				return nil, err
+			} else if t == nil {
+				continue
+			}
+		}
+		visible = append(visible, t)
+		if err := a.db.run("INSERT INTO temp.type VALUES(?, ?, ?)", nil, t.Name, t.Table, attributesOf(t.Type)); err != nil {
+			return nil, err
+		}
+	}
+	if report {
+		if err := a.shadow("part", "host IN "+visibleHosts); err != nil {
+			return nil, err
+		}
+	}
+	return visible, a.db.CreateFunction("may_read_command", 2, sqlite3.DETERMINISTIC|sqlite3.INNOCUOUS, func(ctx sqlite3.Context, args ...sqlite3.Value) {
+		ctx.ResultBool(a.q.Scope.Command(fleet.NodeID(args[0].Text()), fleet.CommandID(args[1].Text())))
+	})
+}
+
+// shadow copies the selected rows of a table, with its indexes, to a temporary table of
+// the same name. Unqualified names then refer to the copy.
+func (a *answering) shadow(name, where string, args ...any) error {
+	var schema strings.Builder
+	err := a.db.run("SELECT sql FROM main.sqlite_schema WHERE tbl_name = ? AND sql IS NOT NULL ORDER BY type = 'index'", func(s *sqlite3.Stmt) error {
+		kind, rest, _ := strings.Cut(strings.TrimPrefix(s.ColumnText(0), "CREATE "), " ")
+		fmt.Fprintf(&schema, "CREATE %s temp.%s;", kind, rest)
+		return nil
+	}, name)
+	if err == nil {
+		err = a.db.Exec(schema.String())
+	}
+	if err != nil {
+		return err
+	}
+	return a.db.run(fmt.Sprintf(`INSERT INTO temp."%[1]s" SELECT * FROM main."%[1]s" r WHERE %[2]s`, name, where), nil, args...)
+}
+
+// shadowRows shadows the shared rows of a type with those that a visible host has or had.
+// If few hosts are visible, it is faster to start from them than from the rows.
+func (a *answering) shadowRows(t *table, few bool) error {
+	where := `EXISTS (SELECT 1 FROM "has_%s" h WHERE h."row id" = r."row id" AND +h."host id" IN %s LIMIT 1 OFFSET 0)`
+	if few {
+		where = `"row id" IN (SELECT "row id" FROM "has_%s" WHERE "host id" IN %s)`
+	}
+	where = fmt.Sprintf(where, t.Table, visibleHosts)
+	if a.q.Rewind != 0 {
+		where += ` OR "row id" IN (SELECT row FROM undo WHERE type = ` + sqlite3.Quote(t.Name) + " AND host IN " + visibleHosts + ")"
+	}
+	return a.shadow("row_"+t.Table, where)
+}
+
+// visiblePart returns a custom table with only the columns in which a visible host has a
+// value, or nil if no visible host has reported the type. Its rows must be shadowed.
+func (a *answering) visiblePart(t *table) (visible *table, err error) {
+	var counts strings.Builder
+	for _, attribute := range t.Attributes {
+		fmt.Fprintf(&counts, ", count(%s)", sqlite3.QuoteIdentifier(attribute.Name))
+	}
+	err = a.db.run(fmt.Sprintf(`SELECT count(*) OR EXISTS (SELECT 1 FROM main.part WHERE type = ? AND host IN %s)%s FROM temp."row_%s"`,
+		visibleHosts, counts.String(), t.Table), func(s *sqlite3.Stmt) error {
+		if !s.ColumnBool(0) {
+			return nil
+		}
+		visible = &table{Type: inventory.Type{Name: t.Name, Table: t.Table}}
+		for i, attribute := range t.Attributes {
+			if s.ColumnBool(i + 1) {
+				visible.Attributes = append(visible.Attributes, attribute)
+			}
+		}
+		return nil
+	}, t.Name)
+	return visible, err
+}
+
+// masked returns the expression for a view's column, which is NULL where the scope hides it.
+func (a *answering) masked(t *table, attribute inventory.Attribute, value string) string {
+	switch {
+	case a.q.Scope == nil:
+	case attribute.Kind == inventory.Moment:
+		return `CASE WHEN +h."host id" IN ` + visibleHosts + " THEN " + value + " END"
+	case t.Table == changeTable && attribute.Name == "Operator":
+		return `CAST(CASE WHEN r."row id" = h."row id" AND n.host = h."host id" AND may_read_command(n.node_id, r.ExecutionId) THEN ` +
+			value + " END AS TEXT) COLLATE NOCASE"
+	}
+	return value
+}
+
+// describeViews prepares empty stand-ins for the views that a scoped query may name.
+func (a *answering) describeViews(tables []*table) error {
+	views, query := []string{"node", "report"}, strings.ToLower(a.q.Query)
+	for _, t := range tables {
+		if strings.Contains(query, t.Table) {
+			views = append(views, t.Table)
+		}
+	}
+	var schema strings.Builder
+	for _, view := range views {
+		s, _, err := a.db.Prepare(`SELECT * FROM temp."` + view + `"`)
+		if err != nil {
+			return err
+		}
+		var columns []string
+		for i := range s.ColumnCount() {
+			columns = append(columns, "NULL AS "+sqlite3.QuoteIdentifier(s.ColumnName(i)))
+		}
+		_ = s.Close() // it never ran
+		fmt.Fprintf(&schema, `CREATE TEMP VIEW "%s" AS SELECT %s;`, view, strings.Join(columns, ", "))
+	}
+	a.emptyViews = schema.String()
+	return nil
+}
+
+// systemTables matches the tables that describe a database and exist even in an empty one.
+// No quoting can split a name, so it is enough to search the text.
+var systemTables = regexp.MustCompile(`(?i)sqlite_(temp_)?(master|schema)|pragma_`)
+
+// checkNames returns an error unless sql is a SELECT that names only the documented views.
+// The error does not depend on what else the index contains.
+func (a *answering) checkNames(ctx context.Context, sql string) error {
+	if name := systemTables.FindString(sql); name != "" {
+		return fleet.Errorf(fleet.Invalid, "the query contains %q: SQLite's system tables require permission to read all hosts", name).
+			WithHint("list the tables and columns with: fleet query --schema")
+	}
+	db, err := openDatabase(sqlite3.WithMaxMemory(ctx, queryMemory), ":memory:", "?_pragma=temp_store(memory)")
+	if err != nil {
+		return cmp.Or(context.Cause(ctx), err)
+	}
+	return db.guard(ctx, func() error {
+		empty := &answering{db: db, reads: map[string]int{}}
+		if err := errors.Join(empty.addCollations(), db.Exec(a.emptyViews), db.SetAuthorizer(empty.allow(nil))); err != nil {
+			return err
+		}
+		s, _, err := db.Prepare(sql)
+		if err != nil {
+			return explain(err)
+		}
+		if s == nil {
+			return nil // run reports an empty query
+		}
+		columns := s.ColumnCount()
+		_ = s.Close() // it never ran
+		// DROP TABLE IF EXISTS has no columns, and EXPLAIN is the one statement that cannot be explained.
+		s, _, err = db.Prepare("EXPLAIN " + sql)
+		_ = s.Close() // it never ran
+		if columns == 0 || err != nil {
+			return explain(sqlite3.AUTH)
+		}
+		return nil
+	})
+}
