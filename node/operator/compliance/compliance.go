@@ -94,6 +94,11 @@ func Judge(ctx context.Context, api *client.Client, at, name string, content []b
 
 // Rules evaluates stored rules. A rule that cannot be evaluated gets a Problem.
 func Rules(ctx context.Context, api *client.Client, at string, rules []fleet.DefinitionView) (list []*Standing, err error) {
+	if len(rules) == 0 { // a caller who may read no hosts sees no rules, which must not count as a pass
+		if _, err := query.Ask(ctx, api, fleet.QueryInventoryRequest{Query: "SELECT 1"}); err != nil && fleet.KindOf(err) == fleet.Denied {
+			return nil, err
+		}
+	}
 	for _, v := range rules {
 		s, err := Judge(ctx, api, at, v.Name, v.Bytes())
 		if s != nil && (query.Rejected(err) || fleet.KindOf(err) == fleet.TooLarge) {
