@@ -169,6 +169,7 @@ func (e *env) commands() []*cli.Command {
 		e.manCommand(),
 
 		e.nodeCommand(),
+		interruptible(e.roleCommand()),
 		e.operatorCommand(),
 		e.activationCommand(),
 		e.quorumCommand(),

@@ -327,6 +327,8 @@ func (e *completer) valuesOf(kind, typed string) completion {
 		return completion{values: e.dynamic(dynamicActivations, "", typed)}
 	case "TARGET":
 		return completion{values: e.dynamic(dynamicTargets, "", typed)}
+	case "ROLE":
+		return e.roleNames(typed)
 	case "OPERATOR":
 		return completion{values: e.dynamic(dynamicOperators, "", typed)}
 	}

@@ -15,6 +15,7 @@ import (
 	"fleet/node/operator"
 	"fleet/node/operator/definitions"
 	"fleet/node/spec/definition"
+	"fleet/node/spec/folder"
 )
 
 // noun is a type of definitions on the command line. What is the same for all of
@@ -39,7 +40,7 @@ type noun struct {
 }
 
 // nouns are all types of definitions that there are commands for.
-func nouns() []*noun { return []*noun{documents, parameters, rules, baselines} }
+func nouns() []*noun { return []*noun{documents, parameters, rules, baselines, roleNoun} }
 
 // nounOf finds one of them; nil if there is none.
 func nounOf(is func(*noun) bool) *noun {
@@ -109,7 +110,11 @@ Examples:
   fleet NOUN label EXAMPLE prod --remove`),
 			Flags: flags([]cli.Flag{&cli.BoolFlag{Name: "remove", Usage: "remove the labels"}}, clientFlags(), timeoutFlag()),
 		}, 2, -1, e.connected(func(c *cli.Context, api *client.Client) error {
-			return e.ifUnchanged(definitions.Label(c.Context, api, n.typ, c.Args().First(), c.Args().Tail(), c.Bool("remove")))
+			changed, err := definitions.Label(c.Context, api, n.typ, c.Args().First(), c.Args().Tail(), c.Bool("remove"))
+			if name, _ := fleet.CutSelector(c.Args().First()); changed && err == nil && n.typ == folder.Document {
+				e.noteStaleRoles(c, api, []string{name})
+			}
+			return e.ifUnchanged(changed, err)
 		})),
 		leaf(&cli.Command{
 			Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "NAME...", Usage: "delete " + n.name + "s and all their versions",
@@ -300,6 +305,9 @@ func (e *env) putFiles(c *cli.Context, n *noun, checkName func(string) error, ch
 			return err
 		}
 		e.warnOfPinnedPuts(c, api, n.typ, done)
+		if n.typ == folder.Document {
+			defer e.noteStaleRoles(c, api, definitions.ChangedNames(items))
+		}
 		return e.printPut(c, done, func(name string) string { return summaries[name] })
 	})(c)
 }

@@ -1,0 +1,301 @@
+package access
+
+// This file pins the documents of a role to their content.
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"fleet/node/api/client"
+	"fleet/node/document"
+	"fleet/node/fleet"
+	"fleet/node/lib/savedtext"
+	"fleet/node/operator"
+	"fleet/node/operator/definitions"
+	"fleet/node/spec/bind"
+	"fleet/node/spec/definition"
+	"fleet/node/spec/folder"
+	"fleet/node/spec/policy"
+)
+
+// Pinner pins and reviews the documents of roles. It reads each document once.
+type Pinner struct {
+	store bind.Store
+	found map[string]*fleet.DefinitionView
+}
+
+// NewPinner returns a Pinner that reads stored documents from store.
+func NewPinner(store bind.Store) *Pinner {
+	return &Pinner{store, map[string]*fleet.DefinitionView{}}
+}
+
+func (p *Pinner) find(reference string) (v *fleet.DefinitionView, err error) {
+	if v = p.found[reference]; v != nil {
+		return v, nil
+	}
+	if definition.BuiltIn(reference) {
+		v, err = bind.BuiltInDocument(reference)
+	} else {
+		v, err = p.store.Find(folder.Document, reference)
+	}
+	if err == nil {
+		p.found[reference] = v
+	}
+	return v, err
+}
+
+// carried returns the text that a command carries for a nested document.
+func (p *Pinner) carried(reference string) ([]byte, error) {
+	v, err := p.find(document.NameOf(reference))
+	if err != nil {
+		return nil, err
+	}
+	return savedtext.Decode(v.Bytes())
+}
+
+// versions returns the contents that a rule allows, or will allow once it is pinned. Of
+// a pinned stored document it finds only the version in use.
+func (p *Pinner) versions(d *fleet.DocumentRule) ([][]byte, error) {
+	contents := document.BuiltinVersions(d.Name)
+	if contents == nil {
+		v, err := p.find(d.Name)
+		if err != nil {
+			return nil, err
+		}
+		contents = [][]byte{v.Bytes()}
+	}
+	return slices.DeleteFunc(contents, func(content []byte) bool {
+		return len(d.SHA256) > 0 && !slices.Contains(d.SHA256, fleet.Sum(content).String())
+	}), nil
+}
+
+// PinOptions change how a role is pinned.
+type PinOptions struct {
+	// Refresh replaces existing pins with the current versions. It allows no new parameters.
+	Refresh bool
+
+	// Parameters apply to each document that declares them: NAME=VALUE restricts a
+	// parameter to the given values, and NAME allows any value.
+	Parameters []string
+}
+
+// Pin completes each document of a normalized role that has no SHA256: it gets the digest
+// of the selected version, the digests of the documents that it uses and, if Parameters is
+// nil, its parameters. The warnings name what the role may unexpectedly allow or deny.
+func (p *Pinner) Pin(name string, role *fleet.AccessRole, o PinOptions) ([]fleet.Warning, error) {
+	chosen, err := parseParameters(o.Parameters)
+	if err != nil {
+		return nil, err
+	}
+	var warnings []fleet.Warning
+	declared := map[string]bool{}
+	for i := range role.Rules {
+		r := &role.Rules[i]
+		r.Documents = slices.Clone(r.Documents) // rules that differ only in labels share them
+		warnings = append(warnings, ruleWarnings(name, r)...)
+		for j := range r.Documents {
+			one := pinning{Pinner: p, role: name, rule: r, d: &r.Documents[j], refresh: o.Refresh, chosen: chosen}
+			if err := one.run(); err != nil {
+				return nil, err
+			}
+			warnings = append(warnings, one.warnings...)
+			for parameter := range one.declared {
+				declared[parameter] = true
+			}
+		}
+	}
+	for _, parameter := range slices.Sorted(maps.Keys(chosen)) {
+		if !declared[parameter] {
+			return nil, operator.Usagef("no document of the role has the parameter %.64q", parameter).WithHint("%s", available(declared))
+		}
+	}
+	seen := map[fleet.Warning]bool{}
+	return slices.DeleteFunc(warnings, func(w fleet.Warning) bool {
+		repeated := seen[w]
+		seen[w] = true
+		return repeated
+	}), nil
+}
+
+func available[V any](parameters map[string]V) string {
+	if len(parameters) == 0 {
+		return "there are no parameters to limit"
+	}
+	return "available parameters: " + strings.Join(slices.Sorted(maps.Keys(parameters)), ", ")
+}
+
+func parseParameters(list []string) (map[string][]string, error) {
+	chosen := map[string][]string{}
+	for _, word := range list {
+		name, value, restricted := strings.Cut(word, "=")
+		values, repeated := chosen[name]
+		if repeated && restricted != (len(values) > 0) {
+			return nil, operator.Usagef("parameter %.64q is specified both with and without a value", name)
+		}
+		if err := operator.CheckText(value); err != nil {
+			return nil, operator.Usagef("parameter %.64q: %s", name, err)
+		}
+		if restricted && !slices.Contains(values, value) {
+			values = append(values, value)
+		}
+		chosen[name] = append([]string{}, values...)
+	}
+	return chosen, nil
+}
+
+// pinning is the work on one document of one rule.
+type pinning struct {
+	*Pinner
+	role    string
+	rule    *fleet.AccessRule
+	d       *fleet.DocumentRule
+	refresh bool
+	chosen  map[string][]string
+
+	declared map[string]document.Parameter
+	warnings []fleet.Warning
+}
+
+func (p *pinning) warn(remedy, format string, args ...any) {
+	p.warnings = append(p.warnings, fleet.Warning{Message: "role " + p.role + ": " + fmt.Sprintf(format, args...), Remedy: remedy})
+}
+
+func (p *pinning) run() error {
+	d := p.d
+	if d.Parameters = maps.Clone(d.Parameters); p.refresh {
+		d.SHA256, d.Includes = nil, nil
+	}
+	pinned := len(d.SHA256) > 0
+	contents, err := p.versions(d)
+	if kind := fleet.KindOf(err); pinned && len(contents) == 0 && (err == nil || kind == fleet.NotFound || kind == fleet.Denied) {
+		if len(p.chosen) > 0 {
+			return operator.Usagef("cannot change the parameters of %s: the role does not pin its current version", d.Name).WithHint("add --refresh")
+		}
+		p.warn(refreshAdvice(p.role), "the pinned version of %s is not the current one, or cannot be read; it was not reviewed", d.Name)
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	d.Name, _ = fleet.CutSelector(d.Name)
+	var parsed []*document.Document
+	p.declared = map[string]document.Parameter{}
+	for _, content := range contents {
+		one, err := document.Parse(content)
+		if err != nil {
+			return fmt.Errorf("document %s: %w", d.Name, err)
+		}
+		parsed = append(parsed, one)
+		maps.Copy(p.declared, one.Parameters)
+		if !pinned {
+			d.SHA256 = append(d.SHA256, fleet.Sum(content).String())
+		}
+	}
+	if err := p.setParameters(pinned); err != nil {
+		return err
+	}
+	uses, err := p.inspect(parsed, d.Parameters)
+	if err != nil && !pinned {
+		return fmt.Errorf("document %s: %w", d.Name, err)
+	} else if err != nil {
+		p.warn("", "%s was not fully reviewed: %v", d.Name, err)
+	}
+	if !pinned && len(uses.includes) > 0 {
+		d.Includes = uses.includes
+	}
+	if slices.Contains(p.rule.Operations, policy.SendCommand) {
+		p.review(uses)
+	}
+	return nil
+}
+
+func (p *pinning) setParameters(pinned bool) error {
+	d := p.d
+	if d.Parameters == nil {
+		d.Parameters = map[string][]string{}
+		patcher := policy.BuiltIn("patcher").Rules[0].Documents[0]
+		for name := range p.declared {
+			if _, safe := patcher.Parameters[name]; !pinned && !p.refresh && (safe || d.Name != patcher.Name) {
+				d.Parameters[name] = []string{}
+			}
+		}
+	}
+	for name, values := range p.chosen {
+		if _, ok := p.declared[name]; ok {
+			d.Parameters[name] = values
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(d.Parameters)) {
+		parameter, ok := p.declared[name]
+		switch values := d.Parameters[name]; {
+		case ok:
+			for _, value := range values {
+				if allowed := parameter.AllowedValues; len(allowed) > 0 && !slices.Contains(allowed, value) {
+					return operator.Usagef("parameter %s of %s cannot be %.80q: the document allows %s", name, d.Name, value, strings.Join(allowed, ", "))
+				}
+			}
+		case pinned: // another pinned version may declare it
+		case p.refresh && len(values) == 0:
+			delete(d.Parameters, name)
+		case p.refresh:
+			return fleet.Errorf(fleet.Conflict, "%s no longer has the parameter %s, which the role restricts", d.Name, name).
+				WithHint("review the document, and put the role again without --refresh")
+		default:
+			return operator.Usagef("document %s has no parameter %.64q", d.Name, name).WithHint("%s", available(p.declared))
+		}
+	}
+	return nil
+}
+
+func refreshAdvice(role string) string {
+	return "to allow the current version, review it and run: fleet role put " + role + " --refresh"
+}
+
+// StaleRoles warns about each role that uses one of the documents, but does not allow its
+// current version. It omits what the caller cannot read.
+func StaleRoles(ctx context.Context, api *client.Client, documents []string) (warnings []fleet.Warning) {
+	if len(documents) == 0 {
+		return nil
+	}
+	roles, err := Roles(ctx, api)
+	if err != nil {
+		return nil
+	}
+	p := NewPinner(definitions.Store(ctx, api))
+	for _, role := range roles {
+		current := map[string]bool{} // whether any rule allows the current version, by document
+		for _, r := range role.Rules {
+			for _, d := range r.Documents {
+				p.compare(&d, documents, current)
+			}
+		}
+		maps.DeleteFunc(current, func(_ string, allowed bool) bool { return allowed })
+		if len(current) > 0 {
+			warnings = append(warnings, fleet.Warning{
+				Message: fmt.Sprintf("role %s does not allow the current version of %s", role.Name, strings.Join(slices.Sorted(maps.Keys(current)), ", ")),
+				Remedy:  refreshAdvice(role.Name),
+			})
+		}
+	}
+	return warnings
+}
+
+// compare records in current whether a rule allows the current version of the named documents.
+func (p *Pinner) compare(d *fleet.DocumentRule, names []string, current map[string]bool) {
+	if slices.Contains(names, d.Name) {
+		if v, err := p.find(d.Name); err == nil {
+			current[d.Name] = current[d.Name] || slices.Contains(d.SHA256, v.SHA256)
+		}
+	}
+	for reference, digest := range d.Includes {
+		if name, _ := fleet.CutSelector(document.NameOf(reference)); slices.Contains(names, name) {
+			if content, err := p.carried(reference); err == nil {
+				key := name + " (used by " + d.Name + ")"
+				current[key] = current[key] || fleet.Sum(content).String() == digest
+			}
+		}
+	}
+}

@@ -1,0 +1,85 @@
+package access
+
+// This file warns about rules that allow more, or less, than they seem to.
+
+import (
+	"maps"
+	"slices"
+	"strings"
+
+	"fleet/node/document"
+	"fleet/node/fleet"
+	"fleet/node/spec/definition"
+	"fleet/node/spec/policy"
+)
+
+const upgradeAction = "fleet:upgrade"
+
+func allowsRoot(r *fleet.AccessRule) bool {
+	return len(r.Accounts) == 0 || slices.Contains(r.Accounts, "root")
+}
+
+func ruleWarnings(role string, r *fleet.AccessRule) (warnings []fleet.Warning) {
+	for _, operation := range []string{policy.SendCommand, policy.StartSession} {
+		if slices.Contains(r.Operations, operation) && len(r.Labels) == 0 {
+			warnings = append(warnings, fleet.Warning{
+				Message: "role " + role + ": " + operation + " is allowed on every host, including the voters",
+				Remedy:  "limit the rule to a label: root on a voter can read every secret",
+			})
+		}
+	}
+	return warnings
+}
+
+func joinKeys(set map[string]bool) string { return strings.Join(slices.Sorted(maps.Keys(set)), ", ") }
+
+// review warns about a document that a rule allows to be sent.
+func (p *pinning) review(u *uses) {
+	const restrict = "restrict the values in the role, or with allowedValues or allowedPattern in the document"
+	name := p.d.Name
+	// Any script as an unprivileged account is the purpose of such a rule.
+	if len(u.scripts) > 0 && (allowsRoot(p.rule) || !slices.Contains(scriptDocuments, name)) {
+		p.warn(restrict, "%s passes any value of %s to a script", name, joinKeys(u.scripts))
+	}
+	if len(u.sources) > 0 {
+		p.warn(restrict, "%s takes what it downloads or runs from any value of %s", name, joinKeys(u.sources))
+	}
+	if u.outside {
+		p.warn("add sha256 or a commit ID to the source, or store the content as a document", "%s uses content from outside the fleet, which the role cannot pin", name)
+	}
+	if u.unnamed {
+		p.warn("restrict the parameter that names it to a list of values", "%s uses a document whose name is not known in advance; only pinned ones are allowed", name)
+	}
+	may := policy.OfRules([]fleet.AccessRule{*p.rule})
+	maps.DeleteFunc(u.stored, func(stored string, _ bool) bool {
+		reads := func(name string) bool { return may.Allows(policy.Request{Operation: policy.ReadParameters, Name: name}) }
+		return reads(stored) || definition.OtherSpelling(stored) != "" && reads(definition.OtherSpelling(stored))
+	})
+	if len(u.stored) > 0 {
+		p.warn("add their path to the rule, unless another rule of its holders covers it", "%s needs stored parameters outside the rule's paths: %s", name, joinKeys(u.stored))
+	}
+	if !allowsRoot(p.rule) {
+		if u.actions[document.ActionInventory] {
+			p.warn("", "%s collects inventory as root, whatever the account", name)
+		}
+		if u.actions[definition.PatchAction] || u.actions[upgradeAction] {
+			p.warn("allow it in a rule without accounts", "%s has steps that fail for any account but root", name)
+		}
+	}
+	p.reviewParameters()
+}
+
+func (p *pinning) reviewParameters() {
+	for _, name := range slices.Sorted(maps.Keys(p.declared)) {
+		values, allowed := p.d.Parameters[name]
+		advice := "to allow it: fleet role put " + p.role + " --refresh --parameter " + name + "[=VALUE]"
+		switch {
+		case !allowed && p.declared[name].Default == nil:
+			p.warn(advice, "%s cannot run, because its required parameter %s is not allowed", p.d.Name, name)
+		case !allowed && p.refresh && !definition.BuiltIn(p.d.Name):
+			p.warn(advice, "the parameter %s of %s is not allowed, and keeps its default", name, p.d.Name)
+		case slices.ContainsFunc(values, func(value string) bool { return strings.ContainsAny(value, "*,") }):
+			p.warn("list each allowed value separately", "the values of %s are compared literally, including * and commas", name)
+		}
+	}
+}

@@ -1,0 +1,208 @@
+package access
+
+// This file builds rules from what people type.
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"fleet/node/document"
+	"fleet/node/fleet"
+	"fleet/node/operator"
+	"fleet/node/spec/folder"
+	"fleet/node/spec/nodeset"
+	"fleet/node/spec/policy"
+)
+
+// scriptDocuments run a script entirely as the command's account. The first is that of "fleet run".
+var scriptDocuments = []string{"Fleet-RunShellScript", "AWS-RunShellScript", "AWS-RunPowerShellScript"}
+
+// NormalizeRole gives a role its canonical spelling, and checks everything except its pins.
+// SendCommand with Accounts and no Documents gets the built-in script documents.
+func NormalizeRole(name string, role *fleet.AccessRole) error {
+	check := fleet.AccessRole{Description: role.Description}
+	for i := range role.Rules {
+		r := &role.Rules[i]
+		if err := normalizeRule(r); err != nil {
+			return operator.Usagef("rule %d: %v", i+1, err)
+		}
+		pinned := *r
+		pinned.Documents = operator.Map(r.Documents, func(d fleet.DocumentRule) fleet.DocumentRule {
+			if len(d.SHA256) == 0 {
+				d.Name, _ = fleet.CutSelector(d.Name)
+				d.SHA256 = []string{fleet.Sum(nil).String()}
+			}
+			return d
+		})
+		check.Rules = append(check.Rules, pinned)
+	}
+	if _, err := policy.Parse(name, policy.Encode(&check)); err != nil {
+		return operator.Usagef("%v", err)
+	}
+	return nil
+}
+
+func normalizeRule(r *fleet.AccessRule) error {
+	r.Operations = words(r.Operations, canonicalOperation)
+	for _, word := range r.Operations {
+		if _, err := ParsePermissions([]string{word}); err != nil {
+			advice := "expected StartSession:ACCOUNT or one of " + strings.Join(Grantable(), ", ")
+			if near := nodeset.Nearest(Grantable(), word); near != "" {
+				advice = "did you mean " + near + "?"
+			}
+			return fmt.Errorf("invalid value %.140q in Operations: %s", word, advice)
+		}
+	}
+	r.Accounts, r.Paths, r.Prefixes = words(r.Accounts, strings.TrimSpace), words(r.Paths, canonicalPath), words(r.Prefixes, canonicalPrefix)
+	if len(r.Accounts) > 0 && len(r.Documents) == 0 && slices.Contains(r.Operations, policy.SendCommand) {
+		r.Documents = documentRules(scriptDocuments)
+	}
+	for i := range r.Documents {
+		d := &r.Documents[i]
+		d.Name, d.SHA256 = canonicalDocument(d.Name), operator.Map(d.SHA256, strings.ToLower)
+	}
+	return nil
+}
+
+// words splits comma lists, and returns the canonical items without duplicates.
+func words(lists []string, canonical func(string) string) (all []string) {
+	seen := map[string]bool{}
+	for _, list := range lists {
+		for word := range strings.SplitSeq(strings.TrimSuffix(strings.TrimSpace(list), ","), ",") {
+			if word = canonical(strings.TrimSpace(word)); !seen[word] {
+				all, seen[word] = append(all, word), true
+			}
+		}
+	}
+	return all
+}
+
+func canonicalOperation(word string) string {
+	if len(word) > 4 && strings.EqualFold(word[:4], "ssm:") { // as in an IAM policy
+		word = word[4:]
+	}
+	if known, err := ParsePermissions([]string{word}); err == nil {
+		return known[0]
+	}
+	return word
+}
+
+// canonicalPath reads /web/ and /web/* as /web. Other wildcards stay, and are rejected later.
+func canonicalPath(path string) string {
+	if !strings.HasPrefix(path, "/") {
+		return path
+	}
+	if bare := strings.TrimRight(path, "*"); strings.HasSuffix(bare, "/") {
+		path = bare
+	}
+	return cmp.Or(strings.TrimRight(path, "/"), "/")
+}
+
+func canonicalPrefix(prefix string) string { return cmp.Or(strings.TrimRight(prefix, "*"), prefix) }
+
+func canonicalDocument(reference string) string {
+	reference = document.NameOf(strings.TrimSpace(reference))
+	name, _, _ := strings.Cut(reference, ":")
+	for _, builtIn := range document.BuiltinNames() {
+		if strings.EqualFold(name, builtIn) {
+			return builtIn + reference[len(name):]
+		}
+	}
+	return reference
+}
+
+func documentRules(names []string) []fleet.DocumentRule {
+	return operator.Map(names, func(name string) fleet.DocumentRule { return fleet.DocumentRule{Name: name} })
+}
+
+// Limits confine rules. Each list may contain comma-separated items.
+type Limits struct {
+	Labels    []string // KEY=VALUE or KEY=A,B
+	Voters    bool
+	Documents []string // NAME or NAME:VERSION
+	Accounts  []string
+	Paths     []string
+	Prefixes  []string
+}
+
+// Apply adds the limits to a role. Each limit goes to the rules with an operation that
+// it applies to. A limit that a rule already has can only become narrower.
+func (l Limits) Apply(role *fleet.AccessRole) error {
+	var all []fleet.AccessRule
+	unused := l
+	for _, r := range role.Rules {
+		r.Operations = words(r.Operations, canonicalOperation)
+		own := l.forRule(&r, &unused)
+		rules, err := own.narrow(r)
+		if err != nil {
+			return operator.Usagef("%v", err)
+		}
+		all = append(all, rules...)
+	}
+	// NormalizeRole explains why the limits that no rule took do not apply.
+	if len(all) > 0 {
+		rules, err := unused.narrow(all[0])
+		if err != nil {
+			return operator.Usagef("%v", err)
+		}
+		all = append(rules, all[1:]...)
+	}
+	role.Rules = all
+	return nil
+}
+
+// forRule returns the limits that apply to a rule, and clears them in unused.
+func (l Limits) forRule(r *fleet.AccessRule, unused *Limits) (own Limits) {
+	has := func(operations ...string) bool {
+		return slices.ContainsFunc(r.Operations, func(word string) bool { return slices.Contains(operations, word) })
+	}
+	commands := has(policy.SendCommand, policy.CancelCommand, policy.Read)
+	if ActsOnHosts(r) {
+		own.Labels, own.Voters, unused.Labels, unused.Voters = l.Labels, l.Voters, nil, false
+	}
+	if commands {
+		own.Documents, unused.Documents = l.Documents, nil
+	}
+	if commands || has(policy.StartSession, policy.ReplaySession) {
+		own.Accounts, unused.Accounts = l.Accounts, nil
+	}
+	if has(policy.SendCommand, policy.Read) || hasScope(r, policy.OnPaths) || len(r.Paths) > 0 {
+		own.Paths, unused.Paths = l.Paths, nil
+	}
+	if hasScope(r, policy.OnNames) {
+		own.Prefixes, unused.Prefixes = l.Prefixes, nil
+	}
+	return own
+}
+
+func (l Limits) narrow(r fleet.AccessRule) (_ []fleet.AccessRule, err error) {
+	narrow := func(field string, have *[]string, want []string, covers func(have, want string) bool) {
+		for _, item := range want {
+			if len(*have) > 0 && !slices.ContainsFunc(*have, func(limit string) bool { return covers(limit, item) }) {
+				err = fmt.Errorf("%s %.140q is outside the copied role, which allows only %s", field, item, strings.Join(*have, ", "))
+				return
+			}
+		}
+		if len(want) > 0 {
+			*have = want
+		}
+	}
+	equal := func(have, want string) bool { return have == want }
+	narrow("Accounts", &r.Accounts, words(l.Accounts, strings.TrimSpace), equal)
+	narrow("Paths", &r.Paths, words(l.Paths, canonicalPath), func(have, want string) bool { return have == "/" || fleet.Covers(have, want) })
+	narrow("Prefixes", &r.Prefixes, words(l.Prefixes, canonicalPrefix), func(have, want string) bool { return strings.HasPrefix(want, have) })
+	names := operator.Map(r.Documents, func(d fleet.DocumentRule) string { return d.Name })
+	narrow("Documents", &names, words(l.Documents, canonicalDocument), equal)
+	if err != nil {
+		return nil, err
+	}
+	if len(r.Documents) > 0 { // keep their pins and parameters
+		r.Documents = slices.DeleteFunc(slices.Clone(r.Documents), func(d fleet.DocumentRule) bool { return !slices.Contains(names, d.Name) })
+	} else {
+		r.Documents = documentRules(names)
+	}
+	r.Voters = r.Voters || l.Voters
+	return folder.WithLabels(r, l.Labels)
+}

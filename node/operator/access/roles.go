@@ -1,0 +1,180 @@
+package access
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"fleet/node/api/client"
+	"fleet/node/fleet"
+	"fleet/node/lib/wire"
+	"fleet/node/operator"
+	"fleet/node/operator/definitions"
+	"fleet/node/operator/targets"
+	"fleet/node/spec/folder"
+	"fleet/node/spec/policy"
+)
+
+// Role is a stored or built-in role. Its JSON is a valid role file.
+type Role struct {
+	Name    string `json:"Name"`
+	Version uint32 `json:"Version,omitempty"`
+	BuiltIn bool   `json:"BuiltIn,omitempty"`
+	fleet.AccessRole
+}
+
+// DecodeRole returns the role in a version that was read with its content.
+func DecodeRole(v *fleet.DefinitionView) (*Role, error) {
+	role := &Role{Name: v.Name, Version: v.Version}
+	if err := wire.StrictJSON(v.Bytes(), &role.AccessRole); err != nil {
+		return nil, fmt.Errorf("read role %s: %w", v.Name, err)
+	}
+	return role, nil
+}
+
+func builtInRole(name string) (*Role, error) {
+	role, err := DecodeRole(&fleet.DefinitionView{Name: name, Content: string(policy.Encode(policy.BuiltIn(name)))}) // a copy
+	if err == nil {
+		role.BuiltIn = true
+	}
+	return role, err
+}
+
+// RolesUnsupported explains the NotFound error with which older voters answer a
+// request to list roles. It returns other errors unchanged.
+func RolesUnsupported(err error) error {
+	if fleet.KindOf(err) != fleet.NotFound {
+		return err
+	}
+	return fleet.Errorf(fleet.Unavailable, "the voters do not support roles yet").WithHint("upgrade them: fleet upgrade --help")
+}
+
+// Roles returns the built-in roles, followed by the stored ones that the caller can read.
+func Roles(ctx context.Context, api *client.Client) ([]*Role, error) {
+	stored, err := api.Definitions(ctx, fleet.DescribeDefinitionsRequest{Type: fleet.RoleType, Contents: true})
+	if err != nil {
+		return nil, RolesUnsupported(err)
+	}
+	var roles []*Role
+	for _, name := range policy.BuiltInNames() {
+		role, err := builtInRole(name)
+		if err != nil {
+			return nil, err
+		}
+		roles = append(roles, role)
+	}
+	for i := range stored.Definitions {
+		role, err := DecodeRole(&stored.Definitions[i])
+		if err != nil {
+			return nil, err
+		}
+		roles = append(roles, role)
+	}
+	return roles, nil
+}
+
+// FindRole returns the role NAME or NAME:VERSION.
+func FindRole(ctx context.Context, api *client.Client, reference string) (*Role, error) {
+	if name := strings.ToLower(reference); policy.BuiltIn(name) != nil {
+		return builtInRole(name)
+	}
+	v, err := definitions.Find(ctx, api, fleet.RoleType, reference)
+	if err != nil {
+		return nil, err
+	}
+	return DecodeRole(v)
+}
+
+// ReadRole reads a role file and checks everything that does not need the fleet.
+func ReadRole(name string, content []byte) (*fleet.AccessRole, error) {
+	role, err := folder.ParseRole(content)
+	if err != nil {
+		return nil, err
+	}
+	return role, NormalizeRole(name, role)
+}
+
+// PutRole stores a pinned role, unless it is unchanged. If ifVersion is set, it must be
+// the newest version.
+func PutRole(ctx context.Context, api *client.Client, name string, role *fleet.AccessRole, ifVersion *uint32) (none definitions.PutResult, _ error) {
+	content := policy.Encode(role)
+	if _, err := policy.Parse(name, content); err != nil {
+		return none, err
+	}
+	if _, err := definitions.Newest(ctx, api, fleet.RoleType, false, name); err != nil {
+		return none, RolesUnsupported(err)
+	}
+	done, err := definitions.Put(ctx, api, fleet.RoleType, []client.Change{definitions.NewVersion(name, content, nil)}, ifVersion)
+	if err != nil {
+		return none, err
+	}
+	return done[0], nil
+}
+
+// May reports whether the caller has a permission, for a name if one is given.
+func May(ctx context.Context, api *client.Client, operation, name string) (bool, error) {
+	var answer fleet.CheckAccessResult
+	err := api.Call(ctx, "CheckAccess", fleet.CheckAccessRequest{Operation: operation, Name: name}, &answer)
+	return answer.Allowed, err
+}
+
+// RoleHolders returns the operators and active leases that the caller can see, by role.
+func RoleHolders(ctx context.Context, api *client.Client) (map[string][]string, error) {
+	all, err := Operators(ctx, api)
+	if err != nil {
+		return nil, err
+	}
+	var req fleet.DescribeLeasesRequest
+	leases, err := operator.List(ctx, api, "DescribeLeases", &req, &req.NextToken,
+		func(page *fleet.DescribeLeasesResult) ([]fleet.LeaseView, string) { return page.Leases, page.NextToken })
+	if err != nil {
+		return nil, err
+	}
+	holders := map[string][]string{}
+	for _, o := range all.Operators {
+		for _, role := range o.Roles {
+			holders[role] = append(holders[role], string(o.Name))
+		}
+	}
+	for _, l := range leases {
+		for _, role := range l.Roles {
+			holders[role] = append(holders[role], string(l.Name)+" (lease)")
+		}
+	}
+	return holders, nil
+}
+
+// ActsOnHosts reports whether a rule has an operation that labels can limit.
+func ActsOnHosts(r *fleet.AccessRule) bool { return hasScope(r, policy.OnHosts) }
+
+func hasScope(r *fleet.AccessRule, scope policy.Scope) bool {
+	return slices.ContainsFunc(r.Operations, func(word string) bool { return policy.ScopeOf(word) == scope })
+}
+
+// Reach is the hosts that a rule's labels select, among those that the caller can see.
+type Reach struct {
+	Hosts          int
+	ExcludedVoters []string // they have the labels, but the rule does not set Voters
+}
+
+// Reaches returns the reach of each rule.
+func Reaches(ctx context.Context, api *client.Client, rules []fleet.AccessRule) ([]Reach, error) {
+	nodes, err := targets.Describe(ctx, api, fleet.DescribeNodesRequest{})
+	if err != nil {
+		return nil, err
+	}
+	return operator.Map(rules, func(r fleet.AccessRule) (reach Reach) {
+		selector := fleet.Reader{Labels: r.Labels}
+		for i := range nodes {
+			switch n := &nodes[i]; {
+			case !selector.Is(n.Labels):
+			case n.Role == fleet.RoleNameVoter && len(r.Labels) > 0 && !r.Voters:
+				reach.ExcludedVoters = append(reach.ExcludedVoters, n.Name)
+			default:
+				reach.Hosts++
+			}
+		}
+		return reach
+	}), nil
+}

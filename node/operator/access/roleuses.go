@@ -1,0 +1,284 @@
+package access
+
+// This file finds what a document can use with the parameter values that a rule allows.
+// Only the warnings depend on its completeness: a nested document that it misses is not
+// pinned, and so is denied.
+
+import (
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+
+	"fleet/node/document"
+	"fleet/node/fleet"
+	"fleet/node/spec/definition"
+)
+
+// Marks stand for values that are not known until a command is sent. They are plain words,
+// so that they survive in the JSON or YAML that a step passes to a nested document.
+const (
+	unknownMark = "fleetunknown_"
+	freeMark    = unknownMark + "free_" // followed by the name of the unrestricted parameter
+)
+
+// maxVariants limits the combinations of parameter values that are tried for one document.
+const maxVariants = 1000
+
+var (
+	placeholder = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`\{\{\s*(?:([a-zA-Z0-9]+)|ssm(?:-secure)?:([a-zA-Z0-9_./-]+)[a-zA-Z0-9_.:-]*)\s*\}\}`)
+	})
+	freeName = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(freeMark + `([a-zA-Z0-9]+)_`) })
+)
+
+// uses is what a document and its nested documents use.
+type uses struct {
+	includes map[string]string // as in fleet.DocumentRule
+	actions  map[string]bool
+	stored   map[string]bool // names in {{ssm:NAME}}
+	scripts  map[string]bool // unrestricted parameters that reach a script
+	sources  map[string]bool // unrestricted parameters that choose what is downloaded or run
+	outside  bool            // a step takes unverified content from outside the fleet
+	unnamed  bool            // the name of a nested document is not known in advance
+
+	pinner   *Pinner
+	variants int
+}
+
+// inspect follows the steps of each version of a document. The result is partial after an error.
+func (p *Pinner) inspect(versions []*document.Document, allowed map[string][]string) (*uses, error) {
+	u := &uses{
+		pinner: p, includes: map[string]string{}, actions: map[string]bool{}, stored: map[string]bool{},
+		scripts: map[string]bool{}, sources: map[string]bool{},
+	}
+	for _, d := range versions {
+		given := maps.Clone(allowed)
+		for name, values := range allowed {
+			if len(values) == 0 {
+				given[name] = []string{freeMark + name + "_"}
+				if parameter := d.Parameters[name]; parameter.Default != nil {
+					given[name] = append(given[name], u.withoutStored(parameter.DefaultText()))
+				}
+			}
+		}
+		if err := u.walk(d, given, 0); err != nil {
+			return u, err
+		}
+	}
+	return u, nil
+}
+
+// withoutStored records the stored parameters in a text, and replaces them with a mark.
+func (u *uses) withoutStored(text string) string {
+	return placeholder().ReplaceAllStringFunc(text, func(match string) string {
+		name := placeholder().FindStringSubmatch(match)[2]
+		if name == "" {
+			return match
+		}
+		u.stored[name] = true
+		return unknownMark
+	})
+}
+
+// possible returns the values that a parameter can have, if one of given is passed.
+func (u *uses) possible(p *document.Parameter, given []string) (values []string) {
+	if len(given) == 0 {
+		return []string{u.withoutStored(p.DefaultText())}
+	}
+	for _, value := range given {
+		switch {
+		case !strings.Contains(value, unknownMark):
+			values = append(values, value)
+		case len(p.AllowedValues) > 0:
+			values = append(values, p.AllowedValues...)
+		case p.Type == document.Boolean || p.Type == document.Integer || restricts(p.AllowedPattern):
+			values = append(values, unknownMark)
+		default:
+			values = append(values, value)
+		}
+	}
+	slices.Sort(values)
+	return slices.Compact(values)
+}
+
+// restricts reports whether a pattern rejects shell syntax, which ".*" does not.
+func restricts(pattern string) bool {
+	matches, _ := regexp.MatchString(`^(?:`+pattern+`)$`, "a; $(b)") // the document's parser has checked it
+	return pattern != "" && !matches
+}
+
+func (u *uses) walk(d *document.Document, given map[string][]string, depth int) error {
+	if depth > document.MaxNesting {
+		return fleet.Errorf(fleet.Invalid, "documents are nested more than %d levels deep", document.MaxNesting)
+	}
+	values := map[string][]string{}
+	for name, p := range d.Parameters {
+		values[name] = u.possible(&p, given[name])
+	}
+	for _, s := range d.Steps {
+		u.actions[s.Action] = true
+		s.Inputs, _ = mapStrings(s.Inputs, u.withoutStored).(map[string]any)
+		switch s.Action {
+		case document.ActionDocument, document.ActionRemoteDocument, document.ActionDownload, document.ActionDownloadScripts:
+			err := u.eachVariant(s, values, referenced(s.Inputs, values), func(s *document.Step) error { return u.follow(s, depth) })
+			if err != nil {
+				return err
+			}
+		case definition.PatchAction:
+			mark(u.scripts, values, s.Inputs["before"], s.Inputs["after"])
+			mark(u.sources, values, s.Inputs["installOverrideList"], s.Inputs["baselineOverride"])
+		default:
+			mark(u.scripts, values, s.Inputs["runCommand"], s.Inputs["environment"], s.Inputs["workingDirectory"])
+		}
+	}
+	return nil
+}
+
+// mapStrings returns a copy of an input with f applied to each string.
+func mapStrings(input any, f func(string) string) any {
+	switch input := input.(type) {
+	case string:
+		return f(input)
+	case []any:
+		out := make([]any, len(input))
+		for i, item := range input {
+			out[i] = mapStrings(item, f)
+		}
+		return out
+	case map[string]any:
+		out := make(map[string]any, len(input))
+		for key, item := range input {
+			out[key] = mapStrings(item, f)
+		}
+		return out
+	}
+	return input
+}
+
+// referenced returns the parameters that an input reads, as {{ NAME }} or from the environment.
+func referenced(input any, values map[string][]string) []string {
+	names := map[string]bool{}
+	mapStrings(input, func(text string) string {
+		for _, match := range placeholder().FindAllStringSubmatch(text, -1) {
+			if _, declared := values[match[1]]; declared {
+				names[match[1]] = true
+			}
+		}
+		for name := range values {
+			if strings.Contains(text, document.EnvPrefix+name) {
+				names[name] = true
+			}
+		}
+		return text
+	})
+	return slices.Sorted(maps.Keys(names))
+}
+
+// mark adds to a set the unrestricted parameters that reach the inputs.
+func mark(set map[string]bool, values map[string][]string, inputs ...any) {
+	for _, name := range referenced(inputs, values) {
+		markIn(set, strings.Join(values[name], " "))
+	}
+}
+
+func markIn(set map[string]bool, text string) {
+	for _, match := range freeName().FindAllStringSubmatch(text, -1) {
+		set[match[1]] = true
+	}
+}
+
+// eachVariant visits a step with each combination of values of the named parameters.
+func (u *uses) eachVariant(s document.Step, values map[string][]string, names []string, visit func(*document.Step) error) error {
+	total, longest := 1, 1
+	for _, name := range names {
+		total, longest = min(total*len(values[name]), maxVariants), max(longest, len(values[name]))
+	}
+	// With many combinations, each value is tried once instead.
+	exhaustive := total <= 64
+	if !exhaustive {
+		total = longest
+	}
+	for n := range total {
+		if u.variants++; u.variants > maxVariants {
+			return fleet.Errorf(fleet.TooLarge, "its nested steps have more than %d combinations of parameter values", maxVariants).
+				WithHint("restrict its parameters in the role")
+		}
+		chosen, rest := map[string]string{}, n
+		for _, name := range names {
+			if chosen[name] = values[name][rest%len(values[name])]; exhaustive {
+				rest /= len(values[name])
+			}
+		}
+		variant := s
+		variant.Inputs, _ = mapStrings(s.Inputs, func(text string) string {
+			return placeholder().ReplaceAllStringFunc(text, func(match string) string {
+				if value, ok := chosen[placeholder().FindStringSubmatch(match)[1]]; ok {
+					return value
+				}
+				return match
+			})
+		}).(map[string]any)
+		if err := visit(&variant); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// follow records what a step downloads or runs.
+func (u *uses) follow(s *document.Step, depth int) error {
+	origin := fmt.Sprint(s.Inputs["sourceType"], " ", s.Inputs["sourceInfo"], " ", s.Inputs["documentType"], " ", s.Inputs["documentPath"])
+	markIn(u.sources, origin)
+	name, parameters := u.locate(s)
+	if name == "" {
+		return nil
+	}
+	if strings.Contains(name, unknownMark) {
+		u.unnamed = true
+		return nil
+	}
+	content, err := u.pinner.carried(name)
+	if err != nil {
+		return fmt.Errorf("step %s: %w", s.Name, err)
+	}
+	if u.includes[name] = fleet.Sum(content).String(); parameters == nil {
+		return nil
+	}
+	inner, err := document.Parse(content)
+	if err != nil {
+		return fmt.Errorf("step %s: %w", s.Name, err)
+	}
+	return u.walk(inner, parameters, depth+1)
+}
+
+// locate returns the stored document that a step uses, if any, and the parameters with
+// which it runs; nil if it is only downloaded.
+func (u *uses) locate(s *document.Step) (name string, parameters map[string][]string) {
+	credential := func(_, name string) ([]byte, error) { return []byte(u.withoutStored("{{ssm:" + name + "}}")), nil }
+	if s.Action != document.ActionDocument {
+		source, err := s.Download(credential)
+		if err != nil || !source.Carried() {
+			u.outside = u.outside || err != nil && !strings.EqualFold(source.Type, "SSMDocument") ||
+				err == nil && source.Info["sha256"] == "" && (source.Git == nil || source.Git.Commit == "")
+			return "", nil
+		}
+		if s.Action != document.ActionRemoteDocument {
+			return source.Info["name"], nil
+		}
+	}
+	// Parameters that cannot be read, such as a mark in place of the map, may be anything.
+	inner, err := s.Document(credential)
+	if err != nil {
+		markIn(u.scripts, fmt.Sprint(s.Inputs["documentParameters"]))
+	}
+	if inner.Local {
+		markIn(u.scripts, fmt.Sprint(inner.Parameters))
+		path := inner.Path
+		u.outside = u.outside || strings.HasPrefix(path, "/") || strings.Contains(path, `:\`)
+		return "", nil
+	}
+	return inner.Path, inner.Parameters
+}

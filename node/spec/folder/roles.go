@@ -1,0 +1,291 @@
+package folder
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"fleet/node/fleet"
+	"fleet/node/lib/datafile"
+	"fleet/node/spec/policy"
+)
+
+// A role file has the keys of fleet.AccessRole. The file's name is the role's name.
+//
+//	kind: role
+//	Rules:
+//	  - Operations: [SendCommand]
+//	    Labels: {role: web}
+//	    Documents: [Restart-App]
+const kindRole = "role"
+
+// MaxRoleFile limits a role file, in bytes.
+const MaxRoleFile = 1 << 20
+
+// isRole recognizes a role by its kind, or by rules that have operations.
+func isRole(tree *value) bool {
+	if kind := get(tree, "kind"); kind != nil {
+		return strings.EqualFold(textOf(kind), kindRole)
+	}
+	rules := get(tree, "Rules")
+	return rules != nil && slices.ContainsFunc(listOf(rules), func(rule *value) bool { return get(rule, "Operations") != nil })
+}
+
+// ParseRole reads a role file in YAML or JSON. It checks only the structure. A document's
+// Parameters are nil if the file omits them, and empty if the file allows none.
+func ParseRole(b []byte) (*fleet.AccessRole, error) {
+	tree, err := datafile.Parse(b, datafile.Options{MaxSize: MaxRoleFile})
+	if err != nil {
+		return nil, err
+	}
+	role := new(fleet.AccessRole)
+	// The last three keys are printed by "fleet role show", and are ignored.
+	err = eachKey(tree, []string{"kind", "Description", "Rules", "Name", "Version", "BuiltIn"}, func(key string, v *value) error {
+		switch key {
+		case "kind":
+			if !isRole(tree) {
+				return v.Errorf("invalid kind %.40q: expected role", textOf(v))
+			}
+		case "Description":
+			if role.Description = textOf(v); !isText(v) && v.Kind != datafile.Null {
+				return v.Errorf("Description must be a string")
+			}
+		case "Rules":
+			for _, item := range listOf(v) {
+				rules, err := rulesOf(item)
+				if err != nil {
+					return err
+				}
+				if role.Rules = append(role.Rules, rules...); len(role.Rules) > policy.MaxRules {
+					return item.Errorf("the role exceeds the limit of %d rules", policy.MaxRules)
+				}
+			}
+		}
+		return nil
+	})
+	if err == nil && len(role.Rules) == 0 {
+		err = errors.New("no rules defined: expected a list under Rules")
+	}
+	if err != nil {
+		return nil, datafile.ExplainSpace(b, err)
+	}
+	return role, nil
+}
+
+// FormatRole returns a role as a file.
+func FormatRole(role *fleet.AccessRole) ([]byte, error) {
+	b, err := json.Marshal(struct {
+		Kind string `json:"kind"`
+		*fleet.AccessRole
+	}{kindRole, role})
+	if err != nil {
+		return nil, fmt.Errorf("encode the role: %w", err)
+	}
+	text, err := datafile.ToYAML(b)
+	return []byte(text), err
+}
+
+// eachKey visits a map whose keys must be among the known ones, in any letter case.
+func eachKey(v *value, known []string, visit func(key string, v *value) error) error {
+	if v.Kind != datafile.Map {
+		return v.Errorf("expected a map with keys such as %s", strings.Join(known[:3], ", "))
+	}
+	seen := map[int]bool{}
+	for _, p := range v.Pairs {
+		i := slices.IndexFunc(known, func(key string) bool { return strings.EqualFold(key, strings.TrimSpace(p.Key)) })
+		switch {
+		case i < 0:
+			return p.Errorf("unknown key %.64q: expected one of %s", p.Key, strings.Join(known, ", "))
+		case seen[i]:
+			return p.Errorf("duplicate key %s", known[i])
+		}
+		seen[i] = true
+		if err := visit(known[i], p.Value); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// listOf returns the items of a list, or any other value as the only item.
+func listOf(v *value) []*value {
+	if v.Kind == datafile.List {
+		return v.Items
+	}
+	return []*value{v}
+}
+
+func textsOf(key string, v *value) ([]string, error) {
+	texts := []string{}
+	for _, item := range listOf(v) {
+		if !isText(item) {
+			return nil, v.Errorf("%.140s must be a string or a list of strings", key)
+		}
+		texts = append(texts, item.Text)
+	}
+	return texts, nil
+}
+
+// rulesOf reads a rule. It becomes several if a label has several values.
+func rulesOf(v *value) ([]fleet.AccessRule, error) {
+	var r fleet.AccessRule
+	var labels []string
+	lists := map[string]*[]string{"Operations": &r.Operations, "Accounts": &r.Accounts, "Paths": &r.Paths, "Prefixes": &r.Prefixes}
+	err := eachKey(v, []string{"Operations", "Labels", "Documents", "Voters", "Accounts", "Paths", "Prefixes"}, func(key string, v *value) (err error) {
+		// An empty limit reads as "nothing", but would be stored as "everything".
+		if !isText(v) && len(v.Items)+len(v.Pairs) == 0 {
+			return v.Errorf("%s is empty: give it a value, or remove the key", key)
+		}
+		switch key {
+		case "Voters":
+			word := strings.ToLower(textOf(v))
+			if r.Voters = word == "true" || word == "yes"; !r.Voters && word != "false" && word != "no" {
+				err = v.Errorf("Voters must be true or false")
+			}
+		case "Labels":
+			labels, err = labelsOf(v)
+		case "Documents":
+			for _, item := range listOf(v) {
+				d, err := documentRuleOf(item)
+				if err != nil {
+					return err
+				}
+				r.Documents = append(r.Documents, d)
+			}
+		default:
+			*lists[key], err = textsOf(key, v)
+		}
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	rules, err := WithLabels(r, labels)
+	if err != nil {
+		return nil, v.Errorf("%v", err)
+	}
+	return rules, nil
+}
+
+// labelsOf reads a map of labels, or a list of KEY=VALUE.
+func labelsOf(v *value) (labels []string, err error) {
+	if v.Kind != datafile.Map {
+		return textsOf("Labels", v)
+	}
+	for _, p := range v.Pairs {
+		values, err := textsOf("label "+p.Key, p.Value)
+		if err != nil {
+			return nil, err
+		}
+		if len(values) == 0 || strings.Contains(p.Key, "=") {
+			return nil, p.Errorf("invalid label %.140q: expected KEY: VALUE", p.Key)
+		}
+		labels = append(labels, p.Key+"="+strings.Join(values, ","))
+	}
+	return labels, nil
+}
+
+// WithLabels limits a rule to the hosts that have all labels, each KEY=VALUE or KEY=A,B.
+// It returns one rule for each combination of values.
+func WithLabels(r fleet.AccessRule, labels []string) ([]fleet.AccessRule, error) {
+	rules := []fleet.AccessRule{r}
+	for _, label := range labels {
+		key, values, err := splitLabel(label)
+		if err != nil {
+			return nil, err
+		}
+		var next []fleet.AccessRule
+		for _, rule := range rules {
+			for _, value := range values {
+				if old, set := rule.Labels[key]; set && old != value {
+					return nil, fmt.Errorf("label %s cannot be both %q and %q: to allow either, write %s=%s,%s", key, old, value, key, old, value)
+				}
+				one := rule
+				one.Labels = map[string]string{key: value}
+				maps.Copy(one.Labels, rule.Labels)
+				if next = append(next, one); len(next) > policy.MaxRules || len(one.Labels) > policy.MaxItems {
+					return nil, fmt.Errorf("the labels exceed the limit of %d keys or %d combinations of values", policy.MaxItems, policy.MaxRules)
+				}
+			}
+		}
+		rules = next
+	}
+	return rules, nil
+}
+
+func splitLabel(label string) (key string, values []string, err error) {
+	key, list, ok := strings.Cut(label, "=")
+	switch key = strings.TrimSpace(key); {
+	case !ok:
+		return "", nil, fmt.Errorf("invalid label %.140q: expected KEY=VALUE", label)
+	case strings.HasSuffix(key, "!"):
+		return "", nil, fmt.Errorf("invalid label %.140q: rules cannot exclude hosts; list the allowed values as KEY=A,B", label)
+	case strings.ContainsAny(label, "*?"):
+		return "", nil, fmt.Errorf("invalid label %.140q: rules do not support wildcards; list the allowed values as KEY=A,B", label)
+	}
+	several := strings.Contains(list, ",")
+	for value := range strings.SplitSeq(list, ",") {
+		if several {
+			if value = strings.TrimSpace(value); value == "" || strings.Contains(value, "=") {
+				return "", nil, fmt.Errorf("invalid label %.140q: commas separate the values of one key; specify each key separately", label)
+			}
+		}
+		if err := fleet.CheckLabel(key, value); err != nil {
+			return "", nil, err
+		}
+		values = append(values, value)
+	}
+	slices.Sort(values)
+	return key, slices.Compact(values), nil
+}
+
+// documentRuleOf reads a document's name, or a map with the keys of fleet.DocumentRule.
+func documentRuleOf(v *value) (d fleet.DocumentRule, err error) {
+	if isText(v) {
+		return fleet.DocumentRule{Name: v.Text}, nil
+	}
+	err = eachKey(v, []string{"Name", "Parameters", "SHA256", "Includes"}, func(key string, v *value) (err error) {
+		switch {
+		case key == "Name":
+			d.Name = textOf(v)
+		case key == "SHA256":
+			if d.SHA256, err = textsOf(key, v); err == nil && len(d.SHA256) == 0 {
+				err = v.Errorf("SHA256 is empty: remove the key to allow the current version")
+			}
+		case v.Kind != datafile.Map:
+			err = v.Errorf("%s must be a map; use {} for none", key)
+		case key == "Parameters":
+			d.Parameters, err = allowedValuesOf(v)
+		default:
+			d.Includes = map[string]string{}
+			for _, p := range v.Pairs {
+				d.Includes[p.Key] = textOf(p.Value)
+			}
+		}
+		return err
+	})
+	if err == nil && len(d.Includes) > 0 && len(d.SHA256) == 0 {
+		err = v.Errorf("Includes requires SHA256: remove both to allow the current versions")
+	}
+	return d, err
+}
+
+func allowedValuesOf(v *value) (map[string][]string, error) {
+	parameters := map[string][]string{}
+	for _, p := range v.Pairs {
+		values, err := textsOf("parameter "+p.Key, p.Value)
+		if err != nil {
+			return nil, fmt.Errorf("%w; use [] to allow any value", err)
+		}
+		for i, item := range listOf(p.Value) {
+			if item.Kind == datafile.Bool {
+				values[i] = strings.ToLower(item.Text) // as commands pass it
+			}
+		}
+		parameters[p.Key] = values
+	}
+	return parameters, nil
+}
