@@ -45,11 +45,11 @@ func includes(d *fleet.DocumentRule, document string) bool {
 // The caller must compare carried parameter values with the stored ones.
 func checkDocument(d *fleet.DocumentRule, r *Request) (problem string) {
 	if (r.SHA256 != "" || !r.Partial) && !slices.Contains(d.SHA256, r.SHA256) {
-		return fmt.Sprintf("allows a different version of %s; an administrator must put the role again to allow this one", d.Name)
+		return fmt.Sprintf("allows a different version of %s; an administrator can allow this one with: fleet role put ROLE --refresh", d.Name)
 	}
 	for _, carried := range r.Parameters[CarriedDocuments] {
 		if name, content, _ := strings.Cut(carried, "\n"); d.Includes[name] != fleet.Sum([]byte(content)).String() {
-			return fmt.Sprintf("does not allow %s to run this version of document %.140q; an administrator must put the role again to allow it", d.Name, name)
+			return fmt.Sprintf("does not allow %s to run this version of document %.140q; an administrator can allow it with: fleet role put ROLE --refresh", d.Name, name)
 		}
 	}
 	if r.Partial && len(r.Parameters) == 0 {
