@@ -22,13 +22,15 @@ import (
 	"fleet/node/peer/presence"
 	"fleet/node/peer/rpc"
 	"fleet/node/transport"
+	"fleet/raftfsm"
 	"fleet/raftfsm/state"
 )
 
 // fixture is a quorum host's door over real TLS on loopback, in front of a
 // state that the test writes and a control that it directs.
 type fixture struct {
-	t       *testing.T
+	t       testing.TB
+	fsm     *raftfsm.FSM
 	store   *state.Store
 	control *fakeControl
 	cred    identity.Credential
@@ -48,11 +50,13 @@ func (f *fixture) clock() time.Time {
 	return f.now
 }
 
-func newFixture(t *testing.T, change ...func(*Config)) *fixture {
+func newFixture(t testing.TB, change ...func(*Config)) *fixture {
 	t.Helper()
-	f := &fixture{t: t, store: state.New(), now: epoch, logged: &lockedBuffer{}}
+	f := &fixture{t: t, now: epoch, logged: &lockedBuffer{}}
 	root, rootDER := newRoot(t)
 	fleetID := fleet.IDOf(root.Public())
+	f.fsm = raftfsm.New(fleetID)
+	f.store = f.fsm.Store()
 	quorumKey := newKey(t)
 	f.self = nodeID(1)
 	der, err := identity.IssueQuorum(root, rootDER, f.self, quorumKey.Public(), epoch)
@@ -133,14 +137,14 @@ func (f *fixture) dial() *transport.Conn {
 	return conn
 }
 
-func newKey(t *testing.T) identity.PrivateKey {
+func newKey(t testing.TB) identity.PrivateKey {
 	t.Helper()
 	k, err := identity.GenerateKey()
 	testcheck.NoError(t, err)
 	return k
 }
 
-func newRoot(t *testing.T) (identity.PrivateKey, []byte) {
+func newRoot(t testing.TB) (identity.PrivateKey, []byte) {
 	t.Helper()
 	root := newKey(t)
 	der, err := identity.NewRootCertificate(root, "acme", epoch)
@@ -148,7 +152,7 @@ func newRoot(t *testing.T) (identity.PrivateKey, []byte) {
 	return root, der
 }
 
-func newTrust(t *testing.T, root identity.PrivateKey, node fleet.NodeID, key fleet.PublicKey) *identity.Trust {
+func newTrust(t testing.TB, root identity.PrivateKey, node fleet.NodeID, key fleet.PublicKey) *identity.Trust {
 	t.Helper()
 	raw, err := identity.SignTrust(root, identity.Trust{
 		Fleet: fleet.IDOf(root.Public()), Epoch: 1, Version: 1, K: 1,

@@ -1,0 +1,262 @@
+package api
+
+import (
+	"encoding/base64"
+	"encoding/json"
+	"net/http"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"fleet/node/api/client"
+	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
+	"fleet/node/spec/definition"
+	"fleet/node/spec/policy"
+	"fleet/node/ssm"
+	"fleet/node/trust/authz"
+	"fleet/raftfsm/entry"
+)
+
+// object is a JSON object.
+type object = map[string]any
+
+// publicRoutes answer every operator about nothing but themselves.
+var publicRoutes = []string{"GetCallerIdentity"}
+
+// readProbes returns, for each route that is not signed, requests that show an
+// administrator something that the web team must not see.
+func readProbes() map[string][]object {
+	on := func(command, node int) object { return object{"CommandId": uuid(command), "InstanceId": host(node)} }
+	invocations := []object{on(hushCommand, hushDB), on(hushDocument, web2), on(hushAccount, web2), on(mixedCommand, hushDB), on(mixedSealed, hushRemoved)}
+	commands := []object{{}, {"InstanceId": host(hushDB)}, {"InstanceId": host(web2)}, {"CommandId": uuid(mixedSealed), "InstanceId": host(hushDB)}}
+	var watches, details []object
+	for _, i := range []int{hushCommand, hushDocument, hushAccount, mixedCommand, mixedSealed, hushSession} {
+		commands = append(commands, object{"CommandId": uuid(i)})
+		details = append(details, object{"CommandId": uuid(i), "Details": true})
+		watches = append(watches, object{"CommandId": uuid(i), "Output": true}, object{"CommandId": uuid(i), "Live": object{}})
+	}
+	commands = append(commands, object{"Filters": []ssm.CommandFilter{{Key: "Status", Value: "Failed"}}})
+	var definitions []object
+	for _, t := range definition.Types {
+		name, ok := map[string]string{"Document": "hush-document", "Parameter": "/hush-path/hush-name", "Grant": "/web-hush", "Role": "hush-role"}[t.Name]
+		if !ok && (t.Name == "Baseline" || t.Name == definition.RuleType) {
+			continue // whoever reads hosts reads these
+		}
+		definitions = append(definitions, object{"Type": t.Name, "Contents": true},
+			object{"Type": t.Name, "Names": []string{name}, "Contents": true}, object{"Type": t.Name, "Names": []string{name}, "Versions": true, "Contents": true})
+	}
+	return map[string][]object{
+		"GetCallerIdentity":           {{}},
+		"DescribeInstanceInformation": {{}, {"Filters": []object{{"Key": "InstanceIds", "Values": []string{host(hushDB)}}}}},
+		"DescribeNodes": {
+			{}, {"Brief": true}, {"Removed": true}, {"Permits": object{"Operation": "Read"}},
+			{"Nodes": []string{"hush-db1"}}, {"Nodes": []string{"HUSH-DB1"}}, {"Nodes": []string{"hush-db2"}}, {"Nodes": []string{host(hushDB)}},
+			{"Nodes": []string{host(hushRemoved)}}, {"Nodes": []string{host(webRemoved)}}, {"Nodes": []string{"hush-old"}, "Removed": true},
+			{"Labels": []fleet.LabelFilter{{Key: "hush-key"}}},
+		},
+		"ListTagsForResource":     {{"ResourceType": ssm.ResourceManagedInstance, "ResourceId": host(hushDB)}},
+		"DescribeActivations":     {{}},
+		"DescribeOperators":       {{}},
+		"DescribeLeases":          {{}, {"Parent": "hush-operator", "Ended": true}},
+		"DescribeDependents":      {{"Name": "hush-operator"}},
+		"CheckAccess":             {{"Operator": "hush-operator", "Operation": "SendCommand"}, {"Operation": "SendCommand", "Host": "hush-db2"}},
+		"DescribeTargets":         {{}, {"Names": []string{"hush-names"}}},
+		"DescribeDefinitions":     append(definitions, object{"Type": "Parameter", "Path": "/hush-path/"}, object{"Type": "Parameter", "Path": "/web"}),
+		"ListCommands":            commands,
+		"ListCommandInvocations":  slices.Concat(commands, details),
+		"ListSessionSummaries":    {{}, {"Host": "hush-db1"}, {"Prefix": uuid(hushRootSession)}},
+		"GetCommandInvocation":    invocations,
+		"GetCommandOutput":        invocations,
+		"WatchCommand":            watches,
+		"QueryInventory":          {{"Query": "SELECT * FROM node", "ListNodes": true}},
+		"CollectInventory":        {{"InstanceIds": []string{host(hushDB)}}},
+		"DescribeQuorum":          {{}},
+		"DescribeGossipKey":       {{}},
+		"DescribeSecretKey":       {{}},
+		"GetSecrets":              {{"Names": []string{"/hush-path/hush-name"}}, {"Names": []string{"/web/port", "/web-hush:1"}}},
+		"DescribeBackupSchedules": {{}},
+		"GetStatus":               {{}},
+		"GetTrust":                {{}},
+		"GetCandidate":            {{"InstanceId": host(web1)}},
+		"DescribeProgram":         {{"Digest": fleet.Sum(nil).String()}},
+		"PutProgram":              {{}},
+		"CreateBackup":            {{}},
+		"StartSession":            {{"InstanceId": host(hushDB)}, {"InstanceId": host(hushVoter)}, {"InstanceId": host(hushRemoved)}},
+		"ReplaySession":           {{"CommandId": uuid(hushSession)}, {"CommandId": uuid(hushPruned)}, {"CommandId": uuid(hushRootSession)}},
+	}
+}
+
+// hushed matches what the web team must not learn. The IDs of voters are public.
+var hushed = regexp.MustCompile(`hush[-\w]*|` + strings.Join([]string{
+	base64.StdEncoding.EncodeToString([]byte("hush-o")), // live output
+	host(hushDB), host(hushEligible), host(hushRemoved),
+	uuid(hushCommand), uuid(hushDocument), uuid(hushAccount), uuid(hushSession), uuid(hushPruned), uuid(hushRootSession),
+}, "|"))
+
+// probe sends a request and returns the answer, and the markers in it that the request did not contain.
+func (f *fixture) probe(operation string, req object) (status int, answer string, leaked []string) {
+	body, err := json.Marshal(req)
+	testcheck.NoError(f.t, err)
+	status, answer = f.post(operation, string(body), http.Header{
+		"Upgrade": {client.SpliceProtocol}, client.DigestHeader: {fleet.Sum(body).String()}, client.LevelHeader: {"99"},
+	})
+	return status, answer, slices.DeleteFunc(hushed.FindAllString(answer, -1), func(marker string) bool { return strings.Contains(string(body), marker) })
+}
+
+// TestEveryReadIsScoped walks the route table. A new route fails it until it has a probe.
+func TestEveryReadIsScoped(t *testing.T) {
+	w, probes := newTeams(t), readProbes()
+	for _, r := range routes {
+		if op, _ := authz.Lookup(r.name); op.Class == authz.Signed {
+			continue
+		}
+		if len(probes[r.name]) == 0 {
+			t.Errorf("%s has no probe: limit it to the caller's scope, and add one to readProbes", r.name)
+		}
+		for _, req := range probes[r.name] {
+			adminStatus, adminAnswer, adminSees := w.probe(r.name, req)
+			for _, who := range []*fixture{w.web, w.lease} {
+				status, answer, leaked := who.probe(r.name, req)
+				switch denied := status == http.StatusForbidden && adminStatus == http.StatusOK; {
+				case len(leaked) > 0:
+					t.Errorf("%s %v shows %s %q: %s", r.name, req, who.cred.Operator, leaked, answer)
+				case status >= http.StatusInternalServerError:
+					t.Errorf("%s %v fails for %s: %s", r.name, req, who.cred.Operator, answer)
+				case len(adminSees) == 0 && !denied && !slices.Contains(publicRoutes, r.name):
+					t.Errorf("%s %v proves nothing: an administrator gets %s", r.name, req, adminAnswer)
+				}
+			}
+		}
+	}
+}
+
+// The answer about something hidden must not show that it exists.
+func TestHiddenLooksMissing(t *testing.T) {
+	w := newTeams(t)
+	missing := strings.NewReplacer("hush", "none", "HUSH", "NONE",
+		host(hushDB), host(noSuchHost), host(hushRemoved), host(noSuchHost), host(hushVoter), host(noSuchHost),
+		uuid(hushCommand), uuid(noSuchCommand), uuid(hushDocument), uuid(noSuchCommand), uuid(hushAccount), uuid(noSuchCommand),
+		uuid(hushSession), uuid(noSuchCommand), uuid(hushPruned), uuid(noSuchCommand), uuid(hushRootSession), uuid(noSuchCommand))
+	for operation, probes := range readProbes() {
+		for _, req := range probes {
+			body, err := json.Marshal(req)
+			testcheck.NoError(t, err)
+			changed := missing.Replace(string(body))
+			if changed == string(body) {
+				continue
+			}
+			var twin object
+			testcheck.NoError(t, json.Unmarshal([]byte(changed), &twin))
+			_, hidden, _ := w.web.probe(operation, req)
+			if _, absent, _ := w.web.probe(operation, twin); missing.Replace(hidden) != missing.Replace(absent) {
+				t.Errorf("%s %s:\nhidden:  %s\nmissing: %s", operation, body, hidden, absent)
+			}
+		}
+	}
+}
+
+// decide answers a signed request as the log would, and changes nothing. An operation
+// that is not listed is accepted, so it must have been denied before.
+func (w *teams) decide(operation string, body, proof []byte) ([]byte, error) {
+	a := entry.Authority{Stamp: epoch.UnixNano(), Request: body, Proof: proof}
+	creation := a
+	creation.ID = uuid(noSuchCommand)
+	e := map[string]entry.Body{
+		"CreateActivation": &entry.CreateActivation{Authority: creation}, "DeleteActivation": &entry.DeleteActivation{Authority: a},
+		policy.AddTags: &entry.AddTags{Authority: a}, policy.RemoveTags: &entry.RemoveTags{Authority: a},
+		"DeregisterManagedInstance": &entry.RemoveNode{Authority: a}, "RenameNode": &entry.RenameNode{Authority: a},
+		"SendCommand":   &entry.SendCommand{Authority: creation, Document: script, Version: "1", ExecutionSeconds: 60},
+		"CancelCommand": &entry.CancelCommand{Authority: a},
+		"PutTarget":     &entry.PutTarget{Authority: a}, "DeleteTarget": &entry.DeleteTarget{Authority: a},
+		"CreateOperator": &entry.CreateOperator{Authority: a}, "PutOperator": &entry.PutOperator{Authority: a}, "DeleteOperator": &entry.DeleteOperator{Authority: a},
+		"CreateLease": &entry.CreateLease{Authority: a}, "RevokeLease": &entry.RevokeLease{Authority: a},
+	}[operation]
+	if t, err := definition.ByOperation(operation); err == nil {
+		var signed fleet.SignedDefine
+		if err := json.Unmarshal(body, &signed); err != nil {
+			return nil, err
+		}
+		a.Request = signed.Request
+		e = &entry.Define{Authority: a, Type: t.Name, Contents: signed.Contents}
+	}
+	if e == nil {
+		return []byte("{}"), nil
+	}
+	return []byte("{}"), w.fsm.Try(e).Err
+}
+
+// TestEveryChangeIsScoped walks the signed routes with a team lead, who has each operation
+// that can be limited. Each request works for an administrator and is outside the lead's roles.
+func TestEveryChangeIsScoped(t *testing.T) {
+	w := newTeams(t)
+	w.control.set(func(c *fakeControl) { c.mutate = w.decide })
+	key, theirs, until := newKey(t).Public(), w.theirs.key(), epoch.Add(time.Hour).Unix()
+	define := func(name string, content []byte) client.Change {
+		return client.Change{DefineItem: fleet.DefineItem{Name: name}, Content: content}
+	}
+	requests := map[string]any{
+		"CreateActivation":          object{"PublicKey": key[:], "Tags": []ssm.Tag{{Key: "role", Value: "mail"}}},
+		"DeleteActivation":          object{"ActivationId": uuid(101)},
+		policy.AddTags:              object{"ResourceType": ssm.ResourceManagedInstance, "ResourceId": host(hushDB), "Tags": []ssm.Tag{{Key: "a", Value: "b"}}},
+		policy.RemoveTags:           object{"ResourceType": ssm.ResourceManagedInstance, "ResourceId": host(hushDB), "TagKeys": []string{"a"}},
+		"DeregisterManagedInstance": object{"InstanceId": host(hushDB)},
+		"RenameNode":                object{"InstanceId": host(hushDB), "Name": "mine"},
+		"SendCommand": object{
+			"DocumentName": "web-deploy", "DocumentVersion": "1", "DocumentHash": fleet.Sum(script).String(), "DocumentHashType": "Sha256", "InstanceIds": []string{host(hushDB)},
+			"Uses": []entry.UseV1{{Type: "Document", Name: "web-deploy", Version: 1, SHA256: fleet.Sum(script).String()}},
+		},
+		"CancelCommand":        object{"CommandId": uuid(mixedRunning), "InstanceIds": []string{host(hushDB)}},
+		"PutTarget":            object{"Name": "db", "NodeSet": "web1"},
+		"DeleteTarget":         object{"Name": "hush-names"},
+		"ScheduleBackup":       object{},
+		"ChangeQuorum":         object{},
+		"RotateGossipKey":      object{},
+		"RotateSecretKey":      object{},
+		"CreateOperator":       object{"Name": "new", "PublicKey": key[:], "May": []string{"SendCommand"}},
+		"PutOperator":          object{"Name": "new", "PublicKey": key[:], "Roles": []string{"viewer"}},
+		"DeleteOperator":       object{"Name": w.addOperator("vera", "viewer").cred.Operator},
+		"CreateLease":          object{"Name": "new", "PublicKey": key[:], "Roles": []string{"viewer"}, "Until": until},
+		"RevokeLease":          object{"Name": "hush-lease", "PublicKey": theirs[:]},
+		"DefineDocument":       define("db-backup", script),
+		"DefineParameter":      define("/db/port", []byte("1")),
+		"DefineGrant":          define("/db", []byte("{}")),
+		"DefineBaseline":       define("web-baseline", []byte("{}")),
+		"DefineComplianceRule": define("db-rule", []byte("{}")),
+		"DefineRole":           define("wide", policy.Encode(policy.BuiltIn("viewer"))),
+	}
+	admin, lead := w.client(), w.lead.client()
+	for _, r := range routes {
+		if op, _ := authz.Lookup(r.name); op.Class != authz.Signed {
+			continue
+		}
+		req, ok := requests[r.name]
+		if !ok {
+			t.Errorf("%s has no request outside the lead's roles", r.name)
+			continue
+		}
+		send := func(c *client.Client) error {
+			if change, ok := req.(client.Change); ok {
+				_, err := c.Define(t.Context(), strings.TrimPrefix(r.name, entry.DefineOperation), []client.Change{change})
+				return err
+			}
+			return c.Call(t.Context(), r.name, req, nil)
+		}
+		if err := send(admin); err != nil {
+			t.Errorf("%s fails for an administrator: %v", r.name, err)
+		}
+		err := send(lead)
+		if fleet.KindOf(err) != fleet.Denied {
+			t.Errorf("%s outside the lead's roles: %v", r.name, err)
+			continue
+		}
+		body, _ := json.Marshal(req) // Call has encoded it
+		for _, marker := range hushed.FindAllString(err.Error()+fleet.HintOf(err), -1) {
+			if !strings.Contains(string(body), marker) {
+				t.Errorf("the denial of %s shows %q: %v", r.name, marker, err)
+			}
+		}
+	}
+}
