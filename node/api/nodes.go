@@ -133,7 +133,7 @@ func (s *said) reach(id fleet.NodeID) (how string, via fleet.NodeID) {
 
 func nodeKey(n *fleet.Node) string { return string(n.ID) }
 
-func describeNodes(ctx context.Context, c *call, _ *state.Store,
+func describeNodes(ctx context.Context, c *call, store *state.Store,
 	req *fleet.DescribeNodesRequest) (*fleet.DescribeNodesResult, error) {
 	size, err := pageSize(req.MaxResults, 1, maxNodesPage)
 	if err != nil {
@@ -146,11 +146,15 @@ func describeNodes(ctx context.Context, c *call, _ *state.Store,
 	if req.Removed {
 		all, req.Brief = removedNodes(c.scope), true // nothing is said about them any more
 	}
+	if len(req.Nodes) == 0 && !req.Removed {
+		all.list = store.Nodes // pageOfNodes leaves out the hidden ones
+	}
 	nodes, err := namedNodes(all, req.Nodes)
 	if err != nil {
 		return nil, err
 	}
-	if nodes, err = c.scope.permitted(nodes, req.Permits); err != nil {
+	permits, err := c.scope.permits(req.Permits)
+	if err != nil {
 		return nil, err
 	}
 	if len(req.Labels) > maxFilters || len(req.PingStatus) > maxFilters {
@@ -165,10 +169,9 @@ func describeNodes(ctx context.Context, c *call, _ *state.Store,
 			return nil, err
 		}
 	}
-	nodes = slices.DeleteFunc(nodes, func(n *fleet.Node) bool {
-		return !fleet.HasLabels(n.Labels, req.Labels) || len(req.PingStatus) > 0 && !slices.Contains(req.PingStatus, s.ping(n.ID))
+	page, next, err := c.scope.pageOfNodes(nodes, req.NextToken, size, func(n *fleet.Node) bool {
+		return permits(n) && fleet.HasLabels(n.Labels, req.Labels) && (len(req.PingStatus) == 0 || slices.Contains(req.PingStatus, s.ping(n.ID)))
 	})
-	page, next, err := pageOf(nodes, nodeKey, req.NextToken, size)
 	if err != nil {
 		return nil, err
 	}

@@ -61,11 +61,12 @@ func (s *scope) require(read string, operations ...string) error {
 	if s.all || s.hasAny(operations...) {
 		return nil
 	}
-	for i, name := range operations {
+	var permissions []string
+	for _, name := range operations {
 		op, _ := authz.Lookup(name)
-		operations[i] = op.Permission
+		permissions = append(permissions, op.Permission)
 	}
-	return policy.Denied("operator %q may not %s: that requires Read without limits, or %s", s.by.Name, read, strings.Join(operations, " or "))
+	return policy.Denied("operator %q may not %s: that requires Read without limits, or %s", s.by.Name, read, strings.Join(permissions, " or "))
 }
 
 // requiring restricts a read about the whole fleet to the callers that require accepts.
@@ -141,6 +142,24 @@ func (s *scope) visible(nodes []*fleet.Node) []*fleet.Node {
 // nodes returns the visible hosts, by ID.
 func (s *scope) nodes() []*fleet.Node { return s.visible(s.store.Nodes()) }
 
+// pageOfNodes returns a page of the visible hosts that keep accepts. It tests only as many
+// as the page needs, so that listing all pages tests each host once.
+func (s *scope) pageOfNodes(nodes []*fleet.Node, token string, size int, keep func(*fleet.Node) bool) ([]*fleet.Node, string, error) {
+	after, err := pageKey(token)
+	if err != nil {
+		return nil, "", err
+	}
+	var kept []*fleet.Node
+	for _, n := range nodes {
+		if string(n.ID) > after && (s.readable == nil || s.readable(n)) && keep(n) {
+			if kept = append(kept, n); len(kept) > size {
+				break
+			}
+		}
+	}
+	return pageOf(kept, nodeKey, "", size)
+}
+
 // removal returns the record of a visible removed host, or nil.
 func (s *scope) removal(id fleet.NodeID) *fleet.Removal {
 	r := s.store.Removal(id)
@@ -174,10 +193,11 @@ func (s *scope) seesActivation(a *fleet.Activation) bool {
 	return s.readable == nil || s.readable(&fleet.Node{Labels: a.Labels})
 }
 
-// permitted removes the hosts on which the caller lacks a permission.
-func (s *scope) permitted(nodes []*fleet.Node, p *fleet.NodePermission) ([]*fleet.Node, error) {
+// permits returns a test for the hosts on which the caller has a permission. Without
+// one, it accepts all.
+func (s *scope) permits(p *fleet.NodePermission) (func(*fleet.Node) bool, error) {
 	if p == nil {
-		return nodes, nil
+		return func(*fleet.Node) bool { return true }, nil
 	}
 	if !authz.Grantable(p.Operation) || authz.IsUser(p.Operation) || policy.ScopeOf(p.Operation) != policy.OnHosts {
 		return nil, fleet.Errorf(fleet.Invalid, "%.64q is not an operation on hosts", p.Operation)
@@ -186,6 +206,5 @@ func (s *scope) permitted(nodes []*fleet.Node, p *fleet.NodePermission) ([]*flee
 	if r.Document, _ = fleet.CutSelector(p.Document); r.Operation == policy.Read {
 		r.Operation = policy.ReadHosts
 	}
-	permitted := s.hostTest(r)
-	return slices.DeleteFunc(nodes, func(n *fleet.Node) bool { return !permitted(n) }), nil
+	return s.hostTest(r), nil
 }
