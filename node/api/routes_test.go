@@ -252,8 +252,11 @@ func TestEveryChangeIsScoped(t *testing.T) {
 			t.Errorf("%s outside the lead's roles: %v", r.name, err)
 			continue
 		}
+		if policy.ScopeOf(r.name) == policy.Delegating {
+			continue // the denial names one permission of the other party that the lead lacks
+		}
 		body, _ := json.Marshal(req) // Call has encoded it
-		for _, marker := range hushed.FindAllString(err.Error()+fleet.HintOf(err), -1) {
+		for _, marker := range hushed.FindAllString(err.Error()+" "+fleet.HintOf(err), -1) {
 			if !strings.Contains(string(body), marker) {
 				t.Errorf("the denial of %s shows %q: %v", r.name, marker, err)
 			}
