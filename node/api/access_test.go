@@ -102,11 +102,7 @@ func TestCheckAccess(t *testing.T) {
 func TestLeaseEndsItsConnections(t *testing.T) {
 	for name, end := range map[string]func(w *teams, lease *fixture){
 		"revoked": func(_ *teams, lease *fixture) { lease.revoke() },
-		"expired": func(w *teams, _ *fixture) {
-			w.mu.Lock()
-			defer w.mu.Unlock()
-			w.now = w.now.Add(time.Second)
-		},
+		"expired": func(w *teams, _ *fixture) { w.advance(time.Second) },
 		"parent lost the role": func(w *teams, _ *fixture) {
 			w.write(func(txn *state.Txn) {
 				txn.PutOperator(&fleet.Operator{Name: "wendy", Keys: []fleet.PublicKey{w.web.key()}, Roles: []string{"hush-role"}})

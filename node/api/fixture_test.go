@@ -50,6 +50,12 @@ func (f *fixture) clock() time.Time {
 	return f.now
 }
 
+func (f *fixture) advance(d time.Duration) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.now = f.now.Add(d)
+}
+
 func newFixture(t testing.TB, change ...func(*Config)) *fixture {
 	t.Helper()
 	f := &fixture{t: t, now: epoch, logged: &lockedBuffer{}}

@@ -6,6 +6,7 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"fleet/node/api/client"
@@ -201,7 +202,16 @@ func TestScopedWatch(t *testing.T) {
 }
 
 func TestScopedSessions(t *testing.T) {
-	w := newTeams(t)
+	var w *teams
+	var slow atomic.Bool // each of the voters' pages uses up the time for a search
+	w = newTeams(t, func(cfg *Config) {
+		cfg.Sessions = func(ctx context.Context, q *fleet.ListSessionSummariesRequest) (*fleet.ListSessionSummariesResult, error) {
+			if slow.Load() {
+				w.advance(sessionSearch + 1)
+			}
+			return w.listSessions(ctx, q)
+		}
+	})
 	w.write(func(txn *state.Txn) {
 		o := *txn.Operator("wendy")
 		o.Created = fleet.Instant(100).Nanos()
@@ -216,12 +226,17 @@ func TestScopedSessions(t *testing.T) {
 		w.sessions = append(w.sessions, s)
 	}
 	web := w.web.client()
-	for _, size := range []int{1, 2, 0} {
+	for _, size := range []int{1, 2, 0, 10} {
+		slow.Store(size == 10)
 		var all []fleet.SessionSummary
 		for req := (fleet.ListSessionSummariesRequest{MaxResults: size}); ; {
 			page := ask[fleet.ListSessionSummariesResult](t, web, "ListSessionSummaries", req)
 			if all, req.NextToken = append(all, page.Sessions...), page.NextToken; req.NextToken == "" {
 				break
+			}
+			last, _ := pageKey(req.NextToken)
+			if _, id, _ := strings.Cut(last, "/"); id != "~" && id != string(all[len(all)-1].CommandId) {
+				t.Errorf("the token %s names a hidden session", last)
 			}
 		}
 		wantNames(t, fmt.Sprint("pages of ", size), all, func(s fleet.SessionSummary) string { return string(s.CommandId) }, uuid(webSession)+" "+uuid(webPruned)+" "+uuid(600))

@@ -136,7 +136,7 @@ const sessionSearch = readTime / 2
 // visibleSessions fills a page with the summaries that the caller may read.
 func (c *call) visibleSessions(ctx context.Context, req *fleet.ListSessionSummariesRequest) (*fleet.ListSessionSummariesResult, error) {
 	result := &fleet.ListSessionSummariesResult{Sessions: []fleet.SessionSummary{}}
-	query, began, last := *req, time.Now(), req.NextToken
+	query, began, last := *req, c.cfg.Now(), req.NextToken
 	query.MaxResults = fleet.MaxSessionsPage
 	for {
 		page, err := c.cfg.Sessions(ctx, &query)
@@ -160,7 +160,7 @@ func (c *call) visibleSessions(ctx context.Context, req *fleet.ListSessionSummar
 		if query.NextToken = page.NextToken; page.NextToken == "" {
 			return result, nil
 		}
-		if time.Since(began) > sessionSearch {
+		if c.cfg.Now().Sub(began) > sessionSearch {
 			// Continue at the time of the last summary, without revealing its ID: "~" sorts after all IDs.
 			at := fleet.SessionSummary{CommandId: "~", Began: page.Sessions[len(page.Sessions)-1].Began}
 			if result.NextToken = at.Position(); last != "" {
