@@ -171,12 +171,28 @@ func TestRightEnds(t *testing.T) {
 	k := NewKeeper(v)
 	net.Serve(t, id, k.Answer)
 	c := net.Client(t, identity.Peer{Role: fleet.RoleAgent, Node: host})
+	key, err := identity.GenerateKey()
+	testcheck.NoError(t, err)
+	tx := v.store.Write()
+	tx.PutNode(&fleet.Node{ID: host, Name: "web1", Labels: map[string]string{"role": "web"}})
+	tx.PutRequest(&state.Request{Kind: entry.KindSendCommand, Object: session, Proof: identity.SignProof(key, identity.Proof{
+		Fleet: fleet.IDOf(key.Public()), Operator: "kim", Key: key.Public().ID(), Operation: "SendCommand", NotAfter: 1,
+	})})
+	for _, role := range []string{"web", "db"} {
+		tx.AddRoleVersion(role, state.RoleVersion{Rules: []fleet.AccessRule{{Operations: []string{"StartSession"}, Labels: map[string]string{"role": role}}}})
+	}
+	tx.Commit()
 	n := uint32(0)
 	for may, goesOn := range map[string]bool{
 		"*": true, "SendCommand": true, "StartSession": true, "StartSession:root": true, "StartSession:deploy": false, "Read": false,
+		"role web": true, "role db": false,
 	} {
+		kim := &fleet.Operator{Name: "kim", Keys: []fleet.PublicKey{key.Public()}, May: []string{may}}
+		if role, ok := strings.CutPrefix(may, "role "); ok {
+			kim.May, kim.Roles = nil, []string{role}
+		}
 		tx := v.store.Write()
-		tx.PutOperator(&fleet.Operator{Name: "kim", Keys: []fleet.PublicKey{{1}}, May: []string{may}})
+		tx.PutOperator(kim)
 		tx.PutCommand(&fleet.Command{ID: session, DocumentName: entry.SessionDocument, Operator: "kim", Targets: []fleet.NodeID{host}})
 		tx.Commit()
 		before := k.Used()
