@@ -1,0 +1,91 @@
+package raftfsm
+
+// The limits of roles on commands and sessions.
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"fleet/node/fleet"
+	"fleet/node/spec/policy"
+	"fleet/raftfsm/entry"
+)
+
+// command returns what a command asks for, after checking the parameters that it carries.
+func (c *confinement) command(req *entry.SendCommandV1) (policy.Request, error) {
+	r := req.Permission()
+	anywhere := r
+	anywhere.Partial = true
+	if err := c.may.Check(anywhere); err != nil {
+		return r, err
+	}
+	for _, u := range req.Uses {
+		if u.Type == entry.ParameterType {
+			if err := c.may.Check(policy.Request{Operation: policy.ReadParameters, Name: u.Name}); err != nil {
+				return r, err
+			}
+		}
+	}
+	for _, carried := range req.Parameters[policy.CarriedParameters] {
+		reference, value, _ := strings.Cut(carried, "\n")
+		if !slices.ContainsFunc(req.Uses, func(u entry.UseV1) bool { return isValueOf(&u, reference, value) }) {
+			return r, policy.Denied("operator %q may not replace the stored value of parameter %.140q", c.by.Name, reference)
+		}
+	}
+	return r, nil
+}
+
+// isValueOf reports whether a carried value is that of a use, which checkUses compares
+// with the stored parameter. A name without a path can be written with a leading slash.
+func isValueOf(u *entry.UseV1, reference, value string) bool {
+	name, selector := fleet.CutSelector(reference)
+	return u.Type == entry.ParameterType && strings.TrimPrefix(name, "/") == strings.TrimPrefix(u.Name, "/") && selector == u.Selector &&
+		(fleet.Sum([]byte(value)) == u.Digest() || value == fmt.Sprintf("%s%s:%d}}", policy.SecretMark, u.Name, u.Version))
+}
+
+// commandTargets resolves the targets of a command. Named hosts must be permitted;
+// selectors select only among the permitted hosts.
+func (c *confinement) commandTargets(req *entry.SendCommandV1) ([]fleet.NodeID, error) {
+	r, err := c.command(req)
+	if err != nil {
+		return nil, err
+	}
+	named := slices.Clone(req.InstanceIds)
+	for _, selector := range req.Targets {
+		if selector.Key == "InstanceIds" && !slices.Contains(selector.Values, "*") {
+			named = append(named, selector.Values...)
+		}
+	}
+	permitted := c.may.Hosts(r)
+	for _, id := range named {
+		if !permitted(*c.host(fleet.NodeID(id))) {
+			return nil, c.onHost(r, fleet.NodeID(id))
+		}
+	}
+	selected, err := c.Resolve(req.InstanceIds, req.Targets)
+	if err != nil {
+		return nil, err
+	}
+	targets := slices.DeleteFunc(slices.Clone(selected), func(id fleet.NodeID) bool { return !permitted(*c.Host(id)) })
+	if len(targets) > 0 {
+		return targets, nil
+	}
+	readable := c.may.Hosts(policy.Request{Operation: policy.ReadHosts})
+	if i := slices.IndexFunc(selected, func(id fleet.NodeID) bool { return readable(*c.Host(id)) }); i >= 0 {
+		return nil, c.onHost(r, selected[i])
+	}
+	return nil, nil
+}
+
+// cancel accepts the cancellation of the covered targets of another operator's command.
+func (c *confinement) cancel(cmd *fleet.Command, covered func(index uint32) bool) error {
+	r := policy.Request{Operation: policy.CancelCommand, Account: policy.Account(cmd.RunAs), Document: cmd.DocumentName}
+	permitted := c.may.Hosts(r)
+	for i, id := range cmd.Targets {
+		if covered(uint32(i)) && !permitted(*c.host(id)) {
+			return c.onHost(r, id)
+		}
+	}
+	return nil
+}

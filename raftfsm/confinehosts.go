@@ -1,0 +1,96 @@
+package raftfsm
+
+// The limits of roles on labelling, renaming and enrolling hosts.
+
+import (
+	"slices"
+	"strings"
+
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/spec/policy"
+	"fleet/raftfsm/entry"
+)
+
+func (c *confinement) relabel(operation, id string, keys []string) error {
+	if err := c.onHost(policy.Request{Operation: operation}, fleet.NodeID(id)); err != nil || c.may.Has(policy.ChangeAccessLabels) {
+		return err
+	}
+	reserved := c.AccessKeys(c.stamp)
+	if i := slices.IndexFunc(keys, func(key string) bool { return reserved[key] }); i >= 0 {
+		return c.may.ReservedLabel(keys[i])
+	}
+	return nil
+}
+
+func (c *confinement) rename(req *entry.RenameNodeV1) error {
+	operation, id := entry.KindRenameNode.Operation(), fleet.NodeID(req.InstanceId)
+	if err := c.onHost(policy.Request{Operation: operation}, id); err != nil || c.past != nil {
+		return err
+	}
+	return c.takeName(operation, id, req.Name)
+}
+
+// takeName rejects a name of a host outside the principal's scope. Two hosts can share
+// a name, so the host would receive the commands meant for the other.
+func (c *confinement) takeName(operation string, id fleet.NodeID, name string) error {
+	for _, n := range c.Nodes() {
+		if n.ID != id && (strings.EqualFold(n.Name, name) || string(n.ID) == name) && c.onHost(policy.Request{Operation: operation}, n.ID) != nil {
+			return policy.Denied("operator %q may not name a host %s: a host outside their roles has that name", c.by.Name, name)
+		}
+	}
+	return nil
+}
+
+func (c *confinement) createActivation(req *entry.CreateActivationV1) error {
+	labels := entry.Labels(req.Tags)
+	if id := fleet.NodeID(req.Replaces); id != "" {
+		for _, kind := range []entry.Kind{entry.KindCreateActivation, entry.KindRemoveNode} {
+			if err := c.onHost(policy.Request{Operation: kind.Operation()}, id); err != nil {
+				return err
+			}
+		}
+		if c.past != nil {
+			return nil // the labels that the host had then are unknown
+		}
+		labels = c.host(id).Labels
+	}
+	reserved := c.AccessKeys(c.stamp)
+	return c.may.NewHost(labels, func(key string) bool { return reserved[key] })
+}
+
+func (c *confinement) deleteActivation(req *entry.DeleteActivationV1) error {
+	r := policy.Request{Operation: entry.KindDeleteActivation.Operation(), Host: &policy.Host{Name: "activation " + req.ActivationId}}
+	if a := c.Activation(fleet.ActivationID(req.ActivationId)); a != nil {
+		if r.Host.Labels = a.Labels; a.Replaces != "" {
+			r.Host.Labels = c.host(a.Replaces).Labels
+		}
+	}
+	return c.may.Check(r)
+}
+
+// stillMayEnrol checks an activation of a role holder or lease again when a host joins,
+// so that it does not outlast their permissions.
+func (s *step) stillMayEnrol(a *fleet.Activation, n *fleet.Node) error {
+	if s.Features() < entry.RoleLevel {
+		return nil
+	}
+	operation, row := entry.KindCreateActivation.Operation(), s.Request(entry.KindCreateActivation, string(a.ID))
+	p, err := identity.ParseProof(row.Proof)
+	if err != nil {
+		return err
+	}
+	if then, err := s.PrincipalAt(p.Operator, p.Key, row.Stamp); err != nil || !then.Limited() && then.Parent == "" {
+		return err
+	}
+	by, err := s.Principal(p.Operator, p.Key)
+	if err != nil || by.Over(s.stamp) || !policy.Of(by).Has(operation) {
+		return fleet.CodeErrorf(fleet.Denied, "InvalidActivation", "activation %s was created by %q, who no longer has that permission", a.ID, a.Operator).
+			WithHint("create another with: fleet activation create")
+	}
+	c := confine(s.View, by, s.stamp)
+	if err := c.check(operation, row.Request); err != nil || a.Replaces != "" || c.may.Unlimited(operation) {
+		return err
+	}
+	return c.takeName(operation, n.ID, n.Name)
+}
