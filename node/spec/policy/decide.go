@@ -35,7 +35,7 @@ func (h Host) hasAll(labels map[string]string) bool {
 }
 
 func (one *permission) coversHost(h Host) bool {
-	return (one.voters || !h.Voter) && h.hasAll(one.labels)
+	return len(one.labels) == 0 || (one.voters || !h.Voter) && h.hasAll(one.labels)
 }
 
 // Request is one thing that an operator wants to do. A permission with a limit does
