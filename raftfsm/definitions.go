@@ -291,6 +291,9 @@ func (r *restorer) checkDefinitions() error {
 			return nil // forgotten by now, perhaps made anew
 		}
 		d := r.step.Definition(known.Type, known.Name)
+		if since := r.old.LastStamp(); since < r.step.LastStamp()-int64(entry.KeptRemoval) && (d == nil || d.Versions[0].Stamp > since) {
+			return nil // this replica is so far behind that a removal it missed may be forgotten
+		}
 		if d == nil || d.Newest().N < newest.N {
 			return fmt.Errorf("version %d of %s %s would be gone", newest.N, known.Type, known.Name)
 		}
