@@ -70,7 +70,8 @@ func (c *confinement) deleteActivation(req *entry.DeleteActivationV1) error {
 }
 
 // stillMayEnrol checks an activation of a role holder or lease again when a host joins,
-// so that it does not outlast their permissions.
+// so that it does not outlast their permissions. A replacement is also checked if its
+// creator has become a role holder since.
 func (s *step) stillMayEnrol(a *fleet.Activation, n *fleet.Node) error {
 	if s.Features() < entry.RoleLevel {
 		return nil
@@ -80,10 +81,15 @@ func (s *step) stillMayEnrol(a *fleet.Activation, n *fleet.Node) error {
 	if err != nil {
 		return err
 	}
-	if then, err := s.PrincipalAt(p.Operator, p.Key, row.Stamp); err != nil || !then.Limited() && then.Parent == "" {
+	then, err := s.PrincipalAt(p.Operator, p.Key, row.Stamp)
+	if err != nil {
 		return err
 	}
 	by, err := s.Principal(p.Operator, p.Key)
+	replacesWithRoles := a.Replaces != "" && err == nil && by.Limited()
+	if !then.Limited() && then.Parent == "" && !replacesWithRoles {
+		return nil
+	}
 	if err != nil || by.Over(s.stamp) || !policy.Of(by).Has(operation) {
 		return fleet.CodeErrorf(fleet.Denied, "InvalidActivation", "activation %s was created by %q, who no longer has that permission", a.ID, a.Operator).
 			WithHint("create another with: fleet activation create")

@@ -34,29 +34,54 @@ func (r *restorer) checkConfined() error {
 	if r.old.Features() >= entry.RoleLevel {
 		known = r.old
 	}
-	proofs := newLabelProofs(r.step.View, known)
+	proofs, history := newLabelProofs(r.step.View, known), newLabelProofs(r.step.View, nil)
 	if err := r.checkLabels(proofs); err != nil {
 		return err
 	}
 	trust := r.step.Trust()
 	sameVoters := r.old.Trust() != nil && bytes.Equal(r.old.Trust().Raw(), trust.Raw())
-	past := func(id fleet.NodeID) *policy.Host {
-		return &policy.Host{Name: string(id), Voter: sameVoters && trust.HasVoter(id), Had: func(key, value string) bool {
-			return proofs.of(id)[state.Label{Key: key, Value: value}]
-		}}
-	}
 	for _, stored := range r.confined {
-		c := confine(r.step.View, stored.by, stored.row.Stamp)
-		c.past = past
-		err := c.check(stored.operation, stored.row.Request)
-		if cmd := r.step.Command(fleet.CommandID(stored.row.Object)); err == nil && cmd != nil && stored.row.Kind == entry.KindSendCommand && stored.by.Limited() {
-			err = checked(entry.ParseSendCommand, stored.row.Request, func(req *entry.SendCommandV1) error { return c.storedCommand(cmd, req) })
+		c, row := confine(r.step.View, stored.by, stored.row.Stamp), stored.row
+		c.past = func(id fleet.NodeID) *policy.Host {
+			return &policy.Host{Name: string(id), Voter: sameVoters && trust.HasVoter(id), Had: func(key, value string) bool {
+				// A request must not be permitted by a label that it, or a later request, set.
+				l := state.Label{Key: key, Value: value}
+				return proofs.of(id).has(l) && (row.Kind != entry.KindAddTags || history.of(id).hadBefore(l, row.Object))
+			}}
 		}
-		if err != nil {
-			return fmt.Errorf("%s %s: %w", stored.row.Kind, stored.row.Object, err)
+		if err := c.stored(stored.operation, row); err != nil {
+			return fmt.Errorf("%s %s: %w", row.Kind, row.Object, err)
 		}
 	}
 	return nil
+}
+
+// stored checks a request in a snapshot.
+func (c *confinement) stored(operation string, row *state.Request) error {
+	if err := c.check(operation, row.Request); err != nil || !c.by.Limited() {
+		return err
+	}
+	if row.Kind == entry.KindCancelCommand {
+		return checked(entry.ParseCancelCommand, row.Request, c.storedCancel)
+	}
+	if cmd := c.Command(fleet.CommandID(row.Object)); cmd != nil && row.Kind == entry.KindSendCommand {
+		return checked(entry.ParseSendCommand, row.Request, func(req *entry.SendCommandV1) error { return c.storedCommand(cmd, req) })
+	}
+	return nil
+}
+
+// storedCancel checks a cancellation in a snapshot. It skips removed hosts: nothing runs
+// on them, and their labels may be older than entry.RoleLevel.
+func (c *confinement) storedCancel(req *entry.CancelCommandV1) error {
+	cmd := c.Command(fleet.CommandID(req.CommandId))
+	if cmd == nil || c.SentBy(cmd, c.by) {
+		return nil // checkCancels rejects a missing command
+	}
+	covered, err := cancelScope(cmd, req)
+	if err != nil {
+		return err
+	}
+	return c.cancel(cmd, func(index uint32) bool { return covered(index) && c.Node(cmd.Targets[index]) != nil })
 }
 
 // storedCommand checks a command in a snapshot. A parameter that has not changed since
@@ -77,7 +102,8 @@ func (c *confinement) storedCommand(cmd *fleet.Command, req *entry.SendCommandV1
 		if u.Type != entry.ParameterType || d == nil || d.Newest().Stamp >= c.stamp {
 			continue
 		}
-		if v := d.Version(u.Version); v == nil || v.Content != u.Digest() {
+		// In a full history, moving a label deletes the old version that it was on.
+		if v := d.Version(u.Version); v == nil && len(d.Versions) < entry.KeptVersions || v != nil && v.Content != u.Digest() {
 			return fmt.Errorf("parameter %s never had the value that the command carries", u.Name)
 		}
 	}

@@ -19,7 +19,8 @@ import (
 
 // keepLabels stores a request that set labels, if there is one, and deletes those that
 // prove nothing any more. Labels that a role has used stay provable after their removal,
-// because requests that the role allowed are verified by them.
+// because requests that the role allowed are verified by them. For those labels the oldest
+// request is kept too, because it may be what permitted the newer ones.
 func (s *step) keepLabels(id fleet.NodeID, a *entry.Authority) error {
 	if s.Features() < entry.RoleLevel {
 		return nil
@@ -27,32 +28,52 @@ func (s *step) keepLabels(id fleet.NodeID, a *entry.Authority) error {
 	if a != nil {
 		s.keep(entry.KindAddTags, fmt.Sprintf("%s/%016x", id, s.index), a)
 	}
-	labels, proved := s.Node(id).Labels, map[state.Label]bool{}
-	for _, row := range slices.Backward(s.RequestsBelow(entry.KindAddTags, string(id)+"/")) {
+	labels, rows := s.Node(id).Labels, s.RequestsBelow(entry.KindAddTags, string(id)+"/")
+	oldest, newest := map[state.Label]int{}, map[state.Label]int{} // indexes into rows
+	for i, row := range rows {
 		req, err := entry.ParseAddTags(row.Request)
 		if err != nil {
 			return err
 		}
-		needed := false
 		for _, tag := range req.Tags {
-			value, has := labels[tag.Key]
-			if l := state.Label(tag); !proved[l] && (has && value == tag.Value || s.IsAccessLabel(l)) {
-				proved[l], needed = true, true
+			l := state.Label(tag)
+			access := s.IsAccessLabel(l)
+			if _, seen := oldest[l]; access && !seen {
+				oldest[l] = i
+			}
+			if value, has := labels[l.Key]; access || has && value == l.Value {
+				newest[l] = i
 			}
 		}
-		if !needed {
+	}
+	needed := slices.AppendSeq(slices.Collect(maps.Values(oldest)), maps.Values(newest))
+	for i, row := range rows {
+		if !slices.Contains(needed, i) {
 			s.DeleteRequest(row)
 		}
 	}
 	return nil
 }
 
-type labelSet map[state.Label]bool
+// labelSet maps each label to the object of the first request that set it. That is empty
+// for a label that the host started with.
+type labelSet map[state.Label]string
 
-func (set labelSet) add(labels map[string]string) {
+func (set labelSet) add(labels map[string]string, object string) {
 	for key, value := range labels {
-		set[state.Label{Key: key, Value: value}] = true
+		if l := (state.Label{Key: key, Value: value}); !set.has(l) {
+			set[l] = object
+		}
 	}
+}
+
+func (set labelSet) has(l state.Label) bool {
+	_, ok := set[l]
+	return ok
+}
+
+func (set labelSet) hadBefore(l state.Label, object string) bool {
+	return set.has(l) && set[l] < object
 }
 
 // labelProofs finds the labels that hosts provably have or had.
@@ -86,16 +107,18 @@ func (p *labelProofs) of(id fleet.NodeID) labelSet {
 	case n == nil:
 		return set
 	case p.known != nil && p.known.Host(id) != nil:
-		set.add(p.known.Host(id).Labels)
+		set.add(p.known.Host(id).Labels, "")
 	case n.Replaces != "":
-		maps.Copy(set, p.of(n.Replaces))
+		for l := range p.of(n.Replaces) {
+			set[l] = ""
+		}
 	default:
-		set.add(p.enrolledWith(n.Activation))
+		set.add(p.enrolledWith(n.Activation), "")
 	}
 	for _, row := range p.RequestsBelow(entry.KindAddTags, string(id)+"/") {
 		req, err := entry.ParseAddTags(row.Request)
 		if err == nil && req.ResourceId == string(id) && (p.known == nil || p.known.Request(row.Kind, row.Object) == nil) {
-			set.add(entry.Labels(req.Tags))
+			set.add(entry.Labels(req.Tags), row.Object)
 		}
 	}
 	return set
@@ -132,7 +155,7 @@ func (s *step) requireSignedLabels(rules []fleet.AccessRule) error {
 			}
 			var names []string
 			for _, n := range s.Nodes() {
-				if value, has := n.Labels[key]; has && value == label.Value && !proofs.of(n.ID)[label] {
+				if value, has := n.Labels[key]; has && value == label.Value && !proofs.of(n.ID).has(label) {
 					names = append(names, n.Name)
 				}
 			}
@@ -152,6 +175,12 @@ func (s *step) requireSignedLabels(rules []fleet.AccessRule) error {
 func (r *restorer) checkLabels(proofs *labelProofs) error {
 	nodes := r.step.Nodes()
 	if proofs.known != nil {
+		// A later snapshot could add a forgotten host again, with the labels of its activation.
+		for _, n := range proofs.known.Nodes() {
+			if r.step.Host(n.ID) == nil {
+				return fmt.Errorf("node %s is neither enrolled nor removed", n.ID)
+			}
+		}
 		for _, removal := range r.step.Removals() {
 			nodes = append(nodes, &removal.Node)
 		}
@@ -159,7 +188,7 @@ func (r *restorer) checkLabels(proofs *labelProofs) error {
 	for _, n := range nodes {
 		for _, key := range slices.Sorted(maps.Keys(n.Labels)) {
 			label := state.Label{Key: key, Value: n.Labels[key]}
-			if (proofs.known != nil || r.step.IsAccessLabel(label)) && !proofs.of(n.ID)[label] {
+			if (proofs.known != nil || r.step.IsAccessLabel(label)) && !proofs.of(n.ID).has(label) {
 				return fmt.Errorf("nobody signed for the label %s=%s of node %s", key, label.Value, n.ID)
 			}
 		}

@@ -98,6 +98,9 @@ func revokeLease(s *step, e *entry.RevokeLease, by *fleet.Operator) (string, err
 		return "", fleet.Errorf(fleet.NotFound, "lease %q not found", req.Name).WithHint("list them with: fleet lease ls")
 	}
 	if !by.HasKey(l.Key.ID()) && !by.HasKey(l.ParentKey) {
+		if by.Parent != "" {
+			return "", policy.Denied("lease %q may not revoke another lease", by.Name)
+		}
 		if err := policy.Of(by).Check(policy.Request{Operation: e.Kind().Operation(), Name: req.Name}); err != nil {
 			return "", err
 		}

@@ -65,8 +65,10 @@ func (s *step) newOperator(o, by *fleet.Operator, kind entry.Kind, a *entry.Auth
 // checkNewKey rejects a key of an operator, a former operator or a stored lease.
 func (s *step) checkNewKey(key fleet.PublicKey) error {
 	const own = "each operator needs their own key: generate a new one"
-	if o := s.OperatorByKey(key.ID()); o != nil {
-		return fleet.Errorf(fleet.Conflict, "the key already belongs to operator %q", o.Name).WithHint(own)
+	for _, o := range s.Operators() { // not by key ID: released voters compare whole keys
+		if slices.Contains(o.Keys, key) {
+			return fleet.Errorf(fleet.Conflict, "the key already belongs to operator %q", o.Name).WithHint(own)
+		}
 	}
 	if l := s.Lease(key.ID()); l != nil {
 		return fleet.Errorf(fleet.Conflict, "the key already belongs to lease %q", l.Name).WithHint(own)

@@ -128,6 +128,9 @@ func checkOwner(v state.View, by *fleet.Operator, name string, stamp int64) (*fl
 
 // checkRoles requires that the definition of each role shows the rules that apply.
 func (r *restorer) checkRoles() error {
+	if level := r.step.Features(); level < entry.RoleLevel && len(r.step.Roles())+len(r.step.Leases()) > 0 {
+		return fmt.Errorf("it has roles or leases at feature level %d", level)
+	}
 	for _, role := range r.step.Roles() {
 		last, d := role.Versions[len(role.Versions)-1], r.step.Definition(fleet.RoleType, role.Name)
 		if d == nil && last.Rules != nil || d != nil && d.Newest().Index != last.Index {

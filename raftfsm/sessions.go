@@ -37,6 +37,9 @@ func mayVisit(op *fleet.Operator, request []byte) bool {
 	if err != nil || req.DocumentName != entry.SessionDocument {
 		return false
 	}
+	if op.Parent != "" && req.Permission().Operation != entry.StartSession {
+		return false // other content under that name, which the lease's parent may not be allowed to run
+	}
 	account := req.RunAs
 	if account == "" {
 		account = "root"
