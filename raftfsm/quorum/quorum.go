@@ -13,6 +13,8 @@
 //     since heartbeats need no disk.)
 //   - A store that is an older copy of itself is found out by the others before
 //     this host votes or acknowledges anything (rollback.go).
+//   - A snapshot from another voter is stored only if Restore accepted it
+//     (received.go).
 //   - Propose tells apart what was not proposed (safe to try elsewhere) from
 //     what has an unknown outcome (safe to try again only with the same nonce).
 //   - ReadIndex gives an index that covers every entry acknowledged anywhere
@@ -248,7 +250,8 @@ func open(cfg Config, s *stores, rc *raft.Config) (q *Quorum, err error) {
 		return nil, fmt.Errorf("read the marks in the log: %w", err)
 	}
 	gate := gatedTransport{provingTransport{q.trans, &q.doubt}, q, make(chan raft.RPC)}
-	q.raft, err = raft.NewRaft(rc, cfg.FSM, logs, stable, snaps, gate)
+	staged := &staging{snapshotStore: snaps, fsm: cfg.FSM}
+	q.raft, err = raft.NewRaft(rc, staged, logs, stable, staged, gate)
 	if err != nil {
 		return nil, fmt.Errorf("start raft: %w", err)
 	}

@@ -56,7 +56,7 @@ func (s *stores) close() error {
 
 // guarded is the stores as Raft uses them: with checksums, and with every
 // failure told to g.
-func (s *stores) guarded(g *guard) (raft.LogStore, raft.StableStore, raft.SnapshotStore) {
+func (s *stores) guarded(g *guard) (raft.LogStore, raft.StableStore, *snapshotStore) {
 	return &logStore{s.logs, g}, &stableStore{StableStore: s.stable, guard: g}, &snapshotStore{s.snaps, g, s.dir}
 }
 

@@ -1,0 +1,179 @@
+package quorum
+
+import (
+	"bytes"
+	"errors"
+	"io"
+	"os"
+	"path/filepath"
+
+	"github.com/hashicorp/raft"
+)
+
+// Raft stores a snapshot from the leader before it calls Restore, and keeps it if
+// Restore fails. The next start would restore it into an empty state, without the
+// comparisons that rejected it. So a received snapshot is staged outside the store,
+// and stored only after Restore has accepted it and before Raft acknowledges it.
+
+// receivedID is the ID and file name of the staged snapshot. Raft receives one at a
+// time, and removeUnfinished deletes the file after a crash.
+const receivedID = "received" + unfinished
+
+// staging is the snapshot store and the state machine that a running Raft uses.
+type staging struct {
+	*snapshotStore
+	fsm raft.FSM
+
+	// Raft orders the accesses: its main loop waits for the state machine's goroutine.
+	received  *stagedSink // complete, and not opened yet
+	restoring *stagedSink // opened for the next Restore
+}
+
+// Create treats every snapshot as received unless ownSnapshot persists it.
+func (s *staging) Create(v raft.SnapshotVersion, index, term uint64, c raft.Configuration, configIndex uint64,
+	t raft.Transport) (raft.SnapshotSink, error) {
+	return &stagedSink{staging: s, transport: t, meta: raft.SnapshotMeta{
+		Version: v, ID: receivedID, Index: index, Term: term, Configuration: c, ConfigurationIndex: configIndex,
+	}}, nil
+}
+
+func (s *staging) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
+	if id != receivedID {
+		return s.snapshotStore.Open(id)
+	}
+	sink := s.received
+	s.received = nil
+	r, err := sink.open()
+	if err != nil {
+		return nil, nil, err
+	}
+	s.restoring = sink
+	return &sink.meta, r, nil
+}
+
+func (s *staging) Apply(l *raft.Log) any { return s.fsm.Apply(l) }
+
+func (s *staging) Snapshot() (raft.FSMSnapshot, error) {
+	snapshot, err := s.fsm.Snapshot()
+	return ownSnapshot{snapshot}, err
+}
+
+func (s *staging) Restore(from io.ReadCloser) error {
+	sink := s.restoring
+	s.restoring = nil
+	err := s.fsm.Restore(from)
+	if sink == nil { // at the start, from the store
+		return err
+	}
+	_ = from.Close() // Windows cannot remove an open file; Restore may have closed it
+	if err == nil {
+		err = sink.store()
+	}
+	return errors.Join(err, sink.discard())
+}
+
+// ownSnapshot is a snapshot of this host's state. It goes straight to the store.
+type ownSnapshot struct{ raft.FSMSnapshot }
+
+func (o ownSnapshot) Persist(to raft.SnapshotSink) (err error) {
+	sink := to.(*stagedSink) //nolint:errcheck // from staging.Create
+	if sink.own, err = sink.create(); err != nil {
+		return err
+	}
+	return o.FSMSnapshot.Persist(sink.own)
+}
+
+// stagedSink holds a received snapshot in a file, or in memory if the store is.
+type stagedSink struct {
+	staging   *staging
+	meta      raft.SnapshotMeta
+	transport raft.Transport
+
+	own    raft.SnapshotSink // set by ownSnapshot; nothing is staged then
+	file   *os.File
+	memory bytes.Buffer
+}
+
+func (s *stagedSink) ID() string {
+	if s.own != nil {
+		return s.own.ID()
+	}
+	return receivedID
+}
+
+func (s *stagedSink) Write(b []byte) (n int, err error) {
+	s.meta.Size += int64(len(b))
+	if s.staging.dir == "" {
+		return s.memory.Write(b)
+	}
+	err = s.staging.guard.do("write received snapshot", func() error {
+		if s.file == nil {
+			if s.file, err = os.OpenFile(filepath.Join(s.staging.dir, receivedID), os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600); err != nil {
+				return err
+			}
+		}
+		n, err = s.file.Write(b)
+		return err
+	})
+	return n, err
+}
+
+func (s *stagedSink) Close() error {
+	if s.own != nil {
+		return s.own.Close()
+	}
+	s.staging.received = s
+	if s.file == nil {
+		return nil
+	}
+	return s.staging.guard.do("finish received snapshot", s.file.Close)
+}
+
+func (s *stagedSink) Cancel() error {
+	switch {
+	case s.own != nil:
+		return s.own.Cancel()
+	case s.file != nil:
+		return errors.Join(s.file.Close(), s.discard())
+	}
+	return nil
+}
+
+func (s *stagedSink) open() (r io.ReadCloser, err error) {
+	if s.file == nil {
+		return io.NopCloser(bytes.NewReader(s.memory.Bytes())), nil
+	}
+	err = s.staging.guard.do("open received snapshot", func() error { r, err = os.Open(s.file.Name()); return err })
+	return r, err
+}
+
+func (s *stagedSink) discard() error {
+	if s.file == nil {
+		return nil
+	}
+	return s.staging.guard.do("remove received snapshot", func() error { return os.Remove(s.file.Name()) })
+}
+
+func (s *stagedSink) create() (raft.SnapshotSink, error) {
+	m := s.meta
+	return s.staging.snapshotStore.Create(m.Version, m.Index, m.Term, m.Configuration, m.ConfigurationIndex, s.transport)
+}
+
+// store copies the snapshot into the store. Any failure stops this voter, whose
+// state is then ahead of its log.
+func (s *stagedSink) store() error {
+	from, err := s.open()
+	if err != nil {
+		return err
+	}
+	defer from.Close() //nolint:errcheck // nothing is written
+	to, err := s.create()
+	if err != nil {
+		return err
+	}
+	if _, err := io.Copy(to, from); err != nil {
+		s.staging.guard.fail(err)
+		return errors.Join(err, to.Cancel())
+	}
+	return to.Close()
+}
