@@ -35,18 +35,16 @@ func createBackup(ctx context.Context, c *call, _ *fleet.CreateBackupRequest) er
 	return c.cfg.Control.WriteState(ctx, c.stale, patient{c})
 }
 
-// unstatedLevel is the newest feature level that a client without client.LevelHeader can read.
-const unstatedLevel = 4
-
-// checkClientLevel rejects a client that could not verify the snapshot. Released clients
-// would otherwise report a healthy fleet's state as corrupt.
+// checkClientLevel rejects a client that states a feature level below the fleet's: it
+// could not verify the snapshot. A client that states none may only store it, and is served.
 func (c *call) checkClientLevel(ctx context.Context) error {
-	level := uint64(unstatedLevel)
-	if text := c.header.Get(client.LevelHeader); text != "" {
-		var err error
-		if level, err = strconv.ParseUint(text, 10, 32); err != nil {
-			return fleet.Errorf(fleet.Invalid, "%s: %.20q is not a number", client.LevelHeader, text)
-		}
+	text := c.header.Get(client.LevelHeader)
+	if text == "" {
+		return nil
+	}
+	level, err := strconv.ParseUint(text, 10, 32)
+	if err != nil {
+		return fleet.Errorf(fleet.Invalid, "%s: %.20q is not a number", client.LevelHeader, text)
 	}
 	store, err := c.cfg.Control.Read(ctx, true) // WriteState waits for the quorum
 	if err != nil {

@@ -131,7 +131,7 @@ func TestBackupForAnOlderClient(t *testing.T) {
 		want   string
 	}{
 		{4, "", "all of it"},
-		{5, "", "upgrade fleet on this machine"},
+		{5, "", "all of it"},
 		{5, "4", "upgrade fleet on this machine"},
 		{5, "5", "all of it"},
 		{5, "five", "not a number"},
