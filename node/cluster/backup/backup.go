@@ -28,12 +28,14 @@ import (
 	"io"
 	"regexp"
 	"slices"
+	"sync"
 
 	"filippo.io/age"
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/raftfsm"
+	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
 
@@ -43,8 +45,12 @@ import (
 // (identity.FileSignature), and nothing follows it.
 const (
 	magic    = "FLEETBAK"
-	version  = 1
 	fleetLen = 32 // characters of a fleet's ID
+
+	// The versions have the same layout. Version 2 marks a state from entry.RoleLevel on,
+	// which releases that know only version 1 would report as damaged.
+	baseVersion = 1
+	version     = 2
 
 	framePart      = 1
 	frameData      = 2
@@ -68,6 +74,7 @@ var partName = regexp.MustCompile(`^[a-z][a-z0-9./-]*$`)
 type Writer struct {
 	sealed io.WriteCloser // age
 	out    *bufio.Writer
+	header []byte // written with the first frame
 	sum    hash.Hash
 	size   int64
 	parts  int
@@ -80,13 +87,13 @@ func NewWriter(to io.Writer, id fleet.ID, recipients ...age.Recipient) (*Writer,
 	if err != nil {
 		return nil, fmt.Errorf("encrypt the backup: %w", err)
 	}
-	return newWriter(sealed, id)
+	return newWriter(sealed, id), nil
 }
 
 // newWriter begins what is encrypted.
-func newWriter(sealed io.WriteCloser, id fleet.ID) (*Writer, error) {
-	w := &Writer{sealed: sealed, out: bufio.NewWriterSize(sealed, 1<<16), sum: sha256.New()}
-	return w, w.write(append(append([]byte(magic), version), id...))
+func newWriter(sealed io.WriteCloser, id fleet.ID) *Writer {
+	header := append(append([]byte(magic), baseVersion), id...)
+	return &Writer{sealed: sealed, out: bufio.NewWriterSize(sealed, 1<<16), header: header, sum: sha256.New()}
 }
 
 func (w *Writer) write(b []byte) error {
@@ -97,20 +104,22 @@ func (w *Writer) write(b []byte) error {
 }
 
 func (w *Writer) frame(kind byte, body []byte) error {
-	if err := w.write(binary.BigEndian.AppendUint32([]byte{kind}, uint32(len(body)))); err != nil {
+	head := binary.BigEndian.AppendUint32(append(w.header, kind), uint32(len(body)))
+	w.header = nil
+	if err := w.write(head); err != nil {
 		return err
 	}
 	return w.write(body)
 }
 
-// State writes the state, a snapshot: the first part. It verifies it on the way,
-// as who restores the backup will, and gives it.
+// State writes the state, a snapshot: the first part. It verifies all of it first,
+// because the header depends on its feature level, and returns it.
 func (w *Writer) State(id fleet.ID, from io.Reader) (*raftfsm.FSM, error) {
 	if w.parts != 0 {
 		return nil, errors.New("the state is the first part of a backup")
 	}
 	st := readState(id)
-	err := w.part(StatePart, io.TeeReader(from, st))
+	_, err := io.Copy(st, from)
 	if err == nil {
 		err = st.end()
 	}
@@ -118,6 +127,18 @@ func (w *Writer) State(id fleet.ID, from io.Reader) (*raftfsm.FSM, error) {
 	if newer, ok := errors.AsType[*raftfsm.NewerError](err); ok {
 		err = fleet.Errorf(fleet.Conflict, "the fleet runs a newer release than this client: %w", newer).WithHint(upgradeHint)
 	}
+	if err != nil {
+		return nil, err
+	}
+	if st.fsm.Store().Features() >= entry.RoleLevel {
+		w.header[len(magic)] = version
+	}
+	verified, into := io.Pipe()
+	var wg sync.WaitGroup
+	wg.Go(func() { into.CloseWithError(st.fsm.WriteState(into)) })
+	err = w.part(StatePart, verified)
+	verified.CloseWithError(err)
+	wg.Wait()
 	return st.fsm, err
 }
 
@@ -275,7 +296,7 @@ func (r *reader) read() (_ *Backup, err error) {
 	}
 	if v := head[len(magic)]; v > version {
 		return nil, fleet.Errorf(fleet.Invalid, "%w", &raftfsm.NewerError{Detail: fmt.Sprintf("it has version %d, this release supports version %d", v, version)})
-	} else if v != version {
+	} else if v < baseVersion {
 		return nil, fmt.Errorf("invalid version %d", v)
 	}
 	id, err := fleet.ParseID(string(head[len(magic)+1:]))

@@ -170,11 +170,7 @@ func TestReadRefuses(t *testing.T) {
 func TestWriterRefuses(t *testing.T) {
 	f := found(t)
 	var b plain
-	begin := func() *Writer {
-		w, err := newWriter(&b, f.id)
-		testcheck.NoError(t, err)
-		return w
-	}
+	begin := func() *Writer { return newWriter(&b, f.id) }
 	state := f.state(t)
 	for name, bytes := range map[string]io.Reader{
 		"a state cut short":   bytes.NewReader(state[:len(state)-9]),
@@ -207,8 +203,7 @@ func (*plain) Close() error { return nil }
 func (f *founded) inner(t testing.TB, steps ...func(*Writer) error) []byte {
 	t.Helper()
 	var b plain
-	w, err := newWriter(&b, f.id)
-	testcheck.NoError(t, err)
+	w := newWriter(&b, f.id)
 	for _, step := range steps {
 		testcheck.NoError(t, step(w))
 	}
@@ -277,9 +272,9 @@ func TestForm(t *testing.T) {
 		t.Error("the whole one:", err)
 	}
 	newer := f.inner(t, state, f.end)
-	newer[len(magic)]++
+	newer[len(magic)] = version + 1
 	_, err := readPlain(bytes.NewReader(newer))
-	testcheck.Error(t, err, fleet.Invalid, "version 2")
+	testcheck.Error(t, err, fleet.Invalid, "it has version 3")
 }
 
 // TestGolden reads a backup of version 1 as it lies in somebody's safe.

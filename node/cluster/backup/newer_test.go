@@ -9,10 +9,12 @@ import (
 	"testing"
 
 	"filippo.io/age"
+	"github.com/hashicorp/raft"
 
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
 	"fleet/node/lib/wire"
+	"fleet/raftfsm"
 	"fleet/raftfsm/entry"
 )
 
@@ -46,9 +48,7 @@ func TestNewerReleaseIsNotDamage(t *testing.T) {
 			state = append(state, make([]byte, 200<<10)...) // the rest, which is not read
 			_, err := Read(bytes.NewReader(f.written(t, k.Recipient(), part{StatePart, state})), k)
 			wantUpgrade(t, err, fleet.Invalid)
-			w, err := newWriter(new(plain), f.id)
-			testcheck.NoError(t, err)
-			_, err = w.State(f.id, bytes.NewReader(state))
+			_, err = newWriter(new(plain), f.id).State(f.id, bytes.NewReader(state))
 			wantUpgrade(t, err, fleet.Conflict)
 		})
 	}
@@ -56,7 +56,7 @@ func TestNewerReleaseIsNotDamage(t *testing.T) {
 		var file bytes.Buffer
 		w, err := age.Encrypt(&file, k.Recipient())
 		testcheck.NoError(t, err)
-		_, err = w.Write(append([]byte(magic+"\x02"), f.id...))
+		_, err = w.Write(append([]byte(magic+"\x03"), f.id...))
 		testcheck.NoError(t, err)
 		testcheck.NoError(t, w.Close())
 		_, err = Read(&file, k)
@@ -67,4 +67,25 @@ func TestNewerReleaseIsNotDamage(t *testing.T) {
 		_, err := Read(bytes.NewReader(f.written(t, k.Recipient(), part{StatePart, state})), k)
 		testcheck.Error(t, err, fleet.Corrupt, "the backup is corrupt")
 	})
+}
+
+func TestVersionFollowsFeatureLevel(t *testing.T) {
+	for level, want := range map[uint32]byte{entry.RoleLevel - 1: 1, entry.RoleLevel: 2} {
+		f := found(t)
+		body, err := entry.Encode(&entry.Features{Stamp: f.fsm.Store().LastStamp(), Level: level})
+		testcheck.NoError(t, err)
+		testcheck.NoError(t, f.fsm.Apply(&raft.Log{Index: 2, Data: body}).(raftfsm.Answer).Err)
+		file := f.inner(t, f.stateStep(t), f.end)
+		if got := file[len(magic)]; got != want {
+			t.Errorf("level %d: got version %d, want %d", level, got, want)
+		}
+		if !bytes.Contains(file, f.state(t)) {
+			t.Errorf("level %d: the backup does not contain the snapshot unchanged", level)
+		}
+		b, err := readPlain(bytes.NewReader(file))
+		testcheck.NoError(t, err)
+		if b.FSM.Hash() != f.fsm.Hash() {
+			t.Errorf("level %d: the state changed", level)
+		}
+	}
 }
