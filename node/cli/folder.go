@@ -22,9 +22,11 @@ import (
 func (e *env) applyCommand() *cli.Command {
 	return leaf(&cli.Command{
 		Name: "apply", Category: categoryDaily, ArgsUsage: "DIR", Usage: "apply a folder of definitions to the fleet",
-		Description: `Applies the documents, parameters, grants, rules and baselines in DIR (see
+		Description: `Applies the documents, parameters, grants, rules, baselines and roles in DIR (see
 docs/folder.md). Only changed definitions get a new version, so it is safe to run
 again, even after an interruption. "fleet diff DIR" previews the changes.
+
+A role that names a document without SHA256 is pinned to its current version each time.
 
 Pruning deletes definitions with all their versions. Limit it with --prune-path,
 and add --confirm to review the list first. Secrets are never pruned.
@@ -77,7 +79,7 @@ func (e *env) withPlan(c *cli.Context, contents bool, action func(*cli.Context, 
 
 func (e *env) apply(c *cli.Context, api *client.Client, found *folders.Plan) error {
 	var wrong []error
-	var removals []string
+	var removals, changedDocuments []string
 	for _, f := range found.Changes {
 		switch {
 		case f.Change == folders.Remove:
@@ -88,6 +90,8 @@ func (e *env) apply(c *cli.Context, api *client.Client, found *folders.Plan) err
 			} else {
 				e.ruleWarnings(s)
 			}
+		case f.Type == folder.Document:
+			changedDocuments = append(changedDocuments, f.Name)
 		case f.Type == folder.Baseline:
 			_, _ = e.checkBaseline(f.Item.File, f.Item.Content) // for its warnings: folders.Read has validated it
 		}
@@ -101,6 +105,7 @@ func (e *env) apply(c *cli.Context, api *client.Client, found *folders.Plan) err
 	if err := found.Apply(c.Context, api); err != nil {
 		return err
 	}
+	defer e.noteStaleRoles(c, api, changedDocuments)
 	return e.printChanges(c, found, func(w io.Writer, f *folders.Change) { fmt.Fprintln(w, escapeCell(f.String())) })
 }
 
@@ -136,7 +141,7 @@ func (e *env) diff(c *cli.Context, _ *client.Client, found *folders.Plan) error 
 		if f.Change != folders.Update {
 			return
 		}
-		for _, line := range unifiedDiff(string(f.Have.Bytes()), string(f.Item.Content)) {
+		for _, line := range unifiedDiff(f.Texts()) {
 			fmt.Fprintln(w, "    "+escape(line))
 		}
 		for _, k := range slices.Sorted(maps.Keys(f.Have.Attributes)) {
@@ -205,7 +210,8 @@ func (e *env) exportFolderCommand() *cli.Command {
 		Name: "export", Category: categoryDaily, ArgsUsage: "DIR", Usage: "export the fleet's definitions to a folder",
 		Description: `Writes the newest version of every definition except secrets to DIR. A definition
 stays in the file that already contains it. Files that match the fleet are not
-rewritten, so they keep their comments.
+rewritten, so they keep their comments. Roles are added only if you have the
+permission DefineRole. Definitions that you cannot read are never pruned.
 
 Examples:
   fleet export infra/
@@ -229,6 +235,7 @@ func (e *env) exportFolder(c *cli.Context, api *client.Client) error {
 	for _, item := range x.Extra {
 		fmt.Fprintf(e.err, "%s exists only in the folder (--prune removes it)\n", escapeCell(folders.Place(item)))
 	}
+	e.notes(x.Notes)
 	e.warningLines(x.Warnings)
 	removals := operator.Map(x.Remove, func(item *folder.Item) string { return "- " + folders.Place(item) })
 	if err := e.confirmPrune(c, removals, "from "+x.Folder.Dir); err != nil {

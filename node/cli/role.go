@@ -98,7 +98,7 @@ func (e *env) roleShow(c *cli.Context, api *client.Client) error {
 // describeRole prints rules with the hosts that they match, and the role's holders.
 func describeRole(c *cli.Context, api *client.Client, w io.Writer, name string, rules []fleet.AccessRule) {
 	visible := ""
-	if all, err := access.May(c.Context, api, policy.Read, ""); err == nil && !all {
+	if api.Limited() {
 		visible = " that you can see"
 	}
 	reaches, err := access.Reaches(c.Context, api, rules)

@@ -52,13 +52,18 @@ func (p *pinning) review(u *uses) {
 	}
 	may := policy.OfRules([]fleet.AccessRule{*p.rule})
 	maps.DeleteFunc(u.stored, func(stored string, _ bool) bool {
-		reads := func(name string) bool { return may.Allows(policy.Request{Operation: policy.ReadParameters, Name: name}) }
+		reads := func(name string) bool {
+			return may.Allows(policy.Request{Operation: policy.ReadParameters, Name: name})
+		}
 		return reads(stored) || definition.OtherSpelling(stored) != "" && reads(definition.OtherSpelling(stored))
 	})
 	if len(u.stored) > 0 {
 		p.warn("add their path to the rule, unless another rule of its holders covers it", "%s needs stored parameters outside the rule's paths: %s", name, joinKeys(u.stored))
 	}
 	if !allowsRoot(p.rule) {
+		if u.runsScript {
+			p.warn("", "a script can reboot the host by exiting with code 194, whatever its account")
+		}
 		if u.actions[document.ActionInventory] {
 			p.warn("", "%s collects inventory as root, whatever the account", name)
 		}

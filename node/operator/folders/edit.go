@@ -25,6 +25,7 @@ type Edit struct {
 	Extra         []*folder.Item  // only in the folder, and outside the pruning scope
 	Warnings      []fleet.Warning // about removals
 	PinWarnings   []fleet.Warning
+	Notes         []string
 }
 
 // Place names an item and its file.
@@ -51,23 +52,39 @@ func PlanExport(ctx context.Context, api *client.Client, dir string, prune Scope
 		return nil, err
 	}
 	x := &Edit{Folder: f}
-	exported := map[string]bool{}
 	for _, typ := range definition.Types {
 		have, err := storedOf(ctx, api, typ.Name, true)
+		if typ.Name == fleet.RoleType {
+			if fleet.KindOf(err) == fleet.NotFound { // the voters have no roles
+				continue
+			} else if err == nil {
+				err = x.exportRoles(ctx, api, have.newest)
+				have.newest = nil
+			}
+		}
 		if err != nil {
 			return nil, err
 		}
 		for _, name := range slices.Sorted(maps.Keys(have.newest)) {
 			if v := have.newest[name]; !definitions.IsSecret(v.Attributes) {
 				item := &folder.Item{Type: typ.Name, Name: name, Content: v.Bytes(), Attributes: v.Attributes}
-				x.Items, exported[item.Key()] = append(x.Items, item), true
+				x.Items = append(x.Items, item)
 				x.PinWarnings = append(x.PinWarnings, definitions.Warnings(have.pinOf(item))...)
 			}
 		}
 	}
+	exported := map[string]bool{}
+	for _, item := range x.Items {
+		exported[item.Key()] = true
+	}
 	for _, item := range f.Items {
-		switch {
-		case exported[item.Key()]:
+		if exported[item.Key()] {
+			continue
+		}
+		switch hidden, err := mayBeHidden(ctx, api, item); {
+		case err != nil:
+			return nil, err
+		case hidden:
 		case prune.covers(item.Name):
 			x.remove(item)
 		default:
@@ -75,6 +92,18 @@ func PlanExport(ctx context.Context, api *client.Client, dir string, prune Scope
 		}
 	}
 	return x, nil
+}
+
+// mayBeHidden reports whether an item that was not exported may exist outside the caller's roles.
+func mayBeHidden(ctx context.Context, api *client.Client, item *folder.Item) (bool, error) {
+	if !api.Limited() {
+		return false, nil
+	}
+	newest, err := definitions.Newest(ctx, api, item.Type, false, item.Name)
+	if fleet.KindOf(err) == fleet.Denied {
+		return true, nil
+	}
+	return item.Type == fleet.RoleType && !newest[item.Name].Removed, err // a hidden role is reported as missing
 }
 
 // PlanImport plans to write what im has read to dir, and to remove the plaintext of its
@@ -124,7 +153,7 @@ func PlanImport(im *folder.Import, dir string) (*Edit, error) {
 // the whole folder from being applied.
 func storable(im *folder.Import, items []*folder.Item, maxSize int) []*folder.Item {
 	return slices.DeleteFunc(items, func(item *folder.Item) bool {
-		err := definitions.Check(item.Type, item.Name, item.Content, item.Attributes)
+		err := check(item)
 		if err != nil {
 			err = fmt.Errorf("%s: %w", item.Name, err)
 		} else {

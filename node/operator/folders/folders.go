@@ -14,6 +14,7 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/fleet"
 	"fleet/node/operator"
+	"fleet/node/operator/access"
 	"fleet/node/operator/definitions"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/folder"
@@ -57,7 +58,7 @@ func Read(dir string) ([]*folder.Item, error) {
 	items, err := folder.Read(dir)
 	problems := []error{err}
 	for _, item := range items {
-		if err := definitions.Check(item.Type, item.Name, item.Content, item.Attributes); err != nil {
+		if err := check(item); err != nil {
 			problems = append(problems, fmt.Errorf("%s: %s: %w", filepath.Join(dir, item.File), item.Name, err))
 		}
 	}
@@ -65,7 +66,7 @@ func Read(dir string) ([]*folder.Item, error) {
 		return nil, fleet.Errorf(fleet.Invalid, "%w", err)
 	}
 	if len(items) == 0 {
-		return nil, fleet.Errorf(fleet.Invalid, "%s has no documents, parameters, rules or baselines", dir)
+		return nil, fleet.Errorf(fleet.Invalid, "%s has no documents, parameters, rules, baselines or roles", dir)
 	}
 	return items, nil
 }
@@ -76,6 +77,8 @@ type Plan struct {
 	Pinned  []definitions.Pin   `json:"Pinned,omitempty"`
 	Extra   int                 `json:"-"` // definitions of the folder's types that only the fleet has, and that stay
 	spared  map[string][]string // by type: what pruning keeps because the folder has nothing of that type
+
+	roleWarnings []fleet.Warning
 }
 
 // Compare plans the changes that make the fleet match the items. With contents, Change.Have
@@ -91,13 +94,23 @@ func Compare(ctx context.Context, api *client.Client, items []*folder.Item, prun
 		if !managed && !prune.on {
 			continue
 		}
-		have, err := storedOf(ctx, api, t.Name, contents && managed)
+		isRole := t.Name == fleet.RoleType
+		have, err := storedOf(ctx, api, t.Name, (contents || isRole) && managed)
+		switch {
+		case isRole && !managed && fleet.KindOf(err) == fleet.NotFound: // the voters have no roles
+			continue
+		case isRole && err != nil:
+			err = access.RolesUnsupported(err)
+		case isRole: // definition.Types has them after the documents
+			byType[t.Name], err = r.pinRoles(ctx, api, byType[t.Name], byType[folder.Document], have)
+		}
 		if err != nil {
 			return nil, err
 		}
 		for _, item := range byType[t.Name] {
 			v, exists := have.newest[item.Name]
 			delete(have.newest, item.Name)
+			item = keepOwner(item, &v)
 			r.Pinned = append(r.Pinned, have.pinOf(item)...)
 			switch {
 			case !exists:
@@ -125,12 +138,25 @@ func Compare(ctx context.Context, api *client.Client, items []*folder.Item, prun
 	return r, nil
 }
 
+// keepOwner returns an item with the stored version's owner, unless it names its own.
+func keepOwner(item *folder.Item, have *fleet.DefinitionView) *folder.Item {
+	owner := have.Attributes[fleet.OwnerAttribute]
+	if item.Type != fleet.GrantType || owner == "" || len(item.Attributes) > 0 {
+		return item
+	}
+	owned := *item
+	owned.Attributes = map[string]string{fleet.OwnerAttribute: owner}
+	return &owned
+}
+
 // compareChanges orders changes so that what others refer to comes first:
-// parameters before documents, and removals last.
+// parameters before documents, documents before roles, and removals last.
 func compareChanges(a, b Change) int {
 	rank := func(f Change) string {
 		switch {
 		case f.Change == Remove:
+			return "4"
+		case f.Type == fleet.RoleType:
 			return "3"
 		case f.Type == folder.Parameter:
 			return "1"
@@ -176,11 +202,11 @@ func (r *Plan) Apply(ctx context.Context, api *client.Client) (err error) {
 // Warnings names the pins, and what pruning keeps because the folder has nothing of
 // its type, as happens when the last such file is deleted.
 func (r *Plan) Warnings() []fleet.Warning {
-	warnings := definitions.Warnings(r.Pinned)
+	warnings := append(definitions.Warnings(r.Pinned), r.roleWarnings...)
 	for _, typ := range slices.Sorted(maps.Keys(r.spared)) {
 		names, noun := r.spared[typ], definitions.TypeName(typ)
 		remain := noun + "s remain in the fleet"
-		if typ == fleet.GrantType {
+		if typ == fleet.GrantType || typ == fleet.RoleType {
 			remain += " and still grant access"
 		}
 		remedy := fmt.Sprintf("to remove them: %s rm %s", definitions.Command(typ), strings.Join(names, " "))

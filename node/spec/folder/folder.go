@@ -13,7 +13,8 @@
 //	  /app/mode: {value: fast, description: how it starts, pattern: fast|slow}
 //
 // Grants, which say who may read parameters, have files of their own (kindGrants),
-// and so has a patch baseline (kind: baseline), whose content the file is.
+// and so has a patch baseline (kind: baseline), whose content the file is, and a role
+// (kindRole).
 //
 // The package knows no fleet: who calls it brings what the fleet has.
 package folder
@@ -28,6 +29,7 @@ import (
 	"slices"
 	"strings"
 
+	"fleet/node/fleet"
 	"fleet/node/lib/savedtext"
 )
 
@@ -139,6 +141,11 @@ func readFile(path, rel string) ([]*Item, error) {
 		// A document that is wrong is explained by who checks documents.
 	case err != nil:
 		return nil, err
+	case isRole(tree):
+		if stated := field(tree, "Name"); stated != "" && stated != name {
+			return nil, fmt.Errorf("the file defines the role %s, but has Name: %.80s; remove that key, or rename the file", name, stated)
+		}
+		return []*Item{{Type: fleet.RoleType, Name: name, Content: text, File: rel}}, nil
 	case isBaseline(tree):
 		return []*Item{{Type: Baseline, Name: name, Content: text, File: rel}}, nil
 	case get(tree, "schemaVersion") == nil:

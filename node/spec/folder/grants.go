@@ -22,6 +22,10 @@ import (
 //	      user: [app]
 //	  /motd:
 //	    - hosts: all
+//	  /db:
+//	    owner: nightly
+//	    readers:
+//	      - label: [role=db]
 const kindGrants = "grants"
 
 // grants reads the table of such a file.
@@ -33,9 +37,10 @@ func grants(tree *value) ([]*Item, error) {
 	var items []*Item
 	var problems []error
 	for _, p := range list.Pairs {
-		readers := p.Value.Items
-		if p.Value.Kind != datafile.List {
-			readers = []*value{p.Value}
+		readers, attributes, err := cutOwner(p.Value)
+		if err != nil {
+			problems = append(problems, fmt.Errorf("%s%s: %w", at(p.Value), p.Key, err))
+			continue
 		}
 		if strings.Trim(p.Key, "/") == "" {
 			problems = append(problems, fmt.Errorf("%scannot grant %q: specify a path below /, or a parameter name", at(p.Value), p.Key))
@@ -49,9 +54,26 @@ func grants(tree *value) ([]*Item, error) {
 			}
 			g.Readers = append(g.Readers, reader)
 		}
-		items = append(items, &Item{Type: fleet.GrantType, Name: strings.TrimRight(p.Key, "/"), Content: g.Encode(), Line: int(p.Value.Line)})
+		items = append(items, &Item{Type: fleet.GrantType, Name: strings.TrimRight(p.Key, "/"), Content: g.Encode(), Attributes: attributes,
+			Line: int(p.Value.Line)})
 	}
 	return items, errors.Join(problems...)
+}
+
+// cutOwner separates a grant's readers from its optional owner.
+func cutOwner(v *value) (readers []*value, attributes map[string]string, err error) {
+	rest := *v
+	if owner := get(v, "owner"); owner != nil {
+		if _, err := fleet.ParseOperatorName(textOf(owner)); err != nil {
+			return nil, nil, fmt.Errorf("invalid owner: %w", err)
+		}
+		attributes = map[string]string{fleet.OwnerAttribute: textOf(owner)}
+		rest.Pairs = slices.DeleteFunc(slices.Clone(v.Pairs), func(p datafile.Pair) bool { return strings.EqualFold(p.Key, "owner") })
+	}
+	if list := get(&rest, "readers"); list != nil && len(rest.Pairs) == 1 {
+		return listOf(list), attributes, nil
+	}
+	return listOf(&rest), attributes, nil
 }
 
 func readerOf(v *value) (r fleet.Reader, err error) {
@@ -78,6 +100,8 @@ func readerOf(v *value) (r fleet.Reader, err error) {
 				if all = strings.EqualFold(textOf(t), "all"); !all {
 					return r, fmt.Errorf("invalid hosts %.80q: expected all, or use label instead", textOf(t))
 				}
+			case "owner":
+				return r, errors.New("the owner belongs to the whole grant: write owner: NAME, and list the readers under readers")
 			default:
 				return r, fmt.Errorf("unknown key %.64q: expected label, hosts or user", p.Key)
 			}
@@ -105,18 +129,23 @@ func formatGrants(items []*Item) ([]byte, error) {
 			return nil, fmt.Errorf("grant %s: %w", item.Name, err)
 		}
 		fmt.Fprintf(&b, "  %s:\n", quote(item.Name))
+		indent := "    "
+		if owner := item.Attributes[fleet.OwnerAttribute]; owner != "" {
+			fmt.Fprintf(&b, "    owner: %s\n    readers:\n", quote(owner))
+			indent += "  "
+		}
 		for _, r := range g.Readers {
 			var labels []string
 			for _, k := range slices.Sorted(maps.Keys(r.Labels)) {
 				labels = append(labels, k+"="+r.Labels[k])
 			}
 			if len(labels) > 0 {
-				fmt.Fprintf(&b, "    - label: %s\n", list(labels))
+				fmt.Fprintf(&b, "%s- label: %s\n", indent, list(labels))
 			} else {
-				b.WriteString("    - hosts: all\n")
+				b.WriteString(indent + "- hosts: all\n")
 			}
 			if len(r.Users) > 0 {
-				fmt.Fprintf(&b, "      user: %s\n", list(r.Users))
+				fmt.Fprintf(&b, "%s  user: %s\n", indent, list(r.Users))
 			}
 		}
 	}

@@ -12,10 +12,11 @@ import (
 
 func TestGrants(t *testing.T) {
 	dir := t.TempDir()
-	text := "kind: grants\r\ngrants:\r\n  /app/:\r\n    label: role=web\r\n  /motd:\r\n    - hosts: all\r\n    - {label: [role=db, env=prod], user: [app, www]}\r\n"
+	text := "kind: grants\r\ngrants:\r\n  /app/:\r\n    label: role=web\r\n  /motd:\r\n    - hosts: all\r\n    - {label: [role=db, env=prod], user: [app, www]}\r\n" +
+		"  /one: {owner: nightly, hosts: all}\r\n  /two: {Owner: nightly, readers: [{hosts: all, user: app}, {label: a=b}]}\r\n"
 	testcheck.NoError(t, os.WriteFile(filepath.Join(dir, "who.yaml"), []byte(text), 0o600))
 	items, err := Read(dir)
-	if err != nil || len(items) != 2 {
+	if err != nil || len(items) != 4 {
 		t.Fatalf("%d grants, %v", len(items), err)
 	}
 	for i, want := range []string{
@@ -24,6 +25,11 @@ func TestGrants(t *testing.T) {
 	} {
 		if got := items[i].Name + " " + string(items[i].Content); items[i].Type != fleet.GrantType || got != want {
 			t.Errorf("got %s, want %s", got, want)
+		}
+	}
+	for i, want := range []string{"", "", "nightly", "nightly"} {
+		if got := items[i].Attributes[fleet.OwnerAttribute]; got != want {
+			t.Errorf("owner of %s: got %q, want %q", items[i].Name, got, want)
 		}
 	}
 	other := t.TempDir()
@@ -37,6 +43,8 @@ func TestGrants(t *testing.T) {
 	for wrong, want := range map[string]string{
 		"kind: grants\n": "no grants defined",
 		"kind: grants\ngrants:\n  /: {hosts: all}\n":              "line 3: cannot grant",
+		"kind: grants\ngrants:\n  /a: {hosts: all, owner: }\n":    "invalid owner",
+		"kind: grants\ngrants:\n  /a: [{hosts: all, owner: x}]\n": "belongs to the whole grant",
 		"kind: grants\ngrants:\n  /a: {user: app}\n":              "specify the hosts",
 		"kind: grants\ngrants:\n  /a: {label: role}\n":            "expected KEY=VALUE",
 		"kind: grants\ngrants:\n  /a: {labl: role=web}\n":         `unknown key "labl"`,

@@ -13,6 +13,7 @@ import (
 	"slices"
 	"strings"
 
+	"fleet/node/fleet"
 	"fleet/node/lib/datafile"
 	"fleet/node/lib/savedtext"
 )
@@ -327,6 +328,8 @@ func (im *Import) tree(source string, text []byte, tree *value) error {
 	switch {
 	case get(tree, "schemaVersion") != nil:
 		im.add(source, &imported{Item: Item{Type: Document, Name: name, Content: text}, known: true})
+	case isRole(tree):
+		im.add(source, &imported{Item: Item{Type: fleet.RoleType, Name: cmp.Or(field(tree, "Name"), name), Content: text}, known: true})
 	case isBaseline(tree) && (get(tree, "Name") != nil || get(tree, "kind") != nil):
 		im.add(source, &imported{Item: Item{Type: Baseline, Name: cmp.Or(field(tree, "Name"), name), Content: text}, known: true})
 	case im.aws(source, tree):
