@@ -147,6 +147,9 @@ func (l Limits) Apply(role *fleet.AccessRole) error {
 		if err != nil {
 			return operator.Usagef("%v", err)
 		}
+		if ActsOnHosts(&rules[0]) && !ActsOnHosts(&all[0]) {
+			return operator.Usagef("the copied role covers no hosts: a limit on hosts or commands would widen it")
+		}
 		all = append(rules, all[1:]...)
 	}
 	role.Rules = all
@@ -158,7 +161,7 @@ func (l Limits) forRule(r *fleet.AccessRule, unused *Limits) (own Limits) {
 	has := func(operations ...string) bool {
 		return slices.ContainsFunc(r.Operations, func(word string) bool { return slices.Contains(operations, word) })
 	}
-	commands := has(policy.SendCommand, policy.CancelCommand, policy.Read)
+	commands := ActsOnHosts(r) && has(policy.SendCommand, policy.CancelCommand, policy.Read)
 	if ActsOnHosts(r) {
 		own.Labels, own.Voters, unused.Labels, unused.Voters = l.Labels, l.Voters, nil, false
 	}

@@ -145,8 +145,10 @@ func RoleHolders(ctx context.Context, api *client.Client) (map[string][]string, 
 	return holders, nil
 }
 
-// ActsOnHosts reports whether a rule has an operation that labels can limit.
-func ActsOnHosts(r *fleet.AccessRule) bool { return hasScope(r, policy.OnHosts) }
+// ActsOnHosts reports whether a rule covers hosts. Read with only Paths does not.
+func ActsOnHosts(r *fleet.AccessRule) bool {
+	return policy.OfRules([]fleet.AccessRule{*r}).Has(policy.ReadHosts)
+}
 
 func hasScope(r *fleet.AccessRule, scope policy.Scope) bool {
 	return slices.ContainsFunc(r.Operations, func(word string) bool { return policy.ScopeOf(word) == scope })
