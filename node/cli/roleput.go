@@ -58,13 +58,22 @@ Examples:
 			&cli.BoolFlag{Name: "voters", Usage: "include the voters that have the labels"},
 			&cli.StringSliceFlag{Name: "document", Usage: "limit commands to the document `NAME` or NAME:VERSION; repeatable"},
 			&cli.StringSliceFlag{Name: "parameter", Aliases: []string{"param"}, Usage: "restrict a document parameter to `NAME=VALUE`, or allow any value with NAME; repeatable"},
-			&cli.StringSliceFlag{Name: "account", Usage: "limit commands and sessions to `ACCOUNT` on the host; repeatable"},
-			&cli.StringSliceFlag{Name: "path", Usage: "cover the stored parameters at or below `PARAMETER-PATH`; repeatable"},
-			&cli.StringSliceFlag{Name: "prefix", Usage: "limit changes of documents, saved targets and rules to names that start with `PREFIX`; repeatable"},
+			&cli.StringSliceFlag{Name: "account", Usage: "limit commands and sessions to the account `USER` on the host; repeatable"},
+			&cli.StringSliceFlag{Name: "path", Usage: "cover the stored parameters at or below the path `NAME`, such as /web; repeatable"},
+			&cli.StringSliceFlag{Name: "prefix", Usage: "limit changes of documents, saved targets and rules to names that start with `TEXT`; repeatable"},
 			&cli.StringFlag{Name: "description", Usage: "describe the role with `TEXT`"},
 		}, outputFlag(), clientFlags(), timeoutFlag()),
 	}, 1, 1, e.rolePut)
 }
+
+var (
+	// roleField also matches quoted values, so that they are left unchanged.
+	roleField      = onFirstUse(`"[^"]*"|the Voters setting|\w+`)
+	roleFieldFlags = map[string]string{
+		"Operations": "--may", "Labels": "--label", "the Voters setting": "--voters", "Documents": "--document",
+		"Accounts": "--account", "Paths": "--path", "Prefixes": "--prefix",
+	}
+)
 
 // asRoleFlags rewrites an error about a rule's fields in terms of the flags.
 func asRoleFlags(err error) error {
@@ -72,9 +81,10 @@ func asRoleFlags(err error) error {
 	if !ok {
 		return err
 	}
-	words := strings.NewReplacer("rule 1: ", "", "the Voters setting", "--voters", " Operations", " --may", "Labels,", "--label,", " Labels", " --label",
-		"Documents ", "--document ", " Documents", " --document", "Accounts", "--account", "Paths", "--path", "Prefixes", "--prefix")
-	return &operator.UsageError{Message: words.Replace(usage.Message), Hint: usage.Hint}
+	message := roleField().ReplaceAllStringFunc(strings.TrimPrefix(usage.Message, "rule 1: "), func(field string) string {
+		return firstOf(roleFieldFlags[field], field)
+	})
+	return &operator.UsageError{Message: message, Hint: usage.Hint}
 }
 
 func checkRoleFlags(c *cli.Context) error {

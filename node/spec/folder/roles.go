@@ -41,6 +41,9 @@ func ParseRole(b []byte) (*fleet.AccessRole, error) {
 	if err != nil {
 		return nil, err
 	}
+	if tree.Kind == datafile.Null {
+		return nil, errors.New("file is empty")
+	}
 	role := new(fleet.AccessRole)
 	// The last three keys are printed by "fleet role show", and are ignored.
 	err = eachKey(tree, []string{"kind", "Description", "Rules", "Name", "Version", "BuiltIn"}, func(key string, v *value) error {
@@ -218,6 +221,9 @@ func WithLabels(r fleet.AccessRule, labels []string) ([]fleet.AccessRule, error)
 
 func splitLabel(label string) (key string, values []string, err error) {
 	key, list, ok := strings.Cut(label, "=")
+	if strings.HasSuffix(key, " ") { // KEY = VALUE
+		list = strings.TrimSpace(list)
+	}
 	switch key = strings.TrimSpace(key); {
 	case !ok:
 		return "", nil, fmt.Errorf("invalid label %.140q: expected KEY=VALUE", label)
