@@ -150,9 +150,9 @@ func (a *answering) hostStates(types []string, now time.Time, tracked day) (map[
 	if a.at != nil {
 		return a.pastStates(types, tracked)
 	}
-	quoted := make([]string, len(types))
-	for i, typ := range types {
-		quoted[i] = sqlite3.Quote(typ)
+	quoted := []string{"NULL"} // with an empty list, SQLite scans all of part for each host
+	for _, typ := range types {
+		quoted = append(quoted, sqlite3.Quote(typ))
 	}
 	hosts := map[fleet.NodeID]hostState{}
 	err := a.db.run(`SELECT node_id, made, type, captured, problem FROM "all hosts" n JOIN host ON id = n.host
