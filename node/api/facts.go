@@ -13,11 +13,7 @@ import (
 
 // queryInventory asks this host's index of what hosts say of themselves.
 func queryInventory(ctx context.Context, c *call, store *state.Store, req *fleet.QueryInventoryRequest) (*fleet.QueryInventoryResult, error) {
-	o, err := c.principal(store, c.caller)
-	if err != nil {
-		return nil, err
-	}
-	scope, err := inventoryScope(store, o)
+	scope, err := c.scope.inventory()
 	if err != nil {
 		return nil, err
 	}
@@ -34,43 +30,21 @@ func queryInventory(ctx context.Context, c *call, store *state.Store, req *fleet
 	})
 }
 
-// inventoryScope returns what a principal's queries can read, or nil for everything.
-func inventoryScope(store *state.Store, o *fleet.Operator) (*facts.Scope, error) {
-	may, hosts := policy.Of(o), policy.Request{Operation: policy.ReadHosts}
-	if may.Unlimited(policy.ReadHosts) {
+// inventory returns what the caller's queries can read, or nil for everything.
+func (s *scope) inventory() (*facts.Scope, error) {
+	if s.readable == nil {
 		return nil, nil
 	}
-	if !may.Has(policy.ReadHosts) {
-		return nil, may.Check(hosts)
+	if !s.may.Has(policy.ReadHosts) {
+		return nil, s.may.Check(policy.Request{Operation: policy.ReadHosts})
 	}
-	// The change log outlives its commands. For those that are gone, assume the usual document.
-	patches := hostTest(store, may, policy.Request{Operation: policy.ReadCommands, Document: "AWS-RunPatchBaseline", Account: policy.Account("")})
-	return &facts.Scope{
-		Host: hostTest(store, may, hosts),
-		Command: func(node fleet.NodeID, id fleet.CommandID) bool {
-			cmd := store.Command(id)
-			if cmd == nil {
-				return patches(node)
-			}
-			return may.Allows(policy.Request{Operation: policy.ReadCommands, Host: store.Host(node), Document: cmd.DocumentName, Account: policy.Account(cmd.RunAs)}) ||
-				store.SentBy(cmd, o)
-		},
-	}, nil
-}
-
-// hostTest returns a test for the current and removed hosts on which a request is allowed.
-// It remembers its answers, so it is not safe for concurrent use.
-func hostTest(store *state.Store, may *policy.Permissions, r policy.Request) func(fleet.NodeID) bool {
-	allows, known := may.Hosts(r), map[fleet.NodeID]bool{}
-	return func(id fleet.NodeID) bool {
-		allowed, ok := known[id]
-		if !ok {
-			h := store.Host(id)
-			allowed = h != nil && allows(*h)
-			known[id] = allowed
+	return &facts.Scope{Host: s.sees, Command: func(node fleet.NodeID, id fleet.CommandID) bool {
+		cmd := s.store.Command(id)
+		if cmd == nil { // the change log outlives its commands: assume the usual document
+			return s.commandTest(commandKind{"AWS-RunPatchBaseline", policy.Account("")})(node)
 		}
-		return allowed
-	}
+		return s.commandTest(commandKind{cmd.DocumentName, policy.Account(cmd.RunAs)})(node) || s.store.SentBy(cmd, s.by)
+	}}, nil
 }
 
 const (
@@ -86,11 +60,7 @@ func collectInventory(ctx context.Context, c *call, store *state.Store, req *fle
 	if len(req.InstanceIds) == 0 || len(req.InstanceIds) > maxCollect {
 		return nil, fleet.Errorf(fleet.Invalid, "%d hosts specified: expected 1 to %d", len(req.InstanceIds), maxCollect)
 	}
-	o, err := c.principal(store, c.caller)
-	if err != nil {
-		return nil, err
-	}
-	if err := checkCollect(store, o, req.InstanceIds); err != nil {
+	if err := c.scope.checkCollect(req.InstanceIds); err != nil {
 		return nil, err
 	}
 	said, err := c.ask(ctx)
@@ -122,12 +92,11 @@ func collectInventory(ctx context.Context, c *call, store *state.Store, req *fle
 
 // checkCollect requires SendCommand, with any document, on each host. Only a caller who
 // can read all hosts learns that one does not exist.
-func checkCollect(store *state.Store, o *fleet.Operator, ids []fleet.NodeID) error {
-	may := policy.Of(o)
-	allowed := hostTest(store, may, policy.Request{Operation: policy.SendCommand, Partial: true})
+func (s *scope) checkCollect(ids []fleet.NodeID) error {
+	allowed := s.hostTest(policy.Request{Operation: policy.SendCommand, Partial: true})
 	for _, id := range ids {
-		if !allowed(id) && (store.Node(id) != nil || !may.Unlimited(policy.ReadHosts)) {
-			return policy.Denied("operator %q may not collect the inventory of host %.40q: that requires the permission %s on it", o.Name, id, policy.SendCommand)
+		if !allowed(s.row(id)) && (s.readable != nil || s.store.Node(id) != nil) {
+			return policy.Denied("operator %q may not collect the inventory of host %.40q: that requires the permission %s on it", s.by.Name, id, policy.SendCommand)
 		}
 	}
 	return nil
