@@ -77,14 +77,14 @@ func StillMayBackUp(v state.View, row *fleet.BackupSchedule) error {
 		owner := v.Owner(row.Owner, row.Modified)
 		if owner == nil || owner.Over(v.LastStamp()) {
 			return fleet.Errorf(fleet.Denied, "its owner, service account %s, was removed or has expired", row.Owner).
-				WithHint("give it another owner: fleet backup schedule put %s", row.Name)
+				WithHint("give it another owner: fleet backup schedule put %s --owner NAME", row.Name)
 		}
 		return mayBackUp(owner)
 	}
 	op, err := v.Signer(entry.KindScheduleBackup, string(row.Name))
 	if err != nil || op.Over(v.LastStamp()) {
 		return fleet.Errorf(fleet.Denied, "the schedule was signed by %s, whose key has no rights any more", row.Operator).
-			WithHint("have another operator sign it: fleet backup schedule put %s", row.Name)
+			WithHint("give it another owner: fleet backup schedule put %s --owner NAME", row.Name)
 	}
 	return mayBackUp(op)
 }

@@ -93,7 +93,7 @@ func describeDefinitions(_ context.Context, c *call, store *state.Store,
 func viewOfDefinition(store *state.Store, d *fleet.Definition, v *fleet.DefinitionVersion, content bool) fleet.DefinitionView {
 	view := fleet.DefinitionView{
 		Name: d.Name, Version: v.N, Newest: d.Newest().N, Removed: v.Removed, Attributes: v.Attributes,
-		Operator: v.Operator, Modified: fleet.InstantOf(v.Stamp),
+		Operator: v.Operator, Modified: fleet.InstantOf(v.Stamp), GrantStatus: grantStatus(store, d, v),
 	}
 	if !v.Removed {
 		view.SHA256 = v.Content.String()

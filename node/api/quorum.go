@@ -122,7 +122,7 @@ func getStatus(ctx context.Context, c *call, store *state.Store, _ *fleet.GetSta
 	}
 	admins := 0
 	for _, o := range store.Operators() {
-		if slices.Contains(o.May, authz.All) && o.Until == 0 {
+		if slices.Contains(o.May, authz.All) && o.Until == 0 && !o.Service() {
 			admins++
 			result.OnlyAdmin = o.Name
 		}
@@ -149,6 +149,7 @@ func getStatus(ctx context.Context, c *call, store *state.Store, _ *fleet.GetSta
 		result.Warnings = c.cfg.Warnings()
 	}
 	result.Warnings = append(result.Warnings, s.warnings(c.scope, nodes, result)...)
+	result.Warnings = append(result.Warnings, c.dormantGrants(store)...)
 	return result, nil
 }
 

@@ -170,10 +170,20 @@ type DefinitionView struct {
 	Operator   OperatorName      `json:"Operator"`
 	Modified   Instant           `json:"Modified"`
 
+	// GrantStatus is GrantActive or GrantDormant for the newest version of a grant.
+	// Voters that do not support roles omit it.
+	GrantStatus string `json:"GrantStatus,omitempty"`
+
 	// The content, as text or, when it is none, as bytes.
 	Content string `json:"Content,omitempty"`
 	Binary  []byte `json:"Binary,omitempty"`
 }
+
+// Values of DefinitionView.GrantStatus.
+const (
+	GrantActive  = "active"
+	GrantDormant = "dormant" // its owner may no longer read the secrets that it covers
+)
 
 // SetBytes sets the content.
 func (v *DefinitionView) SetBytes(b []byte) {
