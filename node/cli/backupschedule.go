@@ -10,6 +10,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/operator"
+	"fleet/node/operator/backups"
 	"fleet/node/spec/schedule"
 )
 
@@ -37,9 +38,12 @@ backup starts immediately; repeating the same schedule changes nothing. Old back
 are deleted once a newer one is complete and verified. Other files are never deleted.
 
 The backups have the same contents as "fleet backup create", are encrypted to the
-recipients, and never include private keys. You also need the CreateBackup permission
-for as long as the schedule runs. If you lose it, another operator must put the
-schedule again.
+recipients, and never include private keys. The schedule runs only while its owner has
+the permissions ScheduleBackup and CreateBackup.
+
+You become the owner, unless a service account owns the schedule or you name one with
+--owner. Both require ActAs. --owner without other settings changes only the owner of
+an existing schedule; pass your own name to take it over.
 
 Schedules use SSM syntax: cron(MINUTE HOUR DAY MONTH WEEKDAY YEAR), with ? for either
 DAY or WEEKDAY, or rate(12 hours).
@@ -47,13 +51,14 @@ DAY or WEEKDAY, or rate(12 hours).
 Examples:
   fleet backup schedule put nightly --directory /srv/backup --recipient age1qyqszq...
   fleet backup schedule put sundays --schedule 'cron(30 3 ? * SUN *)' --timezone Europe/Berlin \
-    --keep 52 --directory /mnt/safe --recipients-file backup.pub` + requestExits,
+    --keep 52 --directory /mnt/safe --recipients-file backup.pub
+  fleet backup schedule put nightly --owner backups` + requestExits,
 				Flags: flags(outputFlag(), []cli.Flag{
 					&cli.StringFlag{Name: "schedule", Value: "cron(0 2 * * ? *)", Usage: "`WHEN` to back up: cron(...) or rate(...) (default cron(0 2 * * ? *), daily at 02:00)"},
 					&cli.StringFlag{Name: "timezone", Usage: "time `ZONE` for cron, such as Europe/Berlin (default: UTC)"},
 					&cli.StringFlag{Name: "directory", Usage: "absolute path of the backup `DIR` on every voter"},
 					&cli.IntFlag{Name: "keep", Value: 14, Usage: "keep `N` backups on each voter (default 14)"},
-				}, recipientFlags(), clientFlags(), timeoutFlag()),
+				}, recipientFlags(), ownerFlag(), clientFlags(), timeoutFlag()),
 			}, 1, 1, e.backupSchedulePut),
 			leaf(&cli.Command{
 				Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "NAME...", Usage: "delete backup schedules",
@@ -81,10 +86,14 @@ func (e *env) backupScheduleLs(c *cli.Context) error {
 	}
 	names := operator.Map(all.Schedules, func(s fleet.BackupScheduleView) string { return string(s.Name) })
 	return e.print(c, result{value: all, names: names, table: func(w io.Writer) {
-		t := newTable("NAME", "SCHEDULE", "LAST", "NEXT", "KEEP", "DIRECTORY", "WELL")
+		head := []string{"NAME", "SCHEDULE", "LAST", "NEXT", "KEEP", "DIRECTORY", "WELL"}
+		if slices.ContainsFunc(all.Schedules, func(s fleet.BackupScheduleView) bool { return s.Owner != "" }) {
+			head = append(head, "OWNER")
+		}
+		t := newTable(head...)
 		for _, s := range all.Schedules {
 			last, well := lastBackup(s)
-			t.add(string(s.Name), scheduleText(s), date(last), date(s.Next), fmt.Sprint(s.Keep), s.Directory, well)
+			t.add([]string{string(s.Name), scheduleText(s), date(last), date(s.Next), fmt.Sprint(s.Keep), s.Directory, well, string(s.Owner)}[:len(head)]...)
 		}
 		t.write(w)
 		for _, s := range all.Schedules {
@@ -145,7 +154,8 @@ func (e *env) backupScheduleShow(c *cli.Context) error {
 	s := all.Schedules[i]
 	return e.print(c, result{value: s, names: []string{string(s.Name)}, table: func(w io.Writer) {
 		properties(w, "name", string(s.Name), "schedule", scheduleText(s), "next", date(s.Next), "directory", s.Directory,
-			"keep", fmt.Sprintf("%d on each voter", s.Keep), "recipients", strings.Join(s.Recipients, " "), "changed", date(s.Modified), "by", string(s.Operator))
+			"keep", fmt.Sprintf("%d on each voter", s.Keep), "recipients", strings.Join(s.Recipients, " "), "changed", date(s.Modified), "by", string(s.Operator),
+			"owner", string(s.Owner))
 		fmt.Fprintln(w)
 		t := newTable("VOTER", "LAST", "SIZE", "FILE")
 		for _, v := range s.Voters {
@@ -160,34 +170,55 @@ func (e *env) backupScheduleShow(c *cli.Context) error {
 	}})
 }
 
+// scheduleSettings reads the flags that describe a backup schedule.
+func (e *env) scheduleSettings(c *cli.Context) (*fleet.ScheduleBackupRequest, error) {
+	if _, err := schedule.Parse(c.String("schedule"), c.String("timezone"), e.now()); err != nil {
+		return nil, err
+	}
+	if c.String("directory") == "" {
+		return nil, usagef("--directory is required").WithHint("use --directory DIR with an absolute path that exists on every voter")
+	}
+	recipients, err := namedRecipients(c)
+	if err != nil {
+		return nil, err
+	}
+	if len(recipients) == 0 {
+		return nil, usagef("a backup schedule requires a recipient").
+			WithHint("use --recipient KEY (create one with: fleet backup keygen FILE); a passphrase would have to be stored on every voter")
+	}
+	req := &fleet.ScheduleBackupRequest{Schedule: c.String("schedule"), Timezone: c.String("timezone"), Directory: c.String("directory"), Keep: c.Int("keep")}
+	for _, r := range recipients {
+		req.Recipients = append(req.Recipients, fmt.Sprint(r))
+	}
+	return req, nil
+}
+
 func (e *env) backupSchedulePut(c *cli.Context) error {
 	name, err := fleet.ParseScheduleName(c.Args().First())
 	if err != nil {
 		return err
 	}
-	if _, err := schedule.Parse(c.String("schedule"), c.String("timezone"), e.now()); err != nil {
-		return err
-	}
-	if c.String("directory") == "" {
-		return usagef("--directory is required").WithHint("use --directory DIR with an absolute path that exists on every voter")
-	}
-	recipients, err := namedRecipients(c)
+	owner, err := ownerOption(c)
 	if err != nil {
 		return err
 	}
-	if len(recipients) == 0 {
-		return usagef("a backup schedule requires a recipient").
-			WithHint("use --recipient KEY (create one with: fleet backup keygen FILE); a passphrase would have to be stored on every voter")
+	var settings *fleet.ScheduleBackupRequest
+	if owner == "" || slices.ContainsFunc([]string{"schedule", "timezone", "directory", "keep", "recipient", "recipients-file"}, c.IsSet) {
+		if settings, err = e.scheduleSettings(c); err != nil {
+			return err
+		}
 	}
-	req := fleet.ScheduleBackupRequest{
-		Name: name, Schedule: c.String("schedule"), Timezone: c.String("timezone"), Directory: c.String("directory"), Keep: c.Int("keep"),
-	}
-	for _, r := range recipients {
-		req.Recipients = append(req.Recipients, fmt.Sprint(r))
-	}
-	var saved fleet.BackupScheduleView
-	if err := e.callOnce(c, "ScheduleBackup", req, &saved); err != nil {
+	api, err := e.connect(c)
+	if err != nil {
 		return err
+	}
+	defer api.Close()
+	saved, err := backups.PutSchedule(c.Context, api, name, settings, owner)
+	if err != nil {
+		return err
+	}
+	if settings == nil {
+		e.notes([]string{"the backups are still encrypted to " + strings.Join(saved.Recipients, " ")})
 	}
 	return e.print(c, result{value: saved, names: []string{string(saved.Name)}, table: func(w io.Writer) {
 		what := "the first is being made; how it went"

@@ -1,11 +1,13 @@
 package cli
 
 import (
+	"slices"
 	"strings"
 
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/fleet"
 	"fleet/node/operator/definitions"
 	"fleet/node/operator/params"
 )
@@ -22,25 +24,30 @@ func (e *env) grantCommand() *cli.Command {
 credential, using "fleet param get", "fleet param exec" or any SSM client (see
 docs/secrets.md).
 
-The grant is valid only while you have the GetSecrets permission. Giving a host a
-label that a grant uses also requires GetSecrets.
+The grant is valid only while its owner has the GetSecrets permission for the path.
+Giving a host a label that a grant uses also requires GetSecrets.
+
+You become the owner, unless a service account owns the grant or you name one with
+--owner. Both require ActAs. --owner without --label or --all changes only the owner
+of an existing grant; pass your own name to take it over.
 
 A NAME without a slash grants only that parameter. Before a PATH, "put" is optional.
 
 Examples:
   fleet param grant /app/ --label role=web
   fleet param grant put /app/ --label role=web --user app
-  fleet param grant put db-password --label role=db` + requestExits,
+  fleet param grant put db-password --label role=db
+  fleet param grant put /app/ --owner app-secrets` + requestExits,
 				Flags: flags([]cli.Flag{
 					&cli.StringSliceFlag{Name: "label", Aliases: []string{"l"}, Usage: "select hosts with the label `KEY=VALUE`; if repeated, all must match"},
 					&cli.BoolFlag{Name: "all", Aliases: []string{"a"}, Usage: "select all hosts"},
 					&cli.StringSliceFlag{Name: "user", Usage: "allow the account `NAME` in addition to root; may be repeated"},
-				}, outputFlag(), clientFlags(), timeoutFlag()),
+				}, ownerFlag(), outputFlag(), clientFlags(), timeoutFlag()),
 			}, 1, 1, e.grantPut),
 			leaf(&cli.Command{
 				Name: "ls", Aliases: []string{"list"}, Usage: "list grants",
 				Description: `Lists grants. The GIVES column shows how many parameters and hosts each grant
-currently covers, or why it has no effect.
+currently covers, or why it has no effect. OWNER appears if a service account owns one.
 
 Example:
   fleet param grant ls` + requestExits, Flags: readFlags(),
@@ -64,10 +71,16 @@ func (e *env) grantLs(c *cli.Context, api *client.Client) error {
 	if err != nil {
 		return err
 	}
-	t := newTable("PATH", "HOSTS", "ACCOUNTS", "GIVES", "CHANGED", "BY")
+	head := []string{"PATH", "HOSTS", "ACCOUNTS", "GIVES", "CHANGED", "BY"}
+	if slices.ContainsFunc(access, func(a params.Access) bool { return params.ServiceOwner(a.Grant) != "" }) {
+		head = append(head, "OWNER")
+	}
+	t := newTable(head...)
 	for _, a := range access {
-		t.add(params.GrantLabel(a.Grant.Name), a.Reader.Hosts(), strings.Join(append([]string{"root"}, a.Reader.Users...), " "), a.Gives,
-			date(a.Grant.Modified), string(a.Grant.Operator))
+		t.add([]string{
+			params.GrantLabel(a.Grant.Name), a.Reader.Hosts(), strings.Join(append([]string{"root"}, a.Reader.Users...), " "), a.Gives,
+			date(a.Grant.Modified), string(a.Grant.Operator), string(params.ServiceOwner(a.Grant)),
+		}[:len(head)]...)
 	}
 	return e.print(c, result{value: all, names: definitions.Names(all.Definitions), table: t.write})
 }
@@ -77,12 +90,20 @@ func (e *env) grantPut(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	reader, err := params.NewReader(c.StringSlice("label"), c.Bool("all"), splitCommas(c.StringSlice("user")))
+	owner, err := ownerOption(c)
 	if err != nil {
 		return err
 	}
+	var reader *fleet.Reader
+	if owner == "" || slices.ContainsFunc([]string{"label", "all", "user"}, c.IsSet) {
+		r, err := params.NewReader(c.StringSlice("label"), c.Bool("all"), splitCommas(c.StringSlice("user")))
+		if err != nil {
+			return err
+		}
+		reader = &r
+	}
 	return e.connected(func(c *cli.Context, api *client.Client) error {
-		done, err := params.PutGrant(c.Context, api, name, reader, e.warningLines)
+		done, err := params.PutGrant(c.Context, api, name, reader, owner, e.warningLines)
 		if err != nil {
 			return err
 		}

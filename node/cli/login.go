@@ -170,8 +170,12 @@ func (e *env) keep(c *cli.Context, l credentials.Login, admitted *credentials.Ad
 	}
 	e.warnOverride()
 	return e.print(c, result{value: r, names: []string{r.Context}, table: func(w io.Writer) {
-		properties(w, "fleet", r.FleetName+"  "+string(r.FleetId), "operator", string(r.Operator)+", may "+mayText(r.May),
-			"credential", e.tilde(r.File), "context", r.Context+", used from now on")
+		permissions := "may " + mayText(r.May)
+		if len(r.Roles) > 0 {
+			permissions = heldText(nil, r.Roles)
+		}
+		properties(w, "fleet", r.FleetName+"  "+string(r.FleetId), "operator", string(r.Operator)+", "+permissions,
+			"parent", string(r.Parent), "until", date(r.Until), "credential", e.tilde(r.File), "context", r.Context+", used from now on")
 	}})
 }
 
@@ -245,7 +249,8 @@ Exit codes: 0 success, 1 failed, 4 no credential, 64 usage error`,
 func (e *env) whoamiCommand() *cli.Command {
 	return leaf(&cli.Command{
 		Name: "whoami", Category: categoryMe, Usage: "show your operator name and permissions",
-		Description: `Query the fleet, which confirms that it accepts your key.
+		Description: `Query the fleet, which confirms that it accepts your key. Each rule of your roles is
+shown on one line. For a lease, parent is the operator who issued it.
 
 Example:
   fleet whoami` + requestExits,
@@ -260,8 +265,17 @@ Example:
 			return err
 		}
 		return e.print(c, result{value: who, names: []string{string(who.Operator)}, table: func(w io.Writer) {
-			properties(w, "operator", string(who.Operator), "key", who.KeyId, "fleet", who.FleetName+"  "+string(who.FleetId),
-				"may", mayText(who.May), "since", date(who.Created), "until", date(who.Until), "credential", e.tilde(which.Path), "used", which.Reason)
+			pairs := []string{"operator", string(who.Operator), "key", who.KeyId, "fleet", who.FleetName + "  " + string(who.FleetId)}
+			if len(who.Roles) == 0 || len(who.May) > 0 {
+				pairs = append(pairs, "may", mayText(who.May))
+			}
+			for _, role := range who.Roles {
+				for i := range role.Rules {
+					pairs = append(pairs, "role", role.Name+": "+ruleSummary(&role.Rules[i]))
+				}
+			}
+			properties(w, append(pairs, "parent", string(who.Parent), "since", date(who.Created), "until", date(who.Until),
+				"credential", e.tilde(which.Path), "used", which.Reason)...)
 		}})
 	}))
 }

@@ -2,34 +2,47 @@ package cli
 
 import (
 	"flag"
+	"slices"
 	"strings"
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/api/client"
 	"fleet/node/fleet"
+	"fleet/node/operator/access"
 )
 
 func (e *env) revokeCommand() *cli.Command {
 	return leaf(&cli.Command{
-		Name: "revoke", Category: categoryNouns, ArgsUsage: "node|operator|activation NAME...", Usage: "revoke a node, operator or activation",
-		Description: `Permanently revoke a key, as "fleet node rm", "fleet operator rm" and
-"fleet activation rm" do. Open connections and streams close within 30 seconds on
-every host, including a host's Raft and inbound connections and the one that an
-operator is using.
+		Name: "revoke", Category: categoryNouns, ArgsUsage: "node|operator|activation|lease NAME...",
+		Usage: "revoke a node, operator, activation or lease",
+		Description: `Permanently revoke a key, as "fleet node rm", "fleet operator rm",
+"fleet activation rm" and "fleet lease rm" do. Open connections and streams close
+within 30 seconds on every host, including a host's Raft and inbound connections and
+the one that an operator is using.
+
+For a single lease, the word "lease" is optional.
 
 Remove a voter from the quorum first, which requires the root key:
 "fleet quorum replace OLD NEW --compromised".
 
 Examples:
   fleet revoke node web7
-  fleet revoke operator ada@laptop --yes` + requestExits,
+  fleet revoke operator ada@laptop --yes
+  fleet revoke lease ci
+  fleet revoke ci` + requestExits,
 		Flags: flags(yesFlag("skip the confirmation prompt"), outputFlag(), clientFlags(), timeoutFlag()),
-	}, 2, -1, e.revoke)
+	}, 1, -1, e.revoke)
 }
 
 func (e *env) revoke(c *cli.Context) error {
 	kind := c.Args().First()
+	if c.NArg() == 1 {
+		return e.revokeByName(c, kind)
+	}
 	switch strings.ToLower(kind) {
+	case "lease":
+		return e.connected(e.leaseRm)(withoutFirst(c))
 	case "node":
 		return e.connected(e.nodeRm)(withoutFirst(c))
 	case "operator":
@@ -40,7 +53,22 @@ func (e *env) revoke(c *cli.Context) error {
 	if kind == fleet.RoleNameVoter || kind == "quorum" {
 		return usagef("to revoke a voter, remove it from the quorum with the root key").WithHint("fleet quorum replace OLD NEW --compromised --root-key FILE")
 	}
-	return usagef("%q cannot be revoked", kind).WithHint("use node, operator or activation")
+	return usagef("%q cannot be revoked", kind).WithHint("use node, operator, activation or lease")
+}
+
+// revokeByName revokes a lease. Any other name is a usage error, so that a missing word
+// can neither remove a host or operator nor look like success.
+func (e *env) revokeByName(c *cli.Context, name string) error {
+	if slices.Contains([]string{"node", "operator", "activation", "lease", "quorum", fleet.RoleNameVoter}, strings.ToLower(name)) {
+		return usagef("fleet revoke requires %s", c.Command.ArgsUsage).WithHint("fleet revoke --help")
+	}
+	return e.connected(func(c *cli.Context, api *client.Client) error {
+		err := access.RevokeLease(c.Context, api, name, e.say)
+		if fleet.KindOf(err) == fleet.NotFound {
+			return usagef("%q is not a lease that you can see", name).WithHint("for anything else, use: fleet revoke node|operator|activation NAME")
+		}
+		return err
+	})(c)
 }
 
 // withoutFirst is the same call without its first argument.

@@ -1,6 +1,7 @@
 package identity
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -36,14 +37,8 @@ type credentialFile struct {
 // if it holds the same key for the same operator of the same fleet (so that
 // addresses can be brought up to date); else the error is of kind Conflict.
 func SaveCredential(path string, c Credential) error {
-	if c.Key.IsZero() {
-		return fmt.Errorf("save credential %s: there is no key", path)
-	}
-	file := &credentialFile{
-		Version: 1, Fleet: string(c.Fleet), Name: c.Name, Operator: string(c.Operator),
-		Key: c.Key.seed(), Addresses: c.Addresses,
-	}
-	if _, err := file.credential(); err != nil {
+	file, err := c.file()
+	if err != nil {
 		return fmt.Errorf("save credential %s: %w", path, err)
 	}
 	b, err := encodeFile(file)
@@ -61,6 +56,27 @@ func SaveCredential(path string, c Credential) error {
 		return saveError("credential", path, err)
 	}
 	return nil
+}
+
+// EncodeCredential returns c, including its private key, as one line that ParseCredential reads.
+func EncodeCredential(c Credential) ([]byte, error) {
+	file, err := c.file()
+	if err != nil {
+		return nil, fmt.Errorf("encode credential: %w", err)
+	}
+	return json.Marshal(file)
+}
+
+func (c Credential) file() (*credentialFile, error) {
+	if c.Key.IsZero() {
+		return nil, errors.New("there is no key")
+	}
+	file := &credentialFile{
+		Version: 1, Fleet: string(c.Fleet), Name: c.Name, Operator: string(c.Operator),
+		Key: c.Key.seed(), Addresses: c.Addresses,
+	}
+	_, err := file.credential()
+	return file, err
 }
 
 // LoadCredential reads what SaveCredential wrote. A file that others may read

@@ -74,14 +74,20 @@ type Grantor struct {
 
 // AsOperator returns a Grantor that acts as the client's operator.
 func AsOperator(api *client.Client) *Grantor {
-	template := identity.Credential{Fleet: api.Fleet(), Name: api.FleetName(), Addresses: credentials.MergeAddresses(api.Quorum(), nil)}
-	return &Grantor{template, func(ctx context.Context, req fleet.PutOperatorRequest) (*fleet.CreateOperatorResult, error) {
+	return &Grantor{credentialFor(api, ""), func(ctx context.Context, req fleet.PutOperatorRequest) (*fleet.CreateOperatorResult, error) {
 		var made fleet.CreateOperatorResult
-		if req.Until != 0 || slices.ContainsFunc(req.May, authz.IsUser) { // CreateOperator accepts neither
+		if req.Until != 0 || req.Service || len(req.Roles) > 0 || slices.ContainsFunc(req.May, authz.IsUser) { // CreateOperator accepts none of these
 			return &made, api.Call(ctx, "PutOperator", req, &made)
 		}
 		return &made, api.Call(ctx, "CreateOperator", fleet.CreateOperatorRequest{Name: req.Name, PublicKey: req.PublicKey, May: req.May}, &made)
 	}}
+}
+
+// credentialFor returns a credential for the client's fleet that has no key yet.
+func credentialFor(api *client.Client, name string) identity.Credential {
+	return identity.Credential{
+		Fleet: api.Fleet(), Name: api.FleetName(), Operator: fleet.OperatorName(name), Addresses: credentials.MergeAddresses(api.Quorum(), nil),
+	}
 }
 
 // AsRoot returns a Grantor that signs with the root key and submits through the
@@ -102,8 +108,8 @@ func AsRoot(ctx context.Context, local *client.Local, now func() time.Time,
 	}
 	template := identity.Credential{Fleet: id, Name: status.FleetName, Addresses: credentials.LocalVoters(ctx, local, "")}
 	return &Grantor{template, func(ctx context.Context, req fleet.PutOperatorRequest) (*fleet.CreateOperatorResult, error) {
-		if req.Until != 0 { // the request cannot carry it
-			return nil, operator.Usagef("an expiry cannot be set with the root key")
+		if req.Until != 0 || req.Service || len(req.Roles) > 0 { // the request cannot carry them
+			return nil, operator.Usagef("the root key cannot set an expiry, assign roles or add a service account")
 		}
 		body, err := json.Marshal(fleet.CreateOperatorRequest{Name: req.Name, PublicKey: req.PublicKey, May: req.May})
 		if err != nil {
@@ -158,19 +164,18 @@ func newCredential(path string, cred identity.Credential) (public fleet.PublicKe
 	return cred.Key.Public(), true, identity.SaveCredential(path, cred)
 }
 
-// Update changes an operator and returns the permissions they lost. An empty req.May
-// keeps the permissions; a zero req.Until keeps the expiry unless clearUntil is set.
+// Update changes an operator and returns the permissions and roles they lost. Without req.May
+// and req.Roles it keeps the permissions; a zero req.Until keeps the expiry unless clearUntil is set.
 func Update(ctx context.Context, api *client.Client, req fleet.PutOperatorRequest, clearUntil bool) (_ *fleet.CreateOperatorResult, lost []string, _ error) {
-	all, err := Operators(ctx, api)
+	old, err := findOperator(ctx, api, req.Name)
 	if err != nil {
 		return nil, nil, err
 	}
-	i := slices.IndexFunc(all.Operators, func(o fleet.OperatorView) bool { return string(o.Name) == req.Name })
-	if i < 0 {
-		return nil, nil, fleet.Errorf(fleet.NotFound, "operator %q not found", req.Name).WithHint("list them with: fleet operator ls; add one with: fleet operator add")
-	}
-	old := all.Operators[i]
-	if len(req.May) == 0 {
+	switch {
+	case len(req.May)+len(req.Roles) > 0:
+	case len(old.Roles) > 0:
+		req.May, req.Roles = []string{}, old.Roles
+	default:
 		req.May = old.May
 	}
 	if req.Until == 0 && !clearUntil && old.Until != 0 {
@@ -180,9 +185,30 @@ func Update(ctx context.Context, api *client.Client, req fleet.PutOperatorReques
 	if err := api.Call(ctx, "PutOperator", req, &made); err != nil {
 		return nil, nil, err
 	}
-	return &made, slices.DeleteFunc(old.May, func(word string) bool {
-		return slices.Contains(made.Operator.May, word) || slices.Contains(made.Operator.May, authz.All)
-	}), nil
+	if slices.Contains(made.Operator.May, authz.All) {
+		return &made, nil, nil
+	}
+	if len(old.Roles) == 0 {
+		return &made, slices.DeleteFunc(old.May, func(word string) bool { return slices.Contains(made.Operator.May, word) }), nil
+	}
+	for _, role := range old.Roles {
+		if !slices.Contains(made.Operator.Roles, role) {
+			lost = append(lost, "role "+role)
+		}
+	}
+	return &made, lost, nil
+}
+
+func findOperator(ctx context.Context, api *client.Client, name string) (*fleet.OperatorView, error) {
+	all, err := Operators(ctx, api)
+	if err != nil {
+		return nil, err
+	}
+	i := slices.IndexFunc(all.Operators, func(o fleet.OperatorView) bool { return string(o.Name) == name })
+	if i < 0 {
+		return nil, fleet.Errorf(fleet.NotFound, "operator %q not found", name).WithHint("list them with: fleet operator ls; add one with: fleet operator add")
+	}
+	return &all.Operators[i], nil
 }
 
 // Remove revokes operators and their usable activations, and reports each step to
@@ -209,22 +235,32 @@ func Remove(ctx context.Context, api *client.Client, names []fleet.OperatorName,
 // endTokens ends the activations that an operator made and with which hosts could still
 // join.
 func endTokens(ctx context.Context, api *client.Client, name fleet.OperatorName, note func(string)) error {
-	all, err := Activations(ctx, api)
+	all, err := usableActivations(ctx, api, name)
 	if err != nil {
 		return err
 	}
 	for _, a := range all {
 		left := a.RegistrationLimit - a.RegistrationsCount
-		if a.Operator != string(name) || a.Expired || left <= 0 {
+		err := api.Call(ctx, "DeleteActivation", ssm.DeleteActivationRequest{ActivationId: a.ActivationId}, nil)
+		if fleet.KindOf(err) == fleet.Denied && api.Limited() {
+			note(fmt.Sprintf("you may not revoke activation %s: it has stopped working if %s created it with a role; otherwise ask an administrator to run: fleet activation rm %[1]s",
+				a.ActivationId, name))
 			continue
 		}
-		err := api.Call(ctx, "DeleteActivation", ssm.DeleteActivationRequest{ActivationId: a.ActivationId}, nil)
 		if err != nil && fleet.KindOf(err) != fleet.NotFound {
 			return fmt.Errorf("%s can still join with a token created by %s: %w", operator.Count(left, "host"), name, err)
 		}
 		note(fmt.Sprintf("revoked activation %s, which was still valid for %s", a.ActivationId, operator.Count(left, "host")))
 	}
 	return nil
+}
+
+// usableActivations returns an operator's activations with which hosts can still join.
+func usableActivations(ctx context.Context, api *client.Client, name fleet.OperatorName) ([]ssm.Activation, error) {
+	all, err := Activations(ctx, api)
+	return slices.DeleteFunc(all, func(a ssm.Activation) bool {
+		return a.Operator != string(name) || a.Expired || a.RegistrationsCount >= a.RegistrationLimit
+	}), err
 }
 
 // OpenCommands warns about those of a removed operator's newest commands that still run.

@@ -54,6 +54,9 @@ type LoginResult struct {
 	Context   string             `json:"Context,omitempty"`
 	File      string             `json:"File,omitempty"`
 	May       []string           `json:"May,omitempty"`
+	Roles     []string           `json:"Roles,omitempty"`
+	Parent    fleet.OperatorName `json:"Parent,omitempty"` // of a lease
+	Until     fleet.Instant      `json:"Until,omitempty"`  // of a lease
 }
 
 // Find identifies the fleet of host, or of the local agent, and checks that the
@@ -283,8 +286,15 @@ func (l Login) Finish(a *Admission, pending string) (*LoginResult, error) {
 			return nil, fmt.Errorf("delete %s: %w", pending, err)
 		}
 	}
-	return &LoginResult{FleetId: cred.Fleet, FleetName: cred.Name, Operator: cred.Operator, PublicKey: cred.Key.Public().Text(), Known: true,
-		Context: name, File: path, May: who.May}, nil
+	r := &LoginResult{FleetId: cred.Fleet, FleetName: cred.Name, Operator: cred.Operator, PublicKey: cred.Key.Public().Text(), Known: true,
+		Context: name, File: path, May: who.May, Parent: who.Parent}
+	for _, role := range who.Roles {
+		r.Roles = append(r.Roles, role.Name)
+	}
+	if who.Parent != "" {
+		r.Until = who.Until
+	}
+	return r, nil
 }
 
 // ParseFleetID accepts a fleet's ID or its root key's fingerprint. Empty text is no ID.

@@ -1,6 +1,7 @@
 package params
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -58,9 +59,11 @@ func NewReader(labels []string, all bool, users []string) (fleet.Reader, error) 
 	return reader, nil
 }
 
-// PutGrant adds a reader to a grant, replacing one for the same hosts. It retries after
-// a concurrent change.
-func PutGrant(ctx context.Context, api *client.Client, name string, reader fleet.Reader, warn func([]fleet.Warning)) (none definitions.PutResult, _ error) {
+// PutGrant adds a reader to a grant, replacing one for the same hosts. With a nil reader it
+// changes only the owner. owner is a service account or the caller; if it is empty, a service
+// account that owns the grant keeps it. PutGrant retries after a concurrent change.
+func PutGrant(ctx context.Context, api *client.Client, name string, reader *fleet.Reader, owner fleet.OperatorName,
+	warn func([]fleet.Warning)) (none definitions.PutResult, _ error) {
 	warnings, err := spellingWarnings(ctx, api, name)
 	if err != nil {
 		return none, err
@@ -76,26 +79,42 @@ func PutGrant(ctx context.Context, api *client.Client, name string, reader fleet
 			if g, err = definition.ParseGrant(v.Bytes()); err != nil {
 				return none, err
 			}
+		} else if reader == nil {
+			return none, fleet.Errorf(fleet.NotFound, "no grant found for %s", name).WithHint("to create it, add --label KEY=VALUE or --all")
 		}
 		before := string(g.Encode())
-		g.Readers = append(slices.DeleteFunc(g.Readers, func(r fleet.Reader) bool { return r.Hosts() == reader.Hosts() }), reader)
-		after := g.Encode()
-		// A grant counts with the rights of who signed it last: signed anew it is his.
-		if string(after) == before && v.Operator == api.Operator() {
+		if reader != nil {
+			g.Readers = append(slices.DeleteFunc(g.Readers, func(r fleet.Reader) bool { return r.Hosts() == reader.Hosts() }), *reader)
+		}
+		after, item := g.Encode(), fleet.DefineItem{Name: name, Expect: v.Version}
+		next := cmp.Or(owner, ServiceOwner(&v), api.Operator())
+		if next != api.Operator() {
+			item.Attributes = map[string]string{fleet.OwnerAttribute: string(next)}
+		}
+		if string(after) == before && next == ownerOf(&v) && v.GrantStatus != fleet.GrantDormant {
 			return definitions.PutResult{Name: name, Version: v.Version, Unchanged: true}, nil
 		}
-		done, err := api.Define(ctx, fleet.GrantType, []client.Change{{DefineItem: fleet.DefineItem{Name: name, Expect: v.Version}, Content: after}})
+		done, err := api.Define(ctx, fleet.GrantType, []client.Change{{DefineItem: item, Content: after}})
 		switch {
 		case err == nil:
 			return definitions.PutResult{Name: name, Version: done[0].Version}, nil
 		case strings.Contains(err.Error(), "it is for a path, which begins with /"): // the error of release 143d6b2
 			return none, fleet.Errorf(fleet.Conflict, "the leader runs a release that cannot grant names without a leading /").
 				WithHint("upgrade the voters, then repeat the command")
+		case fleet.KindOf(err) == fleet.Invalid && item.Attributes != nil && strings.Contains(err.Error(), "it has no attributes"): // likewise
+			return none, fleet.Errorf(fleet.Conflict, "the leader runs a release that does not support owners").WithHint("upgrade the voters, then repeat the command")
 		case fleet.KindOf(err) != fleet.Conflict || try == definitions.MaxTries:
 			return none, err
 		}
 	}
 }
+
+// ServiceOwner returns the service account that owns a grant, or "" if its signer does.
+func ServiceOwner(v *fleet.DefinitionView) fleet.OperatorName {
+	return fleet.OperatorName(v.Attributes[fleet.OwnerAttribute])
+}
+
+func ownerOf(v *fleet.DefinitionView) fleet.OperatorName { return cmp.Or(ServiceOwner(v), v.Operator) }
 
 // RemoveGrants ends the grants for paths or flat parameter names.
 func RemoveGrants(ctx context.Context, api *client.Client, paths []string) (changed bool, err error) {
@@ -153,7 +172,7 @@ type Access struct {
 
 // Grants returns all grants and their effect at the given time.
 func Grants(ctx context.Context, api *client.Client, now time.Time) (*fleet.DescribeDefinitionsResult, []Access, error) {
-	all, err := api.Definitions(ctx, fleet.DescribeDefinitionsRequest{Type: fleet.GrantType, Contents: true})
+	all, err := describeGrants(ctx, api, now)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -165,14 +184,6 @@ func Grants(ctx context.Context, api *client.Client, now time.Time) (*fleet.Desc
 	if err != nil {
 		return nil, nil, err
 	}
-	var operators fleet.DescribeOperatorsResult
-	if err := api.Call(ctx, "DescribeOperators", fleet.DescribeOperatorsRequest{}, &operators); err != nil {
-		return nil, nil, err
-	}
-	readers := map[fleet.OperatorName]bool{}
-	for _, o := range operators.Operators {
-		readers[o.Name] = (o.Until == 0 || o.Until.Nanos() > now.UnixNano()) && authz.Allowed(fleet.Operator{Name: o.Name, May: o.May}, "GetSecrets") == nil
-	}
 	var access []Access
 	for i := range all.Definitions {
 		v := &all.Definitions[i]
@@ -181,9 +192,9 @@ func Grants(ctx context.Context, api *client.Client, now time.Time) (*fleet.Desc
 			return nil, nil, err
 		}
 		for _, r := range g.Readers {
-			what := gives(v.Name, &r, params.Definitions, nodes)
-			if !readers[v.Operator] {
-				what = fmt.Sprintf("nothing: %s may not read secrets", v.Operator)
+			what := gives(v.Name, &r, params.Definitions, nodes, !api.Limited())
+			if v.GrantStatus == fleet.GrantDormant {
+				what = fmt.Sprintf("nothing: %s may not read secrets", ownerOf(v))
 			}
 			access = append(access, Access{v, r, what})
 		}
@@ -191,8 +202,33 @@ func Grants(ctx context.Context, api *client.Client, now time.Time) (*fleet.Desc
 	return all, access, nil
 }
 
-// gives says what a grant for a path lets one reader read now.
-func gives(path string, r *fleet.Reader, params []fleet.DefinitionView, nodes []fleet.NodeView) string {
+// describeGrants returns all grants with their status. Voters that do not report the status
+// have no roles or service accounts, so it follows from the signer's permissions.
+func describeGrants(ctx context.Context, api *client.Client, now time.Time) (*fleet.DescribeDefinitionsResult, error) {
+	all, err := api.Definitions(ctx, fleet.DescribeDefinitionsRequest{Type: fleet.GrantType, Contents: true})
+	if err != nil || !slices.ContainsFunc(all.Definitions, func(v fleet.DefinitionView) bool { return v.GrantStatus == "" }) {
+		return all, err
+	}
+	var operators fleet.DescribeOperatorsResult
+	if err := api.Call(ctx, "DescribeOperators", fleet.DescribeOperatorsRequest{}, &operators); err != nil {
+		return nil, err
+	}
+	status := map[fleet.OperatorName]string{}
+	for _, o := range operators.Operators {
+		if (o.Until == 0 || o.Until.Nanos() > now.UnixNano()) && authz.Allowed(fleet.Operator{Name: o.Name, May: o.May}, "GetSecrets") == nil {
+			status[o.Name] = fleet.GrantActive
+		}
+	}
+	for i := range all.Definitions {
+		v := &all.Definitions[i]
+		v.GrantStatus = cmp.Or(v.GrantStatus, status[v.Operator], fleet.GrantDormant)
+	}
+	return all, nil
+}
+
+// gives says what a grant for a path lets one reader read now. allHosts is false if the
+// caller's roles may hide some hosts.
+func gives(path string, r *fleet.Reader, params []fleet.DefinitionView, nodes []fleet.NodeView, allHosts bool) string {
 	hosts, below := 0, 0
 	for i := range nodes {
 		if r.Is(nodes[i].Labels) {
@@ -207,24 +243,26 @@ func gives(path string, r *fleet.Reader, params []fleet.DefinitionView, nodes []
 	switch {
 	case below == 0:
 		return "nothing: no parameter is there"
+	case !allHosts:
+		return operator.Count(below, "parameter") + ", " + operator.Count(hosts, "host") + " visible to you"
 	case hosts == 0:
 		return "nothing: no host has the label"
 	}
 	return operator.Count(below, "parameter") + ", " + operator.Count(hosts, "host")
 }
 
-// EndedGrantWarnings names the grants signed by an operator who may no longer read
-// secrets. Applications lose access to those parameters.
-func EndedGrantWarnings(ctx context.Context, api *client.Client, name fleet.OperatorName) (warnings []fleet.Warning) {
-	all, err := api.Definitions(ctx, fleet.DescribeDefinitionsRequest{Type: fleet.GrantType})
+// DormantGrantWarnings names the grants of an owner who may no longer read their secrets.
+// Applications lose access to those parameters.
+func DormantGrantWarnings(ctx context.Context, api *client.Client, owner fleet.OperatorName, now time.Time) (warnings []fleet.Warning) {
+	all, err := describeGrants(ctx, api, now)
 	if err != nil {
-		return nil // the right has ended, which is what was asked for
+		return []fleet.Warning{{Message: fmt.Sprintf("cannot check the grants of %s: %v", owner, err), Remedy: "fleet param grant ls"}}
 	}
 	for _, v := range all.Definitions {
-		if v.Operator == name {
+		if ownerOf(&v) == owner && v.GrantStatus == fleet.GrantDormant {
 			warnings = append(warnings, fleet.Warning{
-				Message: fmt.Sprintf("the grant for %s no longer gives hosts access, because it was signed by %s", GrantLabel(v.Name), name),
-				Remedy:  "to sign it yourself, run: fleet param grant put " + GrantLabel(v.Name) + " with the hosts and accounts shown by fleet param grant ls",
+				Message: fmt.Sprintf("the grant for %s no longer gives hosts access, because its owner %s may not read its secrets", GrantLabel(v.Name), owner),
+				Remedy:  fmt.Sprintf("take it over with: fleet param grant put %s --owner %s (or name a service account)", GrantLabel(v.Name), api.Operator()),
 			})
 		}
 	}

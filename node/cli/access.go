@@ -1,0 +1,126 @@
+package cli
+
+import (
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/api/client"
+	"fleet/node/fleet"
+	"fleet/node/operator/access"
+)
+
+func (e *env) accessCommand() *cli.Command {
+	return &cli.Command{
+		Name: "access", Category: categoryNouns, Usage: "explain what an operator or lease may do",
+		Subcommands: []*cli.Command{
+			leaf(&cli.Command{
+				Name: "check", ArgsUsage: "OPERATOR OPERATION [HOST|NAME]", Usage: "check a permission and show the rule that decides",
+				Description: `Print yes or no, the reason, and the rule that allows the operation or comes closest.
+Nothing is run. OPERATOR is an operator, service account or lease. "me" is you, unless
+one of them has that name.
+
+The third argument is what the operation acts on: a host, a parameter name or path, or
+the name of a document, saved target or compliance rule. For Read, it is a host or a
+path that begins with a slash.
+
+If the operation is allowed for only some of the hosts, documents, parameters, accounts
+or names that you left out, the answer is "yes, with limits" and the exit code is 0.
+For an exact answer, specify them all. "fleet run -- COMMAND" uses the document
+AWS-RunShellScript and the account root by default.
+
+Examples:
+  fleet access check oncall SendCommand db1
+  fleet access check oncall SendCommand db1 --document restart-app --parameter Service=nginx
+  fleet access check kim StartSession:deploy web1
+  fleet access check me GetSecrets /web/db-password
+
+Exit codes: 0 yes, 1 request failed, 3 no quorum, 4 no or permission denied,
+64 usage error`,
+				Flags: flags([]cli.Flag{
+					&cli.StringFlag{Name: "document", Usage: "check the document `NAME` or NAME:VERSION"},
+					&cli.StringSliceFlag{Name: "parameter", Aliases: []string{"param"}, Usage: "check the document parameter `NAME=VALUE`; may be repeated"},
+					&cli.StringFlag{Name: "account", Usage: "check the account `USER` on the host"},
+				}, readFlags()),
+			}, 2, 3, e.accessCheck),
+		},
+	}
+}
+
+func (e *env) accessCheck(c *cli.Context) error {
+	req := fleet.CheckAccessRequest{
+		Operator: c.Args().First(), Document: c.String("document"), Account: c.String("account"), Parameters: map[string][]string{},
+	}
+	for _, pair := range c.StringSlice("parameter") {
+		name, value, ok := strings.Cut(pair, "=")
+		if !ok || name == "" {
+			return usagef("invalid --parameter %q: expected NAME=VALUE", pair)
+		}
+		req.Parameters[name] = append(req.Parameters[name], value)
+	}
+	req, err := access.Question(req, c.Args().Get(1), c.Args().Get(2))
+	if err != nil {
+		return err
+	}
+	return e.connected(func(c *cli.Context, api *client.Client) error {
+		a, err := access.Check(c.Context, api, req)
+		if err != nil {
+			return err
+		}
+		verdict := "no"
+		if a.Limited {
+			verdict = "yes, with limits"
+		} else if a.Allowed {
+			verdict = "yes"
+		}
+		err = e.print(c, result{value: a, names: []string{verdict}, table: func(w io.Writer) {
+			fmt.Fprintln(w, verdict)
+			pairs := []string{"operator", string(a.Operator), "reason", a.Reason}
+			if a.Rule != nil {
+				pairs = append(pairs, "rule", a.Role+": "+ruleSummary(a.Rule))
+			}
+			properties(w, pairs...)
+		}})
+		if err == nil && !a.Allowed {
+			return exitError(ExitNotAllowed)
+		}
+		return err
+	})(c)
+}
+
+// ruleSummary describes a rule of a role on one line.
+func ruleSummary(r *fleet.AccessRule) string {
+	var labels, documents []string
+	for _, key := range slices.Sorted(maps.Keys(r.Labels)) {
+		labels = append(labels, key+"="+r.Labels[key])
+	}
+	if r.Voters {
+		labels = append(labels, "(including voters)")
+	}
+	for _, d := range r.Documents {
+		var parameters []string
+		for _, name := range slices.Sorted(maps.Keys(d.Parameters)) {
+			if values := d.Parameters[name]; len(values) > 0 {
+				name += "=" + strings.Join(values, "|")
+			}
+			parameters = append(parameters, name)
+		}
+		documents = append(documents, fmt.Sprintf("%s (%s)", d.Name, firstOf(strings.Join(parameters, " "), "no parameters")))
+	}
+	text := grantText(r.Operations)
+	limit := func(what string, values []string) {
+		if len(values) > 0 {
+			text += "; " + what + " " + strings.Join(values, " ")
+		}
+	}
+	limit("hosts", labels)
+	limit("documents", documents)
+	limit("accounts", r.Accounts)
+	limit("paths", r.Paths)
+	limit("name prefixes", r.Prefixes)
+	return text
+}

@@ -1,0 +1,184 @@
+package cli
+
+import (
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/api/client"
+	"fleet/node/fleet"
+	"fleet/node/operator"
+	"fleet/node/operator/access"
+)
+
+func (e *env) leaseCommand() *cli.Command {
+	return &cli.Command{
+		Name: "lease", Aliases: []string{"leases"}, Category: categoryNouns, Usage: "manage expiring credentials for CI and temporary access",
+		Subcommands: []*cli.Command{
+			leaf(&cli.Command{
+				Name: "create", ArgsUsage: "NAME", Usage: "issue or renew a lease",
+				Description: `Give a key some of your permissions for at most 90 days. This requires CreateLease.
+You are the lease's parent: it is suspended while you lack any of its permissions, and
+it ends when you are removed. A lease cannot change operators, roles or leases.
+
+Use --role to limit the lease to some hosts, documents or parameters. With --may it has
+no such limits and can read everything, as "fleet operator add --help" describes.
+
+--new FILE writes a credential. Repeating the command renews an active lease and keeps
+its key. If the lease has ended, FILE gets a new key. No other file is overwritten.
+"--new -" prints the credential to stdout instead, for a CI secret store.
+
+To use the lease, set FLEET_CREDENTIAL to the file's name or to its contents. No login,
+home directory or writable directory is needed. Once the lease has expired or been
+revoked, commands exit with 4 and open sessions end within 30 seconds.
+
+--key takes the public key that "fleet login --operator NAME" prints. It also renews an
+active lease without its credential: "fleet lease show" prints the key.
+
+Examples:
+  fleet lease create ci --role patcher --until 1h --new ci.credential
+  fleet lease create deploy --role web-ops --until 30d --new - | gh secret set FLEET_CREDENTIAL
+  fleet lease create vendor --role viewer --until friday --key ed25519:zH...` + requestExits,
+				Flags: flags([]cli.Flag{
+					&cli.StringFlag{Name: "key", Usage: "`PUBLICKEY` printed by \"fleet login\""},
+					&cli.StringFlag{Name: "new", Usage: "generate a key and write the credential to `FILE`, or to stdout for -"},
+				}, rightsFlags("expire at `DATE`: exactly after a duration such as 15m or 30d, at a time, or at the end of a day (required)"),
+					outputFlag(), clientFlags(), timeoutFlag()),
+			}, 1, 1, e.leaseCreate),
+			leaf(&cli.Command{
+				Name: "ls", Aliases: []string{"list"}, Usage: "list leases",
+				Description: `List active and suspended leases. A lease is suspended while its parent lacks one of
+its permissions. An ended lease is kept for an hour, or as long as a command or another
+object that it signed.
+
+Examples:
+  fleet lease ls
+  fleet lease ls --all` + requestExits,
+				Flags: flags([]cli.Flag{&cli.BoolFlag{Name: "all", Aliases: []string{"a"}, Usage: "include expired and revoked leases"}}, readFlags()),
+			}, 0, 0, e.connected(e.leaseLs)),
+			leaf(&cli.Command{
+				Name: "show", Aliases: []string{"get"}, ArgsUsage: "NAME", Usage: "show a lease",
+				Description: `Show the lease that has the name, or else the last one that had it.
+
+Example:
+  fleet lease show ci` + requestExits,
+				Flags: readFlags(),
+			}, 1, 1, e.connected(e.leaseShow)),
+			leaf(&cli.Command{
+				Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "NAME...", Usage: "revoke leases",
+				Description: `Revoke leases. Their connections close immediately and their sessions within 30
+seconds. Commands they already sent keep running. A lease that has already ended or is
+not found is not an error.
+
+A lease's parent and the lease itself can always revoke it. Others need RevokeLease.
+
+Example:
+  fleet lease rm ci` + requestExits,
+				Flags: flags(clientFlags(), timeoutFlag()),
+			}, 1, -1, e.connected(e.leaseRm)),
+		},
+	}
+}
+
+// leaseRequest reads the arguments of "lease create".
+func (e *env) leaseRequest(c *cli.Context) (req fleet.CreateLeaseRequest, err error) {
+	req.Name = c.Args().First()
+	if _, err := fleet.ParseOperatorName(req.Name); err != nil {
+		return req, usagef("%s", err)
+	}
+	if req.May, req.Roles, err = permissionOptions(c); err != nil {
+		return req, err
+	}
+	switch {
+	case len(req.May)+len(req.Roles) == 0:
+		return req, usagef("no permissions specified for %s", req.Name).WithHint("use --role NAME or --may OPERATION,...")
+	case !c.IsSet("until"):
+		return req, usagef("--until is required").WithHint("for example --until 1h")
+	case c.String("new") == "-" && c.IsSet("output"):
+		return req, usagef("--output cannot be used with --new -, which prints the credential")
+	}
+	if req.Until, err = untilFlag(c, e.now()); err == nil {
+		req.PublicKey, err = keyOption(c)
+	}
+	return req, err
+}
+
+func (e *env) leaseCreate(c *cli.Context) error {
+	req, err := e.leaseRequest(c)
+	if err != nil {
+		return err
+	}
+	api, err := e.connect(c)
+	if err != nil {
+		return err
+	}
+	defer api.Close()
+	var made *fleet.CreateLeaseResult
+	var credential []byte
+	path := c.String("new")
+	switch path {
+	case "":
+		made, err = access.CreateLease(c.Context, api, req)
+	case "-":
+		made, credential, err = access.CreateLeaseText(c.Context, api, req)
+	default:
+		made, err = access.CreateLeaseFile(c.Context, api, req, path)
+	}
+	if err != nil {
+		return err
+	}
+	l := made.Lease
+	summary := fmt.Sprintf("lease %s %s, until %s", l.Name, heldText(l.May, l.Roles), date(l.Until))
+	if credential != nil {
+		e.say(summary)
+		_, err := fmt.Fprintf(e.out, "%s\n", credential)
+		return err
+	}
+	return e.print(c, result{value: made, names: []string{string(l.Name)}, table: func(w io.Writer) {
+		fmt.Fprintln(w, escapeCell(summary))
+		if path != "" {
+			fmt.Fprintf(w, "credential  %s   use it with --credential or FLEET_CREDENTIAL\n", escapeCell(path))
+		}
+	}})
+}
+
+func (e *env) leaseLs(c *cli.Context, api *client.Client) error {
+	all, err := access.Leases(c.Context, api, fleet.DescribeLeasesRequest{Ended: c.Bool("all")})
+	if err != nil {
+		return err
+	}
+	t := newTable("NAME", "STATUS", "UNTIL", "PARENT", "ROLES", "MAY")
+	for _, l := range all {
+		t.add(string(l.Name), l.Status, date(l.Until), string(l.Parent), strings.Join(l.Roles, " "), grantText(l.May))
+	}
+	names := operator.Map(all, func(l fleet.LeaseView) string { return string(l.Name) })
+	return e.print(c, result{value: fleet.DescribeLeasesResult{Leases: all}, names: names, table: t.write})
+}
+
+func (e *env) leaseShow(c *cli.Context, api *client.Client) error {
+	l, err := access.FindLease(c.Context, api, c.Args().First())
+	if err != nil {
+		return err
+	}
+	return e.print(c, result{value: l, names: []string{string(l.Name)}, table: func(w io.Writer) {
+		properties(w, "name", string(l.Name), "status", l.Status, "roles", strings.Join(l.Roles, " "), "may", grantText(l.May),
+			"parent", string(l.Parent), "since", date(l.Created), "until", date(l.Until), "key", l.Key)
+	}})
+}
+
+func (e *env) leaseRm(c *cli.Context, api *client.Client) error {
+	own := false
+	for _, name := range c.Args().Slice() {
+		if name == string(api.Operator()) { // last, because no request is accepted after it
+			own = true
+		} else if err := e.removedBefore(access.RevokeLease(c.Context, api, name, e.say)); err != nil {
+			return err
+		}
+	}
+	if !own {
+		return nil
+	}
+	return e.removedBefore(access.RevokeLease(c.Context, api, string(api.Operator()), e.say))
+}

@@ -1,0 +1,88 @@
+package access
+
+import (
+	"cmp"
+	"context"
+	"strings"
+
+	"fleet/node/api/client"
+	"fleet/node/fleet"
+	"fleet/node/operator"
+	"fleet/node/spec/policy"
+)
+
+// Me names the caller in a question, unless they can see an operator or lease of that name.
+const Me = "me"
+
+// Question completes req with an operation in any letter case, and with the host or name
+// that the operation acts on, which may be empty.
+func Question(req fleet.CheckAccessRequest, operation, object string) (fleet.CheckAccessRequest, error) {
+	if _, err := fleet.ParseOperatorName(req.Operator); err != nil {
+		return req, operator.Usagef("%s", err)
+	}
+	words, err := ParsePermissions([]string{operation})
+	if err != nil || words[0] == policy.All {
+		return req, operator.Usagef("unknown operation %q", operation).WithHint("use StartSession:USER or one of %s", strings.Join(Grantable(), ", "))
+	}
+	var account string
+	req.Operation, account, _ = strings.Cut(words[0], ":")
+	if account != "" && req.Account != "" && account != req.Account {
+		return req, operator.Usagef("%s conflicts with --account %s", operation, req.Account)
+	}
+	req.Account = cmp.Or(account, req.Account)
+	switch scope := policy.ScopeOf(req.Operation); {
+	case len(req.Parameters) > 0 && req.Document == "":
+		return req, operator.Usagef("--parameter requires --document")
+	case scope != policy.OnHosts && req.Document+req.Account != "":
+		return req, operator.Usagef("--document and --account do not apply to %s", req.Operation)
+	case object == "":
+	case scope == policy.OnPaths, req.Operation == policy.Read && object[0] == '/':
+		req.Name = cmp.Or(strings.TrimRight(object, "/"), "/")
+	case scope == policy.OnNames:
+		req.Name = object
+	case scope == policy.OnHosts:
+		req.Host = object
+	default:
+		return req, operator.Usagef("%s cannot be limited to a host or name", req.Operation).WithHint("omit %q", object)
+	}
+	return req, nil
+}
+
+// Answer is the decision on a question.
+type Answer struct {
+	Operator fleet.OperatorName `json:"Operator"`
+	fleet.CheckAccessResult
+
+	// Limited is set if the rule allows the operation only for some of the hosts,
+	// documents, parameters, accounts or names that the question left open.
+	Limited bool `json:"Limited"`
+}
+
+// Check asks the fleet whether an operator or lease may do something.
+func Check(ctx context.Context, api *client.Client, req fleet.CheckAccessRequest) (*Answer, error) {
+	a := new(Answer)
+	err := api.Call(ctx, "CheckAccess", req, &a.CheckAccessResult)
+	if kind := fleet.KindOf(err); req.Operator == Me && (kind == fleet.NotFound || kind == fleet.Denied) {
+		req.Operator = ""
+		err = api.Call(ctx, "CheckAccess", req, &a.CheckAccessResult)
+	}
+	a.Operator = cmp.Or(fleet.OperatorName(req.Operator), api.Operator())
+	if err != nil || !a.Allowed || req.Operation == policy.Read { // for Read, the fields select what is read
+		return a, err
+	}
+	// No rule can list "*", so only a rule without a limit on a field allows that value.
+	open := req
+	open.Document, open.Account, open.Name = cmp.Or(req.Document, "*"), cmp.Or(req.Account, "*"), cmp.Or(req.Name, "*")
+	if len(req.Parameters) == 0 {
+		open.Parameters = map[string][]string{"*": {"*"}}
+	}
+	var widest fleet.CheckAccessResult
+	if err := api.Call(ctx, "CheckAccess", open, &widest); err != nil {
+		return nil, err
+	}
+	if widest.Allowed {
+		a.CheckAccessResult = widest
+	}
+	a.Limited = !widest.Allowed || req.Host == "" && policy.ScopeOf(req.Operation) == policy.OnHosts && a.Rule != nil && len(a.Rule.Labels) > 0
+	return a, nil
+}

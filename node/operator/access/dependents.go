@@ -1,0 +1,82 @@
+package access
+
+import (
+	"context"
+
+	"fleet/node/api/client"
+	"fleet/node/fleet"
+)
+
+// Values of fleet.Dependent.Type.
+const (
+	typeGrant      = "grant"
+	typeSchedule   = "backup schedule"
+	typeLease      = "lease"
+	typeActivation = "activation"
+)
+
+// Dependent is an object that stops working when an operator is removed.
+type Dependent struct {
+	Operator fleet.OperatorName `json:"Operator"`
+	fleet.Dependent
+	Remedy string `json:"Remedy,omitempty"`
+}
+
+// Dependents lists what stops working when an operator is removed.
+func Dependents(ctx context.Context, api *client.Client, name fleet.OperatorName) ([]Dependent, error) {
+	var found fleet.DescribeDependentsResult
+	err := api.Call(ctx, "DescribeDependents", fleet.DescribeDependentsRequest{Name: string(name)}, &found)
+	if fleet.KindOf(err) == fleet.NotFound { // the operator, or the operation
+		found.Dependents, err = signedBy(ctx, api, name)
+	}
+	if err != nil {
+		return nil, err
+	}
+	var all []Dependent
+	for _, d := range found.Dependents {
+		one := Dependent{Operator: name, Dependent: d}
+		switch d.Type {
+		case typeGrant:
+			one.Remedy = "to keep it: fleet param grant put " + d.Name + " --owner SERVICE-ACCOUNT"
+		case typeSchedule:
+			one.Remedy = "to keep it: fleet backup schedule put " + d.Name + " --owner SERVICE-ACCOUNT"
+		case typeLease:
+			one.Remedy = "to replace it: fleet lease create"
+		case typeActivation:
+			one.Remedy = "to replace it: fleet activation create"
+		}
+		all = append(all, one)
+	}
+	return all, nil
+}
+
+// signedBy finds the dependents on voters without DescribeDependents, where the signer of
+// an object is always its owner.
+func signedBy(ctx context.Context, api *client.Client, name fleet.OperatorName) (all []fleet.Dependent, _ error) {
+	if _, err := findOperator(ctx, api, string(name)); err != nil {
+		return nil, err
+	}
+	grants, err := api.Definitions(ctx, fleet.DescribeDefinitionsRequest{Type: fleet.GrantType})
+	if err != nil {
+		return nil, err
+	}
+	for _, g := range grants.Definitions {
+		if g.Operator == name {
+			all = append(all, fleet.Dependent{Type: typeGrant, Name: g.Name})
+		}
+	}
+	var schedules fleet.DescribeBackupSchedulesResult
+	if err := api.Call(ctx, "DescribeBackupSchedules", fleet.DescribeBackupSchedulesRequest{}, &schedules); err != nil {
+		return nil, err
+	}
+	for _, s := range schedules.Schedules {
+		if s.Operator == name {
+			all = append(all, fleet.Dependent{Type: typeSchedule, Name: string(s.Name)})
+		}
+	}
+	activations, err := usableActivations(ctx, api, name)
+	for _, a := range activations {
+		all = append(all, fleet.Dependent{Type: typeActivation, Name: a.ActivationId})
+	}
+	return all, err
+}

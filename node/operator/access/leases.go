@@ -1,0 +1,129 @@
+package access
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"fleet/node/api/client"
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/lib/private"
+	"fleet/node/operator"
+)
+
+// Leases returns the matching leases, sorted by name and then by age, oldest first.
+func Leases(ctx context.Context, api *client.Client, req fleet.DescribeLeasesRequest) ([]fleet.LeaseView, error) {
+	all, err := operator.List(ctx, api, "DescribeLeases", &req, &req.NextToken,
+		func(p *fleet.DescribeLeasesResult) ([]fleet.LeaseView, string) { return p.Leases, p.NextToken })
+	slices.SortFunc(all, func(a, b fleet.LeaseView) int {
+		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Created, b.Created))
+	})
+	return all, err
+}
+
+func inUse(l fleet.LeaseView) bool {
+	return l.Status == fleet.LeaseActive || l.Status == fleet.LeaseSuspended
+}
+
+// FindLease returns the lease that has a name, or else the last one that had it.
+func FindLease(ctx context.Context, api *client.Client, name string) (*fleet.LeaseView, error) {
+	if _, err := fleet.ParseOperatorName(name); err != nil { // an empty name would match all
+		return nil, operator.Usagef("%s", err)
+	}
+	all, err := Leases(ctx, api, fleet.DescribeLeasesRequest{Name: name, Ended: true})
+	if err != nil {
+		return nil, err
+	}
+	if len(all) == 0 {
+		return nil, fleet.Errorf(fleet.NotFound, "lease %q not found", name).WithHint("list the leases that you can see with: fleet lease ls --all")
+	}
+	if i := slices.IndexFunc(all, inUse); i >= 0 {
+		return &all[i], nil
+	}
+	return &all[len(all)-1], nil
+}
+
+// CreateLease creates or renews a lease for req.PublicKey.
+func CreateLease(ctx context.Context, api *client.Client, req fleet.CreateLeaseRequest) (*fleet.CreateLeaseResult, error) {
+	made := new(fleet.CreateLeaseResult)
+	return made, api.Call(ctx, "CreateLease", req, made)
+}
+
+// CreateLeaseText creates a lease for a new key, and returns its credential without storing it.
+func CreateLeaseText(ctx context.Context, api *client.Client, req fleet.CreateLeaseRequest) (made *fleet.CreateLeaseResult, credential []byte, err error) {
+	cred := credentialFor(api, req.Name)
+	if cred.Key, err = identity.GenerateKey(); err != nil {
+		return nil, nil, err
+	}
+	if credential, err = identity.EncodeCredential(cred); err != nil {
+		return nil, nil, err
+	}
+	public := cred.Key.Public()
+	req.PublicKey = public[:]
+	made, err = CreateLease(ctx, api, req)
+	return made, credential, err
+}
+
+// CreateLeaseFile creates a lease and writes its credential to path. If path already has
+// the credential of that lease, an active lease is renewed and an ended one gets a new key.
+func CreateLeaseFile(ctx context.Context, api *client.Client, req fleet.CreateLeaseRequest, path string) (*fleet.CreateLeaseResult, error) {
+	cred := credentialFor(api, req.Name)
+	public, wrote, err := newCredential(path, cred)
+	if err != nil {
+		return nil, err
+	}
+	written := path
+	if !wrote {
+		current, err := Leases(ctx, api, fleet.DescribeLeasesRequest{Name: req.Name})
+		if err != nil {
+			return nil, err
+		}
+		// The old key may have been revoked, so it is never used again. The file is replaced
+		// only after the fleet has accepted the name, which proves that neither an operator
+		// nor another lease has it.
+		if !slices.ContainsFunc(current, func(l fleet.LeaseView) bool { return l.Key == public.Text() }) {
+			written = filepath.Join(filepath.Dir(path), "."+filepath.Base(path)+".pending")
+			if public, wrote, err = newCredential(written, cred); err != nil {
+				return nil, err
+			}
+		}
+	}
+	req.PublicKey = public[:]
+	made, err := CreateLease(ctx, api, req)
+	switch kind := fleet.KindOf(err); {
+	case err == nil && written != path:
+		if err := os.Rename(written, path); err != nil {
+			return nil, fmt.Errorf("the lease was created, but its credential is still in %s: %w", written, err)
+		}
+		return made, private.SyncDir(filepath.Dir(path))
+	case err == nil, kind == fleet.Unknown: // after an unknown outcome, a retry needs the same key
+	case wrote, written != path && kind == fleet.Conflict:
+		err = errors.Join(err, os.Remove(written))
+	}
+	return made, err
+}
+
+// RevokeLease ends a lease and reports the outcome to note. A lease that has already ended is not an error.
+func RevokeLease(ctx context.Context, api *client.Client, name string, note func(string)) error {
+	l, err := FindLease(ctx, api, name)
+	if err != nil {
+		return err
+	}
+	if !inUse(*l) {
+		note(fmt.Sprintf("nothing to do: lease %s is already %s", name, l.Status))
+		return nil
+	}
+	key, err := fleet.ParsePublicKey(l.Key)
+	if err == nil {
+		err = api.Call(ctx, "RevokeLease", fleet.RevokeLeaseRequest{Name: name, PublicKey: key[:]}, nil)
+	}
+	if err == nil {
+		note("revoked lease " + name)
+	}
+	return err
+}
