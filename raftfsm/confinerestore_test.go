@@ -149,6 +149,14 @@ func TestForgedAccess(t *testing.T) {
 				testcheck.NoError(w.tb, err)
 			})
 		}, "is suspended", "is suspended"},
+		{"lease with an operator's name", nil, func(w *world) {
+			e := w.as("wes", w.lease("dee#2", 60, "web")).Signed()
+			w.tamper(func(s *step) {
+				l := &state.Lease{Stamp: s.stamp, Created: s.stamp, Request: e.Request, Proof: e.Proof}
+				testcheck.NoError(w.tb, readLease(l))
+				s.putLease(l)
+			})
+		}, "name of an operator", "name of an operator"},
 		{"revocation undone", revoked, unrevoke, "was revoked", undetected},
 		{"revocation withheld", leased, func(w *world) { w.must(w.revoke("ci")); unrevoke(w) }, undetected, undetected},
 	} {
@@ -206,6 +214,20 @@ func TestRestoreAfterRemovalIsForgotten(t *testing.T) {
 		t.Fatal("the removal is still stored")
 	}
 	testcheck.NoError(t, restoreInto(w.replicaAt(seen), snapshotOf(t, w.fsm)))
+}
+
+// Each of max's requests is permitted by a label that an earlier one set.
+func TestRestoreAfterHolderMovesLabels(t *testing.T) {
+	w := teams(t)
+	w.grant("max", rule("ring=1", policy.AddTags), rule("ring=2", policy.AddTags), rule("", policy.ChangeAccessLabels))
+	w.must(w.label(dbHost, "ring=1"))
+	for _, label := range []string{"ring=1", "ring=2", "ring=1", "ring=2", "ring=3"} {
+		w.allow("max", w.label(dbHost, label))
+	}
+	snapshot := snapshotOf(t, w.fsm)
+	for n := range w.log {
+		testcheck.NoError(t, restoreInto(w.replicaAt(n), snapshot))
+	}
 }
 
 func TestRestoreAfterUsedVersionIsDeleted(t *testing.T) {

@@ -56,7 +56,7 @@ func createLease(s *step, e *entry.CreateLease, by *fleet.Operator) (string, err
 		l.Created = old.Created
 	case old != nil:
 		return "", fleet.Errorf(fleet.Conflict, "the key was already used for lease %q", old.Name).WithHint("generate a new key")
-	case s.Operator(l.Name) != nil || slices.ContainsFunc(s.FormerOperators(), func(f *state.FormerOperator) bool { return f.Name == l.Name }):
+	case s.hadOperator(l.Name, state.Present):
 		return "", fleet.Errorf(fleet.Conflict, "%q is the name of a current or former operator", l.Name).WithHint("choose another name for the lease")
 	case s.LeaseCount(l.ParentKey) >= entry.MaxLeases:
 		return "", fleet.Errorf(fleet.TooLarge, "operator %q has reached the limit of %d leases", by.Name, entry.MaxLeases).
@@ -67,6 +67,13 @@ func createLease(s *step, e *entry.CreateLease, by *fleet.Operator) (string, err
 		}
 	}
 	return s.putLease(l), nil
+}
+
+// hadOperator reports whether an operator with this name was created at or before stamp.
+func (s *step) hadOperator(name fleet.OperatorName, stamp int64) bool {
+	o := s.Operator(name)
+	return o != nil && o.Created <= stamp ||
+		slices.ContainsFunc(s.FormerOperators(), func(f *state.FormerOperator) bool { return f.Name == name && f.Created <= stamp })
 }
 
 // putLease stores a lease and returns the object that answerLease reads.
@@ -152,6 +159,9 @@ func (r *restorer) loadLease(l *state.Lease) error {
 	}
 	if err := r.step.checkNewKey(l.Key); err != nil {
 		return err
+	}
+	if r.step.hadOperator(l.Name, l.Stamp) {
+		return fmt.Errorf("lease %s has the name of an operator", l.Name)
 	}
 	known := r.old.Lease(l.Key.ID())
 	seen := known != nil && known.Stamp == l.Stamp && bytes.Equal(known.Proof, l.Proof)

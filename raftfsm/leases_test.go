@@ -107,6 +107,8 @@ func TestLeaseRenewalAndRevocation(t *testing.T) {
 	w.must(created) // a retry
 	w.deny("ci#2", w.sendTo(2), "was revoked")
 	w.deny("wes", w.lease("ci#2", 60, "web"), "key was already used")
+	w.must(w.holder("ci#3", "viewer")) // the name is free again
+	mustRoundTrip(t, w.fsm)
 }
 
 func TestLeasesArePruned(t *testing.T) {

@@ -116,6 +116,16 @@ func TestRequests(t *testing.T) {
 			object("Description", `"`+strings.Repeat("ä", 257)+`"`, "PublicKey", `"`+testKey+`"`), validation},
 		{"activation with an escape sequence", "CreateActivation", object("Description", `"\u001b[2J"`, "PublicKey", `"`+testKey+`"`), validation},
 
+		{"lease", "CreateLease", object("Name", `"ci"`, "PublicKey", `"`+testKey+`"`, "Roles", `["web"]`, "Until", "1"), ""},
+		{"lease without an end", "CreateLease", object("Name", `"ci"`, "PublicKey", `"`+testKey+`"`, "Roles", `["web"]`), validation},
+		{"lease without permissions", "CreateLease", object("Name", `"ci"`, "PublicKey", `"`+testKey+`"`, "Until", "1"), validation},
+		{"lease with May and Roles", "CreateLease", object("Name", `"ci"`, "PublicKey", `"`+testKey+`"`, "Roles", `["web"]`, "May", `["Read"]`, "Until", "1"), validation},
+		{"revocation without a key", "RevokeLease", object("Name", `"ci"`), validation},
+		{"service account", "PutOperator", object("Name", `"bot"`, "Roles", `["web"]`, "Service", "true"), ""},
+		{"service account with a key", "PutOperator", object("Name", `"bot"`, "Roles", `["web"]`, "Service", "true", "PublicKey", `"`+testKey+`"`), validation},
+		{"operator with a role twice", "PutOperator", object("Name", `"eve"`, "Roles", `["web","web"]`), validation},
+		{"operator with 11 roles", "PutOperator", object("Name", `"eve"`, "Roles", many(11, `"r%d"`)), validation},
+
 		{"delete", "DeleteActivation", object("ActivationId", `"`+testID+`"`), ""},
 		{"target of names", "PutTarget", object("Name", `"web.frontend"`, "NodeSet", `"web[01-20]!web07, @db&rack[1-2]n* ^x?"`), ""},
 		{"target of labels", "PutTarget", object("Name", `"a"`, "Description", `"för allt"`, "Targets", `[{"Key":"tag:env","Values":["prod","test"]},{"Key":"tag-key","Values":["rack"]}]`), ""},
