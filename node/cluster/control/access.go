@@ -57,6 +57,18 @@ func checkRole(name string, content []byte) error {
 	return nil
 }
 
+// mayRunSomewhere denies a role holder before the document is read, because other errors
+// reveal whether it exists and which parameters it has.
+func (c *Control) mayRunSomewhere(req *entry.SendCommandV1, proof []byte) error {
+	by, err := c.signer(proof)
+	if err != nil || !by.Limited() {
+		return err
+	}
+	r := req.Permission()
+	r.Partial = true
+	return policy.Of(by).Check(r)
+}
+
 // checkEligibleTargets applies the exclusion of voters to eligible hosts, which also store
 // the whole log. Apply cannot do that: only Raft's configuration lists them.
 func (c *Control) checkEligibleTargets(ctx context.Context, req *entry.SendCommandV1, e *entry.SendCommand) error {

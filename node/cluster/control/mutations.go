@@ -124,6 +124,9 @@ func (c *Control) sendCommand(ctx context.Context, body, proof []byte) ([]byte, 
 	if err != nil {
 		return nil, err
 	}
+	if err := c.mayRunSomewhere(req, proof); err != nil {
+		return nil, err
+	}
 	content, version, err := c.documentOf(req)
 	if err != nil {
 		return nil, err
