@@ -72,7 +72,8 @@ Example:
 seconds. Commands they already sent keep running. A lease that has already ended or is
 not found is not an error.
 
-A lease's parent and the lease itself can always revoke it. Others need RevokeLease.
+A lease's parent and the lease itself can always revoke it. Other operators need
+RevokeLease.
 
 Example:
   fleet lease rm ci` + requestExits,

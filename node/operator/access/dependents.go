@@ -26,7 +26,9 @@ type Dependent struct {
 func Dependents(ctx context.Context, api *client.Client, name fleet.OperatorName) ([]Dependent, error) {
 	var found fleet.DescribeDependentsResult
 	err := api.Call(ctx, "DescribeDependents", fleet.DescribeDependentsRequest{Name: string(name)}, &found)
+	keep, owner := "to keep it", "SERVICE-ACCOUNT"
 	if fleet.KindOf(err) == fleet.NotFound { // the operator, or the operation
+		keep, owner = "to take it over afterwards", string(api.Operator())
 		found.Dependents, err = signedBy(ctx, api, name)
 	}
 	if err != nil {
@@ -37,9 +39,9 @@ func Dependents(ctx context.Context, api *client.Client, name fleet.OperatorName
 		one := Dependent{Operator: name, Dependent: d}
 		switch d.Type {
 		case typeGrant:
-			one.Remedy = "to keep it: fleet param grant put " + d.Name + " --owner SERVICE-ACCOUNT"
+			one.Remedy = keep + ": fleet param grant put " + d.Name + " --owner " + owner
 		case typeSchedule:
-			one.Remedy = "to keep it: fleet backup schedule put " + d.Name + " --owner SERVICE-ACCOUNT"
+			one.Remedy = keep + ": fleet backup schedule put " + d.Name + " --owner " + owner
 		case typeLease:
 			one.Remedy = "to replace it: fleet lease create"
 		case typeActivation:

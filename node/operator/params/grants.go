@@ -101,7 +101,7 @@ func PutGrant(ctx context.Context, api *client.Client, name string, reader *flee
 		case strings.Contains(err.Error(), "it is for a path, which begins with /"): // the error of release 143d6b2
 			return none, fleet.Errorf(fleet.Conflict, "the leader runs a release that cannot grant names without a leading /").
 				WithHint("upgrade the voters, then repeat the command")
-		case fleet.KindOf(err) == fleet.Invalid && item.Attributes != nil && strings.Contains(err.Error(), "it has no attributes"): // likewise
+		case item.Attributes != nil && strings.Contains(err.Error(), "or one that begins with fleet:"): // likewise
 			return none, fleet.Errorf(fleet.Conflict, "the leader runs a release that does not support owners").WithHint("upgrade the voters, then repeat the command")
 		case fleet.KindOf(err) != fleet.Conflict || try == definitions.MaxTries:
 			return none, err
