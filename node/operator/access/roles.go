@@ -50,6 +50,12 @@ func RolesUnsupported(err error) error {
 	return fleet.Errorf(fleet.Unavailable, "the voters do not support roles yet").WithHint("upgrade them: fleet upgrade --help")
 }
 
+// requireRoles tells voters without roles from a missing role, which is not an error here.
+func requireRoles(ctx context.Context, api *client.Client, name string) error {
+	_, err := definitions.Newest(ctx, api, fleet.RoleType, false, name)
+	return RolesUnsupported(err)
+}
+
 // Roles returns the built-in roles, followed by the stored ones that the caller can read.
 func Roles(ctx context.Context, api *client.Client) ([]*Role, error) {
 	stored, err := api.Definitions(ctx, fleet.DescribeDefinitionsRequest{Type: fleet.RoleType, Contents: true})
@@ -79,6 +85,10 @@ func FindRole(ctx context.Context, api *client.Client, reference string) (*Role,
 	if name := strings.ToLower(reference); policy.BuiltIn(name) != nil {
 		return builtInRole(name)
 	}
+	name, _ := fleet.CutSelector(reference)
+	if err := requireRoles(ctx, api, name); err != nil {
+		return nil, err
+	}
 	v, err := definitions.Find(ctx, api, fleet.RoleType, reference)
 	if err != nil {
 		return nil, err
@@ -102,8 +112,8 @@ func PutRole(ctx context.Context, api *client.Client, name string, role *fleet.A
 	if _, err := policy.Parse(name, content); err != nil {
 		return none, err
 	}
-	if _, err := definitions.Newest(ctx, api, fleet.RoleType, false, name); err != nil {
-		return none, RolesUnsupported(err)
+	if err := requireRoles(ctx, api, name); err != nil {
+		return none, err
 	}
 	done, err := definitions.Put(ctx, api, fleet.RoleType, []client.Change{definitions.NewVersion(name, content, nil)}, ifVersion)
 	if err != nil {
