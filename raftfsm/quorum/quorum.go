@@ -218,8 +218,8 @@ func raftConfig(cfg Config) *raft.Config {
 	return c
 }
 
-func open(cfg Config, s *stores, rc *raft.Config) (q *Quorum, err error) {
-	q = &Quorum{cfg: cfg, log: cfg.Logger, stores: s, dead: make(chan struct{}), changed: make(chan struct{}), news: make(chan struct{}, 1)}
+func open(cfg Config, s *stores, rc *raft.Config) (_ *Quorum, err error) {
+	q := &Quorum{cfg: cfg, log: cfg.Logger, stores: s, dead: make(chan struct{}), changed: make(chan struct{}), news: make(chan struct{}, 1)}
 	q.ctx, q.cancel = context.WithCancel(context.Background())
 	q.admission.open = make(chan struct{})
 	q.doubt = doubt{limit: cfg.Timing.Lease, hold: 2 * cfg.Timing.RPC}
@@ -252,8 +252,12 @@ func open(cfg Config, s *stores, rc *raft.Config) (q *Quorum, err error) {
 	gate := gatedTransport{provingTransport{q.trans, &q.doubt}, q, make(chan raft.RPC)}
 	staged := &staging{snapshotStore: snaps, fsm: cfg.FSM}
 	q.raft, err = raft.NewRaft(rc, staged, logs, stable, staged, gate)
+	if newer, ok := errors.AsType[*raftfsm.NewerError](staged.startErr); ok && err != nil {
+		return nil, fleet.Errorf(fleet.Conflict, "quorum store %s was written by a newer release: %w", cfg.Dir, newer).
+			WithHint("install that release again: a voter cannot be downgraded after the feature level has risen")
+	}
 	if err != nil {
-		return nil, fmt.Errorf("start raft: %w", err)
+		return nil, fmt.Errorf("start raft: %w", errors.Join(err, staged.startErr))
 	}
 	guard.arm(q.die)
 	q.workers.Go(gate.forward)

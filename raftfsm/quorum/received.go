@@ -24,6 +24,8 @@ type staging struct {
 	*snapshotStore
 	fsm raft.FSM
 
+	startErr error // why stored snapshots were rejected at the start; Raft only logs it
+
 	// Raft orders the accesses: its main loop waits for the state machine's goroutine.
 	received  *stagedSink // complete, and not opened yet
 	restoring *stagedSink // opened for the next Restore
@@ -63,6 +65,7 @@ func (s *staging) Restore(from io.ReadCloser) error {
 	s.restoring = nil
 	err := s.fsm.Restore(from)
 	if sink == nil { // at the start, from the store
+		s.startErr = errors.Join(s.startErr, err)
 		return err
 	}
 	_ = from.Close() // Windows cannot remove an open file; Restore may have closed it

@@ -17,6 +17,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/lib/memnet"
 	"fleet/node/lib/testcheck"
+	"fleet/raftfsm"
 )
 
 // forwardOnly rejects a snapshot that is older than its state. Like raftfsm.FSM,
@@ -105,4 +106,20 @@ func TestReceivedSnapshot(t *testing.T) {
 			wantOnlyAccepted(when, dir)
 		}
 	})
+}
+
+func TestStartFromUnreadableSnapshot(t *testing.T) {
+	for snapshot, want := range map[string]string{"FLEETFSM\x7f": "written by a newer release", "not a snapshot": "does not begin as a snapshot"} {
+		dir, self := filepath.Join(t.TempDir(), "quorum"), nodeID(1)
+		testcheck.NoError(t, Create(dir, false, self))
+		testcheck.NoError(t, addSnapshot(dir, self, 1, func(w io.Writer) error { _, err := io.WriteString(w, snapshot); return err }))
+		network := memnet.New(1)
+		l, err := network.Host("10.0.0.1").Listen("tcp", raftPort)
+		testcheck.NoError(t, err)
+		_, err = Open(Config{Dir: dir, Self: self, FSM: raftfsm.New(""), Listener: l, Logger: slog.New(slog.DiscardHandler)})
+		if err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want %q", err, want)
+		}
+		network.Close()
+	}
 }
