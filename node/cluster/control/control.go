@@ -116,6 +116,9 @@ const (
 // gives the operation's answer in JSON. A repeated request, that is one with
 // the same proof, gets its first answer again.
 func (c *Control) Mutate(ctx context.Context, operation string, body, proof []byte) ([]byte, error) {
+	if err := c.checkForwardable(ctx, operation, body); err != nil {
+		return nil, err
+	}
 	if op, ok := authz.Lookup(operation); !ok || op.Class != authz.Signed {
 		return nil, fleet.Errorf(fleet.NotFound, "there is no signed operation %.64q", operation)
 	}

@@ -2,6 +2,7 @@ package control
 
 import (
 	"context"
+	"encoding/json"
 	"slices"
 	"strings"
 	"sync"
@@ -10,6 +11,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/lib/sleep"
 	"fleet/node/peer/rpc"
+	"fleet/node/spec/definition"
 	"fleet/raftfsm/entry"
 )
 
@@ -68,24 +70,19 @@ func (c *Control) raise(ctx context.Context, need uint32) error {
 	if err != nil {
 		return err
 	}
-	var behind, silent []string
+	if err := c.checkNoneBehind(levels, need); err != nil {
+		return err
+	}
+	var silent []string
 	lowest := c.cfg.Level()
 	for id, level := range levels {
-		name := c.cfg.FSM.Store().NodeName(id)
-		switch {
-		case level == 0:
-			silent = append(silent, name)
-		case level < need:
-			behind = append(behind, name)
+		if level == 0 {
+			silent = append(silent, c.cfg.FSM.Store().NodeName(id))
 		}
 		lowest = min(lowest, level)
 	}
-	slices.Sort(behind)
 	slices.Sort(silent)
 	switch {
-	case len(behind) > 0:
-		return fleet.Errorf(fleet.Conflict, "this requires feature level %d, which is not supported by the release on voter %s",
-			need, strings.Join(behind, ", ")).WithHint("upgrade fleet on %s, then try again", strings.Join(behind, ", "))
 	case len(silent) > 0:
 		return fleet.Errorf(fleet.Conflict, "this requires feature level %d, which cannot be confirmed: no response from voter %s",
 			need, strings.Join(silent, ", ")).WithHint("start fleet on %s, then try again", strings.Join(silent, ", "))
@@ -103,6 +100,49 @@ func (c *Control) raise(ctx context.Context, need uint32) error {
 		return a.Err
 	}
 	return nil // by this entry, or by another that came first
+}
+
+// checkNoneBehind names the voters that report a level below need.
+func (c *Control) checkNoneBehind(levels map[fleet.NodeID]uint32, need uint32) error {
+	var behind []string
+	for id, level := range levels {
+		if level != 0 && level < need {
+			behind = append(behind, c.cfg.FSM.Store().NodeName(id))
+		}
+	}
+	if len(behind) == 0 {
+		return nil
+	}
+	slices.Sort(behind)
+	names := strings.Join(behind, ", ")
+	return fleet.Errorf(fleet.Conflict, "this requires feature level %d, which is not supported by the release on voter %s", need, names).
+		WithHint("upgrade fleet on %s, then try again", names)
+}
+
+// checkForwardable rejects a request for entry.RoleLevel while a voter is behind. That
+// voter may be the leader, which would misread the request and report a bad signature.
+func (c *Control) checkForwardable(ctx context.Context, operation string, body []byte) error {
+	if c.cfg.FSM.Store().Features() >= entry.RoleLevel || !needsRoleLevel(operation, body) {
+		return nil
+	}
+	levels, err := c.levels(ctx)
+	if err != nil {
+		return err
+	}
+	return c.checkNoneBehind(levels, entry.RoleLevel)
+}
+
+func needsRoleLevel(operation string, body []byte) bool {
+	t, err := definition.ByOperation(operation)
+	if err != nil {
+		return operation == entry.KindCreateLease.Operation() || operation == entry.KindRevokeLease.Operation() || entry.NeedsRoleLevel(body)
+	}
+	var sent fleet.SignedDefine
+	if json.Unmarshal(body, &sent) != nil {
+		return false // the leader reports it
+	}
+	req, err := entry.ParseDefine(sent.Request)
+	return err == nil && (t.Name == fleet.RoleType || req.HasOwner())
 }
 
 // levels asks every host of the quorum, by trust.json and by Raft, which feature
