@@ -70,13 +70,39 @@ func previous(t *testing.T, root, to string) {
 	t.Logf("the version before is %s", commit)
 }
 
-func build(t *testing.T, src, to, version string) {
+func build(t *testing.T, src, to, version string, flags ...string) {
 	t.Helper()
-	cmd := exec.Command("go", "build", "-trimpath", "-buildvcs=false", "-ldflags", "-s -w -X main.version="+version, "-o", to, ".")
+	flags = append(flags, "-trimpath", "-buildvcs=false", "-ldflags", "-s -w -X main.version="+version, "-o", to, ".")
+	cmd := exec.Command("go", append([]string{"build"}, flags...)...)
 	cmd.Dir, cmd.Env = src, append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("build %s: %v\n%s", version, err, out)
 	}
+}
+
+// frequentSnapshots returns a build overlay with which voters take a snapshot every
+// few seconds, so that both versions start from snapshots and receive them.
+func frequentSnapshots(t *testing.T, root string) string {
+	t.Helper()
+	source := filepath.Join(root, "raftfsm", "quorum", "quorum.go")
+	b, err := os.ReadFile(source)
+	check(t, err)
+	for old, replacement := range map[string]string{
+		"snapshotThreshold = 8192":            "snapshotThreshold = 1",
+		"snapshotInterval  = 2 * time.Minute": "snapshotInterval  = time.Second",
+		"trailingLogs      = 8192":            "trailingLogs      = 64",
+	} {
+		if !bytes.Contains(b, []byte(old)) {
+			t.Fatalf("%s does not contain %q", source, old)
+		}
+		b = bytes.Replace(b, []byte(old), []byte(replacement), 1)
+	}
+	changed, overlay := filepath.Join(t.TempDir(), "quorum.go"), filepath.Join(t.TempDir(), "overlay.json")
+	check(t, os.WriteFile(changed, b, 0o600))
+	b, err = json.Marshal(map[string]map[string]string{"Replace": {source: changed}})
+	check(t, err)
+	check(t, os.WriteFile(overlay, b, 0o600))
+	return overlay
 }
 
 func check(t *testing.T, err error) {
@@ -93,6 +119,9 @@ type world struct {
 	binaries map[string]string // by version
 	hosts    []*host
 	cred     identity.Credential
+
+	recipient  string // of backups
+	oldCommand string // sent before the upgrade
 }
 
 type host struct {
@@ -115,8 +144,18 @@ func freeAddress(t *testing.T) string {
 
 // fleet runs the command line of a version.
 func (w *world) fleet(version string, args ...string) ([]byte, error) {
-	cmd := exec.Command(w.binaries[version], args...)
-	cmd.Env = append(os.Environ(), "FLEET_CREDENTIAL="+filepath.Join(w.dir, "credential"), "HOME="+w.dir)
+	return w.fleetAs("credential", version, args...)
+}
+
+// command is the CLI of a version, with a credential file in the fleet's directory.
+func (w *world) command(credential, version string, args ...string) *exec.Cmd {
+	cmd := exec.CommandContext(w.t.Context(), w.binaries[version], args...)
+	cmd.Env = append(os.Environ(), "FLEET_CREDENTIAL="+filepath.Join(w.dir, credential), "HOME="+w.dir)
+	return cmd
+}
+
+func (w *world) fleetAs(credential, version string, args ...string) ([]byte, error) {
+	cmd := w.command(credential, version, args...)
 	var stderr bytes.Buffer
 	cmd.Stderr = &stderr
 	out, err := cmd.Output()
@@ -219,7 +258,7 @@ func newWorld(t *testing.T, binaries map[string]string) *world {
 		"--advertise", first.addr, "--root-key", key, "--credential", credential, "--operator", "tester")
 	first.start("previous")
 	w.await("h1 to lead", first.ready)
-	w.mustFleet("previous", "activation", "create", "--limit", "3", "--token-file", token)
+	w.mustFleet("previous", "activation", "create", "--limit", "3", "--label", "env=prod", "--token-file", token)
 	for _, h := range w.hosts[1:] {
 		w.mustFleet("previous", "join", "--enroll-only", "--data-dir", h.data(), "--node-name", h.name, "--advertise", h.addr, "--token-file", token)
 		h.start("previous")
@@ -237,6 +276,8 @@ type load struct {
 	w    *world
 	stop chan struct{}
 	wg   sync.WaitGroup
+
+	pause sync.RWMutex // lock it to suspend the load
 
 	mu       sync.Mutex // guards what follows
 	labels   int        // the highest that was acknowledged
@@ -258,6 +299,7 @@ func (w *world) begin(node fleet.NodeID) *load {
 					return
 				default:
 				}
+				l.pause.RLock()
 				ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 				err := error(nil)
 				if api == nil {
@@ -267,6 +309,7 @@ func (w *world) begin(node fleet.NodeID) *load {
 					err = f(ctx, api, n)
 				}
 				cancel()
+				l.pause.RUnlock()
 				if err != nil {
 					l.mu.Lock()
 					l.failed = append(l.failed, err)
@@ -371,7 +414,7 @@ func (l *load) judge(node fleet.NodeID) {
 	for _, h := range l.w.hosts {
 		b, err := os.ReadFile(h.log())
 		check(t, err)
-		for _, bad := range []string{"panic:", "fatal error:", "part ended"} {
+		for _, bad := range []string{"panic:", "fatal error:", "part ended", "failed to restore snapshot"} {
 			if i := bytes.Index(b, []byte(bad)); i >= 0 {
 				t.Errorf("%s: %s", h.name, b[i:min(len(b), i+2000)])
 			}
@@ -384,24 +427,24 @@ func (l *load) judge(node fleet.NodeID) {
 // in random orders, one after the other, to this tree's and back to the version
 // before, while changes and commands go on: all that was acknowledged is there,
 // every command ends on every host, and nobody panics. ORDERS is how many times,
-// SEED which orders. In the end the voters stay with this version, and a backup
-// that the version before made is restored.
+// SEED which orders. In the end the voters stay with this version, the data and
+// permissions from before are checked, and a backup of each version is restored.
 func TestMixedVersions(t *testing.T) {
 	root, err := filepath.Abs("../..")
 	check(t, err)
 	dir := t.TempDir()
 	binaries := map[string]string{"previous": filepath.Join(dir, "previous"), "this": filepath.Join(dir, "this")}
 	previous(t, root, binaries["previous"])
-	build(t, root, binaries["this"], "this")
+	build(t, root, binaries["this"], "this", "-overlay", frequentSnapshots(t, root))
 	orders, seed := number(t, "ORDERS", 2), number(t, "SEED", 1)
 	w := newWorld(t, binaries)
-	var nodes fleet.DescribeNodesResult
-	check(t, json.Unmarshal(w.mustFleet("previous", "node", "ls", "-o", "json"), &nodes))
-	node := nodes.Nodes[slices.IndexFunc(nodes.Nodes, func(n fleet.NodeView) bool { return n.Name == "h4" })].InstanceId
+	node := w.nodeID("h4")
 	voters, level := w.hosts[:3], w.level()
 	w.patchDocument("this", reachedPlugin)
 	w.patchDocument("this", "upgrade the voters", "Preview=true")
 	w.patchDocument("this", "upgrade the voters", "--document", "AWS-RunPatchBaseline:2")
+	w.populate()
+	data, permissions := w.data(), w.permissions()
 	l := w.begin(node)
 	r := rand.New(rand.NewPCG(uint64(seed), 0))
 	for range orders {
@@ -414,14 +457,30 @@ func TestMixedVersions(t *testing.T) {
 			}
 		}
 	}
-	restore := w.backup()
-	w.exchange(r, voters, "this")
+	restorePrevious := w.backup("previous")
+	last := r.IntN(len(voters))
+	w.exchange(r, slices.Delete(slices.Clone(voters), last, last+1), "this")
+	w.rolesAreRejected(voters[last])
+	w.equalStates(l)
+	w.mustFleet("this", "backup", "create", w.path("mixed.backup"), "--recipient", w.recipient)
+	w.mustFleet("previous", "backup", "inspect", w.path("mixed.backup"), "--identity", w.path("backup.key"))
+	w.exchange(r, voters[last:last+1], "this")
 	w.await("the feature level of this version", func() bool { return w.level() == entry.MaxLevel })
 	w.runOwnDocument(w.hosts[3])
 	w.patchDocument("previous", reachedPlugin)
 	w.patchDocument("this", reachedPlugin, "Preview=true", "AllowRemove=x")
 	l.judge(node)
-	restore()
+	w.same("data after the upgrade", data, w.data())
+	w.same("permissions after the upgrade", permissions, w.permissions())
+	awaitSession := w.roleConfines()
+	restoreThis := w.backup("this")
+	w.previousRejectsBackup()
+	awaitSession()
+	w.restartFromSnapshots(voters)
+	w.equalStates(l)
+	w.same("data after the restart", data, w.data())
+	restorePrevious(w.hosts[3], "")
+	restoreThis(w.hosts[0], "web")
 }
 
 // exchange starts hosts anew with a version, in a random order. After each, either
@@ -438,6 +497,12 @@ func (w *world) exchange(r *rand.Rand, hosts []*host, version string) {
 			w.mustFleet(cli, "run", "--node", h.name, "--yes", "--", "true")
 		}
 	}
+}
+
+func (w *world) nodeID(name string) fleet.NodeID {
+	var nodes fleet.DescribeNodesResult
+	check(w.t, json.Unmarshal(w.mustFleet("previous", "node", "ls", "-o", "json"), &nodes))
+	return nodes.Nodes[slices.IndexFunc(nodes.Nodes, func(n fleet.NodeView) bool { return n.Name == name })].InstanceId
 }
 
 // level is the feature level that is decided.
@@ -482,24 +547,27 @@ func (w *world) patchDocument(cli, want string, more ...string) {
 	}
 }
 
-// backup has the version before make a backup. The function that it returns ends all
-// voters, and has this version restore it on the host that is left.
-func (w *world) backup() (restore func()) {
-	key, file := filepath.Join(w.dir, "backup.key"), filepath.Join(w.dir, "previous.backup")
-	recipient := strings.TrimSpace(string(w.mustFleet("this", "backup", "keygen", key)))
-	w.mustFleet("previous", "target", "put", "kept", "--node", "h4")
-	w.mustFleet("previous", "backup", "create", file, "--recipient", recipient)
-	w.mustFleet("previous", "target", "rm", "kept")
-	return func() {
+// backup has a version make a backup. The function that it returns stops all hosts,
+// has this version restore it on one, and checks a saved target and a role, if one is named.
+func (w *world) backup(version string) (restore func(h *host, role string)) {
+	file := w.path(version + ".backup")
+	w.mustFleet(version, "target", "put", "kept", "--node", "h1", "--node", "h4")
+	w.mustFleet(version, "backup", "create", file, "--recipient", w.recipient)
+	w.mustFleet(version, "target", "rm", "kept")
+	return func(h *host, role string) {
 		for _, h := range w.hosts {
 			h.stop()
 		}
-		h := w.hosts[3]
-		w.mustFleet("this", "backup", "restore", file, "--identity", key, "--root-key", filepath.Join(w.dir, "root.key"), "--data-dir", h.data(), "--yes")
+		check(w.t, os.RemoveAll(filepath.Join(h.data(), "quorum")))
+		w.mustFleet("this", "backup", "restore", file, "--identity", w.path("backup.key"), "--root-key", w.path("root.key"), "--data-dir", h.data(), "--yes")
 		h.start("this")
 		w.await(h.name+" to lead", h.ready)
-		if out := w.mustFleet("this", "run", "@kept", "--connect", h.addr, "--", "echo", "back"); string(out) != "back\n" {
+		w.mustFleet("this", "target", "show", "kept", "--connect", h.addr)
+		if out := w.mustFleet("this", "run", h.name, "--connect", h.addr, "--", "echo", "back"); string(out) != "back\n" {
 			w.t.Errorf("after the restore a command printed %q", out)
+		}
+		if role != "" {
+			w.mustFleet("this", "role", "show", role, "--connect", h.addr)
 		}
 	}
 }
