@@ -53,7 +53,8 @@ func (e *env) completionCommand() *cli.Command {
 	return leaf(&cli.Command{
 		Name: "completion", Category: categoryMe, ArgsUsage: "bash|zsh|fish", Usage: "print a shell completion script",
 		Description: `Completes commands, flags, host names and labels. Names and labels come from the
-local agent or, with a credential, from the fleet, if either responds quickly.
+local agent or, with a credential, from the fleet, if either responds quickly. With
+roles, only what they let you read is offered.
 
 Examples:
   source <(fleet completion bash)

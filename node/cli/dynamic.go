@@ -28,8 +28,8 @@ import (
 	"fleet/raftfsm/entry"
 )
 
-// What completion offers of a fleet: from the agent of this host, else from
-// what was learnt a few seconds ago, else from the fleet.
+// Completion offers what the fleet answers, and caches it for a few seconds. Hosts and
+// labels come from the local agent instead, unless roles limit the credential.
 
 // Kinds of what is offered.
 const (
@@ -66,7 +66,8 @@ func onFirstUse(pattern string) func() *regexp.Regexp {
 // offered are the values of one kind that were learnt.
 type offered struct {
 	Version int                 `json:"version"`
-	Values  map[string][]string `json:"values"` // by kind
+	Values  map[string][]string `json:"values"`            // by kind
+	Limited bool                `json:"limited,omitempty"` // the credential had only roles; this outlasts the values
 }
 
 // dynamic are the values of a kind that begin with typed, each behind head.
@@ -119,9 +120,10 @@ func (e *completer) learn(ctx context.Context, kind string) []string {
 	if err != nil {
 		return nil
 	}
+	var local []string
 	if kind == dynamicNodes || kind == dynamicLabels {
 		if nodes, err := e.local(c).Nodes(ctx); err == nil {
-			return ofNodes(kind, len(nodes.Nodes), func(i int) (string, fleet.NodeID, map[string]string) {
+			local = ofNodes(kind, len(nodes.Nodes), func(i int) (string, fleet.NodeID, map[string]string) {
 				n := nodes.Nodes[i]
 				return n.Name, n.InstanceId, n.Labels
 			})
@@ -129,18 +131,30 @@ func (e *completer) learn(ctx context.Context, kind string) []string {
 	}
 	cred, path, err := e.credential(c)
 	if err != nil {
-		return nil
+		return local
 	}
-	file := e.completeFile(firstOf(path, string(cred.Fleet)))
-	if values, ok := e.readOffered(file, kind); ok {
-		return values
+	file := e.completeFile(string(cred.Fleet) + " " + cred.Key.Public().Text())
+	o := e.readOffered(file)
+	if _, fresh := o.Values[kind]; !fresh {
+		api, err := e.openStale(ctx, c, cred, path)
+		if k := fleet.KindOf(err); k == fleet.Denied || k == fleet.Unauthenticated {
+			return nil
+		}
+		if err == nil {
+			defer api.Close()
+			o.Limited, o.Values = api.Limited(), nil
+			if local == nil || o.Limited {
+				if values, err := askFleet(ctx, api, kind); err == nil {
+					o.Values = map[string][]string{kind: values}
+				}
+			}
+			e.writeOffered(file, o)
+		}
 	}
-	values, err := e.ask(ctx, c, cred, path, kind)
-	if err != nil {
-		return nil
+	if local != nil && !o.Limited {
+		return local
 	}
-	e.writeOffered(file, kind, values)
-	return values
+	return o.Values[kind]
 }
 
 // lineContext holds the flags of the unfinished line that say whom to ask.
@@ -183,20 +197,19 @@ func ofNodes(kind string, n int, get func(i int) (string, fleet.NodeID, map[stri
 	return slices.Compact(all)
 }
 
-// ask asks the fleet, from the memory of one host.
-func (e *env) ask(ctx context.Context, c *cli.Context, cred identity.Credential, path, kind string) ([]string, error) {
+// openStale connects for reads from the memory of one host.
+func (e *env) openStale(ctx context.Context, c *cli.Context, cred identity.Credential, path string) (*client.Client, error) {
 	addresses, err := e.addresses(c)
 	if err != nil {
 		return nil, err
 	}
 	opts := client.Options{Dial: e.dial, Now: e.now, Stale: true, Addresses: addresses}
 	credentials.PinTrust(&opts, path, e.say)
-	api, err := client.Open(ctx, cred, opts)
-	if err != nil {
-		return nil, err
-	}
-	defer api.Close()
-	var all []string
+	return client.Open(ctx, cred, opts)
+}
+
+// askFleet returns the values of a kind that the caller can read.
+func askFleet(ctx context.Context, api *client.Client, kind string) (all []string, err error) {
 	switch kind {
 	case dynamicNodes, dynamicLabels:
 		var r fleet.DescribeNodesResult
@@ -256,22 +269,24 @@ func (e *env) completeFile(credential string) string {
 	return filepath.Join(dir, "fleet", "complete-"+sum.String()[:16])
 }
 
-// readOffered reads answers that are fresh.
-func (e *env) readOffered(path, kind string) ([]string, bool) {
+// readOffered reads the cache, without its values if they are too old.
+func (e *env) readOffered(path string) offered {
 	info, err := os.Stat(path)
-	if err != nil || !info.Mode().IsRegular() || e.now().Sub(info.ModTime()).Abs() > completeFresh {
-		return nil, false
+	if err != nil || !info.Mode().IsRegular() {
+		return offered{}
 	}
 	b, err := credentials.ReadFile(path, maxCompleteFile)
 	if err != nil {
-		return nil, false
+		return offered{}
 	}
 	o, err := parseOffered(b)
 	if err != nil {
-		return nil, false
+		return offered{}
 	}
-	values, ok := o.Values[kind]
-	return values, ok
+	if e.now().Sub(info.ModTime()).Abs() > completeFresh {
+		o.Values = nil
+	}
+	return *o
 }
 
 func parseOffered(b []byte) (*offered, error) {
@@ -290,11 +305,12 @@ func parseOffered(b []byte) (*offered, error) {
 
 // writeOffered keeps answers for the next key. That it may fail is of no
 // account: the next one asks again.
-func (e *env) writeOffered(path, kind string, values []string) {
+func (e *env) writeOffered(path string, o offered) {
 	if path == "" || os.MkdirAll(filepath.Dir(path), 0o700) != nil {
 		return
 	}
-	b, err := json.Marshal(offered{Version: 1, Values: map[string][]string{kind: values}})
+	o.Version = 1
+	b, err := json.Marshal(o)
 	if err != nil || len(b) > maxCompleteFile {
 		return
 	}
