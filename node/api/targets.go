@@ -22,7 +22,11 @@ func describeTargets(_ context.Context, c *call, _ *state.Store,
 			return nil, err
 		}
 		if !slices.ContainsFunc(targets, func(t *fleet.SavedTarget) bool { return string(t.Name) == name }) {
-			return nil, fleet.Errorf(fleet.NotFound, "saved target %q not found", name).WithHint("list them with: fleet target ls")
+			where := ""
+			if c.scope.readable != nil {
+				where = " within your roles, which hide targets that name other hosts"
+			}
+			return nil, fleet.Errorf(fleet.NotFound, "saved target %q not found%s", name, where).WithHint("list them with: fleet target ls")
 		}
 	}
 	if len(req.Names) > 0 {

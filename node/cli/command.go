@@ -271,7 +271,7 @@ func (e *env) commandOutput(c *cli.Context) error {
 	if err == nil {
 		err = e.writeOutput(c, api, id, n, w)
 	}
-	if fleet.KindOf(err) == fleet.NotFound {
+	if targets.IsMissing(err) {
 		if gone := run.RemovedTarget(c.Context, api, id, names[0], n); gone != nil {
 			return e.writeOutput(c, api, id, gone, w)
 		}

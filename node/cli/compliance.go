@@ -20,6 +20,7 @@ import (
 	"fleet/node/operator/compliance"
 	"fleet/node/operator/definitions"
 	"fleet/node/operator/patching"
+	"fleet/node/operator/targets"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/nodeset"
 	"fleet/raftfsm/entry"
@@ -147,6 +148,16 @@ non-compliant (or unknown, with --strict), 3 no quorum, 4 permission denied,
 }
 
 func (e *env) compliance(c *cli.Context, api *client.Client) error {
+	if api.Limited() { // roles that cover no hosts must not make every rule pass
+		hosts, err := targets.Resolve(c.Context, api, targets.Selector{All: true})
+		if err == nil {
+			err = hosts.Require()
+		}
+		if err != nil {
+			return err
+		}
+		e.noteHidden(c, api)
+	}
 	all, err := api.Definitions(c.Context, fleet.DescribeDefinitionsRequest{Type: rules.typ, Contents: true})
 	if err != nil {
 		return err

@@ -17,6 +17,7 @@ import (
 	"fleet/node/operator/query"
 	"fleet/node/operator/targets"
 	"fleet/node/spec/nodeset"
+	"fleet/node/spec/policy"
 )
 
 func (e *env) inventoryCommand() *cli.Command {
@@ -228,9 +229,12 @@ func (e *env) inventoryOutliers(c *cli.Context) error {
 
 func (e *env) inventoryCollect(c *cli.Context, api *client.Client) (err error) {
 	var nodes []fleet.NodeView
-	if c.Args().Present() {
-		nodes, err = nodesOf(c, api, c.Args().Slice())
-	} else {
+	switch need := (policy.Request{Operation: policy.SendCommand, Partial: true}); {
+	case c.Args().Present():
+		nodes, err = e.nodesFor(c, api, c.Args().Slice(), need)
+	case api.Limited():
+		nodes, err = e.nodesFor(c, api, []string{"@*"}, need)
+	default:
 		nodes, err = targets.Describe(c.Context, api, fleet.DescribeNodesRequest{Brief: true})
 	}
 	if err != nil {
@@ -285,6 +289,9 @@ func (e *env) inventoryAnsible(c *cli.Context) error {
 	case host == "":
 		e.warningLines(warnings)
 	case byHost[host] == nil:
+		if _, err := targets.One(c.Context, api, host, true); fleet.KindOf(err) == fleet.Denied {
+			return err
+		}
 		return fleet.Errorf(fleet.NotFound, "host %q not found", host)
 	default:
 		answer = byHost[host]

@@ -17,6 +17,7 @@ import (
 	"fleet/node/operator/sessions"
 	"fleet/node/operator/targets"
 	"fleet/node/spec/nodeset"
+	"fleet/node/spec/policy"
 	"fleet/node/ssm"
 )
 
@@ -141,6 +142,9 @@ func (e *env) nodeLs(c *cli.Context) error {
 	nodes = slices.DeleteFunc(nodes, func(n fleet.NodeView) bool {
 		return targets.HasAny(n, without) || named != nil && named[n.InstanceId] == ""
 	})
+	if len(nodes) == 0 {
+		e.noteHidden(c, api)
+	}
 	return e.print(c, result{
 		value: fleet.DescribeNodesResult{Nodes: nodes}, names: targets.IDs(nodes),
 		table: func(w io.Writer) {
@@ -260,13 +264,20 @@ func (e *env) nodeLabel(c *cli.Context) error {
 		return err
 	}
 	defer api.Close()
-	nodes, err := nodesOf(c, api, c.Args().Slice()[:1])
+	var need []policy.Request
+	if len(set) > 0 {
+		need = append(need, policy.Request{Operation: policy.AddTags})
+	}
+	if len(remove) > 0 {
+		need = append(need, policy.Request{Operation: policy.RemoveTags})
+	}
+	nodes, err := e.nodesFor(c, api, c.Args().Slice()[:1], need...)
 	if err != nil {
 		return err
 	}
 	var tags ssm.ListTagsForResourceResult
 	for i := range nodes {
-		if tags, err = targets.ChangeLabels(c.Context, api, nodes[i].InstanceId, set, remove); err != nil {
+		if tags, err = targets.ChangeLabels(c.Context, api, nodes[i], set, remove); err != nil {
 			if i > 0 { // what is done is done
 				fmt.Fprintf(e.err, "%s labelled before the error\n", count(i, "host"))
 			}

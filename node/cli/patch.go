@@ -168,7 +168,9 @@ func (e *env) newPatching(c *cli.Context, all bool) (*patchView, error) {
 		api.Close()
 		return nil, err
 	}
-	return e.viewPatches(c, api, s.Nodes), nil
+	p := e.viewPatches(c, api, s.Nodes)
+	p.Selection = s
+	return p, nil
 }
 
 // patchOptions reads the flags that scans and installations share.

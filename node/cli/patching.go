@@ -150,6 +150,8 @@ func (e *env) patchInstall(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+	e.notes(p.Notes)
+	p.Notes = nil
 	plan, limits, err := p.order()
 	if err != nil {
 		return err

@@ -11,6 +11,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/operator/access"
 	"fleet/node/operator/targets"
+	"fleet/node/spec/policy"
 )
 
 func (e *env) nodeRmCommand() *cli.Command {
@@ -33,12 +34,13 @@ Examples:
 
 func (e *env) nodeRm(c *cli.Context, api *client.Client) error {
 	args := c.Args().Slice()
-	nodes, err := nodesOf(c, api, args) // all are known before one is removed
-	if fleet.KindOf(err) == fleet.NotFound {
+	need := policy.Request{Operation: "DeregisterManagedInstance"}
+	nodes, err := e.nodesFor(c, api, args, need) // all are known before one is removed
+	if targets.IsMissing(err) {
 		if args = access.NotRemoved(c.Context, api, args, e.say); len(args) == 0 {
 			return nil
 		}
-		nodes, err = nodesOf(c, api, args)
+		nodes, err = e.nodesFor(c, api, args, need)
 	}
 	if err != nil {
 		return err

@@ -15,6 +15,7 @@ import (
 	"fleet/node/operator/rollout"
 	"fleet/node/operator/run"
 	"fleet/node/spec/nodeset"
+	"fleet/node/spec/policy"
 )
 
 // rolloutFlags say on whom a command begins.
@@ -63,7 +64,7 @@ func readCanary(c *cli.Context, o *rollout.Options, least, most int, allowed str
 func (e *env) launch(c *cli.Context, api *client.Client, command *run.Command) error {
 	var plan rollout.Plan
 	if c.String("canary") != "" {
-		o := rollout.Options{Plain: true}
+		o := rollout.Options{Plain: true, For: []policy.Request{command.Permission()}}
 		err := readCanary(c, &o, 1, math.MaxInt, "of 1 or more")
 		if err == nil {
 			plan, err = rollout.New(c.Context, api, command.Nodes, o)

@@ -171,6 +171,7 @@ func (e *env) run(c *cli.Context) error {
 	if e.notes(notes); err != nil {
 		return err
 	}
+	selector.For = command.Permission()
 	hosts, err := targets.Resolve(c.Context, api, selector)
 	if err != nil {
 		return err

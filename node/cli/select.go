@@ -14,6 +14,7 @@ import (
 	"fleet/node/operator/credentials"
 	"fleet/node/operator/targets"
 	"fleet/node/spec/nodeset"
+	"fleet/node/spec/policy"
 	"fleet/node/system/config"
 )
 
@@ -147,13 +148,44 @@ func expandSets(c *cli.Context, api *client.Client, args []string) ([]fleet.Node
 	if err != nil {
 		return nil, err
 	}
-	return targets.Expand(c.Context, api, "", sets)
+	s, err := targets.Expand(c.Context, api, "", sets)
+	if err != nil {
+		return nil, err
+	}
+	return s.Nodes, nil
+}
+
+// nodesFor is nodesOf for the hosts on which the caller's roles allow all requests.
+func (e *env) nodesFor(c *cli.Context, api *client.Client, args []string, requests ...policy.Request) ([]fleet.NodeView, error) {
+	if !api.Limited() {
+		return nodesOf(c, api, args)
+	}
+	sets, err := hostSets(args)
+	if err != nil {
+		return nil, err
+	}
+	s, err := targets.Expand(c.Context, api, "", sets, requests...)
+	if err != nil {
+		return nil, err
+	}
+	e.notes(s.Notes)
+	return s.Nodes, nil
+}
+
+// noteHidden reports that a result covers only the hosts that the caller can read.
+func (e *env) noteHidden(c *cli.Context, api *client.Client) {
+	if access, err := targets.AccessOf(c.Context, api); err == nil && access.HidesHosts() {
+		e.notes([]string{"this covers only hosts " + access.Extent(policy.ReadHosts)})
+	}
 }
 
 // where applies --where.
 func (e *env) where(c *cli.Context, api *client.Client, s *targets.Selection) error {
 	if !c.IsSet("where") {
 		return nil
+	}
+	if api.Limited() && len(s.Nodes) == 0 {
+		return s.Require()
 	}
 	a, err := s.Where(c.Context, api, c.String("where"))
 	if err != nil {

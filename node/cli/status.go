@@ -58,6 +58,9 @@ func (e *env) status(c *cli.Context) error {
 		defer api.Close()
 		s.Fleet, err = readAnyway[fleet.GetStatusResult](c, api, "GetStatus", fleet.GetStatusRequest{})
 	}
+	if err == nil {
+		e.noteHidden(c, api)
+	}
 	switch {
 	case s.Host == nil && isNoCredential(err):
 		return localErr

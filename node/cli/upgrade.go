@@ -92,6 +92,7 @@ func (e *env) upgrade(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+	e.notes(u.Notes)
 	e.showUpgrade(binaries, u.Plan)
 	if c.Bool("dry-run") || u.Plan.Hosts() == 0 {
 		return e.upgraded(c, u, binaries.Name(), nil)
@@ -232,6 +233,7 @@ func (e *env) upgradeLs(c *cli.Context, api *client.Client) error {
 	if err != nil {
 		return err
 	}
+	e.noteHidden(c, api)
 	groups := map[string]*programView{}
 	for _, h := range hosts {
 		v := &programView{Version: h.Version}

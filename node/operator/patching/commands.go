@@ -55,6 +55,25 @@ func (p *Set) parameters(ctx context.Context, api *client.Client, operation stri
 	return params, nil
 }
 
+// restrict keeps the hosts on which the caller's roles allow a command with these parameters.
+func (p *Set) restrict(ctx context.Context, api *client.Client, params map[string][]string) error {
+	s := p.Selection
+	if s == nil || !api.Limited() {
+		return nil
+	}
+	command, err := run.BuiltIn(patch.Document, params, run.Options{})
+	if err != nil {
+		return err
+	}
+	reported := len(s.Notes)
+	if err := s.Restrict(ctx, api, command.Permission()); err != nil {
+		return err
+	}
+	p.nodes, p.need, p.Notes = s.Nodes, append(p.need, command.Permission()), append(p.Notes, s.Notes[reported:]...)
+	p.Hosts = NewSet(p.nodes, p.Now).Hosts
+	return nil
+}
+
 // Scan scans the online hosts. A preview leaves their stored status as it is. started
 // receives the number of hosts.
 func (p *Set) Scan(ctx context.Context, api *client.Client, o Options, preview bool, started func(hosts int)) error {
@@ -64,6 +83,9 @@ func (p *Set) Scan(ctx context.Context, api *client.Client, o Options, preview b
 	}
 	if preview {
 		params["Preview"] = []string{"true"}
+	}
+	if err := p.restrict(ctx, api, params); err != nil {
+		return err
 	}
 	offline, err := targets.Offline(ctx, api, targets.NamesByID(p.nodes), false)
 	if err != nil {
@@ -94,6 +116,7 @@ func (p *Set) Scan(ctx context.Context, api *client.Client, o Options, preview b
 
 // Plan returns the order in which Install would patch the hosts.
 func (p *Set) Plan(ctx context.Context, api *client.Client, o rollout.Options) (rollout.Plan, error) {
+	o.For = p.need
 	return rollout.New(ctx, api, p.nodes, o)
 }
 
@@ -119,8 +142,9 @@ func (p *Set) Prepare(ctx context.Context, api *client.Client, o Options, i Inst
 			params[name] = lines
 		}
 	}
+	params["WatchServices"] = run.Seconds(i.Watch)
 	i.set, i.params = p, params
-	return &i, nil
+	return &i, p.restrict(ctx, api, params)
 }
 
 // Run patches the canaries with one command and all other hosts with another. The leader

@@ -11,7 +11,9 @@ import (
 
 	"fleet/node/feature/patch"
 	"fleet/node/fleet"
+	"fleet/node/operator/targets"
 	"fleet/node/spec/nodeset"
+	"fleet/node/spec/policy"
 )
 
 // Set is some hosts and what is known of their patches.
@@ -22,6 +24,11 @@ type Set struct {
 	At  string    // the past day whose results Load reads, as 2006-01-02; empty is now
 	Now time.Time // the current time
 
+	// Selection is where the hosts came from. If it is set, Scan and Prepare leave out
+	// the hosts on which the caller's roles do not allow their command.
+	Selection *targets.Selection
+
+	need     []policy.Request // of the scan or installation
 	nodes    []fleet.NodeView
 	baseline string // that the operator chose for a scan or installation
 }

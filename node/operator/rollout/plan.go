@@ -9,6 +9,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/spec/nodeset"
+	"fleet/node/spec/policy"
 )
 
 // Host is a host as a plan sees it.
@@ -88,6 +89,9 @@ type Options struct {
 	// like other hosts, and offline hosts take part. Otherwise canaries are picked in
 	// order of ID, voters go last, and offline hosts are left out.
 	Plain bool
+
+	// For is what the rollout needs on each host. The caller's roles must allow it on named canaries.
+	For []policy.Request
 
 	named     []fleet.NodeID        // CanarySets, resolved
 	installed map[fleet.Digest]bool // hosts that run one of these binaries are done

@@ -43,14 +43,14 @@ func New(ctx context.Context, api *client.Client, nodes []fleet.NodeView, o Opti
 		return nodes != nil && !ok
 	}
 	if len(o.CanarySets) > 0 {
-		named, err := targets.Expand(ctx, api, "canary", o.CanarySets)
+		named, err := targets.Expand(ctx, api, "canary", o.CanarySets, o.For...)
 		if fleet.KindOf(err) == fleet.Invalid && strings.HasSuffix(o.CanarySets[0], "%") {
 			err = operator.InOption("canary", fleet.Errorf(fleet.Invalid, "takes a number or host names, not a percentage: %s", o.CanarySets[0]))
 		}
 		if err != nil {
 			return Plan{}, err
 		}
-		for _, n := range named {
+		for _, n := range named.Nodes {
 			if o.Plain && excluded(n.InstanceId) {
 				return Plan{}, operator.InOption("canary", operator.Usagef("%s: %s is not one of the target hosts",
 					strings.Join(o.CanarySets, ","), cmp.Or(n.Name, string(n.InstanceId))))

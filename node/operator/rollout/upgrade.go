@@ -27,7 +27,8 @@ type Upgrade struct {
 	Away     []UpgradedHost `json:"Away,omitempty"` // offline, and left out
 	Commands []PhaseCommand `json:"Commands,omitempty"`
 
-	Plan Plan `json:"-"`
+	Plan  Plan     `json:"-"`
+	Notes []string `json:"-"` // warnings for the user
 
 	binaries *Binaries
 	sources  []Host // run the binary, and can pass it on
@@ -64,8 +65,11 @@ func PlanUpgrade(ctx context.Context, api *client.Client, b *Binaries, o Options
 	for _, p := range b.Order.Programs {
 		u.Programs, o.installed[p.Digest] = append(u.Programs, p.String()), true
 	}
-	var err error
-	if u.Plan, err = New(ctx, api, nil, o); err != nil {
+	nodes, err := u.permitted(ctx, api, &o)
+	if err != nil {
+		return nil, err
+	}
+	if u.Plan, err = New(ctx, api, nodes, o); err != nil {
 		return nil, err
 	}
 	results := func(hosts []Host) (all []UpgradedHost) {
@@ -79,6 +83,24 @@ func PlanUpgrade(ctx context.Context, api *client.Client, b *Binaries, o Options
 		u.Phases = append(u.Phases, UpgradePhase{p.Name, p.AtOnce, p.MaxErrors, results(p.Hosts)})
 	}
 	return u, nil
+}
+
+// permitted returns the hosts that the caller's roles allow upgrading, or nil for all.
+func (u *Upgrade) permitted(ctx context.Context, api *client.Client, o *Options) ([]fleet.NodeView, error) {
+	if !api.Limited() {
+		return nil, nil
+	}
+	command, err := run.BuiltIn(upgrade.Document, u.binaries.Order.Parameters(), run.Options{})
+	if err != nil {
+		return nil, err
+	}
+	o.For = append(o.For, command.Permission())
+	hosts, err := targets.Resolve(ctx, api, targets.Selector{All: true, For: command.Permission()})
+	if err != nil {
+		return nil, err
+	}
+	u.Notes = hosts.Notes
+	return hosts.Nodes, hosts.Require()
 }
 
 // Run carries out the upgrade.

@@ -15,6 +15,7 @@ import (
 	"fleet/node/operator/targets"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/nodeset"
+	"fleet/node/spec/policy"
 	"fleet/node/ssm"
 	"fleet/raftfsm/entry"
 )
@@ -59,30 +60,40 @@ func Again(ctx context.Context, api *client.Client, old ssm.Command, invocations
 	if _, err := c.BindDocument(ctx, api); err != nil { // the original command showed its warnings
 		return nil, nil, err
 	}
-	hosts, err := r.hosts(ctx, api, old, invocations)
+	hosts, err := r.hosts(ctx, api, old, invocations, c.Permission())
 	if err != nil {
 		return nil, nil, err
 	}
 	notes, err := c.Bind(ctx, api, hosts)
+	notes = slices.Concat(hosts.Notes, notes)
 	if was, now := carriedNames(old.Parameters["Baselines"]), carriedNames(c.request.Parameters["Baselines"]); patches && err == nil && was != now {
 		notes = append(notes, fmt.Sprintf("using the current stored baselines (%s); the original command used %s", now, was))
 	}
 	return c, notes, err
 }
 
-func (r Rerun) hosts(ctx context.Context, api *client.Client, old ssm.Command, invocations []ssm.CommandInvocation) (*targets.Selection, error) {
-	if labels, all, ok := targets.FromTargets(old.Targets); ok && !r.Failed && len(r.Sets) == 0 {
-		return targets.Resolve(ctx, api, targets.Selector{All: all, Labels: labels})
+func (r Rerun) hosts(ctx context.Context, api *client.Client, old ssm.Command, invocations []ssm.CommandInvocation, need policy.Request) (*targets.Selection, error) {
+	access, err := targets.AccessOf(ctx, api)
+	if err != nil {
+		return nil, err
+	}
+	// Some selectors of another operator's command may be hidden, and the rest would select more hosts.
+	whole := access.ReadsAll() || old.Operator == string(api.Operator())
+	if labels, all, ok := targets.FromTargets(old.Targets); ok && whole && !r.Failed && len(r.Sets) == 0 {
+		return targets.Resolve(ctx, api, targets.Selector{All: all, Labels: labels, For: need})
 	}
 	d, err := targets.NewDirectory(ctx, api)
 	if err != nil {
 		return nil, err
 	}
-	named, err := d.Expand("node", r.Sets)
-	if err != nil {
-		return nil, err
+	var wanted map[fleet.NodeID]string
+	if len(r.Sets) > 0 {
+		named, err := targets.Expand(ctx, api, "node", r.Sets, need)
+		if err != nil {
+			return nil, err
+		}
+		wanted = targets.NamesByID(named.Nodes)
 	}
-	wanted := targets.NamesByID(named)
 	var nodes []fleet.NodeView
 	var gone []string
 	anyFailed := false
@@ -106,7 +117,8 @@ func (r Rerun) hosts(ctx context.Context, api *client.Client, old ssm.Command, i
 	case len(nodes) == 0:
 		return nil, fleet.Errorf(fleet.NotFound, "the command was not sent to any of these hosts").WithHint("list its hosts with: fleet command show %s", old.CommandId)
 	}
-	return targets.Named(nodes), nil
+	hosts := targets.Named(nodes)
+	return hosts, hosts.Restrict(ctx, api, need)
 }
 
 // IsFinal reports whether an invocation of this status has ended.

@@ -19,6 +19,7 @@ import (
 	"fleet/node/operator/definitions"
 	"fleet/node/operator/targets"
 	"fleet/node/spec/bind"
+	"fleet/node/spec/policy"
 	"fleet/node/ssm"
 	"fleet/raftfsm/entry"
 )
@@ -89,6 +90,12 @@ func (c *Command) BindDocument(ctx context.Context, api *client.Client) (notes [
 	return document.Warnings(d, c.request.Parameters), nil
 }
 
+// Permission returns what the command needs on each host. Call BindDocument first.
+func (c *Command) Permission() policy.Request {
+	req := &c.request
+	return (&entry.SendCommandV1{DocumentName: req.DocumentName, DocumentHash: req.DocumentHash, Parameters: req.Parameters, RunAs: req.RunAs}).Permission()
+}
+
 // Bind completes the command for the selected hosts with the fleet's current documents,
 // parameters and baselines. It returns warnings for the user. Call it once.
 func (c *Command) Bind(ctx context.Context, api *client.Client, hosts *targets.Selection) (notes []string, err error) {
@@ -146,6 +153,10 @@ func (c *Command) Send(ctx context.Context, api *client.Client) (ssm.Command, er
 // Run resolves the hosts, binds and sends the command, and returns each host's result
 // with the start of its output. Use the separate steps for warnings or progress.
 func (c *Command) Run(ctx context.Context, api *client.Client, on targets.Selector) (results []fleet.InvocationEvent, err error) {
+	if _, err := c.BindDocument(ctx, api); err != nil {
+		return nil, err
+	}
+	on.For = c.Permission()
 	hosts, err := targets.Resolve(ctx, api, on)
 	if err != nil {
 		return nil, err

@@ -178,7 +178,7 @@ func (r Reader) List(ctx context.Context, q fleet.ListSessionSummariesRequest, f
 		n, err := targets.OneOrRemoved(ctx, r.API, q.Host, true)
 		if noHost = err; err == nil {
 			q.Host = string(n.InstanceId)
-		} else if fleet.KindOf(err) != fleet.NotFound {
+		} else if !targets.IsMissing(err) {
 			return nil, err
 		}
 	}

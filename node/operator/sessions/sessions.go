@@ -25,6 +25,7 @@ import (
 	"fleet/node/operator"
 	"fleet/node/operator/targets"
 	"fleet/node/spec/bind"
+	"fleet/node/spec/policy"
 	"fleet/node/ssm"
 	"fleet/node/transport"
 )
@@ -73,13 +74,20 @@ func Open(ctx context.Context, api *client.Client, host string, o Options) (*Ses
 		host = name
 	}
 	node, err := hostNamed(ctx, api, host)
-	if name != host && fleet.KindOf(err) == fleet.NotFound {
+	if name != host && targets.IsMissing(err) {
 		node, err = hostNamed(ctx, api, name)
 	}
 	if err != nil {
 		return nil, err
 	}
-	return o.open(ctx, api, node)
+	s, err := o.open(ctx, api, node)
+	if fleet.KindOf(err) == fleet.Denied {
+		// The roles give the same reason as the voters, and also the accounts that would work.
+		if access, failed := targets.AccessOf(ctx, api); failed == nil {
+			err = cmp.Or(access.Check(policy.Request{Operation: policy.StartSession, Account: policy.Account(o.User)}, node), err)
+		}
+	}
+	return s, err
 }
 
 // withoutFleet removes the suffix .FLEET from a host name.

@@ -11,6 +11,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/spec/nodeset"
+	"fleet/node/spec/policy"
 )
 
 // Directory is the whole fleet by name, to expand node sets in.
@@ -24,14 +25,28 @@ type Directory struct {
 	notes  []string            // what a person should know about them
 
 	targets []fleet.TargetView // those that were looked up
+
+	access    *Access
+	operation string                // what the hosts are for; denials name it
+	explicit  map[fleet.NodeID]bool // hosts that a node set named, outside saved targets
 }
 
+// NewDirectory lists the hosts that the caller can read.
 func NewDirectory(ctx context.Context, api *client.Client) (*Directory, error) {
+	access, err := AccessOf(ctx, api)
+	if err != nil {
+		return nil, err
+	}
+	return newDirectory(ctx, api, access, policy.ReadHosts)
+}
+
+func newDirectory(ctx context.Context, api *client.Client, access *Access, operation string) (*Directory, error) {
 	all, err := Describe(ctx, api, fleet.DescribeNodesRequest{Brief: true})
 	if err != nil {
 		return nil, err
 	}
 	d := &Directory{all: all, target: func(name string) (*fleet.TargetView, error) { return FindSaved(ctx, api, name) }}
+	d.access, d.operation = access, operation
 	d.index()
 	return d, nil
 }
@@ -41,6 +56,7 @@ func NewDirectory(ctx context.Context, api *client.Client) (*Directory, error) {
 // another's ID would get what is meant for that.
 func (d *Directory) index() {
 	d.byWord, d.known = map[string][]*fleet.NodeView{}, map[string][]string{}
+	d.explicit = map[fleet.NodeID]bool{}
 	for i := range d.all {
 		n := &d.all[i]
 		d.byWord[string(n.InstanceId)] = append(d.byWord[string(n.InstanceId)], n)
@@ -65,7 +81,7 @@ func (d *Directory) Expand(option string, sets []string) ([]fleet.NodeView, erro
 			return nil, d.unknown(missing)
 		case len(ids) == 0:
 			// It must not fall back to other selectors.
-			return nil, operator.InOption(option, fleet.Errorf(fleet.NotFound, "%s matches no hosts", text).WithHint("list them with: fleet node ls"))
+			return nil, operator.InOption(option, fleet.Errorf(fleet.NotFound, "%s matches no hosts%s", text, d.within()).WithHint("list them with: fleet node ls"))
 		}
 		for _, id := range ids {
 			if n := d.byWord[id][0]; !seen[n.InstanceId] {
@@ -105,7 +121,7 @@ func (d *Directory) members(name string, within []string) ([]string, error) {
 			return nil, err
 		}
 		if len(missing) > 0 {
-			d.notes = append(d.notes, fmt.Sprintf("target %s names hosts that are not in the fleet: %s", name, nodeset.Fold(missing)))
+			d.notes = append(d.notes, fmt.Sprintf("target %s names hosts that are not in the fleet%s: %s", name, d.within(), nodeset.Fold(missing)))
 		}
 	}
 	ids = slices.DeleteFunc(ids, func(id string) bool { return !fleet.HasLabels(d.byWord[id][0].Labels, labels) })
@@ -138,6 +154,10 @@ func (d *Directory) ids(text string, within []string) (ids, missing []string, er
 				missing = append(missing, word)
 				return word
 			case 1:
+				// The members of a group arrive here too, as IDs.
+				if d.access != nil && len(within) == 0 && (word != string(found[0].InstanceId) || strings.Contains(text, word)) {
+					d.explicit[found[0].InstanceId] = true
+				}
 				return string(found[0].InstanceId)
 			default:
 				if ambiguous == nil {
@@ -169,14 +189,28 @@ func sameName(nodes []*fleet.NodeView, name string) error {
 	return err
 }
 
+// within qualifies a statement that the directory has no such host.
+func (d *Directory) within() string {
+	if !d.access.HidesHosts() {
+		return ""
+	}
+	return " " + d.access.Extent(d.operation)
+}
+
 // unknown is the error for names that no host has, all at once.
 func (d *Directory) unknown(missing []string) error {
 	const hint = "list them with: fleet node ls"
 	if len(missing) > 1 {
+		if d.access.HidesHosts() {
+			return fleet.Errorf(fleet.Denied, "hosts %s are not%s", nodeset.Fold(missing), d.within()).WithHint(hint)
+		}
 		return fleet.Errorf(fleet.NotFound, "hosts not found: %s", nodeset.Fold(missing)).WithHint(hint)
 	}
 	known := operator.Map(d.all, func(n fleet.NodeView) string { return n.Name })
 	e := fleet.Errorf(fleet.NotFound, "host %q not found", missing[0])
+	if d.access.HidesHosts() {
+		e = fleet.Errorf(fleet.Denied, "host %q is not%s", missing[0], d.within())
+	}
 	if missing[0] == "all" {
 		return e.WithHint("to select all hosts, use --all or '@*'")
 	}
@@ -212,15 +246,30 @@ func (d *Directory) Node(id string) *fleet.NodeView {
 	return nil
 }
 
-// Expand returns the nodes of node sets, sorted by name. Errors name the option.
-func Expand(ctx context.Context, api *client.Client, option string, sets []string) ([]fleet.NodeView, error) {
+// Expand returns the nodes of node sets on which the caller's roles allow all requests
+// (see Restrict), sorted by name. Errors name the option.
+func Expand(ctx context.Context, api *client.Client, option string, sets []string, requests ...policy.Request) (*Selection, error) {
 	d, err := NewDirectory(ctx, api)
 	if err != nil {
 		return nil, err
 	}
-	nodes, err := d.Expand(option, sets)
-	slices.SortFunc(nodes, ByName)
-	return nodes, err
+	if len(requests) > 0 {
+		d.operation = requests[0].Operation
+		if err := d.access.Check(requests[0], nil); err != nil {
+			return nil, err
+		}
+	}
+	s := &Selection{named: true, access: d.access, explicit: d.explicit}
+	if s.Nodes, err = d.Expand(option, sets); err != nil {
+		return nil, err
+	}
+	slices.SortFunc(s.Nodes, ByName)
+	for _, r := range requests {
+		if err := s.Restrict(ctx, api, r); err != nil {
+			return nil, err
+		}
+	}
+	return s, nil
 }
 
 // CheckSet reads a node set without a fleet: what is wrong with its form.

@@ -13,6 +13,7 @@ import (
 	"fleet/node/operator"
 	"fleet/node/peer/presence"
 	"fleet/node/spec/nodeset"
+	"fleet/node/spec/policy"
 	"fleet/node/ssm"
 )
 
@@ -59,7 +60,7 @@ func One(ctx context.Context, api *client.Client, name string, brief bool) (*fle
 // host has Removed set.
 func OneOrRemoved(ctx context.Context, api *client.Client, name string, brief bool) (*fleet.NodeView, error) {
 	n, err := One(ctx, api, name, brief)
-	if fleet.KindOf(err) == fleet.NotFound {
+	if IsMissing(err) {
 		if removed, failed := Describe(ctx, api, fleet.DescribeNodesRequest{Nodes: []string{name}, Removed: true}); failed == nil {
 			return Only(removed, name)
 		}
@@ -76,28 +77,49 @@ func Only(nodes []fleet.NodeView, name string) (*fleet.NodeView, error) {
 		WithHint("specify an ID (%s), or rename one host: fleet node rename ID NAME", strings.Join(IDs(nodes), ", "))
 }
 
-// ChangeLabels sets and removes labels of a host, and gives those that it has then.
-func ChangeLabels(ctx context.Context, api *client.Client, id fleet.NodeID, set []ssm.Tag, remove []string) (tags ssm.ListTagsForResourceResult, err error) {
-	if len(set) > 0 {
-		err = api.Call(ctx, "AddTagsToResource", ssm.AddTagsToResourceRequest{
-			ResourceType: ssm.ResourceManagedInstance, ResourceId: string(id), Tags: set,
-		}, nil)
-		if err != nil {
-			return tags, err
-		}
+// ChangeLabels sets and removes labels of a host, and returns those that it has then.
+// Unchanged labels are sent too, which signs those of an earlier release. They are left
+// out only if the caller may not change a label that roles use.
+func ChangeLabels(ctx context.Context, api *client.Client, n fleet.NodeView, set []ssm.Tag, remove []string) (tags ssm.ListTagsForResourceResult, err error) {
+	const kind = ssm.ResourceManagedInstance
+	id := string(n.InstanceId)
+	err = sendChanges(set, func(t ssm.Tag) bool { value, has := n.Labels[t.Key]; return has && value == t.Value }, func(set []ssm.Tag) error {
+		return api.Call(ctx, "AddTagsToResource", ssm.AddTagsToResourceRequest{ResourceType: kind, ResourceId: id, Tags: set}, nil)
+	})
+	if err != nil {
+		return tags, err
 	}
-	if len(remove) > 0 {
-		err = api.Call(ctx, "RemoveTagsFromResource", ssm.RemoveTagsFromResourceRequest{
-			ResourceType: ssm.ResourceManagedInstance, ResourceId: string(id), TagKeys: remove,
-		}, nil)
-		if err != nil {
-			return tags, err
-		}
+	err = sendChanges(remove, func(key string) bool { _, has := n.Labels[key]; return !has }, func(keys []string) error {
+		return api.Call(ctx, "RemoveTagsFromResource", ssm.RemoveTagsFromResourceRequest{ResourceType: kind, ResourceId: id, TagKeys: keys}, nil)
+	})
+	if err != nil {
+		return tags, err
 	}
-	err = api.Call(ctx, "ListTagsForResource", ssm.ListTagsForResourceRequest{
-		ResourceType: ssm.ResourceManagedInstance, ResourceId: string(id),
-	}, &tags)
-	return tags, err
+	err = api.Call(ctx, "ListTagsForResource", ssm.ListTagsForResourceRequest{ResourceType: kind, ResourceId: id}, &tags)
+	if fleet.KindOf(err) != fleet.Denied {
+		return tags, err
+	}
+	// The change has moved the host out of the caller's roles.
+	labels := map[string]string{}
+	maps.Copy(labels, n.Labels)
+	for _, t := range set {
+		labels[t.Key] = t.Value
+	}
+	maps.DeleteFunc(labels, func(key, _ string) bool { return slices.Contains(remove, key) })
+	tags.TagList = operator.Map(slices.Sorted(maps.Keys(labels)), func(key string) ssm.Tag { return ssm.Tag{Key: key, Value: labels[key]} })
+	return tags, nil
+}
+
+// sendChanges sends changes of labels, and again without the unchanged ones if a label is reserved.
+func sendChanges[T any](changes []T, unchanged func(T) bool, send func([]T) error) error {
+	if len(changes) == 0 {
+		return nil
+	}
+	err := send(changes)
+	if fleet.KindOf(err) != fleet.Denied || !strings.Contains(err.Error(), policy.ChangeAccessLabels) || !slices.ContainsFunc(changes, unchanged) {
+		return err
+	}
+	return sendChanges(slices.DeleteFunc(slices.Clone(changes), unchanged), unchanged, send)
 }
 
 // HasAny reports whether a node has a label that one of the filters keeps.

@@ -6,6 +6,7 @@
 package targets
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -14,6 +15,7 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/fleet"
 	"fleet/node/operator"
+	"fleet/node/spec/policy"
 	"fleet/node/ssm"
 	"fleet/raftfsm/entry"
 )
@@ -30,6 +32,9 @@ type Selector struct {
 	Exclude []string // node sets to leave out
 	Labels  []fleet.LabelFilter
 	Without []fleet.LabelFilter // hosts that match one of these are left out
+
+	// For is what the caller wants to do on the hosts (see Restrict). The default is to read them.
+	For policy.Request
 }
 
 // Selection is the result of resolving a Selector.
@@ -42,6 +47,10 @@ type Selection struct {
 	labels []fleet.LabelFilter
 	named  bool // the request lists the IDs of Nodes
 	listed bool // in Targets, however few they are
+
+	access    *Access
+	operation string                // that it was last restricted to
+	explicit  map[fleet.NodeID]bool // named by the caller, not matched
 }
 
 // Named selects exactly these hosts.
@@ -58,35 +67,55 @@ func Resolve(ctx context.Context, api *client.Client, sel Selector) (*Selection,
 	if !sel.All && len(sel.Sets)+len(sel.Labels)+len(sel.Without) == 0 {
 		return nil, operator.Usagef("no hosts are selected")
 	}
-	s := &Selection{all: sel.All, labels: slices.Clone(sel.Labels)}
-	labelled, err := s.useLabelsOfTarget(ctx, api, sel)
+	access, err := AccessOf(ctx, api)
 	if err != nil {
 		return nil, err
+	}
+	sel.For.Operation = cmp.Or(sel.For.Operation, policy.ReadHosts)
+	if err := access.Check(sel.For, nil); err != nil {
+		return nil, err
+	}
+	s := &Selection{all: sel.All, labels: slices.Clone(sel.Labels), access: access}
+	if err := s.find(ctx, api, sel); err != nil {
+		return nil, err
+	}
+	if err := s.Restrict(ctx, api, sel.For); err != nil || !s.named {
+		return s, err
+	}
+	return s, s.checkSize()
+}
+
+// find sets the visible hosts that match a selector.
+func (s *Selection) find(ctx context.Context, api *client.Client, sel Selector) error {
+	labelled, err := s.useLabelsOfTarget(ctx, api, sel)
+	if err != nil {
+		return err
 	}
 	if labelled || len(sel.Sets)+len(sel.Exclude)+len(sel.Without) == 0 {
 		s.Nodes, err = Describe(ctx, api, fleet.DescribeNodesRequest{Labels: s.labels, Brief: true})
-		return s, err
+		return err
 	}
-	d, err := NewDirectory(ctx, api)
+	d, err := newDirectory(ctx, api, s.access, sel.For.Operation)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	chosen := d.all
 	if len(sel.Sets) > 0 {
 		if chosen, err = d.Expand("node", sel.Sets); err != nil {
-			return nil, err
+			return err
 		}
 	}
 	excluded, err := d.Expand("exclude", sel.Exclude)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	s.Nodes, s.Notes, s.Saved = chosen, d.notes, d.targets
+	s.Notes, s.Saved, s.explicit, s.named = d.notes, d.targets, d.explicit, true
 	out := NamesByID(excluded)
-	return s, s.Keep(func(n fleet.NodeView) bool {
+	s.Nodes = slices.DeleteFunc(chosen, func(n fleet.NodeView) bool {
 		_, isOut := out[n.InstanceId]
-		return !isOut && fleet.HasLabels(n.Labels, s.labels) && !HasAny(n, sel.Without)
+		return isOut || !fleet.HasLabels(n.Labels, s.labels) || HasAny(n, sel.Without)
 	})
+	return nil
 }
 
 // useLabelsOfTarget replaces a selector that is just one saved target, made of labels
@@ -115,7 +144,12 @@ func (s *Selection) useLabelsOfTarget(ctx context.Context, api *client.Client, s
 // Keep narrows the selection. From then on it lists its hosts by ID.
 func (s *Selection) Keep(keep func(fleet.NodeView) bool) error {
 	s.Nodes = slices.DeleteFunc(s.Nodes, func(n fleet.NodeView) bool { return !keep(n) })
-	if s.named = true; len(s.Nodes) > maxNamed {
+	s.named = true
+	return s.checkSize()
+}
+
+func (s *Selection) checkSize() error {
+	if len(s.Nodes) > maxNamed {
 		return operator.Usagef("%d hosts are selected by name; the limit is %d", len(s.Nodes), maxNamed).WithHint("use --label to select more hosts")
 	}
 	return nil
@@ -179,8 +213,12 @@ func FromTargets(targets []ssm.Target) (labels []fleet.LabelFilter, all, ok bool
 
 // Require returns an error if the selection has no hosts.
 func (s *Selection) Require() error {
-	if len(s.Nodes) == 0 {
-		return fleet.Errorf(fleet.NotFound, "no hosts match").WithHint("list hosts and their labels with: fleet node ls")
+	if len(s.Nodes) > 0 {
+		return nil
 	}
-	return nil
+	text := "no hosts match"
+	if s.access.HidesHosts() {
+		text += " " + s.access.Extent(s.operation)
+	}
+	return fleet.Errorf(fleet.NotFound, "%s", text).WithHint("list hosts and their labels with: fleet node ls")
 }

@@ -1,0 +1,156 @@
+package targets
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"fleet/node/api/client"
+	"fleet/node/fleet"
+	"fleet/node/operator"
+	"fleet/node/spec/nodeset"
+	"fleet/node/spec/policy"
+)
+
+// Access predicts what the voters will allow a caller who has only roles, so that plans
+// and prompts list the right hosts. It enforces nothing. A nil Access allows everything.
+type Access struct {
+	operator fleet.OperatorName
+	may      *policy.Permissions
+	accounts []string // those that the roles name
+	voter    func(fleet.NodeID) bool
+	eligible []fleet.NodeID
+}
+
+// AccessOf returns the caller's access, or nil if roles do not limit it.
+func AccessOf(ctx context.Context, api *client.Client) (*Access, error) {
+	if !api.Limited() {
+		return nil, nil
+	}
+	var who fleet.GetCallerIdentityResult
+	if err := api.Call(ctx, "GetCallerIdentity", fleet.GetCallerIdentityRequest{}, &who); err != nil {
+		return nil, err
+	}
+	var trust fleet.GetTrustResult
+	if err := api.Call(ctx, "GetTrust", fleet.GetTrustRequest{}, &trust); err != nil {
+		return nil, err
+	}
+	a := &Access{
+		operator: who.Operator, may: policy.Of(&fleet.Operator{Name: who.Operator, May: who.May, Held: who.Roles}),
+		voter: api.Trust().HasVoter, eligible: trust.Eligible,
+	}
+	for _, role := range who.Roles {
+		for _, rule := range role.Rules {
+			a.accounts = append(a.accounts, rule.Accounts...)
+			for _, word := range rule.Operations {
+				if _, account, ok := strings.Cut(word, ":"); ok {
+					a.accounts = append(a.accounts, account)
+				}
+			}
+		}
+	}
+	slices.Sort(a.accounts)
+	a.accounts = slices.Compact(a.accounts)
+	return a, nil
+}
+
+// ReadsAll reports whether nothing is hidden from the caller.
+func (a *Access) ReadsAll() bool { return a == nil || a.may.Has(policy.ReadFleet) }
+
+// HidesHosts reports whether the fleet may have hosts that the caller cannot read.
+func (a *Access) HidesHosts() bool { return a != nil && !a.may.Unlimited(policy.ReadHosts) }
+
+// Extent completes a sentence about hosts with "within the roles of ..." and what those allow.
+func (a *Access) Extent(operation string) string {
+	verb := operation + " on"
+	if operation == policy.ReadHosts {
+		verb = "reading"
+	}
+	return fmt.Sprintf("within the roles of operator %q, which allow %s %s", a.operator, verb, cmp.Or(a.may.Extent(operation), "no hosts"))
+}
+
+// host describes a host for a request. For commands, an eligible host counts as a voter.
+func (a *Access) host(r policy.Request, n fleet.NodeView) *policy.Host {
+	isCommand := r.Account != ""
+	return &policy.Host{
+		Name: cmp.Or(n.Name, string(n.InstanceId)), Labels: n.Labels,
+		Voter: a.voter(n.InstanceId) || isCommand && slices.Contains(a.eligible, n.InstanceId),
+	}
+}
+
+// Check returns the denial of a request on a host, or on all hosts if n is nil. If only
+// the account is wrong, the hint names those that are allowed.
+func (a *Access) Check(r policy.Request, n *fleet.NodeView) error {
+	if a == nil {
+		return nil
+	}
+	if n == nil {
+		r.Partial = true
+	} else {
+		r.Host = a.host(r, *n)
+	}
+	if r.Operation == policy.ReadHosts && !a.may.Has(r.Operation) {
+		return policy.Denied("operator %q may not read hosts: their roles cover none", a.operator)
+	}
+	err := a.may.Check(r)
+	if err == nil || r.Account == "" {
+		return err
+	}
+	allowed := slices.DeleteFunc(slices.Clone(a.accounts), func(account string) bool {
+		r.Account = account
+		return !a.may.Allows(r)
+	})
+	if len(allowed) == 0 {
+		return err
+	}
+	return fleet.CodeErrorf(fleet.Denied, "AccessDeniedException", "%s", err).WithHint("use --user %s", strings.Join(allowed, " or --user "))
+}
+
+// Restrict removes the hosts on which the caller's roles do not allow a request, and adds
+// a note about them. It returns a denial if one of them was named, or if none is left.
+func (s *Selection) Restrict(ctx context.Context, api *client.Client, r policy.Request) (err error) {
+	if s.access == nil {
+		if s.access, err = AccessOf(ctx, api); s.access == nil {
+			return err
+		}
+	}
+	a := s.access
+	if err := a.Check(r, nil); err != nil {
+		return err
+	}
+	s.operation = r.Operation
+	var kept, skipped []fleet.NodeView
+	for _, n := range s.Nodes {
+		on := r
+		switch on.Host = a.host(r, n); {
+		case a.may.Allows(on):
+			kept = append(kept, n)
+		case s.explicit[n.InstanceId]:
+			return a.Check(r, &n)
+		default:
+			skipped = append(skipped, n)
+		}
+	}
+	if len(skipped) == 0 {
+		return nil
+	}
+	if len(kept) == 0 {
+		return a.Check(r, &skipped[0])
+	}
+	s.Nodes = kept
+	s.Notes = append(s.Notes, fmt.Sprintf("skipping %s on which your roles do not allow this: %.200s",
+		operator.Count(len(skipped), "host"), nodeset.Fold(Names(skipped))))
+	// The voters narrow labels in the same way, except that they reject a command that selects an eligible host.
+	if slices.ContainsFunc(skipped, func(n fleet.NodeView) bool { return slices.Contains(a.eligible, n.InstanceId) }) {
+		return s.Keep(func(fleet.NodeView) bool { return true })
+	}
+	return nil
+}
+
+// IsMissing reports whether a lookup by name found no host. To a caller who cannot read
+// all hosts, the voters answer that with a denial.
+func IsMissing(err error) bool {
+	return fleet.KindOf(err) == fleet.NotFound || fleet.KindOf(err) == fleet.Denied
+}
