@@ -179,8 +179,8 @@ LAB_CI_RUN = LAB_HOSTS=8 LAB=1 $(GO) test -vet=off -count=1 -tags lab -timeout 3
 # The documentation tests mostly wait, so a second process runs them beside the
 # patch tests, which run one at a time.
 .PHONY: test-lab-ci
-test-lab-ci: ## the lab's README, manual, patch and session tests (root)
-	$(LAB_CI_RUN) '$(call pattern,Readme Manual)' & docs=$$!; \
+test-lab-ci: ## the lab's README, manual, role, patch and session tests (root)
+	$(LAB_CI_RUN) '$(call pattern,Readme Manual Teams)' & docs=$$!; \
 	$(LAB_CI_RUN) '$(call pattern,$(LAB_CI_TESTS))'; rest=$$?; wait $$docs && exit $$rest
 
 .PHONY: lab-clean
