@@ -98,7 +98,7 @@ func TestTeams(t *testing.T) {
 		f.wantFile("/root/by-"+team, hosts...)
 		f.as(operator, "fleet exec "+hosts[0]+" -- echo session-of-"+team).OK().Has("session-of-" + team)
 		f.as(operator, "fleet param put /"+team+"/port 8080 && printf secret-of-"+team+" | fleet param put /"+team+"/password --secret").OK()
-		f.as(operator, "fleet param get /"+team+"/password --with-decryption").OK().Has("secret-of-" + team)
+		f.as(operator, "fleet param get /"+team+"/password").OK().Has("secret-of-" + team)
 		f.as(operator, "fleet node label "+hosts[0]+" release=7").OK()
 	}
 	f.admin.Fleet("run", "--all", "--", "hostname").OK()
@@ -108,7 +108,7 @@ func TestTeams(t *testing.T) {
 		"fleet run ctl1 -- touch /root/intruder",
 		"fleet node label db1 role=web",
 		"fleet node label web1 role=db",
-		"fleet param get /db/password --with-decryption",
+		"fleet param get /db/password",
 		"fleet param put /db/port 1",
 		"fleet lease create spy --role db-ops --until 1h --new spy.key",
 	} {
