@@ -31,7 +31,7 @@ path that begins with a slash.
 If the operation is allowed for only some of the hosts, documents, parameters, accounts
 or names that you left out, the answer is "yes, with limits" and the exit code is 0.
 For an exact answer, specify them all. "fleet run -- COMMAND" uses the document
-AWS-RunShellScript and the account root by default.
+Fleet-RunShellScript and the account root by default.
 
 Examples:
   fleet access check oncall SendCommand db1
