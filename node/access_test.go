@@ -78,7 +78,9 @@ func TestSessionEndsWithItsPermission(t *testing.T) {
 		"lease is revoked": func(s *scene) {
 			s.mustCall(s.parent, "RevokeLease", fleet.RevokeLeaseRequest{Name: s.lease.Name, PublicKey: s.lease.PublicKey}, nil)
 		},
-		"parent is removed": func(s *scene) { s.mustCall(s.admin, "DeleteOperator", fleet.DeleteOperatorRequest{Name: "parent"}, nil) },
+		"parent is removed": func(s *scene) {
+			s.mustCall(s.admin, "DeleteOperator", fleet.DeleteOperatorRequest{Name: "parent"}, nil)
+		},
 		"role is narrowed": func(s *scene) {
 			rule := webRule(policy.StartSession)
 			rule.Accounts = []string{"deploy"}
