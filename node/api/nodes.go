@@ -153,10 +153,6 @@ func describeNodes(ctx context.Context, c *call, store *state.Store,
 	if err != nil {
 		return nil, err
 	}
-	permits, err := c.scope.permits(req.Permits)
-	if err != nil {
-		return nil, err
-	}
 	if len(req.Labels) > maxFilters || len(req.PingStatus) > maxFilters {
 		return nil, fleet.CodeErrorf(fleet.Invalid, ssm.ValidationException, "more than %d filters of the same type", maxFilters)
 	}
@@ -170,7 +166,7 @@ func describeNodes(ctx context.Context, c *call, store *state.Store,
 		}
 	}
 	page, next, err := c.scope.pageOfNodes(nodes, req.NextToken, size, func(n *fleet.Node) bool {
-		return permits(n) && fleet.HasLabels(n.Labels, req.Labels) && (len(req.PingStatus) == 0 || slices.Contains(req.PingStatus, s.ping(n.ID)))
+		return fleet.HasLabels(n.Labels, req.Labels) && (len(req.PingStatus) == 0 || slices.Contains(req.PingStatus, s.ping(n.ID)))
 	})
 	if err != nil {
 		return nil, err

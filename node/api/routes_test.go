@@ -52,7 +52,7 @@ func readProbes() map[string][]object {
 		"GetCallerIdentity":           {{}},
 		"DescribeInstanceInformation": {{}, {"Filters": []object{{"Key": "InstanceIds", "Values": []string{host(hushDB)}}}}},
 		"DescribeNodes": {
-			{}, {"Brief": true}, {"Removed": true}, {"Permits": object{"Operation": "Read"}},
+			{}, {"Brief": true}, {"Removed": true},
 			{"Nodes": []string{"hush-db1"}}, {"Nodes": []string{"HUSH-DB1"}}, {"Nodes": []string{"hush-db2"}}, {"Nodes": []string{host(hushDB)}},
 			{"Nodes": []string{host(hushRemoved)}}, {"Nodes": []string{host(webRemoved)}}, {"Nodes": []string{"hush-old"}, "Removed": true},
 			{"Labels": []fleet.LabelFilter{{Key: "hush-key"}}},

@@ -192,19 +192,3 @@ func (s *scope) seesActivation(a *fleet.Activation) bool {
 	}
 	return s.readable == nil || s.readable(&fleet.Node{Labels: a.Labels})
 }
-
-// permits returns a test for the hosts on which the caller has a permission. Without
-// one, it accepts all.
-func (s *scope) permits(p *fleet.NodePermission) (func(*fleet.Node) bool, error) {
-	if p == nil {
-		return func(*fleet.Node) bool { return true }, nil
-	}
-	if !authz.Grantable(p.Operation) || authz.IsUser(p.Operation) || policy.ScopeOf(p.Operation) != policy.OnHosts {
-		return nil, fleet.Errorf(fleet.Invalid, "%.64q is not an operation on hosts", p.Operation)
-	}
-	r := policy.Request{Operation: p.Operation, Account: p.Account, Partial: true}
-	if r.Document, _ = fleet.CutSelector(p.Document); r.Operation == policy.Read {
-		r.Operation = policy.ReadHosts
-	}
-	return s.hostTest(r), nil
-}

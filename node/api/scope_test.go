@@ -37,23 +37,15 @@ func TestScopedHosts(t *testing.T) {
 	if !web.Limited() || w.client().Limited() {
 		t.Errorf("Limited is %t with roles and %t without", web.Limited(), w.client().Limited())
 	}
-	permits := func(p fleet.NodePermission) fleet.DescribeNodesRequest {
-		return fleet.DescribeNodesRequest{Permits: &p}
-	}
 	for _, c := range []struct {
 		req  fleet.DescribeNodesRequest
 		want string
 	}{
 		{fleet.DescribeNodesRequest{}, "hush-db1 web1 web2"},
 		{fleet.DescribeNodesRequest{Removed: true}, "hush-old web0"},
-		{permits(fleet.NodePermission{Operation: "SendCommand"}), "web1 web2"},
-		{permits(fleet.NodePermission{Operation: "SendCommand", Document: "web-deploy:1", Account: "root"}), "web1 web2"},
-		{permits(fleet.NodePermission{Operation: "SendCommand", Document: "other"}), ""},
-		{permits(fleet.NodePermission{Operation: "StartSession", Account: "root"}), ""},
 	} {
-		wantNames(t, fmt.Sprint(c.req, c.req.Permits), ask[fleet.DescribeNodesResult](t, both, "DescribeNodes", c.req).Nodes, func(n fleet.NodeView) string { return n.Name }, c.want)
+		wantNames(t, fmt.Sprint(c.req), ask[fleet.DescribeNodesResult](t, both, "DescribeNodes", c.req).Nodes, func(n fleet.NodeView) string { return n.Name }, c.want)
 	}
-	testcheck.Error(t, web.Call(t.Context(), "DescribeNodes", permits(fleet.NodePermission{Operation: "PutTarget"}), nil), fleet.Invalid, "not an operation on hosts")
 
 	err := web.Call(t.Context(), "DescribeNodes", fleet.DescribeNodesRequest{Nodes: []string{"wbe1"}}, nil)
 	testcheck.Error(t, err, fleet.Denied, "hosts with role=web")

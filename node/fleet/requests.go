@@ -91,18 +91,6 @@ type DescribeNodesRequest struct {
 	// Brief leaves out what was said lately (role, leader, ping, version,
 	// warnings), for which the voters would be asked. It excludes PingStatus.
 	Brief bool `json:"Brief,omitempty"`
-
-	// Permits keeps the hosts on which the caller has a permission. Send it only if
-	// the client's Limited is true: voters without roles reject the field.
-	Permits *NodePermission `json:"Permits,omitempty"`
-}
-
-// NodePermission is something that a caller wants to do on hosts. Limits on an empty
-// field are ignored.
-type NodePermission struct {
-	Operation string `json:"Operation"`
-	Document  string `json:"Document,omitempty"` // its name
-	Account   string `json:"Account,omitempty"`  // on the host
 }
 
 // DescribeNodesResult is a page of nodes.
