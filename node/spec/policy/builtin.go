@@ -18,6 +18,7 @@ var (
 		SHA256:     []string{"a6bc2fbcbddf2fe786acfa4ce0bc1ee566c0b6e425257c08b790b3d8f333dba7"},
 		Parameters: anyValue("clientKey", "reason", "idleTimeout", "executionTimeout"),
 	}
+	onlySessions = []fleet.DocumentRule{sessionDocument}
 
 	// patchDocument omits the parameters that run scripts, read a location or remove packages.
 	patchDocument = fleet.DocumentRule{

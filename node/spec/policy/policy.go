@@ -128,8 +128,15 @@ func hasHostLimits(r *fleet.AccessRule) bool {
 
 // add expands a rule into its operations and the reads that they imply.
 func (p *Permissions) add(role string, r *fleet.AccessRule) {
-	limited := hasLimits(r)
+	limited, first := hasLimits(r), len(p.list)
 	put := func(one permission) {
+		// Most operations imply the same reads, and Lacks is quadratic in the length of the list.
+		for i := first; i < len(p.list); i++ {
+			if have := &p.list[i]; have.operation == one.operation && slices.Equal(have.accounts, one.accounts) &&
+				len(have.documents) == len(one.documents) && (len(one.documents) == 0 || &have.documents[0] == &one.documents[0]) {
+				return
+			}
+		}
 		one.role, one.rule = role, r
 		p.list = append(p.list, one)
 	}
@@ -168,7 +175,7 @@ func (p *Permissions) add(role string, r *fleet.AccessRule) {
 				}
 			case ReplaySession:
 				onHosts(operation, nil, r.Accounts)
-				onHosts(ReadCommands, []fleet.DocumentRule{sessionDocument}, r.Accounts)
+				onHosts(ReadCommands, onlySessions, r.Accounts)
 			default:
 				onHosts(operation, nil, nil)
 			}
@@ -221,16 +228,25 @@ func (p *Permissions) Lacks(other *Permissions) (what string, lacks bool) {
 }
 
 func (p *Permissions) covers(want *permission) bool {
-	return p.all || slices.ContainsFunc(p.list, func(have permission) bool {
-		if want.operation == "CreateActivation" && len(have.labels) > 0 && len(want.labels) > len(have.labels) && !p.Has(ChangeAccessLabels) {
-			return false // the rule could give new hosts each additional label: see NewHost
+	if p.all {
+		return true
+	}
+	// Such a rule could give new hosts each additional label: see NewHost.
+	addsLabels := want.operation == "CreateActivation" && !p.Has(ChangeAccessLabels)
+	for i := range p.list {
+		have := &p.list[i]
+		if have.operation != want.operation || addsLabels && len(have.labels) > 0 && len(want.labels) > len(have.labels) {
+			continue
 		}
-		return have.operation == want.operation && (have.voters || !want.voters || ScopeOf(want.operation) != OnHosts) &&
-			(Host{Labels: want.labels}).hasAll(have.labels) &&
+		if (have.voters || !want.voters || ScopeOf(want.operation) != OnHosts) &&
 			within(want.accounts, have.accounts, func(account string) bool { return slices.Contains(have.accounts, account) }) &&
+			(Host{Labels: want.labels}).hasAll(have.labels) &&
 			within(want.names, have.names, have.coversName) &&
-			within(want.documents, have.documents, have.coversDocument)
-	})
+			within(want.documents, have.documents, have.coversDocument) {
+			return true
+		}
+	}
+	return false
 }
 
 // within reports whether the limit want is at most the limit have.

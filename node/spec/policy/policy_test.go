@@ -2,6 +2,7 @@ package policy
 
 import (
 	"math/rand/v2"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -191,5 +192,22 @@ func TestLacksIsSound(t *testing.T) {
 	}
 	if subsets < 300 || allowed < 3000 {
 		t.Errorf("only %d subsets and %d allowed requests were compared", subsets, allowed)
+	}
+}
+
+// BenchmarkLacks compares the largest sets of rules. It runs whenever a lease is used.
+func BenchmarkLacks(b *testing.B) {
+	var rules []fleet.AccessRule
+	for i := range MaxHeld * MaxRules {
+		rules = append(rules, fleet.AccessRule{
+			Operations: []string{SendCommand, CancelCommand, ReplaySession, AddTags, RemoveTags, "RenameNode", "CreateActivation", "DeleteActivation"},
+			Labels:     labels("team=" + strconv.Itoa(i) + strings.Repeat(" env=prod", i%2)),
+		})
+	}
+	p := OfRules(rules)
+	for b.Loop() {
+		if what, lacks := p.Lacks(p); lacks {
+			b.Fatal(what)
+		}
 	}
 }
