@@ -62,8 +62,7 @@ func (v View) LeaseNamed(name fleet.OperatorName, stamp int64) *Lease {
 
 // LeaseInUse reports whether a lease is active or suspended at stamp.
 func (v View) LeaseInUse(l *Lease, stamp int64) bool {
-	status := v.LeaseStatus(l, stamp)
-	return status == fleet.LeaseActive || status == fleet.LeaseSuspended
+	return l.Revoked == 0 && stamp < l.Until && v.OperatorByKey(l.ParentKey) != nil
 }
 
 // LeaseStatus returns one of the values of fleet.LeaseView.Status.
