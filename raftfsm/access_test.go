@@ -343,6 +343,19 @@ func TestRoleLimitsDocuments(t *testing.T) {
 	w.allow("hal", restart(nginx("note")))
 }
 
+func TestUsesDoNotRevealDefinitions(t *testing.T) {
+	w, restart := helpDesk(t)
+	w.must(w.defineAs(fleet.GrantType, "/db", []byte("grant"), nil))
+	w.must(w.defineAs(entry.DocumentType, "db-dump", []byte("script"), nil))
+	for typ, name := range map[string]string{fleet.GrantType: "/db", entry.DocumentType: "db-dump", fleet.RoleType: "db"} {
+		for _, name := range []string{name, name + "-absent"} {
+			w.deny("hal", restart(nginx("note"), entry.UseV1{Type: typ, Name: name, Version: 9, SHA256: digest("")}), `operator "hal" may not`)
+		}
+	}
+	w.must(w.defineAs(entry.DocumentType, "inner", []byte("inner v1"), nil))
+	w.allow("hal", restart(nginx("note"), entry.UseV1{Type: entry.DocumentType, Name: "inner", Version: 1, SHA256: digest("inner v1")}))
+}
+
 func TestPatcher(t *testing.T) {
 	const name = "AWS-RunPatchBaseline"
 	w := teams(t)

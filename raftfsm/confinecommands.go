@@ -21,10 +21,8 @@ func (c *confinement) command(req *entry.SendCommandV1) (policy.Request, error) 
 		return r, err
 	}
 	for _, u := range req.Uses {
-		if u.Type == entry.ParameterType {
-			if err := c.may.Check(policy.Request{Operation: policy.ReadParameters, Name: u.Name}); err != nil {
-				return r, err
-			}
+		if err := c.may.Check(readOf(&u)); err != nil {
+			return r, err
 		}
 	}
 	for _, carried := range req.Parameters[policy.CarriedParameters] {
@@ -34,6 +32,17 @@ func (c *confinement) command(req *entry.SendCommandV1) (policy.Request, error) 
 		}
 	}
 	return r, nil
+}
+
+// readOf returns the read that a use requires, because checkUses reveals what is stored.
+func readOf(u *entry.UseV1) policy.Request {
+	switch u.Type {
+	case entry.ParameterType:
+		return policy.Request{Operation: policy.ReadParameters, Name: u.Name}
+	case entry.DocumentType:
+		return policy.Request{Operation: policy.ReadDocuments, Name: u.Name, Document: u.Name}
+	}
+	return policy.Request{Operation: policy.ReadFleet}
 }
 
 // isValueOf reports whether a carried value is that of a use, which checkUses compares
