@@ -3,6 +3,7 @@ package document
 import (
 	"fmt"
 	"regexp"
+	"slices"
 	"strconv"
 
 	"fleet/node/fleet"
@@ -43,6 +44,74 @@ func OpenSecrets(env []string, find func(name string, version uint32) (string, e
 		})
 	}
 	return opened, any, err
+}
+
+// SecretsOf returns the sorted names of the secrets that a command can make a host open.
+// For a document that a host reads from a file, only the parameters are known.
+func SecretsOf(d *Document, parameters map[string][]string) ([]string, error) {
+	find := CarriedBy(parameters)
+	_, texts, err := Resolve(d, parameters, find)
+	if err != nil {
+		return nil, err
+	}
+	for _, platform := range platforms {
+		steps, err := StepsOf(d, parameters, platform, anyAction)
+		if err != nil {
+			return nil, err
+		}
+		for i := range steps {
+			more, err := steps[i].passedOn(find)
+			if err != nil {
+				return nil, err
+			}
+			texts = append(texts, more...)
+		}
+	}
+	var names []string
+	for _, text := range texts {
+		for _, m := range secretMark.FindAllStringSubmatch(text, -1) {
+			names = append(names, m[1])
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names), nil
+}
+
+// passedOn returns the credentials of a step's download, and the values that it gives to
+// another document.
+func (s *Step) passedOn(find Find) (texts []string, err error) {
+	if s.downloads() || s.Action == ActionRemoteDocument {
+		source, err := s.Download(find)
+		if err != nil {
+			return nil, err
+		}
+		for _, key := range credentialKeys {
+			texts = append(texts, source.Info[key])
+		}
+	}
+	if !s.runsDocument() {
+		return texts, nil
+	}
+	in, err := s.Document(find)
+	if err != nil {
+		return nil, err
+	}
+	if in.Local {
+		for _, values := range in.Parameters {
+			texts = append(texts, values...)
+		}
+		return texts, nil
+	}
+	content, err := find(Documents, in.Path)
+	if err != nil {
+		return nil, err
+	}
+	inner, err := Parse(content)
+	if err != nil {
+		return nil, err
+	}
+	_, env, err := Resolve(inner, in.Parameters, find)
+	return append(texts, env...), err
 }
 
 // refuseSecret refuses an input of a step that a secret would be in, which only a

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"slices"
 
+	"fleet/node/document"
 	"fleet/node/fleet"
 	"fleet/node/spec/policy"
 	"fleet/raftfsm/entry"
@@ -67,6 +68,27 @@ func (c *Control) mayRunSomewhere(req *entry.SendCommandV1, proof []byte) error 
 	r := req.Permission()
 	r.Partial = true
 	return policy.Of(by).Check(r)
+}
+
+// checkSecrets denies a role holder's command if a host would open a secret outside their
+// paths for it. Apply does not read documents, so it cannot see a mark that appears only
+// after values are unescaped or joined.
+func (c *Control) checkSecrets(req *entry.SendCommandV1, doc *document.Document, proof []byte) error {
+	by, err := c.signer(proof)
+	if err != nil || !by.Limited() {
+		return err
+	}
+	names, err := document.SecretsOf(doc, req.Parameters)
+	if err != nil {
+		return err
+	}
+	may := policy.Of(by)
+	for _, name := range names {
+		if err := may.Check(policy.Request{Operation: policy.ReadParameters, Name: name}); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // checkEligibleTargets applies the exclusion of voters to eligible hosts, which also store

@@ -139,6 +139,9 @@ func (c *Control) sendCommand(ctx context.Context, body, proof []byte) ([]byte, 
 	if err != nil {
 		return nil, err
 	}
+	if err := c.checkSecrets(req, doc, proof); err != nil {
+		return nil, err
+	}
 	e := &entry.SendCommand{Authority: c.creation(body, proof), Document: content, Version: version, ExecutionSeconds: uint32(seconds)}
 	if err := c.checkEligibleTargets(ctx, req, e); err != nil {
 		return nil, err

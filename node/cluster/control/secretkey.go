@@ -72,7 +72,11 @@ func (c *Control) mayLabel(proof []byte, tags []entry.Tag, joins bool) error {
 				}
 			}
 			if who != "" {
-				return fleet.CodeErrorf(fleet.Denied, "AccessDeniedException", "%s may read %s, but operator %s may not", who, d.Name, operator.Name).
+				path := d.Name
+				if !may.Allows(policy.Request{Operation: policy.ReadParameters, Name: path}) {
+					path = "parameters outside your roles"
+				}
+				return fleet.CodeErrorf(fleet.Denied, "AccessDeniedException", "%s may read %s, but operator %s may not", who, path, operator.Name).
 					WithHint("ask an operator who has the permission GetSecrets")
 			}
 		}
