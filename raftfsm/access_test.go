@@ -356,6 +356,16 @@ func TestUsesDoNotRevealDefinitions(t *testing.T) {
 	w.allow("hal", restart(nginx("note"), entry.UseV1{Type: entry.DocumentType, Name: "inner", Version: 1, SHA256: digest("inner v1")}))
 }
 
+func TestOtherSpellingDoesNotReplaceParameter(t *testing.T) {
+	w, restart := helpDesk(t)
+	w.allow("wes", w.defineAs(entry.ParameterType, "/web", []byte("id"), nil))
+	w.allow("hal", restart(nginx(doc.Stored, "web\nid"), use("/web", "id")))
+	w.must(w.defineAs(entry.ParameterType, "web", []byte("80"), nil))
+	w.deny("hal", restart(nginx(doc.Stored, "web\nid"), use("/web", "id")), "may not replace the stored value")
+	w.must(w.defineAs(entry.ParameterType, "web", nil, nil))
+	w.allow("hal", restart(nginx(doc.Stored, "web\nid"), use("/web", "id")))
+}
+
 func TestPatcher(t *testing.T) {
 	const name = "AWS-RunPatchBaseline"
 	w := teams(t)

@@ -27,7 +27,7 @@ func (c *confinement) command(req *entry.SendCommandV1) (policy.Request, error) 
 	}
 	for _, carried := range req.Parameters[policy.CarriedParameters] {
 		reference, value, _ := strings.Cut(carried, "\n")
-		if !slices.ContainsFunc(req.Uses, func(u entry.UseV1) bool { return isValueOf(&u, reference, value) }) {
+		if !slices.ContainsFunc(req.Uses, func(u entry.UseV1) bool { return c.isValueOf(&u, reference, value) }) {
 			return r, policy.Denied("operator %q may not replace the stored value of parameter %.140q", c.by.Name, reference)
 		}
 	}
@@ -46,9 +46,15 @@ func readOf(u *entry.UseV1) policy.Request {
 }
 
 // isValueOf reports whether a carried value is that of a use, which checkUses compares
-// with the stored parameter. A name without a path can be written with a leading slash.
-func isValueOf(u *entry.UseV1, reference, value string) bool {
+// with the stored parameter. A name without a path can be written with a leading slash,
+// unless a parameter has exactly that name. Restore cannot know whether one had.
+func (c *confinement) isValueOf(u *entry.UseV1, reference, value string) bool {
 	name, selector := fleet.CutSelector(reference)
+	if name != u.Name && c.past == nil {
+		if d := c.Definition(entry.ParameterType, name); d != nil && !d.Newest().Removed {
+			return false
+		}
+	}
 	return u.Type == entry.ParameterType && strings.TrimPrefix(name, "/") == strings.TrimPrefix(u.Name, "/") && selector == u.Selector &&
 		(fleet.Sum([]byte(value)) == u.Digest() || value == fmt.Sprintf("%s%s:%d}}", policy.SecretMark, u.Name, u.Version))
 }
