@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"fleet/node/lib/testcheck"
 	"fleet/scripts/lab"
 )
 
@@ -127,12 +128,17 @@ func TestTeams(t *testing.T) {
 	f.wantFile("/root/restarted-postgres")
 	f.wantFile("/root/intruder")
 
+	id := func(host string) string {
+		status, err := f.lab.Host(host).Status()
+		testcheck.NoError(t, err)
+		return string(status.InstanceId)
+	}
 	for _, c := range []struct {
 		operator     string
 		sees, hidden []string
 	}{
-		{"web-team", []string{"web1", "web2", "output-of-web", "session-of-web", "/web/port"}, []string{"db1", "-of-db", "/db/"}},
-		{"db-team", []string{"db1", "output-of-db", "session-of-db", "/db/port"}, []string{"web1", "web2", "-of-web", "/web/"}},
+		{"web-team", []string{"web1", id("web2"), "output-of-web", "session-of-web", "/web/port"}, []string{"db1", id("db1"), "-of-db", "/db/"}},
+		{"db-team", []string{"db1", "output-of-db", "session-of-db", "/db/port"}, []string{"web1", "web2", id("web1"), id("web2"), "-of-web", "/web/"}},
 		{"helpdesk", []string{"web1", "db1", "Restart-App"}, []string{"-of-web", "-of-db", "/web/", "/db/"}},
 	} {
 		r := f.as(c.operator, everything)
