@@ -337,6 +337,9 @@ func TestRoleLimitsDocuments(t *testing.T) {
 	w.deny("hal", restart(nginx(doc.Stored, "/web/port\n"+doc.SecretMark("/db/password", 1)), use("/web/port", "80")), replaced)
 	w.deny("hal", restart(nginx(doc.Stored, "/web/port\nid"), use("/web/port", "id")), "different version or content")
 	w.deny("hal", restart(nginx(doc.Stored, "/db/port\n5432"), use("/db/port", "5432")), "parameters below /web")
+	w.deny("hal", restart(nginx(doc.StoredTypes, "/web/port\nStringList"), use("/web/port", "80")), "may not replace the stored type")
+	w.must(w.defineAs(entry.ParameterType, "/web/list", []byte("a,b"), map[string]string{"Type": "StringList"}))
+	w.allow("hal", restart(nginx(doc.StoredTypes, "/web/list\nStringList"), use("/web/list", "a,b")))
 
 	w.must(w.defineAs("Document", "restart", []byte("v2"), nil))
 	w.deny("hal", w.run(2, "restart", "$LATEST", 2, "v2"), "allows a different version")
@@ -402,7 +405,7 @@ func TestRoleLimitsAccountsAndSessions(t *testing.T) {
 func TestRoleLimitsCancel(t *testing.T) {
 	w := teams(t)
 	w.must(w.sendTo(1))
-	w.deny("wes", w.cancel(1), "may not CancelCommand")
+	w.deny("wes", w.cancel(1), "may not CancelCommand on all targets of")
 	w.deny("wes", w.cancel(1, nodeID(dbHost)), "only on hosts with role=web")
 	w.allow("wes", w.cancel(1, nodeID(webHost)))
 

@@ -31,6 +31,12 @@ func (c *confinement) command(req *entry.SendCommandV1) (policy.Request, error) 
 			return r, policy.Denied("operator %q may not replace the stored value of parameter %.140q", c.by.Name, reference)
 		}
 	}
+	for _, carried := range req.Parameters[policy.CarriedTypes] { // Restore cannot check these: the version may be gone
+		reference, typ, _ := strings.Cut(carried, "\n")
+		if c.past == nil && !slices.ContainsFunc(req.Uses, func(u entry.UseV1) bool { return c.isTypeOf(&u, reference, typ) }) {
+			return r, policy.Denied("operator %q may not replace the stored type of parameter %.140q", c.by.Name, reference)
+		}
+	}
 	return r, nil
 }
 
@@ -45,18 +51,27 @@ func readOf(u *entry.UseV1) policy.Request {
 	return policy.Request{Operation: policy.ReadFleet}
 }
 
-// isValueOf reports whether a carried value is that of a use, which checkUses compares
+
+// refersTo reports whether a reference in a document means a use, which checkUses compares
 // with the stored parameter. A name without a path can be written with a leading slash,
 // unless a parameter has exactly that name. Restore cannot know whether one had.
-func (c *confinement) isValueOf(u *entry.UseV1, reference, value string) bool {
+func (c *confinement) refersTo(reference string, u *entry.UseV1) bool {
 	name, selector := fleet.CutSelector(reference)
 	if name != u.Name && c.past == nil {
 		if d := c.Definition(entry.ParameterType, name); d != nil && !d.Newest().Removed {
 			return false
 		}
 	}
-	return u.Type == entry.ParameterType && strings.TrimPrefix(name, "/") == strings.TrimPrefix(u.Name, "/") && selector == u.Selector &&
-		(fleet.Sum([]byte(value)) == u.Digest() || value == fmt.Sprintf("%s%s:%d}}", policy.SecretMark, u.Name, u.Version))
+	return u.Type == entry.ParameterType && strings.TrimPrefix(name, "/") == strings.TrimPrefix(u.Name, "/") && selector == u.Selector
+}
+
+func (c *confinement) isValueOf(u *entry.UseV1, reference, value string) bool {
+	return c.refersTo(reference, u) && (fleet.Sum([]byte(value)) == u.Digest() || value == fmt.Sprintf("%s%s:%d}}", policy.SecretMark, u.Name, u.Version))
+}
+
+func (c *confinement) isTypeOf(u *entry.UseV1, reference, typ string) bool {
+	v, err := c.FindVersion(u.Type, u.Name, u.Selector)
+	return err == nil && c.refersTo(reference, u) && v.Attributes["Type"] == typ
 }
 
 // commandTargets resolves the targets of a command. Named hosts must be permitted;
@@ -98,8 +113,11 @@ func (c *confinement) cancel(cmd *fleet.Command, covered func(index uint32) bool
 	r := policy.Request{Operation: policy.CancelCommand, Account: policy.Account(cmd.RunAs), Document: cmd.DocumentName}
 	permitted := c.may.Hosts(r)
 	for i, id := range cmd.Targets {
-		if covered(uint32(i)) && !permitted(*c.host(id)) {
-			return c.onHost(r, id)
+		if r.Host = c.host(id); covered(uint32(i)) && !permitted(*r.Host) {
+			if r.Host.Name == string(id) {
+				r.Host.Name = "all targets of " + string(cmd.ID) // not even the ID of a hidden host
+			}
+			return c.may.Check(r)
 		}
 	}
 	return nil

@@ -14,13 +14,14 @@ import (
 const (
 	CarriedDocuments  = "FleetDocuments"
 	CarriedParameters = "FleetParameters"
+	CarriedTypes      = "FleetStoredTypes"
 )
 
 // SecretMark starts the text that a host replaces with a secret.
 const SecretMark = "{{fleet-secret:"
 
 func isCarried(parameter string) bool {
-	return slices.Contains([]string{CarriedDocuments, CarriedParameters, "FleetStoredTypes", "FleetNeedsUpgrade"}, parameter)
+	return slices.Contains([]string{CarriedDocuments, CarriedParameters, CarriedTypes, "FleetNeedsUpgrade"}, parameter)
 }
 
 // IsSession reports whether a command is a session and nothing else.
