@@ -164,7 +164,7 @@ func TestRoleExcludesEligibleHost(t *testing.T) {
 		_, err := b.send(holder)
 		testcheck.Error(t, err, fleet.Denied, "on n2: it is eligible to vote")
 		_, err = sessions.Open(t.Context(), holder, "n2", sessions.Options{Dial: b.host.DialContext, Now: time.Now})
-		testcheck.Error(t, err, fleet.Denied, "on n2: it is eligible to vote")
+		testcheck.Error(t, err, fleet.Denied, "on n2: role web excludes voters")
 
 		rule.Voters = true
 		b.putRole(admin, "web", rule)

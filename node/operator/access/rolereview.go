@@ -61,7 +61,7 @@ func (p *pinning) review(u *uses) {
 		p.warn("add their path to the rule, unless another rule of its holders covers it", "%s needs stored parameters outside the rule's paths: %s", name, joinKeys(u.stored))
 	}
 	if !allowsRoot(p.rule) {
-		if u.runsScript {
+		if u.canReboot {
 			p.warn("", "a script can reboot the host by exiting with code 194, whatever its account")
 		}
 		if u.actions[document.ActionInventory] {

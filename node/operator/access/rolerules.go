@@ -17,10 +17,11 @@ import (
 )
 
 // scriptDocuments run a script entirely as the command's account. The first is that of "fleet run".
+// It is the default for a rule with accounts, because the others can reboot the host.
 var scriptDocuments = []string{"Fleet-RunShellScript", "AWS-RunShellScript", "AWS-RunPowerShellScript"}
 
 // NormalizeRole gives a role its canonical spelling, and checks everything except its pins.
-// SendCommand with Accounts and no Documents gets the built-in script documents.
+// SendCommand with Accounts and no Documents gets the document of "fleet run".
 func NormalizeRole(name string, role *fleet.AccessRole) error {
 	check := fleet.AccessRole{Description: role.Description}
 	for i := range role.Rules {
@@ -57,7 +58,7 @@ func normalizeRule(r *fleet.AccessRule) error {
 	}
 	r.Accounts, r.Paths, r.Prefixes = words(r.Accounts, strings.TrimSpace), words(r.Paths, canonicalPath), words(r.Prefixes, canonicalPrefix)
 	if len(r.Accounts) > 0 && len(r.Documents) == 0 && slices.Contains(r.Operations, policy.SendCommand) {
-		r.Documents = documentRules(scriptDocuments)
+		r.Documents = documentRules(scriptDocuments[:1])
 	}
 	for i := range r.Documents {
 		d := &r.Documents[i]

@@ -36,14 +36,14 @@ var (
 
 // uses is what a document and its nested documents use.
 type uses struct {
-	includes   map[string]string // as in fleet.DocumentRule
-	actions    map[string]bool
-	stored     map[string]bool // names in {{ssm:NAME}}
-	scripts    map[string]bool // unrestricted parameters that reach a script
-	sources    map[string]bool // unrestricted parameters that choose what is downloaded or run
-	outside    bool            // a step takes unverified content from outside the fleet
-	runsScript bool
-	unnamed    bool // the name of a nested document is not known in advance
+	includes  map[string]string // as in fleet.DocumentRule
+	actions   map[string]bool
+	stored    map[string]bool // names in {{ssm:NAME}}
+	scripts   map[string]bool // unrestricted parameters that reach a script
+	sources   map[string]bool // unrestricted parameters that choose what is downloaded or run
+	outside   bool            // a step takes unverified content from outside the fleet
+	canReboot bool            // a script step treats exit code 194 as a reboot request
+	unnamed   bool            // the name of a nested document is not known in advance
 
 	pinner   *Pinner
 	variants int
@@ -132,7 +132,7 @@ func (u *uses) walk(d *document.Document, given map[string][]string, depth int) 
 			mark(u.scripts, values, s.Inputs["before"], s.Inputs["after"])
 			mark(u.sources, values, s.Inputs["installOverrideList"], s.Inputs["baselineOverride"])
 		default:
-			u.runsScript = u.runsScript || s.Inputs["runCommand"] != nil
+			u.canReboot = u.canReboot || s.Inputs["runCommand"] != nil && s.Action != "fleet:runScript"
 			mark(u.scripts, values, s.Inputs["runCommand"], s.Inputs["environment"], s.Inputs["workingDirectory"])
 		}
 	}
