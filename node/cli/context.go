@@ -36,7 +36,7 @@ func (e *env) choose(c *cli.Context) (credentials.Choice, error) {
 	case isKey:
 		return credentials.Choice{Text: path, Reason: reason}, nil
 	case path != "":
-		return credentials.Choice{Path: path, Reason: reason}, nil
+		return credentials.File(path, reason)
 	}
 	return e.store().Choose(name, reason)
 }
@@ -163,7 +163,7 @@ func (e *env) contextShow(c *cli.Context) error {
 		_, err := which.Read()
 		return err
 	}
-	return e.print(c, result{value: v, names: []string{firstOf(v.Name, v.File)}, table: func(w io.Writer) {
+	return e.print(c, result{value: v, names: []string{firstOf(v.Name, v.File, v.FleetName)}, table: func(w io.Writer) {
 		properties(w, "context", v.Name, "used", v.Reason, "fleet", v.FleetName+"  "+string(v.FleetId), "operator", string(v.Operator),
 			"key", v.KeyId, "public key", v.PublicKey, "file", e.tilde(v.File), "addresses", strings.Join(v.Addresses, " "))
 	}})

@@ -25,8 +25,9 @@ func escapeCell(s string) string {
 }
 
 // keyForms are secrets that people mistake for names: a value in the place of a file is
-// in the error that there is no such file.
-var keyForms = onFirstUse(`(?s)fleet1_[\w-]+|AGE-SECRET-KEY-[\w-]+|-----BEGIN [A-Z ]*PRIVATE KEY-----.*?(-----END [A-Z ]*-----|$)|\\?"key\\?"\s*:\s*\\?"[^"]*"`)
+// in the error that there is no such file. The last form is base64 of JSON, a token, an age key or PEM.
+var keyForms = onFirstUse(`(?s)fleet1_[\w-]+|AGE-SECRET-KEY-[\w-]+|-----BEGIN [A-Z ]*PRIVATE KEY-----.*?(-----END [A-Z ]*-----|$)|\\?"key\\?"\s*:\s*\\?"[^"]*"` +
+	`|\b(eyJ|ewo|ZmxlZXQx|QUdFLV|IyB|LS0tLS)[\w+/=\r\n\\-]{40,}`)
 
 // withoutSecrets is text for people who read the logs of others.
 func withoutSecrets(s string) string { return keyForms().ReplaceAllString(s, doctor.Redacted) }

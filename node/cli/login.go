@@ -237,7 +237,11 @@ Exit codes: 0 success, 1 failed, 4 no credential, 64 usage error`,
 				return e.nameFleet(c, err)
 			}
 			if which.Name == "" {
-				return usagef("%s selects the file %s, but logout deletes only credentials in ~/.config/fleet", which.Reason, which.Path).
+				selected := "the file " + which.Path
+				if which.Path == "" {
+					selected = "an inline key"
+				}
+				return usagef("%s selects %s, but logout deletes only credentials in ~/.config/fleet", which.Reason, selected).
 					WithHint("run fleet logout NAME; list the names with: fleet context ls")
 			}
 			name = which.Name

@@ -69,7 +69,9 @@ func (e *env) sshConfig(c *cli.Context) error {
 		return e.nameFleet(c, err)
 	}
 	words := []string{program, "ssh-proxy"}
-	if path, err := filepath.Abs(path); err == nil && path != "" {
+	if path == "" {
+		e.say("note: the credential is not in a file, so set FLEET_CREDENTIAL wherever you run ssh")
+	} else if path, err := filepath.Abs(path); err == nil {
 		words = append(words, "--credential", path)
 	}
 	addresses, err := e.addresses(c)

@@ -213,6 +213,32 @@ type Choice struct {
 	Text   string // the credential itself, if there is no Path
 }
 
+// File selects a credential file. reason is the flag or variable that named it. A name that
+// leads to no file may be a mangled credential, so errors omit it unless it is clearly a path.
+func File(path, reason string) (Choice, error) {
+	_, err := os.Stat(path)
+	failed, ok := errors.AsType[*fs.PathError](err)
+	if !ok || isPlainPath(path) {
+		return Choice{Path: path, Reason: reason}, nil
+	}
+	kind := fleet.NotFound
+	if errors.Is(err, fs.ErrPermission) {
+		kind = fleet.Denied
+	}
+	return Choice{}, fleet.Errorf(kind, "cannot read the file named by %s: %v (the value is not shown, because it may contain a key)", reason, failed.Err).
+		WithHint(valueHint)
+}
+
+// isPlainPath reports whether a path is in an existing directory, and ends in a name that is
+// short or has an extension, unlike an encoded key.
+func isPlainPath(path string) bool {
+	plain, _ := regexp.MatchString(`^([\w@-]{1,16}|[\w@.-]{0,32}\.[a-z]{1,16})$`, filepath.Base(path)) // the pattern is valid
+	_, err := os.Stat(filepath.Dir(path))
+	return plain && err == nil
+}
+
+const valueHint = "--credential takes a file name; FLEET_CREDENTIAL takes a file name or the file's exact contents, without base64 encoding or added quotes"
+
 // Choose selects the named context, else the current one, else the only one.
 // reason says where the name came from.
 func (d Dir) Choose(name, reason string) (Choice, error) {
@@ -275,10 +301,14 @@ func (h hiddenError) Unwrap() error { return h.error }
 
 // Read reads the credential and returns file system errors unchanged.
 func (which Choice) Read() (identity.Credential, error) {
-	if which.Text != "" {
-		return identity.ParseCredential([]byte(which.Text), "the value of "+which.Reason)
+	if which.Text == "" {
+		return identity.LoadCredential(which.Path)
 	}
-	return identity.LoadCredential(which.Path)
+	cred, err := identity.ParseCredential([]byte(which.Text), "the value of "+which.Reason)
+	if fleet.KindOf(err) == fleet.Corrupt { // the details can quote the value
+		err = fleet.Errorf(fleet.Corrupt, "the value of %s is not a credential: it is incomplete or was changed", which.Reason).WithHint(valueHint)
+	}
+	return cred, err
 }
 
 // Load is Read with errors that say what to do.
