@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"strings"
@@ -69,8 +70,8 @@ Example:
 			leaf(&cli.Command{
 				Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "NAME...", Usage: "revoke leases",
 				Description: `Revoke leases. Their connections close immediately and their sessions within 30
-seconds. Commands they already sent keep running. A lease that has already ended or is
-not found is not an error.
+seconds. Commands they already sent keep running. A lease that has already ended is not
+an error. A name that is not found is, but the other leases are still revoked.
 
 A lease's parent and the lease itself can always revoke it. Other operators need
 RevokeLease.
@@ -169,17 +170,20 @@ func (e *env) leaseShow(c *cli.Context, api *client.Client) error {
 	}})
 }
 
-func (e *env) leaseRm(c *cli.Context, api *client.Client) error {
+// leaseRm tries every name, so that a typo does not leave the other leases active.
+func (e *env) leaseRm(c *cli.Context, api *client.Client) (err error) {
 	own := false
 	for _, name := range c.Args().Slice() {
 		if name == string(api.Operator()) { // last, because no request is accepted after it
 			own = true
-		} else if err := e.removedBefore(access.RevokeLease(c.Context, api, name, e.say)); err != nil {
-			return err
+		} else if failed := access.RevokeLease(c.Context, api, name, e.say); fleet.KindOf(failed) == fleet.NotFound {
+			err = errors.Join(err, failed)
+		} else if failed != nil {
+			return errors.Join(failed, err)
 		}
 	}
-	if !own {
-		return nil
+	if own {
+		return errors.Join(access.RevokeLease(c.Context, api, string(api.Operator()), e.say), err)
 	}
-	return e.removedBefore(access.RevokeLease(c.Context, api, string(api.Operator()), e.say))
+	return err
 }

@@ -65,7 +65,8 @@ func (e *env) revokeByName(c *cli.Context, name string) error {
 	return e.connected(func(c *cli.Context, api *client.Client) error {
 		err := access.RevokeLease(c.Context, api, name, e.say)
 		if fleet.KindOf(err) == fleet.NotFound {
-			return usagef("%q is not a lease that you can see", name).WithHint("for anything else, use: fleet revoke node|operator|activation NAME")
+			return usagef("nothing was revoked: %q is not a lease that you can see", name).
+				WithHint("list leases with \"fleet lease ls\"; for anything else, use: fleet revoke node|operator|activation NAME")
 		}
 		return err
 	})(c)
