@@ -21,7 +21,7 @@ import (
 var scriptDocuments = []string{"Fleet-RunShellScript", "AWS-RunShellScript", "AWS-RunPowerShellScript"}
 
 // NormalizeRole gives a role its canonical spelling, and checks everything except its pins.
-// SendCommand with Accounts and no Documents gets the document of "fleet run".
+// SendCommand with Accounts and no Documents gets the document of "fleet run", and StartSession.
 func NormalizeRole(name string, role *fleet.AccessRole) error {
 	check := fleet.AccessRole{Description: role.Description}
 	for i := range role.Rules {
@@ -59,6 +59,10 @@ func normalizeRule(r *fleet.AccessRule) error {
 	r.Accounts, r.Paths, r.Prefixes = words(r.Accounts, strings.TrimSpace), words(r.Paths, canonicalPath), words(r.Prefixes, canonicalPrefix)
 	if len(r.Accounts) > 0 && len(r.Documents) == 0 && slices.Contains(r.Operations, policy.SendCommand) {
 		r.Documents = documentRules(scriptDocuments[:1])
+		// Documents would take away the sessions that SendCommand implies.
+		if !slices.ContainsFunc(r.Operations, func(word string) bool { return strings.HasPrefix(word, policy.StartSession) }) {
+			r.Operations = append(r.Operations, policy.StartSession)
+		}
 	}
 	for i := range r.Documents {
 		d := &r.Documents[i]

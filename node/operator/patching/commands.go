@@ -9,6 +9,7 @@ import (
 	"io"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"fleet/node/api/client"
@@ -67,6 +68,11 @@ func (p *Set) restrict(ctx context.Context, api *client.Client, params map[strin
 	}
 	reported := len(s.Notes)
 	if err := s.Restrict(ctx, api, command.Permission()); err != nil {
+		for name, flag := range map[string]string{"InstallOverrideList": "--only", "AllowRemove": "--allow-remove", "Before": "--before", "After": "--after"} {
+			if strings.Contains(err.Error(), "parameter "+name+" of ") {
+				return fmt.Errorf("%s: %w", flag, err)
+			}
+		}
 		return err
 	}
 	p.nodes, p.need, p.Notes = s.Nodes, append(p.need, command.Permission()), append(p.Notes, s.Notes[reported:]...)

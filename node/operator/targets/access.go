@@ -19,7 +19,8 @@ import (
 type Access struct {
 	operator fleet.OperatorName
 	may      *policy.Permissions
-	accounts []string // those that the roles name
+	accounts []string            // those that the roles name
+	labels   []map[string]string // of each rule
 	voter    func(fleet.NodeID) bool
 	eligible []fleet.NodeID
 }
@@ -43,7 +44,7 @@ func AccessOf(ctx context.Context, api *client.Client) (*Access, error) {
 	}
 	for _, role := range who.Roles {
 		for _, rule := range role.Rules {
-			a.accounts = append(a.accounts, rule.Accounts...)
+			a.accounts, a.labels = append(a.accounts, rule.Accounts...), append(a.labels, rule.Labels)
 			for _, word := range rule.Operations {
 				if _, account, ok := strings.Cut(word, ":"); ok {
 					a.accounts = append(a.accounts, account)
@@ -68,7 +69,13 @@ func (a *Access) Extent(operation string) string {
 	if operation == policy.ReadHosts {
 		verb = "reading"
 	}
-	return fmt.Sprintf("within the roles of operator %q, which allow %s %s", a.operator, verb, cmp.Or(a.may.Extent(operation), "no hosts"))
+	extent, covers := cmp.Or(a.may.Extent(operation), "no hosts"), a.may.Hosts(policy.Request{Operation: operation, Partial: true})
+	if slices.ContainsFunc(a.labels, func(labels map[string]string) bool {
+		return covers(policy.Host{Labels: labels}) && !covers(policy.Host{Labels: labels, Voter: true})
+	}) {
+		extent += " (label rules exclude voters by default)"
+	}
+	return fmt.Sprintf("within the roles of operator %q, which allow %s %s", a.operator, verb, extent)
 }
 
 // host describes a host for a request. For commands, an eligible host counts as a voter.
@@ -105,7 +112,11 @@ func (a *Access) Check(r policy.Request, n *fleet.NodeView) error {
 	if len(allowed) == 0 {
 		return err
 	}
-	return fleet.CodeErrorf(fleet.Denied, "AccessDeniedException", "%s", err).WithHint("use --user %s", strings.Join(allowed, " or --user "))
+	denied := fleet.CodeErrorf(fleet.Denied, "AccessDeniedException", "%s", err)
+	if r.Operation == policy.StartSession {
+		return denied.WithHint("use %s@HOST", strings.Join(allowed, "@HOST or "))
+	}
+	return denied.WithHint("use --user %s", strings.Join(allowed, " or --user "))
 }
 
 // Restrict removes the hosts on which the caller's roles do not allow a request, and adds
