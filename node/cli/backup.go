@@ -170,12 +170,17 @@ func (e *env) backupPrint(c *cli.Context, info *backups.Info) error {
 		if !info.KnownKey {
 			by += "  (a key that the fleet did not know as an operator's or a voter's)"
 		}
+		holds := []string{count(info.Hosts, "host"), count(info.Operators, "operator"), count(info.Targets, "saved target"), count(info.Commands, "command")}
+		if info.Roles > 0 {
+			holds = append(holds, count(info.Roles, "role"))
+		}
+		if info.Leases > 0 {
+			holds = append(holds, count(info.Leases, "lease"))
+		}
 		properties(w, "backup", info.File, "size", size(uint64(info.Size)), "fleet", info.FleetName+"  "+string(info.FleetId), "signed by", by,
 			"made", date(info.Made), "last change", date(info.LastChange), "log index", fmt.Sprint(info.LogIndex),
 			"trust", fmt.Sprintf("version %d, epoch %d", info.Trust, info.Epoch), "voters", nodeset.Fold(info.Voters),
-			"keys of", info.Keys, "holds", strings.Join([]string{
-				count(info.Hosts, "host"), count(info.Operators, "operator"), count(info.Targets, "saved target"), count(info.Commands, "command"),
-			}, ", "))
+			"keys of", info.Keys, "holds", strings.Join(holds, ", "))
 	}})
 }
 

@@ -138,6 +138,8 @@ type Info struct {
 	Operators  int                `json:"Operators"`
 	Targets    int                `json:"Targets"`
 	Commands   int                `json:"Commands"`
+	Roles      int                `json:"Roles,omitempty"`
+	Leases     int                `json:"Leases,omitempty"` // including ended ones that are still stored
 }
 
 // Describe returns the Info of b, which is stored at path.
@@ -152,6 +154,12 @@ func Describe(path string, b *backup.Backup) (*Info, error) {
 		File: path, Size: stat.Size(), FleetId: f.ID, FleetName: f.Name, Operator: b.Signature.Operator, KnownKey: b.Known(),
 		Made: fleet.InstantOf(time.Unix(b.Signature.Made, 0).UnixNano()), LastChange: fleet.InstantOf(s.LastStamp()), LogIndex: b.FSM.Applied(),
 		Trust: trust.Version, Epoch: trust.Epoch, Hosts: len(s.Nodes()), Operators: len(s.Operators()), Targets: len(s.SavedTargets()), Commands: len(s.Commands(0, "")),
+	}
+	info.Leases = len(s.Leases())
+	for _, role := range s.Definitions(fleet.RoleType, "", "", 0) {
+		if !role.Newest().Removed {
+			info.Roles++
+		}
 	}
 	host, err := enrol.KeptHost(b.Parts)
 	if err != nil {
