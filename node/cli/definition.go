@@ -112,7 +112,7 @@ Examples:
 		}, 2, -1, e.connected(func(c *cli.Context, api *client.Client) error {
 			changed, err := definitions.Label(c.Context, api, n.typ, c.Args().First(), c.Args().Tail(), c.Bool("remove"))
 			if name, _ := fleet.CutSelector(c.Args().First()); changed && err == nil && n.typ == folder.Document {
-				e.noteStaleRoles(c, api, []string{name})
+				e.noteStaleRoles(c, api, []string{name}, nil)
 			}
 			return e.ifUnchanged(changed, err)
 		})),
@@ -306,7 +306,7 @@ func (e *env) putFiles(c *cli.Context, n *noun, checkName func(string) error, ch
 		}
 		e.warnOfPinnedPuts(c, api, n.typ, done)
 		if n.typ == folder.Document {
-			defer e.noteStaleRoles(c, api, definitions.ChangedNames(items))
+			defer e.noteStaleRoles(c, api, definitions.ChangedNames(items), nil)
 		}
 		return e.printPut(c, done, func(name string) string { return summaries[name] })
 	})(c)

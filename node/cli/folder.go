@@ -105,7 +105,7 @@ func (e *env) apply(c *cli.Context, api *client.Client, found *folders.Plan) err
 	if err := found.Apply(c.Context, api); err != nil {
 		return err
 	}
-	defer e.noteStaleRoles(c, api, changedDocuments)
+	defer e.noteStaleRoles(c, api, changedDocuments, found.RoleFiles)
 	return e.printChanges(c, found, func(w io.Writer, f *folders.Change) { fmt.Fprintln(w, escapeCell(f.String())) })
 }
 
@@ -135,7 +135,7 @@ func (e *env) printChanges(c *cli.Context, found *folders.Plan, show func(w io.W
 	return err
 }
 
-func (e *env) diff(c *cli.Context, _ *client.Client, found *folders.Plan) error {
+func (e *env) diff(c *cli.Context, api *client.Client, found *folders.Plan) error {
 	err := e.printChanges(c, found, func(w io.Writer, f *folders.Change) {
 		fmt.Fprintln(w, escapeCell(f.String()))
 		if f.Change != folders.Update {
@@ -156,6 +156,7 @@ func (e *env) diff(c *cli.Context, _ *client.Client, found *folders.Plan) error 
 		}
 	})
 	if err == nil && len(found.Changes) > 0 {
+		e.warningLines(found.Obstacles(c.Context, api))
 		return exitError(ExitFailed) // as diff has it
 	}
 	return err

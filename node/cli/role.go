@@ -168,8 +168,8 @@ func (e *completer) roleNames(typed string) completion {
 }
 
 // noteStaleRoles names the roles that do not allow the current version of changed documents.
-func (e *env) noteStaleRoles(c *cli.Context, api *client.Client, changed []string) {
-	for _, stale := range access.StaleRoles(c.Context, api, changed) {
+func (e *env) noteStaleRoles(c *cli.Context, api *client.Client, changed []string, files map[string]string) {
+	for _, stale := range access.StaleRoles(c.Context, api, changed, files) {
 		e.notes([]string{stale.Message + "; " + stale.Remedy})
 	}
 }

@@ -255,8 +255,9 @@ func refreshAdvice(role string) string {
 }
 
 // StaleRoles warns about each role that uses one of the documents, but does not allow its
-// current version. It omits what the caller cannot read.
-func StaleRoles(ctx context.Context, api *client.Client, documents []string) (warnings []fleet.Warning) {
+// current version. It omits what the caller cannot read. files names the file of each role
+// that is kept in a folder, where the next apply would undo a refresh.
+func StaleRoles(ctx context.Context, api *client.Client, documents []string, files map[string]string) (warnings []fleet.Warning) {
 	if len(documents) == 0 {
 		return nil
 	}
@@ -274,9 +275,13 @@ func StaleRoles(ctx context.Context, api *client.Client, documents []string) (wa
 		}
 		maps.DeleteFunc(current, func(_ string, allowed bool) bool { return allowed })
 		if len(current) > 0 {
+			remedy := refreshAdvice(role.Name)
+			if file := files[role.Name]; file != "" {
+				remedy = "to allow the current version, review it, update or remove SHA256 (and Includes, if any) in " + file + ", and apply again"
+			}
 			warnings = append(warnings, fleet.Warning{
 				Message: fmt.Sprintf("role %s does not allow the current version of %s", role.Name, strings.Join(slices.Sorted(maps.Keys(current)), ", ")),
-				Remedy:  refreshAdvice(role.Name),
+				Remedy:  remedy,
 			})
 		}
 	}

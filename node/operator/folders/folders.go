@@ -78,6 +78,7 @@ type Plan struct {
 	Extra   int                 `json:"-"` // definitions of the folder's types that only the fleet has, and that stay
 	spared  map[string][]string // by type: what pruning keeps because the folder has nothing of that type
 
+	RoleFiles    map[string]string `json:"-"` // the file of each role in the folder, by name
 	roleWarnings []fleet.Warning
 }
 

@@ -109,7 +109,9 @@ func (r *Plan) pinRoles(ctx context.Context, api *client.Client, items, document
 	}
 	pinner := access.NewPinner(plannedDocuments{definitions.Store(ctx, api), r.Changes})
 	var skipped []string
+	r.RoleFiles = map[string]string{}
 	for _, item := range items {
+		r.RoleFiles[item.Name] = item.File
 		old, visible := have.newest[item.Name]
 		role, warnings, err := pinRole(pinner, item)
 		switch {
