@@ -46,7 +46,9 @@ const (
 	AgeHeader = "Fleet-Age"
 
 	target     = "AmazonSSM."
-	lookEvery  = 5 * time.Minute // without a reader: what is kept must not grow old
+	lookEvery  = 5 * time.Minute  // without a reader: what is kept must not grow old
+	retryEvery = 30 * time.Second // instead, after a denial: the grant may be restored
+	retryFor   = time.Hour
 	openEvery  = 30 * time.Second
 	idle       = time.Minute
 	maxConns   = 1024
@@ -74,6 +76,7 @@ type Apps struct {
 	copied  *copied
 
 	mu       sync.Mutex // guards the rest
+	denied   time.Time  // when a read was last denied
 	closed   error      // why the address is not open
 	accounts map[string]account
 }
@@ -104,15 +107,34 @@ func (d *Apps) Run(ctx context.Context) error {
 	if d.address != "" {
 		wg.Go(func() { d.keepOpen(ctx, "tcp", d.address) })
 	}
-	for {
-		_, _, err := d.copied.get(ctx, false)
-		if err != nil && ctx.Err() == nil {
-			d.log().Debug("parameters not read", "err", err)
+	for waited := time.Duration(0); ; waited += retryEvery {
+		if d.refreshDue(waited) {
+			if _, _, err := d.copied.get(ctx, false); err != nil && ctx.Err() == nil {
+				d.log().Debug("parameters not read", "err", err)
+			}
 		}
-		if !sleep.For(ctx, lookEvery) {
+		if !sleep.For(ctx, retryEvery) {
 			return nil
 		}
 	}
+}
+
+func (d *Apps) refreshDue(waited time.Duration) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return waited%lookEvery == 0 || d.host.Now().Sub(d.denied) < retryFor
+}
+
+// noteDenial records a denial, and returns the text to add to its message. age is that
+// of the cache if no voter answered.
+func (d *Apps) noteDenial(age time.Duration) string {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.denied = d.host.Now()
+	if age > 0 {
+		return fmt.Sprintf("; this is a cached answer from %s ago, because no voter is reachable or the fleet has no quorum", age.Round(time.Second))
+	}
+	return "; if a grant exists, its owner may have lost access (see: fleet param grant ls)"
 }
 
 func (d *Apps) log() *slog.Logger { return d.host.Log("apps") }
@@ -256,6 +278,9 @@ func (d *Apps) answer(r *http.Request) (any, time.Duration, error) {
 	}
 	v := &view{kept: has, operation: operation, account: name, same: func(user string) bool { return d.isAccount(user, number, name) }}
 	result, err := serve(v, body)
+	if said, ok := errors.AsType[*awsError](err); ok && said.code == "AccessDeniedException" {
+		said.message += d.noteDenial(age)
+	}
 	return result, age, err
 }
 

@@ -78,3 +78,29 @@ func TestNewAccount(t *testing.T) {
 		t.Error("a repeated request was accepted or caused another lookup")
 	}
 }
+
+func (*tickingHost) Left() bool { return false }
+
+func TestDenialFromCache(t *testing.T) {
+	host := &tickingHost{now: time.Now()}
+	d := New(host, "", "")
+	d.copied.now = &kept{At: host.now.Add(-3 * time.Minute).UnixNano()}
+	d.copied.failed, d.copied.under = host.now, make(chan struct{}) // the voters do not answer
+	if d.refreshDue(retryEvery) || !d.refreshDue(lookEvery) {
+		t.Error("without a denial, the cache is not refreshed at the normal interval")
+	}
+	ctx := context.WithValue(t.Context(), callerKey{}, caller{local: true})
+	r := httptest.NewRequestWithContext(ctx, http.MethodPost, "/", strings.NewReader(`{"Name": "/db/pw"}`))
+	r.Header.Set("X-Amz-Target", target+"GetParameter")
+	w := httptest.NewRecorder()
+	d.ServeHTTP(w, r)
+	if body := w.Body.String(); !strings.Contains(body, "AccessDenied") || !strings.Contains(body, "cached answer from 3m0s ago") {
+		t.Errorf("answer: %s", body)
+	}
+	if !d.refreshDue(retryEvery) {
+		t.Error("no early refresh after a denial")
+	}
+	if host.now = host.now.Add(retryFor); d.refreshDue(retryEvery) {
+		t.Error("early refreshes do not end")
+	}
+}

@@ -259,12 +259,13 @@ func (d *Apps) Secret(ctx context.Context, name string, version uint32) (string,
 }
 
 func (d *Apps) secret(ctx context.Context, name string, version uint32, anew bool) (string, error) {
-	has, _, err := d.copied.get(ctx, anew)
+	has, age, err := d.copied.get(ctx, anew)
 	if err != nil {
 		return "", err
 	}
 	if !has.may(name, func(user string) bool { return user == "root" }) {
-		return "", fleet.Errorf(fleet.Denied, "no grant lets this host read %s", name).WithHint("fleet param grant put %s --label KEY=VALUE", name)
+		return "", fleet.Errorf(fleet.Denied, "no grant lets this host read %s%s", name, d.noteDenial(age)).
+			WithHint("to create a grant: fleet param grant put %s --label KEY=VALUE", name)
 	}
 	if p := has.find(name); p != nil {
 		for i := range p.Versions {
