@@ -418,4 +418,8 @@ func TestRoleLimitsCancel(t *testing.T) {
 	w.must(w.lease("ci#2", 60, "sol"))
 	w.deny("ci#2", w.cancel(2), "only cancel their own")
 	w.allow("sol", w.cancel(2)) // the parent
+
+	w.must(w.sendTo(3, dbHost))
+	w.deny("sol", w.cancel(3), "not found")
+	w.deny("wes", w.cancel(3), "not found")
 }

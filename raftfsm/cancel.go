@@ -25,6 +25,9 @@ func cancelCommand(s *step, e *entry.CancelCommand, by *fleet.Operator) (string,
 	if err != nil {
 		return "", err
 	}
+	if by.Limited() && !s.SentBy(c, by) && !confine(s.View, by, s.stamp).reads(c) {
+		return "", state.CommandNotFound(c.ID)
+	}
 	if err := mayCancel(s.View, by, c); err != nil {
 		return "", err
 	}

@@ -51,7 +51,6 @@ func readOf(u *entry.UseV1) policy.Request {
 	return policy.Request{Operation: policy.ReadFleet}
 }
 
-
 // refersTo reports whether a reference in a document means a use, which checkUses compares
 // with the stored parameter. A name without a path can be written with a leading slash,
 // unless a parameter has exactly that name. Restore cannot know whether one had.
@@ -106,6 +105,12 @@ func (c *confinement) commandTargets(req *entry.SendCommandV1) ([]fleet.NodeID, 
 		return nil, c.onHost(r, selected[i])
 	}
 	return nil, nil
+}
+
+// reads reports whether another operator's command is visible on any of its targets.
+func (c *confinement) reads(cmd *fleet.Command) bool {
+	permitted := c.may.Hosts(policy.Request{Operation: policy.ReadCommands, Account: policy.Account(cmd.RunAs), Document: cmd.DocumentName})
+	return c.may.Has(policy.ReadFleet) || slices.ContainsFunc(cmd.Targets, func(id fleet.NodeID) bool { return permitted(*c.host(id)) })
 }
 
 // cancel accepts the cancellation of the covered targets of another operator's command.

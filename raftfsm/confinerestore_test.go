@@ -115,7 +115,7 @@ func TestForgedAccess(t *testing.T) {
 		{"voter with the label", nil, func(w *world) { force(w, "wes", w.sendTo(1, voterHost), sendCommand) }, "excludes voters", undetected},
 		{"document", func(w *world) { w.must(w.holder("pat", "patcher")) },
 			func(w *world) { force(w, "pat", w.sendTo(1, dbHost), sendCommand) }, "allows only document", "allows only document"},
-		{"cancellation", func(w *world) { w.must(w.sendTo(1, dbHost)) }, func(w *world) { force(w, "wes", w.cancel(1), cancelCommand) }, outside, outside},
+		{"cancellation", func(w *world) { w.must(w.sendTo(1, webHost, dbHost)) }, func(w *world) { force(w, "wes", w.cancel(1), cancelCommand) }, outside, outside},
 		{"rename", nil, func(w *world) { force(w, "wes", w.rename(dbHost, "mine"), renameNode) }, outside, outside},
 		{"name of another host", nil, func(w *world) { force(w, "wes", w.rename(webHost, "host4"), renameNode) }, undetected, undetected},
 		{"removal", nil, func(w *world) { force(w, "wes", w.remove(dbHost), removeNode) }, outside, outside},

@@ -33,7 +33,12 @@ func (v View) FindCommand(id fleet.CommandID) (*fleet.Command, error) {
 	if c := v.Command(id); c != nil {
 		return c, nil
 	}
-	return nil, fleet.CodeErrorf(fleet.NotFound, "InvalidCommandId", "command %.40q not found", string(id)).
+	return nil, CommandNotFound(id)
+}
+
+// CommandNotFound is the error for a command that does not exist, or is hidden.
+func CommandNotFound(id fleet.CommandID) error {
+	return fleet.CodeErrorf(fleet.NotFound, "InvalidCommandId", "command %.40q not found", string(id)).
 		WithHint("list them with: fleet command ls; commands are deleted 30 days after they finish")
 }
 
