@@ -127,7 +127,7 @@ func TestQueryInventoryScope(t *testing.T) {
 		}
 	}
 	none := f.holder("secrets", fleet.AccessRule{Operations: []string{"GetSecrets"}, Paths: []string{"/web"}})
-	if _, err := query.Ask(t.Context(), none, fleet.QueryInventoryRequest{Query: "SELECT 1"}); fleet.KindOf(err) != fleet.Denied || !strings.Contains(err.Error(), "ReadHosts") {
+	if _, err := query.Ask(t.Context(), none, fleet.QueryInventoryRequest{Query: "SELECT 1"}); fleet.KindOf(err) != fleet.Denied || !strings.Contains(err.Error(), "may not read hosts") {
 		t.Errorf("without ReadHosts: %v", err)
 	}
 	if _, err := compliance.Rules(t.Context(), none, "", nil); fleet.KindOf(err) != fleet.Denied {

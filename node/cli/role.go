@@ -111,6 +111,8 @@ func describeRole(c *cli.Context, api *client.Client, w io.Writer, name string, 
 				matches, excluded = count(reaches[i].Hosts, "host")+visible, nodeset.Fold(reaches[i].ExcludedVoters)
 			}
 			pairs = append(pairs, "  hosts", ruleHosts(r)+" ("+matches+")", "  excluded voters", excluded)
+		} else if len(r.Labels) > 0 {
+			pairs = append(pairs, "  grants to", ruleHosts(r))
 		}
 		pairs = append(pairs, "  accounts", strings.Join(r.Accounts, ", "), "  paths", strings.Join(r.Paths, ", "), "  prefixes", strings.Join(r.Prefixes, ", "))
 		if len(r.Documents) == 0 && slices.Contains(r.Operations, policy.SendCommand) {

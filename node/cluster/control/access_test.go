@@ -107,3 +107,20 @@ func TestLabelDenialDoesNotRevealGrants(t *testing.T) {
 		testcheck.Error(t, c.mayLabel(proof, []entry.Tag{{Key: "tier", Value: "1"}}, false), fleet.Denied, want)
 	}
 }
+
+func TestRootOnReadersMayLabel(t *testing.T) {
+	web := map[string]string{"role": "web"}
+	root := fleet.AccessRule{Operations: []string{"SendCommand", "CreateActivation"}, Labels: web}
+	pinned := root
+	pinned.Documents = []fleet.DocumentRule{{Name: "restart"}}
+	join := func(rule fleet.AccessRule, reader map[string]string) error {
+		grant := (&fleet.ReadGrant{Readers: []fleet.Reader{{Labels: reader}}}).Encode()
+		c, proof := withRule(rule, func(txn *state.Txn) { putDefinition(txn, fleet.GrantType, "/db", grant) })
+		return c.mayLabel(proof, []entry.Tag{{Key: "role", Value: "web"}, {Key: "tier", Value: "1"}}, true)
+	}
+	testcheck.NoError(t, join(root, web))
+	testcheck.NoError(t, join(root, nil))
+	testcheck.Error(t, join(root, map[string]string{"tier": "1"}), fleet.Denied, "tier=1")
+	testcheck.Error(t, join(pinned, web), fleet.Denied, "role=web")
+	testcheck.Error(t, join(pinned, nil), fleet.Denied, "every host")
+}

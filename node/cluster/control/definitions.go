@@ -47,7 +47,7 @@ func (c *Control) define(ctx context.Context, t definition.Type, body, proof []b
 			}
 			switch t.Name {
 			case fleet.GrantType:
-				err = c.mayGrant(item, proof)
+				err = c.mayGrant(item, b, proof)
 			case fleet.RoleType:
 				err = checkRole(item.Name, b)
 			}

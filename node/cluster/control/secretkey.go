@@ -71,22 +71,36 @@ func (c *Control) mayLabel(proof []byte, tags []entry.Tag, joins bool) error {
 					who = fmt.Sprintf("hosts with the label %s=%s", tag.Key, tag.Value)
 				}
 			}
-			if who != "" {
+			if who != "" && (!operator.Limited() || !hasRoot(may, r, tags)) {
 				path := d.Name
 				if !may.Allows(policy.Request{Operation: policy.ReadParameters, Name: path}) {
 					path = "parameters outside your roles"
 				}
+				hint := "ask an operator who has the permission GetSecrets"
+				if operator.Limited() {
+					hint = "this requires a role with GetSecrets for those parameters, or one that allows any command as root on those hosts"
+				}
 				return fleet.CodeErrorf(fleet.Denied, "AccessDeniedException", "%s may read %s, but operator %s may not", who, path, operator.Name).
-					WithHint("ask an operator who has the permission GetSecrets")
+					WithHint("%s", hint)
 			}
 		}
 	}
 	return nil
 }
 
+// hasRoot reports whether any command is allowed as root on a reader's hosts, where it
+// can read the grant anyway. For a reader without labels, the hosts with tags suffice.
+func hasRoot(may *policy.Permissions, r fleet.Reader, tags []entry.Tag) bool {
+	host := &policy.Host{Labels: r.Labels}
+	if len(r.Labels) == 0 {
+		host.Labels = entry.Labels(tags)
+	}
+	return may.Allows(policy.Request{Operation: policy.SendCommand, Host: host, Account: "root"})
+}
+
 // mayGrant rejects a grant unless its signer and its owner may read the secrets below
-// its path. It would be dormant otherwise.
-func (c *Control) mayGrant(item *entry.DefineItemV1, proof []byte) error {
+// its path. It would be dormant otherwise. Each reader must be within the signer's labels.
+func (c *Control) mayGrant(item *entry.DefineItemV1, content, proof []byte) error {
 	operator, err := c.signer(proof)
 	if err != nil {
 		return err
@@ -97,6 +111,16 @@ func (c *Control) mayGrant(item *entry.DefineItemV1, proof []byte) error {
 	read := policy.Request{Operation: "GetSecrets", Name: item.Name}
 	if err := policy.Of(operator).Check(read); err != nil {
 		return err
+	}
+	g, err := definition.ParseGrant(content)
+	if err != nil {
+		return err
+	}
+	for _, r := range g.Readers {
+		hosts := &policy.Host{Name: r.Hosts(), Labels: r.Labels}
+		if err := policy.Of(operator).Check(policy.Request{Operation: policy.DefineGrant, Name: item.Name, Host: hosts}); err != nil {
+			return err
+		}
 	}
 	if owner := c.cfg.FSM.Store().ServiceAccountAt(fleet.OperatorName(item.Attributes[fleet.OwnerAttribute]), state.Present); owner != nil {
 		return policy.Of(owner).Check(read)

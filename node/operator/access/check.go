@@ -83,6 +83,7 @@ func Check(ctx context.Context, api *client.Client, req fleet.CheckAccessRequest
 	if widest.Allowed {
 		a.CheckAccessResult = widest
 	}
-	a.Limited = !widest.Allowed || req.Host == "" && policy.ScopeOf(req.Operation) == policy.OnHosts && a.Rule != nil && len(a.Rule.Labels) > 0
+	usesLabels := policy.ScopeOf(req.Operation) == policy.OnHosts || req.Operation == policy.DefineGrant
+	a.Limited = !widest.Allowed || req.Host == "" && usesLabels && a.Rule != nil && len(a.Rule.Labels) > 0
 	return a, nil
 }

@@ -170,6 +170,9 @@ func (l Limits) forRule(r *fleet.AccessRule, unused *Limits) (own Limits) {
 	if ActsOnHosts(r) {
 		own.Labels, own.Voters, unused.Labels, unused.Voters = l.Labels, l.Voters, nil, false
 	}
+	if has(policy.DefineGrant) {
+		own.Labels, unused.Labels = l.Labels, nil
+	}
 	if commands {
 		own.Documents, unused.Documents = l.Documents, nil
 	}

@@ -35,7 +35,7 @@ func (h Host) hasAll(labels map[string]string) bool {
 }
 
 func (one *permission) coversHost(h Host) bool {
-	return len(one.labels) == 0 || (one.voters || !h.Voter) && h.hasAll(one.labels)
+	return len(one.labels) == 0 || (one.voters || !h.Voter || one.operation == DefineGrant) && h.hasAll(one.labels)
 }
 
 // Request is one thing that an operator wants to do. A permission with a limit does
@@ -72,6 +72,9 @@ func (p *Permissions) Decide(r Request) Decision {
 		return Decision{Allowed: true, Reason: fmt.Sprintf("%s has all permissions", p.operator)}
 	}
 	closest, best := Decision{Reason: "the permission " + r.Operation + " is missing"}, -1
+	if object := readObjects[r.Operation]; object != "" {
+		closest.Reason = toRead + object + " is missing"
+	}
 	for i := range p.list {
 		one := &p.list[i]
 		if one.operation != r.Operation {
@@ -87,7 +90,7 @@ func (p *Permissions) Decide(r Request) Decision {
 			source, closest.Rule = "the operator's --may list", nil
 		}
 		if closest.Allowed {
-			closest.Reason = fmt.Sprintf("%s allows %s", source, one)
+			closest.Reason = source + " allows " + strings.Replace(one.String(), toRead, "reading ", 1)
 			break
 		}
 		closest.Reason = source + " " + problem
@@ -114,7 +117,9 @@ func (p *Permissions) Check(r Request) error {
 		return nil
 	}
 	what := r.Operation
-	if r.Name != "" {
+	if object := readObjects[what]; object != "" {
+		what = "read " + cmp.Or(r.Name, object)
+	} else if r.Name != "" {
 		what += " for " + r.Name
 	}
 	if r.Host != nil {
@@ -175,6 +180,7 @@ func (p *Permissions) ReservedLabel(key string) error {
 func (one *permission) check(r *Request) (passed int, problem string) {
 	switch {
 	case len(one.labels) == 0, r.Host == nil && r.Partial:
+	case r.Host == nil && one.operation == DefineGrant: // Apply does not read grants; the leader checks each reader
 	case r.Host == nil || !r.Host.hasAll(one.labels):
 		return 0, "allows it only on " + one.hosts()
 	case !one.coversHost(*r.Host):
@@ -203,7 +209,7 @@ func (one *permission) checkContent(r *Request) (passed int, problem string) {
 		case one.operation != SendCommand:
 			return 0, ""
 		default:
-			if passed, problem = 4, checkDocument(d, r); problem == "" {
+			if passed, problem = 4, checkDocument(d, r, cmp.Or(one.role, "ROLE")); problem == "" {
 				return 0, ""
 			}
 		}

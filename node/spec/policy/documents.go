@@ -27,7 +27,7 @@ func isCarried(parameter string) bool {
 // IsSession reports whether a command is a session and nothing else.
 func IsSession(document, sha256 string, parameters map[string][]string) bool {
 	return document == sessionDocument.Name &&
-		checkDocument(&sessionDocument, &Request{SHA256: sha256, Parameters: parameters}) == ""
+		checkDocument(&sessionDocument, &Request{SHA256: sha256, Parameters: parameters}, "") == ""
 }
 
 func includes(d *fleet.DocumentRule, document string) bool {
@@ -44,13 +44,13 @@ func includes(d *fleet.DocumentRule, document string) bool {
 
 // checkDocument returns why a rule for the request's document does not allow the request.
 // The caller must compare carried parameter values with the stored ones.
-func checkDocument(d *fleet.DocumentRule, r *Request) (problem string) {
+func checkDocument(d *fleet.DocumentRule, r *Request, role string) (problem string) {
 	if (r.SHA256 != "" || !r.Partial) && !slices.Contains(d.SHA256, r.SHA256) {
-		return fmt.Sprintf("allows a different version of %s; an administrator can allow this one with: fleet role put ROLE --refresh", d.Name)
+		return fmt.Sprintf("allows a different version of %s; an administrator can allow this one with: fleet role put %s --refresh", d.Name, role)
 	}
 	for _, carried := range r.Parameters[CarriedDocuments] {
 		if name, content, _ := strings.Cut(carried, "\n"); d.Includes[name] != fleet.Sum([]byte(content)).String() {
-			return fmt.Sprintf("does not allow %s to run this version of document %.140q; an administrator can allow it with: fleet role put ROLE --refresh", d.Name, name)
+			return fmt.Sprintf("does not allow %s to run this version of document %.140q; an administrator can allow it with: fleet role put %s --refresh", d.Name, name, role)
 		}
 	}
 	if r.Partial && len(r.Parameters) == 0 {

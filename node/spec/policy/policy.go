@@ -27,6 +27,9 @@ const (
 	AddTags       = "AddTagsToResource"
 	RemoveTags    = "RemoveTagsFromResource"
 
+	// DefineGrant is limited by Paths, and its readers by Labels.
+	DefineGrant = "DefineGrant"
+
 	// ActAs permits making a service account the owner of an object.
 	ActAs = "ActAs"
 
@@ -42,6 +45,13 @@ const (
 	ReadParameters = "ReadParameters" // parameters without secret values, and grants
 	ReadFleet      = "ReadFleet"      // everything else, such as operators, roles and backup schedules
 )
+
+// readObjects names the reads in messages, because users do not know their names.
+var readObjects = map[string]string{
+	ReadHosts: "hosts", ReadCommands: "commands", ReadDocuments: "documents", ReadParameters: "parameters", ReadFleet: "the whole fleet",
+}
+
+const toRead = "permission to read "
 
 // A Scope says which limits of a rule apply to an operation.
 type Scope uint8
@@ -62,7 +72,7 @@ func ScopeOf(operation string) Scope {
 	case Read, ReadHosts, ReadCommands, SendCommand, StartSession, CancelCommand, ReplaySession, AddTags, RemoveTags,
 		"RenameNode", "DeregisterManagedInstance", "CreateActivation", "DeleteActivation":
 		return OnHosts
-	case ReadParameters, "GetSecrets", "DefineParameter", "DefineGrant":
+	case ReadParameters, "GetSecrets", "DefineParameter", DefineGrant:
 		return OnPaths
 	case "PutTarget", "DeleteTarget", "DefineDocument", "DefineComplianceRule":
 		return OnNames
@@ -181,7 +191,11 @@ func (p *Permissions) add(role string, r *fleet.AccessRule) {
 			}
 			readsParameters = readsParameters || !limited && (operation == Read || operation == SendCommand)
 		case scope == OnPaths && (!limited || len(r.Paths) > 0):
-			put(permission{operation: operation, names: paths})
+			one := permission{operation: operation, names: paths}
+			if operation == DefineGrant {
+				one.labels = r.Labels
+			}
+			put(one)
 			readsParameters = true
 		case scope == OnNames && (!limited || len(r.Prefixes) > 0):
 			put(permission{operation: operation, names: r.Prefixes})
@@ -280,12 +294,22 @@ func (one *permission) coversDocument(want fleet.DocumentRule) bool {
 // String describes a permission, such as "SendCommand on hosts with role=web as deploy".
 func (one *permission) String() string {
 	text := one.operation
-	switch ScopeOf(one.operation) {
-	case OnHosts:
+	if object := readObjects[text]; object != "" {
+		text = toRead + object
+	}
+	switch scope := ScopeOf(one.operation); {
+	case one.operation == ReadHosts:
+		return toRead + one.hosts()
+	case one.operation == ReadParameters:
+		return toRead + one.nameLimit()
+	case one.operation == ReadDocuments && len(one.documents) > 0:
+		return toRead + one.documentNames()
+	case one.operation == DefineGrant:
+		text += " for " + one.nameLimit() + " to " + one.hosts()
+	case scope == OnHosts:
 		text += " on " + one.hosts()
-	case OnPaths, OnNames:
+	case scope == OnPaths, scope == OnNames:
 		text += " for " + one.nameLimit()
-	case FleetWide, Delegating:
 	}
 	if len(one.documents) > 0 {
 		text += " with " + one.documentNames()

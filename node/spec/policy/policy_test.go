@@ -57,10 +57,10 @@ func TestDecide(t *testing.T) {
 		{webCommands, Request{Operation: SendCommand, Host: voter}, false, "excludes voters"},
 		{webCommands, Request{Operation: SendCommand}, false, "only on hosts"},
 		{webCommands, Request{Operation: SendCommand, Partial: true}, true, ""},
-		{webCommands, Request{Operation: ReadParameters, Name: "/a"}, false, "ReadParameters is missing"},
-		{webCommands, Request{Operation: ReadFleet}, false, "ReadFleet is missing"},
+		{webCommands, Request{Operation: ReadParameters, Name: "/a"}, false, "permission to read parameters is missing"},
+		{webCommands, Request{Operation: ReadFleet}, false, "permission to read the whole fleet is missing"},
 		{`{"Operations":["Read"],"Labels":{"role":""}}`, Request{Operation: ReadHosts, Host: host("")}, false, "only on hosts"},
-		{`{"Operations":["Read"],"Paths":["/web"]}`, Request{Operation: ReadHosts, Host: web}, false, "ReadHosts is missing"},
+		{`{"Operations":["Read"],"Paths":["/web"]}`, Request{Operation: ReadHosts, Host: web}, false, "permission to read hosts is missing"},
 		{`{"Operations":["StartSession:deploy"]}`, Request{Operation: StartSession, Host: voter, Account: "deploy"}, true, ""},
 		{`{"Operations":["StartSession:deploy"]}`, Request{Operation: StartSession, Host: web, Account: "root"}, false, "only as deploy"},
 		{restart, run(v1, "a", "b"), true, ""},
@@ -210,4 +210,26 @@ func BenchmarkLacks(b *testing.B) {
 			b.Fatal(what)
 		}
 	}
+}
+
+func TestLabelsLimitGrants(t *testing.T) {
+	db := permissions(t, `{"Operations":["DefineGrant"],"Labels":{"role":"db"},"Paths":["/db"]}`)
+	anywhere := permissions(t, `{"Operations":["DefineGrant"],"Paths":["/db"]}`)
+	grant := func(text string) Request { return Request{Operation: DefineGrant, Name: "/db", Host: host(text)} }
+	testcheck.NoError(t, db.Check(grant("role=db")))
+	testcheck.NoError(t, anywhere.Check(grant("role=web")))
+	testcheck.Error(t, db.Check(grant("role=web")), fleet.Denied, "only on hosts with role=db")
+	if what, _ := db.Lacks(anywhere); what != "DefineGrant for parameters below /db to all hosts" {
+		t.Errorf("the rule with labels lacks %q", what)
+	}
+	if what, lacks := anywhere.Lacks(db); lacks {
+		t.Errorf("the rule without labels lacks %q", what)
+	}
+}
+
+func TestDenialsUseKnownNames(t *testing.T) {
+	if what, _ := permissions(t, webCommands).Lacks(OfRules(BuiltIn("viewer").Rules)); what != "permission to read all hosts" {
+		t.Errorf("lacks %q", what)
+	}
+	testcheck.Error(t, permissions(t, restart).Check(Request{Operation: SendCommand, Document: "restart", SHA256: v2}), fleet.Denied, "fleet role put r --refresh")
 }

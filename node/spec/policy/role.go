@@ -152,7 +152,7 @@ func checkLimits(r *fleet.AccessRule) error {
 		return errors.New("individual reads cannot be granted: use Read")
 	case r.Voters && len(r.Labels) == 0:
 		return errors.New("the Voters setting requires Labels: a rule without Labels already covers the voters")
-	case len(r.Labels) > 0 && !hasScope(OnHosts):
+	case len(r.Labels) > 0 && !hasScope(OnHosts) && !has(DefineGrant):
 		return errors.New("the rule has Labels, but no operation that acts on hosts")
 	case len(r.Prefixes) > 0 && !hasScope(OnNames):
 		return errors.New("the rule has Prefixes, but no operation that changes documents, saved targets or compliance rules")
