@@ -74,6 +74,9 @@ func authorize(v state.View, find func(fleet.OperatorName, fleet.KeyID) (*fleet.
 	if err := checkLifetime(p.NotAfter, stamp); err != nil {
 		return nil, nil, err
 	}
+	if op.Over(stamp) && op.Parent != "" {
+		return refuse("%s", op.Expiry())
+	}
 	if op.Over(stamp) {
 		return refuse("the permissions of operator %q expired at %s", op.Name, formatTime(op.Until))
 	}

@@ -49,7 +49,7 @@ func TestLeaseStaysWithinParent(t *testing.T) {
 	w.allow("ci", w.sendTo(2, webHost))
 	w.deny("wes", w.lease("long", 60, "web"), "outlast their own")
 	w.now += 30 * second
-	w.deny("ci", w.sendTo(3, webHost), "expired")
+	w.deny("ci", w.sendTo(3, webHost), "who issued lease ci, expired")
 
 	w.must(w.dismiss("wes"))
 	w.must(w.holder("wes#2", "web"))

@@ -1,14 +1,17 @@
 package api
 
 import (
+	"cmp"
 	"context"
 
 	"fleet/node/cluster/control"
 	"fleet/node/document"
+	"fleet/node/feature/keyring"
 	"fleet/node/fleet"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/policy"
 	"fleet/node/trust/authz"
+	"fleet/raftfsm"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
@@ -44,20 +47,24 @@ func (c *call) overseen(store *state.Store, name string) (*fleet.Operator, error
 	return nil, policy.Denied("operator %q may not read the permissions of %.80q: that requires Read without limits", by.Name, name)
 }
 
+func (s *scope) seesLease(l *state.Lease) bool {
+	namesake := l.Name == s.by.Name && !s.by.HasKey(l.Key.ID()) || l.Parent == s.by.Name && !s.by.HasKey(l.ParentKey)
+	return s.all || !namesake && oversees(s.by, s.store.WithRules(l.Holder(), state.Present))
+}
+
 func describeLeases(_ context.Context, c *call, store *state.Store, req *fleet.DescribeLeasesRequest) (*fleet.DescribeLeasesResult, error) {
 	size, err := pageSize(req.MaxResults, 1, leasesPage)
 	if err != nil {
 		return nil, err
 	}
-	by, now := c.scope.by, c.cfg.Now().UnixNano()
+	now := c.cfg.Now().UnixNano()
 	var kept []*state.Lease
 	for _, l := range store.Leases() {
 		matches := (req.Name == "" || req.Name == string(l.Name)) && (req.Parent == "" || req.Parent == string(l.Parent))
 		if !matches || !req.Ended && !store.LeaseInUse(l, now) {
 			continue
 		}
-		namesake := l.Name == by.Name && !by.HasKey(l.Key.ID()) || l.Parent == by.Name && !by.HasKey(l.ParentKey)
-		if c.scope.all || !namesake && oversees(by, store.WithRules(l.Holder(), state.Present)) {
+		if c.scope.seesLease(l) {
 			kept = append(kept, l)
 		}
 	}
@@ -72,8 +79,44 @@ func describeLeases(_ context.Context, c *call, store *state.Store, req *fleet.D
 	return result, nil
 }
 
+// stoppedDependents lists the grants, backup schedules and leases that do not work, if the
+// caller may read them or their owner.
+func (c *call) stoppedDependents(store *state.Store) []fleet.Dependent {
+	now, all := c.cfg.Now().UnixNano(), []fleet.Dependent{}
+	add := func(d fleet.Dependent, visible bool, owner fleet.OperatorName) {
+		if !visible {
+			if _, err := c.overseen(store, string(owner)); err != nil {
+				return
+			}
+			d.Name = hiddenName
+		}
+		all = append(all, d)
+	}
+	for _, d := range store.Definitions(fleet.GrantType, "", "", 0) {
+		if owner := state.OwnerName(d.Newest()); !d.Newest().Removed && keyring.Dormant(store, d) {
+			reason := "its owner " + string(owner) + " may not read its secrets"
+			add(fleet.Dependent{Type: "grant", Name: d.Name, Reason: reason}, c.scope.seesDefinition(d.Type, d.Name), owner)
+		}
+	}
+	for _, s := range store.BackupSchedules() {
+		if err := raftfsm.StillMayBackUp(store.View, s); err != nil {
+			add(fleet.Dependent{Type: "backup schedule", Name: string(s.Name), Reason: err.Error()},
+				c.scope.all || c.scope.hasAny("ScheduleBackup"), cmp.Or(s.Owner, s.Operator))
+		}
+	}
+	for _, l := range store.Leases() {
+		if view := control.LeaseView(store.View, l, now); view.Status == fleet.LeaseSuspended && c.scope.seesLease(l) {
+			all = append(all, fleet.Dependent{Type: "lease", Name: string(l.Name), Reason: view.Reason})
+		}
+	}
+	return all
+}
+
 // describeDependents lists what stops when an operator is removed.
 func describeDependents(_ context.Context, c *call, store *state.Store, req *fleet.DescribeDependentsRequest) (*fleet.DescribeDependentsResult, error) {
+	if req.Stopped {
+		return &fleet.DescribeDependentsResult{Dependents: c.stoppedDependents(store)}, nil
+	}
 	o, err := c.overseen(store, req.Name)
 	if err != nil {
 		return nil, err

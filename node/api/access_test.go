@@ -6,6 +6,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -51,6 +52,18 @@ func TestDescribeLeases(t *testing.T) {
 		}
 		wantNames(t, fmt.Sprintf("%s %+v", c.as.cred.Operator, c.req), all, func(l fleet.LeaseView) string { return string(l.Name) + "=" + l.Status }, c.want)
 	}
+}
+
+func TestStoppedDependents(t *testing.T) {
+	w := newTeams(t)
+	w.web.addLease("wide", time.Hour, "viewer")
+	stopped := func(as *fixture) []fleet.Dependent {
+		all := ask[fleet.DescribeDependentsResult](t, as.client(), "DescribeDependents", fleet.DescribeDependentsRequest{Stopped: true}).Dependents
+		return slices.DeleteFunc(all, func(d fleet.Dependent) bool { return d.Type != "lease" })
+	}
+	reason := func(d fleet.Dependent) string { return d.Name + ": " + d.Reason }
+	wantNames(t, "admin", stopped(w.fixture), reason, `wide: operator "wendy", who issued it, no longer has permission to read all hosts`)
+	wantNames(t, "another lease", stopped(w.lease), reason, "")
 }
 
 func TestDescribeDependents(t *testing.T) {

@@ -12,6 +12,7 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/fleet"
 	"fleet/node/operator"
+	"fleet/node/operator/access"
 	"fleet/node/operator/compliance"
 	"fleet/node/operator/folders"
 	"fleet/node/spec/folder"
@@ -101,6 +102,9 @@ func (e *env) apply(c *cli.Context, api *client.Client, found *folders.Plan) err
 	}
 	if err := e.confirmPrune(c, removals, "from the fleet, including all versions"); err != nil {
 		return err
+	}
+	if slices.ContainsFunc(found.Changes, func(f folders.Change) bool { return f.Type == fleet.RoleType }) {
+		defer e.warnStopped(access.WatchDependents(c.Context, api))
 	}
 	if err := found.Apply(c.Context, api); err != nil {
 		return err

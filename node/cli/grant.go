@@ -25,7 +25,8 @@ credential, using "fleet param get", "fleet param exec" or any SSM client (see
 docs/secrets.md).
 
 The grant is valid only while its owner has the GetSecrets permission for the path.
-Giving a host a label that a grant uses also requires GetSecrets.
+Giving a host a label that a grant uses also requires GetSecrets. A role with labels
+can grant only to hosts with those labels.
 
 You become the owner, unless a service account owns the grant or you name one with
 --owner. Both require ActAs. --owner without --label or --all changes only the owner
@@ -57,13 +58,33 @@ Example:
 				Description: `Revokes grants. Hosts drop cached values when they next reach a voter, within
 minutes. Applications keep the values they have already read, so rotate any secrets.
 
-Example:
-  fleet param grant rm /app/` + requestExits, Flags: flags(clientFlags(), timeoutFlag()),
-			}, 1, -1, e.connected(func(c *cli.Context, api *client.Client) error {
-				return e.ifUnchanged(params.RemoveGrants(c.Context, api, c.Args().Slice()))
-			})),
+--label or --all removes only the entry that was added with the same flags. You become
+the owner of the remaining entries, unless a service account owns the grant.
+
+Examples:
+  fleet param grant rm /app/
+  fleet param grant rm /app/ --label role=web` + requestExits,
+				Flags: flags([]cli.Flag{
+					&cli.StringSliceFlag{Name: "label", Aliases: []string{"l"}, Usage: "remove only the entry for the label `KEY=VALUE`; repeat for each of its labels"},
+					&cli.BoolFlag{Name: "all", Aliases: []string{"a"}, Usage: "remove only the entry for all hosts"},
+				}, clientFlags(), timeoutFlag()),
+			}, 1, -1, e.grantRm),
 		},
 	}
+}
+
+func (e *env) grantRm(c *cli.Context) error {
+	var reader *fleet.Reader
+	if c.IsSet("label") || c.IsSet("all") {
+		r, err := params.NewReader(c.StringSlice("label"), c.Bool("all"), nil)
+		if err != nil {
+			return err
+		}
+		reader = &r
+	}
+	return e.connected(func(c *cli.Context, api *client.Client) error {
+		return e.ifUnchanged(params.RemoveGrants(c.Context, api, c.Args().Slice(), reader))
+	})(c)
 }
 
 func (e *env) grantLs(c *cli.Context, api *client.Client) error {

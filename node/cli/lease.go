@@ -165,7 +165,7 @@ func (e *env) leaseShow(c *cli.Context, api *client.Client) error {
 		return err
 	}
 	return e.print(c, result{value: l, names: []string{string(l.Name)}, table: func(w io.Writer) {
-		properties(w, "name", string(l.Name), "status", l.Status, "roles", strings.Join(l.Roles, " "), "may", grantText(l.May),
+		properties(w, "name", string(l.Name), "status", l.Status, "reason", l.Reason, "roles", strings.Join(l.Roles, " "), "may", grantText(l.May),
 			"parent", string(l.Parent), "since", date(l.Created), "until", date(l.Until), "key", l.Key)
 	}})
 }

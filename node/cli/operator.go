@@ -363,6 +363,7 @@ func (e *env) operatorPut(c *cli.Context) error {
 		return err
 	}
 	defer api.Close()
+	stopped := access.WatchDependents(c.Context, api)
 	made, taken, err := access.Update(c.Context, api, req, never)
 	if err != nil {
 		return err
@@ -373,9 +374,19 @@ func (e *env) operatorPut(c *cli.Context) error {
 			what = "the roles of %s replace: %s\n"
 		}
 		fmt.Fprintf(e.err, what, escapeCell(string(name)), escapeCell(grantText(taken)))
-		e.warningLines(params.DormantGrantWarnings(c.Context, api, name, e.now()))
+		if stopped == nil {
+			e.warningLines(params.DormantGrantWarnings(c.Context, api, name, e.now()))
+		}
 	}
+	e.warnStopped(stopped)
 	return e.printRights(c, made, "")
+}
+
+// warnStopped prints the warnings of access.WatchDependents.
+func (e *env) warnStopped(stopped func() []fleet.Warning) {
+	if stopped != nil {
+		e.warningLines(stopped())
+	}
 }
 
 func (e *env) operatorRm(c *cli.Context) error {

@@ -176,10 +176,12 @@ func (e *env) rolePut(c *cli.Context) error {
 		if err != nil {
 			return err
 		}
+		stopped := access.WatchDependents(c.Context, api)
 		done, err := access.PutRole(c.Context, api, name, role, ifVersion)
 		if err != nil {
 			return err
 		}
+		defer e.warnStopped(stopped)
 		defer e.warningLines(warnings)
 		return e.print(c, result{value: []definitions.PutResult{done}, names: []string{name}, table: func(w io.Writer) {
 			if fmt.Fprintf(w, "%s version %d", name, done.Version); done.Unchanged {

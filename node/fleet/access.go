@@ -1,5 +1,10 @@
 package fleet
 
+import (
+	"fmt"
+	"time"
+)
+
 // RoleType is the definition type of roles. The content is an AccessRole in JSON.
 const RoleType = "Role"
 
@@ -118,6 +123,19 @@ type LeaseView struct {
 	Created Instant      `json:"Created"`
 	Until   Instant      `json:"Until"`
 	Status  string       `json:"Status"`
+	Reason  string       `json:"Reason,omitempty"` // why it is suspended
+}
+
+// Expiry says what expired, for an operator or lease that is Over.
+func (o *Operator) Expiry() string {
+	at := time.Unix(0, o.Until).UTC().Format(time.RFC3339)
+	switch {
+	case o.EndsWithParent:
+		return fmt.Sprintf("the permissions of operator %s, who issued lease %s, expired at %s", o.Parent, o.Name, at)
+	case o.Parent != "":
+		return fmt.Sprintf("lease %s expired at %s", o.Name, at)
+	}
+	return fmt.Sprintf("the permissions of operator %s expired at %s", o.Name, at)
 }
 
 // CheckAccessRequest asks whether an operator or lease may do something. The answer
@@ -143,6 +161,10 @@ type CheckAccessResult struct {
 // DescribeDependentsRequest asks what would stop if an operator were removed.
 type DescribeDependentsRequest struct {
 	Name string `json:"Name"`
+
+	// Stopped asks instead for the grants, backup schedules and leases of all operators
+	// that do not work now. Name is ignored.
+	Stopped bool `json:"Stopped,omitempty"`
 }
 
 // DescribeDependentsResult lists the objects that depend on an operator.
@@ -154,4 +176,6 @@ type DescribeDependentsResult struct {
 type Dependent struct {
 	Type string `json:"Type"` // "grant", "backup schedule", "lease" or "activation"
 	Name string `json:"Name"`
+
+	Reason string `json:"Reason,omitempty"` // why it does not work; only with Stopped
 }

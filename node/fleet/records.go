@@ -61,6 +61,8 @@ type Operator struct {
 
 	Held   []HeldRole   `msgpack:"-"` // Roles with their rules; set only by the lookups that return a principal
 	Parent OperatorName `msgpack:"-"` // set if this is a lease: the operator who issued it
+
+	EndsWithParent bool `msgpack:"-"` // Until is the parent's, which is earlier than the lease's own
 }
 
 // Limited reports whether an operator's permissions, including reads, come only from roles.

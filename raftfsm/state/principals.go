@@ -106,8 +106,8 @@ func (v View) leaseHolder(l *Lease, stamp int64) (*fleet.Operator, error) {
 		return nil, unauthenticated("lease %q ended when operator %q, who issued it, was removed", l.Name, l.Parent)
 	}
 	o := v.WithRules(l.Holder(), stamp)
-	if parent.Until != 0 {
-		o.Until = min(o.Until, parent.Until)
+	if parent.Until != 0 && parent.Until < o.Until {
+		o.Until, o.EndsWithParent = parent.Until, true
 	}
 	if what, lacks := policy.Of(parent).Lacks(policy.Of(o)); lacks {
 		return nil, unauthenticated("lease %q is suspended: operator %q, who issued it, no longer has %s", l.Name, l.Parent, what)

@@ -3,7 +3,9 @@ package control
 import (
 	"context"
 	"encoding/json"
+	"fmt"
 	"slices"
+	"strings"
 
 	"fleet/node/document"
 	"fleet/node/fleet"
@@ -38,10 +40,18 @@ func (c *Control) revokeLease(ctx context.Context, body, proof []byte) ([]byte, 
 
 // LeaseView returns a lease as the API shows it.
 func LeaseView(v state.View, l *state.Lease, now int64) fleet.LeaseView {
-	return fleet.LeaseView{
+	view := fleet.LeaseView{
 		Name: l.Name, Key: l.Key.Text(), Parent: l.Parent, May: l.May, Roles: l.Roles,
 		Created: fleet.InstantOf(l.Created), Until: fleet.InstantOf(l.Until), Status: v.LeaseStatus(l, now),
 	}
+	if view.Status == fleet.LeaseSuspended {
+		if o, err := v.Principal(l.Name, l.Key.ID()); err != nil {
+			view.Reason = strings.TrimPrefix(err.Error(), fmt.Sprintf("lease %q is suspended: ", l.Name))
+		} else {
+			view.Reason = o.Expiry()
+		}
+	}
+	return view
 }
 
 // checkRole rejects a role with an unknown operation.

@@ -276,11 +276,11 @@ func VerifyProof(p *identity.SignedProof, id fleet.ID, operator *fleet.Operator,
 		return err
 	}
 	if operator.Over(now.UnixNano()) && operator.Parent != "" {
-		return fleet.Errorf(fleet.Unauthenticated, "lease %s expired at %s", operator.Name, time.Unix(0, operator.Until).UTC().Format(time.RFC3339)).
+		return fleet.Errorf(fleet.Unauthenticated, "%s", operator.Expiry()).
 			WithHint("ask an operator for a new one: fleet lease create")
 	}
 	if operator.Over(now.UnixNano()) {
-		return fleet.Errorf(fleet.Unauthenticated, "the permissions of operator %s expired at %s", operator.Name, time.Unix(0, operator.Until).UTC().Format(time.RFC3339)).
+		return fleet.Errorf(fleet.Unauthenticated, "%s", operator.Expiry()).
 			WithHint("an authorized operator can extend them with: fleet operator put %s --until DATE", operator.Name)
 	}
 	switch {

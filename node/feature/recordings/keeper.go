@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -145,8 +146,12 @@ func (k *Keeper) Answer(s *rpc.Server) {
 		// A session ends with the right to it: its host asks, also with nothing to keep.
 		store, user := k.host.Store(), policy.Account(c.RunAs)
 		need := policy.Request{Operation: policy.StartSession, Host: store.Host(peer.Node), Account: user}
-		if o, err := store.Signer(entry.KindSendCommand, string(c.ID)); err != nil || o.Over(k.host.Now().UnixNano()) || !policy.Of(o).Allows(need) {
-			return nil, fleet.Errorf(fleet.Denied, "operator %q %s %s", c.Operator, revocation, user)
+		o, err := store.Signer(entry.KindSendCommand, string(c.ID))
+		if err != nil && slices.ContainsFunc(store.FormerOperators(), func(f *state.FormerOperator) bool { return f.Name == c.Operator }) {
+			err = errors.New("the operator was removed")
+		}
+		if cause := lostAccess(o, err, need, k.host.Now()); cause != "" {
+			return nil, fleet.Errorf(fleet.Denied, "operator %q %s %s: %s", c.Operator, revocation, user, cause)
 		}
 		if len(req.Sealed) == 0 && wasKilled(k.host.Store(), c) { // the host may have missed the Cancel
 			return nil, fleet.Errorf(fleet.Denied, killNotice)
@@ -171,14 +176,32 @@ func (k *Keeper) Answer(s *rpc.Server) {
 	})
 }
 
-// revocation is part of the protocol: released voters send no error code, so this text
-// is all that distinguishes a revocation from other denials.
-const revocation = "may open no sessions any more as"
+// These texts are part of the protocol: they are all that distinguishes a revocation
+// from other denials.
+const (
+	revocation    = "may no longer open sessions as"
+	oldRevocation = "may open no sessions any more as" // from voters of release 143d6b2
+)
+
+// lostAccess returns why the result of looking up a session's signer no longer allows
+// the session, or "" if it does.
+func lostAccess(o *fleet.Operator, lookup error, need policy.Request, now time.Time) string {
+	switch {
+	case lookup != nil:
+		return lookup.Error()
+	case o.Over(now.UnixNano()):
+		return o.Expiry()
+	}
+	if d := policy.Of(o).Decide(need); !d.Allowed {
+		return d.Reason
+	}
+	return ""
+}
 
 // Revoked reports whether err is a voter's answer that the operator of a session has
 // lost the permission for it.
 func Revoked(err error) bool {
-	return fleet.KindOf(err) == fleet.Denied && strings.Contains(err.Error(), revocation)
+	return fleet.KindOf(err) == fleet.Denied && (strings.Contains(err.Error(), revocation) || strings.Contains(err.Error(), oldRevocation))
 }
 
 // copyPatience is how long a voter may be silent before another is asked.

@@ -2,6 +2,8 @@ package access
 
 import (
 	"context"
+	"fmt"
+	"slices"
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
@@ -50,6 +52,42 @@ func Dependents(ctx context.Context, api *client.Client, name fleet.OperatorName
 		all = append(all, one)
 	}
 	return all, nil
+}
+
+// WatchDependents is called before a change to roles or operators. The function that it
+// returns warns about each object that has stopped working since. It is nil if the voters
+// are too old to tell.
+func WatchDependents(ctx context.Context, api *client.Client) func() []fleet.Warning {
+	var before, after fleet.DescribeDependentsResult
+	req := fleet.DescribeDependentsRequest{Stopped: true}
+	err := api.Call(ctx, "DescribeDependents", req, &before)
+	if fleet.KindOf(err) == fleet.NotFound {
+		return nil
+	}
+	return func() (warnings []fleet.Warning) {
+		if err == nil {
+			err = api.Call(ctx, "DescribeDependents", req, &after)
+		}
+		if err != nil {
+			return []fleet.Warning{{Message: fmt.Sprintf("cannot check whether grants, backup schedules or leases stopped working: %v", err)}}
+		}
+		for _, d := range after.Dependents {
+			if slices.ContainsFunc(before.Dependents, func(old fleet.Dependent) bool { return old.Type == d.Type && old.Name == d.Name }) {
+				continue
+			}
+			remedy := "undo the change, or "
+			switch d.Type {
+			case typeGrant:
+				remedy += "change its owner with: fleet param grant put " + d.Name + " --owner NAME"
+			case typeSchedule:
+				remedy += "change its owner with: fleet backup schedule put " + d.Name + " --owner NAME"
+			default:
+				remedy += "replace it with: fleet lease create"
+			}
+			warnings = append(warnings, fleet.Warning{Message: fmt.Sprintf("%s %s stopped working: %s", d.Type, d.Name, d.Reason), Remedy: remedy})
+		}
+		return warnings
+	}
 }
 
 // signedBy finds the dependents on voters without DescribeDependents, where the signer of

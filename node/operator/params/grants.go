@@ -116,23 +116,56 @@ func ServiceOwner(v *fleet.DefinitionView) fleet.OperatorName {
 
 func ownerOf(v *fleet.DefinitionView) fleet.OperatorName { return cmp.Or(ServiceOwner(v), v.Operator) }
 
-// RemoveGrants ends the grants for paths or flat parameter names.
-func RemoveGrants(ctx context.Context, api *client.Client, paths []string) (changed bool, err error) {
+// RemoveGrants ends the grants for paths or flat parameter names. If reader is not nil,
+// it removes only those hosts from each grant.
+func RemoveGrants(ctx context.Context, api *client.Client, paths []string, reader *fleet.Reader) (changed bool, err error) {
 	var changes []client.Change
 	for _, path := range paths {
 		name := strings.TrimRight(path, "/")
-		newest, err := definitions.Newest(ctx, api, fleet.GrantType, false, name)
+		newest, err := definitions.Newest(ctx, api, fleet.GrantType, reader != nil, name)
 		if err != nil {
 			return false, err
 		}
 		if v, ok := newest[name]; !ok {
 			return false, fleet.Errorf(fleet.NotFound, "no grant found for %s", name).WithHint("list them with: fleet param grant ls")
 		} else if !v.Removed {
-			changes = append(changes, client.Change{DefineItem: fleet.DefineItem{Name: name, Expect: v.Version, Remove: true}})
+			change, err := removal(&v, reader)
+			if err != nil {
+				return false, err
+			}
+			changes = append(changes, change)
 		}
 	}
 	_, err = api.Define(ctx, fleet.GrantType, changes)
 	return len(changes) > 0, err
+}
+
+// removal removes a reader from a grant, or the grant if reader is nil or its only one.
+func removal(v *fleet.DefinitionView, reader *fleet.Reader) (client.Change, error) {
+	change := client.Change{DefineItem: fleet.DefineItem{Name: v.Name, Expect: v.Version, Remove: true}}
+	if reader == nil {
+		return change, nil
+	}
+	g, err := definition.ParseGrant(v.Bytes())
+	if err != nil {
+		return change, err
+	}
+	had := len(g.Readers)
+	g.Readers = slices.DeleteFunc(g.Readers, func(r fleet.Reader) bool { return r.Hosts() == reader.Hosts() })
+	switch {
+	case len(g.Readers) == had:
+		return change, fleet.Errorf(fleet.NotFound, "the grant for %s has no entry for %s", v.Name, reader.Hosts()).WithHint("list them with: fleet param grant ls")
+	case len(g.Readers) == 0:
+		return change, nil
+	case v.GrantStatus == fleet.GrantDormant:
+		return change, fleet.Errorf(fleet.Conflict, "the grant for %s has no effect now, and changing it would restore access for its other hosts", v.Name).
+			WithHint("revoke the whole grant, or first change its owner with: fleet param grant put %s --owner NAME", v.Name)
+	}
+	change.Remove, change.Content = false, g.Encode()
+	if owner := ServiceOwner(v); owner != "" {
+		change.Attributes = map[string]string{fleet.OwnerAttribute: string(owner)}
+	}
+	return change, nil
 }
 
 // spellingWarnings warns if a grant covers no parameter but would cover some
