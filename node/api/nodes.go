@@ -249,7 +249,7 @@ func noNode(in registry, name string) error {
 	for _, n := range in.list() {
 		known = append(known, n.Name)
 	}
-	if near := nodeset.Nearest(known, name); near != "" {
+	if near := nodeset.NearestHost(known, name, in.scope.readable != nil); near != "" {
 		return e.WithHint("did you mean %s? "+hint, near)
 	}
 	return e.WithHint(hint)

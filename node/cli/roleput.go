@@ -38,7 +38,7 @@ After one changes, --refresh allows the new version, but not its new parameters.
 
 By default, a document's parameters can have any value, except that AWS-RunPatchBaseline
 allows no hooks or overrides. A parameter that is restricted to values must be passed.
---account without --document allows any script as that account.
+--account without --document allows sessions and any script as that account.
 
 Changes take effect immediately for everyone who holds the role.
 

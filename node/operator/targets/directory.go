@@ -6,7 +6,6 @@ import (
 	"path"
 	"slices"
 	"strings"
-	"unicode"
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
@@ -218,15 +217,10 @@ func (d *Directory) unknown(missing []string) error {
 	if _, err := d.target(missing[0]); err == nil {
 		return e.WithHint("for the saved target, use @%s", missing[0])
 	}
-	// A name with another number is more likely a hidden host than a typo.
-	if s := nodeset.Nearest(known, missing[0]); s != "" && (!d.access.HidesHosts() || withoutDigits(s) != withoutDigits(missing[0])) {
+	if s := nodeset.NearestHost(known, missing[0], d.access.HidesHosts()); s != "" {
 		return e.WithHint("did you mean %s? "+hint, s)
 	}
 	return e.WithHint(hint)
-}
-
-func withoutDigits(name string) string {
-	return strings.Join(strings.FieldsFunc(name, unicode.IsDigit), "")
 }
 
 // named is the nodes that a word names: as it is written, or else in any letter

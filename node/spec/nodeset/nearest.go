@@ -2,6 +2,7 @@ package nodeset
 
 import (
 	"strings"
+	"unicode"
 
 	"fleet/node/fleet"
 )
@@ -34,4 +35,14 @@ func Nearest(words []string, typed string) string {
 		}
 	}
 	return best
+}
+
+// NearestHost is Nearest for host names. If some hosts are hidden, it does not suggest a
+// name that differs only in its number: the typed name is more likely a hidden host.
+func NearestHost(names []string, typed string, someHidden bool) string {
+	withoutDigits := func(name string) string { return strings.Join(strings.FieldsFunc(name, unicode.IsDigit), "") }
+	if near := Nearest(names, typed); !someHidden || withoutDigits(near) != withoutDigits(typed) {
+		return near
+	}
+	return ""
 }
