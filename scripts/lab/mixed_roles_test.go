@@ -200,7 +200,7 @@ func (w *world) roleConfines() (awaitSession func()) {
 	w.mustFleet("this", "operator", "rm", "oncall")
 	return func() {
 		err := session.Wait()
-		if line != "open\n" || err == nil || !strings.Contains(stderr.String(), "may open no sessions") {
+		if line != "open\n" || err == nil || !strings.Contains(stderr.String(), "may no longer open sessions") {
 			w.t.Errorf("the session of a removed operator printed %q and ended with %v: %s", line, err, &stderr)
 		}
 	}

@@ -172,7 +172,7 @@ func TestSessions(t *testing.T) {
 		far.Run("pgrep", "-f", "^sleep 7001").OK()
 		first.Fleet("operator", "rm", "kim", "--yes").OK()
 		began := time.Now()
-		term.Wait(`the session was disconnected|operator "kim" may open no sessions`, 30*time.Second) // by the voter that passed it on, or by its host
+		term.Wait(`the session was disconnected|operator "kim" may no longer open sessions`, 30*time.Second) // by the voter that passed it on, or by its host
 		l.Wait("what ran in it to end", 30*time.Second-time.Since(began), func() bool { return far.Run("pgrep", "-f", "^sleep 7001").Code == 1 })
 		t.Logf("ended after %s", time.Since(began).Round(time.Second))
 	})
