@@ -290,6 +290,9 @@ func (f *fakeControl) ReadOutput(ctx context.Context, host fleet.NodeID, req *rp
 	f.mu.Lock()
 	output := f.output
 	f.mu.Unlock()
+	if output == nil {
+		return nil, fleet.Errorf(fleet.Unavailable, "the host does not answer")
+	}
 	return output(ctx, host, req)
 }
 

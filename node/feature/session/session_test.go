@@ -190,7 +190,8 @@ func TestTerminal(t *testing.T) {
 	_, _ = io.WriteString(in, "PS1='# '; stty size; echo $TERM-$FLEET_SESSION; tty\n")
 	until("30 100\r\nvt100-session-1\r\n/dev/")
 	testcheck.NoError(t, s.WindowChange(40, 120))
-	_, _ = io.WriteString(in, "stty size\n")
+	// Input can overtake the window change, which has no reply.
+	_, _ = io.WriteString(in, "while [ \"$(stty size)\" = '30 100' ]; do :; done; stty size\n")
 	until("40 120\r\n")
 	until("# ")
 	_, _ = io.WriteString(in, "sh -c 'echo begun; exec sleep 100'\n")
