@@ -8,7 +8,6 @@ import (
 	"testing"
 	"time"
 
-	"fleet/node/lib/testcheck"
 	"fleet/scripts/lab"
 )
 
@@ -130,7 +129,9 @@ func TestTeams(t *testing.T) {
 
 	id := func(host string) string {
 		status, err := f.lab.Host(host).Status()
-		testcheck.NoError(t, err)
+		if err != nil {
+			t.Fatal(err)
+		}
 		return string(status.InstanceId)
 	}
 	for _, c := range []struct {
