@@ -3,6 +3,7 @@ package api
 import (
 	"cmp"
 	"context"
+	"slices"
 
 	"fleet/node/cluster/control"
 	"fleet/node/document"
@@ -155,7 +156,7 @@ func describeDependents(_ context.Context, c *call, store *state.Store, req *fle
 }
 
 // checkAccess explains a decision. It uses the same rules as the log.
-func checkAccess(_ context.Context, c *call, store *state.Store, req *fleet.CheckAccessRequest) (*fleet.CheckAccessResult, error) {
+func checkAccess(ctx context.Context, c *call, store *state.Store, req *fleet.CheckAccessRequest) (*fleet.CheckAccessResult, error) {
 	o, err := c.overseen(store, req.Operator)
 	if err != nil {
 		return nil, err
@@ -166,12 +167,15 @@ func checkAccess(_ context.Context, c *call, store *state.Store, req *fleet.Chec
 	if o.Over(c.cfg.Now().UnixNano()) {
 		return &fleet.CheckAccessResult{Reason: "the permissions of " + string(o.Name) + " have expired"}, nil
 	}
+	if o.Parent != "" && policy.ScopeOf(req.Operation) == policy.Delegating && req.Operation != policy.ActAs {
+		return &fleet.CheckAccessResult{Reason: "a lease cannot change operators, roles or other leases"}, nil
+	}
 	r := policy.Request{Operation: req.Operation, Account: req.Account, Name: req.Name, Parameters: req.Parameters, Partial: true}
 	if req.Document != "" {
 		r.Document, r.SHA256 = documentDigest(store, req.Document)
 	}
 	if req.Host != "" {
-		if r.Host, err = hostToCheck(c.scope, req.Host); err != nil {
+		if r.Host, err = c.hostToCheck(ctx, req.Host, req.Operation); err != nil {
 			return nil, err
 		}
 	}
@@ -198,7 +202,7 @@ func readOf(req *fleet.CheckAccessRequest) string {
 }
 
 // documentDigest returns the name and digest of the version that a reference selects.
-// The digest is empty if there is none.
+// If there is none, the digest is one that no rule pins; an empty one would match any.
 func documentDigest(store *state.Store, reference string) (name, digest string) {
 	name, selector := fleet.CutSelector(reference)
 	if content, _, ok := document.Builtin(reference); ok && definition.BuiltIn(name) {
@@ -207,12 +211,13 @@ func documentDigest(store *state.Store, reference string) (name, digest string) 
 	if v, err := store.FindVersion(entry.DocumentType, name, selector); err == nil {
 		return name, v.Content.String()
 	}
-	return name, ""
+	return name, fleet.Digest{}.String()
 }
 
 // hostToCheck finds one host by name or ID. To a caller who cannot read all hosts, one
 // that is hidden and one that does not exist both appear as a host without labels.
-func hostToCheck(s *scope, name string) (*policy.Host, error) {
+func (c *call) hostToCheck(ctx context.Context, name, operation string) (*policy.Host, error) {
+	s := c.scope
 	nodes, err := namedNodes(s.enrolled(), []string{name})
 	if err != nil && s.readable == nil {
 		return nil, err
@@ -221,7 +226,13 @@ func hostToCheck(s *scope, name string) (*policy.Host, error) {
 	case 0:
 		return &policy.Host{Name: name}, nil
 	case 1:
-		return s.store.Host(nodes[0].ID), nil
+		host := s.store.Host(nodes[0].ID)
+		if operation != policy.SendCommand && operation != policy.StartSession {
+			return host, nil
+		}
+		eligible, err := c.cfg.Control.Eligible(ctx) // the leader treats them as voters for these two
+		host.Voter = host.Voter || slices.Contains(eligible, nodes[0].ID)
+		return host, err
 	}
 	return nil, fleet.Errorf(fleet.Invalid, "%d hosts are named %s", len(nodes), name).WithHint("use the host's ID")
 }

@@ -94,6 +94,7 @@ func TestCheckAccess(t *testing.T) {
 	}{
 		{fleet.CheckAccessRequest{Operation: "SendCommand", Host: "web1", Document: "web-deploy:1"}, true, "role web allows SendCommand"},
 		{fleet.CheckAccessRequest{Operation: "SendCommand", Host: "web1", Document: "web-deploy"}, false, "a different version"},
+		{fleet.CheckAccessRequest{Operation: "SendCommand", Host: "web1", Document: "web-deploy:99"}, false, "a different version"},
 		{fleet.CheckAccessRequest{Operation: "SendCommand", Host: "hush-db1"}, false, "only on hosts with role=web"},
 		{fleet.CheckAccessRequest{Operation: "SendCommand", Host: "hush-voter"}, false, "excludes voters"},
 		{fleet.CheckAccessRequest{Operation: "StartSession", Account: "root"}, false, "only as deploy"},
@@ -107,6 +108,19 @@ func TestCheckAccess(t *testing.T) {
 	}
 	if got := ask[fleet.CheckAccessResult](t, w.lease.client(), "CheckAccess", object{"Operation": "StartSession", "Host": "web2"}); !got.Allowed || got.Role != "web" {
 		t.Errorf("the caller's own: %+v", got)
+	}
+	w.putRole("issuer", fleet.AccessRule{Operations: []string{"CreateLease"}})
+	w.addOperator("ida", "issuer").addLease("ida-ci", time.Hour, "issuer")
+	for name, want := range map[string]bool{"ida": true, "ida-ci": false} {
+		if got := ask[fleet.CheckAccessResult](t, admin, "CheckAccess", object{"Operator": name, "Operation": "CreateLease"}); got.Allowed != want {
+			t.Errorf("CreateLease by %s: %+v", name, got)
+		}
+	}
+	w.control.set(func(c *fakeControl) { c.eligible = []fleet.NodeID{nodeID(web1)} })
+	for operation, want := range map[string]bool{"StartSession": false, "Read": true} {
+		if got := ask[fleet.CheckAccessResult](t, admin, "CheckAccess", object{"Operator": "wendy", "Operation": operation, "Host": "web1"}); got.Allowed != want {
+			t.Errorf("%s on an eligible host: %+v", operation, got)
+		}
 	}
 	testcheck.Error(t, admin.Call(t.Context(), "CheckAccess", object{"Operation": "Fly"}, nil), fleet.Invalid, "unknown operation")
 }
