@@ -5,7 +5,6 @@ import (
 
 	"fleet/node/feature/keyring"
 	"fleet/node/fleet"
-	"fleet/node/spec/policy"
 	"fleet/raftfsm/state"
 )
 
@@ -22,10 +21,9 @@ func grantStatus(store *state.Store, d *fleet.Definition, v *fleet.DefinitionVer
 
 // dormantGrants warns about the dormant grants that the caller can read.
 func (c *call) dormantGrants(store *state.Store) []fleet.Warning {
-	may := policy.Of(c.scope.by)
 	var dormant []string
 	for _, d := range store.Definitions(fleet.GrantType, "", "", 0) {
-		if grantStatus(store, d, d.Newest()) == fleet.GrantDormant && may.Allows(policy.Request{Operation: policy.ReadParameters, Name: d.Name}) {
+		if grantStatus(store, d, d.Newest()) == fleet.GrantDormant && c.scope.seesDefinition(d.Type, d.Name) {
 			dormant = append(dormant, fmt.Sprintf("%s (owner %s)", d.Name, state.OwnerName(d.Newest())))
 		}
 	}

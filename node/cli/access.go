@@ -95,8 +95,8 @@ func (e *env) accessCheck(c *cli.Context) error {
 // ruleSummary describes a rule of a role on one line.
 func ruleSummary(r *fleet.AccessRule) string {
 	var labels, documents []string
-	for _, key := range slices.Sorted(maps.Keys(r.Labels)) {
-		labels = append(labels, key+"="+r.Labels[key])
+	if len(r.Labels) > 0 {
+		labels = append(labels, labelText(r.Labels))
 	}
 	if r.Voters {
 		labels = append(labels, "(including voters)")

@@ -133,12 +133,8 @@ func describeRole(c *cli.Context, api *client.Client, w io.Writer, name string, 
 }
 
 func ruleHosts(r *fleet.AccessRule) string {
-	var labels []string
-	for _, key := range slices.Sorted(maps.Keys(r.Labels)) {
-		labels = append(labels, key+"="+r.Labels[key])
-	}
-	text := firstOf(strings.Join(labels, " "), "all")
-	if r.Voters || len(labels) == 0 {
+	text := firstOf(labelText(r.Labels), "all")
+	if r.Voters || len(r.Labels) == 0 {
 		text += ", including voters"
 	}
 	return text

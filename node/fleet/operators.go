@@ -17,7 +17,7 @@ type PutOperatorRequest struct {
 	Name      string   `json:"Name"`
 	PublicKey []byte   `json:"PublicKey,omitempty"` // of an operator who is to be made; absent, there is one
 	May       []string `json:"May"`
-	Until     int64    `json:"Until,omitempty"`   // Unix seconds; absent, his rights do not end by themselves
+	Until     int64    `json:"Until,omitempty"`   // Unix seconds; if absent, the permissions do not expire
 	Roles     []string `json:"Roles,omitempty"`   // instead of May
 	Service   bool     `json:"Service,omitempty"` // create a service account, which has no PublicKey
 }

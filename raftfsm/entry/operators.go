@@ -138,7 +138,7 @@ type PutOperatorV1 struct {
 	Name      string   `json:"Name"`
 	PublicKey string   `json:"PublicKey,omitempty"` // of an operator who is to be made; absent, there is one
 	May       []string `json:"May"`                 // all that he may from now on
-	Until     int64    `json:"Until,omitempty"`     // Unix seconds; absent or 0, his rights do not end by themselves
+	Until     int64    `json:"Until,omitempty"`     // Unix seconds; absent or 0, the permissions do not expire
 
 	// These require RoleLevel.
 	Roles   []string `json:"Roles,omitempty"`   // instead of May

@@ -135,9 +135,7 @@ func RoleHolders(ctx context.Context, api *client.Client) (map[string][]string, 
 	if err != nil {
 		return nil, err
 	}
-	var req fleet.DescribeLeasesRequest
-	leases, err := operator.List(ctx, api, "DescribeLeases", &req, &req.NextToken,
-		func(page *fleet.DescribeLeasesResult) ([]fleet.LeaseView, string) { return page.Leases, page.NextToken })
+	leases, err := Leases(ctx, api, fleet.DescribeLeasesRequest{})
 	if err != nil {
 		return nil, err
 	}
