@@ -91,8 +91,11 @@ func (n *Node) Heard(node fleet.NodeID) presence.Seen {
 
 // Live reports whether a host was heard of lately.
 func (n *Node) Live(seen presence.Seen) bool {
-	return n.cfg.Now().Sub(seen.LastSeen) < 3*n.heartbeatInterval()
+	return n.cfg.Now().Sub(seen.LastSeen) < n.LostAfter()
 }
+
+// LostAfter is how long after its last heartbeat a host counts as offline.
+func (n *Node) LostAfter() time.Duration { return 3 * n.heartbeatInterval() }
 
 // Backups are how this host of the quorum stands with its schedules.
 func (n *Node) Backups() []backup.Kept {
@@ -248,6 +251,11 @@ func (m *member) Propose(ctx context.Context, body entry.Body) (raftfsm.Answer, 
 // Presence is what the voters heard of the hosts.
 func (m *member) Presence(ctx context.Context) map[fleet.NodeID]presence.Seen {
 	return m.control.Presence(ctx)
+}
+
+// Eligible lists the hosts that store the log and do not vote.
+func (m *member) Eligible(ctx context.Context) ([]fleet.NodeID, error) {
+	return m.control.Eligible(ctx)
 }
 
 // FSM is what applies the log here.

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"fleet/node/cluster/metrics"
+	"fleet/node/cluster/scheduler"
 	"fleet/node/command/archive"
 	"fleet/node/command/runcmd"
 	"fleet/node/feature/apps"
@@ -53,6 +54,7 @@ func (h quorumHalf) quorumParts() []namedPart {
 		{"crosscheck", h.checks},
 		{"archive", archive.New(h)},
 		{"backups", h.backups},
+		{"scheduler", scheduler.New(h)},
 		{"copies", h.copies},
 		{"keyring", h.keyring},
 		{"gossip keys", h.gossipKeys},

@@ -166,7 +166,7 @@ func (n *Node) startMember(fresh bool) error {
 		Collect: func(ctx context.Context, node fleet.NodeID) (*inventory.Signed, error) {
 			return m.puller.Pull(ctx, node, true)
 		},
-		AskFrom: n.cfg.AskFrom, Lost: 3 * n.heartbeatInterval(), Now: n.cfg.Now, FleetTime: m.Stamp, Logger: n.Log("api"),
+		AskFrom: n.cfg.AskFrom, Lost: n.LostAfter(), Now: n.cfg.Now, FleetTime: m.Stamp, Logger: n.Log("api"),
 	})
 	m.answers = rpc.NewServer(n.Log("rpc"), rpc.Methods, peerOf)
 	m.parts = half.quorumParts()

@@ -94,7 +94,7 @@ func authorize(v state.View, find func(fleet.OperatorName, fleet.KeyID) (*fleet.
 func may(op *fleet.Operator, operation string, level uint32, request []byte) bool {
 	_, without := lacks(op, []string{operation})
 	switch {
-	case !without, operation == entry.KindRevokeLease.Operation(): // revokeLease decides whose
+	case !without, operation == entry.KindRevokeLease.Operation(), operation == policy.SignalExecution: // their handlers decide whose
 		return true
 	case op.Limited(): // the limits are checked in confine.go
 		p := policy.Of(op)

@@ -40,25 +40,16 @@ func cancelCommand(s *step, e *entry.CancelCommand, by *fleet.Operator) (string,
 			return "", err
 		}
 	}
-	changed := s.changing(c)
-	for n := uint32(0); uint64(n)*fleet.ShardSize < uint64(len(c.Targets)); n++ {
-		rows := slices.Clone(s.Shard(c.ID, n))
-		for i := range rows {
-			row := &rows[i]
-			if next := row.State.Cancel(); next != row.State && covered(row.Index) {
-				moved := *row
-				moved.State = next
-				changed.move(row, moved)
-			}
+	if s.moveRows(c, func(row fleet.Invocation) fleet.Invocation {
+		if covered(row.Index) {
+			row.State = row.State.Cancel()
 		}
-		changed.put(n, rows)
-	}
-	if changed.any {
+		return row
+	}) {
 		// One that changed nothing is not kept: so there are at most as many as
 		// the command has targets.
 		s.keep(entry.KindCancelCommand, cancelObject(c.ID, e.Proof), &e.Authority)
 	}
-	changed.finish()
 	return string(c.ID), nil
 }
 
@@ -148,9 +139,11 @@ func (r *restorer) checkCancels() error {
 		if len(scopes) == 0 && c.Count(fleet.CancelPending, fleet.CancelInProgress) == 0 {
 			continue
 		}
+		e := r.step.Execution(c.Execution)
+		halted := e != nil && cancelledStates(r.step.View, e, c) != nil
 		for _, row := range r.step.Invocations(c.ID) {
 			cancelled := slices.ContainsFunc(scopes, func(covers func(uint32) bool) bool { return covers(row.Index) })
-			if !row.State.Final() && cancelled != row.State.Cancelling() {
+			if !row.State.Final() && cancelled != row.State.Cancelling() && (cancelled || !halted) {
 				return fmt.Errorf("target %d of command %s is %s, which is not what was signed", row.Index, c.ID, row.State)
 			}
 		}

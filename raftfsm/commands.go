@@ -16,9 +16,21 @@ import (
 const countedStates = 11
 
 func sendCommand(s *step, e *entry.SendCommand, op *fleet.Operator) (string, error) {
-	req, err := entry.ParseSendCommand(e.Request)
+	c, err := s.commandOf(e, op)
 	if err != nil {
 		return "", err
+	}
+	s.PutContent(e.Document)
+	s.PutCommand(c)
+	s.keep(entry.KindSendCommand, e.ID, &e.Authority)
+	return e.ID, nil
+}
+
+// commandOf checks a command that op sends, and returns its row.
+func (s *step) commandOf(e *entry.SendCommand, op *fleet.Operator) (*fleet.Command, error) {
+	req, err := entry.ParseSendCommand(e.Request)
+	if err != nil {
+		return nil, err
 	}
 	var targets []fleet.NodeID
 	if op.Limited() { // first, because the other errors reveal names and values
@@ -31,20 +43,17 @@ func sendCommand(s *step, e *entry.SendCommand, op *fleet.Operator) (string, err
 		targets, err = s.Resolve(req.InstanceIds, req.Targets)
 	}
 	if err != nil {
-		return "", err
+		return nil, err
 	}
 	if s.Command(fleet.CommandID(e.ID)) != nil {
-		return "", fleet.Errorf(fleet.Conflict, "command %s already exists", e.ID)
+		return nil, fleet.Errorf(fleet.Conflict, "command %s already exists", e.ID)
 	}
 	c, err := newCommand(e, req, op.Name, s.stamp, targets)
 	if err != nil {
-		return "", err
+		return nil, err
 	}
 	c.Index = s.index
-	s.PutContent(e.Document)
-	s.PutCommand(c)
-	s.keep(entry.KindSendCommand, e.ID, &e.Authority)
-	return e.ID, nil
+	return c, nil
 }
 
 // newCommand is the row that an entry, whose request is req, makes at stamp on
@@ -167,8 +176,8 @@ func results(s *step, e *entry.Results) (any, error) {
 // Reasons of rows that the quorum ended itself.
 const (
 	reasonCancelled    = "cancelled; the host was not reached, or did not answer, before the time to deliver was over"
-	reasonNotDelivered = "the host was not reached, or did not answer, before the time to deliver was over"
-	reasonNotTaken     = "the host did not take the command before the time to deliver was over; its last answer: "
+	reasonNotDelivered = fleet.ReasonNotDelivered
+	reasonNotTaken     = fleet.ReasonNotTaken
 	reasonNotReported  = fleet.ReasonNotReported
 	reasonNoTurn       = "its turn did not come before the time to begin was over"
 	reasonNotReleased  = "it was not begun: %d failed, more than MaxErrors %s"
@@ -254,6 +263,23 @@ func (s *step) changing(c *fleet.Command) *change {
 	ch := &change{s: s, command: *c}
 	ch.command.Counts = slices.Clone(c.Counts)
 	return ch
+}
+
+// moveRows gives each row of a command the state that next returns for it, and reports
+// whether any changed.
+func (s *step) moveRows(c *fleet.Command, next func(fleet.Invocation) fleet.Invocation) bool {
+	changed := s.changing(c)
+	for n := uint32(0); uint64(n)*fleet.ShardSize < uint64(len(c.Targets)); n++ {
+		rows := slices.Clone(s.Shard(c.ID, n))
+		for i := range rows {
+			if moved := next(rows[i]); moved.State != rows[i].State {
+				changed.move(&rows[i], moved)
+			}
+		}
+		changed.put(n, rows)
+	}
+	changed.finish()
+	return changed.any
 }
 
 // move gives a row its next state. When it was released stays known.

@@ -70,7 +70,7 @@ func (c *confinement) check(operation string, request []byte) error {
 		return checked(entry.ParseDeleteTarget, request, func(req *entry.DeleteTargetV1) error {
 			return c.may.Check(policy.Request{Operation: operation, Name: req.Name})
 		})
-	case entry.KindRevokeLease.Operation(): // see revokeLease
+	case entry.KindRevokeLease.Operation(), policy.SignalExecution: // see revokeLease and signal
 		return nil
 	}
 	return c.may.Check(policy.Request{Operation: operation})
@@ -112,7 +112,7 @@ func (c *confinement) define(operation string, req *entry.DefineV1) error {
 				return err
 			}
 		}
-		standing := operation == entry.DefineOperation+fleet.GrantType && item.SHA256 != ""
+		standing := (operation == policy.DefineGrant || operation == policy.DefineWindow) && item.SHA256 != ""
 		if name := item.Attributes[fleet.OwnerAttribute]; standing || name != "" {
 			if _, err := c.owner(name); err != nil {
 				return err
@@ -137,7 +137,7 @@ func (c *confinement) scheduleBackup(req *entry.ScheduleBackupV1) error {
 func (c *confinement) owner(name string) (*fleet.Operator, error) {
 	switch {
 	case name != "":
-		return checkOwner(c.View, c.by, name, c.stamp)
+		return CheckOwner(c.View, c.by, name, c.stamp)
 	case c.by.Parent != "":
 		return nil, fleet.CodeErrorf(fleet.Denied, "AccessDeniedException", "lease %q cannot own an object that outlives it", c.by.Name).
 			WithHint("name a service account with --owner")

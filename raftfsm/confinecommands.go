@@ -21,7 +21,7 @@ func (c *confinement) command(req *entry.SendCommandV1) (policy.Request, error) 
 		return r, err
 	}
 	for _, u := range req.Uses {
-		if err := c.may.Check(readOf(&u)); err != nil {
+		if err := c.may.Check(ReadOf(&u)); err != nil {
 			return r, err
 		}
 	}
@@ -40,8 +40,8 @@ func (c *confinement) command(req *entry.SendCommandV1) (policy.Request, error) 
 	return r, nil
 }
 
-// readOf returns the read that a use requires, because checkUses reveals what is stored.
-func readOf(u *entry.UseV1) policy.Request {
+// ReadOf returns the read that a use requires, because checkUses reveals what is stored.
+func ReadOf(u *entry.UseV1) policy.Request {
 	switch u.Type {
 	case entry.ParameterType:
 		return policy.Request{Operation: policy.ReadParameters, Name: u.Name}

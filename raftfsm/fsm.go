@@ -54,10 +54,12 @@ type Answer struct {
 	//	DeleteTarget                   fleet.TargetName
 	//	GossipKey                      *state.GossipKeys
 	//	SecretKey                      *state.SecretKey
-	//	Retire                         int, how many commands are gone
+	//	Retire                         int, how many commands and executions are gone
 	//	Features                       uint32, the level
 	//	Marks, Define                  nil
 	//	CreateLease, RevokeLease       *state.Lease
+	//	Signal                         string, the ID of the execution
+	//	Derive                         *state.Execution
 	//	ScheduleBackup                 *fleet.BackupSchedule; only its name when it was ended
 	Value any
 
@@ -211,6 +213,8 @@ var handlers = map[entry.Kind]handler{
 	entry.KindSecretKey:        on(secretKey),
 	entry.KindCreateLease:      signed(createLease, answerLease),
 	entry.KindRevokeLease:      signed(revokeLease, answerLease),
+	entry.KindSignal:           signed(signal, answerExecutionID),
+	entry.KindDerive:           on(derive),
 }
 
 // on makes a handler of a typed function.

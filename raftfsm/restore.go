@@ -73,6 +73,8 @@ var tables = []struct {
 	{tableNodes, loader((*restorer).loadNode)},
 	{tableRemovals, loader((*restorer).loadRemoval)},
 	{tableContents, loader((*restorer).loadContent)},
+	{tableSigning, loader((*restorer).loadSigningTrust)},
+	{tableExecutions, loader((*restorer).loadExecution)},
 	{tableCommands, loader((*restorer).loadCommand)},
 	{tableShards, loader((*restorer).loadShard)},
 	{tableNonces, loader((*restorer).loadNonce)},
@@ -223,7 +225,7 @@ func (r *restorer) checkWhole() error {
 	if err := r.checkReplacements(); err != nil {
 		return err
 	}
-	for _, check := range []func() error{r.checkDefinitions, r.checkRoles, r.checkLeases, r.checkConfined} {
+	for _, check := range []func() error{r.checkDefinitions, r.checkRoles, r.checkLeases, r.checkConfined, r.checkExecutions} {
 		if err := check(); err != nil {
 			return err
 		}
@@ -383,7 +385,7 @@ func (r *restorer) loadRequest(row *state.Request) error {
 	}
 	switch row.Kind {
 	case entry.KindCreateActivation, entry.KindSendCommand, entry.KindRemoveNode, entry.KindRenameNode, entry.KindPutTarget, entry.KindCancelCommand,
-		entry.KindScheduleBackup, entry.KindAddTags:
+		entry.KindScheduleBackup, entry.KindAddTags, entry.KindSignal:
 		p, op, err := authorize(r.step.View, r.operatorAt(row.Stamp), entry.MaxLevel, row.Kind.Operation(), row.Stamp, row.Request, row.Proof)
 		if err != nil {
 			return err
@@ -396,6 +398,8 @@ func (r *restorer) loadRequest(row *state.Request) error {
 			err = mayBackUp(op)
 		case entry.KindAddTags:
 			err = checkLabelObject(row)
+		case entry.KindSignal:
+			err = checkSignalObject(row)
 		}
 		if err != nil {
 			return err
@@ -407,7 +411,7 @@ func (r *restorer) loadRequest(row *state.Request) error {
 		if err := r.refuseUnseen(row); err != nil {
 			return err
 		}
-	case entry.KindLeave: // loadRemoval verifies it
+	case entry.KindLeave, entry.KindDerive: // loadRemoval and loadCommand verify them
 		if err := r.refuseUnseen(row); err != nil {
 			return err
 		}
@@ -641,22 +645,11 @@ func (r *restorer) loadCommand(row *fleet.Command) error {
 	if r.step.Command(row.ID) != nil {
 		return errTwice
 	}
-	ev, op, err := r.signedBy(entry.KindSendCommand, string(row.ID))
-	if err != nil {
-		return err
+	signed := r.sentCommand
+	if row.Execution != "" {
+		signed = r.derivedCommand
 	}
-	req, err := entry.ParseSendCommand(ev.Request)
-	if err != nil {
-		return err
-	}
-	e := &entry.SendCommand{
-		Authority: entry.Authority{Stamp: ev.Stamp, ID: string(row.ID), Request: ev.Request, Proof: ev.Proof},
-		Document:  r.step.Content(row.Document), Version: row.DocumentVersion, ExecutionSeconds: row.ExecutionSeconds,
-	}
-	if err := e.Check(); err != nil {
-		return err
-	}
-	want, err := newCommand(e, req, op, ev.Stamp, row.Targets)
+	want, req, err := signed(row)
 	if err != nil {
 		return err
 	}
@@ -683,6 +676,27 @@ func (r *restorer) loadCommand(row *fleet.Command) error {
 	}
 	r.step.PutCommand(row)
 	return nil
+}
+
+// sentCommand returns the row that an operator's command had when it was created.
+func (r *restorer) sentCommand(row *fleet.Command) (*fleet.Command, *entry.SendCommandV1, error) {
+	ev, op, err := r.signedBy(entry.KindSendCommand, string(row.ID))
+	if err != nil {
+		return nil, nil, err
+	}
+	req, err := entry.ParseSendCommand(ev.Request)
+	if err != nil {
+		return nil, nil, err
+	}
+	e := &entry.SendCommand{
+		Authority: entry.Authority{Stamp: ev.Stamp, ID: string(row.ID), Request: ev.Request, Proof: ev.Proof},
+		Document:  r.step.Content(row.Document), Version: row.DocumentVersion, ExecutionSeconds: row.ExecutionSeconds,
+	}
+	if err := e.Check(); err != nil {
+		return nil, nil, err
+	}
+	c, err := newCommand(e, req, op, ev.Stamp, row.Targets)
+	return c, req, err
 }
 
 // checkTargets accepts targets that are in order, and those that were named if

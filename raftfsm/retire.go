@@ -1,6 +1,7 @@
 package raftfsm
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 
@@ -13,13 +14,23 @@ import (
 // The nonces of proofs live ten minutes, so what is gone is not sent again.
 func retire(s *step, e *entry.Retire) (any, error) {
 	s.at(e.Stamp)
-	gone := retired(s.Commands(0, ""), s.stamp)
+	executions, gone := s.retireExecutions()
+	// Commands of executions have limits of their own, so that they displace no operator's.
+	var sent, derived []*fleet.Command
+	for _, c := range s.Commands(0, "") {
+		if c.Execution == "" {
+			sent = append(sent, c)
+		} else if e := s.Execution(c.Execution); e != nil && !e.Open() {
+			derived = append(derived, c)
+		}
+	}
+	gone = slices.Concat(gone, retired(sent, s.stamp), retired(derived, s.stamp))
 	for _, c := range gone {
 		s.DeleteCommand(c)
-		s.DeleteRequest(s.Request(entry.KindSendCommand, string(c.ID)))
+		s.DeleteRequest(cmp.Or(s.Request(entry.KindSendCommand, string(c.ID)), s.Request(entry.KindDerive, string(c.ID))))
 	}
 	if len(gone) == 0 {
-		return 0, nil
+		return executions, nil
 	}
 	kept := map[fleet.Digest]bool{}
 	for _, c := range s.Commands(0, "") {
@@ -35,7 +46,7 @@ func retire(s *step, e *entry.Retire) (any, error) {
 			s.DeleteRequest(row)
 		}
 	}
-	return len(gone), nil
+	return executions + len(gone), nil
 }
 
 // retired is which of all commands, newest first, go at stamp.

@@ -108,9 +108,9 @@ func (s *step) exceeds(by, o *fleet.Operator) (what string, exceeds bool) {
 	return policy.Of(by).Lacks(policy.Of(s.WithRules(o, state.Present)))
 }
 
-// checkOwner accepts a service account as the owner of an object that by signs at stamp.
+// CheckOwner accepts a service account as the owner of an object that by signs at stamp.
 // The account may outlive the signer, but must not be able to do more.
-func checkOwner(v state.View, by *fleet.Operator, name string, stamp int64) (*fleet.Operator, error) {
+func CheckOwner(v state.View, by *fleet.Operator, name string, stamp int64) (*fleet.Operator, error) {
 	mine := policy.Of(by)
 	if err := mine.Check(policy.Request{Operation: policy.ActAs, Name: name}); err != nil {
 		return nil, err

@@ -22,7 +22,7 @@ func seal(s *step, e *entry.Seal) (any, error) {
 		return c, nil
 	case c.History != nil:
 		return nil, fleet.Errorf(fleet.Conflict, "command %s is sealed as %s", c.ID, c.History.Digest)
-	case c.Open():
+	case c.Open() || s.Running(c.Execution): // its execution still needs the rows
 		return nil, fleet.Errorf(fleet.Conflict, "command %s has not ended", c.ID)
 	case s.stamp < c.Ended+int64(entry.SealedAfter):
 		return nil, fleet.Errorf(fleet.Conflict, "command %s ended at %s, less than %s ago", c.ID, formatTime(c.Ended), entry.SealedAfter)

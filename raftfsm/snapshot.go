@@ -51,6 +51,8 @@ const (
 	tableNodes       = "nodes"
 	tableRemovals    = "removals"
 	tableContents    = "contents"
+	tableSigning     = "signingtrusts"
+	tableExecutions  = "executions"
 	tableCommands    = "commands"
 	tableShards      = "shards"
 	tableNonces      = "nonces"
@@ -119,6 +121,14 @@ func rows(v state.View, emit func(table string, row any) error) error {
 				}
 			}
 			return nil
+		},
+		func() error {
+			for _, t := range v.SigningTrusts() {
+				if err := emit(tableSigning, &bytesRow{t.Raw()}); err != nil {
+					return err
+				}
+			}
+			return emitAll(emit, tableExecutions, v.Executions())
 		},
 		func() error { return emitAll(emit, tableCommands, v.Commands(0, "")) },
 		func() error { return emitAll(emit, tableShards, v.Shards()) },

@@ -50,22 +50,10 @@ func (s *said) ping(id fleet.NodeID) string {
 	switch {
 	case !ok || seen.LastSeen.IsZero():
 		return fleet.PingUnknown
-	case s.now.Sub(seen.LastSeen) > s.lost && !connected(seen):
+	case !seen.Online(s.now, s.lost):
 		return fleet.PingConnectionLost
 	}
 	return fleet.PingOnline
-}
-
-// connected reports whether a voter has a connection that the host opened, on
-// which pings are answered. That gossip has the host for dead is never asked:
-// any member could say so.
-func connected(seen presence.Seen) bool {
-	for _, r := range seen.Reach {
-		if r.Reverse {
-			return true
-		}
-	}
-	return false
 }
 
 func (s *said) role(id fleet.NodeID) string {

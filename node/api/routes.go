@@ -41,6 +41,7 @@ var routes = slices.Concat(definitionRoutes(), []route{
 	{"PutOperator", mutateTime, mutate},
 	{"RotateGossipKey", mutateTime, mutate},
 	{"RotateSecretKey", mutateTime, mutate},
+	{"SignalExecution", mutateTime, mutate},
 	{"CreateLease", mutateTime, mutate},
 	{"RevokeLease", mutateTime, mutate},
 
@@ -55,6 +56,8 @@ var routes = slices.Concat(definitionRoutes(), []route{
 	{"CheckAccess", readTime, read(checkAccess)},
 	{"DescribeTargets", readTime, read(describeTargets)},
 	{"DescribeDefinitions", readTime, read(describeDefinitions)},
+	{"DescribeWindows", readTime, read(describeWindows)},
+	{"DescribeExecutions", readTime, read(describeExecutions)},
 	{"ListCommands", readTime, read(listCommands)},
 	{"ListCommandInvocations", readTime, read(listCommandInvocations)},
 	{"ListSessionSummaries", readTime, read(listSessionSummaries)},
@@ -211,7 +214,7 @@ const maxTarget = 200
 // targetOf is what a request names, for the log: names and IDs, never values.
 func targetOf(body []byte) string {
 	var names struct {
-		Name, InstanceId, ResourceId, CommandId, ActivationId, DocumentName, DefaultInstanceName string
+		Name, InstanceId, ResourceId, CommandId, ActivationId, DocumentName, DefaultInstanceName, ExecutionId string
 
 		InstanceIds []string
 		Names       []string
@@ -227,7 +230,7 @@ func targetOf(body []byte) string {
 		return targetOf(names.Request)
 	}
 	all := append([]string{names.Name, names.InstanceId, names.ResourceId, names.CommandId, names.ActivationId, names.DocumentName,
-		names.DefaultInstanceName}, slices.Concat(names.InstanceIds, names.Names)...)
+		names.DefaultInstanceName, names.ExecutionId}, slices.Concat(names.InstanceIds, names.Names)...)
 	for _, t := range names.Targets {
 		all = append(all, t.Key+"="+strings.Join(t.Values, ","))
 	}

@@ -8,6 +8,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/policy"
+	"fleet/raftfsm"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
@@ -25,6 +26,12 @@ func (s *scope) seesDefinition(typ, name string) bool {
 		return s.may.Allows(policy.Request{Operation: policy.ReadDocuments, Document: name})
 	case fleet.RoleType:
 		return s.seesRole(name, state.Present)
+	case fleet.WindowType:
+		return raftfsm.ManagesWindow(s.store.View, s.by, name)
+	case fleet.FreezeType: // they explain why a window does not run
+		if s.hasAny(policy.SignalExecution) {
+			return true
+		}
 	case "Baseline", definition.RuleType: // patching and compliance reports need them
 		if s.may.Has(policy.ReadHosts) {
 			return true

@@ -186,6 +186,8 @@ type Command struct {
 	Index  uint64   `msgpack:"ix"`
 
 	History *History `msgpack:"h,omitempty"` // what became of the rows; nil while they are in the state
+
+	Execution string `msgpack:"x,omitempty"` // the ID of the execution that sent it; Operator is then its owner
 }
 
 // History names the rows of an ended command that are sealed: a blob, which hosts

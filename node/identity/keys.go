@@ -24,6 +24,7 @@ const (
 	UseTicket     Use = "fleet ticket v1"     // quorum key
 	UseCancel     Use = "fleet cancel v1"     // quorum key
 	UseRelease    Use = "fleet release v1"    // quorum key
+	UseDerived    Use = "fleet derived v1"    // quorum key: the record of an execution
 	UseResult     Use = "fleet result v1"     // agent key
 	UseInventory  Use = "fleet inventory v1"  // agent key: what a host says of itself
 	UseReceipt    Use = "fleet receipt v1"    // agent key: this host holds a command

@@ -90,6 +90,8 @@ type Command struct {
 	RunAs    string `json:"RunAs,omitempty"`
 
 	CancelledBy []string `json:"CancelledBy,omitempty"` // operators, when one command was asked for
+
+	ExecutionId string `json:"ExecutionId,omitempty"` // ours: the run of a window or rollout that sent it
 }
 
 // CommandFilter keys: InvokedAfter, InvokedBefore (ISO 8601), Status,

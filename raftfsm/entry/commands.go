@@ -42,6 +42,10 @@ func (e *SendCommand) Check() error {
 	if err := e.check(true); err != nil {
 		return err
 	}
+	return e.checkDocument()
+}
+
+func (e *SendCommand) checkDocument() error {
 	if err := checkBytes("document", e.Document, MaxDocument); err != nil {
 		return err
 	}
@@ -296,7 +300,7 @@ func (r *SendCommandV1) check() error {
 	if err := r.checkSession(); err != nil {
 		return err
 	}
-	return checkRunAs(r.RunAs)
+	return CheckRunAs(r.RunAs)
 }
 
 // checkDelivery leaves in TimeoutSeconds how long a host may take to be reached.
@@ -316,9 +320,9 @@ func (r *SendCommandV1) checkDelivery() error {
 	return nil
 }
 
-// checkRunAs accepts what may be somebody's name on some host, a@b and A\b too; each
+// CheckRunAs accepts what may be somebody's name on some host, a@b and A\b too; each
 // host looks it up. Spaces and what separates fields and folders are in no name.
-func checkRunAs(name string) error {
+func CheckRunAs(name string) error {
 	if len(name) <= MaxRunAs && utf8.ValidString(name) && !strings.HasPrefix(name, "-") &&
 		!strings.ContainsFunc(name, func(r rune) bool { return unicode.IsControl(r) || r == ' ' || r == ':' || r == '/' }) {
 		return nil

@@ -97,6 +97,8 @@ const (
 	KindSecretKey        Kind = 36
 	KindCreateLease      Kind = 37
 	KindRevokeLease      Kind = 38
+	KindSignal           Kind = 39
+	KindDerive           Kind = 40
 )
 
 // Body is the decoded body of an entry: a pointer to one of the types below.
@@ -150,6 +152,8 @@ var kinds = map[Kind]kindInfo{
 	KindSecretKey:        {"SecretKey", "", decode[SecretKey]},
 	KindCreateLease:      {"CreateLease", "CreateLease", decode[CreateLease]},
 	KindRevokeLease:      {"RevokeLease", "RevokeLease", decode[RevokeLease]},
+	KindSignal:           {"Signal", "SignalExecution", decode[Signal]},
+	KindDerive:           {"Derive", "", decode[Derive]},
 }
 
 func (k Kind) String() string {

@@ -19,6 +19,8 @@ const (
 	MaxLevel  uint32 = 5 // what this release knows
 	PackLevel uint32 = 4 // voters pack small outputs (node/system/blob): no program that comes back is older
 	RoleLevel uint32 = 5 // roles, leases, service accounts and signed labels
+
+	WindowLevel uint32 = 5 // maintenance windows, freezes and executions
 )
 
 // levels is the level that a kind needs; kinds that are not here are of
@@ -39,6 +41,8 @@ var levels = map[Kind]uint32{
 
 	KindCreateLease: RoleLevel,
 	KindRevokeLease: RoleLevel,
+	KindSignal:      WindowLevel,
+	KindDerive:      WindowLevel,
 }
 
 // Level is the feature level that must be decided before an entry of this kind

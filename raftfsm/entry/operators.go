@@ -120,7 +120,7 @@ func checkMay(may []string, users bool) error {
 	for _, word := range may {
 		user, ofUser := strings.CutPrefix(word, StartSession+":")
 		switch {
-		case users && ofUser && user != "" && checkRunAs(user) == nil:
+		case users && ofUser && user != "" && CheckRunAs(user) == nil:
 		case word == AllOperations && len(may) > 1:
 			return invalidf(validation, "May cannot combine * with other operations: * includes all of them")
 		case word != AllOperations && !operationPattern().MatchString(word):

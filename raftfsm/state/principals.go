@@ -142,6 +142,9 @@ func (v View) proofOf(kind entry.Kind, object string) (*identity.SignedProof, er
 
 // SentBy reports whether a command was sent by a principal, or by a lease that it issued.
 func (v View) SentBy(c *fleet.Command, o *fleet.Operator) bool {
+	if c.Execution != "" { // a later namesake of its owner inherits nothing
+		return c.Operator == o.Name && o.Created <= c.Created
+	}
 	if c.Operator != o.Name && (len(o.Keys) == 0 || v.LeaseCount(o.Keys[0].ID()) == 0) {
 		return false
 	}

@@ -225,11 +225,18 @@ var schema = &memdb.DBSchema{Tables: map[string]*memdb.TableSchema{
 		&memdb.IndexSchema{Name: "open", Unique: true, AllowMissing: true, Indexer: keyed[fleet.Command]{
 			key: func(c *fleet.Command) (string, bool) { return createdKey(c), c.Open() },
 		}}),
-	"gossipkeys": table("gossipkeys", id(only[GossipKeys])),
-	"secretkey":  table("secretkey", id(only[SecretKey])),
-	"targets":    table("targets", id(func(t *fleet.SavedTarget) string { return string(t.Name) })),
-	"shards":     table("shards", id(func(s *Shard) string { return shardKey(s.Command, s.N) })),
-	"contents":   table("contents", id(func(c *content) string { return string(c.digest[:]) })),
+	"executions": table("executions",
+		id(func(e *Execution) string { return e.ID }),
+		&memdb.IndexSchema{Name: "source", Indexer: always(func(e *Execution) string { return sourceKey(e.Type, e.Name) })},
+		&memdb.IndexSchema{Name: "open", AllowMissing: true, Indexer: keyed[Execution]{
+			key: func(e *Execution) (string, bool) { return "open", e.Open() },
+		}}),
+	"signingtrusts": table("signingtrusts", id(func(t *SigningTrust) string { return trustKey(t.Epoch, t.Version) })),
+	"gossipkeys":    table("gossipkeys", id(only[GossipKeys])),
+	"secretkey":     table("secretkey", id(only[SecretKey])),
+	"targets":       table("targets", id(func(t *fleet.SavedTarget) string { return string(t.Name) })),
+	"shards":        table("shards", id(func(s *Shard) string { return shardKey(s.Command, s.N) })),
+	"contents":      table("contents", id(func(c *content) string { return string(c.digest[:]) })),
 	"requests": table("requests",
 		id(func(r *Request) string { return requestKey(r.Kind, r.Object) }),
 		&memdb.IndexSchema{Name: "signer", AllowMissing: true, Indexer: keyed[Request]{

@@ -3,6 +3,7 @@ package control
 import (
 	"strings"
 
+	"fleet/node/command/derive"
 	"fleet/node/document"
 	"fleet/node/fleet"
 	"fleet/node/spec/definition"
@@ -30,14 +31,7 @@ func (c *Control) checkPatchSteps(req *entry.SendCommandV1, doc *document.Docume
 			groups[id] = n.Labels[definition.PatchGroup]
 		}
 	}
-	var stored []fleet.DefinitionView
-	for _, d := range store.Definitions("Baseline", "", "", 0) {
-		if v := d.Select(""); v != nil {
-			view := fleet.DefinitionView{Name: d.Name, Version: v.N}
-			view.SetBytes(store.DefinedContent(v.Content))
-			stored = append(stored, view)
-		}
-	}
+	stored := derive.Baselines(store.View)
 	for _, s := range steps {
 		if s.Inputs["preview"] == "true" && s.Inputs["operation"] != "Scan" { // an older host would ignore it and install
 			return fleet.CodeErrorf(fleet.Invalid, "InvalidParameters", "Preview requires Operation=Scan")

@@ -9,6 +9,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/lib/wire"
 	"fleet/node/spec/definition"
+	"fleet/node/spec/window"
 	"fleet/raftfsm/entry"
 )
 
@@ -26,7 +27,7 @@ func (c *Control) define(ctx context.Context, t definition.Type, body, proof []b
 	if err != nil {
 		return nil, err
 	}
-	if t.Name == fleet.RoleType || req.HasOwner() {
+	if isLevel5Type(t.Name) || req.HasOwner() {
 		if err := c.requireLevel(ctx, entry.RoleLevel); err != nil {
 			return nil, err
 		}
@@ -38,6 +39,9 @@ func (c *Control) define(ctx context.Context, t definition.Type, body, proof []b
 	result := fleet.DefineResult{Items: []fleet.DefinedItem{}}
 	for i := range req.Items {
 		item := &req.Items[i]
+		if err := checkWindowLabels(t.Name, item); err != nil {
+			return nil, err
+		}
 		if b, there := contents[item.Digest()]; there {
 			if err := t.Check(item.Name, b, item.Attributes); err != nil {
 				return nil, fmt.Errorf("%s: %w", item.Name, err)
@@ -50,6 +54,8 @@ func (c *Control) define(ctx context.Context, t definition.Type, body, proof []b
 				err = c.mayGrant(item, b, proof)
 			case fleet.RoleType:
 				err = checkRole(item.Name, b)
+			case fleet.WindowType:
+				err = window.In(item.Name, c.checkWindow(item, b, proof))
 			}
 			if err != nil {
 				return nil, err

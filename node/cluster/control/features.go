@@ -135,14 +135,18 @@ func (c *Control) checkForwardable(ctx context.Context, operation string, body [
 func needsRoleLevel(operation string, body []byte) bool {
 	t, err := definition.ByOperation(operation)
 	if err != nil {
-		return operation == entry.KindCreateLease.Operation() || operation == entry.KindRevokeLease.Operation() || entry.NeedsRoleLevel(body)
+		return operation == entry.KindSignal.Operation() || operation == entry.KindCreateLease.Operation() || operation == entry.KindRevokeLease.Operation() || entry.NeedsRoleLevel(body)
 	}
 	var sent fleet.SignedDefine
 	if json.Unmarshal(body, &sent) != nil {
 		return false // the leader reports it
 	}
 	req, err := entry.ParseDefine(sent.Request)
-	return err == nil && (t.Name == fleet.RoleType || req.HasOwner())
+	return err == nil && (isLevel5Type(t.Name) || req.HasOwner())
+}
+
+func isLevel5Type(name string) bool {
+	return name == fleet.RoleType || name == fleet.WindowType || name == fleet.FreezeType
 }
 
 // levels asks every host of the quorum, by trust.json and by Raft, which feature

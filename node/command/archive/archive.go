@@ -76,7 +76,7 @@ func (a *Archivist) seal(ctx context.Context) {
 		}
 		for _, c := range slices.Backward(store.Commands(0, "")) {
 			old := a.host.Stamp().UnixNano() >= c.Ended+int64(entry.SealedAfter)
-			if c.Open() || !old || c.History != nil || len(c.Targets) == 0 || kept[c.ID] {
+			if c.Open() || !old || c.History != nil || len(c.Targets) == 0 || kept[c.ID] || store.Running(c.Execution) {
 				continue
 			}
 			err := a.sealCommand(ctx, store, c)

@@ -95,6 +95,9 @@ func (s *Signer) sign(c *fleet.Command) ([]byte, ticket.Signature, *identity.Tru
 	if err := Signable(c, s.cfg.Now()); err != nil {
 		return nil, none, nil, err
 	}
+	if e := s.cfg.Store().Execution(c.Execution); c.Execution != "" && (e == nil || !e.Open() || !s.cfg.Store().Endorsed(e)) {
+		return nil, none, nil, fleet.Errorf(fleet.Conflict, "the run that sent command %s has ended, or was signed by former voters", c.ID)
+	}
 	b := ticket.ForCommand(c, trust.Fleet, trust.Epoch).Bytes()
 	return b, ticket.Sign(s.cfg.Key(), b), trust, nil
 }

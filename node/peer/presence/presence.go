@@ -118,3 +118,13 @@ func Merge(into map[fleet.NodeID]Seen, node fleet.NodeID, s Seen) {
 	have.Reach, have.Clones, have.Starts = reach, clones, max(starts, s.Starts)
 	into[node] = have
 }
+
+// Online reports whether a host sent a heartbeat within lost, or has a connection to a voter
+// on which it answers pings. Gossip is never asked: any member could call a host dead.
+func (s Seen) Online(now time.Time, lost time.Duration) bool {
+	connected := false
+	for _, r := range s.Reach {
+		connected = connected || r.Reverse
+	}
+	return !s.LastSeen.IsZero() && (connected || now.Sub(s.LastSeen) <= lost)
+}

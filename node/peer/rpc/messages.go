@@ -705,6 +705,34 @@ type CoSignRequest struct {
 // Validate checks the command ID.
 func (r *CoSignRequest) Validate() error { return checkCommand(r.Command) }
 
+// MaxObstacle limits DeriveRequest.Obstacle, in bytes.
+const MaxObstacle = 200
+
+// DeriveRequest asks a voter to derive and sign the next record of an execution. Its
+// fields are those of node/command/derive.Input.
+type DeriveRequest struct {
+	Execution string         `msgpack:"e,omitempty"`
+	Window    string         `msgpack:"w,omitempty"`
+	Time      int64          `msgpack:"t"`
+	Stamp     int64          `msgpack:"s"`
+	Index     uint64         `msgpack:"i"`
+	Offline   []fleet.NodeID `msgpack:"o,omitempty"`
+	Obstacle  string         `msgpack:"b,omitempty"`
+}
+
+// Validate requires exactly one subject.
+func (r *DeriveRequest) Validate() error {
+	if (r.Execution == "") == (r.Window == "") || len(r.Obstacle) > MaxObstacle {
+		return fleet.Errorf(fleet.Invalid, "expected either an execution or a window, and an obstacle of at most %d bytes", MaxObstacle)
+	}
+	return nil
+}
+
+// DeriveResponse is the voter's signature over the record that it derived.
+type DeriveResponse struct {
+	Signature []byte `msgpack:"s"`
+}
+
 // CoSignResponse is the voter's signature.
 type CoSignResponse struct {
 	Signature []byte `msgpack:"s"` // ticket.Signature, 72 bytes

@@ -62,6 +62,7 @@ const (
 	MethodForward       = "Forward"
 	MethodForwardReport = "ForwardReport"
 	MethodCoSign        = "CoSign"
+	MethodDerive        = "Derive"
 	MethodSecretKey     = "SecretKey"
 	MethodReadIndex     = "ReadIndex"
 	MethodPresence      = "Presence"
@@ -140,6 +141,7 @@ var Methods = []Method{
 	{MethodForward, fromQuorum, 1<<20 + 8<<10, 1 << 20, 100, 30 * time.Second, false},
 	{MethodForwardReport, fromQuorum, 80 << 10, 1 << 10, 100, 30 * time.Second, false},
 	{MethodCoSign, fromQuorum, 1 << 10, 1 << 10, 100, 10 * time.Second, false},
+	{MethodDerive, fromQuorum, 512 << 10, 1 << 10, 4, 10 * time.Second, false},
 	{MethodSecretKey, fromQuorum, 130 << 10, 130 << 10, 4, 10 * time.Second, false},
 	{MethodReadIndex, fromQuorum, 1 << 10, 1 << 10, 100, 10 * time.Second, false},
 	{MethodPresence, fromQuorum, 1 << 10, 16 << 20, 4, 15 * time.Second, false},

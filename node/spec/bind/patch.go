@@ -82,7 +82,14 @@ func withDefaultBaselines(carried string, entries []string) (string, error) {
 // leader keep apart those that stand in for each other. Unset limits get SSM's
 // defaults: 50 hosts at a time, until one fails.
 func PatchOrder(req *ssm.SendCommandRequest, hosts int) {
-	if !slices.Contains(req.Parameters["Operation"], "Install") || hosts < 2 {
+	if slices.Contains(req.Parameters["Operation"], "Install") {
+		TakeTurns(req, hosts)
+	}
+}
+
+// TakeTurns is PatchOrder for a request that is known to install.
+func TakeTurns(req *ssm.SendCommandRequest, hosts int) {
+	if hosts < 2 {
 		return
 	}
 	req.MaxConcurrency, req.MaxErrors = cmp.Or(req.MaxConcurrency, "50"), cmp.Or(req.MaxErrors, "0")

@@ -8,10 +8,12 @@
 package definition
 
 import (
+	"cmp"
 	"slices"
 
 	"fleet/node/fleet"
 	"fleet/node/spec/policy"
+	"fleet/node/spec/window"
 )
 
 // Type is one type of definitions.
@@ -31,6 +33,8 @@ var Types = []Type{
 	{"Baseline", checkBaseline},
 	{RuleType, checkRule},
 	{fleet.RoleType, checkRole},
+	{fleet.WindowType, checkWindow},
+	{fleet.FreezeType, checkFreeze},
 }
 
 // Operation is what an operator signs to change definitions of the type.
@@ -55,4 +59,14 @@ func ByOperation(operation string) (Type, error) {
 func checkRole(name string, content []byte, _ map[string]string) error {
 	_, err := policy.Parse(name, content)
 	return err
+}
+
+func checkWindow(name string, content []byte, _ map[string]string) error {
+	_, err := window.Parse(content)
+	return cmp.Or(window.CheckName(name), err)
+}
+
+func checkFreeze(name string, content []byte, _ map[string]string) error {
+	_, err := window.ParseFreeze(content)
+	return cmp.Or(window.CheckName(name), err)
 }

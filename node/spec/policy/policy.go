@@ -30,6 +30,11 @@ const (
 	// DefineGrant is limited by Paths, and its readers by Labels.
 	DefineGrant = "DefineGrant"
 
+	// DefineWindow and SignalExecution are limited by Prefixes. The second permits starting
+	// and stopping windows, which run with their owner's permissions.
+	DefineWindow    = "DefineWindow"
+	SignalExecution = "SignalExecution"
+
 	// ActAs permits making a service account the owner of an object.
 	ActAs = "ActAs"
 
@@ -74,7 +79,7 @@ func ScopeOf(operation string) Scope {
 		return OnHosts
 	case ReadParameters, "GetSecrets", "DefineParameter", DefineGrant:
 		return OnPaths
-	case "PutTarget", "DeleteTarget", "DefineDocument", "DefineComplianceRule":
+	case "PutTarget", "DeleteTarget", "DefineDocument", "DefineComplianceRule", DefineWindow, SignalExecution:
 		return OnNames
 	case ActAs, "CreateLease", "RevokeLease", "CreateOperator", "PutOperator", "DeleteOperator", "DefineRole":
 		return Delegating

@@ -86,6 +86,9 @@ var Operations = []Operation{
 	{"DefineComplianceRule", Signed, "DefineComplianceRule"},
 	{"DefineBaseline", Signed, "DefineBaseline"},
 	{"DefineRole", Signed, "DefineRole"},
+	{"DefineWindow", Signed, "DefineWindow"},
+	{"DefineFreeze", Signed, "DefineFreeze"},
+	{"SignalExecution", Signed, "SignalExecution"},
 	{"CreateLease", Signed, "CreateLease"},
 	{"RevokeLease", Signed, "RevokeLease"},
 
@@ -100,6 +103,8 @@ var Operations = []Operation{
 	{"CheckAccess", Read, "DescribeOperators"},
 	{"DescribeTargets", Read, "DescribeNodes"},
 	{"DescribeDefinitions", Read, "DescribeDefinitions"},
+	{"DescribeWindows", Read, "DescribeDefinitions"},
+	{"DescribeExecutions", Read, "ListCommands"},
 	{"ListCommands", Read, "ListCommands"},
 	{"ListCommandInvocations", Read, "ListCommands"},
 	{"ListSessionSummaries", Read, "ListCommands"},
@@ -193,6 +198,8 @@ func mayAttempt(may *policy.Permissions, op Operation) bool {
 		return may.Has(op.Name) || may.Has(startSession)
 	case policy.CancelCommand: // everyone can cancel their own
 		return may.Has(op.Name) || may.Has(policy.SendCommand) || may.Has(startSession)
+	case policy.SignalExecution: // everyone can start and stop their own
+		return may.Has(op.Name) || may.Has(policy.SendCommand) || may.Has(policy.DefineWindow) || may.Has(policy.CancelCommand)
 	case "RevokeLease": // everyone can revoke their own
 		return true
 	case "PutProgram":

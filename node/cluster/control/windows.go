@@ -1,0 +1,86 @@
+package control
+
+import (
+	"context"
+	"encoding/json"
+	"slices"
+
+	"fleet/node/command/derive"
+	"fleet/node/fleet"
+	"fleet/node/spec/policy"
+	"fleet/node/spec/window"
+	"fleet/raftfsm"
+	"fleet/raftfsm/entry"
+)
+
+// checkWindow rejects a window that could not run now, before it is stored.
+func (c *Control) checkWindow(item *entry.DefineItemV1, content, proof []byte) error {
+	store, now := c.cfg.FSM.Store().Snapshot(), c.cfg.Now().UnixNano()
+	owner, err := c.signer(proof)
+	if err != nil {
+		return err
+	}
+	if owner.Limited() { // first, because other errors reveal what exists
+		err = policy.Of(owner).Check(policy.Request{Operation: policy.DefineWindow, Name: item.Name})
+	}
+	if name := item.Attributes[fleet.OwnerAttribute]; name != "" && err == nil {
+		owner, err = raftfsm.CheckOwner(store.View, owner, name, now)
+	}
+	if err != nil {
+		return err
+	}
+	w, err := window.Parse(content)
+	if err != nil {
+		return err
+	}
+	if _, err := window.CalendarOf(w, window.Since(item.Attributes, now)); err != nil {
+		return err
+	}
+	windows := slices.DeleteFunc(store.Definitions(fleet.WindowType, "", "", 0), func(d *fleet.Definition) bool { return d.Newest().Removed })
+	if store.Window(item.Name) == nil && len(windows) >= window.MaxWindows {
+		return fleet.Errorf(fleet.TooLarge, "the fleet has reached the limit of %d windows", window.MaxWindows)
+	}
+	return derive.Check(store.View, w, owner)
+}
+
+// checkWindowLabels rejects version labels on windows and freezes, whose newest version always applies.
+func checkWindowLabels(typ string, item *entry.DefineItemV1) error {
+	for _, l := range item.Labels {
+		if typ == fleet.FreezeType || typ == fleet.WindowType && l.Label != fleet.PausedLabel {
+			return fleet.Errorf(fleet.Invalid, "%s cannot have the version label %s", item.Name, l.Label)
+		}
+	}
+	return nil
+}
+
+func (c *Control) signalExecution(ctx context.Context, body, proof []byte) ([]byte, error) {
+	req, err := entry.ParseSignal(body)
+	if err != nil {
+		return nil, err
+	}
+	if req.Type == fleet.RolloutType {
+		if err := c.checkRollout(req, proof); err != nil {
+			return nil, err
+		}
+	}
+	id, err := decideEntry[string](ctx, c, &entry.Signal{Authority: c.authority(body, proof)})
+	if err != nil {
+		return nil, err
+	}
+	return json.Marshal(fleet.SignalExecutionResult{ExecutionId: id})
+}
+
+func (c *Control) checkRollout(req *entry.SignalV1, proof []byte) error {
+	by, err := c.signer(proof)
+	if err != nil {
+		return err
+	}
+	w, err := window.Parse([]byte(req.Content))
+	if err != nil {
+		return err
+	}
+	if w.Schedule != "" {
+		return fleet.Errorf(fleet.Invalid, "a rollout starts at once and cannot have a Schedule")
+	}
+	return derive.Check(c.cfg.FSM.Store().Snapshot().View, w, by)
+}

@@ -1,0 +1,206 @@
+// Package scheduler runs maintenance windows and rollouts. The leader notices what is due,
+// derives the next record, and has another voter derive and sign the same bytes.
+//
+// All progress is in the log, so a new leader continues where the last one stopped. A
+// window that is not due costs no log entry and no message.
+package scheduler
+
+import (
+	"cmp"
+	"context"
+	"log/slog"
+	"maps"
+	"sync"
+	"time"
+
+	"fleet/node/command/derive"
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/lib/sleep"
+	"fleet/node/peer/presence"
+	"fleet/node/peer/rpc"
+	"fleet/raftfsm"
+	"fleet/raftfsm/entry"
+	"fleet/raftfsm/state"
+)
+
+// Host is the quorum host that the scheduler runs on.
+type Host interface {
+	FSM() *raftfsm.FSM
+	Propose(ctx context.Context, body entry.Body) (raftfsm.Answer, error)
+	Now() time.Time   // the wall clock
+	Stamp() time.Time // fleet time
+
+	QuorumKey() identity.PrivateKey
+	QuorumRPC() *rpc.Client
+	OtherVoters() []fleet.NodeID
+	Eligible(ctx context.Context) ([]fleet.NodeID, error)
+
+	Presence(ctx context.Context) map[fleet.NodeID]presence.Seen
+	LostAfter() time.Duration // without a heartbeat, a host is offline
+	Log(component string) *slog.Logger
+}
+
+const (
+	// The leader looks at the wall clock at least this often, because it can be set.
+	idleCheck = 10 * time.Second
+	busyCheck = time.Second // while an execution is open
+
+	minPause = 5 * time.Millisecond
+	maxRetry = 10 * time.Second
+)
+
+// Scheduler is the part of a quorum host that signs records and, while it leads, proposes them.
+type Scheduler struct {
+	host    Host
+	started time.Time
+
+	mu        sync.Mutex // guards obstacles
+	obstacles map[job]obstacle
+}
+
+// A job is an open execution, or else the next scheduled run of a window.
+type job struct{ execution, window string }
+
+// An obstacle is why a job has been failing.
+type obstacle struct {
+	since, retry time.Time // monotonic
+	err          error
+}
+
+// New returns the scheduler of a host.
+func New(host Host) *Scheduler {
+	return &Scheduler{host: host, started: time.Now(), obstacles: map[job]obstacle{}}
+}
+
+// Run does nothing: a follower only answers the leader.
+func (s *Scheduler) Run(ctx context.Context) error {
+	<-ctx.Done()
+	return nil
+}
+
+// Lead starts and advances executions until ctx is done.
+func (s *Scheduler) Lead(ctx context.Context) {
+	defer s.forget(func(job) bool { return true })
+	due := dueTimes{}
+	for {
+		began, store := time.Now(), s.host.FSM().Store().Snapshot()
+		definitions, executions := store.WatchDefinitions(), store.WatchExecutions()
+		jobs, wait := due.jobs(store.View, s.host.Now())
+		var commands <-chan struct{}
+		if len(jobs) > 0 {
+			commands, wait = store.WatchCommands(), min(wait, busyCheck)
+		}
+		listed, hosts := map[job]bool{}, &hostView{s: s, ctx: ctx}
+		for _, j := range jobs {
+			listed[j] = true
+			s.attempt(ctx, j, hosts)
+		}
+		s.forget(func(j job) bool { return !listed[j] })
+		// Results change commands all the time; the pause bounds this loop's share of a core.
+		if !sleep.For(ctx, min(max(minPause, time.Since(began)), busyCheck/10)) {
+			return
+		}
+		timer := time.NewTimer(wait - time.Since(began))
+		select {
+		case <-ctx.Done():
+		case <-timer.C:
+		case <-definitions:
+		case <-executions:
+		case <-commands:
+		case <-store.Abandoned():
+		}
+		timer.Stop()
+	}
+}
+
+func (s *Scheduler) forget(which func(job) bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	maps.DeleteFunc(s.obstacles, func(j job, _ obstacle) bool { return which(j) })
+}
+
+// attempt proposes the next record of a job. After a failure it waits as long as the job
+// has been failing.
+func (s *Scheduler) attempt(ctx context.Context, j job, hosts *hostView) {
+	s.mu.Lock()
+	o := s.obstacles[j]
+	s.mu.Unlock()
+	if ctx.Err() != nil || time.Now().Before(o.retry) {
+		return
+	}
+	err := s.propose(ctx, j, hosts, o.err)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if err == nil {
+		delete(s.obstacles, j)
+		return
+	}
+	if o.err == nil {
+		o.since = time.Now()
+	}
+	s.host.Log("scheduler").Debug("execution not advanced", "execution", j.execution, "window", j.window, "err", err)
+	s.obstacles[j] = obstacle{o.since, time.Now().Add(min(time.Since(o.since), maxRetry)), err}
+}
+
+func (s *Scheduler) propose(ctx context.Context, j job, hosts *hostView, obstacle error) error {
+	req := &rpc.DeriveRequest{Execution: j.execution, Window: j.window, Index: s.host.FSM().Applied()}
+	store := s.host.FSM().Store().Snapshot()
+	req.Time, req.Stamp = s.host.Now().UnixNano(), s.host.Stamp().UnixNano()
+	if obstacle != nil {
+		text := obstacle.Error()
+		req.Obstacle = text[:min(len(text), rpc.MaxObstacle)]
+	}
+	offline := map[fleet.NodeID]bool{}
+	e, err := s.derive(ctx, store.View, req, func(id fleet.NodeID) bool {
+		if !offline[id] && hosts.offline(id) {
+			offline[id], req.Offline = true, append(req.Offline, id)
+		}
+		return offline[id]
+	})
+	if err != nil || e == nil {
+		return err
+	}
+	// After a power failure, hosts need time to boot and report.
+	if len(offline) > 0 && time.Since(s.started) < s.host.LostAfter() {
+		return fleet.Errorf(fleet.Unavailable, "the leader has just started and is waiting for offline hosts")
+	}
+	if e.Signatures, err = s.collect(ctx, store.Trust(), e.Record, req); err != nil {
+		return err
+	}
+	e.Stamp = s.host.Stamp().UnixNano()
+	if err := s.host.FSM().Try(e).Err; err != nil {
+		return err
+	}
+	answer, err := s.host.Propose(ctx, e)
+	if row, ok := answer.Value.(*state.Execution); ok && (row.Sequence == 1 || !row.Open()) {
+		s.host.Log("scheduler").Info("execution recorded", "execution", row.ID, "kind", row.Type, "name", row.Name, "status", row.Status, "reason", row.Reason)
+	}
+	return cmp.Or(err, answer.Err)
+}
+
+func (s *Scheduler) derive(ctx context.Context, v state.View, req *rpc.DeriveRequest, offline func(fleet.NodeID) bool) (*entry.Derive, error) {
+	eligible, err := s.host.Eligible(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return derive.Next(v, derive.Input{
+		Execution: req.Execution, Window: req.Window, Time: req.Time, Stamp: req.Stamp, Index: req.Index,
+		Offline: offline, Eligible: eligible, Obstacle: req.Obstacle,
+	})
+}
+
+// hostView asks the voters which hosts are offline, once and only if a job needs it.
+type hostView struct {
+	s     *Scheduler
+	ctx   context.Context //nolint:containedctx // it lives for one pass of Lead
+	heard map[fleet.NodeID]presence.Seen
+	at    time.Time
+}
+
+func (h *hostView) offline(id fleet.NodeID) bool {
+	if h.at.IsZero() {
+		h.heard, h.at = h.s.host.Presence(h.ctx), h.s.host.Now()
+	}
+	return !h.heard[id].Online(h.at, h.s.host.LostAfter())
+}

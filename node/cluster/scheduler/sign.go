@@ -1,0 +1,100 @@
+package scheduler
+
+// A voter signs only bytes that it derived itself.
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"fleet/node/command/cosign"
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/lib/sleep"
+	"fleet/node/peer/rpc"
+	"fleet/raftfsm/entry"
+	"fleet/raftfsm/state"
+)
+
+// maxWait is how long a voter waits for its own clock to reach a due time.
+const maxWait = 3 * time.Second
+
+// Answer serves the leader.
+func (s *Scheduler) Answer(server *rpc.Server) { rpc.Handle(server, rpc.MethodDerive, s.Sign) }
+
+// Sign derives the record that the leader asks for, and signs it if this voter's clocks agree.
+func (s *Scheduler) Sign(ctx context.Context, _ identity.Peer, req *rpc.DeriveRequest) (*rpc.DeriveResponse, error) {
+	if err := s.host.FSM().WaitApplied(ctx, req.Index); err != nil {
+		return nil, fleet.Errorf(fleet.Unavailable, "it has not caught up with the log: %w", err)
+	}
+	if off := max(s.host.Now().Sub(time.Unix(0, req.Time)).Abs(), s.host.Stamp().Sub(time.Unix(0, req.Stamp)).Abs()); off > cosign.Freshness {
+		return nil, fleet.Errorf(fleet.Expired, "its clock differs from the leader's by %s", off.Round(time.Second))
+	}
+	offline := make(map[fleet.NodeID]bool, len(req.Offline))
+	for _, id := range req.Offline {
+		offline[id] = true
+	}
+	e, err := s.derive(ctx, s.host.FSM().Store().Snapshot().View, req, func(id fleet.NodeID) bool { return offline[id] })
+	if err != nil {
+		return nil, err
+	}
+	if e == nil {
+		return nil, fleet.Errorf(fleet.Conflict, "it finds nothing due")
+	}
+	d, err := entry.ParseDerived(e.Record)
+	if err != nil {
+		return nil, err
+	}
+	if early := time.Unix(0, d.Execution.Due).Sub(s.host.Now()); req.Execution == "" && early > 0 && (early > maxWait || !sleep.For(ctx, early)) {
+		return nil, fleet.Errorf(fleet.Conflict, "by its clock the window is due in %s", early.Round(time.Second))
+	}
+	return &rpc.DeriveResponse{Signature: s.host.QuorumKey().Sign(identity.UseDerived, e.Record)}, nil
+}
+
+// collect returns the signatures of k voters for a record that this voter derived.
+func (s *Scheduler) collect(ctx context.Context, trust *identity.Trust, record []byte, req *rpc.DeriveRequest) ([]identity.KeySignature, error) {
+	key := s.host.QuorumKey()
+	own := identity.KeySignature{Key: key.Public().ID(), Signature: key.Sign(identity.UseDerived, record)}
+	if alone := (&state.Execution{Record: record, Signatures: []identity.KeySignature{own}}); alone.SignedBy(trust) {
+		return alone.Signatures, nil
+	}
+	type vote struct {
+		signature identity.KeySignature
+		err       error
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	var asking sync.WaitGroup
+	defer asking.Wait()
+	defer cancel()
+	votes, asked := make(chan vote, len(trust.Voters)), 0
+	for _, voter := range trust.Voters {
+		if voter.Key == key.Public() {
+			continue
+		}
+		asked++
+		asking.Go(func() {
+			resp, err := rpc.Call[rpc.DeriveRequest, rpc.DeriveResponse](ctx, s.host.QuorumRPC(), rpc.QuorumHost(voter.Node), rpc.MethodDerive, req)
+			if err == nil && !identity.Verify(voter.Key, identity.UseDerived, record, resp.Signature) {
+				err = errors.New("it derives a different step; compare the releases and time zone data of the voters")
+			}
+			if err != nil {
+				votes <- vote{err: fmt.Errorf("%s did not sign: %w", s.host.FSM().Store().NodeName(voter.Node), err)}
+				return
+			}
+			votes <- vote{signature: identity.KeySignature{Key: voter.Key.ID(), Signature: resp.Signature}}
+		})
+	}
+	err := errors.New("this host is not a voter")
+	for i := range asked {
+		v := <-votes
+		if v.err == nil {
+			return []identity.KeySignature{own, v.signature}, nil
+		}
+		if i == 0 { // a refusal arrives before a timeout, and says more
+			err = v.err
+		}
+	}
+	return nil, err
+}

@@ -1,0 +1,274 @@
+package derive
+
+// The command of a step.
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet/node/document"
+	"fleet/node/fleet"
+	"fleet/node/spec/bind"
+	"fleet/node/spec/definition"
+	"fleet/node/spec/policy"
+	"fleet/node/spec/window"
+	"fleet/node/ssm"
+	"fleet/raftfsm"
+	"fleet/raftfsm/entry"
+	"fleet/raftfsm/state"
+)
+
+// Defaults, as in "fleet run" and "fleet patch".
+const (
+	delivery        = time.Minute
+	installDelivery = 10 * time.Minute // a host that crashes continues by itself until then
+	canaryWatch     = "60"             // seconds
+	maxComment      = 100
+)
+
+// bound is a task whose document and parameters are bound and permitted.
+type bound struct {
+	req      *ssm.SendCommandRequest
+	content  []byte
+	version  string
+	document *document.Document
+	installs bool
+	need     policy.Request
+}
+
+// start adds the next step of a task. If it cannot be sent, the step has failed.
+func (r *run) start(task *fleet.WindowTask) {
+	step := fleet.ExecutionStep{Task: task.Name, Status: fleet.ExecutionInProgress, Started: r.in.Time}
+	if err := r.send(task, &step); err != nil {
+		step = fleet.ExecutionStep{Task: task.Name, Status: fleet.ExecutionFailed, Reason: short(err.Error()), Started: r.in.Time}
+	}
+	r.e.Steps = append(r.e.Steps, step)
+}
+
+func (r *run) send(task *fleet.WindowTask, step *fleet.ExecutionStep) error {
+	first := r.lastStep(task.Name) == nil
+	// A restored fleet derives the same ID, and hosts run no command twice.
+	id := fleet.CommandID(fleet.DerivedID(r.e.ID, task.Name, fmt.Sprint(first)))
+	b, err := r.bind(task, bind.PseudoParameters(r.e.Name, task.Name, r.e.ID, id))
+	if err != nil {
+		return err
+	}
+	hosts := r.remaining(task, b.need)
+	switch {
+	case len(hosts) == 0 && first:
+		return fleet.Errorf(fleet.NotFound, "no hosts match")
+	case len(hosts) == 0:
+		step.Status = fleet.ExecutionSuccess
+		return nil
+	case len(hosts) > entry.MaxTargetNodes:
+		return fleet.Errorf(fleet.TooLarge, "%d hosts exceed the limit of %d for one task", len(hosts), entry.MaxTargetNodes)
+	}
+	if err := r.checkHosts(b, hosts); err != nil {
+		return err
+	}
+	var canaries []*fleet.Node
+	if first {
+		if canaries, err = r.canaries(task, hosts, b.installs); err != nil {
+			return err
+		}
+	}
+	if canaries != nil {
+		step.Canaries, hosts = len(canaries) < len(hosts), canaries
+	}
+	b.req.Comment = r.comment(step)
+	limit(task, b, canaries != nil, len(hosts))
+	command, err := r.commandFor(b, hosts)
+	if err != nil {
+		return err
+	}
+	for i, n := range hosts {
+		if window.Delivery(task) == 0 && r.in.Offline(n.ID) {
+			r.offline = append(r.offline, uint32(i))
+		}
+	}
+	r.command = command
+	step.Command, step.Digest, step.Installs, step.NotAfter = id, command.Digest(), b.installs, r.in.Stamp+r.e.StartBy-r.in.Time
+	return nil
+}
+
+func (r *run) comment(step *fleet.ExecutionStep) string {
+	text := "window " + r.e.Name + ": " + step.Task
+	if r.e.Type == fleet.RolloutType {
+		text = "rollout " + r.e.ID[:8] + ": " + step.Task
+	}
+	if step.Canaries {
+		text += " (canaries)"
+	}
+	return text[:min(len(text), maxComment)] // names are ASCII
+}
+
+// limit sets the rate control and the delivery time of a step.
+func limit(task *fleet.WindowTask, b *bound, canaries bool, hosts int) {
+	concurrency, errors, within := fleet.Unlimited, fleet.Unlimited, delivery
+	if b.installs {
+		concurrency, errors, within = "10%", "0", installDelivery
+	} else if task.Patch != "" {
+		concurrency = "50"
+	}
+	req := b.req
+	req.MaxConcurrency, req.MaxErrors = cmp.Or(task.MaxConcurrency, concurrency), cmp.Or(task.MaxErrors, errors)
+	req.TimeoutSeconds = int(cmp.Or(window.Delivery(task), within) / time.Second)
+	if canaries {
+		if req.MaxErrors = "0"; strings.HasSuffix(req.MaxConcurrency, "%") {
+			req.MaxConcurrency = fleet.Unlimited
+		}
+		if task.Patch == fleet.PatchInstall && req.Parameters["WatchServices"] == nil {
+			req.Parameters["WatchServices"] = []string{canaryWatch}
+		}
+	}
+	if b.installs {
+		bind.TakeTurns(req, hosts)
+	}
+}
+
+// find reads a definition that the owner may read.
+func (r *run) find(typ, reference string) (*fleet.DefinitionView, error) {
+	name, selector := fleet.CutSelector(reference)
+	if d := r.Definition(typ, name); typ == definition.Parameter && (d == nil || d.Newest().Removed) {
+		if other := r.Definition(typ, definition.OtherSpelling(name)); other != nil {
+			name = other.Name
+		}
+	}
+	if typ != "Baseline" {
+		if err := policy.Of(r.owner).Check(raftfsm.ReadOf(&entry.UseV1{Type: typ, Name: name})); err != nil {
+			return nil, err
+		}
+	}
+	v, err := r.FindVersion(typ, name, selector)
+	if err != nil {
+		return nil, err
+	}
+	return viewOf(r.View, name, v), nil
+}
+
+func viewOf(v state.View, name string, version *fleet.DefinitionVersion) *fleet.DefinitionView {
+	view := &fleet.DefinitionView{Name: name, Version: version.N, SHA256: version.Content.String(), Attributes: version.Attributes}
+	view.SetBytes(v.DefinedContent(version.Content))
+	return view
+}
+
+// Baselines returns the stored patch baselines.
+func Baselines(v state.View) (stored []fleet.DefinitionView) {
+	for _, d := range v.Definitions("Baseline", "", "", 0) {
+		if version := d.Select(""); version != nil {
+			stored = append(stored, *viewOf(v, d.Name, version))
+		}
+	}
+	return stored
+}
+
+// bind binds a task to the present documents and parameters, and checks what needs no hosts.
+func (r *run) bind(task *fleet.WindowTask, pseudo map[string]string) (*bound, error) {
+	req, err := bind.Task(bind.StoreFunc(r.find), task, pseudo)
+	if err != nil {
+		return nil, err
+	}
+	b := &bound{req: req, need: (&entry.SendCommandV1{DocumentName: req.DocumentName, DocumentHash: req.DocumentHash, Parameters: req.Parameters, RunAs: req.RunAs}).Permission()}
+	may, anywhere := policy.Of(r.owner), b.need
+	anywhere.Partial = true
+	if err := may.Check(anywhere); err != nil {
+		return nil, err
+	}
+	var builtIn bool
+	if b.content, b.version, builtIn = document.BuiltinByDigest(req.DocumentName, req.DocumentHash); !builtIn {
+		b.content, b.version = r.DefinedContent((&entry.UseV1{SHA256: req.DocumentHash}).Digest()), req.DocumentVersion
+	}
+	if b.document, err = document.Parse(b.content); err != nil {
+		return nil, err
+	}
+	if _, err := document.ExecutionSeconds(b.document, req.Parameters); err != nil {
+		return nil, window.In("Parameters", err)
+	}
+	if b.installs, err = bind.Installs(b.document, req.Parameters); err != nil {
+		return nil, window.In("Parameters", err)
+	}
+	secrets, err := document.SecretsOf(b.document, req.Parameters)
+	for _, name := range secrets {
+		err = cmp.Or(err, may.Check(policy.Request{Operation: policy.ReadParameters, Name: name}))
+	}
+	return b, err
+}
+
+// checkHosts denies a named host on which the owner may not run a command.
+func (r *run) checkHosts(b *bound, hosts []*fleet.Node) error {
+	permitted := r.permitted(b.need)
+	if i := slices.IndexFunc(hosts, func(n *fleet.Node) bool { return !permitted(n) }); i >= 0 {
+		return policy.Denied("operator %q may not run this on host %s", r.owner.Name, hosts[i].ID)
+	}
+	return nil
+}
+
+// commandFor completes a request for its hosts.
+func (r *run) commandFor(b *bound, hosts []*fleet.Node) (*entry.DerivedCommand, error) {
+	req, ids, views := b.req, make([]string, len(hosts)), make([]fleet.NodeView, len(hosts))
+	for i, n := range hosts {
+		ids[i], views[i] = string(n.ID), fleet.NodeView{InstanceId: n.ID, Labels: n.Labels}
+	}
+	if req.InstanceIds = ids; len(ids) > entry.MaxInstanceIDs {
+		req.InstanceIds, req.Targets = nil, []ssm.Target{{Key: "InstanceIds", Values: ids}}
+	}
+	if bind.NeedsBaselines(req) {
+		if err := bind.Baselines(req, Baselines(r.View), views); err != nil {
+			return nil, err
+		}
+	}
+	seconds, err := document.ExecutionSeconds(b.document, req.Parameters)
+	if err != nil {
+		return nil, err
+	}
+	request, err := json.Marshal(req)
+	if err != nil {
+		return nil, err
+	}
+	if size := len(request) + len(b.content); size > entry.MaxDerivedCommand {
+		return nil, fleet.Errorf(fleet.TooLarge, "the command and the IDs of its %d hosts total %d bytes; the limit is %d", len(hosts), size, entry.MaxDerivedCommand)
+	}
+	parsed, err := entry.ParseSendCommand(request)
+	if err != nil {
+		return nil, err
+	}
+	command := &entry.DerivedCommand{Request: request, Document: b.content, Version: b.version, ExecutionSeconds: uint32(seconds)}
+	return command, cmp.Or(command.Check(), raftfsm.MaySend(r.View, r.owner, parsed, r.in.Stamp))
+}
+
+// Check reports why a task of a valid window would fail before it reaches a host: a missing
+// document, parameter or baseline, or a permission that its owner lacks. Errors name the field.
+func Check(v state.View, w *fleet.Window, owner *fleet.Operator) error {
+	r := &run{View: v, window: w, owner: owner}
+	for i := range w.Tasks {
+		task := &w.Tasks[i]
+		b, err := r.bind(task, bind.SamplePseudoParameters(task.Name))
+		if err == nil && b.installs && task.CutoffBehavior == fleet.CancelTask {
+			err = window.In("CutoffBehavior", fleet.Errorf(fleet.Invalid, "an installation cannot be cancelled at the cutoff: it could break the package database"))
+		}
+		if err == nil && owner.Limited() {
+			err = window.In("Targets", r.checkHosts(b, r.remaining(task, b.need)))
+		}
+		if err = cmp.Or(err, window.In("RunAs", entry.CheckRunAs(task.RunAs))); err != nil {
+			return window.In("task "+task.Name, err)
+		}
+	}
+	return nil
+}
+
+// Problem is Check for a stored window. It also reports an owner who is gone.
+func Problem(v state.View, version *fleet.DefinitionVersion, stamp int64) error {
+	w, err := window.Parse(v.DefinedContent(version.Content))
+	if err != nil {
+		return err
+	}
+	owner, err := v.ActiveOwner(version, stamp)
+	if err != nil {
+		return err
+	}
+	return Check(v, w, owner)
+}

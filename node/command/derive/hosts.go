@@ -1,0 +1,109 @@
+package derive
+
+// The hosts of a task, and its canaries.
+
+import (
+	"cmp"
+	"slices"
+
+	"fleet/node/fleet"
+	"fleet/node/spec/nodeset"
+	"fleet/node/spec/policy"
+	"fleet/node/spec/window"
+	"fleet/raftfsm/state"
+)
+
+// partialPermission is what a task needs on its hosts, as far as that is known without binding it.
+func partialPermission(task *fleet.WindowTask) policy.Request {
+	return policy.Request{Operation: policy.SendCommand, Account: policy.Account(task.RunAs), Partial: true}
+}
+
+// present returns the hosts that some IDs stand for: a replaced host's is its replacement.
+func present(v state.View, ids []fleet.NodeID) map[fleet.NodeID]bool {
+	set := make(map[fleet.NodeID]bool, len(ids))
+	for _, id := range ids {
+		// A snapshot could contain a cycle.
+		for hops, r := 0, v.Removal(id); r != nil && r.ReplacedBy != "" && hops < 1000; hops, r = hops+1, v.Removal(id) {
+			id = r.ReplacedBy
+		}
+		set[id] = true
+	}
+	return set
+}
+
+// matcher returns a test for the hosts that a target selects.
+func matcher(v state.View, t *fleet.WindowTarget) func(*fleet.Node) bool {
+	named, excluded := present(v, t.InstanceIds), present(v, t.ExcludeIds)
+	return func(n *fleet.Node) bool {
+		return (len(named) == 0 || named[n.ID]) && !excluded[n.ID] && fleet.HasLabels(n.Labels, t.Labels) &&
+			!slices.ContainsFunc(t.Without, func(f fleet.LabelFilter) bool { return fleet.HasLabels(n.Labels, []fleet.LabelFilter{f}) })
+	}
+}
+
+// storesLog reports whether a host is a voter, or eligible to become one.
+func (r *run) storesLog(n *fleet.Node) bool {
+	return r.Trust().HasVoter(n.ID) || slices.Contains(r.in.Eligible, n.ID)
+}
+
+// permitted returns a test for the hosts on which the owner has a permission.
+func (r *run) permitted(need policy.Request) func(*fleet.Node) bool {
+	test := policy.Of(r.owner).Hosts(need)
+	return func(n *fleet.Node) bool { return test(policy.Host{Labels: n.Labels, Voter: r.storesLog(n)}) }
+}
+
+// remaining returns the hosts of a task that were not its canaries, by ID. As in a command,
+// labels select only among the permitted hosts; a named host stays, and is denied later.
+func (r *run) remaining(task *fleet.WindowTask, need policy.Request) []*fleet.Node {
+	if r.owner == nil {
+		return nil
+	}
+	nodes, selected, permitted := r.Nodes(), map[fleet.NodeID]bool{}, r.permitted(need)
+	for _, t := range window.TargetsOf(r.window, task) {
+		matches := matcher(r.View, &t)
+		for _, n := range nodes {
+			if matches(n) && (len(t.InstanceIds) > 0 || permitted(n)) {
+				selected[n.ID] = true
+			}
+		}
+	}
+	for _, step := range r.e.Steps {
+		if c := r.Command(step.Command); c != nil && step.Task == task.Name {
+			for _, id := range c.Targets {
+				delete(selected, id)
+			}
+		}
+	}
+	return slices.DeleteFunc(nodes, func(n *fleet.Node) bool { return !selected[n.ID] })
+}
+
+// canaries returns the hosts that go first, by ID; nil if the task has none. The leader
+// says who is offline, so it must not be able to make itself the canary: a voter is one only
+// if it is named, or if the task has no other hosts.
+func (r *run) canaries(task *fleet.WindowTask, hosts []*fleet.Node, installs bool) ([]*fleet.Node, error) {
+	candidates, want := slices.DeleteFunc(slices.Clone(hosts), r.storesLog), task.Canary
+	isOffline := func(n *fleet.Node) bool { return r.in.Offline(n.ID) }
+	switch {
+	case task.CanaryHosts != nil:
+		matches := matcher(r.View, task.CanaryHosts)
+		candidates, want = slices.DeleteFunc(slices.Clone(hosts), func(n *fleet.Node) bool { return !matches(n) }), len(hosts)
+		if len(candidates) == 0 {
+			return nil, fleet.Errorf(fleet.NotFound, "none of the canaries is among the hosts of the task")
+		}
+	case want == 0, len(candidates) == 0 && installs: // voters are patched one at a time anyway
+		return nil, nil
+	case len(candidates) == 0:
+		candidates, isOffline = slices.Clone(hosts), func(*fleet.Node) bool { return false }
+	}
+	slices.SortStableFunc(candidates, func(a, b *fleet.Node) int { return nodeset.Compare(a.Name, b.Name) })
+	var chosen []*fleet.Node
+	for _, n := range candidates {
+		if len(chosen) < want && !isOffline(n) {
+			chosen = append(chosen, n)
+		}
+	}
+	if len(chosen) == 0 {
+		return nil, fleet.Errorf(fleet.Unavailable, "every host that could be a canary is offline")
+	}
+	slices.SortFunc(chosen, func(a, b *fleet.Node) int { return cmp.Compare(a.ID, b.ID) })
+	return chosen, nil
+}

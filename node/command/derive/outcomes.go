@@ -1,0 +1,109 @@
+package derive
+
+// What became of each host.
+
+import (
+	"maps"
+	"slices"
+	"strings"
+
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/trust/ticket"
+	"fleet/raftfsm/state"
+)
+
+// An outcome is worse than those before it.
+type outcome uint8
+
+const (
+	succeeded outcome = iota
+	notStarted
+	offline
+	running
+	failed
+)
+
+// outcomes holds the worst outcome of each host.
+type outcomes map[fleet.NodeID]outcome
+
+func (o outcomes) set(id fleet.NodeID, to outcome) { o[id] = max(o[id], to) }
+
+// add records the hosts of a command. With verify, a success that its host has not signed is
+// a failure, and is counted in the result: the leader alone writes results to the log.
+func (o outcomes) add(v state.View, c *fleet.Command, verify bool) (forged int) {
+	for _, row := range v.Invocations(c.ID) {
+		to := outcomeOf(&row)
+		if to == succeeded && verify && !signedByHost(v, c, &row) {
+			to = failed
+			forged++
+		}
+		o.set(c.Targets[row.Index], to)
+	}
+	return forged
+}
+
+func outcomeOf(row *fleet.Invocation) outcome {
+	switch s := row.State; {
+	case !s.Final():
+		return running
+	case s == fleet.Success:
+		return succeeded
+	case row.Reason == fleet.ReasonOffline && s == fleet.Undeliverable, row.Reason == fleet.ReasonNotDelivered && s == fleet.DeliveryTimedOut:
+		return offline
+	case s == fleet.Terminated, row.Started == 0 && (s == fleet.Cancelled || s == fleet.DeliveryTimedOut && !fleet.FellSilent(row.Reason) && !strings.HasPrefix(row.Reason, fleet.ReasonNotTaken)):
+		return notStarted
+	}
+	return failed
+}
+
+func signedByHost(v state.View, c *fleet.Command, row *fleet.Invocation) bool {
+	id := c.Targets[row.Index]
+	n := v.Node(id)
+	if removal := v.Removal(id); removal != nil {
+		n = &removal.Node
+	}
+	result := ticket.Result{
+		Fleet: v.Fleet().ID, Command: c.ID, Attempt: c.Attempt, Index: row.Index, Node: id, State: row.State, Code: row.Code,
+		Started: row.Started, Ended: row.Ended, Detail: row.Detail, DetailSize: row.DetailSize, Reason: row.Reason,
+	}
+	return n != nil && identity.Verify(n.Key, identity.UseResult, result.Encode(), row.Signature)
+}
+
+func outcomesOf(v state.View, e *fleet.Execution, verify bool) outcomes {
+	hosts := outcomes{}
+	for i := range e.Steps {
+		if c := v.Command(e.Steps[i].Command); c != nil {
+			hosts.add(v, c, verify)
+		}
+	}
+	return hosts
+}
+
+func (o outcomes) sum() (h fleet.HostOutcomes) {
+	for _, id := range slices.Sorted(maps.Keys(o)) {
+		list := func(count *int, names *[]fleet.NodeID) {
+			if *count++; *count <= fleet.MaxListedHosts {
+				*names = append(*names, id)
+			}
+		}
+		switch o[id] {
+		case succeeded:
+			h.Counts.Succeeded++
+		case running:
+			h.Counts.Running++
+		case notStarted:
+			list(&h.Counts.NotStarted, &h.NotStarted)
+		case offline:
+			list(&h.Counts.Offline, &h.Offline)
+		case failed:
+			list(&h.Counts.Failed, &h.Failed)
+		}
+	}
+	return h
+}
+
+// Progress returns the outcomes so far of some steps of an open execution. It verifies no signatures.
+func Progress(v state.View, steps ...fleet.ExecutionStep) fleet.HostOutcomes {
+	return outcomesOf(v, &fleet.Execution{Steps: steps}, false).sum()
+}

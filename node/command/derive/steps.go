@@ -1,0 +1,168 @@
+package derive
+
+// The order of tasks, and the end of an execution.
+
+import (
+	"cmp"
+	"slices"
+
+	"fleet/node/fleet"
+)
+
+// advance records the steps that have ended, and sends the next command or ends the execution.
+func (r *run) advance() {
+	stopped, cutOff := r.StoppedBy(r.e.ID), r.in.Time >= r.e.StartBy
+	r.e.Halted = r.e.Halted || stopped != "" || r.broken != nil
+	r.settle(false)
+	for task := r.nextTask(); task != nil && !r.e.Halted && !cutOff && r.command == nil; task = r.nextTask() {
+		r.start(task)
+	}
+	running := false
+	for i := range r.e.Steps {
+		if step := &r.e.Steps[i]; !step.Status.Final() {
+			running = true
+			step.Cancelled = step.Cancelled || cutOff && !step.Installs && r.task(step.Task).CutoffBehavior == fleet.CancelTask
+		}
+	}
+	switch {
+	case running:
+	case stopped != "":
+		r.finish(fleet.ExecutionCancelled, "stopped by "+string(stopped))
+	case r.window == nil:
+		r.finish(fleet.ExecutionCancelled, r.broken.Error())
+	case r.e.Halted:
+		r.finish(fleet.ExecutionFailed, cmp.Or(r.broken, error(fleet.Errorf(fleet.Denied, "its owner lost their permissions during the run"))).Error())
+	default:
+		r.finish("", "")
+	}
+}
+
+// tasks returns the tasks in the order in which they run.
+func (r *run) tasks() []fleet.WindowTask {
+	if r.window == nil {
+		return nil
+	}
+	return slices.SortedStableFunc(slices.Values(r.window.Tasks), func(a, b fleet.WindowTask) int { return cmp.Compare(a.Priority, b.Priority) })
+}
+
+// task returns a task by name; it is empty if the window is gone.
+func (r *run) task(name string) fleet.WindowTask {
+	for _, t := range r.tasks() {
+		if t.Name == name {
+			return t
+		}
+	}
+	return fleet.WindowTask{}
+}
+
+// lastStep returns the newest step of a task, or nil.
+func (r *run) lastStep(task string) *fleet.ExecutionStep {
+	for i := range slices.Backward(r.e.Steps) {
+		if r.e.Steps[i].Task == task {
+			return &r.e.Steps[i]
+		}
+	}
+	return nil
+}
+
+// waits reports whether a task has a step left to start.
+func (r *run) waits(task string) bool {
+	last := r.lastStep(task)
+	return last == nil || last.Canaries && last.Status == fleet.ExecutionSuccess
+}
+
+// blockedBy returns the earlier task that is running, or whose failure stops a task, or nil.
+func (r *run) blockedBy(task *fleet.WindowTask) *fleet.WindowTask {
+	for _, t := range r.tasks() {
+		last := r.lastStep(t.Name)
+		if t.Priority < task.Priority && last != nil && (!last.Status.Final() || t.StopOnFailure && last.Status == fleet.ExecutionFailed) {
+			return &t
+		}
+	}
+	return nil
+}
+
+// nextTask returns a task whose next step may start, or nil.
+func (r *run) nextTask() *fleet.WindowTask {
+	for _, t := range r.tasks() {
+		if r.waits(t.Name) && r.blockedBy(&t) == nil {
+			return &t
+		}
+	}
+	return nil
+}
+
+// settle records the results of the steps whose commands have ended; with all, also of the others.
+func (r *run) settle(all bool) {
+	for i := range r.e.Steps {
+		step := &r.e.Steps[i]
+		c := r.Command(step.Command)
+		if step.Status.Final() || c != nil && c.Open() && !all {
+			continue
+		}
+		if c == nil || c.Open() {
+			step.Status, step.Reason = fleet.ExecutionFailed, "its result is unknown"
+			continue
+		}
+		hosts := outcomes{}
+		forged := hosts.add(r.View, c, true)
+		step.Counts = hosts.sum().Counts
+		switch n, cancelled := step.Counts, c.Count(fleet.Cancelled); {
+		case forged > 0:
+			step.Status, step.Reason = fleet.ExecutionFailed, "a success in the log is not signed by its host: a voter may be compromised"
+		case c.Failures() > 0 || n.Failed > cancelled:
+			step.Status = fleet.ExecutionFailed
+			if c.Count(fleet.Terminated) > 0 {
+				step.Reason = "more hosts failed than MaxErrors " + c.MaxErrors + " allows"
+			}
+		case cancelled > 0 && !step.Cancelled:
+			step.Status = fleet.ExecutionCancelled
+		case cancelled+n.NotStarted > 0:
+			step.Status, step.Reason = fleet.ExecutionCutOff, "the cutoff passed before all hosts had finished or started"
+		case n.Offline > 0 && step.Canaries:
+			step.Status = fleet.ExecutionFailed
+		case n.Offline > 0:
+			step.Status = fleet.ExecutionIncomplete
+		default:
+			step.Status = fleet.ExecutionSuccess
+		}
+		if step.Canaries && step.Status == fleet.ExecutionFailed && forged == 0 {
+			step.Reason = "a canary did not succeed, so the other hosts were not started"
+		}
+	}
+}
+
+// severity orders the statuses of steps; the worst is that of the execution.
+var severity = []fleet.ExecutionStatus{fleet.ExecutionSuccess, fleet.ExecutionIncomplete, fleet.ExecutionCutOff, fleet.ExecutionCancelled, fleet.ExecutionFailed}
+
+// finish ends an execution. Without a status, it has that of its worst step.
+func (r *run) finish(status fleet.ExecutionStatus, reason string) {
+	hosts := outcomesOf(r.View, &r.e, true)
+	for _, task := range r.tasks() {
+		if last := r.lastStep(task.Name); last == nil || last.Canaries || last.Command == "" {
+			for _, n := range r.remaining(&task, partialPermission(&task)) {
+				hosts.set(n.ID, notStarted)
+			}
+		}
+		if !r.waits(task.Name) {
+			continue
+		}
+		step := fleet.ExecutionStep{Task: task.Name, Status: fleet.ExecutionCancelled}
+		if blocker := r.blockedBy(&task); blocker != nil {
+			step.Status, step.Reason = fleet.ExecutionSkipped, "task "+blocker.Name+" failed"
+		} else if !r.e.Halted {
+			step.Status, step.Reason = fleet.ExecutionCutOff, "the cutoff passed before it could start"
+		}
+		r.e.Steps = append(r.e.Steps, step)
+	}
+	if status == "" {
+		worst := slices.MaxFunc(r.e.Steps, func(a, b fleet.ExecutionStep) int {
+			return cmp.Compare(slices.Index(severity, a.Status), slices.Index(severity, b.Status))
+		})
+		if status = worst.Status; worst.Reason != "" {
+			reason = "task " + worst.Task + ": " + worst.Reason
+		}
+	}
+	r.e.Hosts = hosts.sum()
+	r.decline(status, reason)
+}

@@ -1,0 +1,144 @@
+package bind
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+
+	"fleet/node/document"
+	"fleet/node/fleet"
+	"fleet/node/spec/definition"
+	"fleet/node/spec/window"
+	"fleet/node/ssm"
+)
+
+const scriptDocument = "Fleet-RunShellScript"
+
+var pseudoParameter = regexp.MustCompile(`\{\{ *([A-Z_]+) *\}\}`)
+
+// PseudoParameters returns the values of SSM's {{WINDOW_ID}} and its siblings for one command.
+func PseudoParameters(name, task, execution string, command fleet.CommandID) map[string]string {
+	return map[string]string{
+		"WINDOW_ID": window.ID(name), "WINDOW_TASK_ID": fleet.DerivedID(name, "task", task), "WINDOW_TARGET_ID": fleet.DerivedID(name, "targets", task),
+		"WINDOW_EXECUTION_ID": execution, "TASK_EXECUTION_ID": fleet.DerivedID(execution, task), "INVOCATION_ID": string(command), "TARGET_TYPE": "INSTANCE",
+	}
+}
+
+// Task binds the document and parameters of a window's task. The caller adds the hosts,
+// their baselines and the rate control. Errors name the field.
+func Task(store Store, t *fleet.WindowTask, pseudo map[string]string) (*ssm.SendCommandRequest, error) {
+	req := &ssm.SendCommandRequest{RunAs: t.RunAs, Parameters: map[string][]string{}}
+	maps.Copy(req.Parameters, t.Parameters)
+	if t.Script != "" {
+		req.Parameters["commands"] = []string{t.Script}
+	}
+	for name, values := range req.Parameters {
+		req.Parameters[name] = slices.Clone(values)
+		for i := range values {
+			req.Parameters[name][i] = pseudoParameter.ReplaceAllStringFunc(values[i], func(mark string) string {
+				return cmp.Or(pseudo[strings.Trim(mark, "{ }")], mark)
+			})
+		}
+	}
+	switch {
+	case t.Script != "":
+		req.DocumentName = scriptDocument
+	case t.Patch != "":
+		req.DocumentName, req.Parameters["Operation"] = definition.PatchDocument, []string{t.Patch}
+		if err := chooseBaseline(store, t.Baseline, req); err != nil {
+			return nil, window.In("Baseline", err)
+		}
+	default:
+		return req, window.In("Document", pinnedDocument(store, t, req))
+	}
+	return req, BuiltIn(req)
+}
+
+func chooseBaseline(store Store, name string, req *ssm.SendCommandRequest) error {
+	if name == "" {
+		return nil
+	}
+	v, err := BuiltInBaseline(name)
+	if !definition.BuiltIn(name) {
+		v, err = store.Find("Baseline", name)
+	}
+	if err == nil {
+		req.Parameters["Baselines"] = []string{definition.Carry(fmt.Sprintf("%s:%d", v.Name, v.Version), nil, v.Bytes())}
+	}
+	return err
+}
+
+// StoreFunc is a Store made of its one method.
+type StoreFunc func(typ, reference string) (*fleet.DefinitionView, error)
+
+// Find calls f.
+func (f StoreFunc) Find(typ, reference string) (*fleet.DefinitionView, error) {
+	return f(typ, reference)
+}
+
+func pinnedDocument(store Store, t *fleet.WindowTask, req *ssm.SendCommandRequest) error {
+	_, err := Document(StoreFunc(func(typ, reference string) (*fleet.DefinitionView, error) {
+		if typ != documentType || t.FollowDocuments {
+			return store.Find(typ, reference)
+		}
+		pin, pinned := t.Pinned[reference]
+		if name, _ := fleet.CutSelector(reference); pinned {
+			reference = fmt.Sprintf("%s:%d", name, pin.Version)
+		}
+		v, err := store.Find(typ, reference)
+		if err == nil && v.SHA256 != pin.SHA256 {
+			err = fleet.Errorf(fleet.Conflict, "the window has not pinned this content of document %s", reference).WithHint("put the window again")
+		}
+		return v, err
+	}), t.Document, req)
+	for i := range req.Uses {
+		if u := &req.Uses[i]; u.Type == documentType {
+			u.Selector = fmt.Sprint(u.Version) // the default version may be another one by now
+		}
+	}
+	return err
+}
+
+// Pin sets Pinned to the current versions of the stored documents that a task runs.
+func Pin(store Store, t *fleet.WindowTask) error {
+	if t.Pinned = nil; t.Document == "" || t.FollowDocuments {
+		return nil
+	}
+	following, pins := *t, map[string]fleet.DocumentPin{}
+	following.FollowDocuments = true
+	_, err := Task(StoreFunc(func(typ, reference string) (*fleet.DefinitionView, error) {
+		v, err := store.Find(typ, reference)
+		if err == nil && typ == documentType {
+			pins[reference] = fleet.DocumentPin{Version: v.Version, SHA256: v.SHA256}
+		}
+		return v, err
+	}), &following, SamplePseudoParameters(t.Name))
+	if len(pins) > 0 {
+		t.Pinned = pins
+	}
+	return err
+}
+
+// SamplePseudoParameters returns values of the right form, to validate a task before it runs.
+func SamplePseudoParameters(task string) map[string]string {
+	id := fleet.DerivedID("sample")
+	return PseudoParameters("sample", task, id, fleet.CommandID(id))
+}
+
+// Installs reports whether a bound command may install patches on Linux, in any step.
+func Installs(d *document.Document, parameters map[string][]string) (bool, error) {
+	steps, err := document.StepsOf(d, parameters, document.PlatformLinux, definition.PatchAction)
+	for _, s := range steps {
+		if s.Inputs["operation"] == fleet.PatchScan {
+			continue
+		}
+		if s.Inputs["preview"] == "true" { // an older host would ignore it and install
+			return false, fleet.CodeErrorf(fleet.Invalid, "InvalidParameters", "Preview requires Operation=Scan")
+		}
+		return true, nil
+	}
+	return false, err
+}

@@ -1,0 +1,251 @@
+// Package window validates maintenance windows and change freezes, and computes when a
+// window is due. It reads no clock, so every voter gets the same answers.
+package window
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet/node/document"
+	"fleet/node/fleet"
+	"fleet/node/lib/wire"
+)
+
+// Limits of a window.
+const (
+	MinDuration = time.Minute
+	MaxDuration = 24 * time.Hour
+	MaxTasks    = 20
+	MaxTargets  = 100
+	MaxWindows  = 1000 // in a fleet
+
+	minDelivery    = 30 * time.Second
+	maxDescription = 1024
+)
+
+var namePattern = regexp.MustCompile(`^[a-zA-Z0-9_][a-zA-Z0-9_.-]{0,127}$`)
+
+// CheckName accepts the name of a window, freeze, task or target.
+func CheckName(name string) error {
+	if !namePattern.MatchString(name) {
+		return fleet.Errorf(fleet.Invalid, "invalid name %.140q: expected 1 to 128 letters, digits and _.-, not starting with . or -", name)
+	}
+	return nil
+}
+
+// Encode returns the stored form of a window or freeze.
+func Encode[T fleet.Window | fleet.Freeze](v *T) ([]byte, error) { return json.Marshal(v) }
+
+// Parse reads and validates the stored form of a window, except for its schedule, which
+// CalendarOf validates. Errors name the field.
+func Parse(content []byte) (*fleet.Window, error) {
+	w := new(fleet.Window)
+	if err := decode(content, w); err != nil {
+		return nil, err
+	}
+	return w, Check(w)
+}
+
+func decode(content []byte, to any) error {
+	if len(content) > document.MaxContent {
+		return fleet.Errorf(fleet.TooLarge, "%d bytes exceed the limit of %d", len(content), document.MaxContent)
+	}
+	if err := wire.StrictJSON(content, to); err != nil {
+		return fleet.Errorf(fleet.Invalid, "invalid content: %v", err)
+	}
+	return nil
+}
+
+// FieldError is a problem with one field of a window, such as "Cutoff" or "task patch: MaxErrors".
+type FieldError struct {
+	Field string
+	Err   error
+}
+
+func (e *FieldError) Error() string { return e.Field + ": " + e.Err.Error() }
+func (e *FieldError) Unwrap() error { return e.Err }
+
+// In returns err as a problem with a field, or nil if err is nil.
+func In(field string, err error) error {
+	if err == nil {
+		return nil
+	}
+	return &FieldError{field, err}
+}
+
+func invalid(field, format string, args ...any) error {
+	return In(field, fleet.Errorf(fleet.Invalid, format, args...))
+}
+
+// Check validates a window, except for its schedule.
+func Check(w *fleet.Window) error {
+	duration, err := between("Duration", w.Duration, MinDuration, MaxDuration)
+	if err != nil {
+		return err
+	}
+	if cutoff, err := between("Cutoff", cmp.Or(w.Cutoff, "0s"), 0, MaxDuration); err != nil {
+		return err
+	} else if cutoff >= duration {
+		return invalid("Cutoff", "%s must be shorter than the duration of %s", w.Cutoff, w.Duration)
+	}
+	switch {
+	case len(w.Description) > maxDescription:
+		return invalid("Description", "%d bytes exceed the limit of %d", len(w.Description), maxDescription)
+	case len(w.Tasks) > MaxTasks:
+		return invalid("Tasks", "%d tasks exceed the limit of %d", len(w.Tasks), MaxTasks)
+	}
+	if err := checkTargets(w.Targets, nil); err != nil {
+		return In("Targets", err)
+	}
+	for i := range w.Tasks {
+		t := &w.Tasks[i]
+		if err := CheckName(t.Name); err != nil {
+			return In(fmt.Sprintf("task %d: Name", i+1), err)
+		}
+		if slices.ContainsFunc(w.Tasks[:i], func(other fleet.WindowTask) bool { return other.Name == t.Name }) {
+			return invalid("Tasks", "two tasks are named %s", t.Name)
+		}
+		if err := checkTask(w, t); err != nil {
+			return In("task "+t.Name, err)
+		}
+	}
+	return nil
+}
+
+func between(field, text string, least, most time.Duration) (time.Duration, error) {
+	d, err := time.ParseDuration(text)
+	if err != nil || d < least || d > most {
+		return 0, invalid(field, "invalid value %.40q: expected a duration from %s to 24h, such as 90m", text, strings.Replace(least.String(), "m0s", "m", 1))
+	}
+	return d, nil
+}
+
+// checked returns a duration that Check has accepted; an empty one is 0.
+func checked(text string) time.Duration {
+	d, _ := time.ParseDuration(text)
+	return d
+}
+
+// StartWithin returns the time from the start of a valid window to its cutoff.
+func StartWithin(w *fleet.Window) time.Duration { return checked(w.Duration) - checked(w.Cutoff) }
+
+// Delivery returns how long a valid task waits for offline hosts; 0 skips them.
+func Delivery(t *fleet.WindowTask) time.Duration { return checked(t.DeliverWithin) }
+
+func checkTask(w *fleet.Window, t *fleet.WindowTask) error {
+	kinds := slices.DeleteFunc([]string{strings.TrimSpace(t.Script), t.Document, t.Patch}, func(s string) bool { return s == "" })
+	name, _ := fleet.CutSelector(document.NameOf(t.Document))
+	switch {
+	case len(kinds) != 1:
+		return fleet.Errorf(fleet.Invalid, "specify exactly one of Script, Document and Patch")
+	case t.Patch != "" && t.Patch != fleet.PatchScan && t.Patch != fleet.PatchInstall:
+		return invalid("Patch", "invalid value %.40q: expected Scan or Install", t.Patch)
+	case name == "Fleet-Session" || name == "Fleet-Upgrade":
+		return invalid("Document", "%s cannot run in a window", name)
+	case t.Document == "" && (len(t.Pinned) > 0 || t.FollowDocuments), t.FollowDocuments && len(t.Pinned) > 0:
+		return invalid("FollowDocuments", "it and Pinned require a Document, and exclude each other")
+	case t.Baseline != "" && t.Patch == "":
+		return invalid("Baseline", "it requires Patch")
+	case t.Script != "" && t.Parameters["commands"] != nil, t.Patch != "" && t.Parameters["Operation"] != nil:
+		return invalid("Parameters", "Script sets commands, and Patch sets Operation")
+	case t.Priority < 0:
+		return invalid("Priority", "it cannot be negative")
+	case t.Canary < 0 || t.Canary > 0 && t.CanaryHosts != nil:
+		return invalid("Canary", "specify either a positive number or CanaryHosts")
+	case !slices.Contains([]string{"", fleet.ContinueTask, fleet.CancelTask}, t.CutoffBehavior):
+		return invalid("CutoffBehavior", "invalid value %.40q: expected %s or %s", t.CutoffBehavior, fleet.ContinueTask, fleet.CancelTask)
+	case len(t.Targets)+len(w.Targets) == 0:
+		return invalid("Targets", "neither the task nor the window selects hosts")
+	}
+	_, err := between("DeliverWithin", cmp.Or(t.DeliverWithin, "1m"), minDelivery, MaxDuration)
+	if err == nil && t.CanaryHosts != nil {
+		err = In("CanaryHosts", checkTarget(t.CanaryHosts))
+	}
+	return cmp.Or(err,
+		In("MaxConcurrency", fleet.CheckConcurrency(cmp.Or(t.MaxConcurrency, "1"))),
+		In("MaxErrors", fleet.CheckMaxErrors(cmp.Or(t.MaxErrors, "0"))),
+		In("Targets", checkTargets(t.Targets, w)))
+}
+
+// checkTargets validates the targets of a window, or those of a task in window w.
+func checkTargets(targets []fleet.WindowTarget, w *fleet.Window) error {
+	if len(targets) > MaxTargets {
+		return fleet.Errorf(fleet.Invalid, "%d targets exceed the limit of %d", len(targets), MaxTargets)
+	}
+	for i := range targets {
+		t := &targets[i]
+		switch {
+		case w != nil && IsReference(t):
+			if named(w.Targets, t.Name) == nil {
+				return fleet.Errorf(fleet.Invalid, "the window has no target named %.140q", t.Name)
+			}
+		case t.Name != "" && named(targets[:i], t.Name) != nil:
+			return fleet.Errorf(fleet.Invalid, "two targets are named %.140q", t.Name)
+		default:
+			if err := cmp.Or(CheckName(cmp.Or(t.Name, "unnamed")), checkTarget(t)); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+func checkTarget(t *fleet.WindowTarget) error {
+	switch {
+	case len(t.Nodes) > 0 && len(t.InstanceIds) == 0:
+		return fleet.Errorf(fleet.Invalid, "Nodes requires the InstanceIds that it resolves to")
+	case !selects(t):
+		return fleet.Errorf(fleet.Invalid, "a target requires All, Labels or Nodes")
+	}
+	for _, id := range slices.Concat(t.InstanceIds, t.ExcludeIds) {
+		if _, err := fleet.ParseNodeID(string(id)); err != nil {
+			return err
+		}
+	}
+	for _, filter := range slices.Concat(t.Labels, t.Without) {
+		for _, value := range append(slices.Clip(filter.Values), "") {
+			if err := fleet.CheckLabel(filter.Key, value); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+func selects(t *fleet.WindowTarget) bool {
+	return t.All || len(t.Labels)+len(t.Without)+len(t.Nodes)+len(t.InstanceIds) > 0
+}
+
+// IsReference reports whether a task's target only names a target of its window.
+func IsReference(t *fleet.WindowTarget) bool {
+	return t.Name != "" && !selects(t) && len(t.Exclude)+len(t.ExcludeIds) == 0
+}
+
+func named(targets []fleet.WindowTarget, name string) *fleet.WindowTarget {
+	if i := slices.IndexFunc(targets, func(t fleet.WindowTarget) bool { return t.Name == name }); i >= 0 {
+		return &targets[i]
+	}
+	return nil
+}
+
+// TargetsOf returns the targets of a task in a valid window, with references resolved.
+func TargetsOf(w *fleet.Window, task *fleet.WindowTask) []fleet.WindowTarget {
+	if len(task.Targets) == 0 {
+		return w.Targets
+	}
+	targets := slices.Clone(task.Targets)
+	for i := range targets {
+		if IsReference(&targets[i]) {
+			targets[i] = *named(w.Targets, targets[i].Name)
+		}
+	}
+	return targets
+}
+
+// ID returns a window's ID in SSM's format.
+func ID(name string) string { return "mw-" + fleet.Sum([]byte(name)).String()[:17] }

@@ -1,0 +1,191 @@
+package raftfsm
+
+// Derived entries: k voters, instead of an operator, sign each step of an execution. Apply
+// reads no schedule or window. It checks the signatures, the order of the steps, that what
+// the voters read has not changed since, and the owner's permissions.
+
+import (
+	"slices"
+
+	"fleet/node/fleet"
+	"fleet/node/spec/policy"
+	"fleet/raftfsm/entry"
+	"fleet/raftfsm/state"
+)
+
+func derive(s *step, e *entry.Derive) (any, error) {
+	s.at(e.Stamp)
+	if err := s.requireWindows(); err != nil {
+		return nil, err
+	}
+	d, err := entry.ParseDerived(e.Record)
+	if err != nil {
+		return nil, err
+	}
+	row := &state.Execution{Execution: d.Execution, Key: d.Execution.ID, Created: s.index, Stamp: s.stamp, Record: e.Record, Signatures: e.Signatures}
+	trust := s.Trust()
+	switch age := s.stamp - d.Stamp; {
+	case d.Fleet != s.fleet || d.Epoch != trust.Epoch || d.TrustVersion != trust.Version || !row.SignedBy(trust):
+		return nil, fleet.Errorf(fleet.Unauthenticated, "execution %s is not signed by %d of the present voters", row.ID, trust.K)
+	case max(age, -age) > int64(entry.DerivedLife):
+		return nil, fleet.Errorf(fleet.Expired, "execution %s was signed at %s; fleet time is %s", row.ID, formatTime(d.Stamp), formatTime(s.stamp))
+	}
+	var before fleet.Execution
+	if old := s.Execution(row.ID); old != nil {
+		before, row.Created = old.Execution, old.Created
+	}
+	if err := s.checkOrder(&before, d); err != nil {
+		return nil, err
+	}
+	added := slices.DeleteFunc(slices.Clone(row.Steps[len(before.Steps):]), func(step fleet.ExecutionStep) bool { return step.Command == "" })
+	switch {
+	case len(added) == 0 && e.Command == nil:
+	case len(added) != 1 || e.Command == nil || added[0].Digest != e.Command.Digest():
+		return nil, fleet.Errorf(fleet.Unauthenticated, "the command is not the one that was signed for execution %s", row.ID)
+	default:
+		if err := s.sendDerived(d, &added[0], e.Command); err != nil {
+			return nil, err
+		}
+	}
+	s.PutSigningTrust(trust)
+	s.PutExecution(row)
+	s.cancelSteps(row)
+	return row, nil
+}
+
+func (s *step) requireWindows() error {
+	if s.Features() < entry.WindowLevel {
+		return fleet.Errorf(fleet.Unavailable, "not all voters support maintenance windows yet").WithHint("upgrade them: fleet upgrade --help")
+	}
+	return nil
+}
+
+// checkOrder accepts a record as the successor of before, which is empty for a new execution.
+func (s *step) checkOrder(before *fleet.Execution, d *entry.Derived) error {
+	e := &d.Execution
+	sameCommand := func(a, b fleet.ExecutionStep) bool {
+		return a.Command == b.Command && a.Digest == b.Digest && a.NotAfter == b.NotAfter
+	}
+	switch {
+	case e.Sequence != before.Sequence+1 || before.ID != "" && !before.Open():
+		return fleet.Errorf(fleet.Conflict, "record %d of execution %s cannot follow record %d", e.Sequence, e.ID, before.Sequence)
+	case before.ID == "" && (e.Type != fleet.WindowType || !e.Scheduled() || e.ID != fleet.ScheduledID(s.fleet, e.Name, e.Due)):
+		return fleet.Errorf(fleet.Invalid, "nobody started execution %s, and it is not a scheduled run", e.ID)
+	case before.ID != "" && (e.Type != before.Type || e.Name != before.Name || e.StartedBy != before.StartedBy),
+		before.Sequence > 0 && (e.Source != before.Source || e.Owner != before.Owner || e.StartBy != before.StartBy),
+		len(e.Steps) < len(before.Steps) || !slices.EqualFunc(before.Steps, e.Steps[:len(before.Steps)], sameCommand):
+		return fleet.Errorf(fleet.Invalid, "record %d of execution %s rewrites its past", e.Sequence, e.ID)
+	case before.Sequence > 0 || !e.Open() || e.Type != fleet.WindowType:
+		return nil
+	}
+	if version := s.Window(e.Name); version == nil || version.Index != e.Source || e.Scheduled() && s.Paused(e.Name) || s.changedSince(fleet.FreezeType, d.Index) {
+		return fleet.Errorf(fleet.Conflict, "window %s or a freeze changed after execution %s was signed", e.Name, e.ID)
+	}
+	return s.checkIdle(e)
+}
+
+// checkIdle rejects an execution of a window that has another one open.
+func (s *step) checkIdle(e *fleet.Execution) error {
+	if other := OtherOpen(s.View, e); other != nil {
+		return fleet.Errorf(fleet.Conflict, "window %s is already running, as %s", e.Name, other.ID).
+			WithHint("wait for it, or stop it with: fleet window stop %s", e.Name)
+	}
+	return nil
+}
+
+// OtherOpen returns another open execution of the same window, or nil.
+func OtherOpen(v state.View, e *fleet.Execution) *state.Execution {
+	for _, other := range v.ExecutionsOf(e.Type, e.Name) {
+		if other.Open() && other.ID != e.ID {
+			return other
+		}
+	}
+	return nil
+}
+
+// changedSince reports whether a definition of a type was put or removed after a log index.
+func (s *step) changedSince(typ string, index uint64) bool {
+	return slices.ContainsFunc(s.Definitions(typ, "", "", 0), func(d *fleet.Definition) bool { return d.Newest().Index > index })
+}
+
+// MaySend checks that a principal may send a command to the hosts that it names.
+func MaySend(v state.View, by *fleet.Operator, req *entry.SendCommandV1, stamp int64) error {
+	if by.Limited() {
+		_, err := confine(v, by, stamp).commandTargets(req)
+		return err
+	}
+	return policy.Of(by).Check(policy.Request{Operation: policy.SendCommand})
+}
+
+// sendDerived creates the command of a step.
+func (s *step) sendDerived(d *entry.Derived, step *fleet.ExecutionStep, sent *entry.DerivedCommand) error {
+	e := &d.Execution
+	owner, err := s.ExecutionOwner(e, s.stamp)
+	if err != nil {
+		return err
+	}
+	if err := policy.Of(owner).Check(policy.Request{Operation: policy.SendCommand, Partial: true}); err != nil {
+		return err
+	}
+	c, err := s.commandOf(sent.Send(step.Command), owner)
+	if err != nil {
+		return err
+	}
+	changed := func(id fleet.NodeID) bool { return s.Node(id).Index > d.Index }
+	switch {
+	case owner.Name != e.Owner || !e.Open() || e.Halted || s.StoppedBy(e.ID) != "":
+		return fleet.Errorf(fleet.Conflict, "execution %s was stopped", e.ID)
+	case s.stamp >= step.NotAfter:
+		return fleet.Errorf(fleet.Expired, "the cutoff of execution %s has passed", e.ID)
+	case slices.ContainsFunc(c.Targets, changed) || s.changedSince("Baseline", d.Index):
+		return fleet.Errorf(fleet.Conflict, "a host or baseline changed after execution %s was signed", e.ID)
+	}
+	limitToStep(c, e, step)
+	s.PutContent(sent.Document)
+	s.PutCommand(c)
+	s.PutRequest(&state.Request{Kind: entry.KindDerive, Object: string(c.ID), Stamp: s.stamp, Request: sent.Request})
+	s.moveRows(c, func(row fleet.Invocation) fleet.Invocation {
+		if _, offline := slices.BinarySearch(d.Offline, row.Index); offline {
+			row.State, row.Reason = fleet.Undeliverable, fleet.ReasonOffline
+		}
+		return row
+	})
+	return nil
+}
+
+// limitToStep makes a command part of an execution: no host starts it after the cutoff.
+func limitToStep(c *fleet.Command, e *fleet.Execution, step *fleet.ExecutionStep) {
+	cut := max(0, c.NotAfter-step.NotAfter)
+	c.Execution, c.NotAfter, c.Expires = e.ID, c.NotAfter-cut, c.Expires-cut
+}
+
+// cancelledStates returns the states of the rows that an execution cancels in one of its commands.
+func cancelledStates(v state.View, e *state.Execution, c *fleet.Command) []fleet.InvocationState {
+	switch step := e.Step(c.ID); {
+	case step.Cancelled:
+		return []fleet.InvocationState{fleet.Pending, fleet.Staged, fleet.Released, fleet.InProgress}
+	case !e.Halted && v.StoppedBy(e.ID) == "":
+		return nil
+	case step.Installs && !c.Staged(): // a pending host may already be installing
+		return nil
+	}
+	return []fleet.InvocationState{fleet.Pending, fleet.Staged}
+}
+
+// cancelSteps cancels what an execution no longer wants of its open commands.
+func (s *step) cancelSteps(e *state.Execution) {
+	for i := range e.Steps {
+		c := s.Command(e.Steps[i].Command)
+		if c == nil || !c.Open() || c.Execution != e.ID {
+			continue
+		}
+		if states := cancelledStates(s.View, e, c); c.Count(states...) > 0 {
+			s.moveRows(c, func(row fleet.Invocation) fleet.Invocation {
+				if slices.Contains(states, row.State) {
+					row.State = row.State.Cancel()
+				}
+				return row
+			})
+		}
+	}
+}

@@ -1,0 +1,68 @@
+package raftfsm
+
+import (
+	"cmp"
+	"slices"
+
+	"fleet/node/fleet"
+	"fleet/raftfsm/entry"
+	"fleet/raftfsm/state"
+)
+
+// newestScheduled returns the scheduled run that was recorded last, or nil.
+func newestScheduled(runs []*state.Execution) (newest *state.Execution) {
+	for _, e := range runs {
+		if e.Scheduled() && (newest == nil || e.Created > newest.Created) {
+			newest = e
+		}
+	}
+	return newest
+}
+
+// retiredExecutions returns ended executions that have been kept long enough. The newest
+// scheduled run of a window stays, because the next one is counted from it.
+func (s *step) retiredExecutions() (gone []*state.Execution) {
+	type class struct {
+		typ, name string
+		started   bool
+	}
+	all, counts, anchored := s.Executions(), map[class]int{}, map[string]bool{}
+	slices.SortFunc(all, func(a, b *state.Execution) int { return cmp.Compare(b.Created, a.Created) })
+	for _, e := range all {
+		c, limit := class{e.Type, e.Name, e.Started != 0}, entry.KeptNonRuns
+		if counts[c]++; c.started {
+			limit = entry.KeptRuns
+		}
+		exists := e.Type == fleet.WindowType && s.Window(e.Name) != nil
+		anchor := exists && e.Scheduled() && !anchored[e.Name]
+		anchored[e.Name] = anchored[e.Name] || anchor
+		old := counts[c] > limit && s.stamp >= e.Stamp+int64(entry.KeptAtLeast) || !exists && s.stamp >= e.Stamp+int64(entry.KeptFor)
+		if old && !anchor && !e.Open() && len(gone) < entry.MaxRetired && !slices.ContainsFunc(s.commandsOf(e), (*fleet.Command).Open) {
+			gone = append(gone, e)
+		}
+	}
+	return gone
+}
+
+// commandsOf returns the commands of an execution that are still stored.
+func (s *step) commandsOf(e *state.Execution) (commands []*fleet.Command) {
+	for i := range e.Steps {
+		if c := s.Command(e.Steps[i].Command); c != nil && c.Execution == e.ID {
+			commands = append(commands, c)
+		}
+	}
+	return commands
+}
+
+// retireExecutions deletes old executions, and returns their number and their commands.
+func (s *step) retireExecutions() (n int, commands []*fleet.Command) {
+	gone := s.retiredExecutions()
+	for _, e := range gone {
+		commands = append(commands, s.commandsOf(e)...)
+		for _, signal := range s.RequestsBelow(entry.KindSignal, state.SignalObject(e.ID, "")) {
+			s.DeleteRequest(signal)
+		}
+		s.DeleteExecution(e)
+	}
+	return len(gone), commands
+}

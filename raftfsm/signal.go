@@ -1,0 +1,143 @@
+package raftfsm
+
+// Operators start and stop executions with signals.
+
+import (
+	"cmp"
+	"slices"
+
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/spec/policy"
+	"fleet/raftfsm/entry"
+	"fleet/raftfsm/state"
+)
+
+func signal(s *step, e *entry.Signal, by *fleet.Operator) (string, error) {
+	if err := s.requireWindows(); err != nil {
+		return "", err
+	}
+	req, err := entry.ParseSignal(e.Request)
+	if err != nil {
+		return "", err
+	}
+	if req.Action == fleet.SignalStop {
+		return req.ExecutionId, s.stopExecution(req.ExecutionId, e, by)
+	}
+	if err := MayStart(s.View, by, req); err != nil {
+		return "", err
+	}
+	pending, err := pendingExecution(&state.Request{Stamp: s.stamp, Request: e.Request, Proof: e.Proof})
+	if err != nil {
+		return "", err
+	}
+	open := slices.DeleteFunc(s.ExecutionsOf(pending.Type, pending.Name), func(e *state.Execution) bool { return !e.Open() })
+	switch {
+	case s.Execution(pending.ID) != nil:
+		err = fleet.Errorf(fleet.Conflict, "execution %s already exists", pending.ID)
+	case req.Type == fleet.WindowType:
+		err = s.checkIdle(pending)
+	case len(open) >= entry.MaxOpenRollouts:
+		err = fleet.Errorf(fleet.Throttled, "%s has reached the limit of %d running rollouts", by.Name, entry.MaxOpenRollouts)
+	}
+	if err != nil {
+		return "", err
+	}
+	s.keep(entry.KindSignal, state.SignalObject(pending.ID, fleet.SignalStart), &e.Authority)
+	s.PutExecution(&state.Execution{Execution: *pending, Key: pending.ID, Created: s.index, Stamp: s.stamp})
+	return pending.ID, nil
+}
+
+func answerExecutionID(_ *step, id string) any { return id }
+
+// pendingExecution returns the execution that a signal starts. Its ID follows from the
+// proof, so that one proof cannot start two.
+func pendingExecution(signal *state.Request) (*fleet.Execution, error) {
+	req, err := entry.ParseSignal(signal.Request)
+	if err != nil {
+		return nil, err
+	}
+	p, err := identity.ParseProof(signal.Proof)
+	if err != nil {
+		return nil, err
+	}
+	return &fleet.Execution{
+		ID: fleet.DerivedID(string(p.Fleet), string(p.Key[:]), string(p.Nonce[:])), Type: req.Type, Name: cmp.Or(req.Name, string(p.Operator)),
+		StartedBy: p.Operator, Due: signal.Stamp, Status: fleet.ExecutionPending,
+	}, nil
+}
+
+// MayStart checks that a principal may start an execution. Voters check it again before the
+// first step, because a snapshot does not show who owned a window in the past.
+func MayStart(v state.View, by *fleet.Operator, req *entry.SignalV1) error {
+	may := policy.Of(by)
+	if req.Type == fleet.RolloutType { // each of its commands is checked in full
+		return may.Check(policy.Request{Operation: policy.SendCommand, Partial: true})
+	}
+	version, defines := v.Window(req.Name), may.Allows(policy.Request{Operation: policy.DefineWindow, Name: req.Name})
+	denied := may.Check(policy.Request{Operation: policy.SignalExecution, Name: req.Name})
+	if version == nil {
+		if denied != nil && !defines && !may.Has(policy.ReadFleet) {
+			return denied
+		}
+		return fleet.Errorf(fleet.NotFound, "window %q not found", req.Name).WithHint("list them with: fleet window ls")
+	}
+	if owner := v.Owner(state.OwnerName(version), version.Stamp); denied != nil {
+		if owner == nil {
+			return denied
+		}
+		// Whoever could put the same window under their own name may also start it.
+		if _, lacks := may.Lacks(policy.Of(owner)); owner.Name != by.Name && (lacks || !defines) {
+			return denied
+		}
+	}
+	if req.IgnoreFreeze {
+		return may.Check(policy.Request{Operation: entry.DefineOperation + fleet.FreezeType})
+	}
+	return nil
+}
+
+// stopExecution is idempotent. Hosts that have started finish their command.
+func (s *step) stopExecution(id string, e *entry.Signal, by *fleet.Operator) error {
+	row, may := s.Execution(id), policy.Of(by)
+	if row == nil || !ReadsExecution(s.View, by, &row.Execution) {
+		return state.ExecutionNotFound(id)
+	}
+	if !controls(s.View, by, &row.Execution) && !may.Unlimited(policy.CancelCommand) {
+		return policy.Denied("operator %q may not stop execution %s: that requires %s or %s", by.Name, id, policy.SignalExecution, policy.CancelCommand)
+	}
+	if row.Open() && s.StoppedBy(id) == "" {
+		s.keep(entry.KindSignal, state.SignalObject(id, fleet.SignalStop), &e.Authority)
+		stopped := *row
+		stopped.Stamp = s.stamp
+		s.PutExecution(&stopped)
+		s.cancelSteps(&stopped)
+	}
+	return nil
+}
+
+// controls reports whether a principal started or owns an execution, or manages its window.
+func controls(v state.View, by *fleet.Operator, e *fleet.Execution) bool {
+	if starter, err := v.Signer(entry.KindSignal, state.SignalObject(e.ID, fleet.SignalStart)); err == nil && (starter.Name == by.Name || starter.Parent == by.Name) {
+		return true
+	}
+	if e.Type == fleet.WindowType {
+		return ManagesWindow(v, by, e.Name)
+	}
+	return policy.Of(by).Unlimited(policy.SignalExecution)
+}
+
+// ManagesWindow reports whether a principal owns a window, or may change or start it.
+func ManagesWindow(v state.View, by *fleet.Operator, name string) bool {
+	if version := v.Window(name); version != nil && state.OwnerName(version) == by.Name && v.Owner(by.Name, version.Stamp) != nil {
+		return true
+	}
+	return slices.ContainsFunc([]string{policy.DefineWindow, policy.SignalExecution}, func(operation string) bool {
+		return policy.Of(by).Allows(policy.Request{Operation: operation, Name: name})
+	})
+}
+
+// ReadsExecution reports whether an execution is visible to a principal.
+func ReadsExecution(v state.View, by *fleet.Operator, e *fleet.Execution) bool {
+	return policy.Of(by).Has(policy.ReadFleet) || controls(v, by, e)
+}

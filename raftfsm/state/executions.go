@@ -1,0 +1,166 @@
+package state
+
+import (
+	"slices"
+
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/raftfsm/entry"
+)
+
+// Execution is the row of an execution. A pending one has no record yet: it follows from
+// the operator's signal.
+type Execution struct {
+	fleet.Execution `msgpack:"-"`
+
+	Key        string                  `msgpack:"k"` // its ID
+	Created    uint64                  `msgpack:"c"` // log index
+	Stamp      int64                   `msgpack:"s"` // of its last change
+	Record     []byte                  `msgpack:"r,omitempty"`
+	Signatures []identity.KeySignature `msgpack:"g,omitempty"`
+}
+
+// SignedBy reports whether k voters of a trust.json signed the record.
+func (e *Execution) SignedBy(t *identity.Trust) bool {
+	signers := 0
+	for _, voter := range t.Voters {
+		if slices.ContainsFunc(e.Signatures, func(s identity.KeySignature) bool {
+			return s.Key == voter.Key.ID() && identity.Verify(voter.Key, identity.UseDerived, e.Record, s.Signature)
+		}) {
+			signers++
+		}
+	}
+	return signers >= t.K
+}
+
+// Endorsed reports whether k of the present voters signed the record, in this epoch. A
+// snapshot can also hold records under any earlier trust.json, which may have required
+// only one signature. Those are history: nothing is derived from them or delivered for them.
+func (v View) Endorsed(e *Execution) bool {
+	d, err := entry.ParseDerived(e.Record)
+	return err == nil && d.Epoch == v.Trust().Epoch && e.SignedBy(v.Trust())
+}
+
+func sourceKey(typ, name string) string { return typ + "/" + name }
+
+// Execution returns an execution, or nil.
+func (v View) Execution(id string) *Execution { return first[Execution](v, "executions", "id", id) }
+
+// ExecutionNotFound is the error for an execution that does not exist, or is hidden.
+func ExecutionNotFound(id string) error {
+	return fleet.Errorf(fleet.NotFound, "run %.40q not found", id).WithHint("list them with: fleet window history")
+}
+
+// Executions returns all executions, by ID.
+func (v View) Executions() []*Execution { return all[Execution](v, "executions", "id") }
+
+// ExecutionsOf returns the executions of one window, or the rollouts of one operator, by ID.
+func (v View) ExecutionsOf(typ, name string) []*Execution {
+	return all[Execution](v, "executions", "source", sourceKey(typ, name))
+}
+
+// OpenExecutions returns the executions that have not ended, by ID.
+func (v View) OpenExecutions() []*Execution { return all[Execution](v, "executions", "open") }
+
+// Running reports whether an execution exists and has not ended.
+func (v View) Running(id string) bool {
+	e := v.Execution(id)
+	return e != nil && e.Open()
+}
+
+// WatchExecutions is closed when any execution changes.
+func (v View) WatchExecutions() <-chan struct{} { return v.watch("executions") }
+
+// WatchDefinitions is closed when any definition changes.
+func (v View) WatchDefinitions() <-chan struct{} { return v.watch("definitions") }
+
+// PutExecution adds or replaces an execution.
+func (t *Txn) PutExecution(e *Execution) { t.put("executions", e) }
+
+// DeleteExecution removes an execution.
+func (t *Txn) DeleteExecution(e *Execution) { t.remove("executions", e) }
+
+// SignalObject names the stored request that started or stopped an execution.
+func SignalObject(id, action string) string { return id + "/" + action }
+
+// Signal returns the request that started or stopped an execution, or nil.
+func (v View) Signal(id, action string) *Request {
+	return v.Request(entry.KindSignal, SignalObject(id, action))
+}
+
+// StoppedBy returns who stopped an execution, or "".
+func (v View) StoppedBy(id string) fleet.OperatorName {
+	if p, err := v.proofOf(entry.KindSignal, SignalObject(id, fleet.SignalStop)); err == nil {
+		return p.Operator
+	}
+	return ""
+}
+
+// Window returns the newest version of a window, or nil.
+func (v View) Window(name string) *fleet.DefinitionVersion {
+	if d := v.Definition(fleet.WindowType, name); d != nil && !d.Newest().Removed {
+		return d.Newest()
+	}
+	return nil
+}
+
+// Paused reports whether a window is paused.
+func (v View) Paused(name string) bool {
+	d := v.Definition(fleet.WindowType, name)
+	return d != nil && d.Labelled(fleet.PausedLabel) != 0
+}
+
+// SourceOf returns the version of the window that an execution runs, or nil if it is gone.
+func (v View) SourceOf(e *fleet.Execution) *fleet.DefinitionVersion {
+	if d := v.Definition(e.Type, e.Name); d != nil {
+		if version := d.Version(e.Version); version != nil && version.Index == e.Source && !version.Removed {
+			return version
+		}
+	}
+	return nil
+}
+
+// ActiveOwner returns the owner of a definition's version, unless they are gone or expired.
+func (v View) ActiveOwner(version *fleet.DefinitionVersion, stamp int64) (*fleet.Operator, error) {
+	if o := v.Owner(OwnerName(version), version.Stamp); o != nil && !o.Over(stamp) {
+		return o, nil
+	}
+	return nil, fleet.Errorf(fleet.Denied, "its owner %s was removed or has expired", OwnerName(version)).WithHint("put it again to become its owner")
+}
+
+// Starter returns the principal that started an execution, unless they are gone or expired.
+func (v View) Starter(e *fleet.Execution, stamp int64) (*fleet.Operator, error) {
+	if o, err := v.Signer(entry.KindSignal, SignalObject(e.ID, fleet.SignalStart)); err == nil && !o.Over(stamp) {
+		return o, nil
+	}
+	return nil, fleet.Errorf(fleet.Denied, "%s, who started it, was revoked or has expired", e.StartedBy)
+}
+
+// ExecutionOwner returns the principal whose permissions limit an execution.
+func (v View) ExecutionOwner(e *fleet.Execution, stamp int64) (*fleet.Operator, error) {
+	if e.Type == fleet.RolloutType {
+		return v.Starter(e, stamp)
+	}
+	version := v.SourceOf(e)
+	if version == nil {
+		return nil, fleet.Errorf(fleet.NotFound, "the window was removed")
+	}
+	return v.ActiveOwner(version, stamp)
+}
+
+// SigningTrust is a trust.json under which a record was signed. These are kept for ever;
+// only the root key can add one.
+type SigningTrust struct{ *identity.Trust }
+
+func trustKey(epoch, version uint32) string { return indexKey(uint64(epoch)<<32 | uint64(version)) }
+
+// SigningTrust returns the trust.json that a record names, or nil.
+func (v View) SigningTrust(d *entry.Derived) *SigningTrust {
+	return first[SigningTrust](v, "signingtrusts", "id", trustKey(d.Epoch, d.TrustVersion))
+}
+
+// SigningTrusts returns all of them, oldest first.
+func (v View) SigningTrusts() []*SigningTrust { return all[SigningTrust](v, "signingtrusts", "id") }
+
+// PutSigningTrust keeps a trust.json.
+func (t *Txn) PutSigningTrust(trust *identity.Trust) { t.put("signingtrusts", &SigningTrust{trust}) }
