@@ -1,0 +1,48 @@
+package client
+
+import (
+	"context"
+
+	"fleet/node/fleet"
+)
+
+// Windows returns the state of the named maintenance window, or of all if name is empty.
+// The list is empty if there is no such window.
+func (c *Client) Windows(ctx context.Context, name string) ([]fleet.WindowView, error) {
+	all, req := []fleet.WindowView{}, fleet.DescribeWindowsRequest{Name: name}
+	for {
+		var page fleet.DescribeWindowsResult
+		if err := c.Call(ctx, "DescribeWindows", req, &page); err != nil {
+			return nil, err
+		}
+		if all, req.NextToken = append(all, page.Windows...), page.NextToken; req.NextToken == "" {
+			return all, nil
+		}
+	}
+}
+
+// Executions returns the runs that match a request, newest first. It reads pages until it
+// has limit runs; 0 is no limit.
+func (c *Client) Executions(ctx context.Context, req fleet.DescribeExecutionsRequest, limit int) ([]fleet.ExecutionView, error) {
+	all := []fleet.ExecutionView{}
+	for {
+		var page fleet.DescribeExecutionsResult
+		if err := c.Call(ctx, "DescribeExecutions", req, &page); err != nil {
+			return nil, err
+		}
+		all, req.NextToken = append(all, page.Executions...), page.NextToken
+		if limit > 0 && len(all) >= limit {
+			return all[:limit], nil
+		}
+		if req.NextToken == "" {
+			return all, nil
+		}
+	}
+}
+
+// SignalExecution starts or stops a run of a window or rollout, and returns its ID.
+func (c *Client) SignalExecution(ctx context.Context, req fleet.SignalExecutionRequest) (id string, err error) {
+	var result fleet.SignalExecutionResult
+	err = c.Call(ctx, "SignalExecution", req, &result)
+	return result.ExecutionId, err
+}
