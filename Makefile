@@ -76,22 +76,28 @@ LONG_TESTS := TreeOfWholeNodes KillTable KillTableRelay Histories QuorumChanges 
 	Restore EligibleHostIsGone CommandCancelOfAHostThatIsAway SealedCommands Torture RingOf100 \
 	AptDifferential RPMDifferential LeadersComeAndGo ReplayedTickets ForgedGossip PacedTreeInTrouble Flood Pack
 
-# pattern turns a list of test names into a regular expression.
-pattern = ^Test($(subst $() ,|,$(strip $1)))$$
+# any and pattern turn a list of test names into regular expressions.
+any     = ($(subst $() ,|,$(strip $1)))
+pattern = ^Test$(call any,$1)$$
+
+# The directories that have a long test, so that test-long does not link the others.
+LONG_PACKAGES = $(sort $(dir $(shell grep -lE '^func Test$(call any,$(LONG_TESTS))\b' $$($(GO) list -f '$(TEST_FILES)' ./...) /dev/null)))
+TEST_FILES    = {{range .TestGoFiles}}{{$$.Dir}}/{{.}} {{end}}{{range .XTestGoFiles}}{{$$.Dir}}/{{.}} {{end}}
 
 # -p 3: many tests wait more than they compute.
+# -vet=off: "go vet" includes the checks of "go test", which would analyze all dependencies again.
 .PHONY: test
 test: ## vet, and run all but the long tests; under 5 minutes on 2 cores with a warm build cache
 	$(GO) vet ./...
-	$(GO) test -p 3 -timeout $(TEST_TIMEOUT) -skip '$(call pattern,$(LONG_TESTS))' ./...
+	$(GO) test -vet=off -p 3 -timeout $(TEST_TIMEOUT) -skip '$(call pattern,$(LONG_TESTS))' ./...
 
 .PHONY: test-long
 test-long: ## long simulations and differential tests
-	$(GO) test -p 3 -timeout $(TEST_TIMEOUT) -run '$(call pattern,$(LONG_TESTS))' ./...
+	$(GO) test -vet=off -p 3 -timeout $(TEST_TIMEOUT) -run '$(call pattern,$(LONG_TESTS))' $(LONG_PACKAGES)
 
 .PHONY: test-released
 test-released: ## run the last release's CLI scripts against this tree
-	$(GO) test -count=1 -timeout $(TEST_TIMEOUT) -run '^TestReleasedScripts$$' ./node/cli -released
+	$(GO) test -vet=off -count=1 -timeout $(TEST_TIMEOUT) -run '^TestReleasedScripts$$' ./node/cli -released
 
 # -cpu 1: the timers of a synctest bubble share one state of the detector, which
 # crashes when two threads fire them at once (golang/go#78156). It finds races by
@@ -144,7 +150,8 @@ test-faults-disks: ## as root: real voters on disks that are full, slow, hung, b
 
 .PHONY: test-upgrade
 test-upgrade: ## upgrade and downgrade real processes between this tree and the last release, in random order (ORDERS=2 SEED=1)
-	$(GO) test -count=1 -tags upgrade -timeout 30m -v -run '^TestMixedVersions$$' ./scripts/lab
+	$(GO) vet -tags upgrade ./scripts/lab
+	$(GO) test -vet=off -count=1 -tags upgrade -timeout 30m -v -run '^TestMixedVersions$$' ./scripts/lab
 
 .PHONY: corpus
 corpus: ## at a release: keep samples of its wire formats and stored data under VERSION, for later releases to read
@@ -171,17 +178,21 @@ test-windows: ## run the Windows tests that work under Wine; skipped without Win
 test-lab: ## all lab tests, on hosts in namespaces (root; LAB_RUN=TestFaults)
 	LAB=1 $(GO) test -vet=off -count=1 -tags lab -timeout 45m -parallel 4 -run '$(LAB_RUN)' ./scripts/lab/...
 
-LAB_CI_TESTS := Patch.* AgainstOpenSSH LoginPolicy DetachedWork KillWhileCutOff EmergencyAccess \
-	CommandScope RunExplainsItself SessionClient SessionOnFullDisk Sessions SessionsUpgrade
+# CI runs the lab in two processes. LAB_CI_WAITING holds tests that wait for minutes
+# and use little CPU: they all start at once. LAB_CI_TESTS share LAB_CI_PARALLEL slots.
+# A test of either list must call t.Parallel.
+LAB_CI_WAITING  := PatchTroubles Manual
+LAB_CI_TESTS    := Readme Teams Patch.* AgainstOpenSSH LoginPolicy DetachedWork KillWhileCutOff \
+	EmergencyAccess CommandScope RunExplainsItself SessionClient SessionOnFullDisk Sessions SessionsUpgrade
+LAB_CI_PARALLEL ?= 4
 
-LAB_CI_RUN = LAB_HOSTS=8 LAB=1 $(GO) test -vet=off -count=1 -tags lab -timeout 30m -parallel 4 ./scripts/lab -run
+LAB_CI_RUN = LAB_HOSTS=8 LAB=1 $(GO) test -vet=off -count=1 -tags lab -timeout 30m ./scripts/lab
 
-# The documentation tests mostly wait, so a second process runs them beside the
-# patch tests, which run one at a time.
 .PHONY: test-lab-ci
 test-lab-ci: ## the lab's README, manual, role, patch and session tests (root)
-	$(LAB_CI_RUN) '$(call pattern,Readme Manual Teams)' & docs=$$!; \
-	$(LAB_CI_RUN) '$(call pattern,$(LAB_CI_TESTS))'; rest=$$?; wait $$docs && exit $$rest
+	$(LAB_CI_RUN) -parallel $(words $(LAB_CI_WAITING)) -run '$(call pattern,$(LAB_CI_WAITING))' & waiting=$$!; \
+	$(LAB_CI_RUN) -parallel $(LAB_CI_PARALLEL) -run '$(call pattern,$(LAB_CI_TESTS))' -skip '$(call pattern,$(LAB_CI_WAITING))'; \
+	rest=$$?; wait $$waiting && exit $$rest
 
 .PHONY: lab-clean
 lab-clean: ## remove what an interrupted lab left behind
@@ -209,11 +220,11 @@ packages: ## deb and rpm for amd64 and arm64 into dist/, with SHA256SUMS (CHECK=
 
 .PHONY: lint
 lint: $(GOLANGCI) ## golangci-lint, pinned; installed into bin/tools when absent
-	$(GOLANGCI) run ./...
+	$(GOLANGCI) run $(LINT_FLAGS) ./...
 
 $(TOOLS)/golangci-lint-$(LINT_VERSION):
 	@mkdir -p $(TOOLS)
-	GOBIN=$(TOOLS) GOFLAGS= $(GO) install github.com/golangci/golangci-lint/v2/cmd/golangci-lint@$(LINT_VERSION)
+	GOBIN=$(TOOLS) GOFLAGS="$(filter -trimpath -p=%,$(GOFLAGS))" $(GO) install github.com/golangci/golangci-lint/v2/cmd/golangci-lint@$(LINT_VERSION)
 	mv $(TOOLS)/golangci-lint $@
 
 .PHONY: clean

@@ -111,7 +111,7 @@ func build(clocks bool) (string, error) {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return "", err
 	}
-	args := []string{"build", "-trimpath", "-buildvcs=false", "-ldflags", "-X main.version=lab"}
+	args := []string{"build", "-trimpath", "-buildvcs=false", "-ldflags", "-s -w -X main.version=lab"}
 	name := "fleet"
 	if clocks {
 		name = "fleet-clocks"

@@ -18,6 +18,7 @@ var rpmsScript string
 // TestPatchDnf installs with the real dnf, on a host whose packages are rpm's, what a
 // repository offers that the test makes, with advisories.
 func TestPatchDnf(t *testing.T) {
+	t.Parallel()
 	lab.Require(t, "dnf", "rpmbuild", "createrepo_c")
 	l := lab.New(t, lab.Options{Hosts: 2, Names: []string{"desk", "host1"}, Systemd: true, Disk: 256 << 20})
 	p := &patches{t: t, lab: l, desk: l.Hosts()[0], hosts: l.Hosts()[1:]}
@@ -62,6 +63,7 @@ func TestPatchDnf(t *testing.T) {
 
 // A shell script of an rpm fails, and another cuts the power.
 func TestPatchDnfScripts(t *testing.T) {
+	t.Parallel()
 	lab.Require(t, "dnf", "rpmbuild", "createrepo_c")
 	p := newPatches(t, 2, 1)
 	h := p.hosts[1]

@@ -19,6 +19,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"fleet/node/lib/sleep"
 )
 
 var (
@@ -407,17 +409,23 @@ func (l *Lab) each(do func(*Host)) {
 // than the limit.
 func (l *Lab) Wait(what string, limit time.Duration, holds func() bool) {
 	l.t.Helper()
+	if !poll(limit, holds) {
+		l.t.Fatalf("lab: waited %v for: %s", limit, what)
+	}
+}
+
+// poll reports whether a condition became true within the limit. The pause between
+// checks grows with the wait, because a check on a host starts six or more programs.
+func poll(limit time.Duration, holds func() bool) bool {
 	ctx, cancel := context.WithTimeout(context.Background(), limit)
 	defer cancel()
-	tick := time.NewTicker(50 * time.Millisecond)
-	defer tick.Stop()
-	for !holds() {
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			l.t.Fatalf("lab: waited %v for: %s", limit, what)
+	for began := time.Now(); !holds(); {
+		if ctx.Err() != nil {
+			return false
 		}
+		sleep.For(ctx, min(50*time.Millisecond+time.Since(began)/10, 500*time.Millisecond))
 	}
+	return true
 }
 
 func (l *Lab) waitFor(what string, holds func() bool) {

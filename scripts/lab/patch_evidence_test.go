@@ -15,6 +15,7 @@ import (
 // TestPatchEvidence follows docs/patching.md on two hosts whose mirrors identify no
 // security updates: a merged apt repository, and an rpm repository without advisories.
 func TestPatchEvidence(t *testing.T) {
+	t.Parallel()
 	lab.Require(t, "dnf", "rpmbuild", "createrepo_c", "needrestart")
 	p := newPatches(t, 2, 1, "lab-plain", "lab-daemon")
 	deb, rpm := p.hosts[0], p.hosts[1]

@@ -160,6 +160,7 @@ func (p *patches) beside(h *lab.Host, command string) {
 // TestPatches installs with the real apt what a repository offers that the test makes:
 // what mends security, what does not, and all that goes wrong with packages.
 func TestPatches(t *testing.T) {
+	t.Parallel()
 	p := newPatches(t, 2, 1, "lab-secure", "lab-plain", "lab-rejected", "lab-held", "lab-script", "lab-preinst", "lab-asks", "lab-needs")
 	sick := p.hosts[1]
 	sick.Sh("apt-mark hold lab-held; echo 'changed by hand' >/etc/lab-asks.conf").OK()
@@ -203,6 +204,7 @@ func TestPatches(t *testing.T) {
 // TestPatchFailuresAreTold has failures that must neither spread nor be forgotten: of a
 // scan on some hosts, and of a package on a host that restarts for another.
 func TestPatchFailuresAreTold(t *testing.T) {
+	t.Parallel()
 	p := newPatches(t, 4, 1, "lab-needs", "lab-library")
 	p.publish("updates")
 	p.publish("library", "1.1")
@@ -223,6 +225,7 @@ func TestPatchFailuresAreTold(t *testing.T) {
 // of them while the quorum answers. Hosts of one cluster are never at it at once, also
 // when somebody types another command meanwhile. LAB_HOSTS is how many.
 func TestPatchRollout(t *testing.T) {
+	t.Parallel()
 	n := 12
 	if text := os.Getenv("LAB_HOSTS"); text != "" {
 		var err error
@@ -406,6 +409,7 @@ func whole(h *lab.Host, version string) {
 // TestPatchCutOff has hosts lose their power at each step of an installation. The command
 // goes on by itself when the host is back, and says what is true.
 func TestPatchCutOff(t *testing.T) {
+	t.Parallel()
 	steps := []string{"before", "download", "unpack", "configure", "after", "report"}
 	p := newTroubles(t, len(steps))
 	var all sync.WaitGroup
@@ -454,6 +458,7 @@ func TestPatchCutOff(t *testing.T) {
 // TestPatchTroubles has what goes wrong on hosts in practice: each ends in a named state
 // with a whole package database, and what is missing is installed when it is over.
 func TestPatchTroubles(t *testing.T) {
+	t.Parallel()
 	lab.Require(t, "needrestart")
 	// lock has another program take the package database.
 	lock := func(h *lab.Host, seconds int) (end func()) {
@@ -531,6 +536,7 @@ time.sleep(%d)`, seconds))
 // TestPatchLeftOpen has a host whose script after the installation failed. Its own repair
 // judges by the command's baseline, and an installation without scripts still owes that one.
 func TestPatchLeftOpen(t *testing.T) {
+	t.Parallel()
 	lab.Require(t, "jq")
 	p := newTroubles(t, 1)
 	h := p.hosts[1]

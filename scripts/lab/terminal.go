@@ -67,18 +67,10 @@ func (term *Terminal) Wait(expression string, limit time.Duration) string {
 	term.host.lab.t.Helper()
 	re := regexp.MustCompile(expression)
 	var screen string
-	end := time.Now().Add(limit)
-	for tick := time.NewTicker(100 * time.Millisecond); ; <-tick.C {
-		screen = term.Screen()
-		if re.MatchString(screen) {
-			tick.Stop()
-			return screen
-		}
-		if time.Now().After(end) {
-			tick.Stop()
-			term.host.lab.t.Fatalf("lab: %s: waited %v for %q on the screen:\n%s", term.host.name, limit, expression, screen)
-		}
+	if !poll(limit, func() bool { screen = term.Screen(); return re.MatchString(screen) }) {
+		term.host.lab.t.Fatalf("lab: %s: waited %v for %q on the screen:\n%s", term.host.name, limit, expression, screen)
 	}
+	return screen
 }
 
 // Close ends the terminal and what runs in it.

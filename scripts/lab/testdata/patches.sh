@@ -37,7 +37,7 @@ service() { # service NAME LINE [AFTER AN UPDATE]
 # library: one that a service uses, which goes on with the old one after an update.
 library() {
 	mkdir -p /root/build/lab-library/usr/lib/lab
-	cat "$(find /lib/ /usr/lib -name libdl.so.2 | head -n 1)" >/root/build/lab-library/usr/lib/lab/liblab.so
+	cat "$(find /lib/ /usr/lib -maxdepth 2 -name libdl.so.2 | head -n 1)" >/root/build/lab-library/usr/lib/lab/liblab.so
 	service lab-library 'Environment=LD_PRELOAD=/usr/lib/lab/liblab.so\nExecStart=/bin/sleep infinity'
 	deb "$1" lab-library "$2"
 }
