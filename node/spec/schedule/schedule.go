@@ -6,7 +6,8 @@
 // second, has to be 0. Where clocks are put forward, what falls into the hour that
 // they skip is due when they have skipped it; where they are put back, what they
 // show twice is due the first time. So a backup of every night is made every
-// night, and once. What is due every hour is due in the repeated hour too.
+// night, and once. What is due every hour is due in the repeated hour too,
+// except in a schedule from Cron.
 //
 // Nothing here reads a clock: the same expression and time give the same answer
 // on every host that has the same time zones: those of its system, or where it has
@@ -41,6 +42,7 @@ type Schedule struct {
 	minutes, hours, months, year set
 	hourly                       bool                     // every hour is allowed
 	onDay                        func(day time.Time) bool // of the month or of the week
+	offset                       int                      // days from a matching date to the due date
 }
 
 // set is the values that a field allows.
@@ -69,13 +71,33 @@ func Parse(expression, zone string, from time.Time) (*Schedule, error) {
 		return nil, err
 	}
 	var err error
-	if s.zone, err = time.LoadLocation(zone); err != nil || zone == "Local" || zone == "localtime" { // which each host has of its own
-		return nil, fleet.Errorf(fleet.Invalid, "unknown time zone %.64q", zone).WithHint("use a name such as Europe/Berlin or UTC")
+	if s.zone, err = Zone(zone); err != nil {
+		return nil, err
 	}
 	if s.Next(from).IsZero() {
 		return nil, fleet.Errorf(fleet.Invalid, "%s matches no future date", expression)
 	}
 	return s, nil
+}
+
+// Cron reads the fields of a cron expression that is due offset calendar days after each
+// matching date. A repeated time is due once, even in an hourly schedule.
+func Cron(fields string, zone *time.Location, offset int) (*Schedule, error) {
+	s := &Schedule{zone: zone, offset: offset}
+	if err := s.parseCron(fields); err != nil {
+		return nil, err
+	}
+	s.hourly = false
+	return s, nil
+}
+
+// Zone returns the time zone with an IANA name. The empty name is UTC.
+func Zone(name string) (*time.Location, error) {
+	zone, err := time.LoadLocation(name)
+	if err != nil || name == "Local" || name == "localtime" { // these differ between hosts
+		return nil, fleet.Errorf(fleet.Invalid, "unknown time zone %.64q", name).WithHint("use a name such as Europe/Berlin or UTC")
+	}
+	return zone, nil
 }
 
 func parseRate(text, zone string, from time.Time) (*Schedule, error) {
@@ -310,7 +332,7 @@ func (s *Schedule) day(t time.Time) time.Time {
 
 // times is when something is due on a day of the calendar, in order.
 func (s *Schedule) times(day time.Time) []time.Time {
-	if day.Year() > lastYear || !s.year[day.Year()] || !s.months[day.Month()] || !s.onDay(day) {
+	if base := day.AddDate(0, 0, -s.offset); base.Year() > lastYear || !s.year[base.Year()] || !s.months[base.Month()] || !s.onDay(base) {
 		return nil
 	}
 	var all []time.Time
@@ -320,7 +342,7 @@ func (s *Schedule) times(day time.Time) []time.Time {
 				continue
 			}
 			wall := day.Add(time.Duration(h)*time.Hour + time.Duration(m)*time.Minute)
-			first := shown(wall, s.zone)
+			first := Shown(wall, s.zone)
 			all = append(all, first)
 			if again := shownAgain(wall, first); s.hourly && !again.IsZero() {
 				all = append(all, again)
@@ -347,10 +369,10 @@ func shownAgain(wall, first time.Time) time.Time {
 	return time.Time{}
 }
 
-// shown is when the clocks of a zone first show a time, which is written as one
+// Shown is when the clocks of a zone first show a time, which is written as one
 // of UTC; or when they skip it.
-func shown(wall time.Time, zone *time.Location) time.Time {
-	t := time.Date(wall.Year(), wall.Month(), wall.Day(), wall.Hour(), wall.Minute(), 0, 0, zone)
+func Shown(wall time.Time, zone *time.Location) time.Time {
+	t := time.Date(wall.Year(), wall.Month(), wall.Day(), wall.Hour(), wall.Minute(), wall.Second(), 0, zone)
 	_, offset := t.Zone()
 	begin, end := t.ZoneBounds()
 	switch got := t.Add(time.Duration(offset) * time.Second); {

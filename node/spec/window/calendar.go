@@ -1,6 +1,8 @@
 package window
 
 import (
+	"regexp"
+	"strings"
 	"time"
 
 	"fleet/node/fleet"
@@ -21,29 +23,131 @@ func Since(attributes map[string]string, stamp int64) time.Time {
 	return since.Truncate(time.Second)
 }
 
+// MaxOffset is the largest ScheduleOffset, in days.
+const MaxOffset = 6
+
+const maxSchedule = 256 // bytes, as in SSM
+
 // Calendar is the times at which a window is due.
 type Calendar struct {
-	since    time.Time
-	schedule *schedule.Schedule // nil if the window has none
+	zone  *time.Location
+	after time.Time // every due time is after this
+	end   time.Time // and before this
+
+	next func(time.Time) time.Time // ignores the bounds; nil if the window has no schedule
 }
 
-// CalendarOf validates the schedule of a window that was set at since. Errors name the field.
-func CalendarOf(w *fleet.Window, since time.Time) (c *Calendar, err error) {
-	c = &Calendar{since: since}
-	if w.Schedule != "" {
-		c.schedule, err = schedule.Parse(w.Schedule, w.ScheduleTimezone, since)
+var (
+	scheduleForm = regexp.MustCompile(`^(?i)(cron|rate|at) ?\( ?([^()]*?) ?\)$`)
+	rateForm     = regexp.MustCompile(`^([0-9]+) ?(minute|hour|day)s?$`)
+)
+
+// CalendarOf validates the schedule of a window that was set at since. A schedule must have
+// a due time after since. Errors name the field.
+func CalendarOf(w *fleet.Window, since time.Time) (*Calendar, error) {
+	zone, err := schedule.Zone(strings.TrimSpace(w.ScheduleTimezone))
+	if err != nil {
+		return nil, In("ScheduleTimezone", err)
 	}
-	return c, In("Schedule", err)
+	c := &Calendar{zone: zone, after: since, end: endOfTime}
+	start := since
+	if w.StartDate != "" {
+		if start, err = parseStart(w.StartDate, zone); err != nil {
+			return nil, In("StartDate", err)
+		}
+		if start.After(since) {
+			c.after = start.Add(-time.Nanosecond)
+		}
+	}
+	if w.EndDate != "" {
+		if c.end, err = parseEnd(w.EndDate, zone); err != nil {
+			return nil, In("EndDate", err)
+		}
+		if w.StartDate != "" && !c.end.After(start) {
+			return nil, invalid("EndDate", "%s must be after the start date, %s", w.EndDate, w.StartDate)
+		}
+	}
+	if err := c.parseSchedule(w, start); err != nil {
+		return nil, err
+	}
+	if c.next == nil || !c.Next(since).IsZero() {
+		return c, nil
+	}
+	switch first := c.next(c.after); {
+	case !first.IsZero() && w.EndDate != "":
+		return nil, invalid("EndDate", "%s is before the first run, %s", w.EndDate, first.In(zone).Format(TimeLayout))
+	case start.After(since) && !c.next(since).IsZero():
+		return nil, invalid("StartDate", "%s is after the last run of %s", w.StartDate, w.Schedule)
+	}
+	return nil, invalid("Schedule", "%s matches no time after %s", w.Schedule, since.In(zone).Format(TimeLayout))
 }
+
+// parseSchedule reads Schedule and ScheduleOffset. A rate counts from start.
+func (c *Calendar) parseSchedule(w *fleet.Window, start time.Time) error {
+	if len(w.Schedule) > maxSchedule {
+		return invalid("Schedule", "%d bytes exceed the limit of %d", len(w.Schedule), maxSchedule)
+	}
+	var kind, body string
+	text := strings.Join(strings.Fields(w.Schedule), " ")
+	if m := scheduleForm.FindStringSubmatch(text); m != nil {
+		kind, body = strings.ToLower(m[1]), m[2]
+	} else if w.Schedule != "" {
+		return In("Schedule", suggest(text, fleet.Errorf(fleet.Invalid, "invalid schedule %.80q: expected cron(...), rate(...) or at(...)", w.Schedule).
+			WithHint("for example: cron(0 2 ? * SUN *), rate(12 hours) or at(2027-03-01T02:00:00)")))
+	}
+	switch {
+	case w.ScheduleOffset < 0 || w.ScheduleOffset > MaxOffset:
+		return invalid("ScheduleOffset", "invalid value %d: expected 1 to %d days", w.ScheduleOffset, MaxOffset)
+	case w.ScheduleOffset > 0 && kind != "cron":
+		return invalid("ScheduleOffset", "it requires a cron(...) schedule")
+	}
+	switch kind {
+	case "cron":
+		s, err := schedule.Cron(strings.ToUpper(body), c.zone, w.ScheduleOffset)
+		if err != nil {
+			return In("Schedule", suggest(body, err))
+		}
+		c.next = s.Next
+	case "rate":
+		if m := rateForm.FindStringSubmatch(strings.ToLower(body)); m != nil {
+			if body = m[1] + " " + m[2]; m[1] != "1" {
+				body += "s"
+			}
+		}
+		s, err := schedule.Parse("rate("+body+")", "", start)
+		if err != nil {
+			return In("Schedule", err)
+		}
+		c.next = s.Next
+	case "at":
+		at, err := parseInstant(body, c.zone)
+		if err != nil {
+			return In("Schedule", err)
+		}
+		c.next = func(t time.Time) time.Time {
+			if at.After(t) {
+				return at
+			}
+			return time.Time{}
+		}
+	}
+	return nil
+}
+
+// Zone returns the window's time zone.
+func (c *Calendar) Zone() *time.Location { return c.zone }
 
 // Next returns the first due time after t and after since, in the window's time zone. It
 // is zero if there is none.
 func (c *Calendar) Next(t time.Time) time.Time {
-	if c.schedule == nil {
+	if t.Before(c.after) {
+		t = c.after
+	}
+	if c.next == nil || !t.Before(c.end) {
 		return time.Time{}
 	}
-	if t.Before(c.since) {
-		t = c.since
+	if next := c.next(t); !next.IsZero() && next.Before(c.end) {
+		return next.In(c.zone)
 	}
-	return c.schedule.Next(t)
+	return time.Time{}
 }

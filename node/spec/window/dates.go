@@ -1,0 +1,96 @@
+package window
+
+// Dates and times as people type them.
+
+import (
+	"regexp"
+	"strings"
+	"time"
+
+	"fleet/node/fleet"
+	"fleet/node/spec/schedule"
+)
+
+// TimeLayout is how messages show the time of a run or a freeze.
+const TimeLayout = "2006-01-02 15:04 MST"
+
+// The years that a date can have are those of cron(...).
+const (
+	firstYear = 1970
+	lastYear  = 2199
+)
+
+var (
+	endOfTime = time.Date(lastYear+1, time.January, 2, 0, 0, 0, 0, time.UTC)
+
+	dateForm = regexp.MustCompile(`^([0-9]{4}-[0-9]{1,2}-[0-9]{1,2})(?:[T ]([0-9]{1,2}:[0-9]{2})(?:(:[0-9]{2})(?:\.[0-9]+)?)? ?(Z|UTC|[+-][0-9]{2}(?::?[0-9]{2})?)?)?$`)
+)
+
+// ParsePeriod reads the bounds of a freeze. Each is a date, a time in zone, or a time with
+// an offset, in ISO 8601. An until without a time includes that day. The result is in zone.
+// Errors name the field, From or Until.
+func ParsePeriod(from, until string, zone *time.Location) (p fleet.FreezePeriod, err error) {
+	if p.From, err = parseStart(from, zone); err != nil {
+		return fleet.FreezePeriod{}, In("From", err)
+	}
+	if p.Until, err = parseEnd(until, zone); err != nil {
+		return fleet.FreezePeriod{}, In("Until", err)
+	}
+	if !p.From.Before(p.Until) {
+		return fleet.FreezePeriod{}, invalid("Until", "%s must be after the start, %s", until, from)
+	}
+	return p, nil
+}
+
+// parseStart returns a time, or the start of a date.
+func parseStart(text string, zone *time.Location) (time.Time, error) {
+	t, _, err := parseDate(text, zone, 0)
+	return t, err
+}
+
+// parseEnd returns a time, or the start of the day after a date.
+func parseEnd(text string, zone *time.Location) (time.Time, error) {
+	t, _, err := parseDate(text, zone, 1)
+	return t, err
+}
+
+// parseInstant returns a time, and rejects a date.
+func parseInstant(text string, zone *time.Location) (time.Time, error) {
+	t, timed, err := parseDate(text, zone, 0)
+	if err == nil && !timed {
+		return time.Time{}, fleet.Errorf(fleet.Invalid, "%s requires a time of day, such as %sT02:00:00", text, t.Format(time.DateOnly))
+	}
+	return t, err
+}
+
+// parseDate adds days to a date that has no time of day. A time that the zone skips is the
+// next valid one, and a repeated time is the first of the two.
+func parseDate(text string, zone *time.Location, days int) (t time.Time, timed bool, err error) {
+	m := dateForm.FindStringSubmatch(strings.ToUpper(strings.Join(strings.Fields(text), " ")))
+	if m == nil {
+		return t, false, fleet.Errorf(fleet.Invalid, "invalid date %.40q: expected a form such as 2027-12-20, 2027-12-20T18:00 or 2027-12-20T18:00:00+01:00", text)
+	}
+	date, clock, seconds, offset := m[1], m[2], m[3], strings.ReplaceAll(m[4], ":", "")
+	if timed = clock != ""; !timed {
+		clock = "00:00"
+	} else if days = 0; clock == "24:00" && strings.Trim(seconds, ":0") == "" {
+		clock, days = "00:00", 1
+	}
+	if seconds == "" {
+		seconds = ":00"
+	}
+	numeric := offset + "00" // the minutes are optional
+	if offset == "" || offset == "Z" || offset == "UTC" {
+		numeric = "+0000"
+	}
+	t, err = time.ParseInLocation("2006-1-2 15:04:05 -0700", date+" "+clock+seconds+" "+numeric[:5], time.UTC)
+	switch {
+	case err != nil:
+		return time.Time{}, false, fleet.Errorf(fleet.Invalid, "invalid date %.40q: there is no such day or time", text)
+	case t.Year() < firstYear || t.Year() > lastYear:
+		return time.Time{}, false, fleet.Errorf(fleet.Invalid, "invalid date %.40q: expected a year from %d to %d", text, firstYear, lastYear)
+	case offset == "":
+		return schedule.Shown(t.AddDate(0, 0, days), zone), timed, nil
+	}
+	return t.AddDate(0, 0, days).In(zone), timed, nil
+}
