@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"fleet/node/cluster/control"
+	"fleet/node/command/derive"
 	"fleet/node/document"
 	"fleet/node/feature/keyring"
 	"fleet/node/fleet"
@@ -80,7 +81,7 @@ func describeLeases(_ context.Context, c *call, store *state.Store, req *fleet.D
 	return result, nil
 }
 
-// stoppedDependents lists the grants, backup schedules and leases that do not work, if the
+// stoppedDependents lists the grants, windows, backup schedules and leases that do not work, if the
 // caller may read them or their owner.
 func (c *call) stoppedDependents(store *state.Store) []fleet.Dependent {
 	now, all := c.cfg.Now().UnixNano(), []fleet.Dependent{}
@@ -97,6 +98,14 @@ func (c *call) stoppedDependents(store *state.Store) []fleet.Dependent {
 		if owner := state.OwnerName(d.Newest()); !d.Newest().Removed && keyring.Dormant(store, d) {
 			reason := "its owner " + string(owner) + " may not read its secrets"
 			add(fleet.Dependent{Type: "grant", Name: d.Name, Reason: reason}, c.scope.seesDefinition(d.Type, d.Name), owner)
+		}
+	}
+	for _, d := range store.Definitions(fleet.WindowType, "", "", 0) {
+		if v := d.Newest(); !v.Removed {
+			if err := derive.Problem(store.View, v, now); fleet.KindOf(err) == fleet.Denied {
+				add(fleet.Dependent{Type: "window", Name: d.Name, Reason: "its owner " + string(state.OwnerName(v)) + " may not run its tasks"},
+					c.scope.seesDefinition(d.Type, d.Name), state.OwnerName(v))
+			}
 		}
 	}
 	for _, s := range store.BackupSchedules() {
@@ -138,9 +147,13 @@ func describeDependents(_ context.Context, c *call, store *state.Store, req *fle
 		signer, err := store.Signer(kind, object)
 		return err == nil && (signer.Name == o.Name || signer.Parent == o.Name)
 	}
-	for _, d := range store.Definitions(fleet.GrantType, "", "", 0) {
+	for _, d := range slices.Concat(store.Definitions(fleet.GrantType, "", "", 0), store.Definitions(fleet.WindowType, "", "", 0)) {
 		v := d.Newest()
-		add(!v.Removed && owns(state.OwnerName(v), v.Stamp), c.scope.seesDefinition(d.Type, d.Name), "grant", d.Name)
+		add(!v.Removed && owns(state.OwnerName(v), v.Stamp), c.scope.seesDefinition(d.Type, d.Name), state.DefinitionNoun(d.Type), d.Name)
+	}
+	for _, e := range store.OpenExecutions() {
+		add(e.Type == fleet.RolloutType && signed(entry.KindSignal, state.SignalObject(e.ID, fleet.SignalStart)),
+			raftfsm.ReadsExecution(store.View, c.scope.by, &e.Execution), "rollout", e.ID)
 	}
 	for _, s := range store.BackupSchedules() {
 		add(owns(s.Owner, s.Modified) || s.Owner == "" && signed(entry.KindScheduleBackup, string(s.Name)),

@@ -76,9 +76,12 @@ func TestDescribeDependents(t *testing.T) {
 		got := ask[fleet.DescribeDependentsResult](t, as.client(), "DescribeDependents", fleet.DescribeDependentsRequest{Name: name})
 		wantNames(t, name, got.Dependents, func(d fleet.Dependent) string { return d.Type + ":" + d.Name }, want)
 	}
-	dependents(w.fixture, "wendy", "grant:/hush-earlier grant:/web/app lease:web-ci")
-	dependents(w.lead, "wendy", "grant:"+hiddenName+" grant:/web/app lease:web-ci")
+	dependents(w.fixture, "wendy", "grant:/hush-earlier grant:/web/app lease:web-ci window:web-window")
+	dependents(w.lead, "wendy", "grant:"+hiddenName+" grant:/web/app lease:web-ci window:web-window")
 	dependents(w.fixture, "lee", "")
+	// Only the other team's role allows the script in the two windows.
+	stopped := ask[fleet.DescribeDependentsResult](t, w.client(), "DescribeDependents", fleet.DescribeDependentsRequest{Stopped: true}).Dependents
+	wantNames(t, "stopped", slices.DeleteFunc(stopped, func(d fleet.Dependent) bool { return d.Type != "window" }), func(d fleet.Dependent) string { return d.Name }, "web-window")
 	testcheck.Error(t, w.web.client().Call(t.Context(), "DescribeDependents", object{"Name": "lee"}, nil), fleet.Denied, "requires Read")
 	testcheck.Error(t, w.client().Call(t.Context(), "DescribeDependents", object{"Name": "nobody"}, nil), fleet.NotFound, "not found")
 }

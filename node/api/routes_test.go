@@ -41,9 +41,9 @@ func readProbes() map[string][]object {
 	commands = append(commands, object{"Filters": []ssm.CommandFilter{{Key: "Status", Value: "Failed"}}})
 	var definitions []object
 	for _, t := range definition.Types {
-		name, ok := map[string]string{"Document": "hush-document", "Parameter": "/hush-path/hush-name", "Grant": "/web-hush", "Role": "hush-role"}[t.Name]
-		if !ok && (t.Name == "Baseline" || t.Name == definition.RuleType) {
-			continue // whoever reads hosts reads these
+		name, ok := map[string]string{"Document": "hush-document", "Parameter": "/hush-path/hush-name", "Grant": "/web-hush", "Role": "hush-role", "Window": "hush-window"}[t.Name]
+		if !ok && (t.Name == "Baseline" || t.Name == definition.RuleType || t.Name == fleet.FreezeType) {
+			continue // whoever sends commands reads these
 		}
 		definitions = append(definitions, object{"Type": t.Name, "Contents": true},
 			object{"Type": t.Name, "Names": []string{name}, "Contents": true}, object{"Type": t.Name, "Names": []string{name}, "Versions": true, "Contents": true})
@@ -65,6 +65,8 @@ func readProbes() map[string][]object {
 		"CheckAccess":             {{"Operator": "hush-operator", "Operation": "SendCommand"}, {"Operation": "SendCommand", "Host": "hush-db2"}},
 		"DescribeTargets":         {{}, {"Names": []string{"hush-names"}}},
 		"DescribeDefinitions":     append(definitions, object{"Type": "Parameter", "Path": "/hush-path/"}, object{"Type": "Parameter", "Path": "/web"}),
+		"DescribeWindows":         {{}, {"Name": "hush-window"}, {"Name": "web-window"}},
+		"DescribeExecutions":      {{}, {"Type": "Window", "Name": "hush-window"}, {"ExecutionId": uuid(hushRun)}, {"ExecutionId": uuid(webRun)}},
 		"ListCommands":            commands,
 		"ListCommandInvocations":  slices.Concat(commands, details),
 		"ListSessionSummaries":    {{}, {"Host": "hush-db1"}, {"Prefix": uuid(hushRootSession)}},
@@ -93,7 +95,7 @@ func readProbes() map[string][]object {
 var hushed = regexp.MustCompile(`hush[-\w]*|` + strings.Join([]string{
 	base64.StdEncoding.EncodeToString([]byte("hush-o")), // live output
 	host(hushDB), host(hushEligible), host(hushRemoved),
-	uuid(hushCommand), uuid(hushDocument), uuid(hushAccount), uuid(hushSession), uuid(hushPruned), uuid(hushRootSession),
+	uuid(hushCommand), uuid(hushDocument), uuid(hushAccount), uuid(hushSession), uuid(hushPruned), uuid(hushRootSession), uuid(hushRun),
 }, "|"))
 
 // probe sends a request and returns the answer, and the markers in it that the request did not contain.
@@ -139,7 +141,8 @@ func TestHiddenLooksMissing(t *testing.T) {
 	missing := strings.NewReplacer("hush", "none", "HUSH", "NONE",
 		host(hushDB), host(noSuchHost), host(hushRemoved), host(noSuchHost), host(hushVoter), host(noSuchHost),
 		uuid(hushCommand), uuid(noSuchCommand), uuid(hushDocument), uuid(noSuchCommand), uuid(hushAccount), uuid(noSuchCommand),
-		uuid(hushSession), uuid(noSuchCommand), uuid(hushPruned), uuid(noSuchCommand), uuid(hushRootSession), uuid(noSuchCommand))
+		uuid(hushSession), uuid(noSuchCommand), uuid(hushPruned), uuid(noSuchCommand), uuid(hushRootSession), uuid(noSuchCommand),
+		uuid(hushRun), uuid(noSuchCommand))
 	for operation, probes := range readProbes() {
 		for _, req := range probes {
 			body, err := json.Marshal(req)
@@ -173,6 +176,7 @@ func (w *teams) decide(operation string, body, proof []byte) ([]byte, error) {
 		"PutTarget":     &entry.PutTarget{Authority: a}, "DeleteTarget": &entry.DeleteTarget{Authority: a},
 		"CreateOperator": &entry.CreateOperator{Authority: a}, "PutOperator": &entry.PutOperator{Authority: a}, "DeleteOperator": &entry.DeleteOperator{Authority: a},
 		"CreateLease": &entry.CreateLease{Authority: a}, "RevokeLease": &entry.RevokeLease{Authority: a},
+		policy.SignalExecution: &entry.Signal{Authority: a},
 	}[operation]
 	if t, err := definition.ByOperation(operation); err == nil {
 		var signed fleet.SignedDefine
@@ -225,6 +229,9 @@ func TestEveryChangeIsScoped(t *testing.T) {
 		"DefineGrant":          define("/db", []byte("{}")),
 		"DefineBaseline":       define("web-baseline", []byte("{}")),
 		"DefineComplianceRule": define("db-rule", []byte("{}")),
+		"DefineWindow":         define("db-window", []byte("{}")),
+		"DefineFreeze":         define("web-freeze", []byte("{}")),
+		"SignalExecution":      object{"Action": "Start", "Type": "Window", "Name": "hush-window"},
 		"DefineRole":           define("wide", policy.Encode(policy.BuiltIn("viewer"))),
 	}
 	admin, lead := w.client(), w.lead.client()

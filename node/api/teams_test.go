@@ -67,6 +67,8 @@ const (
 	hushRootSession
 	webSession
 	webPruned
+	hushRun // of a window
+	webRun  // of the team's window, with a host that has left the team since
 	noSuchCommand
 )
 
@@ -117,6 +119,7 @@ func newTeams(t testing.TB, change ...func(*Config)) *teams {
 	w.seedOperators()
 	w.seedCommands()
 	w.seedObjects()
+	w.seedWindows()
 
 	index.store = w.store
 	ctx, cancel := context.WithCancel(t.Context())
@@ -156,7 +159,7 @@ func (w *teams) seedOperators() {
 			policy.AddTags, policy.RemoveTags, "RenameNode", "DeregisterManagedInstance", "CreateActivation", "DeleteActivation",
 		}},
 		fleet.AccessRule{Paths: []string{"/web"}, Operations: []string{"DefineParameter", "DefineGrant"}},
-		fleet.AccessRule{Prefixes: []string{"web-"}, Operations: []string{"PutTarget", "DeleteTarget", "DefineDocument", "DefineComplianceRule"}},
+		fleet.AccessRule{Prefixes: []string{"web-"}, Operations: []string{"PutTarget", "DeleteTarget", "DefineDocument", "DefineComplianceRule", policy.DefineWindow, policy.SignalExecution}},
 		fleet.AccessRule{Operations: []string{"CreateOperator", "PutOperator", "DeleteOperator", "DefineRole", "CreateLease", "RevokeLease"}})
 	w.web, w.lead, w.other = w.addOperator("wendy", "web"), w.addOperator("lee", "web", "lead"), w.addOperator("hush-operator", "hush-role")
 	w.lease, w.theirs = w.web.addLease("web-ci", time.Hour, "web"), w.other.addLease("hush-lease", time.Hour, "hush-role")
@@ -247,6 +250,20 @@ func (w *teams) seedObjects() {
 			{Name: "hush-loop", NodeSet: "web1,@hush-loop"},
 		} {
 			txn.PutSavedTarget(&t)
+		}
+	})
+}
+
+func (w *teams) seedWindows() {
+	content := []byte(`{"Duration":"1h","Targets":[{"All":true}],"Tasks":[{"Name":"restart","Script":"true"}]}`)
+	w.other.define(fleet.WindowType, "hush-window", content)
+	w.web.define(fleet.WindowType, "web-window", content)
+	w.write(func(txn *state.Txn) {
+		for i, name := range map[int]string{hushRun: "hush-window", webRun: "web-window"} {
+			txn.PutExecution(&state.Execution{Created: uint64(i), Execution: fleet.Execution{
+				ID: uuid(i), Type: fleet.WindowType, Name: name, Status: fleet.ExecutionFailed,
+				Hosts: fleet.HostOutcomes{Failed: []fleet.NodeID{nodeID(web1), nodeID(hushDB)}, Offline: []fleet.NodeID{nodeID(hushRemoved)}},
+			}})
 		}
 	})
 }

@@ -12,6 +12,7 @@ import (
 // Values of fleet.Dependent.Type.
 const (
 	typeGrant      = "grant"
+	typeWindow     = "window"
 	typeSchedule   = "backup schedule"
 	typeLease      = "lease"
 	typeActivation = "activation"
@@ -42,6 +43,8 @@ func Dependents(ctx context.Context, api *client.Client, name fleet.OperatorName
 		switch d.Type {
 		case typeGrant:
 			one.Remedy = keep + ": fleet param grant put " + d.Name + " --owner " + owner
+		case typeWindow:
+			one.Remedy = keep + ": " + changeWindowOwner(d.Name, owner)
 		case typeSchedule:
 			one.Remedy = keep + ": fleet backup schedule put " + d.Name + " --owner " + owner
 		case typeLease:
@@ -52,6 +55,10 @@ func Dependents(ctx context.Context, api *client.Client, name fleet.OperatorName
 		all = append(all, one)
 	}
 	return all, nil
+}
+
+func changeWindowOwner(name, owner string) string {
+	return "fleet window put " + name + " --owner " + owner
 }
 
 // WatchDependents is called before a change to roles or operators. The function that it
@@ -69,7 +76,7 @@ func WatchDependents(ctx context.Context, api *client.Client) func() []fleet.War
 			err = api.Call(ctx, "DescribeDependents", req, &after)
 		}
 		if err != nil {
-			return []fleet.Warning{{Message: fmt.Sprintf("cannot check whether grants, backup schedules or leases stopped working: %v", err)}}
+			return []fleet.Warning{{Message: fmt.Sprintf("cannot check whether grants, windows, backup schedules or leases stopped working: %v", err)}}
 		}
 		for _, d := range after.Dependents {
 			if slices.ContainsFunc(before.Dependents, func(old fleet.Dependent) bool { return old.Type == d.Type && old.Name == d.Name }) {
@@ -79,6 +86,8 @@ func WatchDependents(ctx context.Context, api *client.Client) func() []fleet.War
 			switch d.Type {
 			case typeGrant:
 				remedy += "change its owner with: fleet param grant put " + d.Name + " --owner NAME"
+			case typeWindow:
+				remedy += "change its owner with: " + changeWindowOwner(d.Name, "NAME")
 			case typeSchedule:
 				remedy += "change its owner with: fleet backup schedule put " + d.Name + " --owner NAME"
 			default:
