@@ -36,6 +36,8 @@ func fullWorld(tb testing.TB) *world {
 	w.must(w.as("ci", w.sendTo(10)))
 	w.must(w.lease("visitor", 60, "viewer"))
 	w.must(w.revoke("visitor"))
+	w.must(w.window("nightly", nil))
+	w.must(w.firstRecord(w.must(w.startRun("nightly")).(string)))
 	return w
 }
 

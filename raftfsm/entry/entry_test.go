@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"fleet/node/fleet"
+	"fleet/node/identity"
 	"fleet/node/lib/testcheck"
 	"fleet/node/lib/wire"
 )
@@ -68,6 +69,11 @@ func samples() []Body {
 		&SecretKey{Stamp: testStamp, Key: []byte("secret key")},
 		&CreateLease{authority("")},
 		&RevokeLease{authority("")},
+		&Signal{authority("")},
+		&Derive{
+			Stamp: testStamp, Record: sampleRecord().Encode(), Signatures: []identity.KeySignature{{Key: fleet.KeyID{1}, Signature: bytes.Repeat([]byte{7}, 64)}},
+			Command: &DerivedCommand{Request: []byte(`{"A":"b"}`), Document: []byte("{}"), Version: "1", ExecutionSeconds: 3600},
+		},
 	}
 }
 

@@ -1,0 +1,83 @@
+package raftfsm
+
+// Builders for windows, freezes, signals and derived entries.
+
+import (
+	"time"
+
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/spec/policy"
+	"fleet/raftfsm/entry"
+)
+
+// window stores a window that runs a script on all hosts every hour; edit changes it.
+func (w *world) window(name string, edit func(*fleet.Window)) *entry.Define {
+	return w.defineAs(fleet.WindowType, name, windowContent(w, "rate(1 hour)", edit), nil)
+}
+
+func windowContent(w *world, schedule string, edit func(*fleet.Window)) []byte {
+	content := &fleet.Window{Schedule: schedule, Duration: "30m", Targets: []fleet.WindowTarget{{All: true}}, Tasks: []fleet.WindowTask{{Name: "a", Script: "true"}}}
+	if edit != nil {
+		edit(content)
+	}
+	return encodeJSON(w.tb, content)
+}
+
+// freeze stores a freeze of all windows that starts now.
+func (w *world) freeze(d time.Duration) *entry.Define {
+	now := time.Unix(0, w.now).UTC()
+	return w.defineAs(fleet.FreezeType, "freeze", encodeJSON(w.tb, fleet.Freeze{Periods: []fleet.FreezePeriod{{From: now, Until: now.Add(d)}}}), nil)
+}
+
+// togglePause pauses or resumes a window.
+func (w *world) togglePause(name string) *entry.Define {
+	i := entry.DefineItemV1{Name: name, Labels: []entry.LabelMoveV1{{Label: fleet.PausedLabel, To: 1}}}
+	if d := w.fsm.Store().Definition(fleet.WindowType, name); d != nil {
+		i.Expect, i.Labels[0].To = d.Newest().N, d.Newest().N
+		if from := d.Labelled(fleet.PausedLabel); from != 0 {
+			i.Labels[0].From, i.Labels[0].To = from, 0
+		}
+	}
+	return &entry.Define{Authority: w.authority(policy.DefineWindow, "", entry.DefineV1{Items: []entry.DefineItemV1{i}}), Type: fleet.WindowType}
+}
+
+func (w *world) signal(r entry.SignalV1) *entry.Signal {
+	return &entry.Signal{Authority: w.authority(policy.SignalExecution, "", r)}
+}
+
+func (w *world) startRun(name string) *entry.Signal {
+	return w.signal(entry.SignalV1{Action: fleet.SignalStart, Type: fleet.WindowType, Name: name})
+}
+
+func (w *world) rollout(edit func(*fleet.Window)) *entry.Signal {
+	return w.signal(entry.SignalV1{Action: fleet.SignalStart, Type: fleet.RolloutType, Content: string(windowContent(w, "", edit))})
+}
+
+func (w *world) stopRun(id string) *entry.Signal {
+	return w.signal(entry.SignalV1{Action: fleet.SignalStop, ExecutionId: id})
+}
+
+// signedBy returns a copy of an entry with the signatures of some quorum keys.
+func signedBy(e *entry.Derive, voters ...int) *entry.Derive {
+	signed := *e
+	signed.Signatures = nil
+	for _, n := range voters {
+		signed.Signatures = append(signed.Signatures, identity.KeySignature{Key: key('Q', n).Public().ID(), Signature: key('Q', n).Sign(identity.UseDerived, e.Record)})
+	}
+	return &signed
+}
+
+// firstRecord starts a pending execution of a window with a command on host 1. It derives
+// nothing, so that the golden files do not depend on the built-in documents.
+func (w *world) firstRecord(id string) *entry.Derive {
+	store := w.fsm.Store()
+	e, trust := store.Execution(id).Execution, store.Trust()
+	version := store.Window(e.Name)
+	command := &entry.DerivedCommand{Request: encodeJSON(w.tb, bobsCommand()), Document: []byte(document), Version: "1", ExecutionSeconds: 100}
+	e.Sequence, e.Version, e.Source, e.Owner = 1, version.N, version.Index, version.Operator
+	e.Status, e.Started, e.StartBy = fleet.ExecutionInProgress, w.now, w.now+1800*second
+	e.Steps = []fleet.ExecutionStep{{Task: "a", Status: e.Status, Command: fleet.CommandID(fleet.DerivedID(id)), Digest: command.Digest(), Started: w.now, NotAfter: e.StartBy}}
+	record := entry.Derived{Fleet: fleetID, Epoch: trust.Epoch, TrustVersion: trust.Version, Stamp: w.now, Index: w.index, Execution: e}
+	return signedBy(&entry.Derive{Stamp: w.now, Record: record.Encode(), Command: command}, 0, 1)
+}
