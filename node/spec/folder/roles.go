@@ -91,47 +91,6 @@ func FormatRole(role *fleet.AccessRole) ([]byte, error) {
 	return []byte(text), err
 }
 
-// eachKey visits a map whose keys must be among the known ones, in any letter case.
-func eachKey(v *value, known []string, visit func(key string, v *value) error) error {
-	if v.Kind != datafile.Map {
-		return v.Errorf("expected a map with keys such as %s", strings.Join(known[:3], ", "))
-	}
-	seen := map[int]bool{}
-	for _, p := range v.Pairs {
-		i := slices.IndexFunc(known, func(key string) bool { return strings.EqualFold(key, strings.TrimSpace(p.Key)) })
-		switch {
-		case i < 0:
-			return p.Errorf("unknown key %.64q: expected one of %s", p.Key, strings.Join(known, ", "))
-		case seen[i]:
-			return p.Errorf("duplicate key %s", known[i])
-		}
-		seen[i] = true
-		if err := visit(known[i], p.Value); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// listOf returns the items of a list, or any other value as the only item.
-func listOf(v *value) []*value {
-	if v.Kind == datafile.List {
-		return v.Items
-	}
-	return []*value{v}
-}
-
-func textsOf(key string, v *value) ([]string, error) {
-	texts := []string{}
-	for _, item := range listOf(v) {
-		if !isText(item) {
-			return nil, v.Errorf("%.140s must be a string or a list of strings", key)
-		}
-		texts = append(texts, item.Text)
-	}
-	return texts, nil
-}
-
 // rulesOf reads a rule. It becomes several if a label has several values.
 func rulesOf(v *value) ([]fleet.AccessRule, error) {
 	var r fleet.AccessRule
@@ -144,10 +103,7 @@ func rulesOf(v *value) ([]fleet.AccessRule, error) {
 		}
 		switch key {
 		case "Voters":
-			word := strings.ToLower(textOf(v))
-			if r.Voters = word == "true" || word == "yes"; !r.Voters && word != "false" && word != "no" {
-				err = v.Errorf("Voters must be true or false")
-			}
+			r.Voters, err = boolOf(key, v)
 		case "Labels":
 			labels, err = labelsOf(v)
 		case "Documents":
@@ -264,7 +220,9 @@ func documentRuleOf(v *value) (d fleet.DocumentRule, err error) {
 		case v.Kind != datafile.Map:
 			err = v.Errorf("%s must be a map; use {} for none", key)
 		case key == "Parameters":
-			d.Parameters, err = allowedValuesOf(v)
+			if d.Parameters, err = parameterValuesOf(v); err != nil {
+				err = fmt.Errorf("%w; use [] to allow any value", err)
+			}
 		default:
 			d.Includes = map[string]string{}
 			for _, p := range v.Pairs {
@@ -279,12 +237,12 @@ func documentRuleOf(v *value) (d fleet.DocumentRule, err error) {
 	return d, err
 }
 
-func allowedValuesOf(v *value) (map[string][]string, error) {
+func parameterValuesOf(v *value) (map[string][]string, error) {
 	parameters := map[string][]string{}
 	for _, p := range v.Pairs {
 		values, err := textsOf("parameter "+p.Key, p.Value)
 		if err != nil {
-			return nil, fmt.Errorf("%w; use [] to allow any value", err)
+			return nil, err
 		}
 		for i, item := range listOf(p.Value) {
 			if item.Kind == datafile.Bool {

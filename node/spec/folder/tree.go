@@ -1,10 +1,13 @@
 package folder
 
 import (
+	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"fleet/node/lib/datafile"
+	"fleet/node/spec/nodeset"
 )
 
 // value is a value of a YAML or JSON file. Scalars are text as it was written:
@@ -44,4 +47,98 @@ func at(v *value) string {
 		return ""
 	}
 	return fmt.Sprintf("line %d: ", v.Line)
+}
+
+// maxProblems is how many problems of one map or list are reported.
+const maxProblems = 20
+
+var separators = strings.NewReplacer("-", "", "_", "", " ", "")
+
+// sameWord reports whether two words differ only in letter case, spaces, - and _.
+func sameWord(a, b string) bool {
+	return strings.EqualFold(separators.Replace(a), separators.Replace(b))
+}
+
+// eachKey visits a map whose keys must be among the known ones, as sameWord compares them,
+// and returns the problems of all keys. A known key can be followed by aliases: "Nodes|Hosts".
+func eachKey(v *value, known []string, visit func(key string, v *value) error) error {
+	var names, spellings []string
+	for _, key := range known {
+		all := strings.Split(key, "|")
+		names, spellings = append(names, all[0]), append(spellings, all...)
+	}
+	if v.Kind != datafile.Map {
+		return v.Errorf("expected a map with keys such as %s", strings.Join(names[:min(3, len(names))], ", "))
+	}
+	seen := map[int]bool{}
+	return each(v.Pairs, func(p datafile.Pair) error {
+		i := slices.IndexFunc(known, func(key string) bool {
+			return slices.ContainsFunc(strings.Split(key, "|"), func(word string) bool { return sameWord(word, p.Key) })
+		})
+		if i < 0 {
+			if near := nodeset.Nearest(spellings, fmt.Sprintf("%.64s", p.Key)); near != "" {
+				return p.Errorf("unknown key %.64q: did you mean %s?", p.Key, near)
+			}
+			return p.Errorf("unknown key %.64q: expected one of %s", p.Key, strings.Join(names, ", "))
+		}
+		if seen[i] {
+			return p.Errorf("duplicate key %s", names[i])
+		}
+		seen[i] = true
+		return visit(names[i], p.Value)
+	})
+}
+
+// each visits items until maxProblems have failed, and returns their errors.
+func each[T any](items []T, visit func(T) error) error {
+	var problems []error
+	for _, item := range items {
+		if err := visit(item); err != nil {
+			if problems = append(problems, err); len(problems) == maxProblems {
+				break
+			}
+		}
+	}
+	return errors.Join(problems...)
+}
+
+func isEmpty(v *value) bool {
+	return strings.TrimSpace(textOf(v)) == "" && len(v.Items)+len(v.Pairs) == 0
+}
+
+// stringOf reads a scalar. Null is "".
+func stringOf(key string, v *value) (string, error) {
+	if !isText(v) && v.Kind != datafile.Null {
+		return "", v.Errorf("%s must be a string", key)
+	}
+	return textOf(v), nil
+}
+
+func boolOf(key string, v *value) (bool, error) {
+	switch strings.ToLower(textOf(v)) {
+	case "true", "yes":
+		return true, nil
+	case "false", "no":
+		return false, nil
+	}
+	return false, v.Errorf("%s must be true or false", key)
+}
+
+// listOf returns the items of a list, or any other value as the only item.
+func listOf(v *value) []*value {
+	if v.Kind == datafile.List {
+		return v.Items
+	}
+	return []*value{v}
+}
+
+func textsOf(key string, v *value) ([]string, error) {
+	texts := []string{}
+	for _, item := range listOf(v) {
+		if !isText(item) {
+			return nil, v.Errorf("%.140s must be a string or a list of strings", key)
+		}
+		texts = append(texts, item.Text)
+	}
+	return texts, nil
 }

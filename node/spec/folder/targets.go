@@ -1,0 +1,260 @@
+package folder
+
+// This file reads and writes the targets of a window.
+
+import (
+	"errors"
+	"fmt"
+	"reflect"
+	"slices"
+	"strings"
+	"unicode/utf8"
+
+	"fleet/node/fleet"
+)
+
+// selectorKeys make up a target. On a window or task, they stand for its only target.
+var selectorKeys = []string{"Labels|Label", "Nodes|Node|Hosts", "All", "Without", "Exclude", "InstanceIds", "ExcludeIds"}
+
+// selection collects the targets of a window or task.
+type selection struct {
+	targets []fleet.WindowTarget
+	first   string // the key that was read first
+}
+
+// read reads Targets or one of selectorKeys.
+func (s *selection) read(key string, v *value) (err error) {
+	if s.first != "" && (key == "Targets" || s.first == "Targets") {
+		return v.Errorf("%s cannot be used with %s: put all conditions under Targets", key, s.first)
+	}
+	if s.first == "" {
+		s.first, s.targets = key, make([]fleet.WindowTarget, 1)
+	}
+	if key == "Targets" {
+		s.targets, err = targetsOf(v)
+		return err
+	}
+	return readSelector(&s.targets[0], key, v)
+}
+
+// targetsOf reads a list of targets. SSM's conditions must all hold, so they make one target.
+func targetsOf(v *value) (targets []fleet.WindowTarget, err error) {
+	if isEmpty(v) {
+		return nil, emptySelector("Targets", v)
+	}
+	items := listOf(v)
+	if get(items[0], "Key") != nil {
+		targets = make([]fleet.WindowTarget, 1)
+		return targets, readConditions(&targets[0], v)
+	}
+	err = each(items, func(item *value) error {
+		t, err := targetOf(item)
+		targets = append(targets, t)
+		return err
+	})
+	return targets, err
+}
+
+// targetOf reads a target, or the name of one.
+func targetOf(v *value) (t fleet.WindowTarget, err error) {
+	if isText(v) {
+		if strings.ContainsAny(v.Text, "=*[,") {
+			err = v.Errorf("invalid target %.140q: write Labels: KEY=VALUE or Nodes: SET", v.Text)
+		}
+		return fleet.WindowTarget{Name: v.Text}, err
+	}
+	err = eachKey(v, slices.Concat(selectorKeys, []string{"Name", "Targets"}), func(key string, v *value) (err error) {
+		switch key {
+		case "Name":
+			t.Name, err = stringOf(key, v)
+		case "Targets": // as SSM registers a named target
+			err = readConditions(&t, v)
+		default:
+			err = readSelector(&t, key, v)
+		}
+		return err
+	})
+	return t, err
+}
+
+// emptySelector rejects what reads as "no hosts", but would select more.
+func emptySelector(key string, v *value) error {
+	return v.Errorf("%s is empty: give it a value, or remove the key", key)
+}
+
+func readSelector(t *fleet.WindowTarget, key string, v *value) (err error) {
+	switch {
+	case isEmpty(v):
+		return emptySelector(key, v)
+	case key == "All":
+		t.All, err = boolOf(key, v)
+		return err
+	case key == "Labels", key == "Without":
+		return readLabels(t, key, v)
+	}
+	texts, err := textsOf(key, v)
+	switch key {
+	case "Nodes":
+		if len(t.Nodes) > 0 {
+			return v.Errorf("the target names hosts twice: list them in one place")
+		}
+		t.Nodes = texts
+	case "Exclude":
+		t.Exclude = texts
+	case "InstanceIds":
+		t.InstanceIds = nodeIDs(texts)
+	default:
+		t.ExcludeIds = nodeIDs(texts)
+	}
+	forgetIDs(t)
+	return err
+}
+
+func nodeIDs(texts []string) (ids []fleet.NodeID) {
+	for _, text := range texts {
+		ids = append(ids, fleet.NodeID(text))
+	}
+	return ids
+}
+
+// forgetIDs removes the IDs that names resolve to.
+func forgetIDs(t *fleet.WindowTarget) {
+	if len(t.Nodes) > 0 {
+		t.InstanceIds = nil
+	}
+	if len(t.Exclude) > 0 {
+		t.ExcludeIds = nil
+	}
+}
+
+// filterOf reads a map with Key and Values.
+func filterOf(v *value) (f fleet.LabelFilter, err error) {
+	err = eachKey(v, []string{"Key", "Values|Value"}, func(key string, v *value) (err error) {
+		switch {
+		case isEmpty(v) && !isText(v):
+			err = emptySelector(key, v)
+		case key == "Key":
+			f.Key, err = stringOf(key, v)
+		default:
+			f.Values, err = textsOf(key, v)
+		}
+		return err
+	})
+	return f, err
+}
+
+// readConditions adds targets in SSM's form to t.
+func readConditions(t *fleet.WindowTarget, v *value) error {
+	return each(listOf(v), func(item *value) error {
+		f, err := filterOf(item)
+		label, isTag := strings.CutPrefix(f.Key, "tag:")
+		switch {
+		case err != nil:
+			return err
+		case len(f.Values) == 0:
+			return item.Errorf("the target has no Values")
+		case isTag:
+			t.Labels = append(t.Labels, fleet.LabelFilter{Key: label, Values: f.Values})
+		case sameWord(f.Key, "tag-key") && len(f.Values) == 1:
+			t.Labels = append(t.Labels, fleet.LabelFilter{Key: f.Values[0]})
+		case !sameWord(f.Key, "InstanceIds"):
+			return item.Errorf("invalid target key %.140q: expected tag:KEY, InstanceIds, or tag-key with one value", f.Key)
+		case slices.Equal(f.Values, []string{"*"}):
+			t.All = true
+		case len(t.Nodes) > 0:
+			return item.Errorf("the target names hosts twice: list them in one place")
+		default:
+			t.Nodes = f.Values
+			forgetIDs(t)
+		}
+		return nil
+	})
+}
+
+// readLabels adds the filters under Labels or Without to t.
+func readLabels(t *fleet.WindowTarget, key string, v *value) error {
+	add := func(f fleet.LabelFilter, negated bool) {
+		if negated || key == "Without" {
+			t.Without = append(t.Without, f)
+		} else {
+			t.Labels = append(t.Labels, f)
+		}
+	}
+	previous := new(value)
+	return each(listOf(v), func(item *value) error {
+		// YAML splits [role=web,api] at the comma.
+		split := item.Line == previous.Line && int(item.Column-previous.Column) == utf8.RuneCountInString(previous.Text)+1
+		if split && strings.Contains(previous.Text, "=") && isText(item) && !strings.Contains(item.Text, "=") {
+			return item.Errorf(`ambiguous label: write "%.140s,%.140s" in quotes, or put a space after the comma for two labels`, previous.Text, item.Text)
+		}
+		previous = item
+		if get(item, "Key") != nil && (item != v || get(item, "Values") != nil) {
+			f, err := filterOf(item)
+			add(f, false)
+			return err
+		}
+		if isEmpty(item) {
+			return emptySelector(key, item)
+		}
+		labels, err := labelsOf(item)
+		for _, label := range labels {
+			f, negated, err := parseFilter(label)
+			if err == nil && negated && key == "Without" {
+				err = errors.New("Without already negates its labels: write KEY=VALUE") //nolint:staticcheck // the name of a key
+			}
+			if err != nil {
+				return item.Errorf("invalid label %.140q: %v", label, err)
+			}
+			add(f, negated)
+		}
+		return err
+	})
+}
+
+// parseFilter reads KEY, KEY=A,B or KEY!=A,B.
+func parseFilter(text string) (f fleet.LabelFilter, negated bool, err error) {
+	key, list, hasValues := strings.Cut(text, "=")
+	key, negated = strings.CutSuffix(key, "!")
+	f.Key = strings.TrimSpace(key)
+	switch {
+	case negated && !hasValues:
+		return f, false, errors.New("expected KEY, KEY=VALUE or KEY!=VALUE")
+	case strings.Contains(list, "="):
+		return f, false, errors.New("write each label as an item of a list")
+	case strings.ContainsAny(list, "*?") || strings.HasPrefix(list, "!"):
+		return f, false, errors.New("values are not patterns: write KEY=A,B or KEY!=VALUE")
+	case hasValues:
+		for value := range strings.SplitSeq(list, ",") {
+			f.Values = append(f.Values, strings.TrimSpace(value))
+		}
+	}
+	return f, negated, fleet.CheckLabel(f.Key, "")
+}
+
+// writtenTarget is a target as a file has it.
+type writtenTarget struct {
+	fleet.WindowTarget
+	Labels  []any `json:"Labels,omitempty"`
+	Without []any `json:"Without,omitempty"`
+}
+
+func writtenTargets(targets ...fleet.WindowTarget) (written []writtenTarget) {
+	for _, t := range targets {
+		forgetIDs(&t)
+		written = append(written, writtenTarget{t, writtenFilters(t.Labels), writtenFilters(t.Without)})
+	}
+	return written
+}
+
+// writtenFilters writes each filter as KEY=A,B if that reads back the same.
+func writtenFilters(filters []fleet.LabelFilter) (written []any) {
+	for _, f := range filters {
+		text := strings.TrimSuffix(fmt.Sprintf("%s=%s", f.Key, strings.Join(f.Values, ",")), "=")
+		if again, _, err := parseFilter(text); err == nil && reflect.DeepEqual(again, f) {
+			written = append(written, text)
+		} else {
+			written = append(written, f)
+		}
+	}
+	return written
+}

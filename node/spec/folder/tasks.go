@@ -1,0 +1,264 @@
+package folder
+
+// This file reads and writes the tasks of a window.
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"fleet/node/document"
+	"fleet/node/fleet"
+	"fleet/node/lib/datafile"
+	"fleet/node/spec/definition"
+	"fleet/node/spec/window"
+)
+
+// taskOption is a key of a task that sets a parameter of its built-in document.
+type taskOption struct {
+	parameter string
+	requires  string // the kinds of task that have it
+	read      func(key string, v *value) ([]string, error)
+}
+
+var taskOptions = map[string]taskOption{
+	"Timeout":     {"executionTimeout", "Script or Patch", secondsOf},
+	"Shell":       {"shell", "Script", textsOf},
+	"Env":         {"environment", "Script", variablesOf},
+	"Workdir":     {"workingDirectory", "Script", textsOf},
+	"Reboot":      {"RebootOption", "Patch", rebootOf},
+	"Only":        {"InstallOverrideList", "Patch", commaListOf},
+	"AllowRemove": {"AllowRemove", "Patch", commaListOf},
+	"Before":      {"Before", "Patch", textsOf},
+	"After":       {"After", "Patch", textsOf},
+	"Watch":       {"WatchServices", "Patch", secondsOf},
+}
+
+var taskKeys = slices.Concat([]string{
+	"Script|Command|Commands", "Document", "Patch", "Name", "Priority", "Parameters", "FollowDocuments", "Pinned", "Baseline", "RunAs|User",
+	"MaxConcurrency|Concurrency", "MaxErrors", "Canary", "CanaryHosts", "DeliverWithin", "CutoffBehavior", "StopOnFailure",
+	"Timeout", "Shell", "Env|Environment", "Workdir|WorkingDirectory", "Reboot|RebootOption", "Only", "AllowRemove", "Before", "After", "Watch",
+	"Targets|Target",
+}, selectorKeys)
+
+// tasksOf reads a list of tasks. Without priorities, they run in the order of the list.
+func tasksOf(v *value) (tasks []fleet.WindowTask, err error) {
+	if isEmpty(v) {
+		return nil, nil
+	}
+	items := listOf(v)
+	if len(items) > window.MaxTasks {
+		return nil, v.Errorf("%d tasks exceed the limit of %d", len(items), window.MaxTasks)
+	}
+	prioritized := slices.ContainsFunc(items, func(item *value) bool { return get(item, "Priority") != nil })
+	err = each(items, func(item *value) error {
+		t := fleet.WindowTask{Priority: len(tasks) + 1}
+		err := readTask(&t, item)
+		if tasks = append(tasks, t); err == nil && prioritized && get(item, "Priority") == nil {
+			return item.Errorf("the task has no Priority: give one to every task, or to none to run them in order")
+		}
+		return err
+	})
+	for i := range tasks {
+		if t := &tasks[i]; t.Name == "" {
+			t.Name = unusedName(tasks, t)
+		}
+	}
+	return tasks, err
+}
+
+// unusedName names a task after what it runs.
+func unusedName(tasks []fleet.WindowTask, t *fleet.WindowTask) string {
+	base, _ := fleet.CutSelector(document.NameOf(t.Document))
+	if t.Patch != "" {
+		base = "patch-" + strings.ToLower(t.Patch)
+	}
+	base = cmp.Or(base, "script")
+	name := base
+	for n := 2; slices.ContainsFunc(tasks, func(other fleet.WindowTask) bool { return other.Name == name }); n++ {
+		name = fmt.Sprintf("%s-%d", base, n)
+	}
+	return name
+}
+
+func readTask(t *fleet.WindowTask, v *value) error {
+	texts := map[string]*string{
+		"Name": &t.Name, "Document": &t.Document, "Baseline": &t.Baseline, "RunAs": &t.RunAs,
+		"MaxConcurrency": &t.MaxConcurrency, "MaxErrors": &t.MaxErrors, "DeliverWithin": &t.DeliverWithin,
+	}
+	flags := map[string]*bool{"FollowDocuments": &t.FollowDocuments, "StopOnFailure": &t.StopOnFailure}
+	var hosts selection
+	var options []datafile.Pair
+	canaryStated := false
+	err := eachKey(v, taskKeys, func(key string, v *value) (err error) {
+		switch {
+		case key == "Pinned": // documents are pinned again
+		case texts[key] != nil:
+			*texts[key], err = stringOf(key, v)
+		case flags[key] != nil:
+			*flags[key], err = boolOf(key, v)
+		case taskOptions[key].read != nil:
+			options = append(options, datafile.Pair{Key: key, Value: v})
+		case key == "Script":
+			var lines []string
+			lines, err = textsOf(key, v)
+			t.Script = strings.Join(lines, "\n")
+		case key == "Patch":
+			t.Patch, err = choiceOf(key, v, fleet.PatchScan, fleet.PatchInstall)
+		case key == "CutoffBehavior":
+			t.CutoffBehavior, err = choiceOf(key, v, fleet.ContinueTask+"|continue", fleet.CancelTask+"|cancel")
+		case key == "Priority":
+			t.Priority, err = countOf(key, v)
+		case key == "Parameters" && isEmpty(v):
+		case key == "Parameters" && v.Kind != datafile.Map:
+			err = v.Errorf("Parameters must be a map of NAME: VALUE")
+		case key == "Parameters":
+			t.Parameters, err = parameterValuesOf(v)
+		case key == "Canary", key == "CanaryHosts":
+			canaryStated, err = true, readCanary(t, key, v)
+		default:
+			err = hosts.read(key, v)
+		}
+		return err
+	})
+	if t.Targets = hosts.targets; !canaryStated && installs(t) {
+		t.Canary = 1
+	}
+	if err != nil && t.Script+t.Patch+t.Document == "" { // the options cannot be judged
+		return err
+	}
+	return errors.Join(err, each(options, func(p datafile.Pair) error { return setOption(t, p.Key, p.Value) }))
+}
+
+// installs reports whether a task is a patch installation, which has a canary by default.
+func installs(t *fleet.WindowTask) bool {
+	name, _ := fleet.CutSelector(document.NameOf(t.Document))
+	return t.Patch == fleet.PatchInstall || name == definition.PatchDocument && slices.Contains(t.Parameters["Operation"], fleet.PatchInstall)
+}
+
+// readCanary reads a number of hosts, a node set or a target.
+func readCanary(t *fleet.WindowTask, key string, v *value) (err error) {
+	var hosts fleet.WindowTarget
+	switch {
+	case key == "Canary" && isText(v) && (v.Kind == datafile.Bool || strings.Trim(v.Text, "-0123456789.% ") == ""):
+		t.Canary, err = countOf(key, v)
+		return err
+	case t.CanaryHosts != nil:
+		return v.Errorf("specify either Canary or CanaryHosts")
+	case isEmpty(v):
+		return emptySelector(key, v)
+	case v.Kind == datafile.Map:
+		hosts, err = targetOf(v)
+	default:
+		hosts.Nodes, err = textsOf(key, v)
+	}
+	t.CanaryHosts = &hosts
+	return err
+}
+
+func setOption(t *fleet.WindowTask, key string, v *value) error {
+	o := taskOptions[key]
+	if (t.Script == "" || !strings.Contains(o.requires, "Script")) && (t.Patch == "" || !strings.Contains(o.requires, "Patch")) {
+		return v.Errorf("%s requires %s; a document takes its values under Parameters", key, o.requires)
+	}
+	if _, set := t.Parameters[o.parameter]; set {
+		return v.Errorf("%s and the parameter %s set the same value: remove one", key, o.parameter)
+	}
+	if isEmpty(v) { // an empty Only would install everything
+		return emptySelector(key, v)
+	}
+	if t.Parameters == nil {
+		t.Parameters = map[string][]string{}
+	}
+	var err error
+	t.Parameters[o.parameter], err = o.read(key, v)
+	return err
+}
+
+// choiceOf reads one of several words. A word can be followed by aliases: "NoReboot|never".
+func choiceOf(key string, v *value, choices ...string) (string, error) {
+	var names []string
+	for _, choice := range choices {
+		words := strings.Split(choice, "|")
+		if slices.ContainsFunc(words, func(word string) bool { return sameWord(word, textOf(v)) }) {
+			return words[0], nil
+		}
+		names = append(names, words[0])
+	}
+	return "", v.Errorf("invalid %s %.40q: expected %s", key, textOf(v), strings.Join(names, " or "))
+}
+
+func rebootOf(key string, v *value) ([]string, error) {
+	when, err := choiceOf(key, v, "if-needed|RebootIfNeeded|true|yes", "never|NoReboot|false|no")
+	if when == "never" {
+		return []string{"NoReboot"}, nil
+	}
+	return []string{"RebootIfNeeded"}, err
+}
+
+func secondsOf(key string, v *value) ([]string, error) {
+	d, err := time.ParseDuration(textOf(v))
+	if err != nil || d < 0 || d%time.Second != 0 {
+		return nil, v.Errorf("invalid %s %.40q: expected a duration with a unit, such as 90s or 30m", key, textOf(v))
+	}
+	return []string{strconv.Itoa(int(d / time.Second))}, nil
+}
+
+func commaListOf(key string, v *value) ([]string, error) {
+	texts, err := textsOf(key, v)
+	return []string{strings.Join(texts, ",")}, err
+}
+
+// variablesOf reads a map of variables, or a list of NAME=VALUE.
+func variablesOf(key string, v *value) (variables []string, err error) {
+	if v.Kind != datafile.Map {
+		return textsOf(key, v)
+	}
+	err = each(v.Pairs, func(p datafile.Pair) error {
+		text, err := stringOf(fmt.Sprintf("variable %.140s", p.Key), p.Value)
+		variables = append(variables, p.Key+"="+text)
+		return err
+	})
+	return variables, err
+}
+
+// writtenTask is a task as a file has it.
+type writtenTask struct {
+	fleet.WindowTask
+	Priority    *int            `json:"Priority,omitempty"`
+	Parameters  map[string]any  `json:"Parameters,omitempty"`
+	Targets     []writtenTarget `json:"Targets,omitempty"`
+	Canary      *int            `json:"Canary,omitempty"`
+	CanaryHosts *writtenTarget  `json:"CanaryHosts,omitempty"`
+}
+
+func writtenTasks(tasks []fleet.WindowTask) []writtenTask {
+	inOrder := true
+	for i := range tasks {
+		inOrder = inOrder && tasks[i].Priority == i+1
+	}
+	written := make([]writtenTask, len(tasks))
+	for i := range tasks {
+		t, w := &tasks[i], &written[i]
+		*w = writtenTask{WindowTask: *t, Targets: writtenTargets(t.Targets...), Parameters: map[string]any{}}
+		if w.Pinned = nil; !inOrder {
+			w.Priority = &t.Priority
+		}
+		if t.CanaryHosts != nil {
+			w.CanaryHosts = &writtenTargets(*t.CanaryHosts)[0]
+		}
+		if t.Canary != 0 || installs(t) && t.CanaryHosts == nil {
+			w.Canary = &t.Canary
+		}
+		for name, values := range t.Parameters {
+			if w.Parameters[name] = append([]string{}, values...); len(values) == 1 {
+				w.Parameters[name] = values[0]
+			}
+		}
+	}
+	return written
+}

@@ -1,0 +1,172 @@
+package folder
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"fleet/node/fleet"
+	"fleet/node/lib/datafile"
+)
+
+// A window file has the keys of fleet.Window, and shorter forms of them.
+//
+//	kind: window
+//	Schedule: cron(0 2 ? * SUN *)
+//	Duration: 3h
+//	Labels: env=prod
+//	Tasks:
+//	  - Patch: Install
+//	  - Script: systemctl is-system-running
+const kindWindow = "window"
+
+// MaxWindowFile limits a window or freeze file, in bytes.
+const MaxWindowFile = 1 << 20
+
+// WindowFile is what a window file states. Host names are not resolved, and documents are
+// not pinned.
+type WindowFile struct {
+	Name   string // may be empty
+	Owner  string // a service account, or empty
+	Paused bool
+	Window fleet.Window
+}
+
+// isWindow recognizes a window by its kind, or as SSM prints it.
+func isWindow(tree *value) bool {
+	if kind := get(tree, "kind"); kind != nil {
+		return strings.EqualFold(textOf(kind), kindWindow)
+	}
+	return get(tree, "schemaVersion") == nil && get(tree, "Duration") != nil && cmp.Or(get(tree, "Schedule"), get(tree, "Tasks")) != nil
+}
+
+// ParseWindow is ParseWindowFile for a caller that can neither pause a window nor set its
+// owner. It rejects a file that asks for either.
+func ParseWindow(content []byte) (name string, w *fleet.Window, err error) {
+	f, err := ParseWindowFile(content)
+	if err != nil {
+		return "", nil, err
+	}
+	if f.Paused || f.Owner != "" {
+		return "", nil, errors.New(`the file pauses the window or names its owner: use "fleet apply", or remove Paused, Enabled and Owner`)
+	}
+	return f.Name, &f.Window, nil
+}
+
+// WriteWindow returns a window as a file.
+func WriteWindow(name string, w *fleet.Window) []byte {
+	return (&WindowFile{Name: name, Window: *w}).Format()
+}
+
+var (
+	windowKeys = slices.Concat([]string{
+		"Schedule", "Duration", "Tasks|Task", "kind", "Name", "Description", "Owner", "Paused", "Enabled",
+		"ScheduleTimezone|Timezone", "ScheduleOffset|Offset", "StartDate", "EndDate", "Cutoff", "Targets|Target",
+	}, selectorKeys)
+
+	// awsWindowKeys are printed by "aws ssm get-maintenance-window", and are ignored.
+	awsWindowKeys = []string{"WindowId", "NextExecutionTime", "AllowUnassociatedTargets", "CreatedDate", "ModifiedDate", "ResponseMetadata"}
+
+	plainNumber = regexp.MustCompile(`^\d+(\.\d+)?$`)
+)
+
+// ParseWindowFile reads a window file in YAML or JSON. It checks only the structure.
+func ParseWindowFile(content []byte) (*WindowFile, error) {
+	f := new(WindowFile)
+	w := &f.Window
+	texts := map[string]*string{
+		"Name": &f.Name, "Owner": &f.Owner, "Description": &w.Description, "Schedule": &w.Schedule, "ScheduleTimezone": &w.ScheduleTimezone,
+		"StartDate": &w.StartDate, "EndDate": &w.EndDate, "Duration": &w.Duration, "Cutoff": &w.Cutoff,
+	}
+	err := parseKind(content, kindWindow, func(tree *value) error {
+		tree.Pairs = slices.DeleteFunc(tree.Pairs, func(p datafile.Pair) bool {
+			return slices.ContainsFunc(awsWindowKeys, func(key string) bool { return sameWord(key, p.Key) })
+		})
+		var hosts selection
+		err := eachKey(tree, windowKeys, func(key string, v *value) (err error) {
+			switch {
+			case key == "kind":
+			case texts[key] != nil:
+				*texts[key], err = stringOf(key, v)
+			case key == "Paused", key == "Enabled":
+				var set bool
+				set, err = boolOf(key, v)
+				f.Paused = f.Paused || set == (key == "Paused")
+			case key == "ScheduleOffset":
+				w.ScheduleOffset, err = countOf(key, v)
+			case key == "Tasks":
+				w.Tasks, err = tasksOf(v)
+			default:
+				err = hosts.read(key, v)
+			}
+			return err
+		})
+		w.Targets = hosts.targets
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	for _, text := range []*string{&w.Duration, &w.Cutoff} {
+		if *text != "0" && plainNumber.MatchString(*text) { // SSM counts hours
+			*text += "h"
+		}
+	}
+	return f, nil
+}
+
+// parseKind passes a file to read, unless it is empty or states another kind.
+func parseKind(content []byte, kind string, read func(tree *value) error) error {
+	tree, err := datafile.Parse(content, datafile.Options{MaxSize: MaxWindowFile})
+	if err != nil {
+		return err
+	}
+	if isEmpty(tree) {
+		return errors.New("file is empty")
+	}
+	if v := get(tree, "kind"); v != nil && !strings.EqualFold(textOf(v), kind) {
+		return v.Errorf("invalid kind %.40q: expected %s", textOf(v), kind)
+	}
+	if err := read(tree); err != nil {
+		return datafile.ExplainSpace(content, err)
+	}
+	return nil
+}
+
+func countOf(key string, v *value) (int, error) {
+	n, err := strconv.ParseUint(textOf(v), 10, 31)
+	if err != nil {
+		return 0, v.Errorf("invalid %s %.40q: expected a whole number, 0 or more", key, textOf(v))
+	}
+	return int(n), nil
+}
+
+// Format returns the file as YAML. It leaves out pins and the IDs behind host names.
+func (f *WindowFile) Format() []byte {
+	return toYAML(struct {
+		Kind   string `json:"kind"`
+		Name   string `json:"Name,omitempty"`
+		Owner  string `json:"Owner,omitempty"`
+		Paused bool   `json:"Paused,omitempty"`
+		fleet.Window
+		Targets []writtenTarget `json:"Targets,omitempty"`
+		Tasks   []writtenTask   `json:"Tasks,omitempty"`
+	}{kindWindow, f.Name, f.Owner, f.Paused, f.Window, writtenTargets(f.Window.Targets...), writtenTasks(f.Window.Tasks)})
+}
+
+// toYAML formats a struct of strings, numbers, lists and maps, which cannot fail.
+func toYAML(v any) []byte {
+	b, err := json.Marshal(v)
+	if err != nil {
+		panic(err)
+	}
+	text, err := datafile.ToYAML(b)
+	if err != nil {
+		panic(err)
+	}
+	return []byte(text)
+}
