@@ -55,6 +55,7 @@ type keptSpec struct {
 	DrainLimit            time.Duration
 	Limits                Limits
 	KeptOutput            int64
+	StopsItself           bool
 }
 
 type keptGroups struct {
@@ -126,6 +127,7 @@ func (k kept) begin(spec Spec, over bell) error {
 	order := keeperOrder{Spec: keptSpec{
 		Args: spec.Args, Env: spec.Env, Dir: spec.Dir, User: spec.User, Mark: spec.Mark,
 		Timeout: spec.Timeout, Grace: spec.Grace, Drain: spec.Drain, DrainLimit: spec.DrainLimit, Limits: spec.Limits, KeptOutput: spec.KeptOutput,
+		StopsItself: spec.StopsItself,
 	}}
 	spec.Cgroups = spec.Cgroups.current()
 	for _, h := range spec.Cgroups.hierarchies {
@@ -208,7 +210,9 @@ func (k kept) follow(ctx context.Context, spec Spec, over bell) (Exit, error) {
 			}
 			done = nil
 			signalOne(stat{pid: r.Keeper.PID, start: r.Keeper.Start}, syscall.SIGTERM)
-			patience = time.After(spec.Grace + keptRest)
+			if !spec.StopsItself {
+				patience = time.After(spec.Grace + keptRest)
+			}
 		case <-patience:
 			_, killed := spec.Cgroups.KillLeftover(context.WithoutCancel(ctx), r.Keeper)
 			return Exit{Code: -1}, errors.Join(ErrLost, killed)
@@ -281,7 +285,7 @@ func Keep(ctx context.Context, dir string) error {
 	stdout, stderr := k.keep("stdout", s.KeptOutput), k.keep("stderr", s.KeptOutput)
 	r.Exit, err = Run(ctx, Spec{
 		Args: s.Args, Env: s.Env, Dir: s.Dir, User: s.User, Mark: s.Mark, Timeout: s.Timeout, Grace: s.Grace, Drain: s.Drain,
-		DrainLimit: s.DrainLimit, Limits: s.Limits, Cgroups: c, Stdout: stdout, Stderr: stderr,
+		DrainLimit: s.DrainLimit, Limits: s.Limits, Cgroups: c, Stdout: stdout, Stderr: stderr, StopsItself: s.StopsItself,
 	})
 	if err != nil {
 		r.Failed = err.Error()

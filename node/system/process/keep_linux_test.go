@@ -127,3 +127,19 @@ func TestKeptRecordGolden(t *testing.T) {
 	}
 	testcheck.Golden(t, "kept.v1", b)
 }
+
+// The grandchild would die of SIGTERM, and outlasts the grace period.
+func TestStopsItself(t *testing.T) {
+	spec, stdout := keptScript(t, `trap 'touch $F.told' TERM
+(echo begun >$F; until [ -f $F.told ]; do sleep 0.01; done; sleep 0.2; echo finished) &
+wait; wait; exit 7`)
+	spec.StopsItself, spec.Grace = true, time.Millisecond
+	ctx, cancel := context.WithCancel(t.Context())
+	go func() {
+		waitFile(t, strings.TrimPrefix(spec.Env[1], "F="))
+		cancel()
+	}()
+	if exit, err := Run(ctx, spec); err != nil || !exit.Cancelled || exit.Code != 7 || stdout.String() != "finished\n" {
+		t.Errorf("exit %+v, error %v, output %q", exit, err, stdout)
+	}
+}

@@ -10,7 +10,8 @@
 //     because this process died. So a leftover can always be named.
 //   - Wait returns. Neither a grandchild that keeps stdout open, nor one that
 //     left the process group, nor one that ignores SIGTERM, nor a process that
-//     the kernel will not let go can hold it.
+//     the kernel will not let go can hold it. Spec.StopsItself is the
+//     exception to this and to the next point.
 //   - At a timeout and at a cancel the whole tree gets SIGTERM and, after a
 //     grace, SIGKILL. The tree is all of these: the child's control group, its
 //     process group, its session, its descendants, and every process that
@@ -46,6 +47,7 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
+	"syscall"
 	"time"
 
 	"fleet/node/fleet"
@@ -100,6 +102,11 @@ type Spec struct {
 
 	Timeout time.Duration // from the opening of the gate; 0 is none
 	Grace   time.Duration // between SIGTERM and SIGKILL; 0 is DefaultGrace
+
+	// StopsItself is for a child that knows when it is safe to stop. At a timeout or cancel
+	// only the child gets SIGTERM, nothing is killed, and Wait lasts until it exits.
+	// It is not supported on Windows.
+	StopsItself bool
 
 	// Drain is how long after the child's end its output may stay open in the
 	// hands of others before it is closed; 0 is DefaultDrain.
@@ -371,6 +378,10 @@ func (p *Process) supervise(ctx context.Context) {
 		p.exit.TimedOut, p.exit.Cancelled = false, false
 	default:
 		before = p.group.since() // a group that was emptied could be swept away by an older agent of this host
+		if p.spec.StopsItself && p.cmd.Process.Signal(syscall.SIGTERM) == nil {
+			<-w.ended
+			break
+		}
 		// Not reaped before the tree is gone: so its number stays its own.
 		p.exit.Survivors = p.killTree(w.ended)
 	}

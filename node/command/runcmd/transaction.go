@@ -1,0 +1,37 @@
+package runcmd
+
+// Steps of Transactional plugins are not killed, and are completed after a crash.
+
+import (
+	"context"
+	"time"
+
+	"fleet/node/command/journal"
+	"fleet/node/fleet"
+	"fleet/node/lib/sleep"
+	"fleet/node/trust/ticket"
+)
+
+// awaitTransactions waits until the processes of a command may be killed. It returns false
+// if ctx ends first.
+func (r *Runner) awaitTransactions(ctx context.Context, command fleet.CommandID) bool {
+	for _, plugin := range r.cfg.Plugins {
+		for p, ok := plugin.(Transactional); ok && p.Busy(command); {
+			if !sleep.For(ctx, again) {
+				return false
+			}
+		}
+	}
+	return true
+}
+
+// completes reports whether an interrupted command runs again although it is too late to start
+// it. It may do so while the voters wait for its result, and so still hold its concurrency slot.
+// It must have only one step, because the others would start again too.
+func (r *Runner) completes(e *journal.Entry, t *ticket.Ticket, j *job, now time.Time) bool {
+	if !j.doc.Idempotent || len(j.steps) != 1 || now.UnixNano() > latestStart(e, t)+t.Expires-t.NotAfter {
+		return false
+	}
+	p, ok := r.cfg.Plugins[j.steps[0].Action].(Transactional)
+	return ok && p.Unfinished(e.Command)
+}

@@ -1,0 +1,74 @@
+package patching
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	"fleet/node/api/client"
+	"fleet/node/document"
+	"fleet/node/feature/patch"
+	"fleet/node/fleet"
+	"fleet/node/operator"
+	"fleet/node/operator/rollout"
+	"fleet/node/operator/run"
+	"fleet/node/operator/targets"
+	"fleet/node/spec/window"
+)
+
+// The watch times that the voters use for a task without WatchServices.
+const (
+	DefaultWatch       = 10 * time.Second
+	DefaultCanaryWatch = time.Minute
+)
+
+// Detach hands a whole plan to the voters, and returns the ID of the run. Hosts that are
+// offline take part, so that the run reports them.
+func (i *Installation) Detach(ctx context.Context, api *client.Client, plan rollout.Plan, limits rollout.Options) (string, error) {
+	task := fleet.WindowTask{Name: "patch", Patch: fleet.PatchInstall, Parameters: maps.Clone(i.params)}
+	for _, name := range []string{"Operation", "Format"} { // the task sets the first; people read the output
+		delete(task.Parameters, name)
+	}
+	if i.Watch == DefaultWatch && i.CanaryWatch == DefaultCanaryWatch {
+		delete(task.Parameters, "WatchServices")
+	}
+	ids := func(hosts []rollout.Host) []fleet.NodeID {
+		return operator.Map(hosts, func(h rollout.Host) fleet.NodeID { return h.ID })
+	}
+	hosts, others := slices.Clone(plan.Away), plan.Hosts()
+	for _, phase := range plan.Phases {
+		if hosts = append(hosts, phase.Hosts...); phase.Name == rollout.Canaries {
+			task.CanaryHosts, others = &fleet.WindowTarget{InstanceIds: ids(phase.Hosts)}, others-len(phase.Hosts)
+		}
+	}
+	task.Targets = []fleet.WindowTarget{{InstanceIds: ids(hosts)}}
+	task.MaxConcurrency, task.MaxErrors = limits.Limits(others)
+	if err := i.addFirstSeen(ctx, api, &task); err != nil {
+		return "", err
+	}
+	content, err := window.Encode(&fleet.Window{Duration: window.MaxDuration.String(), Tasks: []fleet.WindowTask{task}})
+	if err != nil {
+		return "", err
+	}
+	if len(content) > document.MaxContent {
+		return "", fleet.Errorf(fleet.TooLarge, "the rollout's scripts, baseline, approval dates and %d host IDs total %s; the limit is %s",
+			len(hosts), operator.Size(uint64(len(content))), operator.Size(document.MaxContent)).WithHint("select fewer hosts, or omit --detach")
+	}
+	return api.SignalExecution(ctx, fleet.SignalExecutionRequest{Action: fleet.SignalStart, Type: fleet.RolloutType, Content: string(content)})
+}
+
+// addFirstSeen adds the dates on which the fleet first saw updates. They come from the
+// inventory, which the voters cannot use to derive a command.
+func (i *Installation) addFirstSeen(ctx context.Context, api *client.Client, task *fleet.WindowTask) error {
+	command, err := run.BuiltIn(patch.Document, maps.Clone(i.params), run.Options{})
+	if err != nil {
+		return err
+	}
+	notes, err := command.Bind(ctx, api, targets.Named(i.set.nodes))
+	i.set.Notes = append(i.set.Notes, notes...)
+	if dates := command.Parameters()["FirstSeen"]; len(dates) > 0 {
+		task.Parameters["FirstSeen"] = dates
+	}
+	return err
+}
