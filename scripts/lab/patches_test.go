@@ -400,6 +400,12 @@ func (p *patches) install(h *lab.Host, more ...string) (status, reason string, c
 	return said.Nodes[0].Status, said.Nodes[0].Reason, r.Code
 }
 
+// cancel cancels a command, and waits until a host knows that.
+func (p *patches) cancel(h *lab.Host, id string) {
+	p.desk.Fleet("command", "cancel", id, "--detach").OK()
+	p.lab.Wait("the cancel to arrive", time.Minute, func() bool { return h.Sh("journalctl -u fleet | grep -q 'command cancelled'").Code == 0 })
+}
+
 // whole wants that a package database is whole and the host in service.
 func whole(h *lab.Host, version string) {
 	h.Sh("dpkg --audit; ls -A /var/lib/dpkg/updates").OK().Has("^$")
@@ -488,7 +494,8 @@ time.sleep(%d)`, seconds))
 		}},
 		{name: "cancelled", status: "Cancelled", begin: func(_ *patches, _ *lab.Host) func() { return func() {} }, during: func(p *patches, h *lab.Host) {
 			id := strings.Fields(p.desk.Fleet("patch", "history", h.Name(), "-o", "name").OK().Stdout)[0]
-			p.desk.Fleet("command", "cancel", id).OK()
+			p.cancel(h, id)
+			h.Sh("touch /root/go").OK()
 		}},
 		{name: "needrestart", status: "Success", begin: func(_ *patches, h *lab.Host) func() {
 			h.WriteFile("/etc/needrestart/conf.d/lab.conf", "$nrconf{restart} = 'a';\n")

@@ -118,7 +118,11 @@ func (r *Runner) execute(ctx, running context.Context, k journal.Key) {
 	}
 	for {
 		now, known := r.cfg.Clock.FleetTime()
-		switch steer(&e, t, j.doc.Idempotent, now, known) {
+		next := steer(&e, t, j.doc.Idempotent, now, known)
+		if next == courseInterrupt && r.completes(&e, t, j, now) {
+			next = courseRun
+		}
+		switch next {
 		case courseCancelled:
 			if spared {
 				leftover = r.killLeftovers(ctx, &e, true)
@@ -126,11 +130,7 @@ func (r *Runner) execute(ctx, running context.Context, k journal.Key) {
 			r.finish(ctx, &e, cancelledOutcome(leftover), nil)
 			return
 		case courseLate:
-			by := t.NotAfter
-			if t.Staged() {
-				by = min(e.StartBy, by)
-			}
-			r.finish(ctx, &e, Outcome{State: fleet.DeliveryTimedOut, Code: -1, Reason: tooLate(by, now)}, nil)
+			r.finish(ctx, &e, Outcome{State: fleet.DeliveryTimedOut, Code: -1, Reason: tooLate(latestStart(&e, t), now)}, nil)
 			return
 		case courseInterrupt:
 			r.finish(ctx, &e, Outcome{State: fleet.Interrupted, Code: -1, Reason: leftover}, nil)
@@ -177,6 +177,9 @@ func (r *Runner) killLeftovers(ctx context.Context, e *journal.Entry, cancelled 
 	said := "the agent of this host ended while the command ran"
 	if boot, err := r.cfg.Boot(); err == nil && len(e.Spawned) > 0 && e.Spawned[0].Boot != boot {
 		said = "this host was restarted while the command ran"
+	}
+	if !r.awaitTransactions(ctx, e.Command) {
+		return said
 	}
 	kill, spawned := r.cfg.Kill, e.Spawned
 	if !cancelled {

@@ -91,10 +91,6 @@ const (
 // no command is started when it is too late for it.
 func steer(e *journal.Entry, t *ticket.Ticket, idempotent bool, now time.Time, known bool) course {
 	started := e.Starts > 0
-	startBy := t.NotAfter
-	if t.Staged() {
-		startBy = min(e.StartBy, startBy) // later its place may be another host's
-	}
 	switch {
 	case e.Cancel != nil:
 		return courseCancelled
@@ -102,10 +98,18 @@ func steer(e *journal.Entry, t *ticket.Ticket, idempotent bool, now time.Time, k
 		return courseInterrupt
 	case !known, now.Before(time.Unix(0, t.NotBefore).Add(-Skew)):
 		return courseWait
-	case inTime(now, startBy):
+	case inTime(now, latestStart(e, t)):
 		return courseRun
 	case started:
 		return courseInterrupt
 	}
 	return courseLate
+}
+
+// latestStart is the stamp by which a command must start on this host.
+func latestStart(e *journal.Entry, t *ticket.Ticket) int64 {
+	if t.Staged() {
+		return min(e.StartBy, t.NotAfter) // later its place may be another host's
+	}
+	return t.NotAfter
 }

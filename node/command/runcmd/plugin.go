@@ -24,6 +24,15 @@ type Plugin interface {
 // place of a command, and see Task.Dismissed.
 type Attended interface{ Attended() }
 
+// Transactional marks a plugin whose steps must not be left half done.
+type Transactional interface {
+	// Busy reports whether a process of a command is running that must not be killed.
+	Busy(command fleet.CommandID) bool
+
+	// Unfinished reports whether a command began a change that running its step again completes.
+	Unfinished(command fleet.CommandID) bool
+}
+
 // Plugins are the plugins of a release by action. A nil one exists, but not on
 // this platform: its steps are skipped. A step of any other action fails.
 type Plugins map[string]Plugin

@@ -2,6 +2,7 @@ package runcmd
 
 import (
 	"context"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -37,7 +38,7 @@ func TestTransactionAfterCrash(t *testing.T) {
 		"completed after the cutoff":  {late: time.Minute, unfinished: true, want: fleet.Success},
 		"nothing was changed yet":     {late: time.Minute, want: fleet.Interrupted},
 		"its slot was given up":       {late: time.Hour, unfinished: true, want: fleet.Interrupted},
-		"another step would start":    {more: `,{"action":"aws:runShellScript","name":"b"}`, late: time.Minute, unfinished: true, want: fleet.Interrupted},
+		"another step would start":    {more: "," + strings.Replace(step, `"a"`, `"b"`, 1), late: time.Minute, unfinished: true, want: fleet.Interrupted},
 		"cancelled while it was busy": {unfinished: true, cancelled: true, want: fleet.Cancelled},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -110,16 +110,17 @@ func (w *worker) change(ctx context.Context, open *Run) error {
 		patches = remaining(patches, w.found.packages)
 	}
 	w.installAll(ctx, patches)
-	if ctx.Err() != nil {
-		return context.Cause(ctx)
-	}
-	w.record(ctx, open)
-	return w.saved.save(w.o.Dir)
+	w.record(context.WithoutCancel(ctx), open)
+	return errors.Join(context.Cause(ctx), w.saved.save(w.o.Dir))
 }
 
 // mend has the package manager finish an interrupted transaction. The repair may change
-// packages only as the open run planned it.
+// packages only as the open run planned it. Like a transaction, it is not stopped.
 func (w *worker) mend(ctx context.Context) {
+	if ctx.Err() != nil {
+		return
+	}
+	ctx = context.WithoutCancel(ctx)
 	w.interrupted(ctx)
 	if err := w.m.mend(ctx, w.repairs); err != nil {
 		w.note("the package database needs repair: %v", err)
@@ -151,7 +152,7 @@ func (w *worker) installAll(ctx context.Context, patches []Patch) {
 	}
 	var wrong error
 	if err != nil && !locked(err) {
-		wrong = w.m.mend(ctx, w.repairs)
+		wrong = w.m.mend(context.WithoutCancel(ctx), w.repairs)
 	}
 	packages, looked := w.m.installed(ctx)
 	for _, p := range patches {
@@ -203,7 +204,7 @@ func (w *worker) applyFailures() {
 
 // finish puts the host back into service: also when this run is being ended.
 func (w *worker) finish(ctx context.Context) error {
-	if ctx.Err() != nil { // the package manager was told to end, too
+	if ctx.Err() != nil { // it may have been stopped before a repair
 		last, cancel := w.lastWords(ctx)
 		w.mend(last)
 		if err := w.scan(last); err != nil {

@@ -100,7 +100,7 @@ func (p *Part) finish(ctx context.Context) error {
 		return err
 	}
 	_, err = process.Run(ctx, process.Spec{
-		Args: []string{program, WorkCommand, path}, Stdout: io.Discard, Stderr: io.Discard, Timeout: ownTime + scriptTime, Grace: grace,
+		Args: []string{program, WorkCommand, path}, Stdout: io.Discard, Stderr: io.Discard, Timeout: ownTime + scriptTime, StopsItself: true,
 	})
 	p.changed()
 	return err

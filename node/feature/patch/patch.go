@@ -11,6 +11,7 @@
 //   - Before anything is changed stands in state.json what is to follow: the script that
 //     puts the host back into service runs also after a crash or a restart, by the
 //     command itself or by Recover, else the host is shown as drained.
+//   - A timeout or cancel takes effect between transactions, never during one.
 //   - Nobody is asked: package managers run without a terminal, and old configuration
 //     files are kept.
 //

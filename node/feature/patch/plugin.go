@@ -9,7 +9,6 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
-	"time"
 
 	"fleet/node/command/runcmd"
 	"fleet/node/fleet"
@@ -22,16 +21,23 @@ const WorkCommand = "__patch"
 // plugin runs the steps of Action.
 type plugin struct{ *Part }
 
+var _ runcmd.Transactional = plugin{}
+
 const (
 	orderFile  = "patch.json"
 	reasonFile = "patch.reason"
 
 	mostLost = 3 // times that the process may be lost
-
-	// grace is how long a run that is cancelled may take to leave the package database
-	// whole and the host in service.
-	grace = 3 * time.Minute
 )
+
+// Busy reports whether a command's process holds the patch lock.
+func (p plugin) Busy(command fleet.CommandID) bool { return holdsLock(p.dir(), string(command)) }
+
+// Unfinished reports whether a command's installation is open.
+func (p plugin) Unfinished(command fleet.CommandID) bool {
+	s, err := Load(p.dir())
+	return err == nil && s.Open != nil && s.Open.Order.Command == string(command)
+}
 
 // Run has a process of its own do the order.
 func (p plugin) Run(ctx context.Context, t *runcmd.Task) runcmd.Outcome {
@@ -66,7 +72,7 @@ func (p plugin) Run(ctx context.Context, t *runcmd.Task) runcmd.Outcome {
 	for range mostLost {
 		exit, err = t.Start(ctx, process.Spec{
 			Args: []string{program, WorkCommand, filepath.Join(t.DirPath, orderFile)}, Dir: t.DirPath, Env: t.Env,
-			Stdout: t.Stdout, Stderr: t.Stderr, Timeout: o.timeout, Grace: grace,
+			Stdout: t.Stdout, Stderr: t.Stderr, Timeout: o.timeout, StopsItself: true,
 		})
 		if !errors.Is(err, process.ErrLost) || ctx.Err() != nil {
 			break

@@ -61,8 +61,13 @@ func (w *worker) interrupted(ctx context.Context) {
 // the package before and after its epoch.
 var failedScriptlet = regexp.MustCompile(`%post(?:trans)?\((\S+-)(?:\d+:)?([^\s-]+-[^\s-]+)\)(?: scriptlet failed|"\]:\d+:)`)
 
-// transact runs a request and watches its output for failed scripts.
+// transact runs a request and watches its output for failed scripts. Once it has started,
+// nothing stops it: a killed package manager can leave a host that does not boot.
 func (w *worker) transact(ctx context.Context, req request) error {
+	if ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
+	ctx = context.WithoutCancel(ctx)
 	var mu sync.Mutex // stdout and stderr arrive concurrently
 	var output []byte
 	log := w.log
@@ -76,9 +81,6 @@ func (w *worker) transact(ctx context.Context, req request) error {
 	})
 	err := w.m.install(ctx, req)
 	w.log = log
-	if ctx.Err() != nil {
-		return err // finish treats it as interrupted
-	}
 	if t, ok := errors.AsType[*toolError](err); ok && (t.code < 0 || t.code > 128) { // killed
 		w.interrupted(ctx)
 	}

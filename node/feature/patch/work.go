@@ -109,7 +109,7 @@ func work(ctx context.Context, t *tools, o Order) (r *Report, restart bool) {
 		r.RebootOption = "RebootIfNeeded"
 	}
 	w := &worker{tools: t, o: o, r: r, failures: map[string]string{}}
-	release, err := awaitLock(ctx, o.Dir)
+	release, err := awaitLock(ctx, o.Dir, o.Command)
 	if err == nil {
 		defer release()
 		if restart, err = w.run(ctx); restart {
@@ -147,9 +147,25 @@ func work(ctx context.Context, t *tools, o Order) (r *Report, restart bool) {
 
 func now() time.Time { return time.Now().UTC().Truncate(time.Second) }
 
-func awaitLock(ctx context.Context, dir string) (release func(), err error) {
+const lockFile, holderFile = "lock", "holder" // the second names the last command that held the first
+
+func holdsLock(dir, command string) bool {
+	if string(readSmall(filepath.Join(dir, holderFile))) != command {
+		return false
+	}
+	release, free, err := lock(filepath.Join(dir, lockFile))
+	if free {
+		release()
+	}
+	return !free && err == nil
+}
+
+func awaitLock(ctx context.Context, dir, command string) (release func(), err error) {
 	for began := time.Now(); ; {
-		release, ok, err := lock(filepath.Join(dir, "lock"))
+		release, ok, err := lock(filepath.Join(dir, lockFile))
+		if ok {
+			_ = os.WriteFile(filepath.Join(dir, holderFile), []byte(command), 0o600) // a full disk is reported later
+		}
 		if ok || err != nil {
 			return release, err
 		}

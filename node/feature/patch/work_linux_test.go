@@ -1,6 +1,7 @@
 package patch
 
 import (
+	"context"
 	"fmt"
 	"os"
 	"strings"
@@ -113,4 +114,45 @@ func TestReplacedCode(t *testing.T) {
 	same(t, "reboot", strings.Join(why, "; "), "requested by dbus; libraries were replaced that are in use by nginx")
 	same(t, "restart", strings.Join(restart, "; "), "sshd.service")
 	same(t, "compliant", (&Report{Product: "Debian12", Restart: restart}).Compliant(), false)
+}
+
+// cancelAt installs, and cancels when the package manager prints a text.
+func (h *testHost) cancelAt(text, rules string) {
+	ctx, cancel := context.WithCancel(h.t.Context())
+	defer cancel()
+	o := Order{Operation: Install, Command: "cancelled", Dir: h.path("/state"), After: []string{"echo served >" + h.path("/after")}}
+	system, _ := readRelease(h.path("/etc/os-release")).system()
+	o.Baselines = []string{Carry("test", nil, []byte("OperatingSystem: "+system+"\n"+rules))}
+	h.log = writerFunc(func(b []byte) (int, error) {
+		if strings.Contains(string(b), text) {
+			same(h.t, "busy", holdsLock(o.Dir, o.Command) && !holdsLock(o.Dir, "other"), true)
+			cancel()
+		}
+		return len(b), nil
+	})
+	r, _ := work(ctx, h.tools, o)
+	same(h.t, "busy afterwards", holdsLock(o.Dir, o.Command), false)
+	same(h.t, "error", r.Error, context.Canceled.Error())
+	same(h.t, "after", h.sh("cat after"), "served")
+	if len(r.Changes) != 1 || r.Changes[0].Result() != "Success" {
+		h.t.Errorf("changes: %+v", r.Changes)
+	}
+}
+
+func TestCancelDoesNotKillDpkg(t *testing.T) {
+	t.Parallel()
+	h := newAptHost(t, "ssl 1.0")
+	h.security("ssl 1.1; Postinst: cd $DPKG_ROOT && echo begin >>ran && echo slow script && sleep 1 && echo end >>ran")
+	h.cancelAt("slow script", "ApprovedPatches: [ssl]")
+	same(t, "runs of the script", h.sh("cat ran"), "begin\nend")
+}
+
+// A finished transaction must not count as interrupted, which would require a reinstallation.
+func TestCancelDoesNotKillRPM(t *testing.T) {
+	dnfAndZypper(t, func(t *testing.T, osRelease string) {
+		h := newRPMHost(t, osRelease, `host app 1-1
+			updates app 2-1; post print("slow script") io.flush() posix.sleep(1); fix Low CVE-2020-1`)
+		h.cancelAt("slow script", anySecurity)
+		same(t, "compliant", h.scan(anySecurity).Compliant(), true)
+	})
 }
