@@ -77,6 +77,11 @@ func (p Portion) of(all, least int) int {
 	return max(least, min(n, all))
 }
 
+// Limits returns the rate control for a number of hosts, without percentages.
+func (o Options) Limits(hosts int) (concurrency, maxErrors string) {
+	return strconv.Itoa(o.AtOnce.of(hosts, 1)), strconv.Itoa(o.MaxErrors.of(hosts, 0))
+}
+
 // Options choose the canaries and the rate of a rollout.
 type Options struct {
 	Canary     int      // how many online hosts go first

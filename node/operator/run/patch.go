@@ -43,6 +43,9 @@ func (c *Command) bindPatches(ctx context.Context, api *client.Client) (notes []
 	return nil, nil
 }
 
+// Parameters returns the parameters of a bound command.
+func (c *Command) Parameters() map[string][]string { return c.request.Parameters }
+
 // delaysApproval reports whether a baseline in the parameters approves by date.
 func delaysApproval(parameters map[string][]string) bool {
 	texts := slices.Clone(parameters["BaselineOverride"])
