@@ -41,6 +41,9 @@ func arrange(tree []*cli.Command, args []string) (*line, error) {
 		switch {
 		case arg == "--":
 			l.joinPaths(args[i+1:])
+			if l.name() == "fleet window put" { // it takes arguments on both sides
+				l.rest = append(l.rest, arg)
+			}
 			l.rest = append(l.rest, args[i+1:]...)
 			l.dashes, i = true, len(args)
 		case arg == "-h" || arg == "--help":

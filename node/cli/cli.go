@@ -181,6 +181,7 @@ func (e *env) commands() []*cli.Command {
 		interruptible(e.documentCommand()), e.paramCommand(),
 		e.inventoryCommand(), interruptible(e.ruleCommand()),
 		interruptible(e.baselineCommand()), e.patchCommand(),
+		e.windowCommand(),
 		e.backupCommand(),
 	}
 }

@@ -255,7 +255,7 @@ func (e *completer) argumentValues(path []*cli.Command, n int, typed string) com
 	if c.Name == "run" && e.given["document"] != "" {
 		return e.parameterNames("", typed)
 	}
-	if c.Name == "run" || len(words) == 0 {
+	if path[0].Name == "run" || len(words) == 0 {
 		return completion{}
 	}
 	word := words[min(n, len(words)-1)]
@@ -267,7 +267,7 @@ func (e *completer) argumentValues(path []*cli.Command, n int, typed string) com
 	}
 	kind := strings.TrimSuffix(word[1], "-") // KEY- removes KEY
 	if kind == "NAME" {
-		kind = map[string]string{"context": "CONTEXT", "logout": "CONTEXT", "operator": "OPERATOR", "target": "TARGET"}[path[0].Name]
+		kind = map[string]string{"context": "CONTEXT", "logout": "CONTEXT", "operator": "OPERATOR", "target": "TARGET", "window": "WINDOW"}[path[0].Name]
 		if n := nounOf(func(n *noun) bool { return n.name == path[0].Name }); n != nil {
 			kind = strings.ToUpper(n.typ)
 		}
@@ -328,6 +328,8 @@ func (e *completer) valuesOf(kind, typed string) completion {
 		return completion{values: e.dynamic(dynamicActivations, "", typed)}
 	case "TARGET":
 		return completion{values: e.dynamic(dynamicTargets, "", typed)}
+	case "WINDOW":
+		return completion{values: e.dynamic(fleet.WindowType, "", typed)}
 	case "ROLE":
 		return e.roleNames(typed)
 	case "OPERATOR":

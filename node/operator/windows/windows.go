@@ -37,22 +37,19 @@ func scheduleOf(w *fleet.Window) [5]any {
 	return [5]any{w.Schedule, w.ScheduleTimezone, w.ScheduleOffset, w.StartDate, w.EndDate}
 }
 
-// CheckSchedule rejects a schedule that is invalid, or that had no time left when it was set.
-// An unchanged schedule therefore stays valid after its last time.
-func CheckSchedule(w *fleet.Window, attributes map[string]string, now time.Time) error {
-	since := window.Since(attributes, now.UnixNano())
-	calendar, err := window.CalendarOf(w, since)
-	if err == nil && w.Schedule != "" && calendar.Next(since).IsZero() {
-		err = window.In("Schedule", fleet.Errorf(fleet.Invalid, "%s has no future time in %s", w.Schedule, cmp.Or(w.ScheduleTimezone, "UTC")).
-			WithHint("check the date, the time zone and the end date"))
-	}
-	return err
-}
-
 // Put stores a window that Resolve has accepted. owner is as for Attributes, or the caller's
 // own name to take the window over. Put creates no version if the content and the owner are
 // unchanged, unless the window cannot run: its owner may have been removed and added again.
-func Put(ctx context.Context, api *client.Client, name string, w *fleet.Window, owner fleet.OperatorName, now time.Time) (none definitions.PutResult, _ error) {
+func Put(ctx context.Context, api *client.Client, name string, w *fleet.Window, owner fleet.OperatorName, now time.Time) (definitions.PutResult, error) {
+	return put(ctx, api, name, w, owner, now, false)
+}
+
+// PutPaused is Put that also pauses the window, before the new version can run.
+func PutPaused(ctx context.Context, api *client.Client, name string, w *fleet.Window, owner fleet.OperatorName, now time.Time) (definitions.PutResult, error) {
+	return put(ctx, api, name, w, owner, now, true)
+}
+
+func put(ctx context.Context, api *client.Client, name string, w *fleet.Window, owner fleet.OperatorName, now time.Time, pause bool) (none definitions.PutResult, _ error) {
 	content, err := window.Encode(w)
 	if err != nil {
 		return none, err
@@ -73,20 +70,71 @@ func Put(ctx context.Context, api *client.Client, name string, w *fleet.Window, 
 		if next == api.Operator() {
 			delete(attributes, fleet.OwnerAttribute)
 		}
-		if err := cmp.Or(CheckSchedule(w, attributes, now), definitions.Check(fleet.WindowType, name, content, attributes)); err != nil {
+		_, err = window.CalendarOf(w, window.Since(attributes, now.UnixNano())) // an unchanged schedule stays valid after its last time
+		if err := cmp.Or(err, definitions.Check(fleet.WindowType, name, content, attributes)); err != nil {
 			return none, err
 		}
+		change, done := definitions.NewVersion(name, content, attributes), definitions.PutResult{Name: name, Version: old.Version + 1}
 		if len(states) == 1 && states[0].Owner == next && states[0].Problem == "" && definitions.Matches(&old, content, attributes) {
-			return definitions.PutResult{Name: name, Version: old.Version, Unchanged: true}, nil
+			change, done.Version = definitions.NewVersion(name, nil, nil), old.Version
 		}
-		change := definitions.NewVersion(name, content, attributes)
-		change.Expect = old.Version
-		_, err = api.Define(ctx, fleet.WindowType, []client.Change{change})
-		if err == nil {
-			return definitions.PutResult{Name: name, Version: old.Version + 1}, nil
+		if change.Expect = old.Version; pause && (len(states) == 0 || !states[0].Paused) {
+			change.Labels = []fleet.LabelMove{{Label: fleet.PausedLabel, To: done.Version}}
+		}
+		if done.Unchanged = change.Content == nil && change.Labels == nil; done.Unchanged {
+			return done, nil
+		}
+		if _, err = api.Define(ctx, fleet.WindowType, []client.Change{change}); err == nil {
+			return done, nil
 		}
 		if fleet.KindOf(err) != fleet.Conflict || try == definitions.MaxTries {
 			return none, err
+		}
+	}
+}
+
+// State returns the state of one window. If there is none, the error suggests a similar name.
+func State(ctx context.Context, api *client.Client, name string) (*fleet.WindowView, error) {
+	if err := window.CheckName(name); err != nil { // an empty one would match all
+		return nil, err
+	}
+	found, err := api.Windows(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	if len(found) == 0 {
+		return nil, notFound(ctx, api, name)
+	}
+	return &found[0], nil
+}
+
+func notFound(ctx context.Context, api *client.Client, name string) error {
+	_, err := definitions.Find(ctx, api, fleet.WindowType, name)
+	return cmp.Or(err, error(fleet.Errorf(fleet.NotFound, "window %q not found", name)))
+}
+
+// Content returns the stored content of a window.
+func Content(ctx context.Context, api *client.Client, name string) (*fleet.Window, error) {
+	if _, err := State(ctx, api, name); err != nil {
+		return nil, err
+	}
+	v, err := definitions.Find(ctx, api, fleet.WindowType, name)
+	if err != nil {
+		return nil, err
+	}
+	return window.Parse(v.Bytes())
+}
+
+// SetPaused pauses or resumes a window, and returns its state from before.
+func SetPaused(ctx context.Context, api *client.Client, name string, paused bool) (*fleet.WindowView, error) {
+	for try := 1; ; try++ {
+		before, err := State(ctx, api, name)
+		if err != nil || before.Paused == paused {
+			return before, err
+		}
+		_, err = definitions.Label(ctx, api, fleet.WindowType, name, []string{fleet.PausedLabel}, !paused)
+		if fleet.KindOf(err) != fleet.Conflict || try == definitions.MaxTries {
+			return before, err
 		}
 	}
 }

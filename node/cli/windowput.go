@@ -1,0 +1,367 @@
+package cli
+
+import (
+	"cmp"
+	"flag"
+	"fmt"
+	"maps"
+	"math"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/api/client"
+	"fleet/node/fleet"
+	"fleet/node/operator/definitions"
+	"fleet/node/operator/rollout"
+	"fleet/node/operator/run"
+	"fleet/node/operator/windows"
+	"fleet/node/spec/folder"
+	"fleet/node/spec/window"
+)
+
+func (e *env) windowPutCommand() *cli.Command {
+	return leaf(&cli.Command{
+		Name: "put", ArgsUsage: "NAME [-- PROGRAM [ARGUMENT...]]", Usage: "create or replace a maintenance window",
+		Description: `Stores a window, which the voters run on schedule with its owner's permissions. You
+become the owner, unless a service account owns it or you name one with --owner. The
+flags replace the whole window; --owner alone changes only the owner.
+
+Tasks run in this order, each on all hosts before the next starts: --patch or --scan,
+--document, and the command after -- or in --script, quoted as for "fleet run". The rate
+control flags apply to each task. For other tasks or targets, edit the output of "fleet
+window show NAME --content" and put it with --file.
+
+--schedule takes cron(MINUTE HOUR DAY MONTH WEEKDAY YEAR), rate(N minutes|hours|days) or
+at(2027-03-01T02:00:00), as in SSM. Without it, only "fleet window run" starts the window.
+No host starts a task after the cutoff, and hosts that are running one finish it.
+
+Labels are evaluated at each run. Host names, patterns, saved targets and document
+versions are resolved now; to update them, put the window again.
+
+Examples:
+  fleet window put sunday --schedule 'cron(0 2 ? * SUN *)' --timezone Europe/Berlin \
+    --duration 3h --cutoff 1h --label env=prod --patch --concurrency 2 -- systemctl is-system-running
+  fleet window put once --schedule 'at(2037-03-01T02:00:00)' --duration 1h --all -- systemctl restart app
+  fleet window put logs --schedule 'rate(1 day)' --duration 1h --all --document rotate-logs Days=7
+  fleet window put --file sunday.yaml
+  fleet window put sunday --owner patcher` + requestExits,
+		Flags: flags(windowFlags(), []cli.Flag{
+			&cli.StringFlag{Name: "file", Aliases: []string{"f"}, Usage: "read the window from the YAML or JSON `FILE` (- for stdin); NAME is then optional"},
+			&cli.BoolFlag{Name: "paused", Usage: "also pause the window"},
+		}, ownerFlag(), outputFlag(), clientFlags()),
+	}, 0, -1, e.windowPut)
+}
+
+// windowFlags define the content of a window.
+func windowFlags() []cli.Flag {
+	return flags([]cli.Flag{
+		&cli.StringFlag{Name: "schedule", Usage: "`WHEN` the window opens: cron(...), rate(...) or at(...)"},
+		&cli.StringFlag{Name: "timezone", Usage: "IANA time `ZONE` of the schedule, such as Europe/Berlin (default UTC)"},
+		&cli.StringFlag{Name: "duration", Usage: "keep the window open for `DURATION`, 1m to 24h (required)"},
+		&cli.StringFlag{Name: "cutoff", Usage: "start nothing in the last `DURATION` of the window"},
+		&cli.IntFlag{Name: "offset", Usage: "open `N` days after each cron() date, 1 to 6"},
+		&cli.StringFlag{Name: "start-date", Usage: "schedule no runs before `DATE`, in ISO 8601"},
+		&cli.StringFlag{Name: "end-date", Usage: "schedule no runs after `DATE`, in ISO 8601"},
+		&cli.StringFlag{Name: "description", Usage: "`TEXT` to store with the window"},
+	}, selectFlags(), []cli.Flag{
+		&cli.BoolFlag{Name: "patch", Usage: `install missing patches, as "fleet patch install" does`},
+		&cli.BoolFlag{Name: "scan", Usage: "scan for missing patches"},
+		&cli.StringFlag{Name: "baseline", Usage: "use the patch baseline `NAME` instead of each host's own"},
+		&cli.StringFlag{Name: "reboot", Usage: "reboot patched hosts `WHEN`: if-needed or never (default if-needed)"},
+		&cli.StringFlag{Name: "only", Usage: "install only packages, advisories or CVEs that match `PATTERN`; comma-separated"},
+		&cli.StringFlag{Name: "allow-remove", Usage: "allow removing packages that match `PATTERN` if an update conflicts with them; comma-separated"},
+		&cli.StringFlag{Name: "before", Usage: "run the script `FILE` on each host before installing patches"},
+		&cli.StringFlag{Name: "after", Usage: "run the script `FILE` on each host after installing patches"},
+		&cli.StringFlag{Name: "watch", Usage: "require previously running services to stay up for `DURATION` after patching, up to 10m"},
+		&cli.StringFlag{Name: "document", Usage: "run the document `NAME` or NAME:VERSION; KEY=VALUE arguments set its parameters"},
+	}, documentFlags()[1:], []cli.Flag{
+		&cli.BoolFlag{Name: "follow-documents", Usage: "use the default version of each document at each run; its editors can then act as the owner"},
+		&cli.StringFlag{Name: "script", Usage: "run the script in `FILE` (- for stdin); the words after -- are its arguments"},
+		&cli.StringFlag{Name: "shell", Value: run.Auto, Usage: "`SHELL` for the command: auto, sh, bash or powershell"},
+		&cli.GenericFlag{Name: "env", Aliases: []string{"e"}, Value: &rawValues{}, Usage: "set the command's environment variable `NAME=VALUE`; repeatable; not for secrets"},
+		&cli.StringFlag{Name: "workdir", Usage: "run the command in `DIRECTORY`"},
+	}, argsFlag(), []cli.Flag{
+		&cli.StringFlag{Name: "user", Aliases: []string{"u"}, Usage: "run the document and the command as `USER` instead of root"},
+		&cli.StringFlag{Name: "timeout", Usage: "time out on each host after `DURATION` (default 30m for patches, 1h for the command)"},
+		&cli.StringFlag{Name: "concurrency", Usage: "run on at most `N` or N% of the hosts at a time (default 10% for --patch, 50 for --scan, otherwise all)"},
+		&cli.StringFlag{Name: "max-errors", Usage: "start no more hosts once more than `N` or N% have failed (default 0 for --patch, otherwise no limit)"},
+		&cli.StringFlag{Name: "canary", Usage: "start with `N` hosts, or named ones, and continue only if they succeed (default 1 for --patch, otherwise 0)"},
+		&cli.StringFlag{Name: "deliver-within", Usage: "wait `DURATION` (30s or more) for offline hosts instead of skipping them"},
+		&cli.BoolFlag{Name: "stop-on-failure", Usage: "skip the remaining tasks once one has failed on any host"},
+	})
+}
+
+// flagOfField names the flag that sets each field of a window.
+var flagOfField = map[string]string{
+	"Schedule": "schedule", "ScheduleTimezone": "timezone", "ScheduleOffset": "offset", "StartDate": "start-date", "EndDate": "end-date",
+	"Duration": "duration", "Cutoff": "cutoff", "Description": "description", "Nodes": "node", "Exclude": "exclude", "CanaryHosts": "canary",
+	"Document": "document", "Baseline": "baseline", "RunAs": "user", "DeliverWithin": "deliver-within",
+}
+
+// byFlag replaces the field that an error starts with by its flag. It reads the text, because
+// the leader's errors name fields too.
+func byFlag(err error) error {
+	for rest, more := err.Error(), true; more; {
+		var field string
+		field, rest, more = strings.Cut(rest, ": ")
+		name := flagOfField[field]
+		switch {
+		case name != "" && fleet.KindOf(err) == fleet.Invalid:
+			return usagef("--%s: %s", name, strings.TrimPrefix(rest, "Nodes: ")).WithHint("%s", hintOf(err))
+		case name != "":
+			return fleet.Errorf(fleet.KindOf(err), "--%s: %s", name, strings.TrimPrefix(rest, "Nodes: ")).WithHint("%s", hintOf(err))
+		case field != "Targets" && !strings.HasPrefix(field, "task "):
+			return err
+		}
+	}
+	return err
+}
+
+// withArgs returns a context that has the flags of c and other arguments.
+func withArgs(c *cli.Context, args []string) *cli.Context {
+	set := flag.NewFlagSet("", flag.ContinueOnError)
+	_ = set.Parse(append([]string{"--"}, args...)) // there are no flags to reject
+	return cli.NewContext(c.App, set, c)
+}
+
+// windowInput is a window as the command line gives it.
+type windowInput struct {
+	name    string
+	content *fleet.Window     // nil keeps the stored content
+	explain func(error) error // attributes an error to its flag or file
+}
+
+func (e *env) readWindow(c *cli.Context) (in windowInput, err error) {
+	words, command := c.Args().Slice(), []string(nil)
+	if i := slices.Index(words, "--"); i >= 0 {
+		words, command = words[:i], words[i+1:]
+	}
+	if len(words) > 0 {
+		in.name, words = words[0], words[1:]
+	}
+	path := c.String("file")
+	if !c.IsSet("file") && slices.Contains([]string{".yaml", ".yml", ".json"}, filepath.Ext(in.name)) {
+		path, in.name = in.name, "" // as in "fleet document put FILE"
+	}
+	if i := slices.IndexFunc(words, func(w string) bool { return !c.IsSet("document") || !strings.Contains(w, "=") }); i >= 0 {
+		return in, usagef("unexpected argument %.80q", words[i]).WithHint("put a command after --, and separate hosts with commas: --node web1,web2")
+	}
+	defined := len(command) > 0 || slices.ContainsFunc(windowFlags(), func(f cli.Flag) bool { return c.IsSet(f.Names()[0]) })
+	switch {
+	case path != "" && defined:
+		return in, usagef("%s defines the whole window: only --owner and --paused can be added", path)
+	case path != "":
+		return e.windowOfFile(in.name, path)
+	case in.name == "":
+		return in, usagef("fleet window put requires a NAME or --file FILE").WithHint("fleet window put --help")
+	case !defined && c.IsSet("owner"):
+		in.explain = func(err error) error { return err }
+		return in, nil
+	}
+	in.explain = byFlag
+	in.content, err = e.windowOfFlags(c, words, command)
+	return in, err
+}
+
+func (e *env) windowOfFile(name, path string) (in windowInput, _ error) {
+	base, content, err := e.readDocument(path)
+	if err != nil {
+		return in, err
+	}
+	in.explain = func(err error) error { return fmt.Errorf("%s: %w", path, err) }
+	if in.name, in.content, err = folder.ParseWindow(content); err != nil {
+		return in, in.explain(fleet.Errorf(fleet.Invalid, "%w", err))
+	}
+	if in.name = firstOf(name, in.name, base); in.name == "" {
+		return in, usagef("the window on stdin has no name").WithHint("fleet window put NAME --file -")
+	}
+	return in, nil
+}
+
+func (e *env) windowOfFlags(c *cli.Context, parameters, command []string) (*fleet.Window, error) {
+	if err := checkWindowFlags(c, len(command) > 0 || c.IsSet("script")); err != nil {
+		return nil, err
+	}
+	hosts, err := readSelection(c)
+	if err != nil {
+		return nil, err
+	}
+	tasks, err := e.windowTasks(c, parameters, command)
+	if err != nil {
+		return nil, err
+	}
+	var canary rollout.Options
+	if err := cmp.Or(checkPace(c), readCanary(c, &canary, 0, math.MaxInt, "of 0 or more")); err != nil {
+		return nil, err
+	}
+	for i := range tasks {
+		t := &tasks[i]
+		t.Priority, t.MaxConcurrency, t.MaxErrors, t.DeliverWithin = i+1, c.String("concurrency"), c.String("max-errors"), c.String("deliver-within")
+		if t.StopOnFailure = c.Bool("stop-on-failure"); c.IsSet("canary") {
+			t.Canary = canary.Canary
+		}
+		if canary.CanarySets != nil {
+			t.CanaryHosts = &fleet.WindowTarget{Nodes: canary.CanarySets}
+		}
+	}
+	return &fleet.Window{
+		Description: c.String("description"), Schedule: c.String("schedule"), ScheduleTimezone: c.String("timezone"), ScheduleOffset: c.Int("offset"),
+		StartDate: c.String("start-date"), EndDate: c.String("end-date"), Duration: c.String("duration"), Cutoff: c.String("cutoff"), Tasks: tasks,
+		Targets: []fleet.WindowTarget{{All: hosts.All, Labels: hosts.Labels, Without: hosts.Without, Nodes: hosts.Sets, Exclude: hosts.Exclude}},
+	}, nil
+}
+
+// checkWindowFlags rejects missing flags, and flags that would have no effect.
+func checkWindowFlags(c *cli.Context, command bool) error {
+	install, scan, document := c.Bool("patch"), c.Bool("scan"), c.IsSet("document")
+	switch {
+	case !install && !scan && !document && !command:
+		return usagef("the window has no task").WithHint("add --patch, --scan, --document NAME, --script FILE or -- COMMAND; put replaces the whole window")
+	case install && scan:
+		return usagef("--scan cannot be used with --patch, which also scans")
+	case !c.IsSet("duration"):
+		return usagef("--duration is required").WithHint("for example, --duration 3h")
+	}
+	for _, name := range []string{"schedule", "canary", "document", "script"} {
+		if c.IsSet(name) && strings.TrimSpace(c.String(name)) == "" {
+			return usagef("--%s is empty", name)
+		}
+	}
+	for _, group := range []struct {
+		flags, requires string
+		met             bool
+	}{
+		{"offset start-date end-date", "--schedule", c.IsSet("schedule")},
+		{"reboot only allow-remove before after watch", "--patch", install},
+		{"baseline", "--patch or --scan", install || scan},
+		{"param param-file follow-documents", "--document", document},
+		{"shell env workdir args", "a command", command},
+		{"user", "--document or a command", document || command},
+		{"timeout", "--patch, --scan or a command", install || scan || command},
+	} {
+		for name := range strings.FieldsSeq(group.flags) {
+			if c.IsSet(name) && !group.met {
+				return usagef("--%s requires %s", name, group.requires)
+			}
+		}
+	}
+	return nil
+}
+
+// windowTasks returns the tasks that the flags define, in the order in which they run.
+func (e *env) windowTasks(c *cli.Context, parameters, command []string) (tasks []fleet.WindowTask, _ error) {
+	if c.Bool("patch") || c.Bool("scan") {
+		t, err := windowPatchTask(c)
+		if err != nil {
+			return nil, err
+		}
+		tasks = append(tasks, t)
+	}
+	if c.IsSet("document") {
+		values, err := documentParameters(withArgs(c, parameters))
+		if err != nil {
+			return nil, err
+		}
+		tasks = append(tasks, fleet.WindowTask{Name: "document", Document: c.String("document"), Parameters: values, FollowDocuments: c.Bool("follow-documents"), RunAs: c.String("user")})
+	}
+	if len(command) > 0 || c.IsSet("script") {
+		script, err := e.scriptToRun(withArgs(c, command), run.Options{})
+		if err != nil {
+			return nil, err
+		}
+		values := maps.Clone(script.Parameters())
+		delete(values, "commands")
+		tasks = append(tasks, fleet.WindowTask{Name: "command", Script: strings.Join(script.Parameters()["commands"], "\n"), Parameters: values, RunAs: c.String("user")})
+	}
+	return tasks, nil
+}
+
+func windowPatchTask(c *cli.Context) (t fleet.WindowTask, _ error) {
+	o, err := patchOptions(c)
+	if err != nil {
+		return t, err
+	}
+	t = fleet.WindowTask{Name: "patch", Patch: fleet.PatchInstall, Baseline: o.Baseline, Canary: 1, Parameters: map[string][]string{}}
+	if c.Bool("scan") {
+		t.Name, t.Patch, t.Canary = "scan", fleet.PatchScan, 0
+	}
+	watch, err := durationFlag(c, "watch")
+	if err != nil || watch > 10*time.Minute {
+		return t, usagef("invalid --watch %s: expected a duration of at most 10m", c.String("watch"))
+	}
+	for name, d := range map[string]time.Duration{"executionTimeout": o.Timeout, "WatchServices": watch} {
+		if d != 0 {
+			t.Parameters[name] = run.Seconds(d)
+		}
+	}
+	for name, value := range map[string]string{"InstallOverrideList": o.Only, "AllowRemove": o.AllowRemove, "RebootOption": o.Reboot} {
+		if value != "" {
+			t.Parameters[name] = []string{value}
+		}
+	}
+	for _, name := range []string{"Before", "After"} {
+		lines, err := patchScript(c, strings.ToLower(name))
+		if err != nil {
+			return t, err
+		}
+		if lines != nil {
+			t.Parameters[name] = lines
+		}
+	}
+	return t, nil
+}
+
+func (e *env) windowPut(c *cli.Context) error {
+	in, err := e.readWindow(c)
+	if err != nil {
+		return err
+	}
+	owner, err := ownerOption(c)
+	if err := cmp.Or(err, window.CheckName(in.name)); err != nil {
+		return err
+	}
+	return e.connected(func(c *cli.Context, api *client.Client) error {
+		done, err := e.storeWindow(c, api, in, owner)
+		if err != nil {
+			return in.explain(err)
+		}
+		d, err := windows.Describe(c.Context, api, in.name, e.now())
+		if err != nil {
+			e.notes([]string{"the window is stored, but cannot be read back: " + err.Error()})
+			return e.printPut(c, []definitions.PutResult{done}, func(string) string { return "" })
+		}
+		if err := e.printPut(c, []definitions.PutResult{done}, func(string) string { return "runs as " + string(d.Owner) }); err != nil {
+			return err
+		}
+		if c.String("output") == formTable {
+			writePlan(e.out, d)
+		}
+		if d.Schedule == "" {
+			e.notes([]string{"the window has no schedule; start it with: fleet window run " + d.Name})
+		} else if d.ScheduleTimezone == "" && !strings.HasPrefix(d.Schedule, "rate") {
+			d.Warnings = append(d.Warnings, fleet.Warning{Message: "the schedule has no time zone, so it is in UTC", Remedy: "set one with --timezone, or ScheduleTimezone in a file"})
+		}
+		e.warningLines(d.Warnings)
+		return nil
+	})(c)
+}
+
+func (e *env) storeWindow(c *cli.Context, api *client.Client, in windowInput, owner fleet.OperatorName) (none definitions.PutResult, err error) {
+	var notes []string
+	if in.content == nil {
+		in.content, err = windows.Content(c.Context, api, in.name)
+	} else {
+		notes, err = windows.Resolve(c.Context, api, in.content)
+	}
+	if e.notes(notes); err != nil {
+		return none, err
+	}
+	if c.Bool("paused") {
+		return windows.PutPaused(c.Context, api, in.name, in.content, owner, e.now())
+	}
+	return windows.Put(c.Context, api, in.name, in.content, owner, e.now())
+}

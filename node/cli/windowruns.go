@@ -1,0 +1,218 @@
+package cli
+
+// The commands for the runs of maintenance windows and rollouts.
+
+import (
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/api/client"
+	"fleet/node/fleet"
+	"fleet/node/operator"
+	"fleet/node/operator/windows"
+	"fleet/node/spec/nodeset"
+)
+
+func (e *env) windowHistory(c *cli.Context, api *client.Client) error {
+	name, limit := c.Args().First(), c.Int("limit")
+	if limit < 0 {
+		return usagef("invalid --limit %d: expected 0 or more", limit)
+	}
+	runs, err := windows.History(c.Context, api, name, limit)
+	if err != nil {
+		return err
+	}
+	if len(runs) == 0 {
+		e.notes([]string{"there are no runs yet"})
+	}
+	ids := operator.Map(runs, func(r fleet.ExecutionView) string { return r.ExecutionId })
+	return e.print(c, result{value: fleet.DescribeExecutionsResult{Executions: runs}, names: ids, table: func(w io.Writer) {
+		t, zone, first := newTable("WINDOW", "RUN", "TIME", "STATUS", "RESULT"), runZones(c, api, name), min(1, c.NArg())
+		for _, r := range runs {
+			t.add(runSource(&r), shortRunID(&r), runTime(r.Due, zone(&r)), string(r.Status), runSummary(&r))
+		}
+		t.rows = operator.Map(t.rows, func(row []string) []string { return row[first:] })
+		t.write(w)
+	}})
+}
+
+// runZones returns the time zone for each run of the named window, or of any: its window's if
+// the caller can read that, or else the local one.
+func runZones(c *cli.Context, api *client.Client, name string) func(*fleet.ExecutionView) *time.Location {
+	all, _ := api.Windows(c.Context, name) // times are printed with their zone either way
+	return func(r *fleet.ExecutionView) *time.Location {
+		for i := range all {
+			if r.Type == fleet.WindowType && r.Name == all[i].Name {
+				return windowZone(&all[i])
+			}
+		}
+		return time.Local
+	}
+}
+
+func shortRunID(r *fleet.ExecutionView) string { return fmt.Sprintf("%.8s", r.ExecutionId) }
+
+func runSource(r *fleet.ExecutionView) string {
+	if r.Type == fleet.RolloutType {
+		return "rollout by " + r.Name
+	}
+	return r.Name
+}
+
+// runSummary summarizes a run, such as "227 succeeded, 1 failed (db2)", and adds its reason.
+func runSummary(r *fleet.ExecutionView) string {
+	hosts := hostOutcomes(r.Hosts, r.Failed, r.Offline, r.NotStarted)
+	if hosts != "" && r.Reason != "" {
+		hosts += "; "
+	}
+	return hosts + r.Reason
+}
+
+const maxHostList = 60 // columns
+
+func hostOutcomes(n fleet.HostCounts, failed, offline, notStarted []string) string {
+	var parts []string
+	add := func(count int, outcome string, names []string) {
+		if list := cut(nodeset.Fold(names), maxHostList); len(names) == count && count > 0 {
+			outcome += " (" + list + ")"
+		} else if len(names) > 0 {
+			outcome += " (including " + list + ")"
+		}
+		if count > 0 {
+			parts = append(parts, fmt.Sprintf("%d %s", count, outcome))
+		}
+	}
+	add(n.Succeeded, "succeeded", nil)
+	add(n.Failed, "failed", failed)
+	add(n.Offline, "offline", offline)
+	add(n.NotStarted, "not started", notStarted)
+	add(n.Running, "running or waiting", nil)
+	return strings.Join(parts, ", ")
+}
+
+func stepName(s *fleet.StepView) string {
+	if s.Canaries {
+		return s.Task + " (canaries)"
+	}
+	return s.Task
+}
+
+func stepResult(s *fleet.StepView) string {
+	return runSummary(&fleet.ExecutionView{Hosts: s.Hosts, Reason: s.Reason})
+}
+
+func (e *env) printRun(c *cli.Context, api *client.Client, r *fleet.ExecutionView) error {
+	return e.print(c, result{value: r, names: []string{r.ExecutionId}, table: func(w io.Writer) {
+		zone, kind, source := runZones(c, api, r.Name)(r), "window", r.Name
+		if r.Type == fleet.RolloutType {
+			kind, source = "type", "rollout"
+		} else if r.Version > 0 {
+			source += fmt.Sprintf(" version %d", r.Version)
+		}
+		var took string
+		if r.Started != 0 && r.Ended != 0 {
+			took = short(time.Duration(r.Ended.Nanos() - r.Started.Nanos()))
+		}
+		properties(w, "run", r.ExecutionId, kind, source, "owner", string(r.Owner), "started by", firstOf(string(r.StartedBy), "the schedule"),
+			"stopped by", string(r.StoppedBy), "time", runTime(r.Due, zone), "cutoff", runTime(r.StartBy, zone), "took", took,
+			"status", string(r.Status), "reason", r.Reason, "hosts", hostOutcomes(r.Hosts, r.Failed, r.Offline, r.NotStarted))
+		if len(r.Steps) == 0 {
+			return
+		}
+		t := newTable("STEP", "STATUS", "COMMAND", "RESULT")
+		var example *fleet.StepView // the first that failed, or else the last
+		for i := range r.Steps {
+			s := &r.Steps[i]
+			t.add(stepName(s), string(s.Status), string(s.CommandId), stepResult(s))
+			if s.CommandId != "" && (example == nil || example.Status != fleet.ExecutionFailed) {
+				example = s
+			}
+		}
+		fmt.Fprintln(w)
+		t.write(w)
+		if example != nil {
+			e.notes([]string{fmt.Sprintf("see the output of %s with: fleet command output %s", stepName(example), example.CommandId)})
+		}
+	}})
+}
+
+func (e *env) windowRun(c *cli.Context, api *client.Client) error {
+	id, err := windows.Start(c.Context, api, c.Args().First(), c.Bool("ignore-freeze"))
+	if err != nil {
+		return err
+	}
+	if c.Bool("detach") {
+		return e.print(c, result{value: fleet.SignalExecutionResult{ExecutionId: id}, names: []string{id}, table: func(w io.Writer) { fmt.Fprintln(w, escapeCell(id)) }})
+	}
+	fmt.Fprintf(e.err, "started run %.8s\n", escapeCell(id))
+	return e.followRun(c, api, id)
+}
+
+func (e *env) windowAttach(c *cli.Context, api *client.Client) error {
+	name := c.Args().First()
+	run, err := windows.Current(c.Context, api, name)
+	if err != nil {
+		return err
+	}
+	if run == nil {
+		return fleet.Errorf(fleet.NotFound, "window %s has not run yet", name).WithHint("see when it will with: fleet window next %s", name)
+	}
+	return e.followRun(c, api, run.ExecutionId)
+}
+
+// followRun reports the progress of a run on stderr, then prints it and returns its exit code.
+func (e *env) followRun(c *cli.Context, api *client.Client, id string) error {
+	reported := map[string]string{}
+	report := func(subject, text string) {
+		if reported[subject] != text && text != "" {
+			fmt.Fprintln(e.err, escapeCell(subject+": "+text))
+		}
+		reported[subject] = text
+	}
+	const outage = "waiting for the voters"
+	run, err := windows.Wait(c.Context, api, id, func(r *fleet.ExecutionView, err error) {
+		if err != nil {
+			report(outage, err.Error())
+			return
+		}
+		report(outage, "")
+		for i := range r.Steps {
+			report(stepName(&r.Steps[i]), stepResult(&r.Steps[i]))
+		}
+	})
+	if err != nil {
+		fmt.Fprintf(e.err, "run %.8[1]s was not stopped; follow it with: fleet window attach %.8[1]s, or stop it with: fleet window stop %.8[1]s\n", escapeCell(id))
+		return err
+	}
+	if err := e.printRun(c, api, run); err != nil || run.Status == fleet.ExecutionSuccess {
+		return err
+	}
+	if n := run.Hosts; n.Failed+n.Offline+n.NotStarted > 0 {
+		return exitError(ExitSome)
+	}
+	failure := fleet.Errorf(fleet.Other, "the run ended as %s", strings.TrimSuffix(string(run.Status)+": "+run.Reason, ": "))
+	if run.Status == fleet.ExecutionSkipped && strings.HasPrefix(run.Reason, "change freeze") {
+		return failure.WithHint("to start it anyway: fleet window run %s --ignore-freeze", run.Name)
+	}
+	return failure
+}
+
+func (e *env) windowStop(c *cli.Context, api *client.Client) error {
+	id, err := windows.Stop(c.Context, api, c.Args().First())
+	switch {
+	case err != nil:
+	case id == "":
+		fmt.Fprintf(e.err, "nothing to do: %s is not running\n", c.Args().First())
+	default:
+		e.noteStopping(id)
+	}
+	return err
+}
+
+func (e *env) noteStopping(id string) {
+	fmt.Fprintf(e.err, "stopping run %.8[1]s: hosts that have started finish their task, and no others start\nwait for it with: fleet window attach %.8[1]s\n", escapeCell(id))
+}

@@ -1,0 +1,212 @@
+package windows
+
+// What the stored windows will do: when they run, and on which hosts.
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet/node/api/client"
+	"fleet/node/fleet"
+	"fleet/node/operator/targets"
+	"fleet/node/spec/window"
+)
+
+// Occurrence is one scheduled run in the future. Its times are in the window's time zone.
+type Occurrence struct {
+	Window string    `json:"Window"`
+	Start  time.Time `json:"Start"`
+	Cutoff time.Time `json:"Cutoff"`
+	End    time.Time `json:"End"`
+	Paused bool      `json:"Paused,omitempty"`
+	Frozen string    `json:"Frozen,omitempty"` // the change freeze that covers Start
+}
+
+// Detail is a window with its state and what it will do.
+type Detail struct {
+	fleet.WindowView
+	Content  *fleet.Window   `json:"Content"`
+	Upcoming []Occurrence    `json:"Upcoming"`
+	Hosts    map[string]int  `json:"Hosts,omitempty"` // by task, of those that the caller can read; nil if unknown
+	Warnings []fleet.Warning `json:"Warnings,omitempty"`
+}
+
+// scheduled is a stored window with its calendar.
+type scheduled struct {
+	fleet.WindowView
+	content  *fleet.Window
+	calendar *window.Calendar
+	duration time.Duration
+}
+
+// timetable holds the windows and freezes that the caller can read.
+type timetable struct {
+	windows []scheduled
+	freezes []fleet.DefinitionView
+}
+
+// readTimetable reads all windows. It leaves out those that this release cannot parse,
+// unless one of them is the named one, which must exist.
+func readTimetable(ctx context.Context, api *client.Client, name string) (*timetable, error) {
+	states, err := api.Windows(ctx, "")
+	if err != nil {
+		return nil, err
+	}
+	stored, err := api.Definitions(ctx, fleet.DescribeDefinitionsRequest{Type: fleet.WindowType, Contents: true})
+	if err != nil {
+		return nil, err
+	}
+	freezes, err := api.Definitions(ctx, fleet.DescribeDefinitionsRequest{Type: fleet.FreezeType, Contents: true})
+	if err != nil {
+		return nil, err
+	}
+	t := &timetable{freezes: freezes.Definitions}
+	for _, v := range stored.Definitions {
+		i := slices.IndexFunc(states, func(s fleet.WindowView) bool { return s.Name == v.Name })
+		if i < 0 {
+			continue
+		}
+		s := scheduled{WindowView: states[i]}
+		if s.content, err = window.Parse(v.Bytes()); err == nil {
+			s.calendar, err = window.CalendarOf(s.content, window.Since(v.Attributes, v.Modified.Nanos()))
+		}
+		if err == nil {
+			s.duration, err = time.ParseDuration(s.content.Duration)
+		}
+		if err == nil {
+			t.windows = append(t.windows, s)
+		} else if v.Name == name {
+			return nil, fleet.Errorf(fleet.Invalid, "cannot read window %s: %w", name, err).WithHint("upgrade the client")
+		}
+	}
+	if name != "" && t.find(name) == nil {
+		return nil, notFound(ctx, api, name)
+	}
+	return t, nil
+}
+
+func (t *timetable) find(name string) *scheduled {
+	if i := slices.IndexFunc(t.windows, func(s scheduled) bool { return s.Name == name }); i >= 0 {
+		return &t.windows[i]
+	}
+	return nil
+}
+
+func (t *timetable) upcoming(s *scheduled, now time.Time, limit int) []Occurrence {
+	all := []Occurrence{}
+	for at := s.calendar.Next(now); !at.IsZero() && len(all) < limit; at = s.calendar.Next(at) {
+		all = append(all, Occurrence{Window: s.Name, Start: at, Cutoff: at.Add(window.StartWithin(s.content)), End: at.Add(s.duration), Paused: s.Paused})
+	}
+	for _, v := range t.freezes {
+		f, unreadable := window.ParseFreeze(v.Bytes())
+		for i := range all {
+			if unreadable != nil || window.Frozen(f, s.Name, all[i].Start) != nil { // as the voters decide
+				all[i].Frozen = cmp.Or(all[i].Frozen, v.Name)
+			}
+		}
+	}
+	return all
+}
+
+// Next returns the first limit scheduled runs after now, of one window or, if name is empty, of all.
+func Next(ctx context.Context, api *client.Client, name string, now time.Time, limit int) ([]Occurrence, error) {
+	t, err := readTimetable(ctx, api, name)
+	if err != nil {
+		return nil, err
+	}
+	all := []Occurrence{}
+	for i := range t.windows {
+		if s := &t.windows[i]; name == "" || s.Name == name {
+			all = append(all, t.upcoming(s, now, limit)...)
+		}
+	}
+	slices.SortStableFunc(all, func(a, b Occurrence) int { return a.Start.Compare(b.Start) })
+	return all[:min(limit, len(all))], nil
+}
+
+const upcomingRuns = 5
+
+// Describe returns a window with its next runs, the hosts that match now, and warnings.
+func Describe(ctx context.Context, api *client.Client, name string, now time.Time) (*Detail, error) {
+	t, err := readTimetable(ctx, api, name)
+	if err != nil {
+		return nil, err
+	}
+	s := t.find(name)
+	d := &Detail{WindowView: s.WindowView, Content: s.content, Upcoming: t.upcoming(s, now, upcomingRuns)}
+	d.checkState()
+	nodes, err := targets.Describe(ctx, api, fleet.DescribeNodesRequest{Brief: true})
+	if fleet.KindOf(err) == fleet.Denied {
+		return d, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	d.Hosts = map[string]int{}
+	var unmatched []string
+	for i, task := range s.content.Tasks {
+		if d.Hosts[task.Name] = len(matching(nodes, s.content, s.content.Tasks[i:i+1])); d.Hosts[task.Name] == 0 {
+			unmatched = append(unmatched, task.Name)
+		}
+	}
+	if len(unmatched) > 0 {
+		d.warnf("list hosts and their labels with: fleet node ls", "no hosts match now, so these tasks would fail: %s", strings.Join(unmatched, ", "))
+	}
+	d.checkOverlaps(t, matching(nodes, s.content, s.content.Tasks))
+	return d, nil
+}
+
+func (d *Detail) warnf(remedy, format string, args ...any) {
+	d.Warnings = append(d.Warnings, fleet.Warning{Message: fmt.Sprintf(format, args...), Remedy: remedy})
+}
+
+func (d *Detail) checkState() {
+	if d.Problem != "" {
+		d.warnf("fix the cause, or put the window again; to change only its owner: fleet window put "+d.Name+" --owner NAME", "the window cannot run: %s", d.Problem)
+	}
+	if d.Paused {
+		d.warnf("resume it with: fleet window resume "+d.Name, "the window is paused: its scheduled runs are skipped")
+	}
+	if len(d.Content.Tasks) == 0 {
+		d.warnf("", "the window has no tasks: its runs are skipped")
+	}
+	if d.Schedule != "" && len(d.Upcoming) == 0 {
+		d.warnf("", "the schedule has no future time")
+	}
+}
+
+// checkOverlaps warns of other windows that are open on one of the hosts during an upcoming run.
+func (d *Detail) checkOverlaps(t *timetable, hosts []fleet.NodeView) {
+	for _, other := range t.windows {
+		i := slices.IndexFunc(d.Upcoming, func(o Occurrence) bool {
+			start := other.calendar.Next(o.Start.Add(-other.duration))
+			return !start.IsZero() && start.Before(o.End)
+		})
+		if i < 0 || other.Name == d.Name || other.Paused {
+			continue
+		}
+		if shared := len(matching(hosts, other.content, other.content.Tasks)); shared > 0 {
+			d.warnf("windows do not wait for each other; compare them with: fleet window next",
+				"the run at %s overlaps window %s on %d of its hosts", d.Upcoming[i].Start.Format(window.TimeLayout), other.Name, shared)
+		}
+	}
+}
+
+// matching returns the hosts that any of the tasks selects. Unlike the voters, it does not
+// follow a named host to its replacement.
+func matching(nodes []fleet.NodeView, w *fleet.Window, tasks []fleet.WindowTask) []fleet.NodeView {
+	var all []fleet.WindowTarget
+	for i := range tasks {
+		all = append(all, window.TargetsOf(w, &tasks[i])...)
+	}
+	return slices.DeleteFunc(slices.Clone(nodes), func(n fleet.NodeView) bool {
+		return !slices.ContainsFunc(all, func(t fleet.WindowTarget) bool {
+			return fleet.HasLabels(n.Labels, t.Labels) && !targets.HasAny(n, t.Without) && !slices.Contains(t.ExcludeIds, n.InstanceId) &&
+				(len(t.InstanceIds) == 0 || slices.Contains(t.InstanceIds, n.InstanceId))
+		})
+	})
+}
