@@ -48,12 +48,17 @@ const (
 
 	minPause = 5 * time.Millisecond
 	maxRetry = 10 * time.Second
+
+	maxClockStep = 5 * time.Second // a larger difference from the monotonic clock means that the wall clock was set
 )
+
+// errSettling delays a step that would skip hosts.
+var errSettling = fleet.Errorf(fleet.Unavailable, "the leader was waiting for offline hosts after an election or a clock change")
 
 // Scheduler is the part of a quorum host that signs records and, while it leads, proposes them.
 type Scheduler struct {
 	host    Host
-	started time.Time
+	checked checkedWindows
 
 	mu        sync.Mutex // guards obstacles
 	obstacles map[job]obstacle
@@ -68,9 +73,12 @@ type obstacle struct {
 	err          error
 }
 
+// lasting reports whether an obstacle is more than a step of an election or a lost message.
+func (o obstacle) lasting() bool { return o.err != nil && time.Since(o.since) >= maxRetry }
+
 // New returns the scheduler of a host.
 func New(host Host) *Scheduler {
-	return &Scheduler{host: host, started: time.Now(), obstacles: map[job]obstacle{}}
+	return &Scheduler{host: host, obstacles: map[job]obstacle{}}
 }
 
 // Run does nothing: a follower only answers the leader.
@@ -82,7 +90,7 @@ func (s *Scheduler) Run(ctx context.Context) error {
 // Lead starts and advances executions until ctx is done.
 func (s *Scheduler) Lead(ctx context.Context) {
 	defer s.forget(func(job) bool { return true })
-	due := dueTimes{}
+	due, hosts := dueTimes{}, &hostView{host: s.host, ctx: ctx}
 	for {
 		began, store := time.Now(), s.host.FSM().Store().Snapshot()
 		definitions, executions := store.WatchDefinitions(), store.WatchExecutions()
@@ -91,7 +99,8 @@ func (s *Scheduler) Lead(ctx context.Context) {
 		if len(jobs) > 0 {
 			commands, wait = store.WatchCommands(), min(wait, busyCheck)
 		}
-		listed, hosts := map[job]bool{}, &hostView{s: s, ctx: ctx}
+		listed := map[job]bool{}
+		hosts.reset()
 		for _, j := range jobs {
 			listed[j] = true
 			s.attempt(ctx, j, hosts)
@@ -129,7 +138,7 @@ func (s *Scheduler) attempt(ctx context.Context, j job, hosts *hostView) {
 	if ctx.Err() != nil || time.Now().Before(o.retry) {
 		return
 	}
-	err := s.propose(ctx, j, hosts, o.err)
+	err := s.propose(ctx, j, hosts, o)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if err == nil {
@@ -143,12 +152,12 @@ func (s *Scheduler) attempt(ctx context.Context, j job, hosts *hostView) {
 	s.obstacles[j] = obstacle{o.since, time.Now().Add(min(time.Since(o.since), maxRetry)), err}
 }
 
-func (s *Scheduler) propose(ctx context.Context, j job, hosts *hostView, obstacle error) error {
+func (s *Scheduler) propose(ctx context.Context, j job, hosts *hostView, o obstacle) error {
 	req := &rpc.DeriveRequest{Execution: j.execution, Window: j.window, Index: s.host.FSM().Applied()}
 	store := s.host.FSM().Store().Snapshot()
 	req.Time, req.Stamp = s.host.Now().UnixNano(), s.host.Stamp().UnixNano()
-	if obstacle != nil {
-		text := obstacle.Error()
+	if o.lasting() {
+		text := o.err.Error()
 		req.Obstacle = text[:min(len(text), rpc.MaxObstacle)]
 	}
 	offline := map[fleet.NodeID]bool{}
@@ -161,9 +170,8 @@ func (s *Scheduler) propose(ctx context.Context, j job, hosts *hostView, obstacl
 	if err != nil || e == nil {
 		return err
 	}
-	// After a power failure, hosts need time to boot and report.
-	if len(offline) > 0 && time.Since(s.started) < s.host.LostAfter() {
-		return fleet.Errorf(fleet.Unavailable, "the leader has just started and is waiting for offline hosts")
+	if len(offline) > 0 && !hosts.settled() {
+		return errSettling
 	}
 	if e.Signatures, err = s.collect(ctx, store.Trust(), e.Record, req); err != nil {
 		return err
@@ -190,17 +198,33 @@ func (s *Scheduler) derive(ctx context.Context, v state.View, req *rpc.DeriveReq
 	})
 }
 
-// hostView asks the voters which hosts are offline, once and only if a job needs it.
+// hostView asks the voters which hosts are offline, once in each pass and only if a job needs it.
 type hostView struct {
-	s     *Scheduler
-	ctx   context.Context //nolint:containedctx // it lives for one pass of Lead
+	host  Host
+	ctx   context.Context //nolint:containedctx // it lives as long as Lead
 	heard map[fleet.NodeID]presence.Seen
 	at    time.Time
+
+	since      time.Time // monotonic: when this host began to lead, or its clock was last set
+	pass, wall time.Time // the start of this pass, by the monotonic and by the wall clock
 }
+
+// reset starts a pass.
+func (h *hostView) reset() {
+	pass, wall := time.Now(), h.host.Now().Round(0)
+	if h.pass.IsZero() || (wall.Sub(h.wall)-pass.Sub(h.pass)).Abs() > maxClockStep {
+		h.since = pass
+	}
+	h.pass, h.wall, h.at = pass, wall, time.Time{}
+}
+
+// settled reports whether hosts have had time to report. After a power failure, a network
+// failure or a clock change, all of them look offline at first.
+func (h *hostView) settled() bool { return h.pass.Sub(h.since) >= h.host.LostAfter() }
 
 func (h *hostView) offline(id fleet.NodeID) bool {
 	if h.at.IsZero() {
-		h.heard, h.at = h.s.host.Presence(h.ctx), h.s.host.Now()
+		h.heard, h.at = h.host.Presence(h.ctx), h.host.Now()
 	}
-	return !h.heard[id].Online(h.at, h.s.host.LostAfter())
+	return !h.heard[id].Online(h.at, h.host.LostAfter())
 }

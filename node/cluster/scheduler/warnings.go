@@ -2,9 +2,11 @@ package scheduler
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
+	"sync"
 	"time"
 
 	"fleet/node/command/derive"
@@ -21,13 +23,65 @@ const (
 )
 
 const (
-	stuckAfter  = time.Minute
-	maxWarnings = 10 // of each code
+	stuckAfter   = 30 * time.Second
+	overdueAfter = 2 * time.Minute
+	maxWarnings  = 10 // of each code
+
+	recheckAfter = time.Hour
 )
+
+// checkedWindows caches what is slow to find out: every status request, metrics scrape and
+// watchdog check asks for the warnings.
+type checkedWindows struct {
+	mu       sync.Mutex // guards all fields
+	due      dueTimes
+	problems map[string]error  // by window
+	stale    []<-chan struct{} // one is closed when problems may have changed
+	at       time.Time         // monotonic
+}
+
+// check returns why windows cannot run, and the jobs that were due well before now.
+func (c *checkedWindows) check(store *state.Store, now time.Time, stamp int64) (map[string]error, []job) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.due == nil {
+		c.due = dueTimes{}
+	}
+	if time.Since(c.at) > recheckAfter || slices.ContainsFunc(c.stale, isClosed) {
+		c.stale = []<-chan struct{}{store.WatchDefinitions(), store.WatchOperators(), store.WatchNodes(), store.Abandoned()}
+		c.problems, c.at = map[string]error{}, time.Now()
+	}
+	problems := map[string]error{}
+	for _, d := range store.Definitions(fleet.WindowType, "", "", 0) {
+		if d.Newest().Removed {
+			continue
+		}
+		_, err := store.ActiveOwner(d.Newest(), stamp) // an owner expires without a change of state
+		if _, known := c.problems[d.Name]; !known && err == nil {
+			c.problems[d.Name] = derive.Problem(store.View, d.Newest(), stamp)
+		}
+		if err = cmp.Or(err, c.problems[d.Name]); err != nil {
+			problems[d.Name] = err
+		}
+	}
+	overdue, _ := c.due.jobs(store.View, now.Add(-overdueAfter))
+	return problems, overdue
+}
+
+func isClosed(c <-chan struct{}) bool {
+	select {
+	case <-c:
+		return true
+	default:
+		return false
+	}
+}
 
 // FleetWarnings reports windows that cannot run or were missed, and hosts that keep missing one.
 func (s *Scheduler) FleetWarnings() (all []fleet.Warning) {
-	v, counts := s.host.FSM().Store().Snapshot().View, map[string]int{}
+	store, counts := s.host.FSM().Store().Snapshot(), map[string]int{}
+	v := store.View
+	problems, overdue := s.checked.check(store, s.host.Now(), s.host.Stamp().UnixNano())
 	warn := func(code, remedy, format string, args ...any) {
 		if counts[code]++; counts[code] <= maxWarnings {
 			all = append(all, fleet.Warning{Code: code, Message: fmt.Sprintf(format, args...), Remedy: remedy})
@@ -37,7 +91,7 @@ func (s *Scheduler) FleetWarnings() (all []fleet.Warning) {
 		if d.Newest().Removed || v.Paused(d.Name) {
 			continue
 		}
-		if err := derive.Problem(v, d.Newest(), s.host.Stamp().UnixNano()); err != nil {
+		if err := problems[d.Name]; err != nil {
 			warn(WarnWindowBroken, "fleet window show "+d.Name, "window %s cannot run: %v", d.Name, err)
 		}
 		runs := slices.DeleteFunc(v.ExecutionsOf(fleet.WindowType, d.Name), func(e *state.Execution) bool {
@@ -54,14 +108,18 @@ func (s *Scheduler) FleetWarnings() (all []fleet.Warning) {
 	s.mu.Lock()
 	obstacles := maps.Clone(s.obstacles)
 	s.mu.Unlock()
-	for _, j := range slices.SortedFunc(maps.Keys(obstacles), func(a, b job) int { return cmp.Compare(a.window+a.execution, b.window+b.execution) }) {
-		if o := obstacles[j]; time.Since(o.since) > stuckAfter {
-			what := "window " + j.window + " cannot start"
-			if j.window == "" {
-				what = "run " + j.execution + " cannot continue"
-			}
-			warn(WarnWindowStuck, "check the clocks and releases of the voters: fleet quorum ls", "%s: %v", what, o.err)
+	maps.DeleteFunc(obstacles, func(_ job, o obstacle) bool { return time.Since(o.since) < stuckAfter || errors.Is(o.err, errSettling) })
+	for _, j := range overdue { // only the leader knows the reason
+		if j.window != "" && obstacles[j].err == nil {
+			obstacles[j] = obstacle{err: errors.New("its scheduled time has passed; run fleet status on the leader for the reason")}
 		}
+	}
+	for _, j := range slices.SortedFunc(maps.Keys(obstacles), func(a, b job) int { return cmp.Compare(a.window+a.execution, b.window+b.execution) }) {
+		what := "window " + j.window + " cannot start"
+		if j.window == "" {
+			what = "run " + j.execution + " cannot continue"
+		}
+		warn(WarnWindowStuck, "check the clocks and releases of the voters: fleet quorum ls", "%s: %v", what, obstacles[j].err)
 	}
 	return all
 }
