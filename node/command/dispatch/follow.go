@@ -91,6 +91,7 @@ func (d *Dispatcher) follow(ctx context.Context, id fleet.CommandID) error {
 	defer f.endCarriage(id)
 	defer cancel()
 	var ended time.Time
+	var warned string // a refusal can last until the command expires
 	for {
 		store := d.cfg.Store()
 		changed, abandoned := store.WatchCommand(id), store.Abandoned() // before the read: no change is missed
@@ -109,7 +110,8 @@ func (d *Dispatcher) follow(ctx context.Context, id fleet.CommandID) error {
 			}
 		}
 		wait, err := f.step(lead, ctx, store, c)
-		if err != nil {
+		if err != nil && err.Error() != warned {
+			warned = err.Error()
 			d.cfg.Logger.Warn("command waits", "command", id, "err", err)
 		}
 		select {
