@@ -138,6 +138,11 @@ var severity = []fleet.ExecutionStatus{fleet.ExecutionSuccess, fleet.ExecutionIn
 // finish ends an execution. Without a status, it has that of its worst step.
 func (r *run) finish(status fleet.ExecutionStatus, reason string) {
 	hosts := outcomesOf(r.View, &r.e, true)
+	for id, o := range hosts {
+		if o == running { // the run was interrupted, so its result is unknown
+			hosts[id] = failed
+		}
+	}
 	for _, task := range r.tasks() {
 		if last := r.lastStep(task.Name); last == nil || last.Canaries || last.Command == "" {
 			for _, n := range r.remaining(&task, partialPermission(&task)) {
