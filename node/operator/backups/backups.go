@@ -140,6 +140,8 @@ type Info struct {
 	Commands   int                `json:"Commands"`
 	Roles      int                `json:"Roles,omitempty"`
 	Leases     int                `json:"Leases,omitempty"` // including ended ones that are still stored
+	Windows    int                `json:"Windows,omitempty"`
+	Freezes    int                `json:"Freezes,omitempty"`
 }
 
 // Describe returns the Info of b, which is stored at path.
@@ -156,11 +158,10 @@ func Describe(path string, b *backup.Backup) (*Info, error) {
 		Trust: trust.Version, Epoch: trust.Epoch, Hosts: len(s.Nodes()), Operators: len(s.Operators()), Targets: len(s.SavedTargets()), Commands: len(s.Commands(0, "")),
 	}
 	info.Leases = len(s.Leases())
-	for _, role := range s.Definitions(fleet.RoleType, "", "", 0) {
-		if !role.Newest().Removed {
-			info.Roles++
-		}
+	count := func(typ string) int {
+		return len(slices.DeleteFunc(s.Definitions(typ, "", "", 0), func(d *fleet.Definition) bool { return d.Newest().Removed }))
 	}
+	info.Roles, info.Windows, info.Freezes = count(fleet.RoleType), count(fleet.WindowType), count(fleet.FreezeType)
 	host, err := enrol.KeptHost(b.Parts)
 	if err != nil {
 		return nil, err
