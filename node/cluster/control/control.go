@@ -378,6 +378,8 @@ func pointsOf(body entry.Body) (fleet.CommandID, points) {
 	switch e := body.(type) {
 	case *entry.SendCommand:
 		return fleet.CommandID(e.ID), points{failpoint.Propose, failpoint.Committed}
+	case *entry.Derive:
+		return "", points{failpoint.Propose, failpoint.Committed}
 	case *entry.Results:
 		for _, row := range e.Rows {
 			if row.State.Final() { // not that a host has accepted it

@@ -1,0 +1,138 @@
+package node_test
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"path/filepath"
+	"syscall"
+	"testing"
+	"time"
+
+	"fleet/node"
+	"fleet/node/api/client"
+	"fleet/node/devfleet"
+	"fleet/node/fleet"
+)
+
+// startWithWindows starts three voters with the timing of a real fleet, and stores windows
+// with the schedule that is returned once the fleet is up.
+func startWithWindows(b *testing.B, windows int, schedule func() string) (*devfleet.Fleet, *client.Client) {
+	b.Helper()
+	f, err := devfleet.Start(b.Context(), devfleet.Options{
+		Dir: filepath.Join(b.TempDir(), "fleet"), Nodes: 3, Quorum: 3, Starter: noop, Timing: &node.Timing{}, Logger: slog.New(slog.DiscardHandler),
+	})
+	if err != nil {
+		b.Fatal(err)
+	}
+	b.Cleanup(func() {
+		if err := f.Stop(context.Background()); err != nil {
+			b.Error(err)
+		}
+	})
+	c, err := client.Open(b.Context(), f.Credential(), client.Options{})
+	if err != nil {
+		b.Fatal(err)
+	}
+	b.Cleanup(c.Close)
+	if _, err := c.Define(b.Context(), fleet.WindowType, node.ManyWindows(b, windows, schedule())); err != nil {
+		b.Fatal(err)
+	}
+	return f, c
+}
+
+func inDecades() string { return "cron(0 2 ? * SUN 2100)" }
+
+func processCPU(b *testing.B) time.Duration {
+	b.Helper()
+	var usage syscall.Rusage
+	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &usage); err != nil {
+		b.Fatal(err)
+	}
+	return time.Duration(usage.Utime.Nano() + usage.Stime.Nano())
+}
+
+// BenchmarkIdleWindows measures an idle minute. Each voter is asked for its status every
+// 15 seconds, as by a metrics scraper.
+func BenchmarkIdleWindows(b *testing.B) {
+	for _, windows := range []int{0, 500} {
+		b.Run(fmt.Sprint("windows=", windows), func(b *testing.B) {
+			f, _ := startWithWindows(b, windows, inDecades)
+			scrape := func() {
+				for _, n := range f.Nodes() {
+					n.LocalStatus()
+				}
+				time.Sleep(15 * time.Second)
+			}
+			scrape()
+			fsm := f.Nodes()[0].StateMachine()
+			cpu, index := processCPU(b), fsm.Applied()
+			for b.Loop() {
+				for range 4 {
+					scrape()
+				}
+			}
+			b.ReportMetric((processCPU(b)-cpu).Seconds()*1000/3/b.Elapsed().Seconds(), "cpu-ms/s/voter")
+			b.ReportMetric(float64(fsm.Applied()-index)/float64(b.N), "entries/min")
+			b.ReportMetric(0, "ns/op")
+		})
+	}
+}
+
+// BenchmarkWindowReads measures one request; DescribeWindows returns its first page of 200.
+func BenchmarkWindowReads(b *testing.B) {
+	for _, windows := range []int{0, 500} {
+		b.Run(fmt.Sprint("windows=", windows), func(b *testing.B) {
+			_, c := startWithWindows(b, windows, inDecades)
+			for _, operation := range []string{"GetStatus", "DescribeWindows"} {
+				b.Run(operation, func(b *testing.B) {
+					call := func() {
+						if err := c.Call(b.Context(), operation, struct{}{}, nil); err != nil {
+							b.Fatal(err)
+						}
+					}
+					start := processCPU(b)
+					call()
+					first := processCPU(b)
+					for b.Loop() {
+						call()
+					}
+					b.ReportMetric((first-start).Seconds()*1000, "first-cpu-ms")
+					b.ReportMetric((processCPU(b)-first).Seconds()*1000/float64(b.N), "cpu-ms/op")
+				})
+			}
+		})
+	}
+}
+
+// BenchmarkWindowsDueTogether has 500 windows due at once, each with two tasks for three hosts.
+func BenchmarkWindowsDueTogether(b *testing.B) {
+	const windows = 500
+	for b.Loop() {
+		var due time.Time
+		f, _ := startWithWindows(b, windows, func() string {
+			due = time.Now().Add(10 * time.Second).Truncate(time.Second)
+			return due.UTC().Format("at(2006-01-02T15:04:05)")
+		})
+		time.Sleep(time.Until(due))
+		fsm := f.Nodes()[0].StateMachine()
+		cpu, index := processCPU(b), fsm.Applied()
+		for len(fsm.Store().Executions()) < windows || len(fsm.Store().OpenExecutions()) > 0 {
+			if time.Sleep(time.Second); time.Since(due) > 10*time.Minute {
+				b.Fatalf("%d runs are open after ten minutes", len(fsm.Store().OpenExecutions()))
+			}
+		}
+		var started, ended int64
+		for _, e := range fsm.Store().Executions() {
+			if e.Status != fleet.ExecutionSuccess {
+				b.Fatalf("%+v", e.Execution)
+			}
+			started, ended = max(started, e.Started), max(ended, e.Ended)
+		}
+		b.ReportMetric(time.Unix(0, started).Sub(due).Seconds(), "last-start-s")
+		b.ReportMetric(time.Unix(0, ended).Sub(due).Seconds(), "last-end-s")
+		b.ReportMetric((processCPU(b) - cpu).Seconds(), "cpu-s")
+		b.ReportMetric(float64(fsm.Applied()-index), "entries")
+	}
+	b.ReportMetric(0, "ns/op")
+}

@@ -1,0 +1,175 @@
+package node
+
+import (
+	"math/rand/v2"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"fleet/node/cluster/scheduler"
+	"fleet/node/fleet"
+	"fleet/node/lib/failpoint"
+)
+
+// isolateAt cuts off the leader when the nth record from now reaches a point, and returns its name.
+func (f *windowFleet) isolateAt(point failpoint.Point, n int32) string {
+	f.t.Helper()
+	var count atomic.Int32
+	struck := make(chan string, 1)
+	f.onStrike(func(name string, p failpoint.Point, id fleet.CommandID) {
+		if p == point && id == "" && count.Add(1) == n {
+			f.net.Isolate(f.hosts[name])
+			struck <- name
+		}
+	})
+	defer f.onStrike(nil)
+	select {
+	case name := <-struck:
+		return name
+	case <-time.After(3 * time.Minute):
+		f.t.Fatalf("record %d did not reach %s", n, point)
+		return ""
+	}
+}
+
+// replaceLeader waits until an isolated leader is replaced, and brings it back, perhaps restarted.
+func (f *windowFleet) replaceLeader(r *rand.Rand, old string) {
+	restart := r.IntN(2) == 0
+	if restart {
+		f.crash(old)
+	}
+	f.awaitLeader(old)
+	time.Sleep(time.Duration(r.IntN(5000)) * time.Millisecond)
+	f.net.HealAll()
+	if restart {
+		f.start(old)
+	}
+}
+
+// expectOnEveryHost requires that every host that is up ran every task of a run. A host that was
+// restarted at that moment may report Interrupted instead.
+func (f *windowFleet) expectOnEveryHost(id string) fleet.ExecutionView {
+	f.t.Helper()
+	run := f.ended(id)
+	tasks := map[string]int{}
+	for _, step := range run.Steps {
+		if step.CommandId == "" {
+			f.t.Fatalf("a step sent no command: %+v", run)
+		}
+		_, states := f.await(step.CommandId)
+		tasks[step.Task] += len(states)
+		for name, s := range states {
+			if s != fleet.Interrupted && (s != fleet.Success || f.ran(step.CommandId, name) != 1) {
+				f.t.Errorf("task %s is %s on %s: %+v", step.Task, s, name, run)
+			}
+		}
+	}
+	for task, hosts := range tasks {
+		if hosts != len(f.nodes) {
+			f.t.Errorf("task %s was sent to %d hosts: %+v", task, hosts, run)
+		}
+	}
+	if len(tasks) == 0 {
+		f.t.Errorf("nothing ran: %+v", run)
+	}
+	return run
+}
+
+// TestWindowsThroughANight disturbs the quorum at every hour. Each run happens once on each
+// host, or the history says why not.
+func TestWindowsThroughANight(t *testing.T) {
+	t.Parallel()
+	r := seeded(t)
+	withWindows(t, 3, 2, bubbleOptions{}, func(f *windowFleet) {
+		t, windows := f.t, []string{"canary", "paced"}
+		f.put("canary", hourlyWindow(fleet.WindowTask{Name: "only", Canary: 1}))
+		f.put("paced", hourlyWindow(fleet.WindowTask{Name: "first", MaxConcurrency: "3"}, fleet.WindowTask{Name: "second"}))
+		hour := 0
+		around := func(offset time.Duration) func() string {
+			return func() string {
+				f.sleepUntil(f.hour(hour).Add(offset))
+				leader := f.awaitLeader("")
+				f.net.Isolate(f.hosts[leader])
+				return leader
+			}
+		}
+		// Each hour has six records: two start a run, two start its second step, and two end it.
+		for _, fault := range []struct {
+			when    string
+			isolate func() string
+		}{
+			{"before the due time", around(-time.Duration(r.IntN(2000)) * time.Millisecond)},
+			{"while it asks for a signature", around(time.Duration(r.IntN(4000)) * time.Microsecond)},
+			{"between signature and commit", func() string { return f.isolateAt(failpoint.Propose, 1+r.Int32N(2)) }},
+			{"after the commit", func() string { return f.isolateAt(failpoint.Committed, 1+r.Int32N(2)) }},
+			{"between steps", func() string { return f.isolateAt(failpoint.Propose, 3) }},
+			{"at a later record", func() string { return f.isolateAt(failpoint.Committed, 3+r.Int32N(3)) }},
+		} {
+			hour++
+			f.approach(hour)
+			f.replaceLeader(r, fault.isolate())
+			for _, name := range windows {
+				run := f.expectOnEveryHost(f.runID(name, hour))
+				t.Logf("%02d:00 leader lost %s: %s %s after %s", hour, fault.when, name, run.Status, timeOf(run.Ended).Sub(f.hour(hour)).Round(time.Second))
+			}
+		}
+
+		loseQuorum := func() {
+			f.crash("n1")
+			f.crash("n2")
+			time.Sleep(5 * time.Second)
+		}
+		regainQuorum := func(until time.Time) {
+			f.jumpTo(until)
+			f.start("n1")
+			f.start("n2")
+		}
+		loseQuorum()
+		f.jumpTo(f.hour(7).Add(5 * time.Minute))
+		if got := messageOf(f.nodes["n3"].LocalStatus().Warnings, scheduler.WarnWindowStuck); !strings.Contains(got, "its scheduled time has passed") {
+			t.Errorf("warning on a voter that does not lead: %q", got)
+		}
+		regainQuorum(f.hour(8).Add(45 * time.Minute))
+		for _, name := range windows {
+			run := f.expect(f.runID(name, 8), fleet.ExecutionMissed, "also covers the run before it")
+			if !strings.HasSuffix(run.Reason, "the fleet had no quorum, or the clocks were changed") {
+				t.Errorf("reason for a missed run: %s", run.Reason)
+			}
+			t.Logf("07:00 and 08:00 without a quorum: %s %s: %s", name, run.Status, run.Reason)
+		}
+		if got := f.warning(scheduler.WarnWindowMissed); !strings.Contains(got, "window canary missed its last run") {
+			t.Errorf("warning after a missed run: %q", got)
+		}
+
+		loseQuorum()
+		regainQuorum(f.hour(9).Add(20 * time.Minute))
+		for _, name := range windows {
+			run := f.expectOnEveryHost(f.runID(name, 9))
+			t.Logf("09:00 without a quorum until 09:20: %s %s, started %s late", name, run.Status, timeOf(run.Started).Sub(f.hour(9)).Round(time.Second))
+		}
+		if got := f.warning(scheduler.WarnWindowMissed); got != "" {
+			t.Errorf("warning after a late run: %q", got)
+		}
+
+		// The first step is committed, but no host gets it before the cutoff.
+		f.approach(10)
+		f.isolateAt(failpoint.Committed, 1)
+		loseQuorum()
+		regainQuorum(f.hour(10).Add(31 * time.Minute))
+		f.net.HealAll()
+		f.expect(f.runID("paced", 10), fleet.ExecutionMissed, "")
+		run := f.ended(f.runID("canary", 10))
+		if run.Status == fleet.ExecutionSuccess || len(run.Steps) == 0 || f.begun(run.Steps[0].CommandId) > 0 {
+			t.Errorf("a run that was interrupted until after the cutoff: %+v", run)
+		}
+		t.Logf("10:00 quorum lost after the first commit until 10:31: canary %s: %s", run.Status, run.Reason)
+
+		for _, name := range windows {
+			if runs := f.history(name); len(runs) != 9 {
+				t.Errorf("%s has %d records for 10 hours, want 9: %+v", name, len(runs), runs)
+			}
+		}
+		t.Logf("%d processes, each once", f.checkNothingElseRan())
+	})
+}
