@@ -80,7 +80,11 @@ func (r *run) send(task *fleet.WindowTask, step *fleet.ExecutionStep) error {
 		step.Canaries, hosts = len(canaries) < len(hosts), canaries
 	}
 	b.req.Comment = r.comment(step)
-	limit(task, b, canaries != nil, len(hosts))
+	limits := *task
+	if canaries != nil && r.e.Type == fleet.RolloutType { // as in its printed plan, they start together
+		limits.MaxConcurrency = fleet.Unlimited
+	}
+	limit(&limits, b, canaries != nil, len(hosts))
 	command, err := r.commandFor(b, hosts)
 	if err != nil {
 		return err
