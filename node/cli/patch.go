@@ -86,16 +86,24 @@ planned. Existing configuration files are kept, and new ones are listed for merg
 Use --before to take a host out of service and --after to put it back. If --before
 has started, --after always runs, even after a crash or a reboot.
 
+With --detach, the voters run the whole rollout, canaries included, and the command
+prints its ID and exits. No host starts more than 24 hours later. Follow the rollout
+with "fleet window show ID", and stop it with "fleet window stop ID".
+
+A timeout or cancellation takes effect after the running package transaction.
+
 To resume a rollout, run the command again; installed patches are skipped.
 
 Examples:
   fleet patch install --label env=prod --canary 2
   fleet patch install web1 --only openssl --reboot never
-  fleet patch install --all --before ./drain.sh --after ./undrain.sh --yes` + patchExits,
+  fleet patch install --all --before ./drain.sh --after ./undrain.sh --yes
+  fleet patch install --label env=prod --detach` + patchExits,
 				Flags: with(what(), phaseFlags("patch"), []cli.Flag{
 					&cli.StringFlag{Name: "before", Usage: "run the script `FILE` on each host before installing"},
 					&cli.StringFlag{Name: "after", Usage: "run the script `FILE` on each host afterwards"},
 					&cli.StringFlag{Name: "watch", Value: "10s", Usage: "require previously running services to stay up for `DURATION`, up to 10m (default 10s; 60s on canaries)"},
+					&cli.BoolFlag{Name: "detach", Usage: "let the voters run the rollout; print its ID and exit"},
 					&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do not ask for confirmation"},
 				}, wait()),
 			}, 0, 1, e.patchInstall),

@@ -21,10 +21,7 @@ import (
 	"fleet/node/spec/nodeset"
 )
 
-const (
-	canaryWatch = time.Minute // for which services of canaries must run
-	maxHook     = 32 << 10    // bytes of each script before and after
-)
+const maxHook = 32 << 10 // bytes of each script before and after
 
 // order plans the phases and prints them.
 func (p *patchView) order() (plan rollout.Plan, o rollout.Options, err error) {
@@ -129,7 +126,7 @@ func (e *env) patchInstall(c *cli.Context) error {
 	}
 	install := patching.Installation{Watch: watch, CanaryWatch: watch}
 	if !c.IsSet("watch") {
-		install.CanaryWatch = canaryWatch
+		install.CanaryWatch = patching.DefaultCanaryWatch
 	}
 	if install.Before, err = patchScript(c, "before"); err != nil {
 		return err
@@ -162,7 +159,9 @@ func (e *env) patchInstall(c *cli.Context) error {
 	if err := e.confirmUnlessYes(c, fmt.Sprintf("Install missing patches on %s?", count(plan.Hosts(), "host"))); err != nil {
 		return err
 	}
-	e.finishes()
+	if e.finishes(); c.Bool("detach") {
+		return p.detach(prepared, plan, limits)
+	}
 	err = prepared.Run(c.Context, p.api, plan, limits, rollout.Progress[patching.Host]{
 		Sent: func(phase string, hosts []rollout.Host, _ string) {
 			fmt.Fprintf(e.err, "%s: %s\n", phase, escapeCell(foldHosts(hosts)))
@@ -170,6 +169,16 @@ func (e *env) patchInstall(c *cli.Context) error {
 		Finished: p.installed,
 	})
 	return p.finish(plan, err)
+}
+
+// detach starts a rollout that the voters run, and prints its ID.
+func (p *patchView) detach(i *patching.Installation, plan rollout.Plan, limits rollout.Options) error {
+	id, err := i.Detach(p.c.Context, p.api, plan, limits)
+	if p.notes(p.Notes); err != nil {
+		return err
+	}
+	fmt.Fprintf(p.err, "the voters run the rollout\nfollow it with: fleet window show %s\nstop it with:   fleet window stop %[1]s\n", id)
+	return p.print(p.c, result{value: fleet.SignalExecutionResult{ExecutionId: id}, names: []string{id}, table: func(w io.Writer) { fmt.Fprintln(w, id) }})
 }
 
 // installed prints the result of one host.
