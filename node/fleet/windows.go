@@ -70,8 +70,8 @@ type WindowTask struct {
 	Document string `json:"Document,omitempty"` // NAME or NAME:VERSION
 	Patch    string `json:"Patch,omitempty"`    // PatchScan or PatchInstall, by AWS-RunPatchBaseline
 
-	// Parameters are those of the task's document. In a Document task, references such as
-	// {{ssm:/path}} are resolved at each run.
+	// Parameters are those of the task's document. As in a command, {{ssm:/path}} in a value
+	// is literal text. References in the document itself are resolved at each run.
 	Parameters map[string][]string `json:"Parameters,omitempty"`
 
 	// Pinned fixes the stored documents of a Document task, nested ones included, by the
@@ -100,7 +100,7 @@ type WindowTask struct {
 	DeliverWithin string `json:"DeliverWithin,omitempty"`
 
 	CutoffBehavior string `json:"CutoffBehavior,omitempty"` // for running hosts; the default is ContinueTask
-	StopOnFailure  bool   `json:"StopOnFailure,omitempty"`  // if this task fails, those with a higher Priority do not start
+	StopOnFailure  bool   `json:"StopOnFailure,omitempty"`  // if this task fails or is cancelled, those with a higher Priority do not start
 }
 
 // DocumentPin is one version of a stored document.

@@ -30,7 +30,7 @@ func (r *run) advance() {
 		r.finish(fleet.ExecutionCancelled, "stopped by "+string(stopped))
 	case r.window == nil:
 		r.finish(fleet.ExecutionCancelled, r.broken.Error())
-	case r.e.Halted:
+	case r.e.Halted && !r.complete():
 		r.finish(fleet.ExecutionFailed, cmp.Or(r.broken, error(fleet.Errorf(fleet.Denied, "its owner lost their permissions during the run"))).Error())
 	default:
 		r.finish("", "")
@@ -71,15 +71,27 @@ func (r *run) waits(task string) bool {
 	return last == nil || last.Canaries && last.Status == fleet.ExecutionSuccess
 }
 
-// blockedBy returns the earlier task that is running, or whose failure stops a task, or nil.
+// blockedBy returns the earlier task that is running, or whose lack of success stops a task, or nil.
 func (r *run) blockedBy(task *fleet.WindowTask) *fleet.WindowTask {
 	for _, t := range r.tasks() {
 		last := r.lastStep(t.Name)
-		if t.Priority < task.Priority && last != nil && (!last.Status.Final() || t.StopOnFailure && last.Status == fleet.ExecutionFailed) {
+		if t.Priority < task.Priority && last != nil && (!last.Status.Final() || t.StopOnFailure && !passed(last)) {
 			return &t
 		}
 	}
 	return nil
+}
+
+// passed reports whether a step succeeded on all hosts that were online.
+func passed(step *fleet.ExecutionStep) bool {
+	return step.Status == fleet.ExecutionSuccess || step.Status == fleet.ExecutionIncomplete
+}
+
+// complete reports whether no task is left to start, and none was cancelled.
+func (r *run) complete() bool {
+	return !slices.ContainsFunc(r.tasks(), func(t fleet.WindowTask) bool {
+		return r.waits(t.Name) || r.lastStep(t.Name).Status == fleet.ExecutionCancelled
+	})
 }
 
 // nextTask returns a task whose next step may start, or nil.
@@ -100,17 +112,18 @@ func (r *run) settle(all bool) {
 		if step.Status.Final() || c != nil && c.Open() && !all {
 			continue
 		}
-		if c == nil || c.Open() {
+		if c == nil || c.Open() || c.History != nil { // only a forged snapshot has it archived
 			step.Status, step.Reason = fleet.ExecutionFailed, "its result is unknown"
 			continue
 		}
 		hosts := outcomes{}
 		forged := hosts.add(r.View, c, true)
+		broke := slices.ContainsFunc(r.Invocations(c.ID), func(row fleet.Invocation) bool { return outcomeOf(&row) == failed && row.State != fleet.Cancelled })
 		step.Counts = hosts.sum().Counts
 		switch n, cancelled := step.Counts, c.Count(fleet.Cancelled); {
 		case forged > 0:
 			step.Status, step.Reason = fleet.ExecutionFailed, "a success in the log is not signed by its host: a voter may be compromised"
-		case c.Failures() > 0 || n.Failed > cancelled:
+		case broke:
 			step.Status = fleet.ExecutionFailed
 			if c.Count(fleet.Terminated) > 0 {
 				step.Reason = "more hosts failed than MaxErrors " + c.MaxErrors + " allows"
@@ -153,9 +166,11 @@ func (r *run) finish(status fleet.ExecutionStatus, reason string) {
 			continue
 		}
 		step := fleet.ExecutionStep{Task: task.Name, Status: fleet.ExecutionCancelled}
-		if blocker := r.blockedBy(&task); blocker != nil {
-			step.Status, step.Reason = fleet.ExecutionSkipped, "task "+blocker.Name+" failed"
-		} else if !r.e.Halted {
+		switch blocker := r.blockedBy(&task); {
+		case r.e.Halted:
+		case blocker != nil && r.lastStep(blocker.Name).Status != fleet.ExecutionCutOff:
+			step.Status, step.Reason = fleet.ExecutionSkipped, "task "+blocker.Name+" did not succeed"
+		default:
 			step.Status, step.Reason = fleet.ExecutionCutOff, "the cutoff passed before it could start"
 		}
 		r.e.Steps = append(r.e.Steps, step)
