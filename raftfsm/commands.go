@@ -16,6 +16,9 @@ import (
 const countedStates = 11
 
 func sendCommand(s *step, e *entry.SendCommand, op *fleet.Operator) (string, error) {
+	if s.Features() >= entry.WindowLevel && fleet.IsDerivedID(e.ID) {
+		return "", reservedID(e.ID)
+	}
 	c, err := s.commandOf(e, op)
 	if err != nil {
 		return "", err

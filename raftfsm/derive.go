@@ -103,9 +103,17 @@ func OtherOpen(v state.View, e *fleet.Execution) *state.Execution {
 	return nil
 }
 
-// changedSince reports whether a definition of a type was put or removed after a log index.
+// changedSince reports whether a definition of a type was put, labelled or removed after a log index.
 func (s *step) changedSince(typ string, index uint64) bool {
-	return slices.ContainsFunc(s.Definitions(typ, "", "", 0), func(d *fleet.Definition) bool { return d.Newest().Index > index })
+	return slices.ContainsFunc(s.Definitions(typ, "", "", 0), func(d *fleet.Definition) bool {
+		return d.Newest().Index > index || slices.ContainsFunc(d.Labels, func(l fleet.DefinitionLabel) bool { return l.Index > index })
+	})
+}
+
+// reservedID rejects an operator's command that has the ID of a derived one. The leader
+// chooses that ID, and could otherwise collect a signed success for a future canary.
+func reservedID(id string) error {
+	return fleet.Errorf(fleet.Invalid, "command ID %s is reserved for maintenance windows", id)
 }
 
 // MaySend checks that a principal may send a command to the hosts that it names.

@@ -664,7 +664,8 @@ func (r *restorer) loadCommand(row *fleet.Command) error {
 	if err := checkSelected(row.Targets, req.Targets); err != nil {
 		return fmt.Errorf("command %s: %w", row.ID, err)
 	}
-	if known := r.old.Command(row.ID); known != nil && (known.Request != row.Request || !slices.Equal(known.Targets, row.Targets)) {
+	// The voters signed a derived command with its targets.
+	if known := r.old.Command(row.ID); known != nil && row.Execution == "" && (known.Request != row.Request || !slices.Equal(known.Targets, row.Targets)) {
 		return fmt.Errorf("command %s has another request or other targets than this replica knows", row.ID)
 	}
 	m := row.Mint
@@ -680,6 +681,9 @@ func (r *restorer) loadCommand(row *fleet.Command) error {
 
 // sentCommand returns the row that an operator's command had when it was created.
 func (r *restorer) sentCommand(row *fleet.Command) (*fleet.Command, *entry.SendCommandV1, error) {
+	if fleet.IsDerivedID(string(row.ID)) {
+		return nil, nil, reservedID(string(row.ID))
+	}
 	ev, op, err := r.signedBy(entry.KindSendCommand, string(row.ID))
 	if err != nil {
 		return nil, nil, err

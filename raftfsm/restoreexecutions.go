@@ -57,7 +57,7 @@ func (r *restorer) loadExecution(row *state.Execution) error {
 		}
 		row.Execution = *pending
 	}
-	known := r.old.Execution(row.Key)
+	known := r.knownExecution(row)
 	if row.Record != nil {
 		d, err := entry.ParseDerived(row.Record)
 		if err != nil {
@@ -81,6 +81,16 @@ func (r *restorer) loadExecution(row *state.Execution) error {
 	}
 	r.step.PutExecution(row)
 	return nil
+}
+
+// knownExecution returns this replica's row for an execution, or nil. A record that was signed
+// well after that row ended is a new run: the old one was retired, and clocks were set back.
+func (r *restorer) knownExecution(row *state.Execution) *state.Execution {
+	known := r.old.Execution(row.Key)
+	if d, err := entry.ParseDerived(row.Record); err == nil && known != nil && !known.Open() && d.Stamp > known.Stamp+int64(entry.DerivedLife) {
+		return nil
+	}
+	return known
 }
 
 // derivedCommand returns the row that a derived command had when it was created.
@@ -138,6 +148,6 @@ func (r *restorer) checkExecutions() error {
 
 // wasOlder reports whether this replica knows e as older than other. A row's index is not signed.
 func (r *restorer) wasOlder(e, other *state.Execution) bool {
-	known := r.old.Execution(e.ID)
+	known := r.knownExecution(e)
 	return known != nil && known.Created < other.Created
 }

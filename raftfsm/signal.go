@@ -118,7 +118,7 @@ func (s *step) stopExecution(id string, e *entry.Signal, by *fleet.Operator) err
 
 // controls reports whether a principal started or owns an execution, or manages its window.
 func controls(v state.View, by *fleet.Operator, e *fleet.Execution) bool {
-	if starter, err := v.Signer(entry.KindSignal, state.SignalObject(e.ID, fleet.SignalStart)); err == nil && (starter.Name == by.Name || starter.Parent == by.Name) {
+	if starter, err := v.Signer(entry.KindSignal, state.SignalObject(e.ID, fleet.SignalStart)); err == nil && (starter.Name == by.Name && starter.Created == by.Created || starter.Parent == by.Name) {
 		return true
 	}
 	if e.Type == fleet.WindowType {

@@ -446,7 +446,13 @@ func TestForgedSnapshots(t *testing.T) {
 		"a command for longer": {edit(t, tableCommands, func(c *fleet.Command) bool { c.Expires += second; return true }), "not what was signed"},
 		"another script":       {edit(t, tableCommands, func(c *fleet.Command) bool { c.Parameters = []byte{0x80}; return true }), "not what was signed"},
 		"another user":         {edit(t, tableCommands, func(c *fleet.Command) bool { c.RunAs = "bob"; return true }), "not what was signed"},
-		"another document":     {edit(t, tableContents, func(r *bytesRow) bool { r.Bytes = append([]byte("evil"), r.Bytes...); return true }), "no document"},
+		"another document":     {edit(t, tableContents, func(r *bytesRow) bool { r.Bytes = append([]byte("evil"), r.Bytes...); return true }), "what the voters signed"},
+		"another document of an operator": {edit(t, tableCommands, func(c *fleet.Command) bool {
+			if c.Execution == "" {
+				c.Document[0]++
+			}
+			return true
+		}), "no document"},
 		"another named target": {edit(t, tableCommands, func(c *fleet.Command) bool {
 			if len(c.Selectors) == 0 {
 				c.Targets = slices.Clone(c.Targets)

@@ -121,6 +121,9 @@ func DerivedID(parts ...string) string {
 	return fmt.Sprintf("%x-%x-%x-%x-%x", b[0:4], b[4:6], b[6:8], b[8:10], b[10:16])
 }
 
+// IsDerivedID reports whether a UUID has the version of DerivedID. Random ones have version 4.
+func IsDerivedID(id string) bool { return len(id) > 14 && id[14] == '8' }
+
 // ScheduledID returns the ID of the run of a window that is due at a time.
 func ScheduledID(fleet ID, window string, due int64) string {
 	return DerivedID(string(fleet), window, strconv.FormatInt(due, 10))
