@@ -56,7 +56,7 @@ func (l *accessLog) newKey(name string) string {
 
 func (l *accessLog) rules() []fleet.AccessRule {
 	rules := []fleet.AccessRule{
-		rule(l.labels(), hostOperations...), rule(l.labels(), hostOperations[l.IntN(3):]...), rule("", "CreateLease", "ActAs"),
+		rule(l.labels(), hostOperations...), rule(l.labels(), hostOperations[l.IntN(3):]...), rule("", "CreateLease", "ActAs", policy.DefineWindow),
 		{Operations: []string{"DefineParameter", "DefineGrant"}, Paths: []string{"/web"}},
 	}
 	rules[0].Voters = l.IntN(4) == 0
@@ -164,7 +164,52 @@ func (l *accessLog) work() {
 	}
 }
 
+// changeWindows changes, starts or stops a window or rollout.
+func (l *accessLog) changeWindows() {
+	who, name := oneOf(l, "ada", l.signer()), oneOf(l, "w1", "w2")
+	tasks := func(w *fleet.Window) {
+		w.Duration, w.Tasks[0].Canary, w.Tasks[0].MaxConcurrency = oneOf(l, "1m", "24h"), l.IntN(2), oneOf(l, "", "1")
+		w.Tasks = append(w.Tasks, fleet.WindowTask{Name: "b", Priority: l.IntN(2), Script: "false", CutoffBehavior: fleet.CancelTask})
+	}
+	switch open := l.fsm.Store().OpenExecutions(); l.IntN(12) {
+	case 0, 1, 2:
+		l.try(who, l.defineAs(fleet.WindowType, name, windowContent(l.world, "rate(5 minutes)", tasks), oneOf(l, nil, nil, map[string]string{fleet.OwnerAttribute: "bot"})))
+	case 3:
+		l.try(who, oneOf(l, l.defineAs(fleet.WindowType, name, nil, nil), l.togglePause(name), l.freeze(10*time.Minute)))
+	case 4, 5:
+		l.try(l.signer(), oneOf(l, l.startRun(name), l.rollout(tasks)))
+	case 6, 7:
+		if len(open) > 0 {
+			e := oneOf(l, open...)
+			cancel := &entry.CancelCommand{Authority: l.authority(policy.CancelCommand, "", entry.CancelCommandV1{CommandId: fleet.DerivedID(e.ID, "a", "true")})}
+			l.try(who, oneOf[authority](l, l.stopRun(e.ID), cancel))
+		}
+	case 8:
+		l.now += 301 * second
+	default:
+		if len(open) > 0 {
+			l.endSteps(oneOf(l, open...).ID)
+		}
+	}
+}
+
+// schedule does the leader's work. Apply must accept whatever the voters derive.
+func (l *accessLog) schedule() {
+	for _, e := range l.fsm.Store().OpenExecutions() {
+		if next := l.derived(e.ID, ""); next != nil {
+			l.must(next)
+		}
+	}
+	if next := l.derived("", oneOf(l, "w1", "w2")); next != nil {
+		l.must(next)
+	}
+}
+
 func (l *accessLog) next() {
+	if l.fsm.Store().Features() >= entry.WindowLevel && l.IntN(4) == 0 {
+		l.changeWindows()
+		l.schedule()
+	}
 	l.now += oneOf[int64](l, 0, 0, 0, -1, 1, 5) * second
 	switch n := l.IntN(100); {
 	case n < 2:
@@ -189,6 +234,7 @@ func (l *accessLog) next() {
 // A voter that rejects a valid snapshot cannot catch up or restart.
 func TestValidSnapshotsAreAccepted(t *testing.T) {
 	accepted := map[entry.Kind]int{} // stored requests of role holders and leases
+	runs := map[fleet.ExecutionStatus]int{}
 	for seed := range *accessSeeds {
 		l := &accessLog{world: newWorld(t), Rand: rand.New(rand.NewPCG(seed, 2)), hosts: 5, activations: 1, operators: []string{"op0"}}
 		l.quick = true
@@ -208,6 +254,9 @@ func TestValidSnapshotsAreAccepted(t *testing.T) {
 			l.next()
 			if l.IntN(75) > 0 && i < 299 {
 				continue
+			}
+			for _, e := range l.fsm.Store().Executions() {
+				runs[e.Status]++
 			}
 			snapshot, hash := snapshotOf(t, l.fsm), l.fsm.Hash()
 			for n, f := range []*FSM{New(fleetID), l.replicaAt(l.IntN(len(l.log))), l.replicaAt(l.recent(len(l.log)+1, 40))} {
@@ -232,8 +281,11 @@ func TestValidSnapshotsAreAccepted(t *testing.T) {
 			}
 		}
 	}
-	t.Log("stored requests of role holders:", accepted)
-	for _, kind := range []entry.Kind{entry.KindSendCommand, entry.KindAddTags, entry.KindCreateActivation} {
+	t.Log("stored requests of role holders:", accepted, "executions:", runs)
+	if runs[fleet.ExecutionFailed] == 0 || runs[fleet.ExecutionInProgress] == 0 || runs[fleet.ExecutionCancelled] == 0 {
+		t.Error("the snapshots lack failed, running or cancelled executions")
+	}
+	for _, kind := range []entry.Kind{entry.KindSendCommand, entry.KindAddTags, entry.KindCreateActivation, entry.KindSignal} {
 		if accepted[kind] == 0 {
 			t.Errorf("no log has a %s by a role holder", kind)
 		}

@@ -7,9 +7,61 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/testcheck"
 	"fleet/node/spec/policy"
 	"fleet/raftfsm/entry"
+	"fleet/raftfsm/state"
 )
+
+// DeriveNext is derive.Next. Hosts with the label rack=2 are offline.
+var DeriveNext func(v state.View, execution, window string, wall, stamp int64, index uint64) (*entry.Derive, error)
+
+// derived returns the next entry of an execution, or else of a window, as the first two
+// voters sign it. It is nil if there is nothing to do.
+func (w *world) derived(execution, window string) *entry.Derive {
+	w.tb.Helper()
+	return w.derivedAt(execution, window, w.now)
+}
+
+func (w *world) derivedAt(execution, window string, wall int64) *entry.Derive {
+	w.tb.Helper()
+	store := w.fsm.Store()
+	e, err := DeriveNext(store.View, execution, window, wall, max(w.now, store.LastStamp()), w.index)
+	if testcheck.NoError(w.tb, err); e == nil {
+		return nil
+	}
+	var voters []int
+	for n := range 10 {
+		if len(voters) < store.Trust().K && store.Trust().IsVoter(nodeID(n), key('Q', n).Public()) {
+			voters = append(voters, n)
+		}
+	}
+	e.Stamp = w.now
+	return signedBy(e, voters...)
+}
+
+// endSteps fails the unfinished hosts of an execution's commands.
+func (w *world) endSteps(id string) {
+	for _, c := range w.fsm.Store().OpenCommands() {
+		for i := range c.Targets {
+			if c.Execution == id {
+				w.must(w.results(c, fleet.Invocation{Index: uint32(i), State: fleet.Failed, Code: 1}))
+			}
+		}
+	}
+}
+
+// voters replaces the voters with some hosts.
+func (w *world) voters(epoch uint32, hosts ...int) *entry.Trust {
+	t := identity.Trust{Fleet: fleetID, Version: w.fsm.Store().Trust().Version + 1, Epoch: epoch, K: identity.ThresholdFor(len(hosts))}
+	for _, n := range hosts {
+		t.Voters = append(t.Voters, identity.TrustVoter{Node: nodeID(n), Key: key('Q', n).Public()})
+		t.Issuers = append(t.Issuers, identity.TrustIssuer{Node: nodeID(n), Key: key('I', n).Public()})
+	}
+	b, err := identity.SignTrust(rootKey, t)
+	testcheck.NoError(w.tb, err)
+	return &entry.Trust{Stamp: w.now, Trust: b}
+}
 
 // window stores a window that runs a script on all hosts every hour; edit changes it.
 func (w *world) window(name string, edit func(*fleet.Window)) *entry.Define {

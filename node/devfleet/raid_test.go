@@ -291,6 +291,11 @@ func ofQuorum() map[string][]attack {
 		rpc.MethodForward:       forwards(),
 		rpc.MethodForwardReport: forwardedReports(),
 		rpc.MethodCoSign:        coSigns(),
+		rpc.MethodDerive: {{"of a window that does not exist", refusedByMember, ask[rpc.DeriveRequest, rpc.DeriveResponse](rpc.MethodDerive,
+			func(*raid, place) (*rpc.DeriveRequest, error) {
+				now := time.Now().UnixNano()
+				return &rpc.DeriveRequest{Window: "invented", Time: now, Stamp: now}, nil
+			})}},
 		rpc.MethodSecretKey: {
 			{"another one, which only voters open", harmless, ask[rpc.SecretKeyMessage, rpc.SecretKeyMessage](rpc.MethodSecretKey, always(rpc.SecretKeyMessage{}))},
 			{"for one of its own", refusedByMember, ask[rpc.SecretKeyMessage, rpc.SecretKeyMessage](rpc.MethodSecretKey, ownSecretKey)},

@@ -16,6 +16,7 @@ import (
 	"fleet/node/lib/testcheck"
 	"fleet/node/peer/rpc"
 	"fleet/node/trust/ticket"
+	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
 
@@ -143,6 +144,40 @@ func TestSignable(t *testing.T) {
 				t.Errorf("got %v; want kind %s, stale %v", err, tc.kind, tc.stale)
 			}
 		})
+	}
+}
+
+// A snapshot can hold a record that one key signed under the first trust.json.
+func TestOnlyEndorsedRunsGetTickets(t *testing.T) {
+	for name, tc := range map[string]struct {
+		epoch   uint32
+		status  fleet.ExecutionStatus
+		signers []int
+		ticket  bool
+	}{
+		"two voters":    {3, fleet.ExecutionInProgress, []int{0, 2}, true},
+		"one voter":     {3, fleet.ExecutionInProgress, []int{0}, false},
+		"former voter":  {3, fleet.ExecutionInProgress, []int{0, 7}, false},
+		"earlier epoch": {2, fleet.ExecutionInProgress, []int{0, 2}, false},
+		"ended":         {3, fleet.ExecutionFailed, []int{0, 2}, false},
+		"missing":       {},
+	} {
+		c := row(time.Now())
+		c.Execution = fleet.DerivedID("run")
+		e := &state.Execution{Key: c.Execution, Execution: fleet.Execution{ID: c.Execution, Sequence: 1, Status: tc.status}}
+		e.Record = entry.Derived{Fleet: fleetID, Epoch: tc.epoch, TrustVersion: 1, Stamp: c.Created, Execution: e.Execution}.Encode()
+		for _, n := range tc.signers {
+			e.Signatures = append(e.Signatures, identity.KeySignature{Key: key('Q', n).Public().ID(), Signature: key('Q', n).Sign(identity.UseDerived, e.Record)})
+		}
+		v := quorum(t, 3, c)[1]
+		if tc.status != "" {
+			txn := v.store.Write()
+			txn.PutExecution(e)
+			txn.Commit()
+		}
+		if _, err := v.signer.Answer(t.Context(), &rpc.CoSignRequest{Command: c.ID, Attempt: 1, Mint: 1}); (err == nil) != tc.ticket {
+			t.Errorf("%s: got %v, want a signature: %v", name, err, tc.ticket)
+		}
 	}
 }
 
