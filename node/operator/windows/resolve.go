@@ -20,6 +20,11 @@ import (
 // except for its schedule. Node sets become IDs, a saved target that has only labels becomes
 // those labels, and stored documents are pinned. Errors name the field.
 func Resolve(ctx context.Context, api *client.Client, w *fleet.Window) (notes []string, err error) {
+	return ResolveWith(ctx, api, definitions.Store(ctx, api), w)
+}
+
+// ResolveWith is Resolve with documents and parameters from store.
+func ResolveWith(ctx context.Context, api *client.Client, store bind.Store, w *fleet.Window) (notes []string, err error) {
 	r := resolver{api: api}
 	if err := r.resolveAll(ctx, w.Targets); err != nil {
 		return nil, window.In("Targets", err)
@@ -39,7 +44,7 @@ func Resolve(ctx context.Context, api *client.Client, w *fleet.Window) (notes []
 		return nil, err
 	}
 	for i := range w.Tasks {
-		if err := bind.Pin(definitions.Store(ctx, api), &w.Tasks[i]); err != nil {
+		if err := bind.Pin(store, &w.Tasks[i]); err != nil {
 			return nil, window.In("task "+w.Tasks[i].Name, err)
 		}
 	}
