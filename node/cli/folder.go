@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"maps"
 	"slices"
 
 	"github.com/urfave/cli/v2"
@@ -23,11 +22,14 @@ import (
 func (e *env) applyCommand() *cli.Command {
 	return leaf(&cli.Command{
 		Name: "apply", Category: categoryDaily, ArgsUsage: "DIR", Usage: "apply a folder of definitions to the fleet",
-		Description: `Applies the documents, parameters, grants, rules, baselines and roles in DIR (see
-docs/folder.md). Only changed definitions get a new version, so it is safe to run
-again, even after an interruption. "fleet diff DIR" previews the changes.
+		Description: `Applies the documents, parameters, grants, rules, baselines, roles, freezes and windows
+in DIR (see docs/folder.md). Only changed definitions get a new version, so it is safe
+to run again, even after an interruption. "fleet diff DIR" previews the changes.
 
 A role that names a document without SHA256 is pinned to its current version each time.
+So are the documents of a window, and its host names are resolved again. If you change
+a window, you become its owner, unless a service account owns it. A file can pause a
+window, but only "fleet window resume" resumes it.
 
 Pruning deletes definitions with all their versions. Limit it with --prune-path,
 and add --confirm to review the list first. Secrets are never pruned.
@@ -148,15 +150,8 @@ func (e *env) diff(c *cli.Context, api *client.Client, found *folders.Plan) erro
 		for _, line := range unifiedDiff(f.Texts()) {
 			fmt.Fprintln(w, "    "+escape(line))
 		}
-		for _, k := range slices.Sorted(maps.Keys(f.Have.Attributes)) {
-			if f.Item.Attributes[k] != f.Have.Attributes[k] {
-				fmt.Fprintln(w, "    "+escapeCell("-"+k+": "+f.Have.Attributes[k]))
-			}
-		}
-		for _, k := range slices.Sorted(maps.Keys(f.Item.Attributes)) {
-			if f.Item.Attributes[k] != f.Have.Attributes[k] {
-				fmt.Fprintln(w, "    "+escapeCell("+"+k+": "+f.Item.Attributes[k]))
-			}
+		for _, line := range f.AttributeLines() {
+			fmt.Fprintln(w, "    "+escapeCell(line))
 		}
 	})
 	if err == nil && len(found.Changes) > 0 {
@@ -215,8 +210,8 @@ func (e *env) exportFolderCommand() *cli.Command {
 		Name: "export", Category: categoryDaily, ArgsUsage: "DIR", Usage: "export the fleet's definitions to a folder",
 		Description: `Writes the newest version of every definition except secrets to DIR. A definition
 stays in the file that already contains it. Files that match the fleet are not
-rewritten, so they keep their comments. Roles are added only if you have the
-permission DefineRole. Definitions that you cannot read are never pruned.
+rewritten, so they keep their comments. Roles, windows and freezes are added only if
+you have the permission to define them. Definitions that you cannot read are never pruned.
 
 Examples:
   fleet export infra/

@@ -54,13 +54,12 @@ func PlanExport(ctx context.Context, api *client.Client, dir string, prune Scope
 	x := &Edit{Folder: f}
 	for _, typ := range definition.Types {
 		have, err := storedOf(ctx, api, typ.Name, true)
-		if typ.Name == fleet.RoleType {
-			if fleet.KindOf(err) == fleet.NotFound { // the voters have no roles
-				continue
-			} else if err == nil {
-				err = x.exportRoles(ctx, api, have.newest)
-				have.newest = nil
-			}
+		if unsupported(typ.Name, err) {
+			continue
+		}
+		if err == nil && isConverted(typ.Name) {
+			err = x.exportConverted(ctx, api, typ.Name, have.newest)
+			have.newest = nil
 		}
 		if err != nil {
 			return nil, err

@@ -14,7 +14,6 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/fleet"
 	"fleet/node/operator"
-	"fleet/node/operator/access"
 	"fleet/node/operator/definitions"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/folder"
@@ -27,6 +26,8 @@ type Change struct {
 	Name   string `json:"Name"`
 	From   uint32 `json:"From,omitempty"` // the version that the fleet has
 	To     uint32 `json:"To,omitempty"`   // the version that was made
+
+	Pause bool `json:"Pause,omitempty"` // the change pauses a window
 
 	Item *folder.Item          `json:"-"` // nil for a removal
 	Have *fleet.DefinitionView `json:"-"` // nil for a creation
@@ -50,6 +51,9 @@ func (f *Change) String() string {
 	case f.To > 0:
 		text += fmt.Sprintf("  version %d", f.To)
 	}
+	if f.Pause {
+		text += "  paused"
+	}
 	return text
 }
 
@@ -66,7 +70,7 @@ func Read(dir string) ([]*folder.Item, error) {
 		return nil, fleet.Errorf(fleet.Invalid, "%w", err)
 	}
 	if len(items) == 0 {
-		return nil, fleet.Errorf(fleet.Invalid, "%s has no documents, parameters, rules, baselines or roles", dir)
+		return nil, fleet.Errorf(fleet.Invalid, "%s has no documents, parameters, rules, baselines, roles, windows or freezes", dir)
 	}
 	return items, nil
 }
@@ -78,8 +82,9 @@ type Plan struct {
 	Extra   int                 `json:"-"` // definitions of the folder's types that only the fleet has, and that stay
 	spared  map[string][]string // by type: what pruning keeps because the folder has nothing of that type
 
-	RoleFiles    map[string]string `json:"-"` // the file of each role in the folder, by name
-	roleWarnings []fleet.Warning
+	RoleFiles map[string]string `json:"-"` // the file of each role in the folder, by name
+	warnings  []fleet.Warning
+	pauses    map[string]bool // by Item.Key
 }
 
 // Compare plans the changes that make the fleet match the items. With contents, Change.Have
@@ -89,21 +94,23 @@ func Compare(ctx context.Context, api *client.Client, items []*folder.Item, prun
 	for _, item := range items {
 		byType[item.Type] = append(byType[item.Type], item)
 	}
-	r := &Plan{Changes: []Change{}, spared: map[string][]string{}}
+	r := &Plan{Changes: []Change{}, spared: map[string][]string{}, pauses: map[string]bool{}}
 	for _, t := range definition.Types {
 		managed := len(byType[t.Name]) > 0
 		if !managed && !prune.on {
 			continue
 		}
-		isRole := t.Name == fleet.RoleType
-		have, err := storedOf(ctx, api, t.Name, (contents || isRole) && managed)
+		have, err := storedOf(ctx, api, t.Name, (contents || isConverted(t.Name)) && managed)
 		switch {
-		case isRole && !managed && fleet.KindOf(err) == fleet.NotFound: // the voters have no roles
+		case unsupported(t.Name, err) && !managed:
 			continue
-		case isRole && err != nil:
-			err = access.RolesUnsupported(err)
-		case isRole: // definition.Types has them after the documents
+		case unsupported(t.Name, err):
+			err = fleet.Errorf(fleet.Unavailable, "the voters do not support %ss yet", definitions.TypeName(t.Name)).WithHint("upgrade them: fleet upgrade --help")
+		case err != nil:
+		case t.Name == fleet.RoleType: // definition.Types has these three after what they refer to
 			byType[t.Name], err = r.pinRoles(ctx, api, byType[t.Name], byType[folder.Document], have)
+		case t.Name == fleet.WindowType, t.Name == fleet.FreezeType:
+			byType[t.Name], err = r.convert(ctx, api, t.Name, items, have)
 		}
 		if err != nil {
 			return nil, err
@@ -113,14 +120,14 @@ func Compare(ctx context.Context, api *client.Client, items []*folder.Item, prun
 			delete(have.newest, item.Name)
 			item = keepOwner(item, &v)
 			r.Pinned = append(r.Pinned, have.pinOf(item)...)
-			switch {
+			switch pause := r.pauses[item.Key()]; {
 			case !exists:
-				r.Changes = append(r.Changes, Change{Change: Create, Type: item.Type, Name: item.Name, Item: item})
+				r.Changes = append(r.Changes, Change{Change: Create, Type: item.Type, Name: item.Name, Pause: pause, Item: item})
 			case definitions.IsSecret(v.Attributes):
 				return nil, fleet.Errorf(fleet.Conflict, "%s is a secret in the fleet, but the folder has a plaintext value for it", v.Name).
 					WithHint("remove it from the folder, and set it with: fleet param put %s --secret", v.Name)
-			case !definitions.Matches(&v, item.Content, item.Attributes):
-				r.Changes = append(r.Changes, Change{Change: Update, Type: item.Type, Name: item.Name, From: v.Version, Item: item, Have: &v})
+			case pause || !definitions.Matches(&v, item.Content, item.Attributes):
+				r.Changes = append(r.Changes, Change{Change: Update, Type: item.Type, Name: item.Name, From: v.Version, Pause: pause, Item: item, Have: &v})
 			}
 		}
 		for _, name := range slices.Sorted(maps.Keys(have.newest)) {
@@ -150,12 +157,17 @@ func keepOwner(item *folder.Item, have *fleet.DefinitionView) *folder.Item {
 	return &owned
 }
 
-// compareChanges orders changes so that what others refer to comes first:
-// parameters before documents, documents before roles, and removals last.
+// compareChanges orders changes so that what others refer to comes first: parameters before
+// documents, documents before roles, and freezes before the windows that they hold back.
+// Removals come last, starting with windows.
 func compareChanges(a, b Change) int {
 	rank := func(f Change) string {
 		switch {
+		case f.Change == Remove && f.Type == fleet.WindowType:
+			return "5"
 		case f.Change == Remove:
+			return "6"
+		case f.Type == fleet.WindowType:
 			return "4"
 		case f.Type == fleet.RoleType:
 			return "3"
@@ -184,9 +196,12 @@ func (r *Plan) Apply(ctx context.Context, api *client.Client) (err error) {
 			}
 		}
 		var done []definitions.PutResult
-		if remove {
+		switch {
+		case remove:
 			_, err = api.Define(ctx, typ, batch)
-		} else {
+		case typ == fleet.WindowType:
+			err = putWindows(ctx, api, rest[:len(batch)])
+		default:
 			done, err = definitions.Put(ctx, api, typ, batch, nil)
 		}
 		if err != nil {
@@ -203,7 +218,7 @@ func (r *Plan) Apply(ctx context.Context, api *client.Client) (err error) {
 // Warnings names the pins, and what pruning keeps because the folder has nothing of
 // its type, as happens when the last such file is deleted.
 func (r *Plan) Warnings() []fleet.Warning {
-	warnings := append(definitions.Warnings(r.Pinned), r.roleWarnings...)
+	warnings := append(definitions.Warnings(r.Pinned), r.warnings...)
 	for _, typ := range slices.Sorted(maps.Keys(r.spared)) {
 		names, noun := r.spared[typ], definitions.TypeName(typ)
 		remain := noun + "s remain in the fleet"

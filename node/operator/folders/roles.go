@@ -14,23 +14,11 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/operator/access"
 	"fleet/node/operator/definitions"
-	"fleet/node/spec/bind"
 	"fleet/node/spec/folder"
 	"fleet/node/spec/policy"
 )
 
 const defineRole = "DefineRole"
-
-// check returns the reason why an item cannot be applied, if it is known without the fleet.
-func check(item *folder.Item) error {
-	if item.Type != fleet.RoleType {
-		return definitions.Check(item.Type, item.Name, item.Content, item.Attributes)
-	}
-	if _, err := access.ReadRole(item.Name, item.Content); err != nil {
-		return fleet.Errorf(fleet.Invalid, "%v", err)
-	}
-	return nil
-}
 
 // pinRole returns a copy of a role's item with the content that would be stored.
 func pinRole(pinner *access.Pinner, item *folder.Item) (*folder.Item, []fleet.Warning, error) {
@@ -57,45 +45,6 @@ func roleFile(name string, content []byte) ([]byte, error) {
 	return folder.FormatRole(&role.AccessRole)
 }
 
-// Texts returns the contents before and after an update, in a form for comparing lines.
-func (f *Change) Texts() (before, after string) {
-	a, b := f.Have.Bytes(), f.Item.Content
-	if f.Type == fleet.RoleType {
-		x, errX := roleFile(f.Name, a)
-		y, errY := roleFile(f.Name, b)
-		if errX == nil && errY == nil {
-			a, b = x, y
-		}
-	}
-	return string(a), string(b)
-}
-
-// plannedDocuments finds documents as they will be after a plan is applied.
-type plannedDocuments struct {
-	bind.Store
-	changes []Change
-}
-
-func (s plannedDocuments) Find(typ, reference string) (*fleet.DefinitionView, error) {
-	name, selector := fleet.CutSelector(reference)
-	v, err := s.Store.Find(typ, reference)
-	i := slices.IndexFunc(s.changes, func(c Change) bool { return c.Type == typ && c.Name == name })
-	if i < 0 || err != nil && fleet.KindOf(err) != fleet.NotFound {
-		return v, err
-	}
-	change := &s.changes[i]
-	if change.Change == Remove {
-		return nil, fleet.Errorf(fleet.NotFound, "document %s is not in the folder, and would be pruned", name)
-	}
-	isDefault := (selector == "" || selector == fleet.SelectDefault) && (err != nil || !slices.Contains(v.Labels, fleet.DefaultLabel))
-	if !isDefault && selector != fleet.SelectNewest && (err == nil || selector != fmt.Sprint(change.From+1)) {
-		return v, err
-	}
-	v = &fleet.DefinitionView{Name: name, SHA256: fleet.Sum(change.Item.Content).String()}
-	v.SetBytes(change.Item.Content)
-	return v, nil
-}
-
 // pinRoles returns the folder's roles as they would be stored once the planned documents
 // are. For a caller who may not change roles, it skips those that cannot be compared, and
 // keeps the others from being pruned.
@@ -107,7 +56,7 @@ func (r *Plan) pinRoles(ctx context.Context, api *client.Client, items, document
 	if err != nil {
 		return nil, err
 	}
-	pinner := access.NewPinner(plannedDocuments{definitions.Store(ctx, api), r.Changes})
+	pinner := access.NewPinner(r.store(ctx, api))
 	var skipped []string
 	r.RoleFiles = map[string]string{}
 	for _, item := range items {
@@ -121,7 +70,7 @@ func (r *Plan) pinRoles(ctx context.Context, api *client.Client, items, document
 		case err != nil:
 			return nil, fmt.Errorf("%s: %w", item.File, err)
 		case !definitions.Matches(&old, role.Content, nil):
-			r.roleWarnings = slices.Concat(r.roleWarnings, warnings, outsideEdits(&old, role, documents))
+			r.warnings = slices.Concat(r.warnings, warnings, outsideEdits(&old, role, documents))
 		}
 		pinned = append(pinned, role)
 	}
@@ -131,7 +80,7 @@ func (r *Plan) pinRoles(ctx context.Context, api *client.Client, items, document
 		})
 	}
 	if len(skipped) > 0 {
-		r.roleWarnings = append(r.roleWarnings, fleet.Warning{
+		r.warnings = append(r.warnings, fleet.Warning{
 			Message: "skipped roles that you cannot read, or whose documents you cannot read: " + folder.Sample(skipped),
 			Remedy:  "to apply them, use an operator with the permission " + defineRole,
 		})
@@ -174,40 +123,12 @@ func digestsOf(content []byte) map[string][]string {
 	return digests
 }
 
-// exportRoles adds the stored roles to an export. A file that already yields the stored role
-// is kept as it is. New files are written only for a caller who could apply them.
-func (x *Edit) exportRoles(ctx context.Context, api *client.Client, roles map[string]fleet.DefinitionView) error {
-	if len(roles) == 0 {
-		return nil
-	}
-	mayDefine, err := access.May(ctx, api, defineRole, "")
-	if err != nil {
-		return err
-	}
-	pinner := access.NewPinner(definitions.Store(ctx, api))
-	var omitted []string
-	for _, name := range slices.Sorted(maps.Keys(roles)) {
-		v := roles[name]
-		i := slices.IndexFunc(x.Folder.Items, func(item *folder.Item) bool { return item.Type == fleet.RoleType && item.Name == name })
-		if i < 0 && !mayDefine {
-			omitted = append(omitted, name)
-			continue
+// exportRole returns the file of a stored role: old, if it already yields that role.
+func exportRole(pinner *access.Pinner, v *fleet.DefinitionView, old *folder.Item) ([]byte, error) {
+	if old != nil {
+		if pinned, _, err := pinRole(pinner, old); err == nil && definitions.Matches(v, pinned.Content, nil) {
+			return old.Content, nil
 		}
-		if i >= 0 {
-			item := x.Folder.Items[i]
-			if pinned, _, err := pinRole(pinner, item); err == nil && definitions.Matches(&v, pinned.Content, nil) {
-				x.Items = append(x.Items, item)
-				continue
-			}
-		}
-		text, err := roleFile(name, v.Bytes())
-		if err != nil {
-			return err
-		}
-		x.Items = append(x.Items, &folder.Item{Type: fleet.RoleType, Name: name, Content: text})
 	}
-	if len(omitted) > 0 {
-		x.Notes = append(x.Notes, "roles are exported only with the permission "+defineRole+"; omitted: "+folder.Sample(omitted))
-	}
-	return nil
+	return roleFile(v.Name, v.Bytes())
 }

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"fleet/node/fleet"
 	"fleet/node/lib/datafile"
 )
 
@@ -20,7 +21,7 @@ var awsListings = []struct{ key, name, what, next string }{
 	{"DocumentIdentifiers", "Name", "content of the document", `import the output of "aws ssm get-document --name NAME"`},
 	{"BaselineIdentities", "BaselineName", "content of the baseline", `import the output of "aws ssm get-patch-baseline --baseline-id ID"`},
 	{"Associations", "Name", "association of", `schedule "fleet run --document NAME" with cron or a systemd timer`},
-	{"WindowIdentities", "Name", "maintenance window", `schedule "fleet run" or "fleet patch install" with cron or a systemd timer`},
+	{"WindowIdentities", "Name", "maintenance window", `import the output of "aws ssm get-maintenance-window --window-id ID"`},
 }
 
 // field returns the text under a key, or "".
@@ -172,6 +173,33 @@ func (im *Import) awsDocument(source string, d *value) {
 	im.add(source, &imported{
 		Item: Item{Type: Document, Name: name, Content: []byte(field(d, "Content"))}, known: true, fromAWS: true, version: field(d, "DocumentVersion"),
 	})
+}
+
+// isAWSWindow recognizes the output of "aws ssm get-maintenance-window".
+func isAWSWindow(tree *value) bool {
+	return get(tree, "kind") == nil && strings.HasPrefix(field(tree, "WindowId"), "mw-") && get(tree, "Duration") != nil
+}
+
+func (im *Import) awsWindow(source string, text []byte) error {
+	f, err := ParseWindowFile(text)
+	if err != nil {
+		return err
+	}
+	name := f.Name
+	if f.Name = ""; len(f.Window.Tasks) == 0 {
+		im.warn("add Targets and Tasks to its file (docs/maintenance-windows.md)", "%s: the export has no targets or tasks for the window %.140s", source, name)
+	}
+	im.add(source, &imported{Item: Item{Type: fleet.WindowType, Name: name, Content: f.Format()}, known: true, fromAWS: true})
+	return nil
+}
+
+// hasTasks reports whether a window's file, if there is one, has targets or tasks.
+func hasTasks(item *Item) bool {
+	if item == nil {
+		return false
+	}
+	f, err := ParseWindowFile(item.Content)
+	return err != nil || len(f.Window.Tasks)+len(f.Window.Targets) > 0
 }
 
 // awsSummary reports what applies to an export as a whole.

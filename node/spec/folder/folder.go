@@ -13,8 +13,8 @@
 //	  /app/mode: {value: fast, description: how it starts, pattern: fast|slow}
 //
 // Grants, which say who may read parameters, have files of their own (kindGrants),
-// and so has a patch baseline (kind: baseline), whose content the file is, and a role
-// (kindRole).
+// and so has a patch baseline (kind: baseline), whose content the file is, a role
+// (kindRole), a maintenance window (kindWindow) and a change freeze (kindFreeze).
 //
 // The package knows no fleet: who calls it brings what the fleet has.
 package folder
@@ -141,11 +141,11 @@ func readFile(path, rel string) ([]*Item, error) {
 		// A document that is wrong is explained by who checks documents.
 	case err != nil:
 		return nil, err
-	case isRole(tree):
+	case typeOf(tree) != "":
 		if stated := field(tree, "Name"); stated != "" && stated != name {
-			return nil, fmt.Errorf("the file defines the role %s, but has Name: %.80s; remove that key, or rename the file", name, stated)
+			return nil, fmt.Errorf("the file defines the %s %s, but has Name: %.80s; remove that key, or rename the file", strings.ToLower(typeOf(tree)), name, stated)
 		}
-		return []*Item{{Type: fleet.RoleType, Name: name, Content: text, File: rel}}, nil
+		return []*Item{{Type: typeOf(tree), Name: name, Content: text, File: rel}}, nil
 	case isBaseline(tree):
 		return []*Item{{Type: Baseline, Name: name, Content: text, File: rel}}, nil
 	case get(tree, "schemaVersion") == nil:
@@ -160,6 +160,19 @@ func readFile(path, rel string) ([]*Item, error) {
 		return items, err
 	}
 	return []*Item{{Type: Document, Name: name, Content: text, File: rel}}, nil
+}
+
+// typeOf returns the type of a role, window or freeze file, and otherwise "".
+func typeOf(tree *value) string {
+	switch kind := strings.ToLower(field(tree, "kind")); {
+	case isRole(tree):
+		return fleet.RoleType
+	case kind == kindWindow, isAWSWindow(tree):
+		return fleet.WindowType
+	case kind == kindFreeze:
+		return fleet.FreezeType
+	}
+	return ""
 }
 
 // isBaseline knows a patch baseline by its kind, or as SSM prints it.

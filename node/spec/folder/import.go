@@ -159,6 +159,8 @@ func (im *Import) Items() []*Item {
 			n.inherit(&imported{Item: *old, known: true, source: n.source})
 		}
 		switch {
+		case n.Type == fleet.WindowType && n.fromAWS && hasTasks(existing[key]):
+			im.leave("to change its schedule, edit that file", "%s: the window %s, which would lose its tasks in %s", n.source, n.Name, existing[key].File)
 		case n.Type == Parameter && !n.fromAWS && encryptedValue().Match(n.Content):
 			im.leave(nextDecrypt, "%s: the value of %s is still encrypted by sops or Ansible Vault", n.source, n.Name)
 		case n.secret && !im.WithSecrets:
@@ -328,8 +330,10 @@ func (im *Import) tree(source string, text []byte, tree *value) error {
 	switch {
 	case get(tree, "schemaVersion") != nil:
 		im.add(source, &imported{Item: Item{Type: Document, Name: name, Content: text}, known: true})
-	case isRole(tree):
-		im.add(source, &imported{Item: Item{Type: fleet.RoleType, Name: cmp.Or(field(tree, "Name"), name), Content: text}, known: true})
+	case isAWSWindow(tree):
+		return im.awsWindow(source, text)
+	case typeOf(tree) != "":
+		im.add(source, &imported{Item: Item{Type: typeOf(tree), Name: cmp.Or(field(tree, "Name"), name), Content: text}, known: true})
 	case isBaseline(tree) && (get(tree, "Name") != nil || get(tree, "kind") != nil):
 		im.add(source, &imported{Item: Item{Type: Baseline, Name: cmp.Or(field(tree, "Name"), name), Content: text}, known: true})
 	case im.aws(source, tree):

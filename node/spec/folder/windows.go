@@ -1,7 +1,6 @@
 package folder
 
 import (
-	"cmp"
 	"encoding/json"
 	"errors"
 	"regexp"
@@ -34,14 +33,6 @@ type WindowFile struct {
 	Owner  string // a service account, or empty
 	Paused bool
 	Window fleet.Window
-}
-
-// isWindow recognizes a window by its kind, or as SSM prints it.
-func isWindow(tree *value) bool {
-	if kind := get(tree, "kind"); kind != nil {
-		return strings.EqualFold(textOf(kind), kindWindow)
-	}
-	return get(tree, "schemaVersion") == nil && get(tree, "Duration") != nil && cmp.Or(get(tree, "Schedule"), get(tree, "Tasks")) != nil
 }
 
 // ParseWindow is ParseWindowFile for a caller that can neither pause a window nor set its

@@ -1,0 +1,148 @@
+package folders
+
+// This file has what roles, windows and freezes share: the fleet stores them in another form
+// than their files have, and changing them requires a permission of its own.
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+
+	"fleet/node/api/client"
+	"fleet/node/fleet"
+	"fleet/node/operator/access"
+	"fleet/node/operator/definitions"
+	"fleet/node/operator/targets"
+	"fleet/node/spec/folder"
+	"fleet/node/spec/policy"
+	"fleet/node/spec/window"
+)
+
+func isConverted(typ string) bool {
+	return typ == fleet.RoleType || typ == fleet.WindowType || typ == fleet.FreezeType
+}
+
+// unsupported reports whether listing a type failed because the voters are too old for it.
+func unsupported(typ string, err error) bool {
+	return isConverted(typ) && fleet.KindOf(err) == fleet.NotFound
+}
+
+// check returns the reason why an item cannot be applied, if it is known without the fleet.
+func check(item *folder.Item) (err error) {
+	switch item.Type {
+	case fleet.RoleType:
+		_, err = access.ReadRole(item.Name, item.Content)
+	case fleet.FreezeType:
+		_, err = convertFreeze(item, new(fleet.DefinitionView))
+	case fleet.WindowType:
+		if _, err = folder.ParseWindowFile(item.Content); err == nil {
+			err = window.CheckName(item.Name)
+		}
+	default:
+		return definitions.Check(item.Type, item.Name, item.Content, item.Attributes)
+	}
+	if err != nil {
+		return fleet.Errorf(fleet.Invalid, "%v", err)
+	}
+	return nil
+}
+
+// definer returns a function that reports whether the caller may change a definition of a type.
+func definer(ctx context.Context, api *client.Client, typ string) (func(name string) bool, error) {
+	operation := "Define" + typ
+	if typ == fleet.WindowType && api.Limited() { // a role can limit it to some names
+		caller, err := targets.AccessOf(ctx, api)
+		return func(name string) bool {
+			return caller.Check(policy.Request{Operation: operation, Name: name}, nil) == nil
+		}, err
+	}
+	may, err := access.May(ctx, api, operation, "")
+	return func(string) bool { return may }, err
+}
+
+// Texts returns the contents before and after an update, in a form for comparing lines.
+func (f *Change) Texts() (before, after string) {
+	a, b := f.Have.Bytes(), f.Item.Content
+	var text func(content []byte) ([]byte, error)
+	switch f.Type {
+	case fleet.RoleType:
+		text = func(content []byte) ([]byte, error) { return roleFile(f.Name, content) }
+	case fleet.WindowType:
+		text = windowText
+	case fleet.FreezeType:
+		text = freezeFile
+	default:
+		return string(a), string(b)
+	}
+	x, errX := text(a)
+	y, errY := text(b)
+	if errX == nil && errY == nil {
+		a, b = x, y
+	}
+	return string(a), string(b)
+}
+
+// AttributeLines returns the attributes that an update removes and adds, as lines of a diff.
+func (f *Change) AttributeLines() (lines []string) {
+	add := func(sign string, attributes map[string]string) {
+		for _, k := range slices.Sorted(maps.Keys(attributes)) {
+			if f.Item.Attributes[k] != f.Have.Attributes[k] && k != window.SinceAttribute { // it follows from the schedule
+				lines = append(lines, sign+k+": "+attributes[k])
+			}
+		}
+	}
+	add("-", f.Have.Attributes)
+	add("+", f.Item.Attributes)
+	return lines
+}
+
+// exportConverted adds stored definitions to an export. A file that already yields the stored
+// one is kept as it is. New files are written only for a caller who could apply them.
+func (x *Edit) exportConverted(ctx context.Context, api *client.Client, typ string, all map[string]fleet.DefinitionView) error {
+	if len(all) == 0 {
+		return nil
+	}
+	mayDefine, err := definer(ctx, api, typ)
+	if err != nil {
+		return err
+	}
+	var states map[string]fleet.WindowView
+	if typ == fleet.WindowType {
+		if states, err = windowStates(ctx, api); err != nil {
+			return err
+		}
+	}
+	pinner := access.NewPinner(definitions.Store(ctx, api))
+	var omitted []string
+	for _, name := range slices.Sorted(maps.Keys(all)) {
+		v, item := all[name], &folder.Item{Type: typ, Name: name}
+		switch old := find(x.Folder.Items, typ, name); {
+		case old == nil && !mayDefine(name):
+			omitted = append(omitted, name)
+			continue
+		case typ == fleet.RoleType:
+			item.Content, err = exportRole(pinner, &v, old)
+		case typ == fleet.WindowType:
+			item.Content, err = exportWindow(ctx, api, &v, states[name], old)
+		default:
+			item.Content, err = exportFreeze(&v, old)
+		}
+		if err != nil {
+			return fmt.Errorf("%s %s: %w", definitions.TypeName(typ), name, err)
+		}
+		x.Items = append(x.Items, item)
+	}
+	if len(omitted) > 0 {
+		x.Notes = append(x.Notes, fmt.Sprintf("%ss are exported only with the permission Define%s; omitted: %s", definitions.TypeName(typ), typ, folder.Sample(omitted)))
+	}
+	return nil
+}
+
+// find returns the item with a type and name, or nil.
+func find(items []*folder.Item, typ, name string) *folder.Item {
+	if i := slices.IndexFunc(items, func(item *folder.Item) bool { return item.Type == typ && item.Name == name }); i >= 0 {
+		return items[i]
+	}
+	return nil
+}

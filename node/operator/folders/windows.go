@@ -1,0 +1,261 @@
+package folders
+
+// A window's item holds the text of its file. This file converts between that and the stored
+// form, in which host names are resolved and documents are pinned.
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet/node/api/client"
+	"fleet/node/fleet"
+	"fleet/node/operator"
+	"fleet/node/operator/definitions"
+	"fleet/node/operator/windows"
+	"fleet/node/spec/bind"
+	"fleet/node/spec/folder"
+	"fleet/node/spec/window"
+)
+
+// convert returns the folder's windows or freezes as they would be stored. Of those that the
+// caller may not change, it skips the ones that cannot be compared, and none are pruned.
+func (r *Plan) convert(ctx context.Context, api *client.Client, typ string, items []*folder.Item, have *stored) (converted []*folder.Item, _ error) {
+	own := slices.DeleteFunc(slices.Clone(items), func(item *folder.Item) bool { return item.Type != typ })
+	if len(own)+len(have.newest) == 0 {
+		return nil, nil
+	}
+	mayDefine, err := definer(ctx, api, typ)
+	if err != nil {
+		return nil, err
+	}
+	var states map[string]fleet.WindowView
+	if typ == fleet.WindowType && len(own) > 0 {
+		if states, err = windowStates(ctx, api); err != nil {
+			return nil, err
+		}
+	}
+	var skipped []string
+	var problems []error
+	for _, item := range own {
+		old, visible := have.newest[item.Name]
+		var result *folder.Item
+		if typ == fleet.FreezeType {
+			result, err = convertFreeze(item, &old)
+		} else {
+			result, err = r.convertWindow(ctx, api, item, &old, states[item.Name], items)
+		}
+		switch {
+		case !mayDefine(item.Name) && (api.Limited() && (!visible || err != nil) || fleet.KindOf(err) == fleet.Denied):
+			skipped = append(skipped, item.Name)
+		case err != nil:
+			problems = append(problems, fmt.Errorf("%s: %w", item.File, err))
+		default:
+			converted = append(converted, result)
+		}
+	}
+	maps.DeleteFunc(have.newest, func(name string, _ fleet.DefinitionView) bool {
+		return !mayDefine(name) && find(converted, typ, name) == nil
+	})
+	if len(skipped) > 0 {
+		r.warnf("to apply them, use an operator with the permission Define"+typ,
+			"skipped %ss that you cannot read, or that refer to what you cannot read: %s", definitions.TypeName(typ), folder.Sample(skipped))
+	}
+	return converted, errors.Join(problems...)
+}
+
+func (r *Plan) warnf(remedy, format string, args ...any) {
+	r.warnings = append(r.warnings, fleet.Warning{Message: fmt.Sprintf(format, args...), Remedy: remedy})
+}
+
+// asStored returns a copy of an item with the content and attributes of a stored version.
+func asStored(item *folder.Item, v *fleet.DefinitionView) *folder.Item {
+	same := *item
+	same.Content, same.Attributes = v.Bytes(), v.Attributes
+	return &same
+}
+
+func windowStates(ctx context.Context, api *client.Client) (map[string]fleet.WindowView, error) {
+	all, err := api.Windows(ctx, "")
+	states := map[string]fleet.WindowView{}
+	for _, state := range all {
+		states[state.Name] = state
+	}
+	return states, err
+}
+
+// convertWindow returns a window's item as it would be stored once the planned changes are.
+// old and state are zero for a new window. items are all of the folder's.
+func (r *Plan) convertWindow(ctx context.Context, api *client.Client, item *folder.Item, old *fleet.DefinitionView, state fleet.WindowView, items []*folder.Item) (*folder.Item, error) {
+	f, err := folder.ParseWindowFile(item.Content)
+	if err != nil {
+		return nil, err
+	}
+	w, store, now := &f.Window, r.store(ctx, api), time.Now()
+	notes, err := windows.ResolveWith(ctx, api, store, w)
+	if err != nil {
+		return nil, err
+	}
+	for i := range w.Tasks {
+		if t := &w.Tasks[i]; t.Baseline != "" {
+			if _, err := bind.Task(store, t, nil); fleet.KindOf(err) == fleet.NotFound {
+				return nil, window.In("task "+t.Name, err)
+			}
+		}
+	}
+	converted := *item
+	if converted.Content, err = window.Encode(w); err != nil {
+		return nil, err
+	}
+	if r.pauses[item.Key()] = f.Paused && !state.Paused; state.Paused && !f.Paused {
+		r.warnf("to resume it: fleet window resume "+item.Name, "window %s is paused, and apply does not resume it", item.Name)
+	}
+	if bytes.Equal(converted.Content, old.Bytes()) && (f.Owner == "" || f.Owner == string(state.Owner)) {
+		if state.Problem != "" && len(r.Changes) == 0 { // a change may be what fixes it
+			r.warnf("for details: fleet window show "+item.Name, "window %s cannot run: %s", item.Name, state.Problem)
+		}
+		return asStored(item, old), nil
+	}
+	converted.Attributes = windows.Attributes(old, w, f.Owner, now)
+	owner := cmp.Or(fleet.OperatorName(converted.Attributes[fleet.OwnerAttribute]), api.Operator())
+	if owner == api.Operator() {
+		delete(converted.Attributes, fleet.OwnerAttribute)
+	}
+	_, err = window.CalendarOf(w, window.Since(converted.Attributes, now.UnixNano()))
+	if err := cmp.Or(err, definitions.Check(item.Type, item.Name, converted.Content, converted.Attributes)); err != nil {
+		return nil, err
+	}
+	for _, note := range notes {
+		r.warnf("", "window %s: %s", item.Name, note)
+	}
+	if f.Owner == "" && state.Owner != "" && state.Owner != owner {
+		r.warnf("to keep one owner, name a service account as Owner in "+item.File,
+			"window %s: with this change it runs as %s instead of %s", item.Name, owner, state.Owner)
+	}
+	if was, err := window.Parse(old.Bytes()); err == nil {
+		r.warnOfOutsideChanges(item.Name, was, w, items)
+	}
+	return &converted, nil
+}
+
+// Kinds of names that a window resolves.
+const (
+	documentName = "document"
+	hostNames    = "hosts"
+)
+
+// resolutions returns what each kind and name in a window stands for.
+func resolutions(w *fleet.Window) map[[2]string][]string {
+	all := map[[2]string][]string{}
+	add := func(kind, name string, values ...string) {
+		if key := [2]string{kind, name}; name != "" {
+			all[key] = slices.Compact(slices.Sorted(slices.Values(slices.Concat(all[key], values))))
+		}
+	}
+	targets := slices.Clone(w.Targets)
+	for _, t := range w.Tasks {
+		if targets = append(targets, t.Targets...); t.CanaryHosts != nil {
+			targets = append(targets, *t.CanaryHosts)
+		}
+		for reference, pin := range t.Pinned {
+			add(documentName, reference, fmt.Sprintf("version %d, SHA256 %.12s", pin.Version, pin.SHA256))
+		}
+	}
+	text := func(id fleet.NodeID) string { return string(id) }
+	for _, t := range targets {
+		add(hostNames, strings.Join(t.Nodes, ","), operator.Map(t.InstanceIds, text)...)
+		add(hostNames, strings.Join(t.Exclude, ","), operator.Map(t.ExcludeIds, text)...)
+	}
+	return all
+}
+
+func compareKeys(a, b [2]string) int { return slices.Compare(a[:], b[:]) }
+
+// warnOfOutsideChanges warns of what a window starts to use although no file has changed,
+// so that nobody has reviewed it with the folder.
+func (r *Plan) warnOfOutsideChanges(name string, was, w *fleet.Window, items []*folder.Item) {
+	before, after := resolutions(was), resolutions(w)
+	for _, key := range slices.SortedFunc(maps.Keys(after), compareKeys) {
+		switch document, _ := fleet.CutSelector(key[1]); {
+		case before[key] == nil || slices.Equal(before[key], after[key]):
+		case key[0] == hostNames:
+			r.warnf("review them with: fleet node ls", "window %s: %s now stands for different hosts", name, key[1])
+		case find(items, folder.Document, document) == nil:
+			r.warnf("review it with: fleet document diff "+document, "window %s: this change runs another version of %s, which is not in the folder", name, document)
+		}
+	}
+}
+
+// windowText returns the stored form of a window as a file, followed by comments that show
+// what its names stand for.
+func windowText(content []byte) ([]byte, error) {
+	w, err := window.Parse(content)
+	if err != nil {
+		return nil, err
+	}
+	text, all := folder.WriteWindow("", w), resolutions(w)
+	for _, key := range slices.SortedFunc(maps.Keys(all), compareKeys) {
+		for _, value := range all[key] {
+			text = fmt.Appendf(text, "# %s %s: %s\n", key[0], key[1], value)
+		}
+	}
+	return text, nil
+}
+
+// putWindows stores windows and records their new versions. A window is paused by the request
+// that stores it, so it cannot start in between. Pausing alone creates no version.
+func putWindows(ctx context.Context, api *client.Client, changes []Change) error {
+	newest, err := definitions.Newest(ctx, api, fleet.WindowType, false, operator.Map(changes, func(f Change) string { return f.Name })...)
+	if err != nil {
+		return err
+	}
+	var batch []client.Change
+	for i := range changes {
+		f := &changes[i]
+		c := client.Change{DefineItem: fleet.DefineItem{Name: f.Name, Expect: f.From}}
+		if v := newest[f.Name]; f.Change == Create && v.Removed {
+			c.Expect = v.Version
+		}
+		if f.Have == nil || !definitions.Matches(f.Have, f.Item.Content, f.Item.Attributes) {
+			c.Content, c.Attributes, f.To = f.Item.Content, f.Item.Attributes, c.Expect+1
+		}
+		if f.Pause {
+			c.Labels = []fleet.LabelMove{{Label: fleet.PausedLabel, To: cmp.Or(f.To, f.From)}}
+		}
+		batch = append(batch, c)
+	}
+	_, err = api.Define(ctx, fleet.WindowType, batch)
+	return err
+}
+
+// exportWindow returns the file of a stored window: old, if it already states that window.
+func exportWindow(ctx context.Context, api *client.Client, v *fleet.DefinitionView, state fleet.WindowView, old *folder.Item) ([]byte, error) {
+	w, err := window.Parse(v.Bytes())
+	if err != nil {
+		return nil, err
+	}
+	file := folder.WindowFile{Owner: v.Attributes[fleet.OwnerAttribute], Paused: state.Paused, Window: *w}
+	if old == nil {
+		return file.Format(), nil
+	}
+	if f, err := folder.ParseWindowFile(old.Content); err == nil {
+		if f.Owner == string(state.Owner) { // the service account may have stored it itself
+			file.Owner = f.Owner
+		}
+		f.Name = ""
+		if bytes.Equal(f.Format(), file.Format()) {
+			return old.Content, nil
+		}
+		// A saved target may have been replaced with its labels.
+		if _, err := windows.Resolve(ctx, api, &f.Window); err == nil && bytes.Equal(f.Format(), file.Format()) {
+			return old.Content, nil
+		}
+	}
+	return file.Format(), nil
+}

@@ -1,0 +1,133 @@
+package folder
+
+import (
+	"errors"
+	"strings"
+	"time"
+
+	"fleet/node/fleet"
+	"fleet/node/spec/schedule"
+	"fleet/node/spec/window"
+)
+
+// A freeze file has the keys of fleet.Freeze. Dates and times without an offset are in
+// Timezone, by default UTC. A single period can be written without Periods.
+//
+//	kind: freeze
+//	Timezone: Europe/Berlin
+//	Windows: prod-*
+//	Periods:
+//	  - {From: 2027-12-20, Until: 2028-01-02, Summary: Year end}
+const kindFreeze = "freeze"
+
+var periodKeys = []string{"From|Start", "Until|To|End", "Summary"}
+
+// periodTexts are the values of periodKeys.
+type periodTexts map[string]string
+
+func (p periodTexts) read(key string, v *value) (err error) {
+	p[key], err = stringOf(key, v)
+	return err
+}
+
+// period converts the texts that were read from v.
+func (p periodTexts) period(v *value, zone *time.Location) (fleet.FreezePeriod, error) {
+	if p["From"] == "" || p["Until"] == "" {
+		return fleet.FreezePeriod{}, v.Errorf("a period requires From and Until")
+	}
+	period, err := window.ParsePeriod(p["From"], p["Until"], zone)
+	if period.Summary = p["Summary"]; err != nil {
+		return period, v.Errorf("%v", err)
+	}
+	return period, nil
+}
+
+// ParseFreeze reads a freeze file in YAML or JSON.
+func ParseFreeze(content []byte) (*fleet.Freeze, error) {
+	f := new(fleet.Freeze)
+	err := parseKind(content, kindFreeze, func(tree *value) error {
+		zone, single := time.UTC, periodTexts{}
+		var list *value
+		keys := append([]string{"Periods", "Windows|Window", "Timezone", "kind", "Name", "Description"}, periodKeys...)
+		err := eachKey(tree, keys, func(key string, v *value) (err error) {
+			switch key {
+			case "kind", "Name":
+			case "Description":
+				f.Description, err = stringOf(key, v)
+			case "Periods":
+				list = v
+			case "Windows":
+				f.Windows, err = namesOf(key, v)
+			case "Timezone":
+				zone, err = zoneOf(key, v)
+			default:
+				err = single.read(key, v)
+			}
+			return err
+		})
+		switch {
+		case err != nil:
+			return err
+		case (list == nil) == (len(single) == 0):
+			return errors.New("specify either From and Until, or a list of Periods")
+		case list == nil:
+			period, err := single.period(tree, zone)
+			f.Periods = append(f.Periods, period)
+			return err
+		}
+		return each(listOf(list), func(item *value) error {
+			texts := periodTexts{}
+			if err := eachKey(item, periodKeys, texts.read); err != nil {
+				return err
+			}
+			period, err := texts.period(item, zone)
+			f.Periods = append(f.Periods, period)
+			return err
+		})
+	})
+	if err != nil {
+		return nil, err
+	}
+	return f, nil
+}
+
+// namesOf reads a list of names, which may also be separated by commas or spaces.
+func namesOf(key string, v *value) ([]string, error) {
+	texts, err := textsOf(key, v)
+	names := strings.Fields(strings.ReplaceAll(strings.Join(texts, " "), ",", " "))
+	if err == nil && len(names) == 0 {
+		err = emptySelector(key, v)
+	}
+	return names, err
+}
+
+func zoneOf(key string, v *value) (*time.Location, error) {
+	name, err := stringOf(key, v)
+	if err != nil {
+		return nil, err
+	}
+	zone, err := schedule.Zone(name)
+	if err != nil {
+		return nil, v.Errorf("%v", err)
+	}
+	return zone, nil
+}
+
+// FormatFreeze returns a freeze as a file. Its times are in UTC, so freezes that cover the
+// same seconds give the same file.
+func FormatFreeze(f *fleet.Freeze) []byte {
+	type period struct {
+		From    string `json:"From"`
+		Until   string `json:"Until"`
+		Summary string `json:"Summary,omitempty"`
+	}
+	periods := []period{}
+	for _, p := range f.Periods {
+		periods = append(periods, period{p.From.UTC().Format(time.RFC3339), p.Until.UTC().Format(time.RFC3339), p.Summary})
+	}
+	return toYAML(struct {
+		Kind string `json:"kind"`
+		*fleet.Freeze
+		Periods []period `json:"Periods"`
+	}{kindFreeze, f, periods})
+}
