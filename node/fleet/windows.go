@@ -100,7 +100,7 @@ type WindowTask struct {
 	DeliverWithin string `json:"DeliverWithin,omitempty"`
 
 	CutoffBehavior string `json:"CutoffBehavior,omitempty"` // for running hosts; the default is ContinueTask
-	StopOnFailure  bool   `json:"StopOnFailure,omitempty"`  // if this task fails or is cancelled, those with a higher Priority do not start
+	StopOnFailure  bool   `json:"StopOnFailure,omitempty"`  // if this task fails, is cancelled or reaches no host, those with a higher Priority do not start
 }
 
 // DocumentPin is one version of a stored document.

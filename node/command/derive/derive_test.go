@@ -85,6 +85,13 @@ func TestOrderOfTasks(t *testing.T) {
 			w.expire(5 * time.Minute)
 			w.want("Cancelled: t1[abcv] Cancelled, t2[] Skipped")
 		},
+		"StopOnFailure with offline hosts": func(w *world) {
+			w.offline = "c"
+			w.put("ada", task{StopOnFailure: true}, task{Priority: 1, StopOnFailure: true, Targets: targets{named("c")}}, task{Priority: 2})
+			w.tick(time.Hour)
+			w.succeed()
+			w.want("Incomplete: t1[abcv] Incomplete, t2[c] Incomplete, t3[] Skipped")
+		},
 		"no tasks": func(w *world) {
 			w.put("ada")
 			w.tick(time.Hour)
@@ -117,6 +124,18 @@ func TestCanaries(t *testing.T) {
 			w.report(fleet.Failed, "c")
 			w.want("Failed: t1[cv] Failed", "a canary did not succeed")
 			w.wantHosts(fleet.HostCounts{Succeeded: 1, Failed: 1, NotStarted: 2})
+		},
+		"only voters": func(w *world) {
+			w.eligible = []fleet.NodeID{nodeID("c")}
+			voters := targets{{Without: []fleet.LabelFilter{{Key: "role", Values: []string{"web"}}}}}
+			w.put("ada", task{Canary: 1, Targets: voters}, task{Canary: 1, Targets: voters, Patch: fleet.PatchInstall})
+			w.tick(time.Hour)
+			w.want("InProgress: t1[c] InProgress, t2[cv] InProgress")
+		},
+		"not among the hosts": func(w *world) {
+			w.put("ada", task{CanaryHosts: new(named("c")), Targets: targets{named("a", "b")}})
+			w.tick(time.Hour)
+			w.want("Failed: t1[] Failed", "none of the canaries")
 		},
 		"unreachable": func(w *world) {
 			w.put("ada", task{Canary: 1})

@@ -75,16 +75,18 @@ func (r *run) waits(task string) bool {
 func (r *run) blockedBy(task *fleet.WindowTask) *fleet.WindowTask {
 	for _, t := range r.tasks() {
 		last := r.lastStep(t.Name)
-		if t.Priority < task.Priority && last != nil && (!last.Status.Final() || t.StopOnFailure && !passed(last)) {
+		if t.Priority < task.Priority && last != nil && (!last.Status.Final() || t.StopOnFailure && !r.passed(last)) {
 			return &t
 		}
 	}
 	return nil
 }
 
-// passed reports whether a step succeeded on all hosts that were online.
-func passed(step *fleet.ExecutionStep) bool {
-	return step.Status == fleet.ExecutionSuccess || step.Status == fleet.ExecutionIncomplete
+// passed reports whether the task that ended with a step succeeded on all hosts that were
+// online, and on at least one.
+func (r *run) passed(last *fleet.ExecutionStep) bool {
+	ran := slices.ContainsFunc(r.e.Steps, func(s fleet.ExecutionStep) bool { return s.Task == last.Task && s.Counts.Succeeded > 0 })
+	return ran && (last.Status == fleet.ExecutionSuccess || last.Status == fleet.ExecutionIncomplete)
 }
 
 // complete reports whether no task is left to start, and none was cancelled.
