@@ -139,3 +139,45 @@ func TestParsePeriod(t *testing.T) {
 		wantField(t, err, c[2], c[3])
 	}
 }
+
+func TestSince(t *testing.T) {
+	stamp := saturday.Add(time.Millisecond).UnixNano()
+	for attribute, want := range map[string]time.Time{
+		"":                     saturday,
+		"yesterday":            saturday,
+		"2026-11-21T11:00:00Z": saturday.Add(-time.Hour),
+		"2026-11-21T13:00:00Z": saturday, // the client's clock is ahead
+	} {
+		if got := Since(map[string]string{SinceAttribute: attribute}, stamp); !got.Equal(want) {
+			t.Errorf("%q: %s; want %s", attribute, got, want)
+		}
+	}
+}
+
+// FuzzCalendar checks that an accepted schedule has a run, and that its runs increase.
+func FuzzCalendar(f *testing.F) {
+	f.Add("cron(30 2 ? * SUN#5,2L *)", "Europe/Berlin", 3, "2027-01-01", "2030-01-01T02:00+01:00")
+	f.Add("rate(90 minutes)", "Australia/Lord_Howe", 0, "1970-01-01", "")
+	f.Add("at(2027-03-28T02:30:15)", "Europe/Berlin", 0, "", "")
+	f.Add("0 2 * * 5-7", "", 0, "", "")
+	f.Fuzz(func(t *testing.T, schedule, zone string, offset int, start, end string) {
+		c, err := CalendarOf(&fleet.Window{Schedule: schedule, ScheduleTimezone: zone, ScheduleOffset: offset, StartDate: start, EndDate: end}, saturday)
+		if err != nil {
+			if _, named := errors.AsType[*FieldError](err); !named || fleet.KindOf(err) != fleet.Invalid {
+				t.Fatal(err)
+			}
+			return
+		}
+		last := saturday
+		for i := range 5 {
+			due := c.Next(last)
+			if due.IsZero() && (i > 0 || schedule == "") {
+				break
+			}
+			if !due.After(last) || due.Location() != c.Zone() {
+				t.Fatalf("after %s: %s", last, due)
+			}
+			last = due
+		}
+	})
+}

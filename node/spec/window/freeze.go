@@ -3,11 +3,15 @@ package window
 import (
 	"fmt"
 	"path"
+	"regexp"
 	"slices"
 	"time"
 
 	"fleet/node/fleet"
 )
+
+// patternForm rejects what can match no window name, such as a list with commas or spaces.
+var patternForm = regexp.MustCompile(`^[a-zA-Z0-9_.*?\[\]^-]{1,128}$`)
 
 // ParseFreeze reads and validates the stored form of a freeze.
 func ParseFreeze(content []byte) (*fleet.Freeze, error) {
@@ -15,12 +19,18 @@ func ParseFreeze(content []byte) (*fleet.Freeze, error) {
 	if err := decode(content, f); err != nil {
 		return nil, err
 	}
+	if len(f.Description) > maxDescription {
+		return nil, invalid("Description", "%d bytes exceed the limit of %d", len(f.Description), maxDescription)
+	}
 	for _, pattern := range f.Windows {
-		if _, err := path.Match(pattern, ""); err != nil || pattern == "" {
+		if _, err := path.Match(pattern, ""); err != nil || !patternForm.MatchString(pattern) {
 			return nil, invalid("Windows", "invalid name or pattern %.140q", pattern)
 		}
 	}
 	for i, p := range f.Periods {
+		if p.From.IsZero() {
+			return nil, invalid(fmt.Sprintf("period %d: From", i+1), "it is required")
+		}
 		if !p.From.Before(p.Until) {
 			return nil, invalid(fmt.Sprintf("period %d: Until", i+1), "it must be after From")
 		}
@@ -28,14 +38,18 @@ func ParseFreeze(content []byte) (*fleet.Freeze, error) {
 	return f, nil
 }
 
-// Frozen returns the period of a freeze that keeps a window from starting at t, or nil.
-func Frozen(f *fleet.Freeze, window string, t time.Time) *fleet.FreezePeriod {
-	matches := func(pattern string) bool {
+// Covers reports whether the Windows of a valid freeze include a window.
+func Covers(patterns []string, window string) bool {
+	return len(patterns) == 0 || slices.ContainsFunc(patterns, func(pattern string) bool {
 		ok, _ := path.Match(pattern, window) // ParseFreeze has accepted the pattern
 		return ok
-	}
+	})
+}
+
+// Frozen returns the period of a freeze that keeps a window from starting at t, or nil.
+func Frozen(f *fleet.Freeze, window string, t time.Time) *fleet.FreezePeriod {
 	i := slices.IndexFunc(f.Periods, func(p fleet.FreezePeriod) bool { return !t.Before(p.From) && t.Before(p.Until) })
-	if i < 0 || len(f.Windows) > 0 && !slices.ContainsFunc(f.Windows, matches) {
+	if i < 0 || !Covers(f.Windows, window) {
 		return nil
 	}
 	return &f.Periods[i]
