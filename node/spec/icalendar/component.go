@@ -1,0 +1,164 @@
+package icalendar
+
+// The structure of a file: lines, properties and nested components.
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	ics "github.com/arran4/golang-ical"
+
+	"fleet/node/lib/savedtext"
+)
+
+const (
+	maxDepth      = 8
+	maxLine       = 64 << 10 // bytes, after unfolding
+	maxSemicolons = 100      // in a line, which bounds its parameters
+)
+
+// relevant lists the properties that are read. The others, such as descriptions and
+// attachments, are not parsed, because exporters often write them incorrectly.
+var relevant = strings.Fields(`BEGIN END VERSION METHOD CALSCALE X-WR-TIMEZONE X-CALENDAR-TYPE TZID TZOFFSETFROM TZOFFSETTO
+	UID SUMMARY STATUS SEQUENCE DTSTART DTEND DURATION RRULE EXRULE RDATE EXDATE RECURRENCE-ID`)
+
+type property struct {
+	name, value string
+	params      map[string]string
+}
+
+type component struct {
+	name       string
+	line       int
+	properties map[string][]property
+	children   []*component
+}
+
+// text returns the value of a property, or "".
+func (c *component) text(name string) string {
+	if all := c.properties[name]; len(all) > 0 {
+		return all[0].value
+	}
+	return ""
+}
+
+func (c *component) is(name, value string) bool { return strings.EqualFold(c.text(name), value) }
+
+// fail returns err as a problem with the component.
+func (c *component) fail(err error) error {
+	if c.name != "VEVENT" {
+		return fmt.Errorf("%.40s at line %d: %w", c.name, c.line, err)
+	}
+	for _, name := range []string{"SUMMARY", "UID"} {
+		if text := c.text(name); text != "" {
+			return fmt.Errorf("event %.80q at line %d: %w", text, c.line, err)
+		}
+	}
+	return fmt.Errorf("event at line %d: %w", c.line, err)
+}
+
+type line struct {
+	number int
+	text   string
+}
+
+// unfold returns the lines of a file that are not empty, with their continuations.
+func unfold(b []byte) ([]line, error) {
+	b, err := savedtext.UTF8(b)
+	if err != nil {
+		return nil, err
+	}
+	var lines []line
+	var current strings.Builder
+	number := 0
+	for text := range strings.SplitSeq(strings.NewReplacer("\r\r\n", "\n", "\r\n", "\n", "\r", "\n").Replace(string(b)), "\n") {
+		number++
+		switch {
+		case text == "":
+			continue
+		case len(lines) > 0 && (text[0] == ' ' || text[0] == '\t'):
+			text = text[1:]
+		default:
+			text = strings.TrimPrefix(text, "\ufeff") // files were concatenated
+			lines = append(lines, line{number: number})
+			current.Reset()
+		}
+		current.WriteString(text)
+		lines[len(lines)-1].text = current.String()
+	}
+	return lines, nil
+}
+
+// parseProperty returns a property without a name for a line that is not relevant.
+func parseProperty(text string) (property, error) {
+	// A fold can split a character, so the encoding is checked only now. Text in another
+	// encoding affects only summaries.
+	text = strings.ToValidUTF8(strings.TrimSpace(text), "\ufffd")
+	end := strings.IndexAny(text, ":;")
+	if end < 0 {
+		if name, _, _ := strings.Cut(text, " "); slices.Contains(relevant, name) {
+			return property{}, fmt.Errorf("%s has no colon", name)
+		}
+		return property{}, nil
+	}
+	name := strings.ToUpper(strings.TrimSpace(text[:end]))
+	if !slices.Contains(relevant, name) {
+		return property{}, nil
+	}
+	if len(text) > maxLine || strings.Count(text, ";") > maxSemicolons {
+		return property{}, fmt.Errorf("%s is too long", name)
+	}
+	parsed, err := ics.ParseProperty(ics.ContentLine(name + text[end:]))
+	if err != nil || parsed == nil {
+		return property{}, fmt.Errorf("invalid line %.80q", text)
+	}
+	p := property{name: name, value: strings.TrimSpace(parsed.Value), params: map[string]string{}}
+	for key, values := range parsed.ICalParameters {
+		p.params[strings.ToUpper(key)] = strings.Join(values, ",") // Outlook leaves commas in a TZID unquoted
+	}
+	return p, nil
+}
+
+// parse returns the calendars of a file.
+func parse(b []byte) ([]*component, error) {
+	lines, err := unfold(b)
+	if err != nil {
+		return nil, err
+	}
+	lines = slices.DeleteFunc(lines, func(l line) bool { return strings.TrimSpace(l.text) == "" })
+	if len(lines) == 0 || !strings.EqualFold(strings.TrimSpace(lines[0].text), "BEGIN:VCALENDAR") {
+		if strings.HasPrefix(string(b), "PK\x03\x04") {
+			return nil, errors.New("it is a ZIP archive: extract the .ics file first")
+		}
+		return nil, errors.New("it is not an iCalendar file: the first line must be BEGIN:VCALENDAR")
+	}
+	file := &component{name: "text"}
+	open := []*component{file}
+	for _, l := range lines {
+		c := open[len(open)-1]
+		p, err := parseProperty(l.text)
+		switch name := strings.ToUpper(p.value); {
+		case err == nil && p.name == "":
+		case c == file && (p.name != "BEGIN" || name != "VCALENDAR"):
+			return nil, fmt.Errorf("line %d: %.40q is outside of a calendar", l.number, l.text)
+		case err != nil:
+			return nil, c.fail(err)
+		case p.name == "BEGIN" && (len(open) > maxDepth || name == "VCALENDAR" && c != file || name == "VEVENT" && c.name != "VCALENDAR"),
+			p.name == "END" && name != c.name:
+			return nil, c.fail(fmt.Errorf("expected END:%.40s at line %d", c.name, l.number))
+		case p.name == "BEGIN":
+			child := &component{name: name, line: l.number, properties: map[string][]property{}}
+			c.children, open = append(c.children, child), append(open, child)
+		case p.name == "END":
+			open = open[:len(open)-1]
+		default:
+			c.properties[p.name] = append(c.properties[p.name], p)
+		}
+	}
+	if c := open[len(open)-1]; c != file {
+		return nil, c.fail(fmt.Errorf("the file is truncated: END:%.40s is missing", c.name))
+	}
+	return file.children, nil
+}

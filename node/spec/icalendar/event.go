@@ -1,0 +1,207 @@
+package icalendar
+
+// The occurrences of one event.
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet/node/fleet"
+)
+
+const maxSummary = 100 // characters
+
+// event is a VEVENT that is being expanded.
+type event struct {
+	*reader
+	summary string
+	start   moment
+	length  length
+
+	// Occurrences that were deleted or moved, in Unix seconds.
+	withoutTimes, withoutDays map[int64]bool
+
+	past, current bool // whether it has such occurrences
+}
+
+// expand adds the occurrences of an event, except those that changes replace.
+func (r *reader) expand(c *component, changes []*component) error {
+	e, err := r.newEvent(c)
+	if err != nil {
+		return err
+	}
+	if c.text("RECURRENCE-ID") != "" { // one occurrence, even if it has a copy of the rule
+		err = e.add(e.start, e.length)
+	} else {
+		err = e.addSeries(c, changes)
+	}
+	if e.past && !e.current {
+		r.result.Past++
+	}
+	return err
+}
+
+func (r *reader) newEvent(c *component) (e *event, err error) {
+	for _, name := range []string{"DTSTART", "DTEND", "DURATION"} {
+		if all := c.properties[name]; slices.ContainsFunc(all, func(p property) bool { return p.value != all[0].value }) {
+			return nil, fmt.Errorf("it has more than one %s", name)
+		}
+	}
+	if c.text("DTSTART") == "" {
+		return nil, errors.New("it has no DTSTART")
+	}
+	summary := fmt.Sprintf("%.*s", maxSummary, strings.Join(strings.Fields(c.text("SUMMARY")), " "))
+	e = &event{reader: r, summary: summary, withoutTimes: map[int64]bool{}, withoutDays: map[int64]bool{}}
+	if e.start, err = r.moment(c.properties["DTSTART"][0], c.text("DTSTART"), r.floating); err != nil {
+		return nil, err
+	}
+	switch {
+	case c.text("DTEND") != "":
+		e.length, err = e.until(e.start, c.properties["DTEND"][0], c.text("DTEND"))
+	case c.text("DURATION") != "":
+		e.length, err = parseDuration(c.text("DURATION"))
+	}
+	if e.start.date && e.length == (length{}) {
+		e.length.wall = day
+	}
+	return e, err
+}
+
+// until returns the length from start to the time in text.
+func (e *event) until(start moment, p property, text string) (length, error) {
+	end, err := e.moment(p, text, e.own())
+	if err != nil {
+		return length{}, err
+	}
+	if end.wall.After(start.wall.AddDate(maxYears, 0, 0)) {
+		return length{}, fmt.Errorf("it lasts longer than %d years", maxYears)
+	}
+	return between(start, end), nil
+}
+
+// own returns the zone of the event's values that have none.
+func (e *event) own() *zone {
+	if e.start.zone == utc {
+		return e.floating
+	}
+	return e.start.zone
+}
+
+func (e *event) addSeries(c *component, changes []*component) error {
+	if c.text("EXRULE") != "" {
+		return errors.New("EXRULE is not supported")
+	}
+	without := slices.Clone(c.properties["EXDATE"])
+	for _, change := range changes {
+		without = append(without, change.properties["RECURRENCE-ID"][0])
+	}
+	for _, p := range without {
+		if err := e.each(p, e.exclude); err != nil {
+			return err
+		}
+	}
+	if err := e.add(e.start, e.length); err != nil {
+		return err
+	}
+	for _, p := range c.properties["RDATE"] {
+		if err := e.each(p, e.add); err != nil {
+			return err
+		}
+	}
+	for _, p := range c.properties["RRULE"] {
+		if p.value == "" {
+			continue
+		}
+		more, err := e.repeat(p.value, e.start, e.Horizon, func(m moment) error { return e.add(m, e.length) })
+		if err != nil {
+			return err
+		}
+		if more {
+			e.current, e.result.Continues = true, true
+		}
+	}
+	return nil
+}
+
+// each calls visit with each date, time or period of a property.
+func (e *event) each(p property, visit func(moment, length) error) error {
+	for text := range strings.FieldsFuncSeq(p.value, func(r rune) bool { return r == ',' }) {
+		if err := e.spend(); err != nil {
+			return err
+		}
+		from, until, isPeriod := strings.Cut(strings.ToUpper(text), "/")
+		m, err := e.moment(p, from, e.own())
+		l := e.length
+		switch {
+		case err != nil:
+		case isPeriod && strings.Contains(until, "P"):
+			l, err = parseDuration(until)
+		case isPeriod:
+			l, err = e.until(m, p, until)
+		case m.date: // at the event's time of day
+			m.wall, m.zone = m.wall.Add(e.start.wall.Sub(e.start.wall.Truncate(day))), e.start.zone
+		}
+		if err == nil {
+			err = visit(m, l)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// exclude removes an occurrence. Outlook identifies that of an all-day event by a time.
+func (e *event) exclude(m moment, _ length) error {
+	switch {
+	case e.start.date && m.zone == utc: // midnight somewhere
+		e.withoutDays[m.wall.Add(e.start.zone.offset(m.wall)).Round(day).Unix()] = true
+	case e.start.date || m.date:
+		e.withoutDays[m.wall.Truncate(day).Unix()] = true
+	default:
+		e.withoutTimes[m.instant().Unix()] = true
+	}
+	return nil
+}
+
+// add records one occurrence, unless it was excluded or has ended.
+func (e *event) add(start moment, l length) error {
+	from, until := start.instant(), l.after(start)
+	switch {
+	case e.withoutTimes[from.Unix()] || e.withoutDays[start.wall.Truncate(day).Unix()]:
+		return nil
+	case !until.After(e.Now) && !from.After(e.Now):
+		e.past = true
+		return nil
+	case until.Before(from):
+		return errors.New("it ends before it starts")
+	case until.Equal(from):
+		return errors.New("it has no length: give it an end time, or make it an all-day event")
+	case until.After(endOfTime):
+		return fmt.Errorf("it ends after the year %d", endOfTime.Year()-1)
+	}
+	shown := e.own()
+	e.current = true
+	return e.record(fleet.FreezePeriod{From: shown.local(from), Until: shown.local(until), Summary: e.summary})
+}
+
+// occurrence identifies a period.
+type occurrence struct {
+	from, until time.Time // in UTC
+	summary     string
+}
+
+func (r *reader) record(p fleet.FreezePeriod) error {
+	key := occurrence{p.From.UTC(), p.Until.UTC(), p.Summary}
+	if r.seen[key] {
+		return nil
+	}
+	if len(r.seen) == MaxPeriods {
+		return fleet.Errorf(fleet.TooLarge, "the calendar has more than %d periods", MaxPeriods)
+	}
+	r.seen[key], r.result.Periods = true, append(r.result.Periods, p)
+	return nil
+}

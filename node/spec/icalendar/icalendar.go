@@ -1,0 +1,176 @@
+// Package icalendar reads the events of an iCalendar file (RFC 5545) as the periods of a
+// change freeze. An event that it cannot interpret is an error, because a dropped event
+// would let a window run during a freeze.
+package icalendar
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"time"
+
+	"fleet/node/fleet"
+)
+
+// Limits of a file.
+const (
+	MaxFile    = 8 << 20 // bytes
+	MaxPeriods = 1000
+
+	maxYears = 200     // of one occurrence
+	maxSteps = 500_000 // occurrences that are examined, past ones included
+)
+
+// Options say which periods to return.
+type Options struct {
+	Now     time.Time // periods that have ended are left out
+	Horizon time.Time // recurrence rules are expanded up to this time; other events are not limited
+
+	// Zone is that of all-day events and of times without a zone. If it is nil, the
+	// calendar's X-WR-TIMEZONE applies, or else UTC.
+	Zone *time.Location
+}
+
+// Calendar is the result of reading a file.
+type Calendar struct {
+	Periods   []fleet.FreezePeriod // by start
+	Continues bool                 // a rule has occurrences after the horizon
+
+	// What was left out.
+	Past, Cancelled int // events
+	Superseded      int // earlier revisions of events
+	Others          int // components that are not events, such as tasks
+}
+
+type reader struct {
+	Options
+	result Calendar
+	seen   map[occurrence]bool
+	steps  int
+
+	// Of the current calendar.
+	floating    *zone
+	zones       map[string]*zone
+	definitions map[string]*component
+}
+
+// Read returns the current and future periods of a file. Errors are of kind Invalid or
+// TooLarge, and name the event.
+func Read(b []byte, o Options) (*Calendar, error) {
+	r := &reader{Options: o, seen: map[occurrence]bool{}}
+	if err := r.read(b); err != nil {
+		if fleet.KindOf(err) == fleet.TooLarge {
+			return nil, fleet.Errorf(fleet.TooLarge, "%w", err)
+		}
+		return nil, fleet.Errorf(fleet.Invalid, "%w", err)
+	}
+	slices.SortFunc(r.result.Periods, func(a, b fleet.FreezePeriod) int {
+		return cmp.Or(a.From.Compare(b.From), a.Until.Compare(b.Until), cmp.Compare(a.Summary, b.Summary))
+	})
+	return &r.result, nil
+}
+
+func (r *reader) read(b []byte) error {
+	if len(b) > MaxFile {
+		return fleet.Errorf(fleet.TooLarge, "the file exceeds the limit of %d MiB", MaxFile>>20)
+	}
+	calendars, err := parse(b)
+	if err != nil {
+		return err
+	}
+	total := 0
+	for _, c := range calendars {
+		events, err := r.open(c)
+		if err != nil {
+			return c.fail(err)
+		}
+		if total += len(events); c.is("METHOD", "CANCEL") {
+			r.result.Cancelled += len(events)
+		} else if err := r.readEvents(events); err != nil {
+			return err
+		}
+	}
+	if total == 0 {
+		return errors.New("the file has no events")
+	}
+	return nil
+}
+
+// open makes c the current calendar and returns its events.
+func (r *reader) open(c *component) (events []*component, _ error) {
+	switch {
+	case c.is("VERSION", "1.0"):
+		return nil, errors.New("vCalendar 1.0 is not supported: export the calendar as iCalendar (.ics)")
+	case c.text("CALSCALE") != "" && !c.is("CALSCALE", "GREGORIAN"):
+		return nil, fmt.Errorf("CALSCALE %.40q is not supported", c.text("CALSCALE"))
+	case c.is("X-CALENDAR-TYPE", "DEFAULT_CLOSED"): // of SSM Change Calendar
+		return nil, errors.New("the events of a DEFAULT_CLOSED calendar allow changes, so they cannot be used as a freeze")
+	case c.text("DTSTART") != "":
+		return nil, errors.New("it has a DTSTART outside of an event")
+	}
+	r.zones, r.definitions = map[string]*zone{}, map[string]*component{}
+	for _, child := range c.children {
+		switch child.name {
+		case "VEVENT":
+			events = append(events, child)
+		case "VTIMEZONE":
+			r.definitions[child.text("TZID")] = child
+		default:
+			r.result.Others++
+		}
+	}
+	r.floating = zoneOf(cmp.Or(r.Zone, time.UTC))
+	if id := c.text("X-WR-TIMEZONE"); id != "" && r.Zone == nil {
+		z, err := r.zone(id)
+		if err != nil {
+			return nil, fmt.Errorf("X-WR-TIMEZONE: %w", err)
+		}
+		r.floating = z
+	}
+	return events, nil
+}
+
+func (r *reader) readEvents(events []*component) error {
+	identity := func(c *component) [2]string { return [2]string{c.text("UID"), c.text("RECURRENCE-ID")} }
+	sequence := func(c *component) int {
+		n, _ := strconv.Atoi(c.text("SEQUENCE")) // the default is 0
+		return n
+	}
+	newest, changes := map[[2]string]int{}, map[string][]*component{}
+	for _, c := range events {
+		if c.text("RECURRENCE-ID") != "" && c.properties["RECURRENCE-ID"][0].params["RANGE"] != "" {
+			return c.fail(errors.New("a change to this and all future occurrences (RANGE) is not supported: make it a separate series"))
+		}
+		if uid := c.text("UID"); uid != "" {
+			if n, ok := newest[identity(c)]; !ok || sequence(c) > n {
+				newest[identity(c)] = sequence(c)
+			}
+			if c.text("RECURRENCE-ID") != "" {
+				changes[uid] = append(changes[uid], c)
+			}
+		}
+	}
+	for _, c := range events {
+		switch {
+		case c.text("UID") != "" && sequence(c) < newest[identity(c)]:
+			r.result.Superseded++
+		case c.is("STATUS", "CANCELLED"):
+			r.result.Cancelled++
+		default:
+			if err := r.expand(c, changes[c.text("UID")]); err != nil {
+				return c.fail(err)
+			}
+		}
+	}
+	return nil
+}
+
+// spend limits the work that one file can cause.
+func (r *reader) spend() error {
+	if r.steps++; r.steps > maxSteps {
+		return fleet.Errorf(fleet.TooLarge, "the calendar has more than %d occurrences, past ones included", maxSteps)
+	}
+	return nil
+}

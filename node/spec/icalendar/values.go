@@ -1,0 +1,173 @@
+package icalendar
+
+// Values of properties: times, durations and recurrence rules.
+
+import (
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/teambition/rrule-go"
+)
+
+const (
+	day       = 24 * time.Hour
+	firstYear = 1601 // where Outlook's time zone rules start
+
+	maxRule     = 512 // bytes
+	maxInterval = 10000
+)
+
+var (
+	endOfRules = time.Date(2201, time.January, 1, 0, 0, 0, 0, time.UTC) // of time zones
+	endOfTime  = time.Date(9999, time.January, 1, 0, 0, 0, 0, time.UTC)
+
+	durationForm = regexp.MustCompile(`^\+?P(?:(\d{1,4})W)?(?:(\d{1,5})D)?(?:T(?:(\d{1,6})H)?(?:(\d{1,7})M)?(?:(\d{1,9})S)?)?$`)
+)
+
+// moment is a date or a time in a zone.
+type moment struct {
+	wall time.Time // what clocks show, written as UTC
+	zone *zone
+	date bool // it has no time of day
+}
+
+func (m moment) instant() time.Time { return m.zone.instant(m.wall) }
+
+// parseMoment reads a date, a time in UTC, or a time in z.
+func parseMoment(text string, z *zone) (moment, error) {
+	text = strings.ToUpper(strings.TrimSpace(text))
+	for _, layout := range []string{"20060102", "20060102T150405", "20060102T150405Z", time.DateOnly, "2006-01-02T15:04:05", "2006-01-02T15:04:05Z"} {
+		if wall, err := time.Parse(layout, text); err == nil && wall.Year() >= firstYear {
+			if strings.HasSuffix(layout, "Z") {
+				z = utc
+			}
+			return moment{wall.Truncate(time.Second), z, !strings.Contains(layout, "T")}, nil
+		}
+	}
+	return moment{}, fmt.Errorf("invalid date %.40q: expected a form such as 20271220 or 20271220T180000", text)
+}
+
+// moment reads one value of a property. A value without a zone is in floating.
+func (r *reader) moment(p property, text string, floating *zone) (m moment, err error) {
+	m, err = parseMoment(text, floating)
+	if id := strings.TrimSpace(p.params["TZID"]); err == nil && id != "" && m.zone != utc {
+		m.zone, err = r.zone(id)
+	}
+	if err != nil {
+		return m, fmt.Errorf("%s: %w", p.name, err)
+	}
+	return m, nil
+}
+
+// length is how long an event lasts. The wall part follows the clock across daylight saving changes.
+type length struct{ wall, exact time.Duration }
+
+func between(start, end moment) length {
+	if start.zone == end.zone {
+		return length{wall: end.wall.Sub(start.wall)}
+	}
+	return length{exact: end.instant().Sub(start.instant())}
+}
+
+func (l length) after(start moment) time.Time {
+	end := start.zone.instant(start.wall.Add(l.wall)).Add(l.exact)
+	if from := start.instant(); !end.After(from) { // a skipped start has moved past the end
+		return from.Add(l.wall).Add(l.exact)
+	}
+	return end
+}
+
+func parseDuration(text string) (length, error) {
+	m := durationForm.FindStringSubmatch(strings.ToUpper(text))
+	if m == nil || strings.Join(m[1:], "") == "" {
+		return length{}, fmt.Errorf("invalid duration %.40q: expected a form such as P2D or PT90M", text)
+	}
+	n := func(i int) time.Duration {
+		value, _ := strconv.Atoi(m[i]) // 0 if the part is absent
+		return time.Duration(value)
+	}
+	return length{wall: min(7*n(1)+n(2), 99999) * day, exact: n(3)*time.Hour + n(4)*time.Minute + n(5)*time.Second}, nil
+}
+
+// parseRule returns a rule without its UNTIL, which depends on the time zone. It rejects what
+// the library cannot expand in bounded time.
+func parseRule(text string, start moment) (_ *rrule.RRule, until *moment, _ error) {
+	if len(text) > maxRule {
+		return nil, nil, errors.New("it is too long")
+	}
+	var parts []string
+	for part := range strings.SplitSeq(strings.ToUpper(strings.Join(strings.Fields(text), "")), ";") {
+		switch key, value, _ := strings.Cut(part, "="); {
+		case key == "UNTIL":
+			m, err := parseMoment(value, start.zone)
+			if err != nil {
+				return nil, nil, err
+			}
+			until = &m
+		case key == "BYEASTER", key == "DTSTART":
+			return nil, nil, fmt.Errorf("%s is not supported", key)
+		case part != "" && part != "RSCALE=GREGORIAN":
+			parts = append(parts, part)
+		}
+	}
+	o, err := rrule.StrToROption(strings.Join(parts, ";"))
+	switch {
+	case err != nil:
+		return nil, nil, err
+	case o.Freq > rrule.DAILY || len(o.Byminute) > 1 || len(o.Bysecond) > 1:
+		return nil, nil, errors.New("rules that repeat by the hour, minute or second are not supported")
+	case o.Interval > maxInterval:
+		return nil, nil, fmt.Errorf("INTERVAL exceeds the limit of %d", maxInterval)
+	case (o.Freq == rrule.MONTHLY || len(o.Bymonth) > 0) && slices.ContainsFunc(o.Byweekday, func(d rrule.Weekday) bool { return max(d.N(), -d.N()) > 5 }):
+		return nil, nil, errors.New("a day of the week occurs at most 5 times in a month")
+	}
+	if start.date {
+		o.Byhour, o.Byminute, o.Bysecond = nil, nil, nil
+	}
+	o.Dtstart, o.Until = start.wall, endOfTime // by default, the library stops after 290 years
+	rule, err := rrule.NewRRule(*o)
+	return rule, until, err
+}
+
+// repeat calls visit with each occurrence of a rule before limit, and reports whether more follow.
+func (r *reader) repeat(text string, start moment, limit time.Time, visit func(moment) error) (more bool, _ error) {
+	rule, until, err := parseRule(text, start)
+	if err != nil {
+		return false, fmt.Errorf("RRULE %.80q: %w", text, err)
+	}
+	next := rule.Iterator()
+	wall, ok := next()
+	if !ok {
+		return false, fmt.Errorf("RRULE %.80q matches no date", text)
+	}
+	for ; ok; wall, ok = next() {
+		m := moment{wall, start.zone, start.date}
+		switch {
+		case until != nil && m.after(*until):
+			return false, nil
+		case wall.After(limit.Add(-day)) && !m.instant().Before(limit):
+			return true, nil
+		}
+		if err := r.spend(); err != nil {
+			return false, err
+		}
+		if err := visit(m); err != nil {
+			return false, err
+		}
+	}
+	return false, nil
+}
+
+// after reports whether an occurrence is past the UNTIL of its rule. Exporters disagree on
+// the zone of an all-day event's UNTIL, so that day is included under either reading.
+func (m moment) after(until moment) bool {
+	if until.date {
+		return !m.wall.Before(until.wall.Add(day))
+	}
+	return m.instant().After(until.instant()) && (!m.date || m.wall.After(until.wall))
+}

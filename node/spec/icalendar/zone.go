@@ -1,0 +1,158 @@
+package icalendar
+
+// Time zones: IANA names, Windows names and VTIMEZONE definitions.
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"sort"
+	"strings"
+	"time"
+
+	ics "github.com/arran4/golang-ical"
+
+	"fleet/node/spec/schedule"
+)
+
+// zone gives the offset from UTC at each instant.
+type zone struct {
+	offset func(time.Time) time.Duration
+}
+
+var utc = zoneOf(time.UTC)
+
+func zoneOf(location *time.Location) *zone {
+	return &zone{func(t time.Time) time.Duration {
+		_, seconds := t.In(location).Zone()
+		return time.Duration(seconds) * time.Second
+	}}
+}
+
+// instant returns when clocks show a wall time, which is written as UTC. As RFC 5545
+// requires, a skipped or repeated time has the offset from before the change.
+func (z *zone) instant(wall time.Time) time.Time {
+	before, after := z.offset(wall.Add(-day)), z.offset(wall.Add(day))
+	if z.offset(wall.Add(-before)) != before && z.offset(wall.Add(-after)) == after {
+		return wall.Add(-after)
+	}
+	return wall.Add(-before)
+}
+
+// local returns t with the zone's offset, in the whole minutes that RFC 3339 can store.
+func (z *zone) local(t time.Time) time.Time {
+	return t.In(time.FixedZone("", int(z.offset(t).Truncate(time.Minute).Seconds())))
+}
+
+// namedZone returns the zone with an IANA or Windows name, or nil. Thunderbird and Evolution
+// add prefixes, as in /mozilla.org/20070129_1/Europe/Berlin.
+func namedZone(name string) *time.Location {
+	if location := ics.WindowsTimezoneToIANA(name); location != nil {
+		return location
+	}
+	parts := strings.Split(name, "/")
+	for i := max(0, len(parts)-3); i < len(parts); i++ {
+		if suffix := strings.Join(parts[i:], "/"); suffix != "" {
+			if location, err := schedule.Zone(suffix); err == nil {
+				return location
+			}
+		}
+	}
+	return nil
+}
+
+// zone returns the zone of a TZID. A well-known name takes precedence over the file's
+// definition, whose rules may be outdated. An abbreviation such as EST does not.
+func (r *reader) zone(id string) (z *zone, err error) {
+	if z := r.zones[id]; z != nil {
+		return z, nil
+	}
+	definition := r.definitions[id]
+	switch location := namedZone(id); {
+	case location != nil && (definition == nil || strings.ContainsAny(id, "/ ")):
+		z = zoneOf(location)
+	case definition == nil:
+		return nil, fmt.Errorf("unknown time zone %.80q: it is not an IANA or Windows name, and the file does not define it", id)
+	default:
+		if z, err = r.define(definition); err != nil {
+			return nil, fmt.Errorf("time zone %.80q: %w", id, err)
+		}
+	}
+	r.zones[id] = z
+	return z, nil
+}
+
+// transition is a change of a zone's offset.
+type transition struct {
+	at       time.Time
+	from, to time.Duration
+}
+
+// define returns the zone that a VTIMEZONE describes.
+func (r *reader) define(c *component) (*zone, error) {
+	var all []transition
+	for _, observance := range c.children {
+		found, err := r.transitions(observance)
+		if err != nil {
+			return nil, observance.fail(err)
+		}
+		all = append(all, found...)
+	}
+	if len(all) == 0 {
+		return nil, errors.New("it has no STANDARD or DAYLIGHT rule")
+	}
+	slices.SortStableFunc(all, func(a, b transition) int { return a.at.Compare(b.at) })
+	return &zone{func(t time.Time) time.Duration {
+		if i := sort.Search(len(all), func(i int) bool { return all[i].at.After(t) }); i > 0 {
+			return all[i-1].to
+		}
+		return all[0].from
+	}}, nil
+}
+
+func (r *reader) transitions(c *component) (all []transition, _ error) {
+	from, err := parseOffset(c, "TZOFFSETFROM")
+	if err != nil {
+		return nil, err
+	}
+	to, err := parseOffset(c, "TZOFFSETTO")
+	if err != nil {
+		return nil, err
+	}
+	before := &zone{func(time.Time) time.Duration { return from }}
+	start, err := parseMoment(c.text("DTSTART"), before)
+	if err != nil {
+		return nil, fmt.Errorf("DTSTART: %w", err)
+	}
+	add := func(m moment) error {
+		all = append(all, transition{m.instant(), from, to})
+		return nil
+	}
+	all = append(all, transition{start.instant(), from, to})
+	for _, p := range c.properties["RDATE"] {
+		for text := range strings.SplitSeq(p.value, ",") {
+			m, err := parseMoment(text, before)
+			if err != nil {
+				return nil, fmt.Errorf("RDATE: %w", err)
+			}
+			all = append(all, transition{m.instant(), from, to})
+		}
+	}
+	for _, p := range c.properties["RRULE"] {
+		if _, err := r.repeat(p.value, start, endOfRules, add); err != nil {
+			return nil, err
+		}
+	}
+	return all, nil
+}
+
+func parseOffset(c *component, name string) (time.Duration, error) {
+	for _, layout := range []string{"-0700", "-070000", "-07:00"} {
+		if t, err := time.ParseInLocation(layout, c.text(name), time.UTC); err == nil {
+			if _, seconds := t.Zone(); max(seconds, -seconds) < int(day.Seconds()) {
+				return time.Duration(seconds) * time.Second, nil
+			}
+		}
+	}
+	return 0, fmt.Errorf("invalid %s %.40q", name, c.text(name))
+}
