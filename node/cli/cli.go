@@ -179,6 +179,7 @@ func (e *env) commands() []*cli.Command {
 		e.revokeCommand(),
 		e.commandCommand(), e.sessionCommand(), e.targetCommand(),
 		interruptible(e.documentCommand()), e.paramCommand(),
+		interruptible(e.freezeCommand()),
 		e.inventoryCommand(), interruptible(e.ruleCommand()),
 		interruptible(e.baselineCommand()), e.patchCommand(),
 		e.windowCommand(),

@@ -1,0 +1,290 @@
+package cli
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/api/client"
+	"fleet/node/fleet"
+	"fleet/node/operator"
+	"fleet/node/operator/definitions"
+	"fleet/node/operator/freezes"
+	"fleet/node/spec/icalendar"
+	"fleet/node/spec/schedule"
+	"fleet/node/spec/window"
+)
+
+var freezeNoun = &noun{typ: fleet.FreezeType, name: "freeze", example: "year-end"}
+
+// periodsAfterPut is how many periods put prints; show prints all.
+const periodsAfterPut = 10
+
+func (e *env) freezeCommand() *cli.Command {
+	put := leaf(&cli.Command{
+		Name: "put", ArgsUsage: "NAME", Usage: "create or replace a change freeze",
+		Description: `During a freeze, maintenance windows do not start, and their runs are recorded as
+skipped. Runs that have already started continue. "fleet run" and "fleet patch install"
+are not affected. To start one window anyway, use "fleet window run --ignore-freeze".
+
+--from and --until take a date (2027-12-20) or a time (2027-12-20T18:00). A date includes
+the whole day: --until 2028-01-03 ends at midnight between January 3 and 4.
+
+--calendar imports the events of an iCalendar (.ics) file, except past and cancelled ones.
+The file is read once: after it changes, run the command again. Recurring events are
+expanded up to --horizon. All-day events are in --timezone, or else in the calendar's
+own time zone (X-WR-TIMEZONE), or else in UTC.
+
+Examples:
+  fleet freeze put year-end --from 2027-12-20 --until 2028-01-03
+  fleet freeze put launch --from 2027-06-01T18:00 --until 2027-06-03 --timezone Europe/Berlin --window 'prod-*'
+  fleet freeze put holidays --calendar holidays.ics --timezone America/New_York` + requestExits,
+		Flags: flags([]cli.Flag{
+			&cli.StringFlag{Name: "from", Usage: "start at the date or time `WHEN` (default: today)"},
+			&cli.StringFlag{Name: "until", Usage: "end at the time `WHEN`; a date includes that whole day"},
+			&cli.StringFlag{Name: "calendar", Usage: "import the events of the iCalendar `FILE`; - is stdin"},
+			&cli.StringFlag{Name: "horizon", Usage: "expand recurring events up to the date `WHEN` (default: the end of the year after next)"},
+			&cli.StringFlag{Name: "timezone", Usage: "time `ZONE` of dates and times, such as Europe/Berlin (default: UTC)"},
+			&cli.StringSliceFlag{Name: "window", Usage: "freeze only the windows that match `PATTERN`, such as 'prod-*'; comma-separated or repeated (default: all)"},
+			&cli.StringFlag{Name: "description", Usage: "describe the freeze with `TEXT`"},
+		}, outputFlag(), clientFlags(), timeoutFlag()),
+	}, 1, 1, e.freezePut)
+	ls := leaf(&cli.Command{
+		Name: "ls", Aliases: []string{"list"}, Usage: "list change freezes",
+		Description: `Shows the current or next period of each freeze, or the last one if all have ended.
+A period ends just before the time in ENDS.
+
+Examples:
+  fleet freeze ls
+  fleet freeze ls -o name` + requestExits, Flags: readFlags(),
+	}, 0, 0, e.connected(e.freezeLs))
+	show := leaf(&cli.Command{
+		Name: "show", Aliases: []string{"get"}, ArgsUsage: "NAME", Usage: "show a freeze's periods and the runs that it skips",
+		Description: "Examples:\n  fleet freeze show year-end\n  fleet freeze show year-end -o json" + requestExits, Flags: readFlags(),
+	}, 1, 1, e.connected(e.freezeShow))
+	rm := find(e.definitionVerbs(freezeNoun), "rm")
+	rm.Usage = "delete change freezes"
+	rm.Description = "Windows start again at their next scheduled time. Skipped runs are not repeated.\n\n" + rm.Description
+	return &cli.Command{
+		Name: "freeze", Aliases: []string{"freezes"}, Category: categoryNouns, Usage: "manage change freezes, during which windows do not start",
+		Subcommands: []*cli.Command{put, ls, show, rm},
+	}
+}
+
+// freezeFromFlags returns the freeze that the flags describe, and notes about it.
+func (e *env) freezeFromFlags(c *cli.Context) (f *fleet.Freeze, notes []string, err error) {
+	switch imported := c.IsSet("calendar"); {
+	case imported && (c.IsSet("from") || c.IsSet("until")):
+		return nil, nil, usagef("--calendar cannot be used with --from or --until").WithHint("to limit recurring events, use --horizon")
+	case !imported && c.IsSet("horizon"):
+		return nil, nil, usagef("--horizon requires --calendar")
+	case !imported && !c.IsSet("until"):
+		return nil, nil, usagef("specify the period with --until, or use --calendar").WithHint("for example: --from 2027-12-20 --until 2028-01-03")
+	}
+	zone, err := schedule.Zone(strings.TrimSpace(c.String("timezone")))
+	if err != nil {
+		return nil, nil, usagef("--timezone: %v", err).WithHint("use a name such as Europe/Berlin or UTC")
+	}
+	f = &fleet.Freeze{Description: c.String("description")}
+	for _, patterns := range c.StringSlice("window") {
+		for pattern := range strings.SplitSeq(patterns, ",") {
+			f.Windows = append(f.Windows, strings.TrimSpace(pattern))
+		}
+	}
+	slices.Sort(f.Windows)
+	f.Windows = slices.Compact(f.Windows)
+	if c.IsSet("calendar") {
+		f.Periods, notes, err = e.calendarPeriods(c, zone)
+	} else {
+		from := e.now().In(zone).Format(time.DateOnly)
+		if c.IsSet("from") {
+			from = c.String("from")
+		}
+		f.Periods = make([]fleet.FreezePeriod, 1)
+		f.Periods[0], err = window.ParsePeriod(from, c.String("until"), zone)
+	}
+	if err == nil {
+		_, err = freezes.Check(c.Args().First(), f)
+	}
+	if named, ok := errors.AsType[*window.FieldError](err); ok {
+		return nil, nil, usagef("--%s: %v", strings.TrimSuffix(strings.ToLower(named.Field), "s"), named.Err)
+	}
+	if fleet.KindOf(err) == fleet.TooLarge && c.IsSet("calendar") {
+		return nil, nil, usagef("the calendar is too large for one freeze: %v", err).WithHint("use an earlier --horizon, or export only the freeze events")
+	}
+	return f, notes, err
+}
+
+func (e *env) calendarPeriods(c *cli.Context, zone *time.Location) (_ []fleet.FreezePeriod, notes []string, _ error) {
+	now, path := e.now().In(zone), c.String("calendar")
+	horizon := firstOf(c.String("horizon"), fmt.Sprintf("%d-12-31", now.Year()+2))
+	span, err := window.ParsePeriod("1970-01-01", horizon, zone) // only its end matters
+	if err != nil {
+		return nil, nil, window.In("Horizon", errors.Unwrap(err))
+	}
+	if !span.Until.After(now) {
+		return nil, nil, usagef("--horizon: %s is in the past", horizon)
+	}
+	if strings.Contains(path, "://") {
+		return nil, nil, usagef("--calendar takes a file, not a URL").WithHint("curl -fsS URL | fleet freeze put %s --calendar -", c.Args().First())
+	}
+	b, err := e.readBytes(path, icalendar.MaxFile+1)
+	if err != nil {
+		return nil, nil, fleet.Errorf(fleet.Invalid, "%w", err)
+	}
+	options := icalendar.Options{Now: now, Horizon: span.Until}
+	if c.String("timezone") != "" {
+		options.Zone = zone
+	}
+	calendar, err := icalendar.Read(b, options)
+	if err != nil {
+		if path == "-" {
+			path = "stdin"
+		}
+		return nil, nil, fleet.Errorf(fleet.KindOf(err), "%s: %w", path, err)
+	}
+	var omitted []string
+	for i, n := range []int{calendar.Past, calendar.Cancelled, calendar.Superseded, calendar.Others} {
+		if n > 0 {
+			omitted = append(omitted, count(n, []string{"past event", "cancelled event", "superseded event", "non-event item"}[i]))
+		}
+	}
+	if len(omitted) > 0 {
+		notes = append(notes, "not imported: "+strings.Join(omitted, ", "))
+	}
+	if calendar.Continues {
+		notes = append(notes, fmt.Sprintf("recurring events are imported up to %s; run this command again before then", horizon))
+	}
+	return calendar.Periods, notes, nil
+}
+
+func (e *env) freezePut(c *cli.Context) error {
+	f, notes, err := e.freezeFromFlags(c)
+	if err != nil {
+		return err
+	}
+	now := e.now()
+	if remaining := freezes.Remaining(f, now); len(remaining) == 0 {
+		notes = append(notes, "the freeze has no effect, because it has no current or future period")
+	} else if _, local := now.Zone(); local != 0 && !c.IsSet("timezone") && strings.HasSuffix(periodTime(remaining[0].From), "UTC") {
+		notes = append(notes, "times are in UTC; for local time, use --timezone")
+	}
+	return e.connected(func(c *cli.Context, api *client.Client) error {
+		done, err := freezes.Put(c.Context, api, c.Args().First(), f, now)
+		if err != nil {
+			return err
+		}
+		effect, unknown := freezes.EffectOf(c.Context, api, f, now)
+		if unknown == nil {
+			notes = append(notes, operator.Map(effect.Unmatched, func(pattern string) string { return "no window matches " + pattern })...)
+		}
+		defer e.notes(notes)
+		return e.print(c, result{value: []definitions.PutResult{done}, names: []string{done.Name}, table: func(w io.Writer) {
+			unchanged := ""
+			if done.Unchanged {
+				unchanged = ", unchanged"
+			}
+			fmt.Fprintf(w, "%s version %d%s\n", done.Name, done.Version, unchanged)
+			properties(w, "windows", frozenWindows(f), "state", freezeState(f, now))
+			writePeriods(w, f.Periods[:min(len(f.Periods), periodsAfterPut)])
+			if more := len(f.Periods) - periodsAfterPut; more > 0 {
+				fmt.Fprintf(w, "and %d more: fleet freeze show %s\n", more, done.Name)
+			}
+			writeSkipped(w, effect, unknown)
+		}})
+	})(c)
+}
+
+func (e *env) freezeLs(c *cli.Context, api *client.Client) error {
+	all, err := freezes.List(c.Context, api)
+	if err != nil {
+		return err
+	}
+	names := operator.Map(all, func(f *freezes.Freeze) string { return f.Name })
+	return e.print(c, result{value: map[string]any{"Freezes": all}, names: names, table: func(w io.Writer) {
+		t, now := newTable("NAME", "STATE", "STARTS", "ENDS", "PERIODS", "WINDOWS", "DESCRIPTION"), e.now()
+		for _, f := range all {
+			var from, until string
+			if remaining := freezes.Remaining(&f.Freeze, now); len(remaining) > 0 {
+				from, until = periodTime(remaining[0].From), periodTime(remaining[0].Until)
+			} else if len(f.Periods) > 0 {
+				last := slices.MaxFunc(f.Periods, func(a, b fleet.FreezePeriod) int { return a.Until.Compare(b.Until) })
+				from, until = periodTime(last.From), periodTime(last.Until)
+			}
+			t.add(f.Name, freezeState(&f.Freeze, now), from, until, fmt.Sprint(len(f.Periods)), frozenWindows(&f.Freeze), firstLine(f.Description))
+		}
+		t.write(w)
+	}})
+}
+
+func (e *env) freezeShow(c *cli.Context, api *client.Client) error {
+	f, err := freezes.Find(c.Context, api, c.Args().First())
+	if err != nil {
+		return err
+	}
+	return e.print(c, result{value: f, names: []string{f.Name}, table: func(w io.Writer) {
+		properties(w, "name", f.Name, "version", fmt.Sprint(f.Version), "description", f.Description, "windows", frozenWindows(&f.Freeze),
+			"state", freezeState(&f.Freeze, e.now()), "changed", date(f.Modified), "by", string(f.Operator))
+		writePeriods(w, f.Periods)
+		effect, unknown := freezes.EffectOf(c.Context, api, &f.Freeze, e.now())
+		writeSkipped(w, effect, unknown)
+	}})
+}
+
+func frozenWindows(f *fleet.Freeze) string { return firstOf(strings.Join(f.Windows, ","), "all") }
+
+func freezeState(f *fleet.Freeze, now time.Time) string {
+	switch remaining := freezes.Remaining(f, now); {
+	case len(remaining) == 0:
+		return "ended"
+	case remaining[0].From.After(now):
+		return "upcoming"
+	}
+	return "active"
+}
+
+// periodTime formats a bound of a period. A freeze stores offsets, not zone names.
+func periodTime(t time.Time) string {
+	layout := "2006-01-02 15:04"
+	if t.Second() != 0 {
+		layout += ":05"
+	}
+	return strings.Replace(t.Format(layout+" -07:00"), "+00:00", "UTC", 1)
+}
+
+func writePeriods(w io.Writer, periods []fleet.FreezePeriod) {
+	if len(periods) == 0 {
+		return
+	}
+	t := newTable("STARTS", "ENDS", "LAST DAY", "SUMMARY")
+	for _, p := range periods {
+		t.add(periodTime(p.From), periodTime(p.Until), p.Until.Add(-time.Nanosecond).Format("Mon 2006-01-02"), p.Summary)
+	}
+	fmt.Fprintln(w)
+	t.write(w)
+}
+
+func writeSkipped(w io.Writer, effect *freezes.Effect, unknown error) {
+	fmt.Fprintln(w)
+	switch {
+	case unknown != nil:
+		properties(w, "skipped runs", "unknown: "+unknown.Error())
+	case len(effect.Skipped) == 0:
+		fmt.Fprintln(w, "No scheduled runs will be skipped.")
+	default:
+		t := newTable("WINDOW", "SKIPPED RUNS", "FIRST", "LAST")
+		for _, s := range effect.Skipped {
+			runs, last := fmt.Sprint(len(s.Runs)), s.Runs[len(s.Runs)-1].Format(window.TimeLayout)
+			if len(s.Runs) == freezes.MaxSkipped {
+				runs, last = runs+" or more", ""
+			}
+			t.add(s.Window, runs, s.Runs[0].Format(window.TimeLayout), last)
+		}
+		t.write(w)
+	}
+}

@@ -1,0 +1,71 @@
+package freezes
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"fleet/node/api/client"
+	"fleet/node/fleet"
+	"fleet/node/spec/window"
+)
+
+// MaxSkipped is the number of skipped runs after which counting stops, for each window.
+const MaxSkipped = 100
+
+// Effect is what a freeze does to the windows that the caller can see.
+type Effect struct {
+	Skipped   []Skipped // by window
+	Unmatched []string  // patterns of the freeze that match no window
+}
+
+// Skipped is the future scheduled runs of one window that a freeze covers.
+type Skipped struct {
+	Window string
+	Runs   []time.Time // at most MaxSkipped, in the window's time zone
+}
+
+// EffectOf returns the effect of a valid freeze after now.
+func EffectOf(ctx context.Context, api *client.Client, f *fleet.Freeze, now time.Time) (*Effect, error) {
+	found, err := api.Definitions(ctx, fleet.DescribeDefinitionsRequest{Type: fleet.WindowType, Contents: true})
+	if err != nil {
+		return nil, err
+	}
+	effect, periods := &Effect{Unmatched: slices.Clone(f.Windows)}, Remaining(f, now)
+	for i := range found.Definitions {
+		v := &found.Definitions[i]
+		if !window.Covers(f.Windows, v.Name) {
+			continue
+		}
+		effect.Unmatched = slices.DeleteFunc(effect.Unmatched, func(pattern string) bool { return window.Covers([]string{pattern}, v.Name) })
+		var calendar *window.Calendar
+		w, err := window.Parse(v.Bytes())
+		if err == nil {
+			calendar, err = window.CalendarOf(w, window.Since(v.Attributes, v.Modified.Nanos()))
+		}
+		if err != nil {
+			return nil, fmt.Errorf("cannot read the window %s: %w", v.Name, err)
+		}
+		if runs := runsIn(calendar, periods, now); len(runs) > 0 {
+			effect.Skipped = append(effect.Skipped, Skipped{v.Name, runs})
+		}
+	}
+	return effect, nil
+}
+
+// runsIn returns the due times after now in periods, which are sorted by start and can overlap.
+func runsIn(calendar *window.Calendar, periods []fleet.FreezePeriod, now time.Time) (runs []time.Time) {
+	due := calendar.Next(now)
+	for _, p := range periods {
+		if !due.IsZero() && due.Before(p.From) {
+			due = calendar.Next(p.From.Add(-time.Nanosecond))
+		}
+		for ; !due.IsZero() && due.Before(p.Until); due = calendar.Next(due) {
+			if runs = append(runs, due); len(runs) == MaxSkipped {
+				return runs
+			}
+		}
+	}
+	return runs
+}

@@ -1,0 +1,97 @@
+// Package freezes stores change freezes, and finds the window runs that they skip.
+package freezes
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"fleet/node/api/client"
+	"fleet/node/fleet"
+	"fleet/node/operator/definitions"
+	"fleet/node/spec/window"
+)
+
+// Freeze is the newest version of a stored freeze.
+type Freeze struct {
+	Name     string             `json:"Name"`
+	Version  uint32             `json:"Version"`
+	Operator fleet.OperatorName `json:"Operator"`
+	Modified fleet.Instant      `json:"Modified"`
+	fleet.Freeze
+}
+
+func fromView(v *fleet.DefinitionView) (*Freeze, error) {
+	f, err := window.ParseFreeze(v.Bytes())
+	if err != nil {
+		return nil, fmt.Errorf("cannot read the freeze %s: %w", v.Name, err)
+	}
+	return &Freeze{Name: v.Name, Version: v.Version, Operator: v.Operator, Modified: v.Modified, Freeze: *f}, nil
+}
+
+// Find returns the freeze NAME or NAME:VERSION.
+func Find(ctx context.Context, api *client.Client, name string) (*Freeze, error) {
+	v, err := definitions.Find(ctx, api, fleet.FreezeType, name)
+	if err != nil {
+		return nil, err
+	}
+	return fromView(v)
+}
+
+// List returns all freezes, by name.
+func List(ctx context.Context, api *client.Client) ([]*Freeze, error) {
+	found, err := api.Definitions(ctx, fleet.DescribeDefinitionsRequest{Type: fleet.FreezeType, Contents: true})
+	if err != nil {
+		return nil, err
+	}
+	all := make([]*Freeze, len(found.Definitions))
+	for i := range all {
+		if all[i], err = fromView(&found.Definitions[i]); err != nil {
+			return nil, err
+		}
+	}
+	return all, nil
+}
+
+// Remaining returns the periods that have not ended, by start.
+func Remaining(f *fleet.Freeze, now time.Time) []fleet.FreezePeriod {
+	periods := slices.DeleteFunc(slices.Clone(f.Periods), func(p fleet.FreezePeriod) bool { return !p.Until.After(now) })
+	slices.SortStableFunc(periods, func(a, b fleet.FreezePeriod) int { return a.From.Compare(b.From) })
+	return periods
+}
+
+// Check returns the stored form of a freeze, or the reason why the fleet would reject it.
+func Check(name string, f *fleet.Freeze) ([]byte, error) {
+	content, err := window.Encode(f)
+	if err != nil {
+		return nil, err
+	}
+	return content, definitions.Check(fleet.FreezeType, name, content, nil)
+}
+
+// Put stores a freeze. It creates no version if the only difference is that the stored one
+// still lists periods that have ended, so an unchanged calendar can be imported regularly.
+func Put(ctx context.Context, api *client.Client, name string, f *fleet.Freeze, now time.Time) (none definitions.PutResult, _ error) {
+	content, err := Check(name, f)
+	if err != nil {
+		return none, err
+	}
+	newest, err := definitions.Newest(ctx, api, fleet.FreezeType, true, name)
+	if err != nil {
+		return none, err
+	}
+	old := newest[name]
+	if was, err := window.ParseFreeze(old.Bytes()); err == nil && !old.Removed {
+		was.Periods = Remaining(was, now)
+		if pruned, err := window.Encode(was); err == nil && bytes.Equal(pruned, content) {
+			return definitions.PutResult{Name: name, Version: old.Version, Unchanged: true}, nil
+		}
+	}
+	done, err := definitions.Put(ctx, api, fleet.FreezeType, []client.Change{definitions.NewVersion(name, content, nil)}, nil)
+	if err != nil {
+		return none, err
+	}
+	return done[0], nil
+}
