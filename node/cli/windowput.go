@@ -133,6 +133,10 @@ type windowInput struct {
 	name    string
 	content *fleet.Window     // nil keeps the stored content
 	explain func(error) error // attributes an error to its flag or file
+
+	// A file can also state these.
+	owner  fleet.OperatorName
+	paused bool
 }
 
 func (e *env) readWindow(c *cli.Context) (in windowInput, err error) {
@@ -173,10 +177,12 @@ func (e *env) windowOfFile(name, path string) (in windowInput, _ error) {
 		return in, err
 	}
 	in.explain = func(err error) error { return fmt.Errorf("%s: %w", path, err) }
-	if in.name, in.content, err = folder.ParseWindow(content); err != nil {
+	f, err := folder.ParseWindowFile(content)
+	if err != nil {
 		return in, in.explain(fleet.Errorf(fleet.Invalid, "%w", err))
 	}
-	if in.name = firstOf(name, in.name, base); in.name == "" {
+	in.content, in.owner, in.paused = &f.Window, fleet.OperatorName(f.Owner), f.Paused
+	if in.name = firstOf(name, f.Name, base); in.name == "" {
 		return in, usagef("the window on stdin has no name").WithHint("fleet window put NAME --file -")
 	}
 	return in, nil
@@ -325,7 +331,7 @@ func (e *env) windowPut(c *cli.Context) error {
 		return err
 	}
 	return e.connected(func(c *cli.Context, api *client.Client) error {
-		done, err := e.storeWindow(c, api, in, owner)
+		done, err := e.storeWindow(c, api, in, cmp.Or(owner, in.owner))
 		if err != nil {
 			return in.explain(err)
 		}
@@ -360,7 +366,7 @@ func (e *env) storeWindow(c *cli.Context, api *client.Client, in windowInput, ow
 	if e.notes(notes); err != nil {
 		return none, err
 	}
-	if c.Bool("paused") {
+	if c.Bool("paused") || in.paused {
 		return windows.PutPaused(c.Context, api, in.name, in.content, owner, e.now())
 	}
 	return windows.Put(c.Context, api, in.name, in.content, owner, e.now())

@@ -35,19 +35,6 @@ type WindowFile struct {
 	Window fleet.Window
 }
 
-// ParseWindow is ParseWindowFile for a caller that can neither pause a window nor set its
-// owner. It rejects a file that asks for either.
-func ParseWindow(content []byte) (name string, w *fleet.Window, err error) {
-	f, err := ParseWindowFile(content)
-	if err != nil {
-		return "", nil, err
-	}
-	if f.Paused || f.Owner != "" {
-		return "", nil, errors.New(`the file pauses the window or names its owner: use "fleet apply", or remove Paused, Enabled and Owner`)
-	}
-	return f.Name, &f.Window, nil
-}
-
 // WriteWindow returns a window as a file.
 func WriteWindow(name string, w *fleet.Window) []byte {
 	return (&WindowFile{Name: name, Window: *w}).Format()

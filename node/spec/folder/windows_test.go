@@ -43,9 +43,10 @@ var windowFiles = map[string]string{
 
 func TestParseWindow(t *testing.T) {
 	for text, want := range windowFiles {
-		_, w, err := ParseWindow([]byte(text))
-		if got := jsonOf(t, w); err != nil || got != want {
-			t.Errorf("%q: %v\n got %s\nwant %s", text, err, got, want)
+		f, err := ParseWindowFile([]byte(text))
+		testcheck.NoError(t, err)
+		if got := jsonOf(t, f.Window); got != want {
+			t.Errorf("%q:\n got %s\nwant %s", text, got, want)
 		}
 	}
 }
@@ -54,9 +55,6 @@ func TestPausedWindowIsNeverReadAsActive(t *testing.T) {
 	for _, text := range []string{"Enabled: false", "paused: yes", "Paused: true\nEnabled: true", "Enabled: no\nPaused: no"} {
 		if f, err := ParseWindowFile([]byte(text)); err != nil || !f.Paused {
 			t.Errorf("%q: got %+v, %v", text, f, err)
-		}
-		if _, _, err := ParseWindow([]byte(text)); err == nil {
-			t.Errorf("%q: ParseWindow dropped the pause", text)
 		}
 	}
 }
@@ -143,8 +141,8 @@ func TestWindowRoundTrip(t *testing.T) {
 		stored, want := randomWindow(rand.New(rand.NewPCG(seed, 0)))
 		before := jsonOf(t, stored)
 		text := WriteWindow("1.10", &stored)
-		name, got, err := ParseWindow(text)
-		if err != nil || name != "1.10" || !reflect.DeepEqual(got, &want) || jsonOf(t, stored) != before {
+		got, err := ParseWindowFile(text)
+		if err != nil || !reflect.DeepEqual(got, &WindowFile{Name: "1.10", Window: want}) || jsonOf(t, stored) != before {
 			t.Fatalf("seed %d: %v\n%s\n got %s\nwant %s", seed, err, text, jsonOf(t, got), jsonOf(t, want))
 		}
 	}
