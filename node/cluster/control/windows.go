@@ -3,6 +3,7 @@ package control
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"slices"
 
 	"fleet/node/command/derive"
@@ -31,16 +32,26 @@ func (c *Control) checkWindow(item *entry.DefineItemV1, content, proof []byte) e
 	}
 	w, err := window.Parse(content)
 	if err != nil {
-		return err
+		return withField(err)
 	}
 	if _, err := window.CalendarOf(w, window.Since(item.Attributes, now)); err != nil {
-		return err
+		return withField(err)
 	}
 	windows := slices.DeleteFunc(store.Definitions(fleet.WindowType, "", "", 0), func(d *fleet.Definition) bool { return d.Newest().Removed })
 	if store.Window(item.Name) == nil && len(windows) >= window.MaxWindows {
 		return fleet.Errorf(fleet.TooLarge, "the fleet has reached the limit of %d windows", window.MaxWindows)
 	}
-	return derive.Check(store.View, w, owner)
+	return withField(derive.Check(store.View, w, owner))
+}
+
+// withField puts the field that an error is about into its message. Only the message of a
+// fleet.Error reaches the caller, not the text of what wraps it.
+func withField(err error) error {
+	inner, ok := errors.AsType[*fleet.Error](err)
+	if !ok {
+		return err
+	}
+	return fleet.CodeErrorf(inner.Kind, inner.Code, "%w", err)
 }
 
 // checkWindowLabels rejects version labels on windows and freezes, whose newest version always applies.
@@ -77,10 +88,10 @@ func (c *Control) checkRollout(req *entry.SignalV1, proof []byte) error {
 	}
 	w, err := window.Parse([]byte(req.Content))
 	if err != nil {
-		return err
+		return withField(err)
 	}
 	if w.Schedule != "" {
 		return fleet.Errorf(fleet.Invalid, "a rollout starts at once and cannot have a Schedule")
 	}
-	return derive.Check(c.cfg.FSM.Store().Snapshot().View, w, by)
+	return withField(derive.Check(c.cfg.FSM.Store().Snapshot().View, w, by))
 }
