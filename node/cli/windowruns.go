@@ -135,7 +135,7 @@ func (e *env) printRun(c *cli.Context, api *client.Client, r *fleet.ExecutionVie
 		fmt.Fprintln(w)
 		t.write(w)
 		if example != nil {
-			e.notes([]string{fmt.Sprintf("see the output of %s with: fleet command output %s", stepName(example), example.CommandId)})
+			e.notes([]string{fmt.Sprintf("see the output of step %q with: fleet command output %s", stepName(example), example.CommandId)})
 		}
 	}})
 }

@@ -12,11 +12,9 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/operator"
-	"fleet/node/operator/run"
 	"fleet/node/operator/windows"
 	"fleet/node/spec/schedule"
 	"fleet/node/spec/window"
-	"fleet/node/ssm"
 )
 
 func windowZone(w *fleet.WindowView) *time.Location {
@@ -141,12 +139,10 @@ func taskAction(t *fleet.WindowTask) string {
 		text = fmt.Sprintf("document %s:%d", name, t.Pinned[t.Document].Version)
 	case t.Document != "":
 		text = "document " + t.Document
+	case strings.Contains(strings.TrimSpace(t.Script), "\n"):
+		text = "script of " + count(strings.Count(strings.TrimSpace(t.Script), "\n")+1, "line")
 	default:
-		script := strings.TrimSpace(t.Script)
-		text = run.Summary(ssm.Command{Parameters: map[string][]string{"commands": strings.Split(script, "\n")}})
-		if text = cut(withoutSecrets(text), maxHostList); strings.Contains(script, "\n") {
-			text += " ..."
-		}
+		text = cut(withoutSecrets(strings.TrimSpace(t.Script)), maxHostList)
 	}
 	if t.Baseline != "" {
 		text += ", baseline " + t.Baseline
