@@ -157,7 +157,7 @@ func (e *event) each(p property, visit func(moment, length) error) error {
 // exclude removes an occurrence. Outlook identifies that of an all-day event by a time.
 func (e *event) exclude(m moment, _ length) error {
 	switch {
-	case e.start.date && m.zone == utc: // midnight somewhere
+	case e.start.date && m.zone == utc && !m.wall.Equal(m.wall.Truncate(day)): // local midnight, written in UTC
 		e.withoutDays[m.wall.Add(e.start.zone.offset(m.wall)).Round(day).Unix()] = true
 	case e.start.date || m.date:
 		e.withoutDays[m.wall.Truncate(day).Unix()] = true
