@@ -41,7 +41,10 @@ func startWithWindows(b *testing.B, windows int, schedule func() string) (*devfl
 	return f, c
 }
 
-func inDecades() string { return "cron(0 2 ? * SUN 2100)" }
+// weekly returns a schedule that is next due in a few days.
+func weekly() string {
+	return fmt.Sprintf("cron(0 2 ? * %d *)", time.Now().AddDate(0, 0, 3).Weekday()+1)
+}
 
 func processCPU(b *testing.B) time.Duration {
 	b.Helper()
@@ -57,7 +60,7 @@ func processCPU(b *testing.B) time.Duration {
 func BenchmarkIdleWindows(b *testing.B) {
 	for _, windows := range []int{0, 500} {
 		b.Run(fmt.Sprint("windows=", windows), func(b *testing.B) {
-			f, _ := startWithWindows(b, windows, inDecades)
+			f, _ := startWithWindows(b, windows, weekly)
 			scrape := func() {
 				for _, n := range f.Nodes() {
 					n.LocalStatus()
@@ -83,7 +86,7 @@ func BenchmarkIdleWindows(b *testing.B) {
 func BenchmarkWindowReads(b *testing.B) {
 	for _, windows := range []int{0, 500} {
 		b.Run(fmt.Sprint("windows=", windows), func(b *testing.B) {
-			_, c := startWithWindows(b, windows, inDecades)
+			_, c := startWithWindows(b, windows, weekly)
 			for _, operation := range []string{"GetStatus", "DescribeWindows"} {
 				b.Run(operation, func(b *testing.B) {
 					call := func() {

@@ -215,7 +215,7 @@ func TestIdleWindowsAddNoLogEntries(t *testing.T) {
 		time.Sleep(20 * time.Second)
 		without := addedInAMinute()
 		f.define(fleet.WindowType, ManyWindows(f.t, 500, hourly)...)
-		f.jumpTo(f.hour(1).Add(-61 * time.Second))
+		f.jumpTo(f.hour(1).Add(-2 * time.Minute))
 		if with := addedInAMinute(); with != without {
 			f.t.Errorf("a minute added %d log entries with windows, and %d without", with, without)
 		}
