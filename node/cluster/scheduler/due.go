@@ -1,7 +1,6 @@
 package scheduler
 
 import (
-	"maps"
 	"time"
 
 	"fleet/node/command/derive"
@@ -10,7 +9,28 @@ import (
 )
 
 // dueTimes caches when each window is next due, because parsing a schedule is slow.
-type dueTimes map[string]dueTime
+type dueTimes struct {
+	windows map[string]dueTime
+
+	// No window is due from quietFrom to quietUntil, unless stale says otherwise.
+	quietFrom, quietUntil time.Time
+	stale                 watches
+}
+
+// watches are channels that the store closes when it changes.
+type watches []<-chan struct{}
+
+// fired reports whether one is closed, or none has been set yet.
+func (w watches) fired() bool {
+	for _, c := range w {
+		select {
+		case <-c:
+			return true
+		default:
+		}
+	}
+	return w == nil
+}
 
 type dueTime struct {
 	version  uint64    // log index
@@ -19,32 +39,39 @@ type dueTime struct {
 
 // jobs returns the work that is due, and the time until there is more. Open executions come
 // first: one that is about to end does not overlap the next run.
-func (d dueTimes) jobs(v state.View, now time.Time) (jobs []job, wait time.Duration) {
+func (d *dueTimes) jobs(store *state.Store, now time.Time) (jobs []job, wait time.Duration) {
+	v := store.View
 	for _, e := range v.OpenExecutions() {
 		jobs = append(jobs, job{execution: e.ID})
 	}
-	now, wait = now.Round(0), idleCheck
-	maps.DeleteFunc(d, func(name string, _ dueTime) bool { return v.Window(name) == nil })
+	if now = now.Round(0); !d.stale.fired() && !now.Before(d.quietFrom) && now.Before(d.quietUntil) {
+		return jobs, min(idleCheck, d.quietUntil.Sub(now))
+	}
+	known, wait := d.windows, 24*time.Hour
+	d.windows = make(map[string]dueTime, len(known))
+	d.quietFrom, d.stale = now, watches{store.WatchDefinitions(), store.Abandoned()}
 	for _, definition := range v.Definitions(fleet.WindowType, "", "", 0) {
 		name, version := definition.Name, definition.Newest()
 		if version.Removed {
 			continue
 		}
-		due := d[name]
+		due := known[name]
 		if due.version != version.Index || now.Before(due.from) || !due.at.IsZero() && !now.Before(due.at) {
 			due = dueTime{version.Index, now, now} // an unreadable window is a job that fails, and is reported
 			if _, calendar, err := derive.Calendar(v, version); err == nil {
 				due.at = derive.NextDue(v, name, calendar, now)
 			}
-			d[name] = due
 		}
+		d.windows[name] = due
 		switch {
 		case due.at.IsZero():
 		case due.at.After(now):
 			wait = min(wait, due.at.Sub(now))
 		default:
 			jobs = append(jobs, job{window: name})
+			d.stale = nil
 		}
 	}
-	return jobs, wait
+	d.quietUntil = now.Add(wait)
+	return jobs, min(idleCheck, wait)
 }

@@ -94,7 +94,7 @@ func (s *Scheduler) Lead(ctx context.Context) {
 	for {
 		began, store := time.Now(), s.host.FSM().Store().Snapshot()
 		definitions, executions := store.WatchDefinitions(), store.WatchExecutions()
-		jobs, wait := due.jobs(store.View, s.host.Now())
+		jobs, wait := due.jobs(store, s.host.Now())
 		var commands <-chan struct{}
 		if len(jobs) > 0 {
 			commands, wait = store.WatchCommands(), min(wait, busyCheck)

@@ -5,12 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"sync"
 	"time"
 
 	"fleet/node/command/derive"
 	"fleet/node/fleet"
+	"fleet/raftfsm"
 	"fleet/raftfsm/state"
 )
 
@@ -26,85 +28,94 @@ const (
 	stuckAfter   = 30 * time.Second
 	overdueAfter = 2 * time.Minute
 	maxWarnings  = 10 // of each code
-
-	recheckAfter = time.Hour
 )
 
 // checkedWindows caches what is slow to find out: every status request, metrics scrape and
 // watchdog check asks for the warnings.
 type checkedWindows struct {
-	mu       sync.Mutex // guards all fields
-	due      dueTimes
-	problems map[string]error  // by window
-	stale    []<-chan struct{} // one is closed when problems may have changed
-	at       time.Time         // monotonic
+	mu  sync.Mutex // guards all fields
+	due dueTimes
+
+	problems      map[string]error // by window
+	problemsStale watches
+
+	warnings      warnings
+	warningsStale watches
+	ownersUntil   int64 // the stamp at which the first owner expires
 }
 
-// check returns why windows cannot run, and the jobs that were due well before now.
-func (c *checkedWindows) check(store *state.Store, now time.Time, stamp int64) (map[string]error, []job) {
+// warnings holds at most maxWarnings of each code.
+type warnings []fleet.Warning
+
+func (all *warnings) add(code, remedy, format string, args ...any) {
+	n := 0
+	for _, w := range *all {
+		if w.Code == code {
+			n++
+		}
+	}
+	if n < maxWarnings {
+		*all = append(*all, fleet.Warning{Code: code, Message: fmt.Sprintf(format, args...), Remedy: remedy})
+	}
+}
+
+// check returns the warnings that follow from the state, and the jobs that were due well before now.
+func (c *checkedWindows) check(fsm *raftfsm.FSM, now time.Time, stamp int64) (warnings, []job) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.due == nil {
-		c.due = dueTimes{}
+	store := fsm.Store().Snapshot()
+	if c.problemsStale.fired() || stamp >= c.ownersUntil {
+		c.problemsStale = watches{store.WatchDefinitions(), store.WatchOperators(), store.WatchNodes(), store.WatchTrust(), store.Abandoned()}
+		c.findProblems(store.View, stamp)
+		c.warningsStale = nil
 	}
-	if time.Since(c.at) > recheckAfter || slices.ContainsFunc(c.stale, isClosed) {
-		c.stale = []<-chan struct{}{store.WatchDefinitions(), store.WatchOperators(), store.WatchNodes(), store.Abandoned()}
-		c.problems, c.at = map[string]error{}, time.Now()
+	if c.warningsStale.fired() {
+		c.warnings, c.warningsStale = windowWarnings(store.View, c.problems), watches{store.WatchExecutions()}
 	}
-	problems := map[string]error{}
-	for _, d := range store.Definitions(fleet.WindowType, "", "", 0) {
-		if d.Newest().Removed {
-			continue
-		}
-		_, err := store.ActiveOwner(d.Newest(), stamp) // an owner expires without a change of state
-		if _, known := c.problems[d.Name]; !known && err == nil {
-			c.problems[d.Name] = derive.Problem(store.View, d.Newest(), stamp)
-		}
-		if err = cmp.Or(err, c.problems[d.Name]); err != nil {
-			problems[d.Name] = err
-		}
-	}
-	overdue, _ := c.due.jobs(store.View, now.Add(-overdueAfter))
-	return problems, overdue
+	overdue, _ := c.due.jobs(store, now.Add(-overdueAfter))
+	return slices.Clone(c.warnings), overdue
 }
 
-func isClosed(c <-chan struct{}) bool {
-	select {
-	case <-c:
-		return true
-	default:
-		return false
-	}
-}
-
-// FleetWarnings reports windows that cannot run or were missed, and hosts that keep missing one.
-func (s *Scheduler) FleetWarnings() (all []fleet.Warning) {
-	store, counts := s.host.FSM().Store().Snapshot(), map[string]int{}
-	v := store.View
-	problems, overdue := s.checked.check(store, s.host.Now(), s.host.Stamp().UnixNano())
-	warn := func(code, remedy, format string, args ...any) {
-		if counts[code]++; counts[code] <= maxWarnings {
-			all = append(all, fleet.Warning{Code: code, Message: fmt.Sprintf(format, args...), Remedy: remedy})
-		}
-	}
+func (c *checkedWindows) findProblems(v state.View, stamp int64) {
+	c.problems, c.ownersUntil = map[string]error{}, math.MaxInt64
 	for _, d := range v.Definitions(fleet.WindowType, "", "", 0) {
 		if d.Newest().Removed || v.Paused(d.Name) {
 			continue
 		}
-		if err := problems[d.Name]; err != nil {
-			warn(WarnWindowBroken, "fleet window show "+d.Name, "window %s cannot run: %v", d.Name, err)
+		c.problems[d.Name] = derive.Problem(v, d.Newest(), stamp)
+		if owner, err := v.ActiveOwner(d.Newest(), stamp); err == nil && owner.Until != 0 {
+			c.ownersUntil = min(c.ownersUntil, owner.Until)
 		}
-		runs := slices.DeleteFunc(v.ExecutionsOf(fleet.WindowType, d.Name), func(e *state.Execution) bool {
+	}
+}
+
+// windowWarnings returns the warnings about the windows that problems lists.
+func windowWarnings(v state.View, problems map[string]error) (all warnings) {
+	for _, name := range slices.Sorted(maps.Keys(problems)) {
+		version := v.Window(name)
+		if version == nil {
+			continue // removed just now: the store closes its watches after it commits
+		}
+		if err := problems[name]; err != nil {
+			all.add(WarnWindowBroken, "fleet window show "+name, "window %s cannot run: %v", name, err)
+		}
+		runs := slices.DeleteFunc(v.ExecutionsOf(fleet.WindowType, name), func(e *state.Execution) bool {
 			return e.Open() || e.Status == fleet.ExecutionSkipped || e.Status == fleet.ExecutionCancelled
 		})
 		slices.SortFunc(runs, func(a, b *state.Execution) int { return cmp.Compare(b.Created, a.Created) })
-		if len(runs) > 0 && runs[0].Status == fleet.ExecutionMissed && runs[0].Source == d.Newest().Index {
-			warn(WarnWindowMissed, "run it now with: fleet window run "+d.Name, "window %s missed its last run: %s", d.Name, runs[0].Reason)
+		if len(runs) > 0 && runs[0].Status == fleet.ExecutionMissed && runs[0].Source == version.Index {
+			all.add(WarnWindowMissed, "run it now with: fleet window run "+name, "window %s missed its last run: %s", name, runs[0].Reason)
 		}
 		if hosts := missing(v, slices.DeleteFunc(runs, func(e *state.Execution) bool { return e.Started == 0 })); len(hosts) > 0 {
-			warn(WarnHostsMissWindow, "fleet window history "+d.Name, "%s missed the last two runs of window %s", fleet.FewOf(hosts), d.Name)
+			all.add(WarnHostsMissWindow, "fleet window history "+name, "%s missed the last two runs of window %s", fleet.FewOf(hosts), name)
 		}
 	}
+	return all
+}
+
+// FleetWarnings reports windows that cannot run or were missed, and hosts that keep missing one.
+func (s *Scheduler) FleetWarnings() []fleet.Warning {
+	all, overdue := s.checked.check(s.host.FSM(), s.host.Now(), s.host.Stamp().UnixNano())
 	s.mu.Lock()
 	obstacles := maps.Clone(s.obstacles)
 	s.mu.Unlock()
@@ -119,7 +130,7 @@ func (s *Scheduler) FleetWarnings() (all []fleet.Warning) {
 		if j.window == "" {
 			what = "run " + j.execution + " cannot continue"
 		}
-		warn(WarnWindowStuck, "check the clocks and releases of the voters: fleet quorum ls", "%s: %v", what, obstacles[j].err)
+		all.add(WarnWindowStuck, "check the clocks and releases of the voters: fleet quorum ls", "%s: %v", what, obstacles[j].err)
 	}
 	return all
 }
