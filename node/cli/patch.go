@@ -87,8 +87,8 @@ Use --before to take a host out of service and --after to put it back. If --befo
 has started, --after always runs, even after a crash or a reboot.
 
 With --detach, the voters run the whole rollout, canaries included, and the command
-prints its ID and exits. No host starts more than 24 hours later. Follow the rollout
-with "fleet window show ID", and stop it with "fleet window stop ID".
+prints its ID and exits. No host starts after 24 hours, or once your credential has
+expired. Follow it with "fleet window show ID"; stop it with "fleet window stop ID".
 
 A timeout or cancellation takes effect after the running package transaction.
 
