@@ -181,7 +181,7 @@ test-lab: ## all lab tests, on hosts in namespaces (root; LAB_RUN=TestFaults)
 # CI runs the lab in two processes. LAB_CI_WAITING holds tests that wait for minutes
 # and use little CPU: they all start at once. LAB_CI_TESTS share LAB_CI_PARALLEL slots.
 # A test of either list must call t.Parallel.
-LAB_CI_WAITING  := PatchTroubles Manual
+LAB_CI_WAITING  := PatchTroubles Manual Windows
 LAB_CI_TESTS    := Readme Teams Patch.* AgainstOpenSSH LoginPolicy DetachedWork KillWhileCutOff \
 	EmergencyAccess CommandScope RunExplainsItself SessionClient SessionOnFullDisk Sessions SessionsUpgrade
 LAB_CI_PARALLEL ?= 4
