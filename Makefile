@@ -74,7 +74,8 @@ demo: build ## start five nodes on loopback with sample data (DEMO_ONCE=1 runs t
 LONG_TESTS := TreeOfWholeNodes KillTable KillTableRelay Histories QuorumChanges HostsMove FlappingHost \
 	Clocks ClocksThatWereAhead CertificatesOfClocksThatWereAhead ScheduledBackups PacedThroughLeaderChanges \
 	Restore EligibleHostIsGone CommandCancelOfAHostThatIsAway SealedCommands Torture RingOf100 \
-	AptDifferential RPMDifferential LeadersComeAndGo ReplayedTickets ForgedGossip PacedTreeInTrouble Flood Pack
+	AptDifferential RPMDifferential LeadersComeAndGo ReplayedTickets ForgedGossip PacedTreeInTrouble Flood Pack \
+	WindowsThroughANight
 
 # any and pattern turn a list of test names into regular expressions.
 any     = ($(subst $() ,|,$(strip $1)))

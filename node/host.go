@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"errors"
+	"io"
 	"log/slog"
 	"math/rand/v2"
 	"net"
@@ -10,6 +11,7 @@ import (
 
 	"fleet/gossip"
 	"fleet/node/cluster/backup"
+	"fleet/node/command/runcmd"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/logging"
@@ -256,6 +258,16 @@ func (m *member) Presence(ctx context.Context) map[fleet.NodeID]presence.Seen {
 // Eligible lists the hosts that store the log and do not vote.
 func (m *member) Eligible(ctx context.Context) ([]fleet.NodeID, error) {
 	return m.control.Eligible(ctx)
+}
+
+// Detail returns the steps and outputs of a finished invocation.
+func (m *member) Detail(ctx context.Context, c *fleet.Command, row *fleet.Invocation) (*runcmd.Detail, error) {
+	return m.control.Detail(ctx, c, row)
+}
+
+// Blob returns an output that a host made.
+func (m *member) Blob(ctx context.Context, host fleet.NodeID, d fleet.Digest) (io.ReadCloser, error) {
+	return m.control.Blob(ctx, host, d)
 }
 
 // FSM is what applies the log here.

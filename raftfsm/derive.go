@@ -174,7 +174,9 @@ func cancelledStates(v state.View, e *state.Execution, c *fleet.Command) []fleet
 		return []fleet.InvocationState{fleet.Pending, fleet.Staged, fleet.Released, fleet.InProgress}
 	case !e.Halted && v.StoppedBy(e.ID) == "":
 		return nil
-	case step.Installs && !c.Staged(): // a pending host may already be installing
+	case !c.Staged() && (step.Installs || e.Open() && c.DeliverySeconds <= entry.PromptDelivery):
+		// Without turns, a pending host may have started already. Only an interrupted run or a
+		// wait for offline hosts is worth that risk, and never an installation.
 		return nil
 	}
 	return []fleet.InvocationState{fleet.Pending, fleet.Staged}

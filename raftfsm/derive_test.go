@@ -25,7 +25,7 @@ func dueWindow(tb testing.TB, voters ...int) *world {
 	w.must(w.holder("bob", policy.Admin))
 	w.now += second
 	w.allow("bob", w.window("w", func(w *fleet.Window) {
-		w.Tasks = append(w.Tasks, fleet.WindowTask{Name: "b", Priority: 1, Script: "date"})
+		w.Tasks = append(w.Tasks, fleet.WindowTask{Name: "b", Priority: 1, Script: "date", DeliverWithin: "2m"})
 	}))
 	w.now += 3601 * second
 	w.quick = false

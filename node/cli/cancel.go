@@ -26,7 +26,7 @@ func (e *env) commandCancelCommand() *cli.Command {
 		Name: "cancel", ArgsUsage: "COMMAND", Usage: "cancel a command on all or some hosts",
 		Description: `Cancels a command. Running processes get SIGTERM, then SIGKILL a few seconds later,
 and their output is kept. Hosts that have not started never will. Cancelling twice or
-too late is not an error.
+too late is not an error. Patching stops after the running package transaction.
 
 Waits for each host to confirm. An unreachable host stays "Cancelling" until the
 delivery timeout. Ctrl-C and --timeout only stop the wait.

@@ -103,8 +103,8 @@ Examples:
 			}, 1, 1, e.forWindows(e.windowAttach)),
 			leaf(&cli.Command{
 				Name: "stop", Aliases: []string{"cancel"}, ArgsUsage: "NAME|ID", Usage: "stop a run of a window, or a rollout",
-				Description: `Hosts that have started finish their current task, and no others start. A host whose
-start has not reached the voters yet is interrupted.
+				Description: `Hosts that have started finish their current task, and no others start. A task without
+rate control has already started on all hosts that are online.
 
 The command returns at once, and succeeds if nothing is running. Later runs start as
 scheduled; to prevent that, pause the window.

@@ -15,6 +15,9 @@ const (
 	MaxDerivedCommand = 200 << 10 // bytes of a derived request and its document together
 	MaxOpenRollouts   = 20        // of one operator or lease
 
+	// PromptDelivery is the delivery time, in seconds, of a step that does not wait for offline hosts.
+	PromptDelivery = 60
+
 	// DerivedLife is how far the stamp of a Derive may be from that of its record.
 	DerivedLife = 2 * time.Minute
 

@@ -221,11 +221,11 @@ func (p *patches) slowScripts() {
 }
 
 // deadMirror scans hosts that cannot refresh their package lists. The previous release
-// reports success anyway, so only its patch status shows the problem.
+// reports success anyway, so the leader must read its output.
 func (p *patches) deadMirror() {
 	p.desk.Run("systemctl", "stop", "lab-mirror").OK()
 	p.desk.Fleet("window", "put", "scan", "--node", "host[4-5]", "--duration", "1h", "--scan").OK()
-	p.show("window", "run", "scan").Want(2).Has(`failed \(host(4|\[4-5\])\)`)
+	p.show("window", "run", "scan").Want(2).Has(`2 failed \(host\[4-5\]\)`)
 	p.lab.Wait("both hosts to be unknown", windowLimit, func() bool { return p.do(0, "status", "host[4-5]").Hosts.Unknown == 2 })
 	p.show("patch", "status", "host[4-5]").Has("host5  unknown: .*not all fresh")
 }

@@ -8,12 +8,14 @@ package scheduler
 import (
 	"cmp"
 	"context"
+	"io"
 	"log/slog"
 	"maps"
 	"sync"
 	"time"
 
 	"fleet/node/command/derive"
+	"fleet/node/command/runcmd"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/sleep"
@@ -38,6 +40,9 @@ type Host interface {
 
 	Presence(ctx context.Context) map[fleet.NodeID]presence.Seen
 	LostAfter() time.Duration // without a heartbeat, a host is offline
+	Version() string
+	Detail(ctx context.Context, c *fleet.Command, row *fleet.Invocation) (*runcmd.Detail, error)
+	Blob(ctx context.Context, host fleet.NodeID, d fleet.Digest) (io.ReadCloser, error)
 	Log(component string) *slog.Logger
 }
 
@@ -161,11 +166,22 @@ func (s *Scheduler) propose(ctx context.Context, j job, hosts *hostView, o obsta
 		req.Obstacle = text[:min(len(text), rpc.MaxObstacle)]
 	}
 	offline := map[fleet.NodeID]bool{}
-	e, err := s.derive(ctx, store.View, req, func(id fleet.NodeID) bool {
-		if !offline[id] && hosts.offline(id) {
-			offline[id], req.Offline = true, append(req.Offline, id)
-		}
-		return offline[id]
+	doubtful := map[uint32]bool{}
+	e, err := s.derive(ctx, store.View, req, derive.Input{
+		Offline: func(id fleet.NodeID) bool {
+			if !offline[id] && hosts.offline(id) {
+				offline[id], req.Offline = true, append(req.Offline, id)
+			}
+			return offline[id]
+		},
+		Doubtful: func(key uint32, c *fleet.Command, row *fleet.Invocation) bool {
+			if _, asked := doubtful[key]; !asked {
+				if doubtful[key] = hosts.doubtful(c, row); doubtful[key] {
+					req.Doubtful = append(req.Doubtful, key)
+				}
+			}
+			return doubtful[key]
+		},
 	})
 	if err != nil || e == nil {
 		return err
@@ -187,15 +203,13 @@ func (s *Scheduler) propose(ctx context.Context, j job, hosts *hostView, o obsta
 	return cmp.Or(err, answer.Err)
 }
 
-func (s *Scheduler) derive(ctx context.Context, v state.View, req *rpc.DeriveRequest, offline func(fleet.NodeID) bool) (*entry.Derive, error) {
-	eligible, err := s.host.Eligible(ctx)
-	if err != nil {
+// derive completes an input, which has the leader's view of the hosts, from a request.
+func (s *Scheduler) derive(ctx context.Context, v state.View, req *rpc.DeriveRequest, in derive.Input) (_ *entry.Derive, err error) {
+	in.Execution, in.Window, in.Time, in.Stamp, in.Index, in.Obstacle = req.Execution, req.Window, req.Time, req.Stamp, req.Index, req.Obstacle
+	if in.Eligible, err = s.host.Eligible(ctx); err != nil {
 		return nil, err
 	}
-	return derive.Next(v, derive.Input{
-		Execution: req.Execution, Window: req.Window, Time: req.Time, Stamp: req.Stamp, Index: req.Index,
-		Offline: offline, Eligible: eligible, Obstacle: req.Obstacle,
-	})
+	return derive.Next(v, in)
 }
 
 // hostView asks the voters which hosts are offline, once in each pass and only if a job needs it.
@@ -222,9 +236,14 @@ func (h *hostView) reset() {
 // failure or a clock change, all of them look offline at first.
 func (h *hostView) settled() bool { return h.pass.Sub(h.since) >= h.host.LostAfter() }
 
-func (h *hostView) offline(id fleet.NodeID) bool {
+func (h *hostView) seen(id fleet.NodeID) presence.Seen {
 	if h.at.IsZero() {
 		h.heard, h.at = h.host.Presence(h.ctx), h.host.Now()
 	}
-	return !h.heard[id].Online(h.at, h.host.LostAfter())
+	return h.heard[id]
+}
+
+func (h *hostView) offline(id fleet.NodeID) bool {
+	seen := h.seen(id)
+	return !seen.Online(h.at, h.host.LostAfter())
 }

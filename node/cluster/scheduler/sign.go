@@ -6,10 +6,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
 	"fleet/node/command/cosign"
+	"fleet/node/command/derive"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/sleep"
@@ -36,7 +38,12 @@ func (s *Scheduler) Sign(ctx context.Context, _ identity.Peer, req *rpc.DeriveRe
 	for _, id := range req.Offline {
 		offline[id] = true
 	}
-	e, err := s.derive(ctx, s.host.FSM().Store().Snapshot().View, req, func(id fleet.NodeID) bool { return offline[id] })
+	e, err := s.derive(ctx, s.host.FSM().Store().Snapshot().View, req, derive.Input{
+		Offline: func(id fleet.NodeID) bool { return offline[id] },
+		Doubtful: func(key uint32, _ *fleet.Command, _ *fleet.Invocation) bool {
+			return slices.Contains(req.Doubtful, key)
+		},
+	})
 	if err != nil {
 		return nil, err
 	}

@@ -24,7 +24,7 @@ import (
 
 // Defaults, as in "fleet run" and "fleet patch".
 const (
-	delivery        = time.Minute
+	delivery        = entry.PromptDelivery * time.Second
 	installDelivery = 10 * time.Minute // a host that crashes continues by itself until then
 	canaryWatch     = "60"             // seconds
 	maxComment      = 100

@@ -2,7 +2,7 @@
 //
 // It is pure: voters with the same state and the same Input produce the same bytes, also
 // across releases (TestGolden). The leader supplies the Input. A voter checks its times
-// against its own clocks; the rest of it can only hold hosts back or explain a missed run.
+// against its own clocks; the rest of it can only hold hosts back, fail them or explain a missed run.
 package derive
 
 import (
@@ -33,6 +33,10 @@ type Input struct {
 	Offline  func(fleet.NodeID) bool
 	Eligible []fleet.NodeID // hosts that store the log without voting; roles treat them as voters
 	Obstacle string         // why the leader's earlier attempts failed
+
+	// Doubtful reports whether the output of a successful patch command shows that it lacked
+	// evidence. The key identifies the row within the execution.
+	Doubtful func(key uint32, c *fleet.Command, row *fleet.Invocation) bool
 }
 
 // Next returns the next entry without signatures and stamp, or nil if there is nothing to do.

@@ -187,6 +187,24 @@ func TestLeaderCannotFakeACanary(t *testing.T) {
 	})
 }
 
+func TestPatchSuccessWithoutEvidence(t *testing.T) {
+	with := func(t task, want, reason string, hosts fleet.HostCounts) func(*world) {
+		return func(w *world) {
+			t.Targets, w.doubtful = targets{named("a", "b")}, "a"
+			w.put("ada", t)
+			w.tick(time.Hour)
+			w.succeed()
+			w.want(want, reason)
+			w.wantHosts(hosts)
+		}
+	}
+	scenarios(t, map[string]func(*world){
+		"scan":   with(task{Patch: fleet.PatchScan}, "Failed: t1[ab] Failed", "older agent", fleet.HostCounts{Succeeded: 1, Failed: 1}),
+		"canary": with(task{Patch: fleet.PatchInstall, Canary: 1}, "Failed: t1[a] Failed", "older agent", fleet.HostCounts{Failed: 1, NotStarted: 1}),
+		"script": with(task{}, "Success: t1[ab] Success", "", fleet.HostCounts{Succeeded: 2}),
+	})
+}
+
 func TestOfflineHostsAndCutoff(t *testing.T) {
 	scenarios(t, map[string]func(*world){
 		"all offline": func(w *world) {
@@ -358,7 +376,7 @@ func TestChangesDuringARun(t *testing.T) {
 	during := func(change func(*world), want, reason string) func(*world) {
 		return func(w *world) {
 			w.operator("bob", policy.Admin)
-			w.put("bob", task{Targets: targets{named("a", "b")}}, task{Priority: 1})
+			w.put("bob", task{Targets: targets{named("a", "b")}, DeliverWithin: "2m"}, task{Priority: 1})
 			w.tick(time.Hour)
 			w.report(fleet.InProgress, "a")
 			change(w)
@@ -380,6 +398,14 @@ func TestChangesDuringARun(t *testing.T) {
 		}, "Cancelled: t1[ab] Cancelled", "removed"),
 		"stop": during(func(w *world) { w.signal("ada", entry.SignalV1{Action: fleet.SignalStop, ExecutionId: w.run}) },
 			"Cancelled: t1[ab] Cancelled, t2[] Cancelled", "stopped by ada"),
+		"stop before a start is in the log": func(w *world) {
+			w.put("ada", task{Targets: targets{named("a", "b")}})
+			w.tick(time.Hour)
+			w.signal("ada", entry.SignalV1{Action: fleet.SignalStop, ExecutionId: w.run})
+			if c := w.command(); c.Count(fleet.Pending) != 2 {
+				w.t.Errorf("hosts that may be running were cancelled: %v", c.Counts)
+			}
+		},
 		"removed owner": during(func(w *world) { w.dismiss("bob") }, "Failed: t1[ab] Cancelled, t2[] Cancelled", "owner bob"),
 	})
 }

@@ -9,6 +9,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/spec/definition"
 	"fleet/node/trust/ticket"
 	"fleet/raftfsm/state"
 )
@@ -29,18 +30,23 @@ type outcomes map[fleet.NodeID]outcome
 
 func (o outcomes) set(id fleet.NodeID, to outcome) { o[id] = max(o[id], to) }
 
-// add records the hosts of a command. With verify, a success that its host has not signed is
-// a failure, and is counted in the result: the leader alone writes results to the log.
-func (o outcomes) add(v state.View, c *fleet.Command, verify bool) (forged int) {
-	for _, row := range v.Invocations(c.ID) {
+// verify adds the hosts of the command of step i to o. It counts two kinds of success as
+// failures: one that its host has not signed, because the leader alone writes results to the
+// log, and a patch result without evidence.
+func (r *run) verify(o outcomes, i int, c *fleet.Command) (forged, doubtful int) {
+	patches := r.e.Steps[i].Installs || c.DocumentName == definition.PatchDocument
+	for _, row := range r.Invocations(c.ID) {
 		to := outcomeOf(&row)
-		if to == succeeded && verify && !signedByHost(v, c, &row) {
-			to = failed
-			forged++
+		switch {
+		case to != succeeded:
+		case !signedByHost(r.View, c, &row):
+			to, forged = failed, forged+1
+		case patches && r.in.Doubtful(uint32(i)<<16|row.Index, c, &row):
+			to, doubtful = failed, doubtful+1
 		}
 		o.set(c.Targets[row.Index], to)
 	}
-	return forged
+	return forged, doubtful
 }
 
 func outcomeOf(row *fleet.Invocation) outcome {
@@ -70,16 +76,6 @@ func signedByHost(v state.View, c *fleet.Command, row *fleet.Invocation) bool {
 	return n != nil && identity.Verify(n.Key, identity.UseResult, result.Encode(), row.Signature)
 }
 
-func outcomesOf(v state.View, e *fleet.Execution, verify bool) outcomes {
-	hosts := outcomes{}
-	for i := range e.Steps {
-		if c := v.Command(e.Steps[i].Command); c != nil {
-			hosts.add(v, c, verify)
-		}
-	}
-	return hosts
-}
-
 func (o outcomes) sum() (h fleet.HostOutcomes) {
 	for _, id := range slices.Sorted(maps.Keys(o)) {
 		list := func(count *int, names *[]fleet.NodeID) {
@@ -103,7 +99,15 @@ func (o outcomes) sum() (h fleet.HostOutcomes) {
 	return h
 }
 
-// Progress returns the outcomes so far of some steps of an open execution. It verifies no signatures.
+// Progress returns the outcomes so far of some steps of an open execution. It verifies nothing.
 func Progress(v state.View, steps ...fleet.ExecutionStep) fleet.HostOutcomes {
-	return outcomesOf(v, &fleet.Execution{Steps: steps}, false).sum()
+	hosts := outcomes{}
+	for i := range steps {
+		if c := v.Command(steps[i].Command); c != nil {
+			for _, row := range v.Invocations(c.ID) {
+				hosts.set(c.Targets[row.Index], outcomeOf(&row))
+			}
+		}
+	}
+	return hosts.sum()
 }

@@ -119,12 +119,14 @@ func (r *run) settle(all bool) {
 			continue
 		}
 		hosts := outcomes{}
-		forged := hosts.add(r.View, c, true)
+		forged, doubtful := r.verify(hosts, i, c)
 		broke := slices.ContainsFunc(r.Invocations(c.ID), func(row fleet.Invocation) bool { return outcomeOf(&row) == failed && row.State != fleet.Cancelled })
 		step.Counts = hosts.sum().Counts
 		switch n, cancelled := step.Counts, c.Count(fleet.Cancelled); {
 		case forged > 0:
 			step.Status, step.Reason = fleet.ExecutionFailed, "a success in the log is not signed by its host: a voter may be compromised"
+		case doubtful > 0:
+			step.Status, step.Reason = fleet.ExecutionFailed, "an older agent reported success without current package lists; see fleet patch status"
 		case broke:
 			step.Status = fleet.ExecutionFailed
 			if c.Count(fleet.Terminated) > 0 {
@@ -141,7 +143,7 @@ func (r *run) settle(all bool) {
 		default:
 			step.Status = fleet.ExecutionSuccess
 		}
-		if step.Canaries && step.Status == fleet.ExecutionFailed && forged == 0 {
+		if step.Canaries && step.Status == fleet.ExecutionFailed && forged+doubtful == 0 {
 			step.Reason = "a canary did not succeed, so the other hosts were not started"
 		}
 	}
@@ -152,7 +154,12 @@ var severity = []fleet.ExecutionStatus{fleet.ExecutionSuccess, fleet.ExecutionIn
 
 // finish ends an execution. Without a status, it has that of its worst step.
 func (r *run) finish(status fleet.ExecutionStatus, reason string) {
-	hosts := outcomesOf(r.View, &r.e, true)
+	hosts := outcomes{}
+	for i := range r.e.Steps {
+		if c := r.Command(r.e.Steps[i].Command); c != nil {
+			r.verify(hosts, i, c)
+		}
+	}
 	for id, o := range hosts {
 		if o == running { // the run was interrupted, so its result is unknown
 			hosts[id] = failed

@@ -36,6 +36,7 @@ type world struct {
 	now      time.Time     // the wall clock
 	ahead    time.Duration // of fleet time
 	offline  string        // names of hosts
+	doubtful string        // the host whose patch output lacks evidence
 	eligible []fleet.NodeID
 	entries  []*entry.Derive
 	run      string // the ID of the newest execution
@@ -208,6 +209,9 @@ func (w *world) step(in Input) bool {
 	in.Time, in.Stamp, in.Index, in.Eligible = w.now.UnixNano(), w.stamp(), w.fsm.Applied(), w.eligible
 	in.Offline = func(id fleet.NodeID) bool {
 		return w.offline == "*" || strings.Contains(w.offline, w.view().NodeName(id))
+	}
+	in.Doubtful = func(_ uint32, c *fleet.Command, row *fleet.Invocation) bool {
+		return c.Targets[row.Index] == nodeID(w.doubtful)
 	}
 	e, err := Next(w.view(), in)
 	if testcheck.NoError(w.t, err); e == nil {

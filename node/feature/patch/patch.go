@@ -137,7 +137,7 @@ func (r *Report) Doubt() string {
 		return "stale: " + r.Stale
 	}
 	for _, note := range r.Notes {
-		if r.Legacy() && strings.Contains(note, "the lists of the mirrors are not all fresh") {
+		if r.Legacy() && strings.Contains(note, definition.StaleListsNote) {
 			return note
 		}
 	}

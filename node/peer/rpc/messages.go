@@ -717,6 +717,7 @@ type DeriveRequest struct {
 	Stamp     int64          `msgpack:"s"`
 	Index     uint64         `msgpack:"i"`
 	Offline   []fleet.NodeID `msgpack:"o,omitempty"`
+	Doubtful  []uint32       `msgpack:"d,omitempty"`
 	Obstacle  string         `msgpack:"b,omitempty"`
 }
 

@@ -107,7 +107,7 @@ func samples() []any {
 		&ForwardResponse{Body: []byte("{}")},
 		&CoSignRequest{Command: command, Attempt: 1, Mint: 2, Index: 100},
 		&CoSignResponse{Signature: bytes.Repeat([]byte{1}, 72)},
-		&DeriveRequest{Execution: command, Time: 1795300000000000000, Stamp: 1795300001000000000, Index: 100, Offline: []fleet.NodeID{nodeA}},
+		&DeriveRequest{Execution: command, Time: 1795300000000000000, Stamp: 1795300001000000000, Index: 100, Offline: []fleet.NodeID{nodeA}, Doubtful: []uint32{1<<16 | 2}},
 		&DeriveRequest{Window: "nightly", Obstacle: "no quorum"},
 		&DeriveResponse{Signature: bytes.Repeat([]byte{1}, 64)},
 		&ReadIndexResponse{Index: 100},

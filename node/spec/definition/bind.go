@@ -19,6 +19,9 @@ const (
 	PatchAction   = "fleet:patch"
 )
 
+// StaleListsNote is in the report of a 143d6b2 agent that could not refresh its package lists.
+const StaleListsNote = "the lists of the mirrors are not all fresh"
+
 // ExplicitBaselines marks a Baselines parameter as the operator's own choice. It
 // is an entry that is addressed to no host, so hosts of every release skip it.
 const ExplicitBaselines = "explicit\n-\n"
