@@ -184,6 +184,8 @@ func checkTargets(targets []fleet.WindowTarget, w *fleet.Window) error {
 			if named(w.Targets, t.Name) == nil {
 				return fleet.Errorf(fleet.Invalid, "the window has no target named %.140q", t.Name)
 			}
+		case w != nil && t.Name != "" && named(w.Targets, t.Name) != nil: // it would replace that target, and so select more
+			return fleet.Errorf(fleet.Invalid, "the window's target %.140q cannot be narrowed: remove the Name, and state all conditions", t.Name)
 		case t.Name != "" && named(targets[:i], t.Name) != nil:
 			return fleet.Errorf(fleet.Invalid, "two targets are named %.140q", t.Name)
 		default:
