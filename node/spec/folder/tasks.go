@@ -97,6 +97,8 @@ func readTask(t *fleet.WindowTask, v *value) error {
 	err := eachKey(v, taskKeys, func(key string, v *value) (err error) {
 		switch {
 		case key == "Pinned": // documents are pinned again
+		case texts[key] != nil && isEmpty(v): // the default could be root, or no limit
+			err = emptySelector(key, v)
 		case texts[key] != nil:
 			*texts[key], err = stringOf(key, v)
 		case flags[key] != nil:

@@ -78,6 +78,8 @@ func TestParseWindowErrors(t *testing.T) {
 		"Targets: {Key: env, Values: a}":    "expected tag:KEY",
 		"Targets: {Key: 'tag:env'}":         "no Values",
 		"Tasks: {Script: a, Targets: []}":   "Targets is empty",
+		"Tasks: {Script: a, User: ''}":      "RunAs is empty",
+		"Tasks: {Script: a, MaxErrors: ~}":  "MaxErrors is empty",
 		"Tasks: {Script: a, Reboot: never}": "Reboot requires Patch",
 		"Tasks: {Script: a, Timeout: 30}":   "with a unit",
 		"Tasks: {Patch: true}":              "expected Scan or Install",
