@@ -44,8 +44,9 @@ func targetsOf(v *value) (targets []fleet.WindowTarget, err error) {
 	}
 	items := listOf(v)
 	if get(items[0], "Key") != nil {
-		targets = make([]fleet.WindowTarget, 1)
-		return targets, readConditions(&targets[0], v)
+		var t fleet.WindowTarget
+		err = readConditions(&t, v)
+		return []fleet.WindowTarget{t}, err
 	}
 	err = each(items, func(item *value) error {
 		t, err := targetOf(item)
