@@ -201,6 +201,8 @@ func checkTarget(t *fleet.WindowTarget) error {
 	switch {
 	case len(t.Nodes) > 0 && len(t.InstanceIds) == 0:
 		return fleet.Errorf(fleet.Invalid, "Nodes requires the InstanceIds that it resolves to")
+	case len(t.Exclude) > 0 && len(t.ExcludeIds) == 0:
+		return fleet.Errorf(fleet.Invalid, "Exclude requires the ExcludeIds that it resolves to")
 	case !selects(t):
 		return fleet.Errorf(fleet.Invalid, "a target requires All, Labels or Nodes")
 	}

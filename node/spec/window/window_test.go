@@ -165,6 +165,7 @@ func TestBadFields(t *testing.T) {
 		{"task patch: MaxConcurrency", "0", func(w *W) { w.Tasks[0].MaxConcurrency = "0" }},
 		{"task patch: MaxErrors", "101%", func(w *W) { w.Tasks[0].MaxErrors = "101%" }},
 		{"task patch: Targets", `no target named "test"`, func(w *W) { w.Tasks[0].Targets[0].Name = "test" }},
+		{"Targets", "ExcludeIds", func(w *W) { w.Targets[1].ExcludeIds = nil }},
 		{"task patch: Targets", "cannot be narrowed", func(w *W) { w.Tasks[0].Targets[0].Without = []fleet.LabelFilter{{Key: "db"}} }},
 		{"task patch: Targets", "selects hosts", func(w *W) { w.Targets, w.Tasks[0].Targets = nil, nil }},
 	} {
