@@ -137,7 +137,7 @@ func (n *Node) startMember(fresh bool) error {
 		Self: n.info.Node, Quorum: m.quorum, FSM: m.fsm, RPC: m.rpc, Presence: m.presence, Blobs: n.blobs,
 		Expires: m.expires, Clock: m.checks.MayStamp, Level: n.level, At: n.cfg.At, Spread: n.orders.PutBlob, Farewell: m.tellAll,
 		Histories: m.histories, NextSecretKey: m.keyring.Next,
-		Now: m.Stamp, Logger: n.Log("control"),
+		Now: m.Stamp, Wall: n.cfg.Now, Logger: n.Log("control"),
 	})
 	m.signer = cosign.New(cosign.Config{
 		Self: n.info.Node, Key: func() identity.PrivateKey { return m.key }, Store: m.fsm.Store, WaitApplied: m.fsm.WaitApplied,

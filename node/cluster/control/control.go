@@ -60,6 +60,9 @@ type Config struct {
 	Now      func() time.Time
 	Logger   *slog.Logger
 
+	// Wall is the clock that drives schedules. Now is fleet time.
+	Wall func() time.Time
+
 	// NextSecretKey makes another key that secrets are sealed to.
 	NextSecretKey func(ctx context.Context) (*state.SecretKey, error)
 

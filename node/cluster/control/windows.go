@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"slices"
+	"time"
 
 	"fleet/node/command/derive"
 	"fleet/node/fleet"
@@ -34,8 +35,16 @@ func (c *Control) checkWindow(item *entry.DefineItemV1, content, proof []byte) e
 	if err != nil {
 		return withField(err)
 	}
-	if _, err := window.CalendarOf(w, window.Since(item.Attributes, now)); err != nil {
+	since := window.Since(item.Attributes, now)
+	calendar, err := window.CalendarOf(w, since)
+	if err != nil {
 		return withField(err)
+	}
+	// The voters would record every run since then as missed, which delays other windows.
+	if old := store.Window(item.Name); old == nil || old.Attributes[window.SinceAttribute] != item.Attributes[window.SinceAttribute] {
+		if second := calendar.Next(calendar.Next(since)); !second.IsZero() && c.cfg.Wall().Sub(second) > 24*time.Hour {
+			return fleet.Errorf(fleet.Invalid, "the schedule would count from %s, which is too far in the past: check the client's clock", since.UTC().Format(window.TimeLayout))
+		}
 	}
 	windows := slices.DeleteFunc(store.Definitions(fleet.WindowType, "", "", 0), func(d *fleet.Definition) bool { return d.Newest().Removed })
 	if store.Window(item.Name) == nil && len(windows) >= window.MaxWindows {

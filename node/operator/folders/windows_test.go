@@ -32,6 +32,10 @@ func TestApplyAfterTheLastRun(t *testing.T) {
 	since := map[string]string{window.SinceAttribute: "2020-01-01T00:00:00Z"}
 	_, err = api.Define(ctx, fleet.WindowType, []client.Change{definitions.NewVersion("once", []byte(stored), since)})
 	testcheck.NoError(t, err)
+	_, err = api.Define(ctx, fleet.WindowType, []client.Change{definitions.NewVersion("often", []byte(`{"Schedule":"rate(30 days)","Duration":"1h"}`), since)})
+	if err == nil || !strings.Contains(err.Error(), "clock") {
+		t.Errorf("a repeating schedule that was backdated: %v", err)
+	}
 	apply := func(text string) (changes int, err error) {
 		plan, err := Compare(ctx, api, []*folder.Item{{Type: fleet.WindowType, Name: "once", Content: []byte(text)}}, Scope{}, false)
 		if err != nil {
