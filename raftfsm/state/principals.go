@@ -141,6 +141,7 @@ func (v View) proofOf(kind entry.Kind, object string) (*identity.SignedProof, er
 }
 
 // SentBy reports whether a command was sent by a principal, or by a lease that it issued.
+// The command of an execution belongs only to its owner.
 func (v View) SentBy(c *fleet.Command, o *fleet.Operator) bool {
 	if c.Execution != "" { // a later namesake of its owner inherits nothing
 		return c.Operator == o.Name && o.Created <= c.Created
