@@ -86,6 +86,15 @@ func TestDescribeDependents(t *testing.T) {
 	testcheck.Error(t, w.client().Call(t.Context(), "DescribeDependents", object{"Name": "nobody"}, nil), fleet.NotFound, "not found")
 }
 
+func TestWindowOfATeam(t *testing.T) {
+	w := newTeams(t)
+	got := ask[fleet.DescribeWindowsResult](t, w.client(), "DescribeWindows", fleet.DescribeWindowsRequest{Name: "web-window"})
+	if n := got.Windows[0].Hosts["restart"]; n != 2 {
+		t.Errorf("the task selects %d hosts, want the two of its owner", n)
+	}
+	testcheck.Error(t, w.lead.client().Call(t.Context(), "DescribeWindows", object{"Name": "db"}, nil), fleet.Denied, "names that start with web-")
+}
+
 func TestCheckAccess(t *testing.T) {
 	w := newTeams(t)
 	w.define("Document", "web-deploy", []byte("edited"))

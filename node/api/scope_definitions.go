@@ -76,6 +76,11 @@ func (s *scope) definition(typ, name string) (*fleet.Definition, error) {
 		if !definition.BuiltIn(name) {
 			return nil, s.outside(what, policy.ReadDocuments)
 		}
+	case fleet.WindowType:
+		if err := s.may.Check(policy.Request{Operation: policy.DefineWindow, Name: name}); s.may.Has(policy.DefineWindow) {
+			return nil, err // it names the permitted prefixes
+		}
+		fallthrough
 	default:
 		return nil, policy.Denied("operator %q may not read %s: that requires Read or %s%s", s.by.Name, what, entry.DefineOperation, typ)
 	}

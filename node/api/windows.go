@@ -32,12 +32,12 @@ func describeWindows(_ context.Context, c *call, store *state.Store, req *fleet.
 	page, next, err := pageOf(windows, func(d *fleet.Definition) string { return d.Name }, req.NextToken, windowsPage)
 	result := &fleet.DescribeWindowsResult{Windows: []fleet.WindowView{}, NextToken: next}
 	for _, d := range page {
-		result.Windows = append(result.Windows, c.windowView(store.View, d))
+		result.Windows = append(result.Windows, c.windowView(store.View, d, req.Name != ""))
 	}
 	return result, err
 }
 
-func (c *call) windowView(v state.View, d *fleet.Definition) fleet.WindowView {
+func (c *call) windowView(v state.View, d *fleet.Definition, countHosts bool) fleet.WindowView {
 	version := d.Newest()
 	view := fleet.WindowView{Name: d.Name, Version: version.N, Owner: state.OwnerName(version), Modified: fleet.InstantOf(version.Stamp), Paused: v.Paused(d.Name)}
 	if runs := v.ExecutionsOf(d.Type, d.Name); len(runs) > 0 {
@@ -50,6 +50,9 @@ func (c *call) windowView(v state.View, d *fleet.Definition) fleet.WindowView {
 	}
 	if w, calendar, err := derive.Calendar(v, version); err == nil {
 		view.Description, view.Schedule, view.ScheduleTimezone, view.Duration = w.Description, w.Schedule, w.ScheduleTimezone, w.Duration
+		if owner := v.Owner(view.Owner, version.Stamp); countHosts && owner != nil {
+			view.Hosts = derive.Matching(v, w, owner)
+		}
 		if next := calendar.Next(c.cfg.Now()); !next.IsZero() {
 			view.Next, view.Frozen = fleet.InstantOf(next.UnixNano()), derive.Frozen(v, d.Name, next)
 		}
@@ -112,7 +115,7 @@ func (s *scope) executionView(e *state.Execution) fleet.ExecutionView {
 		ExecutionId: e.ID, Type: e.Type, Name: e.Name, Version: e.Version, Owner: e.Owner, StartedBy: e.StartedBy, StoppedBy: s.store.StoppedBy(e.ID),
 		Due: fleet.InstantOf(e.Due), StartBy: fleet.InstantOf(e.StartBy), Started: fleet.InstantOf(e.Started), Ended: fleet.InstantOf(e.Ended),
 		Status: e.Status, Reason: e.Reason, Hosts: hosts.Counts, Failed: names(hosts.Failed), Offline: names(hosts.Offline), NotStarted: names(hosts.NotStarted),
-		Steps: []fleet.StepView{},
+		Partial: names(hosts.Partial), Steps: []fleet.StepView{},
 	}
 	for _, step := range e.Steps {
 		if !step.Status.Final() {

@@ -65,8 +65,8 @@ Examples:
 zone, or in yours for a rollout or a deleted window.
 
   Success     every host succeeded
-  Incomplete  no host failed, but some were offline
-  TimedOut    no host failed, but the cutoff left some work undone
+  Incomplete  no host failed, but some were offline or had to be left out
+  TimedOut    the cutoff left some work undone
   Failed      a host failed, or a task could not start
   Cancelled   the run was stopped
   Skipped     the window was paused, frozen or still running

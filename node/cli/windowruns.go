@@ -65,7 +65,7 @@ func runSource(r *fleet.ExecutionView) string {
 
 // runSummary summarizes a run, such as "227 succeeded, 1 failed (db2)", and adds its reason.
 func runSummary(r *fleet.ExecutionView) string {
-	hosts := hostOutcomes(r.Hosts, r.Failed, r.Offline, r.NotStarted)
+	hosts := hostOutcomes(r)
 	if hosts != "" && r.Reason != "" {
 		hosts += "; "
 	}
@@ -74,7 +74,8 @@ func runSummary(r *fleet.ExecutionView) string {
 
 const maxHostList = 60 // columns
 
-func hostOutcomes(n fleet.HostCounts, failed, offline, notStarted []string) string {
+func hostOutcomes(r *fleet.ExecutionView) string {
+	n := r.Hosts
 	var parts []string
 	add := func(count int, outcome string, names []string) {
 		if list := cut(nodeset.Fold(names), maxHostList); len(names) == count && count > 0 {
@@ -87,9 +88,10 @@ func hostOutcomes(n fleet.HostCounts, failed, offline, notStarted []string) stri
 		}
 	}
 	add(n.Succeeded, "succeeded", nil)
-	add(n.Failed, "failed", failed)
-	add(n.Offline, "offline", offline)
-	add(n.NotStarted, "not started", notStarted)
+	add(n.Failed, "failed", r.Failed)
+	add(n.Offline, "offline", r.Offline)
+	add(n.Partial, "partly done", r.Partial)
+	add(n.NotStarted, "not started", r.NotStarted)
 	add(n.Running, "running or waiting", nil)
 	return strings.Join(parts, ", ")
 }
@@ -119,7 +121,7 @@ func (e *env) printRun(c *cli.Context, api *client.Client, r *fleet.ExecutionVie
 		}
 		properties(w, "run", r.ExecutionId, kind, source, "owner", string(r.Owner), "started by", firstOf(string(r.StartedBy), "the schedule"),
 			"stopped by", string(r.StoppedBy), "time", runTime(r.Due, zone), "cutoff", runTime(r.StartBy, zone), "took", took,
-			"status", string(r.Status), "reason", r.Reason, "hosts", hostOutcomes(r.Hosts, r.Failed, r.Offline, r.NotStarted))
+			"status", string(r.Status), "reason", r.Reason, "hosts", hostOutcomes(r))
 		if len(r.Steps) == 0 {
 			return
 		}
@@ -134,7 +136,9 @@ func (e *env) printRun(c *cli.Context, api *client.Client, r *fleet.ExecutionVie
 		}
 		fmt.Fprintln(w)
 		t.write(w)
-		if example != nil {
+		if example != nil && !example.Status.Final() { // its output would wait for all hosts
+			e.notes([]string{fmt.Sprintf("see each host of step %q with: fleet command show %s", stepName(example), example.CommandId)})
+		} else if example != nil {
 			e.notes([]string{fmt.Sprintf("see the output of step %q with: fleet command output %s", stepName(example), example.CommandId)})
 		}
 	}})
@@ -191,7 +195,7 @@ func (e *env) followRun(c *cli.Context, api *client.Client, id string) error {
 	if err := e.printRun(c, api, run); err != nil || run.Status == fleet.ExecutionSuccess {
 		return err
 	}
-	if n := run.Hosts; n.Failed+n.Offline+n.NotStarted > 0 {
+	if n := run.Hosts; n.Failed+n.Offline+n.Partial+n.NotStarted > 0 {
 		return exitError(ExitSome)
 	}
 	failure := fleet.Errorf(fleet.Other, "the run ended as %s", strings.TrimSuffix(string(run.Status)+": "+run.Reason, ": "))

@@ -18,7 +18,7 @@ const (
 	ExecutionPending    ExecutionStatus = "Pending" // requested; the voters have not started it
 	ExecutionInProgress ExecutionStatus = "InProgress"
 	ExecutionSuccess    ExecutionStatus = "Success"
-	ExecutionIncomplete ExecutionStatus = "Incomplete" // no host failed, but some were offline
+	ExecutionIncomplete ExecutionStatus = "Incomplete" // no host failed, but some were offline or had to be left out
 	ExecutionCutOff     ExecutionStatus = "TimedOut"   // no host failed, but the cutoff left some work undone
 	ExecutionFailed     ExecutionStatus = "Failed"
 	ExecutionCancelled  ExecutionStatus = "Cancelled"
@@ -84,6 +84,7 @@ type ExecutionStep struct {
 	Started   int64     `msgpack:"s,omitempty"`
 	NotAfter  int64     `msgpack:"a,omitempty"` // the cutoff in fleet time
 	Installs  bool      `msgpack:"i,omitempty"` // it may run a package manager, which must not be interrupted
+	Withheld  int       `msgpack:"w,omitempty"` // voters that were left out, because another one was offline
 	Cancelled bool      `msgpack:"k,omitempty"` // at the cutoff, also on running hosts
 }
 
@@ -93,6 +94,7 @@ type HostCounts struct {
 	Failed     int `msgpack:"f,omitempty" json:"Failed"` // also those whose result is unknown
 	Offline    int `msgpack:"o,omitempty" json:"Offline"`
 	NotStarted int `msgpack:"n,omitempty" json:"NotStarted"`
+	Partial    int `msgpack:"p,omitempty" json:"Partial"` // succeeded in some tasks, and did not start others
 	Running    int `msgpack:"-" json:"Running,omitempty"` // or waiting for their turn; only in views
 }
 
@@ -105,6 +107,7 @@ type HostOutcomes struct {
 	Failed     []NodeID   `msgpack:"f,omitempty"`
 	Offline    []NodeID   `msgpack:"o,omitempty"`
 	NotStarted []NodeID   `msgpack:"n,omitempty"`
+	Partial    []NodeID   `msgpack:"p,omitempty"`
 }
 
 // Reasons of targets that never started a command.
@@ -195,6 +198,7 @@ type ExecutionView struct {
 	Failed     []string   `json:"Failed,omitempty"`
 	Offline    []string   `json:"Offline,omitempty"`
 	NotStarted []string   `json:"NotStarted,omitempty"`
+	Partial    []string   `json:"Partial,omitempty"`
 
 	Steps []StepView `json:"Steps"`
 }

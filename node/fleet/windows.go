@@ -152,6 +152,9 @@ type WindowView struct {
 	Frozen string         `json:"Frozen,omitempty"` // the freeze that covers Next
 	Last   *ExecutionView `json:"Last,omitempty"`   // the newest run
 
+	// Hosts is how many hosts each task selects now. It is set only if one window was asked for.
+	Hosts map[string]int `json:"Hosts,omitempty"`
+
 	// Problem is why a run would fail now before it reaches a host, such as a removed owner.
 	Problem string `json:"Problem,omitempty"`
 }

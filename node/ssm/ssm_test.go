@@ -41,6 +41,7 @@ var ours = map[string]bool{
 	"SendCommandRequest.DeliverSeconds": true,
 	"SendCommandRequest.InstanceName":   true,
 	"Command.Operator":                  true,
+	"Command.ExecutionId":               true,
 	"Command.CancelledBy":               true,
 	"Command.RunAs":                     true,
 }

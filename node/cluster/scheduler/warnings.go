@@ -135,14 +135,14 @@ func (s *Scheduler) FleetWarnings() []fleet.Warning {
 	return all
 }
 
-// missing returns the names of the hosts that were offline or not started in both of the
+// missing returns the names of the hosts that were offline or did not start a task in both of the
 // newest two runs.
 func missing(v state.View, runs []*state.Execution) (names []string) {
 	if len(runs) < 2 {
 		return nil
 	}
-	before := slices.Concat(runs[1].Hosts.Offline, runs[1].Hosts.NotStarted)
-	for _, id := range slices.Concat(runs[0].Hosts.Offline, runs[0].Hosts.NotStarted) {
+	before := slices.Concat(runs[1].Hosts.Offline, runs[1].Hosts.NotStarted, runs[1].Hosts.Partial)
+	for _, id := range slices.Concat(runs[0].Hosts.Offline, runs[0].Hosts.NotStarted, runs[0].Hosts.Partial) {
 		if n := v.Node(id); n != nil && slices.Contains(before, id) {
 			names = append(names, v.NodeName(id))
 		}

@@ -61,14 +61,18 @@ func (r *run) send(task *fleet.WindowTask, step *fleet.ExecutionStep) error {
 	switch {
 	case len(hosts) == 0 && first:
 		return fleet.Errorf(fleet.NotFound, "no hosts match")
-	case len(hosts) == 0:
-		step.Status = fleet.ExecutionSuccess
-		return nil
 	case len(hosts) > entry.MaxTargetNodes:
 		return fleet.Errorf(fleet.TooLarge, "%d hosts exceed the limit of %d for one task", len(hosts), entry.MaxTargetNodes)
 	}
 	if err := r.checkHosts(b, hosts); err != nil {
 		return err
+	}
+	hosts = r.withholdVoters(task, step, hosts, b.installs)
+	if len(hosts) == 0 {
+		if step.Status, step.Counts.NotStarted = fleet.ExecutionSuccess, step.Withheld; step.Withheld > 0 {
+			step.Status = fleet.ExecutionIncomplete
+		}
+		return nil
 	}
 	var canaries []*fleet.Node
 	if first {
@@ -78,6 +82,9 @@ func (r *run) send(task *fleet.WindowTask, step *fleet.ExecutionStep) error {
 	}
 	if canaries != nil {
 		step.Canaries, hosts = len(canaries) < len(hosts), canaries
+	}
+	if step.Canaries { // the next step decides about the voters again
+		step.Withheld, step.Reason = 0, ""
 	}
 	b.req.Comment = r.comment(step)
 	limits := *task
@@ -275,4 +282,13 @@ func Problem(v state.View, version *fleet.DefinitionVersion, stamp int64) error 
 		return err
 	}
 	return Check(v, w, owner)
+}
+
+// Matching returns how many hosts each task of a valid window selects for its owner.
+func Matching(v state.View, w *fleet.Window, owner *fleet.Operator) map[string]int {
+	r, counts := &run{View: v, window: w, owner: owner}, map[string]int{}
+	for i := range w.Tasks {
+		counts[w.Tasks[i].Name] = len(r.remaining(&w.Tasks[i], partialPermission(&w.Tasks[i])))
+	}
+	return counts
 }

@@ -2,11 +2,13 @@ package derive
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/identity"
 	"fleet/node/lib/testcheck"
 	"fleet/node/spec/bind"
 	"fleet/node/spec/definition"
@@ -205,6 +207,29 @@ func TestPatchSuccessWithoutEvidence(t *testing.T) {
 	})
 }
 
+// A patched voter would wait for the offline one until the cutoff, and so would the check.
+func TestVotersAreWithheldWhileOneIsOffline(t *testing.T) {
+	with := func(hosts fleet.WindowTarget, want string, counts fleet.HostCounts) func(*world) {
+		return func(w *world) {
+			trust := *w.view().Trust()
+			trust.Voters = append(slices.Clip(trust.Voters), identity.TrustVoter{Node: nodeID("c"), Key: key("other").Public()})
+			w.write(func(txn *state.Txn) { txn.PutTrust(&trust) })
+			w.offline = "c"
+			w.put("ada", task{Patch: fleet.PatchInstall, Canary: 1, Targets: targets{hosts}}, task{Priority: 1, Targets: targets{hosts}})
+			w.tick(time.Hour)
+			for range 3 {
+				w.succeed()
+			}
+			w.want(want, "voters were not patched")
+			w.wantHosts(counts)
+		}
+	}
+	scenarios(t, map[string]func(*world){
+		"with others": with(named("a", "b", "c", "v"), "Incomplete: t1[a] Success, t1[bc] Incomplete, t2[abcv] Incomplete", fleet.HostCounts{Succeeded: 2, Offline: 1, Partial: 1}),
+		"alone":       with(named("v"), "Incomplete: t1[] Incomplete, t2[v] Success", fleet.HostCounts{Partial: 1}),
+	})
+}
+
 func TestOfflineHostsAndCutoff(t *testing.T) {
 	scenarios(t, map[string]func(*world){
 		"all offline": func(w *world) {
@@ -241,6 +266,13 @@ func TestOfflineHostsAndCutoff(t *testing.T) {
 			w.tick(20 * time.Minute)
 			w.succeed()
 			w.want("TimedOut: t1[abcv] Success, t2[] TimedOut", "cutoff")
+		},
+		"every failed task is named": func(w *world) {
+			w.put("ada", task{Canary: 1}, task{Priority: 1})
+			w.tick(time.Hour)
+			w.report(fleet.Failed, "a")
+			w.report(fleet.Failed, "abcv")
+			w.want("Failed: t1[a] Failed, t2[abcv] Failed", "task t1: a canary did not succeed, so the other hosts were not started; task t2 failed")
 		},
 		"running hosts are cancelled": func(w *world) {
 			w.put("ada", task{CutoffBehavior: fleet.CancelTask})
@@ -577,9 +609,9 @@ func TestLargestExecutionFits(t *testing.T) {
 	e, name, many := &d.Execution, strings.Repeat("n", 128), entry.MaxTargetNodes
 	step, hosts := e.Steps[0], w.execution().Hosts.Offline
 	e.Name, e.Owner, e.StartedBy, e.Reason, e.Steps = name, fleet.OperatorName(name), fleet.OperatorName(name), short(strings.Repeat("r", 999)), nil
-	e.Hosts = fleet.HostOutcomes{Failed: hosts, Offline: hosts, NotStarted: hosts}
+	e.Hosts = fleet.HostOutcomes{Failed: hosts, Offline: hosts, NotStarted: hosts, Partial: hosts}
 	step.Task, step.Reason, step.Canaries, step.Installs, step.Cancelled = name, e.Reason, true, true, true
-	step.Counts = fleet.HostCounts{Succeeded: many, Failed: many, Offline: many, NotStarted: many}
+	step.Counts = fleet.HostCounts{Succeeded: many, Failed: many, Offline: many, NotStarted: many, Partial: many}
 	for range 2 * window.MaxTasks {
 		e.Steps = append(e.Steps, step)
 	}

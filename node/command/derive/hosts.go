@@ -76,6 +76,24 @@ func (r *run) remaining(task *fleet.WindowTask, need policy.Request) []*fleet.No
 	return slices.DeleteFunc(nodes, func(n *fleet.Node) bool { return !selected[n.ID] })
 }
 
+// withholdVoters removes the online voters from an installation while another voter is
+// offline. Their turn would not come, and the later tasks would wait until the cutoff.
+func (r *run) withholdVoters(task *fleet.WindowTask, step *fleet.ExecutionStep, hosts []*fleet.Node, installs bool) []*fleet.Node {
+	trust := r.Trust()
+	isOnlineVoter := func(n *fleet.Node) bool { return trust.HasVoter(n.ID) && !r.in.Offline(n.ID) }
+	if !installs || window.Delivery(task) > 0 || !slices.ContainsFunc(hosts, isOnlineVoter) {
+		return hosts
+	}
+	for _, voter := range trust.Voters {
+		if r.in.Offline(voter.Node) {
+			rest := slices.DeleteFunc(slices.Clone(hosts), isOnlineVoter)
+			step.Withheld, step.Reason = len(hosts)-len(rest), "the voters were not patched, because one of them was offline"
+			return rest
+		}
+	}
+	return hosts
+}
+
 // canaries returns the hosts that go first, by ID; nil if the task has none. The leader
 // says who is offline, so it must not be able to make itself the canary: a voter is one only
 // if it is named, or if the task has no other hosts.

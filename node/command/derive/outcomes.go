@@ -20,6 +20,7 @@ type outcome uint8
 const (
 	succeeded outcome = iota
 	notStarted
+	partial
 	offline
 	running
 	failed
@@ -28,7 +29,12 @@ const (
 // outcomes holds the worst outcome of each host.
 type outcomes map[fleet.NodeID]outcome
 
-func (o outcomes) set(id fleet.NodeID, to outcome) { o[id] = max(o[id], to) }
+func (o outcomes) set(id fleet.NodeID, to outcome) {
+	if was, known := o[id]; known && min(was, to) == succeeded && max(was, to) == notStarted {
+		to = partial
+	}
+	o[id] = max(o[id], to)
+}
 
 // verify adds the hosts of the command of step i to o. It counts two kinds of success as
 // failures: one that its host has not signed, because the leader alone writes results to the
@@ -90,6 +96,8 @@ func (o outcomes) sum() (h fleet.HostOutcomes) {
 			h.Counts.Running++
 		case notStarted:
 			list(&h.Counts.NotStarted, &h.NotStarted)
+		case partial:
+			list(&h.Counts.Partial, &h.Partial)
 		case offline:
 			list(&h.Counts.Offline, &h.Offline)
 		case failed:

@@ -5,6 +5,7 @@ package derive
 import (
 	"cmp"
 	"slices"
+	"strings"
 
 	"fleet/node/fleet"
 )
@@ -138,11 +139,12 @@ func (r *run) settle(all bool) {
 			step.Status, step.Reason = fleet.ExecutionCutOff, "the cutoff passed before all hosts had finished or started"
 		case n.Offline > 0 && step.Canaries:
 			step.Status = fleet.ExecutionFailed
-		case n.Offline > 0:
+		case n.Offline+step.Withheld > 0:
 			step.Status = fleet.ExecutionIncomplete
 		default:
 			step.Status = fleet.ExecutionSuccess
 		}
+		step.Counts.NotStarted += step.Withheld
 		if step.Canaries && step.Status == fleet.ExecutionFailed && forged+doubtful == 0 {
 			step.Reason = "a canary did not succeed, so the other hosts were not started"
 		}
@@ -166,7 +168,7 @@ func (r *run) finish(status fleet.ExecutionStatus, reason string) {
 		}
 	}
 	for _, task := range r.tasks() {
-		if last := r.lastStep(task.Name); last == nil || last.Canaries || last.Command == "" {
+		if last := r.lastStep(task.Name); last == nil || last.Canaries || last.Command == "" || last.Withheld > 0 {
 			for _, n := range r.remaining(&task, partialPermission(&task)) {
 				hosts.set(n.ID, notStarted)
 			}
@@ -188,10 +190,23 @@ func (r *run) finish(status fleet.ExecutionStatus, reason string) {
 		worst := slices.MaxFunc(r.e.Steps, func(a, b fleet.ExecutionStep) int {
 			return cmp.Compare(slices.Index(severity, a.Status), slices.Index(severity, b.Status))
 		})
-		if status = worst.Status; worst.Reason != "" {
-			reason = "task " + worst.Task + ": " + worst.Reason
-		}
+		status, reason = worst.Status, r.explain(worst.Status)
 	}
 	r.e.Hosts = hosts.sum()
 	r.decline(status, reason)
+}
+
+// explain returns the reason of the first step with a status, and names the other tasks that failed.
+func (r *run) explain(status fleet.ExecutionStatus) string {
+	var parts []string
+	for _, step := range r.e.Steps {
+		switch {
+		case step.Status != status:
+		case step.Reason != "" && (parts == nil || status == fleet.ExecutionFailed):
+			parts = append(parts, "task "+step.Task+": "+step.Reason)
+		case status == fleet.ExecutionFailed && len(r.tasks()) > 1:
+			parts = append(parts, "task "+step.Task+" failed")
+		}
+	}
+	return strings.Join(parts, "; ")
 }

@@ -60,11 +60,12 @@ const fellSilent = "FellSilent"
 // More such states: of a host that was removed while it ran a command, or before, and of
 // a failure without an exit code or without output.
 const (
-	removedWithin = "Removed"
-	removedBefore = "RemovedBefore"
-	withoutExit   = "WithoutExit"
-	tooOld        = "TooOld"
-	waited        = "Waited"
+	removedWithin  = "Removed"
+	removedBefore  = "RemovedBefore"
+	withoutExit    = "WithoutExit"
+	tooOld         = "TooOld"
+	waited         = "Waited"
+	skippedOffline = "SkippedOffline"
 )
 
 // tooOldSays is in what hosts of the first releases answer to a document that they
@@ -85,6 +86,7 @@ var remedies = map[string]string{
 	removedWithin:       "the command may still be running: a removed host is not told to stop it",
 	removedBefore:       "the host is no longer in the fleet, so whether the command ran there is unknown",
 	withoutExit:         "fix the cause, then run: fleet command rerun %s --failed",
+	skippedOffline:      "the host was skipped; when it is back, run: fleet command rerun %s --node NODE",
 	"Undeliverable":     "the host rejected the command for the reason shown; nothing ran",
 	tooOld:              "the host's release is too old for this document: fleet upgrade --file FILE, then fleet command rerun %s --node NODE",
 	"Interrupted":       "the host stopped during the command, which is not retried automatically: check the host, then run: fleet command rerun %s --node NODE",
@@ -127,6 +129,8 @@ func (a *Answers) Failures() []*Failure {
 func (a *Answers) remedy(i fleet.InvocationEvent, reason string) string {
 	state := i.StatusDetails
 	switch {
+	case reason == fleet.ReasonOffline:
+		state = skippedOffline
 	case fleet.FellSilent(reason):
 		state = fellSilent
 	case reason == fleet.ReasonRemoved || reason == fleet.ReasonReplaced:

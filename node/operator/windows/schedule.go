@@ -31,7 +31,6 @@ type Detail struct {
 	fleet.WindowView
 	Content  *fleet.Window   `json:"Content"`
 	Upcoming []Occurrence    `json:"Upcoming"`
-	Hosts    map[string]int  `json:"Hosts,omitempty"` // by task, of those that the caller can read; nil if unknown
 	Warnings []fleet.Warning `json:"Warnings,omitempty"`
 }
 
@@ -138,6 +137,13 @@ func Describe(ctx context.Context, api *client.Client, name string, now time.Tim
 	}
 	s := t.find(name)
 	d := &Detail{WindowView: s.WindowView, Content: s.content, Upcoming: t.upcoming(s, now, upcomingRuns)}
+	counted, err := api.Windows(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	if len(counted) == 1 {
+		d.Hosts = counted[0].Hosts
+	}
 	d.checkState()
 	nodes, err := targets.Describe(ctx, api, fleet.DescribeNodesRequest{Brief: true})
 	if fleet.KindOf(err) == fleet.Denied {
@@ -146,17 +152,7 @@ func Describe(ctx context.Context, api *client.Client, name string, now time.Tim
 	if err != nil {
 		return nil, err
 	}
-	d.Hosts = map[string]int{}
-	var unmatched []string
-	for i, task := range s.content.Tasks {
-		if d.Hosts[task.Name] = len(matching(nodes, s.content, s.content.Tasks[i:i+1])); d.Hosts[task.Name] == 0 {
-			unmatched = append(unmatched, task.Name)
-		}
-	}
-	if len(unmatched) > 0 {
-		d.warnf("list hosts and their labels with: fleet node ls", "no hosts match now, so these tasks would fail: %s", strings.Join(unmatched, ", "))
-	}
-	d.checkOverlaps(t, matching(nodes, s.content, s.content.Tasks))
+	d.checkOverlaps(t, matching(nodes, s.content))
 	return d, nil
 }
 
@@ -165,6 +161,18 @@ func (d *Detail) warnf(remedy, format string, args ...any) {
 }
 
 func (d *Detail) checkState() {
+	var unmatched []string
+	for _, task := range d.Content.Tasks {
+		if n, known := d.Hosts[task.Name]; known && n == 0 {
+			unmatched = append(unmatched, task.Name)
+		}
+		if strings.Contains(task.Script, "{{ssm") {
+			d.warnf("use a document instead: fleet document put --help", "task %s: a script does not resolve {{ssm:NAME}}", task.Name)
+		}
+	}
+	if len(unmatched) > 0 {
+		d.warnf("list hosts and their labels with: fleet node ls", "no hosts match now, so these tasks would fail: %s", strings.Join(unmatched, ", "))
+	}
 	if d.Problem != "" {
 		d.warnf("fix the cause, or put the window again; to change only its owner: fleet window put "+d.Name+" --owner NAME", "the window cannot run: %s", d.Problem)
 	}
@@ -189,19 +197,19 @@ func (d *Detail) checkOverlaps(t *timetable, hosts []fleet.NodeView) {
 		if i < 0 || other.Name == d.Name || other.Paused {
 			continue
 		}
-		if shared := len(matching(hosts, other.content, other.content.Tasks)); shared > 0 {
+		if shared := len(matching(hosts, other.content)); shared > 0 {
 			d.warnf("windows do not wait for each other; compare them with: fleet window next",
 				"the run at %s overlaps window %s on %d of its hosts", d.Upcoming[i].Start.Format(window.TimeLayout), other.Name, shared)
 		}
 	}
 }
 
-// matching returns the hosts that any of the tasks selects. Unlike the voters, it does not
-// follow a named host to its replacement.
-func matching(nodes []fleet.NodeView, w *fleet.Window, tasks []fleet.WindowTask) []fleet.NodeView {
+// matching returns the hosts that any task selects. Unlike the voters, it ignores replaced
+// hosts and the owner's roles.
+func matching(nodes []fleet.NodeView, w *fleet.Window) []fleet.NodeView {
 	var all []fleet.WindowTarget
-	for i := range tasks {
-		all = append(all, window.TargetsOf(w, &tasks[i])...)
+	for i := range w.Tasks {
+		all = append(all, window.TargetsOf(w, &w.Tasks[i])...)
 	}
 	return slices.DeleteFunc(slices.Clone(nodes), func(n fleet.NodeView) bool {
 		return !slices.ContainsFunc(all, func(t fleet.WindowTarget) bool {

@@ -181,6 +181,10 @@ func (s *Schedule) parseCron(text string) error {
 }
 
 func (f *field) refuse(item string) error {
+	if f.names != nil {
+		return fleet.Errorf(fleet.Invalid, "invalid %s %.40q: expected %d to %d, or %s to %s", f.name, item, f.lo, f.hi, f.names[0], f.names[len(f.names)-1]).
+			WithHint("%d is %s", f.lo, f.names[0])
+	}
 	return fleet.Errorf(fleet.Invalid, "invalid %s %.40q: expected %d to %d", f.name, item, f.lo, f.hi)
 }
 

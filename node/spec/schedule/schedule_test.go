@@ -92,7 +92,7 @@ func TestRefusals(t *testing.T) {
 		"cron(* 2 * * ? *)":       "more often than every 5 minutes",
 		"cron(0,57 * * * ? *)":    "more often than every 5 minutes",
 		"cron(0 2 * 13 ? *)":      `invalid month "13"`,
-		"cron(0 2 ? * 0 *)":       `invalid day of the week "0"`,
+		"cron(0 2 ? * 0 *)":       `invalid day of the week "0": expected 1 to 7, or SUN to SAT`,
 		"cron(0 2 ? * 8 *)":       `invalid day of the week "8"`,
 		"cron(0 2 ? * 2#6 *)":     `invalid day of the week "2#6"`,
 		"cron(0 2 ? * 2# *)":      `invalid day of the week "2#"`,

@@ -204,7 +204,7 @@ func checkTarget(t *fleet.WindowTarget) error {
 	case len(t.Exclude) > 0 && len(t.ExcludeIds) == 0:
 		return fleet.Errorf(fleet.Invalid, "Exclude requires the ExcludeIds that it resolves to")
 	case !selects(t):
-		return fleet.Errorf(fleet.Invalid, "a target requires All, Labels or Nodes")
+		return fleet.Errorf(fleet.Invalid, "a target requires All, Labels or Nodes; those of a task replace the window's")
 	}
 	for _, id := range slices.Concat(t.InstanceIds, t.ExcludeIds) {
 		if _, err := fleet.ParseNodeID(string(id)); err != nil {
