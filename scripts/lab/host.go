@@ -307,6 +307,13 @@ func (h *Host) WriteFile(path, content string) {
 	h.RunIn(Input{Stdin: content}, "sh", "-c", `umask 077; mkdir -p "$(dirname "$1")" && cat >"$1"`, "sh", path).OK()
 }
 
+// HasFile reports whether a host is on and has a file. Unlike a command, it can be used
+// while the host reboots.
+func (h *Host) HasFile(path string) bool {
+	_, err := os.Stat(fmt.Sprintf("/proc/%d/root%s", h.pid(), path))
+	return err == nil
+}
+
 // ReadFile is the content of a file of the host.
 func (h *Host) ReadFile(path string) string {
 	h.lab.t.Helper()

@@ -70,7 +70,7 @@ func (p *patches) sundayNight() {
 		"--", "systemctl is-active lab-library && date +%s.%N >>/root/checked").OK()
 	p.desk.Fleet("node", "label", "host7", "PatchGroup=prod").OK()
 	// Until the last task runs, only a file is watched, and no client runs.
-	p.lab.Wait("the check", windowLimit, func() bool { return p.hosts[3].Sh("test -e /root/checked").Code == 0 })
+	p.lab.Wait("the check", windowLimit, func() bool { return p.hosts[3].HasFile("/root/checked") })
 	p.ended("sunday")
 	p.show("window", "history", "sunday").Has(`\bIncomplete +7 succeeded, 1 offline \(host8\)`)
 
@@ -138,7 +138,7 @@ func (p *patches) slowScripts() {
 
 	reached := func(hosts ...*lab.Host) (first *lab.Host) {
 		p.lab.Wait("the maintainer script", windowLimit, func() bool {
-			i := slices.IndexFunc(hosts, func(h *lab.Host) bool { return h.Sh("test -e /root/reached").Code == 0 })
+			i := slices.IndexFunc(hosts, func(h *lab.Host) bool { return h.HasFile("/root/reached") })
 			first = hosts[max(i, 0)]
 			return i >= 0
 		})
