@@ -176,7 +176,7 @@ func newKey(t *testing.T) identity.PrivateKey {
 func newID(t *testing.T) string {
 	t.Helper()
 	s := hex.EncodeToString(nonce(t))
-	return s[:8] + "-" + s[8:12] + "-" + s[12:16] + "-" + s[16:20] + "-" + s[20:]
+	return s[:8] + "-" + s[8:12] + "-4" + s[13:16] + "-" + s[16:20] + "-" + s[20:]
 }
 
 func nonce(t *testing.T) []byte {

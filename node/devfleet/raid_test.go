@@ -371,7 +371,7 @@ func newUUID() (string, error) {
 	var b [16]byte
 	_, err := rand.Read(b[:])
 	s := hex.EncodeToString(b[:])
-	return s[:8] + "-" + s[8:12] + "-" + s[12:16] + "-" + s[16:20] + "-" + s[20:], err
+	return s[:8] + "-" + s[8:12] + "-4" + s[13:16] + "-" + s[16:20] + "-" + s[20:], err
 }
 
 // another is a voter whose key the thief does not have.
