@@ -1,6 +1,7 @@
 package fleet
 
 import (
+	"crypto/rand"
 	"fmt"
 	"strconv"
 	"strings"
@@ -29,12 +30,12 @@ const (
 // Final reports whether a status never changes again.
 func (s ExecutionStatus) Final() bool { return s != ExecutionPending && s != ExecutionInProgress }
 
-// Execution is one run of a window or rollout, as k voters signed it.
+// Execution is one run of a window, or one rollout, as k voters signed it.
 type Execution struct {
 	ID       string `msgpack:"i"` // a UUID that follows from the window and Due, or from the operator's request
 	Sequence uint32 `msgpack:"q"` // counts its signed records; 0 while it is pending
 
-	Type    string       `msgpack:"t"` // WindowType or RolloutType
+	Type    string       `msgpack:"t"` // WindowType, RolloutType or AssociationType
 	Name    string       `msgpack:"n"`
 	Version uint32       `msgpack:"v,omitempty"` // of the window
 	Source  uint64       `msgpack:"x,omitempty"` // the log index of that version
@@ -53,6 +54,20 @@ type Execution struct {
 	Halted bool            `msgpack:"k,omitempty"` // no further host starts
 	Steps  []ExecutionStep `msgpack:"p,omitempty"`
 	Hosts  HostOutcomes    `msgpack:"h"` // over all steps, once it has ended
+
+	// These are set in the rollout of an association.
+	Uses      []ExecutionUse `msgpack:"u,omitempty"`
+	Revision  string         `msgpack:"rv,omitempty"` // identifies the version and Uses; empty if it did not start
+	Activated bool           `msgpack:"ac,omitempty"` // it passed, so hosts keep this revision from now on
+}
+
+// ExecutionUse is the version of a document, parameter or baseline that a reference meant.
+type ExecutionUse struct {
+	Type     string `msgpack:"t"`
+	Name     string `msgpack:"n"`
+	Selector string `msgpack:"s,omitempty"`
+	Version  uint32 `msgpack:"v"`
+	Stamp    int64  `msgpack:"a"` // of that version, because numbers can be used again after a removal
 }
 
 // Open reports whether an execution has not ended.
@@ -124,12 +139,26 @@ func DerivedID(parts ...string) string {
 	return fmt.Sprintf("%x-%x-%x-%x-%x", b[0:4], b[4:6], b[6:8], b[8:10], b[10:16])
 }
 
+// RandomID returns a UUID of version 4.
+func RandomID() string {
+	var b [16]byte
+	rand.Read(b[:])
+	b[6], b[8] = b[6]&0x0f|0x40, b[8]&0x3f|0x80
+	return fmt.Sprintf("%x-%x-%x-%x-%x", b[0:4], b[4:6], b[6:8], b[8:10], b[10:16])
+}
+
 // IsDerivedID reports whether a UUID has the version of DerivedID. Random ones have version 4.
 func IsDerivedID(id string) bool { return len(id) > 14 && id[14] == '8' }
 
 // ScheduledID returns the ID of the run of a window that is due at a time.
 func ScheduledID(fleet ID, window string, due int64) string {
 	return DerivedID(string(fleet), window, strconv.FormatInt(due, 10))
+}
+
+// RolloutID returns the ID of the rollout that follows a change of an association.
+// previous is that of its last rollout, if it has one.
+func RolloutID(fleet ID, association, revision, previous string) string {
+	return DerivedID(string(fleet), AssociationType, association, revision, previous)
 }
 
 // Values of SignalExecutionRequest.Action.
@@ -142,8 +171,8 @@ const (
 type SignalExecutionRequest struct {
 	Action string `json:"Action"`
 
-	// To start a window, set Type and Name. To start a rollout, set Type and Content: a
-	// Window in JSON, without a schedule. Freezes do not apply to rollouts.
+	// To start a window or an association, set Type and Name. To start a rollout, set Type and
+	// Content: a Window in JSON, without a schedule. Freezes apply only to windows.
 	Type         string `json:"Type,omitempty"`
 	Name         string `json:"Name,omitempty"`
 	Content      string `json:"Content,omitempty"`
@@ -201,6 +230,11 @@ type ExecutionView struct {
 	Partial    []string   `json:"Partial,omitempty"`
 
 	Steps []StepView `json:"Steps"`
+
+	// Activated is set if the rollout of an association passed, even with some failed hosts.
+	// Uses names the documents, parameters and baselines that it bound, as NAME:VERSION.
+	Activated bool     `json:"Activated,omitempty"`
+	Uses      []string `json:"Uses,omitempty"`
 }
 
 // StepView is a step as the API shows it.

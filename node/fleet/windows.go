@@ -9,7 +9,7 @@ const (
 	FreezeType = "Freeze"
 )
 
-// PausedLabel is the version label that pauses a window, whichever version has it.
+// PausedLabel is the version label that pauses a window or association, whichever version has it.
 // Pausing creates no version, so it changes neither the owner nor the schedule.
 const PausedLabel = "paused"
 

@@ -90,7 +90,7 @@ func pinnedDocument(store Store, t *fleet.WindowTask, req *ssm.SendCommandReques
 		}
 		v, err := store.Find(typ, reference)
 		if err == nil && v.SHA256 != pin.SHA256 {
-			err = fleet.Errorf(fleet.Conflict, "the window has not pinned this content of document %s", reference).WithHint("put the window again")
+			err = fleet.Errorf(fleet.Conflict, "this content of document %s is not pinned", reference).WithHint("put the window or association again")
 		}
 		return v, err
 	}), t.Document, req)

@@ -12,6 +12,7 @@ import (
 	"slices"
 
 	"fleet/node/fleet"
+	"fleet/node/spec/association"
 	"fleet/node/spec/policy"
 	"fleet/node/spec/window"
 )
@@ -35,6 +36,7 @@ var Types = []Type{
 	{fleet.RoleType, checkRole},
 	{fleet.WindowType, checkWindow},
 	{fleet.FreezeType, checkFreeze},
+	{fleet.AssociationType, checkAssociation},
 }
 
 // Operation is what an operator signs to change definitions of the type.
@@ -68,5 +70,10 @@ func checkWindow(name string, content []byte, _ map[string]string) error {
 
 func checkFreeze(name string, content []byte, _ map[string]string) error {
 	_, err := window.ParseFreeze(content)
+	return cmp.Or(window.CheckName(name), err)
+}
+
+func checkAssociation(name string, content []byte, _ map[string]string) error {
+	_, err := association.Parse(content)
 	return cmp.Or(window.CheckName(name), err)
 }

@@ -9,13 +9,14 @@ import (
 	"unicode/utf8"
 
 	"fleet/node/fleet"
+	"fleet/node/spec/association"
 )
 
 // RuleType is the type of rules that hosts comply with.
 const RuleType = "ComplianceRule"
 
 // Severities of a rule, greatest first; those of SSM's compliance.
-var Severities = []string{"CRITICAL", "HIGH", "MEDIUM", "LOW", "INFORMATIONAL", "UNSPECIFIED"}
+var Severities = association.Severities
 
 // ComplianceRule is a question to which no host is the answer while all is well. It is kept as
 // the SQL file that it was written as:

@@ -21,7 +21,7 @@ const (
 const SecretMark = "{{fleet-secret:"
 
 func isCarried(parameter string) bool {
-	return slices.Contains([]string{CarriedDocuments, CarriedParameters, CarriedTypes, "FleetNeedsUpgrade"}, parameter)
+	return slices.Contains([]string{CarriedDocuments, CarriedParameters, CarriedTypes, "FleetNeedsUpgrade", "FleetAssociation"}, parameter)
 }
 
 // IsSession reports whether a command is a session and nothing else.

@@ -30,10 +30,11 @@ const (
 	// DefineGrant is limited by Paths, and its readers by Labels.
 	DefineGrant = "DefineGrant"
 
-	// DefineWindow and SignalExecution are limited by Prefixes. The second permits starting
-	// and stopping windows, which run with their owner's permissions.
-	DefineWindow    = "DefineWindow"
-	SignalExecution = "SignalExecution"
+	// These are limited by Prefixes. SignalExecution permits starting and stopping windows and
+	// the rollouts of associations, which run with their owner's permissions.
+	DefineWindow      = "DefineWindow"
+	DefineAssociation = "DefineAssociation"
+	SignalExecution   = "SignalExecution"
 
 	// ActAs permits making a service account the owner of an object.
 	ActAs = "ActAs"
@@ -79,7 +80,7 @@ func ScopeOf(operation string) Scope {
 		return OnHosts
 	case ReadParameters, "GetSecrets", "DefineParameter", DefineGrant:
 		return OnPaths
-	case "PutTarget", "DeleteTarget", "DefineDocument", "DefineComplianceRule", DefineWindow, SignalExecution:
+	case "PutTarget", "DeleteTarget", "DefineDocument", "DefineComplianceRule", DefineWindow, DefineAssociation, SignalExecution:
 		return OnNames
 	case ActAs, "CreateLease", "RevokeLease", "CreateOperator", "PutOperator", "DeleteOperator", "DefineRole":
 		return Delegating

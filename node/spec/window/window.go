@@ -146,7 +146,7 @@ func checkTask(w *fleet.Window, t *fleet.WindowTask) error {
 	case t.Patch != "" && t.Patch != fleet.PatchScan && t.Patch != fleet.PatchInstall:
 		return invalid("Patch", "invalid value %.40q: expected Scan or Install", t.Patch)
 	case name == "Fleet-Session" || name == "Fleet-Upgrade":
-		return invalid("Document", "%s cannot run in a window", name)
+		return invalid("Document", "%s cannot run unattended", name)
 	case t.Document == "" && (len(t.Pinned) > 0 || t.FollowDocuments), t.FollowDocuments && len(t.Pinned) > 0:
 		return invalid("FollowDocuments", "it and Pinned require a Document, and exclude each other")
 	case t.Baseline != "" && t.Patch == "":

@@ -87,6 +87,7 @@ var Operations = []Operation{
 	{"DefineBaseline", Signed, "DefineBaseline"},
 	{"DefineRole", Signed, "DefineRole"},
 	{"DefineWindow", Signed, "DefineWindow"},
+	{"DefineAssociation", Signed, "DefineAssociation"},
 	{"DefineFreeze", Signed, "DefineFreeze"},
 	{"SignalExecution", Signed, "SignalExecution"},
 	{"CreateLease", Signed, "CreateLease"},
@@ -199,7 +200,7 @@ func mayAttempt(may *policy.Permissions, op Operation) bool {
 	case policy.CancelCommand: // everyone can cancel their own
 		return may.Has(op.Name) || may.Has(policy.SendCommand) || may.Has(startSession)
 	case policy.SignalExecution: // everyone can start and stop their own
-		return may.Has(op.Name) || may.Has(policy.SendCommand) || may.Has(policy.DefineWindow) || may.Has(policy.CancelCommand)
+		return may.Has(op.Name) || may.Has(policy.SendCommand) || may.Has(policy.DefineWindow) || may.Has(policy.DefineAssociation) || may.Has(policy.CancelCommand)
 	case "RevokeLease": // everyone can revoke their own
 		return true
 	case "PutProgram":

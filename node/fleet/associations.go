@@ -1,0 +1,166 @@
+package fleet
+
+// AssociationType is the definition type of associations, whose content is an Association in
+// JSON. It is also the type of the executions that roll them out.
+const AssociationType = "Association"
+
+// Values of Association.Schedule that are not expressions.
+const (
+	ScheduleOnce = "once"
+	ScheduleBoot = "boot"
+)
+
+// Association is a document that hosts apply on their own schedule. It has exactly one of
+// Script, Document and Patch. Fields that WindowTask also has mean the same.
+type Association struct {
+	Description string `json:"Description,omitempty"`
+
+	Script          string                 `json:"Script,omitempty"`
+	Document        string                 `json:"Document,omitempty"`
+	Patch           string                 `json:"Patch,omitempty"` // only PatchScan
+	Parameters      map[string][]string    `json:"Parameters,omitempty"`
+	Pinned          map[string]DocumentPin `json:"Pinned,omitempty"`
+	FollowDocuments bool                   `json:"FollowDocuments,omitempty"`
+	Baseline        string                 `json:"Baseline,omitempty"`
+	RunAs           string                 `json:"RunAs,omitempty"`
+
+	Targets []WindowTarget `json:"Targets"`
+
+	Schedule         string `json:"Schedule"` // rate(), cron(), ScheduleBoot or ScheduleOnce
+	ScheduleTimezone string `json:"ScheduleTimezone,omitempty"`
+	ScheduleOffset   int    `json:"ScheduleOffset,omitempty"`
+
+	// ApplyOnlyAtCronInterval makes hosts run only at the times of a cron() schedule. A
+	// change takes effect without a rollout, and missed runs are not made up.
+	ApplyOnlyAtCronInterval bool `json:"ApplyOnlyAtCronInterval,omitempty"`
+
+	ComplianceSeverity string `json:"ComplianceSeverity,omitempty"` // CRITICAL, HIGH, MEDIUM, LOW or INFORMATIONAL
+
+	// These control the rollout of a change. The defaults are one canary, then 10% of the
+	// hosts at a time until more than 10% have failed. A Canary of 0 means none.
+	Canary         *int          `json:"Canary,omitempty"`
+	CanaryHosts    *WindowTarget `json:"CanaryHosts,omitempty"`
+	MaxConcurrency string        `json:"MaxConcurrency,omitempty"`
+	MaxErrors      string        `json:"MaxErrors,omitempty"`
+}
+
+// SyncStatus is the result of an association on one host.
+type SyncStatus string
+
+// Statuses of an association on a host.
+const (
+	SyncInSync    SyncStatus = "InSync"    // the last run succeeded and changed nothing
+	SyncCorrected SyncStatus = "Corrected" // it succeeded and changed something
+	SyncDrifted   SyncStatus = "Drifted"   // it only checked, and found something to change
+	SyncFailed    SyncStatus = "Failed"
+	SyncUnknown   SyncStatus = "Unknown"
+)
+
+// A document reports a change with a line on stdout that starts with one of these.
+const (
+	ChangedPrefix     = "changed: "
+	WouldChangePrefix = "would change: "
+)
+
+// RecurringDrift is how many corrections within a week count as recurring drift.
+const RecurringDrift = 3
+
+// AssociationRun is one run on one host, which keeps its recent ones.
+type AssociationRun struct {
+	CommandId CommandID  `json:"CommandId" msgpack:"c"`                   // the fleet has this command only if Rollout is set
+	Rollout   bool       `json:"Rollout,omitempty" msgpack:"o,omitempty"` // a rollout sent it; otherwise the host started it
+	Version   uint32     `json:"Version" msgpack:"v"`
+	Started   Instant    `json:"Started" msgpack:"b"`
+	Ended     Instant    `json:"Ended,omitzero" msgpack:"e,omitempty"` // zero while it runs
+	Status    SyncStatus `json:"Status" msgpack:"s"`
+	Reason    string     `json:"Reason,omitempty" msgpack:"r,omitempty"`
+	Changes   []string   `json:"Changes,omitempty" msgpack:"g,omitempty"` // made, or found by a check
+	Output    string     `json:"Output,omitempty" msgpack:"t,omitempty"`  // the end of stdout and stderr
+}
+
+// DescribeAssociationsRequest asks for the state of associations. DescribeDefinitions returns their content.
+type DescribeAssociationsRequest struct {
+	Name      string `json:"Name,omitempty"` // the default is all associations
+	NextToken string `json:"NextToken,omitempty"`
+}
+
+// DescribeAssociationsResult is one page, by name.
+type DescribeAssociationsResult struct {
+	Associations []AssociationView `json:"Associations"`
+	NextToken    string            `json:"NextToken,omitempty"`
+}
+
+// AssociationView is the state of an association.
+type AssociationView struct {
+	Name          string       `json:"Name"`
+	Version       uint32       `json:"Version"`       // the newest
+	ActiveVersion uint32       `json:"ActiveVersion"` // the one that hosts keep; 0 for none
+	Owner         OperatorName `json:"Owner"`
+	Modified      Instant      `json:"Modified"`
+	Paused        bool         `json:"Paused,omitempty"`
+
+	Description string `json:"Description,omitempty"`
+	Document    string `json:"Document"`
+	Schedule    string `json:"Schedule"`
+	Severity    string `json:"Severity"`
+
+	Hosts SyncCounts `json:"Hosts"` // those that the caller may read
+
+	Rollout *ExecutionView `json:"Rollout,omitempty"` // the open one, or else the newest
+	Pending bool           `json:"Pending,omitempty"` // a change waits for its rollout to start
+	Problem string         `json:"Problem,omitempty"` // why that cannot start, or why hosts cannot run the active version
+}
+
+// SyncCounts counts hosts by status.
+type SyncCounts struct {
+	InSync    int `json:"InSync"`
+	Corrected int `json:"Corrected"`
+	Drifted   int `json:"Drifted"`
+	Failed    int `json:"Failed"`
+	Unknown   int `json:"Unknown"`
+
+	RecurringDrift int `json:"RecurringDrift"` // these hosts are also counted above
+}
+
+// DescribeAssociationHostsRequest asks for the status of associations on hosts. Empty fields match all.
+type DescribeAssociationHostsRequest struct {
+	Name       string `json:"Name,omitempty"`
+	InstanceId NodeID `json:"InstanceId,omitempty"`
+	NextToken  string `json:"NextToken,omitempty"`
+}
+
+// DescribeAssociationHostsResult is one page, by association and host ID.
+type DescribeAssociationHostsResult struct {
+	Hosts     []AssociationHost `json:"Hosts"`
+	NextToken string            `json:"NextToken,omitempty"`
+}
+
+// AssociationHost is the status of an association on a host that should keep it.
+type AssociationHost struct {
+	Name       string     `json:"Name"`
+	InstanceId NodeID     `json:"InstanceId"`
+	Host       string     `json:"Host"`
+	Status     SyncStatus `json:"Status"`
+	Reason     string     `json:"Reason,omitempty"`
+
+	// These are as the host last reported them, even if Status is SyncUnknown.
+	Reported       SyncStatus `json:"Reported,omitempty"`
+	Version        uint32     `json:"Version,omitempty"`
+	Since          Instant    `json:"Since,omitzero"`
+	Changes        string     `json:"Changes,omitempty"`
+	LastCorrected  Instant    `json:"LastCorrected,omitzero"`
+	Corrections    int        `json:"Corrections,omitempty"` // of drift, in the last 7 days
+	RecurringDrift bool       `json:"RecurringDrift,omitempty"`
+}
+
+// DescribeAssociationRunsRequest asks an online host for its recent runs of an association.
+type DescribeAssociationRunsRequest struct {
+	Name       string `json:"Name"`
+	InstanceId NodeID `json:"InstanceId"`
+}
+
+// DescribeAssociationRunsResult lists them, newest first, with times by the host's clock.
+type DescribeAssociationRunsResult struct {
+	Runs []AssociationRun `json:"Runs"`
+	Next Instant          `json:"Next,omitzero"`
+}

@@ -1,0 +1,98 @@
+// Package association validates State Manager's associations, defines the list that each
+// host receives, and computes when a host runs one. It reads no clock.
+package association
+
+import (
+	"cmp"
+	"errors"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet/node/document"
+	"fleet/node/fleet"
+	"fleet/node/lib/wire"
+	"fleet/node/spec/window"
+)
+
+// Limits and defaults.
+const (
+	Max = 500 // associations in a fleet
+
+	// RolloutTime is how long a rollout may start hosts.
+	RolloutTime = 24 * time.Hour
+
+	// DefaultSchedule is what front ends store if the user gives none.
+	DefaultSchedule = "rate(30 minutes)"
+
+	// TaskName names the steps of a rollout.
+	TaskName = "apply"
+
+	defaultCanary = 1
+	defaultShare  = "10%"
+)
+
+// Severities are the values of ComplianceSeverity, greatest first.
+var Severities = []string{"CRITICAL", "HIGH", "MEDIUM", "LOW", "INFORMATIONAL", "UNSPECIFIED"}
+
+// Parse reads and validates the stored form of an association, except for its schedule,
+// which TimetableOf validates. Errors name the field.
+func Parse(content []byte) (*fleet.Association, error) {
+	if len(content) > document.MaxContent {
+		return nil, fleet.Errorf(fleet.TooLarge, "%d bytes exceed the limit of %d", len(content), document.MaxContent)
+	}
+	a := new(fleet.Association)
+	if err := wire.StrictJSON(content, a); err != nil {
+		return nil, fleet.Errorf(fleet.Invalid, "invalid content: %v", err)
+	}
+	return a, Check(a)
+}
+
+func invalid(field, format string, args ...any) error {
+	return window.In(field, fleet.Errorf(fleet.Invalid, format, args...))
+}
+
+// ErrInstalls rejects an association that installs patches.
+var ErrInstalls = fleet.Errorf(fleet.Invalid, "an association can scan for patches, but not install them").
+	WithHint("a maintenance window keeps clusters and the quorum available: fleet window put NAME --patch")
+
+// Check validates an association, except for its schedule.
+func Check(a *fleet.Association) error {
+	switch {
+	case a.Patch == fleet.PatchInstall:
+		return window.In("Patch", ErrInstalls)
+	case len(a.Targets) == 0:
+		return invalid("Targets", "no hosts are selected")
+	case !slices.Contains(Severities, Severity(a)):
+		return invalid("ComplianceSeverity", "invalid value %.40q: expected one of %s", a.ComplianceSeverity, strings.Join(Severities, ", "))
+	case a.Canary != nil && a.CanaryHosts != nil:
+		return invalid("Canary", "specify either a number or CanaryHosts")
+	}
+	return WithoutTask(window.Check(Rollout(a)))
+}
+
+// WithoutTask removes the name of a rollout's only task from an error.
+func WithoutTask(err error) error {
+	if field, ok := errors.AsType[*window.FieldError](err); ok && field.Field == "task "+TaskName {
+		return field.Err
+	}
+	return err
+}
+
+// Severity returns the compliance severity of an association.
+func Severity(a *fleet.Association) string { return cmp.Or(a.ComplianceSeverity, "UNSPECIFIED") }
+
+// Rollout returns the window whose one task rolls out an association.
+func Rollout(a *fleet.Association) *fleet.Window {
+	task := fleet.WindowTask{
+		Name: TaskName, Script: a.Script, Document: a.Document, Patch: a.Patch, Parameters: a.Parameters, Pinned: a.Pinned,
+		FollowDocuments: a.FollowDocuments, Baseline: a.Baseline, RunAs: a.RunAs, CanaryHosts: a.CanaryHosts,
+		MaxConcurrency: cmp.Or(a.MaxConcurrency, defaultShare), MaxErrors: cmp.Or(a.MaxErrors, defaultShare),
+	}
+	if a.Canary != nil {
+		task.Canary = *a.Canary
+	} else if a.CanaryHosts == nil {
+		task.Canary = defaultCanary
+	}
+	return &fleet.Window{Description: a.Description, Duration: RolloutTime.String(), Targets: a.Targets, Tasks: []fleet.WindowTask{task}}
+}

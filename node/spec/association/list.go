@@ -1,0 +1,160 @@
+package association
+
+// What voters give to hosts.
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"time"
+
+	"fleet/node/fleet"
+	"fleet/node/lib/wire"
+	"fleet/node/spec/window"
+)
+
+const (
+	listFormat = 1
+
+	// MaxList and MaxJob are limits in bytes.
+	MaxList = 1 << 20
+	MaxJob  = 512 << 10
+
+	// orderKept is how long List.Changed cannot decrease. Voters forget removals after twice this time.
+	orderKept = 15 * 24 * time.Hour
+)
+
+// List is the associations of one host. Voters with the same state encode the same bytes,
+// and a host adopts a list that k of them return.
+type List struct {
+	Format uint8        `msgpack:"v"`
+	Fleet  fleet.ID     `msgpack:"f"`
+	Node   fleet.NodeID `msgpack:"n"`
+
+	// These order the lists of a host.
+	Epoch   uint32 `msgpack:"e"` // of trust.json; a restored fleet starts a new order
+	Labels  uint64 `msgpack:"l"` // the log index of the host's row
+	Changed int64  `msgpack:"c"` // the stamp at which any rollout last ended, or any association was created or removed
+
+	Assignments []Assignment `msgpack:"a,omitempty"` // by name
+}
+
+// Assignment is the active version of an association, for one host.
+type Assignment struct {
+	Name     string   `msgpack:"n"`
+	Version  uint32   `msgpack:"v"`
+	Defined  int64    `msgpack:"d"` // the stamp of that version
+	Revision string   `msgpack:"r"` // identifies the version with the parameter values that it uses
+	Settled  int64    `msgpack:"s"` // the stamp at which the association's last rollout ended
+	Schedule Schedule `msgpack:"t"`
+	Severity string   `msgpack:"y"`
+
+	Job     fleet.Digest `msgpack:"j"` // zero if there is a Problem
+	Paused  bool         `msgpack:"p,omitempty"`
+	Problem string       `msgpack:"x,omitempty"` // why it must not run
+}
+
+// Job is what a host runs for an assignment.
+type Job struct {
+	Format     uint8          `msgpack:"v"`
+	Document   []byte         `msgpack:"d"`
+	Parameters wire.StringMap `msgpack:"p"`
+	RunAs      string         `msgpack:"u,omitempty"`
+}
+
+// Encode returns the bytes of a list.
+func (l List) Encode() []byte {
+	l.Format = listFormat
+	return wire.MustMarshal(&l)
+}
+
+// Encode returns the bytes whose digest names a job.
+func (j Job) Encode() []byte {
+	j.Format = listFormat
+	return wire.MustMarshal(&j)
+}
+
+// Digest identifies a list in heartbeats. It is zero in a fleet that does not use associations.
+func (l *List) Digest() fleet.Digest {
+	if l.Changed == 0 && len(l.Assignments) == 0 {
+		return fleet.Digest{}
+	}
+	return fleet.Sum(l.Encode())
+}
+
+// Find returns an assignment, or nil.
+func (l *List) Find(name string) *Assignment {
+	if i := slices.IndexFunc(l.Assignments, func(a Assignment) bool { return a.Name == name }); i >= 0 {
+		return &l.Assignments[i]
+	}
+	return nil
+}
+
+// Older reports whether l would take a host back from held. now is fleet time, or zero if that is unknown.
+func (l *List) Older(held *List, now time.Time) bool {
+	if l.Epoch != held.Epoch {
+		return l.Epoch < held.Epoch
+	}
+	if l.Labels < held.Labels || l.Changed < held.Changed && now.Before(time.Unix(0, held.Changed).Add(orderKept)) {
+		return true
+	}
+	return slices.ContainsFunc(l.Assignments, func(a Assignment) bool {
+		was := held.Find(a.Name)
+		return was != nil && (a.Defined < was.Defined || a.Settled < was.Settled)
+	})
+}
+
+func decode(what string, b []byte, limit int, to any, format *uint8) error {
+	if len(b) > limit {
+		return fleet.Errorf(fleet.TooLarge, "%s: %d bytes exceed the limit of %d", what, len(b), limit)
+	}
+	if err := wire.UnmarshalStrict(b, to); err != nil {
+		return fleet.Errorf(fleet.Invalid, "cannot parse %s: %v", what, err)
+	}
+	if *format != listFormat {
+		return fleet.Errorf(fleet.Invalid, "%s has format %d; this release supports format %d", what, *format, listFormat)
+	}
+	return nil
+}
+
+// ParseList reads a list.
+func ParseList(b []byte) (*List, error) {
+	l := new(List)
+	if err := decode("the list of associations", b, MaxList, l, &l.Format); err != nil {
+		return nil, err
+	}
+	for i, a := range l.Assignments {
+		if window.CheckName(a.Name) != nil || i > 0 && l.Assignments[i-1].Name >= a.Name {
+			return nil, fleet.Errorf(fleet.Invalid, "the list of associations has an invalid or misplaced name: %.140q", a.Name)
+		}
+	}
+	return l, nil
+}
+
+// ParseJob reads a job.
+func ParseJob(b []byte) (*Job, error) {
+	j := new(Job)
+	if err := decode("the document of an association", b, MaxJob, j, &j.Format); err != nil {
+		return nil, err
+	}
+	return j, nil
+}
+
+// Mark tells a host which revision the command of a rollout applies.
+type Mark struct {
+	Name     string
+	Version  uint32
+	Revision string
+}
+
+// Values returns the values of the command's parameter document.Association.
+func (m Mark) Values() []string { return []string{m.Name, fmt.Sprint(m.Version), m.Revision} }
+
+// MarkOf is the reverse of Values.
+func MarkOf(values []string) (_ Mark, ok bool) {
+	if len(values) < 3 || window.CheckName(values[0]) != nil {
+		return Mark{}, false
+	}
+	version, err := strconv.ParseUint(values[1], 10, 32)
+	return Mark{values[0], uint32(version), values[2]}, err == nil
+}

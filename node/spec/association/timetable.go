@@ -1,0 +1,91 @@
+package association
+
+import (
+	"encoding/binary"
+	"strings"
+	"time"
+
+	"fleet/node/fleet"
+	"fleet/node/spec/window"
+)
+
+// MaxSpread is the longest delay of a host after a cron() time.
+const MaxSpread = 5 * time.Minute
+
+// Schedule is when hosts run an association.
+type Schedule struct {
+	Expression string `msgpack:"e"`
+	Timezone   string `msgpack:"z,omitempty"`
+	Offset     int    `msgpack:"o,omitempty"`
+	OnlyAtCron bool   `msgpack:"c,omitempty"`
+}
+
+// ScheduleOf returns the schedule of an association.
+func ScheduleOf(a *fleet.Association) Schedule {
+	return Schedule{a.Schedule, a.ScheduleTimezone, a.ScheduleOffset, a.ApplyOnlyAtCronInterval}
+}
+
+// Recurs reports whether the schedule is an expression.
+func (s Schedule) Recurs() bool {
+	return s.Expression != fleet.ScheduleOnce && s.Expression != fleet.ScheduleBoot
+}
+
+// Timetable is the times of a recurring schedule.
+type Timetable struct {
+	calendar *window.Calendar
+	rate     time.Duration // 0 for cron()
+}
+
+// TimetableOf validates a schedule that was set at since. The timetable is nil unless it recurs.
+func TimetableOf(s Schedule, since time.Time) (*Timetable, error) {
+	kind, _, _ := strings.Cut(strings.ToLower(s.Expression), "(")
+	switch kind = strings.TrimSpace(kind); {
+	case kind == "at":
+		return nil, window.In("Schedule", fleet.Errorf(fleet.Invalid, "an association cannot use at(...)").WithHint("for one run at a set time, use: fleet window put"))
+	case s.Recurs() && kind != "cron" && kind != "rate" && strings.Count(strings.TrimSpace(s.Expression), " ") < 4: // a crontab line gets a better hint below
+		return nil, invalid("Schedule", "invalid schedule %.80q: expected rate(...), cron(...), boot or once", s.Expression)
+	case s.OnlyAtCron && kind != "cron":
+		return nil, invalid("ApplyOnlyAtCronInterval", "it requires a cron(...) schedule")
+	case s.Timezone != "" && kind != "cron":
+		return nil, invalid("ScheduleTimezone", "it requires a cron(...) schedule")
+	case s.Offset != 0 && kind != "cron":
+		return nil, invalid("ScheduleOffset", "it requires a cron(...) schedule")
+	case !s.Recurs():
+		return nil, nil
+	}
+	calendar, err := window.CalendarOf(&fleet.Window{Schedule: s.Expression, ScheduleTimezone: s.Timezone, ScheduleOffset: s.Offset}, since)
+	if err != nil {
+		return nil, err
+	}
+	t := &Timetable{calendar: calendar}
+	if kind == "rate" {
+		t.rate = calendar.Next(since).Sub(since)
+	}
+	return t, nil
+}
+
+// Share returns a host's own delay for an association, below limit.
+func Share(host fleet.NodeID, name string, limit time.Duration) time.Duration {
+	sum := fleet.Sum([]byte(string(host) + "/" + name))
+	return time.Duration(binary.BigEndian.Uint64(sum[:]) % uint64(max(limit, 1)))
+}
+
+// Next returns a host's first time after t, or zero. Hosts spread a rate() over its whole
+// period, and a cron() time over a quarter of the time until the next one, up to MaxSpread.
+func (tt *Timetable) Next(host fleet.NodeID, name string, t time.Time) time.Time {
+	if tt.rate > 0 {
+		phase := Share(host, name, tt.rate)
+		return t.Add(-phase).Truncate(tt.rate).Add(phase + tt.rate)
+	}
+	for at := tt.calendar.Next(t.Add(-MaxSpread)); !at.IsZero(); {
+		next, spread := tt.calendar.Next(at), MaxSpread
+		if !next.IsZero() {
+			spread = min(spread, next.Sub(at)/4)
+		}
+		if own := at.Add(Share(host, name, spread)); own.After(t) {
+			return own
+		}
+		at = next
+	}
+	return time.Time{}
+}
