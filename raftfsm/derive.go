@@ -55,7 +55,7 @@ func derive(s *step, e *entry.Derive) (any, error) {
 
 func (s *step) requireWindows() error {
 	if s.Features() < entry.WindowLevel {
-		return fleet.Errorf(fleet.Unavailable, "not all voters support maintenance windows yet").WithHint("upgrade them: fleet upgrade --help")
+		return fleet.Errorf(fleet.Unavailable, "not all voters support maintenance windows and associations yet").WithHint("upgrade them: fleet upgrade --help")
 	}
 	return nil
 }
@@ -69,31 +69,61 @@ func (s *step) checkOrder(before *fleet.Execution, d *entry.Derived) error {
 	switch {
 	case e.Sequence != before.Sequence+1 || before.ID != "" && !before.Open():
 		return fleet.Errorf(fleet.Conflict, "record %d of execution %s cannot follow record %d", e.Sequence, e.ID, before.Sequence)
-	case before.ID == "" && (e.Type != fleet.WindowType || !e.Scheduled() || e.ID != fleet.ScheduledID(s.fleet, e.Name, e.Due)):
+	case before.ID == "" && (!e.Scheduled() || e.ID != s.scheduledID(e)):
 		return fleet.Errorf(fleet.Invalid, "nobody started execution %s, and it is not a scheduled run", e.ID)
 	case before.ID != "" && (e.Type != before.Type || e.Name != before.Name || e.StartedBy != before.StartedBy),
-		before.Sequence > 0 && (e.Source != before.Source || e.Owner != before.Owner || e.StartBy != before.StartBy),
+		before.Sequence > 0 && (e.Source != before.Source || e.Owner != before.Owner || e.StartBy != before.StartBy || e.Revision != before.Revision),
 		len(e.Steps) < len(before.Steps) || !slices.EqualFunc(before.Steps, e.Steps[:len(before.Steps)], sameCommand):
 		return fleet.Errorf(fleet.Invalid, "record %d of execution %s rewrites its past", e.Sequence, e.ID)
+	case e.Type == fleet.AssociationType:
+		return s.checkRollout(before, e)
 	case before.Sequence > 0 || !e.Open() || e.Type != fleet.WindowType:
 		return nil
 	}
-	if version := s.Window(e.Name); version == nil || version.Index != e.Source || e.Scheduled() && s.Paused(e.Name) || s.changedSince(fleet.FreezeType, d.Index) {
+	if version := s.Window(e.Name); version == nil || version.Index != e.Source || e.Scheduled() && s.Paused(fleet.WindowType, e.Name) || s.changedSince(fleet.FreezeType, d.Index) {
 		return fleet.Errorf(fleet.Conflict, "window %s or a freeze changed after execution %s was signed", e.Name, e.ID)
 	}
 	return s.checkIdle(e)
 }
 
-// checkIdle rejects an execution of a window that has another one open.
-func (s *step) checkIdle(e *fleet.Execution) error {
-	if other := OtherOpen(s.View, e); other != nil {
-		return fleet.Errorf(fleet.Conflict, "window %s is already running, as %s", e.Name, other.ID).
-			WithHint("wait for it, or stop it with: fleet window stop %s", e.Name)
+// scheduledID returns the ID that an execution must have if no operator started it, or "".
+func (s *step) scheduledID(e *fleet.Execution) string {
+	switch e.Type {
+	case fleet.WindowType:
+		return fleet.ScheduledID(s.fleet, e.Name, e.Due)
+	case fleet.AssociationType:
+		return s.Rollouts(e.Name).NextID(s.fleet, e.Name, e.Revision)
 	}
-	return nil
+	return ""
 }
 
-// OtherOpen returns another open execution of the same window, or nil.
+// checkRollout lets only the newest version of an association start, reach further hosts or
+// become active, and only while it is not paused.
+func (s *step) checkRollout(before, e *fleet.Execution) error {
+	if e.Revision == "" || !e.Activated && (e.Halted || !e.Open() && before.Sequence > 0) {
+		return nil
+	}
+	if version := s.Newest(e.Type, e.Name); version == nil || version.Index != e.Source || s.Paused(e.Type, e.Name) || e.Activated && s.StoppedBy(e.ID) != "" {
+		return fleet.Errorf(fleet.Conflict, "association %s changed after execution %s was signed", e.Name, e.ID)
+	}
+	return s.checkIdle(e)
+}
+
+// checkIdle rejects an execution of a window or association that has another one open.
+func (s *step) checkIdle(e *fleet.Execution) error {
+	other := OtherOpen(s.View, e)
+	switch {
+	case other == nil:
+		return nil
+	case e.Type == fleet.AssociationType:
+		return fleet.Errorf(fleet.Conflict, "association %s is already being rolled out, as %s", e.Name, other.ID).
+			WithHint("wait for it, or stop it with: fleet state pause %s", e.Name)
+	}
+	return fleet.Errorf(fleet.Conflict, "window %s is already running, as %s", e.Name, other.ID).
+		WithHint("wait for it, or stop it with: fleet window stop %s", e.Name)
+}
+
+// OtherOpen returns another open execution of the same window or association, or nil.
 func OtherOpen(v state.View, e *fleet.Execution) *state.Execution {
 	for _, other := range v.ExecutionsOf(e.Type, e.Name) {
 		if other.Open() && other.ID != e.ID {

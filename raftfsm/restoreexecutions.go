@@ -136,11 +136,24 @@ func (r *restorer) checkExecutions() error {
 	// Without its newest scheduled run, a window would run again.
 	for _, known := range r.old.Executions() {
 		version := s.Window(known.Name)
-		if !known.Scheduled() || s.Execution(known.ID) != nil || version == nil || version.Index > known.Created {
+		if known.Type != fleet.WindowType || !known.Scheduled() || s.Execution(known.ID) != nil || version == nil || version.Index > known.Created {
 			continue
 		}
 		if newest := newestScheduled(s.ExecutionsOf(known.Type, known.Name)); newest == nil || newest.Created < known.Created || r.wasOlder(newest, known) {
 			return fmt.Errorf("run %s of window %s would be forgotten", known.ID, known.Name)
+		}
+	}
+	return r.checkRollouts()
+}
+
+// checkRollouts requires that no association goes back to an earlier revision, or repeats a rollout.
+func (r *restorer) checkRollouts() error {
+	lost := func(known, e *state.Execution) bool {
+		return known != nil && r.step.SourceOf(&known.Execution) != nil && (e == nil || e.Source < known.Source || r.wasOlder(e, known))
+	}
+	for _, d := range r.old.Definitions(fleet.AssociationType, "", "", 0) {
+		if known, now := r.old.Rollouts(d.Name), r.step.Rollouts(d.Name); lost(known.Last, now.Last) || lost(known.Active, now.Active) {
+			return fmt.Errorf("a rollout of association %s would be forgotten", d.Name)
 		}
 	}
 	return nil

@@ -20,7 +20,8 @@ func newestScheduled(runs []*state.Execution) (newest *state.Execution) {
 }
 
 // retiredExecutions returns ended executions that have been kept long enough. The newest
-// scheduled run of a window stays, because the next one is counted from it.
+// scheduled run of a window stays, because the next one is counted from it. So do the last
+// and the active rollout of an association.
 func (s *step) retiredExecutions() (gone []*state.Execution) {
 	type class struct {
 		typ, name string
@@ -33,10 +34,14 @@ func (s *step) retiredExecutions() (gone []*state.Execution) {
 		if counts[c]++; c.started {
 			limit = entry.KeptRuns
 		}
-		exists := e.Type == fleet.WindowType && s.Window(e.Name) != nil
-		anchor := exists && e.Scheduled() && !anchored[e.Name]
+		exists := e.Type != fleet.RolloutType && s.Newest(e.Type, e.Name) != nil
+		anchor := exists && e.Type == fleet.WindowType && e.Scheduled() && !anchored[e.Name]
 		anchored[e.Name] = anchored[e.Name] || anchor
 		old := counts[c] > limit && s.stamp >= e.Stamp+int64(entry.KeptAtLeast) || !exists && s.stamp >= e.Stamp+int64(entry.KeptFor)
+		if old && exists && e.Type == fleet.AssociationType {
+			rollouts := s.Rollouts(e.Name)
+			anchor = e == rollouts.Last || e == rollouts.Active
+		}
 		if old && !anchor && !e.Open() && len(gone) < entry.MaxRetired && !slices.ContainsFunc(s.commandsOf(e), (*fleet.Command).Open) {
 			gone = append(gone, e)
 		}

@@ -35,7 +35,9 @@ func signal(s *step, e *entry.Signal, by *fleet.Operator) (string, error) {
 	switch {
 	case s.Execution(pending.ID) != nil:
 		err = fleet.Errorf(fleet.Conflict, "execution %s already exists", pending.ID)
-	case req.Type == fleet.WindowType:
+	case req.Type == fleet.AssociationType && s.Paused(req.Type, req.Name):
+		err = fleet.Errorf(fleet.Conflict, "association %s is paused", req.Name).WithHint("resume it with: fleet state resume %s", req.Name)
+	case req.Type != fleet.RolloutType:
 		err = s.checkIdle(pending)
 	case len(open) >= entry.MaxOpenRollouts:
 		err = fleet.Errorf(fleet.Throttled, "%s has reached the limit of %d running rollouts", by.Name, entry.MaxOpenRollouts)
@@ -74,11 +76,14 @@ func MayStart(v state.View, by *fleet.Operator, req *entry.SignalV1) error {
 	if req.Type == fleet.RolloutType { // each of its commands is checked in full
 		return may.Check(policy.Request{Operation: policy.SendCommand, Partial: true})
 	}
-	version, defines := v.Window(req.Name), may.Allows(policy.Request{Operation: policy.DefineWindow, Name: req.Name})
+	version, defines := v.Newest(req.Type, req.Name), may.Allows(policy.Request{Operation: entry.DefineOperation + req.Type, Name: req.Name})
 	denied := may.Check(policy.Request{Operation: policy.SignalExecution, Name: req.Name})
 	if version == nil {
 		if denied != nil && !defines && !may.Has(policy.ReadFleet) {
 			return denied
+		}
+		if req.Type == fleet.AssociationType {
+			return fleet.Errorf(fleet.NotFound, "association %q not found", req.Name).WithHint("list them with: fleet state ls")
 		}
 		return fleet.Errorf(fleet.NotFound, "window %q not found", req.Name).WithHint("list them with: fleet window ls")
 	}
@@ -116,23 +121,23 @@ func (s *step) stopExecution(id string, e *entry.Signal, by *fleet.Operator) err
 	return nil
 }
 
-// controls reports whether a principal started or owns an execution, or manages its window.
+// controls reports whether a principal started or owns an execution, or manages its definition.
 func controls(v state.View, by *fleet.Operator, e *fleet.Execution) bool {
 	if starter, err := v.Signer(entry.KindSignal, state.SignalObject(e.ID, fleet.SignalStart)); err == nil && (starter.Name == by.Name && starter.Created == by.Created || starter.Parent == by.Name) {
 		return true
 	}
-	if e.Type == fleet.WindowType {
-		return ManagesWindow(v, by, e.Name)
+	if e.Type != fleet.RolloutType {
+		return Manages(v, by, e.Type, e.Name)
 	}
 	return policy.Of(by).Unlimited(policy.SignalExecution)
 }
 
-// ManagesWindow reports whether a principal owns a window, or may change or start it.
-func ManagesWindow(v state.View, by *fleet.Operator, name string) bool {
-	if version := v.Window(name); version != nil && state.OwnerName(version) == by.Name && v.Owner(by.Name, version.Stamp) != nil {
+// Manages reports whether a principal owns a window or association, or may change or start it.
+func Manages(v state.View, by *fleet.Operator, typ, name string) bool {
+	if version := v.Newest(typ, name); version != nil && state.OwnerName(version) == by.Name && v.Owner(by.Name, version.Stamp) != nil {
 		return true
 	}
-	return slices.ContainsFunc([]string{policy.DefineWindow, policy.SignalExecution}, func(operation string) bool {
+	return slices.ContainsFunc([]string{entry.DefineOperation + typ, policy.SignalExecution}, func(operation string) bool {
 		return policy.Of(by).Allows(policy.Request{Operation: operation, Name: name})
 	})
 }

@@ -26,8 +26,8 @@ func (s *scope) seesDefinition(typ, name string) bool {
 		return s.may.Allows(policy.Request{Operation: policy.ReadDocuments, Document: name})
 	case fleet.RoleType:
 		return s.seesRole(name, state.Present)
-	case fleet.WindowType:
-		return raftfsm.ManagesWindow(s.store.View, s.by, name)
+	case fleet.WindowType, fleet.AssociationType:
+		return raftfsm.Manages(s.store.View, s.by, typ, name)
 	case fleet.FreezeType: // they explain why a window does not run
 		if s.hasAny(policy.SignalExecution) {
 			return true
@@ -76,8 +76,8 @@ func (s *scope) definition(typ, name string) (*fleet.Definition, error) {
 		if !definition.BuiltIn(name) {
 			return nil, s.outside(what, policy.ReadDocuments)
 		}
-	case fleet.WindowType:
-		if err := s.may.Check(policy.Request{Operation: policy.DefineWindow, Name: name}); s.may.Has(policy.DefineWindow) {
+	case fleet.WindowType, fleet.AssociationType:
+		if err := s.may.Check(policy.Request{Operation: entry.DefineOperation + typ, Name: name}); s.may.Has(entry.DefineOperation + typ) {
 			return nil, err // it names the permitted prefixes
 		}
 		fallthrough

@@ -56,11 +56,14 @@ const (
 	// NeedsUpgrade marks a command that release 143d6b2 would run with wrong values. Its
 	// voters and hosts reject the unknown parameter, and their error quotes the name.
 	NeedsUpgrade = "FleetNeedsUpgrade"
+
+	// Association names the association that a rollout's command applies.
+	Association = "FleetAssociation"
 )
 
 // IsCarried reports whether a parameter is one of these, and no caller's.
 func IsCarried(parameter string) bool {
-	return slices.Contains([]string{Documents, Stored, StoredTypes, NeedsUpgrade}, parameter)
+	return slices.Contains([]string{Documents, Stored, StoredTypes, NeedsUpgrade, Association}, parameter)
 }
 
 // Find finds what a document refers to: kind is Documents, Stored or StoredTypes. A

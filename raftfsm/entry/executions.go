@@ -152,10 +152,11 @@ func (r *SignalV1) check() error {
 			return invalidf(validation, "invalid ExecutionId %.64q: expected a lower-case UUID", r.ExecutionId)
 		}
 		return nil
-	case SignalV1{Action: fleet.SignalStart, Type: fleet.WindowType, Name: r.Name, IgnoreFreeze: r.IgnoreFreeze}:
+	case SignalV1{Action: fleet.SignalStart, Type: fleet.WindowType, Name: r.Name, IgnoreFreeze: r.IgnoreFreeze},
+		SignalV1{Action: fleet.SignalStart, Type: fleet.AssociationType, Name: r.Name}:
 		return checkPattern("Name", r.Name, windowNamePattern, "1 to 128 letters, digits and _.-")
 	case SignalV1{Action: fleet.SignalStart, Type: fleet.RolloutType, Content: r.Content}:
 		return checkBytes("rollout", []byte(r.Content), MaxDocument)
 	}
-	return invalidf(validation, "expected the Action Start with a window's Name or a rollout's Content, or Stop with an ExecutionId")
+	return invalidf(validation, "expected the Action Start with the Name of a window or association or a rollout's Content, or Stop with an ExecutionId")
 }

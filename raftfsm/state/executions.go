@@ -1,6 +1,7 @@
 package state
 
 import (
+	"cmp"
 	"slices"
 
 	"fleet/node/fleet"
@@ -97,20 +98,23 @@ func (v View) StoppedBy(id string) fleet.OperatorName {
 }
 
 // Window returns the newest version of a window, or nil.
-func (v View) Window(name string) *fleet.DefinitionVersion {
-	if d := v.Definition(fleet.WindowType, name); d != nil && !d.Newest().Removed {
+func (v View) Window(name string) *fleet.DefinitionVersion { return v.Newest(fleet.WindowType, name) }
+
+// Newest returns the newest version of a definition, or nil if that is a removal.
+func (v View) Newest(typ, name string) *fleet.DefinitionVersion {
+	if d := v.Definition(typ, name); d != nil && !d.Newest().Removed {
 		return d.Newest()
 	}
 	return nil
 }
 
-// Paused reports whether a window is paused.
-func (v View) Paused(name string) bool {
-	d := v.Definition(fleet.WindowType, name)
+// Paused reports whether a window or association is paused.
+func (v View) Paused(typ, name string) bool {
+	d := v.Definition(typ, name)
 	return d != nil && d.Labelled(fleet.PausedLabel) != 0
 }
 
-// SourceOf returns the version of the window that an execution runs, or nil if it is gone.
+// SourceOf returns the version of the definition that an execution runs, or nil if it is gone.
 func (v View) SourceOf(e *fleet.Execution) *fleet.DefinitionVersion {
 	if d := v.Definition(e.Type, e.Name); d != nil {
 		if version := d.Version(e.Version); version != nil && version.Index == e.Source && !version.Removed {
@@ -118,6 +122,44 @@ func (v View) SourceOf(e *fleet.Execution) *fleet.DefinitionVersion {
 		}
 	}
 	return nil
+}
+
+// Rollouts are the executions of an association that matter. Each can be nil.
+type Rollouts struct {
+	Open   *Execution
+	Last   *Execution // the newest that started and has ended, also of a removed version
+	Active *Execution // the newest that passed: hosts keep its revision
+}
+
+// Rollouts returns those of an association.
+func (v View) Rollouts(name string) (r Rollouts) {
+	after := func(e, other *Execution) bool {
+		return other == nil || cmp.Or(cmp.Compare(e.Source, other.Source), cmp.Compare(e.Created, other.Created)) > 0
+	}
+	for _, e := range v.ExecutionsOf(fleet.AssociationType, name) {
+		switch {
+		case e.Open():
+			r.Open = e
+		case e.Revision != "" && after(e, r.Last):
+			r.Last = e
+		}
+		if e.Activated && after(e, r.Active) {
+			r.Active = e
+		}
+	}
+	if r.Active != nil && v.SourceOf(&r.Active.Execution) == nil {
+		r.Active = nil
+	}
+	return r
+}
+
+// NextID returns the ID of the rollout that voters start for a revision.
+func (r Rollouts) NextID(id fleet.ID, name, revision string) string {
+	previous := ""
+	if r.Last != nil {
+		previous = r.Last.ID
+	}
+	return fleet.RolloutID(id, name, revision, previous)
 }
 
 // ActiveOwner returns the owner of a definition's version, unless they are gone or expired.
@@ -143,7 +185,7 @@ func (v View) ExecutionOwner(e *fleet.Execution, stamp int64) (*fleet.Operator, 
 	}
 	version := v.SourceOf(e)
 	if version == nil {
-		return nil, fleet.Errorf(fleet.NotFound, "the window was removed")
+		return nil, fleet.Errorf(fleet.NotFound, "the %s was removed", DefinitionNoun(e.Type))
 	}
 	return v.ActiveOwner(version, stamp)
 }

@@ -13,9 +13,7 @@ package control
 import (
 	"cmp"
 	"context"
-	"crypto/rand"
 	"errors"
-	"fmt"
 	"log/slog"
 	"slices"
 	"strings"
@@ -580,7 +578,7 @@ func (c *Control) Presence(ctx context.Context) map[fleet.NodeID]presence.Seen {
 	all := map[fleet.NodeID]presence.Seen{}
 	merge := func(voter fleet.NodeID, resp *rpc.PresenceResponse) {
 		for _, row := range resp.Rows {
-			s := presence.Seen{Version: row.Version, Program: row.Program, Warnings: row.Warnings, Keys: row.Keys, Starts: int(row.Starts), Clones: row.Clones, Reach: map[fleet.NodeID]presence.Reach{
+			s := presence.Seen{Associations: row.Associations, Version: row.Version, Program: row.Program, Warnings: row.Warnings, Keys: row.Keys, Starts: int(row.Starts), Clones: row.Clones, Reach: map[fleet.NodeID]presence.Reach{
 				voter: {Reverse: row.Reverse, Dial: presence.Dial(row.Dial)}}}
 			if row.LastSeen != 0 {
 				s.LastSeen = time.Unix(0, row.LastSeen)
@@ -600,13 +598,4 @@ func (c *Control) Presence(ctx context.Context) map[fleet.NodeID]presence.Seen {
 		}
 	}
 	return all
-}
-
-// newUUID makes a random (version 4) UUID.
-func newUUID() string {
-	var b [16]byte
-	rand.Read(b[:])
-	b[6] = b[6]&0x0f | 0x40
-	b[8] = b[8]&0x3f | 0x80
-	return fmt.Sprintf("%x-%x-%x-%x-%x", b[0:4], b[4:6], b[6:8], b[8:10], b[10:16])
 }

@@ -56,6 +56,8 @@ func (c *Control) define(ctx context.Context, t definition.Type, body, proof []b
 				err = checkRole(item.Name, b)
 			case fleet.WindowType:
 				err = window.In(item.Name, c.checkWindow(item, b, proof))
+			case fleet.AssociationType:
+				err = window.In(item.Name, c.checkAssociation(item, b, proof))
 			}
 			if err != nil {
 				return nil, err

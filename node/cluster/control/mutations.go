@@ -46,7 +46,7 @@ func (c *Control) authority(body, proof []byte) entry.Authority {
 // creation is authority for an entry that creates an object.
 func (c *Control) creation(body, proof []byte) entry.Authority {
 	a := c.authority(body, proof)
-	a.ID = newUUID()
+	a.ID = fleet.RandomID()
 	return a
 }
 

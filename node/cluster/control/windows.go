@@ -13,21 +13,25 @@ import (
 	"fleet/node/spec/window"
 	"fleet/raftfsm"
 	"fleet/raftfsm/entry"
+	"fleet/raftfsm/state"
 )
+
+// ownerOf returns the owner of a new version. It comes first, because other errors reveal what exists.
+func (c *Control) ownerOf(v state.View, operation string, item *entry.DefineItemV1, proof []byte) (*fleet.Operator, error) {
+	owner, err := c.signer(proof)
+	if err == nil && owner.Limited() {
+		err = policy.Of(owner).Check(policy.Request{Operation: operation, Name: item.Name})
+	}
+	if name := item.Attributes[fleet.OwnerAttribute]; name != "" && err == nil {
+		return raftfsm.CheckOwner(v, owner, name, c.cfg.Now().UnixNano())
+	}
+	return owner, err
+}
 
 // checkWindow rejects a window that could not run now, before it is stored.
 func (c *Control) checkWindow(item *entry.DefineItemV1, content, proof []byte) error {
 	store, now := c.cfg.FSM.Store().Snapshot(), c.cfg.Now().UnixNano()
-	owner, err := c.signer(proof)
-	if err != nil {
-		return err
-	}
-	if owner.Limited() { // first, because other errors reveal what exists
-		err = policy.Of(owner).Check(policy.Request{Operation: policy.DefineWindow, Name: item.Name})
-	}
-	if name := item.Attributes[fleet.OwnerAttribute]; name != "" && err == nil {
-		owner, err = raftfsm.CheckOwner(store.View, owner, name, now)
-	}
+	owner, err := c.ownerOf(store.View, policy.DefineWindow, item, proof)
 	if err != nil {
 		return err
 	}
@@ -63,10 +67,10 @@ func withField(err error) error {
 	return fleet.CodeErrorf(inner.Kind, inner.Code, "%w", err)
 }
 
-// checkWindowLabels rejects version labels on windows and freezes, whose newest version always applies.
+// checkWindowLabels rejects version labels on windows, associations and freezes, whose newest version always applies.
 func checkWindowLabels(typ string, item *entry.DefineItemV1) error {
 	for _, l := range item.Labels {
-		if typ == fleet.FreezeType || typ == fleet.WindowType && l.Label != fleet.PausedLabel {
+		if typ == fleet.FreezeType || (typ == fleet.WindowType || typ == fleet.AssociationType) && l.Label != fleet.PausedLabel {
 			return fleet.Errorf(fleet.Invalid, "%s cannot have the version label %s", item.Name, l.Label)
 		}
 	}

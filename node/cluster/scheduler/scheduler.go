@@ -69,8 +69,8 @@ type Scheduler struct {
 	obstacles map[job]obstacle
 }
 
-// A job is an open execution, or else the next scheduled run of a window.
-type job struct{ execution, window string }
+// A job is an open execution, the next scheduled run of a window, or the next rollout of an association.
+type job struct{ execution, window, association string }
 
 // An obstacle is why a job has been failing.
 type obstacle struct {
@@ -95,7 +95,7 @@ func (s *Scheduler) Run(ctx context.Context) error {
 // Lead starts and advances executions until ctx is done.
 func (s *Scheduler) Lead(ctx context.Context) {
 	defer s.forget(func(job) bool { return true })
-	due, hosts := dueTimes{}, &hostView{host: s.host, ctx: ctx}
+	due, outdated, hosts := dueTimes{}, outdatedAssociations{}, &hostView{host: s.host, ctx: ctx}
 	for {
 		began, store := time.Now(), s.host.FSM().Store().Snapshot()
 		definitions, executions := store.WatchDefinitions(), store.WatchExecutions()
@@ -103,6 +103,9 @@ func (s *Scheduler) Lead(ctx context.Context) {
 		var commands <-chan struct{}
 		if len(jobs) > 0 {
 			commands, wait = store.WatchCommands(), min(wait, busyCheck)
+		}
+		if changed := outdated.jobs(store); len(changed) > 0 {
+			jobs, wait = append(jobs, changed...), min(wait, busyCheck)
 		}
 		listed := map[job]bool{}
 		hosts.reset()
@@ -153,12 +156,12 @@ func (s *Scheduler) attempt(ctx context.Context, j job, hosts *hostView) {
 	if o.err == nil {
 		o.since = time.Now()
 	}
-	s.host.Log("scheduler").Debug("execution not advanced", "execution", j.execution, "window", j.window, "err", err)
+	s.host.Log("scheduler").Debug("execution not advanced", "execution", j.execution, "window", j.window, "association", j.association, "err", err)
 	s.obstacles[j] = obstacle{o.since, time.Now().Add(min(time.Since(o.since), maxRetry)), err}
 }
 
 func (s *Scheduler) propose(ctx context.Context, j job, hosts *hostView, o obstacle) error {
-	req := &rpc.DeriveRequest{Execution: j.execution, Window: j.window, Index: s.host.FSM().Applied()}
+	req := &rpc.DeriveRequest{Execution: j.execution, Window: j.window, Association: j.association, Index: s.host.FSM().Applied()}
 	store := s.host.FSM().Store().Snapshot()
 	req.Time, req.Stamp = s.host.Now().UnixNano(), s.host.Stamp().UnixNano()
 	if o.lasting() {
@@ -167,10 +170,13 @@ func (s *Scheduler) propose(ctx context.Context, j job, hosts *hostView, o obsta
 	}
 	offline := map[fleet.NodeID]bool{}
 	doubtful := map[uint32]bool{}
+	row := store.Execution(j.execution)
+	rollsOut := j.association != "" || row != nil && row.Type == fleet.AssociationType
+	absent := false // an old agent is left out too, but waiting does not change that
 	e, err := s.derive(ctx, store.View, req, derive.Input{
 		Offline: func(id fleet.NodeID) bool {
-			if !offline[id] && hosts.offline(id) {
-				offline[id], req.Offline = true, append(req.Offline, id)
+			if !offline[id] && (hosts.offline(id) || rollsOut && !hosts.seen(id).Associations) {
+				offline[id], req.Offline, absent = true, append(req.Offline, id), absent || hosts.offline(id)
 			}
 			return offline[id]
 		},
@@ -186,7 +192,7 @@ func (s *Scheduler) propose(ctx context.Context, j job, hosts *hostView, o obsta
 	if err != nil || e == nil {
 		return err
 	}
-	if len(offline) > 0 && !hosts.settled() {
+	if absent && !hosts.settled() {
 		return errSettling
 	}
 	if e.Signatures, err = s.collect(ctx, store.Trust(), e.Record, req); err != nil {
@@ -205,7 +211,8 @@ func (s *Scheduler) propose(ctx context.Context, j job, hosts *hostView, o obsta
 
 // derive completes an input, which has the leader's view of the hosts, from a request.
 func (s *Scheduler) derive(ctx context.Context, v state.View, req *rpc.DeriveRequest, in derive.Input) (_ *entry.Derive, err error) {
-	in.Execution, in.Window, in.Time, in.Stamp, in.Index, in.Obstacle = req.Execution, req.Window, req.Time, req.Stamp, req.Index, req.Obstacle
+	in.Execution, in.Window, in.Association = req.Execution, req.Window, req.Association
+	in.Time, in.Stamp, in.Index, in.Obstacle = req.Time, req.Stamp, req.Index, req.Obstacle
 	if in.Eligible, err = s.host.Eligible(ctx); err != nil {
 		return nil, err
 	}

@@ -54,7 +54,7 @@ func (s *Scheduler) Sign(ctx context.Context, _ identity.Peer, req *rpc.DeriveRe
 	if err != nil {
 		return nil, err
 	}
-	if early := time.Unix(0, d.Execution.Due).Sub(s.host.Now()); req.Execution == "" && early > 0 && (early > maxWait || !sleep.For(ctx, early)) {
+	if early := time.Unix(0, d.Execution.Due).Sub(s.host.Now()); req.Window != "" && early > 0 && (early > maxWait || !sleep.For(ctx, early)) {
 		return nil, fleet.Errorf(fleet.Conflict, "by its clock the window is due in %s", early.Round(time.Second))
 	}
 	return &rpc.DeriveResponse{Signature: s.host.QuorumKey().Sign(identity.UseDerived, e.Record)}, nil

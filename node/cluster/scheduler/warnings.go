@@ -37,6 +37,7 @@ type checkedWindows struct {
 	due dueTimes
 
 	problems      map[string]error // by window
+	associations  map[string]error // their problems, by name
 	problemsStale watches
 
 	warnings      warnings
@@ -71,18 +72,23 @@ func (c *checkedWindows) check(fsm *raftfsm.FSM, now time.Time, stamp int64) (wa
 	}
 	if c.warningsStale.fired() {
 		c.warnings, c.warningsStale = windowWarnings(store.View, c.problems), watches{store.WatchExecutions()}
+		c.warnings = append(c.warnings, associationWarnings(store.View, c.associations)...)
 	}
 	overdue, _ := c.due.jobs(store, now.Add(-overdueAfter))
 	return slices.Clone(c.warnings), overdue
 }
 
 func (c *checkedWindows) findProblems(v state.View, stamp int64) {
-	c.problems, c.ownersUntil = map[string]error{}, math.MaxInt64
-	for _, d := range v.Definitions(fleet.WindowType, "", "", 0) {
-		if d.Newest().Removed || v.Paused(d.Name) {
+	c.problems, c.associations, c.ownersUntil = map[string]error{}, map[string]error{}, math.MaxInt64
+	for _, d := range slices.Concat(v.Definitions(fleet.WindowType, "", "", 0), v.Definitions(fleet.AssociationType, "", "", 0)) {
+		switch {
+		case d.Newest().Removed || v.Paused(d.Type, d.Name):
 			continue
+		case d.Type == fleet.WindowType:
+			c.problems[d.Name] = derive.Problem(v, d.Newest(), stamp)
+		default:
+			c.associations[d.Name] = derive.AssociationProblem(v, d.Newest(), stamp)
 		}
-		c.problems[d.Name] = derive.Problem(v, d.Newest(), stamp)
 		if owner, err := v.ActiveOwner(d.Newest(), stamp); err == nil && owner.Until != 0 {
 			c.ownersUntil = min(c.ownersUntil, owner.Until)
 		}
@@ -125,7 +131,13 @@ func (s *Scheduler) FleetWarnings() []fleet.Warning {
 			obstacles[j] = obstacle{err: errors.New("its scheduled time has passed; run fleet status on the leader for the reason")}
 		}
 	}
-	for _, j := range slices.SortedFunc(maps.Keys(obstacles), func(a, b job) int { return cmp.Compare(a.window+a.execution, b.window+b.execution) }) {
+	for _, j := range slices.SortedFunc(maps.Keys(obstacles), func(a, b job) int {
+		return cmp.Compare(a.window+a.execution+a.association, b.window+b.execution+b.association)
+	}) {
+		if j.association != "" {
+			all.addWaiting(j.association, obstacles[j].err)
+			continue
+		}
 		what := "window " + j.window + " cannot start"
 		if j.window == "" {
 			what = "run " + j.execution + " cannot continue"

@@ -12,6 +12,7 @@ import (
 
 	"fleet/node/document"
 	"fleet/node/fleet"
+	"fleet/node/spec/association"
 	"fleet/node/spec/bind"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/policy"
@@ -58,6 +59,10 @@ func (r *run) send(task *fleet.WindowTask, step *fleet.ExecutionStep) error {
 		return err
 	}
 	hosts := r.remaining(task, b.need)
+	if r.association != nil {
+		b.req.Parameters[document.Association] = association.Mark{Name: r.e.Name, Version: r.e.Version, Revision: r.e.Revision}.Values()
+		hosts = r.rolloutHosts(task, hosts, first)
+	}
 	switch {
 	case len(hosts) == 0 && first:
 		return fleet.Errorf(fleet.NotFound, "no hosts match")
@@ -111,6 +116,9 @@ func (r *run) comment(step *fleet.ExecutionStep) string {
 	if r.e.Type == fleet.RolloutType {
 		text = "rollout " + r.e.ID[:8] + ": " + step.Task
 	}
+	if r.association != nil {
+		text = fmt.Sprintf("association %s: version %d", r.e.Name, r.e.Version)
+	}
 	if step.Canaries {
 		text += " (canaries)"
 	}
@@ -154,7 +162,7 @@ func (r *run) find(typ, reference string) (*fleet.DefinitionView, error) {
 			return nil, err
 		}
 	}
-	v, err := r.FindVersion(typ, name, selector)
+	v, err := r.findVersion(typ, name, selector)
 	if err != nil {
 		return nil, err
 	}
@@ -179,10 +187,14 @@ func Baselines(v state.View) (stored []fleet.DefinitionView) {
 
 // bind binds a task to the present documents and parameters, and checks what needs no hosts.
 func (r *run) bind(task *fleet.WindowTask, pseudo map[string]string) (*bound, error) {
+	if r.uses = nil; r.association != nil {
+		pseudo = nil
+	}
 	req, err := bind.Task(bind.StoreFunc(r.find), task, pseudo)
 	if err != nil {
 		return nil, err
 	}
+	delete(req.Parameters, document.Association) // hosts trust it in derived commands
 	b := &bound{req: req, need: (&entry.SendCommandV1{DocumentName: req.DocumentName, DocumentHash: req.DocumentHash, Parameters: req.Parameters, RunAs: req.RunAs}).Permission()}
 	may, anywhere := policy.Of(r.owner), b.need
 	anywhere.Partial = true
@@ -201,6 +213,9 @@ func (r *run) bind(task *fleet.WindowTask, pseudo map[string]string) (*bound, er
 	}
 	if b.installs, err = bind.Installs(b.document, req.Parameters); err != nil {
 		return nil, window.In("Parameters", err)
+	}
+	if b.installs && r.association != nil {
+		return nil, window.In("Parameters", association.ErrInstalls)
 	}
 	secrets, err := document.SecretsOf(b.document, req.Parameters)
 	for _, name := range secrets {
@@ -254,14 +269,17 @@ func (r *run) commandFor(b *bound, hosts []*fleet.Node) (*entry.DerivedCommand, 
 // Check reports why a task of a valid window would fail before it reaches a host: a missing
 // document, parameter or baseline, or a permission that its owner lacks. Errors name the field.
 func Check(v state.View, w *fleet.Window, owner *fleet.Operator) error {
-	r := &run{View: v, window: w, owner: owner}
-	for i := range w.Tasks {
-		task := &w.Tasks[i]
+	return (&run{View: v, window: w, owner: owner}).check()
+}
+
+func (r *run) check() error {
+	for i := range r.window.Tasks {
+		task := &r.window.Tasks[i]
 		b, err := r.bind(task, bind.SamplePseudoParameters(task.Name))
 		if err == nil && b.installs && task.CutoffBehavior == fleet.CancelTask {
 			err = window.In("CutoffBehavior", fleet.Errorf(fleet.Invalid, "an installation cannot be cancelled at the cutoff: it could break the package database"))
 		}
-		if err == nil && owner.Limited() {
+		if err == nil && r.owner.Limited() {
 			err = window.In("Targets", r.checkHosts(b, r.remaining(task, b.need)))
 		}
 		if err = cmp.Or(err, window.In("RunAs", entry.CheckRunAs(task.RunAs))); err != nil {

@@ -23,8 +23,9 @@ import (
 
 // Input is what a derivation needs besides the state.
 type Input struct {
-	Execution string // the open execution to advance, or else
-	Window    string // the window whose next scheduled run to record
+	Execution   string // the open execution to advance, or else
+	Window      string // the window whose next scheduled run to record, or else
+	Association string // the association whose change to roll out
 
 	Time  int64  // the wall clock, which drives schedules
 	Stamp int64  // fleet time, which drives commands and permissions
@@ -49,6 +50,10 @@ func Next(v state.View, in Input) (*entry.Derive, error) {
 		}
 		before = wire.MustMarshal(&row.Execution)
 		r.resume(row)
+	} else if in.Association != "" {
+		if due, err := r.changed(); err != nil || !due {
+			return nil, err
+		}
 	} else if due, err := r.scheduled(); err != nil || !due {
 		return nil, err
 	}
@@ -73,6 +78,10 @@ type run struct {
 	window *fleet.Window   // nil if it is gone
 	owner  *fleet.Operator // nil if they are gone
 	broken error           // why no further task can start
+
+	association *fleet.Association   // the source of window, in the rollout of an association
+	uses        []fleet.ExecutionUse // what the last bind read
+	pins        []fleet.ExecutionUse // if not nil, bind reads only these
 
 	command *entry.DerivedCommand // of the last step, if that is new
 	offline []uint32
@@ -104,6 +113,10 @@ func (r *run) load() {
 		content = []byte(req.Content)
 	}
 	r.owner, r.broken = r.ExecutionOwner(&r.e, r.in.Stamp)
+	if r.e.Type == fleet.AssociationType {
+		r.loadAssociation(content)
+		return
+	}
 	w, err := window.Parse(content)
 	if r.broken = cmp.Or(r.broken, err); err == nil {
 		r.window = w
@@ -119,7 +132,7 @@ func (r *run) startSignal() *entry.SignalV1 {
 	return req
 }
 
-// use binds an execution to the newest version of its window.
+// use binds an execution to the newest version of its window or association.
 func (r *run) use(version *fleet.DefinitionVersion) {
 	r.e.Version, r.e.Source, r.e.Owner = version.N, version.Index, state.OwnerName(version)
 }
@@ -129,7 +142,7 @@ func (r *run) requested() {
 	req := r.startSignal()
 	r.e.Due += r.in.Time - r.in.Stamp // it was a stamp
 	r.e.Owner = r.e.StartedBy
-	if version := r.Window(req.Name); version != nil {
+	if version := r.Newest(req.Type, req.Name); version != nil {
 		r.use(version)
 	}
 	by, err := r.Starter(&r.e, r.in.Stamp)
@@ -142,6 +155,10 @@ func (r *run) requested() {
 		r.decline(fleet.ExecutionCancelled, "stopped by "+string(r.StoppedBy(r.e.ID)))
 	case err != nil:
 		r.decline(fleet.ExecutionFailed, err.Error())
+	case req.Type == fleet.AssociationType:
+		if err := r.beginRollout(); err != nil {
+			r.decline(fleet.ExecutionFailed, err.Error())
+		}
 	case frozen != "" && req.Type == fleet.WindowType && !req.IgnoreFreeze:
 		r.decline(fleet.ExecutionSkipped, frozen)
 	default:
@@ -181,7 +198,7 @@ func (r *run) scheduled() (bool, error) {
 	r.use(version)
 	r.load()
 	switch frozen := r.frozen(); {
-	case r.Paused(r.e.Name):
+	case r.Paused(fleet.WindowType, r.e.Name):
 		r.decline(fleet.ExecutionSkipped, "the window is paused"+earlier(runs))
 	case frozen != "" && runs == 1 && (!missed || Frozen(r.View, r.e.Name, due) != ""):
 		r.decline(fleet.ExecutionSkipped, frozen)

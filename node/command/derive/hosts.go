@@ -40,6 +40,9 @@ func matcher(v state.View, t *fleet.WindowTarget) func(*fleet.Node) bool {
 	}
 }
 
+// errNoCanary is why a task cannot start.
+var errNoCanary = fleet.Errorf(fleet.Unavailable, "every host that could be a canary is offline")
+
 // storesLog reports whether a host is a voter, or eligible to become one.
 func (r *run) storesLog(n *fleet.Node) bool {
 	return r.Trust().HasVoter(n.ID) || slices.Contains(r.in.Eligible, n.ID)
@@ -120,7 +123,7 @@ func (r *run) canaries(task *fleet.WindowTask, hosts []*fleet.Node, installs boo
 		}
 	}
 	if len(chosen) == 0 {
-		return nil, fleet.Errorf(fleet.Unavailable, "every host that could be a canary is offline")
+		return nil, errNoCanary
 	}
 	slices.SortFunc(chosen, func(a, b *fleet.Node) int { return cmp.Compare(a.ID, b.ID) })
 	return chosen, nil

@@ -31,10 +31,15 @@ func (r *run) advance() {
 		r.finish(fleet.ExecutionCancelled, "stopped by "+string(stopped))
 	case r.window == nil:
 		r.finish(fleet.ExecutionCancelled, r.broken.Error())
+	case r.e.Halted && r.association != nil:
+		r.finish(fleet.ExecutionCancelled, cmp.Or(r.broken, errInterrupted).Error())
 	case r.e.Halted && !r.complete():
 		r.finish(fleet.ExecutionFailed, cmp.Or(r.broken, error(fleet.Errorf(fleet.Denied, "its owner lost their permissions during the run"))).Error())
 	default:
 		r.finish("", "")
+		if r.association != nil {
+			r.activate()
+		}
 	}
 }
 
@@ -202,6 +207,8 @@ func (r *run) explain(status fleet.ExecutionStatus) string {
 	for _, step := range r.e.Steps {
 		switch {
 		case step.Status != status:
+		case r.association != nil:
+			return step.Reason
 		case step.Reason != "" && (parts == nil || status == fleet.ExecutionFailed):
 			parts = append(parts, "task "+step.Task+": "+step.Reason)
 		case status == fleet.ExecutionFailed && len(r.tasks()) > 1:

@@ -1,0 +1,131 @@
+package derive
+
+// The list of associations for each host.
+
+import (
+	"math"
+	"slices"
+
+	"fleet/node/fleet"
+	"fleet/node/spec/association"
+	"fleet/node/spec/bind"
+	"fleet/raftfsm/state"
+)
+
+// Catalog is the active revision of every association, bound to its documents and parameters.
+// It is valid until definitions, executions, operators or voters change, and until Expires.
+type Catalog struct {
+	Active  []*Active // by name
+	Expires int64     // the stamp at which the first owner expires
+
+	changed   int64
+	baselines []fleet.DefinitionView
+}
+
+// Active is the revision of an association that hosts keep.
+type Active struct {
+	association.Assignment
+
+	Association *fleet.Association
+	Owner       fleet.OperatorName
+	Err         error // its text is the Problem
+
+	bound     *bound
+	permitted func(*fleet.Node) bool
+	job       []byte // nil if it depends on the host
+}
+
+// NewCatalog binds the associations. eligible is as in Input.
+func NewCatalog(v state.View, eligible []fleet.NodeID) *Catalog {
+	c := &Catalog{Expires: math.MaxInt64}
+	for _, d := range v.Definitions(fleet.AssociationType, "", "", 0) {
+		rollouts := v.Rollouts(d.Name)
+		c.changed = max(c.changed, d.Versions[0].Stamp) // its removal, or its creation after one
+		if rollouts.Last != nil {
+			c.changed = max(c.changed, rollouts.Last.Stamp)
+		}
+		if rollouts.Active == nil {
+			continue
+		}
+		r := &run{View: v, e: rollouts.Active.Execution, in: Input{Eligible: eligible}}
+		a := r.active(rollouts.Last.Stamp)
+		if a == nil {
+			continue
+		}
+		if r.owner != nil && r.owner.Until != 0 {
+			c.Expires = min(c.Expires, r.owner.Until)
+		}
+		if a.bound != nil && a.job == nil && c.baselines == nil {
+			c.baselines = Baselines(v)
+		}
+		c.Active = append(c.Active, a)
+	}
+	return c
+}
+
+// Unused reports whether every host's list has the zero digest.
+func (c *Catalog) Unused() bool { return c.changed == 0 }
+
+// active binds the revision that r.e rolled out. It returns nil if this release cannot read it.
+func (r *run) active(settled int64) *Active {
+	version := r.SourceOf(&r.e)
+	content, err := association.Parse(r.DefinedContent(version.Content))
+	if err != nil {
+		return nil
+	}
+	a := &Active{Association: content, Owner: state.OwnerName(version), Assignment: association.Assignment{
+		Name: r.e.Name, Version: version.N, Defined: version.Stamp, Revision: r.e.Revision, Settled: settled,
+		Schedule: association.ScheduleOf(content), Severity: association.Severity(content), Paused: r.Paused(r.e.Type, r.e.Name),
+	}}
+	r.association, r.window, r.pins = content, association.Rollout(content), append([]fleet.ExecutionUse{}, r.e.Uses...)
+	if r.owner, a.Err = r.ActiveOwner(version, r.LastStamp()); a.Err == nil {
+		a.bound, a.Err = r.bind(&r.window.Tasks[0], nil)
+	}
+	if a.Err != nil {
+		a.bound, a.Problem = nil, short(a.Err.Error())
+		return a
+	}
+	if a.permitted = r.permitted(a.bound.need); !bind.NeedsBaselines(a.bound.req) {
+		a.job = association.Job{Document: a.bound.content, Parameters: a.bound.req.Parameters, RunAs: content.RunAs}.Encode()
+		a.Job = fleet.Sum(a.job)
+	}
+	return a
+}
+
+// Selector returns a test for the hosts of an association. One that has a Problem stays with
+// all hosts that it matches, so that they report it as unknown and keep their records.
+func (a *Active) Selector(v state.View) func(*fleet.Node) bool {
+	targets := make([]func(*fleet.Node) bool, len(a.Association.Targets))
+	for i := range targets {
+		targets[i] = matcher(v, &a.Association.Targets[i])
+	}
+	return func(n *fleet.Node) bool {
+		return slices.ContainsFunc(targets, func(matches func(*fleet.Node) bool) bool { return matches(n) }) && (a.Err != nil || a.permitted(n))
+	}
+}
+
+// List returns the associations of a host, and their jobs by digest.
+func (c *Catalog) List(v state.View, n *fleet.Node) (*association.List, map[fleet.Digest][]byte) {
+	list := &association.List{Fleet: v.Fleet().ID, Node: n.ID, Epoch: v.Trust().Epoch, Labels: n.Index, Changed: c.changed}
+	jobs := map[fleet.Digest][]byte{}
+	for _, a := range c.Active {
+		if !a.Selector(v)(n) {
+			continue
+		}
+		assigned, job := a.Assignment, a.job
+		if a.bound != nil && job == nil {
+			req := *a.bound.req
+			if err := bind.Baselines(&req, c.baselines, []fleet.NodeView{{InstanceId: n.ID, Labels: n.Labels}}); err != nil {
+				assigned.Problem = short(err.Error())
+			} else {
+				job = association.Job{Document: a.bound.content, Parameters: req.Parameters, RunAs: req.RunAs}.Encode()
+				assigned.Job = fleet.Sum(job)
+			}
+		}
+		if job != nil {
+			jobs[assigned.Job] = job
+		}
+		list.Assignments = append(list.Assignments, assigned)
+	}
+	return list, jobs
+}

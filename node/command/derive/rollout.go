@@ -1,0 +1,204 @@
+package derive
+
+// The rollout of an association is a window with one task. It starts whenever the association,
+// or a definition that it uses, has changed.
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+
+	"fleet/node/fleet"
+	"fleet/node/lib/wire"
+	"fleet/node/spec/association"
+	"fleet/node/spec/window"
+	"fleet/raftfsm/entry"
+	"fleet/raftfsm/state"
+)
+
+// ErrWaiting delays a rollout. It does not start without its canaries, or the leader could
+// skip them by calling them offline.
+var ErrWaiting error = fleet.Errorf(fleet.Unavailable, "every host that could be a canary is offline or needs an upgrade")
+
+var errInterrupted error = fleet.Errorf(fleet.Conflict, "the association was paused, or its owner lost their permissions")
+
+// maxUses keeps a record within entry.MaxRecord.
+const maxUses = 16 << 10 // bytes
+
+// Outdated reports whether an association needs a rollout that has not started.
+func Outdated(v state.View, name string) bool {
+	version, rollouts := v.Newest(fleet.AssociationType, name), v.Rollouts(name)
+	if version == nil || rollouts.Open != nil || v.Paused(fleet.AssociationType, name) {
+		return false
+	}
+	last := rollouts.Last
+	if last == nil || last.Source != version.Index || changedUse(v, last.Uses) != nil {
+		return true
+	}
+	interrupted := last.Status == fleet.ExecutionCancelled && last.Halted && v.StoppedBy(last.ID) == ""
+	return interrupted && (rollouts.Active == nil || rollouts.Active.Revision != last.Revision)
+}
+
+// changedUse returns a reference that now means another version, or nil.
+func changedUse(v state.View, uses []fleet.ExecutionUse) *fleet.ExecutionUse {
+	for i, u := range uses {
+		if now, err := v.FindVersion(u.Type, u.Name, u.Selector); err != nil || now.N != u.Version || now.Stamp != u.Stamp {
+			return &uses[i]
+		}
+	}
+	return nil
+}
+
+// findVersion resolves a reference, by the pins if there are any, and records it.
+func (r *run) findVersion(typ, name, selector string) (*fleet.DefinitionVersion, error) {
+	same := func(u fleet.ExecutionUse) bool { return u.Type == typ && u.Name == name && u.Selector == selector }
+	if r.pins == nil {
+		v, err := r.FindVersion(typ, name, selector)
+		if err == nil && !slices.ContainsFunc(r.uses, same) {
+			r.uses = append(r.uses, fleet.ExecutionUse{Type: typ, Name: name, Selector: selector, Version: v.N, Stamp: v.Stamp})
+		}
+		return v, err
+	}
+	if i := slices.IndexFunc(r.pins, same); i >= 0 {
+		if v, err := r.FindVersion(typ, name, fmt.Sprint(r.pins[i].Version)); err == nil && v.Stamp == r.pins[i].Stamp {
+			return v, nil
+		}
+	}
+	return nil, fleet.Errorf(fleet.NotFound, "the version of %s %s that was rolled out no longer exists", state.DefinitionNoun(typ), name)
+}
+
+// loadAssociation reads the task of a rollout, and finds out whether it may continue.
+func (r *run) loadAssociation(content []byte) {
+	a, err := association.Parse(content)
+	if r.broken = cmp.Or(r.broken, err); err != nil {
+		return
+	}
+	r.association, r.window = a, association.Rollout(a)
+	switch newest, used := r.Newest(r.e.Type, r.e.Name), changedUse(r.View, r.e.Uses); {
+	case r.broken != nil:
+	case newest.Index != r.e.Source:
+		r.broken = fleet.Errorf(fleet.Conflict, "version %d replaced it", newest.N)
+	case r.Paused(r.e.Type, r.e.Name):
+		r.broken = fleet.Errorf(fleet.Conflict, "the association was paused")
+	case used != nil:
+		r.broken = fleet.Errorf(fleet.Conflict, "%s %s changed", state.DefinitionNoun(used.Type), used.Name)
+	}
+}
+
+// changed starts the rollout of an association, and reports whether one is due.
+func (r *run) changed() (bool, error) {
+	name := r.in.Association
+	if !Outdated(r.View, name) {
+		return false, nil
+	}
+	r.e = fleet.Execution{Type: fleet.AssociationType, Name: name, Due: r.in.Time}
+	r.use(r.Newest(r.e.Type, name))
+	r.load()
+	err := r.beginRollout()
+	r.e.ID = r.Rollouts(name).NextID(r.Fleet().ID, name, r.e.Revision)
+	return true, err
+}
+
+// beginRollout fixes the revision of a rollout. If there is nothing to try, it passes at once.
+func (r *run) beginRollout() error {
+	if r.broken != nil {
+		return r.broken
+	}
+	task := &r.window.Tasks[0]
+	b, err := r.bind(task, nil)
+	if err != nil {
+		return err
+	}
+	slices.SortFunc(r.uses, func(a, b fleet.ExecutionUse) int {
+		return cmp.Or(cmp.Compare(a.Type, b.Type), cmp.Compare(a.Name, b.Name), cmp.Compare(a.Selector, b.Selector))
+	})
+	uses, hosts, skipped := wire.MustMarshal(r.uses), r.remaining(task, b.need), ""
+	if err := checkUses(uses); err != nil {
+		return err
+	}
+	switch _, err := r.canaries(task, hosts, false); {
+	case len(hosts) == 0:
+		skipped = "no hosts match yet"
+	case r.association.ApplyOnlyAtCronInterval && r.e.Scheduled():
+		skipped = "hosts apply it at the next scheduled time"
+	case errors.Is(err, errNoCanary):
+		return ErrWaiting
+	case err != nil:
+		return window.In("CanaryHosts", err)
+	}
+	version := r.SourceOf(&r.e)
+	r.e.Uses, r.e.Revision = r.uses, fleet.Sum(fmt.Appendf(uses, "%d %s", version.Stamp, version.Content)).String()[:32]
+	r.e.Status, r.e.Started, r.e.StartBy = fleet.ExecutionInProgress, r.in.Time, r.in.Time+int64(association.RolloutTime)
+	if skipped != "" {
+		r.decline(fleet.ExecutionSuccess, skipped)
+		r.e.Activated = true
+	}
+	return nil
+}
+
+func checkUses(encoded []byte) error {
+	if len(encoded) > maxUses {
+		return fleet.Errorf(fleet.TooLarge, "the names of the documents and parameters that it uses total %d bytes; the limit is %d", len(encoded), maxUses)
+	}
+	return nil
+}
+
+// rolloutHosts limits the hosts of a step to what one command can name, keeping the canaries.
+// The others apply the revision when it is active.
+func (r *run) rolloutHosts(task *fleet.WindowTask, hosts []*fleet.Node, first bool) []*fleet.Node {
+	var canaries []*fleet.Node
+	if first {
+		canaries, _ = r.canaries(task, hosts, false) // send reports the error
+	}
+	room := entry.MaxTargetNodes - len(canaries)
+	return slices.DeleteFunc(hosts, func(n *fleet.Node) bool {
+		if slices.Contains(canaries, n) {
+			return false
+		}
+		room--
+		return room < 0
+	})
+}
+
+// activate decides whether a rollout that ran to its end has passed.
+func (r *run) activate() {
+	last := r.lastStep(association.TaskName)
+	r.e.Activated = r.e.Status == fleet.ExecutionSuccess || r.e.Status == fleet.ExecutionIncomplete
+	if c := r.Command(last.Command); c != nil && last.Status == fleet.ExecutionFailed && !last.Canaries && last.Counts.Failed > 0 {
+		_, allowed := c.Limits()
+		if r.e.Activated = last.Counts.Failed <= allowed && last.Counts.NotStarted == 0; r.e.Activated {
+			r.e.Reason = cmp.Or(last.Reason, "the failures are within MaxErrors "+c.MaxErrors)
+		} else {
+			r.e.Reason = cmp.Or(last.Reason, "more hosts failed than MaxErrors "+c.MaxErrors+" allows")
+		}
+	}
+}
+
+// CheckAssociation is Check for a valid association.
+func CheckAssociation(v state.View, a *fleet.Association, owner *fleet.Operator) error {
+	r := &run{View: v, association: a, window: association.Rollout(a), owner: owner, in: Input{Offline: func(fleet.NodeID) bool { return false }}}
+	if err := r.check(); err != nil {
+		return association.WithoutTask(err)
+	}
+	task := &r.window.Tasks[0]
+	if hosts := r.remaining(task, partialPermission(task)); len(hosts) > 0 {
+		if _, err := r.canaries(task, hosts, false); err != nil {
+			return window.In("CanaryHosts", err)
+		}
+	}
+	return checkUses(wire.MustMarshal(r.uses))
+}
+
+// AssociationProblem reports why a stored version of an association cannot be rolled out now.
+func AssociationProblem(v state.View, version *fleet.DefinitionVersion, stamp int64) error {
+	a, err := association.Parse(v.DefinedContent(version.Content))
+	if err != nil {
+		return err
+	}
+	owner, err := v.ActiveOwner(version, stamp)
+	if err != nil {
+		return err
+	}
+	return CheckAssociation(v, a, owner)
+}
