@@ -39,7 +39,7 @@ func (n *Node) askVoter(ctx context.Context, voter fleet.NodeID) (time.Time, err
 		Program: n.program.Digest(),
 		Keys:    n.ringKeys.Wanted(),
 
-		Inventory: n.inventory.Digest(),
+		Inventory: n.inventory.Digest(), Assignments: n.assignments.Digest(),
 	}
 	rand.Read(req.Nonce[:])
 	resp, err := rpc.Call[rpc.HeartbeatRequest, rpc.HeartbeatResponse](ctx, n.rpc, rpc.QuorumHost(voter), rpc.MethodHeartbeat, req)
@@ -67,6 +67,7 @@ func (n *Node) askVoter(ctx context.Context, voter fleet.NodeID) (time.Time, err
 		n.heardOutside(half, voter, resp)
 	}
 	n.takeName()
+	n.assignments.Heard(voter, resp.Assignments)
 	if n.view.Leads(voter, n.trust.Load().K) && n.inbound.set(presence.Dial(resp.Dial)) {
 		n.log.Info("the leader has dialled this host", "answered", presence.Dial(resp.Dial) == presence.Answers)
 	}
@@ -107,7 +108,7 @@ func (n *Node) warnings() []string {
 }
 
 // answerHeartbeat is a voter's side of a heartbeat.
-func (m *member) answerHeartbeat(_ context.Context, peer identity.Peer, req *rpc.HeartbeatRequest) (*rpc.HeartbeatResponse, error) {
+func (m *member) answerHeartbeat(ctx context.Context, peer identity.Peer, req *rpc.HeartbeatRequest) (*rpc.HeartbeatResponse, error) {
 	store := m.fsm.Store()
 	if store.Node(peer.Node) == nil {
 		return nil, fleet.Errorf(fleet.Unavailable, "%s is not in this voter's copy of the registry", peer.Node)
@@ -119,12 +120,14 @@ func (m *member) answerHeartbeat(_ context.Context, peer identity.Peer, req *rpc
 	m.n.callsFrom(peer)
 	m.n.seen.Record(peer.Node, presence.Seen{
 		LastSeen: now, Version: req.Version, Program: req.Program, Boot: req.Boot, Source: peer.Source, Trust: req.TrustVersion, Warnings: req.Warnings, Keys: req.Keys,
+		Associations: req.Assignments != nil,
 	})
 	m.n.seen.Hear(peer.Node, req.Boot, peer.Source, now)
 	m.puller.Heard(peer.Node, req.Inventory)
 	resp := &rpc.HeartbeatResponse{
 		Nonce: req.Nonce, Time: m.Stamp().UnixNano(), Ahead: int64(m.Ahead()), Leader: m.quorum.Leader(), Clones: m.n.seen.Clones(peer.Node, now), Version: m.n.cfg.Version,
 		Keys: m.gossipKeys.For(req.Keys), Starts: uint32(m.n.seen.Starts(peer.Node, now)),
+		Assignments: m.assigner.Heard(ctx, peer.Node, req.Assignments),
 	}
 	if resp.Leader == m.n.info.Node {
 		resp.Dial = uint8(m.reach.Of(peer.Node).Dial)
@@ -141,7 +144,7 @@ func (m *member) answerHeartbeat(_ context.Context, peer identity.Peer, req *rpc
 func (m *member) presence() *rpc.PresenceResponse {
 	rows := map[fleet.NodeID]rpc.PresenceRow{}
 	for id, s := range m.n.seen.All() {
-		rows[id] = rpc.PresenceRow{ID: id, LastSeen: s.LastSeen.UnixNano(), Version: s.Version, Program: s.Program, Warnings: s.Warnings, Keys: s.Keys, Starts: uint32(m.n.seen.Starts(id, m.n.cfg.Now())), Clones: m.n.seen.Clones(id, m.n.cfg.Now())}
+		rows[id] = rpc.PresenceRow{ID: id, Associations: s.Associations, LastSeen: s.LastSeen.UnixNano(), Version: s.Version, Program: s.Program, Warnings: s.Warnings, Keys: s.Keys, Starts: uint32(m.n.seen.Starts(id, m.n.cfg.Now())), Clones: m.n.seen.Clones(id, m.n.cfg.Now())}
 	}
 	for _, id := range m.rpc.Reversed() { // it may have told others that it is there
 		if _, heard := rows[id]; !heard {

@@ -12,6 +12,7 @@ import (
 	"fleet/gossip"
 	"fleet/node/cluster/backup"
 	"fleet/node/command/runcmd"
+	"fleet/node/feature/assignments"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/logging"
@@ -60,6 +61,9 @@ func (n *Node) RunProcess(ctx context.Context, spec process.Spec) (process.Exit,
 	}
 	return process.Run(ctx, spec)
 }
+
+// Runner runs this host's commands.
+func (n *Node) Runner() assignments.Runner { return n.orders.Runner }
 
 // Version is that of the program.
 func (n *Node) Version() string { return n.cfg.Version }

@@ -34,6 +34,7 @@ import (
 	"fleet/node/command/orders"
 	"fleet/node/command/runcmd"
 	"fleet/node/feature/apps"
+	"fleet/node/feature/assignments"
 	"fleet/node/feature/doorway"
 	"fleet/node/feature/inventory"
 	"fleet/node/feature/program"
@@ -200,13 +201,14 @@ type Node struct {
 	leaveMu    sync.Mutex  // held while it does
 
 	// Its work: parts.go, diskroom.go.
-	parts     []namedPart
-	orders    *orders.Orders
-	program   *program.Program
-	inventory *inventory.Inventory
-	apps      *apps.Apps
-	disk      *disk.Budget
-	blobs     *blob.Store
+	parts       []namedPart
+	orders      *orders.Orders
+	program     *program.Program
+	inventory   *inventory.Inventory
+	apps        *apps.Apps
+	assignments *assignments.Keeper
+	disk        *disk.Budget
+	blobs       *blob.Store
 }
 
 // New opens the data directory and builds the host. It takes the port, the
@@ -288,7 +290,7 @@ func New(cfg Config) (_ *Node, err error) {
 	})
 	if n.orders, err = orders.New(n, runcmd.Config{
 		Blobs: n.blobs, Starter: cfg.Starter, Now: cfg.Now, Cgroups: cfg.Cgroups, Limits: cfg.Limits, Outlive: cfg.Outlive, Restart: cfg.Restart,
-		Space: n.disk.Check, UseReserve: n.useReserve, Plugins: n.plugins(), Secret: n.apps.Secret,
+		Space: n.disk.Check, UseReserve: n.useReserve, Plugins: n.plugins(), Secret: n.apps.Secret, Rollout: n.assignments.Rollout,
 	}, journal.Hooks{At: cfg.At, Sync: cfg.Sync}); err != nil {
 		return nil, err
 	}

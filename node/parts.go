@@ -11,9 +11,11 @@ import (
 	"fleet/node/command/archive"
 	"fleet/node/command/runcmd"
 	"fleet/node/feature/apps"
+	"fleet/node/feature/assignments"
 	"fleet/node/feature/doorway"
 	"fleet/node/feature/inventory"
 	"fleet/node/feature/patch"
+	"fleet/node/feature/resource"
 	"fleet/node/fleet"
 	"fleet/node/peer/rpc"
 )
@@ -30,11 +32,14 @@ func (n *Node) hostParts() []namedPart {
 		RemoteForwarding: inventory.Yes(n.cfg.Sessions.RemoteForwarding), AgentForwarding: inventory.Yes(n.cfg.Sessions.AgentForwarding),
 	})
 	n.apps = apps.New(n, n.cfg.Socket, n.cfg.Parameters)
+	n.assignments = assignments.New(n, n.inventory)
 	parts := []namedPart{
 		{"upgrade", n.program},
 		{"inventory", n.inventory},
 		{"apps", n.apps},
 		{"patches", patch.New(n, n.inventory, n.cfg.Restart)},
+		{"resources", resource.New(n)},
+		{"associations", n.assignments},
 		{"sessions", doorway.NewPart(n, n.cfg.Sessions)},
 	}
 	if n.cfg.Metrics != "" {
@@ -50,11 +55,13 @@ func (h quorumHalf) quorumParts() []namedPart {
 		index = h.cfg.index
 	}
 	h.puller = inventory.NewPuller(h, index)
+	h.assigner = assignments.NewAssigner(h)
 	return []namedPart{
 		{"crosscheck", h.checks},
 		{"archive", archive.New(h)},
 		{"backups", h.backups},
 		{"scheduler", scheduler.New(h)},
+		{"assigner", h.assigner},
 		{"copies", h.copies},
 		{"keyring", h.keyring},
 		{"gossip keys", h.gossipKeys},

@@ -23,6 +23,7 @@ import (
 	"fleet/node/command/copies"
 	"fleet/node/command/cosign"
 	"fleet/node/command/dispatch"
+	"fleet/node/feature/assignments"
 	"fleet/node/feature/doorway"
 	"fleet/node/feature/facts"
 	"fleet/node/feature/inventory"
@@ -59,6 +60,7 @@ type member struct {
 	reach      *reach.Prober
 	facts      *facts.Facts
 	puller     *inventory.Puller
+	assigner   *assignments.Assigner
 	histories  *blob.Store // the sealed rows of ended commands
 	parts      []namedPart
 	answers    *rpc.Server // what it and its parts answer

@@ -206,12 +206,14 @@ func (r *Runner) killLeftovers(ctx context.Context, e *journal.Entry, cancelled 
 // run runs a started command, from where past says that it is, and journals its
 // result.
 func (r *Runner) run(ctx, running context.Context, e *journal.Entry, j *job, past *progress) {
+	observer := r.observerOf(running, j)
 	steps, outcomes, left := r.runSteps(running, e, j, past)
 	if left {
 		r.cfg.Logger.Info("command goes on without this agent", "command", e.Command)
 		return
 	}
 	whole := overall(j.steps, outcomes)
+	r.show(observer, steps, whole)
 	if whole.State == fleet.Cancelled || whole.State == fleet.Interrupted {
 		now, _ := r.cfg.Journal.Lookup(e.Key)
 		// It may have ended before it had taken back what runs, or been cancelled during a hangup.
@@ -318,9 +320,13 @@ func (r *Runner) runSteps(ctx context.Context, e *journal.Entry, j *job, past *p
 			if again != nil {
 				began = time.Unix(0, again.Started)
 			}
-			if again != nil && past.pending(r.cfg.Boot) {
+			switch {
+			case again != nil && past.pending(r.cfg.Boot):
 				o, stdout, stderr = after(s, Outcome{State: fleet.Failed, Code: again.Code}), again.Stdout, again.Stderr
-			} else {
+			case j.local != nil:
+				task.Stdout, task.Stderr = j.local.Stdout, j.local.Stderr
+				o = after(s, r.callPlugin(ctx, task))
+			default:
 				o, stdout, stderr = r.runStep(ctx, task, again, inline)
 			}
 			if o.restart && r.cfg.Restart {
@@ -427,7 +433,7 @@ func (r *Runner) starter(k journal.Key, j *job, kept string, attended bool, left
 		}
 		plugin := spec.Spawned
 		spec.Spawned = func(id process.Identity) error {
-			err := r.cfg.Journal.Spawn(k, journal.Spawned{PID: id.PID, Start: id.Start, Boot: id.Boot, Mark: id.Mark})
+			err := r.spawned(k, j, journal.Spawned{PID: id.PID, Start: id.Start, Boot: id.Boot, Mark: id.Mark})
 			if err != nil && r.cancelOf(k) != nil {
 				r.stop(k) // is about to be: the step must not seem to have failed
 			}
@@ -459,6 +465,9 @@ func (r *Runner) secret(ctx context.Context, name string, version uint32) (strin
 // foreign text may become a path.
 func dirName(k journal.Key) string {
 	sum := sha256.Sum256([]byte(k.String()))
+	if k.Attempt == localAttempt {
+		return localPrefix + hex.EncodeToString(sum[:16])
+	}
 	return hex.EncodeToString(sum[:16])
 }
 

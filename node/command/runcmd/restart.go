@@ -138,8 +138,13 @@ func (r *Runner) resume(ctx context.Context, k journal.Key, p *progress, expires
 			return false, true
 		}
 	}
-	if p.pending(r.cfg.Boot) {
-		return true, false
+	return r.continueAfterRestart(k, p), false
+}
+
+// continueAfterRestart is resume without the time limit.
+func (r *Runner) continueAfterRestart(k journal.Key, p *progress) bool {
+	if _, err := r.dir.Lstat(restartName(k)); err != nil || p.pending(r.cfg.Boot) {
+		return true
 	}
 	// From now on it is like any other command: this agent can be replaced, and a
 	// crash ends it.
@@ -152,7 +157,7 @@ func (r *Runner) resume(ctx context.Context, k journal.Key, p *progress, expires
 	if err = errors.Join(err, r.dir.Remove(restartName(k)), private.SyncRoot(r.dir)); err != nil {
 		r.cfg.Logger.Warn("command does not go on after the restart", "command", k.Command, "err", err)
 	}
-	return err == nil, false
+	return err == nil
 }
 
 // pending reports whether the restart has not happened yet: only this agent was
@@ -164,6 +169,13 @@ func (p *progress) pending(boot func() (string, error)) bool {
 
 // replay puts before the output of a step what it printed before the restart.
 func (r *Runner) replay(to io.Writer, s StreamDetail) {
+	if r.copyStream(to, s); !s.Blob.IsZero() {
+		r.cfg.Blobs.Unpin(s.Blob)
+	}
+}
+
+// copyStream writes the stored part of an output.
+func (r *Runner) copyStream(to io.Writer, s StreamDetail) {
 	if len(s.Inline) > 0 {
 		_, _ = to.Write(s.Inline) // never fails
 		return
@@ -177,7 +189,6 @@ func (r *Runner) replay(to io.Writer, s StreamDetail) {
 		err = errors.Join(err, b.Close())
 	}
 	if err != nil {
-		r.cfg.Logger.Warn("output of before the restart is lost", "err", err)
+		r.cfg.Logger.Warn("stored output not read", "err", err)
 	}
-	r.cfg.Blobs.Unpin(s.Blob)
 }

@@ -114,6 +114,10 @@ type Config struct {
 	// Secret is a secret parameter that a grant lets this host read; nil has none.
 	Secret func(ctx context.Context, name string, version uint32) (string, error)
 
+	// Rollout is called before the command of an association's rollout runs, and may wait
+	// for a local run. mark is the parameter document.Association. It may be, or return, nil.
+	Rollout func(ctx context.Context, t *ticket.Ticket, mark []string, parameters map[string][]string) *Observer
+
 	Trust  func() *identity.Trust // newest held
 	Clock  Clock
 	Report Report
@@ -194,8 +198,10 @@ type Runner struct {
 
 	deliveries sync.Mutex // one decision about a delivery at a time
 	documents  parsed
+	locals     sync.WaitGroup // calls of RunLocal
 
 	mu         sync.Mutex // guards what follows
+	serving    bool       // Run has started and not ended
 	queue      []journal.Key
 	known      map[journal.Key]queued                  // of what has no result yet
 	staged     map[journal.Key]int64                   // accepted, waiting for a Release until this time
@@ -310,6 +316,7 @@ func (r *Runner) Run(stop context.Context) error {
 	ctx, cancel := context.WithCancelCause(context.WithoutCancel(stop))
 	defer cancel(nil)
 	r.sweep()
+	r.serveLocal()
 	var wg sync.WaitGroup
 	for range maxParallelIn + maxAttended { // nextLocked says how many work
 		wg.Go(func() { r.work(ctx) })
@@ -323,6 +330,7 @@ func (r *Runner) Run(stop context.Context) error {
 	case err = <-r.dead:
 	}
 	cancel(process.ErrLeft)
+	r.leaveLocal()
 	wg.Wait()
 	if err == nil {
 		select { // while the last commands were being ended
@@ -565,6 +573,10 @@ type job struct {
 	account process.Account
 
 	carried document.Find // what the command brings with it
+
+	ticket     *ticket.Ticket
+	parameters map[string][]string
+	local      *Local // nil for a command
 }
 
 // prepare reads a document and its parameters. Whatever is wrong with them is
@@ -580,7 +592,7 @@ func (r *Runner) prepare(content, parameters []byte, t *ticket.Ticket) (*job, er
 			return nil, fmt.Errorf("parameters: %w", err)
 		}
 	}
-	j := &job{doc: doc, carried: document.CarriedBy(values)}
+	j := &job{doc: doc, carried: document.CarriedBy(values), ticket: t, parameters: values}
 	if j.account, err = r.cfg.Account(t.RunAs); err != nil {
 		return nil, err
 	}

@@ -23,6 +23,7 @@ var Types = []Type{
 	typeOf[User]("Fleet:User", "user", "user accounts"),
 	typeOf[Certificate]("Fleet:Certificate", "certificate", "service certificates and their expiry"),
 	typeOf[Timer]("Fleet:Timer", "timer", "cron jobs and systemd timers"),
+	typeOf[Association](AssociationType, "association", "the result of each association that the host keeps"),
 	typeOf[SessionPolicy](SessionPolicyType, "session_policy", "the session policy of the running agent; one row"),
 }
 

@@ -29,6 +29,8 @@ type Seen struct {
 	Keys     uint32                 // version of the gossip keys that the host holds; 0 for not known
 	Reach    map[fleet.NodeID]Reach // by quorum host, in answers that several made; nil in a Table
 	Clones   []string               // where several hosts were heard from that say they are this one; nil for one
+
+	Associations bool // its release supports them
 }
 
 // Reach is how one quorum host gets to a host.

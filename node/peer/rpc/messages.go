@@ -2,6 +2,7 @@ package rpc
 
 import (
 	"errors"
+	"slices"
 	"time"
 
 	"fleet/node/fleet"
@@ -40,6 +41,9 @@ type HeartbeatRequest struct {
 	// Inventory is the SHA-256 of the newest signed list of what this host has
 	// (node/feature/inventory); nil while there is none.
 	Inventory *fleet.Digest `msgpack:"y,omitempty"`
+
+	// Assignments is the digest of this host's list of associations; nil in releases without them.
+	Assignments *fleet.Digest `msgpack:"as,omitempty"`
 }
 
 // Validate checks the limits of the text.
@@ -76,6 +80,9 @@ type HeartbeatResponse struct {
 	Starts uint32 `msgpack:"a,omitempty"` // how often the caller was started in the last ten minutes
 
 	Ahead int64 `msgpack:"h,omitempty"` // how far Time is ahead of the quorum host's clock, in nanoseconds
+
+	// Assignments is the digest of the list that the caller should have, if it sent its own.
+	Assignments *fleet.Digest `msgpack:"as,omitempty"`
 }
 
 // GossipKeys are the keys of the ring: the first seals, all open.
@@ -711,20 +718,22 @@ const MaxObstacle = 200
 // DeriveRequest asks a voter to derive and sign the next record of an execution. Its
 // fields are those of node/command/derive.Input.
 type DeriveRequest struct {
-	Execution string         `msgpack:"e,omitempty"`
-	Window    string         `msgpack:"w,omitempty"`
-	Time      int64          `msgpack:"t"`
-	Stamp     int64          `msgpack:"s"`
-	Index     uint64         `msgpack:"i"`
-	Offline   []fleet.NodeID `msgpack:"o,omitempty"`
-	Doubtful  []uint32       `msgpack:"d,omitempty"`
-	Obstacle  string         `msgpack:"b,omitempty"`
+	Execution   string         `msgpack:"e,omitempty"`
+	Window      string         `msgpack:"w,omitempty"`
+	Association string         `msgpack:"a,omitempty"`
+	Time        int64          `msgpack:"t"`
+	Stamp       int64          `msgpack:"s"`
+	Index       uint64         `msgpack:"i"`
+	Offline     []fleet.NodeID `msgpack:"o,omitempty"`
+	Doubtful    []uint32       `msgpack:"d,omitempty"`
+	Obstacle    string         `msgpack:"b,omitempty"`
 }
 
 // Validate requires exactly one subject.
 func (r *DeriveRequest) Validate() error {
-	if (r.Execution == "") == (r.Window == "") || len(r.Obstacle) > MaxObstacle {
-		return fleet.Errorf(fleet.Invalid, "expected either an execution or a window, and an obstacle of at most %d bytes", MaxObstacle)
+	subjects := slices.DeleteFunc([]string{r.Execution, r.Window, r.Association}, func(s string) bool { return s == "" })
+	if len(subjects) != 1 || len(r.Obstacle) > MaxObstacle {
+		return fleet.Errorf(fleet.Invalid, "expected one execution, window or association, and an obstacle of at most %d bytes", MaxObstacle)
 	}
 	return nil
 }
@@ -880,6 +889,8 @@ type PresenceRow struct {
 	Program  fleet.Digest `msgpack:"p"`           // that the host runs; zero for not known
 	Keys     uint32       `msgpack:"k,omitempty"` // version of the gossip keys that the host holds
 	Starts   uint32       `msgpack:"s,omitempty"` // how often it was started in the last ten minutes
+
+	Associations bool `msgpack:"as,omitempty"` // its release supports them
 }
 
 // Validate checks every row.

@@ -36,6 +36,8 @@ const (
 	MethodLeave         = "Leave"
 	MethodAppoint       = "Appoint"
 	MethodGranted       = "Granted"
+	MethodAssignments   = "Assignments"
+	MethodJobs          = "Jobs"
 
 	MethodListed       = "Listed"
 	MethodFetchProgram = "FetchProgram"
@@ -49,6 +51,8 @@ const (
 	MethodGetBlob       = "GetBlob"
 	MethodReadOutput    = "ReadOutput"
 	MethodInventory     = "Inventory"
+	MethodReassign      = "Reassign"
+	MethodRuns          = "Runs"
 	MethodCandidate     = "Candidate"
 	MethodInstallQuorum = "InstallQuorum"
 	MethodMeet          = "Meet"
@@ -110,6 +114,10 @@ var Methods = []Method{
 	// What grants let a host read, in clear.
 	{MethodGranted, fromAgents, 1 << 10, 16 << 20, 2, 15 * time.Second, false},
 
+	// A host's own associations.
+	{MethodAssignments, fromAgents, 1 << 10, 1<<20 + 1<<10, 2, 5 * time.Second, false},
+	{MethodJobs, fromAgents, 32 << 10, MaxJobs + 16<<10, 1, 2 * time.Minute, false},
+
 	// What a host passes on for its root: the root key's signature makes it true.
 	{MethodAppoint, fromAgents, 16 << 10, 16 << 10, 1, 30 * time.Second, false},
 
@@ -133,6 +141,8 @@ var Methods = []Method{
 	{MethodGetBlob, fromQuorum, 0, MaxBlob, 8, 10 * time.Minute, true},
 	{MethodReadOutput, fromQuorum, 1 << 10, MaxPiece + 4<<10, 16, 3 * ReadWait, false},
 	{MethodInventory, fromQuorum, 4 << 10, MaxInventory + 4<<10, 2, 90 * time.Second, false},
+	{MethodReassign, fromQuorum, 1 << 10, 1 << 10, 2, 3 * time.Second, false},
+	{MethodRuns, fromQuorum, 1 << 10, 256 << 10, 8, 10 * time.Second, false},
 	{MethodMeet, fromQuorum, 1 << 10, 1 << 10, 64, 15 * time.Second, false},
 	{MethodCandidate, fromQuorum, 1 << 10, 4 << 10, 2, 30 * time.Second, false},
 	{MethodInstallQuorum, fromQuorum, 96 << 10, 1 << 10, 1, 60 * time.Second, false},

@@ -1,0 +1,221 @@
+package runcmd
+
+// Local runs are those that a host starts by itself, for its associations. They have the steps,
+// limits and keepers of a command, but no ticket, no journal entry and no signed result.
+
+import (
+	"context"
+	"errors"
+	"io"
+	"io/fs"
+	"maps"
+	"math"
+	"slices"
+	"strings"
+
+	"fleet/node/command/journal"
+	"fleet/node/document"
+	"fleet/node/fleet"
+	"fleet/node/system/process"
+	"fleet/node/trust/ticket"
+)
+
+const (
+	localAttempt = math.MaxUint32 // in the key of a local run
+	localPrefix  = "local-"       // of its directories, which sweep and older releases leave alone
+)
+
+// ErrBusy means that a local run cannot start now: the agent is starting, stopping or being replaced.
+var ErrBusy = errors.New("the agent cannot start a run now")
+
+// Observer receives the output and the outcome of a run.
+type Observer struct {
+	Stdout, Stderr io.Writer // must not fail
+
+	// Done is not called if the run continues under the next agent.
+	Done func(Outcome)
+}
+
+// Local is a local run. Its caller stores what the journal would.
+type Local struct {
+	ID         fleet.CommandID
+	Document   []byte
+	Parameters []byte // as in a Delivery
+	RunAs      string
+
+	// Resume continues a run that an earlier agent started, if that is possible. Otherwise
+	// it kills Leftover, the last process of that run, and the outcome is Interrupted.
+	Resume   bool
+	Leftover *journal.Spawned
+
+	// Starting is called before the first step of a new run, and Spawned before each process
+	// runs. After an error, nothing starts.
+	Starting func() error
+	Spawned  func(journal.Spawned) error
+
+	Observer
+}
+
+func localKey(id fleet.CommandID) journal.Key { return journal.Key{Command: id, Attempt: localAttempt} }
+
+// RunLocal runs a document, and leaves it to the next agent if ctx ends. The outcome
+// Undeliverable means that nothing ran, because a secret or an account could not be looked up.
+// It returns only ErrBusy and the error of Starting.
+func (r *Runner) RunLocal(ctx context.Context, l Local) error {
+	k := localKey(l.ID)
+	running, ok := r.enterLocal(ctx, k, l.Resume)
+	if !ok {
+		return ErrBusy
+	}
+	defer r.locals.Done()
+	defer r.leaveQueue(k)
+	defer context.AfterFunc(ctx, func() { r.stopLocal(k) })()
+	e := &journal.Entry{Key: k}
+	j, err := r.prepare(l.Document, l.Parameters, &ticket.Ticket{Command: l.ID, RunAs: l.RunAs})
+	var past *progress
+	if l.Resume {
+		if past, ok = r.takeBack(k); !ok || err != nil || past.Again != nil && !r.continueAfterRestart(k, past) {
+			if l.Leftover != nil {
+				e.Spawned = []journal.Spawned{*l.Leftover}
+			}
+			if reason := r.killLeftovers(running, e, false); running.Err() == nil {
+				r.removeLocalDirs(func(name string) bool { return strings.HasPrefix(name, dirName(k)) })
+				l.Done(Outcome{State: fleet.Interrupted, Code: -1, Reason: reason})
+			}
+			return nil
+		}
+	} else {
+		if err == nil {
+			err = r.secretsAtHand(running, j)
+		}
+		if err != nil {
+			o := failed("%v", err)
+			if fleet.KindOf(err) == fleet.Unavailable || running.Err() != nil {
+				o.State = fleet.Undeliverable
+			}
+			l.Done(o)
+			return nil
+		}
+		if err := l.Starting(); err != nil {
+			return err
+		}
+	}
+	j.local = &l
+	if _, outcomes, left := r.runSteps(running, e, j, past); !left {
+		l.Done(overall(j.steps, outcomes))
+		r.removeLocalDirs(func(name string) bool { return strings.HasPrefix(name, dirName(k)) })
+	}
+	return nil
+}
+
+// secretsAtHand returns an error if a job needs a secret while no voter answers and the cache
+// has expired. Otherwise the steps before the one that needs it would change the host.
+func (r *Runner) secretsAtHand(ctx context.Context, j *job) error {
+	values := slices.Concat(slices.Collect(maps.Values(j.parameters))...)
+	var unavailable error
+	_, _, _ = document.OpenSecrets(values, func(name string, version uint32) (string, error) {
+		if unavailable == nil {
+			if _, err := r.secret(ctx, name, version); fleet.KindOf(err) == fleet.Unavailable {
+				unavailable = fleet.Errorf(fleet.Unavailable, "cannot read the secret %s: %v", name, err)
+			}
+		}
+		return "", nil // other errors fail the step that uses it
+	})
+	return unavailable
+}
+
+// enterLocal counts a local run among the running commands, so that reboots and upgrades wait for it.
+func (r *Runner) enterLocal(ctx context.Context, k journal.Key, resumed bool) (context.Context, bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if !r.serving || ctx.Err() != nil || r.sole != nil && !resumed {
+		return nil, false
+	}
+	running, stop := context.WithCancelCause(context.WithoutCancel(ctx))
+	r.running[k] = stop
+	r.locals.Add(1)
+	return running, true
+}
+
+// leaveQueue frees the slot of a local run. Unlike a worker, its caller takes no next command.
+func (r *Runner) leaveQueue(k journal.Key) {
+	r.leave(k)
+	signal(r.wake)
+}
+
+func (r *Runner) stopLocal(k journal.Key) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if stop := r.running[k]; stop != nil {
+		stop(process.ErrLeft)
+	}
+}
+
+func (r *Runner) serveLocal() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.serving = true
+}
+
+// leaveLocal leaves all local runs to the next agent.
+func (r *Runner) leaveLocal() {
+	r.mu.Lock()
+	r.serving = false
+	for k, stop := range r.running {
+		if k.Attempt == localAttempt {
+			stop(process.ErrLeft)
+		}
+	}
+	r.mu.Unlock()
+	r.locals.Wait()
+}
+
+// SweepLocal removes the directories of all local runs but those that will be resumed.
+// Call it before the first RunLocal.
+func (r *Runner) SweepLocal(resumed []fleet.CommandID) {
+	r.removeLocalDirs(func(name string) bool {
+		return !slices.ContainsFunc(resumed, func(id fleet.CommandID) bool { return strings.HasPrefix(name, dirName(localKey(id))) })
+	})
+}
+
+func (r *Runner) removeLocalDirs(which func(name string) bool) {
+	entries, err := fs.ReadDir(r.dir.FS(), ".")
+	for _, e := range entries {
+		if strings.HasPrefix(e.Name(), localPrefix) && which(e.Name()) {
+			err = errors.Join(err, r.dir.RemoveAll(e.Name()))
+		}
+	}
+	if err != nil && !errors.Is(err, fs.ErrClosed) {
+		r.cfg.Logger.Warn("directory of a local run not removed", "err", err)
+	}
+}
+
+// spawned records a process before it runs.
+func (r *Runner) spawned(k journal.Key, j *job, s journal.Spawned) error {
+	if j.local != nil {
+		return j.local.Spawned(s)
+	}
+	return r.cfg.Journal.Spawn(k, s)
+}
+
+// observerOf returns the observer of a rollout's command, or nil. Only voters can send a
+// command with a derived ID.
+func (r *Runner) observerOf(ctx context.Context, j *job) *Observer {
+	mark := j.parameters[document.Association]
+	if mark == nil || r.cfg.Rollout == nil || !fleet.IsDerivedID(string(j.ticket.Command)) {
+		return nil
+	}
+	return r.cfg.Rollout(ctx, j.ticket, mark, j.parameters)
+}
+
+// show gives an observer, which may be nil, the output and outcome of a command.
+func (r *Runner) show(o *Observer, steps []StepDetail, whole Outcome) {
+	if o == nil {
+		return
+	}
+	for i := range steps {
+		r.copyStream(o.Stdout, steps[i].Stdout)
+		r.copyStream(o.Stderr, steps[i].Stderr)
+	}
+	o.Done(whole)
+}

@@ -1,0 +1,233 @@
+package assignments
+
+// The voters' side: each host's list, from this voter's state.
+
+import (
+	"context"
+	"log/slog"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"fleet/node/command/derive"
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/lib/sleep"
+	"fleet/node/peer/presence"
+	"fleet/node/peer/rpc"
+	"fleet/node/spec/association"
+	"fleet/raftfsm/state"
+)
+
+// Quorum is the quorum host that an Assigner runs on.
+type Quorum interface {
+	Store() *state.Store
+	Read(ctx context.Context) (*state.Store, error)
+	Eligible(ctx context.Context) ([]fleet.NodeID, error)
+	Heard(node fleet.NodeID) presence.Seen
+	Live(seen presence.Seen) bool
+	QuorumRPC() *rpc.Client
+	Log(component string) *slog.Logger
+}
+
+const (
+	// hintAge is how old a catalog may be for heartbeat replies, which bounds the cost of binding.
+	hintAge = time.Second
+
+	notifyPause = 250 * time.Millisecond
+	notifiers   = 32
+)
+
+// Assigner is the part of a quorum host that gives hosts their lists.
+type Assigner struct {
+	host Quorum
+
+	mu       sync.Mutex // guards what follows
+	catalog  *derive.Catalog
+	built    time.Time // monotonic
+	stale    []<-chan struct{}
+	eligible []fleet.NodeID
+	digests  map[fleet.NodeID]listDigest   // for catalog
+	held     map[fleet.NodeID]fleet.Digest // what each host has, or was last told to fetch
+}
+
+type listDigest struct {
+	row    uint64 // the log index of the host's row
+	digest fleet.Digest
+}
+
+// NewAssigner returns the assigner of a quorum host.
+func NewAssigner(host Quorum) *Assigner {
+	return &Assigner{host: host, held: map[fleet.NodeID]fleet.Digest{}}
+}
+
+// Run does nothing: a follower only answers.
+func (a *Assigner) Run(ctx context.Context) error {
+	<-ctx.Done()
+	return nil
+}
+
+// Catalog returns the active associations as of now. The caller must not change them.
+func (a *Assigner) Catalog(ctx context.Context) (*derive.Catalog, error) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	err := a.refreshLocked(ctx, 0)
+	return a.catalog, err
+}
+
+// refreshLocked rebuilds an outdated catalog that is older than maxAge.
+func (a *Assigner) refreshLocked(ctx context.Context, maxAge time.Duration) error {
+	if a.catalog != nil && time.Since(a.built) < maxAge {
+		return nil
+	}
+	eligible, err := a.host.Eligible(ctx)
+	if err != nil {
+		return err
+	}
+	store := a.host.Store()
+	if a.catalog != nil && store.LastStamp() < a.catalog.Expires && slices.Equal(eligible, a.eligible) && !slices.ContainsFunc(a.stale, closed) {
+		return nil
+	}
+	store = store.Snapshot()
+	a.stale = []<-chan struct{}{store.WatchDefinitions(), store.WatchExecutions(), store.WatchOperators(), store.WatchTrust(), store.Abandoned()}
+	a.catalog, a.built, a.eligible, a.digests = derive.NewCatalog(store.View, eligible), time.Now(), eligible, map[fleet.NodeID]listDigest{}
+	return nil
+}
+
+func closed(c <-chan struct{}) bool {
+	select {
+	case <-c:
+		return true
+	default:
+		return false
+	}
+}
+
+func (a *Assigner) digestLocked(v state.View, n *fleet.Node) fleet.Digest {
+	if a.catalog.Unused() {
+		return fleet.Digest{}
+	}
+	known, ok := a.digests[n.ID]
+	if !ok || known.row != n.Index {
+		list, _ := a.catalog.List(v, n)
+		known = listDigest{n.Index, list.Digest()}
+		a.digests[n.ID] = known
+	}
+	return known.digest
+}
+
+// Heard takes the digest in a host's heartbeat, and returns the one for the reply. Both can be nil.
+func (a *Assigner) Heard(ctx context.Context, node fleet.NodeID, held *fleet.Digest) *fleet.Digest {
+	store := a.host.Store()
+	n := store.Node(node)
+	if held == nil || n == nil {
+		return nil
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.held[node] = *held; a.refreshLocked(ctx, hintAge) != nil {
+		return nil
+	}
+	return new(a.digestLocked(store.View, n))
+}
+
+func (a *Assigner) list(ctx context.Context, store *state.Store, node fleet.NodeID) (*association.List, map[fleet.Digest][]byte, error) {
+	catalog, err := a.Catalog(ctx)
+	if err != nil {
+		return nil, nil, err
+	}
+	n := store.Node(node)
+	if n == nil {
+		return nil, nil, fleet.Errorf(fleet.Unavailable, "%s is not in this voter's copy of the registry", node)
+	}
+	list, jobs := catalog.List(store.View, n)
+	return list, jobs, nil
+}
+
+// Answer serves each host its own list and jobs.
+func (a *Assigner) Answer(s *rpc.Server) {
+	rpc.Handle(s, rpc.MethodAssignments, func(ctx context.Context, peer identity.Peer, _ *rpc.Empty) (*rpc.AssignmentsResponse, error) {
+		store, err := a.host.Read(ctx) // a voter that is behind must not vouch for an old list
+		if err != nil {
+			return nil, err
+		}
+		list, _, err := a.list(ctx, store, peer.Node)
+		if err != nil {
+			return nil, err
+		}
+		return &rpc.AssignmentsResponse{List: list.Encode()}, nil
+	})
+	rpc.Handle(s, rpc.MethodJobs, func(ctx context.Context, peer identity.Peer, req *rpc.JobsRequest) (*rpc.JobsResponse, error) {
+		_, jobs, err := a.list(ctx, a.host.Store(), peer.Node)
+		if err != nil {
+			return nil, err
+		}
+		resp, room := &rpc.JobsResponse{}, rpc.MaxJobs
+		for _, d := range req.Digests {
+			if job := jobs[d]; job != nil && len(job) <= room {
+				resp.Jobs, room = append(resp.Jobs, job), room-len(job)
+				delete(jobs, d)
+			}
+		}
+		return resp, nil
+	})
+}
+
+// Lead tells hosts when their lists change, so that they need not wait for a heartbeat.
+func (a *Assigner) Lead(ctx context.Context) {
+	for {
+		began, store := time.Now(), a.host.Store()
+		definitions, executions, nodes, operators := store.WatchDefinitions(), store.WatchExecutions(), store.WatchNodes(), store.WatchOperators()
+		outdated := a.outdated(ctx, store)
+		cost := time.Since(began)
+		a.notify(ctx, outdated)
+		if !sleep.For(ctx, max(notifyPause, 10*cost)) {
+			return
+		}
+		select {
+		case <-ctx.Done():
+		case <-definitions:
+		case <-executions:
+		case <-nodes:
+		case <-operators:
+		case <-store.Abandoned():
+		}
+	}
+}
+
+// outdated returns the online hosts that have not been told of their present list.
+func (a *Assigner) outdated(ctx context.Context, store *state.Store) (hosts []fleet.NodeID) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.refreshLocked(ctx, 0) != nil || a.catalog.Unused() {
+		return nil
+	}
+	maps.DeleteFunc(a.held, func(id fleet.NodeID, _ fleet.Digest) bool { return store.Node(id) == nil })
+	for id, held := range a.held {
+		n := store.Node(id)
+		if n == nil || !a.host.Live(a.host.Heard(id)) {
+			continue
+		}
+		if want := a.digestLocked(store.View, n); want != held {
+			a.held[id], hosts = want, append(hosts, id)
+		}
+	}
+	return hosts
+}
+
+// notify makes one attempt for each host. Its next heartbeat covers a failure.
+func (a *Assigner) notify(ctx context.Context, hosts []fleet.NodeID) {
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	for share := range slices.Chunk(hosts, len(hosts)/notifiers+1) {
+		wg.Go(func() {
+			for _, id := range share {
+				_, err := rpc.Call[rpc.Empty, rpc.Empty](ctx, a.host.QuorumRPC(), rpc.Target{Node: id, Role: fleet.RoleAgent}, rpc.MethodReassign, &rpc.Empty{})
+				if err != nil {
+					a.host.Log("associations").Debug("host not notified", "node", id, "err", err)
+				}
+			}
+		})
+	}
+}

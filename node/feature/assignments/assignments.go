@@ -1,0 +1,147 @@
+// Package assignments keeps hosts in the state that their associations describe.
+//
+// Each voter binds a host's list of associations from its own state (Assigner). The host adopts
+// a list that k voters return, never an older one, and stores it (Keeper). It then runs the
+// associations by its own clock, also without a quorum, and reports changed results in its
+// inventory. Nothing of this is written to the log.
+//
+// A change reaches the lists only after its rollout has passed. The rollout's command counts as
+// a run, and the host suspends the previous revision until the rollout has ended.
+package assignments
+
+import (
+	"context"
+	"log/slog"
+	"os"
+	"sync"
+	"time"
+
+	"fleet/node/command/runcmd"
+	"fleet/node/feature/inventory"
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/peer/rpc"
+	"fleet/node/spec/association"
+	"fleet/node/system/process"
+)
+
+// Host is the host that a Keeper runs on.
+type Host interface {
+	ID() fleet.NodeID
+	Fleet() fleet.ID
+	Trust() *identity.Trust
+	Voters() []fleet.NodeID
+	RPC() *rpc.Client
+	File(name string) string
+	Now() time.Time
+	FleetTime() (time.Time, bool)
+	InFleet() context.Context
+	Left() bool
+	Runner() Runner
+	Log(component string) *slog.Logger
+}
+
+// Runner runs documents; see runcmd.Runner.
+type Runner interface {
+	RunLocal(ctx context.Context, l runcmd.Local) error
+	SweepLocal(resumed []fleet.CommandID)
+}
+
+// Inventory publishes the results.
+type Inventory interface {
+	Add(inventory.Collector)
+	Refresh(types ...string)
+}
+
+// Keeper is the part of every host that keeps its associations.
+type Keeper struct {
+	host      Host
+	inventory Inventory
+	files     files
+	log       *slog.Logger
+	boot      string
+
+	fetch chan struct{} // a voter has another list
+	wake  chan struct{} // something may be due
+
+	disk sync.RWMutex // held to remove files, and shared to write a record
+
+	mu         sync.Mutex // guards what follows
+	list       *association.List
+	digest     fleet.Digest // of list
+	timetables map[string]timetable
+	records    map[string]*record
+	busy       map[string]*activity
+	waiting    []string // due associations, in the order in which they start
+	reported   []inventory.Association
+
+	answered  map[fleet.NodeID]time.Time // when each voter last answered a heartbeat
+	confirmed map[fleet.NodeID]time.Time // when each voter last named the list that this host has
+	disputed  time.Time                  // since when a voter names another list that cannot be adopted
+	dispute   error                      // why
+}
+
+// New returns the keeper of a host, with what an earlier agent stored.
+func New(host Host, i Inventory) *Keeper {
+	k := &Keeper{
+		host: host, inventory: i, files: files{host.File("associations")}, log: host.Log("associations"),
+		fetch: make(chan struct{}, 1), wake: make(chan struct{}, 1),
+		busy: map[string]*activity{}, answered: map[fleet.NodeID]time.Time{}, confirmed: map[fleet.NodeID]time.Time{},
+	}
+	k.boot, _ = process.BootID() // without one, a boot schedule runs once
+	list, records, err := k.files.load(host.Fleet(), host.ID())
+	if err != nil {
+		k.log.Warn("stored associations not read", "err", err)
+	}
+	k.records = records
+	for name, r := range records {
+		switch last := r.last(); {
+		case last == nil || !last.open():
+		case last.Rollout: // if the runner continues its command, Rollout replaces this
+			last.Ended, last.Reason, last.Since = last.Started, "the run was interrupted", last.Started
+		default:
+			k.busy[name] = newActivity(true)
+		}
+	}
+	k.useLocked(list)
+	i.Add(collector{k})
+	return k
+}
+
+// Run fetches lists and runs associations until ctx is done, or the host leaves its fleet.
+func (k *Keeper) Run(ctx context.Context) error {
+	working, stop := context.WithCancel(ctx)
+	defer stop()
+	defer context.AfterFunc(k.host.InFleet(), stop)()
+	var wg sync.WaitGroup
+	if !k.host.Left() {
+		wg.Go(func() { k.follow(working) })
+		k.schedule(working, &wg)
+	}
+	wg.Wait()
+	if k.host.Left() {
+		if err := os.RemoveAll(k.files.dir); err != nil {
+			k.log.Warn("stored associations not removed", "err", err)
+		}
+	}
+	<-ctx.Done()
+	return nil
+}
+
+// Answer serves the voters.
+func (k *Keeper) Answer(s *rpc.Server) {
+	rpc.Handle(s, rpc.MethodReassign, func(context.Context, identity.Peer, *rpc.Empty) (*rpc.Empty, error) {
+		signal(k.fetch)
+		return &rpc.Empty{}, nil
+	})
+	rpc.Handle(s, rpc.MethodRuns, func(_ context.Context, _ identity.Peer, req *rpc.RunsRequest) (*rpc.RunsResponse, error) {
+		return k.Runs(req.Name), nil
+	})
+}
+
+func signal(c chan struct{}) {
+	select {
+	case c <- struct{}{}:
+	default: // it is signalled already
+	}
+}

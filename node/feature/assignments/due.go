@@ -1,0 +1,124 @@
+package assignments
+
+// When an association runs next.
+
+import (
+	"time"
+
+	"fleet/node/fleet"
+	"fleet/node/spec/association"
+)
+
+const (
+	retryAfter = 5 * time.Minute
+
+	// lateAfter is how long after its time a run counts as missed.
+	lateAfter = 10 * time.Minute
+
+	// A host that ran a rollout suspends the previous revision until it learns the outcome,
+	// but for at most this long after it last heard from the voters.
+	suspendOffline = time.Hour
+)
+
+// scheduleOrigin precedes every clock that works, so that a schedule is valid on all hosts.
+var scheduleOrigin = time.Date(2020, 1, 1, 0, 0, 0, 0, time.UTC)
+
+// timetable is the parsed schedule of an assignment.
+type timetable struct {
+	*association.Timetable // nil unless it recurs
+
+	err      error
+	revision string
+	since    time.Time // when this agent learned of the revision
+}
+
+// situation is everything that decides about an assignment.
+type situation struct {
+	*association.Assignment
+
+	host      fleet.NodeID
+	timetable timetable
+	record    *record // may be nil
+	boot      string
+	now       time.Time
+	confirmed time.Time // when k voters last named the list; may be zero
+}
+
+// plan returns the time of the next run, or zero. unknown is why the last result, if there is
+// one, does not describe the host.
+func (s *situation) plan() (next time.Time, unknown string) {
+	last, own := s.record.last(), s.record.lastOf(s.Revision)
+	switch {
+	case s.Problem != "":
+		return time.Time{}, s.Problem
+	case s.timetable.err != nil:
+		return time.Time{}, "this agent cannot read the schedule: " + s.timetable.err.Error()
+	case s.Paused:
+		return time.Time{}, "the association is paused"
+	}
+	if until := s.suspendedUntil(last); until.After(s.now) {
+		return until, "the host has tried a change whose rollout has not ended"
+	}
+	switch {
+	case s.Schedule.OnlyAtCron:
+		return s.atCron(own)
+	case own == nil:
+		return s.now, "it has not run yet"
+	case s.Schedule.Expression == fleet.ScheduleBoot && own.Boot != s.boot:
+		return s.now, "it has not run since the host booted"
+	case s.Schedule.Recurs() && last.Revision != s.Revision:
+		return s.now, "the host is undoing a change that was not activated"
+	case own.ended().After(s.now.Add(lateAfter)) && (own.Retry || s.Schedule.Recurs()):
+		return s.now, "" // the clock was set back
+	case s.Schedule.Recurs():
+		next = s.timetable.Next(s.host, s.Name, own.ended())
+	}
+	if retry := own.ended().Add(retryAfter); own.Retry && (next.IsZero() || retry.Before(next)) {
+		next = retry
+	}
+	if !next.IsZero() && s.now.Sub(next) > lateAfter {
+		unknown = "a scheduled run is overdue"
+	}
+	return next, unknown
+}
+
+// suspendedUntil returns until when a run of another revision suspends this one, or zero.
+func (s *situation) suspendedUntil(last *run) time.Time {
+	if last == nil || !last.Rollout || last.Revision == s.Revision || last.Sent <= s.Settled || last.ended().After(s.now.Add(lateAfter)) {
+		return time.Time{}
+	}
+	until := last.ended()
+	if s.confirmed.After(until) {
+		until = s.confirmed
+	}
+	if limit := last.ended().Add(association.RolloutTime); until.After(limit) {
+		until = limit
+	}
+	return until.Add(suspendOffline)
+}
+
+// atCron plans a run that is never made up.
+func (s *situation) atCron(own *run) (next time.Time, unknown string) {
+	from := s.timetable.since
+	if own == nil {
+		unknown = "its first scheduled time has not come"
+	} else if own.ended().After(from) {
+		from = own.ended()
+	}
+	if earliest := s.now.Add(-lateAfter); from.Before(earliest) || from.After(s.now.Add(lateAfter)) {
+		from = earliest
+	}
+	if own != nil {
+		if due := s.timetable.Next(s.host, s.Name, own.ended()); !due.IsZero() && !due.After(from) {
+			unknown = "the host missed the last scheduled run"
+		}
+	}
+	return s.timetable.Next(s.host, s.Name, from), unknown
+}
+
+func (k *Keeper) situationLocked(a *association.Assignment) *situation {
+	return &situation{
+		Assignment: a, host: k.host.ID(), timetable: k.timetables[a.Name], record: k.records[a.Name], boot: k.boot,
+		now: k.host.Now().Round(0), confirmed: k.confirmedLocked(),
+	}
+}

@@ -1,0 +1,134 @@
+package assignments
+
+// What a run changed, read from its output.
+
+import (
+	"bytes"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"unicode"
+
+	"fleet/node/command/runcmd"
+	"fleet/node/fleet"
+)
+
+// Limits of what a run keeps.
+const (
+	maxChanges = 10
+	maxLine    = 160 // bytes of each
+	maxReason  = 256
+	maxTail    = 2 << 10
+)
+
+// ansibleRecap is a host's line below "PLAY RECAP".
+var ansibleRecap = regexp.MustCompile(`^\S+ +: ok=\d+ +changed=([1-9]\d*) `)
+
+// output keeps the reported changes and the end of a run's output.
+type output struct {
+	checks bool // the parameter Check is set, so Ansible only pretends to change something
+
+	mu               sync.Mutex // guards what follows
+	tail, line       []byte
+	changes          []string
+	omitted          int
+	changed, drifted bool
+}
+
+type writerFunc func([]byte)
+
+func (f writerFunc) Write(b []byte) (int, error) {
+	f(b)
+	return len(b), nil
+}
+
+func observer(parameters map[string][]string, done func(runcmd.Outcome, *output)) runcmd.Observer {
+	out := &output{checks: slices.ContainsFunc(parameters["Check"], func(v string) bool { return strings.EqualFold(v, "true") })}
+	return runcmd.Observer{Stdout: writerFunc(out.stdout), Stderr: writerFunc(out.keep), Done: func(o runcmd.Outcome) { done(o, out) }}
+}
+
+func (o *output) keep(b []byte) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.tail = append(o.tail, b[max(0, len(b)-maxTail):]...)
+	o.tail = slices.Delete(o.tail, 0, max(0, len(o.tail)-maxTail))
+}
+
+func (o *output) stdout(b []byte) {
+	o.keep(b)
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	for line := range bytes.Lines(b) {
+		o.line = append(o.line, line[:min(len(line), 2*maxLine-len(o.line))]...)
+		if line[len(line)-1] == '\n' {
+			o.endLineLocked()
+		}
+	}
+}
+
+func (o *output) endLineLocked() {
+	line := string(o.line)
+	o.line = o.line[:0]
+	change, changed := strings.CutPrefix(line, fleet.ChangedPrefix)
+	found, drifted := strings.CutPrefix(line, fleet.WouldChangePrefix)
+	switch {
+	case changed && strings.HasPrefix(change, "[localhost]"): // Ansible's line for a task; its recap follows
+		return
+	case drifted:
+		change = found
+	case changed:
+	default:
+		m := ansibleRecap.FindStringSubmatch(line)
+		if m == nil {
+			return
+		}
+		change, changed, drifted = "Ansible tasks: "+m[1], !o.checks, o.checks
+	}
+	o.changed, o.drifted = o.changed || changed, o.drifted || drifted
+	if len(o.changes) < maxChanges {
+		o.changes = append(o.changes, clean(change, maxLine))
+	} else {
+		o.omitted++
+	}
+}
+
+// result returns the changes and the end of the output.
+func (o *output) result() (changes []string, tail string) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.endLineLocked()
+	if changes = o.changes; o.omitted > 0 {
+		changes = append(slices.Clip(changes), fmt.Sprintf("and %d more", o.omitted))
+	}
+	return changes, strings.ToValidUTF8(string(o.tail), "")
+}
+
+// status judges a run whose result has been read.
+func (o *output) status(outcome runcmd.Outcome) (_ fleet.SyncStatus, reason string) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	switch {
+	case outcome.State == fleet.Failed && outcome.Reason == "":
+		return fleet.SyncFailed, fmt.Sprintf("exit code %d", outcome.Code)
+	case outcome.State == fleet.Failed || outcome.State == fleet.ExecutionTimedOut:
+		return fleet.SyncFailed, outcome.Reason
+	case outcome.State != fleet.Success || outcome.Skipped:
+		return fleet.SyncUnknown, outcome.Reason
+	case o.drifted:
+		return fleet.SyncDrifted, ""
+	case o.changed:
+		return fleet.SyncCorrected, ""
+	}
+	return fleet.SyncInSync, ""
+}
+
+// clean returns text as one line of at most limit bytes.
+func clean(text string, limit int) string {
+	text = strings.Join(strings.FieldsFunc(strings.ToValidUTF8(text, ""), func(r rune) bool { return r == ' ' || unicode.IsControl(r) }), " ")
+	if len(text) > limit {
+		text = strings.ToValidUTF8(text[:limit-3], "") + "..."
+	}
+	return text
+}

@@ -1,0 +1,112 @@
+package assignments
+
+// What a host remembers of its runs.
+
+import (
+	"slices"
+	"time"
+
+	"fleet/node/command/journal"
+	"fleet/node/fleet"
+)
+
+const (
+	keptRuns    = 5  // the newest
+	keptNotable = 15 // older ones that were not in sync
+
+	driftSpan      = 7 * 24 * time.Hour
+	maxCorrections = 20
+)
+
+// record is the history of one association.
+type record struct {
+	Format uint8  `msgpack:"v"`
+	Name   string `msgpack:"n"`
+	Runs   []run  `msgpack:"r"` // oldest first
+}
+
+// run is one run. It is stored before it starts, so that no crash hides it.
+type run struct {
+	fleet.AssociationRun `msgpack:",inline"`
+
+	Revision string           `msgpack:"rv"`
+	Sent     int64            `msgpack:"st,omitempty"` // the stamp of a rollout's command
+	Boot     string           `msgpack:"bo,omitempty"`
+	Job      fleet.Digest     `msgpack:"j"`            // of a local run
+	Spawned  *journal.Spawned `msgpack:"sp,omitempty"` // the last process of an open local run
+	Retry    bool             `msgpack:"rt,omitempty"` // it has no result, and running it again is safe
+
+	// These accumulate over the runs of a revision.
+	Since       fleet.Instant   `msgpack:"si,omitempty"` // when the first of the runs with this status ended
+	Applied     bool            `msgpack:"ap,omitempty"` // one has succeeded, so further changes are drift
+	Corrections []fleet.Instant `msgpack:"co,omitempty"` // of drift
+	Corrected   []string        `msgpack:"cc,omitempty"` // the changes of the last one
+}
+
+func (r *run) open() bool         { return r.Ended == 0 }
+func (r *run) started() time.Time { return time.Unix(0, r.Started.Nanos()) }
+func (r *run) ended() time.Time   { return time.Unix(0, max(r.Started, r.Ended).Nanos()) }
+
+// corrections returns the corrections of drift within driftSpan.
+func (r *run) corrections(now time.Time) []fleet.Instant {
+	return slices.DeleteFunc(slices.Clone(r.Corrections), func(at fleet.Instant) bool { return now.Sub(time.Unix(0, at.Nanos())) > driftSpan })
+}
+
+// last returns the newest run, or nil.
+func (r *record) last() *run {
+	if r == nil || len(r.Runs) == 0 {
+		return nil
+	}
+	return &r.Runs[len(r.Runs)-1]
+}
+
+// lastOf returns the newest run of a revision that has ended, or nil.
+func (r *record) lastOf(revision string) *run {
+	if r == nil {
+		return nil
+	}
+	for i := range slices.Backward(r.Runs) {
+		if r.Runs[i].Revision == revision && !r.Runs[i].open() {
+			return &r.Runs[i]
+		}
+	}
+	return nil
+}
+
+// put adds a run, or replaces its open entry. The last run of the assigned revision always stays.
+func (r *record) put(now run, assigned string) {
+	r.Runs = slices.DeleteFunc(r.Runs, func(old run) bool { return old.CommandId == now.CommandId })
+	if !now.open() {
+		now.accumulate(r.lastOf(now.Revision), r.last() != nil && r.last().Revision != now.Revision)
+	}
+	r.Runs = append(r.Runs, now)
+	var kept []run
+	own, notable := r.lastOf(assigned), 0
+	for i := range slices.Backward(r.Runs) {
+		switch old := &r.Runs[i]; {
+		case len(kept) < keptRuns || old == own:
+		case old.Status != fleet.SyncInSync && notable < keptNotable:
+			notable++
+		default:
+			continue
+		}
+		kept = append(kept, r.Runs[i])
+	}
+	slices.Reverse(kept)
+	r.Runs = kept
+}
+
+// accumulate continues from the previous run of the revision, which may be nil. Undoing what
+// another revision did is not drift.
+func (r *run) accumulate(before *run, undoes bool) {
+	if r.Since = r.Ended; before != nil {
+		r.Applied, r.Corrections, r.Corrected = before.Applied, before.corrections(r.ended()), before.Corrected
+		if before.Status == r.Status {
+			r.Since = before.Since
+		}
+	}
+	if r.Applied && !undoes && r.Status == fleet.SyncCorrected {
+		r.Corrections, r.Corrected = append(r.Corrections[max(0, len(r.Corrections)-maxCorrections+1):], r.Ended), r.Changes
+	}
+	r.Applied = r.Applied || r.Status == fleet.SyncInSync || r.Status == fleet.SyncCorrected
+}

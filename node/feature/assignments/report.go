@@ -1,0 +1,89 @@
+package assignments
+
+// What a host reports: the status of each association in its inventory, and its runs on request.
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet/node/feature/inventory"
+	"fleet/node/fleet"
+	"fleet/node/peer/rpc"
+)
+
+const maxReportedChanges = 500 // bytes
+
+type collector struct{ keeper *Keeper }
+
+func (collector) Type() string { return inventory.AssociationType }
+
+func (c collector) Collect(context.Context) (inventory.Content, error) {
+	return inventory.Rows(c.keeper.Status()), nil
+}
+
+// Status returns a row for each association of this host.
+func (k *Keeper) Status() []inventory.Association {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.statusLocked()
+}
+
+func (k *Keeper) statusLocked() (rows []inventory.Association) {
+	for i := range k.list.Assignments {
+		rows = append(rows, k.situationLocked(&k.list.Assignments[i]).row())
+	}
+	return rows
+}
+
+// reportLocked asks for a new inventory report if a status has changed.
+func (k *Keeper) reportLocked() {
+	if rows := k.statusLocked(); !slices.Equal(rows, k.reported) {
+		k.reported = rows
+		k.inventory.Refresh(inventory.AssociationType)
+	}
+}
+
+func (s *situation) row() inventory.Association {
+	row := inventory.Association{
+		Name: s.Name, Version: inventory.N(s.Version), Revision: s.Revision, Severity: s.Severity, Status: string(fleet.SyncUnknown),
+		Corrections: "0", RecurringDrift: "0",
+	}
+	_, row.Reason = s.plan()
+	own := s.record.lastOf(s.Revision)
+	if own == nil {
+		return row
+	}
+	changes := own.Changes
+	if corrections := own.corrections(s.now); len(corrections) > 0 {
+		row.LastCorrected, row.Corrections = time.Unix(0, corrections[len(corrections)-1].Nanos()), inventory.N(len(corrections))
+		row.RecurringDrift = inventory.Yes(len(corrections) >= fleet.RecurringDrift)
+		if own.Status == fleet.SyncInSync {
+			changes = own.Corrected
+		}
+	}
+	row.Changes = clean(strings.Join(changes, "; "), maxReportedChanges)
+	if row.Reason == "" {
+		row.Status, row.Reason, row.Since = string(own.Status), own.Reason, time.Unix(0, own.Since.Nanos())
+	}
+	return row
+}
+
+// Runs returns the recent runs of an association, and the time of the next.
+func (k *Keeper) Runs(name string) *rpc.RunsResponse {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	resp := &rpc.RunsResponse{}
+	if r := k.records[name]; r != nil {
+		for _, old := range slices.Backward(r.Runs) {
+			resp.Runs = append(resp.Runs, old.AssociationRun)
+		}
+	}
+	if a := k.list.Find(name); a != nil {
+		if next, _ := k.situationLocked(a).plan(); !next.IsZero() {
+			resp.Next = next.UnixNano()
+		}
+	}
+	return resp
+}

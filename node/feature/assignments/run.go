@@ -1,0 +1,267 @@
+package assignments
+
+// Starting runs, and recording those of rollouts.
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"fleet/node/command/journal"
+	"fleet/node/command/runcmd"
+	"fleet/node/document"
+	"fleet/node/fleet"
+	"fleet/node/lib/sleep"
+	"fleet/node/lib/wire"
+	"fleet/node/spec/association"
+	"fleet/node/trust/ticket"
+)
+
+const (
+	// A new agent waits this long for the voters before it runs a list that may be outdated.
+	startWait = 15 * time.Second
+
+	// Due associations run one after another, by name. A run that takes longer than
+	// patience no longer delays the next, up to maxParallel.
+	patience    = 30 * time.Second
+	maxParallel = 3
+
+	clockCheck = 30 * time.Second // the wall clock can be set, and a host can sleep
+	busyRetry  = time.Second
+)
+
+// schedule starts the runs that are due, in wg, until ctx is done.
+func (k *Keeper) schedule(ctx context.Context, wg *sync.WaitGroup) {
+	began := time.Now()
+	k.resume(ctx, wg)
+	for {
+		wait := k.startDue(ctx, wg, began)
+		var timeout <-chan time.Time
+		if wait > 0 {
+			timeout = time.After(wait)
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-k.wake:
+		case <-timeout:
+		}
+	}
+}
+
+// startDue starts at most one run. It returns how long to wait, or 0 for no limit.
+func (k *Keeper) startDue(ctx context.Context, wg *sync.WaitGroup, began time.Time) (wait time.Duration) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.reportLocked()
+	if len(k.list.Assignments) == 0 {
+		return 0
+	}
+	if left := startWait - time.Since(began); left > 0 && k.confirmedLocked().IsZero() {
+		return left
+	}
+	wait = k.queueLocked()
+	locals := 0
+	for _, b := range k.busy {
+		if left := patience - time.Since(b.since); b.local && left > 0 {
+			return min(wait, left)
+		} else if b.local {
+			locals++
+		}
+	}
+	if len(k.waiting) > 0 && locals < maxParallel {
+		a := k.list.Find(k.waiting[0])
+		k.waiting = k.waiting[1:]
+		k.startLocked(ctx, wg, a.Name, run{AssociationRun: fleet.AssociationRun{CommandId: fleet.CommandID(fleet.RandomID()), Version: a.Version}, Revision: a.Revision, Job: a.Job}, false)
+	}
+	return min(wait, patience)
+}
+
+// queueLocked makes waiting the associations that are due. It returns the time until the next is.
+func (k *Keeper) queueLocked() time.Duration {
+	var due []string
+	wait := clockCheck
+	for i := range k.list.Assignments {
+		s := k.situationLocked(&k.list.Assignments[i])
+		switch next, _ := s.plan(); {
+		case next.IsZero() || k.busy[s.Name] != nil:
+		case next.After(s.now):
+			wait = min(wait, next.Sub(s.now))
+		default:
+			due = append(due, s.Name)
+		}
+	}
+	k.waiting = slices.DeleteFunc(k.waiting, func(name string) bool { return !slices.Contains(due, name) })
+	k.waiting = append(k.waiting, slices.DeleteFunc(due, func(name string) bool { return slices.Contains(k.waiting, name) })...)
+	return wait
+}
+
+// resume continues the local runs that the previous agent left.
+func (k *Keeper) resume(ctx context.Context, wg *sync.WaitGroup) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	open := map[string]run{}
+	var ids []fleet.CommandID
+	for name, r := range k.records {
+		if last := r.last(); last != nil && last.open() && !last.Rollout {
+			open[name], ids = *last, append(ids, last.CommandId)
+		}
+	}
+	k.host.Runner().SweepLocal(ids)
+	for name, r := range open {
+		k.startLocked(ctx, wg, name, r, true)
+	}
+}
+
+// activity is a run in progress.
+type activity struct {
+	local bool
+	since time.Time     // monotonic
+	ended chan struct{} // closed by release
+}
+
+func newActivity(local bool) *activity { return &activity{local, time.Now(), make(chan struct{})} }
+
+func (k *Keeper) release(name string) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	close(k.busy[name].ended)
+	delete(k.busy, name)
+	signal(k.wake)
+}
+
+func (k *Keeper) startLocked(ctx context.Context, wg *sync.WaitGroup, name string, r run, resume bool) {
+	if k.busy[name] == nil { // New reserves the name for a run that will be resumed
+		k.busy[name] = newActivity(true)
+	}
+	wg.Go(func() {
+		defer k.release(name)
+		err := k.runLocal(ctx, name, r, resume)
+		for resume && errors.Is(err, runcmd.ErrBusy) && sleep.For(ctx, busyRetry/10) {
+			err = k.runLocal(ctx, name, r, resume)
+		}
+		switch {
+		case errors.Is(err, runcmd.ErrBusy):
+			sleep.For(ctx, busyRetry)
+		case err != nil:
+			r.Retry = !resume
+			k.finish(name, r, fleet.SyncUnknown, err.Error())
+		}
+	})
+}
+
+func (k *Keeper) runLocal(ctx context.Context, name string, r run, resume bool) error {
+	job, err := k.files.job(r.Job)
+	if err != nil {
+		signal(k.fetch)
+		return fmt.Errorf("cannot read the stored document: %w", err)
+	}
+	if !resume {
+		r.Started, r.Boot = fleet.InstantOf(k.host.Now().UnixNano()), k.boot
+	}
+	return k.host.Runner().RunLocal(ctx, runcmd.Local{
+		ID: r.CommandId, Document: job.Document, Parameters: wire.MustMarshal(job.Parameters), RunAs: job.RunAs,
+		Resume: resume, Leftover: r.Spawned,
+		Starting: func() error { return k.begin(name, r) },
+		Spawned: func(s journal.Spawned) error {
+			r.Spawned = &s
+			return k.begin(name, r)
+		},
+		Observer: observer(job.Parameters, func(o runcmd.Outcome, out *output) {
+			if o.State == fleet.Interrupted {
+				d, err := document.Parse(job.Document)
+				r.Retry = err == nil && d.Idempotent
+			}
+			r.Retry, r.Boot = r.Retry || o.State == fleet.Undeliverable, k.boot // it may have rebooted the host
+			k.conclude(name, r, o, out)
+		}),
+	})
+}
+
+// Rollout implements runcmd.Config.Rollout. It waits until no other run of the association is open.
+func (k *Keeper) Rollout(ctx context.Context, t *ticket.Ticket, values []string, parameters map[string][]string) *runcmd.Observer {
+	mark, ok := association.MarkOf(values)
+	if !ok || !k.acquire(ctx, mark.Name) {
+		return nil
+	}
+	r := run{
+		AssociationRun: fleet.AssociationRun{CommandId: t.Command, Rollout: true, Version: mark.Version, Started: fleet.InstantOf(k.host.Now().UnixNano())},
+		Revision:       mark.Revision, Sent: t.Created, Boot: k.boot,
+	}
+	if err := k.begin(mark.Name, r); err != nil {
+		k.log.Warn("run not recorded", "association", mark.Name, "err", err)
+	}
+	return new(observer(parameters, func(o runcmd.Outcome, out *output) {
+		k.conclude(mark.Name, r, o, out)
+		k.release(mark.Name)
+	}))
+}
+
+func (k *Keeper) acquire(ctx context.Context, name string) bool {
+	for {
+		k.mu.Lock()
+		other := k.busy[name]
+		if other == nil {
+			k.busy[name] = newActivity(false)
+		}
+		k.mu.Unlock()
+		if other == nil {
+			return true
+		}
+		select {
+		case <-other.ended:
+		case <-ctx.Done():
+			return false
+		}
+	}
+}
+
+// begin stores a run that has not ended.
+func (k *Keeper) begin(name string, r run) error {
+	r.Status, r.Reason = fleet.SyncUnknown, "it is running"
+	if err := k.store(name, r); err != nil {
+		return fmt.Errorf("cannot record the run: %w", err)
+	}
+	return nil
+}
+
+// conclude stores the result of a run.
+func (k *Keeper) conclude(name string, r run, o runcmd.Outcome, out *output) {
+	r.Changes, r.Output = out.result()
+	status, reason := out.status(o)
+	k.finish(name, r, status, reason)
+}
+
+func (k *Keeper) finish(name string, r run, status fleet.SyncStatus, reason string) {
+	r.Ended, r.Status, r.Reason, r.Spawned = fleet.InstantOf(k.host.Now().UnixNano()), status, clean(reason, maxReason), nil
+	if r.Started == 0 {
+		r.Started = r.Ended
+	}
+	if status != fleet.SyncInSync {
+		k.log.Info("association ran", "association", name, "version", r.Version, "status", status, "reason", r.Reason, "changes", r.Changes)
+	}
+	if err := k.store(name, r); err != nil {
+		k.log.Warn("run not recorded", "association", name, "err", err)
+	}
+}
+
+func (k *Keeper) store(name string, r run) error {
+	k.disk.RLock()
+	defer k.disk.RUnlock()
+	k.mu.Lock()
+	if k.records[name] == nil {
+		k.records[name] = &record{Format: recordFormat, Name: name}
+	}
+	assigned := ""
+	if a := k.list.Find(name); a != nil {
+		assigned = a.Revision
+	}
+	k.records[name].put(r, assigned)
+	b := wire.MustMarshal(k.records[name])
+	k.mu.Unlock()
+	// Heartbeats need k.mu, and must not wait for the disk. Runs of one name do not overlap.
+	return k.files.write(recordFile(name), b)
+}

@@ -1,0 +1,8 @@
+package resource
+
+import (
+	"context"
+	"errors"
+)
+
+func ensurePackage(context.Context, *step) error { return errors.New("not implemented") }

@@ -1,0 +1,119 @@
+// Package resource implements the idempotent actions: package, service, file, user, port and
+// domain join.
+//
+// Each compares the host with its inputs, and changes only what differs. Comparing happens in
+// the agent, so a run that changes nothing is cheap. Programs that change the host are started
+// like those of any step. After a change the action compares again, and fails unless the host
+// has reached the state.
+package resource
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"runtime"
+	"strings"
+
+	"fleet/node/command/runcmd"
+	"fleet/node/document"
+	"fleet/node/fleet"
+)
+
+// An action makes one pass over its resource. It calls step.change for each difference.
+type action func(ctx context.Context, s *step) error
+
+// Part is the part of a host that runs the actions.
+type Part struct {
+	guard *guard
+}
+
+// New returns the part of a host.
+func New(host Host) *Part { return &Part{guard: newGuard(host)} }
+
+// Run finishes what a crash left open, and then waits.
+func (p *Part) Run(ctx context.Context) error {
+	p.guard.recover(ctx)
+	<-ctx.Done()
+	return nil
+}
+
+// Plugins returns the actions.
+func (p *Part) Plugins() runcmd.Plugins {
+	return runcmd.Plugins{
+		document.ActionPackage:    plugin{p, ensurePackage},
+		document.ActionService:    plugin{p, ensureService},
+		document.ActionFile:       plugin{p, ensureFile},
+		document.ActionUser:       plugin{p, ensureUser},
+		document.ActionPort:       plugin{p, ensurePort},
+		document.ActionDomainJoin: plugin{p, ensureDomain},
+	}
+}
+
+type plugin struct {
+	part   *Part
+	ensure action
+}
+
+// skip is the error of a step that does not apply to this host.
+type skip string
+
+func (s skip) Error() string { return string(s) }
+
+// maxPasses allows one pass for a process that an earlier agent left, one that changes the
+// host, and one that verifies.
+const maxPasses = 3
+
+var errTimedOut = errors.New("the step timed out")
+
+// Run implements runcmd.Plugin.
+func (p plugin) Run(ctx context.Context, t *runcmd.Task) runcmd.Outcome {
+	timeout, err := t.Step.Timeout()
+	if err != nil {
+		return runcmd.Outcome{State: fleet.Failed, Code: -1, Reason: err.Error()}
+	}
+	limited, cancel := context.WithTimeoutCause(ctx, timeout, errTimedOut)
+	defer cancel()
+	err = p.converge(limited, &step{Task: t, guard: p.part.guard})
+	switch reason, skipped := errors.AsType[skip](err); {
+	case err == nil:
+		return runcmd.Outcome{State: fleet.Success}
+	case skipped:
+		return runcmd.Outcome{State: fleet.Success, Skipped: true, Reason: fleet.ReasonSkipped + string(reason)}
+	case ctx.Err() != nil:
+		return runcmd.StoppedOutcome(ctx, -1)
+	case limited.Err() != nil:
+		return runcmd.Outcome{State: fleet.ExecutionTimedOut, Code: -1, Reason: fmt.Sprintf("not finished after %s", timeout)}
+	}
+	fmt.Fprintln(t.Stderr, err) // the reason is cut after 256 bytes
+	return runcmd.Outcome{State: fleet.Failed, Code: 1, Reason: err.Error()}
+}
+
+// converge repeats an action until a pass finds nothing to change.
+func (p plugin) converge(ctx context.Context, s *step) (err error) {
+	if s.check, err = s.flag("check", false); err != nil {
+		return err
+	}
+	if runtime.GOOS != "linux" && s.Step.Action == document.ActionDomainJoin {
+		return skip(fmt.Sprintf("%s is not supported on %s", s.Step.Action, runtime.GOOS))
+	}
+	switch {
+	case runtime.GOOS != "linux":
+		return fmt.Errorf("%s is not supported on %s", s.Step.Action, runtime.GOOS)
+	case !s.Account.Own: // the agent would read and write files with its own permissions
+		return fmt.Errorf("%s cannot run as another user", s.Step.Action)
+	}
+	for pass := 1; ; pass++ {
+		s.differences, s.verifying = nil, pass == maxPasses
+		switch err := p.ensure(ctx, s); {
+		case err != nil:
+			return err
+		case len(s.differences) == 0 && pass == 1:
+			fmt.Fprintf(s.Stdout, "unchanged: %s\n", s.subject)
+			return nil
+		case len(s.differences) == 0 || s.check:
+			return nil
+		case s.verifying:
+			return fmt.Errorf("%s: the change did not take effect: %s", s.subject, strings.Join(s.differences, "; "))
+		}
+	}
+}

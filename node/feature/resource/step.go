@@ -1,0 +1,210 @@
+package resource
+
+// What every action uses: inputs, reports and programs.
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet/node/command/runcmd"
+	"fleet/node/document"
+	"fleet/node/fleet"
+	"fleet/node/system/process"
+)
+
+// step is one step of an action.
+type step struct {
+	*runcmd.Task
+
+	guard   *guard
+	subject string // set by the action, such as "service nginx"
+
+	check       bool     // only report differences
+	verifying   bool     // this is the last pass, which changes nothing
+	differences []string // of this pass
+	reported    []string
+}
+
+// change makes one change, unless the step only checks. what describes it without any secret.
+func (s *step) change(what string, do func() error) error {
+	s.differences = append(s.differences, what)
+	prefix := fleet.ChangedPrefix
+	switch {
+	case s.verifying:
+		return nil
+	case s.check:
+		prefix = fleet.WouldChangePrefix
+	default:
+		if err := do(); err != nil {
+			return fmt.Errorf("%s: %w", s.subject, err)
+		}
+	}
+	if !slices.Contains(s.reported, what) {
+		s.reported = append(s.reported, what)
+		fmt.Fprintf(s.Stdout, "%s%s: %s\n", prefix, s.subject, what)
+	}
+	return nil
+}
+
+// only rejects inputs other than the named and the common ones.
+func (s *step) only(names ...string) error {
+	for _, name := range slices.Sorted(maps.Keys(s.Step.Inputs)) {
+		if !slices.Contains(names, name) && name != "check" && name != "timeoutSeconds" {
+			return fmt.Errorf("%s has no input %.64q; its inputs are %s and check", s.Step.Action, name, strings.Join(names, ", "))
+		}
+	}
+	return nil
+}
+
+// texts returns an input that is a list or one value. Absent and "" give nil.
+func (s *step) texts(name string) ([]string, error) {
+	v := s.Step.Inputs[name]
+	switch v.(type) {
+	case nil:
+		return nil, nil
+	case bool, int64, float64:
+		v = fmt.Sprint(v)
+	}
+	texts, ok := document.Strings(v)
+	if !ok {
+		return nil, fmt.Errorf("input %s: expected text or a list of texts", name)
+	}
+	return slices.DeleteFunc(slices.Clone(texts), func(text string) bool { return text == "" }), nil
+}
+
+// text returns an input that is one value; "" if it is absent.
+func (s *step) text(name string) (string, error) {
+	texts, err := s.texts(name)
+	if len(texts) > 1 {
+		return "", fmt.Errorf("input %s: expected one value", name)
+	}
+	return strings.Join(texts, ""), err
+}
+
+// choice returns an input that is one of some lower-case words. The first is the default.
+func (s *step) choice(name string, words ...string) (string, error) {
+	text, err := s.text(name)
+	if text = strings.ToLower(strings.TrimSpace(text)); text == "" {
+		return words[0], err
+	}
+	if !slices.Contains(words, text) {
+		return "", fmt.Errorf("input %s: invalid value %.40q: expected %s", name, text, strings.Join(slices.DeleteFunc(words, func(w string) bool { return w == "" }), ", "))
+	}
+	return text, err
+}
+
+// flag returns an input that is true or false.
+func (s *step) flag(name string, absent bool) (bool, error) {
+	word, err := s.choice(name, "", "true", "false", "yes", "no")
+	return word == "true" || word == "yes" || word == "" && absent, err
+}
+
+// systemPath is where programs are looked up. Tests replace it.
+var systemPath = []string{"/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin", "/sbin", "/bin"}
+
+// lookPath returns the path of a program, or "".
+func lookPath(program string) string {
+	for _, dir := range systemPath {
+		path := filepath.Join(dir, program)
+		if info, err := os.Stat(path); err == nil && info.Mode().IsRegular() && info.Mode()&0o111 != 0 {
+			return path
+		}
+	}
+	return ""
+}
+
+// exitError is a program's exit code, with the end of its stderr.
+type exitError struct {
+	program string
+	code    int
+	stderr  string
+}
+
+func (e *exitError) Error() string {
+	lines := strings.Split(strings.TrimSpace(e.stderr), "\n")
+	return strings.TrimSuffix(fmt.Sprintf("%s exited with code %d: %s", e.program, e.code, lines[len(lines)-1]), ": ")
+}
+
+// exitCode returns the code of an exitError, 0 for nil, and otherwise -1.
+func exitCode(err error) int {
+	if e, ok := errors.AsType[*exitError](err); ok {
+		return e.code
+	} else if err != nil {
+		return -1
+	}
+	return 0
+}
+
+const maxRead = 16 << 20 // bytes of a program's output
+
+// boundedBuffer keeps the first maxRead bytes.
+type boundedBuffer struct {
+	kept bytes.Buffer
+	cut  bool
+}
+
+func (b *boundedBuffer) Write(p []byte) (int, error) {
+	if b.cut = b.cut || b.kept.Len()+len(p) > maxRead; !b.cut {
+		b.kept.Write(p)
+	}
+	return len(p), nil
+}
+
+func environment(base []string) []string {
+	return append(slices.DeleteFunc(slices.Clone(base), func(v string) bool {
+		return strings.HasPrefix(v, "LC_ALL=") || strings.HasPrefix(v, document.EnvPrefix) // parameters can hold secrets
+	}), "LC_ALL=C")
+}
+
+// read runs a program that changes nothing, and returns its stdout, also with an exitError.
+func (s *step) read(ctx context.Context, program string, args ...string) (string, error) {
+	path := lookPath(program)
+	if path == "" {
+		return "", fmt.Errorf("%s is not installed", program)
+	}
+	var stdout, stderr boundedBuffer
+	cmd := exec.CommandContext(ctx, path, args...)
+	cmd.Dir, cmd.Env, cmd.Stdout, cmd.Stderr, cmd.WaitDelay = "/", environment(s.Env), &stdout, &stderr, time.Second
+	err := cmd.Run()
+	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
+		err = &exitError{program, exit.ExitCode(), stderr.kept.String()}
+	} else if stdout.cut {
+		err = fmt.Errorf("the output of %s exceeds %d bytes", program, maxRead)
+	}
+	return stdout.kept.String(), err
+}
+
+// run runs a program that changes the host. Args[0] is its name. Its stdout goes to the step's
+// stderr, so that stdout has only the report.
+func (s *step) run(ctx context.Context, spec process.Spec) error {
+	program := spec.Args[0]
+	if spec.Args = slices.Clone(spec.Args); !filepath.IsAbs(program) {
+		if spec.Args[0] = lookPath(program); spec.Args[0] == "" {
+			return fmt.Errorf("%s is not installed", program)
+		}
+	}
+	var stderr boundedBuffer
+	spec.Env, spec.Stdout, spec.Stderr = append(environment(s.Env), spec.Env...), s.Stderr, io.MultiWriter(s.Stderr, &stderr)
+	if deadline, ok := ctx.Deadline(); ok && spec.Timeout == 0 { // a keeper enforces it without this agent
+		spec.Timeout = max(time.Until(deadline), time.Second)
+	}
+	switch exit, err := s.Start(ctx, spec); {
+	case err != nil:
+		return err
+	case exit.Cancelled || exit.TimedOut:
+		return fmt.Errorf("%s was stopped", program)
+	case exit.Code != 0:
+		return &exitError{program, exit.Code, stderr.kept.String()}
+	}
+	return nil
+}

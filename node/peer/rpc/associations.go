@@ -1,0 +1,32 @@
+package rpc
+
+import "fleet/node/fleet"
+
+// MaxJobs is how many bytes of jobs one JobsResponse holds at most.
+const MaxJobs = 4 << 20
+
+// AssignmentsResponse is the caller's node/spec/association.List.
+type AssignmentsResponse struct {
+	List []byte `msgpack:"l"`
+}
+
+// JobsRequest asks for jobs that the caller's list names.
+type JobsRequest struct {
+	Digests []fleet.Digest `msgpack:"d"`
+}
+
+// JobsResponse holds as many of them as fit.
+type JobsResponse struct {
+	Jobs [][]byte `msgpack:"j"`
+}
+
+// RunsRequest asks a host for its recent runs of an association.
+type RunsRequest struct {
+	Name string `msgpack:"n"`
+}
+
+// RunsResponse lists them, newest first. All text in it is untrusted.
+type RunsResponse struct {
+	Runs []fleet.AssociationRun `msgpack:"r"`
+	Next int64                  `msgpack:"n,omitempty"` // by the host's clock; 0 for none
+}
