@@ -2,6 +2,7 @@ package association
 
 import (
 	"encoding/binary"
+	"regexp"
 	"strings"
 	"time"
 
@@ -36,6 +37,9 @@ type Timetable struct {
 	rate     time.Duration // 0 for cron()
 }
 
+// shortRate matches the rates that are too short for a window. A run costs the voters nothing.
+var shortRate = regexp.MustCompile(`^(?i)\s*rate\s*\(\s*([1-4])\s*minutes?\s*\)\s*$`)
+
 // TimetableOf validates a schedule that was set at since. The timetable is nil unless it recurs.
 func TimetableOf(s Schedule, since time.Time) (*Timetable, error) {
 	kind, _, _ := strings.Cut(strings.ToLower(s.Expression), "(")
@@ -52,6 +56,9 @@ func TimetableOf(s Schedule, since time.Time) (*Timetable, error) {
 		return nil, invalid("ScheduleOffset", "it requires a cron(...) schedule")
 	case !s.Recurs():
 		return nil, nil
+	}
+	if m := shortRate.FindStringSubmatch(s.Expression); m != nil {
+		return &Timetable{rate: time.Duration(m[1][0]-'0') * time.Minute}, nil
 	}
 	calendar, err := window.CalendarOf(&fleet.Window{Schedule: s.Expression, ScheduleTimezone: s.Timezone, ScheduleOffset: s.Offset}, since)
 	if err != nil {
