@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"fleet/node/fleet"
@@ -47,6 +48,18 @@ func (l *Lab) Found(voters int) {
 		}
 		first.Fleet(args...).OK()
 	}
+}
+
+// CollectInventory waits until every host has collected its inventory. The command gives
+// hosts 15 seconds, which is not always enough while other labs are starting.
+func (h *Host) CollectInventory() {
+	h.lab.t.Helper()
+	var r Result
+	poll(5*time.Minute, func() bool {
+		r = h.Fleet("inventory", "collect")
+		return !strings.Contains(r.Stdout, "no answer within")
+	})
+	r.OK()
 }
 
 // StartAgent runs "fleet agent" on an enrolled host.

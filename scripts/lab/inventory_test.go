@@ -50,7 +50,7 @@ func TestInventory(t *testing.T) {
 	t.Logf("known after %s", time.Since(began).Round(100*time.Millisecond))
 
 	host.Sh("hostname " + asked.Name()).OK()
-	asked.Fleet("inventory", "collect").OK()
+	asked.CollectInventory()
 	names := query("SELECT node, computername FROM instance ORDER BY node")
 	if called := []string{"host1,host1", "host2,host2", "host3,host1"}; !slices.Equal(names, called) {
 		t.Errorf("names that hosts give themselves: %q, want %q", names, called)

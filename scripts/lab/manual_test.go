@@ -97,6 +97,6 @@ func newManualLab(t *testing.T) *lab.Lab {
 	})
 	ctl1.Fleet("quorum", "add", "ctl2", "ctl3", "--root-key", rootKey, "--yes").OK()
 	p.publish("updates")
-	ctl1.Fleet("inventory", "collect").OK()
+	ctl1.CollectInventory()
 	return l
 }
