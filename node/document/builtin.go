@@ -26,6 +26,12 @@ var builtins = map[string][]string{
 	"Fleet-RunShellScript":        {"Fleet-RunShellScript.json"},
 	"Fleet-Upgrade":               {"Fleet-Upgrade.json"},
 	"Fleet-Session":               {"Fleet-Session.json"},
+	"Fleet-Package":               {"Fleet-Package.json"},
+	"Fleet-Service":               {"Fleet-Service.json"},
+	"Fleet-File":                  {"Fleet-File.json"},
+	"Fleet-User":                  {"Fleet-User.json"},
+	"Fleet-Port":                  {"Fleet-Port.json"},
+	"Fleet-JoinDomain":            {"Fleet-JoinDomain.json"},
 }
 
 // BuiltinNames are the names of the documents that need no creating.

@@ -38,6 +38,9 @@ const (
 	ByDefault Interpolation = ""
 	EnvVar    Interpolation = "ENV_VAR"
 	AsText    Interpolation = "text"
+
+	// WithStored is ByDefault, except that a caller's value can refer to stored parameters.
+	WithStored Interpolation = "stored"
 )
 
 // Parameter declares one parameter.
@@ -103,8 +106,12 @@ func (r *reader) parameter(s spot, v any) Parameter {
 		if p.Type != String {
 			r.fail(s.key("interpolationType"), "%s requires a parameter of type %s", EnvVar, String)
 		}
+	case WithStored:
+		if p.Type != String && p.Type != StringList {
+			r.fail(s.key("interpolationType"), "%s requires a parameter of type %s or %s", WithStored, String, StringList)
+		}
 	default:
-		r.fail(s.key("interpolationType"), "expected %s or %s", EnvVar, AsText)
+		r.fail(s.key("interpolationType"), "expected %s, %s or %s", EnvVar, AsText, WithStored)
 	}
 	if p.AllowedPattern != "" {
 		var err error
@@ -355,6 +362,12 @@ func (d *Document) values(given map[string][]string, find Find) (map[string]any,
 				return nil, err
 			}
 			continue
+		}
+		if p.Interpolation == WithStored {
+			var err error
+			if texts, err = expandStored(texts, find); err != nil {
+				return nil, fmt.Errorf("parameter %s: %w", name, err)
+			}
 		}
 		v, err := p.given(texts)
 		if err == nil {

@@ -61,7 +61,7 @@ func Resolve(d *Document, parameters map[string][]string, find Find) ([]Step, []
 	if err != nil {
 		return nil, nil, err
 	}
-	r := &resolver{doc: d, values: values, find: find, env: map[string]string{}}
+	r := &resolver{doc: d, values: values, given: parameters, find: find, env: map[string]string{}}
 	for name, p := range d.Parameters {
 		if p.Type == String && p.Interpolation != AsText {
 			r.export(name)
@@ -89,6 +89,7 @@ func Resolve(d *Document, parameters map[string][]string, find Find) ([]Step, []
 type resolver struct {
 	doc    *Document
 	values map[string]any // also of stored parameters, as they are referred to
+	given  map[string][]string
 	find   Find
 	env    map[string]string
 
@@ -122,6 +123,8 @@ func (r *resolver) step(s Step) (Step, error) {
 		switch {
 		case script.input == key:
 			v, err = r.script(&s, v, script.shell)
+		case s.takesSecret(key):
+			v, err = r.exactText(v)
 		case s.takesMap(key):
 			v, err = r.mapValue(&out, key, v)
 		default:

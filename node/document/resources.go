@@ -1,5 +1,11 @@
 package document
 
+import (
+	"strings"
+
+	"fleet/node/fleet"
+)
+
 // Actions that bring one resource of a host into a state, and report what they changed.
 const (
 	ActionPackage    = "fleet:package"
@@ -9,3 +15,57 @@ const (
 	ActionPort       = "fleet:port"
 	ActionDomainJoin = "aws:domainJoin"
 )
+
+// secretInputs has the one input of an action that can contain secrets.
+var secretInputs = map[string]string{ActionFile: "content", ActionUser: "passwordHash", ActionDomainJoin: "password"}
+
+func (s *Step) takesSecret(input string) bool {
+	name, ok := secretInputs[s.Action]
+	return ok && name == input
+}
+
+// exactText resolves one of secretInputs. Unlike replace, it keeps the white space around a
+// reference. An omitted parameter with an empty default gives nil, so that a file's content
+// can be either unset or empty.
+func (r *resolver) exactText(v any) (any, error) {
+	text, ok := v.(string)
+	if !ok {
+		return r.replace(v), nil
+	}
+	if m := wholeReference.FindStringSubmatch(text); m != nil {
+		if _, given := r.given[m[1]]; !given && r.doc.Parameters[m[1]].Default == "" {
+			return nil, nil //nolint:nilnil // the input is unset
+		}
+	}
+	if _, err := expandStored([]string{text}, r.find); err != nil {
+		return nil, err
+	}
+	return r.text(text), nil
+}
+
+// expandStored replaces the references to stored parameters in texts, once. It refuses plain
+// values that imitate a secret mark: otherwise permission to write one parameter would be
+// enough to have any secret written in its place.
+func expandStored(texts []string, find Find) ([]string, error) {
+	expanded := make([]string, len(texts))
+	for i, text := range texts {
+		r := resolver{values: map[string]any{}}
+		if err := loadStored(text, r.values, find); err != nil {
+			return nil, err
+		}
+		expanded[i] = r.text(text)
+		marks := len(secretMark.FindAllString(text, -1))
+		for _, ref := range reference.FindAllStringSubmatch(text, -1) {
+			value, _ := r.values[ref[1]].(string)
+			asked, _ := cutStored(ref[1])
+			name, _, _ := strings.Cut(asked, ":")
+			if m := secretMark.FindStringSubmatch(value); m != nil && m[0] == value && strings.TrimPrefix(m[1], "/") == strings.TrimPrefix(name, "/") {
+				marks++
+			}
+		}
+		if marks != len(secretMark.FindAllString(expanded[i], -1)) {
+			return nil, fleet.CodeErrorf(fleet.Invalid, codeParameters, "the value of a stored parameter cannot refer to a secret")
+		}
+	}
+	return expanded, nil
+}

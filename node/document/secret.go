@@ -65,6 +65,9 @@ func SecretsOf(d *Document, parameters map[string][]string) ([]string, error) {
 				return nil, err
 			}
 			texts = append(texts, more...)
+			if input, ok := secretInputs[steps[i].Action]; ok {
+				texts = append(texts, asText(steps[i].Inputs[input]))
+			}
 		}
 	}
 	var names []string
@@ -115,10 +118,10 @@ func (s *Step) passedOn(find Find) (texts []string, err error) {
 }
 
 // refuseSecret refuses an input of a step that a secret would be in, which only a
-// script's environment may have. Step.Download checks sourceInfo.
+// script's environment and secretInputs may have. Step.Download checks sourceInfo.
 func refuseSecret(s *Step, input string, v any) error {
-	if s.runsDocument() || s.downloads() && input == "sourceInfo" || !secretMark.MatchString(asText(v)) {
+	if s.runsDocument() || s.takesSecret(input) || s.downloads() && input == "sourceInfo" || !secretMark.MatchString(asText(v)) {
 		return nil
 	}
-	return fleet.CodeErrorf(fleet.Invalid, codeParameters, "step %s: %s: a secret parameter can only be used as a script variable or a download credential", s.Name, input)
+	return fleet.CodeErrorf(fleet.Invalid, codeParameters, "step %s: %s: a secret parameter can only be used as a script variable or a download credential, or as a file's content or a password", s.Name, input)
 }

@@ -33,7 +33,7 @@ func Warnings(d *Document, parameters map[string][]string) (all []string) {
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(parameters)) {
-		if IsCarried(name) {
+		if IsCarried(name) || d.Parameters[name].Interpolation == WithStored {
 			continue
 		}
 		for _, m := range reference.FindAllStringSubmatch(strings.Join(parameters[name], "\n"), -1) {
@@ -63,7 +63,7 @@ func (s *Step) unsupported() (key, text string) {
 	kind, _ := s.Inputs["sourceType"].(string)
 	name, _ := s.Inputs["documentPath"].(string)
 	switch {
-	case !known && s.Action != ActionInventory && strings.HasPrefix(s.Action, "aws:"):
+	case !known && s.Action != ActionInventory && s.Action != ActionDomainJoin && strings.HasPrefix(s.Action, "aws:"):
 		text = fmt.Sprintf("fleet has no plugin %s: hosts skip or fail the step", s.Action)
 		if equivalent := Equivalent(s.Action); equivalent != "" {
 			text += "; " + equivalent

@@ -94,6 +94,27 @@ type Task struct {
 	depth  int // of documents that run documents
 }
 
+// OpenSecrets returns an input with its secrets filled in, and whether it has any. The result
+// must stay out of output, errors and process arguments.
+func (t *Task) OpenSecrets(ctx context.Context, input string) (opened string, secret bool, err error) {
+	texts, secret, err := document.OpenSecrets([]string{input}, func(name string, version uint32) (string, error) {
+		if t.secret == nil {
+			return "", errors.New("secrets are not available")
+		}
+		return t.secret(ctx, name, version)
+	})
+	if err != nil {
+		return "", secret, err
+	}
+	return texts[0], secret, nil
+}
+
+// WithSecrets sets the source of the secrets of a task that no Runner made, and returns t.
+func (t *Task) WithSecrets(find func(ctx context.Context, name string, version uint32) (string, error)) *Task {
+	t.secret = find
+	return t
+}
+
 // Cancelled reports whether the context of a step ended because an operator cancelled
 // its command.
 func Cancelled(ctx context.Context) bool {
