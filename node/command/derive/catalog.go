@@ -63,7 +63,7 @@ func NewCatalog(v state.View, eligible []fleet.NodeID) *Catalog {
 	return c
 }
 
-// Unused reports whether every host's list has the zero digest.
+// Unused reports whether every host's list has the digest association.Unused.
 func (c *Catalog) Unused() bool { return c.changed == 0 }
 
 // active binds the revision that r.e rolled out. It returns nil if this release cannot read it.

@@ -106,7 +106,7 @@ func closed(c <-chan struct{}) bool {
 
 func (a *Assigner) digestLocked(v state.View, n *fleet.Node) fleet.Digest {
 	if a.catalog.Unused() {
-		return fleet.Digest{}
+		return association.Unused
 	}
 	known, ok := a.digests[n.ID]
 	if !ok || known.row != n.Index {

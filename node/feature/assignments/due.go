@@ -21,7 +21,7 @@ const (
 )
 
 // scheduleOrigin precedes every clock that works, so that a schedule is valid on all hosts.
-var scheduleOrigin = time.Date(2020, 1, 1, 0, 0, 0, 0, time.UTC)
+var scheduleOrigin = time.Date(1999, 1, 1, 0, 0, 0, 0, time.UTC)
 
 // timetable is the parsed schedule of an assignment.
 type timetable struct {

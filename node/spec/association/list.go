@@ -74,10 +74,14 @@ func (j Job) Encode() []byte {
 	return wire.MustMarshal(&j)
 }
 
-// Digest identifies a list in heartbeats. It is zero in a fleet that does not use associations.
+// Unused is the digest of every list in a fleet that does not use associations. It is not zero,
+// because a heartbeat omits a zero digest, as releases without associations do.
+var Unused = fleet.Sum(nil)
+
+// Digest identifies a list in heartbeats.
 func (l *List) Digest() fleet.Digest {
 	if l.Changed == 0 && len(l.Assignments) == 0 {
-		return fleet.Digest{}
+		return Unused
 	}
 	return fleet.Sum(l.Encode())
 }
