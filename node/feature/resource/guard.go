@@ -1,15 +1,307 @@
 package resource
 
-import "context"
+// The guard rolls back a change that cuts the host off from the fleet. An action uses it so:
+//
+//	release, err := s.guard.hold(ctx, s) // before it reads the state that it may change
+//	...
+//	defer release()
+//	...
+//	err = s.guard.protect(ctx, s, guarded{ID: ..., Undo: ...}, apply)
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"os"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"fleet/node/fleet"
+	"fleet/node/lib/private"
+	"fleet/node/lib/sleep"
+	"fleet/node/peer/links"
+)
 
 // Host is the host that the actions change.
 type Host interface {
 	File(name string) string
 }
 
+// Member is a Host that belongs to a fleet. Any other Host has no links to lose.
+type Member interface {
+	Host
+	Address() string
+	Witnesses() links.Witnesses
+	Log(component string) *slog.Logger
+}
+
+const (
+	guardFile    = "guard.json"
+	guardVersion = 1
+	maxRollbacks = 256 // that are remembered
+
+	settleTime   = 2 * time.Second  // a reload can return before it takes effect
+	verifyTime   = 20 * time.Second // for the links to work again
+	verifyRounds = 3                // at least, however slow the host is
+	firstBackoff = time.Hour        // doubles with each rollback
+	maxDoublings = 5
+)
+
+// guarded describes a change.
+type guarded struct {
+	ID   string // equal for equal changes, such as path, content and reload; only its digest is stored
+	Undo undo
+
+	// MustVerify refuses the change if its effect on the links cannot be tested.
+	MustVerify bool
+}
+
+// guardState is the content of guardFile.
+type guardState struct {
+	Version   int            `json:"version"`
+	Pending   *pendingChange `json:"pending,omitempty"`
+	Rollbacks []rollback     `json:"rollbacks,omitempty"` // oldest first
+}
+
+// pendingChange is a change that has not been verified yet.
+type pendingChange struct {
+	Change  string `json:"change"`
+	Subject string `json:"subject"`
+	Undo    undo   `json:"undo"`
+}
+
+// rollback remembers a change that was rolled back.
+type rollback struct {
+	Change string    `json:"change"`
+	Reason string    `json:"reason"`
+	At     time.Time `json:"at"`
+	Cuts   int       `json:"cuts"` // how often it cut the host off
+}
+
+// backoff is how long scheduled runs do not try the change again.
+func (r rollback) backoff() time.Duration {
+	if r.Cuts <= 0 {
+		return 0
+	}
+	return firstBackoff << min(r.Cuts-1, maxDoublings)
+}
+
+// take removes and returns the rollback of a change. Its Reason is "" if there was none.
+func (st *guardState) take(change string) rollback {
+	i := slices.IndexFunc(st.Rollbacks, func(r rollback) bool { return r.Change == change })
+	if i < 0 {
+		return rollback{Change: change}
+	}
+	r := st.Rollbacks[i]
+	st.Rollbacks = slices.Delete(st.Rollbacks, i, i+1)
+	return r
+}
+
+// remember records why the pending change is rolled back.
+func (st *guardState) remember(reason string, cuts int) {
+	r := st.take(st.Pending.Change)
+	r.Reason, r.At, r.Cuts = reason, time.Now(), r.Cuts+cuts
+	st.Rollbacks = append(st.Rollbacks[max(0, len(st.Rollbacks)+1-maxRollbacks):], r)
+}
+
 // guard rolls back a change that cuts the host off from the fleet.
-type guard struct{ host Host }
+type guard struct {
+	host   Host
+	turn   chan struct{} // full while the guard is held
+	holder atomic.Pointer[step]
+}
 
-func newGuard(host Host) *guard { return &guard{host: host} }
+func newGuard(host Host) *guard { return &guard{host: host, turn: make(chan struct{}, 1)} }
 
-func (g *guard) recover(context.Context) {}
+func (g *guard) log() *slog.Logger {
+	if m, ok := g.host.(Member); ok {
+		return m.Log("guard")
+	}
+	return slog.New(slog.DiscardHandler)
+}
+
+func (g *guard) load() (*guardState, error) {
+	path, st := g.host.File(guardFile), &guardState{Version: guardVersion}
+	b, err := os.ReadFile(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return st, nil
+	} else if err != nil {
+		return nil, err
+	}
+	if err := json.Unmarshal(b, st); err != nil {
+		return nil, fmt.Errorf("%s is damaged; remove it to continue: %w", path, err)
+	}
+	if st.Version != guardVersion {
+		return nil, fmt.Errorf("%s has the unsupported version %d", path, st.Version)
+	}
+	return st, nil
+}
+
+func (g *guard) store(st *guardState) error {
+	b, err := json.Marshal(st)
+	if err != nil {
+		return err
+	}
+	return private.Replace(g.host.File(guardFile), b, 0o600)
+}
+
+// recover rolls back a change that an earlier agent did not verify.
+func (g *guard) recover(ctx context.Context) {
+	release, err := g.hold(ctx, &step{})
+	if err == nil {
+		release()
+	} else if ctx.Err() == nil {
+		g.log().Error("cannot check for an unverified change", "err", err)
+	}
+}
+
+// hold waits until no other change is unverified, and allows none until release is called.
+// Without it, a step could take a state for granted that is about to be rolled back.
+func (g *guard) hold(ctx context.Context, s *step) (release func(), err error) {
+	if g.holder.Load() == s {
+		return func() {}, nil
+	}
+	select {
+	case g.turn <- struct{}{}:
+	case <-ctx.Done():
+		return nil, context.Cause(ctx)
+	}
+	g.holder.Store(s)
+	release = func() {
+		g.holder.Store(nil)
+		<-g.turn
+	}
+	st, err := g.load()
+	if err != nil {
+		release()
+		return nil, err
+	}
+	if st.Pending != nil {
+		cause := errors.New("the agent stopped before it verified the change")
+		st.remember(cause.Error(), 0)
+		_ = g.rollBack(ctx, st, cause, 10) // it is logged; after a reboot, the firewall may still be starting
+	}
+	return release, nil
+}
+
+// protect calls apply, and reverts the change if apply fails, if ctx ends first, or if the host
+// loses links that it had before. The undo is on disk before apply is called.
+func (g *guard) protect(ctx context.Context, s *step, c guarded, apply func() error) error {
+	release, err := g.hold(ctx, s)
+	if err != nil {
+		return err
+	}
+	defer release()
+	st, err := g.load()
+	if err != nil {
+		return err
+	}
+	change := fleet.Sum([]byte(c.ID)).String()
+	last := st.take(change)
+	if last.Reason != "" {
+		st.Rollbacks = append(st.Rollbacks, last)
+	}
+	scheduled := len(s.Ticket) == 0
+	if since := time.Since(last.At); scheduled && since >= 0 && since < last.backoff() {
+		return fmt.Errorf("rolled back earlier, next attempt after %s: %s", last.At.Add(last.backoff()).UTC().Format(time.RFC3339), last.Reason)
+	}
+
+	var w links.Witnesses
+	if m, ok := g.host.(Member); ok {
+		w = m.Witnesses()
+	}
+	before := baseline(ctx, w, scheduled)
+	switch blind := w.Offline(before); {
+	case ctx.Err() != nil:
+		return context.Cause(ctx)
+	case blind && c.MustVerify:
+		return errors.New("not applied: it affects fleet's own port, and no other host is reachable to verify it")
+	case blind && len(w.Hosts) > 0 && last.Reason != "":
+		return fmt.Errorf("rolled back earlier, and not tried again while the fleet is unreachable: %s", last.Reason)
+	case blind && len(w.Hosts) > 0:
+		fmt.Fprintf(s.Stderr, "%s: the fleet was unreachable before the change, so connectivity is not verified\n", s.subject)
+	}
+
+	st.Pending = &pendingChange{Change: change, Subject: s.subject, Undo: c.Undo}
+	if err := g.store(st); err != nil {
+		return fmt.Errorf("not applied: cannot store the rollback: %w", err)
+	}
+	if err := apply(); err != nil {
+		return g.rollBack(ctx, st, err, 1)
+	}
+	lost := verify(ctx, w, before)
+	switch {
+	case lost == nil:
+		done := guardState{Version: guardVersion, Rollbacks: slices.Clone(st.Rollbacks)}
+		done.take(change)
+		if err := g.store(&done); err != nil { // the next agent would roll it back
+			return g.rollBack(ctx, st, err, 3)
+		}
+		return nil
+	case ctx.Err() != nil:
+		lost = errors.New("the step was stopped before it verified the change")
+		st.remember(lost.Error(), 0)
+		return g.rollBack(ctx, st, lost, 3)
+	}
+	st.remember(lost.Error(), 1)
+	err = g.rollBack(ctx, st, lost, 3)
+	if verify(ctx, w, before) != nil && ctx.Err() == nil {
+		return fmt.Errorf("%w; connectivity has not returned", err)
+	}
+	return err
+}
+
+// rollBack reverts the pending change, even if ctx has ended, and returns the step's error.
+// An undo that keeps failing is dropped, because it would overwrite later changes.
+func (g *guard) rollBack(ctx context.Context, st *guardState, cause error, attempts int) error {
+	ctx, pending := context.WithoutCancel(ctx), st.Pending
+	err := pending.Undo.run(ctx)
+	for attempt := 1; err != nil && attempt < attempts; attempt++ {
+		sleep.For(ctx, time.Duration(attempt)*time.Second)
+		err = pending.Undo.run(ctx)
+	}
+	st.Pending = nil
+	if err := g.store(st); err != nil {
+		g.log().Error("cannot record a rollback", "subject", pending.Subject, "err", err)
+	}
+	if err != nil {
+		g.log().Error("rollback failed", "subject", pending.Subject, "cause", cause, "err", err)
+		return fmt.Errorf("%w; the rollback failed: %w", cause, err)
+	}
+	g.log().Warn("change rolled back", "subject", pending.Subject, "cause", cause)
+	return fmt.Errorf("rolled back: %w", cause)
+}
+
+// baseline returns the links that work before a change. A link that it misses is not protected,
+// so it tries twice. A command has just arrived from the fleet, so for one it also outwaits a
+// witness that is itself about to roll back.
+func baseline(ctx context.Context, w links.Witnesses, scheduled bool) links.Report {
+	r, start := links.Report{}, time.Now()
+	complete := func() bool { return w.Complete(r) }
+	for round := 1; ; round++ {
+		w.Measure(ctx, r, complete)
+		wait := !scheduled && w.Offline(r) && time.Since(start) < 3*verifyTime
+		if complete() || round >= 2 && !wait || !sleep.For(ctx, time.Second) {
+			return r
+		}
+	}
+}
+
+// verify returns nil once the links of before work again.
+func verify(ctx context.Context, w links.Witnesses, before links.Report) error {
+	if w.Offline(before) {
+		return nil
+	}
+	after, start := links.Report{}, time.Now()
+	for round := 1; sleep.For(ctx, settleTime); round++ {
+		w.Measure(ctx, after, func() bool { return w.Lost(before, after) == nil })
+		if err := w.Lost(before, after); err == nil || round >= verifyRounds && time.Since(start) >= verifyTime {
+			return err
+		}
+	}
+	return context.Cause(ctx)
+}
