@@ -22,6 +22,7 @@ import (
 	"fleet/node/command/archive"
 	"fleet/node/command/copies"
 	"fleet/node/command/cosign"
+	"fleet/node/command/derive"
 	"fleet/node/command/dispatch"
 	"fleet/node/feature/assignments"
 	"fleet/node/feature/doorway"
@@ -167,6 +168,10 @@ func (n *Node) startMember(fresh bool) error {
 		Control: m.control, Self: n.info.Node, Version: n.cfg.Version, Warnings: m.warnings, Backups: m.backups.OfVoters, Facts: m.facts,
 		Collect: func(ctx context.Context, node fleet.NodeID) (*inventory.Signed, error) {
 			return m.puller.Pull(ctx, node, true)
+		},
+		Catalog: func(ctx context.Context) (*derive.Catalog, error) { return m.assigner.Catalog(ctx) },
+		Runs: func(ctx context.Context, node fleet.NodeID, name string) (*rpc.RunsResponse, error) {
+			return rpc.Call[rpc.RunsRequest, rpc.RunsResponse](ctx, m.rpc, rpc.Target{Node: node, Role: fleet.RoleAgent}, rpc.MethodRuns, &rpc.RunsRequest{Name: name})
 		},
 		AskFrom: n.cfg.AskFrom, Lost: n.LostAfter(), Now: n.cfg.Now, FleetTime: m.Stamp, Logger: n.Log("api"),
 	})

@@ -33,6 +33,7 @@ import (
 	"time"
 
 	"fleet/node/cluster/control"
+	"fleet/node/command/derive"
 	"fleet/node/command/runcmd"
 	"fleet/node/feature/facts"
 	"fleet/node/feature/inventory"
@@ -131,6 +132,12 @@ type Config struct {
 
 	// Collect has a host look anew, and returns what it then says once Facts has it.
 	Collect func(ctx context.Context, node fleet.NodeID) (*inventory.Signed, error)
+
+	// Catalog returns the active associations.
+	Catalog func(ctx context.Context) (*derive.Catalog, error)
+
+	// Runs asks a host for its recent runs of an association.
+	Runs func(ctx context.Context, node fleet.NodeID, name string) (*rpc.RunsResponse, error)
 
 	// Recording writes what was recorded of a session, sealed to its auditors.
 	Recording func(ctx context.Context, id fleet.CommandID, to io.Writer) error

@@ -115,7 +115,12 @@ func (s *scope) executionView(e *state.Execution) fleet.ExecutionView {
 		ExecutionId: e.ID, Type: e.Type, Name: e.Name, Version: e.Version, Owner: e.Owner, StartedBy: e.StartedBy, StoppedBy: s.store.StoppedBy(e.ID),
 		Due: fleet.InstantOf(e.Due), StartBy: fleet.InstantOf(e.StartBy), Started: fleet.InstantOf(e.Started), Ended: fleet.InstantOf(e.Ended),
 		Status: e.Status, Reason: e.Reason, Hosts: hosts.Counts, Failed: names(hosts.Failed), Offline: names(hosts.Offline), NotStarted: names(hosts.NotStarted),
-		Partial: names(hosts.Partial), Steps: []fleet.StepView{},
+		Partial: names(hosts.Partial), Steps: []fleet.StepView{}, Activated: e.Activated,
+	}
+	for _, u := range e.Uses {
+		if use := fmt.Sprintf("%s:%d", u.Name, u.Version); s.seesDefinition(u.Type, u.Name) && !slices.Contains(view.Uses, use) {
+			view.Uses = append(view.Uses, use)
+		}
 	}
 	for _, step := range e.Steps {
 		if !step.Status.Final() {

@@ -122,6 +122,25 @@ type SyncCounts struct {
 	RecurringDrift int `json:"RecurringDrift"` // these hosts are also counted above
 }
 
+// Add counts a host.
+func (c *SyncCounts) Add(h *AssociationHost) {
+	switch h.Status {
+	case SyncInSync:
+		c.InSync++
+	case SyncCorrected:
+		c.Corrected++
+	case SyncDrifted:
+		c.Drifted++
+	case SyncFailed:
+		c.Failed++
+	default:
+		c.Unknown++
+	}
+	if h.RecurringDrift {
+		c.RecurringDrift++
+	}
+}
+
 // DescribeAssociationHostsRequest asks for the status of associations on hosts. Empty fields match all.
 type DescribeAssociationHostsRequest struct {
 	Name       string `json:"Name,omitempty"`

@@ -1,0 +1,224 @@
+package api
+
+// The reads about associations.
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"fleet/node/command/derive"
+	"fleet/node/feature/facts"
+	"fleet/node/fleet"
+	"fleet/node/spec/association"
+	"fleet/node/spec/definition"
+	"fleet/node/spec/policy"
+	"fleet/raftfsm/state"
+)
+
+const (
+	associationsPage     = 50
+	associationHostsPage = 1000
+
+	// Limits on what a host returns. The RPC limits the size of the output.
+	maxRuns       = 50
+	maxRunChanges = 200
+)
+
+// associations returns the visible associations by name: all, or the one that is named.
+func (s *scope) associations(name string) ([]*fleet.Definition, error) {
+	if name != "" {
+		if _, err := s.definition(fleet.AssociationType, name); err != nil {
+			return nil, err
+		}
+	}
+	return slices.DeleteFunc(s.store.Definitions(fleet.AssociationType, name, "", 0), func(d *fleet.Definition) bool {
+		return d.Newest().Removed || name != "" && d.Name != name || !s.seesDefinition(d.Type, d.Name)
+	}), nil
+}
+
+// enrolledHost returns a visible host by its ID.
+func (s *scope) enrolledHost(id fleet.NodeID) (*fleet.Node, error) {
+	if !s.sees(id) {
+		return nil, s.noHost(string(id))
+	}
+	if n := s.store.Node(id); n != nil {
+		return n, nil
+	}
+	return nil, fleet.Errorf(fleet.NotFound, "host %.40q not found", id)
+}
+
+func describeAssociations(ctx context.Context, c *call, _ *state.Store, req *fleet.DescribeAssociationsRequest) (*fleet.DescribeAssociationsResult, error) {
+	all, err := c.scope.associations(req.Name)
+	if err != nil {
+		return nil, err
+	}
+	page, next, err := pageOf(all, func(d *fleet.Definition) string { return d.Name }, req.NextToken, associationsPage)
+	result := &fleet.DescribeAssociationsResult{Associations: []fleet.AssociationView{}, NextToken: next}
+	if err != nil || len(page) == 0 {
+		return result, err
+	}
+	e, err := c.evidence(ctx, c.scope.nodes())
+	if err != nil {
+		return nil, err
+	}
+	for _, d := range page {
+		view := e.view(d)
+		if err := e.assess(ctx, d, func(h *facts.AssociationState) { view.Hosts.Add(&h.AssociationHost) }); err != nil {
+			return nil, err
+		}
+		result.Associations = append(result.Associations, view)
+	}
+	return result, nil
+}
+
+// view describes an association, without its hosts.
+func (e *evidence) view(d *fleet.Definition) fleet.AssociationView {
+	v, version := e.scope.store.View, d.Newest()
+	view := fleet.AssociationView{
+		Name: d.Name, Version: version.N, Owner: state.OwnerName(version), Modified: fleet.InstantOf(version.Stamp),
+		Paused: v.Paused(d.Type, d.Name), Pending: derive.Outdated(v, d.Name),
+	}
+	if a, err := association.Parse(v.DefinedContent(version.Content)); err == nil {
+		view.Description, view.Document, view.Schedule, view.Severity = a.Description, documentOf(a), a.Schedule, association.Severity(a)
+	}
+	rollouts := v.Rollouts(d.Name)
+	if rollout := cmp.Or(rollouts.Open, rollouts.Last); rollout != nil && v.SourceOf(&rollout.Execution) != nil {
+		view.Rollout = new(e.scope.executionView(rollout))
+	}
+	stamp := e.cfg.FleetTime().UnixNano()
+	problem := derive.AssociationProblem(v, version, stamp)
+	if problem == nil && view.Pending {
+		problem = derive.StartProblem(v, derive.Input{
+			Association: d.Name, Time: e.said.now.UnixNano(), Stamp: stamp, Eligible: e.eligible,
+			Offline: func(id fleet.NodeID) bool { return e.absence(id) != "" },
+		})
+	}
+	if active := e.active[d.Name]; active != nil {
+		view.ActiveVersion, problem = active.Version, cmp.Or(active.Err, problem)
+	}
+	if problem != nil {
+		view.Problem = problem.Error()
+	}
+	return view
+}
+
+// documentOf returns the document that an association runs, as it refers to it.
+func documentOf(a *fleet.Association) string {
+	switch {
+	case a.Script != "":
+		return "Fleet-RunShellScript"
+	case a.Patch != "":
+		return definition.PatchDocument
+	}
+	return a.Document
+}
+
+func describeAssociationHosts(ctx context.Context, c *call, _ *state.Store, req *fleet.DescribeAssociationHostsRequest) (*fleet.DescribeAssociationHostsResult, error) {
+	all, err := c.scope.associations(req.Name)
+	if err != nil {
+		return nil, err
+	}
+	after, err := pageKey(req.NextToken)
+	if err != nil {
+		return nil, err
+	}
+	nodes := c.scope.nodes()
+	if req.InstanceId != "" {
+		n, err := c.scope.enrolledHost(req.InstanceId)
+		if err != nil {
+			return nil, err
+		}
+		nodes = []*fleet.Node{n}
+	}
+	result := &fleet.DescribeAssociationHostsResult{Hosts: []fleet.AssociationHost{}}
+	if len(all) == 0 {
+		return result, nil
+	}
+	e, err := c.evidence(ctx, nodes)
+	if err != nil {
+		return nil, err
+	}
+	firstName, afterID, _ := strings.Cut(after, " ")
+	for _, d := range all {
+		if d.Name < firstName || len(result.Hosts) > associationHostsPage {
+			continue
+		}
+		err := e.assess(ctx, d, func(h *facts.AssociationState) {
+			if len(result.Hosts) <= associationHostsPage && (d.Name > firstName || string(h.InstanceId) > afterID) {
+				result.Hosts = append(result.Hosts, h.AssociationHost)
+			}
+		})
+		if err != nil {
+			return nil, err
+		}
+	}
+	key := func(h fleet.AssociationHost) string { return h.Name + " " + string(h.InstanceId) }
+	result.Hosts, result.NextToken, err = pageOf(result.Hosts, key, "", associationHostsPage)
+	return result, err
+}
+
+func describeAssociationRuns(ctx context.Context, c *call, _ *state.Store, req *fleet.DescribeAssociationRunsRequest) (*fleet.DescribeAssociationRunsResult, error) {
+	if req.Name == "" || req.InstanceId == "" {
+		return nil, fleet.Errorf(fleet.Invalid, "Name and InstanceId are required")
+	}
+	found, err := c.scope.associations(req.Name)
+	if err != nil {
+		return nil, err
+	}
+	if len(found) == 0 {
+		return nil, fleet.Errorf(fleet.NotFound, "association %.140q not found", req.Name).WithHint("list associations with: fleet state ls")
+	}
+	n, err := c.scope.enrolledHost(req.InstanceId)
+	if err != nil {
+		return nil, err
+	}
+	if !c.scope.readsRuns(req.Name, found[0].Newest().N, n.ID) {
+		return nil, c.scope.outside(fmt.Sprintf("the output of association %q on host %q", req.Name, n.Name), policy.ReadCommands)
+	}
+	said, err := c.ask(ctx)
+	if err != nil {
+		return nil, err
+	}
+	// Clients retry an Unavailable error on other voters, which would not help.
+	if why := (&evidence{said: said}).absence(n.ID); why != "" {
+		return nil, fleet.Errorf(fleet.Conflict, "cannot read the runs on %s: %s", n.Name, why)
+	}
+	resp, err := c.cfg.Runs(ctx, n.ID, req.Name)
+	if err != nil {
+		return nil, fleet.Errorf(fleet.Conflict, "cannot read the runs on %s: %s", n.Name, facts.HostText(err.Error()))
+	}
+	result := &fleet.DescribeAssociationRunsResult{Runs: []fleet.AssociationRun{}, Next: fleet.InstantOf(max(resp.Next, 0))}
+	for _, run := range resp.Runs[:min(len(resp.Runs), maxRuns)] {
+		run.CommandId = fleet.CommandID(facts.HostText(string(run.CommandId)))
+		run.Status, run.Reason, run.Changes = facts.KnownStatus(run.Status), facts.HostText(run.Reason), run.Changes[:min(len(run.Changes), maxRunChanges)]
+		for i, change := range run.Changes {
+			run.Changes[i] = facts.HostText(change)
+		}
+		if !c.scope.readsRuns(req.Name, run.Version, n.ID) {
+			run.Reason, run.Changes, run.Output = hiddenName, nil, ""
+		}
+		result.Runs = append(result.Runs, run)
+	}
+	return result, nil
+}
+
+// readsRuns reports whether the caller may read what a version of an association printed on a
+// host. Each version can have another document and account.
+func (s *scope) readsRuns(name string, version uint32, id fleet.NodeID) bool {
+	if s.all {
+		return true
+	}
+	v, err := s.store.FindVersion(fleet.AssociationType, name, fmt.Sprint(version))
+	if err != nil {
+		return false
+	}
+	a, err := association.Parse(s.store.DefinedContent(v.Content))
+	if err != nil {
+		return false
+	}
+	document, _ := fleet.CutSelector(documentOf(a))
+	return s.commandTest(commandKind{document, policy.Account(a.RunAs)})(id)
+}

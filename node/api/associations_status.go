@@ -1,0 +1,120 @@
+package api
+
+// The status of an association on a host. A report counts only if it is current and about
+// the active revision.
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+
+	"fleet/node/command/derive"
+	"fleet/node/feature/facts"
+	"fleet/node/fleet"
+	"fleet/node/spec/association"
+	"fleet/raftfsm/state"
+)
+
+// evidence is what one request knows about the hosts that it covers.
+type evidence struct {
+	*call
+
+	nodes    []*fleet.Node // by ID
+	said     *said
+	eligible []fleet.NodeID
+	active   map[string]*derive.Active
+	gaps     map[fleet.NodeID]string
+}
+
+func (c *call) evidence(ctx context.Context, nodes []*fleet.Node) (_ *evidence, err error) {
+	if c.cfg.Facts == nil {
+		return nil, fleet.Errorf(fleet.Unavailable, "this host keeps no inventory")
+	}
+	e := &evidence{call: c, nodes: nodes, active: map[string]*derive.Active{}}
+	if e.said, err = c.ask(ctx); err != nil {
+		return nil, err
+	}
+	if e.eligible, err = c.cfg.Control.Eligible(ctx); err != nil {
+		return nil, err
+	}
+	catalog, err := c.cfg.Catalog(ctx)
+	if err != nil {
+		return nil, err
+	}
+	for _, a := range catalog.Active {
+		e.active[a.Name] = a
+	}
+	e.gaps, err = c.cfg.Facts.AssociationGaps(ctx)
+	return e, err
+}
+
+// absence returns why a host cannot run or report associations, or "".
+func (e *evidence) absence(id fleet.NodeID) string {
+	switch {
+	case e.said.ping(id) != fleet.PingOnline:
+		return "the host is offline"
+	case !e.said.seen[id].Associations:
+		return "the agent needs an upgrade"
+	}
+	return ""
+}
+
+// assess calls each for the hosts that should keep an association, by ID. If no version is
+// active, these are the hosts of the newest one.
+func (e *evidence) assess(ctx context.Context, d *fleet.Definition, each func(*facts.AssociationState)) error {
+	reports, err := e.cfg.Facts.AssociationReports(ctx, d.Name)
+	if err != nil {
+		return err
+	}
+	keeps, severity, obstacle := e.expect(d)
+	for _, n := range e.nodes {
+		if !keeps(n) {
+			continue
+		}
+		r, reported := reports[n.ID]
+		h := facts.AssociationState{Revision: r.Revision, Severity: severity, AssociationHost: fleet.AssociationHost{
+			Name: d.Name, InstanceId: n.ID, Host: n.Name, Status: fleet.SyncUnknown, Reason: cmp.Or(obstacle, e.absence(n.ID), e.gaps[n.ID]),
+			Reported: r.Status, Version: r.Version, Since: r.Since, Changes: r.Changes,
+			LastCorrected: r.LastCorrected, Corrections: r.Corrections, RecurringDrift: r.Corrections >= fleet.RecurringDrift,
+		}}
+		switch active := e.active[d.Name]; {
+		case h.Reason != "":
+		case !reported:
+			h.Reason = "the host has not reported it yet"
+		case r.Version != active.Version:
+			h.Reason = fmt.Sprintf("the host reports version %d, but version %d is active", r.Version, active.Version)
+		case r.Revision != active.Revision:
+			h.Reason = "the host reports other parameter values or documents than the active ones"
+		case r.Status == fleet.SyncUnknown:
+			h.Reason = cmp.Or(r.Reason, "the host reports no result")
+		default:
+			h.Status, h.Reason = r.Status, r.Reason
+		}
+		each(&h)
+	}
+	return ctx.Err()
+}
+
+// expect returns the hosts and severity of an association, and why none of the hosts can have
+// a result. That is never empty if no version is active.
+func (e *evidence) expect(d *fleet.Definition) (keeps func(*fleet.Node) bool, severity, obstacle string) {
+	v, version := e.scope.store.View, d.Newest()
+	if v.Paused(d.Type, d.Name) {
+		obstacle = "the association is paused"
+	}
+	if active := e.active[d.Name]; active != nil {
+		return active.Selector(v), active.Severity, cmp.Or(obstacle, active.Problem)
+	}
+	a, err := association.Parse(v.DefinedContent(version.Content))
+	if err != nil {
+		return func(*fleet.Node) bool { return true }, "UNSPECIFIED", "this voter cannot read the association"
+	}
+	why := "the last rollout did not pass"
+	if v.Rollouts(d.Name).Open != nil {
+		why = "the rollout is in progress"
+	} else if derive.Outdated(v, d.Name) {
+		why = "the rollout has not started"
+	}
+	keeps = derive.Intended(v, a, v.Owner(state.OwnerName(version), version.Stamp), e.eligible)
+	return keeps, association.Severity(a), cmp.Or(obstacle, "no version is active: "+why)
+}

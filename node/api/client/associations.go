@@ -1,0 +1,46 @@
+package client
+
+import (
+	"context"
+
+	"fleet/node/fleet"
+)
+
+// Associations returns the state of the named association, or of all if name is empty.
+// The list is empty if there is no such association.
+func (c *Client) Associations(ctx context.Context, name string) ([]fleet.AssociationView, error) {
+	all, req := []fleet.AssociationView{}, fleet.DescribeAssociationsRequest{Name: name}
+	for {
+		var page fleet.DescribeAssociationsResult
+		if err := c.Call(ctx, "DescribeAssociations", req, &page); err != nil {
+			return nil, err
+		}
+		if all, req.NextToken = append(all, page.Associations...), page.NextToken; req.NextToken == "" {
+			return all, nil
+		}
+	}
+}
+
+// AssociationHosts returns the status of associations on hosts, by association and host ID.
+func (c *Client) AssociationHosts(ctx context.Context, req fleet.DescribeAssociationHostsRequest) ([]fleet.AssociationHost, error) {
+	all := []fleet.AssociationHost{}
+	for {
+		var page fleet.DescribeAssociationHostsResult
+		if err := c.Call(ctx, "DescribeAssociationHosts", req, &page); err != nil {
+			return nil, err
+		}
+		if all, req.NextToken = append(all, page.Hosts...), page.NextToken; req.NextToken == "" {
+			return all, nil
+		}
+	}
+}
+
+// AssociationRuns returns a host's recent runs of an association. The error is of kind
+// Conflict if the host is offline, does not answer or needs an upgrade.
+func (c *Client) AssociationRuns(ctx context.Context, req fleet.DescribeAssociationRunsRequest) (*fleet.DescribeAssociationRunsResult, error) {
+	result := &fleet.DescribeAssociationRunsResult{}
+	if err := c.Call(ctx, "DescribeAssociationRuns", req, result); err != nil {
+		return nil, err
+	}
+	return result, nil
+}
