@@ -9,6 +9,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/spec/association"
 	"fleet/node/spec/bind"
+	"fleet/node/spec/policy"
 	"fleet/raftfsm/state"
 )
 
@@ -31,8 +32,8 @@ type Active struct {
 	Err         error // its text is the Problem
 
 	bound     *bound
-	permitted func(*fleet.Node) bool
-	job       []byte // nil if it depends on the host
+	permitted func(*fleet.Node) bool // nil if the owner has no permission on any host
+	job       []byte                 // nil if it depends on the host
 }
 
 // NewCatalog binds the associations. eligible is as in Input.
@@ -40,8 +41,8 @@ func NewCatalog(v state.View, eligible []fleet.NodeID) *Catalog {
 	c := &Catalog{Expires: math.MaxInt64}
 	for _, d := range v.Definitions(fleet.AssociationType, "", "", 0) {
 		rollouts := v.Rollouts(d.Name)
-		c.changed = max(c.changed, d.Versions[0].Stamp) // its removal, or its creation after one
-		if rollouts.Last != nil {
+		c.changed = max(c.changed, d.Versions[0].Stamp)  // its removal, or its creation after one
+		if rollouts.Last != nil && !d.Newest().Removed { // a later stamp would not be kept as long as List.Older requires
 			c.changed = max(c.changed, rollouts.Last.Stamp)
 		}
 		if rollouts.Active == nil {
@@ -83,6 +84,9 @@ func (r *run) active(settled int64) *Active {
 	}
 	if a.Err != nil {
 		a.bound, a.Problem = nil, short(a.Err.Error())
+		if need := partialPermission(&r.window.Tasks[0]); r.owner != nil && policy.Of(r.owner).Allows(need) {
+			a.permitted = r.permitted(need)
+		}
 		return a
 	}
 	if a.permitted = r.permitted(a.bound.need); !bind.NeedsBaselines(a.bound.req) {
@@ -92,15 +96,16 @@ func (r *run) active(settled int64) *Active {
 	return a
 }
 
-// Selector returns a test for the hosts of an association. One that has a Problem stays with
-// all hosts that it matches, so that they report it as unknown and keep their records.
+// Selector returns a test for the hosts of an association. One that has a Problem stays with its
+// hosts, so that they report it as unknown and keep their records. If the owner has lost all
+// permissions, those are all hosts that it matches.
 func (a *Active) Selector(v state.View) func(*fleet.Node) bool {
 	targets := make([]func(*fleet.Node) bool, len(a.Association.Targets))
 	for i := range targets {
 		targets[i] = matcher(v, &a.Association.Targets[i])
 	}
 	return func(n *fleet.Node) bool {
-		return slices.ContainsFunc(targets, func(matches func(*fleet.Node) bool) bool { return matches(n) }) && (a.Err != nil || a.permitted(n))
+		return slices.ContainsFunc(targets, func(matches func(*fleet.Node) bool) bool { return matches(n) }) && (a.permitted == nil || a.permitted(n))
 	}
 }
 

@@ -61,7 +61,7 @@ func (r *run) send(task *fleet.WindowTask, step *fleet.ExecutionStep) error {
 	hosts := r.remaining(task, b.need)
 	if r.association != nil {
 		b.req.Parameters[document.Association] = association.Mark{Name: r.e.Name, Version: r.e.Version, Revision: r.e.Revision}.Values()
-		hosts = r.rolloutHosts(task, hosts, first)
+		hosts = r.rolloutHosts(task, b, hosts, first)
 	}
 	switch {
 	case len(hosts) == 0 && first:

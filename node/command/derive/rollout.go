@@ -12,6 +12,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/lib/wire"
 	"fleet/node/spec/association"
+	"fleet/node/spec/bind"
 	"fleet/node/spec/window"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
@@ -117,12 +118,12 @@ func (r *run) beginRollout() error {
 	if err := checkUses(uses); err != nil {
 		return err
 	}
-	switch _, err := r.canaries(task, hosts, false); {
+	switch canaries, err := r.canaries(task, hosts, false); {
 	case len(hosts) == 0:
 		skipped = "no hosts match yet"
 	case r.association.ApplyOnlyAtCronInterval && r.e.Scheduled():
 		skipped = "hosts apply it at the next scheduled time"
-	case errors.Is(err, errNoCanary):
+	case errors.Is(err, errNoCanary), slices.ContainsFunc(canaries, func(n *fleet.Node) bool { return r.in.Offline(n.ID) }): // a voter has no substitute
 		return ErrWaiting
 	case err != nil:
 		return window.In("CanaryHosts", err)
@@ -146,12 +147,15 @@ func checkUses(encoded []byte) error {
 
 // rolloutHosts limits the hosts of a step to what one command can name, keeping the canaries.
 // The others apply the revision when it is active.
-func (r *run) rolloutHosts(task *fleet.WindowTask, hosts []*fleet.Node, first bool) []*fleet.Node {
+func (r *run) rolloutHosts(task *fleet.WindowTask, b *bound, hosts []*fleet.Node, first bool) []*fleet.Node {
 	var canaries []*fleet.Node
 	if first {
 		canaries, _ = r.canaries(task, hosts, false) // send reports the error
 	}
 	room := entry.MaxTargetNodes - len(canaries)
+	if bind.NeedsBaselines(b.req) { // the baselines name each host again
+		room -= entry.MaxTargetNodes / 2
+	}
 	return slices.DeleteFunc(hosts, func(n *fleet.Node) bool {
 		if slices.Contains(canaries, n) {
 			return false
@@ -163,14 +167,23 @@ func (r *run) rolloutHosts(task *fleet.WindowTask, hosts []*fleet.Node, first bo
 
 // activate decides whether a rollout that ran to its end has passed.
 func (r *run) activate() {
-	last := r.lastStep(association.TaskName)
-	r.e.Activated = r.e.Status == fleet.ExecutionSuccess || r.e.Status == fleet.ExecutionIncomplete
-	if c := r.Command(last.Command); c != nil && last.Status == fleet.ExecutionFailed && !last.Canaries && last.Counts.Failed > 0 {
+	task, last := &r.window.Tasks[0], r.lastStep(association.TaskName)
+	c := r.Command(last.Command)
+	switch {
+	case r.e.Status == fleet.ExecutionIncomplete && r.e.Steps[0].Counts.Offline > 0 && (task.Canary > 0 || task.CanaryHosts != nil):
+		// All hosts were canaries, and the leader alone reports that one was unreachable.
+		r.e.Status, r.e.Reason = fleet.ExecutionFailed, "a canary was unreachable"
+	case r.e.Status == fleet.ExecutionSuccess, r.e.Status == fleet.ExecutionIncomplete:
+		r.e.Activated = true
+	case c == nil || last.Status != fleet.ExecutionFailed || last.Reason != "": // a failed canary or a forged result has a reason
+	case c.Count(fleet.Cancelled) > 0:
+		r.e.Reason = "its command was cancelled"
+	default:
 		_, allowed := c.Limits()
-		if r.e.Activated = last.Counts.Failed <= allowed && last.Counts.NotStarted == 0; r.e.Activated {
-			r.e.Reason = cmp.Or(last.Reason, "the failures are within MaxErrors "+c.MaxErrors)
-		} else {
-			r.e.Reason = cmp.Or(last.Reason, "more hosts failed than MaxErrors "+c.MaxErrors+" allows")
+		if last.Counts.Failed > allowed {
+			r.e.Reason = "more hosts failed than MaxErrors " + c.MaxErrors + " allows"
+		} else if last.Counts.NotStarted == 0 {
+			r.e.Activated, r.e.Reason = true, "the failures are within MaxErrors "+c.MaxErrors
 		}
 	}
 }

@@ -40,6 +40,7 @@ type world struct {
 	eligible []fleet.NodeID
 	entries  []*entry.Derive
 	run      string // the ID of the newest execution
+	obstacle error  // why the rollout of association "s" does not start
 }
 
 func newWorld(t *testing.T) *world {
@@ -141,9 +142,9 @@ func publicKey(who string) string {
 	return base64.StdEncoding.EncodeToString(public[:])
 }
 
-// operator creates an operator who may define windows, with more roles. "bot" is a service account.
+// operator creates an operator who may define windows and associations, with more roles. "bot" is a service account.
 func (w *world) operator(who string, roles ...string) {
-	w.define("ada", fleet.RoleType, "windows", string(policy.Encode(&fleet.AccessRole{Rules: []fleet.AccessRule{{Operations: []string{policy.DefineWindow}}}})))
+	w.define("ada", fleet.RoleType, "windows", string(policy.Encode(&fleet.AccessRole{Rules: []fleet.AccessRule{{Operations: []string{policy.DefineWindow, policy.DefineAssociation}}}})))
 	name, _, _ := strings.Cut(who, "#")
 	req := entry.PutOperatorV1{Name: name, Service: who == "bot", Roles: append(roles, "windows")}
 	if !req.Service {
@@ -198,6 +199,10 @@ func (w *world) tick(d time.Duration) {
 		for w.step(Input{Execution: e.ID}) {
 		}
 	}
+	for w.step(Input{Association: "s"}) {
+		for w.step(Input{Execution: w.run}) {
+		}
+	}
 	for w.step(Input{Window: "w"}) {
 		for w.step(Input{Execution: w.run}) {
 		}
@@ -214,8 +219,14 @@ func (w *world) step(in Input) bool {
 		return c.Targets[row.Index] == nodeID(w.doubtful)
 	}
 	e, err := Next(w.view(), in)
+	if in.Association != "" {
+		w.obstacle, err = err, nil
+	}
 	if testcheck.NoError(w.t, err); e == nil {
 		return false
+	}
+	if len(w.entries) > 10000 {
+		w.t.Fatal("the voters derive entries without end")
 	}
 	e.Stamp, e.Signatures = in.Stamp, []identity.KeySignature{{Key: key("quorum").Public().ID(), Signature: key("quorum").Sign(identity.UseDerived, e.Record)}}
 	w.entries, w.run = append(w.entries, e), w.must(e).(*state.Execution).ID
