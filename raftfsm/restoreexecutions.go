@@ -71,6 +71,10 @@ func (r *restorer) loadExecution(row *state.Execution) error {
 			(r.old.Trust().NewerThan(d.Epoch, d.TrustVersion) || d.Stamp+int64(entry.DerivedLife) < r.old.LastStamp()) {
 			return fmt.Errorf("execution %s was signed at %s, and this replica has not seen it", row.Key, formatTime(d.Stamp))
 		}
+		// Hosts order their lists by the stamp at which a rollout ended.
+		if e, off := &d.Execution, int64(entry.DerivedLife); e.Type == fleet.AssociationType && !e.Open() && (row.Stamp < d.Stamp-off || row.Stamp > d.Stamp+off) {
+			return fmt.Errorf("execution %s did not end when it was signed", row.Key)
+		}
 		row.Execution = d.Execution
 	}
 	switch {
@@ -149,10 +153,11 @@ func (r *restorer) checkExecutions() error {
 // checkRollouts requires that no association goes back to an earlier revision, or repeats a rollout.
 func (r *restorer) checkRollouts() error {
 	lost := func(known, e *state.Execution) bool {
-		return known != nil && r.step.SourceOf(&known.Execution) != nil && (e == nil || e.Source < known.Source || r.wasOlder(e, known))
+		return known != nil && known.Revision != "" && r.step.SourceOf(&known.Execution) != nil && (e == nil || e.Source < known.Source || r.wasOlder(e, known))
 	}
 	for _, d := range r.old.Definitions(fleet.AssociationType, "", "", 0) {
-		if known, now := r.old.Rollouts(d.Name), r.step.Rollouts(d.Name); lost(known.Last, now.Last) || lost(known.Active, now.Active) {
+		known, now := r.old.Rollouts(d.Name), r.step.Rollouts(d.Name)
+		if lost(known.Last, now.Last) || lost(known.Active, now.Active) || lost(known.Open, now.Open) && lost(known.Open, now.Last) {
 			return fmt.Errorf("a rollout of association %s would be forgotten", d.Name)
 		}
 	}

@@ -27,9 +27,16 @@ func (w *world) derivedAt(execution, window string, wall int64) *entry.Derive {
 	w.tb.Helper()
 	store := w.fsm.Store()
 	e, err := DeriveNext(store.View, execution, window, wall, max(w.now, store.LastStamp()), w.index)
+	return w.signedByQuorum(e, err)
+}
+
+// signedByQuorum stamps and signs the result of a derivation, which can be nil.
+func (w *world) signedByQuorum(e *entry.Derive, err error) *entry.Derive {
+	w.tb.Helper()
 	if testcheck.NoError(w.tb, err); e == nil {
 		return nil
 	}
+	store := w.fsm.Store()
 	var voters []int
 	for n := range 10 {
 		if len(voters) < store.Trust().K && store.Trust().IsVoter(nodeID(n), key('Q', n).Public()) {
