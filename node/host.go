@@ -162,6 +162,9 @@ func (n *Node) Log(component string) *slog.Logger {
 // Left reports whether the host is of the fleet no more.
 func (n *Node) Left() bool { return n.gone.Load() != nil }
 
+// Halted reports whether this host must start nothing: it is leaving, or its upgrade may be undone.
+func (n *Node) Halted() bool { return n.Left() || n.leaving.Load() || n.program.Proving.Load() }
+
 // Now is the host's own clock, which may be off.
 func (n *Node) Now() time.Time { return n.cfg.Now() }
 
@@ -169,7 +172,7 @@ func (n *Node) Now() time.Time { return n.cfg.Now() }
 // start nothing: it has not heard it, is of the fleet no more, or about to go, or its
 // program has yet to prove itself, since going back would cut the command off.
 func (n *Node) FleetTime() (time.Time, bool) {
-	if n.gone.Load() != nil || n.leaving.Load() || n.program.Proving.Load() {
+	if n.Halted() {
 		return time.Time{}, false
 	}
 	return n.clock.FleetTime()

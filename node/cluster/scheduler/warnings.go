@@ -66,7 +66,7 @@ func (c *checkedWindows) check(fsm *raftfsm.FSM, now time.Time, stamp int64) (wa
 	defer c.mu.Unlock()
 	store := fsm.Store().Snapshot()
 	if c.problemsStale.fired() || stamp >= c.ownersUntil {
-		c.problemsStale = watches{store.WatchDefinitions(), store.WatchOperators(), store.WatchNodes(), store.WatchTrust(), store.Abandoned()}
+		c.problemsStale = watches{store.WatchDefinitions(), store.WatchOperators(), store.WatchRoles(), store.WatchNodes(), store.WatchTrust(), store.Abandoned()}
 		c.findProblems(store.View, stamp)
 		c.warningsStale = nil
 	}

@@ -53,6 +53,9 @@ func NewCatalog(v state.View, eligible []fleet.NodeID) *Catalog {
 		if a == nil {
 			continue
 		}
+		if i := slices.IndexFunc(d.Labels, func(l fleet.DefinitionLabel) bool { return l.Label == fleet.PausedLabel }); i >= 0 {
+			a.PausedAt = d.Labels[i].Index
+		}
 		if r.owner != nil && r.owner.Until != 0 {
 			c.Expires = min(c.Expires, r.owner.Until)
 		}

@@ -326,6 +326,7 @@ func (r *Runner) runSteps(ctx context.Context, e *journal.Entry, j *job, past *p
 			case j.local != nil:
 				task.Stdout, task.Stderr = j.local.Stdout, j.local.Stderr
 				o = after(s, r.callPlugin(ctx, task))
+				j.local.StepEnded()
 			default:
 				o, stdout, stderr = r.runStep(ctx, task, again, inline)
 			}

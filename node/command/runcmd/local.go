@@ -31,6 +31,7 @@ var ErrBusy = errors.New("the agent cannot start a run now")
 // Observer receives the output and the outcome of a run.
 type Observer struct {
 	Stdout, Stderr io.Writer // must not fail
+	StepEnded      func()    // separates the output of steps
 
 	// Done is not called if the run continues under the next agent.
 	Done func(Outcome)
@@ -216,6 +217,7 @@ func (r *Runner) show(o *Observer, steps []StepDetail, whole Outcome) {
 	for i := range steps {
 		r.copyStream(o.Stdout, steps[i].Stdout)
 		r.copyStream(o.Stderr, steps[i].Stderr)
+		o.StepEnded()
 	}
 	o.Done(whole)
 }

@@ -7,6 +7,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -22,7 +23,8 @@ import (
 const WarnListStale = "AssociationsStale"
 
 const (
-	warnAfter = 2 * time.Minute
+	warnAfter  = 2 * time.Minute
+	auditEvery = 30 * time.Minute
 
 	// These pauses follow each attempt, so that a lying voter causes little work.
 	pauseAfterChange = 100 * time.Millisecond
@@ -31,7 +33,7 @@ const (
 
 var (
 	errNoAgreement = errors.New("the voters return different lists")
-	errOlder       = errors.New("the voters return an older list than this host has")
+	errDelayed     = errors.New("one voter returns a newer list than the others")
 )
 
 // Digest identifies the list that this host has.
@@ -49,12 +51,15 @@ func (k *Keeper) Heard(voter fleet.NodeID, digest *fleet.Digest) {
 	switch {
 	case digest == nil:
 	case *digest != k.digest:
+		k.dissent[voter] = k.host.Now()
 		delete(k.confirmed, voter)
 		signal(k.fetch)
 	default:
 		_, known := k.confirmed[voter]
 		k.confirmed[voter] = k.host.Now()
-		if !k.disputed.IsZero() && k.confirmedLocked().After(k.disputed) {
+		delete(k.dissent, voter)
+		maps.DeleteFunc(k.dissent, func(_ fleet.NodeID, at time.Time) bool { return k.host.Now().Sub(at) > warnAfter })
+		if !k.disputed.IsZero() && len(k.dissent) == 0 && k.confirmedLocked().After(k.disputed) {
 			k.disputed, k.dispute = time.Time{}, nil
 		}
 		if !known {
@@ -91,10 +96,23 @@ func (k *Keeper) Warnings() []fleet.Warning {
 
 // follow updates the list whenever a voter has another one.
 func (k *Keeper) follow(ctx context.Context) {
+	audit := time.NewTimer(association.Share(k.host.ID(), "", auditEvery))
+	defer audit.Stop()
 	for {
+		var retry <-chan time.Time
+		if k.unstored {
+			retry = time.After(retryAfter)
+		}
 		select {
 		case <-ctx.Done():
 			return
+		case <-retry:
+			k.unstored = k.files.write(listFile, k.list.Encode()) != nil
+			continue
+		case <-audit.C:
+			if audit.Reset(auditEvery); !k.doubtSilentVoter() {
+				continue
+			}
 		case <-k.fetch:
 		}
 		before := *k.Digest()
@@ -111,35 +129,43 @@ func (k *Keeper) follow(ctx context.Context) {
 			pause = pauseAfterNone
 		}
 		k.mu.Unlock()
+		if errors.Is(err, errDelayed) {
+			audit.Reset(warnAfter / 2)
+		}
 		sleep.For(ctx, pause)
 	}
 }
 
+// doubtSilentVoter makes the next update ask a voter that gets no heartbeats, if there is one.
+// The two that get them could be a stolen leader and a voter that it keeps behind.
+func (k *Keeper) doubtSilentVoter() bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	now := k.host.Now()
+	if k.digest == association.Unused || now.Sub(k.confirmedLocked()) > warnAfter {
+		return false
+	}
+	silent := slices.DeleteFunc(slices.Clone(k.host.Voters()), func(v fleet.NodeID) bool { return now.Sub(k.answered[v]) < warnAfter/4 })
+	for _, voter := range silent {
+		k.dissent[voter] = now
+	}
+	return len(silent) > 0
+}
+
 // update adopts the list that k voters return, with its jobs.
 func (k *Keeper) update(ctx context.Context) error {
-	raw, voters, err := k.agreed(ctx)
-	if err != nil {
-		return err
-	}
-	list, err := association.ParseList(raw)
-	if err != nil {
-		return err
-	}
-	now, _ := k.host.FleetTime()
 	k.mu.Lock()
 	held := k.list // only this goroutine replaces it
 	k.mu.Unlock()
-	switch {
-	case list.Fleet != k.host.Fleet() || list.Node != k.host.ID():
-		return errors.New("the voters return the list of another host")
-	case list.Older(held, now):
-		return errOlder
+	list, voters, outvoted, err := k.agreed(ctx, held)
+	if err != nil {
+		return err
 	}
 	if err := k.fetchJobs(ctx, list, voters); err != nil {
 		return err
 	}
 	if list.Digest() != held.Digest() {
-		k.adopt(list, held, raw)
+		k.adopt(list, held)
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -147,15 +173,18 @@ func (k *Keeper) update(ctx context.Context) error {
 		k.confirmed[voter] = k.host.Now()
 	}
 	signal(k.wake)
+	if slices.ContainsFunc(outvoted, func(other *association.List) bool { return list.Older(other, time.Time{}) }) {
+		return errDelayed
+	}
 	return nil
 }
 
 // adopt replaces the list. It does so even on a full disk, so that a pause or removal takes effect.
-func (k *Keeper) adopt(list, held *association.List, raw []byte) {
+func (k *Keeper) adopt(list, held *association.List) {
 	k.disk.Lock()
 	defer k.disk.Unlock()
-	err := k.files.write(listFile, raw)
-	if err != nil { // the next agent must not run the previous list
+	err := k.files.write(listFile, list.Encode())
+	if k.unstored = err != nil; k.unstored { // the next agent must not run the previous list
 		err = errors.Join(err, os.Remove(filepath.Join(k.files.dir, listFile)))
 	}
 	k.mu.Lock()
@@ -172,31 +201,53 @@ func (k *Keeper) adopt(list, held *association.List, raw []byte) {
 }
 
 // agreed asks one voter after another, until k have returned the same list.
-func (k *Keeper) agreed(ctx context.Context) (list []byte, by []fleet.NodeID, err error) {
+func (k *Keeper) agreed(ctx context.Context, held *association.List) (list *association.List, by []fleet.NodeID, outvoted []*association.List, err error) {
 	voters, need := slices.Clone(k.host.Voters()), k.host.Trust().K
 	k.mu.Lock()
-	// Those that answer heartbeats have an open connection.
-	slices.SortStableFunc(voters, func(a, b fleet.NodeID) int { return k.answered[b].Compare(k.answered[a]) })
+	// Those that answer heartbeats have an open connection. One that names another list comes first.
+	slices.SortStableFunc(voters, func(a, b fleet.NodeID) int {
+		return cmp.Or(k.dissent[b].Compare(k.dissent[a]), k.answered[b].Compare(k.answered[a]))
+	})
 	k.mu.Unlock()
 	votes := map[fleet.Digest][]fleet.NodeID{}
 	for _, voter := range voters {
-		resp, failure := rpc.Call[rpc.Empty, rpc.AssignmentsResponse](ctx, k.host.RPC(), rpc.QuorumHost(voter), rpc.MethodAssignments, &rpc.Empty{})
+		list, failure := k.ask(ctx, voter, held)
 		if failure != nil {
 			err = cmp.Or(err, fmt.Errorf("voter %s: %w", voter, failure))
 			continue
 		}
-		digest := fleet.Sum(resp.List)
+		digest := fleet.Sum(list.Encode())
 		if votes[digest] = append(votes[digest], voter); len(votes[digest]) >= need {
-			return resp.List, votes[digest], nil
+			return list, votes[digest], outvoted, nil
 		}
+		outvoted = append(outvoted, list)
 	}
 	if len(votes) > 1 || err == nil {
 		err = errNoAgreement
 	}
-	return nil, nil, err
+	return nil, nil, nil, err
 }
 
-// fetchJobs stores the jobs of a list that are missing or damaged.
+// ask returns the list of one voter, unless that would take this host back.
+func (k *Keeper) ask(ctx context.Context, voter fleet.NodeID, held *association.List) (*association.List, error) {
+	resp, err := rpc.Call[rpc.Empty, rpc.AssignmentsResponse](ctx, k.host.RPC(), rpc.QuorumHost(voter), rpc.MethodAssignments, &rpc.Empty{})
+	if err != nil {
+		return nil, err
+	}
+	list, err := association.ParseList(resp.List)
+	switch now, _ := k.host.FleetTime(); {
+	case err != nil:
+		return nil, err
+	case list.Fleet != k.host.Fleet() || list.Node != k.host.ID():
+		return nil, errors.New("it returns the list of another host")
+	case list.Older(held, now) || list.Unpauses(held, resp.Applied):
+		return nil, errors.New("it returns an older list than this host has")
+	}
+	return list, nil
+}
+
+// fetchJobs stores the jobs of a list that are missing or damaged. One that does not fit on the
+// disk does not delay the list: its run reports that, and fetches it again.
 func (k *Keeper) fetchJobs(ctx context.Context, list *association.List, voters []fleet.NodeID) error {
 	var missing []fleet.Digest
 	for _, a := range list.Assignments {
@@ -220,7 +271,7 @@ func (k *Keeper) fetchJobs(ctx context.Context, list *association.List, voters [
 		for _, job := range resp.Jobs {
 			if i := slices.Index(missing, fleet.Sum(job)); i >= 0 {
 				if err := k.files.write(jobFile(missing[i]), job); err != nil {
-					return err
+					k.log.Warn("document of an association not stored", "err", err)
 				}
 				missing = slices.Delete(missing, i, i+1)
 			}

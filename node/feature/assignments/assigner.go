@@ -17,11 +17,13 @@ import (
 	"fleet/node/peer/presence"
 	"fleet/node/peer/rpc"
 	"fleet/node/spec/association"
+	"fleet/raftfsm"
 	"fleet/raftfsm/state"
 )
 
 // Quorum is the quorum host that an Assigner runs on.
 type Quorum interface {
+	FSM() *raftfsm.FSM
 	Store() *state.Store
 	Read(ctx context.Context) (*state.Store, error)
 	Eligible(ctx context.Context) ([]fleet.NodeID, error)
@@ -90,7 +92,7 @@ func (a *Assigner) refreshLocked(ctx context.Context, maxAge time.Duration) erro
 		return nil
 	}
 	store = store.Snapshot()
-	a.stale = []<-chan struct{}{store.WatchDefinitions(), store.WatchExecutions(), store.WatchOperators(), store.WatchTrust(), store.Abandoned()}
+	a.stale = []<-chan struct{}{store.WatchDefinitions(), store.WatchExecutions(), store.WatchOperators(), store.WatchRoles(), store.WatchTrust(), store.Abandoned()}
 	a.catalog, a.built, a.eligible, a.digests = derive.NewCatalog(store.View, eligible), time.Now(), eligible, map[fleet.NodeID]listDigest{}
 	return nil
 }
@@ -152,11 +154,12 @@ func (a *Assigner) Answer(s *rpc.Server) {
 		if err != nil {
 			return nil, err
 		}
+		applied := a.host.FSM().Applied()
 		list, _, err := a.list(ctx, store, peer.Node)
 		if err != nil {
 			return nil, err
 		}
-		return &rpc.AssignmentsResponse{List: list.Encode()}, nil
+		return &rpc.AssignmentsResponse{List: list.Encode(), Applied: applied}, nil
 	})
 	rpc.Handle(s, rpc.MethodJobs, func(ctx context.Context, peer identity.Peer, req *rpc.JobsRequest) (*rpc.JobsResponse, error) {
 		_, jobs, err := a.list(ctx, a.host.Store(), peer.Node)

@@ -36,6 +36,7 @@ type Host interface {
 	Now() time.Time
 	FleetTime() (time.Time, bool)
 	InFleet() context.Context
+	Halted() bool
 	Left() bool
 	Runner() Runner
 	Log(component string) *slog.Logger
@@ -64,7 +65,8 @@ type Keeper struct {
 	fetch chan struct{} // a voter has another list
 	wake  chan struct{} // something may be due
 
-	disk sync.RWMutex // held to remove files, and shared to write a record
+	disk     sync.RWMutex // held to remove files, and shared to write a record
+	unstored bool         // the list is not on disk; only follow uses this
 
 	mu         sync.Mutex // guards what follows
 	list       *association.List
@@ -77,6 +79,7 @@ type Keeper struct {
 
 	answered  map[fleet.NodeID]time.Time // when each voter last answered a heartbeat
 	confirmed map[fleet.NodeID]time.Time // when each voter last named the list that this host has
+	dissent   map[fleet.NodeID]time.Time // when each voter last named another list
 	disputed  time.Time                  // since when a voter names another list that cannot be adopted
 	dispute   error                      // why
 }
@@ -87,6 +90,7 @@ func New(host Host, i Inventory) *Keeper {
 		host: host, inventory: i, files: files{host.File("associations")}, log: host.Log("associations"),
 		fetch: make(chan struct{}, 1), wake: make(chan struct{}, 1),
 		busy: map[string]*activity{}, answered: map[fleet.NodeID]time.Time{}, confirmed: map[fleet.NodeID]time.Time{},
+		dissent: map[fleet.NodeID]time.Time{},
 	}
 	k.boot, _ = process.BootID() // without one, a boot schedule runs once
 	list, records, err := k.files.load(host.Fleet(), host.ID())
@@ -116,7 +120,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	if !k.host.Left() {
 		wg.Go(func() { k.follow(working) })
-		k.schedule(working, &wg)
+		k.schedule(ctx, working.Done(), &wg)
 	}
 	wg.Wait()
 	if k.host.Left() {

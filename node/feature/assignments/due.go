@@ -37,6 +37,7 @@ type situation struct {
 	*association.Assignment
 
 	host      fleet.NodeID
+	epoch     uint32 // of the list
 	timetable timetable
 	record    *record // may be nil
 	boot      string
@@ -87,6 +88,9 @@ func (s *situation) suspendedUntil(last *run) time.Time {
 	if last == nil || !last.Rollout || last.Revision == s.Revision || last.Sent <= s.Settled || last.ended().After(s.now.Add(lateAfter)) {
 		return time.Time{}
 	}
+	if last.Epoch < s.epoch { // a restored fleet does not continue that rollout
+		return time.Time{}
+	}
 	until := last.ended()
 	if s.confirmed.After(until) {
 		until = s.confirmed
@@ -99,26 +103,23 @@ func (s *situation) suspendedUntil(last *run) time.Time {
 
 // atCron plans a run that is never made up.
 func (s *situation) atCron(own *run) (next time.Time, unknown string) {
-	from := s.timetable.since
-	if own == nil {
-		unknown = "its first scheduled time has not come"
-	} else if own.ended().After(from) {
-		from = own.ended()
-	}
-	if earliest := s.now.Add(-lateAfter); from.Before(earliest) || from.After(s.now.Add(lateAfter)) {
+	from, earliest, latest := s.timetable.since, s.now.Add(-lateAfter), s.now.Add(lateAfter)
+	if from.Before(earliest) || from.After(latest) { // or the clock was set back
 		from = earliest
 	}
-	if own != nil {
-		if due := s.timetable.Next(s.host, s.Name, own.ended()); !due.IsZero() && !due.After(from) {
-			unknown = "the host missed the last scheduled run"
-		}
+	if own == nil {
+		unknown = "its first scheduled time has not come"
+	} else if due := s.timetable.Next(s.host, s.Name, own.ended()); !due.IsZero() && !due.After(from) {
+		unknown = "the host missed the last scheduled run"
+	} else if own.ended().After(from) && !own.ended().After(latest) {
+		from = own.ended()
 	}
 	return s.timetable.Next(s.host, s.Name, from), unknown
 }
 
 func (k *Keeper) situationLocked(a *association.Assignment) *situation {
 	return &situation{
-		Assignment: a, host: k.host.ID(), timetable: k.timetables[a.Name], record: k.records[a.Name], boot: k.boot,
+		Assignment: a, host: k.host.ID(), epoch: k.list.Epoch, timetable: k.timetables[a.Name], record: k.records[a.Name], boot: k.boot,
 		now: k.host.Now().Round(0), confirmed: k.confirmedLocked(),
 	}
 }

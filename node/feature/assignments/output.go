@@ -46,7 +46,7 @@ func (f writerFunc) Write(b []byte) (int, error) {
 
 func observer(parameters map[string][]string, done func(runcmd.Outcome, *output)) runcmd.Observer {
 	out := &output{checks: slices.ContainsFunc(parameters["Check"], func(v string) bool { return strings.EqualFold(v, "true") })}
-	return runcmd.Observer{Stdout: writerFunc(out.stdout), Stderr: writerFunc(out.keep), Done: func(o runcmd.Outcome) { done(o, out) }}
+	return runcmd.Observer{Stdout: writerFunc(out.stdout), Stderr: writerFunc(out.keep), StepEnded: out.endLine, Done: func(o runcmd.Outcome) { done(o, out) }}
 }
 
 func (o *output) keep(b []byte) {
@@ -66,6 +66,12 @@ func (o *output) stdout(b []byte) {
 			o.endLineLocked()
 		}
 	}
+}
+
+func (o *output) endLine() {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.endLineLocked()
 }
 
 func (o *output) endLineLocked() {

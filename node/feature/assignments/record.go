@@ -31,6 +31,7 @@ type run struct {
 
 	Revision string           `msgpack:"rv"`
 	Sent     int64            `msgpack:"st,omitempty"` // the stamp of a rollout's command
+	Epoch    uint32           `msgpack:"ep,omitempty"` // of its ticket
 	Boot     string           `msgpack:"bo,omitempty"`
 	Job      fleet.Digest     `msgpack:"j"`            // of a local run
 	Spawned  *journal.Spawned `msgpack:"sp,omitempty"` // the last process of an open local run

@@ -33,8 +33,8 @@ const (
 	busyRetry  = time.Second
 )
 
-// schedule starts the runs that are due, in wg, until ctx is done.
-func (k *Keeper) schedule(ctx context.Context, wg *sync.WaitGroup) {
+// schedule starts the runs that are due, in wg, until stop is closed. Only ctx ends those in progress.
+func (k *Keeper) schedule(ctx context.Context, stop <-chan struct{}, wg *sync.WaitGroup) {
 	began := time.Now()
 	k.resume(ctx, wg)
 	for {
@@ -44,7 +44,7 @@ func (k *Keeper) schedule(ctx context.Context, wg *sync.WaitGroup) {
 			timeout = time.After(wait)
 		}
 		select {
-		case <-ctx.Done():
+		case <-stop:
 			return
 		case <-k.wake:
 		case <-timeout:
@@ -62,6 +62,9 @@ func (k *Keeper) startDue(ctx context.Context, wg *sync.WaitGroup, began time.Ti
 	}
 	if left := startWait - time.Since(began); left > 0 && k.confirmedLocked().IsZero() {
 		return left
+	}
+	if k.host.Halted() {
+		return busyRetry
 	}
 	wait = k.queueLocked()
 	locals := 0
@@ -189,7 +192,7 @@ func (k *Keeper) Rollout(ctx context.Context, t *ticket.Ticket, values []string,
 	}
 	r := run{
 		AssociationRun: fleet.AssociationRun{CommandId: t.Command, Rollout: true, Version: mark.Version, Started: fleet.InstantOf(k.host.Now().UnixNano())},
-		Revision:       mark.Revision, Sent: t.Created, Boot: k.boot,
+		Revision:       mark.Revision, Sent: t.Created, Epoch: t.Epoch, Boot: k.boot,
 	}
 	if err := k.begin(mark.Name, r); err != nil {
 		k.log.Warn("run not recorded", "association", mark.Name, "err", err)

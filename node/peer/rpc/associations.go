@@ -7,7 +7,8 @@ const MaxJobs = 4 << 20
 
 // AssignmentsResponse is the caller's node/spec/association.List.
 type AssignmentsResponse struct {
-	List []byte `msgpack:"l"`
+	List    []byte `msgpack:"l"`
+	Applied uint64 `msgpack:"i"` // the voter had applied this log entry when it bound the list
 }
 
 // JobsRequest asks for jobs that the caller's list names.

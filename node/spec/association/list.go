@@ -52,6 +52,8 @@ type Assignment struct {
 	Job     fleet.Digest `msgpack:"j"` // zero if there is a Problem
 	Paused  bool         `msgpack:"p,omitempty"`
 	Problem string       `msgpack:"x,omitempty"` // why it must not run
+
+	PausedAt uint64 `msgpack:"pa,omitempty"` // the log index of the pause
 }
 
 // Job is what a host runs for an assignment.
@@ -106,6 +108,12 @@ func (l *List) Older(held *List, now time.Time) bool {
 		was := held.Find(a.Name)
 		return was != nil && (a.Defined < was.Defined || a.Settled < was.Settled)
 	})
+}
+
+// Unpauses reports whether l comes from a voter that has not applied a pause in held. Resuming
+// leaves no trace in a list, so Older cannot tell.
+func (l *List) Unpauses(held *List, applied uint64) bool {
+	return l.Epoch == held.Epoch && slices.ContainsFunc(held.Assignments, func(a Assignment) bool { return applied < a.PausedAt })
 }
 
 func decode(what string, b []byte, limit int, to any, format *uint8) error {
