@@ -269,10 +269,20 @@ func TestAlteredRolloutsAreRejected(t *testing.T) {
 			s.PutExecution(&e)
 		})
 	}
-	testcheck.Error(t, with("earlier", func(e *state.Execution) { e.Created = w.index }), fleet.Corrupt, "would be forgotten")
-	testcheck.Error(t, with("active", func(e *state.Execution) { e.Created = 1 }), fleet.Corrupt, "would be forgotten")
 	testcheck.Error(t, with("failed", func(e *state.Execution) { e.Stamp += int64(time.Hour) }), fleet.Corrupt, "did not end when")
 	testcheck.Error(t, with("failed", func(e *state.Execution) {
 		e.Record = altered(t, &entry.Derive{Record: e.Record}, func(d *entry.Derived) { d.Execution.Activated = true }).Record
 	}), fleet.Corrupt, "not what the voters signed")
+
+	// A row's log index is not signed, and a new replica cannot check it.
+	w.tamper(func(s *step) {
+		e := *s.Execution(ids["earlier"])
+		e.Created = w.index
+		s.PutExecution(&e)
+	})
+	reordered, err := restore(snapshotOf(t, w.fsm))
+	testcheck.NoError(t, err)
+	if got := reordered.Store().Rollouts("s"); got.Active.ID != ids["active"] || got.Last.ID != ids["failed"] {
+		t.Errorf("a snapshot reordered the rollouts: %s is active, and %s the last", got.Active.ID, got.Last.ID)
+	}
 }

@@ -153,7 +153,7 @@ func (r *restorer) checkExecutions() error {
 // checkRollouts requires that no association goes back to an earlier revision, or repeats a rollout.
 func (r *restorer) checkRollouts() error {
 	lost := func(known, e *state.Execution) bool {
-		return known != nil && known.Revision != "" && r.step.SourceOf(&known.Execution) != nil && (e == nil || e.Source < known.Source || r.wasOlder(e, known))
+		return known != nil && known.Revision != "" && r.step.SourceOf(&known.Execution) != nil && known.Follows(e)
 	}
 	for _, d := range r.old.Definitions(fleet.AssociationType, "", "", 0) {
 		known, now := r.old.Rollouts(d.Name), r.step.Rollouts(d.Name)

@@ -131,19 +131,22 @@ type Rollouts struct {
 	Active *Execution // the newest that passed: hosts keep its revision
 }
 
+// Follows reports whether a rollout started after another one of its association, which can
+// be nil. It compares signed fields, so that a snapshot cannot reorder them.
+func (e *Execution) Follows(other *Execution) bool {
+	return other == nil || cmp.Or(cmp.Compare(e.Source, other.Source), cmp.Compare(e.Due, other.Due)) > 0
+}
+
 // Rollouts returns those of an association.
 func (v View) Rollouts(name string) (r Rollouts) {
-	after := func(e, other *Execution) bool {
-		return other == nil || cmp.Or(cmp.Compare(e.Source, other.Source), cmp.Compare(e.Created, other.Created)) > 0
-	}
 	for _, e := range v.ExecutionsOf(fleet.AssociationType, name) {
 		switch {
 		case e.Open():
 			r.Open = e
-		case e.Revision != "" && after(e, r.Last):
+		case e.Revision != "" && e.Follows(r.Last):
 			r.Last = e
 		}
-		if e.Activated && after(e, r.Active) {
+		if e.Activated && e.Follows(r.Active) {
 			r.Active = e
 		}
 	}

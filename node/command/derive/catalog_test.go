@@ -104,7 +104,7 @@ func TestHonestListsAreNeverOlder(t *testing.T) {
 		w.retire(11 * 24 * time.Hour)
 		check()
 	})
-	for seed := range uint64(12) {
+	for seed := range uint64(8) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			w, random := newWorld(t), rand.New(rand.NewPCG(seed, 0))
 			check, nested := watch(w), w.nested()

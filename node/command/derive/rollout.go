@@ -128,6 +128,9 @@ func (r *run) beginRollout() error {
 	case err != nil:
 		return window.In("CanaryHosts", err)
 	}
+	if last := r.Rollouts(r.e.Name).Last; last != nil && last.Source == r.e.Source {
+		r.e.Due = max(r.e.Due, last.Due+1) // it orders the rollouts of a version, also if clocks are set back
+	}
 	version := r.SourceOf(&r.e)
 	r.e.Uses, r.e.Revision = r.uses, fleet.Sum(fmt.Appendf(uses, "%d %s", version.Stamp, version.Content)).String()[:32]
 	r.e.Status, r.e.Started, r.e.StartBy = fleet.ExecutionInProgress, r.in.Time, r.in.Time+int64(association.RolloutTime)

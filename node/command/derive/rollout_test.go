@@ -296,6 +296,18 @@ func TestChangedDefinitionsAreRolledOut(t *testing.T) {
 			w.want(passed)
 			w.wantJob("b", "first")
 		},
+		"clocks set back": func(w *world) {
+			w.associate("ada", w.nested())
+			w.pass()
+			for _, port := range []string{"1111", "2222", "3333"} {
+				w.wait(-time.Hour)
+				w.ahead += time.Hour
+				w.parameter("/web/port", port)
+				w.pass()
+				w.wantJob("b", port)
+			}
+			w.wantIdle()
+		},
 		"during a rollout": func(w *world) {
 			w.associate("ada", w.nested())
 			first := w.run
