@@ -41,7 +41,7 @@ func arrange(tree []*cli.Command, args []string) (*line, error) {
 		switch {
 		case arg == "--":
 			l.joinPaths(args[i+1:])
-			if l.name() == "fleet window put" { // it takes arguments on both sides
+			if name := l.name(); name == "fleet window put" || name == "fleet state put" { // they take arguments on both sides
 				l.rest = append(l.rest, arg)
 			}
 			l.rest = append(l.rest, args[i+1:]...)

@@ -14,6 +14,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/access"
+	"fleet/node/spec/association"
 	"fleet/node/spec/nodeset"
 )
 
@@ -252,10 +253,10 @@ var argumentWord = onFirstUse(`([A-Z][A-Z-]*|[a-z]+(?:\|[a-z]+)+)[A-Z=]*(\.\.\.)
 func (e *completer) argumentValues(path []*cli.Command, n int, typed string) completion {
 	c := path[len(path)-1]
 	words := argumentWord().FindAllStringSubmatch(c.ArgsUsage, -1)
-	if c.Name == "run" && e.given["document"] != "" {
+	if (c.Name == "run" || c.Name == "put" && n > 0) && e.given["document"] != "" {
 		return e.parameterNames("", typed)
 	}
-	if path[0].Name == "run" || len(words) == 0 {
+	if path[0].Name == "run" || path[0].Name == "state" && c.Name == "put" && n > 0 || len(words) == 0 {
 		return completion{}
 	}
 	word := words[min(n, len(words)-1)]
@@ -267,7 +268,7 @@ func (e *completer) argumentValues(path []*cli.Command, n int, typed string) com
 	}
 	kind := strings.TrimSuffix(word[1], "-") // KEY- removes KEY
 	if kind == "NAME" {
-		kind = map[string]string{"context": "CONTEXT", "logout": "CONTEXT", "operator": "OPERATOR", "target": "TARGET", "window": "WINDOW"}[path[0].Name]
+		kind = map[string]string{"context": "CONTEXT", "logout": "CONTEXT", "operator": "OPERATOR", "target": "TARGET", "window": "WINDOW", "state": "ASSOCIATION"}[path[0].Name]
 		if n := nounOf(func(n *noun) bool { return n.name == path[0].Name }); n != nil {
 			kind = strings.ToUpper(n.typ)
 		}
@@ -330,6 +331,10 @@ func (e *completer) valuesOf(kind, typed string) completion {
 		return completion{values: e.dynamic(dynamicTargets, "", typed)}
 	case "WINDOW":
 		return completion{values: e.dynamic(fleet.WindowType, "", typed)}
+	case "ASSOCIATION":
+		return completion{values: e.dynamic(fleet.AssociationType, "", typed)}
+	case "SEVERITY":
+		return choices(operator.Map(association.Severities, strings.ToLower)...)
 	case "ROLE":
 		return e.roleNames(typed)
 	case "OPERATOR":

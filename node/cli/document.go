@@ -143,6 +143,7 @@ func documentFlags() []cli.Flag {
 		&cli.StringFlag{Name: "document", Usage: "run the document `NAME` or NAME:VERSION instead of a command; KEY=VALUE arguments set its parameters"},
 		&cli.GenericFlag{Name: "param", Value: &rawValues{}, Usage: "set the document parameter `KEY=VALUE`; repeat a key to pass a list"},
 		&cli.StringFlag{Name: "param-file", Usage: "read document parameters from `FILE`, in JSON or YAML, as for aws ssm send-command --parameters"},
+		&cli.GenericFlag{Name: "param-from", Value: &rawValues{}, Usage: "set a document parameter to the text of a local file, as `KEY=FILE`; repeatable"},
 	}
 }
 
@@ -164,6 +165,15 @@ func documentParameters(c *cli.Context) (map[string][]string, error) {
 	words := c.Args().Slice()
 	if given, ok := c.Generic("param").(*rawValues); ok && given != nil {
 		words = slices.Concat(words, *given)
+	}
+	if given, ok := c.Generic("param-from").(*rawValues); ok && given != nil {
+		for _, pair := range *given {
+			word, err := definitions.ParameterFromFile(pair)
+			if err != nil {
+				return nil, usagef("--param-from %.200s: %s", pair, err)
+			}
+			words = append(words, word)
+		}
 	}
 	return definitions.DocumentParameters(c.String("param-file"), words)
 }

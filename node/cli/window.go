@@ -47,7 +47,7 @@ Examples:
   fleet window show sunday --content > sunday.yaml
   fleet window show 5f0c1a2e` + requestExits,
 				Flags: append(readFlags(), &cli.BoolFlag{Name: "content", Usage: `print the window as a file for "fleet window put"`}),
-			}, 1, 1, e.forWindows(e.windowShow)),
+			}, 1, 1, e.forNames(e.windowShow)),
 			leaf(&cli.Command{
 				Name: "next", ArgsUsage: "[NAME]", Usage: "list the upcoming runs of one window or of all",
 				Description: `Times are in each window's time zone. Runs that a pause or a change freeze would skip
@@ -57,7 +57,7 @@ Examples:
   fleet window next
   fleet window next sunday --limit 52` + requestExits,
 				Flags: append(readFlags(), &cli.IntFlag{Name: "limit", Value: 10, Usage: "list `N` runs, up to 1000 (default 10)"}),
-			}, 0, 1, e.forWindows(e.windowNext)),
+			}, 0, 1, e.forNames(e.windowNext)),
 			leaf(&cli.Command{
 				Name: "history", ArgsUsage: "[NAME]", Usage: "list runs and their results, newest first",
 				Description: `Without a NAME, lists the runs of all windows, and the rollouts of "fleet patch install
@@ -76,7 +76,7 @@ Examples:
   fleet window history sunday
   fleet window history --limit 0 -o json` + requestExits,
 				Flags: append(readFlags(), &cli.IntFlag{Name: "limit", Value: 20, Usage: "list at most `N` runs; 0 lists all (default 20)"}),
-			}, 0, 1, e.forWindows(e.windowHistory)),
+			}, 0, 1, e.forNames(e.windowHistory)),
 			leaf(&cli.Command{
 				Name: "run", ArgsUsage: "NAME", Usage: "start a window now and wait for its result",
 				Description: `Runs the window's tasks with its owner's permissions, even if it is paused. Its duration
@@ -91,7 +91,7 @@ Examples:
 					&cli.BoolFlag{Name: "detach", Usage: "print the ID of the run and do not wait"},
 					&cli.BoolFlag{Name: "ignore-freeze", Usage: "start even during a change freeze; requires DefineFreeze"},
 				}, outputFlag(), clientFlags()),
-			}, 1, 1, e.forWindows(e.windowRun)),
+			}, 1, 1, e.forNames(e.windowRun)),
 			leaf(&cli.Command{
 				Name: "attach", Aliases: []string{"wait"}, ArgsUsage: "NAME|ID", Usage: "wait for a run and show its result",
 				Description: `With a NAME, waits for the window's current run, or shows its latest one.
@@ -100,7 +100,7 @@ Examples:
   fleet window attach sunday
   fleet window attach 5f0c1a2e -o json` + runExits,
 				Flags: flags(outputFlag(), clientFlags()),
-			}, 1, 1, e.forWindows(e.windowAttach)),
+			}, 1, 1, e.forNames(e.windowAttach)),
 			leaf(&cli.Command{
 				Name: "stop", Aliases: []string{"cancel"}, ArgsUsage: "NAME|ID", Usage: "stop a run of a window, or a rollout",
 				Description: `Hosts that have started finish their current task, and no others start. A task without
@@ -111,7 +111,7 @@ scheduled; to prevent that, pause the window.
 
 Example:
   fleet window stop sunday` + requestExits, Flags: changeFlags(),
-			}, 1, 1, e.forWindows(e.windowStop)),
+			}, 1, 1, e.forNames(e.windowStop)),
 			leaf(&cli.Command{
 				Name: "pause", ArgsUsage: "NAME...", Usage: "skip the scheduled runs of windows",
 				Description: `Runs that are due while a window is paused are recorded as Skipped. A run in progress
@@ -119,11 +119,11 @@ continues. The window stays paused if you put it again.
 
 Example:
   fleet window pause sunday` + requestExits, Flags: changeFlags(),
-			}, 1, -1, e.forWindows(func(c *cli.Context, api *client.Client) error { return e.windowPause(c, api, true) })),
+			}, 1, -1, e.forNames(func(c *cli.Context, api *client.Client) error { return e.windowPause(c, api, true) })),
 			leaf(&cli.Command{
 				Name: "resume", ArgsUsage: "NAME...", Usage: "resume paused windows",
 				Description: "Skipped runs are not repeated.\n\nExample:\n  fleet window resume sunday" + requestExits, Flags: changeFlags(),
-			}, 1, -1, e.forWindows(func(c *cli.Context, api *client.Client) error { return e.windowPause(c, api, false) })),
+			}, 1, -1, e.forNames(func(c *cli.Context, api *client.Client) error { return e.windowPause(c, api, false) })),
 			leaf(&cli.Command{
 				Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "NAME...", Usage: "delete windows",
 				Description: `A run in progress is stopped: hosts that have started finish their current task, and no
@@ -131,13 +131,13 @@ others start. "fleet window history NAME" still lists the runs of a deleted wind
 
 Example:
   fleet window rm sunday` + requestExits, Flags: changeFlags(),
-			}, 1, -1, e.forWindows(e.windowRm)),
+			}, 1, -1, e.forNames(e.windowRm)),
 		},
 	}
 }
 
-// forWindows is connected for a command whose arguments are names of windows or IDs of runs.
-func (e *env) forWindows(action func(*cli.Context, *client.Client) error) cli.ActionFunc {
+// forNames is connected for a command whose arguments are names of windows or associations, or IDs of runs.
+func (e *env) forNames(action func(*cli.Context, *client.Client) error) cli.ActionFunc {
 	return func(c *cli.Context) error {
 		for _, name := range c.Args().Slice() {
 			if err := window.CheckName(name); err != nil {

@@ -3,11 +3,7 @@ package cli
 import (
 	"cmp"
 	"flag"
-	"fmt"
 	"maps"
-	"math"
-	"path/filepath"
-	"slices"
 	"strings"
 	"time"
 
@@ -16,7 +12,6 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/fleet"
 	"fleet/node/operator/definitions"
-	"fleet/node/operator/rollout"
 	"fleet/node/operator/run"
 	"fleet/node/operator/windows"
 	"fleet/node/spec/folder"
@@ -80,11 +75,7 @@ func windowFlags() []cli.Flag {
 		&cli.StringFlag{Name: "document", Usage: "run the document `NAME` or NAME:VERSION; KEY=VALUE arguments set its parameters"},
 	}, documentFlags()[1:], []cli.Flag{
 		&cli.BoolFlag{Name: "follow-documents", Usage: "use the default version of each document at each run; its editors can then act as the owner"},
-		&cli.StringFlag{Name: "script", Usage: "run the script in `FILE` (- for stdin); the words after -- are its arguments"},
-		&cli.StringFlag{Name: "shell", Value: run.Auto, Usage: "`SHELL` for the command: auto, sh, bash or powershell"},
-		&cli.GenericFlag{Name: "env", Aliases: []string{"e"}, Value: &rawValues{}, Usage: "set the command's environment variable `NAME=VALUE`; repeatable; not for secrets"},
-		&cli.StringFlag{Name: "workdir", Usage: "run the command in `DIRECTORY`"},
-	}, argsFlag(), []cli.Flag{
+	}, taskScriptFlags(), []cli.Flag{
 		&cli.StringFlag{Name: "user", Aliases: []string{"u"}, Usage: "run the document and the command as `USER` instead of root"},
 		&cli.StringFlag{Name: "timeout", Usage: "time out on each host after `DURATION` (default 30m for patches, 1h for the command)"},
 		&cli.StringFlag{Name: "concurrency", Usage: "run on at most `N` or N% of the hosts at a time (default 10% for --patch, 50 for --scan, otherwise all)"},
@@ -95,11 +86,12 @@ func windowFlags() []cli.Flag {
 	})
 }
 
-// flagOfField names the flag that sets each field of a window.
+// flagOfField names the flag that sets each field of a window or association.
 var flagOfField = map[string]string{
 	"Schedule": "schedule", "ScheduleTimezone": "timezone", "ScheduleOffset": "offset", "StartDate": "start-date", "EndDate": "end-date",
 	"Duration": "duration", "Cutoff": "cutoff", "Description": "description", "Nodes": "node", "Exclude": "exclude", "CanaryHosts": "canary",
 	"Document": "document", "Baseline": "baseline", "RunAs": "user", "DeliverWithin": "deliver-within",
+	"ApplyOnlyAtCronInterval": "only-at-schedule", "ComplianceSeverity": "severity",
 }
 
 // byFlag replaces the field that an error starts with by its flag. It reads the text, because
@@ -128,96 +120,38 @@ func withArgs(c *cli.Context, args []string) *cli.Context {
 	return cli.NewContext(c.App, set, c)
 }
 
-// windowInput is a window as the command line gives it.
-type windowInput struct {
-	name    string
-	content *fleet.Window     // nil keeps the stored content
-	explain func(error) error // attributes an error to its flag or file
-
-	// A file can also state these.
-	owner  fleet.OperatorName
-	paused bool
-}
-
-func (e *env) readWindow(c *cli.Context) (in windowInput, err error) {
-	words, command := c.Args().Slice(), []string(nil)
-	if i := slices.Index(words, "--"); i >= 0 {
-		words, command = words[:i], words[i+1:]
-	}
-	if len(words) > 0 {
-		in.name, words = words[0], words[1:]
-	}
-	path := c.String("file")
-	if !c.IsSet("file") && slices.Contains([]string{".yaml", ".yml", ".json"}, filepath.Ext(in.name)) {
-		path, in.name = in.name, "" // as in "fleet document put FILE"
-	}
-	if i := slices.IndexFunc(words, func(w string) bool { return !c.IsSet("document") || !strings.Contains(w, "=") }); i >= 0 {
-		return in, usagef("unexpected argument %.80q", words[i]).WithHint("put a command after --, and separate hosts with commas: --node web1,web2")
-	}
-	defined := len(command) > 0 || slices.ContainsFunc(windowFlags(), func(f cli.Flag) bool { return c.IsSet(f.Names()[0]) })
+func (e *env) readWindow(c *cli.Context) (in putInput[fleet.Window], _ error) {
+	line, err := readPutLine(c, "window", windowFlags())
+	in.name, in.explain = line.name, func(err error) error { return err }
 	switch {
-	case path != "" && defined:
-		return in, usagef("%s defines the whole window: only --owner and --paused can be added", path)
-	case path != "":
-		return e.windowOfFile(in.name, path)
-	case in.name == "":
-		return in, usagef("fleet window put requires a NAME or --file FILE").WithHint("fleet window put --help")
-	case !defined && c.IsSet("owner"):
-		in.explain = func(err error) error { return err }
-		return in, nil
+	case err != nil:
+	case line.path != "":
+		return readPutFile(e, line, func(content []byte) (in putInput[fleet.Window], _ error) {
+			f, err := folder.ParseWindowFile(content)
+			if err != nil {
+				return in, err
+			}
+			return putInput[fleet.Window]{f.Name, &f.Window, nil, fleet.OperatorName(f.Owner), f.Paused}, nil
+		})
+	case !line.ownerOnly:
+		in.explain = byFlag
+		in.content, err = e.windowOfFlags(c, line)
 	}
-	in.explain = byFlag
-	in.content, err = e.windowOfFlags(c, words, command)
 	return in, err
 }
 
-func (e *env) windowOfFile(name, path string) (in windowInput, _ error) {
-	base, content, err := e.readDocument(path)
-	if err != nil {
-		return in, err
-	}
-	in.explain = func(err error) error { return fmt.Errorf("%s: %w", path, err) }
-	f, err := folder.ParseWindowFile(content)
-	if err != nil {
-		return in, in.explain(fleet.Errorf(fleet.Invalid, "%w", err))
-	}
-	in.content, in.owner, in.paused = &f.Window, fleet.OperatorName(f.Owner), f.Paused
-	if in.name = firstOf(name, f.Name, base); in.name == "" {
-		return in, usagef("the window on stdin has no name").WithHint("fleet window put NAME --file -")
-	}
-	return in, nil
-}
-
-func (e *env) windowOfFlags(c *cli.Context, parameters, command []string) (*fleet.Window, error) {
-	if err := checkWindowFlags(c, len(command) > 0 || c.IsSet("script")); err != nil {
+func (e *env) windowOfFlags(c *cli.Context, line putLine) (*fleet.Window, error) {
+	if err := checkWindowFlags(c, len(line.command) > 0 || c.IsSet("script")); err != nil {
 		return nil, err
 	}
-	hosts, err := readSelection(c)
+	hosts, tasks, err := e.tasksOfFlags(c, line)
 	if err != nil {
 		return nil, err
-	}
-	tasks, err := e.windowTasks(c, parameters, command)
-	if err != nil {
-		return nil, err
-	}
-	var canary rollout.Options
-	if err := cmp.Or(checkPace(c), readCanary(c, &canary, 0, math.MaxInt, "of 0 or more")); err != nil {
-		return nil, err
-	}
-	for i := range tasks {
-		t := &tasks[i]
-		t.Priority, t.MaxConcurrency, t.MaxErrors, t.DeliverWithin = i+1, c.String("concurrency"), c.String("max-errors"), c.String("deliver-within")
-		if t.StopOnFailure = c.Bool("stop-on-failure"); c.IsSet("canary") {
-			t.Canary = canary.Canary
-		}
-		if canary.CanarySets != nil {
-			t.CanaryHosts = &fleet.WindowTarget{Nodes: canary.CanarySets}
-		}
 	}
 	return &fleet.Window{
 		Description: c.String("description"), Schedule: c.String("schedule"), ScheduleTimezone: c.String("timezone"), ScheduleOffset: c.Int("offset"),
 		StartDate: c.String("start-date"), EndDate: c.String("end-date"), Duration: c.String("duration"), Cutoff: c.String("cutoff"), Tasks: tasks,
-		Targets: []fleet.WindowTarget{{All: hosts.All, Labels: hosts.Labels, Without: hosts.Without, Nodes: hosts.Sets, Exclude: hosts.Exclude}},
+		Targets: hosts,
 	}, nil
 }
 
@@ -232,30 +166,15 @@ func checkWindowFlags(c *cli.Context, command bool) error {
 	case !c.IsSet("duration"):
 		return usagef("--duration is required").WithHint("for example, --duration 3h")
 	}
-	for _, name := range []string{"schedule", "canary", "document", "script"} {
-		if c.IsSet(name) && strings.TrimSpace(c.String(name)) == "" {
-			return usagef("--%s is empty", name)
-		}
-	}
-	for _, group := range []struct {
-		flags, requires string
-		met             bool
-	}{
+	return checkTaskFlags(c, []flagGroup{
 		{"offset start-date end-date", "--schedule", c.IsSet("schedule")},
 		{"reboot only allow-remove before after watch", "--patch", install},
 		{"baseline", "--patch or --scan", install || scan},
-		{"param param-file follow-documents", "--document", document},
+		{"param param-file param-from follow-documents", "--document", document},
 		{"shell env workdir args", "a command", command},
 		{"user", "--document or a command", document || command},
 		{"timeout", "--patch, --scan or a command", install || scan || command},
-	} {
-		for name := range strings.FieldsSeq(group.flags) {
-			if c.IsSet(name) && !group.met {
-				return usagef("--%s requires %s", name, group.requires)
-			}
-		}
-	}
-	return nil
+	})
 }
 
 // windowTasks returns the tasks that the flags define, in the order in which they run.
@@ -356,7 +275,7 @@ func (e *env) windowPut(c *cli.Context) error {
 	})(c)
 }
 
-func (e *env) storeWindow(c *cli.Context, api *client.Client, in windowInput, owner fleet.OperatorName) (none definitions.PutResult, err error) {
+func (e *env) storeWindow(c *cli.Context, api *client.Client, in putInput[fleet.Window], owner fleet.OperatorName) (none definitions.PutResult, err error) {
 	var notes []string
 	if in.content == nil {
 		in.content, err = windows.Content(c.Context, api, in.name)

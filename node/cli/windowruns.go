@@ -109,17 +109,20 @@ func stepResult(s *fleet.StepView) string {
 
 func (e *env) printRun(c *cli.Context, api *client.Client, r *fleet.ExecutionView) error {
 	return e.print(c, result{value: r, names: []string{r.ExecutionId}, table: func(w io.Writer) {
-		zone, kind, source := runZones(c, api, r.Name)(r), "window", r.Name
+		zone, kind, source := runZones(c, api, r.Name)(r), strings.ToLower(r.Type), r.Name
 		if r.Type == fleet.RolloutType {
 			kind, source = "type", "rollout"
 		} else if r.Version > 0 {
 			source += fmt.Sprintf(" version %d", r.Version)
 		}
-		var took string
+		trigger, took := "the schedule", ""
+		if r.Type == fleet.AssociationType {
+			trigger = "a change"
+		}
 		if r.Started != 0 && r.Ended != 0 {
 			took = short(time.Duration(r.Ended.Nanos() - r.Started.Nanos()))
 		}
-		properties(w, "run", r.ExecutionId, kind, source, "owner", string(r.Owner), "started by", firstOf(string(r.StartedBy), "the schedule"),
+		properties(w, "run", r.ExecutionId, kind, source, "owner", string(r.Owner), "started by", firstOf(string(r.StartedBy), trigger),
 			"stopped by", string(r.StoppedBy), "time", runTime(r.Due, zone), "cutoff", runTime(r.StartBy, zone), "took", took,
 			"status", string(r.Status), "reason", r.Reason, "hosts", hostOutcomes(r))
 		if len(r.Steps) == 0 {
@@ -168,26 +171,36 @@ func (e *env) windowAttach(c *cli.Context, api *client.Client) error {
 	return e.followRun(c, api, run.ExecutionId)
 }
 
+// progressLog writes a line to stderr whenever the state of a subject changes.
+type progressLog struct {
+	env  *env
+	last map[string]string
+}
+
+func (p progressLog) report(subject, text string) {
+	if p.last[subject] != text && text != "" {
+		p.env.say(subject + ": " + text)
+	}
+	p.last[subject] = text
+}
+
+// run reports the steps of a run, or why they cannot be read.
+func (p progressLog) run(r *fleet.ExecutionView, err error, name func(*fleet.StepView) string) {
+	const outage = "waiting for the voters"
+	if err != nil {
+		p.report(outage, err.Error())
+		return
+	}
+	p.report(outage, "")
+	for i := range r.Steps {
+		p.report(name(&r.Steps[i]), stepResult(&r.Steps[i]))
+	}
+}
+
 // followRun reports the progress of a run on stderr, then prints it and returns its exit code.
 func (e *env) followRun(c *cli.Context, api *client.Client, id string) error {
-	reported := map[string]string{}
-	report := func(subject, text string) {
-		if reported[subject] != text && text != "" {
-			fmt.Fprintln(e.err, escapeCell(subject+": "+text))
-		}
-		reported[subject] = text
-	}
-	const outage = "waiting for the voters"
-	run, err := windows.Wait(c.Context, api, id, func(r *fleet.ExecutionView, err error) {
-		if err != nil {
-			report(outage, err.Error())
-			return
-		}
-		report(outage, "")
-		for i := range r.Steps {
-			report(stepName(&r.Steps[i]), stepResult(&r.Steps[i]))
-		}
-	})
+	p := progressLog{env: e, last: map[string]string{}}
+	run, err := windows.Wait(c.Context, api, id, func(r *fleet.ExecutionView, err error) { p.run(r, err, stepName) })
 	if err != nil {
 		fmt.Fprintf(e.err, "run %.8[1]s was not stopped; follow it with: fleet window attach %.8[1]s, or stop it with: fleet window stop %.8[1]s\n", escapeCell(id))
 		return err

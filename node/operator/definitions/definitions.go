@@ -33,8 +33,11 @@ func TypeName(typ string) string { return strings.TrimPrefix(strings.ToLower(typ
 
 // Command returns the CLI command that manages a definition type, such as "fleet param".
 func Command(typ string) string {
-	if typ == fleet.GrantType {
+	switch typ {
+	case fleet.GrantType:
 		return "fleet param grant"
+	case fleet.AssociationType:
+		return "fleet state"
 	}
 	return "fleet " + Noun(typ)
 }
@@ -62,7 +65,7 @@ func lookUp(ctx context.Context, api *client.Client, typ string, asked string, e
 	}
 	name, selector := fleet.CutSelector(asked)
 	noun := Noun(typ)
-	list := fmt.Sprintf("list them with: fleet %s ls", noun)
+	list := fmt.Sprintf("list them with: %s ls", Command(typ))
 	all, err := api.Definitions(ctx, fleet.DescribeDefinitionsRequest{Type: typ})
 	if err != nil {
 		return nil, err

@@ -115,6 +115,22 @@ func DocumentParameters(path string, words []string) (map[string][]string, error
 	return all, nil
 }
 
+// ParameterFromFile turns KEY=FILE into KEY=VALUE. The value is the file's text, byte for byte.
+func ParameterFromFile(pair string) (string, error) {
+	key, path, _ := strings.Cut(pair, "=")
+	if key == "" || path == "" {
+		return "", errors.New("expected KEY=FILE")
+	}
+	b, err := operator.ReadPrefix(path, entry.MaxRequest+1)
+	switch {
+	case err != nil:
+		return "", err
+	case len(b) > entry.MaxRequest:
+		return "", fmt.Errorf("file exceeds the limit of %s", operator.Size(entry.MaxRequest))
+	}
+	return key + "=" + string(b), operator.CheckText(string(b))
+}
+
 // ReadParameters reads a --param-file: a map of names to a value or a list of values.
 // Numbers keep their spelling.
 func ReadParameters(path string, to map[string][]string) error {

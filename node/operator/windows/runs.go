@@ -39,13 +39,28 @@ func FindRun(ctx context.Context, api *client.Client, text string) (*fleet.Execu
 // Without a name, it returns those of all windows and rollouts.
 func History(ctx context.Context, api *client.Client, name string, limit int) ([]fleet.ExecutionView, error) {
 	if name == "" {
-		return api.Executions(ctx, fleet.DescribeExecutionsRequest{}, limit)
+		return allHistory(ctx, api, limit)
 	}
 	runs, err := api.Executions(ctx, fleet.DescribeExecutionsRequest{Type: fleet.WindowType, Name: name}, limit)
 	if err == nil && len(runs) == 0 {
 		_, err = State(ctx, api, name)
 	}
 	return runs, err
+}
+
+// allHistory omits the rollouts of associations, so it may have to read more than limit runs.
+func allHistory(ctx context.Context, api *client.Client, limit int) ([]fleet.ExecutionView, error) {
+	for asked := limit; ; asked *= 8 {
+		runs, err := api.Executions(ctx, fleet.DescribeExecutionsRequest{}, asked)
+		complete := asked == 0 || len(runs) < asked
+		runs = slices.DeleteFunc(runs, func(r fleet.ExecutionView) bool { return r.Type == fleet.AssociationType })
+		if limit > 0 && len(runs) >= limit {
+			return runs[:limit], err
+		}
+		if complete {
+			return runs, err
+		}
+	}
 }
 
 // Current returns the run with an ID, or else a window's open run, or else its newest. It
@@ -88,13 +103,17 @@ const (
 	maxOutage = 30 * time.Minute
 )
 
+// Transient reports whether a read that failed may succeed later.
+func Transient(err error) bool {
+	return slices.Contains([]fleet.Kind{fleet.NoQuorum, fleet.Unavailable, fleet.Unknown, fleet.NotLeader, fleet.Throttled}, fleet.KindOf(err))
+}
+
 // Wait returns a run once it has ended. progress receives each state before that, or the
 // error of an attempt that will be repeated.
 func Wait(ctx context.Context, api *client.Client, id string, progress func(*fleet.ExecutionView, error)) (*fleet.ExecutionView, error) {
 	answered := time.Now()
 	for pause := firstPoll; ; pause = min(pause*3/2, slowestPoll) {
 		found, err := api.Executions(ctx, fleet.DescribeExecutionsRequest{ExecutionId: id}, 1)
-		transient := slices.Contains([]fleet.Kind{fleet.NoQuorum, fleet.Unavailable, fleet.Unknown, fleet.NotLeader, fleet.Throttled}, fleet.KindOf(err))
 		switch {
 		case len(found) == 1 && found[0].Status.Final():
 			return &found[0], nil
@@ -102,7 +121,7 @@ func Wait(ctx context.Context, api *client.Client, id string, progress func(*fle
 			answered = time.Now()
 			progress(&found[0], nil)
 		case ctx.Err() != nil:
-		case !transient || time.Since(answered) > maxOutage:
+		case !Transient(err) || time.Since(answered) > maxOutage:
 			return nil, cmp.Or(err, error(fleet.Errorf(fleet.NotFound, "run %s not found", id)))
 		default:
 			progress(nil, err)

@@ -12,6 +12,7 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
+	"fleet/node/operator/definitions"
 	"fleet/node/operator/targets"
 	"fleet/node/spec/window"
 )
@@ -83,7 +84,7 @@ func readTimetable(ctx context.Context, api *client.Client, name string) (*timet
 		}
 	}
 	if name != "" && t.find(name) == nil {
-		return nil, notFound(ctx, api, name)
+		return nil, definitions.NotFound(ctx, api, fleet.WindowType, name)
 	}
 	return t, nil
 }
@@ -152,7 +153,7 @@ func Describe(ctx context.Context, api *client.Client, name string, now time.Tim
 	if err != nil {
 		return nil, err
 	}
-	d.checkOverlaps(t, matching(nodes, s.content))
+	d.checkOverlaps(t, Matching(nodes, s.content))
 	return d, nil
 }
 
@@ -197,16 +198,16 @@ func (d *Detail) checkOverlaps(t *timetable, hosts []fleet.NodeView) {
 		if i < 0 || other.Name == d.Name || other.Paused {
 			continue
 		}
-		if shared := len(matching(hosts, other.content)); shared > 0 {
+		if shared := len(Matching(hosts, other.content)); shared > 0 {
 			d.warnf("windows do not wait for each other; compare them with: fleet window next",
 				"the run at %s overlaps window %s on %d of its hosts", d.Upcoming[i].Start.Format(window.TimeLayout), other.Name, shared)
 		}
 	}
 }
 
-// matching returns the hosts that any task selects. Unlike the voters, it ignores replaced
+// Matching returns the hosts that any task selects. Unlike the voters, it ignores replaced
 // hosts and the owner's roles.
-func matching(nodes []fleet.NodeView, w *fleet.Window) []fleet.NodeView {
+func Matching(nodes []fleet.NodeView, w *fleet.Window) []fleet.NodeView {
 	var all []fleet.WindowTarget
 	for i := range w.Tasks {
 		all = append(all, window.TargetsOf(w, &w.Tasks[i])...)

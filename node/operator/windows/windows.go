@@ -2,7 +2,6 @@
 package windows
 
 import (
-	"cmp"
 	"context"
 	"time"
 
@@ -16,19 +15,14 @@ import (
 // with its content; it may be nil, zero or removed. owner names a service account. If it is
 // empty, a service account that owns the window keeps it, and otherwise the signer owns it.
 func Attributes(old *fleet.DefinitionView, w *fleet.Window, owner string, now time.Time) map[string]string {
-	since := now.UTC().Format(time.RFC3339)
+	attributes, since := definitions.OwnerAttributes(old, owner), now.UTC().Format(time.RFC3339)
 	if old != nil && old.Version > 0 && !old.Removed {
-		owner = cmp.Or(owner, old.Attributes[fleet.OwnerAttribute])
 		if was, err := window.Parse(old.Bytes()); err == nil && scheduleOf(was) == scheduleOf(w) {
 			since = old.Attributes[window.SinceAttribute]
 		}
 	}
-	attributes := map[string]string{}
 	if since != "" {
 		attributes[window.SinceAttribute] = since
-	}
-	if owner != "" {
-		attributes[fleet.OwnerAttribute] = owner
 	}
 	return attributes
 }
@@ -54,43 +48,26 @@ func put(ctx context.Context, api *client.Client, name string, w *fleet.Window, 
 	if err != nil {
 		return none, err
 	}
-	for try := 1; ; try++ {
-		// This comes first because an older voter's answer to it says to upgrade.
-		states, err := api.Windows(ctx, name)
-		if err != nil {
-			return none, err
-		}
-		newest, err := definitions.Newest(ctx, api, fleet.WindowType, true, name)
-		if err != nil {
-			return none, err
-		}
-		old := newest[name]
-		attributes := Attributes(&old, w, string(owner), now)
-		next := cmp.Or(fleet.OperatorName(attributes[fleet.OwnerAttribute]), api.Operator())
-		if next == api.Operator() {
-			delete(attributes, fleet.OwnerAttribute)
-		}
-		_, err = window.CalendarOf(w, window.Since(attributes, now.UnixNano())) // an unchanged schedule stays valid after its last time
-		if err := cmp.Or(err, definitions.Check(fleet.WindowType, name, content, attributes)); err != nil {
-			return none, err
-		}
-		change, done := definitions.NewVersion(name, content, attributes), definitions.PutResult{Name: name, Version: old.Version + 1}
-		if len(states) == 1 && states[0].Owner == next && states[0].Problem == "" && definitions.Matches(&old, content, attributes) {
-			change, done.Version = definitions.NewVersion(name, nil, nil), old.Version
-		}
-		if change.Expect = old.Version; pause && (len(states) == 0 || !states[0].Paused) {
-			change.Labels = []fleet.LabelMove{{Label: fleet.PausedLabel, To: done.Version}}
-		}
-		if done.Unchanged = change.Content == nil && change.Labels == nil; done.Unchanged {
-			return done, nil
-		}
-		if _, err = api.Define(ctx, fleet.WindowType, []client.Change{change}); err == nil {
-			return done, nil
-		}
-		if fleet.KindOf(err) != fleet.Conflict || try == definitions.MaxTries {
-			return none, err
-		}
-	}
+	return definitions.Owned{
+		Type: fleet.WindowType, Name: name, Content: content, Pause: pause,
+		Status: func() (definitions.Status, error) {
+			found, err := api.Windows(ctx, name)
+			if len(found) == 0 {
+				return definitions.Status{}, err
+			}
+			return StatusOf(&found[0]), nil
+		},
+		Attributes: func(old *fleet.DefinitionView) (map[string]string, error) {
+			attributes := Attributes(old, w, string(owner), now)
+			_, err := window.CalendarOf(w, window.Since(attributes, now.UnixNano())) // an unchanged schedule stays valid after its last time
+			return attributes, err
+		},
+	}.Put(ctx, api)
+}
+
+// StatusOf returns the status of a window.
+func StatusOf(v *fleet.WindowView) definitions.Status {
+	return definitions.Status{Owner: v.Owner, Paused: v.Paused, Problem: v.Problem}
 }
 
 // State returns the state of one window. If there is none, the error suggests a similar name.
@@ -103,14 +80,9 @@ func State(ctx context.Context, api *client.Client, name string) (*fleet.WindowV
 		return nil, err
 	}
 	if len(found) == 0 {
-		return nil, notFound(ctx, api, name)
+		return nil, definitions.NotFound(ctx, api, fleet.WindowType, name)
 	}
 	return &found[0], nil
-}
-
-func notFound(ctx context.Context, api *client.Client, name string) error {
-	_, err := definitions.Find(ctx, api, fleet.WindowType, name)
-	return cmp.Or(err, error(fleet.Errorf(fleet.NotFound, "window %q not found", name)))
 }
 
 // Content returns the stored content of a window.
@@ -127,14 +99,9 @@ func Content(ctx context.Context, api *client.Client, name string) (*fleet.Windo
 
 // SetPaused pauses or resumes a window, and returns its state from before.
 func SetPaused(ctx context.Context, api *client.Client, name string, paused bool) (*fleet.WindowView, error) {
-	for try := 1; ; try++ {
-		before, err := State(ctx, api, name)
-		if err != nil || before.Paused == paused {
-			return before, err
-		}
-		_, err = definitions.Label(ctx, api, fleet.WindowType, name, []string{fleet.PausedLabel}, !paused)
-		if fleet.KindOf(err) != fleet.Conflict || try == definitions.MaxTries {
-			return before, err
-		}
+	before, err := State(ctx, api, name)
+	if err != nil || before.Paused == paused {
+		return before, err
 	}
+	return before, definitions.SetPaused(ctx, api, fleet.WindowType, name, paused)
 }

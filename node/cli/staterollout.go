@@ -1,0 +1,181 @@
+package cli
+
+// Following the rollout of an association.
+
+import (
+	"fmt"
+	"io"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/api/client"
+	"fleet/node/fleet"
+	"fleet/node/operator/associations"
+	"fleet/node/operator/definitions"
+	"fleet/node/spec/nodeset"
+)
+
+const maxFailures = 10 // distinct reasons that are printed
+
+func followFlags() []cli.Flag {
+	return flags([]cli.Flag{&cli.BoolFlag{Name: "detach", Usage: "do not wait for the rollout"}}, yesFlag("do not ask for confirmation for many hosts"))
+}
+
+// stateResult is the result of "state put" and "state run".
+type stateResult struct {
+	*fleet.AssociationView
+	Unchanged bool                   `json:"Unchanged,omitempty"` // no version was stored
+	Failures  []associations.Failure `json:"Failures,omitempty"`
+}
+
+// printState prints a result, whose table form is lines.
+func (e *env) printState(c *cli.Context, r stateResult, lines ...string) error {
+	return e.print(c, result{value: r, names: []string{r.Name}, table: func(w io.Writer) {
+		for _, line := range lines {
+			if line != "" {
+				fmt.Fprintln(w, escapeCell(line))
+			}
+		}
+	}})
+}
+
+func activeText(v *fleet.AssociationView) string {
+	return fmt.Sprintf("version %d is active: %s", v.ActiveVersion, syncText(v.Hosts))
+}
+
+func (e *env) stateRun(c *cli.Context, api *client.Client) error {
+	v, err := associations.State(c.Context, api, c.Args().First())
+	if err != nil {
+		return err
+	}
+	if n := v.Hosts; associations.Busy(v) && !v.Paused {
+		e.notes([]string{"a rollout is already running or waiting to start"})
+	} else if err = e.confirmMany(c, n.InSync+n.Corrected+n.Drifted+n.Failed+n.Unknown); err == nil {
+		err = associations.Start(c.Context, api, v.Name)
+	}
+	if err != nil {
+		return err
+	}
+	return e.followRollout(c, api, definitions.PutResult{Name: v.Name, Version: v.Version, Unchanged: true})
+}
+
+// followRollout reports the progress of a version's rollout on stderr, then prints the result
+// and returns its exit code.
+func (e *env) followRollout(c *cli.Context, api *client.Client, put definitions.PutResult) error {
+	if c.Bool("detach") {
+		v, err := associations.State(c.Context, api, put.Name)
+		if err != nil {
+			return err
+		}
+		e.notes([]string{"see the result of the rollout with: fleet state show " + put.Name})
+		return e.printState(c, stateResult{AssociationView: v, Unchanged: put.Unchanged})
+	}
+	p := progressLog{env: e, last: map[string]string{}}
+	v, err := associations.Follow(c.Context, api, put.Name, put.Version, associations.Progress{
+		Pending: func(v *fleet.AssociationView) {
+			p.report("waiting", firstOf(v.Problem, "the rollout has not started yet"))
+		},
+		Rollout: func(r *fleet.ExecutionView, err error) {
+			if err == nil && r.Version != 0 && r.Version < put.Version {
+				p.report("waiting", fmt.Sprintf("hosts are finishing their runs of version %d", r.Version))
+				return
+			}
+			p.run(r, err, func(s *fleet.StepView) string {
+				if s.Canaries {
+					return "canaries"
+				}
+				return "hosts"
+			})
+		},
+	})
+	if err != nil {
+		if fleet.KindOf(err) != fleet.NotFound {
+			e.say(fmt.Sprintf("the rollout was not stopped; see it with: fleet state show %[1]s, or stop it with: fleet state pause %[1]s", put.Name))
+		}
+		return err
+	}
+	r := stateResult{AssociationView: v, Unchanged: put.Unchanged}
+	switch {
+	case v.Version > put.Version:
+		return fleet.Errorf(fleet.Conflict, "version %d replaced version %d", v.Version, put.Version).WithHint("see the rollouts with: fleet state history %s", v.Name)
+	case v.Pending || v.Rollout == nil || v.Rollout.Version != 0 && v.Rollout.Version != put.Version:
+		return e.notStarted(c, r)
+	}
+	return e.rolloutEnded(c, api, r)
+}
+
+// inEffect says what hosts apply after a rollout that has not passed.
+func inEffect(v *fleet.AssociationView) string {
+	switch {
+	case v.Paused:
+		return "the association is paused"
+	case v.ActiveVersion == 0:
+		return "no version is active"
+	}
+	return fmt.Sprintf("version %d stays active", v.ActiveVersion)
+}
+
+func (e *env) notStarted(c *cli.Context, r stateResult) error {
+	if err := e.printState(c, r, fmt.Sprintf("the rollout of version %d has not started; %s", r.Version, inEffect(r.AssociationView))); err != nil {
+		return err
+	}
+	if e.warningLines(stateProblem(r.AssociationView)); associations.WaitsForCanaries(r.AssociationView) {
+		return exitError(ExitSome)
+	}
+	return exitError(ExitFailed)
+}
+
+func (e *env) rolloutEnded(c *cli.Context, api *client.Client, r stateResult) (err error) {
+	rollout := r.Rollout
+	if r.Failures, err = associations.Failures(c.Context, api, rollout); err != nil {
+		e.notes([]string{"cannot read why hosts failed: " + err.Error()})
+	}
+	ending := "passed"
+	if !rollout.Activated {
+		ending = rolloutEnding(rollout)
+	}
+	lines := []string{joinSet(": ", "rollout "+ending, runSummary(rollout))}
+	for _, f := range r.Failures[:min(len(r.Failures), maxFailures)] {
+		lines = append(lines, fmt.Sprintf("  %s: %s", cut(nodeset.Fold(f.Hosts), maxHostList), f.Reason))
+	}
+	switch {
+	case !rollout.Activated:
+		lines = append(lines, inEffect(r.AssociationView)+fallbackText(c, api, r.AssociationView))
+	case len(rollout.Steps) == 0: // there was nothing to try
+		e.notes([]string{rollout.Reason})
+		lines = []string{fmt.Sprintf("version %d is active", r.ActiveVersion)}
+	default:
+		associations.AwaitReports(c.Context, api, rollout)
+		if now, err := associations.State(c.Context, api, r.Name); err == nil {
+			r.Hosts = now.Hosts
+		}
+		lines = append(lines, activeText(r.AssociationView))
+	}
+	if err := e.printState(c, r, lines...); err != nil {
+		return err
+	}
+	if len(r.Failures) > 0 {
+		e.notes([]string{"see the output with: fleet command output " + string(r.Failures[0].CommandId)})
+	}
+	if rollout.Activated && rollout.Hosts.Offline > 0 {
+		e.notes([]string{"offline hosts apply it when they reconnect"})
+	}
+	switch n := rollout.Hosts; {
+	case rollout.Status != fleet.ExecutionCancelled && n.Failed+n.Offline+n.Partial+n.NotStarted > 0:
+		return exitError(ExitSome)
+	case !rollout.Activated:
+		return exitError(ExitFailed)
+	}
+	return nil
+}
+
+// fallbackText says what becomes of the hosts that ran a version that did not pass.
+func fallbackText(c *cli.Context, api *client.Client, v *fleet.AssociationView) string {
+	switch n := v.Rollout.Hosts; {
+	case n.Succeeded+n.Failed == 0 || v.Paused || v.ActiveVersion == v.Version:
+		return ""
+	case v.ActiveVersion != 0 && associations.Reapplies(c.Context, api, v):
+		return fmt.Sprintf("; the hosts that ran version %d return to it", v.Version)
+	}
+	return fmt.Sprintf("; what version %d changed is not undone", v.Version)
+}

@@ -1,0 +1,119 @@
+// Package associations stores State Manager's associations, follows their rollouts, and
+// reads their status on hosts.
+package associations
+
+import (
+	"context"
+	"strings"
+	"time"
+
+	"fleet/node/api/client"
+	"fleet/node/fleet"
+	"fleet/node/operator/definitions"
+	"fleet/node/operator/windows"
+	"fleet/node/spec/association"
+	"fleet/node/spec/bind"
+	"fleet/node/spec/window"
+)
+
+// Resolve turns an association as it was written into the form that is stored, as
+// windows.ResolveWith does, and validates it. Errors name the field.
+func Resolve(ctx context.Context, api *client.Client, store bind.Store, a *fleet.Association, now time.Time) (notes []string, err error) {
+	association.Normalize(a)
+	if _, err := association.TimetableOf(association.ScheduleOf(a), now); err != nil {
+		return nil, err
+	}
+	if len(a.Targets) == 0 || a.Patch == fleet.PatchInstall { // a window's errors would mislead
+		return nil, association.Check(a)
+	}
+	w := association.Rollout(a) // it shares the targets
+	if notes, err = windows.ResolveWith(ctx, api, store, w); err != nil {
+		return nil, association.WithoutTask(err)
+	}
+	a.Pinned = w.Tasks[0].Pinned
+	return notes, association.Check(a)
+}
+
+// Put stores an association that Resolve has accepted. owner is as for windows.Put.
+func Put(ctx context.Context, api *client.Client, name string, a *fleet.Association, owner fleet.OperatorName, pause bool) (definitions.PutResult, error) {
+	content, err := association.Encode(a)
+	if err != nil {
+		return definitions.PutResult{}, err
+	}
+	return definitions.Owned{
+		Type: fleet.AssociationType, Name: name, Content: content, Pause: pause,
+		Status: func() (definitions.Status, error) {
+			found, err := api.Associations(ctx, name)
+			if len(found) == 0 {
+				return definitions.Status{}, err
+			}
+			return StatusOf(&found[0]), nil
+		},
+		Attributes: func(old *fleet.DefinitionView) (map[string]string, error) {
+			return definitions.OwnerAttributes(old, string(owner)), nil
+		},
+	}.Put(ctx, api)
+}
+
+// StatusOf returns the status of an association. Waiting for canaries is not a problem.
+func StatusOf(v *fleet.AssociationView) definitions.Status {
+	if WaitsForCanaries(v) {
+		return definitions.Status{Owner: v.Owner, Paused: v.Paused}
+	}
+	return definitions.Status{Owner: v.Owner, Paused: v.Paused, Problem: v.Problem}
+}
+
+// WaitsForCanaries reports whether a rollout will start once a canary is online.
+func WaitsForCanaries(v *fleet.AssociationView) bool {
+	return v.Pending && strings.Contains(v.Problem, "could be a canary is offline")
+}
+
+// State returns the state of one association. If there is none, the error suggests a similar name.
+func State(ctx context.Context, api *client.Client, name string) (*fleet.AssociationView, error) {
+	if err := window.CheckName(name); err != nil { // an empty one would match all
+		return nil, err
+	}
+	found, err := api.Associations(ctx, name)
+	if len(found) == 0 {
+		if err == nil {
+			err = definitions.NotFound(ctx, api, fleet.AssociationType, name)
+		}
+		return nil, err
+	}
+	return &found[0], nil
+}
+
+// Content returns the newest version of an association.
+func Content(ctx context.Context, api *client.Client, name string) (*fleet.Association, error) {
+	if _, err := State(ctx, api, name); err != nil {
+		return nil, err
+	}
+	return contentOf(ctx, api, name, fleet.SelectNewest)
+}
+
+func contentOf(ctx context.Context, api *client.Client, name, selector string) (*fleet.Association, error) {
+	v, err := definitions.Find(ctx, api, fleet.AssociationType, name+":"+selector)
+	if err != nil {
+		return nil, err
+	}
+	return association.Parse(v.Bytes())
+}
+
+// SetPaused pauses or resumes an association, and returns its state from before.
+func SetPaused(ctx context.Context, api *client.Client, name string, paused bool) (*fleet.AssociationView, error) {
+	before, err := State(ctx, api, name)
+	if err != nil || before.Paused == paused {
+		return before, err
+	}
+	return before, definitions.SetPaused(ctx, api, fleet.AssociationType, name, paused)
+}
+
+// History returns the newest rollouts of an association, even a removed one, or of all if
+// name is empty. A limit of 0 returns all.
+func History(ctx context.Context, api *client.Client, name string, limit int) ([]fleet.ExecutionView, error) {
+	rollouts, err := api.Executions(ctx, fleet.DescribeExecutionsRequest{Type: fleet.AssociationType, Name: name}, limit)
+	if err == nil && len(rollouts) == 0 && name != "" {
+		_, err = State(ctx, api, name)
+	}
+	return rollouts, err
+}

@@ -1,0 +1,76 @@
+package associations
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+
+	"fleet/node/api/client"
+	"fleet/node/fleet"
+)
+
+// Detail is an association with its newest content and its status on each host.
+type Detail struct {
+	fleet.AssociationView
+	Content    *fleet.Association      `json:"Content"`
+	HostStatus []fleet.AssociationHost `json:"HostStatus"`
+}
+
+// Describe returns the details of an association.
+func Describe(ctx context.Context, api *client.Client, name string) (*Detail, error) {
+	v, err := State(ctx, api, name)
+	if err != nil {
+		return nil, err
+	}
+	d := &Detail{AssociationView: *v}
+	if d.Content, err = contentOf(ctx, api, name, fmt.Sprint(v.Version)); err != nil {
+		return nil, err
+	}
+	d.HostStatus, err = api.AssociationHosts(ctx, fleet.DescribeAssociationHostsRequest{Name: name})
+	return d, err
+}
+
+// Group is the hosts that have the same status, reason and changes.
+type Group struct {
+	Status          fleet.SyncStatus
+	Reason, Changes string
+	Hosts           []string
+}
+
+var worstFirst = []fleet.SyncStatus{fleet.SyncFailed, fleet.SyncUnknown, fleet.SyncDrifted, fleet.SyncCorrected, fleet.SyncInSync}
+
+// CurrentChanges returns what a host's last run changed or would change.
+func CurrentChanges(h *fleet.AssociationHost) string {
+	if h.Status == fleet.SyncInSync || h.Status == fleet.SyncUnknown { // they are from an earlier run
+		return ""
+	}
+	return h.Changes
+}
+
+// Groups groups hosts, the worst status first.
+func Groups(hosts []fleet.AssociationHost) (groups []Group) {
+	index := map[[3]string]int{}
+	for _, h := range hosts {
+		key := [3]string{string(h.Status), h.Reason, CurrentChanges(&h)}
+		if _, known := index[key]; !known {
+			index[key], groups = len(groups), append(groups, Group{Status: h.Status, Reason: key[1], Changes: key[2]})
+		}
+		g := &groups[index[key]]
+		g.Hosts = append(g.Hosts, cmp.Or(h.Host, string(h.InstanceId)))
+	}
+	slices.SortStableFunc(groups, func(a, b Group) int {
+		return cmp.Or(slices.Index(worstFirst, a.Status)-slices.Index(worstFirst, b.Status), len(b.Hosts)-len(a.Hosts))
+	})
+	return groups
+}
+
+// Compliant reports whether a host is known to be in the desired state.
+func Compliant(h *fleet.AssociationHost) bool {
+	return h.Status == fleet.SyncInSync || h.Status == fleet.SyncCorrected
+}
+
+// Healthy reports whether all hosts are known to be in the desired state, and no change is stuck.
+func Healthy(v *fleet.AssociationView) bool {
+	return v.Hosts.Failed+v.Hosts.Drifted+v.Hosts.Unknown == 0 && v.Problem == "" && (v.Paused || Busy(v) || Passed(v))
+}

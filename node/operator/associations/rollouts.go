@@ -1,0 +1,151 @@
+package associations
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet/node/api/client"
+	"fleet/node/fleet"
+	"fleet/node/lib/sleep"
+	"fleet/node/operator/run"
+	"fleet/node/operator/windows"
+	"fleet/node/spec/association"
+)
+
+const (
+	poll = 200 * time.Millisecond
+
+	// These limit the wait for a rollout to start.
+	maxBlocked, maxPending = 10 * time.Second, 2 * time.Minute
+
+	maxReportDelay = 10 * time.Second
+	sampledHosts   = 3
+)
+
+// Rolling reports whether a rollout is open.
+func Rolling(v *fleet.AssociationView) bool { return v.Rollout != nil && !v.Rollout.Status.Final() }
+
+// Busy reports whether a rollout is open or about to start.
+func Busy(v *fleet.AssociationView) bool { return v.Pending || Rolling(v) }
+
+// Passed reports whether the newest version is active, and its last rollout made it so.
+func Passed(v *fleet.AssociationView) bool {
+	return !Busy(v) && v.ActiveVersion == v.Version && (v.Rollout == nil || v.Rollout.Activated)
+}
+
+// Start rolls out the newest version again.
+func Start(ctx context.Context, api *client.Client, name string) error {
+	_, err := api.SignalExecution(ctx, fleet.SignalExecutionRequest{Action: fleet.SignalStart, Type: fleet.AssociationType, Name: name})
+	return err
+}
+
+// Progress receives what Follow waits for.
+type Progress struct {
+	Pending func(*fleet.AssociationView)      // no rollout has started
+	Rollout func(*fleet.ExecutionView, error) // as for windows.Wait
+}
+
+// Follow returns the state of an association once the rollouts of a version have ended, or a
+// newer version has replaced it. The state is still Pending if a rollout does not start in time.
+func Follow(ctx context.Context, api *client.Client, name string, version uint32, p Progress) (*fleet.AssociationView, error) {
+	for since := time.Now(); ; {
+		v, err := State(ctx, api, name)
+		switch waited := time.Since(since); {
+		case err != nil && (!windows.Transient(err) || waited > maxPending):
+			return nil, err
+		case err != nil:
+			p.Rollout(nil, err)
+		case v.Version > version, !Busy(v):
+			return v, nil
+		case Rolling(v):
+			if _, err := windows.Wait(ctx, api, v.Rollout.ExecutionId, p.Rollout); err != nil {
+				return nil, err
+			}
+			since = time.Now()
+			continue
+		case waited > maxPending, v.Problem != "" && waited > maxBlocked:
+			return v, nil
+		case v.Problem != "" || waited > time.Second:
+			p.Pending(v)
+		}
+		if !sleep.For(ctx, poll) {
+			return nil, context.Cause(ctx)
+		}
+	}
+}
+
+// AwaitReports waits briefly until the voters have the results of a rollout that passed.
+func AwaitReports(ctx context.Context, api *client.Client, r *fleet.ExecutionView) {
+	ctx, cancel := context.WithTimeout(ctx, maxReportDelay)
+	defer cancel()
+	for !reported(ctx, api, r) && sleep.For(ctx, poll) {
+	}
+}
+
+func reported(ctx context.Context, api *client.Client, r *fleet.ExecutionView) bool {
+	hosts, err := api.AssociationHosts(ctx, fleet.DescribeAssociationHostsRequest{Name: r.Name})
+	if err != nil {
+		return true
+	}
+	expected := min(len(hosts), r.Hosts.Succeeded+r.Hosts.Failed)
+	hosts = slices.DeleteFunc(hosts, func(h fleet.AssociationHost) bool { return h.Version != r.Version || h.Status == fleet.SyncUnknown })
+	if len(hosts) < expected {
+		return false
+	}
+	// A report does not name its run, so it may be from an earlier rollout of this version.
+	return !slices.ContainsFunc(hosts[:min(len(hosts), sampledHosts)], func(h fleet.AssociationHost) bool {
+		own, err := api.AssociationRuns(ctx, fleet.DescribeAssociationRunsRequest{Name: r.Name, InstanceId: h.InstanceId})
+		return err == nil && len(own.Runs) > 0 && own.Runs[0].Ended != 0 && own.Runs[0].Status != h.Status
+	})
+}
+
+// Reapplies reports whether hosts run the active version again after a rollout that failed.
+func Reapplies(ctx context.Context, api *client.Client, v *fleet.AssociationView) bool {
+	a, err := contentOf(ctx, api, v.Name, fmt.Sprint(v.ActiveVersion))
+	return err == nil && association.ScheduleOf(a).Recurs()
+}
+
+// Failure is why some hosts failed in a rollout.
+type Failure struct {
+	Hosts     []string        `json:"Hosts"`
+	Reason    string          `json:"Reason"`
+	CommandId fleet.CommandID `json:"CommandId"`
+}
+
+// Failures groups the failed hosts of a rollout by reason.
+func Failures(ctx context.Context, api *client.Client, r *fleet.ExecutionView) (all []Failure, _ error) {
+	for _, step := range r.Steps {
+		if step.Hosts.Failed == 0 || step.CommandId == "" {
+			continue
+		}
+		answers, err := run.Present(ctx, api, step.CommandId)
+		if err != nil {
+			return all, err
+		}
+		for _, host := range answers.Sorted() {
+			if host.StatusDetails != "Failed" && host.StatusDetails != "ExecutionTimedOut" {
+				continue
+			}
+			reason := reasonOf(&host)
+			i := slices.IndexFunc(all, func(f Failure) bool { return f.Reason == reason })
+			if i < 0 {
+				i, all = len(all), append(all, Failure{Reason: reason, CommandId: step.CommandId})
+			}
+			all[i].Hosts = append(all[i].Hosts, host.Name)
+		}
+	}
+	return all, nil
+}
+
+func reasonOf(host *fleet.InvocationEvent) string {
+	reason, text := cmp.Or(host.Reason, fmt.Sprint("exit code ", host.ResponseCode)), strings.TrimSpace(run.Text(host.Stderr))
+	last := text[strings.LastIndexByte(text, '\n')+1:]
+	if host.Stderr.Truncated || strings.Contains(reason, last) {
+		return reason
+	}
+	return reason + ": " + last
+}

@@ -1,0 +1,108 @@
+package definitions
+
+// Windows and associations run with their owner's permissions, and can be paused.
+
+import (
+	"cmp"
+	"context"
+
+	"fleet/node/api/client"
+	"fleet/node/fleet"
+)
+
+// Status is the state of a window or association. It is zero if there is none.
+type Status struct {
+	Owner   fleet.OperatorName
+	Paused  bool
+	Problem string // why it cannot run
+}
+
+// Owned is a new version of a window or association.
+type Owned struct {
+	Type, Name string
+	Content    []byte
+	Pause      bool // pause it before the new version can run
+
+	// Status reads the current state.
+	Status func() (Status, error)
+
+	// Attributes returns the version's attributes, given the newest version with its content.
+	Attributes func(old *fleet.DefinitionView) (map[string]string, error)
+}
+
+// OwnerAttributes returns the attributes that name the owner of a new version. old is the newest
+// version; it may be nil, zero or removed. owner names a service account. If it is empty, a
+// service account that owns old keeps it, and otherwise the signer owns it.
+func OwnerAttributes(old *fleet.DefinitionView, owner string) map[string]string {
+	if old != nil && !old.Removed {
+		owner = cmp.Or(owner, old.Attributes[fleet.OwnerAttribute])
+	}
+	if owner == "" {
+		return map[string]string{}
+	}
+	return map[string]string{fleet.OwnerAttribute: owner}
+}
+
+// SettleOwner returns the owner of a version that the caller signs. It removes the attribute
+// if that names the caller.
+func SettleOwner(api *client.Client, attributes map[string]string) fleet.OperatorName {
+	owner := cmp.Or(fleet.OperatorName(attributes[fleet.OwnerAttribute]), api.Operator())
+	if owner == api.Operator() {
+		delete(attributes, fleet.OwnerAttribute)
+	}
+	return owner
+}
+
+// Put stores the version. It creates none if the content and the owner are unchanged, unless
+// there is a problem: the owner may have been removed and added again.
+func (o Owned) Put(ctx context.Context, api *client.Client) (none PutResult, _ error) {
+	for try := 1; ; try++ {
+		// This comes first because an older voter's answer to it says to upgrade.
+		status, err := o.Status()
+		if err != nil {
+			return none, err
+		}
+		newest, err := Newest(ctx, api, o.Type, true, o.Name)
+		if err != nil {
+			return none, err
+		}
+		old := newest[o.Name]
+		attributes, err := o.Attributes(&old)
+		owner := SettleOwner(api, attributes)
+		if err := cmp.Or(err, Check(o.Type, o.Name, o.Content, attributes)); err != nil {
+			return none, err
+		}
+		change, done := NewVersion(o.Name, o.Content, attributes), PutResult{Name: o.Name, Version: old.Version + 1}
+		if status.Owner == owner && status.Problem == "" && Matches(&old, o.Content, attributes) {
+			change, done.Version = NewVersion(o.Name, nil, nil), old.Version
+		}
+		if change.Expect = old.Version; o.Pause && !status.Paused {
+			change.Labels = []fleet.LabelMove{{Label: fleet.PausedLabel, To: done.Version}}
+		}
+		if done.Unchanged = change.Content == nil && change.Labels == nil; done.Unchanged {
+			return done, nil
+		}
+		if _, err = api.Define(ctx, o.Type, []client.Change{change}); err == nil {
+			return done, nil
+		}
+		if fleet.KindOf(err) != fleet.Conflict || try == MaxTries {
+			return none, err
+		}
+	}
+}
+
+// SetPaused pauses or resumes a window or association.
+func SetPaused(ctx context.Context, api *client.Client, typ, name string, paused bool) error {
+	for try := 1; ; try++ {
+		_, err := Label(ctx, api, typ, name, []string{fleet.PausedLabel}, !paused)
+		if fleet.KindOf(err) != fleet.Conflict || try == MaxTries {
+			return err
+		}
+	}
+}
+
+// NotFound returns the error for a name that has no state, with a similar name if there is one.
+func NotFound(ctx context.Context, api *client.Client, typ, name string) error {
+	_, err := Find(ctx, api, typ, name)
+	return cmp.Or(err, error(fleet.Errorf(fleet.NotFound, "%s %q not found", Noun(typ), name)))
+}

@@ -1,0 +1,33 @@
+package association
+
+import (
+	"cmp"
+	"encoding/json"
+	"strings"
+
+	"fleet/node/fleet"
+)
+
+// Normalize gives an association as it was written its default schedule, and the stored
+// spelling of its schedule and severity.
+func Normalize(a *fleet.Association) {
+	a.Schedule = cmp.Or(strings.TrimSpace(a.Schedule), DefaultSchedule)
+	if word := strings.ToLower(a.Schedule); word == fleet.ScheduleBoot || word == fleet.ScheduleOnce {
+		a.Schedule = word
+	}
+	a.ComplianceSeverity = strings.ToUpper(strings.TrimSpace(a.ComplianceSeverity))
+}
+
+// Encode returns the stored form of an association.
+func Encode(a *fleet.Association) ([]byte, error) { return json.Marshal(a) }
+
+// SetTask sets the fields that an association shares with a task. The number of canaries
+// keeps its default unless canary is set.
+func SetTask(a *fleet.Association, t *fleet.WindowTask, canary bool) {
+	a.Script, a.Document, a.Patch, a.Parameters, a.FollowDocuments = t.Script, t.Document, t.Patch, t.Parameters, t.FollowDocuments
+	a.Baseline, a.RunAs, a.Targets = t.Baseline, t.RunAs, t.Targets
+	a.CanaryHosts, a.MaxConcurrency, a.MaxErrors = t.CanaryHosts, t.MaxConcurrency, t.MaxErrors
+	if canary {
+		a.Canary = new(t.Canary)
+	}
+}

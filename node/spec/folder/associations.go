@@ -1,0 +1,130 @@
+package folder
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"fleet/node/fleet"
+	"fleet/node/lib/datafile"
+	"fleet/node/spec/association"
+)
+
+// An association file has the keys of fleet.Association, and the shorter forms that a
+// window's task has.
+//
+//	kind: association
+//	Labels: role=web
+//	Document: Fleet-Port
+//	Parameters: {Port: 23, State: closed}
+const kindAssociation = "association"
+
+// AssociationFile is what an association file states. Host names are not resolved, and
+// documents are not pinned.
+type AssociationFile struct {
+	Name        string // may be empty
+	Owner       string // a service account, or empty
+	Paused      bool
+	Association fleet.Association
+
+	lines map[string]int // by key
+}
+
+var (
+	// associationTaskKeys are read as those of a task.
+	associationTaskKeys = slices.Concat([]string{
+		"Document", "Script|Command|Commands", "Patch", "Parameters", "FollowDocuments", "Pinned", "Baseline", "RunAs|User",
+		"MaxConcurrency|Concurrency", "MaxErrors", "Canary", "CanaryHosts", "Timeout", "Shell", "Env|Environment", "Workdir|WorkingDirectory",
+		"Targets|Target",
+	}, selectorKeys)
+
+	associationKeys = slices.Concat(associationTaskKeys, []string{
+		"kind", "Name", "Description", "Owner", "Paused", "Schedule|ScheduleExpression", "ScheduleTimezone|Timezone", "ScheduleOffset|Offset",
+		"ApplyOnlyAtCronInterval|OnlyAtSchedule", "ComplianceSeverity|Severity",
+	})
+)
+
+// ParseAssociationFile reads an association file in YAML or JSON, or the output of "aws ssm
+// describe-association". It checks only the structure.
+func ParseAssociationFile(content []byte) (*AssociationFile, error) {
+	f := &AssociationFile{lines: map[string]int{}}
+	err := parseKind(content, kindAssociation, func(tree *value) error {
+		if aws := awsAssociation(tree); aws != nil {
+			return f.readAWS(aws)
+		}
+		return f.read(tree)
+	})
+	if err != nil {
+		return nil, err
+	}
+	association.Normalize(&f.Association)
+	return f, nil
+}
+
+func (f *AssociationFile) read(tree *value) error {
+	a := &f.Association
+	texts := map[string]*string{
+		"Name": &f.Name, "Owner": &f.Owner, "Description": &a.Description, "Schedule": &a.Schedule, "ScheduleTimezone": &a.ScheduleTimezone,
+		"ComplianceSeverity": &a.ComplianceSeverity,
+	}
+	flags := map[string]*bool{"Paused": &f.Paused, "ApplyOnlyAtCronInterval": &a.ApplyOnlyAtCronInterval}
+	task := &value{Kind: datafile.Map}
+	err := eachKey(tree, associationKeys, func(key string, v *value) (err error) {
+		switch f.lines[key] = int(v.Line); {
+		case key == "kind":
+		case key == "Schedule" && isEmpty(v): // it reads as "never"
+			err = emptySelector(key, v)
+		case texts[key] != nil:
+			*texts[key], err = stringOf(key, v)
+		case flags[key] != nil:
+			*flags[key], err = boolOf(key, v)
+		case key == "ScheduleOffset":
+			a.ScheduleOffset, err = countOf(key, v)
+		default:
+			task.Pairs = append(task.Pairs, datafile.Pair{Key: key, Value: v})
+		}
+		return err
+	})
+	var t fleet.WindowTask
+	if err := errors.Join(err, readTask(&t, task)); err != nil {
+		return err
+	}
+	association.SetTask(a, &t, get(task, "Canary") != nil)
+	if a.Canary != nil && a.CanaryHosts != nil && get(task, "CanaryHosts") == nil { // Canary names hosts
+		a.Canary = nil
+	}
+	return nil
+}
+
+// Locate adds the line to an error that starts with the name of a field.
+func (f *AssociationFile) Locate(err error) error {
+	line := 0
+	for field := range strings.SplitSeq(err.Error(), ": ") {
+		if f.lines[field] == 0 && field != "Targets" {
+			break
+		}
+		line = max(line, f.lines[field])
+	}
+	if line == 0 {
+		return err
+	}
+	return fmt.Errorf("line %d: %w", line, err)
+}
+
+// Format returns the file as YAML. It leaves out pins and the IDs behind host names.
+func (f *AssociationFile) Format() []byte {
+	a := f.Association
+	task := writtenTasks(association.Rollout(&a).Tasks)[0]
+	a.Pinned = nil
+	return toYAML(struct {
+		Kind   string `json:"kind"`
+		Name   string `json:"Name,omitempty"`
+		Owner  string `json:"Owner,omitempty"`
+		Paused bool   `json:"Paused,omitempty"`
+		fleet.Association
+		Parameters  map[string]any  `json:"Parameters,omitempty"`
+		Targets     []writtenTarget `json:"Targets,omitempty"`
+		CanaryHosts *writtenTarget  `json:"CanaryHosts,omitempty"`
+	}{kindAssociation, f.Name, f.Owner, f.Paused, a, task.Parameters, writtenTargets(a.Targets...), task.CanaryHosts})
+}

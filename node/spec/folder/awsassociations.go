@@ -1,0 +1,79 @@
+package folder
+
+// This file reads the output of "aws ssm describe-association".
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"fleet/node/fleet"
+	"fleet/node/lib/datafile"
+)
+
+// awsAssociation returns SSM's description of an association, or nil if tree is not one.
+func awsAssociation(tree *value) *value {
+	v := cmp.Or(get(tree, "AssociationDescription"), tree)
+	if get(tree, "kind") != nil || field(v, "AssociationId") == "" || field(v, "Name") == "" {
+		return nil
+	}
+	return v
+}
+
+// awsAssociationName returns the name of an association, which is optional in SSM.
+func awsAssociationName(v *value) string {
+	return cmp.Or(field(v, "AssociationName"), field(v, "AssociationId"))
+}
+
+var (
+	// awsAssociationKeys mean the same in an association file.
+	awsAssociationKeys = []string{
+		"Parameters", "Targets", "ScheduleExpression", "ScheduleOffset", "ApplyOnlyAtCronInterval", "ComplianceSeverity", "MaxConcurrency", "MaxErrors",
+	}
+
+	// These have no equivalent. Without one of the first, an association would run when or
+	// where it must not.
+	awsAssociationLimits  = []string{"CalendarNames", "TargetLocations", "TargetMaps", "AutomationTargetParameterName"}
+	awsAssociationOptions = []string{"OutputLocation", "AlarmConfiguration", "Duration"}
+)
+
+func hasValue(v *value, key string) bool { return get(v, key) != nil && !isEmpty(get(v, key)) }
+
+func (f *AssociationFile) readAWS(v *value) error {
+	for _, key := range awsAssociationLimits {
+		if hasValue(v, key) {
+			return get(v, key).Errorf("%s is not supported: remove the key to use the association without it", key)
+		}
+	}
+	tree := &value{Kind: datafile.Map, Pairs: []datafile.Pair{{Key: "Document", Value: get(v, "Name")}}}
+	if hasValue(v, "InstanceId") && !hasValue(v, "Targets") {
+		tree.Pairs = append(tree.Pairs, datafile.Pair{Key: "Nodes", Value: get(v, "InstanceId")})
+	}
+	for _, p := range v.Pairs {
+		if slices.Contains(awsAssociationKeys, p.Key) && !isEmpty(p.Value) {
+			tree.Pairs = append(tree.Pairs, p)
+		}
+	}
+	err := f.read(tree)
+	f.Name, f.Association.Schedule = awsAssociationName(v), cmp.Or(f.Association.Schedule, fleet.ScheduleOnce)
+	return err
+}
+
+func (im *Import) awsAssociation(source string, text []byte, v *value) error {
+	f, err := ParseAssociationFile(text)
+	if err != nil {
+		return err
+	}
+	name := f.Name
+	for _, key := range awsAssociationOptions {
+		if hasValue(v, key) {
+			im.warn("", "%s: %s of the association %.140s is not supported, and was omitted", source, key, name)
+		}
+	}
+	if version := field(v, "DocumentVersion"); version != "" && !strings.HasPrefix(version, "$") {
+		im.warn("to use another version, write Document: NAME:VERSION", "%s: the association %.140s uses the default version of its document, instead of SSM's version %.20s", source, name, version)
+	}
+	f.Name = ""
+	im.add(source, &imported{Item: Item{Type: fleet.AssociationType, Name: name, Content: f.Format()}, known: true, fromAWS: true})
+	return nil
+}
