@@ -204,6 +204,11 @@ func (e *env) main(ctx context.Context, args []string) int {
 		code, err := patch.Work(ctx, args[2], e.out, e.err)
 		return max(code, e.fail(err))
 	}
+	if len(args) == 3 && args[1] == patch.EnsureCommand {
+		// Neither a second SIGTERM nor the loss of the agent's pipes may end a transaction.
+		signal.Notify(make(chan os.Signal, 1), syscall.SIGTERM, syscall.SIGPIPE)
+		return e.fail(patch.Ensure(ctx, args[2], e.out, e.err))
+	}
 	if len(args) == 3 && args[1] == session.ChildCommand {
 		signal.Reset(syscall.SIGTERM) // it does not watch ctx
 		return e.fail(session.Child(args[2]))

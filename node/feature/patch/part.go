@@ -42,7 +42,10 @@ func New(h Host, i *inventory.Inventory, restarts bool) *Part {
 	return p
 }
 
-func (p *Part) dir() string { return p.host.File("patch") }
+// DirName is the folder in the data directory that has the patch lock and state.
+const DirName = "patch"
+
+func (p *Part) dir() string { return p.host.File(DirName) }
 
 // Plugins are the kinds of steps of this package.
 func (p *Part) Plugins() runcmd.Plugins { return runcmd.Plugins{Action: plugin{p}} }

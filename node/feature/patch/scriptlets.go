@@ -68,10 +68,22 @@ func (w *worker) transact(ctx context.Context, req request) error {
 		return context.Cause(ctx)
 	}
 	ctx = context.WithoutCancel(ctx)
+	output, err := w.capture(func() error { return w.m.install(ctx, req) })
+	if t, ok := errors.AsType[*toolError](err); ok && (t.code < 0 || t.code > 128) { // killed
+		w.interrupted(ctx)
+	}
+	for _, m := range failedScriptlet.FindAllStringSubmatch(output, -1) {
+		w.distrust(ctx, "its installation script failed", func(t target) bool { return rpmLabels([]target{t})[0] == m[1]+m[2] })
+	}
+	return err
+}
+
+// capture returns what programs log while f runs.
+func (t *tools) capture(f func() error) (string, error) {
 	var mu sync.Mutex // stdout and stderr arrive concurrently
 	var output []byte
-	log := w.log
-	w.log = writerFunc(func(b []byte) (int, error) {
+	log := t.log
+	t.log = writerFunc(func(b []byte) (int, error) {
 		mu.Lock()
 		defer mu.Unlock()
 		if len(output) < maxRead {
@@ -79,13 +91,7 @@ func (w *worker) transact(ctx context.Context, req request) error {
 		}
 		return log.Write(b)
 	})
-	err := w.m.install(ctx, req)
-	w.log = log
-	if t, ok := errors.AsType[*toolError](err); ok && (t.code < 0 || t.code > 128) { // killed
-		w.interrupted(ctx)
-	}
-	for _, m := range failedScriptlet.FindAllStringSubmatch(string(output), -1) {
-		w.distrust(ctx, "its installation script failed", func(t target) bool { return rpmLabels([]target{t})[0] == m[1]+m[2] })
-	}
-	return err
+	err := f()
+	t.log = log
+	return string(output), err
 }

@@ -1,0 +1,377 @@
+package patch
+
+// The fleet:package action: named packages are installed, upgraded or removed with the
+// package managers and the lock of patching.
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+
+	"fleet/node/lib/pkgversion"
+)
+
+// EnsureCommand is the hidden command that runs Ensure.
+const EnsureCommand = "__package"
+
+// Desired states of packages.
+const (
+	Present = "present"
+	Absent  = "absent"
+	Latest  = "latest"
+)
+
+const ownPackage = "fleet"
+
+// Desired is the state that some packages should have.
+type Desired struct {
+	Packages      []Named
+	State         string
+	AllowRemovals bool // of packages that depend on these or conflict with them
+	Check         bool // only report the changes
+
+	Dir, Command string // for the patch lock
+}
+
+// Named is a package as a user names it. Name may include an architecture.
+type Named struct{ Name, Version string }
+
+func (n Named) String() string { return strings.TrimSuffix(n.Name+"="+n.Version, "=") }
+
+// namedPackage admits no option, path, group or wildcard.
+var namedPackage = regexp.MustCompile(`^([A-Za-z0-9_][A-Za-z0-9_.+-]{0,199}(?::[a-z0-9-]{1,20})?)(?:=([0-9][A-Za-z0-9_.+~^:-]{0,99}))?$`)
+
+// ParseNames reads texts that list NAME or NAME=VERSION, separated by commas or spaces.
+func ParseNames(state string, texts []string) (all []Named, err error) {
+	for _, word := range strings.Fields(strings.ReplaceAll(strings.Join(texts, " "), ",", " ")) {
+		m := namedPackage.FindStringSubmatch(word)
+		if m == nil {
+			return nil, fmt.Errorf("invalid package %.80q: expected NAME or NAME=VERSION, without wildcards", word)
+		}
+		n := Named{m[1], m[2]}
+		switch i := slices.IndexFunc(all, func(other Named) bool { return other.Name == n.Name }); {
+		case n.Version != "" && state != Present:
+			return nil, fmt.Errorf("%s: a version requires the state present", n)
+		case n.Name == ownPackage && state == Absent:
+			return nil, errOwnPackage
+		case i < 0:
+			all = append(all, n)
+		case all[i] != n:
+			return nil, fmt.Errorf("%s conflicts with %s", n, all[i])
+		}
+	}
+	if len(all) == 0 {
+		return nil, errors.New("specify at least one package")
+	}
+	return all, nil
+}
+
+var errOwnPackage = errors.New("refusing to remove the package fleet, which manages this host")
+
+// Ensured is what Ensure prints. There can be changes despite an error.
+type Ensured struct {
+	Changes []string
+	Error   string
+}
+
+// ensurer brings a host to a desired state.
+type ensurer struct {
+	*tools
+	Desired
+	m      manager
+	apt    *apt   // m, or nil on an rpm host
+	native string // dpkg's architecture, once known
+}
+
+func newEnsurer(t *tools, d Desired) (*ensurer, error) {
+	m, _, err := managerOf(t)
+	if err != nil {
+		return nil, errors.New("no supported package manager on this system: expected apt, dnf, yum or zypper")
+	}
+	e := &ensurer{tools: t, Desired: d, m: m}
+	e.apt, _ = m.(*apt)
+	e.Packages = slices.Clone(d.Packages)
+	for i, n := range e.Packages {
+		if e.apt != nil { // Debian's names are lower-case
+			e.Packages[i].Name = strings.ToLower(n.Name)
+		}
+	}
+	return e, nil
+}
+
+// Differences compares d with the package database, in one query and without the network.
+// It cannot tell whether a package is the latest.
+func (d Desired) Differences(ctx context.Context) ([]string, error) {
+	return differences(ctx, &tools{log: io.Discard}, d)
+}
+
+func differences(ctx context.Context, t *tools, d Desired) ([]string, error) {
+	e, err := newEnsurer(t, d)
+	if err != nil {
+		return nil, err
+	}
+	packages, err := e.query(ctx)
+	_, texts := e.unmet(packages)
+	return texts, err
+}
+
+// query lists at least the named packages. Listing all is slow with rpm.
+func (e *ensurer) query(ctx context.Context) ([]pkg, error) {
+	if e.apt != nil {
+		packages, err := e.m.installed(ctx)
+		if i := slices.IndexFunc(packages, func(p pkg) bool { return p.name == "dpkg" }); i >= 0 {
+			e.native = packages[i].arch
+		}
+		return packages, err
+	}
+	args := []string{"rpm", "-q", "--qf", rpmFormat, "--"}
+	for _, n := range e.Packages {
+		args = append(args, n.Name)
+	}
+	out, stderr, err := e.readBoth(ctx, args...)
+	if strings.Contains("\n"+stderr, "\nerror:") {
+		return nil, fmt.Errorf("cannot read the rpm database: %s", complaint(stderr))
+	}
+	if err != nil && (ctx.Err() != nil || !rpmNotInstalled.MatchString(out)) {
+		return nil, err
+	}
+	packages, _, err := parseRPM(rpmNotInstalled.ReplaceAllString(out, ""))
+	return packages, err
+}
+
+var rpmNotInstalled = regexp.MustCompile(`(?m)^package \S+ is not installed\n`)
+
+// names reports whether n names a package, in any version.
+func (e *ensurer) names(n Named, t target) bool {
+	if e.apt == nil {
+		return n.Name == t.name || n.Name == t.id()
+	}
+	native := e.native == "" || t.arch == e.native || t.arch == "all"
+	return n.Name == t.name && (native || e.State == Absent) || n.Name == t.name+":"+t.arch || t.arch == "all" && n.Name == t.name+":"+e.native
+}
+
+// satisfies also compares the version. An rpm's epoch and release are optional.
+func (e *ensurer) satisfies(n Named, t target) bool {
+	switch {
+	case !e.names(n, t):
+		return false
+	case n.Version == "":
+		return true
+	case e.apt != nil:
+		return pkgversion.Deb(n.Version, t.version) == 0
+	case !strings.Contains(n.Version, ":"):
+		t.version = t.version[strings.IndexByte(t.version, ':')+1:]
+	}
+	return strings.HasPrefix(t.version+"-", strings.TrimPrefix(n.Version, "0:")+"-")
+}
+
+func (e *ensurer) matching(n Named, packages []pkg) (all []pkg) {
+	for _, p := range packages {
+		if e.names(n, p.target) {
+			all = append(all, p)
+		}
+	}
+	return all
+}
+
+// unmet returns the packages that are not in the desired state, and what each needs.
+func (e *ensurer) unmet(packages []pkg) (unmet []Named, texts []string) {
+	for _, n := range e.Packages {
+		have, text := e.matching(n, packages), ""
+		i := slices.IndexFunc(have, func(p pkg) bool { return e.satisfies(n, p.target) })
+		switch {
+		case e.State == Absent && i >= 0:
+			text = fmt.Sprintf("remove %s %s", have[i].id(), have[i].version)
+		case e.State == Absent, i >= 0 && have[i].broken == "":
+			continue
+		case i >= 0:
+			text = fmt.Sprintf("configure %s %s", have[i].id(), have[i].version)
+		case len(have) > 0:
+			text = newStep(have[0].id(), have[0].version, n.Version, e.compare).String()
+		default:
+			text = strings.TrimSpace("install " + n.Name + " " + n.Version)
+		}
+		unmet, texts = append(unmet, n), append(texts, text)
+	}
+	return unmet, texts
+}
+
+func (e *ensurer) compare(a, b string) int {
+	if e.apt != nil {
+		return pkgversion.Deb(a, b)
+	}
+	return pkgversion.RPM(a, b)
+}
+
+// Ensure applies the Desired in a file, and prints an Ensured. It runs as a separate process,
+// so that it outlives the agent. When ctx ends, it stops after the current transaction.
+func Ensure(ctx context.Context, path string, stdout, stderr io.Writer) error {
+	b, err := os.ReadFile(path)
+	if err != nil {
+		return err
+	}
+	var d Desired
+	if err := json.Unmarshal(b, &d); err != nil {
+		return fmt.Errorf("%s: %w", path, err)
+	}
+	var result Ensured
+	if result.Changes, err = ensure(ctx, &tools{log: stderr}, d); err != nil {
+		result.Error = err.Error()
+	}
+	return json.NewEncoder(stdout).Encode(result)
+}
+
+// ensure returns the changes that the package database shows, or with Check the planned ones.
+func ensure(ctx context.Context, t *tools, d Desired) (changes []string, err error) {
+	e, err := newEnsurer(t, d)
+	if err != nil {
+		return nil, err
+	}
+	if err := os.MkdirAll(d.Dir, 0o700); err != nil {
+		return nil, err
+	}
+	release, err := awaitLock(ctx, d.Dir, d.Command)
+	if err != nil {
+		return nil, err
+	}
+	defer release()
+	return e.converge(ctx)
+}
+
+func (e *ensurer) converge(ctx context.Context) (changes []string, err error) {
+	packages, err := e.query(ctx)
+	if err != nil {
+		return nil, err
+	}
+	unmet, _ := e.unmet(packages)
+	if len(unmet) == 0 && e.State != Latest {
+		return nil, nil
+	}
+	if e.State == Absent {
+		return e.change(ctx, Remove, unmet)
+	}
+	// One failing source need not prevent an installation from another.
+	if stale := (&worker{tools: e.tools, m: e.m}).refresh(ctx); stale != nil {
+		if stale = fmt.Errorf("cannot refresh the package sources: %w", stale); e.State == Latest {
+			return nil, stale
+		}
+		fmt.Fprintln(e.log, "warning:", stale)
+		defer func() {
+			if err != nil {
+				err = fmt.Errorf("%w; %w", err, stale)
+			}
+		}()
+	}
+	if changes, err = e.change(ctx, Add, unmet); err != nil || e.State != Latest {
+		return changes, err
+	}
+	installed := slices.DeleteFunc(slices.Clone(e.Packages), func(n Named) bool { return len(e.matching(n, packages)) == 0 })
+	if e.apt == nil && len(installed) > 0 {
+		if installed, err = e.outdated(ctx, installed); err != nil {
+			return changes, err
+		}
+	}
+	upgrades, err := e.change(ctx, Upgrade, installed)
+	return append(changes, upgrades...), err
+}
+
+// outdated selects the rpms that have an update. Their managers skip a held one silently.
+func (e *ensurer) outdated(ctx context.Context, names []Named) (outdated []Named, err error) {
+	f, err := e.m.look(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if len(f.problems) > 0 {
+		return nil, errors.New(strings.Join(f.problems, "; "))
+	}
+	for _, n := range names {
+		holds := map[string]bool{}
+		for _, p := range e.matching(n, f.packages) {
+			for _, u := range f.updates[p.id()] {
+				holds[u.hold] = true
+			}
+		}
+		if holds[""] {
+			outdated = append(outdated, n)
+		} else if holds[heldReason] {
+			return nil, fmt.Errorf("cannot upgrade %s: the package is held, locked or excluded on this host", n)
+		}
+	}
+	return outdated, nil
+}
+
+// change plans, runs and verifies one transaction.
+func (e *ensurer) change(ctx context.Context, action string, names []Named) (changes []string, err error) {
+	if len(names) == 0 {
+		return nil, nil
+	}
+	var before []pkg
+	var plan []Step
+	started := false
+	// Plan before every attempt: whoever held the lock may have changed the packages.
+	err = unlocked(ctx, func() (err error) {
+		if before, err = e.m.installed(ctx); err != nil {
+			return err
+		}
+		tx := &transaction{ensurer: e, action: action, named: names, installed: before}
+		if plan, err = tx.plan(ctx); err != nil || e.Check || len(plan) == 0 && !tx.repairs(plan) {
+			return err
+		}
+		started = true
+		return tx.commit(ctx, plan)
+	})
+	if !started {
+		for _, s := range plan {
+			if e.Check && err == nil {
+				changes = append(changes, s.String())
+			}
+		}
+		return changes, err
+	}
+	after, unread := e.m.installed(context.WithoutCancel(ctx))
+	if unread != nil {
+		return nil, errors.Join(err, unread)
+	}
+	changes = e.changes(before, after)
+	if unmet, texts := e.unmet(after); err == nil && len(unmet) > 0 {
+		err = fmt.Errorf("the package manager reported success but did not %s", abbreviate(texts))
+	}
+	for _, s := range plan {
+		if err == nil && has(after, s.target()) != (s.To != "") {
+			err = fmt.Errorf("the package manager reported success but did not %s", s)
+		}
+	}
+	return changes, err
+}
+
+// changes describes the difference between two states of the package database.
+func (e *ensurer) changes(before, after []pkg) (texts []string) {
+	gone := slices.DeleteFunc(slices.Clone(before), func(p pkg) bool {
+		return slices.ContainsFunc(after, func(q pkg) bool { return q.target == p.target })
+	})
+	for _, p := range after {
+		if i := slices.IndexFunc(before, func(q pkg) bool { return q.target == p.target }); i >= 0 {
+			if before[i].broken != "" && p.broken == "" {
+				texts = append(texts, fmt.Sprintf("configure %s %s", p.id(), p.version))
+			}
+			continue
+		}
+		from := ""
+		if i := slices.IndexFunc(gone, func(q pkg) bool { return q.samePackage(p.target) }); i >= 0 {
+			from = gone[i].version
+			gone = slices.Delete(gone, i, i+1)
+		}
+		texts = append(texts, newStep(p.id(), from, p.version, e.compare).String())
+	}
+	for _, p := range gone {
+		texts = append(texts, newStep(p.id(), p.version, "", e.compare).String())
+	}
+	slices.Sort(texts)
+	return texts
+}

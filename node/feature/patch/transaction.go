@@ -1,0 +1,296 @@
+package patch
+
+// One transaction of the fleet:package action, for each package manager.
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+)
+
+// transaction installs, upgrades or removes named packages.
+type transaction struct {
+	*ensurer
+	action    string // Add, Upgrade or Remove
+	named     []Named
+	installed []pkg
+
+	specs   []string // the packages as the manager's arguments; set by plan
+	removes bool     // the manager may resolve conflicts by removing packages
+}
+
+// mode is how far a transaction goes.
+type mode int
+
+const (
+	dryRun mode = iota
+	downloadOnly
+	forReal
+)
+
+// plan returns the steps, or why they are not acceptable.
+func (tx *transaction) plan(ctx context.Context) (steps []Step, err error) {
+	for _, n := range tx.named {
+		specs, err := tx.spell(ctx, n)
+		if err != nil {
+			return nil, err
+		}
+		tx.specs = append(tx.specs, specs...)
+	}
+	if len(tx.specs) == 0 {
+		return nil, nil
+	}
+	tx.removes = tx.AllowRemovals || tx.apt != nil // apt names conflicts only as removals
+	if steps, err = tx.simulate(ctx); said(err, "Problem: conflicting requests") {
+		return nil, fmt.Errorf("%w; a package may be held (see zypper locks)", err)
+	} else if err != nil {
+		return nil, err
+	}
+	if err := tx.allows(steps); err != nil {
+		return nil, err
+	}
+	// Managers skip excluded packages. They also accept virtual packages and NAME-VERSION,
+	// which a later query would not find.
+	for _, n := range tx.named {
+		planned := slices.ContainsFunc(steps, func(s Step) bool {
+			return tx.satisfies(n, s.target()) && (s.Action == Remove) == (tx.action == Remove)
+		})
+		switch {
+		case planned:
+		case tx.action == Remove && len(tx.matching(n, tx.installed)) > 0, tx.action == Upgrade && tx.apt == nil:
+			return nil, fmt.Errorf("the package manager would not %s %s: it may be held or excluded on this host", tx.action, n)
+		case tx.action == Add && !slices.ContainsFunc(tx.installed, func(p pkg) bool { return tx.satisfies(n, p.target) }):
+			return nil, fmt.Errorf("no package %s can be installed; if it is a virtual package, name its provider%s", n, tx.providers(ctx, n, steps))
+		}
+	}
+	return steps, nil
+}
+
+// providers is a hint at what an rpm manager took a name for.
+func (tx *transaction) providers(ctx context.Context, n Named, steps []Step) string {
+	out, err := tx.read(ctx, "rpm", "-q", "--qf", `%{NAME}\n`, "--whatprovides", "--", n.Name)
+	names := strings.Fields(out)
+	if err != nil {
+		names = nil
+		for _, s := range steps {
+			names = append(names, s.target().name)
+		}
+	}
+	if len(names) == 0 {
+		return ""
+	}
+	return " (the package manager chose " + abbreviate(names) + ")"
+}
+
+// allows rejects changes to held packages, and removals that were not requested.
+func (tx *transaction) allows(steps []Step) error {
+	var others []string
+	for _, s := range steps {
+		t := s.target()
+		named := slices.ContainsFunc(tx.Packages, func(n Named) bool { return tx.names(n, t) })
+		switch {
+		case slices.ContainsFunc(tx.installed, func(p pkg) bool { return p.held && p.samePackage(t) }):
+			return fmt.Errorf("cannot %s: the package is held (see apt-mark unhold)", s)
+		case s.Action != Remove:
+		case t.name == ownPackage:
+			return errOwnPackage
+		case named && tx.action == Remove:
+		case named && s.Reason != "" && !slices.ContainsFunc(steps, func(o Step) bool { return o.To != "" && o.target().name == t.name }):
+			return fmt.Errorf("%s would be %s; name that package instead", t.name, s.Reason)
+		case s.Reason != "":
+		default:
+			others = append(others, t.name)
+		}
+	}
+	if len(others) > 0 && !tx.AllowRemovals {
+		return fmt.Errorf("this would also remove %s; set AllowRemovals to permit that", strings.Join(others, ", "))
+	}
+	return nil
+}
+
+// spell returns the arguments for a package, or none if it needs no change.
+func (tx *transaction) spell(ctx context.Context, n Named) (specs []string, err error) {
+	have := tx.matching(n, tx.installed)
+	_, zypp := tx.frontend().(*zypper)
+	switch {
+	case tx.action == Remove:
+		for _, p := range have {
+			if tx.apt != nil {
+				specs = append(specs, aptName(p.target))
+			} else {
+				specs = append(specs, p.id())
+			}
+		}
+		return specs, nil
+	case tx.apt != nil:
+		return tx.aptVersion(ctx, n, have)
+	case zypp || n.Version == "":
+		return []string{n.String()}, nil
+	}
+	return []string{n.Name + "-" + n.Version}, nil
+}
+
+// aptVersion looks a name up exactly. apt-get would read an unknown one as a regular
+// expression, or its last character as "install" or "remove".
+func (tx *transaction) aptVersion(ctx context.Context, n Named, have []pkg) ([]string, error) {
+	out, err := tx.read(ctx, "apt-cache", "-o", "APT::Cmd::Pattern-Only=true", "policy", "--", n.Name)
+	if err != nil {
+		return nil, err
+	}
+	name, _, _ := strings.Cut(n.Name, ":")
+	answers := parsePolicy(out)
+	i := slices.IndexFunc(answers, func(p policy) bool { return p.name == name })
+	if i < 0 {
+		return nil, fmt.Errorf("no source has a package %s", n.Name)
+	}
+	version := n.Version
+	switch {
+	case version != "":
+	case tx.State == Present && len(have) > 0: // it only needs a repair
+		return nil, nil
+	case answers[i].candidate == "(none)":
+		out, _ := tx.read(ctx, "apt-cache", "showpkg", "--", n.Name) //nolint:errcheck // only for the hint
+		_, list, _ := strings.Cut(out, "\nReverse Provides: \n")
+		var providers []string
+		for line := range strings.Lines(list) {
+			provider, _, _ := strings.Cut(line, " ")
+			providers = append(providers, provider)
+		}
+		if slices.Sort(providers); len(providers) > 0 {
+			return nil, fmt.Errorf("%s is a virtual package; name its provider: %s", n.Name, abbreviate(slices.Compact(providers)))
+		}
+		return nil, fmt.Errorf("no source has an installable version of %s", n.Name)
+	default:
+		version = answers[i].candidate
+	}
+	if len(have) > 0 && have[0].version == version {
+		return nil, nil
+	}
+	return []string{n.Name + "=" + version}, nil
+}
+
+func (tx *transaction) frontend() frontend {
+	if m, ok := tx.m.(*rpm); ok {
+		return m.frontend
+	}
+	return nil
+}
+
+// command is the command line. Unused dependencies stay installed.
+func (tx *transaction) command(m mode) []string {
+	when := func(condition bool, args ...string) []string {
+		if condition {
+			return args
+		}
+		return nil
+	}
+	remove := tx.action == Remove
+	rpmOptions := slices.Concat(when(m == dryRun, "--assumeno"), when(m != dryRun, "-y"), when(remove, "--disablerepo=*"),
+		[]string{"--setopt=clean_requirements_on_remove=0"})
+	switch f := tx.frontend().(type) {
+	case *dnf:
+		return f.command(slices.Concat(rpmOptions, when(f.five, "--setopt=cacheonly=metadata"), when(!f.five, "--setopt=debuglevel=2", "--setopt=strict=1"),
+			[]string{"--best", tx.action}, when(tx.removes && !remove, "--allowerasing"), when(m == downloadOnly, "--downloadonly"), tx.specs)...)
+	case *yum:
+		return f.command(slices.Concat(rpmOptions, when(m == downloadOnly, "--downloadonly"),
+			[]string{"--debuglevel=2", "--setopt=autosavets=0", "--setopt=skip_broken=0", tx.action}, tx.specs)...)
+	case *zypper: // without the global options
+		return slices.Concat(when(remove, "--disable-repositories", "remove", "--no-clean-deps"),
+			when(tx.action == Add, "install", "--oldpackage"), when(tx.action == Upgrade, "update"),
+			when(tx.removes || remove, "--force-resolution"), when(!tx.removes && !remove, "--no-force-resolution"),
+			when(m == dryRun, "--dry-run"), when(m == dryRun && !remove, "--download", "as-needed"), when(m == downloadOnly, "--download-only"),
+			[]string{"--"}, tx.specs)
+	}
+	return slices.Concat(aptInstall, []string{"-o", "APT::Get::Mark-Auto=false", "--allow-downgrades"},
+		when(m == dryRun, "-s", "--allow-change-held-packages"), when(m == downloadOnly, "-d"), when(!tx.removes, "--no-remove"),
+		when(remove, "remove"), when(!remove, "install"), []string{"--"}, tx.specs)
+}
+
+func (tx *transaction) simulate(ctx context.Context) ([]Step, error) {
+	if z, ok := tx.frontend().(*zypper); ok {
+		o, err := z.query(ctx, tx.command(dryRun)...)
+		if err != nil {
+			return nil, err
+		}
+		if o.Summary == nil { // nothing to do
+			return nil, nil
+		}
+		rows, err := o.transaction()
+		if err != nil {
+			return nil, err
+		}
+		return tableSteps(rows, tx.installed)
+	}
+	out, stderr, err := tx.readBoth(ctx, tx.command(dryRun)...)
+	declined := exitedWith(err, 1) && (strings.Contains(stderr, "Operation aborted") || strings.Contains(out, "Exiting on user command"))
+	switch {
+	case err != nil && unmet(out) != "":
+		return nil, fmt.Errorf("unmet dependencies: %s", unmet(out))
+	case err != nil && !declined:
+		return nil, err
+	case tx.apt == nil:
+		return parseTransaction(out, tx.installed)
+	}
+	native, err := tx.apt.config(ctx, "APT::Architecture")
+	if err != nil {
+		return nil, err
+	}
+	return parseSimulation(out, native, tx.installed)
+}
+
+// repairs reports whether dpkg has to finish installing a named package that the plan
+// does not replace.
+func (tx *transaction) repairs(plan []Step) bool {
+	return tx.action == Add && slices.ContainsFunc(tx.installed, func(p pkg) bool {
+		return p.broken != "" && slices.ContainsFunc(tx.named, func(n Named) bool { return tx.satisfies(n, p.target) }) &&
+			!slices.ContainsFunc(plan, func(s Step) bool { return s.target().samePackage(p.target) })
+	})
+}
+
+// commit downloads the packages and runs the transaction. Only the download can be stopped:
+// a killed package manager can leave a host that does not boot.
+func (tx *transaction) commit(ctx context.Context, plan []Step) error {
+	tx.removes = tx.removes && slices.ContainsFunc(plan, func(s Step) bool { return s.Action == Remove })
+	if tx.action != Remove && len(plan) > 0 {
+		if err := tx.run(ctx, downloadOnly); err != nil {
+			return err
+		}
+	}
+	if ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
+	ctx = context.WithoutCancel(ctx)
+	if tx.repairs(plan) {
+		if err := tx.m.mend(ctx, tx.allows); err != nil {
+			return err
+		}
+	}
+	if len(plan) == 0 {
+		return nil
+	}
+	return tx.run(ctx, forReal)
+}
+
+func (tx *transaction) run(ctx context.Context, m mode) error {
+	args := tx.command(m)
+	z, zypp := tx.frontend().(*zypper)
+	if zypp {
+		args = z.command(args...)
+	}
+	output, err := tx.capture(func() error {
+		err := tx.once(ctx, args...)
+		if said(err, "dpkg was interrupted") {
+			_ = tx.apt.configure(context.WithoutCancel(ctx)) //nolint:errcheck // apt reports what is still wrong
+			err = tx.once(ctx, args...)
+		}
+		return err
+	})
+	if zypp {
+		err = zypperError(err)
+	}
+	if m := failedScriptlet.FindStringSubmatch(output); m != nil {
+		return fmt.Errorf("the installation script of %s failed; reinstall the package", m[1]+m[2])
+	}
+	return err
+}
