@@ -1,8 +1,112 @@
 package resource
 
+// The fleet:package action. node/feature/patch drives the package managers.
+
 import (
 	"context"
+	"encoding/json"
 	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"fleet/node/feature/patch"
+	"fleet/node/system/process"
 )
 
-func ensurePackage(context.Context, *step) error { return errors.New("not implemented") }
+func ensurePackage(ctx context.Context, s *step) error {
+	if len(s.reported) > 0 { // the worker has verified its changes
+		return nil
+	}
+	d, err := desiredPackages(s)
+	if err != nil {
+		return err
+	}
+	// The file exists if an earlier agent left a worker, whose result is still to be reported.
+	order := fmt.Sprintf("package-%d.json", s.Number)
+	if _, err := s.Dir.Stat(order); err != nil && d.State != patch.Latest {
+		differences, err := d.Differences(ctx)
+		if err != nil {
+			return fmt.Errorf("%s: %w", s.subject, err)
+		}
+		if len(differences) == 0 || s.check {
+			return reportPackages(s, differences)
+		}
+	}
+	result, err := runPackageWorker(ctx, s, d, order)
+	if err == nil && result.Error != "" {
+		err = errors.New(result.Error)
+	}
+	if err = errors.Join(err, reportPackages(s, result.Changes)); err != nil {
+		return fmt.Errorf("%s: %w", s.subject, err)
+	}
+	return nil
+}
+
+func desiredPackages(s *step) (d patch.Desired, err error) {
+	names, err1 := s.texts("name")
+	state, err2 := s.choice("state", patch.Present, patch.Absent, patch.Latest)
+	removals, err3 := s.flag("allowRemovals", false)
+	if err := errors.Join(s.only("name", "state", "allowRemovals"), err1, err2, err3); err != nil {
+		return d, err
+	}
+	d = patch.Desired{State: state, AllowRemovals: removals, Check: s.check, Dir: s.guard.host.File(patch.DirName), Command: string(s.Command)}
+	if d.Packages, err = patch.ParseNames(state, names); err != nil {
+		return d, fmt.Errorf("input name: %w", err)
+	}
+	if s.subject = "package " + d.Packages[0].Name; len(d.Packages) > 1 {
+		s.subject += fmt.Sprintf(" and %d more", len(d.Packages)-1)
+	}
+	return d, nil
+}
+
+func reportPackages(s *step, changes []string) error {
+	for _, what := range changes {
+		if err := s.change(what, func() error { return nil }); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// runPackageWorker runs patch.Ensure in a process that a timeout or cancel does not kill.
+func runPackageWorker(ctx context.Context, s *step, d patch.Desired, order string) (result patch.Ensured, err error) {
+	b, err := json.Marshal(d)
+	if err != nil {
+		return result, err
+	}
+	if _, err := s.Dir.Stat(order); err != nil { // a worker may be reading it
+		if err := s.Dir.WriteFile(order, b, 0o600); err != nil {
+			return result, err
+		}
+	}
+	program, err := os.Executable()
+	if err != nil {
+		return result, err
+	}
+	var stdout boundedBuffer
+	spec := process.Spec{
+		Args: []string{strings.TrimSuffix(program, " (deleted)"), patch.EnsureCommand, filepath.Join(s.DirPath, order)},
+		Env:  environment(s.Env), Stdout: &stdout, Stderr: s.Stderr, StopsItself: true,
+	}
+	if deadline, ok := ctx.Deadline(); ok {
+		spec.Timeout = max(time.Until(deadline), time.Second)
+	}
+	exit, err := s.Start(ctx, spec)
+	if errors.Is(err, process.ErrLost) && ctx.Err() == nil { // the host rebooted: a new worker repairs
+		stdout = boundedBuffer{}
+		exit, err = s.Start(ctx, spec)
+	}
+	if errors.Is(err, process.ErrLeft) {
+		return result, err
+	}
+	if err = errors.Join(err, s.Dir.Remove(order)); err != nil {
+		return result, err
+	}
+	if json.Unmarshal(stdout.kept.Bytes(), &result) != nil {
+		return result, fmt.Errorf("the package worker exited with code %d and no result", exit.Code)
+	}
+	return result, context.Cause(ctx)
+}
