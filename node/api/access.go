@@ -81,8 +81,8 @@ func describeLeases(_ context.Context, c *call, store *state.Store, req *fleet.D
 	return result, nil
 }
 
-// stoppedDependents lists the grants, windows, backup schedules and leases that do not work, if the
-// caller may read them or their owner.
+// stoppedDependents lists the grants, windows, associations, backup schedules and leases that do
+// not work, if the caller may read them or their owner.
 func (c *call) stoppedDependents(store *state.Store) []fleet.Dependent {
 	now, all := c.cfg.Now().UnixNano(), []fleet.Dependent{}
 	add := func(d fleet.Dependent, visible bool, owner fleet.OperatorName) {
@@ -105,6 +105,15 @@ func (c *call) stoppedDependents(store *state.Store) []fleet.Dependent {
 			if err := derive.Problem(store.View, v, now); fleet.KindOf(err) == fleet.Denied {
 				add(fleet.Dependent{Type: "window", Name: d.Name, Reason: "its owner " + string(state.OwnerName(v)) + " may not run its tasks"},
 					c.scope.seesDefinition(d.Type, d.Name), state.OwnerName(v))
+			}
+		}
+	}
+	for _, d := range store.Definitions(fleet.AssociationType, "", "", 0) {
+		for _, v := range versionsInUse(store.View, d) {
+			if err := derive.AssociationProblem(store.View, v, now); fleet.KindOf(err) == fleet.Denied {
+				add(fleet.Dependent{Type: "association", Name: d.Name, Reason: "its owner " + string(state.OwnerName(v)) + " may not run its document"},
+					c.scope.seesDefinition(d.Type, d.Name), state.OwnerName(v))
+				break
 			}
 		}
 	}
@@ -150,6 +159,10 @@ func describeDependents(_ context.Context, c *call, store *state.Store, req *fle
 	for _, d := range slices.Concat(store.Definitions(fleet.GrantType, "", "", 0), store.Definitions(fleet.WindowType, "", "", 0)) {
 		v := d.Newest()
 		add(!v.Removed && owns(state.OwnerName(v), v.Stamp), c.scope.seesDefinition(d.Type, d.Name), state.DefinitionNoun(d.Type), d.Name)
+	}
+	for _, d := range store.Definitions(fleet.AssociationType, "", "", 0) {
+		owned := slices.ContainsFunc(versionsInUse(store.View, d), func(v *fleet.DefinitionVersion) bool { return owns(state.OwnerName(v), v.Stamp) })
+		add(owned, c.scope.seesDefinition(d.Type, d.Name), "association", d.Name)
 	}
 	for _, e := range store.OpenExecutions() {
 		add(e.Type == fleet.RolloutType && signed(entry.KindSignal, state.SignalObject(e.ID, fleet.SignalStart)),

@@ -39,6 +39,19 @@ func (s *scope) associations(name string) ([]*fleet.Definition, error) {
 	}), nil
 }
 
+// versionsInUse returns the newest version of an association and, if it is another, the
+// active one. Each has its own owner.
+func versionsInUse(v state.View, d *fleet.Definition) []*fleet.DefinitionVersion {
+	if d.Newest().Removed {
+		return nil
+	}
+	versions := []*fleet.DefinitionVersion{d.Newest()}
+	if active := v.Rollouts(d.Name).Active; active != nil && active.Source != d.Newest().Index {
+		versions = append(versions, v.SourceOf(&active.Execution))
+	}
+	return versions
+}
+
 // enrolledHost returns a visible host by its ID.
 func (s *scope) enrolledHost(id fleet.NodeID) (*fleet.Node, error) {
 	if !s.sees(id) {

@@ -74,7 +74,7 @@ func (e *evidence) assess(ctx context.Context, d *fleet.Definition, each func(*f
 		r, reported := reports[n.ID]
 		h := facts.AssociationState{Revision: r.Revision, Severity: severity, AssociationHost: fleet.AssociationHost{
 			Name: d.Name, InstanceId: n.ID, Host: n.Name, Status: fleet.SyncUnknown, Reason: cmp.Or(obstacle, e.absence(n.ID), e.gaps[n.ID]),
-			Reported: r.Status, Version: r.Version, Since: r.Since, Changes: r.Changes,
+			Reported: r.Status, Version: r.Version, Since: r.Since, Changes: r.Changes, Captured: r.Captured,
 			LastCorrected: r.LastCorrected, Corrections: r.Corrections, RecurringDrift: r.Corrections >= fleet.RecurringDrift,
 		}}
 		switch active := e.active[d.Name]; {
@@ -93,6 +93,19 @@ func (e *evidence) assess(ctx context.Context, d *fleet.Definition, each func(*f
 		each(&h)
 	}
 	return ctx.Err()
+}
+
+// assessAll calls each for every association and host that the caller may read.
+func (c *call) assessAll(ctx context.Context, each func(*facts.AssociationState)) error {
+	all, err := c.scope.associations("")
+	if err != nil || len(all) == 0 {
+		return err
+	}
+	e, err := c.evidence(ctx, c.scope.nodes())
+	for i := 0; err == nil && i < len(all); i++ {
+		err = e.assess(ctx, all[i], each)
+	}
+	return err
 }
 
 // expect returns the hosts and severity of an association, and why none of the hosts can have

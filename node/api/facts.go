@@ -2,6 +2,7 @@ package api
 
 import (
 	"context"
+	"strings"
 	"sync"
 	"time"
 
@@ -13,7 +14,7 @@ import (
 
 // queryInventory asks this host's index of what hosts say of themselves.
 func queryInventory(ctx context.Context, c *call, store *state.Store, req *fleet.QueryInventoryRequest) (*fleet.QueryInventoryResult, error) {
-	scope, err := c.scope.inventory()
+	scope, err := c.scope.inventory(req.Query)
 	if err != nil {
 		return nil, err
 	}
@@ -26,19 +27,25 @@ func queryInventory(ctx context.Context, c *call, store *state.Store, req *fleet
 	}
 	return c.cfg.Facts.Query(ctx, facts.Question{
 		QueryInventoryRequest: *req, Store: store, Scope: scope,
-		Online: func(id fleet.NodeID) bool { return said.ping(id) == fleet.PingOnline },
+		Online:       func(id fleet.NodeID) bool { return said.ping(id) == fleet.PingOnline },
+		Associations: func(each func(*facts.AssociationState)) error { return c.assessAll(ctx, each) },
 	})
 }
 
-// inventory returns what the caller's queries can read, or nil for everything.
-func (s *scope) inventory() (*facts.Scope, error) {
-	if s.readable == nil {
+// inventory returns what a query of the caller can read, or nil for everything. To read
+// associations, even from the index's own tables, a query must contain their table's name.
+func (s *scope) inventory(query string) (*facts.Scope, error) {
+	if s.all || s.readable == nil && !strings.Contains(strings.ToLower(query), facts.AssociationTable) {
 		return nil, nil
 	}
 	if !s.may.Has(policy.ReadHosts) {
 		return nil, s.may.Check(policy.Request{Operation: policy.ReadHosts})
 	}
-	return &facts.Scope{Host: s.sees, Command: func(node fleet.NodeID, id fleet.CommandID) bool {
+	association := func(name string) bool { return s.seesDefinition(fleet.AssociationType, name) }
+	return &facts.Scope{Host: s.sees, Association: association, Command: func(node fleet.NodeID, id fleet.CommandID) bool {
+		if s.readable == nil {
+			return true // as in the caller's other queries
+		}
 		cmd := s.store.Command(id)
 		if cmd == nil { // the change log outlives its commands: assume the usual document
 			return s.commandTest(commandKind{"AWS-RunPatchBaseline", policy.Account("")})(node)

@@ -180,6 +180,9 @@ func (e *env) backupPrint(c *cli.Context, info *backups.Info) error {
 		if info.Windows > 0 {
 			holds = append(holds, count(info.Windows, "window"))
 		}
+		if info.Associations > 0 {
+			holds = append(holds, count(info.Associations, "association"))
+		}
 		if info.Freezes > 0 {
 			holds = append(holds, count(info.Freezes, "freeze"))
 		}

@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -129,6 +130,10 @@ func (e *env) complianceCommand() *cli.Command {
 data is unknown, unless its last report already violates the rule. --at applies the
 current rules to the data of a past day.
 
+Each association (see "fleet state --help") appears as the rule state:NAME. Hosts that are
+in sync or corrected comply, and those that failed or drifted do not. Offline hosts are
+unknown. Recurring drift is reported on stderr.
+
 Examples:
   fleet compliance
   fleet compliance --patches --strict
@@ -180,7 +185,11 @@ func (e *env) compliance(c *cli.Context, api *client.Client) error {
 	if err != nil {
 		return err
 	}
-	return e.printCompliance(c, append(list, stored...))
+	kept, err := compliance.Associations(c.Context, api, c.String("at"))
+	if err != nil {
+		return err
+	}
+	return e.printCompliance(c, slices.Concat(list, stored, kept))
 }
 
 // ruleWarnings prints a rule's problem and warnings to stderr.

@@ -164,6 +164,7 @@ type AssociationHost struct {
 
 	// These are as the host last reported them, even if Status is SyncUnknown.
 	Reported       SyncStatus `json:"Reported,omitempty"`
+	Captured       Instant    `json:"Captured,omitzero"` // when it last confirmed them
 	Version        uint32     `json:"Version,omitempty"`
 	Since          Instant    `json:"Since,omitzero"`
 	Changes        string     `json:"Changes,omitempty"`

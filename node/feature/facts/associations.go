@@ -25,6 +25,7 @@ type AssociationReport struct {
 	Reason, Changes      string
 	Since, LastCorrected fleet.Instant
 	Corrections          int
+	Captured             fleet.Instant // when the host signed its last inventory report
 }
 
 // AssociationGaps returns an entry for each host that has reported its associations. It is
@@ -43,7 +44,7 @@ func (f *Facts) AssociationGaps(ctx context.Context) (map[fleet.NodeID]string, e
 // AssociationReports returns the reports on one association. It reads no rows of the others.
 func (f *Facts) AssociationReports(ctx context.Context, name string) (map[fleet.NodeID]AssociationReport, error) {
 	reports, shared := map[fleet.NodeID]AssociationReport{}, map[int64]AssociationReport{}
-	return reports, f.read(ctx, `SELECT node, "row id", Since, LastCorrected, Version, Revision, Status, Reason, Changes, Corrections
+	return reports, f.read(ctx, `SELECT node, "row id", Since, LastCorrected, Version, Revision, Status, Reason, Changes, Corrections, made
 FROM row_association CROSS JOIN has_association USING ("row id") CROSS JOIN host ON id = "host id"
 WHERE Name = ?1 AND Name = ?1 COLLATE BINARY AND "end day" IS NULL`, func(s *sqlite3.Stmt) {
 		r, ok := shared[s.ColumnInt64(1)]
@@ -55,6 +56,7 @@ WHERE Name = ?1 AND Name = ?1 COLLATE BINARY AND "end day" IS NULL`, func(s *sql
 			shared[s.ColumnInt64(1)] = r
 		}
 		r.Since, r.LastCorrected = instantOf(s.ColumnInt64(2)), instantOf(s.ColumnInt64(3))
+		r.Captured = instantOf(s.ColumnInt64(10) / int64(time.Second))
 		reports[fleet.NodeID(s.ColumnText(0))] = r
 	}, name)
 }
@@ -106,12 +108,4 @@ func HostText(text string) string {
 		}
 		return r
 	}, strings.ToValidUTF8(text, ""))
-}
-
-// AssociationState is the status of an association on a host that should keep it.
-type AssociationState struct {
-	fleet.AssociationHost
-
-	Revision string // as the host reported it
-	Severity string
 }

@@ -94,6 +94,9 @@ func (a *answering) assess(r *fleet.QueryInventoryResult, now time.Time) error {
 			r.Warnings = append(r.Warnings, "an older release recorded this day: hosts that were offline or had a failed collector count with their previous data")
 		}
 	}
+	if a.at != nil && a.asked[inventory.AssociationType] && !r.NoData {
+		r.Warnings = append(r.Warnings, pastAssociations)
+	}
 	hosts, err := a.hostStates(types, now, tracked)
 	if err != nil {
 		return err
@@ -118,6 +121,9 @@ func (a *answering) assess(r *fleet.QueryInventoryResult, now time.Time) error {
 			if h.parts != nil && u.Problem == "" {
 				u.Problem, u.Current = scan.Problem, h.current
 			}
+		}
+		if why := a.unassessed[n.ID]; why != "" && a.asked[inventory.AssociationType] && h.current && u.Problem == "" {
+			u.Problem, u.Current = why, true
 		}
 		if needsReports && (!h.current || u.Problem != "") {
 			r.Unknown = append(r.Unknown, u)
@@ -178,7 +184,7 @@ FROM host LEFT JOIN seen ON seen.host = id AND day = (SELECT max(day) FROM seen 
 			// Older releases kept only the last report's time and problems. A collector
 			// that has no data now is assumed to have had none then.
 			text, gaps[changeType] = s.ColumnText(5), partState{}
-			gaps[inventory.SessionPolicyType] = partState{}
+			gaps[inventory.SessionPolicyType], gaps[inventory.AssociationType] = partState{}, partState{}
 			if last := s.ColumnInt64(1); dayOf(time.Unix(0, last)) < *a.at {
 				h.made = last
 			} else {

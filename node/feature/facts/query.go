@@ -44,6 +44,10 @@ type Question struct {
 	Store  *state.Store
 	Online func(fleet.NodeID) bool // whether the host was heard of lately
 	Scope  *Scope                  // nil for a caller who may read all hosts
+
+	// Associations lists the present rows of the table "association" that the caller may read.
+	// If it is nil, the table has what the hosts reported.
+	Associations func(each func(*AssociationState)) error
 }
 
 // Query answers a question.
@@ -146,7 +150,7 @@ func (f *Facts) evaluate(ctx context.Context, db *database, q Question, at *day,
 		}
 		db.SetLastInsertRowID(0) // row IDs also count hidden hosts
 	}
-	types := map[string]string{}
+	types := map[string]string{assessedTable: inventory.AssociationType}
 	for _, t := range tables {
 		types["has_"+t.Table] = t.Name
 	}
@@ -185,6 +189,8 @@ type answering struct {
 	tagged string // the query as it is run: see tagVersions
 
 	emptyViews string // SQL for checkNames
+
+	unassessed map[fleet.NodeID]string // why one of a host's associations is Unknown
 }
 
 // arrange makes the tables that people see.
@@ -243,7 +249,13 @@ CREATE INDEX temp."all hosts by ID" ON "all hosts"(node_id)`); err != nil {
 	}
 	var views strings.Builder
 	for _, t := range tables {
-		if strings.Contains(query, t.Table) { // each view takes its time
+		switch {
+		case !strings.Contains(query, t.Table): // each view takes its time
+		case a.assesses(t):
+			if err := a.createAssessed(t); err != nil {
+				return err
+			}
+		default:
 			views.WriteString(a.view(t))
 		}
 	}

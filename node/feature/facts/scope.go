@@ -35,6 +35,9 @@ type Scope struct {
 
 	// Command reports whether the caller may read who sent a patch command to a host.
 	Command func(fleet.NodeID, fleet.CommandID) bool
+
+	// Association reports whether the caller may read an association.
+	Association func(name string) bool
 }
 
 const visibleHosts = "(SELECT id FROM temp.host)"
@@ -122,6 +125,15 @@ func (a *answering) shadowRows(t *table, few bool) error {
 	if a.q.Rewind != 0 {
 		where += ` OR "row id" IN (SELECT row FROM undo WHERE type = ` + sqlite3.Quote(t.Name) + " AND host IN " + visibleHosts + ")"
 	}
+	if t.Table == AssociationTable {
+		err := a.db.CreateFunction("may_read_association", 1, sqlite3.DETERMINISTIC, func(ctx sqlite3.Context, args ...sqlite3.Value) {
+			ctx.ResultBool(a.q.Scope.Association(args[0].Text()))
+		})
+		if err != nil {
+			return err
+		}
+		where = "(" + where + ") AND may_read_association(Name)"
+	}
 	return a.shadow("row_"+t.Table, where)
 }
 
@@ -152,6 +164,8 @@ func (a *answering) visiblePart(t *table) (visible *table, err error) {
 func (a *answering) masked(t *table, attribute inventory.Attribute, value string) string {
 	switch {
 	case a.q.Scope == nil:
+	case attribute.Kind == inventory.Moment && t.Table == AssociationTable:
+		return `CASE WHEN +h."host id" IN ` + visibleHosts + ` AND +h."row id" IN (SELECT "row id" FROM temp.row_association) THEN ` + value + " END"
 	case attribute.Kind == inventory.Moment:
 		return `CASE WHEN +h."host id" IN ` + visibleHosts + " THEN " + value + " END"
 	case t.Table == changeTable && attribute.Name == "Operator":

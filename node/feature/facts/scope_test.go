@@ -23,7 +23,10 @@ func (h *quorumHost) scopeOf(prefix string) *Scope {
 	for name, key := range h.keys {
 		visible[fleet.NodeIDOf(key.Public())] = strings.HasPrefix(name, prefix)
 	}
-	return &Scope{Host: func(id fleet.NodeID) bool { return visible[id] }, Command: func(fleet.NodeID, fleet.CommandID) bool { return true }}
+	return &Scope{
+		Host: func(id fleet.NodeID) bool { return visible[id] }, Command: func(fleet.NodeID, fleet.CommandID) bool { return true },
+		Association: func(name string) bool { return name != "hidden" },
+	}
 }
 
 // outcome returns all that a caller learns from a request.

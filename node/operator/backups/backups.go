@@ -142,6 +142,8 @@ type Info struct {
 	Leases     int                `json:"Leases,omitempty"` // including ended ones that are still stored
 	Windows    int                `json:"Windows,omitempty"`
 	Freezes    int                `json:"Freezes,omitempty"`
+
+	Associations int `json:"Associations,omitempty"`
 }
 
 // Describe returns the Info of b, which is stored at path.
@@ -162,6 +164,7 @@ func Describe(path string, b *backup.Backup) (*Info, error) {
 		return len(slices.DeleteFunc(s.Definitions(typ, "", "", 0), func(d *fleet.Definition) bool { return d.Newest().Removed }))
 	}
 	info.Roles, info.Windows, info.Freezes = count(fleet.RoleType), count(fleet.WindowType), count(fleet.FreezeType)
+	info.Associations = count(fleet.AssociationType)
 	host, err := enrol.KeptHost(b.Parts)
 	if err != nil {
 		return nil, err

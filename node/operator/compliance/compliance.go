@@ -39,6 +39,8 @@ type Standing struct {
 	Problem      string   `json:"Problem,omitempty"`
 	Warnings     []string `json:"Warnings,omitempty"`
 
+	RecurringDrift []string `json:"RecurringDrift,omitempty"` // hosts, for an association
+
 	Version uint32    `json:"-"` // 0 for a built-in rule
 	Query   string    `json:"-"`
 	Hosts   []Verdict `json:"-"`

@@ -1,0 +1,80 @@
+package facts
+
+// The table "association". For the present it has a row for every host that should keep an
+// association, with the status that the API gives, so a missing report cannot look like a pass.
+// For the past it has what the hosts reported.
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	"fleet/node/feature/inventory"
+	"fleet/node/fleet"
+)
+
+const (
+	// AssociationTable is the name of the table in queries.
+	AssociationTable = "association"
+
+	assessedTable = "assessed associations"
+
+	pastAssociations = "the history has only what hosts reported: a host that should have kept an association, but did not report it, has no row"
+)
+
+// AssociationState is the status of an association on a host that should keep it.
+type AssociationState struct {
+	fleet.AssociationHost
+
+	Revision string // as the host reported it
+	Severity string
+}
+
+// assesses reports whether a table's rows come from Question.Associations.
+func (a *answering) assesses(t *table) bool {
+	return t.Table == AssociationTable && a.q.Associations != nil && a.at == nil && a.q.Rewind == 0
+}
+
+// createAssessed creates the view of the present.
+func (a *answering) createAssessed(t *table) error {
+	var declared, selected strings.Builder
+	for _, attribute := range t.Attributes {
+		if attribute.Kind == inventory.Moment {
+			fmt.Fprintf(&declared, ", %s INTEGER", attribute.Name)
+			fmt.Fprintf(&selected, ", datetime(r.%[1]s, 'unixepoch') AS %[1]s", attribute.Name)
+		} else {
+			fmt.Fprintf(&declared, ", %s %s", attribute.Name, declare(attribute))
+			fmt.Fprintf(&selected, ", r.%[1]s AS %[1]s", attribute.Name)
+		}
+	}
+	err := a.db.Exec(fmt.Sprintf(`CREATE TEMP TABLE "%[1]s"(node_id TEXT%[2]s);
+CREATE TEMP VIEW association AS SELECT n.node%[3]s, n.node_id, n.labels FROM "%[1]s" r JOIN "all hosts" n ON n.node_id = r.node_id`,
+		assessedTable, declared.String(), selected.String()))
+	if err != nil {
+		return err
+	}
+	a.unassessed = map[fleet.NodeID]string{}
+	var failed error
+	err = a.q.Associations(func(h *AssociationState) {
+		if failed != nil {
+			return
+		}
+		since, recurring := h.Since, int64(0)
+		if h.Status == fleet.SyncUnknown {
+			if since = 0; a.unassessed[h.InstanceId] == "" {
+				a.unassessed[h.InstanceId] = "association " + h.Name + ": " + h.Reason
+			}
+		}
+		if h.RecurringDrift {
+			recurring = 1
+		}
+		failed = a.db.run(`INSERT INTO "`+assessedTable+`"(node_id, Name, Version, Revision, Status, Severity, Since, Reason, Changes, LastCorrected, Corrections, RecurringDrift)
+VALUES(?, ?, nullif(?, 0), nullif(?, ''), ?, ?, nullif(?, 0), nullif(?, ''), nullif(?, ''), nullif(?, 0), ?, ?)`, nil,
+			string(h.InstanceId), h.Name, int64(h.Version), h.Revision, string(h.Status), h.Severity, since.Nanos()/int64(time.Second),
+			h.Reason, h.Changes, h.LastCorrected.Nanos()/int64(time.Second), int64(h.Corrections), recurring)
+	})
+	if failed != nil {
+		return explain(failed)
+	}
+	return err
+}

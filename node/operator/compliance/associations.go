@@ -1,0 +1,162 @@
+package compliance
+
+// Associations as rules.
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"fleet/node/api/client"
+	"fleet/node/feature/patch"
+	"fleet/node/fleet"
+	"fleet/node/operator/patching"
+	"fleet/node/operator/query"
+	"fleet/node/spec/nodeset"
+)
+
+// associationPrefix cannot start the name of a stored rule.
+const associationPrefix = "state:"
+
+// Associations returns a standing for each association that the caller may read, now or on
+// the past day at. A voter of an older release has none.
+func Associations(ctx context.Context, api *client.Client, at string) ([]*Standing, error) {
+	views, err := api.Associations(ctx, "")
+	if fleet.KindOf(err) == fleet.NotFound {
+		return nil, nil
+	}
+	if err != nil || len(views) == 0 {
+		return nil, err
+	}
+	hosts, err := api.AssociationHosts(ctx, fleet.DescribeAssociationHostsRequest{})
+	if err != nil {
+		return nil, err
+	}
+	var problem error
+	if at != "" {
+		if hosts, problem = pastHosts(ctx, api, at, hosts); problem != nil && !query.Rejected(problem) {
+			return nil, problem
+		}
+	}
+	byName := map[string][]fleet.AssociationHost{}
+	for _, h := range hosts {
+		byName[h.Name] = append(byName[h.Name], h)
+	}
+	var list []*Standing
+	for i := range views {
+		s := associationStanding(&views[i], byName[views[i].Name])
+		if problem != nil {
+			s.Problem = problem.Error()
+		} else if at == "" {
+			s.Warnings = append(s.Warnings, obstacles(&views[i])...)
+		}
+		list = append(list, s)
+	}
+	return list, nil
+}
+
+func associationStanding(v *fleet.AssociationView, hosts []fleet.AssociationHost) *Standing {
+	var verdicts []Verdict
+	for i := range hosts {
+		verdicts = append(verdicts, associationVerdict(&hosts[i]))
+	}
+	s := newStanding(associationPrefix+v.Name, cmp.Or(v.Description, "Hosts apply "+v.Document), v.Severity, verdicts)
+	s.Version = v.ActiveVersion
+	for _, h := range hosts {
+		if h.RecurringDrift {
+			s.RecurringDrift = append(s.RecurringDrift, h.Host)
+		}
+	}
+	if slices.SortFunc(s.RecurringDrift, nodeset.Compare); len(s.RecurringDrift) > 0 {
+		s.Warnings = append(s.Warnings, "recurring drift on "+nodeset.Fold(s.RecurringDrift)+": something keeps undoing this association")
+	}
+	return s
+}
+
+// obstacles explains why hosts do not keep the newest version of an association.
+func obstacles(v *fleet.AssociationView) []string {
+	switch r := v.Rollout; {
+	case v.Problem != "":
+		return []string{v.Problem}
+	case v.Paused:
+		return []string{"the association is paused"}
+	case r != nil && r.Status.Final() && !r.Activated && !v.Pending:
+		return []string{"the last rollout did not pass; see: fleet state history " + v.Name}
+	}
+	return nil
+}
+
+func associationVerdict(h *fleet.AssociationHost) Verdict {
+	v := Verdict{ID: h.InstanceId, Name: h.Host, Status: patching.Unknown}
+	if h.Captured != 0 {
+		v.Captured = time.Unix(0, h.Captured.Nanos())
+	}
+	reasons := []string{h.Reason}
+	switch h.Status {
+	case fleet.SyncInSync:
+		v.Status = patching.Compliant
+	case fleet.SyncCorrected:
+		v.Status, reasons = patching.Compliant, append(reasons, strings.TrimSuffix("corrected: "+h.Changes, ": "))
+	case fleet.SyncDrifted, fleet.SyncFailed:
+		v.Status, v.Rows = patching.NonCompliant, []map[string]any{{"Status": h.Status, "Version": h.Version, "Reason": h.Reason, "Changes": h.Changes}}
+		if h.Status == fleet.SyncDrifted {
+			reasons = append(reasons, strings.TrimSuffix("would change: "+h.Changes, ": "))
+		}
+	default:
+		if h.Reported != "" && h.Reported != fleet.SyncUnknown {
+			reasons = append(reasons, "last reported "+string(h.Reported))
+		}
+	}
+	if h.RecurringDrift {
+		reasons = append(reasons, fmt.Sprintf("recurring drift: %d corrections in 7 days", h.Corrections))
+	}
+	v.Reason = strings.Join(slices.DeleteFunc(reasons, func(s string) bool { return s == "" }), "; ")
+	return v
+}
+
+// pastHosts returns what hosts reported by the end of a day. A host of that day which should
+// keep an association now, but had not reported it, is unknown.
+func pastHosts(ctx context.Context, api *client.Client, at string, present []fleet.AssociationHost) (hosts []fleet.AssociationHost, _ error) {
+	const sql = "SELECT node, node_id, Name, Version, Status, Reason, Changes, Corrections FROM association"
+	day, err := query.Ask(ctx, api, fleet.QueryInventoryRequest{Query: sql + " LIMIT 1", At: at, ListNodes: true})
+	if err != nil {
+		return nil, err
+	}
+	if day.NoData {
+		return nil, fleet.Errorf(fleet.Invalid, "no data for %s: the history starts later", at)
+	}
+	nodes, gaps, reported := map[fleet.NodeID]fleet.QueriedNode{}, map[fleet.NodeID]string{}, map[[2]string]bool{}
+	for _, n := range day.Nodes {
+		nodes[n.InstanceId] = n
+	}
+	for _, u := range day.Unknown {
+		if !u.Current { // otherwise the rows have the reason
+			gaps[u.InstanceId] = query.UnknownCause(u)
+		}
+	}
+	_, err = query.EachRow(ctx, api, sql+" ORDER BY Name, node_id", at, func(row patch.Row) {
+		id, status := fleet.NodeID(row["node_id"]), fleet.SyncStatus(row["Status"])
+		version, _ := strconv.ParseUint(row["Version"], 10, 32) // 0 if there is none
+		corrections, _ := strconv.Atoi(row["Corrections"])
+		h := fleet.AssociationHost{
+			Name: row["Name"], InstanceId: id, Host: row["node"], Status: status, Reason: row["Reason"], Reported: status, Captured: nodes[id].Captured,
+			Version: uint32(version), Changes: row["Changes"], Corrections: corrections, RecurringDrift: corrections >= fleet.RecurringDrift,
+		}
+		if gaps[id] != "" {
+			h.Status, h.Reason = fleet.SyncUnknown, gaps[id]
+		}
+		hosts, reported[[2]string{h.Name, string(id)}] = append(hosts, h), true
+	})
+	for _, h := range present {
+		if _, existed := nodes[h.InstanceId]; existed && !reported[[2]string{h.Name, string(h.InstanceId)}] {
+			hosts = append(hosts, fleet.AssociationHost{
+				Name: h.Name, InstanceId: h.InstanceId, Host: h.Host, Status: fleet.SyncUnknown, Reason: "the host did not report it on that day",
+			})
+		}
+	}
+	return hosts, err
+}
