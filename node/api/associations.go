@@ -20,7 +20,7 @@ import (
 
 const (
 	associationsPage     = 50
-	associationHostsPage = 1000
+	associationHostsPage = 6 << 20 // bytes; about 12,000 rows without text
 
 	// Limits on what a host returns. The RPC limits the size of the output.
 	maxRuns       = 50
@@ -155,22 +155,30 @@ func describeAssociationHosts(ctx context.Context, c *call, _ *state.Store, req 
 		return nil, err
 	}
 	firstName, afterID, _ := strings.Cut(after, " ")
+	room := associationHostsPage
 	for _, d := range all {
-		if d.Name < firstName || len(result.Hosts) > associationHostsPage {
+		if d.Name < firstName || room < 0 {
 			continue
 		}
 		err := e.assess(ctx, d, func(h *facts.AssociationState) {
-			if len(result.Hosts) <= associationHostsPage && (d.Name > firstName || string(h.InstanceId) > afterID) {
-				result.Hosts = append(result.Hosts, h.AssociationHost)
+			if room < 0 || d.Name == firstName && string(h.InstanceId) <= afterID {
+				return
+			}
+			result.Hosts = append(result.Hosts, h.AssociationHost)
+			if room -= maxRowSize(&h.AssociationHost); room < 0 {
+				result.NextToken = pageToken(h.Name + " " + string(h.InstanceId))
 			}
 		})
 		if err != nil {
 			return nil, err
 		}
 	}
-	key := func(h fleet.AssociationHost) string { return h.Name + " " + string(h.InstanceId) }
-	result.Hosts, result.NextToken, err = pageOf(result.Hosts, key, "", associationHostsPage)
-	return result, err
+	return result, nil
+}
+
+// maxRowSize bounds the size of a row in JSON, where a byte of text can take six.
+func maxRowSize(h *fleet.AssociationHost) int {
+	return 400 + len(h.Name) + len(h.Host) + 6*(len(h.Reason)+len(h.Changes))
 }
 
 func describeAssociationRuns(ctx context.Context, c *call, _ *state.Store, req *fleet.DescribeAssociationRunsRequest) (*fleet.DescribeAssociationRunsResult, error) {

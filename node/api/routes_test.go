@@ -41,7 +41,7 @@ func readProbes() map[string][]object {
 	commands = append(commands, object{"Filters": []ssm.CommandFilter{{Key: "Status", Value: "Failed"}}})
 	var definitions []object
 	for _, t := range definition.Types {
-		name, ok := map[string]string{"Document": "hush-document", "Parameter": "/hush-path/hush-name", "Grant": "/web-hush", "Role": "hush-role", "Window": "hush-window"}[t.Name]
+		name, ok := map[string]string{"Document": "hush-document", "Parameter": "/hush-path/hush-name", "Grant": "/web-hush", "Role": "hush-role", "Window": "hush-window", "Association": "hush-state"}[t.Name]
 		if !ok && (t.Name == "Baseline" || t.Name == definition.RuleType || t.Name == fleet.FreezeType) {
 			continue // whoever sends commands reads these
 		}
@@ -57,15 +57,20 @@ func readProbes() map[string][]object {
 			{"Nodes": []string{host(hushRemoved)}}, {"Nodes": []string{host(webRemoved)}}, {"Nodes": []string{"hush-old"}, "Removed": true},
 			{"Labels": []fleet.LabelFilter{{Key: "hush-key"}}},
 		},
-		"ListTagsForResource":     {{"ResourceType": ssm.ResourceManagedInstance, "ResourceId": host(hushDB)}},
-		"DescribeActivations":     {{}},
-		"DescribeOperators":       {{}},
-		"DescribeLeases":          {{}, {"Parent": "hush-operator", "Ended": true}},
-		"DescribeDependents":      {{"Name": "hush-operator"}},
-		"CheckAccess":             {{"Operator": "hush-operator", "Operation": "SendCommand"}, {"Operation": "SendCommand", "Host": "hush-db2"}},
-		"DescribeTargets":         {{}, {"Names": []string{"hush-names"}}},
-		"DescribeDefinitions":     append(definitions, object{"Type": "Parameter", "Path": "/hush-path/"}, object{"Type": "Parameter", "Path": "/web"}),
-		"DescribeWindows":         {{}, {"Name": "hush-window"}, {"Name": "web-window"}},
+		"ListTagsForResource":      {{"ResourceType": ssm.ResourceManagedInstance, "ResourceId": host(hushDB)}},
+		"DescribeActivations":      {{}},
+		"DescribeOperators":        {{}},
+		"DescribeLeases":           {{}, {"Parent": "hush-operator", "Ended": true}},
+		"DescribeDependents":       {{"Name": "hush-operator"}},
+		"CheckAccess":              {{"Operator": "hush-operator", "Operation": "SendCommand"}, {"Operation": "SendCommand", "Host": "hush-db2"}},
+		"DescribeTargets":          {{}, {"Names": []string{"hush-names"}}},
+		"DescribeDefinitions":      append(definitions, object{"Type": "Parameter", "Path": "/hush-path/"}, object{"Type": "Parameter", "Path": "/web"}),
+		"DescribeWindows":          {{}, {"Name": "hush-window"}, {"Name": "web-window"}},
+		"DescribeAssociations":     {{}, {"Name": "hush-state"}},
+		"DescribeAssociationHosts": {{}, {"Name": "hush-state"}, {"Name": "web-state"}, {"InstanceId": host(hushDB)}},
+		"DescribeAssociationRuns": {
+			{"Name": "hush-state", "InstanceId": host(web1)}, {"Name": "web-state", "InstanceId": host(hushDB)}, {"Name": "web-state", "InstanceId": host(web1)},
+		},
 		"DescribeExecutions":      {{}, {"Type": "Window", "Name": "hush-window"}, {"ExecutionId": uuid(hushRun)}, {"ExecutionId": uuid(webRun)}},
 		"ListCommands":            commands,
 		"ListCommandInvocations":  slices.Concat(commands, details),
@@ -73,7 +78,7 @@ func readProbes() map[string][]object {
 		"GetCommandInvocation":    invocations,
 		"GetCommandOutput":        invocations,
 		"WatchCommand":            watches,
-		"QueryInventory":          {{"Query": "SELECT * FROM node", "ListNodes": true}},
+		"QueryInventory":          {{"Query": "SELECT * FROM node", "ListNodes": true}, {"Query": "SELECT * FROM association"}},
 		"CollectInventory":        {{"InstanceIds": []string{host(hushDB)}}},
 		"DescribeQuorum":          {{}},
 		"DescribeGossipKey":       {{}},
@@ -120,7 +125,7 @@ func TestEveryReadIsScoped(t *testing.T) {
 		}
 		for _, req := range probes[r.name] {
 			adminStatus, adminAnswer, adminSees := w.probe(r.name, req)
-			for _, who := range []*fixture{w.web, w.lease} {
+			for _, who := range []*fixture{w.web, w.lease, w.keeper} {
 				status, answer, leaked := who.probe(r.name, req)
 				switch denied := status == http.StatusForbidden && adminStatus == http.StatusOK; {
 				case len(leaked) > 0:
@@ -230,6 +235,7 @@ func TestEveryChangeIsScoped(t *testing.T) {
 		"DefineBaseline":       define("web-baseline", []byte("{}")),
 		"DefineComplianceRule": define("db-rule", []byte("{}")),
 		"DefineWindow":         define("db-window", []byte("{}")),
+		"DefineAssociation":    define("db-state", []byte("{}")),
 		"DefineFreeze":         define("web-freeze", []byte("{}")),
 		"SignalExecution":      object{"Action": "Start", "Type": "Window", "Name": "hush-window"},
 		"DefineRole":           define("wide", policy.Encode(policy.BuiltIn("viewer"))),

@@ -39,7 +39,9 @@ type teams struct {
 	lead     *fixture // also manages the team's hosts, names and operators
 	other    *fixture // of the other team
 	theirs   *fixture // a lease of other
+	keeper   *fixture // like web, and manages the team's associations
 	sessions []fleet.SessionSummary
+	facts    *facts.Facts
 }
 
 // Hosts, by the number that nodeID takes.
@@ -99,6 +101,7 @@ func newTeams(t testing.TB, change ...func(*Config)) *teams {
 	inventories := facts.New(index)
 	w.fixture = newFixture(t, append([]func(*Config){func(cfg *Config) {
 		cfg.Facts, cfg.Sessions, cfg.OperatorRate = inventories, w.listSessions, quota.Rate{PerSecond: 1e6, Burst: 1e6}
+		cfg.Catalog, cfg.Runs = w.catalog, w.runs
 		cfg.Warnings = func() []fleet.Warning { return []fleet.Warning{{Code: "Own", Message: "hush-warning"}} }
 		cfg.Backups = func(context.Context) map[fleet.NodeID]*rpc.BackupsResponse { return nil }
 		cfg.Reach = func(_ context.Context, id fleet.NodeID, _ string) (net.Conn, error) {
@@ -121,7 +124,8 @@ func newTeams(t testing.TB, change ...func(*Config)) *teams {
 	w.seedObjects()
 	w.seedWindows()
 
-	index.store = w.store
+	index.store, w.facts = w.store, inventories
+	w.seedAssociations()
 	ctx, cancel := context.WithCancel(t.Context())
 	var running sync.WaitGroup
 	running.Go(func() { _ = inventories.Run(ctx) })
@@ -145,8 +149,8 @@ func (w *teams) seedHosts() {
 		c.eligible, c.state = []fleet.NodeID{nodeID(hushEligible)}, []byte("hush-state")
 		c.quorum.Servers = append(c.quorum.Servers, control.ServerView{ID: nodeID(hushEligible)})
 		c.seen = map[fleet.NodeID]presence.Seen{
-			nodeID(web1):   {LastSeen: epoch, Warnings: []string{"ClockOff"}, Reach: map[fleet.NodeID]presence.Reach{nodeID(hushEligible): {Reverse: true}}},
-			nodeID(hushDB): {LastSeen: epoch, Version: "hush-version", Warnings: []string{"ClockOff"}, Starts: 9, Clones: []string{"hush-clone"}},
+			nodeID(web1):   {LastSeen: epoch, Associations: true, Warnings: []string{"ClockOff"}, Reach: map[fleet.NodeID]presence.Reach{nodeID(hushEligible): {Reverse: true}}},
+			nodeID(hushDB): {LastSeen: epoch, Associations: true, Version: "hush-version", Warnings: []string{"ClockOff"}, Starts: 9, Clones: []string{"hush-clone"}},
 		}
 	})
 }

@@ -36,8 +36,8 @@ Examples:
 			}, 1, -1, func(c *cli.Context) error { return e.askAndPrint(c, query.PackageSQL(c.Args().Slice())) }),
 			leaf(&cli.Command{
 				Name: "show", ArgsUsage: "HOST", Usage: "show a host's inventory",
-				Description: `Shows a host's inventory. Packages, files, patches and the session policy are shown
-only if you select them, for example with --type session_policy.
+				Description: `Shows a host's inventory. Packages, files, patches, associations and the session policy
+are shown only if you select them, for example with --type session_policy.
 
 Examples:
   fleet inventory show web1

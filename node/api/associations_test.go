@@ -1,0 +1,307 @@
+package api
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"fleet/node/command/derive"
+	"fleet/node/feature/inventory"
+	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
+	"fleet/node/operator/compliance"
+	"fleet/node/operator/query"
+	"fleet/node/peer/presence"
+	"fleet/node/peer/rpc"
+	"fleet/raftfsm/state"
+)
+
+const (
+	everywhere = `{"Script":"true","Targets":[{"All":true}],"Schedule":"boot","ComplianceSeverity":"HIGH"}`
+	onWebHosts = `{"Script":"true","Targets":[{"Labels":[{"Key":"role","Values":["web"]}]}],"Schedule":"boot"}`
+)
+
+// seedAssociations adds two that every host keeps. The keeper may read one of them.
+func (w *teams) seedAssociations() {
+	w.putRole("state", fleet.AccessRule{Prefixes: []string{"web-"}, Operations: []string{"DefineAssociation"}})
+	w.keeper = w.addOperator("kim", "web", "state")
+	var rows []inventory.Association
+	for _, name := range []string{"hush-state", "web-state"} {
+		w.define(fleet.AssociationType, name, []byte(everywhere))
+		w.rollOut(name, true)
+		rows = append(rows, reported(name, fleet.SyncInSync))
+	}
+	rows[0].Reason, rows[0].Changes, rows[0].Since = "hush-reason", "hush-change", epoch.Add(-time.Hour)
+	w.report(web1, epoch, rows...)
+	w.report(hushDB, epoch, rows...)
+}
+
+func (w *teams) catalog(context.Context) (*derive.Catalog, error) {
+	return derive.NewCatalog(w.store.Snapshot().View, nil), nil
+}
+
+// runs answers for every host with one run.
+func (w *teams) runs(context.Context, fleet.NodeID, string) (*rpc.RunsResponse, error) {
+	return &rpc.RunsResponse{Runs: []fleet.AssociationRun{{Version: 1, Status: "Fine\x1b", Reason: strings.Repeat("\n", 9000), Output: "hush-output"}}}, nil
+}
+
+// rollOut ends a rollout of the newest version. Its revision is "r" and the version.
+func (w *teams) rollOut(name string, passed bool, uses ...fleet.ExecutionUse) {
+	w.write(func(txn *state.Txn) {
+		v := txn.Newest(fleet.AssociationType, name)
+		txn.PutExecution(&state.Execution{Created: 1000 + v.Index, Execution: fleet.Execution{
+			ID: fleet.DerivedID(name, fmt.Sprint(v.N)), Type: fleet.AssociationType, Name: name, Version: v.N, Source: v.Index, Uses: uses,
+			Revision: fmt.Sprint("r", v.N), Activated: passed, Status: map[bool]fleet.ExecutionStatus{true: fleet.ExecutionSuccess, false: fleet.ExecutionFailed}[passed],
+		}})
+	})
+}
+
+func reported(name string, status fleet.SyncStatus) inventory.Association {
+	return inventory.Association{Name: name, Version: "1", Revision: "r1", Status: string(status), Since: epoch}
+}
+
+// report indexes a host's report.
+func (w *teams) report(i int, made time.Time, rows ...inventory.Association) {
+	b, err := inventory.Rows(rows).Pack()
+	testcheck.NoError(w.t, err)
+	list, err := inventory.ParseReport(inventory.Report{Fleet: w.cred.Fleet, Node: nodeID(i), Made: made.UnixNano(), Parts: []inventory.Part{
+		{Type: inventory.AssociationType, Digest: fleet.Sum(b), Size: uint32(len(b)), Captured: made.UnixNano()},
+	}}.Sign(w.cred.Key))
+	testcheck.NoError(w.t, err)
+	testcheck.NoError(w.t, w.facts.Take(w.t.Context(), list, map[fleet.Digest][]byte{fleet.Sum(b): b}))
+}
+
+func (w *teams) hear(i int, seen presence.Seen) {
+	w.control.set(func(c *fakeControl) { c.seen[nodeID(i)] = seen })
+}
+
+func (f *fixture) association(name string) fleet.AssociationView {
+	all, err := f.client().Associations(f.t.Context(), name)
+	if err != nil || len(all) != 1 {
+		f.t.Fatalf("association %s: %+v, %v", name, all, err)
+	}
+	return all[0]
+}
+
+// sql returns the rows of a query, and its unknown hosts with a question mark.
+func (f *fixture) sql(req fleet.QueryInventoryRequest) string {
+	a, err := query.Ask(f.t.Context(), f.client(), req)
+	if err != nil {
+		return "error: " + err.Error()
+	}
+	text := fmt.Sprint(query.Texts(a))
+	for _, u := range a.Unknown {
+		text += " ?" + u.Name
+	}
+	return text
+}
+
+// The API, SQL and compliance agree on every host, and only a current report of the active revision counts.
+func TestAssociationEvidence(t *testing.T) {
+	w, online := newTeams(t), presence.Seen{LastSeen: epoch, Associations: true}
+	api := w.client()
+	for _, test := range []struct {
+		name            string
+		seen            presence.Seen
+		age             time.Duration
+		change          func(*inventory.Association)
+		status          fleet.SyncStatus
+		verdict, reason string
+	}{
+		{"in sync", online, 0, func(*inventory.Association) {}, fleet.SyncInSync, "COMPLIANT", ""},
+		{"corrected", online, 0, func(r *inventory.Association) { r.Status, r.Corrections = "Corrected", "3" }, fleet.SyncCorrected, "COMPLIANT", "recurring drift: 3 corrections"},
+		{"drifted", online, 0, func(r *inventory.Association) { r.Status, r.Changes = "Drifted", "mode" }, fleet.SyncDrifted, "NON_COMPLIANT", "would change: mode"},
+		{"failed", online, 0, func(r *inventory.Association) { r.Status, r.Reason = "Failed", "exit 1" }, fleet.SyncFailed, "NON_COMPLIANT", "exit 1"},
+		{"offline", presence.Seen{LastSeen: epoch.Add(-time.Hour), Associations: true}, 0, func(*inventory.Association) {}, fleet.SyncUnknown, "UNKNOWN", "offline; last reported InSync"},
+		{"old agent", presence.Seen{LastSeen: epoch}, 0, func(*inventory.Association) {}, fleet.SyncUnknown, "UNKNOWN", "needs an upgrade"},
+		{"stale", online, 2 * time.Hour, func(*inventory.Association) {}, fleet.SyncUnknown, "UNKNOWN", "out of date"},
+		{"no row", online, 0, func(r *inventory.Association) { r.Name = "WEB-STATE" }, fleet.SyncUnknown, "UNKNOWN", "not reported"},
+		{"other version", online, 0, func(r *inventory.Association) { r.Version = "7" }, fleet.SyncUnknown, "UNKNOWN", "reports version 7"},
+		{"other revision", online, 0, func(r *inventory.Association) { r.Revision = "r0" }, fleet.SyncUnknown, "UNKNOWN", "other parameter values"},
+		{"invalid status", online, 0, func(r *inventory.Association) { r.Status = "Fine" }, fleet.SyncUnknown, "UNKNOWN", "no result"},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			row := reported("web-state", fleet.SyncInSync)
+			test.change(&row)
+			w.report(web1, epoch.Add(-test.age), reported("hush-state", fleet.SyncInSync), row)
+			w.hear(web1, test.seen)
+			hosts, err := api.AssociationHosts(t.Context(), fleet.DescribeAssociationHostsRequest{Name: "web-state", InstanceId: nodeID(web1)})
+			if err != nil || len(hosts) != 1 || hosts[0].Status != test.status {
+				t.Errorf("hosts: %+v, %v", hosts, err)
+			}
+			got := w.sql(fleet.QueryInventoryRequest{Query: "SELECT status, severity FROM association WHERE node = 'web1' AND name = 'web-state'"})
+			if !strings.HasPrefix(got, fmt.Sprintf("[[%s HIGH]]", test.status)) || strings.Contains(got, "?web1") != (test.status == fleet.SyncUnknown) {
+				t.Errorf("SQL: %s", got)
+			}
+			list, err := compliance.Associations(t.Context(), api, "")
+			testcheck.NoError(t, err)
+			s := list[1]
+			if h := s.Hosts[3]; s.Rule != "state:web-state" || s.Severity != "HIGH" || h.Name != "web1" || h.Status != test.verdict || !strings.Contains(h.Reason, test.reason) {
+				t.Errorf("compliance: %+v", s)
+			}
+			if recurring := len(s.RecurringDrift) == 1 && len(s.Warnings) == 1; recurring != (test.name == "corrected") {
+				t.Errorf("recurring drift: %+v", s)
+			}
+		})
+	}
+}
+
+func TestAssociationWithoutActiveVersion(t *testing.T) {
+	w := newTeams(t)
+	w.define(fleet.AssociationType, "new", []byte(onWebHosts))
+	w.hear(web1, presence.Seen{LastSeen: epoch})
+	if v := w.association("new"); !v.Pending || v.Problem != derive.ErrWaiting.Error() || v.Hosts != (fleet.SyncCounts{Unknown: 3}) {
+		t.Errorf("with only old and offline canaries: %+v", v)
+	}
+	w.hear(web1, presence.Seen{LastSeen: epoch, Associations: true})
+	if v := w.association("new"); !v.Pending || v.Problem != "" {
+		t.Errorf("with a canary: %+v", v)
+	}
+	w.rollOut("new", false)
+	w.report(web1, epoch, reported("new", fleet.SyncInSync))
+	if v := w.association("new"); v.Pending || v.ActiveVersion != 0 || v.Rollout.Activated || v.Hosts != (fleet.SyncCounts{Unknown: 3}) {
+		t.Errorf("after a failed rollout: %+v", v)
+	}
+}
+
+func TestAssociationOwner(t *testing.T) {
+	w := newTeams(t)
+	dependents := func(req fleet.DescribeDependentsRequest) string {
+		var found fleet.DescribeDependentsResult
+		mustCall(t, w.client(), "DescribeDependents", req, &found)
+		return fmt.Sprint(found.Dependents)
+	}
+	w.other.define(fleet.AssociationType, "db", []byte(everywhere))
+	w.rollOut("db", true)
+	w.define(fleet.AssociationType, "db", []byte(everywhere))
+	w.rollOut("db", false) // the first owner's version stays active
+	if got := dependents(fleet.DescribeDependentsRequest{Name: "hush-operator"}); !strings.Contains(got, "{association db }") {
+		t.Errorf("dependents: %s", got)
+	}
+	if got := dependents(fleet.DescribeDependentsRequest{Stopped: true}); strings.Contains(got, "association") {
+		t.Errorf("stopped too early: %s", got)
+	}
+	w.putRole("hush-role", fleet.AccessRule{Operations: []string{"Read"}})
+	if got := dependents(fleet.DescribeDependentsRequest{Stopped: true}); !strings.Contains(got, "{association db its owner hush-operator") {
+		t.Errorf("stopped: %s", got)
+	}
+	if v := w.association("db"); v.Problem == "" || v.ActiveVersion != 1 || v.Hosts != (fleet.SyncCounts{Unknown: 5}) {
+		t.Errorf("%+v", v)
+	}
+}
+
+func TestAssociationScope(t *testing.T) {
+	w := newTeams(t)
+	w.rollOut("web-state", true,
+		fleet.ExecutionUse{Type: "Parameter", Name: "/web/port", Version: 1}, fleet.ExecutionUse{Type: "Parameter", Name: "/web-hush", Version: 1})
+	if v := w.keeper.association(""); v.Hosts != (fleet.SyncCounts{InSync: 1, Unknown: 1}) || fmt.Sprint(v.Rollout.Uses) != "[/web/port:1]" || !v.Rollout.Activated {
+		t.Errorf("%+v, rollout %+v", v, v.Rollout)
+	}
+	hosts, err := w.keeper.client().AssociationHosts(t.Context(), fleet.DescribeAssociationHostsRequest{})
+	if err != nil || len(hosts) != 2 || hushed.MatchString(fmt.Sprint(hosts)) {
+		t.Errorf("hosts: %+v, %v", hosts, err)
+	}
+	if list, err := compliance.Associations(t.Context(), w.web.client(), ""); len(list) > 0 || err != nil {
+		t.Errorf("compliance without any visible association: %+v, %v", list, err)
+	}
+
+	t.Run("runs", func(t *testing.T) {
+		req := fleet.DescribeAssociationRunsRequest{Name: "web-state", InstanceId: nodeID(web1)}
+		if _, err := w.keeper.client().AssociationRuns(t.Context(), req); fleet.KindOf(err) != fleet.Denied {
+			t.Errorf("without permission to read scripts' output: %v", err)
+		}
+		w.putRole("scripts", fleet.AccessRule{Operations: []string{"SendCommand"}, Labels: webLabels})
+		api := w.addOperator("sam", "scripts", "state").client()
+		got, err := api.AssociationRuns(t.Context(), req)
+		testcheck.NoError(t, err)
+		if run := got.Runs[0]; run.Output == "" || run.Status != fleet.SyncUnknown || len(run.Reason) > 600 || strings.Contains(run.Reason, "\n") {
+			t.Errorf("%+v", run)
+		}
+		req.InstanceId = nodeID(web2)
+		if _, err := api.AssociationRuns(t.Context(), req); fleet.KindOf(err) != fleet.Conflict || !strings.Contains(err.Error(), "offline") {
+			t.Errorf("an offline host: %v", err)
+		}
+	})
+
+	t.Run("SQL", func(t *testing.T) {
+		w.putRole("any-host", fleet.AccessRule{Operations: []string{"SendCommand"}})
+		for _, who := range []*fixture{w.keeper, w.addOperator("al", "any-host", "state")} {
+			for _, rewind := range []fleet.Instant{0, fleet.InstantOf(epoch.UnixNano())} { // assessed and reported rows
+				ask := func(sql string) string { return who.sql(fleet.QueryInventoryRequest{Query: sql, Rewind: rewind}) }
+				if got := ask("SELECT name, reason, changes FROM Association WHERE node = 'web1'"); !strings.HasPrefix(got, "[[web-state  ]]") {
+					t.Errorf("%s gets %s", who.cred.Operator, got)
+				}
+				if got := ask("SELECT name FROM row_association"); !strings.Contains(got, "no such table") {
+					t.Errorf("%s gets %s from the index", who.cred.Operator, got)
+				}
+			}
+		}
+	})
+}
+
+// BenchmarkAssociations reads 10 associations of 3,000 hosts.
+func BenchmarkAssociations(b *testing.B) {
+	w := manyAssociations(b, 3000, 10, "")
+	api := w.client()
+	for name, read := range map[string]func() error{
+		"list": func() error { _, err := api.Associations(b.Context(), ""); return err },
+		"one": func() error {
+			_, err := api.AssociationHosts(b.Context(), fleet.DescribeAssociationHostsRequest{Name: "a0"})
+			return err
+		},
+		"compliance": func() error { _, err := compliance.Associations(b.Context(), api, ""); return err },
+		"sql": func() error {
+			_, err := query.Ask(b.Context(), api, fleet.QueryInventoryRequest{Query: "SELECT status, count(*) FROM association GROUP BY 1"})
+			return err
+		},
+	} {
+		b.Run(name, func(b *testing.B) {
+			for b.Loop() {
+				testcheck.NoError(b, read())
+			}
+		})
+	}
+}
+
+// manyAssociations adds associations a0, a1 and so on, and new hosts that keep them.
+func manyAssociations(t testing.TB, hosts, associations int, text string) *teams {
+	w := newTeams(t)
+	var rows []inventory.Association
+	for i := range associations {
+		name := fmt.Sprint("a", i)
+		w.define(fleet.AssociationType, name, []byte(strings.Replace(onWebHosts, "web", "many", 1)))
+		w.rollOut(name, true)
+		rows = append(rows, reported(name, fleet.SyncInSync))
+		rows[i].Reason, rows[i].Changes = text, text
+	}
+	for i := 100; i < 100+hosts; i++ {
+		w.write(func(txn *state.Txn) { txn.PutNode(newNode(i, fmt.Sprint("n", i), map[string]string{"role": "many"})) })
+		w.hear(i, presence.Seen{LastSeen: epoch, Associations: true})
+		w.report(i, epoch, rows...)
+	}
+	return w
+}
+
+func TestAssociationPages(t *testing.T) {
+	const hosts, associations = 21, associationsPage + 1
+	api := manyAssociations(t, hosts, associations, strings.Repeat("<", 1000)).client()
+	views, err := api.Associations(t.Context(), "")
+	if err != nil || len(views) != associations+2 {
+		t.Errorf("%d associations, %v", len(views), err)
+	}
+	var first fleet.DescribeAssociationHostsResult
+	if mustCall(t, api, "DescribeAssociationHosts", fleet.DescribeAssociationHostsRequest{}, &first); first.NextToken == "" {
+		t.Error("one page holds all hosts")
+	}
+	all, err := api.AssociationHosts(t.Context(), fleet.DescribeAssociationHostsRequest{})
+	testcheck.NoError(t, err)
+	distinct := map[[2]string]bool{}
+	for _, h := range all {
+		distinct[[2]string{h.Name, h.Host}] = true
+	}
+	if want := hosts*associations + 2*(hosts+5); len(all) != want || len(distinct) != want {
+		t.Errorf("%d rows, %d distinct, want %d", len(all), len(distinct), want)
+	}
+}
