@@ -22,6 +22,7 @@ func (n *Node) buildRPC() {
 	// Of every host.
 	n.orders.Answer(s)
 	rpc.Handle(s, rpc.MethodListed, n.listed)
+	rpc.Handle(s, rpc.MethodDialBack, n.dialBack)
 	rpc.Handle(s, rpc.MethodTrust, rpc.Whoever(func(_ context.Context, req *rpc.TrustRequest) (*rpc.TrustResponse, error) {
 		err := n.setTrust(req.Trust)
 		return &rpc.TrustResponse{Trust: n.trust.Load().Raw()}, err

@@ -225,6 +225,14 @@ func byAgent() map[string][]attack {
 			func(r *raid, _ place) (*rpc.RecordRequest, error) {
 				return &rpc.RecordRequest{Command: r.order.id, Sealed: []byte("x")}, nil
 			})}},
+		rpc.MethodAssignments: {{"its own", harmless, ask[rpc.Empty, rpc.AssignmentsResponse](rpc.MethodAssignments, always(rpc.Empty{}))}},
+		rpc.MethodJobs: {{"that its list does not name", harmless, func(ctx context.Context, r *raid, at place) error {
+			resp, err := rpc.Call[rpc.JobsRequest, rpc.JobsResponse](ctx, r.rpc, at.to, rpc.MethodJobs, &rpc.JobsRequest{Digests: []fleet.Digest{fleet.Sum(nil)}})
+			if err == nil && len(resp.Jobs) > 0 {
+				return errTooMuch
+			}
+			return err
+		}}},
 		rpc.MethodListed: {{"its own", harmless, ask[rpc.Empty, rpc.ListedResponse](rpc.MethodListed, always(rpc.Empty{}))}},
 	}
 	for method, attacks := range ofQuorum() {
@@ -232,6 +240,7 @@ func byAgent() map[string][]attack {
 	}
 	all[rpc.MethodCarry] = orders(carry) // the ticket decides, not who brings it
 	all[rpc.MethodTrust] = trusts()
+	all[rpc.MethodDialBack] = ofQuorum()[rpc.MethodDialBack] // the request cannot name an address
 	return all
 }
 
@@ -288,6 +297,9 @@ func ofQuorum() map[string][]attack {
 		rpc.MethodInventory:     {{"plain", harmless, ask[rpc.InventoryRequest, rpc.InventoryResponse](rpc.MethodInventory, always(rpc.InventoryRequest{}))}},
 		rpc.MethodCandidate:     {{"plain", harmless, ask[rpc.Empty, rpc.CandidateResponse](rpc.MethodCandidate, always(rpc.Empty{}))}},
 		rpc.MethodInstallQuorum: installs(),
+		rpc.MethodReassign:      {{"plain", harmless, ask[rpc.Empty, rpc.Empty](rpc.MethodReassign, always(rpc.Empty{}))}},
+		rpc.MethodRuns:          {{"plain", harmless, ask[rpc.RunsRequest, rpc.RunsResponse](rpc.MethodRuns, always(rpc.RunsRequest{Name: "web"}))}},
+		rpc.MethodDialBack:      {{"to itself", harmless, ask[rpc.Empty, rpc.DialBackResponse](rpc.MethodDialBack, always(rpc.Empty{}))}},
 		rpc.MethodForward:       forwards(),
 		rpc.MethodForwardReport: forwardedReports(),
 		rpc.MethodCoSign:        coSigns(),

@@ -42,6 +42,7 @@ const (
 	MethodListed       = "Listed"
 	MethodFetchProgram = "FetchProgram"
 	MethodTrust        = "Trust"
+	MethodDialBack     = "DialBack"
 
 	MethodCarry         = "Carry"
 	MethodDeliver       = "Deliver"
@@ -132,6 +133,9 @@ var Methods = []Method{
 
 	// What any two hosts tell each other: the root key's signature makes it true.
 	{MethodTrust, fromHosts, 66 << 10, 66 << 10, 2, 5 * time.Second, false},
+
+	// A host asks a voter, or a voter any host, to connect to the caller's registered address.
+	{MethodDialBack, fromHosts, 1 << 10, 1 << 10, 2, 10 * time.Second, false},
 
 	// What quorum hosts ask of any host.
 	{MethodDeliver, fromQuorum, 512 << 10, 80 << 10, 16, 15 * time.Second, false},

@@ -35,7 +35,7 @@ import (
 func samples() []any {
 	sum := fleet.Sum([]byte("x"))
 	row := PresenceRow{ID: nodeA, LastSeen: 1790000000000000000, Version: "1.2.3", Warnings: []string{"clock 3s behind"},
-		Clones: []string{"10.0.0.1", "10.0.0.2"}, Program: sum, Reverse: true, Dial: 1, Keys: 3, Starts: 7}
+		Clones: []string{"10.0.0.1", "10.0.0.2"}, Program: sum, Reverse: true, Dial: 1, Keys: 3, Starts: 7, Associations: true}
 	report := ReportRequest{Result: []byte("result"), Detail: []byte("detail")}
 	const command = "01234567-89ab-cdef-0123-456789abcdef"
 	return []any{
@@ -121,6 +121,16 @@ func samples() []any {
 		&VouchRequest{Term: 3, Index: 70000, Vote: 3},
 		&VouchResponse{Missing: "it was in term 3, and its store is in term 2"},
 		&PresenceResponse{Rows: []PresenceRow{row}},
+		&HeartbeatRequest{Assignments: &sum},
+		&HeartbeatResponse{Assignments: &sum},
+		&DeriveRequest{Association: "web"},
+		&AssignmentsResponse{List: []byte("list"), Applied: 100},
+		&JobsRequest{Digests: []fleet.Digest{sum}},
+		&JobsResponse{Jobs: [][]byte{[]byte("job")}},
+		&RunsRequest{Name: "web"},
+		&RunsResponse{Next: 1795300060000000000, Runs: []fleet.AssociationRun{{CommandId: command, Rollout: true, Version: 2, Started: 1795300000, Ended: 1795300001,
+			Status: "Corrected", Reason: "reason", Changes: []string{"service nginx: start"}, Output: "output"}}},
+		&DialBackResponse{TCP: true, UDP: true},
 		&errorBody{Kind: uint8(fleet.Invalid), Code: "InvalidInstanceId", Message: "no such node", Hint: "fleet node ls", After: 1500},
 	}
 }

@@ -1,0 +1,100 @@
+package node
+
+// This file tests the host's links to the fleet, for changes to its firewall or network.
+
+import (
+	"context"
+	"net"
+	"net/netip"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"fleet/node/feature/resource"
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/peer/links"
+	"fleet/node/peer/rpc"
+	"fleet/node/transport"
+)
+
+var _ resource.Member = (*Node)(nil)
+
+const (
+	dialBackTimeout = 4 * time.Second
+	udpProbeSize    = 64
+)
+
+// Witnesses are the other voters. For the only voter, they are some ordinary hosts.
+func (n *Node) Witnesses() links.Witnesses {
+	voters := n.Voters()
+	others := slices.DeleteFunc(slices.Clone(voters), func(id fleet.NodeID) bool { return id == n.info.Node })
+	if len(others) > 0 {
+		majority := len(voters)/2 + 1
+		return links.Witnesses{Hosts: others, Need: majority - (len(voters) - len(others)), Probe: n.probeLinks}
+	}
+	others = slices.DeleteFunc(n.others(), func(id fleet.NodeID) bool { return !n.Live(n.Heard(id)) })
+	if len(others) == 0 {
+		others = n.others()
+	}
+	return links.Witnesses{Hosts: others[:min(len(others), maxNeighbours)], Need: 1, Probe: n.probeLinks}
+}
+
+// probeLinks uses a client of its own, so that its connection is new.
+func (n *Node) probeLinks(ctx context.Context, witness fleet.NodeID) (found links.Set) {
+	var udp sync.WaitGroup
+	defer udp.Wait()
+	udp.Go(func() {
+		found[links.OutboundUDP] = slices.ContainsFunc(n.addresses(witness), func(addr string) bool { return n.answersUDP(ctx, addr) })
+	})
+	var connected atomic.Bool
+	client := rpc.NewClient(func(ctx context.Context, node fleet.NodeID, role fleet.Role) (net.Conn, error) {
+		conn, err := n.Dial(ctx, transport.RPC, fleet.RoleAgent, node, role)
+		if err == nil {
+			connected.Store(true)
+		}
+		return conn, err
+	})
+	defer client.Close()
+	to := rpc.Target{Node: witness, Role: fleet.RoleAgent}
+	resp, err := rpc.Call[rpc.Empty, rpc.DialBackResponse](ctx, client, to, rpc.MethodDialBack, &rpc.Empty{})
+	found[links.OutboundTCP] = connected.Load() // also with a release that lacks the method
+	if m := n.member.Load(); m != nil && !connected.Load() && !slices.Contains(n.Voters(), witness) {
+		// An outbound-only host is reached over the connection that it opened.
+		resp, err = rpc.Call[rpc.Empty, rpc.DialBackResponse](ctx, m.rpc, to, rpc.MethodDialBack, &rpc.Empty{})
+	}
+	if err == nil {
+		found[links.InboundTCP], found[links.InboundUDP] = resp.TCP, resp.UDP
+	}
+	return found
+}
+
+// dialBack connects to the caller's registered address, and to no other. Voters do so for any
+// enrolled host, and other hosts only for voters.
+func (n *Node) dialBack(ctx context.Context, peer identity.Peer, _ *rpc.Empty) (*rpc.DialBackResponse, error) {
+	if !slices.Contains(n.Voters(), peer.Node) {
+		if _, err := n.memberFor(peer); err != nil {
+			return nil, err
+		}
+	}
+	addr := n.decided(peer.Node)
+	if addr == "" {
+		return nil, fleet.Errorf(fleet.Unavailable, "no registered address for %s", peer.Node)
+	}
+	ctx, cancel := context.WithTimeout(ctx, dialBackTimeout)
+	defer cancel()
+	var resp rpc.DialBackResponse
+	// Without the caller's certificate at that address, the answer reveals nothing about it.
+	if conn, err := n.transport.DialPeer(ctx, transport.RPC, fleet.RoleAgent, addr, fleet.RoleAgent, peer.Node); err == nil {
+		_ = conn.Close() // the handshake is the answer
+		resp.TCP, resp.UDP = true, n.answersUDP(ctx, addr)
+	}
+	return &resp, nil
+}
+
+// answersUDP probes a host's port from a new socket, which no firewall has seen yet.
+func (n *Node) answersUDP(ctx context.Context, addr string) bool {
+	to, err := netip.ParseAddrPort(addr)
+	return err == nil && n.transport.AnswersUDP(ctx, to, udpProbeSize)
+}
