@@ -113,6 +113,8 @@ type guard struct {
 	host   Host
 	turn   chan struct{} // full while the guard is held
 	holder atomic.Pointer[step]
+
+	firewalld firewalldCache // only for the holder
 }
 
 func newGuard(host Host) *guard { return &guard{host: host, turn: make(chan struct{}, 1)} }
@@ -149,13 +151,16 @@ func (g *guard) store(st *guardState) error {
 	return private.Replace(g.host.File(guardFile), b, 0o600)
 }
 
-// recover rolls back a change that an earlier agent did not verify.
+// recover rolls back a change that an earlier agent did not verify, and loads fleet's own
+// nftables table.
 func (g *guard) recover(ctx context.Context) {
 	release, err := g.hold(ctx, &step{})
 	if err == nil {
+		err = restorePorts(ctx, g.host)
 		release()
-	} else if ctx.Err() == nil {
-		g.log().Error("cannot check for an unverified change", "err", err)
+	}
+	if err != nil && ctx.Err() == nil {
+		g.log().Error("cannot restore the firewall", "err", err)
 	}
 }
 

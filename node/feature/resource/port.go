@@ -1,8 +1,138 @@
 package resource
 
+// The action fleet:port: its inputs and the choice of a firewall.
+
 import (
 	"context"
 	"errors"
+	"fmt"
+	"net/netip"
+	"os"
+	"slices"
+	"strings"
 )
 
-func ensurePort(context.Context, *step) error { return errors.New("not implemented") }
+// errInactive is returned by a backend whose firewall is absent or off. It has changed nothing.
+var errInactive = errors.New("not active")
+
+func ensurePort(ctx context.Context, s *step) error {
+	if err := s.only("port", "protocol", "state", "source", "backend"); err != nil {
+		return err
+	}
+	port, err1 := s.text("port")
+	source, err2 := s.text("source")
+	protocol, err3 := s.choice("protocol", "", "tcp", "udp")
+	state, err4 := s.choice("state", "open", "closed")
+	backend, err5 := s.choice("backend", "auto", "firewalld", "ufw", "nftables")
+	if err := errors.Join(err1, err2, err3, err4, err5); err != nil {
+		return err
+	}
+	r, err := parsePortRule(port, protocol, source, state == "open")
+	if err != nil {
+		return err
+	}
+	s.subject = "port " + r.match()
+	release, err := s.guard.hold(ctx, s)
+	if err != nil {
+		return err
+	}
+	defer release()
+
+	for _, b := range []struct {
+		name   string
+		ensure func(context.Context, *step, portRule) error
+	}{{"firewalld", ensureFirewalld}, {"ufw", ensureUFW}, {"nftables", ensureNftables}} {
+		if backend != "auto" && backend != b.name {
+			continue
+		}
+		switch err := b.ensure(ctx, s, r); {
+		case errors.Is(err, errInactive):
+		case err != nil || len(s.differences) > 0:
+			return err
+		default:
+			return checkEffect(ctx, s, r, b.name)
+		}
+	}
+	if backend == "auto" || backend == "nftables" {
+		return errors.New("no firewall is available: firewalld and ufw are not in use, and nft is not installed")
+	}
+	return fmt.Errorf("%s is not active, and fleet does not enable a firewall", backend)
+}
+
+// changePort runs commands under the guard. prepare, if not nil, runs first.
+func changePort(ctx context.Context, s *step, r portRule, backend string, u undo, prepare func() error, commands [][]string) error {
+	own := int(ownAddress(s).Port())
+	c := guarded{
+		ID: backend + " " + r.String(), Undo: u,
+		MustVerify: !r.open && r.source.Bits() <= 0 && r.first <= own && own <= r.last,
+	}
+	verb := "close"
+	if r.open {
+		verb = "open"
+	}
+	return s.change(verb+" in "+backend, func() error {
+		return s.guard.protect(ctx, s, c, func() error {
+			if prepare != nil {
+				if err := prepare(); err != nil {
+					return err
+				}
+			}
+			// These must not outlive the agent, or they could overtake a rollback.
+			for _, args := range commands {
+				if _, err := s.read(ctx, args[0], args[1:]...); err != nil {
+					return err
+				}
+			}
+			return nil
+		})
+	})
+}
+
+// ownAddress is the address of fleet's port; it is zero outside a fleet.
+func ownAddress(s *step) netip.AddrPort {
+	m, ok := s.guard.host.(Member)
+	if !ok {
+		return netip.AddrPort{}
+	}
+	addr, _ := netip.ParseAddrPort(m.Address()) // zero if it is not known yet
+	return addr
+}
+
+// checkEffect fails if rules outside the backend's control defeat r.
+func checkEffect(ctx context.Context, s *step, r portRule, backend string) error {
+	legacy, _ := os.ReadFile("/proc/net/ip_tables_names") // absent without iptables-legacy
+	if lookPath("nft") == "" || slices.Contains(strings.Fields(string(legacy)), "filter") {
+		fmt.Fprintf(s.Stderr, "%s: rules that nft cannot list were not examined\n", s.subject)
+	}
+	if lookPath("nft") == "" {
+		return nil
+	}
+	rules, err := readRuleset(ctx, s)
+	if err != nil {
+		return err
+	}
+	if !r.open && backend != "nftables" && !rules.has(backend) { // it uses iptables-legacy
+		return nil
+	}
+	rules.trustUFW = backend == "ufw"
+	targets, err := localTargets(r, ownAddress(s).Addr())
+	if err != nil {
+		return err
+	}
+	if err := rules.check(r, targets); err != nil {
+		return fmt.Errorf("%s: %w", s.subject, err)
+	}
+	return nil
+}
+
+// setting returns the value of NAME=value in a configuration file, or "".
+func setting(path, name string) string {
+	b, _ := os.ReadFile(path) // an unreadable file has no settings
+	value := ""
+	for line := range strings.Lines(string(b)) {
+		if k, v, _ := strings.Cut(line, "="); strings.TrimSpace(k) == name {
+			value = strings.Trim(v, " \t\r\n\"'")
+		}
+	}
+	return value
+}

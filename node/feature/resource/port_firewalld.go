@@ -1,0 +1,155 @@
+package resource
+
+// The firewalld backend keeps rich rules in the zones that are in use, in the runtime and the
+// permanent configuration. It never reloads, which would discard others' runtime rules.
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+
+	"fleet/node/fleet"
+)
+
+const (
+	firewalldConfig     = "/etc/firewalld/firewalld.conf"
+	firewalldNotRunning = 252 // exit code of firewall-cmd
+)
+
+// firewalldCache holds the rules that firewall-cmd has shown to be in sync in one state.
+type firewalldCache struct {
+	state  fleet.Digest
+	inSync map[portRule]bool
+}
+
+// firewalldState returns a digest of firewalld's runtime and permanent configuration.
+func firewalldState(ctx context.Context, s *step) (state fleet.Digest, known bool) {
+	all, err := s.read(ctx, "nft", "--stateless", "list", "table", "inet", "firewalld")
+	zones, _ := filepath.Glob("/etc/firewalld/zones/*.xml") // the pattern is valid
+	for _, path := range append(zones, firewalldConfig) {
+		content, readErr := os.ReadFile(path)
+		all, err = all+path+string(content), errors.Join(err, readErr)
+	}
+	return fleet.Sum([]byte(all)), err == nil
+}
+
+// richRule formats a rule as firewalld lists it. Negative priorities come before the zone's
+// services and ports. A port that is open to all comes after them, so that bans still apply.
+func richRule(r portRule) string {
+	priority, source := -30001-r.source.Bits(), ""
+	switch {
+	case r.source.Addr().Is4():
+		source = fmt.Sprintf(` family="ipv4" source address="%s"`, r.source)
+	case r.source.IsValid():
+		source = fmt.Sprintf(` family="ipv6" source address="%s"`, r.source)
+	case r.open:
+		priority = 1
+	}
+	return fmt.Sprintf(`rule priority="%d"%s port port="%s" protocol="%s" %s`, priority, source, r.ports("-"), r.protocol, r.verdict())
+}
+
+var richRulePattern = regexp.MustCompile(`^rule priority="\S+"(?: family="\S+" source address="(\S+)")? port port="(\S+)" protocol="(\S+)" (accept|drop)$`)
+
+type zone struct {
+	name          string
+	active        bool
+	blocks        bool // its target drops or rejects
+	hasInterfaces bool
+	rules         []portRule // only those in the form of richRule
+}
+
+// parseZones reads the output of firewall-cmd --list-all-zones.
+func parseZones(listing string) (zones []zone) {
+	for line := range strings.Lines(listing) {
+		text := strings.TrimSpace(line)
+		if text != "" && line[0] != ' ' && line[0] != '\t' {
+			name, flags, _ := strings.Cut(text, " ")
+			zones = append(zones, zone{name: name, active: strings.Contains(flags, "active")})
+		}
+		if len(zones) == 0 {
+			continue
+		}
+		z := &zones[len(zones)-1]
+		switch key, value, _ := strings.Cut(text, ":"); key {
+		case "target":
+			z.blocks = strings.Contains(value, "DROP") || strings.Contains(value, "REJECT")
+		case "interfaces":
+			z.hasInterfaces = value != ""
+		}
+		if m := richRulePattern.FindStringSubmatch(text); m != nil {
+			if r, err := parsePortRule(m[2], m[3], m[1], m[4] == "accept"); err == nil && richRule(r) == text {
+				z.rules = append(z.rules, r)
+			}
+		}
+	}
+	return zones
+}
+
+func ensureFirewalld(ctx context.Context, s *step, r portRule) error {
+	// firewall-cmd is slow, and fails in other ways without D-Bus.
+	if lookPath("firewall-cmd") == "" || !firewalldRuns() {
+		return errInactive
+	}
+	state, known := firewalldState(ctx, s)
+	if known && s.guard.firewalld.state == state && s.guard.firewalld.inSync[r] {
+		return nil
+	}
+	defaultZone := cmp.Or(setting(firewalldConfig, "DefaultZone"), "public")
+	var used []string
+	var commands, reverse [][]string
+	for _, base := range [][]string{{"firewall-cmd"}, {"firewall-cmd", "--permanent"}} {
+		listing, err := s.read(ctx, base[0], slices.Concat(base[1:], []string{"--list-all-zones"})...)
+		if exitCode(err) == firewalldNotRunning {
+			return errInactive
+		} else if err != nil {
+			return err
+		}
+		for _, z := range parseZones(listing) {
+			banList := z.blocks && !z.hasInterfaces
+			if z.name == defaultZone || z.active && !(r.open && banList) {
+				used = append(used, z.name)
+			}
+			if !slices.Contains(used, z.name) {
+				continue
+			}
+			edit := func(do, undo string, rules, except []portRule) {
+				for _, o := range rules {
+					if !slices.Contains(except, o) {
+						commands = append(commands, slices.Concat(base, []string{"--zone=" + z.name, do + richRule(o)}))
+						reverse = append(reverse, slices.Concat(base, []string{"--zone=" + z.name, undo + richRule(o)}))
+					}
+				}
+			}
+			wanted := sortRules(append(r.without(z.rules), r))
+			edit("--add-rich-rule=", "--remove-rich-rule=", wanted, z.rules)
+			edit("--remove-rich-rule=", "--add-rich-rule=", z.rules, wanted)
+		}
+	}
+	if len(used) == 0 {
+		return fmt.Errorf("firewalld has no active zone, and no zone %q", defaultZone)
+	}
+	if len(commands) == 0 {
+		if s.guard.firewalld.state != state {
+			s.guard.firewalld = firewalldCache{state, map[portRule]bool{}}
+		}
+		s.guard.firewalld.inSync[r] = known
+		return nil
+	}
+	slices.Reverse(reverse)
+	return changePort(ctx, s, r, "firewalld", undo{Commands: reverse}, nil, commands)
+}
+
+// firewalldRuns reports whether a process has firewalld's name.
+func firewalldRuns() bool {
+	paths, _ := filepath.Glob("/proc/[0-9]*/comm") // the pattern is valid
+	return slices.ContainsFunc(paths, func(path string) bool {
+		name, err := os.ReadFile(path)
+		return err == nil && string(name) == "firewalld\n"
+	})
+}

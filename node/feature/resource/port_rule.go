@@ -1,0 +1,128 @@
+package resource
+
+// Port rules, independent of any firewall.
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// portRule allows or drops new inbound connections.
+type portRule struct {
+	open        bool
+	protocol    string // tcp or udp
+	first, last int
+	source      netip.Prefix // zero for any source of either family
+}
+
+// parsePortRule reads a port such as 23, 6000-6010, 6000:6010 or 53/udp, and an address or a CIDR.
+func parsePortRule(port, protocol, source string, open bool) (portRule, error) {
+	ports, suffix, _ := strings.Cut(strings.ToLower(port), "/")
+	suffix = strings.TrimSpace(suffix)
+	r := portRule{open: open, protocol: cmp.Or(suffix, protocol, "tcp")}
+	var ok bool
+	if r.first, r.last, ok = parsePorts(ports); !ok || r.protocol != "tcp" && r.protocol != "udp" {
+		return r, fmt.Errorf("input port: invalid value %.40q: expected a port from 1 to 65535, such as 23 or 53/udp, or a range, such as 6000-6010", port)
+	}
+	if protocol != "" && protocol != r.protocol {
+		return r, fmt.Errorf("input port specifies %s, but input protocol specifies %s", r.protocol, protocol)
+	}
+	if source = strings.TrimSpace(source); source != "" && !strings.EqualFold(source, "any") {
+		if r.source, ok = parseNetwork(source); !ok {
+			return r, fmt.Errorf("input source: invalid value %.60q: expected an IP address or a CIDR, such as 10.0.0.0/8", source)
+		}
+	}
+	return r, nil
+}
+
+func parsePorts(text string) (first, last int, ok bool) {
+	from, to, isRange := strings.Cut(strings.Replace(text, ":", "-", 1), "-")
+	if !isRange {
+		to = from
+	}
+	first, err1 := strconv.Atoi(strings.TrimSpace(from))
+	last, err2 := strconv.Atoi(strings.TrimSpace(to))
+	return first, last, err1 == nil && err2 == nil && 1 <= first && first <= last && last <= 65535
+}
+
+func parseNetwork(text string) (netip.Prefix, bool) {
+	if addr, err := netip.ParseAddr(text); err == nil {
+		return netip.PrefixFrom(addr.Unmap(), addr.Unmap().BitLen()), addr.Zone() == ""
+	}
+	p, err := netip.ParsePrefix(text)
+	return p.Masked(), err == nil && !p.Addr().Is4In6()
+}
+
+// ports formats the port, or the range with a separator.
+func (r portRule) ports(separator string) string {
+	if r.first == r.last {
+		return strconv.Itoa(r.first)
+	}
+	return fmt.Sprintf("%d%s%d", r.first, separator, r.last)
+}
+
+func (r portRule) match() string {
+	if r.source.IsValid() {
+		return fmt.Sprintf("%s/%s from %s", r.ports("-"), r.protocol, r.source)
+	}
+	return r.ports("-") + "/" + r.protocol
+}
+
+// String returns a text such as "closed 23/tcp from 10.0.0.0/8".
+func (r portRule) String() string {
+	if r.open {
+		return "open " + r.match()
+	}
+	return "closed " + r.match()
+}
+
+// portRuleOf is the inverse of String.
+func portRuleOf(text string) (portRule, bool) {
+	state, rest, _ := strings.Cut(text, " ")
+	port, source, _ := strings.Cut(rest, " from ")
+	r, err := parsePortRule(port, "", source, state == "open")
+	return r, err == nil && r.String() == text
+}
+
+func (r portRule) verdict() string {
+	if r.open {
+		return "accept"
+	}
+	return "drop"
+}
+
+// sharesPorts reports whether two rules have a port in common.
+func (r portRule) sharesPorts(o portRule) bool {
+	return r.protocol == o.protocol && r.first <= o.last && o.first <= r.last
+}
+
+// without returns the rules, less the ports for which r states the opposite for the same source.
+func (r portRule) without(rules []portRule) (rest []portRule) {
+	for _, o := range rules {
+		if o.open == r.open || o.source != r.source || !o.sharesPorts(r) {
+			rest = append(rest, o)
+			continue
+		}
+		below, above := o, o
+		below.last, above.first = r.first-1, r.last+1
+		rest = append(rest, slices.DeleteFunc([]portRule{below, above}, func(p portRule) bool { return p.first > p.last })...)
+	}
+	return sortRules(rest)
+}
+
+// sortRules puts narrower sources first, so that they are exceptions to wider ones.
+func sortRules(rules []portRule) []portRule {
+	slices.SortFunc(rules, func(a, b portRule) int {
+		return cmp.Or(cmp.Compare(b.source.Bits(), a.source.Bits()), strings.Compare(a.String(), b.String()))
+	})
+	return slices.Compact(rules)
+}
+
+// covers reports whether every address of inner is in outer.
+func covers(outer, inner netip.Prefix) bool {
+	return outer.Bits() <= inner.Bits() && outer.Contains(inner.Addr())
+}
