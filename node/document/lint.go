@@ -37,6 +37,7 @@ func (d *Document) lint() (all []Problem) {
 			}
 			warn(at, "%s", text)
 		}
+		s.lintResource(inputs, warn)
 		if next := d.after(i); next != nil && s.Inputs["onFailure"] == nil {
 			warn(s.spot, "if step %s fails, %s still runs; to stop the document, set inputs.onFailure: exit", s.Name, next.Name)
 		}

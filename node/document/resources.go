@@ -1,6 +1,8 @@
 package document
 
 import (
+	"maps"
+	"slices"
 	"strings"
 
 	"fleet/node/fleet"
@@ -15,6 +17,34 @@ const (
 	ActionPort       = "fleet:port"
 	ActionDomainJoin = "aws:domainJoin"
 )
+
+// resourceDocuments has the built-in document that sets every input of an action.
+var resourceDocuments = map[string]string{
+	ActionPackage: "Fleet-Package", ActionService: "Fleet-Service", ActionFile: "Fleet-File", ActionUser: "Fleet-User", ActionPort: "Fleet-Port",
+}
+
+// lintResource warns of inputs that a host would reject.
+func (s *Step) lintResource(inputs spot, warn func(s spot, format string, args ...any)) {
+	versions := BuiltinVersions(resourceDocuments[s.Action])
+	if len(versions) == 0 {
+		return
+	}
+	builtin, err := Parse(versions[len(versions)-1])
+	if err != nil {
+		return // TestBuiltin checks that it parses
+	}
+	known := slices.Sorted(maps.Keys(builtin.Steps[0].Inputs))
+	for _, name := range slices.Sorted(maps.Keys(s.Inputs)) {
+		if slices.Contains(known, name) || slices.Contains(controlKeys, name) || name == "timeoutSeconds" {
+			continue
+		}
+		advice := "its inputs are " + strings.Join(known, ", ")
+		if meant := slipOf(name, known); meant != "" {
+			advice = "did you mean " + meant + "?"
+		}
+		warn(inputs.key(name), "the step will fail: %s has no such input; %s", s.Action, advice)
+	}
+}
 
 // secretInputs has the one input of an action that can contain secrets.
 var secretInputs = map[string]string{ActionFile: "content", ActionUser: "passwordHash", ActionDomainJoin: "password"}
@@ -68,4 +98,14 @@ func expandStored(texts []string, find Find) ([]string, error) {
 		}
 	}
 	return expanded, nil
+}
+
+// Spelled returns a number or boolean as the text that the document has. Other values are
+// returned unchanged.
+func Spelled(v any) any {
+	switch v.(type) {
+	case bool, int64, float64, spelledNumber:
+		return asText(v)
+	}
+	return v
 }

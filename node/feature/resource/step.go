@@ -10,7 +10,6 @@ import (
 	"io"
 	"maps"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -69,11 +68,17 @@ func (s *step) only(names ...string) error {
 // texts returns an input that is a list or one value. Absent and "" give nil.
 func (s *step) texts(name string) ([]string, error) {
 	v := s.Step.Inputs[name]
-	switch v.(type) {
+	switch list := v.(type) {
 	case nil:
 		return nil, nil
-	case bool, int64, float64:
-		v = fmt.Sprint(v)
+	case []any:
+		spelled := make([]any, len(list))
+		for i, item := range list {
+			spelled[i] = document.Spelled(item)
+		}
+		v = spelled
+	default:
+		v = document.Spelled(v)
 	}
 	texts, ok := document.Strings(v)
 	if !ok {
@@ -168,17 +173,36 @@ func environment(base []string) []string {
 
 // read runs a program that changes nothing, and returns its stdout, also with an exitError.
 func (s *step) read(ctx context.Context, program string, args ...string) (string, error) {
+	return s.feed(ctx, "", program, args...)
+}
+
+// feed is read with an input for the program. Unlike with run, the program ends with the agent.
+func (s *step) feed(ctx context.Context, input, program string, args ...string) (string, error) {
 	path := lookPath(program)
 	if path == "" {
 		return "", fmt.Errorf("%s is not installed", program)
 	}
 	var stdout, stderr boundedBuffer
-	cmd := exec.CommandContext(ctx, path, args...)
-	cmd.Dir, cmd.Env, cmd.Stdout, cmd.Stderr, cmd.WaitDelay = "/", environment(s.Env), &stdout, &stderr, time.Second
-	err := cmd.Run()
-	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
-		err = &exitError{program, exit.ExitCode(), stderr.kept.String()}
-	} else if stdout.cut {
+	spec := process.Spec{Args: append([]string{path}, args...), Env: environment(s.Env), Stdout: &stdout, Stderr: &stderr}
+	if input != "" {
+		r, w, err := os.Pipe()
+		if err != nil {
+			return "", err
+		}
+		spec.Stdin = r
+		go func() { // ends when the program has read it or is gone
+			defer w.Close()
+			_, _ = io.WriteString(w, input) // the exit code reports a failure
+		}()
+	}
+	exit, err := process.Run(ctx, spec)
+	switch {
+	case err != nil:
+	case exit.Cancelled:
+		err = fmt.Errorf("%s was stopped", program)
+	case exit.Code != 0:
+		err = &exitError{program, exit.Code, stderr.kept.String()}
+	case stdout.cut:
 		err = fmt.Errorf("the output of %s exceeds %d bytes", program, maxRead)
 	}
 	return stdout.kept.String(), err

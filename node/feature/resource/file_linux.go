@@ -1,0 +1,275 @@
+package resource
+
+// The action fleet:file.
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"path/filepath"
+	"strconv"
+	"strings"
+
+	"golang.org/x/sys/unix"
+)
+
+// fileSpec is the wanted state of a path.
+type fileSpec struct {
+	path    string
+	kind    uint32 // such as unix.S_IFREG; 0 is absent
+	content []byte // nil leaves it as it is
+	secret  bool   // content has a secret
+	target  string
+	want    permissions
+
+	validate string
+	service  fileService
+	guard    string // "true", "false", or "" to decide by path and service
+}
+
+var fileKinds = map[string]uint32{"present": unix.S_IFREG, "file": unix.S_IFREG, "directory": unix.S_IFDIR, "link": unix.S_IFLNK}
+
+// parseMode reads octal permissions, as chmod does; -1 for "". JSON has no octal numbers, so
+// converters write 0644 as 420. To catch that, a mode that gives the owner less than others needs
+// its leading zero.
+func parseMode(text string) (int, error) {
+	if text == "" {
+		return -1, nil
+	}
+	digits := strings.TrimPrefix(text, "0o")
+	mode, err := strconv.ParseUint(digits, 8, 12)
+	switch {
+	case err != nil || len(digits) < 3:
+		return 0, fmt.Errorf("input mode: invalid value %.40q: expected 3 or 4 octal digits, such as 0644", text)
+	case text[0] != '0' && (mode>>3|mode)&^(mode>>6)&7 != 0:
+		return 0, fmt.Errorf("input mode: %s gives the owner fewer permissions than others; if that is intended, write \"0%[1]s\"", text)
+	}
+	return int(mode), nil
+}
+
+func readFileSpec(ctx context.Context, s *step) (*fileSpec, error) {
+	in, f := &inputReader{s: s}, &fileSpec{}
+	in.note(s.only("path", "state", "content", "target", "owner", "group", "mode", "validate", "reload", "restart", "guard"))
+	f.path, f.target, f.validate = in.path("path"), in.line("target"), in.line("validate")
+	f.kind = fileKinds[in.choice("state", "present", "file", "directory", "link", "absent")]
+	if on, off := in.flag("guard", false), !in.flag("guard", true); on || off {
+		f.guard = strconv.FormatBool(on)
+	}
+	owner, group := in.line("owner"), in.line("group")
+	var err error
+	f.want.mode, err = parseMode(in.line("mode"))
+	in.note(err)
+	f.service, err = newFileService(in.line("reload"), in.line("restart"))
+	in.note(err)
+	content, hasContent := s.Step.Inputs["content"].(string)
+	switch {
+	case in.err != nil:
+		return nil, in.err
+	case f.path == "" || f.path == "/":
+		return nil, errors.New("input path: expected an absolute path other than /")
+	case !hasContent && s.Step.Inputs["content"] != nil:
+		return nil, errors.New("input content: expected text; put it in quotes")
+	case f.kind == 0: // other inputs may stay, so that changing the state is enough
+		return f, nil
+	case content != "" && f.kind != unix.S_IFREG:
+		return nil, errors.New("input content requires the state present")
+	case (f.target != "") != (f.kind == unix.S_IFLNK):
+		return nil, errors.New("the state link and the input target require each other")
+	case f.want.mode >= 0 && f.kind == unix.S_IFLNK:
+		return nil, errors.New("input mode: a symbolic link has no mode")
+	case f.validate != "" && !strings.Contains(f.validate, "%s"):
+		return nil, errors.New("input validate must contain %s, which is replaced by the path of the new content")
+	}
+	if f.want.uid, err = s.lookUpID(ctx, "passwd", owner); err != nil {
+		return nil, err
+	}
+	if f.want.gid, err = s.lookUpID(ctx, "group", group); err != nil {
+		return nil, err
+	}
+	if hasContent && f.kind == unix.S_IFREG {
+		content, f.secret, err = s.OpenSecrets(ctx, content)
+		f.content = append([]byte{}, content...)
+	}
+	return f, err
+}
+
+func ensureFile(ctx context.Context, s *step) error {
+	f, err := readFileSpec(ctx, s)
+	if err != nil {
+		return err
+	}
+	s.subject = "file " + f.path
+	if f.guarded() {
+		release, err := s.guard.hold(ctx, s)
+		if err != nil {
+			return err
+		}
+		defer release()
+	}
+	release, err := lockResource(ctx, f.path)
+	if err != nil {
+		return err
+	}
+	defer release()
+	e, err := openEntry(f.path, f.kind == unix.S_IFDIR && !s.check && !s.verifying)
+	switch missing := errors.Is(err, fs.ErrNotExist); {
+	case missing && f.kind == 0:
+		return f.service.finish(ctx, s, f.path)
+	case missing: // in check mode, an earlier step may be about to create it
+		return s.change("create", func() error { return fmt.Errorf("the directory %s does not exist", filepath.Dir(f.path)) })
+	case err != nil:
+		return err
+	}
+	defer e.close()
+	c, err := f.compare(e)
+	switch {
+	case err != nil:
+		return err
+	case len(c.what) == 0:
+		return f.service.finish(ctx, s, f.path)
+	}
+	apply := func() error { return f.apply(ctx, s, e, c) }
+	if f.guarded() {
+		return f.changeGuarded(ctx, s, e, strings.Join(c.what, ", "), apply)
+	}
+	if err := s.change(strings.Join(c.what, ", "), apply); err != nil {
+		return err
+	}
+	if s.check {
+		return f.service.change(ctx, s)
+	}
+	return f.service.finish(ctx, s, f.path)
+}
+
+// fileChange is how an entry differs from a fileSpec.
+type fileChange struct {
+	what    []string
+	replace bool // otherwise only the permissions differ
+	to      permissions
+}
+
+func (f *fileSpec) compare(e *entry) (c fileChange, err error) {
+	switch has := e.kind(); {
+	case f.kind == 0 && has == 0:
+		return c, nil
+	case f.kind == 0:
+		return fileChange{what: []string{"remove"}}, nil
+	case has == 0:
+		return fileChange{[]string{"create"}, true, f.initialPermissions()}, nil
+	case has == unix.S_IFLNK && f.content != nil:
+		return fileChange{[]string{"replace the symbolic link with a file"}, true, f.initialPermissions()}, nil
+	case has != f.kind:
+		return c, fmt.Errorf("%s is %s, not %s", f.path, kindName(has), kindName(f.kind))
+	case f.secret && f.want.uid == -1 && !trusted(e.stat.Uid) && e.exposed() && e.stat.Uid != e.dirStat.Uid:
+		return c, fmt.Errorf("%s belongs to user ID %d in a shared directory; set the owner to write a secret to it", f.path, e.stat.Uid)
+	case e.target != f.target:
+		c.what = []string{fmt.Sprintf("set the target (was %.200q)", e.target)}
+	case f.content != nil:
+		old, err := e.content(len(f.content) + 1)
+		if err != nil {
+			return c, err
+		}
+		if !bytes.Equal(old, f.content) {
+			c.what = []string{"set the content"}
+		}
+	}
+	has := e.permissions()
+	c.to, c.replace = f.permissionsAfter(has, e.kind()), len(c.what) > 0 || f.kind == unix.S_IFLNK
+	if c.to.uid != has.uid {
+		c.what = append(c.what, fmt.Sprintf("set the owner (was %d)", has.uid))
+	}
+	if c.to.gid != has.gid {
+		c.what = append(c.what, fmt.Sprintf("set the group (was %d)", has.gid))
+	}
+	if c.to.mode != has.mode {
+		c.what = append(c.what, fmt.Sprintf("set the mode to %04o (was %04o)", c.to.mode, has.mode))
+	}
+	if len(c.what) > 0 {
+		err = e.checkLinks()
+	}
+	return c, err
+}
+
+func (f *fileSpec) initialPermissions() permissions {
+	p := f.want
+	switch {
+	case p.mode >= 0:
+	case f.secret:
+		p.mode = 0o600
+	case f.kind == unix.S_IFDIR:
+		p.mode = 0o755
+	default:
+		p.mode = 0o644
+	}
+	return p
+}
+
+// permissionsAfter fills in what the inputs leave open from an existing file.
+func (f *fileSpec) permissionsAfter(has permissions, kind uint32) permissions {
+	p := f.want
+	if p.uid == -1 {
+		p.uid = has.uid
+	}
+	if p.gid == -1 {
+		p.gid = has.gid
+	}
+	if p.mode >= 0 {
+		return p
+	}
+	if p.mode = has.mode; f.secret {
+		p.mode &^= 0o007
+	}
+	if kind == unix.S_IFREG && (p.uid != has.uid || p.gid != has.gid) { // as chown does
+		p.mode &^= unix.S_ISUID | unix.S_ISGID
+	}
+	return p
+}
+
+func (f *fileSpec) apply(ctx context.Context, s *step, e *entry, c fileChange) error {
+	// The guard rolls back an interrupted change, so only other changes can owe a reload.
+	owe := func() error {
+		if f.guarded() {
+			return nil
+		}
+		return f.service.owe(s, f.path)
+	}
+	if c.replace && f.kind == unix.S_IFREG {
+		return e.write(f.content, c.to, func(path string) error {
+			if err := f.runValidation(ctx, s, path); err != nil {
+				return err
+			}
+			return owe()
+		})
+	}
+	switch err := owe(); {
+	case err != nil:
+		return err
+	case f.kind == 0:
+		return e.remove()
+	case !c.replace:
+		return c.to.apply(e.file)
+	case f.kind == unix.S_IFDIR:
+		return e.mkdir(c.to)
+	}
+	return e.symlink(f.target, c.to)
+}
+
+func (f *fileSpec) runValidation(ctx context.Context, s *step, path string) error {
+	if f.validate == "" {
+		return nil
+	}
+	script := strings.NewReplacer(`'%s'`, `"$1"`, `"%s"`, `"$1"`, `%s`, `"$1"`).Replace(f.validate)
+	stdout, err := s.read(ctx, "sh", "-c", script, "validate", path)
+	e, rejected := errors.AsType[*exitError](err)
+	switch {
+	case !rejected:
+		return err
+	case f.secret:
+		return fmt.Errorf("not changed: the validate command exited with code %d; its output is hidden because the content has a secret", e.code)
+	}
+	fmt.Fprint(s.Stderr, stdout, e.stderr)
+	return fmt.Errorf("not changed: %w", &exitError{"the validate command", e.code, cmp.Or(e.stderr, stdout)})
+}

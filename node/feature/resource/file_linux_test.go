@@ -1,0 +1,323 @@
+package resource
+
+import (
+	"fmt"
+	"io/fs"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"fleet/node/document"
+	"fleet/node/fleet"
+)
+
+// fileRig is a rig with a directory for files. Giving files away needs root.
+type fileRig struct {
+	*rig
+	dir string
+}
+
+func newFileRig(t *testing.T) fileRig {
+	if os.Geteuid() != 0 {
+		t.Skip("requires root")
+	}
+	return fileRig{newRig(t), t.TempDir()}
+}
+
+func (r fileRig) path(name string) string { return filepath.Join(r.dir, name) }
+
+func (r fileRig) sh(script string) {
+	r.t.Helper()
+	cmd := exec.Command("sh", "-ec", "umask 022; "+script)
+	cmd.Dir = r.dir
+	if out, err := cmd.CombinedOutput(); err != nil {
+		r.t.Fatalf("%s: %v\n%s", script, err, out)
+	}
+}
+
+// describe returns a file's mode, owner and content or target.
+func (r fileRig) describe(name string) string {
+	info, err := os.Lstat(r.path(name))
+	if err != nil {
+		return "absent"
+	}
+	text, _ := os.Readlink(r.path(name))
+	if info.Mode().IsRegular() {
+		b, _ := os.ReadFile(r.path(name))
+		text = string(b)
+	}
+	st := info.Sys().(*syscall.Stat_t)
+	return fmt.Sprintf("%v %d:%d %s", info.Mode(), st.Uid, st.Gid, text)
+}
+
+func (r fileRig) tree() (all string) {
+	r.must(fs.WalkDir(os.DirFS(r.dir), ".", func(name string, _ fs.DirEntry, err error) error {
+		all += name + " " + r.describe(name) + "\n"
+		return err
+	}))
+	return all
+}
+
+func (r fileRig) want(name, description string) {
+	r.t.Helper()
+	if got := r.describe(name); got != description {
+		r.t.Errorf("%s is %q, want %q", name, got, description)
+	}
+}
+
+var fileCases = []struct {
+	before  string
+	inputs  rigInputs // the path is f, unless they name one
+	want    string
+	ansible string // the module that has the same result, if any
+}{
+	{"", rigInputs{"content": "a\n"}, "-rw-r--r-- 0:0 a\n", "copy"},
+	{"", rigInputs{}, "-rw-r--r-- 0:0 ", ""},
+	{"", rigInputs{"content": "é\r\n", "owner": "71", "group": int64(72), "mode": "0640"}, "-rw-r----- 71:72 é\r\n", "copy"},
+	{"echo old >f; chown 71:72 f; chmod 4750 f", rigInputs{"content": "new"}, "urwxr-x--- 71:72 new", "copy"},
+	{"echo old >f", rigInputs{"content": ""}, "-rw-r--r-- 0:0 ", "copy"},
+	{"echo old >f", rigInputs{"content": "old"}, "-rw-r--r-- 0:0 old", "copy"},
+	{"echo old >f", rigInputs{"mode": int64(600)}, "-rw------- 0:0 old\n", ""},
+	{"echo old >f; chown 71:72 f; chmod 4755 f", rigInputs{"owner": "root"}, "-rwxr-xr-x 0:72 old\n", "file"},
+	{"echo other >g; ln -s g f", rigInputs{"content": "new"}, "-rw-r--r-- 0:0 new", "copy"},
+	{"mkdir d; ln -s d l; ln -s $PWD/l/../l m", rigInputs{"path": "m/f", "content": "x"}, "-rw-r--r-- 0:0 x", "copy"},
+	{"", rigInputs{"content": "x", "validate": "grep -q x '%s'"}, "-rw-r--r-- 0:0 x", "copy"},
+	{"", rigInputs{"path": "a/b/c", "state": "Directory ", "mode": "2770", "group": "72"}, "dgrwxrwx--- 0:72 ", ""},
+	{"mkdir f", rigInputs{"state": "directory", "mode": "0700", "owner": "71"}, "drwx------ 71:0 ", "file"},
+	{"", rigInputs{"state": "link", "target": "../x", "owner": "71"}, "Lrwxrwxrwx 71:0 ../x", ""},
+	{"ln -s a f", rigInputs{"state": "link", "target": "b"}, "Lrwxrwxrwx 0:0 b", ""},
+	{"echo old >f", rigInputs{"state": "absent"}, "absent", "file"},
+	{"echo other >g; ln -s g f", rigInputs{"state": "absent"}, "absent", "file"},
+	{"mkdir f", rigInputs{"state": "absent"}, "absent", "file"},
+	{"", rigInputs{"content": "k=" + document.SecretMark("/key", 1)}, "-rw------- 0:0 k=hunter2", ""},
+	{"echo old >f; chgrp 72 f", rigInputs{"content": document.SecretMark("/key", 1)}, "-rw-r----- 0:72 hunter2", ""},
+	{"", rigInputs{"content": document.SecretMark("/key", 1), "mode": "644"}, "-rw-r--r-- 0:0 hunter2", ""},
+	{"echo old >f", rigInputs{"content": "new", "guard": true}, "-rw-r--r-- 0:0 new", ""},
+}
+
+// at returns a copy of inputs with an absolute path, and the relative one.
+func (r fileRig) at(inputs rigInputs) (rigInputs, string) {
+	all := rigInputs{"path": "f"}
+	for k, v := range inputs {
+		all[k] = v
+	}
+	name := all["path"].(string)
+	all["path"] = r.path(name)
+	return all, name
+}
+
+func TestFile(t *testing.T) {
+	defer syscall.Umask(syscall.Umask(0o077)) // must not matter
+	for i, c := range fileCases {
+		t.Run(fmt.Sprint(i), func(t *testing.T) {
+			r := newFileRig(t)
+			r.secrets["/key"] = "hunter2"
+			r.sh(c.before)
+			other := r.describe("g")
+			inputs, name := r.at(c.inputs)
+			r.converges(ensureFile, inputs, r.tree)
+			r.want(name, c.want)
+			r.want("g", other)
+			if strings.Contains(r.tree(), ".fleet-") {
+				t.Errorf("a temporary file is left:\n%s", r.tree())
+			}
+		})
+	}
+}
+
+// TestFileLikeAnsible checks the expectations of TestFile against Ansible's modules.
+func TestFileLikeAnsible(t *testing.T) {
+	if _, err := exec.LookPath("ansible-playbook"); err != nil || testing.Short() {
+		t.Skip("requires ansible-playbook, and is slow")
+	}
+	play, rigs := "- hosts: localhost\n  gather_facts: false\n  tasks:\n", map[int]fileRig{}
+	for i, c := range fileCases {
+		if c.ansible == "" {
+			continue
+		}
+		rigs[i] = newFileRig(t)
+		rigs[i].sh(c.before)
+		inputs, _ := rigs[i].at(c.inputs)
+		play += "  - " + c.ansible + ":\n"
+		for k, v := range inputs {
+			play += fmt.Sprintf("      %s: %q\n", strings.Replace(k, "path", "dest", 1), fmt.Sprint(v))
+		}
+	}
+	r := newFileRig(t)
+	r.must(os.WriteFile(r.path("play.yml"), []byte(play), 0o600))
+	r.sh("HOME=$PWD LC_ALL=C.UTF-8 ANSIBLE_REMOTE_TMP=$PWD/tmp ANSIBLE_PIPELINING=1 ansible-playbook -c local play.yml")
+	for i, r := range rigs {
+		_, name := r.at(fileCases[i].inputs)
+		r.want(name, fileCases[i].want)
+	}
+}
+
+func TestFileRefusals(t *testing.T) {
+	const home = "mkdir home etc; chown 71 home; echo private >etc/f; "
+	secret := document.SecretMark("/key", 1)
+	for _, c := range []struct {
+		before string
+		inputs rigInputs
+		reason string
+	}{
+		{home + "ln -s ../etc home/l; chown -h 71 home/l", rigInputs{"path": "home/l/f", "content": "x"}, "another user controls"},
+		{home + "ln -s ../etc home/l", rigInputs{"path": "home/l/f", "state": "absent"}, "another user controls"},
+		{home + "mkdir -m 1777 tmp; ln -s ../etc tmp/l; chown -h 71 tmp/l", rigInputs{"path": "tmp/l/d/e", "state": "directory"}, "another user controls"},
+		{home + "ln -s ../etc/f home/f", rigInputs{"path": "home/f", "owner": "71"}, "is a symbolic link, not a regular file"},
+		{home + "ln -s ../etc home/d", rigInputs{"path": "home/d", "state": "directory", "owner": "71"}, "is a symbolic link, not a directory"},
+		{home + "ln etc/f home/f", rigInputs{"path": "home/f", "owner": "71"}, "hard links"},
+		{home + "mkdir home/d", rigInputs{"path": "home/d/f", "guard": "true"}, "cannot prepare a rollback"},
+		{"chmod 1777 .; touch f; chown 71 f", rigInputs{"content": secret}, "set the owner"},
+		{"mkfifo f", rigInputs{"content": "x"}, "special file"},
+		{"ln -s l l", rigInputs{"path": "l/f"}, "too many levels"},
+		{"touch f", rigInputs{"path": "f/g"}, "not a directory"},
+		{"touch f", rigInputs{"state": "link", "target": "x"}, "is a regular file, not a symbolic link"},
+		{"mkdir -p f/g", rigInputs{"state": "absent"}, "not empty"},
+		{"", rigInputs{"path": "d/f"}, "does not exist"},
+		{"", rigInputs{"owner": "no-such-user"}, `user "no-such-user" does not exist`},
+		{"", rigInputs{"content": int64(1)}, "put it in quotes"},
+		{"", rigInputs{"contents": "x"}, "has no input"},
+		{"", rigInputs{"path": "f\nchanged: g"}, "control character"},
+		{"", rigInputs{"state": "directory", "content": "x"}, "requires the state present"},
+		{"", rigInputs{"target": "x"}, "require each other"},
+		{"", rigInputs{"restart": "fleet"}, "refusing to restart"},
+		{"", rigInputs{"reload": "--all"}, "invalid service"},
+		{"", rigInputs{"content": document.SecretMark("/denied", 1)}, "no grant"},
+		{"echo old >f", rigInputs{"content": "x", "validate": "true"}, "must contain %s"},
+		{"echo old >f", rigInputs{"content": "bad line", "validate": "cat %s; false"}, "exited with code 1: bad line"},
+		{"echo old >f", rigInputs{"content": secret, "validate": "cat %s >&2; false"}, "output is hidden"},
+		{"echo old >f", rigInputs{"content": "x", "validate": "false %s", "guard": true}, "not changed"},
+	} {
+		r := newFileRig(t)
+		r.programs(nil)
+		r.secrets["/key"] = "hunter2"
+		r.sh(c.before)
+		inputs, _ := r.at(c.inputs)
+		r.refuses(ensureFile, inputs, c.reason, r.tree)
+	}
+	r := newFileRig(t)
+	for _, path := range []string{"", "/", "f", r.dir + "/d/../f"} {
+		r.refuses(ensureFile, rigInputs{"path": path}, "absolute path", r.tree)
+	}
+}
+
+func TestFileKeepsAttributes(t *testing.T) {
+	r := newFileRig(t)
+	r.sh("echo old >f")
+	// user::rw- user:71:r-- group::--- mask::r-- other::---
+	acl := "\x02\x00\x00\x00" + "\x01\x00\x06\x00\xff\xff\xff\xff" + "\x02\x00\x04\x00\x47\x00\x00\x00" +
+		"\x04\x00\x00\x00\xff\xff\xff\xff" + "\x10\x00\x04\x00\xff\xff\xff\xff" + "\x20\x00\x00\x00\xff\xff\xff\xff"
+	attributes := map[string]string{"user.note": "kept", "system.posix_acl_access": acl}
+	for name, value := range attributes {
+		if err := unix.Setxattr(r.path("f"), name, []byte(value), 0); err != nil {
+			t.Skipf("this file system lacks %s: %v", name, err)
+		}
+	}
+	reader, err := os.Open(r.path("f"))
+	r.must(err)
+	defer reader.Close()
+	r.converges(ensureFile, rigInputs{"path": r.path("f"), "content": "new"}, r.tree)
+	b := make([]byte, 256)
+	for name, value := range attributes {
+		if n, err := unix.Getxattr(r.path("f"), name, b); err != nil || string(b[:n]) != value {
+			t.Errorf("%s was not kept: %v", name, err)
+		}
+	}
+	if n, _ := reader.Read(b); string(b[:n]) != "old\n" {
+		t.Errorf("the file was written in place: a reader got %q", b[:n])
+	}
+}
+
+// withService installs a systemctl whose service rejects the content "bad". The returned function
+// reads what the service has loaded.
+func (r fileRig) withService(state string) func() string {
+	dir := r.programs(map[string]string{"ln": `exec /bin/ln "$@"`, "install": `exec /usr/bin/install "$@"`, "systemctl": `cd "${0%/*}"
+case "$*" in
+show*) printf 'Id=app.service\nLoadState=loaded\nActiveState=` + state + `\n' ;;
+*reload-or-restart*) ! [ -e broken ] && ! grep -qs bad ` + r.path("f") + ` && { cat ` + r.path("f") + ` >>loaded || true; } ;;
+esac`})
+	return func() string { b, _ := os.ReadFile(filepath.Join(dir, "loaded")); return string(b) }
+}
+
+func TestFileReload(t *testing.T) {
+	r := newFileRig(t)
+	loaded := r.withService("active")
+	both := func() string { return r.tree() + loaded() }
+	inputs := rigInputs{"path": r.path("f"), "content": "1", "reload": "app"}
+	if report := r.converges(ensureFile, inputs, both); !strings.HasSuffix(report, ": reload app\n") || loaded() != "1" {
+		t.Errorf("reported %q, loaded %q", report, loaded())
+	}
+
+	broken := filepath.Join(systemPath[0], "broken")
+	r.must(os.WriteFile(broken, nil, 0o600))
+	inputs["content"] = "2"
+	for range 2 {
+		if got := r.run(t.Context(), ensureFile, inputs); got.State != fleet.Failed {
+			t.Errorf("a failed reload: %+v", got)
+		}
+	}
+	r.must(os.Remove(broken))
+	if r.converges(ensureFile, inputs, both); loaded() != "12" {
+		t.Errorf("after the repair, the service loaded %q", loaded())
+	}
+
+	r.refuses(ensureFile, rigInputs{"path": r.path("f"), "content": "3", "reload": "app", "validate": "false %s"}, "not changed", both)
+	if got := r.run(t.Context(), ensureFile, inputs); !strings.HasPrefix(got.stdout, "unchanged") {
+		t.Errorf("rejected content caused a reload: %+v", got)
+	}
+
+	loaded, inputs["content"] = r.withService("inactive"), "4"
+	if report := r.converges(ensureFile, inputs, r.tree); strings.Contains(report, "reload") || loaded() != "" {
+		t.Errorf("a stopped service: reported %q, loaded %q", report, loaded())
+	}
+}
+
+func TestFileRollback(t *testing.T) {
+	for before, want := range map[string]string{"": "", "printf old >f; chown 71:72 f; chmod 640 f": "old", "printf other >g; ln -s g f": "other"} {
+		r := newFileRig(t)
+		loaded := r.withService("active")
+		r.sh(before)
+		r.refuses(ensureFile, rigInputs{"path": r.path("f"), "content": "bad", "mode": "600", "reload": "nftables"}, "rolled back", r.tree)
+		if loaded() != want {
+			t.Errorf("%s: the service loaded %q, want %q", before, loaded(), want)
+		}
+	}
+}
+
+func TestFileGuarded(t *testing.T) {
+	for _, c := range []struct {
+		path, unit, guard string
+		want              bool
+	}{
+		{"/etc/nftables.conf", "", "", true}, {"/etc/netplan/1.yaml", "", "", true}, {"/etc/hosts", "", "false", false},
+		{"/etc/motd", "nginx.service", "", false}, {"/etc/motd", "", "true", true}, {"/srv/f", "wg-quick@wg0.service", "", true},
+	} {
+		if f := (fileSpec{path: c.path, service: fileService{unit: c.unit}, guard: c.guard}); f.guarded() != c.want {
+			t.Errorf("%+v", c)
+		}
+	}
+}
+
+func FuzzParseMode(f *testing.F) {
+	const invalid = -9
+	for text, want := range map[string]int{
+		"": -1, "644": 0o644, "0644": 0o644, "0o644": 0o644, "1777": 0o1777, "02770": 0o2770, "0420": 0o420, "000": 0,
+		"420": invalid, "493": invalid, "64": invalid, "17777": invalid, "u+rw": invalid, "-644": invalid, "0x1a4": invalid, "6_44": invalid,
+	} {
+		if got, err := parseMode(text); (err != nil) != (want == invalid) || err == nil && got != want {
+			f.Errorf("%q: %o, %v", text, got, err)
+		}
+		f.Add(text)
+	}
+	f.Fuzz(func(t *testing.T, text string) {
+		mode, err := parseMode(text)
+		if err == nil && text != "" && (mode > 0o7777 || !strings.HasSuffix(text, fmt.Sprintf("%03o", mode))) {
+			t.Errorf("%q: %o", text, mode)
+		}
+	})
+}

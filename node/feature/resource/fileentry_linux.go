@@ -1,0 +1,283 @@
+package resource
+
+// Access to files in directories that other users control. Every operation is relative to an
+// open directory and follows no link, so a path cannot be redirected after it was checked.
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"fleet/node/fleet"
+)
+
+const maxLinks = 40 // in one path, as in the kernel
+
+// entry is a name in an open directory, and what it referred to when it was opened.
+type entry struct {
+	path, name string
+	dir        *os.File
+	dirStat    unix.Stat_t
+	stat       unix.Stat_t // zero if nothing has the name
+	file       *os.File    // of a regular file or a directory
+	target     string      // of a symbolic link
+	movable    bool        // another user can rename a directory in the path
+}
+
+func fd(f *os.File) int { return int(f.Fd()) }
+
+func openAt(dir int, name string, flags int) (*os.File, error) {
+	n, err := unix.Openat(dir, name, flags|unix.O_NOFOLLOW|unix.O_CLOEXEC|unix.O_NONBLOCK|unix.O_NOCTTY, 0o600)
+	if err != nil {
+		return nil, err
+	}
+	return os.NewFile(uintptr(n), name), nil
+}
+
+// openEntry opens a clean absolute path. It returns fs.ErrNotExist if a parent directory is
+// missing, unless parents says to create it.
+func openEntry(path string, parents bool) (*entry, error) {
+	e, rest := &entry{path: "/"}, strings.Split(path, "/")
+	var err error
+	if e.file, err = openAt(unix.AT_FDCWD, "/", unix.O_DIRECTORY); err != nil {
+		return nil, err
+	}
+	for links := 0; len(rest) > 0 && err == nil; {
+		name := rest[0]
+		if rest = rest[1:]; name == "" {
+			continue
+		}
+		parent := e.path
+		_ = e.dir.Close() // read-only, or nil
+		e = &entry{path: filepath.Join(parent, name), name: name, dir: e.file, movable: e.movable || e.dir != nil && e.replaceable()}
+		err = e.load()
+		if err == nil && len(rest) > 0 && parents && e.kind() == 0 {
+			err = e.mkdir(permissions{-1, -1, 0o755})
+		}
+		switch {
+		case err != nil, len(rest) == 0, e.kind() == unix.S_IFDIR:
+		case e.kind() == 0:
+			err = fs.ErrNotExist
+		case e.kind() != unix.S_IFLNK:
+			err = unix.ENOTDIR
+		case !trusted(e.stat.Uid) || e.replaceable():
+			err = errors.New("refusing to follow a symbolic link that another user controls")
+		case links == maxLinks:
+			err = unix.ELOOP
+		default:
+			links, rest = links+1, append(strings.Split(e.target, "/"), rest...)
+			start := "."
+			if e.path = parent; filepath.IsAbs(e.target) {
+				e.path, start = "/", "/"
+			}
+			e.file, err = openAt(fd(e.dir), start, unix.O_DIRECTORY)
+		}
+	}
+	if err != nil {
+		e.close()
+		return nil, fmt.Errorf("%s: %w", e.path, err)
+	}
+	return e, nil
+}
+
+// load reads what the name refers to. Devices and pipes are not opened.
+func (e *entry) load() (err error) {
+	if err := unix.Fstat(fd(e.dir), &e.dirStat); err != nil {
+		return err
+	}
+	if err := unix.Fstatat(fd(e.dir), e.name, &e.stat, unix.AT_SYMLINK_NOFOLLOW); errors.Is(err, fs.ErrNotExist) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	switch e.kind() {
+	case unix.S_IFLNK:
+		target := make([]byte, unix.PathMax)
+		n, err := unix.Readlinkat(fd(e.dir), e.name, target)
+		e.target = string(target[:max(n, 0)])
+		return err
+	case unix.S_IFREG, unix.S_IFDIR:
+		if e.file, err = openAt(fd(e.dir), e.name, unix.O_RDONLY); err != nil {
+			return err
+		}
+		return unix.Fstat(fd(e.file), &e.stat)
+	}
+	return nil
+}
+
+func (e *entry) close() {
+	_, _ = e.dir.Close(), e.file.Close() // read-only, or nil
+}
+
+// kind returns the file type, such as unix.S_IFREG; 0 if nothing has the name.
+func (e *entry) kind() uint32 { return e.stat.Mode & unix.S_IFMT }
+
+func kindName(kind uint32) string {
+	switch kind {
+	case unix.S_IFREG:
+		return "a regular file"
+	case unix.S_IFDIR:
+		return "a directory"
+	case unix.S_IFLNK:
+		return "a symbolic link"
+	}
+	return "a special file"
+}
+
+func trusted(uid uint32) bool { return uid == 0 || int(uid) == os.Geteuid() }
+
+// exposed reports whether other users can create names in the directory.
+func (e *entry) exposed() bool { return !trusted(e.dirStat.Uid) || e.dirStat.Mode&0o022 != 0 }
+
+// replaceable reports whether other users can remove or rename the entry.
+func (e *entry) replaceable() bool {
+	return e.exposed() && (!trusted(e.dirStat.Uid) || !trusted(e.stat.Uid) || e.dirStat.Mode&unix.S_ISVTX == 0)
+}
+
+// checkLinks refuses a file that may be another user's hard link to a file elsewhere.
+func (e *entry) checkLinks() error {
+	if e.kind() == unix.S_IFREG && e.stat.Nlink > 1 && e.exposed() {
+		return fmt.Errorf("%s has several hard links and is in a directory that another user can write to", e.path)
+	}
+	return nil
+}
+
+// content returns at most limit bytes of a regular file.
+func (e *entry) content(limit int) ([]byte, error) {
+	return io.ReadAll(io.NewSectionReader(e.file, 0, int64(limit)))
+}
+
+// permissions are those of a file. -1 leaves one as it is.
+type permissions struct{ uid, gid, mode int }
+
+func (e *entry) permissions() permissions {
+	return permissions{int(e.stat.Uid), int(e.stat.Gid), int(e.stat.Mode & 0o7777)}
+}
+
+func (p permissions) apply(f *os.File) error {
+	if err := unix.Fchown(fd(f), p.uid, p.gid); err != nil {
+		return fmt.Errorf("set the owner: %w", err)
+	}
+	if err := unix.Fchmod(fd(f), uint32(p.mode)); err != nil {
+		return fmt.Errorf("set the mode: %w", err)
+	}
+	return nil
+}
+
+func (e *entry) mkdir(p permissions) error {
+	if err := unix.Mkdirat(fd(e.dir), e.name, 0o700); err != nil {
+		return err
+	}
+	if err := e.load(); err != nil {
+		return err
+	}
+	if e.kind() != unix.S_IFDIR {
+		return unix.ENOTDIR
+	}
+	return p.apply(e.file)
+}
+
+func (e *entry) remove() error {
+	flags := 0
+	if e.kind() == unix.S_IFDIR {
+		flags = unix.AT_REMOVEDIR
+	}
+	if err := unix.Unlinkat(fd(e.dir), e.name, flags); err != nil {
+		return err
+	}
+	return e.dir.Sync()
+}
+
+// replace renames what create makes to the entry's name. The temporary name is always the same,
+// so that the next run removes what a crash left. It is hidden, and includes such as *.conf skip it.
+func (e *entry) replace(create func(temporary string) error) error {
+	temporary := ".fleet-" + fleet.Sum([]byte(e.name)).String()[:16] + "~"
+	_ = unix.Unlinkat(fd(e.dir), temporary, 0) // create fails if it is still there
+	defer unix.Unlinkat(fd(e.dir), temporary, 0)
+	if err := create(temporary); err != nil {
+		return err
+	}
+	if err := unix.Renameat(fd(e.dir), temporary, fd(e.dir), e.name); err != nil {
+		return fmt.Errorf("replace the file: %w", err)
+	}
+	return e.dir.Sync()
+}
+
+func (e *entry) symlink(target string, p permissions) error {
+	return e.replace(func(temporary string) error {
+		if err := unix.Symlinkat(target, fd(e.dir), temporary); err != nil {
+			return err
+		}
+		link, err := openAt(fd(e.dir), temporary, unix.O_PATH)
+		if err != nil {
+			return err
+		}
+		defer link.Close()
+		if _, err := unix.Readlinkat(fd(link), "", make([]byte, 1)); err != nil {
+			return fmt.Errorf("the new link was replaced: %w", err)
+		}
+		return unix.Fchownat(fd(link), "", p.uid, p.gid, unix.AT_EMPTY_PATH)
+	})
+}
+
+// write replaces the file atomically, and keeps its extended attributes. If accept is not nil, it
+// gets the path of the finished copy first.
+func (e *entry) write(content []byte, p permissions, accept func(path string) error) error {
+	return e.replace(func(temporary string) error {
+		f, err := openAt(fd(e.dir), temporary, unix.O_WRONLY|unix.O_CREAT|unix.O_EXCL)
+		if err != nil {
+			return fmt.Errorf("create a temporary file: %w", err)
+		}
+		// The old ACL may allow more than the new mode, so the content comes after both.
+		if e.kind() == unix.S_IFREG {
+			err = copyAttributes(e.file, f)
+		}
+		if err == nil {
+			err = p.apply(f)
+		}
+		if err == nil {
+			_, err = f.Write(content)
+		}
+		if err == nil { // a write can clear the setuid bit
+			err = p.apply(f)
+		}
+		if err = errors.Join(err, f.Sync(), f.Close()); err != nil || accept == nil {
+			return err
+		}
+		return accept(filepath.Join(filepath.Dir(e.path), temporary))
+	})
+}
+
+// copyAttributes copies extended attributes, including the ACL and the SELinux label, except
+// those that vouch for the old content.
+func copyAttributes(from, to *os.File) error {
+	const maxAttribute = 64 << 10 // the kernel's limit
+	buffer := make([]byte, maxAttribute)
+	n, err := unix.Flistxattr(fd(from), buffer)
+	if errors.Is(err, unix.ENOTSUP) {
+		return nil
+	} else if err != nil {
+		return fmt.Errorf("list extended attributes: %w", err)
+	}
+	_ = unix.Fremovexattr(fd(to), "system.posix_acl_access") // inherited from the directory, if any
+	for name := range strings.SplitSeq(string(buffer[:n]), "\x00") {
+		switch name {
+		case "", "security.capability", "security.ima", "security.evm":
+			continue
+		}
+		n, err := unix.Fgetxattr(fd(from), name, buffer)
+		if err == nil {
+			err = unix.Fsetxattr(fd(to), name, buffer[:n], 0)
+		}
+		if err != nil && !errors.Is(err, unix.ENOTSUP) { // a mount option can fix the label
+			return fmt.Errorf("copy the extended attribute %q: %w", name, err)
+		}
+	}
+	return nil
+}

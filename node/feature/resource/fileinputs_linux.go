@@ -1,0 +1,83 @@
+package resource
+
+// What the file and user actions share: reading many inputs, and taking turns.
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"hash/crc32"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"unicode"
+)
+
+// inputReader reads inputs, and keeps the first error.
+type inputReader struct {
+	s   *step
+	err error
+}
+
+func (in *inputReader) note(err error) { in.err = cmp.Or(in.err, err) }
+
+func (in *inputReader) texts(name string) []string {
+	texts, err := in.s.texts(name)
+	in.note(err)
+	return texts
+}
+
+func (in *inputReader) choice(name string, words ...string) string {
+	word, err := in.s.choice(name, words...)
+	in.note(err)
+	return word
+}
+
+func (in *inputReader) flag(name string, absent bool) bool {
+	on, err := in.s.flag(name, absent)
+	in.note(err)
+	return on
+}
+
+// line returns one line of text without the white space around it.
+func (in *inputReader) line(name string) string {
+	text, err := in.s.text(name)
+	in.note(err)
+	if text = strings.TrimSpace(text); strings.ContainsFunc(text, unicode.IsControl) {
+		in.note(fmt.Errorf("input %s contains a control character", name))
+	}
+	return text
+}
+
+// path returns a clean absolute path, or "".
+func (in *inputReader) path(name string) string {
+	path := in.line(name)
+	if path == "" {
+		return ""
+	}
+	if !filepath.IsAbs(path) || slices.Contains(strings.Split(path, "/"), "..") {
+		in.note(fmt.Errorf(`input %s: invalid value %.200q: expected an absolute path without ".."`, name, path))
+	}
+	return filepath.Clean(path)
+}
+
+var resourceLocks = sync.OnceValue(func() (locks [64]chan struct{}) {
+	for i := range locks {
+		locks[i] = make(chan struct{}, 1)
+	}
+	return locks
+})
+
+// lockResource keeps two steps from changing one resource at once. Names can share a lock, so a
+// step holds only one.
+func lockResource(ctx context.Context, name string) (release func(), err error) {
+	locks := resourceLocks()
+	lock := locks[crc32.ChecksumIEEE([]byte(name))%uint32(len(locks))]
+	select {
+	case lock <- struct{}{}:
+		return func() { <-lock }, nil
+	case <-ctx.Done():
+		return nil, context.Cause(ctx)
+	}
+}

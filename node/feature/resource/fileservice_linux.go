@@ -1,0 +1,133 @@
+package resource
+
+// The reload or restart that follows a change of a file.
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"fleet/node/fleet"
+	"fleet/node/lib/private"
+)
+
+// reloadsDir has an empty file for each reload that is owed. It is created before the change, so
+// that the next run makes up for a reload that failed or was interrupted.
+const reloadsDir = "reloads"
+
+// fileService is the service that reads a file. The zero value is none.
+type fileService struct {
+	unit string
+	verb string // "reload" or "restart"
+}
+
+func newFileService(reload, restart string) (v fileService, err error) {
+	switch {
+	case reload != "" && restart != "":
+		return v, errors.New("set only one of the inputs reload and restart")
+	case reload != "":
+		v.verb = "reload"
+	case restart != "":
+		v.verb = "restart"
+	default:
+		return v, nil
+	}
+	if v.unit, err = serviceUnit(cmp.Or(reload, restart)); err != nil {
+		return v, fmt.Errorf("input %s: %w", v.verb, err)
+	} else if v.unit == agentUnit {
+		return v, fmt.Errorf("input %s: refusing to %[1]s the fleet agent, which runs this step", v.verb)
+	}
+	return v, nil
+}
+
+func (v fileService) String() string { return v.verb + " " + strings.TrimSuffix(v.unit, ".service") }
+
+// command returns the verb of systemctl.
+func (v fileService) command() string {
+	return strings.Replace(v.verb, "reload", "reload-or-restart", 1)
+}
+
+func (v fileService) marker(s *step, path string) string {
+	return filepath.Join(s.guard.host.File(reloadsDir), fleet.Sum([]byte(v.unit+" "+path)).String())
+}
+
+func (v fileService) owe(s *step, path string) error {
+	if v.unit == "" {
+		return nil
+	}
+	marker := v.marker(s, path)
+	if err := os.MkdirAll(filepath.Dir(marker), 0o700); err != nil {
+		return err
+	}
+	return errors.Join(private.Replace(marker, nil, 0o600), private.SyncDir(filepath.Dir(filepath.Dir(marker))))
+}
+
+// finish makes the reload, if one is owed.
+func (v fileService) finish(ctx context.Context, s *step, path string) error {
+	if v.unit == "" {
+		return nil
+	}
+	if _, err := os.Stat(v.marker(s, path)); errors.Is(err, fs.ErrNotExist) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	if err := v.change(ctx, s); err != nil || s.check || s.verifying {
+		return err
+	}
+	return os.Remove(v.marker(s, path))
+}
+
+func (v fileService) change(ctx context.Context, s *step) error {
+	if due, err := v.due(ctx, s); !due {
+		return err
+	}
+	return s.change(v.String(), func() error { return v.apply(ctx, s) })
+}
+
+// due reports whether the service needs to be told. One that was stopped stays stopped, and reads
+// the file when it starts. One that failed, perhaps because of an earlier content, is started.
+func (v fileService) due(ctx context.Context, s *step) (bool, error) {
+	if v.unit == "" {
+		return false, nil
+	}
+	u, err := showUnit(ctx, s, v.unit)
+	if err == nil && u["LoadState"] == "not-found" && !s.check {
+		err = u.usable()
+	}
+	if err != nil {
+		return false, fmt.Errorf("%s: %s: %w", s.subject, v, err)
+	}
+	return u["ActiveState"] != "inactive", nil
+}
+
+// apply starts only one process of the step, because the next agent takes them back by position.
+func (v fileService) apply(ctx context.Context, s *step) error {
+	unit := &service{step: s}
+	err := unit.load(ctx, v.unit)
+	if err == nil && unit.unit["NeedDaemonReload"] == "yes" {
+		err = runDetached(ctx, []string{"systemctl", "daemon-reload"})
+	}
+	if err == nil && unit.unit["ActiveState"] == "failed" { // clears the start limit
+		err = runDetached(ctx, []string{"systemctl", "reset-failed", "--", v.unit})
+	}
+	if err == nil {
+		err = unit.systemctl(ctx, v.command(), "--", v.unit)
+	}
+	before := unit.unit["InvocationID"]
+	if err == nil {
+		err = unit.load(ctx, v.unit)
+	}
+	if err == nil && (!unit.unit.running() || unit.unit["InvocationID"] != before) {
+		err = unit.staysUp(ctx)
+	}
+	if err != nil {
+		return fmt.Errorf("%s: %w", v, err)
+	}
+	return nil
+}

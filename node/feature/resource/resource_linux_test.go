@@ -1,0 +1,206 @@
+package resource
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"fleet/node/command/runcmd"
+	"fleet/node/document"
+	"fleet/node/fleet"
+	"fleet/node/system/process"
+)
+
+// rig runs steps on a host whose data directory is temporary.
+type rig struct {
+	t       *testing.T
+	data    string
+	secrets map[string]string
+	started [][]string // arguments of the step's processes
+}
+
+type rigInputs = map[string]any
+
+func newRig(t *testing.T) *rig { return &rig{t: t, data: t.TempDir(), secrets: map[string]string{}} }
+
+func (r *rig) File(name string) string { return filepath.Join(r.data, name) }
+
+type rigResult struct {
+	runcmd.Outcome
+	stdout, stderr string
+}
+
+func (r *rig) run(ctx context.Context, ensure action, inputs rigInputs, edit ...func(*runcmd.Task)) rigResult {
+	var stdout, stderr bytes.Buffer
+	task := (&runcmd.Task{
+		Step: &document.Step{Action: "fleet:test", Inputs: inputs}, Account: process.Account{Own: true}, Stdout: &stdout, Stderr: &stderr,
+		Env: []string{"PATH=/usr/sbin:/usr/bin:/sbin:/bin", "SSM_Content=private"},
+		Start: func(ctx context.Context, spec process.Spec) (process.Exit, error) {
+			r.started = append(r.started, spec.Args)
+			return process.Run(ctx, spec)
+		},
+	}).WithSecrets(func(_ context.Context, name string, _ uint32) (string, error) {
+		if value, ok := r.secrets[name]; ok {
+			return value, nil
+		}
+		return "", errors.New("no grant for " + name)
+	})
+	for _, f := range edit {
+		f(task)
+	}
+	o := plugin{New(r), ensure}.Run(ctx, task)
+	for _, secret := range r.secrets {
+		if all := o.Reason + stdout.String() + stderr.String() + strings.Join(slices.Concat(r.started...), " "); strings.Contains(all, strings.TrimSpace(secret)) {
+			r.t.Errorf("a secret was revealed: %s", all)
+		}
+	}
+	return rigResult{o, stdout.String(), stderr.String()}
+}
+
+// converges requires that check mode reports a change and leaves snapshot as it is, that a run
+// makes the change, and that later runs change nothing. It returns the report of the change.
+func (r *rig) converges(ensure action, inputs rigInputs, snapshot func() string) (report string) {
+	r.t.Helper()
+	defer delete(inputs, "check")
+	for i, prefix := range []string{fleet.WouldChangePrefix, fleet.ChangedPrefix, "unchanged: ", "unchanged: "} {
+		inputs["check"] = i%3 == 0
+		before := snapshot()
+		got := r.run(r.t.Context(), ensure, inputs)
+		if got.State != fleet.Success || !strings.HasPrefix(got.stdout, prefix) {
+			r.t.Fatalf("%v: got %+v, want %q", inputs, got, prefix)
+		}
+		if after := snapshot(); (after != before) != (i == 1) {
+			r.t.Fatalf("%v: reported %q\nbefore:\n%s\nafter:\n%s", inputs, got.stdout, before, after)
+		}
+		if i == 1 {
+			report = got.stdout
+		}
+	}
+	return report
+}
+
+// refuses requires that a run fails and leaves snapshot as it is.
+func (r *rig) refuses(ensure action, inputs rigInputs, reason string, snapshot func() string) {
+	r.t.Helper()
+	before := snapshot()
+	if got := r.run(r.t.Context(), ensure, inputs); got.State != fleet.Failed || !strings.Contains(got.Reason, reason) {
+		r.t.Errorf("%v: got %+v, want %q", inputs, got, reason)
+	}
+	if after := snapshot(); after != before {
+		r.t.Errorf("%v failed, but changed\n%s\nto\n%s", inputs, before, after)
+	}
+}
+
+// programs puts shell scripts in place of the system's programs, and returns their directory.
+func (r *rig) programs(scripts map[string]string) string {
+	dir, old := r.t.TempDir(), systemPath
+	for name, script := range scripts {
+		r.must(os.WriteFile(filepath.Join(dir, name), []byte("#!/bin/sh\n"+script+"\n"), 0o755))
+	}
+	r.must(os.Symlink("/bin/sh", filepath.Join(dir, "sh")))
+	systemPath = []string{dir}
+	r.t.Cleanup(func() { systemPath = old })
+	return dir
+}
+
+func (r *rig) must(err error) {
+	r.t.Helper()
+	if err != nil {
+		r.t.Fatal(err)
+	}
+}
+
+func TestConverge(t *testing.T) {
+	for _, c := range []struct {
+		name           string
+		check          any
+		needed, done   int // changes until the state is reached, and those made
+		stdout, reason string
+	}{
+		{name: "in sync", stdout: "unchanged: x\n"},
+		{name: "corrected", needed: 1, done: 1, stdout: "changed: x: fix\n"},
+		{name: "second pass", needed: 2, done: 2, stdout: "changed: x: fix\n"},
+		{name: "no effect", needed: 9, done: 2, stdout: "changed: x: fix\n", reason: "x: the change did not take effect: fix"},
+		{name: "check", check: " Yes", needed: 1, stdout: "would change: x: fix\n"},
+		{name: "invalid check", check: "ture", needed: 1, reason: `input check: invalid value "ture": expected true, false, yes, no`},
+	} {
+		done := 0
+		got := newRig(t).run(t.Context(), func(_ context.Context, s *step) error {
+			if s.subject = "x"; done == c.needed {
+				return nil
+			}
+			return s.change("fix", func() error { done++; return nil })
+		}, rigInputs{"check": c.check})
+		if got.stdout != c.stdout || got.Reason != c.reason || done != c.done || (got.State == fleet.Success) != (c.reason == "") {
+			t.Errorf("%s: %+v after %d changes", c.name, got, done)
+		}
+	}
+}
+
+func TestOutcomes(t *testing.T) {
+	r := newRig(t)
+	failing := func(_ context.Context, s *step) error {
+		return s.change("fix", func() error { return errors.New("broken") })
+	}
+	if got := r.run(t.Context(), failing, nil); got.State != fleet.Failed || got.stdout != "" || !strings.Contains(got.stderr, "broken") {
+		t.Errorf("a failed change: %+v", got)
+	}
+	if got := r.run(t.Context(), failing, nil, func(t *runcmd.Task) { t.Account.Own = false }); !strings.Contains(got.Reason, "another user") {
+		t.Errorf("as another user: %+v", got)
+	}
+	if got := r.run(t.Context(), func(context.Context, *step) error { return skip("n/a") }, nil); !got.Skipped || got.State != fleet.Success {
+		t.Errorf("skipped: %+v", got)
+	}
+	ctx, stop := context.WithCancel(t.Context())
+	got := r.run(ctx, func(ctx context.Context, s *step) error {
+		stop()
+		_, err := s.read(ctx, "sleep", "600")
+		return err
+	}, nil)
+	if got.State != fleet.Interrupted {
+		t.Errorf("stopped: %+v", got)
+	}
+}
+
+func TestStepInputs(t *testing.T) {
+	tree, err := document.Tree([]byte("version: 1.10\nports: [22, '80', '']\nmap: {a: b}"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	s := &step{Task: &runcmd.Task{Step: &document.Step{Inputs: tree.(map[string]any)}}}
+	for name, want := range map[string][]string{"version": {"1.10"}, "ports": {"22", "80"}, "absent": nil} {
+		if got, err := s.texts(name); err != nil || !slices.Equal(got, want) {
+			t.Errorf("%s: %q, %v", name, got, err)
+		}
+	}
+	for _, name := range []string{"ports", "map"} {
+		if got, err := s.text(name); err == nil {
+			t.Errorf("%s as one value: %q", name, got)
+		}
+	}
+	if err := s.only("version", "ports"); err == nil || !strings.Contains(err.Error(), `"map"`) {
+		t.Errorf("an unknown input: %v", err)
+	}
+}
+
+func TestStepPrograms(t *testing.T) {
+	r := newRig(t)
+	r.programs(map[string]string{"show": `cat; echo "$LC_ALL/$SSM_Content/$1"; printf 'first\nlast\n' >&2; exit 3`})
+	got := r.run(t.Context(), func(ctx context.Context, s *step) error {
+		if out, err := s.feed(ctx, "in ", "show", "a $b"); out != "in C//a $b\n" || exitCode(err) != 3 {
+			t.Errorf("feed: %q, %v", out, err)
+		}
+		if _, err := s.read(ctx, "missing"); exitCode(err) != -1 {
+			t.Errorf("a missing program: %v", err)
+		}
+		return s.run(ctx, process.Spec{Args: []string{"show"}})
+	}, nil)
+	if got.Reason != "show exited with code 3: last" || got.stdout != "" || !strings.Contains(got.stderr, "C//\n") {
+		t.Errorf("run: %+v", got)
+	}
+}

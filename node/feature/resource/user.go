@@ -1,8 +1,0 @@
-package resource
-
-import (
-	"context"
-	"errors"
-)
-
-func ensureUser(context.Context, *step) error { return errors.New("not implemented") }

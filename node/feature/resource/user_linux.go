@@ -1,0 +1,238 @@
+package resource
+
+// The action fleet:user.
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"unicode"
+
+	"fleet/node/system/process"
+)
+
+// userSpec is the wanted state of a local account. Empty fields are left as they are.
+type userSpec struct {
+	name, uid, group, shell, home, comment, hash string
+	groups, keys                                 []string
+	absent, system, exclusive, lock, unlock      bool
+}
+
+var (
+	userName     = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9_.-]{0,30}[A-Za-z0-9_.$-]?$`) })
+	passwordHash = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^(\*|\$[0-9a-z]+\$[A-Za-z0-9./$=,+-]+)$`) })
+)
+
+// lockedSince is the expiry day of a locked account. A locked password alone still allows SSH keys.
+const lockedSince = "1"
+
+func readUserSpec(ctx context.Context, s *step) (*userSpec, error) {
+	in, u := &inputReader{s: s}, &userSpec{}
+	in.note(s.only("name", "state", "uid", "group", "groups", "shell", "home", "comment", "system", "locked", "passwordHash", "authorizedKeys", "exclusiveKeys"))
+	u.name, u.uid, u.group, u.comment = in.line("name"), in.line("uid"), in.line("group"), in.line("comment")
+	u.shell, u.home = in.path("shell"), in.path("home")
+	u.absent = in.choice("state", "present", "absent") == "absent"
+	u.system, u.exclusive = in.flag("system", false), in.flag("exclusiveKeys", false)
+	u.lock, u.unlock = in.flag("locked", false), !in.flag("locked", true)
+	for _, text := range in.texts("groups") {
+		for name := range strings.SplitSeq(text, ",") {
+			if name = strings.TrimSpace(name); name != "" && !slices.Contains(u.groups, name) {
+				u.groups = append(u.groups, name)
+			}
+		}
+	}
+	keys, err := parseKeys(in.texts("authorizedKeys"))
+	u.keys = keys
+	hash := strings.Join(in.texts("passwordHash"), " ")
+	if err := cmp.Or(in.err, err); err != nil {
+		return nil, err
+	}
+	if !u.absent {
+		if hash, _, err = s.OpenSecrets(ctx, hash); err != nil {
+			return nil, err
+		}
+		u.hash = strings.TrimSpace(hash)
+	}
+	uid, validID := parseID(u.uid)
+	_, numeric := parseID(u.name)
+	switch {
+	case !userName().MatchString(u.name) || numeric:
+		return nil, fmt.Errorf("input name: invalid user name %.64q", u.name)
+	case u.uid != "" && !validID:
+		return nil, fmt.Errorf("input uid: invalid value %.40q: expected a number", u.uid)
+	case strings.Contains(u.comment+u.home+u.shell, ":"):
+		return nil, errors.New("the inputs comment, home and shell cannot contain a colon")
+	case strings.ContainsFunc(strings.Join(u.groups, ""), unicode.IsControl):
+		return nil, errors.New("input groups: a name contains a control character")
+	case u.hash != "" && !passwordHash().MatchString(u.hash):
+		return nil, errors.New("input passwordHash: expected a hash such as the output of openssl passwd -6, or * for no password")
+	case validID:
+		u.uid = strconv.Itoa(uid)
+	}
+	return u, nil
+}
+
+func ensureUser(ctx context.Context, s *step) error {
+	u, err := readUserSpec(ctx, s)
+	if err != nil {
+		return err
+	}
+	s.subject = "user " + u.name
+	release, err := lockResource(ctx, "users")
+	if err != nil {
+		return err
+	}
+	defer release()
+	account, err := localRecord("passwd", fieldName, u.name)
+	switch root := u.name == "root" || account != nil && account[fieldID] == "0"; {
+	case err != nil:
+		return err
+	case root && (u.absent || u.lock || u.uid != "" && u.uid != "0"):
+		return fmt.Errorf("refusing to remove, lock or renumber %s, which is the superuser", u.name)
+	case u.absent && account == nil:
+		return nil
+	case u.absent:
+		return u.change(ctx, s, "remove", "userdel")
+	}
+	what, args, err := u.differences(ctx, s, account)
+	switch {
+	case err != nil:
+	case account == nil:
+		if args, err = u.creationOptions(args); err == nil {
+			err = u.change(ctx, s, "create", "useradd", args...)
+		}
+	case len(args) > 0:
+		err = u.change(ctx, s, "set "+strings.Join(what, ", "), "usermod", args...)
+	}
+	if err != nil {
+		return err
+	}
+	if account, err = localRecord("passwd", fieldName, u.name); account == nil {
+		return err
+	}
+	if err := u.ensurePassword(ctx, s); err != nil {
+		return err
+	}
+	return u.ensureKeys(s, account)
+}
+
+func (u *userSpec) change(ctx context.Context, s *step, what, program string, args ...string) error {
+	return s.change(what, func() error {
+		return s.run(ctx, process.Spec{Args: slices.Concat([]string{program}, args, []string{"--", u.name})})
+	})
+}
+
+// differences compares an account, which may be nil. It returns options for useradd or usermod.
+func (u *userSpec) differences(ctx context.Context, s *step, account []string) (what, args []string, err error) {
+	exists := account != nil
+	if !exists {
+		account = make([]string, accountFields)
+	}
+	gid := ""
+	if u.group != "" {
+		id, err := s.lookUpID(ctx, "group", u.group)
+		if err != nil {
+			return nil, nil, err
+		}
+		gid = strconv.Itoa(id)
+	}
+	for _, f := range []struct{ name, option, has, want, shown string }{
+		{"uid", "-u", account[fieldID], u.uid, u.uid},
+		{"group", "-g", account[fieldGID], gid, u.group},
+		{"comment", "-c", account[fieldComment], u.comment, strconv.Quote(u.comment)},
+		{"home", "-d", filepath.Clean(account[fieldHome]), u.home, u.home},
+		{"shell", "-s", account[fieldShell], u.shell, u.shell},
+	} {
+		if f.want != "" && f.want != f.has {
+			what, args = append(what, f.name+" "+f.shown), append(args, f.option, f.want)
+		}
+	}
+	var missing []string
+	for _, name := range u.groups {
+		field := fieldName
+		if _, numeric := parseID(name); numeric {
+			field = fieldID
+		}
+		switch group, err := localRecord("group", field, name); {
+		case err != nil:
+			return nil, nil, err
+		case group == nil && !s.check:
+			return nil, nil, fmt.Errorf("local group %.64q does not exist", name)
+		case group == nil || !slices.Contains(strings.Split(group[fieldMembers], ","), u.name):
+			missing = append(missing, name)
+		}
+	}
+	if len(missing) > 0 {
+		what, args = append(what, "member of "+strings.Join(missing, ",")), append(args, "-G", strings.Join(missing, ","))
+		if exists {
+			args = append(args, "-a")
+		}
+	}
+	return what, args, nil
+}
+
+func (u *userSpec) creationOptions(args []string) ([]string, error) {
+	if u.system {
+		args = append(args, "-r")
+	}
+	if !u.system || u.home != "" || len(u.keys) > 0 {
+		args = append(args, "-m")
+	}
+	group, err := localRecord("group", fieldName, u.name)
+	if u.group == "" && group != nil { // useradd would fail to create it
+		args = append(args, "-g", group[fieldID])
+	}
+	return args, err
+}
+
+// ensurePassword sets the password hash and the lock.
+func (u *userSpec) ensurePassword(ctx context.Context, s *step) error {
+	if u.hash == "" && !u.lock && !u.unlock {
+		return nil
+	}
+	shadow, err := localRecord("shadow", fieldName, u.name)
+	if shadow == nil {
+		return cmp.Or(err, fmt.Errorf("%s has no entry in /etc/shadow", s.subject))
+	}
+	hash := strings.TrimLeft(shadow[fieldPassword], "!")
+	marked, expired := hash != shadow[fieldPassword], shadow[fieldExpires] == lockedSince
+	lockedHash := marked && hash != "" && hash != "*" // a new account has "!" without a hash
+	if u.hash != "" && u.hash != hash {
+		line := u.name + ":" + u.hash + "\n"
+		if marked = u.lock || !u.unlock && (lockedHash || marked && expired); marked {
+			line = u.name + ":!" + u.hash + "\n"
+		}
+		lockedHash = marked
+		err := s.change("set the password", func() error {
+			_, err := s.feed(ctx, line, "chpasswd", "-e")
+			if e, ok := errors.AsType[*exitError](err); ok {
+				e.stderr = strings.ReplaceAll(e.stderr, u.hash, "***")
+			}
+			return err
+		})
+		if err != nil {
+			return err
+		}
+	}
+	var args []string
+	if u.unlock && lockedHash {
+		args = append(args, "-U")
+	}
+	if u.unlock && expired {
+		args = append(args, "-e", "")
+	}
+	switch {
+	case len(args) > 0:
+		return u.change(ctx, s, "unlock", "usermod", args...)
+	case u.lock && !(marked && expired):
+		return u.change(ctx, s, "lock", "usermod", "-L", "-e", "1970-01-02")
+	}
+	return nil
+}

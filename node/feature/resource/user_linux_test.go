@@ -1,0 +1,156 @@
+package resource
+
+import (
+	"bytes"
+	"crypto/ed25519"
+	"fmt"
+	"os/exec"
+	"strings"
+	"testing"
+
+	"golang.org/x/crypto/ssh"
+
+	"fleet/node/document"
+)
+
+// newUserRig runs the real useradd and its relatives in a mount namespace, in which /etc, /home,
+// /var and /run are directories of the test.
+func newUserRig(t *testing.T) fileRig {
+	r := newFileRig(t)
+	if err := exec.Command("unshare", "--mount", "true").Run(); err != nil {
+		t.Skipf("requires mount namespaces: %v", err)
+	}
+	r.sh(`mkdir etc etc/skel home; echo 'USERGROUPS_ENAB yes' >etc/login.defs
+		echo root:x:0:0::/root:/bin/sh >etc/passwd; echo toor:x:0:0::/root:/bin/sh >>etc/passwd; echo 'root:*:1::::::' >etc/shadow
+		printf 'root:x:0:\nops:x:50:\nweb:x:51:\n' >etc/group`)
+	scripts := map[string]string{}
+	for _, name := range []string{"useradd", "usermod", "userdel", "chpasswd"} {
+		path := lookPath(name)
+		if path == "" {
+			t.Skipf("requires %s", name)
+		}
+		scripts[name] = fmt.Sprintf(`exec unshare --mount --propagation private sh -ec '
+			mount -n --bind "$0/home" /home; mount -n -t tmpfs none /var/log; mount -n -t tmpfs none /run; mount -n --bind "$0/etc" /etc
+			exec "$@"' %q %q "$@"`, r.dir, path)
+	}
+	r.programs(scripts)
+	old := accountDir
+	accountDir = r.path("etc")
+	t.Cleanup(func() { accountDir = old })
+	return r
+}
+
+func (r fileRig) wantRecord(database, name string, field int, want string) {
+	r.t.Helper()
+	if record, err := localRecord(database, fieldName, name); record == nil || record[field] != want {
+		r.t.Errorf("%s: %q, %v: want %q in field %d", database, record, err, want, field)
+	}
+}
+
+func testPublicKey(n byte) string {
+	key, _ := ssh.NewPublicKey(ed25519.NewKeyFromSeed(bytes.Repeat([]byte{n}, ed25519.SeedSize)).Public())
+	return strings.TrimSpace(string(ssh.MarshalAuthorizedKey(key)))
+}
+
+func TestUser(t *testing.T) {
+	r := newUserRig(t)
+	r.secrets["/hash"], r.secrets["/next"] = "$6$salt$first\n", "$y$j9T$salt$second"
+	set := func(inputs rigInputs) {
+		t.Helper()
+		if inputs["name"] == nil {
+			inputs["name"] = "ann"
+		}
+		r.converges(ensureUser, inputs, r.tree)
+	}
+	home := r.path("home/ann")
+	set(rigInputs{
+		"uid": int64(1500), "groups": "ops", "shell": "/bin/sh", "home": home + "/", "comment": "-Ann O'Neil, é",
+		"passwordHash": document.SecretMark("/hash", 1), "authorizedKeys": []any{testPublicKey(1) + " laptop\r\n"},
+	})
+	if got, _ := localRecord("passwd", fieldName, "ann"); strings.Join(got[:7], ":") != "ann:x:1500:1500:-Ann O'Neil, é:"+home+":/bin/sh" {
+		t.Errorf("passwd: %q", got)
+	}
+	r.wantRecord("shadow", "ann", fieldPassword, "$6$salt$first")
+	r.want("home/ann/.ssh", "drwx------ 1500:1500 ")
+	r.want("home/ann/.ssh/authorized_keys", "-rw------- 1500:1500 "+testPublicKey(1)+" laptop\n")
+
+	set(rigInputs{"groups": []any{"51, web"}, "group": "ops", "shell": "/bin/false"})
+	r.wantRecord("group", "ops", fieldMembers, "ann")
+	r.wantRecord("group", "web", fieldMembers, "ann")
+	r.wantRecord("passwd", "ann", fieldGID, "50")
+
+	set(rigInputs{"locked": true})
+	r.wantRecord("shadow", "ann", fieldExpires, "1")
+	set(rigInputs{"passwordHash": document.SecretMark("/next", 1)})
+	r.wantRecord("shadow", "ann", fieldPassword, "!$y$j9T$salt$second")
+	set(rigInputs{"locked": "False"})
+	r.wantRecord("shadow", "ann", fieldPassword, "$y$j9T$salt$second")
+	r.wantRecord("shadow", "ann", fieldExpires, "")
+
+	set(rigInputs{"authorizedKeys": testPublicKey(2)})
+	set(rigInputs{"authorizedKeys": "restrict " + testPublicKey(1)})
+	r.want("home/ann/.ssh/authorized_keys", "-rw------- 1500:50 "+testPublicKey(2)+"\nrestrict "+testPublicKey(1)+"\n")
+	set(rigInputs{"authorizedKeys": testPublicKey(2), "exclusiveKeys": true})
+	set(rigInputs{"state": "absent"})
+	r.want("home/ann/.ssh/authorized_keys", "-rw------- 1500:50 "+testPublicKey(2)+"\n")
+
+	// Its group exists already. Unlocking must not leave an empty password.
+	set(rigInputs{"name": "web", "system": true, "locked": true})
+	set(rigInputs{"name": "web", "locked": false})
+	r.wantRecord("passwd", "web", fieldGID, "51")
+	r.wantRecord("passwd", "web", fieldID, "999")
+	r.wantRecord("shadow", "web", fieldPassword, "!")
+	r.want("home/web", "absent")
+}
+
+func TestUserRefusals(t *testing.T) {
+	r := newUserRig(t)
+	r.secrets["/plain"] = "hunter2"
+	for reason, cases := range map[string][]rigInputs{
+		"superuser":         {{"name": "root", "state": "absent"}, {"name": "toor", "state": "absent"}, {"name": "root", "locked": true}, {"name": "root", "uid": "5"}},
+		"invalid user name": {{"name": "-r"}, {"name": "a:b"}, {"name": "1000"}, {"name": "../x"}, {}},
+		"does not exist":    {{"name": "ann", "group": "none"}, {"name": "ann", "groups": "ops,none"}},
+		"expected a hash":   {{"name": "ann", "passwordHash": document.SecretMark("/plain", 1)}, {"name": "ann", "passwordHash": "$6$a$b\nroot:$6$a$b"}},
+		"SSH public key":    {{"name": "ann", "authorizedKeys": "~/.ssh/id_ed25519.pub"}},
+		"expected a number": {{"name": "ann", "uid": "-1"}},
+		"colon":             {{"name": "ann", "comment": "a:b"}},
+		"absolute path":     {{"name": "ann", "shell": "bash"}},
+		"not unique":        {{"name": "ann", "uid": "0"}},
+	} {
+		for _, inputs := range cases {
+			r.refuses(ensureUser, inputs, reason, r.tree)
+		}
+	}
+	r.sh("echo ann:x:71:71::$PWD/home/ann:/bin/sh >>etc/passwd; mkdir -m 700 private; echo private >private/authorized_keys")
+	for plant, reason := range map[string]string{
+		"ln -s ../../private .ssh":                                "is a symbolic link",
+		"mkdir .ssh; ln -s ../../../private/authorized_keys .ssh": "is a symbolic link",
+		"mkdir .ssh; chown 71 .ssh; ln ../../private/* .ssh":      "hard links",
+		"mkdir .ssh; mkfifo .ssh/authorized_keys":                 "special file",
+		"mkdir -m 700 .ssh":                                       "sshd cannot read it",
+		"rmdir ../ann":                                            "home directory",
+	} {
+		r.sh("rm -rf home/ann; mkdir home/ann; chown 71 home/ann; cd home/ann; " + plant)
+		r.refuses(ensureUser, rigInputs{"name": "ann", "authorizedKeys": testPublicKey(1)}, reason, r.tree)
+	}
+}
+
+func FuzzMergeKeys(f *testing.F) {
+	f.Add("# mine\n"+testPublicKey(1)+" old\r\njunk\n"+testPublicKey(2), testPublicKey(1)+" new\n"+testPublicKey(3), false)
+	f.Add(testPublicKey(2), `from="10.0.0.1" `+testPublicKey(1), true)
+	f.Fuzz(func(t *testing.T, old, given string, exclusive bool) {
+		keys, err := parseKeys([]string{given})
+		if err != nil {
+			return
+		}
+		content, _, _ := mergeKeys(old, keys, exclusive)
+		for _, key := range keys {
+			if !strings.Contains(content, key) {
+				t.Errorf("%q is missing from %q", key, content)
+			}
+		}
+		if again, added, removed := mergeKeys(content, keys, exclusive); again != content || added+removed > 0 {
+			t.Errorf("a second merge changed %q to %q", content, again)
+		}
+	})
+}

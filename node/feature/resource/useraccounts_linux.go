@@ -1,0 +1,82 @@
+package resource
+
+// The host's account databases.
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+)
+
+// accountDir holds passwd, shadow and group. Tests replace it.
+var accountDir = "/etc"
+
+// Fields of passwd, shadow and group.
+const (
+	fieldName, fieldPassword, fieldID             = 0, 1, 2
+	fieldGID, fieldComment, fieldHome, fieldShell = 3, 4, 5, 6 // passwd
+	fieldMembers                                  = 3          // group
+	fieldExpires                                  = 7          // shadow
+	accountFields                                 = 9
+)
+
+// findRecord returns the first line of a database that has a value in a field, or nil.
+func findRecord(database string, field int, value string) []string {
+	for line := range strings.Lines(database) {
+		record := make([]string, accountFields)
+		if copy(record, strings.Split(strings.TrimSuffix(line, "\n"), ":")); record[field] == value {
+			return record
+		}
+	}
+	return nil
+}
+
+func localRecord(database string, field int, value string) ([]string, error) {
+	content, err := os.ReadFile(filepath.Join(accountDir, database))
+	return findRecord(string(content), field, value), err
+}
+
+// parseID parses a user or group ID.
+func parseID(text string) (int, bool) {
+	id, err := strconv.ParseUint(text, 10, 32)
+	return int(id), err == nil && id < 1<<32-1
+}
+
+// unknownID stands for an account that does not exist in check mode, where an earlier step that
+// would create it has changed nothing.
+const unknownID = -2
+
+// lookUpID returns the ID for a name or number in passwd or group; -1 for "". Accounts of a
+// directory service are found too.
+func (s *step) lookUpID(ctx context.Context, database, name string) (int, error) {
+	if id, ok := parseID(name); ok {
+		return id, nil
+	} else if name == "" {
+		return -1, nil
+	}
+	record, err := localRecord(database, fieldName, name)
+	if record == nil && err == nil && lookPath("getent") != "" {
+		var out string
+		if out, err = s.read(ctx, "getent", database, "--", name); exitCode(err) == 2 { // not found
+			err = nil
+		}
+		found, _, _ := strings.Cut(out, ":") // a directory may spell it differently
+		record = findRecord(out, fieldName, found)
+	}
+	switch {
+	case err != nil:
+		return 0, err
+	case record == nil && s.check:
+		return unknownID, nil
+	case record == nil:
+		return 0, fmt.Errorf("%s %.64q does not exist", strings.Replace(database, "passwd", "user", 1), name)
+	}
+	id, ok := parseID(record[fieldID])
+	if !ok {
+		return 0, fmt.Errorf("%s: %.64q has an invalid ID", database, name)
+	}
+	return id, nil
+}
