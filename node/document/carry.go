@@ -59,11 +59,15 @@ const (
 
 	// Association names the association that a rollout's command applies.
 	Association = "FleetAssociation"
+
+	// fromStep marks the parameters that a step gives to another document. It is never sent.
+	// Their references were replaced once already, so any that remain are text.
+	fromStep = "Fleet:FromStep"
 )
 
 // IsCarried reports whether a parameter is one of these, and no caller's.
 func IsCarried(parameter string) bool {
-	return slices.Contains([]string{Documents, Stored, StoredTypes, NeedsUpgrade, Association}, parameter)
+	return slices.Contains([]string{Documents, Stored, StoredTypes, NeedsUpgrade, Association, fromStep}, parameter)
 }
 
 // Find finds what a document refers to: kind is Documents, Stored or StoredTypes. A
@@ -292,6 +296,9 @@ func (s *Step) Document(find Find) (Inner, error) {
 			continue
 		}
 		in.Parameters[name] = []string{asText(v)}
+	}
+	if len(storeReferences(parameters)) > 0 {
+		in.Parameters[fromStep] = []string{}
 	}
 	return in, nil
 }

@@ -363,7 +363,7 @@ func (d *Document) values(given map[string][]string, find Find) (map[string]any,
 			}
 			continue
 		}
-		if p.Interpolation == WithStored {
+		if _, nested := given[fromStep]; p.Interpolation == WithStored && !nested {
 			var err error
 			if texts, err = expandStored(texts, find); err != nil {
 				return nil, fmt.Errorf("parameter %s: %w", name, err)

@@ -20,6 +20,9 @@ func SecretMark(name string, version uint32) string {
 	return fmt.Sprintf("{{fleet-secret:%s:%d}}", name, version)
 }
 
+// HasSecretMark reports whether a host would put a secret into a value.
+func HasSecretMark(value []byte) bool { return secretMark.Match(value) }
+
 // isFlatSecret reports whether a value is the mark of a secret whose name has no
 // leading slash. Release 143d6b2 would pass such a mark to the script as text.
 func isFlatSecret(value []byte) bool {

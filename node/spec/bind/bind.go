@@ -57,6 +57,9 @@ func Document(store Store, asked string, req *ssm.SendCommandRequest) (*document
 		if v.Attributes[definition.ParameterType] == definition.TypeSecureString {
 			return []byte(document.SecretMark(v.Name, v.Version)), nil
 		}
+		if typ == definition.Parameter && document.HasSecretMark(v.Bytes()) { // its writer may have no access to that secret
+			return nil, fleet.CodeErrorf(fleet.Invalid, "InvalidParameters", "the value of parameter %s cannot refer to a secret", v.Name)
+		}
 		return v.Bytes(), nil
 	}
 	asked = document.NameOf(asked)

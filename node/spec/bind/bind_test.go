@@ -37,3 +37,17 @@ func TestDocument(t *testing.T) {
 		t.Errorf("with a missing parameter: %v", err)
 	}
 }
+
+// A parameter's value in a built-in document is a use, so that changing it starts a rollout.
+func TestStoredValueInBuiltIn(t *testing.T) {
+	s := store{"/port": "8080"}
+	req := ssm.SendCommandRequest{Parameters: map[string][]string{"Path": {"/f"}, "Content": {"listen {{ssm:/port}}"}}}
+	if _, err := Document(s, "Fleet-File", &req); err != nil || len(req.Uses) != 1 || req.Uses[0].Name != "/port" || req.DocumentVersion != "" {
+		t.Errorf("%+v, %v", req, err)
+	}
+	s["/port"] = "{{fleet-secret:/key:1}}"
+	s["show"] = `{"schemaVersion": "2.2", "mainSteps": [{"action": "aws:runShellScript", "name": "a", "inputs": {"runCommand": ["echo {{ssm:/port}}"]}}]}`
+	if _, err := Document(s, "show", &ssm.SendCommandRequest{}); err == nil || !strings.Contains(err.Error(), "cannot refer to a secret") {
+		t.Errorf("a plain value that imitates a secret: %v", err)
+	}
+}
