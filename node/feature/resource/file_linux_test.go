@@ -79,7 +79,8 @@ var fileCases = []struct {
 	{"", rigInputs{"content": "a\n"}, "-rw-r--r-- 0:0 a\n", "copy"},
 	{"", rigInputs{}, "-rw-r--r-- 0:0 ", ""},
 	{"", rigInputs{"content": "é\r\n", "owner": "71", "group": int64(72), "mode": "0640"}, "-rw-r----- 71:72 é\r\n", "copy"},
-	{"echo old >f; chown 71:72 f; chmod 4750 f", rigInputs{"content": "new"}, "urwxr-x--- 71:72 new", "copy"},
+	{"echo old >f; chown 71:72 f; chmod 4750 f", rigInputs{"content": "new"}, "urwxr-x--- 71:72 new", ""}, // Ansible drops the setuid bit
+	{"echo old >f; chown 71:72 f; chmod 640 f", rigInputs{"content": "new"}, "-rw-r----- 71:72 new", "copy"},
 	{"echo old >f", rigInputs{"content": ""}, "-rw-r--r-- 0:0 ", "copy"},
 	{"echo old >f", rigInputs{"content": "old"}, "-rw-r--r-- 0:0 old", "copy"},
 	{"echo old >f", rigInputs{"mode": int64(600)}, "-rw------- 0:0 old\n", ""},
@@ -132,8 +133,8 @@ func TestFile(t *testing.T) {
 
 // TestFileLikeAnsible checks the expectations of TestFile against Ansible's modules.
 func TestFileLikeAnsible(t *testing.T) {
-	if _, err := exec.LookPath("ansible-playbook"); err != nil || testing.Short() {
-		t.Skip("requires ansible-playbook, and is slow")
+	if os.Getenv("ANSIBLE") != "1" {
+		t.Skip("slow; set ANSIBLE=1 to run it")
 	}
 	play, rigs := "- hosts: localhost\n  gather_facts: false\n  tasks:\n", map[int]fileRig{}
 	for i, c := range fileCases {
@@ -236,7 +237,7 @@ func TestFileKeepsAttributes(t *testing.T) {
 // withService installs a systemctl whose service rejects the content "bad". The returned function
 // reads what the service has loaded.
 func (r fileRig) withService(state string) func() string {
-	dir := r.programs(map[string]string{"ln": `exec /bin/ln "$@"`, "install": `exec /usr/bin/install "$@"`, "systemctl": `cd "${0%/*}"
+	dir := r.programs(map[string]string{"ln": `exec /bin/ln "$@"`, "install": `exec /usr/bin/install "$@"`, "systemctl": `PATH=/usr/bin:/bin; cd "${0%/*}"
 case "$*" in
 show*) printf 'Id=app.service\nLoadState=loaded\nActiveState=` + state + `\n' ;;
 *reload-or-restart*) ! [ -e broken ] && ! grep -qs bad ` + r.path("f") + ` && { cat ` + r.path("f") + ` >>loaded || true; } ;;

@@ -20,7 +20,7 @@ func newUserRig(t *testing.T) fileRig {
 	if err := exec.Command("unshare", "--mount", "true").Run(); err != nil {
 		t.Skipf("requires mount namespaces: %v", err)
 	}
-	r.sh(`mkdir etc etc/skel home; echo 'USERGROUPS_ENAB yes' >etc/login.defs
+	r.sh(`mkdir etc etc/skel home; touch etc/.pwd.lock; echo 'USERGROUPS_ENAB yes' >etc/login.defs
 		echo root:x:0:0::/root:/bin/sh >etc/passwd; echo toor:x:0:0::/root:/bin/sh >>etc/passwd; echo 'root:*:1::::::' >etc/shadow
 		printf 'root:x:0:\nops:x:50:\nweb:x:51:\n' >etc/group`)
 	scripts := map[string]string{}
