@@ -33,7 +33,7 @@ func TestResources(t *testing.T) {
 	h.Fleet("param", "put", "/app/hash", "--secret", "--file", "/root/hash").OK()
 	h.Fleet("param", "put", "/app/port", "8080").OK()
 	user := []string{"Fleet-User", "Name=labapp", "Groups=adm", "Shell=/bin/sh", "PasswordHash={{ssm-secure:/app/hash}}", "AuthorizedKeys=" + key}
-	run(user...).Want(1) // the host has no grant
+	run(user...).Want(2) // the host has no grant
 	h.Sh("! getent passwd labapp").OK()
 	h.Fleet("param", "grant", "put", "/app/", "--all").OK()
 	converge(user...)
@@ -52,7 +52,7 @@ func TestResources(t *testing.T) {
 	// A reload that failed is repeated, although the file is in sync by then.
 	h.Fleet("param", "put", "/app/port", "9090").OK()
 	h.WriteFile("/run/broken", "")
-	run(file...).Want(1)
+	run(file...).Want(2)
 	h.Sh("rm /run/broken").OK()
 	run(file...).OK().Has("changed: file /etc/app.conf: reload app")
 	if got, want := h.ReadFile("/run/loaded"), "port 8080 {{ .Other }} "+hash+"\nport 9090 {{ .Other }} "+hash+"\n"; got != want {
@@ -61,7 +61,7 @@ func TestResources(t *testing.T) {
 
 	// A service that a change has broken is started by the next change.
 	unit := []string{"Fleet-File", "Path=/etc/systemd/system/app.service", "Restart=app"}
-	run(append(unit, "Content=[Service]\nExecStart=/bin/false\n")...).Want(1)
+	run(append(unit, "Content=[Service]\nExecStart=/bin/false\n")...).Want(2)
 	run(append(unit, "Content=[Service]\nExecStart=/bin/sleep 1d\n")...).OK().Has("restart app")
 	h.Sh("systemctl is-active app").OK()
 
