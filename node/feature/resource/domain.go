@@ -1,8 +1,190 @@
 package resource
 
+// aws:domainJoin makes the host a member of an Active Directory domain, with realmd, adcli and SSSD.
+
 import (
 	"context"
 	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet/node/lib/sleep"
+	"fleet/node/system/process"
 )
 
-func ensureDomain(context.Context, *step) error { return errors.New("not implemented") }
+// noCredentials is the result of a step written for AWS, which supplies the credentials itself.
+const noCredentials = skip(`to join a domain, add the inputs "user" and "password" (a secret parameter) to this aws:domainJoin step`)
+
+func ensureDomain(ctx context.Context, s *step) error {
+	_, hasUser := s.Step.Inputs["user"]
+	_, hasPassword := s.Step.Inputs["password"]
+	forAWS := !hasUser && !hasPassword
+	d, err := readDomain(s)
+	if err == nil && !forAWS {
+		err = s.only(domainInputs...)
+	}
+	var realms []realm
+	if err == nil && lookPath("realm") != "" {
+		realms, err = d.realms(ctx, "list")
+	}
+	i := slices.IndexFunc(realms, func(r realm) bool { return strings.EqualFold(r.domain, d.name) })
+	switch {
+	case forAWS && (i < 0 || realms[i].client != "sssd"):
+		if s.Step.Old { // schemas before 2.2 have no skipped steps
+			return errors.New(string(noCredentials))
+		}
+		return noCredentials
+	case err != nil:
+		return err
+	}
+	s.subject = "domain " + d.name
+	switch {
+	case len(realms) == 0:
+		return d.changeAccount(ctx, "join as ", d.join)
+	case i < 0:
+		return fmt.Errorf("%s: the host is a member of %s; to move it, run realm leave first", s.subject, realms[0].domain)
+	case realms[i].client != "sssd":
+		return fmt.Errorf("%s: the host joined with %s, and only SSSD is supported", s.subject, realms[i].client)
+	}
+	return d.keepMember(ctx)
+}
+
+// replicationWait is the pause between replicationTries tests of a new machine account.
+var replicationWait = 5 * time.Second
+
+const replicationTries = 12
+
+// keepMember verifies the machine account and SSSD of a host that has joined.
+func (d *domain) keepMember(ctx context.Context) error {
+	rejected, err := d.testAccount(ctx)
+	// A run sends the password at most once. Other controllers learn of a join with a delay.
+	for try := 1; rejected != nil && len(d.reported) > 0; try++ {
+		if try == replicationTries || ctx.Err() != nil {
+			return fmt.Errorf("%s: the machine account does not work after the change: %s", d.subject, rejected.reason)
+		}
+		sleep.For(ctx, replicationWait)
+		rejected, err = d.testAccount(ctx)
+	}
+	switch {
+	case err != nil:
+		return fmt.Errorf("%s: cannot verify the machine account: %w", d.subject, err)
+	case rejected != nil:
+		// A renamed or cloned host must not take over the account of another.
+		if name, err := d.accountName(); err == nil && rejected.account != "" && !strings.EqualFold(name, rejected.account) {
+			return fmt.Errorf("%s: %s, and the host joined as %s, not %s; set hostName to %[3]s, or run realm leave", d.subject, rejected.reason, rejected.account, name)
+		}
+		return d.changeAccount(ctx, rejected.reason+": rejoin as ", d.rejoin)
+	case lookPath("systemctl") == "":
+		return nil
+	}
+	if _, err := d.read(ctx, "systemctl", "is-active", "--quiet", "sssd.service"); exitCode(err) <= 0 {
+		return err
+	}
+	return d.change("start sssd", func() error { return d.restartSSSD(ctx) })
+}
+
+// rejection is evidence that the machine account is unusable.
+type rejection struct {
+	reason  string
+	account string // as in the keytab; "" if there is none
+}
+
+var accountError = regexp.MustCompile(`machine account: ([^: ]+): (.*)`)
+
+// testAccount logs in with the host's keytab. Any failure other than a known rejection is an
+// error, because it says nothing about the account.
+func (d *domain) testAccount(ctx context.Context) (*rejection, error) {
+	if err := needPrograms("adcli"); err != nil {
+		return nil, err
+	}
+	_, err := d.read(ctx, "adcli", d.adcli("testjoin")...)
+	if exit, ok := errors.AsType[*exitError](err); ok {
+		switch m := accountError.FindStringSubmatch(exit.stderr); {
+		case m == nil:
+		case strings.Contains(m[2], "Key table file") && strings.HasSuffix(m[2], "not found"):
+			return &rejection{reason: "the keytab is missing"}, nil
+		case strings.HasSuffix(m[2], "not found in Kerberos database"):
+			return &rejection{"the machine account was deleted", m[1]}, nil
+		case m[2] == "Preauthentication failed" || m[2] == "Password incorrect":
+			return &rejection{"the machine account was reset", m[1]}, nil
+		}
+	}
+	return nil, d.explain(err)
+}
+
+// changeAccount joins or rejoins. The account's name completes what.
+func (d *domain) changeAccount(ctx context.Context, what string, do func(ctx context.Context, account string) error) error {
+	account, err := d.accountName()
+	if err != nil {
+		return fmt.Errorf("%s: %w", d.subject, err)
+	}
+	if !d.check && len(d.reported) > 0 {
+		return fmt.Errorf("%s: the join succeeded, but realm list does not show the domain", d.subject)
+	}
+	return d.change(what+account, func() error {
+		if d.user == "" || d.password == "" {
+			return fmt.Errorf("%s%s requires the inputs user and password", what, account)
+		}
+		return do(ctx, account)
+	})
+}
+
+func (d *domain) join(ctx context.Context, account string) error {
+	if err := needPrograms("realm", "adcli", "sssd"); err != nil {
+		return err
+	}
+	target := d.name
+	if d.server != "" {
+		target = d.server
+	}
+	software := []string{"--server-software=active-directory", "--client-software=sssd", "--membership-software=adcli"}
+	found, err := d.realms(ctx, slices.Concat([]string{"discover"}, software, []string{target})...)
+	switch {
+	case err != nil:
+		return err
+	case len(found) == 0 || !strings.EqualFold(found[0].domain, d.name):
+		return fmt.Errorf("%s is not a controller of this domain", target)
+	}
+	if err := d.needPackages(ctx, found[0].packages); err != nil {
+		return err
+	}
+	user, err := d.principal(ctx)
+	if err != nil {
+		return err
+	}
+	args := append([]string{"join", "--verbose", "--unattended", "--user=" + user}, software...)
+	if d.hostName != "" {
+		args = append(args, "--computer-name="+account)
+	}
+	if d.ou != "" {
+		args = append(args, "--computer-ou="+d.ou)
+	}
+	if len(d.dns) > 0 {
+		fmt.Fprintln(d.Stderr, "dnsIpAddresses is not applied: the host's resolver already finds the domain")
+	}
+	return d.runWithPassword(ctx, "realm", append(args, target))
+}
+
+// rejoin replaces the account and the keytab. Unlike realm leave and realm join, it keeps
+// sssd.conf, with its access rules, and the cache, even if it fails.
+func (d *domain) rejoin(ctx context.Context, account string) error {
+	user, err := d.principal(ctx)
+	if err != nil {
+		return err
+	}
+	args := append(d.adcli("join"), "--login-type=user", "--login-user="+user, "--stdin-password", "--computer-name="+account)
+	if d.ou != "" {
+		args = append(args, "--domain-ou="+d.ou)
+	}
+	if err := d.runWithPassword(ctx, "adcli", args); err != nil || lookPath("systemctl") == "" {
+		return err
+	}
+	return d.restartSSSD(ctx)
+}
+
+func (d *domain) restartSSSD(ctx context.Context) error {
+	return d.run(ctx, process.Spec{Args: []string{"systemctl", "restart", "sssd.service"}})
+}
