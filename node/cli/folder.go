@@ -22,14 +22,15 @@ import (
 func (e *env) applyCommand() *cli.Command {
 	return leaf(&cli.Command{
 		Name: "apply", Category: categoryDaily, ArgsUsage: "DIR", Usage: "apply a folder of definitions to the fleet",
-		Description: `Applies the documents, parameters, grants, rules, baselines, roles, freezes and windows
-in DIR (see docs/folder.md). Only changed definitions get a new version, so it is safe
-to run again, even after an interruption. "fleet diff DIR" previews the changes.
+		Description: `Applies the documents, parameters, grants, rules, baselines, roles, freezes, windows and
+associations in DIR (see docs/folder.md). Only changed definitions get a new version, so it
+is safe to run again, even after an interruption. "fleet diff DIR" previews the changes.
 
 A role that names a document without SHA256 is pinned to its current version each time.
 So are the documents of a window, and its host names are resolved again. If you change
 a window, you become its owner, unless a service account owns it. A file can pause a
-window, but only "fleet window resume" resumes it.
+window, but only "fleet window resume" resumes it. The same applies to associations.
+The command does not wait for their rollouts; "fleet state ls" shows the results.
 
 Pruning deletes definitions with all their versions. Limit it with --prune-path,
 and add --confirm to review the list first. Secrets are never pruned.
@@ -110,6 +111,9 @@ func (e *env) apply(c *cli.Context, api *client.Client, found *folders.Plan) err
 	}
 	if err := found.Apply(c.Context, api); err != nil {
 		return err
+	}
+	if slices.ContainsFunc(found.Changes, func(f folders.Change) bool { return f.Type == fleet.AssociationType && f.To > 0 && !f.Pause }) {
+		defer e.notes([]string{"apply does not wait for rollouts; see their results with: fleet state ls"})
 	}
 	defer e.noteStaleRoles(c, api, changedDocuments, found.RoleFiles)
 	return e.printChanges(c, found, func(w io.Writer, f *folders.Change) { fmt.Fprintln(w, escapeCell(f.String())) })
@@ -210,8 +214,9 @@ func (e *env) exportFolderCommand() *cli.Command {
 		Name: "export", Category: categoryDaily, ArgsUsage: "DIR", Usage: "export the fleet's definitions to a folder",
 		Description: `Writes the newest version of every definition except secrets to DIR. A definition
 stays in the file that already contains it. Files that match the fleet are not
-rewritten, so they keep their comments. Roles, windows and freezes are added only if
-you have the permission to define them. Definitions that you cannot read are never pruned.
+rewritten, so they keep their comments. Roles, windows, freezes and associations are added
+only if you have the permission to define them. Definitions that you cannot read are never
+pruned.
 
 Examples:
   fleet export infra/

@@ -17,10 +17,10 @@ import (
 func (e *env) importCommand() *cli.Command {
 	return leaf(&cli.Command{
 		Name: "import", Category: categoryDaily, ArgsUsage: "FILE...", Usage: "convert SSM exports and other files into a folder for \"fleet apply\"",
-		Description: `Reads the output of "aws ssm get-parameters-by-path", "describe-parameters" and
-"get-document", .env files, JSON, YAML, and CSV with the columns name and value.
-Use - for stdin. Anything that is not imported is listed on stderr, with the next
-step to take. See docs/migrating.md.
+		Description: `Reads the output of "aws ssm get-parameters-by-path", "describe-parameters",
+"get-document" and "describe-association", .env files, JSON, YAML, and CSV with the
+columns name and value. Use - for stdin. Anything that is not imported is listed on
+stderr, with the next step to take. See docs/migrating.md.
 
 SecureStrings are never written to the folder. --secrets encrypts them locally and
 stores them in the fleet immediately. Without it, the fleet is not contacted.

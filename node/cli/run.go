@@ -149,6 +149,8 @@ func (e *env) run(c *cli.Context) error {
 			return err
 		}
 		build = documentToRun
+	} else if c.IsSet("param-from") {
+		return usagef("--param-from requires --document")
 	}
 	selector, err := readSelection(c)
 	if err != nil {

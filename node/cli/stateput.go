@@ -183,7 +183,7 @@ func (e *env) afterPut(c *cli.Context, api *client.Client, a *fleet.Association,
 			return err
 		}
 	}
-	e.warningLines(associations.Warnings(c.Context, api, a, e.now()))
+	e.warningLines(associations.Warnings(c.Context, api, a))
 	switch settled := done.Unchanged && !associations.Busy(v); {
 	case v.Paused:
 		e.notes([]string{"the association is paused, so nothing is rolled out; resume it with: fleet state resume " + v.Name})
@@ -192,9 +192,7 @@ func (e *env) afterPut(c *cli.Context, api *client.Client, a *fleet.Association,
 		return e.printState(c, stateResult{AssociationView: v, Unchanged: true}, activeText(v))
 	case settled:
 		e.say("the last rollout did not pass; trying again")
-		if err := associations.Start(c.Context, api, v.Name); err != nil {
-			return err
-		}
+		return e.startRollout(c, api, done)
 	}
-	return e.followRollout(c, api, done)
+	return e.followRollout(c, api, done, "")
 }

@@ -48,20 +48,28 @@ func (e *env) stateRun(c *cli.Context, api *client.Client) error {
 	if err != nil {
 		return err
 	}
-	if n := v.Hosts; associations.Busy(v) && !v.Paused {
+	n, put := v.Hosts, definitions.PutResult{Name: v.Name, Version: v.Version, Unchanged: true}
+	if associations.Busy(v) && !v.Paused {
 		e.notes([]string{"a rollout is already running or waiting to start"})
-	} else if err = e.confirmMany(c, n.InSync+n.Corrected+n.Drifted+n.Failed+n.Unknown); err == nil {
-		err = associations.Start(c.Context, api, v.Name)
+		return e.followRollout(c, api, put, "")
 	}
+	if err := e.confirmMany(c, n.InSync+n.Corrected+n.Drifted+n.Failed+n.Unknown); err != nil {
+		return err
+	}
+	return e.startRollout(c, api, put)
+}
+
+func (e *env) startRollout(c *cli.Context, api *client.Client, put definitions.PutResult) error {
+	id, err := associations.Start(c.Context, api, put.Name)
 	if err != nil {
 		return err
 	}
-	return e.followRollout(c, api, definitions.PutResult{Name: v.Name, Version: v.Version, Unchanged: true})
+	return e.followRollout(c, api, put, id)
 }
 
 // followRollout reports the progress of a version's rollout on stderr, then prints the result
 // and returns its exit code.
-func (e *env) followRollout(c *cli.Context, api *client.Client, put definitions.PutResult) error {
+func (e *env) followRollout(c *cli.Context, api *client.Client, put definitions.PutResult, started string) error {
 	if c.Bool("detach") {
 		v, err := associations.State(c.Context, api, put.Name)
 		if err != nil {
@@ -71,7 +79,7 @@ func (e *env) followRollout(c *cli.Context, api *client.Client, put definitions.
 		return e.printState(c, stateResult{AssociationView: v, Unchanged: put.Unchanged})
 	}
 	p := progressLog{env: e, last: map[string]string{}}
-	v, err := associations.Follow(c.Context, api, put.Name, put.Version, associations.Progress{
+	v, err := associations.Follow(c.Context, api, put.Name, put.Version, started, associations.Progress{
 		Pending: func(v *fleet.AssociationView) {
 			p.report("waiting", firstOf(v.Problem, "the rollout has not started yet"))
 		},

@@ -37,10 +37,9 @@ func Passed(v *fleet.AssociationView) bool {
 	return !Busy(v) && v.ActiveVersion == v.Version && (v.Rollout == nil || v.Rollout.Activated)
 }
 
-// Start rolls out the newest version again.
-func Start(ctx context.Context, api *client.Client, name string) error {
-	_, err := api.SignalExecution(ctx, fleet.SignalExecutionRequest{Action: fleet.SignalStart, Type: fleet.AssociationType, Name: name})
-	return err
+// Start rolls out the newest version again, and returns the ID of the rollout.
+func Start(ctx context.Context, api *client.Client, name string) (string, error) {
+	return api.SignalExecution(ctx, fleet.SignalExecutionRequest{Action: fleet.SignalStart, Type: fleet.AssociationType, Name: name})
 }
 
 // Progress receives what Follow waits for.
@@ -51,7 +50,13 @@ type Progress struct {
 
 // Follow returns the state of an association once the rollouts of a version have ended, or a
 // newer version has replaced it. The state is still Pending if a rollout does not start in time.
-func Follow(ctx context.Context, api *client.Client, name string, version uint32, p Progress) (*fleet.AssociationView, error) {
+// started is the ID that Start returned, if any.
+func Follow(ctx context.Context, api *client.Client, name string, version uint32, started string, p Progress) (*fleet.AssociationView, error) {
+	if started != "" {
+		if _, err := windows.Wait(ctx, api, started, p.Rollout); err != nil {
+			return nil, err
+		}
+	}
 	for since := time.Now(); ; {
 		v, err := State(ctx, api, name)
 		switch waited := time.Since(since); {

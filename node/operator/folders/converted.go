@@ -1,7 +1,7 @@
 package folders
 
-// This file has what roles, windows and freezes share: the fleet stores them in another form
-// than their files have, and changing them requires a permission of its own.
+// This file has what roles, windows, associations and freezes share: the fleet stores them in
+// another form than their files have, and changing them requires a permission of its own.
 
 import (
 	"context"
@@ -20,8 +20,10 @@ import (
 )
 
 func isConverted(typ string) bool {
-	return typ == fleet.RoleType || typ == fleet.WindowType || typ == fleet.FreezeType
+	return typ == fleet.RoleType || typ == fleet.FreezeType || isOwned(typ)
 }
+
+func isOwned(typ string) bool { return typ == fleet.WindowType || typ == fleet.AssociationType }
 
 // unsupported reports whether listing a type failed because the voters are too old for it.
 func unsupported(typ string, err error) bool {
@@ -39,6 +41,10 @@ func check(item *folder.Item) (err error) {
 		if _, err = folder.ParseWindowFile(item.Content); err == nil {
 			err = window.CheckName(item.Name)
 		}
+	case fleet.AssociationType:
+		if _, err = folder.ParseAssociationFile(item.Content); err == nil {
+			err = window.CheckName(item.Name)
+		}
 	default:
 		return definitions.Check(item.Type, item.Name, item.Content, item.Attributes)
 	}
@@ -51,7 +57,7 @@ func check(item *folder.Item) (err error) {
 // definer returns a function that reports whether the caller may change a definition of a type.
 func definer(ctx context.Context, api *client.Client, typ string) (func(name string) bool, error) {
 	operation := "Define" + typ
-	if typ == fleet.WindowType && api.Limited() { // a role can limit it to some names
+	if isOwned(typ) && api.Limited() { // a role can limit it to some names
 		caller, err := targets.AccessOf(ctx, api)
 		return func(name string) bool {
 			return caller.Check(policy.Request{Operation: operation, Name: name}, nil) == nil
@@ -70,6 +76,8 @@ func (f *Change) Texts() (before, after string) {
 		text = func(content []byte) ([]byte, error) { return roleFile(f.Name, content) }
 	case fleet.WindowType:
 		text = windowText
+	case fleet.AssociationType:
+		text = associationText
 	case fleet.FreezeType:
 		text = freezeFile
 	default:
@@ -107,11 +115,9 @@ func (x *Edit) exportConverted(ctx context.Context, api *client.Client, typ stri
 	if err != nil {
 		return err
 	}
-	var states map[string]fleet.WindowView
-	if typ == fleet.WindowType {
-		if states, err = windowStates(ctx, api); err != nil {
-			return err
-		}
+	states, err := statuses(ctx, api, typ)
+	if err != nil {
+		return err
 	}
 	pinner := access.NewPinner(definitions.Store(ctx, api))
 	var omitted []string
@@ -125,6 +131,8 @@ func (x *Edit) exportConverted(ctx context.Context, api *client.Client, typ stri
 			item.Content, err = exportRole(pinner, &v, old)
 		case typ == fleet.WindowType:
 			item.Content, err = exportWindow(ctx, api, &v, states[name], old)
+		case typ == fleet.AssociationType:
+			item.Content, err = exportAssociation(ctx, api, &v, states[name], old)
 		default:
 			item.Content, err = exportFreeze(&v, old)
 		}

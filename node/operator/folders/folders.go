@@ -27,7 +27,7 @@ type Change struct {
 	From   uint32 `json:"From,omitempty"` // the version that the fleet has
 	To     uint32 `json:"To,omitempty"`   // the version that was made
 
-	Pause bool `json:"Pause,omitempty"` // the change pauses a window
+	Pause bool `json:"Pause,omitempty"` // the change pauses a window or association
 
 	Item *folder.Item          `json:"-"` // nil for a removal
 	Have *fleet.DefinitionView `json:"-"` // nil for a creation
@@ -70,7 +70,7 @@ func Read(dir string) ([]*folder.Item, error) {
 		return nil, fleet.Errorf(fleet.Invalid, "%w", err)
 	}
 	if len(items) == 0 {
-		return nil, fleet.Errorf(fleet.Invalid, "%s has no documents, parameters, rules, baselines, roles, windows or freezes", dir)
+		return nil, fleet.Errorf(fleet.Invalid, "%s has no documents, parameters, rules, baselines, roles, windows, freezes or associations", dir)
 	}
 	return items, nil
 }
@@ -107,9 +107,9 @@ func Compare(ctx context.Context, api *client.Client, items []*folder.Item, prun
 		case unsupported(t.Name, err):
 			err = fleet.Errorf(fleet.Unavailable, "the voters do not support %ss yet", definitions.TypeName(t.Name)).WithHint("upgrade them: fleet upgrade --help")
 		case err != nil:
-		case t.Name == fleet.RoleType: // definition.Types has these three after what they refer to
+		case t.Name == fleet.RoleType: // definition.Types has these after what they refer to
 			byType[t.Name], err = r.pinRoles(ctx, api, byType[t.Name], byType[folder.Document], have)
-		case t.Name == fleet.WindowType, t.Name == fleet.FreezeType:
+		case isOwned(t.Name), t.Name == fleet.FreezeType:
 			byType[t.Name], err = r.convert(ctx, api, t.Name, items, have)
 		}
 		if err != nil {
@@ -159,15 +159,15 @@ func keepOwner(item *folder.Item, have *fleet.DefinitionView) *folder.Item {
 
 // compareChanges orders changes so that what others refer to comes first: parameters before
 // documents, documents before roles, and freezes before the windows that they hold back.
-// Removals come last, starting with windows.
+// Removals come last, starting with associations and windows.
 func compareChanges(a, b Change) int {
 	rank := func(f Change) string {
 		switch {
-		case f.Change == Remove && f.Type == fleet.WindowType:
+		case f.Change == Remove && isOwned(f.Type):
 			return "5"
 		case f.Change == Remove:
 			return "6"
-		case f.Type == fleet.WindowType:
+		case isOwned(f.Type):
 			return "4"
 		case f.Type == fleet.RoleType:
 			return "3"
@@ -199,8 +199,8 @@ func (r *Plan) Apply(ctx context.Context, api *client.Client) (err error) {
 		switch {
 		case remove:
 			_, err = api.Define(ctx, typ, batch)
-		case typ == fleet.WindowType:
-			err = putWindows(ctx, api, rest[:len(batch)])
+		case isOwned(typ):
+			err = putOwned(ctx, api, typ, rest[:len(batch)])
 		default:
 			done, err = definitions.Put(ctx, api, typ, batch, nil)
 		}

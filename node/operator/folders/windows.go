@@ -17,14 +17,16 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/fleet"
 	"fleet/node/operator"
+	"fleet/node/operator/associations"
 	"fleet/node/operator/definitions"
 	"fleet/node/operator/windows"
+	"fleet/node/spec/association"
 	"fleet/node/spec/bind"
 	"fleet/node/spec/folder"
 	"fleet/node/spec/window"
 )
 
-// convert returns the folder's windows or freezes as they would be stored. Of those that the
+// convert returns the folder's windows, associations or freezes as they would be stored. Of those that the
 // caller may not change, it skips the ones that cannot be compared, and none are pruned.
 func (r *Plan) convert(ctx context.Context, api *client.Client, typ string, items []*folder.Item, have *stored) (converted []*folder.Item, _ error) {
 	own := slices.DeleteFunc(slices.Clone(items), func(item *folder.Item) bool { return item.Type != typ })
@@ -35,9 +37,9 @@ func (r *Plan) convert(ctx context.Context, api *client.Client, typ string, item
 	if err != nil {
 		return nil, err
 	}
-	var states map[string]fleet.WindowView
-	if typ == fleet.WindowType && len(own) > 0 {
-		if states, err = windowStates(ctx, api); err != nil {
+	var states map[string]definitions.Status
+	if len(own) > 0 {
+		if states, err = statuses(ctx, api, typ); err != nil {
 			return nil, err
 		}
 	}
@@ -49,7 +51,7 @@ func (r *Plan) convert(ctx context.Context, api *client.Client, typ string, item
 		if typ == fleet.FreezeType {
 			result, err = convertFreeze(item, &old)
 		} else {
-			result, err = r.convertWindow(ctx, api, item, &old, states[item.Name], items)
+			result, err = r.convertOwned(ctx, api, item, &old, states[item.Name], items)
 		}
 		switch {
 		case !mayDefine(item.Name) && (api.Limited() && (!visible || err != nil) || fleet.KindOf(err) == fleet.Denied):
@@ -81,65 +83,108 @@ func asStored(item *folder.Item, v *fleet.DefinitionView) *folder.Item {
 	return &same
 }
 
-func windowStates(ctx context.Context, api *client.Client) (map[string]fleet.WindowView, error) {
-	all, err := api.Windows(ctx, "")
-	states := map[string]fleet.WindowView{}
-	for _, state := range all {
-		states[state.Name] = state
+// statuses returns the status of each window or association. Other types have none.
+func statuses(ctx context.Context, api *client.Client, typ string) (map[string]definitions.Status, error) {
+	states := map[string]definitions.Status{}
+	switch typ {
+	case fleet.WindowType:
+		all, err := api.Windows(ctx, "")
+		for i := range all {
+			states[all[i].Name] = windows.StatusOf(&all[i])
+		}
+		return states, err
+	case fleet.AssociationType:
+		all, err := api.Associations(ctx, "")
+		for i := range all {
+			states[all[i].Name] = associations.StatusOf(&all[i])
+		}
+		return states, err
 	}
-	return states, err
+	return states, nil
 }
 
-// convertWindow returns a window's item as it would be stored once the planned changes are.
-// old and state are zero for a new window. items are all of the folder's.
-func (r *Plan) convertWindow(ctx context.Context, api *client.Client, item *folder.Item, old *fleet.DefinitionView, state fleet.WindowView, items []*folder.Item) (*folder.Item, error) {
-	f, err := folder.ParseWindowFile(item.Content)
+// resolved is the file of a window or association, with its names resolved.
+type resolved struct {
+	owner       string
+	paused      bool
+	window      *fleet.Window // of an association, its rollout
+	content     []byte
+	attributes  map[string]string
+	notes       []string
+	badSchedule error // it matters only for a new version
+}
+
+func resolveWindow(ctx context.Context, api *client.Client, store bind.Store, text []byte, old *fleet.DefinitionView) (*resolved, error) {
+	f, err := folder.ParseWindowFile(text)
 	if err != nil {
 		return nil, err
 	}
-	w, store, now := &f.Window, r.store(ctx, api), time.Now()
-	notes, err := windows.ResolveWith(ctx, api, store, w)
+	x, now := &resolved{owner: f.Owner, paused: f.Paused, window: &f.Window}, time.Now()
+	if x.notes, err = windows.ResolveWith(ctx, api, store, x.window); err != nil {
+		return nil, err
+	}
+	x.attributes = windows.Attributes(old, x.window, f.Owner, now)
+	_, x.badSchedule = window.CalendarOf(x.window, window.Since(x.attributes, now.UnixNano()))
+	x.content, err = window.Encode(x.window)
+	return x, err
+}
+
+// storedWindow returns a stored window, or the rollout of a stored association.
+func storedWindow(typ string, content []byte) (*fleet.Window, error) {
+	if typ == fleet.WindowType {
+		return window.Parse(content)
+	}
+	a, err := association.Parse(content)
 	if err != nil {
 		return nil, err
 	}
-	for i := range w.Tasks {
-		if t := &w.Tasks[i]; t.Baseline != "" {
-			if _, err := bind.Task(store, t, nil); fleet.KindOf(err) == fleet.NotFound {
+	return association.Rollout(a), nil
+}
+
+// convertOwned returns the item of a window or association as it would be stored once the
+// planned changes are. old and state are zero for a new one. items are all of the folder's.
+func (r *Plan) convertOwned(ctx context.Context, api *client.Client, item *folder.Item, old *fleet.DefinitionView, state definitions.Status, items []*folder.Item) (*folder.Item, error) {
+	resolve, store := resolveWindow, r.store(ctx, api)
+	if item.Type == fleet.AssociationType {
+		resolve = resolveAssociation
+	}
+	f, err := resolve(ctx, api, store, item.Content, old)
+	if err != nil {
+		return nil, err
+	}
+	for i := range f.window.Tasks {
+		if t := &f.window.Tasks[i]; t.Baseline != "" {
+			if _, err := bind.Task(store, t, nil); fleet.KindOf(err) == fleet.NotFound && item.Type == fleet.WindowType {
 				return nil, window.In("task "+t.Name, err)
+			} else if fleet.KindOf(err) == fleet.NotFound {
+				return nil, err
 			}
 		}
 	}
-	converted := *item
-	if converted.Content, err = window.Encode(w); err != nil {
-		return nil, err
+	what, command := definitions.TypeName(item.Type)+" "+item.Name, definitions.Command(item.Type)
+	if r.pauses[item.Key()] = f.paused && !state.Paused; state.Paused && !f.paused {
+		r.warnf("to resume it: "+command+" resume "+item.Name, "%s is paused, and apply does not resume it", what)
 	}
-	if r.pauses[item.Key()] = f.Paused && !state.Paused; state.Paused && !f.Paused {
-		r.warnf("to resume it: fleet window resume "+item.Name, "window %s is paused, and apply does not resume it", item.Name)
-	}
-	if bytes.Equal(converted.Content, old.Bytes()) && (f.Owner == "" || f.Owner == string(state.Owner)) {
+	if bytes.Equal(f.content, old.Bytes()) && (f.owner == "" || f.owner == string(state.Owner)) {
 		if state.Problem != "" && len(r.Changes) == 0 { // a change may be what fixes it
-			r.warnf("for details: fleet window show "+item.Name, "window %s cannot run: %s", item.Name, state.Problem)
+			r.warnf("for details: "+command+" show "+item.Name, "%s cannot run: %s", what, state.Problem)
 		}
 		return asStored(item, old), nil
 	}
-	converted.Attributes = windows.Attributes(old, w, f.Owner, now)
-	owner := cmp.Or(fleet.OperatorName(converted.Attributes[fleet.OwnerAttribute]), api.Operator())
-	if owner == api.Operator() {
-		delete(converted.Attributes, fleet.OwnerAttribute)
-	}
-	_, err = window.CalendarOf(w, window.Since(converted.Attributes, now.UnixNano()))
-	if err := cmp.Or(err, definitions.Check(item.Type, item.Name, converted.Content, converted.Attributes)); err != nil {
+	converted := *item
+	converted.Content, converted.Attributes = f.content, f.attributes
+	owner := definitions.SettleOwner(api, converted.Attributes)
+	if err := cmp.Or(f.badSchedule, definitions.Check(item.Type, item.Name, converted.Content, converted.Attributes)); err != nil {
 		return nil, err
 	}
-	for _, note := range notes {
-		r.warnf("", "window %s: %s", item.Name, note)
+	for _, note := range f.notes {
+		r.warnf("", "%s: %s", what, note)
 	}
-	if f.Owner == "" && state.Owner != "" && state.Owner != owner {
-		r.warnf("to keep one owner, name a service account as Owner in "+item.File,
-			"window %s: with this change it runs as %s instead of %s", item.Name, owner, state.Owner)
+	if f.owner == "" && state.Owner != "" && state.Owner != owner {
+		r.warnf("to keep one owner, name a service account as Owner in "+item.File, "%s: with this change it runs as %s instead of %s", what, owner, state.Owner)
 	}
-	if was, err := window.Parse(old.Bytes()); err == nil {
-		r.warnOfOutsideChanges(item.Name, was, w, items)
+	if was, err := storedWindow(item.Type, old.Bytes()); err == nil {
+		r.warnOfOutsideChanges(what, was, f.window, items)
 	}
 	return &converted, nil
 }
@@ -179,15 +224,15 @@ func compareKeys(a, b [2]string) int { return slices.Compare(a[:], b[:]) }
 
 // warnOfOutsideChanges warns of what a window starts to use although no file has changed,
 // so that nobody has reviewed it with the folder.
-func (r *Plan) warnOfOutsideChanges(name string, was, w *fleet.Window, items []*folder.Item) {
+func (r *Plan) warnOfOutsideChanges(what string, was, w *fleet.Window, items []*folder.Item) {
 	before, after := resolutions(was), resolutions(w)
 	for _, key := range slices.SortedFunc(maps.Keys(after), compareKeys) {
 		switch document, _ := fleet.CutSelector(key[1]); {
 		case before[key] == nil || slices.Equal(before[key], after[key]):
 		case key[0] == hostNames:
-			r.warnf("review them with: fleet node ls", "window %s: %s now stands for different hosts", name, key[1])
+			r.warnf("review them with: fleet node ls", "%s: %s now stands for different hosts", what, key[1])
 		case find(items, folder.Document, document) == nil:
-			r.warnf("review it with: fleet document diff "+document, "window %s: this change runs another version of %s, which is not in the folder", name, document)
+			r.warnf("review it with: fleet document diff "+document, "%s: this change runs another version of %s, which is not in the folder", what, document)
 		}
 	}
 }
@@ -199,19 +244,23 @@ func windowText(content []byte) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	text, all := folder.WriteWindow("", w), resolutions(w)
+	return withResolutions(folder.WriteWindow("", w), w), nil
+}
+
+func withResolutions(text []byte, w *fleet.Window) []byte {
+	all := resolutions(w)
 	for _, key := range slices.SortedFunc(maps.Keys(all), compareKeys) {
 		for _, value := range all[key] {
 			text = fmt.Appendf(text, "# %s %s: %s\n", key[0], key[1], value)
 		}
 	}
-	return text, nil
+	return text
 }
 
-// putWindows stores windows and records their new versions. A window is paused by the request
+// putOwned stores windows or associations and records their new versions. Each is paused by the request
 // that stores it, so it cannot start in between. Pausing alone creates no version.
-func putWindows(ctx context.Context, api *client.Client, changes []Change) error {
-	newest, err := definitions.Newest(ctx, api, fleet.WindowType, false, operator.Map(changes, func(f Change) string { return f.Name })...)
+func putOwned(ctx context.Context, api *client.Client, typ string, changes []Change) error {
+	newest, err := definitions.Newest(ctx, api, typ, false, operator.Map(changes, func(f Change) string { return f.Name })...)
 	if err != nil {
 		return err
 	}
@@ -230,12 +279,12 @@ func putWindows(ctx context.Context, api *client.Client, changes []Change) error
 		}
 		batch = append(batch, c)
 	}
-	_, err = api.Define(ctx, fleet.WindowType, batch)
+	_, err = api.Define(ctx, typ, batch)
 	return err
 }
 
 // exportWindow returns the file of a stored window: old, if it already states that window.
-func exportWindow(ctx context.Context, api *client.Client, v *fleet.DefinitionView, state fleet.WindowView, old *folder.Item) ([]byte, error) {
+func exportWindow(ctx context.Context, api *client.Client, v *fleet.DefinitionView, state definitions.Status, old *folder.Item) ([]byte, error) {
 	w, err := window.Parse(v.Bytes())
 	if err != nil {
 		return nil, err

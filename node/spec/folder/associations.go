@@ -58,7 +58,6 @@ func ParseAssociationFile(content []byte) (*AssociationFile, error) {
 	if err != nil {
 		return nil, err
 	}
-	association.Normalize(&f.Association)
 	return f, nil
 }
 
@@ -90,10 +89,8 @@ func (f *AssociationFile) read(tree *value) error {
 	if err := errors.Join(err, readTask(&t, task)); err != nil {
 		return err
 	}
-	association.SetTask(a, &t, get(task, "Canary") != nil)
-	if a.Canary != nil && a.CanaryHosts != nil && get(task, "CanaryHosts") == nil { // Canary names hosts
-		a.Canary = nil
-	}
+	canary := get(task, "Canary")
+	association.SetTask(a, &t, canary != nil && (t.CanaryHosts == nil || get(task, "CanaryHosts") != nil)) // Canary can name hosts
 	return nil
 }
 
@@ -123,8 +120,9 @@ func (f *AssociationFile) Format() []byte {
 		Owner  string `json:"Owner,omitempty"`
 		Paused bool   `json:"Paused,omitempty"`
 		fleet.Association
+		Schedule    string          `json:"Schedule,omitempty"`
 		Parameters  map[string]any  `json:"Parameters,omitempty"`
 		Targets     []writtenTarget `json:"Targets,omitempty"`
 		CanaryHosts *writtenTarget  `json:"CanaryHosts,omitempty"`
-	}{kindAssociation, f.Name, f.Owner, f.Paused, a, task.Parameters, writtenTargets(a.Targets...), task.CanaryHosts})
+	}{kindAssociation, f.Name, f.Owner, f.Paused, a, a.Schedule, task.Parameters, writtenTargets(a.Targets...), task.CanaryHosts})
 }

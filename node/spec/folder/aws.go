@@ -20,7 +20,7 @@ var awsListings = []struct{ key, name, what, next string }{
 	{"TagList", "Key", "tag", "parameters and documents have no tags; group them by path, or use the description"},
 	{"DocumentIdentifiers", "Name", "content of the document", `import the output of "aws ssm get-document --name NAME"`},
 	{"BaselineIdentities", "BaselineName", "content of the baseline", `import the output of "aws ssm get-patch-baseline --baseline-id ID"`},
-	{"Associations", "Name", "association of", `schedule "fleet run --document NAME" with cron or a systemd timer`},
+	{"Associations", "Name", "association of", `import the output of "aws ssm describe-association --association-id ID"`},
 	{"WindowIdentities", "Name", "maintenance window", `import the output of "aws ssm get-maintenance-window --window-id ID"`},
 }
 

@@ -14,7 +14,8 @@
 //
 // Grants, which say who may read parameters, have files of their own (kindGrants),
 // and so has a patch baseline (kind: baseline), whose content the file is, a role
-// (kindRole), a maintenance window (kindWindow) and a change freeze (kindFreeze).
+// (kindRole), a maintenance window (kindWindow), a change freeze (kindFreeze) and an
+// association (kindAssociation).
 //
 // The package knows no fleet: who calls it brings what the fleet has.
 package folder
@@ -141,6 +142,8 @@ func readFile(path, rel string) ([]*Item, error) {
 		// A document that is wrong is explained by who checks documents.
 	case err != nil:
 		return nil, err
+	case awsAssociation(tree) != nil:
+		return nil, errors.New(`convert the output of "aws ssm describe-association" first: fleet import FILE --to DIR`)
 	case typeOf(tree) != "":
 		if stated := field(tree, "Name"); stated != "" && stated != name {
 			return nil, fmt.Errorf("the file defines the %s %s, but has Name: %.80s; remove that key, or rename the file", strings.ToLower(typeOf(tree)), name, stated)
@@ -162,7 +165,7 @@ func readFile(path, rel string) ([]*Item, error) {
 	return []*Item{{Type: Document, Name: name, Content: text, File: rel}}, nil
 }
 
-// typeOf returns the type of a role, window or freeze file, and otherwise "".
+// typeOf returns the type of a role, window, freeze or association file, and otherwise "".
 func typeOf(tree *value) string {
 	switch kind := strings.ToLower(field(tree, "kind")); {
 	case isRole(tree):
@@ -171,6 +174,8 @@ func typeOf(tree *value) string {
 		return fleet.WindowType
 	case kind == kindFreeze:
 		return fleet.FreezeType
+	case kind == kindAssociation:
+		return fleet.AssociationType
 	}
 	return ""
 }

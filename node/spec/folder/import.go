@@ -332,6 +332,8 @@ func (im *Import) tree(source string, text []byte, tree *value) error {
 		im.add(source, &imported{Item: Item{Type: Document, Name: name, Content: text}, known: true})
 	case isAWSWindow(tree):
 		return im.awsWindow(source, text)
+	case awsAssociation(tree) != nil:
+		return im.awsAssociation(source, text, awsAssociation(tree))
 	case typeOf(tree) != "":
 		im.add(source, &imported{Item: Item{Type: typeOf(tree), Name: cmp.Or(field(tree, "Name"), name), Content: text}, known: true})
 	case isBaseline(tree) && (get(tree, "Name") != nil || get(tree, "kind") != nil):

@@ -1,0 +1,65 @@
+package folders
+
+// An association is converted as a window is. This file has the parts that differ.
+
+import (
+	"bytes"
+	"context"
+	"time"
+
+	"fleet/node/api/client"
+	"fleet/node/fleet"
+	"fleet/node/operator/associations"
+	"fleet/node/operator/definitions"
+	"fleet/node/spec/association"
+	"fleet/node/spec/bind"
+	"fleet/node/spec/folder"
+)
+
+func resolveAssociation(ctx context.Context, api *client.Client, store bind.Store, text []byte, old *fleet.DefinitionView) (*resolved, error) {
+	f, err := folder.ParseAssociationFile(text)
+	if err != nil {
+		return nil, err
+	}
+	x := &resolved{owner: f.Owner, paused: f.Paused, attributes: definitions.OwnerAttributes(old, f.Owner)}
+	if x.notes, err = associations.Resolve(ctx, api, store, &f.Association, time.Now()); err != nil {
+		return nil, f.Locate(err)
+	}
+	x.window = association.Rollout(&f.Association)
+	x.content, err = association.Encode(&f.Association)
+	return x, err
+}
+
+// associationText is windowText for an association.
+func associationText(content []byte) ([]byte, error) {
+	a, err := association.Parse(content)
+	if err != nil {
+		return nil, err
+	}
+	return withResolutions((&folder.AssociationFile{Association: *a}).Format(), association.Rollout(a)), nil
+}
+
+// exportAssociation is exportWindow for an association.
+func exportAssociation(ctx context.Context, api *client.Client, v *fleet.DefinitionView, state definitions.Status, old *folder.Item) ([]byte, error) {
+	a, err := association.Parse(v.Bytes())
+	if err != nil {
+		return nil, err
+	}
+	file := folder.AssociationFile{Owner: v.Attributes[fleet.OwnerAttribute], Paused: state.Paused, Association: *a}
+	if old == nil {
+		return file.Format(), nil
+	}
+	if f, err := folder.ParseAssociationFile(old.Content); err == nil {
+		if f.Name = ""; f.Owner == string(state.Owner) { // the service account may have stored it itself
+			file.Owner = f.Owner
+		}
+		association.Normalize(&f.Association)
+		if !bytes.Equal(f.Format(), file.Format()) { // a saved target may have been replaced with its labels
+			_, err = associations.Resolve(ctx, api, definitions.Store(ctx, api), &f.Association, time.Now())
+		}
+		if err == nil && bytes.Equal(f.Format(), file.Format()) {
+			return old.Content, nil
+		}
+	}
+	return file.Format(), nil
+}
