@@ -131,11 +131,18 @@ func ensureFile(ctx context.Context, s *step) error {
 	case len(c.what) == 0:
 		return f.service.finish(ctx, s, f.path)
 	}
-	apply := func() error { return f.apply(ctx, s, e, c) }
 	if f.guarded() {
-		return f.changeGuarded(ctx, s, e, strings.Join(c.what, ", "), apply)
+		return f.changeGuarded(ctx, s, e, c)
 	}
-	if err := s.change(strings.Join(c.what, ", "), apply); err != nil {
+	err = s.change(strings.Join(c.what, ", "), func() error {
+		return f.apply(ctx, s, e, c, func(commit func() error) error {
+			if err := f.service.owe(s, f.path); err != nil {
+				return err
+			}
+			return commit()
+		})
+	})
+	if err != nil {
 		return err
 	}
 	if s.check {
@@ -228,33 +235,27 @@ func (f *fileSpec) permissionsAfter(has permissions, kind uint32) permissions {
 	return p
 }
 
-func (f *fileSpec) apply(ctx context.Context, s *step, e *entry, c fileChange) error {
-	// The guard rolls back an interrupted change, so only other changes can owe a reload.
-	owe := func() error {
-		if f.guarded() {
-			return nil
-		}
-		return f.service.owe(s, f.path)
-	}
+// apply prepares and validates a change. It then calls around with the function that makes it.
+func (f *fileSpec) apply(ctx context.Context, s *step, e *entry, c fileChange, around func(commit func() error) error) error {
 	if c.replace && f.kind == unix.S_IFREG {
-		return e.write(f.content, c.to, func(path string) error {
+		return e.write(f.content, c.to, func(path string, commit func() error) error {
 			if err := f.runValidation(ctx, s, path); err != nil {
 				return err
 			}
-			return owe()
+			return around(commit)
 		})
 	}
-	switch err := owe(); {
-	case err != nil:
-		return err
-	case f.kind == 0:
-		return e.remove()
-	case !c.replace:
-		return c.to.apply(e.file)
-	case f.kind == unix.S_IFDIR:
-		return e.mkdir(c.to)
-	}
-	return e.symlink(f.target, c.to)
+	return around(func() error {
+		switch {
+		case f.kind == 0:
+			return e.remove()
+		case !c.replace:
+			return c.to.apply(e.file)
+		case f.kind == unix.S_IFDIR:
+			return e.mkdir(c.to)
+		}
+		return e.symlink(f.target, c.to)
+	})
 }
 
 func (f *fileSpec) runValidation(ctx context.Context, s *step, path string) error {

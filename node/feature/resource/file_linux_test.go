@@ -267,7 +267,9 @@ func TestFileReload(t *testing.T) {
 		t.Errorf("after the repair, the service loaded %q", loaded())
 	}
 
-	r.refuses(ensureFile, rigInputs{"path": r.path("f"), "content": "3", "reload": "app", "validate": "false %s"}, "not changed", both)
+	for _, guard := range []bool{false, true} {
+		r.refuses(ensureFile, rigInputs{"path": r.path("f"), "content": "3", "reload": "app", "validate": "false %s", "guard": guard}, "not changed", both)
+	}
 	if got := r.run(t.Context(), ensureFile, inputs); !strings.HasPrefix(got.stdout, "unchanged") {
 		t.Errorf("rejected content caused a reload: %+v", got)
 	}

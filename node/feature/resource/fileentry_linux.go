@@ -194,23 +194,23 @@ func (e *entry) remove() error {
 	return e.dir.Sync()
 }
 
-// replace renames what create makes to the entry's name. The temporary name is always the same,
-// so that the next run removes what a crash left. It is hidden, and includes such as *.conf skip it.
-func (e *entry) replace(create func(temporary string) error) error {
+// withTemporary calls use with a free name in the directory, and a function that renames it to the
+// entry's name. The name is always the same, so that the next change removes what a crash left.
+// It is hidden, and includes such as *.conf skip it.
+func (e *entry) withTemporary(use func(temporary string, commit func() error) error) error {
 	temporary := ".fleet-" + fleet.Sum([]byte(e.name)).String()[:16] + "~"
-	_ = unix.Unlinkat(fd(e.dir), temporary, 0) // create fails if it is still there
+	_ = unix.Unlinkat(fd(e.dir), temporary, 0) // creating it fails if it is still there
 	defer unix.Unlinkat(fd(e.dir), temporary, 0)
-	if err := create(temporary); err != nil {
-		return err
-	}
-	if err := unix.Renameat(fd(e.dir), temporary, fd(e.dir), e.name); err != nil {
-		return fmt.Errorf("replace the file: %w", err)
-	}
-	return e.dir.Sync()
+	return use(temporary, func() error {
+		if err := unix.Renameat(fd(e.dir), temporary, fd(e.dir), e.name); err != nil {
+			return fmt.Errorf("replace the file: %w", err)
+		}
+		return e.dir.Sync()
+	})
 }
 
 func (e *entry) symlink(target string, p permissions) error {
-	return e.replace(func(temporary string) error {
+	return e.withTemporary(func(temporary string, commit func() error) error {
 		if err := unix.Symlinkat(target, fd(e.dir), temporary); err != nil {
 			return err
 		}
@@ -222,35 +222,36 @@ func (e *entry) symlink(target string, p permissions) error {
 		if _, err := unix.Readlinkat(fd(link), "", make([]byte, 1)); err != nil {
 			return fmt.Errorf("the new link was replaced: %w", err)
 		}
-		return unix.Fchownat(fd(link), "", p.uid, p.gid, unix.AT_EMPTY_PATH)
+		if err := unix.Fchownat(fd(link), "", p.uid, p.gid, unix.AT_EMPTY_PATH); err != nil {
+			return fmt.Errorf("set the owner: %w", err)
+		}
+		return commit()
 	})
 }
 
-// write replaces the file atomically, and keeps its extended attributes. If accept is not nil, it
-// gets the path of the finished copy first.
-func (e *entry) write(content []byte, p permissions, accept func(path string) error) error {
-	return e.replace(func(temporary string) error {
+// write replaces the file atomically, and keeps its extended attributes. If install is not nil, it
+// gets the path of the finished copy, and decides whether to commit it.
+func (e *entry) write(content []byte, p permissions, install func(path string, commit func() error) error) error {
+	return e.withTemporary(func(temporary string, commit func() error) error {
 		f, err := openAt(fd(e.dir), temporary, unix.O_WRONLY|unix.O_CREAT|unix.O_EXCL)
 		if err != nil {
 			return fmt.Errorf("create a temporary file: %w", err)
 		}
-		// The old ACL may allow more than the new mode, so the content comes after both.
 		if e.kind() == unix.S_IFREG {
 			err = copyAttributes(e.file, f)
 		}
 		if err == nil {
-			err = p.apply(f)
-		}
-		if err == nil {
 			_, err = f.Write(content)
 		}
-		if err == nil { // a write can clear the setuid bit
+		if err == nil {
 			err = p.apply(f)
 		}
-		if err = errors.Join(err, f.Sync(), f.Close()); err != nil || accept == nil {
+		if err = errors.Join(err, f.Sync(), f.Close()); err != nil {
 			return err
+		} else if install == nil {
+			return commit()
 		}
-		return accept(filepath.Join(filepath.Dir(e.path), temporary))
+		return install(filepath.Join(filepath.Dir(e.path), temporary), commit)
 	})
 }
 
@@ -265,7 +266,7 @@ func copyAttributes(from, to *os.File) error {
 	} else if err != nil {
 		return fmt.Errorf("list extended attributes: %w", err)
 	}
-	_ = unix.Fremovexattr(fd(to), "system.posix_acl_access") // inherited from the directory, if any
+	_ = unix.Fremovexattr(fd(to), aclAttribute) // inherited from the directory, if any
 	for name := range strings.SplitSeq(string(buffer[:n]), "\x00") {
 		switch name {
 		case "", "security.capability", "security.ima", "security.evm":
@@ -273,6 +274,9 @@ func copyAttributes(from, to *os.File) error {
 		}
 		n, err := unix.Fgetxattr(fd(from), name, buffer)
 		if err == nil {
+			if name == aclAttribute {
+				closeACL(buffer[:n])
+			}
 			err = unix.Fsetxattr(fd(to), name, buffer[:n], 0)
 		}
 		if err != nil && !errors.Is(err, unix.ENOTSUP) { // a mount option can fix the label
@@ -280,4 +284,17 @@ func copyAttributes(from, to *os.File) error {
 		}
 	}
 	return nil
+}
+
+const aclAttribute = "system.posix_acl_access"
+
+// closeACL clears the entries for the mask and for others, which the new mode sets again. Until
+// then nobody must open the file, because the old ACL may allow more than the new mode.
+func closeACL(acl []byte) {
+	const header, entrySize, tagMask, tagOther = 4, 8, 0x10, 0x20
+	for i := header; i+entrySize <= len(acl); i += entrySize {
+		if acl[i] == tagMask || acl[i] == tagOther {
+			acl[i+2] = 0
+		}
+	}
 }

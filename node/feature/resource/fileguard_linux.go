@@ -35,8 +35,10 @@ func (f *fileSpec) guarded() bool {
 	return slices.Contains(networkServices, name) || slices.ContainsFunc(networkPaths, func(p string) bool { return strings.HasPrefix(f.path, p) })
 }
 
-// changeGuarded applies a change and its reload as one, under the guard.
-func (f *fileSpec) changeGuarded(ctx context.Context, s *step, e *entry, what string, apply func() error) error {
+// changeGuarded applies a change and its reload as one, under the guard. No reload is owed
+// afterwards, because the guard rolls back an interrupted change.
+func (f *fileSpec) changeGuarded(ctx context.Context, s *step, e *entry, c fileChange) error {
+	what := strings.Join(c.what, ", ")
 	reload, err := f.service.due(ctx, s)
 	if err != nil {
 		return err
@@ -53,12 +55,14 @@ func (f *fileSpec) changeGuarded(ctx context.Context, s *step, e *entry, what st
 			u.Commands = append(u.Commands, []string{"systemctl", "daemon-reload"},
 				[]string{"systemctl", "reset-failed", "--", f.service.unit}, []string{"systemctl", f.service.command(), "--", f.service.unit})
 		}
-		// The inputs name each secret and its version, but do not contain it.
-		return s.guard.protect(ctx, s, guarded{ID: fmt.Sprint(s.Step.Inputs), Undo: u}, func() error {
-			if err := apply(); err != nil || !reload {
-				return err
-			}
-			return f.service.apply(ctx, s)
+		return f.apply(ctx, s, e, c, func(commit func() error) error {
+			// The inputs name each stored secret and its version, but do not contain it.
+			return s.guard.protect(ctx, s, guarded{ID: fmt.Sprint(s.Step.Inputs), Undo: u}, func() error {
+				if err := commit(); err != nil || !reload {
+					return err
+				}
+				return f.service.apply(ctx, s)
+			})
 		})
 	})
 }
