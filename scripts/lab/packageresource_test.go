@@ -90,32 +90,38 @@ func testPackages(h *resourceHost) {
 	h.fails("Package Name=--purge", "invalid package")
 }
 
-// A transaction survives a restart of the agent and a cancel.
+// A transaction survives a restart of the agent and a cancel, and is finished after a power loss.
 func testPackageInterruptions(h *resourceHost) {
 	h.WriteFile("/root/stop-at", "#!/bin/sh\n[ $1 = configure ] || exit 0\ntouch /root/began\nuntil rm /root/go 2>/dev/null; do sleep 0.2; done\nrm /root/began\n")
 	h.Sh("chmod +x /root/stop-at; sh /root/patches.sh step 1").OK()
 	h.slowly(h.command("Package Name=lab-step")...).OK()
-	during := func(version string, interrupt func(), options string) *lab.Proc {
+	during := func(version string, interrupt func()) *lab.Proc {
 		h.slowly("sh", "/root/patches.sh", "step", version).OK()
-		run := h.Start(h.command("Package Name=lab-step State=latest " + options)...)
+		run := h.Start(h.command("Package Name=lab-step=" + version)...)
 		h.lab.Wait("the package's script", 5*time.Minute, func() bool { return h.HasFile("/root/began") })
 		interrupt()
 		h.WriteFile("/root/go", "")
 		h.lab.Wait("the command", 5*time.Minute, func() bool { return !run.Running() && !h.HasFile("/root/began") })
+		h.lab.Wait("dpkg", 5*time.Minute, func() bool { return h.Run("flock", "-n", "/var/lib/fleet/patch/lock", "true").Code == 0 })
 		h.unchanged("Package Name=lab-step=" + version)
 		return run
 	}
 	run := during("2", func() {
 		h.slowly("systemctl", "restart", "fleet").OK()
 		h.WaitReady()
-	}, "")
+	})
 	run.WaitLog(`changed: package lab-step: upgrade lab-step.all 1 -> 2`)
 	run = during("3", func() {
-		h.Sh(`fleet command cancel "$(cat /var/lib/fleet/patch/holder)"`).OK()
+		h.Start("fleet", "command", "cancel", h.ReadFile("/var/lib/fleet/patch/holder")).WaitLog("waiting for")
 		time.Sleep(12 * time.Second) // longer than other processes have between SIGTERM and SIGKILL
 		h.Sh("pgrep -x dpkg").OK()
-	}, "")
+	})
 	run.WaitLog(`(?i)cancelled`)
+	during("4", func() {
+		h.PowerOff()
+		h.Boot()
+		h.WaitReady()
+	})
 }
 
 func testServices(h *resourceHost) {
