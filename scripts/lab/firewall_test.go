@@ -154,7 +154,7 @@ func TestFirewall(t *testing.T) {
 		f.web.ClosePort(22)
 		f.port("Port=22").Want(2).Has(`table inet "firewall" blocks connections`)
 		f.web.DropInbound() // an outbound-only host has no inbound link to lose
-		f.port("Port=22").Want(2).Has(`the policy of chain .* blocks connections`)
+		f.port("Port=22").Want(2).Has(`table inet "firewall" blocks connections`)
 		f.ensure("nftables", "Port="+fleetPort+" State=closed")
 	})
 
@@ -189,6 +189,17 @@ func TestFirewall(t *testing.T) {
 		f.web.DropInbound() // the only witness is outbound-only
 		f.run(f.desk, "Fleet-Port", "Port=23", "State=closed").OK().Has(`\bchanged: `)
 		f.run(f.desk, "Fleet-Port", "Port="+fleetPort, "State=closed").Want(2).Has(`rolled back: the fleet could no longer connect`)
+	})
+
+	t.Run("quorum", func(t *testing.T) {
+		t.Parallel()
+		l := lab.New(t, lab.Options{Hosts: 3, Names: []string{"desk", "web", "spare"}})
+		l.Found(3)
+		f := &firewalls{t, l, l.Host("desk"), l.Host("web")}
+		l.Host("spare").PowerOff()
+		l.WaitLeader(f.desk, l.Host("spare"), 2*time.Minute)
+		f.ensure("nftables", "Port=23 State=closed")
+		f.port("Port=7000-8000 State=closed Source=" + f.desk.Address()).Want(2).Has(`rolled back: the fleet could no longer connect`)
 	})
 }
 
@@ -240,7 +251,8 @@ func TestFirewallBackends(t *testing.T) {
 		f := start(t, "firewalld")
 		f.web.RunIn(slow, "sh", "-ec", "systemctl stop firewalld").OK()
 		f.port("Port=23 State=closed Backend=firewalld").Want(2).Has(`firewalld is not active`)
-		f.web.RunIn(slow, "sh", "-ec", "firewall-offline-cmd --add-port="+fleetPort+"/tcp --add-port="+fleetPort+"/udp --add-port=23/udp --add-port=24/tcp --add-service=telnet"+
+		f.web.RunIn(slow, "sh", "-ec", "firewall-offline-cmd --add-port="+fleetPort+"/tcp --add-port="+fleetPort+"/udp --add-port=23/udp --add-port=24/tcp"+
+			"; firewall-offline-cmd --add-service=telnet"+
 			"; firewall-offline-cmd --zone=trusted --add-source="+f.desk.Addresses()[1]+"; systemctl start dbus firewalld; firewall-cmd --state").OK()
 		f.common("firewalld", "firewall-cmd --list-all-zones | sort; firewall-cmd --permanent --list-all-zones | sort")
 		f.web.RunIn(slow, "firewall-cmd", "--reload").OK()

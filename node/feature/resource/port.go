@@ -77,7 +77,7 @@ func changePort(ctx context.Context, s *step, r portRule, backend string, u undo
 					return err
 				}
 			}
-			// These must not outlive the agent, or they could overtake a rollback.
+			// These get no keeper: the next agent rolls the change back instead of resuming it.
 			for _, args := range commands {
 				if _, err := s.read(ctx, args[0], args[1:]...); err != nil {
 					return err
