@@ -166,6 +166,27 @@ func TestAssociationWithoutActiveVersion(t *testing.T) {
 	}
 }
 
+func TestAssociationComplianceOfThePast(t *testing.T) {
+	w := newTeams(t)
+	w.report(web1, epoch, reported("web-state", fleet.SyncFailed))
+	w.voter.days.Store(2)
+	w.report(web1, w.voter.Stamp(), reported("hush-state", fleet.SyncInSync), reported("web-state", fleet.SyncInSync))
+	for days, want := range []string{
+		"state:hush-state 1 [] 4; state:web-state 1 [web1] 3; ",
+		"state:hush-state 0 [] 5; state:web-state 0 [] 5; ", // no host reported on that day
+	} {
+		list, err := compliance.Associations(t.Context(), w.client(), epoch.AddDate(0, 0, days).UTC().Format(time.DateOnly))
+		testcheck.NoError(t, err)
+		got := ""
+		for _, s := range list {
+			got += fmt.Sprintf("%s %d %v %d; ", s.Rule, s.Compliant, s.NonCompliant, len(s.Unknown))
+		}
+		if got != want {
+			t.Errorf("day %d: got %s, want %s", days, got, want)
+		}
+	}
+}
+
 func TestAssociationOwner(t *testing.T) {
 	w := newTeams(t)
 	dependents := func(req fleet.DescribeDependentsRequest) string {

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -42,6 +43,7 @@ type teams struct {
 	keeper   *fixture // like web, and manages the team's associations
 	sessions []fleet.SessionSummary
 	facts    *facts.Facts
+	voter    *factsHost
 }
 
 // Hosts, by the number that nodeID takes.
@@ -124,7 +126,7 @@ func newTeams(t testing.TB, change ...func(*Config)) *teams {
 	w.seedObjects()
 	w.seedWindows()
 
-	index.store, w.facts = w.store, inventories
+	index.store, w.facts, w.voter = w.store, inventories, index
 	w.seedAssociations()
 	ctx, cancel := context.WithCancel(t.Context())
 	var running sync.WaitGroup
@@ -381,12 +383,13 @@ func mustCall(t testing.TB, c *client.Client, operation string, req, resp any) {
 type factsHost struct {
 	dir   string
 	store *state.Store
+	days  atomic.Int32 // since epoch
 }
 
 func (h *factsHost) File(name string) string { return filepath.Join(h.dir, name) }
 func (h *factsHost) Log(string) *slog.Logger { return discard() }
 func (h *factsHost) Store() *state.Store     { return h.store }
-func (h *factsHost) Stamp() time.Time        { return epoch }
+func (h *factsHost) Stamp() time.Time        { return epoch.AddDate(0, 0, int(h.days.Load())) }
 func (h *factsHost) ID() fleet.NodeID        { return nodeID(hushVoter) }
 func (h *factsHost) Fleet() fleet.ID         { return h.store.Fleet().ID }
 func (h *factsHost) Leader() fleet.NodeID    { return h.ID() }
