@@ -98,7 +98,7 @@ func (e *evidence) view(d *fleet.Definition) fleet.AssociationView {
 		view.Description, view.Document, view.Schedule, view.Severity = a.Description, documentOf(a), a.Schedule, association.Severity(a)
 	}
 	rollouts := v.Rollouts(d.Name)
-	if rollout := cmp.Or(rollouts.Open, rollouts.Last); rollout != nil && v.SourceOf(&rollout.Execution) != nil {
+	if rollout := cmp.Or(rollouts.Open, rollouts.Last); rollout != nil && (rollout.Open() || v.SourceOf(&rollout.Execution) != nil) {
 		view.Rollout = new(e.scope.executionView(rollout))
 	}
 	stamp := e.cfg.FleetTime().UnixNano()

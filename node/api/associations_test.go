@@ -164,6 +164,12 @@ func TestAssociationWithoutActiveVersion(t *testing.T) {
 	if v := w.association("new"); v.Pending || v.ActiveVersion != 0 || v.Rollout.Activated || v.Hosts != (fleet.SyncCounts{Unknown: 3}) {
 		t.Errorf("after a failed rollout: %+v", v)
 	}
+	w.write(func(txn *state.Txn) { // it has no version until the voters start it
+		txn.PutExecution(&state.Execution{Created: 9000, Execution: fleet.Execution{ID: uuid(99), Type: fleet.AssociationType, Name: "new", Status: fleet.ExecutionPending}})
+	})
+	if v := w.association("new"); v.Rollout == nil || v.Rollout.Status != fleet.ExecutionPending {
+		t.Errorf("after a request to run it again: %+v", v)
+	}
 }
 
 func TestAssociationComplianceOfThePast(t *testing.T) {
