@@ -44,7 +44,6 @@ func (n *Node) Witnesses() links.Witnesses {
 // probeLinks uses a client of its own, so that its connection is new.
 func (n *Node) probeLinks(ctx context.Context, witness fleet.NodeID) (found links.Set) {
 	var udp sync.WaitGroup
-	defer udp.Wait()
 	udp.Go(func() {
 		found[links.OutboundUDP] = slices.ContainsFunc(n.addresses(witness), func(addr string) bool { return n.answersUDP(ctx, addr) })
 	})
@@ -67,6 +66,7 @@ func (n *Node) probeLinks(ctx context.Context, witness fleet.NodeID) (found link
 	if err == nil {
 		found[links.InboundTCP], found[links.InboundUDP] = resp.TCP, resp.UDP
 	}
+	udp.Wait()
 	return found
 }
 
