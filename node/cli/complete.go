@@ -256,7 +256,7 @@ func (e *completer) argumentValues(path []*cli.Command, n int, typed string) com
 	if (c.Name == "run" || c.Name == "put" && n > 0) && e.given["document"] != "" {
 		return e.parameterNames("", typed)
 	}
-	if path[0].Name == "run" || path[0].Name == "state" && c.Name == "put" && n > 0 || len(words) == 0 {
+	if path[0].Name == "run" || len(words) == 0 {
 		return completion{}
 	}
 	word := words[min(n, len(words)-1)]

@@ -68,7 +68,7 @@ func TestComplete(t *testing.T) {
 		line string
 		want string // the mode, then the values
 	}{
-		{"fleet stat", ":values status"},
+		{"fleet statu", ":values status"},
 		{"fleet nod", ":values node"},
 		{"fleet nodes sh", ":values show"},
 		{"fleet node show ", ":values alpha1 zebra1"},
@@ -316,6 +316,6 @@ func TestCompletionKnowsTheWordsOfTheHelp(t *testing.T) {
 
 // notCompleted are the words for values that nobody but who types them knows.
 var notCompleted = []string{
-	"VALUE", "NAME", "PUBLICKEY", "TEXT", "DURATION", "N", "ID", "USER", "PATTERN", "GLOB", "WHEN", "ZONE", "NAME=VALUE", "ADDRESS", "IP:PORT", "ADDRESS:PORT", "SIZE",
+	"KEY=FILE", "VALUE", "NAME", "PUBLICKEY", "TEXT", "DURATION", "N", "ID", "USER", "PATTERN", "GLOB", "WHEN", "ZONE", "NAME=VALUE", "ADDRESS", "IP:PORT", "ADDRESS:PORT", "SIZE",
 	"VERSION", "LABEL", "DATE", "SQL", "PROGRAM", "ARGUMENT",
 }

@@ -184,6 +184,11 @@ func (e *env) stateShow(c *cli.Context, api *client.Client) error {
 	}
 	err = e.print(c, result{value: d, names: []string{name}, table: func(w io.Writer) {
 		writeAssociation(w, d)
+		if r := d.Rollout; r != nil && !r.Activated {
+			if i := slices.IndexFunc(r.Steps, func(s fleet.StepView) bool { return s.Hosts.Failed > 0 }); i >= 0 {
+				e.notes([]string{"see the output of the rollout with: fleet command output " + string(r.Steps[i].CommandId)})
+			}
+		}
 		if i := slices.IndexFunc(d.HostStatus, func(h fleet.AssociationHost) bool { return h.Status == fleet.SyncFailed }); i >= 0 {
 			e.notes([]string{fmt.Sprintf("see a host's output with: fleet state history %s %s", name, d.HostStatus[i].Host)})
 		}

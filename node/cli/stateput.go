@@ -20,7 +20,7 @@ import (
 
 func (e *env) statePutCommand() *cli.Command {
 	return leaf(&cli.Command{
-		Name: "put", ArgsUsage: "NAME [KEY=VALUE...] [-- PROGRAM [ARGUMENT...]]", Usage: "create or replace an association, and roll it out",
+		Name: "put", ArgsUsage: "NAME [-- PROGRAM [ARGUMENT...]]", Usage: "create or replace an association, and roll it out",
 		Description: `Stores an association: a document, command or patch scan that the selected hosts apply on
 their own schedule, even without a quorum. Hosts that match later apply it too. A script
 reports a correction by printing a line that starts with "changed: ".

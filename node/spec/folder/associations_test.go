@@ -14,6 +14,7 @@ var associationFiles = map[string]string{
 	`{"AssociationId": "1", "Name": "doc", "InstanceId": "web1", "MaxErrors": "2", "Date": 1.5}`: `{"Document":"doc","Targets":[{"Nodes":["web1"]}],"Schedule":"once","MaxErrors":"2"}`,
 
 	`{"AssociationId": "1", "Name": "doc", "CalendarNames": ["freeze"]}`: "CalendarNames is not supported",
+	`{"AssociationDescription": {"AssociationId": "1"}}`:                 "has no Name",
 
 	"Script: id\nShedule: once":        "line 2",
 	"Script: id\nSchedule:":            "Schedule is empty",

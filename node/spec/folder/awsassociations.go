@@ -5,7 +5,6 @@ package folder
 import (
 	"cmp"
 	"slices"
-	"strings"
 
 	"fleet/node/fleet"
 	"fleet/node/lib/datafile"
@@ -14,7 +13,7 @@ import (
 // awsAssociation returns SSM's description of an association, or nil if tree is not one.
 func awsAssociation(tree *value) *value {
 	v := cmp.Or(get(tree, "AssociationDescription"), tree)
-	if get(tree, "kind") != nil || field(v, "AssociationId") == "" || field(v, "Name") == "" {
+	if get(tree, "kind") != nil || field(v, "AssociationId") == "" || v == tree && get(v, "Name") == nil {
 		return nil
 	}
 	return v
@@ -40,6 +39,9 @@ var (
 func hasValue(v *value, key string) bool { return get(v, key) != nil && !isEmpty(get(v, key)) }
 
 func (f *AssociationFile) readAWS(v *value) error {
+	if !hasValue(v, "Name") {
+		return v.Errorf("the association has no Name, which names its document")
+	}
 	for _, key := range awsAssociationLimits {
 		if hasValue(v, key) {
 			return get(v, key).Errorf("%s is not supported: remove the key to use the association without it", key)
@@ -70,7 +72,7 @@ func (im *Import) awsAssociation(source string, text []byte, v *value) error {
 			im.warn("", "%s: %s of the association %.140s is not supported, and was omitted", source, key, name)
 		}
 	}
-	if version := field(v, "DocumentVersion"); version != "" && !strings.HasPrefix(version, "$") {
+	if version := field(v, "DocumentVersion"); version != "" && version != "$DEFAULT" {
 		im.warn("to use another version, write Document: NAME:VERSION", "%s: the association %.140s uses the default version of its document, instead of SSM's version %.20s", source, name, version)
 	}
 	f.Name = ""

@@ -1,0 +1,53 @@
+package cli
+
+import (
+	"context"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+)
+
+func TestStatePutWithOfflineCanaries(t *testing.T) {
+	w, f := startFleet(t, 2, 1)
+	if err := f.Nodes()[1].Stop(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	for deadline := time.Now().Add(3 * time.Minute); ; time.Sleep(200 * time.Millisecond) {
+		if out, _ := w.succeeds(t, "node", "ls", "--status", "ConnectionLost", "-o", "name"); out != "" {
+			break
+		}
+		if time.Now().After(deadline) {
+			t.Fatal("node02 is still online")
+		}
+	}
+	put := []string{"state", "put", "waits", "--node", "node02"}
+	code := w.run(t, append(put, "--", "true")...)
+	if code != ExitSome || !strings.Contains(w.stdout.String(), "has not started; no version is active") || !strings.Contains(w.stderr.String(), "waiting: every host that could be a canary") {
+		t.Errorf("exit %d\n%s%s", code, &w.stdout, &w.stderr)
+	}
+	if out, _ := w.succeeds(t, append(put, "--detach", "--", "true")...); out != "waits version 1, unchanged\n" {
+		t.Errorf("the second put printed %q", out)
+	}
+}
+
+func TestStatePutLeavesItsRolloutRunning(t *testing.T) {
+	w, _ := startFleet(t, 1, 1)
+	dir := t.TempDir()
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	done := make(chan int, 1)
+	go func() {
+		done <- w.main(ctx, []string{"fleet", "state", "put", "slow", "--all", "--workdir", dir, "--", "touch started; until test -e go; do sleep 0.1; done; touch ended"})
+	}()
+	awaitMany(t, filepath.Join(dir, "started"), 1)
+	cancel()
+	if code := <-done; code == ExitDone {
+		t.Errorf("an interrupted put succeeded:\n%s%s", &w.stdout, &w.stderr)
+	}
+	if out, _ := w.succeeds(t, "state", "ls"); !strings.Contains(out, "rolling out version 1") {
+		t.Errorf("state ls:\n%s", out)
+	}
+	w.succeeds(t, "run", "--all", "--workdir", dir, "--", "touch go")
+	awaitMany(t, filepath.Join(dir, "ended"), 1)
+}
