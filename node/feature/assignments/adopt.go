@@ -33,7 +33,7 @@ const (
 
 var (
 	errNoAgreement = errors.New("the voters return different lists")
-	errDelayed     = errors.New("one voter returns a newer list than the others")
+	errDelayed     = errors.New("one voter returns another list, so the others may be withholding a change")
 )
 
 // Digest identifies the list that this host has.
@@ -173,7 +173,7 @@ func (k *Keeper) update(ctx context.Context) error {
 		k.confirmed[voter] = k.host.Now()
 	}
 	signal(k.wake)
-	if slices.ContainsFunc(outvoted, func(other *association.List) bool { return list.Older(other, time.Time{}) }) {
+	if outvoted {
 		return errDelayed
 	}
 	return nil
@@ -201,7 +201,7 @@ func (k *Keeper) adopt(list, held *association.List) {
 }
 
 // agreed asks one voter after another, until k have returned the same list.
-func (k *Keeper) agreed(ctx context.Context, held *association.List) (list *association.List, by []fleet.NodeID, outvoted []*association.List, err error) {
+func (k *Keeper) agreed(ctx context.Context, held *association.List) (list *association.List, by []fleet.NodeID, outvoted bool, err error) {
 	voters, need := slices.Clone(k.host.Voters()), k.host.Trust().K
 	k.mu.Lock()
 	// Those that answer heartbeats have an open connection. One that names another list comes first.
@@ -218,14 +218,13 @@ func (k *Keeper) agreed(ctx context.Context, held *association.List) (list *asso
 		}
 		digest := fleet.Sum(list.Encode())
 		if votes[digest] = append(votes[digest], voter); len(votes[digest]) >= need {
-			return list, votes[digest], outvoted, nil
+			return list, votes[digest], len(votes) > 1, nil
 		}
-		outvoted = append(outvoted, list)
 	}
 	if len(votes) > 1 || err == nil {
 		err = errNoAgreement
 	}
-	return nil, nil, nil, err
+	return nil, nil, false, err
 }
 
 // ask returns the list of one voter, unless that would take this host back.

@@ -71,10 +71,11 @@ func TimetableOf(s Schedule, since time.Time) (*Timetable, error) {
 	return t, nil
 }
 
-// Share returns a host's own delay for an association, below limit.
+// Share returns a host's own delay for an association, below limit. It is whole seconds, so that
+// the rounded end of a very short run does not precede its due time.
 func Share(host fleet.NodeID, name string, limit time.Duration) time.Duration {
 	sum := fleet.Sum([]byte(string(host) + "/" + name))
-	return time.Duration(binary.BigEndian.Uint64(sum[:]) % uint64(max(limit, 1)))
+	return time.Duration(binary.BigEndian.Uint64(sum[:]) % uint64(max(limit, 1))).Truncate(time.Second)
 }
 
 // Next returns a host's first time after t, or zero. Hosts spread a rate() over its whole
