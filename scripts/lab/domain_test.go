@@ -139,11 +139,21 @@ func TestDomainJoin(t *testing.T) {
 	t.Log("reset machine account")
 	// A controller also accepts the previous password.
 	dc.Sh("for i in 1 2; do samba-tool user setpassword 'WEB1$' --random-password; done").OK()
-	join(0, "User=joiner@corp.test").Has("changed: .*was reset: rejoin as WEB1")
+	web.RunIn(slow, "fleet", "state", "put", "domain", "--all", "--schedule", "once", "--document", "Fleet-JoinDomain",
+		"DirectoryName=corp.test", "User=joiner@corp.test", "Password={{ssm-secure:/ad/password}}").OK()
+	web.Fleet("state", "history", "domain", "web1").OK().Has("was reset: rejoin as WEB1")
 	web.Sh("systemctl stop sssd && rm /var/lib/sss/db/*").OK()
 	join(0).Has("changed: .*start sssd")
 	login()
 
+	t.Log("another account name and a fixed controller")
+	web.RunIn(slow, "realm", "leave").OK()
+	dc.Sh("samba-tool computer delete WEB1").OK()
+	join(0, "HostName=short", "Server=dc1.corp.test").Has("changed: domain corp.test: join as SHORT")
+	login()
+
+	t.Log("the password is stored nowhere")
+	join(1, "Password="+joinPassword).Has("parameter Password: .*ssm-secure")
 	web.Sh("journalctl >/var/tmp/journal; grep -c 'realm join' /var/tmp/arguments && grep -c 'adcli join' /var/tmp/arguments").OK()
 	web.RunIn(lab.Input{Stdin: joinPassword + "\n", Limit: slow.Limit}, "grep", "-rlaF", "-D", "skip", "-f", "-",
 		"/var/lib/fleet", "/var/lib/sss", "/var/cache/realmd", "/var/log", "/var/tmp", "/tmp", "/etc", "/root").Want(1)

@@ -99,6 +99,7 @@ func TestDomain(t *testing.T) {
 		{name: "winbind", files: files{"realms": "corp.test\n  client-software: winbind\n"}, result: fail, want: "joined with winbind"},
 		{name: "winbind and sssd", files: files{"realms": "corp.test\n  client-software: winbind\n" + member}, result: ok, want: "unchanged: "},
 		{name: "wrong password", files: files{"join": prefix + "Preauthentication failed\n"}, result: fail, want: "wrong password", changes: join + "corp.test\n"},
+		{name: "name in use", files: files{"join": "adcli: Insufficient permissions to modify computer account: spn[host/web1] would cause a conflict\n"}, result: fail, want: "another machine account", changes: join + "corp.test\n"},
 		{name: "no programs", bare: true, result: fail, want: "missing packages: realmd, adcli, sssd;"},
 		{name: "no package", files: files{"uninstalled": "y"}, result: fail, want: "missing packages: sssd-tools;"},
 		{name: "server of another domain", inputs: inputs{"directoryName": "other.test", "server": "dc1"}, result: fail, want: "dc1 is not a controller"},

@@ -154,6 +154,7 @@ var domainAdvice = []struct {
 	},
 	{"the domain has no such user", []string{"not found in Kerberos database"}},
 	{"check directoryOU", []string{"organizational unit"}},
+	{"another machine account has this host's DNS name: delete that account", []string{"would cause a conflict", "000021C7"}},
 	{"the user lacks permission to create or reset the machine account", []string{"Insufficient permissions to modify"}},
 	{noController, []string{
 		"No such realm", "discover domain", "usable domain controller", "connect to host", "resolve host",
