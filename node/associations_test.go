@@ -1,0 +1,221 @@
+package node
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"fleet/node/api/client"
+	"fleet/node/cluster/scheduler"
+	"fleet/node/fleet"
+	"fleet/node/spec/definition"
+)
+
+func TestAssociationRollsOutAndRecurs(t *testing.T) {
+	t.Parallel()
+	withState(t, 3, 1, bubbleOptions{}, func(f *stateFleet) {
+		f.expectRuns("the rollout is the first run", "a 1", 1, func() {
+			f.activate("a", everyHost("a 1", hourly))
+			time.Sleep(20 * time.Second)
+		})
+		f.expectRows("a", 1, fleet.SyncInSync)
+		f.expectRuns("before the hour", "a 1", 0, func() { f.skip(f.hour(1).Add(-time.Minute).Sub(f.now())) })
+		before := f.store().Rollouts("a").Last.ID
+		f.expectRuns("at the hour", "a 1", 1, func() { f.sleepUntil(f.hour(1).Add(5*time.Minute + runTime)) })
+		f.expectRows("a", 1, fleet.SyncInSync)
+		if len(f.store().Executions()) != 1 || f.store().Rollouts("a").Last.ID != before {
+			f.t.Error("a scheduled run caused a rollout")
+		}
+	})
+}
+
+func TestAssociationReachesNewHosts(t *testing.T) {
+	t.Parallel()
+	withState(t, 1, 2, bubbleOptions{}, func(f *stateFleet) {
+		f.activate("web", webHosts("web 1", fleet.ScheduleOnce))
+		f.activate("all", everyHost("all 1", fleet.ScheduleOnce))
+		if n := f.count("", "web 1"); n != 0 {
+			f.t.Fatalf("%d runs although no host matches", n)
+		}
+		c := f.client()
+		defer c.Close()
+		f.labelWeb(c, "n2")
+		f.wait(3*time.Second, "the relabelled host starts", func() bool { return f.count("n2", "web 1") == 1 })
+		f.join("n4")
+		f.wait(3*time.Second, "the new host starts", func() bool { return f.count("n4", "all 1") == 1 })
+		time.Sleep(2 * runTime)
+
+		for _, host := range f.names() {
+			f.crash(host)
+			f.start(host)
+		}
+		f.nextDay()
+		f.expectRows("all", 1, fleet.SyncInSync)
+		f.expectRows("web", 1, fleet.SyncInSync, "n2")
+		if all, web := f.count("", "all 1"), f.count("", "web 1"); all != 4 || web != 1 {
+			f.t.Errorf("%d runs on all four hosts, and %d on the web host", all, web)
+		}
+		f.expectRuns("on request", "all 1", 1, func() { f.runNow("all") })
+	})
+}
+
+func TestBadAssociationStopsAtTheCanary(t *testing.T) {
+	t.Parallel()
+	withState(t, 1, 2, bubbleOptions{}, func(f *stateFleet) {
+		f.activate("a", everyHost("a 1", nightly))
+		f.long(2 * time.Minute)
+		e := f.rollOut("a", func() {
+			f.associate("a", everyHost("a bad", nightly))
+			f.until("the canary starts", func() bool { return f.count("n2", "a bad") == 1 })
+			f.long(0)
+			f.expectRuns("while the canary runs", "a 1", 0, func() { time.Sleep(time.Minute) })
+			f.expectRows("a", 1, fleet.SyncInSync, "n1", "n3")
+		})
+		if e.Activated || e.Status != fleet.ExecutionFailed {
+			f.t.Fatalf("rollout: %+v", e.Execution)
+		}
+		f.wait(5*time.Second, "the canary returns to version 1", func() bool { return f.count("n2", "a 1") == 2 })
+		if got := f.warning(scheduler.WarnRolloutStopped); !strings.Contains(got, "association a is not in effect") {
+			f.t.Errorf("warning: %q", got)
+		}
+		time.Sleep(2 * runTime)
+		f.expectRuns("the next night", "a 1", 1, f.nextDay)
+		f.expectRows("a", 1, fleet.SyncInSync)
+		if n := f.count("", "a bad"); n != 1 {
+			f.t.Errorf("the bad version ran %d times", n)
+		}
+	})
+}
+
+func TestParameterChangeGoesThroughCanaries(t *testing.T) {
+	t.Parallel()
+	withState(t, 1, 2, bubbleOptions{}, func(f *stateFleet) {
+		set := func(value string) func() {
+			return func() {
+				f.define(definition.Parameter, client.Change{Content: []byte(value), DefineItem: fleet.DefineItem{
+					Name: "/p", Expect: f.version(definition.Parameter, "/p"), Attributes: map[string]string{definition.ParameterType: definition.TypeString},
+				}})
+			}
+		}
+		set("one")()
+		f.activate("a", f.withDocument("a {{ssm:/p}}", nightly))
+		if e := f.rollOut("a", set("bad")); e.Activated {
+			f.t.Fatalf("rollout: %+v", e.Execution)
+		}
+		time.Sleep(10 * time.Second)
+		f.expectRuns("after a bad value", "a one", 1, f.nextDay)
+		f.expectRuns("a good value", "a two", 1, func() {
+			f.rollOut("a", set("two"))
+			time.Sleep(10 * time.Second)
+		})
+		f.expectRuns("after a good value", "a two", 1, f.nextDay)
+		if bad, one := f.count("", "a bad"), f.count("", "a one"); bad != 1 || one != 7 {
+			f.t.Errorf("%d runs with the bad value, want 1; %d with the first, want 7", bad, one)
+		}
+	})
+}
+
+func TestAssociationPauseAndRemoval(t *testing.T) {
+	t.Parallel()
+	withState(t, 1, 1, bubbleOptions{}, func(f *stateFleet) {
+		f.activate("a", everyHost("a 1", nightly))
+		f.pause("a", true)
+		f.expectRuns("paused", "a 1", 0, f.nextDay)
+		f.expectRows("a", 1, fleet.SyncUnknown)
+		f.expectRuns("resumed", "a 1", 1, func() { f.pause("a", false) })
+		f.expectRows("a", 1, fleet.SyncInSync)
+		f.remove(fleet.AssociationType, "a")
+		time.Sleep(3 * time.Second)
+		f.expectRuns("removed", "a 1", 0, f.nextDay)
+		if files, _ := f.stored("n2", "associations"); files != 1 || len(f.nodes["n2"].assignments.Status()) > 0 {
+			f.t.Errorf("%d files remain, want only the list; status: %+v", files, f.nodes["n2"].assignments.Status())
+		}
+		f.expectRuns("put again", "a 1", 1, func() { f.activate("a", everyHost("a 1", nightly)) })
+	})
+}
+
+func TestAssociationsWithoutQuorum(t *testing.T) {
+	t.Parallel()
+	withState(t, 3, 1, bubbleOptions{}, func(f *stateFleet) {
+		f.activate("a", everyHost("a 1", nightly))
+		f.net.Isolate(f.hosts["n4"])
+		f.crash("n2")
+		f.crash("n3")
+		f.expectRuns("cut off", "a 1", 1, f.nextDay)
+		f.crash("n1")
+		f.crash("n4")
+		f.expectRuns("after three missed nights", "a 1", 1, func() {
+			f.setOn(72 * time.Hour)
+			f.start("n1")
+			f.start("n4")
+			time.Sleep(time.Minute)
+		})
+		f.expectRows("a", 1, fleet.SyncInSync)
+	})
+}
+
+// TestAssociationRunsNeverOverlap has runs that take longer than their period, and a rollout
+// during one. withState checks for overlaps.
+func TestAssociationRunsNeverOverlap(t *testing.T) {
+	t.Parallel()
+	withState(t, 1, 0, bubbleOptions{}, func(f *stateFleet) {
+		f.long(90 * time.Second)
+		f.activate("a", everyHost("a 1", "rate(1 minute)"))
+		f.wait(5*time.Minute, "two scheduled runs start", func() bool { return f.count("n1", "a 1") == 3 })
+		f.activate("a", everyHost("a 2", "rate(1 minute)"))
+		f.wait(2*time.Minute, "version 2 recurs", func() bool { return f.count("n1", "a 2") == 2 })
+		if n := f.count("n1", "a 1"); n != 3 {
+			f.t.Errorf("version 1 ran %d times, want 3", n)
+		}
+	})
+}
+
+func TestRolloutSurvivesTheLeader(t *testing.T) {
+	t.Parallel()
+	withState(t, 3, 2, bubbleOptions{}, func(f *stateFleet) {
+		f.expectRuns("rollout", "a 1", 1, func() {
+			e := f.rollOut("a", func() {
+				f.associate("a", everyHost("a 1", fleet.ScheduleOnce))
+				f.until("the canary starts", func() bool { return f.count("", "a 1") == 1 })
+				leader := f.awaitLeader("")
+				f.crash(leader)
+				f.awaitLeader(leader)
+				f.start(leader)
+			})
+			if time.Sleep(20 * time.Second); !e.Activated {
+				f.t.Errorf("rollout: %+v", e.Execution)
+			}
+		})
+		f.expectRows("a", 1, fleet.SyncInSync)
+	})
+}
+
+// TestAssociationsAfterRestore restores a backup that is older than the lists of the hosts.
+func TestAssociationsAfterRestore(t *testing.T) {
+	t.Parallel()
+	withState(t, 1, 2, bubbleOptions{}, func(f *stateFleet) {
+		f.activate("a", everyHost("a 1", nightly))
+		f.activate("once", everyHost("once 1", fleet.ScheduleOnce))
+		b, _ := f.backup()
+		f.activate("a", everyHost("a 2", nightly))
+		f.activate("later", everyHost("later 1", nightly))
+		f.crash("n1")
+		f.expectRuns("restored", "a 1", 1, func() {
+			f.restore(b, "n2")
+			f.wait(5*time.Minute, "the hosts return to version 1", func() bool {
+				return !slices.ContainsFunc(f.names(), func(host string) bool {
+					row := f.row(host, "a")
+					return fmt.Sprint(row.Version, " ", row.Status) != "1 InSync"
+				})
+			})
+		})
+		f.expectRuns("not in the backup", "later 1", 0, f.nextDay)
+		f.expectRuns("a change after the restore", "a 3", 1, func() { f.activate("a", everyHost("a 3", nightly)) })
+		f.expectRows("a", 2, fleet.SyncInSync)
+		if n := f.count("", "once 1"); n != 3 {
+			f.t.Errorf("three hosts ran it %d times", n)
+		}
+	})
+}

@@ -1,0 +1,287 @@
+package node
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"fleet/node/api/client"
+	"fleet/node/cluster/enrol"
+	"fleet/node/command/orders"
+	"fleet/node/feature/inventory"
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/lib/testcheck"
+	"fleet/node/ssm"
+	"fleet/node/system/process"
+	"fleet/raftfsm/state"
+)
+
+// stateFleet is a bubble with associations. Its hosts do not run a script: they note and print
+// its text, and fail if that contains "bad".
+type stateFleet struct {
+	*windowFleet
+	applied []application // guarded by mu
+}
+
+// An application is one process of an association.
+type application struct {
+	host, script string
+	rollout      bool
+	began, ended time.Time // monotonic
+}
+
+func withState(t *testing.T, voters, agents int, o bubbleOptions, test func(f *stateFleet)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		f, configure := &stateFleet{}, o.config
+		o.config = func(name string, c *Config) {
+			if c.Starter = f.starter(name, c.Starter); configure != nil {
+				configure(name, c)
+			}
+		}
+		f.windowFleet = &windowFleet{newBubbleOf(t, voters, agents, o), time.Now().Truncate(24 * time.Hour)}
+		defer f.stopAll()
+		f.setOn(10 * time.Minute) // past the times to which hosts spread a cron() of midnight
+		time.Sleep(35 * time.Second)
+		test(f)
+		f.checkNoOverlap()
+	})
+}
+
+func (f *stateFleet) starter(host string, child process.Starter) process.Starter {
+	return func(ctx context.Context, spec process.Spec) (process.Exit, error) {
+		command := orders.CommandOf(spec.Env)
+		if command == "" {
+			return child(ctx, spec)
+		}
+		text, err := os.ReadFile(spec.Args[len(spec.Args)-1])
+		if err != nil {
+			return process.Exit{}, err
+		}
+		script := strings.TrimSpace(string(text))
+		f.mu.Lock()
+		i := len(f.applied)
+		f.applied = append(f.applied, application{host: host, script: script, rollout: fleet.IsDerivedID(string(command)), began: time.Now()})
+		f.mu.Unlock()
+		exit, err := child(ctx, spec)
+		if fmt.Fprintln(spec.Stdout, script); strings.Contains(script, "bad") && exit.Code == 0 {
+			exit.Code = 1
+		}
+		f.mu.Lock()
+		defer f.mu.Unlock()
+		f.applied[i].ended = time.Now()
+		return exit, err
+	}
+}
+
+// applications returns the runs of a script on a host. Empty arguments match all.
+func (f *stateFleet) applications(host, script string) []application {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return slices.DeleteFunc(slices.Clone(f.applied), func(a application) bool {
+		return host != "" && a.host != host || script != "" && a.script != script
+	})
+}
+
+func (f *stateFleet) count(host, script string) int { return len(f.applications(host, script)) }
+
+// checkNoOverlap takes the first word of a script as the name of its association.
+func (f *stateFleet) checkNoOverlap() {
+	f.t.Helper()
+	last := map[string]application{}
+	for _, a := range f.applications("", "") {
+		key := a.host + " " + strings.Fields(a.script)[0]
+		if before, ok := last[key]; ok && (before.ended.IsZero() || before.ended.After(a.began)) {
+			f.t.Errorf("runs overlap: %+v and %+v", before, a)
+		}
+		last[key] = a
+	}
+}
+
+func (f *stateFleet) store() *state.Store {
+	return f.nodes[f.awaitLeader("")].member.Load().fsm.Store().Snapshot()
+}
+
+func (f *stateFleet) version(typ, name string) uint32 {
+	if d := f.store().Definition(typ, name); d != nil {
+		return d.Newest().N
+	}
+	return 0
+}
+
+func everyHost(script, schedule string) *fleet.Association {
+	return &fleet.Association{Script: script, Schedule: schedule, Targets: []fleet.WindowTarget{{All: true}}}
+}
+
+func webHosts(script, schedule string) *fleet.Association {
+	a := everyHost(script, schedule)
+	a.Targets = []fleet.WindowTarget{{Labels: []fleet.LabelFilter{{Key: "role", Values: []string{"web"}}}}}
+	return a
+}
+
+// associate stores the next version of an association.
+func (f *stateFleet) associate(name string, a *fleet.Association) {
+	f.t.Helper()
+	content, err := json.Marshal(a)
+	if err != nil {
+		f.t.Fatal(err)
+	}
+	f.define(fleet.AssociationType, client.Change{DefineItem: fleet.DefineItem{Name: name, Expect: f.version(fleet.AssociationType, name)}, Content: content})
+}
+
+// rollOut makes a change, and returns the rollout that follows it once that has ended.
+func (f *stateFleet) rollOut(name string, change func()) *state.Execution {
+	f.t.Helper()
+	before := f.store().Rollouts(name).Last
+	change()
+	var last *state.Execution
+	f.wait(10*time.Minute, "the rollout of "+name+" ends", func() bool {
+		last = f.store().Rollouts(name).Last
+		return last != nil && (before == nil || last.ID != before.ID)
+	})
+	return last
+}
+
+// activate stores an association, and waits until its rollout has passed and the hosts know that.
+func (f *stateFleet) activate(name string, a *fleet.Association) {
+	f.t.Helper()
+	if e := f.rollOut(name, func() { f.associate(name, a) }); !e.Activated {
+		f.t.Fatalf("the rollout did not pass: %+v", e.Execution)
+	}
+	time.Sleep(3 * time.Second)
+}
+
+func (f *stateFleet) pause(name string, paused bool) {
+	f.t.Helper()
+	move := fleet.LabelMove{Label: fleet.PausedLabel, From: f.store().Definition(fleet.AssociationType, name).Labelled(fleet.PausedLabel)}
+	version := f.version(fleet.AssociationType, name)
+	if paused {
+		move.To = version
+	}
+	f.define(fleet.AssociationType, client.Change{DefineItem: fleet.DefineItem{Name: name, Expect: version, Labels: []fleet.LabelMove{move}}})
+	time.Sleep(3 * time.Second)
+}
+
+// row returns what a host reports about an association, or the zero value.
+func (f *stateFleet) row(host, name string) inventory.Association {
+	for _, row := range f.nodes[host].assignments.Status() {
+		if row.Name == name {
+			return row
+		}
+	}
+	return inventory.Association{}
+}
+
+// expectRows requires a version and status on some hosts, by default on all that run.
+func (f *stateFleet) expectRows(name string, version int, status fleet.SyncStatus, hosts ...string) {
+	f.t.Helper()
+	if len(hosts) == 0 {
+		hosts = f.names()
+	}
+	for _, host := range hosts {
+		if row := f.row(host, name); row.Version != inventory.N(version) || row.Status != string(status) {
+			f.t.Errorf("%s reports %+v, want version %d and status %s", host, row, version, status)
+		}
+	}
+}
+
+func (f *stateFleet) names() []string { return slices.Sorted(maps.Keys(f.nodes)) }
+
+// expectRuns requires that each running host starts a script n times while pass runs.
+func (f *stateFleet) expectRuns(when, script string, n int, pass func()) {
+	f.t.Helper()
+	before := map[string]int{}
+	for host := range f.hosts {
+		before[host] = f.count(host, script)
+	}
+	pass()
+	for _, host := range f.names() {
+		if got := f.count(host, script) - before[host]; got != n {
+			f.t.Errorf("%s: %s ran %q %d times, want %d", when, host, script, got, n)
+		}
+	}
+}
+
+// skip sets all clocks forward, and lets the hosts notice that.
+func (f *stateFleet) skip(d time.Duration) {
+	f.setOn(d)
+	time.Sleep(40 * time.Second)
+}
+
+// nextDay skips to noon of the next day, which is past one time of the schedule nightly.
+func (f *stateFleet) nextDay() {
+	f.skip(f.now().Truncate(24 * time.Hour).Add(36 * time.Hour).Sub(f.now()))
+}
+
+const nightly = "cron(0 2 * * ? *)"
+
+func (f *stateFleet) runNow(name string) {
+	f.t.Helper()
+	f.rollOut(name, func() {
+		f.call("SignalExecution", fleet.SignalExecutionRequest{Action: fleet.SignalStart, Type: fleet.AssociationType, Name: name}, nil)
+	})
+	time.Sleep(10 * time.Second)
+}
+
+// token returns a join token for a number of hosts.
+func (f *stateFleet) token(hosts int, labels ...ssm.Tag) identity.JoinToken {
+	f.t.Helper()
+	code, err := identity.NewCode()
+	testcheck.NoError(f.t, err)
+	key := code.Key().Public()
+	var made ssm.CreateActivationResult
+	f.call("CreateActivation", ssm.CreateActivationRequest{RegistrationLimit: hosts, PublicKey: key[:], Tags: labels}, &made)
+	_, root := f.rootKey()
+	public := root.Public()
+	return identity.JoinToken{Root: fleet.Sum(public[:]), Activation: fleet.ActivationID(made.ActivationId), Code: code, Addresses: []string{f.addr("n1")}}
+}
+
+// join enrols and starts another host.
+func (f *stateFleet) join(name string) {
+	f.t.Helper()
+	h := f.net.Host(fmt.Sprintf("10.0.1.%d", len(f.hosts)))
+	f.hosts[name] = h
+	f.skew(name, time.Until(f.now()))
+	_, err := enrol.Join(f.t.Context(), enrol.JoinOptions{
+		DataDir: f.data(name), Token: f.token(1), NodeName: name, Advertise: f.addr(name), Now: f.clock(name), Dial: h.DialContext,
+	})
+	testcheck.NoError(f.t, err)
+	f.start(name)
+}
+
+// stored counts the files and bytes below a host's data directory.
+func (f *stateFleet) stored(host, dir string) (files int, size int64) {
+	f.t.Helper()
+	testcheck.NoError(f.t, filepath.Walk(filepath.Join(f.data(host), dir), func(_ string, info fs.FileInfo, err error) error {
+		if err == nil && info.Mode().IsRegular() {
+			files, size = files+1, size+info.Size()
+		}
+		return err
+	}))
+	return files, size
+}
+
+// withDocument stores a document with a step for each line of a script, and returns an association for it.
+func (f *stateFleet) withDocument(script, schedule string) *fleet.Association {
+	f.t.Helper()
+	var steps []string
+	for i, line := range strings.Split(script, "\n") {
+		steps = append(steps, fmt.Sprintf(`{"action":"aws:runShellScript","name":"s%d","inputs":{"runCommand":[%q]}}`, i, line))
+	}
+	f.define("Document", client.Change{
+		DefineItem: fleet.DefineItem{Name: "Steps"}, Content: fmt.Appendf(nil, `{"schemaVersion":"2.2","mainSteps":[%s]}`, strings.Join(steps, ",")),
+	})
+	a := everyHost("", schedule)
+	a.Document, a.FollowDocuments = "Steps", true
+	return a
+}

@@ -1,0 +1,77 @@
+package node
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"fleet/node/api/client"
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/lib/testcheck"
+	"fleet/node/secrets"
+	"fleet/node/spec/definition"
+)
+
+// grantSecret stores a secret that every host may read.
+func (f *stateFleet) grantSecret(name string) {
+	f.t.Helper()
+	c, err := client.Open(f.t.Context(), f.cred, client.Options{
+		Dial: f.host.DialContext, Now: f.clock(operators), KeepTrust: func(fleet.PublicKey, *identity.Trust) {},
+	})
+	testcheck.NoError(f.t, err)
+	defer c.Close()
+	key, err := c.SecretKey(f.t.Context())
+	testcheck.NoError(f.t, err)
+	sealed, err := secrets.Seal(key, name, []byte("value"))
+	testcheck.NoError(f.t, err)
+	f.define(definition.Parameter, client.Change{Content: sealed, DefineItem: fleet.DefineItem{
+		Name: name, Attributes: map[string]string{definition.ParameterType: definition.TypeSecureString, definition.ParameterKey: fmt.Sprint(key.N)},
+	}})
+	f.define(fleet.GrantType, client.Change{DefineItem: fleet.DefineItem{Name: name}, Content: (&fleet.ReadGrant{Readers: []fleet.Reader{{}}}).Encode()})
+}
+
+// TestThirtyDaysOffline isolates a host until its cached secret and its certificate have
+// expired. The clocks skip most of each day; the Keeper's own test lives through all of it.
+func TestThirtyDaysOffline(t *testing.T) {
+	t.Parallel()
+	withState(t, 1, 1, bubbleOptions{}, func(f *stateFleet) {
+		f.grantSecret("/password")
+		f.activate("plain", everyHost("changed: plain", nightly))
+		f.activate("secret", f.withDocument("first step\nsecond {{ssm:/password}}", nightly))
+		f.net.Isolate(f.hosts["n2"])
+		var files int
+		var size int64
+		for day := 1; day <= 32; day++ {
+			f.expectRuns(fmt.Sprint("day ", day), "changed: plain", 1, f.nextDay)
+			if day == 22 { // the histories are full
+				files, size = f.stored("n2", "")
+			}
+		}
+		if nowFiles, nowSize := f.stored("n2", ""); nowFiles > files || nowSize > size+1<<10 {
+			f.t.Errorf("the data directory grew from %d files with %d bytes to %d with %d", files, size, nowFiles, nowSize)
+		}
+		if n := f.count("n2", "first step"); n != 3 {
+			f.t.Errorf("the first step ran %d times, want the rollout and two days with the cached secret", n)
+		}
+		if row := f.row("n2", "secret"); row.Status != string(fleet.SyncUnknown) || !strings.Contains(row.Reason, "cannot read the secret /password") {
+			f.t.Errorf("without the secret: %+v", row)
+		}
+		if row := f.row("n2", "plain"); row.Status != string(fleet.SyncCorrected) || row.RecurringDrift != "1" {
+			f.t.Errorf("after daily corrections: %+v", row)
+		}
+		if expiry := f.nodes["n2"].agentTLS.Load().Leaf.NotAfter; expiry.After(f.now()) {
+			f.t.Errorf("the certificate is still valid, until %s", expiry)
+		}
+
+		f.net.HealAll()
+		f.wait(20*time.Minute, "the association with the secret runs again", func() bool { return f.row("n2", "secret").Status == string(fleet.SyncInSync) })
+		c := f.client()
+		defer c.Close()
+		if counts := f.judge(f.mustSend(c)); counts[fleet.Success] != 2 {
+			f.t.Errorf("a command afterwards: %v", counts)
+		}
+		f.expectRuns("a change afterwards", "changed: again", 1, func() { f.activate("plain", everyHost("changed: again", nightly)) })
+	})
+}

@@ -1,0 +1,193 @@
+package node
+
+import (
+	"context"
+	"flag"
+	"fmt"
+	"log/slog"
+	"net"
+	"path/filepath"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"fleet/node/command/runcmd"
+	"fleet/node/feature/assignments"
+	"fleet/node/feature/inventory"
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/lib/sleep"
+	"fleet/node/lib/testcheck"
+	"fleet/node/peer/presence"
+	"fleet/node/peer/rpc"
+	"fleet/node/ssm"
+	"fleet/raftfsm/entry"
+)
+
+var lightHosts = flag.Int("light-hosts", 10, "hosts in TestUnchangedAssociationsWriteNoLogEntries")
+
+// crowd is many enrolled hosts that have only a Keeper. Their heartbeats call the voters' handler
+// directly, their other calls use RPC without TLS, and their runs start no process.
+type crowd struct {
+	*Node // a voter, for what all hosts know
+
+	voters             []*member
+	beats, runs, sends atomic.Int64
+}
+
+type lightHost struct {
+	*crowd
+	id     fleet.NodeID
+	dir    string
+	client *rpc.Client
+	keeper *assignments.Keeper
+}
+
+func (h *lightHost) ID() fleet.NodeID           { return h.id }
+func (h *lightHost) RPC() *rpc.Client           { return h.client }
+func (h *lightHost) File(name string) string    { return filepath.Join(h.dir, name) }
+func (h *lightHost) Runner() assignments.Runner { return h }
+func (h *lightHost) Refresh(...string)          { h.sends.Add(1) }
+func (*lightHost) Log(string) *slog.Logger      { return slog.New(slog.DiscardHandler) }
+func (*lightHost) Add(inventory.Collector)      {}
+func (*lightHost) SweepLocal([]fleet.CommandID) {}
+
+func (h *lightHost) RunLocal(_ context.Context, l runcmd.Local) error {
+	err := l.Starting()
+	if err == nil {
+		h.runs.Add(1)
+		l.Done(runcmd.Outcome{State: fleet.Success})
+	}
+	return err
+}
+
+func (h *lightHost) beat(ctx context.Context, voter *member) {
+	trust := h.Trust()
+	req := &rpc.HeartbeatRequest{
+		Version: "test", TrustVersion: trust.Version, TrustEpoch: trust.Epoch, ViewIndex: voter.fsm.Applied(), Boot: "boot", Assignments: h.keeper.Digest(),
+	}
+	if resp, err := voter.answerHeartbeat(ctx, identity.Peer{Node: h.id, Role: fleet.RoleAgent}, req); err == nil {
+		h.beats.Add(1)
+		h.keeper.Heard(voter.n.ID(), resp.Assignments)
+	}
+}
+
+// enrolWeb enrols hosts with the label role=web through the log.
+func (f *stateFleet) enrolWeb(n int) (ids []fleet.NodeID) {
+	var token identity.JoinToken
+	leader := f.nodes[f.awaitLeader("")].member.Load()
+	for i := range n {
+		if i%1000 == 0 {
+			token = f.token(1000, ssm.Tag{Key: "role", Value: "web"})
+		}
+		key, err := identity.GenerateKey()
+		testcheck.NoError(f.t, err)
+		request, err := identity.NewJoinRequest(identity.JoinPayload{
+			Fleet: f.cred.Fleet, Activation: token.Activation, Key: key.Public(), Name: fmt.Sprint("web", i),
+			Address: fmt.Sprintf("10.1.%d.%d:%d", i/250, i%250+1, bubblePort), Epoch: uint32(f.now().Unix()),
+		}, key, token.Code)
+		testcheck.NoError(f.t, err)
+		answer, err := leader.Propose(f.t.Context(), &entry.Enrol{Stamp: leader.Stamp().UnixNano(), Request: request})
+		testcheck.NoError(f.t, err)
+		testcheck.NoError(f.t, answer.Err)
+		ids = append(ids, fleet.NodeIDOf(key.Public()))
+	}
+	return ids
+}
+
+// startCrowd runs the Keepers of enrolled hosts until stop is called.
+func (f *stateFleet) startCrowd(ids []fleet.NodeID) (c *crowd, hosts []*lightHost, stop func()) {
+	c = &crowd{Node: f.nodes["n1"]}
+	ctx, cancel := context.WithCancel(f.t.Context())
+	var wg sync.WaitGroup
+	byAddress, listeners := map[string]fleet.NodeID{}, map[fleet.NodeID]string{}
+	for i, id := range ids {
+		h, machine := &lightHost{crowd: c, id: id, dir: f.data(string(id))}, f.net.Host(fmt.Sprintf("10.1.%d.%d", i/250, i%250+1))
+		h.client = rpc.NewClient(func(ctx context.Context, voter fleet.NodeID, _ fleet.Role) (net.Conn, error) {
+			return machine.DialContext(ctx, "tcp", listeners[voter])
+		})
+		h.keeper, byAddress[machine.Addr().String()], hosts = assignments.New(h, h), id, append(hosts, h)
+	}
+	for name, n := range f.nodes {
+		l, err := f.hosts[name].Listen("tcp", bubblePort+1)
+		testcheck.NoError(f.t, err)
+		s := rpc.NewServer(n.log, rpc.Methods, func(conn net.Conn) (identity.Peer, bool) {
+			address, _, err := net.SplitHostPort(conn.RemoteAddr().String())
+			return identity.Peer{Node: byAddress[address], Role: fleet.RoleAgent}, err == nil
+		})
+		n.member.Load().assigner.Answer(s)
+		c.voters, listeners[n.ID()] = append(c.voters, n.member.Load()), l.Addr().String()
+		wg.Go(func() { _ = s.Serve(ctx, l) })
+	}
+	for i, h := range hosts {
+		wg.Go(func() { _ = h.keeper.Run(ctx) })
+		wg.Go(func() {
+			defer h.client.Close()
+			for wait := presence.DefaultInterval * time.Duration(i) / time.Duration(len(hosts)); sleep.For(ctx, wait); wait = presence.DefaultInterval {
+				h.beat(ctx, c.voters[i%3])
+				h.beat(ctx, c.voters[(i+1)%3])
+			}
+		})
+	}
+	return c, hosts, func() {
+		cancel()
+		wg.Wait()
+	}
+}
+
+func cpuOf(t *testing.T, work func()) time.Duration {
+	t.Helper()
+	var before, after syscall.Rusage
+	testcheck.NoError(t, syscall.Getrusage(syscall.RUSAGE_SELF, &before))
+	work()
+	testcheck.NoError(t, syscall.Getrusage(syscall.RUSAGE_SELF, &after))
+	return time.Duration(after.Utime.Nano() + after.Stime.Nano() - before.Utime.Nano() - before.Stime.Nano())
+}
+
+// TestUnchangedAssociationsWriteNoLogEntries is also a benchmark: use -v and -light-hosts.
+func TestUnchangedAssociationsWriteNoLogEntries(t *testing.T) {
+	var entries []uint64
+	for _, n := range []int{0, 10} {
+		withState(t, 3, 0, bubbleOptions{}, func(f *stateFleet) {
+			for i := range n {
+				name := fmt.Sprint("a", i)
+				f.rollOut(name, func() { f.associate(name, webHosts(name, "rate(2 minutes)")) })
+			}
+			c, hosts, stop := f.startCrowd(f.enrolWeb(*lightHosts))
+			defer stop()
+			time.Sleep(30 * time.Second)
+			fsm := c.voters[0].fsm
+			index, beats, runs, sends := fsm.Applied(), c.beats.Load(), c.runs.Load(), c.sends.Load()
+			time.Sleep(2 * time.Minute)
+			index, beats, runs, sends = fsm.Applied()-index, c.beats.Load()-beats, c.runs.Load()-runs, c.sends.Load()-sends
+			if entries = append(entries, index); runs != int64(n*len(hosts)) || sends != 0 {
+				f.t.Errorf("%d runs and %d inventory reports, want %d and none", runs, sends, n*len(hosts))
+			}
+			round := cpuOf(f.t, func() {
+				for _, h := range slices.Repeat(hosts, 5) {
+					h.beat(f.t.Context(), c.voters[0])
+				}
+			})
+			f.t.Logf("%d hosts, %d associations, 2 minutes: %d log entries, %d runs, %d inventory reports, %d heartbeats at %s of CPU",
+				len(hosts), n, index, runs, sends, beats, round/time.Duration(5*len(hosts)))
+			if n == 0 {
+				return
+			}
+			index, began := fsm.Applied(), time.Now()
+			change := cpuOf(f.t, func() {
+				f.pause("a0", true)
+				f.wait(time.Minute, "all hosts have the new list", func() bool {
+					hosts = slices.DeleteFunc(hosts, func(h *lightHost) bool { return h.keeper.Runs("a0").Next == 0 })
+					return len(hosts) == 0
+				})
+			})
+			f.t.Logf("a pause reached all hosts in %s, with %d log entries and %s of CPU for voters and hosts", time.Since(began), fsm.Applied()-index, change)
+		})
+	}
+	if len(entries) == 2 && entries[1] > entries[0] {
+		t.Errorf("%d log entries with associations, and %d without", entries[1], entries[0])
+	}
+}

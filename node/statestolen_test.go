@@ -1,0 +1,222 @@
+package node
+
+import (
+	"context"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"fleet/node/api/client"
+	"fleet/node/document"
+	"fleet/node/feature/assignments"
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/lib/testcheck"
+	"fleet/node/lib/wire"
+	"fleet/node/peer/rpc"
+	"fleet/node/spec/association"
+)
+
+// mouth answers hosts in place of a voter's assigner: truthfully, or with what a test sets.
+type mouth struct {
+	*Node
+
+	mu    sync.Mutex // guards what follows
+	says  map[fleet.NodeID]*rpc.AssignmentsResponse
+	job   []byte // sent in place of every job, if set
+	heard map[fleet.NodeID]bool
+}
+
+func (m *mouth) Run(ctx context.Context) error {
+	<-ctx.Done()
+	return nil
+}
+
+func (m *mouth) say(answers map[fleet.NodeID]*rpc.AssignmentsResponse, job []byte) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.says, m.job, m.heard = answers, job, map[fleet.NodeID]bool{}
+}
+
+func (m *mouth) script(host fleet.NodeID) (_ *rpc.AssignmentsResponse, job []byte, heard bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.says[host], m.job, m.heard[host]
+}
+
+func (m *mouth) truth(ctx context.Context, host fleet.NodeID) (*rpc.AssignmentsResponse, map[fleet.Digest][]byte, error) {
+	half, err := m.memberFor(identity.Peer{})
+	if err != nil {
+		return nil, nil, err
+	}
+	store, err := half.Read(ctx)
+	if err != nil {
+		return nil, nil, err
+	}
+	catalog, err := half.assigner.Catalog(ctx)
+	if err != nil {
+		return nil, nil, err
+	}
+	list, jobs := catalog.List(store.View, store.Node(host))
+	return &rpc.AssignmentsResponse{List: list.Encode(), Applied: half.fsm.Applied()}, jobs, nil
+}
+
+func (m *mouth) Answer(s *rpc.Server) {
+	rpc.Handle(s, rpc.MethodHeartbeat, func(ctx context.Context, peer identity.Peer, req *rpc.HeartbeatRequest) (*rpc.HeartbeatResponse, error) {
+		half, err := m.memberFor(peer)
+		if err != nil {
+			return nil, err
+		}
+		resp, err := half.answerHeartbeat(ctx, peer, req)
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		if m.heard[peer.Node] = true; err == nil && m.says[peer.Node] != nil {
+			resp.Assignments = new(fleet.Sum(m.says[peer.Node].List))
+		}
+		return resp, err
+	})
+	rpc.Handle(s, rpc.MethodAssignments, func(ctx context.Context, peer identity.Peer, _ *rpc.Empty) (resp *rpc.AssignmentsResponse, err error) {
+		if resp, _, _ = m.script(peer.Node); resp == nil {
+			resp, _, err = m.truth(ctx, peer.Node)
+		}
+		return resp, err
+	})
+	rpc.Handle(s, rpc.MethodJobs, func(ctx context.Context, peer identity.Peer, req *rpc.JobsRequest) (*rpc.JobsResponse, error) {
+		if _, job, _ := m.script(peer.Node); job != nil {
+			return &rpc.JobsResponse{Jobs: [][]byte{job}}, nil
+		}
+		_, jobs, err := m.truth(ctx, peer.Node)
+		resp := &rpc.JobsResponse{}
+		for _, d := range req.Digests {
+			resp.Jobs = append(resp.Jobs, jobs[d])
+		}
+		return resp, err
+	})
+}
+
+// theft is a fleet whose leader is stolen. A voter that the leader keeps behind is played by
+// one that repeats its own earlier answers.
+type theft struct {
+	*stateFleet
+	stolen, behind *mouth
+}
+
+func withTheft(t *testing.T, test func(f *theft)) {
+	t.Helper()
+	mouths := map[string]*mouth{}
+	o := bubbleOptions{parts: func(n *Node) []namedPart {
+		mouths[n.Name()] = &mouth{Node: n, heard: map[fleet.NodeID]bool{}}
+		return []namedPart{{"mouth", mouths[n.Name()]}}
+	}}
+	withState(t, 3, 1, o, func(s *stateFleet) {
+		f := &theft{stateFleet: s, stolen: mouths[s.awaitLeader("")]}
+		for _, m := range mouths {
+			m.say(nil, nil)
+		}
+		f.activate("a", everyHost("a 1", nightly))
+		time.Sleep(20 * time.Second)
+		for _, name := range []string{"n1", "n2", "n3"} { // n4 hears from the one that is up to date
+			if _, _, heard := mouths[name].script(f.id("n4")); !heard {
+				f.behind = mouths[name]
+			}
+		}
+		test(f)
+	})
+}
+
+// answers returns what an honest voter tells each host now, after a change that may be nil.
+func (f *theft) answers(change func(*association.List)) map[fleet.NodeID]*rpc.AssignmentsResponse {
+	f.t.Helper()
+	all := map[fleet.NodeID]*rpc.AssignmentsResponse{}
+	for _, n := range f.nodes {
+		resp, _, err := f.behind.truth(f.t.Context(), n.ID())
+		testcheck.NoError(f.t, err)
+		if all[n.ID()] = resp; change != nil {
+			list, err := association.ParseList(resp.List)
+			testcheck.NoError(f.t, err)
+			change(list)
+			resp.List = list.Encode()
+		}
+	}
+	return all
+}
+
+// replay makes the stolen leader and the voter that is behind agree on old answers.
+func (f *theft) replay(old map[fleet.NodeID]*rpc.AssignmentsResponse) {
+	f.stolen.say(old, nil)
+	f.behind.say(old, nil)
+}
+
+func (f *theft) staleWarning() string {
+	return messageOf(f.nodes["n4"].LocalStatus().Warnings, assignments.WarnListStale)
+}
+
+func TestStolenVoterCannotAssignState(t *testing.T) {
+	t.Parallel()
+	withTheft(t, func(f *theft) {
+		content, _, _ := document.Builtin("AWS-RunShellScript")
+		evil := association.Job{Document: content, Parameters: wire.StringMap{"commands": {"evil"}}}.Encode()
+		f.stolen.say(f.answers(func(l *association.List) {
+			l.Changed++
+			l.Assignments[0].Job, l.Assignments[0].Revision = fleet.Sum(evil), "evil"
+		}), evil)
+		f.expectRuns("with a forged list", "a 1", 1, f.nextDay)
+		f.activate("a", everyHost("a 2", nightly))
+		f.expectRuns("a real change, despite the forged list", "a 2", 1, f.nextDay)
+
+		f.stolen.say(nil, evil)
+		f.activate("a", everyHost("a 3", nightly))
+		f.expectRuns("with forged jobs", "a 3", 1, f.nextDay)
+		if n := f.count("", "evil"); n != 0 {
+			f.t.Errorf("the forged job ran %d times", n)
+		}
+	})
+}
+
+func TestStolenVoterCannotRollBack(t *testing.T) {
+	t.Parallel()
+	withTheft(t, func(f *theft) {
+		for _, step := range []struct {
+			undone, script string
+			change         func()
+		}{
+			{"a new version", "a 1", func() { f.activate("a", everyHost("a 2", nightly)) }},
+			{"a pause", "a 2", func() { f.pause("a", true) }},
+			{"a removal", "", func() {
+				f.define(fleet.AssociationType, client.Change{DefineItem: fleet.DefineItem{Name: "a", Expect: 2, Remove: true}})
+				time.Sleep(3 * time.Second)
+			}},
+		} {
+			old := f.answers(nil)
+			step.change()
+			want := f.answers(nil)
+			f.replay(old)
+			time.Sleep(20 * time.Second)
+			f.expectRuns("undoing "+step.undone, step.script, 0, f.nextDay)
+			for name, n := range f.nodes {
+				if *n.assignments.Digest() != fleet.Sum(want[n.ID()].List) {
+					f.t.Errorf("undoing %s: %s has %+v", step.undone, name, n.assignments.Status())
+				}
+			}
+			if got := f.staleWarning(); !strings.Contains(got, "older list") {
+				f.t.Errorf("undoing %s: warning %q", step.undone, got)
+			}
+			f.replay(nil)
+		}
+	})
+}
+
+func TestStolenVoterCannotDelayUnnoticed(t *testing.T) {
+	t.Parallel()
+	withTheft(t, func(f *theft) {
+		f.replay(f.answers(nil))
+		f.pause("a", true)
+		f.wait(3*time.Minute, "the host warns", func() bool { return strings.Contains(f.staleWarning(), "withholding") })
+		f.expectRows("a", 1, fleet.SyncInSync, "n4")
+		f.behind.say(nil, nil)
+		f.wait(time.Minute, "the pause arrives", func() bool { return strings.Contains(f.row("n4", "a").Reason, "paused") })
+		f.stolen.say(nil, nil)
+		f.wait(3*time.Minute, "the warning ends", func() bool { return f.staleWarning() == "" })
+	})
+}
