@@ -1,0 +1,136 @@
+//go:build lab && linux
+
+package lab_test
+
+import (
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"fleet/scripts/lab"
+)
+
+// stateLab is a fleet with the voters host1 to host3 and the web hosts host4 to host6.
+type stateLab struct{ *patches }
+
+// TestState follows associations through a host's life, with real apt, systemd and nftables.
+func TestState(t *testing.T) {
+	t.Parallel()
+	lab.Require(t, "nft")
+	s := stateLab{newPatches(t, 6, 3)}
+	s.bootstrap()
+	s.badChange()
+	s.ownPort()
+	s.cutOff()
+	s.oldAgent()
+}
+
+// show runs and logs a command that may follow a whole rollout.
+func (s stateLab) show(args ...string) lab.Result {
+	s.t.Helper()
+	r := s.desk.RunIn(lab.Input{Limit: windowLimit}, append([]string{"fleet"}, args...)...)
+	s.t.Logf("$ fleet %s\n%s%s", strings.Join(args, " "), r.Stderr, r.Stdout)
+	return r
+}
+
+// await waits until the output of a command matches.
+func (s stateLab) await(expression string, args ...string) {
+	s.t.Helper()
+	s.lab.Wait(expression, windowLimit, func() bool { return regexp.MustCompile(expression).MatchString(s.desk.Fleet(args...).Stdout) })
+	s.show(args...)
+}
+
+func (s stateLab) awaitService(h *lab.Host) {
+	s.t.Helper()
+	s.lab.Wait("the service on "+h.Name(), windowLimit, func() bool { return h.Run("systemctl", "is-active", "-q", "lab-daemon").Code == 0 })
+}
+
+func (s stateLab) putConfig(want int, path string) lab.Result {
+	s.t.Helper()
+	return s.show("state", "put", "20-config", "--label", "role=web", "--document", "Fleet-File", "Path="+path, "Content=port {{ssm:/web/port}}").Want(want)
+}
+
+// bootstrap declares the state before any host matches, and then joins a host with the label.
+func (s stateLab) bootstrap() {
+	s.desk.Fleet("param", "put", "/web/port", "8080").OK()
+	s.show("state", "put", "10-package", "--label", "role=web", "--document", "Fleet-Package", "Name=lab-daemon").OK()
+	s.putConfig(0, "/etc/lab-web.conf")
+	s.show("state", "put", "30-service", "--label", "role=web", "--schedule", "rate(1 minute)", "--document", "Fleet-Service", "Name=lab-daemon", "State=running").OK()
+
+	fresh := s.hosts[5]
+	fresh.Fleet("leave", "--yes").OK()
+	s.hosts[0].Fleet("activation", "create", "--label", "role=web", "--token-file", "/root/web.token").OK()
+	s.hosts[0].CopyTo(fresh, "/root/web.token")
+	fresh.Fleet("join", "--token-file", "/root/web.token").OK()
+	s.desk.Fleet("node", "label", "host[4-5]", "role=web").OK()
+	for _, h := range s.hosts[3:] {
+		s.awaitService(h)
+		h.Run("cat", "/etc/lab-web.conf").Has(`^port 8080\n?$`)
+	}
+	s.await(`(?s)10-package +0 in sync, 3 corrected, 0 failed, 0 unknown.*20-config +0 in sync, 3 corrected`, "state", "ls")
+	s.hosts[0].Sh("! test -e /etc/lab-web.conf && ! dpkg -s lab-daemon").OK()
+
+	s.desk.Fleet("param", "put", "/web/port", "9090").OK()
+	for _, h := range s.hosts[3:] {
+		s.lab.Wait("the new value on "+h.Name(), windowLimit, func() bool { return h.Run("grep", "-qx", "port 9090", "/etc/lab-web.conf").Code == 0 })
+	}
+	s.await(`\A[^\n]*\n[^\n]*Success +3 succeeded`, "state", "history", "20-config")
+}
+
+// badChange fails on the canary, and reaches no other host.
+func (s stateLab) badChange() {
+	const script = "touch /root/bad; echo broken >/etc/lab-web.conf; exit 1"
+	s.show("state", "put", "20-config", "--label", "role=web", "--", script).Want(2)
+	for i, h := range s.hosts[3:] {
+		if ran := h.HasFile("/root/bad"); ran != (i == 0) {
+			s.t.Errorf("%s ran the bad change: %t", h.Name(), ran)
+		}
+	}
+	s.lab.Wait("the canary to return to the active version", windowLimit, func() bool {
+		return s.hosts[3].Run("grep", "-qx", "port 9090", "/etc/lab-web.conf").Code == 0
+	})
+	s.putConfig(0, "/etc/lab-web.conf")
+}
+
+// ownPort closes fleet's port, which the canary rolls back.
+func (s stateLab) ownPort() {
+	s.show("state", "put", "lockout", "--label", "role=web", "--document", "Fleet-Port", "Port=7790", "State=closed").Want(2)
+	s.show("state", "history", "lockout", "host4").Has(`rolled back`)
+	for _, h := range s.hosts[3:] {
+		s.desk.Run("bash", "-c", "exec 3<>/dev/tcp/"+h.Name()+"/7790").OK()
+	}
+	s.desk.Fleet("state", "rm", "lockout", "--yes").OK()
+}
+
+// cutOff stops the service on a connected host, an isolated one, and an isolated one that reboots.
+func (s stateLab) cutOff() {
+	s.lab.Isolate(s.hosts[4])
+	s.lab.Isolate(s.hosts[5])
+	for _, h := range s.hosts[3:] {
+		h.Run("systemctl", "disable", "--now", "lab-daemon").OK()
+	}
+	s.hosts[5].Restart()
+	for _, h := range s.hosts[3:] {
+		s.awaitService(h)
+	}
+	s.await(`30-service +\d in sync, \d corrected, 0 failed, 2 unknown`, "state", "ls")
+	s.lab.Heal()
+	s.await(`^node\nhost4\nhost5\nhost6\n$`, "query", "-o", "csv", "SELECT node FROM association WHERE name = '30-service' AND corrections = 1 ORDER BY 1")
+	s.await(`30-service +\d in sync, \d corrected, 0 failed, 0 unknown`, "state", "ls")
+}
+
+// oldAgent rolls a host back to the previous release, which still runs commands.
+func (s stateLab) oldAgent() {
+	old := filepath.Join(s.t.TempDir(), "fleet")
+	previous(s.t.(*testing.T), "../..", old)
+	binary, err := os.ReadFile(old)
+	check(s.t.(*testing.T), err)
+	s.hosts[3].WriteFile("/usr/bin/fleet.old", string(binary))
+	s.hosts[3].Sh("chmod 755 /usr/bin/fleet.old && mv /usr/bin/fleet.old /usr/bin/fleet && systemctl restart fleet").OK()
+	s.await(`host4 .*upgrade`, "state", "show", "30-service")
+	s.desk.Fleet("run", "host4", "--", "true").OK()
+	s.show("state", "run", "30-service")
+	s.show("state", "history", "30-service").Has(`Incomplete +2 succeeded, 1 offline \(host4\)`)
+}
