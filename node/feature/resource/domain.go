@@ -18,10 +18,14 @@ import (
 // noCredentials is the result of a step written for AWS, which supplies the credentials itself.
 const noCredentials = skip(`to join a domain, add the inputs "user" and "password" (a secret parameter) to this aws:domainJoin step`)
 
-func ensureDomain(ctx context.Context, s *step) error {
+func writtenForAWS(s *step) bool {
 	_, hasUser := s.Step.Inputs["user"]
 	_, hasPassword := s.Step.Inputs["password"]
-	forAWS := !hasUser && !hasPassword
+	return !hasUser && !hasPassword
+}
+
+func ensureDomain(ctx context.Context, s *step) error {
+	forAWS := writtenForAWS(s)
 	d, err := readDomain(s)
 	if err == nil && !forAWS {
 		err = s.only(domainInputs...)

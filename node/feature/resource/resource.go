@@ -93,10 +93,9 @@ func (p plugin) converge(ctx context.Context, s *step) (err error) {
 	if s.check, err = s.flag("check", false); err != nil {
 		return err
 	}
-	if runtime.GOOS != "linux" && s.Step.Action == document.ActionDomainJoin {
-		return skip(fmt.Sprintf("%s is not supported on %s", s.Step.Action, runtime.GOOS))
-	}
-	switch {
+	switch joins := s.Step.Action == document.ActionDomainJoin; {
+	case joins && runtime.GOOS != "windows" && (runtime.GOOS != "linux" || !s.Account.Own) && writtenForAWS(s) && !s.Step.Old:
+		return skip("aws:domainJoin runs only on Linux, as root") // as in release 143d6b2
 	case runtime.GOOS != "linux":
 		return fmt.Errorf("%s is not supported on %s", s.Step.Action, runtime.GOOS)
 	case !s.Account.Own: // the agent would read and write files with its own permissions
