@@ -47,16 +47,21 @@ func (s stateLab) awaitService(h *lab.Host) {
 	s.lab.Wait("the service on "+h.Name(), windowLimit, func() bool { return h.Run("systemctl", "is-active", "-q", "lab-daemon").Code == 0 })
 }
 
-func (s stateLab) putConfig(want int, path string) lab.Result {
+func (s stateLab) awaitConfig(h *lab.Host, line string) {
 	s.t.Helper()
-	return s.show("state", "put", "20-config", "--label", "role=web", "--document", "Fleet-File", "Path="+path, "Content=port {{ssm:/web/port}}").Want(want)
+	s.lab.Wait(line+" on "+h.Name(), windowLimit, func() bool { return h.Run("grep", "-qx", line, "/etc/lab-web.conf").Code == 0 })
+}
+
+func (s stateLab) putConfig() {
+	s.t.Helper()
+	s.show("state", "put", "20-config", "--label", "role=web", "--document", "Fleet-File", "Path=/etc/lab-web.conf", "Content=port {{ssm:/web/port}}").OK()
 }
 
 // bootstrap declares the state before any host matches, and then joins a host with the label.
 func (s stateLab) bootstrap() {
 	s.desk.Fleet("param", "put", "/web/port", "8080").OK()
 	s.show("state", "put", "10-package", "--label", "role=web", "--document", "Fleet-Package", "Name=lab-daemon").OK()
-	s.putConfig(0, "/etc/lab-web.conf")
+	s.putConfig()
 	s.show("state", "put", "30-service", "--label", "role=web", "--schedule", "rate(1 minute)", "--document", "Fleet-Service", "Name=lab-daemon", "State=running").OK()
 
 	fresh := s.hosts[5]
@@ -67,14 +72,14 @@ func (s stateLab) bootstrap() {
 	s.desk.Fleet("node", "label", "host[4-5]", "role=web").OK()
 	for _, h := range s.hosts[3:] {
 		s.awaitService(h)
-		h.Run("cat", "/etc/lab-web.conf").Has(`^port 8080\n?$`)
+		s.awaitConfig(h, "port 8080")
 	}
 	s.await(`(?s)10-package +0 in sync, 3 corrected, 0 failed, 0 unknown.*20-config +0 in sync, 3 corrected`, "state", "ls")
 	s.hosts[0].Sh("! test -e /etc/lab-web.conf && ! dpkg -s lab-daemon").OK()
 
 	s.desk.Fleet("param", "put", "/web/port", "9090").OK()
 	for _, h := range s.hosts[3:] {
-		s.lab.Wait("the new value on "+h.Name(), windowLimit, func() bool { return h.Run("grep", "-qx", "port 9090", "/etc/lab-web.conf").Code == 0 })
+		s.awaitConfig(h, "port 9090")
 	}
 	s.await(`\A[^\n]*\n[^\n]*Success +3 succeeded`, "state", "history", "20-config")
 }
@@ -88,10 +93,8 @@ func (s stateLab) badChange() {
 			s.t.Errorf("%s ran the bad change: %t", h.Name(), ran)
 		}
 	}
-	s.lab.Wait("the canary to return to the active version", windowLimit, func() bool {
-		return s.hosts[3].Run("grep", "-qx", "port 9090", "/etc/lab-web.conf").Code == 0
-	})
-	s.putConfig(0, "/etc/lab-web.conf")
+	s.awaitConfig(s.hosts[3], "port 9090") // the canary returns to the active version
+	s.putConfig()
 }
 
 // ownPort closes fleet's port, which the canary rolls back.
