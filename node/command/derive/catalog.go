@@ -64,6 +64,10 @@ func NewCatalog(v state.View, eligible []fleet.NodeID) *Catalog {
 		}
 		c.Active = append(c.Active, a)
 	}
+	// A list from before an owner lost their permissions must count as older.
+	if changes := v.Appointments(); len(changes) > 0 && !c.Unused() {
+		c.changed = max(c.changed, changes[len(changes)-1].Stamp)
+	}
 	return c
 }
 

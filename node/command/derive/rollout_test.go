@@ -435,8 +435,12 @@ func TestRolloutsHaveTheOwnersPermissions(t *testing.T) {
 			w.associate("wes", w.nested())
 			w.pass()
 			w.wantKept("a1 b1")
+			before, _ := w.list("a")
 			role(w, "web", "/web")
 			w.wantKept("a! b!")
+			if after, _ := w.list("a"); !before.Older(after, time.Unix(0, w.stamp())) {
+				w.t.Error("a host could be taken back to the list from before the role changed")
+			}
 			w.rerun("ada")
 			w.want("Failed", "/db/password")
 		},

@@ -34,7 +34,7 @@ type List struct {
 	// These order the lists of a host.
 	Epoch   uint32 `msgpack:"e"` // of trust.json; a restored fleet starts a new order
 	Labels  uint64 `msgpack:"l"` // the log index of the host's row
-	Changed int64  `msgpack:"c"` // the stamp at which any rollout last ended, or any association was created or removed
+	Changed int64  `msgpack:"c"` // the last stamp at which a rollout ended, an association was created or removed, or permissions changed
 
 	Assignments []Assignment `msgpack:"a,omitempty"` // by name
 }
