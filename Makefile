@@ -75,7 +75,8 @@ LONG_TESTS := TreeOfWholeNodes KillTable KillTableRelay Histories QuorumChanges 
 	Clocks ClocksThatWereAhead CertificatesOfClocksThatWereAhead ScheduledBackups PacedThroughLeaderChanges \
 	Restore EligibleHostIsGone CommandCancelOfAHostThatIsAway SealedCommands Torture RingOf100 \
 	AptDifferential RPMDifferential LeadersComeAndGo ReplayedTickets ForgedGossip PacedTreeInTrouble Flood Pack \
-	WindowsThroughANight
+	WindowsThroughANight EnsureRPM ThirtyDaysWithoutVoters ThirtyDaysOffline UnchangedAssociationsWriteNoLogEntries \
+	StolenVoterCannotAssignState StolenVoterCannotRollBack StolenVoterCannotDelayUnnoticed
 
 # any and pattern turn a list of test names into regular expressions.
 any     = ($(subst $() ,|,$(strip $1)))

@@ -81,7 +81,7 @@ func (s stateLab) bootstrap() {
 	for _, h := range s.hosts[3:] {
 		s.awaitConfig(h, "port 9090")
 	}
-	s.await(`\A[^\n]*\n[^\n]*Success +3 succeeded`, "state", "history", "20-config")
+	s.await(`\A[^\n]*\n[^\n]*Success +yes +3 succeeded`, "state", "history", "20-config")
 }
 
 // badChange fails on the canary, and reaches no other host.
