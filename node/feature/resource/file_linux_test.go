@@ -1,6 +1,7 @@
 package resource
 
 import (
+	"context"
 	"fmt"
 	"io/fs"
 	"os"
@@ -12,8 +13,10 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"fleet/node/command/runcmd"
 	"fleet/node/document"
 	"fleet/node/fleet"
+	"fleet/node/system/process"
 )
 
 // fileRig is a rig with a directory for files. Giving files away needs root.
@@ -289,6 +292,19 @@ func TestFileRollback(t *testing.T) {
 		if loaded() != want {
 			t.Errorf("%s: the service loaded %q, want %q", before, loaded(), want)
 		}
+	}
+}
+
+// After a restart of the agent, starting a process returns the result of the earlier one.
+func TestFileRollbackTakenBack(t *testing.T) {
+	r := newFileRig(t)
+	r.withService("active")
+	before := r.tree()
+	got := r.run(t.Context(), ensureFile, rigInputs{"path": r.path("f"), "content": "bad", "reload": "nftables"}, func(task *runcmd.Task) {
+		task.Start = func(context.Context, process.Spec) (process.Exit, error) { return process.Exit{}, nil }
+	})
+	if !strings.Contains(got.Reason, "rolled back") || r.tree() != before {
+		t.Errorf("a file that was never loaded was kept: %+v", got)
 	}
 }
 

@@ -61,7 +61,7 @@ func (f *fileSpec) changeGuarded(ctx context.Context, s *step, e *entry, c fileC
 				if err := commit(); err != nil || !reload {
 					return err
 				}
-				return f.service.apply(ctx, s)
+				return f.service.apply(ctx, s, true)
 			})
 		})
 	})

@@ -87,7 +87,7 @@ func (v fileService) change(ctx context.Context, s *step) error {
 	if due, err := v.due(ctx, s); !due {
 		return err
 	}
-	return s.change(v.String(), func() error { return v.apply(ctx, s) })
+	return s.change(v.String(), func() error { return v.apply(ctx, s, false) })
 }
 
 // due reports whether the service needs to be told. One that was stopped stays stopped, and reads
@@ -107,7 +107,9 @@ func (v fileService) due(ctx context.Context, s *step) (bool, error) {
 }
 
 // apply starts only one process of the step, because the next agent takes them back by position.
-func (v fileService) apply(ctx context.Context, s *step) error {
+// Under the guard it starts none: the next agent rolls the change back, and would then take the
+// earlier reload for the one of its own attempt.
+func (v fileService) apply(ctx context.Context, s *step, guarded bool) error {
 	unit := &service{step: s}
 	err := unit.load(ctx, v.unit)
 	if err == nil && unit.unit["NeedDaemonReload"] == "yes" {
@@ -116,7 +118,9 @@ func (v fileService) apply(ctx context.Context, s *step) error {
 	if err == nil && unit.unit["ActiveState"] == "failed" { // clears the start limit
 		err = runDetached(ctx, []string{"systemctl", "reset-failed", "--", v.unit})
 	}
-	if err == nil {
+	if err == nil && guarded {
+		_, err = s.read(ctx, "systemctl", "--no-ask-password", v.command(), "--", v.unit)
+	} else if err == nil {
 		err = unit.systemctl(ctx, v.command(), "--", v.unit)
 	}
 	before := unit.unit["InvocationID"]
