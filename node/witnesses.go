@@ -32,13 +32,13 @@ func (n *Node) Witnesses() links.Witnesses {
 	others := slices.DeleteFunc(slices.Clone(voters), func(id fleet.NodeID) bool { return id == n.info.Node })
 	if len(others) > 0 {
 		majority := len(voters)/2 + 1
-		return links.Witnesses{Hosts: others, Need: majority - (len(voters) - len(others)), Probe: n.probeLinks}
+		return links.Witnesses{Hosts: others, Need: majority - (len(voters) - len(others)), Voter: len(others) < len(voters), Probe: n.probeLinks}
 	}
 	others = slices.DeleteFunc(n.others(), func(id fleet.NodeID) bool { return !n.Live(n.Heard(id)) })
 	if len(others) == 0 {
 		others = n.others()
 	}
-	return links.Witnesses{Hosts: others[:min(len(others), maxNeighbours)], Need: 1, Probe: n.probeLinks}
+	return links.Witnesses{Hosts: others[:min(len(others), maxNeighbours)], Need: 1, Voter: len(voters) > 0, Probe: n.probeLinks}
 }
 
 // probeLinks uses a client of its own, so that its connection is new.

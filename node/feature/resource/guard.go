@@ -114,7 +114,9 @@ type guard struct {
 	turn   chan struct{} // full while the guard is held
 	holder atomic.Pointer[step]
 
-	firewalld firewalldCache // only for the holder
+	// Only for the holder.
+	restored  bool // fleet's nftables table has been loaded
+	firewalld firewalldCache
 }
 
 func newGuard(host Host) *guard { return &guard{host: host, turn: make(chan struct{}, 1)} }
@@ -151,21 +153,18 @@ func (g *guard) store(st *guardState) error {
 	return private.Replace(g.host.File(guardFile), b, 0o600)
 }
 
-// recover rolls back a change that an earlier agent did not verify, and loads fleet's own
-// nftables table.
+// recover makes sure that the guard is held once after the agent starts.
 func (g *guard) recover(ctx context.Context) {
-	release, err := g.hold(ctx, &step{})
-	if err == nil {
-		err = restorePorts(ctx, g.host)
+	if release, err := g.hold(ctx, &step{}); err == nil {
 		release()
-	}
-	if err != nil && ctx.Err() == nil {
-		g.log().Error("cannot restore the firewall", "err", err)
+	} else if ctx.Err() == nil {
+		g.log().Error("cannot check for an unverified change", "err", err)
 	}
 }
 
 // hold waits until no other change is unverified, and allows none until release is called.
-// Without it, a step could take a state for granted that is about to be rolled back.
+// Without it, a step could take a state for granted that is about to be rolled back. It rolls
+// back what an earlier agent did not verify, and the first call loads fleet's nftables table.
 func (g *guard) hold(ctx context.Context, s *step) (release func(), err error) {
 	if g.holder.Load() == s {
 		return func() {}, nil
@@ -181,14 +180,20 @@ func (g *guard) hold(ctx context.Context, s *step) (release func(), err error) {
 		<-g.turn
 	}
 	st, err := g.load()
-	if err != nil {
-		release()
-		return nil, err
-	}
-	if st.Pending != nil {
+	if err == nil && st.Pending != nil {
 		cause := errors.New("the agent stopped before it verified the change")
 		st.remember(cause.Error(), 0)
 		_ = g.rollBack(ctx, st, cause, 10) // it is logged; after a reboot, the firewall may still be starting
+	}
+	if !g.restored {
+		g.restored = true
+		if err := restorePorts(context.WithoutCancel(ctx), g.host); err != nil {
+			g.log().Error("cannot restore the firewall", "err", err)
+		}
+	}
+	if err != nil {
+		release()
+		return nil, err
 	}
 	return release, nil
 }
@@ -223,8 +228,8 @@ func (g *guard) protect(ctx context.Context, s *step, c guarded, apply func() er
 	switch blind := w.Offline(before); {
 	case ctx.Err() != nil:
 		return context.Cause(ctx)
-	case blind && c.MustVerify:
-		return errors.New("not applied: it affects fleet's own port, and no other host is reachable to verify it")
+	case c.MustVerify && !w.CoversPort(before):
+		return errors.New("not applied: it affects fleet's own port, and no other host can verify it")
 	case blind && len(w.Hosts) > 0 && last.Reason != "":
 		return fmt.Errorf("rolled back earlier, and not tried again while the fleet is unreachable: %s", last.Reason)
 	case blind && len(w.Hosts) > 0:

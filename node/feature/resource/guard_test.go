@@ -27,6 +27,7 @@ type linkedHost struct {
 	t     *testing.T
 	dir   string
 	alone bool
+	voter bool
 	links func(rules string, witness fleet.NodeID) links.Set
 	guard *guard
 }
@@ -53,7 +54,7 @@ func (h *linkedHost) Witnesses() links.Witnesses {
 	if h.alone {
 		return links.Witnesses{Need: 1}
 	}
-	return links.Witnesses{Hosts: []fleet.NodeID{"a", "b", "c"}, Need: 2,
+	return links.Witnesses{Hosts: []fleet.NodeID{"a", "b", "c"}, Need: 2, Voter: h.voter,
 		Probe: func(_ context.Context, id fleet.NodeID) links.Set { return h.links(h.rules(), id) }}
 }
 
@@ -177,6 +178,21 @@ func TestGuardAlone(t *testing.T) {
 		testcheck.NoError(t, os.WriteFile(h.File(guardFile), []byte(content), 0o600))
 		h.want(h.apply(t.Context(), "ticket", h.change("newer"), nil), h.File(guardFile), "new")
 	}
+}
+
+// Hosts of release 143d6b2 do not dial back, so they cannot show that a voter's port is needed.
+func TestGuardWithoutDialBack(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := newLinkedHost(t)
+		h.links = func(string, fleet.NodeID) links.Set {
+			return links.Set{links.OutboundTCP: true, links.OutboundUDP: true}
+		}
+		c := h.change("own port")
+		c.MustVerify, h.voter = true, true
+		h.want(h.apply(t.Context(), "ticket", c, nil), "not applied: ", "old")
+		h.voter = false // an outbound-only host
+		h.want(h.apply(t.Context(), "ticket", c, nil), "", "own port")
+	})
 }
 
 // TestGuardFormat reads what version 1 wrote: an upgrade can interrupt a change.

@@ -5,22 +5,21 @@ package resource
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
 	"strings"
 	"time"
 
+	"fleet/node/command/runcmd"
 	"fleet/node/lib/private"
-	"fleet/node/system/process"
 )
 
 // undo reverts a change: first the files are restored, then the commands run, both in order.
 // It can run more than once, and also if the change was made only partly or not at all.
 type undo struct {
 	Files    []savedFile `json:"files,omitempty"`
-	Commands [][]string  `json:"commands,omitempty"` // a program's name or path, and its arguments
+	Commands [][]string  `json:"commands,omitempty"` // a program's name and its arguments
 }
 
 // savedFile is a regular file as it was before a change.
@@ -77,23 +76,9 @@ func runDetached(ctx context.Context, args []string) error {
 	if len(args) == 0 {
 		return errors.New("empty command")
 	}
-	path := args[0]
-	if !filepath.IsAbs(path) {
-		if path = lookPath(path); path == "" {
-			return fmt.Errorf("%s is not installed", args[0])
-		}
-	}
-	var stderr boundedBuffer
-	switch exit, err := process.Run(ctx, process.Spec{
-		Args: append([]string{path}, args[1:]...), Env: environment([]string{"PATH=" + strings.Join(systemPath, ":")}),
-		Stderr: &stderr, Timeout: undoCommandTimeout,
-	}); {
-	case err != nil:
-		return err
-	case exit.Cancelled || exit.TimedOut:
-		return fmt.Errorf("%s was stopped", args[0])
-	case exit.Code != 0:
-		return &exitError{args[0], exit.Code, stderr.kept.String()}
-	}
-	return nil
+	ctx, cancel := context.WithTimeout(ctx, undoCommandTimeout)
+	defer cancel()
+	s := &step{Task: &runcmd.Task{Env: []string{"PATH=" + strings.Join(systemPath, ":")}}}
+	_, err := s.read(ctx, args[0], args[1:]...)
+	return err
 }

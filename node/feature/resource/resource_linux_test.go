@@ -142,6 +142,25 @@ func TestConverge(t *testing.T) {
 	}
 }
 
+// After a boot, a step can come before Part.Run. A damaged guard file must not leave ports open.
+func TestPortsRestoredFirst(t *testing.T) {
+	for _, state := range []string{`{"version":1}`, "{"} {
+		r := newRig(t)
+		calls := filepath.Join(r.programs(map[string]string{"nft": `echo "$@" >>"${0%/*}/calls"`}), "calls")
+		r.must(os.WriteFile(r.File(portsFile), []byte(portsHeader), 0o600))
+		r.must(os.WriteFile(r.File(guardFile), []byte(state), 0o600))
+		g := newGuard(r)
+		for range 2 {
+			if release, err := g.hold(t.Context(), &step{}); err == nil {
+				release()
+			}
+		}
+		if got, _ := os.ReadFile(calls); string(got) != "-f "+r.File(portsFile)+"\n" {
+			t.Errorf("%s: nft was called with %q", state, got)
+		}
+	}
+}
+
 func TestOutcomes(t *testing.T) {
 	r := newRig(t)
 	failing := func(_ context.Context, s *step) error {

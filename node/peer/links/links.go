@@ -40,6 +40,7 @@ type Set [kinds]bool
 type Witnesses struct {
 	Hosts []fleet.NodeID // none in a fleet of one host
 	Need  int            // how many of them are enough to take part in the fleet
+	Voter bool           // the tested host is a voter, so it cannot be outbound-only
 
 	// Probe tests the links with one of them. It returns within seconds.
 	Probe func(ctx context.Context, witness fleet.NodeID) Set
@@ -91,6 +92,11 @@ func (w Witnesses) Complete(r Report) bool {
 
 // Offline reports whether no link works.
 func (w Witnesses) Offline(r Report) bool { return w.counts(r) == [kinds]int{} }
+
+// CoversPort reports whether a comparison with r would show harm from closing the host's port.
+func (w Witnesses) CoversPort(r Report) bool {
+	return !w.Offline(r) && (!w.Voter || w.counts(r)[InboundTCP] > 0)
+}
 
 // Lost returns an error if a kind of link works with fewer witnesses than before, and with
 // fewer than Need.
