@@ -23,6 +23,11 @@ func SecretMark(name string, version uint32) string {
 // HasSecretMark reports whether a host would put a secret into a value.
 func HasSecretMark(value []byte) bool { return secretMark.Match(value) }
 
+// NamesSecret reports whether a text has a mark of the named secret.
+func NamesSecret(text []byte, name string) bool {
+	return slices.ContainsFunc(secretMark.FindAllSubmatch(text, -1), func(m [][]byte) bool { return string(m[1]) == name })
+}
+
 // isFlatSecret reports whether a value is the mark of a secret whose name has no
 // leading slash. Release 143d6b2 would pass such a mark to the script as text.
 func isFlatSecret(value []byte) bool {

@@ -9,6 +9,7 @@ package bind
 
 import (
 	"fmt"
+	"slices"
 
 	"fleet/node/document"
 	"fleet/node/fleet"
@@ -27,6 +28,7 @@ type Store interface {
 // Document binds a document, NAME or NAME:VERSION, and everything that it refers to.
 func Document(store Store, asked string, req *ssm.SendCommandRequest) (*document.Document, error) {
 	types := map[string]string{} // of the stored parameters that were read
+	var named [][]byte           // the documents that were read, and the marks of secrets
 	read := func(kind, asked string) ([]byte, error) {
 		typ := documentType
 		switch kind {
@@ -55,7 +57,12 @@ func Document(store Store, asked string, req *ssm.SendCommandRequest) (*document
 			types[asked] = v.Attributes[definition.ParameterType]
 		}
 		if v.Attributes[definition.ParameterType] == definition.TypeSecureString {
-			return []byte(document.SecretMark(v.Name, v.Version)), nil
+			mark := []byte(document.SecretMark(v.Name, v.Version))
+			named = append(named, mark)
+			return mark, nil
+		}
+		if typ == documentType {
+			named = append(named, v.Bytes())
 		}
 		if typ == definition.Parameter && document.HasSecretMark(v.Bytes()) { // its writer may have no access to that secret
 			return nil, fleet.CodeErrorf(fleet.Invalid, "InvalidParameters", "the value of parameter %s cannot refer to a secret", v.Name)
@@ -76,6 +83,21 @@ func Document(store Store, asked string, req *ssm.SendCommandRequest) (*document
 	if err != nil {
 		return nil, err
 	}
-	req.Parameters, err = document.Bind(d, req.Parameters, read)
+	named = append(named, fmt.Append(nil, req.Parameters))
+	if req.Parameters, err = document.Bind(d, req.Parameters, read); err == nil && len(types) > 0 {
+		err = refuseComposed(d, req.Parameters, named)
+	}
 	return d, err
+}
+
+// refuseComposed refuses a command that opens a secret whose mark is in none of the named texts.
+// Plain stored values have then composed it, as neighbours or through JSON escapes.
+func refuseComposed(d *document.Document, parameters map[string][]string, named [][]byte) error {
+	secrets, err := document.SecretsOf(d, parameters)
+	for _, name := range secrets {
+		if !slices.ContainsFunc(named, func(text []byte) bool { return document.NamesSecret(text, name) }) {
+			return fleet.CodeErrorf(fleet.Invalid, "InvalidParameters", "the value of a stored parameter cannot refer to a secret")
+		}
+	}
+	return err
 }

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"fleet/node/fleet"
+	"fleet/node/spec/definition"
 	"fleet/node/ssm"
 )
 
@@ -18,6 +19,9 @@ func (s store) Find(_, name string) (*fleet.DefinitionView, error) {
 	}
 	v := &fleet.DefinitionView{Name: name, Version: 3, SHA256: fleet.Sum([]byte(s[name])).String()}
 	v.SetBytes([]byte(s[name]))
+	if strings.HasPrefix(name, "/secret/") {
+		v.Attributes = map[string]string{definition.ParameterType: definition.TypeSecureString}
+	}
 	return v, nil
 }
 
@@ -49,5 +53,32 @@ func TestStoredValueInBuiltIn(t *testing.T) {
 	s["show"] = `{"schemaVersion": "2.2", "mainSteps": [{"action": "aws:runShellScript", "name": "a", "inputs": {"runCommand": ["echo {{ssm:/port}}"]}}]}`
 	if _, err := Document(s, "show", &ssm.SendCommandRequest{}); err == nil || !strings.Contains(err.Error(), "cannot refer to a secret") {
 		t.Errorf("a plain value that imitates a secret: %v", err)
+	}
+}
+
+func TestComposedSecretMark(t *testing.T) {
+	const script = `"action": "aws:runShellScript", "name": "a", "inputs": {"runCommand": ["echo \"{{ P }}\""]}`
+	const nested = `"action": "aws:runDocument", "name": "a", "inputs": {"documentType": "SSMDocument", "documentPath": "inner", "documentParameters": `
+	doc := func(initial, step string) string {
+		return fmt.Sprintf(`{"schemaVersion": "2.2", "parameters": {"P": {"type": "String", "default": %q}}, "mainSteps": [{%s}]}`, initial, step)
+	}
+	s := store{
+		"/left": "{{fleet-", "/right": "secret:/secret/key:3}}", "/escaped": `{"P": "\u007b{fleet-secret:/secret/key:3}}"}`,
+		"/secret/key": "sealed", "inner": doc("", `"action": "aws:runShellScript", "name": "a", "inputs": {"runCommand": ["echo $SSM_P"]}`),
+	}
+	for content, refused := range map[string]bool{
+		doc("{{ssm:/left}}{{ssm:/right}}", script):              true,
+		doc("", nested+`{"P": "{{ssm:/left}}{{ssm:/right}}"}}`): true,
+		doc("", nested+`"P: '{{ssm:/left}}{{ssm:/right}}'"}`):   true,
+		doc("", nested+`"{{ssm:/escaped}}"}`):                   true,
+		doc("{{ssm:/left}} {{ssm:/right}}", script):             false,
+		doc("{{ssm:/left}} {{ssm-secure:/secret/key}}", script): false,
+		doc("", nested+`{"P": "{{ssm-secure:/secret/key}}"}}`):  false,
+	} {
+		s["outer"] = content
+		_, err := Document(s, "outer", &ssm.SendCommandRequest{})
+		if (err != nil) != refused || refused && !strings.Contains(err.Error(), "cannot refer to a secret") {
+			t.Errorf("%s: %v", content, err)
+		}
 	}
 }
