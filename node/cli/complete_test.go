@@ -219,6 +219,9 @@ func TestCompleteFromTheFleet(t *testing.T) {
 	if got := offers("fleet run node01 --document greet W"); got != ":nospace\nWho=\twhom\n" {
 		t.Errorf("parameters of a document: %q", got)
 	}
+	if got := offers("fleet state put x --document Fleet-File "); !strings.Contains(got, "\nPath=\t") {
+		t.Errorf("parameters of a built-in document: %q", got)
+	}
 	files, err := filepath.Glob(filepath.Join(w.home, ".cache", "fleet", "complete-*"))
 	if err != nil || len(files) != 1 {
 		t.Fatalf("files: %v, %v", files, err)

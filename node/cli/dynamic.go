@@ -23,6 +23,7 @@ import (
 	"fleet/node/lib/wire"
 	"fleet/node/operator/credentials"
 	"fleet/node/operator/run"
+	"fleet/node/spec/bind"
 	"fleet/node/spec/nodeset"
 	"fleet/node/ssm"
 	"fleet/raftfsm/entry"
@@ -116,6 +117,11 @@ func validOffer(kind, value string) bool {
 }
 
 func (e *completer) learn(ctx context.Context, kind string) []string {
+	if name, ok := strings.CutPrefix(kind, documents.typ+" "); ok {
+		if v, err := bind.BuiltInDocument(name); err == nil { // the fleet does not store it
+			return parametersOf(v)
+		}
+	}
 	c, err := e.lineContext(ctx)
 	if err != nil {
 		return nil
