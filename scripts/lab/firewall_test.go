@@ -124,83 +124,86 @@ func (f *firewalls) common(backend, show string) {
 func TestFirewall(t *testing.T) {
 	t.Parallel()
 	lab.Require(t, "python3", "bash")
-	start := func(t *testing.T, systemd bool) *firewalls {
+	start := func(t *testing.T, systemd bool, names ...string) *firewalls {
 		t.Parallel()
-		l := lab.New(t, lab.Options{Hosts: 2, Names: []string{"desk", "web"}, Systemd: systemd})
+		l := lab.New(t, lab.Options{Hosts: len(names), Names: names, Systemd: systemd})
 		l.Found(1)
 		return &firewalls{t, l, l.Host("desk"), l.Host("web")}
 	}
-	const show = "nft list ruleset; cat /var/lib/fleet/ports.nft 2>/dev/null || true"
-
-	t.Run("ports", func(t *testing.T) {
-		f := start(t, false)
-		f.serve()
-		f.unchangedBy(show, func() {
-			f.port("Port=23").OK().Has(`unchanged: port 23/tcp`)
-			f.port("Port=23 Backend=ufw").Want(2).Has(`ufw is not active`)
-		})
-		f.common("nftables", show)
-
-		f.web.Sh("nft insert rule inet fleet input tcp dport 24 accept").OK()
-		f.ensure("nftables", "Port=24 State=closed")
-		f.web.PowerOff()
-		f.web.Boot()
-		f.web.StartAgent()
-		f.web.WaitReady()
-		f.serve()
-		f.port("Port=24 State=closed").OK().Has(`unchanged: `)
-		f.expect("22/tcp !24/tcp")
-
-		f.web.ClosePort(22)
-		f.port("Port=22").Want(2).Has(`table inet "firewall" blocks connections`)
-		f.web.DropInbound() // an outbound-only host has no inbound link to lose
-		f.port("Port=22").Want(2).Has(`table inet "firewall" blocks connections`)
-		f.ensure("nftables", "Port="+fleetPort+" State=closed")
+	t.Run("host", func(t *testing.T) {
+		f := start(t, true, "desk", "web")
+		f.rollbacks()
+		f.nftables()
 	})
+	t.Run("voter", func(t *testing.T) {
+		f := start(t, false, "desk", "web", "spare")
+		spare := f.lab.Host("spare")
+		f.web.DropInbound() // the witnesses of the only voter are outbound-only
+		spare.DropInbound()
+		f.run(f.desk, "Fleet-Port", "Port=23", "State=closed").OK().Has(`\bchanged: `)
+		f.run(f.desk, "Fleet-Port", "Port="+fleetPort, "State=closed").Want(2).Has(`rolled back: the fleet could no longer connect`)
 
-	t.Run("rollback", func(t *testing.T) {
-		f := start(t, true)
-		const good = "flush ruleset\n"
-		f.web.WriteFile("/etc/nftables.conf", good)
-		f.web.Run("systemctl", "start", "nftables").OK()
-		f.unchangedBy(show+"; cat /etc/nftables.conf; stat -c '%a %U' /etc/nftables.conf", func() {
-			bad := good + "table inet bad {\nchain output {\ntype filter hook output priority 0; policy drop;\n}\n}\n"
-			f.run(f.web, "Fleet-File", "Path=/etc/nftables.conf", "Content="+bad, "Mode=0644", "Reload=nftables").
-				Want(2).Has(`rolled back: this host could no longer connect`)
-			f.port("Port=" + fleetPort + "/udp State=closed").Want(2).Has(`rolled back: this host could no longer receive gossip`)
-		})
+		f.web.OpenFirewall()
+		spare.OpenFirewall()
+		f.desk.Fleet("quorum", "add", "--root-key", lab.RootKey, "--yes", "web", "spare").OK()
+		spare.PowerOff()
+		f.lab.WaitLeader(f.desk, spare, 2*time.Minute)
+		f.port("Port=23 State=closed").OK().Has(`\bchanged: `)
+		f.port("Port=7000-8000 State=closed Source=" + f.desk.Address()).Want(2).Has(`rolled back: the fleet could no longer connect`)
+	})
+}
+
+const showNftables = "nft list ruleset; cat /var/lib/fleet/ports.nft 2>/dev/null || true"
+
+// rollbacks cuts web off in several ways, and leaves it without rules.
+func (f *firewalls) rollbacks() {
+	const good = "flush ruleset\n"
+	bad := func(hook string) []string {
+		content := good + "table inet bad {\nchain bad {\ntype filter hook " + hook + " priority 0; policy drop;\n}\n}\n"
+		return []string{"Path=/etc/nftables.conf", "Content=" + content, "Mode=0644", "Reload=nftables"}
+	}
+	f.web.WriteFile("/etc/nftables.conf", good)
+	f.web.Run("systemctl", "start", "nftables").OK()
+	f.unchangedBy(showNftables+"; cat /etc/nftables.conf; stat -c '%a %U' /etc/nftables.conf", func() {
+		f.run(f.web, "Fleet-File", bad("output")...).Want(2).Has(`rolled back: this host could no longer connect`)
+		f.port("Port=" + fleetPort + "/udp State=closed").Want(2).Has(`rolled back: this host could no longer receive gossip`)
 
 		// The next agent rolls back what a killed one did not verify.
-		closed := func() bool { return f.web.Run("nft", "list", "table", "inet", "fleet").Code == 0 }
-		command := f.desk.Start(f.args(f.web, "Fleet-Port", []string{"Port=" + fleetPort, "State=closed"})...)
-		f.lab.Wait("the change", 2*time.Minute, closed)
+		command := f.desk.Start(f.args(f.web, "Fleet-File", bad("input"))...)
+		f.lab.Wait("the change", 2*time.Minute, func() bool { return f.web.Run("nft", "list", "table", "inet", "bad").Code == 0 })
 		f.web.Kill()
 		f.expect("!" + fleetPort + "/tcp/4")
 		f.web.StartAgent().WaitLog(`change rolled back.*the agent stopped before`)
 		f.lab.Wait("the command's result", 5*time.Minute, func() bool { return !command.Running() })
-		if closed() || strings.Contains(command.Log(), "changed: ") {
-			t.Fatalf("the change was kept:\n%s", command.Log())
+		if strings.Contains(command.Log(), "changed: ") {
+			f.t.Fatalf("the change was kept:\n%s", command.Log())
 		}
-		f.expect(fleetPort + "/tcp")
 	})
+	f.expect(fleetPort + "/tcp")
+}
 
-	t.Run("voter", func(t *testing.T) {
-		f := start(t, false)
-		f.web.DropInbound() // the only witness is outbound-only
-		f.run(f.desk, "Fleet-Port", "Port=23", "State=closed").OK().Has(`\bchanged: `)
-		f.run(f.desk, "Fleet-Port", "Port="+fleetPort, "State=closed").Want(2).Has(`rolled back: the fleet could no longer connect`)
+// nftables covers that backend. It leaves web outbound-only.
+func (f *firewalls) nftables() {
+	f.serve()
+	f.unchangedBy(showNftables, func() {
+		f.port("Port=23").OK().Has(`unchanged: port 23/tcp`)
+		f.port("Port=23 Backend=ufw").Want(2).Has(`ufw is not active`)
 	})
+	f.common("nftables", showNftables)
 
-	t.Run("quorum", func(t *testing.T) {
-		t.Parallel()
-		l := lab.New(t, lab.Options{Hosts: 3, Names: []string{"desk", "web", "spare"}})
-		l.Found(3)
-		f := &firewalls{t, l, l.Host("desk"), l.Host("web")}
-		l.Host("spare").PowerOff()
-		l.WaitLeader(f.desk, l.Host("spare"), 2*time.Minute)
-		f.ensure("nftables", "Port=23 State=closed")
-		f.port("Port=7000-8000 State=closed Source=" + f.desk.Address()).Want(2).Has(`rolled back: the fleet could no longer connect`)
-	})
+	f.web.Sh("nft insert rule inet fleet input tcp dport 24 accept").OK()
+	f.ensure("nftables", "Port=24 State=closed")
+	f.web.PowerOff()
+	f.web.Boot()
+	f.web.StartAgent()
+	f.web.WaitReady()
+	f.serve()
+	f.port("Port=24 State=closed").OK().Has(`unchanged: `)
+	f.expect("22/tcp !24/tcp")
+
+	f.web.DropInbound() // an outbound-only host has no inbound link to lose
+	f.port("Port=22").Want(2).Has(`table inet "firewall" blocks connections`)
+	f.ensure("nftables", "Port="+fleetPort+" State=closed")
 }
 
 // TestFirewallBackends downloads ufw and firewalld with apt, and installs them on lab hosts only.
