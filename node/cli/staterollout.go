@@ -185,5 +185,5 @@ func fallbackText(c *cli.Context, api *client.Client, v *fleet.AssociationView) 
 	case v.ActiveVersion != 0 && associations.Reapplies(c.Context, api, v):
 		return fmt.Sprintf("; the hosts that ran version %d return to it", v.Version)
 	}
-	return fmt.Sprintf("; what version %d changed is not undone", v.Version)
+	return fmt.Sprintf("; the hosts stay as version %d left them", v.Version)
 }

@@ -104,7 +104,7 @@ func (s stateLab) ownPort() {
 	for _, h := range s.hosts[3:] {
 		s.desk.Run("bash", "-c", "exec 3<>/dev/tcp/"+h.Name()+"/7790").OK()
 	}
-	s.desk.Fleet("state", "rm", "lockout", "--yes").OK()
+	s.desk.Fleet("state", "rm", "lockout").OK()
 }
 
 // cutOff stops the service on a connected host, an isolated one, and an isolated one that reboots.

@@ -3,7 +3,6 @@ package assignments
 import (
 	"context"
 	"fmt"
-	"io"
 	"log/slog"
 	"net"
 	"path/filepath"
@@ -174,7 +173,7 @@ func (w *world) RunLocal(ctx context.Context, l runcmd.Local) error {
 	select {
 	case <-ctx.Done():
 	case <-time.After(takes):
-		_, _ = io.WriteString(l.Stdout, string(l.Document))
+		_, _ = l.Stdout.Write(l.Document)
 		l.Done(runcmd.Outcome{State: fleet.Success})
 	}
 	return nil
