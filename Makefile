@@ -185,13 +185,14 @@ test-lab: ## all lab tests, on hosts in namespaces (root; LAB_RUN=TestFaults)
 # A test of either list must call t.Parallel.
 LAB_CI_WAITING  := PatchTroubles Manual Windows
 LAB_CI_TESTS    := Readme Teams Patch.* AgainstOpenSSH LoginPolicy DetachedWork KillWhileCutOff \
-	EmergencyAccess CommandScope RunExplainsItself SessionClient SessionOnFullDisk Sessions SessionsUpgrade
+	EmergencyAccess CommandScope RunExplainsItself SessionClient SessionOnFullDisk Sessions SessionsUpgrade \
+	State Resources PackageAndServiceResources Firewall DomainJoin
 LAB_CI_PARALLEL ?= 4
 
 LAB_CI_RUN = LAB_HOSTS=8 LAB=1 $(GO) test -vet=off -count=1 -tags lab -timeout 30m ./scripts/lab
 
 .PHONY: test-lab-ci
-test-lab-ci: ## the lab's README, manual, role, patch and session tests (root)
+test-lab-ci: ## the lab's README, manual, role, patch, session and state tests (root)
 	$(LAB_CI_RUN) -parallel $(words $(LAB_CI_WAITING)) -run '$(call pattern,$(LAB_CI_WAITING))' & waiting=$$!; \
 	$(LAB_CI_RUN) -parallel $(LAB_CI_PARALLEL) -run '$(call pattern,$(LAB_CI_TESTS))' -skip '$(call pattern,$(LAB_CI_WAITING))'; \
 	rest=$$?; wait $$waiting && exit $$rest

@@ -183,7 +183,7 @@ func TestShellsComplete(t *testing.T) {
 			}
 			x := s.start(t, dir, os.Getenv("PATH"), socket)
 			for line, want := range map[string]string{
-				"fleet stat":                             "fleet status",
+				"fleet statu":                            "fleet status",
 				"fleet node sho":                         "fleet node show",
 				"fleet node show zeb":                    "fleet node show zebra1",
 				"fleet node show zul":                    "fleet node show zul", // hostile names are not offered

@@ -166,7 +166,7 @@ func (e *env) rolloutEnded(c *cli.Context, api *client.Client, r stateResult) (e
 		e.notes([]string{"see the output with: fleet command output " + string(r.Failures[0].CommandId)})
 	}
 	if rollout.Activated && rollout.Hosts.Offline > 0 {
-		e.notes([]string{"offline hosts apply it when they reconnect"})
+		e.notes([]string{"offline hosts apply it when they reconnect; older agents count as offline until you upgrade them"})
 	}
 	switch n := rollout.Hosts; {
 	case rollout.Status != fleet.ExecutionCancelled && n.Failed+n.Offline+n.Partial+n.NotStarted > 0:

@@ -135,5 +135,5 @@ func (s stateLab) oldAgent() {
 	s.await(`host4 .*upgrade`, "state", "show", "30-service")
 	s.desk.Fleet("run", "host4", "--", "true").OK()
 	s.show("state", "run", "30-service")
-	s.show("state", "history", "30-service").Has(`Incomplete +2 succeeded, 1 offline \(host4\)`)
+	s.show("state", "history", "30-service").Has(`Incomplete +yes +2 succeeded, 1 offline \(host4\)`)
 }
