@@ -183,7 +183,8 @@ func (e *ensurer) matching(n Named, packages []pkg) (all []pkg) {
 // unmet returns the packages that are not in the desired state, and what each needs.
 func (e *ensurer) unmet(packages []pkg) (unmet []Named, texts []string) {
 	for _, n := range e.Packages {
-		have, text := e.matching(n, packages), ""
+		var text string
+		have := e.matching(n, packages)
 		i := slices.IndexFunc(have, func(p pkg) bool { return e.satisfies(n, p.target) })
 		switch {
 		case e.State == Absent && i >= 0:
