@@ -27,6 +27,9 @@ var errInterrupted error = fleet.Errorf(fleet.Conflict, "the association was pau
 // maxUses keeps a record within entry.MaxRecord.
 const maxUses = 16 << 10 // bytes
 
+// maxAttempts limits the rollouts of one revision whose canaries are unreachable.
+const maxAttempts = 3
+
 // Outdated reports whether an association needs a rollout that has not started.
 func Outdated(v state.View, name string) bool {
 	version, rollouts := v.Newest(fleet.AssociationType, name), v.Rollouts(name)
@@ -38,7 +41,17 @@ func Outdated(v state.View, name string) bool {
 		return true
 	}
 	interrupted := last.Status == fleet.ExecutionCancelled && last.Halted && v.StoppedBy(last.ID) == ""
-	return interrupted && (rollouts.Active == nil || rollouts.Active.Revision != last.Revision)
+	return (interrupted || lostCanaries(v, last)) && (rollouts.Active == nil || rollouts.Active.Revision != last.Revision)
+}
+
+// lostCanaries reports whether a rollout reached no host, and is worth another attempt. A host
+// counts as online for a while after it has gone, and can be chosen as a canary in that time.
+func lostCanaries(v state.View, last *state.Execution) bool {
+	if n := last.Hosts.Counts; last.Status != fleet.ExecutionFailed || n.Offline == 0 || n.Succeeded+n.Failed+n.Partial > 0 {
+		return false
+	}
+	attempts := slices.DeleteFunc(v.ExecutionsOf(last.Type, last.Name), func(e *state.Execution) bool { return e.Revision != last.Revision })
+	return len(attempts) < maxAttempts
 }
 
 // changedUse returns a reference that now means another version, or nil.
@@ -181,6 +194,8 @@ func (r *run) activate() {
 	case c == nil || last.Status != fleet.ExecutionFailed || last.Reason != "": // a failed canary or a forged result has a reason
 	case c.Count(fleet.Cancelled) > 0:
 		r.e.Reason = "its command was cancelled"
+	case last == &r.e.Steps[0] && (task.Canary > 0 || task.CanaryHosts != nil):
+		r.e.Reason = "a canary did not succeed"
 	default:
 		_, allowed := c.Limits()
 		if last.Counts.Failed > allowed {

@@ -102,13 +102,23 @@ func TestLeaderCannotSkipCanaries(t *testing.T) {
 			w.wantIdle()
 		}
 	}
-	unreachable := func(w *world) { w.expire(5 * time.Minute) }
+	unreachable := func(w *world) {
+		for range maxAttempts {
+			w.expire(5 * time.Minute)
+		}
+	}
 	forged := func(w *world) { w.must(w.result(w.command(), "a", "v", fleet.Success)); w.tick(0) }
 	scenarios(t, map[string]func(*world){
-		"all but the voters are offline":   waits(desired{}, "ab", "c", "a"),
-		"the named canary is offline":      waits(desired{CanaryHosts: new(named("c"))}, "c", "", "c"),
-		"only voters, the first offline":   waits(desired{Targets: targets{named("c", "v")}}, "c", "c", "c"),
-		"one voter, offline":               waits(desired{Targets: targets{named("v")}}, "v", "", "v"),
+		"all but the voters are offline": waits(desired{}, "ab", "c", "a"),
+		"the named canary is offline":    waits(desired{CanaryHosts: new(named("c"))}, "c", "", "c"),
+		"only voters, the first offline": waits(desired{Targets: targets{named("c", "v")}}, "c", "c", "c"),
+		"one voter, offline":             waits(desired{Targets: targets{named("v")}}, "v", "", "v"),
+		"the canary has just gone offline": func(w *world) {
+			w.associate("ada", desired{})
+			w.offline = "a"
+			w.expire(5 * time.Minute)
+			w.want("InProgress: apply[b] InProgress")
+		},
 		"unreachable":                      fails(desired{MaxErrors: "100%"}, unreachable),
 		"the only host is unreachable":     fails(desired{Targets: targets{named("a")}}, unreachable),
 		"all hosts are canaries":           fails(desired{CanaryHosts: &fleet.WindowTarget{All: true}}, func(w *world) { w.report(fleet.Success, "v"); unreachable(w) }),
