@@ -8,6 +8,7 @@ import (
 	"fleet/node/spec/association"
 	"fleet/node/spec/policy"
 	"fleet/raftfsm/entry"
+	"fleet/raftfsm/state"
 )
 
 // checkAssociation rejects an association that could not run now, before it is stored.
@@ -32,5 +33,27 @@ func (c *Control) checkAssociation(item *entry.DefineItemV1, content, proof []by
 		return fleet.Errorf(fleet.TooLarge, "another version would delete version %d, which hosts still keep", active.Version).
 			WithHint("remove the association, and put it again")
 	}
+	if err := checkHandover(store.View, item, a, owner); err != nil {
+		return err
+	}
 	return withField(derive.CheckAssociation(store.View, a, owner))
+}
+
+// checkHandover rejects a new owner who would add hosts to an unchanged association. Labels
+// select only the hosts that the owner's roles cover.
+func checkHandover(v state.View, item *entry.DefineItemV1, a *fleet.Association, owner *fleet.Operator) error {
+	old := v.Newest(fleet.AssociationType, item.Name)
+	if old == nil || old.Content != item.Digest() {
+		return nil
+	}
+	previous := v.Owner(state.OwnerName(old), old.Stamp)
+	if previous == nil || !previous.Limited() || !policy.Of(previous).Has(policy.SendCommand) {
+		return nil
+	}
+	had, gets := derive.Intended(v, a, previous, nil), derive.Intended(v, a, owner, nil)
+	if added := slices.DeleteFunc(v.Nodes(), func(n *fleet.Node) bool { return had(n) || !gets(n) }); len(added) > 0 {
+		return fleet.Errorf(fleet.Invalid, "as owner, %s would extend it to hosts outside the roles of %s (%d more)", owner.Name, previous.Name, len(added)).
+			WithHint("choose an owner with the same roles, or confirm the hosts by also editing the association")
+	}
+	return nil
 }

@@ -56,3 +56,28 @@ func TestAssociationIsCheckedAtPut(t *testing.T) {
 	testcheck.NoError(t, put(entry.DefineItemV1{Name: "web-0", Expect: entry.KeptVersions - 1}, asIs, full))
 	testcheck.Error(t, put(entry.DefineItemV1{Name: "web-0", Expect: entry.KeptVersions}, asIs, full), fleet.TooLarge, "hosts still keep")
 }
+
+func TestNewOwnerAddsNoHosts(t *testing.T) {
+	handOver := func(target fleet.WindowTarget, edited bool) error {
+		a := &fleet.Association{Script: "true", Schedule: association.DefaultSchedule, Targets: []fleet.WindowTarget{target}}
+		content, err := json.Marshal(a)
+		testcheck.NoError(t, err)
+		c, _ := withRule(fleet.AccessRule{Operations: []string{policy.SendCommand}, Labels: map[string]string{"role": "web"}}, func(txn *state.Txn) {
+			txn.PutTrust(&identity.Trust{})
+			txn.PutNode(&fleet.Node{ID: "mi-00000000000000001", Key: fleet.PublicKey{1}, Labels: map[string]string{"role": "web"}})
+			txn.PutNode(&fleet.Node{ID: "mi-00000000000000002", Key: fleet.PublicKey{2}})
+			txn.PutDefinedContent(content)
+			txn.PutDefineRequest(&state.DefineRequest{Index: 1})
+			txn.PutDefinition(&fleet.Definition{Type: fleet.AssociationType, Name: "s", Versions: []fleet.DefinitionVersion{{N: 1, Index: 1, Content: fleet.Sum(content), Operator: "pat"}}})
+		})
+		if edited {
+			content = append(content, ' ')
+		}
+		store := c.cfg.FSM.Store()
+		admin := store.WithRules(&fleet.Operator{Name: "robot", Roles: []string{policy.Admin}}, state.Present)
+		return checkHandover(store.View, &entry.DefineItemV1{Name: "s", SHA256: fleet.Sum(content).String()}, a, admin)
+	}
+	testcheck.Error(t, handOver(fleet.WindowTarget{All: true}, false), fleet.Invalid, "outside the roles of pat (1 more)")
+	testcheck.NoError(t, handOver(fleet.WindowTarget{All: true}, true))
+	testcheck.NoError(t, handOver(fleet.WindowTarget{Labels: []fleet.LabelFilter{{Key: "role", Values: []string{"web"}}}}, false))
+}
