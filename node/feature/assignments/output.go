@@ -5,7 +5,6 @@ package assignments
 import (
 	"bytes"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -23,9 +22,6 @@ const (
 	maxTail    = 2 << 10
 )
 
-// ansibleRecap is a host's line below "PLAY RECAP".
-var ansibleRecap = regexp.MustCompile(`^\S+ +: ok=\d+ +changed=([1-9]\d*) `)
-
 // output keeps the reported changes and the end of a run's output.
 type output struct {
 	checks bool // the parameter Check is set, so Ansible only pretends to change something
@@ -35,6 +31,7 @@ type output struct {
 	changes          []string
 	omitted          int
 	changed, drifted bool
+	play             play
 }
 
 type writerFunc func([]byte)
@@ -77,22 +74,19 @@ func (o *output) endLine() {
 func (o *output) endLineLocked() {
 	line := string(o.line)
 	o.line = o.line[:0]
-	change, changed := strings.CutPrefix(line, fleet.ChangedPrefix)
-	found, drifted := strings.CutPrefix(line, fleet.WouldChangePrefix)
-	switch {
-	case changed && strings.HasPrefix(change, "[localhost]"): // Ansible's line for a task; its recap follows
-		return
-	case drifted:
-		change = found
-	case changed:
-	default:
-		m := ansibleRecap.FindStringSubmatch(line)
-		if m == nil {
-			return
+	if tasks, ansible := o.play.read(line); ansible {
+		for _, task := range tasks {
+			o.note(task, o.checks)
 		}
-		change, changed, drifted = "Ansible tasks: "+m[1], !o.checks, o.checks
+	} else if change, ok := strings.CutPrefix(line, fleet.ChangedPrefix); ok {
+		o.note(change, false)
+	} else if change, ok := strings.CutPrefix(line, fleet.WouldChangePrefix); ok {
+		o.note(change, true)
 	}
-	o.changed, o.drifted = o.changed || changed, o.drifted || drifted
+}
+
+func (o *output) note(change string, drift bool) {
+	o.changed, o.drifted = o.changed || !drift, o.drifted || drift
 	if len(o.changes) < maxChanges {
 		o.changes = append(o.changes, clean(change, maxLine))
 	} else {
@@ -116,6 +110,8 @@ func (o *output) status(outcome runcmd.Outcome) (_ fleet.SyncStatus, reason stri
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	switch {
+	case outcome.State == fleet.Failed && o.play.failed != "":
+		return fleet.SyncFailed, "Ansible task failed: " + o.play.failed
 	case outcome.State == fleet.Failed && outcome.Reason == "":
 		return fleet.SyncFailed, fmt.Sprintf("exit code %d", outcome.Code)
 	case outcome.State == fleet.Failed || outcome.State == fleet.ExecutionTimedOut:

@@ -15,6 +15,10 @@ import (
 
 func TestOutput(t *testing.T) {
 	const play = "changed: [localhost]\nPLAY RECAP ***\nlocalhost   : ok=3    changed=2    unreachable=0\n"
+	const tasks = "TASK [web : Copy [a]] ***\nchanged: [localhost] => (item=secret)\nchanged: [localhost -> db] => (item=secret)\n" +
+		"TASK [Idle] ***\nok: [localhost]\nRUNNING HANDLER [Reload] ***\nfatal: [localhost]: FAILED! => secret\nlocalhost : ok=2 changed=1 unreachable=0 failed="
+	const copied = "Ansible task: web : Copy [a]"
+	failed := runcmd.Outcome{State: fleet.Failed, Code: 2}
 	for name, test := range map[string]struct {
 		stdout, stderr, check string // "|" ends a step
 		outcome               runcmd.Outcome
@@ -29,6 +33,9 @@ func TestOutput(t *testing.T) {
 		"many":                 {stdout: strings.Repeat("changed: a\n", 12), status: fleet.SyncCorrected, changes: strings.Repeat("a,", 10) + "and 2 more"},
 		"Ansible":              {stdout: play, status: fleet.SyncCorrected, changes: "Ansible tasks: 2"},
 		"Ansible check":        {stdout: play, check: "True", status: fleet.SyncDrifted, changes: "Ansible tasks: 2"},
+		"Ansible task":         {stdout: tasks + "0", check: "True", status: fleet.SyncDrifted, changes: copied},
+		"Ansible failure":      {stdout: tasks + "1", outcome: failed, status: fleet.SyncFailed, changes: copied, reason: "Ansible task failed: Reload"},
+		"ignored failure":      {stdout: tasks + "0", outcome: failed, status: fleet.SyncFailed, changes: copied, reason: "exit code 2"},
 		"Ansible in sync":      {stdout: "localhost : ok=3 changed=0 unreachable=0\n", status: fleet.SyncInSync},
 		"exit code":            {stdout: "changed: a\n", outcome: runcmd.Outcome{State: fleet.Failed, Code: 3}, status: fleet.SyncFailed, changes: "a", reason: "exit code 3"},
 		"timeout":              {outcome: runcmd.Outcome{State: fleet.ExecutionTimedOut, Reason: "late"}, status: fleet.SyncFailed, reason: "late"},

@@ -1,0 +1,53 @@
+package assignments
+
+// The tasks of a playbook, read from Ansible's output.
+
+import (
+	"regexp"
+	"slices"
+)
+
+var (
+	ansibleTask   = regexp.MustCompile(`^(?:TASK|RUNNING HANDLER) \[(.*?)(?:\][ *]*)?\s*$`) // a long line is cut
+	ansibleResult = regexp.MustCompile(`^(changed|fatal|failed): \[localhost[\] ]`)
+	ansibleRecap  = regexp.MustCompile(`^\S+ +: ok=\d+ +changed=(\d+) (.*failed=[1-9])?`) // a host's line below "PLAY RECAP"
+)
+
+const maxTasks = 1000 // changed tasks that a play keeps
+
+// play keeps only the names of tasks, because their messages can hold secrets.
+type play struct {
+	task, fatal string // the current task, and the last one that reported a failure
+	changed     []string
+	failed      string // fatal, once a recap confirms that it was not ignored or rescued
+}
+
+// read reports whether a line is Ansible's. For a recap, it returns the changes.
+func (p *play) read(line string) (changes []string, ansible bool) {
+	if m := ansibleTask.FindStringSubmatch(line); m != nil {
+		p.task = clean(m[1], maxLine)
+		return nil, true
+	}
+	if m := ansibleResult.FindStringSubmatch(line); m != nil {
+		if name := "Ansible task: " + p.task; m[1] != "changed" {
+			p.fatal = p.task
+		} else if p.task != "" && len(p.changed) < maxTasks && !slices.Contains(p.changed, name) { // a loop has a line per item
+			p.changed = append(p.changed, name)
+		}
+		return nil, true
+	}
+	m := ansibleRecap.FindStringSubmatch(line)
+	if m == nil {
+		return nil, false
+	}
+	if m[2] != "" {
+		p.failed = p.fatal
+	}
+	if m[1] != "0" {
+		if changes = p.changed; len(changes) == 0 {
+			changes = []string{"Ansible tasks: " + m[1]}
+		}
+	}
+	*p = play{failed: p.failed}
+	return changes, true
+}
