@@ -190,6 +190,9 @@ func seconds(d *Document, parameters map[string][]string, find Find, depth int) 
 		if s.needsUpgrade {
 			_, _ = find(NeedsUpgrade, "") // Bind records it; nothing is looked up
 		}
+		if err := s.checkResource(); err != nil {
+			return 0, fleet.CodeErrorf(fleet.Invalid, codeParameters, "step %s: %v", s.Name, err)
+		}
 		t, err := s.Timeout()
 		if err != nil {
 			return 0, err

@@ -329,6 +329,9 @@ func (p *Parameter) allowsText(s string) error {
 		return fmt.Errorf("expected one of %s", shorten(strings.Join(p.AllowedValues, ", "), maxText))
 	}
 	if p.pattern != nil && !p.pattern.MatchString(s) {
+		if p.Interpolation == WithStored && strings.Contains(p.AllowedPattern, "fleet-secret") {
+			return fmt.Errorf("expected a reference to a secret, such as {{ssm-secure:NAME}}")
+		}
 		return fmt.Errorf("the value does not match %s", shorten(p.AllowedPattern, maxText))
 	}
 	return nil

@@ -126,3 +126,32 @@ func TestLintResource(t *testing.T) {
 		}
 	}
 }
+
+func TestResourceInputs(t *testing.T) {
+	for line, want := range map[string]string{
+		"File Path=/f Mode=0o600 State=Directory Check=YES": "",
+		"File Path=/f Mode=999":                             "octal digits",
+		"File Path=etc/x":                                   "absolute path",
+		"File Path=/f Reload=a*":                            "invalid service",
+		"Service Name=a State=Started Enabled=no":           "",
+		"Service Name=a State=runing":                       "expected running, stopped",
+		"Package Name=a State=newest":                       "expected present",
+		"Port Port=53/UDP Protocol=Udp Source=any":          "",
+		"Port Port=99999":                                   "from 1 to 65535",
+		"User Name=a PasswordHash={{ssm-secure:/key}}":      "",
+		"User Name=a PasswordHash=$6$salt$hash":             "",
+		"User Name=a PasswordHash=hunter2":                  "expected a hash",
+		"JoinDomain DirectoryName=a.test Password=hunter2":  "such as {{ssm-secure:NAME}}",
+	} {
+		words, parameters := strings.Fields(line), map[string][]string{}
+		for _, word := range words[1:] {
+			name, value, _ := strings.Cut(word, "=")
+			parameters[name] = []string{value}
+		}
+		content, _, _ := Builtin("Fleet-" + words[0])
+		_, err := Bind(parse(t, string(content)), parameters, resourceStore)
+		if got := fmt.Sprint(err); (err == nil) != (want == "") || !strings.Contains(got, want) || strings.Contains(got, "hunter2") {
+			t.Errorf("%s: %v, want %q", line, err, want)
+		}
+	}
+}

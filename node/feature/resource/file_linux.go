@@ -14,6 +14,8 @@ import (
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"fleet/node/document"
 )
 
 // fileSpec is the wanted state of a path.
@@ -32,24 +34,6 @@ type fileSpec struct {
 
 var fileKinds = map[string]uint32{"present": unix.S_IFREG, "file": unix.S_IFREG, "directory": unix.S_IFDIR, "link": unix.S_IFLNK}
 
-// parseMode reads octal permissions, as chmod does; -1 for "". JSON has no octal numbers, so
-// converters write 0644 as 420. To catch that, a mode that gives the owner less than others needs
-// its leading zero.
-func parseMode(text string) (int, error) {
-	if text == "" {
-		return -1, nil
-	}
-	digits := strings.TrimPrefix(text, "0o")
-	mode, err := strconv.ParseUint(digits, 8, 12)
-	switch {
-	case err != nil || len(digits) < 3:
-		return 0, fmt.Errorf("input mode: invalid value %.40q: expected 3 or 4 octal digits, such as 0644", text)
-	case text[0] != '0' && (mode>>3|mode)&^(mode>>6)&7 != 0:
-		return 0, fmt.Errorf("input mode: %s gives the owner fewer permissions than others; if that is intended, write \"0%[1]s\"", text)
-	}
-	return int(mode), nil
-}
-
 func readFileSpec(ctx context.Context, s *step) (*fileSpec, error) {
 	in, f := &inputReader{s: s}, &fileSpec{}
 	in.note(s.only("path", "state", "content", "target", "owner", "group", "mode", "validate", "reload", "restart", "guard"))
@@ -60,7 +44,7 @@ func readFileSpec(ctx context.Context, s *step) (*fileSpec, error) {
 	}
 	owner, group := in.line("owner"), in.line("group")
 	var err error
-	f.want.mode, err = parseMode(in.line("mode"))
+	f.want.mode, err = document.ParseMode(in.line("mode"))
 	in.note(err)
 	f.service, err = newFileService(in.line("reload"), in.line("restart"))
 	in.note(err)

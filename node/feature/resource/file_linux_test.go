@@ -328,13 +328,13 @@ func FuzzParseMode(f *testing.F) {
 		"": -1, "644": 0o644, "0644": 0o644, "0o644": 0o644, "1777": 0o1777, "02770": 0o2770, "0420": 0o420, "000": 0,
 		"420": invalid, "493": invalid, "64": invalid, "17777": invalid, "u+rw": invalid, "-644": invalid, "0x1a4": invalid, "6_44": invalid,
 	} {
-		if got, err := parseMode(text); (err != nil) != (want == invalid) || err == nil && got != want {
+		if got, err := document.ParseMode(text); (err != nil) != (want == invalid) || err == nil && got != want {
 			f.Errorf("%q: %o, %v", text, got, err)
 		}
 		f.Add(text)
 	}
 	f.Fuzz(func(t *testing.T, text string) {
-		mode, err := parseMode(text)
+		mode, err := document.ParseMode(text)
 		if err == nil && text != "" && (mode > 0o7777 || !strings.HasSuffix(text, fmt.Sprintf("%03o", mode))) {
 			t.Errorf("%q: %o", text, mode)
 		}

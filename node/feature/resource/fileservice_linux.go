@@ -14,6 +14,8 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/lib/private"
+
+	"fleet/node/document"
 )
 
 // reloadsDir has an empty file for each reload that is owed. It is created before the change, so
@@ -37,7 +39,7 @@ func newFileService(reload, restart string) (v fileService, err error) {
 	default:
 		return v, nil
 	}
-	if v.unit, err = serviceUnit(cmp.Or(reload, restart)); err != nil {
+	if v.unit, err = document.ServiceUnit(cmp.Or(reload, restart)); err != nil {
 		return v, fmt.Errorf("input %s: %w", v.verb, err)
 	} else if v.unit == agentUnit {
 		return v, fmt.Errorf("input %s: refusing to %[1]s the fleet agent, which runs this step", v.verb)

@@ -12,6 +12,8 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+
+	"fleet/node/document"
 )
 
 const (
@@ -253,7 +255,7 @@ func (p *packet) hasPort(v any) bool {
 // holds reports whether an address, prefix or range holds all of a network.
 func holds(v any, network netip.Prefix) bool {
 	if prefix := object(object(v)["prefix"]); prefix != nil {
-		outer, ok := parseNetwork(fmt.Sprint(prefix["addr"], "/", prefix["len"]))
+		outer, ok := document.ParseNetwork(fmt.Sprint(prefix["addr"], "/", prefix["len"]))
 		return ok && covers(outer, network)
 	}
 	low, high := bounds(v)

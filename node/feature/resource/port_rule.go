@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"fleet/node/document"
 )
 
 // portRule allows or drops new inbound connections.
@@ -19,42 +21,9 @@ type portRule struct {
 	source      netip.Prefix // zero for any source of either family
 }
 
-// parsePortRule reads a port such as 23, 6000-6010, 6000:6010 or 53/udp, and an address or a CIDR.
 func parsePortRule(port, protocol, source string, open bool) (portRule, error) {
-	ports, suffix, _ := strings.Cut(strings.ToLower(port), "/")
-	suffix = strings.TrimSpace(suffix)
-	r := portRule{open: open, protocol: cmp.Or(suffix, protocol, "tcp")}
-	var ok bool
-	if r.first, r.last, ok = parsePorts(ports); !ok || r.protocol != "tcp" && r.protocol != "udp" {
-		return r, fmt.Errorf("input port: invalid value %.40q: expected a port from 1 to 65535, such as 23 or 53/udp, or a range, such as 6000-6010", port)
-	}
-	if protocol != "" && protocol != r.protocol {
-		return r, fmt.Errorf("input port specifies %s, but input protocol specifies %s", r.protocol, protocol)
-	}
-	if source = strings.TrimSpace(source); source != "" && !strings.EqualFold(source, "any") {
-		if r.source, ok = parseNetwork(source); !ok {
-			return r, fmt.Errorf("input source: invalid value %.60q: expected an IP address or a CIDR, such as 10.0.0.0/8", source)
-		}
-	}
-	return r, nil
-}
-
-func parsePorts(text string) (first, last int, ok bool) {
-	from, to, isRange := strings.Cut(strings.Replace(text, ":", "-", 1), "-")
-	if !isRange {
-		to = from
-	}
-	first, err1 := strconv.Atoi(strings.TrimSpace(from))
-	last, err2 := strconv.Atoi(strings.TrimSpace(to))
-	return first, last, err1 == nil && err2 == nil && 1 <= first && first <= last && last <= 65535
-}
-
-func parseNetwork(text string) (netip.Prefix, bool) {
-	if addr, err := netip.ParseAddr(text); err == nil {
-		return netip.PrefixFrom(addr.Unmap(), addr.Unmap().BitLen()), addr.Zone() == ""
-	}
-	p, err := netip.ParsePrefix(text)
-	return p.Masked(), err == nil && !p.Addr().Is4In6()
+	p, err := document.ParsePort(port, protocol, source)
+	return portRule{open: open, protocol: p.Protocol, first: p.First, last: p.Last, source: p.Source}, err
 }
 
 // ports formats the port, or the range with a separator.

@@ -11,6 +11,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"fleet/node/document"
 )
 
 const (
@@ -64,7 +66,7 @@ func (u ufwRule) routes() bool { return strings.HasPrefix(u.tuples[0][0], "route
 // sameMatch reports whether ufw takes u and r for one rule, whatever their actions.
 func (u ufwRule) sameMatch(r portRule) bool {
 	t := u.tuples[0]
-	source, _ := parseNetwork(t[5])
+	source, _ := document.ParseNetwork(t[5])
 	return len(t) == 7 && !u.routes() && t[1] == r.protocol && t[2] == r.ports(":") && strings.HasSuffix(t[3], "/0") &&
 		t[4] == "any" && source == r.source && t[6] == "in"
 }
@@ -73,13 +75,13 @@ func (u ufwRule) sameMatch(r portRule) bool {
 // source, are exceptions that stay.
 func (u ufwRule) contradicts(r portRule) bool {
 	return !u.routes() && u.allows() != r.open && slices.ContainsFunc(u.tuples, func(t []string) bool {
-		source, _ := parseNetwork(t[5])
+		source, _ := document.ParseNetwork(t[5])
 		exception := (u.own || r.open) && !covers(source, r.source)
 		if !strings.HasPrefix(t[len(t)-1], "in") || t[1] != "any" && t[1] != r.protocol || !source.Overlaps(r.source) || exception {
 			return false
 		}
 		return slices.ContainsFunc(strings.Split(t[2], ","), func(ports string) bool {
-			first, last, ok := parsePorts(ports)
+			first, last, ok := document.ParsePorts(ports)
 			return !ok || first <= r.last && r.first <= last // not ok: any port
 		})
 	})

@@ -223,3 +223,29 @@ func TestStepPrograms(t *testing.T) {
 		t.Errorf("run: %+v", got)
 	}
 }
+
+// In check mode, the earlier steps of a document have not created what a step needs.
+func TestCheckBeforeEarlierSteps(t *testing.T) {
+	r, old := newRig(t), systemdDir
+	systemdDir = r.programs(map[string]string{"systemctl": `[ "$1" = show ] && printf 'Id=app.service\nLoadState=not-found\nActiveState=inactive\n'`})
+	t.Cleanup(func() { systemdDir = old })
+	for _, c := range []struct {
+		ensure action
+		inputs rigInputs
+		want   string
+	}{
+		{ensureService, rigInputs{"name": "app"}, fleet.WouldChangePrefix},
+		{ensureService, rigInputs{"name": "app", "state": "stopped", "enabled": true}, fleet.WouldChangePrefix},
+		{ensureService, rigInputs{"name": "app", "state": "running", "enabled": false}, fleet.WouldChangePrefix},
+		{ensureService, rigInputs{"name": "app", "enabled": false}, "unchanged: "},
+		{ensureService, rigInputs{"name": "app", "state": "stopped"}, "unchanged: "},
+		{ensureFile, rigInputs{"path": r.File("d/f"), "reload": "app"}, fleet.WouldChangePrefix},
+		{ensureFile, rigInputs{"path": r.File("f"), "owner": "no-such-user", "group": "no-such-group", "reload": "app"}, fleet.WouldChangePrefix},
+		{ensureUser, rigInputs{"name": "no-such-user", "group": "no-such-group", "groups": "no-such-group"}, fleet.WouldChangePrefix},
+	} {
+		c.inputs["check"] = true
+		if got := r.run(t.Context(), c.ensure, c.inputs); got.State != fleet.Success || !strings.HasPrefix(got.stdout, c.want) {
+			t.Errorf("%v: got %+v, want %q", c.inputs, got, c.want)
+		}
+	}
+}

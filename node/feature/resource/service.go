@@ -8,13 +8,14 @@ import (
 	"fmt"
 	"os"
 	"path"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
 
 	"fleet/node/lib/sleep"
 	"fleet/node/system/process"
+
+	"fleet/node/document"
 )
 
 const (
@@ -24,25 +25,8 @@ const (
 	serviceWait   = time.Minute     // for a start or stop that is already in progress
 )
 
-var serviceName = regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9:_.@\\-]{0,246}$`)
-
-// serviceUnit returns the full name of a unit.
-func serviceUnit(name string) (string, error) {
-	if name = strings.TrimSpace(name); !serviceName.MatchString(name) {
-		return "", fmt.Errorf("invalid service %.80q: expected one unit name, without wildcards", name)
-	}
-	switch path.Ext(name) {
-	case ".service", ".socket", ".timer", ".path":
-	case ".target", ".mount", ".automount", ".swap", ".device", ".slice", ".scope":
-		return "", fmt.Errorf("%s is not a service, socket, timer or path unit", name)
-	default:
-		name += ".service"
-	}
-	if strings.HasSuffix(strings.TrimSuffix(name, path.Ext(name)), "@") {
-		return "", fmt.Errorf("%s is a template; name an instance, such as %s", name, strings.Replace(name, "@", "@NAME", 1))
-	}
-	return name, nil
-}
+// systemdDir exists while systemd runs. Tests replace it.
+var systemdDir = "/run/systemd/system"
 
 // unitStatus has a unit's properties. Id is the unit that an alias refers to.
 type unitStatus map[string]string
@@ -104,12 +88,12 @@ func ensureService(ctx context.Context, s *step) error {
 	}
 	orUnset, _ := s.flag("enabled", true) //nolint:errcheck // checked above
 	disable := !orUnset
-	name, err := serviceUnit(name)
+	name, err := document.ServiceUnit(name)
 	if err != nil {
 		return fmt.Errorf("input name: %w", err)
 	}
 	s.subject = "service " + strings.TrimSuffix(name, ".service")
-	if _, err := os.Stat("/run/systemd/system"); err != nil {
+	if _, err := os.Stat(systemdDir); err != nil {
 		return fmt.Errorf("%s requires systemd, which is not running on this host", s.Step.Action)
 	}
 	v := &service{step: s}
@@ -120,6 +104,9 @@ func ensureService(ctx context.Context, s *step) error {
 	dependents := strings.Fields(u["RequiredBy"] + " " + u["BoundBy"] + " " + u["ConsistsOf"])
 	if u["Id"] == agentUnit && (state == "stopped" || disable) || state == "stopped" && slices.Contains(dependents, agentUnit) {
 		return v.wrap(errors.New("refusing to stop or disable the fleet agent, which manages this host"))
+	}
+	if v.awaited(enable, state != "stopped" && (state != "" || !disable)) {
+		return v.change("the unit does not exist yet", nil)
 	}
 	if enable || disable {
 		if err := v.setEnabled(ctx, enable); err != nil {
@@ -133,6 +120,12 @@ func ensureService(ctx context.Context, s *step) error {
 		return v.start(ctx)
 	}
 	return nil
+}
+
+// awaited reports whether a check needs a unit that is missing. That is drift, because an earlier
+// step that would install the unit has changed nothing.
+func (v *service) awaited(enable, start bool) bool {
+	return v.check && v.unit["LoadState"] == "not-found" && (enable || start && !v.unit.running())
 }
 
 func (v *service) wrap(err error) error {

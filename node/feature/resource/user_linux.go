@@ -15,6 +15,7 @@ import (
 	"sync"
 	"unicode"
 
+	"fleet/node/document"
 	"fleet/node/system/process"
 )
 
@@ -25,10 +26,7 @@ type userSpec struct {
 	absent, system, exclusive, lock, unlock      bool
 }
 
-var (
-	userName     = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9_.-]{0,30}[A-Za-z0-9_.$-]?$`) })
-	passwordHash = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^(\*|\$[0-9a-z]+\$[A-Za-z0-9./$=,+-]+)$`) })
-)
+var userName = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9_.-]{0,30}[A-Za-z0-9_.$-]?$`) })
 
 // lockedSince is the expiry day of a locked account. A locked password alone still allows SSH keys.
 const lockedSince = "1"
@@ -71,12 +69,10 @@ func readUserSpec(ctx context.Context, s *step) (*userSpec, error) {
 		return nil, errors.New("the inputs comment, home and shell cannot contain a colon")
 	case strings.ContainsFunc(strings.Join(u.groups, ""), unicode.IsControl):
 		return nil, errors.New("input groups: a name contains a control character")
-	case u.hash != "" && !passwordHash().MatchString(u.hash):
-		return nil, errors.New("input passwordHash: expected a hash such as the output of openssl passwd -6, or * for no password")
 	case validID:
 		u.uid = strconv.Itoa(uid)
 	}
-	return u, nil
+	return u, document.CheckPasswordHash(u.hash)
 }
 
 func ensureUser(ctx context.Context, s *step) error {

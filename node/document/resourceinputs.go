@@ -1,0 +1,84 @@
+package document
+
+// Inputs of resource actions that every host would reject.
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"path"
+	"slices"
+	"strings"
+)
+
+var flagWords = []string{"true", "false", "yes", "no"}
+
+// resourceChoices has the inputs that are one of some words, in any case.
+var resourceChoices = map[string]map[string][]string{
+	ActionPackage: {"check": flagWords, "state": {"present", "absent", "latest"}, "allowRemovals": flagWords},
+	ActionService: {"check": flagWords, "state": {"running", "stopped", "started"}, "enabled": flagWords},
+	ActionFile:    {"check": flagWords, "state": {"present", "file", "directory", "link", "absent"}, "guard": flagWords},
+	ActionUser:    {"check": flagWords, "state": {"present", "absent"}, "system": flagWords, "locked": flagWords, "exclusiveKeys": flagWords},
+	ActionPort:    {"check": flagWords, "state": {"open", "closed"}, "protocol": {"tcp", "udp"}, "backend": {"auto", "firewalld", "ufw", "nftables"}},
+}
+
+// checkResource checks the syntax of a resolved step's inputs. Hosts check the rest.
+func (s *Step) checkResource() error {
+	choices := resourceChoices[s.Action]
+	for _, name := range slices.Sorted(maps.Keys(choices)) {
+		if word := s.inputWord(name); word != "" && !slices.Contains(choices[name], word) {
+			return fmt.Errorf("input %s: invalid value %.40q: expected %s", name, word, strings.Join(choices[name], ", "))
+		}
+	}
+	switch s.Action {
+	case ActionService:
+		return s.checkUnit("name")
+	case ActionFile:
+		_, err := ParseMode(s.inputLine("mode"))
+		return cmp.Or(s.checkPath("path"), err, s.checkUnit("reload"), s.checkUnit("restart"))
+	case ActionUser:
+		// Only a host can open a secret, and removing a user ignores the hash.
+		if hash := s.inputLine("passwordHash"); !secretMark.MatchString(hash) && s.inputWord("state") != "absent" {
+			if err := CheckPasswordHash(hash); err != nil {
+				return err
+			}
+		}
+		return cmp.Or(s.checkPath("home"), s.checkPath("shell"))
+	case ActionPort:
+		_, err := ParsePort(s.inputLine("port"), s.inputWord("protocol"), s.inputLine("source"))
+		return err
+	}
+	return nil
+}
+
+// inputLine returns an input that is one value, also as a list, without the white space around it.
+func (s *Step) inputLine(name string) string {
+	values, ok := s.Inputs[name].([]any)
+	if !ok {
+		values = []any{s.Inputs[name]}
+	}
+	var line strings.Builder
+	for _, v := range values {
+		text, _ := Spelled(v).(string)
+		line.WriteString(text + " ")
+	}
+	return strings.TrimSpace(line.String())
+}
+
+func (s *Step) inputWord(name string) string { return strings.ToLower(s.inputLine(name)) }
+
+func (s *Step) checkPath(name string) error {
+	if p := s.inputLine(name); p != "" && (!path.IsAbs(p) || slices.Contains(strings.Split(p, "/"), "..")) {
+		return fmt.Errorf(`input %s: invalid value %.200q: expected an absolute path without ".."`, name, p)
+	}
+	return nil
+}
+
+func (s *Step) checkUnit(name string) error {
+	if unit := s.inputLine(name); unit != "" {
+		if _, err := ServiceUnit(unit); err != nil {
+			return fmt.Errorf("input %s: %w", name, err)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,109 @@
+package document
+
+// The syntax of resource inputs, which binding and hosts share.
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net/netip"
+	"path"
+	"regexp"
+	"strconv"
+	"strings"
+	"sync"
+)
+
+// ParseMode reads octal permissions, as chmod does; -1 for "". JSON has no octal numbers, so
+// converters write 0644 as 420. To catch that, a mode that gives the owner less than others needs
+// its leading zero.
+func ParseMode(text string) (int, error) {
+	if text == "" {
+		return -1, nil
+	}
+	digits := strings.TrimPrefix(text, "0o")
+	mode, err := strconv.ParseUint(digits, 8, 12)
+	switch {
+	case err != nil || len(digits) < 3:
+		return 0, fmt.Errorf("input mode: invalid value %.40q: expected 3 or 4 octal digits, such as 0644", text)
+	case text[0] != '0' && (mode>>3|mode)&^(mode>>6)&7 != 0:
+		return 0, fmt.Errorf("input mode: %s gives the owner fewer permissions than others; if that is intended, write \"0%[1]s\"", text)
+	}
+	return int(mode), nil
+}
+
+var serviceName = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9:_.@\\-]{0,246}$`) })
+
+// ServiceUnit returns the full name of a unit.
+func ServiceUnit(name string) (string, error) {
+	if name = strings.TrimSpace(name); !serviceName().MatchString(name) {
+		return "", fmt.Errorf("invalid service %.80q: expected one unit name, without wildcards", name)
+	}
+	switch path.Ext(name) {
+	case ".service", ".socket", ".timer", ".path":
+	case ".target", ".mount", ".automount", ".swap", ".device", ".slice", ".scope":
+		return "", fmt.Errorf("%s is not a service, socket, timer or path unit", name)
+	default:
+		name += ".service"
+	}
+	if strings.HasSuffix(strings.TrimSuffix(name, path.Ext(name)), "@") {
+		return "", fmt.Errorf("%s is a template; name an instance, such as %s", name, strings.Replace(name, "@", "@NAME", 1))
+	}
+	return name, nil
+}
+
+// ParsePorts reads a port or a range.
+func ParsePorts(text string) (first, last int, ok bool) {
+	from, to, isRange := strings.Cut(strings.Replace(text, ":", "-", 1), "-")
+	if !isRange {
+		to = from
+	}
+	first, err1 := strconv.Atoi(strings.TrimSpace(from))
+	last, err2 := strconv.Atoi(strings.TrimSpace(to))
+	return first, last, err1 == nil && err2 == nil && 1 <= first && first <= last && last <= 65535
+}
+
+// ParseNetwork reads an address or a CIDR.
+func ParseNetwork(text string) (netip.Prefix, bool) {
+	if addr, err := netip.ParseAddr(text); err == nil {
+		return netip.PrefixFrom(addr.Unmap(), addr.Unmap().BitLen()), addr.Zone() == ""
+	}
+	p, err := netip.ParsePrefix(text)
+	return p.Masked(), err == nil && !p.Addr().Is4In6()
+}
+
+// Port is the traffic that the inputs of ActionPort select.
+type Port struct {
+	Protocol    string // tcp or udp
+	First, Last int
+	Source      netip.Prefix // zero for any source of either family
+}
+
+// ParsePort reads a port such as 23, 6000-6010, 6000:6010 or 53/udp, and an address or a CIDR.
+func ParsePort(port, protocol, source string) (Port, error) {
+	ports, suffix, _ := strings.Cut(strings.ToLower(port), "/")
+	p := Port{Protocol: cmp.Or(strings.TrimSpace(suffix), protocol, "tcp")}
+	var ok bool
+	if p.First, p.Last, ok = ParsePorts(ports); !ok || p.Protocol != "tcp" && p.Protocol != "udp" {
+		return p, fmt.Errorf("input port: invalid value %.40q: expected a port from 1 to 65535, such as 23 or 53/udp, or a range, such as 6000-6010", port)
+	}
+	if protocol != "" && protocol != p.Protocol {
+		return p, fmt.Errorf("input port specifies %s, but input protocol specifies %s", p.Protocol, protocol)
+	}
+	if source = strings.TrimSpace(source); source != "" && !strings.EqualFold(source, "any") {
+		if p.Source, ok = ParseNetwork(source); !ok {
+			return p, fmt.Errorf("input source: invalid value %.60q: expected an IP address or a CIDR, such as 10.0.0.0/8", source)
+		}
+	}
+	return p, nil
+}
+
+var passwordHash = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^(\*|\$[0-9a-z]+\$[A-Za-z0-9./$=,+-]+)$`) })
+
+// CheckPasswordHash accepts a hash for /etc/shadow, or "". Its error does not show the value.
+func CheckPasswordHash(hash string) error {
+	if hash != "" && !passwordHash().MatchString(hash) {
+		return errors.New("input passwordHash: expected a hash such as the output of openssl passwd -6, or * for no password")
+	}
+	return nil
+}
