@@ -73,9 +73,8 @@ func TestNewOwnerAddsNoHosts(t *testing.T) {
 		if edited {
 			content = append(content, ' ')
 		}
-		store := c.cfg.FSM.Store()
-		admin := store.WithRules(&fleet.Operator{Name: "robot", Roles: []string{policy.Admin}}, state.Present)
-		return checkHandover(store.View, &entry.DefineItemV1{Name: "s", SHA256: fleet.Sum(content).String()}, a, admin)
+		admin := &fleet.Operator{Name: "robot", May: []string{policy.All}}
+		return checkHandover(c.cfg.FSM.Store().View, &entry.DefineItemV1{Name: "s", SHA256: fleet.Sum(content).String()}, a, admin)
 	}
 	testcheck.Error(t, handOver(fleet.WindowTarget{All: true}, false), fleet.Invalid, "outside the roles of pat (1 more)")
 	testcheck.NoError(t, handOver(fleet.WindowTarget{All: true}, true))
