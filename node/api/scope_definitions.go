@@ -77,8 +77,11 @@ func (s *scope) definition(typ, name string) (*fleet.Definition, error) {
 			return nil, s.outside(what, policy.ReadDocuments)
 		}
 	case fleet.WindowType, fleet.AssociationType:
-		if err := s.may.Check(policy.Request{Operation: entry.DefineOperation + typ, Name: name}); s.may.Has(entry.DefineOperation + typ) {
-			return nil, err // it names the permitted prefixes
+		if need := (policy.Request{Operation: entry.DefineOperation + typ, Name: name}); s.may.Has(need.Operation) {
+			if d := s.may.Decide(need); !d.Allowed && typ == fleet.AssociationType {
+				return nil, policy.Denied("operator %q may not read %s: %s", s.by.Name, what, d.Reason)
+			}
+			return nil, s.may.Check(need) // it names the permitted prefixes
 		}
 		fallthrough
 	default:

@@ -13,6 +13,7 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/fleet"
 	"fleet/node/operator"
+	"fleet/node/operator/associations"
 	"fleet/node/operator/definitions"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/folder"
@@ -243,6 +244,9 @@ func (e *env) definitionDiff(c *cli.Context, api *client.Client, n *noun) error 
 }
 
 func (e *env) definitionRm(c *cli.Context, api *client.Client, n *noun) error {
+	if slices.Contains([]string{definition.Parameter, "Document", "Baseline"}, n.typ) {
+		defer e.warnOfStopped(c, api, associations.Problems)()
+	}
 	gone, err := definitions.Remove(c.Context, api, n.typ, c.Args().Slice())
 	for _, note := range gone {
 		_ = e.removedBefore(note) // it is said

@@ -8,6 +8,7 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
+	"fleet/node/operator/associations"
 	"fleet/node/operator/definitions"
 	"fleet/node/operator/params"
 )
@@ -83,6 +84,7 @@ func (e *env) grantRm(c *cli.Context) error {
 		reader = &r
 	}
 	return e.connected(func(c *cli.Context, api *client.Client) error {
+		defer e.warnOfStopped(c, api, associations.MissingGrants)()
 		return e.ifUnchanged(params.RemoveGrants(c.Context, api, c.Args().Slice(), reader))
 	})(c)
 }

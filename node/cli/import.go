@@ -91,7 +91,9 @@ func (e *env) importNotes(label string, notes []folder.Note) {
 		for _, text := range texts[next] {
 			fmt.Fprintln(e.err, label, escapeCell(text))
 		}
-		fmt.Fprintln(e.err, "    next:", next)
+		if next != "" {
+			fmt.Fprintln(e.err, "    next:", next)
+		}
 	}
 }
 

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"slices"
@@ -132,7 +133,7 @@ func (e *env) stateLs(c *cli.Context, api *client.Client) error {
 	}
 	t, healthy := newTable("NAME", "HOSTS", "SCHEDULE", "NOTES"), true
 	for _, v := range all {
-		t.add(v.Name, syncText(v.Hosts), v.Schedule, stateNotes(&v))
+		t.add(v.Name, syncText(v.Hosts), v.Schedule, stateNotes(&v, associations.Unapplied(c.Context, api, &v)))
 		healthy = healthy && associations.Healthy(&v)
 	}
 	names := operator.Map(all, func(v fleet.AssociationView) string { return v.Name })
@@ -183,7 +184,7 @@ func (e *env) stateShow(c *cli.Context, api *client.Client) error {
 		return err
 	}
 	err = e.print(c, result{value: d, names: []string{name}, table: func(w io.Writer) {
-		writeAssociation(w, d)
+		writeAssociation(w, d, associations.Unapplied(c.Context, api, &d.AssociationView))
 		if r := d.Rollout; r != nil && !r.Activated {
 			if i := slices.IndexFunc(r.Steps, func(s fleet.StepView) bool { return s.Hosts.Failed > 0 }); i >= 0 {
 				e.notes([]string{"see the output of the rollout with: fleet command output " + string(r.Steps[i].CommandId)})
@@ -209,15 +210,23 @@ func (e *env) stateHistory(c *cli.Context, api *client.Client) error {
 	if c.NArg() == 2 {
 		return e.stateRuns(c, api, limit)
 	}
-	all, err := associations.History(c.Context, api, name, limit)
+	read := limit
+	if limit > 0 {
+		read++ // a rollout is compared with the one before it
+	}
+	known, err := associations.History(c.Context, api, name, read)
 	if err != nil {
 		return err
+	}
+	all := known
+	if limit > 0 {
+		all = known[:min(limit, len(known))]
 	}
 	if len(all) == 0 {
 		e.notes([]string{"there are no rollouts yet"})
 	}
 	ids := operator.Map(all, func(r fleet.ExecutionView) string { return r.ExecutionId })
-	return e.print(c, result{value: fleet.DescribeExecutionsResult{Executions: all}, names: ids, table: func(w io.Writer) { writeRollouts(w, all, name == "") }})
+	return e.print(c, result{value: fleet.DescribeExecutionsResult{Executions: all}, names: ids, table: func(w io.Writer) { writeRollouts(w, known, len(all), name == "") }})
 }
 
 func (e *env) stateRuns(c *cli.Context, api *client.Client, limit int) error {
@@ -256,13 +265,34 @@ func (e *env) statePause(c *cli.Context, api *client.Client, paused bool) error 
 		if changed = true; paused {
 			e.noteCancelled(before)
 		} else if before.ActiveVersion != before.Version {
-			e.notes([]string{fmt.Sprintf("version %d is not active yet; roll it out and wait with: fleet state run %s", before.Version, name)})
+			e.noteResumed(c, api, name)
 		}
 	}
 	if changed && paused {
 		e.notes([]string{"offline hosts continue until they reconnect"})
 	}
 	return e.ifUnchanged(changed, nil)
+}
+
+// noteResumed says what becomes of a version that is not active. A rollout that failed does not restart.
+func (e *env) noteResumed(c *cli.Context, api *client.Client, name string) {
+	switch v, err := associations.State(c.Context, api, name); {
+	case err != nil:
+	case associations.Busy(v) || associations.Passed(v):
+		e.notes([]string{fmt.Sprintf("version %d is rolled out automatically; see the result with: fleet state show %s", v.Version, name)})
+	default:
+		e.notes([]string{fmt.Sprintf("the rollout of version %d did not pass; try again with: fleet state run %s", v.Version, name)})
+	}
+}
+
+// warnOfStopped is called before a removal. The function that it returns prints the problems that are new.
+func (e *env) warnOfStopped(c *cli.Context, api *client.Client, problems func(context.Context, *client.Client) []fleet.Warning) func() {
+	before := problems(c.Context, api)
+	return func() {
+		e.warningLines(slices.DeleteFunc(problems(c.Context, api), func(w fleet.Warning) bool {
+			return slices.ContainsFunc(before, func(old fleet.Warning) bool { return old.Message == w.Message })
+		}))
+	}
 }
 
 func (e *env) noteCancelled(v *fleet.AssociationView) {

@@ -29,6 +29,10 @@ func TestStatePutWithOfflineCanaries(t *testing.T) {
 	if out, _ := w.succeeds(t, append(put, "--detach", "--", "true")...); out != "waits version 1, unchanged\n" {
 		t.Errorf("the second put printed %q", out)
 	}
+	w.run(t, "state", "put", "partly", "--node", "node01,node02", "--canary", "0", "--schedule", "once", "--", "true")
+	if !strings.Contains(w.stderr.String(), "offline hosts that have not applied this version do so") {
+		t.Errorf("with an offline host:\n%s%s", &w.stdout, &w.stderr)
+	}
 }
 
 func TestStatePutLeavesItsRolloutRunning(t *testing.T) {

@@ -15,6 +15,7 @@ import (
 	"fleet/node/operator/definitions"
 	"fleet/node/spec/association"
 	"fleet/node/spec/folder"
+	"fleet/node/spec/nodeset"
 	"fleet/node/spec/window"
 )
 
@@ -150,10 +151,8 @@ func (e *env) statePut(c *cli.Context) error {
 			return in.explain(err)
 		}
 		pause := c.Bool("paused") || in.paused
-		if e.inTTY && !pause {
-			if err := e.confirmMany(c, len(associations.Matching(c.Context, api, a))); err != nil {
-				return err
-			}
+		if err := e.confirmImpact(c, in.name, associations.ImpactOf(c.Context, api, in.name, a, cmp.Or(owner, in.owner)), pause); err != nil {
+			return err
 		}
 		done, err := associations.Put(c.Context, api, in.name, a, cmp.Or(owner, in.owner), pause)
 		if err != nil {
@@ -161,6 +160,26 @@ func (e *env) statePut(c *cli.Context) error {
 		}
 		return e.afterPut(c, api, a, done)
 	})(c)
+}
+
+// confirmImpact reports what a put will do to hosts, and asks at most one question.
+func (e *env) confirmImpact(c *cli.Context, name string, impact associations.Impact, pause bool) error {
+	if n := len(impact.Dropped); n > 0 {
+		e.warningLines([]fleet.Warning{{
+			Message: fmt.Sprintf("this change removes %s from %s: %s", name, count(n, "host"), cut(nodeset.Fold(impact.Dropped), maxHostList)),
+			Remedy:  "if that is not intended, correct the labels or host names and put it again",
+		}})
+	}
+	if pause {
+		return nil
+	}
+	if impact.Repeats {
+		e.notes([]string{fmt.Sprintf("any change runs %s again, also on the hosts that have already applied it", name)})
+		if e.inTTY {
+			return e.confirmUnlessYes(c, fmt.Sprintf("Run %s on %s now?", name, count(impact.Hosts, "host")))
+		}
+	}
+	return e.confirmMany(c, impact.Hosts)
 }
 
 func (e *env) resolveAssociation(c *cli.Context, api *client.Client, in putInput[fleet.Association]) (*fleet.Association, error) {

@@ -18,7 +18,7 @@ import (
 const maxFailures = 10 // distinct reasons that are printed
 
 func followFlags() []cli.Flag {
-	return flags([]cli.Flag{&cli.BoolFlag{Name: "detach", Usage: "do not wait for the rollout"}}, yesFlag("do not ask for confirmation for many hosts"))
+	return flags([]cli.Flag{&cli.BoolFlag{Name: "detach", Usage: "do not wait for the rollout"}}, yesFlag("do not ask for confirmation"))
 }
 
 // stateResult is the result of "state put" and "state run".
@@ -50,7 +50,9 @@ func (e *env) stateRun(c *cli.Context, api *client.Client) error {
 	}
 	n, put := v.Hosts, definitions.PutResult{Name: v.Name, Version: v.Version, Unchanged: true}
 	if associations.Busy(v) && !v.Paused {
-		e.notes([]string{"a rollout is already running or waiting to start"})
+		if associations.Rolling(v) || v.Problem == "" { // otherwise the progress starts with the problem
+			e.notes([]string{"a rollout is already running or waiting to start"})
+		}
 		return e.followRollout(c, api, put, "")
 	}
 	if err := e.confirmMany(c, n.InSync+n.Corrected+n.Drifted+n.Failed+n.Unknown); err != nil {
@@ -166,7 +168,10 @@ func (e *env) rolloutEnded(c *cli.Context, api *client.Client, r stateResult) (e
 		e.notes([]string{"see the output with: fleet command output " + string(r.Failures[0].CommandId)})
 	}
 	if rollout.Activated && rollout.Hosts.Offline > 0 {
-		e.notes([]string{"offline hosts apply it when they reconnect; older agents count as offline until you upgrade them"})
+		e.notes([]string{
+			"offline hosts that have not applied this version do so when they reconnect; the others keep their schedule",
+			"older agents count as offline until you upgrade them",
+		})
 	}
 	switch n := rollout.Hosts; {
 	case rollout.Status != fleet.ExecutionCancelled && n.Failed+n.Offline+n.Partial+n.NotStarted > 0:

@@ -41,8 +41,8 @@ func syncText(n fleet.SyncCounts) string {
 	return fmt.Sprintf("%d in sync, %d corrected, %s%d failed, %d unknown", n.InSync, n.Corrected, drifted, n.Failed, n.Unknown)
 }
 
-// stateNotes lists what needs attention in an association.
-func stateNotes(v *fleet.AssociationView) string {
+// stateNotes lists what needs attention in an association. unapplied is from associations.Unapplied.
+func stateNotes(v *fleet.AssociationView, unapplied []string) string {
 	var note, drift string
 	switch {
 	case v.Paused:
@@ -53,6 +53,8 @@ func stateNotes(v *fleet.AssociationView) string {
 		note = "cannot run"
 	case v.Pending:
 		note = fmt.Sprintf("version %d is waiting for its rollout", v.Version)
+	case len(unapplied) > 0:
+		note = fmt.Sprintf("rollout of %s %s; hosts keep the previous values", usesText(unapplied), rolloutEnding(v.Rollout))
 	case v.Rollout != nil && !v.Rollout.Activated:
 		note = fmt.Sprintf("rollout of version %d %s", v.Version, rolloutEnding(v.Rollout))
 	}
@@ -61,6 +63,8 @@ func stateNotes(v *fleet.AssociationView) string {
 	}
 	return joinSet("; ", note, drift)
 }
+
+func usesText(uses []string) string { return cut(strings.Join(uses, ", "), maxHostList) }
 
 // rolloutEnding says how a rollout that did not pass has ended.
 func rolloutEnding(r *fleet.ExecutionView) string {
@@ -103,7 +107,7 @@ func parametersText(values map[string][]string) string {
 	}), " ")
 }
 
-func writeAssociation(w io.Writer, d *associations.Detail) {
+func writeAssociation(w io.Writer, d *associations.Detail, unapplied []string) {
 	a, task := d.Content, &association.Rollout(d.Content).Tasks[0]
 	var last string
 	if r := d.Rollout; r != nil {
@@ -112,7 +116,7 @@ func writeAssociation(w io.Writer, d *associations.Detail) {
 	properties(w, "name", d.Name, "description", d.Description, "version", fmt.Sprint(d.Version), "active version", firstOf(versionNumber(d.ActiveVersion), "none"),
 		"changed", date(d.Modified), "owner", string(d.Owner), "action", taskAction(task), "parameters", parametersText(a.Parameters),
 		"targets", strings.Join(operator.Map(a.Targets, windowTargetText), "; "), "schedule", stateSchedule(a), "severity", strings.ToLower(d.Severity),
-		"rollout limits", taskLimits(task), "last rollout", last, "hosts", syncText(d.Hosts), "notes", stateNotes(&d.AssociationView))
+		"rollout limits", taskLimits(task), "last rollout", last, "hosts", syncText(d.Hosts), "notes", stateNotes(&d.AssociationView, unapplied))
 	statuses, drift := newTable("STATUS", "COUNT", "HOSTS", "DETAILS"), newTable("RECURRING DRIFT", "CORRECTIONS IN 7 DAYS", "LAST", "CHANGES")
 	for _, g := range associations.Groups(d.HostStatus) {
 		statuses.add(syncWords[g.Status], fmt.Sprint(len(g.Hosts)), cut(nodeset.Fold(g.Hosts), maxHostList), joinSet("; ", g.Reason, g.Changes))
@@ -130,14 +134,16 @@ func writeAssociation(w io.Writer, d *associations.Detail) {
 	}
 }
 
-func writeRollouts(w io.Writer, all []fleet.ExecutionView, named bool) {
+// writeRollouts lists the first n rollouts.
+func writeRollouts(w io.Writer, all []fleet.ExecutionView, n int, named bool) {
 	t := newTable("NAME", "ROLLOUT", "TIME", "VERSION", "STARTED BY", "STATUS", "ACTIVATED", "RESULT")
-	for _, r := range all {
+	for i, r := range all[:n] {
+		by := firstOf(string(r.StartedBy), firstOf(usesText(associations.Triggers(all[i:])), "a change"))
 		activated := "no"
 		if r.Activated {
 			activated = "yes"
 		}
-		t.add(r.Name, shortRunID(&r), date(r.Due), versionNumber(r.Version), firstOf(string(r.StartedBy), "a change"), string(r.Status), activated, runSummary(&r))
+		t.add(r.Name, shortRunID(&r), date(r.Due), versionNumber(r.Version), by, string(r.Status), activated, runSummary(&r))
 	}
 	if !named {
 		t.rows = operator.Map(t.rows, func(row []string) []string { return row[1:] })

@@ -4,6 +4,7 @@ package associations
 
 import (
 	"context"
+	"fmt"
 	"strings"
 	"time"
 
@@ -89,6 +90,11 @@ func Content(ctx context.Context, api *client.Client, name string) (*fleet.Assoc
 		return nil, err
 	}
 	return contentOf(ctx, api, name, fleet.SelectNewest)
+}
+
+// Active returns the version of an association that hosts keep.
+func Active(ctx context.Context, api *client.Client, v *fleet.AssociationView) (*fleet.Association, error) {
+	return contentOf(ctx, api, v.Name, fmt.Sprint(v.ActiveVersion))
 }
 
 func contentOf(ctx context.Context, api *client.Client, name, selector string) (*fleet.Association, error) {

@@ -110,7 +110,7 @@ func reported(ctx context.Context, api *client.Client, r *fleet.ExecutionView) b
 
 // Reapplies reports whether hosts run the active version again after a rollout that failed.
 func Reapplies(ctx context.Context, api *client.Client, v *fleet.AssociationView) bool {
-	a, err := contentOf(ctx, api, v.Name, fmt.Sprint(v.ActiveVersion))
+	a, err := Active(ctx, api, v)
 	return err == nil && association.ScheduleOf(a).Recurs()
 }
 
@@ -132,10 +132,15 @@ func Failures(ctx context.Context, api *client.Client, r *fleet.ExecutionView) (
 			return all, err
 		}
 		for _, host := range answers.Sorted() {
-			if host.StatusDetails != "Failed" && host.StatusDetails != "ExecutionTimedOut" {
+			var reason string
+			switch {
+			case failed(&host):
+				reason = reasonOf(&host)
+			case host.Status == "Success" && slices.Contains(r.Failed, host.Name):
+				reason = "the host reported success, but its result could not be verified"
+			default:
 				continue
 			}
-			reason := reasonOf(&host)
 			i := slices.IndexFunc(all, func(f Failure) bool { return f.Reason == reason })
 			if i < 0 {
 				i, all = len(all), append(all, Failure{Reason: reason, CommandId: step.CommandId})
@@ -146,8 +151,27 @@ func Failures(ctx context.Context, api *client.Client, r *fleet.ExecutionView) (
 	return all, nil
 }
 
+// failed reports whether a rollout counts a final result as failed, rather than as offline or not started.
+func failed(host *fleet.InvocationEvent) bool {
+	switch host.StatusDetails {
+	case "Success", "Terminated":
+		return false
+	case "Undeliverable":
+		return host.Reason != fleet.ReasonOffline
+	case "Cancelled":
+		return host.Started != 0
+	case "DeliveryTimedOut":
+		return host.Reason != fleet.ReasonNotDelivered && (host.Started != 0 || fleet.FellSilent(host.Reason) || strings.HasPrefix(host.Reason, fleet.ReasonNotTaken))
+	}
+	return true
+}
+
 func reasonOf(host *fleet.InvocationEvent) string {
-	reason, text := cmp.Or(host.Reason, fmt.Sprint("exit code ", host.ResponseCode)), strings.TrimSpace(run.Text(host.Stderr))
+	outcome := host.StatusDetails
+	if outcome == "Failed" {
+		outcome = fmt.Sprint("exit code ", host.ResponseCode)
+	}
+	reason, text := cmp.Or(host.Reason, outcome), strings.TrimSpace(run.Text(host.Stderr))
 	last := text[strings.LastIndexByte(text, '\n')+1:]
 	if host.Stderr.Truncated || strings.Contains(reason, last) {
 		return reason

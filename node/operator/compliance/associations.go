@@ -14,8 +14,11 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/feature/patch"
 	"fleet/node/fleet"
+	"fleet/node/operator/associations"
 	"fleet/node/operator/patching"
 	"fleet/node/operator/query"
+	"fleet/node/spec/association"
+	"fleet/node/spec/definition"
 	"fleet/node/spec/nodeset"
 )
 
@@ -48,6 +51,7 @@ func Associations(ctx context.Context, api *client.Client, at string) ([]*Standi
 	}
 	var list []*Standing
 	for i := range views {
+		describeActive(ctx, api, &views[i])
 		s := associationStanding(&views[i], byName[views[i].Name])
 		if problem != nil {
 			s.Problem = problem.Error()
@@ -57,6 +61,21 @@ func Associations(ctx context.Context, api *client.Client, at string) ([]*Standi
 		list = append(list, s)
 	}
 	return list, nil
+}
+
+// describeActive makes v describe the version that its hosts are counted for, if that can be read.
+func describeActive(ctx context.Context, api *client.Client, v *fleet.AssociationView) {
+	if v.ActiveVersion == 0 || v.ActiveVersion == v.Version {
+		return
+	}
+	a, err := associations.Active(ctx, api, v)
+	if err != nil {
+		return
+	}
+	v.Description, v.Severity, v.Document = a.Description, association.Severity(a), cmp.Or(a.Document, "Fleet-RunShellScript")
+	if a.Patch != "" {
+		v.Document = definition.PatchDocument
+	}
 }
 
 func associationStanding(v *fleet.AssociationView, hosts []fleet.AssociationHost) *Standing {

@@ -4,7 +4,9 @@ package folder
 
 import (
 	"cmp"
+	"path/filepath"
 	"slices"
+	"strings"
 
 	"fleet/node/fleet"
 	"fleet/node/lib/datafile"
@@ -12,11 +14,14 @@ import (
 
 // awsAssociation returns SSM's description of an association, or nil if tree is not one.
 func awsAssociation(tree *value) *value {
-	v := cmp.Or(get(tree, "AssociationDescription"), tree)
-	if get(tree, "kind") != nil || field(v, "AssociationId") == "" || v == tree && get(v, "Name") == nil {
-		return nil
+	switch v := get(tree, "AssociationDescription"); {
+	case get(tree, "kind") != nil:
+	case v != nil && v.Kind == datafile.Map:
+		return v
+	case field(tree, "AssociationId") != "" && get(tree, "Name") != nil:
+		return tree
 	}
-	return v
+	return nil
 }
 
 // awsAssociationName returns the name of an association, which is optional in SSM.
@@ -66,7 +71,7 @@ func (im *Import) awsAssociation(source string, text []byte, v *value) error {
 	if err != nil {
 		return err
 	}
-	name := f.Name
+	name := cmp.Or(f.Name, strings.TrimSuffix(filepath.Base(source), filepath.Ext(source)))
 	for _, key := range awsAssociationOptions {
 		if hasValue(v, key) {
 			im.warn("", "%s: %s of the association %.140s is not supported, and was omitted", source, key, name)

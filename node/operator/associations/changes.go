@@ -1,0 +1,122 @@
+package associations
+
+// What a change does to associations. All of it is advice: a read that fails gives no result.
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"fleet/node/api/client"
+	"fleet/node/fleet"
+	"fleet/node/operator/definitions"
+	"fleet/node/operator/targets"
+	"fleet/node/operator/windows"
+	"fleet/node/spec/association"
+)
+
+const searchedRollouts = 50 // for the one that passed last
+
+// Impact is what a put does to hosts.
+type Impact struct {
+	Hosts   int      // how many match
+	Dropped []string // those that have the association, and no longer match
+	Repeats bool     // hosts that have applied it run it again, although it does not recur
+}
+
+// ImpactOf predicts the effect of Put with the same arguments.
+func ImpactOf(ctx context.Context, api *client.Client, name string, a *fleet.Association, owner fleet.OperatorName) (impact Impact) {
+	nodes, err := targets.Describe(ctx, api, fleet.DescribeNodesRequest{Brief: true})
+	if err != nil {
+		return impact
+	}
+	matching := map[fleet.NodeID]bool{}
+	for _, n := range windows.Matching(nodes, association.Rollout(a)) {
+		matching[n.InstanceId] = true
+	}
+	impact.Hosts = len(matching)
+	found, _ := api.Associations(ctx, name)
+	if len(found) == 0 || found[0].ActiveVersion == 0 {
+		return impact
+	}
+	hosts, _ := api.AssociationHosts(ctx, fleet.DescribeAssociationHostsRequest{Name: name})
+	for _, h := range hosts {
+		if !matching[h.InstanceId] {
+			impact.Dropped = append(impact.Dropped, h.Host)
+		}
+	}
+	impact.Repeats = len(hosts) > len(impact.Dropped) && !found[0].Paused && !association.ScheduleOf(a).Recurs() && differs(ctx, api, &found[0], a, owner)
+	return impact
+}
+
+// differs reports whether Put would store a version.
+func differs(ctx context.Context, api *client.Client, v *fleet.AssociationView, a *fleet.Association, owner fleet.OperatorName) bool {
+	content, err := association.Encode(a)
+	if err != nil {
+		return false
+	}
+	newest, err := definitions.Newest(ctx, api, fleet.AssociationType, true, v.Name)
+	if err != nil {
+		return false
+	}
+	old := newest[v.Name]
+	attributes := definitions.OwnerAttributes(&old, string(owner))
+	return definitions.SettleOwner(api, attributes) != v.Owner || StatusOf(v).Problem != "" || !definitions.Matches(&old, content, attributes)
+}
+
+// Problems names the associations that cannot run.
+func Problems(ctx context.Context, api *client.Client) (warnings []fleet.Warning) {
+	all, _ := api.Associations(ctx, "")
+	for _, v := range all {
+		if problem := StatusOf(&v).Problem; problem != "" {
+			warnings = append(warnings, fleet.Warning{
+				Message: fmt.Sprintf("association %s cannot run: %s", v.Name, problem),
+				Remedy:  "restore what it uses, put it again without that, or delete it with: fleet state rm " + v.Name,
+			})
+		}
+	}
+	return warnings
+}
+
+// MissingGrants names the active associations that use a secret which some of their hosts cannot read.
+func MissingGrants(ctx context.Context, api *client.Client) (warnings []fleet.Warning) {
+	all, _ := api.Associations(ctx, "")
+	for _, v := range all {
+		if v.ActiveVersion == 0 {
+			continue
+		}
+		a, err := Active(ctx, api, &v)
+		if err != nil {
+			continue
+		}
+		for _, w := range secretWarnings(ctx, api, a) {
+			warnings = append(warnings, fleet.Warning{Message: fmt.Sprintf("association %s cannot run: %s", v.Name, w.Message), Remedy: w.Remedy})
+		}
+	}
+	return warnings
+}
+
+// Triggers returns the parameters, documents and baselines, as NAME:VERSION, whose change started
+// the first of some rollouts, which are newest first.
+func Triggers(rollouts []fleet.ExecutionView) []string {
+	return changedUses(&rollouts[0], rollouts[1:], func(fleet.ExecutionView) bool { return true })
+}
+
+// Unapplied returns the parameters, documents and baselines, as NAME:VERSION, that hosts do not
+// use because the last rollout of the active version did not pass.
+func Unapplied(ctx context.Context, api *client.Client, v *fleet.AssociationView) []string {
+	if Busy(v) || v.Rollout == nil || v.Rollout.Activated || v.Rollout.Version != v.ActiveVersion {
+		return nil
+	}
+	earlier, _ := History(ctx, api, v.Name, searchedRollouts)
+	return changedUses(v.Rollout, earlier, func(r fleet.ExecutionView) bool { return r.Activated })
+}
+
+// changedUses compares r with the first accepted rollout of its association, if that has the same version.
+func changedUses(r *fleet.ExecutionView, earlier []fleet.ExecutionView, accept func(fleet.ExecutionView) bool) []string {
+	i := slices.IndexFunc(earlier, func(o fleet.ExecutionView) bool { return o.Name == r.Name && accept(o) })
+	if i < 0 || earlier[i].Version != r.Version {
+		return nil
+	}
+	return slices.DeleteFunc(slices.Clone(r.Uses), func(use string) bool { return slices.Contains(earlier[i].Uses, use) })
+}
