@@ -134,7 +134,7 @@ func TestResourceInputs(t *testing.T) {
 		"File Path=etc/x":                                   "absolute path",
 		"File Path=/f Reload=a*":                            "invalid service",
 		"Service Name=a State=Started Enabled=no":           "",
-		"Service Name=a State=runing":                       "expected running, stopped",
+		"Service Name=a State=active":                       "expected running, stopped",
 		"Package Name=a State=newest":                       "expected present",
 		"Port Port=53/UDP Protocol=Udp Source=any":          "",
 		"Port Port=99999":                                   "from 1 to 65535",
