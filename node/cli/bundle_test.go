@@ -12,6 +12,7 @@ import (
 	"strings"
 	"testing"
 
+	"fleet/node/lib/testcheck"
 	"fleet/node/operator/doctor"
 )
 
@@ -140,7 +141,7 @@ func TestBundleOfARunningHost(t *testing.T) {
 	w, dir := withService(t, f)
 	f.runsAgent(t, "--log-level", "debug")
 	data := filepath.Join(dir, "d")
-	w.succeeds(t, "init", "--name", "acme", "--root-key", filepath.Join(dir, "k"), "--node-name", "host1", "--data-dir", data, "--listen", freePort(t))
+	w.succeeds(t, "init", "--name", "acme", "--root-key", filepath.Join(dir, "k"), "--node-name", "host1", "--data-dir", data, "--listen", testcheck.FreeAddress(t))
 	w.succeeds(t, "run", "--all", "--", "echo CANARYparameter0123")
 	out := filepath.Join(dir, "b.tar.gz")
 	w.succeeds(t, "debug", "bundle", "-o", out)

@@ -11,6 +11,8 @@ import (
 	"testing"
 	"time"
 
+	"fleet/node/lib/testcheck"
+
 	"filippo.io/age"
 	"golang.org/x/sys/unix"
 )
@@ -93,7 +95,7 @@ func TestCanary(t *testing.T) {
 		return found
 	}
 
-	listen := freePort(t)
+	listen := testcheck.FreeAddress(t)
 	run("", "init", "--name", "acme", "--root-key", at("root.key"), "--credential", at("acme"), "--enroll-only", "--data-dir", at("d"), "--listen", listen, "--node-name", "host1")
 	start := func(log string) *exec.Cmd {
 		t.Helper()

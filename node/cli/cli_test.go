@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"encoding/json"
 	"errors"
-	"flag"
 	"fmt"
 	"io"
 	"io/fs"
@@ -23,12 +22,13 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/testcheck"
 	"fleet/node/operator/setup"
 	"fleet/node/system/config"
 	"fleet/node/system/service"
 )
 
-var update = flag.Bool("update", false, "rewrite the golden files")
+var update = testcheck.Update
 
 func golden(t *testing.T, name, got string) {
 	t.Helper()

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"fleet/node/lib/testcheck"
 	"fleet/node/system/service"
 )
 
@@ -63,7 +64,7 @@ func TestFullDisk(t *testing.T) {
 		}
 	}
 	must(0, "ready", "init", "--name", "acme", "--root-key", filepath.Join(dir, "k"), "--node-name", "host1",
-		"--data-dir", filepath.Join(small, "d"), "--listen", freePort(t))
+		"--data-dir", filepath.Join(small, "d"), "--listen", testcheck.FreeAddress(t))
 	must(0, "hello", "run", "--all", "--", "echo hello")
 	must(0, "of 20 MiB are free", "status") // less than 256 MiB: a warning
 

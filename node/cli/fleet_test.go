@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"log/slog"
-	"net"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -15,6 +14,7 @@ import (
 	"time"
 
 	"fleet/node/devfleet"
+	"fleet/node/lib/testcheck"
 )
 
 // startFleet starts a fleet and gives a world that speaks to it, as DIR/env
@@ -273,7 +273,7 @@ func TestJoinTakesTheActivationsName(t *testing.T) {
 	} {
 		token := filepath.Join(shortDir(t), "t")
 		create, join := []string{"activation", "create", "--token-file", token}, []string{"join", "--enroll-only", "--token-file", token,
-			"--data-dir", filepath.Join(shortDir(t), "d"), "--listen", freePort(t)}
+			"--data-dir", filepath.Join(shortDir(t), "d"), "--listen", testcheck.FreeAddress(t)}
 		if tt.activation != "" {
 			create = append(create, "--name", tt.activation)
 		}
@@ -319,17 +319,6 @@ func TestRunAsksBeforeMany(t *testing.T) {
 	if !strings.Contains(w.stdin.String(), "n") {
 		t.Error("two hosts were asked about")
 	}
-}
-
-// freePort is a port that nobody uses now.
-func freePort(t *testing.T) string {
-	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer l.Close()
-	return l.Addr().String()
 }
 
 // The first hour, as a person types it: one host, a second, a third, a quorum.
@@ -385,7 +374,7 @@ func TestFirstHour(t *testing.T) {
 	}
 	data := func(i int) string { return filepath.Join(dir, fmt.Sprintf("d%d", i)) }
 
-	addr1 := freePort(t)
+	addr1 := testcheck.FreeAddress(t)
 	host1 := []string{"--data-dir", data(1), "--listen", addr1, "--node-name", "host1", "--enroll-only"}
 	mustFail(64, `root key must not be in the data directory`, append([]string{"init", "--name", "acme", "--root-key", filepath.Join(data(1), "k")}, host1...)...)
 	out := must(append([]string{"init", "--name", "acme", "--root-key", key}, host1...)...)
@@ -405,11 +394,11 @@ func TestFirstHour(t *testing.T) {
 	}
 	mustFail(1, `--token-file`, "activation", "create", "--token-file", token) // it is there already
 	for i := 2; i <= 3; i++ {
-		addr := freePort(t)
+		addr := testcheck.FreeAddress(t)
 		must("join", "--token-file", token, "--data-dir", data(i), "--listen", addr, "--node-name", fmt.Sprintf("host%d", i), "--enroll-only")
 		agent(data(i), addr)
 	}
-	mustFail(1, `has reached its limit`, "join", "--token-file", token, "--data-dir", data(4), "--listen", freePort(t), "--node-name", "host4", "--enroll-only")
+	mustFail(1, `has reached its limit`, "join", "--token-file", token, "--data-dir", data(4), "--listen", testcheck.FreeAddress(t), "--node-name", "host4", "--enroll-only")
 
 	// A lone second host stays eligible; the third makes a quorum.
 	mustFail(64, `stdin is not a terminal; confirm with --yes`, "quorum", "add", "host2", "--root-key", key)

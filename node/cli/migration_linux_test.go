@@ -17,6 +17,7 @@ import (
 	"unicode/utf8"
 
 	"fleet/node/devfleet"
+	"fleet/node/lib/testcheck"
 	"fleet/node/spec/folder"
 )
 
@@ -53,7 +54,7 @@ json.dump({p["Name"]: base64.b64encode((p["Type"] + " " + p["Value"]).encode()).
 // export through import, apply, export, "param env" and the AWS SDK. FLEET_SEED
 // selects other values.
 func TestValuesSurviveMigration(t *testing.T) {
-	address := freePort(t)
+	address := testcheck.FreeAddress(t)
 	w, _ := startFleet(t, 1, 1, func(o *devfleet.Options) { o.Parameters = address })
 	seed, _ := strconv.ParseUint(os.Getenv("FLEET_SEED"), 10, 64)
 	t.Logf("FLEET_SEED=%d", seed)

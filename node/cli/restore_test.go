@@ -12,6 +12,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"fleet/node/lib/testcheck"
 )
 
 // hosts is agents in this process that start and stop one by one.
@@ -39,7 +41,7 @@ func (h *hosts) data(i int) string { return filepath.Join(h.dir, fmt.Sprintf("d%
 // at is the address of a host: the same after a restart.
 func (h *hosts) at(i int) string {
 	if h.addr[i] == "" {
-		h.addr[i] = freePort(h.t)
+		h.addr[i] = testcheck.FreeAddress(h.t)
 	}
 	return h.addr[i]
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/devfleet"
+	"fleet/node/lib/testcheck"
 )
 
 // The scripts of testdata/script run the real program, as a process, the way a
@@ -87,7 +88,7 @@ func runScripts(t *testing.T, dir string) {
 			if err := os.Mkdir(home, 0o700); err != nil && !errors.Is(err, os.ErrExist) {
 				return err
 			}
-			_, port, _ := strings.Cut(freePort(t), ":")
+			_, port, _ := strings.Cut(testcheck.FreeAddress(t), ":")
 			e.Setenv("HOME", home)
 			e.Setenv("DEV", filepath.Dir(env))
 			e.Setenv("PORT", port)

@@ -15,6 +15,7 @@ import (
 
 	"fleet/node/api"
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 	"fleet/node/system/service"
 )
 
@@ -132,7 +133,7 @@ func TestInitStartsTheService(t *testing.T) {
 	f := &fakeService{}
 	w, dir := withService(t, f)
 	f.runsAgent(t)
-	data, addr := filepath.Join(dir, "d"), freePort(t)
+	data, addr := filepath.Join(dir, "d"), testcheck.FreeAddress(t)
 	args := []string{"init", "--name", "acme", "--root-key", filepath.Join(dir, "k"), "--node-name", "host1",
 		"--data-dir", data, "--listen", addr, "--log-level", "warn"}
 	w.succeeds(t, args...)
@@ -188,7 +189,7 @@ func TestInitStartsTheService(t *testing.T) {
 
 	// A second host of this machine would take the service away from the first.
 	w.vars["FLEET_CONFIG"] = filepath.Join(dir, "other.yaml")
-	code := w.run(t, "init", "--name", "other", "--root-key", filepath.Join(dir, "k2"), "--data-dir", filepath.Join(dir, "d2"), "--listen", freePort(t))
+	code := w.run(t, "init", "--name", "other", "--root-key", filepath.Join(dir, "k2"), "--data-dir", filepath.Join(dir, "d2"), "--listen", testcheck.FreeAddress(t))
 	if code != 1 || !strings.Contains(w.stderr.String(), "uses another data directory: "+data) {
 		t.Errorf("a second host: exit %d: %s", code, w.stderr.String())
 	}
@@ -209,7 +210,7 @@ func TestEnrolmentIsFinished(t *testing.T) {
 	w, dir := withService(t, f)
 	w.readyTimeout = time.Millisecond // no agent comes
 	args := []string{"fleet", "init", "--name", "acme", "--root-key", filepath.Join(dir, "k"), "--node-name", "host1",
-		"--data-dir", filepath.Join(dir, "d"), "--listen", freePort(t)}
+		"--data-dir", filepath.Join(dir, "d"), "--listen", testcheck.FreeAddress(t)}
 	w.out = gonePipe{}
 	if code := w.main(t.Context(), args); code == 0 || f.called() != "install start" {
 		t.Errorf("without a reader: exit %d, calls %q\n%s", code, f.called(), w.stderr.String())
@@ -239,7 +240,7 @@ func TestJoinUnderATakenName(t *testing.T) {
 	first, dir := host()
 	token := filepath.Join(dir, "token")
 	for _, args := range [][]string{
-		{"init", "--name", "acme", "--root-key", filepath.Join(dir, "k"), "--node-name", "web1", "--data-dir", filepath.Join(dir, "d"), "--listen", freePort(t)},
+		{"init", "--name", "acme", "--root-key", filepath.Join(dir, "k"), "--node-name", "web1", "--data-dir", filepath.Join(dir, "d"), "--listen", testcheck.FreeAddress(t)},
 		{"activation", "create", "--limit", "2", "--token-file", token},
 	} {
 		first.succeeds(t, args...)
@@ -252,7 +253,7 @@ func TestJoinUnderATakenName(t *testing.T) {
 		told int // times
 	}{{"web1", 1}, {"web2", 0}} {
 		w, dir := host()
-		code := w.run(t, "join", "--token-file", token, "--node-name", tt.name, "--data-dir", filepath.Join(dir, "d"), "--listen", freePort(t))
+		code := w.run(t, "join", "--token-file", token, "--node-name", tt.name, "--data-dir", filepath.Join(dir, "d"), "--listen", testcheck.FreeAddress(t))
 		told := regexp.MustCompile(`another host is also named web1 \(mi-[0-9a-f]{17}\): .*fleet node rename mi-[0-9a-f]{17} NAME\n`).FindAllString(w.stderr.String(), -1)
 		if code != 0 || len(told) != tt.told || strings.Count(w.stderr.String(), "another host") != tt.told {
 			t.Errorf("join as %s: exit %d, told %q\n%s%s", tt.name, code, told, w.stdout.String(), w.stderr.String())
@@ -321,7 +322,7 @@ func TestAgentThatDoesNotStayUp(t *testing.T) {
 		defer f.mu.Unlock()
 		f.status = service.Status{Installed: true, Running: true, State: "activating (auto-restart)", Result: "exit-code", Restarts: 1, Config: f.spec.Config}
 	}
-	code := w.run(t, "init", "--name", "acme", "--root-key", filepath.Join(dir, "k"), "--data-dir", filepath.Join(dir, "d"), "--listen", freePort(t))
+	code := w.run(t, "init", "--name", "acme", "--root-key", filepath.Join(dir, "k"), "--data-dir", filepath.Join(dir, "d"), "--listen", testcheck.FreeAddress(t))
 	if code != ExitFailed {
 		t.Errorf("exit %d", code)
 	}
@@ -367,7 +368,7 @@ func TestAgentWithoutAVoter(t *testing.T) {
 	w.readyTimeout = 500 * time.Millisecond
 	socket := serveLocal(t, dir, lonely{})
 	code := w.run(t, "init", "--name", "acme", "--root-key", filepath.Join(dir, "k"), "--data-dir", filepath.Join(dir, "d"),
-		"--listen", freePort(t), "--socket", socket)
+		"--listen", testcheck.FreeAddress(t), "--socket", socket)
 	if code != ExitNoQuorum || !strings.Contains(w.stderr.String(), "no voter responded within 0.5s; the agent keeps trying") {
 		t.Errorf("exit %d: %s", code, w.stderr.String())
 	}

@@ -8,6 +8,7 @@ import (
 
 	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 	"fleet/node/system/service"
 )
 
@@ -109,7 +110,7 @@ func TestUninstallOfAnOrdinaryHost(t *testing.T) {
 	token, data := filepath.Join(dir, "t"), filepath.Join(dir, "d")
 	founder.succeeds(t, "activation", "create", "--token-file", token)
 	w.vars["FLEET_DATA_DIR"] = data
-	w.succeeds(t, "join", "--token-file", token, "--enroll-only", "--listen", freePort(t), "--node-name", "spare")
+	w.succeeds(t, "join", "--token-file", token, "--enroll-only", "--listen", testcheck.FreeAddress(t), "--node-name", "spare")
 	_, host, err := enrol.OpenDir(data)
 	if err != nil {
 		t.Fatal(err)

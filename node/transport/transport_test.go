@@ -723,19 +723,21 @@ func TestListen(t *testing.T) {
 	if tcp, udp := tr.Addr().(*net.TCPAddr).Port, tr.Packet().LocalAddr().(*net.UDPAddr).Port; tcp != udp {
 		t.Errorf("TCP port %d, UDP port %d", tcp, udp)
 	}
-	cfg.Listen = tr.Addr().String()
+	cfg.Listen = testcheck.FreeAddress(t)
+	first := must[*Transport](t)(New(cfg))
+	defer first.Close()
 	_, err := New(cfg)
 	if fleet.KindOf(err) != fleet.Conflict || fleet.HintOf(err) == "" {
 		t.Errorf("a taken port: %v", err)
 	}
-	testcheck.NoError(t, tr.Close())
+	testcheck.NoError(t, first.Close())
 	again, err := New(cfg)
 	if err != nil {
 		t.Fatalf("the port after Close: %v", err)
 	}
 	defer again.Close()
 	// A UDP port that is taken gives the TCP port back.
-	udp, err := net.ListenPacket("udp", "127.0.0.1:0")
+	udp, err := net.ListenPacket("udp", testcheck.FreeAddress(t))
 	testcheck.NoError(t, err)
 	defer udp.Close()
 	cfg.Listen = udp.LocalAddr().String()

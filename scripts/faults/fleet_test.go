@@ -8,7 +8,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"math/rand/v2"
-	"net"
+	"net/netip"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -24,6 +24,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/failpoint"
+	"fleet/node/lib/testcheck"
 	"fleet/node/ssm"
 )
 
@@ -69,12 +70,7 @@ func prepare(t *testing.T, hosts int, flags ...string) *processes {
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("build: %v\n%s", err, out)
 	}
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	f.port = l.Addr().(*net.TCPAddr).Port
-	l.Close()
+	f.port = int(netip.MustParseAddrPort(testcheck.FreeAddress(t)).Port())
 	for i := range hosts {
 		f.hosts = append(f.hosts, &host{f: f, name: fmt.Sprintf("h%d", i+1), addr: fmt.Sprintf("127.0.0.%d:%d", i+1, f.port)})
 	}

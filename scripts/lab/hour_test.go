@@ -3,7 +3,6 @@
 package lab_test
 
 import (
-	"flag"
 	"fmt"
 	"os"
 	"os/exec"
@@ -12,10 +11,11 @@ import (
 	"testing"
 	"time"
 
+	"fleet/node/lib/testcheck"
 	"fleet/scripts/lab"
 )
 
-var update = flag.Bool("update", false, "rewrite docs/first-hour.md")
+var update = testcheck.Update // rewrites docs/first-hour.md
 
 const hourPage = "../../docs/first-hour.md"
 

@@ -13,7 +13,6 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -29,6 +28,7 @@ import (
 	"fleet/node/document"
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/testcheck"
 	"fleet/node/ssm"
 	"fleet/raftfsm/entry"
 )
@@ -91,14 +91,6 @@ type host struct {
 	cmd     *exec.Cmd
 	ended   chan struct{}
 	said    string // what it last answered when it was asked whether it is ready
-}
-
-func freeAddress(t *testing.T) string {
-	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	check(t, err)
-	defer l.Close()
-	return l.Addr().String()
 }
 
 // fleet runs the command line of a version.
@@ -209,7 +201,7 @@ func newWorld(t *testing.T, binaries map[string]string) *world {
 		}
 	})
 	for n := range 4 {
-		w.hosts = append(w.hosts, &host{w: w, name: "h" + strconv.Itoa(n+1), addr: freeAddress(t)})
+		w.hosts = append(w.hosts, &host{w: w, name: "h" + strconv.Itoa(n+1), addr: testcheck.FreeAddress(t)})
 	}
 	first := w.hosts[0]
 	credential, key, token := filepath.Join(dir, "credential"), filepath.Join(dir, "root.key"), filepath.Join(dir, "token")

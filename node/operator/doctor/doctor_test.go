@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"fleet/node/devfleet"
+	"fleet/node/lib/testcheck"
 	"fleet/node/operator/doctor"
 	"fleet/node/system/config"
 )
@@ -19,23 +20,12 @@ import (
 func examine(t *testing.T, change func(*doctor.Options), addresses ...string) []doctor.Finding {
 	t.Helper()
 	cfg := config.Default()
-	cfg.Listen, cfg.DataDir = freePort(t), t.TempDir()
+	cfg.Listen, cfg.DataDir = testcheck.FreeAddress(t), t.TempDir()
 	o := doctor.Options{Config: cfg, Name: "web01", Addresses: addresses, Getenv: func(string) string { return "" }, Now: time.Now}
 	if change != nil {
 		change(&o)
 	}
 	return doctor.Examine(t.Context(), o)
-}
-
-// freePort is an address of loopback whose port nobody has.
-func freePort(t *testing.T) string {
-	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer l.Close()
-	return l.Addr().String()
 }
 
 // want checks that a finding about a host (empty: this one) is there, and how.
@@ -124,7 +114,7 @@ func TestProblems(t *testing.T) {
 	}()
 	found := examine(t, func(o *doctor.Options) { o.Gone = "node mi-1 was removed" })
 	want(t, found, "", "fleet", doctor.Problem, "node mi-1 was removed")
-	closed := freePort(t)
+	closed := testcheck.FreeAddress(t)
 	stranger := other.Addr().String()
 	found = examine(t, func(o *doctor.Options) { o.Name = "" }, closed, stranger, "no.such.invalid:7790", "nonsense")
 	want(t, found, "", "name", doctor.Problem, "host name")
