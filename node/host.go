@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"fleet/gossip"
+	"fleet/node/cluster/audit"
 	"fleet/node/cluster/backup"
 	"fleet/node/command/runcmd"
 	"fleet/node/feature/assignments"
@@ -276,6 +277,12 @@ func (m *member) Detail(ctx context.Context, c *fleet.Command, row *fleet.Invoca
 func (m *member) Blob(ctx context.Context, host fleet.NodeID, d fleet.Digest) (io.ReadCloser, error) {
 	return m.control.Blob(ctx, host, d)
 }
+
+// Trail returns this voter's copy of the audit trail.
+func (m *member) Trail() *audit.Store { return m.audit.Store }
+
+// Notes takes what this voter observes into the audit trail.
+func (m *member) Notes() *audit.Notes { return m.audit.Notes }
 
 // FSM is what applies the log here.
 func (m *member) FSM() *raftfsm.FSM { return m.fsm }

@@ -77,10 +77,13 @@ type Config struct {
 	// DiskBudget is how many bytes outputs and journal may take in all;
 	// DefaultDiskBudget when zero.
 	DiskBudget int64
-	Version    string // of the program
-	Logger     *slog.Logger
-	Levels     *logging.Levels // of Logger, to be changed at run time; nil: they are not ours
-	Timing     Timing
+
+	// AuditRetention is how long a voter keeps audit lines; a year when zero.
+	AuditRetention time.Duration
+	Version        string // of the program
+	Logger         *slog.Logger
+	Levels         *logging.Levels // of Logger, to be changed at run time; nil: they are not ours
+	Timing         Timing
 
 	// Keeper finds the manager of the service that this agent is, under which
 	// its program can be exchanged; nil: it is none. Signers are builders who

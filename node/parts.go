@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"slices"
 	"time"
 
 	"fleet/node/cluster/metrics"
@@ -56,7 +57,8 @@ func (h quorumHalf) quorumParts() []namedPart {
 	}
 	h.puller = inventory.NewPuller(h, index)
 	h.assigner = assignments.NewAssigner(h)
-	return []namedPart{
+	return slices.Concat([]namedPart{
+		{"audit trail", h.audit},
 		{"crosscheck", h.checks},
 		{"archive", archive.New(h)},
 		{"backups", h.backups},
@@ -70,7 +72,7 @@ func (h quorumHalf) quorumParts() []namedPart {
 		{"recordings of sessions", h.recordings},
 		{"facts", h.facts},
 		{"inventories of hosts", h.puller},
-	}
+	}, h.auditCheckParts(), h.eventParts(), h.findingParts())
 }
 
 // part is what every part has; those below are for who needs them. A part is made

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,6 +15,7 @@ import (
 	"time"
 
 	"fleet/node/api"
+	"fleet/node/cluster/audit"
 	"fleet/node/cluster/backup"
 	"fleet/node/cluster/control"
 	"fleet/node/cluster/crosscheck"
@@ -36,6 +38,7 @@ import (
 	"fleet/node/peer/reach"
 	"fleet/node/peer/rpc"
 	"fleet/node/system/blob"
+	"fleet/node/system/config"
 	"fleet/node/transport"
 	"fleet/raftfsm"
 	"fleet/raftfsm/entry"
@@ -69,6 +72,7 @@ type member struct {
 	api        *api.Server
 	ways       *doorway.Ways
 	recordings *recordings.Keeper
+	audit      *audit.Keeper
 	backups    *backup.Keeper
 	time       fleetClock
 	made       time.Time   // when it was started, by this host's clock
@@ -101,6 +105,8 @@ func (n *Node) startMember(fresh bool) error {
 	half := quorumHalf{n, m}
 	m.issuer.Store(issuer)
 	m.keyring = keyring.New(half)
+	m.audit = audit.New(half, n.dir.File(audit.Dir), cmp.Or(n.cfg.AuditRetention, config.DefaultAuditRetention))
+	m.fsm.KeepTrail(m.audit)
 	m.ctx, m.cancel = context.WithCancel(n.life.Context())
 	m.rpc = rpc.NewClient(n.dialRPC(fleet.RoleQuorum))
 	m.rpc.UseRelays(m.OtherVoters)
@@ -158,6 +164,7 @@ func (n *Node) startMember(fresh bool) error {
 		Key:   func() (identity.PrivateKey, bool) { return m.key, n.trust.Load().IsVoter(n.info.Node, m.key.Public()) },
 		Now:   n.cfg.Now, Others: m.OtherVoters, RPC: m.rpc, Logger: n.Log("backups"),
 	})
+	n.disk.Part("audit trail", m.audit.Used)
 	m.ways, m.recordings = doorway.NewWays(half), recordings.NewKeeper(half)
 	n.disk.Part("recordings", m.recordings.Used)
 	n.disk.Part("session summaries", m.recordings.IndexUsed)
@@ -173,6 +180,7 @@ func (n *Node) startMember(fresh bool) error {
 		Runs: func(ctx context.Context, node fleet.NodeID, name string) (*rpc.RunsResponse, error) {
 			return rpc.Call[rpc.RunsRequest, rpc.RunsResponse](ctx, m.rpc, rpc.Target{Node: node, Role: fleet.RoleAgent}, rpc.MethodRuns, &rpc.RunsRequest{Name: name})
 		},
+		Trail: m.audit.Store, Notes: m.audit.Notes, CheckAudit: m.checkAudit,
 		AskFrom: n.cfg.AskFrom, Lost: n.LostAfter(), Now: n.cfg.Now, FleetTime: m.Stamp, Logger: n.Log("api"),
 	})
 	m.answers = rpc.NewServer(n.Log("rpc"), rpc.Methods, peerOf)

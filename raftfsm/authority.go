@@ -174,6 +174,7 @@ func signed[B authority](do func(*step, B, *fleet.Operator) (object string, err 
 		if err != nil {
 			return nil, err
 		}
+		s.by, s.object = op, object
 		s.PutNonce(&state.Nonce{Key: p.Key, Nonce: p.Nonce, NotAfter: p.NotAfter, Kind: kind, Body: p.Body, Object: object})
 		return answer(s, object), nil
 	}

@@ -47,6 +47,7 @@ func define(s *step, e *entry.Define, op *fleet.Operator) (string, error) {
 			return "", err
 		}
 		s.PutDefinition(d)
+		s.trackDelivery(d)
 		removes = removes && item.Remove
 	}
 	s.DropUnreferred(s.index)

@@ -17,7 +17,7 @@
 //
 // Nothing here or in entry and state names a clock, randomness, the
 // environment or a logger, or starts a goroutine. Apply changes the state and
-// nothing else; who wants to react watches it.
+// gives audit lines to the Trail; who wants to react watches the state.
 package raftfsm
 
 import (
@@ -56,7 +56,8 @@ type Answer struct {
 	//	SecretKey                      *state.SecretKey
 	//	Retire                         int, how many commands and executions are gone
 	//	Features                       uint32, the level
-	//	Marks, Define                  nil
+	//	Marks, Define, Notes           nil
+	//	Delivered                      nil
 	//	CreateLease, RevokeLease       *state.Lease
 	//	Signal                         string, the ID of the execution
 	//	Derive                         *state.Execution
@@ -72,6 +73,7 @@ type Answer struct {
 type FSM struct {
 	fleet fleet.ID
 	store atomic.Pointer[state.Store]
+	trail Trail // nil if nobody keeps the lines
 
 	mu       sync.Mutex    // guards what follows
 	applied  uint64        // index of the last entry that was applied
@@ -156,11 +158,13 @@ func (f *FSM) decide(store *state.Store, index uint64, body entry.Body, commit b
 	txn := store.Write()
 	defer txn.Abort()
 	s := &step{Txn: txn, fleet: f.fleet, index: index}
+	txn.Track()
 	value, err := s.run(body)
 	if err != nil {
 		return Answer{Err: err, Index: index}
 	}
 	if commit {
+		s.audit(body, value, f.trail)
 		txn.Commit()
 	}
 	return Answer{Value: value, Index: index}
@@ -174,6 +178,10 @@ type step struct {
 	stamp int64 // the entry's, raised to the last one if it was below
 
 	replay bool // Restore is repeating an appointment, before it has the feature level
+
+	by      *fleet.Operator     // who signed the entry; nil if it is unsigned or a retry
+	object  string              // what their request created or changed
+	records []fleet.AuditRecord // for the audit trail
 }
 
 // handler applies the entries of one kind.
@@ -215,6 +223,8 @@ var handlers = map[entry.Kind]handler{
 	entry.KindRevokeLease:      signed(revokeLease, answerLease),
 	entry.KindSignal:           signed(signal, answerExecutionID),
 	entry.KindDerive:           on(derive),
+	entry.KindNotes:            on(notes),
+	entry.KindDelivered:        on(delivered),
 }
 
 // on makes a handler of a typed function.

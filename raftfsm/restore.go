@@ -84,6 +84,9 @@ var tables = []struct {
 	{tableMarks, loader((*restorer).loadMark)},
 	{tableSchedules, loader((*restorer).loadSchedule)},
 	{tableSecretKey, loader((*restorer).loadSecretKey)},
+	{tableAudit, loader((*restorer).loadAudit)},
+	{tableConditions, loader((*restorer).loadCondition)},
+	{tableDeliveries, loader((*restorer).loadDelivery)},
 	{tableDefines, loader((*restorer).loadDefineRequest)},
 	{tableDefined, loader((*restorer).loadDefinedContent)},
 	{tableDefinitions, loader((*restorer).loadDefinition)},
@@ -225,7 +228,7 @@ func (r *restorer) checkWhole() error {
 	if err := r.checkReplacements(); err != nil {
 		return err
 	}
-	for _, check := range []func() error{r.checkDefinitions, r.checkRoles, r.checkLeases, r.checkConfined, r.checkExecutions} {
+	for _, check := range []func() error{r.checkDefinitions, r.checkRoles, r.checkLeases, r.checkConfined, r.checkExecutions, r.checkAudit} {
 		if err := check(); err != nil {
 			return err
 		}

@@ -65,6 +65,9 @@ const (
 	tableDefines     = "definerequests"
 	tableDefined     = "definedcontents"
 	tableDefinitions = "definitions"
+	tableAudit       = "audit"
+	tableConditions  = "conditions"
+	tableDeliveries  = "deliveries"
 	tableEnd         = "end"
 )
 
@@ -154,6 +157,7 @@ func rows(v state.View, emit func(table string, row any) error) error {
 			}
 			return nil
 		},
+		func() error { return auditRows(v, emit) },
 	} {
 		if err := content(); err != nil {
 			return err
@@ -229,11 +233,12 @@ func frameBody(table string, row any) []byte {
 type snapshot struct {
 	store   *state.Store
 	applied uint64
+	trail   Trail
 }
 
 // Snapshot takes the state as it is now; it costs nothing.
 func (f *FSM) Snapshot() (raft.FSMSnapshot, error) {
-	return &snapshot{store: f.Store().Snapshot(), applied: f.Applied()}, nil
+	return &snapshot{store: f.Store().Snapshot(), applied: f.Applied(), trail: f.trail}, nil
 }
 
 // WriteState writes the present state as a snapshot, which Restore takes. The
@@ -274,6 +279,9 @@ func (*snapshot) Release() {}
 
 // Persist writes the snapshot.
 func (s *snapshot) Persist(sink raft.SnapshotSink) error {
+	if s.trail != nil {
+		s.trail.Sync() // a restart will not repeat the entries that the snapshot covers
+	}
 	if err := s.write(sink); err != nil {
 		return errors.Join(fmt.Errorf("write snapshot: %w", err), sink.Cancel())
 	}

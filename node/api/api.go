@@ -32,6 +32,7 @@ import (
 	"sync"
 	"time"
 
+	"fleet/node/cluster/audit"
 	"fleet/node/cluster/control"
 	"fleet/node/command/derive"
 	"fleet/node/command/runcmd"
@@ -85,6 +86,12 @@ type Control interface {
 	Quorum(ctx context.Context) (control.QuorumView, error)
 	Candidate(ctx context.Context, node fleet.NodeID, newIssuer bool) ([]byte, error)
 	Eligible(ctx context.Context) ([]fleet.NodeID, error)
+}
+
+// Notes is audit.Notes.
+type Notes interface {
+	Add(a fleet.Activity)
+	Wait(ctx context.Context)
 }
 
 const (
@@ -141,6 +148,18 @@ type Config struct {
 
 	// Recording writes what was recorded of a session, sealed to its auditors.
 	Recording func(ctx context.Context, id fleet.CommandID, to io.Writer) error
+
+	// Trail is this voter's copy of the audit trail.
+	Trail *audit.Store
+
+	// Notes takes activities that have no log entry of their own; nil discards them.
+	Notes Notes
+
+	// CheckAudit has one voter check its trail.
+	CheckAudit func(ctx context.Context, voter fleet.NodeID, req *rpc.CheckAuditRequest) (*rpc.CheckAuditResponse, error)
+
+	// TestSink has the leader send a test event, and returns the leader.
+	TestSink func(ctx context.Context, name, eventID string) (fleet.NodeID, error)
 
 	// AskFrom is told to clients; 0 is nothing.
 	AskFrom int

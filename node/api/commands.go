@@ -89,7 +89,7 @@ func listCommands(ctx context.Context, c *call, store *state.Store, req *ssm.Lis
 			continue
 		}
 		cmd, lost := c.reduced(ctx, p)
-		status, _ := control.CommandStatus(cmd)
+		status, _ := cmd.Status()
 		if lost != nil {
 			if status = ""; req.CommandId != "" || ctx.Err() != nil {
 				return nil, lost

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"fleet/node/api/client"
+	"fleet/node/cluster/control"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/quota"
@@ -23,7 +24,7 @@ import (
 )
 
 // routes is the table of operations; permissions and classes stand in authz.
-var routes = slices.Concat(definitionRoutes(), []route{
+var routes = slices.Concat(definitionRoutes(), auditRoutes, eventRoutes, notificationRoutes, []route{
 	{"CreateActivation", mutateTime, mutate},
 	{"DeleteActivation", mutateTime, mutate},
 	{"AddTagsToResource", mutateTime, mutate},
@@ -286,7 +287,7 @@ func mutate(ctx context.Context, c *call) error {
 		return fleet.Errorf(fleet.Unauthenticated, "the request is signed by %q, but the connection belongs to %q",
 			p.Operator, c.caller.operator)
 	}
-	answer, err := c.cfg.Control.Mutate(ctx, c.op.Name, c.body, proof)
+	answer, err := c.cfg.Control.Mutate(control.WithSource(ctx, c.req.RemoteAddr), c.op.Name, c.body, proof)
 	if err != nil {
 		return err
 	}

@@ -183,6 +183,7 @@ func (e *env) commands() []*cli.Command {
 		e.inventoryCommand(), interruptible(e.ruleCommand()),
 		interruptible(e.baselineCommand()), e.patchCommand(),
 		e.windowCommand(), e.stateCommand(),
+		e.auditCommand(), e.eventCommand(), e.notifyCommand(),
 		e.backupCommand(),
 	}
 }

@@ -245,7 +245,7 @@ func (e *env) runAgent(ctx context.Context, cfg *config.Config, notify *service.
 	n, err := node.New(node.Config{
 		DataDir: cfg.DataDir, Listen: cfg.Listen, Advertise: cfg.Advertise, Socket: cfg.Socket, Metrics: cfg.Metrics, Version: e.version,
 		Parameters: cfg.ParametersAddress(),
-		AskFrom:    cfg.AskFromHosts(), DiskBudget: cfg.Budget(), Logger: log, Levels: levels,
+		AskFrom:    cfg.AskFromHosts(), DiskBudget: cfg.Budget(), AuditRetention: cfg.Retention(), Logger: log, Levels: levels,
 		Keeper: e.keeper, Signers: signers, Sessions: policy, Inventory: cfg.InventoryDir(),
 		Cgroups: cgroups, Outlive: e.keeps && cgroups.Outlive(), Restart: e.keeps, Limits: process.Limits{Tasks: limits.Processes, Memory: limits.Memory, CPU: limits.CPU},
 		At: failpoints(), Direct: direct(), Settings: cfg.Settings(),

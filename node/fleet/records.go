@@ -187,6 +187,8 @@ type Command struct {
 
 	History *History `msgpack:"h,omitempty"` // what became of the rows; nil while they are in the state
 
+	Notify []string `msgpack:"nf,omitempty"` // the notifications that report its end
+
 	Execution string `msgpack:"x,omitempty"` // the ID of the execution that sent it; Operator is then its owner
 }
 

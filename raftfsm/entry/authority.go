@@ -19,6 +19,10 @@ type Authority struct {
 
 	Request []byte `msgpack:"q"` // JSON, as it was signed
 	Proof   []byte `msgpack:"p"` // identity.SignedProof, encoded
+
+	// Source is the client's address according to the voter that took the request. It is set
+	// from AuditLevel on, and only the audit trail uses it.
+	Source string `msgpack:"sa,omitempty"`
 }
 
 // Signed is the authority itself: entries that embed one thereby say so.

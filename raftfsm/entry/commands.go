@@ -229,6 +229,9 @@ type SendCommandV1 struct {
 	// InstanceName is what the one host in InstanceIds is called. A session has it,
 	// so that no single voter can say which host is behind a name.
 	InstanceName string `json:"InstanceName,omitempty"`
+
+	// Notify names the notifications that report the command's end. It needs AuditLevel.
+	Notify []string `json:"Notify,omitempty"`
 }
 
 // Level is the feature level below which voters refuse the request, whichever release
@@ -298,6 +301,9 @@ func (r *SendCommandV1) check() error {
 		return err
 	}
 	if err := r.checkSession(); err != nil {
+		return err
+	}
+	if err := checkNotify(r.Notify); err != nil {
 		return err
 	}
 	return CheckRunAs(r.RunAs)

@@ -99,6 +99,8 @@ const (
 	KindRevokeLease      Kind = 38
 	KindSignal           Kind = 39
 	KindDerive           Kind = 40
+	KindNotes            Kind = 41
+	KindDelivered        Kind = 42
 )
 
 // Body is the decoded body of an entry: a pointer to one of the types below.
@@ -154,6 +156,8 @@ var kinds = map[Kind]kindInfo{
 	KindRevokeLease:      {"RevokeLease", "RevokeLease", decode[RevokeLease]},
 	KindSignal:           {"Signal", "SignalExecution", decode[Signal]},
 	KindDerive:           {"Derive", "", decode[Derive]},
+	KindNotes:            {"Notes", "", decode[Notes]},
+	KindDelivered:        {"Delivered", "", decode[Delivered]},
 }
 
 func (k Kind) String() string {

@@ -21,6 +21,7 @@ const (
 	RoleLevel uint32 = 5 // roles, leases, service accounts and signed labels
 
 	WindowLevel uint32 = 5 // maintenance windows, freezes and executions
+	AuditLevel  uint32 = 5 // the audit trail and notifications
 )
 
 // levels is the level that a kind needs; kinds that are not here are of
@@ -43,6 +44,8 @@ var levels = map[Kind]uint32{
 	KindRevokeLease: RoleLevel,
 	KindSignal:      WindowLevel,
 	KindDerive:      WindowLevel,
+	KindNotes:       AuditLevel,
+	KindDelivered:   AuditLevel,
 }
 
 // Level is the feature level that must be decided before an entry of this kind
@@ -85,9 +88,9 @@ func decodeFeatures(b []byte) (Body, error) {
 	return body, nil
 }
 
-// NeedsRoleLevel reports whether a PutOperatorV1 or ScheduleBackupV1 has a field that
-// voters below RoleLevel reject. They reject it even if its value is empty.
+// NeedsRoleLevel reports whether a PutOperatorV1, ScheduleBackupV1 or SendCommandV1 has a
+// field that voters below RoleLevel reject. They reject it even if its value is empty.
 func NeedsRoleLevel(request []byte) bool {
 	var fields map[string]json.RawMessage
-	return json.Unmarshal(request, &fields) == nil && (fields["Roles"] != nil || fields["Service"] != nil || fields["Owner"] != nil)
+	return json.Unmarshal(request, &fields) == nil && (fields["Roles"] != nil || fields["Service"] != nil || fields["Owner"] != nil || fields["Notify"] != nil)
 }

@@ -266,6 +266,9 @@ var schema = &memdb.DBSchema{Tables: map[string]*memdb.TableSchema{
 		&memdb.IndexSchema{Name: "signer", AllowMissing: true, Indexer: keyed[defined[*DefineRequest]]{
 			key: func(r *defined[*DefineRequest]) (string, bool) { return signerKey(r.value.Proof) },
 		}}),
+	"audit":        table("audit", id(only[Audit])),
+	"conditions":   table("conditions", id(func(c *Condition) string { return c.Key })),
+	"deliveries":   table("deliveries", id(func(d *fleet.Delivery) string { return d.Name })),
 	"definedbytes": table("definedbytes", id(only[definedBytes])),
 	"noncecounts":  table("noncecounts", id(func(n *nonceCount) string { return string(n.key[:]) })),
 }}

@@ -129,7 +129,7 @@ func (c *Control) Mutate(ctx context.Context, operation string, body, proof []by
 // Forwarded decides what another quorum host forwarded. It is not forwarded
 // again.
 func (c *Control) Forwarded(ctx context.Context, req *rpc.ForwardRequest) (*rpc.ForwardResponse, error) {
-	body, err := c.decide(ctx, req.Operation, req.Body, req.Proof)
+	body, err := c.decide(WithSource(ctx, req.Source), req.Operation, req.Body, req.Proof)
 	if err != nil {
 		return nil, err
 	}
@@ -157,7 +157,7 @@ func (c *Control) route(ctx context.Context, operation string, body, proof []byt
 		case leader != "":
 			var resp *rpc.ForwardResponse
 			resp, err = rpc.Call[rpc.ForwardRequest, rpc.ForwardResponse](forward, c.cfg.RPC, rpc.QuorumHost(leader), rpc.MethodForward,
-				&rpc.ForwardRequest{Operation: operation, Body: body, Proof: proof})
+				&rpc.ForwardRequest{Operation: operation, Body: body, Proof: proof, Source: sourceOf(ctx)})
 			if err == nil {
 				answer = resp.Body
 			}
@@ -309,6 +309,7 @@ func clock(t time.Time) string { return t.UTC().Format("2006-01-02 15:04:05 UTC"
 // propose puts an entry that somebody signed into the log and gives what Apply
 // answered. What Apply would refuse is refused here, before it costs an entry.
 func (c *Control) propose(ctx context.Context, body entry.Body) (any, error) {
+	c.addSource(ctx, body)
 	log, err := entry.Encode(body)
 	if err != nil {
 		return nil, err

@@ -21,7 +21,7 @@ import (
 
 // CommandView is a command's row in SSM's shape.
 func CommandView(c *fleet.Command) ssm.Command {
-	status, details := CommandStatus(c)
+	status, details := c.Status()
 	v := ssm.Command{
 		CommandId: string(c.ID), DocumentName: c.DocumentName, DocumentVersion: c.DocumentVersion, Comment: c.Comment,
 		RequestedDateTime: ssm.TimeOf(c.Created), ExpiresAfter: ssm.TimeOf(c.Expires), Status: status, StatusDetails: details,
@@ -56,43 +56,6 @@ func CommandView(c *fleet.Command) ssm.Command {
 		}
 	}
 	return v
-}
-
-// CommandStatus is SSM's Status and StatusDetails of a whole command, from the
-// states of its targets (semantics of SSM's user guide, "command status").
-func CommandStatus(c *fleet.Command) (status, details string) {
-	count, total := c.Count, len(c.Targets)
-	switch {
-	case c.Cancelled():
-		return "Cancelling", "Cancelling"
-	case c.Open() && count(fleet.Pending, fleet.Staged) == total:
-		return "Pending", "Pending"
-	case c.Open():
-		return "InProgress", "InProgress"
-	case total == 0:
-		return "Failed", "NoInstancesInTag"
-	}
-	// The limit is passed, not reached: with 0 none may be so.
-	_, limit := c.Limits()
-	refused := count(fleet.Undeliverable, fleet.InvalidPlatform)
-	switch success := count(fleet.Success); {
-	case success == total, success > 0 && success+refused == total:
-		return "Success", "Success"
-	case refused == total:
-		return "Failed", "Undeliverable"
-	case count(fleet.Cancelled) > 0 && count(fleet.Cancelled)+success+refused == total:
-		return "Cancelled", "Cancelled" // before it was completed; nothing else went wrong
-	case count(fleet.Failed, fleet.Interrupted) > limit:
-		return "Failed", "Failed"
-	case count(fleet.ExecutionTimedOut) == total, count(fleet.ExecutionTimedOut) > limit:
-		return "TimedOut", "ExecutionTimedOut"
-	case c.Failures() > limit, count(fleet.Failed, fleet.Interrupted, fleet.Terminated)+refused == total:
-		return "Failed", "Failed"
-	case count(fleet.DeliveryTimedOut) == total, count(fleet.DeliveryTimedOut) > limit:
-		return "TimedOut", "DeliveryTimedOut"
-	default:
-		return "Failed", "Incomplete"
-	}
 }
 
 // Detail finds the details of a final invocation: on this host, on another of

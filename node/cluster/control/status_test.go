@@ -45,7 +45,7 @@ func TestCommandStatus(t *testing.T) {
 				cmd.Ended = 0
 			}
 		}
-		if status, details := CommandStatus(cmd); status != c.status || details != c.details {
+		if status, details := cmd.Status(); status != c.status || details != c.details {
 			t.Errorf("%s: %s/%s, want %s/%s", c.name, status, details, c.status, c.details)
 		}
 	}

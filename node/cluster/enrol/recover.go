@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"fleet/node/cluster/audit"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/transport"
@@ -155,7 +156,8 @@ func RecoverFleet(ctx context.Context, o RecoverOptions) (_ *Recovered, err erro
 	if err != nil {
 		return nil, err
 	}
-	after := raftfsm.New(info.Fleet)
+	after, trail := raftfsm.New(info.Fleet), audit.Open(dir.File(audit.Dir))
+	after.KeepTrail(trail) // the snapshot of the recovery syncs it
 	if err := store.Run(after, &entry.Trust{Stamp: o.Now().UnixNano(), Trust: req.Trust, Secrets: key}, o.Now()); err != nil {
 		return nil, err
 	}

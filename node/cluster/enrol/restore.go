@@ -6,6 +6,7 @@ import (
 	"os"
 	"time"
 
+	"fleet/node/cluster/audit"
 	"fleet/node/cluster/backup"
 	"fleet/node/fleet"
 	"fleet/node/identity"
@@ -108,7 +109,8 @@ func RestoreFleet(ctx context.Context, o RestoreOptions) (_ *Recovered, err erro
 		return nil, err
 	}
 	// The state may hold one entry more than its index says.
-	after := raftfsm.New(info.Fleet)
+	after, trail := raftfsm.New(info.Fleet), audit.Open(dir.File(audit.Dir))
+	after.KeepTrail(trail)
 	err = quorum.CreateFrom(dir.File("quorum"), info.Node, b.FSM.Applied()+1, b.FSM.WriteState, after,
 		&entry.Trust{Stamp: o.Now().UnixNano(), Trust: req.Trust, Secrets: key}, o.Now())
 	if err != nil {
@@ -118,6 +120,7 @@ func RestoreFleet(ctx context.Context, o RestoreOptions) (_ *Recovered, err erro
 		return nil, errors.Join(fleet.Errorf(fleet.Corrupt, "the state in the backup rejected trust.json version %d", next.Version),
 			os.RemoveAll(dir.File("quorum")))
 	}
+	trail.Sync() // its directory did not exist for the snapshot
 	for _, step := range []func() error{
 		func() error { return dir.SaveTrust(next) },
 		func() error { return dir.SavePeers([]Peer{{Node: info.Node, Address: node.Address}}) },

@@ -19,7 +19,7 @@ import (
 
 // RootOperator is shown as the operator of emergency sessions. It is not a valid
 // operator name.
-const RootOperator = "(root-key)"
+const RootOperator = fleet.RootOperator
 
 // listTimeout is how long List waits for the other voters.
 const listTimeout = 2 * time.Second

@@ -681,6 +681,7 @@ type ForwardRequest struct {
 	Body      []byte             `msgpack:"b"`           // exact JSON
 	Proof     []byte             `msgpack:"p"`           // identity.SignProof
 	Operator  fleet.OperatorName `msgpack:"u,omitempty"` // whom the voter authenticated; the leader checks the proof itself
+	Source    string             `msgpack:"s,omitempty"` // the address of the operator's client
 }
 
 // Validate checks the names and sizes.

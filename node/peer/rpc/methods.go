@@ -81,6 +81,10 @@ const (
 	MethodMakeHistory   = "MakeHistory"
 	MethodInventories   = "Inventories"
 	MethodRelay         = "Relay"
+	MethodNote          = "Note"
+	MethodAuditLines    = "AuditLines"
+	MethodCheckAudit    = "CheckAudit"
+	MethodTestSink      = "TestSink"
 )
 
 // maxHead limits the head of a stream.
@@ -172,6 +176,10 @@ var Methods = []Method{
 	{MethodMissingBlobs, fromQuorum, 64 << 10, 64 << 10, 2, 10 * time.Second, false},
 	{MethodMakeHistory, fromQuorum, 1 << 10, 1 << 10, 2, 30 * time.Second, false},
 	{MethodInventories, fromQuorum, 4 << 10, MaxInventory + 4<<10, 2, 90 * time.Second, false},
+	{MethodNote, fromQuorum, 256 << 10, 1 << 10, 2, 15 * time.Second, false},
+	{MethodAuditLines, fromQuorum, 1 << 10, 30 << 20, 2, time.Minute, false},
+	{MethodCheckAudit, fromQuorum, 1 << 10, 256 << 10, 4, 10 * time.Minute, false},
+	{MethodTestSink, fromQuorum, 1 << 10, 1 << 10, 8, 45 * time.Second, false},
 	{MethodRelay, fromQuorum, maxRelayed + 1<<10, 96 << 10, 100, 60 * time.Second, false},
 }
 

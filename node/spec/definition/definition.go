@@ -13,6 +13,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/spec/association"
+	"fleet/node/spec/notification"
 	"fleet/node/spec/policy"
 	"fleet/node/spec/window"
 )
@@ -37,6 +38,7 @@ var Types = []Type{
 	{fleet.WindowType, checkWindow},
 	{fleet.FreezeType, checkFreeze},
 	{fleet.AssociationType, checkAssociation},
+	{fleet.NotificationType, checkNotification},
 }
 
 // Operation is what an operator signs to change definitions of the type.
@@ -75,5 +77,10 @@ func checkFreeze(name string, content []byte, _ map[string]string) error {
 
 func checkAssociation(name string, content []byte, _ map[string]string) error {
 	_, err := association.Parse(content)
+	return cmp.Or(window.CheckName(name), err)
+}
+
+func checkNotification(name string, content []byte, _ map[string]string) error {
+	_, err := notification.Parse(content)
 	return cmp.Or(window.CheckName(name), err)
 }

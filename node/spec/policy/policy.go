@@ -36,6 +36,9 @@ const (
 	DefineAssociation = "DefineAssociation"
 	SignalExecution   = "SignalExecution"
 
+	// DefineNotification is limited by Prefixes.
+	DefineNotification = "DefineNotification"
+
 	// ActAs permits making a service account the owner of an object.
 	ActAs = "ActAs"
 
@@ -80,7 +83,7 @@ func ScopeOf(operation string) Scope {
 		return OnHosts
 	case ReadParameters, "GetSecrets", "DefineParameter", DefineGrant:
 		return OnPaths
-	case "PutTarget", "DeleteTarget", "DefineDocument", "DefineComplianceRule", DefineWindow, DefineAssociation, SignalExecution:
+	case "PutTarget", "DeleteTarget", "DefineDocument", "DefineComplianceRule", DefineWindow, DefineAssociation, SignalExecution, DefineNotification:
 		return OnNames
 	case ActAs, "CreateLease", "RevokeLease", "CreateOperator", "PutOperator", "DeleteOperator", "DefineRole":
 		return Delegating

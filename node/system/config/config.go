@@ -65,6 +65,9 @@ type Config struct {
 	// in all, such as "1GiB"; blobs are given up for it, the oldest first.
 	DiskBudget string `yaml:"disk-budget"`
 
+	// AuditRetention is for how many days a voter keeps audit lines, such as "730d"; "" is 365.
+	AuditRetention string `yaml:"audit-retention,omitempty"`
+
 	// Metrics is the "ip:port" at which metrics for Prometheus and a health answer
 	// are served, over HTTP and to whoever gets there; "" serves none.
 	Metrics string `yaml:"metrics,omitempty"`
@@ -157,6 +160,8 @@ var settings = []setting{
 		"IP:PORT on loopback with a port below 1024, or none"},
 	{"disk-budget", "disk-budget", "FLEET_DISK_BUDGET", func(c *Config) *string { return &c.DiskBudget }, checkBudget,
 		"64MiB to 16TiB"},
+	{"audit-retention", "", "FLEET_AUDIT_RETENTION", func(c *Config) *string { return &c.AuditRetention }, optional(checked(parseRetention)),
+		"1d to 36500d"},
 	{"ask-from", "", "FLEET_ASK_FROM", func(c *Config) *string { return &c.AskFrom }, optional(checked(parseAskFrom)),
 		"a number of hosts (1 or more), or none"},
 }

@@ -88,6 +88,7 @@ var Operations = []Operation{
 	{"DefineRole", Signed, "DefineRole"},
 	{"DefineWindow", Signed, "DefineWindow"},
 	{"DefineAssociation", Signed, "DefineAssociation"},
+	{"DefineNotification", Signed, "DefineNotification"},
 	{"DefineFreeze", Signed, "DefineFreeze"},
 	{"SignalExecution", Signed, "SignalExecution"},
 	{"CreateLease", Signed, "CreateLease"},
@@ -115,6 +116,11 @@ var Operations = []Operation{
 	{"GetCommandInvocation", Read, "GetCommandOutput"},
 	{"GetCommandOutput", Read, "GetCommandOutput"},
 	{"WatchCommand", Read, "GetCommandOutput"},
+	{"DescribeNotifications", Read, "DescribeDefinitions"},
+	{"ListEvents", Read, "ListEvents"},
+	{"ListAudit", Read, "ListAudit"},
+	{"ExportAudit", Read, "ListAudit"},
+	{"VerifyAudit", Read, "ListAudit"},
 	{"QueryInventory", Read, "QueryInventory"},
 	{"DescribeQuorum", Read, "DescribeQuorum"},
 	{"DescribeGossipKey", Read, "DescribeQuorum"},
@@ -138,6 +144,9 @@ var Operations = []Operation{
 
 	// It makes hosts work, as a command does.
 	{"CollectInventory", Content, "SendCommand"},
+
+	// It makes the leader connect to the sink.
+	{"TestNotification", Content, "DefineNotification"},
 
 	{"LocalStatus", Local, "LocalStatus"},
 	{"LocalNodes", Local, "LocalNodes"},

@@ -1,0 +1,179 @@
+package audit
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/lib/sleep"
+	"fleet/node/peer/rpc"
+	"fleet/node/system/disk"
+	"fleet/raftfsm"
+	"fleet/raftfsm/entry"
+	"fleet/raftfsm/state"
+)
+
+// Host is the quorum host that keeps the trail.
+type Host interface {
+	ID() fleet.NodeID
+	Leader() fleet.NodeID
+	OtherVoters() []fleet.NodeID
+	Store() *state.Store
+	Propose(ctx context.Context, body entry.Body) (raftfsm.Answer, error)
+	Stamp() time.Time
+	QuorumRPC() *rpc.Client
+	Disk() *disk.Budget
+	Log(component string) *slog.Logger
+}
+
+// Codes of warnings.
+const (
+	WarnUnwritable = "AuditUnwritable"
+	WarnBudget     = "AuditBudget"
+)
+
+const (
+	writePause    = 100 * time.Millisecond // collects the lines of several entries
+	writeRetry    = 5 * time.Second
+	maintainEvery = time.Minute
+	fillRetry     = 5 * time.Second
+)
+
+// Keeper is the part that maintains a Store.
+type Keeper struct {
+	*Store
+	Notes *Notes
+
+	host      Host
+	log       *slog.Logger
+	retention time.Duration
+
+	checked map[uint64]time.Time   // when all voters were last asked for a segment
+	keeps   atomic.Pointer[string] // the time of the oldest line, while the budget cuts the retention short
+}
+
+// New returns the keeper of the store in dir. Lines are kept for retention.
+func New(h Host, dir string, retention time.Duration) *Keeper {
+	log := h.Log("audit")
+	return &Keeper{Store: Open(dir), Notes: openNotes(h, dir, log), host: h, log: log, retention: retention}
+}
+
+// Run writes, completes and trims the trail until ctx is done.
+func (k *Keeper) Run(ctx context.Context) error {
+	var wg sync.WaitGroup
+	wg.Go(func() { k.Notes.run(ctx) })
+	wg.Go(func() { k.maintain(ctx) })
+	k.write(ctx)
+	wg.Wait()
+	k.Sync()
+	return nil
+}
+
+func (k *Keeper) write(ctx context.Context) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-k.wake:
+		}
+		if err := k.Flush(); err != nil {
+			k.log.Error("cannot write the audit trail", "err", err)
+			for sleep.For(ctx, writeRetry) && k.Flush() != nil { //nolint:revive // the condition does the work
+			}
+		}
+		sleep.For(ctx, writePause)
+	}
+}
+
+func (k *Keeper) maintain(ctx context.Context) {
+	var store *state.Store
+	for ctx.Err() == nil {
+		if current := k.host.Store(); current != store { // a snapshot may have skipped lines
+			store, k.checked = current, map[uint64]time.Time{}
+		}
+		k.scan()
+		pause := maintainEvery
+		if !k.fill(ctx) {
+			pause = fillRetry
+		}
+		if err := k.trim(); err != nil {
+			k.log.Warn("cannot delete old audit lines", "err", err)
+		}
+		timer := time.NewTimer(pause)
+		select {
+		case <-ctx.Done():
+		case <-timer.C:
+		case <-store.Abandoned():
+		}
+		timer.Stop()
+	}
+}
+
+// room is the trail's share of the disk budget. It does not shrink with the free space: filling
+// the disk must not erase the trail.
+func (k *Keeper) room() int64 { return k.host.Disk().Quarter() / 2 }
+
+func (k *Keeper) cutoff() string {
+	return k.host.Stamp().Add(-k.retention).UTC().Format(fleet.AuditTimeLayout)
+}
+
+// trim deletes the oldest segments once all their lines have expired, or to make room.
+func (k *Keeper) trim() error {
+	segments, used, cutoff := k.Segments(), k.Used(), k.cutoff()
+	expired := func(began string) bool { return began != "" && began < cutoff }
+	keep := 0
+	for keep < len(segments)-1 && (used > k.room() || expired(k.began(segments[keep+1]))) {
+		used -= k.file(segments[keep]).size
+		keep++
+	}
+	if keep > 0 {
+		if err := k.deleteBefore(segments[keep]); err != nil {
+			return err
+		}
+	}
+	var keeps *string
+	if k.Start() > 1 && len(segments) > 0 && used > k.room()/2 {
+		if began := k.began(segments[keep]); began >= cutoff {
+			keeps = &began
+		}
+	}
+	k.keeps.Store(keeps)
+	return nil
+}
+
+// Warnings reports lines that are not written, or deleted early.
+func (k *Keeper) Warnings() []fleet.Warning {
+	var all []fleet.Warning
+	if err := k.Err(); err != nil {
+		all = append(all, fleet.Warning{
+			Code: WarnUnwritable, Message: fmt.Sprintf("this voter cannot write its audit trail: %v", err),
+			Remedy: "free some space, or repair the directory; the voter then adds the missing lines",
+		})
+	}
+	if since := k.keeps.Load(); since != nil {
+		all = append(all, fleet.Warning{
+			Code: WarnBudget, Message: fmt.Sprintf("the audit trail on this voter has no room for lines before %s", (*since)[:len(time.DateOnly)]),
+			Remedy: "raise disk-budget, of which the trail gets an eighth, or lower audit-retention",
+		})
+	}
+	return all
+}
+
+// Answer serves other voters.
+func (k *Keeper) Answer(s *rpc.Server) {
+	rpc.Handle(s, rpc.MethodAuditLines, rpc.Whoever(func(_ context.Context, req *rpc.AuditLinesRequest) (*rpc.AuditLinesResponse, error) {
+		if !slices.Contains(k.Segments(), req.Segment) {
+			return &rpc.AuditLinesResponse{}, nil
+		}
+		return &rpc.AuditLinesResponse{Lines: k.segment(req.Segment).text()}, nil
+	}))
+	rpc.Handle(s, rpc.MethodNote, func(ctx context.Context, peer identity.Peer, req *rpc.NoteRequest) (*rpc.Empty, error) {
+		return &rpc.Empty{}, k.Notes.propose(ctx, peer.Node, req.Notes)
+	})
+}

@@ -1,0 +1,324 @@
+package audit
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"log/slog"
+	"maps"
+	"net"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+	"time"
+
+	"fleet/node/fleet"
+	"fleet/node/lib/quota"
+	"fleet/node/lib/sleep"
+	"fleet/node/lib/wire"
+	"fleet/node/peer/rpc"
+	"fleet/raftfsm/entry"
+)
+
+const (
+	notesFile  = "notes"
+	maxWaiting = 8 << 20   // bytes of notes that wait for a quorum
+	maxBatch   = 200 << 10 // bytes of notes in one entry
+
+	notePause = 100 * time.Millisecond
+	noteRetry = time.Second
+
+	// Beyond noteRate, equal activities of one operator are counted, and written as one line.
+	countEvery = 30 * time.Second
+	maxCounted = 5000
+)
+
+var noteRate = quota.Rate{PerSecond: 1, Burst: 200}
+
+// Notes brings activities that only this voter saw into the trail. They wait in a file until
+// the log has them, so they survive a restart and a lost quorum.
+type Notes struct {
+	host Host
+	path string
+	log  *slog.Logger
+	rate *quota.Limiter[string]
+	wake chan struct{}
+
+	mu      sync.Mutex // guards what follows
+	waiting []entry.Note
+	size    int // of waiting, in the file
+	last    int64
+	lost    int
+	counted map[countKey]*entry.Note
+	changed chan struct{} // closed when notes are confirmed
+}
+
+type countKey struct {
+	action, outcome, target string
+	operator                fleet.OperatorName
+}
+
+func openNotes(h Host, dir string, log *slog.Logger) *Notes {
+	n := &Notes{
+		host: h, path: filepath.Join(dir, notesFile), log: log, rate: quota.New[string](noteRate, 4096),
+		wake: make(chan struct{}, 1), counted: map[countKey]*entry.Note{}, changed: make(chan struct{}),
+	}
+	text, _ := os.ReadFile(n.path)
+	for line := range bytes.Lines(text) {
+		var note entry.Note
+		if err := json.Unmarshal(line, &note); err != nil || note.At <= 0 || note.At > entry.MaxStamp || note.Condition+note.Value != "" {
+			n.lost++
+			continue
+		}
+		n.waiting, n.size, n.last = append(n.waiting, clipped(note)), n.size+len(line), max(n.last, note.At)
+	}
+	if n.lost > 0 {
+		n.rewrite()
+	}
+	return n
+}
+
+// clipped truncates a note as its line will be.
+func clipped(note entry.Note) entry.Note {
+	var r fleet.AuditRecord
+	if err := json.Unmarshal(entry.EncodeLine(&fleet.AuditRecord{Activity: note.Activity}), &r); err != nil {
+		panic(err) // a line is valid JSON
+	}
+	note.Activity = r.Activity
+	return note
+}
+
+// Add records an activity. It neither waits for the log nor fails.
+//
+// Activities without an operator share one rate limit, and anyone can cause them. Leave
+// Operator empty unless it was authenticated.
+func (n *Notes) Add(a fleet.Activity) {
+	note := clipped(entry.Note{Activity: a, At: n.host.Stamp().UnixNano()})
+	who := string(a.Kind) + "/" + string(cmp.Or(a.Parent, a.Operator))
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if a.Kind == fleet.AuditEvent || a.Kind == fleet.AuditSession || n.rate.Take(who, time.Now()) == 0 {
+		n.enqueue(note)
+		return
+	}
+	key := countKey{action: a.Action, outcome: a.Outcome, operator: a.Operator}
+	if a.Outcome == fleet.OutcomeSuccess && len(n.counted) < maxCounted { // what was read matters; what was denied can be endless
+		key.target = note.Target
+	}
+	first := n.counted[key]
+	if first == nil {
+		first = &note
+		n.counted[key] = first
+	}
+	if first.Count++; first.Target != note.Target {
+		first.Target, first.Detail = "(several)", nil
+	}
+	if first.Address != note.Address {
+		first.Address = hostOf(first.Address, note.Address)
+	}
+	for _, h := range note.Hosts {
+		if !slices.Contains(first.Hosts, h) {
+			first.Hosts = append(first.Hosts, h)
+		}
+	}
+	if len(first.Hosts) >= entry.MaxLineHosts {
+		delete(n.counted, key)
+		n.enqueue(*first)
+	}
+}
+
+// hostOf returns the IP address that two addresses share, without a port.
+func hostOf(a, b string) string {
+	host := func(address string) string {
+		if ip, _, err := net.SplitHostPort(address); err == nil {
+			return ip
+		}
+		return address
+	}
+	if host(a) != host(b) {
+		return "(several)"
+	}
+	return host(a)
+}
+
+func encodeNote(note *entry.Note) []byte {
+	text, err := json.Marshal(note)
+	if err != nil {
+		panic(err) // it has only strings and numbers
+	}
+	return append(text, '\n')
+}
+
+func (n *Notes) enqueue(note entry.Note) {
+	if n.size > maxWaiting {
+		n.lost += max(1, note.Count)
+		return
+	}
+	note.At = max(note.At, n.last+1)
+	line := encodeNote(&note)
+	n.waiting, n.size, n.last = append(n.waiting, note), n.size+len(line), note.At
+	_ = os.Mkdir(filepath.Dir(n.path), 0o700)
+	f, err := os.OpenFile(n.path, os.O_WRONLY|os.O_APPEND|os.O_CREATE, 0o600)
+	if err == nil {
+		_, err = f.Write(line)
+		err = errors.Join(err, f.Close())
+	}
+	if err != nil { // Keeper.Warnings reports the same disk
+		n.log.Debug("an audit note is only in memory", "err", err)
+	}
+	select {
+	case n.wake <- struct{}{}:
+	default:
+	}
+}
+
+// rewrite makes the file hold exactly the waiting notes.
+func (n *Notes) rewrite() {
+	var text []byte
+	for i := range n.waiting {
+		text = append(text, encodeNote(&n.waiting[i])...)
+	}
+	n.size = len(text)
+	var err error
+	if len(text) == 0 {
+		err = remove(n.path)
+	} else if err = os.WriteFile(n.path+".new", text, 0o600); err == nil {
+		err = os.Rename(n.path+".new", n.path)
+	}
+	if err != nil {
+		n.log.Debug("cannot rewrite the waiting audit notes", "err", err)
+	}
+}
+
+// release queues the counted activities, and the number of lost ones.
+func (n *Notes) release() {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for _, note := range slices.SortedFunc(maps.Values(n.counted), func(a, b *entry.Note) int { return cmp.Compare(a.At, b.At) }) {
+		n.enqueue(*note)
+	}
+	clear(n.counted)
+	if lost := n.lost; lost > 0 && n.size <= maxWaiting {
+		n.lost = 0
+		n.enqueue(entry.Note{At: n.host.Stamp().UnixNano(), Activity: fleet.Activity{
+			Kind: fleet.AuditEvent, Action: fleet.ActionLoseAudit, Outcome: fleet.OutcomeFailed, Count: lost,
+		}})
+	}
+}
+
+// Wait returns when the log has the activities that were added before, or ctx is done.
+func (n *Notes) Wait(ctx context.Context) {
+	n.mu.Lock()
+	for upTo := n.last; len(n.waiting) > 0 && n.waiting[0].At <= upTo && ctx.Err() == nil; {
+		changed := n.changed
+		n.mu.Unlock()
+		select {
+		case <-changed:
+		case <-ctx.Done():
+		}
+		n.mu.Lock()
+	}
+	n.mu.Unlock()
+}
+
+func (n *Notes) run(ctx context.Context) {
+	defer n.release()
+	counting := time.NewTicker(countEvery)
+	defer counting.Stop()
+	for ctx.Err() == nil {
+		n.mu.Lock()
+		batch := firstBatch(n.waiting)
+		n.mu.Unlock()
+		var again <-chan time.Time
+		if len(batch) > 0 {
+			if err := n.send(ctx, batch); err != nil {
+				n.log.Debug("audit notes are waiting", "err", err)
+				sleep.For(ctx, noteRetry)
+			} else {
+				n.confirm(len(batch))
+			}
+			again = time.After(0)
+			sleep.For(ctx, notePause)
+		}
+		select {
+		case <-ctx.Done():
+		case <-counting.C:
+			n.release()
+		case <-n.wake:
+		case <-again:
+		}
+	}
+}
+
+func (n *Notes) confirm(count int) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.waiting = slices.Clone(n.waiting[count:])
+	n.rewrite()
+	close(n.changed)
+	n.changed = make(chan struct{})
+}
+
+// firstBatch returns the first notes that fit one entry.
+func firstBatch(notes []entry.Note) []entry.Note {
+	size := 0
+	for i := range notes {
+		if size += len(wire.MustMarshal(&notes[i])); i == entry.MaxNotes || size > maxBatch {
+			return notes[:i:i]
+		}
+	}
+	return slices.Clip(notes)
+}
+
+func (n *Notes) send(ctx context.Context, notes []entry.Note) error {
+	switch leader := n.host.Leader(); {
+	case n.host.Store().Features() < entry.AuditLevel:
+		return errors.New("the audit trail has not started")
+	case leader == "":
+		return errors.New("there is no leader")
+	case leader == n.host.ID():
+		return n.propose(ctx, leader, notes)
+	default:
+		_, err := rpc.Call[rpc.NoteRequest, rpc.Empty](ctx, n.host.QuorumRPC(), rpc.QuorumHost(leader), rpc.MethodNote, &rpc.NoteRequest{Notes: notes})
+		return err
+	}
+}
+
+func (n *Notes) propose(ctx context.Context, voter fleet.NodeID, notes []entry.Note) error {
+	a, err := n.host.Propose(ctx, &entry.Notes{Stamp: n.host.Stamp().UnixNano(), Voter: voter, Notes: notes})
+	return cmp.Or(err, a.Err)
+}
+
+// SetConditions commits notes with conditions, on the leader. It skips those that would change
+// nothing, so an unchanged fleet writes no log entry.
+func (n *Notes) SetConditions(ctx context.Context, notes []entry.Note) error {
+	store := n.host.Store().Snapshot()
+	if store.Features() < entry.AuditLevel {
+		return nil
+	}
+	room := entry.MaxConditions - store.Audit().Conditions
+	var changes []entry.Note
+	for _, note := range notes {
+		old := store.Condition(note.Condition)
+		if old == nil && note.Value != "" {
+			room--
+		}
+		if old == nil && note.Value != "" && room >= 0 || old != nil && old.Value != note.Value {
+			changes = append(changes, clipped(note))
+		}
+	}
+	for len(changes) > 0 {
+		batch := firstBatch(changes)
+		if err := n.propose(ctx, n.host.ID(), batch); err != nil {
+			return err
+		}
+		changes = changes[len(batch):]
+	}
+	if room < 0 {
+		return fleet.Errorf(fleet.TooLarge, "%d conditions exceed the limit of %d and are not reported", -room, entry.MaxConditions)
+	}
+	return nil
+}

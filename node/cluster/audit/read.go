@@ -1,0 +1,135 @@
+package audit
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"sort"
+	"time"
+
+	"fleet/node/fleet"
+)
+
+// Read calls each for the lines from first to last that this voter has, in order, until each
+// returns an error. Lines can be missing: compare the numbers. They are not verified, and must
+// not be changed.
+func (s *Store) Read(ctx context.Context, first, last uint64, each func(seq uint64, line []byte) error) error {
+	for _, k := range s.Segments() {
+		if FirstLine(k+1) <= first || FirstLine(k) > last || first > last {
+			continue
+		}
+		if ctx.Err() != nil {
+			return context.Cause(ctx)
+		}
+		from, to := int(max(first, FirstLine(k))-FirstLine(k)), int(min(last, FirstLine(k+1)-1)-FirstLine(k))
+		lines := s.fromMemory(k, from, to)
+		if lines == nil {
+			lines = s.segment(k)[from : to+1]
+		}
+		for i, line := range lines {
+			if line == nil {
+				continue
+			}
+			if err := each(FirstLine(k)+uint64(from+i), line); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// fromMemory returns a range of lines if all are in memory, as those of a follower of the trail are.
+func (s *Store) fromMemory(k uint64, from, to int) [][]byte {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	r := s.recent[k]
+	if r == nil {
+		return nil
+	}
+	lines := make([][]byte, 0, to+1-from)
+	for _, line := range r.lines[from : to+1] {
+		if line == nil {
+			return nil
+		}
+		lines = append(lines, line)
+	}
+	return lines
+}
+
+// Seek returns the number of a line that is not later than the first one at or after a time.
+func (s *Store) Seek(t time.Time) uint64 {
+	segments, want := s.Segments(), t.UTC().Format(fleet.AuditTimeLayout)
+	i := sort.Search(len(segments), func(i int) bool {
+		began := s.began(segments[i])
+		return began == "" || began >= want
+	})
+	if i == 0 {
+		return s.Start()
+	}
+	return FirstLine(segments[i-1])
+}
+
+// began returns the time of a segment's first readable line, or "".
+func (s *Store) began(k uint64) string {
+	for _, line := range s.segment(k) {
+		if line != nil {
+			return TimeOf(line)
+		}
+	}
+	return ""
+}
+
+// File returns the path and the text of a segment's file as it is on disk. With an error,
+// the text is what was readable.
+func (s *Store) File(k uint64) (path string, text []byte, err error) {
+	s.disk.RLock()
+	defer s.disk.RUnlock()
+	return s.readFile(k)
+}
+
+func (s *Store) readFile(k uint64) (path string, text []byte, err error) {
+	sealed := true
+	f, err := os.Open(s.path(k, sealed))
+	if errors.Is(err, fs.ErrNotExist) {
+		sealed = false
+		f, err = os.Open(s.path(k, sealed))
+	}
+	if path = s.path(k, sealed); err != nil {
+		return path, nil, err
+	}
+	defer f.Close() //nolint:errcheck // only read from
+	if text, err = readAll(f, sealed); err != nil {
+		err = fmt.Errorf("read %s: %w", path, err)
+	}
+	return path, text, err
+}
+
+// segment returns the lines that this voter has. Those of a damaged file are missing.
+func (s *Store) segment(k uint64) *segment {
+	s.disk.RLock()
+	defer s.disk.RUnlock()
+	lines, _ := s.load(k)
+	return lines
+}
+
+func (s *Store) loadFile(k uint64) (*segment, error) {
+	_, text, err := s.readFile(k)
+	return parseSegment(k, text), err
+}
+
+// load returns the lines of the file with those in memory.
+func (s *Store) load(k uint64) (*segment, error) {
+	lines, err := s.loadFile(k)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if r := s.recent[k]; r != nil {
+		for at, line := range r.lines {
+			if line != nil {
+				lines[at] = line
+			}
+		}
+	}
+	return lines, err
+}

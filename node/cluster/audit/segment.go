@@ -1,0 +1,141 @@
+package audit
+
+import (
+	"bytes"
+	"io"
+	"strconv"
+
+	"github.com/klauspost/compress/zstd"
+
+	"fleet/node/fleet"
+	"fleet/raftfsm/entry"
+)
+
+// SegmentLines is the number of lines in a segment. All voters split the trail at the same
+// lines, so they can exchange whole files.
+const SegmentLines = 1024
+
+const (
+	maxSegment = SegmentLines * (entry.MaxLine + 1)
+	window     = 1 << 20 // spans several commands, which name the same hosts
+)
+
+// segment holds lines by position. A missing line is nil.
+type segment [SegmentLines][]byte
+
+// place returns the segment of a line, and its position there.
+func place(seq uint64) (k uint64, at int) {
+	return (seq - 1) / SegmentLines, int((seq - 1) % SegmentLines)
+}
+
+// FirstLine returns the number of a segment's first line.
+func FirstLine(k uint64) uint64 { return k*SegmentLines + 1 }
+
+// SeqOf returns the number that a line starts with, or 0.
+func SeqOf(line []byte) uint64 {
+	rest, ok := bytes.CutPrefix(line, []byte(`{"Seq":`))
+	digits, _, found := bytes.Cut(rest, []byte(","))
+	if !ok || !found {
+		return 0
+	}
+	seq, err := strconv.ParseUint(string(digits), 10, 63)
+	if err != nil {
+		return 0
+	}
+	return seq
+}
+
+// PrevOf returns the hash that a line ends with: that of the line before it.
+func PrevOf(line []byte) (fleet.Digest, bool) {
+	const opening, closing, digits = `,"Prev":"`, `"}`, 64
+	start := len(line) - len(closing) - digits
+	if start < 0 || !bytes.HasSuffix(line, []byte(closing)) || !bytes.HasSuffix(line[:start], []byte(opening)) {
+		return fleet.Digest{}, false
+	}
+	d, err := fleet.ParseDigest(string(line[start : start+digits]))
+	return d, err == nil
+}
+
+// TimeOf returns the time of a line in fleet.AuditTimeLayout, or "".
+func TimeOf(line []byte) string {
+	_, rest, _ := bytes.Cut(line, []byte(`,"Time":"`))
+	if len(rest) < len(fleet.AuditTimeLayout) {
+		return ""
+	}
+	return string(rest[:len(fleet.AuditTimeLayout)])
+}
+
+// parseSegment ignores what is not a complete line of segment k.
+func parseSegment(k uint64, text []byte) *segment {
+	lines := new(segment)
+	for line := range bytes.Lines(text) {
+		line, complete := bytes.CutSuffix(line, []byte("\n"))
+		if seq := SeqOf(line); complete && seq != 0 && len(line) <= entry.MaxLine {
+			if in, at := place(seq); in == k {
+				lines[at] = line
+			}
+		}
+	}
+	return lines
+}
+
+func (s *segment) text() []byte {
+	var text []byte
+	for _, line := range s {
+		if line != nil {
+			text = append(append(text, line...), '\n')
+		}
+	}
+	return text
+}
+
+// whole reports whether the first n lines are present and chained.
+func (s *segment) whole(n int) bool {
+	for at, line := range s[:n] {
+		if prev, ok := PrevOf(line); !ok || at > 0 && prev != fleet.Sum(s[at-1]) {
+			return false
+		}
+	}
+	return true
+}
+
+// merge takes lines from another voter's copy, from position last backwards, and returns how
+// many. want is the hash of the last line, if known. Each line vouches for the one before it,
+// so another voter is believed only where the chain is broken on both.
+func (s *segment) merge(theirs *segment, last int, want fleet.Digest, known bool) (taken int) {
+	for at := last; at >= 0; at-- {
+		fits := func(line []byte) bool { return line != nil && (!known || fleet.Sum(line) == want) }
+		switch {
+		case fits(s[at]):
+		case fits(theirs[at]):
+			s[at] = theirs[at]
+			taken++
+		default:
+			known = false
+			continue
+		}
+		want, known = PrevOf(s[at])
+	}
+	return taken
+}
+
+func compress(text []byte) []byte {
+	z, err := zstd.NewWriter(nil, zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(window), zstd.WithLowerEncoderMem(true))
+	if err != nil {
+		panic(err) // the options are constants
+	}
+	return z.EncodeAll(text, nil)
+}
+
+// readAll returns the text of a file, or as much of it as is readable.
+func readAll(r io.Reader, sealed bool) ([]byte, error) {
+	if sealed {
+		z, err := zstd.NewReader(r, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(8*window))
+		if err != nil {
+			return nil, err
+		}
+		defer z.Close()
+		r = z
+	}
+	return io.ReadAll(io.LimitReader(r, maxSegment))
+}

@@ -1,0 +1,304 @@
+// Package audit keeps a voter's copy of the audit trail.
+//
+// raftfsm derives the lines from the log and chains them by hash. This package writes them to
+// files (Store), copies those that a snapshot skipped from other voters (fill.go), and brings
+// what only one voter saw, such as a denial, into the log (Notes).
+//
+// No failure here stops the fleet. Lines that cannot be written wait in memory, the host
+// warns, and whatever is lost is copied from other voters later.
+package audit
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+
+	"fleet/node/lib/private"
+)
+
+// Dir is the trail's directory in the data directory. It is part of the quorum store, so that
+// it is set aside with a log that lost a forced recovery.
+const Dir = "quorum/audit"
+
+// maxUnwritten limits the bytes that wait in memory while files cannot be written.
+const maxUnwritten = 32 << 20
+
+// Store holds the lines in one file per segment. It is safe for concurrent use.
+type Store struct {
+	dir  string
+	wake chan struct{}
+
+	disk sync.RWMutex // held to read or change files; taken before mu
+
+	mu        sync.Mutex // guards what follows
+	files     map[uint64]file
+	recent    map[uint64]*recent
+	unwritten int    // bytes
+	start     uint64 // earlier segments were deleted on purpose
+	err       error  // of the last write
+}
+
+type file struct {
+	size     int64
+	sealed   bool // complete and compressed
+	unsynced bool
+}
+
+// recent is what Append received for a segment. It stays until it is written and a later one begins.
+type recent struct {
+	lines     segment
+	unwritten []int // positions
+	next      int   // the position that can be appended to the file; 0 if that is unknown
+}
+
+// Open returns the store in a directory, which is created with the first line.
+func Open(dir string) *Store {
+	s := &Store{dir: dir, wake: make(chan struct{}, 1), recent: map[uint64]*recent{}}
+	s.scan()
+	return s
+}
+
+// Append takes a line from the state machine.
+func (s *Store) Append(seq uint64, line []byte) {
+	k, at := place(seq)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.files[k].sealed || k < s.start || s.unwritten > maxUnwritten {
+		return
+	}
+	r := s.recent[k]
+	if r == nil {
+		r = new(recent)
+		s.recent[k] = r
+	}
+	r.lines[at], r.unwritten = line, append(r.unwritten, at)
+	s.unwritten += len(line)
+	select {
+	case s.wake <- struct{}{}:
+	default:
+	}
+}
+
+// Flush writes the lines that wait in memory. After a crash the log repeats them, so only
+// Sync waits for the disk.
+func (s *Store) Flush() error {
+	s.disk.Lock()
+	defer s.disk.Unlock()
+	s.mu.Lock()
+	waiting := slices.Sorted(maps.Keys(s.recent))
+	s.mu.Unlock()
+	var err error
+	for i, k := range waiting {
+		if err = s.flush(k, i == len(waiting)-1); err != nil {
+			break
+		}
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.err = err
+	return err
+}
+
+func (s *Store) flush(k uint64, newest bool) error {
+	s.mu.Lock()
+	r := s.recent[k]
+	positions, next := slices.Clone(r.unwritten), r.next
+	var text []byte
+	appendable := next > 0
+	for i, at := range positions {
+		appendable = appendable && at == next+i
+		text = append(append(text, r.lines[at]...), '\n')
+	}
+	r.next = 0 // a failed write may leave half a line
+	s.mu.Unlock()
+
+	if len(positions) > 0 {
+		if !appendable || s.appendFile(k, text) != nil {
+			lines, _ := s.load(k) // keep what is readable; the rest is copied from other voters
+			if err := s.save(k, lines); err != nil {
+				return err
+			}
+		} else if next+len(positions) == SegmentLines {
+			if lines, err := s.loadFile(k); err == nil && lines.whole(SegmentLines) {
+				_ = s.save(k, lines) // Keeper.fill tries again
+			}
+		}
+		next = slices.Max(positions) + 1
+	}
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.unwritten -= len(text) - len(positions)
+	r.unwritten, r.next = r.unwritten[len(positions):], next
+	if !newest && len(r.unwritten) == 0 {
+		delete(s.recent, k)
+	}
+	return nil
+}
+
+func (s *Store) appendFile(k uint64, text []byte) error {
+	s.mu.Lock()
+	known := s.files[k]
+	s.mu.Unlock()
+	f, err := os.OpenFile(s.path(k, false), os.O_WRONLY|os.O_APPEND, 0)
+	if err != nil {
+		return err
+	}
+	_, err = f.Write(text)
+	if err = errors.Join(err, f.Close()); err == nil {
+		s.mu.Lock()
+		s.files[k] = file{size: known.size + int64(len(text)), unsynced: true}
+		s.mu.Unlock()
+	}
+	return err
+}
+
+// save replaces the file of a segment, and compresses it if it is complete.
+func (s *Store) save(k uint64, lines *segment) error {
+	text, sealed := lines.text(), lines.whole(SegmentLines)
+	if sealed {
+		text = compress(text)
+	}
+	// Not MkdirAll: a quorum store that was set aside must not reappear.
+	if err := os.Mkdir(s.dir, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
+		return err
+	}
+	if err := private.Replace(s.path(k, sealed), text, 0o600); err != nil {
+		return err
+	}
+	s.mu.Lock()
+	s.files[k] = file{size: int64(len(text)), sealed: sealed}
+	s.mu.Unlock()
+	return remove(s.path(k, !sealed))
+}
+
+func remove(path string) error {
+	if err := os.Remove(path); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return nil
+}
+
+// Sync makes all lines durable. Err reports a failure.
+func (s *Store) Sync() {
+	err := s.Flush()
+	s.disk.Lock()
+	defer s.disk.Unlock()
+	for _, k := range s.Segments() {
+		if s.file(k).unsynced {
+			f, openErr := os.OpenFile(s.path(k, false), os.O_WRONLY, 0)
+			if err = cmp.Or(err, openErr); openErr == nil {
+				err = cmp.Or(err, f.Sync(), f.Close())
+			}
+		}
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.err = err
+}
+
+// Err returns the error of the last write.
+func (s *Store) Err() error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.err
+}
+
+// Used returns the size of the files.
+func (s *Store) Used() (size int64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, f := range s.files {
+		size += f.size
+	}
+	return size
+}
+
+// Start returns the first line that this voter means to keep.
+func (s *Store) Start() uint64 {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return FirstLine(s.start)
+}
+
+// Segments lists those that have a file or lines in memory, oldest first.
+func (s *Store) Segments() []uint64 {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	all := slices.AppendSeq(slices.Collect(maps.Keys(s.files)), maps.Keys(s.recent))
+	slices.Sort(all)
+	return slices.Compact(all)
+}
+
+func (s *Store) file(k uint64) file {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.files[k]
+}
+
+const startFile = "start"
+
+// path names a file after its first line.
+func (s *Store) path(k uint64, sealed bool) string {
+	name := fmt.Sprintf("%012d.jsonl", FirstLine(k))
+	if sealed {
+		name += ".zst"
+	}
+	return filepath.Join(s.dir, name)
+}
+
+// scan reads the directory, in which an administrator may have added or deleted files.
+func (s *Store) scan() {
+	s.disk.Lock()
+	defer s.disk.Unlock()
+	entries, _ := os.ReadDir(s.dir) // the next write reports the error
+	files := map[uint64]file{}
+	for _, e := range entries {
+		var first uint64
+		if _, err := fmt.Sscanf(e.Name(), "%12d.jsonl", &first); err != nil || first == 0 {
+			continue
+		}
+		k, _ := place(first)
+		sealed := e.Name() == filepath.Base(s.path(k, true))
+		if info, err := e.Info(); err == nil && (sealed || e.Name() == filepath.Base(s.path(k, false))) {
+			files[k] = file{size: info.Size(), sealed: sealed, unsynced: !sealed} // a sealed file sorts last, and wins
+		}
+	}
+	var start uint64
+	text, _ := os.ReadFile(filepath.Join(s.dir, startFile))
+	if _, err := fmt.Fscan(bytes.NewReader(text), &start); err != nil || start == 0 {
+		start = 1
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	k, _ := place(start)
+	s.files, s.start = files, max(s.start, k)
+}
+
+// deleteBefore deletes the segments before one, for good.
+func (s *Store) deleteBefore(start uint64) error {
+	s.disk.Lock()
+	defer s.disk.Unlock()
+	s.mu.Lock()
+	s.start = max(s.start, start)
+	s.mu.Unlock()
+	for _, k := range s.Segments() {
+		if k >= start {
+			break
+		}
+		if err := cmp.Or(remove(s.path(k, true)), remove(s.path(k, false))); err != nil {
+			return err
+		}
+		s.mu.Lock()
+		delete(s.files, k)
+		s.mu.Unlock()
+	}
+	return private.Replace(filepath.Join(s.dir, startFile), fmt.Appendln(nil, s.Start()), 0o600)
+}

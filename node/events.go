@@ -1,0 +1,3 @@
+package node
+
+func (h quorumHalf) eventParts() []namedPart { return nil }

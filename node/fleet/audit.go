@@ -1,0 +1,93 @@
+package fleet
+
+// AuditKind classifies a line of the audit trail.
+type AuditKind string
+
+// Kinds of lines.
+const (
+	AuditChange  AuditKind = "change"  // someone changed the fleet or sent a command
+	AuditSession AuditKind = "session" // a session was requested or ended
+	AuditRead    AuditKind = "read"    // someone read secrets, a backup or a recording
+	AuditDenial  AuditKind = "denial"
+	AuditEvent   AuditKind = "event" // a result, or something that voters observed
+)
+
+// Actions that are not the name of an API operation. Their details are described in
+// docs/internals/formats.md.
+const (
+	ActionStartAudit    = "StartAudit"
+	ActionJoin          = "JoinFleet"
+	ActionLeave         = "LeaveFleet"
+	ActionChangeAddress = "ChangeAddress"
+	ActionChangeTrust   = "ChangeTrust"
+	ActionRaiseLevel    = "RaiseFeatureLevel"
+	ActionGossipKey     = "ChangeGossipKey"
+	ActionSecretKey     = "ChangeSecretKey"
+
+	ActionStartSession = "StartSession"
+	ActionEndSession   = "EndSession"
+	ActionHostResult   = "HostResult" // the final state of a command on some hosts
+	ActionEndCommand   = "EndCommand"
+	ActionExecution    = "Execution"     // a run of a window, or a rollout, changed its status
+	ActionStep         = "ExecutionStep" // so did one of its steps
+
+	ActionHostLost       = "HostLost"
+	ActionHostBack       = "HostBack"
+	ActionWarning        = "Warning"
+	ActionWarningCleared = "WarningCleared"
+	ActionCompliance     = "Compliance"
+	ActionAssociation    = "AssociationStatus"
+
+	ActionCopyAudit = "CopyAuditLines" // a voter copied missing lines from others
+	ActionLoseAudit = "LoseAuditLines" // a voter had too many unrecorded activities
+)
+
+// Outcomes other than the status of a command or execution.
+const (
+	OutcomeSuccess = "Success"
+	OutcomeFailed  = "Failed"
+	OutcomeDenied  = "Denied"
+)
+
+// RootOperator stands for the root key where an operator's name is expected.
+const RootOperator = "(root-key)"
+
+// Activity is one thing that happened. It never holds the value of a stored parameter.
+type Activity struct {
+	Kind     AuditKind    `msgpack:"k" json:"Kind"`
+	Action   string       `msgpack:"a" json:"Action"`
+	Outcome  string       `msgpack:"r,omitempty" json:"Outcome,omitempty"`
+	Operator OperatorName `msgpack:"o,omitempty" json:"Operator,omitempty"`
+	Parent   OperatorName `msgpack:"p,omitempty" json:"Parent,omitempty"`  // who issued the lease that Operator names
+	Address  string       `msgpack:"s,omitempty" json:"Address,omitempty"` // of the client, as the voter saw it
+	Target   string       `msgpack:"t,omitempty" json:"Target,omitempty"`  // the name or ID of the object
+	Count    int          `msgpack:"n,omitempty" json:"Count,omitempty"`   // set if the line stands for several activities
+
+	Hosts      []AuditHost       `msgpack:"h,omitempty" json:"Hosts,omitempty"`
+	Detail     map[string]string `msgpack:"d,omitempty" json:"Detail,omitempty"`
+	Parameters map[string]string `msgpack:"-" json:"Parameters,omitempty"` // of a command; line feeds separate the items of a list
+}
+
+// AuditHost is a host with the name that it had at the time.
+type AuditHost struct {
+	ID   NodeID `msgpack:"i" json:"InstanceId"`
+	Name string `msgpack:"n" json:"Name"`
+}
+
+// AuditRecord is one line of the audit trail.
+type AuditRecord struct {
+	Seq  uint64 `json:"Seq"`  // counts the lines from 1
+	Time string `json:"Time"` // fleet time in AuditTimeLayout; it never decreases
+	Activity
+
+	// Voter is set if one voter reported the activity. Without it, every voter derived the
+	// line from a log entry.
+	Voter    NodeID `json:"Voter,omitempty"`
+	Observed string `json:"Observed,omitempty"` // when it happened, if the report was delayed
+
+	Index uint64 `json:"Index"` // of the log entry
+	Prev  string `json:"Prev"`  // SHA-256 of the previous line, without its line feed
+}
+
+// AuditTimeLayout is the form of times in the audit trail. They are UTC and sort as text.
+const AuditTimeLayout = "2006-01-02T15:04:05.000Z"

@@ -1,0 +1,139 @@
+package fleet
+
+// NotificationType is the definition type of notifications.
+const NotificationType = "Notification"
+
+// Notification sends events to exactly one sink. Fields that are marked secret hold a
+// reference such as {{ssm-secure:/alerts/token}}.
+type Notification struct {
+	Description string `json:"Description,omitempty"`
+
+	// An event is sent if it matches a preset in On, or Pattern. The end of a command that
+	// names the notification is always sent.
+	On      []string `json:"On,omitempty"`
+	Pattern string   `json:"Pattern,omitempty"` // an EventBridge pattern, in JSON
+
+	Webhook *WebhookSink `json:"Webhook,omitempty"`
+	Slack   *SlackSink   `json:"Slack,omitempty"`
+	Mail    *MailSink    `json:"Mail,omitempty"`
+	Syslog  *SyslogSink  `json:"Syslog,omitempty"`
+	S3      *S3Sink      `json:"S3,omitempty"`
+
+	CA    string `json:"CA,omitempty"`    // PEM certificates that replace the system's roots
+	Proxy string `json:"Proxy,omitempty"` // a URL, a secret, or "none"; by default the agent's environment decides
+}
+
+// WebhookSink posts each event as JSON.
+type WebhookSink struct {
+	URL           string `json:"URL"`                     // can be a secret
+	SigningKey    string `json:"SigningKey,omitempty"`    // secret
+	Authorization string `json:"Authorization,omitempty"` // secret; the value of that header
+}
+
+// SlackSink posts digests to a Slack-compatible incoming webhook.
+type SlackSink struct {
+	URL string `json:"URL"` // can be a secret
+}
+
+// MailSink sends digests by SMTP.
+type MailSink struct {
+	Server   string   `json:"Server"` // smtp://HOST:PORT with STARTTLS, smtps://, or smtp+insecure://
+	From     string   `json:"From"`
+	To       []string `json:"To"`
+	User     string   `json:"User,omitempty"`
+	Password string   `json:"Password,omitempty"` // secret
+}
+
+// SyslogSink sends each event as an RFC 5424 message.
+type SyslogSink struct {
+	Server string `json:"Server"` // tls://HOST:PORT, tcp:// or udp://
+}
+
+// S3Sink stores events, and optionally output and recordings, in a bucket.
+type S3Sink struct {
+	Location  string `json:"Location"`           // s3://BUCKET/PREFIX
+	Endpoint  string `json:"Endpoint,omitempty"` // by default that of AWS for Region
+	Region    string `json:"Region,omitempty"`
+	AccessKey string `json:"AccessKey"` // can be a secret
+	SecretKey string `json:"SecretKey"` // secret
+
+	Output     bool `json:"Output,omitempty"`     // of all commands, not only those that name the notification
+	Recordings bool `json:"Recordings,omitempty"` // they stay encrypted to the auditors
+}
+
+// Delivery is the committed progress of a notification. Times are Unix nanoseconds.
+type Delivery struct {
+	Name    string `msgpack:"n"`
+	Created uint64 `msgpack:"c"` // log index; tells it from an earlier notification of that name
+	Seq     uint64 `msgpack:"q"` // all audit lines up to this one are handled
+
+	Sent     uint64 `msgpack:"e,omitempty"` // events
+	LastSent int64  `msgpack:"l,omitempty"`
+
+	// These are set while the next message is being retried.
+	FailingSince int64  `msgpack:"f,omitempty"`
+	Error        string `msgpack:"x,omitempty"`
+
+	Failures []DeliveryFailure `msgpack:"p,omitempty"` // the most recent, oldest first
+}
+
+// DeliveryFailure is a period in which a sink failed, or something that was not delivered.
+type DeliveryFailure struct {
+	Since    int64  `msgpack:"s"`
+	Until    int64  `msgpack:"u"`
+	Attempts int    `msgpack:"a"`
+	Error    string `msgpack:"x"`
+	Dropped  bool   `msgpack:"d,omitempty"` // it will not be sent again
+	First    uint64 `msgpack:"f"`           // the audit lines that it concerns
+	Last     uint64 `msgpack:"l"`
+}
+
+// DescribeNotificationsRequest asks for the notifications that the caller may read.
+type DescribeNotificationsRequest struct {
+	Name string `json:"Name,omitempty"` // only this one
+}
+
+// DescribeNotificationsResult lists them by name.
+type DescribeNotificationsResult struct {
+	Notifications []NotificationView `json:"Notifications"`
+}
+
+// NotificationView is a notification with the state of its delivery.
+type NotificationView struct {
+	Name    string       `json:"Name"`
+	Version uint32       `json:"Version"`
+	Owner   OperatorName `json:"Owner"`
+	Notification
+
+	Problem string `json:"Problem,omitempty"` // why it sends nothing, such as a removed owner or secret
+
+	Sent         uint64  `json:"Sent"`
+	LastSent     Instant `json:"LastSent,omitempty"`
+	FailingSince Instant `json:"FailingSince,omitempty"`
+	Error        string  `json:"Error,omitempty"`
+	Backlog      uint64  `json:"Backlog"` // audit lines that wait while it fails; not all of them match
+
+	Failures []DeliveryFailureView `json:"Failures"` // newest first
+}
+
+// DeliveryFailureView is a DeliveryFailure in the API.
+type DeliveryFailureView struct {
+	Since    Instant `json:"Since"`
+	Until    Instant `json:"Until"`
+	Attempts int     `json:"Attempts"`
+	Error    string  `json:"Error"`
+	Dropped  bool    `json:"Dropped"`
+	FirstSeq uint64  `json:"FirstSeq"`
+	LastSeq  uint64  `json:"LastSeq"`
+}
+
+// TestNotificationRequest sends a test event to a notification's sink, from the leader.
+type TestNotificationRequest struct {
+	Name string `json:"Name"`
+}
+
+// TestNotificationResult confirms that the sink accepted it.
+type TestNotificationResult struct {
+	EventId string `json:"EventId"`
+	Voter   string `json:"Voter"` // that sent it
+}

@@ -1,0 +1,24 @@
+package rpc
+
+import "fleet/raftfsm/entry"
+
+// NoteRequest gives the leader what the caller observed, for the audit trail.
+type NoteRequest struct {
+	Notes []entry.Note `msgpack:"n"`
+}
+
+// AuditLinesRequest asks for one segment of the audit trail.
+type AuditLinesRequest struct {
+	Segment uint64 `msgpack:"s"`
+}
+
+// AuditLinesResponse holds the lines of that segment that the voter has, each with a line feed.
+type AuditLinesResponse struct {
+	Lines []byte `msgpack:"l"`
+}
+
+// TestSinkRequest asks the leader to send a test event to a notification's sink.
+type TestSinkRequest struct {
+	Name string `msgpack:"n"`
+	ID   string `msgpack:"i"` // of the event
+}

@@ -1,0 +1,204 @@
+package raftfsm
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"fleet/node/fleet"
+	"fleet/node/lib/wire"
+	"fleet/node/spec/policy"
+	"fleet/raftfsm/entry"
+	"fleet/raftfsm/state"
+)
+
+// describeChanges records new commands, final results and the progress of executions. It
+// compares rows, so it sees them whichever kind of entry changed them.
+func (s *step) describeChanges(changes state.Changes, asked fleet.Activity) {
+	for _, c := range changes.Executions {
+		if c.After != nil && c.After.Open() {
+			s.describeExecution(c)
+		}
+	}
+	for _, c := range changes.Commands {
+		if c.Before == nil && c.After != nil {
+			s.describeCommand(c.After, asked)
+		}
+	}
+	for _, c := range changes.Shards {
+		if c.After != nil {
+			s.describeResults(c.After)
+		}
+	}
+	for _, c := range changes.Commands {
+		if c.After != nil && !c.After.Open() && (c.Before == nil || c.Before.Open()) {
+			s.describeEnd(c.After)
+		}
+	}
+	for _, c := range changes.Executions {
+		if c.After != nil && !c.After.Open() {
+			s.describeExecution(c)
+		}
+	}
+}
+
+// isSession also compares the content, because any document can be sent under a built-in name.
+func (s *step) isSession(c *fleet.Command) bool {
+	if c.DocumentName != entry.SessionDocument {
+		return false
+	}
+	signed := s.Request(entry.KindSendCommand, string(c.ID))
+	if signed == nil {
+		return false
+	}
+	req, err := entry.ParseSendCommand(signed.Request)
+	return err == nil && req.Permission().Operation == entry.StartSession
+}
+
+// aboutCommand returns what all lines about a command have, so that each can be read alone.
+func aboutCommand(c *fleet.Command, action string) fleet.Activity {
+	return fleet.Activity{
+		Kind: fleet.AuditEvent, Action: action, Operator: c.Operator, Target: string(c.ID),
+		Detail: detail{"Document": c.DocumentName, "Requested": auditTime(c.Created), "Execution": c.Execution, "RunAs": c.RunAs},
+	}
+}
+
+func (s *step) describeCommand(c *fleet.Command, asked fleet.Activity) {
+	a := aboutCommand(c, entry.KindSendCommand.Operation())
+	a.Kind, a.Outcome, a.Parent, a.Address = fleet.AuditChange, fleet.OutcomeSuccess, asked.Parent, asked.Address
+	if s.isSession(c) {
+		a.Kind, a.Action = fleet.AuditSession, fleet.ActionStartSession
+	}
+	var selectors []string
+	for _, t := range c.Selectors {
+		if t.Key != "InstanceIds" || slices.Contains(t.Values, "*") {
+			selectors = append(selectors, t.Key+"="+strings.Join(t.Values, ","))
+		}
+	}
+	delete(a.Detail, "Requested")
+	a.Detail["Version"], a.Detail["SHA256"], a.Detail["Comment"] = c.DocumentVersion, c.Document.String(), c.Comment
+	a.Detail["Selectors"], a.Detail["HostCount"], a.Detail["Expires"] = strings.Join(selectors, " "), fmt.Sprint(len(c.Targets)), auditTime(c.Expires)
+	a.Detail["Notify"] = strings.Join(c.Notify, ",")
+	a.Hosts = AuditHosts(s.View, c.Targets[:min(len(c.Targets), entry.MaxLineHosts)]...)
+
+	var parameters map[string][]string
+	if err := wire.Unmarshal(c.Parameters, &parameters); err != nil {
+		panic(err) // newCommand encoded them
+	}
+	a.Parameters = make(map[string]string, len(parameters))
+	for name, values := range parameters {
+		if !slices.Contains(unaudited, name) {
+			a.Parameters[name] = strings.Join(values, "\n")
+		}
+	}
+	s.record(a)
+}
+
+// unaudited parameters carry the contents of stored definitions, including encrypted secrets.
+var unaudited = []string{policy.CarriedDocuments, policy.CarriedParameters, policy.CarriedTypes, "Baselines"}
+
+// describeResults groups the rows that this entry ended by their result.
+func (s *step) describeResults(shard *state.Shard) {
+	type result struct {
+		state  fleet.InvocationState
+		code   int32
+		reason string
+	}
+	var order []result
+	var c *fleet.Command
+	hosts := map[result][]fleet.NodeID{}
+	for i := range shard.Rows {
+		row := &shard.Rows[i]
+		if row.Decided != s.index {
+			continue
+		}
+		if c == nil {
+			if c = s.Command(shard.Command); s.isSession(c) {
+				return // describeEnd says it all
+			}
+		}
+		r := result{row.State, row.Code, row.Reason}
+		if hosts[r] == nil {
+			order = append(order, r)
+		}
+		hosts[r] = append(hosts[r], c.Targets[row.Index])
+	}
+	for _, r := range order {
+		for some := range slices.Chunk(hosts[r], entry.MaxLineHosts) {
+			a := aboutCommand(c, fleet.ActionHostResult)
+			a.Outcome, a.Hosts = r.state.Status(), AuditHosts(s.View, some...)
+			a.Detail["StatusDetails"], a.Detail["ExitCode"], a.Detail["Reason"] = r.state.Details(), fmt.Sprint(r.code), r.reason
+			s.record(a)
+		}
+	}
+}
+
+// describeEnd names the hosts on which the command did not succeed.
+func (s *step) describeEnd(c *fleet.Command) {
+	a := aboutCommand(c, fleet.ActionEndCommand)
+	a.Outcome, a.Detail["StatusDetails"] = c.Status()
+	if s.isSession(c) {
+		a.Kind, a.Action, a.Hosts = fleet.AuditSession, fleet.ActionEndSession, AuditHosts(s.View, c.Targets...)
+		if row := s.Invocation(c.ID, 0); row != nil {
+			a.Detail["Reason"] = row.Reason
+		}
+		s.record(a)
+		return
+	}
+	succeeded := c.Count(fleet.Success)
+	a.Detail["HostCount"], a.Detail["Succeeded"], a.Detail["Comment"] = fmt.Sprint(len(c.Targets)), fmt.Sprint(succeeded), c.Comment
+	a.Detail["Expires"], a.Detail["Notify"] = auditTime(c.Expires), strings.Join(c.Notify, ",")
+	if succeeded < len(c.Targets) {
+		for _, row := range s.Invocations(c.ID) {
+			if row.State != fleet.Success && len(a.Hosts) < entry.MaxLineHosts {
+				a.Hosts = append(a.Hosts, AuditHosts(s.View, c.Targets[row.Index])...)
+			}
+		}
+	}
+	s.record(a)
+}
+
+func (s *step) describeExecution(change state.Change[state.Execution]) {
+	e, before := &change.After.Execution, &fleet.Execution{}
+	if change.Before != nil {
+		before = &change.Before.Execution
+	}
+	about := func(action string, status fleet.ExecutionStatus, reason string, n fleet.HostCounts) fleet.Activity {
+		a := fleet.Activity{
+			Kind: fleet.AuditEvent, Action: action, Outcome: string(status), Operator: e.Owner, Target: e.Name,
+			Detail: detail{"Type": e.Type, "Execution": e.ID, "StartedBy": string(e.StartedBy), "Reason": reason},
+		}
+		for key, count := range map[string]int{
+			"Version": int(e.Version), "Succeeded": n.Succeeded, "Failed": n.Failed, "Offline": n.Offline, "NotStarted": n.NotStarted, "Partial": n.Partial,
+		} {
+			if count != 0 {
+				a.Detail[key] = fmt.Sprint(count)
+			}
+		}
+		return a
+	}
+	whole := func() {
+		a := about(fleet.ActionExecution, e.Status, e.Reason, e.Hosts.Counts)
+		a.Detail["Due"], a.Detail["Started"] = auditTime(e.Due), auditTime(e.Started)
+		unwell := slices.Concat(e.Hosts.Failed, e.Hosts.Offline) // the counts say where one list ends
+		a.Hosts = AuditHosts(s.View, unwell[:min(len(unwell), entry.MaxLineHosts)]...)
+		s.record(a)
+	}
+	if e.Status != before.Status && e.Open() {
+		whole()
+	}
+	for i, step := range e.Steps {
+		if i < len(before.Steps) && before.Steps[i].Status == step.Status {
+			continue
+		}
+		a := about(fleet.ActionStep, step.Status, step.Reason, step.Counts)
+		a.Detail["Step"], a.Detail["Task"], a.Detail["Command"], a.Detail["Started"] = fmt.Sprint(i+1), step.Task, string(step.Command), auditTime(step.Started)
+		if step.Canaries {
+			a.Detail["Canaries"] = "true"
+		}
+		s.record(a)
+	}
+	if e.Status != before.Status && !e.Open() {
+		whole()
+	}
+}

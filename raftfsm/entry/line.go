@@ -1,0 +1,111 @@
+package entry
+
+import (
+	"maps"
+	"slices"
+	"strconv"
+	"unicode/utf8"
+
+	"fleet/node/fleet"
+)
+
+// Voters of different releases must write identical audit lines. encoding/json does not
+// promise that, so this file encodes them.
+
+// Limits of an audit line. Text limits count encoded bytes.
+const (
+	MaxLine      = 28 << 10
+	MaxLineHosts = 64
+	MaxLineText  = 4096 // of Target, and of one value of Detail or Parameters
+
+	maxLineWord = 128 // of other fields and of keys
+	maxLineName = 64  // of a host's name
+	maxLineKeys = 24
+	maxLineMap  = 5 << 10 // later keys and values of a map become short
+	shortText   = 40
+)
+
+// Truncated ends text that was too long for a line.
+const Truncated = "…"
+
+// EncodeLine returns a record as one line of JSON, without a line feed. It truncates what
+// exceeds the limits, and replaces invalid UTF-8.
+func EncodeLine(r *fleet.AuditRecord) []byte {
+	b := strconv.AppendUint(append(make([]byte, 0, 512), `{"Seq":`...), r.Seq, 10)
+	field := func(key, value string, limit int) {
+		if value != "" {
+			b = appendText(append(append(append(b, `,"`...), key...), `":`...), value, limit)
+		}
+	}
+	field("Time", r.Time, maxLineWord)
+	field("Kind", string(r.Kind), shortText)
+	field("Action", r.Action, maxLineWord)
+	field("Outcome", r.Outcome, shortText)
+	field("Operator", string(r.Operator), maxLineWord)
+	field("Parent", string(r.Parent), maxLineWord)
+	field("Address", r.Address, maxLineWord)
+	field("Target", r.Target, MaxLineText)
+	if r.Count != 0 {
+		b = strconv.AppendInt(append(b, `,"Count":`...), int64(r.Count), 10)
+	}
+	if len(r.Hosts) > 0 {
+		b = append(b, `,"Hosts":[`...)
+		for _, h := range r.Hosts[:min(len(r.Hosts), MaxLineHosts)] {
+			b = appendText(append(b, `{"InstanceId":`...), string(h.ID), 20)
+			b = append(appendText(append(b, `,"Name":`...), h.Name, maxLineName), `},`...)
+		}
+		b[len(b)-1] = ']'
+	}
+	b = appendMap(b, `,"Detail":{`, r.Detail)
+	b = appendMap(b, `,"Parameters":{`, r.Parameters)
+	field("Voter", string(r.Voter), shortText)
+	field("Observed", r.Observed, shortText)
+	b = strconv.AppendUint(append(b, `,"Index":`...), r.Index, 10)
+	field("Prev", r.Prev, maxLineWord)
+	return append(b, '}')
+}
+
+// appendMap leaves out empty values.
+func appendMap(b []byte, opening string, m map[string]string) []byte {
+	start, written := len(b), 0
+	for _, key := range slices.Sorted(maps.Keys(m)) {
+		if m[key] == "" || written == maxLineKeys {
+			continue
+		}
+		if written++; written == 1 {
+			b = append(b, opening...)
+		}
+		b = append(appendText(b, key, max(shortText, min(maxLineWord, maxLineMap-(len(b)-start)))), ':')
+		b = append(appendText(b, m[key], max(shortText, min(MaxLineText, maxLineMap-(len(b)-start)))), ',')
+	}
+	if written > 0 {
+		b[len(b)-1] = '}'
+	}
+	return b
+}
+
+// appendText appends a JSON string that has no control character, line separator or
+// change of writing direction.
+func appendText(b []byte, text string, limit int) []byte {
+	const hex = "0123456789abcdef"
+	b = append(b, '"')
+	start := len(b)
+	for _, r := range text {
+		before := len(b)
+		switch {
+		case r == '"' || r == '\\':
+			b = append(b, '\\', byte(r))
+		case r == '\n':
+			b = append(b, `\n`...)
+		case r < 0x20, r >= 0x7f && r < 0xa0, r >= 0x2028 && r <= 0x202e, r >= 0x2066 && r <= 0x2069:
+			b = append(b, '\\', 'u', hex[r>>12], hex[r>>8&15], hex[r>>4&15], hex[r&15])
+		default:
+			b = utf8.AppendRune(b, r)
+		}
+		if len(b)-start > limit {
+			b = append(b[:before], Truncated...)
+			break
+		}
+	}
+	return append(b, '"')
+}

@@ -1,0 +1,116 @@
+package state
+
+import (
+	"strings"
+
+	"fleet/node/fleet"
+)
+
+// Audit is the end of the audit trail. The lines are in files beside the log; because their
+// hash is in the state, voters that agree on the state agree on the trail.
+type Audit struct {
+	Seq  uint64       `msgpack:"q"` // of the last line; 0 before the first
+	Hash fleet.Digest `msgpack:"h"` // of the last line
+
+	Conditions int        `msgpack:"-"`           // how many there are
+	Noted      []LastNote `msgpack:"n,omitempty"` // ascending by voter
+}
+
+// LastNote identifies the last accepted note of a voter.
+type LastNote struct {
+	Voter fleet.NodeID `msgpack:"v"`
+	At    int64        `msgpack:"t"`
+}
+
+// Condition is a lasting observation that the trail has reported.
+type Condition struct {
+	Key   string `msgpack:"k"`
+	Value string `msgpack:"v"`
+	Since int64  `msgpack:"s"` // stamp
+}
+
+// Audit returns the end of the trail.
+func (v View) Audit() Audit {
+	if a := first[Audit](v, "audit", "id", ""); a != nil {
+		return *a
+	}
+	return Audit{}
+}
+
+// WatchAudit is closed when the trail grows.
+func (v View) WatchAudit() <-chan struct{} { return v.watch("audit") }
+
+// PutAudit sets the end of the trail.
+func (t *Txn) PutAudit(a Audit) { t.put("audit", &a) }
+
+// Condition returns a condition, or nil.
+func (v View) Condition(key string) *Condition { return first[Condition](v, "conditions", "id", key) }
+
+// Conditions returns those whose keys have a prefix, by key.
+func (v View) Conditions(prefix string) []*Condition {
+	it, err := v.begin().LowerBound("conditions", "id", prefix)
+	if err != nil {
+		panic(err) // the schema is a constant
+	}
+	var found []*Condition
+	for row := it.Next(); row != nil && strings.HasPrefix(row.(*Condition).Key, prefix); row = it.Next() {
+		found = append(found, row.(*Condition))
+	}
+	return found
+}
+
+// PutCondition adds or replaces a condition.
+func (t *Txn) PutCondition(c *Condition) { t.put("conditions", c) }
+
+// DeleteCondition removes a condition.
+func (t *Txn) DeleteCondition(c *Condition) { t.remove("conditions", c) }
+
+// Delivery returns the progress of a notification, or nil.
+func (v View) Delivery(name string) *fleet.Delivery {
+	return first[fleet.Delivery](v, "deliveries", "id", name)
+}
+
+// Deliveries returns the progress of all notifications, by name.
+func (v View) Deliveries() []*fleet.Delivery { return all[fleet.Delivery](v, "deliveries", "id") }
+
+// PutDelivery adds or replaces the progress of a notification.
+func (t *Txn) PutDelivery(d *fleet.Delivery) { t.put("deliveries", d) }
+
+// DeleteDelivery removes it.
+func (t *Txn) DeleteDelivery(d *fleet.Delivery) { t.remove("deliveries", d) }
+
+// Change is a row before and after a transaction. A nil pointer means that it does not exist.
+type Change[T any] struct{ Before, After *T }
+
+// Changes lists what a transaction changed in the tables that the audit trail follows. The
+// order is that of the writes.
+type Changes struct {
+	Commands   []Change[fleet.Command]
+	Shards     []Change[Shard]
+	Executions []Change[Execution]
+}
+
+// Track makes the transaction remember its changes.
+func (t *Txn) Track() { t.txn.TrackChanges() }
+
+// Changes returns the changes since Track.
+func (t *Txn) Changes() (all Changes) {
+	for _, c := range t.txn.Changes() {
+		switch c.Table {
+		case "commands":
+			all.Commands = appendChange(all.Commands, c.Before, c.After)
+		case "shards":
+			all.Shards = appendChange(all.Shards, c.Before, c.After)
+		case "executions":
+			all.Executions = appendChange(all.Executions, c.Before, c.After)
+		}
+	}
+	return all
+}
+
+func appendChange[T any](changes []Change[T], before, after any) []Change[T] {
+	var c Change[T]
+	c.Before, _ = before.(*T)
+	c.After, _ = after.(*T)
+	return append(changes, c)
+}
