@@ -34,11 +34,15 @@ func (c *call) scopeIn(store *state.Store) (*scope, error) {
 	if err != nil {
 		return nil, err
 	}
+	return newScope(store, by), nil
+}
+
+func newScope(store *state.Store, by *fleet.Operator) *scope {
 	s := &scope{store: store, trust: store.Trust(), by: by, may: policy.Of(by)}
 	if s.all = s.may.Has(policy.ReadFleet); !s.all && !s.may.Unlimited(policy.ReadHosts) {
 		s.readable = s.hostTest(policy.Request{Operation: policy.ReadHosts})
 	}
-	return s, nil
+	return s
 }
 
 // readScope sets c.scope to a snapshot with the consistency that the caller asked for.

@@ -1,0 +1,157 @@
+// Package events renders lines of the audit trail as events in EventBridge's envelope, and
+// observes what the log does not record: lost hosts and status warnings.
+package events
+
+import (
+	"encoding/json"
+	"fmt"
+	"maps"
+	"strconv"
+	"time"
+
+	"fleet/node/fleet"
+	"fleet/raftfsm/state"
+)
+
+// Sources of events.
+const (
+	SourceSSM   = "aws.ssm"
+	SourceFleet = "fleet"
+)
+
+// Detail types that SSM does not have.
+const (
+	TypeHost    = "Host State Change"
+	TypeWarning = "Status Warning"
+	TypeSession = "Session State Change"
+	TypeRollout = "Rollout State Change"
+	TypeTest    = "Test Notification"
+	TypeAudit   = "Audit Record"
+)
+
+// The account and region are those of the ARNs that applications get for parameters.
+const (
+	account = "000000000000"
+	region  = "fleet"
+)
+
+// Event is an event with its origin.
+type Event struct {
+	fleet.Event
+	Record *fleet.AuditRecord // shared by the events of a line
+	Host   fleet.NodeID       // set if it concerns one host
+}
+
+// Line is a parsed line of the audit trail. A reader with limited permissions gets the events
+// of a copy whose Record has only what they may see. Those keep their IDs.
+type Line struct {
+	Record *fleet.AuditRecord
+
+	view state.View
+	hash fleet.Digest
+}
+
+// Parse decodes a line. The view supplies what a line does not hold, such as labels.
+func Parse(v state.View, line []byte) (Line, error) {
+	l := Line{Record: &fleet.AuditRecord{}, view: v, hash: fleet.Sum(line)}
+	if err := json.Unmarshal(line, l.Record); err != nil {
+		return l, fmt.Errorf("invalid audit line: %w", err)
+	}
+	return l, nil
+}
+
+// Of returns all events of a line.
+func Of(v state.View, line []byte) ([]Event, error) {
+	l, err := Parse(v, line)
+	if err != nil {
+		return nil, err
+	}
+	return append(l.Changes(), l.Audit()...), nil
+}
+
+// Changes returns the events of a line other than its audit record.
+func (l Line) Changes() []Event {
+	switch l.Record.Action {
+	case fleet.ActionCompliance, fleet.ActionAssociation:
+		return l.compliance()
+	}
+	return nil
+}
+
+// Audit returns the line itself as an event, unless it only reports a result or an observation.
+func (l Line) Audit() []Event {
+	if l.Record.Kind == fleet.AuditEvent {
+		return nil
+	}
+	return []Event{l.event(SourceFleet, TypeAudit, l.Record.Action, false, nil, detail{"record": l.Record})}
+}
+
+// Test returns the event that tests a notification's sink.
+func Test(fleetID fleet.ID, id, notification string, now time.Time) fleet.Event {
+	summary := fmt.Sprintf("This is a test of notification %s in fleet %s.", notification, fleetID)
+	return envelope(id, SourceFleet, TypeTest, now, nil, detail{
+		"notification": notification, "fleet-id": string(fleetID), fleet.EventSummary: summary, fleet.EventFailure: false,
+	})
+}
+
+// detail holds only what encoding/json decodes to, so that patterns match an event as they
+// would match its JSON.
+type detail = map[string]any
+
+func envelope(id, source, detailType string, at time.Time, resources []string, d detail) fleet.Event {
+	return fleet.Event{
+		Version: "0", ID: id, DetailType: detailType, Source: source, Account: account, Region: region,
+		Time: at.UTC().Format(time.RFC3339), Resources: append([]string{}, resources...), Detail: d,
+	}
+}
+
+// event returns an event of the line. A line has at most one of each type, or one per host.
+func (l Line) event(source, detailType, summary string, failure bool, resources []string, d detail) Event {
+	d[fleet.EventSummary], d[fleet.EventFailure] = summary, failure
+	at, _ := time.Parse(fleet.AuditTimeLayout, l.Record.Time) // the state machine formatted it
+	return Event{Event: envelope(l.id(detailType), source, detailType, at, resources, d), Record: l.Record}
+}
+
+// hostEvent returns an event about one host, with its name and current labels.
+func (l Line) hostEvent(h fleet.AuditHost, source, detailType, summary string, failure bool, resources []string, d detail) Event {
+	labels := detail{}
+	for key, value := range maps.All(l.labels(h.ID)) {
+		labels[key] = value
+	}
+	d[fleet.EventHostName], d["labels"] = h.Name, labels
+	e := l.event(source, detailType, summary, failure, resources, d)
+	e.ID, e.Host = l.id(detailType+"/"+string(h.ID)), h.ID
+	return e
+}
+
+func (l Line) labels(id fleet.NodeID) map[string]string {
+	if n := l.view.Node(id); n != nil {
+		return n.Labels
+	}
+	if r := l.view.Removal(id); r != nil {
+		return r.Node.Labels
+	}
+	return nil
+}
+
+// id identifies an event by its line and its position in it.
+func (l Line) id(position string) string { return uuid(l.hash.String() + "/" + position) }
+
+// uuid derives a version 4 UUID from text.
+func uuid(text string) string {
+	b := fleet.Sum([]byte(text))
+	b[6], b[8] = b[6]&0x0f|0x40, b[8]&0x3f|0x80
+	return fmt.Sprintf("%x-%x-%x-%x-%x", b[:4], b[4:6], b[6:8], b[8:10], b[10:16])
+}
+
+// number returns a count of the line's detail, or 0.
+func (l Line) number(key string) int {
+	n, _ := strconv.Atoi(l.Record.Detail[key])
+	return n
+}
+
+// arn returns the ARN of an SSM resource such as "document/NAME".
+func arn(resource string) string { return "arn:aws:ssm:" + region + ":" + account + ":" + resource }
+
+// hostARN is the ARN of a host that is not an EC2 instance.
+func hostARN(id fleet.NodeID) string { return arn("managed-instance/" + string(id)) }
