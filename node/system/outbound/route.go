@@ -1,0 +1,221 @@
+package outbound
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"net/netip"
+	"net/url"
+	"regexp"
+	"strings"
+	"syscall"
+	"time"
+)
+
+const (
+	// MaxResponse is the largest response body that a Route's client reads, in bytes.
+	MaxResponse = 1 << 20
+
+	requestTime = 10 * time.Minute // for a whole request, which can be a large upload
+	idleTime    = 30 * time.Second
+)
+
+// Route describes how to reach a server that an operator configured.
+type Route struct {
+	CA string // PEM certificates that replace the system's roots, also for an https proxy
+
+	// Proxy is the URL of an HTTP proxy, or "none". If it is empty, HTTP requests follow the
+	// agent's environment and other connections are direct.
+	Proxy string
+
+	// Confined forbids the addresses of this host and its link, for the server and for Proxy.
+	// Without it, a link-local address is allowed only if it is written literally.
+	Confined bool
+}
+
+// HTTPClient returns a client that keeps connections alive and follows no redirects: it
+// returns the 3xx response. Its errors are *url.Error values, which quote the URL.
+func (r Route) HTTPClient() (*http.Client, error) {
+	config, err := r.TLSConfig("")
+	if err != nil {
+		return nil, err
+	}
+	proxy, err := r.proxy()
+	if err != nil {
+		return nil, err
+	}
+	t := &routed{route: r, proxy: proxy}
+	transport := func(dial func(context.Context, string, string) (net.Conn, error)) *http.Transport {
+		return &http.Transport{
+			Proxy: t.proxyFor, OnProxyConnectResponse: checkTunnel, DialContext: dial,
+			TLSClientConfig: config.Clone(), TLSHandshakeTimeout: headerTime, ResponseHeaderTimeout: headerTime,
+			IdleConnTimeout: idleTime, MaxResponseHeaderBytes: 64 << 10, DisableCompression: true,
+		}
+	}
+	t.checked = transport(r.dialDirect)
+	t.unchecked = transport((&net.Dialer{Timeout: headerTime}).DialContext)
+	return &http.Client{
+		Transport: t, Timeout: requestTime,
+		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
+	}, nil
+}
+
+// TLSConfig returns the settings that verify the server of this name.
+func (r Route) TLSConfig(serverName string) (*tls.Config, error) {
+	if r.CA == "" {
+		return &tls.Config{ServerName: serverName, RootCAs: currentRoots()}, nil
+	}
+	roots := x509.NewCertPool()
+	if !roots.AppendCertsFromPEM([]byte(r.CA)) {
+		return nil, errors.New("the CA contains no PEM certificate")
+	}
+	return &tls.Config{ServerName: serverName, RootCAs: roots}, nil
+}
+
+// proxy returns the proxy that the route names, or nil.
+func (r Route) proxy() (*url.URL, error) {
+	text := strings.TrimSpace(r.Proxy)
+	if text == "" || text == "none" {
+		return nil, nil
+	}
+	if !strings.Contains(text, "://") {
+		text = "http://" + text
+	}
+	u, err := url.Parse(text)
+	if err != nil || u.Hostname() == "" || u.Scheme != "http" && u.Scheme != "https" || strings.Contains(u.Path+u.RawQuery+u.Fragment, "@") {
+		return nil, errors.New("the proxy must look like http://[USER:PASSWORD@]HOST:PORT, with special characters percent-encoded") // err may quote a password
+	}
+	return u, nil
+}
+
+// routed sends the requests of a Route's client.
+type routed struct {
+	route     Route
+	proxy     *url.URL
+	checked   *http.Transport
+	unchecked *http.Transport // for the proxy in the environment, which the host's administrator chose
+}
+
+func (t *routed) proxyFor(request *http.Request) (*url.URL, error) {
+	if t.route.Proxy != "" {
+		return t.proxy, nil
+	}
+	proxy, err := proxyFor(request)
+	if err != nil {
+		return nil, errors.New("the agent's HTTP_PROXY or HTTPS_PROXY is invalid") // err may quote a password
+	}
+	return proxy, nil
+}
+
+func (t *routed) RoundTrip(request *http.Request) (*http.Response, error) {
+	proxy, err := t.proxyFor(request)
+	if proxy != nil {
+		err = t.route.checkProxied(request.Context(), request.URL.Hostname())
+	}
+	if err != nil {
+		if request.Body != nil {
+			_ = request.Body.Close()
+		}
+		return nil, err
+	}
+	transport := t.checked
+	if proxy != nil && t.proxy == nil {
+		transport = t.unchecked
+	}
+	response, err := transport.RoundTrip(request)
+	if err != nil {
+		return nil, err
+	}
+	response.Body = http.MaxBytesReader(nil, response.Body, MaxResponse)
+	return response, nil
+}
+
+func (t *routed) CloseIdleConnections() {
+	t.checked.CloseIdleConnections()
+	t.unchecked.CloseIdleConnections()
+}
+
+// checkTunnel reports a refused CONNECT without the proxy's own text, which could echo a password.
+func checkTunnel(_ context.Context, proxy *url.URL, _ *http.Request, response *http.Response) error {
+	if code := response.StatusCode; code != http.StatusOK {
+		return fmt.Errorf("the proxy %s answered %d %s", proxy.Host, code, http.StatusText(code))
+	}
+	return nil
+}
+
+// dialDirect checks each address after name resolution, so that a changing name gains nothing.
+func (r Route) dialDirect(ctx context.Context, network, address string) (net.Conn, error) {
+	host, _, err := net.SplitHostPort(address)
+	if err != nil {
+		return nil, err
+	}
+	dialer := net.Dialer{Timeout: headerTime, Control: func(_, resolved string, _ syscall.RawConn) error {
+		a, err := netip.ParseAddrPort(resolved)
+		if err != nil {
+			return err
+		}
+		return r.check(host, a.Addr())
+	}}
+	return dialer.DialContext(ctx, network, address)
+}
+
+// numericHost matches forms such as 127.1 and 0x7f000001, which some proxies take for addresses.
+var numericHost = regexp.MustCompile(`(?i)(^|\.)(\d+|0x[0-9a-f]*)\.?$`)
+
+// checkProxied checks a host that a proxy will resolve. A name that only the proxy can
+// resolve is left to its access rules.
+func (r Route) checkProxied(ctx context.Context, host string) error {
+	if a, err := netip.ParseAddr(host); err == nil {
+		return r.check(host, a)
+	}
+	if numericHost.MatchString(host) {
+		return fmt.Errorf("%s is neither a host name nor an IP address in standard form", host)
+	}
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+	defer cancel()
+	addresses, _ := lookup(ctx, "ip", host)
+	for _, a := range addresses {
+		if err := r.check(host, a); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Tests replace these.
+var (
+	lookup       = net.DefaultResolver.LookupNetIP
+	ownAddresses = net.InterfaceAddrs
+)
+
+// check decides whether host, as the operator wrote it, may lead to an address.
+func (r Route) check(host string, a netip.Addr) error {
+	if a = a.WithZone("").Unmap(); nat64.Contains(a) {
+		b := a.As16()
+		a = netip.AddrFrom4([4]byte(b[12:]))
+	}
+	if !r.Confined {
+		if _, err := netip.ParseAddr(host); err != nil && a.IsLinkLocalUnicast() {
+			return fmt.Errorf("%s resolves to the link-local address %s; if you intend that, specify the address", host, a)
+		}
+		return nil
+	}
+	own, err := ownAddresses()
+	if err != nil {
+		return fmt.Errorf("list this host's addresses: %w", err)
+	}
+	local := inner(a)
+	for _, o := range own {
+		if n, ok := o.(*net.IPNet); ok && n.IP.Equal(a.AsSlice()) {
+			local = true
+		}
+	}
+	if local {
+		return fmt.Errorf("%s is an address of the voter or its link, which the owner's roles do not permit", a)
+	}
+	return nil
+}
