@@ -1,0 +1,204 @@
+// Package eventpattern matches JSON values against EventBridge event patterns. Matching
+// never backtracks, so no pattern takes exponential time.
+package eventpattern
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"fleet/node/fleet"
+	"fleet/node/lib/wire"
+)
+
+// MaxSize limits a pattern, in bytes.
+const MaxSize = 4096
+
+// Pattern holds the conditions on one JSON object. All of them must be true.
+type Pattern struct {
+	leaves  map[string]*leaf
+	objects map[string]*Pattern
+	choices [][]*Pattern // one list for each $or
+}
+
+// leaf holds the alternatives for one field.
+type leaf struct {
+	tests  []test
+	absent bool // {"exists": false} is one of them
+}
+
+// Parse compiles a pattern. An error names the field that causes it.
+func Parse(text []byte) (*Pattern, error) {
+	if len(text) > MaxSize {
+		return nil, fleet.Errorf(fleet.Invalid, "%d bytes exceed the limit of %d", len(text), MaxSize)
+	}
+	var root any
+	if err := wire.StrictJSON(text, &root); err != nil {
+		return nil, fleet.Errorf(fleet.Invalid, "invalid %v", err)
+	}
+	p := newPattern()
+	if err := p.add("", root); err != nil {
+		return nil, err
+	}
+	return p, nil
+}
+
+func newPattern() *Pattern {
+	return &Pattern{leaves: map[string]*leaf{}, objects: map[string]*Pattern{}}
+}
+
+func errorAt(place, format string, args ...any) error {
+	text := fmt.Sprintf(format, args...)
+	if place != "" {
+		text = fmt.Sprintf("at %.200q: %s", place, text)
+	}
+	return fleet.Errorf(fleet.Invalid, "%s", text)
+}
+
+// add adds the conditions of a pattern's object.
+func (p *Pattern) add(place string, v any) error {
+	object, _ := v.(map[string]any)
+	if len(object) == 0 {
+		return errorAt(place, `expected an object with at least one field, such as {"source": ["aws.ssm"]}`)
+	}
+	for _, key := range slices.Sorted(maps.Keys(object)) {
+		here := key
+		if place != "" {
+			here = place + "." + key
+		}
+		if err := p.addField(here, key, object[key]); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (p *Pattern) addField(place, key string, v any) error {
+	if first, rest, dotted := strings.Cut(key, "."); dotted {
+		return p.object(first).addField(place, rest, v)
+	}
+	if key == "$or" {
+		return p.addChoice(place, v)
+	}
+	switch v := v.(type) {
+	case map[string]any:
+		return p.object(key).add(place, v)
+	case []any:
+		if p.leaves[key] != nil {
+			return errorAt(place, "the field occurs twice")
+		}
+		l, err := parseLeaf(place, v)
+		p.leaves[key] = l
+		return err
+	}
+	return errorAt(place, "expected a list or an object; put a single value in brackets")
+}
+
+func (p *Pattern) object(key string) *Pattern {
+	p.objects[key] = cmp.Or(p.objects[key], newPattern())
+	return p.objects[key]
+}
+
+func (p *Pattern) addChoice(place string, v any) error {
+	list, _ := v.([]any)
+	if len(list) < 2 {
+		return errorAt(place, "expected a list of at least two patterns")
+	}
+	choice := make([]*Pattern, len(list))
+	for i, item := range list {
+		choice[i] = newPattern()
+		if err := choice[i].add(fmt.Sprintf("%s[%d]", place, i), item); err != nil {
+			return err
+		}
+	}
+	p.choices = append(p.choices, choice)
+	return nil
+}
+
+// Fields returns the top-level fields that the pattern tests, sorted.
+func (p *Pattern) Fields() []string {
+	fields := slices.AppendSeq(slices.Collect(maps.Keys(p.leaves)), maps.Keys(p.objects))
+	for _, alternative := range slices.Concat(p.choices...) {
+		fields = append(fields, alternative.Fields()...)
+	}
+	slices.Sort(fields)
+	return slices.Compact(fields)
+}
+
+// Matches reports whether an object, as encoding/json decodes it, matches the pattern.
+func (p *Pattern) Matches(event map[string]any) bool {
+	for key, l := range p.leaves {
+		if !l.matches(valuesAt(event, key)) {
+			return false
+		}
+	}
+	for key, inner := range p.objects {
+		if !slices.ContainsFunc(objectsAt(event, key), inner.Matches) {
+			return false
+		}
+	}
+	for _, choice := range p.choices {
+		if !slices.ContainsFunc(choice, func(alternative *Pattern) bool { return alternative.Matches(event) }) {
+			return false
+		}
+	}
+	return true
+}
+
+func (l *leaf) matches(values []any) bool {
+	present := false
+	for _, v := range values {
+		if _, isObject := v.(map[string]any); isObject {
+			continue
+		}
+		if present = true; anyOf(l.tests, v) {
+			return true
+		}
+	}
+	return l.absent && !present
+}
+
+// valuesAt returns the value of a field, or its elements if it is an array of any depth.
+func valuesAt(object map[string]any, key string) []any {
+	if v, ok := object[key]; ok {
+		return flatten(nil, v)
+	}
+	return nil
+}
+
+func flatten(to []any, v any) []any {
+	list, isList := v.([]any)
+	if !isList {
+		return append(to, v)
+	}
+	for _, item := range list {
+		to = flatten(to, item)
+	}
+	return to
+}
+
+// objectsAt returns the objects in a field, or an empty one if there are none. As in a pattern,
+// the key "a.b" counts as the key b of the object a.
+func objectsAt(object map[string]any, key string) (objects []map[string]any) {
+	for _, v := range valuesAt(object, key) {
+		if inner, ok := v.(map[string]any); ok {
+			objects = append(objects, inner)
+		}
+	}
+	if objects == nil {
+		objects = append(objects, map[string]any{})
+	}
+	dotted := map[string]any{}
+	for name, v := range object {
+		if first, rest, ok := strings.Cut(name, "."); ok && first == key {
+			dotted[rest] = v
+		}
+	}
+	for i := 0; i < len(objects) && len(dotted) > 0; i++ {
+		objects[i] = maps.Clone(objects[i])
+		maps.Copy(objects[i], dotted)
+	}
+	return objects
+}

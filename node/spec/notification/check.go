@@ -1,0 +1,275 @@
+package notification
+
+// No error in this file repeats a field that can hold a credential.
+
+import (
+	"bytes"
+	"cmp"
+	"crypto/x509"
+	"encoding/pem"
+	"fmt"
+	"net/mail"
+	"net/url"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+
+	"fleet/node/fleet"
+	"fleet/node/spec/eventpattern"
+	"fleet/node/spec/window"
+)
+
+// Limits of a notification.
+const (
+	MaxRecipients = 50
+
+	maxDescription = 1024
+	maxField       = 2048
+	maxAddress     = 254
+	maxPrefix      = 512 // leaves room in S3's keys of 1,024 bytes
+	maxCA          = 32 << 10
+)
+
+// NoProxy is the value of Proxy that ignores the agent's environment.
+const NoProxy = "none"
+
+var (
+	bucketPattern = regexp.MustCompile(`^[a-z0-9][a-z0-9.-]{1,61}[a-z0-9]$`)
+	regionPattern = regexp.MustCompile(`^[a-zA-Z0-9_-]{0,64}$`)
+)
+
+func problem(format string, args ...any) *fleet.Error {
+	return fleet.Errorf(fleet.Invalid, format, args...)
+}
+
+func invalid(field, format string, args ...any) error {
+	return window.In(field, problem(format, args...))
+}
+
+// Check validates a notification. An error about one field is a *window.FieldError.
+func Check(n *fleet.Notification) error {
+	var sinks []error
+	if s := n.Webhook; s != nil {
+		sinks = append(sinks, cmp.Or(
+			window.In("Webhook.URL", checkWebURL(s.URL)),
+			window.In("Webhook.SigningKey", checkSecret(s.SigningKey)),
+			window.In("Webhook.Authorization", checkSecret(s.Authorization))))
+	}
+	if n.Slack != nil {
+		sinks = append(sinks, window.In("Slack.URL", checkWebURL(n.Slack.URL)))
+	}
+	if n.Mail != nil {
+		sinks = append(sinks, checkMail(n.Mail))
+	}
+	if n.Syslog != nil {
+		sinks = append(sinks, window.In("Syslog.Server", checkServer(n.Syslog.Server, "tls", "tcp", "udp")))
+	}
+	if n.S3 != nil {
+		sinks = append(sinks, checkS3(n.S3))
+	}
+	if len(sinks) != 1 {
+		return problem("specify exactly one of Webhook, Slack, Mail, Syslog and S3")
+	}
+	_, err := NewFilter(n)
+	return cmp.Or(sinks[0], err,
+		window.In("Description", checkText(n.Description, maxDescription)),
+		window.In("CA", checkCA(n.CA)),
+		window.In("Proxy", checkProxy(n.Proxy)))
+}
+
+func checkText(text string, limit int) error {
+	switch {
+	case len(text) > limit:
+		return problem("%d bytes exceed the limit of %d", len(text), limit)
+	case !utf8.ValidString(text):
+		return problem("expected UTF-8 text")
+	case strings.ContainsFunc(text, func(r rune) bool { return unicode.In(r, unicode.Cc, unicode.Zl, unicode.Zp, unicode.Bidi_Control) }):
+		return problem("line breaks and control characters are not allowed")
+	}
+	return nil
+}
+
+// checkPlain checks a field that is not a reference. A malformed one would be sent as it is.
+func checkPlain(text string) error {
+	switch {
+	case text == "":
+		return problem("a value is required")
+	case strings.Contains(text, "{{"):
+		return problem("only credentials, webhook URLs and the proxy can refer to a secret, and only as the whole value: {{ssm-secure:NAME}}")
+	}
+	return checkText(text, maxField)
+}
+
+func checkSecret(text string) error {
+	if text != "" && SecretName(text) == "" {
+		return problem("expected a reference to a secret parameter, such as {{ssm-secure:/alerts/token}}").
+			WithHint("store the value with: fleet param put /alerts/token --secret")
+	}
+	return checkText(text, maxField)
+}
+
+func parseURL(text string, schemes ...string) (*url.URL, error) {
+	if err := checkPlain(text); err != nil {
+		return nil, err
+	}
+	u, err := url.Parse(text)
+	switch {
+	case err != nil || u.Hostname() == "" || !slices.Contains(schemes, u.Scheme) || strings.ContainsFunc(text, unicode.IsSpace):
+		return nil, problem("expected a URL that starts with %s://", strings.Join(schemes, ":// or "))
+	case u.User != nil:
+		return nil, problem("a URL cannot contain a user or password").WithHint("store credentials in a secret parameter: fleet param put NAME --secret")
+	}
+	if port, err := strconv.ParseUint(cmp.Or(u.Port(), "1"), 10, 16); err != nil || port == 0 {
+		return nil, problem("the port must be from 1 to 65535")
+	}
+	return u, nil
+}
+
+func checkWebURL(text string) error {
+	if SecretName(text) != "" {
+		return checkSecret(text)
+	}
+	_, err := parseURL(text, "https", "http")
+	return err
+}
+
+// checkServer accepts SCHEME://HOST[:PORT].
+func checkServer(text string, schemes ...string) error {
+	u, err := parseURL(text, schemes...)
+	if err == nil && strings.TrimPrefix(u.Path, "/")+u.RawQuery+u.Fragment != "" {
+		return problem("expected only a host and port after %s://", u.Scheme)
+	}
+	return err
+}
+
+func checkProxy(text string) error {
+	if text == "" || text == NoProxy || SecretName(text) != "" {
+		return checkText(text, maxField)
+	}
+	return checkServer(text, "http", "https")
+}
+
+func checkMail(s *fleet.MailSink) error {
+	err := cmp.Or(
+		window.In("Mail.Server", checkServer(s.Server, "smtp", "smtps", "smtp+insecure")),
+		window.In("Mail.From", checkAddress(s.From)),
+		window.In("Mail.User", checkPlain(cmp.Or(s.User, "unset"))),
+		window.In("Mail.Password", checkSecret(s.Password)))
+	switch {
+	case err != nil:
+		return err
+	case len(s.To) == 0 || len(s.To) > MaxRecipients:
+		return invalid("Mail.To", "expected 1 to %d addresses", MaxRecipients)
+	case s.User == "" && s.Password != "":
+		return invalid("Mail.User", "a password requires a user")
+	case s.User != "" && s.Password == "":
+		return invalid("Mail.Password", "a user requires a password")
+	case s.User != "" && hasScheme(s.Server, "smtp+insecure"):
+		return invalid("Mail.Server", "a password requires TLS: use smtp:// or smtps://")
+	}
+	for _, to := range s.To {
+		err = cmp.Or(err, window.In("Mail.To", checkAddress(to)))
+	}
+	return err
+}
+
+func checkAddress(text string) error {
+	if err := cmp.Or(checkPlain(text), checkText(text, maxAddress)); err != nil {
+		return err
+	}
+	if _, err := mail.ParseAddress(text); err != nil {
+		return problem("invalid address %q: expected one such as ops@example.com", text)
+	}
+	return nil
+}
+
+func checkS3(s *fleet.S3Sink) error {
+	path, isS3 := strings.CutPrefix(s.Location, "s3://")
+	bucket, prefix, _ := strings.Cut(path, "/")
+	switch inner := "/" + prefix + "/"; {
+	case !isS3 || !bucketPattern.MatchString(bucket):
+		return invalid("S3.Location", "expected s3://BUCKET or s3://BUCKET/PREFIX; a bucket's name has 3 to 63 lowercase letters, digits, dots and hyphens")
+	case strings.Contains(path, "//") || strings.Contains(inner, "/./") || strings.Contains(inner, "/../"):
+		return invalid("S3.Location", "no part of the prefix can be empty, . or ..")
+	case !regionPattern.MatchString(s.Region):
+		return invalid("S3.Region", "expected a region such as eu-central-1")
+	case s.SecretKey == "":
+		return invalid("S3.SecretKey", "a value is required")
+	}
+	checkAccessKey := checkPlain
+	if SecretName(s.AccessKey) != "" {
+		checkAccessKey = checkSecret
+	}
+	return cmp.Or(
+		window.In("S3.Location", cmp.Or(checkPlain(s.Location), checkText(prefix, maxPrefix))),
+		window.In("S3.Endpoint", checkServer(cmp.Or(s.Endpoint, "https://unset"), "https", "http")),
+		window.In("S3.AccessKey", checkAccessKey(s.AccessKey)),
+		window.In("S3.SecretKey", checkSecret(s.SecretKey)))
+}
+
+// checkCA accepts certificates, and the comments that bundles have between them.
+func checkCA(text string) error {
+	if len(text) > maxCA {
+		return problem("%d bytes exceed the limit of %d", len(text), maxCA).WithHint("include only the CA of this sink")
+	}
+	if strings.Contains(text, "PRIVATE KEY") {
+		return problem("it contains a private key; include only certificates")
+	}
+	if err := checkText(strings.NewReplacer("\r", "", "\n", "", "\t", "").Replace(text), maxCA); err != nil {
+		return err
+	}
+	count, rest := 0, []byte(text)
+	for block, after := pem.Decode(rest); block != nil; block, after = pem.Decode(after) {
+		count++
+		if _, err := x509.ParseCertificate(block.Bytes); err != nil || block.Type != "CERTIFICATE" || len(block.Headers) > 0 {
+			return problem("PEM block %d is not a valid certificate", count)
+		}
+	}
+	if text != "" && (count == 0 || count != bytes.Count(rest, []byte("-----BEGIN"))) {
+		return problem("expected complete certificates in PEM format")
+	}
+	return nil
+}
+
+func hasScheme(text, scheme string) bool {
+	return strings.HasPrefix(strings.ToLower(text), scheme+"://")
+}
+
+// envelopeFields are the top-level fields of every event.
+var envelopeFields = []string{"version", "id", "detail-type", "source", "account", "time", "region", "resources", "detail"}
+
+// Notes returns what may surprise the author of a valid notification.
+func Notes(n *fleet.Notification) (notes []string) {
+	add := func(applies bool, note string) {
+		if applies {
+			notes = append(notes, note)
+		}
+	}
+	switch {
+	case len(n.On) > 0 || n.Pattern != "":
+	case n.S3 != nil:
+		add(!n.S3.Output && !n.S3.Recordings, `it selects no events, so it stores only the results and output of "fleet run --notify"`)
+		add(n.S3.Output || n.S3.Recordings, `it selects no events, so it stores only output, recordings and the results of "fleet run --notify"`)
+	default:
+		add(true, `it selects no events, so it reports only the results of "fleet run --notify"`)
+	}
+	if p, err := eventpattern.Parse([]byte(n.Pattern)); err == nil {
+		for _, field := range p.Fields() {
+			add(!slices.Contains(envelopeFields, field), fmt.Sprintf(`no event has the top-level field %.40q; most fields are inside "detail"`, field))
+		}
+	}
+	switch {
+	case n.Webhook != nil:
+		add(hasScheme(n.Webhook.URL, "http"), "http:// is not encrypted")
+		add(n.Webhook.SigningKey+n.Webhook.Authorization == "", "requests are not signed")
+	case n.Slack != nil:
+		add(hasScheme(n.Slack.URL, "http"), "http:// is not encrypted")
+		add(SecretName(n.Slack.URL) == "", "anyone who can read the notification can post to its URL; store the URL as a secret parameter instead")
+	case n.S3 != nil:
+		add(hasScheme(n.S3.Endpoint, "http"), "http:// is not encrypted")
+	}
+	return notes
+}

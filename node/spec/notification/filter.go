@@ -1,0 +1,88 @@
+package notification
+
+import (
+	"encoding/json"
+	"slices"
+	"strings"
+
+	"fleet/node/fleet"
+	"fleet/node/spec/eventpattern"
+	"fleet/node/spec/nodeset"
+	"fleet/node/spec/window"
+)
+
+// Preset is a named pattern.
+type Preset struct{ Name, Pattern string }
+
+// Presets are the values of Notification.On.
+var Presets = []Preset{
+	{"failure", `{"detail": {"failure": [true]}}`},
+	{"command", `{"detail-type": ["EC2 Command Status-change Notification", "Rollout State Change"]}`},
+	{"invocation", `{"detail-type": ["EC2 Command Invocation Status-change Notification"]}`},
+	{"window", `{"detail-type": [{"prefix": "Maintenance Window "}]}`},
+	{"association", `{"detail-type": [{"prefix": "EC2 State Manager "}]}`},
+	{"parameter", `{"detail-type": ["Parameter Store Change"]}`},
+	{"compliance", `{"detail-type": ["Configuration Compliance State Change"]}`},
+	{"findings", `{"detail-type": ["Security Hub Findings - Imported"]}`},
+	{"host", `{"detail-type": ["Host State Change"]}`},
+	{"warning", `{"detail-type": ["Status Warning"]}`},
+	{"session", `{"detail-type": ["Session State Change"]}`},
+	{"denial", `{"detail-type": ["Audit Record"], "detail": {"record": {"Kind": ["denial"]}}}`},
+	{"audit", `{"detail-type": ["Audit Record"]}`},
+	{"all", `{"detail-type": [{"anything-but": ["Audit Record", "EC2 Command Invocation Status-change Notification", "Security Hub Findings - Imported"]}]}`},
+}
+
+// PresetNames returns the names of Presets.
+func PresetNames() (names []string) {
+	for _, p := range Presets {
+		names = append(names, p.Name)
+	}
+	return names
+}
+
+// Filter selects the events of a notification. It is safe for concurrent use.
+type Filter struct{ patterns []*eventpattern.Pattern }
+
+// NewFilter compiles On and Pattern. With neither, the filter matches nothing.
+func NewFilter(n *fleet.Notification) (*Filter, error) {
+	var texts []string
+	names := PresetNames()
+	for i, name := range n.On {
+		switch found := slices.Index(names, name); {
+		case found < 0:
+			hint := "the presets are " + strings.Join(names, ", ")
+			if near := nodeset.Nearest(names, name[:min(len(name), 40)]); near != "" {
+				hint = "did you mean " + near + "? " + hint
+			}
+			return nil, window.In("On", fleet.Errorf(fleet.Invalid, "unknown preset %.40q", name).WithHint("%s", hint))
+		case slices.Contains(n.On[:i], name):
+			return nil, invalid("On", "%s occurs twice", name)
+		default:
+			texts = append(texts, Presets[found].Pattern)
+		}
+	}
+	if n.Pattern != "" {
+		texts = append(texts, n.Pattern)
+	}
+	f := new(Filter)
+	for _, text := range texts {
+		p, err := eventpattern.Parse([]byte(text))
+		if err != nil {
+			return nil, window.In("Pattern", err)
+		}
+		f.patterns = append(f.patterns, p)
+	}
+	return f, nil
+}
+
+// Matches reports whether a preset or the pattern matches the event's JSON.
+func (f *Filter) Matches(e *fleet.Event) bool {
+	if len(f.patterns) == 0 {
+		return false
+	}
+	var decoded map[string]any
+	if b, err := json.Marshal(e); err != nil || json.Unmarshal(b, &decoded) != nil {
+		return false // no sink could send it either
+	}
+	return slices.ContainsFunc(f.patterns, func(p *eventpattern.Pattern) bool { return p.Matches(decoded) })
+}
