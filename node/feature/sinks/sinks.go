@@ -3,11 +3,19 @@
 package sinks
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
+	"maps"
+	"net"
+	"net/url"
+	"slices"
+	"strings"
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/system/outbound"
 )
 
 // Config describes a sink.
@@ -39,6 +47,9 @@ type Message struct {
 
 	// A digest for people stands for more events than it lists. These count the others.
 	Omitted, OmittedFailures int
+
+	// Send sets Refused if it succeeded for only some recipients. It names the others.
+	Refused string
 }
 
 // MaxBatch is the largest number of events in a message.
@@ -54,10 +65,43 @@ type Error struct {
 func (e *Error) Error() string { return e.Err.Error() }
 func (e *Error) Unwrap() error { return e.Err }
 
+// sendTime bounds one attempt.
+const sendTime = time.Minute
+
 // New returns the sink of a notification. It opens no connection.
 func New(cfg Config) (Sink, error) {
-	if cfg.S3 != nil {
+	var sink Sink
+	var err error
+	switch {
+	case cfg.S3 != nil:
 		return newS3(cfg)
+	case cfg.Webhook != nil:
+		sink, err = newWebhook(cfg)
+	case cfg.Slack != nil:
+		sink, err = newSlack(cfg)
+	case cfg.Mail != nil:
+		sink, err = newMail(cfg)
+	case cfg.Syslog != nil:
+		sink, err = newSyslog(cfg)
+	default:
+		err = errors.New("the notification has no sink that this release supports")
 	}
-	return nil, errors.New("not implemented")
+	if err != nil {
+		return nil, err
+	}
+	return &guarded{Sink: sink, secrets: secretsOf(cfg)}, nil
+}
+
+func (c Config) route() outbound.Route {
+	return outbound.Route{CA: c.CA, Proxy: c.Proxy, Confined: c.Confined}
+}
+
+// parseServer splits SCHEME://HOST[:PORT]. The keys of ports are the valid schemes.
+func parseServer(server string, ports map[string]string) (scheme, host, address string, err error) {
+	u, err := url.Parse(strings.TrimSpace(server))
+	if err != nil || ports[u.Scheme] == "" || u.Hostname() == "" || u.User != nil || len(u.Path) > 1 || u.RawQuery != "" {
+		return "", "", "", fmt.Errorf("the server must look like SCHEME://HOST:PORT, where SCHEME is one of %s",
+			strings.Join(slices.Sorted(maps.Keys(ports)), ", "))
+	}
+	return u.Scheme, u.Hostname(), net.JoinHostPort(u.Hostname(), cmp.Or(u.Port(), ports[u.Scheme])), nil
 }

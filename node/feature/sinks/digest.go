@@ -1,0 +1,179 @@
+package sinks
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet/node/fleet"
+	"fleet/node/spec/nodeset"
+)
+
+const (
+	maxTitle    = 140 // bytes of a summary in a subject
+	maxItem     = 600
+	maxHostList = 300
+
+	// maxWordings is how many different summaries events of one kind can have before they
+	// become one item.
+	maxWordings = 3
+
+	hostMark = "\x00" // stands for the host's name in a summary
+)
+
+// A digest presents a message to a person. Its texts are single lines of printable characters.
+type digest struct {
+	items           []item // failures first, then the largest groups
+	total, failures int    // events, including omitted ones
+}
+
+// An item stands for one or more events.
+type item struct {
+	text    string
+	time    string // of the last event
+	count   int
+	failure bool
+}
+
+func digestOf(m *Message) digest {
+	d := digest{total: len(m.Events) + m.Omitted, failures: m.OmittedFailures}
+	for _, kind := range groupBy(m.Events, kindOf) {
+		groups := groupBy(kind, wordingOf)
+		alike := len(groups) <= maxWordings
+		if !alike {
+			groups = [][]fleet.Event{kind}
+		}
+		for _, g := range groups {
+			last := &g[len(g)-1]
+			d.items = append(d.items, item{text: clip(oneLine(describe(g, alike)), maxItem), time: last.Time, count: len(g), failure: last.Failure()})
+			if last.Failure() {
+				d.failures += len(g)
+			}
+		}
+	}
+	slices.SortStableFunc(d.items, func(a, b item) int {
+		switch {
+		case a.failure == b.failure:
+			return cmp.Compare(b.count, a.count)
+		case a.failure:
+			return -1
+		}
+		return 1
+	})
+	return d
+}
+
+// groupBy keeps the order of first appearance.
+func groupBy(events []fleet.Event, key func(*fleet.Event) string) (groups [][]fleet.Event) {
+	index := map[string]int{}
+	for _, e := range events {
+		k := key(&e)
+		if _, ok := index[k]; !ok {
+			index[k], groups = len(groups), append(groups, nil)
+		}
+		groups[index[k]] = append(groups[index[k]], e)
+	}
+	return groups
+}
+
+// kindOf is equal for events that report the same about different hosts, and for repetitions.
+func kindOf(e *fleet.Event) string {
+	subject := e.Text("command-id") + e.Text("association-id")
+	if e.Text(fleet.EventHostName) == "" {
+		subject = e.Summary()
+	}
+	return fmt.Sprintf("%q %t %q %q", e.DetailType, e.Failure(), e.Text("status"), subject)
+}
+
+// wordingOf returns the summary with hostMark in place of the host's name.
+func wordingOf(e *fleet.Event) string {
+	words := strings.Fields(oneLine(cmp.Or(e.Summary(), e.DetailType)))
+	if host := e.Text(fleet.EventHostName); host != "" {
+		if i := slices.IndexFunc(words, func(w string) bool { return strings.Trim(w, ".,:;()") == host }); i >= 0 {
+			words[i] = strings.Replace(words[i], host, hostMark, 1)
+		}
+	}
+	return strings.Join(words, " ")
+}
+
+// describe returns the text for a group of events. They are alike if they have one wording.
+func describe(group []fleet.Event, alike bool) string {
+	var hosts []string
+	for _, e := range group {
+		hosts = append(hosts, e.Text(fleet.EventHostName))
+	}
+	slices.Sort(hosts)
+	hosts = slices.Compact(hosts)
+	last := &group[len(group)-1]
+	text := cmp.Or(last.Summary(), last.DetailType)
+	if len(hosts) > 1 {
+		folded := clip(nodeset.Fold(hosts), maxHostList)
+		if wording := wordingOf(last); alike && strings.Contains(wording, hostMark) {
+			text = fmt.Sprintf("%d hosts: %s", len(hosts), strings.Replace(wording, hostMark, folded, 1))
+		} else {
+			text = fmt.Sprintf("%d hosts (%s), most recently: %s", len(hosts), folded, text)
+		}
+	}
+	if len(group) > len(hosts) {
+		text = fmt.Sprintf("%s (%d events)", clip(text, maxItem-20), len(group))
+	}
+	return text
+}
+
+// title returns a subject: the fleet, the most important item, and how much else there is.
+func (d digest) title(cfg Config) string {
+	first := d.items[0]
+	title := "[" + clip(oneLine(cmp.Or(cfg.Fleet, "fleet")), 40) + "] " + clip(first.text, maxTitle)
+	if rest := d.total - first.count; rest > 0 {
+		title += " (and " + countEvents(rest, d.failures-first.failures()) + ")"
+	}
+	return title
+}
+
+func (i item) failures() int {
+	if i.failure {
+		return i.count
+	}
+	return 0
+}
+
+func countEvents(events, failures int) string {
+	plural := func(n int, noun string) string {
+		if n != 1 {
+			noun += "s"
+		}
+		return fmt.Sprint(n, " ", noun)
+	}
+	if failures == 0 {
+		return plural(events, "more event")
+	}
+	return plural(events, "more event") + ", including " + plural(failures, "failure")
+}
+
+// list returns a line for each item that fits in limit bytes, and counts the other events.
+// No line starts with an event's text.
+func (d digest) list(limit int, escape func(string) string) string {
+	const reserve = 100 // for the last line
+	var b strings.Builder
+	events, failures := d.total, d.failures
+	for _, i := range d.items {
+		line := "- "
+		if at, err := time.Parse(time.RFC3339, i.time); err == nil {
+			line += at.UTC().Format("Jan 2 15:04:05 UTC ")
+		}
+		if i.failure {
+			line += "FAILURE: "
+		}
+		if line += escape(i.text) + "\n"; b.Len()+len(line) > limit-reserve {
+			continue
+		}
+		b.WriteString(line)
+		events, failures = events-i.count, failures-i.failures()
+	}
+	if events > 0 {
+		fmt.Fprintf(&b, "Not shown: %s. See: fleet event ls\n", countEvents(events, failures))
+	}
+	return strings.TrimSuffix(b.String(), "\n")
+}

@@ -1,0 +1,212 @@
+package sinks
+
+import (
+	"bytes"
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	netmail "net/mail"
+	"net/textproto"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+
+	gomail "github.com/wneessen/go-mail"
+	"github.com/wneessen/go-mail/smtp"
+
+	"fleet/node/fleet"
+)
+
+const maxMailText = 32 << 10
+
+// mail sends each digest over a new SMTP connection.
+type mail struct {
+	cfg                   Config
+	scheme, host, address string
+	password              string
+	from                  *netmail.Address
+	to                    []*netmail.Address
+}
+
+func newMail(cfg Config) (Sink, error) {
+	m := &mail{cfg: cfg, password: strings.TrimRight(cfg.Mail.Password, "\r\n")}
+	var err error
+	m.scheme, m.host, m.address, err = parseServer(cfg.Mail.Server, map[string]string{"smtp": "587", "smtps": "465", "smtp+insecure": "25"})
+	switch {
+	case err != nil:
+		return nil, err
+	case m.scheme == "smtp+insecure" && m.password != "":
+		return nil, errors.New("smtp+insecure:// would send the password unencrypted; use smtp:// or smtps://")
+	case (cfg.Mail.User == "") != (m.password == ""):
+		return nil, errors.New("specify both a user and a password, or neither")
+	case len(cfg.Mail.To) == 0:
+		return nil, errors.New("specify at least one recipient")
+	}
+	for _, text := range append([]string{cfg.Mail.From}, cfg.Mail.To...) {
+		a, err := netmail.ParseAddress(strings.TrimSpace(text))
+		if err != nil {
+			return nil, fmt.Errorf("invalid mail address %q: %w", text, err)
+		}
+		m.to = append(m.to, a)
+	}
+	m.from, m.to = m.to[0], m.to[1:]
+	return m, nil
+}
+
+func (*mail) Close() {}
+
+// envelopeAddress returns an address in angle brackets, without its display name.
+func envelopeAddress(a *netmail.Address) string {
+	return (&netmail.Address{Address: a.Address}).String()
+}
+
+// Send succeeds if any recipient is accepted. Waiting for all would let one full mailbox
+// delay every later message to the others.
+func (m *mail) Send(ctx context.Context, msg *Message) error {
+	conn, err := m.cfg.route().Dial(ctx, "tcp", m.address)
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	defer context.AfterFunc(ctx, func() { conn.Close() })()
+	client, err := m.greet(limitedConn{conn, io.LimitReader(conn, 1<<20)})
+	if err != nil {
+		return err
+	}
+	if err := client.Mail(envelopeAddress(m.from)); err != nil {
+		return m.failure("sender "+m.from.Address, err)
+	}
+	var refused []string
+	for _, to := range m.to {
+		if err := client.Rcpt(envelopeAddress(to)); err != nil {
+			refused = append(refused, m.failure("recipient "+to.Address, err).Error())
+		}
+	}
+	refusals := strings.Join(refused, "; ")
+	if len(refused) == len(m.to) {
+		return errors.New(refusals)
+	}
+	text, err := m.compose(msg, refused)
+	if err != nil {
+		return err
+	}
+	data, err := client.Data()
+	if err == nil {
+		_, err = data.Write(text)
+	}
+	if err != nil {
+		return m.failure("DATA", err)
+	}
+	if err := data.Close(); err != nil {
+		reply, ok := errors.AsType[*textproto.Error](err)
+		return &Error{Err: m.failure("message", err), Rejected: ok && reply.Code/100 == 5}
+	}
+	msg.Refused = clip(refusals, maxErrorText)
+	_ = client.Text.PrintfLine("QUIT") // the message is accepted, whatever follows
+	return nil
+}
+
+// limitedConn bounds what a server can make the client buffer.
+type limitedConn struct {
+	net.Conn
+	reader io.Reader
+}
+
+func (c limitedConn) Read(p []byte) (int, error) { return c.reader.Read(p) }
+
+// greet returns a client that is encrypted and authenticated as the notification requires.
+func (m *mail) greet(conn net.Conn) (*smtp.Client, error) {
+	config, err := m.cfg.route().TLSConfig(m.host)
+	if err != nil {
+		return nil, err
+	}
+	if m.scheme == "smtps" {
+		conn = tls.Client(conn, config)
+	}
+	client, err := smtp.NewClient(conn, m.host)
+	if err != nil {
+		return nil, m.failure("greeting (a port with implicit TLS needs smtps://, any other smtp://)", err)
+	}
+	client.SkipSMTPUTF8(!slices.ContainsFunc(append([]*netmail.Address{m.from}, m.to...), func(a *netmail.Address) bool {
+		return strings.ContainsFunc(a.Address, func(r rune) bool { return r > '~' })
+	}))
+	if err := client.Hello(ownName("localhost")); err != nil {
+		return nil, m.failure("EHLO", err)
+	}
+	if m.scheme == "smtp" {
+		if ok, _ := client.Extension("STARTTLS"); !ok {
+			return nil, fmt.Errorf("%s does not offer STARTTLS; to send unencrypted mail, use smtp+insecure://", m.address)
+		}
+		if err := client.StartTLS(config); err != nil {
+			return nil, m.failure("STARTTLS", err)
+		}
+	}
+	if m.password == "" {
+		return client, nil
+	}
+	_, offered := client.Extension("AUTH")
+	switch mechanisms := strings.Fields(strings.ToUpper(offered)); {
+	case slices.Contains(mechanisms, "PLAIN"):
+		err = client.Auth(smtp.PlainAuth("", m.cfg.Mail.User, m.password, m.host, false))
+	case slices.Contains(mechanisms, "LOGIN"):
+		err = client.Auth(smtp.LoginAuth(m.cfg.Mail.User, m.password, m.host, false))
+	default:
+		return nil, fmt.Errorf("%s offers neither PLAIN nor LOGIN authentication", m.address)
+	}
+	if err != nil {
+		// The server's text can quote the password in any form.
+		if reply, ok := errors.AsType[*textproto.Error](err); ok {
+			return nil, fmt.Errorf("%s refused the login of %s with code %d", m.address, m.cfg.Mail.User, reply.Code)
+		}
+		return nil, fmt.Errorf("%s did not complete the login of %s", m.address, m.cfg.Mail.User)
+	}
+	return client, nil
+}
+
+// failure describes a step that failed.
+func (m *mail) failure(step string, err error) error {
+	text := quoted.ReplaceAllString(err.Error(), "")
+	if reply, ok := errors.AsType[*textproto.Error](err); ok {
+		text = fmt.Sprint(reply.Code, " ", reply.Msg)
+	}
+	return fmt.Errorf("%s: %s: %s", m.address, step, clip(oneLine(secretsOf(m.cfg).Replace(text)), 200))
+}
+
+// compose returns the message. Its ID depends only on the notification and the events.
+func (m *mail) compose(msg *Message, refused []string) ([]byte, error) {
+	d := digestOf(msg)
+	identity := fmt.Sprintf("%q %q %d", m.cfg.Fleet, m.cfg.Name, msg.Omitted)
+	for _, e := range msg.Events {
+		identity += e.ID
+	}
+	body := d.list(maxMailText, func(s string) string { return s }) + "\n\n"
+	for _, refusal := range refused {
+		body += "Not delivered to everyone: " + refusal + "\n"
+	}
+	body += fmt.Sprintf("Sent by notification %s of fleet %s.\n", oneLine(m.cfg.Name), oneLine(m.cfg.Fleet))
+
+	out := gomail.NewMsg(gomail.WithNoDefaultUserAgent())
+	out.FromMailAddress(m.from)
+	out.ToMailAddress(m.to...)
+	out.Subject(strings.ReplaceAll(d.title(m.cfg), "=?", "= ?")) // a reader would decode an encoded word
+	out.SetMessageIDWithValue(fleet.Sum([]byte(identity)).String()[:32] + m.from.Address[strings.LastIndex(m.from.Address, "@"):])
+	out.SetGenHeader("Auto-Submitted", "auto-generated")
+	out.SetBodyString(gomail.TypeTextPlain, body)
+	var b bytes.Buffer
+	_, err := out.WriteTo(&b)
+	return b.Bytes(), err
+}
+
+var validHostName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9.-]{0,252}$`)
+
+// ownName returns this host's name, if protocols can carry it.
+func ownName(otherwise string) string {
+	if name, _ := os.Hostname(); validHostName.MatchString(name) {
+		return name
+	}
+	return otherwise
+}

@@ -1,0 +1,84 @@
+package sinks
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"regexp"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// endpoint is a URL that takes JSON. Its path and query are secret.
+type endpoint struct {
+	url    *url.URL
+	client *http.Client
+}
+
+func newEndpoint(cfg Config, address string) (*endpoint, error) {
+	u, err := url.Parse(strings.TrimSpace(address))
+	if err != nil || u.Hostname() == "" || u.Scheme != "https" && u.Scheme != "http" {
+		return nil, errors.New("the URL must look like https://HOST/PATH") // err quotes it
+	}
+	client, err := cfg.route().HTTPClient()
+	return &endpoint{url: u, client: client}, err
+}
+
+func (e *endpoint) Close() { e.client.CloseIdleConnections() }
+
+var (
+	// quoted matches what net/http quotes of a malformed answer, which can be an echo of the request.
+	quoted = regexp.MustCompile(`(?s):? *".*`)
+
+	// errorCode matches the only kind of body that errors quote: one such as "channel_not_found".
+	errorCode = regexp.MustCompile(`^[a-z]{1,16}(_[a-z]{1,16}){1,5}$`)
+)
+
+// post sends a body. rejects decides which answers are final.
+func (e *endpoint) post(ctx context.Context, header http.Header, body []byte, rejects func(status int, code string) bool) error {
+	request, err := http.NewRequestWithContext(ctx, http.MethodPost, e.url.String(), bytes.NewReader(body))
+	if err != nil {
+		return errors.New("the URL is invalid")
+	}
+	request.Header = header
+	header.Set("Content-Type", "application/json")
+	header.Set("User-Agent", "fleet")
+	header["Idempotency-Key"] = nil // is not sent; lets net/http retry if a kept connection was closed
+	response, err := e.client.Do(request)
+	if err != nil {
+		if outer, ok := errors.AsType[*url.Error](err); ok {
+			err = outer.Err
+		}
+		return fmt.Errorf("post to %s: %s", e.url.Host, quoted.ReplaceAllString(err.Error(), ""))
+	}
+	defer response.Body.Close()
+	answer, _ := io.ReadAll(io.LimitReader(response.Body, 64<<10)) // the status decides
+	status := response.StatusCode
+	if status/100 == 2 {
+		return nil
+	}
+	text := strings.TrimSpace(fmt.Sprintf("%s answered %d %s", e.url.Host, status, http.StatusText(status)))
+	code := errorCode.FindString(strings.TrimSpace(string(answer)))
+	if status/100 == 3 {
+		text += ": redirects are not followed; configure the final URL"
+	} else if code != "" && !strings.Contains(e.url.RequestURI(), code) {
+		text += ": " + code
+	}
+	return &Error{Err: errors.New(text), Rejected: rejects(status, code), RetryAfter: pauseOf(response.Header.Get("Retry-After"))}
+}
+
+// pauseOf parses Retry-After, and limits it to an hour.
+func pauseOf(header string) time.Duration {
+	var pause time.Duration
+	if seconds, err := strconv.ParseUint(header, 10, 32); err == nil {
+		pause = time.Duration(seconds) * time.Second
+	} else if at, err := http.ParseTime(header); err == nil {
+		pause = time.Until(at)
+	}
+	return min(max(pause, 0), time.Hour)
+}

@@ -1,0 +1,48 @@
+package sinks
+
+import (
+	"context"
+	"encoding/json"
+	"net/http"
+	"strings"
+)
+
+// maxChatText fits Discord, whose limit of 2,000 characters is the lowest.
+const maxChatText = 1900
+
+// slack posts digests to an incoming webhook of Slack, Mattermost, Rocket.Chat or Discord.
+type slack struct {
+	*endpoint
+	cfg Config
+}
+
+func newSlack(cfg Config) (Sink, error) {
+	e, err := newEndpoint(cfg, cfg.Slack.URL)
+	return &slack{endpoint: e, cfg: cfg}, err
+}
+
+// chatEscaper disables mentions and links. Slack needs only the entities. The others act on
+// plain @names and Markdown, and share no escape syntax, so a zero-width space breaks those.
+var chatEscaper = strings.NewReplacer(
+	"&", "&amp;", "<", "&lt;\u200b", ">", "&gt;", "@", "@\u200b", "](", "]\u200b(", "://", ":\u200b//",
+)
+
+func chatText(cfg Config, m *Message) string {
+	d := digestOf(m)
+	title := chatEscaper.Replace(d.title(cfg))
+	if d.total == 1 && len(d.items[0].text) <= maxTitle {
+		return title
+	}
+	return title + "\n" + d.list(maxChatText-len(title)-1, chatEscaper.Replace)
+}
+
+func (s *slack) Send(ctx context.Context, m *Message) error {
+	body, err := json.Marshal(map[string]any{"text": chatText(s.cfg, m), "mrkdwn": false, "unfurl_links": false, "unfurl_media": false})
+	if err != nil {
+		return err
+	}
+	return s.post(ctx, http.Header{}, body, func(status int, code string) bool {
+		// Chat servers also answer 400 for a disabled or mistyped webhook, which can be fixed.
+		return refusesBody(status, code) && (status != http.StatusBadRequest || code == "invalid_payload")
+	})
+}

@@ -1,0 +1,167 @@
+package sinks
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"strings"
+	"time"
+	"unicode/utf16"
+
+	"fleet/node/fleet"
+	"fleet/node/lib/sleep"
+)
+
+const (
+	// maxSyslog is below rsyslog's default limit. It turns the rest of a longer message into another.
+	maxSyslog = 8000
+
+	syslogError = 3<<3 | 3 // daemon.err
+	syslogInfo  = 3<<3 | 6 // daemon.info
+
+	// refusalTime is how long to listen for a sign that nothing reads the messages.
+	refusalTime = 200 * time.Millisecond
+)
+
+// syslog sends each batch over a new connection.
+type syslog struct {
+	cfg              Config
+	network, address string
+}
+
+func newSyslog(cfg Config) (Sink, error) {
+	network, _, address, err := parseServer(cfg.Syslog.Server, map[string]string{"tls": "6514", "tcp": "514", "udp": "514"})
+	return &syslog{cfg: cfg, network: network, address: address}, err
+}
+
+func (*syslog) Close() {}
+
+func (s *syslog) Send(ctx context.Context, m *Message) error {
+	conn, err := s.cfg.route().Dial(ctx, s.network, s.address)
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	defer context.AfterFunc(ctx, func() { conn.Close() })()
+	host := ownName("-")
+	for _, e := range m.Events {
+		line, err := syslogLine(host, s.cfg.Name, e)
+		if err != nil {
+			return &Error{Err: err, Rejected: true}
+		}
+		if s.network == "udp" {
+			sleep.For(ctx, time.Millisecond) // a burst would overflow the server's buffer
+		} else {
+			line = fmt.Appendf(nil, "%d %s", len(line), line)
+		}
+		if _, err := conn.Write(line); err != nil {
+			return err
+		}
+	}
+	if err := confirmRead(conn); err != nil {
+		return fmt.Errorf("%s did not confirm the messages: %w", s.address, err)
+	}
+	return nil
+}
+
+// confirmRead stands in for the acknowledgement that syslog lacks; a write succeeds even if
+// the server is gone. A server that has read a whole stream closes it after the client does.
+// One that has not closes it earlier, resets it or leaves it open. UDP reveals only a closed port.
+func confirmRead(conn net.Conn) error {
+	conn.SetReadDeadline(time.Now().Add(refusalTime))
+	if _, err := io.Copy(io.Discard, conn); !errors.Is(err, os.ErrDeadlineExceeded) {
+		return cmp.Or(err, errors.New("it closed the connection early"))
+	}
+	stream, ok := conn.(interface{ CloseWrite() error })
+	if !ok {
+		return nil
+	}
+	conn.SetReadDeadline(time.Time{})
+	if err := stream.CloseWrite(); err != nil {
+		return err
+	}
+	if n, err := io.Copy(io.Discard, conn); err != nil || n > 0 {
+		return cmp.Or(err, errors.New("it is not a syslog server"))
+	}
+	return nil
+}
+
+// syslogLine returns an RFC 5424 message of printable ASCII. Its MSGID is the notification's name.
+func syslogLine(host, name string, e fleet.Event) ([]byte, error) {
+	priority, stamp := syslogInfo, "-"
+	if e.Failure() {
+		priority = syslogError
+	}
+	if at, err := time.Parse(time.RFC3339, e.Time); err == nil {
+		stamp = at.UTC().Format(time.RFC3339)
+	}
+	name = strings.Map(func(r rune) rune {
+		if r <= ' ' || r > '~' || r == '<' {
+			return '_'
+		}
+		return r
+	}, cmp.Or(name, "-"))
+	header := fmt.Sprintf("<%d>1 %s %s fleet - %.32s - ", priority, stamp, host, name)
+	for limit := 2048; limit >= 32; limit /= 2 {
+		text, err := json.Marshal(e) // it escapes "<", so no part of it can pass for a header
+		if err != nil {
+			return nil, err
+		}
+		if line := appendASCII([]byte(header), text); len(line) <= maxSyslog {
+			return line, nil
+		}
+		var plain fleet.Event // a copy that has only maps, lists and scalars
+		decoder := json.NewDecoder(bytes.NewReader(text))
+		decoder.UseNumber()
+		if err := decoder.Decode(&plain); err != nil {
+			return nil, err
+		}
+		e.Resources = e.Resources[:min(len(e.Resources), limit/32)]
+		e.Detail = shorten(plain.Detail, limit).(map[string]any)
+		e.Detail["truncated"] = true
+	}
+	e.Resources, e.Detail = []string{}, map[string]any{fleet.EventSummary: e.Summary(), fleet.EventFailure: priority == syslogError, "truncated": true}
+	text, err := json.Marshal(e)
+	return appendASCII([]byte(header), text), err
+}
+
+// shorten returns a JSON value with strings of at most limit bytes, and proportionally short lists.
+func shorten(value any, limit int) any {
+	switch v := value.(type) {
+	case string:
+		return clip(v, limit)
+	case []any:
+		v = v[:min(len(v), limit/32)]
+		for i := range v {
+			v[i] = shorten(v[i], limit)
+		}
+		return v
+	case map[string]any:
+		short := map[string]any{}
+		for key := range v {
+			short[key] = shorten(v[key], limit)
+		}
+		return short
+	}
+	return value
+}
+
+// appendASCII appends JSON with all other characters escaped.
+func appendASCII(b, text []byte) []byte {
+	for _, r := range string(text) {
+		if r <= '~' {
+			b = append(b, byte(r))
+			continue
+		}
+		for _, unit := range utf16.AppendRune(nil, r) {
+			b = fmt.Appendf(b, `\u%04x`, unit)
+		}
+	}
+	return b
+}
