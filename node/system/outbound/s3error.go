@@ -1,0 +1,72 @@
+package outbound
+
+import (
+	"cmp"
+	"encoding/xml"
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+	"unicode"
+)
+
+// S3Error is a server's refusal of a request. Its text contains no credentials.
+type S3Error struct {
+	Status int
+	Code   string // such as NoSuchKey; empty if the server sent none
+
+	text       string
+	region     string // of the bucket, if the request was for another
+	retryAfter string
+}
+
+func (e *S3Error) Error() string { return e.text }
+
+// Permanent reports whether the object itself is unacceptable, whatever the bucket's settings.
+func (e *S3Error) Permanent() bool { return e.Code == "EntityTooLarge" || e.Code == "KeyTooLongError" }
+
+var s3Hints = map[string]string{
+	"NoSuchBucket":          "create the bucket, or check its name and the endpoint",
+	"RequestTimeTooSkewed":  "synchronize the clocks of this host and the server",
+	"InvalidAccessKeyId":    "check the access key and the endpoint",
+	"SignatureDoesNotMatch": "check the secret key and the region",
+	"AccessDenied":          "check the permissions of the access key",
+}
+
+func (s *S3) readError(response *http.Response, b bucket) *S3Error {
+	var body struct{ Code, Message, Region string }
+	_ = xml.NewDecoder(io.LimitReader(response.Body, 64<<10)).Decode(&body) // a proxy's error is not XML
+	e := &S3Error{Status: response.StatusCode, Code: body.Code, retryAfter: response.Header.Get("Retry-After")}
+	e.text = fmt.Sprintf("bucket %s at %s: %s", b.name, b.base.Host,
+		s.printable(cmp.Or(body.Code, fmt.Sprint("status ", e.Status, " ", http.StatusText(e.Status)))))
+	if body.Message != "" {
+		e.text += ": " + s.printable(strings.TrimSuffix(body.Message, "."))
+	}
+	hint := s3Hints[e.Code]
+	switch region := cmp.Or(response.Header.Get("X-Amz-Bucket-Region"), body.Region); {
+	case e.Status <= http.StatusBadRequest && regionName.MatchString(region) && region != cmp.Or(b.region, defaultS3Region):
+		e.region, hint = region, "set the region to "+s.printable(region)
+	case e.Status < http.StatusBadRequest:
+		hint = "check the endpoint and the region; redirects are not followed"
+	case e.Status < http.StatusNotFound && s.keys.AccessKeyID == "":
+		hint = "the request was anonymous; specify an access key and a secret key"
+	}
+	if hint != "" {
+		e.text += " (" + hint + ")"
+	}
+	return e
+}
+
+// printable shortens a server's text and removes control characters and credentials from it.
+func (s *S3) printable(text string) string {
+	text = strings.Map(func(r rune) rune {
+		if unicode.IsPrint(r) {
+			return r
+		}
+		return ' '
+	}, text)
+	if s.keys.AccessKeyID != "" {
+		text = strings.NewReplacer(s.keys.SecretAccessKey, "***", s.keys.AccessKeyID, "***").Replace(text)
+	}
+	return fmt.Sprintf("%.200s", text)
+}

@@ -1,0 +1,119 @@
+package outbound
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net/url"
+	"regexp"
+	"strings"
+)
+
+const defaultS3Region = "us-east-1"
+
+var (
+	bucketName = regexp.MustCompile(`^[a-zA-Z0-9][a-zA-Z0-9._-]{0,254}$`)
+	dnsBucket  = regexp.MustCompile(`^[a-z0-9][a-z0-9-]{1,61}[a-z0-9]$`) // AWS's certificates do not cover names with dots
+	regionName = regexp.MustCompile(`^[a-zA-Z0-9_-]{1,64}$`)
+
+	// awsHost captures the bucket of a virtual-hosted URL, and the region. Both are optional.
+	awsHost = regexp.MustCompile(`^(?:(.+)\.)?s3(?:-fips|-accelerate|-external-1)?(?:\.dualstack)?(?:[.-]([a-z]+(?:-[a-z]+)+-\d+))?\.amazonaws\.com(?:\.cn)?$`)
+)
+
+// bucket is where requests go.
+type bucket struct {
+	name, region string
+	base         url.URL // its path ends with the name, unless the host contains that
+	anyRegion    bool    // it is at AWS, in a region that was not specified
+}
+
+func awsBucket(name, region string) bucket {
+	b := bucket{name: name, region: region, anyRegion: region == ""}
+	b.base = url.URL{Scheme: "https", Host: "s3." + cmp.Or(region, defaultS3Region) + ".amazonaws.com"}
+	if strings.HasPrefix(region, "cn-") {
+		b.base.Host += ".cn"
+	}
+	if dnsBucket.MatchString(name) {
+		b.base.Host = name + "." + b.base.Host
+	} else {
+		b.base.Path = "/" + name
+	}
+	return b
+}
+
+// parseS3Location returns the bucket and key of a location. In s3://BUCKET/KEY the key is
+// literal, as for the AWS CLI. In a URL it is escaped and "+" is a space, as for SSM.
+func parseS3Location(location, endpoint, region string) (b bucket, key string, err error) {
+	location, endpoint, region = strings.TrimSpace(location), strings.TrimSpace(endpoint), strings.TrimSpace(region)
+	if region != "" && !regionName.MatchString(region) {
+		return b, "", fmt.Errorf("invalid region %.64q: expected a name such as eu-west-1", region)
+	}
+	if scheme, rest, _ := strings.Cut(location, "://"); strings.EqualFold(scheme, "s3") {
+		var name string
+		name, key, _ = strings.Cut(rest, "/")
+		b = awsBucket(name, region)
+	} else if b, key, err = parseS3URL(location, region); err != nil {
+		return b, "", err
+	}
+	if !bucketName.MatchString(b.name) {
+		return b, "", errors.New("the S3 location has no valid bucket name: expected s3://BUCKET/KEY")
+	}
+	if endpoint == "" {
+		return b, key, nil
+	}
+	if !strings.Contains(endpoint, "://") {
+		endpoint = "https://" + endpoint
+	}
+	u, ok := parseServerURL(endpoint)
+	if !ok {
+		return b, "", errors.New("invalid S3 endpoint: expected https://HOST[:PORT], without credentials or a query")
+	}
+	b.base, b.anyRegion = url.URL{Scheme: u.Scheme, Host: u.Host, Path: strings.TrimRight(u.Path, "/") + "/" + b.name}, false
+	if m := awsHost.FindStringSubmatch(u.Hostname()); m != nil {
+		b.region = cmp.Or(region, m[2], b.region)
+	}
+	return b, key, nil
+}
+
+func parseS3URL(location, region string) (b bucket, key string, err error) {
+	u, ok := parseServerURL(strings.ReplaceAll(location, "+", "%20"))
+	if !ok {
+		return b, "", errors.New("invalid S3 location: expected s3://BUCKET/KEY, or an https URL without credentials or a query; a presigned URL needs sourceType HTTP")
+	}
+	b, key = bucket{region: region, base: url.URL{Scheme: u.Scheme, Host: u.Host}}, strings.TrimPrefix(u.Path, "/")
+	m := awsHost.FindStringSubmatch(u.Hostname())
+	if m != nil {
+		b.name, b.region = m[1], cmp.Or(region, m[2])
+	}
+	if b.name == "" {
+		b.name, key, _ = strings.Cut(key, "/")
+		b.base.Path = "/" + b.name
+	}
+	if m != nil && (m[2] == "" || strings.Contains(m[1], ".")) {
+		b = awsBucket(b.name, b.region)
+	}
+	return b, key, nil
+}
+
+func parseServerURL(text string) (*url.URL, bool) {
+	u, err := url.Parse(text)
+	if err != nil || u.Hostname() == "" || u.Scheme != "https" && u.Scheme != "http" || u.User != nil || u.RawQuery != "" || u.Fragment != "" {
+		return nil, false
+	}
+	// Servers verify the signature against the host without its default port.
+	u.Host = strings.TrimSuffix(strings.ToLower(u.Host), map[string]string{"http": ":80", "https": ":443"}[u.Scheme])
+	return u, true
+}
+
+// url escapes as Signature Version 4 requires: everything but unreserved characters.
+func (b bucket) url(key string, query url.Values) string {
+	path := b.base.Path
+	if key != "" || path == "" {
+		path += "/" + key
+	}
+	text := b.base.Scheme + "://" + b.base.Host + strings.ReplaceAll(url.QueryEscape(path), "%2F", "/")
+	if len(query) > 0 {
+		text += "?" + query.Encode()
+	}
+	return strings.ReplaceAll(text, "+", "%20")
+}
