@@ -1,6 +1,7 @@
 package recordings
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -303,16 +304,44 @@ func (k *Keeper) open(id fleet.CommandID) (*os.File, error) {
 
 // Read writes a recording as the voters have it, sealed: for Open.
 func (k *Keeper) Read(ctx context.Context, id fleet.CommandID, to io.Writer) error {
+	_, err := k.merge(ctx, id, to)
+	return err
+}
+
+// ReadComplete is like Read, but fails if voters that did not answer may have more chunks.
+// What was written counts only without an error.
+func (k *Keeper) ReadComplete(ctx context.Context, id fleet.CommandID, to io.Writer) error {
+	m, err := k.merge(ctx, id, to)
+	// Two voters have each chunk, so one can be unreachable.
+	if (err == nil || fleet.KindOf(err) == fleet.NotFound) && (len(m.failures) > 1 || len(m.failures) == 1 && m.gap) {
+		return fleet.Errorf(fleet.Unavailable, "cannot read the whole recording of session %s: %w", id, m.failures[0])
+	}
+	return err
+}
+
+// merged describes what a merged recording may lack.
+type merged struct {
+	failures []error // of voters whose chunks were not all read
+	gap      bool
+}
+
+// merge writes the chunks of all voters in order, each once.
+func (k *Keeper) merge(ctx context.Context, id fleet.CommandID, to io.Writer) (m merged, err error) {
 	var parts []*part
-	var failures []error
 	defer func() {
 		for _, p := range parts {
+			if p.err != nil && p.err != io.EOF {
+				m.failures = append(m.failures, p.err)
+			}
 			_ = p.r.Close() // only read
 		}
 	}()
+	var missing error
 	add := func(r io.ReadCloser, err error) {
 		if err != nil {
-			failures = append(failures, err)
+			if missing = cmp.Or(missing, err); fleet.KindOf(err) != fleet.NotFound {
+				m.failures = append(m.failures, err)
+			}
 			return
 		}
 		p := &part{r: r}
@@ -324,7 +353,7 @@ func (k *Keeper) Read(ctx context.Context, id fleet.CommandID, to io.Writer) err
 		add(rpc.CallStream(ctx, k.host.QuorumRPC(), rpc.Target{Node: voter, Role: fleet.RoleQuorum}, rpc.MethodReadRecord, &rpc.RecordHead{Command: id}, nil))
 	}
 	if len(parts) == 0 {
-		return failures[0]
+		return m, missing
 	}
 	for n := uint32(0); ; n++ {
 		var first *part
@@ -337,11 +366,11 @@ func (k *Keeper) Read(ctx context.Context, id fleet.CommandID, to io.Writer) err
 			}
 		}
 		if first == nil {
-			return nil
+			return m, nil
 		}
-		n = first.n
+		m.gap, n = m.gap || first.n > n, first.n
 		if err := wire.WriteFrame(to, frame(n, first.sealed)); err != nil {
-			return err
+			return m, err
 		}
 	}
 }

@@ -291,17 +291,33 @@ func (s *Spool) Flush(ctx context.Context, id fleet.CommandID) bool {
 	return err == nil
 }
 
-// deliver sends the summary and then the recording, and notes its progress in e.
+// deliver sends the summary and the recording, and notes its progress in e. The summary of
+// an ended session goes last, because it starts the upload of the recording to S3. It is
+// sent even if the recording is refused.
 func (s *Spool) deliver(ctx context.Context, e *spooled) error {
 	if e.Reported != 0 {
 		return nil
 	}
+	if stage(&e.Report.Summary) == stageEnded {
+		return cmp.Or(s.deliverRecording(ctx, e), s.deliverSummary(ctx, e))
+	}
+	if err := s.deliverSummary(ctx, e); err != nil {
+		return err
+	}
+	return s.deliverRecording(ctx, e)
+}
+
+func (s *Spool) deliverSummary(ctx context.Context, e *spooled) error {
 	if report := e.Report; e.sent < stage(&report.Summary) {
 		if err := s.send(ctx, &report); err != nil {
 			return err
 		}
 		e.sent = stage(&report.Summary)
 	}
+	return nil
+}
+
+func (s *Spool) deliverRecording(ctx context.Context, e *spooled) error {
 	f, err := os.Open(s.path(e.Report.Summary.CommandId))
 	if err != nil {
 		return ignoreMissing(err)
