@@ -57,6 +57,18 @@ func OpenSecrets(env []string, find func(name string, version uint32) (string, e
 // SecretsOf returns the sorted names of the secrets that a command can make a host open.
 // For a document that a host reads from a file, only the parameters are known.
 func SecretsOf(d *Document, parameters map[string][]string) ([]string, error) {
+	return secretsOf(d, parameters, credentialKeys)
+}
+
+// ExposesSecret reports whether a command uses a secret as anything but the credential of
+// a download, which no script can read.
+func ExposesSecret(d *Document, parameters map[string][]string) (bool, error) {
+	names, err := secretsOf(d, parameters, nil)
+	return len(names) > 0, err
+}
+
+// secretsOf includes the download credentials that have the given keys.
+func secretsOf(d *Document, parameters map[string][]string, credentials []string) ([]string, error) {
 	find := CarriedBy(parameters)
 	_, texts, err := Resolve(d, parameters, find)
 	if err != nil {
@@ -68,7 +80,7 @@ func SecretsOf(d *Document, parameters map[string][]string) ([]string, error) {
 			return nil, err
 		}
 		for i := range steps {
-			more, err := steps[i].passedOn(find)
+			more, err := steps[i].passedOn(find, credentials)
 			if err != nil {
 				return nil, err
 			}
@@ -90,13 +102,13 @@ func SecretsOf(d *Document, parameters map[string][]string) ([]string, error) {
 
 // passedOn returns the credentials of a step's download, and the values that it gives to
 // another document.
-func (s *Step) passedOn(find Find) (texts []string, err error) {
+func (s *Step) passedOn(find Find, credentials []string) (texts []string, err error) {
 	if s.downloads() || s.Action == ActionRemoteDocument {
 		source, err := s.Download(find)
 		if err != nil {
 			return nil, err
 		}
-		for _, key := range credentialKeys {
+		for _, key := range credentials {
 			texts = append(texts, source.Info[key])
 		}
 	}

@@ -1,0 +1,180 @@
+package uploads
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+
+	"fleet/node/command/runcmd"
+	"fleet/node/document"
+	"fleet/node/feature/sinks"
+	"fleet/node/fleet"
+	"fleet/node/lib/wire"
+	"fleet/node/system/outbound"
+	"fleet/raftfsm/entry"
+)
+
+// withheld replaces the output of a command that could have printed a secret. Masking the
+// value would miss every encoding of it.
+const withheld = "fleet did not upload this output, because the command uses a secret parameter.\n"
+
+// Output uploads what each step of a finished invocation printed, as
+// COMMAND/HOST/PLUGIN/STEP/stdout and stderr. As in SSM, an empty stream has no object.
+// If some streams are lost, the others are uploaded before the error is returned.
+func (u *Uploader) Output(ctx context.Context, id fleet.CommandID, host fleet.NodeID) error {
+	c := u.host.Store().Command(id)
+	if c == nil {
+		return rejectf("cannot upload the output of command %s: the command was pruned", id)
+	}
+	if c.DocumentName == entry.SessionDocument { // its output lists what was done, which is for auditors
+		return nil
+	}
+	detail, err := u.detail(ctx, c, host)
+	if err != nil || detail == nil {
+		return err
+	}
+	secret := u.exposesSecret(c)
+	var lost error
+	for i, folder := range stepFolders(detail.Steps) {
+		for j, stream := range []runcmd.StreamDetail{detail.Steps[i].Stdout, detail.Steps[i].Stderr} {
+			if stream.Total == 0 {
+				continue
+			}
+			if secret {
+				stream = runcmd.StreamDetail{Total: uint64(len(withheld)), Stored: uint64(len(withheld)), Inline: []byte(withheld)}
+			}
+			err := u.putStream(ctx, path.Join(string(id), string(host), folder, []string{"stdout", "stderr"}[j]), host, &stream)
+			if failure := new(sinks.Error); errors.As(err, &failure) && failure.Rejected {
+				lost = cmp.Or(lost, err)
+			} else if err != nil {
+				return err
+			}
+		}
+	}
+	return lost
+}
+
+// detail returns the steps of an invocation, or nil if the host reported none.
+func (u *Uploader) detail(ctx context.Context, c *fleet.Command, host fleet.NodeID) (*runcmd.Detail, error) {
+	index, ok := slices.BinarySearch(c.Targets, host)
+	if !ok {
+		return nil, rejectf("%s is not a target of command %s", host, c.ID)
+	}
+	row := u.host.Store().Invocation(c.ID, uint32(index))
+	if c.History != nil {
+		rows, err := u.host.History(ctx, c)
+		if err != nil && ctx.Err() == nil && allNotFound(answers(err)) {
+			return nil, rejectf("cannot upload the output of command %s: no voter has its results", c.ID)
+		} else if err != nil {
+			return nil, err
+		}
+		row = &rows[index]
+	}
+	if row == nil || !row.State.Final() { // the row may have been archived a moment ago
+		return nil, fmt.Errorf("the result of command %s on %s is not available yet", c.ID, host)
+	}
+	detail, err := u.host.Detail(ctx, c, row)
+	if kind := fleet.KindOf(err); kind == fleet.Invalid || kind == fleet.TooLarge {
+		return nil, rejectf("cannot upload the output of command %s on %s: %w", c.ID, host, err)
+	}
+	return detail, u.classify(ctx, err, host, path.Join(string(c.ID), string(host)))
+}
+
+func (u *Uploader) putStream(ctx context.Context, key string, host fleet.NodeID, s *runcmd.StreamDetail) error {
+	if s.Stored == 0 {
+		return rejectf("cannot upload %s: the host could not store the output", key)
+	}
+	object := outbound.S3Object{Key: key, ContentType: "text/plain; charset=utf-8", Write: func(w io.Writer) error {
+		if s.Blob.IsZero() {
+			_, err := w.Write(s.Inline)
+			return err
+		}
+		r, err := u.host.Blob(ctx, host, s.Blob)
+		if err != nil {
+			return u.classify(ctx, err, host, key)
+		}
+		defer r.Close()
+		_, err = io.Copy(w, r)
+		return err
+	}}
+	if s.Truncated() {
+		object.Metadata = map[string]string{"Truncated-From": fmt.Sprint(s.Total)}
+	}
+	return u.bucket.Put(ctx, object)
+}
+
+// classify rejects a failed search for a blob if everyone who could have it said that they do not.
+func (u *Uploader) classify(ctx context.Context, err error, host fleet.NodeID, what string) error {
+	if err == nil || ctx.Err() != nil {
+		return err
+	}
+	all := answers(err)
+	if len(all) > 0 && u.host.Store().Node(host) == nil {
+		all[len(all)-1] = fleet.Errorf(fleet.NotFound, "the host was removed") // it is asked last
+	}
+	if allNotFound(all) {
+		return rejectf("cannot upload %s: the output was deleted to free disk space, or lost", what)
+	}
+	return fmt.Errorf("cannot read %s: %w", what, err)
+}
+
+// answers returns the error of each host that was asked for a blob.
+func answers(err error) []error {
+	var joined interface{ Unwrap() []error }
+	if !errors.As(err, &joined) {
+		return nil
+	}
+	return slices.Clone(joined.Unwrap())
+}
+
+func allNotFound(errs []error) bool {
+	return len(errs) > 0 && !slices.ContainsFunc(errs, func(err error) bool { return fleet.KindOf(err) != fleet.NotFound })
+}
+
+// exposesSecret reports whether a command's steps could read a secret parameter. If that
+// cannot be determined, it assumes so.
+func (u *Uploader) exposesSecret(c *fleet.Command) bool {
+	d, err := document.Parse(u.host.Store().Content(c.Document))
+	var parameters wire.StringMap
+	if err != nil || wire.Unmarshal(c.Parameters, &parameters) != nil {
+		return true
+	}
+	exposed, err := document.ExposesSecret(d, parameters)
+	return exposed || err != nil
+}
+
+// ssmPlugins are the plugins that SSM's versions of the built-in documents use.
+var ssmPlugins = map[string]string{
+	document.ActionDownloadScripts:  document.ActionDownload,
+	document.ActionRemoteDocument:   document.ActionDocument,
+	document.ActionDownloadedScript: "aws:runShellScript",
+}
+
+// stepFolders returns a distinct PLUGIN/STEP for each step. The names come from the host.
+func stepFolders(steps []runcmd.StepDetail) []string {
+	var folders []string
+	for _, s := range steps {
+		if s.Name == s.Plugin { // schema 1.2, where SSM uses the step's ID
+			s.Name = "0." + s.Plugin
+		}
+		folder := keySegment(cmp.Or(ssmPlugins[s.Plugin], s.Plugin)) + "/" + keySegment(s.Name)
+		for slices.Contains(folders, folder) {
+			folder += "_"
+		}
+		folders = append(folders, folder)
+	}
+	return folders
+}
+
+var unsafeInKey = regexp.MustCompile(`[^\pL\pN ._-]|^\.*$`)
+
+// keySegment drops colons, as SSM does, and replaces what could leave the folder.
+func keySegment(name string) string {
+	return unsafeInKey.ReplaceAllString(strings.ReplaceAll(name, ":", ""), "_")
+}

@@ -1,0 +1,42 @@
+package uploads
+
+import (
+	"context"
+	"io"
+
+	"fleet/node/fleet"
+	"fleet/node/system/outbound"
+)
+
+// Recording uploads the recording of the session that an EndSession line names, as
+// recordings/SESSION.rec. It stays encrypted to the auditors.
+func (u *Uploader) Recording(ctx context.Context, r *fleet.AuditRecord) error {
+	id, err := fleet.ParseCommandID(r.Target)
+	if err != nil {
+		return rejectf("audit line %d names no session: %w", r.Seq, err)
+	}
+	found, err := u.host.Sessions(ctx, &fleet.ListSessionSummariesRequest{Prefix: string(id), MaxResults: 1})
+	if err != nil {
+		return err
+	}
+	recorded := ""
+	if len(found.Sessions) > 0 {
+		recorded = found.Sessions[0].Recorded
+	}
+	if recorded == fleet.RecordedNo {
+		return nil
+	}
+	err = u.bucket.Put(ctx, outbound.S3Object{
+		Key: "recordings/" + string(id) + ".rec", ContentType: "application/octet-stream",
+		Write: func(w io.Writer) error { return u.host.CompleteRecording(ctx, id, w) },
+	})
+	switch {
+	case fleet.KindOf(err) != fleet.NotFound:
+		return err
+	case recorded == "": // the session never opened
+		return nil
+	case len(found.Unanswered) > 0:
+		return fleet.Errorf(fleet.Unavailable, "cannot read the recording of session %s: voter %s is unreachable", id, found.Unanswered[0])
+	}
+	return rejectf("cannot upload the recording of session %s: no voter has it", id)
+}
