@@ -86,7 +86,10 @@ func (s *step) describe(body entry.Body, answer any) {
 	changes := s.Changes()
 	asked := fleet.Activity{Kind: fleet.AuditChange, Outcome: fleet.OutcomeSuccess}
 	if s.by != nil {
-		asked.Operator, asked.Parent, asked.Address = s.by.Name, s.by.Parent, body.(authority).Signed().Source
+		asked.Operator, asked.Parent = s.by.Name, s.by.Parent
+	}
+	if e, ok := body.(authority); ok && s.by != nil {
+		asked.Address = e.Signed().Source
 		s.describeSigned(body, asked)
 	} else {
 		s.describeUnsigned(body, answer, asked)
@@ -169,7 +172,12 @@ func (s *step) describeUnsigned(body entry.Body, answer any, a fleet.Activity) {
 		}
 		a.Action, a.Target, a.Hosts = fleet.ActionLeave, string(r.Node.ID), AuditHosts(s.View, r.Node.ID)
 	case *entry.GossipKey:
-		a.Kind, a.Action, a.Detail = fleet.AuditEvent, fleet.ActionGossipKey, detail{"Version": fmt.Sprint(s.GossipKeys().Version)}
+		if len(e.Proof) == 0 {
+			a.Kind = fleet.AuditEvent
+		} else if s.by == nil { // a retry
+			return
+		}
+		a.Action, a.Detail = fleet.ActionGossipKey, detail{"Version": fmt.Sprint(s.GossipKeys().Version)}
 	case *entry.SecretKey:
 		a.Kind, a.Action, a.Detail = fleet.AuditEvent, fleet.ActionSecretKey, detail{"Version": fmt.Sprint(s.SecretKey().N)}
 	case *entry.Features:
@@ -198,7 +206,7 @@ func (r *restorer) loadAudit(row *state.Audit) error {
 	switch {
 	case r.step.Audit().Seq != 0:
 		return errTwice
-	case row.Seq == 0 || r.step.Features() < entry.AuditLevel:
+	case row.Seq == 0:
 		return errors.New("it has an audit trail that has not started")
 	}
 	r.step.PutAudit(*row)
@@ -207,11 +215,15 @@ func (r *restorer) loadAudit(row *state.Audit) error {
 
 // checkAudit rejects a snapshot that shortens or replaces the known trail, or hides a notification.
 func (r *restorer) checkAudit() error {
-	if head, known := r.step.Audit(), r.old.Audit(); head.Seq < known.Seq || head.Seq == known.Seq && head.Hash != known.Hash {
+	head, known := r.step.Audit(), r.old.Audit()
+	if head.Seq != 0 && r.step.Features() < entry.AuditLevel {
+		return fmt.Errorf("it has an audit trail at feature level %d", r.step.Features())
+	}
+	if head.Seq < known.Seq || head.Seq == known.Seq && head.Hash != known.Hash {
 		return fmt.Errorf("its audit trail does not continue line %d", known.Seq)
 	}
 	for _, d := range r.step.Definitions(fleet.NotificationType, "", "", 0) {
-		if r.step.Features() >= entry.AuditLevel && d.Newest().Stamp >= r.step.RolesSince() && !d.Newest().Removed && r.step.Delivery(d.Name) == nil {
+		if r.step.Features() >= entry.AuditLevel && d.Newest().Stamp > r.step.RolesSince() && !d.Newest().Removed && r.step.Delivery(d.Name) == nil {
 			return fmt.Errorf("notification %s has no delivery", d.Name)
 		}
 	}

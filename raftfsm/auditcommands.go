@@ -2,6 +2,7 @@ package raftfsm
 
 import (
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -16,27 +17,25 @@ import (
 // compares rows, so it sees them whichever kind of entry changed them.
 func (s *step) describeChanges(changes state.Changes, asked fleet.Activity) {
 	for _, c := range changes.Executions {
-		if c.After != nil && c.After.Open() {
+		if c.After.Open() {
 			s.describeExecution(c)
 		}
 	}
 	for _, c := range changes.Commands {
-		if c.Before == nil && c.After != nil {
+		if c.Before == nil {
 			s.describeCommand(c.After, asked)
 		}
 	}
 	for _, c := range changes.Shards {
-		if c.After != nil {
-			s.describeResults(c.After)
-		}
+		s.describeResults(c.After)
 	}
 	for _, c := range changes.Commands {
-		if c.After != nil && !c.After.Open() && (c.Before == nil || c.Before.Open()) {
+		if !c.After.Open() && (c.Before == nil || c.Before.Open()) {
 			s.describeEnd(c.After)
 		}
 	}
 	for _, c := range changes.Executions {
-		if c.After != nil && !c.After.Open() {
+		if !c.After.Open() {
 			s.describeExecution(c)
 		}
 	}
@@ -86,16 +85,29 @@ func (s *step) describeCommand(c *fleet.Command, asked fleet.Activity) {
 		panic(err) // newCommand encoded them
 	}
 	a.Parameters = make(map[string]string, len(parameters))
+	var uses []string
 	for name, values := range parameters {
-		if !slices.Contains(unaudited, name) {
-			a.Parameters[name] = strings.Join(values, "\n")
+		switch text := strings.Join(values, "\n"); {
+		case name == policy.CarriedTypes:
+		case name == policy.CarriedDocuments, name == policy.CarriedParameters, name == "Baselines" && builtIn(c.DocumentName):
+			for _, carried := range values { // a reference, then the stored content
+				if reference, _, found := strings.Cut(carried, "\n"); found {
+					uses = append(uses, reference)
+				}
+			}
+		case strings.Contains(strings.ToLower(name), "password") && text != "" && !referencePattern.MatchString(text):
+			a.Parameters[name] = "(hidden)"
+		default:
+			a.Parameters[name] = text
 		}
 	}
+	slices.Sort(uses)
+	a.Detail["Uses"] = strings.Join(uses, ",")
 	s.record(a)
 }
 
-// unaudited parameters carry the contents of stored definitions, including encrypted secrets.
-var unaudited = []string{policy.CarriedDocuments, policy.CarriedParameters, policy.CarriedTypes, "Baselines"}
+// referencePattern matches a value that only names a stored parameter.
+var referencePattern = regexp.MustCompile(`^\s*\{\{\s*ssm(-secure)?:[^{}]*\}\}\s*$`)
 
 // describeResults groups the rows that this entry ended by their result.
 func (s *step) describeResults(shard *state.Shard) {

@@ -43,7 +43,7 @@ func (s *step) commandOf(e *entry.SendCommand, op *fleet.Operator) (*fleet.Comma
 		err = s.checkUses(req)
 	}
 	if err == nil {
-		err = s.checkNotify(req)
+		err = s.checkNotify(req, e.Request)
 	}
 	if err == nil && !op.Limited() {
 		targets, err = s.Resolve(req.InstanceIds, req.Targets)

@@ -158,7 +158,9 @@ func (f *FSM) decide(store *state.Store, index uint64, body entry.Body, commit b
 	txn := store.Write()
 	defer txn.Abort()
 	s := &step{Txn: txn, fleet: f.fleet, index: index}
-	txn.Track()
+	if commit && s.Features() >= entry.AuditLevel {
+		txn.Track()
+	}
 	value, err := s.run(body)
 	if err != nil {
 		return Answer{Err: err, Index: index}

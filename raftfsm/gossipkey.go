@@ -19,7 +19,7 @@ func gossipKey(s *step, e *entry.GossipKey) (any, error) {
 		if _, err := entry.ParseRotateGossipKey(e.Request); err != nil {
 			return nil, err
 		}
-		p, _, err := Authorize(s.View, rotateOperation, s.stamp, e.Request, e.Proof)
+		p, op, err := Authorize(s.View, rotateOperation, s.stamp, e.Request, e.Proof)
 		if err != nil {
 			return nil, err
 		}
@@ -33,6 +33,7 @@ func gossipKey(s *step, e *entry.GossipKey) (any, error) {
 			return nil, fleet.Errorf(fleet.Throttled, "operator %q made more than %d requests", p.Operator, MaxNonces).WithHint("wait a few minutes")
 		}
 		remember = func() {
+			s.by = op
 			s.PutNonce(&state.Nonce{Key: p.Key, Nonce: p.Nonce, NotAfter: p.NotAfter, Kind: entry.KindGossipKey, Body: p.Body})
 		}
 	}

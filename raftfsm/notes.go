@@ -34,11 +34,13 @@ func notes(s *step, e *entry.Notes) (any, error) {
 		return n.Voter == e.Voter || s.Node(n.Voter) == nil
 	})
 	if last.At != 0 {
-		fresh = fresh[slices.IndexFunc(fresh, func(n entry.Note) bool { return n.At == last.At })+1:]
+		fresh = fresh[slices.IndexFunc(fresh, func(n entry.Note) bool { return n.Condition == "" && n.At == last.At })+1:]
 	}
 	for i := range fresh {
 		n := &fresh[i]
-		last.At = cmp.Or(n.At, last.At)
+		if n.Condition == "" {
+			last.At = cmp.Or(n.At, last.At)
+		}
 		if n.Condition != "" && !s.setCondition(&head, n) || n.Action == "" {
 			continue
 		}
@@ -100,12 +102,12 @@ func delivered(s *step, e *entry.Delivered) (any, error) {
 	return nil, nil
 }
 
-func (s *step) checkNotify(req *entry.SendCommandV1) error {
+func (s *step) checkNotify(req *entry.SendCommandV1, request []byte) error {
+	if s.Features() < entry.AuditLevel && entry.NeedsRoleLevel(request) {
+		return errNoAudit
+	}
 	for _, name := range req.Notify {
-		switch {
-		case s.Features() < entry.AuditLevel:
-			return errNoAudit
-		case s.Delivery(name) == nil:
+		if s.Delivery(name) == nil {
 			return fleet.Errorf(fleet.NotFound, "notification %s not found", name).WithHint("list them with: fleet notify ls")
 		}
 	}

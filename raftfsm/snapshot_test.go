@@ -38,6 +38,12 @@ func fullWorld(tb testing.TB) *world {
 	w.must(w.revoke("visitor"))
 	w.must(w.window("nightly", nil))
 	w.must(w.firstRecord(w.must(w.startRun("nightly")).(string)))
+	w.must(w.notification("ops"))
+	notified := w.send(11, func(r *entry.SendCommandV1) { r.Notify = []string{"ops"} })
+	notified.Source = "192.0.2.7:50000"
+	w.must(notified)
+	w.must(w.notes(0, denial(w.now), condition("host/2", "lost")))
+	w.must(w.delivered("ops", w.fsm.Store().Audit().Seq))
 	return w
 }
 
@@ -242,7 +248,7 @@ func TestRestoreWakesWatchers(t *testing.T) {
 	old := w.fsm.Store()
 	waiting, next := make(chan error), w.index+1
 	go func() { waiting <- w.fsm.WaitApplied(t.Context(), next) }()
-	w.createActivation(8, 1)
+	w.must(&entry.Retire{Stamp: w.now}) // a snapshot must not remove an audit line
 	if err := <-waiting; err != nil {
 		t.Error(err)
 	}

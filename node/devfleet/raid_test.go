@@ -23,6 +23,7 @@ import (
 	"fleet/node/peer/rpc"
 	"fleet/node/secrets"
 	"fleet/node/trust/ticket"
+	"fleet/raftfsm/entry"
 )
 
 // raid is a thief at work on a fleet.
@@ -344,6 +345,11 @@ func ofQuorum() map[string][]attack {
 			{"of other days", harmless, ask[rpc.InventoriesRequest, rpc.InventoriesResponse](rpc.MethodInventories, always(rpc.InventoriesRequest{Before: 1 << 40, Offset: 1 << 40}))},
 		},
 		rpc.MethodRelay: relays(),
+		rpc.MethodNote: {{"that sets a condition", refusedByMember, ask[rpc.NoteRequest, rpc.Empty](rpc.MethodNote,
+			always(rpc.NoteRequest{Notes: []entry.Note{{Condition: "host/a", Value: "lost"}}}))}},
+		rpc.MethodAuditLines: {{"plain", harmless, ask[rpc.AuditLinesRequest, rpc.AuditLinesResponse](rpc.MethodAuditLines, always(rpc.AuditLinesRequest{}))}},
+		rpc.MethodCheckAudit: {{"plain", harmless, ask[rpc.CheckAuditRequest, rpc.CheckAuditResponse](rpc.MethodCheckAudit, always(rpc.CheckAuditRequest{}))}},
+		rpc.MethodTestSink:   {{"of no notification", harmless, ask[rpc.TestSinkRequest, rpc.Empty](rpc.MethodTestSink, always(rpc.TestSinkRequest{Name: "none"}))}},
 	}
 }
 

@@ -43,6 +43,9 @@ func (a *Authority) check(id bool) error {
 	if len(a.Random) > MaxRandom {
 		return fleet.Errorf(fleet.Invalid, "%d random bytes are over the limit of %d", len(a.Random), MaxRandom)
 	}
+	if len(a.Source) > MaxSource {
+		return fleet.Errorf(fleet.Invalid, "a client address of %d bytes exceeds the limit of %d", len(a.Source), MaxSource)
+	}
 	if err := checkBytes("request", a.Request, MaxRequest); err != nil {
 		return err
 	}

@@ -39,6 +39,7 @@ const (
 	MaxDocument = 64 << 10  // the content of a document
 	MaxProof    = 1 << 10
 	MaxRandom   = 32
+	MaxSource   = 64 // a client's address
 )
 
 // Skew is how far the clocks of two hosts of one fleet may lie apart: a host

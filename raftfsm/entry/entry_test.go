@@ -74,6 +74,14 @@ func samples() []Body {
 			Stamp: testStamp, Record: sampleRecord().Encode(), Signatures: []identity.KeySignature{{Key: fleet.KeyID{1}, Signature: bytes.Repeat([]byte{7}, 64)}},
 			Command: &DerivedCommand{Request: []byte(`{"A":"b"}`), Document: []byte("{}"), Version: "1", ExecutionSeconds: 3600},
 		},
+		&Notes{Stamp: testStamp, Voter: "mi-00000000000000001", Notes: []Note{{At: testStamp, Condition: "host/a", Value: "lost", Activity: fleet.Activity{
+			Kind: fleet.AuditDenial, Action: "SendCommand", Outcome: fleet.OutcomeDenied, Operator: "ci", Parent: "ada", Address: "192.0.2.7:50000",
+			Target: "web", Count: 2, Hosts: []fleet.AuditHost{{ID: "mi-00000000000000002", Name: "web1"}}, Detail: map[string]string{"Reason": "no role"},
+		}}}},
+		&Delivered{Stamp: testStamp, Delivery: fleet.Delivery{
+			Name: "ops", Created: 7, Seq: 70000, Sent: 3, LastSent: testStamp, FailingSince: testStamp, Error: "timeout",
+			Failures: []fleet.DeliveryFailure{{Since: testStamp, Until: testStamp + 1, Attempts: 2, Error: "rejected", Dropped: true, First: 5, Last: 6}},
+		}},
 	}
 }
 
@@ -229,6 +237,11 @@ func TestCheckRefuses(t *testing.T) {
 		"no proof":                    auth(func(e *SendCommand) { e.Proof = nil }),
 		"proof too large":             auth(func(e *SendCommand) { e.Proof = make([]byte, MaxProof+1) }),
 		"too much random":             auth(func(e *SendCommand) { e.Random = make([]byte, MaxRandom+1) }),
+		"long client address":         auth(func(e *SendCommand) { e.Source = strings.Repeat("1", MaxSource+1) }),
+		"no notes":                    &Notes{Stamp: testStamp, Voter: "mi-00000000000000001"},
+		"notes of no voter":           &Notes{Stamp: testStamp, Notes: make([]Note, 1)},
+		"long condition":              &Notes{Stamp: testStamp, Voter: "mi-00000000000000001", Notes: []Note{{Condition: strings.Repeat("a", MaxConditionKey+1)}}},
+		"too many failures":           &Delivered{Stamp: testStamp, Delivery: fleet.Delivery{Failures: make([]fleet.DeliveryFailure, KeptFailures+1)}},
 		"negative stamp":              auth(func(e *SendCommand) { e.Stamp = -1 }),
 		"no document":                 auth(func(e *SendCommand) { e.Document = nil }),
 		"document too large":          auth(func(e *SendCommand) { e.Document = make([]byte, MaxDocument+1) }),

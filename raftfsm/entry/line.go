@@ -65,12 +65,16 @@ func EncodeLine(r *fleet.AuditRecord) []byte {
 	return append(b, '}')
 }
 
-// appendMap leaves out empty values.
+// appendMap leaves out empty values. The key Truncated stands for those that did not fit.
 func appendMap(b []byte, opening string, m map[string]string) []byte {
 	start, written := len(b), 0
 	for _, key := range slices.Sorted(maps.Keys(m)) {
-		if m[key] == "" || written == maxLineKeys {
+		if m[key] == "" {
 			continue
+		}
+		if written == maxLineKeys {
+			b = append(b, `"`+Truncated+`":"`+Truncated+`",`...)
+			break
 		}
 		if written++; written == 1 {
 			b = append(b, opening...)

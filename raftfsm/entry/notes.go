@@ -27,11 +27,11 @@ type Notes struct {
 
 // Note is one observation.
 type Note struct {
-	fleet.Activity `msgpack:"a"` // without an Action it writes no line
+	fleet.Activity `msgpack:"a,noinline"` // without an Action it writes no line
 
 	// At is when it happened, and identifies the note among those of its voter. A voter
 	// repeats its notes from the oldest unconfirmed one, so those up to the last accepted one
-	// are skipped. It is 0 for a condition.
+	// are skipped. A condition does not need it.
 	At int64 `msgpack:"t,omitempty"`
 
 	// Condition names something that lasts, such as an offline host. The note counts only if

@@ -1,6 +1,8 @@
 package state
 
 import (
+	"cmp"
+	"slices"
 	"strings"
 
 	"fleet/node/fleet"
@@ -79,11 +81,11 @@ func (t *Txn) PutDelivery(d *fleet.Delivery) { t.put("deliveries", d) }
 // DeleteDelivery removes it.
 func (t *Txn) DeleteDelivery(d *fleet.Delivery) { t.remove("deliveries", d) }
 
-// Change is a row before and after a transaction. A nil pointer means that it does not exist.
+// Change is a row before and after a transaction. Before is nil for a new row.
 type Change[T any] struct{ Before, After *T }
 
-// Changes lists what a transaction changed in the tables that the audit trail follows. The
-// order is that of the writes.
+// Changes lists what a transaction changed in the tables that the audit trail follows. Rows
+// are sorted by key, so that the trail does not depend on the order of the writes.
 type Changes struct {
 	Commands   []Change[fleet.Command]
 	Shards     []Change[Shard]
@@ -93,9 +95,12 @@ type Changes struct {
 // Track makes the transaction remember its changes.
 func (t *Txn) Track() { t.txn.TrackChanges() }
 
-// Changes returns the changes since Track.
+// Changes returns the rows that were added or replaced since Track.
 func (t *Txn) Changes() (all Changes) {
 	for _, c := range t.txn.Changes() {
+		if c.After == nil {
+			continue
+		}
 		switch c.Table {
 		case "commands":
 			all.Commands = appendChange(all.Commands, c.Before, c.After)
@@ -105,12 +110,16 @@ func (t *Txn) Changes() (all Changes) {
 			all.Executions = appendChange(all.Executions, c.Before, c.After)
 		}
 	}
+	slices.SortFunc(all.Commands, func(a, b Change[fleet.Command]) int { return cmp.Compare(a.After.ID, b.After.ID) })
+	slices.SortFunc(all.Shards, func(a, b Change[Shard]) int {
+		return cmp.Or(cmp.Compare(a.After.Command, b.After.Command), cmp.Compare(a.After.N, b.After.N))
+	})
+	slices.SortFunc(all.Executions, func(a, b Change[Execution]) int { return cmp.Compare(a.After.Key, b.After.Key) })
 	return all
 }
 
 func appendChange[T any](changes []Change[T], before, after any) []Change[T] {
-	var c Change[T]
+	c := Change[T]{After: after.(*T)}
 	c.Before, _ = before.(*T)
-	c.After, _ = after.(*T)
 	return append(changes, c)
 }

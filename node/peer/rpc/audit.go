@@ -1,10 +1,23 @@
 package rpc
 
-import "fleet/raftfsm/entry"
+import (
+	"slices"
+
+	"fleet/node/fleet"
+	"fleet/raftfsm/entry"
+)
 
 // NoteRequest gives the leader what the caller observed, for the audit trail.
 type NoteRequest struct {
 	Notes []entry.Note `msgpack:"n"`
+}
+
+// Validate rejects conditions, which only the leader sets.
+func (r *NoteRequest) Validate() error {
+	if slices.ContainsFunc(r.Notes, func(n entry.Note) bool { return n.Condition != "" }) {
+		return fleet.Errorf(fleet.Invalid, "only the leader reports conditions")
+	}
+	return nil
 }
 
 // AuditLinesRequest asks for one segment of the audit trail.

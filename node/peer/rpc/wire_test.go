@@ -29,6 +29,7 @@ import (
 	"fleet/node/identity"
 	"fleet/node/lib/testcheck"
 	"fleet/node/lib/wire"
+	"fleet/raftfsm/entry"
 )
 
 // samples holds one filled value of every body.
@@ -130,6 +131,13 @@ func samples() []any {
 		&RunsRequest{Name: "web"},
 		&RunsResponse{Next: 1795300060000000000, Runs: []fleet.AssociationRun{{CommandId: command, Rollout: true, Version: 2, Started: 1795300000, Ended: 1795300001,
 			Status: "Corrected", Reason: "reason", Changes: []string{"service nginx: start"}, Output: "output"}}},
+		&ForwardRequest{Source: "192.0.2.7:50000"},
+		&NoteRequest{Notes: []entry.Note{{At: 1795300000000000000, Activity: fleet.Activity{Kind: fleet.AuditDenial, Action: "SendCommand", Operator: "kim"}}}},
+		&AuditLinesRequest{Segment: 3},
+		&AuditLinesResponse{Lines: []byte("{}\n")},
+		&CheckAuditRequest{Head: 9, Export: fleet.AuditRange{First: 1, Last: 9}, Gaps: []fleet.AuditRange{{First: 2, Last: 3}}},
+		&CheckAuditResponse{First: 1, Hash: sum, Problems: []fleet.AuditProblem{{File: "000000000001.jsonl", Line: 2, Message: "edited", Repairable: true}}, More: 2, Signature: []byte("signature")},
+		&TestSinkRequest{Name: "ops", ID: command},
 		&DialBackResponse{TCP: true, UDP: true},
 		&errorBody{Kind: uint8(fleet.Invalid), Code: "InvalidInstanceId", Message: "no such node", Hint: "fleet node ls", After: 1500},
 	}
@@ -259,6 +267,7 @@ func TestValidate(t *testing.T) {
 		{"query of no command", &QueryCommandRequest{}},
 		{"short signature", &CoSignResponse{Signature: make([]byte, 71)}},
 		{"operator with a slash", &ForwardRequest{Operator: "a/b"}},
+		{"condition from a follower", &NoteRequest{Notes: []entry.Note{{Condition: "host/a"}}}},
 		{"presence of no node", &PresenceResponse{Rows: []PresenceRow{{}}}},
 	} {
 		t.Run(test.name, func(t *testing.T) {
