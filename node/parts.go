@@ -72,6 +72,7 @@ func (h quorumHalf) quorumParts() []namedPart {
 		{"recordings of sessions", h.recordings},
 		{"facts", h.facts},
 		{"inventories of hosts", h.puller},
+		{"notifier", h.notifier},
 	}, h.auditCheckParts(), h.eventParts(), h.findingParts())
 }
 

@@ -31,7 +31,10 @@ import (
 	"fleet/node/feature/facts"
 	"fleet/node/feature/inventory"
 	"fleet/node/feature/keyring"
+	"fleet/node/feature/notifier"
 	"fleet/node/feature/recordings"
+	"fleet/node/feature/sinks"
+	"fleet/node/feature/uploads"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/logging"
@@ -73,6 +76,7 @@ type member struct {
 	ways       *doorway.Ways
 	recordings *recordings.Keeper
 	audit      *audit.Keeper
+	notifier   *notifier.Notifier
 	backups    *backup.Keeper
 	time       fleetClock
 	made       time.Time   // when it was started, by this host's clock
@@ -168,6 +172,10 @@ func (n *Node) startMember(fresh bool) error {
 	m.ways, m.recordings = doorway.NewWays(half), recordings.NewKeeper(half)
 	n.disk.Part("recordings", m.recordings.Used)
 	n.disk.Part("session summaries", m.recordings.IndexUsed)
+	m.notifier = notifier.New(half, notifier.Config{
+		OpenSecret: m.keyring.Open, Visible: api.VisibleEvents, NewSink: sinks.New,
+		NewUploader: func(cfg sinks.Config) (notifier.Uploader, error) { return uploads.New(half, cfg) },
+	})
 	m.facts = facts.New(half)
 	n.disk.Part("inventories", m.facts.Used)
 	m.api = api.NewServer(api.Config{
@@ -180,7 +188,7 @@ func (n *Node) startMember(fresh bool) error {
 		Runs: func(ctx context.Context, node fleet.NodeID, name string) (*rpc.RunsResponse, error) {
 			return rpc.Call[rpc.RunsRequest, rpc.RunsResponse](ctx, m.rpc, rpc.Target{Node: node, Role: fleet.RoleAgent}, rpc.MethodRuns, &rpc.RunsRequest{Name: name})
 		},
-		Trail: m.audit.Store, Notes: m.audit.Notes, CheckAudit: m.checkAudit,
+		Trail: m.audit.Store, Notes: m.audit.Notes, CheckAudit: m.checkAudit, TestSink: m.notifier.Test,
 		AskFrom: n.cfg.AskFrom, Lost: n.LostAfter(), Now: n.cfg.Now, FleetTime: m.Stamp, Logger: n.Log("api"),
 	})
 	m.answers = rpc.NewServer(n.Log("rpc"), rpc.Methods, peerOf)

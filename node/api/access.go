@@ -117,6 +117,14 @@ func (c *call) stoppedDependents(store *state.Store) []fleet.Dependent {
 			}
 		}
 	}
+	for _, d := range store.Definitions(fleet.NotificationType, "", "", 0) {
+		if v := d.Newest(); !v.Removed {
+			if _, err := control.PermitNotification(store.View, v, now); fleet.KindOf(err) == fleet.Denied {
+				add(fleet.Dependent{Type: "notification", Name: d.Name, Reason: "its owner " + string(state.OwnerName(v)) + " may not read what it needs"},
+					c.scope.seesNotification(d), state.OwnerName(v))
+			}
+		}
+	}
 	for _, s := range store.BackupSchedules() {
 		if err := raftfsm.StillMayBackUp(store.View, s); err != nil {
 			add(fleet.Dependent{Type: "backup schedule", Name: string(s.Name), Reason: err.Error()},
@@ -156,7 +164,8 @@ func describeDependents(_ context.Context, c *call, store *state.Store, req *fle
 		signer, err := store.Signer(kind, object)
 		return err == nil && (signer.Name == o.Name || signer.Parent == o.Name)
 	}
-	for _, d := range slices.Concat(store.Definitions(fleet.GrantType, "", "", 0), store.Definitions(fleet.WindowType, "", "", 0)) {
+	for _, d := range slices.Concat(store.Definitions(fleet.GrantType, "", "", 0), store.Definitions(fleet.WindowType, "", "", 0),
+		store.Definitions(fleet.NotificationType, "", "", 0)) {
 		v := d.Newest()
 		add(!v.Removed && owns(state.OwnerName(v), v.Stamp), c.scope.seesDefinition(d.Type, d.Name), state.DefinitionNoun(d.Type), d.Name)
 	}

@@ -58,6 +58,8 @@ func (c *Control) define(ctx context.Context, t definition.Type, body, proof []b
 				err = window.In(item.Name, c.checkWindow(item, b, proof))
 			case fleet.AssociationType:
 				err = window.In(item.Name, c.checkAssociation(item, b, proof))
+			case fleet.NotificationType:
+				err = window.In(item.Name, c.checkNotification(item, b, proof))
 			}
 			if err != nil {
 				return nil, err

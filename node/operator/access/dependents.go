@@ -11,12 +11,13 @@ import (
 
 // Values of fleet.Dependent.Type.
 const (
-	typeGrant       = "grant"
-	typeWindow      = "window"
-	typeAssociation = "association"
-	typeSchedule    = "backup schedule"
-	typeLease       = "lease"
-	typeActivation  = "activation"
+	typeGrant        = "grant"
+	typeWindow       = "window"
+	typeAssociation  = "association"
+	typeNotification = "notification"
+	typeSchedule     = "backup schedule"
+	typeLease        = "lease"
+	typeActivation   = "activation"
 )
 
 // Dependent is an object that stops working when an operator is removed.
@@ -48,6 +49,8 @@ func Dependents(ctx context.Context, api *client.Client, name fleet.OperatorName
 			one.Remedy = keep + ": " + changeWindowOwner(d.Name, owner)
 		case typeAssociation:
 			one.Remedy = keep + ": fleet state put " + d.Name + " --owner " + owner
+		case typeNotification:
+			one.Remedy = keep + ": fleet notify put " + d.Name + " --owner " + owner
 		case typeSchedule:
 			one.Remedy = keep + ": fleet backup schedule put " + d.Name + " --owner " + owner
 		case typeLease:
@@ -79,7 +82,7 @@ func WatchDependents(ctx context.Context, api *client.Client) func() []fleet.War
 			err = api.Call(ctx, "DescribeDependents", req, &after)
 		}
 		if err != nil {
-			return []fleet.Warning{{Message: fmt.Sprintf("cannot check whether grants, windows, associations, backup schedules or leases stopped working: %v", err)}}
+			return []fleet.Warning{{Message: fmt.Sprintf("cannot check whether grants, windows, associations, notifications, backup schedules or leases stopped working: %v", err)}}
 		}
 		for _, d := range after.Dependents {
 			if slices.ContainsFunc(before.Dependents, func(old fleet.Dependent) bool { return old.Type == d.Type && old.Name == d.Name }) {
@@ -93,6 +96,8 @@ func WatchDependents(ctx context.Context, api *client.Client) func() []fleet.War
 				remedy += "change its owner with: " + changeWindowOwner(d.Name, "NAME")
 			case typeAssociation:
 				remedy += "change its owner with: fleet state put " + d.Name + " --owner NAME"
+			case typeNotification:
+				remedy += "change its owner with: fleet notify put " + d.Name + " --owner NAME"
 			case typeSchedule:
 				remedy += "change its owner with: fleet backup schedule put " + d.Name + " --owner NAME"
 			default:

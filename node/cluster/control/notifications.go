@@ -1,0 +1,88 @@
+package control
+
+import (
+	"slices"
+
+	"fleet/node/fleet"
+	"fleet/node/spec/definition"
+	"fleet/node/spec/notification"
+	"fleet/node/spec/policy"
+	"fleet/raftfsm/entry"
+	"fleet/raftfsm/state"
+)
+
+// checkNotification rejects a notification that could not send now, before it is stored.
+func (c *Control) checkNotification(item *entry.DefineItemV1, content, proof []byte) error {
+	store := c.cfg.FSM.Store().Snapshot()
+	owner, err := c.ownerOf(store.View, policy.DefineNotification, item, proof)
+	if err != nil {
+		return err
+	}
+	if store.Delivery(item.Name) == nil && len(store.Deliveries()) >= entry.MaxNotifications {
+		return fleet.Errorf(fleet.TooLarge, "the fleet has reached the limit of %d notifications", entry.MaxNotifications)
+	}
+	_, err = permit(store.View, content, owner)
+	return withField(err)
+}
+
+// PermittedNotification is a notification whose owner may do all that it needs.
+type PermittedNotification struct {
+	*fleet.Notification
+	Owner   *fleet.Operator
+	Secrets map[string]Secret // by the text of their reference
+}
+
+// Secret is an encrypted parameter.
+type Secret struct {
+	Name    string
+	Version *fleet.DefinitionVersion
+}
+
+// PermitNotification returns a stored notification, or the reason why it cannot send.
+func PermitNotification(v state.View, version *fleet.DefinitionVersion, stamp int64) (*PermittedNotification, error) {
+	owner, err := v.ActiveOwner(version, stamp)
+	if err != nil {
+		return nil, err
+	}
+	return permit(v, v.DefinedContent(version.Content), owner)
+}
+
+// permit requires the owner to be able to read each secret, because the owner chooses the
+// server that receives it.
+func permit(v state.View, content []byte, owner *fleet.Operator) (*PermittedNotification, error) {
+	n, err := notification.Parse(content)
+	if err != nil {
+		return nil, err
+	}
+	may := policy.Of(owner)
+	if n.S3 != nil && n.S3.Recordings && !may.Unlimited(policy.ReplaySession) {
+		return nil, policy.Denied("its owner %s needs %s on all hosts to upload recordings", owner.Name, policy.ReplaySession)
+	}
+	if !slices.ContainsFunc([]string{policy.ReadFleet, policy.ReadHosts, policy.ReadCommands, policy.ReadParameters}, may.Has) {
+		return nil, policy.Denied("its owner %s may not read anything that has events", owner.Name)
+	}
+	p := &PermittedNotification{Notification: n, Owner: owner, Secrets: map[string]Secret{}}
+	for _, field := range notification.SecretFields(n) {
+		name, selector := fleet.CutSelector(notification.SecretName(*field))
+		if name == "" {
+			continue
+		}
+		readable := func(name string) bool { return may.Allows(policy.Request{Operation: "GetSecrets", Name: name}) }
+		if other := definition.OtherSpelling(name); v.Newest(definition.Parameter, name) == nil && v.Newest(definition.Parameter, other) != nil && readable(other) {
+			name = other
+		}
+		if !readable(name) {
+			return nil, policy.Denied("its owner %s may not read the secret %s: that requires GetSecrets", owner.Name, name)
+		}
+		version, err := v.FindVersion(definition.Parameter, name, selector)
+		if err != nil {
+			return nil, err
+		}
+		if version.Attributes[definition.ParameterType] != definition.TypeSecureString {
+			return nil, fleet.Errorf(fleet.Invalid, "parameter %s is not a secret", name).
+				WithHint("remove it, and store it again with: fleet param put --secret %s", name)
+		}
+		p.Secrets[*field] = Secret{name, version}
+	}
+	return p, nil
+}

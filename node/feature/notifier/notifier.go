@@ -1,0 +1,159 @@
+// Package notifier delivers events to the sinks of notifications, on the leader.
+//
+// The audit trail is the queue. Each notification has its own goroutine and its own position
+// in the trail, so a dead sink delays no other, and a backlog takes no memory. The position
+// is committed after a sink has accepted what lies before it. A new leader continues there,
+// and may repeat the last second of messages.
+package notifier
+
+import (
+	"context"
+	"log/slog"
+	"sync"
+	"time"
+
+	"fleet/node/cluster/audit"
+	"fleet/node/feature/events"
+	"fleet/node/feature/sinks"
+	"fleet/node/fleet"
+	"fleet/node/peer/rpc"
+	"fleet/raftfsm"
+	"fleet/raftfsm/entry"
+	"fleet/raftfsm/state"
+)
+
+// Host is the quorum host that the notifier runs on.
+type Host interface {
+	ID() fleet.NodeID
+	Leader() fleet.NodeID
+	OtherVoters() []fleet.NodeID
+	Store() *state.Store
+	Read(ctx context.Context) (*state.Store, error)
+	Propose(ctx context.Context, body entry.Body) (raftfsm.Answer, error)
+	Stamp() time.Time
+	Trail() *audit.Store
+	QuorumRPC() *rpc.Client
+	Log(component string) *slog.Logger
+}
+
+// Config holds what other parts do for the notifier.
+type Config struct {
+	OpenSecret func(name string, sealed []byte) ([]byte, error)
+
+	// Visible returns a function that renders the events of a line that an owner may read.
+	Visible func(store *state.Store, owner *fleet.Operator) func(line []byte) ([]events.Event, error)
+
+	NewSink     func(sinks.Config) (sinks.Sink, error)
+	NewUploader func(sinks.Config) (Uploader, error)
+}
+
+// Uploader copies output and recordings to a bucket.
+type Uploader interface {
+	Output(ctx context.Context, id fleet.CommandID, host fleet.NodeID) error
+	Recording(ctx context.Context, r *fleet.AuditRecord) error
+	Close()
+}
+
+// Notifier is the part.
+type Notifier struct {
+	host Host
+	cfg  Config
+	log  *slog.Logger
+
+	workers sync.Map // *worker by name, while this host leads
+}
+
+// New returns a notifier.
+func New(h Host, cfg Config) *Notifier { return &Notifier{host: h, cfg: cfg, log: h.Log("notifier")} }
+
+// Run waits: only a leader delivers.
+func (*Notifier) Run(ctx context.Context) error {
+	<-ctx.Done()
+	return nil
+}
+
+// Lead keeps one worker running for each notification.
+func (n *Notifier) Lead(ctx context.Context) {
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	type identity struct {
+		name    string
+		created uint64
+	}
+	running := map[identity]context.CancelFunc{}
+	for ctx.Err() == nil {
+		store := n.host.Store()
+		changed, wanted := store.WatchDefinitions(), map[identity]bool{}
+		for _, d := range store.Deliveries() {
+			id := identity{d.Name, d.Created}
+			if wanted[id] = true; running[id] != nil {
+				continue
+			}
+			working, stop := context.WithCancel(ctx) //nolint:gosec // stop is called below, or ctx ends
+			w := newWorker(n, d)
+			running[id] = stop
+			n.workers.Store(d.Name, w)
+			wg.Go(func() {
+				defer n.workers.CompareAndDelete(id.name, w)
+				w.run(working)
+			})
+		}
+		for id, stop := range running {
+			if !wanted[id] {
+				stop()
+				delete(running, id)
+			}
+		}
+		select {
+		case <-ctx.Done():
+		case <-changed:
+		case <-store.Abandoned():
+		}
+	}
+}
+
+// Answer sends test events for other voters.
+func (n *Notifier) Answer(s *rpc.Server) {
+	rpc.Handle(s, rpc.MethodTestSink, rpc.Whoever(func(ctx context.Context, req *rpc.TestSinkRequest) (*rpc.Empty, error) {
+		if _, err := fleet.ParseCommandID(req.ID); err != nil {
+			return nil, err
+		}
+		return &rpc.Empty{}, n.test(ctx, req.Name, req.ID)
+	}))
+}
+
+// Test sends a test event from the leader, whose network decides whether delivery works.
+func (n *Notifier) Test(ctx context.Context, name, id string) (leader fleet.NodeID, err error) {
+	switch leader = n.host.Leader(); leader {
+	case "":
+		err = fleet.Errorf(fleet.NoQuorum, "there is no leader to send the test event")
+	case n.host.ID():
+		err = n.test(ctx, name, id)
+	default:
+		_, err = rpc.Call[rpc.TestSinkRequest, rpc.Empty](ctx, n.host.QuorumRPC(), rpc.QuorumHost(leader), rpc.MethodTestSink, &rpc.TestSinkRequest{Name: name, ID: id})
+	}
+	return leader, err
+}
+
+const testTime = 40 * time.Second
+
+func (n *Notifier) test(ctx context.Context, name, id string) error {
+	ctx, cancel := context.WithTimeout(ctx, testTime)
+	defer cancel()
+	store, err := n.host.Read(ctx)
+	if err != nil {
+		return err
+	}
+	r, err := n.resolve(store.Snapshot(), name, nil)
+	if err == nil {
+		defer r.close()
+		err = r.sink.Send(ctx, &sinks.Message{Events: []fleet.Event{events.Test(store.Fleet().ID, id, name, n.host.Stamp())}})
+	}
+	if err != nil { // not Unavailable: clients would repeat the test
+		return fleet.Errorf(fleet.Conflict, "%s could not send to %s: %s", store.NodeName(n.host.ID()), name, errorText(err))
+	}
+	if w, ok := n.workers.Load(name); ok {
+		w.(*worker).retryNow()
+	}
+	return nil
+}

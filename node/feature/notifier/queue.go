@@ -1,0 +1,137 @@
+package notifier
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+
+	"fleet/node/feature/sinks"
+	"fleet/node/fleet"
+)
+
+// queue holds the items of the lines after a worker's position.
+type queue struct {
+	items []item
+	end   uint64 // the last line that was read
+
+	// A full digest only counts further events.
+	omitted, omittedFailures int
+}
+
+func (q *queue) size() int { return len(q.items) + q.omitted }
+
+// gap is the error for lines that this voter does not have.
+type gap struct{ first, last uint64 }
+
+func (g *gap) Error() string {
+	return fmt.Sprintf("lines %d to %d of the audit trail are missing on the leader", g.first, g.last)
+}
+
+var errStop = errors.New("stop reading")
+
+// fill reads up to the end of the trail, or until the queue is full. It stops before missing
+// lines, and reports them once nothing else is waiting.
+func (w *worker) fill(ctx context.Context) error {
+	q, r := &w.queue, w.route
+	head, visible := r.store.Audit().Seq, w.cfg.Visible(r.store, r.owner)
+	next := head + 1
+	err := w.host.Trail().Read(ctx, q.end+1, head, func(seq uint64, line []byte) error {
+		if next = seq; seq > q.end+1 || len(q.items) >= sinks.MaxBatch && !r.digests() {
+			return errStop
+		}
+		all, err := visible(line)
+		if err != nil { // damaged, so as good as missing
+			next = seq + 1
+			return errStop
+		}
+		for _, it := range r.items(all) {
+			switch {
+			case w.handled[it.id()]:
+			case len(q.items) < sinks.MaxBatch || !r.digests():
+				q.items = append(q.items, it)
+			case it.Failure():
+				q.omitted, q.omittedFailures = q.omitted+1, q.omittedFailures+1
+			default:
+				q.omitted++
+			}
+		}
+		q.end, next = seq, head+1
+		return nil
+	})
+	switch {
+	case err != nil && !errors.Is(err, errStop):
+		return err
+	case len(q.items) == 0 && next > q.end+1:
+		return &gap{q.end + 1, next - 1}
+	}
+	return nil
+}
+
+// next returns the items of the next attempt: events for one message, or uploads.
+func (w *worker) next() []item {
+	items, most := w.queue.items, sinks.MaxBatch
+	switch {
+	case w.route.config.Webhook != nil:
+		most = 1
+	case w.route.uploader != nil: // uploads first, so that an event never points to missing output
+		var uploads []item
+		for _, it := range items {
+			if it.upload && len(uploads) < parallelUploads {
+				uploads = append(uploads, it)
+			}
+		}
+		if len(uploads) > 0 && w.attempts > 0 {
+			return uploads[:1] // a failure must concern one upload before it is dropped
+		} else if len(uploads) > 0 {
+			return uploads
+		}
+	}
+	return items[:min(len(items), most)]
+}
+
+const parallelUploads = 8
+
+// send makes one attempt.
+func (w *worker) send(ctx context.Context, items []item) error {
+	ctx, cancel := context.WithTimeout(ctx, attemptTime)
+	defer cancel()
+	if !items[0].upload {
+		m := &sinks.Message{Omitted: w.queue.omitted, OmittedFailures: w.queue.omittedFailures}
+		for _, it := range items {
+			m.Events = append(m.Events, it.Event.Event)
+		}
+		return w.route.sink.Send(ctx, m)
+	}
+	errs := make([]error, len(items))
+	var wg sync.WaitGroup
+	for i, it := range items {
+		wg.Go(func() {
+			if it.Record.Action == fleet.ActionEndSession {
+				errs[i] = w.route.uploader.Recording(ctx, it.Record)
+			} else {
+				errs[i] = w.route.uploader.Output(ctx, fleet.CommandID(it.Record.Target), it.Host)
+			}
+		})
+	}
+	wg.Wait()
+	return cmp.Or(errs...)
+}
+
+// remove takes delivered or dropped items from the queue, and moves the position up to the
+// first one that is left.
+func (w *worker) remove(items []item) {
+	q := &w.queue
+	for _, it := range items {
+		w.handled[it.id()] = true
+	}
+	q.items = slices.DeleteFunc(q.items, func(it item) bool { return w.handled[it.id()] })
+	if len(q.items) > 0 {
+		w.progress.Seq = q.items[0].Record.Seq - 1
+		return
+	}
+	w.progress.Seq, q.omitted, q.omittedFailures = q.end, 0, 0
+	clear(w.handled)
+}

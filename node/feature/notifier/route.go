@@ -1,0 +1,132 @@
+package notifier
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"fleet/node/cluster/control"
+	"fleet/node/feature/events"
+	"fleet/node/feature/sinks"
+	"fleet/node/fleet"
+	"fleet/node/spec/notification"
+	"fleet/node/spec/policy"
+	"fleet/raftfsm/state"
+)
+
+// route is a notification that is ready to send.
+type route struct {
+	key     string // differs if anything below would
+	name    string
+	version uint32
+	config  *fleet.Notification // with the values of secrets
+	filter  *notification.Filter
+
+	sink     sinks.Sink
+	uploader Uploader // nil unless the sink is a bucket
+
+	// These follow the state in which the route was last resolved.
+	store *state.Store
+	owner *fleet.Operator
+}
+
+// resolve checks the owner's permissions and opens the secrets. It returns old if that is
+// still correct.
+func (n *Notifier) resolve(store *state.Store, name string, old *route) (*route, error) {
+	version := store.Newest(fleet.NotificationType, name)
+	if version == nil {
+		return nil, fleet.Errorf(fleet.NotFound, "notification %.140q not found", name)
+	}
+	p, err := control.PermitNotification(store.View, version, n.host.Stamp().UnixNano())
+	if err != nil {
+		return nil, err
+	}
+	// Services on a voter's loopback trust whoever connects.
+	may := policy.Of(p.Owner)
+	confined := !may.Unlimited(policy.SendCommand) && !may.Unlimited(policy.DefineNotification)
+	key := fmt.Sprint(version.Index, confined)
+	for _, reference := range slices.Sorted(maps.Keys(p.Secrets)) {
+		key += fmt.Sprint(" ", p.Secrets[reference].Version.Index)
+	}
+	if old != nil && old.key == key {
+		old.store, old.owner = store, p.Owner
+		return old, nil
+	}
+	r := &route{key: key, name: name, version: version.N, config: p.Notification, store: store, owner: p.Owner}
+	if r.filter, err = notification.NewFilter(r.config); err != nil {
+		return nil, err
+	}
+	for _, field := range notification.SecretFields(r.config) {
+		if s, ok := p.Secrets[*field]; ok {
+			value, err := n.cfg.OpenSecret(s.Name, store.DefinedContent(s.Version.Content))
+			if err != nil {
+				return nil, err
+			}
+			*field = strings.TrimRight(string(value), "\r\n") // as a file ends
+		}
+	}
+	cfg := sinks.Config{Notification: *r.config, Name: name, Fleet: store.Fleet().Name, Confined: confined}
+	if r.sink, err = n.cfg.NewSink(cfg); err != nil {
+		return nil, err
+	}
+	if r.config.S3 != nil {
+		if r.uploader, err = n.cfg.NewUploader(cfg); err != nil {
+			r.sink.Close()
+			return nil, err
+		}
+	}
+	return r, nil
+}
+
+func (r *route) close() {
+	if r == nil {
+		return
+	}
+	r.sink.Close()
+	if r.uploader != nil {
+		r.uploader.Close()
+	}
+}
+
+// digests reports whether people read the sink.
+func (r *route) digests() bool { return r.config.Slack != nil || r.config.Mail != nil }
+
+// An item is one thing to deliver: an event, or an upload that the event stands for.
+type item struct {
+	*events.Event
+	upload bool
+}
+
+type itemID struct {
+	event  string
+	upload bool
+}
+
+func (i item) id() itemID { return itemID{i.ID, i.upload} }
+
+// items returns what to deliver for the events of one line.
+func (r *route) items(all []events.Event) (items []item) {
+	for i := range all {
+		e := &all[i]
+		derived := e.Record.Voter == "" // one voter alone cannot report a command
+		if r.uploader != nil {
+			switch e.Record.Action {
+			case fleet.ActionHostResult:
+				c := r.store.Command(fleet.CommandID(e.Record.Target))
+				if derived && e.Host != "" && (r.config.S3.Output || c != nil && slices.Contains(c.Notify, r.name)) {
+					items = append(items, item{e, true})
+				}
+			case fleet.ActionEndSession:
+				if r.config.S3.Recordings && i == 0 {
+					items = append(items, item{e, true})
+				}
+			}
+		}
+		named := derived && e.Record.Action == fleet.ActionEndCommand && slices.Contains(strings.Split(e.Record.Detail["Notify"], ","), r.name)
+		if named || r.filter.Matches(&e.Event) {
+			items = append(items, item{e, false})
+		}
+	}
+	return items
+}

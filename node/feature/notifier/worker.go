@@ -1,0 +1,338 @@
+package notifier
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"time"
+	"unicode"
+
+	"fleet/node/cluster/audit"
+	"fleet/node/feature/sinks"
+	"fleet/node/fleet"
+	"fleet/node/lib/sleep"
+	"fleet/raftfsm/entry"
+)
+
+const (
+	attemptTime = 15 * time.Minute // sinks have shorter limits; an upload can be large
+	readPause   = 100 * time.Millisecond
+
+	// The first retry is immediate. Then the pause doubles.
+	minBackoff = 100 * time.Millisecond
+	maxBackoff = 5 * time.Minute
+
+	// A digest waits until no event has come for digestQuiet, but at most digestWait. Digests
+	// are digestGap apart, and so are objects of events in a bucket by objectGap.
+	digestQuiet = 5 * time.Second
+	digestWait  = 30 * time.Second
+	digestGap   = 30 * time.Second
+	objectGap   = 5 * time.Second
+
+	maxRejections = 8                // of one message, before it is dropped
+	gapWait       = 10 * time.Minute // for other voters to supply missing lines
+	sourceWait    = time.Hour        // for a host that has output or a recording
+	failingAfter  = 5 * time.Second  // shorter failures are not recorded
+
+	commitEvery     = time.Second
+	idleCommitEvery = time.Hour // if the lines that passed had nothing to send
+)
+
+// worker delivers one notification.
+type worker struct {
+	*Notifier
+	retry chan struct{}
+
+	route   *route
+	queue   queue
+	handled map[itemID]bool // items after the position that need not be sent again
+	due     time.Time       // of the next digest or object
+
+	progress    fleet.Delivery
+	committed   fleet.Delivery
+	committedAt time.Time
+	edited      bool // the notification changed since the last commit
+
+	// These describe the failures of the next message.
+	attempts, rejections int
+	since                time.Time
+}
+
+func newWorker(n *Notifier, d *fleet.Delivery) *worker {
+	return &worker{
+		Notifier: n, retry: make(chan struct{}, 1), queue: queue{end: d.Seq}, handled: map[itemID]bool{},
+		progress: *d, committed: *d, committedAt: time.Now(),
+	}
+}
+
+func (w *worker) retryNow() {
+	select {
+	case w.retry <- struct{}{}:
+	default:
+	}
+}
+
+func (w *worker) run(ctx context.Context) {
+	defer func() { w.route.close() }()
+	for ctx.Err() == nil {
+		store := w.host.Store()
+		grown := store.WatchAudit()
+		idle, err := w.step(ctx)
+		if ctx.Err() != nil {
+			return
+		}
+		var pause time.Duration
+		if err != nil {
+			pause = w.failed(err)
+		}
+		commitIn := w.commit(ctx)
+		switch {
+		case pause > 0:
+			w.backOff(ctx, pause)
+		case idle:
+			timer := time.NewTimer(commitIn)
+			select {
+			case <-ctx.Done():
+			case <-grown:
+			case <-store.Abandoned():
+			case <-timer.C:
+			}
+			timer.Stop()
+			sleep.For(ctx, readPause)
+		}
+	}
+}
+
+// refresh follows edits, changed secrets and the owner's permissions.
+func (w *worker) refresh() error {
+	old := w.route
+	before := ""
+	if old != nil {
+		before = permissionsOf(old.owner)
+	}
+	r, err := w.resolve(w.host.Store().Snapshot(), w.progress.Name, old)
+	if r != old {
+		old.close()
+		w.route, w.edited, w.rejections = r, w.edited || old != nil, 0
+	}
+	if r != old || r != nil && permissionsOf(r.owner) != before {
+		w.queue = queue{end: w.progress.Seq}
+	}
+	return err
+}
+
+func permissionsOf(o *fleet.Operator) string {
+	text, _ := json.Marshal([]any{o.May, o.Held}) // only strings
+	return string(text)
+}
+
+// step makes at most one attempt, and reports whether there was nothing to send.
+func (w *worker) step(ctx context.Context) (idle bool, err error) {
+	if err := w.refresh(); err != nil {
+		return false, err
+	}
+	if len(w.queue.items) == 0 || w.route.digests() {
+		err := w.fill(ctx)
+		if w.remove(nil); err != nil {
+			return false, err
+		}
+	}
+	if len(w.queue.items) == 0 {
+		w.recovered(w.progress.Seq)
+		return true, nil
+	}
+	if err := w.gather(ctx); err != nil || len(w.queue.items) == 0 {
+		return false, err
+	}
+	items := slices.Clone(w.next())
+	if err := w.send(ctx, items); err != nil {
+		return false, err
+	}
+	w.recovered(items[len(items)-1].Record.Seq)
+	w.progress.Sent, w.progress.LastSent = w.progress.Sent+uint64(len(items)+w.queue.omitted), w.host.Stamp().UnixNano()
+	w.remove(items)
+	switch {
+	case w.route.digests():
+		w.due = time.Now().Add(digestGap)
+	case w.route.uploader != nil && !items[0].upload && len(items) < sinks.MaxBatch:
+		w.due = time.Now().Add(objectGap)
+	}
+	return false, nil
+}
+
+// gather waits for more events, where one message is better than many.
+func (w *worker) gather(ctx context.Context) error {
+	for began, size := time.Now(), 0; w.attempts == 0 && len(w.queue.items) > 0 && !w.next()[0].upload; {
+		pause := time.Until(w.due)
+		if w.route.digests() && w.queue.size() != size && time.Since(began) < digestWait {
+			pause = max(pause, digestQuiet)
+		}
+		if size = w.queue.size(); pause <= 0 {
+			break
+		}
+		if w.progress.Sent != w.committed.Sent { // or a new leader would repeat the last message
+			w.committedAt = time.Time{}
+			w.commit(ctx)
+		}
+		if !sleep.For(ctx, pause) {
+			return context.Cause(ctx)
+		}
+		if err := w.refresh(); err != nil {
+			return err
+		}
+		if err := w.fill(ctx); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// failed notes a failed attempt, and returns the pause before the next one.
+func (w *worker) failed(err error) time.Duration {
+	if w.attempts++; w.attempts == 1 {
+		w.since = time.Now()
+	}
+	failure, _ := errors.AsType[*sinks.Error](err)
+	if missing, ok := errors.AsType[*gap](err); ok {
+		deleted := w.host.Trail().Start() > missing.first
+		if deleted || len(w.host.OtherVoters()) == 0 || time.Since(w.since) > gapWait {
+			if deleted {
+				missing.last = min(missing.last, w.host.Trail().Start()-1)
+			}
+			w.record(err.Error(), true, missing.first, missing.last)
+			w.queue.end = missing.last
+			w.remove(nil)
+			return 0
+		}
+	} else if len(w.queue.items) > 0 {
+		if items := slices.Clone(w.next()); w.hopeless(items[0], err) {
+			w.record(errorText(err), true, items[0].Record.Seq, items[len(items)-1].Record.Seq)
+			w.remove(items)
+			return 0
+		}
+	}
+	pause := min(minBackoff<<min(w.attempts, 20)/4, maxBackoff)
+	if pause -= rand.N(pause / 4); w.attempts == 1 {
+		pause = 0
+	}
+	if failure != nil {
+		pause = max(pause, min(failure.RetryAfter, maxBackoff))
+	}
+	if w.progress.Error != "" || time.Since(w.since)+pause >= failingAfter {
+		if w.progress.Error == "" {
+			w.log.Warn("a notification is failing", "name", w.progress.Name, "err", errorText(err))
+		}
+		w.progress.FailingSince, w.progress.Error = w.failingSince(), errorText(err)
+	}
+	return pause
+}
+
+// hopeless reports whether to drop the next message, so that those after it can be sent.
+func (w *worker) hopeless(first item, err error) bool {
+	if failure, ok := errors.AsType[*sinks.Error](err); ok && failure.Rejected {
+		w.rejections++
+		return w.rejections >= maxRejections || first.upload && w.rejections > 1
+	}
+	_, ofFleet := errors.AsType[*fleet.Error](err) // not of the bucket: a host with the content is unreachable
+	expired := first.Record.Time < w.host.Stamp().Add(-sourceWait).UTC().Format(fleet.AuditTimeLayout)
+	return first.upload && ofFleet && expired && w.attempts >= maxRejections
+}
+
+func (w *worker) failingSince() int64 {
+	return cmp.Or(w.progress.FailingSince, w.host.Stamp().Add(-time.Since(w.since)).UnixNano())
+}
+
+// recovered ends a period of failures.
+func (w *worker) recovered(last uint64) {
+	if w.progress.Error != "" {
+		w.log.Info("a notification works again", "name", w.progress.Name)
+		w.record(w.progress.Error, false, min(w.progress.Seq+1, last), last)
+	}
+	w.attempts, w.rejections = 0, 0
+}
+
+// record adds to the list of failures. Messages that are dropped in a row share an entry.
+func (w *worker) record(text string, dropped bool, first, last uint64) {
+	p := &w.progress
+	f := fleet.DeliveryFailure{
+		Since: w.failingSince(), Until: w.host.Stamp().UnixNano(), Attempts: max(1, w.attempts), Error: text, Dropped: dropped, First: first, Last: last,
+	}
+	kept := p.Failures
+	if n := len(kept) - 1; dropped && n >= 0 && kept[n].Dropped && kept[n].Error == text && kept[n].Until >= p.LastSent {
+		f.Since, f.First, f.Attempts, kept = kept[n].Since, kept[n].First, kept[n].Attempts+f.Attempts, kept[:n]
+	}
+	if dropped {
+		w.log.Error("a notification dropped a message", "name", p.Name, "first", first, "last", last, "err", text)
+	}
+	p.Failures = slices.Concat(kept[max(0, len(kept)+1-entry.KeptFailures):], []fleet.DeliveryFailure{f})
+	p.FailingSince, p.Error, w.attempts, w.rejections = 0, "", 0, 0
+}
+
+// errorText returns an error as one short line. It can quote a server.
+func errorText(err error) string {
+	text := strings.Map(func(r rune) rune {
+		if !unicode.IsPrint(r) {
+			return ' '
+		}
+		return r
+	}, err.Error())
+	if len(text) > entry.MaxDeliveryError {
+		text = strings.ToValidUTF8(text[:entry.MaxDeliveryError-len(entry.Truncated)], "") + entry.Truncated
+	}
+	return text
+}
+
+// backOff waits, but no longer than until the notification or one of its secrets is changed.
+func (w *worker) backOff(ctx context.Context, pause time.Duration) {
+	timer := time.NewTimer(pause)
+	defer timer.Stop()
+	for old := w.route; ; {
+		store := w.host.Store()
+		changed := store.WatchDefinitions()
+		if _ = w.refresh(); w.route != old { // step reports the error
+			w.attempts = min(w.attempts, 1)
+			return
+		}
+		select {
+		case <-changed:
+			if sleep.For(ctx, readPause) {
+				continue
+			}
+		case <-ctx.Done():
+		case <-timer.C:
+		case <-w.retry:
+		}
+		return
+	}
+}
+
+// commit records the progress if that is due, and otherwise returns when it will be.
+func (w *worker) commit(ctx context.Context) time.Duration {
+	now, old := &w.progress, &w.committed
+	every := commitEvery
+	switch {
+	case (now.Error == "") != (old.Error == ""):
+		every = 0
+	case now.Sent != old.Sent, !slices.Equal(now.Failures, old.Failures), now.Seq >= old.Seq+audit.SegmentLines:
+	case now.Error != old.Error:
+		every = time.Minute
+	case now.Seq == old.Seq:
+		return idleCommitEvery
+	case !w.edited: // after an edit, a new leader must not apply the new filter to old lines
+		every = idleCommitEvery
+	}
+	if wait := every - time.Since(w.committedAt); wait > 0 {
+		return wait
+	}
+	a, err := w.host.Propose(ctx, &entry.Delivered{Stamp: w.host.Stamp().UnixNano(), Delivery: *now})
+	if err = cmp.Or(err, a.Err); err != nil {
+		w.log.Debug("the progress of a notification is not committed", "name", now.Name, "err", err)
+		return commitEvery
+	}
+	w.committed, w.committedAt, w.edited = *now, time.Now(), false
+	return idleCommitEvery
+}
