@@ -130,27 +130,35 @@ func getStatus(ctx context.Context, c *call, store *state.Store, _ *fleet.GetSta
 	if admins > 1 || !c.scope.all {
 		result.OnlyAdmin = ""
 	}
-	for _, server := range s.quorum.Servers {
-		switch {
-		case !server.Voter:
-		case server.Reachable:
-			result.Voters, result.Reachable = result.Voters+1, result.Reachable+1
-		default:
-			result.Voters++
-		}
-	}
+	result.Voters, result.Reachable = s.voters()
 	for _, n := range nodes {
 		ping := s.ping(n.ID)
 		if result.PingStatus[ping]++; ping != fleet.PingOnline && len(result.Unheard) < 100 {
 			result.Unheard = append(result.Unheard, cmp.Or(n.Name, string(n.ID)))
 		}
 	}
+	var own []fleet.Warning
 	if c.cfg.Warnings != nil && c.scope.all {
-		result.Warnings = c.cfg.Warnings()
+		own = c.cfg.Warnings()
 	}
-	result.Warnings = append(result.Warnings, s.warnings(c.scope, nodes, result)...)
+	result.Warnings = own
+	result.Warnings = append(result.Warnings, s.quorumWarnings(c.scope)...)
+	result.Warnings = append(result.Warnings, s.hostWarnings(nodes, own)...)
 	result.Warnings = append(result.Warnings, c.dormantGrants(store)...)
 	return result, nil
+}
+
+// voters counts the voters, and those that answered.
+func (s *said) voters() (all, reachable int) {
+	for _, server := range s.quorum.Servers {
+		if server.Voter {
+			all++
+		}
+		if server.Voter && server.Reachable {
+			reachable++
+		}
+	}
+	return all, reachable
 }
 
 // unstable names the hosts that start again and again.
@@ -170,8 +178,8 @@ func (s *said) unstable(nodes []*fleet.Node) []fleet.Warning {
 	}}
 }
 
-// warnings is what the answers of the voters and the heartbeats say is wrong.
-func (s *said) warnings(sc *scope, nodes []*fleet.Node, r *fleet.GetStatusResult) []fleet.Warning {
+// quorumWarnings returns the problems that the voters' answers and the state show.
+func (s *said) quorumWarnings(sc *scope) []fleet.Warning {
 	var all []fleet.Warning
 	store := sc.store
 	servers := slices.DeleteFunc(slices.Clone(s.quorum.Servers), func(server control.ServerView) bool { return !sc.sees(server.ID) })
@@ -209,13 +217,25 @@ func (s *said) warnings(sc *scope, nodes []*fleet.Node, r *fleet.GetStatusResult
 			Remedy: "update fleet on " + name,
 		})
 	}
-	if sc.all && r.Reachable < r.Voters && r.Reachable == r.Voters/2+1 {
+	if voters, reachable := s.voters(); sc.all && reachable < voters && reachable == voters/2+1 {
 		all = append(all, fleet.Warning{
 			Code:    "NoSpareVoter",
-			Message: fmt.Sprintf("%d of %d voters answer: one less and nothing can be decided", r.Reachable, r.Voters),
+			Message: fmt.Sprintf("%d of %d voters answer: one less and nothing can be decided", reachable, voters),
 			Remedy:  "bring the other voters back",
 		})
 	}
+	if n := store.DefinedBytes(); sc.all && n >= entry.MaxDefined/10*9 {
+		all = append(all, fleet.Warning{
+			Code: "DefinitionsNearlyFull", Remedy: entry.DefinedRemedy,
+			Message: fmt.Sprintf("documents and parameters take %d MiB of the %d that there are in a fleet", n>>20, entry.MaxDefined>>20),
+		})
+	}
+	return all
+}
+
+// hostWarnings returns the problems that heartbeats show, except those with a code in own.
+func (s *said) hostWarnings(nodes []*fleet.Node, own []fleet.Warning) []fleet.Warning {
+	var all []fleet.Warning
 	for _, n := range nodes {
 		if clones := s.seen[n.ID].Clones; clones != nil {
 			all = append(all, fleet.Warning{
@@ -226,15 +246,9 @@ func (s *said) warnings(sc *scope, nodes []*fleet.Node, r *fleet.GetStatusResult
 			})
 		}
 	}
-	if n := store.DefinedBytes(); sc.all && n >= entry.MaxDefined/10*9 {
-		all = append(all, fleet.Warning{
-			Code: "DefinitionsNearlyFull", Remedy: entry.DefinedRemedy,
-			Message: fmt.Sprintf("documents and parameters take %d MiB of the %d that there are in a fleet", n>>20, entry.MaxDefined>>20),
-		})
-	}
 	all = append(all, s.unstable(nodes)...)
 	known := map[string]bool{fleet.WarnCloned: true, fleet.WarnQuorumStore: true} // what the host that answers has said itself
-	for _, w := range r.Warnings {
+	for _, w := range own {
 		known[w.Code] = true
 	}
 	hosts := map[string][]string{}

@@ -1,20 +1,145 @@
 package api
 
 import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strconv"
+	"time"
+
 	"fleet/node/feature/events"
 	"fleet/node/fleet"
+	"fleet/node/spec/definition"
+	"fleet/node/spec/policy"
+	"fleet/raftfsm"
 	"fleet/raftfsm/state"
 )
 
 // VisibleEvents returns a function that gives the events of an audit line that a principal may
-// read. It is not safe for concurrent use.
+// read. It caches permissions on hosts, and is not safe for concurrent use.
 func VisibleEvents(store *state.Store, by *fleet.Operator) func(line []byte) ([]events.Event, error) {
 	return newScope(store, by).events
 }
 
 func (s *scope) events(line []byte) ([]events.Event, error) {
-	if !s.all {
-		return nil, nil
+	if s.all {
+		return events.Of(s.store.View, line)
 	}
-	return events.Of(s.store.View, line)
+	l, err := events.Parse(s.store.View, line)
+	if err != nil || !s.narrow(l.Subject(), l.Record) {
+		return nil, err
+	}
+	all := l.Changes()
+	if l.Subject() == events.AboutHost || l.Subject() == events.AboutCompliance {
+		return slices.DeleteFunc(all, func(e events.Event) bool { return !s.sees(e.Host) }), nil
+	}
+	for _, e := range all {
+		if e.Host != "" && !s.sees(e.Host) { // a sender still sees their command's result there
+			e.Detail[events.LabelsKey] = map[string]any{}
+		}
+	}
+	return all, nil
+}
+
+// narrow reports whether the caller may read the events of a record, and removes from it what
+// they may not.
+func (s *scope) narrow(subject events.Subject, r *fleet.AuditRecord) bool {
+	switch subject {
+	case events.AboutHost:
+		return true // each event is checked by its host
+	case events.AboutCompliance:
+		return r.Action != fleet.ActionAssociation || s.seesDefinition(fleet.AssociationType, r.Target)
+	case events.AboutParameter:
+		return s.seesDefinition(definition.Parameter, r.Target)
+	case events.AboutWindow:
+		return s.seesDefinition(fleet.WindowType, r.Target)
+	case events.AboutExecution:
+		return s.narrowExecution(r)
+	case events.AboutCommand, events.AboutSession:
+		return s.narrowCommand(r, subject == events.AboutSession)
+	}
+	return false
+}
+
+// isCaller reports whether a name meant the caller at a time, and not an earlier namesake.
+func (s *scope) isCaller(name fleet.OperatorName, at string) bool {
+	t, err := time.Parse(fleet.AuditTimeLayout, at)
+	return err == nil && name == s.by.Name && t.UnixMilli() >= time.Unix(0, s.by.Created).UnixMilli()
+}
+
+// narrowExecution keeps the counts, as DescribeExecutions does. They say which hosts failed and
+// which were offline, so a hidden host becomes an empty entry.
+func (s *scope) narrowExecution(r *fleet.AuditRecord) bool {
+	e := &fleet.Execution{ID: r.Detail["Execution"], Type: r.Detail["Type"], Name: r.Target}
+	if e.Type == fleet.AssociationType && !s.seesDefinition(e.Type, e.Name) { // the event has its targets
+		return false
+	}
+	started := s.store.Execution(e.ID) == nil && s.isCaller(fleet.OperatorName(r.Detail["StartedBy"]), r.Time)
+	for i, h := range r.Hosts {
+		if !s.sees(h.ID) {
+			r.Hosts[i] = fleet.AuditHost{}
+		}
+	}
+	return started || raftfsm.ReadsExecution(s.store.View, s.by, e)
+}
+
+// narrowCommand reduces a record to the visible targets. Once the command is pruned, only the
+// hosts that the record names are known, and their number is not.
+func (s *scope) narrowCommand(r *fleet.AuditRecord, session bool) bool {
+	cmd, requested := s.store.Command(fleet.CommandID(r.Target)), cmp.Or(r.Detail["Requested"], r.Time)
+	if s.may.Unlimited(policy.ReadCommands) || cmd != nil && s.store.SentBy(cmd, s.by) ||
+		cmd == nil && (s.isCaller(r.Operator, requested) || s.isCaller(r.Parent, requested)) {
+		return true
+	}
+	covered, named := s.commandTest(commandKind{r.Detail["Document"], policy.Account(r.Detail["RunAs"])}), len(r.Hosts)
+	r.Hosts = slices.DeleteFunc(r.Hosts, func(h fleet.AuditHost) bool { return !covered(h.ID) })
+	if session || r.Action == fleet.ActionHostResult {
+		return len(r.Hosts) > 0
+	}
+	p := s.portionOf(cmd)
+	if p == nil && len(r.Hosts) == 0 {
+		return false
+	}
+	delete(r.Detail, "Selectors")
+	if p != nil && !p.hidesTargets() {
+		return true
+	}
+	total, _ := strconv.Atoi(r.Detail["HostCount"])
+	succeeded, _ := strconv.Atoi(r.Detail["Succeeded"])
+	delete(r.Detail, "HostCount")
+	delete(r.Detail, "Succeeded")
+	if r.Action != fleet.ActionEndCommand {
+		if p != nil {
+			r.Detail["HostCount"] = fmt.Sprint(len(p.targets))
+		}
+		return true
+	}
+	return s.narrowEnd(r, p, named == total-succeeded)
+}
+
+// narrowEnd gives the end of a command its status on the visible targets. The record names the
+// visible hosts that did not succeed; all of them, if complete is set.
+func (s *scope) narrowEnd(r *fleet.AuditRecord, p *portion, complete bool) bool {
+	count := func(succeeded int) {
+		r.Detail["HostCount"], r.Detail["Succeeded"] = fmt.Sprint(len(p.targets)), fmt.Sprint(succeeded)
+	}
+	if p != nil && p.cmd.History == nil {
+		shown := p.counted(slices.DeleteFunc(slices.Clone(s.store.Invocations(p.cmd.ID)), func(inv fleet.Invocation) bool { return !p.has(p.cmd.Targets[inv.Index]) }))
+		r.Outcome, r.Detail["StatusDetails"] = shown.Status()
+		count(shown.Count(fleet.Success))
+		return true
+	}
+	if p != nil && complete {
+		count(len(p.targets) - len(r.Hosts))
+	}
+	switch {
+	case len(r.Hosts) == 0 && !complete:
+		return false // the result on the visible targets is unknown
+	case len(r.Hosts) == 0:
+		r.Outcome = "Success"
+	case r.Outcome != "Success" && r.Outcome != "Cancelled": // hidden hosts can have decided between the others
+		r.Outcome = "Failed"
+	}
+	r.Detail["StatusDetails"] = r.Outcome
+	return true
 }

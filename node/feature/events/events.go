@@ -5,7 +5,6 @@ package events
 import (
 	"encoding/json"
 	"fmt"
-	"maps"
 	"strconv"
 	"time"
 
@@ -29,6 +28,9 @@ const (
 	TypeAudit   = "Audit Record"
 )
 
+// LabelsKey is the key of a host's labels in the detail of an event.
+const LabelsKey = "labels"
+
 // The account and region are those of the ARNs that applications get for parameters.
 const (
 	account = "000000000000"
@@ -43,7 +45,7 @@ type Event struct {
 }
 
 // Line is a parsed line of the audit trail. A reader with limited permissions gets the events
-// of a copy whose Record has only what they may see. Those keep their IDs.
+// of a Record from which hidden hosts were removed. Those keep their IDs.
 type Line struct {
 	Record *fleet.AuditRecord
 
@@ -69,21 +71,88 @@ func Of(v state.View, line []byte) ([]Event, error) {
 	return append(l.Changes(), l.Audit()...), nil
 }
 
+// Subject is what the events of a line are about. It decides who may read them.
+type Subject int
+
+// Subjects.
+const (
+	AboutNothing Subject = iota
+	AboutCommand
+	AboutSession
+	AboutExecution // a run of a window, or a rollout
+	AboutWindow
+	AboutParameter
+	AboutHost
+	AboutCompliance
+	AboutWarning
+)
+
+// committed lists the actions that every voter derives from the log. In a line that one voter
+// reported, they are denials or claims, and have no event.
+var committed = map[string]Subject{
+	actionSend: AboutCommand, fleet.ActionHostResult: AboutCommand, fleet.ActionEndCommand: AboutCommand,
+	fleet.ActionStartSession: AboutSession, fleet.ActionEndSession: AboutSession,
+	fleet.ActionExecution: AboutExecution, fleet.ActionStep: AboutExecution,
+	"DefineWindow": AboutWindow, "DefineParameter": AboutParameter,
+	fleet.ActionJoin: AboutHost, fleet.ActionLeave: AboutHost, actionRemove: AboutHost,
+}
+
+// observed lists the actions that the leader reports.
+var observed = map[string]Subject{
+	fleet.ActionHostLost: AboutHost, fleet.ActionHostBack: AboutHost,
+	fleet.ActionWarning: AboutWarning, fleet.ActionWarningCleared: AboutWarning,
+	fleet.ActionCompliance: AboutCompliance, fleet.ActionAssociation: AboutCompliance,
+}
+
+// Subject returns what the line is about.
+func (l Line) Subject() Subject {
+	switch r := l.Record; {
+	case r.Voter == "":
+		return committed[r.Action]
+	case r.Kind == fleet.AuditEvent:
+		return observed[r.Action]
+	}
+	return AboutNothing
+}
+
 // Changes returns the events of a line other than its audit record.
 func (l Line) Changes() []Event {
-	switch l.Record.Action {
-	case fleet.ActionCompliance, fleet.ActionAssociation:
+	switch l.Subject() {
+	case AboutCommand:
+		return l.command()
+	case AboutSession:
+		return l.session()
+	case AboutExecution:
+		return l.execution()
+	case AboutWindow:
+		return l.window()
+	case AboutParameter:
+		return l.parameter()
+	case AboutHost:
+		return l.host()
+	case AboutCompliance:
 		return l.compliance()
+	case AboutWarning:
+		return l.warning()
 	}
 	return nil
 }
 
 // Audit returns the line itself as an event, unless it only reports a result or an observation.
 func (l Line) Audit() []Event {
-	if l.Record.Kind == fleet.AuditEvent {
+	r := l.Record
+	if r.Kind == fleet.AuditEvent {
 		return nil
 	}
-	return []Event{l.event(SourceFleet, TypeAudit, l.Record.Action, false, nil, detail{"record": l.Record})}
+	summary := join(" ", r.Action, cut(r.Target), prefixed("by ", string(r.Operator)), prefixed("from ", r.Address))
+	if r.Count > 1 {
+		summary += fmt.Sprintf(", %d times", r.Count)
+	}
+	summary = sentence(summary, r.Outcome, "")
+	if len(r.Hosts) == 1 {
+		return []Event{l.hostEvent(r.Hosts[0], SourceFleet, TypeAudit, summary, false, hostARNs(r.Hosts), detail{"record": r})}
+	}
+	return []Event{l.event(SourceFleet, TypeAudit, summary, false, hostARNs(r.Hosts), detail{"record": r})}
 }
 
 // Test returns the event that tests a notification's sink.
@@ -94,8 +163,6 @@ func Test(fleetID fleet.ID, id, notification string, now time.Time) fleet.Event 
 	})
 }
 
-// detail holds only what encoding/json decodes to, so that patterns match an event as they
-// would match its JSON.
 type detail = map[string]any
 
 func envelope(id, source, detailType string, at time.Time, resources []string, d detail) fleet.Event {
@@ -115,10 +182,10 @@ func (l Line) event(source, detailType, summary string, failure bool, resources 
 // hostEvent returns an event about one host, with its name and current labels.
 func (l Line) hostEvent(h fleet.AuditHost, source, detailType, summary string, failure bool, resources []string, d detail) Event {
 	labels := detail{}
-	for key, value := range maps.All(l.labels(h.ID)) {
+	for key, value := range l.labels(h.ID) {
 		labels[key] = value
 	}
-	d[fleet.EventHostName], d["labels"] = h.Name, labels
+	d[fleet.EventHostName], d[LabelsKey] = h.Name, labels
 	e := l.event(source, detailType, summary, failure, resources, d)
 	e.ID, e.Host = l.id(detailType+"/"+string(h.ID)), h.ID
 	return e
@@ -135,14 +202,7 @@ func (l Line) labels(id fleet.NodeID) map[string]string {
 }
 
 // id identifies an event by its line and its position in it.
-func (l Line) id(position string) string { return uuid(l.hash.String() + "/" + position) }
-
-// uuid derives a version 4 UUID from text.
-func uuid(text string) string {
-	b := fleet.Sum([]byte(text))
-	b[6], b[8] = b[6]&0x0f|0x40, b[8]&0x3f|0x80
-	return fmt.Sprintf("%x-%x-%x-%x-%x", b[:4], b[4:6], b[6:8], b[8:10], b[10:16])
-}
+func (l Line) id(position string) string { return fleet.DerivedID(l.hash.String(), position) }
 
 // number returns a count of the line's detail, or 0.
 func (l Line) number(key string) int {
@@ -155,3 +215,10 @@ func arn(resource string) string { return "arn:aws:ssm:" + region + ":" + accoun
 
 // hostARN is the ARN of a host that is not an EC2 instance.
 func hostARN(id fleet.NodeID) string { return arn("managed-instance/" + string(id)) }
+
+func hostARNs(hosts []fleet.AuditHost) (arns []string) {
+	for _, h := range hosts {
+		arns = append(arns, hostARN(h.ID))
+	}
+	return arns
+}

@@ -1,0 +1,49 @@
+package api
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"fleet/node/cluster/roster"
+	"fleet/node/feature/events"
+	"fleet/node/fleet"
+	"fleet/raftfsm/state"
+)
+
+// sharedWarning reports whether all hosts have a warning for one cause.
+func sharedWarning(w fleet.Warning) bool {
+	return w.Code == roster.WarnUnreachable || w.Code == roster.WarnVersion
+}
+
+// Observe returns the offline hosts and the warnings that GetStatus gives an administrator.
+// It lists a warning once per host, so that an old one does not hide the next.
+func (s *Server) Observe(ctx context.Context, store *state.Store) (events.Observation, error) {
+	c := &call{Server: s, scope: &scope{store: store, all: true}}
+	said, err := c.ask(ctx)
+	if err != nil {
+		return events.Observation{}, err
+	}
+	o := events.Observation{Offline: map[fleet.NodeID]time.Time{}}
+	add := func(host fleet.NodeID, warnings []fleet.Warning) {
+		for _, w := range warnings {
+			o.Warnings = append(o.Warnings, events.Warning{Warning: w, Host: host})
+		}
+	}
+	var warned []*fleet.Node
+	for _, n := range store.Nodes() {
+		switch seen := said.seen[n.ID]; {
+		case said.ping(n.ID) != fleet.PingOnline:
+			o.Offline[n.ID] = seen.LastSeen
+		case len(seen.Warnings) > 0 || seen.Clones != nil || seen.Starts >= fleet.UnstableStarts:
+			warned = append(warned, n)
+			add(n.ID, slices.DeleteFunc(said.hostWarnings([]*fleet.Node{n}, nil), sharedWarning))
+		}
+	}
+	add("", slices.DeleteFunc(said.hostWarnings(warned, nil), func(w fleet.Warning) bool { return !sharedWarning(w) }))
+	add("", slices.Concat(said.quorumWarnings(c.scope), c.dormantGrants(store)))
+	if s.cfg.Warnings != nil {
+		add("", s.cfg.Warnings())
+	}
+	return o, nil
+}

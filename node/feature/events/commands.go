@@ -1,0 +1,126 @@
+package events
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"fleet/node/cluster/control"
+	"fleet/node/fleet"
+	"fleet/raftfsm/entry"
+)
+
+const (
+	typeCommand    = "EC2 Command Status-change Notification"
+	typeInvocation = "EC2 Command Invocation Status-change Notification"
+
+	actionSend = "SendCommand"
+)
+
+func (l Line) command() []Event {
+	r := l.Record
+	if r.Action == fleet.ActionHostResult {
+		return l.invocations()
+	}
+	d := l.commandDetail()
+	d["expire-after"], d["comment"] = r.Detail["Expires"], r.Detail["Comment"]
+	name := fmt.Sprintf("Command %s by %s", r.Detail["Document"], r.Operator)
+	if comment := r.Detail["Comment"]; comment != "" {
+		name += " (" + cut(comment) + ")"
+	}
+	total, succeeded := l.number("HostCount"), l.number("Succeeded")
+	hosts, named := folded(r.Hosts)
+	var what, reason string
+	if r.Action == actionSend {
+		d["status"], d["status-details"], d["parameters"] = "InProgress", "InProgress", l.sentParameters()
+		if total > named {
+			hosts = fmt.Sprintf("%d hosts", total)
+		}
+		what = name + " was sent to " + cmp.Or(hosts, "no hosts")
+	} else {
+		d["parameters"], what = l.storedParameters(), name+" "+verb(r.Outcome)
+		switch {
+		case total > 0:
+			reason = join(", ", counted(succeeded, "succeeded", nil), counted(total-succeeded, "did not succeed", r.Hosts))
+		case named > 0: // the reader may not know the counts
+			reason = "it did not succeed on " + hosts
+		case r.Detail["StatusDetails"] == "NoInstancesInTag":
+			reason = "no host matched"
+		}
+	}
+	failure := (r.Outcome == "Failed" || r.Outcome == "TimedOut") && r.Detail["Execution"] == ""
+	summary := sentence(what, reason, "fleet command show "+r.Target)
+	return []Event{l.event(SourceSSM, typeCommand, summary, failure, hostARNs(r.Hosts), d)}
+}
+
+func (l Line) commandDetail() detail {
+	r := l.Record
+	d := detail{
+		"command-id": r.Target, "document-name": r.Detail["Document"], "requested-date-time": cmp.Or(r.Detail["Requested"], r.Time),
+		"status": r.Outcome, "status-details": r.Detail["StatusDetails"], "operator": string(r.Operator),
+	}
+	if id := r.Detail["Execution"]; id != "" {
+		d["execution-id"] = id
+	}
+	return d
+}
+
+func (l Line) sentParameters() map[string][]string {
+	parameters := map[string][]string{}
+	for name, items := range l.Record.Parameters {
+		parameters[name] = strings.Split(items, "\n")
+	}
+	return parameters
+}
+
+// storedParameters returns those of a command that was not pruned yet, shortened like those
+// in a line.
+func (l Line) storedParameters() map[string][]string {
+	parameters, room := map[string][]string{}, entry.MaxLineText
+	c := l.view.Command(fleet.CommandID(l.Record.Target))
+	if c == nil {
+		return parameters
+	}
+	stored := control.CommandView(c).Parameters
+	delete(stored, "Baselines") // the contents of definitions, which a line omits too
+	for _, name := range slices.Sorted(maps.Keys(stored)) {
+		items := cutAt(strings.Join(stored[name], "\n"), max(room, 40))
+		parameters[name], room = strings.Split(items, "\n"), room-len(items)
+	}
+	return parameters
+}
+
+func (l Line) invocations() (all []Event) {
+	r := l.Record
+	code, reason := l.number("ExitCode"), cut(r.Detail["Reason"])
+	if reason == "" && code > 0 {
+		reason = fmt.Sprintf("exit code %d", code)
+	}
+	for _, h := range r.Hosts {
+		d := l.commandDetail()
+		d["instance-id"], d["exit-code"] = string(h.ID), code
+		what := fmt.Sprintf("Command %s by %s %s on %s", r.Detail["Document"], r.Operator, verb(r.Outcome), h.Name)
+		summary := sentence(what, reason, "fleet command output "+r.Target+" "+h.Name)
+		all = append(all, l.hostEvent(h, SourceSSM, typeInvocation, summary, false, []string{hostARN(h.ID)}, d))
+	}
+	return all
+}
+
+func (l Line) session() (all []Event) {
+	r := l.Record
+	status, reason := "Started", r.Detail["Comment"]
+	if r.Action == fleet.ActionEndSession {
+		status, reason = "Ended", r.Detail["Reason"]
+	}
+	user := cmp.Or(r.Detail["RunAs"], "root")
+	for _, h := range r.Hosts {
+		what := fmt.Sprintf("Session of %s as %s on %s %s", r.Operator, user, h.Name, strings.ToLower(status))
+		summary := sentence(what, cut(reason), "fleet session show "+r.Target)
+		all = append(all, l.hostEvent(h, SourceFleet, TypeSession, summary, false, []string{hostARN(h.ID)}, detail{
+			"session-id": r.Target, "instance-id": string(h.ID), "status": status, "operator": string(r.Operator), "user": user, "reason": reason,
+		}))
+	}
+	return all
+}

@@ -1,0 +1,51 @@
+package events
+
+import (
+	"maps"
+	"slices"
+	"time"
+)
+
+// debouncer delays changes until they have lasted, and releases those that began together
+// at once.
+type debouncer struct {
+	gather  time.Duration // ripe changes wait for those that become ripe within this time
+	longest time.Duration // but no longer than this
+
+	ripe map[string]time.Time // by key
+}
+
+// step takes the changes that are pending now, each with the time that it must last. It returns
+// the keys of those to report, which stay due until they are no longer pending.
+func (d *debouncer) step(now time.Time, pending map[string]time.Duration) (due []string) {
+	if d.ripe == nil {
+		d.ripe = map[string]time.Time{}
+	}
+	maps.DeleteFunc(d.ripe, func(key string, _ time.Time) bool { _, ok := pending[key]; return !ok })
+	growing, overdue := false, false
+	for key, wait := range pending {
+		if d.ripe[key].IsZero() {
+			d.ripe[key] = now.Add(wait)
+		}
+		if left := d.ripe[key].Sub(now); left > 0 {
+			growing = growing || left <= d.gather
+		} else {
+			due, overdue = append(due, key), overdue || -left >= d.longest
+		}
+	}
+	if growing && !overdue {
+		return nil
+	}
+	slices.Sort(due)
+	return due
+}
+
+// ripeBy reports whether a change is ripe at a time.
+func (d *debouncer) ripeBy(t time.Time) bool {
+	for _, ripe := range d.ripe {
+		if !ripe.After(t) {
+			return true
+		}
+	}
+	return false
+}

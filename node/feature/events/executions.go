@@ -1,0 +1,194 @@
+package events
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"strings"
+	"time"
+
+	"fleet/node/fleet"
+	"fleet/node/spec/association"
+	"fleet/node/spec/definition"
+	"fleet/node/spec/window"
+)
+
+const (
+	typeWindowRun   = "Maintenance Window Execution State-change Notification"
+	typeWindowTask  = "Maintenance Window Task Execution State-change Notification"
+	typeAssociation = "EC2 State Manager Association State Change"
+)
+
+// windowStatuses maps to SSM's, which are fewer. The detail has fleet's own as status-details.
+var windowStatuses = map[fleet.ExecutionStatus]string{
+	fleet.ExecutionPending: "PENDING", fleet.ExecutionInProgress: "IN_PROGRESS", fleet.ExecutionSuccess: "SUCCESS",
+	fleet.ExecutionFailed: "FAILED", fleet.ExecutionIncomplete: "FAILED", fleet.ExecutionCutOff: "TIMED_OUT", fleet.ExecutionMissed: "TIMED_OUT",
+	fleet.ExecutionCancelled: "CANCELLED", fleet.ExecutionSkipped: "SKIPPED_OVERLAPPING",
+}
+
+func (l Line) execution() []Event {
+	r := l.Record
+	switch typ, step := r.Detail["Type"], r.Action == fleet.ActionStep; {
+	case typ == fleet.WindowType:
+		return []Event{l.windowRun(step)}
+	case step: // its command has events
+	case typ == fleet.RolloutType:
+		return []Event{l.rollout()}
+	case typ == fleet.AssociationType && l.status() != fleet.ExecutionPending:
+		return []Event{l.associationRollout()}
+	}
+	return nil
+}
+
+func (l Line) status() fleet.ExecutionStatus { return fleet.ExecutionStatus(l.Record.Outcome) }
+
+// runFailed reports whether a run left work undone that nobody chose to skip.
+func (l Line) runFailed() bool {
+	s := l.status()
+	return s == fleet.ExecutionFailed || s == fleet.ExecutionCutOff || s == fleet.ExecutionMissed || s == fleet.ExecutionIncomplete
+}
+
+// outcomes summarizes the hosts of an execution or step, and adds its reason.
+func (l Line) outcomes() string {
+	hosts := l.Record.Hosts // the failed ones, then the offline ones
+	failed := min(l.number("Failed"), len(hosts))
+	return join("; ", join(", ",
+		counted(l.number("Succeeded"), "succeeded", nil), counted(l.number("Failed"), "failed", hosts[:failed]),
+		counted(l.number("Offline"), "offline", hosts[failed:]), counted(l.number("Partial"), "partly done", nil),
+		counted(l.number("NotStarted"), "not started", nil),
+	), l.Record.Detail["Reason"])
+}
+
+// times adds when an execution or step started and ended, as far as it has.
+func (l Line) times(d detail) detail {
+	if l.status() != fleet.ExecutionPending {
+		d["start-time"] = cmp.Or(l.Record.Detail["Started"], l.Record.Time)
+	}
+	if l.status().Final() {
+		d["end-time"] = l.Record.Time
+	}
+	return d
+}
+
+func windowARN(name string) []string { return []string{arn("maintenancewindow/" + window.ID(name))} }
+
+func (l Line) windowRun(step bool) Event {
+	r, id := l.Record, l.Record.Detail["Execution"]
+	d := l.times(detail{
+		"window-id": window.ID(r.Target), "window-name": r.Target, "window-execution-id": id,
+		"status": windowStatuses[l.status()], "status-details": r.Outcome,
+	})
+	detailType, what := typeWindowRun, "Window "+r.Target
+	if step {
+		detailType, what = typeWindowTask, fmt.Sprintf("Task %s of window %s", r.Detail["Task"], r.Target)
+		if r.Detail["Canaries"] != "" {
+			what += " (canaries)"
+		}
+		d["task-execution-id"], d["task-name"] = fleet.DerivedID(id, r.Detail["Step"]), r.Detail["Task"]
+		if command := r.Detail["Command"]; command != "" {
+			d["command-id"] = command
+		}
+	}
+	summary := sentence(what+" "+verb(r.Outcome), l.outcomes(), fmt.Sprintf("fleet window show %.8s", id))
+	return l.event(SourceSSM, detailType, summary, !step && l.runFailed(), windowARN(r.Target), d)
+}
+
+func (l Line) rollout() Event {
+	r, id := l.Record, l.Record.Detail["Execution"]
+	summary := sentence(fmt.Sprintf("Rollout by %s %s", r.Target, verb(r.Outcome)), l.outcomes(), fmt.Sprintf("fleet window show %.8s", id))
+	return l.event(SourceFleet, TypeRollout, summary, l.runFailed(), nil, l.times(detail{"execution-id": id, "operator": r.Target, "status": r.Outcome}))
+}
+
+func (l Line) associationRollout() Event {
+	r := l.Record
+	status, failure := "Failed", false
+	switch l.status() {
+	case fleet.ExecutionInProgress, fleet.ExecutionIncomplete: // offline hosts apply it later
+		status = "Pending"
+	case fleet.ExecutionSuccess, fleet.ExecutionSkipped:
+		status = r.Outcome
+	default:
+		failure = l.runFailed()
+	}
+	counts := map[string]int{}
+	for key, name := range map[string]string{"Succeeded": "Success", "Failed": "Failed", "Offline": "Pending", "NotStarted": "Pending", "Partial": "Pending"} {
+		if n := l.number(key); n > 0 {
+			counts[name] += n
+		}
+	}
+	d := l.associationDefinition()
+	d["association-id"], d["association-name"], d["association-version"] = associationID(r.Target), r.Target, r.Detail["Version"]
+	d["status"], d["status-details"], d["association-status-aggregated-count"] = status, r.Outcome, jsonText(counts)
+	d["last-execution-date"], d["association-cwe-version"], d["execution-id"] = cmp.Or(r.Detail["Started"], r.Time), "1.0", r.Detail["Execution"]
+	if l.status() == fleet.ExecutionSuccess {
+		d["last-successful-execution-date"] = d["last-execution-date"]
+	}
+	var resources []string
+	if name := d["document-name"].(string); name != "" {
+		resources = []string{arn("document/" + name)}
+	}
+	summary := sentence(fmt.Sprintf("Rollout of association %s %s", r.Target, verb(r.Outcome)), l.outcomes(), "fleet state history "+r.Target)
+	return l.event(SourceSSM, typeAssociation, summary, failure, resources, d)
+}
+
+// associationID returns the UUID that stands for an association where SSM has one.
+func associationID(name string) string { return fleet.DerivedID(fleet.AssociationType, name) }
+
+// associationDefinition returns the fields that come from the version that was rolled out. They
+// are empty once that is deleted.
+func (l Line) associationDefinition() detail {
+	d := detail{"document-name": "", "document-version": "", "targets": "[]", "creation-date": "", "last-updated-date": "", "schedule-expression": ""}
+	stored := l.view.Definition(fleet.AssociationType, l.Record.Target)
+	if stored == nil {
+		return d
+	}
+	version := stored.Version(uint32(l.number("Version")))
+	if version == nil || version.Removed || version.Index > l.Record.Index { // a later one of the same name
+		return d
+	}
+	a, err := association.Parse(l.view.DefinedContent(version.Content))
+	if err != nil {
+		return d
+	}
+	name, selector, _ := strings.Cut(a.Document, ":")
+	if a.Script != "" {
+		name = "Fleet-RunShellScript"
+	} else if a.Patch != "" {
+		name = definition.PatchDocument
+	}
+	d["document-name"], d["document-version"], d["schedule-expression"] = name, cmp.Or(selector, "$DEFAULT"), a.Schedule
+	d["targets"], d["creation-date"], d["last-updated-date"] = targetsText(a.Targets), stampText(stored.Versions[0].Stamp), stampText(version.Stamp)
+	return d
+}
+
+// targetsText returns targets in SSM's form, which has no exclusions.
+func targetsText(targets []fleet.WindowTarget) string {
+	const maxIDs = 50 // as in SSM
+	all := []detail{}
+	for _, t := range targets {
+		if t.All {
+			all = append(all, detail{"key": "InstanceIds", "values": []string{"*"}})
+		}
+		if ids := t.InstanceIds; len(ids) > 0 {
+			all = append(all, detail{"key": "InstanceIds", "values": ids[:min(len(ids), maxIDs)]})
+		}
+		for _, label := range t.Labels {
+			if len(label.Values) == 0 {
+				all = append(all, detail{"key": "tag-key", "values": []string{label.Key}})
+			} else {
+				all = append(all, detail{"key": "tag:" + label.Key, "values": label.Values})
+			}
+		}
+	}
+	return jsonText(all)
+}
+
+func stampText(stamp int64) string { return time.Unix(0, stamp).UTC().Format(fleet.AuditTimeLayout) }
+
+func jsonText(v any) string {
+	text, err := json.Marshal(v)
+	if err != nil {
+		panic(err) // it has only strings and numbers
+	}
+	return string(text)
+}

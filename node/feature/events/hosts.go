@@ -1,0 +1,75 @@
+package events
+
+import (
+	"fmt"
+	"slices"
+
+	"fleet/node/cluster/scheduler"
+	"fleet/node/fleet"
+	"fleet/raftfsm"
+)
+
+const actionRemove = "DeregisterManagedInstance"
+
+// flappingText is added to the summary of a problem that returned soon after it had ended.
+const flappingText = "it keeps returning, so its end is reported only once that lasts"
+
+func (l Line) host() (all []Event) {
+	r := l.Record
+	add := func(h fleet.AuditHost, status, what, reason, command string) {
+		d := detail{"instance-id": string(h.ID), "status": status}
+		if seen := r.Detail["LastSeen"]; seen != "" {
+			d["last-seen"] = seen
+		}
+		summary := sentence("Host "+h.Name+" "+what, reason, command)
+		all = append(all, l.hostEvent(h, SourceFleet, TypeHost, summary, status == "Lost", []string{hostARN(h.ID)}, d))
+	}
+	for _, h := range r.Hosts {
+		show := "fleet node show " + h.Name
+		switch r.Action {
+		case fleet.ActionHostLost:
+			reason := "the voters have had no heartbeat since they started or it joined"
+			if seen := r.Detail["LastSeen"]; seen != "" {
+				reason = "no heartbeat since " + seen
+			}
+			add(h, "Lost", "is offline", l.withFlapping(reason), show)
+		case fleet.ActionHostBack:
+			add(h, "Back", "is online again", prefixed("it was reported offline at ", r.Detail["Since"]), show)
+		case fleet.ActionJoin:
+			add(h, "Joined", "joined the fleet", "", show)
+			if old := l.view.Removal(fleet.NodeID(r.Detail["Replaces"])); old != nil && old.Index == r.Index {
+				add(raftfsm.AuditHosts(l.view, old.Node.ID)[0], "Removed", "was replaced by a new host", "", "")
+			}
+		case fleet.ActionLeave:
+			add(h, "Left", "left the fleet", "", "")
+		case actionRemove:
+			add(h, "Removed", fmt.Sprintf("was removed by %s", r.Operator), "", "")
+		}
+	}
+	return all
+}
+
+func (l Line) withFlapping(reason string) string {
+	if l.Record.Detail["Flapping"] == "" {
+		return reason
+	}
+	return reason + " (" + flappingText + ")"
+}
+
+// consequences are warnings that always follow another event that is a failure.
+var consequences = []string{scheduler.WarnWindowMissed, scheduler.WarnRolloutStopped, "NoSpareVoter"}
+
+func (l Line) warning() []Event {
+	r := l.Record
+	d := detail{"code": r.Target, "status": "Raised", "message": r.Detail["Message"], "remedy": r.Detail["Remedy"]}
+	failure := !slices.Contains(consequences, r.Target)
+	summary := sentence("Warning", join("; ", l.withFlapping(r.Detail["Message"]), r.Detail["Remedy"]), "")
+	if r.Action == fleet.ActionWarningCleared {
+		d["status"], failure, summary = "Cleared", false, sentence("Warning cleared", r.Detail["Message"], "")
+	}
+	if len(r.Hosts) == 1 {
+		d["instance-id"] = string(r.Hosts[0].ID)
+		return []Event{l.hostEvent(r.Hosts[0], SourceFleet, TypeWarning, summary, failure, hostARNs(r.Hosts), d)}
+	}
+	return []Event{l.event(SourceFleet, TypeWarning, summary, failure, nil, d)}
+}

@@ -1,0 +1,256 @@
+package events
+
+import (
+	"cmp"
+	"context"
+	"log/slog"
+	"maps"
+	"strings"
+	"time"
+
+	"fleet/node/fleet"
+	"fleet/node/lib/sleep"
+	"fleet/node/spec/definition"
+	"fleet/raftfsm"
+	"fleet/raftfsm/entry"
+	"fleet/raftfsm/state"
+)
+
+// Observation is what "fleet status" would show an administrator.
+type Observation struct {
+	Offline  map[fleet.NodeID]time.Time // with the last heartbeat; zero if no voter has had one
+	Warnings []Warning
+}
+
+// Warning is a status warning about the fleet, or about one host.
+type Warning struct {
+	fleet.Warning
+	Host fleet.NodeID
+}
+
+// key identifies a warning while the numbers and hosts in its message change. Warnings with one
+// code differ in their remedies, which name the voter, window or association.
+func (w *Warning) key() string {
+	return warningPrefix + cutAt(strings.ReplaceAll(w.Code, "/", "_"), 64) + "/" + cmp.Or(string(w.Host), fleet.Sum([]byte(w.Remedy)).String()[:16])
+}
+
+// The keys of conditions are "lost/HOST" and "warning/CODE/HOST-OR-HASH". A value is a mark,
+// followed by the start of a warning's message.
+const (
+	lostPrefix    = "lost/"
+	warningPrefix = "warning/"
+
+	markRaised   = "raised:"
+	markFlapping = "flapping:"
+)
+
+// Times, in thirds of the heartbeat interval. By default that unit is 5 seconds.
+const (
+	idleLook = 6 // between observations
+	busyLook = 2 // while a change is about to be reported
+
+	settle      = 4   // how long a host stays offline or online; more than the spread of heartbeats
+	longestHold = 4   // how much longer it waits for hosts that follow
+	raiseAfter  = 12  // how long a warning lasts
+	clearAfter  = 24  // and stays away
+	warmUp      = 12  // until a new leader has heard from all hosts
+	patience    = 120 // for a reboot in a window, a first heartbeat, or a new leader's own warnings
+	flapping    = 360 // a problem that returns within this time must then stay away as long
+)
+
+// Watcher is the part of the leader that reports lost hosts and status warnings.
+type Watcher struct {
+	Store     func() *state.Store
+	Observe   func(context.Context, *state.Store) (Observation, error)
+	Commit    func(context.Context, []entry.Note) error
+	Stamp     func() time.Time // fleet time
+	Heartbeat time.Duration
+	Log       *slog.Logger
+}
+
+// Run does nothing: only a leader watches.
+func (w *Watcher) Run(context.Context) error { return nil }
+
+// Lead reports changes until ctx is done.
+func (w *Watcher) Lead(ctx context.Context) {
+	t := &term{Watcher: w, began: time.Now(), ended: map[string]time.Time{}}
+	batches := []*debouncer{&t.lost, &t.back, &t.raised, &t.cleared}
+	for _, d := range batches {
+		d.gather, d.longest = t.units(settle), t.units(longestHold)
+	}
+	for pause := t.units(idleLook); sleep.For(ctx, pause); {
+		if err := t.look(ctx); err != nil && ctx.Err() == nil {
+			w.Log.Warn("cannot report lost hosts and warnings", "err", err)
+		}
+		pause = t.units(idleLook)
+		for _, d := range batches {
+			if d.ripeBy(time.Now().Add(t.units(idleLook))) {
+				pause = t.units(busyLook)
+			}
+		}
+	}
+}
+
+// term is what a leader remembers beside the committed conditions.
+type term struct {
+	*Watcher
+	began time.Time
+	ended map[string]time.Time // when conditions were recently cleared
+
+	lost, back, raised, cleared debouncer
+}
+
+func (t *term) units(n int) time.Duration { return t.Heartbeat * time.Duration(n) / 3 }
+
+// notBefore returns wait, or longer if the term would be younger than age after it.
+func (t *term) notBefore(age, wait int) time.Duration {
+	return max(t.units(wait), t.units(age)-time.Since(t.began))
+}
+
+func (t *term) look(ctx context.Context) error {
+	store := t.Store().Snapshot()
+	if store.Features() < entry.AuditLevel {
+		return nil
+	}
+	seen, err := t.Observe(ctx, store)
+	if err != nil {
+		return err
+	}
+	maps.DeleteFunc(t.ended, func(_ string, at time.Time) bool { return time.Since(at) > t.units(flapping) })
+	return t.Commit(ctx, append(t.hostNotes(store.View, seen), t.warningNotes(store.View, seen)...))
+}
+
+func (t *term) hostNotes(v state.View, seen Observation) (notes []entry.Note) {
+	lost, back := map[string]time.Duration{}, map[string]time.Duration{}
+	var maintenance []*fleet.Command
+	if len(seen.Offline) > 0 {
+		maintenance = mayReboot(v)
+	}
+	for id, last := range seen.Offline {
+		switch key, n := lostPrefix+string(id), v.Node(id); {
+		case n == nil || v.Condition(key) != nil:
+		case last.IsZero() && t.Stamp().UnixNano()-n.Enrolled < int64(t.units(patience)), running(v, maintenance, id):
+			lost[key] = t.units(patience)
+		default:
+			lost[key] = t.notBefore(warmUp+settle, settle)
+		}
+	}
+	for _, c := range v.Conditions(lostPrefix) {
+		id := fleet.NodeID(strings.TrimPrefix(c.Key, lostPrefix))
+		if v.Node(id) == nil {
+			notes = append(notes, entry.Note{Condition: c.Key})
+		} else if _, offline := seen.Offline[id]; !offline {
+			back[c.Key] = t.endsAfter(c, t.units(settle))
+		}
+	}
+	now := time.Now()
+	for _, key := range t.lost.step(now, lost) {
+		id, d := fleet.NodeID(strings.TrimPrefix(key, lostPrefix)), map[string]string{}
+		if last := seen.Offline[id]; !last.IsZero() {
+			d["LastSeen"] = last.UTC().Format(time.RFC3339)
+		}
+		notes = append(notes, t.begin(key, fleet.Activity{Action: fleet.ActionHostLost, Target: string(id), Hosts: raftfsm.AuditHosts(v, id), Detail: d}))
+	}
+	for _, key := range t.back.step(now, back) {
+		id := fleet.NodeID(strings.TrimPrefix(key, lostPrefix))
+		notes = append(notes, t.end(v.Condition(key), fleet.Activity{Action: fleet.ActionHostBack, Target: string(id), Hosts: raftfsm.AuditHosts(v, id)}))
+	}
+	return notes
+}
+
+// mayReboot returns the open commands during which a reboot is expected.
+func mayReboot(v state.View) (commands []*fleet.Command) {
+	for _, c := range v.OpenCommands() {
+		if c.Execution != "" || c.DocumentName == definition.PatchDocument {
+			commands = append(commands, c)
+		}
+	}
+	return commands
+}
+
+// running reports whether a host has started one of the commands and not finished it.
+func running(v state.View, commands []*fleet.Command, id fleet.NodeID) bool {
+	for _, c := range commands {
+		if index, ok := state.TargetIndex(c, id); ok {
+			if row := v.Invocation(c.ID, index); row != nil && row.State == fleet.InProgress {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+func (t *term) warningNotes(v state.View, seen Observation) (notes []entry.Note) {
+	present, raised, cleared := map[string]*Warning{}, map[string]time.Duration{}, map[string]time.Duration{}
+	for i := range seen.Warnings {
+		key := seen.Warnings[i].key()
+		present[key] = cmp.Or(present[key], &seen.Warnings[i])
+		if v.Condition(key) == nil {
+			raised[key] = t.units(raiseAfter)
+		}
+	}
+	for _, c := range v.Conditions(warningPrefix) {
+		_, host := parseWarningKey(c.Key)
+		_, offline := seen.Offline[host]
+		switch {
+		case host != "" && v.Node(host) == nil:
+			notes = append(notes, entry.Note{Condition: c.Key})
+		case present[c.Key] != nil, offline: // nothing is known about an offline host
+		case host != "":
+			cleared[c.Key] = t.endsAfter(c, t.units(clearAfter))
+		default: // a new leader may not have found what the previous one did
+			cleared[c.Key] = t.endsAfter(c, t.notBefore(patience, clearAfter))
+		}
+	}
+	about := func(action, key string) fleet.Activity {
+		code, host := parseWarningKey(key)
+		a := fleet.Activity{Action: action, Target: code}
+		if host != "" {
+			a.Hosts = raftfsm.AuditHosts(v, host)
+		}
+		return a
+	}
+	now := time.Now()
+	for _, key := range t.raised.step(now, raised) {
+		a := about(fleet.ActionWarning, key)
+		a.Detail = map[string]string{"Message": present[key].Message, "Remedy": present[key].Remedy}
+		notes = append(notes, t.begin(key, a))
+	}
+	for _, key := range t.cleared.step(now, cleared) {
+		notes = append(notes, t.end(v.Condition(key), about(fleet.ActionWarningCleared, key)))
+	}
+	return notes
+}
+
+// parseWarningKey returns an empty host for a warning about the fleet.
+func parseWarningKey(key string) (code string, host fleet.NodeID) {
+	code, subject, _ := strings.Cut(strings.TrimPrefix(key, warningPrefix), "/")
+	if id, err := fleet.ParseNodeID(subject); err == nil {
+		return code, id
+	}
+	return code, ""
+}
+
+// endsAfter returns how long a condition must stay away.
+func (t *term) endsAfter(c *state.Condition, usual time.Duration) time.Duration {
+	if strings.HasPrefix(c.Value, markFlapping) {
+		return t.units(flapping)
+	}
+	return usual
+}
+
+func (t *term) begin(key string, a fleet.Activity) entry.Note {
+	mark := markRaised
+	if !t.ended[key].IsZero() {
+		mark, a.Detail["Flapping"] = markFlapping, "true"
+	}
+	a.Kind = fleet.AuditEvent
+	return entry.Note{Activity: a, Condition: key, Value: cutAt(mark+a.Detail["Message"], entry.MaxConditionValue)}
+}
+
+func (t *term) end(c *state.Condition, a fleet.Activity) entry.Note {
+	t.ended[c.Key] = time.Now()
+	_, message, _ := strings.Cut(c.Value, ":")
+	a.Kind, a.Detail = fleet.AuditEvent, map[string]string{"Message": message, "Since": time.Unix(0, c.Since).UTC().Format(time.RFC3339)}
+	return entry.Note{Activity: a, Condition: c.Key}
+}
