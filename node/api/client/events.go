@@ -1,0 +1,104 @@
+package client
+
+import (
+	"bufio"
+	"context"
+	"encoding/json"
+	"errors"
+	"time"
+
+	"fleet/node/fleet"
+	"fleet/node/lib/sleep"
+)
+
+// maxEventBatch holds the events of one audit line: 64 hosts with all their labels.
+const maxEventBatch = 8 << 20
+
+// EventBatch is one line of the response to ListEvents. One without events is a sign of life.
+type EventBatch struct {
+	Events  []fleet.Event `json:"Events,omitempty"`  // of one audit line
+	Missing uint64        `json:"Missing,omitempty"` // audit lines that this voter does not have
+	Next    uint64        `json:"Next"`              // the audit line at which the stream continues
+	End     bool          `json:"End,omitempty"`
+	Error   *ErrorBody    `json:"Error,omitempty"` // ends the stream
+}
+
+var errMissingLines = fleet.Errorf(fleet.Unavailable, "the voter lacks a part of the audit trail")
+
+// Events calls each for every batch until the list ends, each fails or ctx is done. A stream
+// that breaks continues on another voter, without a gap or a duplicate. Lines are reported as
+// missing only after other voters were asked.
+func (c *Client) Events(ctx context.Context, req fleet.ListEventsRequest, each func(*EventBatch) error) error {
+	var failed error                              // of each, whatever its kind
+	backoff, lastGood := firstBackoff, time.Now() // elapsed time, not the fleet's
+	asked, gap := 0, uint64(0)                    // how many voters lacked the line at gap
+	for {
+		err := c.eventStream(ctx, req, func(b *EventBatch) error {
+			if b.Missing > 0 {
+				if gap != req.Next {
+					asked, gap = 0, req.Next
+				}
+				if asked++; asked < len(c.Quorum()) {
+					return errMissingLines
+				}
+			}
+			failed = each(b)
+			req.Next, backoff, lastGood = b.Next, firstBackoff, time.Now()
+			return failed
+		})
+		switch {
+		case err == nil, failed != nil:
+			return err
+		case ctx.Err() != nil:
+			return context.Cause(ctx)
+		case !again(err), time.Since(lastGood) > c.opts.Timeout+silence:
+			return err
+		}
+		if after := fleet.RetryAfterOf(err); after > 0 {
+			backoff = max(backoff, after)
+		} else {
+			c.avoid()
+		}
+		if !sleep.For(ctx, backoff) {
+			return context.Cause(ctx)
+		}
+		backoff = min(2*backoff, longestBackoff)
+	}
+}
+
+// eventStream reads one response. It returns nil only if the list has ended.
+func (c *Client) eventStream(ctx context.Context, req fleet.ListEventsRequest, each func(*EventBatch) error) error {
+	body, err := encode(req)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	quiet := time.AfterFunc(silence, func() { cancel(fleet.Errorf(fleet.Unavailable, "no data from the host for %s", silence)) })
+	defer quiet.Stop()
+	res, err := c.post(ctx, request{operation: "ListEvents", body: body, stale: c.opts.Stale})
+	if err != nil {
+		return c.streamError(ctx, err)
+	}
+	defer res.Body.Close() //nolint:errcheck // nothing is written
+	lines := bufio.NewScanner(res.Body)
+	lines.Buffer(nil, maxEventBatch)
+	for lines.Scan() {
+		quiet.Stop() // a slow consumer is not a silent voter
+		var b EventBatch
+		if err := json.Unmarshal(lines.Bytes(), &b); err != nil {
+			return fleet.Errorf(fleet.Unavailable, "malformed event: %w", err)
+		}
+		if b.Error != nil {
+			return b.Error.Err()
+		}
+		if err := each(&b); err != nil || b.End {
+			return err
+		}
+		quiet.Reset(silence)
+	}
+	if errors.Is(lines.Err(), bufio.ErrTooLong) {
+		return fleet.Errorf(fleet.TooLarge, "the events of one audit line exceed %d bytes", maxEventBatch)
+	}
+	return c.streamError(ctx, fleet.Errorf(fleet.Unavailable, "the stream ended early"))
+}
