@@ -186,6 +186,9 @@ func (e *env) backupPrint(c *cli.Context, info *backups.Info) error {
 		if info.Freezes > 0 {
 			holds = append(holds, count(info.Freezes, "freeze"))
 		}
+		if info.Notifications > 0 {
+			holds = append(holds, count(info.Notifications, "notification"))
+		}
 		properties(w, "backup", info.File, "size", size(uint64(info.Size)), "fleet", info.FleetName+"  "+string(info.FleetId), "signed by", by,
 			"made", date(info.Made), "last change", date(info.LastChange), "log index", fmt.Sprint(info.LogIndex),
 			"trust", fmt.Sprintf("version %d, epoch %d", info.Trust, info.Epoch), "voters", nodeset.Fold(info.Voters),

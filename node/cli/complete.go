@@ -16,6 +16,7 @@ import (
 	"fleet/node/operator/access"
 	"fleet/node/spec/association"
 	"fleet/node/spec/nodeset"
+	"fleet/node/spec/notification"
 )
 
 // Completion: the shells' scripts ask the hidden command __complete what may
@@ -229,6 +230,10 @@ func (e *completer) flagValues(path []*cli.Command, f cli.Flag, prefix, typed st
 		kind = "TARGET"
 	case name == "document":
 		kind = "DOCUMENT"
+	case name == "notify":
+		kind = "NOTIFICATION"
+	case kind == "SECRET" && path[0].Name == "notify":
+		kind = "PARAMETER"
 	case name == "param":
 		return e.parameterNames(prefix, typed)
 	case name == "log-level":
@@ -268,7 +273,7 @@ func (e *completer) argumentValues(path []*cli.Command, n int, typed string) com
 	}
 	kind := strings.TrimSuffix(word[1], "-") // KEY- removes KEY
 	if kind == "NAME" {
-		kind = map[string]string{"context": "CONTEXT", "logout": "CONTEXT", "operator": "OPERATOR", "target": "TARGET", "window": "WINDOW", "state": "ASSOCIATION"}[path[0].Name]
+		kind = map[string]string{"context": "CONTEXT", "logout": "CONTEXT", "operator": "OPERATOR", "target": "TARGET", "window": "WINDOW", "state": "ASSOCIATION", "notify": "NOTIFICATION"}[path[0].Name]
 		if n := nounOf(func(n *noun) bool { return n.name == path[0].Name }); n != nil {
 			kind = strings.ToUpper(n.typ)
 		}
@@ -333,6 +338,11 @@ func (e *completer) valuesOf(kind, typed string) completion {
 		return completion{values: e.dynamic(fleet.WindowType, "", typed)}
 	case "ASSOCIATION":
 		return completion{values: e.dynamic(fleet.AssociationType, "", typed)}
+	case "NOTIFICATION":
+		return completion{values: e.dynamic(fleet.NotificationType, "", typed)}
+	case "PRESET":
+		head := typed[:strings.LastIndexByte(typed, ',')+1]
+		return choices(operator.Map(notification.PresetNames(), func(name string) string { return head + name })...)
 	case "SEVERITY":
 		return choices(operator.Map(association.Severities, strings.ToLower)...)
 	case "ROLE":

@@ -15,6 +15,7 @@ import (
 	"fleet/node/operator"
 	"fleet/node/operator/associations"
 	"fleet/node/operator/definitions"
+	"fleet/node/operator/notifications"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/folder"
 )
@@ -246,6 +247,9 @@ func (e *env) definitionDiff(c *cli.Context, api *client.Client, n *noun) error 
 func (e *env) definitionRm(c *cli.Context, api *client.Client, n *noun) error {
 	if slices.Contains([]string{definition.Parameter, "Document", "Baseline"}, n.typ) {
 		defer e.warnOfStopped(c, api, associations.Problems)()
+	}
+	if n.typ == definition.Parameter {
+		defer e.warnOfStopped(c, api, notifications.Problems)()
 	}
 	gone, err := definitions.Remove(c.Context, api, n.typ, c.Args().Slice())
 	for _, note := range gone {

@@ -12,8 +12,8 @@ func (e *env) rerunCommand() *cli.Command {
 	return leaf(&cli.Command{
 		Name: "rerun", ArgsUsage: "COMMAND", Usage: "run a command again",
 		Description: `Sends a new command with the same document, parameters, user, --concurrency,
---max-errors and targets. Label selectors are evaluated again; named hosts stay the
-same. Output and prompts are as in "fleet run".
+--max-errors, --notify and targets. Label selectors are evaluated again; named hosts
+stay the same. Output and prompts are as in "fleet run".
 
 --failed and --node narrow the original hosts. A patch scan or install uses each
 host's current baseline, unless the original command named one.

@@ -86,6 +86,7 @@ Exit codes: 0 success, 1 request failed or wait interrupted, 2 some hosts failed
 			&cli.StringFlag{Name: "user", Aliases: []string{"u"}, Usage: "run as `USER` instead of root"},
 			&cli.StringFlag{Name: "workdir", Usage: "run in `DIRECTORY`, absolute or relative to the user's home (default: the home directory)"},
 			&cli.StringFlag{Name: "comment", Usage: "`TEXT` to store with the command"},
+			&cli.StringSliceFlag{Name: "notify", Usage: "report the result to the notification `NAME` (\"fleet notify ls\"), even if you detach; repeatable"},
 			&cli.StringFlag{Name: "where", Usage: "keep only the selected hosts that this inventory `SQL` query returns: \"application WHERE name = 'nginx'\""},
 		}, argsFlag(), documentFlags(), paceFlags("all"), sendFlags(), rolloutFlags(), answerFlags(), outputFlag(), clientFlags()),
 	}, 0, -1, e.run)
@@ -246,6 +247,9 @@ func executionTimeout(c *cli.Context) (time.Duration, error) {
 // runOptions reads the flags that scripts, documents and reruns share.
 func runOptions(c *cli.Context) (o run.Options, err error) {
 	o = run.Options{User: c.String("user"), Comment: c.String("comment"), Concurrency: c.String("concurrency"), MaxErrors: c.String("max-errors")}
+	if o.Notify, err = notifyOption(c); err != nil {
+		return o, err
+	}
 	if c.IsSet("deliver-within") {
 		if o.DeliverWithin, err = durationFlag(c, "deliver-within"); err != nil {
 			return o, err

@@ -38,6 +38,9 @@ type SendCommandRequest struct {
 
 	// InstanceName is ours: what the one host of a session is called.
 	InstanceName string `json:"InstanceName,omitempty"`
+
+	// Notify is ours: the notifications that report the command's end.
+	Notify []string `json:"Notify,omitempty"`
 }
 
 // Use is a version of a definition that a command uses: what was asked for, and
@@ -92,6 +95,8 @@ type Command struct {
 	CancelledBy []string `json:"CancelledBy,omitempty"` // operators, when one command was asked for
 
 	ExecutionId string `json:"ExecutionId,omitempty"` // ours: the run of a window or rollout that sent it
+
+	Notify []string `json:"Notify,omitempty"` // ours: the notifications that report its end
 }
 
 // CommandFilter keys: InvokedAfter, InvokedBefore (ISO 8601), Status,

@@ -143,7 +143,8 @@ type Info struct {
 	Windows    int                `json:"Windows,omitempty"`
 	Freezes    int                `json:"Freezes,omitempty"`
 
-	Associations int `json:"Associations,omitempty"`
+	Associations  int `json:"Associations,omitempty"`
+	Notifications int `json:"Notifications,omitempty"`
 }
 
 // Describe returns the Info of b, which is stored at path.
@@ -164,7 +165,7 @@ func Describe(path string, b *backup.Backup) (*Info, error) {
 		return len(slices.DeleteFunc(s.Definitions(typ, "", "", 0), func(d *fleet.Definition) bool { return d.Newest().Removed }))
 	}
 	info.Roles, info.Windows, info.Freezes = count(fleet.RoleType), count(fleet.WindowType), count(fleet.FreezeType)
-	info.Associations = count(fleet.AssociationType)
+	info.Associations, info.Notifications = count(fleet.AssociationType), count(fleet.NotificationType)
 	host, err := enrol.KeptHost(b.Parts)
 	if err != nil {
 		return nil, err

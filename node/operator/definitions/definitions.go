@@ -38,6 +38,8 @@ func Command(typ string) string {
 		return "fleet param grant"
 	case fleet.AssociationType:
 		return "fleet state"
+	case fleet.NotificationType:
+		return "fleet notify"
 	}
 	return "fleet " + Noun(typ)
 }

@@ -1,7 +1,8 @@
 package folders
 
-// This file has what roles, windows, associations and freezes share: the fleet stores them in
-// another form than their files have, and changing them requires a permission of its own.
+// This file has what roles, windows, associations, notifications and freezes share: the fleet
+// stores them in another form than their files have, and changing them requires a permission
+// of its own.
 
 import (
 	"context"
@@ -23,7 +24,9 @@ func isConverted(typ string) bool {
 	return typ == fleet.RoleType || typ == fleet.FreezeType || isOwned(typ)
 }
 
-func isOwned(typ string) bool { return typ == fleet.WindowType || typ == fleet.AssociationType }
+func isOwned(typ string) bool {
+	return typ == fleet.WindowType || typ == fleet.AssociationType || typ == fleet.NotificationType
+}
 
 // unsupported reports whether listing a type failed because the voters are too old for it.
 func unsupported(typ string, err error) bool {
@@ -43,6 +46,10 @@ func check(item *folder.Item) (err error) {
 		}
 	case fleet.AssociationType:
 		if _, err = folder.ParseAssociationFile(item.Content); err == nil {
+			err = window.CheckName(item.Name)
+		}
+	case fleet.NotificationType:
+		if _, err = folder.ParseNotificationFile(item.Content); err == nil {
 			err = window.CheckName(item.Name)
 		}
 	default:
@@ -78,6 +85,8 @@ func (f *Change) Texts() (before, after string) {
 		text = windowText
 	case fleet.AssociationType:
 		text = associationText
+	case fleet.NotificationType:
+		text = notificationText
 	case fleet.FreezeType:
 		text = freezeFile
 	default:
@@ -133,6 +142,8 @@ func (x *Edit) exportConverted(ctx context.Context, api *client.Client, typ stri
 			item.Content, err = exportWindow(ctx, api, &v, states[name], old)
 		case typ == fleet.AssociationType:
 			item.Content, err = exportAssociation(ctx, api, &v, states[name], old)
+		case typ == fleet.NotificationType:
+			item.Content, err = exportNotification(&v, states[name], old)
 		default:
 			item.Content, err = exportFreeze(&v, old)
 		}

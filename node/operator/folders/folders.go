@@ -70,7 +70,7 @@ func Read(dir string) ([]*folder.Item, error) {
 		return nil, fleet.Errorf(fleet.Invalid, "%w", err)
 	}
 	if len(items) == 0 {
-		return nil, fleet.Errorf(fleet.Invalid, "%s has no documents, parameters, rules, baselines, roles, windows, freezes or associations", dir)
+		return nil, fleet.Errorf(fleet.Invalid, "%s has no documents, parameters, rules, baselines, roles, windows, freezes, associations or notifications", dir)
 	}
 	return items, nil
 }

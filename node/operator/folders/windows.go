@@ -19,6 +19,7 @@ import (
 	"fleet/node/operator"
 	"fleet/node/operator/associations"
 	"fleet/node/operator/definitions"
+	"fleet/node/operator/notifications"
 	"fleet/node/operator/windows"
 	"fleet/node/spec/association"
 	"fleet/node/spec/bind"
@@ -26,7 +27,7 @@ import (
 	"fleet/node/spec/window"
 )
 
-// convert returns the folder's windows, associations or freezes as they would be stored. Of those that the
+// convert returns the folder's freezes or owned definitions as they would be stored. Of those that the
 // caller may not change, it skips the ones that cannot be compared, and none are pruned.
 func (r *Plan) convert(ctx context.Context, api *client.Client, typ string, items []*folder.Item, have *stored) (converted []*folder.Item, _ error) {
 	own := slices.DeleteFunc(slices.Clone(items), func(item *folder.Item) bool { return item.Type != typ })
@@ -48,9 +49,12 @@ func (r *Plan) convert(ctx context.Context, api *client.Client, typ string, item
 	for _, item := range own {
 		old, visible := have.newest[item.Name]
 		var result *folder.Item
-		if typ == fleet.FreezeType {
+		switch typ {
+		case fleet.FreezeType:
 			result, err = convertFreeze(item, &old)
-		} else {
+		case fleet.NotificationType:
+			result, err = r.convertNotification(ctx, api, item, &old, states[item.Name])
+		default:
 			result, err = r.convertOwned(ctx, api, item, &old, states[item.Name], items)
 		}
 		switch {
@@ -83,7 +87,7 @@ func asStored(item *folder.Item, v *fleet.DefinitionView) *folder.Item {
 	return &same
 }
 
-// statuses returns the status of each window or association. Other types have none.
+// statuses returns the status of each window, association or notification. Other types have none.
 func statuses(ctx context.Context, api *client.Client, typ string) (map[string]definitions.Status, error) {
 	states := map[string]definitions.Status{}
 	switch typ {
@@ -97,6 +101,12 @@ func statuses(ctx context.Context, api *client.Client, typ string) (map[string]d
 		all, err := api.Associations(ctx, "")
 		for i := range all {
 			states[all[i].Name] = associations.StatusOf(&all[i])
+		}
+		return states, err
+	case fleet.NotificationType:
+		all, err := api.Notifications(ctx, "")
+		for i := range all {
+			states[all[i].Name] = notifications.StatusOf(&all[i])
 		}
 		return states, err
 	}

@@ -26,7 +26,7 @@ type Rerun struct {
 	Sets    []string      // only on those of its hosts that are in these node sets
 	Timeout time.Duration // 0 is as before
 
-	// Of these, User and Comment are ignored, and empty limits are as before.
+	// Of these, User, Comment and Notify are ignored, and empty limits are as before.
 	Options
 }
 
@@ -52,8 +52,9 @@ func Again(ctx context.Context, api *client.Client, old ssm.Command, invocations
 			r.DeliverWithin = cmp.Or(r.DeliverWithin, PatchDelivery)
 		}
 	}
+	notify, deleted := withoutDeleted(ctx, api, old.Notify)
 	c := Document(old.DocumentName+":"+old.DocumentVersion, parameters, Options{
-		User: old.RunAs, Comment: old.Comment, DeliverWithin: r.DeliverWithin,
+		User: old.RunAs, Comment: old.Comment, DeliverWithin: r.DeliverWithin, Notify: notify,
 		Concurrency: cmp.Or(r.Concurrency, old.MaxConcurrency), MaxErrors: cmp.Or(r.MaxErrors, old.MaxErrors),
 	})
 	c.request.DocumentVersion = old.DocumentVersion
@@ -65,7 +66,7 @@ func Again(ctx context.Context, api *client.Client, old ssm.Command, invocations
 		return nil, nil, err
 	}
 	notes, err := c.Bind(ctx, api, hosts)
-	notes = slices.Concat(hosts.Notes, notes)
+	notes = slices.Concat(hosts.Notes, deleted, notes)
 	if was, now := carriedNames(old.Parameters["Baselines"]), carriedNames(c.request.Parameters["Baselines"]); patches && err == nil && was != now {
 		notes = append(notes, fmt.Sprintf("using the current stored baselines (%s); the original command used %s", now, was))
 	}

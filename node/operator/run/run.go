@@ -41,6 +41,9 @@ type Options struct {
 	// Concurrency and MaxErrors are a number of hosts or a percentage. Empty is no
 	// limit, except that patching has SSM's defaults of 50 and 0.
 	Concurrency, MaxErrors string
+
+	// Notify names the notifications that report the command's end.
+	Notify []string
 }
 
 // Command is a command that has not been sent yet.
@@ -54,6 +57,7 @@ type Command struct {
 func newCommand(parameters map[string][]string, o Options) *Command {
 	req := ssm.SendCommandRequest{
 		Parameters: maps.Clone(parameters), Comment: o.Comment, RunAs: o.User, MaxConcurrency: o.Concurrency, MaxErrors: o.MaxErrors,
+		Notify: o.Notify,
 	}
 	// The first releases know only TimeoutSeconds, so it is used whenever it can be.
 	if req.TimeoutSeconds = int(cmp.Or(o.DeliverWithin, DefaultDelivery) / time.Second); req.TimeoutSeconds < entry.MinTimeoutSeconds {
@@ -104,6 +108,10 @@ func (c *Command) Bind(ctx context.Context, api *client.Client, hosts *targets.S
 		return nil, err
 	}
 	if err := hosts.Require(); err != nil {
+		return notes, err
+	}
+	failing, err := c.checkNotify(ctx, api)
+	if notes = append(notes, failing...); err != nil {
 		return notes, err
 	}
 	c.Nodes = hosts.Nodes

@@ -14,8 +14,8 @@
 //
 // Grants, which say who may read parameters, have files of their own (kindGrants),
 // and so has a patch baseline (kind: baseline), whose content the file is, a role
-// (kindRole), a maintenance window (kindWindow), a change freeze (kindFreeze) and an
-// association (kindAssociation).
+// (kindRole), a maintenance window (kindWindow), a change freeze (kindFreeze), an
+// association (kindAssociation) and a notification (kindNotification).
 //
 // The package knows no fleet: who calls it brings what the fleet has.
 package folder
@@ -165,7 +165,7 @@ func readFile(path, rel string) ([]*Item, error) {
 	return []*Item{{Type: Document, Name: name, Content: text, File: rel}}, nil
 }
 
-// typeOf returns the type of a role, window, freeze or association file, and otherwise "".
+// typeOf returns the type of a role, window, freeze, association or notification file, and otherwise "".
 func typeOf(tree *value) string {
 	switch kind := strings.ToLower(field(tree, "kind")); {
 	case isRole(tree):
@@ -176,6 +176,8 @@ func typeOf(tree *value) string {
 		return fleet.FreezeType
 	case kind == kindAssociation:
 		return fleet.AssociationType
+	case kind == kindNotification:
+		return fleet.NotificationType
 	}
 	return ""
 }

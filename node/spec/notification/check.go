@@ -105,8 +105,8 @@ func checkPlain(text string) error {
 
 func checkSecret(text string) error {
 	if text != "" && SecretName(text) == "" {
-		return problem("expected a reference to a secret parameter, such as {{ssm-secure:/alerts/token}}").
-			WithHint("store the value with: fleet param put /alerts/token --secret")
+		return problem("expected a secret parameter such as {{ssm-secure:/alerts/token}}, not the value itself").
+			WithHint(`store the value with "fleet param put /PATH --secret", and specify that path`)
 	}
 	return checkText(text, maxField)
 }

@@ -3,6 +3,7 @@ package notification
 
 import (
 	"encoding/json"
+	"iter"
 	"regexp"
 
 	"fleet/node/fleet"
@@ -30,7 +31,7 @@ func Parse(content []byte) (*fleet.Notification, error) {
 	return n, nil
 }
 
-var secretReference = regexp.MustCompile(`^\{\{ssm-secure:([a-zA-Z0-9_./-]+)\}\}$`)
+var secretReference = regexp.MustCompile(`^\{\{ssm-secure:([a-zA-Z0-9_./-]+(?::[a-zA-Z0-9_.$-]+)?)\}\}$`)
 
 // Reference returns the value of a field that refers to a secret parameter.
 func Reference(name string) string { return "{{ssm-secure:" + name + "}}" }
@@ -43,28 +44,42 @@ func SecretName(field string) string {
 	return ""
 }
 
-// SecretFields returns the fields that can refer to a secret.
-func SecretFields(n *fleet.Notification) []*string {
-	fields := []*string{&n.Proxy}
+type namedField struct {
+	name string
+	text *string
+}
+
+func secretFields(n *fleet.Notification) []namedField {
+	fields := []namedField{{"Proxy", &n.Proxy}}
 	switch {
 	case n.Webhook != nil:
-		return append(fields, &n.Webhook.URL, &n.Webhook.SigningKey, &n.Webhook.Authorization)
+		s := n.Webhook
+		return append(fields, []namedField{{"Webhook.URL", &s.URL}, {"Webhook.SigningKey", &s.SigningKey}, {"Webhook.Authorization", &s.Authorization}}...)
 	case n.Slack != nil:
-		return append(fields, &n.Slack.URL)
+		return append(fields, namedField{"Slack.URL", &n.Slack.URL})
 	case n.Mail != nil:
-		return append(fields, &n.Mail.Password)
+		return append(fields, namedField{"Mail.Password", &n.Mail.Password})
 	case n.S3 != nil:
-		return append(fields, &n.S3.AccessKey, &n.S3.SecretKey)
+		return append(fields, namedField{"S3.AccessKey", &n.S3.AccessKey}, namedField{"S3.SecretKey", &n.S3.SecretKey})
 	}
 	return fields
 }
 
-// SecretNames returns the parameters that a notification refers to.
-func SecretNames(n *fleet.Notification) (names []string) {
-	for _, field := range SecretFields(n) {
-		if name := SecretName(*field); name != "" {
-			names = append(names, name)
+// SecretFields returns the fields that can refer to a secret.
+func SecretFields(n *fleet.Notification) (fields []*string) {
+	for _, f := range secretFields(n) {
+		fields = append(fields, f.text)
+	}
+	return fields
+}
+
+// Secrets yields the name of each field that refers to a secret, with that parameter.
+func Secrets(n *fleet.Notification) iter.Seq2[string, string] {
+	return func(yield func(field, parameter string) bool) {
+		for _, f := range secretFields(n) {
+			if name := SecretName(*f.text); name != "" && !yield(f.name, name) {
+				return
+			}
 		}
 	}
-	return names
 }

@@ -1,0 +1,93 @@
+// Package notifications stores notifications, and reads the state of their delivery.
+package notifications
+
+import (
+	"context"
+	"fmt"
+
+	"fleet/node/api/client"
+	"fleet/node/fleet"
+	"fleet/node/operator/definitions"
+	"fleet/node/spec/definition"
+	"fleet/node/spec/notification"
+	"fleet/node/spec/window"
+)
+
+// Put stores a notification. owner names a service account, or the caller to take the
+// notification over. If it is empty, a service account keeps it, and otherwise the caller owns it.
+func Put(ctx context.Context, api *client.Client, name string, n *fleet.Notification, owner fleet.OperatorName) (none definitions.PutResult, _ error) {
+	content, err := notification.Encode(n)
+	if err != nil {
+		return none, err
+	}
+	return definitions.Owned{
+		Type: fleet.NotificationType, Name: name, Content: content,
+		Status: func() (definitions.Status, error) {
+			found, err := api.Notifications(ctx, name)
+			if len(found) == 0 {
+				return definitions.Status{}, err
+			}
+			return StatusOf(&found[0]), nil
+		},
+		Attributes: func(old *fleet.DefinitionView) (map[string]string, error) {
+			attributes := definitions.OwnerAttributes(old, string(owner))
+			return attributes, CheckSecrets(ctx, api, n, definitions.SettleOwner(api, attributes))
+		},
+	}.Put(ctx, api)
+}
+
+// CheckSecrets requires the secrets of a notification to exist. Unlike the leader, it does not
+// repeat a name that it cannot find, which may be a credential that starts with a slash.
+func CheckSecrets(ctx context.Context, api *client.Client, n *fleet.Notification, owner fleet.OperatorName) error {
+	for field, name := range notification.Secrets(n) {
+		v, err := definitions.Find(ctx, api, definition.Parameter, name)
+		switch kind := fleet.KindOf(err); {
+		case err == nil && !definitions.IsSecret(v.Attributes):
+			err = fleet.Errorf(fleet.Conflict, "parameter %s is not a secret", v.Name).WithHint("remove it, and store it again with: fleet param put %s --secret", v.Name)
+		case kind == fleet.NotFound, kind == fleet.Invalid:
+			err = fleet.Errorf(fleet.NotFound, "there is no such parameter").WithHint(`store the value with "fleet param put /PATH --secret", and specify that path`)
+		case kind == fleet.Denied && owner == api.Operator():
+			err = fleet.Errorf(fleet.Denied, "the parameter is outside your roles").WithHint("see what they allow with: fleet whoami")
+		case kind == fleet.Denied: // the leader checks the owner's permissions
+			err = nil
+		}
+		if err != nil {
+			return window.In(field, err)
+		}
+	}
+	return nil
+}
+
+// StatusOf returns the status of a notification.
+func StatusOf(v *fleet.NotificationView) definitions.Status {
+	return definitions.Status{Owner: v.Owner, Problem: v.Problem}
+}
+
+// State returns one notification. If there is none, the error suggests a similar name.
+func State(ctx context.Context, api *client.Client, name string) (*fleet.NotificationView, error) {
+	if err := window.CheckName(name); err != nil { // an empty one would match all
+		return nil, err
+	}
+	found, err := api.Notifications(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	if len(found) == 0 {
+		return nil, definitions.NotFound(ctx, api, fleet.NotificationType, name)
+	}
+	return &found[0], nil
+}
+
+// Problems names the notifications that cannot send. It returns none if they cannot be read.
+func Problems(ctx context.Context, api *client.Client) (warnings []fleet.Warning) {
+	all, _ := api.Notifications(ctx, "")
+	for _, v := range all {
+		if v.Problem != "" {
+			warnings = append(warnings, fleet.Warning{
+				Message: fmt.Sprintf("notification %s cannot send: %s", v.Name, v.Problem),
+				Remedy:  "restore what it uses, put it again without that, or delete it with: fleet notify rm " + v.Name,
+			})
+		}
+	}
+	return warnings
+}

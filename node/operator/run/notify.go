@@ -1,0 +1,36 @@
+package run
+
+import (
+	"context"
+	"fmt"
+
+	"fleet/node/api/client"
+	"fleet/node/fleet"
+	"fleet/node/operator/notifications"
+)
+
+// checkNotify requires the command's notifications to exist, and warns of those that are failing.
+func (c *Command) checkNotify(ctx context.Context, api *client.Client) (notes []string, _ error) {
+	for _, name := range c.request.Notify {
+		switch v, err := notifications.State(ctx, api, name); {
+		case fleet.KindOf(err) == fleet.Denied: // naming one does not require reading it
+		case err != nil:
+			return notes, fmt.Errorf("cannot notify %s: %w", name, err)
+		case v.Problem != "" || v.Error != "":
+			notes = append(notes, fmt.Sprintf("notification %s is failing, so the result will be delayed; see: fleet notify show %s", name, name))
+		}
+	}
+	return notes, nil
+}
+
+// withoutDeleted drops the notifications that no longer exist.
+func withoutDeleted(ctx context.Context, api *client.Client, names []string) (kept, notes []string) {
+	for _, name := range names {
+		if found, err := api.Notifications(ctx, name); err == nil && len(found) == 0 {
+			notes = append(notes, fmt.Sprintf("notification %s was deleted, so it will not report the result", name))
+		} else {
+			kept = append(kept, name)
+		}
+	}
+	return kept, notes
+}

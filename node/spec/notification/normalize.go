@@ -1,0 +1,65 @@
+package notification
+
+import (
+	"net/mail"
+	"regexp"
+	"slices"
+	"strings"
+
+	"fleet/node/fleet"
+)
+
+var typedReference = regexp.MustCompile(`^\{\{\s*ssm-secure:\s*(\S+?)\s*\}\}$`)
+
+// Normalize converts the forms that people type to the stored form: it trims spaces, splits
+// lists at commas, and turns a parameter's path into a reference.
+func Normalize(n *fleet.Notification) {
+	var presets []string
+	for name := range strings.FieldsSeq(strings.ToLower(strings.ReplaceAll(strings.Join(n.On, " "), ",", " "))) {
+		if singular := strings.TrimSuffix(name, "s"); slices.Contains(PresetNames(), singular) {
+			name = singular
+		}
+		if !slices.Contains(presets, name) {
+			presets = append(presets, name)
+		}
+	}
+	n.On = presets
+	if n.CA = strings.TrimSpace(strings.ReplaceAll(n.CA, "\r\n", "\n")); n.CA != "" {
+		n.CA += "\n"
+	}
+	texts := append(SecretFields(n), &n.Description)
+	switch {
+	case n.Mail != nil:
+		n.Mail.To = splitAddresses(n.Mail.To)
+		texts = append(texts, &n.Mail.Server, &n.Mail.From, &n.Mail.User)
+	case n.Syslog != nil:
+		texts = append(texts, &n.Syslog.Server)
+	case n.S3 != nil:
+		texts = append(texts, &n.S3.Location, &n.S3.Endpoint, &n.S3.Region)
+	}
+	for _, text := range texts {
+		*text = strings.TrimSpace(*text)
+	}
+	for _, field := range SecretFields(n) {
+		if m := typedReference.FindStringSubmatch(*field); m != nil {
+			*field = Reference(m[1])
+		} else if strings.HasPrefix(*field, "/") {
+			*field = Reference(*field)
+		}
+	}
+}
+
+func splitAddresses(texts []string) (addresses []string) {
+	for _, text := range texts {
+		parts := []string{text}
+		if _, err := mail.ParseAddress(text); err != nil { // a quoted name can contain a comma
+			parts = strings.FieldsFunc(text, func(r rune) bool { return r == ',' || r == ';' })
+		}
+		for _, part := range parts {
+			if part = strings.TrimSpace(part); part != "" {
+				addresses = append(addresses, part)
+			}
+		}
+	}
+	return addresses
+}
