@@ -1,7 +1,6 @@
 package notification
 
 import (
-	"net/mail"
 	"regexp"
 	"slices"
 	"strings"
@@ -49,13 +48,12 @@ func Normalize(n *fleet.Notification) {
 	}
 }
 
+// listedAddress matches up to the next comma or semicolon outside of quotes.
+var listedAddress = regexp.MustCompile(`(?s)(?:"(?:[^"\\]|\\.)*"|[^,;])+`)
+
 func splitAddresses(texts []string) (addresses []string) {
 	for _, text := range texts {
-		parts := []string{text}
-		if _, err := mail.ParseAddress(text); err != nil { // a quoted name can contain a comma
-			parts = strings.FieldsFunc(text, func(r rune) bool { return r == ',' || r == ';' })
-		}
-		for _, part := range parts {
+		for _, part := range listedAddress.FindAllString(text, -1) {
 			if part = strings.TrimSpace(part); part != "" {
 				addresses = append(addresses, part)
 			}

@@ -1,0 +1,141 @@
+package cli
+
+import (
+	"encoding/json"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"fleet/node/fleet"
+)
+
+// TestNotify follows a webhook through results, an outage and its recovery.
+func TestNotify(t *testing.T) {
+	w, _ := startFleet(t, 2, 1)
+	var down atomic.Bool
+	received := make(chan fleet.Event, 100)
+	server := httptest.NewServer(http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
+		var e fleet.Event
+		if body, _ := io.ReadAll(r.Body); down.Load() || json.Unmarshal(body, &e) != nil {
+			rw.Header().Set("Retry-After", "300") // long enough to count as failing at once
+			rw.WriteHeader(http.StatusServiceUnavailable)
+			return
+		}
+		received <- e
+	}))
+	defer server.Close()
+	expect := func(key, value string) {
+		t.Helper()
+		select {
+		case e := <-received:
+			if e.Text(key) != value {
+				t.Fatalf("got %+v, want %s %s", e, key, value)
+			}
+		case <-time.After(scriptDeadline):
+			t.Fatalf("no event with %s %s", key, value)
+		}
+	}
+	until := func(pattern string, args ...string) {
+		t.Helper()
+		for end := time.Now().Add(scriptDeadline); ; time.Sleep(50 * time.Millisecond) {
+			if out, _ := w.succeeds(t, args...); regexp.MustCompile(pattern).MatchString(out) {
+				return
+			} else if time.Now().After(end) {
+				t.Fatalf("got %s\nwant %s", out, pattern)
+			}
+		}
+	}
+
+	w.succeeds(t, "notify", "put", "hook", "--webhook", server.URL)
+	w.check(t, 0, `^node01 sent test event \S+ to hook\n$`, `^$`, "notify", "test", "hook")
+	expect("notification", "hook")
+
+	w.check(t, 1, `^$`, `(?s)cannot notify hok.*did you mean hook`, "run", "--all", "--notify", "hok", "--", "true")
+	w.check(t, ExitUsage, `^$`, `--notify: invalid name`, "run", "--all", "--notify", "", "--", "true")
+	w.check(t, ExitUsage, `^$`, `at most 5`, "run", "--all", "--notify", "a,b,c,d,e,f", "--", "true")
+	w.succeeds(t, "run", "--all", "--", "true") // it is not reported
+	id, _ := w.succeeds(t, "run", "--all", "--notify", "hook", "--notify", "hook", "--detach", "--", "true")
+	expect("command-id", strings.TrimSpace(id))
+	w.succeeds(t, "run", "--all", "--notify", "hook", "--canary", "1", "--yes", "--", "true")
+	expect("status", "Success")
+	expect("command-id", w.newest(t))
+	until(`hook +ok +3 `, "notify", "ls")
+
+	down.Store(true)
+	w.succeeds(t, "run", "--all", "--notify", "hook", "--", "true")
+	until(`hook +failing since \d`, "notify", "ls")
+	w.check(t, 0, ``, `notification hook: .*503`, "notify", "ls")
+	w.check(t, 0, ``, `notification hook is failing`, "run", "--all", "--notify", "hook", "--dry-run", "--", "true")
+	w.check(t, 1, `^$`, `503`, "notify", "test", "hook")
+	down.Store(false)
+	w.check(t, 0, `"EventId"`, ``, "notify", "test", "hook", "-o", "json")
+	expect("notification", "hook")
+	expect("command-id", w.newest(t))
+	until(`(?s)status +ok.*recovered .*503`, "notify", "show", "hook")
+
+	w.succeeds(t, "notify", "put", "hook", "--on", "failure", "--webhook", server.URL)
+	w.check(t, 2, ``, ``, "run", "node01", "--", "false")
+	expect("command-id", w.newest(t))
+}
+
+// TestNotificationsInFolders needs a fleet of its own, because it prunes.
+func TestNotificationsInFolders(t *testing.T) {
+	w, _ := startFleet(t, 1, 1)
+	server := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
+	defer server.Close()
+	root := t.TempDir()
+	infra, all, bobs, key := filepath.Join(root, "infra"), filepath.Join(root, "all"), filepath.Join(root, "bobs"), filepath.Join(root, "bob.key")
+	write := func(name, text string) {
+		t.Helper()
+		os.MkdirAll(infra, 0o700)
+		if err := os.WriteFile(filepath.Join(infra, name), []byte("kind: notification\n"+strings.ReplaceAll(text, "SERVER", server.URL)), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	w.succeeds(t, "operator", "add", "robot", "--service", "--may", "Read")
+	write("oncall.yaml", "# a comment\non: failure, host\nwebhook: SERVER\n")
+	write("owned.yaml", "Owner: robot\nPattern:\n  source: [none]\nSlack: SERVER\n")
+	w.check(t, 0, `(?s)\+ notification +oncall  version 1.*\+ notification +owned`, `oncall: requests are not signed`, "apply", infra)
+	w.check(t, 0, `^$`, ``, "diff", infra)
+	w.check(t, 0, `^$`, ``, "export", infra)
+	w.check(t, 0, `unchanged`, ``, "notify", "put", "oncall", "--on", "failure,host", "--webhook", server.URL)
+
+	w.check(t, 0, `notifications.owned.yaml`, ``, "export", all)
+	w.check(t, 0, `^$`, ``, "diff", all, "--prune")
+	w.check(t, 0, `owner +robot`, ``, "notify", "show", "owned")
+
+	w.succeeds(t, "operator", "add", "bob", "--may", "Read", "--may", "DefineParameter", "--new", key)
+	w.succeeds(t, "param", "put", "/a", "b")
+	w.check(t, 0, `^[^\n]*parameters[^\n]*\n$`, `only with the permission DefineNotification`, "export", bobs, "--credential", key)
+	w.check(t, 0, `^$`, ``, "apply", bobs, "--prune", "--credential", key)
+	w.check(t, 0, `^$`, ``, "apply", all, "--prune", "--credential", key)
+
+	write("oncall.yaml", "On: failure\nWebhook: {URL: 'SERVER', SigningKey: /missing}\n")
+	w.check(t, 1, `^$`, `oncall.yaml: Webhook.SigningKey: there is no such parameter`, "apply", infra)
+	write("oncall.yaml", "On: failure\nWebhook: SERVER\n")
+	w.check(t, 1, `(?s)~ notification +oncall.*\n *- +- host`, ``, "diff", infra)
+	os.Remove(filepath.Join(infra, "owned.yaml"))
+	w.check(t, 0, `(?s)~ notification +oncall  version 1 -> 2.*- notification +owned`, ``, "apply", infra, "--prune")
+}
+
+func TestDeliveryStatus(t *testing.T) {
+	v := &fleet.NotificationView{Name: "hook", Sent: 1, LastSent: 10, Failures: []fleet.DeliveryFailureView{
+		{Since: 20, Until: 30, Dropped: true, Attempts: 8, Error: "400 \x1b[2J", FirstSeq: 7, LastSeq: 9},
+	}}
+	var out strings.Builder
+	writeNotification(&out, v)
+	if !regexp.MustCompile(`(?s)status +dropping since .*dropped +8 +7-9 +400 \\x1b`).MatchString(out.String()) {
+		t.Error(out.String())
+	}
+	v.LastSent = 40
+	if status, _ := deliveryStatus(v); status != "ok" {
+		t.Errorf("after a later delivery: %s", status)
+	}
+}
