@@ -90,14 +90,14 @@ func (s *step) describe(body entry.Body, answer any) {
 	}
 	if e, ok := body.(authority); ok && s.by != nil {
 		asked.Address = e.Signed().Source
-		s.describeSigned(body, asked)
+		s.describeSigned(body, answer, asked)
 	} else {
 		s.describeUnsigned(body, answer, asked)
 	}
 	s.describeChanges(changes, asked)
 }
 
-func (s *step) describeSigned(body entry.Body, a fleet.Activity) {
+func (s *step) describeSigned(body entry.Body, answer any, a fleet.Activity) {
 	switch e := body.(type) {
 	case *entry.SendCommand: // see describeCommand
 		return
@@ -109,6 +109,15 @@ func (s *step) describeSigned(body entry.Body, a fleet.Activity) {
 	}
 	a.Action, a.Target = body.Kind().Operation(), s.object
 	a.Detail = detail{"Request": string(body.(authority).Signed().Request)}
+	if l, _ := answer.(*state.Lease); l != nil {
+		a.Target = string(l.Name)
+	}
+	if e, ok := body.(*entry.Signal); ok {
+		// The content of a rollout can hold passwords. The lines of its commands describe it.
+		if req, err := entry.ParseSignal(e.Request); err == nil && req.Content != "" {
+			a.Detail = detail{"Type": req.Type, "SHA256": fleet.Sum([]byte(req.Content)).String()}
+		}
+	}
 	if id := fleet.NodeID(s.object); s.Node(id) != nil || s.Removal(id) != nil {
 		a.Hosts = AuditHosts(s.View, id)
 	}

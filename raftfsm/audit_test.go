@@ -197,6 +197,7 @@ func TestStoredValuesStayOutOfTheTrail(t *testing.T) {
 		"commands": {"echo {{ssm:db}}"}, "PasswordHash": {value}, "password": {"{{ssm:a}}" + value}, "Password": {"{{ssm-secure:db}}"},
 		policy.CarriedParameters: {"db\n" + value}, policy.CarriedDocuments: {"setup\n" + value}, "Baselines": {"prod:1\n*\n" + value},
 	}))
+	w.must(w.rollout(func(r *fleet.Window) { r.Tasks[0].Script = value }))
 	text := bytes.Join(trail.lines, nil)
 	if bytes.Contains(text, []byte(value)) || bytes.Contains(text, []byte(digest(value+entry.ParameterType))) {
 		t.Errorf("the trail reveals the value: %s", text)

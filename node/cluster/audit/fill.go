@@ -3,6 +3,7 @@ package audit
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"fleet/node/fleet"
@@ -14,105 +15,119 @@ import (
 // askAgain is the pause before voters are asked again for lines that none of them had.
 const askAgain = time.Hour
 
-// maxLacking ends a pass after so many segments in a row that no voter has.
-const maxLacking = 16
+// filling is one pass over the segments.
+type filling struct {
+	head        state.Audit
+	voters      []fleet.NodeID // those that have not failed in this pass
+	unreachable bool
+	copied      int
+}
 
 // fill copies missing lines from other voters, newest first, so that each segment is checked
-// against the one after it. It reports whether it should wait for the next regular pass.
+// against the one after it. It reports false if an unreachable voter may have more.
 func (k *Keeper) fill(ctx context.Context) (done bool) {
-	head := k.host.Store().Audit()
-	if head.Seq == 0 {
+	f := &filling{head: k.host.Store().Audit(), voters: slices.Clone(k.host.OtherVoters())}
+	if f.head.Seq == 0 {
 		return true
 	}
-	newest, _ := place(head.Seq)
+	newest, last := place(f.head.Seq)
 	oldest, _ := place(k.Start())
 	segments := k.Segments()
-	copied, lacking, done := 0, 0, true
-	for n := newest + 1; n > oldest && ctx.Err() == nil; n-- {
-		f := k.file(n - 1)
-		if f.sealed || n-1 != newest && time.Since(k.checked[n-1]) < askAgain {
+	done = true
+	for next := newest + 1; next > oldest && ctx.Err() == nil; next-- {
+		n := next - 1
+		switch own := k.file(n); {
+		case own.sealed, time.Since(k.lacking[n]) < askAgain:
 			continue
-		}
-		if n-1 == newest && !k.checked[newest].IsZero() && f.size > 0 && k.Err() == nil && k.has(head.Seq) {
+		case n < newest && own.size == 0 && k.file(next).size == 0:
+			continue // nothing could verify a copy
+		case n == newest && k.verified && own.size > 0 && k.has(n, last):
 			continue // damage to the open file stays for "fleet audit verify" to find
 		}
-		taken, whole, answered := k.fillSegment(ctx, n-1, head)
-		copied += taken
-		if !whole && answered || whole && n-1 == newest {
-			k.checked[n-1] = time.Now()
+		before := f.copied
+		whole, err := k.fillSegment(ctx, f, n)
+		if err != nil {
+			k.setErr(err)
+			return true // a copy would not be written either
 		}
-		done = done && (whole || answered)
-		if lacking++; k.file(n-1).size > 0 {
-			lacking = 0
+		if f.copied > before {
+			delete(k.lacking, n-1) // its last line may be verifiable now
 		}
-		if began := k.began(n - 1); taken > 0 && (began < k.cutoff() || k.Used() > k.room()) && (len(segments) == 0 || n-1 <= segments[0]) {
-			if err := k.deleteBefore(n - 1); err != nil {
+		switch {
+		case whole:
+			k.verified = k.verified || n == newest
+		case f.unreachable:
+			done = false
+		default:
+			k.lacking[n] = time.Now()
+		}
+		if f.copied > before && (len(segments) == 0 || n <= segments[0]) && (k.expired(n) || k.Used() > k.room()) {
+			if err := k.deleteBefore(n); err != nil {
 				k.log.Warn("cannot record where the audit trail starts", "err", err)
 			}
 			break
 		}
-		if lacking >= maxLacking && (len(segments) == 0 || n-1 < segments[0]) {
-			break
-		}
 	}
-	if copied > 0 {
+	if k.Err() != nil {
+		k.Sync() // clears the error of an earlier pass
+	}
+	if f.copied > 0 {
 		k.Notes.Add(fleet.Activity{
 			Kind: fleet.AuditEvent, Action: fleet.ActionCopyAudit, Outcome: fleet.OutcomeSuccess,
-			Hosts: raftfsm.AuditHosts(k.host.Store().View, k.host.ID()), Detail: map[string]string{"Lines": fmt.Sprint(copied)},
+			Hosts: raftfsm.AuditHosts(k.host.Store().View, k.host.ID()), Detail: map[string]string{"Lines": fmt.Sprint(f.copied)},
 		})
 	}
 	return done
 }
 
-// has reports whether this voter has a line.
-func (s *Store) has(seq uint64) bool {
-	k, at := place(seq)
-	return s.fromMemory(k, at, at) != nil || s.segment(k)[at] != nil
+// has reports whether this voter has the lines of a segment up to a position.
+func (s *Store) has(k uint64, last int) bool {
+	return s.fromMemory(k, 0, last) != nil || !slices.ContainsFunc(s.segment(k)[:last+1], func(line []byte) bool { return line == nil })
 }
 
 // fillSegment asks the voters for a segment until it is whole.
-func (k *Keeper) fillSegment(ctx context.Context, n uint64, head state.Audit) (taken int, whole, answered bool) {
-	last, want, known := SegmentLines-1, fleet.Digest{}, false
-	if newest, at := place(head.Seq); n == newest {
-		last, want, known = at, head.Hash, true
+func (k *Keeper) fillSegment(ctx context.Context, f *filling, n uint64) (whole bool, err error) {
+	last, want := SegmentLines-1, fleet.Digest{}
+	if newest, at := place(f.head.Seq); n == newest {
+		last, want = at, f.head.Hash
 	} else {
-		want, known = PrevOf(k.segment(n + 1)[0])
+		want, _ = PrevOf(k.segment(n + 1)[0])
 	}
-	merge := func(theirs *segment) error {
-		k.disk.Lock()
-		defer k.disk.Unlock()
-		lines, _ := k.load(n)
-		added := lines.merge(theirs, last, want, known)
-		taken, whole = taken+added, lines.whole(last+1) && (!known || fleet.Sum(lines[last]) == want)
-		if added == 0 && (!whole || last < SegmentLines-1 && k.file(n).size > 0) {
-			return nil
-		}
-		k.mu.Lock()
-		if r := k.recent[n]; r != nil {
-			r.next = 0 // the file may now end with lines that are still to be flushed
-		}
-		k.mu.Unlock()
-		return k.save(n, lines)
-	}
-	err := merge(new(segment))
-	answered = true
-	for _, voter := range k.host.OtherVoters() {
+	taken, whole, err := k.merge(n, new(segment), last, want)
+	for _, voter := range slices.Clone(f.voters) {
 		if whole || err != nil {
 			break
 		}
 		resp, callErr := rpc.Call[rpc.AuditLinesRequest, rpc.AuditLinesResponse](ctx, k.host.QuorumRPC(), rpc.QuorumHost(voter),
 			rpc.MethodAuditLines, &rpc.AuditLinesRequest{Segment: n})
 		if callErr != nil {
-			answered = false
+			f.voters, f.unreachable = slices.DeleteFunc(f.voters, func(id fleet.NodeID) bool { return id == voter }), true
 			continue
 		}
-		err = merge(parseSegment(n, resp.Lines))
+		taken, whole, err = k.merge(n, parseSegment(n, resp.Lines), last, want)
+		f.copied += taken
 	}
+	return whole, err
+}
+
+// merge adds the verifiable lines of another copy to a segment. want is the hash of the line at
+// position last, or zero.
+func (s *Store) merge(k uint64, theirs *segment, last int, want fleet.Digest) (taken int, whole bool, err error) {
+	s.disk.Lock()
+	defer s.disk.Unlock()
+	lines, err := s.load(k)
 	if err != nil {
-		k.mu.Lock()
-		k.err = err
-		k.mu.Unlock()
-		return 0, false, false
+		return 0, false, err
 	}
-	return taken, whole, answered
+	taken = lines.merge(theirs, last, want, !want.IsZero())
+	whole = lines.whole(last+1) && (want.IsZero() || fleet.Sum(lines[last]) == want)
+	if taken == 0 && (!whole || last < SegmentLines-1 && s.file(k).size > 0) {
+		return 0, whole, nil
+	}
+	s.mu.Lock()
+	if r := s.recent[k]; r != nil {
+		r.next = 0 // the file may now end with lines that are still to be flushed
+	}
+	s.mu.Unlock()
+	return taken, whole, s.save(k, lines)
 }

@@ -54,14 +54,17 @@ type Keeper struct {
 	log       *slog.Logger
 	retention time.Duration
 
-	checked map[uint64]time.Time   // when all voters were last asked for a segment
-	keeps   atomic.Pointer[string] // the time of the oldest line, while the budget cuts the retention short
+	// Only maintain uses these two.
+	lacking  map[uint64]time.Time // when no voter could complete a segment
+	verified bool                 // the newest segment was found to match the state
+
+	keeps atomic.Pointer[string] // the time of the oldest line, while the budget cuts the retention short
 }
 
 // New returns the keeper of the store in dir. Lines are kept for retention.
 func New(h Host, dir string, retention time.Duration) *Keeper {
 	log := h.Log("audit")
-	return &Keeper{Store: Open(dir), Notes: openNotes(h, dir, log), host: h, log: log, retention: retention}
+	return &Keeper{Store: Open(dir), Notes: openNotes(h, dir, log), host: h, log: log, retention: retention, lacking: map[uint64]time.Time{}}
 }
 
 // Run writes, completes and trims the trail until ctx is done.
@@ -92,15 +95,18 @@ func (k *Keeper) write(ctx context.Context) {
 }
 
 func (k *Keeper) maintain(ctx context.Context) {
-	var store *state.Store
+	store, retry := k.host.Store(), fillRetry
 	for ctx.Err() == nil {
 		if current := k.host.Store(); current != store { // a snapshot may have skipped lines
-			store, k.checked = current, map[uint64]time.Time{}
+			store, k.verified = current, false
+			clear(k.lacking)
 		}
 		k.scan()
 		pause := maintainEvery
-		if !k.fill(ctx) {
-			pause = fillRetry
+		if k.fill(ctx) {
+			retry = fillRetry
+		} else {
+			pause, retry = retry, min(2*retry, maintainEvery)
 		}
 		if err := k.trim(); err != nil {
 			k.log.Warn("cannot delete old audit lines", "err", err)
@@ -119,16 +125,18 @@ func (k *Keeper) maintain(ctx context.Context) {
 // the disk must not erase the trail.
 func (k *Keeper) room() int64 { return k.host.Disk().Quarter() / 2 }
 
-func (k *Keeper) cutoff() string {
-	return k.host.Stamp().Add(-k.retention).UTC().Format(fleet.AuditTimeLayout)
+// expired reports whether a segment's first line is older than the retention. It uses the time
+// of the log, so that one wrong clock cannot erase the trail.
+func (k *Keeper) expired(n uint64) bool {
+	cutoff, began := time.Unix(0, k.host.Store().LastStamp()).Add(-k.retention), k.began(n)
+	return began != "" && began < cutoff.UTC().Format(fleet.AuditTimeLayout)
 }
 
 // trim deletes the oldest segments once all their lines have expired, or to make room.
 func (k *Keeper) trim() error {
-	segments, used, cutoff := k.Segments(), k.Used(), k.cutoff()
-	expired := func(began string) bool { return began != "" && began < cutoff }
+	segments, used := k.Segments(), k.Used()
 	keep := 0
-	for keep < len(segments)-1 && (used > k.room() || expired(k.began(segments[keep+1]))) {
+	for keep < len(segments)-1 && (used > k.room() || k.expired(segments[keep+1])) {
 		used -= k.file(segments[keep]).size
 		keep++
 	}
@@ -139,7 +147,7 @@ func (k *Keeper) trim() error {
 	}
 	var keeps *string
 	if k.Start() > 1 && len(segments) > 0 && used > k.room()/2 {
-		if began := k.began(segments[keep]); began >= cutoff {
+		if began := k.began(segments[keep]); began != "" && !k.expired(segments[keep]) {
 			keeps = &began
 		}
 	}

@@ -109,22 +109,27 @@ func (n *Notes) Add(a fleet.Activity) {
 		key.target = note.Target
 	}
 	first := n.counted[key]
-	if first == nil {
-		first = &note
+	count := max(1, note.Count)
+	switch {
+	case first == nil && len(n.counted) >= 2*maxCounted:
+		n.lost += count
+		return
+	case first == nil:
+		first, note.Count = &note, 0
 		n.counted[key] = first
 	}
-	if first.Count++; first.Target != note.Target {
+	if first.Count += count; first.Target != note.Target {
 		first.Target, first.Detail = "(several)", nil
 	}
 	if first.Address != note.Address {
 		first.Address = hostOf(first.Address, note.Address)
 	}
 	for _, h := range note.Hosts {
-		if !slices.Contains(first.Hosts, h) {
+		if len(first.Hosts) < entry.MaxLineHosts && !slices.Contains(first.Hosts, h) {
 			first.Hosts = append(first.Hosts, h)
 		}
 	}
-	if len(first.Hosts) >= entry.MaxLineHosts {
+	if len(first.Hosts) >= entry.MaxLineHosts && a.Outcome == fleet.OutcomeSuccess {
 		delete(n.counted, key)
 		n.enqueue(*first)
 	}
@@ -209,8 +214,12 @@ func (n *Notes) release() {
 	}
 }
 
-// Wait returns when the log has the activities that were added before, or ctx is done.
+// Wait returns when the log has the activities that were added before, or ctx is done. It
+// does not wait for the trail to start.
 func (n *Notes) Wait(ctx context.Context) {
+	if n.host.Store().Features() < entry.AuditLevel {
+		return
+	}
 	n.mu.Lock()
 	for upTo := n.last; len(n.waiting) > 0 && n.waiting[0].At <= upTo && ctx.Err() == nil; {
 		changed := n.changed

@@ -116,10 +116,14 @@ func (s *Store) segment(k uint64) *segment {
 
 func (s *Store) loadFile(k uint64) (*segment, error) {
 	_, text, err := s.readFile(k)
+	if errors.Is(err, fs.ErrNotExist) {
+		err = nil
+	}
 	return parseSegment(k, text), err
 }
 
-// load returns the lines of the file with those in memory.
+// load returns the lines of the file, if there is one, with those in memory. After an error,
+// saving them would lose those that were not readable.
 func (s *Store) load(k uint64) (*segment, error) {
 	lines, err := s.loadFile(k)
 	s.mu.Lock()

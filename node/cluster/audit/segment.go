@@ -100,14 +100,13 @@ func (s *segment) whole(n int) bool {
 }
 
 // merge takes lines from another voter's copy, from position last backwards, and returns how
-// many. want is the hash of the last line, if known. Each line vouches for the one before it,
-// so another voter is believed only where the chain is broken on both.
+// many. want is the hash of the last line, if known. A line is taken only if
+// its hash is known from the line after it, so the other voter is never trusted.
 func (s *segment) merge(theirs *segment, last int, want fleet.Digest, known bool) (taken int) {
 	for at := last; at >= 0; at-- {
-		fits := func(line []byte) bool { return line != nil && (!known || fleet.Sum(line) == want) }
 		switch {
-		case fits(s[at]):
-		case fits(theirs[at]):
+		case s[at] != nil && (!known || fleet.Sum(s[at]) == want):
+		case known && theirs[at] != nil && fleet.Sum(theirs[at]) == want:
 			s[at] = theirs[at]
 			taken++
 		default:
@@ -117,6 +116,15 @@ func (s *segment) merge(theirs *segment, last int, want fleet.Digest, known bool
 		want, known = PrevOf(s[at])
 	}
 	return taken
+}
+
+// end returns the position after the last line.
+func (s *segment) end() int {
+	n := len(s)
+	for n > 0 && s[n-1] == nil {
+		n--
+	}
+	return n
 }
 
 func compress(text []byte) []byte {

@@ -100,9 +100,7 @@ func (s *Store) Flush() error {
 			break
 		}
 	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.err = err
+	s.setErr(err)
 	return err
 }
 
@@ -120,17 +118,17 @@ func (s *Store) flush(k uint64, newest bool) error {
 	s.mu.Unlock()
 
 	if len(positions) > 0 {
-		if !appendable || s.appendFile(k, text) != nil {
-			lines, _ := s.load(k) // keep what is readable; the rest is copied from other voters
-			if err := s.save(k, lines); err != nil {
+		// The last lines of a segment are not appended: it is saved compressed instead.
+		if next += len(positions); !appendable || next == SegmentLines || s.appendFile(k, text) != nil {
+			lines, err := s.load(k)
+			if err == nil {
+				err = s.save(k, lines)
+			}
+			if err != nil {
 				return err
 			}
-		} else if next+len(positions) == SegmentLines {
-			if lines, err := s.loadFile(k); err == nil && lines.whole(SegmentLines) {
-				_ = s.save(k, lines) // Keeper.fill tries again
-			}
+			next = lines.end() // after a restart, the file is ahead of the log's replay
 		}
-		next = slices.Max(positions) + 1
 	}
 
 	s.mu.Lock()
@@ -199,6 +197,10 @@ func (s *Store) Sync() {
 			}
 		}
 	}
+	s.setErr(err)
+}
+
+func (s *Store) setErr(err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.err = err
@@ -298,6 +300,9 @@ func (s *Store) deleteBefore(start uint64) error {
 		}
 		s.mu.Lock()
 		delete(s.files, k)
+		if r := s.recent[k]; r != nil && len(r.unwritten) == 0 {
+			delete(s.recent, k)
+		}
 		s.mu.Unlock()
 	}
 	return private.Replace(filepath.Join(s.dir, startFile), fmt.Appendln(nil, s.Start()), 0o600)

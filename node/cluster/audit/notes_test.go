@@ -1,0 +1,101 @@
+package audit
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
+	"fleet/raftfsm/entry"
+)
+
+func (h *fakeHost) setQuorum(has bool) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.noQuorum = !has
+}
+
+// activities counts those that were proposed, by action.
+func (h *fakeHost) activities() (counts map[string]int, notes int) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	counts = map[string]int{}
+	for _, n := range h.noted {
+		counts[n.Action] += max(1, n.Count)
+	}
+	return counts, len(h.noted)
+}
+
+func TestNotesWaitOnDisk(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h, dir := newFakeHost(t, hourlyLines(1, "ada")), t.TempDir()
+		killed := New(h, dir, century)
+		for i := range 3 {
+			killed.Notes.Add(fleet.Activity{Kind: fleet.AuditRead, Action: fmt.Sprint("Read", i)})
+		}
+		path := filepath.Join(dir, notesFile)
+		testcheck.NoError(t, os.Truncate(path, int64(killed.Notes.size-5)))
+
+		h.setQuorum(false)
+		k, _ := h.keep(dir, century)
+		time.Sleep(time.Minute)
+		h.setQuorum(true)
+		k.Notes.Wait(t.Context())
+		if got, _ := h.activities(); fmt.Sprint(got) != "map[LoseAuditLines:1 Read0:1 Read1:1]" {
+			t.Errorf("got %v", got)
+		}
+		if _, err := os.Stat(path); err == nil {
+			t.Error("confirmed notes are still on disk")
+		}
+	})
+}
+
+func TestFloodsAreCounted(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := newFakeHost(t, hourlyLines(1, "ada"))
+		k, _ := h.keep(t.TempDir(), century)
+		const flood = 5000
+		for i := range flood {
+			k.Notes.Add(fleet.Activity{
+				Kind: fleet.AuditDenial, Action: "SendCommand", Outcome: fleet.OutcomeDenied, Target: fmt.Sprint(i),
+				Address: fmt.Sprint("192.0.2.7:", i), Hosts: []fleet.AuditHost{{Name: fmt.Sprint(i)}},
+			})
+		}
+		k.Notes.Add(fleet.Activity{Kind: fleet.AuditDenial, Action: "DeleteOperator", Outcome: fleet.OutcomeDenied, Operator: "eve"})
+		time.Sleep(time.Second)
+		if got, _ := h.activities(); got["DeleteOperator"] != 1 {
+			t.Errorf("the flood delays another operator's denial: %v", got)
+		}
+		time.Sleep(countEvery)
+		got, notes := h.activities()
+		if last := h.noted[notes-1]; got["SendCommand"] != flood || notes != int(noteRate.Burst)+2 || last.Address != "192.0.2.7" || last.Target != "(several)" {
+			t.Errorf("%d notes count %v; the last is from %s about %s", notes, got, last.Address, last.Target)
+		}
+	})
+}
+
+func TestWaitingNotesAreBounded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h, dir := newFakeHost(t, hourlyLines(1, "ada")), t.TempDir()
+		h.setQuorum(false)
+		k, _ := h.keep(dir, century)
+		const added = 2500
+		for range added {
+			k.Notes.Add(fleet.Activity{Kind: fleet.AuditEvent, Action: "Event", Target: strings.Repeat("x", entry.MaxLineText)})
+		}
+		info, err := os.Stat(filepath.Join(dir, notesFile))
+		if testcheck.NoError(t, err); info.Size() > maxWaiting+entry.MaxLine {
+			t.Errorf("the file has %d bytes", info.Size())
+		}
+		h.setQuorum(true)
+		time.Sleep(2 * countEvery)
+		if got, _ := h.activities(); got[fleet.ActionLoseAudit] == 0 || got["Event"]+got[fleet.ActionLoseAudit] != added {
+			t.Errorf("got %v", got)
+		}
+	})
+}
