@@ -12,15 +12,12 @@ import (
 )
 
 const (
-	maxTitle    = 140 // bytes of a summary in a subject
-	maxItem     = 600
-	maxHostList = 300
+	maxTitle    = 140 // bytes of an item in a subject
+	maxSummary  = 500
+	maxHostList = 500
 
-	// maxWordings is how many different summaries events of one kind can have before they
-	// become one item.
-	maxWordings = 3
-
-	hostMark = "\x00" // stands for the host's name in a summary
+	// maxSimilar is how many different summaries of one kind are listed one by one.
+	maxSimilar = 3
 )
 
 // A digest presents a message to a person. Its texts are single lines of printable characters.
@@ -40,14 +37,13 @@ type item struct {
 func digestOf(m *Message) digest {
 	d := digest{total: len(m.Events) + m.Omitted, failures: m.OmittedFailures}
 	for _, kind := range groupBy(m.Events, kindOf) {
-		groups := groupBy(kind, wordingOf)
-		alike := len(groups) <= maxWordings
-		if !alike {
+		groups := groupBy(kind, (*fleet.Event).Summary)
+		if len(groups) > maxSimilar || hostState(&kind[0]) != "" {
 			groups = [][]fleet.Event{kind}
 		}
 		for _, g := range groups {
 			last := &g[len(g)-1]
-			d.items = append(d.items, item{text: clip(oneLine(describe(g, alike)), maxItem), time: last.Time, count: len(g), failure: last.Failure()})
+			d.items = append(d.items, item{text: describe(g), time: last.Time, count: len(g), failure: last.Failure()})
 			if last.Failure() {
 				d.failures += len(g)
 			}
@@ -80,26 +76,28 @@ func groupBy(events []fleet.Event, key func(*fleet.Event) string) (groups [][]fl
 
 // kindOf is equal for events that report the same about different hosts, and for repetitions.
 func kindOf(e *fleet.Event) string {
-	subject := e.Text("command-id") + e.Text("association-id")
+	subject := e.Text("command-id") + e.Text("association-id") + e.Text("compliance-type") + e.Text("code")
 	if e.Text(fleet.EventHostName) == "" {
 		subject = e.Summary()
 	}
 	return fmt.Sprintf("%q %t %q %q", e.DetailType, e.Failure(), e.Text("status"), subject)
 }
 
-// wordingOf returns the summary with hostMark in place of the host's name.
-func wordingOf(e *fleet.Event) string {
-	words := strings.Fields(oneLine(cmp.Or(e.Summary(), e.DetailType)))
-	if host := e.Text(fleet.EventHostName); host != "" {
-		if i := slices.IndexFunc(words, func(w string) bool { return strings.Trim(w, ".,:;()") == host }); i >= 0 {
-			words[i] = strings.Replace(words[i], host, hostMark, 1)
-		}
-	}
-	return strings.Join(words, " ")
+// hostStates completes "500 hosts ..." for each status of a Host State Change.
+var hostStates = map[string]string{
+	"Lost": "are offline", "Back": "are online again", "Joined": "joined the fleet", "Left": "left the fleet", "Removed": "were removed",
 }
 
-// describe returns the text for a group of events. They are alike if they have one wording.
-func describe(group []fleet.Event, alike bool) string {
+func hostState(e *fleet.Event) string {
+	if e.DetailType != "Host State Change" {
+		return ""
+	}
+	return hostStates[e.Text("status")]
+}
+
+// describe returns the text for a group of events. What happened comes before the hosts,
+// because a subject has room only for the start.
+func describe(group []fleet.Event) string {
 	var hosts []string
 	for _, e := range group {
 		hosts = append(hosts, e.Text(fleet.EventHostName))
@@ -107,17 +105,17 @@ func describe(group []fleet.Event, alike bool) string {
 	slices.Sort(hosts)
 	hosts = slices.Compact(hosts)
 	last := &group[len(group)-1]
-	text := cmp.Or(last.Summary(), last.DetailType)
+	text := clip(oneLine(cmp.Or(last.Summary(), last.DetailType)), maxSummary)
 	if len(hosts) > 1 {
-		folded := clip(nodeset.Fold(hosts), maxHostList)
-		if wording := wordingOf(last); alike && strings.Contains(wording, hostMark) {
-			text = fmt.Sprintf("%d hosts: %s", len(hosts), strings.Replace(wording, hostMark, folded, 1))
+		folded := clip(oneLine(nodeset.Fold(hosts)), maxHostList)
+		if state := hostState(last); state != "" {
+			text = fmt.Sprintf("%d hosts %s: %s", len(hosts), state, folded)
 		} else {
-			text = fmt.Sprintf("%d hosts (%s), most recently: %s", len(hosts), folded, text)
+			text = fmt.Sprintf("%s (the last of similar events on %d hosts: %s)", text, len(hosts), folded)
 		}
 	}
 	if len(group) > len(hosts) {
-		text = fmt.Sprintf("%s (%d events)", clip(text, maxItem-20), len(group))
+		text += fmt.Sprintf(" (%d events)", len(group))
 	}
 	return text
 }
