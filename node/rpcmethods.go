@@ -11,6 +11,8 @@ import (
 	"fleet/node/identity"
 	"fleet/node/peer/rpc"
 	"fleet/node/transport"
+	"fleet/raftfsm"
+	"fleet/raftfsm/entry"
 	"fleet/raftfsm/quorum"
 )
 
@@ -54,10 +56,7 @@ func (m *member) answer(s *rpc.Server) {
 	rpc.Handle(s, rpc.MethodRenew, m.renew)
 	rpc.Handle(s, rpc.MethodChangeAddress, rpc.Whoever(m.changeAddress))
 	rpc.Handle(s, rpc.MethodLeave, m.farewell)
-	rpc.Handle(s, rpc.MethodAppoint, rpc.Whoever(func(ctx context.Context, req *rpc.AppointRequest) (*rpc.AppointResponse, error) {
-		result, err := m.control.Appoint(ctx, req.Request, req.Proof)
-		return &rpc.AppointResponse{Result: result}, err
-	}))
+	rpc.Handle(s, rpc.MethodAppoint, m.appoint)
 
 	// By others of the quorum.
 	rpc.Handle(s, rpc.MethodForward, rpc.Whoever(m.control.Forwarded))
@@ -78,6 +77,19 @@ func (m *member) answer(s *rpc.Server) {
 	})
 	rpc.Handle(s, rpc.MethodRelay, rpc.Whoever(m.rpc.Relay))
 	rpc.Handle(s, rpc.MethodPresence, rpc.Whoever(func(context.Context, *rpc.Empty) (*rpc.PresenceResponse, error) { return m.presence(), nil }))
+}
+
+// appoint adds an operator with the root key.
+func (m *member) appoint(ctx context.Context, peer identity.Peer, req *rpc.AppointRequest) (*rpc.AppointResponse, error) {
+	result, err := m.control.Appoint(ctx, req.Request, req.Proof)
+	if kind := fleet.KindOf(err); kind == fleet.Denied || kind == fleet.Unauthenticated {
+		m.Notes().Add(fleet.Activity{
+			Kind: fleet.AuditDenial, Action: entry.KindAppointOperator.Operation(), Outcome: fleet.OutcomeDenied, Address: peer.Source,
+			Hosts:  raftfsm.AuditHosts(m.fsm.Store().View, peer.Node),
+			Detail: map[string]string{"Error": kind.String(), "ClaimedOperator": fleet.RootOperator},
+		})
+	}
+	return &rpc.AppointResponse{Result: result}, err
 }
 
 // answer has each part answer its methods.
@@ -178,6 +190,11 @@ func (n *Node) joinServer() *enrol.Server {
 				return m.issuing()
 			}
 			return nil, outside
+		},
+		Note: func(a fleet.Activity) {
+			if m := n.member.Load(); m != nil {
+				m.Notes().Add(a)
+			}
 		},
 		Told:    n.told,
 		Reaches: n.transport.Reaches,

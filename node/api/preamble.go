@@ -64,7 +64,7 @@ func (s *Server) prove(ctx context.Context, conn *provedConn) (err error) {
 	return conn.SetDeadline(time.Time{})
 }
 
-func (s *Server) check(ctx context.Context, conn net.Conn, proof []byte) (caller, *state.Store, error) {
+func (s *Server) check(ctx context.Context, conn net.Conn, proof []byte) (_ caller, _ *state.Store, err error) {
 	t, ok := conn.(tlsConn)
 	if !ok {
 		return caller{}, nil, fmt.Errorf("connection of type %T is not TLS", conn)
@@ -77,6 +77,7 @@ func (s *Server) check(ctx context.Context, conn net.Conn, proof []byte) (caller
 	if err != nil {
 		return caller{}, nil, err
 	}
+	defer func() { s.noteRejection(ctx, conn.RemoteAddr().String(), p, binding, err) }()
 	store, operator, err := s.operator(ctx, p.Operator, p.Key)
 	if err != nil {
 		return caller{}, nil, err
@@ -157,7 +158,12 @@ func (s *Server) principal(store *state.Store, c caller) (*fleet.Operator, error
 
 // authorize checks again that the caller may do the operation, and sets c.scope. It reads
 // this host's state, so a revocation counts here once it has arrived here.
-func (c *call) authorize(ctx context.Context) error {
+func (c *call) authorize(ctx context.Context) (err error) {
+	defer func() {
+		if err != nil && c.w.began { // a stream reports the error itself, and returns none
+			c.noteFailure(err)
+		}
+	}()
 	store, err := c.cfg.Control.Read(ctx, true)
 	if err != nil {
 		return err

@@ -112,6 +112,9 @@ type call struct {
 	header http.Header
 	w      *trackedWriter
 	rc     *http.ResponseController
+
+	target  string // for the audit trail, if the body does not name it
+	outcome string // that the trail has
 }
 
 func pathOf(operation string) string { return client.PathPrefix + operation }
@@ -135,7 +138,13 @@ func (s *Server) wrap(op authz.Operation, r route) http.Handler {
 			Server: s, op: op, req: req, caller: who, header: req.Header, w: tracked, rc: http.NewResponseController(w),
 			stale: req.Header.Get(client.ConsistencyHeader) == client.ConsistencyStale,
 		}
+		tracked.before = c.noteSuccess
 		err := c.run(req, r)
+		if err == nil {
+			c.noteSuccess()
+		} else {
+			c.noteFailure(err)
+		}
 		dur := time.Since(began)
 		line := []any{"operation", op.Name, "operator", who.operator, "target", targetOf(c.body), "addr", req.RemoteAddr, "dur", dur}
 		if who.parent != "" {
@@ -173,6 +182,9 @@ func (c *call) run(req *http.Request, r route) (err error) {
 			err = fmt.Errorf("panic: %v\n%s", p, debug.Stack())
 		}
 	}()
+	if d, err := fleet.ParseDigest(c.header.Get(client.DigestHeader)); err == nil && r.time == upload {
+		c.target = d.String()
+	}
 	if err := c.authorize(req.Context()); err != nil {
 		if r.time != upload {
 			c.body, _ = io.ReadAll(http.MaxBytesReader(c.w.ResponseWriter, req.Body, maxBody)) // the log says what it was for
@@ -217,11 +229,20 @@ const maxTarget = 200
 
 // targetOf is what a request names, for the log: names and IDs, never values.
 func targetOf(body []byte) string {
+	text := strings.Join(namesOf(body), " ")
+	if len(text) > maxTarget {
+		text = strings.ToValidUTF8(text[:maxTarget], "") + "…"
+	}
+	return text
+}
+
+func namesOf(body []byte) []string {
 	var names struct {
-		Name, InstanceId, ResourceId, CommandId, ActivationId, DocumentName, DefaultInstanceName, ExecutionId string
+		Name, InstanceId, ResourceId, CommandId, ActivationId, DocumentName, DefaultInstanceName, ExecutionId, Path string
 
 		InstanceIds []string
 		Names       []string
+		Nodes       []string
 		Targets     []fleet.Target
 		Items       []struct{ Name string }
 		Candidates  []struct{ InstanceId string }
@@ -231,10 +252,10 @@ func targetOf(body []byte) string {
 	}
 	_ = json.Unmarshal(body, &names) // what cannot be read was refused, and names nobody
 	if names.Request != nil {
-		return targetOf(names.Request)
+		return namesOf(names.Request)
 	}
 	all := append([]string{names.Name, names.InstanceId, names.ResourceId, names.CommandId, names.ActivationId, names.DocumentName,
-		names.DefaultInstanceName, names.ExecutionId}, slices.Concat(names.InstanceIds, names.Names)...)
+		names.DefaultInstanceName, names.ExecutionId, names.Path}, slices.Concat(names.InstanceIds, names.Names, names.Nodes)...)
 	for _, t := range names.Targets {
 		all = append(all, t.Key+"="+strings.Join(t.Values, ","))
 	}
@@ -247,26 +268,30 @@ func targetOf(body []byte) string {
 	var removed []string
 	_ = json.Unmarshal(names.Remove, &removed)
 	all = append(all, removed...)
-	text := strings.Join(slices.DeleteFunc(all, func(s string) bool { return s == "" }), " ")
-	if len(text) > maxTarget {
-		text = strings.ToValidUTF8(text[:maxTarget], "") + "…"
-	}
-	return text
+	return slices.DeleteFunc(all, func(s string) bool { return s == "" })
 }
 
 // trackedWriter knows whether an answer has begun.
 type trackedWriter struct {
 	http.ResponseWriter
-	began bool
+	began  bool
+	before func() // runs before the first byte
+}
+
+func (t *trackedWriter) begin() {
+	if !t.began && t.before != nil {
+		t.before()
+	}
+	t.began = true
 }
 
 func (t *trackedWriter) WriteHeader(status int) {
-	t.began = true
+	t.begin()
 	t.ResponseWriter.WriteHeader(status)
 }
 
 func (t *trackedWriter) Write(b []byte) (int, error) {
-	t.began = true
+	t.begin()
 	return t.ResponseWriter.Write(b)
 }
 

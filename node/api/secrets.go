@@ -2,9 +2,11 @@ package api
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"time"
 
+	"fleet/node/cluster/audit"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/spec/definition"
@@ -59,9 +61,11 @@ func getSecrets(_ context.Context, c *call, store *state.Store, req *fleet.GetSe
 		return nil, fleet.Errorf(fleet.Invalid, "%d names exceed the limit of %d", len(req.Names), fleet.MaxNames)
 	}
 	result := &fleet.GetSecretsResult{Values: make([]string, 0, len(req.Names))}
+	var read []string
 	for _, asked := range req.Names {
 		name, selector := fleet.CutSelector(asked)
 		if err := c.scope.may.Check(policy.Request{Operation: c.op.Name, Name: name}); err != nil {
+			c.target = name[:min(len(name), maxTarget)]
 			return nil, err
 		}
 		v, err := store.FindVersion(definition.Parameter, name, selector)
@@ -75,6 +79,11 @@ func getSecrets(_ context.Context, c *call, store *state.Store, req *fleet.GetSe
 			}
 		}
 		result.Values = append(result.Values, string(value))
+		read = append(read, fmt.Sprintf("%s (v%d)", name, v.N))
+	}
+	c.outcome = fleet.OutcomeSuccess
+	for _, a := range audit.SecretReads(c.activity(fleet.OutcomeSuccess), read) {
+		c.addNote(a)
 	}
 	return result, nil
 }

@@ -52,6 +52,7 @@ func startSession(ctx context.Context, c *call) error {
 		return err
 	}
 	defer host.Close() //nolint:errcheck // both ends see it
+	c.noteSuccess()
 	conn, buffered, err := c.rc.Hijack()
 	if err != nil {
 		return err

@@ -55,6 +55,7 @@ func watchCommand(ctx context.Context, c *call, req *fleet.WatchCommandRequest) 
 		if fleet.KindOf(err) == fleet.Other { // the caller is told that the log has more
 			c.cfg.Logger.Error("stream ended", "operation", c.op.Name, "operator", c.caller.operator, "command", req.CommandId, "err", err)
 		}
+		c.noteFailure(err)
 		return w.send(client.EventError, client.BodyOf(public(err)))
 	}
 	return err

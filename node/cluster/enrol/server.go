@@ -60,6 +60,9 @@ type ServerConfig struct {
 	// address of whoever asks only.
 	Reaches func(ctx context.Context, addr string) error
 
+	// Note records a refused join in the audit trail; nil records none.
+	Note func(fleet.Activity)
+
 	Now       func() time.Time // this host's clock
 	FleetTime func() time.Time // what stamps are compared with; nil is Now
 	Logger    *slog.Logger
@@ -160,6 +163,7 @@ func (s *Server) answer(ctx context.Context, conn net.Conn) {
 	if err != nil {
 		s.cfg.Logger.Warn("join refused", "addr", conn.RemoteAddr().String(), "err", err)
 		a = refusal(err)
+		s.noteRefusal(conn.RemoteAddr().String(), &h, a)
 		if a.Code == fleet.CodeNodeRemoved {
 			a.Trust = s.trust()
 		}

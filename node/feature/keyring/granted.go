@@ -67,6 +67,7 @@ func (k *Keyring) granted(ctx context.Context, peer identity.Peer, req *rpc.Gran
 		}
 		resp.Parameters = append(resp.Parameters, p)
 	}
+	k.noteGranted(node, peer.Source, resp.Parameters)
 	return resp, nil
 }
 

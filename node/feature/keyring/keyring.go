@@ -22,6 +22,7 @@ import (
 	"sync"
 	"time"
 
+	"fleet/node/cluster/audit"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/peer/rpc"
@@ -47,11 +48,13 @@ type Host interface {
 	QuorumRPC() *rpc.Client
 	OtherVoters() []fleet.NodeID
 	Log(component string) *slog.Logger
+	Notes() *audit.Notes
 }
 
 // Keyring is that of one voter.
 type Keyring struct {
 	host Host
+	note func(fleet.Activity)
 
 	mu     sync.Mutex // guards the rest
 	ring   secrets.Ring
@@ -60,12 +63,16 @@ type Keyring struct {
 	// values are secrets that were opened, by what they are sealed as: many hosts
 	// read the same. They go when there are maxOpened, and with the key.
 	values map[fleet.Digest][]byte
+
+	received map[fleet.NodeID]fleet.Digest // of the secrets that each host was last sent
 }
 
 const maxOpened = 2000
 
 // New makes a keyring.
-func New(host Host) *Keyring { return &Keyring{host: host} }
+func New(host Host) *Keyring {
+	return &Keyring{host: host, note: func(a fleet.Activity) { host.Notes().Add(a) }, received: map[fleet.NodeID]fleet.Digest{}}
+}
 
 // Run waits for the end: a keyring answers, and leads.
 func (k *Keyring) Run(ctx context.Context) error {

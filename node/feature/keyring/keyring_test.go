@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"fleet/node/cluster/audit"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/peer/rpc"
@@ -33,6 +34,7 @@ func (v *voter) QuorumKey() identity.PrivateKey             { return key('Q', v.
 func (v *voter) Store() *state.Store                        { return v.store }
 func (v *voter) Read(context.Context) (*state.Store, error) { return v.store, nil }
 func (v *voter) Stamp() time.Time                           { return time.Unix(1, 0) }
+func (v *voter) Notes() *audit.Notes                        { return nil }
 func (v *voter) QuorumRPC() *rpc.Client                     { return nil }
 func (v *voter) OtherVoters() []fleet.NodeID                { return nil }
 func (v *voter) Log(string) *slog.Logger                    { return slog.New(slog.DiscardHandler) }

@@ -16,6 +16,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"fleet/node/cluster/audit"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/sleep"
@@ -40,11 +41,13 @@ type Host interface {
 	Disk() *disk.Budget
 	Log(component string) *slog.Logger
 	Now() time.Time
+	Notes() *audit.Notes
 }
 
 // Keeper is the part of a quorum host.
 type Keeper struct {
 	host  Host
+	note  func(fleet.Activity)
 	index index
 	used  atomic.Int64 // bytes of all files; changes while mu is held
 
@@ -54,7 +57,7 @@ type Keeper struct {
 
 // NewKeeper makes the part.
 func NewKeeper(h Host) *Keeper {
-	return &Keeper{host: h, index: index{host: h}, last: map[fleet.CommandID]uint32{}}
+	return &Keeper{host: h, note: func(a fleet.Activity) { h.Notes().Add(a) }, index: index{host: h}, last: map[fleet.CommandID]uint32{}}
 }
 
 // Run removes what was kept for long enough.

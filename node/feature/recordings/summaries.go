@@ -30,7 +30,7 @@ func (k *Keeper) IndexUsed() int64 { return k.index.used.Load() }
 func (k *Keeper) answerSummaries(s *rpc.Server) {
 	rpc.Handle(s, rpc.MethodReportSession, func(ctx context.Context, peer identity.Peer, req *rpc.SessionReport) (*rpc.Empty, error) {
 		req.Summary.InstanceId = peer.Node
-		if err := k.accept(req); err != nil {
+		if err := k.acceptFromHost(ctx, req); err != nil {
 			return nil, err
 		}
 		return &rpc.Empty{}, replicate(ctx, k.host, rpc.MethodCopySession, req)
@@ -58,31 +58,50 @@ func (k *Keeper) sessionOf(node fleet.NodeID, id fleet.CommandID) (*fleet.Comman
 
 // accept stores a report if a command or the root key authorized its session.
 func (k *Keeper) accept(req *rpc.SessionReport) error {
+	if err := k.authorize(req); err != nil {
+		return err
+	}
+	return k.store(req)
+}
+
+func (k *Keeper) store(req *rpc.SessionReport) error {
+	if req.Summary.Emergency && len(req.Sealed) > 0 {
+		return k.keep(&rpc.RecordRequest{Command: req.Summary.CommandId, N: req.N, Sealed: req.Sealed})
+	}
+	return k.index.add(&req.Summary)
+}
+
+// authorize checks a report, and overwrites the fields that the host does not determine.
+func (k *Keeper) authorize(req *rpc.SessionReport) error {
 	s := &req.Summary
 	if !s.Emergency {
 		c, err := k.sessionOf(s.InstanceId, s.CommandId)
 		if err != nil {
 			return err
 		}
-		return k.addFromCommand(s, c)
+		return k.fillFromCommand(s, c)
 	}
 	grant := identity.Emergency{Binding: req.Binding, Node: s.InstanceId, Account: s.User}
 	if grant.ID() != s.CommandId || !grant.Verify(k.host.RootKey(), req.Signature) {
 		return fleet.Errorf(fleet.Denied, "the root key did not authorize session %s on %s", s.CommandId, s.InstanceId)
-	}
-	if len(req.Sealed) > 0 {
-		return k.keep(&rpc.RecordRequest{Command: s.CommandId, N: req.N, Sealed: req.Sealed})
 	}
 	s.Name, s.Operator = k.host.NameOf(s.InstanceId), RootOperator
 	// A wrong clock on the host must not make the summary expire at once, or never.
 	if age := k.host.Now().Sub(time.Unix(0, s.Began.Nanos())); age < -day || age > Kept {
 		s.Began = fleet.InstantOf(k.host.Now().UnixNano())
 	}
-	return k.index.add(s)
+	return nil
 }
 
 // addFromCommand stores a summary after overwriting the fields that the command determines.
 func (k *Keeper) addFromCommand(s *fleet.SessionSummary, c *fleet.Command) error {
+	if err := k.fillFromCommand(s, c); err != nil {
+		return err
+	}
+	return k.index.add(s)
+}
+
+func (k *Keeper) fillFromCommand(s *fleet.SessionSummary, c *fleet.Command) error {
 	var parameters map[string][]string
 	if err := wire.Unmarshal(c.Parameters, &parameters); err != nil {
 		return err
@@ -91,7 +110,7 @@ func (k *Keeper) addFromCommand(s *fleet.SessionSummary, c *fleet.Command) error
 	s.Reason, s.Events = strings.ToValidUTF8(reason[:min(len(reason), fleet.MaxSessionReason)], ""), ""
 	s.InstanceId, s.Name = c.Targets[0], k.host.NameOf(c.Targets[0])
 	s.User, s.Operator, s.Began = cmp.Or(c.RunAs, "root"), string(c.Operator), fleet.InstantOf(c.Created)
-	return k.index.add(s)
+	return nil
 }
 
 // backfill adds summaries for recordings that have none, such as those that earlier

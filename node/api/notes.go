@@ -1,0 +1,136 @@
+package api
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/spec/policy"
+	"fleet/node/trust/authz"
+	"fleet/raftfsm"
+	"fleet/raftfsm/entry"
+	"fleet/raftfsm/state"
+)
+
+// This file records in the audit trail what has no log entry: denials, refusals and guarded reads.
+
+const (
+	actionConnect = "Connect"
+	actionRelay   = "RelaySession" // the StartSession route; the session itself is a command
+
+	outcomeUnknown = "Unknown"
+)
+
+// unlogged are the signed operations whose log entries do not name the operator.
+var unlogged = []string{"ChangeQuorum", "RotateSecretKey"}
+
+// needsNote reports whether the success of an operation is in the trail only through a note.
+func needsNote(op authz.Operation) bool {
+	return op.Class == authz.Guarded || op.Class == authz.Content || slices.Contains(unlogged, op.Name)
+}
+
+func (s *Server) addNote(a fleet.Activity) {
+	if s.cfg.Notes != nil {
+		s.cfg.Notes.Add(a)
+	}
+}
+
+// activity describes the call by names and IDs, never by values.
+func (c *call) activity(outcome string) fleet.Activity {
+	a := fleet.Activity{
+		Kind: fleet.AuditChange, Action: c.op.Name, Outcome: outcome,
+		Operator: c.caller.operator, Parent: c.caller.parent, Address: c.req.RemoteAddr, Target: cmp.Or(c.target, targetOf(c.body)),
+	}
+	if c.op.Class == authz.Guarded {
+		a.Kind = fleet.AuditRead
+	}
+	if c.op.Name == policy.StartSession {
+		a.Action = actionRelay
+	}
+	if c.scope != nil {
+		for _, name := range namesOf(c.body) {
+			if id := fleet.NodeID(name); len(a.Hosts) < entry.MaxLineHosts && c.scope.store.Node(id) != nil {
+				a.Hosts = append(a.Hosts, raftfsm.AuditHosts(c.scope.store.View, id)...)
+			}
+		}
+	}
+	return a
+}
+
+// noteSuccess runs before the first byte of an answer, so that nothing leaves unrecorded.
+func (c *call) noteSuccess() {
+	if needsNote(c.op) && c.outcome == "" {
+		c.outcome = fleet.OutcomeSuccess
+		c.addNote(c.activity(c.outcome))
+	}
+}
+
+// noteFailure records a denial, or that a change or a guarded read was refused. It leaves out
+// the message, which can quote the request.
+func (c *call) noteFailure(err error) {
+	kind := fleet.KindOf(err)
+	denied := kind == fleet.Denied || kind == fleet.Unauthenticated
+	undecided := slices.Contains([]fleet.Kind{fleet.Other, fleet.NoQuorum, fleet.NotLeader, fleet.Unavailable, fleet.Unknown}, kind)
+	signed := c.op.Class == authz.Signed
+	switch {
+	case denied && c.outcome != fleet.OutcomeDenied:
+		c.outcome = fleet.OutcomeDenied
+	case c.outcome != "":
+		return
+	case !needsNote(c.op) && (!signed || undecided):
+		return // if an undecided change takes effect, its log entry says so
+	case signed && undecided:
+		c.outcome = outcomeUnknown
+	default:
+		c.outcome = fleet.OutcomeFailed
+	}
+	a := c.activity(c.outcome)
+	if denied {
+		a.Kind = fleet.AuditDenial
+	}
+	a.Detail = map[string]string{"Error": errorCode(err)}
+	c.addNote(a)
+}
+
+func errorCode(err error) string {
+	e := public(err)
+	return cmp.Or(e.Code, e.Kind.String())
+}
+
+// noteRejection records a rejected connection. Anyone can claim a name, so the line has an
+// operator only if their key, even a revoked one, signed for this very connection.
+func (s *Server) noteRejection(ctx context.Context, address string, p *identity.SignedProof, binding fleet.Digest, why error) {
+	if kind := fleet.KindOf(why); kind != fleet.Unauthenticated && kind != fleet.Denied && kind != fleet.Expired {
+		return
+	}
+	a := fleet.Activity{
+		Kind: fleet.AuditDenial, Action: actionConnect, Outcome: fleet.OutcomeDenied, Address: address,
+		Detail: map[string]string{"Error": errorCode(why), "ClaimedOperator": strings.ToValidUTF8(string(p.Operator[:min(len(p.Operator), 128)]), ""), "Key": p.Key.String()},
+	}
+	if store, err := s.cfg.Control.Read(ctx, true); err == nil && p.Operation == identity.OperationConnect && p.Body == binding {
+		if o := signerOf(store, p); o != nil {
+			a.Operator, a.Parent = o.Name, o.Parent
+		}
+	}
+	s.addNote(a)
+}
+
+// signerOf returns the current or former operator or lease that signed a proof, or nil.
+func signerOf(store *state.Store, p *identity.SignedProof) *fleet.Operator {
+	known := []*fleet.Operator{store.Operator(p.Operator)}
+	if l := store.Lease(p.Key); l != nil {
+		known = append(known, l.Holder())
+	}
+	for _, f := range store.FormerOperators() {
+		known = append(known, &f.Operator)
+	}
+	for _, o := range known {
+		if o != nil && o.Name == p.Operator && slices.ContainsFunc(o.Keys, func(k fleet.PublicKey) bool { return k.ID() == p.Key && p.Verify(k) == nil }) {
+			return o
+		}
+	}
+	return nil
+}

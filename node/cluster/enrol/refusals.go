@@ -1,0 +1,27 @@
+package enrol
+
+import (
+	"cmp"
+
+	"fleet/node/fleet"
+	"fleet/node/identity"
+)
+
+// noteRefusal records a refused join. Nothing in the request is verified, so it is all detail.
+func (s *Server) noteRefusal(address string, h *hello, refused *answer) {
+	kind := fleet.Kind(refused.Kind)
+	switch kind {
+	case fleet.Other, fleet.NoQuorum, fleet.NotLeader, fleet.Unavailable, fleet.Unknown:
+		return // nothing was decided, and the host tries again
+	}
+	if s.cfg.Note == nil {
+		return
+	}
+	detail := map[string]string{"Error": cmp.Or(refused.Code, kind.String())}
+	if p, _, err := identity.ParseJoinRequest(h.Request); err == nil {
+		detail["ClaimedName"], detail["InstanceId"], detail["Activation"] = p.Name, string(fleet.NodeIDOf(p.Key)), string(p.Activation)
+	} else if len(h.Rejoin) > 0 {
+		detail["Rejoin"] = "true"
+	}
+	s.cfg.Note(fleet.Activity{Kind: fleet.AuditDenial, Action: fleet.ActionJoin, Outcome: fleet.OutcomeDenied, Address: address, Detail: detail})
+}

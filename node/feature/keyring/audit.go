@@ -1,0 +1,47 @@
+package keyring
+
+import (
+	"strconv"
+	"strings"
+
+	"fleet/node/cluster/audit"
+	"fleet/node/fleet"
+	"fleet/node/peer/rpc"
+	"fleet/node/spec/definition"
+)
+
+// noteGranted records which secrets a host receives, unless it last received the same from
+// this voter. Commands and associations read their secrets from that copy.
+func (k *Keyring) noteGranted(node *fleet.Node, address string, parameters []rpc.GrantedParameter) {
+	var secrets []string
+	var contents []byte // a name and version can be used again after a removal
+	for _, p := range parameters {
+		var versions []string
+		for _, v := range p.Versions {
+			if v.Attributes[definition.ParameterType] == definition.TypeSecureString {
+				versions, contents = append(versions, strconv.Itoa(int(v.N))), append(contents, v.Content[:]...)
+			}
+		}
+		if len(versions) > 0 {
+			secrets = append(secrets, p.Name+" (v"+strings.Join(versions, ",v")+")")
+		}
+	}
+	digest := fleet.Sum(append(contents, strings.Join(secrets, " ")...))
+	k.mu.Lock()
+	same := k.received[node.ID] == digest
+	if len(k.received) >= maxReceivers {
+		clear(k.received)
+	}
+	k.received[node.ID] = digest
+	k.mu.Unlock()
+	if same {
+		return
+	}
+	by := fleet.Activity{Address: address, Hosts: []fleet.AuditHost{{ID: node.ID, Name: node.Name}}}
+	for _, a := range audit.SecretReads(by, secrets) {
+		k.note(a)
+	}
+}
+
+// maxReceivers bounds the memory that removed hosts can occupy.
+const maxReceivers = 50_000

@@ -1,0 +1,78 @@
+package recordings
+
+import (
+	"context"
+	"time"
+
+	"fleet/node/fleet"
+	"fleet/node/peer/rpc"
+)
+
+// endingDenied is the ending of a session that the host's login policy refused.
+const endingDenied = "denied"
+
+// acceptFromHost stores a host's report, and adds to the audit trail what the log does not
+// show: emergency sessions and denied logins. A host can report each stage to another voter,
+// so only a voter that finds the stage nowhere records it.
+func (k *Keeper) acceptFromHost(ctx context.Context, req *rpc.SessionReport) error {
+	s := &req.Summary
+	if err := k.authorize(req); err != nil {
+		return err
+	}
+	known := k.index.recentStage(s.CommandId)
+	if s.Emergency && len(req.Sealed) > 0 || !s.Emergency && s.Ending != endingDenied || known >= stage(s) {
+		return k.store(req)
+	}
+	since := s.Began - fleet.Instant(searchBack.Seconds())
+	found, err := k.List(ctx, &fleet.ListSessionSummariesRequest{Prefix: string(s.CommandId), Since: since, MaxResults: 1})
+	if err == nil && len(found.Sessions) > 0 { // otherwise a second line is better than none
+		known = max(known, stage(&found.Sessions[0]))
+	}
+	if err := k.store(req); err != nil {
+		return err
+	}
+	if s.Emergency && known == 0 {
+		k.note(k.activity(s, fleet.AuditSession, fleet.ActionStartSession, fleet.OutcomeSuccess))
+	}
+	if s.Ending == "" || known == stageEnded {
+		return nil
+	}
+	if s.Ending == endingDenied {
+		a := k.activity(s, fleet.AuditDenial, fleet.ActionStartSession, fleet.OutcomeDenied)
+		a.Detail["Error"] = "LoginPolicy"
+		k.note(a)
+	}
+	if s.Emergency {
+		a := k.activity(s, fleet.AuditSession, fleet.ActionEndSession, fleet.OutcomeSuccess)
+		if a.Detail["Reason"] = s.Ending; s.Ending == endingDenied {
+			a.Outcome = fleet.OutcomeFailed
+		}
+		k.note(a)
+	}
+	return nil
+}
+
+// searchBack is longer than any session. Reports of one session differ in their start
+// if voters replaced a wrong time.
+const searchBack = 3 * day
+
+func (k *Keeper) activity(s *fleet.SessionSummary, kind fleet.AuditKind, action, outcome string) fleet.Activity {
+	a := fleet.Activity{
+		Kind: kind, Action: action, Outcome: outcome, Operator: fleet.OperatorName(s.Operator), Address: s.Source,
+		Target: string(s.CommandId), Hosts: []fleet.AuditHost{{ID: s.InstanceId, Name: s.Name}},
+		Detail: map[string]string{"RunAs": s.User, "Requested": time.Unix(0, s.Began.Nanos()).UTC().Format(fleet.AuditTimeLayout)},
+	}
+	if s.Emergency {
+		a.Detail["Emergency"], a.Detail["Comment"] = "true", s.Reason
+	} else if l := k.host.Store().LeaseNamed(a.Operator, s.Began.Nanos()); l != nil {
+		a.Parent = l.Parent
+	}
+	return a
+}
+
+// recentStage returns the stage of a session that was written lately, or 0.
+func (x *index) recentStage(id fleet.CommandID) int {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	return x.recent[id]
+}
