@@ -13,9 +13,13 @@ import (
 )
 
 func TestRefusedJoinIsNoted(t *testing.T) {
-	request := identity.SignJoinRequest(testKey('C', 1), testKey('A', 9), identity.JoinPayload{
-		Fleet: fleet.IDOf(testKey('R', 0).Public()), Activation: "00000000-0000-4000-8000-000000000001", Key: testKey('A', 9).Public(), Name: "web9", Address: "10.0.0.9:7790",
-	})
+	agent := testKey('A', 9)
+	code, err := identity.NewCode()
+	testcheck.NoError(t, err)
+	request, err := identity.NewJoinRequest(identity.JoinPayload{
+		Fleet: fleet.IDOf(agent.Public()), Activation: "00000000-0000-4000-8000-000000000001", Key: agent.Public(), Name: "web9", Address: "10.0.0.9:7790",
+	}, agent, code)
+	testcheck.NoError(t, err)
 	for why, want := range map[error]int{
 		fleet.CodeErrorf(fleet.Throttled, codeActivation, "it is spent"): 1,
 		fleet.Errorf(fleet.NoQuorum, "no quorum"):                        0,
