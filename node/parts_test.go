@@ -19,7 +19,7 @@ type greeter struct {
 	host interface { // what it needs of its host
 		Name() string
 	}
-	events *events
+	events *partEvents
 }
 
 func (g greeter) Run(ctx context.Context) error {
@@ -41,18 +41,18 @@ func (g greeter) Warnings() []fleet.Warning {
 
 func (g greeter) Plugins() runcmd.Plugins { return runcmd.Plugins{"fleet:greet": nil} }
 
-type events struct {
+type partEvents struct {
 	mu  sync.Mutex
 	all []string
 }
 
-func (e *events) add(s string) {
+func (e *partEvents) add(s string) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.all = append(e.all, s)
 }
 
-func (e *events) has(s string) bool {
+func (e *partEvents) has(s string) bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return slices.Contains(e.all, s)
@@ -60,7 +60,7 @@ func (e *events) has(s string) bool {
 
 func TestPart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		heard := &events{}
+		heard := &partEvents{}
 		b := newBubbleOf(t, 1, 1, bubbleOptions{parts: func(n *Node) []namedPart {
 			return []namedPart{{"greeter", greeter{n, heard}}} // the line that stands in hostParts
 		}})
@@ -95,7 +95,7 @@ func (f partFunc) Run(ctx context.Context) error { return f(ctx) }
 // partsTime only; the error of one ends all.
 func TestPartsEndBackwards(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		heard := &events{}
+		heard := &partEvents{}
 		until := func(name string, more time.Duration) namedPart {
 			return namedPart{name, partFunc(func(ctx context.Context) error {
 				<-ctx.Done()
