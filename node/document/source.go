@@ -1,16 +1,12 @@
 package document
 
 import (
-	"errors"
 	"maps"
 	"net/url"
 	"path"
 	"slices"
 	"strings"
 )
-
-// ErrNoS3 explains why a download with sourceType S3 fails.
-var ErrNoS3 = errors.New("fleet does not support S3: use sourceType HTTP with a public or presigned URL")
 
 // Source is what a step downloads, and where to.
 type Source struct {
@@ -43,17 +39,18 @@ var sourceTypes = []string{sourceDocument, "HTTP", "GitHub", "Git", "S3"}
 
 // sourceKeys are the keys of sourceInfo, the required one first. Others are rejected,
 // because a misspelled sha256 or getOptions would let in the wrong content. HTTP's
-// sha256 and Git's path and allowInsecureDownload are fleet's own.
+// sha256, Git's path and allowInsecureDownload, and all but path for S3 are fleet's own.
 var sourceKeys = map[string][]string{
 	sourceDocument: {"name"},
 	"HTTP":         {"url", "authMethod", "username", "password", "allowInsecureDownload", "sha256"},
 	"Git":          {"repository", "getOptions", "username", "password", "privateSSHKey", "skipHostKeyChecking", "path", "allowInsecureDownload"},
 	"GitHub":       {"repository", "owner", "path", "getOptions", "tokenInfo"},
+	"S3":           {"path", "endpoint", "region", "accessKey", "secretKey", "sha256", "allowInsecureDownload"},
 }
 
 // credentialKeys may hold a secret, and a reference to a stored parameter even if a
 // caller gives it.
-var credentialKeys = []string{"username", "password", "privateSSHKey", "tokenInfo"}
+var credentialKeys = []string{"username", "password", "privateSSHKey", "tokenInfo", "accessKey", "secretKey"}
 
 // Download reads the inputs of a resolved step that downloads. It looks up
 // credentials with find.
@@ -63,9 +60,6 @@ func (s *Step) Download(find Find) (Source, error) {
 	if in.Type = spelling(sourceTypes, kind); in.Type == "" {
 		return in, s.wrongInput("sourceType", "expected one of %s", strings.Join(sourceTypes, ", "))
 	}
-	if in.Type == "S3" && s.Action != ActionDownload { // a user's document may tolerate the failed step
-		return in, s.wrongInput("sourceType", "%w", ErrNoS3)
-	}
 	info, err := mapInput(s.Inputs["sourceInfo"])
 	if err != nil {
 		return in, s.wrongInput("sourceInfo", "%w", err)
@@ -74,9 +68,9 @@ func (s *Step) Download(find Find) (Source, error) {
 	for _, given := range slices.Sorted(maps.Keys(info)) {
 		key, value := spelling(keys, given), asText(info[given])
 		switch credential := slices.Contains(credentialKeys, key); {
-		case key == "" && in.Type != "S3" && !in.Carried():
+		case key == "" && !in.Carried():
 			return in, s.wrongInput("sourceInfo", "unknown key %.64q: expected one of %s", given, strings.Join(keys, ", "))
-		case key == "" || info[given] == nil && in.Type != "HTTP": // a null sha256 must fail
+		case key == "" || info[given] == nil && in.Type != "HTTP" && key != "sha256": // a null sha256 must fail
 			continue
 		case !credential && secretMark.MatchString(value):
 			return in, s.wrongInput("sourceInfo", "%s cannot be a secret parameter", key)
@@ -90,7 +84,8 @@ func (s *Step) Download(find Find) (Source, error) {
 		}
 		in.Info[key] = value
 	}
-	if len(keys) > 0 && in.Info[keys[0]] == "" {
+	// A user's document may tolerate a failed S3 step, so a missing path fails only on the host.
+	if in.Info[keys[0]] == "" && (in.Type != "S3" || s.Action != ActionDownload) {
 		return in, s.wrongInput("sourceInfo", "%s is required", keys[0])
 	}
 	if m := in.Info["authMethod"]; m != "" && !strings.EqualFold(m, "None") && !strings.EqualFold(m, "Basic") {

@@ -130,7 +130,7 @@ func TestWarnings(t *testing.T) {
 		{oneStep("aws:runPowerShellScript", `{"runCommand":["tool \"{{p}}\""]}`), `a b`, ""},
 		{withInputs(`{"type":"StringList"}`, `{"runCommand":"{{p}}"}`), `echo {{ssm:/x}}`, "parameter p: {{ssm:/x}} is sent as literal text"},
 		{oneStep(ActionDownload, `{"sourceType":"HTTP","sourceInfo":{"url":"https://h/","password":"{{p}}"}}`), `{{ssm-secure:/secret}}`, ""},
-		{oneStep(ActionDownload, `{"sourceType":"S3"}`), "", "presigned URL"},
+		{oneStep(ActionDownload, `{"sourceType":"S3","sourceInfo":{"path":"s3://b/k","secretKey":"{{p}}"}}`), `{{ssm-secure:/secret}}`, ""},
 		{oneStep("aws:updateSsmAgent", `{}`), "", "fleet upgrade"},
 		{oneStep(ActionInventory, `{}`), "", ""},
 	} {

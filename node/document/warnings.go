@@ -60,7 +60,6 @@ func dataWarning(s *Step, name string) string {
 // names it. Both are empty if there is nothing.
 func (s *Step) unsupported() (key, text string) {
 	_, known := inputsOf[s.Action]
-	kind, _ := s.Inputs["sourceType"].(string)
 	name, _ := s.Inputs["documentPath"].(string)
 	switch {
 	case !known && s.Action != ActionInventory && s.Action != ActionDomainJoin && strings.HasPrefix(s.Action, "aws:"):
@@ -69,8 +68,6 @@ func (s *Step) unsupported() (key, text string) {
 			text += "; " + equivalent
 		}
 		return "action", text
-	case s.Action == ActionDownload && strings.EqualFold(kind, "S3"):
-		return "sourceType", ErrNoS3.Error()
 	case s.Action == ActionDocument && Equivalent(name) != "":
 		return "documentPath", fmt.Sprintf("fleet does not include %s; %s", shorten(name, maxText), Equivalent(name))
 	}

@@ -18,7 +18,7 @@ import (
 	"fleet/node/system/process"
 )
 
-// Download is SSM's plugin that brings files to the host: by HTTP, from Git, or a
+// Download is SSM's plugin that brings files to the host: by HTTP, from Git or S3, or a
 // document that the command carries.
 type Download struct{}
 
@@ -95,15 +95,21 @@ func download(ctx context.Context, t *Task, in document.Source, timeout time.Dur
 		}
 		to = filepath.Join(t.DirPath, "downloads", to) + slash
 	}
-	from := fmt.Sprintf("download-%d", t.Number)
+	from, name := fmt.Sprintf("download-%d", t.Number), in.Name()
 	script := placeScript + `place "$@"`
 	if in.Git != nil {
 		script, spec.Env = placeScript+gitScript, append(gitEnvironment(in.Git, os.Getenv), spec.Env...)
 	} else {
 		fetching, cancel := context.WithTimeout(ctx, timeout)
 		defer cancel()
-		defer t.Dir.Remove(from) //nolint:errcheck // it goes with the directory of the command
-		switch err := bring(fetching, t, in, from); {
+		defer t.Dir.RemoveAll(from) //nolint:errcheck // it goes with the directory of the command
+		var err error
+		if in.Type == "S3" {
+			name, err = bringS3(fetching, t, in, from)
+		} else {
+			err = bring(fetching, t, in, from)
+		}
+		switch {
 		case ctx.Err() != nil:
 			return StoppedOutcome(ctx, -1)
 		case fetching.Err() != nil:
@@ -112,7 +118,7 @@ func download(ctx context.Context, t *Task, in document.Source, timeout time.Dur
 			return failed("%s: %v", in.Type, err)
 		}
 	}
-	spec.Args = []string{"/bin/sh", "-c", script, "sh", filepath.Join(t.DirPath, from), to, in.Name()}
+	spec.Args = []string{"/bin/sh", "-c", script, "sh", filepath.Join(t.DirPath, from), to, name}
 	exit, err := t.Start(ctx, spec)
 	if err != nil {
 		return notStarted(ctx, err)
@@ -146,7 +152,7 @@ func bring(ctx context.Context, t *Task, in document.Source, name string) (err e
 			Insecure: strings.EqualFold(in.Info["allowInsecureDownload"], "true"),
 		}, &roomy{f, t.Space, 0})
 	}
-	return document.ErrNoS3
+	return fmt.Errorf("unsupported sourceType %s", in.Type)
 }
 
 // roomy writes as long as there is room on the disk.

@@ -241,7 +241,6 @@ func TestRemoteScriptsAndDocuments(t *testing.T) {
 		{name: "redirect before the login", given: script("Git", "true", login("repository", "/moved")), state: fleet.Failed, want: "could not read Username"},
 		{name: "no such commit", given: script("Git", "true", in{"repository": repository, "getOptions": "commitID:0000000"}), state: fleet.Failed, want: "no commit 0000000"},
 		{name: "no such path", given: script("Git", "true", in{"repository": repository, "path": "x"}), state: fleet.Failed, want: "skipped: runShellScript"},
-		{name: "S3", given: script("S3", "true", in{"path": "x"}), state: fleet.Undeliverable, want: "presigned URL"},
 		{name: "document from Git", document: "AWS-RunDocument", given: greet("Git", in{"repository": repository, "path": "greet.json"}), want: "hello you\n"},
 		{name: "document by HTTP", document: "AWS-RunDocument", given: greet("HTTP", login("url", "/greet.json")), want: "hello you\n"},
 		{name: "document without path", document: "AWS-RunDocument", given: greet("Git", in{"repository": repository}), state: fleet.Undeliverable, want: "path is required"},

@@ -74,7 +74,7 @@ func TestDownloadsAndDocuments(t *testing.T) {
 			{document.ActionDownload, in{"sourceType": "SSMDocument", "sourceInfo": in{"name": "greet"}}}, run("LocalPath", "greet.json", in{"who": "file"}),
 		}, fleet.Success, "hello file\n", "", false},
 		{"outside", []step{get("/run.sh", "../../x")}, fleet.Failed, "", "leaves", false},
-		{"another source", []step{{document.ActionDownload, in{"sourceType": "S3", "sourceInfo": in{"path": "x"}}}}, fleet.Failed, "", "sourceType HTTP", false},
+		{"another source", []step{{document.ActionDownload, in{"sourceType": "S3", "sourceInfo": in{"path": "x"}}}}, fleet.Failed, "", "invalid S3 location", false},
 		{"a slip of the digest", []step{{document.ActionDownload, in{"sourceType": "HTTP", "sourceInfo": in{"url": server.URL, "sha-256": "x"}}}},
 			0, "", `unknown key "sha-256": expected one of`, true},
 	}

@@ -1,0 +1,115 @@
+package outbound
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"net/http"
+	"path/filepath"
+	"strings"
+)
+
+// MaxS3Objects is the largest number of objects in a folder that is fetched.
+const MaxS3Objects = 10000
+
+// S3Request is an object or a folder to fetch.
+type S3Request struct {
+	S3Config
+	SHA256   string // of the object, in hex; "" is not known
+	Insecure bool   // take it over plain HTTP, though no digest is known
+}
+
+// S3File is one object of a download.
+type S3File struct {
+	Key  string
+	Path string // a clean, local path below the folder; empty if the download is this object alone
+
+	// Fetch writes the content. What was written counts only without an error.
+	Fetch func(io.Writer) error
+}
+
+// FetchS3 calls save for the object, or for each object in the folder. As in SSM, a key without
+// a final slash is a folder if objects exist below it. Together they can have MaxSize bytes.
+func FetchS3(ctx context.Context, r S3Request, save func(S3File) error) error {
+	config, err := Route{}.TLSConfig("")
+	if err != nil {
+		return err
+	}
+	// A Route's own client would limit the size of responses.
+	s, err := NewS3(r.S3Config, &http.Client{Transport: &http.Transport{
+		Proxy: new(routed).proxyFor, OnProxyConnectResponse: checkTunnel, DialContext: Route{}.dialDirect,
+		TLSClientConfig: config, TLSHandshakeTimeout: headerTime, ResponseHeaderTimeout: headerTime,
+	}})
+	if err != nil {
+		return err
+	}
+	defer s.Close()
+	folder := s.Key == "" || strings.HasSuffix(s.Key, "/")
+	switch digest, err := hex.DecodeString(r.SHA256); {
+	case r.SHA256 != "" && (err != nil || len(digest) != sha256.Size):
+		return errors.New("sha256 is not 64 hex digits")
+	case r.SHA256 != "" && folder:
+		return errors.New("sha256 applies to one object, but path is a folder")
+	case s.bucket.base.Scheme != "https" && r.SHA256 == "" && !r.Insecure:
+		return errors.New("plain HTTP does not protect the content: use https, specify sha256, or set allowInsecureDownload")
+	}
+	var files []S3File
+	if r.SHA256 == "" {
+		// Reading one object does not require the permission to list.
+		files, err = s.listFolder(ctx)
+		if refusal := new(S3Error); err != nil && (folder || !errors.As(err, &refusal) || refusal.Status >= http.StatusInternalServerError) {
+			return err
+		}
+	}
+	if len(files) == 0 && folder {
+		return fmt.Errorf("bucket %s has no objects in folder %.200q", s.bucket.name, s.Key)
+	} else if len(files) == 0 {
+		files = []S3File{{Key: s.Key}}
+	}
+	left := int64(MaxSize)
+	for _, file := range files {
+		file.Fetch = func(w io.Writer) error {
+			sum := sha256.New()
+			n, err := s.Get(ctx, file.Key, left, io.MultiWriter(w, sum))
+			left -= n
+			if got := hex.EncodeToString(sum.Sum(nil)); err == nil && r.SHA256 != "" && !strings.EqualFold(got, r.SHA256) {
+				return fmt.Errorf("its SHA-256 is %s, which does not match sha256", got)
+			}
+			return err
+		}
+		if err := save(file); err != nil {
+			return fmt.Errorf("%.100q: %w", file.Key, err)
+		}
+	}
+	return nil
+}
+
+// listFolder returns the files below the location's key.
+func (s *S3) listFolder(ctx context.Context) ([]S3File, error) {
+	prefix := s.Key
+	if prefix != "" && !strings.HasSuffix(prefix, "/") {
+		prefix += "/"
+	}
+	var files []S3File
+	objects, left := 0, int64(MaxSize)
+	for entry, err := range s.List(ctx, prefix) {
+		objects, left = objects+1, left-max(entry.Size, 0)
+		path, below := strings.CutPrefix(entry.Key, prefix)
+		switch {
+		case err != nil:
+			return nil, err
+		case objects > MaxS3Objects || left < 0:
+			return nil, fmt.Errorf("the folder exceeds the limit of %d objects or %d bytes", MaxS3Objects, MaxSize)
+		case strings.HasSuffix(entry.Key, "/"): // consoles create these to show empty folders
+		case !below || path == "." || !fs.ValidPath(path) || !filepath.IsLocal(path):
+			return nil, fmt.Errorf("the key %.200q is not a valid path inside the folder", entry.Key)
+		default:
+			files = append(files, S3File{Key: entry.Key, Path: path})
+		}
+	}
+	return files, nil
+}
