@@ -51,7 +51,7 @@ func TestDownloadFromS3(t *testing.T) {
 		{name: "AWS URL with an endpoint", path: "https://bucket.s3.eu-west-1.amazonaws.com/app/run.sh", line: "run.sh", want: "s3\n"},
 		{name: "anonymous", path: "s3://bucket/run.sh", info: in{"endpoint": public.Endpoint, "accessKey": nil, "secretKey": nil}, line: "run.sh", want: "s3\n"},
 		{name: "digest", path: "s3://bucket/app/run.sh", info: in{"sha256": digest, "allowInsecureDownload": nil}, line: "run.sh", want: "s3\n"},
-		{name: "secret with a line feed", path: "s3://bucket/app/run.sh", secret: s3test.SecretKey + "\n", line: "run.sh; env | grep -c secret.key0; true", want: "s3\n0\n"},
+		{name: "secret with a line feed", path: "s3://bucket/app/run.sh", secret: s3test.SecretKey + "\n", line: "run.sh; env | grep -c 'secret[+]key'; true", want: "s3\n0\n"},
 		{name: "repository in the destination", path: "s3://bucket/app/", dir: checkout, line: "cat .git/config", want: "mine\n"},
 		{name: "document", document: "AWS-RunDocument", path: "s3://bucket/greet.json", want: "hello\n"},
 		{name: "link in the destination", path: "s3://bucket/app/", dir: linked, state: fleet.Failed, want: "is a symbolic link"},

@@ -83,6 +83,15 @@ func TestS3AgainstRclone(t *testing.T) {
 		t.Errorf("read %d bytes, allocated %d: %v", n, allocated, err)
 	}
 
+	synctest.Test(t, func(t *testing.T) { // its clock starts in the year 2000
+		s, err := NewS3(S3Config{Location: server.Endpoint + "/bucket", AccessKey: s3test.AccessKey, SecretKey: s3test.SecretKey},
+			&http.Client{Transport: &http.Transport{DisableKeepAlives: true}})
+		testcheck.NoError(t, err)
+		if err := s.Put(t.Context(), textObject("k", "v")); err == nil || !strings.Contains(err.Error(), "synchronize the clocks") {
+			t.Errorf("with a wrong clock: %v", err)
+		}
+	})
+
 	_, tooLarge := s.Get(t.Context(), "large", 10, io.Discard)
 	calls := 0
 	for want, err := range map[string]error{

@@ -7,6 +7,7 @@ import (
 	"io"
 	"net/http"
 	"strings"
+	"time"
 	"unicode"
 )
 
@@ -24,6 +25,9 @@ func (e *S3Error) Error() string { return e.text }
 
 // Permanent reports whether the object itself is unacceptable, whatever the bucket's settings.
 func (e *S3Error) Permanent() bool { return e.Code == "EntityTooLarge" || e.Code == "KeyTooLongError" }
+
+// maxS3Skew is how far the time of a signature can be from the server's.
+const maxS3Skew = 15 * time.Minute
 
 var s3Hints = map[string]string{
 	"NoSuchBucket":          "create the bucket, or check its name and the endpoint",
@@ -43,6 +47,10 @@ func (s *S3) readError(response *http.Response, b bucket) *S3Error {
 		e.text += ": " + s.printable(strings.TrimSuffix(body.Message, "."))
 	}
 	hint := s3Hints[e.Code]
+	date, err := http.ParseTime(response.Header.Get("Date"))
+	if err == nil && e.Status == http.StatusForbidden && time.Since(date).Abs() > maxS3Skew {
+		hint = s3Hints["RequestTimeTooSkewed"] // some servers report it as AccessDenied
+	}
 	switch region := cmp.Or(response.Header.Get("X-Amz-Bucket-Region"), body.Region); {
 	case e.Status <= http.StatusBadRequest && regionName.MatchString(region) && region != cmp.Or(b.region, defaultS3Region):
 		e.region, hint = region, "set the region to "+s.printable(region)

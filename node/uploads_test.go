@@ -1,0 +1,132 @@
+package node
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"fleet/node/command/archive"
+	"fleet/node/feature/sinks"
+	"fleet/node/feature/uploads"
+	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
+	"fleet/node/peer/rpc"
+	"fleet/node/system/outbound/s3test"
+	"fleet/node/system/process"
+	"fleet/raftfsm/entry"
+)
+
+func isRejected(err error) bool {
+	var failure *sinks.Error
+	return errors.As(err, &failure) && failure.Rejected
+}
+
+func TestUploadOutput(t *testing.T) {
+	t.Parallel()
+	server := s3test.StartPublic(t) // signatures would carry the simulated time
+	synctest.Test(t, func(t *testing.T) {
+		long := strings.Repeat("0123456789\n", 10000)
+		b := newBubbleOf(t, 1, 1, bubbleOptions{config: func(name string, c *Config) {
+			run := c.Starter
+			c.Starter = func(ctx context.Context, spec process.Spec) (process.Exit, error) {
+				io.WriteString(spec.Stderr, name+long)
+				return run(ctx, spec)
+			}
+		}})
+		defer b.stopAll()
+		c := b.client()
+		defer c.Close()
+		id := b.mustSend(c)
+		b.await(id)
+		voter, host := quorumHalf{b.nodes["n1"], b.nodes["n1"].member.Load()}, b.nodes["n2"].ID()
+		row := b.row(id, "n2")
+		upload := func(prefix string, id fleet.CommandID) error {
+			u, err := uploads.New(voter, sinks.Config{Notification: fleet.Notification{Proxy: "none", S3: &fleet.S3Sink{
+				Location: "s3://bucket/" + prefix, Endpoint: server.Endpoint, AccessKey: s3test.AccessKey, SecretKey: s3test.SecretKey,
+			}}})
+			testcheck.NoError(t, err)
+			defer u.Close() // an idle connection would stop the simulated clock
+			return u.Output(t.Context(), id, host)
+		}
+		key := func(prefix, stream string) string {
+			return fmt.Sprintf("%s/%s/%s/awsrunShellScript/0.awsrunShellScript/%s", prefix, id, host, stream)
+		}
+		testcheck.NoError(t, upload("new", id))
+		testcheck.NoError(t, upload("new/", id))
+
+		b.setOn(entry.SealedAfter)
+		time.Sleep(3 * archive.Every)
+		if !b.sealedOn("n1", id) {
+			t.Fatal("the command was not archived")
+		}
+		testcheck.NoError(t, upload("archived", id))
+
+		detail, err := voter.Detail(t.Context(), voter.Store().Command(id), &row)
+		testcheck.NoError(t, err)
+		for _, n := range b.nodes {
+			testcheck.NoError(t, n.blobs.Remove(detail.Steps[0].Stderr.Blob))
+		}
+		if err := upload("lost", id); !isRejected(err) {
+			t.Errorf("output that no host has: %v", err)
+		}
+		b.crash("n2")
+		if err := upload("lost", id); err == nil || isRejected(err) {
+			t.Errorf("output that an offline host may have: %v", err)
+		}
+		if err := upload("pruned", "00000000-0000-4000-8000-000000000000"); !isRejected(err) {
+			t.Errorf("a pruned command: %v", err)
+		}
+		want := map[string]string{
+			key("new", "stdout"): "hello from n2\n", key("new", "stderr"): "n2" + long,
+			key("archived", "stdout"): "hello from n2\n", key("archived", "stderr"): "n2" + long,
+			key("lost", "stdout"): "hello from n2\n",
+		}
+		if got := server.Objects(t); !maps.Equal(got, want) {
+			t.Errorf("got %.150q", got)
+		}
+	})
+}
+
+func TestCompleteRecording(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		b := newBubble(t, 3, 0)
+		defer b.stopAll()
+		const whole, gap, none = "00000000-0000-4000-8000-000000000001", "00000000-0000-4000-8000-000000000002", "00000000-0000-4000-8000-000000000003"
+		store := func(id fleet.CommandID, n uint32, voters ...string) {
+			for _, name := range voters {
+				from := b.nodes[map[string]string{"n1": "n2", "n2": "n3", "n3": "n1"}[name]].member.Load()
+				_, err := rpc.Call[rpc.RecordRequest, rpc.Empty](t.Context(), from.rpc, rpc.QuorumHost(b.nodes[name].ID()), rpc.MethodCopyRecord,
+					&rpc.RecordRequest{Command: id, N: n, Sealed: fmt.Append(nil, "chunk", n)})
+				testcheck.NoError(t, err)
+			}
+		}
+		store(whole, 0, "n1", "n2")
+		store(whole, 1, "n2", "n3")
+		store(gap, 1, "n1", "n3")
+		check := func(id fleet.CommandID, chunks int, kind fleet.Kind) {
+			t.Helper()
+			var got bytes.Buffer
+			err := b.nodes["n1"].member.Load().CompleteRecording(t.Context(), id, &got)
+			if chunks > 0 && (err != nil || strings.Count(got.String(), "chunk") != chunks) || chunks == 0 && fleet.KindOf(err) != kind {
+				t.Errorf("got %q, %v", got.String(), err)
+			}
+		}
+		check(whole, 2, 0)
+		check(gap, 1, 0) // nobody has more
+		check(none, 0, fleet.NotFound)
+		b.crash("n2")
+		check(whole, 2, 0)
+		check(gap, 0, fleet.Unavailable)
+		b.crash("n3")
+		check(whole, 0, fleet.Unavailable)
+		check(none, 0, fleet.Unavailable)
+	})
+}
