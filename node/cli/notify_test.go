@@ -83,6 +83,12 @@ func TestNotify(t *testing.T) {
 	w.succeeds(t, "notify", "put", "hook", "--on", "failure", "--webhook", server.URL)
 	w.check(t, 2, ``, ``, "run", "node01", "--", "false")
 	expect("command-id", w.newest(t))
+
+	w.stdin.WriteString("value")
+	w.succeeds(t, "param", "put", "/key", "--secret")
+	w.succeeds(t, "notify", "put", "hook", "--webhook", server.URL, "--signing-key", "/key")
+	w.check(t, 0, ``, `notification hook cannot send`, "param", "rm", "/key")
+	w.check(t, 0, `hook +blocked `, `notification hook: .*/key`, "notify", "ls")
 }
 
 // TestNotificationsInFolders needs a fleet of its own, because it prunes.
@@ -120,9 +126,14 @@ func TestNotificationsInFolders(t *testing.T) {
 	write("oncall.yaml", "On: failure\nWebhook: {URL: 'SERVER', SigningKey: /missing}\n")
 	w.check(t, 1, `^$`, `oncall.yaml: Webhook.SigningKey: there is no such parameter`, "apply", infra)
 	write("oncall.yaml", "On: failure\nWebhook: SERVER\n")
-	w.check(t, 1, `(?s)~ notification +oncall.*\n *- +- host`, ``, "diff", infra)
+	w.check(t, 1, `(?s)~ notification +oncall.*\n *- *- host`, ``, "diff", infra)
 	os.Remove(filepath.Join(infra, "owned.yaml"))
 	w.check(t, 0, `(?s)~ notification +oncall  version 1 -> 2.*- notification +owned`, ``, "apply", infra, "--prune")
+
+	backup := filepath.Join(root, "backup")
+	recipient, _ := w.succeeds(t, "backup", "keygen", backup+".key")
+	w.succeeds(t, "backup", "create", backup, "--recipient", strings.TrimSpace(recipient))
+	w.check(t, 0, `, 1 notification\n`, ``, "backup", "inspect", backup, "--identity", backup+".key")
 }
 
 func TestDeliveryStatus(t *testing.T) {

@@ -155,14 +155,17 @@ func appendQuoted(b []byte, text string) []byte {
 
 // Format returns the file as YAML. Patterns that differ only in spacing give the same file.
 func (f *NotificationFile) Format() []byte {
-	n := f.Notification
-	if compact, err := ParsePattern([]byte(n.Pattern)); err == nil {
-		n.Pattern = compact
+	var pattern any
+	if text := f.Notification.Pattern; json.Valid([]byte(text)) {
+		pattern = json.RawMessage(text)
+	} else if text != "" {
+		pattern = text
 	}
 	return toYAML(struct {
 		Kind  string `json:"kind"`
 		Name  string `json:"Name,omitempty"`
 		Owner string `json:"Owner,omitempty"`
 		fleet.Notification
-	}{kindNotification, f.Name, f.Owner, n})
+		Pattern any `json:"Pattern,omitempty"`
+	}{kindNotification, f.Name, f.Owner, f.Notification, pattern})
 }
