@@ -144,6 +144,9 @@ func (w *world) add(a fleet.Activity, stored bool) (restore func()) {
 	w.change(func(txn *state.Txn) {
 		head := txn.Audit()
 		r := fleet.AuditRecord{Seq: head.Seq + 1, Time: time.Now().UTC().Format(fleet.AuditTimeLayout), Activity: a, Prev: head.Hash.String()}
+		if a.Action == fleet.ActionHostLost {
+			r.Voter = w.ID()
+		}
 		line := entry.EncodeLine(&r)
 		if restore = func() { w.trail.Append(r.Seq, line) }; stored {
 			restore()
@@ -233,6 +236,9 @@ func (s sink) call(ctx context.Context, a attempt) error {
 }
 
 func (s sink) Send(ctx context.Context, m *sinks.Message) error {
+	if s.cfg.Mail != nil && len(s.cfg.Mail.To) > 1 {
+		m.Refused = "recipient " + s.cfg.Mail.To[1] + ": 550 unknown user"
+	}
 	return s.call(ctx, attempt{Message: *m})
 }
 

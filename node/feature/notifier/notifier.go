@@ -8,6 +8,7 @@ package notifier
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"sync"
 	"time"
@@ -147,7 +148,10 @@ func (n *Notifier) test(ctx context.Context, name, id string) error {
 	r, err := n.resolve(store.Snapshot(), name, nil)
 	if err == nil {
 		defer r.close()
-		err = r.sink.Send(ctx, &sinks.Message{Events: []fleet.Event{events.Test(store.Fleet().ID, id, name, n.host.Stamp())}})
+		m := &sinks.Message{Events: []fleet.Event{events.Test(store.Fleet().ID, id, name, n.host.Stamp())}}
+		if err = r.sink.Send(ctx, m); err == nil && m.Refused != "" {
+			err = errors.New(m.Refused)
+		}
 	}
 	if err != nil { // not Unavailable: clients would repeat the test
 		return fleet.Errorf(fleet.Conflict, "%s could not send to %s: %s", store.NodeName(n.host.ID()), name, errorText(err))

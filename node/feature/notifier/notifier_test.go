@@ -321,3 +321,19 @@ func TestOnlyUploadsWithoutASourceExpire(t *testing.T) {
 		}
 	})
 }
+
+func TestRefusedRecipientIsVisible(t *testing.T) {
+	inWorld(t, func(w *world) {
+		mail := &fleet.MailSink{Server: "smtp://mail.example:587", From: "fleet@example.com", To: []string{"ops@example.com", "gone@example.com"}}
+		w.put("mail", fleet.Notification{On: []string{"parameter"}, Mail: mail})
+		w.parameters(1, 2)
+		time.Sleep(time.Minute)
+		w.wantDelivered("mail", names(1, 2))
+		if f := w.store.Delivery("mail").Failures; len(f) != 1 || !f[0].Dropped || !strings.Contains(f[0].Error, "gone@example.com") {
+			t.Errorf("failures %+v", f)
+		}
+		if _, err := w.part.Test(w.t.Context(), "mail", fleet.RandomID()); err == nil || !strings.Contains(err.Error(), "gone@example.com") {
+			t.Errorf("test: %v", err)
+		}
+	})
+}

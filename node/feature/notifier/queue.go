@@ -94,8 +94,8 @@ func (w *worker) next() []item {
 
 const parallelUploads = 8
 
-// send makes one attempt.
-func (w *worker) send(ctx context.Context, items []item) error {
+// send makes one attempt. A mail can succeed although some recipients were refused.
+func (w *worker) send(ctx context.Context, items []item) (refused string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, attemptTime)
 	defer cancel()
 	if !items[0].upload {
@@ -103,7 +103,8 @@ func (w *worker) send(ctx context.Context, items []item) error {
 		for _, it := range items {
 			m.Events = append(m.Events, it.Event.Event)
 		}
-		return w.route.sink.Send(ctx, m)
+		err := w.route.sink.Send(ctx, m)
+		return m.Refused, err
 	}
 	errs := make([]error, len(items))
 	var wg sync.WaitGroup
@@ -117,7 +118,7 @@ func (w *worker) send(ctx context.Context, items []item) error {
 		})
 	}
 	wg.Wait()
-	return cmp.Or(errs...)
+	return "", cmp.Or(errs...)
 }
 
 // remove takes delivered or dropped items from the queue, and moves the position up to the

@@ -149,10 +149,15 @@ func (w *worker) step(ctx context.Context) (idle bool, err error) {
 		return false, err
 	}
 	items := slices.Clone(w.next())
-	if err := w.send(ctx, items); err != nil {
+	refused, err := w.send(ctx, items)
+	if err != nil {
 		return false, err
 	}
-	w.recovered(items[len(items)-1].Record.Seq)
+	first, last := items[0].Record.Seq, items[len(items)-1].Record.Seq
+	w.recovered(last)
+	if w.since = time.Now(); refused != "" {
+		w.record(errorText(errors.New(refused)), true, first, last)
+	}
 	w.progress.Sent, w.progress.LastSent = w.progress.Sent+uint64(len(items)+w.queue.omitted), w.host.Stamp().UnixNano()
 	w.remove(items)
 	switch {
