@@ -37,15 +37,18 @@ MAX_BINARY := 67108864
 PLATFORMS  ?= linux/amd64 linux/arm64 windows/amd64 darwin/amd64 darwin/arm64
 
 # vet compiles the tests too, and reuses the build's cache because it has the same flags.
+# One architecture of each other system is enough to cover every build constraint.
+VET_PLATFORMS ?= windows/amd64 darwin/arm64
+
 .PHONY: cross
-cross: ## build and vet for every release platform, and check that each binary is under 64 MiB
+cross: ## build for every release platform, vet for every system, and check that each binary is under 64 MiB
 	@set -e; for platform in $(PLATFORMS); do \
 		export GOOS=$${platform%/*} GOARCH=$${platform#*/}; \
 		$(GOBUILD) -o $(BIN)/$$platform/ .; \
 		size=$$(wc -c <$(BIN)/$$platform/fleet$$($(GO) env GOEXE)); \
 		echo "$$platform: $$size bytes"; \
 		[ $$size -lt $(MAX_BINARY) ] || { echo "$$platform: the binary must be under $(MAX_BINARY) bytes" >&2; exit 1; }; \
-		[ $$platform = $$($(GO) env GOHOSTOS)/$$($(GO) env GOHOSTARCH) ] || $(GO) vet $(RELEASE) ./...; \
+		case " $(VET_PLATFORMS) " in *" $$platform "*) $(GO) vet $(RELEASE) ./... ;; esac; \
 	done
 
 PREFIX ?= /usr/local
