@@ -1,3 +1,25 @@
 package node
 
-func (h quorumHalf) findingParts() []namedPart { return nil }
+import (
+	"fleet/node/cluster/metrics"
+	"fleet/node/operator/compliance"
+)
+
+func (h quorumHalf) findingParts() []namedPart {
+	return []namedPart{{"findings", &compliance.Monitor{
+		API: h.api.ComplianceReader(), Reports: h.facts, Store: h.Store, Commit: h.Notes().SetConditions,
+		Now: h.Stamp, Log: h.Log("findings"), Settle: h.LostAfter(),
+	}}}
+}
+
+// Compliance returns the last evaluation of compliance, on the leader.
+func (n *Node) Compliance() *metrics.Compliance {
+	if m := n.member.Load(); m != nil {
+		for _, p := range m.parts {
+			if monitor, ok := p.part.(*compliance.Monitor); ok {
+				return monitor.Last()
+			}
+		}
+	}
+	return nil
+}

@@ -15,6 +15,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/feature/events"
 	"fleet/node/feature/patch"
 	"fleet/node/fleet"
 	"fleet/node/lib/savedtext"
@@ -138,6 +139,7 @@ Examples:
   fleet compliance
   fleet compliance --patches --strict
   fleet compliance --evidence --at 2026-11-30 -o csv
+  fleet compliance --patches --asff --aws-account 111122223333 --aws-region eu-west-1
 
 Exit codes: 0 no violations, 1 request failed or no data for --at, 2 some hosts are
 non-compliant (or unknown, with --strict), 3 no quorum, 4 permission denied,
@@ -148,11 +150,17 @@ non-compliant (or unknown, with --strict), 3 no quorum, 4 permission denied,
 			&cli.BoolFlag{Name: "patches", Usage: "include each host's patch status as the rule fleet:patches"},
 			maxAgeFlag(),
 			&cli.BoolFlag{Name: "strict", Usage: "exit with code 2 if any host is unknown"},
-		}, rowsFlag(), staleFlag(), clientFlags(), timeoutFlag()),
-	}, 0, 0, e.connected(e.compliance))
+		}, asffFlags(), rowsFlag(), staleFlag(), clientFlags(), timeoutFlag()),
+	}, 0, 0, func(c *cli.Context) error {
+		account, err := asffAccount(c)
+		if err != nil {
+			return err
+		}
+		return e.connected(func(c *cli.Context, api *client.Client) error { return e.compliance(c, api, account) })(c)
+	})
 }
 
-func (e *env) compliance(c *cli.Context, api *client.Client) error {
+func (e *env) compliance(c *cli.Context, api *client.Client, account events.Account) error {
 	if api.Limited() { // roles that cover no hosts must not make every rule pass
 		hosts, err := targets.Resolve(c.Context, api, targets.Selector{All: true})
 		if err == nil {
@@ -189,7 +197,7 @@ func (e *env) compliance(c *cli.Context, api *client.Client) error {
 	if err != nil {
 		return err
 	}
-	return e.printCompliance(c, slices.Concat(list, stored, kept))
+	return e.printCompliance(c, slices.Concat(list, stored, kept), account)
 }
 
 // ruleWarnings prints a rule's problem and warnings to stderr.
@@ -202,12 +210,14 @@ func (e *env) ruleWarnings(s *compliance.Standing) {
 }
 
 // printCompliance prints the standings and returns the exit status.
-func (e *env) printCompliance(c *cli.Context, list []*compliance.Standing) (err error) {
+func (e *env) printCompliance(c *cli.Context, list []*compliance.Standing, account events.Account) (err error) {
 	for _, s := range list {
 		e.ruleWarnings(s)
 	}
 	r := compliance.NewReport(list)
 	switch asCSV := c.String("output") == formCSV; {
+	case c.Bool("asff"):
+		err = e.printASFF(r, account)
 	case c.Bool("evidence") && asCSV:
 		err = evidenceCSV(e.out, r.Evidence(c.String("at"), e.now()))
 	case c.Bool("evidence"):

@@ -44,6 +44,7 @@ func (s *Server) Gauges(ctx context.Context) []Gauge {
 	add("fleet_voters", "Hosts that decide.", float64(h.Voters))
 	add("fleet_voters_answering", "Voters that answer this one, itself included.", float64(h.Answering))
 	add("fleet_leader", "1 on the voter that leads.", flag(s.Leads()))
+	add("fleet_audit_last_seq", "Sequence number of the last audit line that this voter has applied.", float64(decided.Audit().Seq))
 	for _, kept := range s.Backups() {
 		if !kept.Last.IsZero() {
 			add("fleet_backup_last_timestamp_seconds", "When this voter made its last good backup by a schedule.", float64(kept.Last.Unix()),
@@ -59,6 +60,15 @@ func (s *Server) Gauges(ctx context.Context) []Gauge {
 		}
 		add("fleet_hosts", "Hosts of the fleet; on the leader.", float64(len(nodes)))
 		add("fleet_hosts_lost", "Hosts of which nothing was heard lately; on the leader.", float64(lost))
+		for _, d := range decided.Deliveries() {
+			name := Label{Name: "notification", Value: d.Name}
+			add("fleet_notification_failing", "1 while deliveries to the notification's sink fail; on the leader.", flag(d.FailingSince != 0), name)
+			all = append(all, Gauge{
+				Name: "fleet_notification_sent_total", Help: "Events that the notification has delivered; on the leader.",
+				Labels: []Label{name}, Value: float64(d.Sent), Counter: true,
+			})
+		}
+		all = append(all, s.Compliance().gauges()...)
 	}
 	return all
 }

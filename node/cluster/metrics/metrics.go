@@ -38,6 +38,8 @@ type Gauge struct {
 	Help   string
 	Labels []Label
 	Value  float64
+
+	Counter bool // the value only grows
 }
 
 // Sink keeps what is measured. It is the go-metrics sink of the process.
@@ -128,6 +130,9 @@ func (s *Sink) write(w io.Writer, own []Gauge) error {
 		f := families[g.Name]
 		if f == nil {
 			f = &family{kind: gauge, help: g.Help, series: map[string]*series{}}
+			if g.Counter {
+				f.kind = counter
+			}
 			families[g.Name] = f
 		}
 		f.at(g.Labels).value = g.Value

@@ -26,6 +26,7 @@ type Host interface {
 	Backups() []backup.Kept                // by this voter
 	Heard(node fleet.NodeID) presence.Seen // by this voter
 	Live(seen presence.Seen) bool          // was heard of lately
+	Compliance() *Compliance               // nil unless this voter leads and has evaluated it
 	Log(component string) *slog.Logger
 }
 

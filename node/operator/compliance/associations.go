@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"fleet/node/api/client"
+	"fleet/node/feature/events"
 	"fleet/node/feature/patch"
 	"fleet/node/fleet"
 	"fleet/node/operator/associations"
@@ -21,9 +22,6 @@ import (
 	"fleet/node/spec/definition"
 	"fleet/node/spec/nodeset"
 )
-
-// associationPrefix cannot start the name of a stored rule.
-const associationPrefix = "state:"
 
 // Associations returns a standing for each association that the caller may read, now or on
 // the past day at. A voter of an older release has none.
@@ -83,8 +81,8 @@ func associationStanding(v *fleet.AssociationView, hosts []fleet.AssociationHost
 	for i := range hosts {
 		verdicts = append(verdicts, associationVerdict(&hosts[i]))
 	}
-	s := newStanding(associationPrefix+v.Name, cmp.Or(v.Description, "Hosts apply "+v.Document), v.Severity, verdicts)
-	s.Version = v.ActiveVersion
+	s := newStanding(events.AssociationPrefix+v.Name, cmp.Or(v.Description, "Hosts apply "+v.Document), v.Severity, verdicts)
+	s.Version, s.Document = v.ActiveVersion, v.Document
 	for _, h := range hosts {
 		if h.RecurringDrift {
 			s.RecurringDrift = append(s.RecurringDrift, h.Host)
@@ -110,7 +108,7 @@ func obstacles(v *fleet.AssociationView) []string {
 }
 
 func associationVerdict(h *fleet.AssociationHost) Verdict {
-	v := Verdict{ID: h.InstanceId, Name: h.Host, Status: patching.Unknown}
+	v := Verdict{ID: h.InstanceId, Name: h.Host, Status: patching.Unknown, Sync: h.Status}
 	if h.Captured != 0 {
 		v.Captured = time.Unix(0, h.Captured.Nanos())
 	}

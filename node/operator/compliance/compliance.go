@@ -4,12 +4,15 @@ package compliance
 import (
 	"cmp"
 	"context"
+	"maps"
 	"regexp"
 	"slices"
 	"strings"
 	"time"
 
 	"fleet/node/api/client"
+	"fleet/node/feature/events"
+	"fleet/node/feature/patch"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/patching"
@@ -26,6 +29,9 @@ type Verdict struct {
 	Reason   string           `json:"Reason,omitempty"`
 	Captured time.Time        `json:"Captured,omitzero"`
 	Rows     []map[string]any `json:"Rows,omitempty"` // the offending rows
+
+	Sync fleet.SyncStatus     `json:"-"` // of an association
+	Scan *events.PatchSummary `json:"-"` // of the patch rule, if the host was scanned
 }
 
 // Standing is the result of one rule for the fleet.
@@ -41,9 +47,10 @@ type Standing struct {
 
 	RecurringDrift []string `json:"RecurringDrift,omitempty"` // hosts, for an association
 
-	Version uint32    `json:"-"` // 0 for a built-in rule
-	Query   string    `json:"-"`
-	Hosts   []Verdict `json:"-"`
+	Version  uint32    `json:"-"` // 0 for a built-in rule
+	Query    string    `json:"-"`
+	Document string    `json:"-"` // of an association
+	Hosts    []Verdict `json:"-"`
 }
 
 // newStanding sorts and counts the verdicts of a rule.
@@ -268,36 +275,65 @@ func separateNamesakes(ctx context.Context, api *client.Client, at, sql string, 
 // Patches returns the patch state of all hosts as a rule. No stored rule can have its
 // name. As with any rule, a finding counts even if the data is old or incomplete.
 func Patches(ctx context.Context, api *client.Client, at string, now time.Time, maxAge patching.MaxAge) (*Standing, error) {
-	const name, title, severity = "fleet:patches", "Hosts have the patches that their baseline approves", "HIGH"
+	return patches(ctx, api, at, now, maxAge, true)
+}
+
+// patchHosts is how many hosts' patch lists are in memory at once, unless their rows are kept.
+const patchHosts = 500
+
+func patches(ctx context.Context, api *client.Client, at string, now time.Time, maxAge patching.MaxAge, keepRows bool) (*Standing, error) {
+	const name, title, severity = events.PatchRule, "Hosts have the patches that their baseline approves", "HIGH"
 	p := patching.NewSet(nil, now)
 	p.At = at
 	if err := p.HostsOfTheDay(ctx, api, true); err != nil {
 		return nil, err
 	}
-	if err := p.Load(ctx, api, maxAge); query.Rejected(err) {
-		s := newStanding(name, title, severity, nil)
-		return s, s.fail(ctx, api, at, err)
-	} else if err != nil {
-		return nil, err
-	}
+	all, ids := p.Hosts, slices.Sorted(maps.Keys(p.Hosts))
 	var verdicts []Verdict
-	for _, h := range p.Hosts {
-		v := Verdict{ID: h.InstanceId, Name: h.Name, Status: h.Verdict(), Reason: h.Explain()}
-		if r := h.Report; r != nil {
-			if v.Captured = r.Ended; r.Baseline != "" {
-				v.Reason = strings.TrimPrefix(v.Reason+"; baseline "+r.Baseline, "; ")
-			}
-			if r.Legacy() && v.Status == patching.Compliant { // it never checked its evidence
-				v.Status = patching.Unknown
-			}
-			for _, one := range patching.Offending(r) {
-				v.Status, v.Rows = patching.NonCompliant, append(v.Rows, map[string]any{
-					"Package": one.Name, "Installed": one.Version, "Offered": strings.TrimSpace(one.Replacement + " " + one.Offered), "State": one.State,
-					"Classification": one.Classification, "Severity": one.Severity, "IDs": strings.Join(one.IDs, ","), "Reason": one.Reason,
-				})
-			}
+	for first := 0; first == 0 || first < len(ids); first += patchHosts { // Load rejects a day without hosts
+		p.Hosts = map[fleet.NodeID]*patching.Host{}
+		for _, id := range ids[first:min(first+patchHosts, len(ids))] {
+			p.Hosts[id] = all[id]
+			delete(all, id)
 		}
-		verdicts = append(verdicts, v)
+		if err := p.Load(ctx, api, maxAge); query.Rejected(err) {
+			s := newStanding(name, title, severity, nil)
+			return s, s.fail(ctx, api, at, err)
+		} else if err != nil {
+			return nil, err
+		}
+		for _, h := range p.Hosts {
+			v := patchVerdict(h)
+			if !keepRows {
+				v.Rows = nil
+			}
+			verdicts = append(verdicts, v)
+		}
 	}
 	return newStanding(name, title, severity, verdicts), nil
+}
+
+func patchVerdict(h *patching.Host) Verdict {
+	v, r := Verdict{ID: h.InstanceId, Name: h.Name, Status: h.Verdict(), Reason: h.Explain()}, h.Report
+	if r == nil {
+		return v
+	}
+	if v.Captured = r.Ended; r.Baseline != "" {
+		v.Reason = strings.TrimPrefix(v.Reason+"; baseline "+r.Baseline, "; ")
+		v.Scan = &events.PatchSummary{
+			Baseline: r.Baseline, Operation: strings.ToUpper(r.Operation), RebootOption: r.RebootOption, Started: r.Started, Ended: r.Ended,
+			Installed: r.Counts[patch.Installed], Missing: r.Counts[patch.Missing], Failed: r.Counts[patch.Failed],
+			InstalledOther: r.Counts[patch.InstalledOther], InstalledRejected: r.Counts[patch.InstalledRejects], PendingReboot: r.Counts[patch.PendingReboot],
+		}
+	}
+	if r.Legacy() && v.Status == patching.Compliant { // it never checked its evidence
+		v.Status = patching.Unknown
+	}
+	for _, one := range patching.Offending(r) {
+		v.Status, v.Rows = patching.NonCompliant, append(v.Rows, map[string]any{
+			"Package": one.Name, "Installed": one.Version, "Offered": strings.TrimSpace(one.Replacement + " " + one.Offered), "State": one.State,
+			"Classification": one.Classification, "Severity": one.Severity, "IDs": strings.Join(one.IDs, ","), "Reason": one.Reason,
+		})
+	}
+	return v
 }

@@ -1,0 +1,73 @@
+package api
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"io"
+	"net/http"
+	"strings"
+
+	"fleet/node/api/client"
+	"fleet/node/fleet"
+	"fleet/node/spec/policy"
+	"fleet/raftfsm/state"
+)
+
+// inProcessReads are the only operations that ComplianceReader serves.
+var inProcessReads = map[string]func(context.Context, *call) (any, error){
+	"DescribeDefinitions":      inProcessRead(describeDefinitions),
+	"DescribeAssociations":     inProcessRead(describeAssociations),
+	"DescribeAssociationHosts": inProcessRead(describeAssociationHosts),
+	"QueryInventory":           inProcessRead(queryInventory),
+}
+
+func inProcessRead[Req, Resp any](f func(context.Context, *call, *state.Store, *Req) (*Resp, error)) func(context.Context, *call) (any, error) {
+	return func(ctx context.Context, c *call) (any, error) {
+		req, err := decode[Req](c.body)
+		if err != nil {
+			return nil, err
+		}
+		return f(ctx, c, c.scope.store, req)
+	}
+}
+
+// ComplianceReader returns a client with which the agent evaluates compliance for the whole
+// fleet, from this voter's own state. No connection leads to it, and it can change nothing.
+func (s *Server) ComplianceReader() *client.Client { return client.InProcess(inProcess{s}) }
+
+type inProcess struct{ server *Server }
+
+func (p inProcess) RoundTrip(req *http.Request) (*http.Response, error) {
+	defer req.Body.Close()
+	operation := strings.TrimPrefix(req.URL.Path, client.PathPrefix)
+	serve := inProcessReads[operation]
+	if serve == nil {
+		return nil, fleet.Errorf(fleet.Denied, "%s requires an operator credential", operation)
+	}
+	body, err := io.ReadAll(req.Body)
+	if err != nil {
+		return nil, err
+	}
+	store, err := p.server.cfg.Control.Read(req.Context(), true)
+	if err != nil {
+		return nil, err
+	}
+	store = store.Snapshot()
+	reader := &fleet.Operator{Name: "(agent)", May: []string{policy.Read}}
+	result, err := serve(req.Context(), &call{
+		Server: p.server, stale: true, body: body,
+		scope: &scope{store: store, trust: store.Trust(), by: reader, may: policy.Of(reader), all: true},
+	})
+	if err != nil {
+		if fleet.KindOf(err) == fleet.Other { // the client would retry it as a broken connection
+			err = fleet.Errorf(fleet.Other, "%s: %w", operation, err)
+		}
+		return nil, err
+	}
+	answer, err := json.Marshal(result)
+	if err != nil {
+		return nil, err
+	}
+	return &http.Response{StatusCode: http.StatusOK, Body: io.NopCloser(bytes.NewReader(answer))}, nil
+}

@@ -1,0 +1,183 @@
+package events
+
+// Findings in the AWS Security Finding Format (ASFF).
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"fleet/node/fleet"
+)
+
+// Names of the rules that are not stored. Stored rules cannot contain a colon.
+const (
+	PatchRule         = "fleet:patches"
+	AssociationPrefix = "state:"
+)
+
+// Types of rules.
+const (
+	RuleTypePatch       = "patch"
+	RuleTypeAssociation = "association"
+	RuleTypeQuery       = "rule"
+)
+
+// RuleType returns the type of the rule with this name.
+func RuleType(rule string) string {
+	switch {
+	case rule == PatchRule:
+		return RuleTypePatch
+	case strings.HasPrefix(rule, AssociationPrefix):
+		return RuleTypeAssociation
+	}
+	return RuleTypeQuery
+}
+
+// Status is the result of a rule on a host.
+type Status string
+
+// Statuses of findings.
+const (
+	Compliant    Status = "Compliant"
+	NonCompliant Status = "NonCompliant"
+	Drifted      Status = "Drifted" // only of associations
+	Failed       Status = "Failed"  // only of associations
+	Unknown      Status = "Unknown" // only in exports
+)
+
+// Violated reports whether the host is known to violate the rule.
+func (s Status) Violated() bool { return s == NonCompliant || s == Drifted || s == Failed }
+
+// Finding is the result of a rule, without the host. It holds no rows and no output of a host.
+type Finding struct {
+	Rule     string
+	Version  uint32
+	Title    string
+	Severity string
+	Document string // of an association
+	Status   Status
+	Archived bool // the rule no longer applies to the host; Status is the last one
+	Patches  *PatchSummary
+}
+
+// PatchSummary counts the patches of a scan by state.
+type PatchSummary struct {
+	Baseline, Operation, RebootOption string
+	Started, Ended                    time.Time // zero in events
+
+	Installed, Missing, Failed, InstalledOther, InstalledRejected, PendingReboot int
+}
+
+// Account is the AWS account that findings are for. Empty fields default to those of events.
+type Account struct{ ID, Region string }
+
+func (a Account) productARN() string {
+	partition := "aws"
+	if strings.HasPrefix(a.Region, "cn-") {
+		partition = "aws-cn"
+	} else if strings.HasPrefix(a.Region, "us-gov-") {
+		partition = "aws-us-gov"
+	}
+	return fmt.Sprintf("arn:%s:securityhub:%s:%s:product/%[3]s/default", partition, a.Region, a.ID)
+}
+
+// Summary describes the finding in one sentence.
+func (f *Finding) Summary(host string) string {
+	subject := "rule " + f.Rule
+	switch RuleType(f.Rule) {
+	case RuleTypePatch:
+		subject = "its patch baseline"
+	case RuleTypeAssociation:
+		subject = "association " + strings.TrimPrefix(f.Rule, AssociationPrefix)
+	}
+	switch {
+	case f.Archived:
+		return fmt.Sprintf("Host %s is no longer checked against %s.", host, subject)
+	case f.Status == Compliant:
+		return fmt.Sprintf("Host %s complies with %s.", host, subject)
+	case f.Status == Failed:
+		return fmt.Sprintf("Host %s failed to apply %s.", host, subject)
+	case f.Status == Drifted:
+		return fmt.Sprintf("Host %s has drifted from %s.", host, subject)
+	case f.Status != NonCompliant:
+		return fmt.Sprintf("It is unknown whether host %s complies with %s.", host, subject)
+	case f.Patches != nil:
+		p := f.Patches
+		return fmt.Sprintf("Host %s does not comply with %s: %d missing, %d failed, %d rejected, %d pending a reboot.",
+			host, subject, p.Missing, p.Failed, p.InstalledRejected, p.PendingReboot)
+	}
+	return fmt.Sprintf("Host %s does not comply with %s.", host, subject)
+}
+
+// ASFF returns the finding for a host, as encoding/json would decode it. Its Id depends only on
+// the host and the rule. A name that a rule's query made up has no host ID.
+func (f *Finding) ASFF(h fleet.AuditHost, a Account, now time.Time) map[string]any {
+	a = Account{cmp.Or(a.ID, account), cmp.Or(a.Region, region)}
+	host := cmp.Or(string(h.ID), "name:"+h.Name)
+	status, severity, recordState := "WARNING", f.Severity, "ACTIVE" // WARNING: "some information is missing"
+	if f.Status == Compliant {
+		status, severity = "PASSED", "INFORMATIONAL"
+	} else if f.Status.Violated() {
+		status = "FAILED"
+	}
+	if severity == "" || severity == "UNSPECIFIED" { // ASFF has no such label
+		severity = "MEDIUM"
+	}
+	if f.Archived {
+		recordState = "ARCHIVED"
+	}
+	category := "Configuration Compliance"
+	if f.Rule == PatchRule {
+		category = "Patch Management/Compliance"
+	}
+	host, name, stamp := clipField(host, 256), clipField(cmp.Or(strings.TrimSpace(h.Name), host), 256), now.UTC().Format(fleet.AuditTimeLayout)
+	finding := detail{
+		"SchemaVersion": "2018-10-08", "Id": "fleet/" + host + "/" + f.Rule, "GeneratorId": "fleet/" + f.Rule,
+		"ProductArn": a.productARN(), "ProductName": "fleet", "AwsAccountId": a.ID,
+		"Types":     []any{"Software and Configuration Checks/" + category},
+		"CreatedAt": stamp, "UpdatedAt": stamp,
+		"Title": clipField(cmp.Or(strings.TrimSpace(f.Title), f.Rule), 256), "Description": f.Summary(name),
+		"Severity": detail{"Label": severity}, "Compliance": detail{"Status": status}, "RecordState": recordState,
+		"ProductFields": detail{"fleet/Rule": f.Rule, "fleet/RuleType": RuleType(f.Rule), "fleet/Status": string(f.Status)},
+		"Resources": []any{detail{
+			"Type": "Other", "Id": hostARN(fleet.NodeID(host)), "Details": detail{"Other": detail{"InstanceId": host, "Name": name}},
+		}},
+	}
+	if f.Patches != nil {
+		finding["PatchSummary"] = f.Patches.asff()
+	}
+	return finding
+}
+
+func (p *PatchSummary) asff() detail {
+	count := func(n int) float64 { return float64(min(max(n, 0), 100_000)) }
+	summary := detail{
+		"Id": "unknown", "InstalledCount": count(p.Installed), "MissingCount": count(p.Missing), "FailedCount": count(p.Failed),
+		"InstalledOtherCount": count(p.InstalledOther), "InstalledRejectedCount": count(p.InstalledRejected), "InstalledPendingReboot": count(p.PendingReboot),
+	}
+	for key, text := range map[string]string{"Id": p.Baseline, "Operation": p.Operation, "RebootOption": p.RebootOption} {
+		if text = strings.TrimSpace(text); text != "" { // ASFF rejects blank strings
+			summary[key] = clipField(text, 256)
+		}
+	}
+	for key, t := range map[string]time.Time{"OperationStartTime": p.Started, "OperationEndTime": p.Ended} {
+		if !t.IsZero() {
+			summary[key] = t.UTC().Format(time.RFC3339)
+		}
+	}
+	return summary
+}
+
+// clipField truncates text to a number of bytes.
+func clipField(text string, limit int) string {
+	if len(text) <= limit {
+		return text
+	}
+	for limit -= len("..."); limit > 0 && !utf8.RuneStart(text[limit]); {
+		limit--
+	}
+	return text[:limit] + "..."
+}

@@ -1,0 +1,30 @@
+package facts
+
+// Cheap checks for those who follow the reports without running a query.
+
+import (
+	"context"
+
+	"github.com/ncruces/go-sqlite3"
+
+	"fleet/node/fleet"
+)
+
+// Watch is closed when the next report arrives.
+func (f *Facts) Watch() <-chan struct{} { return f.news() }
+
+// Reported returns when a host made the report that this voter has, in Unix nanoseconds by
+// the host's clock, or 0.
+func (f *Facts) Reported(node fleet.NodeID) int64 {
+	has, _ := f.held.Load(node)
+	h, _ := has.(held)
+	return h.made
+}
+
+// HasPatchScans reports whether any host has reported a patch scan.
+func (f *Facts) HasPatchScans(ctx context.Context) (found bool, err error) {
+	if f.kept() {
+		err = f.read(ctx, "SELECT 1 FROM has_patch_summary LIMIT 1", func(*sqlite3.Stmt) { found = true })
+	}
+	return found, err
+}

@@ -1,0 +1,42 @@
+package compliance
+
+// Verdicts as findings.
+
+import (
+	"time"
+
+	"fleet/node/feature/events"
+	"fleet/node/fleet"
+	"fleet/node/operator/patching"
+)
+
+// MaxImport is the number of findings that Security Hub accepts in one request.
+const MaxImport = 100
+
+func (s *Standing) finding(v *Verdict) *events.Finding {
+	f := &events.Finding{Rule: s.Rule, Version: s.Version, Title: s.Title, Severity: s.Severity, Document: s.Document, Patches: v.Scan}
+	switch {
+	case v.Status == patching.Compliant:
+		f.Status = events.Compliant
+	case v.Status != patching.NonCompliant:
+		f.Status = events.Unknown
+	case v.Sync == fleet.SyncFailed:
+		f.Status = events.Failed
+	case v.Sync == fleet.SyncDrifted:
+		f.Status = events.Drifted
+	default:
+		f.Status = events.NonCompliant
+	}
+	return f
+}
+
+// ASFF returns a finding for every rule and host, in the AWS Security Finding Format.
+func (r *Report) ASFF(account events.Account, now time.Time) (all []map[string]any) {
+	for _, s := range r.Rules {
+		for i := range s.Hosts {
+			v := &s.Hosts[i]
+			all = append(all, s.finding(v).ASFF(fleet.AuditHost{ID: v.ID, Name: v.Name}, account, now))
+		}
+	}
+	return all
+}

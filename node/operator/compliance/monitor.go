@@ -1,0 +1,235 @@
+package compliance
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"maps"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"fleet/node/api/client"
+	"fleet/node/cluster/metrics"
+	"fleet/node/feature/events"
+	"fleet/node/fleet"
+	"fleet/node/lib/sleep"
+	"fleet/node/operator/patching"
+	"fleet/node/spec/definition"
+	"fleet/raftfsm/entry"
+	"fleet/raftfsm/state"
+)
+
+const (
+	// ageing is the longest time between evaluations. Hosts go offline without a report.
+	ageing = 5 * time.Minute
+
+	// restFactor limits the share of its time that the leader spends on evaluations.
+	restFactor = 10
+)
+
+// Reports is the leader's inventory index; see package facts.
+type Reports interface {
+	Watch() <-chan struct{}
+	Reported(node fleet.NodeID) int64
+	HasPatchScans(ctx context.Context) (bool, error)
+}
+
+// Monitor is the part of the leader that evaluates compliance and commits changes of findings.
+type Monitor struct {
+	API     *client.Client
+	Reports Reports
+	Store   func() *state.Store
+	Commit  func(context.Context, []entry.Note) error // audit.Notes.SetConditions
+	Now     func() time.Time
+	Log     *slog.Logger
+
+	// Settle is how long a new leader waits for the hosts' heartbeats. A third of it is the
+	// shortest pause between evaluations.
+	Settle time.Duration
+
+	last    atomic.Pointer[metrics.Compliance]
+	warning atomic.Pointer[fleet.Warning]
+}
+
+// Last returns the last evaluation. It is nil if that failed, or if this voter does not lead.
+func (m *Monitor) Last() *metrics.Compliance { return m.last.Load() }
+
+// Warnings reports that findings are out of date or incomplete.
+func (m *Monitor) Warnings() []fleet.Warning {
+	if w := m.warning.Load(); w != nil {
+		return []fleet.Warning{*w}
+	}
+	return nil
+}
+
+// Run does nothing: only the leader evaluates.
+func (m *Monitor) Run(ctx context.Context) error {
+	<-ctx.Done()
+	return nil
+}
+
+// Lead evaluates after each change of reports, definitions or hosts, until ctx is done.
+func (m *Monitor) Lead(ctx context.Context) {
+	defer m.last.Store(nil)
+	defer m.warning.Store(nil)
+	for pause, failures := m.Settle, 0; sleep.For(ctx, pause); {
+		store, began := m.Store(), time.Now()
+		reports, definitions, nodes := m.Reports.Watch(), store.WatchDefinitions(), store.WatchNodes()
+		err := m.evaluate(ctx)
+		rest := max(m.Settle/3, restFactor*time.Since(began))
+		if err != nil && ctx.Err() == nil {
+			m.last.Store(nil)
+			if failures++; failures == 3 {
+				m.Log.Warn("cannot evaluate compliance", "err", err)
+				m.warn(fmt.Sprint("compliance findings are out of date: ", err), "run fleet compliance --patches to see the cause")
+			}
+			pause = max(rest, min(time.Duration(failures)*m.Settle, ageing))
+			continue
+		}
+		ended := time.Now()
+		select {
+		case <-ctx.Done():
+		case <-reports:
+		case <-definitions:
+		case <-nodes:
+		case <-store.Abandoned():
+		case <-time.After(ageing):
+		}
+		pause, failures = max(m.Settle/9, rest-time.Since(ended)), 0 // a burst of reports is one change
+	}
+}
+
+func (m *Monitor) warn(message, remedy string) {
+	m.warning.Store(&fleet.Warning{Code: "FindingsIncomplete", Message: message, Remedy: remedy})
+}
+
+// standings passes the standing of each rule to take, one at a time to bound memory. It runs no
+// query in a fleet without rules, associations and patch scans.
+func (m *Monitor) standings(ctx context.Context, v state.View, hadPatches bool, take func(*Standing) error) error {
+	defined := func(typ string) bool {
+		return slices.ContainsFunc(v.Definitions(typ, "", "", 0), func(d *fleet.Definition) bool { return !d.Newest().Removed })
+	}
+	takeAll := func(list []*Standing, err error) error {
+		for i := 0; err == nil && i < len(list); i++ {
+			err = take(list[i])
+		}
+		return err
+	}
+	scanned, err := m.Reports.HasPatchScans(ctx)
+	if err == nil && (scanned || hadPatches) {
+		s, failure := patches(ctx, m.API, "", m.Now(), patching.MaxAge{}, false)
+		err = takeAll([]*Standing{s}, failure)
+	}
+	if err == nil && defined(fleet.AssociationType) {
+		err = takeAll(Associations(ctx, m.API, ""))
+	}
+	if err != nil || !defined(definition.RuleType) {
+		return err
+	}
+	rules, err := m.API.Definitions(ctx, fleet.DescribeDefinitionsRequest{Type: definition.RuleType, Contents: true})
+	for i := 0; err == nil && i < len(rules.Definitions); i++ {
+		err = takeAll(Rules(ctx, m.API, "", rules.Definitions[i:i+1]))
+	}
+	return err
+}
+
+// round is one evaluation.
+type round struct {
+	*Monitor
+	view     state.View
+	reported map[fleet.NodeID]int64               // of each enrolled host, before any query
+	recorded map[string]map[fleet.NodeID]recorded // of the rules that are not compared yet
+	room     int                                  // for new findings; negative if some were left out
+}
+
+func (m *Monitor) newRound() *round {
+	r := &round{Monitor: m, view: m.Store().Snapshot().View, reported: map[fleet.NodeID]int64{}}
+	for _, n := range r.view.Nodes() {
+		r.reported[n.ID] = m.Reports.Reported(n.ID)
+	}
+	all, count := recordedFindings(r.view)
+	r.recorded, r.room = all, maxFindings-count
+	return r
+}
+
+func (m *Monitor) evaluate(ctx context.Context) error {
+	r, result := m.newRound(), &metrics.Compliance{Time: m.Now()}
+	err := m.standings(ctx, r.view, len(r.recorded[events.PatchRule]) > 0, func(s *Standing) error {
+		count, changes := r.compare(s)
+		result.Rules = append(result.Rules, count)
+		return m.commit(ctx, changes)
+	})
+	if err != nil {
+		return err
+	}
+	var removed transitions
+	for _, rule := range slices.Sorted(maps.Keys(r.recorded)) {
+		removed.archive(r.view, rule, "", r.recorded[rule])
+	}
+	if err := m.commit(ctx, &removed); err != nil {
+		return err
+	}
+	m.last.Store(result)
+	if r.room < 0 {
+		m.warn(fmt.Sprintf("violations beyond the limit of %d findings produce no events", maxFindings), "remove rules that most hosts violate or once violated")
+	} else {
+		m.warning.Store(nil)
+	}
+	return nil
+}
+
+func (m *Monitor) commit(ctx context.Context, t *transitions) error {
+	for _, notes := range t.entries() {
+		if err := m.Commit(ctx, notes); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// compare counts the hosts of a standing, and finds those whose finding has changed. An unknown
+// host keeps the finding that it has.
+func (r *round) compare(s *Standing) (metrics.RuleCount, *transitions) {
+	count, changes := metrics.RuleCount{Rule: s.Rule, Type: events.RuleType(s.Rule), Severity: s.Severity, Failed: s.Problem != ""}, &transitions{}
+	unseen := r.recorded[s.Rule]
+	delete(r.recorded, s.Rule)
+	for i := range s.Hosts {
+		v := &s.Hosts[i]
+		f := s.finding(v)
+		old, exists := unseen[v.ID]
+		reported, enrolled := r.reported[v.ID]
+		if enrolled {
+			delete(unseen, v.ID)
+		}
+		if enrolled && reported < old.reported { // an earlier leader had a newer report
+			f.Status = events.Unknown
+		}
+		switch {
+		case f.Status == events.Compliant:
+			count.Compliant++
+		case f.Status.Violated():
+			count.NonCompliant++
+		default:
+			count.Unknown++
+			continue
+		}
+		switch {
+		case !enrolled: // a name that the query made up
+		case reported == 0 && v.Reason != "": // a rule that requires a package also finds hosts before their first report
+		case f.Status == events.Compliant && !old.status.Violated():
+		case f.Status == old.status && digest(f) == old.digest:
+		default:
+			if !exists {
+				if r.room--; r.room < 0 {
+					continue
+				}
+			}
+			// A host's clock that is ahead must not hold back its later reports.
+			value := recorded{f.Status, f.Severity, digest(f), min(r.Reports.Reported(v.ID), r.Now().UnixNano())}
+			changes.add(fleet.AuditHost{ID: v.ID, Name: v.Name}, f, old.status, value.String())
+		}
+	}
+	changes.archive(r.view, s.Rule, s.Title, unseen)
+	return count, changes
+}

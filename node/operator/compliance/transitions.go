@@ -1,0 +1,115 @@
+package compliance
+
+// The conditions that record findings. A rule and host have one from their first violation
+// until the rule no longer applies to the host, so compliant fleets store and report nothing.
+
+import (
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"fleet/node/feature/events"
+	"fleet/node/fleet"
+	"fleet/node/lib/wire"
+	"fleet/raftfsm/entry"
+	"fleet/raftfsm/state"
+)
+
+const (
+	conditionPrefix = "finding/"
+
+	// maxFindings leaves room for the conditions of offline hosts and warnings.
+	maxFindings = entry.MaxConditions * 3 / 4
+
+	// maxEntry is less than what audit.Notes puts into one log entry, in bytes.
+	maxEntry = 150 << 10
+)
+
+// recorded is the value of a condition.
+type recorded struct {
+	status   events.Status
+	severity string
+	digest   string // of what makes a violation worth reporting again
+	reported int64  // the host's report that it is based on, or a later one
+}
+
+func (r recorded) String() string {
+	return fmt.Sprintf("%s %s %s %d", r.status, r.severity, r.digest, r.reported)
+}
+
+// recordedFindings returns the conditions by rule and host.
+func recordedFindings(v state.View) (all map[string]map[fleet.NodeID]recorded, count int) {
+	all = map[string]map[fleet.NodeID]recorded{}
+	for _, c := range v.Conditions(conditionPrefix) {
+		host, rule, _ := strings.Cut(strings.TrimPrefix(c.Key, conditionPrefix), "/")
+		var r recorded
+		_, _ = fmt.Sscan(c.Value, &r.status, &r.severity, &r.digest, &r.reported) // what is missing counts as a change
+		if all[rule] == nil {
+			all[rule] = map[fleet.NodeID]recorded{}
+		}
+		all[rule][fleet.NodeID(host)] = r
+		count++
+	}
+	return all, count
+}
+
+// digest ignores what changes with every scan or installation.
+func digest(f *events.Finding) string {
+	var patches []any
+	if p := f.Patches; p != nil {
+		patches = []any{p.Baseline, p.Missing, p.Failed, p.InstalledRejected, p.PendingReboot}
+	}
+	return fleet.Sum(fmt.Append(nil, f.Title, "\n", f.Severity, patches)).String()[:16]
+}
+
+// transitions groups the hosts that have the same change.
+type transitions struct {
+	groups [][]entry.Note // the first note of each has the line
+	open   map[string]int // by line; the group that takes the next host
+}
+
+// add records a change. An empty value ends the condition.
+func (t *transitions) add(h fleet.AuditHost, f *events.Finding, previous events.Status, value string) {
+	line := f.Activity(previous)
+	key, _ := json.Marshal(line) // it has only strings
+	note := entry.Note{Condition: conditionPrefix + string(h.ID) + "/" + f.Rule, Value: value}
+	if i, ok := t.open[string(key)]; ok && len(t.groups[i]) < entry.MaxLineHosts {
+		t.groups[i][0].Hosts = append(t.groups[i][0].Hosts, h)
+		t.groups[i] = append(t.groups[i], note)
+		return
+	}
+	if t.open == nil {
+		t.open = map[string]int{}
+	}
+	note.Activity, t.open[string(key)] = line, len(t.groups)
+	note.Hosts = []fleet.AuditHost{h}
+	t.groups = append(t.groups, []entry.Note{note})
+}
+
+// archive ends the findings of a rule on some hosts.
+func (t *transitions) archive(v state.View, rule, title string, hosts map[fleet.NodeID]recorded) {
+	for _, id := range slices.Sorted(maps.Keys(hosts)) {
+		h, old := fleet.AuditHost{ID: id, Name: v.NodeName(id)}, hosts[id]
+		if r := v.Removal(id); r != nil {
+			h.Name = r.Node.Name
+		}
+		t.add(h, &events.Finding{Rule: rule, Title: title, Severity: old.severity, Status: old.status, Archived: true}, old.status, "")
+	}
+}
+
+// entries packs whole groups into log entries. A line is thus committed together with the
+// conditions of all its hosts, and a leader change can neither lose nor repeat it.
+func (t *transitions) entries() (all [][]entry.Note) {
+	size := 0
+	for _, group := range t.groups {
+		bytes := len(wire.MustMarshal(group))
+		if last := len(all) - 1; last >= 0 && size+bytes <= maxEntry && len(all[last])+len(group) <= entry.MaxNotes {
+			all[last], size = append(all[last], group...), size+bytes
+		} else {
+			all, size = append(all, group), bytes
+		}
+	}
+	return all
+}
