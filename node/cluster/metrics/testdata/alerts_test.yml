@@ -62,3 +62,14 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical}
             exp_annotations: {summary: "No host can reach a quorum. On a voter, run: fleet quorum ls --stale"}
+  - name: a notification fails
+    interval: 1m
+    input_series:
+      - {series: 'fleet_notification_failing{instance="a",notification="chat"}', values: '0x30'}
+      - {series: 'fleet_notification_failing{instance="a",notification="mail"}', values: '1x30'}
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: FleetNotificationFailing
+        exp_alerts:
+          - exp_labels: {severity: warning, notification: mail}
+            exp_annotations: {summary: "Events are not delivered. Run: fleet notify show mail"}

@@ -1,0 +1,235 @@
+package node
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"fleet/node/api"
+	"fleet/node/api/client"
+	"fleet/node/cluster/metrics"
+	rendered "fleet/node/feature/events"
+	"fleet/node/feature/inventory"
+	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
+	"fleet/node/spec/definition"
+	"fleet/node/spec/policy"
+	"fleet/node/ssm"
+)
+
+// findingsFleet has hosts whose reports the test writes.
+type findingsFleet struct {
+	*stateFleet
+	read uint64 // the last audit line that expectEvents has seen
+}
+
+// report gives all voters a host's signed report.
+func (f *findingsFleet) report(host string, parts map[string]inventory.Content) {
+	f.t.Helper()
+	n := f.nodes[host]
+	r, contents := inventory.Report{Fleet: n.Fleet(), Node: n.ID(), Made: f.now().UnixNano()}, map[fleet.Digest][]byte{}
+	for _, typ := range slices.Sorted(maps.Keys(parts)) {
+		packed, err := parts[typ].Pack()
+		testcheck.NoError(f.t, err)
+		contents[fleet.Sum(packed)] = packed
+		r.Parts = append(r.Parts, inventory.Part{Type: typ, Digest: fleet.Sum(packed), Size: uint32(len(packed)), Captured: r.Made})
+	}
+	list, err := inventory.ParseReport(r.Sign(n.Key()))
+	testcheck.NoError(f.t, err)
+	for _, voter := range f.nodes {
+		if m := voter.member.Load(); m != nil {
+			testcheck.NoError(f.t, m.facts.Take(f.t.Context(), list, contents))
+		}
+	}
+}
+
+func (f *findingsFleet) reportPackage(host, name string) {
+	f.t.Helper()
+	f.report(host, map[string]inventory.Content{"AWS:Application": inventory.Rows([]inventory.Application{{Name: name}})})
+}
+
+// events describes the compliance events after an audit line, as a principal sees them.
+func (f *findingsFleet) events(after uint64, by *fleet.Operator) (all []string) {
+	f.t.Helper()
+	store := f.store()
+	visible := api.VisibleEvents(store, by)
+	trail := f.nodes[f.awaitLeader("")].member.Load().Trail()
+	testcheck.NoError(f.t, trail.Read(f.t.Context(), after+1, store.Audit().Seq, func(_ uint64, line []byte) error {
+		if strings.Contains(string(line), "confidential") {
+			f.t.Errorf("a host's data is in the trail: %s", line)
+		}
+		list, err := visible(line)
+		for _, e := range list {
+			text := e.Text(fleet.EventHostName) + " "
+			switch e.DetailType {
+			case rendered.TypeCompliance:
+				text += e.Text("rule") + " " + e.Text("compliance-status")
+			case rendered.TypeHostAssociation:
+				text += e.Text("association-name") + " is " + e.Text("detailed-status")
+			case rendered.TypeFindings:
+				finding := e.Detail["findings"].([]any)[0].(map[string]any)
+				text += fmt.Sprint(finding["GeneratorId"], " ", finding["Compliance"].(map[string]any)["Status"], " ", finding["RecordState"])
+				if p, ok := finding["PatchSummary"].(map[string]any); ok {
+					text += fmt.Sprint(" missing=", p["MissingCount"])
+				}
+			default:
+				continue
+			}
+			if e.Failure() {
+				text += " (failure)"
+			}
+			all = append(all, text)
+		}
+		return err
+	}))
+	slices.Sort(all)
+	return all
+}
+
+// expectEvents waits for an evaluation, and requires exactly these new events.
+func (f *findingsFleet) expectEvents(when string, wait time.Duration, want ...string) {
+	f.t.Helper()
+	time.Sleep(wait)
+	got := f.events(f.read, &fleet.Operator{Name: "tester", May: []string{policy.All}})
+	if slices.Sort(want); !slices.Equal(got, want) {
+		f.t.Errorf("%s: events %q, want %q", when, got, want)
+	}
+	f.read = f.store().Audit().Seq
+}
+
+// expectCounts requires that exactly one voter has metrics of compliance.
+func (f *findingsFleet) expectCounts(when string, want ...metrics.RuleCount) {
+	f.t.Helper()
+	var got []*metrics.Compliance
+	for _, n := range f.nodes {
+		if c := n.Compliance(); c != nil {
+			got = append(got, c)
+		}
+	}
+	if len(got) != 1 || !slices.Equal(got[0].Rules, want) || f.now().Sub(got[0].Time) > 6*time.Minute {
+		f.t.Fatalf("%s: %d voters have metrics, want one with %+v: %+v", when, len(got), want, append(got, nil)[0])
+	}
+}
+
+func (f *findingsFleet) putRule(name, text string) {
+	f.define(definition.RuleType, client.Change{DefineItem: fleet.DefineItem{Name: name, Expect: f.version(definition.RuleType, name)}, Content: []byte(text)})
+}
+
+func TestFindingsOfRules(t *testing.T) {
+	t.Parallel()
+	withState(t, 3, 2, bubbleOptions{}, func(s *stateFleet) {
+		f := &findingsFleet{stateFleet: s}
+		const soon, aged = 30 * time.Second, 330 * time.Second
+		count := func(compliant, not, unknown int) metrics.RuleCount {
+			return metrics.RuleCount{Rule: "agent", Type: "rule", Severity: "HIGH", Compliant: compliant, NonCompliant: not, Unknown: unknown}
+		}
+		f.expectEvents("without rules", soon)
+		f.expectCounts("without rules")
+
+		for _, host := range []string{"n1", "n2", "n3"} {
+			f.reportPackage(host, "agent")
+		}
+		f.reportPackage("n4", "confidential")
+		f.putRule("agent", "-- severity: high\nSELECT node, Name FROM application WHERE Name != 'agent' UNION SELECT node, '' FROM node WHERE reported IS NULL")
+		f.expectEvents("before the first report of n5", soon, "n4 agent non_compliant", "n4 fleet/agent FAILED ACTIVE")
+		f.reportPackage("n5", "confidential")
+		f.expectEvents("after it", soon, "n5 agent non_compliant", "n5 fleet/agent FAILED ACTIVE")
+		f.reportPackage("n4", "agent")
+		f.expectEvents("fixed", soon, "n4 agent compliant", "n4 fleet/agent PASSED ACTIVE")
+		f.expectCounts("fixed", count(4, 1, 0))
+
+		old := f.leader()
+		f.crash(old)
+		f.crash("n4")
+		f.awaitLeader(old)
+		f.start(old)
+		f.expectEvents("with a new leader and an offline host", 2*time.Minute)
+		f.expectCounts("with a new leader and an offline host", count(3, 1, 1))
+		f.start("n4")
+		f.expectEvents("when it is back", aged)
+		f.expectCounts("when it is back", count(4, 1, 0))
+
+		f.putRule("agent", "-- severity: high\nSELECT node FROM missing")
+		f.expectEvents("with a broken rule", soon)
+		broken := count(0, 0, 5)
+		broken.Failed = true
+		f.expectCounts("with a broken rule", broken)
+
+		f.call("DeregisterManagedInstance", ssm.DeregisterManagedInstanceRequest{InstanceId: string(f.id("n5"))}, nil)
+		f.expectEvents("without the host", soon, "n5 fleet/agent FAILED ARCHIVED")
+		f.define(definition.RuleType, client.Change{DefineItem: fleet.DefineItem{Name: "agent", Expect: 2, Remove: true}})
+		f.expectEvents("without the rule", soon, "n4 fleet/agent PASSED ARCHIVED")
+		f.expectCounts("without the rule")
+		if left := f.store().Conditions("finding/"); len(left) > 0 {
+			t.Errorf("%d conditions remain, such as %+v", len(left), left[0])
+		}
+	})
+}
+
+func TestFindingsOfAssociationsAndPatches(t *testing.T) {
+	t.Parallel()
+	withState(t, 1, 1, bubbleOptions{}, func(s *stateFleet) {
+		f := &findingsFleet{stateFleet: s}
+		const soon = 30 * time.Second
+		f.activate("web-ntp", everyHost("ntp", nightly))
+		f.activate("other", everyHost("other", nightly))
+		report := func(host string, status fleet.SyncStatus, missing int) {
+			rows := f.nodes[host].assignments.Status()
+			for i := range rows {
+				rows[i].Status, rows[i].Reason = string(status), "confidential"
+			}
+			f.report(host, map[string]inventory.Content{
+				inventory.AssociationType: inventory.Rows(rows),
+				"AWS:PatchCompliance":     inventory.Rows([]inventory.Patch{}),
+				"AWS:PatchSummary": inventory.Rows([]inventory.PatchSummary{{
+					BaselineId: "AWS-DebianDefaultPatchBaseline", Product: "Debian12", OperationType: "Scan", OperationEndTime: f.now(),
+					ScanFormat: inventory.N(2), MissingCount: inventory.N(missing),
+				}}),
+			})
+		}
+		both := func(host string, forms ...string) (all []string) {
+			for _, form := range forms {
+				all = append(all, host+" "+fmt.Sprintf(form, "web-ntp"), host+" "+fmt.Sprintf(form, "other"))
+			}
+			return all
+		}
+		failed := []string{"%s is Failed (failure)", "state:%s non_compliant", "fleet/state:%s FAILED ACTIVE"}
+		report("n1", fleet.SyncFailed, 0)
+		report("n2", fleet.SyncFailed, 0)
+		f.expectEvents("failed", soon, append(both("n1", failed...), both("n2", failed...)...)...)
+
+		c := f.client()
+		f.labelWeb(c, "n2")
+		c.Close()
+		holder := &fleet.Operator{Name: "web", Roles: []string{"web"}, Held: []fleet.HeldRole{{Name: "web", Rules: []fleet.AccessRule{
+			{Operations: []string{policy.Read, "DefineAssociation"}, Labels: map[string]string{"role": "web"}, Prefixes: []string{"web-"}},
+		}}}}
+		want := []string{"n2 fleet/state:web-ntp FAILED ACTIVE", "n2 state:web-ntp non_compliant", "n2 web-ntp is Failed (failure)"}
+		if got := f.events(0, holder); !slices.Equal(got, want) {
+			t.Errorf("a role holder sees %q, want %q", got, want)
+		}
+
+		before := f.store().Audit().Seq
+		report("n2", fleet.SyncFailed, 0)
+		f.expectEvents("failed again", 11*time.Minute)
+		if after := f.store().Audit().Seq; after != before {
+			t.Errorf("an unchanged fleet wrote %d lines", after-before)
+		}
+		report("n2", fleet.SyncDrifted, 2)
+		f.expectEvents("drifted", soon, append(both("n2", "%s is Drifted", "fleet/state:%s FAILED ACTIVE"),
+			"n2 fleet:patches non_compliant", "n2 fleet/fleet:patches FAILED ACTIVE missing=2")...)
+		report("n2", fleet.SyncDrifted, 5)
+		f.expectEvents("more patches", soon, "n2 fleet/fleet:patches FAILED ACTIVE missing=5")
+		report("n2", fleet.SyncCorrected, 0)
+		f.expectEvents("recovered", soon, append(both("n2", "%s is Compliant", "state:%s compliant", "fleet/state:%s PASSED ACTIVE"),
+			"n2 fleet:patches compliant", "n2 fleet/fleet:patches PASSED ACTIVE missing=0")...)
+		f.pause("web-ntp", true)
+		f.remove(fleet.AssociationType, "other")
+		f.expectEvents("paused and removed", soon, "n1 fleet/state:other FAILED ARCHIVED", "n2 fleet/state:other PASSED ARCHIVED")
+		f.expectCounts("paused and removed", metrics.RuleCount{Rule: "fleet:patches", Type: "patch", Severity: "HIGH", Compliant: 2},
+			metrics.RuleCount{Rule: "state:web-ntp", Type: "association", Severity: "UNSPECIFIED", Unknown: 2})
+	})
+}
