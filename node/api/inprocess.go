@@ -53,12 +53,8 @@ func (p inProcess) RoundTrip(req *http.Request) (*http.Response, error) {
 	if err != nil {
 		return nil, err
 	}
-	store = store.Snapshot()
 	reader := &fleet.Operator{Name: "(agent)", May: []string{policy.Read}}
-	result, err := serve(req.Context(), &call{
-		Server: p.server, stale: true, body: body,
-		scope: &scope{store: store, trust: store.Trust(), by: reader, may: policy.Of(reader), all: true},
-	})
+	result, err := serve(req.Context(), &call{Server: p.server, stale: true, body: body, scope: newScope(store.Snapshot(), reader)})
 	if err != nil {
 		if fleet.KindOf(err) == fleet.Other { // the client would retry it as a broken connection
 			err = fleet.Errorf(fleet.Other, "%s: %w", operation, err)
