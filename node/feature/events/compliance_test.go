@@ -20,7 +20,7 @@ var findingHost = fleet.AuditHost{ID: "mi-0123456789abcdef0", Name: "web1"}
 
 func findingEvents(t *testing.T, f Finding, previous Status) map[string]fleet.Event {
 	t.Helper()
-	r := &fleet.AuditRecord{Seq: 1, Time: "2026-11-30T02:00:00.000Z", Activity: f.Activity(previous)}
+	r := &fleet.AuditRecord{Seq: 1, Time: "2026-11-30T02:00:00.000Z", Activity: f.Activity(previous), Voter: findingHost.ID}
 	r.Hosts = []fleet.AuditHost{findingHost}
 	list, err := Of(state.New().View, entry.EncodeLine(r))
 	testcheck.NoError(t, err)
