@@ -107,6 +107,9 @@ func readSink(n *fleet.Notification, sink string, v *value) error {
 
 // ParsePattern converts an event pattern in YAML or JSON to compact JSON. It does not check the operators.
 func ParsePattern(text []byte) (string, error) {
+	if !json.Valid(text) && bytes.ContainsAny(text, "“”‘") { // YAML would take them as part of a value
+		return "", fleet.Errorf(fleet.Invalid, "invalid pattern: replace its curly quotes with straight ones")
+	}
 	tree, err := datafile.Parse(text, datafile.Options{MaxSize: MaxWindowFile})
 	if err != nil {
 		return "", fleet.Errorf(fleet.Invalid, "invalid pattern: %w", datafile.ExplainSpace(text, err))

@@ -35,12 +35,13 @@ func TestNotificationFile(t *testing.T) {
 		}
 	}
 	for text, want := range map[string]string{
-		"kind: window":      "expected notification",
-		"On: host":          "exactly one of",
-		"Webhok: https://a": "did you mean Webhook",
-		"Mail: o@a":         "expected a map",
-		"Pattern: [a]":      "must be an object",
-		"Slack: {URL: [a]}": "URL must be a string",
+		"kind: window":          "expected notification",
+		"On: host":              "exactly one of",
+		"Webhok: https://a":     "did you mean Webhook",
+		"Mail: o@a":             "expected a map",
+		"Pattern: '{a: [“b”]}'": "curly quotes",
+		"Pattern: [a]":          "must be an object",
+		"Slack: {URL: [a]}":     "URL must be a string",
 		"Webhook: {URL: 'https://a', SigningKey: hunter2}": "expected a secret",
 	} {
 		if _, err := ParseNotificationFile([]byte(text)); err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "hunter2") {
