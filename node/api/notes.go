@@ -24,8 +24,8 @@ const (
 	outcomeUnknown = "Unknown"
 )
 
-// unlogged are the signed operations whose log entries do not name the operator.
-var unlogged = []string{"ChangeQuorum", "RotateSecretKey"}
+// unlogged are the signed operations whose log entries lack the operator or their address.
+var unlogged = []string{"ChangeQuorum", "RotateGossipKey", "RotateSecretKey"}
 
 // needsNote reports whether the success of an operation is in the trail only through a note.
 func needsNote(op authz.Operation) bool {

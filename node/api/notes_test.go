@@ -118,7 +118,7 @@ func TestEverySuccessIsNoted(t *testing.T) {
 	for kind := range entry.Kind(255) {
 		logged[kind.Operation()] = true
 	}
-	logged["RotateGossipKey"] = true // the entry carries the request, but needs none
+	delete(logged, "RotateGossipKey") // its entry has no address
 	probes := readProbes()
 	probes["TestNotification"] = []object{{"Name": "alerts"}}
 	for _, r := range routes {
