@@ -36,7 +36,9 @@ func TestUploadOutput(t *testing.T) {
 		b := newBubbleOf(t, 1, 1, bubbleOptions{config: func(name string, c *Config) {
 			run := c.Starter
 			c.Starter = func(ctx context.Context, spec process.Spec) (process.Exit, error) {
-				io.WriteString(spec.Stderr, name+long)
+				// The blob is in the first stream: simulated time stops while a real connection is open.
+				io.WriteString(spec.Stdout, long)
+				io.WriteString(spec.Stderr, name)
 				return run(ctx, spec)
 			}
 		}})
@@ -49,7 +51,7 @@ func TestUploadOutput(t *testing.T) {
 		row := b.row(id, "n2")
 		upload := func(prefix string, id fleet.CommandID) error {
 			u, err := uploads.New(voter, sinks.Config{Notification: fleet.Notification{Proxy: "none", S3: &fleet.S3Sink{
-				Location: "s3://bucket/" + prefix, Endpoint: server.Endpoint, AccessKey: s3test.AccessKey, SecretKey: s3test.SecretKey,
+				Location: "s3://bucket/" + prefix, Endpoint: server.Endpoint,
 			}}})
 			testcheck.NoError(t, err)
 			defer u.Close() // an idle connection would stop the simulated clock
@@ -71,7 +73,7 @@ func TestUploadOutput(t *testing.T) {
 		detail, err := voter.Detail(t.Context(), voter.Store().Command(id), &row)
 		testcheck.NoError(t, err)
 		for _, n := range b.nodes {
-			testcheck.NoError(t, n.blobs.Remove(detail.Steps[0].Stderr.Blob))
+			testcheck.NoError(t, n.blobs.Remove(detail.Steps[0].Stdout.Blob))
 		}
 		if err := upload("lost", id); !isRejected(err) {
 			t.Errorf("output that no host has: %v", err)
@@ -84,9 +86,9 @@ func TestUploadOutput(t *testing.T) {
 			t.Errorf("a pruned command: %v", err)
 		}
 		want := map[string]string{
-			key("new", "stdout"): "hello from n2\n", key("new", "stderr"): "n2" + long,
-			key("archived", "stdout"): "hello from n2\n", key("archived", "stderr"): "n2" + long,
-			key("lost", "stdout"): "hello from n2\n",
+			key("new", "stdout"): long + "hello from n2\n", key("new", "stderr"): "n2",
+			key("archived", "stdout"): long + "hello from n2\n", key("archived", "stderr"): "n2",
+			key("lost", "stderr"): "n2",
 		}
 		if got := server.Objects(t); !maps.Equal(got, want) {
 			t.Errorf("got %.150q", got)

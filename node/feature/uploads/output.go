@@ -41,7 +41,7 @@ func (u *Uploader) Output(ctx context.Context, id fleet.CommandID, host fleet.No
 	}
 	secret := u.exposesSecret(c)
 	var lost error
-	for i, folder := range stepFolders(detail.Steps) {
+	for i, folder := range stepFolders(c.DocumentName, detail.Steps) {
 		for j, stream := range []runcmd.StreamDetail{detail.Steps[i].Stdout, detail.Steps[i].Stderr} {
 			if stream.Total == 0 {
 				continue
@@ -157,10 +157,11 @@ var ssmPlugins = map[string]string{
 }
 
 // stepFolders returns a distinct PLUGIN/STEP for each step. The names come from the host.
-func stepFolders(steps []runcmd.StepDetail) []string {
+func stepFolders(documentName string, steps []runcmd.StepDetail) []string {
 	var folders []string
 	for _, s := range steps {
-		if s.Name == s.Plugin { // schema 1.2, where SSM uses the step's ID
+		// In schema 1.2, SSM uses the step's ID. Its versions of these two documents have that schema.
+		if s.Name == s.Plugin || documentName == "AWS-RunShellScript" || documentName == "AWS-RunPowerShellScript" {
 			s.Name = "0." + s.Plugin
 		}
 		folder := keySegment(cmp.Or(ssmPlugins[s.Plugin], s.Plugin)) + "/" + keySegment(s.Name)

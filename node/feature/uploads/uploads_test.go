@@ -98,7 +98,7 @@ func TestOutputOfSecretsIsWithheld(t *testing.T) {
 }
 
 func TestStepFolders(t *testing.T) {
-	got := stepFolders([]runcmd.StepDetail{
+	got := stepFolders("mine", []runcmd.StepDetail{
 		{Plugin: "aws:runShellScript", Name: "aws:runShellScript"},
 		{Plugin: "aws:runShellScript", Name: "1.aws:runShellScript"},
 		{Plugin: document.ActionDownloadScripts, Name: "downloadContent"},

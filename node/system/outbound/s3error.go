@@ -48,7 +48,7 @@ func (s *S3) readError(response *http.Response, b bucket) *S3Error {
 	}
 	hint := s3Hints[e.Code]
 	date, err := http.ParseTime(response.Header.Get("Date"))
-	if err == nil && e.Status == http.StatusForbidden && time.Since(date).Abs() > maxS3Skew {
+	if err == nil && e.Code == "AccessDenied" && time.Since(date).Abs() > maxS3Skew {
 		hint = s3Hints["RequestTimeTooSkewed"] // some servers report it as AccessDenied
 	}
 	switch region := cmp.Or(response.Header.Get("X-Amz-Bucket-Region"), body.Region); {
