@@ -1,6 +1,9 @@
 package fleet
 
-import "fmt"
+import (
+	"fmt"
+	"time"
+)
 
 // AuditRange is a range of lines of the audit trail by Seq. It includes both ends.
 type AuditRange struct {
@@ -23,4 +26,73 @@ type AuditProblem struct {
 
 	// Repairable is set if the voter found an intact copy of all lines of the file.
 	Repairable bool `msgpack:"r,omitempty" json:"Repairable,omitempty"`
+}
+
+// AuditPeriod is a range of time. It includes Since and excludes Until; a zero time sets no limit.
+type AuditPeriod struct {
+	Since time.Time `json:"Since,omitzero"`
+	Until time.Time `json:"Until,omitzero"`
+}
+
+// ListAuditRequest selects the lines that match one value of every filter that is set.
+// Filters ignore case.
+type ListAuditRequest struct {
+	Period AuditPeriod `json:"Period,omitzero"`
+
+	Operators []string `json:"Operators,omitempty"` // also matches Parent
+	Actions   []string `json:"Actions,omitempty"`
+	Kinds     []string `json:"Kinds,omitempty"`
+	Outcomes  []string `json:"Outcomes,omitempty"`
+	Hosts     []string `json:"Hosts,omitempty"`     // names or IDs
+	Targets   []string `json:"Targets,omitempty"`   // names, parameter paths, IDs, or the first 8 digits of command IDs
+	Addresses []string `json:"Addresses,omitempty"` // IP addresses or CIDR ranges
+	Text      string   `json:"Text,omitempty"`      // part of any value
+
+	Brief bool `json:"Brief,omitempty"` // omit events other than EndCommand and Execution
+	Limit int  `json:"Limit,omitempty"` // only the newest lines that match; 0 is all
+}
+
+// ListAuditResult follows the lines of ListAudit.
+type ListAuditResult struct {
+	Voter  string `json:"Voter"`            // the name of the voter that was searched
+	More   bool   `json:"More,omitempty"`   // Limit left out older lines
+	Oldest string `json:"Oldest,omitempty"` // when the trail starts, if the period starts earlier
+
+	Missing      []AuditRange `json:"Missing,omitempty"` // the first ranges that the voter lacks
+	MissingLines uint64       `json:"MissingLines,omitempty"`
+	Damaged      uint64       `json:"Damaged,omitempty"` // the first line that breaks the chain
+}
+
+// ExportAuditRequest asks for a signed checkpoint, followed by the lines of a period.
+type ExportAuditRequest struct {
+	Period AuditPeriod `json:"Period,omitzero"`
+}
+
+// VerifyAuditRequest asks all voters to check their files.
+type VerifyAuditRequest struct{}
+
+// VerifyAuditResult is what they found.
+type VerifyAuditResult struct {
+	Last   uint64       `json:"Last"` // the line at which the voters were compared
+	Hash   string       `json:"Hash"` // of that line
+	Voters []VoterAudit `json:"Voters"`
+}
+
+// Statuses of a voter's audit trail.
+const (
+	AuditIntact  = "intact"
+	AuditDamaged = "damaged"
+	AuditDiffers = "differs" // from the trail of the voter that answered the request
+	AuditUnknown = "unknown"
+)
+
+// VoterAudit is the result of one voter's check.
+type VoterAudit struct {
+	InstanceId   NodeID         `json:"InstanceId"`
+	Name         string         `json:"Name"`
+	Status       string         `json:"Status"`
+	Reason       string         `json:"Reason,omitempty"`
+	First        uint64         `json:"First,omitempty"` // earlier lines were deleted on purpose
+	Problems     []AuditProblem `json:"Problems,omitempty"`
+	MoreProblems int            `json:"MoreProblems,omitempty"`
 }

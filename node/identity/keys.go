@@ -38,6 +38,7 @@ const (
 	UseSecretKey  Use = "fleet secretkey v1"  // quorum keys, or the root key: this is what secrets are sealed to
 	UseSession    Use = "fleet session v1"    // key of one session: this connection is for it
 	UseEmergency  Use = "fleet emergency v1"  // root key: opens one session without a quorum
+	UseAudit      Use = "fleet audit v1"      // quorum key: the checkpoint of an audit export
 )
 
 // PrivateKey is an Ed25519 key that can be neither printed, logged nor

@@ -1,0 +1,184 @@
+package audit
+
+import (
+	"bytes"
+	"cmp"
+	"fmt"
+	"slices"
+
+	"fleet/node/fleet"
+)
+
+const (
+	maxPieces   = 2 * SegmentLines // bounds the memory for a file that is damaged throughout
+	maxProblems = 100              // that are reported for one voter or export
+)
+
+// A span is a range of lines that a file must hold.
+type span struct {
+	fleet.AuditRange
+	hash  fleet.Digest // of the last line
+	known bool         // hash is set
+}
+
+// A chain locates damage in one file. It reduces the lines to pieces that are chained within
+// themselves, so an intact file of any size takes one piece per span.
+type chain struct {
+	spans []span // ascending
+
+	// original reports whether a line has its original hash, if that is known. It only locates
+	// the start of a recomputed chain; the hashes of the spans detect it.
+	original func(seq uint64, hash fleet.Digest) (same, known bool)
+
+	line     int // the number of the last line that was added
+	pieces   []piece
+	overflow bool
+	problems []fleet.AuditProblem
+}
+
+type piece struct {
+	fleet.AuditRange     // zero for text that is not an audit line
+	line, lines      int // where it starts in the file, and its length
+	prev, hash       fleet.Digest
+	good, bad        uint64 // the first line that is not original is after good, and bad at the latest
+	cut              bool   // it is the beginning of an audit line
+	used             bool
+}
+
+func (p *piece) lineOf(seq uint64) int { return p.line + int(seq-p.First) }
+
+// add takes the next line of the file, without its line feed.
+func (c *chain) add(line []byte, complete bool) {
+	c.line++
+	seq := SeqOf(line)
+	prev, ok := PrevOf(line)
+	if !ok || !complete {
+		seq = 0
+	}
+	var p *piece
+	if n := len(c.pieces); n > 0 && c.pieces[n-1].line+c.pieces[n-1].lines == c.line {
+		p = &c.pieces[n-1]
+	}
+	edge := slices.ContainsFunc(c.spans, func(s span) bool { return seq == s.First || seq == s.Last+1 })
+	if p == nil || (seq == 0) != (p.First == 0) || seq != 0 && (edge || seq != p.Last+1 || prev != p.hash) {
+		if c.overflow = c.overflow || len(c.pieces) == maxPieces; c.overflow {
+			return
+		}
+		const opening = `{"Seq":`
+		cut := len(line) > 0 && bytes.HasPrefix([]byte(opening), line[:min(len(line), len(opening))]) && (!complete || !bytes.HasSuffix(line, []byte(`"}`)))
+		c.pieces = append(c.pieces, piece{AuditRange: fleet.AuditRange{First: seq}, line: c.line, prev: prev, good: seq - 1, cut: cut})
+		p = &c.pieces[len(c.pieces)-1]
+	}
+	p.lines, p.Last, p.hash = p.lines+1, seq, fleet.Sum(line)
+	if seq != 0 && p.bad == 0 && c.original != nil {
+		if same, known := c.original(seq, p.hash); same {
+			p.good = seq
+		} else if known {
+			p.bad = seq
+		}
+	}
+}
+
+func (c *chain) report(line int, format string, args ...any) {
+	c.problems = append(c.problems, fleet.AuditProblem{Line: line, Message: fmt.Sprintf(format, args...)})
+}
+
+// finish fills in problems. It returns the hash of the line before the first span, if the file
+// proves it.
+func (c *chain) finish() (before fleet.Digest, known bool) {
+	if c.overflow {
+		c.report(c.pieces[1].line, "damaged throughout: the chain breaks here and in over %d other places", maxPieces-2)
+		return before, false
+	}
+	after := len(c.pieces)
+	for _, s := range slices.Backward(c.spans) {
+		before, known, after = c.follow(s, after)
+	}
+	for _, p := range c.pieces {
+		switch {
+		case p.used:
+		case p.First == 0:
+			c.report(p.line, "inserted: text that is not an audit line")
+		default:
+			c.report(p.line, "inserted: Seq %s does not belong here", p.AuditRange)
+		}
+	}
+	slices.SortStableFunc(c.problems, func(a, b fleet.AuditProblem) int { return cmp.Compare(a.Line, b.Line) })
+	return before, known
+}
+
+// follow walks a span backwards, because each line vouches for the one before it. after is the
+// index of the piece that holds the next line.
+func (c *chain) follow(s span, after int) (_ fleet.Digest, proven bool, first int) {
+	want, known, proven := s.hash, s.known, true
+	for seq := s.Last; seq >= s.First; {
+		i := c.find(s.First, seq, want, after)
+		if i < 0 || c.pieces[i].Last < seq {
+			lost := fleet.AuditRange{First: s.First, Last: seq}
+			if i >= 0 {
+				lost.First = c.pieces[i].Last + 1
+			}
+			c.reportLost(lost, i, after)
+			seq, known = lost.First-1, false
+			continue
+		}
+		p := &c.pieces[i]
+		p.used = true
+		if p.Last > seq {
+			c.report(p.lineOf(seq+1), "inserted: Seq %s appears twice", fleet.AuditRange{First: seq + 1, Last: p.Last})
+			known = false
+		}
+		if i > after {
+			moved := p
+			if c.pieces[after].lines < p.lines {
+				moved = &c.pieces[after]
+			}
+			c.report(moved.line, "reordered: Seq %s is out of place", moved.AuditRange)
+		}
+		differs, edited := known && p.hash != want, p.bad != 0 && p.bad <= seq
+		switch {
+		case edited && p.bad < seq:
+			c.report(p.lineOf(p.good+1), "edited: the first change is at Seq %s, and the chain was recomputed up to Seq %d",
+				fleet.AuditRange{First: p.good + 1, Last: p.bad}, seq)
+		case edited || differs && proven:
+			c.report(p.lineOf(seq), "edited: Seq %d does not match its hash", seq)
+		case differs && p.good != seq:
+			c.report(p.lineOf(seq), "possibly edited: Seq %d does not match the hash in the next line, which was edited", seq)
+		}
+		seq, want, known, proven, after = p.First-1, p.prev, true, !edited && !differs, i
+	}
+	return want, known && proven, after
+}
+
+// find returns the unused piece that holds line seq or else ends closest before it, or -1.
+func (c *chain) find(first, seq uint64, want fleet.Digest, after int) int {
+	best := -1
+	for i := range c.pieces {
+		switch p := &c.pieces[i]; {
+		case p.used || p.First < first || p.First > seq:
+		case p.Last == seq && p.hash == want:
+			return i
+		case best < 0, min(p.Last, seq) > c.pieces[best].Last, p.Last >= seq && i < after:
+			best = i
+		}
+	}
+	return best
+}
+
+// reportLost explains lines that no piece holds. They belong between two pieces.
+func (c *chain) reportLost(lost fleet.AuditRange, before, after int) {
+	if i := after - 1; i >= 0 && i != before && !c.pieces[i].used && (c.pieces[i].First == 0 || c.pieces[i].lines == 1) {
+		p := &c.pieces[i]
+		if p.used = true; p.cut {
+			c.report(p.line, "truncated: Seq %s is incomplete", lost)
+		} else {
+			c.report(p.line, "edited: this should be Seq %s", lost)
+		}
+		return
+	}
+	if after == len(c.pieces) {
+		c.report(c.line+1, "removed: Seq %s is missing at the end of the file", lost)
+	} else {
+		c.report(c.pieces[after].line, "removed: Seq %s is missing before this line", lost)
+	}
+}

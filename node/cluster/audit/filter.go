@@ -1,0 +1,159 @@
+package audit
+
+import (
+	"bytes"
+	"encoding/json"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"fleet/node/fleet"
+)
+
+// maxFilterValues bounds the work for each line.
+const maxFilterValues = 1000
+
+// A filter matches lines. It is not safe for concurrent use.
+type filter struct {
+	tests []func(r *fleet.AuditRecord) bool
+
+	// A line is decoded only if, in lower case, it contains one needle of each list.
+	needles [][][]byte
+	lower   []byte
+}
+
+func newFilter(req *fleet.ListAuditRequest, hostIDs func(name string) []fleet.NodeID) (*filter, error) {
+	if req.Limit < 0 {
+		return nil, fleet.Errorf(fleet.Invalid, "the limit must not be negative")
+	}
+	if len(slices.Concat(req.Operators, req.Actions, req.Kinds, req.Outcomes, req.Hosts, req.Targets, req.Addresses)) > maxFilterValues {
+		return nil, fleet.Errorf(fleet.Invalid, "the filters have more than %d values", maxFilterValues)
+	}
+	f, hosts, same := new(filter), slices.Clone(req.Hosts), strings.EqualFold
+	for _, name := range req.Hosts {
+		for _, id := range hostIDs(name) { // the host may have had another name
+			hosts = append(hosts, string(id))
+		}
+	}
+	f.anyOf(req.Operators, func(r *fleet.AuditRecord, v string) bool {
+		return same(string(r.Operator), v) || same(string(r.Parent), v)
+	})
+	f.anyOf(req.Actions, func(r *fleet.AuditRecord, v string) bool { return same(r.Action, v) })
+	f.anyOf(req.Kinds, func(r *fleet.AuditRecord, v string) bool { return same(string(r.Kind), v) })
+	f.anyOf(req.Outcomes, func(r *fleet.AuditRecord, v string) bool { return same(r.Outcome, v) })
+	f.anyOf(req.Targets, func(r *fleet.AuditRecord, v string) bool {
+		return hasTarget(r.Target, v) || strings.Contains(strings.ToLower(r.Detail["Request"]), `"name":"`+strings.ToLower(v)+`"`) // a lease's target is its key
+	})
+	f.anyOf(hosts, func(r *fleet.AuditRecord, v string) bool {
+		return slices.ContainsFunc(r.Hosts, func(h fleet.AuditHost) bool { return same(string(h.ID), v) || same(h.Name, v) }) ||
+			r.Kind == fleet.AuditDenial && hasTarget(r.Target, v) // a denied request names hosts as it was typed
+	})
+	if req.Text != "" {
+		f.anyOf([]string{strings.ToLower(req.Text)}, hasText)
+	}
+	if req.Brief {
+		f.tests = append(f.tests, func(r *fleet.AuditRecord) bool {
+			return r.Kind != fleet.AuditEvent || r.Action == fleet.ActionEndCommand || r.Action == fleet.ActionExecution
+		})
+	}
+	return f, f.addAddresses(req.Addresses)
+}
+
+// anyOf requires that one of the values matches. A line can match a value only if it contains it.
+func (f *filter) anyOf(values []string, matches func(r *fleet.AuditRecord, value string) bool) {
+	if len(values) == 0 {
+		return
+	}
+	f.tests = append(f.tests, func(r *fleet.AuditRecord) bool {
+		return slices.ContainsFunc(values, func(v string) bool { return matches(r, v) })
+	})
+	needles := make([][]byte, len(values))
+	for i, v := range values {
+		for part := range strings.FieldsFuncSeq(v, func(r rune) bool { return r < ' ' || r > '~' || r == '"' || r == '\\' }) {
+			if len(part) > len(needles[i]) { // JSON writes these characters as they are
+				needles[i] = []byte(strings.ToLower(part))
+			}
+		}
+	}
+	f.needles = append(f.needles, needles)
+}
+
+// ParseAddress reads an IP address or a CIDR range. It ignores a port.
+func ParseAddress(text string) (netip.Prefix, error) {
+	if p, err := netip.ParsePrefix(text); err == nil {
+		return p, nil
+	}
+	ip, err := netip.ParseAddr(strings.Trim(text, "[]"))
+	if withPort, portErr := netip.ParseAddrPort(text); portErr == nil {
+		ip, err = withPort.Addr(), nil
+	}
+	if err != nil {
+		return netip.Prefix{}, fleet.Errorf(fleet.Invalid, "invalid address %.80q: expected an IP address or a CIDR range", text)
+	}
+	return netip.PrefixFrom(ip.Unmap(), ip.Unmap().BitLen()), nil
+}
+
+func (f *filter) addAddresses(texts []string) (err error) {
+	ranges := make([]netip.Prefix, len(texts))
+	for i, text := range texts {
+		if ranges[i], err = ParseAddress(text); err != nil {
+			return err
+		}
+	}
+	if len(ranges) > 0 {
+		f.needles = append(f.needles, [][]byte{[]byte(`"address":`)})
+		f.tests = append(f.tests, func(r *fleet.AuditRecord) bool {
+			from, err := ParseAddress(r.Address)
+			return err == nil && slices.ContainsFunc(ranges, func(p netip.Prefix) bool { return p.Contains(from.Addr()) })
+		})
+	}
+	return nil
+}
+
+// hasTarget reports whether a target, or one of a list of targets, is want or is below that path.
+func hasTarget(target, want string) bool {
+	target, want = strings.ToLower(target), strings.ToLower(want)
+	if _, err := fleet.ParseCommandID(target); target == want || err == nil && len(want) >= 8 && strings.HasPrefix(target, want) {
+		return true
+	}
+	for name := range strings.FieldsFuncSeq(target, func(r rune) bool { return r == ' ' || r == ',' || r == '\n' }) {
+		if name == want || strings.HasPrefix(name, strings.TrimSuffix(want, "/")+"/") {
+			return true
+		}
+	}
+	return false
+}
+
+func hasText(r *fleet.AuditRecord, lower string) bool {
+	values := []string{string(r.Kind), r.Action, r.Outcome, string(r.Operator), string(r.Parent), r.Address, r.Target, string(r.Voter)}
+	for _, h := range r.Hosts {
+		values = append(values, string(h.ID), h.Name)
+	}
+	for _, m := range []map[string]string{r.Detail, r.Parameters} {
+		for _, v := range m {
+			values = append(values, v)
+		}
+	}
+	return slices.ContainsFunc(values, func(v string) bool { return strings.Contains(strings.ToLower(v), lower) })
+}
+
+func (f *filter) match(line []byte) (bool, error) {
+	if len(f.needles) > 0 {
+		f.lower = append(f.lower[:0], line...)
+		for i, b := range f.lower {
+			if 'A' <= b && b <= 'Z' {
+				f.lower[i] = b + 'a' - 'A'
+			}
+		}
+	}
+	for _, list := range f.needles {
+		if !slices.ContainsFunc(list, func(needle []byte) bool { return bytes.Contains(f.lower, needle) }) {
+			return false, nil
+		}
+	}
+	var r fleet.AuditRecord
+	if err := json.Unmarshal(line, &r); err != nil {
+		return false, err
+	}
+	return !slices.ContainsFunc(f.tests, func(test func(*fleet.AuditRecord) bool) bool { return !test(&r) }), nil
+}

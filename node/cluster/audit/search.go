@@ -1,0 +1,149 @@
+package audit
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"fleet/node/fleet"
+	"fleet/raftfsm/state"
+)
+
+var errStopRead = errors.New("stop reading")
+
+// Between returns the lines of a period up to line head. Missing lines at either edge are
+// included, because their time is unknown. First exceeds Last if there are none.
+func (s *Store) Between(ctx context.Context, p fleet.AuditPeriod, head uint64) (r fleet.AuditRange, err error) {
+	r = fleet.AuditRange{First: s.Start(), Last: head}
+	if !p.Since.IsZero() {
+		var before uint64
+		before, _, err = s.around(ctx, p.Since, head)
+		r.First = max(r.First, before+1)
+	}
+	if !p.Until.IsZero() && err == nil {
+		_, r.Last, err = s.around(ctx, p.Until, head)
+		r.Last--
+	}
+	return r, err
+}
+
+// around returns the last line before a time, or 0, and the first line from then on, or head+1.
+func (s *Store) around(ctx context.Context, t time.Time, head uint64) (before, from uint64, err error) {
+	want, from := t.UTC().Format(fleet.AuditTimeLayout), head+1
+	err = s.Read(ctx, s.Seek(t), head, func(seq uint64, line []byte) error {
+		switch at := TimeOf(line); {
+		case at >= want:
+			from = seq
+			return errStopRead
+		case at != "":
+			before = seq
+		}
+		return nil
+	})
+	if errors.Is(err, errStopRead) {
+		err = nil
+	}
+	return before, from, err
+}
+
+// walk is Read that also reports the lines that this voter lacks.
+func (s *Store) walk(ctx context.Context, r fleet.AuditRange, missing func(fleet.AuditRange), each func(seq uint64, line []byte) error) error {
+	next := r.First
+	err := s.Read(ctx, r.First, r.Last, func(seq uint64, line []byte) error {
+		if seq > next {
+			missing(fleet.AuditRange{First: next, Last: seq - 1})
+		}
+		next = seq + 1
+		return each(seq, line)
+	})
+	if err == nil && next <= r.Last {
+		missing(fleet.AuditRange{First: next, Last: r.Last})
+	}
+	return err
+}
+
+// linkCheck finds the first break in ascending lines, of which some may be missing.
+type linkCheck struct {
+	seq     uint64       // of the last line
+	hash    fleet.Digest // of the last line
+	damaged uint64
+}
+
+func (l *linkCheck) add(seq uint64, line []byte) {
+	if prev, ok := PrevOf(line); !ok {
+		l.fail(seq)
+	} else if l.seq != 0 && l.seq == seq-1 && prev != l.hash {
+		l.fail(l.seq)
+	}
+	l.seq, l.hash = seq, fleet.Sum(line)
+}
+
+func (l *linkCheck) fail(seq uint64) {
+	if l.damaged == 0 {
+		l.damaged = seq
+	}
+}
+
+// Search calls each for the lines up to head that match a request, oldest first. It holds one
+// segment in memory. hostIDs returns the hosts that now have a name.
+func (s *Store) Search(ctx context.Context, req *fleet.ListAuditRequest, head state.Audit, hostIDs func(name string) []fleet.NodeID,
+	each func(line []byte) error) (*fleet.ListAuditResult, error) {
+	f, err := newFilter(req, hostIDs)
+	if err != nil {
+		return nil, err
+	}
+	r, err := s.Between(ctx, req.Period, head.Seq)
+	if err != nil {
+		return nil, err
+	}
+	result := new(fleet.ListAuditResult)
+	if req.Limit > 0 {
+		if r.First, result.More, err = s.newest(ctx, r, f, req.Limit); err != nil {
+			return nil, err
+		}
+	}
+	if start := s.Start(); r.First == start && (start > 1 || !req.Period.Since.IsZero()) {
+		k, _ := place(start)
+		result.Oldest = s.began(k)
+	}
+	var links linkCheck
+	err = s.walk(ctx, r, func(gap fleet.AuditRange) {
+		if result.MissingLines += gap.Last + 1 - gap.First; len(result.Missing) < 10 {
+			result.Missing = append(result.Missing, gap)
+		}
+	}, func(seq uint64, line []byte) error {
+		links.add(seq, line)
+		ok, err := f.match(line)
+		if err != nil || seq == head.Seq && links.hash != head.Hash {
+			links.fail(seq)
+		}
+		if !ok {
+			return nil
+		}
+		return each(line)
+	})
+	result.Damaged = links.damaged
+	return result, err
+}
+
+// newest returns where the last limit matches of a range start, and whether there are more.
+func (s *Store) newest(ctx context.Context, r fleet.AuditRange, f *filter, limit int) (first uint64, more bool, err error) {
+	for _, k := range slices.Backward(s.Segments()) {
+		var found []uint64
+		err := s.Read(ctx, max(r.First, FirstLine(k)), min(r.Last, FirstLine(k+1)-1), func(seq uint64, line []byte) error {
+			if ok, _ := f.match(line); ok { // Search reports damage
+				found = append(found, seq)
+			}
+			return nil
+		})
+		if err != nil {
+			return 0, false, err
+		}
+		if len(found) > limit {
+			return found[len(found)-limit-1] + 1, true, nil
+		}
+		limit -= len(found)
+	}
+	return r.First, false, nil
+}

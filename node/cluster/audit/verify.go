@@ -1,0 +1,168 @@
+package audit
+
+import (
+	"bufio"
+	"bytes"
+	"compress/gzip"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"unicode/utf16"
+	"unicode/utf8"
+
+	"fleet/node/fleet"
+)
+
+// maxExportLine is the size of the longest line of an export, which is the checkpoint.
+const maxExportLine = 256 << 10
+
+// An ExportReport says what an export holds. Anyone can create a fleet and sign an export, so
+// it proves nothing until FleetId is compared with a known one.
+type ExportReport struct {
+	FleetId fleet.ID           `json:"FleetId,omitempty"` // empty without a valid checkpoint
+	Signers []fleet.NodeID     `json:"Signers,omitempty"`
+	Seq     fleet.AuditRange   `json:"Seq,omitzero"`
+	Gaps    []fleet.AuditRange `json:"Gaps,omitempty"` // declared by the signers
+	Lines   int                `json:"Lines"`
+	From    string             `json:"From,omitempty"` // the time of the first line
+	To      string             `json:"To,omitempty"`   // and of the last
+
+	UTF16        bool                 `json:"UTF16,omitempty"` // the file was converted, which can change its text
+	Problems     []fleet.AuditProblem `json:"Problems,omitempty"`
+	MoreProblems int                  `json:"MoreProblems,omitempty"`
+}
+
+// VerifyExport reads an export in bounded memory. It accepts gzip, UTF-16, a byte order mark,
+// CRLF and blank lines. Damage is in the report; an error means that r could not be read.
+func VerifyExport(r io.Reader) (*ExportReport, error) {
+	report := new(ExportReport)
+	in, err := decodeExport(r, report)
+	if err != nil {
+		return nil, err
+	}
+	var c chain
+	for more := true; more; {
+		line, err := in.ReadSlice('\n')
+		for errors.Is(err, bufio.ErrBufferFull) {
+			line = []byte("too long")
+			_, err = in.ReadSlice('\n')
+		}
+		if more = err == nil; !more && err != io.EOF {
+			return nil, fmt.Errorf("after line %d: %w", c.line, err)
+		}
+		if c.line == 0 {
+			line = bytes.TrimPrefix(line, []byte("\ufeff"))
+		}
+		switch text := bytes.TrimRight(line, "\r\n"); {
+		case len(line) == 0:
+		case len(text) == 0:
+			c.line++
+		case c.spans == nil:
+			if c.line++; !report.begin(&c, text) {
+				return report, nil
+			}
+		default:
+			c.add(text, true)
+			if report.Lines, report.To = report.Lines+1, TimeOf(text); report.Lines == 1 {
+				report.From = report.To
+			}
+		}
+	}
+	if c.spans == nil {
+		c.report(1, "no checkpoint: the file is empty")
+	}
+	c.finish()
+	report.Problems, report.MoreProblems = c.problems[:min(len(c.problems), maxProblems)], max(0, len(c.problems)-maxProblems)
+	return report, nil
+}
+
+// begin reads the checkpoint, and reports whether it is valid.
+func (report *ExportReport) begin(c *chain, line []byte) bool {
+	const opening = `{"Checkpoint":`
+	p, spans, signers, err := parseCheckpoint(line)
+	switch {
+	case SeqOf(line) != 0:
+		err = errors.New(`no checkpoint: the first line was removed, or "fleet audit export" did not write this file`)
+	case !bytes.HasPrefix(line, []byte(opening)):
+		err = errors.New("no checkpoint: this is not an audit export, or it was reformatted, or compressed with something other than gzip")
+	}
+	if err != nil {
+		report.Problems = []fleet.AuditProblem{{Line: c.line, Message: err.Error()}}
+		return false
+	}
+	report.FleetId, report.Signers, report.Seq, report.Gaps = p.FleetId, signers, p.Seq, p.Gaps
+	c.spans = spans
+	c.original = func(seq uint64, hash fleet.Digest) (same, known bool) {
+		at := p.mark(seq)
+		known = at >= 0 && at < len(p.Marks) && p.Marks[at] != '-'
+		return known && strings.HasPrefix(p.Marks[at:], markOf(hash)), known
+	}
+	return true
+}
+
+func decodeExport(r io.Reader, report *ExportReport) (*bufio.Reader, error) {
+	in := bufio.NewReader(r)
+	start, err := in.Peek(2)
+	if string(start) == "\x1f\x8b" {
+		var z *gzip.Reader
+		if z, err = gzip.NewReader(in); err != nil {
+			return nil, fmt.Errorf("damaged gzip file: %w", err)
+		}
+		in = bufio.NewReader(gzipReader{z})
+		start, err = in.Peek(2)
+	}
+	if err != nil && err != io.EOF {
+		return nil, err
+	}
+	r = in
+	if order := map[string]binary.ByteOrder{"\xff\xfe": binary.LittleEndian, "\xfe\xff": binary.BigEndian}[string(start)]; order != nil {
+		r, report.UTF16 = &utf16Reader{in: in, order: order}, true
+	}
+	return bufio.NewReaderSize(r, maxExportLine), nil
+}
+
+// utf16Reader converts UTF-16 to UTF-8.
+type utf16Reader struct {
+	in    io.Reader
+	order binary.ByteOrder
+	unit  [2]byte
+	high  rune   // the first half of a surrogate pair
+	text  []byte // converted, but not yet read
+}
+
+func (u *utf16Reader) Read(b []byte) (int, error) {
+	for len(u.text) < len(b) {
+		if _, err := io.ReadFull(u.in, u.unit[:]); err != nil {
+			if err != io.EOF && err != io.ErrUnexpectedEOF {
+				return 0, err
+			} else if len(u.text) == 0 {
+				return 0, io.EOF
+			}
+			break
+		}
+		switch r := rune(u.order.Uint16(u.unit[:])); {
+		case u.high != 0:
+			u.text, u.high = utf8.AppendRune(u.text, utf16.DecodeRune(u.high, r)), 0
+		case utf16.IsSurrogate(r):
+			u.high = r
+		default:
+			u.text = utf8.AppendRune(u.text, r)
+		}
+	}
+	n := copy(b, u.text)
+	u.text = append(u.text[:0], u.text[n:]...)
+	return n, nil
+}
+
+// gzipReader names the cause of errors such as "unexpected EOF".
+type gzipReader struct{ z io.Reader }
+
+func (g gzipReader) Read(b []byte) (int, error) {
+	n, err := g.z.Read(b)
+	if err != nil && err != io.EOF {
+		err = fmt.Errorf("damaged gzip file: %w", err)
+	}
+	return n, err
+}
