@@ -9,7 +9,23 @@ import (
 
 // checkAudit has a voter check its audit trail.
 func (m *member) checkAudit(ctx context.Context, voter fleet.NodeID, req *rpc.CheckAuditRequest) (*rpc.CheckAuditResponse, error) {
-	return rpc.Call[rpc.CheckAuditRequest, rpc.CheckAuditResponse](ctx, m.rpc, rpc.QuorumHost(voter), rpc.MethodCheckAudit, req)
+	return m.audit.CheckOn(ctx, voter, m.key, req)
 }
 
-func (h quorumHalf) auditCheckParts() []namedPart { return nil }
+func (h quorumHalf) auditCheckParts() []namedPart {
+	return []namedPart{{"audit checks", auditChecks{h}}}
+}
+
+// auditChecks answers other voters' requests to check the audit trail.
+type auditChecks struct{ h quorumHalf }
+
+func (auditChecks) Run(ctx context.Context) error {
+	<-ctx.Done()
+	return nil
+}
+
+func (a auditChecks) Answer(s *rpc.Server) {
+	rpc.Handle(s, rpc.MethodCheckAudit, rpc.Whoever(func(ctx context.Context, req *rpc.CheckAuditRequest) (*rpc.CheckAuditResponse, error) {
+		return a.h.checkAudit(ctx, a.h.ID(), req)
+	}))
+}
