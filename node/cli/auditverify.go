@@ -1,0 +1,198 @@
+package cli
+
+import (
+	"fmt"
+	"io"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/fleet"
+	"fleet/node/operator"
+	"fleet/node/operator/audit"
+)
+
+func (e *env) auditExport(c *cli.Context) error {
+	for _, f := range auditRejectedFlags() {
+		if name := f.Names()[0]; c.IsSet(name) {
+			return usagef("an export cannot be filtered with --%s: leaving out lines would break the hash chain", name).
+				WithHint("limit it with --since and --until, or use: fleet audit ls -o json")
+		}
+	}
+	period, err := e.auditPeriod(c)
+	if err != nil {
+		return err
+	}
+	api, end, err := e.connectWithin(c)
+	if err != nil {
+		return err
+	}
+	defer end()
+	var report *audit.Report
+	switch path := c.Args().First(); {
+	case c.Args().Present() && path != "-":
+		report, err = audit.ExportFile(c.Context, api, period, path)
+	case e.outTTY:
+		report, err = audit.Export(c.Context, api, period, &escapeWriter{w: e.out})
+	default:
+		report, err = audit.Export(c.Context, api, period, e.out)
+	}
+	if err != nil {
+		return err
+	}
+	e.say(fmt.Sprintf("exported %s of fleet %s, from %s to %s", count(report.Lines, "line"), report.FleetId, auditDate(report.From), auditDate(report.To)))
+	return e.auditGaps(report)
+}
+
+func (e *env) auditGaps(report *audit.Report) error {
+	if len(report.Gaps) == 0 {
+		return nil
+	}
+	e.warningLines([]fleet.Warning{{Message: "the export lacks Seq " + auditRanges(report.Gaps) + ", which the voter did not have; the checkpoint declares this"}})
+	return exitError(ExitPart)
+}
+
+func (e *env) auditVerify(c *cli.Context) error {
+	if c.Args().Present() {
+		return e.auditVerifyFile(c, c.Args().First())
+	}
+	if c.IsSet("fleet-id") {
+		return usagef("--fleet-id requires FILE")
+	}
+	api, end, err := e.connectWithin(c)
+	if err != nil {
+		return err
+	}
+	defer end()
+	found, err := api.VerifyAudit(c.Context)
+	if err != nil {
+		return err
+	}
+	names := map[string][]string{} // of voters, by status
+	var problems []fleet.AuditProblem
+	t := newTable("VOTER", "STATUS", "SEQ")
+	for _, v := range found.Voters {
+		names[v.Status], problems = append(names[v.Status], v.Name), append(problems, v.Problems...)
+		lines := ""
+		if v.First != 0 {
+			lines = fleet.AuditRange{First: v.First, Last: found.Last}.String()
+		}
+		t.add(v.Name, v.Status, lines)
+	}
+	err = e.print(c, result{value: found, names: names[fleet.AuditIntact], table: func(w io.Writer) {
+		t.write(w)
+		for _, v := range found.Voters {
+			if v.Reason != "" {
+				fmt.Fprintln(w, escapeCell(v.Name+": "+v.Reason))
+			}
+			writeAuditProblems(w, v.Name+": ", v.Problems, v.MoreProblems)
+		}
+	}})
+	switch {
+	case err != nil:
+		return err
+	case len(names[fleet.AuditDiffers]) > 0:
+		return fleet.Errorf(fleet.Conflict, "the voters have different audit trails").
+			WithHint("keep a copy of each voter's data directory, then replace the voter that disagrees with the others: fleet quorum replace --help")
+	case len(problems) > 0:
+		hint := "keep a copy of each damaged file as evidence, then delete it: the voter restores it within a minute"
+		if slices.ContainsFunc(problems, func(p fleet.AuditProblem) bool { return !p.Repairable }) {
+			hint = "keep a copy of each damaged file as evidence, but do not delete it: for some, no voter that answered has an intact copy. " +
+				"Bring offline voters back and verify again, or restore the files from a file backup"
+		}
+		return fleet.Errorf(fleet.Conflict, "the audit trail is damaged on %s", strings.Join(names[fleet.AuditDamaged], ", ")).WithHint("%s", hint)
+	case len(found.Voters) == 0 || len(names[fleet.AuditIntact]) < len(found.Voters):
+		e.warningLines([]fleet.Warning{{Message: "not verified: " + strings.Join(names[fleet.AuditUnknown], ", "), Remedy: "check the voters with: fleet quorum ls"}})
+		return exitError(ExitSome)
+	}
+	return nil
+}
+
+func writeAuditProblems(w io.Writer, prefix string, problems []fleet.AuditProblem, more int) {
+	for _, p := range problems {
+		if p.Line > 0 {
+			p.File += fmt.Sprint(":", p.Line)
+		}
+		fmt.Fprintln(w, escapeCell(prefix+p.File+": "+p.Message))
+	}
+	if more > 0 {
+		fmt.Fprintln(w, escapeCell(prefix+count(more, "more problem")))
+	}
+}
+
+// auditAnchor returns the fleet that must have signed an export and where that is known from,
+// or nothing.
+func (e *env) auditAnchor(c *cli.Context) (id fleet.ID, source string, err error) {
+	if c.IsSet("fleet-id") {
+		if id, err = audit.ParseFleet(c.String("fleet-id")); err != nil {
+			return "", "", usagef("--fleet-id: %s", err)
+		}
+		return id, "--fleet-id", nil
+	}
+	cred, _, err := e.credential(c)
+	if isNoCredential(err) && !c.IsSet("credential") && !c.IsSet("context") {
+		return "", "", nil
+	}
+	return cred.Fleet, "your credential", err
+}
+
+func (e *env) auditVerifyFile(c *cli.Context, path string) error {
+	expected, source, err := e.auditAnchor(c)
+	if err != nil {
+		return err
+	}
+	e.sent = true // what is wrong from here on is wrong with the file
+	in := e.in
+	if path != "-" {
+		f, err := os.Open(path)
+		if err != nil {
+			return err
+		}
+		defer f.Close()
+		in = f
+	}
+	report, err := audit.Verify(in, expected)
+	if err != nil {
+		return fmt.Errorf("read %s: %w", path, err)
+	}
+	for i := range report.Problems {
+		report.Problems[i].File = path
+	}
+	var intact []string
+	if len(report.Problems) == 0 {
+		intact = []string{path}
+	}
+	if err := e.print(c, result{value: report, names: intact, table: func(w io.Writer) {
+		if writeAuditProblems(w, "", report.Problems, report.MoreProblems); intact == nil {
+			return
+		}
+		status, origin := fleet.AuditIntact, "matches "+source
+		if !report.Anchored {
+			status, origin = "consistent, but its origin is not verified", "as the file claims"
+		}
+		properties(w, "status", status, "fleet", fmt.Sprintf("%s (%s)", report.FleetId, origin),
+			"signed by", strings.Join(operator.Map(report.Signers, fleet.NodeID.String), ", "),
+			"lines", fmt.Sprintf("%d (Seq %s)", report.Lines, report.Seq), "gaps", auditRanges(report.Gaps),
+			"first", auditDate(report.From), "last", auditDate(report.To))
+	}}); err != nil {
+		return err
+	}
+	if intact == nil {
+		hint := "do not rely on it; export the period again, and compare the two files"
+		if expected != "" && report.FleetId != "" && !report.Anchored {
+			hint = "the expected fleet is that of " + source + "; to check another fleet's export, pass its ID with --fleet-id"
+		} else if report.UTF16 {
+			hint = "the file is UTF-16, and PowerShell's > can change non-ASCII text; write it with: fleet audit export FILE"
+		}
+		return fleet.Errorf(fleet.Conflict, "%s does not verify", path).WithHint("%s", hint)
+	}
+	if !report.Anchored {
+		e.warningLines([]fleet.Warning{{
+			Message: "anyone can create a fleet and sign an export; this one was not compared with a fleet that you know",
+			Remedy:  "get the fleet ID from a source that you trust (\"fleet whoami\" shows it), and pass it with --fleet-id",
+		}})
+	}
+	return e.auditGaps(report)
+}

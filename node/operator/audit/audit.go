@@ -1,0 +1,117 @@
+// Package audit searches, exports and verifies the audit trail for an operator.
+package audit
+
+import (
+	"bufio"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"strings"
+
+	"fleet/node/api/client"
+	trail "fleet/node/cluster/audit"
+	"fleet/node/fleet"
+)
+
+// List calls each with the matching lines, oldest first. line is valid only during the call.
+func List(ctx context.Context, api *client.Client, req fleet.ListAuditRequest, each func(r *fleet.AuditRecord, line []byte) error) (*fleet.ListAuditResult, error) {
+	return api.ListAudit(ctx, req, func(line []byte) error {
+		var r fleet.AuditRecord
+		if err := json.Unmarshal(line, &r); err != nil {
+			return fmt.Errorf("response to ListAudit: %w", err)
+		}
+		return each(&r, line)
+	})
+}
+
+// Export writes the lines of a period with their checkpoint, and verifies what it writes.
+func Export(ctx context.Context, api *client.Client, period fleet.AuditPeriod, to io.Writer) (*Report, error) {
+	r, w := io.Pipe()
+	done := make(chan struct{})
+	var failed error
+	go func() {
+		defer close(done)
+		out := bufio.NewWriterSize(io.MultiWriter(to, w), 32<<10)
+		failed = api.ExportAudit(ctx, fleet.ExportAuditRequest{Period: period}, func(line []byte) error {
+			_, _ = out.Write(line) // WriteByte returns the same error
+			return out.WriteByte('\n')
+		})
+		if failed == nil {
+			failed = out.Flush()
+		}
+		_ = w.Close() // it has no error
+	}()
+	report, err := Verify(r, api.Fleet())
+	_ = r.Close() // it has no error
+	<-done
+	switch {
+	case failed != nil && !errors.Is(failed, io.ErrClosedPipe):
+		return nil, failed
+	case err != nil:
+		return nil, err
+	case len(report.Problems) > 0:
+		return nil, fleet.Errorf(fleet.Conflict, "the export does not verify: line %d: %s", report.Problems[0].Line, report.Problems[0].Message).
+			WithHint("old lines may have expired meanwhile: try again, then run \"fleet audit verify\"")
+	}
+	return report, nil
+}
+
+// ExportFile is Export to a new file. It leaves no file after an error.
+func ExportFile(ctx context.Context, api *client.Client, period fleet.AuditPeriod, path string) (*Report, error) {
+	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	if errors.Is(err, fs.ErrExist) {
+		return nil, fleet.Errorf(fleet.Conflict, "%s already exists", path).WithHint("choose a new file name; existing files are never overwritten")
+	} else if err != nil {
+		return nil, err
+	}
+	report, err := Export(ctx, api, period, f)
+	if err == nil {
+		err = f.Sync()
+	}
+	if closeErr := f.Close(); err == nil {
+		err = closeErr
+	}
+	if err != nil {
+		_ = os.Remove(path) // what is left does not verify
+		return nil, err
+	}
+	return report, nil
+}
+
+// A Report is the result of verifying an export.
+type Report struct {
+	trail.ExportReport
+
+	// Anchored is set if the export is from the fleet that the caller expected. Without it,
+	// the export is only consistent with itself.
+	Anchored bool `json:"Anchored"`
+}
+
+// Verify checks an export without contacting a host. expected is the fleet that must have
+// signed it, or empty if that is not known.
+func Verify(r io.Reader, expected fleet.ID) (*Report, error) {
+	report, err := trail.VerifyExport(r)
+	if err != nil {
+		return nil, err
+	}
+	if expected != "" && report.FleetId != "" && report.FleetId != expected {
+		foreign := fleet.AuditProblem{Line: 1, Message: fmt.Sprintf("wrong fleet: the checkpoint is signed by fleet %s, not %s", report.FleetId, expected)}
+		report.Problems = append([]fleet.AuditProblem{foreign}, report.Problems...)
+	}
+	return &Report{*report, expected != "" && report.FleetId == expected}, nil
+}
+
+// ParseFleet reads a fleet ID, or the fingerprint of a root key, which has the same digits.
+func ParseFleet(text string) (fleet.ID, error) {
+	return fleet.ParseID(strings.ToLower(strings.Join(strings.FieldsFunc(text, func(r rune) bool { return strings.ContainsRune("-: \t\r\n", r) }), "")))
+}
+
+// CheckAddress reports whether text is a valid value of the address filter.
+func CheckAddress(text string) error {
+	_, err := trail.ParseAddress(text)
+	return err
+}
