@@ -63,10 +63,12 @@ func TestNotify(t *testing.T) {
 	w.succeeds(t, "run", "--all", "--", "true") // it is not reported
 	id, _ := w.succeeds(t, "run", "--all", "--notify", "hook", "--notify", "hook", "--detach", "--", "true")
 	expect("command-id", strings.TrimSpace(id))
+	w.succeeds(t, "command", "rerun", "last")
+	expect("command-id", w.newest(t))
 	w.succeeds(t, "run", "--all", "--notify", "hook", "--canary", "1", "--yes", "--", "true")
 	expect("status", "Success")
 	expect("command-id", w.newest(t))
-	until(`hook +ok +3 `, "notify", "ls")
+	until(`hook +ok +4 `, "notify", "ls")
 
 	down.Store(true)
 	w.succeeds(t, "run", "--all", "--notify", "hook", "--", "true")
@@ -89,6 +91,9 @@ func TestNotify(t *testing.T) {
 	w.succeeds(t, "notify", "put", "hook", "--webhook", server.URL, "--signing-key", "/key")
 	w.check(t, 0, ``, `notification hook cannot send`, "param", "rm", "/key")
 	w.check(t, 0, `hook +blocked `, `notification hook: .*/key`, "notify", "ls")
+
+	w.succeeds(t, "notify", "rm", "hook")
+	w.check(t, 0, ``, `notification hook was deleted`, "command", "rerun", strings.TrimSpace(id))
 }
 
 // TestNotificationsInFolders needs a fleet of its own, because it prunes.
