@@ -48,7 +48,8 @@ type castHeader struct {
 
 // recorder writes the recording of a session; one without a writer writes none.
 type recorder struct {
-	title string
+	title      string
+	transcript *Transcript
 
 	mu    sync.Mutex // guards all below, and the order of lines
 	w     io.Writer
@@ -59,6 +60,9 @@ type recorder struct {
 
 // write writes an event. It returns when the recording has taken it.
 func (r *recorder) write(code, data string) error {
+	if code == codeMark {
+		r.transcript.event(data)
+	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.writeLocked(code, data)
@@ -122,6 +126,7 @@ type stream struct {
 
 func (s *stream) write(b []byte) error {
 	if s.text {
+		s.transcribe(b)
 		if s.part != nil {
 			b = append(s.part, b...)
 			s.part = nil
@@ -139,12 +144,23 @@ func (s *stream) write(b []byte) error {
 		return nil
 	}
 	s.kept += len(b)
+	s.transcribe(b[:min(len(b), room)])
 	err := s.r.write(s.code, base64.StdEncoding.EncodeToString(b[:min(len(b), room)]))
 	if err == nil && len(b) > room {
 		name, _, _ := strings.Cut(s.code, ".")
 		err = s.r.write(codeMark, "only the first MiB of "+name+" is recorded")
 	}
 	return err
+}
+
+// transcribe omits stdin: syslog is not encrypted, and input may be typed or secret.
+func (s *stream) transcribe(b []byte) {
+	switch {
+	case s.code == codeShown:
+		s.r.transcript.output("terminal", b)
+	case !strings.HasPrefix(s.code, "stdin."):
+		s.r.transcript.output(s.code, b)
+	}
 }
 
 // wholeText is the length of b without a character that is not complete.

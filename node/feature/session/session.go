@@ -67,6 +67,9 @@ type Config struct {
 	Record io.Writer
 	Title  string // of the recording: who, where, as whom and why
 
+	// Transcript gets the output and events of the recording, but no input. It may be nil.
+	Transcript *Transcript
+
 	// Event gets one short line for each command, file and forwarded address.
 	Event func(line string)
 
@@ -121,7 +124,7 @@ func Serve(ctx context.Context, conn net.Conn, c Config) error {
 	defer conn.Close()
 	s := &session{
 		Config: c, places: make(chan struct{}, maxChannels), channels: map[*channel]struct{}{}, forwarded: map[string]bool{},
-		from: conn.RemoteAddr(), to: conn.LocalAddr(), began: time.Now(), record: recorder{title: c.Title, w: c.Record},
+		from: conn.RemoteAddr(), to: conn.LocalAddr(), began: time.Now(), record: recorder{title: c.Title, w: c.Record, transcript: c.Transcript},
 		result: Result{Ending: Closed, Code: -1},
 	}
 	channels, requests, err := s.handshake(ctx, conn)
