@@ -10,6 +10,7 @@ import (
 	"fleet/node/spec/association"
 	"fleet/node/spec/bind"
 	"fleet/node/spec/policy"
+	"fleet/node/spec/recording"
 	"fleet/raftfsm/state"
 )
 
@@ -19,8 +20,14 @@ type Catalog struct {
 	Active  []*Active // by name
 	Expires int64     // the stamp at which the first owner expires
 
-	changed   int64
-	baselines []fleet.DefinitionView
+	changed    int64
+	baselines  []fleet.DefinitionView
+	recordings []recordingPolicy // by name
+}
+
+type recordingPolicy struct {
+	assigned association.Recording
+	content  *fleet.RecordingPolicy
 }
 
 // Active is the revision of an association that hosts keep.
@@ -63,6 +70,13 @@ func NewCatalog(v state.View, eligible []fleet.NodeID) *Catalog {
 			c.baselines = Baselines(v)
 		}
 		c.Active = append(c.Active, a)
+	}
+	for _, d := range v.Definitions(fleet.RecordingPolicyType, "", "", 0) {
+		newest := d.Newest()
+		c.changed = max(c.changed, newest.Stamp)
+		if p, err := recording.Parse(v.DefinedContent(newest.Content)); err == nil { // a removal has no content
+			c.recordings = append(c.recordings, recordingPolicy{association.Recording{Name: d.Name, Version: newest.N, Auditors: p.Auditors, Syslog: p.Syslog}, p})
+		}
 	}
 	// A list from before an owner lost their permissions must count as older.
 	if changes := v.Appointments(); len(changes) > 0 && !c.Unused() {
@@ -116,9 +130,19 @@ func (a *Active) Selector(v state.View) func(*fleet.Node) bool {
 	}
 }
 
+// Recordings returns the recording policies that cover a host.
+func (c *Catalog) Recordings(n *fleet.Node) (all []association.Recording) {
+	for _, p := range c.recordings {
+		if recording.Covers(p.content, n.Labels) {
+			all = append(all, p.assigned)
+		}
+	}
+	return all
+}
+
 // List returns the associations of a host, and their jobs by digest.
 func (c *Catalog) List(v state.View, n *fleet.Node) (*association.List, map[fleet.Digest][]byte) {
-	list := &association.List{Fleet: v.Fleet().ID, Node: n.ID, Epoch: v.Trust().Epoch, Labels: n.Index, Changed: c.changed}
+	list := &association.List{Fleet: v.Fleet().ID, Node: n.ID, Epoch: v.Trust().Epoch, Labels: n.Index, Changed: c.changed, Recordings: c.Recordings(n)}
 	jobs := map[fleet.Digest][]byte{}
 	for _, a := range c.Active {
 		if !a.Selector(v)(n) {

@@ -13,6 +13,7 @@ import (
 	"slices"
 	"time"
 
+	"fleet/node/feature/inventory"
 	"fleet/node/fleet"
 	"fleet/node/lib/sleep"
 	"fleet/node/peer/rpc"
@@ -195,6 +196,10 @@ func (k *Keeper) adopt(list, held *association.List) {
 	if err = errors.Join(err, k.files.prune(keep)); err != nil {
 		k.log.Warn("list of associations not stored", "err", err)
 	}
+	if !sameRecordings(list.Recordings, held.Recordings) {
+		k.log.Info("recording policies updated", "policies", fmt.Sprint(list.Recordings))
+		k.inventory.Refresh(inventory.SessionPolicyType)
+	}
 	if !slices.Equal(list.Assignments, held.Assignments) {
 		k.log.Info("associations updated", "count", len(list.Assignments))
 	}
@@ -202,13 +207,7 @@ func (k *Keeper) adopt(list, held *association.List) {
 
 // agreed asks one voter after another, until k have returned the same list.
 func (k *Keeper) agreed(ctx context.Context, held *association.List) (list *association.List, by []fleet.NodeID, outvoted bool, err error) {
-	voters, need := slices.Clone(k.host.Voters()), k.host.Trust().K
-	k.mu.Lock()
-	// Those that answer heartbeats have an open connection. One that names another list comes first.
-	slices.SortStableFunc(voters, func(a, b fleet.NodeID) int {
-		return cmp.Or(k.dissent[b].Compare(k.dissent[a]), k.answered[b].Compare(k.answered[a]))
-	})
-	k.mu.Unlock()
+	voters, need := k.rankedVoters(), k.host.Trust().K
 	votes := map[fleet.Digest][]fleet.NodeID{}
 	for _, voter := range voters {
 		list, failure := k.ask(ctx, voter, held)
@@ -225,6 +224,18 @@ func (k *Keeper) agreed(ctx context.Context, held *association.List) (list *asso
 		err = errNoAgreement
 	}
 	return nil, nil, false, err
+}
+
+// rankedVoters returns the voters in the order in which to ask them.
+func (k *Keeper) rankedVoters() []fleet.NodeID {
+	voters := slices.Clone(k.host.Voters())
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	// Those that answer heartbeats have an open connection. One that names another list comes first.
+	slices.SortStableFunc(voters, func(a, b fleet.NodeID) int {
+		return cmp.Or(k.dissent[b].Compare(k.dissent[a]), k.answered[b].Compare(k.answered[a]))
+	})
+	return voters
 }
 
 // ask returns the list of one voter, unless that would take this host back.

@@ -28,6 +28,7 @@ type Quorum interface {
 	Read(ctx context.Context) (*state.Store, error)
 	Eligible(ctx context.Context) ([]fleet.NodeID, error)
 	Heard(node fleet.NodeID) presence.Seen
+	Presence(ctx context.Context) map[fleet.NodeID]presence.Seen
 	Live(seen presence.Seen) bool
 	QuorumRPC() *rpc.Client
 	Log(component string) *slog.Logger

@@ -7,6 +7,8 @@
 //
 // A change reaches the lists only after its rollout has passed. The rollout's command counts as
 // a run, and the host suspends the previous revision until the rollout has ended.
+//
+// The list also carries the recording policies that cover the host.
 package assignments
 
 import (
@@ -65,6 +67,8 @@ type Keeper struct {
 	fetch chan struct{} // a voter has another list
 	wake  chan struct{} // something may be due
 
+	confirming chan struct{} // holds a token during a confirmation
+
 	disk     sync.RWMutex // held to remove files, and shared to write a record
 	unstored bool         // the list is not on disk; only follow uses this
 
@@ -76,6 +80,7 @@ type Keeper struct {
 	busy       map[string]*activity
 	waiting    []string // due associations, in the order in which they start
 	reported   []inventory.Association
+	nextRound  *confirmation // nil if no session waits for one
 
 	answered  map[fleet.NodeID]time.Time // when each voter last answered a heartbeat
 	confirmed map[fleet.NodeID]time.Time // when each voter last named the list that this host has
@@ -88,7 +93,7 @@ type Keeper struct {
 func New(host Host, i Inventory) *Keeper {
 	k := &Keeper{
 		host: host, inventory: i, files: files{host.File("associations")}, log: host.Log("associations"),
-		fetch: make(chan struct{}, 1), wake: make(chan struct{}, 1),
+		fetch: make(chan struct{}, 1), wake: make(chan struct{}, 1), confirming: make(chan struct{}, 1),
 		busy: map[string]*activity{}, answered: map[fleet.NodeID]time.Time{}, confirmed: map[fleet.NodeID]time.Time{},
 		dissent: map[fleet.NodeID]time.Time{},
 	}

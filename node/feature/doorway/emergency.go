@@ -130,7 +130,8 @@ func (p *Part) serveEmergency(ctx context.Context, conn *transport.Conn, report 
 	defer end(nil)
 	defer context.AfterFunc(p.host.InFleet(), func() { end(errStopping) })()
 
-	r := p.begin(conn, report)
+	policy := p.policy.with(p.host.RecordingPolicies())
+	r := p.begin(conn, policy, report)
 	c := r.config()
 	c.Account, c.Event, c.Idle, c.Whole = account, r.event, emergencyIdle, emergencyWhole
 	c.Start = func(ctx context.Context, spec process.Spec) (process.Exit, error) {
@@ -143,8 +144,8 @@ func (p *Part) serveEmergency(ctx context.Context, conn *transport.Conn, report 
 	// A full disk may be the emergency, so the session outlives its recording.
 	var w *recordings.Writer
 	recorded := fleet.RecordedNo
-	if len(p.policy.Auditors) > 0 {
-		w = recordings.NewWriter(ctx, p.policy.Auditors, func(_ context.Context, n uint32, sealed []byte) error {
+	if len(policy.Auditors) > 0 {
+		w = recordings.NewWriter(ctx, policy.Auditors, func(_ context.Context, n uint32, sealed []byte) error {
 			if recorded == fleet.RecordedPartial {
 				return nil
 			}
@@ -157,6 +158,7 @@ func (p *Part) serveEmergency(ctx context.Context, conn *transport.Conn, report 
 		})
 		c.Record = w
 	}
+	endTranscript := r.transcribe(policy, &c)
 	if err := session.Serve(ctx, conn, c); err != nil {
 		c.Logger.Info("emergency session interrupted", "session", c.ID, "err", err)
 	}
@@ -166,5 +168,6 @@ func (p *Part) serveEmergency(ctx context.Context, conn *transport.Conn, report 
 			recorded = fleet.RecordedPartial
 		}
 	}
+	endTranscript()
 	r.finish(false, recorded)
 }

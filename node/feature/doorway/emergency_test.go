@@ -14,11 +14,13 @@ import (
 	"testing/synctest"
 	"time"
 
+	"fleet/node/feature/inventory"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/wire"
 	"fleet/node/peer/rpc"
 	"fleet/node/peer/rpc/rpctest"
+	"fleet/node/spec/association"
 	"fleet/node/system/process"
 	"fleet/node/transport"
 )
@@ -31,19 +33,22 @@ type testHost struct {
 	listener net.Listener
 	client   *rpc.Client
 	voterIDs []fleet.NodeID
+	policies []association.Recording
 }
 
-func (h *testHost) ID() fleet.NodeID                      { return h.host }
-func (h *testHost) Name() string                          { return "web1" }
-func (h *testHost) Key() identity.PrivateKey              { return identity.KeyFromSeed([32]byte{1}) }
-func (h *testHost) RootKey() fleet.PublicKey              { return h.root.Public() }
-func (h *testHost) File(name string) string               { return filepath.Join(h.dir, name) }
-func (h *testHost) InFleet() context.Context              { return h.inFleet }
-func (h *testHost) Listener(transport.Proto) net.Listener { return h.listener }
-func (h *testHost) Log(string) *slog.Logger               { return slog.New(slog.DiscardHandler) }
-func (h *testHost) Now() time.Time                        { return time.Now() }
-func (h *testHost) RPC() *rpc.Client                      { return h.client }
-func (h *testHost) Voters() []fleet.NodeID                { return h.voterIDs }
+func (h *testHost) ID() fleet.NodeID                           { return h.host }
+func (h *testHost) Name() string                               { return "web1" }
+func (h *testHost) Key() identity.PrivateKey                   { return identity.KeyFromSeed([32]byte{1}) }
+func (h *testHost) RootKey() fleet.PublicKey                   { return h.root.Public() }
+func (h *testHost) File(name string) string                    { return filepath.Join(h.dir, name) }
+func (h *testHost) InFleet() context.Context                   { return h.inFleet }
+func (h *testHost) Listener(transport.Proto) net.Listener      { return h.listener }
+func (h *testHost) Log(string) *slog.Logger                    { return slog.New(slog.DiscardHandler) }
+func (h *testHost) Now() time.Time                             { return time.Now() }
+func (h *testHost) RPC() *rpc.Client                           { return h.client }
+func (h *testHost) AddCollector(inventory.Collector)           {}
+func (h *testHost) RecordingPolicies() []association.Recording { return h.policies }
+func (h *testHost) Voters() []fleet.NodeID                     { return h.voterIDs }
 
 func (h *testHost) RunProcess(context.Context, process.Spec) (process.Exit, error) {
 	return process.Exit{}, net.ErrClosed
@@ -156,7 +161,7 @@ func TestSourceAndEventLimit(t *testing.T) {
 	p := NewPart(&testHost{dir: t.TempDir()}, Policy{})
 	toVoter, _ := net.Pipe()
 	for source, want := range map[string]string{"192.0.2.7:5": "192.0.2.7:5", "[fe80::1%a b]:5": "[fe80::1]:5", "": "via pipe"} {
-		r := p.begin(relayed{toVoter, source}, rpc.SessionReport{Summary: fleet.SessionSummary{CommandId: identity.Emergency{}.ID()}})
+		r := p.begin(relayed{toVoter, source}, Policy{}, rpc.SessionReport{Summary: fleet.SessionSummary{CommandId: identity.Emergency{}.ID()}})
 		for range 20 {
 			r.event(strings.Repeat("x", 2000))
 		}

@@ -11,18 +11,20 @@ import (
 	"net"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"time"
 
-	"filippo.io/age"
 	"golang.org/x/crypto/ssh"
 
 	"fleet/node/command/runcmd"
+	"fleet/node/feature/inventory"
 	"fleet/node/feature/recordings"
 	"fleet/node/feature/session"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/sleep"
 	"fleet/node/peer/rpc"
+	"fleet/node/spec/association"
 	"fleet/node/system/process"
 	"fleet/node/transport"
 )
@@ -43,6 +45,9 @@ type Host interface {
 	File(name string) string
 	InFleet() context.Context
 	RunProcess(ctx context.Context, spec process.Spec) (process.Exit, error)
+	RecordingPolicies() []association.Recording
+	ConfirmRecordingPolicies(ctx context.Context) ([]association.Recording, error)
+	AddCollector(c inventory.Collector)
 }
 
 // Part lets operators' programs in and serves their sessions.
@@ -55,14 +60,8 @@ type Part struct {
 	key  func() ssh.Signer // of the SSH server: a program learns it with the welcome
 
 	spool func() *recordings.Spool
-}
 
-// Policy is a host's configuration for sessions.
-type Policy struct {
-	Auditors []age.Recipient // nobody: nothing is recorded
-	Required bool            // no session begins without auditors
-
-	RemoteForwarding, AgentForwarding bool
+	lastDrop atomic.Pointer[drop]
 }
 
 // NewPart makes the part of a host.
@@ -73,6 +72,7 @@ func NewPart(h Host, policy Policy) *Part {
 			return callVoter(ctx, h, rpc.MethodReportSession, report)
 		}, h.Now, h.Log("sessions"))
 	})
+	h.AddCollector(collector{p})
 	return p
 }
 
@@ -104,9 +104,6 @@ func (p *Part) Run(ctx context.Context) error {
 	return errors.Join(err, emergencyErr)
 }
 
-// Warnings reports emergency sessions.
-func (p *Part) Warnings() []fleet.Warning { return p.spool().Warnings() }
-
 // Plugins are the step of a session.
 func (p *Part) Plugins() runcmd.Plugins { return runcmd.Plugins{Action: plugin{p}} }
 
@@ -132,9 +129,14 @@ func (p plugin) Run(ctx context.Context, t *runcmd.Task) runcmd.Outcome {
 }
 
 func (p plugin) serve(ctx context.Context, t *runcmd.Task, o order) (err error) {
-	if p.policy.Required && len(p.policy.Auditors) == 0 {
+	policies, err := p.host.ConfirmRecordingPolicies(ctx)
+	if err != nil {
+		return err
+	}
+	policy := p.policy.with(policies)
+	if policy.Required && len(policy.Auditors) == 0 {
 		return fleet.Errorf(fleet.Denied, "this host records every session, and no auditor is named who could read it").
-			WithHint("name one in its fleet.yaml: sessions.auditors")
+			WithHint("name one in its fleet.yaml: sessions.auditors, or use: fleet session recording put")
 	}
 	conn, err := p.door.admit(ctx, o.Key, Welcome{Ticket: t.Ticket, HostKey: p.key().PublicKey().Marshal()})
 	if err != nil {
@@ -152,7 +154,7 @@ func (p plugin) serve(ctx context.Context, t *runcmd.Task, o order) (err error) 
 			ask(ctx)
 		}
 	}()
-	r := p.begin(conn, rpc.SessionReport{Summary: fleet.SessionSummary{
+	r := p.begin(conn, policy, rpc.SessionReport{Summary: fleet.SessionSummary{
 		CommandId: t.Command, User: t.Account.Name, Operator: cmp.Or(string(t.Operator), "(unknown)"), Reason: o.Reason,
 	}})
 	recorded := fleet.RecordedNo
@@ -166,8 +168,9 @@ func (p plugin) serve(ctx context.Context, t *runcmd.Task, o order) (err error) 
 	c := r.config()
 	c.Account, c.Start, c.Idle, c.Whole, c.Dismissed = t.Account, t.Start, o.Idle, o.Whole, t.Dismissed
 	c.Event = func(text string) { fmt.Fprint(t.Stdout, p.eventLine(text)) }
-	if len(p.policy.Auditors) > 0 {
-		w := recordings.NewWriter(ctx, p.policy.Auditors, func(ctx context.Context, n uint32, sealed []byte) error {
+	defer r.transcribe(policy, &c)()
+	if len(policy.Auditors) > 0 {
+		w := recordings.NewWriter(ctx, policy.Auditors, func(ctx context.Context, n uint32, sealed []byte) error {
 			recorded = fleet.RecordedYes
 			return p.sendPiece(ctx, &rpc.RecordRequest{Command: t.Command, N: n, Sealed: sealed}, end)
 		})

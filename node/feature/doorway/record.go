@@ -30,13 +30,13 @@ type record struct {
 }
 
 // begin records a login.
-func (p *Part) begin(conn net.Conn, report rpc.SessionReport) *record {
+func (p *Part) begin(conn net.Conn, policy Policy, report rpc.SessionReport) *record {
 	s := &report.Summary
 	s.Began, s.Source, s.Recorded = fleet.InstantOf(p.host.Now().UnixNano()), conn.RemoteAddr().String(), fleet.RecordedNo
 	if _, ok := conn.RemoteAddr().(voterAddr); ok {
 		s.Source = "via " + s.Source
 	}
-	if len(p.policy.Auditors) > 0 {
+	if len(policy.Auditors) > 0 {
 		s.Recorded = fleet.RecordedYes
 	}
 	r := &record{part: p, began: time.Now(), report: report}

@@ -12,6 +12,9 @@ type SessionPolicy struct {
 	RecordingRequired Number `help:"1 if sessions are refused unless they are recorded"`
 	RemoteForwarding  Number `help:"1 if ssh -R is permitted"`
 	AgentForwarding   Number `help:"1 if ssh -A is permitted"`
+	Syslog            Number `help:"1 if transcripts are sent to syslog"`
+	HostAuditors      Number `help:"number of auditors in the host's own configuration"`
+	Policies          string `help:"recording policies in effect, as NAME:VERSION, comma-separated"`
 }
 
 // Type implements Collector.

@@ -10,6 +10,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/lib/wire"
+	"fleet/node/spec/recording"
 	"fleet/node/spec/window"
 )
 
@@ -34,9 +35,10 @@ type List struct {
 	// These order the lists of a host.
 	Epoch   uint32 `msgpack:"e"` // of trust.json; a restored fleet starts a new order
 	Labels  uint64 `msgpack:"l"` // the log index of the host's row
-	Changed int64  `msgpack:"c"` // the last stamp at which a rollout ended, an association was created or removed, or permissions changed
+	Changed int64  `msgpack:"c"` // the last stamp at which a rollout ended, an association was created or removed, or permissions or a recording policy changed
 
 	Assignments []Assignment `msgpack:"a,omitempty"` // by name
+	Recordings  []Recording  `msgpack:"r,omitempty"` // by name
 }
 
 // Assignment is the active version of an association, for one host.
@@ -82,7 +84,7 @@ var Unused = fleet.Sum(nil)
 
 // Digest identifies a list in heartbeats.
 func (l *List) Digest() fleet.Digest {
-	if l.Changed == 0 && len(l.Assignments) == 0 {
+	if l.Changed == 0 && len(l.Assignments)+len(l.Recordings) == 0 {
 		return Unused
 	}
 	return fleet.Sum(l.Encode())
@@ -138,6 +140,11 @@ func ParseList(b []byte) (*List, error) {
 	for i, a := range l.Assignments {
 		if window.CheckName(a.Name) != nil || i > 0 && l.Assignments[i-1].Name >= a.Name {
 			return nil, fleet.Errorf(fleet.Invalid, "the list of associations has an invalid or misplaced name: %.140q", a.Name)
+		}
+	}
+	for _, r := range l.Recordings {
+		if _, err := recording.Recipients(r.Auditors); err != nil || window.CheckName(r.Name) != nil {
+			return nil, fleet.Errorf(fleet.Invalid, "the list of associations has an invalid recording policy: %.140q", r.Name)
 		}
 	}
 	return l, nil

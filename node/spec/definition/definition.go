@@ -15,6 +15,7 @@ import (
 	"fleet/node/spec/association"
 	"fleet/node/spec/notification"
 	"fleet/node/spec/policy"
+	"fleet/node/spec/recording"
 	"fleet/node/spec/window"
 )
 
@@ -39,6 +40,7 @@ var Types = []Type{
 	{fleet.FreezeType, checkFreeze},
 	{fleet.AssociationType, checkAssociation},
 	{fleet.NotificationType, checkNotification},
+	{fleet.RecordingPolicyType, checkRecordingPolicy},
 }
 
 // Operation is what an operator signs to change definitions of the type.
@@ -82,5 +84,10 @@ func checkAssociation(name string, content []byte, _ map[string]string) error {
 
 func checkNotification(name string, content []byte, _ map[string]string) error {
 	_, err := notification.Parse(content)
+	return cmp.Or(window.CheckName(name), err)
+}
+
+func checkRecordingPolicy(name string, content []byte, _ map[string]string) error {
+	_, err := recording.Parse(content)
 	return cmp.Or(window.CheckName(name), err)
 }

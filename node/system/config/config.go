@@ -150,6 +150,7 @@ var settings = []setting{
 		"comma-separated age public keys (age1...)"},
 	{"sessions.recording", "", "FLEET_SESSIONS_RECORDING", func(c *Config) *string { return &c.Sessions.Recording }, optional(oneOf(recordingRequired)),
 		"\"required\" or no value"},
+	{"sessions.syslog", "", "FLEET_SESSIONS_SYSLOG", func(c *Config) *string { return &c.Sessions.Syslog }, checked(parseSwitch), switchValues},
 	{"sessions.remote-forwarding", "", "FLEET_SESSIONS_REMOTE_FORWARDING", func(c *Config) *string { return &c.Sessions.RemoteForwarding },
 		checked(parseSwitch), switchValues},
 	{"sessions.agent-forwarding", "", "FLEET_SESSIONS_AGENT_FORWARDING", func(c *Config) *string { return &c.Sessions.AgentForwarding },

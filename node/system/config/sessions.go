@@ -2,6 +2,7 @@ package config
 
 import (
 	"fmt"
+	"runtime"
 	"strings"
 
 	"filippo.io/age"
@@ -16,6 +17,10 @@ type Sessions struct {
 
 	// Recording is "required" when no session is to begin without auditors.
 	Recording string `yaml:"recording,omitempty"`
+
+	// Syslog sends a transcript of every session to the local syslog. It is off by default,
+	// but a recording policy can turn it on.
+	Syslog string `yaml:"syslog,omitempty"`
 
 	// RemoteForwarding permits ssh -R. It is off by default.
 	RemoteForwarding string `yaml:"remote-forwarding,omitempty"`
@@ -47,6 +52,13 @@ func (c *Config) Forwarding() (remote, agent bool) {
 	remote, _ = parseSwitch(c.Sessions.RemoteForwarding) // Validate reports an invalid value
 	agent, _ = parseSwitch(c.Sessions.AgentForwarding)
 	return remote, agent
+}
+
+// Syslog reports whether this host's own configuration turns on transcripts, and the socket
+// that takes them. The socket is empty on a platform without one.
+func (c *Config) Syslog() (on bool, socket string) {
+	on, _ = parseSwitch(c.Sessions.Syslog) // Validate reports an invalid value
+	return on, map[string]string{"linux": "/dev/log", "darwin": "/var/run/syslog"}[runtime.GOOS]
 }
 
 const switchValues = "true or false (also yes, no, on, off)"

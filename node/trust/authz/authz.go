@@ -89,6 +89,7 @@ var Operations = []Operation{
 	{"DefineWindow", Signed, "DefineWindow"},
 	{"DefineAssociation", Signed, "DefineAssociation"},
 	{"DefineNotification", Signed, "DefineNotification"},
+	{"DefineRecordingPolicy", Signed, "DefineRecordingPolicy"},
 	{"DefineFreeze", Signed, "DefineFreeze"},
 	{"SignalExecution", Signed, "SignalExecution"},
 	{"CreateLease", Signed, "CreateLease"},
