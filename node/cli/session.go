@@ -57,8 +57,8 @@ Examples:
 			leaf(&cli.Command{
 				Name: "replay", ArgsUsage: "SESSION --identity FILE", Usage: "replay the recording of a session",
 				Description: `Replays a recording, even of an open session. Requires the ReplaySession permission
-and the private key of one of the host's auditors (sessions.auditors in its
-fleet.yaml), to whom recordings are encrypted.
+and the private key of one of the host's auditors, to whom recordings are encrypted:
+see "fleet session recording put".
 
 Examples:
   fleet session replay 6d5f --identity auditor.key
@@ -83,6 +83,7 @@ Exit codes: 0 killed or already ended, 1 request failed, 3 no quorum,
 4 permission denied, 64 usage error`,
 				Flags: flags(clientFlags(), timeoutFlag()),
 			}, 1, 1, e.sessionKill),
+			e.recordingCommand(),
 		},
 	}
 }

@@ -29,7 +29,20 @@ func Noun(typ string) string {
 }
 
 // TypeName returns a definition type's name in prose, such as "parameter" or "rule".
-func TypeName(typ string) string { return strings.TrimPrefix(strings.ToLower(typ), "compliance") }
+func TypeName(typ string) string {
+	if typ == fleet.RecordingPolicyType {
+		return "recording policy"
+	}
+	return strings.TrimPrefix(strings.ToLower(typ), "compliance")
+}
+
+// Plural returns the plural of TypeName.
+func Plural(typ string) string {
+	if stem, ok := strings.CutSuffix(TypeName(typ), "y"); ok {
+		return stem + "ies"
+	}
+	return TypeName(typ) + "s"
+}
 
 // Command returns the CLI command that manages a definition type, such as "fleet param".
 func Command(typ string) string {
@@ -40,6 +53,8 @@ func Command(typ string) string {
 		return "fleet state"
 	case fleet.NotificationType:
 		return "fleet notify"
+	case fleet.RecordingPolicyType:
+		return "fleet session recording"
 	}
 	return "fleet " + Noun(typ)
 }

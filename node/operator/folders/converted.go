@@ -21,7 +21,7 @@ import (
 )
 
 func isConverted(typ string) bool {
-	return typ == fleet.RoleType || typ == fleet.FreezeType || isOwned(typ)
+	return typ == fleet.RoleType || typ == fleet.FreezeType || typ == fleet.RecordingPolicyType || isOwned(typ)
 }
 
 func isOwned(typ string) bool {
@@ -40,6 +40,8 @@ func check(item *folder.Item) (err error) {
 		_, err = access.ReadRole(item.Name, item.Content)
 	case fleet.FreezeType:
 		_, err = convertFreeze(item, new(fleet.DefinitionView))
+	case fleet.RecordingPolicyType:
+		_, err = convertRecordingPolicy(item)
 	case fleet.WindowType:
 		if _, err = folder.ParseWindowFile(item.Content); err == nil {
 			err = window.CheckName(item.Name)
@@ -89,6 +91,8 @@ func (f *Change) Texts() (before, after string) {
 		text = notificationText
 	case fleet.FreezeType:
 		text = freezeFile
+	case fleet.RecordingPolicyType:
+		text = folder.FormatRecordingPolicy
 	default:
 		return string(a), string(b)
 	}
@@ -144,6 +148,8 @@ func (x *Edit) exportConverted(ctx context.Context, api *client.Client, typ stri
 			item.Content, err = exportAssociation(ctx, api, &v, states[name], old)
 		case typ == fleet.NotificationType:
 			item.Content, err = exportNotification(&v, states[name], old)
+		case typ == fleet.RecordingPolicyType:
+			item.Content, err = exportRecordingPolicy(&v, old)
 		default:
 			item.Content, err = exportFreeze(&v, old)
 		}
@@ -153,7 +159,7 @@ func (x *Edit) exportConverted(ctx context.Context, api *client.Client, typ stri
 		x.Items = append(x.Items, item)
 	}
 	if len(omitted) > 0 {
-		x.Notes = append(x.Notes, fmt.Sprintf("%ss are exported only with the permission Define%s; omitted: %s", definitions.TypeName(typ), typ, folder.Sample(omitted)))
+		x.Notes = append(x.Notes, fmt.Sprintf("%s are exported only with the permission Define%s; omitted: %s", definitions.Plural(typ), typ, folder.Sample(omitted)))
 	}
 	return nil
 }

@@ -105,11 +105,11 @@ func Compare(ctx context.Context, api *client.Client, items []*folder.Item, prun
 		case unsupported(t.Name, err) && !managed:
 			continue
 		case unsupported(t.Name, err):
-			err = fleet.Errorf(fleet.Unavailable, "the voters do not support %ss yet", definitions.TypeName(t.Name)).WithHint("upgrade them: fleet upgrade --help")
+			err = fleet.Errorf(fleet.Unavailable, "the voters do not support %s yet", definitions.Plural(t.Name)).WithHint("upgrade them: fleet upgrade --help")
 		case err != nil:
 		case t.Name == fleet.RoleType: // definition.Types has these after what they refer to
 			byType[t.Name], err = r.pinRoles(ctx, api, byType[t.Name], byType[folder.Document], have)
-		case isOwned(t.Name), t.Name == fleet.FreezeType:
+		case isOwned(t.Name), t.Name == fleet.FreezeType, t.Name == fleet.RecordingPolicyType:
 			byType[t.Name], err = r.convert(ctx, api, t.Name, items, have)
 		}
 		if err != nil {
@@ -221,7 +221,7 @@ func (r *Plan) Warnings() []fleet.Warning {
 	warnings := append(definitions.Warnings(r.Pinned), r.warnings...)
 	for _, typ := range slices.Sorted(maps.Keys(r.spared)) {
 		names, noun := r.spared[typ], definitions.TypeName(typ)
-		remain := noun + "s remain in the fleet"
+		remain := definitions.Plural(typ) + " remain in the fleet"
 		if typ == fleet.GrantType || typ == fleet.RoleType {
 			remain += " and still grant access"
 		}

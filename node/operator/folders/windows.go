@@ -52,6 +52,8 @@ func (r *Plan) convert(ctx context.Context, api *client.Client, typ string, item
 		switch typ {
 		case fleet.FreezeType:
 			result, err = convertFreeze(item, &old)
+		case fleet.RecordingPolicyType:
+			result, err = convertRecordingPolicy(item)
 		case fleet.NotificationType:
 			result, err = r.convertNotification(ctx, api, item, &old, states[item.Name])
 		default:
@@ -71,7 +73,7 @@ func (r *Plan) convert(ctx context.Context, api *client.Client, typ string, item
 	})
 	if len(skipped) > 0 {
 		r.warnf("to apply them, use an operator with the permission Define"+typ,
-			"skipped %ss that you cannot read, or that refer to what you cannot read: %s", definitions.TypeName(typ), folder.Sample(skipped))
+			"skipped %s that you cannot read, or that refer to what you cannot read: %s", definitions.Plural(typ), folder.Sample(skipped))
 	}
 	return converted, errors.Join(problems...)
 }

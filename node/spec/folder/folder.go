@@ -178,6 +178,8 @@ func typeOf(tree *value) string {
 		return fleet.AssociationType
 	case kind == kindNotification:
 		return fleet.NotificationType
+	case kind == kindRecording:
+		return fleet.RecordingPolicyType
 	}
 	return ""
 }

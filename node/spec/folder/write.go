@@ -158,6 +158,8 @@ func (l *layout) place(item *Item) error {
 		base = fmt.Sprintf("parameters/%.200s", first)
 	case item.Type == fleet.GrantType:
 		base = "grants"
+	case item.Type == fleet.RecordingPolicyType:
+		base = "recording-policies/" + item.Name
 	case item.Type == Rule:
 		base, extension = "rules/"+item.Name, ".sql"
 	case bytes.HasPrefix(bytes.TrimSpace(item.Content), []byte("{")):

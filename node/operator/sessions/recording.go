@@ -1,0 +1,86 @@
+package sessions
+
+// The fleet's recording policies.
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"fleet/node/api/client"
+	"fleet/node/fleet"
+	"fleet/node/operator"
+	"fleet/node/operator/definitions"
+	"fleet/node/spec/recording"
+	"fleet/node/spec/window"
+)
+
+// RecordingPolicy is the newest version of a stored policy.
+type RecordingPolicy struct {
+	Name     string             `json:"Name"`
+	Version  uint32             `json:"Version"`
+	Operator fleet.OperatorName `json:"Operator"`
+	Modified fleet.Instant      `json:"Modified"`
+	fleet.RecordingPolicy
+}
+
+// RecordingPolicies returns all policies, by name.
+func RecordingPolicies(ctx context.Context, api *client.Client) ([]*RecordingPolicy, error) {
+	found, err := api.Definitions(ctx, fleet.DescribeDefinitionsRequest{Type: fleet.RecordingPolicyType, Contents: true})
+	if err != nil {
+		return nil, err
+	}
+	if len(found.Definitions) == 0 && api.Limited() { // a listing hides them, but a request by name is denied
+		if _, err = definitions.Newest(ctx, api, fleet.RecordingPolicyType, false, "any"); fleet.KindOf(err) == fleet.Denied {
+			err = fleet.Errorf(fleet.Denied, "reading recording policies requires Read or Define%s, without limits", fleet.RecordingPolicyType)
+		}
+		return []*RecordingPolicy{}, err
+	}
+	all := make([]*RecordingPolicy, len(found.Definitions))
+	for i := range all {
+		v := &found.Definitions[i]
+		p, err := recording.Parse(v.Bytes())
+		if err != nil {
+			return nil, fmt.Errorf("cannot read the recording policy %s: %w", v.Name, err)
+		}
+		all[i] = &RecordingPolicy{v.Name, v.Version, v.Operator, v.Modified, *p}
+	}
+	return all, nil
+}
+
+// FindRecordingPolicy returns one policy.
+func FindRecordingPolicy(ctx context.Context, api *client.Client, name string) (*RecordingPolicy, error) {
+	all, err := RecordingPolicies(ctx, api)
+	if err != nil {
+		return nil, err
+	}
+	if i := slices.IndexFunc(all, func(p *RecordingPolicy) bool { return p.Name == name }); i >= 0 {
+		return all[i], nil
+	}
+	return nil, fleet.Errorf(fleet.NotFound, "recording policy %.140q not found", name).WithHint("list them with: fleet session recording ls")
+}
+
+// PutRecordingPolicy creates or replaces a policy. If newKey is not nil, it returns another
+// auditor; it is called only if the rest is valid.
+func PutRecordingPolicy(ctx context.Context, api *client.Client, name string, p fleet.RecordingPolicy, newKey func() (string, error)) (none definitions.PutResult, _ error) {
+	if err := window.CheckName(name); err != nil {
+		return none, operator.Usagef("%v", err)
+	}
+	content, err := recording.Encode(p)
+	if newKey != nil && (err == nil || len(p.Auditors) == 0) {
+		key, failure := newKey()
+		if failure != nil {
+			return none, failure
+		}
+		p.Auditors = append(slices.Clip(p.Auditors), key)
+		content, err = recording.Encode(p)
+	}
+	if err != nil {
+		return none, operator.Usagef("%v", err)
+	}
+	done, err := definitions.Put(ctx, api, fleet.RecordingPolicyType, []client.Change{definitions.NewVersion(name, content, nil)}, nil)
+	if err != nil {
+		return none, err
+	}
+	return done[0], nil
+}

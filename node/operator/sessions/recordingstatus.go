@@ -1,0 +1,137 @@
+package sessions
+
+// Where recording is in effect, according to the hosts.
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet/node/api/client"
+	"fleet/node/fleet"
+	"fleet/node/lib/sleep"
+	"fleet/node/operator/query"
+	"fleet/node/operator/targets"
+	"fleet/node/spec/association"
+	"fleet/node/spec/recording"
+)
+
+// Values of HostRecording.Status.
+const (
+	RecordingOn           = "recording"
+	RecordingOff          = "off"
+	RecordingPending      = "pending" // the host is online, but has not confirmed a change
+	RecordingRefusing     = "refusing"
+	RecordingNeedsUpgrade = "needs an upgrade"
+	RecordingUnknown      = "unknown"
+)
+
+// RecordingStatuses lists the values in the order of a summary.
+var RecordingStatuses = []string{RecordingOn, RecordingOff, RecordingPending, RecordingRefusing, RecordingNeedsUpgrade, RecordingUnknown}
+
+// HostRecording is the state of recording on one host.
+type HostRecording struct {
+	InstanceId fleet.NodeID `json:"InstanceId"`
+	Name       string       `json:"Name"`
+	Status     string       `json:"Status"`
+	Reason     string       `json:"Reason,omitempty"`
+	Expected   []string     `json:"Expected"` // the policies that cover the host, as NAME:VERSION
+
+	// These are from the host's last report.
+	Policies     []string `json:"Policies"`
+	HostAuditors bool     `json:"HostAuditors"` // its own configuration turns on recording
+	Syslog       bool     `json:"Syslog"`
+
+	online bool
+}
+
+// RecordingStatus returns the state of the hosts that req selects, by name. If policy is
+// not empty, it returns only those that the policy covers.
+func RecordingStatus(ctx context.Context, api *client.Client, req fleet.DescribeNodesRequest, policy string) ([]HostRecording, error) {
+	policies, err := RecordingPolicies(ctx, api)
+	if err != nil {
+		return nil, err
+	}
+	nodes, err := targets.Describe(ctx, api, req)
+	if err != nil {
+		return nil, err
+	}
+	reports, err := query.Ask(ctx, api, fleet.QueryInventoryRequest{
+		Query: "SELECT node_id, Recording, RecordingRequired, Syslog, HostAuditors, Policies FROM session_policy", MaxRows: 100000,
+	})
+	if err != nil {
+		return nil, err
+	}
+	slices.SortFunc(nodes, targets.ByName)
+	return assessRecording(policies, nodes, reports, policy), nil
+}
+
+func assessRecording(policies []*RecordingPolicy, nodes []fleet.NodeView, reports *fleet.QueryInventoryResult, only string) []HostRecording {
+	rows, gaps := map[fleet.NodeID][]string{}, map[fleet.NodeID]string{}
+	for _, row := range query.Texts(reports) {
+		rows[fleet.NodeID(row[0])] = row
+	}
+	for _, u := range reports.Unknown {
+		gaps[u.InstanceId] = cmp.Or(u.Problem, "the host has no current inventory report")
+	}
+	hosts := []HostRecording{}
+	for i := range nodes {
+		n := &nodes[i]
+		h := HostRecording{InstanceId: n.InstanceId, Name: n.Name, Expected: []string{}, Policies: []string{}, online: n.PingStatus == fleet.PingOnline}
+		selected := only == ""
+		for _, p := range policies {
+			if recording.Covers(&p.RecordingPolicy, n.Labels) {
+				h.Expected, selected = append(h.Expected, association.Recording{Name: p.Name, Version: p.Version}.String()), selected || p.Name == only
+			}
+		}
+		if selected {
+			h.assess(rows[n.InstanceId], gaps[n.InstanceId])
+			hosts = append(hosts, h)
+		}
+	}
+	return hosts
+}
+
+// assess takes the host's last report, which may be nil, and why it is not current.
+func (h *HostRecording) assess(row []string, gap string) {
+	var on, required bool
+	if len(row) == 6 {
+		on, required, h.Syslog, h.HostAuditors = row[1] == "1", row[2] == "1", row[3] == "1", row[4] != "" && row[4] != "0"
+		h.Policies = append(h.Policies, strings.FieldsFunc(row[5], func(r rune) bool { return r == ',' })...)
+	}
+	confirmed := row != nil && slices.Equal(h.Policies, h.Expected)
+	switch {
+	case !h.online && !confirmed:
+		h.Status, h.Reason = RecordingUnknown, "the host is offline"
+	case h.online && strings.HasSuffix(gap, "upgrade it"): // the agent does not report this table
+		h.Status, h.Reason = RecordingNeedsUpgrade, "the agent ignores recording policies: only its fleet.yaml can turn on recording"
+	case h.online && gap != "" || row == nil:
+		h.Status, h.Reason = RecordingUnknown, gap
+	case !confirmed:
+		h.Status, h.Reason = RecordingPending, "the host has not confirmed the current policies"
+	case on:
+		h.Status = RecordingOn
+	case required:
+		h.Status, h.Reason = RecordingRefusing, "recording is required, but there are no auditors"
+	default:
+		h.Status = RecordingOff
+	}
+	if !h.online && confirmed {
+		h.Reason = "as last reported; the host is offline"
+	}
+}
+
+// AwaitRecording returns the state of a policy's hosts once the online ones have confirmed it, or after wait.
+func AwaitRecording(ctx context.Context, api *client.Client, policy string, wait time.Duration) ([]HostRecording, error) {
+	for began, pause := time.Now(), 100*time.Millisecond; ; pause = min(2*pause, time.Second) {
+		hosts, err := RecordingStatus(ctx, api, fleet.DescribeNodesRequest{}, policy)
+		waiting := slices.ContainsFunc(hosts, func(h HostRecording) bool {
+			return h.online && (h.Status == RecordingPending || h.Status == RecordingUnknown)
+		})
+		if !waiting || time.Since(began) >= wait || !sleep.For(ctx, pause) {
+			return hosts, err
+		}
+	}
+}

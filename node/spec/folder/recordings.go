@@ -1,0 +1,53 @@
+package folder
+
+import (
+	"fleet/node/fleet"
+	"fleet/node/spec/recording"
+)
+
+// A recording policy file has the keys of fleet.RecordingPolicy.
+//
+//	kind: recording
+//	Labels: env=prod
+//	Auditors: [age1...]
+//	Syslog: true
+const kindRecording = "recording"
+
+// ParseRecordingPolicy reads a recording policy file in YAML or JSON, and returns its stored form.
+func ParseRecordingPolicy(content []byte) ([]byte, error) {
+	var p fleet.RecordingPolicy
+	var hosts fleet.WindowTarget
+	err := parseKind(content, kindRecording, func(tree *value) error {
+		return eachKey(tree, []string{"All", "Labels|Label", "Without", "Auditors|Auditor", "Syslog", "kind", "Name"}, func(key string, v *value) (err error) {
+			switch key {
+			case "kind", "Name":
+			case "Auditors":
+				p.Auditors, err = namesOf(key, v)
+			case "Syslog":
+				p.Syslog, err = boolOf(key, v)
+			default:
+				err = readSelector(&hosts, key, v)
+			}
+			return err
+		})
+	})
+	if err != nil {
+		return nil, err
+	}
+	p.All, p.Labels, p.Without = hosts.All, hosts.Labels, hosts.Without
+	return recording.Encode(p)
+}
+
+// FormatRecordingPolicy returns the stored form of a recording policy as a file.
+func FormatRecordingPolicy(stored []byte) ([]byte, error) {
+	p, err := recording.Parse(stored)
+	if err != nil {
+		return nil, err
+	}
+	return toYAML(struct {
+		Kind    string `json:"kind"`
+		Labels  []any  `json:"Labels,omitempty"`
+		Without []any  `json:"Without,omitempty"`
+		*fleet.RecordingPolicy
+	}{kindRecording, writtenFilters(p.Labels), writtenFilters(p.Without), p}), nil
+}
