@@ -57,6 +57,7 @@ func auditStream[Req, Result any](f func(ctx context.Context, c *call, store *st
 			if fleet.KindOf(err) == fleet.Other {
 				c.cfg.Logger.Error("stream ended", "operation", c.op.Name, "operator", c.caller.operator, "err", err)
 			}
+			c.noteFailure(err)
 			end = client.AuditEnd{Error: new(client.BodyOf(public(err)))}
 		}
 		line, err := json.Marshal(end)

@@ -26,7 +26,7 @@ const (
 var (
 	auditKinds    = []string{"change", "session", "read", "denial", "event"}
 	auditOutcomes = []string{
-		"Success", "Failed", "Denied", "TimedOut", "Cancelled", "Pending", "InProgress", "Incomplete", "Skipped", "Missed",
+		"Success", "Failed", "Denied", "TimedOut", "Cancelled", "Pending", "InProgress", "Incomplete", "Skipped", "Missed", "Unknown",
 		"Compliant", "NonCompliant", "Drifted", "Archived",
 	}
 )
