@@ -63,7 +63,7 @@ var (
 
 	// node/system/process starts what a fleet was told to run. The lab starts fleet
 	// itself, and is no part of it. node/system/login starts the processes of a session.
-	processStarters = []string{"node/system/process", "node/system/login", "scripts/lab", "scripts/memcap"}
+	processStarters = []string{"scripts/smtptest", "node/system/process", "node/system/login", "scripts/lab", "scripts/memcap"}
 
 	// node/system/service writes to the datagram socket of the service manager, node/feature/inventory
 	// asks systemd for its services, node/system/process for a scope, node/cluster/metrics answers Prometheus.

@@ -25,3 +25,8 @@ func (m *member) Sessions(ctx context.Context, q *fleet.ListSessionSummariesRequ
 func (m *member) CompleteRecording(ctx context.Context, id fleet.CommandID, to io.Writer) error {
 	return m.recordings.ReadComplete(ctx, id, to)
 }
+
+// GrantedSecrets returns the values of the secrets that a host may read.
+func (m *member) GrantedSecrets(host fleet.NodeID) ([][]byte, error) {
+	return m.keyring.GrantedSecrets(host)
+}

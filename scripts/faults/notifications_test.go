@@ -151,7 +151,8 @@ func TestNotificationsSurviveKills(t *testing.T) {
 		}
 	}
 	down.comesBack(0)
-	f.fleet("run", "--all", "--", "echo plain-output")
+	f.fleet("param", "grant", "put", "/keys/app", "--all")
+	f.fleet("run", "--all", "--", "echo plain-output; cat "+filepath.Join(f.dir, "app"))
 
 	objects := func(prefix string) (text string) {
 		for key, content := range bucket.Objects(t) {
@@ -177,7 +178,7 @@ func TestNotificationsSurviveKills(t *testing.T) {
 		for _, m := range mail.Messages() {
 			addDigest(mailed, m.Body)
 		}
-		return len(posted) == events && len(stored) == events && len(mailed) == events && strings.Contains(objects("p/"), "plain-output")
+		return len(posted) == events && len(stored) == events && len(mailed) == events && strings.Contains(objects("p/"), "plain-output\n***")
 	})
 	t.Logf("webhook: %d events, %d repeated; S3: %d events, %d repeated; mail: %d events in %d messages",
 		len(posted), postedAgain, len(stored), storedAgain, len(mailed), len(mail.Messages()))

@@ -36,22 +36,7 @@ func (k *Keyring) granted(ctx context.Context, peer identity.Peer, req *rpc.Gran
 	for _, g := range resp.Grants {
 		fmt.Fprintf(sum, "%q %q\n", g.Path, g.Users)
 	}
-	type row struct {
-		*fleet.Definition
-		digest fleet.Digest
-	}
-	var rows []row
-	for i, g := range resp.Grants {
-		if i > 0 && slices.ContainsFunc(resp.Grants[:i], func(wider rpc.GrantedPath) bool { return fleet.Covers(wider.Path, g.Path) }) {
-			continue
-		}
-		store.EachDefinition(definition.Parameter, g.Path, func(d *fleet.Definition, digest fleet.Digest) {
-			if fleet.Covers(g.Path, d.Name) && !d.Newest().Removed {
-				rows = append(rows, row{d, digest})
-			}
-		})
-	}
-	slices.SortFunc(rows, func(a, b row) int { return strings.Compare(a.Name, b.Name) })
+	rows := grantedRows(store, resp.Grants)
 	for _, r := range rows {
 		sum.Write(r.digest[:])
 	}
@@ -69,6 +54,50 @@ func (k *Keyring) granted(ctx context.Context, peer identity.Peer, req *rpc.Gran
 	}
 	k.noteGranted(node, peer.Source, resp.Parameters)
 	return resp, nil
+}
+
+type row struct {
+	*fleet.Definition
+	digest fleet.Digest
+}
+
+// grantedRows returns the parameters below the granted paths, by name.
+func grantedRows(store *state.Store, grants []rpc.GrantedPath) (rows []row) {
+	for i, g := range grants {
+		if i > 0 && slices.ContainsFunc(grants[:i], func(wider rpc.GrantedPath) bool { return fleet.Covers(wider.Path, g.Path) }) {
+			continue
+		}
+		store.EachDefinition(definition.Parameter, g.Path, func(d *fleet.Definition, digest fleet.Digest) {
+			if fleet.Covers(g.Path, d.Name) && !d.Newest().Removed {
+				rows = append(rows, row{d, digest})
+			}
+		})
+	}
+	slices.SortFunc(rows, func(a, b row) int { return strings.Compare(a.Name, b.Name) })
+	return rows
+}
+
+// GrantedSecrets returns the values of the secrets that a host may read, or could until it was removed.
+func (k *Keyring) GrantedSecrets(host fleet.NodeID) (values [][]byte, _ error) {
+	store, history := k.host.Store().Snapshot(), maxHistory
+	var labels map[string]string
+	if n := store.Node(host); n != nil {
+		labels = n.Labels
+	} else if r := store.Removal(host); r != nil {
+		labels = r.Node.Labels
+	}
+	for _, r := range grantedRows(store, GrantsFor(store, labels)) {
+		p, err := k.parameter(store, r.Definition, &history)
+		if err != nil {
+			return nil, err
+		}
+		for _, v := range p.Versions {
+			if v.Attributes[definition.ParameterType] == definition.TypeSecureString {
+				values = append(values, v.Value)
+			}
+		}
+	}
+	return values, nil
 }
 
 func (k *Keyring) parameter(store *state.Store, d *fleet.Definition, history *int) (rpc.GrantedParameter, error) {

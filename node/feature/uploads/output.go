@@ -40,6 +40,10 @@ func (u *Uploader) Output(ctx context.Context, id fleet.CommandID, host fleet.No
 		return err
 	}
 	secret := u.exposesSecret(c)
+	granted, err := u.host.GrantedSecrets(host) // a script can also fetch these, or find them in files
+	if err != nil {
+		return err
+	}
 	var lost error
 	for i, folder := range stepFolders(c.DocumentName, detail.Steps) {
 		for j, stream := range []runcmd.StreamDetail{detail.Steps[i].Stdout, detail.Steps[i].Stderr} {
@@ -49,7 +53,7 @@ func (u *Uploader) Output(ctx context.Context, id fleet.CommandID, host fleet.No
 			if secret {
 				stream = runcmd.StreamDetail{Total: uint64(len(withheld)), Stored: uint64(len(withheld)), Inline: []byte(withheld)}
 			}
-			err := u.putStream(ctx, path.Join(string(id), string(host), folder, []string{"stdout", "stderr"}[j]), host, &stream)
+			err := u.putStream(ctx, path.Join(string(id), string(host), folder, []string{"stdout", "stderr"}[j]), host, &stream, granted)
 			if failure := new(sinks.Error); errors.As(err, &failure) && failure.Rejected {
 				lost = cmp.Or(lost, err)
 			} else if err != nil {
@@ -86,14 +90,15 @@ func (u *Uploader) detail(ctx context.Context, c *fleet.Command, host fleet.Node
 	return detail, u.classify(ctx, err, host, path.Join(string(c.ID), string(host)))
 }
 
-func (u *Uploader) putStream(ctx context.Context, key string, host fleet.NodeID, s *runcmd.StreamDetail) error {
+func (u *Uploader) putStream(ctx context.Context, key string, host fleet.NodeID, s *runcmd.StreamDetail, secrets [][]byte) error {
 	if s.Stored == 0 {
 		return rejectf("cannot upload %s: the host could not store the output", key)
 	}
-	object := outbound.S3Object{Key: key, ContentType: "text/plain; charset=utf-8", Write: func(w io.Writer) error {
+	object := outbound.S3Object{Key: key, ContentType: "text/plain; charset=utf-8", Write: func(to io.Writer) error {
+		w := newMasker(to, secrets)
 		if s.Blob.IsZero() {
 			_, err := w.Write(s.Inline)
-			return err
+			return cmp.Or(err, w.Close())
 		}
 		r, err := u.host.Blob(ctx, host, s.Blob)
 		if err != nil {
@@ -101,7 +106,7 @@ func (u *Uploader) putStream(ctx context.Context, key string, host fleet.NodeID,
 		}
 		defer r.Close()
 		_, err = io.Copy(w, r)
-		return err
+		return cmp.Or(err, w.Close())
 	}}
 	if s.Truncated() {
 		object.Metadata = map[string]string{"Truncated-From": fmt.Sprint(s.Total)}

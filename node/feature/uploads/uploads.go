@@ -22,6 +22,7 @@ type Host interface {
 	History(ctx context.Context, c *fleet.Command) ([]fleet.Invocation, error)
 	Detail(ctx context.Context, c *fleet.Command, row *fleet.Invocation) (*runcmd.Detail, error)
 	Blob(ctx context.Context, host fleet.NodeID, d fleet.Digest) (io.ReadCloser, error)
+	GrantedSecrets(host fleet.NodeID) ([][]byte, error)
 	Sessions(ctx context.Context, q *fleet.ListSessionSummariesRequest) (*fleet.ListSessionSummariesResult, error)
 	CompleteRecording(ctx context.Context, id fleet.CommandID, to io.Writer) error
 }

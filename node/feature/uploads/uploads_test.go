@@ -34,6 +34,8 @@ type voter struct {
 
 func (v *voter) Store() *state.Store { return v.store }
 
+func (*voter) GrantedSecrets(fleet.NodeID) ([][]byte, error) { return nil, nil }
+
 func (*voter) History(context.Context, *fleet.Command) ([]fleet.Invocation, error) {
 	return []fleet.Invocation{{State: fleet.Success}}, nil
 }

@@ -1,0 +1,67 @@
+package uploads
+
+import (
+	"bytes"
+	"io"
+)
+
+const (
+	mask = "***"
+
+	minMasked = 4 // bytes; masking shorter values would reveal them by what is missing
+)
+
+// masker replaces secrets in a stream. Close writes the rest.
+type masker struct {
+	to      io.Writer
+	secrets map[[minMasked]byte][][]byte // by their first bytes
+	longest int
+
+	pending []byte
+	covered int // the first bytes of pending belong to a secret that is already masked
+}
+
+func newMasker(to io.Writer, secrets [][]byte) *masker {
+	m := &masker{to: to, secrets: map[[minMasked]byte][][]byte{}}
+	for _, s := range secrets {
+		if s = bytes.TrimSpace(s); len(s) >= minMasked {
+			m.secrets[[minMasked]byte(s)] = append(m.secrets[[minMasked]byte(s)], s)
+			m.longest = max(m.longest, len(s))
+		}
+	}
+	return m
+}
+
+func (m *masker) Write(p []byte) (int, error) {
+	if m.longest == 0 {
+		return m.to.Write(p)
+	}
+	m.pending = append(m.pending, p...)
+	return len(p), m.flush(max(0, len(m.pending)-m.longest))
+}
+
+func (m *masker) Close() error { return m.flush(len(m.pending)) }
+
+// flush writes the first n pending bytes. Secrets that overlap become one mask.
+func (m *masker) flush(n int) error {
+	out := make([]byte, 0, n)
+	for i := range n {
+		if rest := m.pending[i:]; len(rest) >= minMasked {
+			for _, s := range m.secrets[[minMasked]byte(rest)] {
+				if !bytes.HasPrefix(rest, s) {
+					continue
+				}
+				if i >= m.covered {
+					out = append(out, mask...)
+				}
+				m.covered = max(m.covered, i+len(s))
+			}
+		}
+		if i >= m.covered {
+			out = append(out, m.pending[i])
+		}
+	}
+	m.pending, m.covered = m.pending[:copy(m.pending, m.pending[n:])], max(0, m.covered-n)
+	_, err := m.to.Write(out)
+	return err
+}
