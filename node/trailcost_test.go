@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"slices"
+	"strconv"
 	"testing"
 	"time"
 
@@ -19,12 +20,12 @@ import (
 // TestAuditCost compares the proposal throughput of three voters with the audit trail and, at
 // level 4, without. It uses real time, TLS and disks, and needs an idle machine:
 //
-//	FLEET_TEST_AUDIT_COST=1 go test ./node -run '^TestAuditCost$' -v
+//	FLEET_TEST_AUDIT_COST=21 go test ./node -run '^TestAuditCost$' -v
 func TestAuditCost(t *testing.T) {
-	if os.Getenv("FLEET_TEST_AUDIT_COST") == "" {
-		t.Skip("set FLEET_TEST_AUDIT_COST=1 on an idle machine")
+	rounds, _ := strconv.Atoi(os.Getenv("FLEET_TEST_AUDIT_COST"))
+	if rounds < 1 {
+		t.Skip("set FLEET_TEST_AUDIT_COST to a number of rounds, on an idle machine")
 	}
-	const rounds = 21
 	var fleets [2]*bubble
 	for i, level := range []uint32{4, entry.AuditLevel} {
 		b := newBubbleOf(t, 3, 0, bubbleOptions{levels: map[string]uint32{"n1": level, "n2": level, "n3": level}})
