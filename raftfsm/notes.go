@@ -1,6 +1,7 @@
 package raftfsm
 
 import (
+	"bytes"
 	"cmp"
 	"errors"
 	"slices"
@@ -103,7 +104,8 @@ func delivered(s *step, e *entry.Delivered) (any, error) {
 }
 
 func (s *step) checkNotify(req *entry.SendCommandV1, request []byte) error {
-	if s.Features() < entry.AuditLevel && entry.NeedsRoleLevel(request) {
+	// Older voters reject the field even if it is null.
+	if s.Features() < entry.AuditLevel && (req.Notify != nil || bytes.Contains(request, []byte("null")) && entry.NeedsRoleLevel(request)) {
 		return errNoAudit
 	}
 	for _, name := range req.Notify {

@@ -1,7 +1,6 @@
 package entry
 
 import (
-	"maps"
 	"slices"
 	"strconv"
 	"unicode/utf8"
@@ -31,7 +30,7 @@ const Truncated = "…"
 // EncodeLine returns a record as one line of JSON, without a line feed. It truncates what
 // exceeds the limits, and replaces invalid UTF-8.
 func EncodeLine(r *fleet.AuditRecord) []byte {
-	b := strconv.AppendUint(append(make([]byte, 0, 512), `{"Seq":`...), r.Seq, 10)
+	b := strconv.AppendUint(append(make([]byte, 0, 768), `{"Seq":`...), r.Seq, 10)
 	field := func(key, value string, limit int) {
 		if value != "" {
 			b = appendText(append(append(append(b, `,"`...), key...), `":`...), value, limit)
@@ -67,11 +66,15 @@ func EncodeLine(r *fleet.AuditRecord) []byte {
 
 // appendMap leaves out empty values. The key Truncated stands for those that did not fit.
 func appendMap(b []byte, opening string, m map[string]string) []byte {
-	start, written := len(b), 0
-	for _, key := range slices.Sorted(maps.Keys(m)) {
-		if m[key] == "" {
-			continue
+	keys := make([]string, 0, maxLineKeys)
+	for key, value := range m {
+		if value != "" {
+			keys = append(keys, key)
 		}
+	}
+	slices.Sort(keys)
+	start, written := len(b), 0
+	for _, key := range keys {
 		if written == maxLineKeys {
 			b = append(b, `"`+Truncated+`":"`+Truncated+`",`...)
 			break
@@ -94,7 +97,12 @@ func appendText(b []byte, text string, limit int) []byte {
 	const hex = "0123456789abcdef"
 	b = append(b, '"')
 	start := len(b)
-	for _, r := range text {
+	plain := 0
+	for end := min(len(text), limit); plain < end && text[plain] >= 0x20 && text[plain] < 0x7f && text[plain] != '"' && text[plain] != '\\'; {
+		plain++
+	}
+	b = append(b, text[:plain]...)
+	for _, r := range text[plain:] {
 		before := len(b)
 		switch {
 		case r == '"' || r == '\\':

@@ -80,7 +80,11 @@ func parseSegment(k uint64, text []byte) *segment {
 }
 
 func (s *segment) text() []byte {
-	var text []byte
+	size := len(s)
+	for _, line := range s {
+		size += len(line)
+	}
+	text := make([]byte, 0, size)
 	for _, line := range s {
 		if line != nil {
 			text = append(append(text, line...), '\n')
