@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"fleet/node/cluster/roster"
+	"fleet/node/cluster/scheduler"
 	"fleet/node/feature/events"
 	"fleet/node/fleet"
 	"fleet/raftfsm/state"
@@ -45,5 +46,23 @@ func (s *Server) Observe(ctx context.Context, store *state.Store) (events.Observ
 	if s.cfg.Warnings != nil {
 		add("", s.cfg.Warnings())
 	}
+	said.markSecondary(o)
 	return o, nil
+}
+
+// markSecondary marks the warnings that repeat a failed run or a lost voter.
+func (s *said) markSecondary(o events.Observation) {
+	silent, allOffline := false, true
+	for _, server := range s.quorum.Servers {
+		if _, offline := o.Offline[server.ID]; !server.Reachable {
+			silent, allOffline = true, allOffline && offline
+		}
+	}
+	secondary := map[string]bool{
+		scheduler.WarnWindowMissed: true, scheduler.WarnRolloutStopped: true,
+		warnNoSpareVoter: true, warnVoterUnreachable: allOffline, roster.WarnUnreachable: silent,
+	}
+	for i := range o.Warnings {
+		o.Warnings[i].Secondary = secondary[o.Warnings[i].Code]
+	}
 }

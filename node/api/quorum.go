@@ -16,6 +16,11 @@ import (
 	"fleet/raftfsm/state"
 )
 
+const (
+	warnVoterUnreachable = "VoterUnreachable"
+	warnNoSpareVoter     = "NoSpareVoter"
+)
+
 func describeQuorum(ctx context.Context, c *call, store *state.Store,
 	_ *fleet.DescribeQuorumRequest) (*fleet.DescribeQuorumResult, error) {
 	// A join token needs the voters' addresses, and a rollout that includes a voter waits for the others.
@@ -199,7 +204,7 @@ func (s *said) quorumWarnings(sc *scope) []fleet.Warning {
 			continue
 		}
 		all = append(all, fleet.Warning{
-			Code: "VoterUnreachable", Message: fmt.Sprintf("%s of the quorum does not answer", name),
+			Code: warnVoterUnreachable, Message: fmt.Sprintf("%s of the quorum does not answer", name),
 			Remedy: fmt.Sprintf("start fleet on %s, or check the network to it", name),
 		})
 	}
@@ -219,7 +224,7 @@ func (s *said) quorumWarnings(sc *scope) []fleet.Warning {
 	}
 	if voters, reachable := s.voters(); sc.all && reachable < voters && reachable == voters/2+1 {
 		all = append(all, fleet.Warning{
-			Code:    "NoSpareVoter",
+			Code:    warnNoSpareVoter,
 			Message: fmt.Sprintf("%d of %d voters answer: one less and nothing can be decided", reachable, voters),
 			Remedy:  "bring the other voters back",
 		})

@@ -12,6 +12,7 @@ import (
 	"fleet/node/spec/definition"
 	"fleet/node/spec/policy"
 	"fleet/raftfsm"
+	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
 
@@ -91,7 +92,11 @@ func (s *scope) narrowCommand(r *fleet.AuditRecord, session bool) bool {
 		cmd == nil && (s.isCaller(r.Operator, requested) || s.isCaller(r.Parent, requested)) {
 		return true
 	}
-	covered, named := s.commandTest(commandKind{r.Detail["Document"], policy.Account(r.Detail["RunAs"])}), len(r.Hosts)
+	kind := commandKind{r.Detail["Document"], policy.Account(r.Detail["RunAs"])}
+	if session {
+		kind.document = entry.SessionDocument
+	}
+	covered, named := s.commandTest(kind), len(r.Hosts)
 	r.Hosts = slices.DeleteFunc(r.Hosts, func(h fleet.AuditHost) bool { return !covered(h.ID) })
 	if session || r.Action == fleet.ActionHostResult {
 		return len(r.Hosts) > 0

@@ -14,13 +14,14 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/targets"
+	"fleet/node/spec/folder"
 	"fleet/node/spec/notification"
 )
 
 func (e *env) eventCommand() *cli.Command {
 	filterFlags := func(own ...cli.Flag) []cli.Flag {
 		return flags(own, []cli.Flag{
-			&cli.StringSliceFlag{Name: "on", Usage: "only events of a `PRESET`: " + strings.Join(notification.PresetNames(), ", ")},
+			&cli.StringSliceFlag{Name: "on", Usage: "only events of `PRESET`, such as failure, host or window; repeatable"},
 			&cli.StringFlag{Name: "pattern", Usage: "only events that match an EventBridge pattern: `JSON` or @FILE"},
 			&cli.StringSliceFlag{Name: "host", Usage: "only events about `NODE`, or a node set"},
 		}, readFlags())
@@ -32,6 +33,7 @@ func (e *env) eventCommand() *cli.Command {
 				Name: "ls", Aliases: []string{"list"}, Usage: "list events, newest first",
 				Description: `Lists the events that you may read. With both --on and --pattern, an event must match
 one of them, as in a notification. Audit records are listed only if one selects them.
+"fleet notify put --help" lists the presets.
 
 Examples:
   fleet event ls --on failure --since yesterday
@@ -60,32 +62,37 @@ Examples:
 	}
 }
 
+// eventLs prints tables and names as they arrive, because the list can be long.
 func (e *env) eventLs(c *cli.Context) error {
-	found := []fleet.Event{}
+	form, n := c.String("output"), 0
+	whole, all := form == formJSON || form == formYAML, []fleet.Event{}
 	if err := e.eachEvent(c, false, func(event *fleet.Event) error {
-		found = append(found, *event)
-		return nil
+		if n++; whole {
+			all = append(all, *event)
+			return nil
+		}
+		if n == 1 && form == formTable {
+			fmt.Fprintf(e.out, eventRow, "TIME", "", "SUMMARY")
+		}
+		return e.printEvent(c, event)
 	}); err != nil {
 		return err
 	}
-	if len(found) == 0 {
+	if n == 0 {
 		e.say("no events match")
-	} else if len(found) == c.Int("limit") && !c.IsSet("limit") {
-		e.say(fmt.Sprintf("these are the newest %d events; list all with --limit 0", len(found)))
+	} else if n == c.Int("limit") && !c.IsSet("limit") {
+		e.say(fmt.Sprintf("these are the newest %d events; list all with --limit 0", n))
 	}
-	ids := operator.Map(found, func(event fleet.Event) string { return event.ID })
-	return e.print(c, result{value: fleet.ListEventsResult{Events: found}, names: ids, table: func(w io.Writer) {
-		fmt.Fprintf(w, eventRow, "TIME", "", "SUMMARY")
-		for i := range found {
-			e.writeEvent(w, &found[i])
-		}
-	}})
+	if !whole {
+		return nil
+	}
+	return e.print(c, result{value: fleet.ListEventsResult{Events: all}})
 }
 
 // eventRow is not a row of a table, which would cut the summary at the terminal's edge.
 const eventRow = "%-19s  %1s %s\n"
 
-func (e *env) writeEvent(w io.Writer, event *fleet.Event) {
+func (e *env) printEvent(c *cli.Context, event *fleet.Event) error {
 	when, mark := event.Time, ""
 	if t, err := time.Parse(time.RFC3339, when); err == nil {
 		when = t.Local().Format(time.DateTime)
@@ -93,7 +100,9 @@ func (e *env) writeEvent(w io.Writer, event *fleet.Event) {
 	if event.Failure() {
 		mark = "!"
 	}
-	fmt.Fprintf(w, eventRow, escapeCell(when), mark, escapeCell(event.Summary()))
+	return e.print(c, result{value: event, names: []string{event.ID}, table: func(w io.Writer) {
+		fmt.Fprintf(w, eventRow, escapeCell(when), mark, escapeCell(event.Summary()))
+	}})
 }
 
 func (e *env) eventWatch(c *cli.Context) error {
@@ -108,7 +117,7 @@ func (e *env) eventWatch(c *cli.Context) error {
 		case formYAML:
 			fmt.Fprintln(e.out, "---")
 		}
-		return e.print(c, result{value: event, names: []string{event.ID}, table: func(w io.Writer) { e.writeEvent(w, event) }})
+		return e.printEvent(c, event)
 	})
 }
 
@@ -179,19 +188,22 @@ func (e *env) eventRequest(c *cli.Context) (req fleet.ListEventsRequest, err err
 	if req.Until != 0 && req.Until <= req.Since {
 		return req, usagef("--until must be later than --since")
 	}
-	req.On, req.Pattern = splitCommas(c.StringSlice("on")), c.String("pattern")
-	if path, ok := strings.CutPrefix(req.Pattern, "@"); ok {
-		text, err := e.readInput(path, 64<<10)
-		if err != nil {
+	filter := &fleet.Notification{On: c.StringSlice("on")}
+	if notification.Normalize(filter); c.IsSet("on") && len(filter.On) == 0 {
+		return req, usagef("--on is empty")
+	}
+	if c.IsSet("pattern") {
+		text := []byte(c.String("pattern"))
+		if path, ok := strings.CutPrefix(c.String("pattern"), "@"); ok {
+			if text, err = e.readInput(path, folder.MaxWindowFile); err != nil {
+				return req, err
+			}
+		}
+		if filter.Pattern, err = folder.ParsePattern(text); err != nil {
 			return req, err
 		}
-		req.Pattern = string(text)
 	}
-	if c.IsSet("pattern") && strings.TrimSpace(req.Pattern) == "" {
-		return req, usagef("--pattern is empty")
-	}
-	if _, err := notification.NewFilter(&fleet.Notification{On: req.On, Pattern: req.Pattern}); err != nil {
-		return req, usagef("%v", err).WithHint("%s", fleet.HintOf(err))
-	}
-	return req, nil
+	req.On, req.Pattern = filter.On, filter.Pattern
+	_, err = notification.NewFilter(filter)
+	return req, err
 }

@@ -114,12 +114,16 @@ func (l Line) session() (all []Event) {
 	if r.Action == fleet.ActionEndSession {
 		status, reason = "Ended", r.Detail["Reason"]
 	}
-	user := cmp.Or(r.Detail["RunAs"], "root")
+	name, user, emergency := "Session", cmp.Or(r.Detail["RunAs"], "root"), r.Voter != ""
+	if emergency {
+		name = "Emergency session"
+	}
 	for _, h := range r.Hosts {
-		what := fmt.Sprintf("Session of %s as %s on %s %s", r.Operator, user, h.Name, strings.ToLower(status))
+		what := fmt.Sprintf("%s of %s as %s on %s %s", name, r.Operator, user, h.Name, strings.ToLower(status))
 		summary := sentence(what, cut(reason), "fleet session show "+r.Target)
 		all = append(all, l.hostEvent(h, SourceFleet, TypeSession, summary, false, []string{hostARN(h.ID)}, detail{
-			"session-id": r.Target, "instance-id": string(h.ID), "status": status, "operator": string(r.Operator), "user": user, "reason": reason,
+			"session-id": r.Target, "instance-id": string(h.ID), "status": status, "operator": string(r.Operator), "user": user,
+			"reason": reason, "emergency": emergency,
 		}))
 	}
 	return all

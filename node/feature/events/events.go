@@ -111,6 +111,8 @@ func (l Line) Subject() Subject {
 		return committed[r.Action]
 	case r.Kind == fleet.AuditEvent:
 		return observed[r.Action]
+	case r.Kind == fleet.AuditSession && committed[r.Action] == AboutSession: // an emergency session has no command
+		return AboutSession
 	}
 	return AboutNothing
 }

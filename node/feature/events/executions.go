@@ -51,7 +51,7 @@ func (l Line) runFailed() bool {
 // outcomes summarizes the hosts of an execution or step, and adds its reason.
 func (l Line) outcomes() string {
 	hosts := l.Record.Hosts // the failed ones, then the offline ones
-	failed := min(l.number("Failed"), len(hosts))
+	failed := min(max(l.number("Failed"), 0), len(hosts))
 	return join("; ", join(", ",
 		counted(l.number("Succeeded"), "succeeded", nil), counted(l.number("Failed"), "failed", hosts[:failed]),
 		counted(l.number("Offline"), "offline", hosts[failed:]), counted(l.number("Partial"), "partly done", nil),
@@ -117,7 +117,7 @@ func (l Line) associationRollout() Event {
 		}
 	}
 	d := l.associationDefinition()
-	d["association-id"], d["association-name"], d["association-version"] = associationID(r.Target), r.Target, r.Detail["Version"]
+	d["association-id"], d["association-name"], d["association-version"] = r.Target, r.Target, r.Detail["Version"]
 	d["status"], d["status-details"], d["association-status-aggregated-count"] = status, r.Outcome, jsonText(counts)
 	d["last-execution-date"], d["association-cwe-version"], d["execution-id"] = cmp.Or(r.Detail["Started"], r.Time), "1.0", r.Detail["Execution"]
 	if l.status() == fleet.ExecutionSuccess {
@@ -130,9 +130,6 @@ func (l Line) associationRollout() Event {
 	summary := sentence(fmt.Sprintf("Rollout of association %s %s", r.Target, verb(r.Outcome)), l.outcomes(), "fleet state history "+r.Target)
 	return l.event(SourceSSM, typeAssociation, summary, failure, resources, d)
 }
-
-// associationID returns the UUID that stands for an association where SSM has one.
-func associationID(name string) string { return fleet.DerivedID(fleet.AssociationType, name) }
 
 // associationDefinition returns the fields that come from the version that was rolled out. They
 // are empty once that is deleted.

@@ -2,9 +2,7 @@ package events
 
 import (
 	"fmt"
-	"slices"
 
-	"fleet/node/cluster/scheduler"
 	"fleet/node/fleet"
 	"fleet/raftfsm"
 )
@@ -56,13 +54,10 @@ func (l Line) withFlapping(reason string) string {
 	return reason + " (" + flappingText + ")"
 }
 
-// consequences are warnings that always follow another event that is a failure.
-var consequences = []string{scheduler.WarnWindowMissed, scheduler.WarnRolloutStopped, "NoSpareVoter"}
-
 func (l Line) warning() []Event {
 	r := l.Record
 	d := detail{"code": r.Target, "status": "Raised", "message": r.Detail["Message"], "remedy": r.Detail["Remedy"]}
-	failure := !slices.Contains(consequences, r.Target)
+	failure := r.Detail["Secondary"] == ""
 	summary := sentence("Warning", join("; ", l.withFlapping(r.Detail["Message"]), r.Detail["Remedy"]), "")
 	if r.Action == fleet.ActionWarningCleared {
 		d["status"], failure, summary = "Cleared", false, sentence("Warning cleared", r.Detail["Message"], "")

@@ -25,7 +25,8 @@ type Observation struct {
 // Warning is a status warning about the fleet, or about one host.
 type Warning struct {
 	fleet.Warning
-	Host fleet.NodeID
+	Host      fleet.NodeID
+	Secondary bool // its cause has an event of its own, so it is not a failure
 }
 
 // key identifies a warning while the numbers and hosts in its message change. Warnings with one
@@ -214,6 +215,9 @@ func (t *term) warningNotes(v state.View, seen Observation) (notes []entry.Note)
 	for _, key := range t.raised.step(now, raised) {
 		a := about(fleet.ActionWarning, key)
 		a.Detail = map[string]string{"Message": present[key].Message, "Remedy": present[key].Remedy}
+		if present[key].Secondary {
+			a.Detail["Secondary"] = "true"
+		}
 		notes = append(notes, t.begin(key, a))
 	}
 	for _, key := range t.cleared.step(now, cleared) {
