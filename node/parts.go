@@ -28,10 +28,6 @@ import (
 // hostParts run on every host.
 func (n *Node) hostParts() []namedPart {
 	n.inventory = inventory.New(n, n.cfg.Inventory)
-	n.inventory.Add(inventory.SessionPolicy{
-		Recording: inventory.Yes(len(n.cfg.Sessions.Auditors) > 0), RecordingRequired: inventory.Yes(n.cfg.Sessions.Required),
-		RemoteForwarding: inventory.Yes(n.cfg.Sessions.RemoteForwarding), AgentForwarding: inventory.Yes(n.cfg.Sessions.AgentForwarding),
-	})
 	n.apps = apps.New(n, n.cfg.Socket, n.cfg.Parameters)
 	n.assignments = assignments.New(n, n.inventory)
 	parts := []namedPart{

@@ -241,6 +241,7 @@ func (e *env) runAgent(ctx context.Context, cfg *config.Config, notify *service.
 	}
 	policy := doorway.Policy{Auditors: auditors, Required: required}
 	policy.RemoteForwarding, policy.AgentForwarding = cfg.Forwarding()
+	policy.Syslog, policy.SyslogSocket = cfg.Syslog()
 	cgroups := process.OpenCgroups()
 	n, err := node.New(node.Config{
 		DataDir: cfg.DataDir, Listen: cfg.Listen, Advertise: cfg.Advertise, Socket: cfg.Socket, Metrics: cfg.Metrics, Version: e.version,

@@ -90,7 +90,6 @@ func New(h Host, folder string) *Inventory {
 
 // Add makes another package's collector one of this host's. It is called before Run.
 func (i *Inventory) Add(c Collector) {
-	i.own = slices.DeleteFunc(i.own, func(old *collector) bool { return old.typ == c.Type() }) // one per type
 	i.own = append(i.own, &collector{typ: c.Type(), collect: c.Collect, packages: true})
 }
 
