@@ -184,6 +184,9 @@ func (e *env) sessionReplay(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+	if isRecordingFile(c.Args().First()) {
+		return e.replayFile(c, keys, pause)
+	}
 	api, end, err := e.connectWithin(c)
 	if err != nil {
 		return err
