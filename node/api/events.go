@@ -3,6 +3,7 @@ package api
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -61,6 +62,7 @@ func listEvents(ctx context.Context, c *call, req *fleet.ListEventsRequest) (err
 		if fleet.KindOf(err) == fleet.Other {
 			c.cfg.Logger.Error("stream ended", "operation", c.op.Name, "operator", c.caller.operator, "err", err)
 		}
+		c.noteFailure(err)
 		return s.send(client.EventBatch{Error: new(client.BodyOf(public(err)))})
 	}
 	return err
@@ -111,7 +113,17 @@ func (s *eventStream) list(ctx context.Context, req *fleet.ListEventsRequest) er
 		s.next = head
 	}
 	if req.Until != 0 {
-		s.next = min(s.next, s.oldest(req.Until)+audit.SegmentLines)
+		// Only a line that this voter has can show that later ones are not needed.
+		found := errors.New("found")
+		if err := s.cfg.Trail.Read(ctx, s.oldest(req.Until), s.next, func(seq uint64, line []byte) error {
+			if audit.TimeOf(line) < s.until {
+				return nil
+			}
+			s.next = seq
+			return found
+		}); err != nil && !errors.Is(err, found) {
+			return err
+		}
 	}
 	if err := s.send(client.EventBatch{}); err != nil {
 		return err

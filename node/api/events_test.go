@@ -23,11 +23,12 @@ import (
 type eventTeams struct {
 	*teams
 	trail *audit.Store
+	notes *noteList
 }
 
 func newEventTeams(t *testing.T) *eventTeams {
-	trail := audit.Open(t.TempDir())
-	w := &eventTeams{newTeams(t, func(cfg *Config) { cfg.Trail = trail }), trail}
+	w := &eventTeams{trail: audit.Open(t.TempDir())}
+	w.teams, w.notes = notedTeams(t, func(cfg *Config) { cfg.Trail = w.trail })
 	w.write(func(txn *state.Txn) { txn.SetFeatures(entry.AuditLevel, 1) })
 	return w
 }
@@ -162,7 +163,7 @@ func TestListEventsAcrossSegments(t *testing.T) {
 		{fleet.ListEventsRequest{}, "2146 events from 2148 to 1, 2 missing"},
 		{fleet.ListEventsRequest{Next: 7}, "7 events from 7 to 1, 0 missing"},
 		{fleet.ListEventsRequest{Since: at(2100)}, "49 events from 2148 to 2100, 0 missing"},
-		{fleet.ListEventsRequest{Since: at(1024), Until: at(1026)}, "2 events from 1025 to 1024, 2 missing"},
+		{fleet.ListEventsRequest{Since: at(1024), Until: at(1026)}, "2 events from 1025 to 1024, 0 missing"},
 		{fleet.ListEventsRequest{Until: at(1025), Pattern: `{"detail": {"name": ["5", "1024"]}}`}, "2 events from 1024 to 5, 0 missing"},
 	} {
 		events, missing := w.listEvents(c.req)
@@ -207,6 +208,22 @@ func TestFollowEventsChecksPermissions(t *testing.T) {
 	testcheck.Error(t, err, fleet.Unauthenticated, "no longer known")
 	if !slices.Equal(got, []string{"/web/first", "/other/third"}) {
 		t.Errorf("got %q", got)
+	}
+	if a := w.notes.one(t, "the end of the stream"); a.Kind != fleet.AuditDenial || a.Action != "ListEvents" || a.Operator != "wendy" {
+		t.Errorf("noted %+v", a)
+	}
+}
+
+func TestListEventsUntilReportsMissingSegments(t *testing.T) {
+	w := newEventTeams(t)
+	const lacking = 3 * audit.SegmentLines // as on a new voter
+	for range lacking {
+		w.line(fleet.AuditRecord{})
+	}
+	w.line(parameterChange("/late"))
+	_, missing := w.listEvents(fleet.ListEventsRequest{Until: fleet.InstantOf(epoch.Add(lacking * time.Second).UnixNano())})
+	if missing != lacking {
+		t.Errorf("%d lines are reported missing, want %d", missing, lacking)
 	}
 }
 
