@@ -75,8 +75,8 @@ func (l Line) sentParameters() map[string][]string {
 	return parameters
 }
 
-// storedParameters returns those of a command that was not pruned yet, shortened like those
-// in a line.
+// storedParameters returns those of a command that was not pruned yet, shortened and without
+// passwords like those in a line.
 func (l Line) storedParameters() map[string][]string {
 	parameters, room := map[string][]string{}, entry.MaxLineText
 	c := l.view.Command(fleet.CommandID(l.Record.Target))
@@ -87,6 +87,9 @@ func (l Line) storedParameters() map[string][]string {
 	delete(stored, "Baselines") // the contents of definitions, which a line omits too
 	for _, name := range slices.Sorted(maps.Keys(stored)) {
 		items := cutAt(strings.Join(stored[name], "\n"), max(room, 40))
+		if items != "" && strings.Contains(strings.ToLower(name), "password") {
+			items = "(hidden)"
+		}
 		parameters[name], room = strings.Split(items, "\n"), room-len(items)
 	}
 	return parameters

@@ -36,7 +36,7 @@ func (p *PatchSummary) counts() map[string]*int {
 func (f *Finding) Activity(previous Status) fleet.Activity {
 	a := fleet.Activity{
 		Kind: fleet.AuditEvent, Action: fleet.ActionCompliance, Outcome: string(f.Status), Target: f.Rule,
-		Detail: map[string]string{"Previous": string(previous), "Title": clipField(f.Title, 256), "Severity": f.Severity, "Document": f.Document},
+		Detail: map[string]string{"Previous": string(previous), "Title": cutAt(f.Title, 256), "Severity": f.Severity, "Document": f.Document},
 	}
 	if name, ok := strings.CutPrefix(f.Rule, AssociationPrefix); ok {
 		a.Action, a.Target = fleet.ActionAssociation, name
@@ -48,7 +48,7 @@ func (f *Finding) Activity(previous Status) fleet.Activity {
 		a.Detail["Version"] = strconv.FormatUint(uint64(f.Version), 10)
 	}
 	if p := f.Patches; p != nil {
-		a.Detail["Baseline"], a.Detail["Operation"] = clipField(p.Baseline, 256), clipField(p.Operation, 16)
+		a.Detail["Baseline"], a.Detail["Operation"] = cutAt(p.Baseline, 256), cutAt(p.Operation, 16)
 		for key, n := range p.counts() {
 			a.Detail[key] = strconv.Itoa(*n)
 		}

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"strings"
 	"time"
-	"unicode/utf8"
 
 	"fleet/node/fleet"
 )
@@ -133,13 +132,13 @@ func (f *Finding) ASFF(h fleet.AuditHost, a Account, now time.Time) map[string]a
 	if f.Rule == PatchRule {
 		category = "Patch Management/Compliance"
 	}
-	host, name, stamp := clipField(host, 256), clipField(cmp.Or(strings.TrimSpace(h.Name), host), 256), now.UTC().Format(fleet.AuditTimeLayout)
+	host, name, stamp := cutAt(host, 256), cutAt(cmp.Or(strings.TrimSpace(h.Name), host), 256), now.UTC().Format(fleet.AuditTimeLayout)
 	finding := detail{
 		"SchemaVersion": "2018-10-08", "Id": "fleet/" + host + "/" + f.Rule, "GeneratorId": "fleet/" + f.Rule,
 		"ProductArn": a.productARN(), "ProductName": "fleet", "AwsAccountId": a.ID,
 		"Types":     []any{"Software and Configuration Checks/" + category},
 		"CreatedAt": stamp, "UpdatedAt": stamp,
-		"Title": clipField(cmp.Or(strings.TrimSpace(f.Title), f.Rule), 256), "Description": f.Summary(name),
+		"Title": cutAt(cmp.Or(strings.TrimSpace(f.Title), f.Rule), 256), "Description": f.Summary(name),
 		"Severity": detail{"Label": severity}, "Compliance": detail{"Status": status}, "RecordState": recordState,
 		"ProductFields": detail{"fleet/Rule": f.Rule, "fleet/RuleType": RuleType(f.Rule), "fleet/Status": string(f.Status)},
 		"Resources": []any{detail{
@@ -160,7 +159,7 @@ func (p *PatchSummary) asff() detail {
 	}
 	for key, text := range map[string]string{"Id": p.Baseline, "Operation": p.Operation, "RebootOption": p.RebootOption} {
 		if text = strings.TrimSpace(text); text != "" { // ASFF rejects blank strings
-			summary[key] = clipField(text, 256)
+			summary[key] = cutAt(text, 256)
 		}
 	}
 	for key, t := range map[string]time.Time{"OperationStartTime": p.Started, "OperationEndTime": p.Ended} {
@@ -169,15 +168,4 @@ func (p *PatchSummary) asff() detail {
 		}
 	}
 	return summary
-}
-
-// clipField truncates text to a number of bytes.
-func clipField(text string, limit int) string {
-	if len(text) <= limit {
-		return text
-	}
-	for limit -= len("..."); limit > 0 && !utf8.RuneStart(text[limit]); {
-		limit--
-	}
-	return text[:limit] + "..."
 }

@@ -210,3 +210,15 @@ func FuzzOf(f *testing.F) {
 		}
 	})
 }
+
+func TestEndOfCommandHidesPasswords(t *testing.T) {
+	store := webFleet(3)
+	change(store, func(txn *state.Txn) {
+		txn.PutCommand(&fleet.Command{ID: sampleCommand, Ended: 1, Parameters: wire.MustMarshal(wire.StringMap{"dbPassword": {"hunter2"}, "user": {"app"}})})
+	})
+	all, err := Of(store.View, sampleLines()[2])
+	testcheck.NoError(t, err)
+	if got := jsonText(all[0].Detail["parameters"]); got != `{"dbPassword":["(hidden)"],"user":["app"]}` {
+		t.Errorf("got %s", got)
+	}
+}
