@@ -73,6 +73,9 @@ func Check(n *fleet.Notification) error {
 	if len(sinks) != 1 {
 		return problem("specify exactly one of Webhook, Slack, Mail, Syslog and S3")
 	}
+	if n.Syslog != nil && hasScheme(n.Syslog.Server, "udp") && n.Proxy != "" && n.Proxy != NoProxy {
+		return invalid("Proxy", "an HTTP proxy cannot carry UDP: use tcp:// or tls://")
+	}
 	_, err := NewFilter(n)
 	return cmp.Or(sinks[0], err,
 		window.In("Description", checkText(n.Description, maxDescription)),

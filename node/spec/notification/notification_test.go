@@ -53,6 +53,9 @@ var parseCases = map[string]string{
 	`"Webhook": {"URL": "https://a.example", "SigningKey": "hunter2"}`:    "Webhook.SigningKey: expected a secret",
 	`"Webhook": {"URL": "https://a", "Authorization": "{{ssm:hunter2}}"}`: "Webhook.Authorization: expected a secret",
 	`"Slack": {"URL": "https://a/` + strings.Repeat("x", maxField) + `"}`: "exceed the limit",
+	`"Syslog": {"Server": "UDP://logs"}, "Proxy": "http://proxy"`:         "Proxy: an HTTP proxy cannot carry UDP",
+	`"Syslog": {"Server": "udp://logs"}, "Proxy": "{{ssm-secure:/p}}"`:    "Proxy: an HTTP proxy cannot carry UDP",
+	`"Syslog": {"Server": "udp://logs"}, "Proxy": "none"`:                 "",
 	`"Syslog": {"Server": "logs:514"}`:                                    "tls:// or tcp:// or udp://",
 	`"Syslog": {"Server": "tcp://logs/x"}`:                                "only a host and port",
 
