@@ -154,7 +154,7 @@ func (n *Notifier) test(ctx context.Context, name, id string) error {
 		}
 	}
 	if err != nil { // not Unavailable: clients would repeat the test
-		return fleet.Errorf(fleet.Conflict, "%s could not send to %s: %s", store.NodeName(n.host.ID()), name, errorText(err))
+		return fleet.Errorf(fleet.Conflict, "the leader could not send to %s: %s", name, errorText(err))
 	}
 	if w, ok := n.workers.Load(name); ok {
 		w.(*worker).retryNow()

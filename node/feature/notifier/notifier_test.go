@@ -240,6 +240,33 @@ func TestMissingLines(t *testing.T) {
 	})
 }
 
+// A file can be unreadable for a moment, for example while the agent has no free descriptors.
+func TestOnlyVoterRetriesMissingLines(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.others = nil
+		w.put("hook", webhook("parameter"))
+		restore := w.add(parameterChange(1), false)
+		time.Sleep(time.Second)
+		restore()
+		w.add(parameterChange(2), false)
+		w.parameters(3, 3)
+		time.Sleep(time.Minute)
+		w.wantDelivered("hook", []string{"/p1", "/p3"})
+	})
+}
+
+// The caller's roles may hide the leader's name.
+func TestFailedTestNamesNoHost(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.change(func(txn *state.Txn) { txn.PutNode(&fleet.Node{ID: w.ID(), Name: "hidden1"}) })
+		w.answers(func(attempt) error { return errDown })
+		w.put("hook", webhook())
+		if _, err := w.part.Test(w.t.Context(), "hook", fleet.RandomID()); err == nil || strings.Contains(err.Error(), "hidden1") {
+			t.Errorf("got %v", err)
+		}
+	})
+}
+
 func TestUnmatchedLinesCostFewEntries(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.put("hook", webhook("failure"))
@@ -311,11 +338,15 @@ func TestOnlyUploadsWithoutASourceExpire(t *testing.T) {
 		time.Sleep(10 * sourceWait)
 		w.answers(func(a attempt) error {
 			if a.upload == "c/mi-a" {
-				return fleet.Errorf(fleet.Unavailable, "mi-a is unreachable")
+				return &sinks.Error{Err: fleet.Errorf(fleet.Unavailable, "mi-a is unreachable"), Unreadable: true}
 			}
 			return nil
 		})
 		time.Sleep(2 * maxBackoff)
+		if f := w.store.Delivery("bucket").Failures; len(f) > 0 {
+			t.Fatalf("the bucket's failures counted against the source: %+v", f)
+		}
+		time.Sleep(maxRejections * maxBackoff)
 		if got, f := w.accepted("bucket"), w.store.Delivery("bucket").Failures; len(got) != 1 || got[0].upload != "c/mi-b" || len(f) != 1 || !f[0].Dropped {
 			t.Errorf("uploaded %+v, failures %+v", got, f)
 		}

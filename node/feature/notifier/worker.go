@@ -33,7 +33,7 @@ const (
 	digestGap   = 30 * time.Second
 	objectGap   = 5 * time.Second
 
-	maxRejections = 8                // of one message, before it is dropped
+	maxRejections = 8                // of one message, or failures to read it, before it is dropped
 	gapWait       = 10 * time.Minute // for other voters to supply missing lines
 	sourceWait    = time.Hour        // for a host that has output or a recording
 	failingAfter  = 5 * time.Second  // shorter failures are not recorded
@@ -204,7 +204,7 @@ func (w *worker) failed(err error) time.Duration {
 	failure, _ := errors.AsType[*sinks.Error](err)
 	if missing, ok := errors.AsType[*gap](err); ok {
 		deleted := w.host.Trail().Start() > missing.first
-		if deleted || len(w.host.OtherVoters()) == 0 || time.Since(w.since) > gapWait {
+		if deleted || len(w.host.OtherVoters()) == 0 && w.attempts >= maxRejections || time.Since(w.since) > gapWait {
 			if deleted {
 				missing.last = min(missing.last, w.host.Trail().Start()-1)
 			}
@@ -214,7 +214,7 @@ func (w *worker) failed(err error) time.Duration {
 			return 0
 		}
 	} else if len(w.queue.items) > 0 {
-		if items := slices.Clone(w.next()); w.hopeless(items[0], err) {
+		if items := slices.Clone(w.next()); w.hopeless(items[0], failure) {
 			w.record(errorText(err), true, items[0].Record.Seq, items[len(items)-1].Record.Seq)
 			w.remove(items)
 			return 0
@@ -237,14 +237,14 @@ func (w *worker) failed(err error) time.Duration {
 }
 
 // hopeless reports whether to drop the next message, so that those after it can be sent.
-func (w *worker) hopeless(first item, err error) bool {
-	if failure, ok := errors.AsType[*sinks.Error](err); ok && failure.Rejected {
-		w.rejections++
-		return w.rejections >= maxRejections || first.upload && w.rejections > 1
+func (w *worker) hopeless(first item, failure *sinks.Error) bool {
+	if failure == nil || !failure.Rejected && !failure.Unreadable {
+		return false
 	}
-	_, ofFleet := errors.AsType[*fleet.Error](err) // not of the bucket: a host with the content is unreachable
-	expired := first.Record.Time < w.host.Stamp().Add(-sourceWait).UTC().Format(fleet.AuditTimeLayout)
-	return first.upload && ofFleet && expired && w.attempts >= maxRejections
+	if w.rejections++; failure.Unreadable {
+		return w.rejections >= maxRejections && first.Record.Time < w.host.Stamp().Add(-sourceWait).UTC().Format(fleet.AuditTimeLayout)
+	}
+	return w.rejections >= maxRejections || first.upload && w.rejections > 1
 }
 
 func (w *worker) failingSince() int64 {

@@ -21,7 +21,7 @@ func NewBucket(cfg Config) (*Bucket, error) {
 	if cfg.S3 == nil {
 		return nil, fmt.Errorf("notification %s has no S3 sink", cfg.Name)
 	}
-	client, err := outbound.Route{CA: cfg.CA, Proxy: cfg.Proxy, Confined: cfg.Confined}.HTTPClient()
+	client, err := cfg.route().HTTPClient()
 	if err != nil {
 		return nil, err
 	}

@@ -59,6 +59,7 @@ const MaxBatch = 1000
 type Error struct {
 	Err        error
 	Rejected   bool          // the sink works, but will never accept this message
+	Unreadable bool          // the content of an upload could not be read; the sink is not at fault
 	RetryAfter time.Duration // the sink asked for a pause
 }
 

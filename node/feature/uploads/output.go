@@ -17,7 +17,6 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/lib/wire"
 	"fleet/node/system/outbound"
-	"fleet/raftfsm/entry"
 )
 
 // withheld replaces the output of a command that could have printed a secret. Masking the
@@ -32,12 +31,9 @@ func (u *Uploader) Output(ctx context.Context, id fleet.CommandID, host fleet.No
 	if c == nil {
 		return rejectf("cannot upload the output of command %s: the command was pruned", id)
 	}
-	if c.DocumentName == entry.SessionDocument { // its output lists what was done, which is for auditors
-		return nil
-	}
 	detail, err := u.detail(ctx, c, host)
 	if err != nil || detail == nil {
-		return err
+		return unreadable(err)
 	}
 	secret := u.exposesSecret(c)
 	granted, err := u.host.GrantedSecrets(host) // a script can also fetch these, or find them in files
@@ -102,11 +98,11 @@ func (u *Uploader) putStream(ctx context.Context, key string, host fleet.NodeID,
 		}
 		r, err := u.host.Blob(ctx, host, s.Blob)
 		if err != nil {
-			return u.classify(ctx, err, host, key)
+			return unreadable(u.classify(ctx, err, host, key))
 		}
 		defer r.Close()
 		_, err = io.Copy(w, r)
-		return cmp.Or(err, w.Close())
+		return cmp.Or(unreadable(err), w.Close())
 	}}
 	if s.Truncated() {
 		object.Metadata = map[string]string{"Truncated-From": fmt.Sprint(s.Total)}

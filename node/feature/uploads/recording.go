@@ -2,6 +2,7 @@ package uploads
 
 import (
 	"context"
+	"fmt"
 	"io"
 
 	"fleet/node/fleet"
@@ -17,7 +18,7 @@ func (u *Uploader) Recording(ctx context.Context, r *fleet.AuditRecord) error {
 	}
 	found, err := u.host.Sessions(ctx, &fleet.ListSessionSummariesRequest{Prefix: string(id), MaxResults: 1})
 	if err != nil {
-		return err
+		return unreadable(err)
 	}
 	recorded := ""
 	if len(found.Sessions) > 0 {
@@ -28,7 +29,7 @@ func (u *Uploader) Recording(ctx context.Context, r *fleet.AuditRecord) error {
 	}
 	err = u.bucket.Put(ctx, outbound.S3Object{
 		Key: "recordings/" + string(id) + ".rec", ContentType: "application/octet-stream",
-		Write: func(w io.Writer) error { return u.host.CompleteRecording(ctx, id, w) },
+		Write: func(w io.Writer) error { return unreadable(u.host.CompleteRecording(ctx, id, w)) },
 	})
 	switch {
 	case fleet.KindOf(err) != fleet.NotFound:
@@ -36,7 +37,7 @@ func (u *Uploader) Recording(ctx context.Context, r *fleet.AuditRecord) error {
 	case recorded == "": // the session never opened
 		return nil
 	case len(found.Unanswered) > 0:
-		return fleet.Errorf(fleet.Unavailable, "cannot read the recording of session %s: voter %s is unreachable", id, found.Unanswered[0])
+		return unreadable(fmt.Errorf("cannot read the recording of session %s: a voter is unreachable", id))
 	}
 	return rejectf("cannot upload the recording of session %s: no voter has it", id)
 }

@@ -1,12 +1,13 @@
 // Package uploads copies command output and session recordings to the bucket of a notification.
 //
 // Each call is one attempt, and repeating it replaces the same objects. The error is a
-// rejected *sinks.Error only if the content is gone for good. node/feature/notifier checks
-// permissions and retries.
+// rejected *sinks.Error only if the content is gone for good, and an unreadable one if the
+// content may return. node/feature/notifier checks permissions and retries.
 package uploads
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 
@@ -47,4 +48,12 @@ func (u *Uploader) Close() { u.bucket.Close() }
 
 func rejectf(format string, args ...any) error {
 	return &sinks.Error{Err: fmt.Errorf(format, args...), Rejected: true}
+}
+
+// unreadable marks an error of the content's source, unless it is nil or a rejection.
+func unreadable(err error) error {
+	if _, marked := errors.AsType[*sinks.Error](err); marked || err == nil {
+		return err
+	}
+	return &sinks.Error{Err: err, Unreadable: true}
 }

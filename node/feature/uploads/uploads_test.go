@@ -3,6 +3,7 @@ package uploads
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"maps"
 	"slices"
@@ -16,6 +17,7 @@ import (
 	"fleet/node/lib/testcheck"
 	"fleet/node/lib/wire"
 	"fleet/node/system/outbound/s3test"
+	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
 
@@ -30,6 +32,7 @@ type voter struct {
 	store     *state.Store
 	sessions  fleet.ListSessionSummariesResult
 	recording error
+	detail    error
 }
 
 func (v *voter) Store() *state.Store { return v.store }
@@ -40,8 +43,8 @@ func (*voter) History(context.Context, *fleet.Command) ([]fleet.Invocation, erro
 	return []fleet.Invocation{{State: fleet.Success}}, nil
 }
 
-func (*voter) Detail(context.Context, *fleet.Command, *fleet.Invocation) (*runcmd.Detail, error) {
-	return &runcmd.Detail{Steps: []runcmd.StepDetail{{Name: "s", Plugin: "p", Stdout: runcmd.StreamDetail{Total: 7, Stored: 7, Inline: []byte("hunter2")}}}}, nil
+func (v *voter) Detail(context.Context, *fleet.Command, *fleet.Invocation) (*runcmd.Detail, error) {
+	return &runcmd.Detail{Steps: []runcmd.StepDetail{{Name: "s", Plugin: "p", Stdout: runcmd.StreamDetail{Total: 7, Stored: 7, Inline: []byte("hunter2")}}}}, v.detail
 }
 
 func (v *voter) Sessions(context.Context, *fleet.ListSessionSummariesRequest) (*fleet.ListSessionSummariesResult, error) {
@@ -99,6 +102,34 @@ func TestOutputOfSecretsIsWithheld(t *testing.T) {
 	}
 }
 
+func TestOutputFailures(t *testing.T) {
+	t.Parallel()
+	server := s3test.Start(t)
+	v := &voter{store: state.New()}
+	txn := v.store.Write()
+	// Any document can have the name of a session's. Real sessions have no results to upload.
+	txn.PutCommand(&fleet.Command{ID: id, DocumentName: entry.SessionDocument, Targets: []fleet.NodeID{host}, History: &fleet.History{}})
+	txn.Commit()
+	u := uploader(t, server, "out", v)
+	if err := u.Output(t.Context(), id, host); err != nil || len(server.Objects(t)) != 1 {
+		t.Errorf("uploaded %q: %v", server.Objects(t), err)
+	}
+	for _, v.detail = range []error{fleet.Errorf(fleet.Unavailable, "offline"), io.ErrUnexpectedEOF} {
+		if failure, ok := errors.AsType[*sinks.Error](u.Output(t.Context(), id, host)); !ok || !failure.Unreadable || failure.Rejected {
+			t.Errorf("%v gives %#v", v.detail, failure)
+		}
+	}
+	v.detail = nil
+	refused, err := New(v, sinks.Config{Notification: fleet.Notification{Proxy: "none", S3: &fleet.S3Sink{
+		Location: "s3://bucket", Endpoint: server.Endpoint, AccessKey: s3test.AccessKey, SecretKey: "wrong",
+	}}})
+	testcheck.NoError(t, err)
+	defer refused.Close()
+	if err := refused.Output(t.Context(), id, host); err == nil || errors.As(err, new(*sinks.Error)) {
+		t.Errorf("a wrong key gives %#v", err)
+	}
+}
+
 func TestStepFolders(t *testing.T) {
 	got := stepFolders("mine", []runcmd.StepDetail{
 		{Plugin: "aws:runShellScript", Name: "aws:runShellScript"},
@@ -137,7 +168,8 @@ func TestRecording(t *testing.T) {
 		}}
 		err := uploader(t, server, name, v).Recording(t.Context(), &fleet.AuditRecord{Activity: fleet.Activity{Target: id}})
 		var failure *sinks.Error
-		if (err != nil) != test.fails || (errors.As(err, &failure) && failure.Rejected) != test.rejected {
+		if (err != nil) != test.fails || test.fails && (!errors.As(err, &failure) || failure.Rejected != test.rejected || failure.Unreadable == test.rejected) ||
+			strings.Contains(fmt.Sprint(err), "n2") { // the owner's roles may hide that name
 			t.Errorf("%s: %v", name, err)
 		}
 	}
