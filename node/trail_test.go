@@ -116,7 +116,7 @@ func TestTrailAfterCatchingUpBySnapshot(t *testing.T) {
 
 func TestTrailSurvivesCrashesAndRecovery(t *testing.T) {
 	t.Parallel()
-	withWindows(t, 3, 2, bubbleOptions{}, func(f *windowFleet) {
+	withWindows(t, 3, 3, bubbleOptions{}, func(f *windowFleet) {
 		t, c := f.t, f.client()
 		f.judge(f.mustSend(c))
 		c.Close()
@@ -162,5 +162,24 @@ func TestTrailSurvivesCrashesAndRecovery(t *testing.T) {
 		if r := f.awaitSameTrail(head.Seq+1, "n5")[0]; r.Prev != head.Hash.String() || r.Action != fleet.ActionChangeTrust {
 			t.Errorf("the restored trail starts with %+v", r)
 		}
+
+		// The lines before the restore are no damage, also for a voter that is added later.
+		wantIntact := func(voter string) {
+			f.cred.Addresses = []string{f.addr(voter)}
+			c := f.client()
+			defer c.Close()
+			got, err := c.VerifyAudit(t.Context())
+			testcheck.NoError(t, err)
+			if v := got.Voters[0]; v.Name != voter || v.Status != fleet.AuditIntact || v.First != head.Seq+1 {
+				t.Errorf("%s: %+v", voter, v)
+			}
+		}
+		wantIntact("n5")
+		time.Sleep(time.Minute)
+		f.cred.Addresses = []string{f.addr("n5"), f.addr("n6")}
+		f.changeVoters(func(c *client.Client) *fleet.ChangeQuorumRequest { return f.replaceVoter(c, "n5", "n6", false) })
+		f.wait(3*time.Minute, "n6 is the voter", f.votes("n6"))
+		f.awaitSameTrail(head.Seq+1, "n6")
+		wantIntact("n6")
 	})
 }

@@ -6,6 +6,7 @@ import (
 	"os"
 	"slices"
 	"strconv"
+	"sync"
 	"testing"
 	"time"
 
@@ -46,16 +47,22 @@ func TestAuditCost(t *testing.T) {
 			var costs []float64
 			for round := range rounds {
 				for _, i := range []int{round % 2, 1 - round%2} {
-					entries := make([]entry.Body, max(128, 8*callers))
+					entries := make([]entry.Body, max(256, 16*callers))
 					for n := range entries {
 						serial++
 						entries[n] = fleets[i].signedEntry(operation, serial)
 					}
 					began := time.Now()
 					fleets[i].proposeAll(callers, entries)
+					var flushing sync.WaitGroup
 					for _, n := range fleets[i].nodes { // the files are part of the cost
-						testcheck.NoError(t, n.member.Load().Trail().Flush())
+						flushing.Go(func() {
+							if err := n.member.Load().Trail().Flush(); err != nil {
+								t.Error(err)
+							}
+						})
 					}
+					flushing.Wait()
 					rates[i] = append(rates[i], float64(len(entries))/time.Since(began).Seconds())
 				}
 				costs = append(costs, 100*(1-rates[1][round]/rates[0][round]))

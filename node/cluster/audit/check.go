@@ -85,7 +85,7 @@ func (s *Store) CheckFiles(ctx context.Context, compared uint64, current func() 
 	}
 	order := slices.DeleteFunc(s.Segments(), func(k uint64) bool { return k <= top }) // any such file is new, or forged
 	slices.Reverse(order)
-	for k := top + 1; head.Seq > 0 && k > 0 && (k > top || FirstLine(k-1) >= s.Start()); k-- {
+	for k := top + 1; head.Seq > 0 && k > 0 && (k > top || FirstLine(k) > s.Start()); k-- {
 		order = append(order, k-1)
 	}
 	want, known := head.Hash, true
@@ -99,19 +99,20 @@ func (s *Store) CheckFiles(ctx context.Context, compared uint64, current func() 
 			addProblems(resp, f.path, f.check(nil, nil).problems, false)
 			continue
 		}
-		due := span{fleet.AuditRange{First: FirstLine(k), Last: min(head.Seq, FirstLine(k+1)-1)}, want, known}
+		due := span{fleet.AuditRange{Last: min(head.Seq, FirstLine(k+1)-1)}, want, known}
+		due.First = min(max(FirstLine(k), s.Start()), due.Last)
 		c, lines, repairable := f.check([]span{due}, nil), parseSegment(k, f.text), false
 		if len(c.problems) > 0 || f.err != nil {
-			if FirstLine(k) < s.Start() && k < top {
+			if FirstLine(k+1) <= s.Start() && k < top {
 				break // it expired during the check
 			}
 			if lines, repairable = s.original(ctx, k, due, lines, copies); lines != nil {
 				c = f.check([]span{due}, lines)
-				c.before, c.known = PrevOf(lines[0])
+				c.before, c.known = PrevOf(lines.line(due.First))
 			}
 		}
 		if want, known = c.before, c.known; lines != nil && due.known && due.First <= compared && compared <= due.Last {
-			resp.Hash = fleet.Sum(lines[compared-due.First])
+			resp.Hash = fleet.Sum(lines.line(compared))
 		}
 		switch last := len(resp.Problems) - 1; {
 		case errors.Is(f.err, fs.ErrNotExist) && absent.First == due.Last+1 && resp.More == 0 && resp.Problems[last].Repairable == repairable:
@@ -185,7 +186,7 @@ func (f checkedFile) check(due []span, original *segment) (result fileCheck) {
 	if original != nil {
 		c.original = func(seq uint64, hash fleet.Digest) (same, known bool) {
 			known = due[0].First <= seq && seq <= due[0].Last
-			return known && hash == fleet.Sum(original[seq-due[0].First]), known
+			return known && hash == fleet.Sum(original.line(seq)), known
 		}
 	}
 	for line := range bytes.Lines(f.text) {
@@ -200,10 +201,10 @@ func (f checkedFile) check(due []span, original *segment) (result fileCheck) {
 // none of them came from the file.
 func (s *Store) original(ctx context.Context, k uint64, due span, own *segment,
 	copies func(context.Context, uint64, func([]byte) bool)) (_ *segment, repairable bool) {
-	lines, last := new(segment), int(due.Last-due.First)
+	lines, first, last := new(segment), int(due.First-FirstLine(k)), int(due.Last-FirstLine(k))
 	intactWith := func(more *segment) bool {
 		lines.merge(more, last, due.hash, due.known)
-		return lines.whole(last+1) && (!due.known || fleet.Sum(lines[last]) == due.hash)
+		return lines.chained(first, last+1) && (!due.known || fleet.Sum(lines[last]) == due.hash)
 	}
 	if repairable = intactWith(s.remembered(k)); !repairable {
 		copies(ctx, k, func(text []byte) bool {

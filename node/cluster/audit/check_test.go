@@ -194,7 +194,7 @@ func TestCheckFilesAcrossSegments(t *testing.T) {
 		wantProblems(t, problems, 0, want...)
 	}
 	check(func(*Store) error { return nil })
-	check(func(s *Store) error { return s.deleteBefore(2) })
+	check(func(s *Store) error { return s.StartAt(FirstLine(2)) })
 	check(func(s *Store) error { return os.Remove(s.path(0, true)) }, "0: 000000000001.jsonl missing: the file with Seq 1-1024")
 	check(func(s *Store) error { return os.RemoveAll(s.dir) }, "0: 000000000001.jsonl missing: this file and later ones, with Seq 1-3082")
 	check(func(s *Store) error { return os.Truncate(s.path(1, true), 20) }, "1: 000000001025.jsonl.zst removed", "0: 000000001025.jsonl.zst unreadable")

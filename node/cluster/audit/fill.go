@@ -1,8 +1,10 @@
 package audit
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"math"
 	"slices"
 	"time"
 
@@ -21,6 +23,7 @@ type filling struct {
 	voters      []fleet.NodeID // those that have not failed in this pass
 	unreachable bool
 	copied      int
+	start       uint64 // the earliest line that an answering voter keeps
 }
 
 // fill copies missing lines from other voters, newest first, so that each segment is checked
@@ -62,10 +65,16 @@ func (k *Keeper) fill(ctx context.Context) (done bool) {
 			k.lacking[n] = time.Now()
 		}
 		if f.copied > before && (len(segments) == 0 || n <= segments[0]) && (k.expired(n) || k.Used() > k.room()) {
-			if err := k.deleteBefore(n); err != nil {
+			if err := k.StartAt(FirstLine(n)); err != nil {
 				k.log.Warn("cannot record where the audit trail starts", "err", err)
 			}
 			break
+		}
+	}
+	// Lines that every other voter has given up are not missing here either.
+	if !f.unreachable && f.start > k.Start() && f.start == k.firstHeld(ctx) {
+		if err := k.StartAt(f.start); err != nil {
+			k.log.Warn("cannot record where the audit trail starts", "err", err)
 		}
 	}
 	if k.Err() != nil {
@@ -80,9 +89,19 @@ func (k *Keeper) fill(ctx context.Context) (done bool) {
 	return done
 }
 
+// firstHeld returns the first line that this voter has, or 0.
+func (s *Store) firstHeld(ctx context.Context) (first uint64) {
+	_ = s.Read(ctx, 1, math.MaxInt64, func(seq uint64, _ []byte) error {
+		first = seq
+		return errStopRead
+	})
+	return first
+}
+
 // has reports whether this voter has the lines of a segment up to a position.
 func (s *Store) has(k uint64, last int) bool {
-	return s.fromMemory(k, 0, last) != nil || !slices.ContainsFunc(s.segment(k)[:last+1], func(line []byte) bool { return line == nil })
+	first := min(s.firstKept(k), last)
+	return s.fromMemory(k, first, last) != nil || !slices.ContainsFunc(s.segment(k)[first:last+1], func(line []byte) bool { return line == nil })
 }
 
 // fillSegment asks the voters for a segment until it is whole.
@@ -104,6 +123,7 @@ func (k *Keeper) fillSegment(ctx context.Context, f *filling, n uint64) (whole b
 			f.voters, f.unreachable = slices.DeleteFunc(f.voters, func(id fleet.NodeID) bool { return id == voter }), true
 			continue
 		}
+		f.start = min(cmp.Or(f.start, math.MaxUint64), max(resp.Start, 1))
 		taken, whole, err = k.merge(n, parseSegment(n, resp.Lines), last, want)
 		f.copied += taken
 	}
@@ -120,8 +140,8 @@ func (s *Store) merge(k uint64, theirs *segment, last int, want fleet.Digest) (t
 		return 0, false, err
 	}
 	taken = lines.merge(theirs, last, want, !want.IsZero())
-	whole = lines.whole(last+1) && (want.IsZero() || fleet.Sum(lines[last]) == want)
-	if taken == 0 && (!whole || last < SegmentLines-1 && s.file(k).size > 0) {
+	whole = lines.chained(min(s.firstKept(k), last), last+1) && (want.IsZero() || fleet.Sum(lines[last]) == want)
+	if taken == 0 && (!whole || (last < SegmentLines-1 || lines[0] == nil) && s.file(k).size > 0) {
 		return 0, whole, nil
 	}
 	s.mu.Lock()
@@ -131,3 +151,6 @@ func (s *Store) merge(k uint64, theirs *segment, last int, want fleet.Digest) (t
 	s.mu.Unlock()
 	return taken, whole, s.save(k, lines)
 }
+
+// firstKept returns the position of the first line of a segment that this voter means to keep.
+func (s *Store) firstKept(k uint64) int { return int(max(s.Start(), FirstLine(k)) - FirstLine(k)) }

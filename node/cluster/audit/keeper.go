@@ -141,12 +141,12 @@ func (k *Keeper) trim() error {
 		keep++
 	}
 	if keep > 0 {
-		if err := k.deleteBefore(segments[keep]); err != nil {
+		if err := k.StartAt(FirstLine(segments[keep])); err != nil {
 			return err
 		}
 	}
 	var keeps *string
-	if k.Start() > 1 && len(segments) > 0 && used > k.room()/2 {
+	if k.Start() > 1 && len(segments) > 0 && k.Start() == FirstLine(segments[keep]) && used > k.room()/2 {
 		if began := k.began(segments[keep]); began != "" && !k.expired(segments[keep]) {
 			keeps = &began
 		}
@@ -177,9 +177,9 @@ func (k *Keeper) Warnings() []fleet.Warning {
 func (k *Keeper) Answer(s *rpc.Server) {
 	rpc.Handle(s, rpc.MethodAuditLines, rpc.Whoever(func(_ context.Context, req *rpc.AuditLinesRequest) (*rpc.AuditLinesResponse, error) {
 		if !slices.Contains(k.Segments(), req.Segment) {
-			return &rpc.AuditLinesResponse{}, nil
+			return &rpc.AuditLinesResponse{Start: k.Start()}, nil
 		}
-		return &rpc.AuditLinesResponse{Lines: k.segment(req.Segment).text()}, nil
+		return &rpc.AuditLinesResponse{Lines: k.segment(req.Segment).text(), Start: k.Start()}, nil
 	}))
 	rpc.Handle(s, rpc.MethodNote, func(ctx context.Context, peer identity.Peer, req *rpc.NoteRequest) (*rpc.Empty, error) {
 		return &rpc.Empty{}, k.Notes.propose(ctx, peer.Node, req.Notes)

@@ -80,7 +80,7 @@ func TestSearchReportsWhatItLacks(t *testing.T) {
 			t.Errorf("from minute %d: %+v", minutes, result)
 		}
 	}
-	testcheck.NoError(t, store.deleteBefore(2))
+	testcheck.NoError(t, store.StartAt(FirstLine(2)))
 	if _, result := searchSample(t, store, trail, from(0)); result.MissingLines != 0 || result.Oldest != TimeOf([]byte(trail.lines[2048])) {
 		t.Errorf("after expiry: %+v", result)
 	}

@@ -79,6 +79,11 @@ func parseSegment(k uint64, text []byte) *segment {
 	return lines
 }
 
+func (s *segment) line(seq uint64) []byte {
+	_, at := place(seq)
+	return s[at]
+}
+
 func (s *segment) text() []byte {
 	size := len(s)
 	for _, line := range s {
@@ -94,9 +99,11 @@ func (s *segment) text() []byte {
 }
 
 // whole reports whether the first n lines are present and chained.
-func (s *segment) whole(n int) bool {
-	for at, line := range s[:n] {
-		if prev, ok := PrevOf(line); !ok || at > 0 && prev != fleet.Sum(s[at-1]) {
+func (s *segment) whole(n int) bool { return s.chained(0, n) }
+
+func (s *segment) chained(from, to int) bool {
+	for at := from; at < to; at++ {
+		if prev, ok := PrevOf(s[at]); !ok || at > from && prev != fleet.Sum(s[at-1]) {
 			return false
 		}
 	}
@@ -132,11 +139,12 @@ func (s *segment) end() int {
 }
 
 func compress(text []byte) []byte {
-	z, err := zstd.NewWriter(nil, zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(window), zstd.WithLowerEncoderMem(true))
+	z, err := zstd.NewWriter(nil, zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(window), zstd.WithLowerEncoderMem(true),
+		zstd.WithEncoderLevel(zstd.SpeedFastest))
 	if err != nil {
 		panic(err) // the options are constants
 	}
-	return z.EncodeAll(text, nil)
+	return z.EncodeAll(text, make([]byte, 0, len(text)/4))
 }
 
 // readAll returns the text of a file, or as much of it as is readable.

@@ -41,7 +41,7 @@ type Store struct {
 	files     map[uint64]file
 	recent    map[uint64]*recent
 	unwritten int    // bytes
-	start     uint64 // earlier segments were deleted on purpose
+	start     uint64 // earlier lines were deleted on purpose, or preceded a restore
 	err       error  // of the last write
 }
 
@@ -70,7 +70,7 @@ func (s *Store) Append(seq uint64, line []byte) {
 	k, at := place(seq)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.files[k].sealed || k < s.start || s.unwritten > maxUnwritten {
+	if s.files[k].sealed || seq < s.start || s.unwritten > maxUnwritten {
 		return
 	}
 	r := s.recent[k]
@@ -108,7 +108,7 @@ func (s *Store) flush(k uint64, newest bool) error {
 	s.mu.Lock()
 	r := s.recent[k]
 	positions, next := slices.Clone(r.unwritten), r.next
-	var text []byte
+	text := make([]byte, 0, min(s.unwritten+len(positions), maxSegment))
 	appendable := next > 0
 	for i, at := range positions {
 		appendable = appendable && at == next+i
@@ -227,7 +227,7 @@ func (s *Store) Used() (size int64) {
 func (s *Store) Start() uint64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return FirstLine(s.start)
+	return s.start
 }
 
 // Segments lists those that have a file or lines in memory, oldest first.
@@ -280,19 +280,18 @@ func (s *Store) scan() {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	k, _ := place(start)
-	s.files, s.start = files, max(s.start, k)
+	s.files, s.start = files, max(s.start, start)
 }
 
-// deleteBefore deletes the segments before one, for good.
-func (s *Store) deleteBefore(start uint64) error {
+// StartAt gives up the lines before one, for good, and deletes their segments.
+func (s *Store) StartAt(start uint64) error {
 	s.disk.Lock()
 	defer s.disk.Unlock()
 	s.mu.Lock()
 	s.start = max(s.start, start)
 	s.mu.Unlock()
 	for _, k := range s.Segments() {
-		if k >= start {
+		if FirstLine(k+1) > start {
 			break
 		}
 		if err := cmp.Or(remove(s.path(k, true)), remove(s.path(k, false))); err != nil {

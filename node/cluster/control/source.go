@@ -8,11 +8,9 @@ import (
 
 type sourceKey struct{}
 
-const maxSource = 64
-
 // WithSource attaches the address of an operator's client to a request, for the audit trail.
 func WithSource(ctx context.Context, address string) context.Context {
-	return context.WithValue(ctx, sourceKey{}, address[:min(len(address), maxSource)])
+	return context.WithValue(ctx, sourceKey{}, address[:min(len(address), entry.MaxSource)])
 }
 
 func sourceOf(ctx context.Context) string {

@@ -122,6 +122,7 @@ func RestoreFleet(ctx context.Context, o RestoreOptions) (_ *Recovered, err erro
 	}
 	trail.Sync() // its directory did not exist for the snapshot
 	for _, step := range []func() error{
+		func() error { return trail.StartAt(store.Audit().Seq + 1) }, // a backup has no audit lines
 		func() error { return dir.SaveTrust(next) },
 		func() error { return dir.SavePeers([]Peer{{Node: info.Node, Address: node.Address}}) },
 		finish,

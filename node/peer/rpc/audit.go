@@ -28,6 +28,7 @@ type AuditLinesRequest struct {
 // AuditLinesResponse holds the lines of that segment that the voter has, each with a line feed.
 type AuditLinesResponse struct {
 	Lines []byte `msgpack:"l"`
+	Start uint64 `msgpack:"s"` // the first line that the voter keeps
 }
 
 // TestSinkRequest asks the leader to send a test event to a notification's sink.

@@ -134,7 +134,7 @@ func samples() []any {
 		&ForwardRequest{Source: "192.0.2.7:50000"},
 		&NoteRequest{Notes: []entry.Note{{At: 1795300000000000000, Activity: fleet.Activity{Kind: fleet.AuditDenial, Action: "SendCommand", Operator: "kim"}}}},
 		&AuditLinesRequest{Segment: 3},
-		&AuditLinesResponse{Lines: []byte("{}\n")},
+		&AuditLinesResponse{Lines: []byte("{}\n"), Start: 1025},
 		&CheckAuditRequest{Head: 9, Export: fleet.AuditRange{First: 1, Last: 9}, Gaps: []fleet.AuditRange{{First: 2, Last: 3}}},
 		&CheckAuditResponse{First: 1, Hash: sum, Problems: []fleet.AuditProblem{{File: "000000000001.jsonl", Line: 2, Message: "edited", Repairable: true}}, More: 2, Signature: []byte("signature")},
 		&TestSinkRequest{Name: "ops", ID: command},
