@@ -25,10 +25,6 @@ func (c *Control) checkAssociation(item *entry.DefineItemV1, content, proof []by
 	if err != nil {
 		return withField(err)
 	}
-	all := slices.DeleteFunc(store.Definitions(fleet.AssociationType, "", "", 0), func(d *fleet.Definition) bool { return d.Newest().Removed })
-	if store.Newest(fleet.AssociationType, item.Name) == nil && len(all) >= association.Max {
-		return fleet.Errorf(fleet.TooLarge, "the fleet has reached the limit of %d associations", association.Max)
-	}
 	if active := store.Rollouts(item.Name).Active; active != nil && item.Next()-active.Version >= entry.KeptVersions {
 		return fleet.Errorf(fleet.TooLarge, "another version would delete version %d, which hosts still keep", active.Version).
 			WithHint("remove the association, and put it again")

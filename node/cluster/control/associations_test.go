@@ -52,7 +52,11 @@ func TestAssociationIsCheckedAtPut(t *testing.T) {
 			ID: "e", Type: fleet.AssociationType, Name: "web-0", Version: 1, Source: 1, Status: fleet.ExecutionSuccess, Revision: "r", Activated: true,
 		}})
 	}
-	testcheck.Error(t, put(entry.DefineItemV1{Name: "web-new"}, asIs, full), fleet.TooLarge, "500 associations")
+	txn := state.New().Write()
+	defer txn.Abort()
+	full(txn)
+	testcheck.Error(t, checkCount(txn.View, fleet.AssociationType, []entry.DefineItemV1{{Name: "web-new"}}), fleet.TooLarge, "500 associations")
+	testcheck.NoError(t, checkCount(txn.View, fleet.AssociationType, []entry.DefineItemV1{{Name: "web-0"}}))
 	testcheck.NoError(t, put(entry.DefineItemV1{Name: "web-0", Expect: entry.KeptVersions - 1}, asIs, full))
 	testcheck.Error(t, put(entry.DefineItemV1{Name: "web-0", Expect: entry.KeptVersions}, asIs, full), fleet.TooLarge, "hosts still keep")
 }

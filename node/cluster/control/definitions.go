@@ -67,6 +67,9 @@ func (c *Control) define(ctx context.Context, t definition.Type, body, proof []b
 		}
 		result.Items = append(result.Items, fleet.DefinedItem{Name: item.Name, Version: item.Next()})
 	}
+	if err := checkCount(c.cfg.FSM.Store().View, t.Name, req.Items); err != nil {
+		return nil, err
+	}
 	e := &entry.Define{Authority: c.authority(sent.Request, proof), Type: t.Name, Contents: sent.Contents}
 	if _, err := c.propose(ctx, e); err != nil {
 		return nil, err

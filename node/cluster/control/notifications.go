@@ -18,9 +18,6 @@ func (c *Control) checkNotification(item *entry.DefineItemV1, content, proof []b
 	if err != nil {
 		return err
 	}
-	if store.Delivery(item.Name) == nil && len(store.Deliveries()) >= entry.MaxNotifications {
-		return fleet.Errorf(fleet.TooLarge, "the fleet has reached the limit of %d notifications", entry.MaxNotifications)
-	}
 	_, err = permit(store.View, content, owner)
 	return withField(err)
 }

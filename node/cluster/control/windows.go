@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"slices"
 	"time"
 
 	"fleet/node/command/derive"
@@ -49,10 +48,6 @@ func (c *Control) checkWindow(item *entry.DefineItemV1, content, proof []byte) e
 		if second := calendar.Next(calendar.Next(since)); !second.IsZero() && c.cfg.Wall().Sub(second) > 24*time.Hour {
 			return fleet.Errorf(fleet.Invalid, "the schedule would count from %s, which is too far in the past: check the client's clock", since.UTC().Format(window.TimeLayout))
 		}
-	}
-	windows := slices.DeleteFunc(store.Definitions(fleet.WindowType, "", "", 0), func(d *fleet.Definition) bool { return d.Newest().Removed })
-	if store.Window(item.Name) == nil && len(windows) >= window.MaxWindows {
-		return fleet.Errorf(fleet.TooLarge, "the fleet has reached the limit of %d windows", window.MaxWindows)
 	}
 	return withField(derive.Check(store.View, w, owner))
 }
