@@ -35,7 +35,7 @@ func newEventTeams(t *testing.T) *eventTeams {
 
 // line adds a line to the trail. The time of line N is N seconds after the epoch.
 func (w *eventTeams) line(r fleet.AuditRecord, hosts ...int) {
-	r.Seq = w.store.Audit().Seq + 1
+	r.Seq, r.Prev = w.store.Audit().Seq+1, w.store.Audit().Hash.String()
 	r.Time = epoch.Add(time.Duration(r.Seq) * time.Second).UTC().Format(fleet.AuditTimeLayout)
 	for _, i := range hosts {
 		r.Hosts = append(r.Hosts, raftfsm.AuditHosts(w.store.View, nodeID(i))...)
@@ -43,7 +43,7 @@ func (w *eventTeams) line(r fleet.AuditRecord, hosts ...int) {
 	if r.Action != "" { // otherwise the voter lacks it
 		w.trail.Append(r.Seq, entry.EncodeLine(&r))
 	}
-	w.write(func(txn *state.Txn) { txn.PutAudit(state.Audit{Seq: r.Seq}) })
+	w.write(func(txn *state.Txn) { txn.PutAudit(state.Audit{Seq: r.Seq, Hash: fleet.Sum(entry.EncodeLine(&r))}) })
 }
 
 func parameterChange(name string) fleet.AuditRecord {

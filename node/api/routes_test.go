@@ -1,6 +1,7 @@
 package api
 
 import (
+	"context"
 	"encoding/base64"
 	"encoding/json"
 	"net/http"
@@ -11,13 +12,16 @@ import (
 	"time"
 
 	"fleet/node/api/client"
+	"fleet/node/cluster/audit"
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
+	"fleet/node/peer/rpc"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/policy"
 	"fleet/node/ssm"
 	"fleet/node/trust/authz"
 	"fleet/raftfsm/entry"
+	"fleet/raftfsm/state"
 )
 
 // object is a JSON object.
@@ -41,7 +45,8 @@ func readProbes() map[string][]object {
 	commands = append(commands, object{"Filters": []ssm.CommandFilter{{Key: "Status", Value: "Failed"}}})
 	var definitions []object
 	for _, t := range definition.Types {
-		name, ok := map[string]string{"Document": "hush-document", "Parameter": "/hush-path/hush-name", "Grant": "/web-hush", "Role": "hush-role", "Window": "hush-window", "Association": "hush-state"}[t.Name]
+		name, ok := map[string]string{"Document": "hush-document", "Parameter": "/hush-path/hush-name", "Grant": "/web-hush", "Role": "hush-role", "Window": "hush-window", "Association": "hush-state",
+			"Notification": "hush-notification", "RecordingPolicy": "hush-recording"}[t.Name]
 		if !ok && (t.Name == "Baseline" || t.Name == definition.RuleType || t.Name == fleet.FreezeType) {
 			continue // whoever sends commands reads these
 		}
@@ -71,6 +76,12 @@ func readProbes() map[string][]object {
 		"DescribeAssociationRuns": {
 			{"Name": "hush-state", "InstanceId": host(web1)}, {"Name": "web-state", "InstanceId": host(hushDB)}, {"Name": "web-state", "InstanceId": host(web1)},
 		},
+		"DescribeNotifications":   {{}, {"Name": "hush-notification"}},
+		"TestNotification":        {{"Name": "hush-notification"}},
+		"ListEvents":              {{}, {"On": []string{"audit"}}, {"On": []string{"host"}, "InstanceIds": []string{host(hushDB)}}},
+		"ListAudit":               {{}},
+		"ExportAudit":             {{}},
+		"VerifyAudit":             {{}},
 		"DescribeExecutions":      {{}, {"Type": "Window", "Name": "hush-window"}, {"ExecutionId": uuid(hushRun)}, {"ExecutionId": uuid(webRun)}},
 		"ListCommands":            commands,
 		"ListCommandInvocations":  slices.Concat(commands, details),
@@ -113,9 +124,27 @@ func (f *fixture) probe(operation string, req object) (status int, answer string
 	return status, answer, slices.DeleteFunc(hushed.FindAllString(answer, -1), func(marker string) bool { return strings.Contains(string(body), marker) })
 }
 
+// newAuditedTeams adds a trail, and definitions that the web team must not see.
+func newAuditedTeams(t *testing.T) *teams {
+	trail := audit.Open(t.TempDir())
+	w := &eventTeams{trail: trail, teams: newTeams(t, func(cfg *Config) {
+		cfg.Trail = trail
+		cfg.TestSink = func(context.Context, string, string) (fleet.NodeID, error) { return nodeID(hushVoter), nil }
+		cfg.CheckAudit = func(context.Context, fleet.NodeID, *rpc.CheckAuditRequest) (*rpc.CheckAuditResponse, error) {
+			return nil, fleet.Errorf(fleet.Unavailable, "no route to hush-voter")
+		}
+	})}
+	w.write(func(txn *state.Txn) { txn.SetFeatures(entry.AuditLevel, 1) })
+	w.line(parameterChange("/hush-path/hush-name"))
+	w.line(fleet.AuditRecord{Activity: fleet.Activity{Kind: fleet.AuditEvent, Action: fleet.ActionHostLost}, Voter: nodeID(hushVoter)}, hushDB)
+	w.define(fleet.NotificationType, "hush-notification", []byte(`{"Webhook":{"URL":"https://hush-hook.example/"}}`))
+	w.define(fleet.RecordingPolicyType, "hush-recording", []byte(`{"Description":"hush-text"}`))
+	return w.teams
+}
+
 // TestEveryReadIsScoped walks the route table. A new route fails it until it has a probe.
 func TestEveryReadIsScoped(t *testing.T) {
-	w, probes := newTeams(t), readProbes()
+	w, probes := newAuditedTeams(t), readProbes()
 	for _, r := range routes {
 		if op, _ := authz.Lookup(r.name); op.Class == authz.Signed {
 			continue
@@ -217,28 +246,30 @@ func TestEveryChangeIsScoped(t *testing.T) {
 			"DocumentName": "web-deploy", "DocumentVersion": "1", "DocumentHash": fleet.Sum(script).String(), "DocumentHashType": "Sha256", "InstanceIds": []string{host(hushDB)},
 			"Uses": []entry.UseV1{{Type: "Document", Name: "web-deploy", Version: 1, SHA256: fleet.Sum(script).String()}},
 		},
-		"CancelCommand":        object{"CommandId": uuid(mixedRunning), "InstanceIds": []string{host(hushDB)}},
-		"PutTarget":            object{"Name": "db", "NodeSet": "web1"},
-		"DeleteTarget":         object{"Name": "hush-names"},
-		"ScheduleBackup":       object{},
-		"ChangeQuorum":         object{},
-		"RotateGossipKey":      object{},
-		"RotateSecretKey":      object{},
-		"CreateOperator":       object{"Name": "new", "PublicKey": key[:], "May": []string{"SendCommand"}},
-		"PutOperator":          object{"Name": "new", "PublicKey": key[:], "Roles": []string{"viewer"}},
-		"DeleteOperator":       object{"Name": w.addOperator("vera", "viewer").cred.Operator},
-		"CreateLease":          object{"Name": "new", "PublicKey": key[:], "Roles": []string{"viewer"}, "Until": until},
-		"RevokeLease":          object{"Name": "hush-lease", "PublicKey": theirs[:]},
-		"DefineDocument":       define("db-backup", script),
-		"DefineParameter":      define("/db/port", []byte("1")),
-		"DefineGrant":          define("/db", []byte("{}")),
-		"DefineBaseline":       define("web-baseline", []byte("{}")),
-		"DefineComplianceRule": define("db-rule", []byte("{}")),
-		"DefineWindow":         define("db-window", []byte("{}")),
-		"DefineAssociation":    define("db-state", []byte("{}")),
-		"DefineFreeze":         define("web-freeze", []byte("{}")),
-		"SignalExecution":      object{"Action": "Start", "Type": "Window", "Name": "hush-window"},
-		"DefineRole":           define("wide", policy.Encode(policy.BuiltIn("viewer"))),
+		"CancelCommand":         object{"CommandId": uuid(mixedRunning), "InstanceIds": []string{host(hushDB)}},
+		"PutTarget":             object{"Name": "db", "NodeSet": "web1"},
+		"DeleteTarget":          object{"Name": "hush-names"},
+		"ScheduleBackup":        object{},
+		"ChangeQuorum":          object{},
+		"RotateGossipKey":       object{},
+		"RotateSecretKey":       object{},
+		"CreateOperator":        object{"Name": "new", "PublicKey": key[:], "May": []string{"SendCommand"}},
+		"PutOperator":           object{"Name": "new", "PublicKey": key[:], "Roles": []string{"viewer"}},
+		"DeleteOperator":        object{"Name": w.addOperator("vera", "viewer").cred.Operator},
+		"CreateLease":           object{"Name": "new", "PublicKey": key[:], "Roles": []string{"viewer"}, "Until": until},
+		"RevokeLease":           object{"Name": "hush-lease", "PublicKey": theirs[:]},
+		"DefineDocument":        define("db-backup", script),
+		"DefineParameter":       define("/db/port", []byte("1")),
+		"DefineGrant":           define("/db", []byte("{}")),
+		"DefineBaseline":        define("web-baseline", []byte("{}")),
+		"DefineComplianceRule":  define("db-rule", []byte("{}")),
+		"DefineWindow":          define("db-window", []byte("{}")),
+		"DefineAssociation":     define("db-state", []byte("{}")),
+		"DefineFreeze":          define("web-freeze", []byte("{}")),
+		"DefineNotification":    define("db-alerts", []byte("{}")),
+		"DefineRecordingPolicy": define("web-recording", []byte("{}")),
+		"SignalExecution":       object{"Action": "Start", "Type": "Window", "Name": "hush-window"},
+		"DefineRole":            define("wide", policy.Encode(policy.BuiltIn("viewer"))),
 	}
 	admin, lead := w.client(), w.lead.client()
 	for _, r := range routes {
