@@ -277,6 +277,9 @@ func (e *completer) argumentValues(path []*cli.Command, n int, typed string) com
 		if n := nounOf(func(n *noun) bool { return n.name == path[0].Name }); n != nil {
 			kind = strings.ToUpper(n.typ)
 		}
+		if len(path) > 1 && path[1].Name == "recording" {
+			return completion{values: e.dynamic(fleet.RecordingPolicyType, "", typed)}
+		}
 	}
 	if path[0].Name == "operator" && c.Name == "add" {
 		return completion{} // a name that there is not yet

@@ -23,9 +23,9 @@ func (e *env) applyCommand() *cli.Command {
 	return leaf(&cli.Command{
 		Name: "apply", Category: categoryDaily, ArgsUsage: "DIR", Usage: "apply a folder of definitions to the fleet",
 		Description: `Applies the documents, parameters, grants, rules, baselines, roles, freezes, windows,
-associations and notifications in DIR (see docs/folder.md). Only changed definitions get a
-new version, so it is safe to run again, even after an interruption. "fleet diff DIR"
-previews the changes.
+associations, notifications and recording policies in DIR (see docs/folder.md). Only
+changed definitions get a new version, so it is safe to run again, even after an
+interruption. "fleet diff DIR" previews the changes.
 
 A role that names a document without SHA256 is pinned to its current version each time.
 So are the documents of a window, and its host names are resolved again. If you change
@@ -215,9 +215,9 @@ func (e *env) exportFolderCommand() *cli.Command {
 		Name: "export", Category: categoryDaily, ArgsUsage: "DIR", Usage: "export the fleet's definitions to a folder",
 		Description: `Writes the newest version of every definition except secrets to DIR. A definition
 stays in the file that already contains it. Files that match the fleet are not
-rewritten, so they keep their comments. Roles, windows, freezes, associations and
-notifications are added only if you have the permission to define them. Definitions that
-you cannot read are never pruned.
+rewritten, so they keep their comments. Roles, windows, freezes, associations,
+notifications and recording policies are added only if you have the permission to define
+them. Definitions that you cannot read are never pruned.
 
 Examples:
   fleet export infra/

@@ -79,7 +79,7 @@ func commandHelp(w io.Writer, path []*cli.Command) {
 	if c.Description != "" {
 		fmt.Fprintf(w, "\n%s\n", strings.TrimSpace(c.Description))
 	}
-	rows := operator.Map(c.Flags, flagRow)
+	rows := operator.Map(c.VisibleFlags(), flagRow)
 	if len(rows) > 0 {
 		fmt.Fprint(w, "\nFlags:\n")
 		writePairs(w, rows)
