@@ -95,15 +95,21 @@ func (s *step) describeCommand(c *fleet.Command, asked fleet.Activity) {
 					uses = append(uses, reference)
 				}
 			}
-		case strings.Contains(strings.ToLower(name), "password") && text != "" && !referencePattern.MatchString(text):
-			a.Parameters[name] = "(hidden)"
 		default:
-			a.Parameters[name] = text
+			a.Parameters[name] = HidePassword(name, text)
 		}
 	}
 	slices.Sort(uses)
 	a.Detail["Uses"] = strings.Join(uses, ",")
 	s.record(a)
+}
+
+// HidePassword returns the value of a command's parameter, unless it is a literal password.
+func HidePassword(name, value string) string {
+	if strings.Contains(strings.ToLower(name), "password") && value != "" && !referencePattern.MatchString(value) {
+		return "(hidden)"
+	}
+	return value
 }
 
 // referencePattern matches a value that only names a stored parameter.

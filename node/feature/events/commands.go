@@ -9,6 +9,7 @@ import (
 
 	"fleet/node/cluster/control"
 	"fleet/node/fleet"
+	"fleet/raftfsm"
 	"fleet/raftfsm/entry"
 )
 
@@ -86,10 +87,7 @@ func (l Line) storedParameters() map[string][]string {
 	stored := control.CommandView(c).Parameters
 	delete(stored, "Baselines") // the contents of definitions, which a line omits too
 	for _, name := range slices.Sorted(maps.Keys(stored)) {
-		items := cutAt(strings.Join(stored[name], "\n"), max(room, 40))
-		if items != "" && strings.Contains(strings.ToLower(name), "password") {
-			items = "(hidden)"
-		}
+		items := cutAt(raftfsm.HidePassword(name, strings.Join(stored[name], "\n")), max(room, 40))
 		parameters[name], room = strings.Split(items, "\n"), room-len(items)
 	}
 	return parameters
