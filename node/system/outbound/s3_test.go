@@ -29,6 +29,9 @@ func textObject(key, content string) S3Object {
 
 func TestS3AgainstRclone(t *testing.T) {
 	server := s3test.Start(t)
+	for i := range 1001 {
+		server.Put(t, fmt.Sprint("many/", i), "")
+	}
 	open := func(location, secret string) *S3 {
 		s, err := NewS3(S3Config{Location: location, Endpoint: server.Endpoint + "/", AccessKey: s3test.AccessKey, SecretKey: secret}, &http.Client{})
 		testcheck.NoError(t, err)
@@ -41,8 +44,10 @@ func TestS3AgainstRclone(t *testing.T) {
 	for key, content := range want {
 		testcheck.NoError(t, s.Put(t.Context(), textObject(key, content)))
 	}
-	if got := server.Objects(t); !maps.Equal(got, want) {
-		t.Errorf("stored %q", got)
+	stored := server.Objects(t)
+	maps.DeleteFunc(stored, func(key, _ string) bool { return strings.HasPrefix(key, "many/") })
+	if !maps.Equal(stored, want) {
+		t.Errorf("stored %q", stored)
 	}
 	got := map[string]string{}
 	for entry, err := range s.List(t.Context(), "d +/") {
@@ -56,9 +61,6 @@ func TestS3AgainstRclone(t *testing.T) {
 		t.Errorf("read %q", got)
 	}
 
-	for i := range 1001 {
-		server.Put(t, fmt.Sprint("many/", i), "")
-	}
 	listed := map[string]bool{}
 	for entry, err := range s.List(t.Context(), "many/") {
 		testcheck.NoError(t, err)

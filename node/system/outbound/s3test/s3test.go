@@ -55,7 +55,7 @@ func start(t testing.TB, flags ...string) *Server {
 	go func() {
 		defer close(done)
 		_, failure = process.Run(ctx, process.Spec{Dir: root, Env: []string{"HOME=" + filepath.Dir(log)}, Args: append([]string{
-			rclone, "serve", "s3", root, "--addr", "127.0.0.1:0", "--config", "", "--dir-cache-time", "0", "--log-file", log,
+			rclone, "serve", "s3", root, "--addr", "127.0.0.1:0", "--config", "", "--log-file", log,
 		}, flags...)})
 	}()
 	t.Cleanup(func() {
@@ -90,7 +90,8 @@ func findRclone(t testing.TB) string {
 	return ""
 }
 
-// Put stores an object without a request.
+// Put stores an object without a request. Call it before the first request: rclone caches
+// directories, and deadlocks if that is turned off.
 func (s *Server) Put(t testing.TB, key, content string) {
 	t.Helper()
 	name := filepath.Join(s.Dir, key)
