@@ -17,6 +17,7 @@ import (
 	"fleet/node/spec/association"
 	"fleet/node/spec/nodeset"
 	"fleet/node/spec/notification"
+	"fleet/node/trust/authz"
 )
 
 // Completion: the shells' scripts ask the hidden command __complete what may
@@ -343,6 +344,12 @@ func (e *completer) valuesOf(kind, typed string) completion {
 		return completion{values: e.dynamic(fleet.AssociationType, "", typed)}
 	case "NOTIFICATION":
 		return completion{values: e.dynamic(fleet.NotificationType, "", typed)}
+	case "KIND":
+		return choices(auditKinds...)
+	case "OUTCOME":
+		return choices(auditOutcomes...)
+	case "ACTION":
+		return choices(operator.Map(authz.Operations, func(op authz.Operation) string { return op.Name })...)
 	case "PRESET":
 		head := typed[:strings.LastIndexByte(typed, ',')+1]
 		return choices(operator.Map(notification.PresetNames(), func(name string) string { return head + name })...)

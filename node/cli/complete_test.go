@@ -291,7 +291,7 @@ func TestCompletionKnowsTheWordsOfTheHelp(t *testing.T) {
 	w := newWorld(t)
 	w.vars["FLEET_SOCKET"] = testAgent(t)
 	saveCredential(t, w, "acme")
-	cannotBeHere := []string{"COMMAND", "SESSION", "ACTIVATION", "OPERATOR"} // the agent does not know them
+	cannotBeHere := []string{"COMMAND", "SESSION", "ACTIVATION", "OPERATOR", "SECRET"} // the agent does not know them
 	check := func(path []*cli.Command, where, kind string, r completion) {
 		if kind == "" || r.mode != "" || len(r.values) > 0 || slices.Contains(notCompleted, kind) || slices.Contains(cannotBeHere, kind) {
 			return
@@ -320,5 +320,5 @@ func TestCompletionKnowsTheWordsOfTheHelp(t *testing.T) {
 // notCompleted are the words for values that nobody but who types them knows.
 var notCompleted = []string{
 	"KEY=FILE", "VALUE", "NAME", "PUBLICKEY", "TEXT", "DURATION", "N", "ID", "USER", "PATTERN", "GLOB", "WHEN", "ZONE", "NAME=VALUE", "ADDRESS", "IP:PORT", "ADDRESS:PORT", "SIZE",
-	"VERSION", "LABEL", "DATE", "SQL", "PROGRAM", "ARGUMENT",
+	"VERSION", "LABEL", "DATE", "SQL", "PROGRAM", "ARGUMENT", "REGION", "IP", "JSON", "URL", "LOCATION",
 }
