@@ -1,6 +1,7 @@
 package node
 
 import (
+	"encoding/json"
 	"fmt"
 	"strings"
 	"testing"
@@ -9,6 +10,7 @@ import (
 	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/testcheck"
 	"fleet/node/peer/rpc"
 	"fleet/node/ssm"
 )
@@ -38,7 +40,7 @@ func TestHugeTextIsRefusedAtTheEdge(t *testing.T) {
 		var made ssm.CreateActivationResult
 		b.mustCall(c, "CreateActivation", ssm.CreateActivationRequest{RegistrationLimit: 1, PublicKey: key[:]}, &made)
 		m := b.nodes["n1"].member.Load()
-		hash, entries := m.fsm.Hash(), m.fsm.Applied()
+		before := m.fsm.Store().Audit().Seq
 		tag := func(tags ...ssm.Tag) any {
 			return ssm.AddTagsToResourceRequest{ResourceType: "ManagedInstance", ResourceId: string(agent.ID()), Tags: tags}
 		}
@@ -85,8 +87,18 @@ func TestHugeTextIsRefusedAtTheEdge(t *testing.T) {
 				t.Errorf("%s: %v", what, err)
 			}
 		}
-		if m.fsm.Hash() != hash || m.fsm.Applied() != entries {
-			t.Errorf("%d entries were applied, and the state changed: %v", m.fsm.Applied()-entries, m.fsm.Hash() != hash)
+		// Every change writes an audit line. Only short notes of the refusals may be there.
+		m.Notes().Wait(t.Context())
+		refusals := 0
+		testcheck.NoError(t, m.Trail().Read(t.Context(), before+1, m.fsm.Store().Audit().Seq, func(_ uint64, line []byte) error {
+			var r fleet.AuditRecord
+			if refusals++; json.Unmarshal(line, &r) != nil || r.Voter == "" || r.Outcome == fleet.OutcomeSuccess || len(line) > 1000 {
+				t.Errorf("the log took %.2000s", line)
+			}
+			return nil
+		}))
+		if refusals == 0 {
+			t.Error("no refusal was recorded")
 		}
 	})
 }

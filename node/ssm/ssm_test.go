@@ -40,6 +40,8 @@ var ours = map[string]bool{
 	"SendCommandRequest.Uses":           true,
 	"SendCommandRequest.DeliverSeconds": true,
 	"SendCommandRequest.InstanceName":   true,
+	"SendCommandRequest.Notify":         true,
+	"Command.Notify":                    true,
 	"Command.Operator":                  true,
 	"Command.ExecutionId":               true,
 	"Command.CancelledBy":               true,
