@@ -106,13 +106,13 @@ func (s *Store) has(k uint64, last int) bool {
 
 // fillSegment asks the voters for a segment until it is whole.
 func (k *Keeper) fillSegment(ctx context.Context, f *filling, n uint64) (whole bool, err error) {
-	last, want := SegmentLines-1, fleet.Digest{}
+	last, want := SegmentLines-1, f.head.Hash
 	if newest, at := place(f.head.Seq); n == newest {
-		last, want = at, f.head.Hash
+		last = at
 	} else {
 		want, _ = PrevOf(k.segment(n + 1)[0])
 	}
-	taken, whole, err := k.merge(n, new(segment), last, want)
+	_, whole, err = k.merge(n, new(segment), last, want)
 	for _, voter := range slices.Clone(f.voters) {
 		if whole || err != nil {
 			break
@@ -124,6 +124,7 @@ func (k *Keeper) fillSegment(ctx context.Context, f *filling, n uint64) (whole b
 			continue
 		}
 		f.start = min(cmp.Or(f.start, math.MaxUint64), max(resp.Start, 1))
+		var taken int
 		taken, whole, err = k.merge(n, parseSegment(n, resp.Lines), last, want)
 		f.copied += taken
 	}

@@ -73,7 +73,7 @@ func TestFloodsAreCounted(t *testing.T) {
 		}
 		time.Sleep(countEvery)
 		got, notes := h.activities()
-		if last := h.noted[notes-1]; got["SendCommand"] != flood || notes != int(noteRate.Burst)+2 || last.Address != "192.0.2.7" || last.Target != "(several)" {
+		if last := h.noted[notes-1]; got["SendCommand"] != flood || notes != noteRate.Burst+2 || last.Address != "192.0.2.7" || last.Target != "(several)" {
 			t.Errorf("%d notes count %v; the last is from %s about %s", notes, got, last.Address, last.Target)
 		}
 	})

@@ -18,7 +18,8 @@ const (
 func (l Line) window() []Event {
 	r := l.Record
 	_, version, labelled := strings.Cut(","+r.Detail["Labels"], ","+fleet.PausedLabel+"=")
-	status, done, command := "ENABLED", "", "fleet window show "+r.Target
+	var done string
+	status, command := "ENABLED", "fleet window show "+r.Target
 	switch operation := r.Detail["Operation"]; {
 	case operation == "Delete":
 		status, done, command = "DISABLED", "deleted", ""
