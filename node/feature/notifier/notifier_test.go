@@ -129,7 +129,9 @@ func TestRejectedMessageIsDroppedVisibly(t *testing.T) {
 		})
 		w.put("hook", webhook("parameter"))
 		w.parameters(1, 4)
-		time.Sleep(time.Minute)
+		time.Sleep(rejectionWait)
+		w.wantDelivered("hook", []string{"/p1"})
+		time.Sleep(maxBackoff + time.Minute)
 		w.wantDelivered("hook", []string{"/p1", "/p4"})
 		f := w.store.Delivery("hook").Failures
 		if len(f) != 1 || !f[0].Dropped || f[0].First != 2 || f[0].Last != 3 || !strings.HasPrefix(f[0].Error, "400 Bad Request") {

@@ -34,6 +34,7 @@ const (
 	objectGap   = 5 * time.Second
 
 	maxRejections = 8                // of one message, or failures to read it, before it is dropped
+	rejectionWait = 10 * time.Minute // a receiver that is being deployed can reject valid messages
 	gapWait       = 10 * time.Minute // for other voters to supply missing lines
 	sourceWait    = time.Hour        // for a host that has output or a recording
 	failingAfter  = 5 * time.Second  // shorter failures are not recorded
@@ -60,6 +61,8 @@ type worker struct {
 	// These describe the failures of the next message.
 	attempts, rejections int
 	since                time.Time
+
+	rejecting time.Time // since when the sink has rejected every message
 }
 
 func newWorker(n *Notifier, d *fleet.Delivery) *worker {
@@ -155,6 +158,7 @@ func (w *worker) step(ctx context.Context) (idle bool, err error) {
 	}
 	first, last := items[0].Record.Seq, items[len(items)-1].Record.Seq
 	w.recovered(last)
+	w.rejecting = time.Time{}
 	if w.since = time.Now(); refused != "" {
 		w.record(errorText(errors.New(refused)), true, first, last)
 	}
@@ -241,10 +245,18 @@ func (w *worker) hopeless(first item, failure *sinks.Error) bool {
 	if failure == nil || !failure.Rejected && !failure.Unreadable {
 		return false
 	}
-	if w.rejections++; failure.Unreadable {
-		return w.rejections >= maxRejections && first.Record.Time < w.host.Stamp().Add(-sourceWait).UTC().Format(fleet.AuditTimeLayout)
+	olderThan := func(age time.Duration) bool {
+		return first.Record.Time < w.host.Stamp().Add(-age).UTC().Format(fleet.AuditTimeLayout)
 	}
-	return w.rejections >= maxRejections || first.upload && w.rejections > 1
+	switch w.rejections++; {
+	case failure.Unreadable:
+		return w.rejections >= maxRejections && olderThan(sourceWait)
+	case first.upload:
+		return w.rejections > 1
+	case w.rejecting.IsZero():
+		w.rejecting = time.Now()
+	}
+	return w.rejections >= maxRejections && olderThan(rejectionWait) && time.Since(w.rejecting) >= rejectionWait
 }
 
 func (w *worker) failingSince() int64 {
