@@ -8,7 +8,8 @@ import (
 const (
 	mask = "***"
 
-	minMasked = 4 // bytes; masking shorter values would reveal them by what is missing
+	minMasked     = 4 // bytes; masking shorter values would reveal them by what is missing
+	minMaskedLine = 8 // of one line of a secret
 )
 
 // masker replaces secrets in a stream. Close writes the rest.
@@ -24,12 +25,22 @@ type masker struct {
 func newMasker(to io.Writer, secrets [][]byte) *masker {
 	m := &masker{to: to, secrets: map[[minMasked]byte][][]byte{}}
 	for _, s := range secrets {
-		if s = bytes.TrimSpace(s); len(s) >= minMasked {
-			m.secrets[[minMasked]byte(s)] = append(m.secrets[[minMasked]byte(s)], s)
-			m.longest = max(m.longest, len(s))
+		s = bytes.TrimSpace(s)
+		m.add(s, minMasked)
+		if bytes.ContainsRune(s, '\n') { // scripts indent, join and select the lines of keys
+			for line := range bytes.Lines(s) {
+				m.add(bytes.TrimSpace(line), minMaskedLine)
+			}
 		}
 	}
 	return m
+}
+
+func (m *masker) add(secret []byte, shortest int) {
+	if len(secret) >= shortest {
+		m.secrets[[minMasked]byte(secret)] = append(m.secrets[[minMasked]byte(secret)], secret)
+		m.longest = max(m.longest, len(secret))
+	}
 }
 
 func (m *masker) Write(p []byte) (int, error) {
