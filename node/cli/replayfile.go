@@ -26,7 +26,7 @@ func (e *env) replayFile(c *cli.Context, keys []age.Identity, pause time.Duratio
 		return err
 	}
 	defer f.Close()
-	plain := bufio.NewReader(recordings.Open(f, keys...))
+	plain := bufio.NewReader(recordings.OpenFile(f, keys...))
 	if _, err := plain.Peek(1); errors.As(err, new(*age.NoIdentityMatchError)) {
 		return err
 	} else if err != nil {

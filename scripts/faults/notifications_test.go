@@ -125,7 +125,7 @@ func TestNotificationsSurviveKills(t *testing.T) {
 		{"mail", "--smtp", mail.URL, "--ca", file("ca.pem", mail.CA), "--smtp-user", "fleet", "--smtp-password", "/keys/mail",
 			"--mail-from", "fleet@example.com", "--mail-to", "ops@example.com"},
 		{"bucket", "--s3", "s3://" + s3test.Bucket + "/p", "--s3-endpoint", bucket.Endpoint, "--s3-access-key", s3test.AccessKey,
-			"--s3-secret-key", "/keys/s3", "--s3-output"},
+			"--s3-secret-key", "/keys/s3", "--s3-output", "--s3-recordings"},
 	} {
 		f.fleet(append([]string{"notify", "put", "--on", "parameter"}, sink...)...)
 	}
@@ -153,6 +153,9 @@ func TestNotificationsSurviveKills(t *testing.T) {
 	down.comesBack(0)
 	f.fleet("param", "grant", "put", "/keys/app", "--all")
 	f.fleet("run", "--all", "--", "echo plain-output; cat "+filepath.Join(f.dir, "app"))
+	auditor := filepath.Join(f.dir, "auditor.key")
+	f.fleet("session", "recording", "put", "everywhere", "--all", "--new-key", auditor)
+	f.fleet("exec", "h2", "--", "echo", "recorded-output")
 
 	objects := func(prefix string) (text string) {
 		for key, content := range bucket.Objects(t) {
@@ -189,6 +192,15 @@ func TestNotificationsSurviveKills(t *testing.T) {
 		if strings.Contains(hook.text()+objects("")+mailText(), secret) {
 			t.Errorf("the secret /keys/%s reached a sink", name)
 		}
+	}
+	var recording string
+	f.until("the recording is uploaded", time.Minute, func() bool {
+		recording = strings.TrimSuffix(objects("p/recordings/"), "\n")
+		return strings.HasSuffix(recording, "\xff\xff\xff\xff")
+	})
+	if played := f.fleet("session", "replay", file("session.rec", recording), "--identity", auditor, "--speed", "0"); !strings.Contains(played, "recorded-output") ||
+		strings.Contains(recording, "recorded-output") {
+		t.Errorf("the recording is not encrypted, or plays as %q", played)
 	}
 	if list := f.fleet("notify", "show", "dead"); !strings.Contains(list, "connection refused") {
 		t.Errorf("the dead sink's failure is not shown:\n%s", list)

@@ -23,6 +23,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"time"
 
 	"filippo.io/age"
@@ -81,7 +82,23 @@ func next(r io.Reader) (n uint32, sealed []byte, err error) {
 // the middle is an error where it is missing.
 func Open(r io.Reader, keys ...age.Identity) io.Reader { return &opened{r: r, keys: keys} }
 
+// endFrame is the number of the empty frame that ends a complete recording in a bucket.
+const endFrame = math.MaxUint32
+
+// WriteEnd marks the end of a file that holds a complete recording.
+func WriteEnd(w io.Writer) error {
+	return wire.WriteFrame(w, binary.BigEndian.AppendUint32(nil, endFrame))
+}
+
+// OpenFile is Open for a copy outside the fleet. Without the mark of WriteEnd, it returns an
+// error after the last chunk.
+func OpenFile(r io.Reader, keys ...age.Identity) io.Reader {
+	return &opened{r: r, keys: keys, needsEnd: true}
+}
+
 type opened struct {
+	needsEnd bool
+
 	r     io.Reader
 	keys  []age.Identity
 	n     uint32
@@ -91,11 +108,16 @@ type opened struct {
 func (o *opened) Read(b []byte) (int, error) {
 	for len(o.plain) == 0 {
 		n, sealed, err := next(o.r)
-		if err != nil {
+		switch {
+		case o.needsEnd && (errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)):
+			return 0, fleet.Errorf(fleet.Corrupt, "the end of the recording may be missing: the file is truncated, or the recording was partial")
+		case err != nil:
 			return 0, err
-		}
-		if n != o.n {
-			return 0, fleet.Errorf(fleet.Corrupt, "the recording has a gap: no reachable voter has chunks %d to %d", o.n, n-1)
+		case o.needsEnd && n == endFrame:
+			o.needsEnd = false
+			continue
+		case n != o.n:
+			return 0, fleet.Errorf(fleet.Corrupt, "the recording has a gap: chunks %d to %d are missing", o.n, n-1)
 		}
 		o.n++
 		plain, err := age.Decrypt(bytes.NewReader(sealed), o.keys...)

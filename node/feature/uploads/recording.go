@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 
+	"fleet/node/feature/recordings"
 	"fleet/node/fleet"
 	"fleet/node/system/outbound"
 )
@@ -20,16 +21,22 @@ func (u *Uploader) Recording(ctx context.Context, r *fleet.AuditRecord) error {
 	if err != nil {
 		return unreadable(err)
 	}
-	recorded := ""
+	recorded, complete := "", false
 	if len(found.Sessions) > 0 {
-		recorded = found.Sessions[0].Recorded
+		s := &found.Sessions[0]
+		recorded, complete = s.Recorded, s.Recorded == fleet.RecordedYes && s.Ending != "" // only the host reports an ending
 	}
 	if recorded == fleet.RecordedNo {
 		return nil
 	}
 	err = u.bucket.Put(ctx, outbound.S3Object{
 		Key: "recordings/" + string(id) + ".rec", ContentType: "application/octet-stream",
-		Write: func(w io.Writer) error { return unreadable(u.host.CompleteRecording(ctx, id, w)) },
+		Write: func(w io.Writer) error {
+			if err := u.host.CompleteRecording(ctx, id, w); err != nil || !complete {
+				return unreadable(err)
+			}
+			return recordings.WriteEnd(w)
+		},
 	})
 	switch {
 	case fleet.KindOf(err) != fleet.NotFound:

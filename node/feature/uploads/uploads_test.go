@@ -151,12 +151,14 @@ func TestRecording(t *testing.T) {
 	server := s3test.Start(t)
 	missing, offline := fleet.Errorf(fleet.NotFound, "no recording"), fleet.Errorf(fleet.Unavailable, "offline")
 	for name, test := range map[string]struct {
-		recorded        string
-		unanswered      []string
-		read            error
-		fails, rejected bool
+		recorded, ending string
+		unanswered       []string
+		read             error
+		fails, rejected  bool
 	}{
-		"recorded":        {recorded: fleet.RecordedYes},
+		"recorded":        {recorded: fleet.RecordedYes, ending: "closed"},
+		"host died":       {recorded: fleet.RecordedYes},
+		"partial":         {recorded: fleet.RecordedPartial, ending: "agent-crashed"},
 		"not recorded":    {recorded: fleet.RecordedNo, read: offline},
 		"never opened":    {read: missing},
 		"incomplete":      {recorded: fleet.RecordedYes, read: offline, fails: true},
@@ -164,7 +166,7 @@ func TestRecording(t *testing.T) {
 		"lost":            {recorded: fleet.RecordedYes, read: missing, fails: true, rejected: true},
 	} {
 		v := &voter{recording: test.read, sessions: fleet.ListSessionSummariesResult{
-			Sessions: []fleet.SessionSummary{{Recorded: test.recorded}}, Unanswered: test.unanswered,
+			Sessions: []fleet.SessionSummary{{Recorded: test.recorded, Ending: test.ending}}, Unanswered: test.unanswered,
 		}}
 		err := uploader(t, server, name, v).Recording(t.Context(), &fleet.AuditRecord{Activity: fleet.Activity{Target: id}})
 		var failure *sinks.Error
@@ -173,7 +175,10 @@ func TestRecording(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
-	if got := server.Objects(t); !maps.Equal(got, map[string]string{"recorded/recordings/" + id + ".rec": "chunks"}) {
+	if got := server.Objects(t); !maps.Equal(got, map[string]string{
+		"recorded/recordings/" + id + ".rec": "chunks\x00\x00\x00\x04\xff\xff\xff\xff", "partial/recordings/" + id + ".rec": "chunks",
+		"host died/recordings/" + id + ".rec": "chunks",
+	}) {
 		t.Errorf("got %q", got)
 	}
 }
