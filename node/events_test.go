@@ -84,7 +84,7 @@ func TestLostHostsAndWarnings(t *testing.T) {
 		// A failed leader is the only new loss, and n5 is not reported again.
 		old = b.leader()
 		b.crash(old)
-		for _, e := range expect(3*time.Minute, "Lost "+old, "Raised NoSpareVoter", "Raised VoterUnreachable") {
+		for _, e := range expect(3*time.Minute, "Lost "+old, "Raised NoSpareVoter", "Raised VoterUnreachable "+old) {
 			if e.Failure() != (e.Text("status") == "Lost") {
 				t.Errorf("failure is %t for %q", e.Failure(), e.Summary())
 			}

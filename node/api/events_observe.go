@@ -3,6 +3,7 @@ package api
 import (
 	"context"
 	"slices"
+	"strings"
 	"time"
 
 	"fleet/node/cluster/roster"
@@ -47,7 +48,27 @@ func (s *Server) Observe(ctx context.Context, store *state.Store) (events.Observ
 		add("", s.cfg.Warnings())
 	}
 	said.markSecondary(o)
+	for i := range o.Warnings {
+		if w := &o.Warnings[i]; w.Host == "" {
+			w.Others = said.hostsOf(w.Warning, warned, store)
+		}
+	}
 	return o, nil
+}
+
+// hostsOf returns the hosts that a warning about the fleet names.
+func (s *said) hostsOf(w fleet.Warning, warned []*fleet.Node, store *state.Store) (hosts []fleet.NodeID) {
+	for _, n := range warned {
+		if sharedWarning(w) && slices.Contains(s.seen[n.ID].Warnings, w.Code) {
+			hosts = append(hosts, n.ID)
+		}
+	}
+	for _, server := range s.quorum.Servers {
+		if w.Code == warnVoterUnreachable && !server.Reachable && slices.Contains(strings.Fields(w.Message), store.NodeName(server.ID)) {
+			hosts = append(hosts, server.ID)
+		}
+	}
+	return hosts
 }
 
 // markSecondary marks the warnings that repeat a failed run or a lost voter.
@@ -63,6 +84,7 @@ func (s *said) markSecondary(o events.Observation) {
 		warnNoSpareVoter: true, warnVoterUnreachable: allOffline, roster.WarnUnreachable: silent,
 	}
 	for i := range o.Warnings {
-		o.Warnings[i].Secondary = secondary[o.Warnings[i].Code]
+		repeats, canRepeat := secondary[o.Warnings[i].Code]
+		o.Warnings[i].Secondary, o.Warnings[i].Lingers = repeats, canRepeat && !repeats
 	}
 }

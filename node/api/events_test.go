@@ -141,6 +141,10 @@ func TestScopedEvents(t *testing.T) {
 	if events, _ := w.web.listEvents(everything); events[0].Text("host-name") != "hush-db1" || fmt.Sprint(events[0].Detail["labels"]) != "map[]" {
 		t.Errorf("the sender reads %+v", events[0])
 	}
+	w.line(fleet.AuditRecord{Activity: fleet.Activity{Kind: fleet.AuditEvent, Action: fleet.ActionEndCommand, Operator: "wendy", Target: uuid(noSuchCommand)}}, hushDB)
+	if events, _ := w.web.listEvents(everything); fmt.Sprint(events[0].Detail["host-names"], events[0].Detail["host-labels"]) != "[hush-db1] map[]" {
+		t.Errorf("the sender reads %+v", events[0])
+	}
 }
 
 func TestListEventsAcrossSegments(t *testing.T) {
@@ -239,6 +243,9 @@ func TestObserve(t *testing.T) {
 	var got []string
 	for _, warning := range o.Warnings {
 		got = append(got, warning.Code+":"+w.store.NodeName(warning.Host))
+		if warning.Lingers != (warning.Code == warnVoterUnreachable && !warning.Secondary) || (warning.Host == "") != (len(warning.Others) > 0) {
+			t.Errorf("%+v", warning)
+		}
 	}
 	slices.Sort(got)
 	if want := "ClockOff:hush-db1 ClockOff:web1 ClonedIdentity:hush-db1 Unstable:hush-db1 VersionSkew: VoterUnreachable:"; strings.Join(got, " ") != want || len(o.Offline) != 1 {

@@ -30,7 +30,7 @@ func describeNotifications(_ context.Context, c *call, store *state.Store, req *
 	result := &fleet.DescribeNotificationsResult{Notifications: []fleet.NotificationView{}}
 	for _, d := range store.Definitions(fleet.NotificationType, req.Name, "", 0) {
 		if !d.Newest().Removed && (req.Name == "" || d.Name == req.Name) && c.scope.seesNotification(d) {
-			result.Notifications = append(result.Notifications, c.notificationView(store.View, d))
+			result.Notifications = append(result.Notifications, c.notificationView(store, d))
 		}
 	}
 	if req.Name != "" && len(result.Notifications) == 0 {
@@ -41,12 +41,14 @@ func describeNotifications(_ context.Context, c *call, store *state.Store, req *
 	return result, nil
 }
 
-func (c *call) notificationView(v state.View, d *fleet.Definition) fleet.NotificationView {
-	version := d.Newest()
+func (c *call) notificationView(store *state.Store, d *fleet.Definition) fleet.NotificationView {
+	v, version := store.View, d.Newest()
 	view := fleet.NotificationView{Name: d.Name, Version: version.N, Owner: state.OwnerName(version), Failures: []fleet.DeliveryFailureView{}}
 	_ = wire.StrictJSON(v.DefinedContent(version.Content), &view.Notification) // Problem reports it
-	if _, err := control.PermitNotification(v, version, c.cfg.FleetTime().UnixNano()); err != nil {
+	if p, err := control.PermitNotification(v, version, c.cfg.FleetTime().UnixNano()); err != nil {
 		view.Problem = err.Error()
+	} else {
+		view.Notes = newScope(store, p.Owner).unreadablePresets(view.On)
 	}
 	progress := v.Delivery(d.Name)
 	if progress == nil {

@@ -30,14 +30,10 @@ func (s *scope) events(line []byte) ([]events.Event, error) {
 	if err != nil || !s.narrow(l.Subject(), l.Record) {
 		return nil, err
 	}
+	l.Sees = s.sees // a sender still sees their command's result on a hidden host
 	all := l.Changes()
 	if l.Subject() == events.AboutHost || l.Subject() == events.AboutCompliance {
 		return slices.DeleteFunc(all, func(e events.Event) bool { return !s.sees(e.Host) }), nil
-	}
-	for _, e := range all {
-		if e.Host != "" && !s.sees(e.Host) { // a sender still sees their command's result there
-			e.Detail[events.LabelsKey] = map[string]any{}
-		}
 	}
 	return all, nil
 }
@@ -147,4 +143,27 @@ func (s *scope) narrowEnd(r *fleet.AuditRecord, p *portion, complete bool) bool 
 	}
 	r.Detail["StatusDetails"] = r.Outcome
 	return true
+}
+
+// unreadablePresets explains each preset of which the caller may read no event.
+func (s *scope) unreadablePresets(presets []string) (notes []string) {
+	for _, preset := range presets {
+		needs := ""
+		switch {
+		case s.all:
+		case slices.Contains([]string{"audit", "denial", "warning"}, preset):
+			needs = "Read without limits"
+		case slices.Contains([]string{"host", "compliance", "findings"}, preset) && !s.may.Has(policy.ReadHosts):
+			needs = policy.ReadHosts
+		case preset == "parameter" && !s.may.Has(policy.ReadParameters):
+			needs = policy.ReadParameters
+		case slices.Contains([]string{"command", "invocation", "session"}, preset) &&
+			!slices.ContainsFunc([]string{policy.ReadCommands, policy.SendCommand, entry.StartSession}, s.may.Has):
+			needs = policy.ReadCommands
+		}
+		if needs != "" {
+			notes = append(notes, fmt.Sprintf("the preset %s sends nothing: the owner %s needs %s", preset, s.by.Name, needs))
+		}
+	}
+	return notes
 }

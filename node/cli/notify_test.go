@@ -53,6 +53,7 @@ func TestNotify(t *testing.T) {
 		}
 	}
 
+	w.check(t, 0, ``, `did you mean "host-names"`, "notify", "put", "hook", "--pattern", `{"detail":{"hostname":["a"]}}`, "--webhook", server.URL)
 	w.succeeds(t, "notify", "put", "hook", "--webhook", server.URL)
 	w.check(t, 0, `^node01 sent test event \S+ to hook\n$`, `^$`, "notify", "test", "hook")
 	expect("notification", "hook")
@@ -134,6 +135,12 @@ func TestNotificationsInFolders(t *testing.T) {
 	w.check(t, 1, `(?s)~ notification +oncall.*\n *- *- host`, ``, "diff", infra)
 	os.Remove(filepath.Join(infra, "owned.yaml"))
 	w.check(t, 0, `(?s)~ notification +oncall  version 1 -> 2.*- notification +owned`, ``, "apply", infra, "--prune")
+
+	w.succeeds(t, "role", "put", "hosts", "--may", "SendCommand", "--label", "role=web")
+	w.succeeds(t, "operator", "add", "team", "--service", "--role", "hosts")
+	w.check(t, 0, ``, `^note: the preset audit sends nothing: the owner team needs Read without limits\nnote: the preset parameter .*\nnote: http`,
+		"notify", "put", "oncall", "--on", "audit,host,command,parameter", "--webhook", server.URL, "--owner", "team")
+	w.check(t, 0, `version`, `^note: http`, "notify", "put", "oncall", "--on", "audit", "--webhook", server.URL, "--owner", "robot")
 
 	backup := filepath.Join(root, "backup")
 	recipient, _ := w.succeeds(t, "backup", "keygen", backup+".key")

@@ -45,7 +45,7 @@ Examples:
   fleet notify put ops --on window --mail-to ops@example.com --mail-from fleet@example.com \
     --smtp smtp://mail.example.com:587 --smtp-user fleet --smtp-password /alerts/smtp
   fleet notify put siem --on audit --syslog tls://logs.example.com:6514 --ca ca.pem
-  fleet notify put db --pattern '{"detail": {"host-name": [{"prefix": "db"}]}}' --slack /alerts/slack-url
+  fleet notify put db --pattern '{"detail": {"host-names": [{"prefix": "db"}]}}' --slack /alerts/slack-url
   fleet notify put archive --s3 s3://logs/fleet --s3-output --s3-access-key /s3/id --s3-secret-key /s3/key
   fleet notify put --file oncall.yaml` + requestExits,
 		Flags: flags(notificationFlags(), []cli.Flag{
@@ -214,9 +214,14 @@ func (e *env) notifyPut(c *cli.Context) error {
 		if err != nil {
 			return in.explain(err)
 		}
-		if !done.Unchanged {
-			defer e.notes(append(notification.Notes(in.content), "check the sink with: fleet notify test "+in.name))
+		var notes []string
+		if v, err := notifications.State(c.Context, api, in.name); err == nil { // it is stored in any case
+			notes = v.Notes
 		}
+		if !done.Unchanged {
+			notes = slices.Concat(notes, notification.Notes(in.content), []string{"check the sink with: fleet notify test " + in.name})
+		}
+		defer e.notes(notes)
 		return e.printPut(c, []definitions.PutResult{done}, func(string) string { return "sends to " + sinkText(in.content) })
 	})(c)
 }

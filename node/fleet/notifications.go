@@ -105,7 +105,8 @@ type NotificationView struct {
 	Owner   OperatorName `json:"Owner"`
 	Notification
 
-	Problem string `json:"Problem,omitempty"` // why it sends nothing, such as a removed owner or secret
+	Problem string   `json:"Problem,omitempty"` // why it sends nothing, such as a removed owner or secret
+	Notes   []string `json:"Notes,omitempty"`   // about presets whose events the owner may not read
 
 	Sent         uint64  `json:"Sent"`
 	LastSent     Instant `json:"LastSent,omitempty"`

@@ -3,8 +3,12 @@
 package events
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
+	"net"
+	"net/netip"
+	"slices"
 	"strconv"
 	"time"
 
@@ -48,6 +52,7 @@ type Event struct {
 // of a Record from which hidden hosts were removed. Those keep their IDs.
 type Line struct {
 	Record *fleet.AuditRecord
+	Sees   func(fleet.NodeID) bool // if set, the labels of other hosts are left out
 
 	view state.View
 	hash fleet.Digest
@@ -151,10 +156,15 @@ func (l Line) Audit() []Event {
 		summary += fmt.Sprintf(", %d times", r.Count)
 	}
 	summary = sentence(summary, r.Outcome, "")
-	if len(r.Hosts) == 1 {
-		return []Event{l.hostEvent(r.Hosts[0], SourceFleet, TypeAudit, summary, false, hostARNs(r.Hosts), detail{"record": r})}
+	d := detail{"record": r}
+	host, _, _ := net.SplitHostPort(r.Address) // a line that counts several requests can lack the port
+	if ip, err := netip.ParseAddr(cmp.Or(host, r.Address)); err == nil {
+		d["source-ip"] = ip.Unmap().WithZone("").String()
 	}
-	return []Event{l.event(SourceFleet, TypeAudit, summary, false, hostARNs(r.Hosts), detail{"record": r})}
+	if len(r.Hosts) == 1 {
+		return []Event{l.hostEvent(r.Hosts[0], SourceFleet, TypeAudit, summary, false, hostARNs(r.Hosts), d)}
+	}
+	return []Event{l.event(SourceFleet, TypeAudit, summary, false, hostARNs(r.Hosts), d)}
 }
 
 // Test returns the event that tests a notification's sink.
@@ -176,6 +186,9 @@ func envelope(id, source, detailType string, at time.Time, resources []string, d
 
 // event returns an event of the line. A line has at most one of each type, or one per host.
 func (l Line) event(source, detailType, summary string, failure bool, resources []string, d detail) Event {
+	if d[fleet.EventHostName] == nil {
+		l.nameHosts(d, l.Record.Hosts...)
+	}
 	d[fleet.EventSummary], d[fleet.EventFailure] = summary, failure
 	at, _ := time.Parse(fleet.AuditTimeLayout, l.Record.Time) // the state machine formatted it
 	return Event{Event: envelope(l.id(detailType), source, detailType, at, resources, d), Record: l.Record}
@@ -188,12 +201,36 @@ func (l Line) hostEvent(h fleet.AuditHost, source, detailType, summary string, f
 		labels[key] = value
 	}
 	d[fleet.EventHostName], d[LabelsKey] = h.Name, labels
+	l.nameHosts(d, h)
 	e := l.event(source, detailType, summary, failure, resources, d)
 	e.ID, e.Host = l.id(detailType+"/"+string(h.ID)), h.ID
 	return e
 }
 
+// nameHosts adds the keys by which one pattern selects hosts in all types of events. It skips
+// hosts without an ID, which are hidden.
+func (l Line) nameHosts(d detail, hosts ...fleet.AuditHost) {
+	names, labels := []any{}, detail{}
+	for _, h := range hosts {
+		if h.ID == "" {
+			continue
+		}
+		names = append(names, h.Name)
+		for key, value := range l.labels(h.ID) {
+			if values, _ := labels[key].([]any); !slices.Contains(values, any(value)) {
+				labels[key] = append(values, value)
+			}
+		}
+	}
+	if len(names) > 0 {
+		d["host-names"], d["host-labels"] = names, labels
+	}
+}
+
 func (l Line) labels(id fleet.NodeID) map[string]string {
+	if l.Sees != nil && !l.Sees(id) {
+		return nil
+	}
 	if n := l.view.Node(id); n != nil {
 		return n.Labels
 	}

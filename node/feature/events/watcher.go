@@ -26,7 +26,9 @@ type Observation struct {
 type Warning struct {
 	fleet.Warning
 	Host      fleet.NodeID
-	Secondary bool // its cause has an event of its own, so it is not a failure
+	Others    []fleet.NodeID // the hosts that a warning about the fleet names
+	Secondary bool           // its cause has an event of its own, so it is not a failure
+	Lingers   bool           // it may be left over from a lost voter that has returned
 }
 
 // key identifies a warning while the numbers and hosts in its message change. Warnings with one
@@ -54,6 +56,7 @@ const (
 	longestHold = 4   // how much longer it waits for hosts that follow
 	raiseAfter  = 12  // how long a warning lasts
 	clearAfter  = 24  // and stays away
+	lingerAfter = 60  // how long a warning lasts that a returned voter may have left behind
 	warmUp      = 12  // until a new leader has heard from all hosts
 	patience    = 120 // for a reboot in a window, a first heartbeat, or a new leader's own warnings
 	flapping    = 360 // a problem that returns within this time must then stay away as long
@@ -75,7 +78,7 @@ func (w *Watcher) Run(context.Context) error { return nil }
 // Lead reports changes until ctx is done.
 func (w *Watcher) Lead(ctx context.Context) {
 	t := &term{Watcher: w, began: time.Now(), ended: map[string]time.Time{}}
-	batches := []*debouncer{&t.lost, &t.back, &t.raised, &t.cleared}
+	batches := []*debouncer{&t.lost, &t.back, &t.raised, &t.lingering, &t.cleared}
 	for _, d := range batches {
 		d.gather, d.longest = t.units(settle), t.units(longestHold)
 	}
@@ -98,7 +101,7 @@ type term struct {
 	began time.Time
 	ended map[string]time.Time // when conditions were recently cleared
 
-	lost, back, raised, cleared debouncer
+	lost, back, raised, lingering, cleared debouncer
 }
 
 func (t *term) units(n int) time.Duration { return t.Heartbeat * time.Duration(n) / 3 }
@@ -183,10 +186,15 @@ func running(v state.View, commands []*fleet.Command, id fleet.NodeID) bool {
 
 func (t *term) warningNotes(v state.View, seen Observation) (notes []entry.Note) {
 	present, raised, cleared := map[string]*Warning{}, map[string]time.Duration{}, map[string]time.Duration{}
+	lingering := map[string]time.Duration{} // separate, so that the wait starts when the voter returns
 	for i := range seen.Warnings {
 		key := seen.Warnings[i].key()
 		present[key] = cmp.Or(present[key], &seen.Warnings[i])
-		if v.Condition(key) == nil {
+		switch {
+		case v.Condition(key) != nil:
+		case present[key].Lingers:
+			lingering[key] = t.units(lingerAfter)
+		default:
 			raised[key] = t.units(raiseAfter)
 		}
 	}
@@ -212,8 +220,11 @@ func (t *term) warningNotes(v state.View, seen Observation) (notes []entry.Note)
 		return a
 	}
 	now := time.Now()
-	for _, key := range t.raised.step(now, raised) {
+	for _, key := range append(t.raised.step(now, raised), t.lingering.step(now, lingering)...) {
 		a := about(fleet.ActionWarning, key)
+		if others := present[key].Others; len(others) > 0 {
+			a.Hosts = raftfsm.AuditHosts(v, others[:min(len(others), entry.MaxLineHosts)]...)
+		}
 		a.Detail = map[string]string{"Message": present[key].Message, "Remedy": present[key].Remedy}
 		if present[key].Secondary {
 			a.Detail["Secondary"] = "true"

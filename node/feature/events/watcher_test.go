@@ -230,3 +230,22 @@ func TestWarnings(t *testing.T) {
 		w.after(3*time.Minute, "2 WarningCleared")
 	})
 }
+
+func TestWarningThatOutlastsALostVoter(t *testing.T) {
+	watch(t, 2, func(w *watched) {
+		reboot := func() {
+			unreachable := Warning{Warning: fleet.Warning{Code: "VotersUnreachable"}, Others: []fleet.NodeID{webID(1), webID(2)}, Secondary: true}
+			w.warn(unreachable)
+			w.after(50 * time.Second)
+			unreachable.Secondary, unreachable.Lingers = false, true
+			w.warn(unreachable)
+			w.after(4 * time.Minute)
+		}
+		reboot()
+		w.warn()
+		w.after(time.Hour)
+
+		reboot() // this time the hosts still cannot reach it
+		w.after(2*time.Minute, "1 Warning")
+	})
+}

@@ -22,13 +22,15 @@ const (
 
 // A digest presents a message to a person. Its texts are single lines of printable characters.
 type digest struct {
-	items           []item // failures first, then the largest groups
+	items           []item // one of each kind of failure, the other failures, then the rest; large groups first
 	total, failures int    // events, including omitted ones
 }
 
 // An item stands for one or more events.
 type item struct {
 	text    string
+	kind    string // see kindName
+	leads   bool   // it is the first of a kind of failure
 	time    string // of the last event
 	count   int
 	failure bool
@@ -43,7 +45,7 @@ func digestOf(m *Message) digest {
 		}
 		for _, g := range groups {
 			last := &g[len(g)-1]
-			d.items = append(d.items, item{text: describe(g), time: last.Time, count: len(g), failure: last.Failure()})
+			d.items = append(d.items, item{text: describe(g), kind: kindName(last), time: last.Time, count: len(g), failure: last.Failure()})
 			if last.Failure() {
 				d.failures += len(g)
 			}
@@ -58,7 +60,36 @@ func digestOf(m *Message) digest {
 		}
 		return 1
 	})
+	var leaders, others []item
+	for _, i := range d.items {
+		if i.leads = i.failure && !slices.ContainsFunc(leaders, func(l item) bool { return l.kind == i.kind }); i.leads {
+			leaders = append(leaders, i)
+		} else {
+			others = append(others, i)
+		}
+	}
+	d.items = slices.Concat(leaders, others)
 	return d
+}
+
+// typeNames shortens the types of events.
+var typeNames = map[string]string{
+	"EC2 Command Status-change Notification": "command", "EC2 Command Invocation Status-change Notification": "invocation",
+	"Maintenance Window State-change Notification": "window", "Maintenance Window Execution State-change Notification": "window run",
+	"Maintenance Window Task Execution State-change Notification": "window task", "Rollout State Change": "rollout",
+	"EC2 State Manager Association State Change": "association rollout", "EC2 State Manager Instance Association State Change": "association",
+	"Configuration Compliance State Change": "compliance", "Security Hub Findings - Imported": "finding", "Parameter Store Change": "parameter",
+	"Host State Change": "host", "Status Warning": "warning", "Session State Change": "session", "Audit Record": "audit",
+}
+
+// kindName names an event's kind for people, such as "window run failure". Each code of a
+// warning is a kind.
+func kindName(e *fleet.Event) string {
+	name := cmp.Or(typeNames[e.DetailType], e.DetailType) + " " + e.Text("code")
+	if e.Failure() {
+		name += " failure"
+	}
+	return clip(oneLine(strings.Join(strings.Fields(name), " ")), 60)
 }
 
 // groupBy keeps the order of first appearance.
@@ -150,28 +181,54 @@ func countEvents(events, failures int) string {
 	return plural(events, "more event") + ", including " + plural(failures, "failure")
 }
 
-// list returns a line for each item that fits in limit bytes, and counts the other events.
-// No line starts with an event's text.
+// list returns a line for each item that fits in limit bytes, and counts the other events by
+// kind. The first lines are shortened until each kind of failure has one. No line starts with an
+// event's text.
 func (d digest) list(limit int, escape func(string) string) string {
-	const reserve = 100 // for the last line
+	const maxKinds, reserve = 200, 300 // bytes of the kinds in the last line, and of all of it
+	const minLine = 80
 	var b strings.Builder
-	events, failures := d.total, d.failures
+	var kinds []string
+	events, failures, hidden, leaders := d.total, d.failures, map[string]int{}, 0
 	for _, i := range d.items {
-		line := "- "
+		if i.leads {
+			leaders++
+		}
+	}
+	for n, i := range d.items {
+		start, room := "- ", limit-reserve-b.Len()
 		if at, err := time.Parse(time.RFC3339, i.time); err == nil {
-			line += at.UTC().Format("Jan 2 15:04:05 UTC ")
+			start += at.UTC().Format("Jan 2 15:04:05 UTC ")
 		}
 		if i.failure {
-			line += "FAILURE: "
+			start += "FAILURE: "
 		}
-		if line += escape(i.text) + "\n"; b.Len()+len(line) > limit-reserve {
-			continue
+		line := start + escape(i.text) + "\n"
+		for size := len(i.text); i.leads && len(line) > max(room/(leaders-n), minLine); {
+			size -= 1 + size/20
+			line = start + escape(clip(i.text, max(size, 4))) + "\n"
 		}
-		b.WriteString(line)
-		events, failures = events-i.count, failures-i.failures()
+		if len(line) <= room {
+			b.WriteString(line)
+			events, failures = events-i.count, failures-i.failures()
+		} else if hidden[i.kind] += i.count; hidden[i.kind] == i.count {
+			kinds = append(kinds, i.kind)
+		}
 	}
 	if events > 0 {
-		fmt.Fprintf(&b, "Not shown: %s. See: fleet event ls\n", countEvents(events, failures))
+		counts, other := "", events
+		for _, kind := range kinds {
+			if part := fmt.Sprintf("%s: %d, ", escape(kind), hidden[kind]); len(counts)+len(part) <= maxKinds-20 {
+				counts, other = counts+part, other-hidden[kind]
+			}
+		}
+		if other > 0 && counts != "" {
+			counts += fmt.Sprint("other: ", other)
+		}
+		if counts != "" {
+			counts = " (" + strings.TrimSuffix(counts, ", ") + ")"
+		}
+		fmt.Fprintf(&b, "Not shown: %s%s. See: fleet event ls\n", countEvents(events, failures), counts)
 	}
 	return strings.TrimSuffix(b.String(), "\n")
 }

@@ -61,7 +61,7 @@ func TestDigestIsBounded(t *testing.T) {
 		m.Events = append(m.Events, sampleEvent(i, fmt.Sprint(i, strings.Repeat(" word", 30)), i == MaxBatch-1))
 	}
 	text := chatText(Config{}, m)
-	rest := fmt.Sprintf("Not shown: %d more events.", MaxBatch-strings.Count(text, "\n- "))
+	rest := fmt.Sprintf("Not shown: %d more events (", MaxBatch-strings.Count(text, "\n- "))
 	if len(text) > maxChatText || !strings.HasPrefix(text, "[fleet] 999 word") || !strings.Contains(text, rest) {
 		t.Error(text)
 	}
@@ -147,4 +147,30 @@ func FuzzInjection(f *testing.F) {
 			}
 		}
 	})
+}
+
+func TestDigestShowsEveryKindOfFailure(t *testing.T) {
+	m := &Message{}
+	add := func(detailType, summary string) {
+		e := sampleEvent(len(m.Events), summary+strings.Repeat("部署<", 70), true)
+		e.DetailType = detailType
+		m.Events = append(m.Events, e)
+	}
+	for i := range 150 {
+		add("EC2 Command Status-change Notification", fmt.Sprint("Command ", i))
+	}
+	for detailType, name := range typeNames {
+		if name != "command" {
+			add(detailType, name+"!")
+		}
+	}
+	text := chatText(Config{}, m)
+	for _, name := range typeNames {
+		if name != "command" && !strings.Contains(text, "FAILURE: "+name+"!") {
+			t.Errorf("no failure of the kind %s", name)
+		}
+	}
+	if t.Failed() || len(text) > maxChatText || !strings.Contains(text, "Not shown: 149 more events, including 149 failures (command failure: 149).") {
+		t.Error(text)
+	}
 }

@@ -117,11 +117,15 @@ func (p *Pattern) addChoice(place string, v any) error {
 	return nil
 }
 
-// Fields returns the top-level fields that the pattern tests, sorted.
-func (p *Pattern) Fields() []string {
-	fields := slices.AppendSeq(slices.Collect(maps.Keys(p.leaves)), maps.Keys(p.objects))
+// Fields returns the fields that the pattern tests in the object at a path, sorted.
+func (p *Pattern) Fields(path ...string) (fields []string) {
+	if len(path) == 0 {
+		fields = slices.AppendSeq(slices.Collect(maps.Keys(p.leaves)), maps.Keys(p.objects))
+	} else if inner := p.objects[path[0]]; inner != nil {
+		fields = inner.Fields(path[1:]...)
+	}
 	for _, alternative := range slices.Concat(p.choices...) {
-		fields = append(fields, alternative.Fields()...)
+		fields = append(fields, alternative.Fields(path...)...)
 	}
 	slices.Sort(fields)
 	return slices.Compact(fields)

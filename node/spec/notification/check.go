@@ -7,7 +7,6 @@ import (
 	"cmp"
 	"crypto/x509"
 	"encoding/pem"
-	"fmt"
 	"net/mail"
 	"net/url"
 	"regexp"
@@ -241,9 +240,6 @@ func hasScheme(text, scheme string) bool {
 	return strings.HasPrefix(strings.ToLower(text), scheme+"://")
 }
 
-// envelopeFields are the top-level fields of every event.
-var envelopeFields = []string{"version", "id", "detail-type", "source", "account", "time", "region", "resources", "detail"}
-
 // Notes returns what may surprise the author of a valid notification.
 func Notes(n *fleet.Notification) (notes []string) {
 	add := func(applies bool, note string) {
@@ -260,9 +256,7 @@ func Notes(n *fleet.Notification) (notes []string) {
 		add(true, `it selects no events, so it reports only the results of "fleet run --notify"`)
 	}
 	if p, err := eventpattern.Parse([]byte(n.Pattern)); err == nil {
-		for _, field := range p.Fields() {
-			add(!slices.Contains(envelopeFields, field), fmt.Sprintf(`no event has the top-level field %.40q; most fields are inside "detail"`, field))
-		}
+		notes = append(notes, patternNotes(p)...)
 	}
 	switch {
 	case n.Webhook != nil:

@@ -1,0 +1,59 @@
+package notification
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"fleet/node/spec/eventpattern"
+	"fleet/node/spec/nodeset"
+)
+
+// The keys that events have at the top level, in "detail", and in "detail.record". A test in
+// node/feature/events compares them with the events.
+var (
+	EnvelopeKeys = strings.Fields("account detail detail-type id region resources source time version")
+	DetailKeys   = strings.Fields(`
+		association-cwe-version association-id association-name association-status-aggregated-count association-version
+		code command-id comment compliance-status compliance-type creation-date description detailed-status document-name
+		document-version emergency end-time execution-id execution-summary exit-code expire-after failure findings fleet-id
+		host-labels host-name host-names instance-association-cwe-version instance-id labels last-execution-date last-runtime
+		last-seen last-successful-execution-date last-updated-date message name notification operation operator parameters
+		patch-baseline-id reason record remedy requested-date-time resource-id resource-type rule schedule-expression
+		session-id severity source-ip start-time status status-details summary targets task-execution-id task-name type user
+		window-execution-id window-id window-name`)
+	RecordKeys = strings.Fields("Action Address Count Detail Hosts Index Kind Observed Operator Outcome Parameters Parent Prev Seq Target Time Voter")
+)
+
+// widerKeys replaces the keys that only events about one host have.
+var widerKeys = map[string]string{"host-name": "host-names", "labels": "host-labels"}
+
+// patternNotes names the keys of a pattern that no event has, or fewer events than it may seem.
+func patternNotes(p *eventpattern.Pattern) (notes []string) {
+	for _, field := range p.Fields() {
+		if !slices.Contains(EnvelopeKeys, field) {
+			notes = append(notes, fmt.Sprintf(`no event has the top-level field %.40q; most fields are inside "detail"`, field))
+		}
+	}
+	check := func(known []string, path ...string) {
+		for _, field := range p.Fields(path...) {
+			if slices.Contains(known, field) {
+				continue
+			}
+			hint := "see the fields with: fleet event ls -o json"
+			if near := nodeset.Nearest(known, field[:min(len(field), 40)]); near != "" {
+				hint = fmt.Sprintf("did you mean %q?", cmp.Or(widerKeys[near], near))
+			}
+			notes = append(notes, fmt.Sprintf("no event has the field %.40q in %q; %s", field, strings.Join(path, "."), hint))
+		}
+	}
+	check(DetailKeys, "detail")
+	check(RecordKeys, "detail", "record")
+	for _, field := range p.Fields("detail") {
+		if wider := widerKeys[field]; wider != "" {
+			notes = append(notes, fmt.Sprintf("%q misses failed commands, windows and rollouts; %q also matches those", field, wider))
+		}
+	}
+	return notes
+}
