@@ -115,7 +115,7 @@ func (s *eventStream) list(ctx context.Context, req *fleet.ListEventsRequest) er
 	if req.Until != 0 {
 		// Only a line that this voter has can show that later ones are not needed.
 		found := errors.New("found")
-		if err := s.cfg.Trail.Read(ctx, s.oldest(req.Until), s.next, func(seq uint64, line []byte) error {
+		if err := s.cfg.Trail.ReadConfirmed(ctx, s.oldest(req.Until), s.next, s.scope.store.Audit(), func(seq uint64, line []byte) error {
 			if audit.TimeOf(line) < s.until {
 				return nil
 			}
@@ -174,7 +174,7 @@ func (s *eventStream) follow(ctx context.Context, req *fleet.ListEventsRequest) 
 // scan sends the events of some lines of one segment, and moves past them.
 func (s *eventStream) scan(ctx context.Context, first, last uint64, backward bool) error {
 	lines := make([][]byte, last+1-first)
-	if err := s.cfg.Trail.Read(ctx, first, last, func(seq uint64, line []byte) error {
+	if err := s.cfg.Trail.ReadConfirmed(ctx, first, last, s.scope.store.Audit(), func(seq uint64, line []byte) error {
 		lines[seq-first] = line
 		return nil
 	}); err != nil {

@@ -18,6 +18,11 @@ import (
 	"fleet/node/spec/notification"
 )
 
+const eventExits = `
+
+Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
+5 events may be missing, 64 usage error`
+
 func (e *env) eventCommand() *cli.Command {
 	filterFlags := func(own ...cli.Flag) []cli.Flag {
 		return flags(own, []cli.Flag{
@@ -38,7 +43,7 @@ one of them, as in a notification. Audit records are listed only if one selects 
 Examples:
   fleet event ls --on failure --since yesterday
   fleet event ls --host web1
-  fleet event ls --pattern '{"detail": {"labels": {"env": ["prod"]}}}' -o json` + requestExits,
+  fleet event ls --pattern '{"detail": {"labels": {"env": ["prod"]}}}' -o json` + eventExits,
 				Flags: filterFlags(
 					&cli.StringFlag{Name: "since", Usage: "only events since `WHEN`, such as 2h, yesterday or 2026-07-07"},
 					&cli.StringFlag{Name: "until", Usage: "only events before `WHEN`"},
@@ -52,7 +57,7 @@ or repeating an event. With -o json, it prints one event per line.
 
 Examples:
   fleet event watch
-  fleet event watch --on failure --since 1h -o json` + requestExits,
+  fleet event watch --on failure --since 1h -o json` + eventExits,
 				Flags: filterFlags(
 					&cli.StringFlag{Name: "since", Usage: "start with the events since `WHEN`, such as 10m or today"},
 					&cli.IntFlag{Name: "limit", Usage: "exit after `N` events"},
@@ -66,7 +71,7 @@ Examples:
 func (e *env) eventLs(c *cli.Context) error {
 	form, n := c.String("output"), 0
 	whole, all := form == formJSON || form == formYAML, []fleet.Event{}
-	if err := e.eachEvent(c, false, func(event *fleet.Event) error {
+	missing, err := e.eachEvent(c, false, func(event *fleet.Event) error {
 		if n++; whole {
 			all = append(all, *event)
 			return nil
@@ -75,7 +80,8 @@ func (e *env) eventLs(c *cli.Context) error {
 			fmt.Fprintf(e.out, eventRow, "TIME", "", "SUMMARY")
 		}
 		return e.printEvent(c, event)
-	}); err != nil {
+	})
+	if err != nil {
 		return err
 	}
 	if n == 0 {
@@ -83,10 +89,20 @@ func (e *env) eventLs(c *cli.Context) error {
 	} else if n == c.Int("limit") && !c.IsSet("limit") {
 		e.say(fmt.Sprintf("these are the newest %d events; list all with --limit 0", n))
 	}
-	if !whole {
-		return nil
+	if whole {
+		err = e.print(c, result{value: fleet.ListEventsResult{Events: all}})
 	}
-	return e.print(c, result{value: fleet.ListEventsResult{Events: all}})
+	if err == nil && missing > 0 {
+		e.warnOfMissingLines(missing)
+		return exitError(ExitPart)
+	}
+	return err
+}
+
+func (e *env) warnOfMissingLines(n uint64) {
+	e.warningLines([]fleet.Warning{{
+		Message: "the voters that answered lack " + count(int(n), "line") + " of the audit trail, so events may be missing", Remedy: "fleet audit verify",
+	}})
 }
 
 // eventRow is not a row of a table, which would cut the summary at the terminal's edge.
@@ -106,7 +122,7 @@ func (e *env) printEvent(c *cli.Context, event *fleet.Event) error {
 }
 
 func (e *env) eventWatch(c *cli.Context) error {
-	return e.eachEvent(c, true, func(event *fleet.Event) error {
+	missing, err := e.eachEvent(c, true, func(event *fleet.Event) error {
 		switch c.String("output") {
 		case formJSON:
 			line, err := json.Marshal(event)
@@ -119,38 +135,40 @@ func (e *env) eventWatch(c *cli.Context) error {
 		}
 		return e.printEvent(c, event)
 	})
+	if err == nil && missing > 0 {
+		return exitError(ExitPart)
+	}
+	return err
 }
 
 var errEnoughEvents = errors.New("the limit is reached")
 
-// eachEvent calls each for the events that the flags select.
-func (e *env) eachEvent(c *cli.Context, follow bool, each func(*fleet.Event) error) error {
+// eachEvent calls each for the events that the flags select, and counts the missing audit lines.
+func (e *env) eachEvent(c *cli.Context, follow bool, each func(*fleet.Event) error) (missing uint64, _ error) {
 	req, err := e.eventRequest(c)
 	if err != nil {
-		return err
+		return 0, err
 	}
 	api, err := e.connect(c)
 	if err != nil {
-		return err
+		return 0, err
 	}
 	defer api.Close()
 	if c.IsSet("host") {
 		nodes, err := nodesOf(c, api, c.StringSlice("host"))
 		if err != nil {
-			return err
+			return 0, err
 		}
 		if len(nodes) == 0 {
-			return fleet.Errorf(fleet.NotFound, "no host matches --host")
+			return 0, fleet.Errorf(fleet.NotFound, "no host matches --host")
 		}
 		req.InstanceIds = operator.Map(targets.IDs(nodes), func(id string) fleet.NodeID { return fleet.NodeID(id) })
 	}
 	req.Follow = follow
 	left := c.Int("limit")
 	err = api.Events(c.Context, req, func(b *client.EventBatch) error {
-		if b.Missing > 0 {
-			e.warningLines([]fleet.Warning{{
-				Message: "the voters lack " + count(int(b.Missing), "line") + " of the audit trail, so events may be missing", Remedy: "fleet audit verify",
-			}})
+		if missing += b.Missing; follow && b.Missing > 0 {
+			e.warnOfMissingLines(b.Missing)
 		}
 		for i := range b.Events {
 			if err := each(&b.Events[i]); err != nil {
@@ -163,9 +181,9 @@ func (e *env) eachEvent(c *cli.Context, follow bool, each func(*fleet.Event) err
 		return nil
 	})
 	if errors.Is(err, errEnoughEvents) {
-		return nil
+		err = nil
 	}
-	return err
+	return missing, err
 }
 
 // eventRequest reads and checks the flags that need no connection.

@@ -17,7 +17,7 @@ const maxEventBatch = 8 << 20
 // EventBatch is one line of the response to ListEvents. One without events is a sign of life.
 type EventBatch struct {
 	Events  []fleet.Event `json:"Events,omitempty"`  // of one audit line
-	Missing uint64        `json:"Missing,omitempty"` // audit lines that this voter does not have
+	Missing uint64        `json:"Missing,omitempty"` // audit lines that this voter does not have, or cannot confirm
 	Next    uint64        `json:"Next"`              // the audit line at which the stream continues
 	End     bool          `json:"End,omitempty"`
 	Error   *ErrorBody    `json:"Error,omitempty"` // ends the stream
@@ -25,25 +25,51 @@ type EventBatch struct {
 
 var errMissingLines = fleet.Errorf(fleet.Unavailable, "the voter lacks a part of the audit trail")
 
+// eventGap collects the answers of voters that lack a line.
+type eventGap struct {
+	line     uint64
+	asked    int
+	voters   map[fleet.NodeID]bool // several addresses can lead to one
+	shortest *EventBatch
+}
+
+// add returns the batch that skips the fewest lines, or nil while there is another voter to ask.
+func (g *eventGap) add(c *Client, line uint64, b *EventBatch) *EventBatch {
+	if g.voters == nil || g.line != line {
+		*g = eventGap{line: line, voters: map[fleet.NodeID]bool{}, shortest: b}
+	}
+	if b.Missing <= g.shortest.Missing {
+		g.shortest = b
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	g.voters[c.node] = true
+	if g.asked++; len(g.voters) < len(c.quorum) && g.asked < len(c.addresses) {
+		return nil
+	}
+	return g.shortest
+}
+
 // Events calls each for every batch until the list ends, each fails or ctx is done. A stream
 // that breaks continues on another voter, without a gap or a duplicate. Lines are reported as
 // missing only after other voters were asked.
 func (c *Client) Events(ctx context.Context, req fleet.ListEventsRequest, each func(*EventBatch) error) error {
 	var failed error                              // of each, whatever its kind
 	backoff, lastGood := firstBackoff, time.Now() // elapsed time, not the fleet's
-	asked, gap := 0, uint64(0)                    // how many voters lacked the line at gap
+	var missing eventGap
 	for {
 		err := c.eventStream(ctx, req, func(b *EventBatch) error {
+			sent := b
 			if b.Missing > 0 {
-				if gap != req.Next {
-					asked, gap = 0, req.Next
-				}
-				if asked++; asked < len(c.Quorum()) {
+				if b = missing.add(c, req.Next, b); b == nil {
 					return errMissingLines
 				}
 			}
 			failed = each(b)
 			req.Next, backoff, lastGood = b.Next, firstBackoff, time.Now()
+			if failed == nil && b != sent { // this voter has skipped too far
+				return errMissingLines
+			}
 			return failed
 		})
 		switch {

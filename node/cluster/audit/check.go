@@ -74,7 +74,26 @@ func (k *Keeper) copiesOf(ctx context.Context, n uint64, enough func(text []byte
 // response has the hash of line compared.
 func (s *Store) CheckFiles(ctx context.Context, compared uint64, current func() state.Audit,
 	copies func(ctx context.Context, k uint64, enough func(text []byte) bool)) (*rpc.CheckAuditResponse, error) {
-	head, resp := current(), &rpc.CheckAuditResponse{}
+	resp, err := s.checkFiles(ctx, compared, current(), current, copies, nil)
+	if err != nil {
+		return nil, err
+	}
+	evidence, unrepaired := s.damage()
+	if len(resp.Problems)+unrepaired > 0 {
+		s.checkSoon()
+	}
+	for _, path := range evidence {
+		addProblems(resp, path, evidenceProblems(path), true)
+	}
+	return resp, nil
+}
+
+// checkFiles passes each damaged file up to head to repair, if that is set. original is nil if
+// there is no intact copy.
+func (s *Store) checkFiles(ctx context.Context, compared uint64, head state.Audit, current func() state.Audit,
+	copies func(ctx context.Context, k uint64, enough func(text []byte) bool),
+	repair func(k uint64, f checkedFile, problems []fleet.AuditProblem, original *segment)) (*rpc.CheckAuditResponse, error) {
+	resp := &rpc.CheckAuditResponse{}
 	if err := s.Flush(); err != nil {
 		return nil, fleet.Errorf(fleet.Unavailable, "it cannot write its audit trail: %w", err)
 	}
@@ -94,7 +113,7 @@ func (s *Store) CheckFiles(ctx context.Context, compared uint64, current func() 
 		if ctx.Err() != nil {
 			return nil, context.Cause(ctx)
 		}
-		f := s.readForCheck(k, head.Seq, current)
+		f := s.readForCheck(k, head.Seq, current, repair != nil)
 		if k > top {
 			addProblems(resp, f.path, f.check(nil, nil).problems, false)
 			continue
@@ -110,6 +129,12 @@ func (s *Store) CheckFiles(ctx context.Context, compared uint64, current func() 
 				c = f.check([]span{due}, lines)
 				c.before, c.known = PrevOf(lines.line(due.First))
 			}
+			if f.err != nil && !errors.Is(f.err, fs.ErrNotExist) {
+				c.problems = append(c.problems, fleet.AuditProblem{Message: fmt.Sprintf("unreadable: %.200s", errors.Unwrap(f.err))})
+			}
+			if repair != nil {
+				repair(k, f, c.problems, lines)
+			}
 		}
 		if want, known = c.before, c.known; lines != nil && due.known && due.First <= compared && compared <= due.Last {
 			resp.Hash = fleet.Sum(lines.line(compared))
@@ -122,8 +147,6 @@ func (s *Store) CheckFiles(ctx context.Context, compared uint64, current func() 
 		case errors.Is(f.err, fs.ErrNotExist):
 			absent = due.AuditRange
 			c.problems = []fleet.AuditProblem{{Message: fmt.Sprintf("missing: the file with Seq %s", absent)}}
-		case f.err != nil:
-			c.problems = append(c.problems, fleet.AuditProblem{Message: fmt.Sprintf("unreadable: %.200s", errors.Unwrap(f.err))})
 		}
 		addProblems(resp, f.path, c.problems, repairable)
 	}
@@ -148,9 +171,12 @@ type checkedFile struct {
 	err  error
 }
 
-func (s *Store) readForCheck(k, head uint64, current func() state.Audit) (f checkedFile) {
+func (s *Store) readForCheck(k, head uint64, current func() state.Audit, allowTorn bool) (f checkedFile) {
 	f.path, f.text, f.err = s.File(k)
-	remembered := s.remembered(k) // before the state: a line leaves memory only after the state has it
+	remembered := s.remembered(k)                                // before the state: a line leaves memory only after the state has it
+	if allowTorn && !s.file(k).sealed && remembered.end() == 0 { // not written since a crash
+		f.text = f.text[:bytes.LastIndexByte(f.text, '\n')+1]
+	}
 	applied := current().Seq
 	for newer := applied + SegmentLines; bytes.HasSuffix(f.text, []byte("\n")); {
 		start := bytes.LastIndexByte(f.text[:len(f.text)-1], '\n') + 1
@@ -201,10 +227,13 @@ func (f checkedFile) check(due []span, original *segment) (result fileCheck) {
 // none of them came from the file.
 func (s *Store) original(ctx context.Context, k uint64, due span, own *segment,
 	copies func(context.Context, uint64, func([]byte) bool)) (_ *segment, repairable bool) {
+	if !due.known {
+		return nil, false // nothing could confirm them
+	}
 	lines, first, last := new(segment), int(due.First-FirstLine(k)), int(due.Last-FirstLine(k))
 	intactWith := func(more *segment) bool {
-		lines.merge(more, last, due.hash, due.known)
-		return lines.chained(first, last+1) && (!due.known || fleet.Sum(lines[last]) == due.hash)
+		lines.merge(more, last, due.hash, true)
+		return lines.chained(first, last+1) && fleet.Sum(lines[last]) == due.hash
 	}
 	if repairable = intactWith(s.remembered(k)); !repairable {
 		copies(ctx, k, func(text []byte) bool {

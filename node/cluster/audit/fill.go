@@ -45,7 +45,7 @@ func (k *Keeper) fill(ctx context.Context) (done bool) {
 		case n < newest && own.size == 0 && k.file(next).size == 0:
 			continue // nothing could verify a copy
 		case n == newest && k.verified && own.size > 0 && k.has(n, last):
-			continue // damage to the open file stays for "fleet audit verify" to find
+			continue // damage to the open file is left to watch
 		}
 		before := f.copied
 		whole, err := k.fillSegment(ctx, f, n)
@@ -81,6 +81,9 @@ func (k *Keeper) fill(ctx context.Context) (done bool) {
 		k.Sync() // clears the error of an earlier pass
 	}
 	if f.copied > 0 {
+		if _, unrepaired := k.damage(); unrepaired > 0 {
+			k.checkSoon()
+		}
 		k.Notes.Add(fleet.Activity{
 			Kind: fleet.AuditEvent, Action: fleet.ActionCopyAudit, Outcome: fleet.OutcomeSuccess,
 			Hosts: raftfsm.AuditHosts(k.host.Store().View, k.host.ID()), Detail: map[string]string{"Lines": fmt.Sprint(f.copied)},
@@ -145,12 +148,17 @@ func (s *Store) merge(k uint64, theirs *segment, last int, want fleet.Digest) (t
 	if taken == 0 && (!whole || (last < SegmentLines-1 || lines[0] == nil) && s.file(k).size > 0) {
 		return 0, whole, nil
 	}
-	s.mu.Lock()
-	if r := s.recent[k]; r != nil {
-		r.next = 0 // the file may now end with lines that are still to be flushed
-	}
-	s.mu.Unlock()
+	s.stopAppending(k)
 	return taken, whole, s.save(k, lines)
+}
+
+// stopAppending precedes a save, after which the file may end with lines that are still to be flushed.
+func (s *Store) stopAppending(k uint64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if r := s.recent[k]; r != nil {
+		r.next = 0
+	}
 }
 
 // firstKept returns the position of the first line of a segment that this voter means to keep.

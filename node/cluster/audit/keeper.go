@@ -36,6 +36,7 @@ type Host interface {
 const (
 	WarnUnwritable = "AuditUnwritable"
 	WarnBudget     = "AuditBudget"
+	WarnDamaged    = "AuditDamaged"
 )
 
 const (
@@ -72,6 +73,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	wg.Go(func() { k.Notes.run(ctx) })
 	wg.Go(func() { k.maintain(ctx) })
+	wg.Go(func() { k.watch(ctx) })
 	k.write(ctx)
 	wg.Wait()
 	k.Sync()
@@ -108,6 +110,7 @@ func (k *Keeper) maintain(ctx context.Context) {
 		} else {
 			pause, retry = retry, min(2*retry, maintainEvery)
 		}
+		k.noteRepairs()
 		if err := k.trim(); err != nil {
 			k.log.Warn("cannot delete old audit lines", "err", err)
 		}
@@ -155,7 +158,7 @@ func (k *Keeper) trim() error {
 	return nil
 }
 
-// Warnings reports lines that are not written, or deleted early.
+// Warnings reports lines that are not written, damaged, or deleted early.
 func (k *Keeper) Warnings() []fleet.Warning {
 	var all []fleet.Warning
 	if err := k.Err(); err != nil {
@@ -163,6 +166,13 @@ func (k *Keeper) Warnings() []fleet.Warning {
 			Code: WarnUnwritable, Message: fmt.Sprintf("this voter cannot write its audit trail: %v", err),
 			Remedy: "free some space, or repair the directory; the voter then adds the missing lines",
 		})
+	}
+	if evidence, unrepaired := k.damage(); len(evidence)+unrepaired > 0 {
+		message := "the audit trail on this voter was damaged; the voter repaired it and kept the evidence"
+		if unrepaired > 0 {
+			message = "the audit trail on this voter is damaged, and the voter cannot repair it"
+		}
+		all = append(all, fleet.Warning{Code: WarnDamaged, Message: message, Remedy: "see the damage and how to clear it with: fleet audit verify"})
 	}
 	if since := k.keeps.Load(); since != nil {
 		all = append(all, fleet.Warning{

@@ -210,7 +210,7 @@ func TestLinesThatNobodyHasAreRarelyRequested(t *testing.T) {
 		h.addPeer(lines[4000:])
 		h.keep(dir, century)
 		time.Sleep(askAgain / 2)
-		if wantFiles(t, dir, lines[4000:]); h.asked.Load() > 3 {
+		if wantFiles(t, dir, lines[4000:]); h.asked.Load() > 3+5 { // five are from checks
 			t.Errorf("%d requests for two segments", h.asked.Load())
 		}
 	})

@@ -16,6 +16,11 @@ import (
 // returns an error. Lines can be missing: compare the numbers. They are not verified, and must
 // not be changed.
 func (s *Store) Read(ctx context.Context, first, last uint64, each func(seq uint64, line []byte) error) error {
+	return s.read(ctx, first, last, s.segment, each)
+}
+
+// read calls load for the segments that are not in memory.
+func (s *Store) read(ctx context.Context, first, last uint64, load func(k uint64) *segment, each func(seq uint64, line []byte) error) error {
 	for _, k := range s.Segments() {
 		if FirstLine(k+1) <= first || FirstLine(k) > last || first > last {
 			continue
@@ -26,7 +31,7 @@ func (s *Store) Read(ctx context.Context, first, last uint64, each func(seq uint
 		from, to := int(max(first, FirstLine(k))-FirstLine(k)), int(min(last, FirstLine(k+1)-1)-FirstLine(k))
 		lines := s.fromMemory(k, from, to)
 		if lines == nil {
-			lines = s.segment(k)[from : to+1]
+			lines = load(k)[from : to+1]
 		}
 		for i, line := range lines {
 			if line == nil {

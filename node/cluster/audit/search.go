@@ -123,7 +123,10 @@ func (s *Store) Search(ctx context.Context, req *fleet.ListAuditRequest, head st
 		}
 		return each(line)
 	})
-	result.Damaged = links.damaged
+	if result.Damaged = links.damaged; links.damaged != 0 {
+		k, _ := place(links.damaged)
+		s.suspect(k)
+	}
 	return result, err
 }
 

@@ -20,6 +20,7 @@ import (
 	"slices"
 	"sync"
 
+	"fleet/node/fleet"
 	"fleet/node/lib/private"
 )
 
@@ -32,8 +33,9 @@ const maxUnwritten = 32 << 20
 
 // Store holds the lines in one file per segment. It is safe for concurrent use.
 type Store struct {
-	dir  string
-	wake chan struct{}
+	dir       string
+	wake      chan struct{}
+	suspected chan struct{} // a reader found damage
 
 	disk sync.RWMutex // held to read or change files; taken before mu
 
@@ -43,6 +45,10 @@ type Store struct {
 	unwritten int    // bytes
 	start     uint64 // earlier lines were deleted on purpose, or preceded a restore
 	err       error  // of the last write
+
+	evidence   []string             // the paths of the copies of damaged files
+	unrepaired []uint64             // segments of which the last check found no intact copy
+	repaired   []fleet.AuditProblem // the first of each replaced file, until the trail records it
 }
 
 type file struct {
@@ -60,7 +66,7 @@ type recent struct {
 
 // Open returns the store in a directory, which is created with the first line.
 func Open(dir string) *Store {
-	s := &Store{dir: dir, wake: make(chan struct{}, 1), recent: map[uint64]*recent{}}
+	s := &Store{dir: dir, wake: make(chan struct{}, 1), suspected: make(chan struct{}, 1), recent: map[uint64]*recent{}}
 	s.scan()
 	return s
 }
@@ -158,8 +164,19 @@ func (s *Store) appendFile(k uint64, text []byte) error {
 	return err
 }
 
-// save replaces the file of a segment, and compresses it if it is complete.
+// save replaces the file of a segment, and keeps the old one if that would hide damage.
 func (s *Store) save(k uint64, lines *segment) error {
+	path, old, _ := s.readFile(k) // the caller has loaded it
+	return s.replace(k, lines, path, overwritten(k, old, lines, s.remembered(k)))
+}
+
+// replace writes a segment, compressed if it is complete. problems are those of the file at old.
+func (s *Store) replace(k uint64, lines *segment, old string, problems []fleet.AuditProblem) error {
+	if len(problems) > 0 {
+		if err := s.keepEvidence(old, problems); err != nil {
+			return err
+		}
+	}
 	text, sealed := lines.text(), lines.whole(SegmentLines)
 	if sealed {
 		text = compress(text)
@@ -173,6 +190,9 @@ func (s *Store) save(k uint64, lines *segment) error {
 	}
 	s.mu.Lock()
 	s.files[k] = file{size: int64(len(text)), sealed: sealed}
+	if len(problems) > 0 {
+		s.repaired = append(s.repaired, fleet.AuditProblem{File: old, Line: problems[0].Line, Message: problems[0].Message})
+	}
 	s.mu.Unlock()
 	return remove(s.path(k, !sealed))
 }
@@ -260,6 +280,7 @@ func (s *Store) path(k uint64, sealed bool) string {
 func (s *Store) scan() {
 	s.disk.Lock()
 	defer s.disk.Unlock()
+	s.scanEvidence()
 	entries, _ := os.ReadDir(s.dir) // the next write reports the error
 	files := map[uint64]file{}
 	for _, e := range entries {

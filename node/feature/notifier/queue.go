@@ -23,11 +23,11 @@ type queue struct {
 
 func (q *queue) size() int { return len(q.items) + q.omitted }
 
-// gap is the error for lines that this voter does not have.
+// gap is the error for lines that this voter does not have, or cannot confirm.
 type gap struct{ first, last uint64 }
 
 func (g *gap) Error() string {
-	return fmt.Sprintf("lines %d to %d of the audit trail are missing on the leader", g.first, g.last)
+	return fmt.Sprintf("lines %d to %d of the audit trail are missing or damaged on the leader", g.first, g.last)
 }
 
 var errStop = errors.New("stop reading")
@@ -38,7 +38,7 @@ func (w *worker) fill(ctx context.Context) error {
 	q, r := &w.queue, w.route
 	head, visible := r.store.Audit().Seq, w.cfg.Visible(r.store, r.owner)
 	next := head + 1
-	err := w.host.Trail().Read(ctx, q.end+1, head, func(seq uint64, line []byte) error {
+	err := w.host.Trail().ReadConfirmed(ctx, q.end+1, head, r.store.Audit(), func(seq uint64, line []byte) error {
 		if next = seq; seq > q.end+1 || len(q.items) >= sinks.MaxBatch && !r.digests() {
 			return errStop
 		}

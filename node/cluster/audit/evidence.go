@@ -1,0 +1,112 @@
+package audit
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"fleet/node/fleet"
+	"fleet/node/lib/private"
+)
+
+const (
+	evidenceDir  = "damaged"   // holds copies of files as they were before a repair
+	reportSuffix = ".problems" // of the file that lists the damage in a copy
+	maxEvidence  = 16          // copies; further damage is only recorded in the trail
+)
+
+// overwritten returns the damage that replacing the text of a file with lines would hide.
+// logged has the lines that came from the log. What a crash leaves at the end is not damage.
+func overwritten(k uint64, text []byte, lines, logged *segment) []fleet.AuditProblem {
+	var c chain
+	next := 0
+	for line := range bytes.Lines(text) {
+		line, complete := bytes.CutSuffix(line, []byte("\n"))
+		if !complete || bytes.IndexByte(line, 0) >= 0 { // zeros are blocks that were never written
+			break
+		}
+		c.line++
+		seq := SeqOf(line)
+		in, at := place(seq)
+		if in != k || at < next {
+			c.report(c.line, "inserted: this line does not belong here")
+			continue
+		}
+		if i := slices.IndexFunc(logged[next:at], func(line []byte) bool { return line != nil }); i >= 0 {
+			c.report(c.line, "removed: Seq %s is missing before this line", fleet.AuditRange{First: FirstLine(k) + uint64(next+i), Last: seq - 1})
+		}
+		if next = at + 1; !bytes.Equal(line, lines[at]) {
+			c.report(c.line, "edited: Seq %d does not match its hash", seq)
+		}
+	}
+	return c.problems
+}
+
+// keepEvidence copies a damaged file that is about to be replaced. The caller holds s.disk.
+func (s *Store) keepEvidence(path string, problems []fleet.AuditProblem) error {
+	f, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+	defer f.Close() //nolint:errcheck // only read from
+	text, err := io.ReadAll(io.LimitReader(f, maxSegment))
+	if err != nil {
+		return err
+	}
+	dir := filepath.Join(s.dir, evidenceDir)
+	if len(s.scanEvidence()) >= maxEvidence {
+		return nil
+	}
+	if err := os.Mkdir(dir, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
+		return err
+	}
+	report, err := json.Marshal(problems[:min(len(problems), maxProblems)])
+	if err != nil {
+		return err
+	}
+	kept := filepath.Join(dir, markOf(fleet.Sum(text))+"-"+filepath.Base(path))
+	defer s.scanEvidence()
+	return cmp.Or(private.Replace(kept+reportSuffix, report, 0o600), private.Replace(kept, text, 0o600))
+}
+
+// scanEvidence lists the copies, and deletes the reports of deleted ones. The caller holds s.disk.
+func (s *Store) scanEvidence() (paths []string) {
+	dir := filepath.Join(s.dir, evidenceDir)
+	entries, _ := os.ReadDir(dir) // it rarely exists
+	for _, e := range entries {
+		path, isReport := strings.CutSuffix(filepath.Join(dir, e.Name()), reportSuffix)
+		if isReport && !slices.Contains(paths, path) { // a copy sorts before its report
+			_ = remove(path + reportSuffix) // the next scan tries again
+		} else if !isReport && (strings.HasSuffix(path, ".jsonl") || strings.HasSuffix(path, ".jsonl.zst")) {
+			paths = append(paths, path)
+		}
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.evidence = paths
+	return paths
+}
+
+// damage returns the paths of the evidence, and the number of segments that are not repaired.
+func (s *Store) damage() (evidence []string, unrepaired int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.evidence, len(s.unrepaired)
+}
+
+// evidenceProblems returns the damage in a copy, and how to clear it.
+func evidenceProblems(path string) (problems []fleet.AuditProblem) {
+	text, _ := os.ReadFile(path + reportSuffix)
+	_ = json.Unmarshal(text, &problems) // the copy is reported even without its report
+	return append(problems, fleet.AuditProblem{
+		Message: fmt.Sprintf("evidence: the voter replaced the damaged file and kept this copy; move it out of %s/ to clear the report", evidenceDir),
+	})
+}

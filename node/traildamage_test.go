@@ -1,0 +1,84 @@
+package node
+
+import (
+	"bytes"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"fleet/node/api/client"
+	"fleet/node/cluster/audit"
+	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
+	"fleet/raftfsm/entry"
+)
+
+func TestEventsFromADamagedVoter(t *testing.T) {
+	t.Parallel()
+	withWindows(t, 3, 0, bubbleOptions{}, func(f *windowFleet) {
+		t := f.t
+		f.awaitSameTrail(1, "n1", "n2", "n3")
+		const total = 2100
+		var entries []entry.Body
+		for range total / 50 {
+			e := &entry.Notes{Stamp: time.Now().UnixNano(), Voter: f.id("n1"), Notes: make([]entry.Note, 50)}
+			for i := range e.Notes {
+				e.Notes[i].Activity = fleet.Activity{Kind: fleet.AuditRead, Action: "Test", Operator: "kim"}
+			}
+			entries = append(entries, e)
+		}
+		f.proposeAll(1, entries)
+		time.Sleep(2 * time.Minute)
+		list := func(voters ...string) (events int, missing uint64) {
+			o := client.Options{Dial: f.host.DialContext}
+			for _, name := range voters {
+				o.Addresses = append(o.Addresses, f.addr(name))
+			}
+			c, err := client.Open(t.Context(), f.cred, o)
+			testcheck.NoError(t, err)
+			defer c.Close()
+			testcheck.NoError(t, c.Events(t.Context(), fleet.ListEventsRequest{On: []string{"audit"}}, func(b *client.EventBatch) error {
+				for _, e := range b.Events {
+					if strings.Contains(fmt.Sprint(e.Detail), "kim") {
+						events++
+					}
+				}
+				missing += b.Missing
+				return nil
+			}))
+			return events, missing
+		}
+		file := filepath.Join(f.data("n1"), audit.Dir, "000000001025.jsonl")
+		_, text, err := audit.Open(filepath.Dir(file)).File(1)
+		testcheck.NoError(t, err)
+
+		// The file's first line also confirmed the line before it.
+		testcheck.NoError(t, os.Remove(file+".zst"))
+		if _, missing := list("n1"); missing != audit.SegmentLines+1 {
+			t.Errorf("%d lines are missing on the voter", missing)
+		}
+		if events, missing := list("n1", "n1", "n2"); events != total || missing != 0 {
+			t.Errorf("with a deleted file: %d events, %d lines missing", events, missing)
+		}
+
+		testcheck.NoError(t, os.WriteFile(file, bytes.Replace(text, []byte("kim"), []byte("bob"), 1), 0o600))
+		if events, missing := list("n1", "n2"); events != total || missing != 0 {
+			t.Errorf("with an edited file: %d events, %d lines missing", events, missing)
+		}
+		f.wait(2*time.Minute, "the status warns", func() bool {
+			time.Sleep(time.Second)
+			return f.warning(audit.WarnDamaged) != ""
+		})
+		f.awaitSameTrail(1, "n1", "n2", "n3")
+		c := f.client()
+		defer c.Close()
+		got, err := c.VerifyAudit(t.Context())
+		testcheck.NoError(t, err)
+		if p := got.Voters[0].Problems; len(p) != 2 || !strings.HasPrefix(p[0].Message, "edited: Seq 1025 ") {
+			t.Errorf("after the repair: %+v", got.Voters[0])
+		}
+	})
+}
