@@ -118,6 +118,7 @@ func (s *step) describeSigned(body entry.Body, answer any, a fleet.Activity) {
 			a.Detail = detail{"Type": req.Type, "SHA256": fleet.Sum([]byte(req.Content)).String()}
 		}
 	}
+	s.describeRequest(body, a.Detail)
 	if id := fleet.NodeID(s.object); s.Node(id) != nil || s.Removal(id) != nil {
 		a.Hosts = AuditHosts(s.View, id)
 	}
@@ -146,8 +147,11 @@ func (s *step) describeDefine(e *entry.Define, a fleet.Activity) {
 			if e.Type != "Parameter" { // a digest would reveal a short value
 				a.Detail["SHA256"] = item.SHA256
 			}
-			if e.Type == fleet.RoleType || e.Type == fleet.GrantType { // who was allowed what
+			switch e.Type {
+			case fleet.RoleType, fleet.GrantType, fleet.RecordingPolicyType, fleet.FreezeType:
 				a.Detail["Content"] = string(s.DefinedContent(item.Digest()))
+			case fleet.NotificationType:
+				a.Detail["Content"] = describeNotification(s.DefinedContent(item.Digest()))
 			}
 			var labels []string
 			for _, l := range item.Labels {

@@ -3,9 +3,11 @@ package api
 import (
 	"cmp"
 	"context"
+	"regexp"
 	"slices"
 	"strings"
 
+	"fleet/node/api/client"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/spec/policy"
@@ -26,6 +28,9 @@ const (
 
 // unlogged are the signed operations whose log entries lack the operator or their address.
 var unlogged = []string{"ChangeQuorum", "RotateGossipKey", "RotateSecretKey"}
+
+// commandPattern matches the words of a CLI command, such as "param get".
+var commandPattern = regexp.MustCompile(`^[a-z][a-z0-9 -]{0,63}$`)
 
 // needsNote reports whether the success of an operation is in the trail only through a note.
 func needsNote(op authz.Operation) bool {
@@ -49,6 +54,10 @@ func (c *call) activity(outcome string) fleet.Activity {
 	}
 	if c.op.Name == policy.StartSession {
 		a.Action = actionRelay
+	}
+	a.Action, a.Detail = cmp.Or(c.action, a.Action), map[string]string{}
+	if command := c.req.Header.Get(client.CommandHeader); commandPattern.MatchString(command) {
+		a.Detail["ClaimedCommand"] = command
 	}
 	if c.scope != nil {
 		for _, name := range namesOf(c.body) {
@@ -91,8 +100,19 @@ func (c *call) noteFailure(err error) {
 	if denied {
 		a.Kind = fleet.AuditDenial
 	}
-	a.Detail = map[string]string{"Error": errorCode(err)}
+	a.Detail["Error"] = errorCode(err)
 	c.addNote(a)
+}
+
+// checkAttempt is checkAccess, but denies what the caller says that they attempted and may not do.
+func checkAttempt(ctx context.Context, c *call, store *state.Store, req *fleet.CheckAccessRequest) (*fleet.CheckAccessResult, error) {
+	result, err := checkAccess(ctx, c, store, req)
+	if err != nil || result.Allowed || req.Operator != "" || c.header.Get(client.AttemptHeader) == "" {
+		return result, err
+	}
+	document, _ := fleet.CutSelector(req.Document)
+	c.action, c.target = req.Operation, document[:min(len(document), maxTarget)]
+	return nil, policy.Denied("operator %q may not %s: %s", c.caller.operator, req.Operation, result.Reason)
 }
 
 func errorCode(err error) string {

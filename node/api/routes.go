@@ -54,7 +54,7 @@ var routes = slices.Concat(definitionRoutes(), auditRoutes, eventRoutes, notific
 	{"DescribeOperators", readTime, read(describeOperators)},
 	{"DescribeLeases", readTime, read(describeLeases)},
 	{"DescribeDependents", readTime, read(describeDependents)},
-	{"CheckAccess", readTime, read(checkAccess)},
+	{"CheckAccess", readTime, read(checkAttempt)},
 	{"DescribeTargets", readTime, read(describeTargets)},
 	{"DescribeDefinitions", readTime, read(describeDefinitions)},
 	{"DescribeWindows", readTime, read(describeWindows)},
@@ -113,6 +113,7 @@ type call struct {
 	w      *trackedWriter
 	rc     *http.ResponseController
 
+	action  string // for the audit trail, if it is not the operation
 	target  string // for the audit trail, if the body does not name it
 	outcome string // that the trail has
 }
@@ -238,7 +239,7 @@ func targetOf(body []byte) string {
 
 func namesOf(body []byte) []string {
 	var names struct {
-		Name, InstanceId, ResourceId, CommandId, ActivationId, DocumentName, DefaultInstanceName, ExecutionId, Path string
+		Name, InstanceId, ResourceId, CommandId, ActivationId, DocumentName, DefaultInstanceName, ExecutionId, Path, Host string
 
 		InstanceIds []string
 		Names       []string
@@ -255,7 +256,7 @@ func namesOf(body []byte) []string {
 		return namesOf(names.Request)
 	}
 	all := append([]string{names.Name, names.InstanceId, names.ResourceId, names.CommandId, names.ActivationId, names.DocumentName,
-		names.DefaultInstanceName, names.ExecutionId, names.Path}, slices.Concat(names.InstanceIds, names.Names, names.Nodes)...)
+		names.DefaultInstanceName, names.ExecutionId, names.Path, names.Host}, slices.Concat(names.InstanceIds, names.Names, names.Nodes)...)
 	for _, t := range names.Targets {
 		all = append(all, t.Key+"="+strings.Join(t.Values, ","))
 	}

@@ -76,15 +76,13 @@ func (s *scope) definition(typ, name string) (*fleet.Definition, error) {
 		if !definition.BuiltIn(name) {
 			return nil, s.outside(what, policy.ReadDocuments)
 		}
-	case fleet.WindowType, fleet.AssociationType:
+	default:
 		if need := (policy.Request{Operation: entry.DefineOperation + typ, Name: name}); s.may.Has(need.Operation) {
-			if d := s.may.Decide(need); !d.Allowed && typ == fleet.AssociationType {
+			if d := s.may.Decide(need); !d.Allowed && typ != fleet.WindowType {
 				return nil, policy.Denied("operator %q may not read %s: %s", s.by.Name, what, d.Reason)
 			}
 			return nil, s.may.Check(need) // it names the permitted prefixes
 		}
-		fallthrough
-	default:
 		return nil, policy.Denied("operator %q may not read %s: that requires Read or %s%s", s.by.Name, what, entry.DefineOperation, typ)
 	}
 	return nil, nil

@@ -12,10 +12,14 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/api/client"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/audit"
+	"fleet/node/operator/targets"
 	"fleet/node/spec/nodeset"
+	"fleet/node/spec/policy"
+	"fleet/node/trust/authz"
 )
 
 const (
@@ -109,7 +113,46 @@ func (e *env) auditLs(c *cli.Context) error {
 	if err = cmp.Or(err, out.Flush()); err != nil {
 		return err
 	}
-	return e.auditLsNotes(&req, found, listed)
+	err = e.auditLsNotes(&req, found, listed)
+	if listed == 0 {
+		e.noteUnknown("action", req.Actions, auditActions())
+		e.noteUnknownHosts(c, api, req.Hosts)
+	}
+	return err
+}
+
+// auditActions lists the API operations and the other actions of this release.
+func auditActions() []string {
+	return append(operator.Map(authz.Operations, func(op authz.Operation) string { return op.Name }),
+		"Connect", "RelaySession", "AppointOperator", policy.Read, fleet.ActionStartAudit, fleet.ActionJoin, fleet.ActionLeave, fleet.ActionChangeAddress,
+		fleet.ActionChangeTrust, fleet.ActionRaiseLevel, fleet.ActionGossipKey, fleet.ActionSecretKey, fleet.ActionEndSession,
+		fleet.ActionHostResult, fleet.ActionEndCommand, fleet.ActionExecution, fleet.ActionStep, fleet.ActionHostLost, fleet.ActionHostBack,
+		fleet.ActionWarning, fleet.ActionWarningCleared, fleet.ActionCompliance, fleet.ActionAssociation, fleet.ActionCopyAudit, fleet.ActionLoseAudit)
+}
+
+func (e *env) noteUnknownHosts(c *cli.Context, api *client.Client, typed []string) {
+	if len(typed) == 0 {
+		return
+	}
+	if nodes, err := targets.Describe(c.Context, api, fleet.DescribeNodesRequest{Brief: true}); err == nil { // the search itself has succeeded
+		e.noteUnknown("current host", typed, append(targets.Names(nodes), targets.IDs(nodes)...))
+	}
+}
+
+// noteUnknown reports the first value of a filter that is not known, with the nearest one that is.
+func (e *env) noteUnknown(what string, typed, known []string) {
+	lower := operator.Map(known, strings.ToLower)
+	for _, value := range typed {
+		if slices.Contains(lower, strings.ToLower(value)) {
+			continue
+		}
+		note := fmt.Sprintf("no %s is named %.80q", what, value)
+		if i := slices.Index(lower, nodeset.Nearest(lower, strings.ToLower(value))); i >= 0 {
+			note += fmt.Sprintf("; did you mean %s?", known[i])
+		}
+		e.say(note)
+		return
+	}
 }
 
 // auditLsNotes reports what the list leaves out.
@@ -174,6 +217,7 @@ func auditDetails(r *fleet.AuditRecord) string {
 	if r.Count > 1 {
 		add("%s times:", fmt.Sprint(r.Count))
 	}
+	add("[fleet %s]", r.Detail["ClaimedCommand"])
 	hosts := nodeset.Fold(operator.Map(r.Hosts, func(h fleet.AuditHost) string { return h.Name }))
 	target := r.Target
 	if _, err := fleet.ParseCommandID(target); err == nil {
@@ -201,6 +245,7 @@ func auditDetails(r *fleet.AuditRecord) string {
 	default:
 		add("on %s", hosts)
 	}
+	parts = append(parts, auditChanges(r)...)
 	address, _, err := net.SplitHostPort(r.Address)
 	if err != nil {
 		address = r.Address
@@ -208,4 +253,47 @@ func auditDetails(r *fleet.AuditRecord) string {
 	add("from %s", address)
 	add("(%s)", cmp.Or(r.Detail["Reason"], r.Detail["Message"], r.Detail["Error"]))
 	return strings.Join(parts, " ")
+}
+
+// auditChanges returns the essentials of a signed request or a definition.
+func auditChanges(r *fleet.AuditRecord) (parts []string) {
+	var req struct {
+		May, Roles, TagKeys                                  []string
+		NodeSet, Replaces, Action, Name, Schedule, Directory string
+		Until, RegistrationLimit                             int64
+		ExpirationDate                                       float64
+		Service, Remove                                      bool
+	}
+	_ = json.Unmarshal([]byte(r.Detail["Request"]), &req) // a truncated request adds nothing
+	add := func(prefix string, values ...string) {
+		if text := strings.Join(values, ","); text != "" {
+			parts = append(parts, prefix+cutWidth(text, 100))
+		}
+	}
+	if req.Action != "" { // of an execution
+		add("", strings.TrimSpace(strings.ToLower(req.Action)+" "+req.Name))
+	}
+	if req.Service {
+		add("", "(service)")
+	}
+	if req.Remove {
+		add("", "(delete)")
+	}
+	add("", req.NodeSet)
+	add("", r.Detail["Labels"])
+	add("", r.Detail["Content"])
+	add("was ", r.Detail["Previous"])
+	add("keys ", req.TagKeys...)
+	add("may ", req.May...)
+	add("roles ", req.Roles...)
+	add("replaces ", req.Replaces)
+	add("", req.Schedule)
+	add("to ", req.Directory)
+	if req.RegistrationLimit > 0 {
+		add("for ", count(int(req.RegistrationLimit), "host"))
+	}
+	if until := cmp.Or(req.Until, int64(req.ExpirationDate)); until > 0 {
+		add("until ", time.Unix(until, 0).Format(operator.DateForm))
+	}
+	return parts
 }

@@ -68,7 +68,7 @@ func (e *env) connect(c *cli.Context) (*client.Client, error) {
 	if err != nil {
 		return nil, e.nameFleet(c, err)
 	}
-	opts := client.Options{Dial: e.dial, Now: e.now, Stale: c.Bool("stale")}
+	opts := client.Options{Dial: e.dial, Now: e.now, Stale: c.Bool("stale"), Command: runningCommand(c)}
 	if opts.Addresses, err = e.addresses(c); err != nil {
 		return nil, err
 	}
@@ -84,6 +84,16 @@ func (e *env) connect(c *cli.Context) (*client.Client, error) {
 		e.askFrom = api.AskFrom()
 	}
 	return api, err
+}
+
+// runningCommand returns the name of the running command, such as "param get".
+func runningCommand(c *cli.Context) (words string) {
+	for _, level := range c.Lineage() {
+		if level.Command != nil && level.Command.Name != "fleet" {
+			words = level.Command.Name + " " + words
+		}
+	}
+	return strings.TrimSpace(words)
 }
 
 // connectWithin connects and makes --timeout, if given, the limit for all that

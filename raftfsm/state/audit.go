@@ -90,6 +90,7 @@ type Changes struct {
 	Commands   []Change[fleet.Command]
 	Shards     []Change[Shard]
 	Executions []Change[Execution]
+	Nodes      []Change[fleet.Node]
 }
 
 // Track makes the transaction remember its changes.
@@ -108,9 +109,12 @@ func (t *Txn) Changes() (all Changes) {
 			all.Shards = appendChange(all.Shards, c.Before, c.After)
 		case "executions":
 			all.Executions = appendChange(all.Executions, c.Before, c.After)
+		case "nodes":
+			all.Nodes = appendChange(all.Nodes, c.Before, c.After)
 		}
 	}
 	slices.SortFunc(all.Commands, func(a, b Change[fleet.Command]) int { return cmp.Compare(a.After.ID, b.After.ID) })
+	slices.SortFunc(all.Nodes, func(a, b Change[fleet.Node]) int { return cmp.Compare(a.After.ID, b.After.ID) })
 	slices.SortFunc(all.Shards, func(a, b Change[Shard]) int {
 		return cmp.Or(cmp.Compare(a.After.Command, b.After.Command), cmp.Compare(a.After.N, b.After.N))
 	})

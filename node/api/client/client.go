@@ -54,6 +54,12 @@ const (
 	// DigestHeader is the SHA-256 of a body that is bytes, in hex.
 	DigestHeader = "Fleet-Digest"
 
+	// CommandHeader names the CLI command that caused a request, for the audit trail.
+	CommandHeader = "Fleet-Command"
+
+	// AttemptHeader makes CheckAccess deny and record what it would answer with no.
+	AttemptHeader = "Fleet-Attempt"
+
 	// PathPrefix comes before the name of the operation.
 	PathPrefix = "/v1/"
 
@@ -92,6 +98,9 @@ type Options struct {
 
 	// Stale makes reads answer without asking the quorum.
 	Stale bool
+
+	// Command is the value of CommandHeader, such as "param get". It must not contain arguments.
+	Command string
 
 	// KeepTrust is given each trust.json that is newer than SeenTrust, which is
 	// the newest that this machine has seen. A host that is no voter by the newest
@@ -622,6 +631,7 @@ func (c *Client) post(ctx context.Context, r request) (*http.Response, error) {
 		return nil, fmt.Errorf("make request: %w", err)
 	}
 	req.Header.Set("Content-Type", "application/json")
+	c.setAuditHeaders(req)
 	if r.stale {
 		req.Header.Set(ConsistencyHeader, ConsistencyStale)
 	}

@@ -43,6 +43,7 @@ func (c *Client) putOnce(ctx context.Context, d fleet.Digest, size int64, body i
 	req.ContentLength = size
 	req.Header.Set("Content-Type", "application/octet-stream")
 	req.Header.Set(DigestHeader, d.String())
+	c.setAuditHeaders(req)
 	res, err := c.http.Do(req) // closes body
 	if err != nil {
 		return nil, sendError(ctx, r, err)

@@ -119,6 +119,26 @@ func (a *Access) Check(r policy.Request, n *fleet.NodeView) error {
 	return denied.WithHint("use --user %s", strings.Join(allowed, " or --user "))
 }
 
+// require is Check for a request that the caller attempts. A voter confirms and records a denial.
+func (a *Access) require(ctx context.Context, api *client.Client, r policy.Request, n *fleet.NodeView) error {
+	err := a.Check(r, n)
+	if err == nil {
+		return nil
+	}
+	req := fleet.CheckAccessRequest{Operation: r.Operation, Document: r.Document, Parameters: r.Parameters, Account: r.Account, Name: r.Name}
+	if r.Operation == policy.ReadHosts {
+		req.Operation = policy.Read
+	}
+	if r.SHA256 != "" { // this selects no version, so a rule that pins the default version does not allow it
+		req.Document += ":" + r.SHA256
+	}
+	if n != nil {
+		req.Host = string(n.InstanceId)
+	}
+	_ = api.ReportAttempt(ctx, req) // err has the better hint
+	return err
+}
+
 // Restrict removes the hosts on which the caller's roles do not allow a request, and adds
 // a note about them. It returns a denial if one of them was named, or if none is left.
 func (s *Selection) Restrict(ctx context.Context, api *client.Client, r policy.Request) (err error) {
@@ -128,7 +148,7 @@ func (s *Selection) Restrict(ctx context.Context, api *client.Client, r policy.R
 		}
 	}
 	a := s.access
-	if err := a.Check(r, nil); err != nil {
+	if err := a.require(ctx, api, r, nil); err != nil {
 		return err
 	}
 	s.operation = r.Operation
@@ -139,7 +159,7 @@ func (s *Selection) Restrict(ctx context.Context, api *client.Client, r policy.R
 		case a.may.Allows(on):
 			kept = append(kept, n)
 		case s.explicit[n.InstanceId]:
-			return a.Check(r, &n)
+			return a.require(ctx, api, r, &n)
 		default:
 			skipped = append(skipped, n)
 		}
@@ -148,7 +168,7 @@ func (s *Selection) Restrict(ctx context.Context, api *client.Client, r policy.R
 		return nil
 	}
 	if len(kept) == 0 {
-		return a.Check(r, &skipped[0])
+		return a.require(ctx, api, r, &skipped[0])
 	}
 	s.Nodes = kept
 	s.Notes = append(s.Notes, fmt.Sprintf("skipping %s on which your roles do not allow this: %.200s",

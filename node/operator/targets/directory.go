@@ -12,6 +12,7 @@ import (
 	"fleet/node/operator"
 	"fleet/node/spec/nodeset"
 	"fleet/node/spec/policy"
+	"fleet/raftfsm/entry"
 )
 
 // Directory is the whole fleet by name, to expand node sets in.
@@ -25,6 +26,9 @@ type Directory struct {
 	notes  []string            // what a person should know about them
 
 	targets []fleet.TargetView // those that were looked up
+
+	// confirm asks for hidden hosts by name, so that a voter records the denial.
+	confirm func(names []string)
 
 	access    *Access
 	operation string                // what the hosts are for; denials name it
@@ -47,6 +51,9 @@ func newDirectory(ctx context.Context, api *client.Client, access *Access, opera
 	}
 	d := &Directory{all: all, target: func(name string) (*fleet.TargetView, error) { return FindSaved(ctx, api, name) }}
 	d.access, d.operation = access, operation
+	d.confirm = func(names []string) {
+		_, _ = Describe(ctx, api, fleet.DescribeNodesRequest{Nodes: names[:min(len(names), entry.MaxLineHosts)], Brief: true}) // unknown has the better hint
+	}
 	d.index()
 	return d, nil
 }
@@ -200,6 +207,9 @@ func (d *Directory) within() string {
 // unknown is the error for names that no host has, all at once.
 func (d *Directory) unknown(missing []string) error {
 	const hint = "list them with: fleet node ls"
+	if d.access.HidesHosts() {
+		d.confirm(missing)
+	}
 	if len(missing) > 1 {
 		if d.access.HidesHosts() {
 			return fleet.Errorf(fleet.Denied, "hosts %s are not%s", nodeset.Fold(missing), d.within()).WithHint(hint)
@@ -255,7 +265,7 @@ func Expand(ctx context.Context, api *client.Client, option string, sets []strin
 	}
 	if len(requests) > 0 {
 		d.operation = requests[0].Operation
-		if err := d.access.Check(requests[0], nil); err != nil {
+		if err := d.access.require(ctx, api, requests[0], nil); err != nil {
 			return nil, err
 		}
 	}

@@ -72,7 +72,7 @@ func Resolve(ctx context.Context, api *client.Client, sel Selector) (*Selection,
 		return nil, err
 	}
 	sel.For.Operation = cmp.Or(sel.For.Operation, policy.ReadHosts)
-	if err := access.Check(sel.For, nil); err != nil {
+	if err := access.require(ctx, api, sel.For, nil); err != nil {
 		return nil, err
 	}
 	s := &Selection{all: sel.All, labels: slices.Clone(sel.Labels), access: access}

@@ -1,0 +1,117 @@
+package raftfsm
+
+import (
+	"encoding/json"
+	"regexp"
+	"strconv"
+	"strings"
+
+	"fleet/raftfsm/entry"
+)
+
+// describeRequest adds labels in the form that people search for, and the former name of a host.
+func (s *step) describeRequest(body entry.Body, d detail) {
+	var labels []string
+	addTags := func(tags []entry.Tag) {
+		for _, t := range tags {
+			labels = append(labels, t.Key+"="+t.Value)
+		}
+	}
+	switch e := body.(type) {
+	case *entry.AddTags:
+		if req, err := entry.ParseAddTags(e.Request); err == nil {
+			addTags(req.Tags)
+		}
+	case *entry.CreateActivation:
+		if req, err := entry.ParseCreateActivation(e.Request); err == nil {
+			addTags(req.Tags)
+		}
+	case *entry.PutTarget:
+		if req, err := entry.ParsePutTarget(e.Request); err == nil {
+			for _, t := range req.Targets {
+				if key, hasValues := strings.CutPrefix(t.Key, "tag:"); hasValues {
+					labels = append(labels, key+"="+strings.Join(t.Values, ","))
+				} else {
+					labels = append(labels, t.Values...)
+				}
+			}
+		}
+	case *entry.RenameNode:
+		for _, c := range s.Changes().Nodes {
+			if c.Before != nil && string(c.Before.ID) == s.object {
+				d["Previous"] = c.Before.Name
+			}
+		}
+	}
+	d["Labels"] = strings.Join(labels, " ")
+}
+
+// notificationFields lists what a line says about a notification. Destinations come first,
+// because a long text is truncated. A reference to a secret is always shown.
+var notificationFields = []struct {
+	path string
+	show func(string) string
+}{
+	{"Webhook.URL", origin}, {"Slack.URL", origin}, {"Mail.Server", origin}, {"Syslog.Server", origin},
+	{"S3.Location", verbatim}, {"S3.Endpoint", origin}, {"Proxy", origin}, {"Mail.To", verbatim}, {"On", verbatim},
+	{"S3.Region", verbatim}, {"S3.Output", verbatim}, {"S3.Recordings", verbatim}, {"Mail.From", verbatim}, {"Mail.User", verbatim},
+	{"Webhook.SigningKey", hidden}, {"Webhook.Authorization", hidden}, {"Mail.Password", hidden},
+	{"S3.AccessKey", hidden}, {"S3.SecretKey", hidden}, {"CA", hidden}, {"Pattern", verbatim}, {"Description", verbatim},
+}
+
+// describeNotification returns FIELD=VALUE for each known field. The content is not validated yet.
+func describeNotification(content []byte) string {
+	var root any
+	if json.Unmarshal(content, &root) != nil {
+		return ""
+	}
+	var parts []string
+	for _, f := range notificationFields {
+		value := root
+		for key := range strings.SplitSeq(f.path, ".") {
+			object, _ := value.(map[string]any)
+			value = object[key]
+		}
+		if text := fieldText(value); referencePattern.MatchString(text) {
+			parts = append(parts, f.path+"="+text)
+		} else if text != "" {
+			parts = append(parts, f.path+"="+f.show(text))
+		}
+	}
+	return strings.Join(parts, " ")
+}
+
+func fieldText(value any) string {
+	switch v := value.(type) {
+	case string:
+		return v
+	case bool:
+		return strconv.FormatBool(v)
+	case []any:
+		items := make([]string, len(v))
+		for i, item := range v {
+			items[i], _ = item.(string)
+		}
+		return strings.Join(items, ",")
+	}
+	return ""
+}
+
+func verbatim(text string) string { return text }
+func hidden(string) string        { return "(hidden)" }
+
+var originPattern = regexp.MustCompile(`^([a-zA-Z0-9+]+://)(?:[^/?#]*@)?([^/?#]*)`)
+
+// origin returns the scheme, host and port of a URL. Its other parts can hold a token.
+func origin(text string) string {
+	switch m := originPattern.FindStringSubmatch(text); {
+	case text == "none": // as a proxy
+		return text
+	case m == nil:
+		return hidden(text)
+	case len(m[0]) < len(text):
+		return m[1] + m[2] + "/" + entry.Truncated
+	default:
+		return m[1] + m[2]
+	}
+}
