@@ -370,3 +370,21 @@ func TestRefusedRecipientIsVisible(t *testing.T) {
 		}
 	})
 }
+
+func TestFullDigestKeepsANewKindOfFailure(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.put("chat", fleet.Notification{On: []string{"all"}, Slack: &fleet.SlackSink{URL: "https://chat.example/a"}})
+		w.parameters(1, 1500)
+		for _, host := range []fleet.NodeID{"mi-a", "mi-b"} {
+			w.add(fleet.Activity{Kind: fleet.AuditEvent, Action: fleet.ActionHostLost, Hosts: []fleet.AuditHost{{ID: host, Name: string(host)}}}, true)
+		}
+		time.Sleep(2 * time.Minute)
+		got := w.accepted("chat")
+		if len(got) != 1 {
+			t.Fatalf("%d messages", len(got))
+		}
+		if m := got[0]; m.Events[len(m.Events)-1].Text(fleet.EventHostName) != "mi-a" || m.Omitted != 501 || m.OmittedFailures != 1 {
+			t.Errorf("%d events, %d omitted, %d of them failures", len(m.Events), m.Omitted, m.OmittedFailures)
+		}
+	})
+}

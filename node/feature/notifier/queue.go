@@ -17,8 +17,31 @@ type queue struct {
 	items []item
 	end   uint64 // the last line that was read
 
-	// A full digest only counts further events.
+	// A full digest only counts further events, except for the first failure of each kind.
 	omitted, omittedFailures int
+	kinds                    map[string]bool
+}
+
+const maxKinds = 100
+
+// add queues an item, or counts it.
+func (q *queue) add(it item, digest bool) {
+	first := false
+	if digest && it.Failure() && len(q.kinds) < maxKinds {
+		kind := sinks.KindName(&it.Event.Event)
+		if q.kinds == nil {
+			q.kinds = map[string]bool{}
+		}
+		first, q.kinds[kind] = !q.kinds[kind], true
+	}
+	switch {
+	case !digest || first || len(q.items) < sinks.MaxBatch:
+		q.items = append(q.items, it)
+	case it.Failure():
+		q.omitted, q.omittedFailures = q.omitted+1, q.omittedFailures+1
+	default:
+		q.omitted++
+	}
 }
 
 func (q *queue) size() int { return len(q.items) + q.omitted }
@@ -48,14 +71,8 @@ func (w *worker) fill(ctx context.Context) error {
 			return errStop
 		}
 		for _, it := range r.items(all) {
-			switch {
-			case w.handled[it.id()]:
-			case len(q.items) < sinks.MaxBatch || !r.digests():
-				q.items = append(q.items, it)
-			case it.Failure():
-				q.omitted, q.omittedFailures = q.omitted+1, q.omittedFailures+1
-			default:
-				q.omitted++
+			if !w.handled[it.id()] {
+				q.add(it, r.digests())
 			}
 		}
 		q.end, next = seq, head+1
@@ -74,6 +91,8 @@ func (w *worker) fill(ctx context.Context) error {
 func (w *worker) next() []item {
 	items, most := w.queue.items, sinks.MaxBatch
 	switch {
+	case w.route.digests():
+		return items
 	case w.route.config.Webhook != nil:
 		most = 1
 	case w.route.uploader != nil: // uploads first, so that an event never points to missing output
@@ -133,6 +152,6 @@ func (w *worker) remove(items []item) {
 		w.progress.Seq = q.items[0].Record.Seq - 1
 		return
 	}
-	w.progress.Seq, q.omitted, q.omittedFailures = q.end, 0, 0
+	w.progress.Seq, *q = q.end, queue{end: q.end}
 	clear(w.handled)
 }

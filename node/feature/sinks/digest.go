@@ -29,7 +29,7 @@ type digest struct {
 // An item stands for one or more events.
 type item struct {
 	text    string
-	kind    string // see kindName
+	kind    string // see KindName
 	leads   bool   // it is the first of a kind of failure
 	time    string // of the last event
 	count   int
@@ -45,7 +45,7 @@ func digestOf(m *Message) digest {
 		}
 		for _, g := range groups {
 			last := &g[len(g)-1]
-			d.items = append(d.items, item{text: describe(g), kind: kindName(last), time: last.Time, count: len(g), failure: last.Failure()})
+			d.items = append(d.items, item{text: describe(g), kind: KindName(last), time: last.Time, count: len(g), failure: last.Failure()})
 			if last.Failure() {
 				d.failures += len(g)
 			}
@@ -82,9 +82,9 @@ var typeNames = map[string]string{
 	"Host State Change": "host", "Status Warning": "warning", "Session State Change": "session", "Audit Record": "audit",
 }
 
-// kindName names an event's kind for people, such as "window run failure". Each code of a
+// KindName names an event's kind for people, such as "window run failure". Each code of a
 // warning is a kind.
-func kindName(e *fleet.Event) string {
+func KindName(e *fleet.Event) string {
 	name := cmp.Or(typeNames[e.DetailType], e.DetailType) + " " + e.Text("code")
 	if e.Failure() {
 		name += " failure"

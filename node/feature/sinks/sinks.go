@@ -41,7 +41,7 @@ type Sink interface {
 	Close()
 }
 
-// Message is what one attempt delivers: one event for a webhook, otherwise up to MaxBatch.
+// Message is what one attempt delivers: one event for a webhook, otherwise about MaxBatch at most.
 type Message struct {
 	Events []fleet.Event // never empty
 
