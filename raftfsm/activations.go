@@ -10,6 +10,7 @@ func createActivation(s *step, e *entry.CreateActivation, op *fleet.Operator) (s
 	if err != nil {
 		return "", err
 	}
+	s.request = req
 	if req.Replaces != "" {
 		if err := s.replaceable(op, fleet.NodeID(req.Replaces)); err != nil {
 			return "", err

@@ -118,7 +118,7 @@ func (s *step) describeSigned(body entry.Body, answer any, a fleet.Activity) {
 			a.Detail = detail{"Type": req.Type, "SHA256": fleet.Sum([]byte(req.Content)).String()}
 		}
 	}
-	s.describeRequest(body, a.Detail)
+	s.describeRequest(a.Detail)
 	if id := fleet.NodeID(s.object); s.Node(id) != nil || s.Removal(id) != nil {
 		a.Hosts = AuditHosts(s.View, id)
 	}
@@ -126,11 +126,7 @@ func (s *step) describeSigned(body entry.Body, answer any, a fleet.Activity) {
 }
 
 func (s *step) describeDefine(e *entry.Define, a fleet.Activity) {
-	req, err := entry.ParseDefine(e.Request)
-	if err != nil {
-		panic(err) // define has parsed it
-	}
-	for _, item := range req.Items {
+	for _, item := range s.request.(*entry.DefineV1).Items {
 		a.Action, a.Target, a.Detail = e.Operation(), item.Name, detail{"Operation": "Delete"}
 		if d := s.Definition(e.Type, item.Name); !item.Remove && d != nil {
 			v := d.Newest()

@@ -56,10 +56,9 @@ func (s *step) isSession(c *fleet.Command) bool {
 
 // aboutCommand returns what all lines about a command have, so that each can be read alone.
 func aboutCommand(c *fleet.Command, action string) fleet.Activity {
-	return fleet.Activity{
-		Kind: fleet.AuditEvent, Action: action, Operator: c.Operator, Target: string(c.ID),
-		Detail: detail{"Document": c.DocumentName, "Requested": auditTime(c.Created), "Execution": c.Execution, "RunAs": c.RunAs},
-	}
+	d := make(detail, 14) // callers add more
+	d["Document"], d["Requested"], d["Execution"], d["RunAs"] = c.DocumentName, auditTime(c.Created), c.Execution, c.RunAs
+	return fleet.Activity{Kind: fleet.AuditEvent, Action: action, Operator: c.Operator, Target: string(c.ID), Detail: d}
 }
 
 func (s *step) describeCommand(c *fleet.Command, asked fleet.Activity) {

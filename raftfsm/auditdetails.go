@@ -10,33 +10,27 @@ import (
 )
 
 // describeRequest adds labels in the form that people search for, and the former name of a host.
-func (s *step) describeRequest(body entry.Body, d detail) {
+func (s *step) describeRequest(d detail) {
 	var labels []string
 	addTags := func(tags []entry.Tag) {
 		for _, t := range tags {
 			labels = append(labels, t.Key+"="+t.Value)
 		}
 	}
-	switch e := body.(type) {
-	case *entry.AddTags:
-		if req, err := entry.ParseAddTags(e.Request); err == nil {
-			addTags(req.Tags)
-		}
-	case *entry.CreateActivation:
-		if req, err := entry.ParseCreateActivation(e.Request); err == nil {
-			addTags(req.Tags)
-		}
-	case *entry.PutTarget:
-		if req, err := entry.ParsePutTarget(e.Request); err == nil {
-			for _, t := range req.Targets {
-				if key, hasValues := strings.CutPrefix(t.Key, "tag:"); hasValues {
-					labels = append(labels, key+"="+strings.Join(t.Values, ","))
-				} else {
-					labels = append(labels, t.Values...)
-				}
+	switch req := s.request.(type) {
+	case *entry.AddTagsToResourceV1:
+		addTags(req.Tags)
+	case *entry.CreateActivationV1:
+		addTags(req.Tags)
+	case *entry.PutTargetV1:
+		for _, t := range req.Targets {
+			if key, hasValues := strings.CutPrefix(t.Key, "tag:"); hasValues {
+				labels = append(labels, key+"="+strings.Join(t.Values, ","))
+			} else {
+				labels = append(labels, t.Values...)
 			}
 		}
-	case *entry.RenameNode:
+	case *entry.RenameNodeV1:
 		for _, c := range s.Changes().Nodes {
 			if c.Before != nil && string(c.Before.ID) == s.object {
 				d["Previous"] = c.Before.Name

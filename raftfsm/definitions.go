@@ -22,6 +22,7 @@ func define(s *step, e *entry.Define, op *fleet.Operator) (string, error) {
 	if err != nil {
 		return "", err
 	}
+	s.request = req
 	if err := checkContents(req, e.Contents); err != nil {
 		return "", err
 	}

@@ -183,6 +183,7 @@ type step struct {
 
 	by      *fleet.Operator     // who signed the entry; nil if it is unsigned or a retry
 	object  string              // what their request created or changed
+	request any                 // parsed, where the audit trail needs more than its text
 	records []fleet.AuditRecord // for the audit trail
 }
 

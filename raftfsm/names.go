@@ -12,6 +12,7 @@ func renameNode(s *step, e *entry.RenameNode, _ *fleet.Operator) (string, error)
 	if err != nil {
 		return "", err
 	}
+	s.request = req
 	n, err := s.FindNode(fleet.NodeID(req.InstanceId))
 	if err != nil {
 		return "", err

@@ -125,6 +125,7 @@ func addTags(s *step, e *entry.AddTags, _ *fleet.Operator) (string, error) {
 	if err != nil {
 		return "", err
 	}
+	s.request = req
 	return s.relabel(req.ResourceId, &e.Authority, func(labels map[string]string) error {
 		for _, t := range req.Tags {
 			labels[t.Key] = t.Value

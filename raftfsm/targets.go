@@ -12,6 +12,7 @@ func putTarget(s *step, e *entry.PutTarget, op *fleet.Operator) (string, error) 
 	if err != nil {
 		return "", err
 	}
+	s.request = req
 	t := newTarget(req, op.Name, s.stamp)
 	if s.SavedTarget(t.Name) == nil && len(s.SavedTargets()) >= entry.MaxSavedTargets {
 		return "", fleet.Errorf(fleet.TooLarge, "the fleet has reached the limit of %d saved targets", entry.MaxSavedTargets).

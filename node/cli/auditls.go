@@ -127,7 +127,7 @@ func auditActions() []string {
 		"Connect", "RelaySession", "AppointOperator", policy.Read, fleet.ActionStartAudit, fleet.ActionJoin, fleet.ActionLeave, fleet.ActionChangeAddress,
 		fleet.ActionChangeTrust, fleet.ActionRaiseLevel, fleet.ActionGossipKey, fleet.ActionSecretKey, fleet.ActionEndSession,
 		fleet.ActionHostResult, fleet.ActionEndCommand, fleet.ActionExecution, fleet.ActionStep, fleet.ActionHostLost, fleet.ActionHostBack,
-		fleet.ActionWarning, fleet.ActionWarningCleared, fleet.ActionCompliance, fleet.ActionAssociation, fleet.ActionCopyAudit, fleet.ActionLoseAudit)
+		fleet.ActionWarning, fleet.ActionWarningCleared, fleet.ActionCompliance, fleet.ActionAssociation, fleet.ActionCopyAudit, fleet.ActionLoseAudit, fleet.ActionRepairAudit)
 }
 
 func (e *env) noteUnknownHosts(c *cli.Context, api *client.Client, typed []string) {

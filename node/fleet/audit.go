@@ -38,8 +38,9 @@ const (
 	ActionCompliance     = "Compliance"
 	ActionAssociation    = "AssociationStatus"
 
-	ActionCopyAudit = "CopyAuditLines" // a voter copied missing lines from others
-	ActionLoseAudit = "LoseAuditLines" // a voter had too many unrecorded activities
+	ActionCopyAudit   = "CopyAuditLines"  // a voter copied missing lines from others
+	ActionRepairAudit = "RepairAuditFile" // a voter replaced a damaged file
+	ActionLoseAudit   = "LoseAuditLines"  // a voter had too many unrecorded activities
 )
 
 // Outcomes other than the status of a command or execution.

@@ -105,7 +105,7 @@ func (s *Store) readFile(k uint64) (path string, text []byte, err error) {
 		return path, nil, err
 	}
 	defer f.Close() //nolint:errcheck // only read from
-	if text, err = readAll(f, sealed); err != nil {
+	if text, err = readAll(f, s.file(k).size, sealed); err != nil {
 		err = fmt.Errorf("read %s: %w", path, err)
 	}
 	return path, text, err

@@ -17,9 +17,6 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// ActionRepair is the action of the line that records the replacement of a damaged file.
-const ActionRepair = "RepairAuditFile"
-
 const (
 	firstCheck = time.Minute // after the start
 	checkEvery = 24 * time.Hour
@@ -123,7 +120,7 @@ func (k *Keeper) noteRepairs() {
 	for _, p := range repaired {
 		k.log.Warn("replaced a damaged audit file", "file", p.File, "line", p.Line, "problem", p.Message)
 		k.Notes.Add(fleet.Activity{
-			Kind: fleet.AuditEvent, Action: ActionRepair, Outcome: fleet.OutcomeSuccess, Target: filepath.Base(p.File),
+			Kind: fleet.AuditEvent, Action: fleet.ActionRepairAudit, Outcome: fleet.OutcomeSuccess, Target: filepath.Base(p.File),
 			Hosts: raftfsm.AuditHosts(k.host.Store().View, k.host.ID()), Detail: map[string]string{"Problem": p.Message},
 		})
 	}

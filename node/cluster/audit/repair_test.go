@@ -106,7 +106,7 @@ func TestDamageIsRepairedAndReported(t *testing.T) {
 				time.Sleep(askAgain)
 				wantFiles(t, dir, lines)
 				stop()
-				if n := len(slices.DeleteFunc(h.noted, func(n entry.Note) bool { return n.Action != ActionRepair })); n != 1 {
+				if n := len(slices.DeleteFunc(h.noted, func(n entry.Note) bool { return n.Action != fleet.ActionRepairAudit })); n != 1 {
 					t.Errorf("%d lines record the repair", n)
 				}
 

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"io"
 	"strconv"
+	"sync"
 
 	"github.com/klauspost/compress/zstd"
 
@@ -138,18 +139,25 @@ func (s *segment) end() int {
 	return n
 }
 
-func compress(text []byte) []byte {
+var encoders = sync.Pool{New: func() any {
 	z, err := zstd.NewWriter(nil, zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(window), zstd.WithLowerEncoderMem(true),
 		zstd.WithEncoderLevel(zstd.SpeedFastest))
 	if err != nil {
 		panic(err) // the options are constants
 	}
+	return z
+}}
+
+func compress(text []byte) []byte {
+	z := encoders.Get().(*zstd.Encoder)
+	defer encoders.Put(z)
 	return z.EncodeAll(text, make([]byte, 0, len(text)/4))
 }
 
 // readAll returns the text of a file, or as much of it as is readable.
-func readAll(r io.Reader, sealed bool) ([]byte, error) {
+func readAll(r io.Reader, size int64, sealed bool) ([]byte, error) {
 	if sealed {
+		size *= 6 // a guess
 		z, err := zstd.NewReader(r, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(8*window))
 		if err != nil {
 			return nil, err
@@ -157,5 +165,7 @@ func readAll(r io.Reader, sealed bool) ([]byte, error) {
 		defer z.Close()
 		r = z
 	}
-	return io.ReadAll(io.LimitReader(r, maxSegment))
+	text := bytes.NewBuffer(make([]byte, 0, min(size, maxSegment)+bytes.MinRead))
+	_, err := text.ReadFrom(io.LimitReader(r, maxSegment))
+	return text.Bytes(), err
 }

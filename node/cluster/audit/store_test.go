@@ -73,7 +73,7 @@ func FuzzParseSegment(f *testing.F) {
 	}
 	want, _ := PrevOf(hourlyLines(4, "ada")[3])
 	f.Fuzz(func(t *testing.T, text []byte) {
-		_, _ = readAll(bytes.NewReader(text), true)
+		_, _ = readAll(bytes.NewReader(text), int64(len(text)), true)
 		parsed := parseSegment(0, text)
 		for at, line := range parsed {
 			if TimeOf(line); line != nil && (SeqOf(line) != uint64(at+1) || len(line) > entry.MaxLine) {
