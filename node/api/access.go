@@ -46,6 +46,9 @@ func (c *call) overseen(store *state.Store, name string) (*fleet.Operator, error
 	if c.scope.all || err == nil && oversees(by, o) {
 		return o, err
 	}
+	if name == "me" && c.op.Name == "CheckAccess" { // clients then ask about the caller; it is no denial to record
+		return nil, fleet.Errorf(fleet.NotFound, "operator %q not found", name)
+	}
 	return nil, policy.Denied("operator %q may not read the permissions of %.80q: that requires Read without limits", by.Name, name)
 }
 
