@@ -97,7 +97,7 @@ func (e *env) auditVerify(c *cli.Context) error {
 		return fleet.Errorf(fleet.Conflict, "the voters have different audit trails").
 			WithHint("keep a copy of each voter's data directory, then replace the voter that disagrees with the others: fleet quorum replace --help")
 	case len(problems) > 0:
-		hint := "keep a copy of each damaged file as evidence, then delete it: the voter restores it within a minute"
+		hint := "the voter repairs its trail, and keeps each damaged file in quorum/audit/damaged: move those copies elsewhere to clear this report"
 		if slices.ContainsFunc(problems, func(p fleet.AuditProblem) bool { return !p.Repairable }) {
 			hint = "keep a copy of each damaged file as evidence, but do not delete it: for some, no voter that answered has an intact copy. " +
 				"Bring offline voters back and verify again, or restore the files from a file backup"

@@ -17,7 +17,6 @@ import (
 	"fleet/node/spec/association"
 	"fleet/node/spec/nodeset"
 	"fleet/node/spec/notification"
-	"fleet/node/trust/authz"
 )
 
 // Completion: the shells' scripts ask the hidden command __complete what may
@@ -349,7 +348,7 @@ func (e *completer) valuesOf(kind, typed string) completion {
 	case "OUTCOME":
 		return choices(auditOutcomes...)
 	case "ACTION":
-		return choices(operator.Map(authz.Operations, func(op authz.Operation) string { return op.Name })...)
+		return choices(auditActions()...)
 	case "PRESET":
 		head := typed[:strings.LastIndexByte(typed, ',')+1]
 		return choices(operator.Map(notification.PresetNames(), func(name string) string { return head + name })...)
