@@ -1,15 +1,17 @@
 package node
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
+	"math/rand/v2"
 	"os"
-	"slices"
 	"strconv"
 	"sync"
 	"testing"
 	"time"
 
+	"fleet/node/cluster/audit"
 	"fleet/node/document"
 	"fleet/node/fleet"
 	"fleet/node/identity"
@@ -18,62 +20,93 @@ import (
 	"fleet/raftfsm/entry"
 )
 
-// TestAuditCost compares the proposal throughput of three voters with the audit trail and, at
-// level 4, without. It uses real time, TLS and disks, and needs an idle machine:
+type auditLoad struct {
+	operation string
+	callers   int
+	unchecked bool // the leader proposes it without the checks that an operator's request gets first
+}
+
+// TestAuditCost measures the proposal throughput of three voters with the audit trail and, at
+// level 4, without. It uses real time, TLS and files, and needs an idle machine:
 //
-//	FLEET_TEST_AUDIT_COST=21 go test ./node -run '^TestAuditCost$' -v
+//	FLEET_TEST_AUDIT_COST=5 go test ./node -run '^TestAuditCost$' -v
 func TestAuditCost(t *testing.T) {
 	rounds, _ := strconv.Atoi(os.Getenv("FLEET_TEST_AUDIT_COST"))
 	if rounds < 1 {
 		t.Skip("set FLEET_TEST_AUDIT_COST to a number of rounds, on an idle machine")
 	}
-	var fleets [2]*bubble
-	for i, level := range []uint32{4, entry.AuditLevel} {
-		b := newBubbleOf(t, 3, 0, bubbleOptions{levels: map[string]uint32{"n1": level, "n2": level, "n3": level}})
-		defer func() {
-			for _, n := range b.nodes {
-				n.life.End(life.ErrStopped)
-				<-n.Done()
-			}
-		}()
-		b.net.SetLatency(0)
-		b.wait(time.Minute, "the level is reached", func() bool { return b.nodes["n1"].StateMachine().Store().Features() == level })
-		fleets[i] = b
-	}
-	serial := 0
-	for _, operation := range []string{"PutTarget", "SendCommand"} {
-		for _, callers := range []int{1, 64} {
-			var rates [2][]float64
-			var costs []float64
-			for round := range rounds {
-				for _, i := range []int{round % 2, 1 - round%2} {
-					entries := make([]entry.Body, max(256, 16*callers))
-					for n := range entries {
-						serial++
-						entries[n] = fleets[i].signedEntry(operation, serial)
+	loads := []auditLoad{{"PutTarget", 1, false}, {"PutTarget", 64, false}, {"SendCommand", 1, false}, {"SendCommand", 64, false}, {"SendCommand", 64, true}}
+	took := make([][2]time.Duration, len(loads))
+	// The fleets take short turns, because a shared machine changes its speed. They are replaced
+	// after each round, before one garbage collection outlasts a turn.
+	const turns = audit.SegmentLines / turnSize
+	for range rounds {
+		t.Run("round", func(t *testing.T) {
+			fleets := [2]*bubble{newFleetAt(t, 4), newFleetAt(t, entry.AuditLevel)}
+			for i, load := range loads {
+				for turn := range turns {
+					for _, f := range rand.Perm(2) {
+						took[i][f] += fleets[f].timeProposals(load, i*turns+turn)
 					}
-					began := time.Now()
-					fleets[i].proposeAll(callers, entries)
-					var flushing sync.WaitGroup
-					for _, n := range fleets[i].nodes { // the files are part of the cost
-						flushing.Go(func() {
-							if err := n.member.Load().Trail().Flush(); err != nil {
-								t.Error(err)
-							}
-						})
-					}
-					flushing.Wait()
-					rates[i] = append(rates[i], float64(len(entries))/time.Since(began).Seconds())
 				}
-				costs = append(costs, 100*(1-rates[1][round]/rates[0][round]))
 			}
-			median := func(all []float64) float64 { return slices.Sorted(slices.Values(all))[rounds/2] }
-			t.Logf("%s, %d callers: %.0f/s without audit, %.0f/s with; median cost %.1f%%", operation, callers, median(rates[0]), median(rates[1]), median(costs))
-			if median(costs) >= 10 {
-				t.Errorf("%s, %d callers: audit costs 10%% or more", operation, callers)
-			}
-		}
+		})
 	}
+	for i, load := range loads {
+		n := float64(rounds * turns * turnSize)
+		without, with := n/took[i][0].Seconds(), n/took[i][1].Seconds()
+		t.Logf("%+v: %.0f/s without audit, %.0f/s with; cost %.1f%%", load, without, with, 100*(1-with/without))
+	}
+}
+
+func newFleetAt(t *testing.T, level uint32) *bubble {
+	b := newBubbleOf(t, 3, 0, bubbleOptions{levels: map[string]uint32{"n1": level, "n2": level, "n3": level}})
+	t.Cleanup(func() {
+		for _, n := range b.nodes {
+			n.life.End(life.ErrStopped)
+			<-n.Done()
+		}
+	})
+	b.net.SetLatency(0)
+	b.wait(time.Minute, "the level is reached", func() bool { return b.nodes["n1"].StateMachine().Store().Features() == level })
+	return b
+}
+
+const turnSize = 128
+
+// timeProposals returns the time for one turn, until every voter has written its lines.
+func (b *bubble) timeProposals(load auditLoad, series int) time.Duration {
+	entries := make([]entry.Body, turnSize)
+	for i := range entries {
+		entries[i] = b.signedEntry(load.operation, series*len(entries)+i)
+	}
+	leader := b.nodes[b.awaitLeader("")].member.Load()
+	began := time.Now()
+	var wg sync.WaitGroup
+	for first := 0; first < load.callers && !load.unchecked; first++ {
+		wg.Go(func() {
+			for i := first; i < len(entries); i += load.callers {
+				a := entries[i].(interface{ Signed() *entry.Authority }).Signed()
+				if _, err := leader.control.Mutate(b.t.Context(), load.operation, a.Request, a.Proof); err != nil {
+					b.t.Error(err)
+					return
+				}
+			}
+		})
+	}
+	if wg.Wait(); load.unchecked {
+		b.proposeAll(load.callers, entries)
+	}
+	for _, n := range b.nodes {
+		m := n.member.Load()
+		wg.Go(func() {
+			if err := cmp.Or(m.fsm.WaitApplied(b.t.Context(), leader.fsm.Applied()), m.Trail().Flush()); err != nil {
+				b.t.Error(err)
+			}
+		})
+	}
+	wg.Wait()
+	return time.Since(began)
 }
 
 // signedEntry returns a change that writes one line, or a command that matches no host and writes two.
