@@ -306,6 +306,9 @@ func (s *Store) scan() {
 
 // StartAt gives up the lines before one, for good, and deletes their segments.
 func (s *Store) StartAt(start uint64) error {
+	if start <= 1 { // the trail may not exist yet
+		return nil
+	}
 	s.disk.Lock()
 	defer s.disk.Unlock()
 	s.mu.Lock()

@@ -3,6 +3,7 @@ package audit
 import (
 	"bytes"
 	"os"
+	"path/filepath"
 	"testing"
 	"time"
 
@@ -91,4 +92,12 @@ func FuzzParseSegment(f *testing.F) {
 			}
 		}
 	})
+}
+
+// A backup from before the audit trail is restored with this call.
+func TestStartAtTheFirstLineNeedsNoDirectory(t *testing.T) {
+	s := Open(filepath.Join(t.TempDir(), "audit"))
+	if err := s.StartAt(1); err != nil || s.Start() != 1 {
+		t.Errorf("starts at %d: %v", s.Start(), err)
+	}
 }
