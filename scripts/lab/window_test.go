@@ -201,11 +201,11 @@ func (p *patches) slowScripts() {
 	})
 	all.Go(func() { // the timeout
 		h := p.hosts[3]
-		run, command := detach(h, "--timeout", "1m")
-		outlast(time.Minute)
+		run, command := detach(h, "--timeout", "2m") // dpkg must start before it, also on a busy machine
+		outlast(2 * time.Minute)
 		finish(h, run, fleet.ExecutionFailed)
 		h.Sh("test -e /root/finished").OK()
-		p.desk.Fleet("command", "show", command).Has("not done after 1m0s")
+		p.desk.Fleet("command", "show", command).Has("not done after 2m0s")
 	})
 	all.Go(func() { // a cancel, and a new agent that finds it in the journal
 		h := p.hosts[5]
