@@ -226,7 +226,7 @@ func (m *member) outlook() []fleet.Warning {
 // voters refused to sign while it led, and when its own certificate ends. A
 // voter that does not answer is warned of as such, not as one that refuses.
 func (m *member) warnings() []fleet.Warning {
-	var ws []fleet.Warning
+	ws := m.control.SizeWarnings()
 	for _, p := range m.parts {
 		if p, ok := p.part.(fleetWarningPart); ok {
 			ws = append(ws, p.FleetWarnings()...)

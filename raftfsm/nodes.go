@@ -55,6 +55,11 @@ func enrol(s *step, e *entry.Enrol) (any, error) {
 		return nil, fleet.CodeErrorf(fleet.Throttled, "InvalidActivation", "activation %s has reached its limit: %d of %d hosts enrolled",
 			a.ID, a.Used, a.Limit).WithHint("create another with: fleet activation create --limit N")
 	}
+	if hosts := s.NodeCount(); hosts >= fleet.MaxHosts && a.Replaces == "" && s.Features() >= entry.SizeLevel {
+		// Not Throttled, which joiners retry.
+		return nil, fleet.CodeErrorf(fleet.Conflict, fleet.CodeFleetFull, "the fleet is full: it has %d hosts, and the limit is %d", hosts, fleet.MaxHosts).
+			WithHint("remove unused hosts with fleet node rm and join again, or create a second fleet")
+	}
 	used := *a
 	used.Used++
 	s.PutActivation(&used)

@@ -23,6 +23,7 @@ const (
 
 	WindowLevel uint32 = 5 // maintenance windows, freezes and executions
 	AuditLevel  uint32 = 5 // the audit trail and notifications
+	SizeLevel   uint32 = 5 // enrolment stops at fleet.MaxHosts
 )
 
 // levels is the level that a kind needs; kinds that are not here are of

@@ -43,7 +43,23 @@ func (v View) NodesByActivation(id fleet.ActivationID) []*fleet.Node {
 func (v View) WatchNodes() <-chan struct{} { return v.watch("nodes") }
 
 // PutNode adds or replaces a node.
-func (t *Txn) PutNode(n *fleet.Node) { t.put("nodes", n) }
+func (t *Txn) PutNode(n *fleet.Node) {
+	if t.Node(n.ID) == nil {
+		t.put("nodecount", &nodeCount{t.NodeCount() + 1})
+	}
+	t.put("nodes", n)
+}
+
+// nodeCount is derived from the nodes, and is not in snapshots.
+type nodeCount struct{ n int }
+
+// NodeCount is the number of nodes, in constant time.
+func (v View) NodeCount() int {
+	if row := first[nodeCount](v, "nodecount", "id", ""); row != nil {
+		return row.n
+	}
+	return 0
+}
 
 // NodeName returns the name of an enrolled host, or its ID if it is not enrolled.
 func (v View) NodeName(id fleet.NodeID) string {

@@ -25,6 +25,9 @@ func (v View) WatchRemovals() <-chan struct{} { return v.watch("removals") }
 
 // RemoveNode takes a node's row away and remembers why.
 func (t *Txn) RemoveNode(r *fleet.Removal) {
+	if t.Node(r.Node.ID) != nil {
+		t.put("nodecount", &nodeCount{t.NodeCount() - 1})
+	}
 	t.remove("nodes", &r.Node)
 	t.PutRemoval(r)
 }

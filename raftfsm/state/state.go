@@ -214,6 +214,7 @@ var schema = &memdb.DBSchema{Tables: map[string]*memdb.TableSchema{
 		&memdb.IndexSchema{Name: "activation", AllowMissing: true, Indexer: keyed[fleet.Node]{
 			key: func(n *fleet.Node) (string, bool) { return string(n.Activation), n.Activation != "" },
 		}}),
+	"nodecount": table("nodecount", id(only[nodeCount])),
 	"removals": table("removals",
 		id(func(r *fleet.Removal) string { return string(r.Node.ID) }),
 		&memdb.IndexSchema{Name: "activation", AllowMissing: true, Indexer: keyed[fleet.Removal]{
