@@ -133,7 +133,7 @@ type foundHost struct{ id, name string }
 
 func runRule(ctx context.Context, api *client.Client, at string, req fleet.QueryInventoryRequest) (*findings, error) {
 	f := &findings{rows: map[foundHost][]map[string]any{}}
-	req.At = at
+	req.At, req.MaxRows = at, fleet.MaxHosts // every host may break a rule
 	if err := api.Call(ctx, "QueryInventory", req, &f.QueryInventoryResult); err != nil {
 		return nil, err
 	}
