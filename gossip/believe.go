@@ -202,7 +202,7 @@ func (f *belief) pushPull(b []byte) ([]byte, error) {
 	if head.nodes > maxNodes {
 		return nil, fmt.Errorf("gossip message: %d members are announced", head.nodes)
 	}
-	var kept []byte
+	kept := make([]byte, 0, len(rest))
 	n := 0
 	for range head.nodes {
 		entry := rest

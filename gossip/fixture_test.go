@@ -43,14 +43,16 @@ type sim struct {
 // newSim is for tests in a bubble.
 func newSim(t testing.TB) *sim {
 	t.Helper()
+	// memberlist does not wait for its goroutines and timers, and a bubble's
+	// clock stops with its test: let them run out.
+	t.Cleanup(func() { time.Sleep(10 * time.Minute) }) // runs last
+	return newRealTimeSim(t)
+}
+
+func newRealTimeSim(t testing.TB) *sim {
 	s := &sim{t: t, net: memnet.New(1), issuer: identity.KeyFromSeed([32]byte{1}), records: make(map[int][]byte)}
 	s.trust = &identity.Trust{Issuers: []identity.TrustIssuer{{Key: s.issuer.Public()}}}
-	t.Cleanup(func() { // runs last
-		s.net.Close()
-		// memberlist does not wait for its goroutines and timers, and a bubble's
-		// clock stops with its test: let them run out.
-		time.Sleep(10 * time.Minute)
-	})
+	t.Cleanup(s.net.Close)
 	return s
 }
 

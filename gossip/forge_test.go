@@ -508,7 +508,7 @@ func TestHostileStreamsAndPackets(t *testing.T) {
 		for name, b := range map[string][]byte{
 			"another version": {9, 0},
 			"another cell":    header(label(testFleet, "b"), 10),
-			"too long":        header(ring, 1<<20+1),
+			"too long":        header(ring, bytesPerMember*DefaultMaxMembers+1),
 			"very long":       header(ring, 1<<32-1),
 			"user message":    append(header(ring, 2), 8, 0x80),
 			"compressed":      append(header(ring, 2), 9, 0x80),

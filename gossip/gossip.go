@@ -56,9 +56,10 @@ import (
 	"fleet/node/identity"
 )
 
-// DefaultMaxMembers is how many members a ring holds unless told otherwise. It
-// also bounds the state exchange: 256 bytes per member, 1 MiB in all.
-const DefaultMaxMembers = 4096
+// DefaultMaxMembers is how many members a ring holds unless told otherwise: a full
+// fleet, and removed hosts that it has not forgotten yet. It also bounds the state
+// exchange: 256 bytes per member, 3 MiB in all.
+const DefaultMaxMembers = fleet.MaxHosts + 2000
 
 const (
 	leaveTimeout  = 5 * time.Second // for the word to reach somebody
@@ -159,6 +160,8 @@ type Ring struct {
 	ctx    context.Context
 	loop   sync.WaitGroup
 
+	exchanging sync.WaitGroup // exchangeStates; wait only after the port has stopped
+
 	ending sync.Mutex             // one Leave or Close at a time: memberlist panics on Leave after Shutdown
 	left   *memberlist.Memberlist // between Leave and Close; guarded by ending
 
@@ -214,7 +217,10 @@ func (r *Ring) Start() error {
 	if err := r.loadRecordLocked(); err != nil {
 		return err
 	}
-	list, err := memberlist.Create(r.settings())
+	settings := r.settings()
+	exchangeBase := settings.PushPullInterval
+	settings.PushPullInterval = 0 // see exchangeStates
+	list, err := memberlist.Create(settings)
 	if err == nil && !slices.ContainsFunc(list.Members(), func(n *memberlist.Node) bool { return n.Name == string(r.cfg.Self) }) {
 		// Refused by our own delegate since the check above. memberlist goes on
 		// without itself, and dereferences the missing row when it updates or leaves.
@@ -229,6 +235,7 @@ func (r *Ring) Start() error {
 	// it is adding itself, it discards its own, older claim and never becomes a member.
 	r.port.start()
 	r.list = list
+	r.exchanging.Go(func() { r.exchangeStates(r.ctx, list, exchangeBase) })
 	if r.cfg.Seeds != nil {
 		r.loop.Go(func() { r.rejoin(r.ctx) })
 	}
@@ -356,6 +363,9 @@ func (r *Ring) running() *memberlist.Memberlist {
 // Members is what this host believes now, itself included, in order of ID.
 func (r *Ring) Members() []Member { return r.members.listed() }
 
+// Alive counts the members that are alive, this host included.
+func (r *Ring) Alive() int { return r.members.countAlive() }
+
 // Member is what this host believes of one; false if it knows none of that ID.
 func (r *Ring) Member(id fleet.NodeID) (Member, bool) { return r.members.one(id) }
 
@@ -469,6 +479,7 @@ func (r *Ring) Close() error {
 	if list == nil {
 		return nil
 	}
+	defer r.exchanging.Wait()
 	return list.Shutdown() // closes the port through its Shutdown
 }
 

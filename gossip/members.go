@@ -3,8 +3,10 @@ package gossip
 import (
 	"bytes"
 	"fmt"
+	"math/rand/v2"
 	"net"
 	"net/netip"
+	"slices"
 	"sort"
 	"sync"
 	"sync/atomic"
@@ -65,11 +67,14 @@ type members struct {
 	hosts map[netip.AddrPort]fleet.NodeID // by the address in the record; of two with one, the last
 }
 
+// row holds only the parts of a record that its key and the ring's cell do not imply.
 type row struct {
-	raw    []byte
-	record identity.NodeRecord
-	state  State // 0: its record was seen, but memberlist has not taken it in
-	since  time.Time
+	raw           []byte // shared with memberlist, and never modified
+	addr          netip.AddrPort
+	since         time.Time
+	epoch, expiry uint32
+	role          fleet.Role
+	state         State // 0: its record was seen, but memberlist has not taken it in
 }
 
 func newMembers(cfg Config, counts *counters, notify func()) *members {
@@ -79,8 +84,8 @@ func newMembers(cfg Config, counts *counters, notify func()) *members {
 
 // dropLocked forgets a member.
 func (m *members) dropLocked(id fleet.NodeID) {
-	if r := m.rows[id]; r != nil && m.hosts[r.record.Addr] == id {
-		delete(m.hosts, r.record.Addr)
+	if r := m.rows[id]; r != nil && m.hosts[r.addr] == id {
+		delete(m.hosts, r.addr)
 	}
 	delete(m.rows, id)
 }
@@ -109,6 +114,38 @@ func (m *members) alive(id fleet.NodeID) bool {
 	return r != nil && r.state == Alive
 }
 
+func (m *members) countAlive() int {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	n := 0
+	for _, r := range m.rows {
+		if r.state == Alive {
+			n++
+		}
+	}
+	return n
+}
+
+// sample draws up to k other members that are alive, in random order.
+func (m *members) sample(k int) []Seed {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	drawn, seen := make([]Seed, k), 0
+	for id, r := range m.rows {
+		if r.state != Alive || id == m.cfg.Self {
+			continue
+		}
+		if i := rand.IntN(seen + 1); i < k {
+			if seen < k {
+				drawn[seen] = drawn[i]
+			}
+			drawn[i] = Seed{Node: id, Address: r.addr.String()}
+		}
+		seen++
+	}
+	return drawn[:min(k, seen)]
+}
+
 func (m *members) setOwn(raw []byte) { m.own.Store(&raw) }
 
 // listed copies the rows that memberlist has taken in.
@@ -119,16 +156,16 @@ func (m *members) listed() []Member {
 		if r.state == 0 {
 			continue
 		}
-		out = append(out, r.member(id))
+		out = append(out, r.member(id, m.cfg.Cell))
 	}
 	m.mu.Unlock()
 	sort.Slice(out, func(i, j int) bool { return out[i].Node < out[j].Node })
 	return out
 }
 
-func (r *row) member(id fleet.NodeID) Member {
+func (r *row) member(id fleet.NodeID, cell string) Member {
 	return Member{
-		Node: id, Role: r.record.Role, Cell: r.record.Cell, Addr: r.record.Addr, Epoch: r.record.Epoch,
+		Node: id, Role: r.role, Cell: cell, Addr: r.addr, Epoch: r.epoch,
 		State: r.state, Since: r.since,
 	}
 }
@@ -138,7 +175,7 @@ func (m *members) one(id fleet.NodeID) (Member, bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if r := m.rows[id]; r != nil && r.state != 0 {
-		return r.member(id), true
+		return r.member(id, m.cfg.Cell), true
 	}
 	return Member{}, false
 }
@@ -146,22 +183,24 @@ func (m *members) one(id fleet.NodeID) (Member, bool) {
 // recheck verifies all records again and forgets the members whose record does
 // not count any more.
 func (m *members) recheck() {
+	type held struct {
+		id  fleet.NodeID
+		raw []byte
+	}
 	m.mu.Lock()
-	raws := make(map[fleet.NodeID][]byte, len(m.rows))
+	all := make([]held, 0, len(m.rows))
 	for id, r := range m.rows {
-		raws[id] = r.raw
+		all = append(all, held{id, r.raw})
 	}
 	m.mu.Unlock()
-	var gone []fleet.NodeID
-	for id, raw := range raws {
-		if _, err := m.cfg.Verify(raw); err != nil {
-			gone = append(gone, id)
-		}
-	}
+	gone := slices.DeleteFunc(all, func(h held) bool {
+		_, err := m.cfg.Verify(h.raw)
+		return err == nil
+	})
 	m.mu.Lock()
-	for _, id := range gone {
-		if r := m.rows[id]; r != nil && bytes.Equal(r.raw, raws[id]) {
-			m.dropLocked(id)
+	for _, h := range gone {
+		if r := m.rows[h.id]; r != nil && bytes.Equal(r.raw, h.raw) {
+			m.dropLocked(h.id)
 		}
 	}
 	m.mu.Unlock()
@@ -206,10 +245,10 @@ func (m *members) admit(n *memberlist.Node) error {
 func (m *members) verified(id fleet.NodeID, meta []byte) (identity.NodeRecord, error) {
 	m.mu.Lock()
 	r := m.rows[id]
-	known := r != nil && bytes.Equal(r.raw, meta) && time.Now().Unix() <= int64(r.record.Expiry)
+	known := r != nil && bytes.Equal(r.raw, meta) && time.Now().Unix() <= int64(r.expiry)
 	var record identity.NodeRecord
 	if known {
-		record = r.record
+		record = identity.NodeRecord{Role: r.role, Node: id, Addr: r.addr, Epoch: r.epoch, Expiry: r.expiry, Cell: m.cfg.Cell}
 	}
 	m.mu.Unlock()
 	if known {
@@ -228,7 +267,7 @@ func (m *members) keep(id fleet.NodeID, raw []byte, record identity.NodeRecord) 
 		return err == nil
 	}
 	switch {
-	case r != nil && record.Epoch < r.record.Epoch && stands():
+	case r != nil && record.Epoch < r.epoch && stands():
 		return fleet.Errorf(fleet.Conflict, "the node record is older than the one that is known")
 	case r != nil && bytes.Equal(r.raw, raw):
 		return nil
@@ -237,10 +276,10 @@ func (m *members) keep(id fleet.NodeID, raw []byte, record identity.NodeRecord) 
 	case r == nil:
 		r = &row{since: time.Now()}
 		m.rows[id] = r
-	case m.hosts[r.record.Addr] == id:
-		delete(m.hosts, r.record.Addr)
+	case m.hosts[r.addr] == id:
+		delete(m.hosts, r.addr)
 	}
-	r.raw, r.record = bytes.Clone(raw), record
+	r.raw, r.addr, r.role, r.epoch, r.expiry = raw, record.Addr, record.Role, record.Epoch, record.Expiry
 	m.hosts[record.Addr] = id
 	if r.state != 0 {
 		m.notify()

@@ -4,8 +4,6 @@ import (
 	"context"
 	"math/rand/v2"
 	"time"
-
-	"fleet/node/fleet"
 )
 
 // How often the ring looks for hosts that it ought to have.
@@ -112,7 +110,7 @@ func (r *Ring) rejoin(ctx context.Context) {
 			if err != nil && !settled {
 				// Those are off, it seems. A member that is there may know of
 				// one that is back and that gossip did not tell this host.
-				_ = r.call(ctx, r.alivePeers()) // the next look is soon
+				_ = r.call(ctx, r.members.sample(seedsPerJoin)) // the next look is soon
 			}
 		}
 		// Alone with nobody to call is not complete either: the registry may
@@ -132,16 +130,10 @@ func (r *Ring) call(ctx context.Context, seeds []Seed) error {
 // missing are the seeds that the ring does not see alive, and how many members
 // it does see alive, this host included.
 func (r *Ring) missing(seeds []Seed) (missing []Seed, alive int) {
-	here := make(map[fleet.NodeID]bool)
-	for _, m := range r.Members() {
-		if m.State == Alive {
-			here[m.Node] = true
-		}
-	}
 	for _, s := range seeds {
-		if !here[s.Node] {
+		if !r.Lists(s.Node) {
 			missing = append(missing, s)
 		}
 	}
-	return missing, len(here)
+	return missing, r.Alive()
 }

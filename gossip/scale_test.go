@@ -19,6 +19,7 @@ func TestScaleRings(t *testing.T) {
 	if os.Getenv("FLEET_SCALE") == "" {
 		t.Skip("rings of hundreds take minutes: make test-scale")
 	}
+	t.Run("model", func(t *testing.T) { checkModel(t, 200) })
 	for _, n := range []struct {
 		hosts int
 		cut   time.Duration
@@ -89,15 +90,7 @@ func large(t *testing.T, n int, cut time.Duration) {
 // allSee reports whether every ring sees so many alive.
 func allSee(rings []*Ring, n int) bool {
 	for _, r := range rings {
-		seen := 0
-		r.members.mu.Lock()
-		for _, m := range r.members.rows {
-			if m.state == Alive {
-				seen++
-			}
-		}
-		r.members.mu.Unlock()
-		if seen != n {
+		if r.Alive() != n {
 			return false
 		}
 	}

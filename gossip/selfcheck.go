@@ -87,7 +87,7 @@ func (r *Ring) selfCheck(ctx context.Context) {
 		if !sleep.For(ctx, time.Duration(float64(wait)*(0.75+rand.Float64()/2))) {
 			return
 		}
-		peers := r.alivePeers()
+		peers := r.members.sample(checkAsks)
 		yes, unlisted := r.ask(ctx, peers)
 		if ctx.Err() != nil {
 			return
@@ -110,39 +110,27 @@ func (r *Ring) selfCheck(ctx context.Context) {
 	}
 }
 
-// alivePeers are the other members that this host sees alive.
-func (r *Ring) alivePeers() []Seed {
-	var peers []Seed
-	for _, m := range r.Members() {
-		if m.State == Alive && m.Node != r.cfg.Self {
-			peers = append(peers, Seed{Node: m.Node, Address: m.Addr.String()})
-		}
-	}
-	return peers
-}
-
-// ask asks a peer whether it lists this host, and if not, or if it does not answer,
-// a few more: how many do, and who does not. Each question costs a handshake.
+// ask asks the first peer whether it lists this host, and if not, or if it does not answer,
+// the others: how many do, and who does not. Each question costs a handshake.
 func (r *Ring) ask(ctx context.Context, peers []Seed) (yes int, unlisted []Seed) {
-	drawn := rand.Perm(len(peers))[:min(checkAsks, len(peers))]
-	if len(drawn) == 0 {
+	if len(peers) == 0 {
 		return 0, nil
 	}
-	if yes, unlisted = r.askAll(ctx, peers, drawn[:1]); yes > 0 {
+	if yes, unlisted = r.askAll(ctx, peers[:1]); yes > 0 {
 		return yes, nil
 	}
-	more, others := r.askAll(ctx, peers, drawn[1:])
+	more, others := r.askAll(ctx, peers[1:])
 	return more, append(unlisted, others...)
 }
 
-func (r *Ring) askAll(ctx context.Context, peers []Seed, which []int) (yes int, unlisted []Seed) {
+func (r *Ring) askAll(ctx context.Context, peers []Seed) (yes int, unlisted []Seed) {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
 	var mu sync.Mutex // guards yes and unlisted
 	var wg sync.WaitGroup
-	for _, i := range which {
+	for _, peer := range peers {
 		wg.Go(func() {
-			listed, err := r.cfg.Listed(ctx, peers[i].Node)
+			listed, err := r.cfg.Listed(ctx, peer.Node)
 			if err != nil {
 				return
 			}
@@ -151,7 +139,7 @@ func (r *Ring) askAll(ctx context.Context, peers []Seed, which []int) (yes int, 
 			if listed {
 				yes++
 			} else {
-				unlisted = append(unlisted, peers[i])
+				unlisted = append(unlisted, peer)
 			}
 		})
 	}

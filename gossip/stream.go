@@ -15,7 +15,7 @@ import (
 // is not sealed again.
 const streamVersion = 1
 
-// bytesPerMember bounds the state exchange: a member takes about 223.
+// bytesPerMember bounds the state exchange: a member takes about 190.
 const bytesPerMember = 256
 
 // stream makes memberlist's connection out of that format. memberlist writes a

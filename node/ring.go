@@ -263,20 +263,20 @@ const leaveTimeout = 2 * time.Second
 // seeds lists the hosts that ought to be in the ring: the quorum first, then
 // the registry as this host knows it. Gossip forgets, the registry does not.
 func (n *Node) seeds() []gossip.Seed {
-	var seeds []gossip.Seed
+	ids := n.view.IDs()
+	seeds := make([]gossip.Seed, 0, len(ids))
 	known := map[fleet.NodeID]bool{n.info.Node: true}
 	add := func(node fleet.NodeID, addr string) {
 		if !known[node] && addr != "" {
-			known[node] = true
 			seeds = append(seeds, gossip.Seed{Node: node, Address: addr})
 		}
 	}
 	for _, p := range n.quorumPeers() {
 		add(p.Node, p.Address)
+		known[p.Node] = true
 	}
-	rows, _ := n.view.List()
-	for _, row := range rows {
-		add(row.ID, row.Address)
+	for _, id := range ids {
+		add(id, n.view.Address(id))
 	}
 	return seeds
 }
@@ -298,11 +298,5 @@ func (n *Node) ringAlive() int {
 	if ring == nil {
 		return 0
 	}
-	alive := 0
-	for _, m := range ring.Members() {
-		if m.State == gossip.Alive {
-			alive++
-		}
-	}
-	return alive
+	return ring.Alive()
 }

@@ -47,6 +47,9 @@ var cellPattern = regexp.MustCompile(`^[a-z0-9-]{0,16}$`)
 func SignNodeRecord(issuer PrivateKey, r NodeRecord) ([]byte, error) {
 	id := issuer.Public().ID()
 	r.Issuer = [4]byte(id[:4])
+	if _, err := fleet.ParseNodeID(string(r.Node)); err != nil { // a parsed record's ID is always valid
+		return nil, badRecord("%w", err)
+	}
 	if err := r.check(); err != nil {
 		return nil, err
 	}
@@ -110,13 +113,8 @@ func VerifyNodeRecord(b []byte, t *Trust, now time.Time) (NodeRecord, error) {
 // newest record of each node is remembered with the issuing key that signed it,
 // and only whether that key still counts is asked anew. The zero value is ready.
 type SignedRecords struct {
-	mu     sync.Mutex // guards signed
-	signed map[fleet.NodeID]signedRecord
-}
-
-type signedRecord struct {
-	raw    string
-	issuer fleet.PublicKey
+	mu     sync.Mutex               // guards signed
+	signed map[[9]byte]fleet.Digest // by binary node ID: the digest of issuing key and record
 }
 
 // Verify answers as VerifyNodeRecord does.
@@ -145,8 +143,9 @@ func (s *SignedRecords) signedUnder(r *NodeRecord, b []byte, t *Trust, now time.
 	if t == nil {
 		return false
 	}
+	node := [9]byte(b[6:15])
 	s.mu.Lock()
-	known := s.signed[r.Node]
+	known := s.signed[node]
 	s.mu.Unlock()
 	body, signature := b[:len(b)-64], b[len(b)-64:]
 	for _, i := range t.Issuers {
@@ -154,15 +153,17 @@ func (s *SignedRecords) signedUnder(r *NodeRecord, b []byte, t *Trust, now time.
 		if !bytes.Equal(id[:4], r.Issuer[:]) || !i.counts(now) {
 			continue
 		}
-		if known.issuer == i.Key && known.raw == string(b) {
+		var both [len(i.Key) + MaxNodeRecord]byte
+		digest := fleet.Sum(append(append(both[:0], i.Key[:]...), b...))
+		if digest == known {
 			return true
 		}
 		if Verify(i.Key, UseNodeRecord, body, signature) {
 			s.mu.Lock()
 			if s.signed == nil {
-				s.signed = make(map[fleet.NodeID]signedRecord)
+				s.signed = make(map[[9]byte]fleet.Digest)
 			}
-			s.signed[r.Node] = signedRecord{string(b), i.Key}
+			s.signed[node] = digest
 			s.mu.Unlock()
 			return true
 		}
@@ -174,9 +175,6 @@ func (r *NodeRecord) check() error {
 	if r.Role != fleet.RoleAgent && r.Role != fleet.RoleQuorum {
 		return badRecord("role %s", r.Role)
 	}
-	if _, err := fleet.ParseNodeID(string(r.Node)); err != nil {
-		return badRecord("%w", err)
-	}
 	ip := r.Addr.Addr()
 	if !ip.IsValid() || ip.Zone() != "" || ip.IsUnspecified() || ip.IsMulticast() || r.Addr.Port() == 0 {
 		return badRecord("address %s cannot be dialled", r.Addr)
@@ -184,7 +182,7 @@ func (r *NodeRecord) check() error {
 	if r.Expiry <= r.Epoch {
 		return badRecord("it expires before it is issued")
 	}
-	if !cellPattern.MatchString(r.Cell) {
+	if r.Cell != "" && !cellPattern.MatchString(r.Cell) {
 		return badRecord("cell name %.40q: use at most 16 of a-z, 0-9 and -", r.Cell)
 	}
 	return nil

@@ -1,0 +1,37 @@
+package gossip
+
+import (
+	"context"
+	"math"
+	"math/rand/v2"
+	"time"
+
+	"github.com/hashicorp/memberlist"
+
+	"fleet/node/lib/sleep"
+)
+
+// exchangePerMember limits periodic state exchanges to about 2 KB/s for each host.
+// It takes effect above 1,000 members.
+const exchangePerMember = 180 * time.Millisecond
+
+// exchangeInterval is the time between a host's state exchanges in a ring of n members.
+// memberlist's own interval grows only with the logarithm of n, while the state grows with n.
+func exchangeInterval(base time.Duration, n int) time.Duration {
+	doublings := math.Ceil(math.Log2(max(1, float64(n)/32)))
+	return max(base*time.Duration(1+doublings), exchangePerMember*time.Duration(n))
+}
+
+// exchangeStates replaces memberlist's periodic push/pull, which repairs what gossip missed.
+// An exchange in progress ends when the port stops, not with ctx.
+func (r *Ring) exchangeStates(ctx context.Context, list *memberlist.Memberlist, base time.Duration) {
+	sleep.For(ctx, rand.N(base))
+	// The jitter keeps hosts that started together from exchanging together.
+	for sleep.For(ctx, time.Duration(float64(exchangeInterval(base, r.Alive()))*(0.75+rand.Float64()/2))) {
+		for _, peer := range r.members.sample(1) {
+			if _, err := list.Join([]string{string(peer.Node) + "/" + peer.Address}); err != nil && ctx.Err() == nil {
+				r.cfg.Logger.Debug("state exchange failed", "peer", peer.Node, "err", err)
+			}
+		}
+	}
+}

@@ -1,0 +1,158 @@
+package gossip
+
+import (
+	"math"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/hashicorp/memberlist"
+
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/lib/testcheck"
+)
+
+// model predicts the behaviour of a ring from memberlist's formulas, the production
+// settings and the sizes of real messages. Results are seconds, or payload bytes that one
+// host sends. See docs/internals/scale.md.
+type model struct {
+	*memberlist.Config
+	n                   float64
+	probe, alive, state float64 // bytes: a ping and its ack, an announcement, a member in an exchange
+}
+
+const packetOverhead = sealOverhead + 5 // and memberlist's checksum
+
+func newModel(s *sim, n int) model {
+	self, record := string(nodeID(1)), s.record(1, nil)
+	ping := encode(s.t, msgPing, pingMessage{1000, self, hostAddr(1).Addr().AsSlice(), hostAddr(1).Port(), self})
+	ack := encode(s.t, msgAck, map[string]any{"SeqNo": 1000, "Payload": nil})
+	return model{
+		Config: (&Ring{}).settings(), n: float64(n),
+		probe: float64(len(ping) + len(ack) + 2*packetOverhead),
+		alive: float64(len(encode(s.t, msgAlive, aliveAt(1, hostAddr(1), 1, record)))),
+		state: float64(len(pushPull(s.t, stateAt(1, stateAlive, 1, record))) - len(pushPull(s.t))),
+	}
+}
+
+// idle is bytes per second. In each interval a host starts one exchange and answers one.
+func (m model) idle() float64 {
+	return m.probe/m.ProbeInterval.Seconds() + 2*m.n*m.state/exchangeInterval(m.PushPullInterval, int(m.n)).Seconds()
+}
+
+// retransmits is how often each host sends each change.
+func (m model) retransmits() float64 {
+	return float64(m.RetransmitMult) * math.Ceil(math.Log10(m.n+1))
+}
+
+// spread is the time until a change has reached every host: the informed hosts
+// multiply in each round, and then the uninformed rest decays.
+func (m model) spread() float64 {
+	fanout := float64(m.GossipNodes)
+	return (math.Log(m.n)/math.Log(1+fanout) + math.Log(m.n)/fanout) * m.GossipInterval.Seconds()
+}
+
+// detection is the time until every host has given up a failed one: one interval until
+// it is probed, one for the probe, the spread, and the timeout of a confirmed suspicion.
+func (m model) detection() float64 {
+	return (2+float64(m.SuspicionMult)*max(1, math.Log10(m.n)))*m.ProbeInterval.Seconds() + m.spread()
+}
+
+// announcements is what a host sends after it starts, and for how long: memberlist
+// announces every member that is new to it. Pings and acks also carry announcements.
+func (m model) announcements() (bytes, seconds float64) {
+	messages := m.n * m.retransmits()
+	packets := messages / math.Floor(float64(m.UDPBufferSize-2)/(m.alive+2))
+	rate := float64(m.GossipNodes)/m.GossipInterval.Seconds() + 2/m.ProbeInterval.Seconds()
+	return messages*(m.alive+2) + packets*(packetOverhead+2), packets / rate
+}
+
+func TestModel(t *testing.T) { checkModel(t, 25) }
+
+// checkModel compares the model with n real rings in virtual time. memberlist's
+// randomness has no seed, so single events get more tolerance than averages.
+func checkModel(t *testing.T, n int) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSim(t)
+		s.net.SetLatency(time.Millisecond)
+		m := newModel(s, n)
+		compare := func(what string, got, want, factor float64) {
+			t.Logf("%d hosts, %s: simulated %.1f, model %.1f", n, what, got, want)
+			if got > want*factor || got < want/factor {
+				t.Errorf("%s: the model is off by more than a factor of %g", what, factor)
+			}
+		}
+		const span = 3 * time.Minute
+		rings := s.ring(n)
+		time.Sleep(span)
+		started := s.net.Stats()
+		time.Sleep(span)
+		idle := s.net.Stats()
+		probes := idle.PacketBytes - started.PacketBytes
+		announced, _ := m.announcements()
+		compare("bytes after a mass start", float64(started.PacketBytes-probes)/m.n, announced, 1.5)
+		compare("idle bytes/s", float64(probes+idle.StreamBytes-started.StreamBytes)/m.n/span.Seconds(), m.idle(), 1.3)
+
+		// A host occasionally misses a message and waits for an exchange, so take medians.
+		var spreads, detections []float64
+		for last := n; last > n-7; last-- {
+			began := time.Now()
+			s.mu.Lock()
+			s.records[last] = s.record(last, nil)
+			s.mu.Unlock()
+			updated := make(chan error, 1)
+			go func() { updated <- rings[last-1].UpdateRecord() }()
+			eventually(t, time.Hour, "all have the new record", func() bool {
+				return !slices.ContainsFunc(rings[:last], func(r *Ring) bool {
+					member, _ := find(r, last)
+					return int64(member.Epoch) != began.Unix()
+				})
+			})
+			spreads = append(spreads, time.Since(began).Seconds())
+			testcheck.NoError(t, <-updated)
+			s.host(last).Down()
+			took := eventually(t, time.Hour, "all notice the failure", func() bool { return allSee(rings[:last-1], last-1) })
+			detections = append(detections, took.Seconds())
+		}
+		slices.Sort(spreads)
+		slices.Sort(detections)
+		compare("seconds to spread a change", spreads[len(spreads)/2], m.spread(), 3)
+		compare("seconds to detect a failure", detections[len(detections)/2], m.detection(), 2)
+	})
+}
+
+// populate adds hosts first to last to a ring, through a state exchange. They have
+// signed records, but do not run.
+func (s *sim) populate(r *Ring, first, last int) {
+	s.t.Helper()
+	var states []nodeState
+	for i := first; i <= last; i++ {
+		states = append(states, stateAt(i, stateAlive, 1, s.record(i, nil)))
+	}
+	want, message := r.Alive()+len(states), pushPull(s.t, states...)
+	conn, err := s.host(first).DialContext(s.t.Context(), "tcp", r.cfg.Advertise.String())
+	testcheck.NoError(s.t, err)
+	defer conn.Close()
+	_, err = (&stream{Conn: conn, label: label(testFleet, ""), limit: len(message)}).Write(message)
+	testcheck.NoError(s.t, err)
+	eventually(s.t, time.Minute, "the ring has all members", func() bool { return r.Alive() == want })
+}
+
+func TestRingHoldsAFullFleet(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSim(t)
+		unverified := func(c *Config) { c.Verify = identity.ParseNodeRecord } // saves seconds
+		s.populate(s.start(1, unverified), 3, fleet.MaxHosts)
+		r := s.start(2, unverified)
+		_, err := r.Join(t.Context(), []Seed{seedOf(1)})
+		testcheck.NoError(t, err)
+		if got := r.Alive(); got != fleet.MaxHosts {
+			t.Errorf("%d members, want %d", got, fleet.MaxHosts)
+		}
+		if got := newModel(s, fleet.MaxHosts).idle(); got > 3000 {
+			t.Errorf("an idle host sends %.0f bytes a second, want at most 3000", got)
+		}
+	})
+}
