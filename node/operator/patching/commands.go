@@ -126,11 +126,11 @@ func (p *Set) Scan(ctx context.Context, api *client.Client, o Options, preview b
 		}
 		// 50 at a time spare the mirrors, and one host's failure says nothing about the others.
 		options := run.Options{Comment: "look for missing patches", Concurrency: "50", MaxErrors: fleet.Unlimited}
-		err := p.run(ctx, api, online, params, options, func(string) {}, scanned)
+		err := p.run(ctx, api, online, params, options, func(string, []fleet.NodeView) {}, scanned)
 		if errors.Is(err, client.ErrOldVoters) && o.AllowRemove == "" && len(o.Like)+len(o.Via) == 0 {
 			p.Notes = append(p.Notes, "the voters run an older release without previews, so this plan replaces the hosts' status until the next scan")
 			delete(params, "Preview")
-			err = p.run(ctx, api, online, params, options, func(string) {}, scanned)
+			err = p.run(ctx, api, online, params, options, func(string, []fleet.NodeView) {}, scanned)
 		}
 		if err != nil {
 			return err
@@ -180,8 +180,8 @@ func (p *Set) Prepare(ctx context.Context, api *client.Client, o Options, i Inst
 	return &i, err
 }
 
-// Run patches the canaries with one command and all other hosts with another. The leader
-// orders the hosts of each (patch.Turns). If a canary fails, the error is *rollout.Stopped.
+// Run patches the canaries with one command and all other hosts with another (but see inHalves).
+// The leader orders the hosts of each (patch.Turns). If a canary fails, the error is *rollout.Stopped.
 func (i *Installation) Run(ctx context.Context, api *client.Client, plan rollout.Plan, limits rollout.Options, progress rollout.Progress[Host]) error {
 	p := i.set
 	err := plan.LeaderOrdered().Run(ctx, api, func(phase rollout.Phase, hosts []rollout.Host) (int, error) {
@@ -193,7 +193,14 @@ func (i *Installation) Run(ctx context.Context, api *client.Client, plan rollout
 		if phase.Name == rollout.Canaries {
 			o.Concurrency, o.MaxErrors, i.params["WatchServices"] = fleet.Unlimited, "0", run.Seconds(i.CanaryWatch)
 		}
-		sent := func(id string) { progress.Sent(phase.Name, hosts, id) }
+		waiting := hosts
+		sent := func(id string, to []fleet.NodeView) {
+			name, round := phase.Name, waiting[:len(to)]
+			if waiting = waiting[len(to):]; len(waiting) > 0 {
+				name += fmt.Sprintf(" (keep this client running to start %d more)", len(waiting))
+			}
+			progress.Sent(name, round, id)
+		}
 		if err := p.run(ctx, api, rollout.Nodes(hosts, p.nodes), i.params, o, sent, progress.Finished); err != nil {
 			return 0, err
 		}
@@ -218,13 +225,16 @@ func (i *Installation) Run(ctx context.Context, api *client.Client, plan rollout
 // maxRollout is how long a client waits while no voter answers.
 const maxRollout = 24 * time.Hour
 
-// run sends one command and records the reports as they arrive.
-func (p *Set) run(ctx context.Context, api *client.Client, nodes []fleet.NodeView, params map[string][]string, o run.Options, sent func(id string), done func(*Host)) error {
+// run sends one command, or several in the order of nodes, and records the reports as they arrive.
+func (p *Set) run(ctx context.Context, api *client.Client, nodes []fleet.NodeView, params map[string][]string, o run.Options, sent func(id string, to []fleet.NodeView), done func(*Host)) error {
 	command, err := run.BuiltIn(patch.Document, params, o)
 	if err != nil {
 		return err
 	}
 	notes, err := command.Bind(ctx, api, targets.Named(nodes))
+	if fleet.KindOf(err) == fleet.TooLarge && len(nodes) >= minSplit {
+		return p.inHalves(nodes, o, done, func(half []fleet.NodeView, o run.Options) error { return p.run(ctx, api, half, params, o, sent, done) })
+	}
 	if p.Notes = append(p.Notes, notes...); err != nil {
 		return err
 	}
@@ -233,7 +243,7 @@ func (p *Set) run(ctx context.Context, api *client.Client, nodes []fleet.NodeVie
 		return err
 	}
 	id := result.CommandId
-	sent(id)
+	sent(id, nodes)
 	err = run.Wait(ctx, api, fleet.WatchCommandRequest{CommandId: fleet.CommandID(id), Output: true}, maxRollout, func(i *fleet.InvocationEvent) error {
 		h := p.Hosts[i.InstanceId]
 		if h == nil {

@@ -43,6 +43,8 @@ type Plan struct {
 	Phases []Phase // none is empty
 	Done   []Host  // run the program already
 	Away   []Host  // are not heard of: they are not upgraded now
+
+	round int // the most hosts in one step of Run; 0 is no limit
 }
 
 // Portion is a number of hosts, or a share of them.
@@ -176,7 +178,7 @@ func (p Plan) Hosts() (n int) {
 
 // Next are the hosts of a phase that the next command goes to, when the first
 // done of them are over and failed of those did not succeed; none when the phase
-// is over. One command has a whole phase, paced by the quorum, which goes on
+// is over. One command has a whole phase (up to Plan.round), paced by the quorum, which goes on
 // when the terminal that began it has gone. Only voters get one each, because
 // before each of them is looked whether the others answer.
 func (p Phase) Next(done, failed int) []Host {

@@ -70,13 +70,18 @@ func Names(hosts []Host) []string {
 	return operator.Map(hosts, func(h Host) string { return h.Name })
 }
 
-// Nodes returns those of nodes that are among hosts.
-func Nodes(hosts []Host, nodes []fleet.NodeView) []fleet.NodeView {
-	is := map[fleet.NodeID]bool{}
-	for _, h := range hosts {
-		is[h.ID] = true
+// Nodes returns those of nodes that are among hosts, in the order of hosts.
+func Nodes(hosts []Host, nodes []fleet.NodeView) (among []fleet.NodeView) {
+	index := map[fleet.NodeID]int{}
+	for i, n := range nodes {
+		index[n.InstanceId] = i
 	}
-	return slices.DeleteFunc(slices.Clone(nodes), func(n fleet.NodeView) bool { return !is[n.InstanceId] })
+	for _, h := range hosts {
+		if i, ok := index[h.ID]; ok {
+			among = append(among, nodes[i])
+		}
+	}
+	return among
 }
 
 // LeaderOrdered returns the plan for a command whose hosts the leader puts in order,
@@ -118,7 +123,12 @@ func (p Plan) Run(ctx context.Context, api *client.Client, step func(Phase, []Ho
 					return &Stopped{phase.Name, 0, err.Error()}
 				}
 			}
-			n, err := step(phase, next)
+			if p.round > 0 {
+				next = next[:min(len(next), p.round)]
+			}
+			rest := phase
+			rest.MaxErrors -= failed
+			n, err := step(rest, next)
 			if err != nil {
 				return err
 			}

@@ -17,6 +17,7 @@ import (
 	"fleet/node/operator"
 	"fleet/node/operator/run"
 	"fleet/node/operator/targets"
+	"fleet/raftfsm/entry"
 )
 
 // Upgrade is a planned upgrade, and its result once it has run.
@@ -73,6 +74,7 @@ func PlanUpgrade(ctx context.Context, api *client.Client, b *Binaries, o Options
 	if u.Plan, err = New(ctx, api, nodes, o); err != nil {
 		return nil, err
 	}
+	u.Plan.round = entry.MaxTargetNodes // the voters go last, so their release may accept no more
 	results := func(hosts []Host) (all []UpgradedHost) {
 		for _, h := range hosts {
 			all = append(all, UpgradedHost{InstanceId: h.ID, Name: h.Name, Was: h.Version})

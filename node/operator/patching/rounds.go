@@ -1,0 +1,47 @@
+package patching
+
+import (
+	"slices"
+	"strconv"
+
+	"fleet/node/fleet"
+	"fleet/node/operator"
+	"fleet/node/operator/run"
+)
+
+// minSplit is the fewest hosts that are worth splitting. Below it, a request is too large
+// for another reason than their IDs.
+const minSplit = 200
+
+// inHalves runs a command that is too large for one request, because the baselines of
+// patch groups list their hosts. It calls send for each half of the hosts in turn. The
+// limits in o apply to all hosts together.
+func (p *Set) inHalves(nodes []fleet.NodeView, o run.Options, done func(*Host), send func([]fleet.NodeView, run.Options) error) error {
+	whole := fleet.Command{MaxConcurrency: o.Concurrency, MaxErrors: o.MaxErrors, Targets: make([]fleet.NodeID, len(nodes))}
+	concurrency, allowed := whole.Limits()
+	o.Concurrency, o.MaxErrors = strconv.Itoa(concurrency), strconv.Itoa(allowed)
+	first, second := nodes[:len(nodes)/2], nodes[len(nodes)/2:]
+	if err := send(first, o); err != nil {
+		p.Notes = append(p.Notes, "a later round of "+operator.Count(len(second), "host")+" was not started")
+		return err
+	}
+	failures := []string{fleet.Failed.Details(), fleet.ExecutionTimedOut.Details(), fleet.Interrupted.Details()} // as in fleet.Command.Failures
+	cancelled := false
+	for _, n := range first {
+		h := p.Hosts[n.InstanceId]
+		if slices.Contains(failures, h.Status) || fleet.FellSilent(h.Reason) {
+			allowed--
+		}
+		cancelled = cancelled || h.Status == fleet.Cancelled.Details()
+	}
+	if allowed >= 0 && !cancelled {
+		o.MaxErrors = strconv.Itoa(allowed)
+		return send(second, o)
+	}
+	for _, n := range second {
+		h := p.Hosts[n.InstanceId]
+		h.Status, h.Reason = fleet.Terminated.Details(), "an earlier round was cancelled or had too many failures"
+		done(h)
+	}
+	return nil
+}

@@ -1,0 +1,32 @@
+package rollout
+
+import (
+	"errors"
+	"slices"
+	"testing"
+
+	"fleet/node/fleet"
+	"fleet/node/operator/targets"
+)
+
+func TestRoundsShareMaxErrors(t *testing.T) {
+	p := Plan{Phases: []Phase{{Rest, make([]Host, 20), 2, 2}}, round: 5}
+	var got [][2]int
+	err := p.Run(t.Context(), nil, func(phase Phase, hosts []Host) (int, error) {
+		got = append(got, [2]int{len(hosts), phase.MaxErrors})
+		return 1, nil
+	})
+	want := [][2]int{{5, 2}, {5, 1}, {5, 0}}
+	if stopped, ok := errors.AsType[*Stopped](err); !ok || stopped.Failed != 3 || !slices.Equal(got, want) {
+		t.Errorf("hosts and allowed errors %v, %v; want %v, then a stop", got, err, want)
+	}
+}
+
+// Patching splits this list into rounds.
+func TestNodesKeepVotersLast(t *testing.T) {
+	p := makePlan([]Host{{ID: "a", Online: true, Voter: true, Leader: true}, {ID: "b", Online: true, Voter: true}, {ID: "c", Online: true}}, Options{})
+	got := targets.IDs(Nodes(p.LeaderOrdered().Phases[0].Hosts, []fleet.NodeView{{InstanceId: "a"}, {InstanceId: "b"}, {InstanceId: "c"}}))
+	if want := []string{"c", "b", "a"}; !slices.Equal(got, want) {
+		t.Errorf("got %v, want %v", got, want)
+	}
+}
