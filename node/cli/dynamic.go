@@ -24,6 +24,7 @@ import (
 	"fleet/node/operator/approvals"
 	"fleet/node/operator/credentials"
 	"fleet/node/operator/run"
+	"fleet/node/operator/targets"
 	"fleet/node/spec/bind"
 	"fleet/node/spec/nodeset"
 	"fleet/node/ssm"
@@ -50,10 +51,13 @@ const (
 	// completeWithin bounds an answer: a person waits for it at each key.
 	completeWithin = 300 * time.Millisecond
 
+	// completePages is the extra time for a fleet that answered, but has more than one page of hosts.
+	completePages = 2 * time.Second
+
 	// completeFresh is how old the answer may be that is given again.
 	completeFresh = 5 * time.Second
 
-	maxOffered      = 10000
+	maxOffered      = fleet.MaxHosts
 	maxCompleteFile = 2 << 20
 )
 
@@ -223,6 +227,13 @@ func askFleet(ctx context.Context, api *client.Client, kind string) (all []strin
 	case dynamicNodes, dynamicLabels:
 		var r fleet.DescribeNodesResult
 		err = api.Call(ctx, "DescribeNodes", fleet.DescribeNodesRequest{Brief: true}, &r)
+		if err == nil && r.NextToken != "" {
+			ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), completePages)
+			defer cancel()
+			var more []fleet.NodeView
+			more, err = targets.Describe(ctx, api, fleet.DescribeNodesRequest{Brief: true, NextToken: r.NextToken})
+			r.Nodes = append(r.Nodes, more...)
+		}
 		return ofNodes(kind, len(r.Nodes), func(i int) (string, fleet.NodeID, map[string]string) {
 			n := r.Nodes[i]
 			return n.Name, n.InstanceId, n.Labels
