@@ -76,6 +76,7 @@ func listCommands(ctx context.Context, c *call, store *state.Store, req *ssm.Lis
 		return nil, err
 	}
 	result := &ssm.ListCommandsResult{Commands: []ssm.Command{}}
+	listed := 0
 	for stored := range commands {
 		if _, ok := state.TargetIndex(stored, node); node != "" && !ok || !matches(stored, "") {
 			continue
@@ -94,8 +95,8 @@ func listCommands(ctx context.Context, c *call, store *state.Store, req *ssm.Lis
 		if !keep(cmd, status) {
 			continue
 		}
-		if len(result.Commands) == size {
-			result.NextToken = pageToken(result.Commands[size-1].CommandId)
+		if n := len(result.Commands); n == size || listed > maxListedTargets {
+			result.NextToken = pageToken(result.Commands[n-1].CommandId)
 			break
 		}
 		view := ssmview.Command(cmd)
@@ -106,9 +107,15 @@ func listCommands(ctx context.Context, c *call, store *state.Store, req *ssm.Lis
 			view.CancelledBy = cancelledBy(store, cmd.ID)
 		}
 		result.Commands = append(result.Commands, view)
+		for _, t := range view.Targets {
+			listed += len(t.Values)
+		}
 	}
 	return result, nil
 }
+
+// maxListedTargets ends a page of commands early, before their host IDs overflow a response.
+const maxListedTargets = 200_000
 
 // cancelledBy is who had hosts leave a command, by what they signed.
 func cancelledBy(store *state.Store, id fleet.CommandID) []string {

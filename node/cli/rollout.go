@@ -75,6 +75,9 @@ func (e *env) launch(c *cli.Context, api *client.Client, command *run.Command) e
 	}
 	var others string
 	if len(plan.Phases) == 2 {
+		if err := command.On(rollout.Nodes(plan.Phases[1].Hosts, command.Nodes)).CheckSize(); err != nil {
+			return fleet.Errorf(fleet.KindOf(err), "--canary: %w", err).WithHint("select fewer hosts, or send large files with fleet cp")
+		}
 		others = fmt.Sprintf("the other %d", len(plan.Phases[1].Hosts))
 		fmt.Fprintf(e.err, "first on %s, then on %s\n", escapeCell(foldHosts(plan.Phases[0].Hosts)), others)
 	}

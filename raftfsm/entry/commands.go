@@ -236,6 +236,10 @@ type SendCommandV1 struct {
 
 	// ServiceRoleArn is only returned to SSM clients. It needs RoleLevel.
 	ServiceRoleArn string `json:"ServiceRoleArn,omitempty"`
+
+	// PackedInstanceIds is a target InstanceIds with up to fleet.MaxHosts values (PackIDs).
+	// Parsing moves it to the front of Targets. It needs RoleLevel.
+	PackedInstanceIds []byte `json:"PackedInstanceIds,omitempty"`
 }
 
 // Level is the feature level below which voters refuse the request, whichever release
@@ -357,6 +361,10 @@ func (r *SendCommandV1) checkSession() error {
 }
 
 func (r *SendCommandV1) checkTargets() error {
+	plain := r.Targets
+	if err := r.unpackIDs(); err != nil {
+		return err
+	}
 	if len(r.InstanceIds) > 0 && len(r.Targets) > 0 {
 		return invalidf(validation, "InstanceIds and Targets are mutually exclusive")
 	}
@@ -372,7 +380,7 @@ func (r *SendCommandV1) checkTargets() error {
 	if len(r.Targets) > MaxTargets {
 		return invalidf(validation, "%d Targets exceed the limit of %d", len(r.Targets), MaxTargets)
 	}
-	for _, t := range r.Targets {
+	for _, t := range plain {
 		if err := checkTarget(t); err != nil {
 			return err
 		}

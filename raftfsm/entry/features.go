@@ -91,7 +91,7 @@ func decodeFeatures(b []byte) (Body, error) {
 	return body, nil
 }
 
-var roleLevelFields = []string{"Roles", "Service", "Owner", "Notify", "ServiceRoleArn", "IamRole", "LiteralTags"}
+var roleLevelFields = []string{"Roles", "Service", "Owner", "Notify", "ServiceRoleArn", "IamRole", "LiteralTags", "PackedInstanceIds"}
 
 // NeedsRoleLevel reports whether a PutOperatorV1, ScheduleBackupV1, CreateActivationV1 or SendCommandV1
 // has a field that voters below RoleLevel reject. They reject it even if its value is empty.

@@ -33,16 +33,17 @@ func (c *Client) BindBaselines(ctx context.Context, req *ssm.SendCommandRequest,
 	return bind.Baselines(req, stored.Definitions, nodes)
 }
 
-// bindBody applies BindBaselines to an encoded SendCommand request.
+// bindBody applies BindBaselines and EncodeCommand to an encoded SendCommand request.
 func (c *Client) bindBody(ctx context.Context, body []byte) ([]byte, error) {
 	var req ssm.SendCommandRequest
-	if patches := bytes.Contains(body, []byte(definition.PatchDocument)) && wire.StrictJSON(body, &req) == nil; !patches {
+	mayChange := len(body) > packAbove || bytes.Contains(body, []byte(definition.PatchDocument))
+	if rewrite := mayChange && wire.StrictJSON(body, &req) == nil; !rewrite {
 		return body, nil // the leader reports a malformed request
 	}
 	if err := c.BindBaselines(ctx, &req, nil); err != nil {
 		return nil, err
 	}
-	return encode(req)
+	return EncodeCommand(req)
 }
 
 // groupedTargets returns the targets of a request that are in a patch group. It

@@ -8,6 +8,7 @@ import (
 	"fleet/node/document"
 	"fleet/node/fleet"
 	"fleet/node/ssm"
+	"fleet/raftfsm/entry"
 )
 
 // ErrOldVoters is in the error chain of a SendCommand that was rejected because
@@ -26,6 +27,10 @@ func explainOldVoters(body []byte, err error) error {
 	}
 	if strings.Contains(rejected.Message, `the document has no parameter "`+document.NeedsUpgrade+`"`) {
 		return oldVoters("InvalidParameters", "this request needs a stored StringList, a secret without a leading /, or a value escaped in JSON or YAML text")
+	}
+	if strings.Contains(rejected.Message, "PackedInstanceIds") && rejected.Code != "InvalidTarget" {
+		return fleet.Errorf(fleet.Invalid, "the voters run a release in which one command can list at most %d hosts", entry.MaxTargetNodes).
+			WithHint("select fewer hosts, or upgrade the voters: fleet upgrade --help")
 	}
 	content, version, ok := document.BuiltinByDigest(req.DocumentName, req.DocumentHash)
 	d, unreadable := document.Parse(content)

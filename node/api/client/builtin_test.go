@@ -24,3 +24,10 @@ func TestOldVotersAreNamed(t *testing.T) {
 		}
 	}
 }
+
+func TestOldVotersRejectPackedIDs(t *testing.T) {
+	rejection := fleet.Errorf(fleet.Invalid, `JSON: unknown key "PackedInstanceIds"`)
+	if err := explainOldVoters([]byte("{}"), rejection); !strings.Contains(err.Error(), "at most 5000 hosts") {
+		t.Errorf("got %v, want the limit", err)
+	}
+}

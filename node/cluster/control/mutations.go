@@ -134,7 +134,7 @@ func (c *Control) sendCommand(ctx context.Context, body, proof []byte) ([]byte, 
 	if err := c.mayRunSomewhere(req, proof); err != nil {
 		return nil, err
 	}
-	if req.ServiceRoleArn != "" {
+	if c.cfg.FSM.Store().Features() < entry.RoleLevel && entry.NeedsRoleLevel(body) {
 		if err := c.requireLevel(ctx, entry.RoleLevel); err != nil {
 			return nil, err
 		}

@@ -107,7 +107,7 @@ func ownNewest(ctx context.Context, api *client.Client, of Kind) (fleet.CommandI
 	}
 }
 
-// commandsPage is how many commands are asked for at a time: each may name 5000
+// commandsPage is how many commands are asked for at a time: each may name all
 // hosts and hold a script.
 const commandsPage = 20
 

@@ -2,7 +2,6 @@ package run
 
 import (
 	"cmp"
-	"encoding/json"
 	"fmt"
 	"slices"
 
@@ -26,10 +25,11 @@ func (c *Command) Fingerprint() string {
 }
 
 // Pinned returns a bound command that lists its hosts by ID, so that a label change
-// cannot add one. If the IDs do not fit in a request, it returns the command unchanged.
+// cannot add one. If the IDs do not fit in a request that voters of every release accept,
+// it returns the command unchanged.
 func (c *Command) Pinned() *Command {
 	pinned := c.On(c.Nodes)
-	if b, err := json.Marshal(pinned.request); err != nil || len(b) > entry.MaxRequest || len(c.Nodes) > entry.MaxTargetNodes {
+	if len(c.Nodes) > entry.MaxTargetNodes || pinned.CheckSize() != nil {
 		return c
 	}
 	return pinned

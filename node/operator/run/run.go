@@ -5,7 +5,6 @@ package run
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"maps"
 	"slices"
 	"time"
@@ -139,13 +138,21 @@ func (c *Command) Bind(ctx context.Context, api *client.Client, hosts *targets.S
 		req.MaxConcurrency, req.MaxErrors = cmp.Or(req.MaxConcurrency, fleet.Unlimited), cmp.Or(req.MaxErrors, fleet.Unlimited)
 	}
 	hosts.Fill(req)
-	notes = append(notes, c.platformNotes()...)
-	if b, err := json.Marshal(req); err == nil && len(b) > entry.MaxRequest {
-		return notes, fleet.Errorf(fleet.TooLarge, "the command, its input and the IDs of its %d hosts total %s; the limit is %s",
-			len(c.Nodes), operator.Size(uint64(len(b))), operator.Size(entry.MaxRequest)).
-			WithHint("send large files with fleet cp, or select the hosts with --label")
+	return append(notes, c.platformNotes()...), c.CheckSize()
+}
+
+// CheckSize returns a fleet.TooLarge error if a bound command does not fit in a request.
+func (c *Command) CheckSize() error {
+	b, err := client.EncodeCommand(c.request)
+	if err != nil || len(b) <= entry.MaxRequest {
+		return err
 	}
-	return notes, nil
+	hint := "send large files with fleet cp, or select the hosts with --label"
+	if c.request.DocumentName == patch.Document {
+		hint = "select fewer hosts; only fleet patch scan and install, without --detach, split them into rounds"
+	}
+	return fleet.Errorf(fleet.TooLarge, "the command, its input and the IDs of its %d hosts total %s; the limit is %s",
+		len(c.Nodes), operator.Size(uint64(len(b))), operator.Size(entry.MaxRequest)).WithHint("%s", hint)
 }
 
 // On returns a copy of a bound command for some of its hosts.

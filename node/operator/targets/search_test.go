@@ -76,7 +76,7 @@ func TestSearch(t *testing.T) {
 }
 
 func manyHosts() (nodes []fleet.NodeView) {
-	for i := range 2 * maxNamed {
+	for i := range maxNamed + 4 {
 		role := []string{"web", "db", "worker", "cache"}[i%4]
 		nodes = append(nodes, fleet.NodeView{
 			InstanceId: fleet.NodeID(fmt.Sprintf("mi-%017x", rand.Uint64())), Name: fmt.Sprintf("fra-%s-%04d", role, i/4),

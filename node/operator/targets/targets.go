@@ -21,7 +21,7 @@ import (
 )
 
 // maxNamed is the most hosts that one command can list by ID.
-const maxNamed = entry.MaxTargetNodes
+const maxNamed = fleet.MaxHosts
 
 const everyNode = "*"
 

@@ -1,0 +1,27 @@
+package client
+
+import (
+	"slices"
+
+	"fleet/node/ssm"
+	"fleet/raftfsm/entry"
+)
+
+// A request that needs packing is longer than this.
+const packAbove = entry.MaxTargetNodes * len(`"mi-0123456789abcdef0",`)
+
+// EncodeCommand returns a request as Call signs it. A list of hosts is packed only if it
+// is too long for Targets, because older voters cannot read the packed form.
+func EncodeCommand(req ssm.SendCommandRequest) (_ []byte, err error) {
+	signed := struct {
+		*ssm.SendCommandRequest
+		PackedInstanceIds []byte `json:"PackedInstanceIds,omitempty"`
+	}{SendCommandRequest: &req}
+	if i := slices.IndexFunc(req.Targets, func(t ssm.Target) bool { return t.Key == "InstanceIds" && len(t.Values) > entry.MaxTargetNodes }); i >= 0 {
+		if signed.PackedInstanceIds, err = entry.PackIDs(req.Targets[i].Values); err != nil {
+			return nil, err
+		}
+		req.Targets = slices.Concat(req.Targets[:i], req.Targets[i+1:])
+	}
+	return encode(signed)
+}

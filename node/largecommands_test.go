@@ -1,0 +1,75 @@
+package node
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"fleet/node/api/client"
+	"fleet/node/feature/patch"
+	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
+	"fleet/node/operator/patching"
+	"fleet/node/operator/query"
+	"fleet/node/operator/rollout"
+	"fleet/node/operator/run"
+	"fleet/node/operator/targets"
+	"fleet/node/spec/definition"
+	"fleet/raftfsm/entry"
+)
+
+// The hosts are only rows in the state, so this ends when the leader has accepted each command.
+func TestCommandsListAFullFleet(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBubble(t, 1, 0)
+		defer b.stopAll()
+		api, store := b.client(), b.nodes["n1"].member.Load().fsm.Store()
+		b.wait(time.Minute, "the feature level is raised", func() bool { return store.Features() >= entry.RoleLevel })
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		_, err := api.Define(ctx, "Baseline", []client.Change{{
+			DefineItem: fleet.DefineItem{Name: "web"}, Content: []byte(`{"OperatingSystem":"DEBIAN","PatchGroups":["web"],"ApprovedPatches":["curl"]}`),
+		}})
+		testcheck.NoError(t, err)
+		txn, labels := store.Write(), map[string]string{definition.PatchGroup: "web"}
+		for i := txn.NodeCount(); i < fleet.MaxHosts; i++ {
+			txn.PutNode(&fleet.Node{ID: fleet.NodeID(fmt.Sprintf("mi-%017x", i)), Name: fmt.Sprint("x", i), Key: fleet.PublicKey{byte(i), byte(i >> 8)}, Labels: labels})
+		}
+		txn.Commit()
+
+		rows, err := query.Ask(ctx, api, fleet.QueryInventoryRequest{Query: "SELECT node FROM node"})
+		if err != nil || rows.More || len(rows.Rows) != fleet.MaxHosts {
+			t.Errorf("query: %d rows, %v; want one for each host", len(rows.Rows), err)
+		}
+
+		hosts, err := targets.Resolve(ctx, api, targets.Selector{Sets: []string{"*"}, Exclude: []string{"n1"}})
+		testcheck.NoError(t, err)
+		script := run.Document("AWS-RunShellScript", map[string][]string{"commands": {strings.Repeat("#", 70<<10)}}, run.Options{})
+		_, err = script.Bind(ctx, api, hosts)
+		testcheck.NoError(t, err)
+		if sent, err := script.Send(ctx, api); err != nil || sent.TargetCount != fleet.MaxHosts-1 {
+			t.Errorf("script: %d targets, %v; want all but one", sent.TargetCount, err)
+		}
+
+		_, err = run.Document(patch.Document, map[string][]string{"Operation": {patch.Scan}}, run.Options{}).Bind(ctx, api, hosts)
+		testcheck.Error(t, err, fleet.TooLarge, "the limit is")
+		set := patching.NewSet(hosts.Nodes, time.Now())
+		limits := rollout.Options{Plain: true, AtOnce: rollout.Portion{N: 10, Percent: true}} // Plain keeps offline hosts
+		plan, err := set.Plan(ctx, api, limits)
+		testcheck.NoError(t, err)
+		install, err := set.Prepare(ctx, api, patching.Options{}, patching.Installation{})
+		testcheck.NoError(t, err)
+		var got string
+		err = install.Run(ctx, api, plan, limits, rollout.Progress[patching.Host]{Sent: func(phase string, _ []rollout.Host, id string) {
+			c := store.Command(fleet.CommandID(id))
+			got = fmt.Sprintf("%d %s, %s at once", len(c.Targets), phase, c.MaxConcurrency)
+			cancel()
+		}})
+		if want := "5049 hosts (keep this client running to start 5050 more), 1009 at once"; got != want {
+			t.Errorf("first round: %q, %v; want %q", got, err, want)
+		}
+	})
+}
