@@ -23,6 +23,9 @@ import (
 
 // The hosts are only rows in the state, so this ends when the leader has accepted each command.
 func TestCommandsListAFullFleet(t *testing.T) {
+	if testing.Short() {
+		t.Skip("sends commands to 10,100 hosts")
+	}
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, 1, 0)
 		defer b.stopAll()
@@ -50,9 +53,6 @@ func TestCommandsListAFullFleet(t *testing.T) {
 		script := run.Document("AWS-RunShellScript", map[string][]string{"commands": {strings.Repeat("#", 70<<10)}}, run.Options{})
 		_, err = script.Bind(ctx, api, hosts)
 		testcheck.NoError(t, err)
-		if sent, err := script.Send(ctx, api); err != nil || sent.TargetCount != fleet.MaxHosts-1 {
-			t.Errorf("script: %d targets, %v; want all but one", sent.TargetCount, err)
-		}
 
 		_, err = run.Document(patch.Document, map[string][]string{"Operation": {patch.Scan}}, run.Options{}).Bind(ctx, api, hosts)
 		testcheck.Error(t, err, fleet.TooLarge, "the limit is")
@@ -70,6 +70,10 @@ func TestCommandsListAFullFleet(t *testing.T) {
 		}})
 		if want := "5049 hosts (keep this client running to start 5050 more), 1009 at once"; got != want {
 			t.Errorf("first round: %q, %v; want %q", got, err, want)
+		}
+		script.Parameters()["commands"] = []string{"true"} // cheaper for the leader, which tries to deliver it
+		if sent, err := script.Send(t.Context(), api); err != nil || sent.TargetCount != fleet.MaxHosts-1 {
+			t.Errorf("script: %d targets, %v; want all but one", sent.TargetCount, err)
 		}
 	})
 }

@@ -60,7 +60,7 @@ func TestSearch(t *testing.T) {
 		{text: "@old", want: "web01 web02", note: "target old names hosts that are not in the fleet: web[07-09]"},
 		{text: "@nothere", err: `saved target "nothere" not found`},
 		{text: "web[1", err: "unclosed ["},
-		{text: "web[1-999999999]", err: "more than 5008 names"},
+		{text: "web[1-999999999]", err: "more than 10108 names"},
 		{text: strings.Repeat("w ", maxSearchWords), want: "web01 web02 web03 twin twin"},
 		{text: strings.Repeat("w ", maxSearchWords+1), err: "at most 20 words"},
 	} {
