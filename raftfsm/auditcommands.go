@@ -2,11 +2,11 @@ package raftfsm
 
 import (
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/lazyregexp"
 	"fleet/node/lib/wire"
 	"fleet/node/spec/policy"
 	"fleet/raftfsm/entry"
@@ -112,7 +112,7 @@ func HidePassword(name, value string) string {
 }
 
 // referencePattern matches a value that only names a stored parameter.
-var referencePattern = regexp.MustCompile(`^\s*\{\{\s*ssm(-secure)?:[^{}]*\}\}\s*$`)
+var referencePattern = lazyregexp.New(`^\s*\{\{\s*ssm(-secure)?:[^{}]*\}\}\s*$`)
 
 // describeResults groups the rows that this entry ended by their result.
 func (s *step) describeResults(shard *state.Shard) {

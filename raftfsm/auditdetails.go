@@ -2,10 +2,10 @@ package raftfsm
 
 import (
 	"encoding/json"
-	"regexp"
 	"strconv"
 	"strings"
 
+	"fleet/node/lib/lazyregexp"
 	"fleet/raftfsm/entry"
 )
 
@@ -94,7 +94,7 @@ func fieldText(value any) string {
 func verbatim(text string) string { return text }
 func hidden(string) string        { return "(hidden)" }
 
-var originPattern = regexp.MustCompile(`^([a-zA-Z0-9+]+://)(?:[^/?#]*@)?([^/?#]*)`)
+var originPattern = lazyregexp.New(`^([a-zA-Z0-9+]+://)(?:[^/?#]*@)?([^/?#]*)`)
 
 // origin returns the scheme, host and port of a URL. Its other parts can hold a token.
 func origin(text string) string {

@@ -3,13 +3,13 @@ package api
 import (
 	"cmp"
 	"context"
-	"regexp"
 	"slices"
 	"strings"
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/lazyregexp"
 	"fleet/node/spec/policy"
 	"fleet/node/trust/authz"
 	"fleet/raftfsm"
@@ -30,7 +30,7 @@ const (
 var unlogged = []string{"ChangeQuorum", "RotateGossipKey", "RotateSecretKey"}
 
 // commandPattern matches the words of a CLI command, such as "param get".
-var commandPattern = regexp.MustCompile(`^[a-z][a-z0-9 -]{0,63}$`)
+var commandPattern = lazyregexp.New(`^[a-z][a-z0-9 -]{0,63}$`)
 
 // needsNote reports whether the success of an operation is in the trail only through a note.
 func needsNote(op authz.Operation) bool {

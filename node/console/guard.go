@@ -3,9 +3,9 @@ package console
 import (
 	"net/http"
 	"net/url"
-	"regexp"
 	"strings"
 
+	"fleet/node/lib/lazyregexp"
 	"fleet/node/operator"
 	"fleet/node/operator/logins"
 )
@@ -18,7 +18,7 @@ const contentPolicy = "default-src 'none'; script-src 'self'; style-src 'self' '
 
 // loopbackHost matches the names that no DNS server controls. Any port is allowed,
 // because a tunnel may use another one.
-var loopbackHost = regexp.MustCompile(`^(127\.0\.0\.1|localhost|\[::1\])(:[0-9]{1,5})?$`)
+var loopbackHost = lazyregexp.New(`^(127\.0\.0\.1|localhost|\[::1\])(:[0-9]{1,5})?$`)
 
 // guard rejects rebound host names and other origins, and sets the security headers.
 func guard(next http.Handler) http.Handler {

@@ -6,9 +6,10 @@ import (
 	"io/fs"
 	"net/url"
 	"path"
-	"regexp"
 	"strings"
 	"unicode"
+
+	"fleet/node/lib/lazyregexp"
 )
 
 // Repository is a download from Git.
@@ -25,10 +26,10 @@ type Repository struct {
 }
 
 var (
-	scpAddress = regexp.MustCompile(`^([\w.][\w.-]*@)?(\w[\w.-]*|\[[0-9a-fA-F:]+\]):[^:]+$`)
-	gitHubName = regexp.MustCompile(`^[\w.-]+$`)
-	commitID   = regexp.MustCompile(`^[0-9a-fA-F]{7,64}$`)
-	refPrefix  = regexp.MustCompile(`^refs/(heads|tags|remotes/origin)/`)
+	scpAddress = lazyregexp.New(`^([\w.][\w.-]*@)?(\w[\w.-]*|\[[0-9a-fA-F:]+\]):[^:]+$`)
+	gitHubName = lazyregexp.New(`^[\w.-]+$`)
+	commitID   = lazyregexp.New(`^[0-9a-fA-F]{7,64}$`)
+	refPrefix  = lazyregexp.New(`^refs/(heads|tags|remotes/origin)/`)
 )
 
 // parseRepository reads the sourceInfo of the types Git and GitHub. Its errors

@@ -9,6 +9,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/lib/datafile"
+	"fleet/node/lib/lazyregexp"
 )
 
 // takesMap reports whether an input is a map that may be written as JSON or YAML text.
@@ -191,7 +192,7 @@ func (t *template) fill(s string) string {
 	return out.String() + s[end:]
 }
 
-var jsonEscape = regexp.MustCompile(`\\.`)
+var jsonEscape = lazyregexp.New(`\\.`)
 
 // spelledNumber is a number that a float64 would print differently, such as 1.10.
 type spelledNumber struct {

@@ -12,6 +12,7 @@ import (
 	"sync"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/lazyregexp"
 )
 
 // Problem is something in a document that a person should look at.
@@ -115,7 +116,7 @@ func read(content []byte) (*Document, []Problem) {
 
 var (
 	parameterName = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[a-zA-Z0-9]{1,128}$`) })
-	actionName    = regexp.MustCompile(`^[a-zA-Z]+:[a-zA-Z0-9]+$`)
+	actionName    = lazyregexp.New(`^[a-zA-Z]+:[a-zA-Z0-9]+$`)
 )
 
 // spot is a value in a document: how to name it, and where it stands.

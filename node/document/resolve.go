@@ -10,6 +10,7 @@ import (
 	"unicode"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/lazyregexp"
 )
 
 // EnvPrefix begins the name of the environment variable of a parameter.
@@ -29,8 +30,8 @@ func cutStored(referred string) (name string, ok bool) {
 
 var (
 	reference      = regexp.MustCompile(`\{\{\s*(` + referred + `)\s*\}\}`)
-	wholeReference = regexp.MustCompile(`^\s*\{\{\s*(` + referred + `)\s*\}\}\s*$`)
-	storeReference = regexp.MustCompile(`\{\{\s*(?:ssm|ssm-secure):[^{}]*(?:\}\})?`)
+	wholeReference = lazyregexp.New(`^\s*\{\{\s*(` + referred + `)\s*\}\}\s*$`)
+	storeReference = lazyregexp.New(`\{\{\s*(?:ssm|ssm-secure):[^{}]*(?:\}\})?`)
 )
 
 // scriptInputs are the inputs that a shell interprets, by action, and that shell.
@@ -103,7 +104,7 @@ func (r *resolver) export(parameter string) {
 	r.env[variable(parameter)] = asText(r.values[parameter])
 }
 
-var noLetter = regexp.MustCompile(`[^a-zA-Z0-9]`)
+var noLetter = lazyregexp.New(`[^a-zA-Z0-9]`)
 
 // variable is the environment variable of a parameter. That of a stored one has
 // signs in its name, which no two may share.

@@ -5,9 +5,10 @@ package document
 import (
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
+
+	"fleet/node/lib/lazyregexp"
 )
 
 // ScriptPart is text that a script's author wrote or, if it has a Name, the value of a reference.
@@ -26,7 +27,7 @@ type Script struct {
 // IsHarmless reports whether a value has no character that a shell or language interprets.
 func IsHarmless(value string) bool { return !strings.ContainsFunc(value, harmful) }
 
-var hereDocument = regexp.MustCompile(`<<-?[ \t]*["'\\]?([^\s"';&|<>()]+)`)
+var hereDocument = lazyregexp.New(`<<-?[ \t]*["'\\]?([^\s"';&|<>()]+)`)
 
 // marked returns the lines of the script with a mark for each value that is not text, and those
 // values by mark.

@@ -12,6 +12,8 @@ import (
 	"strings"
 
 	"mvdan.cc/sh/v3/syntax"
+
+	"fleet/node/lib/lazyregexp"
 )
 
 // scriptData is the untrusted values of one script.
@@ -275,13 +277,13 @@ func codePlace(nodes []syntax.Node, child syntax.Node) string {
 var (
 	inputOperators = []syntax.RedirOperator{syntax.RdrIn, syntax.Hdoc, syntax.DashHdoc, syntax.WordHdoc}
 
-	assignment   = regexp.MustCompile(`^[A-Za-z_]\w*=`)
-	codeVariable = regexp.MustCompile(`^(PATH|ENV|BASH_ENV|PS4|PROMPT_COMMAND|LD_\w+)$`)
-	codeOption   = regexp.MustCompile(`^(-[a-zA-Z]*[ceErf]|--(command|eval|expression|file)|-Command)$`)
-	duration     = regexp.MustCompile(`^[0-9.]+[smhd]?$`)
+	assignment   = lazyregexp.New(`^[A-Za-z_]\w*=`)
+	codeVariable = lazyregexp.New(`^(PATH|ENV|BASH_ENV|PS4|PROMPT_COMMAND|LD_\w+)$`)
+	codeOption   = lazyregexp.New(`^(-[a-zA-Z]*[ceErf]|--(command|eval|expression|file)|-Command)$`)
+	duration     = lazyregexp.New(`^[0-9.]+[smhd]?$`)
 
 	// counter matches wc without files and grep -c with at most one, which print no names.
-	counter = regexp.MustCompile(`^(wc( -[a-z]+)*|grep -[EFiv]*c[EFivwx]*( --)? \S+( [^\s$*?[]+)?)$`)
+	counter = lazyregexp.New(`^(wc( -[a-z]+)*|grep -[EFiv]*c[EFivwx]*( --)? \S+( [^\s$*?[]+)?)$`)
 
 	readers = []string{"read", "mapfile", "readarray"}
 
@@ -437,10 +439,10 @@ var (
 		`(?:^|[;|&({=])\s*(?:powershell|pwsh|cmd|sh|bash|ssh|wsl)(?:\.exe)?\s`)
 
 	// powerShellEvaluator also matches what runs the program that a text names, such as the call operators.
-	powerShellEvaluator = regexp.MustCompile(powerShellInterpreter.String() + `|\bStart-Process\b|(?:^|[;|&({=])\s*[&.]\s*["($]`)
+	powerShellEvaluator = lazyregexp.New(powerShellInterpreter.String() + `|\bStart-Process\b|(?:^|[;|&({=])\s*[&.]\s*["($]`)
 
 	// powerShellArgument matches the start of a line up to an argument of its command.
-	powerShellArgument = regexp.MustCompile(`^\s*(\$\w+\s*=\s*)?[A-Za-z]+-[A-Za-z]+\s[^;|&(){}=]*$`)
+	powerShellArgument = lazyregexp.New(`^\s*(\$\w+\s*=\s*)?[A-Za-z]+-[A-Za-z]+\s[^;|&(){}=]*$`)
 )
 
 func usedInPowerShell(evaluator string) string {

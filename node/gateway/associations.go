@@ -7,7 +7,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -15,6 +14,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/gateway/model"
 	"fleet/node/lib/awsjson"
+	"fleet/node/lib/lazyregexp"
 	"fleet/node/operator/associations"
 	"fleet/node/operator/definitions"
 	"fleet/node/spec/association"
@@ -75,7 +75,7 @@ func associationOperations() []operation {
 	}
 }
 
-var associationWordStart = regexp.MustCompile(`([a-z0-9])([A-Z])`)
+var associationWordStart = lazyregexp.New(`([a-z0-9])([A-Z])`)
 
 // associationNameFor names an association after its document, as in run-shell-script.
 func associationNameFor(documentName string) string {

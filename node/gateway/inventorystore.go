@@ -5,7 +5,6 @@ package gateway
 import (
 	"cmp"
 	"context"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -16,6 +15,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/gateway/model"
 	"fleet/node/lib/awsjson"
+	"fleet/node/lib/lazyregexp"
 	"fleet/node/operator"
 	"fleet/node/operator/query"
 	"fleet/node/operator/run"
@@ -32,7 +32,7 @@ const (
 )
 
 // inventoryCollectorProblem matches the problem of a report that did arrive.
-var inventoryCollectorProblem = regexp.MustCompile(`^(AWS|Fleet|Custom):`)
+var inventoryCollectorProblem = lazyregexp.New(`^(AWS|Fleet|Custom):`)
 
 // changeInventory runs inventory.StoreDocument on hosts, and returns the results that are not
 // a success. The changes of the other hosts can be read when it returns.

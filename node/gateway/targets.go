@@ -2,12 +2,12 @@ package gateway
 
 import (
 	"context"
-	"regexp"
 	"slices"
 	"strings"
 
 	"fleet/node/fleet"
 	"fleet/node/lib/awsjson"
+	"fleet/node/lib/lazyregexp"
 	"fleet/node/operator"
 	"fleet/node/operator/targets"
 	"fleet/node/ssm"
@@ -21,7 +21,7 @@ const (
 
 var (
 	nodeKind   = &kind{resource: "managed-instance"}
-	instanceID = regexp.MustCompile(`^m?i-\w+$`)
+	instanceID = lazyregexp.New(`^m?i-\w+$`)
 
 	nodeResourceTypes = []string{"AWS::SSM::ManagedInstance", "AWS::EC2::Instance", "AWS::AllSupported"}
 )

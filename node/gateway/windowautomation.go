@@ -6,17 +6,17 @@ package gateway
 import (
 	"context"
 	"maps"
-	"regexp"
 	"slices"
 
 	"fleet/node/fleet"
 	"fleet/node/gateway/model"
 	"fleet/node/lib/awsjson"
+	"fleet/node/lib/lazyregexp"
 )
 
 const resourcePlaceholder = "{{RESOURCE_ID}}"
 
-var hostPlaceholder = regexp.MustCompile(`\{\{ *(RESOURCE|TARGET)_ID *\}\}`)
+var hostPlaceholder = lazyregexp.New(`\{\{ *(RESOURCE|TARGET)_ID *\}\}`)
 
 func isHostPlaceholder(text string) bool {
 	return text != "" && hostPlaceholder.FindString(text) == text

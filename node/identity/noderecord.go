@@ -5,11 +5,11 @@ import (
 	"encoding/binary"
 	"encoding/hex"
 	"net/netip"
-	"regexp"
 	"sync"
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/lazyregexp"
 )
 
 // MaxNodeRecord is the size of the largest node record, in bytes: it must fit
@@ -41,7 +41,7 @@ type NodeRecord struct {
 	Cell   string // at most 16 of a-z, 0-9 and "-"; may be empty
 }
 
-var cellPattern = regexp.MustCompile(`^[a-z0-9-]{0,16}$`)
+var cellPattern = lazyregexp.New(`^[a-z0-9-]{0,16}$`)
 
 // SignNodeRecord writes r and signs it with an issuing key.
 func SignNodeRecord(issuer PrivateKey, r NodeRecord) ([]byte, error) {

@@ -3,10 +3,11 @@ package operator
 import (
 	"cmp"
 	"fmt"
-	"regexp"
 	"strconv"
 	"strings"
 	"time"
+
+	"fleet/node/lib/lazyregexp"
 )
 
 // DayForms are the layouts in which people type a date. A numeric date starts with the
@@ -16,7 +17,7 @@ var DayForms = []string{"2006-1-2", "2006/1/2", "2.1.2006", "2 Jan 2006", "2 Jan
 var clockForms = []string{"15:04", "15:04:05", "3:04pm", "3pm"}
 
 // zoneSuffix matches a time that ends in UTC or GMT+5:30, as the console shows it.
-var zoneSuffix = regexp.MustCompile(`^(.+) (?:utc|gmt)(?:([+-](?:0?\d|1[0-4]))(?::([0-5]\d))?)?$`)
+var zoneSuffix = lazyregexp.New(`^(.+) (?:utc|gmt)(?:([+-](?:0?\d|1[0-4]))(?::([0-5]\d))?)?$`)
 
 // ParseWhen reads a past time, or how long ago it was, by default in the zone of now. A date
 // alone is the start of that day or, if end is set, its end. Errors name the flag.

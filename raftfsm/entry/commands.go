@@ -8,6 +8,7 @@ import (
 	"unicode/utf8"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/lazyregexp"
 	"fleet/node/spec/policy"
 )
 
@@ -35,7 +36,7 @@ func (*SendCommand) Kind() Kind { return KindSendCommand }
 // days.
 const MaxExecutionSeconds = 30 * 24 * 3600
 
-var documentVersionPattern = regexp.MustCompile(`^[1-9][0-9]{0,9}$`)
+var documentVersionPattern = lazyregexp.New(`^[1-9][0-9]{0,9}$`)
 
 // Check accepts the form.
 func (e *SendCommand) Check() error {
@@ -263,7 +264,7 @@ var (
 	documentNamePattern    = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[a-zA-Z0-9_.:/-]{3,128}$`) })
 	documentRequestVersion = regexp.MustCompile(`^([$]LATEST|[$]DEFAULT|[1-9][0-9]{0,9})?$`)
 	parameterNamePattern   = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[a-zA-Z0-9]{1,128}$`) })
-	runAsPattern           = regexp.MustCompile(`^([a-z_][a-z0-9_-]{0,30}[a-z0-9_$-]?)?$`)
+	runAsPattern           = lazyregexp.New(`^([a-z_][a-z0-9_-]{0,30}[a-z0-9_$-]?)?$`)
 )
 
 func (r *SendCommandV1) check() error {

@@ -13,6 +13,7 @@ import (
 	"unicode/utf8"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/lazyregexp"
 )
 
 // Define changes definitions of one type: text that operators sign, under names
@@ -44,7 +45,7 @@ const (
 // Operation is what the proof must name.
 func (e *Define) Operation() string { return DefineOperation + e.Type }
 
-var definitionTypePattern = regexp.MustCompile(`^[A-Z][a-zA-Z0-9]{1,31}$`)
+var definitionTypePattern = lazyregexp.New(`^[A-Z][a-zA-Z0-9]{1,31}$`)
 
 // Check accepts the form.
 func (e *Define) Check() error {

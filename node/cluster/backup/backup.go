@@ -26,7 +26,6 @@ import (
 	"fmt"
 	"hash"
 	"io"
-	"regexp"
 	"slices"
 	"sync"
 
@@ -34,6 +33,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/lazyregexp"
 	"fleet/raftfsm"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
@@ -68,7 +68,7 @@ const (
 // StatePart is the name of the part that every backup has, the first.
 const StatePart = "state"
 
-var partName = regexp.MustCompile(`^[a-z][a-z0-9./-]*$`)
+var partName = lazyregexp.New(`^[a-z][a-z0-9./-]*$`)
 
 // Writer writes a backup.
 type Writer struct {

@@ -3,14 +3,15 @@ package assignments
 // The tasks of a playbook, read from Ansible's output.
 
 import (
-	"regexp"
 	"slices"
+
+	"fleet/node/lib/lazyregexp"
 )
 
 var (
-	ansibleTask   = regexp.MustCompile(`^(?:TASK|RUNNING HANDLER) \[(.*?)(?:\][ *]*)?\s*$`) // a long line is cut
-	ansibleResult = regexp.MustCompile(`^(changed|fatal|failed): \[localhost[\] ]`)
-	ansibleRecap  = regexp.MustCompile(`^\S+ +: ok=\d+ +changed=(\d+) (.*failed=[1-9])?`) // a host's line below "PLAY RECAP"
+	ansibleTask   = lazyregexp.New(`^(?:TASK|RUNNING HANDLER) \[(.*?)(?:\][ *]*)?\s*$`) // a long line is cut
+	ansibleResult = lazyregexp.New(`^(changed|fatal|failed): \[localhost[\] ]`)
+	ansibleRecap  = lazyregexp.New(`^\S+ +: ok=\d+ +changed=(\d+) (.*failed=[1-9])?`) // a host's line below "PLAY RECAP"
 )
 
 const maxTasks = 1000 // changed tasks that a play keeps

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"maps"
 	"reflect"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -14,6 +13,7 @@ import (
 
 	"fleet/node/feature/inventory"
 	"fleet/node/fleet"
+	"fleet/node/lib/lazyregexp"
 	"fleet/node/lib/pkgversion"
 )
 
@@ -72,7 +72,7 @@ type packageOrder struct {
 	assume    func(epoch string) string
 }
 
-var epochPrefix = regexp.MustCompile(`^0*[1-9][0-9]*:`)
+var epochPrefix = lazyregexp.New(`^0*[1-9][0-9]*:`)
 
 func (o *packageOrder) compare(a, b string) int {
 	if a == b {

@@ -6,7 +6,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -16,6 +15,7 @@ import (
 
 	"fleet/node/feature/inventory"
 	"fleet/node/fleet"
+	"fleet/node/lib/lazyregexp"
 	"fleet/raftfsm/state"
 )
 
@@ -191,7 +191,7 @@ func (x *index) remember(t inventory.Type) *table {
 	return n
 }
 
-var notInTable = regexp.MustCompile(`[^a-z0-9]+`)
+var notInTable = lazyregexp.New(`[^a-z0-9]+`)
 
 // customTable is "custom_rack_unit" for "Custom:Rack-Unit".
 func customTable(typ string) string { return notInTable.ReplaceAllString(strings.ToLower(typ), "_") }

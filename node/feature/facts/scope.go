@@ -6,13 +6,13 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"regexp"
 	"strings"
 
 	"github.com/ncruces/go-sqlite3"
 
 	"fleet/node/feature/inventory"
 	"fleet/node/fleet"
+	"fleet/node/lib/lazyregexp"
 )
 
 // A scoped query is confined in two ways.
@@ -208,7 +208,7 @@ func (a *answering) describeViews(tables []*table) error {
 
 // systemTables matches the tables that describe a database and exist even in an empty one.
 // No quoting can split a name, so it is enough to search the text.
-var systemTables = regexp.MustCompile(`(?i)sqlite_(temp_)?(master|schema)|pragma_`)
+var systemTables = lazyregexp.New(`(?i)sqlite_(temp_)?(master|schema)|pragma_`)
 
 // checkNames returns an error unless sql is a SELECT that names only the documented views.
 // The error does not depend on what else the index contains.

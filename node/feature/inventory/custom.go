@@ -7,12 +7,12 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
 
 	"fleet/node/lib/datafile"
+	"fleet/node/lib/lazyregexp"
 )
 
 const (
@@ -21,7 +21,7 @@ const (
 	maxTypeName  = 100
 )
 
-var customName = regexp.MustCompile(`^Custom:[A-Za-z0-9][A-Za-z0-9_.-]*$`)
+var customName = lazyregexp.New(`^Custom:[A-Za-z0-9][A-Za-z0-9_.-]*$`)
 
 // found is what one collector found.
 type found struct {

@@ -4,8 +4,9 @@ import (
 	"fmt"
 	"io/fs"
 	"path"
-	"regexp"
 	"strings"
+
+	"fleet/node/lib/lazyregexp"
 )
 
 // timers lists what cron and systemd start by themselves.
@@ -172,7 +173,7 @@ func parseTimer(name string, lines []string) Timer {
 
 // secrets are what people write into command lines and should not: --password X,
 // TOKEN=X, https://name:X@host.
-var secrets = regexp.MustCompile(`(?i)([\w-]*(?:password|passwd|passphrase|secret|token|api_?-?key|credential)[\w-]*["']?[=:]\s*|--?[\w-]*(?:password|passwd|passphrase|secret|token|api_?-?key|credential)[\w-]*\s+)(?:"[^"]*"|'[^']*'|[^\s"']+)|(://[^\s/:@]*:)[^\s/@]+(@)`)
+var secrets = lazyregexp.New(`(?i)([\w-]*(?:password|passwd|passphrase|secret|token|api_?-?key|credential)[\w-]*["']?[=:]\s*|--?[\w-]*(?:password|passwd|passphrase|secret|token|api_?-?key|credential)[\w-]*\s+)(?:"[^"]*"|'[^']*'|[^\s"']+)|(://[^\s/:@]*:)[^\s/@]+(@)`)
 
 // hideSecrets takes out what looks like one: everybody who may ask reads it.
 func hideSecrets(s string) string {

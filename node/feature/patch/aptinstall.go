@@ -6,10 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"regexp"
 	"slices"
 	"strings"
 
+	"fleet/node/lib/lazyregexp"
 	"fleet/node/lib/pkgversion"
 )
 
@@ -83,7 +83,7 @@ func (a *apt) simulate(ctx context.Context, req request, options ...string) ([]S
 }
 
 // aptStep matches "Inst name:arch [old] (new sources [arch])" and "Remv name:arch [old]".
-var aptStep = regexp.MustCompile(`^(?:Inst|Remv|Purg) ([^ :]+)(?::(\S+))?(?: \[(\S+)\])?(?: \((\S+) .*?\[(\S+)\]\))?`)
+var aptStep = lazyregexp.New(`^(?:Inst|Remv|Purg) ([^ :]+)(?::(\S+))?(?: \[(\S+)\])?(?: \((\S+) .*?\[(\S+)\]\))?`)
 
 // parseSimulation reads the output of "apt-get -s".
 func parseSimulation(out, native string, packages []pkg) (steps []Step, err error) {

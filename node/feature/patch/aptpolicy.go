@@ -2,10 +2,11 @@ package patch
 
 import (
 	"cmp"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
+
+	"fleet/node/lib/lazyregexp"
 )
 
 // policy is what "apt-cache policy" prints for one package.
@@ -23,8 +24,8 @@ type policyVersion struct {
 }
 
 var (
-	policyVersionLine = regexp.MustCompile(`^ (?:\*\*\*|   ) (\S+) (-?\d{1,9})(?: |$)`)
-	policyListLine    = regexp.MustCompile(`^ {6,}(-?\d{1,9}) (.+)`)
+	policyVersionLine = lazyregexp.New(`^ (?:\*\*\*|   ) (\S+) (-?\d{1,9})(?: |$)`)
+	policyListLine    = lazyregexp.New(`^ {6,}(-?\d{1,9}) (.+)`)
 )
 
 func parsePolicy(out string) (all []policy) {

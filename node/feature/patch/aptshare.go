@@ -11,7 +11,6 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -19,6 +18,7 @@ import (
 
 	"fleet/node/feature/pkgshare"
 	"fleet/node/fleet"
+	"fleet/node/lib/lazyregexp"
 )
 
 // aptSharer has apt verify a peer's files as local copies of the host's sources. The lists
@@ -117,8 +117,8 @@ func (s *aptSharer) Download(ctx context.Context, pkg, dir string) error {
 }
 
 var (
-	aptScheme   = regexp.MustCompile(`(?m)([\s\]"]|^(?i:URIs):)(?:[a-z]+\+)?(?:[a-z0-9]+:/{2,}|(?:file|copy):/)(?:[^\s/]*@)?`)
-	aptInsecure = regexp.MustCompile(`(?i)\b(?:trusted|allow-insecure|allow-weak|allow-downgrade-to-insecure|by-hash)\s*[=:]`)
+	aptScheme   = lazyregexp.New(`(?m)([\s\]"]|^(?i:URIs):)(?:[a-z]+\+)?(?:[a-z0-9]+:/{2,}|(?:file|copy):/)(?:[^\s/]*@)?`)
+	aptInsecure = lazyregexp.New(`(?i)\b(?:trusted|allow-insecure|allow-weak|allow-downgrade-to-insecure|by-hash)\s*[=:]`)
 )
 
 // localSources points the entries of a sources file into a directory, and disables the

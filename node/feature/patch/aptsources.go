@@ -5,10 +5,11 @@ import (
 	"context"
 	"fmt"
 	"net/mail"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
+
+	"fleet/node/lib/lazyregexp"
 )
 
 // aptList is one downloaded package list.
@@ -81,7 +82,7 @@ func (l *aptList) checkAge(f *found, expires, hasFixes bool) {
 	}
 }
 
-var ownExpiry = regexp.MustCompile(`(?im)^[^#\n]*(check-valid-until[=:] *(no|false)|valid-until-min)`)
+var ownExpiry = lazyregexp.New(`(?im)^[^#\n]*(check-valid-until[=:] *(no|false)|valid-until-min)`)
 
 // snapshot reports whether the list's entry overrides the expiry of its Release.
 func (l *aptList) snapshot() bool {

@@ -8,12 +8,13 @@ import (
 	"strconv"
 	"strings"
 
+	"fleet/node/lib/lazyregexp"
 	"fleet/node/lib/pkgversion"
 )
 
 // This file parses the output of dnf 4, dnf5 and yum 3.
 
-var rpmVersion = regexp.MustCompile(`^([0-9]+:)?[^-:\s]+-[^-:\s]+$`)
+var rpmVersion = lazyregexp.New(`^([0-9]+:)?[^-:\s]+-[^-:\s]+$`)
 
 // parseRepolist returns the repository IDs. yum decorates them: "!base/7/x86_64".
 func parseRepolist(out string) (ids []string, err error) {
@@ -48,7 +49,7 @@ func parseRepoquery(out string) (all []build, err error) {
 	return all, nil
 }
 
-var listingText = regexp.MustCompile(`^((Available|Obsoleting) [Pp]ackages|Upgrades|Security: .*|)\s*$`)
+var listingText = lazyregexp.New(`^((Available|Obsoleting) [Pp]ackages|Upgrades|Security: .*|)\s*$`)
 
 // parseListing reads rows of "name.arch version repository", which may be wrapped. An
 // indented row is an installed package that the row above obsoletes.
@@ -83,8 +84,8 @@ func parseListing(out string) (all []build, err error) {
 
 var (
 	tableHeader  = regexp.MustCompile(`(?m)^ ?Package\s+Arch(itecture)?\s+Version\s+Repo(sitory)?\s+Size *\n(=+\n)?`)
-	emptyTable   = regexp.MustCompile(`(?m)^(Nothing to do\.|No packages marked for update)$`)
-	summaryLine  = regexp.MustCompile(`(?m)^ ?([A-Z][a-z]+):? +(?:([0-9]+) [Pp]ackages? *)?(?:\([+ ] *([0-9]+) Dependent packages?\))?$`)
+	emptyTable   = lazyregexp.New(`(?m)^(Nothing to do\.|No packages marked for update)$`)
+	summaryLine  = lazyregexp.New(`(?m)^ ?([A-Z][a-z]+):? +(?:([0-9]+) [Pp]ackages? *)?(?:\([+ ] *([0-9]+) Dependent packages?\))?$`)
 	tableActions = map[string]string{
 		"Install": Add, "Installing": Add, "Upgrade": Upgrade, "Upgrading": Upgrade, "Updating": Upgrade,
 		"Remove": Remove, "Removing": Remove, "Downgrade": Downgrade, "Downgrading": Downgrade,

@@ -7,12 +7,12 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
 
 	"fleet/node/feature/pkgshare"
+	"fleet/node/lib/lazyregexp"
 )
 
 // dnfSharer points the host's repositories at local copies of a peer's files. Metadata is
@@ -50,7 +50,7 @@ func (s *dnfSharer) view() manager {
 	return s.manager
 }
 
-var urlUser = regexp.MustCompile(`://[^\s/]*@`)
+var urlUser = lazyregexp.New(`://[^\s/]*@`)
 
 // names identifies the enabled repositories across hosts. The same ID and URL template mean
 // another repository on another platform.

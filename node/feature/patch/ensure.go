@@ -10,10 +10,10 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"regexp"
 	"slices"
 	"strings"
 
+	"fleet/node/lib/lazyregexp"
 	"fleet/node/lib/pkgversion"
 )
 
@@ -45,7 +45,7 @@ type Named struct{ Name, Version string }
 func (n Named) String() string { return strings.TrimSuffix(n.Name+"="+n.Version, "=") }
 
 // namedPackage admits no option, path, group or wildcard.
-var namedPackage = regexp.MustCompile(`^([A-Za-z0-9_][A-Za-z0-9_.+-]{0,199}(?::[a-z0-9-]{1,20})?)(?:=([0-9][A-Za-z0-9_.+~^:-]{0,99}))?$`)
+var namedPackage = lazyregexp.New(`^([A-Za-z0-9_][A-Za-z0-9_.+-]{0,199}(?::[a-z0-9-]{1,20})?)(?:=([0-9][A-Za-z0-9_.+~^:-]{0,99}))?$`)
 
 // ParseNames reads texts that list NAME or NAME=VERSION, separated by commas or spaces.
 func ParseNames(state string, texts []string) (all []Named, err error) {
@@ -145,7 +145,7 @@ func (e *ensurer) query(ctx context.Context) ([]pkg, error) {
 	return packages, err
 }
 
-var rpmNotInstalled = regexp.MustCompile(`(?m)^package \S+ is not installed\n`)
+var rpmNotInstalled = lazyregexp.New(`(?m)^package \S+ is not installed\n`)
 
 // names reports whether n names a package, in any version.
 func (e *ensurer) names(n Named, t target) bool {

@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"fleet/node/lib/lazyregexp"
 	"fleet/node/lib/pkgversion"
 )
 
@@ -64,8 +65,8 @@ func rebootReasons(root string, f *found) (why, restart []string) {
 }
 
 var (
-	bootPackage = regexp.MustCompile(`^linux-image|^kernel($|-)|^kernel[0-9]|-kernel($|-)|microcode|ucode|firmware`)
-	toolPackage = regexp.MustCompile(`-(headers|devel|tools|doc|macros|server)($|-)`)
+	bootPackage = lazyregexp.New(`^linux-image|^kernel($|-)|^kernel[0-9]|-kernel($|-)|microcode|ucode|firmware`)
+	toolPackage = lazyregexp.New(`-(headers|devel|tools|doc|macros|server)($|-)`)
 )
 
 // expectReboot predicts what rebootReasons will find after some steps.
@@ -140,7 +141,7 @@ type code struct {
 }
 
 var (
-	mappedCode   = regexp.MustCompile(`^/(usr|lib[^/]*|s?bin|opt)/`)
+	mappedCode   = lazyregexp.New(`^/(usr|lib[^/]*|s?bin|opt)/`)
 	serviceGroup = regexp.MustCompile(`/system\.slice/(?:[^/\n]+/)*?([^/\n]+\.service)`)
 )
 

@@ -9,10 +9,10 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"regexp"
 	"slices"
 	"strings"
 
+	"fleet/node/lib/lazyregexp"
 	"fleet/node/spec/definition"
 )
 
@@ -22,7 +22,7 @@ const (
 )
 
 // packageLine admits nothing that a package manager would read as an option, a glob or a path.
-var packageLine = regexp.MustCompile(`^(\w[\w+.-]{0,199})\.([\w-]{1,32}) (\w[\w+.:~^-]{0,199})$`)
+var packageLine = lazyregexp.New(`^(\w[\w+.-]{0,199})\.([\w-]{1,32}) (\w[\w+.:~^-]{0,199})$`)
 
 // parseTarget is the inverse of target.line, for untrusted input.
 func parseTarget(line string) (target, error) {

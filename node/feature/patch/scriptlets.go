@@ -4,11 +4,11 @@ import (
 	"context"
 	"errors"
 	"maps"
-	"regexp"
 	"slices"
 	"sync"
 	"time"
 
+	"fleet/node/lib/lazyregexp"
 	"fleet/node/spec/definition"
 )
 
@@ -59,7 +59,7 @@ func (w *worker) interrupted(ctx context.Context) {
 
 // failedScriptlet matches rpm's warning about a shell or Lua script. The groups are
 // the package before and after its epoch.
-var failedScriptlet = regexp.MustCompile(`%post(?:trans)?\((\S+-)(?:\d+:)?([^\s-]+-[^\s-]+)\)(?: scriptlet failed|"\]:\d+:)`)
+var failedScriptlet = lazyregexp.New(`%post(?:trans)?\((\S+-)(?:\d+:)?([^\s-]+-[^\s-]+)\)(?: scriptlet failed|"\]:\d+:)`)
 
 // transact runs a request and watches its output for failed scripts. Once it has started,
 // nothing stops it: a killed package manager can leave a host that does not boot.

@@ -16,10 +16,10 @@ import (
 	"io"
 	"os"
 	"path/filepath"
-	"regexp"
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/lazyregexp"
 )
 
 // Source is the package manager of a peer. Calls do not overlap.
@@ -138,7 +138,7 @@ func (s *Server) indexFor(ctx context.Context, command fleet.CommandID, pkg stri
 }
 
 // urlSecrets matches a URL. Its user, path and query can all contain credentials.
-var urlSecrets = regexp.MustCompile(`(://)(?:\S*@)?([^\s/?]*)\S*`)
+var urlSecrets = lazyregexp.New(`(://)(?:\S*@)?([^\s/?]*)\S*`)
 
 // exclusive runs f in its turn, and returns an error that another host may see.
 func (s *Server) exclusive(ctx context.Context, f func() error) error {

@@ -6,12 +6,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"regexp"
 	"runtime"
 	"slices"
 	"strings"
 	"time"
 
+	"fleet/node/lib/lazyregexp"
 	"fleet/node/lib/sleep"
 	"fleet/node/system/process"
 )
@@ -102,7 +102,7 @@ type rejection struct {
 	account string // as in the keytab; "" if there is none
 }
 
-var accountError = regexp.MustCompile(`machine account: ([^: ]+): (.*)`)
+var accountError = lazyregexp.New(`machine account: ([^: ]+): (.*)`)
 
 // testAccount logs in with the host's keytab. Any failure other than a known rejection is an
 // error, because it says nothing about the account.

@@ -8,11 +8,11 @@ import (
 	"fmt"
 	"net/netip"
 	"os"
-	"regexp"
 	"strings"
 	"unicode"
 
 	"fleet/node/document"
+	"fleet/node/lib/lazyregexp"
 )
 
 // domainInputs are SSM's inputs, then fleet's.
@@ -36,8 +36,8 @@ type domain struct {
 }
 
 var (
-	dnsName     = regexp.MustCompile(`^[a-z0-9][a-z0-9_-]*(\.[a-z0-9][a-z0-9_-]*)*$`)
-	netBIOSName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9_-]*$`)
+	dnsName     = lazyregexp.New(`^[a-z0-9][a-z0-9_-]*(\.[a-z0-9][a-z0-9_-]*)*$`)
+	netBIOSName = lazyregexp.New(`^[A-Za-z0-9][A-Za-z0-9_-]*$`)
 )
 
 const maxAccountName = 15

@@ -10,11 +10,11 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/lazyregexp"
 )
 
 const (
@@ -54,7 +54,7 @@ func richRule(r portRule) string {
 	return fmt.Sprintf(`rule priority="%d"%s port port="%s" protocol="%s" %s`, priority, source, r.ports("-"), r.protocol, r.verdict())
 }
 
-var richRulePattern = regexp.MustCompile(`^rule priority="\S+"(?: family="\S+" source address="(\S+)")? port port="(\S+)" protocol="(\S+)" (accept|drop)$`)
+var richRulePattern = lazyregexp.New(`^rule priority="\S+"(?: family="\S+" source address="(\S+)")? port port="(\S+)" protocol="(\S+)" (accept|drop)$`)
 
 type zone struct {
 	name          string

@@ -11,7 +11,6 @@ import (
 	netmail "net/mail"
 	"net/textproto"
 	"os"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -19,6 +18,7 @@ import (
 	"github.com/wneessen/go-mail/smtp"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/lazyregexp"
 )
 
 const maxMailText = 32 << 10
@@ -201,7 +201,7 @@ func (m *mail) compose(msg *Message, refused []string) ([]byte, error) {
 	return b.Bytes(), err
 }
 
-var validHostName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9.-]{0,252}$`)
+var validHostName = lazyregexp.New(`^[A-Za-z0-9][A-Za-z0-9.-]{0,252}$`)
 
 // ownName returns this host's name, if protocols can carry it.
 func ownName(otherwise string) string {

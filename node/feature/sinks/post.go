@@ -8,10 +8,11 @@ import (
 	"io"
 	"net/http"
 	"net/url"
-	"regexp"
 	"strconv"
 	"strings"
 	"time"
+
+	"fleet/node/lib/lazyregexp"
 )
 
 // endpoint is a URL that takes JSON. Its path and query are secret.
@@ -33,10 +34,10 @@ func (e *endpoint) Close() { e.client.CloseIdleConnections() }
 
 var (
 	// quoted matches what net/http quotes of a malformed answer, which can be an echo of the request.
-	quoted = regexp.MustCompile(`(?s):? *".*`)
+	quoted = lazyregexp.New(`(?s):? *".*`)
 
 	// errorCode matches the only kind of body that errors quote: one such as "channel_not_found".
-	errorCode = regexp.MustCompile(`^[a-z]{1,16}(_[a-z]{1,16}){1,5}$`)
+	errorCode = lazyregexp.New(`^[a-z]{1,16}(_[a-z]{1,16}){1,5}$`)
 )
 
 // post sends a body. rejects decides which answers are final.

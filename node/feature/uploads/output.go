@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"path"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -15,6 +14,7 @@ import (
 	"fleet/node/document"
 	"fleet/node/feature/sinks"
 	"fleet/node/fleet"
+	"fleet/node/lib/lazyregexp"
 	"fleet/node/lib/wire"
 	"fleet/node/system/outbound"
 )
@@ -174,7 +174,7 @@ func stepFolders(documentName string, steps []runcmd.StepDetail) []string {
 	return folders
 }
 
-var unsafeInKey = regexp.MustCompile(`[^\pL\pN ._-]|^\.*$`)
+var unsafeInKey = lazyregexp.New(`[^\pL\pN ._-]|^\.*$`)
 
 // keySegment drops colons, as SSM does, and replaces what could leave the folder.
 func keySegment(name string) string {

@@ -4,11 +4,12 @@ import (
 	"bytes"
 	"errors"
 	"io"
-	"regexp"
 	"strings"
 
 	"github.com/goccy/go-yaml/scanner"
 	"github.com/goccy/go-yaml/token"
+
+	"fleet/node/lib/lazyregexp"
 )
 
 // The library's scanner returns all tokens of its input at once, at about 200 bytes each.
@@ -22,7 +23,7 @@ const (
 	sentinel = "fleet0end0of0window"
 )
 
-var entryStart = regexp.MustCompile(`^ *(?:-[ \n]|(?:"[^"\\\t\n]*"|'[^'\t\n]*'|[^\s"'#&*!|>%@?:,<\[\]{}-][^#\t\n]*?):[ \n])`)
+var entryStart = lazyregexp.New(`^ *(?:-[ \n]|(?:"[^"\\\t\n]*"|'[^'\t\n]*'|[^\s"'#&*!|>%@?:,<\[\]{}-][^#\t\n]*?):[ \n])`)
 
 // scan passes the tokens of text to emit, without comments.
 func scan(text []byte, emit func(*token.Token) error) error {

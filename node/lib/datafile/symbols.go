@@ -2,10 +2,11 @@ package datafile
 
 import (
 	"cmp"
-	"regexp"
 	"strings"
 
 	"github.com/goccy/go-yaml/token"
+
+	"fleet/node/lib/lazyregexp"
 )
 
 // symbol is a scalar, an alias, an anchor or a punctuation mark of YAML.
@@ -51,7 +52,7 @@ var (
 	}
 
 	// failedEntry matches plain text that would be an entry, but for a no-break space.
-	failedEntry = regexp.MustCompile(`^(?:[^\s"'#]+:|-|)\x{A0}`)
+	failedEntry = lazyregexp.New(`^(?:[^\s"'#]+:|-|)\x{A0}`)
 )
 
 // symbolizer turns the scanner's tokens into symbols.
@@ -116,7 +117,7 @@ func (z *symbolizer) add(t *token.Token) error {
 	return nil
 }
 
-var lineBreaks = regexp.MustCompile(`[ \t]*\n[ \t\n]*`)
+var lineBreaks = lazyregexp.New(`[ \t]*\n[ \t\n]*`)
 
 // unquoteSingle returns the value of a single-quoted scalar. The scanner drops the spaces
 // after an escaped quote at the start of a line, so folded text is read again here.

@@ -2,12 +2,13 @@ package datafile
 
 import (
 	"math"
-	"regexp"
 	"strconv"
 	"strings"
 	"unicode"
 
 	"github.com/goccy/go-yaml/token"
+
+	"fleet/node/lib/lazyregexp"
 )
 
 // ToYAML converts JSON that the program produced to YAML. Readers of YAML 1.1 and 1.2
@@ -89,7 +90,7 @@ func fitsBlock(s string) bool {
 }
 
 // ambiguous matches plain text that some reader takes for syntax, a number or a time.
-var ambiguous = regexp.MustCompile(`(?i)^(?:\? |---|\.\.\.|\d{4}-\d\d?-\d\d?(?:$|[t ]+\d))|<<|` +
+var ambiguous = lazyregexp.New(`(?i)^(?:\? |---|\.\.\.|\d{4}-\d\d?-\d\d?(?:$|[t ]+\d))|<<|` +
 	`^(?:[?=]|[-+]?(?:0[xob][\da-f_]+|\.inf|\.nan|(?:\d[\d_]*(?::[0-5]?\d)*(?:\.[\d_]*)?|\.[\d_]+)(?:e[-+]?\d+)?))$`)
 
 func oneLine(s string) string {

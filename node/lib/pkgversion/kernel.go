@@ -1,18 +1,19 @@
 package pkgversion
 
 import (
-	"regexp"
 	"strings"
+
+	"fleet/node/lib/lazyregexp"
 )
 
 var (
 	// Red Hat style: VERSION-RELEASE.ARCH[+VARIANT]. Some variants are named
 	// inside the release instead.
-	archSuffix     = regexp.MustCompile(`^(.*)\.((?:x86_64|aarch64|i[3-6]86|ppc64|s390x|armv7|riscv64|loongarch64).*)$`)
-	releaseVariant = regexp.MustCompile(`[.0-9](uek|rt|elrepo|plus)`)
+	archSuffix     = lazyregexp.New(`^(.*)\.((?:x86_64|aarch64|i[3-6]86|ppc64|s390x|armv7|riscv64|loongarch64).*)$`)
+	releaseVariant = lazyregexp.New(`[.0-9](uek|rt|elrepo|plus)`)
 	// Debian and SUSE style: VERSION[-ABI]-FLAVOUR. A few flavours start with a digit.
-	versionField   = regexp.MustCompile(`^(?:rc|arch)?[0-9]|^lp[0-9]`)
-	numericFlavour = regexp.MustCompile(`^(?:[4-6]86(?:-pae)?$|[0-9]+k)`)
+	versionField   = lazyregexp.New(`^(?:rc|arch)?[0-9]|^lp[0-9]`)
+	numericFlavour = lazyregexp.New(`^(?:[4-6]86(?:-pae)?$|[0-9]+k)`)
 )
 
 // Kernel splits a release, as "uname -r" prints it, into a flavour and a version.

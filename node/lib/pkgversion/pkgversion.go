@@ -8,13 +8,14 @@ package pkgversion
 
 import (
 	"cmp"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 
 	deb "github.com/knqyf263/go-deb-version"
 	rpm "github.com/knqyf263/go-rpm-version"
+
+	"fleet/node/lib/lazyregexp"
 )
 
 // Deb compares two [epoch:]version[-revision] strings as dpkg does and returns
@@ -80,9 +81,9 @@ func rpmPart(a, b string) int {
 }
 
 var (
-	number     = regexp.MustCompile(`[1-9][0-9]*`)
-	longNumber = regexp.MustCompile(`[0-9]{10}`) // may overflow a 32-bit int
-	debInvalid = regexp.MustCompile(`[^0-9A-Za-z.+~:-]`)
+	number     = lazyregexp.New(`[1-9][0-9]*`)
+	longNumber = lazyregexp.New(`[0-9]{10}`) // may overflow a 32-bit int
+	debInvalid = lazyregexp.New(`[^0-9A-Za-z.+~:-]`)
 )
 
 func debPart(a, b string) int {

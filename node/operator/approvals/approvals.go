@@ -8,12 +8,12 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
+	"fleet/node/lib/lazyregexp"
 	"fleet/node/lib/wire"
 	"fleet/node/operator"
 	"fleet/node/operator/windows"
@@ -56,7 +56,7 @@ type Request struct {
 	Digest  string         `json:"Digest,omitempty"`
 }
 
-var idPrefix = regexp.MustCompile(`^[0-9a-f]{8}(-[0-9a-f-]*)?$`)
+var idPrefix = lazyregexp.New(`^[0-9a-f]{8}(-[0-9a-f-]*)?$`)
 
 // Get returns the request of the execution whose ID is id, or starts with it.
 func Get(ctx context.Context, api *client.Client, id string) (*Request, error) {

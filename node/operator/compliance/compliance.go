@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"context"
 	"maps"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -14,6 +13,7 @@ import (
 	"fleet/node/feature/events"
 	"fleet/node/feature/patch"
 	"fleet/node/fleet"
+	"fleet/node/lib/lazyregexp"
 	"fleet/node/operator"
 	"fleet/node/operator/patching"
 	"fleet/node/operator/query"
@@ -165,7 +165,7 @@ func runRule(ctx context.Context, api *client.Client, at string, req fleet.Query
 	return f, nil
 }
 
-var readsPatchScans = regexp.MustCompile(`(?i)(\bfrom|\bjoin|,)\W+patch(_summary)?\b`)
+var readsPatchScans = lazyregexp.New(`(?i)(\bfrom|\bjoin|,)\W+patch(_summary)?\b`)
 
 // runRuleOnOldVoter runs a rule on a voter that rejects ListNodes. Such a voter does not
 // check patch scans, so it cannot show that a host passes a rule about them.

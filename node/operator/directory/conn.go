@@ -10,7 +10,6 @@ import (
 	"net"
 	"net/url"
 	"os"
-	"regexp"
 	"strings"
 	"sync/atomic"
 	"syscall"
@@ -20,6 +19,7 @@ import (
 	"github.com/go-ldap/ldap/v3"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/lazyregexp"
 	"fleet/node/system/outbound"
 )
 
@@ -186,7 +186,7 @@ func (c *conn) isOwnDomain(domain string) (bool, error) {
 
 // Active Directory gives the reason for a failed bind as a Windows error code.
 var (
-	bindCode    = regexp.MustCompile(`, data ([0-9a-f]+),`)
+	bindCode    = lazyregexp.New(`, data ([0-9a-f]+),`)
 	bindReasons = map[string]string{
 		"525": "the account does not exist",
 		"530": "the account cannot log in at this time of day",

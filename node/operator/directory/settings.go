@@ -2,12 +2,12 @@ package directory
 
 import (
 	"cmp"
-	"regexp"
 	"strings"
 
 	"github.com/go-ldap/ldap/v3"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/lazyregexp"
 	"fleet/node/spec/window"
 )
 
@@ -34,7 +34,7 @@ var (
 )
 
 // placeholder matches the ways in which other products put the user's name in a filter.
-var placeholder = regexp.MustCompile(`%s|%u|\{\{|\{0\}|\{username\}`)
+var placeholder = lazyregexp.New(`%s|%u|\{\{|\{0\}|\{username\}`)
 
 // settings is a validated provider with its defaults.
 type settings struct {

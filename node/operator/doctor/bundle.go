@@ -23,6 +23,7 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
+	"fleet/node/lib/lazyregexp"
 	"fleet/node/operator"
 	"fleet/node/system/config"
 	"fleet/node/system/service"
@@ -248,10 +249,10 @@ type redactor struct{ words []string }
 const Redacted = "[redacted]"
 
 // secretWord matches the words of a secret file; shorter ones belong to its format.
-var secretWord = regexp.MustCompile(`[A-Za-z0-9+/_=-]{16,}`)
+var secretWord = lazyregexp.New(`[A-Za-z0-9+/_=-]{16,}`)
 
 // publicWords stand beside the keys in files that hold secrets.
-var publicWords = regexp.MustCompile(`^(mi-[0-9a-f]{17}|-+(BEGIN|END)|[A-Z]+-----)`)
+var publicWords = lazyregexp.New(`^(mi-[0-9a-f]{17}|-+(BEGIN|END)|[A-Z]+-----)`)
 
 // learn reads what must not be in the bundle: every word of the files with
 // keys. Fields of a credential that are no key are public.

@@ -3,15 +3,15 @@ package query
 import (
 	"fmt"
 	"maps"
-	"regexp"
 	"slices"
 	"strings"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/lazyregexp"
 	"fleet/node/spec/nodeset"
 )
 
-var notInGroupName = regexp.MustCompile(`[^a-zA-Z0-9]`)
+var notInGroupName = lazyregexp.New(`[^a-zA-Z0-9]`)
 
 // Ansible returns the nodes as a dynamic inventory: the answer to --list, each host's
 // variables, and a warning for each group that different labels map to.

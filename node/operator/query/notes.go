@@ -2,17 +2,17 @@ package query
 
 import (
 	"fmt"
-	"regexp"
 	"strings"
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/lazyregexp"
 	"fleet/node/operator"
 )
 
 // releaseInVersion finds version < '3.0.17-1~deb12u2', which would be true for
 // 3.0.17-9.
-var releaseInVersion = regexp.MustCompile(`(?i)\bversion"?\s*(<|>|=|!=)=?\s*'[^']*-[0-9][^']*'`)
+var releaseInVersion = lazyregexp.New(`(?i)\bversion"?\s*(<|>|=|!=)=?\s*'[^']*-[0-9][^']*'`)
 
 // Advice returns notes about mistakes that show in the text of a query.
 func Advice(sql string) []string {

@@ -1,10 +1,10 @@
 package run
 
 import (
-	"regexp"
 	"strings"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/lazyregexp"
 )
 
 // Shorten keeps at most limit bytes of each stream of an invocation. Invocations that
@@ -23,7 +23,7 @@ func Shorten(i *fleet.InvocationEvent, limit int) {
 }
 
 // styling matches the sequences that set colours, erase a line or reset the character set.
-var styling = regexp.MustCompile(`\x1b(\[[0-9;:]*[mK]|\(B)`)
+var styling = lazyregexp.New(`\x1b(\[[0-9;:]*[mK]|\(B)`)
 
 var lineEnds = strings.NewReplacer("\r\n", "\n", "\r", "\n")
 

@@ -3,16 +3,16 @@ package windows
 import (
 	"cmp"
 	"context"
-	"regexp"
 	"slices"
 	"time"
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
+	"fleet/node/lib/lazyregexp"
 	"fleet/node/lib/sleep"
 )
 
-var runID = regexp.MustCompile(`^[0-9a-f]{8}(-[0-9a-f-]*)?$`)
+var runID = lazyregexp.New(`^[0-9a-f]{8}(-[0-9a-f-]*)?$`)
 
 // IsRunID reports whether text can be the ID of a run, or its first eight or more characters.
 func IsRunID(text string) bool { return runID.MatchString(text) }

@@ -2,11 +2,11 @@ package association
 
 import (
 	"encoding/binary"
-	"regexp"
 	"strings"
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/lazyregexp"
 	"fleet/node/spec/window"
 )
 
@@ -38,7 +38,7 @@ type Timetable struct {
 }
 
 // shortRate matches the rates that are too short for a window. A run costs the voters nothing.
-var shortRate = regexp.MustCompile(`^(?i)\s*rate\s*\(\s*([1-4])\s*minutes?\s*\)\s*$`)
+var shortRate = lazyregexp.New(`^(?i)\s*rate\s*\(\s*([1-4])\s*minutes?\s*\)\s*$`)
 
 // TimetableOf validates a schedule that was set at since. The timetable is nil unless it recurs.
 func TimetableOf(s Schedule, since time.Time) (*Timetable, error) {

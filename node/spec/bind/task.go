@@ -4,12 +4,12 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
-	"regexp"
 	"slices"
 	"strings"
 
 	"fleet/node/document"
 	"fleet/node/fleet"
+	"fleet/node/lib/lazyregexp"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/window"
 	"fleet/node/ssm"
@@ -17,7 +17,7 @@ import (
 
 const scriptDocument = "Fleet-RunShellScript"
 
-var pseudoParameter = regexp.MustCompile(`\{\{ *([A-Z_]+) *\}\}`)
+var pseudoParameter = lazyregexp.New(`\{\{ *([A-Z_]+) *\}\}`)
 
 // PseudoParameters returns the values of SSM's {{WINDOW_ID}} and its siblings for one command.
 func PseudoParameters(name, task, execution string, command fleet.CommandID) map[string]string {

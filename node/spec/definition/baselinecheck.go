@@ -3,9 +3,10 @@ package definition
 import (
 	"fmt"
 	"path"
-	"regexp"
 	"slices"
 	"strings"
+
+	"fleet/node/lib/lazyregexp"
 )
 
 // UsesApt reports whether an OperatingSystem has deb packages. Other Linux systems have rpms.
@@ -45,7 +46,7 @@ var windowsFilterValues = map[string][]string{
 	"PATCH_SET":      {"OS", "APPLICATION"},
 }
 
-var advisoryName = regexp.MustCompile(`(?i)^(CVE|DSA|DLA|USN)-[0-9*]`)
+var advisoryName = lazyregexp.New(`(?i)^(CVE|DSA|DLA|USN)-[0-9*]`)
 
 // NamesAdvisory reports whether a pattern is a CVE or a Debian or Ubuntu advisory.
 func NamesAdvisory(pattern string) bool { return advisoryName.MatchString(pattern) }

@@ -6,6 +6,7 @@ import (
 
 	"fleet/node/document"
 	"fleet/node/fleet"
+	"fleet/node/lib/lazyregexp"
 )
 
 // SSM's form of a document's name.
@@ -34,7 +35,7 @@ func checkName(kind, name string) error {
 	return nil
 }
 
-var builtIn = regexp.MustCompile(`^(?i:aws-|fleet-|amazon-)`)
+var builtIn = lazyregexp.New(`^(?i:aws-|fleet-|amazon-)`)
 
 // BuiltIn reports whether a name is one of built-in documents.
 func BuiltIn(name string) bool { return builtIn.MatchString(name) }

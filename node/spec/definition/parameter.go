@@ -8,6 +8,7 @@ import (
 	"unicode/utf8"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/lazyregexp"
 )
 
 // Attributes of a parameter; its content is the value. Those that are empty are
@@ -33,7 +34,7 @@ const (
 // has checked as a String.
 const sealed = "age-encryption.org/v1\n"
 
-var secretKeyNumber = regexp.MustCompile(`^[1-9][0-9]{0,8}$`)
+var secretKeyNumber = lazyregexp.New(`^[1-9][0-9]{0,8}$`)
 
 const maxLevels = 15 // of a parameter's name, as in SSM
 

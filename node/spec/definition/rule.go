@@ -9,6 +9,7 @@ import (
 	"unicode/utf8"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/lazyregexp"
 	"fleet/node/spec/association"
 )
 
@@ -32,7 +33,7 @@ type ComplianceRule struct {
 
 var (
 	ruleName = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[a-zA-Z0-9][a-zA-Z0-9_.-]{0,127}$`) })
-	ruleHead = regexp.MustCompile(`(?i)^--\s*(title|severity)\s*:\s*(.*?)\s*$`)
+	ruleHead = lazyregexp.New(`(?i)^--\s*(title|severity)\s*:\s*(.*?)\s*$`)
 )
 
 // ParseRule reads the content of a rule.

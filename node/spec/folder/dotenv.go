@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"fleet/node/lib/datafile"
+	"fleet/node/lib/lazyregexp"
 )
 
 // This file parses .env files. They have no standard, so the parser follows the
@@ -31,11 +32,11 @@ const envUnsupported = "a $ was kept as written, because this form of ${...} is 
 const envBlanks = " \t\v\f\u0085\u00a0"
 
 var (
-	envAssignment = regexp.MustCompile(`^(?:export[` + envBlanks + `]+)?([\pL\pN_.][\pL\pN_. -]*?)[` + envBlanks + `]*[=:]`)
+	envAssignment = lazyregexp.New(`^(?:export[` + envBlanks + `]+)?([\pL\pN_.][\pL\pN_. -]*?)[` + envBlanks + `]*[=:]`)
 	envComment    = regexp.MustCompile(`[` + envBlanks + `]#`)
-	envReference  = regexp.MustCompile(`^\$(?:(\w+)|\{([\w.]+)(?:(:?[-+])([^${}]*))?\})`)
-	envCommands   = regexp.MustCompile(`;|\s(&&|\|\||[A-Za-z_]\w*=)`)
-	windowsPath   = regexp.MustCompile(`^[A-Za-z]:\\[^\\]`)
+	envReference  = lazyregexp.New(`^\$(?:(\w+)|\{([\w.]+)(?:(:?[-+])([^${}]*))?\})`)
+	envCommands   = lazyregexp.New(`;|\s(&&|\|\||[A-Za-z_]\w*=)`)
+	windowsPath   = lazyregexp.New(`^[A-Za-z]:\\[^\\]`)
 )
 
 type envParser struct {

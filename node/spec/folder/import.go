@@ -15,6 +15,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/lib/datafile"
+	"fleet/node/lib/lazyregexp"
 	"fleet/node/lib/savedtext"
 )
 
@@ -70,14 +71,14 @@ type imported struct {
 }
 
 // validName is a path of a parameter. Its parts have the characters that SSM allows.
-var validName = regexp.MustCompile(`^(/[a-zA-Z0-9_.-]+)+$`)
+var validName = lazyregexp.New(`^(/[a-zA-Z0-9_.-]+)+$`)
 
 // maxName is the length of the longest name, as in SSM.
 const maxName = 1011
 
 // envFile is how .env begins. Its parser takes NAME: VALUE too, and so would read
 // YAML with a mistake as something else.
-var envFile = regexp.MustCompile(`^(\s*(#.*)?\n)*\s*(export\s+)?[\w.-]+\s*=`)
+var envFile = lazyregexp.New(`^(\s*(#.*)?\n)*\s*(export\s+)?[\w.-]+\s*=`)
 
 func (im *Import) leave(next, format string, args ...any) {
 	im.Left = append(im.Left, Note{fmt.Sprintf(format, args...), next})

@@ -5,10 +5,10 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"regexp"
 	"strings"
 
 	"fleet/node/lib/datafile"
+	"fleet/node/lib/lazyregexp"
 )
 
 const (
@@ -149,7 +149,7 @@ func formatParameters(items []*Item) []byte {
 }
 
 // plainText is text that needs no quotes in YAML and is taken for nothing else.
-var plainText = regexp.MustCompile(`^[A-Za-z/][A-Za-z0-9_./@%+=-]*(:[A-Za-z0-9_./@%+=-]+)*$`)
+var plainText = lazyregexp.New(`^[A-Za-z/][A-Za-z0-9_./@%+=-]*(:[A-Za-z0-9_./@%+=-]+)*$`)
 
 // quote writes text so that every YAML reader gives it back: as it is, or in
 // the double quotes of JSON, which YAML has too.
@@ -174,4 +174,4 @@ func quote(s string) string {
 
 // notYAML matches the characters that JSON leaves unescaped, but YAML forbids or
 // treats as a line break.
-var notYAML = regexp.MustCompile(`[\x{7f}-\x{9f}\x{feff}\x{fffe}\x{ffff}]`)
+var notYAML = lazyregexp.New(`[\x{7f}-\x{9f}\x{feff}\x{fffe}\x{ffff}]`)

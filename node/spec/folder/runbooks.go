@@ -1,12 +1,11 @@
 package folder
 
 import (
-	"regexp"
-
 	"fleet/node/fleet"
+	"fleet/node/lib/lazyregexp"
 )
 
-var runbookSchema = regexp.MustCompile(`schemaVersion["']?\s*:\s*["']?0\.3\b`)
+var runbookSchema = lazyregexp.New(`schemaVersion["']?\s*:\s*["']?0\.3\b`)
 
 // DocumentType returns the definition type of an SSM document's text: fleet.RunbookType for
 // schema 0.3, even if the text has a syntax error, and otherwise Document.

@@ -3,13 +3,13 @@ package folder
 import (
 	"encoding/json"
 	"errors"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 
 	"fleet/node/fleet"
 	"fleet/node/lib/datafile"
+	"fleet/node/lib/lazyregexp"
 )
 
 // A window file has the keys of fleet.Window, and shorter forms of them.
@@ -49,7 +49,7 @@ var (
 	// awsWindowKeys are printed by "aws ssm get-maintenance-window", and are ignored.
 	awsWindowKeys = []string{"WindowId", "NextExecutionTime", "AllowUnassociatedTargets", "CreatedDate", "ModifiedDate", "ResponseMetadata"}
 
-	plainNumber = regexp.MustCompile(`^\d+(\.\d+)?$`)
+	plainNumber = lazyregexp.New(`^\d+(\.\d+)?$`)
 )
 
 // ParseWindowFile reads a window file in YAML or JSON. It checks only the structure.

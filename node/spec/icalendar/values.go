@@ -5,13 +5,14 @@ package icalendar
 import (
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/teambition/rrule-go"
+
+	"fleet/node/lib/lazyregexp"
 )
 
 const (
@@ -26,7 +27,7 @@ var (
 	endOfRules = time.Date(2201, time.January, 1, 0, 0, 0, 0, time.UTC) // of time zones
 	endOfTime  = time.Date(9999, time.January, 1, 0, 0, 0, 0, time.UTC)
 
-	durationForm = regexp.MustCompile(`^\+?P(?:(\d{1,4})W)?(?:(\d{1,5})D)?(?:T(?:(\d{1,6})H)?(?:(\d{1,7})M)?(?:(\d{1,9})S)?)?$`)
+	durationForm = lazyregexp.New(`^\+?P(?:(\d{1,4})W)?(?:(\d{1,5})D)?(?:T(?:(\d{1,6})H)?(?:(\d{1,7})M)?(?:(\d{1,9})S)?)?$`)
 )
 
 // moment is a date or a time in a zone.

@@ -9,7 +9,6 @@ import (
 	"encoding/pem"
 	"net/mail"
 	"net/url"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -17,6 +16,7 @@ import (
 	"unicode/utf8"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/lazyregexp"
 	"fleet/node/spec/eventpattern"
 	"fleet/node/spec/window"
 )
@@ -36,8 +36,8 @@ const (
 const NoProxy = "none"
 
 var (
-	bucketPattern = regexp.MustCompile(`^[a-z0-9][a-z0-9.-]{1,61}[a-z0-9]$`)
-	regionPattern = regexp.MustCompile(`^[a-zA-Z0-9_-]{0,64}$`)
+	bucketPattern = lazyregexp.New(`^[a-z0-9][a-z0-9.-]{1,61}[a-z0-9]$`)
+	regionPattern = lazyregexp.New(`^[a-zA-Z0-9_-]{0,64}$`)
 )
 
 func problem(format string, args ...any) *fleet.Error {

@@ -1,14 +1,14 @@
 package notification
 
 import (
-	"regexp"
 	"slices"
 	"strings"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/lazyregexp"
 )
 
-var typedReference = regexp.MustCompile(`^\{\{\s*ssm-secure:\s*(\S+?)\s*\}\}$`)
+var typedReference = lazyregexp.New(`^\{\{\s*ssm-secure:\s*(\S+?)\s*\}\}$`)
 
 // Normalize converts the forms that people type to the stored form: it trims spaces, splits
 // lists at commas, and turns a parameter's path into a reference.
@@ -45,7 +45,7 @@ func Normalize(n *fleet.Notification) {
 }
 
 // listedAddress matches up to the next comma or semicolon outside of quotes.
-var listedAddress = regexp.MustCompile(`(?s)(?:"(?:[^"\\]|\\.)*"|[^,;])+`)
+var listedAddress = lazyregexp.New(`(?s)(?:"(?:[^"\\]|\\.)*"|[^,;])+`)
 
 func splitAddresses(texts []string) (addresses []string) {
 	for _, text := range texts {

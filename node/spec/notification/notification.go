@@ -4,9 +4,9 @@ package notification
 import (
 	"encoding/json"
 	"iter"
-	"regexp"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/lazyregexp"
 	"fleet/node/lib/wire"
 )
 
@@ -31,7 +31,7 @@ func Parse(content []byte) (*fleet.Notification, error) {
 	return n, nil
 }
 
-var secretReference = regexp.MustCompile(`^\{\{ssm-secure:([a-zA-Z0-9_./-]+(?::[a-zA-Z0-9_.$-]+)?)\}\}$`)
+var secretReference = lazyregexp.New(`^\{\{ssm-secure:([a-zA-Z0-9_./-]+(?::[a-zA-Z0-9_.$-]+)?)\}\}$`)
 
 // Reference returns the value of a field that refers to a secret parameter.
 func Reference(name string) string { return "{{ssm-secure:" + name + "}}" }

@@ -2,15 +2,15 @@ package runbook
 
 import (
 	"maps"
-	"regexp"
 	"slices"
 	"strings"
 
 	"fleet/node/document"
+	"fleet/node/lib/lazyregexp"
 )
 
 // braced matches a reference, and also what is probably meant as one.
-var braced = regexp.MustCompile(`\{\{\s*(\w[\w.:/\[\]-]*)\s*\}\}`)
+var braced = lazyregexp.New(`\{\{\s*(\w[\w.:/\[\]-]*)\s*\}\}`)
 
 // evaluates reports whether a run takes a name in braces as a reference.
 func evaluates(name string) bool { return placeholder.MatchString("{{" + name + "}}") }

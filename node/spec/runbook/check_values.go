@@ -6,13 +6,13 @@ package runbook
 import (
 	"errors"
 	"maps"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
 
 	"fleet/node/document"
 	"fleet/node/fleet"
+	"fleet/node/lib/lazyregexp"
 )
 
 var errNotYetKnown = errors.New("not known before a run")
@@ -113,7 +113,7 @@ func isReference(v any) bool {
 	return text != "" && placeholder.FindString(text) == text
 }
 
-var reservedName = regexp.MustCompile(`^(?i:aws-|fleet-|amazon-)`)
+var reservedName = lazyregexp.New(`^(?i:aws-|fleet-|amazon-)`)
 
 // checkDocument checks the names that no stored document or runbook can have.
 func (r *reader) checkDocument(at document.Spot, s *Step) {
@@ -205,7 +205,7 @@ func (r *reader) checkCondition(at document.Spot, condition any) {
 	}
 }
 
-var relativeSelector = regexp.MustCompile(`^[A-Za-z_]`)
+var relativeSelector = lazyregexp.New(`^[A-Za-z_]`)
 
 // selector checks a selector, and returns it with the "$." that SSM lets a runbook omit.
 func (r *reader) selector(at document.Spot, text string) string {

@@ -3,13 +3,13 @@ package runbook
 import (
 	"encoding/base64"
 	"maps"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 
 	"fleet/node/document"
 	"fleet/node/fleet"
+	"fleet/node/lib/lazyregexp"
 )
 
 // The built-in documents that steps use.
@@ -103,7 +103,7 @@ func (e *evaluator) rateControl(s *Step) (concurrency, maxErrors string) {
 	return concurrency, maxErrors
 }
 
-var integrationName = regexp.MustCompile(`^[\w./-]{1,1000}$`)
+var integrationName = lazyregexp.New(`^[\w./-]{1,1000}$`)
 
 func (e *evaluator) webhookCommand(s *Step, task *fleet.WindowTask) {
 	name := e.trusted(e.at(s.Inputs, "IntegrationName"))

@@ -6,11 +6,11 @@ import (
 	"encoding/json"
 	"maps"
 	"math/big"
-	"regexp"
 	"slices"
 	"strings"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/lazyregexp"
 )
 
 var (
@@ -27,7 +27,7 @@ var (
 		"NumericEquals": {0}, "NumericGreater": {1}, "NumericLesser": {-1}, "NumericGreaterOrEquals": {0, 1}, "NumericLesserOrEquals": {-1, 0},
 	}
 
-	decimalNumber = regexp.MustCompile(`^[+-]?(\d{1,100}(\.\d{0,100})?|\.\d{1,100})([eE][+-]?\d{1,3})?$`)
+	decimalNumber = lazyregexp.New(`^[+-]?(\d{1,100}(\.\d{0,100})?|\.\d{1,100})([eE][+-]?\d{1,3})?$`)
 )
 
 // CheckCondition checks a Choice without its NextStep, or a LoopCondition. It resolves no reference.

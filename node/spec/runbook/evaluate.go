@@ -13,6 +13,7 @@ import (
 	"strings"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/lazyregexp"
 )
 
 // Scope returns what a reference means. The name is the text between the braces, without
@@ -238,8 +239,8 @@ func (e *evaluator) integer(input any, absent, low, high int) int {
 }
 
 var (
-	jsonObjectStart = regexp.MustCompile(`^\s*(\[\s*)?\{\s*"`)
-	jsonEscaped     = regexp.MustCompile(`\\.`)
+	jsonObjectStart = lazyregexp.New(`^\s*(\[\s*)?\{\s*"`)
+	jsonEscaped     = lazyregexp.New(`\\.`)
 )
 
 // jsonText evaluates an input to text. If its author wrote a JSON object, a value cannot change
@@ -269,7 +270,7 @@ func (e *evaluator) jsonText(input any) string {
 	return out.String()
 }
 
-var storedReference = regexp.MustCompile(`\{\{\s*(?:fleet-secret|ssm)[^{}]*(?:\}\})?`)
+var storedReference = lazyregexp.New(`\{\{\s*(?:fleet-secret|ssm)[^{}]*(?:\}\})?`)
 
 var errAddsReference = errors.New("a value cannot refer to a secret or a stored parameter: refer to it in the document that the step runs")
 

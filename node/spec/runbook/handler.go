@@ -5,12 +5,12 @@ package runbook
 import (
 	"cmp"
 	_ "embed"
-	"regexp"
 	"strconv"
 	"strings"
 
 	"fleet/node/document"
 	"fleet/node/fleet"
+	"fleet/node/lib/lazyregexp"
 )
 
 // The wrappers read the script and its input from the environment, send what it prints to stderr,
@@ -24,7 +24,7 @@ var (
 	powerShellWrapper string
 )
 
-var handlerName = regexp.MustCompile(`^[A-Za-z_]\w{0,127}$`)
+var handlerName = lazyregexp.New(`^[A-Za-z_]\w{0,127}$`)
 
 func (e *evaluator) handlerCommand(s *Step, task *fleet.WindowTask) {
 	payload := cmp.Or(strings.TrimSpace(e.jsonText(e.at(s.Inputs, "InputPayload"))), "{}")

@@ -3,13 +3,13 @@ package runbook
 import (
 	"fmt"
 	"maps"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 
 	"fleet/node/document"
 	"fleet/node/fleet"
+	"fleet/node/lib/lazyregexp"
 )
 
 // Read returns all problems of a runbook in the order of their lines. The runbook is nil
@@ -160,7 +160,7 @@ func (r *reader) schema(at document.Spot, version string) bool {
 	return false
 }
 
-var declaredName = regexp.MustCompile(`^\w[\w-]*$`)
+var declaredName = lazyregexp.New(`^\w[\w-]*$`)
 
 const maxDeclaredName = 128
 

@@ -2,11 +2,11 @@ package runbook
 
 import (
 	"maps"
-	"regexp"
 	"slices"
 	"strings"
 
 	"fleet/node/document"
+	"fleet/node/lib/lazyregexp"
 )
 
 // declarations returns the parameters or variables as they are written.
@@ -29,7 +29,7 @@ func (r *reader) declarations(at document.Spot, m map[string]any, key string) ma
 }
 
 // resourceType matches the types that SSM's console offers a picker for.
-var resourceType = regexp.MustCompile(`^AWS(::[a-zA-Z0-9]+)+$`)
+var resourceType = lazyregexp.New(`^AWS(::[a-zA-Z0-9]+)+$`)
 
 // declaration returns a copy of a declaration, with String or StringList for SSM's resource types.
 func (r *reader) declaration(at document.Spot, v any) map[string]any {

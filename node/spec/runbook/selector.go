@@ -5,12 +5,12 @@ package runbook
 import (
 	"encoding/json"
 	"maps"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/lazyregexp"
 )
 
 const (
@@ -33,12 +33,12 @@ type pathStep struct {
 const quotedKey = `'[^']*'|"[^"]*"`
 
 var (
-	dottedKey    = regexp.MustCompile(`^[^\s.\[\]()*?'"]+`)
-	bracketKeys  = regexp.MustCompile(`^\[\s*(?:` + quotedKey + `)(?:\s*,\s*(?:` + quotedKey + `))*\s*\]`)
-	bracketKey   = regexp.MustCompile(quotedKey)
-	bracketIndex = regexp.MustCompile(`^\[\s*-?\d{1,9}(?:\s*,\s*-?\d{1,9})*\s*\]`)
-	bracketSlice = regexp.MustCompile(`^\[\s*(-?\d{1,9})?\s*:\s*(-?\d{1,9})?\s*\]`)
-	bracketAll   = regexp.MustCompile(`^\[\s*\*\s*\]`)
+	dottedKey    = lazyregexp.New(`^[^\s.\[\]()*?'"]+`)
+	bracketKeys  = lazyregexp.New(`^\[\s*(?:` + quotedKey + `)(?:\s*,\s*(?:` + quotedKey + `))*\s*\]`)
+	bracketKey   = lazyregexp.New(quotedKey)
+	bracketIndex = lazyregexp.New(`^\[\s*-?\d{1,9}(?:\s*,\s*-?\d{1,9})*\s*\]`)
+	bracketSlice = lazyregexp.New(`^\[\s*(-?\d{1,9})?\s*:\s*(-?\d{1,9})?\s*\]`)
+	bracketAll   = lazyregexp.New(`^\[\s*\*\s*\]`)
 )
 
 // CheckSelector checks the syntax of a selector.

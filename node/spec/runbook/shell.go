@@ -3,12 +3,12 @@ package runbook
 // The references in the commands of the built-in script documents.
 
 import (
-	"regexp"
 	"slices"
 	"strings"
 
 	"fleet/node/document"
 	"fleet/node/fleet"
+	"fleet/node/lib/lazyregexp"
 )
 
 func isScriptDocument(reference string) bool {
@@ -56,7 +56,7 @@ func (e *evaluator) shellCommand(parameters map[string]any, task *fleet.WindowTa
 	}
 }
 
-var variableAssignment = regexp.MustCompile(`^(\w+)=`)
+var variableAssignment = lazyregexp.New(`^(\w+)=`)
 
 // variableName returns the NAME of NAME=VALUE, which a person must have written.
 func (e *evaluator) variableName(item any) string {

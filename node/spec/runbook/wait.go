@@ -4,15 +4,15 @@ package runbook
 
 import (
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/lazyregexp"
 )
 
-var isoPeriod = regexp.MustCompile(`^P(?:(\d{1,3})W)?(?:(\d{1,4})D)?(?:T(?:(\d{1,5})H)?(?:(\d{1,7})M)?(?:(\d{1,9}(?:\.\d{1,9})?)S)?)?$`)
+var isoPeriod = lazyregexp.New(`^P(?:(\d{1,3})W)?(?:(\d{1,4})D)?(?:T(?:(\d{1,5})H)?(?:(\d{1,7})M)?(?:(\d{1,9}(?:\.\d{1,9})?)S)?)?$`)
 
 // Wake returns when an ActionSleep step ends.
 func (s *Step) Wake(scope Scope, started time.Time) (time.Time, error) {
@@ -56,7 +56,7 @@ const (
 	messageLimit  = 4096 // characters
 )
 
-var iamPrincipal = regexp.MustCompile(`^arn:[a-z-]+:iam::[^:]*:(user|role)/(?:.*/)?([^/]+)$`)
+var iamPrincipal = lazyregexp.New(`^arn:[a-z-]+:iam::[^:]*:(user|role)/(?:.*/)?([^/]+)$`)
 
 // Approval returns the approvers and the message of an ActionApprove step.
 func (s *Step) Approval(scope Scope) (*fleet.Approvers, string, error) {

@@ -15,7 +15,6 @@
 package schedule
 
 import (
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -23,6 +22,7 @@ import (
 	_ "time/tzdata" // small hosts have no time zones of their own
 
 	"fleet/node/fleet"
+	"fleet/node/lib/lazyregexp"
 )
 
 // SSM's limits.
@@ -49,8 +49,8 @@ type Schedule struct {
 type set [lastYear + 1]bool
 
 var (
-	form     = regexp.MustCompile(`^(cron|rate)\(([^()]*)\)$`)
-	rateForm = regexp.MustCompile(`^([1-9][0-9]{0,5}) (minute|hour|day)(s?)$`)
+	form     = lazyregexp.New(`^(cron|rate)\(([^()]*)\)$`)
+	rateForm = lazyregexp.New(`^([1-9][0-9]{0,5}) (minute|hour|day)(s?)$`)
 )
 
 var units = map[string]time.Duration{"minute": time.Minute, "hour": time.Hour, "day": 24 * time.Hour}

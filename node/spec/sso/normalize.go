@@ -3,13 +3,13 @@ package sso
 import (
 	"crypto/x509"
 	"encoding/pem"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/lazyregexp"
 	"fleet/node/lib/savedtext"
 	"fleet/node/spec/notification"
 )
@@ -48,7 +48,7 @@ func (f Field) Value() string {
 }
 
 // plainPort matches a server at a port that starts without TLS.
-var plainPort = regexp.MustCompile(`:(389|3268)/*$`)
+var plainPort = lazyregexp.New(`:(389|3268)/*$`)
 
 // Normalize converts the forms that people type to the stored form.
 func Normalize(p *fleet.IdentityProvider) {

@@ -9,12 +9,12 @@ import (
 	"cmp"
 	"encoding/json"
 	"net/netip"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/lazyregexp"
 	"fleet/node/lib/wire"
 	"fleet/node/spec/notification"
 	"fleet/node/spec/policy"
@@ -36,10 +36,10 @@ const (
 )
 
 var (
-	namePattern      = regexp.MustCompile(`^[a-z0-9][a-z0-9.-]{0,31}$`)
-	domainPattern    = regexp.MustCompile(`^[a-z0-9]([a-z0-9-]*[a-z0-9])?(\.[a-z0-9]([a-z0-9-]*[a-z0-9])?)+$`)
-	attributePattern = regexp.MustCompile(`^[a-zA-Z][a-zA-Z0-9-]{0,63}$`)
-	scopePattern     = regexp.MustCompile(`^[!#-\[\]-~]{1,256}$`)
+	namePattern      = lazyregexp.New(`^[a-z0-9][a-z0-9.-]{0,31}$`)
+	domainPattern    = lazyregexp.New(`^[a-z0-9]([a-z0-9-]*[a-z0-9])?(\.[a-z0-9]([a-z0-9-]*[a-z0-9])?)+$`)
+	attributePattern = lazyregexp.New(`^[a-zA-Z][a-zA-Z0-9-]{0,63}$`)
+	scopePattern     = lazyregexp.New(`^[!#-\[\]-~]{1,256}$`)
 )
 
 // CheckName validates the name of a provider, which ends the names of its people.

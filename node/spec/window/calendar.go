@@ -1,11 +1,11 @@
 package window
 
 import (
-	"regexp"
 	"strings"
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/lazyregexp"
 	"fleet/node/spec/schedule"
 )
 
@@ -38,8 +38,8 @@ type Calendar struct {
 }
 
 var (
-	scheduleForm = regexp.MustCompile(`^(?i)(cron|rate|at) ?\( ?([^()]*?) ?\)$`)
-	rateForm     = regexp.MustCompile(`^([0-9]+) ?(minute|hour|day)s?$`)
+	scheduleForm = lazyregexp.New(`^(?i)(cron|rate|at) ?\( ?([^()]*?) ?\)$`)
+	rateForm     = lazyregexp.New(`^([0-9]+) ?(minute|hour|day)s?$`)
 )
 
 // CalendarOf validates the schedule of a window that was set at since. A schedule must have

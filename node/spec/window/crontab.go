@@ -3,11 +3,11 @@ package window
 // Suggestions for schedules that were typed in another syntax.
 
 import (
-	"regexp"
 	"strings"
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/lazyregexp"
 	"fleet/node/spec/schedule"
 )
 
@@ -17,7 +17,7 @@ var (
 		"@MONTHLY": "0 0 1 * *", "@YEARLY": "0 0 1 1 *", "@ANNUALLY": "0 0 1 1 *",
 	}
 	crontabDays = strings.Fields("SUN MON TUE WED THU FRI SAT SUN")
-	crontabDay  = regexp.MustCompile(`[/#]?[0-9]+`)
+	crontabDay  = lazyregexp.New(`[/#]?[0-9]+`)
 )
 
 // suggest returns an error that shows the cron expression that text stands for, or err if

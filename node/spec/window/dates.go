@@ -3,11 +3,11 @@ package window
 // Dates and times as people type them.
 
 import (
-	"regexp"
 	"strings"
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/lazyregexp"
 	"fleet/node/spec/schedule"
 )
 
@@ -23,7 +23,7 @@ const (
 var (
 	endOfTime = time.Date(lastYear+1, time.January, 2, 0, 0, 0, 0, time.UTC)
 
-	dateForm = regexp.MustCompile(`^([0-9]{4}-[0-9]{1,2}-[0-9]{1,2})(?:[T ]([0-9]{1,2}:[0-9]{2})(?:(:[0-9]{2})(?:\.[0-9]+)?)? ?(Z|UTC|[+-][0-9]{2}(?::?[0-9]{2})?)?)?$`)
+	dateForm = lazyregexp.New(`^([0-9]{4}-[0-9]{1,2}-[0-9]{1,2})(?:[T ]([0-9]{1,2}:[0-9]{2})(?:(:[0-9]{2})(?:\.[0-9]+)?)? ?(Z|UTC|[+-][0-9]{2}(?::?[0-9]{2})?)?)?$`)
 )
 
 // ParsePeriod reads the bounds of a freeze. Each is a date, a time in zone, or a time with

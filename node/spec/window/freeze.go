@@ -3,15 +3,15 @@ package window
 import (
 	"fmt"
 	"path"
-	"regexp"
 	"slices"
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/lazyregexp"
 )
 
 // patternForm rejects what can match no window name, such as a list with commas or spaces.
-var patternForm = regexp.MustCompile(`^[a-zA-Z0-9_.*?\[\]^-]{1,128}$`)
+var patternForm = lazyregexp.New(`^[a-zA-Z0-9_.*?\[\]^-]{1,128}$`)
 
 // ParseFreeze reads and validates the stored form of a freeze.
 func ParseFreeze(content []byte) (*fleet.Freeze, error) {

@@ -10,10 +10,11 @@ import (
 	"net/http"
 	"net/netip"
 	"net/url"
-	"regexp"
 	"strings"
 	"syscall"
 	"time"
+
+	"fleet/node/lib/lazyregexp"
 )
 
 const (
@@ -164,7 +165,7 @@ func (r Route) dialDirect(ctx context.Context, network, address string) (net.Con
 }
 
 // numericHost matches forms such as 127.1 and 0x7f000001, which some proxies take for addresses.
-var numericHost = regexp.MustCompile(`(?i)(^|\.)(\d+|0x[0-9a-f]*)\.?$`)
+var numericHost = lazyregexp.New(`(?i)(^|\.)(\d+|0x[0-9a-f]*)\.?$`)
 
 // checkProxied checks a host that a proxy will resolve. A name that only the proxy can
 // resolve is left to its access rules.

@@ -5,19 +5,20 @@ import (
 	"errors"
 	"fmt"
 	"net/url"
-	"regexp"
 	"strings"
+
+	"fleet/node/lib/lazyregexp"
 )
 
 const defaultS3Region = "us-east-1"
 
 var (
-	bucketName = regexp.MustCompile(`^[a-zA-Z0-9][a-zA-Z0-9._-]{0,254}$`)
-	dnsBucket  = regexp.MustCompile(`^[a-z0-9][a-z0-9-]{1,61}[a-z0-9]$`) // AWS's certificates do not cover names with dots
-	regionName = regexp.MustCompile(`^[a-zA-Z0-9_-]{1,64}$`)
+	bucketName = lazyregexp.New(`^[a-zA-Z0-9][a-zA-Z0-9._-]{0,254}$`)
+	dnsBucket  = lazyregexp.New(`^[a-z0-9][a-z0-9-]{1,61}[a-z0-9]$`) // AWS's certificates do not cover names with dots
+	regionName = lazyregexp.New(`^[a-zA-Z0-9_-]{1,64}$`)
 
 	// awsHost captures the bucket of a virtual-hosted URL, and the region. Both are optional.
-	awsHost = regexp.MustCompile(`^(?:(.+)\.)?s3(?:-fips|-accelerate|-external-1)?(?:\.dualstack)?(?:[.-]([a-z]+(?:-[a-z]+)+-\d+))?\.amazonaws\.com(?:\.cn)?$`)
+	awsHost = lazyregexp.New(`^(?:(.+)\.)?s3(?:-fips|-accelerate|-external-1)?(?:\.dualstack)?(?:[.-]([a-z]+(?:-[a-z]+)+-\d+))?\.amazonaws\.com(?:\.cn)?$`)
 )
 
 // bucket is where requests go.

@@ -6,6 +6,7 @@ import (
 	"sync"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/lazyregexp"
 )
 
 // MaxEnvValue is the longest "NAME=value" that Linux lets one string of an
@@ -29,7 +30,7 @@ var refusedAnyCase = []string{
 }
 
 var (
-	envNamePattern = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_]*$`)
+	envNamePattern = lazyregexp.New(`^[A-Za-z_][A-Za-z0-9_]*$`)
 	markPattern    = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[A-Za-z0-9._/-]{0,128}$`) })
 )
 

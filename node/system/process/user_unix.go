@@ -17,6 +17,8 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"fleet/node/lib/lazyregexp"
 )
 
 // directoryPatience bounds questions to a directory service (LDAP, SSSD), which
@@ -28,7 +30,7 @@ var namePattern = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompi
 // askable is what is given to those programs: nothing that is an option.
 func askable(name string) bool { return len(name) <= 256 && namePattern().MatchString(name) }
 
-var numberPattern = regexp.MustCompile(`^[0-9]+$`)
+var numberPattern = lazyregexp.New(`^[0-9]+$`)
 
 // passwdFields are those of one line of passwd(5).
 const passwdFields = 7

@@ -12,11 +12,11 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"regexp"
 	"strconv"
 	"strings"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/lazyregexp"
 	"fleet/node/lib/private"
 )
 
@@ -94,7 +94,7 @@ func NewerVersion(a, b string) (newer, known bool) {
 
 // described is what "git describe" adds to the last release: how many commits came
 // after it, and which is the last.
-var described = regexp.MustCompile(`-([0-9]{1,9})-g[0-9a-f]+$`)
+var described = lazyregexp.New(`-([0-9]{1,9})-g[0-9a-f]+$`)
 
 // release reads a release number; its fourth part is 0 for what comes before the
 // release itself, the last one counts the commits after it.
