@@ -13,7 +13,11 @@ import (
 
 	"fleet/node/devfleet"
 	"fleet/node/system/config"
+	"fleet/node/system/process"
 )
+
+// forkerFrom is the number of hosts whose open files make forks slow.
+const forkerFrom = 50
 
 func (e *env) devCommand() *cli.Command {
 	return leaf(&cli.Command{
@@ -64,6 +68,13 @@ func (e *env) dev(c *cli.Context) (err error) {
 	auditor, err := age.GenerateX25519Identity()
 	if err != nil {
 		return fmt.Errorf("generate the auditor key: %w", err)
+	}
+	if e.keeps && c.Int("nodes") >= forkerFrom {
+		stop, err := process.UseForker()
+		if err != nil {
+			return err
+		}
+		defer stop()
 	}
 	f, err := devfleet.Start(c.Context, devfleet.Options{
 		Dir: dir, Nodes: c.Int("nodes"), Quorum: voters, Version: e.version, Logger: log, Inventory: true, Auditors: []age.Recipient{auditor.Recipient()},

@@ -293,13 +293,25 @@ func TestVersion2OfItsOwn(t *testing.T) {
 			t.Errorf("moved a process of what was not delegated: %s", line)
 		}
 	}
-	// No limit is said, not left out: the group may be one that had others.
 	g, err := c.join("m", Limits{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	dir := "/fleet/" + groupName("m")
-	if got, want := f.take(), "mkdir "+dir+"\n"+dir+"/pids.max=max\n"+dir+"/memory.max=max\n"+dir+"/memory.swap.max=max\n"+dir+"/cpu.max=max 100000"; got != want {
+	if got := f.take(); got != "mkdir "+dir {
+		t.Errorf("a new group without limits needs only mkdir, did\n%s", got)
+	}
+	// An existing group may have other limits, and earlier events.
+	f.groups[fakeRoot+dir].values["pids.events"] = "max 7\n"
+	second, err := c.join("m", Limits{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer second.leave()
+	if got := second.since(); got != (pressure{}) {
+		t.Errorf("earlier events were counted: %+v", got)
+	}
+	if got, want := f.take(), dir+"/pids.max=max\n"+dir+"/memory.max=max\n"+dir+"/memory.swap.max=max\n"+dir+"/cpu.max=max 100000"; got != want {
 		t.Errorf("did\n%s\nwant\n%s", got, want)
 	}
 	g.leave()

@@ -61,25 +61,9 @@ type files interface {
 // osFiles are the real ones.
 type osFiles struct{}
 
-func (osFiles) read(name string) ([]byte, error) {
-	f, err := os.Open(name)
-	if err != nil {
-		return nil, err
-	}
-	defer f.Close()
-	var b bytes.Buffer
-	_, err = b.ReadFrom(&limitedFile{f, maxFile})
-	return b.Bytes(), err
-}
+func (osFiles) read(name string) ([]byte, error) { return readKernelFile(name) }
 
-func (osFiles) write(name, text string) error {
-	f, err := os.OpenFile(name, os.O_WRONLY, 0)
-	if err != nil {
-		return err
-	}
-	_, err = f.WriteString(text)
-	return errors.Join(err, f.Close())
-}
+func (osFiles) write(name, text string) error { return writeKernelFile(name, text) }
 
 // mkdir makes a group whose files others may read (a program sizes itself by
 // its limits) and whose directory they may not open: whoever can open it can
@@ -116,7 +100,7 @@ func (osFiles) managed() bool {
 }
 
 func (osFiles) lock(name string, alone bool) (func(), error) {
-	f, err := os.Open(name)
+	fd, err := openKernelFile(name, unix.O_RDONLY)
 	if err != nil {
 		return nil, err
 	}
@@ -124,31 +108,16 @@ func (osFiles) lock(name string, alone bool) (func(), error) {
 	if alone {
 		how = unix.LOCK_EX
 	}
-	if err := unix.Flock(int(f.Fd()), how|unix.LOCK_NB); err != nil {
-		return nil, errors.Join(err, f.Close())
+	if err := unix.Flock(fd, how|unix.LOCK_NB); err != nil {
+		return nil, errors.Join(err, unix.Close(fd))
 	}
 	return func() {
 		// A child between its fork and its exec has the descriptor too, and
 		// would keep the lock. If this fails, closing still gives the lock up as
 		// soon as no child is there.
-		_ = unix.Flock(int(f.Fd()), unix.LOCK_UN)
-		_ = f.Close() // opened to be locked
+		_ = unix.Flock(fd, unix.LOCK_UN)
+		_ = unix.Close(fd) // opened to be locked
 	}, nil
-}
-
-// limitedFile reads at most so many bytes.
-type limitedFile struct {
-	f    *os.File
-	left int
-}
-
-func (l *limitedFile) Read(b []byte) (int, error) {
-	if l.left <= 0 {
-		return 0, errors.New("file is too long")
-	}
-	n, err := l.f.Read(b[:min(len(b), l.left)])
-	l.left -= n
-	return n, err
 }
 
 // hierarchy is one tree of control groups in which we make ours.
@@ -428,6 +397,10 @@ func (c *Cgroups) remove(name string) bool {
 		release, err := c.files.lock(top, true)
 		if err != nil {
 			gone = gone && errors.Is(err, fs.ErrNotExist)
+			continue
+		}
+		if c.files.rmdir(top) == nil { // usually it has no subgroups
+			release()
 			continue
 		}
 		dirs := c.subtree(top)

@@ -1,9 +1,7 @@
 package process
 
 import (
-	"regexp"
 	"strings"
-	"sync"
 
 	"fleet/node/fleet"
 	"fleet/node/lib/lazyregexp"
@@ -31,7 +29,7 @@ var refusedAnyCase = []string{
 
 var (
 	envNamePattern = lazyregexp.New(`^[A-Za-z_][A-Za-z0-9_]*$`)
-	markPattern    = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[A-Za-z0-9._/-]{0,128}$`) })
+	markPattern    = lazyregexp.New(`^[A-Za-z0-9._/-]*$`)
 )
 
 // CheckEnv refuses an environment with a string that is not NAME=value, that
@@ -74,6 +72,6 @@ func matches(patterns []string, name string) bool {
 	return false
 }
 
-func validMark(s string) bool { return markPattern().MatchString(s) }
+func validMark(s string) bool { return len(s) <= 128 && markPattern.MatchString(s) }
 
 func hasNUL(s string) bool { return strings.IndexByte(s, 0) >= 0 }

@@ -32,6 +32,7 @@ type group struct {
 	held    []func() // let go of its directories
 	refused []error  // of the limits that it could not be given
 	before  pressure
+	reused  bool // one of its directories existed already
 }
 
 // pressure is how often the limits of a group took effect.
@@ -59,7 +60,9 @@ func (c *Cgroups) join(mark string, l Limits) (*group, error) {
 		g.leave()
 		return nil, err
 	}
-	g.before = g.pressure()
+	if g.reused {
+		g.before = g.pressure()
+	}
 	return g, nil
 }
 
@@ -107,7 +110,9 @@ func (g *group) makeOnce(l Limits) error {
 	g.refused = nil
 	for _, h := range g.c.hierarchies {
 		dir := path.Join(h.base, g.name)
-		if err := g.c.files.mkdir(dir); err != nil && !errors.Is(err, fs.ErrExist) {
+		if err := g.c.files.mkdir(dir); errors.Is(err, fs.ErrExist) {
+			g.reused = true
+		} else if err != nil {
 			return err
 		}
 		release, err := g.c.files.lock(dir, false)
@@ -116,6 +121,9 @@ func (g *group) makeOnce(l Limits) error {
 		}
 		g.held = append(g.held, release)
 		for _, s := range settings(h, l) {
+			if !g.reused && s.isDefault() {
+				continue
+			}
 			err := g.c.files.write(path.Join(dir, s.file), s.value)
 			switch {
 			case err == nil:
@@ -153,8 +161,13 @@ type setting struct {
 	wanted      bool // it is a limit; false where it says that there is none
 }
 
-// settings are the files that give a group its limits. Every one is written
-// each time: a group may have been left by an earlier child with other limits.
+// isDefault reports whether a new group has this value already.
+func (s setting) isDefault() bool {
+	return s.value == "-1" || strings.HasPrefix(s.value, "max") || s.file == "cpu.cfs_period_us" && !s.wanted
+}
+
+// settings are the files that give a group its limits. They include absent limits,
+// because an earlier child may have left the group with others.
 func settings(h *hierarchy, l Limits) (all []setting) {
 	add := func(controller, v1, v2, value string, wanted bool) {
 		switch {
@@ -209,8 +222,8 @@ func (g *group) directory() *os.File {
 	}
 	for _, h := range g.c.hierarchies {
 		if h.v2 {
-			if f, err := os.Open(path.Join(h.base, g.name)); err == nil {
-				return f
+			if fd, err := openKernelFile(path.Join(h.base, g.name), os.O_RDONLY); err == nil {
+				return os.NewFile(uintptr(fd), g.name)
 			}
 		}
 	}

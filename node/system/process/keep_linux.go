@@ -264,6 +264,9 @@ func Keep(ctx context.Context, dir string) error {
 		anchor(ctx)
 		return nil
 	}
+	if dir == forkerArgument {
+		return serveForks()
+	}
 	k := kept(dir)
 	b, err := io.ReadAll(os.Stdin)
 	if err != nil {

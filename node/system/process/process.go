@@ -65,6 +65,9 @@ const (
 	// pumpSize is the buffer of each output, the capacity of a pipe.
 	pumpSize = 64 << 10
 
+	// firstPumpSize is the buffer until one read fills it. Most commands print little.
+	firstPumpSize = 1 << 10
+
 	// lastOutput is how long late output is still read after a cancel or the timeout.
 	lastOutput = 200 * time.Millisecond
 
@@ -496,7 +499,8 @@ type pump struct {
 
 func (p *pump) run(wrote chan<- struct{}) {
 	defer close(p.done)
-	buf := make([]byte, pumpSize)
+	buf := make([]byte, firstPumpSize)
+	grow := sync.OnceFunc(func() { buf = make([]byte, pumpSize) })
 	for last := false; ; {
 		if last {
 			// What lies in the pipe counts, however long its reader has kept us.
@@ -515,12 +519,15 @@ func (p *pump) run(wrote chan<- struct{}) {
 		switch {
 		case err != nil && !last && errors.Is(err, os.ErrDeadlineExceeded):
 			last = true
+			grow()
 		case err != nil:
 			return
 		case last:
 			if buf = buf[n:]; len(buf) == 0 { // as much as a pipe holds
 				return
 			}
+		case n == len(buf):
+			grow()
 		}
 	}
 }

@@ -92,7 +92,7 @@ func (p *Process) spawn() (*gate, error) {
 	g := &gate{w: opener}
 
 	var credential *syscall.Credential
-	if !p.spec.SwitchesUser {
+	if !p.spec.SwitchesUser && p.spec.User != "" {
 		credential, err = credentialOf(p.spec.User)
 	}
 	if err != nil {
@@ -107,8 +107,8 @@ func (p *Process) spawn() (*gate, error) {
 	}
 	closeOnExec()
 	heedSignals()
-	start := func(dir *os.File) error {
-		p.cmd = &exec.Cmd{
+	command := func() *exec.Cmd {
+		return &exec.Cmd{
 			Path:       shell,
 			Args:       slices.Concat([]string{"sh", "-c", gateScript(p.spec.Limits), "sh"}, p.spec.Args),
 			Dir:        p.spec.Dir,
@@ -123,18 +123,8 @@ func (p *Process) spawn() (*gate, error) {
 			// not the process.
 			SysProcAttr: &syscall.SysProcAttr{Setsid: true, Credential: credential},
 		}
-		createIn(p.cmd.SysProcAttr, dir)
-		return p.cmd.Start()
 	}
-	dir := p.group.directory()
-	err = start(dir)
-	born := dir != nil && err == nil
-	if dir != nil {
-		_ = dir.Close() // opened to name the group
-		if err != nil { // a kernel without clone3, or an agent that swept the group away
-			err = start(nil)
-		}
-	}
+	born, err := p.fork(command, stdout, stderr)
 	if err != nil {
 		g.shut()
 		if closed := closedTo(credential, p.spec.Dir); closed != "" && errors.Is(err, os.ErrPermission) {
@@ -150,6 +140,23 @@ func (p *Process) spawn() (*gate, error) {
 		}
 	}
 	return g, nil
+}
+
+// fork starts p.cmd, and reports whether it was created inside its group of version 2.
+func (p *Process) fork(command func() *exec.Cmd, stdout, stderr *os.File) (born bool, err error) {
+	p.cmd = command()
+	if done, err := forkElsewhere(p.cmd, stdout, stderr); done || err != nil {
+		return false, err
+	}
+	if dir := p.group.directory(); dir != nil {
+		defer dir.Close()
+		createIn(p.cmd.SysProcAttr, dir)
+		if p.cmd.Start() == nil {
+			return true, nil
+		}
+		p.cmd = command() // a kernel without clone3, or an agent that swept the group away
+	}
+	return false, p.cmd.Start()
 }
 
 // heedSignals makes children heed what whoever started this process made it ignore, as

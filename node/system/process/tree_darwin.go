@@ -2,6 +2,7 @@ package process
 
 import (
 	"os"
+	"os/exec"
 	"syscall"
 	"time"
 )
@@ -28,3 +29,5 @@ func createIn(*syscall.SysProcAttr, *os.File) {}
 
 // closeOnExec does nothing here: what this process inherited, a child may too.
 func closeOnExec() {}
+
+func forkElsewhere(*exec.Cmd, *os.File, *os.File) (bool, error) { return false, nil }

@@ -24,3 +24,6 @@ func runKept(context.Context, Spec) (Exit, error) { return Exit{}, errNoKeepers 
 
 // Keep is there for the systems that have keepers.
 func Keep(context.Context, string) error { return errNoKeepers }
+
+// UseForker does nothing on this system.
+func UseForker() (stop func(), err error) { return func() {}, nil }
