@@ -13,6 +13,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"fleet/node/command/journal"
@@ -27,14 +29,24 @@ import (
 // the fleet or for room in the journal.
 const again = 500 * time.Millisecond
 
-// work takes commands from the queue until ctx ends.
+// work runs each command from the queue in its own goroutine until ctx ends, and waits
+// for them. nextLocked decides which may start.
 func (r *Runner) work(ctx context.Context) {
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	var workers atomic.Int32
 	for ctx.Err() == nil {
-		k, running, ok := r.next(ctx)
-		if ok {
-			r.execute(ctx, running, k)
-			r.leave(k)
-			continue
+		if workers.Load() < maxParallelIn+maxAttended {
+			if k, running, ok := r.next(ctx); ok {
+				workers.Add(1)
+				wg.Go(func() {
+					r.execute(ctx, running, k)
+					r.leave(k)
+					workers.Add(-1)
+					signal(r.wake)
+				})
+				continue
+			}
 		}
 		select {
 		case <-ctx.Done():
@@ -54,9 +66,6 @@ func (r *Runner) next(ctx context.Context) (journal.Key, context.Context, bool) 
 	}
 	k := r.queue[i]
 	r.queue = slices.Delete(r.queue, i, i+1)
-	if len(r.queue) > 0 {
-		signal(r.wake) // for another worker
-	}
 	ctx, stop := context.WithCancelCause(ctx)
 	r.running[k] = stop
 	return k, ctx, true

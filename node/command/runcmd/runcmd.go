@@ -318,9 +318,7 @@ func (r *Runner) Run(stop context.Context) error {
 	r.sweep()
 	r.serveLocal()
 	var wg sync.WaitGroup
-	for range maxParallelIn + maxAttended { // nextLocked says how many work
-		wg.Go(func() { r.work(ctx) })
-	}
+	wg.Go(func() { r.work(ctx) })
 	wg.Go(func() { r.report(ctx) })
 	wg.Go(func() { r.keepHouse(ctx) })
 	wg.Go(func() { r.giveUpTurns(ctx) })
