@@ -4,6 +4,7 @@ package devfleet
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -40,6 +41,8 @@ import (
 // its headers; all others run in one process in another namespace.
 //
 //	make bench-idle            (root; iproute2; about seven minutes)
+//	make bench-idle IDLE=10s   (measure each row for this long; the default is 1m)
+//	make bench-idle ONLY=agent (skip the baselines and the voter)
 //
 // It asserts nothing: figures of a machine are no test.
 func TestIdle(t *testing.T) {
@@ -51,8 +54,17 @@ func TestIdle(t *testing.T) {
 		t.Fatal("FLEET names the program to measure; see make bench-idle")
 	}
 	n := newIdleNet(t)
+	var err error
+	n.period, err = time.ParseDuration(cmp.Or(os.Getenv("IDLE"), "1m"))
+	if err != nil || n.period <= 0 {
+		t.Fatal("IDLE must be a positive duration, such as 10s")
+	}
+	onlyAgent := os.Getenv("ONLY") == "agent"
 	var rows []idleRow
 	for _, floor := range []string{"memberlist", "memberlist+raft"} {
+		if onlyAgent {
+			break
+		}
 		others := n.self(ringNamespace, "members", ringAddress)
 		one := n.self(oneNamespace, floor, oneAddress)
 		rows = append(rows, n.measure(floor+" alone", one.process.Pid, one.dir))
@@ -67,9 +79,11 @@ func TestIdle(t *testing.T) {
 	cred := filepath.Join(ring.dir, "credential")
 	n.until(func() bool { return n.ringAlive(program, filepath.Join(dir, "fleet.sock")) >= ringSize })
 	rows = append(rows, n.measure("agent", agent.process.Pid, dir))
-	n.run(ringNamespace, program, "quorum", "add", "one", "node02", "--root-key", filepath.Join(ring.dir, "root.key"),
-		"--credential", cred, "--yes")
-	rows = append(rows, n.measure("voter", agent.process.Pid, dir))
+	if !onlyAgent {
+		n.run(ringNamespace, program, "quorum", "add", "one", "node02", "--root-key", filepath.Join(ring.dir, "root.key"),
+			"--credential", cred, "--yes")
+		rows = append(rows, n.measure("voter", agent.process.Pid, dir))
+	}
 	var starts []string
 	for _, args := range [][]string{{"version"}, {"status", "--socket", filepath.Join(dir, "fleet.sock")}, {"node", "ls", "--credential", cred}} {
 		starts = append(starts, n.startTime(program, args))
@@ -81,7 +95,7 @@ func TestIdle(t *testing.T) {
 		fmt.Printf("\nprogram %s: %.1f MiB\n", filepath.Base(program), float64(info.Size())/(1<<20))
 	}
 	fmt.Printf("\nidle, ring of %d, %s\n\n| | RSS | of it its own | CPU s/min | sent B/s | received B/s | packets/s | threads | open files | disk |\n|---|---|---|---|---|---|---|---|---|---|\n",
-		ringSize, idleFor)
+		ringSize, n.period)
 	for _, r := range rows {
 		fmt.Println(r)
 	}
@@ -90,8 +104,6 @@ func TestIdle(t *testing.T) {
 
 const (
 	ringSize = 100
-	settle   = 30 * time.Second
-	idleFor  = time.Minute
 
 	ringNamespace, oneNamespace = "ring", "one"
 	ringAddress, oneAddress     = "10.231.0.1", "10.231.0.2"
@@ -207,6 +219,7 @@ func bareRaft(dir string) error {
 type idleNet struct {
 	t      *testing.T
 	prefix string
+	period time.Duration // of each measurement
 }
 
 func newIdleNet(t *testing.T) *idleNet {
@@ -350,14 +363,14 @@ func (r idleRow) String() string {
 		r.cpu, r.sent, r.received, r.pkt, r.threads, r.files, float64(r.disk)/(1<<20))
 }
 
-// measure lets a process settle and looks what it takes in idleFor.
+// measure lets a process settle and looks what it takes in n.period.
 func (n *idleNet) measure(name string, pid int, dir string) idleRow {
 	n.t.Helper()
-	time.Sleep(settle)
+	time.Sleep(n.period / 2)
 	before, cpu := n.counters(), cpuSeconds(n.t, pid)
-	time.Sleep(idleFor)
+	time.Sleep(n.period)
 	after := n.counters()
-	s := idleFor.Seconds()
+	s := n.period.Seconds()
 	row := idleRow{
 		name: name, cpu: (cpuSeconds(n.t, pid) - cpu) * 60 / s,
 		sent: float64(after[0]-before[0]) / s, received: float64(after[1]-before[1]) / s, pkt: float64(after[2]-before[2]) / s,

@@ -2,11 +2,12 @@
 # Times `hostname` on many targets with fleet and with others, one after another
 # in one run on one machine, all targets on loopback. As root: it makes a user
 # whose login shell reads no files, and removes him again. What is not installed
-# is left out, and said.
+# is left out, and said. Each time is followed by its ratio to the bare server's.
 #
 #   TARGETS="100 200"   how many targets, one table row each
 #   ROUNDS=5            of each; the median is printed, after one that does not count
 #   FLEET=bin/fleet, SERF=serf   the programs
+#   BEFORE=path         another fleet binary, for the column "before"
 #   SETTLE=30           seconds between the start of a fleet and the first command
 #   LIMIT=120           seconds after which one try counts as failed
 #   ONLY="fleet clush"  nothing else
@@ -16,6 +17,18 @@ unset "${!FLEET_@}"
 fleet=${FLEET:-$PWD/bin/fleet}
 serf=${SERF:-$(command -v serf || true)}
 rounds=${ROUNDS:-5} limit=${LIMIT:-120} only=${ONLY:-bare fleet clush pdsh ansible-raw ansible-command serf}
+sshd=$(command -v sshd || echo /usr/sbin/sshd)
+wants() { case " $only " in *" $1 "*) return 0 ;; esac; return 1; }
+has() { command -v "$1" >/dev/null; }
+if [ -n "${BEFORE:-}" ] && ! wants before; then only=${only/fleet/before fleet}; fi
+if wants bare; then only="bare ${only/bare/}"; fi # the others are compared with it
+for what in $only; do
+	case $what in
+	before) [ -x "${BEFORE:-}" ] || { echo "BEFORE must name a fleet binary" >&2; exit 1; } ;;
+	bare | fleet | clush | pdsh | ansible-* | serf) ;;
+	*) echo "ONLY: unknown tool $what" >&2; exit 1 ;;
+	esac
+done
 [ "$(id -u)" = 0 ] || { echo "bench-rivals needs root: it makes a user for ssh" >&2; exit 1; }
 [ -x "$fleet" ] || { echo "no $fleet: make build" >&2; exit 1; }
 dir=$(mktemp -d "${TMPDIR:-/tmp}/fleet-rivals.XXXXXX")
@@ -35,8 +48,20 @@ trap cleanup EXIT
 trap 'exit 130' INT TERM
 
 chmod 755 "$dir"
-wants() { case " $only " in *" $1 "*) return 0 ;; esac; return 1; }
-has() { command -v "$1" >/dev/null; }
+
+# answers: how many targets answered, according to the output of the current tool.
+answers() {
+	awk -v what="$what" -v me="$(hostname)" '
+		{ sub(/\r$/, "") }
+		what == "bare" { if ($2 == "answers") n += $1; next }
+		what == "fleet" || what == "before" { # "HOSTS (COUNT)", then their common output
+			if ($0 == "  " me) n += group
+			group = match($0, /\([0-9]+\)/) ? substr($0, RSTART + 1, RLENGTH - 2) : 1
+			next
+		}
+		$NF == me { n++ }
+		END { print n + 0 }' "$dir/out"
+}
 
 # median COMMAND...: the middle of so many times, in seconds, or why there is none.
 median() {
@@ -50,8 +75,8 @@ median() {
 			return
 		fi
 		end=$(date +%s%N)
-		if [ "$(grep -c "$expect" "$dir/out")" -lt "$n" ]; then
-			echo "incomplete ($(grep -c "$expect" "$dir/out") of $n)"
+		if [ "$(answers)" -ne "$n" ]; then
+			echo "incomplete ($(answers) of $n)"
 			return
 		fi
 		[ "$i" = 0 ] || times+=("$(((end - begin) / 1000000))")
@@ -63,6 +88,7 @@ median() {
 await() { # COMMAND, at most a minute, and half a second more for each target
 	for _ in $(seq $((600 + 5 * n))); do
 		if "$@" >/dev/null 2>&1; then return 0; fi
+		kill -0 "${pids[-1]}" 2>/dev/null || break # the server has exited
 		sleep 0.1
 	done
 	echo "not ready: $*" >&2
@@ -80,9 +106,9 @@ ssh_targets() {
 	cp "$dir/user_key.pub" "$dir/home/.ssh/authorized_keys"
 	chown -R "$user" "$dir/home"; chmod 700 "$dir/home" "$dir/home/.ssh"
 	cat >"$dir/sshd_config" <<-END
-		ListenAddress 0.0.0.0:2299
+		ListenAddress 127.0.0.1:2299
 		HostKey $dir/host_key
-		PidFile none
+		PidFile $dir/sshd.pid
 		UsePAM no
 		UseDNS no
 		PasswordAuthentication no
@@ -94,6 +120,7 @@ ssh_targets() {
 	END
 	cat >"$dir/ssh_config" <<-END
 		Host *
+		  HostName 127.0.0.1
 		  User $user
 		  Port 2299
 		  IdentityFile $dir/user_key
@@ -103,9 +130,10 @@ ssh_targets() {
 		  LogLevel ERROR
 		  GSSAPIAuthentication no
 	END
-	"$(command -v sshd || echo /usr/sbin/sshd)" -D -f "$dir/sshd_config" &
+	"$sshd" -D -f "$dir/sshd_config" &
 	pids+=($!)
-	for _ in $(seq 50); do timeout 5 ssh -F "$dir/ssh_config" 127.0.1.1 true 2>"$dir/err" && return; sleep 0.1; done
+	await test -f "$dir/sshd.pid" # written once the port is ours
+	timeout 20 ssh -F "$dir/ssh_config" target1 true 2>"$dir/err" && return
 	echo "ssh to the targets: $(tail -1 "$dir/err")" >&2
 	return 1
 }
@@ -115,34 +143,30 @@ echo "|---|$(for _ in $only; do printf -- '---|'; done)"
 (cd scripts/bench/testdata/bare && CGO_ENABLED=0 go build -o "$dir/bare" .)
 for n in ${TARGETS:-100 200}; do
 	row="| $n |"
-	me=$(hostname)
-	expect=$me
+	floor=
 	for what in $only; do
 		got="not installed"
 		case $what in
 		bare)
-			expect=answers
 			mkfifo "$dir/hold"
 			"$dir/bare" serve "$dir" "$n" <"$dir/hold" &
 			pids+=($!)
 			exec 9>"$dir/hold"
 			await test -f "$dir/bare.addrs"
-			saved=$n n=1 # one line for all
 			got=$(median "$dir/bare" run "$dir")
-			n=$saved
 			exec 9>&-
 			stop; rm -f "$dir/hold" "$dir/bare.addrs"
-			expect=$me
 			;;
-		fleet)
-			"$fleet" dev --nodes "$n" --quorum 3 --dir "$dir/fleet" >"$dir/dev.log" 2>&1 &
+		fleet | before)
+			binary=$fleet
+			[ "$what" = fleet ] || binary=$BEFORE
+			"$binary" dev --nodes "$n" --dir "$dir/fleet" >"$dir/dev.log" 2>&1 &
 			pids+=($!)
 			if await test -f "$dir/fleet/env"; then
 				got=$(
 					. "$dir/fleet/env"
 					sleep "${SETTLE:-30}" # hundreds of hosts that joined at once get to know each other
-					n=1 expect=. # its exit code says that all succeeded
-					median "$fleet" run --all -- hostname
+					median "$binary" run --all -- hostname
 				)
 			else
 				got="failed"
@@ -150,13 +174,13 @@ for n in ${TARGETS:-100 200}; do
 			stop; rm -rf "$dir/fleet"
 			;;
 		clush | pdsh | ansible-*)
-			if has "${what%%-*}" && has sshd || [ -x /usr/sbin/sshd ]; then
+			if has "${what%%-*}" && has ssh && has "$sshd"; then
 				[ -f "$dir/sshd_config" ] && rm -f "$dir"/*_key*
 				ssh_targets
-				list=$(seq -f '127.0.1.%g' 1 "$n")
+				list=$(seq -f 'target%g' 1 "$n")
 				case $what in
-				clush) got=$(median clush -w "127.0.1.[1-$n]" -f 64 -o "-F $dir/ssh_config" hostname) ;;
-				pdsh) got=$(PDSH_SSH_ARGS="-F $dir/ssh_config %h" median pdsh -R ssh -f 64 -w "127.0.1.[1-$n]" hostname) ;;
+				clush) got=$(median clush -w "target[1-$n]" -f 64 -o "-F $dir/ssh_config" hostname) ;;
+				pdsh) got=$(PDSH_SSH_ARGS="-F $dir/ssh_config %h" median pdsh -R ssh -f 64 -w "target[1-$n]" hostname) ;;
 				*)
 					printf '%s\n' "$list" >"$dir/inventory"
 					got=$(ANSIBLE_SSH_ARGS="-F $dir/ssh_config" ANSIBLE_LOCAL_TEMP="$dir/ansible" ANSIBLE_HOME="$dir/ansible" \
@@ -168,24 +192,27 @@ for n in ${TARGETS:-100 200}; do
 			fi
 			;;
 		serf)
-			if [ -n "$serf" ]; then
+			if has "$serf"; then
 				for i in $(seq 1 "$n"); do
-					"$serf" agent -node="s$i" -bind="127.0.2.$i:7946" -rpc-addr="127.0.2.$i:7373" -join=127.0.2.1:7946 \
+					address=127.0.$((2 + (i - 1) / 250)).$((1 + (i - 1) % 250))
+					"$serf" agent -node="s$i" -bind="$address:7946" -rpc-addr="$address:7373" -join=127.0.2.1:7946 \
 						-event-handler='query:hostname=hostname' -log-level=err >/dev/null 2>&1 &
 					pids+=($!)
 					[ "$i" = 1 ] && await "$serf" members -rpc-addr=127.0.2.1:7373
 				done
 				all() { [ "$("$serf" members -rpc-addr=127.0.2.1:7373 -status=alive | wc -l)" = "$n" ]; }
 				if await all; then
-					expect="Response from"
 					got=$(median "$serf" query -rpc-addr=127.0.2.1:7373 -no-ack hostname)
-					expect=$me
 				else
 					got="members do not find each other"
 				fi
 				stop
 			fi
 			;;
+		esac
+		case $what:$got in
+		bare:[0-9]*) floor=$got ;;
+		*:[0-9]*) [ -z "$floor" ] || got+=$(awk "BEGIN { printf \" (%.1fx)\", $got / $floor }") ;;
 		esac
 		row+=" $got |"
 		echo "$n targets, $what: $got" >&2

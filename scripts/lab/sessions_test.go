@@ -264,22 +264,8 @@ func TestSessionsBesideOpenSSH(t *testing.T) {
 	startSSHD(l, first, far)
 	ssh, exec := "ssh "+far.Address()+" ", "fleet exec "+far.Name()+" -- "
 
-	// times are the middle ones of both, in turns: others use the machine too.
-	times := func(rounds int, command string) (took [2]time.Duration) {
-		r := first.RunIn(lab.Input{Limit: 10 * time.Minute}, "sh", "-ec", fmt.Sprintf(
-			"for i in $(seq %d); do a=$(date +%%s%%N); %s >/dev/null; b=$(date +%%s%%N); %s >/dev/null; echo $((b-a)) $(($(date +%%s%%N)-b)); done",
-			rounds, exec+command, ssh+command)).OK()
-		var all [2][]time.Duration
-		for i, text := range strings.Fields(r.Stdout) {
-			n, err := strconv.ParseInt(text, 10, 64)
-			check(t, err)
-			all[i%2] = append(all[i%2], time.Duration(n))
-		}
-		for i := range all {
-			slices.Sort(all[i])
-			took[i] = all[i][len(all[i])/2].Round(time.Millisecond)
-		}
-		return took
+	times := func(rounds int, command string) []time.Duration {
+		return mediansInTurn(t, first, rounds, exec+command, ssh+command)
 	}
 	const size = 200_000_000
 	one, much := times(21, "true"), times(3, fmt.Sprintf("head -c %d /dev/zero", size))

@@ -1,0 +1,63 @@
+//go:build lab && linux
+
+package lab_test
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"fleet/node/lib/testcheck"
+	"fleet/scripts/lab"
+)
+
+// mediansInTurn times shell commands on a host. They alternate, so that other load
+// affects them alike.
+func mediansInTurn(t testing.TB, h *lab.Host, rounds int, commands ...string) (medians []time.Duration) {
+	t.Helper()
+	script := fmt.Sprintf(`for i in $(seq %d); do for c; do
+a=${EPOCHREALTIME/[.,]}; $c >/dev/null; echo $((${EPOCHREALTIME/[.,]} - a))
+done; done`, rounds)
+	r := h.RunIn(lab.Input{Limit: 10 * time.Minute}, append([]string{"bash", "-ec", script, "bash"}, commands...)...).OK()
+	all := make([][]time.Duration, len(commands))
+	for i, text := range strings.Fields(r.Stdout) {
+		n, err := strconv.Atoi(text)
+		testcheck.NoError(t, err)
+		all[i%len(all)] = append(all[i%len(all)], time.Duration(n)*time.Microsecond)
+	}
+	for _, times := range all {
+		slices.Sort(times)
+		medians = append(medians, times[len(times)/2].Round(time.Millisecond))
+	}
+	return medians
+}
+
+// BenchmarkRunBesideOpenSSH compares "fleet run" on one host with "ssh host true". The agents
+// are systemd services, so each command has a keeper and control groups in a scope.
+// LAB_BINARY selects another fleet binary.
+//
+//	LAB=1 go test -tags lab -run '^$' -bench RunBesideOpenSSH -benchtime 1x ./scripts/lab
+func BenchmarkRunBesideOpenSSH(b *testing.B) {
+	lab.Require(b, "ssh", "/usr/sbin/sshd")
+	l := lab.New(b, lab.Options{Hosts: 2, Systemd: true})
+	client, server := l.Hosts()[0], l.Hosts()[1]
+	client.Fleet("init", "--name", "acme", "--root-key", lab.RootKey).OK()
+	client.Fleet("activation", "create", "--token-file", lab.Token).OK()
+	client.CopyTo(server, lab.Token)
+	server.Fleet("join", "--token-file", lab.Token).OK()
+	startSSHD(l, client, server)
+	run := "fleet run " + server.Name() + " -- "
+	r := client.Sh(run + "'cat /proc/$PPID/comm /proc/self/cgroup'").OK()
+	r.Has("fleet-keeper")
+	r.Has("fleet-commands-")
+	for b.Loop() {
+		took := mediansInTurn(b, client, 31, run+"true", "ssh "+server.Address()+" true")
+		b.ReportMetric(float64(took[0].Milliseconds()), "fleet-ms")
+		b.ReportMetric(float64(took[1].Milliseconds()), "ssh-ms")
+		b.ReportMetric(float64(took[0])/float64(took[1]), "fleet/ssh")
+	}
+	b.ReportMetric(0, "ns/op")
+}
