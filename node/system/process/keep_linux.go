@@ -117,7 +117,7 @@ func (b bell) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// begin starts the keeper. At its gate the child does not exist yet. Nobody waits
+// begin starts the keeper. It gets its order once Spawned has returned. Nobody waits
 // for the keeper: it is to outlive this process, and is reaped when it does not.
 func (k kept) begin(spec Spec, over bell) error {
 	spec, err := spec.checked()
@@ -138,13 +138,10 @@ func (k kept) begin(spec Spec, over bell) error {
 	if err != nil {
 		return err
 	}
-	go func() { // ends when the keeper has read it or is gone
-		defer w.Close()
-		_, _ = w.Write(wire.MustMarshal(&order)) // a keeper without an order runs nothing
-	}()
+	defer w.Close()
 	_, err = Start(context.Background(), Spec{
 		Args: []string{ownProgram(), KeeperCommand, string(k)},
-		Mark: spec.Mark + "/keeper", Cgroups: spec.Cgroups, Stdin: stdin, Stdout: over,
+		Mark: spec.Mark + "/keeper", Cgroups: spec.Cgroups, Stdin: stdin, Stdout: over, awaitsOrder: true,
 		Spawned: func(id Identity) error {
 			id.Mark = spec.Mark // by which what it starts is found
 			if err := k.write(keptRecord{Keeper: id}); err != nil || spec.Spawned == nil {
@@ -153,7 +150,13 @@ func (k kept) begin(spec Spec, over bell) error {
 			return spec.Spawned(id)
 		},
 	})
-	return err
+	if err != nil {
+		return err
+	}
+	// A keeper without a complete order runs nothing, and is reported as lost.
+	_ = w.SetWriteDeadline(time.Now().Add(keptRest))
+	_, _ = w.Write(wire.MustMarshal(&order))
+	return nil
 }
 
 // ownProgram leads to the program that runs, also when another lies in its place.

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
@@ -54,6 +55,21 @@ func TestKeptChildIsTakenBack(t *testing.T) {
 	}
 	if got := waitFile(t, file); got != "begun\n" {
 		t.Errorf("it ran more than once: %q", got)
+	}
+}
+
+func TestKeeperRunsNothingBeforeSpawnedReturns(t *testing.T) {
+	spec, _ := keptScript(t, "echo >$F")
+	spec.Spawned = func(id Identity) error {
+		for waitFile(t, fmt.Sprintf("/proc/%d/comm", id.PID)) != "fleet-keeper\n" {
+			time.Sleep(time.Millisecond)
+		}
+		time.Sleep(100 * time.Millisecond) // time for a faulty keeper to start the script
+		return os.ErrClosed
+	}
+	_, err := Run(t.Context(), spec)
+	if ran := isFile(strings.TrimPrefix(spec.Env[1], "F=")); ran || !errors.Is(err, os.ErrClosed) {
+		t.Errorf("error %v, ran %v; want the error of Spawned and no run", err, ran)
 	}
 }
 

@@ -144,6 +144,10 @@ type Spec struct {
 	// keep_linux.go. KeptOutput is how much is kept of each output, in bytes.
 	Kept       string
 	KeptOutput int64
+
+	// awaitsOrder opens the gate at once, for a keeper: it runs nothing before it has its order.
+	// Its start then overlaps the move into groups of version 1, which takes about 10 ms.
+	awaitsOrder bool
 }
 
 // Limits bound the child and what it starts; zero leaves what this process

@@ -62,10 +62,17 @@ func oomReset(own string) string {
 }
 
 // gate holds a child before it runs anything.
-type gate struct{ w *os.File }
+type gate struct {
+	w      *os.File
+	opened bool
+}
 
 func (g *gate) open() error {
+	if g.opened {
+		return nil
+	}
 	_, err := g.w.WriteString("\n")
+	g.opened = err == nil
 	g.shut()
 	return err
 }
@@ -133,8 +140,11 @@ func (p *Process) spawn() (*gate, error) {
 		return nil, startError(p.spec, err)
 	}
 	p.id = identify(p.cmd.Process.Pid, p.spec.Mark)
+	if p.spec.awaitsOrder {
+		_ = g.open() // after an error, Start fails to open it too
+	}
 	if p.group != nil {
-		// At the gate: nothing of it has run yet.
+		// Nothing of the command has run yet.
 		if err := p.group.place(p.cmd.Process.Pid, born, p.spec.Limits); err != nil {
 			p.exit.Uncontained = err.Error()
 		}
