@@ -61,6 +61,8 @@ type Store struct {
 	root *os.Root
 	room Room
 
+	packing sync.Mutex // held by CacheAll: two equal packs would share one file
+
 	mu    sync.Mutex // guards what follows
 	blobs map[fleet.Digest]*blob
 	small map[fleet.Digest]struct{} // those that may be packed

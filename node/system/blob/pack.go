@@ -31,6 +31,9 @@ const (
 	packSize  = 4 << 20     // bytes, about
 	packAfter = time.Minute // what was just written is about to be read
 
+	// batchLeast is the number of blobs whose files cost more than the syncs of a pack.
+	batchLeast = 16
+
 	// packedCost is what a packed blob counts for at least: its place in the books
 	// takes memory, which the budget bounds too.
 	packedCost = 2 << 10
@@ -102,13 +105,43 @@ func (s *Store) pack(some []fleet.Digest) error {
 		entries = append(entries, packed{d, uint32(len(b))})
 		_, _ = content.Write(b)
 	}
+	return s.writePack(entries, content.Bytes())
+}
+
+// CacheAll is Cache for a batch. Many small blobs go straight into packs, which saves
+// creating a file for each.
+func (s *Store) CacheAll(all [][]byte) error {
+	s.packing.Lock()
+	defer s.packing.Unlock()
+	var entries []packed
+	var content []byte
+	for i, b := range all {
+		if len(all) < batchLeast || len(b) > packBelow {
+			if _, err := s.Cache(b); err != nil {
+				return err
+			}
+		} else if d := fleet.Sum(b); !s.touch(d) {
+			entries, content = append(entries, packed{d, uint32(len(b))}), append(content, b...)
+		}
+		if len(entries) == packMost || len(content) >= packSize || len(entries) > 0 && i == len(all)-1 {
+			if err := s.writePack(entries, content); err != nil {
+				return err
+			}
+			entries, content = nil, nil
+		}
+	}
+	return nil
+}
+
+// writePack always syncs, because a pack may replace files that were synced.
+func (s *Store) writePack(entries []packed, content []byte) error {
 	head := encodePackHead(entries)
-	w, err := s.Create(int64(len(head) + content.Len()))
+	w, err := s.Create(int64(len(head) + len(content)))
 	if err != nil {
 		return err
 	}
 	_, _ = w.Write(head)
-	_, _ = w.Write(content.Bytes())
+	_, _ = w.Write(content)
 	name := packPrefix + w.Digest().String()
 	if err = errors.Join(w.err, w.f.Sync()); err == nil {
 		err = s.root.Rename(w.name, name)

@@ -205,3 +205,29 @@ func FuzzParsePackHead(f *testing.F) {
 		}
 	})
 }
+
+func TestCacheAll(t *testing.T) {
+	for small, wantFiles := range map[int]int{2: 3, batchLeast: 2, packMost + 1: 3} {
+		dir := t.TempDir()
+		batch := [][]byte{[]byte("0")} // a duplicate
+		for i := range small {
+			batch = append(batch, fmt.Append(nil, i))
+		}
+		batch = append(batch, make([]byte, packBelow+1))
+		for _, writes := range []int{2, 0} { // then reopened
+			s, err := Open(dir, 1<<30)
+			testcheck.NoError(t, err)
+			for range writes {
+				testcheck.NoError(t, s.CacheAll(batch))
+			}
+			for _, b := range batch {
+				_, err := s.Bytes(fleet.Sum(b), 1<<20) // verifies the content
+				testcheck.NoError(t, err)
+			}
+			testcheck.NoError(t, s.Close())
+		}
+		if files, err := os.ReadDir(dir); len(files) != wantFiles {
+			t.Errorf("%d small blobs and a large one: %d files (%v), want %d", small, len(files), err, wantFiles)
+		}
+	}
+}
