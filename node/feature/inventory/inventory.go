@@ -14,6 +14,7 @@ import (
 	"maps"
 	"math/rand/v2"
 	"runtime/debug"
+	"runtime/metrics"
 	"slices"
 	"strings"
 	"sync"
@@ -41,6 +42,9 @@ const (
 	// collectTime bounds one collector.
 	collectTime = time.Minute
 )
+
+// largeHeap is the live heap, in bytes, of a busy voter or of many hosts in one process.
+const largeHeap = 32 << 20
 
 // Host is what the inventory needs of its host.
 type Host interface {
@@ -244,8 +248,11 @@ func (i *Inventory) collect(ctx context.Context) {
 		close(done)
 	}
 	// What was read is a multiple of what an idle host uses, and not needed for a
-	// while.
-	debug.FreeOSMemory()
+	// while. In a large heap it does not justify a full collection.
+	live := []metrics.Sample{{Name: "/gc/heap/live:bytes"}}
+	if metrics.Read(live); live[0].Value.Uint64() < largeHeap {
+		debug.FreeOSMemory()
+	}
 }
 
 // take keeps what was found, and signs a list if there is something to say. It

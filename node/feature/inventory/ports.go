@@ -38,10 +38,15 @@ func (h host) ports(ctx context.Context) ([]Port, error) {
 	}
 	names := h.names("/etc/passwd")
 	var list []Port
+	byProcess := map[string]Port{}
 	for _, s := range sockets {
 		p := Port{Protocol: s.Protocol, Address: s.Address, Port: N(s.Port), Owner: cmp.Or(names[s.UID], s.UID)}
-		if pid := holders[s.Inode]; pid != "" {
+		pid := holders[s.Inode]
+		if same, ok := byProcess[pid]; ok {
+			p.Program, p.Service = same.Program, same.Service
+		} else if pid != "" {
 			p.Program, p.Service = h.line("/proc/"+pid+"/comm"), h.serviceOf(pid)
+			byProcess[pid] = p
 		}
 		list = append(list, p)
 	}
