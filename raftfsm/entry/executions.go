@@ -2,12 +2,12 @@ package entry
 
 import (
 	"cmp"
-	"regexp"
 	"strings"
 	"time"
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/lazyregexp"
 	"fleet/node/lib/wire"
 	"fleet/node/spec/policy"
 )
@@ -167,7 +167,7 @@ type SignalV1 struct {
 // ParseSignal reads the request of a Signal.
 func ParseSignal(b []byte) (*SignalV1, error) { return parse[SignalV1](b) }
 
-var windowNamePattern = regexp.MustCompile(`^[a-zA-Z0-9_.-]{1,128}$`)
+var windowNamePattern = lazyregexp.New(`^[a-zA-Z0-9_.-]{1,128}$`)
 
 func (r *SignalV1) check() error {
 	switch {
@@ -200,7 +200,7 @@ func (r *SignalV1) checkStart() error {
 			role = invalidf(validation, "a request for role %s requires a reason", r.Role)
 		}
 	}
-	name := checkPattern("Name", r.Name, windowNamePattern, "1 to 128 letters, digits and _.-")
+	name := checkPattern("Name", r.Name, windowNamePattern(), "1 to 128 letters, digits and _.-")
 	content := checkBytes(strings.ToLower(r.Type), []byte(r.Content), MaxDocument)
 	switch *r {
 	case SignalV1{Action: r.Action, Type: fleet.WindowType, Name: r.Name, IgnoreFreeze: r.IgnoreFreeze},

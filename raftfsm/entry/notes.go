@@ -93,7 +93,7 @@ func checkNotify(names []string) error {
 		return invalidf(validation, "Notify must name 1 to %d notifications", MaxNotify)
 	}
 	for _, name := range names {
-		if err := checkPattern("Notify", name, windowNamePattern, "1 to 128 letters, digits and _.-"); err != nil {
+		if err := checkPattern("Notify", name, windowNamePattern(), "1 to 128 letters, digits and _.-"); err != nil {
 			return err
 		}
 	}
