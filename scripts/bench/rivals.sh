@@ -8,7 +8,8 @@
 #   ROUNDS=5            of each; the median is printed, after one that does not count
 #   FLEET=bin/fleet, SERF=serf   the programs
 #   BEFORE=path         another fleet binary, for the column "before"
-#   SETTLE=30           seconds between the start of a fleet and the first command
+#   SETTLE=30           seconds between the start of a fleet and the first command;
+#                       up to LIMIT more while it uses over half a core
 #   LIMIT=120           seconds after which one try counts as failed
 #   ONLY="fleet clush"  nothing else
 set -euo pipefail
@@ -95,6 +96,18 @@ await() { # COMMAND, at most a minute, and half a second more for each target
 	return 1
 }
 
+# settle PID: hosts that joined at once exchange their records and first inventories.
+settle() {
+	local ticks=(awk '{ print $14 + $15 }' "/proc/$1/stat") before
+	sleep "${SETTLE:-30}"
+	for _ in $(seq 0 2 "$limit"); do
+		before=$("${ticks[@]}")
+		sleep 2
+		if [ $(($("${ticks[@]}") - before)) -lt "$(getconf CLK_TCK)" ]; then return; fi
+	done
+	echo "$n targets, $what: measured while the fleet is still busy" >&2
+}
+
 ssh_targets() {
 	if ! id "$user" >/dev/null 2>&1; then
 		useradd -r -p '*' -M -d "$dir/home" -s /bin/sh "$user"
@@ -165,7 +178,7 @@ for n in ${TARGETS:-100 200}; do
 			if await test -f "$dir/fleet/env"; then
 				got=$(
 					. "$dir/fleet/env"
-					sleep "${SETTLE:-30}" # hundreds of hosts that joined at once get to know each other
+					settle "${pids[-1]}"
 					median "$binary" run --all -- hostname
 				)
 			else
