@@ -158,6 +158,8 @@ func (f *FSM) decide(store *state.Store, index uint64, body entry.Body, commit b
 	txn := store.Write()
 	defer txn.Abort()
 	s := &step{Txn: txn, fleet: f.fleet, index: index}
+	// A stored row may share an allocation that points to s, and must not keep earlier states alive.
+	defer func() { *s = step{} }()
 	if commit && s.Features() >= entry.AuditLevel {
 		txn.Track()
 	}
