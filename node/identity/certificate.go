@@ -295,7 +295,7 @@ func keyOf(c *x509.Certificate) (fleet.PublicKey, error) {
 }
 
 func checkSignature(c *x509.Certificate, by fleet.PublicKey) error {
-	if !ed25519.Verify(by[:], c.RawTBSCertificate, c.Signature) {
+	if !signedBy(c, by) {
 		return refuse("a certificate is not signed by the key of the next one")
 	}
 	return nil
