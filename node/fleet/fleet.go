@@ -155,16 +155,25 @@ type lazyPattern func() *regexp.Regexp
 // MatchString reports whether the pattern matches.
 func (p lazyPattern) MatchString(s string) bool { return p().MatchString(s) }
 
+// bounded limits the length of an ASCII pattern. A counted repetition takes far longer to compile.
+type bounded struct {
+	most    int
+	pattern lazyPattern
+}
+
+// MatchString reports whether s is short enough and matches.
+func (b bounded) MatchString(s string) bool { return len(s) <= b.most && b.pattern.MatchString(s) }
+
 var (
 	fleetIDPattern  = lazy(`^[0-9a-f]{32}$`)
 	nodeIDPattern   = lazy(`^mi-[0-9a-f]{17}$`)
 	uuidPattern     = lazy(`^[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12}$`)
-	operatorPattern = lazy(`^[a-zA-Z0-9][a-zA-Z0-9_.@-]{0,63}$`)
-	targetPattern   = lazy(`^[a-zA-Z0-9]([a-zA-Z0-9.-]{0,62}[a-zA-Z0-9])?$`)
-	schedulePattern = lazy(`^[a-z0-9]([a-z0-9-]{0,30}[a-z0-9])?$`)
-	nodeNamePattern = lazy(`^[a-zA-Z0-9]([a-zA-Z0-9.-]{0,251}[a-zA-Z0-9])?$`)
-	labelKeyPattern = lazy(`^[a-zA-Z0-9][a-zA-Z0-9_./-]{0,127}$`)
-	labelValPattern = lazy(`^[a-zA-Z0-9_. :/=+@-]{0,256}$`)
+	operatorPattern = bounded{64, lazy(`^[a-zA-Z0-9][a-zA-Z0-9_.@-]*$`)}
+	targetPattern   = bounded{64, lazy(`^[a-zA-Z0-9]([a-zA-Z0-9.-]*[a-zA-Z0-9])?$`)}
+	schedulePattern = bounded{32, lazy(`^[a-z0-9]([a-z0-9-]*[a-z0-9])?$`)}
+	nodeNamePattern = bounded{253, lazy(`^[a-zA-Z0-9]([a-zA-Z0-9.-]*[a-zA-Z0-9])?$`)}
+	labelKeyPattern = bounded{128, lazy(`^[a-zA-Z0-9][a-zA-Z0-9_./-]*$`)}
+	labelValPattern = bounded{256, lazy(`^[a-zA-Z0-9_. :/=+@-]*$`)}
 	fleetNameRegexp = lazy(`^[a-z0-9][a-z0-9-]{0,62}$`)
 )
 
