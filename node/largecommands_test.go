@@ -43,7 +43,7 @@ func TestCommandsListAFullFleet(t *testing.T) {
 		}
 		txn.Commit()
 
-		rows, err := query.Ask(ctx, api, fleet.QueryInventoryRequest{Query: "SELECT node FROM node"})
+		rows, err := query.Ask(ctx, api, fleet.QueryInventoryRequest{Query: "SELECT node FROM node", MaxRows: fleet.MaxHosts})
 		if err != nil || rows.More || len(rows.Rows) != fleet.MaxHosts {
 			t.Errorf("query: %d rows, %v; want one for each host", len(rows.Rows), err)
 		}

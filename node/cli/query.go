@@ -33,7 +33,7 @@ Examples:
 		Flags: flags([]cli.Flag{
 			&cli.BoolFlag{Name: "schema", Usage: "list the tables, or the columns of the given table"},
 			e.atFlag(),
-			&cli.IntFlag{Name: "limit", Usage: "print at most `N` rows (default 10100)"},
+			&cli.IntFlag{Name: "limit", Usage: "print at most `N` rows (default 10000)"},
 		}, rowsFlag(), staleFlag(), clientFlags(), timeoutFlag()),
 	}, 0, -1, formChecked(e.query))
 }

@@ -5,7 +5,7 @@ package fleet
 type QueryInventoryRequest struct {
 	Query   string `json:"Query"`
 	At      string `json:"At,omitempty"`      // a day that is over, 2026-11-30; absent: what is so now
-	MaxRows int    `json:"MaxRows,omitempty"` // 1 to 100000; absent: MaxHosts
+	MaxRows int    `json:"MaxRows,omitempty"` // 1 to 100000; absent: 10000
 
 	ListNodes bool     `json:"ListNodes,omitempty"` // fill Nodes in the result
 	Exclude   []NodeID `json:"Exclude,omitempty"`   // hosts to leave out of every table

@@ -25,7 +25,7 @@ const (
 	queryTime   = 15 * time.Second
 	queryMemory = 256 << 20
 	queryText   = 64 << 10
-	defaultRows = fleet.MaxHosts
+	defaultRows = 10_000
 	maxRows     = 100_000
 	maxAnswer   = 6 << 20
 	maxEncoded  = 8 << 20 // clients reject a longer answer
