@@ -107,6 +107,7 @@ type viewer struct {
 	progress *progress
 	heard    time.Time // when the last event arrived
 	asked    time.Time // when it was asked last who is lost
+	askedAt  int       // results at that time
 	told     string    // of whom it was said that they are waited for
 	busy     bool      // it was said why a host does not begin at once
 	lost     int       // how many they are
@@ -312,6 +313,16 @@ var errNotReached = errors.New("not reached in time")
 // askEvery is how often it is asked whether those that are waited for are lost.
 const askEvery = 5 * time.Second
 
+// busyFrom is how many results between two checks for offline hosts postpone the next.
+// Each check has the voters exchange what they heard of every host.
+const busyFrom = 100
+
+func busy(last *int, completed int) bool {
+	since := completed - *last
+	*last = completed
+	return since > busyFrom
+}
+
 // askLost asks, when nobody is at the command any more and some have not taken
 // it, whether those are lost. One that is there and does not take it is waited for
 // longer: the log will say why.
@@ -323,6 +334,9 @@ func (v *viewer) askLost(ctx context.Context, found chan<- map[fleet.NodeID]flee
 		return
 	}
 	v.asked = now
+	if busy(&v.askedAt, n.CompletedCount) && away > busyFrom {
+		return
+	}
 	late := v.api.Time().After(run.ReachBy(n))
 	var names map[fleet.NodeID]string
 	if v.a.Expected != nil {
@@ -518,9 +532,13 @@ const maxChecked = 1000
 func (v *viewer) explainWait(ctx context.Context) {
 	reported := map[fleet.NodeID]bool{}
 	explainPause := v.live != nil && v.progress.w == nil // else the progress line names them
-	for sleep.For(ctx, askEvery) {
+	for completed := 0; sleep.For(ctx, askEvery); {
 		open := map[fleet.NodeID]string{}
 		v.screen.Lock()
+		if busy(&completed, len(v.a.Final)) {
+			v.screen.Unlock()
+			continue
+		}
 		for id, i := range v.a.Open {
 			if !reported[id] && len(open) < maxChecked {
 				open[id] = firstOf(i.Name, string(id))
