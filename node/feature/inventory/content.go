@@ -62,6 +62,8 @@ var writers = sync.Pool{New: func() any {
 	return w
 }}
 
+var readers = sync.Pool{New: func() any { return flate.NewReader(nil) }}
+
 // Pack makes the bytes that are kept, sent and named by their digest. Equal
 // contents give equal bytes.
 func (c Content) Pack() ([]byte, error) {
@@ -95,7 +97,10 @@ func Unpack(packed []byte) (Content, error) {
 	}
 	// Of each value there are up to five bytes of length besides its text.
 	const most = 2 * MaxContent
-	body, err := io.ReadAll(io.LimitReader(flate.NewReader(bytes.NewReader(packed)), most+1))
+	r := readers.Get().(io.Reader)
+	defer readers.Put(r)
+	_ = r.(flate.Resetter).Reset(bytes.NewReader(packed), nil) // never fails
+	body, err := io.ReadAll(io.LimitReader(r, most+1))
 	if err != nil {
 		return Content{}, fleet.Errorf(fleet.Invalid, "part: %w", err)
 	}
