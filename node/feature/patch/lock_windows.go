@@ -15,7 +15,7 @@ func lock(path string) (release func(), ok bool, err error) {
 	}
 	h := windows.Handle(f.Fd())
 	if err := windows.LockFileEx(h, windows.LOCKFILE_EXCLUSIVE_LOCK|windows.LOCKFILE_FAIL_IMMEDIATELY, 0, 1, 0, new(windows.Overlapped)); err != nil {
-		_ = f.Close()
+		_ = f.Close() // nothing was written
 		if errors.Is(err, windows.ERROR_LOCK_VIOLATION) {
 			return nil, false, nil
 		}
@@ -23,6 +23,6 @@ func lock(path string) (release func(), ok bool, err error) {
 	}
 	return func() {
 		_ = windows.UnlockFileEx(h, 0, 1, 0, new(windows.Overlapped)) // closing unlocks too, but not at once
-		_ = f.Close()
+		_ = f.Close() // nothing was written
 	}, true, nil
 }
