@@ -158,6 +158,9 @@ func (n *Node) readPeers() {
 // neighbours are the same few hosts for as long as they are of the fleet, and
 // others for each host.
 func (n *Node) neighbours() []fleet.NodeID {
+	if last := n.drawn.Load(); last != nil && time.Now().Before(last.until) {
+		return last.ids
+	}
 	type drawn struct {
 		id  fleet.NodeID
 		lot fleet.Digest
@@ -174,7 +177,14 @@ func (n *Node) neighbours() []fleet.NodeID {
 	for _, d := range all[:min(maxNeighbours, len(all))] {
 		ids = append(ids, d.id)
 	}
+	n.drawn.Store(&drawnNeighbours{ids, time.Now().Add(time.Duration(len(all)/100) * 5 * time.Second)})
 	return ids
+}
+
+// drawnNeighbours are kept for longer in a larger fleet, because a draw hashes every host.
+type drawnNeighbours struct {
+	ids   []fleet.NodeID
+	until time.Time
 }
 
 // others are the hosts of the fleet besides this one, as far as they are known.

@@ -47,8 +47,7 @@ func (m *member) dispatcher() *dispatch.Dispatcher {
 			return turns.Apart(m.fsm.Store(), c, n.info.Node, m.votersAnswer)
 		},
 		Tree: m.tree(),
-		// The host that made it keeps its own copy, on disk: this one may be lost.
-		Keep: func(b []byte) error { _, err := n.blobs.Cache(b); return err },
+		Keep: m.copies.Keep,
 		Copy: m.copies.CopyDetails,
 		Now:  m.Stamp, Logger: n.Log("dispatch"),
 	})
@@ -67,7 +66,7 @@ func (m *member) tree() *dispatch.TreeConfig {
 
 // fitForTree gives what decides whether a host may carry and be carried to: it
 // can be dialled, by the leader and so by others; gossip does not suspect it; and
-// it was heard of with this release and the newest trust.json, or not at all by a
+// it was heard of with this release and the newest trust.json, or is connected to a
 // leader that is new.
 func (m *member) fitForTree() func(fleet.NodeID) bool {
 	suspected := map[fleet.NodeID]bool{}
@@ -84,7 +83,7 @@ func (m *member) fitForTree() func(fleet.NodeID) bool {
 			return false
 		}
 		seen, heard := m.n.seen.Get(id)
-		return !heard || seen.Version == m.n.cfg.Version && seen.Trust == trust && now.Sub(seen.LastSeen) <= late
+		return !heard && m.reach.Of(id).Reverse || seen.Version == m.n.cfg.Version && seen.Trust == trust && now.Sub(seen.LastSeen) <= late
 	}
 }
 

@@ -7,7 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"fleet/node/cluster/roster"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/peer/presence"
@@ -33,12 +32,12 @@ func (n *Node) Heartbeat(ctx context.Context, voter fleet.NodeID) (time.Time, er
 func (n *Node) askVoter(ctx context.Context, voter fleet.NodeID) (time.Time, error) {
 	trust, half := n.trust.Load(), n.member.Load()
 	req := &rpc.HeartbeatRequest{
-		Version: n.cfg.Version, TrustVersion: trust.Version, TrustEpoch: trust.Epoch, ViewIndex: n.view.At(voter), Boot: n.boot, Warnings: n.warnings(),
+		Version: n.cfg.Version, TrustVersion: trust.Version, TrustEpoch: trust.Epoch, ViewIndex: n.view.At(voter, trust.VoterIDs()), Boot: n.boot, Warnings: n.warnings(),
 		Quorum:  n.seated(half),
 		Program: n.program.Digest(),
 		Keys:    n.ringKeys.Wanted(),
 
-		Inventory: n.inventory.Digest(), Assignments: n.assignments.Digest(),
+		Inventory: n.inventory.Digest(), Assignments: n.assignments.Digest(), Unpacks: true,
 	}
 	rand.Read(req.Nonce[:])
 	sent := n.cfg.Now()
@@ -46,6 +45,9 @@ func (n *Node) askVoter(ctx context.Context, voter fleet.NodeID) (time.Time, err
 	if told, ok := errors.AsType[*fleet.Error](err); ok && told.Code == fleet.CodeNotOfQuorum {
 		// It voted once, and knows who does now.
 		return time.Time{}, errors.Join(err, n.exchangeTrust(ctx, n.rpc, rpc.Target{Node: voter, Role: fleet.RoleAgent}))
+	}
+	if err == nil {
+		err = resp.Unpack()
 	}
 	if err != nil {
 		return time.Time{}, err
@@ -138,7 +140,7 @@ func (m *member) answerHeartbeat(ctx context.Context, peer identity.Peer, req *r
 		resp.Trust = t.Raw()
 	}
 	resp.Outside = req.Quorum && m.quorum.Outside(peer.Node)
-	resp.View, resp.ViewIndex = roster.Since(store.Nodes(), store.Removals(), req.ViewIndex)
+	m.changes.Answer(store, req, resp)
 	return resp, nil
 }
 

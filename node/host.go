@@ -80,11 +80,11 @@ func (n *Node) Trust() *identity.Trust { return n.trust.Load() }
 
 // AnyHost is another host, at random; "" where none is known.
 func (n *Node) AnyHost() fleet.NodeID {
-	rows, _ := n.view.List()
-	if len(rows) == 0 {
+	ids := n.view.IDs()
+	if len(ids) == 0 {
 		return ""
 	}
-	return rows[rand.N(len(rows))].ID
+	return ids[rand.N(len(ids))]
 }
 
 // Ring is that of gossip; nil while the host is in none.
@@ -126,10 +126,8 @@ func (n *Node) DialPlain(ctx context.Context, addr string) (net.Conn, error) {
 // Splice opens a connection to the port of a quorum host for an operator on this host.
 func (n *Node) Splice(ctx context.Context) (net.Conn, error) { return n.splices.Open(ctx) }
 
-// ServeReverse answers what is called over connections that this host opened.
-func (n *Node) ServeReverse(ctx context.Context, l net.Listener) error {
-	return n.rpcServer.ServeReverse(ctx, l)
-}
+// RPCServer answers what other hosts call.
+func (n *Node) RPCServer() *rpc.Server { return n.rpcServer }
 
 // Take serves a connection that this host opened as one that came to its port.
 func (n *Node) Take(conn net.Conn) error { return n.transport.Take(n.life.Context(), conn) }

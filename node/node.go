@@ -182,6 +182,7 @@ type Node struct {
 	rpc       *rpc.Client // speaks as an agent; a member has another
 	splices   *splice.Splicer
 	places    *roster.Places
+	drawn     atomic.Pointer[drawnNeighbours]
 	own       atomic.Pointer[string] // where others reach this host, unless that is configured
 	moves     chan struct{}          // has a value when that has changed
 	inbound   inbound
@@ -385,9 +386,8 @@ func (n *Node) Start(context.Context) error {
 		}
 	}
 	n.life.Run("agent", n.orders.Run)
-	n.life.Run("heartbeats", n.beats.Run)
+	n.connectToVoters()
 	n.life.Run("disk", n.runDisk)
-	n.life.Run("reverse connections", reverse.New(n).Run)
 	n.life.Run("gossip", n.runRing)
 	n.life.Run("renewal", n.runRenewal)
 	n.life.Run("address", n.runAddress)
@@ -399,6 +399,15 @@ func (n *Node) Start(context.Context) error {
 		n.log.Error("this host is of the fleet no more and runs nothing", "reason", gone.Message)
 	}
 	return nil
+}
+
+func (n *Node) connectToVoters() {
+	connections := reverse.New(n)
+	n.life.Run("reverse connections", connections.Run)
+	n.life.Run("heartbeats", func(ctx context.Context) error {
+		connections.AwaitFirst(ctx)
+		return n.beats.Run(ctx)
+	})
 }
 
 // carry runs the transport, which outlives every part that says farewell over

@@ -21,6 +21,7 @@ import (
 	"fleet/node/cluster/crosscheck"
 	"fleet/node/cluster/enrol"
 	"fleet/node/cluster/gossipkeys"
+	"fleet/node/cluster/roster"
 	"fleet/node/command/archive"
 	"fleet/node/command/copies"
 	"fleet/node/command/cosign"
@@ -79,6 +80,7 @@ type member struct {
 	audit      *audit.Keeper
 	notifier   *notifier.Notifier
 	backups    *backup.Keeper
+	changes    roster.Changes
 	time       fleetClock
 	made       time.Time   // when it was started, by this host's clock
 	settled    atomic.Bool // trust.json or Raft's configuration has named it
@@ -193,7 +195,8 @@ func (n *Node) startMember(fresh bool) error {
 		Runs: func(ctx context.Context, node fleet.NodeID, name string) (*rpc.RunsResponse, error) {
 			return rpc.Call[rpc.RunsRequest, rpc.RunsResponse](ctx, m.rpc, rpc.Target{Node: node, Role: fleet.RoleAgent}, rpc.MethodRuns, &rpc.RunsRequest{Name: name})
 		},
-		Trail: m.audit.Store, Notes: m.audit.Notes, CheckAudit: m.checkAudit, TestSink: m.notifier.Test, SignOn: signOn,
+		Prefetch: func(ctx context.Context, details []fleet.Digest) { m.copies.Prefetch(ctx, m.quorum.Leader(), details) },
+		Trail:    m.audit.Store, Notes: m.audit.Notes, CheckAudit: m.checkAudit, TestSink: m.notifier.Test, SignOn: signOn,
 		AskFrom: n.cfg.AskFrom, Lost: n.LostAfter(), Now: n.cfg.Now, FleetTime: m.Stamp, Logger: n.Log("api"),
 	})
 	m.answers = rpc.NewServer(n.Log("rpc"), rpc.Methods, peerOf)
@@ -219,9 +222,12 @@ func (n *Node) startMember(fresh bool) error {
 		return m.dispatch.BringCancels(ctx, func() bool { return m.quorum.Leader() == n.info.Node })
 	})
 	m.run("trust", m.followTrust)
+	duplex := n.transport.Listener(transport.Duplex) // first, so that no host settles for a reverse connection
+	m.run("duplex", func(ctx context.Context) error { return m.rpc.ServeDuplex(ctx, duplex, n.rpcServer) })
 	m.run("reverse", func(ctx context.Context) error {
 		return m.rpc.ServeReverse(ctx, n.transport.Listener(transport.Reverse), peerOf)
 	})
+	m.run("heap", m.limitHeap)
 	m.run("removals", m.followRemovals)
 	m.run("parts", func(ctx context.Context) error { return runParts(ctx, m.parts) })
 	m.run("api", func(ctx context.Context) error { return m.api.Serve(ctx, n.transport.Listener(transport.API)) })

@@ -178,8 +178,8 @@ func (n *Node) joinServer() *enrol.Server {
 				return nil
 			}
 			var twins []fleet.NodeID
-			for _, other := range m.fsm.Store().Nodes() {
-				if other.Name == node.Name && other.ID != node.ID {
+			for _, other := range m.fsm.Store().NodesByName(node.Name) {
+				if other.ID != node.ID {
 					twins = append(twins, other.ID)
 				}
 			}

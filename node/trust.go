@@ -155,7 +155,7 @@ func (m *member) admitAgent(p transport.Proto, peer identity.Peer, trust *identi
 	if row == nil {
 		// A host that follows the log may hear of a new node from the node. A
 		// reverse connection is for calls to a node that is in the registry.
-		if p == transport.Reverse || m.quorum.Ready() {
+		if p == transport.Reverse || p == transport.Duplex || m.quorum.Ready() {
 			return m.noRow(peer.Node)
 		}
 		return nil

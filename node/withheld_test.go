@@ -32,7 +32,7 @@ func TestLeaderWithholdsCancel(t *testing.T) {
 			Cancel: func(context.Context, fleet.NodeID, *rpc.CancelRequest) (*rpc.DeliverResponse, error) {
 				return nil, errors.New("withheld")
 			},
-			Keep: func([]byte) error { return nil }, Copy: func(context.Context, []fleet.Digest) {}, Now: time.Now, Logger: m.n.log,
+			Keep: func([][]byte) error { return nil }, Copy: func(context.Context, [][]byte) {}, Now: time.Now, Logger: m.n.log,
 		})
 		if err := b.nodes[leader].member.Load().quorum.TransferTo(t.Context(), b.nodes[evil].ID()); err != nil {
 			t.Fatal(err)

@@ -114,6 +114,9 @@ const (
 
 // Config is what the operators' door needs.
 type Config struct {
+	// Prefetch copies details that are about to be read to this host; it may be nil.
+	Prefetch func(ctx context.Context, details []fleet.Digest)
+
 	Self    fleet.NodeID // this quorum host
 	Version string       // of the program
 	Control Control

@@ -15,6 +15,7 @@ import (
 	"fleet/node/command/runcmd"
 	"fleet/node/command/ssmview"
 	"fleet/node/fleet"
+	"fleet/node/lib/sleep"
 	"fleet/node/spec/policy"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
@@ -95,6 +96,9 @@ func (w *watcher) follow(ctx context.Context, store *state.Store) error {
 		if ended || err != nil {
 			return err
 		}
+		if pause := time.Duration(len(w.targets)/500) * 10 * time.Millisecond; pause > 0 {
+			sleep.For(ctx, pause) // each report reads all rows
+		}
 		for waiting := true; waiting; {
 			select {
 			case <-ctx.Done():
@@ -172,16 +176,9 @@ func (w *watcher) report(ctx context.Context, store *state.Store) (ended bool, e
 	if w.live != nil {
 		changed = w.live.take(ctx, store, changed)
 	}
-	for len(changed) > 0 {
-		// A part at a time, so that the first output is seen before the last
-		// is fetched.
-		part := changed[:min(len(changed), detailsAtATime)]
-		changed = changed[len(part):]
-		for i, e := range w.events(ctx, store, part) {
-			if err := w.send(client.EventData, fleet.WatchEvent{Invocation: e}); err != nil {
-				return false, err
-			}
-			w.sent[part[i].inv.Index] = part[i].inv.State
+	for batch := range slices.Chunk(changed, fleet.ShardSize) {
+		if err := w.sendRows(ctx, store, batch); err != nil {
+			return false, err
 		}
 	}
 	cmd := p.counted(rows)
@@ -197,6 +194,30 @@ func (w *watcher) report(ctx context.Context, store *state.Store) (ended bool, e
 		}
 	}
 	return !cmd.Open(), nil
+}
+
+func (w *watcher) sendRows(ctx context.Context, store *state.Store, rows []row) error {
+	if w.req.Output && w.cfg.Prefetch != nil {
+		var details []fleet.Digest
+		for _, r := range rows {
+			if !r.inv.Detail.IsZero() {
+				details = append(details, r.inv.Detail)
+			}
+		}
+		w.cfg.Prefetch(ctx, details)
+	}
+	// A part at a time, so that the first output is seen before the last is fetched.
+	for part := range slices.Chunk(rows, detailsAtATime) {
+		var events []any
+		for i, e := range w.events(ctx, store, part) {
+			events = append(events, fleet.WatchEvent{Invocation: e})
+			w.sent[part[i].inv.Index] = part[i].inv.State
+		}
+		if err := w.send(client.EventData, events...); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // events makes those of a few rows, with their output if it was asked for. It
@@ -305,13 +326,17 @@ func commandEvent(cmd *fleet.Command) fleet.CommandEvent {
 	return e
 }
 
-// send writes one server-sent event; JSON has no line breaks.
-func (w *watcher) send(name string, v any) error {
-	b, err := json.Marshal(v)
-	if err != nil {
-		return fmt.Errorf("encode event: %w", err)
+// send writes server-sent events; JSON has no line breaks.
+func (w *watcher) send(name string, events ...any) error {
+	var all []byte
+	for _, v := range events {
+		b, err := json.Marshal(v)
+		if err != nil {
+			return fmt.Errorf("encode event: %w", err)
+		}
+		all = fmt.Appendf(all, "event: %s\ndata: %s\n\n", name, b)
 	}
-	return w.write(fmt.Appendf(nil, "event: %s\ndata: %s\n\n", name, b))
+	return w.write(all)
 }
 
 // write sends at once, within the time of one event.

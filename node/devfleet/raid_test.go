@@ -340,6 +340,8 @@ func ofQuorum() map[string][]attack {
 			always(rpc.CopyDetailsRequest{Details: [][]byte{[]byte("of nothing")}}))}},
 		rpc.MethodMakeHistory: {{"of no command", refusedByMember, ask[rpc.MakeHistoryRequest, rpc.Empty](rpc.MethodMakeHistory,
 			always(rpc.MakeHistoryRequest{Command: "00000000-0000-4000-8000-000000000000", Digest: fleet.Sum(nil)}))}},
+		rpc.MethodGetDetails: {{"that nobody has", harmless, ask[rpc.MissingBlobs, rpc.CopyDetailsRequest](rpc.MethodGetDetails,
+			always(rpc.MissingBlobs{Digests: []fleet.Digest{fleet.Sum([]byte("nobody has this"))}}))}},
 		rpc.MethodMissingBlobs: {{"that nobody has", harmless, ask[rpc.MissingBlobs, rpc.MissingBlobs](rpc.MethodMissingBlobs,
 			always(rpc.MissingBlobs{Digests: []fleet.Digest{fleet.Sum([]byte("nobody has this"))}}))}},
 		rpc.MethodMeet: {{"at a host that does not vote", refused, ask[rpc.MeetRequest, rpc.Empty](rpc.MethodMeet,

@@ -401,10 +401,15 @@ func (s *scene) certify(t *testing.T, l loot) *enrol.Identity {
 func (r *raid) protocols(t *testing.T) {
 	t.Helper()
 	tries := map[transport.Proto]func(ctx context.Context, at place, addr string) error{
-		transport.RPC:     func(context.Context, place, string) error { return nil }, // walk has been there
-		transport.Raft:    r.raftPort,
-		transport.Gossip:  r.gossipPort,
-		transport.Reverse: r.reversePort,
+		transport.RPC:    func(context.Context, place, string) error { return nil }, // walk has been there
+		transport.Raft:   r.raftPort,
+		transport.Gossip: r.gossipPort,
+		transport.Reverse: func(ctx context.Context, at place, addr string) error {
+			return r.reversePort(ctx, transport.Reverse, at, addr)
+		},
+		transport.Duplex: func(ctx context.Context, at place, addr string) error {
+			return r.reversePort(ctx, transport.Duplex, at, addr)
+		},
 		transport.API:     r.apiPort,
 		transport.Join:    r.joinPort,
 		transport.Session: r.sessionPort,
@@ -516,15 +521,15 @@ func (r *raid) gossipPort(ctx context.Context, at place, addr string) error {
 }
 
 // reversePort: an agent may open it at a voter, to be called there as the host
-// that it is. It can ask nothing over it, and holds no more than a few places.
-func (r *raid) reversePort(ctx context.Context, at place, addr string) error {
+// that it is. It cannot send HTTP/2 requests, and holds no more than a few places.
+func (r *raid) reversePort(ctx context.Context, proto transport.Proto, at place, addr string) error {
 	name := at.to.Role.String() + "." + string(at.to.Node)
 	if r.as != fleet.RoleAgent || at.to.Role != fleet.RoleQuorum {
-		return closed(ctx, addr, transport.Reverse, name, &r.cert)
+		return closed(ctx, addr, proto, name, &r.cert)
 	}
 	// A call in the wrong direction, as it would be made on the protocol h2.
 	asking := rpc.NewClient(func(ctx context.Context, _ fleet.NodeID, _ fleet.Role) (net.Conn, error) {
-		return dialTLS(ctx, addr, transport.Reverse, name, &r.cert)
+		return dialTLS(ctx, addr, proto, name, &r.cert)
 	})
 	defer asking.Close() //nolint:errcheck // the call's error counts
 	_, err := rpc.Call[rpc.HeartbeatRequest, rpc.HeartbeatResponse](ctx, asking, at.to, rpc.MethodHeartbeat, &rpc.HeartbeatRequest{Version: "x"})
@@ -535,7 +540,7 @@ func (r *raid) reversePort(ctx context.Context, at place, addr string) error {
 	const many = 12
 	ended := make(chan error, many)
 	for range many {
-		conn, err := dialTLS(ctx, addr, transport.Reverse, name, &r.cert)
+		conn, err := dialTLS(ctx, addr, proto, name, &r.cert)
 		if err != nil {
 			ended <- nil
 			continue
@@ -549,7 +554,7 @@ func (r *raid) reversePort(ctx context.Context, at place, addr string) error {
 			ended <- err
 		}()
 	}
-	for range many - transport.DefaultLimits().PerPeerProto[transport.Reverse] {
+	for range many - transport.DefaultLimits().PerPeerProto[proto] {
 		var timeout net.Error
 		if err := <-ended; errors.As(err, &timeout) && timeout.Timeout() {
 			return errors.New("one host holds more reverse connections than the limit")

@@ -83,6 +83,8 @@ func (t *Transport) serve(ctx context.Context, raw net.Conn, slot *slot) {
 		_ = raw.Close() // the handshake's error is the one that counts
 		return
 	}
+	// Peer has all that is needed of the chain, which would be a quarter of an idle connection's memory.
+	clear(conn.ConnectionState().PeerCertificates)
 	c := newConn(conn, h.peer, h.proto)
 	c.release = func() { t.untrack(c); slot.leave() }
 	t.track(c)

@@ -43,16 +43,17 @@ type Limits struct {
 // connection.
 func DefaultLimits() Limits {
 	return Limits{
-		Total:      16384,
+		// Hosts of older releases keep two. An eighth of the open files is left for other uses.
+		Total:      min(32768, fileLimit()/8*7),
 		Handshakes: 512,
 		PerSource:  256,
 		PerPeer:    64,
 
 		// A host keeps one reverse connection and opens the next when it thinks
 		// the last one dead; the places beyond are for those that only this side
-		// still believes in. All of them together leave a quarter of the port free.
-		PerPeerProto: map[Proto]int{Gossip: 4, Reverse: 3, Copy: 16},
-		PerProto:     map[Proto]int{Raft: 64, Gossip: 256, API: 256, Join: 64, Reverse: 12288, Copy: 64},
+		// still believes in.
+		PerPeerProto: map[Proto]int{Gossip: 4, Reverse: 3, Duplex: 3, Copy: 16},
+		PerProto:     map[Proto]int{Raft: 64, Gossip: 256, API: 256, Join: 64, Copy: 64},
 		Handshake:    5 * time.Second,
 	}
 }
@@ -141,6 +142,9 @@ func (s *slot) identify(p Proto, peer identity.Peer) bool {
 	s.handshaking = false
 	if most, limited := s.l.limits.PerProto[p]; limited && s.l.protos[p] >= most {
 		return false
+	}
+	if total := s.l.limits.Total; peer.Role == fleet.RoleAgent && s.l.total-s.l.handshaking > total-total/16 {
+		return false // the last places are for voters and operators
 	}
 	if peer.Role != fleet.RoleNone {
 		all, here := peerKeys(p, peer)

@@ -24,6 +24,7 @@ const (
 	Return  Proto = "fleet-return"  // opened by a host when a quorum host has somebody for it to meet
 
 	Emergency Proto = "fleet-emergency" // a session that the root key authorizes
+	Duplex    Proto = "fleet-duplex"    // Reverse, and also the host's own calls (node/peer/rpc)
 	Copy      Proto = "fleet-copy"      // chunks of files between hosts (node/feature/transfer)
 )
 
@@ -61,6 +62,11 @@ var table = map[Proto]rule{
 		byID:    true,
 	},
 	Reverse: {
+		servers: []fleet.Role{fleet.RoleQuorum},
+		clients: []fleet.Role{fleet.RoleAgent},
+		byID:    true,
+	},
+	Duplex: {
 		servers: []fleet.Role{fleet.RoleQuorum},
 		clients: []fleet.Role{fleet.RoleAgent},
 		byID:    true,

@@ -8,6 +8,7 @@ import (
 	"io"
 	"net"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -20,7 +21,7 @@ import (
 	"fleet/node/lib/testcheck"
 )
 
-var protos = []Proto{RPC, Raft, Gossip, Reverse, API, Join}
+var protos = []Proto{RPC, Raft, Gossip, Reverse, Duplex, API, Join}
 
 // The matrix tries every identity with every server name on every protocol
 // against a host that holds both of its own identities, through plain crypto/tls
@@ -51,7 +52,7 @@ func TestMatrix(t *testing.T) {
 			pass map[Proto]bool
 		}{
 			{"none", nil, map[Proto]bool{API: true, Join: true}},
-			{"agent", peer.agent, map[Proto]bool{RPC: true, Gossip: true, Reverse: true, API: true, Join: true}},
+			{"agent", peer.agent, map[Proto]bool{RPC: true, Gossip: true, Reverse: true, Duplex: true, API: true, Join: true}},
 			{"quorum", peer.quorum, map[Proto]bool{RPC: true, Raft: true, API: true, Join: true}},
 			{"issuer as leaf", &issuer, map[Proto]bool{API: true, Join: true}},
 			{"agent of another fleet", stranger.agent, map[Proto]bool{API: true, Join: true}},
@@ -68,7 +69,7 @@ func TestMatrix(t *testing.T) {
 			pass []Proto
 		}{
 			{"agent." + string(server.node), []Proto{RPC, Gossip}},
-			{"quorum." + string(server.node), []Proto{RPC, Raft, Reverse, API}},
+			{"quorum." + string(server.node), []Proto{RPC, Raft, Reverse, Duplex, API}},
 			{"quorum", []Proto{API}},
 			{"join", []Proto{Join}},
 			{"agent." + string(peer.node), nil},
@@ -800,4 +801,23 @@ func FuzzServerName(f *testing.F) {
 			}
 		}
 	})
+}
+
+func TestAgentsLeavePlacesForVoters(t *testing.T) {
+	l := newLimiter(Limits{Total: 32}.withDefaults())
+	admitted := func(p Proto, role fleet.Role) (n int) {
+		for ; ; n++ {
+			s := l.enter(&net.TCPAddr{})
+			if s == nil {
+				return n
+			}
+			if !s.identify(p, identity.Peer{Role: role, Node: fleet.NodeID(strconv.Itoa(n))}) {
+				s.leave()
+				return n
+			}
+		}
+	}
+	if agents, voters := admitted(Duplex, fleet.RoleAgent), admitted(Raft, fleet.RoleQuorum); agents != 30 || voters != 2 {
+		t.Errorf("%d agents and %d voters were admitted", agents, voters)
+	}
 }

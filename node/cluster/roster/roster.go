@@ -75,7 +75,12 @@ func (v *View) Merge(voter fleet.NodeID, resp *rpc.HeartbeatResponse) (removed b
 	if resp.ViewIndex < v.index[voter] {
 		return false // an answer overtaken by a newer one
 	}
+	var labels map[string]string // shared by consecutive rows: hosts that join together have the same
 	for _, row := range resp.View {
+		if !maps.Equal(row.Labels, labels) {
+			labels = row.Labels
+		}
+		row.Labels = labels
 		switch {
 		case row.Removed:
 			removed = v.removeLocked(row.ID) || removed
@@ -109,11 +114,16 @@ func (v *View) IsRemoved(node fleet.NodeID) bool {
 	return v.gone[node]
 }
 
-// At is how far the rows of a voter reach.
-func (v *View) At(voter fleet.NodeID) uint64 {
+// At returns the index after which a voter is asked for rows. What two of the voters have sent
+// is not fetched from a third: every host would do so at once when a voter fails.
+func (v *View) At(voter fleet.NodeID, voters []fleet.NodeID) uint64 {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	return v.index[voter]
+	var highest, second uint64
+	for _, id := range voters {
+		highest, second = max(highest, v.index[id]), max(second, min(highest, v.index[id]))
+	}
+	return max(v.index[voter], second)
 }
 
 // Leader is who leads, as the last voter said.
@@ -152,49 +162,6 @@ func (v *View) List() ([]rpc.ViewRow, time.Time) {
 	rows = slices.AppendSeq(rows, maps.Values(v.rows))
 	slices.SortFunc(rows, func(a, b rpc.ViewRow) int { return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.ID, b.ID)) })
 	return rows, v.asOf
-}
-
-// maxView bounds the rows that one heartbeat answer carries, maxViewBytes their
-// text; the next answer brings more.
-const (
-	maxView      = 1000
-	maxViewBytes = 1 << 20
-)
-
-// Since lists the rows that changed after an index, oldest change first:
-// those of hosts, and the ends of those that were removed.
-func Since(nodes []*fleet.Node, removals []*fleet.Removal, since uint64) (rows []rpc.ViewRow, index uint64) {
-	type change struct {
-		index uint64
-		row   rpc.ViewRow
-	}
-	var changes []change
-	for _, n := range nodes {
-		if n.Index > since {
-			changes = append(changes, change{n.Index, rpc.ViewRow{ID: n.ID, Name: n.Name, Labels: n.Labels, Address: n.Address}})
-		}
-	}
-	for _, r := range removals {
-		if r.Index > since {
-			changes = append(changes, change{r.Index, rpc.ViewRow{ID: r.Node.ID, Removed: true}})
-		}
-	}
-	slices.SortFunc(changes, func(a, b change) int {
-		return cmp.Or(cmp.Compare(a.index, b.index), cmp.Compare(a.row.ID, b.row.ID))
-	})
-	index = since
-	size := 0
-	for _, c := range changes {
-		// Rows changed by one entry must travel together: the next answer
-		// begins after the index of the last.
-		if (len(rows) >= maxView || size >= maxViewBytes) && c.index != index {
-			break
-		}
-		size += sizeOf(c.row)
-		rows = append(rows, c.row)
-		index = c.index
-	}
-	return rows, index
 }
 
 // sizeOf is how many bytes of text a row has.

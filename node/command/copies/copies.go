@@ -17,7 +17,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"fleet/node/command/runcmd"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/peer/rpc"
@@ -102,14 +101,7 @@ func (k *Keeper) Answer(s *rpc.Server) {
 		_, err := k.take(head, body, fleet.MaxBinary)
 		return err
 	})
-	rpc.Handle(s, rpc.MethodCopyDetails, func(_ context.Context, _ identity.Peer, req *rpc.CopyDetailsRequest) (*rpc.Empty, error) {
-		for _, d := range req.Details {
-			if _, err := k.host.Blobs().Cache(d); err != nil {
-				return nil, err
-			}
-		}
-		return &rpc.Empty{}, nil
-	})
+	k.answerDetails(s)
 	rpc.Handle(s, rpc.MethodMissingBlobs, func(_ context.Context, _ identity.Peer, req *rpc.MissingBlobs) (*rpc.MissingBlobs, error) {
 		return &rpc.MissingBlobs{Digests: slices.DeleteFunc(req.Digests, k.host.Blobs().Has)}, nil
 	})
@@ -139,29 +131,6 @@ func (k *Keeper) take(head []byte, body io.Reader, limit int64) (fleet.Digest, e
 	}
 	_, err = w.Commit()
 	return h.Digest, err
-}
-
-// CopyDetails copies details that are here.
-func (k *Keeper) CopyDetails(ctx context.Context, digests []fleet.Digest) {
-	ctx, cancel := context.WithTimeout(ctx, 2*detailsPatience)
-	defer cancel()
-	for len(digests) > 0 {
-		req, n, size := &rpc.CopyDetailsRequest{}, 0, 0
-		for ; n < len(digests) && size+runcmd.MaxDetail <= rpc.MaxDetails; n++ {
-			b, err := k.host.Blobs().Bytes(digests[n], runcmd.MaxDetail)
-			if err != nil {
-				k.host.Log("copies").Warn("details not copied to a second voter", "err", err)
-				continue
-			}
-			req.Details = append(req.Details, b)
-			size += len(b)
-		}
-		k.copy(ctx, &k.details, digests[:n], func(ctx context.Context, voter fleet.NodeID) error {
-			_, err := rpc.Call[rpc.CopyDetailsRequest, rpc.Empty](ctx, k.host.QuorumRPC(), rpc.QuorumHost(voter), rpc.MethodCopyDetails, req)
-			return err
-		})
-		digests = digests[n:]
-	}
 }
 
 // CopyBlob copies a blob that is here.

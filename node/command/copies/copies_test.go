@@ -209,13 +209,27 @@ func TestCopiesAreNotWaitedForLong(t *testing.T) {
 		}
 		d := v.output(1000, 1)
 		began := time.Now()
-		v.CopyDetails(t.Context(), []fleet.Digest{d})
+		v.CopyDetails(t.Context(), [][]byte{bytes.Repeat([]byte{1}, 1000)})
 		if took := time.Since(began); took > 2*detailsPatience {
 			t.Errorf("a result waited %s for its turn", took)
 		}
 		time.Sleep(2 * copiesRest)
 		if len(v.holders(d)) != 2 {
 			t.Errorf("the copy was not made: it is on %v", v.holders(d))
+		}
+	})
+}
+
+func TestPrefetch(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		all := voters(t, 1<<30)
+		leader, reader := all[0], all[1]
+		wanted := []fleet.Digest{leader.output(100, 1), fleet.Sum([]byte("absent")), leader.output(100<<10, 2), leader.output(100, 3)}
+		reader.Prefetch(t.Context(), leader.id, wanted)
+		for i, want := range []bool{true, false, false, true} {
+			if got := reader.blobs.Has(wanted[i]); got != want {
+				t.Errorf("blob %d was fetched: %t", i, got)
+			}
 		}
 	})
 }

@@ -16,19 +16,27 @@ const (
 	// come first: a short command then costs one row in the log, not two.
 	markDelay = 100 * time.Millisecond
 
+	// A result of a large command waits for others to share its entry: this long for each
+	// unfinished target, and at most gatherMost.
+	gatherEach = 200 * time.Microsecond
+	gatherMost = 200 * time.Millisecond
+
+	maxWaitingBytes = 32 << 20 // of details held before the hosts have to wait
+
 	maxWaiting = 64 * fleet.ShardSize // rows held before the hosts have to wait
 	maxGroups  = 16                   // proposals made at once
 )
 
 // item is one row on its way into the log.
 type item struct {
-	command fleet.CommandID
-	attempt uint32
-	row     fleet.Invocation
-	due     time.Time      // zero: now
-	urgent  bool           // does not wait for proposals under way
-	kept    bool           // the row's details are here, and on no other voter
-	reply   chan<- decided // has room for one; may be nil
+	command  fleet.CommandID
+	attempt  uint32
+	row      fleet.Invocation
+	due      time.Time      // zero: now
+	urgent   bool           // does not wait for proposals under way
+	detail   []byte         // stored before the row is proposed
+	expected int            // with this many rows waiting, it is due at once; 0 for never
+	reply    chan<- decided // has room for one; may be nil
 }
 
 type decided struct {
@@ -36,7 +44,7 @@ type decided struct {
 	err   error
 }
 
-// collector makes shards of rows. It needs no timer to batch: while proposals
+// collector makes shards of rows. While proposals
 // are under way rows gather, and the next proposals take them all. One row
 // alone goes at once, a thousand go in a few entries. What is urgent has a second
 // way, and takes along what waits beside it.
@@ -86,7 +94,7 @@ type waiting struct {
 	row     fleet.Invocation
 	due     time.Time
 	urgent  bool
-	kept    bool
+	detail  []byte
 	replies []chan<- decided
 }
 
@@ -98,73 +106,103 @@ func (g group) put(it item) {
 	} else if !w.row.State.Final() && it.row.State.Final() || w.row.State == fleet.Staged && it.row.State == fleet.InProgress {
 		w.row, w.due = it.row, it.due
 	}
-	w.urgent, w.kept = w.urgent || it.urgent, w.kept || it.kept
+	w.urgent = w.urgent || it.urgent
+	if len(it.detail) > 0 && it.row.Detail == w.row.Detail {
+		w.detail = it.detail
+	}
 	if it.reply != nil {
 		w.replies = append(w.replies, it.reply)
 	}
 }
 
+// backlog is the rows that wait, with a summary that each new row updates.
+type backlog struct {
+	groups      map[shard]group
+	rows, bytes int
+	due         time.Time // of the first; zero: now
+	urgent      bool
+}
+
+func (b *backlog) put(it item) {
+	key := shard{it.command, it.attempt, it.row.Index / fleet.ShardSize}
+	if b.groups[key] == nil {
+		b.groups[key] = group{}
+	}
+	g := b.groups[key]
+	old := g[it.row.Index]
+	if old != nil {
+		b.rows, b.bytes = b.rows-1, b.bytes-len(old.detail)
+	}
+	if it.expected > 0 && b.rows+1 >= it.expected {
+		it.due = time.Time{}
+	}
+	g.put(it)
+	b.count(g[it.row.Index])
+}
+
+func (b *backlog) count(w *waiting) {
+	if b.rows == 0 || w.due.Before(b.due) {
+		b.due = w.due
+	}
+	b.rows, b.bytes, b.urgent = b.rows+1, b.bytes+len(w.detail), b.urgent || w.urgent
+}
+
+// take removes up to maxGroups of the selected groups.
+func (b *backlog) take(which func(group) bool) map[shard]group {
+	batch := map[shard]group{}
+	*b = backlog{groups: b.groups}
+	for key, g := range b.groups {
+		if len(batch) < maxGroups && which(g) {
+			batch[key] = g
+			delete(b.groups, key)
+			continue
+		}
+		for _, w := range g {
+			b.count(w)
+		}
+	}
+	return batch
+}
+
 func (c *collector) run(ctx context.Context) {
-	groups := map[shard]group{}
-	rows := 0
+	b := backlog{groups: map[shard]group{}}
 	var flushed, rushed chan struct{} // open while proposals are under way, and while urgent ones are
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer func() {
-		for _, g := range groups {
+		for _, g := range b.groups {
 			g.answer(decided{err: fleet.Errorf(fleet.NotLeader, "this host no longer leads")})
 		}
 	}()
 	for {
 		in := c.in
-		if rows >= maxWaiting {
+		if b.rows >= maxWaiting || b.bytes >= maxWaitingBytes {
 			in = nil // the hosts wait
 		}
-		if rushed == nil {
-			rushed = c.flush(ctx, &wg, groups, &rows, group.urgent)
+		if rushed == nil && b.urgent {
+			rushed = c.flush(ctx, &wg, b.take(group.urgent))
 		}
 		var timer <-chan time.Time
-		if flushed == nil && rows > 0 {
-			timer = time.After(max(0, earliest(groups).Sub(c.cfg.Now())))
+		if flushed == nil && b.rows > 0 {
+			timer = time.After(max(0, b.due.Sub(c.cfg.Now())))
 		}
 		select {
 		case <-ctx.Done():
 			return
 		case it := <-in:
-			key := shard{it.command, it.attempt, it.row.Index / fleet.ShardSize}
-			if groups[key] == nil {
-				groups[key] = group{}
-			}
-			before := len(groups[key])
-			groups[key].put(it)
-			rows += len(groups[key]) - before
+			b.put(it)
 		case <-flushed:
 			flushed = nil
 		case <-rushed:
 			rushed = nil
 		case <-timer:
-			flushed = c.flush(ctx, &wg, groups, &rows, func(group) bool { return true })
+			flushed = c.flush(ctx, &wg, b.take(func(group) bool { return true }))
 		}
 	}
 }
 
-// flush proposes some groups in the background; what it answers is closed when
-// that is done, and nil if there are none.
-func (c *collector) flush(ctx context.Context, wg *sync.WaitGroup, groups map[shard]group, rows *int, which func(group) bool) chan struct{} {
-	batch := map[shard]group{}
-	for key, g := range groups {
-		if len(batch) == maxGroups {
-			break
-		}
-		if which(g) {
-			batch[key] = g
-			*rows -= len(g)
-			delete(groups, key)
-		}
-	}
-	if len(batch) == 0 {
-		return nil
-	}
+// flush proposes groups in the background, and closes the returned channel when that is done.
+func (c *collector) flush(ctx context.Context, wg *sync.WaitGroup, batch map[shard]group) chan struct{} {
 	done := make(chan struct{})
 	wg.Go(func() {
 		defer close(done)
@@ -182,25 +220,14 @@ func (g group) urgent() bool {
 	return false
 }
 
-func earliest(groups map[shard]group) time.Time {
-	var first time.Time
-	for _, g := range groups {
-		for _, w := range g {
-			if w.due.IsZero() {
-				return time.Time{}
-			}
-			if first.IsZero() || w.due.Before(first) {
-				first = w.due
-			}
-		}
-	}
-	return first
-}
-
 // propose puts each shard into an entry of its own and answers who waits, when a
 // second voter has the details; the next proposals do not wait for that.
 func (c *collector) propose(ctx context.Context, replies *sync.WaitGroup, batch map[shard]group) {
-	var wg sync.WaitGroup
+	var copied, wg sync.WaitGroup
+	if details := c.keepBatch(batch); len(details) > 0 {
+		copied.Go(func() { c.cfg.Copy(ctx, details) })
+		replies.Go(copied.Wait)
+	}
 	for key, g := range batch {
 		wg.Go(func() {
 			e := &entry.Results{Stamp: c.cfg.Now().UnixNano(), Command: key.command, Attempt: key.attempt}
@@ -215,9 +242,7 @@ func (c *collector) propose(ctx context.Context, replies *sync.WaitGroup, batch 
 				return
 			}
 			replies.Go(func() {
-				if details := g.details(); len(details) > 0 {
-					c.cfg.Copy(ctx, details)
-				}
+				copied.Wait()
 				g.answer(decided{index: a.Index})
 			})
 		})
@@ -225,14 +250,43 @@ func (c *collector) propose(ctx context.Context, replies *sync.WaitGroup, batch 
 	wg.Wait()
 }
 
-// details are those that are on this voter alone.
-func (g group) details() (all []fleet.Digest) {
-	for _, w := range g {
-		if w.kept {
-			all = append(all, w.row.Detail)
+func (c *collector) keep(details [][]byte) error {
+	if err := c.cfg.Keep(details); err != nil {
+		return fleet.Errorf(fleet.Unavailable, "the details of a result could not be kept: %w", err)
+	}
+	return nil
+}
+
+// keepBatch stores a batch's details and returns them. If that fails, it removes
+// their rows from the batch, and their hosts report again.
+func (c *collector) keepBatch(batch map[shard]group) (details [][]byte) {
+	for _, g := range batch {
+		for _, w := range g {
+			if len(w.detail) > 0 {
+				details = append(details, w.detail)
+			}
 		}
 	}
-	return all
+	if len(details) == 0 {
+		return nil
+	}
+	err := c.keep(details)
+	if err == nil {
+		return details
+	}
+	c.cfg.Logger.Warn("results not decided", "err", err)
+	for key, g := range batch {
+		for index, w := range g {
+			if len(w.detail) > 0 {
+				group{index: w}.answer(decided{err: err})
+				delete(g, index)
+			}
+		}
+		if len(g) == 0 {
+			delete(batch, key)
+		}
+	}
+	return nil
 }
 
 func (g group) answer(d decided) {

@@ -86,11 +86,11 @@ type Config struct {
 	// to each host directly.
 	Tree *TreeConfig
 
-	// Keep stores a detail blob on this host.
-	Keep func(blob []byte) error
+	// Keep stores the details of results on this host.
+	Keep func(details [][]byte) error
 	// Copy brings details that Keep stored to a second voter, before their hosts
 	// hear that their results are decided. What it cannot do now it does later.
-	Copy func(ctx context.Context, details []fleet.Digest)
+	Copy func(ctx context.Context, details [][]byte)
 
 	Now    func() time.Time
 	Logger *slog.Logger
@@ -208,24 +208,27 @@ func (d *Dispatcher) submit(ctx context.Context, c *fleet.Command, node fleet.No
 		decidedAt = old.Decided
 		wanted = wanted && old.Detail == row.Detail
 	}
-	if wanted {
-		if err := d.cfg.Keep(detail); err != nil {
-			return fleet.Errorf(fleet.Unavailable, "the details of a result could not be kept: %w", err)
-		}
-	}
 	if decidedAt != 0 {
 		if wanted {
-			d.cfg.Copy(ctx, []fleet.Digest{row.Detail})
+			if err := d.coll.keep([][]byte{detail}); err != nil {
+				return err
+			}
+			d.cfg.Copy(ctx, [][]byte{detail})
 		}
 		if reply != nil {
 			reply <- decided{index: decidedAt}
 		}
 		return nil
 	}
-	return d.coll.add(ctx, item{
-		command: c.ID, attempt: c.Attempt, row: row, reply: reply, kept: wanted,
+	it := item{
+		command: c.ID, attempt: c.Attempt, row: row, reply: reply, detail: detail,
 		urgent: c.Staged() && row.State.IsError(), // others must not begin meanwhile
-	})
+	}
+	if now := store.Command(c.ID); now != nil && !c.Staged() && now.Unfinished() > MaxDirect {
+		it.expected = now.Unfinished()
+		it.due = d.cfg.Now().Add(min(time.Duration(it.expected)*gatherEach, gatherMost))
+	}
+	return d.coll.add(ctx, it)
 }
 
 // Accept checks that result is node's own, signed word about its own target of

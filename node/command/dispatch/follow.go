@@ -114,9 +114,13 @@ func (d *Dispatcher) follow(ctx context.Context, id fleet.CommandID) error {
 			warned = err.Error()
 			d.cfg.Logger.Warn("command waits", "command", id, "err", err)
 		}
+		due := time.After(wait)
+		if f.rest(ctx, c) {
+			continue
+		}
 		select {
 		case <-ctx.Done():
-		case <-time.After(wait):
+		case <-due:
 		case <-retrust:
 		case <-changed:
 		case <-abandoned:
@@ -131,6 +135,32 @@ func (d *Dispatcher) follow(ctx context.Context, id fleet.CommandID) error {
 		}
 	}
 }
+
+// rest pauses between the steps of a large command, because each reads all rows. It takes
+// outcomes meanwhile, and reports whether there were any. It ends early when direct deliveries
+// have made room for many more.
+func (f *follower) rest(ctx context.Context, c *fleet.Command) (took bool) {
+	if len(c.Targets) <= relay.Crowd {
+		return false
+	}
+	pause := time.Duration(len(c.Targets)) * restEach
+	if c.Staged() {
+		pause /= 10 // the next turns wait for it
+	}
+	for over, busy := time.After(pause), f.busy; busy-f.busy < maxOfCommand/2; took = true {
+		select {
+		case o := <-f.outcomes:
+			f.take(ctx, c, o)
+		case <-over:
+			return took
+		case <-ctx.Done():
+			return false
+		}
+	}
+	return took
+}
+
+const restEach = 25 * time.Microsecond // for each target
 
 // step does what is due and says how long to wait for the next thing.
 func (f *follower) step(lead, ctx context.Context, store *state.Store, c *fleet.Command) (time.Duration, error) {
@@ -463,13 +493,13 @@ func (f *follower) take(ctx context.Context, c *fleet.Command, o outcome) {
 
 // answered reports whether the host took the command or brought its result.
 func (f *follower) answered(ctx context.Context, c *fleet.Command, h *host, o outcome) bool {
+	if o.taken {
+		return true
+	}
 	log := f.d.cfg.Logger.With("command", c.ID, "node", c.Targets[o.index])
 	if o.err != nil {
 		log.Debug("host did not answer", "order", o.what, "err", o.err)
 		return false
-	}
-	if o.taken {
-		return true
 	}
 	switch o.resp.State {
 	case rpc.DeliverAccepted:

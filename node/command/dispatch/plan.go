@@ -2,6 +2,7 @@ package dispatch
 
 import (
 	"bytes"
+	"cmp"
 	"crypto/sha256"
 	"math"
 	"slices"
@@ -32,16 +33,18 @@ func Plan(created time.Time, items []rpc.CarryItem, direct int) [][]rpc.CarryIte
 	if n <= direct {
 		return nil
 	}
-	order := drawn(created, items)
 	if n <= maxTwoLevels {
-		branches := deal(order, ceil(math.Sqrt(float64(n))))
-		for _, b := range branches {
-			b[0].Below = uint32(len(b) - 1)
+		// Consecutive targets share a relay, so that their results share log entries.
+		items = slices.SortedFunc(slices.Values(items), func(a, b rpc.CarryItem) int { return cmp.Compare(a.Index, b.Index) })
+		branches := make([][]rpc.CarryItem, ceil(math.Sqrt(float64(n))))
+		for i := range branches {
+			b := drawn(created, items[i*n/len(branches):(i+1)*n/len(branches)])
+			b[0].Below, branches[i] = uint32(len(b)-1), b
 		}
 		return branches
 	}
 	width := max(ceil(math.Cbrt(float64(n))), ceil(float64(n)/rpc.MaxCarried))
-	branches := deal(order, width)
+	branches := deal(drawn(created, items), width)
 	for i, b := range branches {
 		head := b[0]
 		head.Below = uint32(len(b) - 1)

@@ -52,25 +52,30 @@ type TreeConfig struct {
 // carriage is the leader's end of one command's tree. It lives as long as the
 // command, and a moment longer.
 type carriage struct {
-	d       *Dispatcher
-	cmd     *fleet.Command
-	parent  *relay.Parent
-	deliver func(outcome)
-	ended   chan struct{} // closed when the command has ended
+	d        *Dispatcher
+	cmd      *fleet.Command
+	parent   *relay.Parent
+	deliver  func(outcome)
+	ended    chan struct{} // closed when the command has ended
+	answered chan struct{} // has a value after unanswered fell
 
 	mu    sync.Mutex // guards what follows
 	items map[uint32]*carried
 	late  map[fleet.NodeID]int // releases that a child did not bring
 	acks  sync.WaitGroup
+
+	unanswered int         // targets that are started and not told
+	answers    []time.Time // of recent first answers
 }
 
 // carried is one target in the tree.
 type carried struct {
-	by     fleet.NodeID // the child of the leader that brought its receipt and leads to it; "" for none
-	began  bool         // its receipt said so
-	result bool         // it has one, which came this way or another
-	owed   bool         // another, and by did not bring it
-	told   bool         // the follower has heard the first word
+	by      fleet.NodeID // the child of the leader that brought its receipt and leads to it; "" for none
+	began   bool         // its receipt said so
+	result  bool         // it has one, which came this way or another
+	owed    bool         // another, and by did not bring it
+	told    bool         // the follower has heard the first word
+	started bool         // its branch was given to a relay
 }
 
 // waiting is the targets that hold a staged command since before this host led,
@@ -112,12 +117,13 @@ func (f *follower) carry(lead, ctx context.Context, store *state.Store, c *fleet
 	if plan == nil {
 		return ready
 	}
-	k := &carriage{d: f.d, cmd: c, ended: make(chan struct{}), items: make(map[uint32]*carried, len(items)), late: map[fleet.NodeID]int{}}
+	k := &carriage{d: f.d, cmd: c, ended: make(chan struct{}), answered: make(chan struct{}, 1),
+		items: make(map[uint32]*carried, len(items)), late: map[fleet.NodeID]int{}}
 	for _, item := range items {
 		k.items[item.Index] = &carried{}
 		h := f.host(item.Index)
 		h.busy, h.stop = true, func() { // called by the follower itself
-			k.silence(item.Index)
+			k.silence(item.Index, false)
 			h.busy = false
 		}
 	}
@@ -131,7 +137,7 @@ func (f *follower) carry(lead, ctx context.Context, store *state.Store, c *fleet
 		Open: cfg.Open, Said: k.said(lead), Lost: func(item rpc.CarryItem, why string) {
 			k.first(item.Index, outcome{err: fleet.Errorf(fleet.Unavailable, "through the tree: %s", why)})
 		},
-		Parted: k.parted, Failed: func(failure relay.Failure) { k.d.blame(failure, c.ID) }, Pace: &f.d.pace,
+		Parted: k.parted, Failed: func(failure relay.Failure) { k.d.blame(failure, c.ID) }, Pace: &f.d.pace, Targets: len(c.Targets),
 	}, &rpc.CarryOrder{
 		Ticket: f.ticket, Document: store.Content(c.Document), DocumentName: c.DocumentName, Parameters: c.Parameters, Operator: c.Operator,
 	})
@@ -150,7 +156,7 @@ func (k *carriage) run(lead context.Context, plan [][]rpc.CarryItem) {
 	ctx, cancel := context.WithCancel(lead)
 	defer cancel()
 	var wg sync.WaitGroup
-	wg.Go(func() { k.parent.Carry(ctx, plan) })
+	wg.Go(func() { k.startBranches(ctx, &wg, plan) })
 	select {
 	case <-k.ended:
 		sleep.For(lead, lastAcks)
@@ -178,24 +184,12 @@ func (f *follower) endCarriage(id fleet.CommandID) {
 // first tells the follower the first word about a target, whoever says it, and
 // answers whether it was that.
 func (k *carriage) first(index uint32, o outcome) bool {
-	k.mu.Lock()
-	it := k.items[index]
-	told := it.told
-	it.told = true
-	k.mu.Unlock()
-	if !told {
-		o.index, o.carried, o.stopped = index, true, k.cmd.Stopped()
-		k.deliver(o)
+	if !k.silence(index, o.err == nil) {
+		return false
 	}
-	return !told
-}
-
-// silence keeps the first word about a target from the follower, which wants
-// something else of it now.
-func (k *carriage) silence(index uint32) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	k.items[index].told = true
+	o.index, o.carried, o.stopped = index, true, k.cmd.Stopped()
+	k.deliver(o)
+	return true
 }
 
 // said takes what a child of the leader brings: each word is believed if the

@@ -123,7 +123,7 @@ func TestInnocentRelays(t *testing.T) {
 			f := newForest(t, 100)
 			f.detail, f.takes = []byte("detail"), 300*time.Millisecond // so that receipts come first
 			stop := f.lead(func(cfg *Config) {
-				cfg.Keep = func([]byte) error { time.Sleep(300 * time.Millisecond); return nil }
+				cfg.Keep = func([][]byte) error { time.Sleep(300 * time.Millisecond); return nil }
 			})
 			f.finish(f.send(1), fleet.Success)
 			time.Sleep(10 * time.Second)

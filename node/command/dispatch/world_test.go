@@ -273,19 +273,21 @@ func (w *world) config() Config {
 			w.mu.Unlock()
 			return turn(w.hosts[to], req)
 		},
-		Keep: func(b []byte) error {
+		Keep: func(b [][]byte) error {
 			w.mu.Lock()
 			defer w.mu.Unlock()
 			if w.keep != nil {
-				return w.keep(b)
+				return w.keep(b[0])
 			}
-			w.kept = append(w.kept, b)
+			w.kept = append(w.kept, b...)
 			return nil
 		},
-		Copy: func(_ context.Context, details []fleet.Digest) {
+		Copy: func(_ context.Context, details [][]byte) {
 			w.mu.Lock()
 			defer w.mu.Unlock()
-			w.copied = append(w.copied, details...)
+			for _, d := range details {
+				w.copied = append(w.copied, fleet.Sum(d))
+			}
 		},
 		Now: time.Now, Logger: quiet(),
 	}

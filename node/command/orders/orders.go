@@ -64,7 +64,7 @@ func New(host Host, cfg runcmd.Config, hooks journal.Hooks) (*Orders, error) {
 		return nil, errors.Join(err, j.Close())
 	}
 	o.Relay = relay.New(relay.Config{
-		Self: cfg.Self, Fleet: cfg.Fleet, Key: cfg.Key, Trust: host.Trust, Time: host.FleetTime,
+		Self: cfg.Self, Fleet: cfg.Fleet, Key: cfg.Key, Trust: host.Trust, Tickets: &o.Tickets, Time: host.FleetTime,
 		Job: func(command fleet.CommandID, attempt uint32) relay.Job {
 			return job{o, o.Climb(command, attempt)}
 		},

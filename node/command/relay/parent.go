@@ -52,6 +52,8 @@ type ParentConfig struct {
 	Failed func(f Failure)
 
 	Pace *Pace
+
+	Targets int // of the whole command
 }
 
 // Failure is what a child did wrong.
@@ -180,6 +182,9 @@ func (p *Parent) child(ctx context.Context, items []rpc.CarryItem) (left []rpc.C
 	defer cancel()
 
 	w := &watch{accept: p.cfg.Pace.Accept(), opened: time.Now(), missing: len(items)}
+	if p.cfg.Targets > Crowd {
+		w.accept, w.slack = w.accept+crowdSlack, crowdSlack
+	}
 	order := p.order
 	order.Items = items
 	type opening struct {

@@ -19,7 +19,7 @@
 //     acknowledgements, cancels, releases. Each relay checks the signature before
 //     it passes one on, to those below whom it is for.
 //   - A host gives a result to its parent and, when no acknowledgement came
-//     within two seconds, to a voter itself (node/command/runcmd).
+//     within seconds, to a voter itself (node/command/runcmd).
 //   - Everything is bounded: targets of an order, orders at work, how often one
 //     host may have another carry for it, children that are waited for, what waits to go up or down.
 //
@@ -52,6 +52,10 @@ const (
 	MaxOrders = 64
 
 	flushAfter = 25 * time.Millisecond // what a relay heard waits so long for more
+
+	// crowdedFlush replaces flushAfter above Crowd targets: each message costs the leader
+	// about as much as two results.
+	crowdedFlush = 500 * time.Millisecond
 
 	// maxRefused is how many messages that no voter signed a parent may pass on
 	// before it is listened to no more. An honest one passes on none, unless this
@@ -86,10 +90,11 @@ type Job interface {
 
 // Config is what a Relay works with.
 type Config struct {
-	Self  fleet.NodeID
-	Fleet fleet.ID
-	Key   identity.PrivateKey // agent key: signs receipts
-	Trust func() *identity.Trust
+	Self    fleet.NodeID
+	Fleet   fleet.ID
+	Key     identity.PrivateKey // agent key: signs receipts
+	Trust   func() *identity.Trust
+	Tickets *ticket.Verifier
 	// Time is the time of the fleet, or false.
 	Time func() (time.Time, bool)
 
@@ -128,7 +133,7 @@ func (r *Relay) check(o *rpc.CarryOrder) (*ticket.Ticket, error) {
 	if err != nil {
 		return nil, err
 	}
-	t, err := signed.Verify(r.cfg.Trust())
+	t, err := r.cfg.Tickets.Verify(signed, r.cfg.Trust())
 	if err != nil {
 		return nil, err
 	}
@@ -199,6 +204,9 @@ func (r *Relay) Serve(ctx context.Context, peer identity.Peer, order *rpc.CarryO
 	defer context.AfterFunc(r.cfg.Life, func() { cancel(context.Cause(r.cfg.Life)) })()
 
 	own := &own{r: r, t: t, item: order.Items[0], up: newUpward(len(order.Items)), down: make(chan *word, maxDown)}
+	if t.Targets > Crowd && !t.Staged() {
+		own.up.delay = crowdedFlush
+	}
 	job := r.cfg.Job(t.Command, t.Attempt)
 	var parent *Parent
 	if carries {
@@ -218,12 +226,16 @@ func (r *Relay) Serve(ctx context.Context, peer identity.Peer, order *rpc.CarryO
 					own.up.add(ctx, rpc.CarrySaid{Index: item.Index, State: rpc.CarryUnreached, Reason: "the connection to it has ended"})
 				}
 			},
-			Pace: &r.pace,
+			Pace: &r.pace, Targets: int(t.Targets),
 		}, order)
 		wg.Go(func() { parent.Carry(ctx, Children(order.Items)) })
 	}
 	wg.Go(func() { own.run(ctx, job, order) })
-	wg.Go(func() { own.listen(ctx, job) })
+	wg.Go(func() {
+		if own.listen(ctx, job); !carries {
+			cancel(nil) // otherwise it would send beats until the slowest target has finished
+		}
+	})
 	go func() { // ends with the stream, which ends when Serve has returned
 		for refused := 0; ; {
 			m, err := recv()
@@ -383,7 +395,9 @@ func (o *own) listen(ctx context.Context, job Job) {
 	for {
 		select {
 		case w := <-o.down:
-			o.hear(ctx, job, w)
+			if o.hear(ctx, job, w); w.ack != nil {
+				return // this host is done
+			}
 		case <-ctx.Done():
 			return
 		}
@@ -416,10 +430,11 @@ func (o *own) hear(ctx context.Context, job Job, w *word) {
 type upward struct {
 	in    chan rpc.CarrySaid
 	total int
+	delay time.Duration
 }
 
 func newUpward(total int) *upward {
-	return &upward{in: make(chan rpc.CarrySaid, rpc.MaxCarrySaid), total: total}
+	return &upward{in: make(chan rpc.CarrySaid, min(rankLast*total, rpc.MaxCarrySaid)), total: total, delay: flushAfter}
 }
 
 func (u *upward) add(ctx context.Context, said ...rpc.CarrySaid) {
@@ -458,9 +473,15 @@ func (u *upward) run(ctx context.Context, send func(*rpc.CarryUp) error) error {
 			now = len(batch) > 0
 		case s := <-u.in:
 			if len(batch) == 0 {
-				flush.Reset(flushAfter)
+				flush.Reset(u.delay)
+			}
+			if heard[s.Index] && len(s.Result) > 0 { // the leader need not verify its receipt too
+				batch = slices.DeleteFunc(batch, func(old rpc.CarrySaid) bool { return old.Index == s.Index && len(old.Receipt) > 0 })
 			}
 			batch, size = append(batch, s), size+s.Size()
+			if !heard[s.Index] && len(heard) == u.total-1 && u.delay > flushAfter {
+				flush.Reset(flushAfter) // the next relay may be waiting for this one
+			}
 			heard[s.Index] = true
 			if s.State != rpc.DeliverAccepted && s.State != rpc.DeliverStaged {
 				results[s.Index] = true

@@ -15,6 +15,11 @@ const (
 	minAccept = 300 * time.Millisecond
 	maxAccept = 5 * time.Second
 
+	// Crowd is the number of targets above which a command's hosts slow each other down wherever
+	// they share hardware. Every takeover adds to that load, so children get crowdSlack more time.
+	Crowd      = 512
+	crowdSlack = 4 * time.Second
+
 	// news is added to the time for the next word about a target: the journal of
 	// a host, and its wait for a result before it sends a receipt.
 	news = 500 * time.Millisecond
@@ -72,6 +77,7 @@ const patience = 3
 // watch is what a parent knows of a child at work; what it decides is pure.
 type watch struct {
 	accept   time.Duration // to wait for
+	slack    time.Duration // added to the time for a beat
 	opened   time.Time
 	accepted time.Time // zero: not yet
 	message  time.Time // of the last message
@@ -96,7 +102,7 @@ func (w *watch) due() (time.Time, string) {
 	if w.accepted.IsZero() {
 		return w.opened.Add(w.accept), "did not accept in time"
 	}
-	silent := w.message.Add(missedBeats*Beat + Beat/2)
+	silent := w.message.Add(missedBeats*Beat + Beat/2 + w.slack)
 	quiet := w.heard.Add(Quiet(w.accept))
 	if last := w.accepted.Add(patience * Quiet(w.accept)); last.Before(quiet) {
 		quiet = last

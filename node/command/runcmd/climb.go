@@ -18,6 +18,11 @@ const (
 	// climbTime is how long a result that climbs may be without an
 	// acknowledgement before the host brings it to a voter itself.
 	climbTime = 2 * time.Second
+
+	// climbEach is the same for each target of a large command, up to climbMost: thousands of
+	// repeated results would slow a busy leader further.
+	climbEach = 5 * time.Millisecond
+	climbMost = 10 * time.Second
 )
 
 // Climber waits for the result of one command, to send it up through relays.
@@ -86,6 +91,11 @@ func (r *Runner) climb(k journal.Key) time.Duration {
 		select {
 		case c.result <- Answer{State: Done, Result: e.Finished.Result, Detail: e.Finished.Detail}:
 		default: // it has one
+		}
+	}
+	if signed, err := ticket.ParseSigned(e.Accepted.Ticket); err == nil {
+		if t, err := ticket.Parse(signed.Ticket); err == nil {
+			return min(max(time.Duration(t.Targets)*climbEach, climbTime), climbMost)
 		}
 	}
 	return climbTime

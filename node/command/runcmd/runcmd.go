@@ -189,6 +189,8 @@ type Answer struct {
 
 // Runner runs commands. Deliver and Query may be used from New on.
 type Runner struct {
+	Tickets ticket.Verifier // shared with this host's relay
+
 	cfg  Config
 	dir  *os.Root
 	wake chan struct{} // a worker may find something in queue
@@ -389,7 +391,7 @@ func refusal(reason string) Answer { return Answer{State: Refused, Reason: cut(r
 
 // genuine checks that the quorum ordered exactly this of this host.
 func (r *Runner) genuine(signed *ticket.Signed, d Delivery) error {
-	t, err := signed.Verify(r.cfg.Trust())
+	t, err := r.Tickets.Verify(signed, r.cfg.Trust())
 	if err != nil {
 		return err
 	}

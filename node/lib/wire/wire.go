@@ -24,9 +24,12 @@ const MaxDepth = 32
 
 // Marshal encodes v. It fails only for types that msgpack cannot encode, which
 // is a mistake of ours.
-func Marshal(v any) ([]byte, error) {
-	var buf bytes.Buffer
-	enc := msgpack.NewEncoder(&buf)
+func Marshal(v any) ([]byte, error) { return Append(nil, v) }
+
+// Append is Marshal at the end of b.
+func Append(b []byte, v any) ([]byte, error) {
+	buf := bytes.NewBuffer(b)
+	enc := msgpack.NewEncoder(buf)
 	enc.SetSortMapKeys(true)
 	enc.UseCompactInts(true)
 	if err := enc.Encode(v); err != nil {

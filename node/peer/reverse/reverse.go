@@ -1,12 +1,13 @@
 // Package reverse keeps a connection open from a host to every voter, over which the
 // quorum calls it when it cannot be dialled, or need not be (node/peer/rpc: Client). To
 // every voter and not to two of them: there are five at most, and so the next leader
-// has its connections at once when the last one is gone. It costs a voter one idle
-// connection a host, which its limits are made for.
+// has its connections at once when the last one is gone. The host's own calls use the
+// same connections, so a voter has one for each host.
 package reverse
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"math/rand/v2"
 	"net"
@@ -14,8 +15,11 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"fleet/node/fleet"
 	"fleet/node/lib/listeners"
+	"fleet/node/peer/rpc"
 	"fleet/node/transport"
 )
 
@@ -34,29 +38,50 @@ type Host interface {
 	TrustChanged() <-chan struct{} // others may vote
 	InFleet() context.Context      // ends when the host is of the fleet no more, or stops
 	Dial(ctx context.Context, p transport.Proto, as fleet.Role, node fleet.NodeID, role fleet.Role) (net.Conn, error)
-	ServeReverse(ctx context.Context, l net.Listener) error // what comes over them
+	RPCServer() *rpc.Server
+	RPC() *rpc.Client
 	Log(component string) *slog.Logger
 }
 
 // Connections are the part of a host.
-type Connections struct{ host Host }
+type Connections struct {
+	host  Host
+	tried chan struct{} // gets a value after each attempt to connect, while it has room
+}
 
 // New makes the part.
-func New(host Host) *Connections { return &Connections{host} }
+func New(host Host) *Connections { return &Connections{host, make(chan struct{}, 8)} }
+
+// AwaitFirst waits up to a second for the first attempt at each voter. Heartbeats that start
+// earlier open connections of their own, which cost the voters two more handshakes.
+func (k *Connections) AwaitFirst(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	for _, id := range k.host.Voters() {
+		if id != k.host.ID() {
+			select {
+			case <-k.tried:
+			case <-ctx.Done():
+			}
+		}
+	}
+}
 
 // Run keeps the connections and serves the calls that come over them.
 func (k *Connections) Run(ctx context.Context) error {
-	ctx, cancel := context.WithCancel(ctx)
-	var keepers sync.WaitGroup
-	defer keepers.Wait()
-	defer cancel()
-	opened := listeners.NewQueue(nil, 0) // its address is never used: the connections have their own
-	keepers.Go(func() { k.keep(ctx, opened) })
-	return k.host.ServeReverse(ctx, opened)
+	// The queues' addresses are never used: the connections have their own.
+	opened := queues{transport.Duplex: listeners.NewQueue(nil, 0), transport.Reverse: listeners.NewQueue(nil, 0)}
+	servers, ctx := errgroup.WithContext(ctx)
+	servers.Go(func() error { return k.host.RPCServer().ServeUplinks(ctx, opened[transport.Duplex]) })
+	servers.Go(func() error { return k.host.RPCServer().ServeReverse(ctx, opened[transport.Reverse]) })
+	k.keep(ctx, opened)
+	return servers.Wait()
 }
 
+type queues map[transport.Proto]*listeners.Queue
+
 // keep has one keeper run for each voter that trust.json names.
-func (k *Connections) keep(ctx context.Context, to *listeners.Queue) {
+func (k *Connections) keep(ctx context.Context, to queues) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	running := map[fleet.NodeID]context.CancelFunc{}
@@ -89,7 +114,7 @@ func (k *Connections) keep(ctx context.Context, to *listeners.Queue) {
 }
 
 // keepTo keeps one connection to one voter.
-func (k *Connections) keepTo(ctx context.Context, voter fleet.NodeID, to *listeners.Queue) {
+func (k *Connections) keepTo(ctx context.Context, voter fleet.NodeID, to queues) {
 	pause := time.Duration(0)
 	for {
 		timer := time.NewTimer(pause/2 + rand.N(pause/2+1))
@@ -114,19 +139,29 @@ func (k *Connections) keepTo(ctx context.Context, voter fleet.NodeID, to *listen
 }
 
 // open opens one connection and returns when it has ended.
-func (k *Connections) open(ctx context.Context, voter fleet.NodeID, to *listeners.Queue) error {
-	c, err := k.host.Dial(ctx, transport.Reverse, fleet.RoleAgent, voter, fleet.RoleQuorum)
+func (k *Connections) open(ctx context.Context, voter fleet.NodeID, to queues) error {
+	c, err := k.host.Dial(ctx, transport.Duplex, fleet.RoleAgent, voter, fleet.RoleQuorum)
+	if errors.Is(err, transport.ErrOtherProtocol) { // a voter of an older release
+		c, err = k.host.Dial(ctx, transport.Reverse, fleet.RoleAgent, voter, fleet.RoleQuorum)
+	}
+	conn, _ := c.(*transport.Conn)
+	if err == nil && conn.Proto == transport.Duplex {
+		c = k.host.RPC().UseDuplex(voter, conn)
+	}
+	select {
+	case k.tried <- struct{}{}:
+	default:
+	}
 	if err != nil {
 		return err
 	}
-	conn := c.(*transport.Conn)
-	if !to.Offer(ctx, conn) {
-		return conn.Close()
+	if !to[conn.Proto].Offer(ctx, c) {
+		return c.Close()
 	}
 	select {
 	case <-conn.Done():
 		return nil
 	case <-ctx.Done():
-		return conn.Close() // the voter is none any more, or this host stops: calls had their grace
+		return c.Close() // the voter is none any more, or this host stops: calls had their grace
 	}
 }

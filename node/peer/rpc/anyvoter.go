@@ -28,7 +28,7 @@ func CallAnyVoterUntil[Req, Resp any](ctx context.Context, c *Client, voters []f
 	c.mu.Lock()
 	i := slices.Index(voters, c.answered)
 	if i < 0 { // one that needs no handshake
-		i = slices.IndexFunc(voters, func(id fleet.NodeID) bool { return c.conns[QuorumHost(id)] != nil })
+		i = slices.IndexFunc(voters, func(id fleet.NodeID) bool { return c.uplinks[QuorumHost(id)] != nil || c.conns[QuorumHost(id)] != nil })
 	}
 	if i > 0 {
 		voters[0], voters[i] = voters[i], voters[0]

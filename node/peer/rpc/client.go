@@ -53,14 +53,15 @@ func (t Target) String() string { return t.Role.String() + " " + t.Node.String()
 // them when they are idle, broken or the least recently used of too many. It
 // is safe for concurrent use; Close ends it.
 type Client struct {
-	table     map[string]Method
-	dial      func(ctx context.Context, node fleet.NodeID, role fleet.Role) (net.Conn, error)
-	transport *http.Transport // of connections that are dialled
-	back      *http.Transport // of connections that hosts opened: see reverse.go
-	relays    func() []fleet.NodeID
-	ctx       context.Context // done when Close was called: ends dials
-	cancel    context.CancelFunc
-	work      sync.WaitGroup // dials and closes under way
+	table      map[string]Method
+	dial       func(ctx context.Context, node fleet.NodeID, role fleet.Role) (net.Conn, error)
+	transport  *http.Transport // of connections that are dialled
+	back       *http.Transport // of connections that hosts opened: see reverse.go
+	backDuplex *http.Transport // the same without pings: a duplex connection has its own
+	relays     func() []fleet.NodeID
+	ctx        context.Context // done when Close was called: ends dials
+	cancel     context.CancelFunc
+	work       sync.WaitGroup // dials and closes under way
 
 	mu    sync.Mutex             // guards what follows
 	conns map[Target]*peerConn   // the one that new calls use
@@ -70,7 +71,8 @@ type Client struct {
 	reverse map[fleet.NodeID]*peerConn // the connection that the host opened
 	ways    map[fleet.NodeID]way       // what was learnt of hosts that could not be dialled
 
-	answered fleet.NodeID // the voter that last answered CallAnyVoter
+	uplinks  map[Target]*uplink // the duplex connections that this host opened
+	answered fleet.NodeID       // the voter that last answered CallAnyVoter
 }
 
 // peerConn is one kept connection, or the attempt to make it.
@@ -98,7 +100,7 @@ func NewClient(dial func(ctx context.Context, node fleet.NodeID, role fleet.Role
 
 func newClient(methods []Method, dial func(context.Context, fleet.NodeID, fleet.Role) (net.Conn, error)) *Client {
 	c := &Client{table: byName(methods), dial: dial, conns: map[Target]*peerConn{}, all: map[*peerConn]struct{}{},
-		reverse: map[fleet.NodeID]*peerConn{}, ways: map[fleet.NodeID]way{}}
+		reverse: map[fleet.NodeID]*peerConn{}, ways: map[fleet.NodeID]way{}, uplinks: map[Target]*uplink{}}
 	c.ctx, c.cancel = context.WithCancel(context.Background())
 	c.transport = newTransport(connIdle, func(ctx context.Context) (net.Conn, error) {
 		t := ctx.Value(targetKey{}).(Target)
@@ -107,6 +109,8 @@ func newClient(methods []Method, dial func(context.Context, fleet.NodeID, fleet.
 	c.back = newTransport(0, func(ctx context.Context) (net.Conn, error) {
 		return ctx.Value(connKey{}).(net.Conn), nil
 	})
+	c.backDuplex = c.back.Clone()
+	c.backDuplex.HTTP2.SendPingTimeout = 0
 	return c
 }
 
@@ -177,7 +181,7 @@ func Call[Req, Resp any](ctx context.Context, c *Client, to Target, name string,
 	if to.Role == fleet.RoleAgent {
 		answer, err = c.toHost(ctx, to, m, frame)
 	} else {
-		answer, _, err = c.dialled(ctx, to, m, frame)
+		answer, err = c.toVoter(ctx, to, m, frame)
 	}
 	if err != nil {
 		return nil, err
@@ -227,7 +231,7 @@ func (c *Client) exchange(ctx context.Context, pc *peerConn, m Method, frame []b
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode != http.StatusOK {
-		return nil, readError(resp)
+		return nil, readError(resp.StatusCode, resp.Body)
 	}
 	answer, err := readFrame(resp.Body, m.MaxResponse)
 	if err != nil && ctx.Err() != nil {
@@ -273,7 +277,7 @@ func CallStream(ctx context.Context, c *Client, to Target, name string, head any
 		return nil, noAnswer(to, name, err)
 	}
 	if resp.StatusCode != http.StatusOK {
-		err := readError(resp)
+		err := readError(resp.StatusCode, resp.Body)
 		end()
 		_ = resp.Body.Close() // the error frame was all we wanted
 		return nil, err
@@ -320,14 +324,14 @@ func roundTrip(ctx context.Context, pc *peerConn, m Method, length int64, conten
 
 // readError reads the error of an answer. A peer that cannot even say that is
 // treated as one that did not answer.
-func readError(resp *http.Response) error {
-	body, err := readFrame(resp.Body, maxErrorBody)
+func readError(status int, r io.Reader) error {
+	body, err := readFrame(r, maxErrorBody)
 	if err != nil {
-		return fmt.Errorf("status %d without an error frame: %w", resp.StatusCode, errors.New(err.Error()))
+		return fmt.Errorf("status %d without an error frame: %w", status, errors.New(err.Error()))
 	}
 	var b errorBody
 	if err := decodeBody(body, &b); err != nil {
-		return fmt.Errorf("status %d with a malformed error: %w", resp.StatusCode, errors.New(err.Error()))
+		return fmt.Errorf("status %d with a malformed error: %w", status, errors.New(err.Error()))
 	}
 	return b.toError()
 }

@@ -44,6 +44,8 @@ type HeartbeatRequest struct {
 
 	// Assignments is the digest of this host's list of associations; nil in releases without them.
 	Assignments *fleet.Digest `msgpack:"as,omitempty"`
+
+	Unpacks bool `msgpack:"z,omitempty"` // the caller reads PackedView
 }
 
 // Validate checks the limits of the text.
@@ -83,6 +85,9 @@ type HeartbeatResponse struct {
 
 	// Assignments is the digest of the list that the caller should have, if it sent its own.
 	Assignments *fleet.Digest `msgpack:"as,omitempty"`
+
+	// PackedView replaces a long View, and may repeat rows that the caller has: see PackView.
+	PackedView []byte `msgpack:"z,omitempty"`
 }
 
 // GossipKeys are the keys of the ring: the first seals, all open.

@@ -79,6 +79,7 @@ const (
 	MethodBackups       = "Backups"
 	MethodCopyBlob      = "CopyBlob"
 	MethodCopyDetails   = "CopyDetails"
+	MethodGetDetails    = "GetDetails"
 	MethodMissingBlobs  = "MissingBlobs"
 	MethodMakeHistory   = "MakeHistory"
 	MethodInventories   = "Inventories"
@@ -170,7 +171,7 @@ var Methods = []Method{
 	{MethodDerive, fromQuorum, 512 << 10, 1 << 10, 4, 10 * time.Second, false},
 	{MethodSecretKey, fromQuorum, 130 << 10, 130 << 10, 4, 10 * time.Second, false},
 	{MethodReadIndex, fromQuorum, 1 << 10, 1 << 10, 100, 10 * time.Second, false},
-	{MethodPresence, fromQuorum, 1 << 10, 16 << 20, 4, 15 * time.Second, false},
+	{MethodPresence, fromQuorum, 1 << 10, 32 << 20, 4, 15 * time.Second, false},
 	{MethodApplied, fromQuorum, 1 << 10, 1 << 10, 16, 10 * time.Second, false},
 	{MethodVouch, fromQuorum, 1 << 10, 1 << 10, 4, 10 * time.Second, false},
 	{MethodStateHash, fromQuorum, 1 << 10, 1 << 10, 2, 30 * time.Second, false},
@@ -181,6 +182,7 @@ var Methods = []Method{
 	{MethodCopySession, fromQuorum, 256 << 10, 1 << 10, 64, 15 * time.Second, false},
 	{MethodListSessions, fromQuorum, 4 << 10, 5 << 20, 16, 15 * time.Second, false},
 	{MethodCopyDetails, fromQuorum, MaxDetails + 64<<10, 1 << 10, 32, 30 * time.Second, false},
+	{MethodGetDetails, fromQuorum, 64 << 10, MaxDetails + 64<<10, 16, 2 * time.Second, false},
 	{MethodMissingBlobs, fromQuorum, 64 << 10, 64 << 10, 2, 10 * time.Second, false},
 	{MethodMakeHistory, fromQuorum, 1 << 10, 1 << 10, 2, 30 * time.Second, false},
 	{MethodInventories, fromQuorum, 4 << 10, MaxInventory + 4<<10, 2, 90 * time.Second, false},

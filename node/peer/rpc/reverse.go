@@ -54,6 +54,10 @@ func (c *Client) UseRelays(relays func() []fleet.NodeID) { c.relays = relays }
 // closes l. peer tells whose connection it is; the newest of a host counts. The
 // connections are closed by Close.
 func (c *Client) ServeReverse(ctx context.Context, l net.Listener, peer func(net.Conn) (identity.Peer, bool)) error {
+	return c.serveOpened(ctx, l, peer, func(conn net.Conn, _ identity.Peer) net.Conn { return conn })
+}
+
+func (c *Client) serveOpened(ctx context.Context, l net.Listener, peer func(net.Conn) (identity.Peer, bool), wrap func(net.Conn, identity.Peer) net.Conn) error {
 	stop := context.AfterFunc(ctx, func() { _ = l.Close() }) // ends Accept, which says so
 	defer stop()
 	for {
@@ -65,7 +69,7 @@ func (c *Client) ServeReverse(ctx context.Context, l net.Listener, peer func(net
 			return fmt.Errorf("accept reverse connections: %w", err)
 		}
 		p, ok := peer(conn)
-		if !ok || p.Role != fleet.RoleAgent || !c.adopt(p.Node, conn) {
+		if !ok || p.Role != fleet.RoleAgent || !c.adopt(p.Node, wrap(conn, p)) {
 			_ = conn.Close() // nothing was said
 		}
 	}
@@ -84,7 +88,11 @@ func (c *Client) adopt(node fleet.NodeID, conn net.Conn) bool {
 	c.work.Go(func() {
 		ctx, cancel := context.WithTimeout(context.WithValue(c.ctx, connKey{}, conn), dialTimeout)
 		defer cancel()
-		cc, err := c.back.NewClientConn(ctx, "http", "peer:1")
+		back := c.back
+		if _, ok := conn.(*duplex); ok {
+			back = c.backDuplex
+		}
+		cc, err := back.NewClientConn(ctx, "http", "peer:1")
 		if err != nil {
 			_ = conn.Close() // the peer sees that it was of no use
 		}

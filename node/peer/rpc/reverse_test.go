@@ -76,7 +76,11 @@ func host(t *testing.T, conns ...net.Conn) {
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
-	go func() { done <- s.ServeReverse(ctx, l) }()
+	serve := s.ServeReverse
+	if _, ok := conns[0].(*duplex); ok {
+		serve = s.ServeUplinks
+	}
+	go func() { done <- serve(ctx, l) }()
 	t.Cleanup(func() { cancel(); <-done })
 }
 

@@ -43,19 +43,22 @@ const pathPrefix = "/fleet/"
 
 // encodeFrame makes the frame of one value.
 func encodeFrame(v any) ([]byte, error) {
-	body, err := wire.Marshal(v)
+	frame, err := wire.Append(make([]byte, frameHeader, 256), v)
 	if err != nil {
 		return nil, err
 	}
-	return frameBytes(body), nil
+	return withHeader(frame), nil
 }
 
 // frameBytes puts the header before an encoded body.
 func frameBytes(body []byte) []byte {
-	frame := make([]byte, frameHeader+len(body))
+	return withHeader(append(make([]byte, frameHeader, frameHeader+len(body)), body...))
+}
+
+// withHeader fills in the first bytes of a frame.
+func withHeader(frame []byte) []byte {
 	frame[0] = Version
-	binary.BigEndian.PutUint32(frame[1:], uint32(len(body)))
-	copy(frame[frameHeader:], body)
+	binary.BigEndian.PutUint32(frame[1:], uint32(len(frame)-frameHeader))
 	return frame
 }
 
@@ -73,15 +76,25 @@ func readFrame(r io.Reader, max int) ([]byte, error) {
 	if int64(n) > int64(max) {
 		return nil, fleet.Errorf(fleet.TooLarge, "frame of %d bytes is over the limit of %d", n, max)
 	}
-	var buf bytes.Buffer
-	buf.Grow(int(min(n, 32<<10)))
-	if got, err := io.CopyN(&buf, r, int64(n)); err != nil {
-		return nil, fleet.Errorf(fleet.Invalid, "frame of %d bytes ended after %d: %w", n, got, err)
+	body, err := readBody(r, int(n))
+	if err != nil {
+		return nil, fleet.Errorf(fleet.Invalid, "frame of %d bytes ended after %d: %w", n, len(body), err)
 	}
-	if err := wire.Check(buf.Bytes()); err != nil {
+	if err := wire.Check(body); err != nil {
 		return nil, fleet.Errorf(fleet.Invalid, "frame of %d bytes: %w", n, err)
 	}
-	return buf.Bytes(), nil
+	return body, nil
+}
+
+// readBody reads n bytes. It does not copy those that are in memory already.
+func readBody(r io.Reader, n int) ([]byte, error) {
+	if buf, ok := r.(*bytes.Buffer); ok && buf.Len() >= n {
+		return buf.Next(n), nil
+	}
+	var buf bytes.Buffer
+	buf.Grow(min(n, 32<<10) + bytes.MinRead)
+	_, err := io.CopyN(&buf, r, int64(n))
+	return buf.Bytes(), err
 }
 
 // decodeBody decodes a checked body into v (zero, a pointer) and applies the

@@ -17,6 +17,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/logging"
+	"fleet/node/lib/wire"
 )
 
 // Limits of a server that are not in the table.
@@ -168,16 +169,21 @@ func (s *Server) register(name string, stream bool) Method {
 // closes l. It returns early, with the reason, only if l fails. It may run for
 // several listeners at once: what one peer may have running counts for all.
 func (s *Server) Serve(ctx context.Context, l net.Listener) error {
-	return s.serve(ctx, l, idleTimeout)
+	return s.serve(ctx, l, idleTimeout, pingAfter+time.Second) // later, so that both ends do not ping at once
 }
 
 // ServeReverse is Serve for connections that this host opened for its peers to
 // call over: they are meant to be idle, and end when a ping is not answered.
 func (s *Server) ServeReverse(ctx context.Context, l net.Listener) error {
-	return s.serve(ctx, l, -1)
+	return s.serve(ctx, l, -1, pingAfter)
 }
 
-func (s *Server) serve(ctx context.Context, l net.Listener, idle time.Duration) error {
+// ServeUplinks is ServeReverse for the results of Client.UseDuplex, which have their own pings.
+func (s *Server) ServeUplinks(ctx context.Context, l net.Listener) error {
+	return s.serve(ctx, l, -1, 0)
+}
+
+func (s *Server) serve(ctx context.Context, l net.Listener, idle, ping time.Duration) error {
 	work := &service{Server: s, ended: make(chan struct{})}
 	base, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()
@@ -203,10 +209,10 @@ func (s *Server) serve(ctx context.Context, l net.Listener, idle time.Duration) 
 		},
 		HTTP2: &http.HTTP2Config{
 			MaxConcurrentStreams:          maxConcurrentStreams,
-			MaxReadFrameSize:              64 << 10,
+			MaxReadFrameSize:              16 << 10, // callers allocate this much for each stream
 			MaxReceiveBufferPerConnection: 1 << 20,
 			MaxReceiveBufferPerStream:     256 << 10,
-			SendPingTimeout:               pingAfter,
+			SendPingTimeout:               ping,
 			PingTimeout:                   pingTimeout,
 			WriteByteTimeout:              writeTimeout,
 		},
@@ -282,7 +288,11 @@ func (l *peerListener) Accept() (net.Conn, error) {
 		if err != nil {
 			return nil, err
 		}
-		if peer, ok := l.server.peer(c); ok {
+		authenticated := c
+		if d, ok := c.(*duplex); ok {
+			authenticated = d.Conn
+		}
+		if peer, ok := l.server.peer(authenticated); ok {
 			return plainConn{Conn: c, peer: peer}, nil
 		}
 		l.server.log.Warn("connection without an authenticated peer closed", "addr", c.RemoteAddr())
@@ -290,8 +300,7 @@ func (l *peerListener) Accept() (net.Conn, error) {
 	}
 }
 
-// serveHTTP is the one way in: it finds the method, compares the role, counts,
-// limits, runs the handler and turns its error into a frame.
+// serveHTTP answers one call, and turns its error into a frame.
 func (s *service) serveHTTP(w http.ResponseWriter, r *http.Request) {
 	if !s.begin() {
 		panic(http.ErrAbortHandler)
@@ -300,7 +309,12 @@ func (s *service) serveHTTP(w http.ResponseWriter, r *http.Request) {
 	peer, _ := r.Context().Value(peerKey{}).(identity.Peer) // zero: RoleNone, which no row names
 	name := strings.TrimPrefix(r.URL.Path, pathPrefix)
 	answer := &answerWriter{w: w}
-	err := s.call(r, peer, name, answer)
+	var err error
+	if r.Method == http.MethodPost && strings.HasPrefix(r.URL.Path, pathPrefix) {
+		err = s.call(r.Context(), peer, name, r.Body, answer.open)
+	} else {
+		err = noMethod(name)
+	}
 	if err == nil {
 		if !answer.begun {
 			w.WriteHeader(http.StatusOK)
@@ -313,18 +327,20 @@ func (s *service) serveHTTP(w http.ResponseWriter, r *http.Request) {
 	if answer.begun {
 		panic(http.ErrAbortHandler) // resets the stream: the caller must not take what it got for all
 	}
-	frame, encodeErr := encodeFrame(toBody(err))
-	if encodeErr != nil {
-		panic(encodeErr)
-	}
 	w.WriteHeader(statusError)
-	_, _ = w.Write(frame) // fails only if the caller has gone
+	_, _ = w.Write(errorFrame(err)) // fails only if the caller has gone
 }
 
-func (s *Server) call(r *http.Request, peer identity.Peer, name string, w *answerWriter) (err error) {
+func errorFrame(err error) []byte { return frameBytes(wire.MustMarshal(toBody(err))) }
+
+func noMethod(name string) error { return fleet.Errorf(fleet.NotFound, "no method %.64q", name) }
+
+// call is the only way to a handler: it finds the method, compares the role and applies the
+// limits. open returns the writer of the answer.
+func (s *Server) call(ctx context.Context, peer identity.Peer, name string, body io.Reader, open func(Method) (io.Writer, error)) (err error) {
 	m, ok := s.table[name]
-	if !ok || r.Method != http.MethodPost || !strings.HasPrefix(r.URL.Path, pathPrefix) {
-		return fleet.Errorf(fleet.NotFound, "no method %.64q", name)
+	if !ok {
+		return noMethod(name)
 	}
 	if !allowed(m, peer.Role) {
 		return fleet.Errorf(fleet.Denied, "%s is not for a peer with the role %s", name, peer.Role)
@@ -342,19 +358,17 @@ func (s *Server) call(r *http.Request, peer identity.Peer, name string, w *answe
 	}
 	defer leave()
 
-	ctx, cancel := context.WithTimeout(r.Context(), m.Timeout)
+	ctx, cancel := context.WithTimeout(ctx, m.Timeout)
 	defer cancel()
-	deadline, _ := ctx.Deadline()
-	control := http.NewResponseController(w.w)
-	if err := errors.Join(control.SetReadDeadline(deadline), control.SetWriteDeadline(deadline.Add(errorGrace))); err != nil {
-		return fmt.Errorf("set deadlines of %s: %w", name, err)
+	w, err := open(m)
+	if err != nil {
+		return err
 	}
 	maxHeadSize, maxBody := m.MaxRequest, 0
-	w.left = frameHeader + m.MaxResponse
 	if m.Stream {
-		maxHeadSize, maxBody, w.left = maxHead, m.MaxRequest, m.MaxResponse
+		maxHeadSize, maxBody = maxHead, m.MaxRequest
 	}
-	head, err := readFrame(r.Body, maxHeadSize)
+	head, err := readFrame(body, maxHeadSize)
 	if err != nil {
 		return err
 	}
@@ -363,7 +377,7 @@ func (s *Server) call(r *http.Request, peer identity.Peer, name string, w *answe
 			err = fmt.Errorf("panic: %v\n%s", p, debug.Stack())
 		}
 	}()
-	return handler(ctx, peer, head, &bodyReader{r: r.Body, left: maxBody}, w)
+	return handler(ctx, peer, head, &bodyReader{r: body, left: maxBody}, w)
 }
 
 // logError logs what a caller got as an answer. What it can provoke at will is
@@ -412,6 +426,18 @@ type answerWriter struct {
 	w     http.ResponseWriter
 	begun bool
 	left  int // bytes that may still be written
+}
+
+// open sets the method's deadlines and limit.
+func (a *answerWriter) open(m Method) (io.Writer, error) {
+	if a.left = m.MaxResponse; !m.Stream {
+		a.left += frameHeader
+	}
+	deadline, control := time.Now().Add(m.Timeout), http.NewResponseController(a.w)
+	if err := errors.Join(control.SetReadDeadline(deadline), control.SetWriteDeadline(deadline.Add(errorGrace))); err != nil {
+		return nil, fmt.Errorf("set deadlines of %s: %w", m.Name, err)
+	}
+	return a, nil
 }
 
 func (a *answerWriter) Write(p []byte) (int, error) {

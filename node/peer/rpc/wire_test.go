@@ -122,8 +122,8 @@ func samples() []any {
 		&VouchRequest{Term: 3, Index: 70000, Vote: 3},
 		&VouchResponse{Missing: "it was in term 3, and its store is in term 2"},
 		&PresenceResponse{Rows: []PresenceRow{row}},
-		&HeartbeatRequest{Assignments: &sum},
-		&HeartbeatResponse{Assignments: &sum},
+		&HeartbeatRequest{Assignments: &sum, Unpacks: true},
+		&HeartbeatResponse{Assignments: &sum, PackedView: []byte("packed")},
 		&DeriveRequest{Association: "web"},
 		&DeriveRequest{Event: &EventKey{Runbook: "heal", Line: 1025, Index: 2}},
 		&DeriveRequest{Parent: command},
@@ -367,7 +367,7 @@ func TestRawRequests(t *testing.T) {
 			resp, err := transport.RoundTrip(req)
 			testcheck.NoError(t, err)
 			defer resp.Body.Close()
-			if err := readError(resp); resp.StatusCode != statusError || fleet.KindOf(err) != test.want {
+			if err := readError(resp.StatusCode, resp.Body); resp.StatusCode != statusError || fleet.KindOf(err) != test.want {
 				t.Errorf("status %d, %v: want kind %v", resp.StatusCode, err, test.want)
 			}
 		})

@@ -1,0 +1,119 @@
+package roster
+
+// The voters' side: the rows that a host's view lacks.
+
+import (
+	"cmp"
+	"slices"
+	"sort"
+	"sync"
+	"time"
+
+	"fleet/node/fleet"
+	"fleet/node/peer/rpc"
+	"fleet/raftfsm/state"
+)
+
+const (
+	// A page ends after this many rows or bytes of text. The next heartbeat brings the next page.
+	maxView      = 1000
+	maxViewBytes = 1 << 20
+
+	// maxPlain is the most rows that are encoded for a single host that could take a packed page.
+	maxPlain = 32
+
+	// A large list is rebuilt at most this often: rebuildPause for every 200 hosts.
+	rebuildPause    = 200 * time.Millisecond
+	maxRebuildPause = 3 * time.Second
+)
+
+// Changes is the registry in the order of its changes. Every host that starts reads all of it,
+// so it is sorted and compressed once for all of them. The zero value is ready.
+type Changes struct {
+	mu    sync.Mutex // guards what follows
+	pages []*page
+	keep  time.Time // no rebuild before then
+
+	nodes, removals, abandoned <-chan struct{}
+}
+
+// page holds the rows of consecutive log entries. The rows of one entry are never split,
+// because a host continues after the last index that it received.
+type page struct {
+	rows    []rpc.ViewRow
+	indexes []uint64
+	packed  []func() []byte // the rows from each multiple of maxPlain on
+}
+
+func (p *page) last() uint64 { return p.indexes[len(p.indexes)-1] }
+
+// Answer adds the next changes to a heartbeat's response.
+func (c *Changes) Answer(store *state.Store, req *rpc.HeartbeatRequest, resp *rpc.HeartbeatResponse) {
+	resp.ViewIndex = req.ViewIndex
+	for _, p := range c.current(store) {
+		if p.last() <= req.ViewIndex {
+			continue
+		}
+		from := sort.Search(len(p.rows), func(i int) bool { return p.indexes[i] > req.ViewIndex })
+		rows := p.rows[from:]
+		if resp.ViewIndex = p.last(); req.Unpacks && len(rows) > maxPlain {
+			resp.PackedView = p.packed[from/maxPlain]()
+		} else {
+			resp.View = rows
+		}
+		return
+	}
+}
+
+func (c *Changes) current(store *state.Store) []*page {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	select {
+	case <-c.nodes:
+	case <-c.removals:
+	case <-c.abandoned:
+	default:
+		if c.nodes != nil {
+			return c.pages
+		}
+	}
+	if time.Now().Before(c.keep) {
+		return c.pages
+	}
+	c.nodes, c.removals, c.abandoned = store.WatchNodes(), store.WatchRemovals(), store.Abandoned()
+	store = store.Snapshot()
+	nodes, removals := store.Nodes(), store.Removals()
+	c.pages, c.keep = paginate(c.pages, nodes, removals), time.Now().Add(min(rebuildPause*time.Duration(len(nodes)/200), maxRebuildPause))
+	return c.pages
+}
+
+// paginate reuses the old pages that have not changed.
+func paginate(old []*page, nodes []*fleet.Node, removals []*fleet.Removal) (pages []*page) {
+	type change struct {
+		index uint64
+		row   rpc.ViewRow
+	}
+	changes := make([]change, 0, len(nodes)+len(removals))
+	for _, n := range nodes {
+		changes = append(changes, change{n.Index, rpc.ViewRow{ID: n.ID, Name: n.Name, Labels: n.Labels, Address: n.Address}})
+	}
+	for _, r := range removals {
+		changes = append(changes, change{r.Index, rpc.ViewRow{ID: r.Node.ID, Removed: true}})
+	}
+	slices.SortFunc(changes, func(a, b change) int { return cmp.Or(cmp.Compare(a.index, b.index), cmp.Compare(a.row.ID, b.row.ID)) })
+	for len(changes) > 0 {
+		p := new(page)
+		for size := 0; len(changes) > 0 && (len(p.rows) < maxView && size < maxViewBytes || changes[0].index == p.last()); changes = changes[1:] {
+			p.rows, p.indexes = append(p.rows, changes[0].row), append(p.indexes, changes[0].index)
+			size += sizeOf(changes[0].row)
+		}
+		for from := 0; from < len(p.rows); from += maxPlain {
+			p.packed = append(p.packed, sync.OnceValue(func() []byte { return rpc.PackView(p.rows[from:]) }))
+		}
+		if i := len(pages); i < len(old) && slices.Equal(p.indexes, old[i].indexes) {
+			p = old[i] // a changed row has a new index
+		}
+		pages = append(pages, p)
+	}
+	return pages
+}

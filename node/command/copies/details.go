@@ -1,0 +1,76 @@
+package copies
+
+// The details of results are small and many, so voters store and exchange them in batches.
+
+import (
+	"context"
+	"slices"
+
+	"fleet/node/command/runcmd"
+	"fleet/node/fleet"
+	"fleet/node/peer/rpc"
+	"fleet/raftfsm/entry"
+)
+
+// Keep stores details on this voter. Their hosts keep their own copies.
+func (k *Keeper) Keep(details [][]byte) error {
+	if len(details) > 1 && k.host.Store().Features() >= entry.PackLevel {
+		return k.host.Blobs().CacheAll(details)
+	}
+	for _, d := range details {
+		if _, err := k.host.Blobs().Cache(d); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// CopyDetails copies details that Keep stored to a second voter.
+func (k *Keeper) CopyDetails(ctx context.Context, details [][]byte) {
+	ctx, cancel := context.WithTimeout(ctx, 2*detailsPatience)
+	defer cancel()
+	for len(details) > 0 {
+		var digests []fleet.Digest
+		for size := 0; len(digests) < len(details) && size+runcmd.MaxDetail <= rpc.MaxDetails; {
+			d := details[len(digests)]
+			digests, size = append(digests, fleet.Sum(d)), size+len(d)
+		}
+		req := &rpc.CopyDetailsRequest{Details: details[:len(digests)]}
+		k.copy(ctx, &k.details, digests, func(ctx context.Context, voter fleet.NodeID) error {
+			_, err := rpc.Call[rpc.CopyDetailsRequest, rpc.Empty](ctx, k.host.QuorumRPC(), rpc.QuorumHost(voter), rpc.MethodCopyDetails, req)
+			return err
+		})
+		details = details[len(digests):]
+	}
+}
+
+// Prefetch asks the leader for up to rpc.MaxAskedBlobs details that are about to be read.
+// Readers fetch what it does not get, one at a time.
+func (k *Keeper) Prefetch(ctx context.Context, leader fleet.NodeID, digests []fleet.Digest) {
+	req := &rpc.MissingBlobs{Digests: slices.DeleteFunc(slices.Clone(digests), k.host.Blobs().Has)}
+	if len(req.Digests) < 2 || leader == "" || leader == k.host.ID() {
+		return
+	}
+	resp, err := rpc.Call[rpc.MissingBlobs, rpc.CopyDetailsRequest](ctx, k.host.QuorumRPC(), rpc.QuorumHost(leader), rpc.MethodGetDetails, req)
+	if err == nil {
+		err = k.Keep(resp.Details)
+	}
+	if err != nil {
+		k.host.Log("copies").Debug("details not prefetched", "err", err)
+	}
+}
+
+func (k *Keeper) answerDetails(s *rpc.Server) {
+	rpc.Handle(s, rpc.MethodCopyDetails, rpc.Whoever(func(_ context.Context, req *rpc.CopyDetailsRequest) (*rpc.Empty, error) {
+		return &rpc.Empty{}, k.Keep(req.Details)
+	}))
+	rpc.Handle(s, rpc.MethodGetDetails, rpc.Whoever(func(_ context.Context, req *rpc.MissingBlobs) (*rpc.CopyDetailsRequest, error) {
+		resp, room := &rpc.CopyDetailsRequest{}, rpc.MaxDetails
+		for _, d := range req.Digests {
+			if b, err := k.host.Blobs().Bytes(d, int64(min(room, runcmd.MaxDetail))); err == nil {
+				resp.Details, room = append(resp.Details, b), room-len(b)
+			}
+		}
+		return resp, nil
+	}))
+}

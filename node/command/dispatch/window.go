@@ -1,0 +1,91 @@
+package dispatch
+
+// A large command starts its relays in turn, so that answers arrive no faster than the
+// leader takes them. Otherwise they wait, time out and are sent again.
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"fleet/node/command/relay"
+	"fleet/node/fleet"
+	"fleet/node/peer/rpc"
+)
+
+// The window is how many targets may be unanswered: as many as answered in the last second,
+// within these bounds. Answers then take about a second however slow the hosts or the leader are.
+const (
+	minWindow = 128
+	maxWindow = 1024
+)
+
+// startBranches starts a branch whenever the window has room. Whatever happens, all
+// branches start within half of the time that is left for delivery.
+func (k *carriage) startBranches(ctx context.Context, wg *sync.WaitGroup, plan [][]rpc.CarryItem) {
+	began, period := time.Now(), time.Unix(0, k.cmd.ReachBy()).Sub(k.d.cfg.Now())/2
+	for i, branch := range plan {
+		late := time.After(time.Until(began.Add(period / time.Duration(len(plan)) * time.Duration(i))))
+		for waiting := true; waiting && k.windowFull(); {
+			select {
+			case <-k.answered:
+			case <-late:
+				waiting = false
+			case <-ctx.Done():
+				return
+			}
+		}
+		if items := k.start(branch); len(items) > 0 {
+			wg.Go(func() { k.parent.Carry(ctx, [][]rpc.CarryItem{items}) })
+		}
+	}
+}
+
+func (k *carriage) windowFull() bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	for len(k.answers) > 0 && time.Since(k.answers[0]) > time.Second {
+		k.answers = k.answers[1:]
+	}
+	return len(k.cmd.Targets) > relay.Crowd && k.unanswered >= min(max(len(k.answers), minWindow), maxWindow)
+}
+
+// start counts a branch's targets as unanswered. It leaves out those that ended or were cancelled meanwhile.
+func (k *carriage) start(branch []rpc.CarryItem) []rpc.CarryItem {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	items := slices.DeleteFunc(slices.Clone(branch), func(item rpc.CarryItem) bool {
+		row := k.d.cfg.Store().Invocation(k.cmd.ID, item.Index)
+		return k.items[item.Index].told || row == nil || row.State == fleet.CancelPending || row.State.Final()
+	})
+	for _, item := range items {
+		k.items[item.Index].started = true
+	}
+	if k.unanswered += len(items); len(items) > 0 && len(items) < len(branch) {
+		return relay.Flat(items)
+	}
+	return items
+}
+
+// silence notes that the follower needs no first answer about a target from the tree, and
+// reports whether it still did.
+func (k *carriage) silence(index uint32, answered bool) bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	it := k.items[index]
+	if it.told {
+		return false
+	}
+	if answered {
+		k.answers = append(k.answers, time.Now())
+	}
+	if it.told = true; it.started {
+		k.unanswered--
+		select {
+		case k.answered <- struct{}{}:
+		default:
+		}
+	}
+	return true
+}

@@ -1,0 +1,27 @@
+package node
+
+import (
+	"context"
+	"os"
+	"runtime/debug"
+	"time"
+
+	"fleet/node/lib/sleep"
+)
+
+// Most of a large voter's heap is its connections, and Go would let garbage double it.
+const (
+	tightHeapFrom    = 5000 // connections
+	tightHeapPercent = 50
+)
+
+// limitHeap makes the process collect garbage sooner once this voter has many connections, unless GOGC is set.
+func (m *member) limitHeap(ctx context.Context) error {
+	for os.Getenv("GOGC") == "" && sleep.For(ctx, 5*time.Second) {
+		if m.n.transport.Stats().Open >= tightHeapFrom {
+			debug.SetGCPercent(tightHeapPercent)
+			break
+		}
+	}
+	return nil
+}

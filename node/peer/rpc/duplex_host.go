@@ -1,0 +1,172 @@
+package rpc
+
+// The host's end of a duplex connection.
+
+import (
+	"bytes"
+	"context"
+	"net"
+	"sync"
+	"time"
+
+	"fleet/node/fleet"
+)
+
+// uplink sends a host's calls to one voter.
+type uplink struct {
+	*duplex
+	closed chan struct{}
+	ping   *time.Timer
+	slots  chan struct{} // a token for each call in progress
+
+	mu      sync.Mutex // guards what follows
+	last    uint32
+	pending map[uint32]*pendingCall
+}
+
+type pendingCall struct {
+	limit  int
+	frame  []byte
+	failed bool
+	done   chan struct{} // closed when frame is complete
+}
+
+// UseDuplex sends calls to a voter over a connection that this host opened, until it is closed.
+// The caller must pass the result to Server.ServeUplinks, which also reads the replies.
+func (c *Client) UseDuplex(voter fleet.NodeID, conn net.Conn) net.Conn {
+	to := QuorumHost(voter)
+	u := &uplink{closed: make(chan struct{}), slots: make(chan struct{}, maxConcurrentStreams), pending: map[uint32]*pendingCall{}}
+	u.duplex = newDuplex(conn, u.takeReply, sync.OnceFunc(func() {
+		close(u.closed)
+		u.ping.Stop()
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		if c.uplinks[to] == u {
+			delete(c.uplinks, to)
+		}
+	}))
+	u.ping = time.AfterFunc(time.Hour, func() {
+		if u.send(segmentPing, 0, nil) == nil {
+			u.ping.Reset(duplexPing)
+		}
+	})
+	u.ping.Reset(duplexPing) // after the assignment, which the timer reads
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.uplinks[to] = u
+	if pc := c.conns[to]; pc != nil {
+		c.retireLocked(pc, false)
+	}
+	return u.duplex
+}
+
+// toVoter calls a quorum host. It dials only if there is no duplex connection, or that one ends.
+func (c *Client) toVoter(ctx context.Context, to Target, m Method, frame []byte) ([]byte, error) {
+	var lost error
+	if u := c.uplinkFor(to, m, len(frame)); u != nil {
+		p, err := u.call(ctx, m, frame)
+		switch {
+		case err == nil && p.failed:
+			return nil, readError(statusError, bytes.NewBuffer(p.frame))
+		case err == nil:
+			return readFrame(bytes.NewBuffer(p.frame), m.MaxResponse)
+		}
+		if lost = noAnswer(to, m.Name, err); ctx.Err() != nil {
+			return nil, lost
+		}
+	}
+	answer, answered, err := c.dialled(ctx, to, m, frame)
+	if !answered && lost != nil {
+		return nil, lost // the voter may have received the first attempt
+	}
+	return answer, err
+}
+
+// uplinkFor returns the duplex connection for a request, or nil. It closes a second
+// connection that a stream or a large request has left idle.
+func (c *Client) uplinkFor(to Target, m Method, size int) *uplink {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	u := c.uplinks[to]
+	if u == nil || c.ctx.Err() != nil || len(m.Name)+1+size > maxSegment {
+		return nil
+	}
+	if pc := c.conns[to]; pc != nil && pc.calls == 0 && m.Name == MethodHeartbeat {
+		c.retireLocked(pc, false)
+	}
+	return u
+}
+
+func (u *uplink) call(ctx context.Context, m Method, frame []byte) (*pendingCall, error) {
+	select {
+	case u.slots <- struct{}{}:
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+	p := &pendingCall{limit: frameHeader + max(m.MaxResponse, maxErrorBody), done: make(chan struct{})}
+	u.mu.Lock()
+	u.last++
+	id := u.last
+	u.pending[id] = p
+	u.mu.Unlock()
+
+	// A write can block for longer than the caller waits. If it fails, the connection is closed.
+	began, returned := time.Now(), make(chan struct{})
+	defer close(returned)
+	go func() {
+		defer func() { <-u.slots }()
+		_ = u.send(segmentCall, id, append(append([]byte(m.Name), 0), frame...)) // see above
+		<-returned
+		if u.abandon(id) {
+			_ = u.send(segmentCancel, id, nil) // see above
+		}
+	}()
+	select {
+	case <-p.done:
+		u.ping.Reset(duplexPing - time.Since(began))
+		return p, nil
+	case <-u.closed:
+		if !u.abandon(id) { // the reply came first
+			return p, nil
+		}
+		return nil, net.ErrClosed
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+}
+
+// abandon forgets a call, and reports whether it was still unanswered.
+func (u *uplink) abandon(id uint32) bool {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	_, open := u.pending[id]
+	delete(u.pending, id)
+	return open
+}
+
+func (u *uplink) takeReply(kind segmentKind, id uint32, payload []byte) error {
+	if kind == segmentPing {
+		return nil
+	}
+	if kind != segmentPart && kind != segmentReply && kind != segmentError {
+		return errSegment
+	}
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	p := u.pending[id]
+	if p == nil {
+		return nil // the caller has given up
+	}
+	if len(p.frame)+len(payload) > p.limit {
+		return errSegment
+	}
+	if p.frame != nil {
+		payload = append(p.frame, payload...)
+	}
+	if p.frame = payload; kind != segmentPart {
+		p.failed = kind == segmentError
+		delete(u.pending, id)
+		close(p.done)
+	}
+	return nil
+}

@@ -1,0 +1,123 @@
+package rpc
+
+// The voter's end of a duplex connection.
+
+import (
+	"bytes"
+	"context"
+	"io"
+	"net"
+	"sync"
+	"sync/atomic"
+
+	"fleet/node/identity"
+)
+
+// maxDuplexCalls bounds the calls of a host that reads no replies. It leaves room for
+// cancelled calls that have not ended yet.
+const maxDuplexCalls = 2 * maxConcurrentStreams
+
+// ServeDuplex is ServeReverse for duplex connections: s answers the calls of their hosts.
+// It returns when those calls have ended.
+func (c *Client) ServeDuplex(ctx context.Context, l net.Listener, s *Server) error {
+	work := &service{Server: s, ended: make(chan struct{})}
+	defer work.wait()
+	return c.serveOpened(ctx, l, s.peer, func(conn net.Conn, peer identity.Peer) net.Conn { return work.newDownlink(ctx, conn, peer) })
+}
+
+// downlink answers the calls of one host.
+type downlink struct {
+	*duplex
+	work *service
+	peer identity.Peer
+
+	pinged atomic.Bool // a ping is being returned
+
+	mu      sync.Mutex // guards running
+	running map[uint32]context.CancelFunc
+}
+
+func (s *service) newDownlink(ctx context.Context, conn net.Conn, peer identity.Peer) net.Conn {
+	ctx, cancel := context.WithCancel(ctx)
+	d := &downlink{work: s, peer: peer, running: map[uint32]context.CancelFunc{}}
+	d.duplex = newDuplex(conn, func(kind segmentKind, id uint32, payload []byte) error { return d.takeCall(ctx, kind, id, payload) }, cancel)
+	return d.duplex
+}
+
+func (d *downlink) takeCall(ctx context.Context, kind segmentKind, id uint32, payload []byte) error {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	cancel, running := d.running[id]
+	switch {
+	case kind == segmentPing:
+		if !d.pinged.Swap(true) {
+			go func() {
+				defer d.pinged.Store(false)
+				_ = d.send(segmentPing, 0, nil) // a failure closes the connection
+			}()
+		}
+		return nil
+	case kind == segmentCancel:
+		if running {
+			cancel()
+		}
+		return nil
+	case kind != segmentCall || running || len(d.running) >= maxDuplexCalls:
+		return errSegment
+	case !d.work.begin():
+		return net.ErrClosed
+	}
+	ctx, cancel = context.WithCancel(ctx)
+	d.running[id] = cancel
+	go func() {
+		defer d.work.end()
+		defer cancel()
+		d.answer(ctx, id, payload)
+		d.mu.Lock()
+		defer d.mu.Unlock()
+		delete(d.running, id)
+	}()
+	return nil
+}
+
+func (d *downlink) answer(ctx context.Context, id uint32, payload []byte) {
+	method, request, _ := bytes.Cut(payload, []byte{0})
+	name := string(method)
+	reply := &replyWriter{to: d.duplex, call: id}
+	err := d.work.call(ctx, d.peer, name, bytes.NewBuffer(request), func(m Method) (io.Writer, error) {
+		if m.Stream {
+			return nil, notServed(name)
+		}
+		return reply, nil
+	})
+	kind, rest := segmentReply, reply.rest
+	if err != nil {
+		if ctx.Err() == nil {
+			d.work.logError(name, d.peer, err)
+		}
+		kind, rest = segmentError, errorFrame(err)
+	}
+	_ = d.send(kind, id, rest) // a failure closes the connection
+}
+
+// replyWriter sends all but the last part of a reply. A large reply therefore counts against
+// the method's limit of calls until the host has read it, and no longer once it is complete.
+type replyWriter struct {
+	to   *duplex
+	call uint32
+	rest []byte
+}
+
+// Write takes the whole frame.
+func (w *replyWriter) Write(frame []byte) (int, error) {
+	rest := frame
+	for ; len(rest) > partSize; rest = rest[partSize:] {
+		if err := w.to.send(segmentPart, w.call, rest[:partSize]); err != nil {
+			return 0, err
+		}
+	}
+	if w.rest = rest; len(frame) > maxSegment {
+		w.rest = bytes.Clone(rest) // frees the frame
+	}
+	return len(frame), nil
+}

@@ -1,0 +1,5 @@
+package transport
+
+import "math"
+
+func fileLimit() int { return math.MaxInt32 }
