@@ -78,21 +78,23 @@ test-aws: build ## test the SSM API with boto3, the AWS CLI and OpenTofu, instal
 test-sso: $(WEB_MODULES) ## as root: test single sign-on against an OIDC provider, slapd and Samba, from the CLI and in Chromium
 	scripts/sso/run.sh
 
-# Release 143d6b2 cannot upgrade to a binary larger than 64 MiB.
+# Release 143d6b2 cannot upgrade to a binary larger than 64 MiB. For Linux, the budget is 50 MiB.
 MAX_BINARY := 67108864
+MAX_LINUX  := 52428800
 PLATFORMS  ?= linux/amd64 linux/arm64 windows/amd64 darwin/amd64 darwin/arm64
 
 # One architecture of each other system is enough to cover every build constraint.
 VET_PLATFORMS ?= windows/amd64 darwin/arm64
 
 .PHONY: cross
-cross: console ## build for every release platform, vet for every system, and check that each binary is under 64 MiB
+cross: console ## build for every release platform, vet for every system, and check the size of each binary
 	@set -e; for platform in $(PLATFORMS); do \
 		export GOOS=$${platform%/*} GOARCH=$${platform#*/}; \
 		$(GOBUILD) -o $(BIN)/$$platform/ .; \
 		size=$$(wc -c <$(BIN)/$$platform/fleet$$($(GO) env GOEXE)); \
 		echo "$$platform: $$size bytes"; \
-		[ $$size -lt $(MAX_BINARY) ] || { echo "$$platform: the binary must be under $(MAX_BINARY) bytes" >&2; exit 1; }; \
+		max=$(MAX_BINARY); [ $$GOOS != linux ] || max=$(MAX_LINUX); \
+		[ $$size -lt $$max ] || { echo "$$platform: the binary must be under $$max bytes" >&2; exit 1; }; \
 	done
 	$(GO) build -o $(BIN)/tools/vet ./scripts/vet
 	set -e; for platform in $(VET_PLATFORMS); do GOOS=$${platform%/*} GOARCH=$${platform#*/} $(BIN)/tools/vet ./...; done
@@ -270,6 +272,10 @@ bench-copy: ## compare fleet cp with clush --copy on 30 hosts, and measure agent
 .PHONY: bench-idle
 bench-idle: build ## measure an idle host in a fleet of 100 (root; about seven minutes)
 	FLEET=$(BIN)/fleet $(GO) test -v -count=1 -tags idle -run '^TestIdle$$' -timeout 30m ./node/devfleet
+
+.PHONY: bench-scale
+bench-scale: build ## measure three voters with thousands of lightweight hosts (HOSTS="1000 10000"; Linux, 20 GB of memory, up to an hour on 2 cores)
+	$(GO) test -run '^$$' -bench '^BenchmarkScale$$' -benchtime 1x -timeout 0 ./node -scale-binary $(or $(FLEET),$(BIN)/fleet) -scale-hosts '$(or $(HOSTS),1000 10000)'
 
 .PHONY: bench-rivals
 bench-rivals: build ## compare fleet with ClusterShell, pdsh, ansible, serf and a bare server (root; TARGETS="100 200" ROUNDS=5)

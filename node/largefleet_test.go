@@ -7,6 +7,7 @@ import (
 	"flag"
 	"fmt"
 	"log/slog"
+	"maps"
 	"net"
 	"os"
 	"os/signal"
@@ -164,23 +165,13 @@ func recordHeartbeats(f *devfleet.Fleet, hosts []*simulatedHost) {
 
 // storeReports gives each voter every host's report.
 func storeReports(ctx context.Context, t *testing.T, f *devfleet.Fleet, hosts []*simulatedHost) {
-	now := time.Now()
 	var reports []*inventory.Signed
+	var packer reportPacker
 	packed := map[fleet.Digest][]byte{}
-	digests := map[string]fleet.Digest{} // packing is slow, and hosts have most parts in common
 	for _, h := range hosts {
-		report := inventory.Report{Fleet: f.Credential().Fleet, Node: h.id, Made: now.UnixNano()}
-		for name, content := range h.inventory(now) {
-			key := fmt.Sprint(content)
-			if digests[key].IsZero() {
-				b, err := content.Pack()
-				testcheck.NoError(t, err)
-				digests[key], packed[fleet.Sum(b)] = fleet.Sum(b), b
-			}
-			digest := digests[key]
-			report.Parts = append(report.Parts, inventory.Part{Type: name, Digest: digest, Size: uint32(len(packed[digest])), Captured: report.Made})
-		}
-		slices.SortFunc(report.Parts, func(a, b inventory.Part) int { return cmp.Compare(a.Type, b.Type) })
+		report, contents, err := packer.pack(f.Credential().Fleet, h)
+		testcheck.NoError(t, err)
+		maps.Copy(packed, contents)
 		signed, err := inventory.ParseReport(report.Sign(h.key))
 		testcheck.NoError(t, err)
 		reports = append(reports, signed)
@@ -203,6 +194,25 @@ func storeReports(ctx context.Context, t *testing.T, f *devfleet.Fleet, hosts []
 	go func() { other <- store(followers[0]) }()
 	testcheck.NoError(t, errors.Join(store(followers[1]), <-other))
 	testcheck.NoError(t, store(leader))
+}
+
+// A reportPacker packs each content once: packing is slow, and hosts have most parts in common.
+type reportPacker struct{ packed sync.Map }
+
+func (p *reportPacker) pack(id fleet.ID, h *simulatedHost) (*inventory.Report, map[fleet.Digest][]byte, error) {
+	now := time.Now().Truncate(time.Minute)
+	report, contents := &inventory.Report{Fleet: id, Node: h.id, Made: now.UnixNano()}, map[fleet.Digest][]byte{}
+	for name, content := range h.inventory(now) {
+		pack, _ := p.packed.LoadOrStore(fmt.Sprint(content), sync.OnceValues(content.Pack))
+		b, err := pack.(func() ([]byte, error))()
+		if err != nil {
+			return nil, nil, err
+		}
+		contents[fleet.Sum(b)] = b
+		report.Parts = append(report.Parts, inventory.Part{Type: name, Digest: fleet.Sum(b), Size: uint32(len(b)), Captured: report.Made})
+	}
+	slices.SortFunc(report.Parts, func(a, b inventory.Part) int { return cmp.Compare(a.Type, b.Type) })
+	return report, contents, nil
 }
 
 // leaderAndFollowers takes any voter for the leader during an election.

@@ -1,0 +1,64 @@
+package node
+
+import (
+	"context"
+	"crypto/rand"
+	"time"
+
+	"fleet/node/cluster/roster"
+	"fleet/node/feature/inventory"
+	"fleet/node/fleet"
+	"fleet/node/peer/presence"
+	"fleet/node/peer/rpc"
+	"fleet/node/transport"
+)
+
+// StartLight starts only what the voters notice of a host: its port, connections, heartbeats,
+// commands and inventory. It shares the host list of first, which may be n itself.
+// It still downloads that list, but only first decodes it.
+func (n *Node) StartLight(first *Node, report *inventory.Report, contents map[fleet.Digest][]byte) {
+	n.view = first.view
+	signed := report.Sign(n.key)
+	n.rpcServer = rpc.NewServer(n.Log("rpc"), rpc.Methods, peerOf)
+	n.orders.Answer(n.rpcServer)
+	rpc.HandleStream(n.rpcServer, rpc.MethodGetBlob, n.getBlob)
+	rpc.Handle(n.rpcServer, rpc.MethodInventory, rpc.Whoever(func(_ context.Context, req *rpc.InventoryRequest) (*rpc.InventoryResponse, error) {
+		resp := &rpc.InventoryResponse{Signed: signed}
+		for _, d := range req.Contents {
+			resp.Contents = append(resp.Contents, contents[d])
+		}
+		return resp, nil
+	}))
+	progress := roster.NewView(time.Now) // gets no rows
+	n.beats = presence.NewBeats(presence.BeatsConfig{
+		Self: n.ID(), Voters: n.Voters, Leader: progress.Leader, Clock: n.clock, Now: time.Now, Logger: n.Log("heartbeats"),
+		Send: func(ctx context.Context, voter fleet.NodeID) (time.Time, error) {
+			trust := n.Trust()
+			req := &rpc.HeartbeatRequest{
+				Version: n.cfg.Version, TrustVersion: trust.Version, TrustEpoch: trust.Epoch, ViewIndex: progress.At(voter, n.Voters()), Boot: n.boot,
+				Keys: n.ringKeys.Wanted(), Inventory: new(fleet.Sum(signed)), Assignments: n.assignments.Digest(), Unpacks: true,
+			}
+			rand.Read(req.Nonce[:])
+			resp, err := rpc.Call[rpc.HeartbeatRequest, rpc.HeartbeatResponse](ctx, n.rpc, rpc.QuorumHost(voter), rpc.MethodHeartbeat, req)
+			if err != nil {
+				return time.Time{}, err
+			}
+			if n == first {
+				err = resp.Unpack()
+				n.view.Merge(voter, resp)
+			}
+			if n == first && len(resp.View) >= 1000 {
+				n.beats.Kick() // relays have no gossip to learn addresses from
+			}
+			resp.View = nil
+			progress.Merge(voter, resp)
+			n.ringKeys.Take(resp.Keys, req.Keys)
+			n.life.Begin()
+			return time.Unix(0, resp.Time), err
+		},
+	})
+	go n.finish(n.carry())
+	n.life.Run("rpc", func(ctx context.Context) error { return n.rpcServer.Serve(ctx, n.transport.Listener(transport.RPC)) })
+	n.life.Run("agent", n.orders.Run)
+	n.connectToVoters()
+}

@@ -1,0 +1,189 @@
+package node_test
+
+import (
+	"context"
+	"flag"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"fleet/node/lib/sleep"
+	"fleet/node/lib/testcheck"
+	"fleet/node/peer/presence"
+)
+
+var (
+	scaleBinary = flag.String("scale-binary", "", "the fleet binary of BenchmarkScale")
+	scaleHosts  = flag.String("scale-hosts", "1000 10000", "its fleet sizes")
+	scaleLimit  = flag.Duration("scale-limit", 45*time.Minute, "its time limit for each size")
+	scaleHold   = flag.Bool("scale-hold", false, "keep its fleet until the time limit, for profiling, instead of measuring it")
+)
+
+// BenchmarkScale measures three real voters with thousands of lightweight hosts; docs/performance.md
+// has the method. It fails if an answer is missing or the load causes an election.
+func BenchmarkScale(b *testing.B) {
+	if *scaleBinary == "" {
+		b.Skip("run by: make bench-scale")
+	}
+	sizes := strings.Fields(*scaleHosts)
+	var names []string
+	rows := map[string][]float64{}
+	for _, size := range sizes {
+		hosts, err := strconv.Atoi(size)
+		testcheck.NoError(b, err)
+		passed := b.Run(size, func(b *testing.B) {
+			ctx, cancel := context.WithTimeout(b.Context(), *scaleLimit)
+			defer cancel()
+			m := &scaleRun{scaleFleet: startScaleFleet(ctx, b, *scaleBinary), hosts: hosts, record: func(name string, value float64) {
+				if rows[name] == nil {
+					names = append(names, name)
+				}
+				rows[name] = append(rows[name], value)
+				fmt.Printf("%d hosts: %s: %s\n", hosts, name, figure(value))
+			}}
+			m.measure()
+		})
+		if !passed {
+			return
+		}
+	}
+	fmt.Printf("\n| hosts | %s | growth |\n|%s\n", strings.Join(sizes, " | "), strings.Repeat("---|", len(sizes)+2))
+	for _, name := range names {
+		values, line := rows[name], "| "+name
+		for _, v := range values {
+			line += " | " + figure(v)
+		}
+		if line += " |"; values[0] > 0 {
+			line += fmt.Sprintf(" %.1f", values[len(values)-1]/values[0])
+		}
+		fmt.Println(line, "|")
+	}
+}
+
+func figure(v float64) string {
+	if v >= 100 {
+		return fmt.Sprintf("%.0f", v)
+	}
+	return fmt.Sprintf("%.3g", v)
+}
+
+type scaleRun struct {
+	*scaleFleet
+	hosts  int
+	record func(name string, value float64)
+	peak   float64 // of any voter's resident memory, in MB
+}
+
+func (m *scaleRun) measure() {
+	agent := m.enrol("agent", "join", "--token-file", m.token("agent", 1))
+	leader, elections := m.leader(), m.elections()
+	wall, cpu := timed(leader, func() { m.addHosts(m.hosts) })
+	m.record("enrolment, s", wall)
+	m.record("enrolment, leader CPU, s", cpu)
+	if *scaleHold {
+		fmt.Printf("FLEET_CREDENTIAL=%s/credential FLEET_SOCKET=%s\n", m.dir, leader.socket())
+		<-m.ctx.Done()
+		m.b.SkipNow()
+	}
+	// The last hosts download the host list, a thousand rows with each heartbeat.
+	settled := time.Now().Add(time.Duration(m.hosts/1000+1) * presence.DefaultInterval)
+	m.collectGarbage()
+	sleep.For(m.ctx, time.Until(settled))
+	idle := m.idle(leader, agent)
+
+	wall, cpu = timed(leader, m.runOnAll)
+	m.record("first command, s", wall)
+	m.record("first command, leader CPU for each host, ms", cpu*1000/float64(m.hosts))
+	m.collectGarbage()
+	wall, cpu = medians(leader, m.runOnAll)
+	m.record("later commands, s", wall)
+	m.record("later commands, leader CPU for each host, ms", cpu*1000/float64(m.hosts))
+	m.record("the same without the idle load, ms", (cpu-idle*wall)*1000/float64(m.hosts))
+	wall, _ = medians(leader, func() { m.expect(m.hosts+4, " Online ", "node", "ls") })
+	m.record("`node ls`, s", wall)
+	wall, _ = medians(leader, func() { m.expect(m.hosts-m.hosts/31, "AWS-DebianDefaultPatchBaseline", "patch", "status", "-o", "csv") })
+	m.record("`patch status`, s", wall)
+
+	m.notePeak()
+	m.collectGarbage()
+	m.failover(leader)
+	m.notePeak()
+	m.record("peak memory of any voter, MB", m.peak)
+	extra := m.elections() - elections - 1
+	if m.record("elections caused by load", float64(extra)); extra != 0 {
+		m.b.Errorf("%d elections besides the one after the kill", extra)
+	}
+}
+
+func (m *scaleRun) idle(leader, agent *agentProcess) (cores float64) {
+	written, agentCPU := leader.proc("io", "wchar"), agent.cpu()
+	wall, cpu := timed(leader, func() { sleep.For(m.ctx, 2*presence.DefaultInterval) })
+	m.record("idle leader, % of a core", 100*cpu/wall)
+	m.record("idle leader, written to sockets and files, kB/s", (leader.proc("io", "wchar")-written)/1000/wall)
+	m.record("idle leader, memory, MB", leader.proc("status", "VmRSS")*1024/1e6)
+	m.record("idle leader, open files", float64(leader.openFiles()))
+	m.record("idle agent, % of a core", 100*(agent.cpu()-agentCPU).Seconds()/wall)
+	m.record("idle agent, `RssAnon`, MiB", agent.proc("status", "RssAnon")/1024)
+	return cpu / wall
+}
+
+func (m *scaleRun) failover(leader *agentProcess) {
+	testcheck.NoError(m.b, leader.cmd.Process.Kill())
+	killed := time.Now()
+	m.await(50*time.Millisecond, 1, "answer of", "run", "host00000", "--", "hostname")
+	m.record("leader killed: until one host has run a command, s", time.Since(killed).Seconds())
+	m.runOnAll()
+	m.record("leader killed: until all hosts have, s", time.Since(killed).Seconds())
+	m.collectGarbage()
+	restarted := time.Now()
+	leader.start()
+	for leader.openFiles() < m.hosts && sleep.For(m.ctx, 250*time.Millisecond) {
+	}
+	m.record("voter restarted: until it has a connection for each host, s", time.Since(restarted).Seconds())
+	m.runOnAll()
+}
+
+func (m *scaleRun) notePeak() {
+	for _, v := range m.voters {
+		m.peak = max(m.peak, v.proc("status", "VmHWM")*1024/1e6)
+	}
+}
+
+// runOnAll runs a command on the lightweight hosts, and checks each one's own output.
+func (m *scaleRun) runOnAll() {
+	answered := map[string]bool{}
+	for line := range strings.Lines(m.must("run", "--label", "role=light", "--deliver-within", "5m", "--no-fold", "--", "hostname")) {
+		if host, output, _ := strings.Cut(strings.TrimSpace(line), ": "); output == "answer of "+host {
+			answered[host] = true
+		}
+	}
+	if len(answered) != m.hosts {
+		m.b.Fatalf("%d of %d hosts answered", len(answered), m.hosts)
+	}
+}
+
+func (m *scaleRun) expect(count int, text string, args ...string) {
+	if out := m.must(args...); strings.Count(out, text) != count {
+		m.b.Fatalf("fleet %s: %q appears %d times, want %d:\n%.1000s", strings.Join(args, " "), text, strings.Count(out, text), count, out)
+	}
+}
+
+// timed returns the seconds that work takes, and all CPU time of a process during it.
+func timed(p *agentProcess, work func()) (wall, cpu float64) {
+	began, used := time.Now(), p.cpu()
+	work()
+	return time.Since(began).Seconds(), (p.cpu() - used).Seconds()
+}
+
+func medians(p *agentProcess, work func()) (wall, cpu float64) {
+	var walls, cpus [3]float64
+	for i := range walls {
+		walls[i], cpus[i] = timed(p, work)
+	}
+	slices.Sort(walls[:])
+	slices.Sort(cpus[:])
+	return walls[1], cpus[1]
+}
