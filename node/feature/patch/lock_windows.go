@@ -23,6 +23,6 @@ func lock(path string) (release func(), ok bool, err error) {
 	}
 	return func() {
 		_ = windows.UnlockFileEx(h, 0, 1, 0, new(windows.Overlapped)) // closing unlocks too, but not at once
-		_ = f.Close() // nothing was written
+		_ = f.Close()                                                 // nothing was written
 	}, true, nil
 }
