@@ -109,6 +109,9 @@ func (s stateLab) ownPort() {
 
 // cutOff stops the service on a connected host, an isolated one, and an isolated one that reboots.
 func (s stateLab) cutOff() {
+	// Only a change after a successful run counts as a correction. The first run fails if it
+	// overtakes a slow installation of the package.
+	s.await(`30-service +\d in sync, \d corrected, 0 failed, 0 unknown`, "state", "ls")
 	s.lab.Isolate(s.hosts[4])
 	s.lab.Isolate(s.hosts[5])
 	for _, h := range s.hosts[3:5] {
