@@ -25,6 +25,9 @@ import (
 // longer is cut off and comes again: nothing is queued for it.
 const eventWrite = 15 * time.Second
 
+// maxSharedWrite is how many bytes of small events share one write, and so one eventWrite.
+const maxSharedWrite = 16 << 10
+
 // eventFetch is how long the output of a few hosts may take to come; less than
 // a client waits for a sign of life.
 const eventFetch = 10 * time.Second
@@ -333,6 +336,12 @@ func (w *watcher) send(name string, events ...any) error {
 		b, err := json.Marshal(v)
 		if err != nil {
 			return fmt.Errorf("encode event: %w", err)
+		}
+		if len(all) > 0 && len(all)+len(b) > maxSharedWrite {
+			if err := w.write(all); err != nil {
+				return err
+			}
+			all = all[:0]
 		}
 		all = fmt.Appendf(all, "event: %s\ndata: %s\n\n", name, b)
 	}

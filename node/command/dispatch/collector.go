@@ -44,9 +44,8 @@ type decided struct {
 	err   error
 }
 
-// collector makes shards of rows. While proposals
-// are under way rows gather, and the next proposals take them all. One row
-// alone goes at once, a thousand go in a few entries. What is urgent has a second
+// collector makes shards of rows. Rows gather while proposals are under way or until
+// one is due, and the next proposals take them all. What is urgent has a second
 // way, and takes along what waits beside it.
 type collector struct {
 	cfg Config

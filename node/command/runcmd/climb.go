@@ -93,10 +93,8 @@ func (r *Runner) climb(k journal.Key) time.Duration {
 		default: // it has one
 		}
 	}
-	if signed, err := ticket.ParseSigned(e.Accepted.Ticket); err == nil {
-		if t, err := ticket.Parse(signed.Ticket); err == nil {
-			return min(max(time.Duration(t.Targets)*climbEach, climbTime), climbMost)
-		}
+	if t, err := ticket.ParseUnverified(e.Ticket); err == nil {
+		return min(max(time.Duration(t.Targets)*climbEach, climbTime), climbMost)
 	}
 	return climbTime
 }

@@ -110,15 +110,15 @@ func (u *uplink) call(ctx context.Context, m Method, frame []byte) (*pendingCall
 	u.pending[id] = p
 	u.mu.Unlock()
 
-	// A write can block for longer than the caller waits. If it fails, the connection is closed.
+	// A write can block for longer than the caller waits.
 	began, returned := time.Now(), make(chan struct{})
 	defer close(returned)
 	go func() {
 		defer func() { <-u.slots }()
-		_ = u.send(segmentCall, id, append(append([]byte(m.Name), 0), frame...)) // see above
+		_ = u.send(segmentCall, id, append(append([]byte(m.Name), 0), frame...)) // a failure closes the connection
 		<-returned
 		if u.abandon(id) {
-			_ = u.send(segmentCancel, id, nil) // see above
+			_ = u.send(segmentCancel, id, nil) // a failure closes the connection
 		}
 	}()
 	select {

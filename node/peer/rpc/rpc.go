@@ -20,7 +20,8 @@
 //
 // Why not gRPC or a multiplexer of our own: the standard library's HTTP/2 has
 // flow control, cancellation and one place to authenticate, and adds nothing
-// to the binary that is not in it already.
+// to the binary that is not in it already. The exception is a host's calls to
+// voters, whose frames travel in segments to save memory: see duplex.go.
 package rpc
 
 import (
