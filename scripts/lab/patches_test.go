@@ -177,6 +177,7 @@ func TestPatches(t *testing.T) {
 	baseline("ApprovalRules: [{Classification: Security, ApproveAfterDays: 3}]\n")
 	p.desk.Fleet("node", "label", "host2", "PatchGroup=sick").OK()
 	p.hosts[0].Sh("apt-get update && NEEDRESTART_SUSPEND=1 apt-get install -y lab-secure && touch -d '5 days ago' /var/lib/dpkg/info/lab-secure.list").OK()
+	p.hosts[0].Run("touch", "/var/lib/dpkg/status").OK() // the agent may have cached the packages before that date was set
 	p.hosts[0].CollectInventory()
 	p.lab.Wait("the host to hear since when the fleet knows a version", time.Minute, func() bool {
 		states := p.do(0, "scan", "host2").states("host2")
