@@ -12,12 +12,8 @@ import (
 	"fleet/node/peer/rpc"
 )
 
-const (
-	// MaxDirect is up to how many targets the leader delivers itself.
-	MaxDirect = 64
-
-	maxTwoLevels = 16384 // above, there is a third
-)
+// MaxDirect is up to how many targets the leader delivers itself.
+const MaxDirect = 64
 
 // Plan makes the tree by which a command reaches items: the subtrees of the
 // leader's children, each in the form of an order. Nil for at most direct items,
@@ -33,32 +29,15 @@ func Plan(created time.Time, items []rpc.CarryItem, direct int) [][]rpc.CarryIte
 	if n <= direct {
 		return nil
 	}
-	if n <= maxTwoLevels {
-		// Consecutive targets share a relay, so that their results share log entries.
-		items = slices.SortedFunc(slices.Values(items), func(a, b rpc.CarryItem) int { return cmp.Compare(a.Index, b.Index) })
-		branches := make([][]rpc.CarryItem, ceil(math.Sqrt(float64(n))))
-		for i := range branches {
-			b := drawn(created, items[i*n/len(branches):(i+1)*n/len(branches)])
-			b[0].Below, branches[i] = uint32(len(b)-1), b
-		}
-		return branches
-	}
-	width := max(ceil(math.Cbrt(float64(n))), ceil(float64(n)/rpc.MaxCarried))
-	branches := deal(drawn(created, items), width)
-	for i, b := range branches {
-		head := b[0]
-		head.Below = uint32(len(b) - 1)
-		whole := []rpc.CarryItem{head}
-		for _, sub := range deal(b[1:], ceil(math.Sqrt(float64(len(b)-1)))) {
-			sub[0].Below = uint32(len(sub) - 1)
-			whole = append(whole, sub...)
-		}
-		branches[i] = whole
+	// Consecutive targets share a relay, so that their results share log entries.
+	items = slices.SortedFunc(slices.Values(items), func(a, b rpc.CarryItem) int { return cmp.Compare(a.Index, b.Index) })
+	branches := make([][]rpc.CarryItem, int(math.Ceil(math.Sqrt(float64(n)))))
+	for i := range branches {
+		b := drawn(created, items[i*n/len(branches):(i+1)*n/len(branches)])
+		b[0].Below, branches[i] = uint32(len(b)-1), b
 	}
 	return branches
 }
-
-func ceil(x float64) int { return int(math.Ceil(x)) }
 
 // drawn is the items in the order of the hash of hour and node.
 func drawn(created time.Time, items []rpc.CarryItem) []rpc.CarryItem {
@@ -78,13 +57,4 @@ func drawn(created time.Time, items []rpc.CarryItem) []rpc.CarryItem {
 		order[i] = l.item
 	}
 	return order
-}
-
-// deal gives items out to so many hands: the first of each is its relay.
-func deal(items []rpc.CarryItem, hands int) [][]rpc.CarryItem {
-	branches := make([][]rpc.CarryItem, hands)
-	for i, item := range items {
-		branches[i%hands] = append(branches[i%hands], item)
-	}
-	return branches
 }

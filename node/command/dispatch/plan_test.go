@@ -38,16 +38,9 @@ func depth(branches [][]rpc.CarryItem) int {
 
 func TestPlan(t *testing.T) {
 	for _, tc := range []struct{ n, width, depth int }{
-		{0, 0, 0}, {1, 0, 0}, {64, 0, 0}, {65, 9, 2}, {100, 10, 2}, {500, 23, 2}, {10000, 100, 2}, {16384, 128, 2},
-		{16385, 26, 3}, {100000, 47, 3}, {500000, 80, 3},
+		{0, 0, 0}, {1, 0, 0}, {64, 0, 0}, {65, 9, 2}, {100, 10, 2}, {500, 23, 2}, {10000, 100, 2}, {50000, 224, 2},
 	} {
 		t.Run(fmt.Sprint(tc.n), func(t *testing.T) {
-			if tc.n > 20000 && testing.Short() {
-				t.Skip("large")
-			}
-			if tc.width == 80 {
-				tc.width = 123 // no subtree above the limit of an order
-			}
 			items := planItems(tc.n)
 			plan := Plan(planHour(1), items, MaxDirect)
 			if len(plan) != tc.width || depth(plan) != tc.depth {
