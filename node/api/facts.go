@@ -75,7 +75,7 @@ func collectInventory(ctx context.Context, c *call, store *state.Store, req *fle
 	if err := c.scope.checkCollect(req.InstanceIds); err != nil {
 		return nil, err
 	}
-	said, err := c.ask(ctx)
+	said, err := c.listing.forSomeHosts(ctx, c.cfg.Now(), c.ask)
 	if err != nil {
 		return nil, err
 	}

@@ -22,8 +22,8 @@ func (l *listingPresence) forPage(ctx context.Context, token string, now time.Ti
 	return l.get(ctx, now, ask, func(*said) bool { return token != "" })
 }
 
-// forSomeHosts serves inventory queries about some hosts, which come in series. They share
-// a round only in a fleet of more than one page, where it costs more than such a query.
+// forSomeHosts serves inventory requests about some hosts, which come in series. They share
+// a round only in a fleet of more than one page, where it costs more than such a request.
 func (l *listingPresence) forSomeHosts(ctx context.Context, now time.Time, ask func(context.Context) (*said, error)) (*said, error) {
 	return l.get(ctx, now, ask, func(s *said) bool { return len(s.seen) > maxNodesPage })
 }
