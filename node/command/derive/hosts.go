@@ -106,7 +106,7 @@ func checkCount(hosts []*fleet.Node) error {
 	case len(hosts) == 0:
 		return errNoHosts
 	case len(hosts) > entry.MaxTargetNodes:
-		return fleet.Errorf(fleet.TooLarge, "%d hosts exceed the limit of %d for one task", len(hosts), entry.MaxTargetNodes)
+		return fleet.Errorf(fleet.TooLarge, "%d hosts exceed the limit of %d for one task or step: split them by label", len(hosts), entry.MaxTargetNodes)
 	}
 	return nil
 }
