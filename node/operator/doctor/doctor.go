@@ -86,16 +86,25 @@ func (o *Options) ReadHost(ctx context.Context) {
 			o.Gone = gone.Message
 		}
 		if peers, err := dir.Peers(); err == nil && len(o.Addresses) == 0 {
-			for _, p := range peers {
-				if p.Node != info.Node {
-					o.Addresses = append(o.Addresses, p.Address)
-				}
-			}
+			o.Addresses = latestAddresses(peers, info.Node)
 		}
 	}
 	if s, err := client.OpenLocal(o.Config.Socket).Status(ctx); err == nil {
 		o.Running, o.Containment = true, s.Containment
 	}
+}
+
+// latestAddresses returns the first saved address of each other host. The later ones are
+// fallbacks, such as its address before a move.
+func latestAddresses(peers []enrol.Peer, self fleet.NodeID) (addresses []string) {
+	seen := map[fleet.NodeID]bool{self: true}
+	for _, p := range peers {
+		if (p.Node == "" || !seen[p.Node]) && !slices.Contains(addresses, p.Address) {
+			addresses = append(addresses, p.Address)
+		}
+		seen[p.Node] = true
+	}
+	return addresses
 }
 
 // probeTime bounds what is asked of one other host.
