@@ -191,6 +191,9 @@ func (n *Node) hostWarnings() []fleet.Warning {
 	}
 	ws = append(ws, n.disk.Warnings()...)
 	ws = append(ws, n.gossipWarnings()...)
+	if n.gone.Load() != nil {
+		return ws // the voters refuse a removed host, which is no network fault
+	}
 	where := func(id fleet.NodeID) string { return strings.Join(n.addresses(id)[:min(1, len(n.addresses(id)))], "") }
 	return append(ws, n.heard.Warnings(n.Voters(), n.nameOf, where, n.cfg.Version, n.cfg.Now(), n.heartbeatInterval())...)
 }

@@ -1,0 +1,27 @@
+package node
+
+import (
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"fleet/node/cluster/roster"
+	"fleet/node/ssm"
+)
+
+func TestRemovedHostDoesNotBlameTheNetwork(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBubble(t, 1, 1)
+		defer b.stopAll()
+		c, n := b.client(), b.nodes["n2"]
+		defer c.Close()
+		b.mustCall(c, "DeregisterManagedInstance", ssm.DeregisterManagedInstanceRequest{InstanceId: string(n.ID())}, nil)
+		for deadline := time.Now().Add(5 * time.Minute); n.gone.Load() == nil && time.Now().Before(deadline); {
+			time.Sleep(n.heartbeatInterval() / 10)
+		}
+		if codes := n.warnings(); !slices.Contains(codes, WarnRemoved) || slices.Contains(codes, roster.WarnUnreachable) {
+			t.Errorf("warnings %q, want %s without %s", codes, WarnRemoved, roster.WarnUnreachable)
+		}
+	})
+}
