@@ -512,7 +512,8 @@ func progressText(a *answers, elapsed time.Duration, now time.Time) string {
 	if left := run.ReachBy(a.Counts).Sub(now); away > 0 && elapsed >= saysWhy && left > 0 {
 		text += fmt.Sprintf(", %d not reached, giving up in %s", away, short(left))
 	}
-	if missing := a.Busy(); len(missing) > 0 && len(a.Active) == 0 {
+	// The counts can arrive before the results that they include.
+	if missing := a.Busy(); len(missing) > 0 && len(missing) <= all-done && len(a.Active) == 0 {
 		text += ", waiting for " + nodeset.Fold(missing)
 	}
 	return text
