@@ -8,7 +8,6 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"time"
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
@@ -106,11 +105,12 @@ func TestSpliceWithoutQuorum(t *testing.T) {
 	if fleet.KindOf(err) != fleet.NoQuorum || !strings.Contains(err.Error(), "reaches no quorum host") || fleet.HintOf(err) != "look" {
 		t.Errorf("got %v", err)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
+	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	block := make(chan struct{})
 	t.Cleanup(func() { close(block) })
 	silent, _ := localSocket(t, func(ctx context.Context) (net.Conn, error) {
+		cancel() // the caller gives up
 		select {
 		case <-ctx.Done():
 		case <-block:
@@ -120,5 +120,7 @@ func TestSpliceWithoutQuorum(t *testing.T) {
 	if c, err := silent.Splice(ctx); err == nil {
 		_ = c.Close()
 		t.Error("an agent that does not answer was waited for")
+	} else {
+		testcheck.Error(t, err, fleet.Unavailable, "did not connect to a voter")
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"os"
 	"slices"
 	"time"
 
@@ -48,6 +49,8 @@ func (l *Local) Splice(ctx context.Context) (_ net.Conn, err error) {
 	switch {
 	case errors.As(err, &refused) && refused.Kind == fleet.NotFound:
 		return nil, fleet.Errorf(fleet.Unavailable, "the agent on this host runs a release that cannot forward connections")
+	case errors.Is(err, os.ErrDeadlineExceeded):
+		return nil, fleet.Errorf(fleet.Unavailable, "the agent did not connect to a voter in time")
 	case err != nil && !errors.As(err, &refused):
 		return nil, l.dialError(err)
 	}
