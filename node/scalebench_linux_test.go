@@ -19,7 +19,7 @@ var (
 	scaleBinary = flag.String("scale-binary", "", "the fleet binary of BenchmarkScale")
 	scaleHosts  = flag.String("scale-hosts", "1000 10000", "its fleet sizes")
 	scaleLimit  = flag.Duration("scale-limit", 45*time.Minute, "its time limit for each size")
-	scaleHold   = flag.Bool("scale-hold", false, "keep its fleet until the time limit, for profiling, instead of measuring it")
+	scaleHold   = flag.Bool("scale-hold", false, "after measuring, keep its fleet until the time limit, for profiling")
 )
 
 // BenchmarkScale measures three real voters with thousands of lightweight hosts; docs/performance.md
@@ -44,6 +44,10 @@ func BenchmarkScale(b *testing.B) {
 				rows[name] = append(rows[name], value)
 				fmt.Printf("%d hosts: %s: %s\n", hosts, name, figure(value))
 			}}
+			if *scaleHold {
+				fmt.Printf("FLEET_CREDENTIAL=%s/credential FLEET_SOCKET=%s\n", m.dir, m.voters[0].socket())
+				defer func() { <-ctx.Done() }()
+			}
 			m.measure()
 		})
 		if !passed {
@@ -83,11 +87,6 @@ func (m *scaleRun) measure() {
 	wall, cpu := timed(leader, func() { m.addHosts(m.hosts) })
 	m.record("enrolment, s", wall)
 	m.record("enrolment, leader CPU, s", cpu)
-	if *scaleHold {
-		fmt.Printf("FLEET_CREDENTIAL=%s/credential FLEET_SOCKET=%s\n", m.dir, leader.socket())
-		<-m.ctx.Done()
-		m.b.SkipNow()
-	}
 	// The last hosts download the host list, a thousand rows with each heartbeat.
 	settled := time.Now().Add(time.Duration(m.hosts/1000+1) * presence.DefaultInterval)
 	m.collectGarbage()
