@@ -257,8 +257,15 @@ fuzz: ## run every fuzz target for FUZZTIME (default 60s each)
 	GO="$(GO)" FUZZTIME="$(FUZZTIME)" scripts/fuzz.sh
 
 .PHONY: bench
-bench: ## run the benchmarks of docs/performance.md
+bench: ## run Go benchmarks (BENCH=PATTERN BENCH_PACKAGES=./node)
 	$(GO) test -run '^$$' -bench '$(BENCH)' -benchtime $(BENCHTIME) -timeout 60m $(BENCH_PACKAGES)
+
+.PHONY: bench-all
+bench-all: ## run every command of docs/performance.md in turn (root; 20 GB of memory, about an hour on 2 cores)
+	@sed -n 's/^    //p' docs/performance.md | { status=0; while read -r line; do \
+		printf '\n### %s %s\n' "$$(date +%T)" "$$line"; \
+		sh -c "$$line" </dev/null || { echo "### failed"; status=1; }; \
+	done; exit $$status; }
 
 .PHONY: bench-console
 bench-console: $(WEB_MODULES) build ## measure the web console with a large fleet (HOSTS=10000 ROUNDS=5)
