@@ -75,7 +75,7 @@ type Task struct {
 	// not ask.
 	Space func() error
 
-	Stdout, Stderr io.Writer // never fail
+	Stdout, Stderr io.Writer // never fail, and are safe for concurrent use
 
 	// Alone waits until no other command runs on this host, and lets none begin
 	// until release is called: for a step that ends the agent, which would cut

@@ -4,9 +4,11 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"io"
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 
 	"fleet/node/command/runcmd"
@@ -34,10 +36,22 @@ type rigResult struct {
 	stdout, stderr string
 }
 
+// lockedWriter accepts both streams of a program, as the runner's writers do.
+type lockedWriter struct {
+	mu sync.Mutex
+	w  io.Writer
+}
+
+func (l *lockedWriter) Write(b []byte) (int, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.w.Write(b)
+}
+
 func (r *rig) run(ctx context.Context, ensure action, inputs rigInputs, edit ...func(*runcmd.Task)) rigResult {
 	var stdout, stderr bytes.Buffer
 	task := (&runcmd.Task{
-		Step: &document.Step{Action: "fleet:test", Inputs: inputs}, Account: process.Account{Own: true}, Stdout: &stdout, Stderr: &stderr,
+		Step: &document.Step{Action: "fleet:test", Inputs: inputs}, Account: process.Account{Own: true}, Stdout: &stdout, Stderr: &lockedWriter{w: &stderr},
 		Env: []string{"PATH=/usr/sbin:/usr/bin:/sbin:/bin", "SSM_Content=private"},
 		Start: func(ctx context.Context, spec process.Spec) (process.Exit, error) {
 			r.started = append(r.started, spec.Args)
