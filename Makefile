@@ -281,7 +281,7 @@ bench-idle: build ## measure an idle host in a fleet of 100 (root; about seven m
 	FLEET=$(BIN)/fleet $(GO) test -v -count=1 -tags idle -run '^TestIdle$$' -timeout 30m ./node/devfleet
 
 .PHONY: bench-scale
-bench-scale: build ## measure three voters with thousands of lightweight hosts (HOSTS="1000 10000"; Linux, 20 GB of memory, up to an hour on 2 cores)
+bench-scale: build ## measure three voters with thousands of lightweight hosts (HOSTS="1000 10000"; Linux, 20 GB of memory, 20 to 45 minutes on 2 cores)
 	$(GO) test -run '^$$' -bench '^BenchmarkScale$$' -benchtime 1x -timeout 0 ./node -scale-binary $(or $(FLEET),$(BIN)/fleet) -scale-hosts '$(or $(HOSTS),1000 10000)'
 
 .PHONY: bench-rivals

@@ -141,7 +141,7 @@ func (m *scaleRun) failover(leader *agentProcess) {
 	leader.start()
 	for leader.openFiles() < m.hosts && sleep.For(m.ctx, 250*time.Millisecond) {
 	}
-	m.record("voter restarted: until it has a connection for each host, s", time.Since(restarted).Seconds())
+	m.record("voter restarted: until it has as many open files as hosts, s", time.Since(restarted).Seconds())
 	m.runOnAll()
 }
 
