@@ -35,11 +35,8 @@ func newBlows() blows {
 
 // atPoint is the hook of every host of the bubble.
 func (b *bubble) atPoint(name string, p failpoint.Point, id fleet.CommandID) {
-	if p == "" {
-		return
-	}
 	b.mu.Lock()
-	if b.blows.dead[name] {
+	if p == "" || b.blows.dead[name] {
 		b.mu.Unlock()
 		return
 	}
@@ -83,22 +80,23 @@ func (b *bubble) onStrike(f func(name string, p failpoint.Point, id fleet.Comman
 }
 
 // end ends a host here and now: it may be called in the middle of its work.
+//
+// Closing its ports starts an orderly shutdown, which would journal results that a killed host
+// never writes. Holding the lock stops those writes in atPoint until the journal is copied.
 func (b *bubble) end(n *Node, name string, powerCut bool) error {
-	b.hosts[name].Down() // first: what it says from now on was never said
+	defer n.life.End(life.ErrStopped)
 	b.mu.Lock()
-	b.blows.dead[name] = true // then: what runs from now on never ran
-	b.mu.Unlock()
-	image, err := os.ReadFile(b.journalPath(name)) // and what is on disk now stays
+	defer b.mu.Unlock()
+	b.hosts[name].Down()
+	b.blows.dead[name] = true
+	image, err := os.ReadFile(b.journalPath(name))
 	if err != nil {
 		return err
 	}
-	b.mu.Lock()
 	if powerCut {
 		image = image[:min(int64(len(image)), b.blows.synced[name])]
 	}
 	b.blows.image[name] = image
-	b.mu.Unlock()
-	n.life.End(life.ErrStopped)
 	return nil
 }
 
