@@ -17,6 +17,10 @@ const (
 
 	blamedTime = time.Hour // how long it is shown
 	maxBlamed  = 256
+
+	// missedHosts is the one failure for which a relay gets a second command. Its new connections
+	// may only have been slow, and each replacement would fail in the same way.
+	missedHosts = "did not get hosts to answer that do"
 )
 
 // Blame is what a relay did wrong lately. It was survived: another way was
@@ -30,6 +34,8 @@ type Blame struct {
 	False   int             // words of its that were refused
 	Again   int             // words that it said more than once
 	At      time.Time       // of the last
+
+	unfitUntil time.Time
 }
 
 // blame notes what a relay did wrong.
@@ -45,6 +51,9 @@ func (d *Dispatcher) blame(f relay.Failure, command fleet.CommandID) {
 		}
 		b = &Blame{Relay: f.Child}
 		d.blamed[f.Child] = b
+	}
+	if f.Why != missedHosts || b.Command != command && now.Sub(b.At) < unfitTime {
+		b.unfitUntil = now.Add(unfitTime)
 	}
 	if b.Command != command {
 		d.cfg.Logger.Warn("relay did not do its part", "relay", f.Child, "command", command, "reason", f.Why,
@@ -67,7 +76,7 @@ func (d *Dispatcher) unfit(node fleet.NodeID) bool {
 	d.blameMu.Lock()
 	defer d.blameMu.Unlock()
 	b := d.blamed[node]
-	return b != nil && d.cfg.Now().Sub(b.At) < unfitTime
+	return b != nil && d.cfg.Now().Before(b.unfitUntil)
 }
 
 // Blamed are the relays that did something wrong within the last hour.

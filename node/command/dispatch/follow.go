@@ -468,7 +468,7 @@ func (f *follower) take(ctx context.Context, c *fleet.Command, o outcome) {
 	case o.by != "":
 		h.by = o.by
 	case answered && h.by != "": // the relay said that it could not be done
-		f.d.blame(relay.Failure{Child: h.by, Why: "did not get hosts to answer that do", Taken: 1}, c.ID)
+		f.d.blame(relay.Failure{Child: h.by, Why: missedHosts, Taken: 1}, c.ID)
 		h.by = ""
 	}
 	if o.what != h.what {

@@ -139,6 +139,33 @@ func TestInnocentRelays(t *testing.T) {
 	})
 }
 
+// A relay whose connections opened too slowly is kept, because its replacement would start
+// without connections too. One that misses hosts again is replaced.
+func TestSlowConnections(t *testing.T) {
+	grove(t, "once", 100, func(t *testing.T, f *forest) {
+		for _, h := range f.hosts {
+			h.becomes(manner{dials: 1500 * time.Millisecond})
+		}
+		f.finish(f.send(1), fleet.Success)
+		_, first := f.sent()
+		f.finish(f.send(2), fleet.Success)
+		if _, both := f.sent(); first != 90 || both != first {
+			t.Errorf("the leader delivered to %d hosts itself and then to %d, want 90 and 0", first, both-first)
+		}
+	})
+	grove(t, "always", 100, func(t *testing.T, f *forest) {
+		c := f.send(1)
+		bad := f.heads(c)[0]
+		bad.becomes(manner{evil: &evil{order: func(o *rpc.CarryOrder) { o.Ticket = nil }}})
+		f.finish(c, fleet.Success)
+		f.finish(f.send(2), fleet.Success)
+		f.finish(f.send(3), fleet.Success)
+		if got := bad.relay.Carried(); got != 2 {
+			t.Errorf("the relay was given %d of 3 commands, want 2", got)
+		}
+	})
+}
+
 // TestNotReadyAtFirst: a host that could not take the command from its relay gets it
 // directly, and does not wait for the relay with its result.
 func TestNotReadyAtFirst(t *testing.T) {

@@ -69,6 +69,7 @@ type simHost struct {
 	acked    map[fleet.CommandID]bool
 	climbers map[*simJob]bool
 	streams  []context.CancelFunc // that parents opened
+	dialled  sync.Map             // hosts that it has a connection to
 	unready  bool                 // it cannot take a command, once
 }
 
@@ -79,6 +80,7 @@ type manner struct {
 	ends    fleet.InvocationState // how commands end there; 0: with success
 	slow    time.Duration         // to take a command, beside its disk
 	busy    time.Time             // until then no released command begins
+	dials   time.Duration         // for its first connection to each other host
 	strikes string                // the step at which it dies
 }
 
@@ -137,6 +139,9 @@ func newForest(t *testing.T, n int) *forest {
 					changed := *order
 					evil.order(&changed)
 					order = &changed
+				}
+				if _, open := h.dialled.LoadOrStore(to, true); !open && h.is().dials > 0 && !pauseFor(ctx, h.is().dials) {
+					return nil, ctx.Err()
 				}
 				return f.open(ctx, h.ctx, to, order)
 			},
@@ -929,7 +934,7 @@ func TestEvilRelays(t *testing.T) {
 			if b := f.blamed(); !slices.Equal(b, []fleet.NodeID{bad.id}) {
 				t.Errorf("blamed %v, want %s alone", b, bad.id)
 			}
-			// The next command does not go through it.
+			// The next command succeeds too.
 			next := f.send(2)
 			f.finish(next, fleet.Success)
 		})

@@ -67,9 +67,8 @@ const (
 	receiptDelay = 100 * time.Millisecond
 )
 
-// orderRate is how often another host may have this one carry to others. Few do:
-// relays of a very large tree, and who takes over from one that failed. A quorum
-// host may do so as often as there are commands.
+// orderRate is how often another host may have this one carry to others. Only the
+// deeper trees of earlier releases need that. Voters are not limited.
 var orderRate = quota.Rate{PerSecond: 1, Burst: 64}
 
 // maxParents is how many hosts are told apart for that.
