@@ -32,10 +32,11 @@ help: ## list the targets
 build: console ## build bin/fleet; with Node.js, it includes the web console
 	$(GOBUILD) -o $(BIN)/fleet .
 
-# The console's page is built from web/ into a directory that the binary embeds.
+# The console's page is built from WEB into a directory that the binary embeds.
 # CONSOLE=1 requires it. CONSOLE=0 skips it, for a machine that has Node.js but no registry.
+WEB         := node/console/web
 PAGE        := node/console/assets/page/index.html
-WEB_MODULES := web/node_modules/.package-lock.json
+WEB_MODULES := $(WEB)/node_modules/.package-lock.json
 HAS_NODE     = command -v npm >/dev/null && node -e 'const [a, b] = process.versions.node.split(".").map(Number); process.exit(a == 20 && b >= 19 || a == 22 && b >= 12 || a > 22 ? 0 : 1)'
 CONSOLE     ?= $(shell $(HAS_NODE) 2>/dev/null && echo 1)
 
@@ -46,28 +47,28 @@ console: $(if $(filter 1,$(CONSOLE)),$(PAGE)) ## build the web console's page (N
 has-node:
 	@$(HAS_NODE) || { echo "the web console needs npm and Node.js 20.19, 22.12 or later" >&2; exit 1; }
 
-$(WEB_MODULES): web/package-lock.json | has-node
-	cd web && npm ci || { echo 'cannot install the packages of the web console; "make CONSOLE=0" builds without it' >&2; exit 1; }
+$(WEB_MODULES): $(WEB)/package-lock.json | has-node
+	cd $(WEB) && npm ci || { echo 'cannot install the packages of the web console; "make CONSOLE=0" builds without it' >&2; exit 1; }
 
 ifeq ($(CONSOLE),1)
-$(PAGE): $(WEB_MODULES) $(shell find web/index.html web/vite.config.ts web/src 2>/dev/null)
-	cd web && npm run --silent build
+$(PAGE): $(WEB_MODULES) $(shell find $(WEB)/index.html $(WEB)/vite.config.ts $(WEB)/src 2>/dev/null)
+	cd $(WEB) && npm run --silent build
 else
 # An older page must not be embedded beside newer routes.
 console:
 	@echo "note: not building the web console, which needs npm and Node.js 20.19, 22.12 or later" >&2
-	@[ -z "$$(find web/index.html web/src -newer $(PAGE) -type f 2>/dev/null)" ] || rm -rf $(dir $(PAGE))
+	@[ -z "$$(find $(WEB)/index.html $(WEB)/src -newer $(PAGE) -type f 2>/dev/null)" ] || rm -rf $(dir $(PAGE))
 endif
 
 .PHONY: lint-console
 lint-console: $(WEB_MODULES) ## type-check and lint the web console, with its tests
-	$(GO) run $(RELEASE) ./scripts/consoletypes >web/api.gen.ts
-	cd web && npm run --silent lint
-	cd scripts/sso && ../../web/node_modules/.bin/biome ci --error-on-warnings --indent-style=space --line-width=130 oidc.js
+	$(GO) run $(RELEASE) ./scripts/consoletypes >$(WEB)/api.gen.ts
+	cd $(WEB) && npm run --silent lint
+	cd scripts/sso && ../../$(WEB)/node_modules/.bin/biome ci --error-on-warnings --indent-style=space --line-width=130 oidc.js
 
 .PHONY: test-console
 test-console: $(WEB_MODULES) build ## test the web console in Chromium against a real fleet (SPECS="hosts run"; SCREENSHOTS=DIR)
-	cd web && npm test --silent -- $(SPECS)
+	cd $(WEB) && npm test --silent -- $(SPECS)
 
 .PHONY: test-aws
 test-aws: build ## test the SSM API with boto3, the AWS CLI and OpenTofu, installed by micromamba (K=PATTERN selects tests)
@@ -112,7 +113,7 @@ install: $(BIN)/fleet ## install bin/fleet, its man pages and completions (PREFI
 
 # A current binary is installed without Go, which root may not have. The directories
 # count as sources because deleting a file changes them.
-$(BIN)/fleet: $(shell find go.mod go.sum main.go gossip node raftfsm -name testdata -prune -o ! -name '*_test.go' -print)
+$(BIN)/fleet: $(shell find go.mod go.sum main.go gossip node raftfsm \( -name testdata -o -path $(WEB) \) -prune -o ! -name '*_test.go' -print)
 	@command -v $(GO) >/dev/null || { echo "bin/fleet is missing or older than the source, and $(GO) is not in PATH: run \"make build\" first" >&2; exit 1; }
 	$(GOBUILD) -o $@ .
 
@@ -270,7 +271,7 @@ bench-all: ## run every command of docs/performance.md in turn (root; 20 GB of m
 .PHONY: bench-console
 bench-console: $(WEB_MODULES) build ## measure the web console with a large fleet (HOSTS=10000 ROUNDS=5)
 	$(GO) test -c -o $(BIN)/largefleet ./node
-	cd web && npx playwright test -c bench
+	cd $(WEB) && npx playwright test -c bench
 
 .PHONY: bench-copy
 bench-copy: ## compare fleet cp with clush --copy on 30 hosts, and measure agent memory (root; 10 GB of memory, about five minutes)

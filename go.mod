@@ -2,7 +2,7 @@ module fleet
 
 go 1.26.0
 
-ignore ./web
+ignore ./node/console/web
 
 require (
 	filippo.io/age v1.3.2

@@ -68,8 +68,8 @@ func TestBuildWithoutNode(t *testing.T) {
 		built, kept                bool
 	}{
 		{"current page", "", page, "not building the web console", true, true},
-		{"outdated page", "", "web/src/main.tsx", "not building the web console", true, false},
-		{"required", "CONSOLE=1", "web/src/main.tsx", "the web console needs npm and Node.js", false, true},
+		{"outdated page", "", "node/console/web/src/main.tsx", "not building the web console", true, false},
+		{"required", "CONSOLE=1", "node/console/web/src/main.tsx", "the web console needs npm and Node.js", false, true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			dir, tools := t.TempDir(), t.TempDir()
@@ -84,7 +84,7 @@ func TestBuildWithoutNode(t *testing.T) {
 				must(err)
 				must(os.Symlink(path, filepath.Join(tools, name)))
 			}
-			for _, name := range []string{page, "web/index.html", "web/package-lock.json", "web/src/main.tsx", "compiler"} {
+			for _, name := range []string{page, "node/console/web/index.html", "node/console/web/package-lock.json", "node/console/web/src/main.tsx", "compiler"} {
 				must(os.MkdirAll(filepath.Dir(filepath.Join(dir, name)), 0o755))
 				must(os.WriteFile(filepath.Join(dir, name), []byte("#!/bin/sh\ntouch built\n"), 0o755))
 			}

@@ -48,7 +48,7 @@ type simulatedHost struct {
 
 func (h *simulatedHost) offline() bool { return h.n%50 == 49 }
 
-// TestServeLargeFleet runs the fleet of the console's benchmark (web/bench) until SIGTERM.
+// TestServeLargeFleet runs the fleet of the console's benchmark (node/console/web/bench) until SIGTERM.
 //
 // The three voters are real, and share this process. The other hosts are simulated: their
 // signed join requests go through the log, and their heartbeats and signed reports go

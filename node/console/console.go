@@ -1,4 +1,4 @@
-// Package console serves the web console on loopback. The page (web/ in the repository)
+// Package console serves the web console on loopback. The page (in the directory web)
 // calls the routes in routes.go, which call the operator library with the operator's
 // credential. The browser never receives that credential.
 //

@@ -13,10 +13,10 @@ import (
 	"fleet/scripts/lab"
 )
 
-// requireBrowser returns the directory web/, or skips the test if its specs cannot run.
+// requireBrowser returns the console's source directory, or skips the test if its specs cannot run.
 func requireBrowser(t *testing.T) string {
 	t.Helper()
-	web, err := filepath.Abs("../../web")
+	web, err := filepath.Abs("../../node/console/web")
 	for _, tool := range []string{"node", cmp.Or(os.Getenv("CHROMIUM"), "chromium"), web + "/node_modules/.bin/playwright"} {
 		_, missing := exec.LookPath(tool)
 		err = cmp.Or(err, missing)
@@ -34,7 +34,7 @@ func requireBrowser(t *testing.T) string {
 }
 
 // TestConsolePatching scans, plans, installs and stops a rollout in Chromium
-// (web/e2e/lab/patching.spec.ts), and then asks dpkg what changed.
+// (node/console/web/e2e/lab/patching.spec.ts), and then asks dpkg what changed.
 func TestConsolePatching(t *testing.T) {
 	t.Parallel()
 	web := requireBrowser(t)

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Usage: run.sh [--install | COMMAND...]
 # Tests single sign-on against a real OIDC provider, slapd and Samba: the Go tests with the tag
-# "sso" and web/e2e/sso, or else COMMAND. SSO_DIR names the servers' certificates and passwords.
+# "sso" and node/console/web/e2e/sso, or else COMMAND. SSO_DIR names the servers' certificates and passwords.
 # All of it runs in namespaces that have only loopback, and that leave no process behind.
 # --install only fetches the provider's npm packages.
 set -euo pipefail
@@ -60,7 +60,7 @@ for package in "${packages[@]}"; do
 	tests+=($!)
 done
 status=0
-(cd web && npm run --silent test-sso) || status=1
+(cd node/console/web && npm run --silent test-sso) || status=1
 for test in "${tests[@]}"; do
 	wait "$test" || status=1
 done

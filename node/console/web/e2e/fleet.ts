@@ -6,7 +6,7 @@ import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
 import { promisify } from "node:util";
 
-const bin = resolve(import.meta.dirname, "../../bin");
+const bin = resolve(import.meta.dirname, "../../../../bin");
 
 /** A process whose output is collected. */
 export class Program {

@@ -17,7 +17,7 @@ export default defineConfig({
   plugins: [sizeLimit],
   logLevel: "warn",
   build: {
-    outDir: "../node/console/assets/page",
+    outDir: "../assets/page",
     emptyOutDir: true,
     assetsDir: "static",
     license: { fileName: "static/licenses.txt" },
