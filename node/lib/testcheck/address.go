@@ -3,43 +3,55 @@ package testcheck
 import (
 	"math/rand/v2"
 	"net"
+	"runtime"
 	"strconv"
-	"sync"
+	"syscall"
 	"testing"
 )
 
-// No system assigns these ports by itself. One that the kernel chose for ":0" can become the
-// source port of another test's connection as soon as it is closed.
-const lowestPort, highestPort = 10000, 32000
+// These ports, and as many above them, are below the range that systems assign by
+// themselves. A port from ":0" can go to another connection as soon as it is closed.
+const lowestPort, ports = 10000, 11000
 
-var givenPorts sync.Map
-
-// FreeAddress returns a loopback address whose TCP and UDP ports are unused. It never
-// returns the same one twice.
+// FreeAddress reserves a loopback address, for TCP and UDP, until the test ends. It is for
+// programs that bind their own port. If the code accepts a listener, pass one on ":0" instead.
+//
+// The reservation is an open socket on a second port, so it also holds against the tests
+// of other packages, and while the program restarts.
 func FreeAddress(t testing.TB) string {
 	t.Helper()
 	var err error
 	for range 100 {
-		port := lowestPort + rand.N(highestPort-lowestPort)
-		if _, given := givenPorts.LoadOrStore(port, true); given {
-			continue
-		}
-		address := "127.0.0.1:" + strconv.Itoa(port)
-		if err = bindable(address); err == nil {
-			return address
+		port := lowestPort + rand.N(ports)
+		if err = reserve(t, port); err == nil {
+			return loopback(port)
 		}
 	}
 	t.Fatalf("no free port: %v", err)
 	return ""
 }
 
-func bindable(address string) error {
-	tcp, err := net.Listen("tcp", address)
+func loopback(port int) string { return "127.0.0.1:" + strconv.Itoa(port) }
+
+func reserve(t testing.TB, port int) error {
+	lock, err := net.ListenPacket("udp", loopback(port+ports))
+	if err != nil {
+		return err
+	}
+	t.Cleanup(func() { lock.Close() })
+
+	// A child that is forked now would keep the probes open until its exec. Elsewhere,
+	// opening a socket takes this lock itself.
+	if runtime.GOOS == "linux" {
+		syscall.ForkLock.RLock()
+		defer syscall.ForkLock.RUnlock()
+	}
+	tcp, err := net.Listen("tcp", loopback(port))
 	if err != nil {
 		return err
 	}
 	defer tcp.Close()
-	udp, err := net.ListenPacket("udp", address)
+	udp, err := net.ListenPacket("udp", loopback(port))
 	if err != nil {
 		return err
 	}

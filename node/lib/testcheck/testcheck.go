@@ -63,3 +63,20 @@ func NoError(t testing.TB, err error) {
 		t.Fatal(err)
 	}
 }
+
+// Long moves a test from "make test" to "make test-long". Call it in the test function itself.
+func Long(t *testing.T) {
+	t.Helper()
+	if testing.Short() {
+		t.Skip("runs in make test-long")
+	}
+}
+
+// Size returns quick in "make test" and full in "make test-long", such as the number of
+// seeds of a randomized test. Call it in the test function itself.
+func Size[T any](quick, full T) T {
+	if testing.Short() {
+		return quick
+	}
+	return full
+}
