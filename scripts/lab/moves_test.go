@@ -69,7 +69,13 @@ func TestHostsMove(t *testing.T) {
 			t.Logf("typed: %s; run --all reached all after %.0f s, node ls was right after %.0f s\n%s",
 				typed, reached.Seconds(), time.Since(began).Seconds(), list)
 			if len(tc.move) < len(h) {
-				l.Wait("fleet doctor to check only the new addresses", 2*time.Minute, func() bool { return h[4].Fleet("doctor").Code == 0 })
+				l.Wait("fleet doctor to check only the new addresses", 2*time.Minute, func() bool {
+					r := h[4].Fleet("doctor")
+					if r.Code != 0 {
+						t.Log(r.Stdout)
+					}
+					return r.Code == 0
+				})
 			}
 		})
 	}

@@ -1,7 +1,6 @@
 package roster
 
 import (
-	"cmp"
 	"maps"
 	"slices"
 	"sync"
@@ -115,15 +114,22 @@ func (p *Places) Newer(node fleet.NodeID, epoch uint32) bool {
 	return true
 }
 
-// Changed reports whether peers are others than those that were written down. Their
-// order changes with each contact, and is not worth a write.
+// Changed reports whether peers differ from the saved ones. Of their order, only each
+// host's first address matters: "fleet doctor" checks that one.
 func (p *Places) Changed(peers []enrol.Peer) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	order := func(a, b enrol.Peer) int {
-		return cmp.Or(cmp.Compare(a.Node, b.Node), cmp.Compare(a.Address, b.Address))
+	return !maps.Equal(markFirst(p.saved), markFirst(peers))
+}
+
+// markFirst maps each peer to whether it is its host's first address.
+func markFirst(peers []enrol.Peer) map[enrol.Peer]bool {
+	first, seen := map[enrol.Peer]bool{}, map[fleet.NodeID]bool{Nobody: true}
+	for _, peer := range peers {
+		first[peer] = first[peer] || !seen[peer.Node]
+		seen[peer.Node] = true
 	}
-	return !slices.Equal(slices.SortedFunc(slices.Values(p.saved), order), slices.SortedFunc(slices.Values(peers), order))
+	return first
 }
 
 // Wrote notes what was written down.
