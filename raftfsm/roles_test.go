@@ -147,7 +147,7 @@ func TestLevelFourRejectsNewFields(t *testing.T) {
 }
 
 func TestLevelFourSnapshotIsAsReleased(t *testing.T) {
-	if !bytes.Equal(snapshotOf(t, levelFourWorld(t).fsm), readHex(t, "testdata/corpus/143d6b2/snapshot.hex")) {
-		t.Error("the state at level 4 differs from that of release 143d6b2")
+	if !bytes.Equal(snapshotOf(t, levelFourWorld(t).fsm), readHex(t, "testdata/corpus/0.2.0/snapshot.hex")) {
+		t.Error("the state at level 4 differs from that of release 0.2.0")
 	}
 }

@@ -12,7 +12,7 @@ import (
 )
 
 func TestReplayFile(t *testing.T) {
-	const chunks = "../feature/recordings/testdata/corpus/143d6b2/recordings/6d5f1bb4-0000-4000-8000-000000000001"
+	const chunks = "../feature/recordings/testdata/corpus/0.2.0/recordings/6d5f1bb4-0000-4000-8000-000000000001"
 	w, key := newWorld(t), filepath.Join(t.TempDir(), "auditor.key")
 	testcheck.NoError(t, os.WriteFile(key, []byte("AGE-SECRET-KEY-1"+strings.Repeat("GFPYYSJZ", 6)+"GFPQ4EGAEX\n"), 0o600))
 	text, err := os.ReadFile(chunks)

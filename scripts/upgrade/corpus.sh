@@ -1,9 +1,7 @@
 #!/usr/bin/env bash
-# Keeps the golden bytes of the wire and log formats of one release beside those
-# of the releases before: testdata/corpus/VERSION in each package that has them.
-# The tests TestCorpus decode all of them; a release that cannot is none. They
-# also demand a sample of each kind and message: "unreleased" has those of what
-# was added since the last release, until the next one takes its place.
+# Saves samples of a release's formats in testdata/corpus/VERSION of each package. Each
+# package's TestCorpus reads those of all releases. "unreleased" holds the log entries and
+# messages that were added since the last release, until the next one replaces it.
 #
 #   scripts/upgrade/corpus.sh 1.2.3
 #   scripts/upgrade/corpus.sh unreleased
@@ -36,8 +34,8 @@ keep node/trust/ticket $(cd node/trust/ticket/testdata && ls -- *.hex)
 # Stored data has no golden bytes. With FLEET_CORPUS set, TestCorpus first writes
 # a sample there with this tree's code.
 if [ "$version" != unreleased ]; then
-  for package in node/feature/apps node/feature/facts node/feature/patch node/feature/recordings node/feature/session; do
-    mkdir "$package/testdata/corpus/$version"
-    FLEET_CORPUS=testdata/corpus/$version "${GO:-go}" test -count=1 -run '^TestCorpus$' "./$package"
+  for package in node/cluster/backup node/feature/apps node/feature/facts node/feature/patch node/feature/recordings node/feature/session; do
+    mkdir -p "$package/testdata/corpus/$version"
+    FLEET_CORPUS=testdata/corpus/$version "${GO:-go}" test -count=1 -run '^TestCorpus' "./$package"
   done
 fi

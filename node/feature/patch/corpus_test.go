@@ -1,11 +1,16 @@
 package patch
 
 import (
+	"bytes"
+	"encoding/json"
+	"errors"
 	"os"
 	"path/filepath"
 	"reflect"
 	"testing"
 	"time"
+
+	"fleet/node/lib/testcheck"
 )
 
 // The state.json of every release loads with all of its values.
@@ -60,6 +65,60 @@ func TestCorpus(t *testing.T) {
 			if !reflect.DeepEqual(v[0], v[1]) {
 				t.Errorf("%s: %s:\ngot  %+v\nwant %+v", dir, field, v[0], v[1])
 			}
+		}
+	}
+}
+
+// fill gives every field of v a value.
+func fill(v reflect.Value) {
+	switch {
+	case !v.CanSet():
+	case v.Type() == reflect.TypeFor[time.Time]():
+		v.Set(reflect.ValueOf(time.Date(2026, 12, 20, 12, 0, 0, 0, time.UTC)))
+	case v.Kind() == reflect.String:
+		v.SetString("x")
+	case v.Kind() == reflect.Bool:
+		v.SetBool(true)
+	case v.CanInt():
+		v.SetInt(2)
+	case v.Kind() == reflect.Pointer:
+		v.Set(reflect.New(v.Type().Elem()))
+		fill(v.Elem())
+	case v.Kind() == reflect.Slice:
+		v.Set(reflect.MakeSlice(v.Type(), 1, 1))
+		fill(v.Index(0))
+	case v.Kind() == reflect.Map:
+		key, value := reflect.New(v.Type().Key()).Elem(), reflect.New(v.Type().Elem()).Elem()
+		fill(key)
+		fill(value)
+		v.Set(reflect.MakeMap(v.Type()))
+		v.SetMapIndex(key, value)
+	case v.Kind() == reflect.Struct:
+		for _, field := range v.Fields() {
+			fill(field)
+		}
+	}
+}
+
+// Load ignores unknown fields, so renaming or removing a released one would lose data silently.
+func TestCorpusFields(t *testing.T) {
+	if dir := os.Getenv("FLEET_CORPUS"); dir != "" {
+		var all Saved
+		fill(reflect.ValueOf(&all).Elem())
+		b, err := json.Marshal(&all)
+		testcheck.NoError(t, errors.Join(err, os.WriteFile(filepath.Join(dir, "fields.json"), b, 0o644)))
+	}
+	files, _ := filepath.Glob("testdata/corpus/*/fields.json")
+	if len(files) == 0 {
+		t.Fatal("no corpus")
+	}
+	for _, file := range files {
+		b, err := os.ReadFile(file)
+		testcheck.NoError(t, err)
+		decoder := json.NewDecoder(bytes.NewReader(b))
+		decoder.DisallowUnknownFields()
+		if err := decoder.Decode(new(Saved)); err != nil {
+			t.Errorf("%s: %v", file, err)
 		}
 	}
 }

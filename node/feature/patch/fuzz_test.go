@@ -8,7 +8,7 @@ import (
 )
 
 func FuzzLoad(f *testing.F) {
-	released, err := os.ReadFile("testdata/corpus/143d6b2/state.json")
+	released, err := os.ReadFile("testdata/corpus/0.2.0/state.json")
 	if err != nil {
 		f.Fatal(err)
 	}

@@ -131,7 +131,7 @@ func TestSummariesOutliveCommands(t *testing.T) {
 
 func TestReleasedRecordingsAreListed(t *testing.T) {
 	dir := t.TempDir()
-	check(os.CopyFS(dir, os.DirFS("testdata/corpus/143d6b2")))
+	check(os.CopyFS(dir, os.DirFS("testdata/corpus/0.2.0")))
 	k := keeperIn(dir)
 	for _, operator := range []string{"", "kim"} { // without and with its command
 		check(k.backfill(t.Context()))

@@ -9,7 +9,7 @@ import (
 
 // A compromised host controls its recordings, which auditors play in their terminals.
 func FuzzReplay(f *testing.F) {
-	released, err := os.ReadFile("testdata/corpus/143d6b2/session.cast")
+	released, err := os.ReadFile("testdata/corpus/0.2.0/session.cast")
 	if err != nil {
 		f.Fatal(err)
 	}
