@@ -71,7 +71,7 @@ func TestEndedCommandsAreSealed(t *testing.T) {
 		// A backup stands for itself.
 		m := b.nodes[leader].member.Load()
 		var backup bytes.Buffer
-		if err := m.control.WriteState(t.Context(), false, &backup); err != nil {
+		if err := m.control.WriteState(t.Context(), false, entry.MaxLevel, &backup); err != nil {
 			t.Fatal(err)
 		}
 		fsm := raftfsm.New(b.cred.Fleet)
@@ -100,7 +100,7 @@ func TestEndedCommandsAreSealed(t *testing.T) {
 		}
 		t.Log(err)
 		backup.Reset()
-		if err := m.control.WriteState(t.Context(), false, &backup); err != nil {
+		if err := m.control.WriteState(t.Context(), false, entry.MaxLevel, &backup); err != nil {
 			t.Errorf("a backup without it: %v", err)
 		}
 	})

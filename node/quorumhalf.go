@@ -170,9 +170,11 @@ func (n *Node) startMember(fresh bool) error {
 		Self: n.info.Node, Fleet: n.info.Fleet, DataDir: n.dir.Path(), Store: m.fsm.Store,
 		// Not what this host alone has: cut off from the others, it would call an old
 		// state tonight's.
-		State: func(ctx context.Context, to io.Writer) error { return m.control.WriteState(ctx, false, to) },
-		Key:   func() (identity.PrivateKey, bool) { return m.key, n.trust.Load().IsVoter(n.info.Node, m.key.Public()) },
-		Now:   n.cfg.Now, Others: m.OtherVoters, RPC: m.rpc, Logger: n.Log("backups"),
+		State: func(ctx context.Context, to io.Writer) error {
+			return m.control.WriteState(ctx, false, entry.MaxLevel, to)
+		},
+		Key: func() (identity.PrivateKey, bool) { return m.key, n.trust.Load().IsVoter(n.info.Node, m.key.Public()) },
+		Now: n.cfg.Now, Others: m.OtherVoters, RPC: m.rpc, Logger: n.Log("backups"),
 	})
 	n.disk.Part("audit trail", m.audit.Used)
 	m.ways, m.recordings = doorway.NewWays(half), recordings.NewKeeper(half)

@@ -9,6 +9,7 @@ import (
 
 	doc "fleet/node/document"
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 	"fleet/node/spec/policy"
 	"fleet/raftfsm/entry"
 )
@@ -259,7 +260,8 @@ func (l *accessLog) next() {
 func TestValidSnapshotsAreAccepted(t *testing.T) {
 	accepted := map[entry.Kind]int{} // stored requests of role holders and leases
 	runs, ofLogins := map[fleet.ExecutionStatus]int{}, map[string]int{}
-	for seed := range *accessSeeds {
+	seeds := testcheck.Size(1, *accessSeeds)
+	for seed := range seeds {
 		l := &accessLog{world: newWorld(t), Rand: rand.New(rand.NewPCG(seed, 2)), hosts: 5, activations: 1, operators: []string{"op0"}}
 		l.quick = true
 		l.must(&entry.Features{Stamp: l.now, Level: 4})
@@ -295,6 +297,7 @@ func TestValidSnapshotsAreAccepted(t *testing.T) {
 		if l.replicaAt(len(l.log)).Hash() != l.fsm.Hash() {
 			t.Fatalf("seed %d: a replica that never restored has a different state", seed)
 		}
+		checkEnvelope(t, l.fsm, EnvelopeLevel)
 		for _, row := range l.fsm.Store().Requests() {
 			if row.Proof == nil {
 				continue
@@ -309,6 +312,9 @@ func TestValidSnapshotsAreAccepted(t *testing.T) {
 		}
 	}
 	t.Log("stored requests of role holders:", accepted, "of logins:", ofLogins, "executions:", runs)
+	if testing.Short() {
+		return // one log does not have every case
+	}
 	if len(ofLogins) < 2 {
 		t.Error("the snapshots lack requests of OIDC or LDAP logins")
 	}

@@ -189,10 +189,7 @@ func TestCancelAgainstModel(t *testing.T) {
 		heard, cancelled bool
 		final            fleet.InvocationState
 	}
-	seeds := uint64(2)
-	if testing.Short() {
-		seeds = 1
-	}
+	seeds := testcheck.Size[uint64](1, 2)
 	for seed := range seeds {
 		w := newWorld(t)
 		w.quick = true

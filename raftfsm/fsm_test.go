@@ -321,9 +321,7 @@ func (w *world) replay(n int) entry.Authority {
 }
 
 func TestNoncesAreBounded(t *testing.T) {
-	if testing.Short() {
-		t.Skip("fills a table")
-	}
+	testcheck.Long(t)
 	w := newWorld(t)
 	w.quick = true
 	txn := w.fsm.Store().Write()
@@ -507,10 +505,7 @@ func randomLog(w *world, seed uint64, n int) {
 // TestDeterminism applies one log on several replicas: equal at every step.
 // Each map of the process has another seed, so an order taken from a map shows.
 func TestDeterminism(t *testing.T) {
-	n := 1500
-	if testing.Short() {
-		n = 200
-	}
+	n := testcheck.Size(200, 1500)
 	w := newWorld(t)
 	randomLog(w, 1, 100)
 	w.quick = true

@@ -62,7 +62,7 @@ func FuzzRestore(f *testing.F) {
 	b := snapshotOf(f, fullWorld(f).fsm)
 	f.Add(b, []byte{0x80}, 0)
 	f.Add(b[:len(b)-9], wire.MustMarshal(&clockRow{1}), 3)
-	row := 0
+	row, table := 0, ""
 	in := &frameReader{r: bytes.NewReader(b[len(magic)+1:]), sum: sha256.New()}
 	for {
 		fr, _, err := in.next()
@@ -70,7 +70,10 @@ func FuzzRestore(f *testing.F) {
 		if fr.Table == tableEnd {
 			break
 		}
-		f.Add([]byte(magic), fr.Row, row)
+		if !testing.Short() || fr.Table != table { // the first row of each table
+			f.Add([]byte(magic), fr.Row, row)
+		}
+		table = fr.Table
 		row++
 	}
 	f.Fuzz(func(t *testing.T, foreign, inner []byte, place int) {

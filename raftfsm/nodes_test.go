@@ -122,7 +122,7 @@ func TestEnrolRefuses(t *testing.T) {
 // TestRaceForOneUse is 100 hosts that want the one place of an activation, and
 // ask again until they are refused.
 func TestRaceForOneUse(t *testing.T) {
-	for seed := range uint64(5) {
+	for seed := range testcheck.Size[uint64](1, 5) {
 		w := newWorld(t)
 		w.createActivation(1, 1)
 		var requests []*entry.Enrol

@@ -285,10 +285,7 @@ func TestSilenceStops(t *testing.T) {
 // TestReleaseAgainstModel compares with the rules written down once more: a
 // leader that proposes anything at all breaks neither limit.
 func TestReleaseAgainstModel(t *testing.T) {
-	seeds := uint64(60)
-	if testing.Short() {
-		seeds = 10
-	}
+	seeds := testcheck.Size[uint64](10, 60)
 	for seed := range seeds {
 		r := rand.New(rand.NewPCG(seed, 22))
 		w := newWorld(t)

@@ -23,8 +23,7 @@ import (
 func (f *FSM) Restore(from io.ReadCloser) error {
 	defer from.Close()
 	old := f.Store()
-	r := &restorer{store: state.New(), old: old.Snapshot(), objects: map[proofID]objectID{}, names: map[fleet.NodeID]*string{}, defines: map[uint64]*signedDefine{}}
-	r.step = &step{Txn: r.store.Write(), fleet: f.fleet}
+	r := newRestorer(f.fleet, old.Snapshot())
 	defer r.step.Abort()
 	if err := r.run(from); err != nil {
 		return fleet.Errorf(fleet.Corrupt, "restore snapshot: %w", err)
@@ -56,12 +55,25 @@ type restorer struct {
 	confined []confinedRequest
 }
 
-// tables says how the rows of each table come back, in the order in which they
-// stand in a snapshot: each check relies on the tables before it.
-var tables = []struct {
+// newRestorer opens a transaction, which the caller must commit or abort.
+func newRestorer(id fleet.ID, old *state.Store) *restorer {
+	r := &restorer{store: state.New(), old: old, objects: map[proofID]objectID{}, names: map[fleet.NodeID]*string{}, defines: map[uint64]*signedDefine{}}
+	r.step = &step{Txn: r.store.Write(), fleet: id}
+	return r
+}
+
+type tableLoader struct {
 	name string
 	load func(*restorer, []byte) error
-}{
+}
+
+func tableIndex(name string) int {
+	return slices.IndexFunc(tables, func(t tableLoader) bool { return t.name == name })
+}
+
+// tables says how the rows of each table come back, in the order in which they
+// stand in a snapshot: each check relies on the tables before it.
+var tables = []tableLoader{
 	{tableApplied, loader((*restorer).loadApplied)},
 	{tableFleet, loader((*restorer).loadFleet)},
 	{tableTrust, loader((*restorer).loadTrust)},

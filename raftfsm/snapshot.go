@@ -248,10 +248,11 @@ func (f *FSM) WriteState(to io.Writer) error {
 	return s.write(to)
 }
 
-// WriteOpened is WriteState with the rows of sealed commands put back, as far as
-// rows finds them; the others stay sealed.
-func (f *FSM) WriteOpened(to io.Writer, rows func(*fleet.Command) []fleet.Invocation) error {
-	s := &snapshot{applied: f.Applied(), store: f.Store().Snapshot()}
+// WriteBackup is WriteState with the rows of archived commands put back, as far as rows
+// finds them. If the reader's feature level is below the state's, it writes an envelope.
+func (f *FSM) WriteBackup(to io.Writer, level uint32, rows func(*fleet.Command) []fleet.Invocation) error {
+	current := &snapshot{applied: f.Applied(), store: f.Store().Snapshot()}
+	s := &snapshot{applied: current.applied, store: current.store.Snapshot()}
 	txn := s.store.Write() // of a snapshot: nobody else sees it
 	for _, c := range s.store.Commands(0, "") {
 		if c.History == nil {
@@ -271,6 +272,9 @@ func (f *FSM) WriteOpened(to io.Writer, rows func(*fleet.Command) []fleet.Invoca
 		}
 	}
 	txn.Commit()
+	if level < s.store.Features() {
+		return current.writeEnvelope(to, level, s)
+	}
 	return s.write(to)
 }
 
@@ -288,19 +292,27 @@ func (s *snapshot) Persist(sink raft.SnapshotSink) error {
 	return sink.Close()
 }
 
-func (s *snapshot) write(to io.Writer) error {
+func (s *snapshot) write(to io.Writer) error { return writeSnapshot(to, s.emit) }
+
+// emit passes every row to emit, in order.
+func (s *snapshot) emit(emit func(table string, row any) error) error {
+	if err := emit(tableApplied, &appliedRow{s.applied}); err != nil {
+		return err
+	}
+	if err := rows(s.store.View, emit); err != nil {
+		return err
+	}
+	return definitionRows(s.store.View, emit)
+}
+
+// writeSnapshot writes the header, the rows that all emits, and the trailer.
+func writeSnapshot(to io.Writer, all func(emit func(table string, row any) error) error) error {
 	buffered := bufio.NewWriterSize(to, 1<<16)
 	w := &frameWriter{w: buffered, sum: sha256.New()}
 	if err := w.write(append([]byte(magic), snapshotVersion)); err != nil {
 		return err
 	}
-	if err := w.frame(tableApplied, &appliedRow{s.applied}); err != nil {
-		return err
-	}
-	if err := rows(s.store.View, w.frame); err != nil {
-		return err
-	}
-	if err := definitionRows(s.store.View, w.frame); err != nil {
+	if err := all(w.frame); err != nil {
 		return err
 	}
 	if err := w.frame(tableEnd, &trailer{w.frames, fleet.Digest(w.sum.Sum(nil))}); err != nil {

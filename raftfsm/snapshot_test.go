@@ -200,10 +200,7 @@ func TestGoldenHasEveryKind(t *testing.T) {
 // TestSnapshotRoundTrip restores 100 random states: equal, and equal in what
 // comes after.
 func TestSnapshotRoundTrip(t *testing.T) {
-	states := uint64(100)
-	if testing.Short() {
-		states = 20
-	}
+	states := testcheck.Size[uint64](20, 100)
 	for seed := range states {
 		w := newWorld(t)
 		w.quick = true
@@ -274,7 +271,7 @@ func TestRestoreWakesWatchers(t *testing.T) {
 // many times. With a step of 1 instead of 5 it also passes, in a minute.
 func TestDamagedSnapshots(t *testing.T) {
 	b := snapshotOf(t, fullWorld(t).fsm)
-	step := 37
+	step := testcheck.Size(331, 37)
 	if os.Getenv("FLEET_SCALE") != "" {
 		step = 5
 	}

@@ -58,8 +58,8 @@ type Control interface {
 	// or with stale what this host has.
 	Read(ctx context.Context, stale bool) (*state.Store, error)
 
-	// WriteState writes a snapshot of what Read gives.
-	WriteState(ctx context.Context, stale bool, to io.Writer) error
+	// WriteState writes a snapshot of what Read gives, for a reader of the given feature level.
+	WriteState(ctx context.Context, stale bool, level uint32, to io.Writer) error
 
 	// Presence merges what the voters have heard. It must return within
 	// seconds also when voters do not answer.

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"strconv"
@@ -11,6 +12,7 @@ import (
 	"fleet/node/cluster/backup"
 	"fleet/node/fleet"
 	"fleet/node/peer/rpc"
+	"fleet/raftfsm"
 	"fleet/raftfsm/state"
 )
 
@@ -22,7 +24,8 @@ const maxBackups = 2
 // backup of it. What was sent is whole if its trailer is: the client verifies
 // it, and a broken connection is an error besides.
 func createBackup(ctx context.Context, c *call, _ *fleet.CreateBackupRequest) error {
-	if err := c.checkClientLevel(ctx); err != nil {
+	level, err := c.clientLevel()
+	if err != nil {
 		return err
 	}
 	select {
@@ -32,29 +35,17 @@ func createBackup(ctx context.Context, c *call, _ *fleet.CreateBackupRequest) er
 		return fleet.Errorf(fleet.Throttled, "this host is already writing %d backups", maxBackups).WithHint("try again when they finish")
 	}
 	c.w.Header().Set("Content-Type", "application/octet-stream")
-	return c.cfg.Control.WriteState(ctx, c.stale, patient{c})
+	return c.cfg.Control.WriteState(ctx, c.stale, level, patient{c})
 }
 
-// checkClientLevel rejects a client that states a feature level below the fleet's: it
-// could not verify the snapshot. A client that states none may only store it, and is served.
-func (c *call) checkClientLevel(ctx context.Context) error {
-	text := c.header.Get(client.LevelHeader)
-	if text == "" {
-		return nil
-	}
+// clientLevel returns the highest feature level that the client can read. Release 0.2.0 states none.
+func (c *call) clientLevel() (uint32, error) {
+	text := cmp.Or(c.header.Get(client.LevelHeader), "0")
 	level, err := strconv.ParseUint(text, 10, 32)
 	if err != nil {
-		return fleet.Errorf(fleet.Invalid, "%s: %.20q is not a number", client.LevelHeader, text)
+		return 0, fleet.Errorf(fleet.Invalid, "%s: %.20q is not a number", client.LevelHeader, text)
 	}
-	store, err := c.cfg.Control.Read(ctx, true) // WriteState waits for the quorum
-	if err != nil {
-		return err
-	}
-	if need := store.Features(); uint64(need) > level {
-		return fleet.Errorf(fleet.Conflict, "the fleet runs a newer release than this client: it has feature level %d, the client supports %d", need, level).
-			WithHint("upgrade fleet on this machine, then try again")
-	}
-	return nil
+	return max(uint32(level), raftfsm.EnvelopeLevel), nil
 }
 
 // describeBackupSchedules lists the schedules, when each is due next, and how each

@@ -125,20 +125,15 @@ func TestDescribeBackupSchedules(t *testing.T) {
 func TestBackupForAnOlderClient(t *testing.T) {
 	f := newFixture(t)
 	f.control.set(func(c *fakeControl) { c.state = []byte("all of it") })
-	for _, tt := range []struct {
-		fleet  uint32
-		client string
-		want   string
-	}{
-		{4, "", "all of it"},
-		{5, "", "all of it"},
-		{5, "4", "upgrade fleet on this machine"},
-		{5, "5", "all of it"},
-		{5, "five", "not a number"},
-	} {
-		f.write(func(txn *state.Txn) { txn.SetFeatures(tt.fleet, 1) })
-		if _, body := f.post("CreateBackup", "{}", http.Header{client.LevelHeader: {tt.client}}); !strings.Contains(body, tt.want) {
-			t.Errorf("fleet at level %d, client at %q: got %s, want %q", tt.fleet, tt.client, body, tt.want)
-		}
+	for header, want := range map[string]uint32{"": 4, "1": 4, "4": 4, "5": 5, "6": 6} {
+		_, body := f.post("CreateBackup", "{}", http.Header{client.LevelHeader: {header}})
+		f.control.set(func(c *fakeControl) {
+			if body != "all of it" || c.readerLevel != want {
+				t.Errorf("client at %q: got %q for level %d, want level %d", header, body, c.readerLevel, want)
+			}
+		})
+	}
+	if _, body := f.post("CreateBackup", "{}", http.Header{client.LevelHeader: {"five"}}); !strings.Contains(body, "not a number") {
+		t.Errorf("an invalid level: got %s", body)
 	}
 }

@@ -187,18 +187,19 @@ func newNode(i int, name string, labels map[string]string) *fleet.Node {
 type fakeControl struct {
 	store *state.Store
 
-	mu       sync.Mutex // guards what follows
-	mutate   func(operation string, body, proof []byte) ([]byte, error)
-	readErr  error // of linearizable reads
-	reads    int   // linearizable ones
-	seen     map[fleet.NodeID]presence.Seen
-	details  map[fleet.Digest]*runcmd.Detail
-	blobs    map[fleet.Digest][]byte
-	quorum   control.QuorumView
-	eligible []fleet.NodeID
-	state    []byte // of WriteState
-	hold     chan struct{}
-	output   func(ctx context.Context, host fleet.NodeID, req *rpc.ReadOutputRequest) (*rpc.ReadOutputResponse, error)
+	mu          sync.Mutex // guards what follows
+	mutate      func(operation string, body, proof []byte) ([]byte, error)
+	readErr     error // of linearizable reads
+	reads       int   // linearizable ones
+	seen        map[fleet.NodeID]presence.Seen
+	details     map[fleet.Digest]*runcmd.Detail
+	blobs       map[fleet.Digest][]byte
+	quorum      control.QuorumView
+	eligible    []fleet.NodeID
+	state       []byte // of WriteState
+	readerLevel uint32 // of the last WriteState
+	hold        chan struct{}
+	output      func(ctx context.Context, host fleet.NodeID, req *rpc.ReadOutputRequest) (*rpc.ReadOutputResponse, error)
 
 	histories map[fleet.Digest][]fleet.Invocation
 }
@@ -213,7 +214,8 @@ func (f *fakeControl) History(_ context.Context, cmd *fleet.Command) ([]fleet.In
 	return rows, nil
 }
 
-func (f *fakeControl) WriteState(ctx context.Context, stale bool, to io.Writer) error {
+func (f *fakeControl) WriteState(ctx context.Context, stale bool, level uint32, to io.Writer) error {
+	f.set(func(f *fakeControl) { f.readerLevel = level })
 	if _, err := f.Read(ctx, stale); err != nil {
 		return err
 	}

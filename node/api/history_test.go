@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 	"fleet/node/ssm"
 	"fleet/raftfsm/state"
 )
@@ -30,6 +31,7 @@ func (f *fixture) seal(i int) fleet.Digest {
 // TestSealedCommands: whoever asks for an ended command hears the same before and
 // after its rows are sealed. Where they are lost he hears that, by name.
 func TestSealedCommands(t *testing.T) {
+	testcheck.Long(t)
 	f := newFixture(t)
 	f.fill(70)
 	states := slices.Repeat([]fleet.InvocationState{fleet.Success}, 70)

@@ -239,6 +239,12 @@ func (e *env) backupCreate(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+	if info.NeedsNewerRelease {
+		e.warningLines([]fleet.Warning{{
+			Message: "the fleet runs a newer release than this client: the backup is complete, but the summary counts only what this release can read",
+			Remedy:  "upgrade fleet on this machine before you inspect or restore the backup",
+		}})
+	}
 	return e.backupPrint(c, info)
 }
 
@@ -253,6 +259,9 @@ func namedRecipients(c *cli.Context) ([]age.Recipient, error) {
 	return all, err
 }
 
+// passphraseWork is age's default scrypt cost, as a power of two. The quick tests lower it.
+var passphraseWork = 18
+
 // recipients is who can open the backup.
 func (e *env) recipients(c *cli.Context) ([]age.Recipient, error) {
 	if all, err := namedRecipients(c); err != nil || len(all) > 0 {
@@ -266,6 +275,7 @@ func (e *env) recipients(c *cli.Context) ([]age.Recipient, error) {
 	if err != nil {
 		return nil, fmt.Errorf("passphrase: %w", err)
 	}
+	r.SetWorkFactor(passphraseWork)
 	return []age.Recipient{r}, nil
 }
 

@@ -47,10 +47,15 @@ type secretKeyEnvelope struct {
 	Signatures []KeySignature `msgpack:"s"`
 }
 
+// NewSecretKey encodes k without any signature.
+func NewSecretKey(k SecretKey) *SignedSecretKey {
+	return &SignedSecretKey{SecretKey: k, Payload: wire.MustMarshal(&secretKey{1, k})}
+}
+
 // SignSecretKey begins a SecretKey with the signature of one who has its private
 // half: a voter, or the root key.
 func SignSecretKey(k SecretKey, by PrivateKey) *SignedSecretKey {
-	s := &SignedSecretKey{SecretKey: k, Payload: wire.MustMarshal(&secretKey{1, k})}
+	s := NewSecretKey(k)
 	s.Sign(by)
 	return s
 }

@@ -224,7 +224,7 @@ func TestLinearizable(t *testing.T) {
 				}
 			}
 			before := int64(0)
-			for round := range 40 {
+			for round := range testcheck.Size(16, 40) {
 				l := c.leader()
 				if round%3 == 0 && l != slow {
 					_ = l.q.raft.LeadershipTransferToServer(raft.ServerID(slow.id), raft.ServerAddress(slow.id)).Error()

@@ -310,10 +310,7 @@ func TestFleetComesUp(t *testing.T) {
 // TestNobodyIsTakenForOlder: hosts that crash and are cut off at any moment are
 // never taken for ones with an older store.
 func TestNobodyIsTakenForOlder(t *testing.T) {
-	rounds := 300
-	if testing.Short() {
-		rounds = 60
-	}
+	rounds := testcheck.Size(60, 300)
 	bubble(t, "crashes and cuts", func(t *testing.T) {
 		c := newCluster(t, 3)
 		random := rand.New(rand.NewPCG(7, 8))

@@ -288,6 +288,7 @@ func change(t *testing.T, dir string, f func(*stores) error) {
 // TestRandomDamage flips bits and cuts anywhere. Either the store is refused,
 // or what was damaged is not used: everything in it is as before.
 func TestRandomDamage(t *testing.T) {
+	testcheck.Long(t)
 	whole, _ := madeStore(t, 300)
 	path := filepath.Join(whole, boltFile)
 	b, err := os.ReadFile(path)

@@ -9,7 +9,7 @@ import (
 	"fleet/node/fleet"
 )
 
-// The rejections are those of a leader on release 143d6b2.
+// The rejections are those of a leader on release 0.2.0.
 func TestOldVotersAreNamed(t *testing.T) {
 	content, _, _ := document.Builtin("AWS-RunDocument")
 	body := []byte(`{"DocumentName":"AWS-RunDocument","DocumentHash":"` + fleet.Sum(content).String() + `"}`)

@@ -7,7 +7,7 @@ import (
 	"fleet/node/fleet"
 )
 
-// The messages are those of releases 98d06d4 and 143d6b2.
+// The messages are those of releases 0.1.0 and 0.2.0.
 func TestExplainOldVoter(t *testing.T) {
 	for _, tt := range []struct {
 		operation     string

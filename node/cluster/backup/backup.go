@@ -14,7 +14,8 @@
 // What is not in a backup: the root key, operators' keys, and what is bulk (the
 // output of commands), which is content-addressed and lies on the hosts.
 //
-// Neither writing nor reading holds a whole state in bytes: it streams.
+// A client that is older than the fleet receives and stores the state in an envelope
+// (raftfsm.FSM.Unwrap). Only then is the whole state held as bytes; otherwise it streams.
 package backup
 
 import (
@@ -348,7 +349,9 @@ func (r *reader) read() (_ *Backup, err error) {
 			if err := st.end(); err != nil {
 				return nil, err
 			}
-			b.FSM = st.fsm
+			if b.FSM, err = st.fsm.Unwrap(); err != nil {
+				return nil, err
+			}
 			if _, err := r.take(1); !errors.Is(err, io.ErrUnexpectedEOF) {
 				return nil, errors.Join(errors.New("trailing data"), err)
 			}

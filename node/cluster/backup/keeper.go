@@ -299,7 +299,7 @@ func signed(s *fleet.BackupSchedule) time.Time { return time.Unix(0, s.Modified)
 // removes what is too much. wrote says whether it began to write one.
 func (k *Keeper) keep(ctx context.Context, s *fleet.BackupSchedule, before Kept) (kept Kept, wrote bool, err error) {
 	kept = before
-	when, to, err := ParseSchedule(s)
+	when, err := schedule.Parse(s.Schedule, s.Timezone, signed(s))
 	if err == nil {
 		err = raftfsm.StillMayBackUp(k.cfg.Store().View, s)
 	}
@@ -329,6 +329,10 @@ func (k *Keeper) keep(ctx context.Context, s *fleet.BackupSchedule, before Kept)
 	}
 	all, err = prune(dir, all, s.Keep) // who wants fewer may want their room
 	if !kept.Last.Before(due) {
+		return kept, false, err
+	}
+	_, to, err := ParseSchedule(s) // only now: checking the recipients encrypts to them
+	if err != nil {
 		return kept, false, err
 	}
 	select {

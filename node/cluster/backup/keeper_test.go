@@ -228,6 +228,7 @@ func TestKeeperMissed(t *testing.T) {
 
 // TestKeeperClocks: a clock that jumps costs a backup too many, never one too few.
 func TestKeeperClocks(t *testing.T) {
+	testcheck.Long(t)
 	keeping(t, func(k *kept) {
 		k.schedule("nightly", nightly, nil)
 		k.pass(3 * day)
@@ -308,6 +309,7 @@ func TestKeeperDamage(t *testing.T) {
 // TestKeeperFails: each failure has a name, nothing half is left, nothing old is
 // removed, and it goes on by itself when the cause is gone.
 func TestKeeperFails(t *testing.T) {
+	testcheck.Long(t)
 	aside := ""
 	away := func(k *kept) {
 		aside = k.dir + ".aside"

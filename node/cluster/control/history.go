@@ -80,12 +80,12 @@ func (c *Control) FetchHistory(ctx context.Context, cmd *fleet.Command) error {
 // WriteState writes a snapshot of a state that covers every write acknowledged
 // before the call, or with stale of what this host has. Rows that are sealed are
 // in it as if they were not: it stands for itself. Those that no host has any
-// more are named by their digest.
-func (c *Control) WriteState(ctx context.Context, stale bool, to io.Writer) error {
+// more are named by their digest. level is the highest feature level that the reader supports.
+func (c *Control) WriteState(ctx context.Context, stale bool, level uint32, to io.Writer) error {
 	if _, err := c.Read(ctx, stale); err != nil {
 		return err
 	}
-	return c.cfg.FSM.WriteOpened(to, func(cmd *fleet.Command) []fleet.Invocation {
+	return c.cfg.FSM.WriteBackup(to, level, func(cmd *fleet.Command) []fleet.Invocation {
 		rows, err := c.History(ctx, cmd)
 		if err != nil {
 			c.cfg.Logger.Warn("sealed rows are not in the backup", "command", cmd.ID, "err", err)

@@ -63,7 +63,7 @@ func (c *Control) KeepProgram(ctx context.Context, d fleet.Digest, size int64, b
 		err := c.cfg.Spread(copying, v, d)
 		cancel()
 		if err != nil {
-			// Release 143d6b2 reports a size over its limit as Invalid.
+			// Release 0.2.0 reports a size over its limit as Invalid.
 			if kind := fleet.KindOf(err); kind == fleet.TooLarge || kind == fleet.Invalid {
 				rejected++
 			}

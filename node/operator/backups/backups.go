@@ -147,6 +147,10 @@ type Info struct {
 	Notifications int `json:"Notifications,omitempty"`
 	Runbooks      int `json:"Runbooks,omitempty"`
 	Providers     int `json:"IdentityProviders,omitempty"`
+
+	// NeedsNewerRelease is set if the fleet runs a newer release than this client. The file
+	// is complete, but KnownKey and the counts cover only what this release can read.
+	NeedsNewerRelease bool `json:"NeedsNewerRelease,omitempty"`
 }
 
 // Describe returns the Info of b, which is stored at path.
@@ -162,6 +166,7 @@ func Describe(path string, b *backup.Backup) (*Info, error) {
 		Made: fleet.InstantOf(time.Unix(b.Signature.Made, 0).UnixNano()), LastChange: fleet.InstantOf(s.LastStamp()), LogIndex: b.FSM.Applied(),
 		Trust: trust.Version, Epoch: trust.Epoch, Hosts: len(s.Nodes()), Operators: len(s.Operators()), Targets: len(s.SavedTargets()), Commands: len(s.Commands(0, "")),
 	}
+	info.NeedsNewerRelease = b.FSM.IsEnvelope()
 	info.Leases = len(s.Leases())
 	count := func(typ string) int {
 		return len(slices.DeleteFunc(s.Definitions(typ, "", "", 0), func(d *fleet.Definition) bool { return d.Newest().Removed }))

@@ -1,0 +1,170 @@
+package raftfsm
+
+// An envelope lets a client back up a fleet whose feature level it does not support.
+//
+// Released clients verify a snapshot before they store it, so an envelope is a valid
+// snapshot at the client's level. It has three parts:
+//
+//   - The view: those rows of the state that the client can verify. The client prints
+//     its summary from them.
+//   - The complete snapshot, in numbered chunks in the contents table, which every
+//     release copies without interpreting it.
+//   - A secret key that cannot be opened. It marks the envelope, and makes "backup
+//     restore" of 0.2.0 and 0.3.0 fail, even with --force. They would otherwise restore
+//     the view and lose the rest.
+
+import (
+	"bufio"
+	"bytes"
+	"encoding/binary"
+	"fmt"
+	"io"
+	"slices"
+
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/lib/wire"
+	"fleet/raftfsm/entry"
+	"fleet/raftfsm/state"
+)
+
+const (
+	// EnvelopeLevel is the lowest feature level of an envelope, that of release 0.2.0.
+	EnvelopeLevel uint32 = 4
+
+	// A chunk is chunkMagic, its number as u32 and up to chunkSize bytes.
+	chunkMagic = "FLEETENV"
+	chunkSize  = 1 << 20
+
+	// envelopeRing is an invalid age file. The error of older releases quotes its second line.
+	envelopeRing = "age-encryption.org/v1\nThis backup is intact, but this release cannot restore it. Upgrade fleet on this machine, then try again.\n"
+)
+
+// viewTables gives the lowest level of a view that has each table. Other tables are in no view.
+var viewTables = map[uint32][]string{
+	entry.BaseLevel: {tableApplied, tableFleet, tableTrust, tableClock, tableOperators},
+	EnvelopeLevel:   {tableAppoint, tableRequests, tableActivations, tableNodes, tableRemovals, tableContents, tableCommands, tableShards, tableTargets},
+	entry.RoleLevel: {tableLeases, tableSigning, tableExecutions, tableAudit, tableDeliveries, tableDefines, tableDefined, tableDefinitions},
+}
+
+// rowLevel returns the lowest level of a view that can have a row. Releases reject
+// fields that they do not know: TestViewFields fails when a row gains one.
+func rowLevel(row any) uint32 {
+	level, needsRoles := entry.BaseLevel, false
+	switch row := row.(type) {
+	case *state.Appointment:
+		level, needsRoles = row.Kind.Level(), row.Kind == entry.KindDefine || entry.NeedsRoleLevel(row.Request)
+	case *state.Request:
+		// A cancellation is invalid without its command, which the view may lack.
+		level, needsRoles = row.Kind.Level(), row.Kind == entry.KindAddTags || row.Kind == entry.KindCancelCommand || entry.NeedsRoleLevel(row.Request)
+	case *fleet.Command:
+		needsRoles = row.Open() // it may need a cancellation
+	}
+	if needsRoles {
+		return max(level, entry.RoleLevel)
+	}
+	return level
+}
+
+// view returns the rows that a release of the given level can verify. It leaves out
+// newer rows and, by verifying the rest, those that depend on them.
+func (s *snapshot) view(level uint32) (*snapshot, error) {
+	var included []string
+	for l := range level + 1 {
+		included = append(included, viewTables[l]...)
+	}
+	r := newRestorer(s.store.Fleet().ID, state.New())
+	defer r.step.Abort()
+	err := s.emit(func(table string, row any) error {
+		if table == tableFeatures {
+			r.step.SetFeatures(max(level, EnvelopeLevel), s.store.RolesSince())
+		} else if slices.Contains(included, table) && rowLevel(row) <= level {
+			_ = tables[tableIndex(table)].load(r, wire.MustMarshal(row)) // a rejected row is left out
+		}
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	if err := r.checkWhole(); err != nil {
+		return nil, err
+	}
+	r.step.PutSecretKey(&state.SecretKey{N: 1, Signed: envelopeKey(r.step.Fleet())})
+	r.step.Commit()
+	return &snapshot{store: r.store, applied: s.applied}, nil
+}
+
+func envelopeKey(f state.Fleet) []byte {
+	return identity.NewSecretKey(identity.SecretKey{Fleet: f.ID, N: 1, Public: "age1", Voters: []fleet.PublicKey{f.Root}, Ring: []byte(envelopeRing)}).Encode()
+}
+
+// writeEnvelope writes an envelope with a view of s and all of complete.
+func (s *snapshot) writeEnvelope(to io.Writer, level uint32, complete *snapshot) error {
+	view, err := s.view(level)
+	for err != nil && level > entry.BaseLevel { // the remaining rows are inconsistent, so take fewer
+		level--
+		view, err = s.view(level)
+	}
+	if err != nil {
+		return fmt.Errorf("build a view of the state for an older client: %w", err)
+	}
+	return writeSnapshot(to, func(emit func(string, any) error) error {
+		enclosed := false
+		return view.emit(func(table string, row any) error {
+			if !enclosed && tableIndex(table) > tableIndex(tableContents) {
+				enclosed = true
+				chunks := bufio.NewWriterSize(&chunkWriter{emit: emit}, chunkSize)
+				if err := complete.write(chunks); err != nil {
+					return err
+				}
+				if err := chunks.Flush(); err != nil {
+					return err
+				}
+			}
+			return emit(table, row)
+		})
+	})
+}
+
+// chunkWriter emits its input as chunks.
+type chunkWriter struct {
+	emit func(table string, row any) error
+	next uint32
+}
+
+func (w *chunkWriter) Write(b []byte) (int, error) {
+	for data := range slices.Chunk(b, chunkSize) {
+		head := binary.BigEndian.AppendUint32([]byte(chunkMagic), w.next)
+		w.next++
+		if err := w.emit(tableContents, &bytesRow{append(head, data...)}); err != nil {
+			return 0, err
+		}
+	}
+	return len(b), nil
+}
+
+// IsEnvelope reports whether f was restored from an envelope, and so holds only its view.
+func (f *FSM) IsEnvelope() bool {
+	k := f.Store().SecretKey()
+	return k != nil && bytes.Equal(k.Signed, envelopeKey(f.Store().Fleet()))
+}
+
+// Unwrap returns the complete state if f is an envelope, and otherwise f.
+// Its errors are those of Restore.
+func (f *FSM) Unwrap() (*FSM, error) {
+	if !f.IsEnvelope() {
+		return f, nil
+	}
+	// Contents are ordered by digest. The snapshot's trailer detects a missing one.
+	var chunks []io.Reader
+	for _, content := range slices.SortedFunc(slices.Values(f.Store().Contents()), bytes.Compare) {
+		if rest, ok := bytes.CutPrefix(content, []byte(chunkMagic)); ok && len(rest) > 4 {
+			chunks = append(chunks, bytes.NewReader(rest[4:]))
+		}
+	}
+	complete := New(f.fleet)
+	if err := complete.Restore(io.NopCloser(io.MultiReader(chunks...))); err != nil {
+		return nil, err
+	}
+	return complete, nil
+}
