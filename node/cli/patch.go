@@ -142,10 +142,12 @@ type patchView struct {
 	*patching.Set
 	c   *cli.Context
 	api *client.Client
+
+	notesToStderr bool // see remarks
 }
 
 func (e *env) viewPatches(c *cli.Context, api *client.Client, nodes []fleet.NodeView) *patchView {
-	p := &patchView{e, patching.NewSet(nodes, e.now()), c, api}
+	p := &patchView{env: e, Set: patching.NewSet(nodes, e.now()), c: c, api: api}
 	p.At = c.String("at")
 	return p
 }
@@ -292,5 +294,6 @@ func (e *env) patchStatus(c *cli.Context) error {
 	if err := p.load(); err != nil {
 		return err
 	}
+	p.notesToStderr = true
 	return p.printStatus()
 }

@@ -11,9 +11,10 @@ import (
 
 	"fleet/node/devfleet"
 	"fleet/node/feature/patch"
+	"fleet/node/operator/patching"
 )
 
-// The hosts have results in the form of 143d6b2, which needs no package manager to read.
+// The hosts have results in the form of 0.2.0, which needs no package manager to read.
 // The lab's TestPatchEvidence does the same with real scans.
 func TestPatchStatus(t *testing.T) {
 	dir := ""
@@ -44,7 +45,13 @@ func TestPatchStatus(t *testing.T) {
 	}
 	run(ExitDone, "", "inventory", "collect")
 
-	run(ExitDone, `(?s)1 compliant, 1 missing \(0 critical\), 1 unknown.*node\[01-03\]  older release \(143d6b2\).*scanned 3 days ago`, "patch", "status")
+	run(ExitDone, `(?s)1 compliant, 1 missing \(0 critical\), 1 unknown.*node\[01-03\]  older release \(0.2.0\).*scanned 3 days ago`, "patch", "status")
+	for _, verb := range []string{"status", "show"} {
+		const notes = "\nnode02  " + patching.LegacyResult + "\nnode02  scanned 3 days ago\n"
+		if _, out, stderr := w.says(t, "patch", verb, "node02"); !regexp.MustCompile(`\n=ssl.all .* node02\n$`).MatchString(out) || stderr != notes {
+			t.Errorf("patch %s: want stdout to end with the table, and the notes on stderr; got\n%s\nstderr:%s", verb, out, stderr)
+		}
+	}
 	run(ExitDone, `0 compliant, 0 missing \(0 critical\), 3 unknown`, "patch", "status", "--max-age", "2d")
 	run(ExitDone, `node02,mi-\w+,NON_COMPLIANT,.*Z,73,1,0,0,'=ssl.all=2,,,,,\n`, "patch", "status", "-o", "csv")
 	run(ExitFailed, "no data for 2020-01-01", "patch", "status", "--at", "2020-01-01")

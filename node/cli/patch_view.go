@@ -83,28 +83,40 @@ func (p *patchView) patchTable(w io.Writer, all []*patching.Missing) {
 	t.write(w)
 }
 
-// remarks says what else somebody should do, with the hosts that it is so on.
+// remarks follows a table. Scripts read the findings of "patch status" and "patch show"
+// from stdout, so those commands print their notes to stderr.
 func (p *patchView) remarks(w io.Writer) {
-	by := map[string][]string{}
-	add := func(h *patching.Host, format string, args ...any) {
-		text := fmt.Sprintf(format, args...)
-		by[text] = append(by[text], h.Name)
+	if !p.notesToStderr {
+		p.hostLines(w, func(h *patching.Host) []string { return append(h.Findings(), p.hostNotes(h)...) })
+		return
 	}
+	p.hostLines(w, (*patching.Host).Findings)
+	p.hostLines(p.err, p.hostNotes)
+}
+
+// hostNotes returns a host's advice, the age of its scan, and the reasons that the table shortened.
+func (p *patchView) hostNotes(h *patching.Host) []string {
+	all := h.Advice()
+	if h.Report == nil {
+		return all
+	}
+	if h.CommandId == "" { // a stored result
+		all = append(all, "scanned "+p.age(h.Report))
+	}
+	for _, one := range h.Report.Of(patch.Missing, patch.Failed) {
+		if len(one.Reason) > reasonWidth {
+			all = append(all, one.Name+": "+one.Reason)
+		}
+	}
+	return all
+}
+
+// hostLines prints each distinct line once, after the hosts that have it.
+func (p *patchView) hostLines(w io.Writer, lines func(*patching.Host) []string) {
+	by := map[string][]string{}
 	for _, h := range p.Sorted() {
-		r := h.Report
-		for _, text := range h.Remarks() {
-			add(h, "%s", text)
-		}
-		if r == nil {
-			continue
-		}
-		if h.CommandId == "" { // a stored result
-			add(h, "scanned %s", p.age(r))
-		}
-		for _, one := range r.Of(patch.Missing, patch.Failed) {
-			if len(one.Reason) > reasonWidth {
-				add(h, "%s: %s", one.Name, one.Reason)
-			}
+		for _, text := range lines(h) {
+			by[text] = append(by[text], h.Name)
 		}
 	}
 	if len(by) > 0 {
@@ -121,6 +133,7 @@ func (e *env) patchShow(c *cli.Context, api *client.Client) error {
 		return err
 	}
 	p := e.viewPatches(c, api, []fleet.NodeView{*node})
+	p.notesToStderr = true
 	h := p.Hosts[node.InstanceId]
 	if err := p.load(); err != nil {
 		return err

@@ -18,8 +18,8 @@ const (
 	Unknown      = "UNKNOWN"
 )
 
-// LegacyResult qualifies a report from release 143d6b2.
-const LegacyResult = "older release (143d6b2) on the host or voter: sources, dependencies, reboots and --only are not verified; upgrade fleet and scan again"
+// LegacyResult qualifies a report from release 0.2.0.
+const LegacyResult = "older release (0.2.0) on the host or voter: sources, dependencies, reboots and --only are not verified; upgrade fleet and scan again"
 
 // Host is what is known of one host's patches.
 type Host struct {

@@ -69,34 +69,48 @@ func CountCritical(r *patch.Report) int {
 	return len(slices.DeleteFunc(Offending(r), func(p patch.Patch) bool { return !p.Critical() }))
 }
 
-// Remarks returns what needs attention on a host, apart from its patches.
-func (h *Host) Remarks() (all []string) {
-	add := func(format string, texts ...string) {
-		for _, text := range texts {
-			if text != "" {
-				all = append(all, fmt.Sprintf(format, text))
-			}
+// Remarks returns the host's Findings and Advice.
+func (h *Host) Remarks() []string { return append(h.Findings(), h.Advice()...) }
+
+// Findings describes the host's condition, apart from its patches.
+func (h *Host) Findings() []string {
+	var all remarks
+	all.add("unknown: %s", h.Doubt())
+	if r := h.Report; r != nil {
+		if r.Error != r.Doubt() {
+			all.add("%s", r.Error)
+		}
+		all.add("needs a restart: %s runs replaced code", r.Restart...)
+		all.add("drained: %s", r.Drained)
+		all.add("does not run any more: %s", r.Stopped...)
+		all.add("needs a reboot: %s", r.Reboot...)
+		all.add("to be merged: %s", r.Merge...)
+		all.add("note: %s", r.Notes...)
+	}
+	return all
+}
+
+// Advice describes the limits of the host's result.
+func (h *Host) Advice() []string {
+	var all remarks
+	all.add("warning: %s", h.Warnings...)
+	if r := h.Report; r != nil {
+		if r.Legacy() {
+			all.add("%s", LegacyResult)
+		}
+		all.add("%s", Withheld(r.Security))
+		all.add("--only %s matches nothing here", r.Unmatched...)
+	}
+	return all
+}
+
+type remarks []string
+
+// add appends one line for each text that is not empty.
+func (r *remarks) add(format string, texts ...string) {
+	for _, text := range texts {
+		if text != "" {
+			*r = append(*r, fmt.Sprintf(format, text))
 		}
 	}
-	add("unknown: %s", h.Doubt())
-	add("warning: %s", h.Warnings...)
-	r := h.Report
-	if r == nil {
-		return all
-	}
-	if r.Error != r.Doubt() {
-		add("%s", r.Error)
-	}
-	if r.Legacy() {
-		add("%s", LegacyResult)
-	}
-	add("%s", Withheld(r.Security))
-	add("--only %s matches nothing here", r.Unmatched...)
-	add("needs a restart: %s runs replaced code", r.Restart...)
-	add("drained: %s", r.Drained)
-	add("does not run any more: %s", r.Stopped...)
-	add("needs a reboot: %s", r.Reboot...)
-	add("to be merged: %s", r.Merge...)
-	add("note: %s", r.Notes...)
-	return all
 }
