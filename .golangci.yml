@@ -4,7 +4,7 @@ version: "2"
 run:
   timeout: 10m
   tests: true
-  build-tags: [lab, faults, disks, idle, sso] # their tests are code too
+  build-tags: [lab, faults, disks, idle, sso, upgrade] # their tests are code too
 
 linters:
   default: none

@@ -65,7 +65,7 @@ var (
 	// node/system/process starts what a fleet was told to run. The lab starts fleet
 	// itself, and is no part of it. node/system/login starts the processes of a session,
 	// node/system/browser the user's browser, and node/gateway the command of "fleet aws".
-	processStarters = []string{"scripts/wine", "scripts/smtptest", "node/system/process", "node/system/login", "scripts/lab", "scripts/memcap", "node/system/browser", "node/gateway"}
+	processStarters = []string{"scripts/wine", "scripts/smtptest", "node/system/process", "node/system/login", "scripts/lab", "scripts/upgrade", "scripts/memcap", "node/system/browser", "node/gateway"}
 
 	// node/system/service writes to the datagram socket of the service manager, node/feature/inventory
 	// asks systemd for its services, node/system/process for a scope, node/cluster/metrics answers Prometheus.

@@ -8,27 +8,28 @@ import (
 	"fleet/node/cli"
 )
 
-// version is set by the linker (-X main.version=...); without it the build
-// information says what it knows.
-var version string
+// version is the release that this tree is, or becomes. The Makefile reads this line.
+var version = "0.4.0"
 
-func main() { os.Exit(cli.Main(os.Args, buildVersion())) }
+// commit is set by the Makefile (-X main.commit=...).
+var commit string
 
-func buildVersion() string {
-	if version != "" {
-		return version
-	}
+func main() { os.Exit(cli.Main(os.Args, version, buildCommit())) }
+
+// buildCommit falls back to what a plain "go build" records. It returns "" outside a Git checkout.
+func buildCommit() string {
 	info, ok := debug.ReadBuildInfo()
-	if !ok {
-		return "unknown"
+	if commit != "" || !ok {
+		return commit
 	}
+	var revision, suffix string
 	for _, s := range info.Settings {
-		if s.Key == "vcs.revision" {
-			return s.Value[:min(12, len(s.Value))]
+		switch {
+		case s.Key == "vcs.revision":
+			revision = s.Value[:min(8, len(s.Value))]
+		case s.Key == "vcs.modified" && s.Value == "true":
+			suffix = "-dirty"
 		}
 	}
-	if v := info.Main.Version; v != "" && v != "(devel)" {
-		return v
-	}
-	return "unversioned"
+	return revision + suffix
 }

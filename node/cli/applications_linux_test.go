@@ -7,6 +7,8 @@ import (
 	"regexp"
 	"testing"
 	"time"
+
+	"fleet/node/lib/testcheck"
 )
 
 // A host on a network of its own, which has only loopback, and who asks it: AWS CLI and
@@ -60,7 +62,8 @@ except c.exceptions.ClientError as e: print(e.response["Error"]["Code"], e.respo
 // TestSDKs: what is written for SSM reads parameters of its host unchanged, with keys
 // that are made up.
 func TestSDKs(t *testing.T) {
-	if testing.Short() || os.Getuid() != 0 {
+	testcheck.Long(t)
+	if os.Getuid() != 0 {
 		t.Skip("starts a whole fleet on a network of its own, as root")
 	}
 	for _, program := range []string{"aws", "python3", "setpriv", "unshare", "ip"} {

@@ -22,7 +22,7 @@ func TestGuessedCommandLine(t *testing.T) {
 		{[]string{"LANG=C", "find", "/", "-name=a,b", "{}", "50%", "é", "a#b"}, "LANG=C find / -name=a,b {} 50% é a#b", false},
 		{[]string{"[", "-f", "x", "]"}, "[ -f x ]", false},
 
-		// Unchanged since 143d6b2.
+		// Unchanged since 0.2.0.
 		{[]string{"rmdir", "/tmp/Tom & Jerry"}, "rmdir /tmp/Tom & Jerry", true},
 		{[]string{"awk", "{print $1}", "F"}, "awk {print $1} F", true},
 		{[]string{"rm", "-f", "/a /b"}, "rm -f '/a /b'", true},
@@ -40,7 +40,7 @@ func TestGuessedCommandLine(t *testing.T) {
 		{[]string{"echo", ">", "a b"}, "echo > 'a b'", true},
 		{[]string{"touch", "a (1)"}, "touch 'a (1)'", true},
 
-		// These could only fail in 143d6b2.
+		// These could only fail in 0.2.0.
 		{[]string{"true", "&&", "uname -s"}, "true && uname -s", true},
 		{[]string{"true;", "/bin/uname -s", "|", "ls /tmp"}, "true; /bin/uname -s | ls /tmp", true},
 		{[]string{"touch", "é b", "&&", "uname -s"}, "touch 'é b' && uname -s", true},

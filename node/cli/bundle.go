@@ -51,7 +51,7 @@ func (e *env) bundleOptions(c *cli.Context) doctor.BundleOptions {
 	o := doctor.BundleOptions{
 		Sources:     config.Sources{Getenv: e.getenv, Flags: map[string]string{}},
 		Credentials: e.credentialDir(), Socket: e.getenv("FLEET_SOCKET"), Manager: e.manager,
-		Version: versionResult{Version: e.version, Go: runtime.Version(), Platform: runtime.GOOS + "/" + runtime.GOARCH},
+		Version: versionResult{Version: e.version, Commit: e.commit, Go: runtime.Version(), Platform: runtime.GOOS + "/" + runtime.GOARCH},
 	}
 	o.Sources.File, _ = e.configFile(c) // without a working directory, there is no file to read
 	if dir, err := filepath.Abs(c.String("data-dir")); err == nil && c.String("data-dir") != "" {

@@ -134,9 +134,6 @@ func TestBundleHoldsNoSecret(t *testing.T) {
 
 // A bundle of a host that runs and has just run a command with a secret in it.
 func TestBundleOfARunningHost(t *testing.T) {
-	if testing.Short() {
-		t.Skip("starts a host")
-	}
 	f := &fakeService{}
 	w, dir := withService(t, f)
 	f.runsAgent(t, "--log-level", "debug")

@@ -26,9 +26,6 @@ const (
 // up; logs are rotated; the agent is ended by a signal that leaves a core dump, and
 // starts again. No file, log, backup, dump or list of processes has it in clear.
 func TestCanary(t *testing.T) {
-	if testing.Short() {
-		t.Skip("starts a whole fleet")
-	}
 	t.Parallel()
 	dir := shortDir(t)
 	at := func(name string) string { return filepath.Join(dir, name) }

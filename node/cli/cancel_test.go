@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"fleet/node/lib/testcheck"
 	"fleet/node/operator/run"
 )
 
@@ -76,6 +77,7 @@ func TestCommandCancel(t *testing.T) {
 
 // A host that is away is waited for only as long as was asked.
 func TestCommandCancelOfAHostThatIsAway(t *testing.T) {
+	testcheck.Long(t)
 	w, f := startFleet(t, 2, 1)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()

@@ -68,6 +68,7 @@ type env struct {
 	hostname func() (string, error)
 	now      func() time.Time
 	version  string
+	commit   string             // "" if unknown
 	dial     transport.DialFunc // nil: the system's
 
 	manager      func() (service.Manager, error) // of this host's service
@@ -92,9 +93,11 @@ type env struct {
 
 // Main runs one command line and answers the exit code. version is the
 // program's.
-func Main(args []string, version string) int { return mainWith(args, version, service.Open) }
+func Main(args []string, version, commit string) int {
+	return mainWith(args, version, commit, service.Open)
+}
 
-func mainWith(args []string, version string, manager func() (service.Manager, error)) int {
+func mainWith(args []string, version, commit string, manager func() (service.Manager, error)) int {
 	// The first signal asks for an orderly end; the next one ends the process.
 	ctx, stop := untilSignal(context.Background())
 	defer stop()
@@ -105,7 +108,7 @@ func mainWith(args []string, version string, manager func() (service.Manager, er
 	e := &env{
 		in: os.Stdin, out: os.Stdout, err: os.Stderr,
 		inTTY: isTerminal(os.Stdin), outTTY: isTerminal(os.Stdout), errTTY: isTerminal(os.Stderr),
-		getenv: os.Getenv, home: homeDir(), hostname: os.Hostname, now: time.Now, version: version,
+		getenv: os.Getenv, home: homeDir(), hostname: os.Hostname, now: time.Now, version: version, commit: commit,
 		manager: manager, program: programPath, readyTimeout: setup.ReadyTimeout, keeps: true,
 		again:    func() (context.Context, context.CancelFunc) { return untilSignal(context.Background()) },
 		password: func() ([]byte, error) { return term.ReadPassword(int(os.Stdin.Fd())) },

@@ -4,8 +4,6 @@ import (
 	"flag"
 	"fmt"
 	"os"
-	"os/exec"
-	"path"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -14,6 +12,9 @@ import (
 	"testing"
 
 	"github.com/rogpeppe/go-internal/txtar"
+
+	"fleet/node/lib/testcheck"
+	"fleet/scripts/upgrade"
 )
 
 var runReleased = flag.Bool("released", false, "run the CLI scripts of the last release")
@@ -29,16 +30,8 @@ type correction struct {
 	reason string // what was wrong; CHANGELOG.md tells users the same
 }
 
-// corrections apply to the release in scripts/upgrade/previous. Empty the list when
-// you pin a new release.
-var corrections = []correction{
-	{"compliance", 9, `exec fleet compliance --at 2020-01-01 # before there was a host`, 1, noDataIsNotCompliant},
-	{"compliance", 10, `stdout '^named +high +0 +0 +0 '`, 0, noDataIsNotCompliant},
-	{"compliance", 11, `exec fleet compliance --at 1.1.2020`, 1, noDataIsNotCompliant},
-	{"compliance", 12, `stdout '^named +high +0 +0 +0 '`, 0, noDataIsNotCompliant},
-}
-
-const noDataIsNotCompliant = "a day without data was reported as compliant"
+// corrections apply to upgrade.Last. Empty the list when you pin a new release.
+var corrections []correction
 
 // remoteStderr lists, by script, the assertions on stderr that are kept because they
 // check a remote program's output and not fleet's wording.
@@ -54,70 +47,26 @@ func TestReleasedScripts(t *testing.T) {
 	if !*runReleased {
 		t.Skip("pass -released to run the released scripts")
 	}
-	commit := releasedCommit(t)
-	dir, docs := t.TempDir(), t.TempDir()
-	write := func(dir, name string, data []byte) {
-		if err := os.WriteFile(filepath.Join(dir, name), data, 0o600); err != nil {
-			t.Fatal(err)
-		}
-	}
 	// Some scripts run an example from the manual, which must be the released one too.
-	for name, page := range releasedFiles(t, commit, "docs") {
-		write(docs, name, page)
-	}
-	scripts := releasedFiles(t, commit, "node/cli/"+scriptDir)
+	source := upgrade.Source(t, upgrade.Last, "docs", "node/cli/"+scriptDir)
+	dir, docs := filepath.Join(source, "node/cli", scriptDir), filepath.Join(source, "docs")
+	scripts, err := filepath.Glob(filepath.Join(dir, "*.txtar"))
+	testcheck.NoError(t, err)
 	for _, c := range corrections {
-		if scripts[c.script+".txtar"] == nil {
+		if !slices.Contains(scripts, filepath.Join(dir, c.script+".txtar")) {
 			t.Errorf("stale correction: the release has no script %q", c.script)
 		}
 	}
-	// TestMain moves the default data directory below noRoot.
-	paths := strings.NewReplacer("$DOCS", filepath.ToSlash(docs), "/var/lib/fleet", noRoot+"/var/lib/fleet")
-	for name, data := range scripts {
-		archive := txtar.Parse(data)
-		commands, err := promisedLines(strings.TrimSuffix(name, ".txtar"), string(archive.Comment), corrections)
-		if err != nil {
-			t.Fatal(err)
-		}
-		archive.Comment = []byte(paths.Replace(commands))
-		write(dir, name, txtar.Format(archive))
+	for _, file := range scripts {
+		archive, err := txtar.ParseFile(file)
+		testcheck.NoError(t, err)
+		commands, err := promisedLines(strings.TrimSuffix(filepath.Base(file), ".txtar"), string(archive.Comment), corrections)
+		testcheck.NoError(t, err)
+		archive.Comment = []byte(strings.ReplaceAll(commands, "$DOCS", filepath.ToSlash(docs)))
+		testcheck.NoError(t, os.WriteFile(file, txtar.Format(archive), 0o600))
 	}
-	t.Logf("%d scripts of %s", len(scripts), commit)
-	runScripts(t, dir)
-}
-
-// releasedCommit returns the commit in scripts/upgrade/previous.
-func releasedCommit(t *testing.T) string {
-	t.Helper()
-	b, err := os.ReadFile("../../scripts/upgrade/previous")
-	if err != nil {
-		t.Fatal(err)
-	}
-	commit := string(regexp.MustCompile(`(?m)^[0-9a-f]{40}`).Find(b))
-	if err := exec.Command("git", "cat-file", "-e", commit+"^{commit}").Run(); err != nil {
-		t.Fatalf("cannot read the released commit %q (%v); in a shallow clone, run git fetch --unshallow", commit, err)
-	}
-	return commit
-}
-
-// releasedFiles returns the files of a directory at commit, by name.
-func releasedFiles(t *testing.T, commit, dir string) map[string][]byte {
-	t.Helper()
-	git := func(args ...string) []byte {
-		out, err := exec.Command("git", args...).Output()
-		if err != nil {
-			t.Fatalf("git %s: %v", strings.Join(args, " "), err)
-		}
-		return out
-	}
-	files := map[string][]byte{}
-	for file := range strings.FieldsSeq(string(git("ls-tree", "-r", "--full-tree", "--name-only", commit, dir))) {
-		files[path.Base(file)] = git("show", commit+":"+file)
-	}
-	if len(files) == 0 {
-		t.Fatalf("%s has no files in %s", commit, dir)
-	}
-	return files
+	t.Logf("%d scripts of release %s", len(scripts), upgrade.Last)
+	runScripts(t, dir, false)
 }
 
 var (

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"net"
@@ -9,6 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -162,14 +164,23 @@ func TestCompleteIsQuickAndSilent(t *testing.T) {
 	defer deaf.Close()
 	saveCredential(t, w, "acme")
 	w.vars["FLEET_SOCKET"], w.vars["FLEET_ADDRESS"] = socket, deaf.Addr().String()
+	defer func(was time.Duration) { completeWithin = was }(completeWithin)
+	completeWithin = defaultCompleteWithin
+	var dials atomic.Int32
+	w.dial = func(ctx context.Context, network, address string) (net.Conn, error) {
+		dials.Add(1)
+		if deadline, ok := ctx.Deadline(); !ok || time.Until(deadline) > defaultCompleteWithin {
+			t.Errorf("completion would wait until %s", deadline)
+		}
+		return new(net.Dialer).DialContext(ctx, network, address)
+	}
 	for _, line := range []string{"fleet node show ", "fleet command show ", "fleet run --label "} {
-		began := time.Now()
 		if code := w.run(t, completeCommand, "--line", line); code != 0 || w.stderr.Len() > 0 || strings.Count(w.stdout.String(), "\n") != 1 {
 			t.Errorf("%q: exit %d, %q, %q", line, code, w.stdout.String(), w.stderr.String())
 		}
-		if d := time.Since(began); d > 10*completeWithin { // a busy machine may take its time, not five seconds
-			t.Errorf("%q took %s", line, d)
-		}
+	}
+	if dials.Load() == 0 {
+		t.Error("completion did not try the fleet")
 	}
 }
 

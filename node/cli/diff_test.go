@@ -9,6 +9,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"fleet/node/lib/testcheck"
 )
 
 func TestUnifiedDiff(t *testing.T) {
@@ -90,11 +92,12 @@ func TestDiffIsBounded(t *testing.T) {
 		fmt.Fprintf(&a, "%d\n", i)
 		fmt.Fprintf(&b, "-%d\n", i)
 	}
-	began := time.Now()
-	if got := len(unifiedDiff(a.String(), b.String())); got != 48_001 {
-		t.Errorf("%d lines", got)
-	}
-	if took := time.Since(began); took > 20*time.Second {
+	took := testcheck.CPUTime(func() {
+		if got := len(unifiedDiff(a.String(), b.String())); got != 48_001 {
+			t.Errorf("%d lines", got)
+		}
+	})
+	if took > 20*time.Second {
 		t.Errorf("it took %s", took)
 	}
 }

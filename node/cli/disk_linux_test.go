@@ -18,9 +18,6 @@ import (
 // A host whose disk is full says so, refuses commands by name, and takes them
 // again without a restart when there is room.
 func TestFullDisk(t *testing.T) {
-	if testing.Short() {
-		t.Skip("starts a host")
-	}
 	dir := shortDir(t)
 	small := filepath.Join(dir, "m")
 	if err := os.Mkdir(small, 0o755); err != nil {

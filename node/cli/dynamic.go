@@ -47,10 +47,10 @@ const (
 	dynamicRuns        = "runs" // of runbooks, and unfinished
 )
 
-const (
-	// completeWithin bounds an answer: a person waits for it at each key.
-	completeWithin = 300 * time.Millisecond
+// completeWithin bounds an answer: a person waits for it at each key. Tests raise it.
+var completeWithin = 300 * time.Millisecond
 
+const (
 	// completePages is the extra time for a fleet that answered, but has more than one page of hosts.
 	completePages = 2 * time.Second
 

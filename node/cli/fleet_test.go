@@ -21,9 +21,6 @@ import (
 // would make one.
 func startFleet(t *testing.T, nodes, voters int, edit ...func(*devfleet.Options)) (*world, *devfleet.Fleet) {
 	t.Helper()
-	if testing.Short() {
-		t.Skip("starts a whole fleet")
-	}
 	t.Parallel() // most of a fleet's time is waiting
 	opts := devfleet.Options{
 		Dir: filepath.Join(shortDir(t), "f"), Nodes: nodes, Quorum: voters, Version: "1.2.3", Logger: slog.New(slog.DiscardHandler),
@@ -323,9 +320,6 @@ func TestRunAsksBeforeMany(t *testing.T) {
 
 // The first hour, as a person types it: one host, a second, a third, a quorum.
 func TestFirstHour(t *testing.T) {
-	if testing.Short() {
-		t.Skip("starts a whole fleet")
-	}
 	t.Parallel()
 	dir := shortDir(t)
 	w := newWorld(t)
@@ -442,9 +436,6 @@ func TestFirstHour(t *testing.T) {
 }
 
 func TestDev(t *testing.T) {
-	if testing.Short() {
-		t.Skip("starts a whole fleet")
-	}
 	t.Parallel()
 	dir := filepath.Join(shortDir(t), "dev")
 	w := newWorld(t)

@@ -264,7 +264,7 @@ func (e *env) runAgent(ctx context.Context, cfg *config.Config, notify *service.
 		return errors.Join(err, stop())
 	}
 	status := n.LocalStatus()
-	log.Info("agent started", "version", e.version, "fleet", status.FleetName, "node", n.ID(), "name", n.Name(), "role", status.Role,
+	log.Info("agent started", "version", e.version, "commit", e.commit, "fleet", status.FleetName, "node", n.ID(), "name", n.Name(), "role", status.Role,
 		"data", cfg.DataDir, "listen", cfg.Listen, "addr", n.Address(), "socket", cfg.Socket, "containment", cgroups, "next", nextStep(cfg))
 	started()
 	// Ready for the manager: it serves. That no voter has answered yet is no

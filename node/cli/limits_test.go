@@ -13,6 +13,7 @@ import (
 
 	"github.com/goccy/go-yaml"
 
+	"fleet/node/lib/testcheck"
 	"fleet/node/operator/compliance"
 	"fleet/node/operator/definitions"
 	"fleet/scripts/memcap"
@@ -29,9 +30,7 @@ func fileWith(t *testing.T, name, text string) string {
 }
 
 func TestInputLimits(t *testing.T) {
-	if testing.Short() {
-		t.Skip("starts a whole fleet")
-	}
+	testcheck.Long(t)
 	memcap.Run(t, func(t *testing.T) {
 		w, _ := startFleet(t, 1, 1)
 		aliases := "a0: &a0 {k: v}\n"
@@ -75,9 +74,6 @@ func TestInputLimits(t *testing.T) {
 }
 
 func TestQueryLimits(t *testing.T) {
-	if testing.Short() {
-		t.Skip("starts a whole fleet")
-	}
 	memcap.Run(t, func(t *testing.T) {
 		w, _ := startFleet(t, 1, 1)
 		const rows = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 2000) "

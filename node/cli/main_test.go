@@ -1,9 +1,14 @@
 package cli
 
 import (
+	"flag"
+	"log"
 	"os"
+	"runtime"
+	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/rogpeppe/go-internal/testscript"
 
@@ -15,14 +20,23 @@ import (
 // noRoot is a directory that does not exist and that not even root can create.
 const noRoot = "/proc/none"
 
+var defaultCompleteWithin = completeWithin
+
 // TestMain runs the tests, or acts as the fleet binary for them. Neither sees the
 // configuration, data, socket or service of an agent that is installed on this machine.
 func TestMain(m *testing.M) {
 	for _, path := range []*string{&config.DefaultFile, &config.DefaultDataDir, &config.DefaultSocket} {
 		*path = noRoot + *path
 	}
+	completeWithin = time.Minute // a busy machine must not lose candidates
+	main := func(args []string) int {
+		return mainWith(args, "1.2.3", "", func() (service.Manager, error) { return nil, errNoManager })
+	}
 	fleet := func() {
-		os.Exit(mainWith(os.Args, "1.2.3", func() (service.Manager, error) { return nil, errNoManager }))
+		if len(os.Args) == 2 && os.Args[1] == workerCommand {
+			log.Fatal(serveCommands(main))
+		}
+		os.Exit(main(os.Args))
 	}
 	if len(os.Args) > 1 && os.Args[1] == session.ChildCommand { // its argument 0 is not always "fleet"
 		fleet()
@@ -44,5 +58,7 @@ func (c cleanEnvironment) Run() int {
 			}
 		}
 	}
+	// These tests mostly wait. An explicit -parallel is parsed later, and wins.
+	flag.Set("test.parallel", strconv.Itoa(runtime.GOMAXPROCS(0)+3))
 	return c.m.Run()
 }

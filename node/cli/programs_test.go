@@ -7,11 +7,14 @@ import (
 	"path/filepath"
 	"regexp"
 	"testing"
+
+	"fleet/node/lib/testcheck"
 )
 
 // TestGoPrograms builds and runs a program written for the last release's client, and
 // the example in the manual.
 func TestGoPrograms(t *testing.T) {
+	testcheck.Long(t)
 	w, _ := startFleet(t, 1, 1)
 	w.check(t, ExitDone, "", "", "node", "label", "node01", "role=web")
 	credential := w.vars["FLEET_CREDENTIAL"]

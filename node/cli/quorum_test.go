@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"fleet/node/identity"
+	"fleet/node/lib/testcheck"
 )
 
 // TestRootKeyIsPulledOut recovers a fleet while somebody pulls the stick with the
@@ -42,6 +43,7 @@ func TestRootKeyIsPulledOut(t *testing.T) {
 // TestEligibleHostIsGone adds a voter while one that an earlier call left eligible is
 // gone: the error names it and the command that helps.
 func TestEligibleHostIsGone(t *testing.T) {
+	testcheck.Long(t)
 	w, f := startFleet(t, 4, 1)
 	add := func(name string) int {
 		return w.run(t, "quorum", "add", name, "--yes", "--root-key", f.RootKeyFile())

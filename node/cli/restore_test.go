@@ -102,9 +102,7 @@ const (
 // TestRestore is the fire: every voter burns. What is left is a backup, the root
 // key, and ordinary hosts; or the backup with keys, and an empty machine.
 func TestRestore(t *testing.T) {
-	if testing.Short() {
-		t.Skip("starts a whole fleet")
-	}
+	testcheck.Long(t)
 	t.Parallel()
 	w, h := newWorld(t), newHosts(t)
 	w.now = time.Now
@@ -276,9 +274,6 @@ func nowhere(t *testing.T, dir, secret string) {
 
 // TestRestoreWithKeys is an empty machine that becomes the lost voter again.
 func TestRestoreWithKeys(t *testing.T) {
-	if testing.Short() {
-		t.Skip("starts a whole fleet")
-	}
 	w, h := newWorld(t), newHosts(t)
 	w.now = time.Now
 	w.vars["HOME"] = w.home

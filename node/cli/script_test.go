@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -48,13 +47,17 @@ import (
 
 const scriptDir = "testdata/script"
 
-func TestScripts(t *testing.T) { runScripts(t, scriptDir) }
+func TestScripts(t *testing.T) {
+	if testing.Short() && !*update {
+		runScripts(t, workerScripts(t), true)
+	} else {
+		runScripts(t, scriptDir, false)
+	}
+}
 
 // runScripts runs the scripts in dir against a new fleet.
-func runScripts(t *testing.T, dir string) {
-	if testing.Short() {
-		t.Skip("starts a whole fleet")
-	}
+func runScripts(t *testing.T, dir string, useWorkers bool) {
+	t.Parallel()
 	env, err := startScriptFleet(t, 3)
 	if err != nil {
 		t.Fatal(err)
@@ -74,12 +77,21 @@ func runScripts(t *testing.T, dir string) {
 				administrators.Lock()
 				e.Defer(administrators.Unlock)
 			}
+			if useWorkers {
+				w := new(worker)
+				e.Values[workerKey{}] = w
+				e.Defer(w.stop)
+			}
 			env := env
-			if name := filepath.Base(e.WorkDir); strings.HasPrefix(name, "script-sso-") || name == "script-login-sso" {
-				var err error
-				if env, err = signOnEnv(); err != nil {
-					return err
-				}
+			var err error
+			switch name := filepath.Base(e.WorkDir); {
+			case strings.HasPrefix(name, "script-sso-") || name == "script-login-sso":
+				env, err = signOnEnv()
+			case name == "script-command-grep": // it searches the fleet's last commands
+				env, err = startScriptFleet(t, 3)
+			}
+			if err != nil {
+				return err
 			}
 			vars, err := exports(env)
 			if err != nil {
@@ -92,6 +104,7 @@ func runScripts(t *testing.T, dir string) {
 			_, port, _ := strings.Cut(testcheck.FreeAddress(t), ":")
 			e.Setenv("HOME", home)
 			e.Setenv("DEV", filepath.Dir(env))
+			e.Setenv("GOGC", os.Getenv("GOGC"))
 			e.Setenv("PORT", port)
 			e.Setenv("DOCS", docs)
 			e.Setenv("FLEET_PARAMETERS", "none") // the default port belongs to an installed agent
@@ -152,16 +165,9 @@ func scriptExits(ts *testscript.TestScript, neg bool, args []string) {
 	}
 	want, err := strconv.Atoi(args[0])
 	ts.Check(err)
-	got := 0
-	var exit *exec.ExitError
-	switch err := ts.Exec(args[1], args[2:]...); {
-	case errors.As(err, &exit):
-		got = exit.ExitCode()
-	default:
-		ts.Check(err)
-	}
-	if got != want {
-		ts.Fatalf("exit code %d, want %d\n[stdout]\n%s[stderr]\n%s", got, want, ts.ReadFile("stdout"), ts.ReadFile("stderr"))
+	r, publish := runProgram(ts, args[1:])
+	if publish(); r.Code != want {
+		ts.Fatalf("exit code %d, want %d", r.Code, want)
 	}
 }
 
@@ -175,16 +181,17 @@ func scriptUntil(ts *testscript.TestScript, neg bool, args []string) {
 	want, err := regexp.Compile("(?m)" + args[0])
 	ts.Check(err)
 	deadline := time.Now().Add(scriptDeadline)
-	for {
-		err := ts.Exec(args[1], args[2:]...)
-		if want.MatchString(ts.ReadFile("stdout")) {
+	for pause := 50 * time.Millisecond; ; pause = min(2*pause, 400*time.Millisecond) {
+		r, publish := runProgram(ts, args[1:])
+		if want.MatchString(r.Stdout) {
+			publish()
 			return
 		}
 		if time.Now().After(deadline) {
-			ts.Fatalf("no %q within %s; the last time: %v\n[stdout]\n%s[stderr]\n%s",
-				args[0], scriptDeadline, err, ts.ReadFile("stdout"), ts.ReadFile("stderr"))
+			ts.Fatalf("no %q within %s; the last exit code was %d\n[stdout]\n%s[stderr]\n%s",
+				args[0], scriptDeadline, r.Code, r.Stdout, r.Stderr)
 		}
-		time.Sleep(50 * time.Millisecond)
+		time.Sleep(pause)
 	}
 }
 

@@ -127,9 +127,6 @@ func withService(t *testing.T, f *fakeService) (*world, string) {
 }
 
 func TestInitStartsTheService(t *testing.T) {
-	if testing.Short() {
-		t.Skip("starts a host")
-	}
 	f := &fakeService{}
 	w, dir := withService(t, f)
 	f.runsAgent(t)
@@ -228,9 +225,6 @@ func TestEnrolmentIsFinished(t *testing.T) {
 
 // Names may repeat, but who joins under one that is taken is told.
 func TestJoinUnderATakenName(t *testing.T) {
-	if testing.Short() {
-		t.Skip("starts two hosts")
-	}
 	host := func() (*world, string) {
 		f := &fakeService{}
 		w, dir := withService(t, f)

@@ -19,6 +19,8 @@ type versionResult struct {
 	// DataDirs are the formats of the data directory that this program reads: a
 	// host asks a new program for them before it gets its place.
 	DataDirs []string `json:"DataDirs"`
+
+	Commit string `json:"Commit,omitempty"`
 }
 
 func (e *env) versionCommand() *cli.Command {
@@ -30,10 +32,16 @@ func (e *env) versionCommand() *cli.Command {
 Exit codes: 0 success, 64 usage error`,
 		Flags: outputFlag(),
 	}, 0, 0, func(c *cli.Context) error {
-		v := versionResult{Version: e.version, Go: runtime.Version(), Platform: upgrade.ThisPlatform(), DataDirs: []string{enrol.Format}}
+		v := versionResult{Version: e.version, Go: runtime.Version(), Platform: upgrade.ThisPlatform(), DataDirs: []string{enrol.Format}, Commit: e.commit}
 		return e.print(c, result{
 			value: v, names: []string{v.Version},
-			table: func(w io.Writer) { fmt.Fprintf(w, "fleet %s (%s, %s)\n", v.Version, v.Go, v.Platform) },
+			table: func(w io.Writer) {
+				fmt.Fprintf(w, "fleet %s (%s, %s)", v.Version, v.Go, v.Platform)
+				if v.Commit != "" {
+					fmt.Fprint(w, " commit ", v.Commit)
+				}
+				fmt.Fprintln(w)
+			},
 		})
 	})
 }

@@ -4,14 +4,13 @@ package lab_test
 
 import (
 	"os"
-	"os/exec"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"fleet/scripts/lab"
+	"fleet/scripts/upgrade"
 )
 
 // installServices enrolls every host with its agent as a systemd service.
@@ -31,19 +30,10 @@ func waitUntil(l *lab.Lab, h *lab.Host, condition string) {
 	l.Wait(condition, time.Minute, func() bool { return h.Sh(condition).Code == 0 })
 }
 
-// releasedBinary builds the last release and returns its content.
+// releasedBinary builds release 0.2.0 and returns its content.
 func releasedBinary(t *testing.T) string {
 	t.Helper()
-	const commit = `$(grep -v '^#' ../upgrade/previous)`
-	if exec.Command("sh", "-c", "git cat-file -e "+commit).Run() != nil {
-		t.Skip("the released commit is missing: git fetch --unshallow")
-	}
-	dir := t.TempDir()
-	script := `git -C ../.. archive ` + commit + ` | tar -x -C "$0" && cd "$0" && CGO_ENABLED=0 go build -trimpath -buildvcs=false -ldflags '-s -w' -o fleet .`
-	if out, err := exec.Command("sh", "-c", script, dir).CombinedOutput(); err != nil {
-		t.Fatalf("%v\n%s", err, out)
-	}
-	b, err := os.ReadFile(filepath.Join(dir, "fleet"))
+	b, err := os.ReadFile(upgrade.Binary(t, "0.2.0"))
 	check(t, err)
 	return string(b)
 }

@@ -4,11 +4,11 @@ package lab_test
 
 import (
 	"os"
-	"path/filepath"
 	"testing"
 	"time"
 
 	"fleet/scripts/lab"
+	"fleet/scripts/upgrade"
 )
 
 // TestLargeUpgrade takes a fleet from the previous release, which rejects a binary of
@@ -16,8 +16,7 @@ import (
 func TestLargeUpgrade(t *testing.T) {
 	t.Parallel()
 	lab.Require(t)
-	old := filepath.Join(t.TempDir(), "fleet")
-	previous(t, "../..", old)
+	old := upgrade.Binary(t, "0.2.0")
 	l := lab.New(t, lab.Options{Hosts: 4, Systemd: true, Disk: 1 << 30, Binary: old})
 	first := l.Hosts()[0]
 	first.Fleet("init", "--name", "acme", "--root-key", lab.RootKey).OK()

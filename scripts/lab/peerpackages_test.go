@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"fleet/scripts/lab"
+	"fleet/scripts/upgrade"
 )
 
 //go:embed testdata/signedrepo.sh
@@ -127,8 +128,7 @@ func TestTwentyHostsViaPeer(t *testing.T) {
 
 // A released agent must not ignore --like and install the baseline's newer version.
 func TestLikeOnReleasedHost(t *testing.T) {
-	binary := filepath.Join(t.TempDir(), "fleet")
-	previous(t, "../..", binary)
+	binary := upgrade.Binary(t, "0.2.0")
 	content, err := os.ReadFile(binary)
 	check(t, err)
 	p := newPeerPackages(t, 2)

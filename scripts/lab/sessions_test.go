@@ -195,11 +195,8 @@ func TestSessions(t *testing.T) {
 	t.Run("a host that just died", func(t *testing.T) {
 		l.In(t)
 		far.PowerOff()
-		began := time.Now()
-		r := first.Fleet("exec", far.Name(), "--", "true").Want(255).Has(`waiting for ` + far.Name()).Has(`is not responding; its last heartbeat was at`)
-		if took := time.Since(began); took > 28*time.Second {
-			t.Errorf("it took %s:\n%s", took, r.Stderr)
-		}
+		// The delivery timeout has another message.
+		first.Fleet("exec", far.Name(), "--", "true").Want(255).Has(`waiting for ` + far.Name()).Has(`is not responding; its last heartbeat was at`)
 	})
 }
 

@@ -4,12 +4,12 @@ package lab_test
 
 import (
 	"os"
-	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
 
 	"fleet/scripts/lab"
+	"fleet/scripts/upgrade"
 )
 
 // stateLab is a fleet with the voters host1 to host3 and the web hosts host4 to host6.
@@ -129,11 +129,9 @@ func (s stateLab) cutOff() {
 	s.await(`30-service +\d in sync, \d corrected, 0 failed, 0 unknown`, "state", "ls")
 }
 
-// oldAgent rolls a host back to the previous release, which still runs commands.
+// oldAgent rolls a host back to release 0.2.0, which still runs commands.
 func (s stateLab) oldAgent() {
-	old := filepath.Join(s.t.TempDir(), "fleet")
-	previous(s.t.(*testing.T), "../..", old)
-	binary, err := os.ReadFile(old)
+	binary, err := os.ReadFile(upgrade.Binary(s.t, "0.2.0"))
 	check(s.t.(*testing.T), err)
 	s.hosts[3].WriteFile("/usr/bin/fleet.old", string(binary))
 	s.hosts[3].Sh("chmod 755 /usr/bin/fleet.old && mv /usr/bin/fleet.old /usr/bin/fleet && systemctl restart fleet").OK()

@@ -53,7 +53,7 @@ func main() {
 			}
 		}
 	}
-	os.Exit(cli.Main(os.Args, version))
+	os.Exit(cli.Main(os.Args, version, ""))
 }
 `
 

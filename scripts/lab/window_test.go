@@ -7,7 +7,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -16,6 +15,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/scripts/lab"
+	"fleet/scripts/upgrade"
 )
 
 const (
@@ -24,19 +24,18 @@ const (
 )
 
 // TestWindows patches with real apt while no client runs. Hosts 1 to 3 are voters, host5
-// runs the previous release, and host9 is outside the patch group.
+// runs release 0.2.0, and host9 is outside the patch group.
 func TestWindows(t *testing.T) {
 	t.Parallel()
 	lab.Require(t)
-	old := filepath.Join(t.TempDir(), "fleet")
-	previous(t, "../..", old)
+	old := upgrade.Binary(t, "0.2.0")
 	binary, err := os.ReadFile(old)
 	check(t, err)
 
 	p := newPatches(t, 9, 3, "lab-daemon", "lab-library", "lab-plain")
 	p.hosts[4].WriteFile("/usr/bin/fleet.old", string(binary))
 	p.hosts[4].Sh("chmod 755 /usr/bin/fleet.old && mv /usr/bin/fleet.old /usr/bin/fleet && systemctl restart fleet").OK()
-	p.lab.Wait("host5 to run the previous release", windowLimit, func() bool { return versions(p.desk)["host5"] == "previous" })
+	p.lab.Wait("host5 to run release 0.2.0", windowLimit, func() bool { return versions(p.desk)["host5"] == "143d6b2d" })
 
 	p.sundayNight()
 	p.failingCanary()
@@ -171,7 +170,7 @@ func (p *patches) slowScripts() {
 	}
 
 	var all sync.WaitGroup
-	for _, h := range []*lab.Host{p.hosts[4], p.hosts[6]} { // the previous release and this one
+	for _, h := range []*lab.Host{p.hosts[4], p.hosts[6]} { // release 0.2.0 and this one
 		all.Go(func() { // the cutoff, the window's end, stop and rm, and then a planned reboot
 			name, boot := "on-"+h.Name(), h.ReadFile(bootID)
 			window(name, h.Name(), "if-needed")
@@ -220,7 +219,7 @@ func (p *patches) slowScripts() {
 	all.Wait()
 }
 
-// deadMirror scans hosts that cannot refresh their package lists. The previous release
+// deadMirror scans hosts that cannot refresh their package lists. Release 0.2.0
 // reports success anyway, so the leader must read its output.
 func (p *patches) deadMirror() {
 	p.desk.Run("systemctl", "stop", "lab-mirror").OK()

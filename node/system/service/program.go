@@ -52,7 +52,7 @@ func (p program) mustCopy(ctx context.Context, spec Spec) (bool, error) {
 	}
 	other := p.installedVersion(ctx)
 	newer, known := NewerVersion(other, spec.Version)
-	if !known { // builds without a release number: by their age
+	if !known || other == spec.Version { // the numbers do not order the builds, so compare their ages
 		newer = there.ModTime().After(mine.ModTime())
 	}
 	if newer {
@@ -96,9 +96,13 @@ func NewerVersion(a, b string) (newer, known bool) {
 // after it, and which is the last.
 var described = lazyregexp.New(`-([0-9]{1,9})-g[0-9a-f]+$`)
 
+// earlyReleases report their commit instead of their number.
+var earlyReleases = map[string]string{"98d06d4": "0.1.0", "143d6b2": "0.2.0", "4abf8fc": "0.3.0"}
+
 // release reads a release number; its fourth part is 0 for what comes before the
 // release itself, the last one counts the commits after it.
 func release(v string) (r [5]int, ok bool) {
+	v = cmp.Or(earlyReleases[v[:min(7, len(v))]], v)
 	v, _, _ = strings.Cut(strings.TrimPrefix(v, "v"), "+")
 	v = strings.TrimSuffix(v, "-dirty")
 	if after := described.FindStringSubmatch(v); after != nil {

@@ -363,6 +363,7 @@ func TestNewerVersion(t *testing.T) {
 	for _, tt := range []struct {
 		older, newer string
 	}{
+		{newer: "0.4.0", older: "4abf8fca"}, {newer: "4abf8fc", older: "143d6b2d"}, {newer: "0.2.0", older: "98d06d4"},
 		{"1.2.0", "1.2.1"}, {"1.2.0-rc.1", "1.2.0"}, {"v1.2.0", "v1.2.0-5-g1a2b3c4"}, {"1.2.0-5-g1a2b3c4", "1.2.0-12-gffff000-dirty"},
 		{"1.2.0-12-gffff000", "1.2.1-rc.1"}, {"1.2.1-rc.1", "1.2.1-rc.1-3-gabc1234"}, {"1.2.1-rc.1-3-gabc1234", "1.2.1"},
 	} {
@@ -373,7 +374,7 @@ func TestNewerVersion(t *testing.T) {
 			t.Errorf("%s is newer than %s", tt.older, tt.newer)
 		}
 	}
-	if _, known := NewerVersion("1.2.0", "98d06d4"); known {
+	if _, known := NewerVersion("1.2.0", "5a4ddf7"); known {
 		t.Error("a build without a release number is compared")
 	}
 }

@@ -1,4 +1,4 @@
-// This program is written against the Go client of release 143d6b2. Never change it.
+// This program is written against the Go client of release 0.2.0. Never change it.
 // It stores a secret, reads it back, and runs a command on all hosts.
 package main
 

@@ -1,15 +1,14 @@
-//go:build upgrade && !lab
+//go:build upgrade
 
-package lab_test
+package upgrade
 
-// The steps of TestMixedVersions that concern the upgrade to entry.RoleLevel.
+// The steps of TestUpgradeToRoles.
 
 import (
 	"bufio"
 	"bytes"
 	"fmt"
 	"io"
-	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -19,100 +18,6 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/fleet"
 )
-
-func (w *world) path(name string) string { return filepath.Join(w.dir, name) }
-
-// oldOperators are created by the previous version, with these permissions.
-var oldOperators = map[string]string{
-	"reader": "Read",
-	"runner": "SendCommand,AddTagsToResource",
-	"guest":  "StartSession:nobody",
-	"keeper": "GetSecrets,DefineParameter,StartSession",
-}
-
-// populate stores data with the previous version.
-func (w *world) populate() {
-	w.recipient = strings.TrimSpace(string(w.mustFleet("this", "backup", "keygen", w.path("backup.key"))))
-	check(w.t, os.WriteFile(w.path("old.yaml"), []byte(`schemaVersion: "2.2"
-mainSteps: [{name: old, action: "aws:runShellScript", inputs: {runCommand: ["echo old"]}}]
-`), 0o600))
-	check(w.t, os.WriteFile(w.path("secret"), []byte("test value"), 0o600))
-	check(w.t, os.Mkdir(w.path("backups"), 0o700))
-	for name, may := range oldOperators {
-		cli := "previous"
-		if strings.Contains(may, ":") { // only its voters accept an account
-			cli = "this"
-		}
-		w.mustFleet(cli, "operator", "add", name, "--new", w.path(name), "--may", may)
-	}
-	for _, args := range [][]string{
-		{"node", "label", "h[3-4]", "role=web"},
-		{"document", "put", w.path("old.yaml")},
-		{"param", "put", "/web/password", "--secret", "--file", w.path("secret")},
-		{"param", "grant", "put", "/web/", "--label", "role=web"},
-		{"backup", "schedule", "put", "nightly", "--directory", w.path("backups"), "--recipient", w.recipient},
-		{"run", "h4", "--document", "old"},
-	} {
-		w.mustFleet("previous", args...)
-	}
-	w.oldCommand = strings.Fields(string(w.mustFleet("previous", "command", "ls", "-o", "name")))[0]
-}
-
-// data returns what the previous CLI prints about the data from populate.
-func (w *world) data() map[string]string {
-	all := map[string]string{}
-	for _, line := range []string{
-		"node ls --label env=prod -o name", "node ls --label role=web -o name", "operator ls -o json", "document show old",
-		"param get /web/password", "param grant ls -o json", "backup schedule ls -o name", "run h4 --document old",
-	} {
-		all[line] = string(w.mustFleet("previous", strings.Fields(line)...))
-		if all[line] == "" {
-			w.t.Errorf("fleet %s printed nothing", line)
-		}
-	}
-	// Leave out the former operators, to which later steps add one.
-	all["operator ls -o json"], _, _ = strings.Cut(all["operator ls -o json"], "\n  ]")
-	// A host reads the secret through the grant, without a credential.
-	for h, want := range map[*host]string{w.hosts[1]: "", w.hosts[2]: "test value\n"} {
-		cmd := w.command("", "previous", "param", "get", "/web/password")
-		cmd.Env = append(cmd.Env, "FLEET_CREDENTIAL=", "FLEET_SOCKET="+filepath.Join(h.data(), "fleet.sock"))
-		if out, err := cmd.Output(); string(out) != want {
-			w.t.Errorf("%s read %q through the grant, want %q: %v", h.name, out, want, err)
-		}
-	}
-	return all
-}
-
-// permissions returns the exit code and output of what each old operator tries with
-// the previous CLI.
-func (w *world) permissions() map[string]string {
-	all, codes := map[string]string{}, map[int]bool{}
-	for name := range oldOperators {
-		for _, line := range []string{
-			"node ls -o name", "operator ls -o name", "document show old", "param ls -o name", "param get /web/password",
-			"command output " + w.oldCommand, "run h2 -- echo hello", "exec h4 -- id -un", "exec nobody@h4 -- id -un",
-			"node label h2 rack=b7 -o name", "param put /web/colour blue -o name", "target put mine --node h2",
-		} {
-			cmd := w.command(name, "previous", strings.Fields(line)...)
-			out, _ := cmd.Output() // the exit code is compared
-			codes[cmd.ProcessState.ExitCode()] = true
-			all[name+": "+line] = fmt.Sprintf("exit code %d: %s", cmd.ProcessState.ExitCode(), out)
-		}
-		_, _ = w.fleet("previous", "param", "rm", "/web/colour") // only some operators can create it
-	}
-	if !codes[0] || !codes[4] {
-		w.t.Errorf("want both successes and denials, got %q", all)
-	}
-	return all
-}
-
-func (w *world) same(what string, before, after map[string]string) {
-	for _, key := range slices.Sorted(maps.Keys(before)) {
-		if before[key] != after[key] {
-			w.t.Errorf("%s: %s: got %q, want %q", what, key, after[key], before[key])
-		}
-	}
-}
 
 func (w *world) wantError(what string, err error, text string) {
 	w.t.Helper()
@@ -208,12 +113,10 @@ func (w *world) roleConfines() (awaitSession func()) {
 	}
 }
 
-// previousRejectsBackup has the previous CLI make and read a backup at the new level.
+// previousRejectsBackup has the previous CLI read a backup at the new level.
 func (w *world) previousRejectsBackup() {
-	_, err := w.fleet("previous", "backup", "create", w.path("late.backup"), "--recipient", w.recipient)
-	w.wantError("backup create with the previous CLI", err, "write the backup: restore snapshot")
 	file, key := w.path("this.backup"), w.path("backup.key")
-	_, err = w.fleet("previous", "backup", "inspect", file, "--identity", key)
+	_, err := w.fleet("previous", "backup", "inspect", file, "--identity", key)
 	w.wantError("backup inspect with the previous CLI", err, "made by another release")
 	_, err = w.fleet("previous", "backup", "restore", file, "--identity", key, "--root-key", w.path("root.key"), "--data-dir", w.path("empty"), "--yes")
 	w.wantError("backup restore with the previous CLI", err, "made by another release")

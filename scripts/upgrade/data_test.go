@@ -1,0 +1,162 @@
+//go:build upgrade
+
+package upgrade
+
+// Data that must survive an upgrade or a restore.
+
+import (
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"fleet/node/lib/testcheck"
+)
+
+// oldOperators are created by the previous version, with these permissions.
+var oldOperators = map[string]string{
+	"reader": "Read",
+	"runner": "SendCommand,AddTagsToResource",
+	"guest":  "StartSession:nobody",
+	"keeper": "GetSecrets,DefineParameter,StartSession",
+}
+
+// populate stores data with the previous version.
+func (w *world) populate() {
+	w.recipient = strings.TrimSpace(string(w.mustFleet("this", "backup", "keygen", w.path("backup.key"))))
+	check(w.t, os.WriteFile(w.path("old.yaml"), []byte(`schemaVersion: "2.2"
+mainSteps: [{name: old, action: "aws:runShellScript", inputs: {runCommand: ["echo old"]}}]
+`), 0o600))
+	check(w.t, os.WriteFile(w.path("secret"), []byte("test value"), 0o600))
+	check(w.t, os.Mkdir(w.path("backups"), 0o700))
+	for name, may := range oldOperators {
+		cli := "previous"
+		if strings.Contains(may, ":") { // only its voters accept an account
+			cli = "this"
+		}
+		w.mustFleet(cli, "operator", "add", name, "--new", w.path(name), "--may", may)
+	}
+	for _, args := range [][]string{
+		{"node", "label", "h[3-4]", "role=web"},
+		{"document", "put", w.path("old.yaml")},
+		{"param", "put", "/web/password", "--secret", "--file", w.path("secret")},
+		{"param", "grant", "put", "/web/", "--label", "role=web"},
+		{"backup", "schedule", "put", "nightly", "--directory", w.path("backups"), "--recipient", w.recipient},
+		{"run", "h4", "--document", "old"},
+	} {
+		w.mustFleet("previous", args...)
+	}
+	w.oldCommand = strings.Fields(string(w.mustFleet("previous", "command", "ls", "-o", "name")))[0]
+}
+
+// data returns what the previous CLI prints about the data from populate.
+func (w *world) data() map[string]string {
+	all := w.outputs("previous",
+		"node ls --label env=prod -o name", "node ls --label role=web -o name", "operator ls -o json", "document show old",
+		"param get /web/password", "param grant ls -o json", "backup schedule ls -o name", "run h4 --document old",
+	)
+	// Leave out the former operators, to which later steps add one.
+	all["operator ls -o json"], _, _ = strings.Cut(all["operator ls -o json"], "\n  ]")
+	// A host reads the secret through the grant, without a credential.
+	for h, want := range map[*host]string{w.hosts[1]: "", w.hosts[2]: "test value\n"} {
+		cmd := w.command("", "previous", "param", "get", "/web/password")
+		cmd.Env = append(cmd.Env, "FLEET_CREDENTIAL=", "FLEET_SOCKET="+filepath.Join(h.data(), "fleet.sock"))
+		if out, err := cmd.Output(); string(out) != want {
+			w.t.Errorf("%s read %q through the grant, want %q: %v", h.name, out, want, err)
+		}
+	}
+	return all
+}
+
+// permissions returns the exit code and output of what each old operator tries with
+// the previous CLI.
+func (w *world) permissions() map[string]string {
+	all, codes := map[string]string{}, map[int]bool{}
+	for name := range oldOperators {
+		for _, line := range []string{
+			"node ls -o name", "operator ls -o name", "document show old", "param ls -o name", "param get /web/password",
+			"command output " + w.oldCommand, "run h2 -- echo hello", "exec h4 -- id -un", "exec nobody@h4 -- id -un",
+			"node label h2 rack=b7 -o name", "param put /web/colour blue -o name", "target put mine --node h2",
+		} {
+			cmd := w.command(name, "previous", strings.Fields(line)...)
+			out, _ := cmd.Output() // the exit code is compared
+			codes[cmd.ProcessState.ExitCode()] = true
+			all[name+": "+line] = fmt.Sprintf("exit code %d: %s", cmd.ProcessState.ExitCode(), out)
+		}
+		_, _ = w.fleet("previous", "param", "rm", "/web/colour") // only some operators can create it
+	}
+	if !codes[0] || !codes[4] {
+		w.t.Errorf("want both successes and denials, got %q", all)
+	}
+	return all
+}
+
+func (w *world) same(what string, before, after map[string]string) {
+	for _, key := range slices.Sorted(maps.Keys(before)) {
+		if before[key] != after[key] {
+			w.t.Errorf("%s: %s: got %q, want %q", what, key, after[key], before[key])
+		}
+	}
+}
+
+// populateLevel5 adds what release 0.3.0 introduced, and runs it.
+func (w *world) populateLevel5() {
+	check(w.t, os.WriteFile(w.path("nap.yaml"), []byte(`schemaVersion: "0.3"
+mainSteps: [{name: nap, action: "aws:sleep", inputs: {Duration: PT1S}}]
+`), 0o600))
+	for _, line := range []string{
+		"role put deploy --may SendCommand --label role=web",
+		"operator add deployer --role deploy --new " + w.path("deployer"),
+		"operator add robot --role admin --service",
+		"lease create ci --role deploy --until 2h --new " + w.path("ci"),
+		"run h4 --credential " + w.path("ci") + " -- true",
+		"target put web --label role=web",
+		"window put nightly --schedule at(2091-03-01T02:00:00) --duration 1h --node h4 -- true",
+		"window run nightly",
+		"freeze put holidays --from 2090-12-20 --until 2091-01-05",
+		"state put kept --node h4 --schedule once -- echo kept",
+		"runbook put " + w.path("nap.yaml"),
+		"runbook run nap",
+		"notify put ops --on failure --webhook http://" + testcheck.FreeAddress(w.t),
+		"session recording put databases --label role=db --auditor " + w.recipient,
+		"exec h1 -- true",
+	} {
+		w.mustFleet("previous", strings.Fields(line)...)
+	}
+}
+
+// outputs runs command lines, and returns the stdout of each.
+func (w *world) outputs(cli string, lines ...string) map[string]string {
+	all := map[string]string{}
+	for _, line := range lines {
+		if all[line] = string(w.mustFleet(cli, strings.Fields(line)...)); all[line] == "" {
+			w.t.Errorf("fleet %s printed nothing", line)
+		}
+	}
+	return all
+}
+
+// definitions returns every file of "fleet export", and the replicated data that it leaves out.
+func (w *world) definitions(cli string) map[string]string {
+	all := w.outputs(cli, "node ls -o name", "operator ls -o json", "lease ls -o json", "param get /web/password", "backup schedule ls -o name",
+		"window history nightly -o json", "runbook history nap -o json")
+	dir := w.t.TempDir()
+	w.mustFleet(cli, "export", dir)
+	check(w.t, filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
+		if err != nil || d.IsDir() {
+			return err
+		}
+		b, err := os.ReadFile(path)
+		all[strings.TrimPrefix(path, dir)] = string(b)
+		return err
+	}))
+	return all
+}
+
+// history returns data that hosts store outside the log.
+func (w *world) history() map[string]string {
+	return w.outputs("previous", "state history kept h4 -o json", "session ls --operator tester -o name", "audit ls --action DefineRole -o json")
+}

@@ -1,0 +1,206 @@
+//go:build upgrade
+
+package upgrade
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"fleet/node/identity"
+	"fleet/node/lib/testcheck"
+)
+
+// Limits of waiting, for machines with other work.
+const (
+	patience = 3 * time.Minute
+	poll     = 100 * time.Millisecond
+)
+
+// buildChanged builds this tree with replacements in one of its files.
+func buildChanged(t *testing.T, version, file string, replacements map[string]string) string {
+	t.Helper()
+	source, err := filepath.Abs("../../" + file)
+	check(t, err)
+	b, err := os.ReadFile(source)
+	check(t, err)
+	for old, replacement := range replacements {
+		if !bytes.Contains(b, []byte(old)) {
+			t.Fatalf("%s does not contain %q", source, old)
+		}
+		b = bytes.Replace(b, []byte(old), []byte(replacement), 1)
+	}
+	changed, overlay := filepath.Join(t.TempDir(), "changed.go"), filepath.Join(t.TempDir(), "overlay.json")
+	check(t, os.WriteFile(changed, b, 0o600))
+	b, err = json.Marshal(map[string]map[string]string{"Replace": {source: changed}})
+	check(t, err)
+	check(t, os.WriteFile(overlay, b, 0o600))
+	return Build(t, "../..", version, "-overlay", overlay)
+}
+
+func check(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// world is a fleet of processes on loopback.
+type world struct {
+	t        *testing.T
+	dir      string
+	binaries map[string]string // by version
+	hosts    []*host
+	cred     identity.Credential
+
+	recipient  string // of backups
+	oldCommand string // sent before the upgrade
+}
+
+type host struct {
+	w       *world
+	name    string
+	addr    string
+	version string
+	cmd     *exec.Cmd
+	ended   chan struct{}
+	said    string // what it last answered when it was asked whether it is ready
+}
+
+// fleet runs the command line of a version.
+func (w *world) fleet(version string, args ...string) ([]byte, error) {
+	return w.fleetAs("credential", version, args...)
+}
+
+// command is the CLI of a version, with a credential file in the fleet's directory.
+func (w *world) command(credential, version string, args ...string) *exec.Cmd {
+	cmd := exec.CommandContext(w.t.Context(), w.binaries[version], args...)
+	cmd.Env = append(os.Environ(), "FLEET_CREDENTIAL="+filepath.Join(w.dir, credential), "HOME="+w.dir)
+	return cmd
+}
+
+func (w *world) fleetAs(credential, version string, args ...string) ([]byte, error) {
+	cmd := w.command(credential, version, args...)
+	var stderr bytes.Buffer
+	cmd.Stderr = &stderr
+	out, err := cmd.Output()
+	if err != nil {
+		err = fmt.Errorf("fleet %s: %w\n%s", strings.Join(args, " "), err, stderr.String())
+	}
+	return out, err
+}
+
+func (w *world) mustFleet(version string, args ...string) []byte {
+	w.t.Helper()
+	out, err := w.fleet(version, args...)
+	check(w.t, err)
+	return out
+}
+
+func (w *world) await(what string, f func() bool) {
+	w.t.Helper()
+	for deadline := time.Now().Add(patience); !f(); time.Sleep(poll) {
+		if time.Now().After(deadline) {
+			w.t.Fatalf("waited %s for %s\n%s", patience, what, w.logs())
+		}
+	}
+}
+
+func (h *host) data() string { return filepath.Join(h.w.dir, h.name) }
+func (h *host) log() string  { return filepath.Join(h.w.dir, h.name+".log") }
+
+// start runs the host with a version.
+func (h *host) start(version string) {
+	h.w.t.Helper()
+	log, err := os.OpenFile(h.log(), os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
+	check(h.w.t, err)
+	defer log.Close()
+	cmd := exec.Command(h.w.binaries[version], "agent", "--data-dir", h.data(), "--listen", h.addr, "--advertise", h.addr)
+	cmd.Stdout, cmd.Stderr = log, log
+	check(h.w.t, cmd.Start())
+	ended := make(chan struct{})
+	h.cmd, h.version, h.ended = cmd, version, ended
+	go func() {
+		_ = cmd.Wait() // how it ended is in its log
+		close(ended)
+	}()
+}
+
+// stop ends the host in order.
+func (h *host) stop() {
+	h.w.t.Helper()
+	_ = h.cmd.Process.Signal(syscall.SIGTERM)
+	select {
+	case <-h.ended:
+	case <-time.After(patience):
+		_ = h.cmd.Process.Kill()
+		<-h.ended
+		h.w.t.Fatalf("%s did not stop\n%s", h.name, h.w.logs())
+	}
+}
+
+func (h *host) ready() bool {
+	out, err := h.w.fleet(h.version, "status", "-o", "json", "--socket", filepath.Join(h.data(), "fleet.sock"))
+	h.said = fmt.Sprintf("%s\n%v", out, err)
+	return err == nil && bytes.Contains(out, []byte(`"QuorumReachable": true`))
+}
+
+// logs is the end of each log.
+func (w *world) logs() string {
+	var all strings.Builder
+	for _, h := range w.hosts {
+		b, _ := os.ReadFile(h.log())
+		fmt.Fprintf(&all, "--- %s (%s)\n%s\nits status: %s\n", h.name, h.version, b[max(0, len(b)-2000):], h.said)
+	}
+	return all.String()
+}
+
+// newWorld starts a fleet of the version "previous" with four hosts, of which three vote.
+func newWorld(t *testing.T, binaries map[string]string) *world {
+	t.Helper()
+	dir, err := os.MkdirTemp("", "fleetup") // short: the path of a socket has 107 bytes
+	check(t, err)
+	w := &world{t: t, dir: dir, binaries: binaries}
+	t.Cleanup(func() {
+		for _, h := range w.hosts {
+			if h.cmd != nil {
+				_ = h.cmd.Process.Kill()
+				<-h.ended
+			}
+		}
+		if t.Failed() {
+			t.Logf("kept: %s", dir)
+		} else {
+			_ = os.RemoveAll(dir)
+		}
+	})
+	for n := range 4 {
+		w.hosts = append(w.hosts, &host{w: w, name: "h" + strconv.Itoa(n+1), addr: testcheck.FreeAddress(t)})
+	}
+	first := w.hosts[0]
+	credential, key, token := filepath.Join(dir, "credential"), filepath.Join(dir, "root.key"), filepath.Join(dir, "token")
+	w.mustFleet("previous", "init", "--name", "mixed", "--enroll-only", "--data-dir", first.data(), "--node-name", first.name,
+		"--advertise", first.addr, "--root-key", key, "--credential", credential, "--operator", "tester")
+	first.start("previous")
+	w.await("h1 to lead", first.ready)
+	w.mustFleet("previous", "activation", "create", "--limit", "3", "--label", "env=prod", "--token-file", token)
+	for _, h := range w.hosts[1:] {
+		w.mustFleet("previous", "join", "--enroll-only", "--data-dir", h.data(), "--node-name", h.name, "--advertise", h.addr, "--token-file", token)
+		h.start("previous")
+		w.await(h.name+" to hear from the quorum", h.ready)
+	}
+	w.mustFleet("previous", "quorum", "add", "h2", "h3", "--root-key", key, "--yes")
+	w.cred, err = identity.LoadCredential(credential)
+	check(t, err)
+	return w
+}
+
+func (w *world) path(name string) string { return filepath.Join(w.dir, name) }
