@@ -3,9 +3,8 @@
 GO             ?= go
 BIN            := $(CURDIR)/bin
 TOOLS          := $(BIN)/tools
-VERSION        ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo unversioned)
-TEST_TIMEOUT   ?= 15m
-RACE_TIMEOUT   ?= 40m
+VERSION        ?= $(shell sed -n 's/^var version = "\(.*\)"$$/\1/p' main.go)
+COMMIT         ?= $(shell git describe --always --dirty --abbrev=8 --exclude '*' 2>/dev/null)
 FUZZTIME       ?= 60s
 LAB_RUN        ?= .
 BENCH          ?= .
@@ -20,13 +19,17 @@ GOLANGCI     ?= $(TOOLS)/golangci-lint-$(LINT_VERSION)
 # The tag leaves out a Markdown parser that nothing calls, and every start would set up.
 export CGO_ENABLED ?= 0
 RELEASE := -tags urfave_cli_no_docs -trimpath -buildvcs=false
-GOBUILD := $(GO) build $(RELEASE) -ldflags "-s -w -X main.version=$(VERSION)"
+GOBUILD := $(GO) build $(RELEASE) -ldflags "-s -w -X main.version=$(VERSION) -X main.commit=$(COMMIT)"
 
 .DEFAULT_GOAL := build
 
 .PHONY: help
 help: ## list the targets
-	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | awk -F ':.*## ' '{ printf "  %-12s %s\n", $$1, $$2 }'
+	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | awk -F ':.*## ' '{ printf "  %-22s %s\n", $$1, $$2 }'
+
+.PHONY: version
+version: ## print the version of this tree
+	@echo '$(VERSION)'
 
 .PHONY: build
 build: console ## build bin/fleet; with Node.js, it includes the web console
@@ -79,7 +82,7 @@ test-aws: build ## test the SSM API with boto3, the AWS CLI and OpenTofu, instal
 test-sso: $(WEB_MODULES) ## as root: test single sign-on against an OIDC provider, slapd and Samba, from the CLI and in Chromium
 	scripts/sso/run.sh
 
-# Release 143d6b2 cannot upgrade to a binary larger than 64 MiB. For Linux, the budget is 50 MiB.
+# Release 0.2.0 cannot upgrade to a binary larger than 64 MiB. For Linux, the budget is 50 MiB.
 MAX_BINARY := 67108864
 MAX_LINUX  := 52428800
 PLATFORMS  ?= linux/amd64 linux/arm64 windows/amd64 darwin/amd64 darwin/arm64
@@ -121,45 +124,35 @@ $(BIN)/fleet: $(shell find go.mod go.sum main.go gossip node raftfsm \( -name te
 demo: build ## start five nodes on loopback with sample data (DEMO_ONCE=1 runs the suggested commands and stops)
 	FLEET=$(BIN)/fleet scripts/demo.sh
 
-# Tests that take about ten seconds or more. "make test" skips them, "make test-long"
-# runs them, and a plain "go test" runs both kinds.
-LONG_TESTS := TreeOfWholeNodes KillTable KillTableRelay Histories QuorumChanges HostsMove FlappingHost \
-	Clocks ClocksThatWereAhead CertificatesOfClocksThatWereAhead ScheduledBackups PacedThroughLeaderChanges \
-	Restore EligibleHostIsGone CommandCancelOfAHostThatIsAway SealedCommands Torture RingOf100 \
-	AptDifferential RPMDifferential LeadersComeAndGo ReplayedTickets ForgedGossip PacedTreeInTrouble Flood Pack \
-	WindowsThroughANight EnsureRPM ViaApt ViaDnf ThirtyDaysWithoutVoters ThirtyDaysOffline UnchangedAssociationsWriteNoLogEntries \
-	StolenVoterCannotAssignState StolenVoterCannotRollBack StolenVoterCannotDelayUnnoticed
+# The three tiers are "make test", .ci/run and "make test-all" (docs/internals/testing.md).
+GOTEST = GO="$(GO)" scripts/gotest.sh
 
-# any and pattern turn a list of test names into regular expressions.
-any     = ($(subst $() ,|,$(strip $1)))
-pattern = ^Test$(call any,$1)$$
-
-# The directories that have a long test, so that test-long does not link the others.
-LONG_PACKAGES = $(sort $(dir $(shell grep -lE '^func Test$(call any,$(LONG_TESTS))\b' $$($(GO) list -f '$(TEST_FILES)' ./...) /dev/null)))
-TEST_FILES    = {{range .TestGoFiles}}{{$$.Dir}}/{{.}} {{end}}{{range .XTestGoFiles}}{{$$.Dir}}/{{.}} {{end}}
-
-# -p 3: many tests wait more than they compute.
-# -vet=off: "go vet" includes the checks of "go test", which would analyze all dependencies again.
 .PHONY: test
-test: ## vet, and run all but the long tests; about 10 minutes on 2 cores
-	$(GO) vet ./...
-	$(GO) test -vet=off -p 3 -timeout $(TEST_TIMEOUT) -skip '$(call pattern,$(LONG_TESTS))' ./...
+test: ## the quick tier: under 4 minutes on 2 cores once compiled, without root (TESTFLAGS=-v)
+	@$(GOTEST) quick $(TESTFLAGS)
+
+.PHONY: test-all
+test-all: ## everything that .ci/run leaves out, with one summary (root; several hours)
+	@scripts/suites.sh $(SUITES)
+
+SUITES ?= test-lab 'test-upgrade ORDERS=3' test-race test-faults test-faults-disks test-process test-scale \
+	test-planted test-windows cross 'packages CHECK=1 OUT=bin/dist' 'fuzz FUZZTIME=10s'
 
 .PHONY: test-long
-test-long: ## long simulations and differential tests
-	$(GO) test -vet=off -p 3 -timeout $(TEST_TIMEOUT) -run '$(call pattern,$(LONG_TESTS))' $(LONG_PACKAGES)
+test-long: ## the tests that "make test" skips or shortens
+	@$(GOTEST) long $(TESTFLAGS)
 
 .PHONY: test-released
 test-released: ## run the last release's CLI scripts against this tree
-	$(GO) test -vet=off -count=1 -timeout $(TEST_TIMEOUT) -run '^TestReleasedScripts$$' ./node/cli -released
+	@$(GOTEST) only -run '^TestReleasedScripts$$' $(TESTFLAGS) ./node/cli -released
 
-# -cpu 1: the timers of a synctest bubble share one state of the detector, which
-# crashes when two threads fire them at once (golang/go#78156). It finds races by
-# their missing order, on one thread too; programs that tests start use all cores.
-# GORACE: each of those would wait a second at its end.
 .PHONY: test-race
 test-race: ## test everything under the race detector (needs a C compiler)
-	CGO_ENABLED=1 GORACE=atexit_sleep_ms=10 $(GO) test -race -cpu 1 -parallel 2 -timeout $(RACE_TIMEOUT) ./...
+	@$(GOTEST) race -timeout 90m $(TESTFLAGS) ./...
+
+.PHONY: test-race-ci
+test-race-ci: ## test raftfsm and the command, peer and cluster packages under the race detector
+	@$(GOTEST) race -short $(TESTFLAGS) ./raftfsm/... ./node/command/... ./node/peer/... ./node/cluster/...
 
 # The fault tests that docs/internals/reliability.md reports. All of it takes less than
 # an hour on 2 cores; each part runs alone. ROUNDS=1 is the quick form for CI.
@@ -203,9 +196,8 @@ test-faults-disks: ## as root: real voters on disks that are full, slow, hung, b
 	FLEET_MINUTES=$(or $(MINUTES),10) $(FAULTS_TEST) -tags 'faults disks' -run 'Disk$$|^TestPowerCuts$$|^TestPausedVoter$$' ./scripts/faults
 
 .PHONY: test-upgrade
-test-upgrade: ## upgrade and downgrade real processes between this tree and the last release, in random order (ORDERS=2 SEED=1)
-	$(GO) vet -tags upgrade ./scripts/lab
-	$(GO) test -vet=off -count=1 -tags upgrade -timeout 30m -v -run '^TestMixedVersions$$' ./scripts/lab
+test-upgrade: ## run released binaries beside this tree: upgrades, downgrades and backups (ORDERS=1 SEED=1)
+	@$(GOTEST) only -tags upgrade $(TESTFLAGS) ./scripts/upgrade
 
 .PHONY: corpus
 corpus: ## at a release: keep samples of its wire formats and stored data under VERSION, for later releases to read
@@ -238,10 +230,13 @@ test-lab: ## all lab tests, on hosts in namespaces (root; LAB_RUN=TestFaults)
 LAB_CI_WAITING  := PatchTroubles Manual Windows
 LAB_CI_TESTS    := Readme ConsolePatching Teams Patch.* AgainstOpenSSH LoginPolicy DetachedWork KillWhileCutOff \
 	EmergencyAccess CommandScope RunExplainsItself SessionClient SessionOnFullDisk Sessions SessionsUpgrade \
-	Copy State Resources PackageAndServiceResources
+	Repositories Copy State Resources PackageAndServiceResources
 LAB_CI_PARALLEL ?= 4
 
-LAB_CI_RUN = LAB_HOSTS=8 LAB=1 $(GO) test -vet=off -count=1 -tags lab -timeout 30m ./scripts/lab
+# pattern turns a list of test names into a regular expression.
+pattern = ^Test($(subst $() ,|,$(strip $1)))$$
+
+LAB_CI_RUN = LAB_HOSTS=8 LAB=1 $(GO) test -vet=off -count=1 -tags lab -timeout 30m $(TESTFLAGS) ./scripts/lab
 
 .PHONY: test-lab-ci
 test-lab-ci: ## the lab's README, manual, console, role, patch, session and state tests (root)
@@ -290,12 +285,21 @@ bench-rivals: build ## compare fleet with ClusterShell, pdsh, ansible, serf and 
 	FLEET=$(BIN)/fleet scripts/bench/rivals.sh
 
 .PHONY: packages
-packages: ## deb, rpm, and archives for Windows and macOS into dist/, with SHA256SUMS (CHECK=1 builds twice and compares)
-	VERSION=$(VERSION) scripts/packages.sh
+packages: ## packages, archives, licenses and SBOMs in dist/; with REPOSITORY=DIR SIGNING_KEY=KEY, also apt and dnf repositories
+	@scripts/packages.sh
 
 .PHONY: lint
 lint: $(GOLANGCI) ## golangci-lint, pinned; installed into bin/tools when absent
 	$(GOLANGCI) run $(LINT_FLAGS) ./...
+	cd scripts/packages && $(GOLANGCI) run $(LINT_FLAGS) ./...
+	cd scripts/faults/disk && $(GOLANGCI) run $(LINT_FLAGS) ./...
+
+.PHONY: lint-sources
+lint-sources: ## check formatting, go.mod and the Python code
+	@! git ls-files -z '*.go' | xargs -0 gofmt -l | sed 's/$$/: not formatted/' | grep .
+	$(GO) mod tidy -diff
+	pyflakes3 node/system/login/pam.py scripts/aws scripts/smtptest scripts/wine scripts/sso/*.py
+	mypy --strict --cache-dir /dev/null node/system/login/pam.py
 
 $(TOOLS)/golangci-lint-$(LINT_VERSION):
 	@mkdir -p $(TOOLS)

@@ -114,6 +114,7 @@ func TestLongPartition(t *testing.T) {
 // attacked by words only may be lost for longer than a minute, and what the
 // others keep of it stays small.
 func TestFlood(t *testing.T) {
+	testcheck.Long(t)
 	for name, member := range map[string]bool{"by a member": true, "from elsewhere with the key": false} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { flood(t, member) })

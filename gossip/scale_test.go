@@ -8,11 +8,15 @@ import (
 	"time"
 
 	"fleet/node/lib/memnet"
+	"fleet/node/lib/testcheck"
 )
 
 // TestRingOf100 has a hundred hosts start in one second, kills thirty, cuts the
 // rest in two and heals it.
-func TestRingOf100(t *testing.T) { large(t, 100, 3*time.Minute) }
+func TestRingOf100(t *testing.T) {
+	testcheck.Long(t)
+	large(t, 100, 3*time.Minute)
+}
 
 // TestScaleRings is the same with more hosts, and a day of partition.
 func TestScaleRings(t *testing.T) {
@@ -100,6 +104,7 @@ func allSee(rings []*Ring, n int) bool {
 // A member that ends and begins again every three seconds costs the others some
 // packets, bounded, and none of their members.
 func TestFlappingMember(t *testing.T) {
+	testcheck.Long(t)
 	synctest.Test(t, func(t *testing.T) {
 		s := newSim(t)
 		const n, span = 30, 3 * time.Minute

@@ -20,6 +20,7 @@ import (
 // three voters are off, and after a start without them; for three days, and not after
 // the grant has ended. On no disk is the secret in clear.
 func TestSecretsWithoutQuorum(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const canary = "c4n4ry-without-quorum"
 		b := newBubble(t, 3, 1)

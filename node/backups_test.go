@@ -15,6 +15,7 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/cluster/backup"
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 )
 
 // vault is where the voters of a bubble keep their backups: each has a directory of
@@ -68,6 +69,7 @@ func (v *vault) good(dir string) map[string][]*backup.Backup {
 // that runs has the newest, and it holds what was decided before. (A week of nights
 // and a full disk: node/cluster/backup.)
 func TestScheduledBackups(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, 3, 0)

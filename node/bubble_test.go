@@ -28,6 +28,7 @@ import (
 	"fleet/node/lib/failpoint"
 	"fleet/node/lib/life"
 	"fleet/node/lib/memnet"
+	"fleet/node/lib/testcheck"
 	"fleet/node/ssm"
 	"fleet/node/system/process"
 )
@@ -472,6 +473,7 @@ func (b *bubble) awaitLeader(other string) string {
 }
 
 func TestCommandOnEveryHost(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, 3, 2)
 		defer b.stopAll()
@@ -532,6 +534,7 @@ func leaderFaults() []leaderFault {
 
 // TestLeadersComeAndGo crashes and isolates leaders in the middle of commands.
 func TestLeadersComeAndGo(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	alone := leaderFault{"alone with the operator and an agent", func(b *bubble, leader string) func() {
 		var left, right []*memnet.Host
@@ -573,6 +576,7 @@ func TestLeadersComeAndGo(t *testing.T) {
 // TestAgentCrashes crashes ordinary hosts in the middle of commands: what had
 // started is Interrupted, and nothing starts twice.
 func TestAgentCrashes(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, 1, 3)
 		defer b.stopAll()
@@ -600,6 +604,7 @@ func TestAgentCrashes(t *testing.T) {
 // trust.json was committed: hosts that it names would else never vote, and the
 // command could not be repeated, because they are voters already by its word.
 func TestQuorumAddIsFinishedByTheNextLeader(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, 1, 2)
 		defer b.stopAll()
@@ -650,6 +655,7 @@ func TestQuorumAddIsFinishedByTheNextLeader(t *testing.T) {
 // first one is still at work, as a client does whose connection broke: the
 // repetition gets the same answer, and is not told of "another change".
 func TestQuorumAddIsRepeatedWhileItRuns(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, 1, 2)
 		defer b.stopAll()
@@ -680,6 +686,7 @@ func TestQuorumAddIsRepeatedWhileItRuns(t *testing.T) {
 // the middle of a command. Stamps never fall: had it decided anything, every
 // signed request of those days would be late.
 func TestLeaderWithAWrongClockDecidesNothing(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, 3, 1)
 		defer b.stopAll()
@@ -714,6 +721,7 @@ func TestLeaderWithAWrongClockDecidesNothing(t *testing.T) {
 // both are named, to operators and on the hosts, and nothing is delivered to
 // either until the copy is gone.
 func TestClonedIdentity(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, 1, 1)
 		defer b.stopAll()
@@ -786,6 +794,7 @@ func TestClonedIdentity(t *testing.T) {
 // ended: a running agent gets another by itself, a command line for one that
 // does not run, and both are the nodes that they were.
 func TestRejoinAfterTwoMonths(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, 1, 2)
 		defer b.stopAll()
@@ -833,6 +842,7 @@ func TestRejoinAfterTwoMonths(t *testing.T) {
 }
 
 func TestMinorityDecidesNothing(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, 3, 0)
 		defer b.stopAll()
@@ -878,6 +888,7 @@ func TestMinorityDecidesNothing(t *testing.T) {
 
 // TestRepeatedRequestIsAnsweredOnce sends one signed request to every voter.
 func TestRepeatedRequestIsAnsweredOnce(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, 3, 0)
 		defer b.stopAll()

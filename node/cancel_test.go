@@ -106,6 +106,7 @@ func inBubble(t *testing.T, voters, agents int, f func(t *testing.T, b *bubble, 
 }
 
 func TestCancelARunningCommand(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, 2, func(t *testing.T, b *bubble, c *client.Client) {
 		id := b.started(c, "n1", "n2", "n3", "n4", "n5")
 		watched := make(chan map[string]bool, 1)
@@ -161,6 +162,7 @@ func TestCancelARunningCommand(t *testing.T) {
 // and says so itself. (One that is only cut off may find the delivery in its
 // connection when that heals, and begins before it hears of the cancel.)
 func TestCancelBeforeDelivery(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 1, 2, func(t *testing.T, b *bubble, c *client.Client) {
 		b.crash("n3")
 		id := b.started(c, "n1", "n2")
@@ -181,6 +183,7 @@ func TestCancelBeforeDelivery(t *testing.T) {
 // A host that is away for good: Cancelling until it may not begin any more, or,
 // if it had the command, until its time is over.
 func TestCancelOfALostHost(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 1, 2, func(t *testing.T, b *bubble, c *client.Client) {
 		b.net.Isolate(b.hosts["n3"])
 		id := b.started(c, "n1", "n2")
@@ -219,6 +222,7 @@ func TestCancelOfALostHost(t *testing.T) {
 // The leader commits the cancel and is lost before a host that it cannot reach
 // hears of it: the next leader tells it.
 func TestCancelAndTheLeaderIsLost(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, 2, func(t *testing.T, b *bubble, c *client.Client) {
 		id := b.started(c, "n4", "n5")
 		leader := b.awaitLeader("")
@@ -245,6 +249,7 @@ func TestCancelAndTheLeaderIsLost(t *testing.T) {
 // A host that crashed while it ran the command comes back after the cancel: its
 // journal says started and not cancelled, so it was Interrupted.
 func TestCancelWhileAHostIsDown(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 1, 2, func(t *testing.T, b *bubble, c *client.Client) {
 		id := b.started(c, "n1", "n2", "n3")
 		b.crash("n2")
@@ -267,9 +272,7 @@ func TestCancelWhileAHostIsDown(t *testing.T) {
 // TestCancelInDisorder cancels at random times while leaders, hosts and
 // messages are lost. What is promised of each row holds.
 func TestCancelInDisorder(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes a while")
-	}
+	t.Parallel()
 	inBubble(t, 3, 3, func(t *testing.T, b *bubble, _ *client.Client) {
 		seen := map[fleet.InvocationState]int{}
 		for round := range 8 {

@@ -50,6 +50,7 @@ func (b *bubble) later(off time.Duration) (*client.Client, func() time.Time) {
 // quorum certificates: every host gets an agent certificate by itself, status
 // names the voters whose certificates end, and one command renews them.
 func TestQuorumRenew(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, 3, 1)
 		defer b.stopAll()
@@ -111,6 +112,7 @@ func TestQuorumRenew(t *testing.T) {
 // on counting, every host gets a certificate by a new one in time, and then the
 // old ones count no more.
 func TestCARotate(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, 3, 1)
 		defer b.stopAll()
@@ -160,6 +162,7 @@ func TestCARotate(t *testing.T) {
 }
 
 func TestIssuerDue(t *testing.T) {
+	t.Parallel()
 	now := time.Unix(1e9, 0)
 	issuer := identity.KeyFromSeed([32]byte{1}).Public()
 	trust := func(until int64) *identity.Trust {
@@ -195,6 +198,7 @@ func TestIssuerDue(t *testing.T) {
 // who may, and opens nowhere again. The hosts whose certificates the stolen
 // voter had signed get others by themselves.
 func TestRevocation(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, 3, 2)
 		defer b.stopAll()

@@ -16,6 +16,7 @@ import (
 	"fleet/node/cluster/enrol"
 	"fleet/node/command/dispatch"
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 )
 
 // skews are how far clocks are off, ahead and behind: what a clock drifts, time
@@ -32,10 +33,8 @@ var skews = []time.Duration{
 // The limit is dispatch.Skew beyond both: by so much a voter's clock may be off
 // before the others disagree with it.
 func TestClocks(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
-	if testing.Short() {
-		t.Skip("takes a while")
-	}
 	rounds := 12
 	if n, err := strconv.Atoi(os.Getenv("FLEET_SKEWS")); err == nil && n > 0 {
 		rounds = n
@@ -146,6 +145,7 @@ func TestClocks(t *testing.T) {
 // sets them right: what is typed then is done, at once and after a restart, and
 // the status says how far the fleet's time is ahead.
 func TestClocksThatWereAhead(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	for _, voters := range []int{1, 3} {
 		t.Run(fmt.Sprint(voters), func(t *testing.T) {
@@ -213,6 +213,7 @@ func TestClocksThatWereAhead(t *testing.T) {
 // while all clocks are weeks ahead: when they are right again, each gets one that
 // counts by itself.
 func TestCertificatesOfClocksThatWereAhead(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, 1, 1)
@@ -248,6 +249,7 @@ func TestCertificatesOfClocksThatWereAhead(t *testing.T) {
 // TestFoundedYearsAhead sets the clocks right of a fleet that was founded two years
 // ahead: whoever asks it is told the one command that helps.
 func TestFoundedYearsAhead(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, 1, 1)
 		defer b.stopAll()
@@ -280,6 +282,7 @@ func TestFoundedYearsAhead(t *testing.T) {
 // A voter that still replays its log after a restart has another fleet time than the others.
 // That says nothing about the clock of a host that hears from it.
 func TestVotersDifferInFleetTime(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, 3, 1)
 		defer b.stopAll()

@@ -72,6 +72,7 @@ func (b *bubble) outputs(id fleet.CommandID) []fleet.Digest {
 // output and details are on two voters, also when one voter is down, and when the
 // leader died between the log and the answer.
 func TestOutputIsOnTwoVoters(t *testing.T) {
+	t.Parallel()
 	for name, disturb := range map[string]func(b *bubble, leader string) (leaderDies bool){
 		"all voters": func(*bubble, string) bool { return false },
 		"a follower is down": func(b *bubble, leader string) bool {
@@ -136,6 +137,7 @@ func TestOutputIsOnTwoVoters(t *testing.T) {
 // TestOutputOnOneVoter: when no other voter takes a copy, results are decided and
 // acknowledged all the same, the status says so, and the copies are made later.
 func TestOutputOnOneVoter(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := talker(t)
 		defer b.stopAll()

@@ -13,9 +13,7 @@ import (
 // within a minute or so, by whichever voter is asked, and not after it has read
 // its log again.
 func TestStatesAreCompared(t *testing.T) {
-	if testing.Short() {
-		t.Skip("a whole fleet")
-	}
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, 3, 1)
 		defer b.stopAll()

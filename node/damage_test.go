@@ -17,6 +17,7 @@ import (
 	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/testcheck"
 	"fleet/node/transport"
 )
 
@@ -24,9 +25,8 @@ import (
 // vote, says so here and to whoever asks the fleet, and goes on as an agent; the
 // others decide, and what is ordered runs on it too.
 func TestVoterWithADamagedStore(t *testing.T) {
-	if testing.Short() {
-		t.Skip("a whole fleet for each damage")
-	}
+	testcheck.Long(t)
+	t.Parallel()
 	for _, damage := range []struct {
 		name string
 		do   func(t *testing.T, store string)
@@ -109,6 +109,7 @@ func TestVoterWithADamagedStore(t *testing.T) {
 // done, with another host and without: nothing has to be moved or restarted by hand,
 // and the host votes again with a new store.
 func TestDamagedVoterIsReplaced(t *testing.T) {
+	t.Parallel()
 	for _, spare := range []bool{true, false} {
 		t.Run(fmt.Sprintf("another host %v", spare), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -157,6 +158,7 @@ func TestDamagedVoterIsReplaced(t *testing.T) {
 // TestOnlyALeaderKnowsWhoIsNotEnrolled: a voter that may not have read its log
 // does not tell a host that it is not of the fleet.
 func TestOnlyALeaderKnowsWhoIsNotEnrolled(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, 3, 0)
 		defer b.stopAll()
@@ -182,6 +184,7 @@ func TestOnlyALeaderKnowsWhoIsNotEnrolled(t *testing.T) {
 // TestPartThatHangs: a host with a part that does not end has ended all the same
 // after a while, so that its process can.
 func TestPartThatHangs(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, 1, 0)
 		defer b.stopAll()

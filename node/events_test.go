@@ -28,6 +28,7 @@ func (b *bubble) pastEvents(req fleet.ListEventsRequest) (all []fleet.Event) {
 }
 
 func TestLostHostsAndWarnings(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, 3, 2)

@@ -11,6 +11,7 @@ import (
 
 	"fleet/node/cluster/crosscheck"
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 	"fleet/raftfsm/entry"
 )
 
@@ -18,9 +19,7 @@ import (
 // is put into the log that it could not read, and who asks for it hears who is
 // behind; when all know it the level rises, and never falls again.
 func TestFeatureLevel(t *testing.T) {
-	if testing.Short() {
-		t.Skip("a whole fleet")
-	}
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubbleOf(t, 3, 1, bubbleOptions{levels: map[string]uint32{"n1": 1, "n2": 1, "n3": 1}})
 		defer b.stopAll()
@@ -90,9 +89,8 @@ func TestFeatureLevel(t *testing.T) {
 // commands ago, as a machine's snapshot is, ends before it votes, and comes back
 // as an agent that says so.
 func TestVoterWithAnOlderStore(t *testing.T) {
-	if testing.Short() {
-		t.Skip("a whole fleet")
-	}
+	testcheck.Long(t)
+	t.Parallel()
 	for _, all := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			b := newBubble(t, 3, 1)

@@ -119,6 +119,7 @@ func (f *findingsFleet) putRule(name, text string) {
 }
 
 func TestFindingsOfRules(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	withState(t, 3, 2, bubbleOptions{}, func(s *stateFleet) {
 		f := &findingsFleet{stateFleet: s}

@@ -16,6 +16,7 @@ import (
 // is ordered goes on on the others, and when there is room it comes back and has
 // its share.
 func TestVoterWithAFullDisk(t *testing.T) {
+	t.Parallel()
 	probe := t.TempDir()
 	if err := syscall.Mount("fleet-test", probe, "tmpfs", 0, "size=64k"); err != nil {
 		t.Skipf("needs a small disk: %v", err)

@@ -17,6 +17,7 @@ import (
 )
 
 func TestJoinAFullFleet(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, 1, 1)
 		defer b.stopAll()

@@ -23,6 +23,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/lib/life"
 	"fleet/node/lib/memnet"
+	"fleet/node/lib/testcheck"
 	"fleet/node/peer/rpc"
 	"fleet/node/ssm"
 	"fleet/raftfsm/entry"
@@ -140,6 +141,8 @@ func (b *bubble) whole(within time.Duration) time.Duration {
 // Commands reach every host meanwhile, the rings are whole a minute later, and
 // what the hosts remember of it is bounded.
 func TestForgedGossip(t *testing.T) {
+	t.Parallel()
+	testcheck.Long(t)
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, 3, 3)
 		defer b.stopAll()
@@ -233,6 +236,8 @@ func (b *bubble) keysOf(name string) [][]byte {
 // few minutes nobody opens what it sends; nobody is doubted meanwhile, and a host
 // that was away all the time is back in the ring when it comes.
 func TestGossipKeyAfterARemoval(t *testing.T) {
+	testcheck.Long(t)
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, 3, 3)
 		defer b.stopAll()
@@ -303,6 +308,7 @@ func TestGossipKeyAfterARemoval(t *testing.T) {
 // A host that a voter told false gossip keys opens nothing any more. It notices,
 // asks anew and takes what is true.
 func TestFalseGossipKeys(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, 3, 1)
 		defer b.stopAll()
@@ -345,6 +351,7 @@ func TestFalseGossipKeys(t *testing.T) {
 // it, the others are not doubted for it and send no more gossip than without it,
 // and a command that is sent to all meanwhile waits for it.
 func TestFlappingHost(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		minutes, hosts := 6*time.Minute, 1
@@ -440,6 +447,7 @@ func TestFlappingHost(t *testing.T) {
 // Gossip is a hint: a host whose gossip keys cannot be read, or not be written
 // down, is no worse off than one that was away.
 func TestGossipKeyFile(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, 3, 2)
 		defer b.stopAll()
@@ -473,6 +481,7 @@ func TestGossipKeyFile(t *testing.T) {
 // A fleet that was recovered from a voter that had missed a rotation, or restored
 // from a backup, has older keys than its hosts. They take what is decided now.
 func TestGossipKeyAfterARecovery(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, 3, 3)
 		defer b.stopAll()

@@ -15,6 +15,7 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/fleet"
 	"fleet/node/lib/memnet"
+	"fleet/node/lib/testcheck"
 	"fleet/scripts/history"
 )
 
@@ -154,10 +155,8 @@ func (h *havoc) kill(name string) {
 // it decides again soon after a fault. FLEET_FAULTS faults (one of each kind by
 // default), on FLEET_VOTERS voters; FLEET_SEED repeats a schedule.
 func TestHistories(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
-	if testing.Short() {
-		t.Skip("takes a while")
-	}
 	number := func(name string, otherwise int) int {
 		v, err := strconv.Atoi(os.Getenv(name))
 		if err != nil || v < 1 {

@@ -63,6 +63,7 @@ func (s *shelf) rows(node fleet.NodeID, typ string) [][]string {
 // A host tells what it has; a voter fetches it when a heartbeat says that it is
 // new, and again after a change.
 func TestInventoryComesToVoters(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		kept := &shelf{lists: map[fleet.NodeID]*inventory.Signed{}, contents: map[fleet.Digest][]byte{}}
 		folder := t.TempDir()

@@ -11,6 +11,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/lib/failpoint"
+	"fleet/node/lib/testcheck"
 )
 
 // relaySteps are the rows of the kill table's relay column: a host that carries
@@ -33,10 +34,8 @@ var relaySteps = []step{
 // it, FLEET_KILLS times, once by default: every other host runs it once, and the
 // relay itself does what its journal says.
 func TestKillTableRelay(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
-	if testing.Short() {
-		t.Skip("takes a while")
-	}
 	kills := 1
 	if n, err := strconv.Atoi(os.Getenv("FLEET_KILLS")); err == nil && n > 0 {
 		kills = n

@@ -19,6 +19,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/failpoint"
+	"fleet/node/lib/testcheck"
 	"fleet/node/ssm"
 	"fleet/node/trust/ticket"
 )
@@ -73,6 +74,7 @@ const (
 // TestKillTable ends FLEET_KILLS hosts in each cell, two by default. FLEET_SEED
 // repeats the schedule of an earlier run.
 func TestKillTable(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	kills := 2
 	if v := os.Getenv("FLEET_KILLS"); v != "" {
@@ -90,9 +92,6 @@ func TestKillTable(t *testing.T) {
 	}
 	for i, s := range steps {
 		for j, victim := range []string{"leader", "agent"} {
-			if testing.Short() && (i*2+j)%5 != 0 {
-				continue
-			}
 			t.Run(s.name+"/"+victim, func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					k := &killer{bubble: newBubble(t, 3, 2), step: s, leader: victim == "leader", rand: rand.New(rand.NewPCG(seed, uint64(i*2+j)))}

@@ -14,6 +14,7 @@ import (
 	"fleet/node/document"
 	"fleet/node/feature/upgrade"
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 	"fleet/node/peer/rpc"
 	"fleet/node/ssm"
 )
@@ -32,6 +33,8 @@ func (b *bubble) uploadBinary(content []byte) (upgrade.Program, error) {
 
 // A binary larger than any output reaches two voters and is installed on a host.
 func TestLargeBinary(t *testing.T) {
+	testcheck.Long(t)
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, 3, 1)
 		defer b.stopAll()
@@ -72,6 +75,7 @@ func TestLargeBinary(t *testing.T) {
 
 // An upload that two voters cannot store fails without retries, and again when repeated.
 func TestBinaryOverDiskBudget(t *testing.T) {
+	t.Parallel()
 	for want, roomy := range map[string]string{"has no room for a binary": "", "no second voter can store": "n1"} {
 		synctest.Test(t, func(t *testing.T) {
 			b := newBubbleOf(t, 3, 0, bubbleOptions{config: func(name string, c *Config) {

@@ -23,9 +23,7 @@ import (
 
 // The hosts are only rows in the state, so this ends when the leader has accepted each command.
 func TestCommandsListAFullFleet(t *testing.T) {
-	if testing.Short() {
-		t.Skip("sends commands to 10,100 hosts")
-	}
+	testcheck.Long(t)
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, 1, 0)
 		defer b.stopAll()

@@ -14,6 +14,7 @@ import (
 // TestNoQuorumIsSaidSoon: with two of three voters gone without a word, a
 // request names them within ten seconds, or within its own, shorter time.
 func TestNoQuorumIsSaidSoon(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, 3, 0)
 		defer b.stopAll()

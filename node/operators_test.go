@@ -78,6 +78,7 @@ func (b *bubble) alone(names ...string) {
 // replaced. Its certificate still shows a host of the quorum; a machine that has
 // spoken with the fleet since does not believe it.
 func TestFormerVoterPosesToOperators(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, 1, 2)
 		defer b.stopAll()
@@ -120,6 +121,7 @@ func TestFormerVoterPosesToOperators(t *testing.T) {
 // TestOperatorAfterARecovery holds that who has the trust.json of the old epoch goes
 // on in the new one, and then believes none of the lost voters.
 func TestOperatorAfterARecovery(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, 3, 0)
 		defer b.stopAll()
@@ -145,6 +147,7 @@ func TestOperatorAfterARecovery(t *testing.T) {
 // TestEligibleHostPassesOperatorsOn is a host that has a certificate of the quorum
 // and is in no trust.json.
 func TestEligibleHostPassesOperatorsOn(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, 1, 1)
 		defer b.stopAll()

@@ -13,6 +13,7 @@ import (
 // asked in vain; the host itself has it still, and is asked before the reader
 // has given up.
 func TestOutputBehindACut(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, 3, 1)
 		defer b.stopAll()

@@ -12,12 +12,14 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 )
 
 // TestHostsMove gives hosts other addresses while they run, and others that are off
 // meanwhile. Nobody types anything unless all have moved: then the new addresses,
 // once, on one voter.
 func TestHostsMove(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	for _, tc := range []struct {
 		name string
@@ -80,6 +82,7 @@ func TestHostsMove(t *testing.T) {
 // TestFalseAddresses: what is false of a host's address costs others a try, nothing
 // else.
 func TestFalseAddresses(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubbleOf(t, 3, 3, bubbleOptions{follow: true})
@@ -131,6 +134,7 @@ func TestFalseAddresses(t *testing.T) {
 // TestRecoveredElsewhere: the registry follows a voter that was recovered alone, at
 // another address.
 func TestRecoveredElsewhere(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubbleOf(t, 3, 1, bubbleOptions{follow: true})
 		defer b.stopAll()

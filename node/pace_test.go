@@ -14,6 +14,7 @@ import (
 	"fleet/node/document"
 	"fleet/node/fleet"
 	"fleet/node/lib/failpoint"
+	"fleet/node/lib/testcheck"
 	"fleet/node/ssm"
 	"fleet/raftfsm/state"
 )
@@ -78,6 +79,7 @@ func (b *bubble) judgePaced(id fleet.CommandID, limit int) map[fleet.InvocationS
 }
 
 func TestPacedCommand(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, 4, func(t *testing.T, b *bubble, c *client.Client) {
 		began := time.Now()
 		id := b.sendPaced(c, "2", "100%")
@@ -97,6 +99,7 @@ func TestPacedCommand(t *testing.T) {
 // TestPacedStops: after one error too many nothing begins, what runs goes on,
 // and the hosts that waited know that it is over.
 func TestPacedStops(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	inBubble(t, 3, 4, func(t *testing.T, b *bubble, c *client.Client) {
 		b.mu.Lock()
@@ -142,6 +145,7 @@ func seeded(t *testing.T) *rand.Rand {
 // TestPacedThroughLeaderChanges disturbs the leader when so many hosts have
 // begun: no more than two ever run, none twice, and all of them end.
 func TestPacedThroughLeaderChanges(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	r := seeded(t)
 	for _, tc := range leaderFaults() {
@@ -150,9 +154,6 @@ func TestPacedThroughLeaderChanges(t *testing.T) {
 				b := newBubble(t, 3, 3)
 				defer b.stopAll()
 				steps := 6
-				if testing.Short() {
-					steps = 2
-				}
 				for begun := range steps {
 					c := b.client()
 					id := b.sendPaced(c, "2", "100%")
@@ -305,6 +306,7 @@ func TestPacedHostIsCutOff(t *testing.T) {
 // TestPacedReleasedWhenItStops: an agent dies when its turn has come and before it
 // began, and is back when one too many has failed. It does not begin any more.
 func TestPacedReleasedWhenItStops(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 1, 4, func(t *testing.T, b *bubble, c *client.Client) {
 		b.long(20 * time.Second)
 		b.mu.Lock()
@@ -348,6 +350,7 @@ func TestPacedReleasedWhenItStops(t *testing.T) {
 
 // TestPacedCancel: what waits for its turn is over at once, by its host's word.
 func TestPacedCancel(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, 3, func(t *testing.T, b *bubble, c *client.Client) {
 		b.long(50 * time.Second)
 		id := b.sendPaced(c, "2", "100%")
@@ -365,6 +368,7 @@ func TestPacedCancel(t *testing.T) {
 // TestPacedOutboundOnly: a host that cannot be dialled has its turn as the others
 // have, also while the leader reaches it only through another voter.
 func TestPacedOutboundOnly(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := firewalled(t)
 		defer b.stopAll()
@@ -386,6 +390,7 @@ func TestPacedOutboundOnly(t *testing.T) {
 // TestPacedRestarts restarts agents in an orderly way while they wait and while
 // it is their turn, as an upgrade does.
 func TestPacedRestarts(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 1, 4, func(t *testing.T, b *bubble, c *client.Client) {
 		id := b.sendPaced(c, "1", "100%")
 		for _, name := range []string{"n2", "n3", "n4", "n5"} {

@@ -59,6 +59,7 @@ func (e *partEvents) has(s string) bool {
 }
 
 func TestPart(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		heard := &partEvents{}
 		b := newBubbleOf(t, 1, 1, bubbleOptions{parts: func(n *Node) []namedPart {
@@ -94,6 +95,7 @@ func (f partFunc) Run(ctx context.Context) error { return f(ctx) }
 // What was started last ends first; a part that does not end keeps the others for
 // partsTime only; the error of one ends all.
 func TestPartsEndBackwards(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		heard := &partEvents{}
 		until := func(name string, more time.Duration) namedPart {

@@ -16,6 +16,7 @@ import (
 )
 
 func TestPackagePeerAdmission(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 1, 3, func(t *testing.T, b *bubble, c *client.Client) {
 		const peer, target, other = "n2", "n3", "n4"
 		time.Sleep(time.Minute) // the hosts learn each other's addresses

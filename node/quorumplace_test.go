@@ -22,6 +22,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/memnet"
+	"fleet/node/lib/testcheck"
 	"fleet/node/peer/rpc"
 	"fleet/node/ssm"
 )
@@ -248,6 +249,7 @@ func TestQuorumRemove(t *testing.T) {
 // TestQuorumReplace has a host take the place of a voter: of a live one, of the
 // leader, of a dead one, of the only one; under load.
 func TestQuorumReplace(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	for _, tc := range []struct {
 		name   string
@@ -307,6 +309,7 @@ func TestQuorumReplace(t *testing.T) {
 
 // TestQuorumChangeIsRefused is what would leave no majority that answers.
 func TestQuorumChangeIsRefused(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, 5, 0)
 		defer b.stopAll()
@@ -338,6 +341,7 @@ func TestQuorumChangeIsRefused(t *testing.T) {
 // TestQuorumRemoveIsFinishedByTheNextLeader crashes the leader right after the
 // trust.json was committed that takes two voters their votes.
 func TestQuorumRemoveIsFinishedByTheNextLeader(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, 5, 0)
 		defer b.stopAll()
@@ -373,6 +377,7 @@ func TestQuorumRemoveIsFinishedByTheNextLeader(t *testing.T) {
 // TestTwoChangesAtOnce is two operators who read the same trust.json and change it:
 // the second must not undo what the first decided.
 func TestTwoChangesAtOnce(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, 3, 2)
 		defer b.stopAll()
@@ -444,10 +449,7 @@ func (b *bubble) askNode(n *Node) (fleet.ActivationID, error) {
 // survivor at first, and find together: they are fenced when the cut is healed.
 func TestQuorumRecover(t *testing.T) {
 	t.Parallel()
-	rounds := 8
-	if testing.Short() {
-		rounds = 2
-	}
+	rounds := testcheck.Size(2, 8)
 	if n, err := strconv.Atoi(os.Getenv("FLEET_TEST_RECOVERIES")); err == nil {
 		rounds = n
 	}
@@ -565,6 +567,7 @@ func TestQuorumRecover(t *testing.T) {
 // TestQuorumRecoverRefuses is where a recovery would make two fleets of one, or
 // has nothing to begin with.
 func TestQuorumRecoverRefuses(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, 3, 1)
 		defer b.stopAll()
@@ -614,11 +617,9 @@ func TestQuorumRecoverRefuses(t *testing.T) {
 // cut off. There is never more than one leader of a term, and nothing that was
 // acknowledged is lost.
 func TestQuorumChanges(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	rounds := 10
-	if testing.Short() {
-		rounds = 3
-	}
 	if n, err := strconv.Atoi(os.Getenv("FLEET_TEST_CHANGES")); err == nil {
 		rounds = n
 	}
@@ -774,6 +775,7 @@ func TestQuorumChanges(t *testing.T) {
 // more, or they were removed from the fleet. They are a majority by their own
 // log, and must not become a second fleet.
 func TestLostVotersReturnLate(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	const month = 31 * 24 * time.Hour
 	for _, tc := range []struct {
@@ -854,6 +856,7 @@ func TestLostVotersReturnLate(t *testing.T) {
 // TestRecoveredTwice recovers a fleet from a second host, because the first died
 // before it was of use. When it comes back all the same, the second is the fleet.
 func TestRecoveredTwice(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, 3, 0)
 		defer b.stopAll()
@@ -902,6 +905,7 @@ func TestRecoveredTwice(t *testing.T) {
 // fleet was recovered: when it does, it must not take itself for one of those that
 // the fleet was recovered without.
 func TestAddRightAfterRecovery(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, 3, 1)
 		defer b.stopAll()
@@ -945,6 +949,7 @@ func TestAddRightAfterRecovery(t *testing.T) {
 // answer that comes late, when it has its place, would cost it its keys, and the
 // change that puts it there would never end.
 func TestNotOutsideYet(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, 1, 1)
 		defer b.stopAll()

@@ -8,16 +8,15 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/lib/failpoint"
+	"fleet/node/lib/testcheck"
 )
 
 // TestTreeOfWholeNodes: commands for more hosts than the leader delivers to
 // itself travel through relays, over real TLS and HTTP/2; hosts that are off
 // are not missed, and one that is cut off from the relays only is reached.
 func TestTreeOfWholeNodes(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
-	if testing.Short() {
-		t.Skip("a fleet of 80 whole nodes")
-	}
 	synctest.Test(t, func(t *testing.T) {
 		const hosts = 80
 		b := newBubble(t, 1, hosts-1)
@@ -64,6 +63,7 @@ func TestTreeOfWholeNodes(t *testing.T) {
 // leader, and not from the relays that brought them the command: their turns, their
 // results and the acknowledgements go that way, and one runs at a time.
 func TestPacedThroughRelays(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const hosts = 9
 		b := newBubbleOf(t, 1, hosts, bubbleOptions{direct: 3})

@@ -11,6 +11,7 @@ import (
 )
 
 func TestRemovedHostDoesNotBlameTheNetwork(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, 1, 1)
 		defer b.stopAll()

@@ -8,6 +8,7 @@ import (
 	"fleet/node/command/journal"
 	"fleet/node/command/runcmd"
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 	"fleet/node/trust/ticket"
 )
 
@@ -17,6 +18,7 @@ import (
 // host's place, to a host that it does not name, and to a host of another fleet.
 // Nothing runs.
 func TestReplayedTickets(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	inBubble(t, 3, 2, func(t *testing.T, b *bubble, c *client.Client) {
 		id := b.mustSend(c)

@@ -11,6 +11,7 @@ import (
 // TestResultsPassASilentLeader: a host that believes in a leader which fell
 // silent brings its result by another voter soon.
 func TestResultsPassASilentLeader(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, 3, 1)
 		defer b.stopAll()

@@ -9,6 +9,7 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/fleet"
 	"fleet/node/lib/life"
+	"fleet/node/lib/testcheck"
 	"fleet/node/peer/rpc"
 )
 
@@ -61,6 +62,7 @@ func (b *bubble) awaitReverse(host string, voters ...string) {
 // TestOutboundOnlyHost runs commands on a host that cannot be dialled, through
 // everything that may happen to the hosts that it keeps connections to.
 func TestOutboundOnlyHost(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	// A run takes 2 s; no delivery may wait for a dial that nobody answers.
 	const soon = 2*runTime + time.Second
@@ -155,6 +157,7 @@ func TestOutboundOnlyHost(t *testing.T) {
 
 // TestRelayRefuses asks a voter to pass on what it must not.
 func TestRelayRefuses(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := firewalled(t)
 		defer b.stopAll()

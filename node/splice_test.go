@@ -9,6 +9,7 @@ import (
 // TestStrangersCostTheQuorumNoProofs opens splices as anybody may: they must
 // not make this host prove the leader's address for each.
 func TestStrangersCostTheQuorumNoProofs(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, 1, 1)
 		defer b.stopAll()

@@ -35,6 +35,7 @@ func (f *stateFleet) grantSecret(name string) {
 // TestThirtyDaysOffline isolates a host until its cached secret and its certificate have
 // expired. The clocks skip most of each day; the Keeper's own test lives through all of it.
 func TestThirtyDaysOffline(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	withState(t, 1, 1, bubbleOptions{}, func(f *stateFleet) {
 		f.grantSecret("/password")

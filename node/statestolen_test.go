@@ -153,6 +153,7 @@ func (f *theft) staleWarning() string {
 }
 
 func TestStolenVoterCannotAssignState(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	withTheft(t, func(f *theft) {
 		content, _, _ := document.Builtin("AWS-RunShellScript")
@@ -175,6 +176,7 @@ func TestStolenVoterCannotAssignState(t *testing.T) {
 }
 
 func TestStolenVoterCannotRollBack(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	withTheft(t, func(f *theft) {
 		for _, step := range []struct {
@@ -208,6 +210,7 @@ func TestStolenVoterCannotRollBack(t *testing.T) {
 }
 
 func TestStolenVoterCannotDelayUnnoticed(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	withTheft(t, func(f *theft) {
 		f.replay(f.answers(nil))

@@ -93,6 +93,7 @@ func (b *bubble) growTrail(n int) {
 }
 
 func TestTrailAfterCatchingUpBySnapshot(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	withWindows(t, 3, 0, bubbleOptions{}, func(f *windowFleet) {
 		f.awaitSameTrail(1, "n1", "n2", "n3")

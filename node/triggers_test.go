@@ -243,6 +243,7 @@ func (f *triggerFleet) expectRefusal(key rpc.EventKey, reason string) {
 }
 
 func TestVotersConfirmEvents(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	withTriggers(t, func(t *testing.T, f *triggerFleet) {
 		f.putRunbook("presence", `{"detail-type": ["Host State Change"]}`, "$.detail.status", sleepStep, 10)

@@ -20,6 +20,7 @@ import (
 	"fleet/node/feature/program"
 	"fleet/node/feature/upgrade"
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 	"fleet/node/peer/rpc"
 	"fleet/node/ssm"
 	"fleet/node/system/service"
@@ -179,6 +180,8 @@ func (b *bubble) installed() map[string]*keeper {
 // TestUpgradeInABubble brings hosts and voters to another program, host to host
 // when the voters have lost it, and back where it is sick.
 func TestUpgradeInABubble(t *testing.T) {
+	testcheck.Long(t)
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, 3, 2)
 		defer b.stopAll()
@@ -371,6 +374,7 @@ func (b *bubble) upgraded(name string) {
 // A new program on a host whose disk is full runs, and is confirmed when there
 // is room to write that down.
 func TestUpgradedOnAFullDisk(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, 1, 1)
 		defer b.stopAll()
@@ -402,6 +406,7 @@ func TestUpgradedOnAFullDisk(t *testing.T) {
 // does not is not decided while it may still go back: the one before could not
 // read the log any more.
 func TestUnprovenProgram(t *testing.T) {
+	t.Parallel()
 	level := func(b *bubble, name string) uint32 {
 		if m := b.nodes[name].member.Load(); m != nil {
 			return m.fsm.Store().Features()

@@ -10,6 +10,7 @@ import (
 	"fleet/node/cluster/scheduler"
 	"fleet/node/fleet"
 	"fleet/node/lib/failpoint"
+	"fleet/node/lib/testcheck"
 )
 
 // isolateAt cuts off the leader when the nth record from now reaches a point, and returns its name.
@@ -79,6 +80,7 @@ func (f *windowFleet) expectOnEveryHost(id string) fleet.ExecutionView {
 // TestWindowsThroughANight disturbs the quorum at every hour. Each run happens once on each
 // host, or the history says why not.
 func TestWindowsThroughANight(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	r := seeded(t)
 	withWindows(t, 3, 2, bubbleOptions{}, func(f *windowFleet) {

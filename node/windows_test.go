@@ -11,6 +11,7 @@ import (
 	"fleet/node/cluster/scheduler"
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/testcheck"
 	"fleet/node/peer/rpc"
 )
 
@@ -204,6 +205,7 @@ func TestWindowCannotRun(t *testing.T) {
 }
 
 func TestIdleWindowsAddNoLogEntries(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	withWindows(t, 3, 0, bubbleOptions{}, func(f *windowFleet) {
 		fsm := f.nodes[f.awaitLeader("")].member.Load().fsm

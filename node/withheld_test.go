@@ -16,6 +16,7 @@ import (
 // TestLeaderWithholdsCancel: the leader commits what the operator cancelled, and
 // tells no host. The other voters do.
 func TestLeaderWithholdsCancel(t *testing.T) {
+	t.Parallel()
 	inBubble(t, 3, 3, func(t *testing.T, b *bubble, c *client.Client) {
 		leader := b.awaitLeader("")
 		evil := "n1"

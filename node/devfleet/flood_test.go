@@ -15,6 +15,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/testcheck"
 	"fleet/node/peer/rpc"
 	"fleet/node/trust/ticket"
 )
@@ -26,6 +27,7 @@ import (
 // bounded. That nobody is elected anew is held where the machine is not busy with
 // other tests (make test-scale).
 func TestFlood(t *testing.T) {
+	testcheck.Long(t)
 	lasts := 4 * time.Second
 	if os.Getenv("FLEET_SCALE") != "" {
 		lasts = time.Minute

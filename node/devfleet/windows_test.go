@@ -17,7 +17,7 @@ import (
 
 // A client that follows a run keeps following it when the leader stops between two tasks.
 func TestWaitSurvivesALeaderChange(t *testing.T) {
-	if testing.Short() || runtime.GOOS == "windows" {
+	if runtime.GOOS == "windows" {
 		t.Skip("starts a whole fleet, and needs a POSIX shell")
 	}
 	f, gate := startFleet(t, 4, 3), filepath.Join(t.TempDir(), "gate")

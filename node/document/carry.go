@@ -18,7 +18,7 @@ const (
 	// ActionDownloadScripts is ActionDownload into a directory, with executable files.
 	ActionDownloadScripts = "fleet:downloadScripts"
 
-	// ActionDownloadedScript is aws:runShellScript under a name that release 143d6b2
+	// ActionDownloadedScript is aws:runShellScript under a name that release 0.2.0
 	// lacks. Its hosts would otherwise run the script after ActionDownloadScripts
 	// failed as unknown, despite onFailure.
 	ActionDownloadedScript = "fleet:runDownloadedScript"
@@ -56,7 +56,7 @@ const (
 	// its elements. A Find returns no content and no error for the others.
 	StoredTypes = "FleetStoredTypes"
 
-	// NeedsUpgrade marks a command that release 143d6b2 would run with wrong values. Its
+	// NeedsUpgrade marks a command that release 0.2.0 would run with wrong values. Its
 	// voters and hosts reject the unknown parameter, and their error quotes the name.
 	NeedsUpgrade = "FleetNeedsUpgrade"
 

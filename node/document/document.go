@@ -87,7 +87,7 @@ type Step struct {
 	spot     spot     // in the document
 	warnings []string // of a resolved step; see Warnings
 
-	needsUpgrade bool // release 143d6b2 would resolve an input differently
+	needsUpgrade bool // release 0.2.0 would resolve an input differently
 }
 
 // OnFailure says what follows a failed step; without it, the next step does.

@@ -3,7 +3,6 @@ package document
 import (
 	"encoding/binary"
 	"encoding/json"
-	"flag"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -15,9 +14,10 @@ import (
 	"unicode/utf16"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 )
 
-var update = flag.Bool("update", false, "rewrite the golden files")
+var update = testcheck.Update
 
 // withInputs is a JSON document with one parameter p of the given declaration
 // and one step of the given inputs: a script if they have one.
@@ -201,8 +201,9 @@ func TestParseRefuses(t *testing.T) {
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
-			begin := time.Now()
-			d, err := Parse([]byte(test.content))
+			var d *Document
+			var err error
+			took := testcheck.CPUTime(func() { d, err = Parse([]byte(test.content)) })
 			if err == nil || !strings.Contains(err.Error(), test.want) {
 				t.Fatalf("got %+v, %v, want an error with %q", d, err, test.want)
 			}
@@ -213,7 +214,7 @@ func TestParseRefuses(t *testing.T) {
 			if !asError(err, &e) || e.Code == "" {
 				t.Errorf("no SSM code: %v", err)
 			}
-			if took := time.Since(begin); took > 5*time.Second {
+			if took > 5*time.Second {
 				t.Errorf("took %v", took)
 			}
 		})

@@ -209,5 +209,5 @@ func (n spelledNumber) MarshalJSON() ([]byte, error) {
 }
 
 // String prints the float64, because callers of Tree must read stored baselines as release
-// 143d6b2 does.
+// 0.2.0 does.
 func (n spelledNumber) String() string { return fmt.Sprint(n.value) }

@@ -29,7 +29,7 @@ func NamesSecret(text []byte, name string) bool {
 }
 
 // isFlatSecret reports whether a value is the mark of a secret whose name has no
-// leading slash. Release 143d6b2 would pass such a mark to the script as text.
+// leading slash. Release 0.2.0 would pass such a mark to the script as text.
 func isFlatSecret(value []byte) bool {
 	m := secretMark.FindSubmatch(value)
 	return m != nil && m[1][0] != '/'

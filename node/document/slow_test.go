@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"fleet/node/lib/testcheck"
 )
 
 // Whatever 64 KiB of YAML are, they are read or refused in a moment: within a
@@ -55,9 +57,8 @@ func TestNoContentIsSlow(t *testing.T) {
 		"colons in words": "a: " + fill("b:c "), "hashes": "a: " + fill("b #"), "equal keys": fill("a: 1\n")[:20_000],
 	} {
 		t.Run(name, func(t *testing.T) {
-			begin := time.Now()
-			_, _ = Parse([]byte(content)[:min(len(content), MaxContent)])
-			if took := time.Since(begin); took > 20*time.Second {
+			took := testcheck.CPUTime(func() { _, _ = Parse([]byte(content)[:min(len(content), MaxContent)]) })
+			if took > 20*time.Second {
 				t.Errorf("took %v", took)
 			} else if took > 300*time.Millisecond {
 				t.Logf("took %v", took)
@@ -74,9 +75,10 @@ func TestNoScriptIsSlow(t *testing.T) {
 	} {
 		script := "echo Xmark0x " + strings.Repeat(repeated, MaxContent/len(repeated))
 		for name, sh := range map[string]shell{"sh": bourne, "PowerShell": powerShell} {
-			begin := time.Now()
-			sh.places(script, &marks{prefix: "Xmark", names: []string{"p"}, syntax: make([]*regexp.Regexp, 1)})
-			if took := time.Since(begin); took > 5*time.Second {
+			took := testcheck.CPUTime(func() {
+				sh.places(script, &marks{prefix: "Xmark", names: []string{"p"}, syntax: make([]*regexp.Regexp, 1)})
+			})
+			if took > 5*time.Second {
 				t.Errorf("%s of %q took %v", name, repeated, took)
 			} else if took > 300*time.Millisecond {
 				t.Logf("%s of %q took %v", name, repeated, took)

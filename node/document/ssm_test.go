@@ -219,7 +219,7 @@ func TestEquivalents(t *testing.T) {
 	}
 }
 
-// Release 143d6b2 has none of these actions, so its hosts fail every step without running it.
+// Release 0.2.0 has none of these actions, so its hosts fail every step without running it.
 func TestNewBuiltinsFailOnReleasedHosts(t *testing.T) {
 	for _, name := range []string{"AWS-RunDocument", "AWS-RunRemoteScript", "AWS-ApplyAnsiblePlaybooks", "AWS-GatherSoftwareInventory"} {
 		content, _, _ := Builtin(name)

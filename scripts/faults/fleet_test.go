@@ -65,7 +65,7 @@ func prepare(t *testing.T, hosts int, flags ...string) *processes {
 	t.Helper()
 	f := &processes{t: t, dir: t.TempDir()}
 	f.bin, f.witness = filepath.Join(f.dir, "fleet"), filepath.Join(f.dir, "witness")
-	build := exec.Command("go", slices.Concat([]string{"build", "-tags", "failpoints", "-ldflags", "-s -w", "-o", f.bin}, flags, []string{"fleet"})...)
+	build := exec.Command("go", slices.Concat([]string{"build", "-trimpath", "-tags", "failpoints", "-ldflags", "-s -w", "-o", f.bin}, flags, []string{"fleet"})...)
 	build.Env = append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("build: %v\n%s", err, out)

@@ -65,6 +65,7 @@ func child(t *testing.T) (string, error) {
 	}
 	cmd := exec.CommandContext(t.Context(), "/bin/sh", "-c", fmt.Sprintf(`ulimit -d %d && exec "$@"`, limitKiB), "sh",
 		binary, "-memcap.child", "-test.v", "-test.timeout=3m", "-test.run=^"+t.Name()+"$")
+	cmd.Env = append(os.Environ(), "GOGC=100") // as in production
 	out, err := cmd.CombinedOutput()
 	return string(out), err
 }

@@ -1,6 +1,6 @@
 package scheduler
 
-// Agents of release 143d6b2 report a patch run as successful even if they could not refresh
+// Agents of release 0.2.0 report a patch run as successful even if they could not refresh
 // their package lists. Only their output says so.
 
 import (

@@ -104,7 +104,8 @@ func TestHonestListsAreNeverOlder(t *testing.T) {
 		w.retire(11 * 24 * time.Hour)
 		check()
 	})
-	for seed := range uint64(8) {
+	seeds := testcheck.Size[uint64](2, 8)
+	for seed := range seeds {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			w, random := newWorld(t), rand.New(rand.NewPCG(seed, 0))
 			check, nested := watch(w), w.nested()

@@ -14,6 +14,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/testcheck"
 	"fleet/node/peer/rpc"
 	"fleet/node/trust/ticket"
 	"fleet/raftfsm/entry"
@@ -344,10 +345,7 @@ type agent struct {
 // row holds: one final state; Success and Failed only of what ran; Cancelled on
 // the host's word, or once it may not begin any more.
 func TestDispatchAgainstModel(t *testing.T) {
-	rounds := uint64(63)
-	if testing.Short() {
-		rounds = 10
-	}
+	rounds := testcheck.Size[uint64](10, 63)
 	met := map[fleet.InvocationState]int{}
 	for seed := range rounds {
 		bubble(t, fmt.Sprintf("seed %d", seed), 6, func(t *testing.T, w *world) { modelRound(t, w, seed, met) })

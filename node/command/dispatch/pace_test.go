@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 	"fleet/node/peer/rpc"
 	"fleet/node/trust/ticket"
 	"fleet/raftfsm/entry"
@@ -278,7 +279,7 @@ func (m *model) check() {
 // time, or two, or none. Whatever happens, not more than MaxConcurrency run, none
 // runs twice, none begins that was not released, and every row ends.
 func TestPaceAgainstModel(t *testing.T) {
-	runs := uint64(300)
+	runs := testcheck.Size[uint64](50, 300)
 	if os.Getenv("FLEET_SCALE") != "" {
 		runs = 5000
 	}
@@ -839,10 +840,7 @@ func TestHeldHostHasNoTurn(t *testing.T) {
 // TestDispatcherPacesAgainstModel drives real dispatchers: leaders come and go,
 // words are lost both ways, hosts fall silent for a while and crash.
 func TestDispatcherPacesAgainstModel(t *testing.T) {
-	seeds := uint64(150)
-	if testing.Short() {
-		seeds = 25
-	}
+	seeds := testcheck.Size[uint64](25, 150)
 	for seed := range seeds {
 		bubble(t, fmt.Sprint(seed), 2+int(seed)%9, func(t *testing.T, w *world) {
 			r := rand.New(rand.NewPCG(seed, 17))

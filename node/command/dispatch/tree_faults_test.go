@@ -17,6 +17,7 @@ import (
 	"fleet/node/command/relay"
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/testcheck"
 	"fleet/node/peer/rpc"
 	"fleet/node/trust/ticket"
 	"fleet/raftfsm"
@@ -293,6 +294,7 @@ func (f *forest) item(c *fleet.Command, n int) rpc.CarryItem {
 // TestTreeReleases: the releases of a staged command travel as it did itself, and
 // not more run than may.
 func TestTreeReleases(t *testing.T) {
+	testcheck.Long(t)
 	const hosts, limit = 200, 20
 	check := func(t *testing.T, f *forest, c *fleet.Command, most time.Duration, direct int) {
 		t.Helper()
@@ -384,10 +386,8 @@ func TestTreeReleases(t *testing.T) {
 // while a rollout is under way: not more run than may, none runs twice, and all
 // that live get their turn.
 func TestPacedTreeInTrouble(t *testing.T) {
+	testcheck.Long(t)
 	seeds := uint64(40)
-	if testing.Short() {
-		seeds = 5
-	}
 	for seed := range seeds {
 		synctest.Test(t, func(t *testing.T) {
 			r := rand.New(rand.NewPCG(seed, 7))

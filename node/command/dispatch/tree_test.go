@@ -618,17 +618,12 @@ func grove(t *testing.T, name string, n int, test func(t *testing.T, f *forest))
 	})
 }
 
-func forestSize(t *testing.T) int {
-	if testing.Short() {
-		return 100
-	}
-	return 500
-}
+const forestSize = 500
 
 // TestTree: a command reaches every host through relays, once, with few
 // messages, and each result is acknowledged without being reported again.
 func TestTree(t *testing.T) {
-	for _, n := range []int{65, 200, forestSize(t)} {
+	for _, n := range []int{65, 200, forestSize} {
 		grove(t, fmt.Sprint(n), n, func(t *testing.T, f *forest) {
 			c := f.send(1)
 			took := f.finish(c, fleet.Success)
@@ -735,7 +730,7 @@ func TestThirdOfTheHostsDies(t *testing.T) {
 }
 
 func thirdDies(t *testing.T, silent bool) {
-	n := forestSize(t)
+	n := forestSize
 	grove(t, "", n, func(t *testing.T, f *forest) {
 		f.silent = silent
 		c := f.send(1)

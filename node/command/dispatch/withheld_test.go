@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 	"fleet/node/peer/rpc"
 	"fleet/raftfsm/entry"
 )
@@ -39,6 +40,7 @@ func (w *world) cancelsSent() (n int) {
 // TestWithheldCancel: what an operator cancelled ends on every host though the
 // leader, who decided it, tells nobody.
 func TestWithheldCancel(t *testing.T) {
+	testcheck.Long(t)
 	const hosts = 300
 	bubble(t, "", hosts, func(t *testing.T, w *world) {
 		c := w.send(1)

@@ -24,6 +24,9 @@ const outputVariable = "FLEET_OUTPUT_MB"
 // it is counted and hashed, the first bytes are kept, and memory stays flat.
 func TestAnyOutput(t *testing.T) {
 	total, torture := uint64(200<<20), false
+	if testing.Short() {
+		total = 64 << 20
+	}
 	if s := os.Getenv(outputVariable); s != "" {
 		n, err := strconv.ParseUint(s, 10, 32)
 		if err != nil {

@@ -32,6 +32,7 @@ func (w *world) stored() (files int, size int64) {
 }
 
 func TestThirtyDaysWithoutVoters(t *testing.T) {
+	testcheck.Long(t)
 	inWorld(t, func(w *world) {
 		noisy := strings.Repeat("changed: "+strings.Repeat("x", 500)+"\n", 30)
 		w.assign(w.assignment("a", noisy, "rate(30 minutes)"))

@@ -12,6 +12,7 @@ import (
 	"github.com/ncruces/go-sqlite3"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 	"fleet/scripts/memcap"
 )
 
@@ -83,6 +84,7 @@ func TestTimeLimit(t *testing.T) {
 }
 
 func TestMemoryLimit(t *testing.T) {
+	testcheck.Long(t)
 	memcap.Run(t, func(t *testing.T) {
 		h, f := crowded(t)
 		f.queryTime = time.Hour

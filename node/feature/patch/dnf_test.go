@@ -5,6 +5,8 @@ import (
 	"os"
 	"strings"
 	"testing"
+
+	"fleet/node/lib/testcheck"
 )
 
 // lockPlugin hides a version as versionlock does: from transactions and check-update, but
@@ -20,6 +22,7 @@ class Lock(dnf.Plugin):
 // One installation under Oracle's default baseline, with what only dnf has: install-only
 // kernels, version locks, modules, and duplicates from an interrupted upgrade.
 func TestDnfEnterpriseHost(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	h := newRPMHost(t, "ID=ol\nVERSION_ID=8.10\n", `
 		host kernel 1-1
@@ -64,6 +67,7 @@ func TestDnfEnterpriseHost(t *testing.T) {
 }
 
 func TestDnfAmazonRelease(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	h := newRPMHost(t, "ID=amzn\nVERSION_ID=2023\n", "host,9 app 1-1; fix low CVE-2020-1\nlatest app 2-1; fix medium CVE-2020-2")
 	h.sh("rm etc/yum.repos.d/*; mv srv/latest srv/later")

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"fleet/node/lib/testcheck"
 )
 
 // desired reads "STATE[+check][+removals] NAME...".
@@ -149,6 +151,7 @@ func TestEnsureWaitsForPatchingAndFinishesItsTransaction(t *testing.T) {
 }
 
 func TestEnsureRPM(t *testing.T) {
+	testcheck.Long(t)
 	dnfAndZypper(t, func(t *testing.T, osRelease string) {
 		h := newRPMHost(t, osRelease, `
 			host,updates old 1-1

@@ -9,9 +9,12 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+
+	"fleet/node/lib/testcheck"
 )
 
 func TestRPMTransaction(t *testing.T) {
+	testcheck.Long(t)
 	dnfAndZypper(t, func(t *testing.T, osRelease string) {
 		long := "long" + strings.Repeat("-name", 16)
 		h := newRPMHost(t, osRelease, `
@@ -87,6 +90,7 @@ func wantPart(t *testing.T, got, want string) {
 }
 
 func TestRPMBlock(t *testing.T) {
+	testcheck.Long(t)
 	dnfAndZypper(t, func(t *testing.T, osRelease string) {
 		h := newRPMHost(t, osRelease, `
 			host app 1-1
@@ -106,6 +110,7 @@ func TestRPMBlock(t *testing.T) {
 
 // The dependency is taken in its approved version, not in the newest. The mirror is a folder.
 func TestRPMOnlyWithConflict(t *testing.T) {
+	testcheck.Long(t)
 	dnfAndZypper(t, func(t *testing.T, osRelease string) {
 		h := newRPMHost(t, osRelease, `
 			host app 1-1
@@ -130,6 +135,7 @@ func TestRPMOnlyWithConflict(t *testing.T) {
 }
 
 func TestRPMEvidence(t *testing.T) {
+	testcheck.Long(t)
 	dnfAndZypper(t, func(t *testing.T, osRelease string) {
 		h := newRPMHost(t, osRelease, "host app 1-1\nplain app 2-1\nhost late 1-1\npruned late 2-1\nupdates other 1-1; fix Low CVE-2020-1")
 		wantUnknown(t, h.scan(""), `no source identifies security updates in ["plain"] (pending updates: 1)`)
@@ -149,6 +155,7 @@ func TestRPMEvidence(t *testing.T) {
 // TestRPMDifferential compares fleet with the package manager on generated repositories.
 // FLEET_SEED sets the first seed, and FLEET_ROUNDS how many are tried.
 func TestRPMDifferential(t *testing.T) {
+	testcheck.Long(t)
 	number := func(name string) uint64 {
 		if n, err := strconv.ParseUint(os.Getenv(name), 10, 64); err == nil {
 			return n

@@ -1,8 +1,13 @@
 package patch
 
-import "testing"
+import (
+	"testing"
+
+	"fleet/node/lib/testcheck"
+)
 
 func TestRPMFailedScript(t *testing.T) {
+	testcheck.Long(t)
 	dnfAndZypper(t, func(t *testing.T, osRelease string) {
 		h := newRPMHost(t, osRelease, `
 			host my-app 1-1
@@ -20,6 +25,7 @@ func TestRPMFailedScript(t *testing.T) {
 
 // After a power cut, rpm lists a package whose scripts never ran like any other.
 func TestRPMInterrupted(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	h := newRPMHost(t, suseLinux, "host app 1-1\nupdates app 2-1; fix Low CVE-2020-1")
 	r := h.scan(anySecurity)

@@ -56,6 +56,7 @@ func (h *testHost) signingKey() {
 }
 
 func TestViaApt(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	newTestHost(t, "", "gpg", "gpgv")
 	peer, h := newAptHost(t, "app 1"), newAptHost(t, "app 1", "pinned 1")
@@ -141,6 +142,7 @@ func importUnverified(h *aptHost) int {
 }
 
 func TestViaDnf(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	newTestHost(t, "", "gpg", "rpmsign")
 	plugins := matchingFiles(os.Getenv("DNF_PLUGINS_ROOT") + "/usr/lib/python3*/*-packages/dnf-plugins/download.py")

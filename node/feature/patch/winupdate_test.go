@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"fleet/node/feature/pkgshare"
+	"fleet/node/lib/testcheck"
 	"fleet/node/spec/definition"
 	"fleet/node/system/com"
 	"fleet/node/system/wua"
@@ -278,6 +279,7 @@ func TestUpdateInstallation(t *testing.T) {
 }
 
 func TestDrainScriptInPowerShell(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	h := newTestHost(t, "", "pwsh")
 	pwsh, _ := exec.LookPath("pwsh")

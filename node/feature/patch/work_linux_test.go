@@ -8,6 +8,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"fleet/node/lib/testcheck"
 )
 
 func TestAptWaitsForLocks(t *testing.T) {
@@ -149,6 +151,7 @@ func TestCancelDoesNotKillDpkg(t *testing.T) {
 
 // A finished transaction must not count as interrupted, which would require a reinstallation.
 func TestCancelDoesNotKillRPM(t *testing.T) {
+	testcheck.Long(t)
 	dnfAndZypper(t, func(t *testing.T, osRelease string) {
 		h := newRPMHost(t, osRelease, `host app 1-1
 			updates app 2-1; post print("slow script") io.flush() posix.sleep(1); fix Low CVE-2020-1`)

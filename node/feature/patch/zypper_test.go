@@ -5,9 +5,12 @@ import (
 	"os"
 	"testing"
 	"time"
+
+	"fleet/node/lib/testcheck"
 )
 
 func TestZypperHost(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	h := newRPMHost(t, suseLinux, `
 		host kernel-default 1-1; Provides: multiversion(kernel)

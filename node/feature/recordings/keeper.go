@@ -184,7 +184,7 @@ func (k *Keeper) Answer(s *rpc.Server) {
 // from other denials.
 const (
 	revocation    = "may no longer open sessions as"
-	oldRevocation = "may open no sessions any more as" // from voters of release 143d6b2
+	oldRevocation = "may open no sessions any more as" // from voters of release 0.2.0
 )
 
 // lostAccess returns why the result of looking up a session's signer no longer allows

@@ -180,7 +180,7 @@ func TestGuardAlone(t *testing.T) {
 	}
 }
 
-// Hosts of release 143d6b2 do not dial back, so they cannot show that a voter's port is needed.
+// Hosts of release 0.2.0 do not dial back, so they cannot show that a voter's port is needed.
 func TestGuardWithoutDialBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newLinkedHost(t)

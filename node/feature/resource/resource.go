@@ -112,7 +112,7 @@ func (p plugin) converge(ctx context.Context, s *step) (err error) {
 	}
 	switch joins := s.Step.Action == document.ActionDomainJoin; {
 	case joins && runtime.GOOS != "windows" && (runtime.GOOS != "linux" || !s.Account.Own) && writtenForAWS(s) && !s.Step.Old:
-		return skip("aws:domainJoin runs only on Linux, as root") // as in release 143d6b2
+		return skip("aws:domainJoin runs only on Linux, as root") // as in release 0.2.0
 	case !supported(runtime.GOOS, s.Step.Action):
 		return fmt.Errorf("%s is not supported on %s", s.Step.Action, runtime.GOOS)
 	case !s.Account.Own: // the agent would read and write files with its own permissions

@@ -90,7 +90,7 @@ type Options struct {
 	// Repeats keeps repeated keys and joins the maps of several YAML documents.
 	Repeats bool
 
-	// Frozen reads YAML exactly as release 143d6b2 did, including its mistakes. Stored
+	// Frozen reads YAML exactly as release 0.2.0 did, including its mistakes. Stored
 	// content needs it, because every host must see the same values.
 	Frozen bool
 }

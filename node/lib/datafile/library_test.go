@@ -12,7 +12,7 @@ import (
 	"fleet/node/lib/savedtext"
 )
 
-// Release 143d6b2 read stored documents with the library's parser. Whatever that parser
+// Release 0.2.0 read stored documents with the library's parser. Whatever that parser
 // reads, Frozen must read the same.
 
 // released returns the tree that the release built, before aliases are expanded. It is

@@ -156,7 +156,7 @@ func positionOf(t *token.Token) Position {
 }
 
 // Budgets for the places where the scanner takes quadratic time. Both admit every
-// document that release 143d6b2 accepted.
+// document that release 0.2.0 accepted.
 const (
 	maxCopied  = 32 << 20 // it copies a block of text for each blank line at its end
 	freeBlanks = 16       // consecutive blank lines that are not counted

@@ -11,7 +11,7 @@ import (
 	"github.com/goccy/go-yaml"
 )
 
-// Scripts read this layout, which release 143d6b2 wrote.
+// Scripts read this layout, which release 0.2.0 wrote.
 func TestLayout(t *testing.T) {
 	const text = `{"Nodes":[{"Name":"web1","Labels":{"a":"1.10","b":"x: y"},"Tags":[],"More":{},"Out":"one\n\ntwo\n","At":1790000000.25,"On":true},
 		[1,["a"]],"b\nc",null],"Time":"2026-07-07T12:00:00Z","Empty":"","Path":"/a/b c","Address":"10.0.0.1:7946","Version":"1.2.3"}`

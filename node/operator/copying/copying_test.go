@@ -21,9 +21,6 @@ import (
 
 // The hosts share one file system, and the client reaches them only through the voter.
 func TestMoreHostsThanConnections(t *testing.T) {
-	if testing.Short() {
-		t.Skip("starts a fleet")
-	}
 	defer func(n int) { maxAttached = n }(maxAttached)
 	maxAttached = 2
 	ctx, dir, content := t.Context(), t.TempDir(), strings.Repeat("0123456789", 30_000)

@@ -46,9 +46,6 @@ func want(t *testing.T, found []doctor.Finding, host, check string, state doctor
 }
 
 func TestHealthy(t *testing.T) {
-	if testing.Short() {
-		t.Skip("starts a fleet")
-	}
 	f, err := devfleet.Start(t.Context(), devfleet.Options{Dir: filepath.Join(t.TempDir(), "f"), Nodes: 2, Quorum: 1, Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		t.Fatal(err)

@@ -17,9 +17,6 @@ import (
 )
 
 func TestApplyAfterTheLastRun(t *testing.T) {
-	if testing.Short() {
-		t.Skip("starts a fleet")
-	}
 	ctx := t.Context()
 	f, err := devfleet.Start(ctx, devfleet.Options{Dir: filepath.Join(t.TempDir(), "f"), Nodes: 1, Quorum: 1, Logger: slog.New(slog.DiscardHandler)})
 	testcheck.NoError(t, err)

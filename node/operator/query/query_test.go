@@ -12,7 +12,7 @@ import (
 	"fleet/node/lib/wire"
 )
 
-// olderVoter knows only the fields of release 143d6b2.
+// olderVoter knows only the fields of release 0.2.0.
 type olderVoter struct{}
 
 func (olderVoter) RoundTrip(r *http.Request) (*http.Response, error) {

@@ -159,7 +159,7 @@ func (u *Upgrade) Run(ctx context.Context, api *client.Client, progress Progress
 
 const oldLimit = "runs a release that accepts binaries of at most 64 MiB: upgrade it with a smaller binary or a package first"
 
-// exceedsOldLimit recognizes how release 143d6b2 rejects a large binary: as a host, as
+// exceedsOldLimit recognizes how release 0.2.0 rejects a large binary: as a host, as
 // the voter that receives the upload, and as the second voter.
 func exceedsOldLimit(message string) bool {
 	return strings.Contains(message, "from 1 to 67108864 bytes") || strings.Contains(message, "at most 67108864") ||

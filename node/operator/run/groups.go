@@ -72,7 +72,7 @@ const (
 // could not read rightly.
 const tooOldSays = "not supported by this version of fleet"
 
-// noStoredSays is in the answer of release 143d6b2 to a document with interpolationType stored.
+// noStoredSays is in the answer of release 0.2.0 to a document with interpolationType stored.
 const noStoredSays = "interpolationType: it must be ENV_VAR or text"
 
 // busySays is in the reason of a command that waited for a place on its host in vain.

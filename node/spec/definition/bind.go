@@ -34,7 +34,7 @@ func PatchSteps(d *document.Document, parameters map[string][]string) ([]documen
 	return append(linux, windows...), nil
 }
 
-// StaleListsNote is in the report of a 143d6b2 agent that could not refresh its package lists.
+// StaleListsNote is in the report of a 0.2.0 agent that could not refresh its package lists.
 const StaleListsNote = "the lists of the mirrors are not all fresh"
 
 // ExplicitBaselines marks a Baselines parameter as the operator's own choice. It

@@ -89,7 +89,7 @@ func FuzzBindBaselines(f *testing.F) {
 	})
 }
 
-// Hosts of release 143d6b2 can parse neither a Windows baseline nor its filter keys.
+// Hosts of release 0.2.0 can parse neither a Windows baseline nor its filter keys.
 func TestOlderHostsSkipWindowsBaselines(t *testing.T) {
 	const rule = "\nDefaultBaseline: true\nApprovalRules: [{MsrcSeverity: Critical}]"
 	groups := map[fleet.NodeID]string{"web1": ""}

@@ -13,6 +13,7 @@ import (
 
 	"fleet/node/document"
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 )
 
 func TestCommandInputs(t *testing.T) {
@@ -201,6 +202,7 @@ def main(events, context):
 }
 
 func TestPowerShellHandler(t *testing.T) {
+	testcheck.Long(t)
 	pwsh := []string{"pwsh", "-NoProfile", "-NonInteractive", "-File"}
 	hostile := strings.Join(hostileOutputs, " ")
 	s := handlerStep("PowerShell 7.4", "Write-Host loaded\nWrite-Warning careful\nreturn @{out = ($env:InputPayload | ConvertFrom-Json).in}")

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 )
 
 func parse(t testing.TB, expression, zone string) *Schedule {
@@ -198,7 +199,7 @@ func TestAgainstModel(t *testing.T) {
 				if !slices.EqualFunc(got, want, time.Time.Equal) {
 					t.Fatalf("%s in %s from %s:\ngot  %v\nwant %v", expression, span.zone, span.from, got, want)
 				}
-				for range 20 {
+				for range testcheck.Size(4, 20) {
 					now := span.from.Add(rand.N(end.Sub(span.from)))
 					i, exact := slices.BinarySearchFunc(want, now, time.Time.Compare)
 					if !exact {

@@ -39,6 +39,7 @@ func small(n int) []byte { return fmt.Appendf(nil, "%0350d", n) }
 // TestPack keeps what 1,000 hosts said of 30 commands: few files have it all, now
 // and after a restart.
 func TestPack(t *testing.T) {
+	testcheck.Long(t)
 	const all = 30_000
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {

@@ -41,6 +41,7 @@ var tortures = []struct {
 // and as another user, with all control groups that there are and with those of
 // version 1 alone, and counts what is left.
 func TestTorture(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	all := realGroups(t)
 	rounds := 2

@@ -1,0 +1,41 @@
+#!/usr/bin/env bash
+# Runs make targets in turn, continues after a failure, and prints one summary.
+#
+#   suites.sh TARGET...
+#
+# Targets that are joined by "+" run at the same time. An argument can also set
+# variables: "test-faults ROUNDS=1". The output of each target is kept in bin/logs.
+set -uo pipefail
+
+logs=${SUITE_LOGS:-bin/logs}
+mkdir -p "$logs" && : >"$logs/summary" || exit
+
+# run "TARGET [VARIABLE=VALUE...]"
+run() {
+	local words began=$SECONDS result=passed
+	read -r -a words <<<"$1"
+	printf '\n### %s\n' "$1"
+	"${MAKE:-make}" --no-print-directory "${words[@]}" </dev/null 2>&1 | tee "$logs/${words[0]}.log" || result=FAILED
+	printf '%s %5d s  %s\n' $result $((SECONDS - began)) "$1" >>"$logs/summary"
+}
+
+total=0
+for group; do
+	IFS=+ read -r -a suites <<<"$group"
+	total=$((total + ${#suites[@]}))
+	for suite in "${suites[@]:1}"; do
+		run "$suite" >/dev/null &
+	done
+	run "${suites[0]}"
+	wait
+	for suite in "${suites[@]:1}"; do
+		printf '\n### %s\n' "$suite"
+		cat "$logs/${suite%% *}.log"
+	done
+done
+
+printf '\n### summary after %d s; the logs are in %s\n' "$SECONDS" "$logs"
+cat "$logs/summary"
+passed=$(grep -c ^passed "$logs/summary")
+echo "suites: $passed passed, $((total - passed)) failed"
+[ "$passed" -eq "$total" ]
