@@ -1,98 +1,136 @@
 #!/usr/bin/env bash
-# make packages: builds a deb and an rpm for each architecture, with the systemd unit,
-# shell completions and man pages, archives for Windows and macOS, and SHA256SUMS.
-#
-#   ARCHES="amd64 arm64"   architectures to build
-#   ARCHIVES               default: windows/amd64 darwin/amd64 darwin/arm64; empty for none
-#   OUT=dist               output directory
-#   VERSION                default: git describe; without a tag, 0.0.0+<commit time>.g<commit>
-#   FLEET_CREDENTIAL       operator credential to sign SHA256SUMS with
-#   CHECK=1                build twice and compare
-#
-# Builds are reproducible: timestamps are the commit's, and binaries contain no paths.
+# Builds the files of a release. Run it with "make packages"; docs/releases.md describes
+# the files and the variables.
 set -euo pipefail
+shopt -s nullglob
 cd "$(dirname "$0")/.."
 
 out=${OUT:-dist}
 arches=${ARCHES:-amd64 arm64}
 archives=${ARCHIVES-windows/amd64 darwin/amd64 darwin/arm64}
-version=${VERSION:-$(git describe --tags --always --dirty 2>/dev/null || echo unversioned)}
+version=${VERSION:-$(make --silent --no-print-directory version)}
 epoch=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct 2>/dev/null || date +%s)}
-# A package manager takes what follows a "-" for older than the release: only what
-# comes before one has that. Without a tag the time of the commit says what is newer.
-case $version in
-v[0-9]* | [0-9]*.[0-9]*.[0-9]*)
-	release=$(sed -E 's/^v//; s/-([0-9]+)-g([0-9a-f]+)/+\1.g\2/; s/^([^+]*)-dirty$/\1+dirty/; s/-dirty$/.dirty/' <<<"$version")
-	;;
-*) release=0.0.0+$(date -u -d "@$epoch" +%Y%m%d.%H%M%S).g${version//-/.} ;;
-esac
+# Package managers sort what follows a "-" before the release, so the suffixes of
+# "git describe" become build metadata.
+release=$(sed -E 's/^v//; s/-([0-9]+)-g([0-9a-f]+)/+\1.g\2/; s/^([^+]*)-dirty$/\1+dirty/; s/-dirty$/.dirty/' <<<"$version")
+if ! [[ $release =~ ^[0-9]+\.[0-9]+\.[0-9]+([-+][0-9A-Za-z.+-]+)?$ ]]; then
+	echo "packages: VERSION is \"$version\"; expected a number such as 1.2.3, 1.2.3-rc.1 or 1.2.3+1" >&2
+	exit 1
+fi
+if [ -n "${REPOSITORY:-}" ]; then
+	scripts/packages/repository.sh "$REPOSITORY" "${SIGNING_KEY:-}"
+elif [ -n "${SIGNING_KEY:-}" ]; then
+	echo "packages: SIGNING_KEY signs only repositories; also set REPOSITORY to a directory" >&2
+	exit 1
+fi
 
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 export CGO_ENABLED=0
+stage=$work/stage fleet=$work/fleet
 
-echo "building the packaging tool and bin/fleet"
-(cd scripts/packages && go build -o "$work/packages" .)
-make --no-print-directory build CONSOLE=1 VERSION="$version" >/dev/null
-fleet=bin/fleet
+# compile DIR: builds DIR/fleet for GOOS and GOARCH.
+compile() { make --silent --no-print-directory build CONSOLE=1 VERSION="$version" BIN="$1"; }
 
-# compile OS ARCH DIR
-compile() {
-	GOOS=$1 GOARCH=$2 go build -tags urfave_cli_no_docs -trimpath -buildvcs=false -ldflags "-s -w -X main.version=$version" -o "$3/" .
+pack() {
+	"$work/packages" -version "$release" -epoch "$epoch" -maintainer "${MAINTAINER:-fleet <root@localhost>}" -homepage "${HOMEPAGE:-}" "$@"
 }
 
-# archive OS ARCH DIR: a zip file with the binary and its acceptance script.
-archive() {
+# prepare OS ARCH NAME: stages the files that every platform has, and writes the SBOM NAME.cdx.json.
+prepare() {
+	echo "building for $1/$2"
+	rm -rf "$stage"
+	GOOS=$1 GOARCH=$2 compile "$stage"
+	pack -binary "$stage/fleet" -page-licenses node/console/assets/page/static/licenses.txt \
+		-out "$stage/THIRD-PARTY-LICENSES" -sbom "$stage/sbom.cdx.json" notices
+	cp LICENSE CHANGELOG.md "$stage"
+	cp "$stage/sbom.cdx.json" "$3.cdx.json"
+	cp "$stage/THIRD-PARTY-LICENSES" "$3.licenses.txt"
+}
+
+# zip_archive OS ARCH DIR
+zip_archive() {
 	local system=${1/darwin/macos}
-	rm -rf "$work/stage"
-	compile "$1" "$2" "$work/stage"
-	cp LICENSE CHANGELOG.md docs/platforms.md scripts/"$system"-acceptance.* "$work/stage"
-	"$work/packages" -stage "$work/stage" -epoch "$epoch" -zip "$3/fleet_${release}_${system}_$2.zip"
+	local name=$3/fleet_${release}_${system}_$2
+	prepare "$1" "$2" "$name"
+	[ "$1" != windows ] || mv "$stage/fleet" "$stage/fleet.exe"
+	cp docs/platforms.md scripts/"$system"-acceptance.* "$stage"
+	pack -stage "$stage" -out "$name.zip" zip
 }
 
-# stage ARCH DIR: the files as they are to lie below /.
-stage() {
-	local to=$2
-	mkdir -p "$to/usr/bin" "$to/usr/lib/systemd/system" "$to/usr/share/bash-completion/completions" "$to/usr/share/zsh/completions" \
-		"$to/usr/share/fish/vendor_completions.d" "$to/usr/share/man/man1" "$to/usr/share/doc/fleet" "$to/etc/needrestart/conf.d"
-	compile linux "$1" "$to/usr/bin"
-	cp node/system/service/fleet.service "$to/usr/lib/systemd/system/fleet.service"
-	$fleet completion bash >"$to/usr/share/bash-completion/completions/fleet"
-	$fleet completion zsh >"$to/usr/share/zsh/completions/_fleet"
-	$fleet completion fish >"$to/usr/share/fish/vendor_completions.d/fleet.fish"
-	$fleet man "$to/usr/share/man/man1"
-	cp scripts/packages/needrestart.conf "$to/etc/needrestart/conf.d/fleet.conf"
-	cp LICENSE "$to/usr/share/doc/fleet/copyright"
-	cp CHANGELOG.md "$to/usr/share/doc/fleet/changelog"
-	gzip -n -9 "$to"/usr/share/man/man1/* "$to/usr/share/doc/fleet/changelog"
+# put FILE PATH: copies a file into the root of the deb and the rpm.
+put() {
+	mkdir -p "$(dirname "$work/root/$2")"
+	cp -r "$1" "$work/root/$2"
 }
 
-# build DIR: the packages of all architectures.
+# linux ARCH DIR: the tar archive, the deb and the rpm.
+linux() {
+	local name=$2/fleet_${release}_linux_$1
+	prepare linux "$1" "$name"
+	mkdir "$stage/man" "$stage/completions"
+	"$fleet" man "$stage/man"
+	for shell in bash zsh fish; do
+		"$fleet" completion $shell >"$stage/completions/fleet.$shell"
+	done
+	pack -stage "$stage" -out "$name.tar.gz" tar
+
+	rm -rf "$work/root"
+	put "$stage/fleet" usr/bin/fleet
+	put node/system/service/fleet.service usr/lib/systemd/system/fleet.service
+	put scripts/packages/needrestart.conf etc/needrestart/conf.d/fleet.conf
+	put "$stage/completions/fleet.bash" usr/share/bash-completion/completions/fleet
+	put "$stage/completions/fleet.zsh" usr/share/zsh/completions/_fleet
+	put "$stage/completions/fleet.fish" usr/share/fish/vendor_completions.d/fleet.fish
+	put "$stage/man" usr/share/man/man1
+	put LICENSE usr/share/doc/fleet/copyright
+	put CHANGELOG.md usr/share/doc/fleet/changelog
+	put "$stage/THIRD-PARTY-LICENSES" usr/share/doc/fleet/THIRD-PARTY-LICENSES
+	put "$stage/sbom.cdx.json" usr/share/doc/fleet/sbom.cdx.json
+	gzip -n -9 "$work"/root/usr/share/man/man1/* "$work/root/usr/share/doc/fleet/changelog"
+	pack -stage "$work/root" -scripts scripts/packages -arch "$1" -out "$2" linux
+}
+
+# build DIR: the files of all platforms.
 build() {
-	mkdir -p "$1"
-	rm -f "$1"/fleet[-_]*.{deb,rpm,zip} "$1"/SHA256SUMS "$1"/SHA256SUMS.sig
+	mkdir "$1"
 	for arch in $arches; do
-		rm -rf "$work/stage"
-		stage "$arch" "$work/stage"
-		"$work/packages" -stage "$work/stage" -scripts scripts/packages -version "$release" -arch "$arch" -epoch "$epoch" -out "$1"
+		linux "$arch" "$1"
 	done
 	for platform in $archives; do
-		archive "${platform%/*}" "${platform#*/}" "$1"
+		zip_archive "${platform%/*}" "${platform#*/}" "$1"
 	done
-	(cd "$1" && shopt -s nullglob && sha256sum fleet[-_]*.{deb,rpm,zip} >SHA256SUMS)
+	(cd "$1" && sha256sum fleet* >SHA256SUMS)
 }
 
-build "$out"
+echo "building the packaging tool"
+go build -C scripts/packages -trimpath -o "$work/packages" .
+compile "$work"
+build "$work/dist"
 if [ -n "${CHECK:-}" ]; then
 	build "$work/again"
-	cmp "$out/SHA256SUMS" "$work/again/SHA256SUMS" || {
+	diff "$work/dist/SHA256SUMS" "$work/again/SHA256SUMS" || {
 		echo "packages: two builds of the same commit differ" >&2
 		exit 1
 	}
 	echo "reproducible: both builds are identical"
 fi
+
+# Replace the files that the last build listed, and no others.
+mkdir -p "$out"
+if [ -f "$out/SHA256SUMS" ]; then
+	sed -nE 's#^[0-9a-f]{64}  (fleet[-_][^/]*)$#\1#p' "$out/SHA256SUMS" | while read -r old; do rm -f "$out/$old"; done
+fi
+rm -f "$out/SHA256SUMS.sig"
+for file in "$work"/dist/*; do
+	cp "$file" "$out/"
+	echo "$out/${file##*/}"
+done
 if [ -n "${FLEET_CREDENTIAL:-}" ]; then
-	$fleet debug sign "$out/SHA256SUMS"
+	"$fleet" debug sign "$out/SHA256SUMS"
 else
 	echo "SHA256SUMS is not signed: set FLEET_CREDENTIAL, or run: fleet debug sign $out/SHA256SUMS"
+fi
+if [ -n "${REPOSITORY:-}" ]; then
+	scripts/packages/repository.sh "$REPOSITORY" "$SIGNING_KEY" "$work"/dist/*.{deb,rpm}
 fi

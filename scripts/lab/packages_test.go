@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"testing"
 	"time"
@@ -13,23 +14,24 @@ import (
 	"fleet/scripts/lab"
 )
 
-// TestPackages installs the deb and the rpm on real hosts, founds a fleet from
-// the one and removes both again: what a person gets who does not build.
+// buildPackages runs "make packages" for this machine, and returns the directory of its files.
+func buildPackages(t *testing.T, variables ...string) (dist string) {
+	t.Helper()
+	dist = t.TempDir()
+	args := []string{"-C", "../..", "packages", "ARCHES=" + runtime.GOARCH, "ARCHIVES=", "OUT=" + dist, "FLEET_CREDENTIAL="}
+	if out, err := exec.Command("make", append(args, variables...)...).CombinedOutput(); err != nil {
+		t.Fatalf("make packages: %v\n%s", err, out)
+	}
+	return dist
+}
+
+// TestPackages installs, upgrades and removes the deb and the rpm on real hosts.
 func TestPackages(t *testing.T) {
 	lab.Require(t, "dpkg-deb")
 	if _, err := exec.LookPath("rpm"); err != nil {
 		t.Skip("no rpm here (Debian: apt-get install rpm)")
 	}
-	build := func(version string) (dist string) {
-		dist = t.TempDir()
-		cmd := exec.Command("../packages.sh")
-		cmd.Env = append(os.Environ(), "ARCHES=amd64", "ARCHIVES=", "OUT="+dist, "FLEET_CREDENTIAL=", "VERSION="+version)
-		if out, err := cmd.CombinedOutput(); err != nil {
-			t.Fatalf("packages.sh: %v\n%s", err, out)
-		}
-		return dist
-	}
-	dist, next := build("v1.2.0"), build("v1.2.0-5-gabcdef0")
+	dist, next := buildPackages(t, "VERSION=v1.2.0"), buildPackages(t, "VERSION=v1.2.0-5-gabcdef0")
 	l := lab.New(t, lab.Options{Hosts: 2, Systemd: true})
 	deb, rpm := l.Hosts()[0], l.Hosts()[1]
 	for _, h := range l.Hosts() {
