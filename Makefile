@@ -135,12 +135,16 @@ test: ## the quick tier: under 4 minutes on 2 cores once compiled, without root 
 test-all: ## everything that .ci/run leaves out, with one summary (root; several hours)
 	@scripts/suites.sh $(SUITES)
 
-SUITES ?= test-lab 'test-upgrade ORDERS=3' test-race test-faults test-faults-disks test-process test-scale \
+SUITES ?= 'test-scripts TESTFLAGS=-processes' test-lab 'test-upgrade ORDERS=3' test-race test-faults test-faults-disks test-process test-scale \
 	test-planted test-windows cross 'packages CHECK=1 OUT=bin/dist' 'fuzz FUZZTIME=10s'
 
 .PHONY: test-long
 test-long: ## the tests that "make test" skips or shortens
 	@$(GOTEST) long $(TESTFLAGS)
+
+.PHONY: test-scripts
+test-scripts: ## only the CLI scripts (TESTFLAGS=-processes starts a process for every command)
+	@$(GOTEST) only -run '^TestScripts$$' ./node/cli $(TESTFLAGS)
 
 .PHONY: test-released
 test-released: ## run the last release's CLI scripts against this tree

@@ -101,3 +101,25 @@ func TestBuildWithoutNode(t *testing.T) {
 		})
 	}
 }
+
+// A failed suite fails the run, also in the background, and does not stop the others.
+func TestSuitesReportEveryResult(t *testing.T) {
+	script, err := filepath.Abs("scripts/suites.sh")
+	if err != nil {
+		t.Fatal(err)
+	}
+	dir := t.TempDir()
+	if err := os.WriteFile(filepath.Join(dir, "Makefile"), []byte("good:\n\ttrue\nbad:\n\t$(or $(RUN),false)\n"), 0o644); err != nil {
+		t.Fatal(err)
+	}
+	for suites, want := range map[string]string{
+		"good;bad RUN=true": "2 passed, 0 failed", "bad;good": "1 passed, 1 failed", "good+bad": "1 passed, 1 failed", "absent": "0 passed, 1 failed",
+	} {
+		cmd := exec.CommandContext(t.Context(), script, strings.Split(suites, ";")...)
+		cmd.Dir = dir
+		out, err := cmd.CombinedOutput()
+		if !strings.HasSuffix(string(out), want+"\n") || (err == nil) != strings.HasSuffix(want, "0 failed") {
+			t.Errorf("%s: got %v, want %s:\n%s", suites, err, want, out)
+		}
+	}
+}

@@ -69,7 +69,7 @@ func (m model) announcements() (bytes, seconds float64) {
 	return messages*(m.alive+2) + packets*(packetOverhead+2), packets / rate
 }
 
-func TestModel(t *testing.T) { checkModel(t, testcheck.Size(5, 25)) }
+func TestModel(t *testing.T) { checkModel(t, 25) }
 
 // checkModel compares the model with n real rings in virtual time. memberlist's
 // randomness has no seed, so single events get more tolerance than averages.

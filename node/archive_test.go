@@ -12,6 +12,7 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/command/archive"
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 	"fleet/node/ssm"
 	"fleet/raftfsm"
 	"fleet/raftfsm/entry"
@@ -109,6 +110,7 @@ func TestEndedCommandsAreSealed(t *testing.T) {
 // TestSealWithoutABlob: a stolen leader seals a command and lets nobody make the
 // blob. Each voter makes it of the rows that it had.
 func TestSealWithoutABlob(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, 3, 0)

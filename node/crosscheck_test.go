@@ -7,12 +7,14 @@ import (
 	"time"
 
 	"fleet/node/cluster/crosscheck"
+	"fleet/node/lib/testcheck"
 )
 
 // TestStatesAreCompared: a voter whose state was changed beside the log is named
 // within a minute or so, by whichever voter is asked, and not after it has read
 // its log again.
 func TestStatesAreCompared(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, 3, 1)

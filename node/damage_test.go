@@ -109,6 +109,7 @@ func TestVoterWithADamagedStore(t *testing.T) {
 // done, with another host and without: nothing has to be moved or restarted by hand,
 // and the host votes again with a new store.
 func TestDamagedVoterIsReplaced(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	for _, spare := range []bool{true, false} {
 		t.Run(fmt.Sprintf("another host %v", spare), func(t *testing.T) {

@@ -18,6 +18,7 @@ import (
 // TestHugeTextIsRefusedAtTheEdge: what an operator or a host says of itself is
 // bounded before it is decided. After all of it the voters' state is what it was.
 func TestHugeTextIsRefusedAtTheEdge(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, 1, 1)

@@ -10,12 +10,14 @@ import (
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 )
 
 // TestVoterWithAFullDisk: a voter that cannot write its log stops by itself, what
 // is ordered goes on on the others, and when there is room it comes back and has
 // its share.
 func TestVoterWithAFullDisk(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	probe := t.TempDir()
 	if err := syscall.Mount("fleet-test", probe, "tmpfs", 0, "size=64k"); err != nil {

@@ -481,6 +481,7 @@ func TestGossipKeyFile(t *testing.T) {
 // A fleet that was recovered from a voter that had missed a rotation, or restored
 // from a backup, has older keys than its hosts. They take what is decided now.
 func TestGossipKeyAfterARecovery(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, 3, 3)

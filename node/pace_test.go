@@ -270,6 +270,7 @@ func TestPacedAgentDies(t *testing.T) {
 // TestPacedHostIsCutOff: nothing takes the place of a host that cannot be heard
 // until it must have ended.
 func TestPacedHostIsCutOff(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	inBubble(t, 3, 2, func(t *testing.T, b *bubble, c *client.Client) {
 		id := b.sendPaced(c, "1", "100%")

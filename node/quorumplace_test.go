@@ -448,8 +448,9 @@ func (b *bubble) askNode(n *Node) (fleet.ActivationID, error) {
 // there is. In every third round they come back where they do not see the
 // survivor at first, and find together: they are fenced when the cut is healed.
 func TestQuorumRecover(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
-	rounds := testcheck.Size(2, 8)
+	rounds := 8
 	if n, err := strconv.Atoi(os.Getenv("FLEET_TEST_RECOVERIES")); err == nil {
 		rounds = n
 	}

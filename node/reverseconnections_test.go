@@ -225,6 +225,7 @@ func (b *bubble) gossiped(by, of string) string {
 // TestReach follows what operators and the host itself are told of the way to
 // it, and that a host that cannot be dialled keeps out of the ring.
 func TestReach(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := firewalled(t)

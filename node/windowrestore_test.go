@@ -17,6 +17,7 @@ import (
 	"fleet/node/cluster/backup"
 	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 	"fleet/node/operator/backups"
 )
 
@@ -150,6 +151,7 @@ func (c *lineCounter) Write(line []byte) (int, error) {
 
 // TestVotersChangeDuringARun: a run continues only if k of the present voters signed its record.
 func TestVotersChangeDuringARun(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	withWindows(t, 1, 3, bubbleOptions{}, func(f *windowFleet) {
 		f.long(10 * time.Second)

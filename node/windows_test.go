@@ -95,6 +95,7 @@ func TestWindowWithOfflineHost(t *testing.T) {
 // TestWindowAfterASilence has the voters hear from no host shortly before a run. Hosts that are
 // about to report must not be skipped as offline.
 func TestWindowAfterASilence(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	withWindows(t, 3, 2, bubbleOptions{}, func(f *windowFleet) {
 		f.put("w", hourlyWindow(fleet.WindowTask{Name: "only"}))

@@ -61,8 +61,10 @@ only)
 race)
 	# -cpu 1: the detector crashes when two threads fire the timers of one synctest bubble
 	# (golang/go#78156). It finds races on one thread too.
+	# -gcflags: pointer checks and instrumented curve arithmetic would double the time.
 	# GORACE: every child process would otherwise wait a second at its end.
-	CGO_ENABLED=1 GORACE=atexit_sleep_ms=10 exec "$go" test "${flags[@]}" -race -cpu 1 -p $((cores + 1)) -parallel 2 "$@"
+	CGO_ENABLED=1 GORACE=atexit_sleep_ms=10 exec "$go" test "${flags[@]}" -race -cpu 1 -p $((cores + 1)) -parallel 2 \
+		-gcflags=all=-d=checkptr=0 -gcflags='crypto/internal/fips140/edwards25519/...=-race=false' "$@"
 	;;
 *)
 	echo "usage: gotest.sh quick|long|only|race [FLAG...]" >&2

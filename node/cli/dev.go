@@ -16,6 +16,9 @@ import (
 	"fleet/node/system/process"
 )
 
+// devInventory is false in tests that do not need each host to inventory the whole machine.
+var devInventory = true
+
 // forkerFrom is the number of hosts whose open files make forks slow.
 const forkerFrom = 50
 
@@ -77,7 +80,7 @@ func (e *env) dev(c *cli.Context) (err error) {
 		defer stop()
 	}
 	f, err := devfleet.Start(c.Context, devfleet.Options{
-		Dir: dir, Nodes: c.Int("nodes"), Quorum: voters, Version: e.version, Logger: log, Inventory: true, Auditors: []age.Recipient{auditor.Recipient()},
+		Dir: dir, Nodes: c.Int("nodes"), Quorum: voters, Version: e.version, Logger: log, Inventory: devInventory, Auditors: []age.Recipient{auditor.Recipient()},
 		Parameters: e.getenv("FLEET_PARAMETERS"),
 		Progress:   func(line string) { fmt.Fprintln(e.err, line) },
 	})

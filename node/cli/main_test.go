@@ -29,6 +29,7 @@ func TestMain(m *testing.M) {
 		*path = noRoot + *path
 	}
 	completeWithin = time.Minute // a busy machine must not lose candidates
+	devInventory = os.Getenv(noInventory) == ""
 	main := func(args []string) int {
 		return mainWith(args, "1.2.3", "", func() (service.Manager, error) { return nil, errNoManager })
 	}

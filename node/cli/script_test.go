@@ -3,6 +3,7 @@ package cli
 import (
 	"context"
 	"errors"
+	"flag"
 	"fmt"
 	"log/slog"
 	"os"
@@ -47,8 +48,10 @@ import (
 
 const scriptDir = "testdata/script"
 
+var ownProcesses = flag.Bool("processes", false, "start a process for every command of the CLI scripts")
+
 func TestScripts(t *testing.T) {
-	if testing.Short() && !*update {
+	if !*ownProcesses && !*update {
 		runScripts(t, workerScripts(t), true)
 	} else {
 		runScripts(t, scriptDir, false)
@@ -78,9 +81,9 @@ func runScripts(t *testing.T, dir string, useWorkers bool) {
 				e.Defer(administrators.Unlock)
 			}
 			if useWorkers {
-				w := new(worker)
-				e.Values[workerKey{}] = w
-				e.Defer(w.stop)
+				if err := useWorker(e); err != nil {
+					return err
+				}
 			}
 			env := env
 			var err error

@@ -1,8 +1,8 @@
 package cli
 
-// Starting a process costs several times as much as a typical command. With -short, the
-// consecutive commands of a script therefore share one process, its worker. "make test-long"
-// and "make test-released" start a process for every command.
+// Starting a process costs several times as much as a typical command. The consecutive
+// commands of a script therefore share one process, its worker. The released scripts, and
+// these with -processes, start a process for every command.
 
 import (
 	"encoding/gob"
@@ -24,12 +24,16 @@ import (
 	"fleet/node/lib/testcheck"
 )
 
-const workerCommand = "__script-worker"
+const (
+	workerCommand = "__script-worker"
+	noInventory   = "SCRIPT_NO_INVENTORY" // an environment variable for "fleet dev"
+)
 
 var (
 	foregroundFleet = regexp.MustCompile(`(?m)^((?:\[\S+\] +)*)exec (fleet [^&\n]*)$`)
 	// These commands replace their process, or leave state in it.
 	needsOwnProcess = regexp.MustCompile(`\b(agent|aws|dev|exec|init|join|pipe|shell)\b`)
+	readsInventory  = regexp.MustCompile(`inventory|query|compliance|fleet (patch|state)|--where`)
 )
 
 // workerScripts copies the scripts, with "exits 0 fleet" in place of the built-in "exec fleet".
@@ -44,6 +48,18 @@ func workerScripts(t *testing.T) (dir string) {
 		testcheck.NoError(t, os.WriteFile(filepath.Join(dir, filepath.Base(file)), txtar.Format(archive), 0o600))
 	}
 	return dir
+}
+
+// useWorker sets a script up to run with a worker.
+func useWorker(e *testscript.Env) error {
+	w := new(worker)
+	e.Values[workerKey{}] = w
+	e.Defer(w.stop)
+	text, err := os.ReadFile(filepath.Join(scriptDir, strings.TrimPrefix(filepath.Base(e.WorkDir), "script-")+".txtar"))
+	if !readsInventory.Match(text) {
+		e.Setenv(noInventory, "1")
+	}
+	return err
 }
 
 type commandResult struct {

@@ -6,9 +6,12 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"fleet/node/lib/testcheck"
 )
 
 func TestStatePutWithOfflineCanaries(t *testing.T) {
+	testcheck.Long(t)
 	w, f := startFleet(t, 2, 1)
 	if err := f.Nodes()[1].Stop(t.Context()); err != nil {
 		t.Fatal(err)

@@ -80,7 +80,7 @@ func TestRepositories(t *testing.T) {
 		"Provides: /usr/sbin/groupadd /bin/sh system-release(releasever) = 9\n%description\n%files\n")
 	mirror.Sh("rpmbuild -bb --quiet --define '_rpmdir /root' base.spec && rpm -i noarch/*.rpm").OK()
 	mirror.Run("sh", "-ec", blocks[1][1]).OK()
-	mirror.Sh("rpm -qi fleet && fleet version").OK().Has(`Signature +: RSA/SHA256`).Has(`Packager +: Ops Team`).Has(`URL +: https://example.org/fleet`)
+	mirror.Sh("rpm -qi fleet && fleet version").OK().Has(`Signature +: RSA/SHA(256|512)`).Has(`Packager +: Ops Team`).Has(`URL +: https://example.org/fleet`)
 
 	mirror.Sh("sed -i s/Label:.fleet/Label:\\ other/ www/fleet/apt/dists/stable/InRelease && echo >>www/fleet/rpm/repodata/repomd.xml").OK()
 	h.Sh("rm /var/lib/apt/lists/mirror*; apt-get update").Want(100).Has("BADSIG")

@@ -13,6 +13,7 @@ import (
 
 	"fleet/node/document"
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 	"fleet/node/trust/ticket"
 )
 
@@ -23,10 +24,8 @@ const outputVariable = "FLEET_OUTPUT_MB"
 // TestAnyOutput prints much, of several kinds, through a whole runner: all of
 // it is counted and hashed, the first bytes are kept, and memory stays flat.
 func TestAnyOutput(t *testing.T) {
+	testcheck.Long(t)
 	total, torture := uint64(200<<20), false
-	if testing.Short() {
-		total = 64 << 20
-	}
 	if s := os.Getenv(outputVariable); s != "" {
 		n, err := strconv.ParseUint(s, 10, 32)
 		if err != nil {

@@ -4,9 +4,12 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"fleet/node/lib/testcheck"
 )
 
 func TestAptUnusableSources(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	for name, c := range map[string]struct {
 		spoil func(h *aptHost)
@@ -121,6 +124,7 @@ func TestAptSecurityVersions(t *testing.T) {
 }
 
 func TestAptRejections(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	h := newAptHost(t, "app 1.0", "db 1.0-1", "web 1.0")
 	h.publish("main", "", "db 2.0-1", "extra 1.0")
@@ -136,6 +140,7 @@ func TestAptRejections(t *testing.T) {
 }
 
 func TestAptRemovalsAndMarks(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	const amd64, i386 = "; Architecture: amd64; Multi-Arch: same", "; Architecture: i386; Multi-Arch: same"
 	h := newAptHost(t, "app 1.0; Depends: lib", "lib 1.0"+amd64, "lib 1.0"+i386, "old 1.0"+amd64, "unused 1.0", "data 1.0; Architecture: amd64")

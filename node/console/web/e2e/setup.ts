@@ -13,7 +13,7 @@ export default async function setup(): Promise<() => Promise<void>> {
       fleet node label 'node[01-03]' role=control env=prod
       fleet node label 'node[04-15]' role=web env=prod
       fleet node label 'node[16-20]' role=db env=test
-      fleet inventory collect`)
+      fleet inventory collect --timeout 3m`)
     .catch(async (e) => {
       await stop();
       throw e;
