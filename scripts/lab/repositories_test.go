@@ -45,11 +45,16 @@ func TestRepositories(t *testing.T) {
 
 	// Repeating is harmless, and mistakes leave the repository as it is.
 	const publish = "../packages/repository.sh $R "
-	must(publish + "mirror@example.org " + dist + "/*.deb " + dist + "/*.rpm")
-	must("for deb in " + dist + "/*.deb; do echo >>$deb; done")
-	for key, want := range map[string]string{"mirror": "has a different fleet_", "other": "its hosts would reject another", "absent": "no secret key"} {
-		if out, err := local(publish + key + "@example.org " + dist + "/*.deb"); err == nil || !strings.Contains(out, want) {
-			t.Errorf("key %s: got %v, %s; want an error with %q", key, err, out, want)
+	must("cd " + dist + "; mv *.deb 'fleet (1).deb'; head -c 99999 *.deb >../cut.deb; dpkg-deb -R *.deb x; rm x/usr/bin/fleet; dpkg-deb -b x ../other.deb")
+	must(publish + "mirror@example.org " + dist + "/*.deb " + dist + "/*.rpm; test $(ls $R/apt/pool | wc -l) = 1")
+	for _, c := range []struct{ key, file, want string }{
+		{"mirror", "../other.deb", "has a different fleet_"},
+		{"mirror", "../cut.deb", "damaged"},
+		{"other", "*.deb", "its hosts would reject another"},
+		{"absent", "*.deb", "no secret key"},
+	} {
+		if out, err := local(publish + c.key + "@example.org " + dist + "/" + c.file); err == nil || !strings.Contains(out, c.want) {
+			t.Errorf("%+v: got %v, %s", c, err, out)
 		}
 	}
 

@@ -15,7 +15,7 @@ fail() {
 [ $# -ge 2 ] || fail "usage: repository.sh DIR KEY PACKAGE..."
 repository=$(realpath -m -- "$1") key=$2
 shift 2
-for tool in gpg apt-ftparchive createrepo_c rpmsign; do
+for tool in gpg dpkg-deb apt-ftparchive createrepo_c rpmsign; do
 	command -v $tool >/dev/null || fail "$tool is missing; on Debian, run: apt install gpg gpg-agent apt-utils createrepo-c rpm"
 done
 
@@ -32,50 +32,57 @@ elif [ -e "$repository/apt" ] || [ -e "$repository/rpm" ]; then
 	fail "$repository has apt/ or rpm/ but no fleet.asc, so it may be another repository; use a new directory"
 fi
 sign() { gpg --yes --armor --local-user "$fingerprint" --digest-algo SHA256 "$@"; }
-sign --detach-sign </dev/null >/dev/null || fail "cannot sign with key $fingerprint"
+sign --detach-sign </dev/null >/dev/null || fail "cannot sign with key $fingerprint; check that it has not expired, and that gpg-agent has its passphrase or can ask for it"
 [ $# -gt 0 ] || exit 0
 
 # Everything is built and signed beside the repository, so that a failure leaves it usable.
 mkdir -p "$repository"
 exec 9<"$repository"
 flock 9
-next=$(mktemp -d "$repository/.next.XXXXXX")
-trap 'flock -u 9; rm -rf "$next"' EXIT
+next=$repository/.fleet-staging
+rm -rf "$next" # left by a run that was killed
+trap 'rm -rf "$next"; flock -u 9' EXIT
 mkdir -p "$next/apt/pool" "$next/rpm"
 shopt -s nullglob
 for file in "$repository"/apt/pool/*.deb "$repository"/rpm/*.rpm; do
 	ln -s "$file" "$next${file#"$repository"}"
 done
 
+rpm_field() { rpm --dbpath "$next/rpmdb" -qp --nosignature --queryformat "%{$1}" /dev/stdin <"$2"; }
+
 # digest PACKAGE: identifies its contents. An rpm's signature does not count.
 digest() {
 	case $1 in
 	*.deb) sha256sum <"$1" ;;
-	*) rpm --dbpath "$next/rpmdb" -qp --nosignature --queryformat '%{SHA256HEADER}' "$1" ;;
+	*) rpm_field SHA256HEADER "$1" ;;
 	esac
 }
 
+# Files get their conventional names, by which apt-ftparchive selects an architecture.
 for package; do
 	case $package in
-	*.deb) copy=$next/apt/pool/${package##*/} ;;
-	*.rpm) copy=$next/rpm/${package##*/} ;;
+	*.deb)
+		dpkg-deb --contents "$package" >/dev/null || fail "$package is missing or damaged"
+		copy=$next/apt/pool/$(dpkg-deb --show --showformat '${Package}_${Version}_${Architecture}' "$package").deb
+		;;
+	*.rpm) copy=$next/rpm/$(rpm_field NVRA "$package").rpm ;;
 	*) fail "$package is neither a deb nor an rpm" ;;
 	esac
 	new=$(digest "$package")
 	if [ -e "$copy" ]; then
 		[ "$new" = "$(digest "$copy")" ] ||
-			fail "$repository has a different ${package##*/}, and hosts would not upgrade from it; set VERSION to a higher one, for example by appending +1"
+			fail "$repository has a different ${copy##*/}, and hosts would not upgrade from it; set VERSION to a higher one, for example by appending +1"
 		continue
 	fi
 	install -m 644 "$package" "$copy"
 	if [[ $copy == *.rpm ]]; then
-		rpmsign --addsign --define "__gpg $(command -v gpg)" --define "_gpg_name $fingerprint" "$copy" >/dev/null
+		GPG_TTY=${GPG_TTY:-$(tty || true)} rpmsign --addsign --define "__gpg $(command -v gpg)" --define "_gpg_name $fingerprint" "$copy" >/dev/null
 	fi
 done
 
 cd "$next/apt"
 arches=$(for deb in pool/*.deb; do dpkg-deb -f "$deb" Architecture; done | sort -u | xargs)
-mkdir -p dists/stable
+arches=${arches:-amd64} # apt rejects a repository without any index
 for arch in $arches; do
 	mkdir -p "dists/stable/main/binary-$arch"
 	apt-ftparchive --arch "$arch" packages pool >"dists/stable/main/binary-$arch/Packages"
