@@ -1,7 +1,7 @@
 // Usage: node oidc.js DIR [PORT]
 // Runs an OpenID Connect provider at https://localhost:PORT with a new signing key, and creates
 // DIR/oidc-PORT.ready once it answers. It reads server.pem, server.key, password and client-secret from DIR.
-import { generateKeyPairSync, randomUUID } from "node:crypto";
+import { createPrivateKey, generateKeyPairSync, randomUUID } from "node:crypto";
 import { appendFileSync, readFileSync, writeFileSync } from "node:fs";
 import { createServer } from "node:https";
 import { join } from "node:path";
@@ -19,7 +19,9 @@ const groups = new Map([
   ["frank", ["db-team", "staff"]],
 ]);
 const redirect_uris = ["http://localhost:7792/callback", "https://localhost:18443/sso/callback"];
-const key = generateKeyPairSync("rsa", { modulusLength: 2048 }).privateKey.export({ format: "jwk" });
+// Node.js 20 can deadlock if it collects the generator while it exports that generator's own key object.
+const pem = generateKeyPairSync("rsa", { modulusLength: 2048, privateKeyEncoding: { type: "pkcs8", format: "pem" } }).privateKey;
+const key = createPrivateKey(pem).export({ format: "jwk" });
 
 const provider = new Provider(`https://localhost:${port}`, {
   clients: [
