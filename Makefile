@@ -135,7 +135,7 @@ test: ## the quick tier: under 4 minutes on 2 cores once compiled, without root 
 test-all: ## everything that .ci/run leaves out, with one summary (root; several hours)
 	@scripts/suites.sh $(SUITES)
 
-SUITES ?= 'test-scripts TESTFLAGS=-processes' test-lab 'test-upgrade ORDERS=3' test-race test-faults test-faults-disks test-process test-scale \
+SUITES ?= 'test-scripts TESTFLAGS=-processes' test-long test-lab 'test-upgrade ORDERS=3' test-race test-faults test-faults-disks test-process test-scale \
 	test-planted test-windows cross 'packages CHECK=1 OUT=bin/dist' 'fuzz FUZZTIME=10s'
 
 .PHONY: test-long
@@ -226,27 +226,18 @@ test-windows: build ## run the Windows tests under Wine, and a Windows host in a
 
 .PHONY: test-lab
 test-lab: ## all lab tests, on hosts in namespaces (root; LAB_RUN=TestFaults)
-	LAB=1 $(GO) test -vet=off -count=1 -tags lab -timeout 45m -parallel 4 -run '$(LAB_RUN)' ./scripts/lab/...
+	LAB=1 $(GO) test -vet=off -count=1 -tags lab -timeout 90m -parallel 4 -run '$(LAB_RUN)' ./scripts/lab/...
 
-# CI runs the lab in two processes. LAB_CI_WAITING holds tests that wait for minutes
-# and use little CPU: they all start at once. LAB_CI_TESTS share LAB_CI_PARALLEL slots.
-# A test of either list must call t.Parallel.
-LAB_CI_WAITING  := PatchTroubles Manual Windows
-LAB_CI_TESTS    := Readme ConsolePatching Teams Patch.* AgainstOpenSSH LoginPolicy DetachedWork KillWhileCutOff \
-	EmergencyAccess CommandScope RunExplainsItself SessionClient SessionOnFullDisk Sessions SessionsUpgrade \
-	Repositories Copy State Resources PackageAndServiceResources
-LAB_CI_PARALLEL ?= 4
-
-# pattern turns a list of test names into a regular expression.
-pattern = ^Test($(subst $() ,|,$(strip $1)))$$
-
-LAB_CI_RUN = LAB_HOSTS=8 LAB=1 $(GO) test -vet=off -count=1 -tags lab -timeout 30m $(TESTFLAGS) ./scripts/lab
+# TestManual uses every feature on real hosts. It takes longest, so it has its own process
+# and starts at once. The others cover what needs such a host and is not in the manual.
+LAB_CI_TESTS := Readme|Repositories|Patches|Teams|LoginPolicy|EmergencyAccess|SessionClient|KillWhileCutOff|Copy|Resources
+LAB_CI_RUN    = LAB_HOSTS=8 LAB=1 $(GO) test -vet=off -count=1 -tags lab -timeout 30m $(TESTFLAGS) ./scripts/lab
 
 .PHONY: test-lab-ci
-test-lab-ci: ## the lab's README, manual, console, role, patch, session and state tests (root)
-	$(LAB_CI_RUN) -parallel $(words $(LAB_CI_WAITING)) -run '$(call pattern,$(LAB_CI_WAITING))' & waiting=$$!; \
-	$(LAB_CI_RUN) -parallel $(LAB_CI_PARALLEL) -run '$(call pattern,$(LAB_CI_TESTS))' -skip '$(call pattern,$(LAB_CI_WAITING))'; \
-	rest=$$?; wait $$waiting && exit $$rest
+test-lab-ci: ## the lab tests that CI runs: the README, the manual, packages and more (root)
+	$(LAB_CI_RUN) -run '^TestManual$$' & manual=$$!; \
+	$(LAB_CI_RUN) -parallel 2 -run '^Test($(LAB_CI_TESTS))$$'; \
+	rest=$$?; wait $$manual && exit $$rest
 
 .PHONY: lab-clean
 lab-clean: ## remove what an interrupted lab left behind

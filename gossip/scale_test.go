@@ -14,7 +14,7 @@ import (
 // TestRingOf100 has a hundred hosts start in one second, kills thirty, cuts the
 // rest in two and heals it.
 func TestRingOf100(t *testing.T) {
-	testcheck.Long(t)
+	testcheck.Longest(t)
 	large(t, 100, 3*time.Minute)
 }
 

@@ -69,7 +69,7 @@ func (v *vault) good(dir string) map[string][]*backup.Backup {
 // that runs has the newest, and it holds what was decided before. (A week of nights
 // and a full disk: node/cluster/backup.)
 func TestScheduledBackups(t *testing.T) {
-	testcheck.Long(t)
+	testcheck.Longest(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, 3, 0)

@@ -618,7 +618,7 @@ func TestQuorumRecoverRefuses(t *testing.T) {
 // cut off. There is never more than one leader of a term, and nothing that was
 // acknowledged is lost.
 func TestQuorumChanges(t *testing.T) {
-	testcheck.Long(t)
+	testcheck.Longest(t)
 	t.Parallel()
 	rounds := 10
 	if n, err := strconv.Atoi(os.Getenv("FLEET_TEST_CHANGES")); err == nil {

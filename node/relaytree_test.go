@@ -15,7 +15,7 @@ import (
 // itself travel through relays, over real TLS and HTTP/2; hosts that are off
 // are not missed, and one that is cut off from the relays only is reached.
 func TestTreeOfWholeNodes(t *testing.T) {
-	testcheck.Long(t)
+	testcheck.Longest(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const hosts = 80

@@ -149,7 +149,7 @@ func cpuOf(t *testing.T, work func()) time.Duration {
 
 // TestUnchangedAssociationsWriteNoLogEntries is also a benchmark: use -v and -light-hosts.
 func TestUnchangedAssociationsWriteNoLogEntries(t *testing.T) {
-	testcheck.Long(t)
+	testcheck.Longest(t)
 	var entries []uint64
 	for _, n := range []int{0, 10} {
 		withState(t, 3, 0, bubbleOptions{}, func(f *stateFleet) {

@@ -80,7 +80,7 @@ func (f *windowFleet) expectOnEveryHost(id string) fleet.ExecutionView {
 // TestWindowsThroughANight disturbs the quorum at every hour. Each run happens once on each
 // host, or the history says why not.
 func TestWindowsThroughANight(t *testing.T) {
-	testcheck.Long(t)
+	testcheck.Longest(t)
 	t.Parallel()
 	r := seeded(t)
 	withWindows(t, 3, 2, bubbleOptions{}, func(f *windowFleet) {

@@ -206,7 +206,7 @@ func TestWindowCannotRun(t *testing.T) {
 }
 
 func TestIdleWindowsAddNoLogEntries(t *testing.T) {
-	testcheck.Long(t)
+	testcheck.Longest(t)
 	t.Parallel()
 	withWindows(t, 3, 0, bubbleOptions{}, func(f *windowFleet) {
 		fsm := f.nodes[f.awaitLeader("")].member.Load().fsm

@@ -47,7 +47,7 @@ long)
 	tests=$(packages | while read -r -a files; do
 		(cd "${files[0]}" && awk -v package="${files[0]}" '
 			/^func / { name = $2; sub(/\(.*/, "", name) }
-			/testing\.Short\(\)|testcheck\.(Long|Size)[[(]/ {
+			/testing\.Short\(\)|testcheck\.(Long|Longest|Size)[[(]/ {
 				if (name ~ /^(Test|Fuzz)/) print package, name
 				else { print package "/" FILENAME ":" FNR ": only a test function may depend on -short" >"/dev/stderr"; exit 1 }
 			}' "${files[@]:1}") || exit

@@ -15,6 +15,7 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 	"fleet/raftfsm/entry"
 )
 
@@ -81,6 +82,7 @@ func TestMixedVersions(t *testing.T) {
 
 // TestUpgradeToRoles does the same from release 0.2.0, across feature level 5.
 func TestUpgradeToRoles(t *testing.T) {
+	testcheck.Longest(t)
 	t.Parallel()
 	w := newMixedWorld(t, "0.2.0")
 	node, voters := w.nodeID("h4"), w.hosts[:3]

@@ -17,7 +17,7 @@ import (
 // update that apt lists is reported, and dpkg's database changes by exactly the plan.
 // FLEET_SEED is the first seed and FLEET_ROUNDS their number.
 func TestAptDifferential(t *testing.T) {
-	testcheck.Long(t)
+	testcheck.Longest(t)
 	t.Parallel()
 	first, _ := strconv.Atoi(os.Getenv("FLEET_SEED"))
 	rounds, _ := strconv.Atoi(os.Getenv("FLEET_ROUNDS"))

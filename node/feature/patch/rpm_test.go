@@ -110,7 +110,7 @@ func TestRPMBlock(t *testing.T) {
 
 // The dependency is taken in its approved version, not in the newest. The mirror is a folder.
 func TestRPMOnlyWithConflict(t *testing.T) {
-	testcheck.Long(t)
+	testcheck.Longest(t)
 	dnfAndZypper(t, func(t *testing.T, osRelease string) {
 		h := newRPMHost(t, osRelease, `
 			host app 1-1
@@ -155,7 +155,7 @@ func TestRPMEvidence(t *testing.T) {
 // TestRPMDifferential compares fleet with the package manager on generated repositories.
 // FLEET_SEED sets the first seed, and FLEET_ROUNDS how many are tried.
 func TestRPMDifferential(t *testing.T) {
-	testcheck.Long(t)
+	testcheck.Longest(t)
 	number := func(name string) uint64 {
 		if n, err := strconv.ParseUint(os.Getenv(name), 10, 64); err == nil {
 			return n

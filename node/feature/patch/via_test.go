@@ -142,7 +142,7 @@ func importUnverified(h *aptHost) int {
 }
 
 func TestViaDnf(t *testing.T) {
-	testcheck.Long(t)
+	testcheck.Longest(t)
 	t.Parallel()
 	newTestHost(t, "", "gpg", "rpmsign")
 	plugins := matchingFiles(os.Getenv("DNF_PLUGINS_ROOT") + "/usr/lib/python3*/*-packages/dnf-plugins/download.py")

@@ -72,6 +72,14 @@ func Long(t *testing.T) {
 	}
 }
 
+// Longest is Long for a test that CI leaves to "make test-all". Its feature must have another test.
+func Longest(t *testing.T) {
+	t.Helper()
+	if testing.Short() || os.Getenv("SKIP_LONGEST") != "" {
+		t.Skip("runs in make test-all")
+	}
+}
+
 // Size returns quick in "make test" and full in "make test-long", such as the number of
 // seeds of a randomized test. Call it in the test function itself.
 func Size[T any](quick, full T) T {
