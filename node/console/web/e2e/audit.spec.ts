@@ -64,7 +64,7 @@ test.describe("in another time zone than the console's", () => {
     const first = await page.locator("tbody time").last().innerText();
     await page.goto(`/audit?action=JoinFleet&since=${encodeURIComponent(first)}`);
     await expect(page.locator("tbody time").last()).toHaveText(first);
-    await page.goto(`/audit?action=JoinFleet&until=${encodeURIComponent(first.replace("5:45", "5:46"))}`);
+    await page.goto(`/audit?action=JoinFleet&until=${encodeURIComponent(first.replace(/5:45$/, "5:46"))}`);
     await expect(page.locator(".empty")).toBeVisible();
   });
 });
