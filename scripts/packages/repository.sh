@@ -65,7 +65,10 @@ for package; do
 		dpkg-deb --contents "$package" >/dev/null || fail "$package is missing or damaged"
 		copy=$next/apt/pool/$(dpkg-deb --show --showformat '${Package}_${Version}_${Architecture}' "$package").deb
 		;;
-	*.rpm) copy=$next/rpm/$(rpm_field NVRA "$package").rpm ;;
+	*.rpm)
+		rpm --dbpath "$next/rpmdb" -K --nosignature /dev/stdin <"$package" >/dev/null || fail "$package is missing or damaged"
+		copy=$next/rpm/$(rpm_field NVRA "$package").rpm
+		;;
 	*) fail "$package is neither a deb nor an rpm" ;;
 	esac
 	new=$(digest "$package")
