@@ -130,6 +130,7 @@ func (w *world) exchange(r *rand.Rand, hosts []*host, version string) {
 		h.stop()
 		h.start(version)
 		w.await(h.name+" to hear from the quorum as "+version, h.ready)
+		w.await(h.name+" to replay its log and serve clients", h.serves)
 		for cli := range w.binaries {
 			w.mustFleet(cli, "node", "ls")
 			w.mustFleet(cli, "run", "--node", h.name, "--yes", "--", "true")

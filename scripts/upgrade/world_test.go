@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"fleet/node/api/client"
 	"fleet/node/identity"
 	"fleet/node/lib/testcheck"
 )
@@ -153,6 +154,16 @@ func (h *host) ready() bool {
 	return err == nil && bytes.Contains(out, []byte(`"QuorumReachable": true`))
 }
 
+// serves reports whether a client can connect at this host's address. A restarted voter
+// is ready before it has caught up, and checks no credential until then.
+func (h *host) serves() bool {
+	api, err := client.Open(h.w.t.Context(), h.w.cred, client.Options{Addresses: []string{h.addr}})
+	if h.said = fmt.Sprint(err); err == nil {
+		api.Close()
+	}
+	return err == nil
+}
+
 // logs is the end of each log.
 func (w *world) logs() string {
 	var all strings.Builder
@@ -200,6 +211,7 @@ func newWorld(t *testing.T, binaries map[string]string) *world {
 	w.mustFleet("previous", "quorum", "add", "h2", "h3", "--root-key", key, "--yes")
 	w.cred, err = identity.LoadCredential(credential)
 	check(t, err)
+	w.cred.Addresses = []string{first.addr, w.hosts[1].addr, w.hosts[2].addr}
 	return w
 }
 
