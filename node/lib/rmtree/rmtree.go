@@ -1,0 +1,77 @@
+// Package rmtree removes directory trees without entering other mounts. os.RemoveAll
+// empties a file system that is mounted in the tree, such as a share that a script
+// mounted in its working directory.
+package rmtree
+
+import (
+	"cmp"
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"runtime"
+)
+
+// All removes path and its contents. A missing path is not an error. A mount point stays,
+// with its contents and the directories above it, and the error is then syscall.EBUSY.
+func All(path string) error {
+	if runtime.GOOS == "windows" {
+		return os.RemoveAll(path) // a mount is a reparse point, which it does not follow
+	}
+	if err := os.Remove(path); !errors.Is(err, fs.ErrExist) {
+		return ignoreMissing(err)
+	}
+	path = filepath.Clean(path)
+	parent, err := os.OpenRoot(filepath.Dir(path))
+	if err != nil {
+		return err
+	}
+	defer parent.Close()
+	return In(parent, filepath.Base(path))
+}
+
+// In is All for a name in an open directory.
+func In(parent *os.Root, name string) error {
+	if runtime.GOOS == "windows" {
+		return parent.RemoveAll(name)
+	}
+	dir, err := Enter(parent, name)
+	if dir == nil {
+		return err
+	}
+	defer dir.Close()
+	entries, err := fs.ReadDir(dir.FS(), ".")
+	for _, entry := range entries {
+		err = cmp.Or(err, In(dir, entry.Name()))
+	}
+	return cmp.Or(err, ignoreMissing(parent.Remove(name)))
+}
+
+// Enter removes a file or an empty directory, and returns nil. It opens a directory that has
+// contents, unless that is a mount point. The kernel tells them apart: rmdir reports EBUSY
+// before ENOTEMPTY, also for a bind mount, which has the same device number as its parent.
+func Enter(parent *os.Root, name string) (*os.Root, error) {
+	notEmpty := parent.Remove(name)
+	if failed, ok := errors.AsType[*fs.PathError](notEmpty); ok {
+		failed.Op, failed.Path = "remove", filepath.Join(parent.Name(), name)
+	}
+	if !errors.Is(notEmpty, fs.ErrExist) {
+		return nil, ignoreMissing(notEmpty)
+	}
+	dir, err := parent.OpenRoot(name)
+	if err != nil {
+		return nil, ignoreMissing(err)
+	}
+	named, _ := parent.Lstat(name)
+	if opened, _ := dir.Stat("."); !os.SameFile(named, opened) { // it was replaced by a link
+		return nil, errors.Join(notEmpty, dir.Close())
+	}
+	return dir, nil
+}
+
+func ignoreMissing(err error) error {
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	return err
+}
