@@ -13,6 +13,7 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/command/runcmd"
 	"fleet/node/fleet"
+	"fleet/node/lib/bounded"
 	"fleet/node/ssm"
 )
 
@@ -57,7 +58,7 @@ func (c *call) head(ctx context.Context, host fleet.NodeID, s *runcmd.StreamDeta
 	if err != nil {
 		return nil, err
 	}
-	b, err := io.ReadAll(io.LimitReader(r, int64(limit)))
+	b, err := bounded.Excerpt(r, int64(limit))
 	if err = errors.Join(err, r.Close()); err != nil {
 		return nil, fmt.Errorf("read output: %w", err)
 	}

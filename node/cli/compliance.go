@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"os"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -18,7 +17,6 @@ import (
 	"fleet/node/feature/events"
 	"fleet/node/feature/patch"
 	"fleet/node/fleet"
-	"fleet/node/lib/savedtext"
 	"fleet/node/operator/compliance"
 	"fleet/node/operator/definitions"
 	"fleet/node/operator/patching"
@@ -100,27 +98,6 @@ func (e *env) rulePut(c *cli.Context) error {
 	}
 	e.warnOfPinnedPuts(c, api, rules.typ, done)
 	return e.printPut(c, done, func(name string) string { return found[name] })
-}
-
-// readInput reads a text file that people saved; - is the standard input.
-func (e *env) readInput(path string, most int) ([]byte, error) {
-	src, what := e.in, "stdin"
-	if path != "-" {
-		f, err := os.Open(path)
-		if err != nil {
-			return nil, fleet.Errorf(fleet.Invalid, "%w", err)
-		}
-		defer f.Close() //nolint:errcheck // nothing is written
-		src, what = f, path
-	}
-	b, err := io.ReadAll(io.LimitReader(src, int64(most)+1))
-	if err != nil {
-		return nil, fleet.Errorf(fleet.Invalid, "%s: %w", what, err)
-	}
-	if len(b) > most {
-		return nil, fleet.Errorf(fleet.TooLarge, "%s: exceeds the limit of %s", what, size(uint64(most)))
-	}
-	return savedtext.Decode(b)
 }
 
 func (e *env) complianceCommand() *cli.Command {

@@ -15,6 +15,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/inbound"
+	"fleet/node/lib/bounded"
 	"fleet/node/operator/credentials"
 	"fleet/node/operator/logins"
 	"fleet/node/system/service"
@@ -161,7 +162,7 @@ func (e *env) consoleCredential(c *cli.Context) (identity.Credential, string, er
 	if filepath.Dir(path) != e.getenv("CREDENTIALS_DIRECTORY") {
 		return e.credential(c)
 	}
-	b, err := credentials.ReadFile(path, maxConsoleCredential)
+	b, err := bounded.ReadFile(path, maxConsoleCredential)
 	if err != nil {
 		return identity.Credential{}, "", err
 	}

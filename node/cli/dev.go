@@ -12,6 +12,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/devfleet"
+	"fleet/node/lib/rmtree"
 	"fleet/node/system/config"
 	"fleet/node/system/process"
 )
@@ -61,7 +62,7 @@ func (e *env) dev(c *cli.Context) (err error) {
 		if dir, err = os.MkdirTemp("", "fleet-dev-"); err != nil {
 			return fmt.Errorf("temporary directory: %w", err)
 		}
-		defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
+		defer func() { err = errors.Join(err, rmtree.All(dir)) }()
 	}
 	// What DIR/env says must hold in every directory.
 	if dir, err = filepath.Abs(dir); err != nil {

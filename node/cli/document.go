@@ -63,16 +63,6 @@ Exit codes: 0 all documents are valid, 1 some are invalid, 64 usage error`,
 	}
 }
 
-// readDocument reads a file and the name that it gives; "-" is the standard
-// input, which gives none.
-func (e *env) readDocument(path string) (name string, content []byte, err error) {
-	b, err := e.readBytes(path, 4*document.MaxContent)
-	if err != nil {
-		return "", nil, fleet.Errorf(fleet.Invalid, "%w", err)
-	}
-	return definitions.DecodeFile(path, b)
-}
-
 // printPut says what became of each name.
 func (e *env) printPut(c *cli.Context, done []definitions.PutResult, about func(name string) string) error {
 	names := operator.Map(done, func(d definitions.PutResult) string { return d.Name })
@@ -215,14 +205,6 @@ func (e *completer) parameterNames(prefix, typed string) completion {
 		return completion{mode: modeNoSpace, values: e.dynamic(fleet.RunbookType+" "+name, prefix, typed)}
 	}
 	return completion{mode: modeNoSpace, values: e.dynamic(documents.typ+" "+e.given["document"], prefix, typed)}
-}
-
-// readBytes reads at most limit bytes of a file, or of stdin for "-".
-func (e *env) readBytes(path string, limit int64) ([]byte, error) {
-	if path == "-" {
-		return io.ReadAll(io.LimitReader(e.in, limit))
-	}
-	return operator.ReadPrefix(path, limit)
 }
 
 func (e *env) checkDocument(path string, content []byte) (string, error) {

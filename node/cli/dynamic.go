@@ -19,6 +19,7 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/bounded"
 	"fleet/node/lib/private"
 	"fleet/node/lib/wire"
 	"fleet/node/operator/approvals"
@@ -309,7 +310,7 @@ func (e *env) readOffered(path string) offered {
 	if err != nil || !info.Mode().IsRegular() {
 		return offered{}
 	}
-	b, err := credentials.ReadFile(path, maxCompleteFile)
+	b, err := bounded.ReadFile(path, maxCompleteFile)
 	if err != nil {
 		return offered{}
 	}

@@ -19,6 +19,7 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
+	"fleet/node/lib/bounded"
 	"fleet/node/lib/sleep"
 	"fleet/node/operator/run"
 	"fleet/node/operator/targets"
@@ -409,7 +410,7 @@ func (e *env) whatNow(c *cli.Context, a *answers, cause error, p *progress,
 		so = a.Totals()
 	}
 	fmt.Fprintf(e.err, "\n%s: fleet command attach %s\n[d]etach (it keeps running), [c]ancel, or continue waiting? [d/c/Enter] ", so, a.Command)
-	answer, err := bufio.NewReader(io.LimitReader(e.in, 64)).ReadString('\n')
+	answer, err := bufio.NewReader(bounded.Reader(e.in, maxTypedLine)).ReadString('\n')
 	answer = strings.ToLower(strings.TrimSpace(answer))
 	switch {
 	case err != nil || strings.HasPrefix(answer, "d"):

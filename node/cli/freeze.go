@@ -133,7 +133,7 @@ func (e *env) calendarPeriods(c *cli.Context, zone *time.Location) (_ []fleet.Fr
 	if strings.Contains(path, "://") {
 		return nil, nil, usagef("--calendar takes a file, not a URL").WithHint("curl -fsS URL | fleet freeze put %s --calendar -", c.Args().First())
 	}
-	b, err := e.readBytes(path, icalendar.MaxFile+1)
+	b, err := e.readBytes(path, icalendar.MaxFile)
 	if err != nil {
 		return nil, nil, fleet.Errorf(fleet.Invalid, "%w", err)
 	}

@@ -48,10 +48,7 @@ func (e *env) importFiles(c *cli.Context) error {
 		return usagef("specify the destination folder with --to").WithHint("fleet import %s --to infra", strings.Join(c.Args().Slice(), " "))
 	}
 	for _, name := range c.Args().Slice() {
-		b, err := e.readBytes(name, folder.MaxImport+1)
-		if err == nil && len(b) > folder.MaxImport {
-			err = fmt.Errorf("%s exceeds the limit of %d MiB", name, folder.MaxImport>>20)
-		}
+		b, err := e.readBytes(name, folder.MaxImport)
 		if err != nil {
 			return fleet.Errorf(fleet.Invalid, "%w", err)
 		}

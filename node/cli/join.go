@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"slices"
 	"strings"
@@ -19,7 +18,6 @@ import (
 	"fleet/node/identity"
 	"fleet/node/lib/savedtext"
 	"fleet/node/lib/sleep"
-	"fleet/node/operator"
 	"fleet/node/operator/credentials"
 	"fleet/node/operator/setup"
 	"fleet/node/system/config"
@@ -195,13 +193,7 @@ func (e *env) token(path, activationID string) (identity.JoinToken, error) {
 	text := e.getenv("FLEET_TOKEN")
 	switch {
 	case path != "":
-		var b []byte
-		var err error
-		if path == "-" {
-			b, err = io.ReadAll(io.LimitReader(e.in, 2*identity.MaxJoinToken+64))
-		} else {
-			b, err = operator.ReadPrefix(path, 2*identity.MaxJoinToken+64)
-		}
+		b, err := e.readEncoded(path, identity.MaxJoinToken)
 		if err != nil {
 			return identity.JoinToken{}, fleet.Errorf(fleet.Invalid, "--token-file: %w", err)
 		}

@@ -18,6 +18,7 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/bounded"
 	"fleet/node/operator/credentials"
 	"fleet/node/operator/logins"
 	"fleet/node/operator/providers"
@@ -219,9 +220,9 @@ func (e *env) directoryPassword(ctx context.Context, c *cli.Context, whose strin
 
 // readLine returns the next line of stdin without its line ending.
 func (e *env) readLine() (string, error) {
-	line, err := bufio.NewReader(io.LimitReader(e.in, maxTypedLine+1)).ReadString('\n')
+	line, err := bufio.NewReader(bounded.Reader(e.in, maxTypedLine)).ReadString('\n')
 	switch {
-	case len(line) > maxTypedLine:
+	case fleet.KindOf(err) == fleet.TooLarge:
 		return "", usagef("the line on stdin exceeds %d bytes", maxTypedLine)
 	case err != nil && !errors.Is(err, io.EOF):
 		return "", fmt.Errorf("read stdin: %w", err)

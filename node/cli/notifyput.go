@@ -180,10 +180,10 @@ func (e *env) notificationOfFlags(c *cli.Context) (*fleet.Notification, error) {
 	pattern, ca := []byte(c.String("pattern")), []byte(nil)
 	var err error
 	if c.IsSet("ca") {
-		_, ca, err = e.readDocument(c.String("ca"))
+		_, ca, err = e.readDefinition(c.String("ca"))
 	}
 	if err == nil && c.IsSet("pattern-file") {
-		_, pattern, err = e.readDocument(c.String("pattern-file"))
+		_, pattern, err = e.readDefinition(c.String("pattern-file"))
 	}
 	if err != nil {
 		return nil, err

@@ -283,7 +283,7 @@ func (e *env) readValue(c *cli.Context, name string) ([]byte, error) {
 		}
 		return first, err
 	}
-	b, err := e.readBytes(firstOf(file, "-"), 2*secrets.MaxValue+64<<10) // what is cut is too long, also as UTF-16
+	b, err := e.readEncoded(firstOf(file, "-"), secrets.MaxValue)
 	var named *fs.PathError
 	if errors.As(err, &named) && named.Op == "open" { // what was taken for a path may be the value
 		err = fmt.Errorf("cannot open --file: %w", named.Err)

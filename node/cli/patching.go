@@ -13,9 +13,9 @@ import (
 
 	"fleet/node/feature/patch"
 	"fleet/node/fleet"
+	"fleet/node/lib/bounded"
 	"fleet/node/lib/savedtext"
 	"fleet/node/operator"
-	"fleet/node/operator/credentials"
 	"fleet/node/operator/patching"
 	"fleet/node/operator/rollout"
 	"fleet/node/spec/nodeset"
@@ -80,7 +80,7 @@ func patchScript(c *cli.Context, flag string) ([]string, error) {
 	if path == "" {
 		return nil, nil
 	}
-	b, err := credentials.ReadFile(path, maxHook)
+	b, err := bounded.ReadFile(path, maxHook)
 	if err == nil {
 		b, err = savedtext.Decode(b)
 	}

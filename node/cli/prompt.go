@@ -7,12 +7,12 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"os"
 	"strings"
 
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/bounded"
 )
 
 // confirm asks a question on the terminal; anything but yes is no. Without a
@@ -22,7 +22,7 @@ func (e *env) confirm(question string) error {
 		return usagef("confirmation required: %s", question).WithHint("stdin is not a terminal; confirm with --yes")
 	}
 	fmt.Fprintf(e.err, "%s [y/N] ", escape(question))
-	answer, err := bufio.NewReader(io.LimitReader(e.in, 64)).ReadString('\n')
+	answer, err := bufio.NewReader(bounded.Reader(e.in, maxTypedLine)).ReadString('\n')
 	if err != nil && !errors.Is(err, io.EOF) {
 		return fmt.Errorf("read the answer: %w", err)
 	}
@@ -58,7 +58,7 @@ func (e *env) passphrase() ([]byte, error) { return e.passphraseOf("the root key
 // variable names, or the terminal.
 func (e *env) passphraseOf(what, variable string) ([]byte, error) {
 	if path := e.getenv(variable); path != "" {
-		return readPassphrase(variable, path)
+		return e.readPassphrase(variable, path)
 	}
 	b, err := e.secret("Passphrase for " + what + ": ")
 	if err != nil {
@@ -71,7 +71,7 @@ func (e *env) passphraseOf(what, variable string) ([]byte, error) {
 // newPassphraseOf is passphraseOf for what is being made: it asks twice.
 func (e *env) newPassphraseOf(what, variable string) ([]byte, error) {
 	if path := e.getenv(variable); path != "" {
-		return readPassphrase(variable, path)
+		return e.readPassphrase(variable, path)
 	}
 	first, err := e.secret("New passphrase for " + what + ": ")
 	if err != nil {
@@ -88,8 +88,11 @@ func (e *env) newPassphraseOf(what, variable string) ([]byte, error) {
 	return first, nil
 }
 
-func readPassphrase(variable, path string) ([]byte, error) {
-	f, err := os.Open(path)
+// passphraseBytes is how much of a file forms the passphrase. Existing keys depend on it.
+const passphraseBytes = 4 << 10
+
+func (e *env) readPassphrase(variable, path string) ([]byte, error) {
+	b, err := bounded.ReadFile(path, 64<<20)
 	if err != nil {
 		var named *fs.PathError // what was taken for a path may be the passphrase
 		if errors.As(err, &named) {
@@ -97,9 +100,9 @@ func readPassphrase(variable, path string) ([]byte, error) {
 		}
 		return nil, fleet.Errorf(fleet.Invalid, "cannot read the file named by %s: %w", variable, err)
 	}
-	b, err := io.ReadAll(io.LimitReader(f, 4<<10))
-	if err = errors.Join(err, f.Close()); err != nil {
-		return nil, fleet.Errorf(fleet.Invalid, "%s: %w", variable, err)
+	if len(b) > passphraseBytes {
+		e.warningLines([]fleet.Warning{{Message: fmt.Sprintf("%s has %d bytes; only the first %d form the passphrase", path, len(b), passphraseBytes)}})
+		b = b[:passphraseBytes]
 	}
 	b = bytes.TrimRight(b, "\r\n")
 	if len(b) == 0 {

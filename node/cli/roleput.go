@@ -156,7 +156,7 @@ func (e *env) localRole(c *cli.Context) (role *fleet.AccessRole, err error) {
 	case c.IsSet("may"):
 		role = &fleet.AccessRole{Rules: []fleet.AccessRule{{Operations: c.StringSlice("may")}}}
 	case c.IsSet("file"):
-		b, err := e.readBytes(path, folder.MaxRoleFile+1)
+		b, err := e.readBytes(path, folder.MaxRoleFile)
 		if err != nil {
 			return nil, fleet.Errorf(fleet.Invalid, "%w", err)
 		}

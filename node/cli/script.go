@@ -1,8 +1,6 @@
 package cli
 
 import (
-	"io"
-	"os"
 	"slices"
 	"strings"
 
@@ -56,35 +54,25 @@ func (e *env) script(c *cli.Context) (s run.Script, err error) {
 	}
 	s = run.Script{Text: text, Shell: shell, Args: words}
 	if c.Bool("stdin") {
-		s.Input, err = readUpTo(e.in, "--stdin", maxInput)
+		s.Input, err = e.readScriptInput("-", "--stdin", maxInput)
 	}
 	return s, err
 }
 
-// readUpTo reads all of r, or refuses it.
-func readUpTo(r io.Reader, what string, most int) ([]byte, error) {
-	b, err := io.ReadAll(io.LimitReader(r, int64(most)+1))
+// readScriptInput reads a script or its standard input.
+func (e *env) readScriptInput(path, what string, limit int64) ([]byte, error) {
+	b, err := e.readBytes(path, limit)
 	switch {
+	case fleet.KindOf(err) == fleet.TooLarge:
+		return nil, fleet.Errorf(fleet.TooLarge, "%w", err).WithHint("copy the file to the hosts with fleet cp, then use it there")
 	case err != nil:
 		return nil, fleet.Errorf(fleet.Invalid, "%s: %w", what, err)
-	case len(b) > most:
-		return nil, fleet.Errorf(fleet.TooLarge, "%s: larger than the limit of %s", what, size(uint64(most))).
-			WithHint("copy the file to the hosts separately, then run it there")
 	}
 	return b, nil
 }
 
 func (e *env) scriptFile(path, what string) (string, error) {
-	src := e.in
-	if path != "-" {
-		f, err := os.Open(path)
-		if err != nil {
-			return "", fleet.Errorf(fleet.Invalid, "--script: %w", err)
-		}
-		defer f.Close() //nolint:errcheck // nothing is written
-		src = f
-	}
-	b, err := readUpTo(src, what, maxScript)
+	b, err := e.readScriptInput(path, what, maxScript)
 	if err != nil {
 		return "", err
 	}

@@ -10,8 +10,8 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
+	"fleet/node/lib/bounded"
 	"fleet/node/lib/savedtext"
-	"fleet/node/operator/credentials"
 	"fleet/node/operator/targets"
 	"fleet/node/spec/nodeset"
 	"fleet/node/spec/policy"
@@ -45,7 +45,7 @@ func hostSets(values []string) ([]string, error) {
 		v = strings.TrimPrefix(v, "\ufeff")
 		path, isFile := strings.CutPrefix(v, "@")
 		if isFile = isFile && strings.ContainsAny(path, `/\`); isFile {
-			b, err := credentials.ReadFile(path, maxHostFile)
+			b, err := bounded.ReadFile(path, maxHostFile)
 			if err != nil {
 				return nil, err
 			}

@@ -64,7 +64,7 @@ func readPutLine(c *cli.Context, noun string, content []cli.Flag) (putLine, erro
 
 // readPutFile reads the file of a put. The explain that parse returns may be nil.
 func readPutFile[T any](e *env, l putLine, parse func(content []byte) (putInput[T], error)) (in putInput[T], _ error) {
-	base, content, err := e.readDocument(l.path)
+	base, content, err := e.readDefinition(l.path)
 	if err != nil {
 		return in, err
 	}

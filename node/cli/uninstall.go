@@ -5,6 +5,8 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/fleet"
+	"fleet/node/operator"
 	"fleet/node/operator/setup"
 	"fleet/node/system/config"
 )
@@ -16,7 +18,8 @@ func (e *env) uninstallCommand() *cli.Command {
 host keeps its identity and "fleet agent --service" restores the service. Files from
 a package are left to the package manager. Operator credentials and the binary you
 copied to /usr/local/bin are kept, even with --purge. If an upgrade replaced that
-binary with a link, it becomes a copy of the current binary.
+binary with a link, it becomes a copy of the current binary. Your own files in
+the data directory, and file systems mounted below it, are always kept.
 
 Run "fleet leave" first, or the host stays registered until "fleet node rm NAME".
 
@@ -26,7 +29,7 @@ Example:
 
 Exit codes: 0 success, 1 failed, 4 not root, 64 usage error`,
 		Flags: []cli.Flag{
-			&cli.BoolFlag{Name: "purge", Usage: "also remove the configuration and the data directory, including this host's keys"},
+			&cli.BoolFlag{Name: "purge", Usage: "also remove the configuration and fleet's files in the data directory, including this host's keys"},
 			&cli.BoolFlag{Name: "yes", Usage: "skip the confirmation prompt"},
 			&cli.BoolFlag{Name: "force", Usage: "uninstall even if this host is a voter, leaving one fewer reachable voter"},
 			&cli.StringFlag{Name: "config", Usage: "host configuration `FILE` (default: the one the service uses)"},
@@ -62,6 +65,12 @@ func (e *env) uninstall(c *cli.Context) error {
 		return err
 	}
 	fmt.Fprintln(e.out, "removed")
+	if len(r.Mounted) > 0 {
+		e.warningLines([]fleet.Warning{{
+			Message: fmt.Sprintf("fleet deletes nothing on another mount, so these remain in %s: %s", r.Data, operator.Some(r.Mounted)),
+			Remedy:  "check what is mounted there, and delete fleet's files yourself",
+		}})
+	}
 	if r.Host != nil && !r.Left && (!r.Voter || r.Others > 0) { // else there is nobody left who keeps rows
 		// By its ID: another host may have its name by now.
 		fmt.Fprintf(e.err, "%s is still registered in fleet %s; remove it from another host with: fleet node rm %s\n",
@@ -78,7 +87,10 @@ func (e *env) listRemoval(r *setup.Removal) {
 		fmt.Fprintf(e.err, "removes  %s\n", p)
 	}
 	if r.Data != "" {
-		fmt.Fprintf(e.err, "removes  %s and all its contents: this host's keys, journal, command output and copy of the fleet state\n", r.Data)
+		fmt.Fprintf(e.err, "removes  fleet's files in %s: this host's keys, journal, command output and copy of the fleet state\n", r.Data)
+	}
+	if len(r.Kept) > 0 {
+		fmt.Fprintf(e.err, "keeps    the other files in %s: %s\n", r.Data, escapeCell(operator.Some(r.Kept)))
 	}
 	if r.Config != "" {
 		fmt.Fprintf(e.err, "removes  %s\n", r.Config)

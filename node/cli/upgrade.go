@@ -19,8 +19,8 @@ import (
 	"fleet/node/feature/upgrade"
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/bounded"
 	"fleet/node/operator"
-	"fleet/node/operator/credentials"
 	"fleet/node/operator/rollout"
 	"fleet/node/spec/nodeset"
 	"fleet/node/system/service"
@@ -131,7 +131,7 @@ func readBinaries(c *cli.Context) (*rollout.Binaries, error) {
 		}
 	}
 	for _, path := range signatures {
-		text, err := credentials.ReadFile(path, identity.MaxFileSignature)
+		text, err := bounded.ReadFile(path, identity.MaxFileSignature)
 		if err != nil {
 			return nil, err
 		}

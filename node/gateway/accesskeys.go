@@ -17,9 +17,9 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/bounded"
 	"fleet/node/lib/private"
 	"fleet/node/lib/wire"
-	"fleet/node/operator"
 	"fleet/node/operator/access"
 )
 
@@ -117,7 +117,7 @@ func (d KeyDir) Names() (names []string, _ error) {
 }
 
 func (d KeyDir) readSecret(id string) (*secretFile, error) {
-	b, err := operator.ReadPrefix(d.secretPath(id), maxSecretFile+1)
+	b, err := bounded.ReadFile(d.secretPath(id), maxSecretFile)
 	if err != nil {
 		return nil, err
 	}
@@ -198,7 +198,11 @@ func (d KeyDir) Create(ctx context.Context, api *client.Client, req fleet.Create
 	}
 	file.Owner = cmp.Or(owner, file.Owner)
 	key.Owner = file.Owner
-	return key, private.Replace(d.secretPath(key.AccessKeyId), []byte(encode(file)+"\n"), 0o600)
+	if err := private.Replace(d.secretPath(key.AccessKeyId), []byte(encode(file)+"\n"), 0o600); err != nil {
+		return nil, err
+	}
+	// The gateway runs as the folder's owner.
+	return key, errors.Join(private.GiveToDirOwner(d.leasePath(req.Name)), private.GiveToDirOwner(d.secretPath(key.AccessKeyId)))
 }
 
 // List returns the access keys without their secrets, sorted by name.

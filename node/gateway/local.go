@@ -12,6 +12,8 @@ import (
 	"os/exec"
 	"os/signal"
 	"syscall"
+
+	"fleet/node/lib/rmtree"
 )
 
 // Exit codes of a command, as a shell reports them.
@@ -55,7 +57,7 @@ func RunCommand(ctx context.Context, cmd Command, key *Key, cfg Config) (exitCod
 	defer guard.close()
 	env := append(clientEnvironment(cmd.Env, l.Addr(), key), guard.environment()...)
 	if dir, err := writeBotocoreData(l.Addr()); err == nil { // without it, the guard stops an old botocore
-		defer os.RemoveAll(dir)
+		defer rmtree.All(dir)
 		env = append(env, "AWS_DATA_PATH="+dir)
 	}
 

@@ -9,6 +9,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"fleet/node/lib/rmtree"
 )
 
 const defaultClientRegion = "us-east-1"
@@ -61,7 +63,7 @@ func writeBotocoreData(gateway net.Addr) (dir string, err error) {
 		return "", err
 	}
 	if err := os.WriteFile(filepath.Join(dir, "endpoints.json"), fmt.Appendf(nil, botocoreEndpoints, gateway), 0o600); err != nil {
-		return "", errors.Join(err, os.RemoveAll(dir))
+		return "", errors.Join(err, rmtree.All(dir))
 	}
 	return dir, nil
 }

@@ -6,13 +6,13 @@ import (
 	"encoding/pem"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
 	"syscall"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/bounded"
 	"fleet/node/lib/private"
 )
 
@@ -87,12 +87,9 @@ func readPrivate(path string, loose bool) ([]byte, error) {
 				WithHint("if nobody else has read it, run: %s", private.Repair(path))
 		}
 	}
-	b, err := io.ReadAll(io.LimitReader(f, maxPrivateFile+1))
+	b, err := bounded.ReadInput(path, f, maxPrivateFile)
 	if err != nil {
 		return nil, fmt.Errorf("read private file: %w", err)
-	}
-	if len(b) > maxPrivateFile {
-		return nil, fleet.Errorf(fleet.TooLarge, "%s is larger than %d bytes", path, maxPrivateFile)
 	}
 	return b, nil
 }

@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"strings"
 	"time"
@@ -14,6 +13,7 @@ import (
 	"filippo.io/age/armor"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/bounded"
 	"fleet/node/lib/private"
 	"fleet/node/lib/wire"
 )
@@ -216,7 +216,7 @@ func unseal(sealed string, passphrase []byte) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return io.ReadAll(io.LimitReader(r, 64))
+	return bounded.Read(r, 64)
 }
 
 // encodeFile writes JSON for a file that people may open.

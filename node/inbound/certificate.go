@@ -8,8 +8,8 @@ import (
 	"sync"
 	"time"
 
+	"fleet/node/lib/bounded"
 	"fleet/node/lib/savedtext"
-	"fleet/node/operator/credentials"
 )
 
 const maxCertificateFile = 256 << 10
@@ -47,7 +47,7 @@ func (f *certificateFiles) get(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 func (f *certificateFiles) reload() (err error) {
 	var content [2][]byte
 	for i, path := range f.paths {
-		if content[i], err = credentials.ReadFile(path, maxCertificateFile); err != nil {
+		if content[i], err = bounded.ReadFile(path, maxCertificateFile); err != nil {
 			return err
 		}
 		if text, err := savedtext.UTF8(content[i]); err == nil {

@@ -12,8 +12,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
-	"os"
 	"strconv"
 	"strings"
 	"time"
@@ -129,14 +127,13 @@ func Size(bytes uint64) string {
 	return text(1<<30, "GiB")
 }
 
-// ReadPrefix reads the first bytes of a file.
-func ReadPrefix(path string, limit int64) ([]byte, error) {
-	f, err := os.Open(path)
-	if err != nil {
-		return nil, err
+// Some lists the first few of many names.
+func Some(names []string) string {
+	const shown = 5
+	if len(names) > shown {
+		return fmt.Sprintf("%s and %d more", strings.Join(names[:shown], ", "), len(names)-shown)
 	}
-	b, err := io.ReadAll(io.LimitReader(f, limit))
-	return b, errors.Join(err, f.Close())
+	return strings.Join(names, ", ")
 }
 
 // Duration formats d in one unit, such as "1.5s" or "3h".

@@ -20,6 +20,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/lib/private"
+	"fleet/node/lib/rmtree"
 )
 
 // Names in the quorum directory. Raft makes the snapshots, each a directory that
@@ -75,7 +76,7 @@ func create(dir string, fill func(made string) error) error {
 	}
 	// Made aside and moved into place, so that a crash leaves none or all.
 	made := dir + ".new"
-	if err := os.RemoveAll(made); err != nil {
+	if err := rmtree.All(made); err != nil {
 		return fmt.Errorf("create quorum store: remove an incomplete one: %w", err)
 	}
 	if err := fill(made); err != nil {
@@ -210,7 +211,7 @@ func removeUnfinished(dir string) error {
 	}
 	for _, e := range entries {
 		if strings.HasSuffix(e.Name(), unfinished) {
-			if err := os.RemoveAll(filepath.Join(dir, e.Name())); err != nil {
+			if err := rmtree.All(filepath.Join(dir, e.Name())); err != nil {
 				return err
 			}
 		}

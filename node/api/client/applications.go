@@ -5,12 +5,12 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"io"
 	"net/http"
 	"strconv"
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/bounded"
 	"fleet/node/ssm"
 )
 
@@ -69,7 +69,7 @@ func (l *Local) askDoor(ctx context.Context, operation string, req, into any) (t
 		return 0, l.dialError(err)
 	}
 	defer res.Body.Close() //nolint:errcheck // nothing is written
-	b, err := io.ReadAll(io.LimitReader(res.Body, maxAnswer))
+	b, err := bounded.Read(res.Body, maxAnswer)
 	if err != nil {
 		return 0, fmt.Errorf("read response to %s: %w", l.socket, err)
 	}

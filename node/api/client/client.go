@@ -32,6 +32,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/bounded"
 	"fleet/node/lib/sleep"
 	"fleet/node/transport"
 	"fleet/node/trust/authz"
@@ -621,15 +622,15 @@ func (c *Client) once(ctx context.Context, r request) ([]byte, error) {
 		return nil, err
 	}
 	defer res.Body.Close() //nolint:errcheck // nothing is written
-	answer, err := io.ReadAll(io.LimitReader(res.Body, maxAnswer+1))
+	answer, err := bounded.Read(res.Body, maxAnswer)
+	if fleet.KindOf(err) == fleet.TooLarge {
+		return nil, fleet.Errorf(fleet.TooLarge, "the response to %s exceeds %d bytes", r.operation, maxAnswer)
+	}
 	if err != nil && ctx.Err() != nil {
 		return nil, noAnswer(ctx, r)
 	}
 	if err != nil {
 		return nil, fleet.Errorf(fleet.Unknown, "connection closed during the response: %w", err)
-	}
-	if len(answer) > maxAnswer {
-		return nil, fleet.Errorf(fleet.TooLarge, "the response to %s exceeds %d bytes", r.operation, maxAnswer)
 	}
 	return answer, nil
 }
@@ -657,7 +658,7 @@ func (c *Client) post(ctx context.Context, r request) (*http.Response, error) {
 	}
 	if res.StatusCode/100 != 2 {
 		defer res.Body.Close() //nolint:errcheck // nothing is written
-		b, err := io.ReadAll(io.LimitReader(res.Body, maxError))
+		b, err := bounded.Excerpt(res.Body, maxError)
 		if err != nil {
 			return nil, fleet.Errorf(fleet.Unknown, "connection closed during the response: %w", err)
 		}

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/bounded"
 	"fleet/node/system/adminpipe"
 )
 
@@ -97,13 +98,13 @@ func (l *Local) Profile(ctx context.Context, name, query string, w io.Writer) er
 	}
 	defer res.Body.Close() //nolint:errcheck // nothing is written
 	if res.StatusCode != http.StatusOK {
-		b, err := io.ReadAll(io.LimitReader(res.Body, maxAnswer))
+		b, err := bounded.Read(res.Body, maxAnswer)
 		if err != nil {
 			return fmt.Errorf("read response to %s: %w", l.socket, err)
 		}
 		return ParseError(res.StatusCode, b)
 	}
-	if _, err := io.Copy(w, io.LimitReader(res.Body, maxProfile)); err != nil {
+	if _, err := io.Copy(w, bounded.Reader(res.Body, maxProfile)); err != nil {
 		return fmt.Errorf("read profile of %s: %w", l.socket, err)
 	}
 	return nil
@@ -155,7 +156,7 @@ func (l *Local) do(ctx context.Context, with *http.Client, method, path string, 
 		return l.dialError(err)
 	}
 	defer res.Body.Close() //nolint:errcheck // nothing is written
-	b, err := io.ReadAll(io.LimitReader(res.Body, maxAnswer))
+	b, err := bounded.Read(res.Body, maxAnswer)
 	if err != nil {
 		return fmt.Errorf("read response to %s: %w", l.socket, err)
 	}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/bounded"
 )
 
 // UploadTime is the timeout for uploading a binary to one voter and copying it to a second.
@@ -57,7 +58,7 @@ func (c *Client) putOnce(ctx context.Context, d fleet.Digest, size int64, body i
 		return nil, sendError(ctx, r, err)
 	}
 	defer func() { err = errors.Join(err, res.Body.Close()) }()
-	answer, err := io.ReadAll(io.LimitReader(res.Body, maxError))
+	answer, err := bounded.Excerpt(res.Body, maxError)
 	if err != nil {
 		return nil, fleet.Errorf(fleet.Unknown, "connection closed during the response: %w", err)
 	}

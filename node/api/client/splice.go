@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"net"
 	"net/http"
 	"os"
@@ -13,6 +12,7 @@ import (
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/bounded"
 	"fleet/node/system/adminpipe"
 	"fleet/node/transport"
 )
@@ -92,7 +92,7 @@ func upgrade(ctx context.Context, conn net.Conn, operation, host string, body []
 		return nil, err
 	}
 	if res.StatusCode != http.StatusSwitchingProtocols {
-		b, err := io.ReadAll(io.LimitReader(res.Body, maxError))
+		b, err := bounded.Excerpt(res.Body, maxError)
 		if err != nil {
 			return nil, err
 		}

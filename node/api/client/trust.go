@@ -13,6 +13,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/bounded"
 	"fleet/node/transport"
 )
 
@@ -101,7 +102,7 @@ func askTrust(ctx context.Context, conn *transport.Conn) ([]byte, error) {
 	if err := req.Write(conn); err != nil {
 		return nil, fmt.Errorf("ask for trust.json: %w", err)
 	}
-	r := bufio.NewReader(io.LimitReader(conn, maxAnswer))
+	r := bufio.NewReader(bounded.Reader(conn, maxAnswer))
 	res, err := http.ReadResponse(r, req)
 	if err != nil {
 		return nil, fmt.Errorf("ask for trust.json: %w", err)

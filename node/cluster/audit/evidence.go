@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -14,6 +13,7 @@ import (
 	"strings"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/bounded"
 	"fleet/node/lib/private"
 )
 
@@ -57,7 +57,7 @@ func (s *Store) keepEvidence(path string, problems []fleet.AuditProblem) error {
 		return err
 	}
 	defer f.Close() //nolint:errcheck // only read from
-	text, err := io.ReadAll(io.LimitReader(f, maxSegment))
+	text, err := bounded.Excerpt(f, maxSegment)
 	if err != nil {
 		return err
 	}

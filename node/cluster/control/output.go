@@ -10,6 +10,7 @@ import (
 
 	"fleet/node/command/runcmd"
 	"fleet/node/fleet"
+	"fleet/node/lib/bounded"
 	"fleet/node/lib/stagger"
 	"fleet/node/peer/rpc"
 	"fleet/node/system/blob"
@@ -39,7 +40,7 @@ func (c *Control) read(ctx context.Context, host fleet.NodeID, d fleet.Digest) (
 	if err != nil {
 		return nil, err
 	}
-	b, err := io.ReadAll(io.LimitReader(r, 1<<20))
+	b, err := bounded.Read(r, 1<<20)
 	if err = errors.Join(err, r.Close()); err != nil {
 		return nil, fmt.Errorf("read details: %w", err)
 	}

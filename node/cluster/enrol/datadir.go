@@ -187,6 +187,9 @@ func createDir(path string) (*Dir, error) {
 		if err := refuseUsurped(path); err != nil {
 			return nil, err
 		}
+		if err := refuseCollisions(path); err != nil {
+			return nil, err
+		}
 	}
 	if err := (&Dir{path: path}).forgetGone(); err != nil {
 		return nil, err

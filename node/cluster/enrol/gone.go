@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"path/filepath"
 
 	"fleet/node/fleet"
 )
@@ -64,12 +65,16 @@ func (d *Dir) forgetGone() error {
 	if gone, err := d.Gone(); err != nil || gone == nil {
 		return err
 	}
-	for _, name := range []string{
-		"FORMAT", "fleet.json", "keys", "trust.json", "gossip.keys", "peers.json", "journal", "work", "blob", "facts", "quorum", RetiredFile, RetiredDir, GoneFile,
-	} {
-		if err := os.RemoveAll(d.File(name)); err != nil {
-			return fmt.Errorf("empty the data directory: %w", err)
+	err := RemoveOwn(d.path, "FORMAT", "fleet.json", "keys", "trust.json", "gossip.keys", "peers.json", "journal", "work", "blob", "facts",
+		"quorum", RetiredFile, RetiredDir)
+	if err != nil {
+		return fmt.Errorf("remove the previous host's data: %w", err)
+	}
+	for _, name := range []string{"keys/agent.key", "quorum/raft.db"} {
+		if _, err := os.Lstat(d.File(name)); err == nil {
+			return fleet.Errorf(fleet.Conflict, "%s belongs to the previous host, but fleet deletes nothing behind a mount point or link", d.File(name)).
+				WithHint("delete the previous host's files in %s, and try again", filepath.Dir(d.File(name)))
 		}
 	}
-	return nil
+	return RemoveOwn(d.path, MachineFile, GoneFile)
 }

@@ -14,6 +14,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/rmtree"
 )
 
 // InitOptions says what fleet to start and where.
@@ -70,7 +71,7 @@ func Init(_ context.Context, o InitOptions) (_ *InitResult, err error) {
 	defer func() {
 		if err != nil {
 			for i := len(undo) - 1; i >= 0; i-- {
-				err = errors.Join(err, os.RemoveAll(undo[i]))
+				err = errors.Join(err, rmtree.All(undo[i]))
 			}
 		}
 	}()
@@ -233,6 +234,9 @@ func forgetUnfinished(o *InitOptions) error {
 	dir := &Dir{path: o.DataDir}
 	if _, err := os.Lstat(dir.File("FORMAT")); !errors.Is(err, fs.ErrNotExist) {
 		return nil
+	}
+	if _, err := os.Lstat(dir.File(GenesisFile)); err != nil {
+		return nil // a join or restore was interrupted, or the host has run: the fleet exists
 	}
 	key, err := identity.ReadRootKeyFile(o.RootKeyPath)
 	if err != nil {

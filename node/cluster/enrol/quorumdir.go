@@ -1,6 +1,7 @@
 package enrol
 
 import (
+	"crypto/rand"
 	"crypto/x509"
 	"errors"
 	"fmt"
@@ -109,14 +110,18 @@ func (d *Dir) FinishRetiring() error {
 		return err
 	}
 	if _, err := os.Lstat(d.File("quorum")); err == nil {
-		if err := os.RemoveAll(d.File(RetiredDir)); err != nil {
+		err := RemoveOwn(d.path, RetiredDir)
+		if _, missing := os.Lstat(d.File(RetiredDir)); err == nil && missing == nil { // it has the user's files
+			err = os.Rename(d.File(RetiredDir), d.File(RetiredDir+"-"+rand.Text()[:8]))
+		}
+		if err != nil {
 			return fmt.Errorf("archive the log: %w", err)
 		}
 		if err := os.Rename(d.File("quorum"), d.File(RetiredDir)); err != nil {
 			return fmt.Errorf("archive the log: %w", err)
 		}
 	}
-	if err := os.RemoveAll(d.File("facts")); err != nil {
+	if err := RemoveOwn(d.path, "facts"); err != nil {
 		return fmt.Errorf("remove inventory data: %w", err)
 	}
 	for _, name := range []string{Quorum, Issuer, NextIssuer} {

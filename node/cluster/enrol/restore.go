@@ -10,6 +10,7 @@ import (
 	"fleet/node/cluster/backup"
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/rmtree"
 	"fleet/node/transport"
 	"fleet/raftfsm"
 	"fleet/raftfsm/entry"
@@ -118,7 +119,7 @@ func RestoreFleet(ctx context.Context, o RestoreOptions) (_ *Recovered, err erro
 	}
 	if t := after.Store().Trust(); t == nil || t.Version != next.Version || t.Epoch != next.Epoch {
 		return nil, errors.Join(fleet.Errorf(fleet.Corrupt, "the state in the backup rejected trust.json version %d", next.Version),
-			os.RemoveAll(dir.File("quorum")))
+			rmtree.All(dir.File("quorum")))
 	}
 	trail.Sync() // its directory did not exist for the snapshot
 	for _, step := range []func() error{

@@ -4,11 +4,11 @@ package scheduler
 
 import (
 	"context"
-	"io"
 	"time"
 
 	"fleet/node/command/runcmd"
 	"fleet/node/fleet"
+	"fleet/node/lib/bounded"
 	"fleet/node/spec/runbook"
 )
 
@@ -52,5 +52,5 @@ func readStream(ctx context.Context, host Host, id fleet.NodeID, stream *runcmd.
 		return nil, err
 	}
 	defer r.Close()
-	return io.ReadAll(io.LimitReader(r, limit))
+	return bounded.Read(r, limit)
 }

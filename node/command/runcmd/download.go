@@ -14,6 +14,7 @@ import (
 
 	"fleet/node/document"
 	"fleet/node/fleet"
+	"fleet/node/lib/rmtree"
 	"fleet/node/system/outbound"
 	"fleet/node/system/process"
 )
@@ -102,7 +103,7 @@ func download(ctx context.Context, t *Task, in document.Source, timeout time.Dur
 	} else {
 		fetching, cancel := context.WithTimeout(ctx, timeout)
 		defer cancel()
-		defer t.Dir.RemoveAll(from) //nolint:errcheck // it goes with the directory of the command
+		defer rmtree.In(t.Dir, from) //nolint:errcheck // it goes with the directory of the command
 		var err error
 		if in.Type == "S3" {
 			name, err = bringS3(fetching, t, in, from)

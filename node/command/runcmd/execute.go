@@ -20,6 +20,7 @@ import (
 	"fleet/node/command/journal"
 	"fleet/node/document"
 	"fleet/node/fleet"
+	"fleet/node/lib/rmtree"
 	"fleet/node/lib/sleep"
 	"fleet/node/system/process"
 	"fleet/node/trust/ticket"
@@ -508,10 +509,17 @@ func (r *Runner) removeDirs(k journal.Key) {
 		if name == "" {
 			continue
 		}
-		if err := r.dir.RemoveAll(name); err != nil {
+		if err := rmtree.In(r.dir, name); err != nil {
 			r.cfg.Logger.Warn("directory of a command not removed", "command", k.Command, "err", err)
 		}
 	}
+}
+
+// isCommandEntry reports whether a command created an entry. The directory can predate fleet.
+func isCommandEntry(e fs.DirEntry) bool {
+	name, suffix, _ := strings.Cut(strings.TrimPrefix(e.Name(), localPrefix), ".")
+	_, err := hex.DecodeString(name)
+	return err == nil && len(name) == 32 && (e.IsDir() || strings.HasPrefix(suffix, "restart"))
 }
 
 // sweep removes the directories that a crash left.
@@ -523,11 +531,10 @@ func (r *Runner) sweep() {
 	}
 	kept := r.keptDirs()
 	for _, e := range entries {
-		name, _, _ := strings.Cut(e.Name(), ".")
-		if _, err := hex.DecodeString(name); err != nil || len(name) != 32 || slices.Contains(kept, e.Name()) {
+		if !isCommandEntry(e) || strings.HasPrefix(e.Name(), localPrefix) || slices.Contains(kept, e.Name()) {
 			continue // not ours, or of a command that goes on
 		}
-		if err := r.dir.RemoveAll(e.Name()); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		if err := rmtree.In(r.dir, e.Name()); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			r.cfg.Logger.Warn("directory of an earlier command not removed", "err", err)
 		}
 	}

@@ -11,6 +11,7 @@ import (
 
 	"fleet/node/command/journal"
 	"fleet/node/document"
+	"fleet/node/lib/rmtree"
 	"fleet/node/lib/wire"
 	"fleet/node/system/process"
 )
@@ -142,7 +143,7 @@ func (r *Runner) endStep(k journal.Key, details []StepDetail, outcomes []Outcome
 		err = r.dir.Rename(file+".new", file)
 	}
 	if err == nil {
-		err = r.dir.RemoveAll(filepath.Join(name, strconv.Itoa(len(details)-1)))
+		err = rmtree.In(r.dir, filepath.Join(name, strconv.Itoa(len(details)-1)))
 	}
 	return err
 }

@@ -16,6 +16,7 @@ import (
 	"fleet/node/command/journal"
 	"fleet/node/document"
 	"fleet/node/fleet"
+	"fleet/node/lib/rmtree"
 	"fleet/node/system/process"
 	"fleet/node/trust/ticket"
 )
@@ -182,8 +183,8 @@ func (r *Runner) SweepLocal(resumed []fleet.CommandID) {
 func (r *Runner) removeLocalDirs(which func(name string) bool) {
 	entries, err := fs.ReadDir(r.dir.FS(), ".")
 	for _, e := range entries {
-		if strings.HasPrefix(e.Name(), localPrefix) && which(e.Name()) {
-			err = errors.Join(err, r.dir.RemoveAll(e.Name()))
+		if strings.HasPrefix(e.Name(), localPrefix) && isCommandEntry(e) && which(e.Name()) {
+			err = errors.Join(err, rmtree.In(r.dir, e.Name()))
 		}
 	}
 	if err != nil && !errors.Is(err, fs.ErrClosed) {

@@ -11,6 +11,7 @@ import (
 
 	"fleet/node/document"
 	"fleet/node/fleet"
+	"fleet/node/lib/bounded"
 )
 
 // Documents is SSM's plugin that runs another document as one step: one that the
@@ -119,5 +120,5 @@ func localDocument(t *Task, path string) ([]byte, error) {
 		return nil, fmt.Errorf("documentPath: %w", err)
 	}
 	defer f.Close() //nolint:errcheck // only read from
-	return io.ReadAll(io.LimitReader(f, document.MaxContent+1))
+	return bounded.ReadInput("the document", f, document.MaxContent)
 }

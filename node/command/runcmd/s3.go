@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"fleet/node/document"
+	"fleet/node/lib/rmtree"
 	"fleet/node/system/outbound"
 )
 
@@ -22,7 +23,7 @@ func bringS3(ctx context.Context, t *Task, in document.Source, to string) (name 
 	if err != nil {
 		return "", err
 	}
-	if err := t.Dir.RemoveAll(to); err != nil { // the step may run again after a restart
+	if err := rmtree.In(t.Dir, to); err != nil { // the step may run again after a restart
 		return "", err
 	}
 	request := outbound.S3Request{

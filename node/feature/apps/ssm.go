@@ -2,7 +2,6 @@ package apps
 
 import (
 	"context"
-	"errors"
 	"io"
 	"slices"
 	"strconv"
@@ -10,6 +9,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/lib/awsjson"
+	"fleet/node/lib/bounded"
 	"fleet/node/lib/wire"
 	"fleet/node/peer/rpc"
 	"fleet/node/spec/paramstore"
@@ -41,10 +41,7 @@ func handle[Req, Resp any](f func(paramstore.Store, context.Context, *Req) (*Res
 }
 
 func readBody(r io.Reader) ([]byte, error) {
-	b, err := io.ReadAll(io.LimitReader(r, maxRequest+1))
-	if err == nil && len(b) > maxRequest {
-		err = errors.New("the body is too large")
-	}
+	b, err := bounded.Read(r, maxRequest)
 	if err != nil {
 		return nil, awsjson.Invalidf("cannot read the request: %v", err)
 	}

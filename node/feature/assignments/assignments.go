@@ -14,7 +14,6 @@ package assignments
 import (
 	"context"
 	"log/slog"
-	"os"
 	"sync"
 	"time"
 
@@ -92,7 +91,7 @@ type Keeper struct {
 // New returns the keeper of a host, with what an earlier agent stored.
 func New(host Host, i Inventory) *Keeper {
 	k := &Keeper{
-		host: host, inventory: i, files: files{host.File("associations")}, log: host.Log("associations"),
+		host: host, inventory: i, files: files{host.File(dirName)}, log: host.Log("associations"),
 		fetch: make(chan struct{}, 1), wake: make(chan struct{}, 1), confirming: make(chan struct{}, 1),
 		busy: map[string]*activity{}, answered: map[fleet.NodeID]time.Time{}, confirmed: map[fleet.NodeID]time.Time{},
 		dissent: map[fleet.NodeID]time.Time{},
@@ -129,7 +128,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 	}
 	wg.Wait()
 	if k.host.Left() {
-		if err := os.RemoveAll(k.files.dir); err != nil {
+		if err := k.files.remove(); err != nil {
 			k.log.Warn("stored associations not removed", "err", err)
 		}
 	}

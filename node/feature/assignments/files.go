@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 
+	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
 	"fleet/node/lib/private"
 	"fleet/node/lib/wire"
@@ -19,6 +20,7 @@ import (
 )
 
 const (
+	dirName      = "associations"
 	listFile     = "list"
 	jobPrefix    = "job-"
 	recordPrefix = "runs-"
@@ -93,7 +95,7 @@ func (f files) load(id fleet.ID, node fleet.NodeID) (*association.List, map[stri
 		case problem != nil:
 			err = errors.Join(err, fmt.Errorf("%s: %w", e.Name(), problem))
 		case l != nil && (l.Fleet != id || l.Node != node):
-			return &association.List{}, map[string]*record{}, os.RemoveAll(f.dir)
+			return &association.List{}, map[string]*record{}, f.remove()
 		case l != nil:
 			list = l
 		case recordFile(r.Name) == e.Name(): // not a temporary file
@@ -103,13 +105,15 @@ func (f files) load(id fleet.ID, node fleet.NodeID) (*association.List, map[stri
 	return list, records, err
 }
 
-// prune removes all files but the list and those named.
+// prune removes fleet's files, except the list and those named.
 func (f files) prune(keep []string) error {
 	entries, err := os.ReadDir(f.dir)
 	for _, e := range entries {
-		if e.Name() != listFile && !slices.Contains(keep, e.Name()) {
+		if e.Name() != listFile && !slices.Contains(keep, e.Name()) && enrol.Owns(dirName+"/"+e.Name()) {
 			err = errors.Join(err, os.Remove(filepath.Join(f.dir, e.Name())))
 		}
 	}
 	return err
 }
+
+func (f files) remove() error { return enrol.RemoveOwn(filepath.Dir(f.dir), dirName) }

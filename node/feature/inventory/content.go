@@ -2,6 +2,7 @@ package inventory
 
 import (
 	"bytes"
+	"cmp"
 	"compress/flate"
 	"fmt"
 	"io"
@@ -13,6 +14,7 @@ import (
 	"unicode/utf8"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/bounded"
 	"fleet/node/lib/wire"
 )
 
@@ -100,12 +102,9 @@ func Unpack(packed []byte) (Content, error) {
 	r := readers.Get().(io.Reader)
 	defer readers.Put(r)
 	_ = r.(flate.Resetter).Reset(bytes.NewReader(packed), nil) // never fails
-	body, err := io.ReadAll(io.LimitReader(r, most+1))
+	body, err := bounded.Read(r, most)
 	if err != nil {
-		return Content{}, fleet.Errorf(fleet.Invalid, "part: %w", err)
-	}
-	if len(body) > most {
-		return Content{}, fleet.Errorf(fleet.TooLarge, "a part of more than %d bytes", most)
+		return Content{}, fleet.Errorf(cmp.Or(fleet.KindOf(err), fleet.Invalid), "part: %w", err)
 	}
 	var c Content
 	if err := wire.Unmarshal(body, &c); err != nil {

@@ -15,6 +15,7 @@ import (
 	"slices"
 	"strings"
 
+	"fleet/node/lib/bounded"
 	"fleet/node/lib/savedtext"
 )
 
@@ -106,7 +107,7 @@ func digestOf(name string) (string, error) {
 	}
 	defer f.Close() //nolint:errcheck // read only
 	sum := sha256.New()
-	_, err = io.Copy(sum, io.LimitReader(f, maxHashed+1))
+	_, err = io.Copy(sum, bounded.Reader(f, maxHashed))
 	return hex.EncodeToString(sum.Sum(nil)), err
 }
 

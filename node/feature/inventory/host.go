@@ -9,6 +9,8 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+
+	"fleet/node/lib/bounded"
 )
 
 // host is where collectors read: the file tree of this host, or one that a test
@@ -42,11 +44,7 @@ func (h host) read(name string) ([]byte, error) {
 		return nil, err
 	}
 	defer f.Close() //nolint:errcheck // read only
-	b, err := io.ReadAll(io.LimitReader(f, maxFile+1))
-	if err == nil && len(b) > maxFile {
-		err = fmt.Errorf("%s has more than %d bytes", name, maxFile)
-	}
-	return b, err
+	return bounded.ReadInput(name, f, maxFile)
 }
 
 // line is the text of a small file of the kernel or of a system that has one;

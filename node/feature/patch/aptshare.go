@@ -19,6 +19,7 @@ import (
 	"fleet/node/feature/pkgshare"
 	"fleet/node/fleet"
 	"fleet/node/lib/lazyregexp"
+	"fleet/node/lib/rmtree"
 )
 
 // aptSharer has apt verify a peer's files as local copies of the host's sources. The lists
@@ -133,7 +134,7 @@ func (s *aptSharer) verifier(targets []aptTarget) (*aptSharer, error) {
 	v := newAptSharer(&apt{tools: &t}, s.dir+"/verify")
 	v.addOptions("-o", "Dir::Etc::sourcelist=/dev/null", "-o", "Dir::Etc::sourceparts="+v.dir+"/sources", "-o", "Acquire::By-Hash=no",
 		"-o", "Dir::Cache::pkgcache=", "-o", "Dir::Cache::srcpkgcache=")
-	err := errors.Join(os.RemoveAll(v.dir), os.MkdirAll(v.dir+"/sources", 0o755))
+	err := errors.Join(rmtree.All(v.dir), os.MkdirAll(v.dir+"/sources", 0o755))
 	for _, target := range targets {
 		file, _, _ := strings.Cut(target["Sourcesentry"], ":")
 		name := v.dir + "/sources/" + fleet.Sum([]byte(file)).String() + filepath.Ext(file)
@@ -153,7 +154,7 @@ func (s *aptSharer) verify(ctx context.Context, get indexGetter, old bool, keep 
 	if err != nil {
 		return err
 	}
-	defer os.RemoveAll(v.dir) //nolint:errcheck // the next refresh removes it
+	defer rmtree.All(v.dir) //nolint:errcheck // the next refresh removes it
 	copies, err := v.targets(ctx)
 	if err != nil {
 		return err

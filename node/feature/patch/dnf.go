@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"fleet/node/lib/pkgversion"
+	"fleet/node/lib/rmtree"
 )
 
 // dnf drives dnf 4 and dnf5.
@@ -95,7 +96,7 @@ func (d *dnf) listRepos(ctx context.Context) error {
 func (d *dnf) refresh(ctx context.Context) error {
 	download := func() error { return d.do(ctx, d.command("-y", "--refresh", "makecache")...) }
 	d.ids = nil
-	if err := errors.Join(os.RemoveAll(d.cacheDir()+noLatest), d.listRepos(ctx)); err != nil || len(d.ids) == 0 {
+	if err := errors.Join(rmtree.All(d.cacheDir()+noLatest), d.listRepos(ctx)); err != nil || len(d.ids) == 0 {
 		return err
 	}
 	err := download()
@@ -112,7 +113,7 @@ func (d *dnf) refresh(ctx context.Context) error {
 	for _, id := range d.ids {
 		if paths := d.cached(id); len(paths) > 1 {
 			for _, path := range paths {
-				moved, err = true, errors.Join(err, os.RemoveAll(filepath.Dir(filepath.Dir(path))))
+				moved, err = true, errors.Join(err, rmtree.All(filepath.Dir(filepath.Dir(path))))
 			}
 		}
 	}

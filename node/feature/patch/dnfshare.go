@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -13,6 +12,7 @@ import (
 
 	"fleet/node/feature/pkgshare"
 	"fleet/node/lib/lazyregexp"
+	"fleet/node/lib/rmtree"
 )
 
 // dnfSharer points the host's repositories at local copies of a peer's files. Metadata is
@@ -172,7 +172,7 @@ func (s *dnfSharer) importOld(ctx context.Context, get indexGetter, wanted map[t
 			err = s.verify(ctx)
 		}
 		if len(versions) == 0 || err != nil {
-			failures = append(failures, err, os.RemoveAll(dir))
+			failures = append(failures, err, rmtree.All(dir))
 			s.view()
 		}
 	}

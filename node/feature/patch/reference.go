@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 
+	"fleet/node/lib/bounded"
 	"fleet/node/lib/lazyregexp"
 	"fleet/node/spec/definition"
 )
@@ -94,12 +95,9 @@ func parseVersions(text string) (map[string][]target, error) {
 	if err != nil {
 		return nil, err
 	}
-	b, err := io.ReadAll(io.LimitReader(z, maxReference+1))
+	b, err := bounded.Read(z, maxReference)
 	if err != nil {
 		return nil, err
-	}
-	if len(b) > maxReference {
-		return nil, errors.New("too many packages")
 	}
 	versions := map[string][]target{}
 	for line := range strings.SplitSeq(string(b), "\n") {

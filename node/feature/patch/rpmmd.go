@@ -13,6 +13,8 @@ import (
 	"os"
 	"path/filepath"
 
+	"fleet/node/lib/bounded"
+
 	"github.com/klauspost/compress/zstd"
 	"github.com/ulikunitz/xz"
 )
@@ -81,10 +83,9 @@ func decompress(r *bufio.Reader) (io.ReadCloser, error) {
 	return io.NopCloser(r), nil
 }
 
-// decodeElements streams the elements of one name. Reaching a limit truncates the document,
-// which is a syntax error.
+// decodeElements streams the elements of one name. Reaching a limit is an error.
 func decodeElements[T any](ctx context.Context, r io.Reader, element string, each func(*T) error) error {
-	limit := &io.LimitedReader{R: io.LimitReader(r, maxMetadata), N: maxElement}
+	limit := &io.LimitedReader{R: bounded.Reader(r, maxMetadata), N: maxElement}
 	d := xml.NewDecoder(limit)
 	for root := false; ctx.Err() == nil; {
 		token, err := d.Token()

@@ -16,6 +16,7 @@ import (
 	"fleet/node/feature/pkgshare"
 	"fleet/node/fleet"
 	"fleet/node/lib/private"
+	"fleet/node/lib/rmtree"
 )
 
 // viaPeers is a manager that gets indexes and packages from peers instead of repositories.
@@ -83,7 +84,7 @@ func (v *viaPeers) anyPeer(try func(pkgshare.Peer) error) error {
 var errNoOldIndex = errors.New("no peer has downloaded this version")
 
 func (v *viaPeers) refresh(ctx context.Context) error {
-	reset := func() error { return os.RemoveAll(v.w.path(peerView)) }
+	reset := func() error { return rmtree.All(v.w.path(peerView)) }
 	err := v.anyPeer(func(peer pkgshare.Peer) error {
 		index, err := v.index(ctx, peer, "")
 		if err := errors.Join(err, reset()); err != nil {
@@ -199,7 +200,7 @@ func (v *viaPeers) getter(ctx context.Context, peer pkgshare.Peer, index *pkgsha
 }
 
 func link(from, to string) error {
-	if err := errors.Join(os.MkdirAll(filepath.Dir(to), 0o755), os.RemoveAll(to)); err != nil {
+	if err := errors.Join(os.MkdirAll(filepath.Dir(to), 0o755), rmtree.All(to)); err != nil {
 		return err
 	}
 	return os.Link(from, to)

@@ -19,7 +19,9 @@ import (
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/bounded"
 	"fleet/node/lib/lazyregexp"
+	"fleet/node/lib/rmtree"
 )
 
 // Source is the package manager of a peer. Calls do not overlap.
@@ -69,7 +71,7 @@ func (x *Index) Find(name string) (File, bool) {
 // ReadIndex decodes an Index.
 func ReadIndex(r io.Reader) (*Index, error) {
 	x := new(Index)
-	if err := json.NewDecoder(io.LimitReader(r, maxIndex)).Decode(x); err != nil {
+	if err := json.NewDecoder(bounded.Reader(r, maxIndex)).Decode(x); err != nil {
 		return nil, fmt.Errorf("invalid list of indexes: %w", err)
 	}
 	if x.Version != indexVersion {
@@ -193,10 +195,10 @@ func (s *Server) download(ctx context.Context, command fleet.CommandID, req Requ
 		}
 	}
 	dir := s.cache.dir + ".partial"
-	if err := errors.Join(os.RemoveAll(dir), os.MkdirAll(dir, 0o755)); err != nil {
+	if err := errors.Join(rmtree.All(dir), os.MkdirAll(dir, 0o755)); err != nil {
 		return nil, err
 	}
-	defer os.RemoveAll(dir) //nolint:errcheck // the next download removes it
+	defer rmtree.All(dir) //nolint:errcheck // the next download removes it
 	if err := s.source.Download(ctx, req.Package, dir); err != nil {
 		return nil, err
 	}

@@ -9,11 +9,12 @@ import (
 	"io"
 	"net"
 	"net/http"
-	"os"
 	"slices"
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/bounded"
+	"fleet/node/lib/rmtree"
 	"fleet/node/lib/sleep"
 	"fleet/node/peer/rpc"
 )
@@ -37,7 +38,7 @@ const (
 // Listen forwards the requests of one command's patch process, until stop is called.
 // The socket's directory must be private.
 func (a *Agent) Listen(socket string, ticket []byte) (stop func() error, err error) {
-	if err := os.RemoveAll(socket); err != nil {
+	if err := rmtree.All(socket); err != nil {
 		return nil, err
 	}
 	l, err := net.Listen("unix", socket)
@@ -47,7 +48,7 @@ func (a *Agent) Listen(socket string, ticket []byte) (stop func() error, err err
 	s := &http.Server{ReadHeaderTimeout: time.Minute, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		var req socketRequest
 		answer := &startedWriter{w: w}
-		err := json.NewDecoder(io.LimitReader(r.Body, maxMessage)).Decode(&req)
+		err := json.NewDecoder(bounded.Reader(r.Body, maxMessage)).Decode(&req)
 		if err == nil {
 			err = a.fetch(r.Context(), req.Peer.ID(), rpc.PackageHead{Ticket: ticket, Package: req.Request.Package, Digest: req.Request.Digest}, answer)
 		}
@@ -109,6 +110,6 @@ func post(ctx context.Context, client *http.Client, req socketRequest) (answer i
 	if response.StatusCode == http.StatusOK {
 		return response.Body, false, nil
 	}
-	text, err := io.ReadAll(io.LimitReader(response.Body, maxMessage))
+	text, err := bounded.Excerpt(response.Body, maxMessage)
 	return nil, response.StatusCode == http.StatusServiceUnavailable, errors.Join(errors.New(string(bytes.TrimSpace(text))), err, response.Body.Close())
 }

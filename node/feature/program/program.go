@@ -22,6 +22,7 @@ import (
 	"fleet/node/feature/upgrade"
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/bounded"
 	"fleet/node/lib/sleep"
 	"fleet/node/lib/wire"
 	"fleet/node/peer/rpc"
@@ -388,7 +389,7 @@ func (p *Program) send(_ context.Context, peer identity.Peer, head []byte, _ io.
 		return fleet.Errorf(fleet.Throttled, "%d hosts are being sent a program by %s", voterServes, p.host.ID())
 	}
 	defer func() { <-p.serving }()
-	_, err = io.Copy(w, io.LimitReader(open, fleet.MaxBinary))
+	_, err = io.Copy(w, bounded.Reader(open, fleet.MaxBinary))
 	return err
 }
 

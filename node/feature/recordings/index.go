@@ -18,6 +18,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
 )
 
@@ -136,6 +137,9 @@ func (x *index) sweep() error {
 	entries, err := os.ReadDir(x.dir())
 	var used int64
 	for _, e := range entries {
+		if !enrol.Owns("session-index/" + e.Name()) {
+			continue
+		}
 		date, suffix, _ := strings.Cut(e.Name(), ".")
 		if keep, ok := retention["."+suffix]; ok && date < x.host.Now().Add(-keep).UTC().Format(time.DateOnly) {
 			err = errors.Join(err, os.Remove(filepath.Join(x.dir(), e.Name())))

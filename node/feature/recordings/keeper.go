@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"fleet/node/cluster/audit"
+	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/sleep"
@@ -111,8 +112,8 @@ func (k *Keeper) sweep() error {
 	var used int64
 	for _, e := range entries {
 		info, statErr := e.Info()
-		if statErr != nil {
-			continue // it has gone
+		if statErr != nil || !enrol.Owns("recordings/"+e.Name()) {
+			continue
 		}
 		if k.host.Now().Sub(info.ModTime()) > Kept {
 			err = errors.Join(err, os.Remove(filepath.Join(k.dir(), e.Name())))

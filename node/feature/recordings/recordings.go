@@ -29,6 +29,7 @@ import (
 	"filippo.io/age"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/bounded"
 	"fleet/node/lib/wire"
 )
 
@@ -128,7 +129,7 @@ func (o *opened) Read(b []byte) (int, error) {
 		if err != nil {
 			return 0, fmt.Errorf("decompress the recording: %w", err)
 		}
-		if o.plain, err = io.ReadAll(io.LimitReader(z, maxPlain+1)); err != nil {
+		if o.plain, err = bounded.Read(z, maxPlain); err != nil {
 			return 0, fmt.Errorf("decompress the recording: %w", err)
 		}
 	}

@@ -17,7 +17,9 @@ import (
 	"sync/atomic"
 	"time"
 
+	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
+	"fleet/node/lib/bounded"
 	"fleet/node/lib/private"
 	"fleet/node/lib/sleep"
 	"fleet/node/lib/wire"
@@ -68,7 +70,7 @@ type spooled struct {
 }
 
 func parseSpooled(r io.Reader) (e spooled, err error) {
-	b, err := io.ReadAll(io.LimitReader(r, maxSpoolEntry))
+	b, err := bounded.Read(r, maxSpoolEntry)
 	if err != nil {
 		return e, err
 	}
@@ -103,7 +105,7 @@ func (s *Spool) load(name string) error {
 	}
 	e, err := parseSpooled(f)
 	if err = errors.Join(err, f.Close()); err != nil {
-		if e.Version <= spoolVersion { // damaged, not written by a later release
+		if e.Version <= spoolVersion && enrol.Owns("session-spool/"+name) { // damaged, not written by a later release
 			s.check(os.Remove(f.Name()))
 		}
 		return fmt.Errorf("%s: %w", name, err)

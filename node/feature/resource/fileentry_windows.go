@@ -6,12 +6,13 @@ package resource
 import (
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
 	"strings"
 	"unsafe"
+
+	"fleet/node/lib/bounded"
 
 	"golang.org/x/sys/windows"
 )
@@ -147,7 +148,7 @@ func (e *entry) content(limit int) ([]byte, error) {
 	if err := e.reopen(windows.FILE_READ_DATA); err != nil {
 		return nil, err
 	}
-	return io.ReadAll(io.LimitReader(e.file, int64(limit)))
+	return bounded.Excerpt(e.file, int64(limit))
 }
 
 func (e *entry) mkdir(sddl string) error {

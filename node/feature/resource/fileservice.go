@@ -15,6 +15,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/lib/private"
+	"fleet/node/lib/rmtree"
 )
 
 // reloadsDir has an empty file for each reload that is owed. It is created before the change, so
@@ -169,5 +170,5 @@ func (v fileService) restartDaemon(ctx context.Context, s *step, d daemon, guard
 	if err != nil {
 		return fmt.Errorf("%s: %w", v, err)
 	}
-	return os.RemoveAll(v.marker(s, restarting))
+	return rmtree.All(v.marker(s, restarting))
 }

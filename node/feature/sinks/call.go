@@ -15,6 +15,7 @@ import (
 	"syscall"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/bounded"
 )
 
 // maxCallRead is how much of a response Call searches for credentials.
@@ -41,7 +42,7 @@ func Call(ctx context.Context, address string, header http.Header, body []byte, 
 		return 0, "", errors.New(causeOf(err))
 	}
 	defer answer.Body.Close()
-	text, err := io.ReadAll(io.LimitReader(answer.Body, maxCallRead))
+	text, err := bounded.Excerpt(answer.Body, maxCallRead)
 	if err != nil {
 		return answer.StatusCode, "", errors.New("the response is incomplete")
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/wneessen/go-mail/smtp"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/bounded"
 	"fleet/node/lib/lazyregexp"
 )
 
@@ -73,7 +74,7 @@ func (m *mail) Send(ctx context.Context, msg *Message) error {
 	}
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
-	client, err := m.greet(limitedConn{conn, io.LimitReader(conn, 1<<20)})
+	client, err := m.greet(limitedConn{conn, bounded.Reader(conn, 1<<20)})
 	if err != nil {
 		return err
 	}

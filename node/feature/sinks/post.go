@@ -5,13 +5,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"net/http"
 	"net/url"
 	"strconv"
 	"strings"
 	"time"
 
+	"fleet/node/lib/bounded"
 	"fleet/node/lib/lazyregexp"
 )
 
@@ -58,7 +58,7 @@ func (e *endpoint) post(ctx context.Context, header http.Header, body []byte, re
 		return fmt.Errorf("post to %s: %s", e.url.Host, quoted.ReplaceAllString(err.Error(), ""))
 	}
 	defer response.Body.Close()
-	answer, _ := io.ReadAll(io.LimitReader(response.Body, 64<<10)) // the status decides
+	answer, _ := bounded.Excerpt(response.Body, 64<<10) // the status decides
 	status := response.StatusCode
 	if status/100 == 2 {
 		return nil

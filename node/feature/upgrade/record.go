@@ -4,13 +4,13 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/bounded"
 	"fleet/node/lib/private"
 	"fleet/node/lib/wire"
 )
@@ -118,7 +118,7 @@ func Load(dir string) (*Record, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read record of the upgrade: %w", err)
 	}
-	b, err := io.ReadAll(io.LimitReader(f, maxRecord+1))
+	b, err := bounded.Read(f, maxRecord)
 	if err = errors.Join(err, f.Close()); err != nil {
 		return nil, fmt.Errorf("read record of the upgrade: %w", err)
 	}

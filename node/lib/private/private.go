@@ -33,7 +33,7 @@ func MakePassable(path string) error {
 	for _, dir := range passable {
 		info, err := os.Stat(dir)
 		if err == nil && info.Mode().Perm()&0o111 != 0o111 {
-			err = os.Chmod(dir, info.Mode().Perm()|0o111)
+			err = os.Chmod(dir, info.Mode()|0o111)
 		}
 		if err != nil {
 			return fmt.Errorf("make the directory traversable: %w", err)

@@ -15,6 +15,7 @@ func Replace(path string, b []byte, mode fs.FileMode) error {
 	if err != nil {
 		return err
 	}
+	keepOwner(path, tmp)
 	if err := rename(tmp, path); err != nil {
 		return errors.Join(err, os.Remove(tmp))
 	}

@@ -13,8 +13,8 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/bounded"
 	"fleet/node/operator"
-	"fleet/node/operator/credentials"
 	"fleet/node/operator/targets"
 	"fleet/node/ssm"
 )
@@ -118,7 +118,7 @@ func CreateActivation(ctx context.Context, api *client.Client, o ActivationOptio
 // for and still counts: what is typed twice makes one.
 func madeBefore(ctx context.Context, api *client.Client, o ActivationOptions, req *ssm.CreateActivationRequest, wanted identity.JoinToken) (
 	token identity.JoinToken, ok bool) {
-	text, err := credentials.ReadFile(o.TokenFile, identity.MaxJoinToken+64)
+	text, err := bounded.ReadFile(o.TokenFile, identity.MaxJoinToken+64)
 	if err == nil {
 		token, err = identity.ParseJoinToken(string(text))
 	}

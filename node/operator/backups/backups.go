@@ -24,10 +24,10 @@ import (
 	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/bounded"
 	"fleet/node/lib/private"
 	"fleet/node/lib/savedtext"
 	"fleet/node/operator"
-	"fleet/node/operator/credentials"
 )
 
 // maxGuess bounds what a backup may ask for one try of a passphrase, as a power of
@@ -63,7 +63,7 @@ func GenerateKey(path string, now time.Time) (recipient string, created bool, _ 
 
 // recipientOf is the public half of a key that is there already.
 func recipientOf(path string) (string, error) {
-	b, err := credentials.ReadFile(path, maxKeyFile)
+	b, err := bounded.ReadFile(path, maxKeyFile)
 	if err != nil {
 		return "", err
 	}
@@ -80,7 +80,7 @@ func recipientOf(path string) (string, error) {
 func Recipients(keys []string, path string) ([]age.Recipient, error) {
 	lines := strings.Join(keys, "\n")
 	if path != "" {
-		b, err := credentials.ReadFile(path, maxKeyFile)
+		b, err := bounded.ReadFile(path, maxKeyFile)
 		if err != nil {
 			return nil, err
 		}
@@ -97,7 +97,7 @@ func Recipients(keys []string, path string) ([]age.Recipient, error) {
 
 // Identities reads the age private keys in a file.
 func Identities(path string) ([]age.Identity, error) {
-	b, err := credentials.ReadFile(path, maxKeyFile)
+	b, err := bounded.ReadFile(path, maxKeyFile)
 	if err != nil {
 		return nil, err
 	}

@@ -18,6 +18,7 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/bounded"
 	"fleet/node/lib/private"
 	"fleet/node/lib/wire"
 	"fleet/node/operator"
@@ -94,7 +95,7 @@ func parseContext(b []byte) (string, error) {
 // current is the name of the current context; "" when none was chosen.
 func (d Dir) current() (string, error) {
 	path := d.Path(contextFile)
-	b, err := operator.ReadPrefix(path, maxContextFile+1)
+	b, err := bounded.ReadFile(path, maxContextFile)
 	if errors.Is(err, fs.ErrNotExist) {
 		return "", nil
 	}

@@ -10,7 +10,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
-	"fleet/node/operator"
+	"fleet/node/lib/bounded"
 )
 
 // SignFile signs the file at path with a credential's key and writes the signature file.
@@ -33,7 +33,7 @@ func SignFile(cred identity.Credential, path, signature string, now time.Time) e
 
 // VerifyFile checks that the signature file covers the file at path and was made with the key want.
 func VerifyFile(want fleet.PublicKey, path, signature string) (s identity.FileSignature, _ error) {
-	b, err := ReadFile(signature, identity.MaxFileSignature)
+	b, err := bounded.ReadFile(signature, identity.MaxFileSignature)
 	if err != nil {
 		return s, err
 	}
@@ -68,16 +68,4 @@ func digestOf(path string) (_ fleet.Digest, size int64, err error) {
 		return fleet.Digest{}, 0, fmt.Errorf("read %s: %w", path, err)
 	}
 	return fleet.Digest(h.Sum(nil)), size, nil
-}
-
-// ReadFile reads a key, token, signature or other file of at most limit bytes.
-func ReadFile(path string, limit int64) ([]byte, error) {
-	b, err := operator.ReadPrefix(path, limit+1)
-	if err != nil {
-		return nil, fleet.Errorf(fleet.NotFound, "%w", err)
-	}
-	if int64(len(b)) > limit {
-		return nil, fleet.Errorf(fleet.TooLarge, "%s is larger than %d bytes", path, limit)
-	}
-	return b, nil
 }

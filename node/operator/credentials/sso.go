@@ -18,9 +18,9 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/bounded"
 	"fleet/node/lib/private"
 	"fleet/node/lib/wire"
-	"fleet/node/operator"
 )
 
 const (
@@ -76,7 +76,7 @@ func (d Dir) recordPath(name string) string { return d.Path("." + name + recordS
 
 // record returns nil if a context has no valid record. Its key then counts as an operator's.
 func (d Dir) record(name string) *loginRecord {
-	b, _ := operator.ReadPrefix(d.recordPath(name), maxRecord+1) // nothing does not parse either
+	b, _ := bounded.ReadFile(d.recordPath(name), maxRecord) // nothing does not parse either
 	if r, err := parseRecord(b); err == nil {
 		return r
 	}

@@ -11,6 +11,7 @@ import (
 
 	"fleet/node/document"
 	"fleet/node/fleet"
+	"fleet/node/lib/bounded"
 	"fleet/node/lib/datafile"
 	"fleet/node/lib/savedtext"
 	"fleet/node/operator"
@@ -136,12 +137,9 @@ func ParameterFromFile(pair string) (string, error) {
 	if key == "" || path == "" {
 		return "", errors.New("expected KEY=FILE")
 	}
-	b, err := operator.ReadPrefix(path, entry.MaxRequest+1)
-	switch {
-	case err != nil:
+	b, err := bounded.ReadFile(path, entry.MaxRequest)
+	if err != nil {
 		return "", err
-	case len(b) > entry.MaxRequest:
-		return "", fmt.Errorf("file exceeds the limit of %s", operator.Size(entry.MaxRequest))
 	}
 	return key + "=" + string(b), operator.CheckText(string(b))
 }
@@ -149,12 +147,9 @@ func ParameterFromFile(pair string) (string, error) {
 // ReadParameters reads a --param-file: a map of names to a value or a list of values.
 // Numbers keep their spelling.
 func ReadParameters(path string, to map[string][]string) error {
-	b, err := operator.ReadPrefix(path, entry.MaxRequest+1)
+	b, err := bounded.ReadFile(path, entry.MaxRequest)
 	if err != nil {
 		return err
-	}
-	if len(b) > entry.MaxRequest {
-		return fmt.Errorf("file exceeds the limit of %s", operator.Size(entry.MaxRequest))
 	}
 	root, err := datafile.Parse(b, datafile.Options{MaxSize: entry.MaxRequest})
 	if err != nil {

@@ -23,8 +23,8 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
+	"fleet/node/lib/bounded"
 	"fleet/node/lib/lazyregexp"
-	"fleet/node/operator"
 	"fleet/node/system/config"
 	"fleet/node/system/service"
 )
@@ -127,7 +127,7 @@ func collectAgent(ctx context.Context, b *Bundle, local *client.Local) {
 		return
 	}
 	for _, name := range []string{"limits", "cgroup", "status"} {
-		content, err := operator.ReadPrefix(fmt.Sprintf("/proc/%d/%s", facts.PID, name), maxSecret)
+		content, err := bounded.ReadFile(fmt.Sprintf("/proc/%d/%s", facts.PID, name), maxSecret)
 		if !errors.Is(err, fs.ErrNotExist) {
 			b.add("process/"+name, content, err)
 		}
@@ -157,10 +157,10 @@ func collectData(b *Bundle, dir string) {
 		return nil
 	})
 	b.add("data.txt", []byte(list.String()), err)
-	trust, err := operator.ReadPrefix(filepath.Join(dir, "trust.json"), maxMember)
+	trust, err := bounded.ReadFile(filepath.Join(dir, "trust.json"), maxMember)
 	b.add("trust.json", trust, err)
 	for _, name := range []string{"agent", "quorum", "issuer"} {
-		content, err := operator.ReadPrefix(filepath.Join(dir, "keys", name+".crt"), maxSecret)
+		content, err := bounded.ReadFile(filepath.Join(dir, "keys", name+".crt"), maxSecret)
 		if !errors.Is(err, fs.ErrNotExist) {
 			b.add("certificates/"+name+".txt", describeCertificates(content), err)
 		}
@@ -179,7 +179,7 @@ func collectData(b *Bundle, dir string) {
 				return nil
 			}
 			// The first bytes are a version or a page header, no content.
-			head, err := operator.ReadPrefix(path, bundleHeader)
+			head, err := readHeader(path)
 			if filepath.Base(path) == "journal" {
 				head, _, _ = bytes.Cut(head, []byte("\n"))
 			}
@@ -222,7 +222,7 @@ func collectService(ctx context.Context, b *Bundle, manager func() (service.Mana
 	status, err := m.Status(ctx)
 	b.addJSON("service.json", status, err)
 	if status.File != "" {
-		unit, err := operator.ReadPrefix(status.File, maxSecret)
+		unit, err := bounded.ReadFile(status.File, maxSecret)
 		b.add("service.txt", unit, err)
 	}
 	lines, err := m.Logs(ctx, bundleLines)
@@ -235,7 +235,7 @@ func collectSystem(b *Bundle) {
 		"/etc/os-release", "/proc/version", "/proc/uptime", "/proc/loadavg", "/proc/meminfo", "/proc/self/mountinfo", "/proc/cgroups",
 		"/proc/sys/kernel/random/boot_id", "/proc/net/dev", "/sys/fs/selinux/enforce",
 	} {
-		content, err := operator.ReadPrefix(path, maxSecret)
+		content, err := bounded.ReadFile(path, maxSecret)
 		if err == nil {
 			b.add("system/"+strings.ReplaceAll(strings.TrimPrefix(path, "/"), "/", "-"), content, nil)
 		}
@@ -265,7 +265,7 @@ func (r *redactor) learn(dataDir, credentials string) {
 		files = append(files, found...)
 	}
 	for _, path := range files {
-		b, err := operator.ReadPrefix(path, maxSecret)
+		b, err := bounded.ReadFile(path, maxSecret)
 		if err != nil {
 			continue // nor can anybody else read it as this user
 		}
@@ -306,4 +306,13 @@ func (r *redactor) text(s string) string {
 		s = form.ReplaceAllString(s, to)
 	}
 	return s
+}
+
+func readHeader(path string) ([]byte, error) {
+	f, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	return bounded.Excerpt(f, bundleHeader)
 }

@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"maps"
 	"slices"
 	"strings"
@@ -15,6 +14,7 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/feature/patch"
 	"fleet/node/fleet"
+	"fleet/node/lib/bounded"
 	"fleet/node/operator/definitions"
 	"fleet/node/operator/platforms"
 	"fleet/node/operator/rollout"
@@ -279,7 +279,7 @@ func readReport(ctx context.Context, api *client.Client, command string, i *flee
 		if err != nil {
 			return nil, err
 		}
-		text, err = io.ReadAll(io.LimitReader(out, maxPatchReport))
+		text, err = bounded.Read(out, maxPatchReport)
 		if err := cmp.Or(err, out.Close()); err != nil {
 			return nil, err
 		}

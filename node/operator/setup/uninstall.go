@@ -8,7 +8,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
 	"syscall"
 
 	"fleet/node/api/client"
@@ -26,9 +25,11 @@ type Removal struct {
 	Host    *enrol.Fleet // nil if the host is not enrolled
 	Left    bool         // the host has left its fleet or was removed from it
 	Voter   bool
-	Others  int    // voters besides this host
-	Data    string // directory to be removed; "" keeps it
-	Config  string // file to be removed; "" keeps it
+	Others  int      // voters besides this host
+	Data    string   // directory to be purged; "" keeps it
+	Kept    []string // the entries in Data that fleet did not create
+	Mounted []string // after Apply, fleet's entries that remain because of a mount
+	Config  string   // file to be removed; "" keeps it
 	socket  string
 }
 
@@ -55,6 +56,9 @@ func PlanRemoval(ctx context.Context, manager service.Manager, sources config.So
 	}
 	if purge && r.Host != nil {
 		r.Data = cfg.DataDir
+		if _, r.Kept, err = enrol.Contents(r.Data); err != nil {
+			return nil, err
+		}
 	}
 	if _, err := os.Stat(sources.File); purge && err == nil {
 		r.Config = sources.File
@@ -124,9 +128,11 @@ func (r *Removal) Apply(ctx context.Context) error {
 		}
 	}
 	if r.Data != "" {
-		// FORMAT last: what is left of a directory that could not be removed
-		// whole can still be recognised and removed by doing this again.
-		if err := removeTree(r.Data, "FORMAT", "fleet.json", "trust.json"); err != nil {
+		err := enrol.Purge(r.Data)
+		if err == nil {
+			r.Mounted, _, err = enrol.Contents(r.Data)
+		}
+		if err != nil {
 			return fmt.Errorf("remove the data directory: %w", err)
 		}
 	}
@@ -134,32 +140,7 @@ func (r *Removal) Apply(ctx context.Context) error {
 		if err := os.Remove(r.Config); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return fmt.Errorf("remove the configuration: %w", err)
 		}
-		_ = os.Remove(filepath.Dir(r.Config)) // if nothing else is in it
-	}
-	return nil
-}
-
-// removeTree removes a directory, the named files of it last. A directory that
-// something is mounted on stays, empty.
-func removeTree(dir string, last ...string) error {
-	entries, err := os.ReadDir(dir)
-	if err != nil {
-		return err
-	}
-	for _, entry := range entries {
-		if !slices.Contains(last, entry.Name()) {
-			if err := os.RemoveAll(filepath.Join(dir, entry.Name())); err != nil {
-				return err
-			}
-		}
-	}
-	for _, name := range slices.Backward(last) {
-		if err := os.Remove(filepath.Join(dir, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return err
-		}
-	}
-	if err := os.Remove(dir); err != nil && !errors.Is(err, syscall.EBUSY) {
-		return err
+		_ = syscall.Rmdir(filepath.Dir(r.Config)) // if nothing else is in it
 	}
 	return nil
 }

@@ -4,10 +4,10 @@ import (
 	"bytes"
 	"compress/flate"
 	"errors"
-	"io"
 	"sync"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/bounded"
 	"fleet/node/lib/wire"
 )
 
@@ -37,7 +37,7 @@ func (r *HeartbeatResponse) Unpack() error {
 	if len(r.PackedView) == 0 {
 		return nil
 	}
-	plain, err := io.ReadAll(io.LimitReader(flate.NewReader(bytes.NewReader(r.PackedView)), maxUnpackedView))
+	plain, err := bounded.Read(flate.NewReader(bytes.NewReader(r.PackedView)), maxUnpackedView)
 	r.View, r.PackedView = nil, nil
 	if err == nil {
 		err = wire.Unmarshal(plain, &r.View)

@@ -125,7 +125,7 @@ func (s *Store) scan() error {
 	}
 	var packs []fs.FileInfo
 	for _, e := range entries {
-		if strings.HasPrefix(e.Name(), tempPrefix) {
+		if numbers, ok := strings.CutPrefix(e.Name(), tempPrefix); ok && strings.Trim(numbers, "0123456789") == "-" {
 			if err := s.root.Remove(e.Name()); err != nil {
 				return err
 			}

@@ -12,6 +12,8 @@ import (
 	"path/filepath"
 	"runtime"
 	"strings"
+
+	"fleet/node/lib/rmtree"
 )
 
 // Available reports whether Open has a browser to start.
@@ -34,7 +36,7 @@ func OpenSecret(ctx context.Context, getenv func(string) string, link string, do
 	if err != nil {
 		return err
 	}
-	defer os.RemoveAll(dir) //nolint:errcheck // the link is useless by then
+	defer rmtree.All(dir) //nolint:errcheck // the link is useless by then
 	file := filepath.Join(dir, "login.html")
 	page := fmt.Sprintf(`<!doctype html><meta charset="utf-8"><title>fleet</title><meta http-equiv="refresh" content="0;url=%[1]s"><a href="%[1]s">Log in to fleet</a>`,
 		html.EscapeString(link))

@@ -12,6 +12,8 @@ import (
 	"net"
 	"net/http"
 	"net/url"
+
+	"fleet/node/lib/bounded"
 )
 
 // Dial connects to HOST:PORT. The network is "tcp", "tls" or "udp". The context bounds only
@@ -77,7 +79,7 @@ func (r Route) tunnel(ctx context.Context, proxy *url.URL, address string) (net.
 	var response *http.Response
 	if err = request.Write(conn); err == nil {
 		// An SMTP server speaks first, so nothing after the header may be consumed.
-		response, err = http.ReadResponse(bufio.NewReader(byteReader{io.LimitReader(conn, 64<<10)}), request) //nolint:bodyclose // the body is the tunnel
+		response, err = http.ReadResponse(bufio.NewReader(byteReader{bounded.Reader(conn, 64<<10)}), request) //nolint:bodyclose // the body is the tunnel
 	}
 	switch {
 	case !stop():

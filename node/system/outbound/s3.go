@@ -20,6 +20,7 @@ import (
 	"github.com/aws/smithy-go/aws-http-auth/sigv4"
 	v4 "github.com/aws/smithy-go/aws-http-auth/v4"
 
+	"fleet/node/lib/bounded"
 	"fleet/node/lib/sleep"
 )
 
@@ -194,7 +195,7 @@ func (s *S3) listPage(ctx context.Context, query url.Values) (*s3Page, error) {
 
 func parseS3Page(r io.Reader) (*s3Page, error) {
 	var page s3Page
-	err := xml.NewDecoder(io.LimitReader(r, maxS3Listing)).Decode(&page)
+	err := xml.NewDecoder(bounded.Reader(r, maxS3Listing)).Decode(&page)
 	for i := 0; err == nil && page.EncodingType == "url" && i < len(page.Contents); i++ {
 		page.Contents[i].Key, err = url.QueryUnescape(page.Contents[i].Key)
 	}

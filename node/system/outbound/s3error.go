@@ -4,11 +4,12 @@ import (
 	"cmp"
 	"encoding/xml"
 	"fmt"
-	"io"
 	"net/http"
 	"strings"
 	"time"
 	"unicode"
+
+	"fleet/node/lib/bounded"
 )
 
 // S3Error is a server's refusal of a request. Its text contains no credentials.
@@ -39,7 +40,7 @@ var s3Hints = map[string]string{
 
 func (s *S3) readError(response *http.Response, b bucket) *S3Error {
 	var body struct{ Code, Message, Region string }
-	_ = xml.NewDecoder(io.LimitReader(response.Body, 64<<10)).Decode(&body) // a proxy's error is not XML
+	_ = xml.NewDecoder(bounded.Reader(response.Body, 64<<10)).Decode(&body) // a proxy's error is not XML
 	e := &S3Error{Status: response.StatusCode, Code: body.Code, retryAfter: response.Header.Get("Retry-After")}
 	e.text = fmt.Sprintf("bucket %s at %s: %s", b.name, b.base.Host,
 		s.printable(cmp.Or(body.Code, fmt.Sprint("status ", e.Status, " ", http.StatusText(e.Status)))))

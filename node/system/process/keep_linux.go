@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/rmtree"
 	"fleet/node/lib/wire"
 )
 
@@ -100,7 +101,7 @@ func runKept(ctx context.Context, spec Spec) (Exit, error) {
 		return Exit{}, fmt.Errorf("start: %w", err)
 	default:
 		if err := k.begin(spec, over); err != nil {
-			return Exit{}, errors.Join(err, os.RemoveAll(spec.Kept))
+			return Exit{}, errors.Join(err, rmtree.All(spec.Kept))
 		}
 	}
 	return k.follow(ctx, spec, over)

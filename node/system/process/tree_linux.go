@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"maps"
 	"os"
 	"slices"
@@ -14,6 +13,8 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"fleet/node/lib/bounded"
 
 	"golang.org/x/sys/unix"
 )
@@ -216,7 +217,7 @@ func marked(pid int, mark string) bool {
 	}
 	defer f.Close()
 	want := []byte(MarkVariable + "=" + mark)
-	buf, _ := io.ReadAll(io.LimitReader(f, maxEnviron)) // search whatever could be read
+	buf, _ := bounded.Excerpt(f, maxEnviron) // search whatever could be read
 	for entry := range bytes.SplitSeq(buf, []byte{0}) {
 		if bytes.Equal(entry, want) {
 			return true

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/bounded"
 	"fleet/node/lib/sleep"
 	"fleet/node/system/config"
 )
@@ -67,7 +68,7 @@ func (l *launchd) own() (facts unitFacts, content []byte, err error) {
 	if err != nil {
 		return facts, nil, fmt.Errorf("read service file: %w", err)
 	}
-	content, err = io.ReadAll(io.LimitReader(f, maxPlist))
+	content, err = bounded.Read(f, maxPlist)
 	if err = errors.Join(err, f.Close()); err != nil {
 		return facts, nil, fmt.Errorf("read service file: %w", err)
 	}
