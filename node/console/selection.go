@@ -39,10 +39,15 @@ func (c *caller) resolve(ctx context.Context, s selection, request policy.Reques
 	if set := strings.TrimSpace(s.Exclude); set != "" {
 		sel.Exclude = []string{set}
 	}
+	notes, err := targets.CheckLabels(ctx, c.api, sel.Labels, sel.Without)
+	if err != nil {
+		return nil, err
+	}
 	hosts, err := targets.Resolve(ctx, c.api, sel)
 	if err != nil {
 		return nil, err
 	}
+	hosts.Notes = append(hosts.Notes, notes...)
 	for _, t := range hosts.Saved {
 		// The library reports a change once, but the page previews a selection many times.
 		if notes := c.cfg.Directory.ChangedTargets(c.api, []fleet.TargetView{t}); notes != nil {

@@ -3,7 +3,9 @@ package patch
 import (
 	"bytes"
 	"cmp"
+	"math"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -164,9 +166,13 @@ func (t *Turns) Apart(store *state.Store, c *fleet.Command, leader fleet.NodeID,
 			}
 		}
 	}
+	free := freeSlots(c, voters)
 	return func(id fleet.NodeID) bool {
 		t.mu.Lock()
 		defer t.mu.Unlock()
+		if free <= 0 {
+			return true
+		}
 		mine := clusters(id)
 		for _, cluster := range mine {
 			last := t.given[cluster]
@@ -185,6 +191,19 @@ func (t *Turns) Apart(store *state.Store, c *fleet.Command, leader fleet.NodeID,
 			}
 			t.given[cluster] = turn{c.ID, id, time.Now()}
 		}
+		free--
 		return false
 	}
+}
+
+// freeSlots is how many more hosts may start. Voters go last and alone, so a percentage does
+// not count them: 50% of two web servers and three voters is one web server.
+func freeSlots(c *fleet.Command, voters []fleet.NodeID) int {
+	if !c.Staged() || !strings.HasSuffix(c.MaxConcurrency, "%") {
+		return math.MaxInt
+	}
+	others := fleet.Command{MaxConcurrency: c.MaxConcurrency}
+	others.Targets = slices.DeleteFunc(slices.Clone(c.Targets), func(id fleet.NodeID) bool { return slices.Contains(voters, id) })
+	limit, _ := others.Limits()
+	return limit - c.Held()
 }

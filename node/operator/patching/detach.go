@@ -36,14 +36,14 @@ func (i *Installation) Detach(ctx context.Context, api *client.Client, plan roll
 	if i.Watch == DefaultWatch && i.CanaryWatch == DefaultCanaryWatch {
 		delete(task.Parameters, "WatchServices")
 	}
-	hosts, others := slices.Clone(plan.Away), plan.Hosts()
+	hosts := slices.Clone(plan.Away)
 	for _, phase := range plan.Phases {
 		if hosts = append(hosts, phase.Hosts...); phase.Name == rollout.Canaries {
-			task.CanaryHosts, others = &fleet.WindowTarget{InstanceIds: hostIDs(phase.Hosts)}, others-len(phase.Hosts)
+			task.CanaryHosts = &fleet.WindowTarget{InstanceIds: hostIDs(phase.Hosts)}
 		}
 	}
 	task.Targets = []fleet.WindowTarget{{InstanceIds: hostIDs(hosts)}}
-	task.MaxConcurrency, task.MaxErrors = limits.Limits(others)
+	task.MaxConcurrency, task.MaxErrors = plan.Limits(limits)
 	if err := i.addFirstSeen(ctx, api, &task); err != nil {
 		return "", err
 	}

@@ -79,9 +79,20 @@ func (p Portion) of(all, least int) int {
 	return max(least, min(n, all))
 }
 
-// Limits returns the rate control for a number of hosts, without percentages.
-func (o Options) Limits(hosts int) (concurrency, maxErrors string) {
-	return strconv.Itoa(o.AtOnce.of(hosts, 1)), strconv.Itoa(o.MaxErrors.of(hosts, 0))
+// Limits returns the rate control after the canaries as numbers. As in the printed plan, a
+// percentage does not count the voters, which go one at a time.
+func (p Plan) Limits(o Options) (concurrency, maxErrors string) {
+	hosts := map[string]int{}
+	for _, phase := range p.Phases {
+		hosts[phase.Name] = len(phase.Hosts)
+	}
+	limit := func(portion Portion, least int) string {
+		if portion.Percent && portion.N < 100 {
+			return strconv.Itoa(portion.of(hosts[Rest], least))
+		}
+		return strconv.Itoa(portion.of(hosts[Rest]+hosts[Voters], least))
+	}
+	return limit(o.AtOnce, 1), limit(o.MaxErrors, 0)
 }
 
 // Options choose the canaries and the rate of a rollout.
@@ -163,7 +174,8 @@ func makePlan(hosts []Host, c Options) Plan {
 		atOnce = 1
 	}
 	add(Canaries, canaries, atOnce, 0)
-	add(Rest, rest, c.AtOnce.of(len(rest), 1), c.MaxErrors.of(len(rest), 0))
+	counted := len(slices.DeleteFunc(slices.Clone(rest), func(h Host) bool { return !h.Online && !c.Plain }))
+	add(Rest, rest, c.AtOnce.of(counted, 1), c.MaxErrors.of(counted, 0))
 	add(Voters, voters, 1, 0)
 	return p
 }

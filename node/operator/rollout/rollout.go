@@ -62,7 +62,30 @@ func New(ctx context.Context, api *client.Client, nodes []fleet.NodeView, o Opti
 	if err != nil {
 		return Plan{}, err
 	}
-	return makePlan(slices.DeleteFunc(hosts, func(h Host) bool { return excluded(h.ID) }), o), nil
+	hosts = slices.DeleteFunc(hosts, func(h Host) bool { return excluded(h.ID) })
+	plan := makePlan(hosts, o)
+	return plan, plan.requireCanary(o)
+}
+
+// requireCanary rejects a plan that would start without the requested canaries.
+func (p Plan) requireCanary(o Options) error {
+	if len(p.Phases) == 0 || p.Phases[0].Name == Canaries {
+		return nil
+	}
+	named := func(h Host) bool { return slices.Contains(o.named, h.ID) }
+	switch {
+	case o.Plain && o.Canary > 0 && o.Canary < p.Hosts():
+		return fleet.Errorf(fleet.Conflict, "no host can be the canary, because none is online: %s", nodeset.Fold(Names(p.Phases[0].Hosts))).
+			WithHint("try again when one is online, or wait for a specific host with --canary NAME")
+	case len(o.named) > 0 && !slices.ContainsFunc(p.Done, named):
+		why := "not among the target hosts"
+		if slices.ContainsFunc(p.Away, named) {
+			why = "offline"
+		}
+		return fleet.Errorf(fleet.Conflict, "nothing was started, because the canaries are %s: %s", why, strings.Join(o.CanarySets, ",")).
+			WithHint("name other hosts, or let fleet choose with --canary 1")
+	}
+	return nil
 }
 
 // Names returns the names of hosts.

@@ -25,6 +25,9 @@ func ParseLabels(texts []string) (with, without []fleet.LabelFilter, err error) 
 			return nil, nil, operator.Usagef("invalid --label %q: expected KEY, KEY=VALUE or KEY!=VALUE", text)
 		}
 		if err := fleet.CheckLabel(key, ""); err != nil { // no host can have it
+			if fixed := respell(text); fixed != "" {
+				err = fleet.Errorf(fleet.Invalid, "%w", err).WithHint("did you mean %s?", fixed)
+			}
 			return nil, nil, err
 		}
 		f := fleet.LabelFilter{Key: key}

@@ -52,6 +52,8 @@ type Selection struct {
 	listed bool     // in Targets, however few they are
 	asked  []string // if set, the request lists these IDs instead, and the voters apply the labels
 
+	suggestion string // for labels that match no host
+
 	access    *Access
 	operation string                // that it was last restricted to
 	explicit  map[fleet.NodeID]bool // named by the caller, not matched
@@ -92,6 +94,9 @@ func Resolve(ctx context.Context, api *client.Client, sel Selector) (*Selection,
 	s := &Selection{all: sel.All, labels: slices.Clone(sel.Labels), access: access}
 	if err := s.find(ctx, api, sel); err != nil {
 		return nil, err
+	}
+	if len(s.Nodes) == 0 {
+		s.suggestion = SuggestLabel(ctx, api, s.labels)
 	}
 	if err := s.Restrict(ctx, api, sel.For); err != nil || !s.named {
 		return s, err
@@ -236,5 +241,5 @@ func (s *Selection) Require() error {
 	if s.access.HidesHosts() {
 		text += " " + s.access.Extent(s.operation)
 	}
-	return fleet.Errorf(fleet.NotFound, "%s", text).WithHint("list hosts and their labels with: fleet node ls")
+	return fleet.Errorf(fleet.NotFound, "%s", text).WithHint("%s", cmp.Or(s.suggestion, "list hosts and their labels with: fleet node ls"))
 }

@@ -80,6 +80,9 @@ func (r *resolver) resolveAll(ctx context.Context, all []fleet.WindowTarget) err
 }
 
 func (r *resolver) resolve(ctx context.Context, t *fleet.WindowTarget) (err error) {
+	if _, err := targets.CheckLabels(ctx, r.api, nil, t.Without); err != nil {
+		return window.In("Labels", err)
+	}
 	if err := r.useLabels(ctx, t); err != nil {
 		return window.In("Nodes", err)
 	}

@@ -1,0 +1,171 @@
+package targets
+
+// Label values can contain almost any character, so only the hosts' real labels tell a
+// mistyped selector from an unusual one.
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"fleet/node/api/client"
+	"fleet/node/fleet"
+	"fleet/node/operator"
+	"fleet/node/spec/nodeset"
+)
+
+// labelValues has the values that hosts have for each key.
+type labelValues map[string]map[string]bool
+
+func labelValuesOf(nodes []fleet.NodeView) labelValues {
+	known := labelValues{}
+	for _, n := range nodes {
+		for key, value := range n.Labels {
+			if known[key] == nil {
+				known[key] = map[string]bool{}
+			}
+			known[key][value] = true
+		}
+	}
+	return known
+}
+
+// CheckLabels rejects filters that evidently select more hosts than intended, and notes
+// those that may. A value that some host has always passes.
+func CheckLabels(ctx context.Context, api *client.Client, with, without []fleet.LabelFilter) (notes []string, _ error) {
+	if len(without) == 0 && !slices.ContainsFunc(with, func(f fleet.LabelFilter) bool { return len(f.Values) > 1 }) {
+		return nil, nil // a mistake can only select nothing
+	}
+	nodes, err := Describe(ctx, api, fleet.DescribeNodesRequest{Brief: true})
+	if err != nil && fleet.KindOf(err) != fleet.Denied {
+		return nil, err
+	}
+	return labelValuesOf(nodes).check(with, without)
+}
+
+func (known labelValues) check(with, without []fleet.LabelFilter) (notes []string, _ error) {
+	for n, f := range slices.Concat(with, without) {
+		negated, op := n >= len(with), "="
+		if negated {
+			op = "!="
+		}
+		typed := f.Key + op + strings.Join(f.Values, ",")
+		for i, value := range f.Values {
+			if known[f.Key][value] {
+				continue
+			}
+			key, near := known.nearest(f.Key, value)
+			switch {
+			case i > 0 && known.isSelector(f.Key, value):
+				return nil, operator.Usagef("label %s: a comma separates alternative values of %s, and no host has the value %q", typed, f.Key, value).
+					WithHint("to require several labels, repeat the flag: --label %s", SplitLabels(typed))
+			case negated && fleet.CheckLabel(f.Key, value) != nil, i > 0 && strings.HasPrefix(value, "!"):
+				return nil, operator.Usagef("label %s: no host can have the value %q, so it excludes nothing", typed, value).
+					WithHint("values are not patterns; list them as in --label KEY!=A,B")
+			case negated && near != "" && sameWord(key, f.Key) && sameWord(near, value):
+				return nil, operator.Usagef("label %s: no host has %s=%s, so it excludes nothing", typed, f.Key, value).
+					WithHint("did you mean %s!=%s?", key, near)
+			case near != "":
+				notes = append(notes, fmt.Sprintf("no host has %s=%s; did you mean %s?", f.Key, value, key+op+near))
+			case negated && value == "", i > 0 && known[value] != nil:
+				notes = append(notes, fmt.Sprintf("label %s: %q is read as a value of %s, which no host has", typed, value, f.Key))
+			}
+		}
+	}
+	return notes, nil
+}
+
+// isSelector reports whether a value in the list of a key was meant as a second label.
+func (known labelValues) isSelector(key, value string) bool {
+	other, _, ok := strings.Cut(value, "=")
+	if !ok || known[strings.Trim(other, " !")] != nil {
+		return ok
+	}
+	for real := range known[key] {
+		if strings.Contains(real, "=") {
+			return false // such values are usual for this key
+		}
+	}
+	return true
+}
+
+// SplitLabels rewrites kubectl's a=1,b=2 as repeated flags.
+func SplitLabels(text string) string {
+	parts := strings.Split(text, ",")
+	text = parts[0]
+	for _, part := range parts[1:] {
+		if strings.Contains(part, "=") {
+			text += " --label " + strings.TrimSpace(part)
+		} else {
+			text += "," + part
+		}
+	}
+	return text
+}
+
+// nearest returns the real key and value that resemble the typed ones, or "" for either.
+func (known labelValues) nearest(key, value string) (string, string) {
+	key = nearestWord(slices.Sorted(maps.Keys(known)), key)
+	return key, nearestWord(slices.Sorted(maps.Keys(known[key])), value)
+}
+
+func nearestWord(words []string, typed string) string {
+	if slices.Contains(words, typed) {
+		return typed
+	}
+	if i := slices.IndexFunc(words, func(w string) bool { return sameWord(w, typed) }); i >= 0 {
+		return words[i]
+	}
+	return nodeset.Nearest(words, typed)
+}
+
+// sameWord ignores case, stray spaces and equal signs, and two swapped letters. Other small
+// differences, as between b6 and b7, can be intended.
+func sameWord(a, b string) bool {
+	a, b = strings.ToLower(a), strings.ToLower(strings.Trim(b, " ="))
+	for i := 1; i < len(b) && len(b) > 2; i++ {
+		if min(b[i-1], b[i]) >= 'a' && a == b[:i-1]+b[i:i+1]+b[i-1:i]+b[i+1:] {
+			return true
+		}
+	}
+	return a == b
+}
+
+// SuggestLabel explains why filters matched no host, or returns "".
+func SuggestLabel(ctx context.Context, api *client.Client, filters []fleet.LabelFilter) string {
+	if len(filters) == 0 {
+		return ""
+	}
+	nodes, _ := Describe(ctx, api, fleet.DescribeNodesRequest{Brief: true}) // on an error, there is no suggestion
+	known := labelValuesOf(nodes)
+	for _, f := range filters {
+		if slices.ContainsFunc(nodes, func(n fleet.NodeView) bool { return fleet.HasLabels(n.Labels, []fleet.LabelFilter{f}) }) {
+			continue
+		}
+		switch key, value := known.nearest(f.Key, strings.Join(f.Values, ",")); {
+		case key == "":
+		case len(f.Values) == 0:
+			return fmt.Sprintf("did you mean the label %s?", key)
+		case value != "":
+			return fmt.Sprintf("did you mean %s=%s?", key, value)
+		default:
+			return fmt.Sprintf("the values of %s are: %s", key, operator.Some(slices.Sorted(maps.Keys(known[key]))))
+		}
+	}
+	return ""
+}
+
+// respell turns role:web and SSM's tag:role=web into role=web, or returns "".
+func respell(text string) string {
+	text = strings.TrimPrefix(text, "tag:")
+	key, value, ok := strings.Cut(text, "=")
+	if !ok {
+		key, value, ok = strings.Cut(text, ":")
+	}
+	if key = strings.TrimSpace(key); !ok || fleet.CheckLabel(key, "") != nil {
+		return ""
+	}
+	return key + "=" + strings.TrimSpace(value)
+}
