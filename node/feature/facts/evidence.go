@@ -19,7 +19,8 @@ import (
 // failure. This file decides which hosts lack that evidence.
 
 // seen has a row for each day on which a host reported. gaps is a JSON map from type
-// to partState, for the types that were missing or failed in the day's last report.
+// to partState, for the types that were missing or failed in the day's last report, and
+// for the custom types that it had.
 const seenSchema = `
 CREATE TABLE IF NOT EXISTS seen(day INTEGER NOT NULL, host INTEGER NOT NULL, made INTEGER NOT NULL, gaps TEXT NOT NULL, PRIMARY KEY(host, day)) WITHOUT ROWID;
 CREATE INDEX IF NOT EXISTS seen_day ON seen(day);`
@@ -48,7 +49,7 @@ func (x intake) recordDay(list *inventory.Signed) error {
 	}
 	err := x.db.run("SELECT type, captured, problem FROM part WHERE host = ?", func(s *sqlite3.Stmt) error {
 		delete(gaps, s.ColumnText(0))
-		if problem := s.ColumnText(2); problem != "" {
+		if problem := s.ColumnText(2); problem != "" || strings.HasPrefix(s.ColumnText(0), customPrefix) {
 			gaps[s.ColumnText(0)] = partState{s.ColumnInt64(1), problem}
 		}
 		return nil
@@ -141,10 +142,13 @@ func (h hostState) combine(types []string) partState {
 	for _, typ := range types {
 		p, ok := h.parts[typ]
 		if !ok {
-			if h.parts == nil || strings.HasPrefix(typ, customPrefix) {
-				continue // custom types are optional
+			if h.parts == nil {
+				continue // the host is unknown anyway
 			}
 			p.Problem = "the agent does not report " + typ + ": upgrade it"
+			if strings.HasPrefix(typ, customPrefix) {
+				p.Problem = "the host does not report " + typ
+			}
 			if typ == inventory.WindowsUpdateType {
 				p.Problem = inventory.ErrUnsupported.Error() + ": " + typ + " requires Windows and a current agent"
 			}
@@ -177,6 +181,19 @@ LEFT JOIN part ON part.host = id AND type IN (`+strings.Join(quoted, ", ")+")", 
 }
 
 func (a *answering) pastStates(types []string, tracked day) (map[fleet.NodeID]hostState, error) {
+	hadRows := map[[2]string]bool{} // by host and custom type, which older releases did not record in seen
+	for table, typ := range a.types {
+		if !a.asked[typ] || !strings.HasPrefix(typ, customPrefix) {
+			continue
+		}
+		query := `SELECT node FROM host WHERE id IN (SELECT "host id" FROM ` + sqlite3.QuoteIdentifier(table) + " h WHERE " + a.when() + ")"
+		if err := a.db.run(query, func(s *sqlite3.Stmt) error {
+			hadRows[[2]string{s.ColumnText(0), typ}] = true
+			return nil
+		}); err != nil {
+			return nil, err
+		}
+	}
 	hosts := map[fleet.NodeID]hostState{}
 	err := a.db.run(`SELECT node, host.made, seen.made, day, gaps,
 	(SELECT json_group_object(type, json_object('p', problem)) FROM part WHERE part.host = id AND captured = 0)
@@ -200,9 +217,10 @@ WHERE first <= ?1 AND `+a.requested(), func(s *sqlite3.Stmt) error {
 			return err
 		}
 		for _, typ := range types {
-			if gap, ok := gaps[typ]; !ok {
+			custom := strings.HasPrefix(typ, customPrefix)
+			if gap, ok := gaps[typ]; !ok && (!custom || hadRows[[2]string{s.ColumnText(0), typ}]) {
 				h.parts[typ] = partState{Captured: h.made}
-			} else if gap.Problem != "" {
+			} else if gap.Problem != "" || ok && custom {
 				h.parts[typ] = gap
 			}
 		}

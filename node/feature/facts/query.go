@@ -150,11 +150,11 @@ func (f *Facts) evaluate(ctx context.Context, db *database, q Question, at *day,
 		}
 		db.SetLastInsertRowID(0) // row IDs also count hidden hosts
 	}
-	types := map[string]string{assessedTable: inventory.AssociationType}
+	a.types = map[string]string{assessedTable: inventory.AssociationType}
 	for _, t := range tables {
-		types["has_"+t.Table] = t.Name
+		a.types["has_"+t.Table] = t.Name
 	}
-	if err := db.SetAuthorizer(a.allow(types)); err != nil {
+	if err := db.SetAuthorizer(a.allow(a.types)); err != nil {
 		return nil, err
 	}
 	a.tagged = a.tagVersions()
@@ -182,7 +182,8 @@ type answering struct {
 	db    *database
 	q     Question
 	at    *day
-	asked map[string]bool // the types that the query reads
+	asked map[string]bool   // the types that the query reads
+	types map[string]string // by the table that references their rows
 
 	reads  map[string]int // references to each "table.column", in lower case
 	tokens tokens         // of the query
