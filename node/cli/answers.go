@@ -54,7 +54,7 @@ func (e *env) writeFold(w io.Writer, a *answers, f run.Group, raw bool) {
 	i := a.full(f.Example)
 	e.writeHead(w, f, "")
 	if i.OutputError != "" {
-		fmt.Fprintf(w, "  (%s)\n", escapeCell(i.OutputError))
+		fmt.Fprintf(e.err, "%s: %s\n", escapeCell(nodeset.Fold(f.Hosts)), escapeCell(i.OutputError))
 	}
 	e.writeStream(w, "  ", a, i, fleet.StreamStdout, raw)
 	if i.Stderr.Total > 0 {
@@ -86,7 +86,6 @@ func (e *env) writePlain(a *answers, raw bool) {
 		}
 		if i.OutputError != "" {
 			fmt.Fprintf(e.err, "%s\n", escapeCell(i.OutputError))
-			a.part = true
 		}
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/operator"
+	"fleet/node/operator/targets"
 	"fleet/node/spec/nodeset"
 )
 
@@ -115,6 +116,10 @@ func arrange(tree []*cli.Command, args []string) (*line, error) {
 	if err := l.checkRun(); err != nil {
 		return nil, err
 	}
+	if slices.Contains(l.overridden(), "where") {
+		return nil, usagef("--where is given more than once, but only one would narrow the selection").
+			WithHint("combine the conditions in one query, with AND or INTERSECT")
+	}
 	return l, l.checkFlags()
 }
 
@@ -176,6 +181,9 @@ func unknownFlag(l *line, arg, name string) error {
 		for _, f := range c.Flags {
 			known = append(known, f.Names()[0])
 		}
+		if c.Name == "exec" && len(l.rest) > 1 {
+			return err.WithHint("put -- before the program: fleet exec %s -- %s %s ...", shellWord(l.rest[0]), shellWord(l.rest[1]), strings.SplitN(arg, "=", 2)[0])
+		}
 		if strings.Trim(name, "0123456789.") == "" && c.Name != "run" {
 			return err.WithHint("put -- before an argument that starts with a dash")
 		}
@@ -202,21 +210,44 @@ func dashNotes(args []string) (notes []string) {
 	return notes
 }
 
-// labelNotes reports --label a=1,b=2, which means two labels in kubectl but one here.
-func (l *line) labelNotes() (notes []string) {
+// flagNotes reports flags that do less than they appear to. It prints no other values than
+// labels, because they can be secret.
+func (l *line) flagNotes() (notes []string) {
 	for _, f := range l.flags {
 		text, ok := strings.CutPrefix(f, "--label=")
-		if repeated := nextLabel().ReplaceAllString(text, " --label $1"); ok && repeated != text {
-			notes = append(notes, fmt.Sprintf("--label %s is read as one label; for several labels, use --label %s", text, repeated))
+		if split := targets.SplitLabels(text); ok && split != text && !actsOnLabels(strings.Join(names(l.path), " ")) {
+			notes = append(notes, fmt.Sprintf("--label %s is read as one label; for several labels, use --label %s", text, split))
 		}
+		if f == "--canary=" && l.name() == "fleet run" {
+			notes = append(notes, "--canary is empty, so all hosts start without a canary")
+		}
+	}
+	for _, name := range l.overridden() {
+		notes = append(notes, fmt.Sprintf("--%s is given more than once; only the last value is used", name))
 	}
 	return notes
 }
 
-var nextLabel = onFirstUse(`,([^,=]+=)`)
+// overridden returns the flags that take one value, but were given several.
+func (l *line) overridden() (flags []string) {
+	values := map[string]string{}
+	for _, f := range l.flags {
+		name, value, _ := strings.Cut(strings.TrimPrefix(f, "--"), "=")
+		_, single := findFlag(l.path, nil, name).(*cli.StringFlag)
+		if old, seen := values[name]; single && seen && old != value && !slices.Contains(flags, name) {
+			flags = append(flags, name)
+		}
+		values[name] = value
+	}
+	return flags
+}
 
 // commandFor maps words that users try to the commands that do the job.
-var commandFor = map[string]string{"rerun": "command rerun", "secret": "param", "secrets": "param", "ssh": "shell"}
+var commandFor = map[string]string{
+	"rerun": "command rerun", "secret": "param", "secrets": "param", "ssh": "shell", "scp": "cp", "copy": "cp",
+	"host": "node", "hosts": "node ls", "ls": "node ls", "list": "node ls", "members": "node ls", "servers": "node ls",
+	"label": "node label", "token": "activation create", "voters": "quorum ls", "start": "agent --service", "restart": "agent --service",
+}
 
 func unknownCommand(l *line, below []*cli.Command, word string) error {
 	err := usagef("%s has no command %q", l.name(), word)

@@ -233,7 +233,7 @@ func (e *env) invoke(ctx context.Context, args []string) error {
 	if err != nil {
 		return err
 	}
-	e.notes(line.labelNotes())
+	e.notes(line.flagNotes())
 	if line.help {
 		e.writeHelp(tree, line.path)
 		return nil

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -253,7 +254,7 @@ func (e *env) outputOfMany(c *cli.Context, api *client.Client, id fleet.CommandI
 	if err != nil {
 		return err
 	}
-	failed := false
+	var outcome error
 	for i := range nodes {
 		mark := ": "
 		if c.Bool("stderr") {
@@ -263,15 +264,14 @@ func (e *env) outputOfMany(c *cli.Context, api *client.Client, id fleet.CommandI
 		switch kind := fleet.KindOf(err); {
 		case kind == fleet.NotFound || kind == fleet.Unavailable && c.Context.Err() == nil:
 			fmt.Fprintf(e.err, "%s: %s\n", escapeCell(nodes[i].Name), escapeCell(err.Error()))
-			failed = true
+			outcome = exitError(ExitSome)
+		case errors.Is(err, exitError(ExitPart)):
+			outcome = cmp.Or(outcome, err)
 		case err != nil:
 			return err
 		}
 	}
-	if failed {
-		return exitError(ExitSome)
-	}
-	return nil
+	return outcome
 }
 
 // writeOutput writes all that was kept of one stream of one host.
@@ -291,6 +291,7 @@ func (e *env) writeOutput(c *cli.Context, api *client.Client, id fleet.CommandID
 	}
 	if kept < total {
 		fmt.Fprintf(e.err, "%s: output truncated: stored %s of %s\n", escapeCell(n.Name), size(kept), size(total))
+		return exitError(ExitPart)
 	}
 	return nil
 }

@@ -69,10 +69,15 @@ func (e *env) connect(c *cli.Context) (*client.Client, error) {
 		return nil, err
 	}
 	api, err := credentials.Open(c.Context, cred, path, opts, e.say)
-	if err == nil {
-		e.askFrom = api.AskFrom()
+	if err != nil {
+		return nil, err
 	}
-	return api, err
+	e.askFrom = api.AskFrom()
+	if err := e.checkLabels(c, api); err != nil {
+		api.Close()
+		return nil, err
+	}
+	return api, nil
 }
 
 // clientOptions returns the operator's credential, its file, and the options that the flags set.

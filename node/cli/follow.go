@@ -167,6 +167,7 @@ func (e *env) follow(c *cli.Context, api *client.Client, a *answers) error {
 	}
 	for id, i := range a.Final {
 		a.written[id] = a.written[id] || v.quiet && i.Status == "Success"
+		a.part = a.part || i.OutputError != ""
 	}
 	printErr := e.print(c, result{
 		value: runResult{Command: a.Counts, Invocations: a.Sorted(), OutputCut: a.OutputCut()}, names: []string{string(a.Command)},
@@ -222,7 +223,6 @@ func (v *viewer) event(ev fleet.WatchEvent) error {
 		v.live.end(i)
 		if v.a.written[i.InstanceId] = true; i.OutputError != "" {
 			fmt.Fprintf(v.err, "%s: %s\n", escapeCell(i.Name), escapeCell(i.OutputError))
-			v.a.part = true
 		}
 		for _, stream := range []string{fleet.StreamStdout, fleet.StreamStderr} {
 			v.sayCut(v.err, escapeCell(i.Name)+": ", v.a, *i, stream)
@@ -444,7 +444,7 @@ func (e *env) writeStreamed(a *answers, i fleet.InvocationEvent, raw bool) {
 	e.writeStream(e.out, name+": ", a, i, fleet.StreamStdout, raw)
 	e.writeStream(e.out, name+"! ", a, i, fleet.StreamStderr, raw)
 	if i.OutputError != "" {
-		fmt.Fprintf(e.out, "%s: (%s)\n", name, escapeCell(i.OutputError))
+		fmt.Fprintf(e.err, "%s: %s\n", name, escapeCell(i.OutputError))
 	}
 }
 

@@ -5,8 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"os"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -16,7 +16,6 @@ import (
 	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
 	"fleet/node/identity"
-	"fleet/node/lib/savedtext"
 	"fleet/node/lib/sleep"
 	"fleet/node/operator/credentials"
 	"fleet/node/operator/setup"
@@ -68,6 +67,13 @@ Exit codes: 0 success, 1 failed, 3 no quorum, 4 permission denied, 64 usage erro
 func (e *env) join(c *cli.Context) error {
 	if c.Bool("rejoin") {
 		return e.rejoin(c)
+	}
+	if arg := c.Args().First(); c.NArg() == 1 && len(arg) < 64 && !identity.IsJoinToken(arg) && !identity.IsActivationCode(arg) {
+		if _, err := os.Stat(arg); err == nil {
+			return usagef("fleet join takes no arguments").WithHint("to read the token from that file, run: fleet join --token-file %s", shellWord(arg))
+		}
+		return usagef("fleet join takes no address or host name: the join token contains the addresses").
+			WithHint("run fleet activation create on a host of the fleet, then run fleet join here and paste the token")
 	}
 	if c.Args().Present() {
 		// Whatever it is, it is not repeated: it may be a token.
@@ -185,40 +191,6 @@ func (e *env) wasRemoved(ctx context.Context, cfg *config.Config) (bool, error) 
 	}
 	return true, fleet.Errorf(fleet.Conflict, "this host was removed from fleet %s, but its agent has not detected that yet", info.Name).
 		WithHint("stop the agent, then run the same command again")
-}
-
-// token reads the join token: never from the command line. With an activation ID, it
-// reads the activation code instead.
-func (e *env) token(path, activationID string) (identity.JoinToken, error) {
-	text := e.getenv("FLEET_TOKEN")
-	switch {
-	case path != "":
-		b, err := e.readEncoded(path, identity.MaxJoinToken)
-		if err != nil {
-			return identity.JoinToken{}, fleet.Errorf(fleet.Invalid, "--token-file: %w", err)
-		}
-		if decoded, err := savedtext.Decode(b); err == nil { // Windows PowerShell redirects as UTF-16
-			b = decoded
-		}
-		text = string(b)
-	case text == "" && e.inTTY:
-		b, err := e.secret("Token: ")
-		if err != nil {
-			return identity.JoinToken{}, err
-		}
-		text = string(b)
-	}
-	if strings.TrimSpace(text) == "" {
-		return identity.JoinToken{}, usagef("no join token given").
-			WithHint("use --token-file FILE or FLEET_TOKEN; an operator can create one with: fleet activation create")
-	}
-	if activationID != "" {
-		return identity.ParseActivationCode(activationID, text)
-	}
-	if identity.IsActivationCode(text) {
-		return identity.JoinToken{}, usagef("an activation code requires --activation-id")
-	}
-	return identity.ParseJoinToken(text)
 }
 
 // rejoin brings a host back that lost its fleet: one of them moved, or the host was

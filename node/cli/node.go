@@ -121,6 +121,11 @@ func (e *env) nodeLs(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+	if len(nodes) == 0 && !req.Removed {
+		if suggestion := targets.SuggestLabel(c.Context, api, labels); suggestion != "" {
+			e.notes([]string{"a label matches no host; " + suggestion})
+		}
+	}
 	nodes, notes, err := targets.Search(c.Context, api, nodes, c.String("search"))
 	if err != nil {
 		return err

@@ -33,6 +33,9 @@ func (e *env) confirm(question string) error {
 	return errors.New("aborted")
 }
 
+// maxTerminalLine is where Linux silently cuts a line that is typed or pasted.
+const maxTerminalLine = 4095
+
 // secret asks for a line that is not shown.
 func (e *env) secret(prompt string) ([]byte, error) {
 	if !e.inTTY {
@@ -43,6 +46,10 @@ func (e *env) secret(prompt string) ([]byte, error) {
 	fmt.Fprintln(e.err)
 	if err != nil {
 		return nil, fmt.Errorf("read from the terminal: %w", err)
+	}
+	if len(b) >= maxTerminalLine {
+		return nil, fleet.Errorf(fleet.TooLarge, "the line reached the terminal's limit of %d bytes, and may have been cut", maxTerminalLine).
+			WithHint("pass the value in a file or through a pipe")
 	}
 	return b, nil
 }

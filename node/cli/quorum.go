@@ -185,6 +185,10 @@ func (e *env) openRootKey(c *cli.Context) (*identity.RootKeyFile, identity.Priva
 	if c.String("root-key") == "" {
 		return nil, identity.PrivateKey{}, usagef("--root-key is required").WithHint("use --root-key FILE with the file that \"fleet init\" wrote")
 	}
+	if path := c.String("root-key"); identity.IsJoinToken(path) && len(path) > 100 {
+		return nil, identity.PrivateKey{}, fleet.Errorf(fleet.NotFound, "--root-key takes a file, but this is a join token").
+			WithHint("specify the file that \"fleet init --root-key\" created")
+	}
 	file, root, err := identity.OpenRootKeyFile(c.String("root-key"), e.passphrase)
 	if path, ok := errors.AsType[*fs.PathError](err); ok {
 		err = fleet.Errorf(fleet.NotFound, "--root-key: %w", path).WithHint("specify the file that \"fleet init\" wrote, and check that its storage is mounted")

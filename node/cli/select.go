@@ -118,6 +118,33 @@ func readSelection(c *cli.Context) (s targets.Selector, err error) {
 	return s, nil
 }
 
+// actsOnLabels reports whether a command changes the hosts that its --label selects. The
+// exceptions only read, or have another syntax.
+func actsOnLabels(command string) bool {
+	return !slices.Contains([]string{
+		"node ls", "inventory outliers", "patch status", "activation create", "role put", "param grant put", "param grant rm",
+	}, command)
+}
+
+// checkLabels stops a command whose --label is evidently a mistake.
+func (e *env) checkLabels(c *cli.Context, api *client.Client) error {
+	if !c.IsSet("label") || !actsOnLabels(runningCommand(c)) {
+		return nil
+	}
+	with, without, err := labelFilters(c)
+	if err != nil {
+		return err
+	}
+	notes, err := targets.CheckLabels(c.Context, api, with, without)
+	if c.Command.Name == "put" && err == nil && len(notes) == 0 { // it may be meant for future hosts
+		if suggestion := targets.SuggestLabel(c.Context, api, with); suggestion != "" {
+			notes = []string{"a label matches no host; " + suggestion}
+		}
+	}
+	e.notes(notes)
+	return err
+}
+
 // selects reports whether an argument looks like a flag that selects hosts.
 func selects(arg string) bool {
 	name, _, _ := strings.Cut(arg, "=")

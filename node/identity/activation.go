@@ -5,6 +5,7 @@ import (
 	"encoding/base32"
 	"encoding/base64"
 	"encoding/hex"
+	"errors"
 	"fmt"
 	"log/slog"
 	"strings"
@@ -118,7 +119,7 @@ func ParseJoinToken(s string) (JoinToken, error) {
 	}
 	body, ok := strings.CutPrefix(s, tokenPrefix)
 	if !ok {
-		return bad("it does not start with %s", tokenPrefix)
+		return bad("%w", wrongKind([]byte(s), errors.New("it does not start with "+tokenPrefix)))
 	}
 	// Strict refuses stray bits, and the decoder would skip line breaks.
 	b, err := base64.RawURLEncoding.Strict().DecodeString(body)
@@ -127,7 +128,7 @@ func ParseJoinToken(s string) (JoinToken, error) {
 	}
 	var w joinToken
 	if err := decodeExact(b, MaxJoinToken, "join token", &w); err != nil {
-		return bad("it is corrupt")
+		return bad("it is incomplete or corrupt")
 	}
 	if _, err := fleet.ParseActivationID(string(w.Activation)); err != nil {
 		return bad("it is corrupt")

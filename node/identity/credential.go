@@ -95,7 +95,7 @@ func LoadCredential(path string) (Credential, error) {
 func ParseCredential(b []byte, from string) (Credential, error) {
 	var file credentialFile
 	if err := wire.StrictJSON(b, &file); err != nil {
-		return Credential{}, fleet.Errorf(fleet.Corrupt, "%s is not a credential: %w", from, err)
+		return Credential{}, fleet.Errorf(fleet.Corrupt, "%s is not a credential: %w", from, wrongKind(b, err))
 	}
 	if file.Version != 1 {
 		return Credential{}, fleet.Errorf(fleet.Invalid, "credential %s has version %d; this release supports version 1",

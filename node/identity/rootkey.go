@@ -148,7 +148,7 @@ func readRootKeyFile(path string) (*RootKeyFile, *rootKeyFile, error) {
 	}
 	var raw rootKeyFile
 	if err := wire.StrictJSON(b, &raw); err != nil {
-		return nil, nil, fleet.Errorf(fleet.Corrupt, "root key file %s: %w", path, err).WithHint("specify the file that \"fleet init --root-key\" created")
+		return nil, nil, fleet.Errorf(fleet.Corrupt, "%s is not a root key file: %w", path, wrongKind(b, err)).WithHint("specify the file that \"fleet init --root-key\" created")
 	}
 	if raw.Version != 1 {
 		return nil, nil, fleet.Errorf(fleet.Invalid, "root key file %s has version %d; this release supports version 1", path, raw.Version)

@@ -183,7 +183,7 @@ func (l *Local) dialError(err error) error {
 		return fleet.Errorf(fleet.Denied, "permission denied for the agent socket %s", l.socket).WithHint("run the command in an elevated terminal")
 	case errors.Is(err, fs.ErrPermission):
 		return fleet.Errorf(fleet.Denied, "permission denied for the agent socket %s", l.socket).
-			WithHint("run as root or as a member of the fleet group; if that group is missing, create it and restart the agent")
+			WithHint("run the command with sudo, or as a member of the fleet group; if that group is missing, create it and restart the agent")
 	}
 	return fleet.Errorf(fleet.Unavailable, "the agent at %s: %w", l.socket, unwrapURL(err))
 }

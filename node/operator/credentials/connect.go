@@ -8,6 +8,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strconv"
 	"strings"
@@ -119,6 +120,10 @@ func (d Dir) Explain(ctx context.Context, local *client.Local, err error) error 
 		return out
 	}
 	status, localErr := local.Status(ctx)
+	if fleet.KindOf(localErr) == fleet.Denied && runtime.GOOS != "windows" {
+		return fleet.Errorf(fleet.Unauthenticated, "%w", err).
+			WithHint("if you ran fleet init with sudo, the credential belongs to root: run this with sudo too. For one of your own, run: fleet login HOST")
+	}
 	if localErr != nil || fleet.CheckName(status.FleetName) != nil {
 		return err
 	}

@@ -184,6 +184,9 @@ func (d Dir) Delete(name string) error {
 	if err := CheckName(name); err != nil {
 		return err
 	}
+	if _, err := identity.ReadRootKeyFile(d.Path(name)); err == nil {
+		return fleet.Errorf(fleet.Conflict, "%s is a root key, not a context", d.Path(name)).WithHint("move it to offline storage")
+	}
 	login := d.IsLogin(name)
 	if err := os.Remove(d.Path(name)); err != nil {
 		return fmt.Errorf("delete the credential: %w", err)

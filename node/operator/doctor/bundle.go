@@ -179,7 +179,7 @@ func collectData(b *Bundle, dir string) {
 				return nil
 			}
 			// The first bytes are a version or a page header, no content.
-			head, err := readHeader(path)
+			head, err := readStart(path, bundleHeader)
 			if filepath.Base(path) == "journal" {
 				head, _, _ = bytes.Cut(head, []byte("\n"))
 			}
@@ -265,7 +265,7 @@ func (r *redactor) learn(dataDir, credentials string) {
 		files = append(files, found...)
 	}
 	for _, path := range files {
-		b, err := bounded.ReadFile(path, maxSecret)
+		b, err := readStart(path, maxSecret)
 		if err != nil {
 			continue // nor can anybody else read it as this user
 		}
@@ -308,11 +308,11 @@ func (r *redactor) text(s string) string {
 	return s
 }
 
-func readHeader(path string) ([]byte, error) {
+func readStart(path string, n int64) ([]byte, error) {
 	f, err := os.Open(path)
 	if err != nil {
 		return nil, err
 	}
 	defer f.Close()
-	return bounded.Excerpt(f, bundleHeader)
+	return bounded.Excerpt(f, n)
 }

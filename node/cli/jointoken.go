@@ -1,0 +1,64 @@
+package cli
+
+import (
+	"strings"
+
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/lib/savedtext"
+)
+
+// token reads the join token: never from the command line. With an activation ID, it
+// reads the activation code instead.
+func (e *env) token(path, activationID string) (identity.JoinToken, error) {
+	text := e.getenv("FLEET_TOKEN")
+	switch {
+	case identity.IsJoinToken(path) && len(path) > 100:
+		return identity.JoinToken{}, usagef("--token-file takes the name of a file, not the token").
+			WithHint("run fleet join without it and paste the token at the prompt, or set FLEET_TOKEN")
+	case path != "":
+		b, err := e.readEncoded(path, identity.MaxJoinToken)
+		if err != nil {
+			return identity.JoinToken{}, fleet.Errorf(fleet.Invalid, "--token-file: %w", err)
+		}
+		if decoded, err := savedtext.Decode(b); err == nil { // Windows PowerShell redirects as UTF-16
+			b = decoded
+		}
+		text = string(b)
+	case text == "" && e.inTTY:
+		return e.promptToken(activationID)
+	}
+	return parseToken(text, activationID)
+}
+
+// promptToken reads all lines of a wrapped token, which would otherwise go to the shell.
+func (e *env) promptToken(activationID string) (identity.JoinToken, error) {
+	text := ""
+	for prompt := "Token: "; ; prompt = "Rest of the token (Enter to stop): " {
+		line, err := e.secret(prompt)
+		if err != nil {
+			return identity.JoinToken{}, err
+		}
+		text += string(line)
+		token, err := parseToken(text, activationID)
+		started := identity.IsJoinToken(text) || activationID != "" && identity.IsActivationCode(text)
+		if err == nil || !started || len(line) == 0 || len(text) > identity.MaxJoinToken {
+			return token, err
+		}
+	}
+}
+
+// parseToken accepts a token that mail or chat has wrapped or quoted.
+func parseToken(text, activationID string) (identity.JoinToken, error) {
+	if text = strings.Trim(strings.Join(strings.Fields(text), ""), "\"'`"); text == "" {
+		return identity.JoinToken{}, usagef("no join token given").
+			WithHint("use --token-file FILE or FLEET_TOKEN; an operator can create one with: fleet activation create")
+	}
+	if activationID != "" {
+		return identity.ParseActivationCode(activationID, text)
+	}
+	if identity.IsActivationCode(text) {
+		return identity.JoinToken{}, usagef("an activation code requires --activation-id")
+	}
+	return identity.ParseJoinToken(text)
+}

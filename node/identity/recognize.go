@@ -1,0 +1,40 @@
+package identity
+
+import (
+	"errors"
+	"strings"
+
+	"fleet/node/lib/wire"
+)
+
+// IsJoinToken reports whether text starts like a join token.
+func IsJoinToken(text string) bool { return strings.HasPrefix(strings.TrimSpace(text), tokenPrefix) }
+
+// recognize names the kind of secret that a user passed in place of another, or returns "".
+func recognize(b []byte) string {
+	var credential credentialFile
+	var root rootKeyFile
+	switch text := string(b); {
+	case IsJoinToken(text):
+		return "a join token"
+	case IsActivationCode(text):
+		return "an activation code"
+	case strings.Contains(text, "AGE-SECRET-KEY-"):
+		return "a key for backups or recordings"
+	case strings.HasPrefix(text, "-----BEGIN"):
+		return "a PEM key or certificate"
+	case wire.StrictJSON(b, &root) == nil && len(root.Certificate) > 0:
+		return "a root key"
+	case wire.StrictJSON(b, &credential) == nil && credential.Operator != "":
+		return "an operator credential"
+	}
+	return ""
+}
+
+// wrongKind replaces a parser's error if the content is another kind of secret.
+func wrongKind(b []byte, err error) error {
+	if kind := recognize(b); kind != "" {
+		return errors.New("it contains " + kind + " instead")
+	}
+	return err
+}
