@@ -241,6 +241,16 @@ func in(name, body string) map[string]string {
 
 var rules = []rule{
 	{
+		name:  "nothing is cut silently or removed across a mount",
+		check: checkHarmfulCalls,
+		bad: []example{
+			{"os", in("node/node.go", `import "os"; var _ = os.RemoveAll("d")`), "use node/lib/rmtree"},
+			{"root", in("node/node.go", `import "os"; func f(r *os.Root) { r.RemoveAll("d") }`), "use node/lib/rmtree"},
+			{"read", in("node/node.go", `import "io"; var _ = io.LimitReader(nil, 1)`), "use node/lib/bounded"},
+		},
+		good: []example{{"test", in("node/node_test.go", `import "os"; var _ = os.RemoveAll("d")`), ""}},
+	},
+	{
 		name:  "imports point down",
 		check: checkLayers,
 		bad: []example{
@@ -967,4 +977,26 @@ func sortedKeys[V any](m map[string]V) []string {
 	}
 	slices.Sort(keys)
 	return keys
+}
+
+// lengthCheckers stream a known number of bytes, and report a different length themselves.
+var lengthCheckers = []string{
+	"node/lib/bounded/bounded.go", "node/api/programs.go", "node/command/copies/copies.go", "node/feature/pkgshare/file.go",
+	"node/gateway/localguard.go", "node/system/outbound/outbound.go", "node/system/outbound/s3.go",
+}
+
+func checkHarmfulCalls(t tree) (findings []string) {
+	t.code(func(s *source) {
+		ast.Inspect(s.file, func(n ast.Node) bool {
+			switch sel, ok := n.(*ast.SelectorExpr); {
+			case !ok || strings.HasPrefix(s.dir, "scripts/"):
+			case sel.Sel.Name == "RemoveAll" && s.dir != "node/lib/rmtree":
+				findings = append(findings, s.at(n)+": RemoveAll crosses mounts: use node/lib/rmtree")
+			case sel.Sel.Name == "LimitReader" && !slices.Contains(lengthCheckers, s.path):
+				findings = append(findings, s.at(n)+": LimitReader cuts silently: use node/lib/bounded")
+			}
+			return true
+		})
+	})
+	return findings
 }

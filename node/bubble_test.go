@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"io/fs"
 	"log/slog"
 	"maps"
 	"math/rand/v2"
@@ -149,6 +148,11 @@ func (b *bubble) addr(name string) string {
 // start starts a host that was enrolled, or starts it again after crash.
 func (b *bubble) start(name string) {
 	b.t.Helper()
+	testcheck.NoError(b.t, b.tryStart(name))
+}
+
+func (b *bubble) tryStart(name string) error {
+	b.t.Helper()
 	b.revive(name)
 	h := b.hosts[name]
 	l, err := h.Listen("tcp", bubblePort)
@@ -183,7 +187,9 @@ func (b *bubble) start(name string) {
 	}
 	n, err := New(cfg)
 	if err != nil {
-		b.t.Fatal(err)
+		l.Close()
+		p.Close()
+		return err
 	}
 	if err := n.Start(b.t.Context()); err != nil {
 		b.t.Fatal(err)
@@ -191,6 +197,7 @@ func (b *bubble) start(name string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.nodes[name] = n
+	return nil
 }
 
 // running is the hosts that run, for who is not the test's goroutine.
@@ -715,9 +722,7 @@ func TestLeaderWithAWrongClockDecidesNothing(t *testing.T) {
 	})
 }
 
-// TestMinorityDecidesNothing cuts a leader off and asks it to decide and to
-// read: it must do neither.
-// TestClonedIdentity is a host and a copy of its data directory: within a minute
+// TestClonedIdentity is a copy that cannot tell that it is one: within a minute
 // both are named, to operators and on the hosts, and nothing is delivered to
 // either until the copy is gone.
 func TestClonedIdentity(t *testing.T) {
@@ -740,18 +745,7 @@ func TestClonedIdentity(t *testing.T) {
 		if ws := status(); len(ws) > 0 {
 			t.Fatalf("one host: %+v", ws)
 		}
-		b.hosts["copy"] = b.net.Host("10.0.0.77")
-		if err := os.CopyFS(b.data("copy"), os.DirFS(b.data("n2"))); err != nil {
-			t.Fatal(err)
-		}
-		if err := filepath.WalkDir(b.data("copy"), func(path string, d fs.DirEntry, err error) error {
-			if err == nil && !d.IsDir() {
-				err = os.Chmod(path, 0o600) // CopyFS widens modes, and keys that others can read are refused
-			}
-			return err
-		}); err != nil {
-			t.Fatal(err)
-		}
+		b.clone("n2", func(m *enrol.Machine) { m.Address = "10.0.0.77:7790" })
 		b.start("copy")
 		time.Sleep(time.Minute)
 		ws := status()

@@ -310,3 +310,40 @@ func TestVotersDifferInFleetTime(t *testing.T) {
 		}
 	})
 }
+
+// With three different clocks, an election cannot help. n1 and the operator have the right time.
+func TestVotersWithDifferentClocks(t *testing.T) {
+	t.Parallel()
+	for _, leader := range []string{"n1", "n2", "n3"} {
+		synctest.Test(t, func(t *testing.T) {
+			b := newBubble(t, 3, 0)
+			defer b.stopAll()
+			if now := b.awaitLeader(""); now != leader {
+				testcheck.NoError(t, b.nodes[now].member.Load().quorum.TransferTo(t.Context(), b.nodes[leader].ID()))
+				b.awaitLeader(now)
+			}
+			b.skew("n2", 10*time.Minute)
+			b.skew("n3", -10*time.Minute)
+			for range 400 {
+				if time.Sleep(100 * time.Millisecond); b.leader() != leader {
+					t.Fatalf("%s lost the leadership", leader)
+				}
+			}
+			c := b.client()
+			defer c.Close()
+			_, err := b.send(c)
+			testcheck.Error(t, err, fleet.NoQuorum, "the voters' clocks disagree")
+			if h := b.nodes["n1"].Health(t.Context()); h.Status != fleet.HealthCritical || !strings.Contains(h.Message, "n2 is 10m0s ahead of n1") {
+				t.Errorf("health: %+v", h)
+			}
+			b.mustChange(c, b.removeVoters(c, "n2", "n3"))
+			time.Sleep(30 * time.Second)
+			if counts := b.judge(b.mustSend(c)); counts[fleet.Success] != 3 {
+				t.Errorf("after the repair under %s: %v", leader, counts)
+			}
+			if ahead := b.nodes["n1"].member.Load().Ahead(); ahead > time.Minute {
+				t.Errorf("the repair under %s moved fleet time by %s", leader, ahead)
+			}
+		})
+	}
+}

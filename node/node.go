@@ -161,6 +161,8 @@ type Node struct {
 	agentTLS atomic.Pointer[tls.Certificate]
 	record   atomic.Pointer[[]byte]
 
+	provisional atomic.Pointer[provisional] // clone.go; usually nil
+
 	// Whom it believes: trust.go.
 	trustMu sync.Mutex // held to replace trust, not to read it
 	trust   atomic.Pointer[identity.Trust]
@@ -280,6 +282,9 @@ func New(cfg Config) (_ *Node, err error) {
 		return nil, err
 	}
 	undo = append(undo, n.transport.Close)
+	if err := n.checkMachine(n.life.Context()); err != nil {
+		return nil, err
+	}
 	n.rpc = rpc.NewClient(n.dialRPC(fleet.RoleAgent))
 	undo = append(undo, n.rpc.Close)
 	if err := n.openBlobs(); err != nil {
@@ -391,6 +396,7 @@ func (n *Node) Start(context.Context) error {
 	n.life.Run("gossip", n.runRing)
 	n.life.Run("renewal", n.runRenewal)
 	n.life.Run("address", n.runAddress)
+	n.life.Run("provisional", n.runProvisional)
 	n.life.Run("seek", n.runSeek)
 	n.life.Run("standing", n.runRemovalCheck)
 	n.life.Run("recheck", n.runRecheck)

@@ -82,6 +82,7 @@ func (n *Node) runAddress(ctx context.Context) error {
 func (n *Node) move(to string) {
 	was := n.Address()
 	n.own.Store(&to)
+	n.noteMachine(to)
 	n.log.Info("this host has another address now", "addr", to, "was", was)
 	if m := n.member.Load(); m != nil && n.Votes() {
 		if err := m.signOwnRecord(); err != nil {

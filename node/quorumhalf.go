@@ -151,7 +151,7 @@ func (n *Node) startMember(fresh bool) error {
 	n.disk.Part("history", m.histories.Used)
 	m.control = control.New(control.Config{
 		Self: n.info.Node, Quorum: m.quorum, FSM: m.fsm, RPC: m.rpc, Presence: m.presence, Blobs: n.blobs,
-		Expires: m.expires, Clock: m.checks.MayStamp, Level: n.level, At: n.cfg.At, Farewell: m.tellAll,
+		Expires: m.expires, Clock: m.checks.MayStamp, Probe: n.probeHost, Level: n.level, At: n.cfg.At, Farewell: m.tellAll,
 		Spread: func(ctx context.Context, voter fleet.NodeID, d fleet.Digest) error {
 			return copies.Send(ctx, m.rpc, n.blobs, voter, rpc.MethodCopyBlob, rpc.BlobHead{Digest: d})
 		},

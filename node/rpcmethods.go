@@ -30,6 +30,10 @@ func (n *Node) buildRPC() {
 		return &rpc.TrustResponse{Trust: n.trust.Load().Raw()}, err
 	}))
 	rpc.Handle(s, rpc.MethodCandidate, func(_ context.Context, _ identity.Peer, req *rpc.CandidateRequest) (*rpc.CandidateResponse, error) {
+		if n.member.Load() == nil && n.diskIsFull() {
+			return nil, fleet.Errorf(fleet.Conflict, "%s cannot become a voter: the disk containing %s is full", n.Name(), n.dir.Path()).
+				WithHint("free some space on %s, then try again", n.Name())
+		}
 		c, err := n.candidate(req.NewIssuer)
 		return &rpc.CandidateResponse{Candidate: c, Level: n.level()}, err
 	})
@@ -59,7 +63,7 @@ func (m *member) answer(s *rpc.Server) {
 	rpc.Handle(s, rpc.MethodAppoint, m.appoint)
 
 	// By others of the quorum.
-	rpc.Handle(s, rpc.MethodForward, rpc.Whoever(m.control.Forwarded))
+	rpc.Handle(s, rpc.MethodForward, m.control.Forwarded)
 	rpc.Handle(s, rpc.MethodForwardReport, rpc.Whoever(func(ctx context.Context, req *rpc.ForwardReportRequest) (*rpc.ReportResponse, error) {
 		return m.decideReport(ctx, req.Node, &req.Report)
 	}))
@@ -196,7 +200,7 @@ func (n *Node) joinServer() *enrol.Server {
 				m.Notes().Add(a)
 			}
 		},
-		Told:    n.told,
+		Told: n.told, Locate: n.locate, Instance: n.instance(),
 		Reaches: n.transport.Reaches,
 		FleetTime: func() time.Time {
 			if m := n.member.Load(); m != nil {

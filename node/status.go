@@ -93,6 +93,11 @@ func (n *Node) Health(ctx context.Context) fleet.Health {
 		}
 	}
 	h := fleet.HealthOf(len(voters), answering, leader != "")
+	if m := n.member.Load(); m != nil && h.Status != fleet.HealthCritical {
+		if err := m.checks.Disagreement(); err != nil {
+			h.Status, h.Message = fleet.HealthCritical, err.Error()
+		}
+	}
 	h.Members = members
 	return h
 }
@@ -189,6 +194,7 @@ func (n *Node) hostWarnings() []fleet.Warning {
 			})
 		}
 	}
+	ws = append(ws, n.machineWarnings()...)
 	ws = append(ws, n.disk.Warnings()...)
 	ws = append(ws, n.gossipWarnings()...)
 	if n.gone.Load() != nil {

@@ -18,6 +18,9 @@ import (
 // the registry is, if it is for the key in the node's row; Raft speaks only
 // with hosts that trust.json or the configuration names.
 func (n *Node) admit(p transport.Proto, peer identity.Peer) error {
+	if err := n.awaitSearch(peer); err != nil {
+		return err
+	}
 	trust := n.trust.Load()
 	m := n.member.Load()
 	switch peer.Role {

@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"fleet/node/cluster/enrol"
 	"fleet/node/feature/resource"
 	"fleet/node/fleet"
 	"fleet/node/identity"
@@ -91,6 +92,19 @@ func (n *Node) dialBack(ctx context.Context, peer identity.Peer, _ *rpc.Empty) (
 		resp.TCP, resp.UDP = true, n.answersUDP(ctx, addr)
 	}
 	return &resp, nil
+}
+
+// probeHost connects to a host's port, and returns how far its clock is ahead, or 0 if it does not say.
+func (n *Node) probeHost(ctx context.Context, id fleet.NodeID) (offset time.Duration, _ error) {
+	conn, err := n.Dial(ctx, transport.RPC, fleet.RoleQuorum, id, fleet.RoleAgent)
+	if err != nil {
+		return 0, err
+	}
+	defer conn.Close()
+	if a, err := enrol.Probe(ctx, enrol.ProbeOptions{Address: conn.RemoteAddr().String(), Now: n.cfg.Now, Dial: n.cfg.Dial}); err == nil {
+		offset = a.Offset
+	}
+	return offset, nil
 }
 
 // answersUDP probes a host's port from a new socket, which no firewall has seen yet.

@@ -85,6 +85,7 @@ type Control interface {
 
 	Quorum(ctx context.Context) (control.QuorumView, error)
 	Candidate(ctx context.Context, node fleet.NodeID, newIssuer bool) ([]byte, error)
+	CandidateWarnings(ctx context.Context, node fleet.NodeID) []fleet.Warning
 	Eligible(ctx context.Context) ([]fleet.NodeID, error)
 }
 

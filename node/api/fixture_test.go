@@ -353,3 +353,5 @@ func (f *fakeControl) KeepProgram(_ context.Context, d fleet.Digest, size int64,
 	f.blobs[d] = b
 	return 1, nil
 }
+
+func (*fakeControl) CandidateWarnings(context.Context, fleet.NodeID) []fleet.Warning { return nil }

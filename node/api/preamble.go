@@ -130,7 +130,7 @@ func clockError(notAfter int64, now time.Time) error {
 	}
 	return fleet.Errorf(fleet.Expired, "this machine's clock is %s %s fleet time (%s): set the clock, then retry",
 		offset, direction, now.UTC().Format("2006-01-02 15:04:05 UTC")).
-		WithHint("run timedatectl set-ntp true on this machine, or set the time manually")
+		WithHint("run timedatectl set-ntp true on this machine; if its clock is correct, the voter's is wrong: fleet doctor ADDRESS compares them")
 }
 
 // operator finds the operator or lease that has the key: in this host's state and,

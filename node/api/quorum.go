@@ -96,7 +96,7 @@ func getCandidate(ctx context.Context, c *call, _ *state.Store,
 	if err != nil {
 		return nil, err
 	}
-	return &fleet.GetCandidateResult{Candidate: candidate}, nil
+	return &fleet.GetCandidateResult{Candidate: candidate, Warnings: c.cfg.Control.CandidateWarnings(ctx, id)}, nil
 }
 
 // getStatus also answers from a host's own memory, as far as that goes: it is

@@ -368,6 +368,11 @@ func TestTokenSources(t *testing.T) {
 	}{
 		{"file", file, func(*world) {}},
 		{"standard input", "-", func(w *world) { w.stdin.WriteString(want.Encode() + "\n") }},
+		{"wrapped", "-", func(w *world) { w.stdin.WriteString(want.Encode()[:70] + "\r\n  " + want.Encode()[70:]) }},
+		{"wrapped at the prompt", "", func(w *world) {
+			rest := bytes.NewBufferString(want.Encode())
+			w.inTTY, w.password = true, func() ([]byte, error) { return rest.Next(70), nil }
+		}},
 		{"environment", "", func(w *world) { w.vars["FLEET_TOKEN"] = want.Encode() }},
 		{"file before environment", file, func(w *world) { w.vars["FLEET_TOKEN"] = "fleet1_other" }},
 		{"prompt", "", func(w *world) {

@@ -31,7 +31,9 @@ type correction struct {
 }
 
 // corrections apply to upgrade.Last. Empty the list when you pin a new release.
-var corrections []correction
+var corrections = []correction{
+	{script: "patch-install-detach", line: 32, text: `stdout '"MaxConcurrency": "2"'`, reason: "50% counted the voter, so two hosts ran where the printed plan had one"},
+}
 
 // remoteStderr lists, by script, the assertions on stderr that are kept because they
 // check a remote program's output and not fleet's wording.

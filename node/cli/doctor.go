@@ -22,9 +22,10 @@ func (e *env) doctorCommand() *cli.Command {
 	return leaf(&cli.Command{
 		Name: "doctor", Category: categoryHost, Usage: "diagnose why this host cannot join or is unreachable",
 		ArgsUsage: "[ADDRESS...]",
-		Description: `Check this host's name, data directory, port, clock and firewall. For each ADDRESS,
-check name resolution, TCP, UDP in both directions, packet size and clock offset. An
-enrolled host defaults to the voters' last known addresses. The default port is 7790.
+		Description: `Check this host's name, data directory, port, clock, firewall and installed binaries,
+and whether it is a clone. For each ADDRESS, check name resolution, TCP, UDP in both
+directions, packet size and clock offset. An enrolled host defaults to the last known
+addresses of the voters and a few other hosts. The default port is 7790.
 
 It changes nothing and needs no agent or credential. If no agent is running, it opens
 the port briefly so that the other host can test it.
@@ -69,6 +70,8 @@ func (e *env) examine(ctx context.Context, cfg *config.Config, addresses []strin
 	o := doctor.Options{Config: cfg, Addresses: addresses, Getenv: e.getenv, Now: e.now, Dial: e.dial}
 	o.Name, _ = setup.NodeName(cfg, e.hostname) // an empty name is reported as a finding
 	o.ReadHost(ctx)
+	agent, _ := client.OpenLocal(cfg.Socket).Status(ctx) // nil if it does not run
+	o.Binaries = e.binaryWarnings(ctx, agent)
 	return doctor.Examine(ctx, o)
 }
 

@@ -38,6 +38,7 @@ func startFleet(t *testing.T, nodes, voters int, edit ...func(*devfleet.Options)
 		if err := f.Stop(ctx); err != nil {
 			t.Errorf("stop: %v", err)
 		}
+		checkLayout(t, opts.Dir)
 	})
 	path, err := f.WriteEnv()
 	if err != nil {
@@ -377,7 +378,7 @@ func TestFirstHour(t *testing.T) {
 			t.Errorf("init says\n%s\nwithout %s", out, want)
 		}
 	}
-	mustFail(1, `already contains host mi-`, append([]string{"init", "--name", "other", "--root-key", key + "2"}, host1...)...)
+	mustFail(1, `already contains host host1`, append([]string{"init", "--name", "other", "--root-key", key + "2"}, host1...)...)
 	agent(data(1), addr1)
 	mustFail(1, `taken|answers|running|use`, "agent", "--data-dir", data(1), "--listen", addr1)
 

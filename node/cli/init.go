@@ -59,15 +59,20 @@ func (e *env) init(c *cli.Context) error {
 		e.warningLines([]fleet.Warning{platforms.OfVoter("this host")})
 	}
 	e.finishes()
-	if f, err := enrol.Enrolled(cfg.DataDir); err == nil && f != nil && f.Name == opts.Name {
+	if err := e.checkCopy(c.Context, cfg); err != nil {
+		return err
+	}
+	if f, err := enrol.Enrolled(cfg.DataDir); err == nil && f != nil {
 		key, err := identity.ReadRootKeyFile(opts.RootKeyPath)
 		switch {
+		case f.Name != opts.Name:
 		case errors.Is(err, fs.ErrNotExist): // it is stored offline, as it should be
 			fmt.Fprintf(e.err, "%s not found; the root key was generated when the fleet was created\n", opts.RootKeyPath)
 			return e.resume(c, cfg, f)
 		case err == nil && key.Fleet == f.Fleet:
 			return e.resume(c, cfg, f)
 		}
+		return f.Holds(cfg.DataDir)
 	}
 	if opts.NodeName, err = setup.NodeName(cfg, e.hostname); err != nil {
 		return err
@@ -80,6 +85,9 @@ func (e *env) init(c *cli.Context) error {
 		return err
 	}
 	plan, err := e.checkService(c, cfg)
+	if err == nil {
+		err = e.preflight(c, cfg, plan)
+	}
 	if err != nil {
 		return err
 	}

@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -46,6 +47,9 @@ activation code in place of the token.
 certificate. The host keeps its key, ID and name, and needs no token. If all
 addresses changed, run it on one voter with the new addresses of any hosts; those
 that respond learn where the voters are. A running agent continues automatically.
+
+On a clone of a running host, join enrolls the machine as a new host. If the clone
+replaces the original instead, shut that down and use --rejoin.
 
 Examples:
   fleet join --token-file t
@@ -89,15 +93,24 @@ func (e *env) join(c *cli.Context) error {
 	readToken := sync.OnceValues(func() (identity.JoinToken, error) { // stdin can be read only once
 		return e.token(c.String("token-file"), c.String("activation-id"))
 	})
+	hasToken := c.String("token-file") != "" || e.getenv("FLEET_TOKEN") != ""
+	if err := e.checkCopy(c.Context, cfg); enrol.IsCopy(err) && (hasToken || e.inTTY) && !enrol.HasLog(cfg.DataDir) {
+		e.notes([]string{err.Error() + ". With a token, it joins as a new host"})
+	} else if err != nil {
+		return err
+	}
 	if f, err := enrol.Enrolled(cfg.DataDir); err == nil && f != nil {
-		if c.String("token-file") == "" && e.getenv("FLEET_TOKEN") == "" {
+		if !hasToken {
+			if f.Alone(cfg.DataDir) { // the user probably ran init on every host
+				e.warningLines([]fleet.Warning{{Message: "nothing was joined: this host has a fleet of its own, " + f.Name, Remedy: strings.ReplaceAll(fleet.HintOf(f.Holds(cfg.DataDir)), "\n", " ")}})
+			}
 			return e.resume(c, cfg, f)
 		}
 		token, err := readToken()
 		if errors.Is(err, fs.ErrNotExist) {
 			return e.resume(c, cfg, f)
 		} else if err != nil {
-			return f.Holds(cfg.DataDir)
+			return fleet.Errorf(fleet.Conflict, "%v; %w", f.Holds(cfg.DataDir), err)
 		}
 		removed, err := e.wasRemoved(c.Context, cfg)
 		if err != nil {
@@ -111,6 +124,9 @@ func (e *env) join(c *cli.Context) error {
 		}
 	}
 	plan, err := e.checkService(c, cfg)
+	if err == nil {
+		err = e.preflight(c, cfg, plan)
+	}
 	if err != nil {
 		return err
 	}
@@ -212,9 +228,20 @@ func (e *env) rejoin(c *cli.Context) error {
 		return err
 	}
 	e.sent = true
-	r, err := enrol.RejoinHost(c.Context, enrol.RejoinOptions{
-		DataDir: cfg.DataDir, Addresses: addresses, Now: e.now, Dial: e.dial,
-	})
+	opts := enrol.RejoinOptions{DataDir: cfg.DataDir, Addresses: addresses, Now: e.now, Dial: e.dial}
+	if err := e.checkCopy(c.Context, cfg); err != nil && !enrol.IsCopy(err) {
+		return err
+	}
+	if took, err := enrol.TakeOver(c.Context, opts); err != nil {
+		return err
+	} else if took {
+		e.say("this machine now has the host's identity; do not start the original again")
+		if len(addresses) == 0 && !c.Bool("foreground") { // the agent renews its certificate, and may be the only voter
+			e.say("the agent continues automatically; if it is stopped, start it with: fleet agent --service")
+			return nil
+		}
+	}
+	r, err := enrol.RejoinHost(c.Context, opts)
 	if err != nil {
 		return err
 	}

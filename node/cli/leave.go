@@ -64,7 +64,9 @@ func (e *env) leave(c *cli.Context) error {
 		}
 	}
 	e.sent = true
+	finished := e.whileWaiting("waiting for the voters; they first finish any change of the quorum")
 	left, err := local.Leave(c.Context, fleet.LeaveRequest{Force: c.Bool("force")})
+	finished()
 	if err != nil {
 		return err
 	}

@@ -8,6 +8,7 @@ import (
 	"io"
 	"io/fs"
 	"strings"
+	"time"
 
 	"github.com/urfave/cli/v2"
 
@@ -128,3 +129,17 @@ func (e *env) confirmUnlessYes(c *cli.Context, question string) error {
 
 // say writes one line of untrusted text to stderr.
 func (e *env) say(text string) { fmt.Fprintln(e.err, escapeCell(text)) }
+
+// whileWaiting prints text unless the returned function is called within a few seconds.
+func (e *env) whileWaiting(text string) (finished func()) {
+	printed := make(chan struct{})
+	timer := time.AfterFunc(5*time.Second, func() {
+		defer close(printed)
+		e.say(text)
+	})
+	return func() {
+		if !timer.Stop() {
+			<-printed
+		}
+	}
+}

@@ -222,7 +222,9 @@ func (e *env) commitQuorum(c *cli.Context, r *voters.Change, plan *enrol.VoterPl
 	if err := e.confirmUnlessYes(c, question); err != nil {
 		return err
 	}
+	finished := e.whileWaiting("waiting for the voters to commit the change; a new voter first copies the log")
 	done, err := r.Commit(c.Context, plan, c.Bool("force"))
+	finished()
 	if err != nil {
 		return err
 	}

@@ -45,7 +45,7 @@ func TestWhatReachesTheHosts(t *testing.T) {
 	answer(fmt.Sprintf("%x  -", sha256.Sum256(input)), "command", "rerun", "last")
 	w.stdin.Write(input)
 	w.stdin.WriteByte(0)
-	w.check(t, 1, `^$`, `--stdin: larger than the limit of 96 KiB`, "run", "--all", "--stdin", "--", "sha256sum")
+	w.check(t, 1, `^$`, `stdin has 98305 bytes, which exceeds the limit of 96 KiB`, "run", "--all", "--stdin", "--", "sha256sum")
 	w.stdin.Reset()
 	answer(`0`, "run", "--all", "--stdin", "--", "wc -c")
 	w.stdin.WriteString("echo not me\n")

@@ -132,8 +132,9 @@ func runScripts(t *testing.T, dir string, useWorkers bool) {
 
 // startScriptFleet starts a fleet with one voter, and returns the file of its exports.
 func startScriptFleet(t *testing.T, nodes int) (env string, _ error) {
+	dir := filepath.Join(shortDir(t), "f")
 	f, err := devfleet.Start(t.Context(), devfleet.Options{
-		Dir: filepath.Join(shortDir(t), "f"), Nodes: nodes, Quorum: 1, Version: "1.2.3", Logger: slog.New(slog.DiscardHandler),
+		Dir: dir, Nodes: nodes, Quorum: 1, Version: "1.2.3", Logger: slog.New(slog.DiscardHandler),
 	})
 	if err != nil {
 		return "", err
@@ -144,6 +145,7 @@ func startScriptFleet(t *testing.T, nodes int) (env string, _ error) {
 		if err := f.Stop(ctx); err != nil {
 			t.Errorf("stop: %v", err)
 		}
+		checkLayout(t, dir)
 	})
 	return f.WriteEnv()
 }

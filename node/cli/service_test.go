@@ -142,7 +142,7 @@ func TestInitStartsTheService(t *testing.T) {
 			t.Errorf("stdout\n%s\nwant %s", w.stdout.String(), want)
 		}
 	}
-	if !strings.HasPrefix(w.stderr.String(), "WARNING     only one voter") {
+	if !strings.Contains(w.stderr.String(), "WARNING     only one voter") {
 		t.Errorf("stderr %q", w.stderr.String())
 	}
 	if f.called() != "install start" {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
 	"fleet/node/operator/voters"
 	"fleet/node/spec/nodeset"
@@ -51,6 +52,12 @@ func (e *env) status(c *cli.Context) error {
 		s.Host = local
 	} else if _, left = e.leftHere(); left != nil {
 		localErr = left
+	}
+	if enrol.IsCopy(left) {
+		return left
+	}
+	if s.Host != nil && s.Host.Version != e.version {
+		defer e.warningLines(e.binaryWarnings(c.Context, s.Host))
 	}
 	dead := left == nil && fleet.KindOf(localErr) == fleet.Unavailable && e.enrolledHere()
 	api, err := e.connect(c)
@@ -123,6 +130,9 @@ func (e *env) check(c *cli.Context) error {
 	switch {
 	case err == nil:
 	case fleet.KindOf(err) == fleet.Unavailable && e.enrolledHere():
+		if _, left := e.leftHere(); enrol.IsCopy(left) {
+			err = left
+		}
 		h = &fleet.Health{Status: fleet.HealthCritical, Message: err.Error()}
 	default:
 		h = e.remoteHealth(c, err)

@@ -71,7 +71,7 @@ func (e *env) uninstall(c *cli.Context) error {
 			Remedy:  "check what is mounted there, and delete fleet's files yourself",
 		}})
 	}
-	if r.Host != nil && !r.Left && (!r.Voter || r.Others > 0) { // else there is nobody left who keeps rows
+	if r.Host != nil && !r.Left && !r.Moved && (!r.Voter || r.Others > 0) { // else there is nobody left who keeps rows
 		// By its ID: another host may have its name by now.
 		fmt.Fprintf(e.err, "%s is still registered in fleet %s; remove it from another host with: fleet node rm %s\n",
 			escapeCell(r.Host.NodeName), escapeCell(r.Host.Name), r.Host.Node)

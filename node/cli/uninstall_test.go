@@ -1,8 +1,10 @@
 package cli
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -41,7 +43,7 @@ func TestUninstall(t *testing.T) {
 		t.Errorf("a no: exit %d, %s\n%s", code, f.called(), w.stderr.String())
 	}
 	wantParts(t, w.stderr.String(),
-		"removes  /etc/systemd/system/fleet.service\n", "removes  "+data+" and all its contents", "removes  "+file+"\n",
+		"removes  /etc/systemd/system/fleet.service\n", "removes  fleet's files in "+data, "removes  "+file+"\n",
 		"stops    the service", "WARNING  host1 is a voter: 0 of 1 voters will remain",
 	)
 	if _, err := os.Stat(filepath.Join(data, "FORMAT")); err != nil {
@@ -128,4 +130,51 @@ func TestUninstallOfAnOrdinaryHost(t *testing.T) {
 	if _, err := os.Stat(data); err == nil {
 		t.Error("the data directory is still there")
 	}
+}
+
+// checkLayout fails if the hosts of a test fleet wrote a file that --purge would leave behind.
+func checkLayout(t *testing.T, fleetDir string) {
+	hosts, _ := filepath.Glob(filepath.Join(fleetDir, "*", "FORMAT"))
+	if len(hosts) == 0 {
+		t.Errorf("no data directory in %s", fleetDir)
+	}
+	for _, format := range hosts {
+		_, others, err := enrol.Contents(filepath.Dir(format))
+		// Tests write custom inventory, and block the patch directory with a file.
+		others = slices.DeleteFunc(others, func(name string) bool { return name == "inventory" || name == "patch" })
+		if err != nil || len(others) > 0 {
+			t.Errorf("node/cluster/enrol/layout.go does not list %v (%v)", others, err)
+		}
+	}
+}
+
+func TestSharedDataDirectory(t *testing.T) {
+	founder, _ := startFleet(t, 1, 1)
+	w, dir := withService(t, &fakeService{})
+	token, data := filepath.Join(dir, "t"), filepath.Join(dir, "d")
+	founder.succeeds(t, "activation", "create", "--limit", "2", "--token-file", token)
+	w.vars["FLEET_DATA_DIR"] = data
+	join := []string{"join", "--token-file", token, "--enroll-only", "--listen", testcheck.FreeAddress(t)}
+	users := []string{"blob/tmp-notes", "facts/a", "keys/id_rsa", "photos", "work/local-copy"}
+	for _, name := range append(users, "peers.json") {
+		placeFile(t, filepath.Join(data, name), "keep")
+	}
+	w.check(t, 1, `^$`, `peers.json already exists(?s:.*)--data-dir .*/d/fleet`, join...)
+	testcheck.NoError(t, os.Remove(filepath.Join(data, "peers.json")))
+	w.check(t, 0, ``, `has other files`, join...)
+	placeFile(t, filepath.Join(data, enrol.GoneFile), `{"version":1,"how":"left","message":"left","at":0}`)
+	w.succeeds(t, join...)
+	w.check(t, 0, `removed`, `keeps +the other files.*keys/id_rsa`, "uninstall", "--purge", "--yes")
+	if own, others, err := enrol.Contents(data); len(own) > 0 || !slices.Equal(others, users) {
+		t.Errorf("left: %v and %v, %v", own, others, err)
+	}
+}
+
+// A directory with trust.json but without FORMAT is not always an interrupted init.
+func TestRootKeyIsNeverDeleted(t *testing.T) {
+	w, _, dir := enrolled(t)
+	key := filepath.Join(w.credentialDir(), "root")
+	testcheck.NoError(t, errors.Join(os.Rename(filepath.Join(dir, "k"), key), enrol.RemoveOwn(filepath.Join(dir, "d"), "FORMAT", enrol.GenesisFile)))
+	w.check(t, 1, `^$`, `root key file .* already exists`, "init", "--name", "acme", "--root-key", key, "--advertise", "127.0.0.1:7790", "--enroll-only")
+	w.check(t, 1, `^$`, `is a root key, not a context`, "context", "rm", "root", "--yes")
 }

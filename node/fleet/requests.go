@@ -43,6 +43,9 @@ type Warning struct {
 // node.
 const WarnCloned = "ClonedIdentity"
 
+// WarnMachineChanged is the code of the warning that a host recently ran on another machine.
+const WarnMachineChanged = "MachineChanged"
+
 // WarnTimeAhead is the code of the warning that the fleet's time is ahead of the
 // clock of a voter.
 const WarnTimeAhead = "FleetTimeAhead"
@@ -54,7 +57,7 @@ const WarnUnstable = "Unstable"
 const UnstableStarts = 5
 
 // ClonedRemedy is what to do about it.
-const ClonedRemedy = "on the copy: stop the agent, remove its data directory, then fleet join with a new activation; it runs nothing until then"
+const ClonedRemedy = "on the copy, run fleet uninstall --purge, then fleet join; until then, neither machine receives commands"
 
 // WarnQuorumStore is the code of the warning that a host of the quorum does not
 // vote because its store was refused.
@@ -428,7 +431,8 @@ type GetCandidateRequest struct {
 
 // GetCandidateResult is the request, signed by the host.
 type GetCandidateResult struct {
-	Candidate []byte `json:"Candidate"`
+	Candidate []byte    `json:"Candidate"`
+	Warnings  []Warning `json:"Warnings,omitempty"` // what would make the host a poor voter
 }
 
 // NewVoter is one candidate with what the root key signed for it.

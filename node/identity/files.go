@@ -136,7 +136,7 @@ func saveError(what, path string, err error) error {
 			WithHint("choose another path, or move the old file away if it is no longer needed")
 	}
 	if errors.Is(err, syscall.ENOSPC) {
-		return fleet.Errorf(fleet.Unavailable, "cannot write %s file %s: the disk is full", what, path).
+		return fleet.Errorf(fleet.Conflict, "cannot write %s file %s: the disk is full", what, path).
 			WithHint("free some space and run the command again; a repeated join counts only once")
 	}
 	// The error names a temporary file beside it, which says nothing to anybody.

@@ -553,6 +553,9 @@ func (c *Client) repeat(ctx context.Context, f func(context.Context) ([]byte, er
 		if err == nil {
 			return answer, nil
 		}
+		if len(skip) > 0 && fleet.KindOf(err) == fleet.Expired {
+			return nil, told // a voter has accepted this machine's clock, so its answer says more
+		}
 		if told == nil || ctx.Err() == nil && !(len(skip) > 0 && errors.Is(err, errNoneAnswered)) {
 			told = err
 		}

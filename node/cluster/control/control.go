@@ -81,6 +81,9 @@ type Config struct {
 	// every signed request of those days look expired.
 	Clock func() error
 
+	// Probe opens a new connection to a host's port, and returns how far its clock is ahead.
+	Probe func(context.Context, fleet.NodeID) (time.Duration, error)
+
 	// Level is the newest feature level that this host can be counted on to know.
 	Level func() uint32
 
@@ -130,8 +133,8 @@ func (c *Control) Mutate(ctx context.Context, operation string, body, proof []by
 
 // Forwarded decides what another quorum host forwarded. It is not forwarded
 // again.
-func (c *Control) Forwarded(ctx context.Context, req *rpc.ForwardRequest) (*rpc.ForwardResponse, error) {
-	body, err := c.decide(WithSource(ctx, req.Source), req.Operation, req.Body, req.Proof)
+func (c *Control) Forwarded(ctx context.Context, from identity.Peer, req *rpc.ForwardRequest) (*rpc.ForwardResponse, error) {
+	body, err := c.decideFor(WithSource(ctx, req.Source), from.Node, req.Operation, req.Body, req.Proof)
 	if err != nil {
 		return nil, err
 	}
@@ -155,7 +158,7 @@ func (c *Control) route(ctx context.Context, operation string, body, proof []byt
 		var answer []byte
 		switch {
 		case leader == c.cfg.Self:
-			answer, err = c.decide(ctx, operation, body, proof)
+			answer, err = c.decideFor(ctx, leader, operation, body, proof)
 		case leader != "":
 			var resp *rpc.ForwardResponse
 			resp, err = rpc.Call[rpc.ForwardRequest, rpc.ForwardResponse](forward, c.cfg.RPC, rpc.QuorumHost(leader), rpc.MethodForward,
@@ -168,6 +171,8 @@ func (c *Control) route(ctx context.Context, operation string, body, proof []byt
 		}
 		var told *fleet.Error
 		switch kind := fleet.KindOf(err); {
+		case clocksDisagree(err):
+			return nil, fleet.Errorf(fleet.NoQuorum, "%w", err).WithHint("%s", fleet.HintOf(err))
 		case kind == fleet.Denied && errors.As(err, &told) && told.Code == fleet.CodeNotOfQuorum:
 			// The change that this host passes on may be its own end.
 			return nil, fleet.Errorf(fleet.Unavailable, "this host is no longer a voter").WithHint("connect to another voter")
@@ -321,7 +326,7 @@ func (c *Control) propose(ctx context.Context, body entry.Body) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := c.cfg.Clock(); err != nil {
+	if err := c.mayStamp(body); err != nil {
 		return nil, err
 	}
 	if err := c.requireLevel(ctx, body.Kind().Level()); err != nil {

@@ -32,6 +32,9 @@ func (c *Control) Candidate(ctx context.Context, node fleet.NodeID, newIssuer bo
 	}
 	resp, err := rpc.Call[rpc.CandidateRequest, rpc.CandidateResponse](ctx, c.cfg.RPC, rpc.Target{Node: node, Role: fleet.RoleAgent}, rpc.MethodCandidate,
 		&rpc.CandidateRequest{NewIssuer: newIssuer})
+	if fleet.KindOf(err) == fleet.Conflict { // the host answered
+		return nil, err
+	}
 	if err != nil {
 		return nil, fleet.Errorf(fleet.Unavailable, "cannot get a request to become a voter from %s (%s): %w", n.Name, n.Address, err).
 			WithHint("check that fleet is running on %s and that the voters can reach %s", n.Name, n.Address)
@@ -70,6 +73,9 @@ func (c *Control) changeQuorum(ctx context.Context, body []byte) ([]byte, error)
 	if len(req.Trust) > 0 {
 		// Before anything is signed into a log by a leader that is none any more.
 		if err := c.handOver(ctx, next); err != nil {
+			return nil, err
+		}
+		if err := c.requireOpenPorts(ctx, next); err != nil {
 			return nil, err
 		}
 		if err := c.feasible(ctx, next, req.Candidates, req.Force); err != nil {
@@ -331,7 +337,7 @@ func (c *Control) promote(ctx context.Context, store *state.Store, next *identit
 			continue // one that is away must not keep another from taking its place
 		}
 		if err := c.cfg.Quorum.CaughtUp(ctx, v.Node); err != nil {
-			return fleet.Errorf(fleet.Unavailable, "%s has not caught up with the log: %w", v.Node, err)
+			return fleet.Errorf(fleet.Unavailable, "%s has not caught up with the log: %w", store.NodeName(v.Node), err)
 		}
 	}
 	if next.Version != store.Trust().Version {
@@ -369,7 +375,7 @@ func (c *Control) seat(ctx context.Context, trust *identity.Trust) error {
 		switch {
 		case step.add:
 			if err := c.cfg.Quorum.CaughtUp(ctx, step.node); err != nil {
-				return fleet.Errorf(fleet.Unavailable, "%s has not caught up with the log: %w", step.node, err)
+				return fleet.Errorf(fleet.Unavailable, "%s has not caught up with the log: %w", c.cfg.FSM.Store().NodeName(step.node), err)
 			}
 			if err := c.cfg.Quorum.AddVoter(ctx, step.node); err != nil {
 				return fmt.Errorf("make %s a voter: %w", step.node, err)

@@ -4,12 +4,15 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
 	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
+	"fleet/node/lib/sleep"
 	"fleet/node/peer/rpc"
 	"fleet/raftfsm/entry"
 )
@@ -17,7 +20,8 @@ import (
 // A leader stamps what it decides, and stamps never fall: an honest leader with
 // a fast clock would make rows expire and signed requests look late, long after
 // its clock was set right. So it decides only while its clock agrees with the
-// other voters', and hands leadership over when it does not.
+// other voters'. Otherwise it transfers leadership to a voter whose clock does. If there is
+// none, it stays the leader, because an election would not help.
 
 const (
 	clockCheck    = 15 * time.Second // between two comparisons
@@ -32,6 +36,10 @@ type clockState struct {
 	known  bool          // another voter answered
 	offset time.Duration // the others' clock less this one's
 	at     time.Time     // when, by this host's clock
+
+	// If offset is too large, one of these is set.
+	successor    fleet.NodeID // a voter that agrees with another
+	disagreement error
 }
 
 // err is nil while this host, whose clock says now, may stamp. A comparison
@@ -41,6 +49,8 @@ func (s *clockState) err(now time.Time) error {
 	switch {
 	case s == nil || !s.known || s.jumped(now):
 		return fleet.Errorf(fleet.Unavailable, "the leader has not compared its clock with another voter's yet")
+	case s.disagreement != nil:
+		return s.disagreement
 	case s.offset.Abs() > entry.Skew:
 		return fleet.Errorf(fleet.Unavailable, "the leader's clock differs from the other voters' by %s: it cannot commit changes", s.offset.Abs().Round(time.Second)).
 			WithHint("set the clocks on the voters: chronyc makestep, or timedatectl set-ntp true")
@@ -62,13 +72,17 @@ func (c *Checker) watchClock(ctx context.Context) {
 		if s.known || c.clock.Load() == nil {
 			before := c.clock.Swap(&s)
 			if s.known && s.offset.Abs() > entry.Skew && (before == nil || before.offset.Abs() <= entry.Skew) {
-				c.host.Log("crosscheck").Error("clock is off: handing leadership over", "offset", s.offset.String())
+				c.host.Log("crosscheck").Error("the leader's clock differs from the other voters'", "offset", s.offset.String())
 			}
 		}
 		if !s.known {
 			wait = clockRetry
-		} else if s.offset.Abs() > entry.Skew {
-			c.host.HandOver(ctx)
+		} else if s.successor != "" {
+			if err := c.host.Quorum().TransferTo(ctx, s.successor); err != nil {
+				c.host.Log("crosscheck").Debug("cannot transfer leadership", "peer", s.successor, "err", err)
+			}
+		} else if s.disagreement != nil {
+			wait = clockRetry // work resumes as soon as a clock is set
 		}
 		select {
 		case <-ctx.Done():
@@ -101,7 +115,7 @@ func (c *Checker) compareClocks(ctx context.Context) clockState {
 	ctx, cancel := context.WithTimeout(ctx, clockQuestion)
 	defer cancel()
 	var mu sync.Mutex // guards offsets
-	var offsets []time.Duration
+	offsets := map[fleet.NodeID]time.Duration{}
 	var wg sync.WaitGroup
 	for _, v := range c.host.Trust().Voters {
 		if v.Node == c.host.ID() {
@@ -116,23 +130,63 @@ func (c *Checker) compareClocks(ctx context.Context) clockState {
 			middle := sent.Add(c.host.Now().Sub(sent) / 2)
 			mu.Lock()
 			defer mu.Unlock()
-			offsets = append(offsets, time.Unix(0, resp.Time).Sub(middle.Round(0)))
+			offsets[v.Node] = time.Unix(0, resp.Time).Sub(middle.Round(0))
 		})
 	}
 	wg.Wait()
 	if len(offsets) == 0 {
 		return clockState{}
 	}
-	nearest := slices.MinFunc(offsets, func(a, b time.Duration) int { return cmp.Compare(a.Abs(), b.Abs()) })
-	return clockState{known: true, offset: nearest, at: c.host.Now()}
+	nearest := slices.MinFunc(slices.Collect(maps.Values(offsets)), func(a, b time.Duration) int { return cmp.Compare(a.Abs(), b.Abs()) })
+	s := clockState{known: true, offset: nearest, at: c.host.Now()}
+	if nearest.Abs() <= entry.Skew {
+		return s
+	}
+	var differences []string
+	for id, offset := range offsets {
+		for other := range offsets {
+			if other != id && (offsets[other]-offset).Abs() <= entry.Skew {
+				s.successor = id
+				return s
+			}
+		}
+		differences = append(differences, fmt.Sprintf("%s is %s %s", c.host.NameOf(id), fleet.OffsetText(offset), c.host.Name()))
+	}
+	slices.Sort(differences)
+	s.disagreement = fleet.CodeErrorf(fleet.Unavailable, fleet.WarnClocksDisagree,
+		"the voters' clocks disagree, so the fleet accepts no commands or changes: %s", strings.Join(differences, ", ")).
+		WithHint(fleet.ClockRemedy + "; or take those voters out with fleet quorum remove or replace")
+	return s
 }
 
-// clockWarnings says that this voter's clock is off, if it led and found so, or
+// observeClocks compares on every quorum host, for its warnings.
+func (c *Checker) observeClocks(ctx context.Context) {
+	for wait := clockCheck; sleep.For(ctx, wait); {
+		s := c.compareClocks(ctx)
+		c.observed.Store(&s)
+		if wait = clockCheck; s.disagreement != nil {
+			wait = clockRetry
+		}
+	}
+}
+
+// Disagreement returns an error while no two reachable voters have the same time.
+func (c *Checker) Disagreement() error {
+	if s := c.observed.Load(); s != nil && c.host.Trust().HasVoter(c.host.ID()) {
+		return s.disagreement
+	}
+	return nil
+}
+
+// clockWarnings says that this voter's clock is off, or
 // that it is right and the fleet's time is ahead.
 func (c *Checker) clockWarnings() []fleet.Warning {
-	if s := c.clock.Load(); s != nil && s.known && s.offset.Abs() > entry.Skew {
+	if err := c.Disagreement(); err != nil {
+		return []fleet.Warning{{Code: fleet.WarnClocksDisagree, Message: err.Error(), Remedy: fleet.HintOf(err)}}
+	}
+	if s := c.observed.Load(); s != nil && s.successor != "" {
 		return []fleet.Warning{{
-			Code: "VoterClockOff", Message: fmt.Sprintf("%s: it may not lead", enrol.ClockText(s.offset)),
+			Code: "VoterClockOff", Message: fmt.Sprintf("the clock of %s is %s the other voters', so it cannot lead", c.host.Name(), fleet.OffsetText(-s.offset)),
 			Remedy: "set the clock: chronyc makestep, or timedatectl set-ntp true",
 		}}
 	}

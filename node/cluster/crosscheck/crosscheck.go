@@ -38,10 +38,11 @@ type Host interface {
 
 // Checker is the part of a host that compares.
 type Checker struct {
-	host   Host
-	clock  atomic.Pointer[clockState] // of the time in which this host leads; nil before the first comparison
-	doubt  chan struct{}              // asks for a comparison of clocks now
-	states atomic.Pointer[comparison] // the last one; nil before the first
+	host     Host
+	clock    atomic.Pointer[clockState] // of the time in which this host leads; nil before the first comparison
+	observed atomic.Pointer[clockState] // whether it leads or not
+	doubt    chan struct{}              // asks for a comparison of clocks now
+	states   atomic.Pointer[comparison] // the last one; nil before the first
 }
 
 // New makes the part.

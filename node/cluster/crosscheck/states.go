@@ -42,6 +42,9 @@ func (c *Checker) Compared() int {
 
 // Run compares at each Marks entry until ctx is done.
 func (c *Checker) Run(ctx context.Context) error {
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	wg.Go(func() { c.observeClocks(ctx) })
 	for {
 		index, changed := c.host.FSM().Marked()
 		if index != 0 && (c.states.Load() == nil || c.states.Load().index != index) {

@@ -121,6 +121,8 @@ func OpenDir(path string) (*Dir, *Fleet, error) {
 	d.node = f.Node
 	if gone, err := d.Gone(); err != nil {
 		return nil, nil, err
+	} else if gone != nil && gone.How == GoneCopy {
+		return d, &f, d.copyError(gone)
 	} else if gone != nil && gone.How == GoneLeft {
 		e := fleet.Errorf(fleet.NotFound, "%s", gone.Message)
 		e.Err = ErrLeft
@@ -155,11 +157,21 @@ func refuseEnrolled(path string) error {
 	return f.Holds(path)
 }
 
-// Holds is the error of who wants the host of a data directory to be of another
-// fleet.
+// Alone reports whether the host in a data directory is its fleet's only voter.
+func (f *Fleet) Alone(path string) bool {
+	trust, err := (&Dir{path: path}).Trust(f.Root())
+	return err == nil && len(trust.Voters) == 1 && trust.HasVoter(f.Node)
+}
+
+// Holds is the error for enrolling a data directory that already belongs to a fleet.
 func (f *Fleet) Holds(path string) error {
-	return fleet.Errorf(fleet.Conflict, "%s already contains host %s of fleet %s (%s)", path, f.Node, f.Name, f.Fleet).
-		WithHint(`check it with "fleet status", or start it with "fleet agent --service"; to join another fleet, specify an empty --data-dir`)
+	e := fleet.Errorf(fleet.Conflict, "%s already contains host %s of fleet %s (%s)", path, f.NodeName, f.Name, f.Fleet)
+	if !f.Alone(path) {
+		return e.WithHint("check it with fleet status; to move this host to another fleet, run fleet leave, then repeat this command")
+	}
+	return e.WithHint("this host is that fleet's only voter. Run fleet init on one host only, and fleet join on the others.\n"+
+		"If fleet node ls shows no other host, delete this fleet and its credential, then repeat this command:\n"+
+		"fleet uninstall --purge --force && fleet context rm %s", f.Name)
 }
 
 // refuseUsurped refuses a directory in which another user of the host could put
@@ -407,7 +419,7 @@ func (d *Dir) write(name string, b []byte, mode fs.FileMode) error {
 
 func (d *Dir) writeError(name string, err error) error {
 	if errors.Is(err, syscall.ENOSPC) {
-		return fleet.Errorf(fleet.Unavailable, "write %s: the disk containing %s is full", name, d.path).
+		return fleet.Errorf(fleet.Conflict, "write %s: the disk containing %s is full", name, d.path).
 			WithHint("free some space and run the command again; a repeated join counts only once")
 	}
 	if err != nil {

@@ -11,9 +11,10 @@
 package enrol
 
 import (
+	"io"
+
 	"fleet/node/fleet"
 	"fleet/node/lib/wire"
-	"io"
 )
 
 const (
@@ -37,6 +38,8 @@ type hello struct {
 	Rejoin []byte `msgpack:"j,omitempty"`
 	// Record is the node record of a voter, which tells where it is now. See Visit.
 	Record []byte `msgpack:"n,omitempty"`
+	// Locate is a rejoin request that only asks a voter to call the host. See Search.
+	Locate []byte `msgpack:"l,omitempty"`
 }
 
 // answer is the fleet's only message.
@@ -52,6 +55,8 @@ type answer struct {
 
 	Observed string `msgpack:"o,omitempty"`  // address that the joiner speaks from
 	CallBack string `msgpack:"cb,omitempty"` // callBackOpen, or why not
+	Instance string `msgpack:"in,omitempty"` // identifies the run of the agent that answers
+	Located  string `msgpack:"lo,omitempty"` // the address of the host in hello.Locate, if it answered
 
 	FleetName   string   `msgpack:"fn,omitempty"`
 	NodeName    string   `msgpack:"nn,omitempty"`

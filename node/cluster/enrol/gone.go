@@ -17,6 +17,7 @@ const GoneFile = "gone.json"
 const (
 	GoneRemoved = "removed" // by an operator
 	GoneLeft    = "left"    // by its own word
+	GoneCopy    = "copy"    // the original is still a member
 )
 
 // Gone says that the host whose data directory this is is of the fleet no more.
@@ -37,7 +38,7 @@ func (d *Dir) Gone() (*Gone, error) {
 		return nil, nil
 	case err != nil:
 		return nil, err
-	case g.Version != 1 || g.How != GoneRemoved && g.How != GoneLeft:
+	case g.Version != 1 || g.How != GoneRemoved && g.How != GoneLeft && g.How != GoneCopy:
 		return nil, fleet.Errorf(fleet.Corrupt, "%s has version %d and state %.20q; this release supports version 1", d.File(GoneFile), g.Version, g.How)
 	}
 	return &g, nil
@@ -64,6 +65,8 @@ func (d *Dir) SaveGone(g Gone) error {
 func (d *Dir) forgetGone() error {
 	if gone, err := d.Gone(); err != nil || gone == nil {
 		return err
+	} else if gone.How == GoneCopy && HasLog(d.path) { // by now, it may be the last copy of the fleet's state
+		return d.copyError(gone)
 	}
 	err := RemoveOwn(d.path, "FORMAT", "fleet.json", "keys", "trust.json", "gossip.keys", "peers.json", "journal", "work", "blob", "facts",
 		"quorum", RetiredFile, RetiredDir)

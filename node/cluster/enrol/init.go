@@ -77,7 +77,7 @@ func Init(_ context.Context, o InitOptions) (_ *InitResult, err error) {
 	}()
 	dir := &Dir{path: o.DataDir}
 	made(dir.path, dir.File("keys"), dir.File("blob"), dir.File("gossip.keys"), dir.File("trust.json"), dir.File("peers.json"),
-		dir.File("fleet.json"), dir.File("FORMAT"), dir.File("journal"), dir.File(GenesisFile))
+		dir.File("fleet.json"), dir.File("FORMAT"), dir.File("journal"), dir.File(GenesisFile), dir.File(MachineFile))
 	for _, name := range []string{Agent, Quorum, Issuer} {
 		made(dir.File("keys/"+name+".key"), dir.File("keys/"+name+".crt"))
 	}
@@ -134,6 +134,7 @@ func Init(_ context.Context, o InitOptions) (_ *InitResult, err error) {
 		},
 	})
 	for _, step := range []func() error{
+		func() error { return dir.claim(o.Advertise) },
 		func() error { return dir.SaveTrust(parsed) },
 		func() error { return dir.SaveGossipKeys([][]byte{gossipKey}) },
 		func() error { return dir.SavePeers([]Peer{{Node: node, Address: o.Advertise}}) },

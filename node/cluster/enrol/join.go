@@ -112,6 +112,9 @@ func Join(ctx context.Context, o JoinOptions) (*JoinResult, error) {
 	if err != nil {
 		return nil, err
 	}
+	if err := dir.claim(o.Advertise); err != nil {
+		return nil, err
+	}
 	r, err := j.keep(dir, f.answer, f.offset)
 	if err != nil {
 		return nil, err
@@ -501,9 +504,5 @@ func clockWarning(offset time.Duration) string {
 
 // ClockText says how far this host's clock is off, for a person.
 func ClockText(offset time.Duration) string {
-	word := "behind"
-	if offset < 0 {
-		word = "ahead of"
-	}
-	return fmt.Sprintf("this host's clock is %s %s the fleet's", offset.Abs().Round(time.Second), word)
+	return "this host's clock is " + fleet.OffsetText(-offset) + " the fleet's"
 }

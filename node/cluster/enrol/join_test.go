@@ -273,7 +273,7 @@ func TestSentToItself(t *testing.T) {
 func TestDiskFull(t *testing.T) {
 	d := &Dir{path: "/var/lib/fleet"}
 	err := d.writeError("trust.json", &fs.PathError{Op: "write", Path: "/var/lib/fleet/.new-1", Err: syscall.ENOSPC})
-	testcheck.Error(t, err, fleet.Unavailable, "the disk containing /var/lib/fleet is full")
+	testcheck.Error(t, err, fleet.Conflict, "the disk containing /var/lib/fleet is full")
 	if hint := fleet.HintOf(err); !strings.Contains(hint, "free some space") {
 		t.Errorf("hint %q", hint)
 	}

@@ -1,4 +1,78 @@
 package enrol
 
-// MachineFile records the machine that a host runs on.
+import (
+	"strings"
+	"time"
+
+	"fleet/node/fleet"
+)
+
+// MachineFile records the machine and the address at which a host last ran.
 const MachineFile = "machine.json"
+
+// ProvisionalTime is how long after a change of machine a host still yields to the original,
+// which is often switched off while it is cloned.
+const ProvisionalTime = 24 * time.Hour
+
+// Machine is the content of MachineFile. The identifiers are hashed, as machine-id(5) asks,
+// and empty where they cannot be read.
+type Machine struct {
+	Version  int    `json:"version"` // 1
+	System   string `json:"system,omitempty"`
+	Hardware string `json:"hardware,omitempty"`
+	Address  string `json:"address,omitempty"`
+
+	// After a change of machine: when it was noticed, in Unix seconds, and the address before.
+	Changed  int64  `json:"changed,omitempty"`
+	Original string `json:"original,omitempty"`
+}
+
+func thisMachine(address string) Machine {
+	hash := func(id string) string {
+		if id = strings.ToLower(strings.TrimSpace(id)); id == "" {
+			return ""
+		}
+		return fleet.Sum([]byte("fleet machine " + id)).String()[:32]
+	}
+	system, hardware := machineIDs()
+	return Machine{Version: 1, System: hash(system), Hardware: hash(hardware), Address: address}
+}
+
+// Elsewhere reports whether the record was written on another machine.
+func (m Machine) Elsewhere() bool {
+	differ := func(a, b string) bool { return a != "" && b != "" && a != b }
+	here := thisMachine("")
+	return differ(m.System, here.System) || differ(m.Hardware, here.Hardware)
+}
+
+// Provisional reports whether the host changed machines recently.
+func (m Machine) Provisional(now time.Time) bool {
+	return m.Changed != 0 && now.Sub(time.Unix(m.Changed, 0)) < ProvisionalTime
+}
+
+// Machine reads the record. It is empty if it is damaged, or if an earlier release wrote none.
+func (d *Dir) Machine() (m Machine) {
+	if d.readJSON(MachineFile, &m) != nil || m.Version != 1 {
+		return Machine{}
+	}
+	return m
+}
+
+// NoteMachine records that the host runs on this machine, at an address.
+func (d *Dir) NoteMachine(address string, now time.Time) (Machine, error) {
+	last, next := d.Machine(), thisMachine(address)
+	if last.Elsewhere() {
+		next.Changed, next.Original = now.Unix(), last.Address
+	} else if last.Provisional(now) {
+		next.Changed, next.Original = last.Changed, last.Original
+	}
+	if next == last {
+		return next, nil
+	}
+	return next, d.writeJSON(MachineFile, next, 0o600)
+}
+
+// claim makes this machine the original, as when an administrator enrolls or recovers the host here.
+func (d *Dir) claim(address string) error {
+	return d.writeJSON(MachineFile, thisMachine(address), 0o600)
+}

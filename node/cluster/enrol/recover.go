@@ -156,6 +156,9 @@ func RecoverFleet(ctx context.Context, o RecoverOptions) (_ *Recovered, err erro
 	if err != nil {
 		return nil, err
 	}
+	if err := dir.claim(""); err != nil {
+		return nil, err
+	}
 	after, trail := raftfsm.New(info.Fleet), audit.Open(dir.File(audit.Dir))
 	after.KeepTrail(trail) // the snapshot of the recovery syncs it
 	if err := store.Run(after, &entry.Trust{Stamp: o.Now().UnixNano(), Trust: req.Trust, Secrets: key}, o.Now()); err != nil {

@@ -126,6 +126,7 @@ func RestoreFleet(ctx context.Context, o RestoreOptions) (_ *Recovered, err erro
 		func() error { return trail.StartAt(store.Audit().Seq + 1) }, // a backup has no audit lines
 		func() error { return dir.SaveTrust(next) },
 		func() error { return dir.SavePeers([]Peer{{Node: info.Node, Address: node.Address}}) },
+		func() error { return dir.claim("") },
 		finish,
 	} {
 		if err := step(); err != nil {

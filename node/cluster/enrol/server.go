@@ -60,6 +60,10 @@ type ServerConfig struct {
 	// address of whoever asks only.
 	Reaches func(ctx context.Context, addr string) error
 
+	// Locate returns the address of a host if it answers a call. Instance identifies this run of the agent.
+	Locate   func(context.Context, fleet.NodeID) string
+	Instance string
+
 	// Note records a refused join in the audit trail; nil records none.
 	Note func(fleet.Activity)
 
@@ -170,6 +174,9 @@ func (s *Server) answer(ctx context.Context, conn net.Conn) {
 	}
 	if h.CallBack != 0 {
 		a.CallBack = s.callBack(ctx, conn.RemoteAddr(), h.CallBack)
+	}
+	if a.Instance = s.cfg.Instance; len(h.Locate) > 0 {
+		a.Located = s.locate(ctx, h.Locate)
 	}
 	a.Version, a.Time, a.Observed = 1, s.cfg.Now().UnixNano(), conn.RemoteAddr().String()
 	if err := writeMessage(conn, a); err != nil {

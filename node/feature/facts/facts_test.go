@@ -225,7 +225,6 @@ INSERT INTO type VALUES('Fleet:Later', 'later', 'Name')`), x.close()); err != ni
 }
 
 // A table of a user's own is one of the fleet's, and what is wrong with one is known.
-// Hosts without the table have said that they have none.
 func TestReportTable(t *testing.T) {
 	h := newQuorumHost(t)
 	f, _ := h.start(t)
@@ -244,7 +243,25 @@ func TestReportTable(t *testing.T) {
 	h.want(t, f, `SELECT node, "table", replace(columns, char(10), '+'), captured FROM report WHERE type = 'custom:RACK' AND problem = ''`, "",
 		"web1 custom_rack Room+Unit 2026-12-20 12:00:00")
 	h.want(t, f, "SELECT node, problem FROM report WHERE problem <> ''", "", "web2 rack.json: line 3")
-	h.want(t, f, "SELECT node, room FROM custom_rack", "", "web1 B12")
+	h.want(t, f, "SELECT node, room FROM custom_rack", "", "web1 B12 ?web2")
+}
+
+func TestUnreportedCustomTypeIsUnknown(t *testing.T) {
+	h := newQuorumHost(t)
+	f, _ := h.start(t)
+	room := []string{"Room"}
+	for name, contents := range map[string]map[string]inventory.Content{
+		"full":  {"Custom:Rack": {Attributes: room, Rows: [][]string{{"B12"}}}},
+		"empty": {"Custom:Rack": {Attributes: room}},
+		"never": {},
+	} {
+		h.enrol(t, name, nil)
+		list, packed := h.report(t, name, contents)
+		testcheck.NoError(t, f.Take(t.Context(), list, packed))
+	}
+	h.want(t, f, "SELECT node FROM custom_rack", "", "full ?never")
+	h.now = h.now.Add(24 * time.Hour)
+	h.want(t, f, "SELECT node FROM custom_rack", "2026-12-20", "full ?never")
 }
 
 func TestCustomAttributesCannotNameAnotherHost(t *testing.T) {

@@ -69,7 +69,7 @@ func TestReferenceSize(t *testing.T) {
 		t.Errorf("2,000 packages take %d bytes", size)
 	}
 	_, err := parseReference(like(t, "Debian12", strings.Repeat("a", maxReference)+".all 1"), "Debian12/noarch")
-	contains(t, fmt.Sprint(err), "too many packages")
+	contains(t, fmt.Sprint(err), "exceeds the limit of 2 MiB")
 }
 
 func TestReferenceFormat(t *testing.T) {

@@ -204,6 +204,9 @@ func freeSlots(c *fleet.Command, voters []fleet.NodeID) int {
 	}
 	others := fleet.Command{MaxConcurrency: c.MaxConcurrency}
 	others.Targets = slices.DeleteFunc(slices.Clone(c.Targets), func(id fleet.NodeID) bool { return slices.Contains(voters, id) })
+	if len(others.Targets) == len(c.Targets) {
+		return math.MaxInt // the dispatcher applies the same limit
+	}
 	limit, _ := others.Limits()
 	return limit - c.Held()
 }

@@ -39,6 +39,7 @@ func TestApart(t *testing.T) {
 		{name: "of which the first begins", pace: whole, to: "a1", later: []row{{"a2": fleet.Pending}}, want: "a1"},
 		{name: "the same host again", pace: whole, to: "a1", others: []row{{"a1": fleet.InProgress}}, want: "a1"},
 		{name: "a scan holds nobody", pace: staged, to: "a2 b2", others: []row{{"a1": fleet.InProgress}}, scans: true, want: "a2 b2"},
+		{name: "a percentage does not count voters", pace: staged, to: "a1 b1 v1 v2", want: "a1"},
 		{name: "voters after all others", pace: staged, to: "a1 v1 v2", want: "a1"},
 		{name: "then one by one, the leader last", pace: staged, to: "v1 v2", want: "v2"},
 		{name: "unstaged, the leader last", pace: whole, to: "v1 v2", want: "v2"},

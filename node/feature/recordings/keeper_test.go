@@ -2,10 +2,13 @@ package recordings
 
 import (
 	"errors"
+	"os"
+	"path/filepath"
 	"testing"
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 	"fleet/node/spec/policy"
 )
 
@@ -27,5 +30,19 @@ func TestLostAccess(t *testing.T) {
 		if got := lostAccess(c.o, c.err, need, time.Unix(1, 0)); got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}
+	}
+}
+
+// With --data-dir /data, the directory /data/recordings can be the user's.
+func TestSweepKeepsOtherFiles(t *testing.T) {
+	k := keeperIn(t.TempDir())
+	testcheck.NoError(t, os.MkdirAll(k.dir(), 0o700))
+	for _, name := range []string{"wedding.mp4", string(sessionID(1))} {
+		path, old := filepath.Join(k.dir(), name), time.Now().Add(-2*Kept)
+		testcheck.NoError(t, errors.Join(os.WriteFile(path, nil, 0o600), os.Chtimes(path, old, old)))
+	}
+	testcheck.NoError(t, k.sweep())
+	if left := must(os.ReadDir(k.dir())); len(left) != 1 || left[0].Name() != "wedding.mp4" {
+		t.Errorf("left: %v", left)
 	}
 }

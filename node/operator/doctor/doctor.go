@@ -16,17 +16,14 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
 	"sync"
-	"syscall"
 	"time"
 
-	"fleet/gossip"
 	"fleet/node/api/client"
 	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
@@ -75,12 +72,24 @@ type Options struct {
 	Getenv func(string) string
 	Now    func() time.Time
 	Dial   transport.DialFunc // nil: the system's
+
+	// Binaries are warnings about the installed binaries.
+	Binaries []fleet.Warning
+
+	denied      bool // this user cannot ask the agent
+	identity    []fleet.Warning
+	names       map[fleet.NodeID]string
+	onFleetTime bool // this host's clock agrees with the voters'
 }
 
 // ReadHost completes the options from the data directory and the running agent.
 // Without addresses, it takes those of the last known voters.
 func (o *Options) ReadHost(ctx context.Context) {
-	if dir, info, err := enrol.OpenDir(o.Config.DataDir); err == nil {
+	if dir, info, err := enrol.OpenDir(o.Config.DataDir); enrol.IsCopy(err) {
+		o.identity = []fleet.Warning{{Code: fleet.WarnCloned, Message: err.Error(), Remedy: strings.ReplaceAll(fleet.HintOf(err), "\n", "; ")}}
+	} else if errors.Is(err, os.ErrPermission) {
+		o.denied = true
+	} else if err == nil {
 		o.Fleet, o.Name = info.Fleet, info.NodeName
 		if gone, err := dir.Gone(); err == nil && gone != nil {
 			o.Gone = gone.Message
@@ -89,9 +98,27 @@ func (o *Options) ReadHost(ctx context.Context) {
 			o.Addresses = latestAddresses(peers, info.Node)
 		}
 	}
-	if s, err := client.OpenLocal(o.Config.Socket).Status(ctx); err == nil {
-		o.Running, o.Containment = true, s.Containment
+	agent := client.OpenLocal(o.Config.Socket)
+	s, err := agent.Status(ctx)
+	if err != nil {
+		o.denied = o.denied || fleet.KindOf(err) == fleet.Denied
+		return
 	}
+	o.Running, o.Containment, o.identity = true, s.Containment, IdentityWarnings(s)
+	o.onFleetTime = s.FleetTime > 0 && o.Now != nil && time.Unix(0, s.FleetTime.Nanos()).Sub(o.Now()).Abs() <= enrol.ClockWarning
+	if list, err := agent.Nodes(ctx); err == nil {
+		o.names = map[fleet.NodeID]string{}
+		for _, n := range list.Nodes {
+			o.names[n.InstanceId] = n.Name
+		}
+	}
+}
+
+// IdentityWarnings returns an agent's warnings that it may be a clone.
+func IdentityWarnings(s *fleet.LocalStatus) []fleet.Warning {
+	return slices.DeleteFunc(slices.Clone(s.Warnings), func(w fleet.Warning) bool {
+		return w.Code != fleet.WarnCloned && w.Code != fleet.WarnMachineChanged
+	})
 }
 
 // latestAddresses returns the first saved address of each other host. The later ones are
@@ -123,10 +150,20 @@ func Examine(ctx context.Context, o Options) []Finding {
 		e.add("fleet", Problem, e.Gone+": this host runs nothing any more",
 			"fleet join --token-file FILE makes it a new node, with a new activation")
 	}
+	for _, w := range e.identity {
+		state := Warning
+		if w.Code == fleet.WarnCloned {
+			state = Problem
+		}
+		e.add("identity", state, w.Message, w.Remedy)
+	}
+	for _, w := range e.Binaries {
+		e.add("binary", Warning, w.Message, w.Remedy)
+	}
 	e.dataDir()
 	e.port()
 	e.system()
-	found := make([][]Finding, len(o.Addresses))
+	peers := make([]*remote, len(o.Addresses))
 	var wg sync.WaitGroup
 	for i, addr := range o.Addresses {
 		wg.Go(func() {
@@ -134,11 +171,15 @@ func Examine(ctx context.Context, o Options) []Finding {
 			defer cancel()
 			r := &remote{e: e, addr: addr}
 			r.examine(ctx)
-			found[i] = r.found
+			peers[i] = r
 		})
 	}
 	wg.Wait()
-	return append(e.found, slices.Concat(found...)...)
+	e.blameClocks(peers)
+	for _, p := range peers {
+		e.found = append(e.found, p.found...)
+	}
+	return e.found
 }
 
 // examination is one run.
@@ -178,6 +219,10 @@ func (e *examination) name() {
 // little room is the agent's to say (node/system/disk).
 func (e *examination) dataDir() {
 	dir := e.Config.DataDir
+	if e.denied {
+		e.add("data", Problem, "this user cannot read "+dir+", so some checks are skipped", "run it as an administrator: sudo fleet doctor")
+		return
+	}
 	if info, err := os.Stat(dir); err == nil && !info.IsDir() {
 		e.add("data", Problem, dir+" is not a directory", "name another: --data-dir DIR")
 		return
@@ -245,17 +290,19 @@ func (e *examination) port() {
 		e.held, e.packet = l, p
 		go accept(l)
 		e.add("port", OK, fmt.Sprintf("%d is free, TCP and UDP", port), "")
+	case fleet.KindOf(err) == fleet.Conflict && e.denied:
+		e.add("port", Skipped, fmt.Sprintf("%d is in use, probably by this host's agent", port), "")
 	case fleet.KindOf(err) == fleet.Conflict:
 		owner := portOwner(port)
 		if owner == "" {
-			owner = "another program (become root to see which)"
+			owner = "a process that this user cannot see (sudo fleet doctor names it)"
 		}
 		e.add("port", Problem, fmt.Sprintf("%d is taken by %s", port, owner),
 			"stop it, or give fleet another port: --listen :PORT, and the same in the firewall")
 	case errors.Is(err, os.ErrPermission):
-		e.add("port", Problem, fmt.Sprintf("this user may not open port %d", port), "become root")
+		e.add("port", Problem, fmt.Sprintf("%d cannot be opened by this user", port), "use sudo")
 	default:
-		e.add("port", Problem, err.Error(), "check listen: in "+config.DefaultFile)
+		e.add("port", Problem, fmt.Sprintf("%d cannot be opened: %v", port, err), "check --listen, or listen in "+config.DefaultFile)
 	}
 }
 
@@ -281,6 +328,8 @@ func (e *examination) system() {
 // commands says how the commands of this host are held, as its agent found out.
 func (e *examination) commands() {
 	switch {
+	case !e.Running && e.denied:
+		e.add("commands", Skipped, "this user cannot ask the agent", "")
 	case !e.Running:
 		e.add("commands", Skipped, "how commands are held (control groups) is found out by the agent, which does not run", "")
 	case strings.HasPrefix(e.Containment, "process group only"):
@@ -300,198 +349,4 @@ func (e *examination) proxy() {
 		}
 	}
 	e.add("proxy", OK, "none is set", "")
-}
-
-// remote examines the way to one other host and back.
-type remote struct {
-	e     *examination
-	addr  string
-	found []Finding
-}
-
-func (r *remote) add(check string, state State, text, remedy string) {
-	r.found = append(r.found, Finding{Check: check, Host: r.addr, State: state, Text: text, Remedy: remedy})
-}
-
-func (r *remote) examine(ctx context.Context) {
-	host, port, err := net.SplitHostPort(r.addr)
-	if err != nil {
-		r.add("address", Problem, fmt.Sprintf("%q is not HOST:PORT", r.addr), "")
-		return
-	}
-	addresses, err := client.Resolve(ctx, r.addr)
-	if err != nil {
-		r.add("names", Problem, fmt.Sprintf("%s has no address: %v", host, err), "check the name, or use the IP address")
-		return
-	}
-	ips := make([]string, len(addresses))
-	for i, a := range addresses {
-		ips[i] = netip.MustParseAddrPort(a).Addr().String() // Resolve made it
-	}
-	if net.ParseIP(host) == nil {
-		r.add("names", OK, host+" is "+strings.Join(ips, ", "), "")
-	}
-	if r.e.held != nil && port == strconv.Itoa(int(r.e.listenPort())) && isOwn(ips[0]) {
-		r.add("address", Problem, "this is this host itself, and no agent runs here", "name another host that is enrolled")
-		return
-	}
-	tries := r.e.Running || r.e.held != nil
-	answer, ip, err := r.ask(ctx, ips, port, tries)
-	if err != nil {
-		r.unreachable(err, port)
-	} else {
-		r.answered(answer, port, tries)
-	}
-	r.udp(ctx, net.JoinHostPort(ip, port), err == nil)
-}
-
-// ask asks the first address of the host that answers. Others that do not are
-// found by whoever dials the name, who waits for them first.
-func (r *remote) ask(ctx context.Context, ips []string, port string, tries bool) (answer *enrol.ProbeResult, ip string, err error) {
-	probe := enrol.ProbeOptions{Now: r.e.Now, Dial: r.e.Dial}
-	if tries {
-		probe.CallBack = r.e.listenPort()
-	}
-	var silent []string
-	for _, ip = range ips[:min(len(ips), maxAddresses)] {
-		probe.Address = net.JoinHostPort(ip, port)
-		if answer, err = enrol.Probe(ctx, probe); err == nil {
-			break
-		}
-		silent = append(silent, ip)
-	}
-	if err == nil && len(silent) > 0 {
-		r.add("names", Warning, strings.Join(silent, ", ")+" of this name did not answer, "+ip+" did",
-			"take the address that does not answer out of the name, or use the other one")
-	}
-	return answer, ip, err
-}
-
-// maxAddresses of one name are tried.
-const maxAddresses = 4
-
-// isOwn reports whether an IP address is one of this host.
-func isOwn(ip string) bool {
-	own, err := net.InterfaceAddrs()
-	if err != nil {
-		return false
-	}
-	want := net.ParseIP(ip)
-	for _, a := range own {
-		if n, ok := a.(*net.IPNet); ok && n.IP.Equal(want) {
-			return true
-		}
-	}
-	return want.IsLoopback()
-}
-
-// unreachable says why nobody of a fleet answered on TCP.
-func (r *remote) unreachable(err error, port string) {
-	var timeout net.Error
-	switch {
-	case errors.Is(err, syscall.ECONNREFUSED):
-		r.add("tcp", Problem, "the host is there, but nothing listens on port "+port,
-			"start fleet there (systemctl status fleet), or check the port; a firewall that rejects looks the same")
-	case errors.Is(err, syscall.EHOSTUNREACH), errors.Is(err, syscall.ENETUNREACH):
-		r.add("tcp", Problem, "there is no way to it from here: "+reason(err), "check the routes and the address")
-	case errors.As(err, &timeout) && timeout.Timeout(), errors.Is(err, context.DeadlineExceeded):
-		r.add("tcp", Problem, "no answer: the host is down, or a firewall drops what comes to port "+port,
-			"on that host: "+firewallRule(port))
-	case fleet.KindOf(err) == fleet.Expired:
-		r.add("tcp", OK, "port "+port+" is open", "")
-		r.add("clock", Problem, reason(err), "set the clock of this host: chronyc makestep, or timedatectl set-ntp true")
-	default:
-		r.add("tcp", Problem, "port "+port+" is open, but it is not a host of a fleet: "+reason(err),
-			"check the address; a proxy or load balancer that ends TLS cannot stand between hosts of a fleet")
-	}
-}
-
-// reason is the innermost text of an error of ours.
-func reason(err error) string {
-	var e *fleet.Error
-	if errors.As(err, &e) && e.Message != "" {
-		return e.Message
-	}
-	return err.Error()
-}
-
-func (r *remote) answered(a *enrol.ProbeResult, port string, tried bool) {
-	if r.e.Fleet != "" && a.Fleet != r.e.Fleet {
-		r.add("fleet", Problem, fmt.Sprintf("it is a host of another fleet (%s, root fingerprint %s)", a.Fleet, a.Root.Fingerprint()),
-			"check the address, or the token")
-	} else {
-		r.add("tcp", OK, fmt.Sprintf("%s of fleet %s answers in %s, as %s", a.Node, a.Fleet[:8], a.Took.Round(time.Millisecond), a.Role), "")
-	}
-	if a.Offset.Abs() > enrol.ClockWarning {
-		r.add("clock", Problem, enrol.ClockText(a.Offset), "set it: chronyc makestep, or timedatectl set-ntp true")
-	} else {
-		r.add("clock", OK, fmt.Sprintf("%s from that host's", a.Offset.Abs().Round(time.Millisecond)), "")
-	}
-	own := strconv.Itoa(int(r.e.listenPort()))
-	from, _, _ := net.SplitHostPort(a.Observed) // "" is shown as it is
-	switch {
-	case !tried:
-		r.add("way back", Skipped, "not tried: port "+own+" of this host is taken or may not be opened", "")
-	case a.CallBack == nil:
-		r.add("way back", OK, fmt.Sprintf("that host reaches this one at %s, TCP", net.JoinHostPort(from, own)), "")
-	case fleet.KindOf(a.CallBack) == fleet.Throttled:
-		r.add("way back", Skipped, "that host did not try (it tries few at once)", "run this again in a moment")
-	default:
-		r.add("way back", Warning, fmt.Sprintf("that host does not reach this one at %s, TCP: %s", net.JoinHostPort(from, own), reason(a.CallBack)),
-			"on this host: "+firewallRule(own)+"; if nothing may come in here, fleet uses the connections that this host opens")
-	}
-}
-
-// udp tries packets to a host and back, unasked ones, and large ones.
-func (r *remote) udp(ctx context.Context, addr string, answers bool) {
-	to, err := net.ResolveUDPAddr("udp", addr)
-	if err != nil {
-		r.add("udp", Skipped, err.Error(), "")
-		return
-	}
-	_, port, _ := net.SplitHostPort(addr) // it was joined above
-	own := strconv.Itoa(int(r.e.listenPort()))
-	conn := r.e.packet
-	if conn == nil {
-		l, p, err := transport.Listen("[::]:0")
-		if err != nil {
-			r.add("udp", Skipped, err.Error(), "")
-			return
-		}
-		defer l.Close() //nolint:errcheck // opened for its packets
-		defer p.Close() //nolint:errcheck // read and written only here
-		conn = p
-	} else {
-		r.e.packetMu.Lock()
-		defer r.e.packetMu.Unlock()
-	}
-	const small, large = 64, gossip.PacketSize
-	took, err := transport.ProbeUDP(ctx, conn, to, small, false)
-	if err != nil {
-		if answers {
-			r.add("udp", Warning, "packets to port "+port+" are not answered: a firewall drops them, or that host is not in the ring",
-				"on that host: "+firewallRule(port)+"; fleet node ls shows whether others reach it")
-		} else {
-			r.add("udp", Problem, "packets to port "+port+" are not answered: a firewall drops them, or no agent reads them there",
-				"on that host: "+firewallRule(port))
-		}
-		return
-	}
-	r.add("udp", OK, fmt.Sprintf("packets to port %s are answered in %s", port, took.Round(100*time.Microsecond)), "")
-	if r.e.packet != nil {
-		if _, err := transport.ProbeUDP(ctx, conn, to, small, true); err != nil {
-			r.add("udp in", Warning, "packets that this host did not ask for do not arrive at its port "+own,
-				"on this host: "+firewallRule(own)+"; without them the others learn late that this host is there")
-		} else {
-			r.add("udp in", OK, "packets that this host did not ask for arrive at its port "+own, "")
-		}
-	} else {
-		r.add("udp in", Skipped, "not tried: port "+own+" is in use; fleet status shows whether the ring sees this host", "")
-	}
-	if _, err := transport.ProbeUDP(ctx, conn, to, large, false); err != nil {
-		r.add("mtu", Warning, fmt.Sprintf("packets of %d bytes do not come through, small ones do", large),
-			"raise the MTU of the way (VPN, tunnel), or let ICMP \"fragmentation needed\" pass")
-	} else {
-		r.add("mtu", OK, fmt.Sprintf("packets of %d bytes come through", large), "")
-	}
 }

@@ -70,7 +70,9 @@ func TestHealthy(t *testing.T) {
 		o.Now = func() time.Time { return time.Now().Add(2 * time.Hour) }
 	}, voter)
 	want(t, found, voter, "fleet", doctor.Problem, "another fleet")
-	want(t, found, voter, "clock", doctor.Problem, "2h0m0s ahead")
+	want(t, found, voter, "clock", doctor.Problem, "UTC there and") // one peer cannot tell which is wrong
+	found = examine(t, func(o *doctor.Options) { o.Now = func() time.Time { return time.Now().Add(2 * time.Hour) } }, voter, ordinary)
+	want(t, found, voter, "clock", doctor.Problem, "this host's clock is 2h0m0s ahead")
 
 	// A clock that is years off: the certificate itself is out of date.
 	found = examine(t, func(o *doctor.Options) { o.Now = func() time.Time { return time.Now().AddDate(-10, 0, 0) } }, voter)

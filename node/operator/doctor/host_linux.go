@@ -25,7 +25,7 @@ func mounted(dir string) (state State, text, remedy string) {
 	case fsys.Flags&unix.ST_RDONLY != 0:
 		return Problem, dir + " is on a file system that is mounted read-only", "remount it, or name another: --data-dir DIR"
 	case unix.Access(dir, unix.W_OK) != nil:
-		return Problem, dir + " may not be written by this user", "become root, or name another: --data-dir DIR"
+		return Problem, dir + " may not be written by this user", "use sudo, or name another: --data-dir DIR"
 	case fsys.Flags&unix.ST_NOEXEC != 0:
 		return Warning, dir + " is on a file system mounted noexec: scripts with a #! line of their own cannot run from it",
 			"mount it with exec, or name another: --data-dir DIR"
@@ -41,7 +41,7 @@ func (e *examination) clock() {
 	case err != nil:
 		e.add("clock", Skipped, fmt.Sprintf("the kernel does not say: %v", err), "")
 	case state == unix.TIME_ERROR || t.Status&unix.STA_UNSYNC != 0:
-		e.add("clock", Warning, "nothing keeps this host's clock: "+e.Now().UTC().Format("2006-01-02 15:04:05 UTC"),
+		e.add("clock", Warning, "this host's clock is not synchronized: "+e.Now().UTC().Format("2006-01-02 15:04:05 UTC"),
 			"install chrony or turn on systemd-timesyncd: timedatectl set-ntp true")
 	default:
 		e.add("clock", OK, "kept in step: "+e.Now().UTC().Format("2006-01-02 15:04:05 UTC"), "")

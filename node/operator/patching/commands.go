@@ -185,8 +185,10 @@ func (p *Set) Prepare(ctx context.Context, api *client.Client, o Options, i Inst
 func (i *Installation) Run(ctx context.Context, api *client.Client, plan rollout.Plan, limits rollout.Options, progress rollout.Progress[Host]) error {
 	p := i.set
 	err := plan.LeaderOrdered().Run(ctx, api, func(phase rollout.Phase, hosts []rollout.Host) (int, error) {
-		o := run.Options{DeliverWithin: run.PatchDelivery, Comment: "install missing patches: " + phase.Name}
-		o.Concurrency, o.MaxErrors = plan.Limits(limits)
+		o := run.Options{
+			DeliverWithin: run.PatchDelivery, Comment: "install missing patches: " + phase.Name,
+			Concurrency: limits.AtOnce.String(), MaxErrors: limits.MaxErrors.String(),
+		}
 		i.params["WatchServices"] = run.Seconds(i.Watch)
 		if phase.Name == rollout.Canaries {
 			o.Concurrency, o.MaxErrors, i.params["WatchServices"] = fleet.Unlimited, "0", run.Seconds(i.CanaryWatch)

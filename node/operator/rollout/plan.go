@@ -80,19 +80,18 @@ func (p Portion) of(all, least int) int {
 }
 
 // Limits returns the rate control after the canaries as numbers. As in the printed plan, a
-// percentage does not count the voters, which go one at a time.
+// percentage of concurrency does not count the voters, which go one at a time.
 func (p Plan) Limits(o Options) (concurrency, maxErrors string) {
 	hosts := map[string]int{}
 	for _, phase := range p.Phases {
 		hosts[phase.Name] = len(phase.Hosts)
 	}
-	limit := func(portion Portion, least int) string {
-		if portion.Percent && portion.N < 100 {
-			return strconv.Itoa(portion.of(hosts[Rest], least))
-		}
-		return strconv.Itoa(portion.of(hosts[Rest]+hosts[Voters], least))
+	all := hosts[Rest] + hosts[Voters]
+	atOnce := o.AtOnce.of(all, 1)
+	if o.AtOnce.Percent {
+		atOnce = o.AtOnce.of(hosts[Rest], 1)
 	}
-	return limit(o.AtOnce, 1), limit(o.MaxErrors, 0)
+	return strconv.Itoa(atOnce), strconv.Itoa(o.MaxErrors.of(all, 0))
 }
 
 // Options choose the canaries and the rate of a rollout.
@@ -175,7 +174,7 @@ func makePlan(hosts []Host, c Options) Plan {
 	}
 	add(Canaries, canaries, atOnce, 0)
 	counted := len(slices.DeleteFunc(slices.Clone(rest), func(h Host) bool { return !h.Online && !c.Plain }))
-	add(Rest, rest, c.AtOnce.of(counted, 1), c.MaxErrors.of(counted, 0))
+	add(Rest, rest, c.AtOnce.of(counted, 1), c.MaxErrors.of(len(rest), 0))
 	add(Voters, voters, 1, 0)
 	return p
 }

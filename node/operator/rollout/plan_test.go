@@ -66,7 +66,7 @@ func TestPlan(t *testing.T) {
 		}), choice, "canaries/1/0: h5; hosts/2/0: h6 h8 h9; voters/1/0: h1 h2; done: h4 h7 h3"},
 		{"over", fleetOf(func(_ int, h *Host) { h.Digest = program }), choice, "done: h4 h5 h6 h7 h8 h9 h1 h3 h2"},
 		{"some are away", fleetOf(func(n int, h *Host) { h.Online = n != 4 && n != 1 && n != 9 }), choice,
-			"canaries/2/0: h5 h6; hosts/2/0: h7 h8; voters/1/0: h3 h2; away: h4 h9 h1"},
+			"canaries/2/0: h5 h6; hosts/1/0: h7 h8; voters/1/0: h3 h2; away: h4 h9 h1"},
 		{"named canaries", fleetOf(nil), Options{installed: wanted, Canary: 2, named: []fleet.NodeID{hostN(9).ID}, AtOnce: Portion{2, false}, MaxErrors: Portion{1, false}},
 			"canaries/1/0: h9; hosts/2/1: h4 h5 h6 h7 h8; voters/1/0: h1 h3 h2"},
 		{"a voter as canary", fleetOf(nil), Options{installed: wanted, named: []fleet.NodeID{hostN(1).ID, hostN(5).ID}, AtOnce: Portion{100, true}},
@@ -196,6 +196,31 @@ func TestPortion(t *testing.T) {
 	for _, bad := range []string{"", "0", "-1", "101%", "1.5", "05", "%", "x"} {
 		if p, err := ParsePortion(bad, 1); err == nil {
 			t.Errorf("%q is read as %v", bad, p)
+		}
+	}
+}
+
+func TestRequireCanary(t *testing.T) {
+	first := []fleet.NodeID{hostN(1).ID}
+	for _, c := range []struct {
+		online  int // the last hosts of three
+		options Options
+		want    string
+	}{
+		{0, Options{Plain: true, Canary: 1}, "none is online"},
+		{1, Options{Plain: true, Canary: 1}, "<nil>"},
+		{0, Options{Plain: true, Canary: 3}, "<nil>"},
+		{0, Options{Plain: true, named: first}, "<nil>"}, // the command waits for it
+		{2, Options{named: first}, "canaries are offline"},
+		{3, Options{named: []fleet.NodeID{hostN(9).ID}}, "not among the target hosts"},
+		{3, Options{named: first}, "<nil>"},
+	} {
+		hosts := []Host{hostN(1), hostN(2), hostN(3)}
+		for i := range hosts {
+			hosts[i].Online = i >= 3-c.online
+		}
+		if got := fmt.Sprint(makePlan(hosts, c.options).requireCanary(c.options)); !strings.Contains(got, c.want) {
+			t.Errorf("%+v: %s", c, got)
 		}
 	}
 }

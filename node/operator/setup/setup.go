@@ -185,3 +185,6 @@ func (p *Plan) awaitReady(ctx context.Context, timeout time.Duration, restarts i
 		}
 	}
 }
+
+// Restarts reports whether Apply replaces a running agent.
+func (p *Plan) Restarts() bool { return p.running }

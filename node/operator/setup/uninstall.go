@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"syscall"
+	"time"
 
 	"fleet/node/api/client"
 	"fleet/node/cluster/enrol"
@@ -24,6 +25,7 @@ type Removal struct {
 	Paths   []string     // that the manager removes
 	Host    *enrol.Fleet // nil if the host is not enrolled
 	Left    bool         // the host has left its fleet or was removed from it
+	Moved   bool         // the data came from another machine, which may still be the host
 	Voter   bool
 	Others  int      // voters besides this host
 	Data    string   // directory to be purged; "" keeps it
@@ -82,6 +84,11 @@ func (r *Removal) look(dir string) error {
 		return err
 	}
 	r.Left = r.Left || gone != nil // it was removed: there is no row of it
+	machine := d.Machine()
+	r.Moved = machine.Elsewhere() || machine.Provisional(time.Now())
+	if gone != nil && gone.How == enrol.GoneCopy {
+		return nil // the original votes, if either does
+	}
 	trust, err := d.Trust(host.Root())
 	if err != nil {
 		return err

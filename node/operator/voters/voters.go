@@ -32,6 +32,7 @@ type Change struct {
 	Trust    *identity.Trust
 	Names    map[fleet.NodeID]string
 	eligible []fleet.NodeID
+	warned   []fleet.NodeID
 	nodes    []fleet.NodeView
 }
 
@@ -78,6 +79,10 @@ func (r *Change) candidates(ctx context.Context, ids []fleet.NodeID, newIssuer b
 		req := fleet.GetCandidateRequest{InstanceId: id, NewIssuer: newIssuer}
 		if err := r.API.Call(ctx, "GetCandidate", req, &candidate); err != nil {
 			return nil, err
+		}
+		if len(candidate.Warnings) > 0 && !slices.Contains(r.warned, id) {
+			r.warned = append(r.warned, id)
+			r.Warn(candidate.Warnings)
 		}
 		all = append(all, candidate.Candidate)
 	}

@@ -280,7 +280,7 @@ func (s *systemd) Uninstall(ctx context.Context) error {
 // replaceLinks turns the links that an upgrade made (upgrade.Follow) back into
 // copies of the binary, so that the fleet command outlives ProgramPath.
 func (s *systemd) replaceLinks() error {
-	for _, link := range []string{"/usr/local/sbin/fleet", "/usr/local/bin/fleet"} {
+	for _, link := range localBinaries {
 		if to, err := os.Readlink(s.path(link)); err != nil || to != ProgramPath {
 			continue
 		}

@@ -1,0 +1,144 @@
+package node
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"path/filepath"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"fleet/node/cluster/enrol"
+	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
+)
+
+// clone copies a host's data directory to the host "copy", and edits its machine record.
+func (b *bubble) clone(name string, edit func(*enrol.Machine)) {
+	b.t.Helper()
+	b.hosts["copy"] = b.net.Host("10.0.0.77")
+	testcheck.NoError(b.t, os.CopyFS(b.data("copy"), os.DirFS(b.data(name))))
+	keys, _ := filepath.Glob(b.data("copy/keys/*"))
+	for _, key := range keys {
+		testcheck.NoError(b.t, os.Chmod(key, 0o600)) // CopyFS widens modes
+	}
+	dir, _, err := enrol.OpenDir(b.data("copy"))
+	testcheck.NoError(b.t, err)
+	m := dir.Machine()
+	edit(&m)
+	text, _ := json.Marshal(m)
+	testcheck.NoError(b.t, os.WriteFile(dir.File(enrol.MachineFile), text, 0o600))
+}
+
+// otherMachine is the record after a change of machine, which the lab tests with real IDs.
+func otherMachine(m *enrol.Machine) { m.Changed, m.Original = time.Now().Unix(), m.Address }
+
+// wantRunOn checks which one of a host and its copy runs a command.
+func (b *bubble) wantRunOn(name, idle string) {
+	b.t.Helper()
+	c := b.client()
+	defer c.Close()
+	id := b.mustSend(c)
+	time.Sleep(15 * time.Second)
+	_, runs := b.ranAt(id, name)
+	if _, stolen := b.ranAt(id, idle); runs != 1 || stolen != 0 {
+		b.t.Errorf("the command ran %d times on %s, and %d times on %s", runs, name, stolen, idle)
+	}
+}
+
+func TestCopyYields(t *testing.T) {
+	t.Parallel()
+	stopped := func(b *bubble) error {
+		time.Sleep(20 * time.Second)
+		return b.nodes["copy"].Err()
+	}
+	for name, c := range map[string]struct {
+		original string
+		record   func(*enrol.Machine)
+		start    func(b *bubble, original string) error // nil starts the copy beside the original
+	}{
+		"same machine ID":     {"n2", func(*enrol.Machine) {}, nil},
+		"of an older release": {"n2", func(m *enrol.Machine) { *m = enrol.Machine{} }, nil},
+		"of the only voter":   {"n1", otherMachine, nil},
+		"of a firewalled host": {"n2", otherMachine, func(b *bubble, original string) error {
+			b.hosts[original].Firewall(true)
+			return b.tryStart("copy")
+		}},
+		"boots without a network": {"n2", otherMachine, func(b *bubble, original string) error {
+			b.hosts[original].Firewall(true)
+			b.net.Isolate(b.hosts["copy"])
+			b.start("copy")
+			b.net.HealAll()
+			return stopped(b)
+		}},
+		"boots first": {"n2", otherMachine, func(b *bubble, original string) error {
+			b.crash(original)
+			b.start("copy")
+			b.ready("copy")
+			b.wantRunOn("copy", original) // like a moved disk
+			b.start(original)
+			return stopped(b)
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				b := newBubble(t, 1, 1)
+				defer b.stopAll()
+				b.clone(c.original, c.record)
+				if c.start == nil {
+					c.start = func(b *bubble, _ string) error { return b.tryStart("copy") }
+				}
+				testcheck.Error(t, c.start(b, c.original), fleet.Conflict, "is a copy of "+c.original)
+				b.wantRunOn(c.original, "copy")
+			})
+		})
+	}
+}
+
+func TestCopyReplacesTheOriginal(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		b := newBubble(t, 3, 0)
+		defer b.stopAll()
+		b.clone("n2", otherMachine)
+		testcheck.Error(t, b.tryStart("copy"), fleet.Conflict, "is a copy of n2")
+		o := enrol.RejoinOptions{DataDir: b.data("copy"), Now: time.Now, Dial: b.hosts["copy"].DialContext}
+		_, err := enrol.TakeOver(t.Context(), o)
+		testcheck.Error(t, err, fleet.Conflict, "still running")
+		b.crash("n2")
+		testcheck.Error(t, b.tryStart("copy"), fleet.Conflict, "is a copy of n2") // the original may only be rebooting
+		_, err = enrol.TakeOver(t.Context(), o)
+		testcheck.NoError(t, err)
+		b.start("copy")
+		b.ready("copy")
+		b.wantRunOn("copy", "n2")
+	})
+}
+
+// A whole fleet that moves to another hypervisor must not mistake itself for its copies.
+func TestAllMachinesChange(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		b := newBubble(t, 3, 1)
+		defer b.stopAll()
+		for name := range b.hosts {
+			b.crash(name)
+			record := fmt.Sprintf(`{"version":1,"address":%q,"original":%[1]q,"changed":%d}`, b.addr(name), time.Now().Add(2*time.Minute-enrol.ProvisionalTime).Unix())
+			testcheck.NoError(t, os.WriteFile(b.data(name+"/"+enrol.MachineFile), []byte(record), 0o600))
+		}
+		for name := range b.hosts {
+			b.start(name)
+		}
+		time.Sleep(30 * time.Second)
+		b.wantRunOn("n4", "copy")
+		for _, want := range []int{1, 0} {
+			for name, n := range b.nodes {
+				if got := n.machineWarnings(); len(got) != want || n.Err() != nil {
+					t.Errorf("%s: warnings %v, error %v", name, got, n.Err())
+				}
+			}
+			time.Sleep(time.Duration(want) * 90 * time.Second)
+		}
+	})
+}

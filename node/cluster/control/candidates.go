@@ -1,0 +1,82 @@
+package control
+
+// A host can run commands over its own outbound connections, with any clock. A voter cannot.
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net"
+	"slices"
+	"sync"
+	"time"
+
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/system/disk"
+	"fleet/raftfsm/entry"
+)
+
+const probeTime = 4 * time.Second
+
+// probe connects to a host's port, and returns how far its clock is ahead.
+func (c *Control) probe(ctx context.Context, n *fleet.Node) (time.Duration, error) {
+	ctx, cancel := context.WithTimeout(ctx, probeTime)
+	defer cancel()
+	offset, err := c.cfg.Probe(ctx, n.ID)
+	if err == nil {
+		return offset, nil
+	}
+	c.cfg.Logger.Warn("cannot connect to a candidate", "peer", n.ID, "err", err)
+	self := c.cfg.FSM.Store().NodeName(c.cfg.Self)
+	_, port, _ := net.SplitHostPort(n.Address)
+	return 0, fleet.Errorf(fleet.Conflict, "%s cannot connect to %s at %s, and a voter must accept connections", self, n.Name, n.Address).
+		WithHint("open port %[1]s (TCP and UDP) on %[2]s, for example with ufw allow %[1]s, and check that %[3]s allows outbound connections; "+
+			"fleet doctor on %[2]s tests it", port, n.Name, self)
+}
+
+// requireOpenPorts fails if Raft could not reach a host that is about to vote.
+func (c *Control) requireOpenPorts(ctx context.Context, next *identity.Trust) error {
+	store := c.cfg.FSM.Store()
+	failures := make([]error, len(next.Voters))
+	var wg sync.WaitGroup
+	for i, v := range next.Voters {
+		if n := store.Node(v.Node); n != nil && !store.Trust().HasVoter(v.Node) {
+			wg.Go(func() { _, failures[i] = c.probe(ctx, n) })
+		}
+	}
+	wg.Wait()
+	return cmp.Or(failures...)
+}
+
+// CandidateWarnings reports what would make a host a poor voter.
+func (c *Control) CandidateWarnings(ctx context.Context, id fleet.NodeID) (all []fleet.Warning) {
+	store := c.cfg.FSM.Store()
+	n, self := store.Node(id), store.NodeName(c.cfg.Self)
+	if n == nil || store.Trust().HasVoter(id) {
+		return nil
+	}
+	if offset, err := c.probe(ctx, n); err != nil {
+		all = append(all, fleet.Warning{Code: "PortClosed", Message: err.Error(), Remedy: fleet.HintOf(err)})
+	} else if offset.Abs() > entry.Skew {
+		all = append(all, fleet.Warning{
+			Code: fleet.WarnClocksDisagree, Remedy: fleet.ClockRemedy,
+			Message: fmt.Sprintf("the clock of %s is %s that of %s; the fleet accepts no commands or changes unless two running voters agree within a minute",
+				n.Name, fleet.OffsetText(offset), self),
+		})
+	}
+	seen := c.Presence(ctx)
+	if slices.Contains(seen[id].Warnings, disk.WarnFull) {
+		all = append(all, fleet.Warning{
+			Code: disk.WarnFull, Message: n.Name + " is low on disk space, and a voter stops voting when its disk is full",
+			Remedy: "free some space; fleet status on " + n.Name + " shows where",
+		})
+	}
+	if its, own := seen[id].Version, seen[c.cfg.Self].Version; its != own && its != "" && own != "" {
+		all = append(all, fleet.Warning{
+			Code: "VersionSkew", Message: fmt.Sprintf("%s runs fleet %s, but %s runs %s", n.Name, its, self, own),
+			Remedy: "install one release on all voters: fleet upgrade",
+		})
+	}
+	return all
+}

@@ -1,0 +1,60 @@
+package control
+
+// While no two voters' clocks agree, the leader commits only quorum changes, so that an
+// administrator can remove the wrong voters. The signed request is then the second clock.
+
+import (
+	"context"
+	"errors"
+
+	"fleet/node/fleet"
+	"fleet/node/lib/wire"
+	"fleet/raftfsm/entry"
+)
+
+func clocksDisagree(err error) bool {
+	e, ok := errors.AsType[*fleet.Error](err)
+	return ok && e.Code == fleet.WarnClocksDisagree
+}
+
+// mayStamp returns an error unless this leader's clock may date an entry.
+func (c *Control) mayStamp(body entry.Body) error {
+	err := c.cfg.Clock()
+	if _, changesQuorum := body.(*entry.Trust); err == nil || !changesQuorum {
+		return err
+	}
+	if clocksDisagree(err) {
+		return nil
+	}
+	return fleet.Errorf(fleet.NotLeader, "%w", err) // route retries, after a comparison or an election
+}
+
+// decideFor decides a request that a client sent to a voter. If it seems expired while the
+// leader's clock is in doubt, the error blames that clock and not the client's.
+func (c *Control) decideFor(ctx context.Context, voter fleet.NodeID, operation string, body, proof []byte) ([]byte, error) {
+	answer, err := c.decide(ctx, operation, body, proof)
+	if fleet.KindOf(err) != fleet.Expired {
+		return answer, err
+	}
+	doubt := c.cfg.Clock()
+	switch {
+	case doubt == nil:
+		return nil, err
+	case !clocksDisagree(doubt):
+		return nil, fleet.Errorf(fleet.NotLeader, "%w", doubt)
+	case operation == opChangeQuorum && voter != c.cfg.Self && c.keepsVoter(body, voter):
+		// That voter accepted the client's connection, so their clocks agree.
+		return nil, fleet.Errorf(fleet.NotLeader, "%v", errors.Join(doubt, c.cfg.Quorum.TransferTo(ctx, voter)))
+	}
+	return nil, doubt
+}
+
+// keepsVoter reports whether the root key signed a new quorum that includes a voter.
+func (c *Control) keepsVoter(body []byte, voter fleet.NodeID) bool {
+	var req fleet.ChangeQuorumRequest
+	if wire.StrictJSON(body, &req) != nil || len(req.Trust) == 0 {
+		return false
+	}
+	next, err := c.nextTrust(c.cfg.FSM.Store(), req.Trust, req.After)
+	return err == nil && next.HasVoter(voter)
+}

@@ -1,0 +1,12 @@
+//go:build linux || darwin
+
+package enrol
+
+import "os"
+
+// machineIDs returns "" for what a system lacks. macOS has neither file.
+func machineIDs() (system, hardware string) {
+	id, _ := os.ReadFile("/etc/machine-id")
+	uuid, _ := os.ReadFile("/sys/class/dmi/id/product_uuid")
+	return string(id), string(uuid)
+}

@@ -1,0 +1,17 @@
+package enrol
+
+import "golang.org/x/sys/windows/registry"
+
+// machineIDs returns "" for what it cannot read. LastConfig is the SMBIOS UUID.
+func machineIDs() (system, hardware string) {
+	read := func(path, name string) string {
+		key, err := registry.OpenKey(registry.LOCAL_MACHINE, path, registry.QUERY_VALUE|registry.WOW64_64KEY)
+		if err != nil {
+			return ""
+		}
+		defer key.Close()
+		value, _, _ := key.GetStringValue(name)
+		return value
+	}
+	return read(`SOFTWARE\Microsoft\Cryptography`, "MachineGuid"), read(`SYSTEM\HardwareConfig`, "LastConfig")
+}

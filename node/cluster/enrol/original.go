@@ -1,0 +1,205 @@
+package enrol
+
+// A copy of a data directory has the original's keys, so the fleet cannot tell them apart.
+// The copy can: its machine or address has changed, and its own identity answers elsewhere.
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/lib/stagger"
+	"fleet/node/lib/wire"
+	"fleet/node/transport"
+)
+
+const (
+	searchTime = 3 * time.Second
+	locateTime = 2 * time.Second // for a voter's call, within searchTime
+)
+
+// A Search looks for another running agent with this host's identity.
+type Search struct {
+	Rejoiner
+	Instance  string   // of this agent, in case an address leads back to it
+	Addresses []string // where the original may be
+
+	// Voters also asks the voters to call the host, which finds an original that accepts no
+	// connections. This agent must not answer their calls meanwhile.
+	Voters bool
+}
+
+// Original returns the other agent's address, or "" if none answered.
+func (s Search) Original(ctx context.Context) string {
+	ctx, cancel := context.WithTimeout(ctx, searchTime)
+	defer cancel()
+	trust, err := s.Dir.Trust(s.Info.Root())
+	if err != nil {
+		return ""
+	}
+	addresses := slices.Clone(s.Addresses)
+	peers, _ := s.Dir.Peers() // without them, only Addresses are tried
+	for _, p := range peers {
+		if s.Voters && p.Node != s.Info.Node && trust.HasVoter(p.Node) {
+			addresses = append(addresses, p.Address)
+		}
+	}
+	slices.Sort(addresses)
+	addresses = slices.DeleteFunc(slices.Compact(addresses), func(a string) bool { return a == "" })
+	found, _ := stagger.First(ctx, len(addresses), time.Millisecond, func(ctx context.Context, i int, _ func()) (string, error) {
+		return s.askAt(ctx, addresses[i], trust)
+	})
+	return found
+}
+
+var errNoOriginal = errors.New("no other agent has this identity")
+
+func (s Search) askAt(ctx context.Context, addr string, trust *identity.Trust) (string, error) {
+	root := s.Info.Root()
+	conn, err := transport.DialJoin(ctx, s.Dial, addr, fleet.Sum(root[:]), s.Now)
+	if err != nil {
+		return "", err
+	}
+	defer conn.Close()
+	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
+	peer, msg := conn.Peer, hello{Version: 1}
+	same := peer.Node == s.Info.Node && (peer.Role == fleet.RoleQuorum || peer.Key == s.Key.Public())
+	if !same {
+		if !s.Voters || !trust.IsVoter(peer.Node, peer.Key) {
+			return "", errNoOriginal
+		}
+		request := identity.Rejoin{Fleet: s.Info.Fleet, Key: s.Key.Public(), Epoch: uint32(s.Now().Unix())}
+		if msg.Locate, err = identity.NewRejoin(request, s.Key); err != nil {
+			return "", err
+		}
+	}
+	if err := writeMessage(conn, &msg); err != nil {
+		return "", err
+	}
+	var a answer
+	if err := wire.ReadMessage(conn, maxAnswer, &a); err != nil {
+		return "", err
+	}
+	switch {
+	case same && (s.Instance == "" || a.Instance != s.Instance):
+		return addr, nil
+	case !same && identity.CheckAddress(a.Located) == nil:
+		return a.Located, nil
+	}
+	return "", errNoOriginal
+}
+
+// locate is a voter's side of a Search.
+func (s *Server) locate(ctx context.Context, request []byte) string {
+	p, err := identity.ParseRejoin(request)
+	if err != nil || s.cfg.Locate == nil {
+		return ""
+	}
+	ctx, cancel := context.WithTimeout(ctx, locateTime)
+	defer cancel()
+	return s.cfg.Locate(ctx, fleet.NodeIDOf(p.Key))
+}
+
+// Yield records that this is a copy of the host at an address, and returns the error that says
+// so. The record stays, or the copy would take over whenever the original reboots.
+func (s Search) Yield(original string) error {
+	at, err := netip.ParseAddrPort(original)
+	if s.Dial == nil && err == nil && (at.Addr().IsLoopback() || slices.Contains(OwnAddresses(), at.Addr())) {
+		// The other agent may use this very directory.
+		return fleet.Errorf(fleet.Conflict, "%s, or a copy of it, already runs at this machine's address %s", s.Info.NodeName, original).
+			WithHint("to run a second host, join with an empty directory: fleet join --data-dir DIR --listen :PORT")
+	}
+	gone := Gone{
+		How: GoneCopy, At: fleet.InstantOf(s.Now().UnixNano()),
+		Message: fmt.Sprintf("this machine is a copy of %s, which was running at %s; the copy takes no commands and does not vote", s.Info.NodeName, original),
+	}
+	return errors.Join(s.Dir.copyError(&gone), s.Dir.SaveGone(gone))
+}
+
+// HasLog reports whether a data directory holds the fleet's state.
+func HasLog(dataDir string) bool {
+	_, err := os.Stat(filepath.Join(dataDir, "quorum", "raft.db"))
+	return err == nil
+}
+
+func (d *Dir) copyError(gone *Gone) error {
+	join := "fleet join --node-name NAME"
+	if HasLog(d.path) {
+		join = "fleet uninstall --purge, then " + join
+	}
+	e := fleet.CodeErrorf(fleet.Conflict, fleet.WarnCloned, "%s", gone.Message)
+	e.Err = ErrLeft
+	return e.WithHint("to add it as a new host, get a token from fleet activation create, and run here: %s\n"+
+		"if it replaces the original, shut that down for good, and run here: fleet join --rejoin", join)
+}
+
+// IsCopy reports whether err says that a data directory is a copy of another host's.
+func IsCopy(err error) bool {
+	e, ok := errors.AsType[*fleet.Error](err)
+	return ok && e.Code == fleet.WarnCloned
+}
+
+// search prepares a Search for a data directory whose agent is not running.
+func (o *RejoinOptions) search(dir *Dir, info *Fleet) (Search, error) {
+	key, err := identity.LoadKey(dir.File("keys/" + Agent + ".key"))
+	m := dir.Machine()
+	return Search{
+		Rejoiner:  Rejoiner{Dir: dir, Info: info, Key: key, Now: o.Now, Dial: o.Dial},
+		Addresses: []string{m.Address, m.Original}, Voters: true,
+	}, err
+}
+
+// CheckCopy returns an error for which IsCopy is true if a data directory is a known copy, or came from
+// another machine on which the host still runs. Its agent must not be running. Other problems
+// of the directory are left to whoever opens it next.
+func CheckCopy(ctx context.Context, o RejoinOptions) error {
+	dir, info, err := OpenDir(o.DataDir)
+	if IsCopy(err) {
+		return err
+	}
+	if err != nil || !dir.Machine().Elsewhere() {
+		return nil
+	}
+	s, err := o.search(dir, info)
+	if err != nil {
+		return err
+	}
+	if original := s.Original(ctx); original != "" {
+		return s.Yield(original)
+	}
+	return nil
+}
+
+// TakeOver makes a copy or a moved data directory the original, unless that is still running.
+// It reports whether there was anything to change.
+func TakeOver(ctx context.Context, o RejoinOptions) (bool, error) {
+	dir, info, err := OpenDir(o.DataDir)
+	if IsCopy(err) {
+		s, err := o.search(dir, info)
+		if err != nil {
+			return false, err
+		}
+		if original := s.Original(ctx); original != "" {
+			return false, fleet.Errorf(fleet.Conflict, "this machine is a copy of %s, which is still running at %s", info.NodeName, original).
+				WithHint("shut the original down first, or see how to add this machine as a new host: fleet status")
+		}
+		if err := dir.claim(""); err != nil {
+			return false, err
+		}
+		return true, RemoveOwn(dir.path, GoneFile)
+	}
+	if err != nil {
+		return false, err
+	}
+	if m := dir.Machine(); m.Elsewhere() || m.Provisional(o.Now()) {
+		return true, dir.claim(m.Address)
+	}
+	return false, nil
+}

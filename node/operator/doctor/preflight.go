@@ -1,0 +1,77 @@
+package doctor
+
+import (
+	"fmt"
+	"net"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"fleet/node/cluster/enrol"
+	"fleet/node/fleet"
+	"fleet/node/lib/private"
+	"fleet/node/operator"
+	"fleet/node/system/disk"
+)
+
+// enrollmentSpace holds a host's keys, its journal and an empty Raft log.
+const enrollmentSpace = 256 << 10
+
+// Preflight checks this host before init or join changes anything. It fails only where
+// they would fail later, and otherwise warns. starts is whether the agent starts afterwards.
+func Preflight(o Options, starts bool) (warnings []fleet.Warning, _ error) {
+	if err := tryWrite(o.Config.DataDir); err != nil {
+		return nil, err
+	}
+	e := &examination{Options: o}
+	defer e.close()
+	e.dataDir()
+	e.otherFiles()
+	e.advertised()
+	e.port()
+	if starts {
+		e.clock()
+	}
+	for _, f := range e.found {
+		if f.Check == "port" {
+			f.Text = "port " + f.Text
+		}
+		switch {
+		case f.State == Problem && f.Check == "port" && starts:
+			return nil, fleet.Errorf(fleet.Conflict, "%s", f.Text).WithHint("%s", f.Remedy)
+		case f.State == Problem || f.State == Warning:
+			warnings = append(warnings, fleet.Warning{Message: f.Text, Remedy: f.Remedy})
+		}
+	}
+	return warnings, nil
+}
+
+// tryWrite writes a file, because root can have space where other users have none.
+func tryWrite(dataDir string) error {
+	probe, err := private.Beside(filepath.Join(existing(dataDir), "reserve"), make([]byte, enrollmentSpace), 0o600)
+	switch {
+	case err == nil:
+		return os.Remove(probe)
+	case disk.IsFull(err):
+		return fleet.Errorf(fleet.Conflict, "the disk containing %s is full", dataDir).
+			WithHint("free at least %s there, or use another disk with --data-dir DIR", operator.Size(disk.Floor))
+	}
+	return nil // enrollment reports it, if it also affects the data directory
+}
+
+// otherFiles warns of a data directory that is not fleet's alone.
+func (e *examination) otherFiles() {
+	dir := e.Config.DataDir
+	_, others, _ := enrol.Contents(dir) // dataDir reports a directory that cannot be used
+	if others = slices.DeleteFunc(others, func(name string) bool { return name == "inventory" }); len(others) > 0 {
+		e.add("data", Warning, fmt.Sprintf("%s has other files (%s); fleet keeps them, but makes the directory traversable for all users", dir, operator.Some(others)),
+			"move them, or give fleet a directory of its own with --data-dir DIR")
+	}
+}
+
+func (e *examination) advertised() {
+	if ip, _, err := net.SplitHostPort(e.Config.Advertise); err == nil && !isOwn(ip) {
+		e.add("address", Warning, "the advertised address "+ip+" does not belong to this host",
+			"unless NAT forwards it here, correct --advertise, or advertise in the configuration file")
+	}
+}

@@ -1,0 +1,43 @@
+package service
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+
+	"fleet/node/fleet"
+	"fleet/node/system/config"
+)
+
+// localBinaries come before ProgramPath in a shell's search path.
+var localBinaries = []string{"/usr/local/sbin/fleet", "/usr/local/bin/fleet"}
+
+// Shadows warns of files that hide the service's binary, or a package's service file.
+func Shadows(ctx context.Context, m Manager) (all []fleet.Warning) {
+	s, ok := m.(*systemd)
+	if !ok || !s.exists(ProgramPath) {
+		return nil
+	}
+	for _, path := range localBinaries {
+		if same, err := sameContent(s.path(path), s.path(ProgramPath)); err != nil || same {
+			continue
+		}
+		typed, served := program{path: s.path(path), run: s.run}.installedVersion(ctx), s.program().installedVersion(ctx)
+		w := fleet.Warning{
+			Message: fmt.Sprintf("your shell runs %s (%s), but the service runs a different binary, %s (%s)",
+				path, cmp.Or(typed, "unknown version"), ProgramPath, cmp.Or(served, "unknown version")),
+			Remedy: "to use the service's binary: rm " + path + " && hash -r",
+		}
+		if older, _ := NewerVersion(served, typed); !older && s.packaged() == "" {
+			w.Remedy = "to upgrade the service: " + path + " agent --service; " + w.Remedy
+		}
+		all = append(all, w)
+	}
+	if own, there, _ := s.own(); there && own.ours && own.config == config.DefaultFile && s.packaged() != "" {
+		all = append(all, fleet.Warning{
+			Message: ownUnit + " is from an earlier installation, and overrides the package's service file",
+			Remedy:  "rm " + ownUnit + " && systemctl reenable fleet",
+		})
+	}
+	return all
+}
