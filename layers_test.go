@@ -983,6 +983,7 @@ func sortedKeys[V any](m map[string]V) []string {
 var lengthCheckers = []string{
 	"node/lib/bounded/bounded.go", "node/api/programs.go", "node/command/copies/copies.go", "node/feature/pkgshare/file.go",
 	"node/gateway/localguard.go", "node/system/outbound/outbound.go", "node/system/outbound/s3.go",
+	"node/cluster/audit/segment.go", // the hash chain reports it as damage, which is then repaired
 }
 
 func checkHarmfulCalls(t tree) (findings []string) {

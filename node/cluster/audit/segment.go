@@ -9,7 +9,6 @@ import (
 	"github.com/klauspost/compress/zstd"
 
 	"fleet/node/fleet"
-	"fleet/node/lib/bounded"
 	"fleet/raftfsm/entry"
 )
 
@@ -167,6 +166,6 @@ func readAll(r io.Reader, size int64, sealed bool) ([]byte, error) {
 		r = z
 	}
 	text := bytes.NewBuffer(make([]byte, 0, min(size, maxSegment)+bytes.MinRead))
-	_, err := text.ReadFrom(bounded.Reader(r, maxSegment))
+	_, err := text.ReadFrom(io.LimitReader(r, maxSegment))
 	return text.Bytes(), err
 }

@@ -3,6 +3,8 @@
 package private
 
 import (
+	"errors"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"testing"
@@ -23,5 +25,23 @@ func TestLoose(t *testing.T) {
 		if why, err := Loose(f); err != nil || (why != "") != loose {
 			t.Errorf("mode %#o: %q, %v", mode, why, err)
 		}
+	}
+}
+
+func TestOwnerAndModeAreKept(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("changing owners requires root")
+	}
+	const user = 1234
+	dir := t.TempDir()
+	file := filepath.Join(dir, "key")
+	err := errors.Join(os.WriteFile(file, nil, 0o600), os.Chown(file, user, user), os.Chown(dir, user, user), os.Chmod(dir, 0o770|fs.ModeSetgid),
+		Replace(file, nil, 0o600), MakePassable(dir))
+	if err != nil {
+		t.Fatal(err)
+	}
+	replaced, _ := os.Stat(file)
+	if opened, _ := os.Stat(dir); owner(replaced).Uid != user || opened.Mode()&fs.ModeSetgid == 0 {
+		t.Errorf("the file's owner is %d, and the directory's mode %s", owner(replaced).Uid, opened.Mode())
 	}
 }
