@@ -18,7 +18,7 @@ import (
 	"fleet/node/peer/rpc"
 )
 
-const searchEvery = 2 * time.Second
+const searchEvery = time.Second
 
 // provisional is the state of a host that changed machines recently.
 type provisional struct {
@@ -93,7 +93,7 @@ func (n *Node) awaitSearch(peer identity.Peer) error {
 // runProvisional stops the host if the original appears.
 func (n *Node) runProvisional(ctx context.Context) error {
 	for p := n.provisional.Load(); p != nil && sleep.For(ctx, searchEvery); {
-		if m := n.dir.Machine(); !m.Provisional(n.cfg.Now()) && !m.Elsewhere() { // it expired, or was confirmed
+		if !enrol.Moved(n.dir.Path(), n.cfg.Now()) { // it expired, or was confirmed
 			n.provisional.Store(nil)
 			break
 		}
@@ -118,7 +118,7 @@ func (n *Node) machineWarnings() []fleet.Warning {
 		Code: fleet.WarnMachineChanged,
 		Message: fmt.Sprintf("%s last ran on another machine, at %s; this agent stops if that one returns before %s",
 			n.Name(), p.Original, time.Unix(p.Changed, 0).Add(enrol.ProvisionalTime).UTC().Format(time.RFC3339)),
-		Remedy: "if you moved the host here, confirm that with fleet join --rejoin; if this is a clone, run fleet uninstall --purge, then fleet join",
+		Remedy: enrol.MovedRemedy,
 	}}
 }
 

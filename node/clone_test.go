@@ -77,6 +77,8 @@ func TestCopyYields(t *testing.T) {
 			b.start("copy")
 			b.ready("copy")
 			b.wantRunOn("copy", original) // like a moved disk
+			_, _, err := b.nodes["copy"].Leave(b.t.Context(), fleet.LeaveRequest{})
+			testcheck.Error(b.t, err, fleet.Conflict, "would remove that host too")
 			b.start(original)
 			return stopped(b)
 		}},

@@ -33,6 +33,10 @@ func (n *Node) Leave(ctx context.Context, req fleet.LeaveRequest) (result *fleet
 	if gone := n.gone.Load(); gone != nil {
 		return nil, nil, errGone(gone)
 	}
+	if p := n.provisional.Load(); p != nil && !req.Force && n.dir.Machine().Provisional(n.cfg.Now()) {
+		return nil, nil, fleet.Errorf(fleet.Conflict, "this machine may be a clone of %s, which last ran at %s; leaving would remove that host too", n.Name(), p.Original).
+			WithHint(enrol.MovedRemedy)
+	}
 	if n.member.Load() != nil {
 		return nil, nil, raftfsm.OfTheQuorum(&fleet.Node{ID: n.info.Node, Name: n.Name()})
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -242,6 +243,25 @@ func (m *member) followIssuer(trust *identity.Trust) error {
 	}
 	m.issuer.Store(next)
 	m.n.log.Info("new issuing key in use", "key", next.Key.Public().Fingerprint())
+	return nil
+}
+
+// checkRoomForLog fails if an ordinary host could not create a Raft log.
+func (n *Node) checkRoomForLog() error {
+	if n.member.Load() != nil {
+		return nil
+	}
+	if n.diskIsFull() {
+		return fleet.Errorf(fleet.Conflict, "%s cannot become a voter: the disk containing %s is full", n.Name(), n.dir.Path()).
+			WithHint("free some space on %s, then try again", n.Name())
+	}
+	entries, _ := os.ReadDir(n.dir.File("quorum")) // usually it does not exist
+	for _, e := range entries {
+		if name := "quorum/" + e.Name(); !enrol.Owns(name) && !enrol.Owns(name+"/") && !enrol.HasLog(n.dir.Path()) {
+			return fleet.Errorf(fleet.Conflict, "%s cannot become a voter: %s has files that fleet did not create", n.Name(), n.dir.File("quorum")).
+				WithHint("move that directory away, then try again")
+		}
+	}
 	return nil
 }
 

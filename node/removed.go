@@ -170,7 +170,7 @@ func (m *member) rejoin(ctx context.Context, request []byte) (*fleet.Node, error
 	row := store.Node(id)
 	if row == nil || row.Key != p.Key {
 		return nil, fleet.Errorf(fleet.NotFound, "host %s is not enrolled in this fleet", id).
-			WithHint("join with an activation: fleet join --token-file FILE")
+			WithHint("join as a new host: fleet uninstall --purge, then fleet join --token-file FILE")
 	}
 	return row, nil
 }

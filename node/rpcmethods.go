@@ -30,9 +30,8 @@ func (n *Node) buildRPC() {
 		return &rpc.TrustResponse{Trust: n.trust.Load().Raw()}, err
 	}))
 	rpc.Handle(s, rpc.MethodCandidate, func(_ context.Context, _ identity.Peer, req *rpc.CandidateRequest) (*rpc.CandidateResponse, error) {
-		if n.member.Load() == nil && n.diskIsFull() {
-			return nil, fleet.Errorf(fleet.Conflict, "%s cannot become a voter: the disk containing %s is full", n.Name(), n.dir.Path()).
-				WithHint("free some space on %s, then try again", n.Name())
+		if err := n.checkRoomForLog(); err != nil {
+			return nil, err
 		}
 		c, err := n.candidate(req.NewIssuer)
 		return &rpc.CandidateResponse{Candidate: c, Level: n.level()}, err

@@ -56,6 +56,10 @@ func (e *env) checkService(c *cli.Context, cfg *config.Config) (*setup.Plan, err
 // resume does what is left to do on a host that is of its fleet already: its enrolment
 // may have been cut off, or whoever starts this host types the same each time.
 func (e *env) resume(c *cli.Context, cfg *config.Config, f *enrol.Fleet) error {
+	if name := c.String("node-name"); name != "" && name != f.NodeName && enrol.Moved(cfg.DataDir, e.now()) {
+		return fleet.Errorf(fleet.Conflict, "%s was not enrolled: %s has the identity of %s, from another machine", name, cfg.DataDir, f.NodeName).
+			WithHint(enrol.MovedRemedy)
+	}
 	fmt.Fprintf(e.out, "fleet       %s  %s\n", escapeCell(f.Name), f.Fleet)
 	fmt.Fprintf(e.out, "node        %s  %s  enrolled already\n", escapeCell(f.NodeName), f.Node)
 	if name := c.String("node-name"); name != "" && name != f.NodeName {

@@ -188,7 +188,10 @@ func (e *env) wasRemoved(ctx context.Context, cfg *config.Config) (bool, error) 
 		gone, err = (&enrol.Rejoiner{Dir: dir, Info: info, Key: id.Key, Now: e.now, Dial: e.dial}).CheckMembership(ctx)
 	}
 	if err != nil {
-		e.warningLines([]fleet.Warning{{Message: fmt.Sprintf("could not confirm that this host is still in fleet %s: %v", info.Name, err)}})
+		e.warningLines([]fleet.Warning{{
+			Message: fmt.Sprintf("could not confirm that this host is still in fleet %s: %v", info.Name, err),
+			Remedy:  "if the fleet was restored from a backup that is older than this host, run fleet uninstall --purge, then join again",
+		}})
 	}
 	if gone == nil {
 		return false, context.Cause(ctx)

@@ -135,13 +135,18 @@ func (e *env) checkLabels(c *cli.Context, api *client.Client) error {
 	if err != nil {
 		return err
 	}
+	if command := runningCommand(c); command == "window put" || command == "state put" {
+		without = nil // windows.Resolve checks them, as it does for a file
+	}
 	notes, err := targets.CheckLabels(c.Context, api, with, without)
 	if c.Command.Name == "put" && err == nil && len(notes) == 0 { // it may be meant for future hosts
 		if suggestion := targets.SuggestLabel(c.Context, api, with); suggestion != "" {
 			notes = []string{"a label matches no host; " + suggestion}
 		}
 	}
-	e.notes(notes)
+	if !c.Bool("quiet") { // from cron, it would be mailed on every run
+		e.notes(notes)
+	}
 	return err
 }
 

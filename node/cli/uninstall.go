@@ -22,6 +22,7 @@ binary with a link, it becomes a copy of the current binary. Your own files in
 the data directory, and file systems mounted below it, are always kept.
 
 Run "fleet leave" first, or the host stays registered until "fleet node rm NAME".
+On a clone, skip both: they would remove the original.
 
 Example:
   fleet uninstall

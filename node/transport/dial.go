@@ -279,7 +279,7 @@ func verifyServer(chain []*x509.Certificate, id fleet.ID, want fleet.Role, node 
 	}
 	if fleet.IDOf(root) != id {
 		return identity.Peer{}, fleet.Errorf(fleet.Unauthenticated, "it belongs to another fleet (root fingerprint %s)",
-			root.Fingerprint()).WithHint("the address may be wrong, or the host was enrolled into another fleet")
+			root.Fingerprint()).WithHint("the address may be wrong, or your credential may be for another fleet: check it with fleet context ls")
 	}
 	peer, err := identity.VerifyChain(chain, id, now)
 	if err != nil {

@@ -13,6 +13,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/peer/rpc"
 	"fleet/node/system/disk"
 	"fleet/raftfsm/entry"
 )
@@ -28,11 +29,14 @@ func (c *Control) probe(ctx context.Context, n *fleet.Node) (time.Duration, erro
 		return offset, nil
 	}
 	c.cfg.Logger.Warn("cannot connect to a candidate", "peer", n.ID, "err", err)
-	self := c.cfg.FSM.Store().NodeName(c.cfg.Self)
+	return 0, portClosed(c.cfg.FSM.Store().NodeName(c.cfg.Self), n)
+}
+
+func portClosed(from string, n *fleet.Node) error {
 	_, port, _ := net.SplitHostPort(n.Address)
-	return 0, fleet.Errorf(fleet.Conflict, "%s cannot connect to %s at %s, and a voter must accept connections", self, n.Name, n.Address).
+	return fleet.Errorf(fleet.Conflict, "%s cannot connect to %s at %s, and a voter must accept connections", from, n.Name, n.Address).
 		WithHint("open port %[1]s (TCP and UDP) on %[2]s, for example with ufw allow %[1]s, and check that %[3]s allows outbound connections; "+
-			"fleet doctor on %[2]s tests it", port, n.Name, self)
+			"fleet doctor on %[2]s tests it", port, n.Name, from)
 }
 
 // requireOpenPorts fails if Raft could not reach a host that is about to vote.
@@ -47,6 +51,43 @@ func (c *Control) requireOpenPorts(ctx context.Context, next *identity.Trust) er
 	}
 	wg.Wait()
 	return cmp.Or(failures...)
+}
+
+// probeBack returns an error if a host reports that it cannot connect to this voter's registered
+// address. It may still know another one.
+func (c *Control) probeBack(ctx context.Context, id fleet.NodeID) error {
+	store := c.cfg.FSM.Store()
+	self := store.Node(c.cfg.Self)
+	resp, err := rpc.Call[rpc.Empty, rpc.DialBackResponse](ctx, c.cfg.RPC, rpc.Target{Node: id, Role: fleet.RoleAgent}, rpc.MethodDialBack, &rpc.Empty{})
+	if err != nil || resp.TCP || self == nil {
+		return nil // an older release cannot tell
+	}
+	return portClosed(store.NodeName(id), self)
+}
+
+// awaitCandidate waits until a host has copied the log. If that takes long, it checks whether
+// it can: a new store first connects to the voters.
+func (c *Control) awaitCandidate(ctx context.Context, id fleet.NodeID) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	defer time.AfterFunc(probeTime, func() {
+		if err := c.probeBack(ctx, id); err != nil {
+			resp := askOthers[rpc.AppliedResponse](ctx, c, []fleet.NodeID{id}, rpc.MethodApplied)[0]
+			if resp == nil || resp.Index == 0 {
+				cancel(err)
+			}
+		}
+	}).Stop()
+	err := c.cfg.Quorum.CaughtUp(ctx, id)
+	if err == nil {
+		return nil
+	}
+	if closed := context.Cause(ctx); fleet.KindOf(closed) == fleet.Conflict {
+		return closed
+	}
+	name := c.cfg.FSM.Store().NodeName(id)
+	return fleet.Errorf(fleet.Unavailable, "%s has not caught up with the log: %w", name, err).
+		WithHint("check its connections with fleet doctor on %s, then run the command again", name)
 }
 
 // CandidateWarnings reports what would make a host a poor voter.

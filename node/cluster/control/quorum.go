@@ -336,8 +336,8 @@ func (c *Control) promote(ctx context.Context, store *state.Store, next *identit
 		if votes {
 			continue // one that is away must not keep another from taking its place
 		}
-		if err := c.cfg.Quorum.CaughtUp(ctx, v.Node); err != nil {
-			return fleet.Errorf(fleet.Unavailable, "%s has not caught up with the log: %w", store.NodeName(v.Node), err)
+		if err := c.awaitCandidate(ctx, v.Node); err != nil {
+			return err
 		}
 	}
 	if next.Version != store.Trust().Version {

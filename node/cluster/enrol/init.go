@@ -221,7 +221,10 @@ func checkInit(o *InitOptions) error {
 		return err
 	}
 	for _, file := range []struct{ what, path string }{{"root key file", o.RootKeyPath}, {"credential", o.CredentialPath}} {
-		if _, err := os.Lstat(file.path); err == nil {
+		if info, err := os.Lstat(file.path); err == nil && info.IsDir() {
+			return fleet.Errorf(fleet.Conflict, "%s %s is a directory", file.what, file.path).
+				WithHint("specify a new file, such as %s", filepath.Join(file.path, o.Name+".key"))
+		} else if err == nil {
 			return fleet.Errorf(fleet.Conflict, "%s %s already exists", file.what, file.path).
 				WithHint("specify another path, or move the existing file")
 		}

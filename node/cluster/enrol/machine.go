@@ -14,6 +14,9 @@ const MachineFile = "machine.json"
 // which is often switched off while it is cloned.
 const ProvisionalTime = 24 * time.Hour
 
+// MovedRemedy is what to do on a host that has changed machines.
+const MovedRemedy = "if you moved the host here, confirm that with fleet join --rejoin; if this is a clone, run fleet uninstall --purge, then fleet join"
+
 // Machine is the content of MachineFile. The identifiers are hashed, as machine-id(5) asks,
 // and empty where they cannot be read.
 type Machine struct {
@@ -48,6 +51,12 @@ func (m Machine) Elsewhere() bool {
 // Provisional reports whether the host changed machines recently.
 func (m Machine) Provisional(now time.Time) bool {
 	return m.Changed != 0 && now.Sub(time.Unix(m.Changed, 0)) < ProvisionalTime
+}
+
+// Moved reports whether a data directory came from another machine, which nobody has confirmed.
+func Moved(dataDir string, now time.Time) bool {
+	m := (&Dir{path: dataDir}).Machine()
+	return m.Elsewhere() || m.Provisional(now)
 }
 
 // Machine reads the record. It is empty if it is damaged, or if an earlier release wrote none.

@@ -120,6 +120,10 @@ func (s Search) Yield(original string) error {
 		How: GoneCopy, At: fleet.InstantOf(s.Now().UnixNano()),
 		Message: fmt.Sprintf("this machine is a copy of %s, which was running at %s; the copy takes no commands and does not vote", s.Info.NodeName, original),
 	}
+	if m := s.Dir.Machine(); m.Changed != 0 && !m.Elsewhere() && s.Info.Alone(s.Dir.path) {
+		gone.Message += fmt.Sprintf(". It acted as the only voter from %s: changes since then exist only here, and --purge deletes them",
+			time.Unix(m.Changed, 0).UTC().Format(time.RFC3339))
+	}
 	return errors.Join(s.Dir.copyError(&gone), s.Dir.SaveGone(gone))
 }
 
@@ -198,8 +202,8 @@ func TakeOver(ctx context.Context, o RejoinOptions) (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	if m := dir.Machine(); m.Elsewhere() || m.Provisional(o.Now()) {
-		return true, dir.claim(m.Address)
+	if Moved(dir.path, o.Now()) {
+		return true, dir.claim(dir.Machine().Address)
 	}
 	return false, nil
 }

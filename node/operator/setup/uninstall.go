@@ -84,8 +84,7 @@ func (r *Removal) look(dir string) error {
 		return err
 	}
 	r.Left = r.Left || gone != nil // it was removed: there is no row of it
-	machine := d.Machine()
-	r.Moved = machine.Elsewhere() || machine.Provisional(time.Now())
+	r.Moved = enrol.Moved(dir, time.Now())
 	if gone != nil && gone.How == enrol.GoneCopy {
 		return nil // the original votes, if either does
 	}
@@ -105,6 +104,10 @@ func (r *Removal) look(dir string) error {
 
 // Check refuses a removal that is unsafe. With force, it permits removing a voter.
 func (r *Removal) Check(ctx context.Context, force bool) error {
+	if r.Voter && r.Moved && !force {
+		return fleet.Errorf(fleet.Conflict, "this machine has the data of %s, a voter of fleet %s, from another machine", r.Host.NodeName, r.Host.Name).
+			WithHint("if it is a clone and the original still exists, use --force; do not remove %s from the quorum", r.Host.NodeName)
+	}
 	if r.Voter && !force {
 		text := "the fleet has no quorum and cannot accept changes or run commands"
 		if r.Others > 0 {

@@ -61,6 +61,9 @@ func (known labelValues) check(with, without []fleet.LabelFilter) (notes []strin
 			case i > 0 && known.isSelector(f.Key, value):
 				return nil, operator.Usagef("label %s: a comma separates alternative values of %s, and no host has the value %q", typed, f.Key, value).
 					WithHint("to require several labels, repeat the flag: --label %s", SplitLabels(typed))
+			case negated && strings.Contains(value, " ") && known.isSelector(f.Key, value):
+				return nil, operator.Usagef("label %s: no host has the value %q, so it excludes nothing", typed, value).
+					WithHint("to require several labels, repeat --label for each")
 			case negated && fleet.CheckLabel(f.Key, value) != nil, i > 0 && strings.HasPrefix(value, "!"):
 				return nil, operator.Usagef("label %s: no host can have the value %q, so it excludes nothing", typed, value).
 					WithHint("values are not patterns; list them as in --label KEY!=A,B")
@@ -69,7 +72,9 @@ func (known labelValues) check(with, without []fleet.LabelFilter) (notes []strin
 					WithHint("did you mean %s!=%s?", key, near)
 			case near != "":
 				notes = append(notes, fmt.Sprintf("no host has %s=%s; did you mean %s?", f.Key, value, key+op+near))
-			case negated && value == "", i > 0 && known[value] != nil:
+			case negated:
+				notes = append(notes, fmt.Sprintf("%s!=%s excludes nothing: no host has that label; list the labels with: fleet node ls", f.Key, value))
+			case i > 0 && known[value] != nil:
 				notes = append(notes, fmt.Sprintf("label %s: %q is read as a value of %s, which no host has", typed, value, f.Key))
 			}
 		}

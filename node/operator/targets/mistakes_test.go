@@ -15,10 +15,10 @@ func TestLabelMistakes(t *testing.T) {
 	for want, selectors := range map[string][]string{
 		"error": {
 			"role=web,env=staging", "role=web, env!=prod", "role=web,evn=staging", "role!=db,env=staging", "role=web,!rack",
-			"dn=ou=a,role=web", "env!=Prod", "env!=prdo", "evn!=prod", "env!==prod", "env!=prod*", "env!=staging, prod",
+			"dn=ou=a,role=web", "env!=Prod", "env!=prdo", "evn!=prod", "env!==prod", "env!=prod*", "env!=staging, prod", "env!=prod role=web",
 		},
-		"note": {"role=db,wbe", "role=web,rack", "env!=", "env!=prd", "rack!=b21"},
-		"":     {"role=web,db", "role=web,cache", "dn=ou=a,env=x", "dn=ou=a,ou=future", "env!=prod", "drained!=yes"},
+		"note": {"role=db,wbe", "role=web,rack", "env!=", "env!=prd", "rack!=b21", "env!=production", "role!=prod", "environment!=prod"},
+		"":     {"role=web,db", "role=web,cache", "dn=ou=a,env=x", "dn=ou=a,ou=future", "env!=prod"},
 	} {
 		for _, text := range selectors {
 			with, without, err := ParseLabels([]string{text})

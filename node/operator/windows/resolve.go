@@ -80,8 +80,12 @@ func (r *resolver) resolveAll(ctx context.Context, all []fleet.WindowTarget) err
 }
 
 func (r *resolver) resolve(ctx context.Context, t *fleet.WindowTarget) (err error) {
-	if _, err := targets.CheckLabels(ctx, r.api, nil, t.Without); err != nil {
+	notes, err := targets.CheckLabels(ctx, r.api, nil, t.Without)
+	if err != nil {
 		return window.In("Labels", err)
+	}
+	for _, note := range notes {
+		r.notef("%s", note)
 	}
 	if err := r.useLabels(ctx, t); err != nil {
 		return window.In("Nodes", err)
