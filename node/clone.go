@@ -116,7 +116,7 @@ func (n *Node) machineWarnings() []fleet.Warning {
 	}
 	return []fleet.Warning{{
 		Code: fleet.WarnMachineChanged,
-		Message: fmt.Sprintf("%s last ran on another machine, at %s; this agent stops if that one returns before %s",
+		Message: fmt.Sprintf("the machine ID or hardware UUID of %s changed since it ran at %s; if this is a clone, it becomes idle when the original returns before %s",
 			n.Name(), p.Original, time.Unix(p.Changed, 0).Add(enrol.ProvisionalTime).UTC().Format(time.RFC3339)),
 		Remedy: enrol.MovedRemedy,
 	}}

@@ -105,18 +105,26 @@ func mainWith(args []string, version, commit string, manager func() (service.Man
 	// and not the end of the process; ignoring the signal instead would make
 	// the commands that an agent starts inherit that.
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
+	prompted := false
 	e := &env{
 		in: os.Stdin, out: os.Stdout, err: os.Stderr,
 		inTTY: isTerminal(os.Stdin), outTTY: isTerminal(os.Stdout), errTTY: isTerminal(os.Stderr),
 		getenv: os.Getenv, home: homeDir(), hostname: os.Hostname, now: time.Now, version: version, commit: commit,
 		manager: manager, program: programPath, readyTimeout: setup.ReadyTimeout, keeps: true,
-		again:    func() (context.Context, context.CancelFunc) { return untilSignal(context.Background()) },
-		password: func() ([]byte, error) { return term.ReadPassword(int(os.Stdin.Fd())) },
+		again: func() (context.Context, context.CancelFunc) { return untilSignal(context.Background()) },
+		password: func() ([]byte, error) {
+			prompted = true
+			return term.ReadPassword(int(os.Stdin.Fd()))
+		},
 	}
 	if e.outTTY {
 		e.width, _, _ = term.GetSize(int(os.Stdout.Fd())) // 0, no limit, when it is not known
 	}
-	return e.main(ctx, args)
+	code := e.main(ctx, args)
+	if prompted && code != ExitDone {
+		discardInput(os.Stdin) // the shell would run the remaining lines of a pasted secret
+	}
+	return code
 }
 
 // homeDir is the user's home, by the account where HOME is not set, as for a service

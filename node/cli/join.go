@@ -112,7 +112,7 @@ func (e *env) join(c *cli.Context) error {
 		} else if err != nil {
 			return fleet.Errorf(fleet.Conflict, "%v; %w", f.Holds(cfg.DataDir), err)
 		}
-		removed, err := e.wasRemoved(c.Context, cfg)
+		removed, err := e.wasRemoved(c.Context, cfg, token)
 		if err != nil {
 			return err
 		}
@@ -177,7 +177,7 @@ func (e *env) join(c *cli.Context) error {
 
 // wasRemoved asks the voters whether this enrolled host was removed from its fleet. If
 // so, the data directory records the removal when it returns.
-func (e *env) wasRemoved(ctx context.Context, cfg *config.Config) (bool, error) {
+func (e *env) wasRemoved(ctx context.Context, cfg *config.Config, token identity.JoinToken) (bool, error) {
 	dir, info, err := enrol.OpenDir(cfg.DataDir)
 	if err != nil {
 		return false, err
@@ -185,13 +185,14 @@ func (e *env) wasRemoved(ctx context.Context, cfg *config.Config) (bool, error) 
 	var gone *enrol.Gone
 	id, err := dir.LoadIdentity(enrol.Agent)
 	if err == nil {
-		gone, err = (&enrol.Rejoiner{Dir: dir, Info: info, Key: id.Key, Now: e.now, Dial: e.dial}).CheckMembership(ctx)
+		host := &enrol.Rejoiner{Dir: dir, Info: info, Key: id.Key, Now: e.now, Dial: e.dial}
+		if gone, err = host.CheckMembership(ctx); err != nil && host.Unknown(ctx, token.Addresses) {
+			return false, fleet.Errorf(fleet.Conflict, "fleet %s does not know this host, probably because it was restored from an older backup", info.Name).
+				WithHint("run fleet uninstall --purge, then repeat this command")
+		}
 	}
 	if err != nil {
-		e.warningLines([]fleet.Warning{{
-			Message: fmt.Sprintf("could not confirm that this host is still in fleet %s: %v", info.Name, err),
-			Remedy:  "if the fleet was restored from a backup that is older than this host, run fleet uninstall --purge, then join again",
-		}})
+		e.warningLines([]fleet.Warning{{Message: fmt.Sprintf("could not confirm that this host is still in fleet %s: %v", info.Name, err)}})
 	}
 	if gone == nil {
 		return false, context.Cause(ctx)

@@ -33,16 +33,19 @@ func (e *env) token(path, activationID string) (identity.JoinToken, error) {
 
 // promptToken reads all lines of a wrapped token, which would otherwise go to the shell.
 func (e *env) promptToken(activationID string) (identity.JoinToken, error) {
-	text := ""
-	for prompt := "Token: "; ; prompt = "Rest of the token (Enter to stop): " {
+	text, blanks := "", 0 // pasting Windows line endings adds single blank lines
+	for prompt := "Token: "; ; prompt = "Rest of the token (Enter twice to stop): " {
 		line, err := e.secret(prompt)
 		if err != nil {
 			return identity.JoinToken{}, err
 		}
 		text += string(line)
+		if blanks++; len(line) > 0 {
+			blanks = 0
+		}
 		token, err := parseToken(text, activationID)
 		started := identity.IsJoinToken(text) || activationID != "" && identity.IsActivationCode(text)
-		if err == nil || !started || len(line) == 0 || len(text) > identity.MaxJoinToken {
+		if err == nil || !started || blanks == 2 || len(text) > identity.MaxJoinToken {
 			return token, err
 		}
 	}

@@ -49,7 +49,7 @@ func (e *env) leave(c *cli.Context) error {
 		}
 		return err
 	}
-	if status.Role != fleet.RoleNameAgent {
+	if status.Role != fleet.RoleNameAgent && !enrol.Moved(status.DataDir, e.now()) { // the agent has other advice for a clone
 		return raftfsm.OfTheQuorum(&fleet.Node{ID: status.InstanceId, Name: status.Name})
 	}
 	if !c.Bool("yes") {

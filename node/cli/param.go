@@ -279,7 +279,7 @@ func (e *env) readValue(c *cli.Context, name string) ([]byte, error) {
 		}
 		again, err := e.secret("Repeat the value: ")
 		if err == nil && !bytes.Equal(first, again) {
-			err = fleet.Errorf(fleet.Invalid, "the values do not match")
+			err = fleet.Errorf(fleet.Invalid, "the values do not match").WithHint("for a value with several lines, use --file FILE")
 		}
 		return first, err
 	}

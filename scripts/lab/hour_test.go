@@ -249,6 +249,7 @@ var replaced = []struct {
 	by   string
 }{
 	{regexp.MustCompile(`\d+(\.\d+)?m?s ago`), "1.0s ago"},
+	{regexp.MustCompile(`WARNING +this host's clock is not synchronized.*\n.*\n`), ""}, // depends on the machine
 	{regexp.MustCompile(`ready after [\d.]+m?s`), "ready after 1.0s"},
 	{regexp.MustCompile(`(?m)( of \d+), [\d.]+m?s$`), "$1, 0.5s"},
 	{regexp.MustCompile(`(?m)^(ring +)\d+ alive`), "${1}7 alive"},

@@ -134,3 +134,39 @@ func TestClockAndFirewallMistakes(t *testing.T) {
 	host2.Sh("nft 'add table inet t; add chain inet t o { type filter hook output priority 0; }; add rule inet t o tcp dport 7790 drop'").OK()
 	typeOn(t, host2, "fleet doctor "+host1.Address()).Want(1).Has("outbound on this host or inbound on that one")
 }
+
+// TestMistakesAfterSetup pastes several lines at a prompt, boots a clone first, and joins after a restore.
+func TestMistakesAfterSetup(t *testing.T) {
+	t.Parallel()
+	lab.Require(t, "tmux")
+	l := lab.New(t, lab.Options{Hosts: 2, Systemd: true})
+	host1, host2 := l.Hosts()[0], l.Hosts()[1]
+	const join = "fleet join --token-file " + lab.Token
+	host1.Sh("fleet init --name acme --root-key " + lab.RootKey + " && fleet activation create --token-file " + lab.Token).OK()
+	host1.CopyTo(host2, lab.Token)
+	host1.Sh("systemctl stop fleet; cp -a /var/lib/fleet /root/old; systemctl start fleet").OK()
+	host1.WaitReady()
+
+	term := host1.Terminal()
+	term.Type("fleet param put /m --secret; sleep 1; echo status=$?")
+	term.Wait(`(?m):\s*$`, time.Minute)
+	term.Type("one\ntwo\ntouch /root/pasted")
+	term.Wait("status=0", time.Minute)
+	term.Type("echo $((6*7))done")
+	if term.Wait("42done", time.Minute); host1.HasFile("/root/pasted") {
+		t.Error("the shell ran the third line of a pasted secret")
+	}
+	term = host2.Terminal()
+	term.Type("fleet join")
+	term.Wait("Token:", time.Minute)
+	token := strings.TrimSpace(host2.ReadFile(lab.Token))
+	term.Type(token[:70] + "\n\n  " + token[70:])
+	term.Wait("ready after", time.Minute)
+
+	host1.Sh("systemctl stop fleet; rm -r /var/lib/fleet/*; cp -a /root/old/. /var/lib/fleet; printf '%032d\\n' 1 >/etc/machine-id; systemctl start fleet").OK()
+	host1.WaitReady()
+	typeOn(t, host1, "fleet leave --yes").Want(1).Has("may be a clone of host1")
+	typeOn(t, host1, join+" --node-name other").Want(1).Has("other was not enrolled")
+	typeOn(t, host2, join).Want(1).Has("does not know this host")
+	host2.Sh("fleet uninstall --purge --yes && " + join).OK()
+}

@@ -84,3 +84,11 @@ func (r *Rejoiner) CheckMembership(ctx context.Context) (*Gone, error) {
 	}
 	return &Gone{How: GoneRemoved, Message: fmt.Sprintf("%.512s", message), At: fleet.InstantOf(r.Now().UnixNano())}, nil
 }
+
+// Unknown reports whether a voter at one of the addresses has no record of the host.
+func (r *Rejoiner) Unknown(ctx context.Context, addresses []string) bool {
+	ctx, cancel := context.WithTimeout(ctx, membershipTimeout/2)
+	defer cancel()
+	_, _, err := r.Ask(ctx, addresses)
+	return fleet.KindOf(err) == fleet.NotFound
+}

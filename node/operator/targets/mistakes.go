@@ -4,6 +4,7 @@ package targets
 // mistyped selector from an unusual one.
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -58,6 +59,8 @@ func (known labelValues) check(with, without []fleet.LabelFilter) (notes []strin
 			}
 			key, near := known.nearest(f.Key, value)
 			switch {
+			case near != "" && sameWord(near, value) && listed(slices.Concat(without, []fleet.LabelFilter{f}), key, near):
+				// It covers several spellings on purpose.
 			case i > 0 && known.isSelector(f.Key, value):
 				return nil, operator.Usagef("label %s: a comma separates alternative values of %s, and no host has the value %q", typed, f.Key, value).
 					WithHint("to require several labels, repeat the flag: --label %s", SplitLabels(typed))
@@ -80,6 +83,10 @@ func (known labelValues) check(with, without []fleet.LabelFilter) (notes []strin
 		}
 	}
 	return notes, nil
+}
+
+func listed(filters []fleet.LabelFilter, key, value string) bool {
+	return slices.ContainsFunc(filters, func(f fleet.LabelFilter) bool { return f.Key == key && slices.Contains(f.Values, value) })
 }
 
 // isSelector reports whether a value in the list of a key was meant as a second label.
@@ -126,8 +133,11 @@ func nearestWord(words []string, typed string) string {
 	return nodeset.Nearest(words, typed)
 }
 
-// sameWord ignores case, stray spaces and equal signs, and two swapped letters. Other small
-// differences, as between b6 and b7, can be intended.
+// abbreviations has the environments that teams spell in several ways.
+var abbreviations = map[string]string{"production": "prod", "prd": "prod", "staging": "stage", "stg": "stage", "development": "dev"}
+
+// sameWord ignores case, stray spaces and equal signs, common abbreviations and two swapped
+// letters. Other small differences, as between b6 and b7, can be intended.
 func sameWord(a, b string) bool {
 	a, b = strings.ToLower(a), strings.ToLower(strings.Trim(b, " ="))
 	for i := 1; i < len(b) && len(b) > 2; i++ {
@@ -135,7 +145,7 @@ func sameWord(a, b string) bool {
 			return true
 		}
 	}
-	return a == b
+	return cmp.Or(abbreviations[a], a) == cmp.Or(abbreviations[b], b)
 }
 
 // SuggestLabel explains why filters matched no host, or returns "".

@@ -15,10 +15,11 @@ func TestLabelMistakes(t *testing.T) {
 	for want, selectors := range map[string][]string{
 		"error": {
 			"role=web,env=staging", "role=web, env!=prod", "role=web,evn=staging", "role!=db,env=staging", "role=web,!rack",
-			"dn=ou=a,role=web", "env!=Prod", "env!=prdo", "evn!=prod", "env!==prod", "env!=prod*", "env!=staging, prod", "env!=prod role=web",
+			"dn=ou=a,role=web", "env!=Prod", "env!=prdo", "evn!=prod", "env!==prod", "env!=prod*", "env!=staging, prod",
+			"env!=prod role=web", "env!=prd", "env!=production",
 		},
-		"note": {"role=db,wbe", "role=web,rack", "env!=", "env!=prd", "rack!=b21", "env!=production", "role!=prod", "environment!=prod"},
-		"":     {"role=web,db", "role=web,cache", "dn=ou=a,env=x", "dn=ou=a,ou=future", "env!=prod"},
+		"note": {"role=db,wbe", "role=web,rack", "env!=", "env!=prod2", "rack!=b21", "role!=prod", "environment!=prod"},
+		"":     {"role=web,db", "role=web,cache", "dn=ou=a,env=x", "dn=ou=a,ou=future", "env!=prod", "env!=prod,production"},
 	} {
 		for _, text := range selectors {
 			with, without, err := ParseLabels([]string{text})
