@@ -17,10 +17,7 @@ import (
 
 // preflight checks this host before it is enrolled.
 func (e *env) preflight(c *cli.Context, cfg *config.Config, plan *setup.Plan) error {
-	o := doctor.Options{Config: cfg, Now: e.now}
-	if _, err := client.OpenLocal(cfg.Socket).Status(c.Context); err == nil {
-		o.Running = plan != nil && plan.Restarts() // which frees the port
-	}
+	o := doctor.Options{Config: cfg, Now: e.now, Running: plan != nil && plan.Restarts()} // a restart frees the port
 	warnings, err := doctor.Preflight(o, !c.Bool("enroll-only"))
 	e.warningLines(warnings)
 	return err

@@ -80,7 +80,7 @@ func TestWhatReachesTheHosts(t *testing.T) {
 	w.check(t, 1, `^$`, `total 25\d\.\d KiB; the limit is 192 KiB`, "run", "--all", "-i", "--script", file)
 	w.stdin.Reset()
 	save(strings.Repeat("x", maxScript+1))
-	w.check(t, 1, `^$`, `--script: larger than the limit of 128 KiB`, "run", "--all", "--script", file)
+	w.check(t, 1, `^$`, `has 131073 bytes, which exceeds the limit of 128 KiB`, "run", "--all", "--script", file)
 
 	// A comment stands beside what ran.
 	answer(`x`, "run", "--all", "--comment", "apt-get update", "--", "echo x")

@@ -63,7 +63,7 @@ func tryWrite(dataDir string) error {
 func (e *examination) otherFiles() {
 	dir := e.Config.DataDir
 	_, others, _ := enrol.Contents(dir) // dataDir reports a directory that cannot be used
-	if others = slices.DeleteFunc(others, func(name string) bool { return name == "inventory" }); len(others) > 0 {
+	if others = slices.DeleteFunc(others, func(name string) bool { return name == "inventory" || name == "fleet.yaml" }); len(others) > 0 {
 		e.add("data", Warning, fmt.Sprintf("%s has other files (%s); fleet keeps them, but makes the directory traversable for all users", dir, operator.Some(others)),
 			"move them, or give fleet a directory of its own with --data-dir DIR")
 	}

@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"syscall"
 	"time"
 
@@ -64,6 +65,7 @@ func PlanRemoval(ctx context.Context, manager service.Manager, sources config.So
 	}
 	if _, err := os.Stat(sources.File); purge && err == nil {
 		r.Config = sources.File
+		r.Kept = slices.DeleteFunc(r.Kept, func(name string) bool { return filepath.Join(r.Data, name) == r.Config })
 	}
 	return r, nil
 }
