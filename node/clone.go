@@ -37,13 +37,6 @@ func (n *Node) search(voters bool, addresses ...string) enrol.Search {
 	}
 }
 
-func yieldToOriginal(ctx context.Context, s enrol.Search) error {
-	if original := s.Original(ctx); original != "" {
-		return s.Yield(original)
-	}
-	return nil
-}
-
 // checkMachine runs before the host serves or resumes anything.
 func (n *Node) checkMachine(ctx context.Context) error {
 	if n.gone.Load() != nil {
@@ -53,7 +46,7 @@ func (n *Node) checkMachine(ctx context.Context) error {
 	was := cmp.Or(last.Address, n.enrolledAt())
 	here := cmp.Or(n.cfg.Advertise, n.findAddress(ctx), was)
 	if last.Elsewhere() || last.Provisional(n.cfg.Now()) || here != was {
-		if err := yieldToOriginal(ctx, n.search(true, was, last.Original)); err != nil {
+		if err := n.search(true, was, last.Original).Check(ctx); err != nil {
 			return err
 		}
 	}
@@ -81,7 +74,7 @@ func (n *Node) awaitSearch(peer identity.Peer) error {
 	p.connected.Do(func() {
 		go func() {
 			defer close(p.checked)
-			if err := yieldToOriginal(n.life.Context(), n.search(true, p.Original)); err != nil {
+			if err := n.search(true, p.Original).Check(n.life.Context()); err != nil {
 				n.life.Fatal(err)
 			}
 		}()
@@ -98,7 +91,7 @@ func (n *Node) runProvisional(ctx context.Context) error {
 			break
 		}
 		s := n.search(false, p.Original)
-		err := yieldToOriginal(ctx, s)
+		err := s.Check(ctx)
 		if clones := n.said.Load().clones; err == nil && len(clones) > 0 {
 			err = s.Yield(strings.Join(clones, " or "))
 		}

@@ -100,12 +100,15 @@ func (e *env) runAgent(ctx context.Context, cfg *config.Config, notify *service.
 		}
 		log, _ := e.logger(cfg, notify.Events())
 		log.Error("the agent is idle", "reason", reason, "remedy", fleet.HintOf(reason))
-		_ = notify.Ready("idle: this machine is a copy of another host") // runHost reports a broken notifier
+		tell := logNotifyError(log)
+		tell(notify.Ready("idle: this machine is a copy of another host"))
 		for enrol.IsCopy(reason) || errors.Is(reason, enrol.ErrNotEnrolled) {
 			if !sleep.For(ctx, time.Second) {
 				return nil
 			}
-			_ = notify.Alive()
+			if notify.Interval() > 0 {
+				tell(notify.Alive())
+			}
 			_, _, reason = enrol.OpenDir(cfg.DataDir)
 		}
 		if reason != nil {
@@ -114,14 +117,19 @@ func (e *env) runAgent(ctx context.Context, cfg *config.Config, notify *service.
 	}
 }
 
-func (e *env) runHost(ctx context.Context, cfg *config.Config, notify *service.Notifier) error {
-	e.sent = true
-	log, levels := e.logger(cfg, notify.Events())
-	tell := func(err error) { // the agent runs also when nobody listens
+// logNotifyError returns a function that logs a failed notification. The agent keeps running.
+func logNotifyError(log *slog.Logger) func(error) {
+	return func(err error) {
 		if err != nil {
 			log.Warn("service manager not told", "err", err)
 		}
 	}
+}
+
+func (e *env) runHost(ctx context.Context, cfg *config.Config, notify *service.Notifier) error {
+	e.sent = true
+	log, levels := e.logger(cfg, notify.Events())
+	tell := logNotifyError(log)
 	started := sync.OnceFunc(notify.Starting(tell))
 	defer started()
 	limits, err := cfg.Limits(process.TotalMemory())

@@ -236,16 +236,20 @@ func (e *env) rejoin(c *cli.Context) error {
 	if err := e.checkCopy(c.Context, cfg); err != nil && !enrol.IsCopy(err) {
 		return err
 	}
-	if took, err := enrol.TakeOver(c.Context, opts); err != nil {
+	took, err := enrol.TakeOver(c.Context, opts)
+	if err != nil {
 		return err
-	} else if took {
+	}
+	if took {
 		e.say("this machine now has the host's identity; do not start the original again")
-		if len(addresses) == 0 && !c.Bool("foreground") { // the agent renews its certificate, and may be the only voter
-			e.say("the agent continues automatically; if it is stopped, start it with: fleet agent --service")
+	}
+	r, err := enrol.RejoinHost(c.Context, opts)
+	if err != nil && took && len(addresses) == 0 && !c.Bool("foreground") {
+		if f, unreadable := enrol.Enrolled(cfg.DataDir); unreadable == nil && f != nil && f.Alone(cfg.DataDir) {
+			e.say("this host is the only voter, so it renews its own certificate; if its agent is stopped, run: fleet agent --service")
 			return nil
 		}
 	}
-	r, err := enrol.RejoinHost(c.Context, opts)
 	if err != nil {
 		return err
 	}

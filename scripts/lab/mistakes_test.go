@@ -110,8 +110,8 @@ func TestInstallMistakes(t *testing.T) {
 	clone.Sh("fleet leave --yes; cp /etc/systemd/system/fleet.service /usr/lib/systemd/system/").OK()
 	clone.Sh(string(postinst)).OK().Has("/usr/local/bin/fleet hides").Has("overrides this package's service file")
 	typeOn(t, clone, "fleet uninstall --purge --yes").OK().Has("keeps +the other files")
-	left := clone.Sh("cd " + data + "; find . /usr/bin/fleet -name m -prune -o -type f -print | LC_ALL=C sort").OK().Stdout
-	if got := strings.Join(strings.Fields(left), " "); got != "./blob/tmp-d ./photos/a ./share/b ./work/local-c /usr/bin/fleet" {
+	left := clone.Sh("cd " + data + "; find . /usr/bin/fleet -name m -prune -o -type f -print | sed 's,^[.]/,,' | LC_ALL=C sort").OK().Stdout
+	if got := strings.Join(strings.Fields(left), " "); got != "/usr/bin/fleet blob/tmp-d photos/a share/b work/local-c" {
 		t.Errorf("after the purge: %s", got)
 	}
 }
@@ -169,4 +169,9 @@ func TestMistakesAfterSetup(t *testing.T) {
 	typeOn(t, host1, join+" --node-name other").Want(1).Has("other was not enrolled")
 	typeOn(t, host2, join).Want(1).Has("does not know this host")
 	host2.Sh("fleet uninstall --purge --yes && " + join).OK()
+
+	// Confirming a move also renews the certificate, if a voter is running.
+	host2.Sh("systemctl stop fleet; printf '%032d\\n' 2 >/etc/machine-id").OK()
+	typeOn(t, host2, "fleet join --rejoin").OK().Has("now has the host's identity").Has("has a certificate of today")
+	typeOn(t, host1, "systemctl stop fleet; fleet join --rejoin").OK().Has("is the only voter")
 }

@@ -10,7 +10,7 @@ func machineIDs() (system, hardware string) {
 			return ""
 		}
 		defer key.Close()
-		value, _, _ := key.GetStringValue(name)
+		value, _, _ := key.GetStringValue(name) // an empty ID is not compared
 		return value
 	}
 	return read(`SOFTWARE\Microsoft\Cryptography`, "MachineGuid"), read(`SYSTEM\HardwareConfig`, "LastConfig")

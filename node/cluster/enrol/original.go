@@ -107,6 +107,14 @@ func (s *Server) locate(ctx context.Context, request []byte) string {
 	return s.cfg.Locate(ctx, fleet.NodeIDOf(p.Key))
 }
 
+// Check calls Yield if the original answers.
+func (s Search) Check(ctx context.Context) error {
+	if original := s.Original(ctx); original != "" {
+		return s.Yield(original)
+	}
+	return nil
+}
+
 // Yield records that this is a copy of the host at an address, and returns the error that says
 // so. The record stays, or the copy would take over whenever the original reboots.
 func (s Search) Yield(original string) error {
@@ -161,8 +169,8 @@ func (o *RejoinOptions) search(dir *Dir, info *Fleet) (Search, error) {
 }
 
 // CheckCopy returns an error for which IsCopy is true if a data directory is a known copy, or came from
-// another machine on which the host still runs. Its agent must not be running. Other problems
-// of the directory are left to whoever opens it next.
+// another machine on which the host still runs. Its agent must not be running. It ignores other
+// problems of the directory, which OpenDir reports.
 func CheckCopy(ctx context.Context, o RejoinOptions) error {
 	dir, info, err := OpenDir(o.DataDir)
 	if IsCopy(err) {
@@ -175,10 +183,7 @@ func CheckCopy(ctx context.Context, o RejoinOptions) error {
 	if err != nil {
 		return err
 	}
-	if original := s.Original(ctx); original != "" {
-		return s.Yield(original)
-	}
-	return nil
+	return s.Check(ctx)
 }
 
 // TakeOver makes a copy or a moved data directory the original, unless that is still running.

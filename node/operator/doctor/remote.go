@@ -64,8 +64,8 @@ func (r *remote) examine(ctx context.Context) {
 	r.udp(ctx, net.JoinHostPort(ip, port), err == nil)
 }
 
-// ask asks the first address of the host that answers. Others that do not are
-// found by whoever dials the name, who waits for them first.
+// ask probes the addresses of a name until one answers. It warns about the others, which
+// delay every connection to that name.
 func (r *remote) ask(ctx context.Context, ips []string, port string, tries bool) (answer *enrol.ProbeResult, ip string, err error) {
 	probe := enrol.ProbeOptions{Now: r.e.Now, Dial: r.e.Dial}
 	if tries {
