@@ -46,6 +46,9 @@ const (
 	firstRetry     = 250 * time.Millisecond
 	lastRetry      = 10 * time.Second
 	lastCollect    = 2 * time.Second // as lastRetry, for a ticket: no host hears of the command until there is one
+	// releaseGrace lets a release take effect before a stopped command's host is asked whether it
+	// has started. Otherwise it could say no, start, and be cancelled in the middle of its script.
+	releaseGrace = 2 * time.Second
 	// redeliver is when a host that took the command is asked again if still no
 	// row says so: what it answered was lost on its way into the log.
 	redeliver     = 5 * time.Second

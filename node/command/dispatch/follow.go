@@ -182,7 +182,10 @@ func (f *follower) step(lead, ctx context.Context, store *state.Store, c *fleet.
 			h = f.host(row.Index)
 		}
 		if wanted && what != h.what {
-			h.turn(what, now)
+			released := h.what == orderRelease
+			if h.turn(what, now); released && what == orderDeliver && c.Stopped() {
+				h.next = now.Add(releaseGrace)
+			}
 		}
 		if !row.State.Final() {
 			at := giveUpAt(c, row, h != nil && h.took, h.since())

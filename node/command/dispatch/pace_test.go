@@ -900,3 +900,38 @@ func TestDispatcherPacesAgainstModel(t *testing.T) {
 		})
 	}
 }
+
+// A release is still on its way when too many hosts have failed. That host runs to its end.
+func TestReleaseInFlightWhenItStops(t *testing.T) {
+	bubble(t, "", 3, func(t *testing.T, w *world) {
+		c := w.paced(1, "2", "0")
+		m := newModel(t, w, c, 1)
+		m.steady(fleet.Failed)
+		m.takes = func() time.Duration { return 5 * time.Second }
+		m.serve(func() bool { return false })
+		turn := w.turn
+		w.turn = func(n int, req *rpc.ReleaseRequest) (*rpc.DeliverResponse, error) {
+			if n != m.hosts[1].node {
+				return turn(n, req)
+			}
+			m.mu.Lock()
+			m.hosts[1].toldBefore = true
+			m.mu.Unlock()
+			go func() {
+				for !w.store().Command(c.ID).Stopped() {
+					time.Sleep(10 * time.Millisecond)
+				}
+				time.Sleep(200 * time.Millisecond)
+				_, _ = turn(n, req) // the leader has stopped waiting for the answer
+			}()
+			return nil, errors.New("no answer yet")
+		}
+		d, _ := w.lead()
+		go m.reports(t.Context(), func() *Dispatcher { return d }, func() bool { return false })
+		w.until("it ends", w.ended(c))
+		time.Sleep(time.Second)
+		if told := w.cancelledAt(m.hosts[1].node); len(told) != 0 || m.row(1).State != fleet.Failed {
+			t.Errorf("the host is %s, and was cancelled at %v", m.row(1).State, told)
+		}
+	})
+}
