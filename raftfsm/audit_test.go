@@ -77,7 +77,7 @@ var unauditedKinds = map[entry.Kind]string{
 func TestAuditGolden(t *testing.T) {
 	full, w := fullWorld(t), newWorld(t)
 	trail, audited := w.keepTrail(), map[entry.Kind]bool{}
-	w.level()
+	w.must(&entry.Features{Stamp: w.now, Level: entry.AuditLevel})
 	audited[entry.KindFeatures] = len(trail.lines) > 0
 	for _, b := range full.log[1:] {
 		kind, before := entry.Kind(b[1]), len(trail.lines)

@@ -67,7 +67,7 @@ func (s *step) requireWindows() error {
 func (s *step) checkOrder(before *fleet.Execution, d *entry.Derived) error {
 	e := &d.Execution
 	sameCommand := func(a, b fleet.ExecutionStep) bool {
-		return a.Command == b.Command && a.Digest == b.Digest && a.NotAfter == b.NotAfter
+		return a.Command == b.Command && a.Digest == b.Digest && a.NotAfter == b.NotAfter && a.Turns == b.Turns
 	}
 	switch {
 	case e.Sequence != before.Sequence+1 || before.ID != "" && !before.Open():
@@ -204,7 +204,10 @@ func (s *step) sendDerived(d *entry.Derived, step *fleet.ExecutionStep, sent *en
 
 // limitToStep makes a command part of an execution: no host starts it after the cutoff.
 func limitToStep(c *fleet.Command, e *fleet.Execution, step *fleet.ExecutionStep) {
-	cut := max(0, c.NotAfter-step.NotAfter)
+	cut := c.NotAfter - step.NotAfter
+	if c.Turns = step.Turns; !c.Turns {
+		cut = max(0, cut)
+	}
 	c.Execution, c.NotAfter, c.Expires = e.ID, c.NotAfter-cut, c.Expires-cut
 }
 

@@ -57,8 +57,15 @@ func rowLevel(row any) uint32 {
 	case *state.Request:
 		// A cancellation is invalid without its command, which the view may lack.
 		level, needsRoles = row.Kind.Level(), row.Kind == entry.KindAddTags || row.Kind == entry.KindCancelCommand || entry.NeedsRoleLevel(row.Request)
+	case *state.Execution:
+		if slices.ContainsFunc(row.Steps, func(s fleet.ExecutionStep) bool { return s.Turns }) {
+			level = entry.PatchLevel
+		}
 	case *fleet.Command:
 		needsRoles = row.Open() // it may need a cancellation
+		if row.Turns {
+			level = entry.PatchLevel
+		}
 	}
 	if needsRoles {
 		return max(level, entry.RoleLevel)

@@ -569,7 +569,7 @@ func TestForgedSnapshots(t *testing.T) {
 		"a target that nobody signed": {edit(t, tableTargets, func(s *fleet.SavedTarget) bool { s.Name = "db"; return true }), "nobody signed for"},
 		"a mark twice":                {add(tableMarks, w.fsm.Store().Mark(firstNode)), "twice"},
 		"a feature level twice":       {add(tableFeatures, &featuresRow{Level: entry.MaxLevel, RolesSince: w.now}), "twice"},
-		"a feature level too high":    {edit(t, tableFeatures, func(f *featuresRow) bool { f.Level++; return true }), "this release supports"},
+		"a feature level too high":    {edit(t, tableFeatures, func(f *featuresRow) bool { f.Level = entry.MaxLevel + 1; return true }), "this release supports"},
 		"no feature level":            {edit(t, tableFeatures, func(f *featuresRow) bool { f.Level = 1; return true }), "this release supports"},
 		"backups for another":         {edit(t, tableSchedules, func(s *fleet.BackupSchedule) bool { s.Recipients[0] = "age1mallory"; return true }), "not what was signed"},
 		"backups elsewhere":           {edit(t, tableSchedules, func(s *fleet.BackupSchedule) bool { s.Directory = "/srv/www"; return true }), "not what was signed"},

@@ -228,7 +228,8 @@ func byAgent() map[string][]attack {
 			func(r *raid, at place) (*rpc.PatchTargetRequest, error) {
 				return &rpc.PatchTargetRequest{Command: r.order.id, Node: at.to.Node}, nil
 			})}},
-		rpc.MethodGranted: {{"what its labels give it", harmless, ask[rpc.GrantedRequest, rpc.GrantedResponse](rpc.MethodGranted, always(rpc.GrantedRequest{}))}},
+		rpc.MethodPatchBegin: {{"of no installation", refusedByLeader, ask[rpc.PatchBeginRequest, rpc.PatchBeginResponse](rpc.MethodPatchBegin, always(rpc.PatchBeginRequest{}))}},
+		rpc.MethodGranted:    {{"what its labels give it", harmless, ask[rpc.GrantedRequest, rpc.GrantedResponse](rpc.MethodGranted, always(rpc.GrantedRequest{}))}},
 		rpc.MethodReportSession: {{"of no session of its own", refusedByMember, ask[rpc.SessionReport, rpc.Empty](rpc.MethodReportSession,
 			func(r *raid, _ place) (*rpc.SessionReport, error) {
 				return &rpc.SessionReport{Summary: fleet.SessionSummary{CommandId: r.order.id}}, nil
@@ -309,6 +310,7 @@ func ofQuorum() map[string][]attack {
 		rpc.MethodInventory:     {{"plain", harmless, ask[rpc.InventoryRequest, rpc.InventoryResponse](rpc.MethodInventory, always(rpc.InventoryRequest{}))}},
 		rpc.MethodCandidate:     {{"plain", harmless, ask[rpc.Empty, rpc.CandidateResponse](rpc.MethodCandidate, always(rpc.Empty{}))}},
 		rpc.MethodInstallQuorum: installs(),
+		rpc.MethodPatchState:    {{"plain", harmless, ask[rpc.PatchStateRequest, rpc.PatchStateResponse](rpc.MethodPatchState, always(rpc.PatchStateRequest{}))}},
 		rpc.MethodReassign:      {{"plain", harmless, ask[rpc.Empty, rpc.Empty](rpc.MethodReassign, always(rpc.Empty{}))}},
 		rpc.MethodRuns:          {{"plain", harmless, ask[rpc.RunsRequest, rpc.RunsResponse](rpc.MethodRuns, always(rpc.RunsRequest{Name: "web"}))}},
 		rpc.MethodDialBack:      {{"to itself", harmless, ask[rpc.Empty, rpc.DialBackResponse](rpc.MethodDialBack, always(rpc.Empty{}))}},

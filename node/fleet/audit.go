@@ -31,6 +31,8 @@ const (
 	ActionExecution    = "Execution"     // a run of a window, or a rollout, changed its status
 	ActionStep         = "ExecutionStep" // so did one of its steps
 
+	ActionPatchReport    = "PatchReport"
+	ActionWindowUpcoming = "WindowUpcoming"
 	ActionHostLost       = "HostLost"
 	ActionHostBack       = "HostBack"
 	ActionWarning        = "Warning"

@@ -18,6 +18,7 @@ const (
 	EventSummary  = "summary"   // one sentence for people
 	EventFailure  = "failure"   // true if it needs attention
 	EventHostName = "host-name" // if it concerns one host
+	EventReport   = "report"    // the text of a patch report, which only notifications have
 )
 
 // Summary returns the event as a sentence. It can contain text from hosts and operators.

@@ -117,10 +117,11 @@ type ExecutionStep struct {
 	Command   CommandID `msgpack:"c,omitempty"` // empty if none was sent
 	Digest    Digest    `msgpack:"d"`           // of the command's request, document and time limit
 	Started   int64     `msgpack:"s,omitempty"`
-	NotAfter  int64     `msgpack:"a,omitempty"` // the cutoff in fleet time
-	Installs  bool      `msgpack:"i,omitempty"` // it may run a package manager, which must not be interrupted
-	Withheld  int       `msgpack:"w,omitempty"` // voters that were left out, because another one was offline
-	Cancelled bool      `msgpack:"k,omitempty"` // at the cutoff, also on running hosts
+	NotAfter  int64     `msgpack:"a,omitempty"`  // the cutoff in fleet time
+	Installs  bool      `msgpack:"i,omitempty"`  // it may run a package manager, which must not be interrupted
+	Withheld  int       `msgpack:"w,omitempty"`  // voters that were left out, because another one was offline
+	Cancelled bool      `msgpack:"k,omitempty"`  // at the cutoff, also on running hosts
+	Turns     bool      `msgpack:"tu,omitempty"` // each host waits for the leader, even if it is the only one, until NotAfter
 
 	Children *Children `msgpack:"ch,omitempty"` // Counts then counts these runs
 

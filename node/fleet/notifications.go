@@ -12,6 +12,7 @@ type Notification struct {
 	// names the notification is always sent.
 	On      []string `json:"On,omitempty"`
 	Pattern string   `json:"Pattern,omitempty"` // an EventBridge pattern, in JSON
+	Lead    string   `json:"Lead,omitempty"`    // how long before a window the preset window-upcoming sends; the default is "24h"
 
 	Webhook *WebhookSink `json:"Webhook,omitempty"`
 	Slack   *SlackSink   `json:"Slack,omitempty"`

@@ -57,7 +57,7 @@ func (c *Command) Limits() (concurrency, errors int) {
 func (c *Command) Staged() bool {
 	n := len(c.Targets)
 	concurrency, errors := c.Limits()
-	return n > 1 && (concurrency < n || errors < n-1)
+	return c.Turns || n > 1 && (concurrency < n || errors < n-1)
 }
 
 // Failures is how many targets ended with what counts towards MaxErrors: what

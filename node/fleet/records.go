@@ -193,7 +193,8 @@ type Command struct {
 
 	ServiceRole string `msgpack:"sr,omitempty"` // only returned to SSM clients
 
-	Execution string `msgpack:"x,omitempty"` // the ID of the execution that sent it; Operator is then its owner
+	Execution string `msgpack:"x,omitempty"`  // the ID of the execution that sent it; Operator is then its owner
+	Turns     bool   `msgpack:"tu,omitempty"` // as in its ExecutionStep
 }
 
 // History names the rows of an ended command that are sealed: a blob, which hosts

@@ -88,6 +88,11 @@ type WindowTask struct {
 	Baseline string `json:"Baseline,omitempty"` // of a Patch task, instead of each host's own
 	RunAs    string `json:"RunAs,omitempty"`
 
+	// Like selects the reference hosts of an installation, and Via the peers of any Patch task.
+	// Both are evaluated when the task starts.
+	Like *WindowTarget `json:"Like,omitempty"`
+	Via  *WindowTarget `json:"Via,omitempty"`
+
 	// Targets are combined. One that has only a Name refers to a target of the window.
 	// The default is all targets of the window.
 	Targets []WindowTarget `json:"Targets,omitempty"`

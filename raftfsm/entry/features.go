@@ -17,14 +17,19 @@ import (
 // means, has the next.
 const (
 	BaseLevel uint32 = 1 // before any Features entry
-	MaxLevel  uint32 = 5 // what this release knows
+	MaxLevel  uint32 = 6 // what this release knows
 	PackLevel uint32 = 4 // voters pack small outputs (node/system/blob): no program that comes back is older
 	RoleLevel uint32 = 5 // roles, leases, service accounts and signed labels
 
 	WindowLevel uint32 = 5 // maintenance windows, freezes and executions
 	AuditLevel  uint32 = 5 // the audit trail and notifications
 	SizeLevel   uint32 = 5 // enrolment stops at fleet.MaxHosts
+
+	PatchLevel uint32 = 6 // steps that take turns until the cutoff; Like and Via in windows; patch notifications
 )
+
+// ErrPatchLevel rejects a definition that voters below PatchLevel cannot read.
+var ErrPatchLevel = fleet.Errorf(fleet.Conflict, "it requires release 0.4.0 on all voters").WithHint("upgrade them: fleet upgrade --help")
 
 // levels is the level that a kind needs; kinds that are not here are of
 // BaseLevel.

@@ -735,6 +735,7 @@ type DeriveRequest struct {
 	Obstacle    string         `msgpack:"b,omitempty"`
 	Parent      string         `msgpack:"p,omitempty"`
 	Event       *EventKey      `msgpack:"v,omitempty"`
+	Unlike      []string       `msgpack:"u,omitempty"` // "TASK REASON" for each task whose reference hosts are unusable
 }
 
 // EventKey names an event that triggers a runbook. Each voter reads it from its own audit trail.
@@ -796,6 +797,8 @@ type AppliedResponse struct {
 
 	// Expires is when the quorum certificate of the host ends, Unix nanoseconds.
 	Expires int64 `msgpack:"e,omitempty"`
+
+	Rebooting bool `msgpack:"r,omitempty"` // a command or association is about to reboot the host
 }
 
 // StateHashRequest asks for the digest of the state at a log entry of the kind

@@ -39,6 +39,8 @@ const (
 	MethodAssignments   = "Assignments"
 	MethodJobs          = "Jobs"
 	MethodPatchTarget   = "PatchTarget"
+	MethodPatchBegin    = "PatchBegin"
+	MethodPatchState    = "PatchState"
 
 	MethodListed       = "Listed"
 	MethodFetchProgram = "FetchProgram"
@@ -138,6 +140,10 @@ var Methods = []Method{
 	// The target of a patch command asks a peer for packages, and the peer asks a voter about it.
 	{MethodFetchPackage, fromAgents, 0, MaxPackage, 2, time.Hour, true},
 	{MethodPatchTarget, fromAgents, 1 << 10, 2 << 10, 64, 10 * time.Second, false},
+
+	// A host asks the leader before it installs patches, and the leader asks how that went.
+	{MethodPatchBegin, fromAgents, 512 << 10, 4 << 10, 2, 10 * time.Second, false},
+	{MethodPatchState, fromQuorum, 1 << 10, 16 << 10, 16, 5 * time.Second, false},
 
 	// What any host brings to any other: an order that k voters signed, which the
 	// host verifies before it serves anybody (carry.go, node/command/relay). It lasts as long

@@ -44,7 +44,7 @@ func (q quotas) of(m Method) (*quota.Limiter[fleet.NodeID], quota.Rate) {
 	switch m.Name {
 	case MethodReport, MethodPutBlob:
 		return q.result, resultRate
-	case MethodReportSession, MethodFetchPackage, MethodPatchTarget: // a backlog must not delay heartbeats or results
+	case MethodReportSession, MethodFetchPackage, MethodPatchTarget, MethodPatchBegin: // a backlog must not delay heartbeats or results
 		return q.session, resultRate
 	case MethodRenew, MethodChangeAddress, MethodLeave, MethodAppoint:
 		return q.decide, decideRate

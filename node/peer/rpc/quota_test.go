@@ -81,7 +81,7 @@ func TestQuotasOfMethods(t *testing.T) {
 		_, rate := q.of(m)
 		want := askRate
 		switch m.Name {
-		case MethodReport, MethodPutBlob, MethodReportSession, MethodFetchPackage, MethodPatchTarget:
+		case MethodReport, MethodPutBlob, MethodReportSession, MethodFetchPackage, MethodPatchTarget, MethodPatchBegin:
 			want = resultRate
 		case MethodRenew, MethodChangeAddress, MethodLeave, MethodAppoint:
 			want = decideRate

@@ -148,6 +148,12 @@ func samples() []any {
 		&PackageHead{Ticket: []byte("ticket"), Package: "openssl.amd64 3.0.17-1", Digest: fleet.Digest{1}},
 		&PatchTargetRequest{Command: "command", Node: "mi-0123456789abcdef0"},
 		&PatchTargetResponse{Index: 1, Path: [][32]byte{{1}}},
+		&PatchStateRequest{Command: command},
+		&PatchStateResponse{Drained: true, Trouble: "trouble", Stalled: "Setting up a", Waiting: "waiting", ServiceDown: true},
+		&PatchBeginRequest{Command: command, Packages: []string{"a.all 1"}, Drains: true, Waited: 1},
+		&PatchBeginResponse{Wait: "wait", Stop: "stop", Watch: 60},
+		&AppliedResponse{Rebooting: true},
+		&DeriveRequest{Window: "prod", Unlike: []string{"patch offline"}},
 		&errorBody{Kind: uint8(fleet.Invalid), Code: "InvalidInstanceId", Message: "no such node", Hint: "fleet node ls", After: 1500},
 	}
 }

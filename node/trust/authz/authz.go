@@ -116,6 +116,7 @@ var Operations = []Operation{
 	{"DescribeAssociationHosts", Read, "DescribeDefinitions"},
 	{"DescribeAssociationRuns", Read, "GetCommandOutput"},
 	{"DescribeExecutions", Read, "ListCommands"},
+	{"DescribePatchRuns", Read, "ListCommands"},
 	{"ListCommands", Read, "ListCommands"},
 	{"ListCommandInvocations", Read, "ListCommands"},
 	{"ListSessionSummaries", Read, "ListCommands"},

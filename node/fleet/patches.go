@@ -1,0 +1,111 @@
+package fleet
+
+import "strings"
+
+// Labels of hosts that stand in for each other.
+const (
+	ClusterLabel = "cluster"          // hosts with the same value are patched one at a time
+	MaxDownLabel = "cluster-max-down" // the most members that may be down for any reason, the patched one included
+)
+
+// PatchRemark is the reason of a successful installation on one host. Voters of feature level 6
+// derive a run's result from it, so its wording is frozen with that level.
+type PatchRemark struct {
+	Canary    bool
+	Rebooted  bool
+	Unmatched []string // patterns of InstallOverrideList
+	Left      string   // what remains to be done
+}
+
+const (
+	remarkCanary    = "canary; "
+	remarkRebooted  = "rebooted; "
+	remarkUnmatched = "nothing matches "
+	remarkLeft      = "not fully patched: "
+)
+
+func (r PatchRemark) String() (text string) {
+	if r.Canary {
+		text = remarkCanary
+	}
+	if r.Rebooted {
+		text += remarkRebooted
+	}
+	if list := strings.Join(r.Unmatched, ","); list != "" { // a reason has 256 bytes
+		text += remarkUnmatched + strings.ToValidUTF8(list[:min(len(list), 170)], "") + "; "
+	}
+	if r.Left != "" {
+		return text + remarkLeft + r.Left
+	}
+	return strings.TrimSuffix(text, "; ")
+}
+
+// ParsePatchRemark is the inverse of String. It ignores other text.
+func ParsePatchRemark(reason string) (r PatchRemark) {
+	reason, r.Left, _ = strings.Cut(reason, remarkLeft)
+	reason, r.Canary = strings.CutPrefix(reason+"; ", remarkCanary)
+	reason, r.Rebooted = strings.CutPrefix(reason, remarkRebooted)
+	if rest, ok := strings.CutPrefix(reason, remarkUnmatched); ok {
+		list, _, _ := strings.Cut(rest, "; ")
+		r.Unmatched = strings.Split(list, ",")
+	}
+	return r
+}
+
+// ReasonUnmatched follows the patterns for which a run failed although its hosts succeeded.
+const ReasonUnmatched = " matches nothing on any host"
+
+// ReasonUnreached starts the text of why a host's patch scan is out of date.
+const ReasonUnreached = "not reached by patch run "
+
+// DescribePatchRunsRequest selects patch installations. Empty fields match all.
+type DescribePatchRunsRequest struct {
+	RunId     string  `json:"RunId,omitempty"` // the start of the ID of a run or of one of its commands
+	Window    string  `json:"Window,omitempty"`
+	Since     Instant `json:"Since,omitzero"` // only runs that had not ended by then
+	NextToken string  `json:"NextToken,omitempty"`
+}
+
+// DescribePatchRunsResult is one page, newest first.
+type DescribePatchRunsResult struct {
+	Runs      []PatchRun `json:"Runs"`
+	NextToken string     `json:"NextToken,omitempty"`
+}
+
+// PatchRun is the installations of one run of a window, runbook or "fleet patch install".
+type PatchRun struct {
+	RunId    string         `json:"RunId"` // of its execution, or else of its first command
+	Window   string         `json:"Window,omitempty"`
+	Operator OperatorName   `json:"Operator"`
+	Undo     bool           `json:"Undo,omitempty"`
+	Started  Instant        `json:"Started"`
+	Ended    Instant        `json:"Ended,omitzero"`
+	Reason   string         `json:"Reason,omitempty"`
+	Commands []CommandID    `json:"Commands"`
+	Hosts    []PatchRunHost `json:"Hosts"`
+}
+
+// Values of PatchRunHost.Outcome.
+const (
+	PatchFailed     = "Failed"
+	PatchUnknown    = "Unknown" // its result is no longer stored, or cannot be read
+	PatchOffline    = "Offline"
+	PatchNotStarted = "NotStarted"
+	PatchIncomplete = "Incomplete" // the command succeeded, but the host is not fully patched
+	PatchWaiting    = "Waiting"
+	PatchRunning    = "Running"
+	PatchSuccess    = "Success"
+)
+
+// PatchRunHost is the result of an installation on one host.
+type PatchRunHost struct {
+	InstanceId NodeID    `json:"InstanceId"`
+	Name       string    `json:"Name"`
+	CommandId  CommandID `json:"CommandId,omitempty"`
+	Outcome    string    `json:"Outcome"`
+	Cause      string    `json:"Cause,omitempty"`
+	Warning    string    `json:"Warning,omitempty"`
+	Canary     bool      `json:"Canary"`
+	Rebooted   bool      `json:"Rebooted"`
+	Drained    bool      `json:"Drained"` // now
+}

@@ -1,0 +1,77 @@
+package state
+
+import (
+	"fmt"
+	"strconv"
+	"strings"
+
+	"fleet/node/fleet"
+)
+
+// The conditions that the leader keeps about patching. They can hold hosts back and explain
+// results, but start nothing.
+
+// Prefixes of their keys.
+const (
+	PatchHostPrefix      = "patch-host/"      // HOST: a PatchHost
+	PatchUnreachedPrefix = "patch-unreached/" // HOST: the start and ID of the last run that did not succeed there
+	PatchDelayPrefix     = "patch-delay/"     // COMMAND/HOST: why the host has no result, or got none
+	PatchRiskPrefix      = "patch-risk/"      // COMMAND/HOST: it was patched while its cluster was incomplete
+)
+
+// Values of PatchHost.Kind. All but the first are also codes of status warnings.
+const (
+	PatchInstalling    = "Installing"
+	PatchRebootOverdue = "PatchRebootOverdue"
+	PatchStalled       = "PatchStalled"
+	PatchHostFailed    = "PatchFailed"
+)
+
+// PatchHost is a host that patching has taken out of service. It is zero for all others.
+type PatchHost struct {
+	Kind    string
+	Drained bool
+	Text    string
+}
+
+// Value returns the stored form.
+func (h PatchHost) Value() string {
+	if h.Kind == "" {
+		return ""
+	}
+	return fmt.Sprintf("%s %t %s", h.Kind, h.Drained, h.Text)
+}
+
+// Problem describes a host that needs attention, or is "".
+func (h PatchHost) Problem() string {
+	if h.Drained && h.Text != "" {
+		return "still drained: " + h.Text
+	}
+	return h.Text
+}
+
+// ConditionValue returns the value of a condition, or "".
+func (v View) ConditionValue(key string) string {
+	if c := v.Condition(key); c != nil {
+		return c.Value
+	}
+	return ""
+}
+
+// PatchHost returns what patching has done to a host.
+func (v View) PatchHost(id fleet.NodeID) PatchHost {
+	parts := append(strings.SplitN(v.ConditionValue(PatchHostPrefix+string(id)), " ", 3), "", "")
+	return PatchHost{parts[0], parts[1] == "true", parts[2]}
+}
+
+// PatchUnreached returns the start and the ID of the last patch run that did not succeed on a host.
+func (v View) PatchUnreached(id fleet.NodeID) (stamp int64, run string) {
+	text, run, _ := strings.Cut(v.ConditionValue(PatchUnreachedPrefix+string(id)), " ")
+	stamp, _ = strconv.ParseInt(text, 10, 64) //nolint:errcheck // absent is 0
+	return stamp, run
+}
+
+// InvocationKey returns the key of a condition about one target of a command.
+func InvocationKey(prefix string, command fleet.CommandID, host fleet.NodeID) string {
+	return prefix + string(command) + "/" + string(host)
+}
