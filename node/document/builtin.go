@@ -33,7 +33,7 @@ var builtinFiles embed.FS
 // removed: append a new version instead.
 var builtins = map[string][]string{
 	"AWS-RunShellScript":          {"AWS-RunShellScript.json"},
-	"AWS-RunPatchBaseline":        {"AWS-RunPatchBaseline.json", "AWS-RunPatchBaseline.2.json", "AWS-RunPatchBaseline.3.json"},
+	"AWS-RunPatchBaseline":        {"AWS-RunPatchBaseline.json", "AWS-RunPatchBaseline.2.json", "AWS-RunPatchBaseline.3.json", "AWS-RunPatchBaseline.4.json"},
 	"AWS-RunPowerShellScript":     {"AWS-RunPowerShellScript.json"},
 	"AWS-RunDocument":             {"AWS-RunDocument.json"},
 	"AWS-RunRemoteScript":         {"AWS-RunRemoteScript.json"},

@@ -51,7 +51,7 @@ func TestCorpus(t *testing.T) {
 }
 
 func TestBuiltinFor(t *testing.T) {
-	for parameter, want := range map[string]string{"RebootOption": "1", Stored: "1", "Preview": "2", "AllowRemove": "2", "Via": "3", "Typo": "3"} {
+	for parameter, want := range map[string]string{"RebootOption": "1", Stored: "1", "Preview": "2", "AllowRemove": "2", "Via": "3", "Health": "4", "Typo": "4"} {
 		if _, got, _ := BuiltinFor("AWS-RunPatchBaseline", map[string][]string{"Operation": {"Scan"}, parameter: {""}}); got != want {
 			t.Errorf("with %s: version %q, want %s", parameter, got, want)
 		}

@@ -140,8 +140,8 @@ def test_built_in_documents(ssm):
     assert (shell["Owner"], shell["PlatformTypes"]) == ("Amazon", ["Linux", "MacOS"])
     assert hashlib.sha256(ssm.get_document(Name="AWS-RunShellScript")["Content"].encode()).hexdigest() == shell["Hash"]
     versions = ssm.list_document_versions(Name="AWS-RunPatchBaseline")["DocumentVersions"]
-    assert [(v["DocumentVersion"], v["IsDefaultVersion"]) for v in versions] == [("3", False), ("2", False), ("1", True)]
-    assert ssm.get_document(Name="AWS-RunPatchBaseline", DocumentVersion="$LATEST")["DocumentVersion"] == "3"
+    assert [(v["DocumentVersion"], v["IsDefaultVersion"]) for v in versions] == [("4", False), ("3", False), ("2", False), ("1", True)]
+    assert ssm.get_document(Name="AWS-RunPatchBaseline", DocumentVersion="$LATEST")["DocumentVersion"] == "4"
     assert listed(ssm, "AWS-RunP", {"Key": "Owner", "Values": ["Amazon"]}) == ["AWS-RunPatchBaseline", "AWS-RunPowerShellScript"]
     assert listed(ssm, "AWS-", {"Key": "Owner", "Values": ["Self"]}) == []
     fails("InvalidDocument", ssm.get_document, Name="AWS-ConfigureDocker")

@@ -197,6 +197,9 @@ func (p *pinning) run() error {
 	if err := p.setParameters(pinned); err != nil {
 		return err
 	}
+	if !pinned {
+		dropUnusedVersions(d)
+	}
 	uses, err := p.inspect(parsed, d.Parameters)
 	if err != nil && !pinned {
 		return fmt.Errorf("document %s: %w", d.Name, err)
@@ -210,6 +213,15 @@ func (p *pinning) run() error {
 		p.review(uses)
 	}
 	return nil
+}
+
+// dropUnusedVersions pins the patch document as the patcher role does, unless the rule allows a
+// parameter of a later version. Otherwise the holder of an older role could not delegate it.
+func dropUnusedVersions(d *fleet.DocumentRule) {
+	patcher := policy.BuiltIn("patcher").Rules[0].Documents[0]
+	if content, _, _ := document.BuiltinFor(d.Name, d.Parameters); len(d.SHA256) > len(patcher.SHA256) && slices.Contains(patcher.SHA256, fleet.Sum(content).String()) {
+		d.SHA256 = d.SHA256[:len(patcher.SHA256)]
+	}
 }
 
 func (p *pinning) setParameters(pinned bool) error {

@@ -70,7 +70,7 @@ func (p *pinning) review(u *uses) {
 		if u.actions[document.ActionInventory] {
 			p.warn("", "%s collects inventory as root, whatever the account", name)
 		}
-		if u.actions[definition.PatchAction] || u.actions[definition.PatchActionV2] || u.actions[upgradeAction] ||
+		if u.actions[definition.PatchAction] || u.actions[definition.PatchActionV2] || u.actions[definition.PatchActionV3] || u.actions[upgradeAction] ||
 			u.actions[document.ActionCustomInventory] || u.actions[document.ActionCopy] || u.actions[document.ActionCollect] {
 			p.warn("allow it in a rule without accounts", "%s has steps that fail for any account but root", name)
 		}

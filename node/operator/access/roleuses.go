@@ -128,9 +128,9 @@ func (u *uses) walk(d *document.Document, given map[string][]string, depth int) 
 			if err != nil {
 				return err
 			}
-		case definition.PatchAction, definition.PatchActionV2:
-			mark(u.scripts, values, s.Inputs["before"], s.Inputs["after"])
-			mark(u.sources, values, s.Inputs["installOverrideList"], s.Inputs["baselineOverride"], s.Inputs["like"], s.Inputs["via"])
+		case definition.PatchAction, definition.PatchActionV2, definition.PatchActionV3:
+			mark(u.scripts, values, s.Inputs["before"], s.Inputs["after"], s.Inputs["health"])
+			mark(u.sources, values, s.Inputs["installOverrideList"], s.Inputs["baselineOverride"], s.Inputs["like"], s.Inputs["via"], s.Inputs["undo"])
 		default:
 			u.canReboot = u.canReboot || s.Inputs["runCommand"] != nil && s.Action != "fleet:runScript"
 			mark(u.scripts, values, s.Inputs["runCommand"], s.Inputs["environment"], s.Inputs["workingDirectory"])

@@ -22,15 +22,17 @@ const (
 	// PatchActionV2 adds the inputs like and via. Older hosts would ignore those inputs and
 	// install by their baseline, but they reject an unknown action.
 	PatchActionV2 = PatchAction + "V2"
+	// PatchActionV3 adds health, undo, hold and release.
+	PatchActionV3 = PatchAction + "V3"
 )
 
 // PatchSteps returns the patch steps that a command runs on Linux, then those on Windows.
 func PatchSteps(d *document.Document, parameters map[string][]string) ([]document.Step, error) {
-	linux, err := document.StepsOf(d, parameters, document.PlatformLinux, PatchAction, PatchActionV2)
+	linux, err := document.StepsOf(d, parameters, document.PlatformLinux, PatchAction, PatchActionV2, PatchActionV3)
 	if err != nil {
 		return nil, err
 	}
-	windows, _ := document.StepsOf(d, parameters, document.PlatformWindows, PatchAction, PatchActionV2) //nolint:errcheck // a broken Windows step must not stop Linux hosts
+	windows, _ := document.StepsOf(d, parameters, document.PlatformWindows, PatchAction, PatchActionV2, PatchActionV3) //nolint:errcheck // a broken Windows step must not stop Linux hosts
 	return append(linux, windows...), nil
 }
 

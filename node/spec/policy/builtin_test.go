@@ -16,9 +16,10 @@ func TestBuiltInRulesMatchDocuments(t *testing.T) {
 	for _, c := range []struct {
 		rule    fleet.DocumentRule
 		omitted []string
+		later   int // versions that the rule omits
 	}{
-		{sessionDocument, nil},
-		{patchDocument, []string{"After", "AllowRemove", "BaselineOverride", "Before", "InstallOverrideList", "Like", "Via"}},
+		{sessionDocument, nil, 0},
+		{patchDocument, []string{"After", "AllowRemove", "BaselineOverride", "Before", "InstallOverrideList", "Like", "Via", "Health", "Undo", "Hold", "Release"}, 1},
 	} {
 		var digests []string
 		declared := map[string]bool{}
@@ -30,6 +31,7 @@ func TestBuiltInRulesMatchDocuments(t *testing.T) {
 				declared[name] = true
 			}
 		}
+		digests = digests[:len(digests)-c.later]
 		if slices.Sort(digests); !slices.Equal(digests, slices.Sorted(slices.Values(c.rule.SHA256))) {
 			t.Errorf("%s has the digests %v, and the rule has %v", c.rule.Name, digests, c.rule.SHA256)
 		}

@@ -46,6 +46,10 @@ func includes(d *fleet.DocumentRule, document string) bool {
 // The caller must compare carried parameter values with the stored ones.
 func checkDocument(d *fleet.DocumentRule, r *Request, role string) (problem string) {
 	if (r.SHA256 != "" || !r.Partial) && !slices.Contains(d.SHA256, r.SHA256) {
+		// A client chooses a later version of the patch document only for its parameters.
+		if problem := checkParameters(d, r.Parameters); problem != "" && d.Name == patchDocument.Name && !slices.Contains(patchDocument.SHA256, r.SHA256) {
+			return problem
+		}
 		return fmt.Sprintf("allows a different version of %s; an administrator can allow this one with: fleet role put %s --refresh", d.Name, role)
 	}
 	for _, carried := range r.Parameters[CarriedDocuments] {
