@@ -35,7 +35,7 @@ var ownPath = lazyregexp.New(`^(` + strings.Join([]string{
 	`blob/` + blobName,
 	`facts/(reports|index|index-\d{6}|half|other)\.db(-wal|-shm|-journal)?`,
 	`(partials|reloads)/` + digestName,
-	`patch/((state|finish|published)\.json|(before|after)\.(sh|ps1)|lock|holder)`,
+	`patch/((state|finish|published)\.json|(before|after|health)\.(sh|ps1)|lock|holder|progress|patch\.reason)`,
 	`(recordings|session-spool)/` + uuidName + `(\.summary)?`,
 	`session-index/\d{4}-\d\d-\d\d\..+`,
 	`work/(local-)?[0-9a-f]{32}(/|\.restart.*|\..+/)`,

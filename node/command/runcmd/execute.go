@@ -284,7 +284,15 @@ func (r *Runner) finish(ctx context.Context, e *journal.Entry, o Outcome, d *Det
 // on, and the next agent with it.
 func (r *Runner) runSteps(ctx context.Context, e *journal.Entry, j *job, past *progress) (details []StepDetail, outcomes []Outcome, left bool) {
 	k := e.Key
-	dir, path, err := r.makeDir(k, j.account, past != nil)
+	var dir *os.Root
+	var path string
+	var err error
+	if past == nil {
+		err = r.awaitUnattended(ctx, k)
+	}
+	if err == nil {
+		dir, path, err = r.makeDir(k, j.account, past != nil)
+	}
 	if err != nil {
 		o := failed("%v", err)
 		return []StepDetail{r.detail(&j.steps[0], o, r.cfg.Now(), StreamDetail{}, StreamDetail{})}, []Outcome{o}, false
@@ -344,7 +352,11 @@ func (r *Runner) runSteps(ctx context.Context, e *journal.Entry, j *job, past *p
 				so := r.detail(s, o, began, stdout, stderr)
 				p := newProgress(details, outcomes)
 				p.Again, p.Restarts = &so, restarts
-				o, left = r.restart(ctx, k, j, p, o.Code)
+				o, left = r.restart(ctx, e, j, p, o.Code)
+				if _, open := r.cfg.Plugins[s.Action].(Transactional); open && !left && o.State == fleet.Failed {
+					task.NoReboot = o.Reason
+					o, stdout, stderr = r.runStep(ctx, task, &so, inline)
+				}
 				o.exits = true // what follows counts on the restart
 			}
 			if left {

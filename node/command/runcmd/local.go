@@ -26,7 +26,8 @@ const (
 	localPrefix  = "local-"       // of its directories, which sweep and older releases leave alone
 )
 
-// ErrBusy means that a local run cannot start now: the agent is starting, stopping or being replaced.
+// ErrBusy means that a local run cannot start now: the agent is starting, stopping, being
+// replaced or installing patches.
 var ErrBusy = errors.New("the agent cannot start a run now")
 
 // Observer receives the output and the outcome of a run.
@@ -130,7 +131,7 @@ func (r *Runner) secretsAtHand(ctx context.Context, j *job) error {
 func (r *Runner) enterLocal(ctx context.Context, k journal.Key, resumed bool) (context.Context, bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if !r.serving || ctx.Err() != nil || r.sole != nil && !resumed {
+	if !r.serving || ctx.Err() != nil || (r.sole != nil || r.ownerLocked() != "") && !resumed {
 		return nil, false
 	}
 	running, stop := context.WithCancelCause(context.WithoutCancel(ctx))

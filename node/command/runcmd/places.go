@@ -30,6 +30,8 @@ type queued struct {
 	by       int64              // stamp until when it may begin; 0: no more
 	runs     bool               // since before this agent: it needs no place
 	attended bool               // it serves somebody who is connected
+	claim    claim
+	waiting  string // see Pending
 }
 
 // queuedOf is it for an entry of the journal; one that cannot be read is left to
@@ -53,10 +55,10 @@ func (r *Runner) nextLocked() int {
 			running[q.operator]++
 		}
 	}
-	next := -1
+	next, owned := -1, r.ownerLocked() != ""
 	for i, k := range r.queue {
 		q := r.known[k]
-		if r.sole != nil && (r.shut || !q.attended) {
+		if r.sole != nil && (r.shut || !q.attended) || owned && q.claim != claimNone && !q.runs {
 			continue
 		}
 		if q.runs || q.attended && attended < maxAttended {
@@ -95,6 +97,9 @@ func (r *Runner) hasLocked(who fleet.OperatorName) bool {
 
 // busyLocked says, for a person, who has the places.
 func (r *Runner) busyLocked() string {
+	if owner := r.ownerLocked(); owner != "" {
+		return fmt.Sprintf("command %s is installing patches on this host", owner)
+	}
 	running := map[string]int{}
 	for k := range r.running {
 		running[cmp.Or(string(r.known[k].operator), "others")]++

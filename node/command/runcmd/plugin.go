@@ -56,6 +56,9 @@ type Task struct {
 	Step    *document.Step
 	Number  int // of the step in its document, from 0
 
+	// NoReboot is set when a Transactional step runs again without the reboot that it asked for, and says why.
+	NoReboot string
+
 	// Operator sent the command. It may be empty and no signature covers it: use it only in logs.
 	Operator fleet.OperatorName
 

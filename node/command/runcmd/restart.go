@@ -42,7 +42,8 @@ func restartName(k journal.Key) string { return dirName(k) + ".restart" }
 
 // restart restarts the host, from where p says that the command is. left says that
 // this agent ends with it; else the outcome says why it does not.
-func (r *Runner) restart(ctx context.Context, k journal.Key, j *job, p *progress, code int32) (o Outcome, left bool) {
+func (r *Runner) restart(ctx context.Context, e *journal.Entry, j *job, p *progress, code int32) (o Outcome, left bool) {
+	k := e.Key
 	if p.Restarts++; p.Restarts > maxRestarts {
 		return failed("exit code %d: the host was restarted %d times for this command, and is not once more", code, maxRestarts), false
 	}
@@ -54,14 +55,16 @@ func (r *Runner) restart(ctx context.Context, k journal.Key, j *job, p *progress
 	defer func() {
 		if !left { // else the next agent would begin there
 			_ = r.dir.Remove(restartName(k))
+			if r.cfg.Guard != nil {
+				r.cfg.Guard.Abandon()
+			}
 		}
 	}()
 	r.cfg.Logger.Warn("this host is restarted, as a command asks", "command", k.Command, "step", j.steps[len(p.Steps)].Name)
-	waiting, stop := context.WithTimeout(ctx, othersEnd)
-	release, err := r.alone(waiting)
-	stop()
-	if err == nil {
+	if release, err := r.awaitReboot(ctx, k, rebootBy(e, j)); err == nil {
 		defer release()
+	} else if ctx.Err() == nil {
+		return failed("the host was not rebooted: %v", err), false
 	}
 	if ctx.Err() == nil {
 		exit, err := r.cfg.Starter(ctx, process.Spec{

@@ -102,6 +102,8 @@ type Config struct {
 	// Restart lets a step restart this host: not where it is not the agent's own, as
 	// in tests and on a host of many agents.
 	Restart bool
+	// Guard can delay or forbid each restart. It may be nil.
+	Guard RebootGuard
 
 	// Space is nil unless the disk is so full that no command may be begun; nil
 	// does not ask.
@@ -258,7 +260,9 @@ func New(cfg Config) (*Runner, error) {
 	for _, e := range cfg.Journal.Entries() {
 		switch {
 		case e.Finished == nil:
-			r.known[e.Key] = queuedOf(&e)
+			q := queuedOf(&e)
+			q.claim = r.claimOf(e.Command, e.Document, e.Parameters)
+			r.known[e.Key] = q
 			if until, ok := waits(&e); ok {
 				r.staged[e.Key] = until
 			} else {
@@ -461,10 +465,11 @@ func (r *Runner) accept(t *ticket.Ticket, d Delivery, attended bool) (Answer, er
 		return r.notWritten(err)
 	}
 	r.cfg.Logger.Info("command accepted", "command", t.Command, "document", d.DocumentName, "staged", t.Staged())
+	claim := r.claimOf(t.Command, d.Document, d.Parameters)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.open++
-	r.known[keyOf(t)] = queued{operator: d.Operator, by: t.NotAfter, attended: attended}
+	r.known[keyOf(t)] = queued{operator: d.Operator, by: t.NotAfter, attended: attended, claim: claim}
 	if t.Staged() {
 		r.staged[keyOf(t)] = t.NotAfter
 		signal(r.more)

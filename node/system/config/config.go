@@ -70,6 +70,9 @@ type Config struct {
 	// AuditRetention is for how many days a voter keeps audit lines, such as "730d"; "" is 365.
 	AuditRetention string `yaml:"audit-retention,omitempty"`
 
+	// InhibitorWait is how long a shutdown inhibitor delays a reboot, such as "30m"; "" is 10m.
+	InhibitorWait string `yaml:"inhibitor-wait,omitempty"`
+
 	// Metrics is the "ip:port" at which metrics for Prometheus and a health answer
 	// are served, over HTTP and to whoever gets there; "" serves none.
 	Metrics string `yaml:"metrics,omitempty"`
@@ -165,6 +168,8 @@ var settings = []setting{
 		"64MiB to 16TiB"},
 	{"audit-retention", "", "FLEET_AUDIT_RETENTION", func(c *Config) *string { return &c.AuditRetention }, optional(checked(parseRetention)),
 		"1d to 36500d"},
+	{"inhibitor-wait", "", "FLEET_INHIBITOR_WAIT", func(c *Config) *string { return &c.InhibitorWait }, optional(checked(parseInhibitorWait)),
+		"0s to 24h"},
 	{"ask-from", "", "FLEET_ASK_FROM", func(c *Config) *string { return &c.AskFrom }, optional(checked(parseAskFrom)),
 		"a number of hosts (1 or more), or none"},
 }

@@ -1,0 +1,79 @@
+package runcmd
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"time"
+
+	"fleet/node/command/journal"
+	"fleet/node/lib/sleep"
+	"fleet/raftfsm/entry"
+)
+
+// A RebootGuard decides whether a step may reboot the host now.
+type RebootGuard interface {
+	// Check returns why the reboot must wait, or an error if it must not happen.
+	// waited is the time since the step asked for it.
+	Check(ctx context.Context, waited time.Duration) (wait string, err error)
+	// Abandon follows the last Check if the host does not reboot.
+	Abandon()
+}
+
+const guardPause = 3 * time.Second // on average; voters that ask together must not stay in step
+
+// awaitReboot waits until the guard permits a reboot and other commands have ended. It gives
+// up at the stamp until, if that is not 0. Without an error, release must follow.
+func (r *Runner) awaitReboot(ctx context.Context, k journal.Key, until int64) (release func(), err error) {
+	defer r.setWaiting(k, "")
+	for began, logged := time.Now(), ""; ; {
+		why, err := r.rebootObstacle(ctx, k, began)
+		if why == "" && err == nil {
+			r.setWaiting(k, "the reboot is waiting for other commands")
+			waiting, stop := context.WithTimeout(ctx, othersEnd)
+			release, failure := r.alone(waiting)
+			if stop(); failure != nil {
+				release = func() {}
+			}
+			if why, err = r.rebootObstacle(ctx, k, began); why == "" && err == nil { // that wait can be long
+				return release, nil
+			}
+			release()
+		}
+		if err != nil {
+			return nil, err
+		}
+		if now, known := r.cfg.Clock.FleetTime(); known && until != 0 && now.UnixNano() > until {
+			return nil, fmt.Errorf("its time ran out while waiting for %s", why)
+		}
+		if r.setWaiting(k, "the reboot is waiting for "+why); why != logged {
+			logged = why
+			r.cfg.Logger.Warn("the reboot is waiting", "command", k.Command, "for", why)
+		}
+		if !sleep.For(ctx, guardPause/2+rand.N(guardPause)) {
+			return nil, context.Cause(ctx)
+		}
+	}
+}
+
+func (r *Runner) rebootObstacle(ctx context.Context, k journal.Key, began time.Time) (string, error) {
+	r.mu.Lock()
+	owner, precedes := r.ownerLocked(), k.Attempt == localAttempt || r.known[k].claim == claimYields
+	r.mu.Unlock()
+	switch {
+	case owner != "" && owner != k.Command && !precedes: // otherwise the owner is waiting for k
+		return "", fmt.Errorf("command %s is installing patches", owner)
+	case r.cfg.Guard == nil:
+		return "", nil
+	}
+	return r.cfg.Guard.Check(ctx, time.Since(began))
+}
+
+// rebootBy is the last stamp at which a command may reboot the host: the voters stop waiting for
+// its result soon afterwards. It is 0 for a local run.
+func rebootBy(e *journal.Entry, j *job) int64 {
+	if j.local != nil {
+		return 0
+	}
+	return latestStart(e, j.ticket) + j.ticket.Expires - j.ticket.NotAfter - int64(entry.ExpiryGrace)
+}
