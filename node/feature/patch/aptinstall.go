@@ -50,9 +50,16 @@ func (a *apt) get(ctx context.Context, req request, run func(context.Context, ..
 	if !req.remove {
 		args = append(args, "--no-remove")
 	}
+	if req.downgrade {
+		args = append(args, "--allow-downgrades")
+	}
 	args = append(args, "install", "--")
 	for _, t := range req.install {
-		args = append(args, aptName(t)+"="+t.version)
+		spec := aptName(t) + "=" + t.version
+		if req.downgrade {
+			spec = cmp.Or(a.cachedFile(t), spec)
+		}
+		args = append(args, spec)
 	}
 	return run(ctx, args...)
 }

@@ -283,8 +283,7 @@ func parsePackages(r io.Reader, wanted map[target]bool, each func(l location, st
 			if _, invalid := parseTarget(t.line()); err != nil || invalid != nil {
 				return unparsed("a package list", string(stanza))
 			}
-			quote := strings.NewReplacer("_", "%5f", ":", "%3a").Replace
-			each(location{t, pkgshare.File{SHA256: v["SHA256"], Size: size}, quote(t.name) + "_" + quote(t.version) + "_" + quote(t.arch) + ".deb"}, string(stanza))
+			each(location{t, pkgshare.File{SHA256: v["SHA256"], Size: size}, debFile(t)}, string(stanza))
 		}
 		stanza = stanza[:0]
 	}

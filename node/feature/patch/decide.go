@@ -201,6 +201,7 @@ func (patch *Patch) choose(p *pkg, all []verdict, only []string, like *reference
 	if (len(only) > 0 || like != nil) && !listed {
 		patch.Reason = cmp.Or(v.hold, Unlisted)
 	}
+	patch.selected = listed || len(only) == 0 && like == nil
 	patch.wanted = patch.Reason == "" // also over a partly installed version
 }
 

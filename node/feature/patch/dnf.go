@@ -202,14 +202,25 @@ func (d *dnf) upgrade(req request, options ...string) []string {
 	} else {
 		args = append(args, "--setopt=debuglevel=2") // lower levels omit the table
 	}
-	if args = append(args, "upgrade"); req.remove {
+	verb, specs := "upgrade", nevras("", req.install)
+	if req.downgrade {
+		// dnf caches a package before it checks the signature.
+		verb, args = "downgrade", append(args, "--setopt=localpkg_gpgcheck="+cmp.Or(readSections(d.path("/etc/dnf/dnf.conf"))[[2]string{"main", "gpgcheck"}], "1"))
+		for i, t := range req.install {
+			specs[i] = cmp.Or(d.cachedFile(t), specs[i])
+		}
+	}
+	if args = append(args, verb); req.remove {
 		args = append(args, "--allowerasing")
 	}
-	return d.command(append(args, nevras("", req.install)...)...)
+	return d.command(append(args, specs...)...)
 }
 
 func (d *dnf) simulate(ctx context.Context, req request, installed []pkg) ([]Step, error) {
 	out, stderr, err := d.readBoth(ctx, d.upgrade(req, "-C", "--assumeno")...)
+	if req.downgrade && said(err, "No packages marked for downgrade") {
+		return nil, nil
+	}
 	if err != nil && (!exitedWith(err, 1) || !strings.Contains(stderr, "Operation aborted")) {
 		return nil, err
 	}

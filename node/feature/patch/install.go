@@ -1,11 +1,10 @@
 package patch
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -17,8 +16,14 @@ func (w *worker) begin(ctx context.Context) (*Run, error) {
 	if err := room(); err != nil {
 		return nil, err
 	}
-	if len(w.o.Only) == 0 || w.scan(ctx) != nil || !w.matchesNothing() {
-		w.mend(ctx)
+	if len(w.o.Undo) == 0 { // an undo is meant for a host that is not healthy, or has a package that cannot be configured
+		if err := w.checkHealth(ctx, beforeScript, 3*healthRetry); err != nil {
+			_, unknown := w.prepare(ctx) // the status must show what stays missing
+			return nil, errors.Join(err, unknown)
+		}
+		if len(w.o.Only) == 0 || w.scan(ctx) != nil || !w.matchesNothing() {
+			w.mend(ctx)
+		}
 	}
 	patches, err := w.prepare(ctx)
 	if err != nil {
@@ -36,12 +41,15 @@ func (w *worker) begin(ctx context.Context) (*Run, error) {
 	})
 	if len(patches) == 0 && !w.reboots() {
 		w.applyFailures()
-		return nil, context.Cause(ctx)
+		return nil, cmp.Or(context.Cause(ctx), w.undoProblem())
 	}
 	if old := w.saved.Open; old != nil && len(w.o.After) == 0 { // it is drained still
 		w.o.After = old.Order.After
 	}
 	open := &Run{Order: w.o, Began: now(), Tried: patches, Failures: w.failures, Plan: w.r.Plan, Unmatched: w.r.Unmatched, Drained: len(w.o.Before)+len(w.o.After) > 0}
+	if open.Watch, err = w.awaitPermit(ctx, open.Drained); err != nil {
+		return nil, fmt.Errorf("nothing was installed: %w", err)
+	}
 	if open.Services, err = w.runningServices(ctx); err != nil {
 		return nil, err
 	}
@@ -50,9 +58,9 @@ func (w *worker) begin(ctx context.Context) (*Run, error) {
 }
 
 // reboots reports whether a reboot is needed, allowed and planned. A run that an older
-// agent began has no plan. An unfinished package may be a kernel without its initramfs.
+// agent began has no plan.
 func (w *worker) reboots() bool {
-	return len(w.r.Reboot) > 0 && w.o.Reboot && w.o.Restarts && len(w.saved.Unfinished) == 0 && (w.r.Plan == nil || len(w.r.Plan.Reboot) > 0)
+	return len(w.r.Reboot) > 0 && w.o.Reboot && w.o.Restarts && w.unbootable() == nil && (w.r.Plan == nil || len(w.r.Plan.Reboot) > 0)
 }
 
 func (w *worker) install(ctx context.Context) (restart bool, err error) {
@@ -63,13 +71,14 @@ func (w *worker) install(ctx context.Context) (restart bool, err error) {
 		}
 	}
 	w.r.Plan, w.r.Unmatched, open.Failures = open.Plan, open.Unmatched, w.failures
+	w.touched, w.r.Canary = true, open.Watch > 0
 	if !open.Restarts {
 		if err := w.change(ctx, open); err != nil {
-			return false, errors.Join(err, w.finish(ctx))
+			return false, w.finish(ctx, err)
 		}
 	}
 	if err := w.scan(ctx); err != nil {
-		return false, errors.Join(err, w.finish(ctx))
+		return false, w.finish(ctx, err)
 	}
 	if w.wu != nil {
 		w.verifyUpdates(open)
@@ -79,21 +88,38 @@ func (w *worker) install(ctx context.Context) (restart bool, err error) {
 			open.Restarts = true
 			return true, w.saved.save(w.o.Dir)
 		}
-		if w.o.Reboot && w.o.Restarts && len(w.saved.Unfinished) == 0 {
+		if err := w.unbootable(); err != nil {
+			w.note("not rebooted, because %v", err)
+		} else if w.o.Reboot && w.o.Restarts {
 			w.note("not rebooted, because the plan had no reboot; install again to reboot")
 		}
 		w.saved.LastNoReboot = now()
 	}
 	w.applyFailures()
-	w.r.Stopped, err = w.awaitServices(ctx, open.Services, time.Duration(w.o.Watch)*time.Second)
-	return false, errors.Join(err, w.finish(ctx))
+	watch := time.Duration(max(w.o.Watch, open.Watch)) * time.Second
+	w.r.Stopped, err = w.awaitServices(ctx, open.Services, watch)
+	if err := w.finish(ctx, errors.Join(err, w.rebootProblem(open), w.undoProblem())); err != nil || w.r.Problem() != "" {
+		return false, err
+	}
+	return false, w.checkHealth(ctx, afterScript, serviceStart+watch)
+}
+
+// rebootProblem returns why the reboot that a run asked for has missed its purpose.
+func (w *worker) rebootProblem(open *Run) error {
+	switch {
+	case w.o.NoReboot != "":
+		return errors.New(w.o.NoReboot)
+	case open.Restarts && len(w.r.Reboot) > 0 && strings.HasSuffix(w.r.Reboot[0], oldKernelRuns):
+		return fmt.Errorf("the host booted its old kernel: %s; check the boot loader", w.r.Reboot[0])
+	}
+	return nil
 }
 
 // change takes the host out of service, installs what is left of a run, and records it.
 func (w *worker) change(ctx context.Context, open *Run) error {
 	if !open.Ready {
-		if err := w.script(ctx, "before", w.o.Before); err != nil {
-			return fmt.Errorf("nothing was installed: %w", err)
+		if err := w.script(ctx, beforeScript, w.o.Before); err != nil {
+			return fmt.Errorf("nothing was installed: the script before the installation: %w", err)
 		}
 	}
 	if open.Before == nil {
@@ -128,7 +154,7 @@ func (w *worker) mend(ctx context.Context) {
 	}
 	ctx = context.WithoutCancel(ctx)
 	w.interrupted(ctx)
-	if err := w.m.mend(ctx, w.repairs); err != nil {
+	if err := w.track(func() error { return w.m.mend(ctx, w.repairs) }); err != nil {
 		w.note("the package database needs repair: %v", err)
 	}
 }
@@ -155,14 +181,14 @@ func (w *worker) installAll(ctx context.Context, patches []Patch) {
 		if err != nil {
 			return err
 		}
-		return w.transact(ctx, req)
+		return w.track(func() error { return w.transact(ctx, req) })
 	})
 	if ctx.Err() != nil {
 		return
 	}
 	var wrong error
 	if err != nil && !locked(err) {
-		wrong = w.m.mend(context.WithoutCancel(ctx), w.repairs)
+		wrong = w.track(func() error { return w.m.mend(context.WithoutCancel(ctx), w.repairs) })
 	}
 	packages, looked := w.m.installed(ctx)
 	for _, p := range patches {
@@ -212,8 +238,9 @@ func (w *worker) applyFailures() {
 	}
 }
 
-// finish puts the host back into service: also when this run is being ended.
-func (w *worker) finish(ctx context.Context) error {
+// finish puts the host back into service: also when this run is being ended. It returns cause,
+// which is why the installation failed, and its own error.
+func (w *worker) finish(ctx context.Context, cause error) error {
 	if ctx.Err() != nil { // it may have been stopped before a repair
 		last, cancel := w.lastWords(ctx)
 		w.mend(last)
@@ -227,15 +254,25 @@ func (w *worker) finish(ctx context.Context) error {
 	open := w.saved.Open
 	w.record(ctx, open)
 	w.recordReboot(open)
-	if open.Drained {
-		if err := w.script(ctx, "after", open.Order.After); err != nil {
-			w.r.Drained, open.Failed = err.Error(), true
-			return w.saved.save(w.o.Dir)
+	w.r.Drained = ""
+	if !open.Failed {
+		if open.Problem = w.r.Problem(); cause != nil {
+			open.Problem = cause.Error()
+		}
+		w.saved.Health = open.Order.Health
+		if open.Problem != "" {
+			w.saved.Trouble, w.saved.Unchecked = open.Problem, union(w.saved.Unchecked, open.Services)
 		}
 	}
-	w.r.Drained = ""
-	w.saved.Open = nil
-	return w.saved.save(w.o.Dir)
+	if err := w.script(ctx, afterScript, open.Order.After, resultVariables(open.Problem)...); err != nil {
+		w.r.Drained, open.Failed = "the script after the installation: "+err.Error(), true
+		if open.Problem != "" {
+			w.r.Drained = open.Problem + "; " + w.r.Drained
+		}
+	} else {
+		w.saved.Open = nil
+	}
+	return errors.Join(cause, w.saved.save(w.o.Dir))
 }
 
 // lastWords is a context for what must be done also when this run is told to end.
@@ -252,35 +289,16 @@ func (w *worker) finishOpen(ctx context.Context) error {
 	if err := w.scan(ctx); err != nil { // for the record of its reboot
 		w.note("%v", err)
 	}
-	w.r.Notes = append(w.r.Notes, fmt.Sprintf("command %s was cut off here, and was ended now", w.saved.Open.Order.Command))
-	return w.finish(ctx)
-}
-
-// script runs lines that came with the command.
-func (w *worker) script(ctx context.Context, name string, lines []string) error {
-	if len(lines) == 0 {
-		return nil
-	}
-	ctx, cancel := context.WithTimeoutCause(ctx, scriptTime, fmt.Errorf("not done after %s, and ended", scriptTime))
-	defer cancel()
-	text := strings.Join(lines, "\n") + "\n"
-	if w.windows != nil {
-		if err := w.runPowerShell(ctx, filepath.Join(w.o.Dir, name+".ps1"), text); err != nil {
-			return fmt.Errorf("the script %s the installation: %w", name, err)
+	open := w.saved.Open
+	if !open.Failed {
+		if _, err := w.awaitServices(ctx, open.Services, 0); err != nil { // they may be starting; settleServices checks them
+			w.note("%v", err)
 		}
-		return nil
+		return w.finish(ctx, fmt.Errorf("command %s was cut off here, and was ended now", open.Order.Command))
 	}
-	path := filepath.Join(w.o.Dir, name+".sh")
-	if err := os.WriteFile(path, []byte(text), 0o700); err != nil {
-		return fmt.Errorf("script %s: %w", name, err)
+	// An after script can keep a failed host drained. Tell it when the host has been repaired.
+	if down, err := w.servicesLeftDown(ctx); err == nil && len(down) == 0 && w.found != nil && w.r.Counts[Failed] == 0 {
+		open.Problem = ""
 	}
-	defer os.Remove(path) //nolint:errcheck // the next one overwrites it
-	args := []string{"/bin/sh", path}
-	if strings.HasPrefix(text, "#!") {
-		args = args[1:]
-	}
-	if err := w.once(ctx, args...); err != nil {
-		return fmt.Errorf("the script %s the installation: %w", name, err)
-	}
-	return nil
+	return w.finish(ctx, nil)
 }

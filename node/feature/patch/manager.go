@@ -72,6 +72,8 @@ type request struct {
 	exclude []target // must not be installed, not even as weak dependencies
 	prefer  []target // a hint: versions to take if a dependency needs these packages
 	remove  bool     // conflicts may be resolved by removing packages
+
+	downgrade bool // install has older versions, which may be only in the cache
 }
 
 // pkg is an installed package.

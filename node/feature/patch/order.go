@@ -36,7 +36,13 @@ type Order struct {
 	Dir      string       `json:"Dir"`      // of state.json
 	Restarts bool         `json:"Restarts"` // this host's agent may restart it
 
-	timeout time.Duration
+	Health  []string `json:"Health,omitempty"`  // lines of a script that must pass before and after
+	Undo    []string `json:"Undo,omitempty"`    // the commands whose changes are taken back
+	Hold    []string `json:"Hold,omitempty"`    // "name.arch version" to put on hold, as an undo does
+	Release []string `json:"Release,omitempty"` // patterns of the packages whose hold ends
+
+	Timeout  time.Duration `json:"Timeout,omitempty"`
+	NoReboot string        `json:"NoReboot,omitempty"` // why the agent did not reboot when the worker asked for it
 }
 
 // Operations of an order.
@@ -45,6 +51,8 @@ const (
 	Install = "Install"
 	Finish  = "Finish" // end what another command began here: by the host itself
 )
+
+const maxWatch = 600 // seconds, as in the document
 
 // Carry makes an entry of Order.Baselines; see definition.Carry.
 func Carry(name string, hosts []fleet.NodeID, content []byte) string {
@@ -93,6 +101,15 @@ func parseOrder(s *document.Step) (o Order, err error) {
 		Operation: text("operation"), Reboot: text("rebootOption") != "NoReboot", Baselines: list("baselines"), FirstSeen: list("firstSeen"),
 		Only: patterns("installOverrideList"), Removable: patterns("allowRemove"), Preview: text("preview") == "true",
 		Before: list("before"), After: list("after"), JSON: text("format") == "json", Like: list("like"),
+		Health: list("health"), Undo: list("undo"), Hold: list("hold"), Release: patterns("release"),
+	}
+	for _, line := range o.Hold {
+		if _, err := parseTarget(line); err != nil {
+			return o, fleet.Errorf(fleet.Invalid, "Hold: %w", err)
+		}
+	}
+	if len(o.Undo) > 0 && len(o.Like)+len(o.Only) > 0 {
+		return o, fleet.Errorf(fleet.Invalid, "Undo cannot be used with Like or InstallOverrideList")
 	}
 	for _, entry := range list("via") {
 		peer := pkgshare.Peer(entry)
@@ -125,7 +142,7 @@ func parseOrder(s *document.Step) (o Order, err error) {
 	if o.Watch, wrong = strconv.Atoi(cmp.Or(text("watchServices"), "10")); wrong != nil {
 		return o, fleet.Errorf(fleet.Invalid, "watchServices must be a number of seconds")
 	}
-	if o.timeout, wrong = s.Timeout(); wrong != nil {
+	if o.Timeout, wrong = s.Timeout(); wrong != nil {
 		return o, wrong
 	}
 	return o, err

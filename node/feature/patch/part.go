@@ -14,6 +14,7 @@ import (
 	"fleet/node/command/runcmd"
 	"fleet/node/feature/inventory"
 	"fleet/node/feature/pkgshare"
+	"fleet/node/fleet"
 	"fleet/node/lib/sleep"
 	"fleet/node/peer/rpc"
 	"fleet/node/spec/definition"
@@ -23,6 +24,7 @@ import (
 // Host is what this package needs of its host.
 type Host interface {
 	pkgshare.Host
+	Pending(command fleet.CommandID) (waiting string, pending bool)
 	File(name string) string
 	Log(component string) *slog.Logger
 }
@@ -52,20 +54,27 @@ func (p *Part) dir() string { return p.host.File(DirName) }
 
 // Plugins are the kinds of steps of this package.
 func (p *Part) Plugins() runcmd.Plugins {
-	return runcmd.Plugins{Action: plugin{p}, definition.PatchActionV2: plugin{p}}
+	return runcmd.Plugins{Action: plugin{p}, definition.PatchActionV2: plugin{p}, definition.PatchActionV3: plugin{p}}
 }
 
-// Answer serves packages to other hosts.
-func (p *Part) Answer(s *rpc.Server) { p.share.Answer(s) }
+// Answer serves packages to other hosts, and this host's state to the leader.
+func (p *Part) Answer(s *rpc.Server) {
+	p.share.Answer(s)
+	rpc.Handle(s, rpc.MethodPatchState, rpc.Whoever(p.answerState))
+}
 
-const (
-	// ownTime is how long a command that was cut off has to go on by itself.
-	ownTime = 5 * time.Minute
+// installing returns the command whose installation is open and will continue, or "".
+func (p *Part) installing() fleet.CommandID {
+	if s, err := Load(p.dir()); err == nil && s.Open != nil {
+		if _, pending := p.host.Pending(fleet.CommandID(s.Open.Order.Command)); pending {
+			return fleet.CommandID(s.Open.Order.Command)
+		}
+	}
+	return ""
+}
 
-	// downTime is how long a host may take until it restarts for a command: others
-	// that run there are waited for.
-	downTime = 25 * time.Minute
-)
+// ownTime is how long Windows Update may continue after its command was stopped.
+const ownTime = 5 * time.Minute
 
 // Run puts the host back into service where the command that took it out does not.
 func (p *Part) Run(ctx context.Context) error {
@@ -74,23 +83,22 @@ func (p *Part) Run(ctx context.Context) error {
 		return nil
 	}
 	log := p.host.Log("patch")
-	started, host := time.Now(), tools{windows: thisWindows()}
-	for sleep.For(ctx, ownTime) {
-		// An installation may take longer than ownTime. Test the lock before reading the
-		// state: the worker stores its request for a reboot before it unlocks.
-		if lockHeld(p.dir()) {
-			continue
-		}
+	pause, closed := time.Minute, time.Time{} // closed is the time of a state with nothing to finish
+	if runtime.GOOS == "windows" {
+		pause = ownTime
+	}
+	for sleep.For(ctx, pause) {
 		info, err := os.Stat(statePath(p.dir()))
-		if err != nil || time.Since(info.ModTime()) < ownTime {
-			continue // it was never patched, or somebody is at it
+		if err != nil || info.ModTime().Equal(closed) || time.Since(info.ModTime()) < pause || lockHeld(p.dir()) || p.installing() != "" {
+			continue
 		}
 		s, err := Load(p.dir())
 		if err != nil {
 			log.Warn("state of patches not read", "err", err)
 			continue
 		}
-		if s.Open == nil || s.Open.Failed || s.Open.Restarts && info.ModTime().After(host.booted()) && time.Since(info.ModTime()) < downTime || time.Since(started) < ownTime {
+		if s.Open == nil || s.Open.Failed {
+			closed = info.ModTime()
 			continue
 		}
 		log.Warn("an installation was cut off and is ended", "command", s.Open.Order.Command)

@@ -17,7 +17,11 @@ type recoveringHost struct {
 	Host
 	dir string
 	log strings.Builder
+
+	pending bool
 }
+
+func (h *recoveringHost) Pending(fleet.CommandID) (string, bool) { return "", h.pending }
 
 func (h *recoveringHost) ID() fleet.NodeID        { return "" }
 func (h *recoveringHost) File(string) string      { return h.dir }
@@ -43,6 +47,9 @@ func TestSlowInstallationIsNotRecovered(t *testing.T) {
 		release, _, _ := lock(filepath.Join(h.dir, lockFile)) // without naming a holder, like an older worker
 		same(t, "recovers while the worker runs", recovers(), false)
 		release()
+		h.pending = true
+		same(t, "recovers while the command waits for its reboot", recovers(), false)
+		h.pending = false
 		same(t, "recovers after its death", recovers(), true)
 	})
 }
@@ -59,7 +66,7 @@ func TestRecoveryDoesNotQueueForTheLock(t *testing.T) {
 		time.AfterFunc(time.Minute, release) // the worker exits for the reboot
 		work(t.Context(), h.tools, o)
 		same(t, "before the reboot", readLine(h.path("/service")), "drained")
-		time.Sleep(downTime)
+		time.Sleep(ownTime)
 		work(t.Context(), h.tools, o)
 		same(t, "when the command does not continue", readLine(h.path("/service")), "serving")
 	})

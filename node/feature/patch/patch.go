@@ -13,6 +13,7 @@
 //     command itself or by Recover, else the host is shown as drained.
 //   - Reference hosts can select the versions (like.go), and peers can replace the
 //     mirrors (via.go).
+//   - The leader permits each installation (permit.go), and asks how it went (standing.go).
 //   - A timeout or cancel takes effect between transactions, never during one.
 //   - Nobody is asked: package managers run without a terminal, and old configuration
 //     files are kept.
@@ -76,7 +77,8 @@ type Patch struct {
 	Repository     string    `json:"Repository,omitempty"`  // that has Offered
 	Replacement    string    `json:"Replacement,omitempty"` // name.arch that Offered is a version of, if not Name
 
-	wanted bool // an installation is to install Offered
+	selected bool // by the baseline or the order
+	wanted   bool // an installation is to install Offered
 }
 
 // Critical reports whether it is critical that the patch is missing.
@@ -120,8 +122,11 @@ type Report struct {
 	Plan         *Plan    `json:"Plan,omitempty"`
 	Changes      []Change `json:"Changes,omitempty"` // made by this installation
 	Rebooted     bool     `json:"Rebooted,omitempty"`
-	Like         string   `json:"Like,omitempty"` // the reference hosts
-	Via          string   `json:"Via,omitempty"`  // the peer that sent the indexes
+	Like         string   `json:"Like,omitempty"`     // the reference hosts
+	Via          string   `json:"Via,omitempty"`      // the peer that sent the indexes
+	Canary       bool     `json:"Canary,omitempty"`   // it was the first host of its run to install some version
+	Held         []string `json:"Held,omitempty"`     // versions that an undo puts on hold
+	Released     []string `json:"Released,omitempty"` // versions whose hold has ended
 }
 
 const scanFormat = 2

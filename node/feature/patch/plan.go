@@ -16,6 +16,9 @@ type Plan struct {
 	Steps  []Step   `json:"Steps"`
 	Reboot []string `json:"Reboot,omitempty"` // why a reboot is expected; without a reason there is none
 	Repair []string `json:"Repair,omitempty"` // partly installed debs that are configured first
+	Fails  []string `json:"Fails,omitempty"`  // patches that the installation would fail
+	Kept   []Step   `json:"Kept,omitempty"`   // changes that an undo cannot take back
+	Added  []Step   `json:"Added,omitempty"`  // new dependencies that it leaves installed
 }
 
 // Step is one change to the package database.
@@ -36,6 +39,8 @@ const (
 	Downgrade = "downgrade"
 	Add       = "install"
 	Remove    = "remove"
+	Repair    = "repair" // only in a Change
+	Keep      = "keep"   // only in Plan.Kept and Plan.Added
 )
 
 func newStep(id, from, to string, compare func(a, b string) int) Step {
@@ -91,19 +96,12 @@ func (w *worker) prepare(ctx context.Context) ([]Patch, error) {
 			return nil, fmt.Errorf("%s matches nothing: this host's sources have no CVE or advisory IDs, so name the package", name)
 		}
 	}
-	plan := &Plan{Steps: []Step{}}
-	wanted := slices.DeleteFunc(slices.Clone(w.r.Patches), func(p Patch) bool { return !p.wanted })
-	patches := w.feasible(ctx, wanted, func(some []Patch) error {
-		_, steps, err := w.resolve(ctx, some)
-		if err == nil {
-			plan.Steps = steps
-		}
-		return err
-	})
-	for i := range w.r.Patches {
-		p := &w.r.Patches[i]
-		p.Reason = cmp.Or(w.failures[p.Name], p.Reason)
+	w.recordRepairs()
+	choose := w.planPatches
+	if len(w.o.Undo) > 0 {
+		choose = w.planUndo
 	}
+	plan, patches := choose(ctx)
 	slices.SortFunc(plan.Steps, func(a, b Step) int { return strings.Compare(a.Name, b.Name) })
 	for _, s := range plan.Steps {
 		if s.Reason != "" && s.To != "" {
@@ -117,7 +115,7 @@ func (w *worker) prepare(ctx context.Context) ([]Patch, error) {
 	}
 	w.r.Plan = plan
 	// A pending reboot alone is reason enough, unless the command has missed its purpose.
-	missed := len(patches) == 0 && (w.r.Unknown != "" || len(w.r.Unmatched) > 0)
+	missed := len(patches) == 0 && (w.r.Unknown != "" || len(w.r.Unmatched)+len(w.o.Undo) > 0)
 	if w.o.Reboot && w.o.Restarts && !missed {
 		expected, err := w.expectReboot(ctx, plan.Steps)
 		if err != nil {
@@ -126,6 +124,50 @@ func (w *worker) prepare(ctx context.Context) ([]Patch, error) {
 		plan.Reboot = slices.Concat(w.r.Reboot, expected)
 	}
 	return patches, context.Cause(ctx)
+}
+
+// planPatches plans the wanted patches.
+func (w *worker) planPatches(ctx context.Context) (*Plan, []Patch) {
+	plan := &Plan{Steps: []Step{}}
+	patches := w.feasible(ctx, slices.DeleteFunc(slices.Clone(w.r.Patches), func(p Patch) bool { return !p.wanted }), w.planner(ctx, plan))
+	for i := range w.r.Patches {
+		if p := &w.r.Patches[i]; w.failures[p.Name] != "" {
+			p.Reason, plan.Fails = w.failures[p.Name], append(plan.Fails, p.Name)
+		}
+	}
+	return plan, patches
+}
+
+// planner returns a function for feasible that keeps the last transaction that it resolved.
+func (w *worker) planner(ctx context.Context, plan *Plan) func([]Patch) error {
+	return func(some []Patch) error {
+		_, steps, err := w.resolve(ctx, some)
+		if err == nil {
+			plan.Steps = steps
+		}
+		return err
+	}
+}
+
+// absentError is a version that cannot be obtained.
+type absentError struct {
+	target
+	error
+}
+
+// absent returns why an error shows that a version cannot be obtained, or "".
+func absent(err error, t target) string {
+	if e, ok := errors.AsType[absentError](err); ok && e.is(t) {
+		return err.Error()
+	}
+	if said(err, fmt.Sprintf("Version '%s' for '%s' was not found", t.version, t.name), fmt.Sprintf("Version '%s' for '%s' was not found", t.version, aptName(t))) {
+		return notOffered(t).Error()
+	}
+	return ""
+}
+
+func notOffered(t target) error {
+	return absentError{t, fmt.Errorf("no cache, peer or repository has version %s", t.version)}
 }
 
 // matchesNothing reports whether the order names patches, and the host has none of them.
@@ -141,9 +183,19 @@ func (w *worker) feasible(ctx context.Context, patches []Patch, try func([]Patch
 		if len(some) == 0 || ctx.Err() != nil {
 			return
 		}
-		switch err := try(slices.Concat(accepted, some)); {
+		err := try(slices.Concat(accepted, some))
+		rest := slices.DeleteFunc(slices.Clone(some), func(p Patch) bool {
+			why := absent(err, p.target())
+			if why != "" {
+				w.failures[p.Name] = why
+			}
+			return why != ""
+		})
+		switch {
 		case err == nil:
 			accepted = append(accepted, some...)
+		case len(rest) < len(some):
+			add(rest)
 		case len(some) == 1 || locked(err):
 			for _, p := range some {
 				w.failures[p.Name] = err.Error()
@@ -175,6 +227,9 @@ func (w *worker) resolve(ctx context.Context, patches []Patch) (req request, ste
 	}
 	if w.like != nil {
 		req.prefer = w.like.absent(w.found.packages)
+	}
+	if req.downgrade = len(w.o.Undo) > 0; req.downgrade {
+		req.prefer = nil
 	}
 	var refusal error
 	for range maxExclusions {
@@ -216,6 +271,9 @@ func (w *worker) complete(ctx context.Context, req request, steps []Step) error 
 	packages, err := w.m.installed(ctx)
 	for _, t := range skipped {
 		if !slices.ContainsFunc(packages, func(p pkg) bool { return p.is(t) }) {
+			if req.downgrade && err == nil { // dnf skips what it cannot find
+				return notOffered(t)
+			}
 			return errors.Join(err, fmt.Errorf("the package manager would not install %s %s", t.id(), t.version))
 		}
 	}
@@ -243,8 +301,14 @@ func (w *worker) permit(s *Step, asked bool) error {
 		return fmt.Errorf("it would %s, which is rejected", s)
 	case slices.ContainsFunc(f.packages, func(p pkg) bool { return p.held && p.samePackage(t) }):
 		return fmt.Errorf("it would %s, which is %s", s, heldReason)
+	case s.Action == Downgrade && slices.ContainsFunc(w.earlierVersions(), t.is):
+		s.Reason = "dependency"
 	case s.Action == Downgrade:
 		return fmt.Errorf("it would %s, and patching never downgrades", s)
+	case s.To != "" && w.saved.onHold(t, f.compare):
+		return fmt.Errorf("it would %s, which was %s", s, UndoneReason)
+	case s.Action == Remove && slices.ContainsFunc(w.undone(), func(c Change) bool { return c.From == "" && c.Name == s.Name }) && !bootCritical(t.name):
+		s.Reason = "the run added it"
 	case s.Action == Remove && s.Reason == "" && !named(w.o.Removable, t, nil):
 		return fmt.Errorf("it would %s; to allow that, add --allow-remove %s", s, t.name)
 	case s.Action == Remove:

@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+	"sync"
 
 	"fleet/node/command/runcmd"
 	"fleet/node/fleet"
@@ -59,6 +60,10 @@ func (p plugin) Run(ctx context.Context, t *runcmd.Task) runcmd.Outcome {
 		return fail(err)
 	}
 	o.Command, o.Self, o.Dir, o.Restarts = string(t.Command), p.host.ID(), p.dir(), p.restarts
+	o.NoReboot = t.NoReboot
+	if other := p.installing(); other != "" && other != t.Command { // the runner cannot see into downloaded documents
+		return fail(fleet.Errorf(fleet.Conflict, "command %s is installing patches on this host", other))
+	}
 	b, err := json.Marshal(o)
 	if err != nil {
 		return fail(err)
@@ -77,13 +82,18 @@ func (p plugin) Run(ctx context.Context, t *runcmd.Task) runcmd.Outcome {
 		}
 		defer stop() //nolint:errcheck // the directory is removed with the socket
 	}
+	var relay sync.WaitGroup
+	defer relay.Wait()
+	relaying, stop := context.WithCancel(ctx)
+	defer stop()
+	relay.Go(func() { p.relayPermits(relaying, t.DirPath) })
 	// A host that lost its power goes on: the process knows from state.json how far it
 	// was. One that is killed again and again does not.
 	var exit process.Exit
 	for range mostLost {
 		exit, err = t.Start(ctx, process.Spec{
 			Args: []string{program, WorkCommand, filepath.Join(t.DirPath, orderFile)}, Dir: t.DirPath, Env: t.Env,
-			Stdout: t.Stdout, Stderr: t.Stderr, Timeout: o.timeout, StopsItself: true,
+			Stdout: t.Stdout, Stderr: t.Stderr, Timeout: o.Timeout, StopsItself: true,
 		})
 		if !errors.Is(err, process.ErrLost) || ctx.Err() != nil {
 			break
@@ -104,9 +114,9 @@ func (p plugin) Run(ctx context.Context, t *runcmd.Task) runcmd.Outcome {
 	case err != nil || exit.Cancelled:
 		return runcmd.StoppedOutcome(ctx, int32(exit.Code))
 	case exit.TimedOut:
-		return runcmd.Outcome{State: fleet.ExecutionTimedOut, Code: int32(exit.Code), Reason: fmt.Sprintf("not done after %s, and ended", o.timeout)}
+		return runcmd.Outcome{State: fleet.ExecutionTimedOut, Code: int32(exit.Code), Reason: fmt.Sprintf("not done after %s, and ended", o.Timeout)}
 	case exit.Code != 0:
 		return runcmd.Outcome{State: fleet.Failed, Code: int32(exit.Code), Reason: cmp.Or(string(reason), fmt.Sprintf("exit code %d", exit.Code))}
 	}
-	return runcmd.Outcome{State: fleet.Success}
+	return runcmd.Outcome{State: fleet.Success, Reason: string(reason)}
 }

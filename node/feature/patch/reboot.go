@@ -19,6 +19,9 @@ import (
 // rebootRequired is the file by which a deb asks for a reboot.
 const rebootRequired = "/run/reboot-required"
 
+// oldKernelRuns ends the reason that a newer kernel is installed.
+const oldKernelRuns = " runs"
+
 // rebootReasons says why a host must reboot to run what is installed, and which services
 // and programs need only a restart.
 func rebootReasons(root string, f *found) (why, restart []string) {
@@ -33,7 +36,7 @@ func rebootReasons(root string, f *found) (why, restart []string) {
 	}
 	switch {
 	case newest != running:
-		why = append(why, fmt.Sprintf("kernel %s is installed, %s runs", newest, running))
+		why = append(why, fmt.Sprintf("kernel %s is installed, %s%s", newest, running, oldKernelRuns))
 	case slices.ContainsFunc(f.packages, func(p pkg) bool { return p.name == "linux-image-"+running && p.installed.After(bootTime(root)) }):
 		why = append(why, fmt.Sprintf("kernel %s was replaced since it was started", running))
 	}

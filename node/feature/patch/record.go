@@ -7,8 +7,6 @@ import (
 	"strings"
 
 	"fleet/node/fleet"
-	"fleet/node/lib/pkgversion"
-	"fleet/node/spec/definition"
 )
 
 func (t target) line() string { return t.id() + " " + t.version }
@@ -82,12 +80,8 @@ func (w *worker) record(ctx context.Context, open *Run) {
 			add(s, done)
 		}
 	}
-	compare := pkgversion.RPM
-	if definition.UsesApt(w.baseline.OperatingSystem) {
-		compare = pkgversion.Deb
-	}
 	other := func(t target, from, to string) {
-		s := newStep(t.id(), from, to, compare)
+		s := newStep(t.id(), from, to, w.compare())
 		if s.Reason = unplanned; unplanned != "" {
 			w.note("changed during the installation, but not in the plan: %s", s)
 		}
@@ -126,3 +120,18 @@ func (w *worker) recordReboot(open *Run) {
 
 // incomplete reports whether recordReboot is still to come. Older agents set neither field.
 func (c *Change) incomplete() bool { return c.Action != "" && c.Reboot == "" }
+
+// recordRepairs adds a change for each package that failed in an earlier command and has been
+// completed since.
+func (w *worker) recordRepairs() {
+	newest := map[string]bool{}
+	for _, c := range slices.Backward(w.saved.Changes) {
+		if t := (Step{Name: c.Name, To: c.To}).target(); !newest[c.Name] && c.State == Failed && c.Command != w.o.Command && has(w.found.packages, t) {
+			w.saved.Changes = append(w.saved.Changes, Change{
+				At: now(), Command: w.o.Command, Action: Repair, Name: c.Name, From: c.From, To: c.To, State: Installed, IDs: c.IDs,
+				Reason: "it had failed in command " + c.Command, Reboot: "no",
+			})
+		}
+		newest[c.Name] = true
+	}
+}

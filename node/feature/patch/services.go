@@ -43,12 +43,10 @@ func (t *tools) awaitServices(ctx context.Context, names []string, while time.Du
 	var well time.Time // since when all run
 	before := map[string]string{}
 	for {
-		out, err := t.showServices(ctx, names)
-		if err != nil {
+		var restarts map[string]string
+		if stopped, restarts, err = t.stoppedServices(ctx, names); err != nil {
 			return nil, err
 		}
-		var restarts map[string]string
-		stopped, restarts = parseServices(out)
 		for name, n := range restarts {
 			if old, ok := before[name]; ok && old != n {
 				well = time.Time{}
@@ -74,47 +72,91 @@ func (t *tools) awaitServices(ctx context.Context, names []string, while time.Du
 	}
 }
 
-func (t *tools) showServices(ctx context.Context, names []string) (string, error) {
-	return t.read(ctx, append([]string{"systemctl", "show", "--no-pager", "-p", "Id,ActiveState,SubState,Result,BusName,TriggeredBy,Transient,LoadState,NRestarts"}, names...)...)
+// unit has the properties of a systemd unit.
+type unit map[string]string
+
+func (t *tools) showUnits(ctx context.Context, names []string) (map[string]unit, error) {
+	if len(names) == 0 {
+		return nil, nil
+	}
+	const properties = "Id,ActiveState,SubState,BusName,TriggeredBy,Transient,LoadState,NRestarts,Type,BindsTo,UnitFileState,Restart,ExecMainCode"
+	out, err := t.read(ctx, append([]string{"systemctl", "show", "--no-pager", "-p", properties}, names...)...)
+	return parseUnits(out), err
 }
 
-// stillFailing are those of the services that a report named that neither run again nor
-// were put to rest by somebody.
-func (t *tools) stillFailing(ctx context.Context, stopped []string) []string {
-	if len(stopped) == 0 {
-		return nil
-	}
-	names := make([]string, len(stopped))
-	for i, s := range stopped {
-		names[i], _, _ = strings.Cut(s, " ")
-	}
-	out, err := t.showServices(ctx, names)
-	if err != nil {
-		return stopped // nothing better is known
-	}
-	still, _ := parseServices(out)
-	return slices.DeleteFunc(still, func(s string) bool { return strings.HasSuffix(s, "(dead)") })
-}
-
-// parseServices reads which services do not run. Those that are started when somebody
-// needs them may end when nobody does, and one that was removed is missed by nobody.
-func parseServices(out string) (stopped []string, restarts map[string]string) {
-	restarts = map[string]string{}
+func parseUnits(out string) map[string]unit {
+	units := map[string]unit{}
 	for block := range strings.SplitSeq(out, "\n\n") {
-		s := map[string]string{}
+		u := unit{}
 		for line := range strings.Lines(block) {
 			k, v, _ := strings.Cut(strings.TrimSuffix(line, "\n"), "=")
-			s[k] = v
+			u[k] = v
 		}
-		restarts[s["Id"]] = s["NRestarts"]
-		idle := s["BusName"] != "" || s["TriggeredBy"] != "" || s["Transient"] == "yes" || s["LoadState"] == "not-found"
-		switch {
-		case s["Id"] == "" || s["ActiveState"] == "active":
-		case s["ActiveState"] == "failed":
-			stopped = append(stopped, fmt.Sprintf("%s (failed)", s["Id"]))
-		case !idle || s["ActiveState"] != "inactive":
-			stopped = append(stopped, fmt.Sprintf("%s (%s)", s["Id"], s["SubState"]))
+		if u["Id"] != "" {
+			units[u["Id"]] = u
 		}
 	}
-	return stopped, restarts
+	return units
+}
+
+// stoppedServices returns those of some services that are down, as "NAME (STATE)", and how often each has restarted.
+func (t *tools) stoppedServices(ctx context.Context, names []string) (stopped []string, restarts map[string]string, _ error) {
+	units, err := t.showUnits(ctx, names)
+	if err != nil {
+		return nil, nil, err
+	}
+	var sockets []string
+	for _, u := range units {
+		if u["ActiveState"] == "inactive" {
+			sockets = append(sockets, strings.Fields(u["TriggeredBy"])...)
+		}
+	}
+	triggers, err := t.showUnits(ctx, sockets)
+	restarts = map[string]string{}
+	for name, u := range units {
+		if restarts[name] = u["NRestarts"]; u.down(triggers) {
+			stopped = append(stopped, fmt.Sprintf("%s (%s)", name, u["SubState"]))
+		}
+	}
+	return stopped, restarts, err
+}
+
+// down reports whether a service that was running before should be running, and is not.
+func (u unit) down(triggers map[string]unit) bool {
+	const exited = "1" // ExecMainCode; it is 0 before the first start, and 2 after a signal
+	switch enabled := u["UnitFileState"] == "enabled"; {
+	case u["ActiveState"] == "active": // an init script stays active without its daemon
+		return u["SubState"] == "exited" && u["Type"] == "forking"
+	case u["ActiveState"] != "inactive":
+		return true
+	case u["BusName"] != "" || u["Transient"] == "yes" || u["LoadState"] == "not-found":
+		return false
+	case strings.Contains(u["BindsTo"], ".service") && (enabled || u["ExecMainCode"] != "0"): // another service took it down
+		return true
+	case enabled && (u["Restart"] == "always" || u["ExecMainCode"] != exited): // it did not leave because it was idle
+		return true
+	}
+	return !slices.ContainsFunc(strings.Fields(u["TriggeredBy"]), func(name string) bool { return triggers[name]["ActiveState"] == "active" })
+}
+
+func serviceNames(stopped []string) (names []string) {
+	for _, s := range stopped {
+		name, _, _ := strings.Cut(s, " ")
+		names = append(names, name)
+	}
+	return names
+}
+
+// stillFailing returns the services of a report that are still down, unless an operator has
+// reset, stopped or disabled them.
+func (t *tools) stillFailing(ctx context.Context, stopped []string) []string {
+	still, _, err := t.stoppedServices(ctx, serviceNames(stopped))
+	units, unread := t.showUnits(ctx, serviceNames(still))
+	if err != nil || unread != nil {
+		return stopped // nothing better is known
+	}
+	return slices.DeleteFunc(still, func(s string) bool {
+		name, dead := strings.CutSuffix(s, " (dead)")
+		return dead && (!slices.Contains(stopped, s) || units[name]["UnitFileState"] != "enabled")
+	})
 }

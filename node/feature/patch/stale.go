@@ -12,21 +12,26 @@ type packageWatch struct {
 	stamp, digest string // of the package database when it was last read
 }
 
+// NewlyApproved starts the reason that a report is stale only because time has passed.
+const NewlyApproved = "a waiting update became approved on "
+
 // stale is why the last report is out of date, or "". The packages are listed again only
 // if stamp has changed.
 func (p *packageWatch) stale(ctx context.Context, s *Saved, stamp string, now time.Time) string {
 	const remedy = "; run fleet patch scan"
+	approved := "" // the weakest reason
+	if !s.Due.IsZero() && now.After(s.Due) {
+		approved = NewlyApproved + s.Due.Format(time.DateOnly) + remedy
+	}
 	switch {
 	case s.Last.Product == "" || s.Last.Legacy():
 		return ""
-	case !s.Due.IsZero() && now.After(s.Due):
-		return "a waiting update became approved on " + s.Due.Format(time.DateOnly) + remedy
 	case len(s.Last.Reboot)+len(s.Last.Restart) > 0 && p.booted().After(s.Last.Ended):
 		return "the host has rebooted since the scan" + remedy
 	case p.windows != nil && p.windows.build != s.Packages:
 		return "the Windows build has changed since the scan" + remedy
 	case p.windows != nil: // listing the updates would be a scan
-		return ""
+		return approved
 	}
 	if stamp != p.stamp || stamp == "" {
 		m, _, err := managerOf(p.tools)
@@ -42,5 +47,5 @@ func (p *packageWatch) stale(ctx context.Context, s *Saved, stamp string, now ti
 	if p.digest != s.Packages {
 		return "packages have changed since the scan" + remedy
 	}
-	return ""
+	return approved
 }

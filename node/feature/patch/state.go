@@ -29,6 +29,13 @@ type Saved struct {
 	Due      time.Time             `json:"Due,omitzero"`       // when the next waiting update of Last is approved
 
 	Unfinished map[string]unfinished `json:"Unfinished,omitempty"` // by "name.arch version"
+
+	Trouble string            `json:"Trouble,omitempty"` // see settleTrouble
+	Health  []string          `json:"Health,omitempty"`  // the health script, until it passes
+	Undone  map[string]string `json:"Undone,omitempty"`  // the newest version on hold, by name.arch
+
+	// Unchecked are the services that ran before a failed installation, until an order has checked them without being interrupted.
+	Unchecked []string `json:"Unchecked,omitempty"`
 }
 
 // Run is an installation on the way.
@@ -47,6 +54,9 @@ type Run struct {
 	Plan      *Plan    `json:"Plan,omitempty"`
 	Unmatched []string `json:"Unmatched,omitempty"`
 	Before    []string `json:"Before,omitzero"` // the installed packages, until the changes are recorded
+
+	Watch   int    `json:"Watch,omitempty"`   // seconds, if the leader made this host a canary
+	Problem string `json:"Problem,omitempty"` // why the installation failed, once Failed is set
 }
 
 // Change is a package that an installation changed, or failed to change.

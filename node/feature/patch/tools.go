@@ -16,6 +16,7 @@ import (
 	"fleet/node/feature/pkgshare"
 	"fleet/node/fleet"
 	"fleet/node/lib/sleep"
+	"fleet/node/peer/rpc"
 	"fleet/node/system/process"
 	"fleet/node/system/wua"
 )
@@ -26,10 +27,11 @@ type tools struct {
 	env  []string
 	root string // of the host's files; empty except in tests
 
-	options map[string][]string // first arguments, by program
-	workdir string
-	peers   pkgshare.Fetch
-	windows *windowsHost // nil on other systems
+	options   map[string][]string // first arguments, by program
+	workdir   string
+	peers     pkgshare.Fetch
+	permitted func(context.Context, rpc.PatchBeginRequest) (rpc.PatchBeginResponse, error) // nil does not ask
+	windows   *windowsHost                                                                 // nil on other systems
 }
 
 // path locates a file of the host.

@@ -85,6 +85,10 @@ func (tx *transaction) providers(ctx context.Context, n Named, steps []Step) str
 
 // allows rejects changes to held packages, and removals that were not requested.
 func (tx *transaction) allows(steps []Step) error {
+	saved, err := Load(tx.Dir)
+	if err != nil {
+		return err
+	}
 	var others []string
 	for _, s := range steps {
 		t := s.target()
@@ -92,6 +96,8 @@ func (tx *transaction) allows(steps []Step) error {
 		switch {
 		case slices.ContainsFunc(tx.installed, func(p pkg) bool { return p.held && p.samePackage(t) }):
 			return fmt.Errorf("cannot %s: the package is held (see apt-mark unhold)", s)
+		case s.Action == Upgrade && saved.Undone[s.Name] == s.To:
+			return fmt.Errorf("cannot %s: that was %s", s, UndoneReason)
 		case s.Action != Remove:
 		case t.name == ownPackage:
 			return errOwnPackage

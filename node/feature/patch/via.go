@@ -28,6 +28,7 @@ type viaPeers struct {
 	down   map[pkgshare.Peer]error
 	used   map[string]bool     // digests of the index files in the view
 	stored map[target][]string // paths of the packages that were received
+	failed map[target]error    // peers are not asked twice: a failing download can take minutes
 }
 
 const (
@@ -45,7 +46,7 @@ func (w *worker) usePeers() (cleanup func(), err error) {
 	if err != nil {
 		return nil, err
 	}
-	v := &viaPeers{s.view(), s, w, map[pkgshare.Peer]error{}, map[string]bool{}, map[target][]string{}}
+	v := &viaPeers{s.view(), s, w, map[pkgshare.Peer]error{}, map[string]bool{}, map[target][]string{}, map[target]error{}}
 	w.m = v
 	return func() {
 		for _, path := range slices.Concat(slices.Collect(maps.Values(v.stored))...) {
@@ -100,7 +101,7 @@ func (v *viaPeers) refresh(ctx context.Context) error {
 		v.w.r.Via = peer.String()
 		return nil
 	})
-	if err == nil && v.w.like != nil {
+	if err == nil && (v.w.like != nil || len(v.w.o.Undo) > 0) {
 		err = v.addOldVersions(ctx)
 	}
 	for _, path := range matchingFiles(v.w.path(peerIndexes + "/*")) {
@@ -132,13 +133,16 @@ func (v *viaPeers) checkDates(dates map[string]time.Time) error {
 	return private.Replace(path, b, 0o600)
 }
 
-// addOldVersions adds the reference's versions that the repositories have dropped.
+// addOldVersions adds the versions of the reference or the undo that the repositories have dropped.
 func (v *viaPeers) addOldVersions(ctx context.Context) error {
 	packages, err := v.installed(ctx)
 	if err != nil {
 		return err
 	}
-	absent, missing, imported := v.w.like.absent(packages), map[target]bool{}, map[string]bool{}
+	absent, missing, imported := v.w.earlierVersions(), map[target]bool{}, map[string]bool{}
+	if v.w.like != nil {
+		absent = v.w.like.absent(packages)
+	}
 	for _, t := range absent {
 		missing[t] = true
 	}
@@ -233,7 +237,10 @@ func (v *viaPeers) fetch(ctx context.Context, req request) error {
 	}
 	wanted := map[target]bool{}
 	for _, s := range steps {
-		if s.To != "" && v.stored[s.target()] == nil {
+		if err := v.failed[s.target()]; err != nil {
+			return err
+		}
+		if s.To != "" && v.stored[s.target()] == nil && (!req.downgrade || v.w.cachedFile(s.target()) == "") {
 			wanted[s.target()] = true
 		}
 	}
@@ -258,8 +265,13 @@ func (v *viaPeers) fetch(ctx context.Context, req request) error {
 	}
 	for _, s := range steps {
 		if t := s.target(); wanted[t] && v.stored[t] == nil {
-			return fmt.Errorf("cannot get %s %w", t.line(), cmp.Or(failures[t], errors.New("from the peer's indexes")))
+			err = absentError{t, fmt.Errorf("cannot get %s %w", t.line(), cmp.Or(failures[t], errors.New("from the peer's indexes")))}
+			v.failed[t] = err
+			fmt.Fprintln(v.w.log, err)
 		}
+	}
+	if err != nil {
+		return err
 	}
 	if err := v.manager.fetch(ctx, req); err != nil { // dnf checks the signatures here
 		return fmt.Errorf("via %s: %w", v.w.r.Via, err)

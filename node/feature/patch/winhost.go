@@ -6,6 +6,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -52,7 +53,7 @@ func (t *tools) runPowerShell(ctx context.Context, path, text string) error {
 	}
 	defer os.Remove(path)
 	shell := *t
-	shell.env = []string{"FLEET_SCRIPT=" + path}
+	shell.env = append(slices.Clip(t.env), "FLEET_SCRIPT="+path)
 	return shell.once(ctx, t.windows.powerShell, "-NoLogo", "-NoProfile", "-NonInteractive", "-ExecutionPolicy", "Bypass",
 		"-Command", "$ErrorActionPreference = 'Stop'; & $env:FLEET_SCRIPT; exit $LASTEXITCODE")
 }

@@ -26,6 +26,9 @@ func (w *worker) scanWindows(ctx context.Context) error {
 	f.product, w.r.Product, w.found = w.product, w.product, f
 	s := newWindowsScan(f, w.wu, w.baseline, now())
 	w.due = s.decide(w.r, w.o.Only)
+	for i := range w.r.Patches {
+		w.r.Patches[i].selected = w.r.Patches[i].Reason != Unlisted
+	}
 	w.r.Unknown = strings.Join(s.doubts(w.note), "; ")
 	clear(w.saved.Seen) // every update has a date
 	w.markDrained()

@@ -17,6 +17,8 @@ import (
 
 	"fleet/node/feature/pkgshare"
 	"fleet/node/fleet"
+	"fleet/node/lib/pkgversion"
+	"fleet/node/lib/rmtree"
 	"fleet/node/lib/sleep"
 	"fleet/node/spec/definition"
 	"fleet/node/system/disk"
@@ -30,6 +32,9 @@ const (
 	lastTime   = 80 * time.Second // for the package database, and for the host, of one that was told to stop
 )
 
+// errStopped replaces the name of the signal.
+var errStopped = errors.New("the command was cancelled or timed out")
+
 // worker does one order.
 type worker struct {
 	*tools
@@ -39,6 +44,7 @@ type worker struct {
 	product string
 	saved   *Saved
 	resumed bool // this command began before, and was cut off or restarted the host
+	touched bool // it took the host out of service, or found it unhealthy
 
 	name     string // of the baseline
 	baseline *definition.Baseline
@@ -69,7 +75,12 @@ func Work(ctx context.Context, path string, stdout, stderr io.Writer) (int, erro
 		log = stderr
 	}
 	t := &tools{log: log, peers: pkgshare.Dial(filepath.Join(filepath.Dir(path), socketFile)), windows: thisWindows()}
-	r, restart := work(ctx, t, o)
+	if o.Timeout != 0 { // an older agent does not relay
+		t.permitted = permitter(filepath.Dir(path))
+	}
+	working, stop := context.WithCancelCause(context.WithoutCancel(ctx))
+	defer context.AfterFunc(ctx, func() { stop(errStopped) })()
+	r, restart := work(working, t, o)
 	if restart && t.windows != nil {
 		return exitRestartWindows, nil
 	}
@@ -83,32 +94,17 @@ func Work(ctx context.Context, path string, stdout, stderr io.Writer) (int, erro
 	} else {
 		r.Write(stdout)
 	}
-	why := r.Problem()
-	if why == "" {
-		return 0, nil
+	code, why := 0, r.Problem()
+	if why != "" {
+		code = 1
+	} else if o.Operation == Install {
+		why = r.remark(len(o.Undo) > 0).String()
 	}
-	return 1, os.WriteFile(filepath.Join(filepath.Dir(path), reasonFile), []byte(why), 0o600)
-}
-
-// Problem is why an operation did not succeed; "" if it did. That something is missing
-// is no failure of a scan.
-func (r *Report) Problem() string {
-	failed := r.Of(Failed)
-	switch {
-	case r.Error != "":
-		return r.Error
-	case r.Drained != "":
-		return r.Drained
-	case r.Operation == Install && len(r.Stopped) > 0:
-		return "services that ran before do not run: " + strings.Join(r.Stopped, ", ")
-	case r.Operation == Install && len(failed) > 0:
-		more := ""
-		if len(failed) > 1 {
-			more = fmt.Sprintf(", and %d more", len(failed)-1)
-		}
-		return fmt.Sprintf("%s: %s%s", failed[0].Name, failed[0].Reason, more)
+	reason := filepath.Join(filepath.Dir(path), reasonFile)
+	if why == "" || o.Operation == Finish {
+		return code, rmtree.All(reason) // an earlier step may have left one
 	}
-	return ""
+	return code, os.WriteFile(reason, []byte(why), 0o600)
 }
 
 // work runs an order and stores its report, all under the host's patch lock. restart
@@ -132,16 +128,18 @@ func work(ctx context.Context, t *tools, o Order) (r *Report, restart bool) {
 	}
 	if err != nil {
 		r.Error = err.Error()
-	} else if len(o.Only)+len(o.Like) == 0 || w.saved.Refresh != "" || w.wu != nil && w.wu.last.Incomplete != nil { // named patches need sources, but no baseline
-		r.Error = r.Unknown
 	}
 	r.Ended = now()
 	r.sort()
 	if w.saved == nil {
 		return r, false
 	}
-	if last := w.saved.Last; last != nil { // else a canary would pass the second time, with nothing to install
-		r.Stopped = slices.Compact(slices.Sorted(slices.Values(append(r.Stopped, w.stillFailing(ctx, last.Stopped)...))))
+	w.settleServices(ctx)
+	if !o.Preview {
+		w.settleTrouble(ctx) // a source that fails does not take the host out of service
+	}
+	if err == nil && w.needsEvidence() {
+		r.Error = r.Unknown
 	}
 	if !o.Preview {
 		if w.saved.Last = r; w.found != nil {
@@ -160,6 +158,21 @@ func work(ctx context.Context, t *tools, o Order) (r *Report, restart bool) {
 		}
 	}
 	return r, false
+}
+
+// needsEvidence reports whether an unknown result fails the order. Named patches need sources, but
+// no baseline. An undo needs neither.
+func (w *worker) needsEvidence() bool {
+	return len(w.o.Undo)+len(w.o.Release) == 0 &&
+		(len(w.o.Only)+len(w.o.Like)+len(w.o.Hold) == 0 || w.saved.Refresh != "" || w.wu != nil && w.wu.last.Incomplete != nil)
+}
+
+// compare orders the versions of this host's packages.
+func (w *worker) compare() func(a, b string) int {
+	if definition.UsesApt(w.baseline.OperatingSystem) {
+		return pkgversion.Deb
+	}
+	return pkgversion.RPM
 }
 
 func now() time.Time { return time.Now().UTC().Truncate(time.Second) }
@@ -183,6 +196,7 @@ func awaitLock(ctx context.Context, dir, command string, wait time.Duration) (re
 		release, ok, err := lock(filepath.Join(dir, lockFile))
 		if ok {
 			_ = os.WriteFile(filepath.Join(dir, holderFile), []byte(command), 0o600) // a full disk is reported later
+			_ = os.Remove(filepath.Join(dir, progressFile))                          // only a crash leaves it
 		}
 		if ok || err != nil {
 			return release, err
@@ -223,6 +237,10 @@ func (w *worker) run(ctx context.Context) (restart bool, err error) {
 		return false, err
 	}
 	w.r.Baseline = w.name
+	if w.wu != nil && len(w.o.Undo) > 0 {
+		return false, errors.New("undo is not supported on Windows")
+	}
+	w.releaseHolds()
 	if open := w.saved.Open; open != nil && !w.o.Preview {
 		if open.Order.Command == w.o.Command && w.o.Operation == Install {
 			w.resumed = true
@@ -300,6 +318,7 @@ func (w *worker) scan(ctx context.Context) error {
 	w.compareWithReference(f)
 	f.product, w.r.Product, w.found = w.product, w.product, f
 	w.saved.markUnfinished(f.packages)
+	w.markHolds(f)
 	w.saved.Seen.learn(w.o.FirstSeen)
 	w.saved.Fixes = f.recall(w.saved.Fixes)
 	w.due = f.decide(w.r, w.baseline, w.o.Only, w.saved.Seen, now())

@@ -90,8 +90,12 @@ func (y *yum) holds(ctx context.Context, _ *catalog) (func(*pkg, *build) string,
 
 // update ignores req.remove: yum never resolves a conflict by removing a package.
 func (y *yum) update(req request, options ...string) []string {
+	verb := "update-to"
+	if req.downgrade {
+		verb = "downgrade"
+	}
 	return y.command(slices.Concat(options, nevras("--exclude=", req.exclude), []string{
-		"--debuglevel=2", "--setopt=autosavets=0", "--setopt=skip_broken=0", "--setopt=clean_requirements_on_remove=0", "update-to",
+		"--debuglevel=2", "--setopt=autosavets=0", "--setopt=skip_broken=0", "--setopt=clean_requirements_on_remove=0", verb,
 	}, nevras("", req.install))...)
 }
 

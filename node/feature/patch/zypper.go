@@ -140,6 +140,9 @@ func (*zypper) installArgs(req request, options ...string) []string {
 	if len(req.exclude) > 0 { // zypper can exclude a package only by a permanent lock
 		args = append(args, "--no-recommends")
 	}
+	if req.downgrade {
+		args = append(args, "--oldpackage")
+	}
 	args = append(args, "--")
 	for _, t := range req.install {
 		args = append(args, t.id()+"="+t.version)

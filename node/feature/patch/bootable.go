@@ -1,0 +1,84 @@
+package patch
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"fleet/node/lib/lazyregexp"
+)
+
+// What delays or forbids a reboot.
+
+var bootSupport = lazyregexp.New(`^(grub|shim|initramfs-tools|dracut|linux-(base|modules)|cryptsetup)|^(systemd(-boot|-sysv|-udev)?|udev|kmod|libc6|glibc|lvm2|mdadm)$|dkms$|-initramfs$`)
+
+// bootCritical reports whether a host may fail to boot without a package.
+func bootCritical(name string) bool {
+	return (bootPackage.MatchString(name) || bootSupport.MatchString(name)) && !toolPackage.MatchString(name)
+}
+
+func checkBootable(packages []pkg) error {
+	for _, p := range packages {
+		if p.broken != "" && bootCritical(p.name) {
+			return fmt.Errorf("the boot package %s is not completely installed", p.name)
+		}
+	}
+	return nil
+}
+
+// CheckBootable returns an error if a boot package is known to be partly installed.
+func (p *Part) CheckBootable(ctx context.Context) error {
+	var packages []pkg
+	m, _, err := managerOf(&tools{log: io.Discard})
+	if err == nil {
+		packages, err = m.installed(ctx)
+	}
+	if err != nil {
+		return nil //nolint:nilerr // a host without a supported package database can still be rebooted
+	}
+	if s, err := Load(p.dir()); err == nil {
+		s.markUnfinished(packages)
+	}
+	return checkBootable(packages)
+}
+
+// unbootable returns why this installation must not reboot the host.
+func (w *worker) unbootable() error {
+	if len(w.saved.Unfinished) > 0 { // it may be a kernel without its initramfs
+		return errors.New("the scripts of a package have not run")
+	}
+	if open := w.saved.Open; open != nil {
+		for _, p := range open.Tried {
+			if t := p.target(); w.wu == nil && bootCritical(t.name) && !has(w.found.packages, t) {
+				return fmt.Errorf("the boot package %s failed to install", t.name)
+			}
+		}
+	}
+	return checkBootable(w.found.packages)
+}
+
+// Inhibitors names the programs that block a shutdown through systemd-logind.
+func Inhibitors(ctx context.Context) string {
+	out, err := new(tools).read(ctx, "busctl", "--auto-start=no", "--timeout=10", "call",
+		"org.freedesktop.login1", "/org/freedesktop/login1", "org.freedesktop.login1.Manager", "ListInhibitors")
+	if err != nil {
+		return "" // without logind there are none
+	}
+	return abbreviate(parseInhibitors(out))
+}
+
+// inhibitor matches what, who, why, mode, user and process.
+var inhibitor = lazyregexp.New(`"([a-z:-]+)" "((?:[^"\\]|\\.)*)" "(?:[^"\\]|\\.)*" "([a-z-]+)" \d+ (\d+)`)
+
+func parseInhibitors(out string) (holders []string) {
+	for _, m := range inhibitor.FindAllStringSubmatch(out, -1) {
+		if slices.Contains(strings.Split(m[1], ":"), "shutdown") && m[3] == "block" {
+			program, _, _ := strings.Cut(m[2], " ") // by default it is a command line, which can hold secrets
+			holders = append(holders, fmt.Sprintf("%.40s (PID %s)", program, m[4]))
+		}
+	}
+	return holders
+}

@@ -1,0 +1,101 @@
+package patch
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"fleet/node/fleet"
+	"fleet/node/lib/private"
+	"fleet/node/lib/rmtree"
+	"fleet/node/lib/sleep"
+	"fleet/node/lib/wire"
+	"fleet/node/peer/rpc"
+)
+
+// Before a host leaves service, it asks the leader; see package patchgate. The worker has no
+// connection and can outlive the agent, so the two exchange files in the command's directory.
+
+const (
+	questionFile = "patch.question"
+	answerFile   = "patch.answer"
+
+	permitPoll  = 200 * time.Millisecond
+	permitRetry = 2 * time.Second
+)
+
+// permitter returns the worker's half of the exchange.
+func permitter(dir string) func(context.Context, rpc.PatchBeginRequest) (rpc.PatchBeginResponse, error) {
+	return func(ctx context.Context, req rpc.PatchBeginRequest) (resp rpc.PatchBeginResponse, _ error) {
+		answer := filepath.Join(dir, answerFile)
+		if err := errors.Join(rmtree.All(answer), private.Replace(filepath.Join(dir, questionFile), wire.MustMarshal(&req), 0o600)); err != nil {
+			return resp, err
+		}
+		for sleep.For(ctx, permitPoll) {
+			if b := readSmall(answer); len(b) > 0 {
+				return resp, wire.Unmarshal(b, &resp)
+			}
+		}
+		return resp, context.Cause(ctx)
+	}
+}
+
+// awaitPermit returns the seconds for which the leader wants the services watched. It leaves half
+// of the timeout for the installation.
+func (w *worker) awaitPermit(ctx context.Context, drains bool) (watch int, _ error) {
+	if w.permitted == nil {
+		return 0, nil
+	}
+	req := rpc.PatchBeginRequest{Command: fleet.CommandID(w.o.Command), Drains: drains}
+	for _, s := range w.r.Plan.Steps {
+		if s.To != "" {
+			req.Packages = append(req.Packages, s.target().line())
+		}
+	}
+	for began, said := time.Now(), ""; ; req.Waited = int64(time.Since(began)) {
+		switch resp, err := w.permitted(ctx, req); {
+		case err != nil:
+			return 0, err
+		case resp.Stop != "":
+			return 0, errors.New(resp.Stop)
+		case resp.Wait == "":
+			return min(resp.Watch, maxWatch), nil
+		case time.Since(began) > w.o.Timeout/2:
+			return 0, fmt.Errorf("half of the timeout passed while waiting for %s", resp.Wait)
+		case resp.Wait != said:
+			said = resp.Wait
+			fmt.Fprintln(w.log, "waiting for", said)
+		}
+		if !sleep.For(ctx, permitRetry) {
+			return 0, context.Cause(ctx)
+		}
+	}
+}
+
+// relayPermits is the agent's half. It runs until ctx is done.
+func (p *Part) relayPermits(ctx context.Context, dir string) {
+	question, answer := filepath.Join(dir, questionFile), filepath.Join(dir, answerFile)
+	for sleep.For(ctx, permitPoll) {
+		var req rpc.PatchBeginRequest
+		if len(readSmall(answer)) > 0 || wire.Unmarshal(readSmall(question), &req) != nil {
+			continue
+		}
+		resp, err := rpc.CallAnyVoter[rpc.PatchBeginRequest, rpc.PatchBeginResponse](ctx, p.host.RPC(), p.host.Voters(), 10*time.Second, rpc.MethodPatchBegin, &req)
+		switch {
+		case err == nil:
+		case fleet.KindOf(err) == fleet.Denied:
+			resp = &rpc.PatchBeginResponse{Stop: err.Error()}
+		case strings.Contains(err.Error(), "no method "): // the leader may run an older release
+			resp = new(rpc.PatchBeginResponse)
+		default:
+			resp = &rpc.PatchBeginResponse{Wait: "the leader: " + err.Error()}
+		}
+		if err := private.Replace(answer, wire.MustMarshal(resp), 0o600); err != nil {
+			p.host.Log("patch").Warn("cannot pass on the leader's answer", "err", err)
+			sleep.For(ctx, permitRetry)
+		}
+	}
+}

@@ -1,0 +1,72 @@
+package patch
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet/node/lib/sleep"
+)
+
+// The operator's scripts around an installation.
+
+const (
+	beforeScript = "before"
+	afterScript  = "after"
+	healthScript = "health"
+
+	healthRetry = 3 * time.Second
+)
+
+// script runs lines that came with the command.
+func (w *worker) script(ctx context.Context, name string, lines []string, env ...string) error {
+	if len(lines) == 0 {
+		return nil
+	}
+	ctx, cancel := context.WithTimeoutCause(ctx, scriptTime, fmt.Errorf("not done after %s, and ended", scriptTime))
+	defer cancel()
+	shell, text := *w.tools, strings.Join(lines, "\n")+"\n"
+	shell.env = slices.Concat(shell.env, env)
+	if w.windows != nil {
+		return shell.runPowerShell(ctx, filepath.Join(w.o.Dir, name+".ps1"), text)
+	}
+	path := filepath.Join(w.o.Dir, name+".sh")
+	if err := os.WriteFile(path, []byte(text), 0o700); err != nil {
+		return err
+	}
+	defer os.Remove(path) //nolint:errcheck // the next one overwrites it
+	args := []string{"/bin/sh", path}
+	if strings.HasPrefix(text, "#!") {
+		args = args[1:]
+	}
+	return shell.once(ctx, args...)
+}
+
+// resultVariables tell the after script how the installation went.
+func resultVariables(problem string) []string {
+	result := "Success"
+	if problem != "" {
+		result = "Failed"
+	}
+	return []string{"FLEET_PATCH_RESULT=" + result, fmt.Sprintf("FLEET_PATCH_REASON=%.1000s", strings.ReplaceAll(problem, "\x00", ""))}
+}
+
+// checkHealth runs the health script until it passes, for up to patience. A host remembers a
+// script that failed, so that a scan can find out when it has recovered.
+func (w *worker) checkHealth(ctx context.Context, when string, patience time.Duration) error {
+	for deadline := time.Now().Add(patience); ; {
+		err := w.script(ctx, healthScript, w.o.Health, "FLEET_PATCH_PHASE="+when)
+		if err == nil {
+			w.saved.Health = nil
+			return nil
+		}
+		if time.Now().After(deadline) || !sleep.For(ctx, healthRetry) {
+			w.saved.Health, w.touched = w.o.Health, true
+			return fmt.Errorf("the health check failed %s the installation: %w", when, err)
+		}
+	}
+}

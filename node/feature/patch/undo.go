@@ -1,0 +1,147 @@
+package patch
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+)
+
+// An undo is an installation whose patches are the versions from before other commands. The
+// versions that it takes back stay on hold until they are released.
+
+// UndoneReason is why an update that is on hold is not installed.
+const UndoneReason = "undone; see fleet patch release"
+
+// releaseHolds ends the holds that the order names.
+func (w *worker) releaseHolds() {
+	for _, id := range slices.Sorted(maps.Keys(w.saved.Undone)) {
+		name, arch := splitID(id)
+		if t := (target{name, arch, w.saved.Undone[id]}); named(w.o.Release, t, nil) {
+			delete(w.saved.Undone, id)
+			w.r.Released = append(w.r.Released, t.line())
+		}
+	}
+}
+
+func (w *worker) hold(t target) {
+	if w.saved.Undone == nil {
+		w.saved.Undone = map[string]string{}
+	}
+	if !w.saved.onHold(t, w.compare()) {
+		w.saved.Undone[t.id()] = t.version
+	}
+}
+
+// onHold reports whether a version, or a later one, was undone.
+func (s *Saved) onHold(t target, compare func(a, b string) int) bool {
+	undone := s.Undone[t.id()]
+	return undone != "" && compare(t.version, undone) <= 0
+}
+
+// markHolds marks the updates that are on hold. The order's own list can have versions of other
+// distributions, so only those count that this host is offered.
+func (w *worker) markHolds(f *found) {
+	for _, t := range without(w.o.Hold, nil) {
+		if slices.ContainsFunc(f.updates[t.id()], func(u update) bool { return u.is(t) }) {
+			w.hold(t)
+		}
+	}
+	for _, updates := range f.updates {
+		for i := range updates {
+			if w.saved.onHold(updates[i].target, f.compare) {
+				updates[i].hold = UndoneReason
+			}
+		}
+	}
+}
+
+// undone lists the changes of the commands in Order.Undo.
+func (w *worker) undone() []Change {
+	return slices.DeleteFunc(slices.Clone(w.saved.Changes), func(c Change) bool { return !slices.Contains(w.o.Undo, c.Command) || c.Action == Repair })
+}
+
+// earlierVersions lists the versions that an undo may install.
+func (w *worker) earlierVersions() (all []target) {
+	for _, c := range w.undone() {
+		if c.From != "" && c.To != "" {
+			all = append(all, Step{Name: c.Name, To: c.From}.target())
+		}
+	}
+	return all
+}
+
+// planUndo is the second half of prepare for an undo.
+func (w *worker) planUndo(ctx context.Context) (*Plan, []Patch) {
+	plan := &Plan{Steps: []Step{}}
+	keep := func(name, from, to, why string) {
+		plan.Kept = append(plan.Kept, Step{Action: Keep, Name: name, From: from, To: to, Reason: "cannot undo: " + why})
+	}
+	if len(w.saved.Changes) >= maxChanges && (len(w.undone()) == 0 || slices.Contains(w.o.Undo, w.saved.Changes[0].Command)) {
+		keep("older changes", "", "", fmt.Sprintf("the host remembers only its last %d", maxChanges))
+	}
+	var wanted []Patch
+	for _, c := range w.undone() {
+		old, added := Step{Name: c.Name, To: c.From}.target(), Step{Name: c.Name, To: c.To}.target()
+		if c.To != "" {
+			w.hold(added)
+			w.r.Held = append(w.r.Held, added.line())
+		}
+		switch present := slices.ContainsFunc(w.found.packages, func(p pkg) bool { return p.is(added) }); {
+		case has(w.found.packages, old), c.From == "" && !present:
+		case c.To == "":
+			keep(c.Name, "", c.From, "the run removed it; install it again by hand")
+		case c.From == "" && bootCritical(added.name):
+			keep(c.Name, c.To, "", "a new kernel or boot package is not removed; boot the earlier one")
+		case c.From == "":
+			plan.Added = append(plan.Added, Step{Action: Keep, Name: c.Name, From: c.To, Reason: "the run added it"})
+		case !present:
+			keep(c.Name, c.To, c.From, "it has changed since the run")
+		default:
+			wanted = append(wanted, Patch{Name: c.Name, Version: c.To, Offered: c.From})
+		}
+	}
+	patches := w.feasible(ctx, wanted, w.planner(ctx, plan))
+	for _, p := range wanted {
+		if why := w.failures[p.Name]; why != "" {
+			keep(p.Name, p.Version, p.Offered, why)
+			delete(w.failures, p.Name)
+		}
+	}
+	plan.Added = slices.DeleteFunc(plan.Added, func(a Step) bool {
+		return slices.ContainsFunc(plan.Steps, func(s Step) bool { return s.Name == a.Name })
+	})
+	return plan, patches
+}
+
+// undoProblem names the first planned downgrade that did not happen.
+func (w *worker) undoProblem() error {
+	for _, s := range cmp.Or(w.r.Plan, new(Plan)).Steps {
+		if s.Action == Downgrade && !has(w.found.packages, s.target()) {
+			return fmt.Errorf("cannot %s: %s", s, cmp.Or(w.failures[s.Name], "not completed"))
+		}
+	}
+	return nil
+}
+
+// cachedFile returns the file of a version in the cache of apt or dnf, or "".
+func (t *tools) cachedFile(v target) string {
+	if v.arch == "" {
+		return ""
+	}
+	rpm := "/*/packages/" + rpmLabels([]target{v})[0] + ".rpm"
+	for _, pattern := range []string{"/var/cache/apt/archives/" + debFile(v), dnfCache + rpm, "/var/cache/dnf" + rpm, "/var/cache/libdnf5" + rpm} {
+		if paths := matchingFiles(t.path(pattern)); len(paths) > 0 {
+			return paths[0]
+		}
+	}
+	return ""
+}
+
+// debFile is apt's name for a downloaded package.
+func debFile(t target) string {
+	quote := strings.NewReplacer("_", "%5f", ":", "%3a").Replace
+	return quote(t.name) + "_" + quote(t.version) + "_" + quote(t.arch) + ".deb"
+}

@@ -1,0 +1,68 @@
+package patch
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+
+	"fleet/node/lib/testcheck"
+)
+
+func TestUndoApt(t *testing.T) {
+	testcheck.Long(t)
+	t.Parallel()
+	h := newAptHost(t, "app 1; Depends: lib (= 1)", "lib 1", "cached 1:1", "gone 1", "broken 1")
+	h.sh("cp mirror/pool/cached_* var/cache/apt/archives/cached_1%3a1_all.deb")
+	h.publish("main", "", "app 1; Depends: lib (= 1)", "lib 1", "broken 1")
+	updates := []string{"app 2; Depends: lib (= 2), extra", "lib 2", "extra 2", "cached 1:2", "gone 2", "broken 2; Postinst: exit 1"}
+	h.security(updates...)
+	h.run(Order{Operation: Install, Command: "bad"}, "")
+
+	plan, done := h.patch(debList, Order{Undo: []string{"bad"}}, "")
+	same(t, "plan", planned(plan), "downgrade app.all 2 -> 1, downgrade broken.all 2 -> 1, downgrade cached.all 1:2 -> 1:1, downgrade lib.all 2 -> 1")
+	same(t, "kept", fmt.Sprint(plan.Plan.Kept, plan.Plan.Added), "[keep gone.all 2 -> 1] [keep extra.all 2]")
+	same(t, "result", done.Problem()+done.remark(true).Left, "gone.all was not undone")
+	plan, _ = h.patch(debList, Order{Undo: []string{"bad"}}, "")
+	same(t, "second undo", planned(plan), "")
+
+	h.security(append(updates, "broken 3", "gone 3; Depends: lib (>= 2)")...)
+	same(t, "on hold, also as a dependency", planned(h.scan("")), "upgrade broken.all 1 -> 3")
+	released, _ := h.run(Order{Operation: Scan, Release: []string{"cached"}, Hold: []string{"broken.all 9"}}, "")
+	same(t, "released", planned(released), "upgrade broken.all 1 -> 3, upgrade cached.all 1:1 -> 1:2")
+}
+
+func TestUndoRPM(t *testing.T) {
+	testcheck.Long(t)
+	dnfAndZypper(t, func(t *testing.T, osRelease string) {
+		h := newRPMHost(t, osRelease, `
+			host,updates app 1-1; Requires: lib = 1
+			host,updates lib 1-1
+			host gone 1-1
+			updates app 2-1; Requires: lib = 2; fix Low CVE-2020-1
+			updates lib 2-1
+			updates gone 2-1; fix Low CVE-2020-2`)
+		h.run(Order{Operation: Install, Command: "bad"}, anySecurity)
+		if !h.suse { // only dnf's cache has this one
+			h.sh("mkdir -p var/cache/dnf/x/packages; mv srv/updates/lib-1*.rpm var/cache/dnf/x/packages/lib-1-1.noarch.rpm")
+		}
+		plan, done := h.patch(rpmList, Order{Undo: []string{"bad"}}, anySecurity)
+		same(t, "plan", planned(plan), "downgrade app.noarch 2-1 -> 1-1, downgrade lib.noarch 2-1 -> 1-1")
+		same(t, "result", done.Problem()+done.remark(true).Left, "gone.noarch was not undone")
+		same(t, "on hold", planned(h.scan(anySecurity)), "")
+	})
+}
+
+func TestAbsentVersionIsNotBisected(t *testing.T) {
+	w, tries := &worker{failures: map[string]string{}}, 0
+	var patches []Patch
+	for i := range 100 {
+		patches = append(patches, Patch{Name: fmt.Sprintf("p%d.all", i), Offered: "2"})
+	}
+	accepted := w.feasible(t.Context(), patches, func(some []Patch) error {
+		if tries++; slices.ContainsFunc(some, func(p Patch) bool { return p.Name == "p7.all" }) {
+			return notOffered(patches[7].target())
+		}
+		return nil
+	})
+	same(t, "accepted, failed and tries", fmt.Sprint(len(accepted), len(w.failures), tries), "99 1 2")
+}
