@@ -3,14 +3,11 @@ package node
 import (
 	"context"
 	"fmt"
-	"slices"
-	"time"
 
 	"fleet/gossip"
 	"fleet/node/command/cosign"
 	"fleet/node/command/dispatch"
 	"fleet/node/command/orders"
-	"fleet/node/feature/patch"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/failpoint"
@@ -23,7 +20,7 @@ import (
 // of the relay tree, and takes their results.
 
 func (m *member) dispatcher() *dispatch.Dispatcher {
-	n, turns := m.n, new(patch.Turns)
+	n := m.n
 	return dispatch.New(dispatch.Config{
 		Store: m.fsm.Store, Propose: m.control.Propose, Collect: m.signer.Collect, StaleMint: cosign.ErrStaleMint,
 		Deliver: func(ctx context.Context, node fleet.NodeID, req *rpc.DeliverRequest) (*rpc.DeliverResponse, error) {
@@ -44,7 +41,7 @@ func (m *member) dispatcher() *dispatch.Dispatcher {
 		},
 		Hold: func(node fleet.NodeID) bool { return m.n.seen.Clones(node, n.cfg.Now()) != nil },
 		Apart: func(c *fleet.Command) func(fleet.NodeID) bool {
-			return turns.Apart(m.fsm.Store(), c, n.info.Node, m.votersAnswer)
+			return m.patchGate.Apart(n.Life(), c)
 		},
 		Tree: m.tree(),
 		Keep: m.copies.Keep,
@@ -108,17 +105,6 @@ func (m *member) relayWarnings() []fleet.Warning {
 		remedy += "; the program there, or of the hosts that the words are about, may be another's: fleet node rm"
 	}
 	return []fleet.Warning{{Code: "RelayFailed", Message: text, Remedy: remedy}}
-}
-
-// votersAnswer reports whether every other voter answers now: so that this host, or
-// one of them, can be restarted.
-func (m *member) votersAnswer() bool {
-	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Second)
-	defer cancel()
-	return !slices.ContainsFunc(m.OtherVoters(), func(id fleet.NodeID) bool {
-		_, err := m.applied(ctx, id)
-		return err != nil
-	})
 }
 
 // report decides a host's result here, or brings it to the leader.

@@ -314,3 +314,8 @@ func (m *member) HandOver(ctx context.Context) {
 		m.n.log.Debug("leadership not handed over", "err", err)
 	}
 }
+
+// Pending reports whether a command has no result yet on this host, and what it is waiting for.
+func (n *Node) Pending(command fleet.CommandID) (waiting string, pending bool) {
+	return n.orders.Runner.Pending(command)
+}

@@ -37,6 +37,7 @@ import (
 	"fleet/node/feature/assignments"
 	"fleet/node/feature/doorway"
 	"fleet/node/feature/inventory"
+	"fleet/node/feature/patch"
 	"fleet/node/feature/program"
 	"fleet/node/fleet"
 	"fleet/node/identity"
@@ -115,6 +116,8 @@ type Config struct {
 
 	// Restart lets a command restart this host; see runcmd.Config.
 	Restart bool
+	// InhibitorWait is how long a shutdown inhibitor delays such a restart.
+	InhibitorWait time.Duration
 
 	// For tests: an in-memory network, in-memory Raft stores, other clocks and
 	// children. Nil and false are the real ones.
@@ -212,6 +215,8 @@ type Node struct {
 	parts       []namedPart
 	orders      *orders.Orders
 	program     *program.Program
+	patches     *patch.Part
+	rebooting   atomic.Bool // see rebootGuard
 	inventory   *inventory.Inventory
 	apps        *apps.Apps
 	assignments *assignments.Keeper
@@ -302,7 +307,7 @@ func New(cfg Config) (_ *Node, err error) {
 	})
 	if n.orders, err = orders.New(n, runcmd.Config{
 		Blobs: n.blobs, Starter: cfg.Starter, Now: cfg.Now, Cgroups: cfg.Cgroups, Limits: cfg.Limits, Outlive: cfg.Outlive, Restart: cfg.Restart,
-		Space: n.disk.Check, UseReserve: n.useReserve, Plugins: n.plugins(), Secret: n.apps.Secret, Rollout: n.assignments.Rollout,
+		Space: n.disk.Check, UseReserve: n.useReserve, Plugins: n.plugins(), Secret: n.apps.Secret, Rollout: n.assignments.Rollout, Guard: rebootGuard{n},
 	}, journal.Hooks{At: cfg.At, Sync: cfg.Sync}); err != nil {
 		return nil, err
 	}

@@ -32,11 +32,12 @@ func (n *Node) hostParts() []namedPart {
 	n.apps = apps.New(n, n.cfg.Socket, n.cfg.Parameters)
 	n.assignments = assignments.New(n, n.inventory)
 	sessions := doorway.NewPart(n, n.cfg.Sessions)
+	n.patches = patch.New(n, n.inventory, n.cfg.Restart)
 	parts := []namedPart{
 		{"upgrade", n.program},
 		{"inventory", n.inventory},
 		{"apps", n.apps},
-		{"patches", patch.New(n, n.inventory, n.cfg.Restart)},
+		{"patches", n.patches},
 		{"resources", resource.New(n)},
 		{"associations", n.assignments},
 		{"sessions", sessions},
@@ -72,6 +73,7 @@ func (h quorumHalf) quorumParts() []namedPart {
 		{"recordings of sessions", h.recordings},
 		{"facts", h.facts},
 		{"inventories of hosts", h.puller},
+		{"patch gate", h.patchGate},
 		{"notifier", h.notifier},
 		{"triggers", triggers},
 	}, h.auditCheckParts(), h.eventParts(), h.findingParts())

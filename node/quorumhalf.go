@@ -33,6 +33,7 @@ import (
 	"fleet/node/feature/inventory"
 	"fleet/node/feature/keyring"
 	"fleet/node/feature/notifier"
+	"fleet/node/feature/patchgate"
 	"fleet/node/feature/recordings"
 	"fleet/node/feature/signon"
 	"fleet/node/feature/sinks"
@@ -67,6 +68,7 @@ type member struct {
 	checks     *crosscheck.Checker
 	gossipKeys *gossipkeys.Rotation
 	reach      *reach.Prober
+	patchGate  *patchgate.Gate
 	facts      *facts.Facts
 	puller     *inventory.Puller
 	assigner   *assignments.Assigner
@@ -181,10 +183,10 @@ func (n *Node) startMember(fresh bool) error {
 	n.disk.Part("recordings", m.recordings.Used)
 	n.disk.Part("session summaries", m.recordings.IndexUsed)
 	m.notifier = notifier.New(half, notifier.Config{
-		OpenSecret: m.keyring.Open, Visible: api.VisibleEvents, NewSink: sinks.New,
+		OpenSecret: m.keyring.Open, Visible: api.VisibleEvents, NewSink: sinks.New, PatchReport: half.patchReport,
 		NewUploader: func(cfg sinks.Config) (notifier.Uploader, error) { return uploads.New(half, cfg) },
 	})
-	m.facts = facts.New(half)
+	m.facts, m.patchGate = facts.New(half), patchgate.New(half)
 	n.disk.Part("inventories", m.facts.Used)
 	signOn := &signon.Service{Host: half, OpenSecret: m.keyring.Open, Commit: m.control.Login}
 	m.api = api.NewServer(api.Config{

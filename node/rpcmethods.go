@@ -72,7 +72,7 @@ func (m *member) answer(s *rpc.Server) {
 		return &rpc.ReadIndexResponse{Index: index}, err
 	}))
 	rpc.Handle(s, rpc.MethodApplied, rpc.Whoever(func(context.Context, *rpc.Empty) (*rpc.AppliedResponse, error) {
-		return &rpc.AppliedResponse{Index: m.fsm.Applied(), Time: m.n.cfg.Now().UnixNano(), Level: m.n.level(), Expires: m.expires().UnixNano()}, nil
+		return &rpc.AppliedResponse{Index: m.fsm.Applied(), Time: m.n.cfg.Now().UnixNano(), Level: m.n.level(), Expires: m.expires().UnixNano(), Rebooting: m.n.rebooting.Load()}, nil
 	}))
 	rpc.Handle(s, rpc.MethodVouch, func(_ context.Context, peer identity.Peer, req *rpc.VouchRequest) (*rpc.VouchResponse, error) {
 		missing, err := m.quorum.Vouch(peer.Node, quorum.Standing{Term: req.Term, Index: req.Index, Vote: req.Vote})

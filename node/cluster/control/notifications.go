@@ -7,6 +7,7 @@ import (
 	"fleet/node/spec/definition"
 	"fleet/node/spec/notification"
 	"fleet/node/spec/policy"
+	"fleet/node/spec/window"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
@@ -50,6 +51,9 @@ func permit(v state.View, content []byte, owner *fleet.Operator) (*PermittedNoti
 	n, err := notification.Parse(content)
 	if err != nil {
 		return nil, err
+	}
+	if v.Features() < entry.PatchLevel && (slices.Contains(n.On, notification.PatchReport) || slices.Contains(n.On, notification.WindowUpcoming)) {
+		return nil, window.In("On", entry.ErrPatchLevel)
 	}
 	may := policy.Of(owner)
 	if n.S3 != nil && n.S3.Recordings && !may.Unlimited(policy.ReplaySession) {

@@ -62,6 +62,8 @@ var errSettling = fleet.Errorf(fleet.Unavailable, "the leader was waiting for of
 
 // Scheduler is the part of a quorum host that signs records and, while it leads, proposes them.
 type Scheduler struct {
+	Versions Versions // set it before Run
+
 	host    Host
 	observe Observer
 	checked checkedWindows
@@ -179,6 +181,7 @@ func (s *Scheduler) propose(ctx context.Context, j job, hosts *hostView, o obsta
 	rollsOut := j.association != "" || row != nil && row.Type == fleet.AssociationType
 	absent := false // an old agent is left out too, but waiting does not change that
 	e, err := s.derive(ctx, store, req, derive.Input{
+		Like: s.leaderLike(ctx, store.View, req, hosts, o),
 		Offline: func(id fleet.NodeID) bool {
 			if !offline[id] && (hosts.offline(id) || rollsOut && !hosts.seen(id).Associations) {
 				offline[id], req.Offline, absent = true, append(req.Offline, id), absent || hosts.offline(id)

@@ -39,6 +39,7 @@ func (s *Scheduler) Sign(ctx context.Context, _ identity.Peer, req *rpc.DeriveRe
 		offline[id] = true
 	}
 	e, err := s.derive(ctx, s.host.FSM().Store().Snapshot(), req, derive.Input{
+		Like:    s.voterLike(ctx, req),
 		Offline: func(id fleet.NodeID) bool { return offline[id] },
 		Doubtful: func(key uint32, _ *fleet.Command, _ *fleet.Invocation) bool {
 			return slices.Contains(req.Doubtful, key)

@@ -152,7 +152,11 @@ func (s *Scheduler) FleetWarnings() []fleet.Warning {
 		if j.window == "" {
 			what = "run " + j.execution + j.parent + " cannot continue"
 		}
-		all.add(WarnWindowStuck, "check the clocks and releases of the voters: fleet quorum ls", "%s: %v", what, obstacles[j].err)
+		remedy := "check the clocks and releases of the voters: fleet quorum ls"
+		if errors.Is(obstacles[j].err, derive.ErrPostponed) {
+			remedy = "it continues by itself before its cutoff; see: fleet patch report --since 1d"
+		}
+		all.add(WarnWindowStuck, remedy, "%s: %v", what, obstacles[j].err)
 	}
 	return all
 }

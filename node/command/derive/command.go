@@ -115,7 +115,7 @@ func (r *run) send(task *fleet.WindowTask, step *fleet.ExecutionStep) error {
 			r.offline = append(r.offline, uint32(i))
 		}
 	}
-	r.command = command
+	r.command, step.Turns = command, r.takesTurns(b, hosts)
 	step.Command, step.Digest, step.Installs, step.NotAfter = id, command.Digest(), b.installs, r.in.Stamp+r.e.StartBy-r.in.Time
 	return nil
 }
@@ -198,6 +198,10 @@ func Baselines(v state.View) (stored []fleet.DefinitionView) {
 func (r *run) bind(task *fleet.WindowTask, pseudo map[string]string) (*bound, error) {
 	if r.uses = nil; r.association != nil {
 		pseudo = nil
+	}
+	task, err := r.withSources(task)
+	if err != nil {
+		return nil, err
 	}
 	req, err := bind.Task(bind.StoreFunc(r.find), task, pseudo)
 	if err != nil {
@@ -299,6 +303,9 @@ func (r *run) check() error {
 		}
 		if err == nil && r.owner.Limited() {
 			err = window.In("Targets", r.checkHosts(b, r.remaining(task, b.need)))
+		}
+		if err == nil && r.association == nil && r.e.Type == "" {
+			err = r.checkNight(task, b)
 		}
 		if err = cmp.Or(err, window.In("RunAs", entry.CheckRunAs(task.RunAs))); err != nil {
 			return window.In("task "+task.Name, err)

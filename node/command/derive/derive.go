@@ -48,6 +48,8 @@ type Input struct {
 	// Output returns the standard output that a host signed for. An error other than ErrOutputLost,
 	// or of kind TooLarge, postpones the derivation.
 	Output func(key uint32, c *fleet.Command, row *fleet.Invocation) ([]byte, error)
+	// Like returns the parameter Like of a task: the package versions that its reference hosts signed.
+	Like func(task string, hosts []*fleet.Node) ([]string, error)
 }
 
 // Next returns the next entry without signatures and stamp, or nil if there is nothing to do.

@@ -175,6 +175,7 @@ func (r *run) settle(all bool) {
 			step.Status = fleet.ExecutionSuccess
 		}
 		step.Counts.NotStarted += step.Withheld
+		r.qualify(step)
 		if step.Canaries && step.Status == fleet.ExecutionFailed && forged+doubtful == 0 {
 			step.Reason = "a canary did not succeed, so the other hosts were not started"
 		}

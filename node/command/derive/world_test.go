@@ -42,6 +42,7 @@ type world struct {
 	entries  []*entry.Derive
 	run      string // the ID of the newest execution
 	obstacle error  // why the rollout of association "s" does not start
+	reason   string // of the next results
 }
 
 func newWorld(t *testing.T) *world {
@@ -230,6 +231,7 @@ func (w *world) step(in Input) bool {
 		return c.Targets[row.Index] == nodeID(w.doubtful)
 	}
 	in.Output = func(uint32, *fleet.Command, *fleet.Invocation) ([]byte, error) { return []byte(w.output), nil }
+	in.Like = func(string, []*fleet.Node) ([]string, error) { return []string{w.output}, nil }
 	e, err := Next(w.view(), in)
 	if in.Association != "" {
 		w.obstacle, err = err, nil
@@ -255,8 +257,8 @@ func (w *world) step(in Input) bool {
 // result returns a host's row, signed by signer.
 func (w *world) result(c *fleet.Command, host, signer string, s fleet.InvocationState) *entry.Results {
 	index, _ := state.TargetIndex(c, nodeID(host))
-	result := ticket.Result{Fleet: w.view().Fleet().ID, Command: c.ID, Attempt: 1, Index: index, Node: nodeID(host), State: s, Started: w.stamp()}
-	row := fleet.Invocation{Index: index, State: s, Started: result.Started}
+	result := ticket.Result{Fleet: w.view().Fleet().ID, Command: c.ID, Attempt: 1, Index: index, Node: nodeID(host), State: s, Started: w.stamp(), Reason: w.reason}
+	row := fleet.Invocation{Index: index, State: s, Started: result.Started, Reason: w.reason}
 	if signer != "" {
 		row.Signature = key(signer).Sign(identity.UseResult, result.Encode())
 	}

@@ -32,8 +32,8 @@ type NotificationFile struct {
 func ParseNotificationFile(content []byte) (*NotificationFile, error) {
 	f := new(NotificationFile)
 	n := &f.Notification
-	texts := map[string]*string{"Name": &f.Name, "Owner": &f.Owner, "Description": &n.Description, "CA": &n.CA, "Proxy": &n.Proxy}
-	keys := []string{"On", "Pattern|EventPattern", "Webhook", "Slack", "Mail|Email", "Syslog", "S3", "kind", "Name", "Owner", "Description", "CA", "Proxy"}
+	texts := map[string]*string{"Name": &f.Name, "Owner": &f.Owner, "Description": &n.Description, "CA": &n.CA, "Proxy": &n.Proxy, "Lead": &n.Lead}
+	keys := []string{"On", "Pattern|EventPattern", "Webhook", "Slack", "Mail|Email", "Syslog", "S3", "kind", "Name", "Owner", "Description", "CA", "Proxy", "Lead"}
 	err := parseKind(content, kindNotification, func(tree *value) error {
 		return eachKey(tree, keys, func(key string, v *value) (err error) {
 			switch {

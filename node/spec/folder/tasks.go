@@ -35,6 +35,7 @@ var taskOptions = map[string]taskOption{
 	"AllowRemove": {"AllowRemove", "Patch", commaListOf},
 	"Before":      {"Before", "Patch", textsOf},
 	"After":       {"After", "Patch", textsOf},
+	"Health":      {"Health", "Patch", textsOf},
 	"Watch":       {"WatchServices", "Patch", secondsOf},
 }
 
@@ -42,7 +43,7 @@ var taskKeys = slices.Concat([]string{
 	"Script|Command|Commands", "Document", "Patch", "Runbook", "TargetParameter|Each", "Name", "Priority", "Parameters", "FollowDocuments", "Pinned", "Baseline", "RunAs|User",
 	"MaxConcurrency|Concurrency", "MaxErrors", "Canary", "CanaryHosts", "DeliverWithin", "CutoffBehavior", "StopOnFailure",
 	"Timeout", "Shell", "Env|Environment", "Workdir|WorkingDirectory", "Reboot|RebootOption", "Only", "AllowRemove", "Before", "After", "Watch",
-	"Targets|Target",
+	"Health", "Like", "Via", "Targets|Target",
 }, selectorKeys)
 
 // tasksOf reads a list of tasks. Without priorities, they run in the order of the list.
@@ -120,6 +121,10 @@ func readTask(t *fleet.WindowTask, v *value) error {
 			err = v.Errorf("Parameters must be a map of NAME: VALUE")
 		case key == "Parameters":
 			t.Parameters, err = parameterValuesOf(v)
+		case key == "Like":
+			t.Like, err = otherHostsOf(key, v)
+		case key == "Via":
+			t.Via, err = otherHostsOf(key, v)
 		case key == "Canary", key == "CanaryHosts":
 			canaryStated, err = true, readCanary(t, key, v)
 		default:
@@ -144,22 +149,29 @@ func installs(t *fleet.WindowTask) bool {
 
 // readCanary reads a number of hosts, a node set or a target.
 func readCanary(t *fleet.WindowTask, key string, v *value) (err error) {
-	var hosts fleet.WindowTarget
 	switch {
 	case key == "Canary" && isText(v) && (v.Kind == datafile.Bool || strings.Trim(v.Text, "-0123456789.% ") == ""):
 		t.Canary, err = countOf(key, v)
 		return err
 	case t.CanaryHosts != nil:
 		return v.Errorf("specify either Canary or CanaryHosts")
+	}
+	t.CanaryHosts, err = otherHostsOf(key, v)
+	return err
+}
+
+// otherHostsOf reads a node set or a target.
+func otherHostsOf(key string, v *value) (_ *fleet.WindowTarget, err error) {
+	var hosts fleet.WindowTarget
+	switch {
 	case isEmpty(v):
-		return emptySelector(key, v)
+		return nil, emptySelector(key, v)
 	case v.Kind == datafile.Map:
 		hosts, err = targetOf(v)
 	default:
 		hosts.Nodes, err = textsOf(key, v)
 	}
-	t.CanaryHosts = &hosts
-	return err
+	return &hosts, err
 }
 
 func setOption(t *fleet.WindowTask, key string, v *value) error {
@@ -236,6 +248,8 @@ type writtenTask struct {
 	Targets     []writtenTarget `json:"Targets,omitempty"`
 	Canary      *int            `json:"Canary,omitempty"`
 	CanaryHosts *writtenTarget  `json:"CanaryHosts,omitempty"`
+	Like        *writtenTarget  `json:"Like,omitempty"`
+	Via         *writtenTarget  `json:"Via,omitempty"`
 }
 
 func writtenTasks(tasks []fleet.WindowTask) []writtenTask {
@@ -250,9 +264,11 @@ func writtenTasks(tasks []fleet.WindowTask) []writtenTask {
 		if w.Pinned = nil; !inOrder {
 			w.Priority = &t.Priority
 		}
-		if t.CanaryHosts != nil {
-			w.CanaryHosts = &writtenTargets(*t.CanaryHosts)[0]
+		others := map[string]*writtenTarget{}
+		for field, hosts := range window.OtherHosts(t) {
+			others[field] = &writtenTargets(*hosts)[0]
 		}
+		w.CanaryHosts, w.Like, w.Via = others["CanaryHosts"], others["Like"], others["Via"]
 		if t.Canary != 0 || installs(t) && t.CanaryHosts == nil {
 			w.Canary = &t.Canary
 		}

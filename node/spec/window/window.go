@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
+	"iter"
 	"slices"
 	"strings"
 	"time"
@@ -159,6 +160,10 @@ func checkTask(w *fleet.Window, t *fleet.WindowTask) error {
 		return invalid("Baseline", "it requires Patch")
 	case t.Script != "" && t.Parameters["commands"] != nil, t.Patch != "" && t.Parameters["Operation"] != nil:
 		return invalid("Parameters", "Script sets commands, and Patch sets Operation")
+	case t.Like != nil && (t.Patch != fleet.PatchInstall || t.Parameters["Like"] != nil):
+		return invalid("Like", "it requires Patch: Install, and replaces the parameter Like")
+	case t.Via != nil && (t.Patch == "" || t.Parameters["Via"] != nil):
+		return invalid("Via", "it requires Patch, and replaces the parameter Via")
 	case t.Priority < 0:
 		return invalid("Priority", "it cannot be negative")
 	case t.Canary < 0 || t.Canary > 0 && t.CanaryHosts != nil:
@@ -169,8 +174,8 @@ func checkTask(w *fleet.Window, t *fleet.WindowTask) error {
 		return invalid("Targets", "neither the task nor the window selects hosts")
 	}
 	_, err := between("DeliverWithin", cmp.Or(t.DeliverWithin, "1m"), minDelivery, MaxDuration)
-	if err == nil && t.CanaryHosts != nil {
-		err = In("CanaryHosts", checkTarget(t.CanaryHosts))
+	for field, hosts := range OtherHosts(t) {
+		err = cmp.Or(err, In(field, checkTarget(hosts)))
 	}
 	return cmp.Or(err,
 		In("MaxConcurrency", fleet.CheckConcurrency(cmp.Or(t.MaxConcurrency, "1"))),
@@ -255,4 +260,16 @@ func TargetsOf(w *fleet.Window, task *fleet.WindowTask) []fleet.WindowTarget {
 		}
 	}
 	return targets
+}
+
+// OtherHosts yields the selections that a task has besides its targets, by field.
+func OtherHosts(t *fleet.WindowTask) iter.Seq2[string, *fleet.WindowTarget] {
+	return func(yield func(string, *fleet.WindowTarget) bool) {
+		fields := []string{"CanaryHosts", "Like", "Via"}
+		for i, hosts := range []*fleet.WindowTarget{t.CanaryHosts, t.Like, t.Via} {
+			if hosts != nil && !yield(fields[i], hosts) {
+				return
+			}
+		}
+	}
 }

@@ -1,0 +1,69 @@
+package scheduler
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet/node/command/derive"
+	"fleet/node/fleet"
+	"fleet/node/peer/rpc"
+	"fleet/raftfsm/state"
+)
+
+// Each voter reads the versions of a task's reference hosts from its own inventory. The leader
+// alone decides when to wait for them, and when to give up.
+
+// Versions returns the parameter Like for some reference hosts.
+type Versions func(ctx context.Context, hosts []*fleet.Node) ([]string, error)
+
+// reportDelay is how long the inventory may lag behind an installation.
+const reportDelay = 20 * time.Second
+
+// leaderLike is derive.Input.Like for a proposal.
+func (s *Scheduler) leaderLike(ctx context.Context, v state.View, req *rpc.DeriveRequest, view *hostView, o obstacle) func(string, []*fleet.Node) ([]string, error) {
+	return func(task string, hosts []*fleet.Node) ([]string, error) {
+		if derive.BeingPatched(v, hosts) || justPatched(v, hosts, req.Stamp) {
+			return nil, fmt.Errorf("%w: they are being patched", derive.ErrPostponed)
+		}
+		entries, err := s.Versions(ctx, hosts)
+		final := fleet.KindOf(err) == fleet.Conflict && view.settled() || o.err != nil && time.Since(o.since) >= outputPatience
+		switch {
+		case err == nil:
+			return entries, nil
+		case !final:
+			return nil, fmt.Errorf("%w: %w", derive.ErrPostponed, err)
+		}
+		text := fmt.Sprintf("%.200s", err)
+		req.Unlike = append(req.Unlike, task+" "+text)
+		return nil, errors.New(text)
+	}
+}
+
+func justPatched(v state.View, hosts []*fleet.Node, stamp int64) bool {
+	return slices.ContainsFunc(v.Commands(0, ""), func(c *fleet.Command) bool {
+		return c.Ended > stamp-int64(reportDelay) && derive.Installs(v, c) && slices.ContainsFunc(hosts, func(n *fleet.Node) bool {
+			_, targeted := state.TargetIndex(c, n.ID)
+			return targeted
+		})
+	})
+}
+
+// voterLike is derive.Input.Like for a signature.
+func (s *Scheduler) voterLike(ctx context.Context, req *rpc.DeriveRequest) func(string, []*fleet.Node) ([]string, error) {
+	return func(task string, hosts []*fleet.Node) ([]string, error) {
+		for _, entry := range req.Unlike {
+			if text, ok := strings.CutPrefix(entry, task+" "); ok {
+				return nil, errors.New(text)
+			}
+		}
+		entries, err := s.Versions(ctx, hosts)
+		if err != nil {
+			err = fmt.Errorf("%w: %w", derive.ErrPostponed, err)
+		}
+		return entries, err
+	}
+}

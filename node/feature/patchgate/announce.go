@@ -1,0 +1,136 @@
+package patchgate
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"fleet/node/command/derive"
+	"fleet/node/feature/patchrun"
+	"fleet/node/fleet"
+	"fleet/node/spec/notification"
+	"fleet/node/spec/window"
+	"fleet/raftfsm/entry"
+	"fleet/raftfsm/state"
+)
+
+// The events before a window and after a patch run. A condition makes each happen once.
+
+const (
+	reportedKey    = "patch-reported"   // the end and the ID of the last run that was announced
+	upcomingPrefix = "window-upcoming/" // LEAD/WINDOW: the start that was announced
+
+	// reportDelay lets the inventory catch up, and a client send the command after its canaries.
+	reportDelay = 10 * time.Second
+	firstReport = 10 * time.Minute // how far back a fleet looks that has never announced a run
+)
+
+// ended returns the notes about the runs that have ended, and whether others will soon.
+func (g *Gate) ended(ctx context.Context, v state.View) (notes []entry.Note, more bool) {
+	now := g.host.Stamp()
+	var reported int64
+	if _, err := fmt.Sscan(v.ConditionValue(reportedKey), &reported); err != nil {
+		reported = now.Add(-firstReport).UnixNano()
+	}
+	runs := patchrun.Since(v, reported)
+	slices.SortFunc(runs, func(a, b *patchrun.Run) int { return cmp.Compare(a.Ended, b.Ended) })
+	for _, r := range runs {
+		if r.Ended == 0 {
+			continue
+		}
+		counts := map[string]int{}
+		for _, h := range r.Hosts(v, func(c *fleet.Command) ([]fleet.Invocation, error) {
+			if c.History != nil {
+				return g.host.History(ctx, c)
+			}
+			return v.Invocations(c.ID), nil
+		}) {
+			counts[h.Outcome]++
+			if last, _ := v.PatchUnreached(h.InstanceId); last < r.Started && h.Outcome != fleet.PatchSuccess && h.Outcome != fleet.PatchIncomplete && v.Node(h.InstanceId) != nil {
+				notes = append(notes, note(state.PatchUnreachedPrefix+string(h.InstanceId), fmt.Sprint(r.Started, " ", r.ID)))
+			}
+		}
+		if r.Ended < now.Add(-reportDelay).UnixNano() {
+			notes = append(notes, report(r, counts))
+		}
+	}
+	return notes, len(runs) > 0 || slices.ContainsFunc(v.OpenCommands(), func(c *fleet.Command) bool { return g.installs(v, c) })
+}
+
+func report(r *patchrun.Run, counts map[string]int) entry.Note {
+	n := note(reportedKey, fmt.Sprint(r.Ended, " ", r.ID))
+	n.Activity = fleet.Activity{Kind: fleet.AuditEvent, Action: fleet.ActionPatchReport, Target: r.ID, Detail: map[string]string{"Window": r.Window()}}
+	for outcome, count := range counts {
+		n.Detail[outcome] = strconv.Itoa(count)
+	}
+	if r.Undo() {
+		n.Detail["Undo"] = "true"
+	}
+	if r.Execution != nil {
+		n.Detail["Reason"] = r.Execution.Reason
+	}
+	return n
+}
+
+// upcoming announces the next run of each window, once for each lead time that a notification has.
+func upcoming(v state.View, now time.Time) (notes []entry.Note) {
+	leads, current := map[time.Duration]bool{}, map[string]bool{}
+	for _, d := range v.Definitions(fleet.NotificationType, "", "", 0) {
+		if n, err := notification.Parse(v.DefinedContent(d.Newest().Content)); err == nil && !d.Newest().Removed && slices.Contains(n.On, notification.WindowUpcoming) {
+			leads[notification.Lead(n)] = true
+		}
+	}
+	for lead := range leads {
+		for _, d := range v.Definitions(fleet.WindowType, "", "", 0) {
+			if d.Newest().Removed {
+				continue
+			}
+			key := fmt.Sprint(upcomingPrefix, lead, "/", d.Name)
+			current[key] = true
+			w, calendar, err := derive.Calendar(v, d.Newest())
+			if err != nil || len(w.Tasks) == 0 || v.Paused(d.Type, d.Name) {
+				continue // fleet status warns of a window that cannot run
+			}
+			start := calendar.Next(now)
+			n := note(key, start.UTC().Format(time.RFC3339))
+			if start.IsZero() || start.Sub(now) > lead || v.ConditionValue(key) == n.Value || derive.Frozen(v, d.Name, start) != "" {
+				continue
+			}
+			n.Activity = fleet.Activity{Kind: fleet.AuditEvent, Action: fleet.ActionWindowUpcoming, Target: d.Name, Detail: map[string]string{
+				"Start": n.Value, "Local": start.Format(window.TimeLayout), "Lead": lead.String(), "Plan": outline(v, d.Newest(), w, now),
+			}}
+			notes = append(notes, n)
+		}
+	}
+	for _, c := range v.Conditions(upcomingPrefix) {
+		if !current[c.Key] {
+			notes = append(notes, note(c.Key, ""))
+		}
+	}
+	return notes
+}
+
+// outline says what a window will do, or why it cannot run.
+func outline(v state.View, version *fleet.DefinitionVersion, w *fleet.Window, now time.Time) string {
+	owner, err := v.ActiveOwner(version, now.UnixNano())
+	if err == nil {
+		err = derive.Check(v, w, owner)
+	}
+	if err != nil {
+		return "it cannot run: " + err.Error()
+	}
+	var tasks []string
+	hosts := derive.Matching(v, w, owner)
+	for _, t := range w.Tasks {
+		text := fmt.Sprintf("task %s (hosts: %d)", t.Name, hosts[t.Name])
+		if t.Patch == fleet.PatchInstall && !slices.Contains(t.Parameters["RebootOption"], "NoReboot") {
+			text += " may reboot them"
+		}
+		tasks = append(tasks, text)
+	}
+	return "for " + w.Duration + ", " + strings.Join(tasks, ", ")
+}

@@ -1,0 +1,160 @@
+package patchgate
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"math"
+	"strconv"
+	"sync"
+	"time"
+
+	"fleet/node/command/derive"
+	"fleet/node/fleet"
+	"fleet/node/peer/rpc"
+	"fleet/raftfsm/state"
+)
+
+const (
+	askTime     = 3 * time.Second
+	silenceTime = 15 * time.Second // for which a host that did not answer is not asked again
+	maxAsked    = 64               // hosts at a time
+)
+
+// answer is what a host said about itself.
+type answer struct {
+	rpc.PatchStateResponse
+	up     bool
+	legacy bool // its release has no such method
+}
+
+// ask asks hosts about the commands that they run, if any.
+func (g *Gate) ask(ctx context.Context, hosts []target) []answer {
+	answers, slots := make([]answer, len(hosts)), make(chan struct{}, maxAsked)
+	var all sync.WaitGroup
+	for i, t := range hosts {
+		slots <- struct{}{}
+		all.Go(func() {
+			defer func() { <-slots }()
+			ctx, cancel := context.WithTimeout(ctx, askTime)
+			defer cancel()
+			resp, err := g.host.PatchState(ctx, t.node, &rpc.PatchStateRequest{Command: t.command})
+			if err == nil {
+				answers[i] = answer{PatchStateResponse: *resp, up: true}
+			} else if fleet.KindOf(err) == fleet.NotFound {
+				answers[i] = answer{up: true, legacy: true}
+			}
+			g.mu.Lock()
+			defer g.mu.Unlock()
+			if delete(g.silent, t.node); !answers[i].up {
+				g.silent[t.node] = time.Now()
+			}
+		})
+	}
+	all.Wait()
+	return answers
+}
+
+// A survey asks the members of each cluster at most once, for one decision about a command.
+type survey struct {
+	*Gate
+	v       state.View
+	c       *fleet.Command
+	members func() map[string][]*fleet.Node
+	answers map[fleet.NodeID]answer
+}
+
+func (g *Gate) survey(v state.View, c *fleet.Command) *survey {
+	return &survey{g, v, c, sync.OnceValue(func() map[string][]*fleet.Node {
+		members := map[string][]*fleet.Node{}
+		for _, n := range v.Nodes() {
+			members[n.Labels[fleet.ClusterLabel]] = append(members[n.Labels[fleet.ClusterLabel]], n)
+		}
+		return members
+	}), map[fleet.NodeID]answer{}}
+}
+
+func clusterOf(v state.View, id fleet.NodeID) string {
+	if n := v.Node(id); n != nil {
+		return n.Labels[fleet.ClusterLabel]
+	}
+	return ""
+}
+
+func (s *survey) askMembers(ctx context.Context, members []*fleet.Node) {
+	var hosts []target
+	s.mu.Lock()
+	for _, n := range members {
+		if _, asked := s.answers[n.ID]; !asked && (time.Since(s.silent[n.ID]) > silenceTime || s.v.PatchHost(n.ID).Kind == state.PatchInstalling) {
+			hosts = append(hosts, target{node: n.ID})
+		}
+	}
+	s.mu.Unlock()
+	for i, a := range s.ask(ctx, hosts) {
+		s.answers[hosts[i].node] = a
+	}
+}
+
+// harm returns what patching has done to a member, or "".
+func (s *survey) harm(id fleet.NodeID) string {
+	a, row, recorded := s.answers[id], target{s.c.ID, id}.row(s.v), s.v.PatchHost(id)
+	switch {
+	case a.up && !a.legacy:
+		return state.PatchHost{Drained: a.Drained, Text: a.Trouble}.Problem()
+	case !a.up && recorded.Kind != "":
+		return cmp.Or(recorded.Problem(), "it has not returned from its installation")
+	case row != nil && derive.PatchOutcome(row) == fleet.PatchFailed:
+		return "its installation failed"
+	}
+	return ""
+}
+
+// A verdict is what the state of its cluster means for a host.
+type verdict struct {
+	wait string // for whom
+	risk string // the warning if it goes ahead
+}
+
+func (s *survey) judge(ctx context.Context, id fleet.NodeID) (v verdict) {
+	cluster := clusterOf(s.v, id)
+	if cluster == "" {
+		return v
+	}
+	members := s.members()[cluster]
+	s.askMembers(ctx, members)
+	repair := s.harm(id) != ""
+	if own := s.answers[id]; repair && (own.Drained || own.ServiceDown && len(derive.Parameter(s.c, "Undo")) > 0) {
+		return v // it is out of service already
+	}
+	var down []fleet.NodeID
+	for _, n := range members {
+		switch harm, up := s.harm(n.ID), s.answers[n.ID].up; {
+		case n.ID == id:
+		case harm != "" && (!repair || !up): // two harmed members must not wait for each other
+			v.wait = fmt.Sprintf("%s: %s", n.ID, harm)
+			return v
+		case !up:
+			down = append(down, n.ID)
+		}
+	}
+	switch limit, binding := maxDown(members); {
+	case len(down) == 0:
+	case !binding:
+		v.risk = fmt.Sprintf("patched while %s of its cluster was down; the label %s=1 prevents that", down[0], fleet.MaxDownLabel)
+	case len(down) >= limit:
+		v.wait = fmt.Sprintf("%s: it is down, and %s is %d", down[0], fleet.MaxDownLabel, limit)
+	}
+	return v
+}
+
+// maxDown returns the lowest limit that any member has. Anything but a positive number counts as 1.
+func maxDown(members []*fleet.Node) (limit int, binding bool) {
+	limit = math.MaxInt
+	for _, n := range members {
+		if text, ok := n.Labels[fleet.MaxDownLabel]; ok {
+			number, _ := strconv.Atoi(text) //nolint:errcheck // see above
+			limit, binding = min(limit, max(1, number)), true
+		}
+	}
+	return limit, binding
+}

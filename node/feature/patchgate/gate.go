@@ -1,0 +1,129 @@
+// Package patchgate is the leader's part in patching. It decides which host may start (turn.go),
+// keeps clusters available (cluster.go), chooses canaries by package (canary.go), raises alarms
+// (monitor.go), and announces runs (announce.go).
+//
+// Hosts know best whether they are in service, so the gate asks them. What must be known about a
+// host that does not answer is committed before it leaves service, and so outlasts the leader.
+package patchgate
+
+import (
+	"context"
+	"log/slog"
+	"strings"
+	"sync"
+	"time"
+
+	"fleet/node/feature/patchrun"
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/peer/rpc"
+	"fleet/raftfsm/entry"
+	"fleet/raftfsm/state"
+)
+
+// Host is the quorum host that the gate runs on.
+type Host interface {
+	ID() fleet.NodeID
+	Leads() bool
+	Store() *state.Store
+	Now() time.Time   // the wall clock
+	Stamp() time.Time // fleet time
+	History(ctx context.Context, c *fleet.Command) ([]fleet.Invocation, error)
+	Log(component string) *slog.Logger
+
+	// AbsentVoter returns another voter that does not answer or is about to reboot, or "".
+	AbsentVoter(ctx context.Context) fleet.NodeID
+	PatchState(ctx context.Context, id fleet.NodeID, req *rpc.PatchStateRequest) (*rpc.PatchStateResponse, error)
+	SetConditions(ctx context.Context, notes []entry.Note) error
+}
+
+// Gate is the part.
+type Gate struct {
+	host Host
+	wake chan struct{} // an installation is open
+
+	mu      sync.Mutex // guards:
+	given   map[string]turn
+	waits   map[target]string          // for whom, as of the last decision
+	blocked map[target]bool            // they wait for a broken cluster, so nobody waits for them
+	started map[fleet.NodeID]time.Time // hosts that got a turn, which the monitor has yet to see through
+	silent  map[fleet.NodeID]time.Time // when hosts last failed to answer
+	trials  map[string]*trials         // by run
+
+	parsing sync.Mutex // guards:
+	parsed  map[fleet.CommandID]bool
+}
+
+// target is one host of a command.
+type target struct {
+	command fleet.CommandID
+	node    fleet.NodeID
+}
+
+// row returns nil if the command is unknown or archived.
+func (t target) row(v state.View) *fleet.Invocation {
+	if c := v.Command(t.command); c != nil {
+		if i, ok := state.TargetIndex(c, t.node); ok {
+			return v.Invocation(c.ID, i)
+		}
+	}
+	return nil
+}
+
+// New returns the gate of a host.
+func New(host Host) *Gate {
+	return &Gate{
+		host: host, wake: make(chan struct{}, 1), given: map[string]turn{}, waits: map[target]string{}, blocked: map[target]bool{},
+		started: map[fleet.NodeID]time.Time{}, silent: map[fleet.NodeID]time.Time{}, trials: map[string]*trials{},
+	}
+}
+
+// Run does nothing: only the leader decides.
+func (*Gate) Run(context.Context) error { return nil }
+
+// Answer serves the hosts that are about to install.
+func (g *Gate) Answer(s *rpc.Server) { rpc.Handle(s, rpc.MethodPatchBegin, g.begin) }
+
+// begin checks the cluster again, because the host has spent time on downloads since its turn.
+func (g *Gate) begin(ctx context.Context, peer identity.Peer, req *rpc.PatchBeginRequest) (*rpc.PatchBeginResponse, error) {
+	if !g.host.Leads() {
+		return nil, fleet.Errorf(fleet.Unavailable, "this voter is not the leader")
+	}
+	v, t := g.host.Store().Snapshot().View, target{req.Command, peer.Node}
+	if row := t.row(v); row == nil || row.State.Final() {
+		return nil, fleet.Errorf(fleet.Denied, "the voters do not expect a result of this command from this host")
+	}
+	c, resp := v.Command(t.command), new(rpc.PatchBeginResponse)
+	verdict := g.survey(v, c).judge(ctx, t.node)
+	if resp.Wait = verdict.wait; resp.Wait == "" {
+		resp = g.tryOut(v, t, req)
+	}
+	if g.setWait(t, resp.Wait); resp.Wait+resp.Stop != "" {
+		resp.Wait, resp.Stop = withNames(v, resp.Wait), withNames(v, resp.Stop)
+		return resp, nil
+	}
+	return resp, g.host.SetConditions(ctx, []entry.Note{
+		note(state.PatchHostPrefix+string(t.node), state.PatchHost{Kind: state.PatchInstalling, Drained: req.Drains}.Value()),
+		note(state.InvocationKey(state.PatchRiskPrefix, t.command, t.node), verdict.risk),
+	})
+}
+
+func (g *Gate) setWait(t target, whom string) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.waits[t] = whom; whom == "" {
+		delete(g.waits, t)
+	}
+}
+
+func withNames(v state.View, text string) string {
+	return patchrun.WithNames(v, text, func(fleet.NodeID) bool { return true })
+}
+
+// note sets a condition, or ends it if the value is empty.
+func note(key, value string) entry.Note {
+	if len(value) > entry.MaxConditionValue {
+		value = value[:entry.MaxConditionValue-3] + "..."
+	}
+	return entry.Note{Condition: key, Value: strings.ToValidUTF8(value, "")}
+}

@@ -1,0 +1,237 @@
+package patchgate
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet/node/document"
+	"fleet/node/fleet"
+	"fleet/node/lib/wire"
+	"fleet/node/spec/definition"
+	"fleet/raftfsm/state"
+)
+
+// Which host starts next, within one command and across all of them.
+
+// voting is the cluster of the voters; no label can be that.
+const voting = "\x00"
+
+// installs reports whether a command may install patches; of a document that runs ours as
+// one of its steps nobody knows more than that.
+func (g *Gate) installs(store state.View, c *fleet.Command) bool {
+	if c.DocumentName != definition.PatchDocument {
+		return bytes.Contains(store.Content(c.Document), []byte(definition.PatchAction)) || bytes.Contains(c.Parameters, []byte(definition.PatchAction)) ||
+			!definition.BuiltIn(c.DocumentName) && g.hasPatchStep(store, c)
+	}
+	var params wire.StringMap
+	err := wire.Unmarshal(c.Parameters, &params)
+	return err != nil || slices.Contains(params["Operation"], fleet.PatchInstall)
+}
+
+// maxParsed bounds Gate.parsed, which is emptied when it is full.
+const maxParsed = 4096
+
+// hasPatchStep finds the steps that a text search misses: JSON and YAML can escape
+// any character of the action.
+func (g *Gate) hasPatchStep(store state.View, c *fleet.Command) bool {
+	g.parsing.Lock()
+	defer g.parsing.Unlock()
+	has, known := g.parsed[c.ID]
+	if known {
+		return has
+	}
+	var params wire.StringMap
+	if d, err := document.Parse(store.Content(c.Document)); err == nil && wire.Unmarshal(c.Parameters, &params) == nil {
+		steps, err := definition.PatchSteps(d, params)
+		has = err == nil && len(steps) > 0
+	}
+	if g.parsed == nil || len(g.parsed) >= maxParsed {
+		g.parsed = map[fleet.CommandID]bool{}
+	}
+	g.parsed[c.ID] = has
+	return has
+}
+
+// turn is the last of a cluster. Two commands may be decided about at once, before a row
+// of either says that it began.
+type turn struct {
+	target
+	at time.Time
+}
+
+// turnKnown is when a row says what came of a turn, if anything did.
+const turnKnown = time.Minute
+
+// has returns the host of a turn that no row may show yet, or "".
+func (t turn) has(store state.View) fleet.NodeID {
+	if row := t.row(store); time.Since(t.at) > turnKnown || row == nil || row.State.Final() {
+		return ""
+	}
+	return t.node
+}
+
+// openRows returns the unfinished targets of a command in patch order: other hosts,
+// then voters, then the leader. In any other order, the first host of a cluster
+// could be a voter that waits for the hosts behind it.
+func openRows(store state.View, c *fleet.Command, voters []fleet.NodeID, leader fleet.NodeID) []fleet.Invocation {
+	var others, followers, last []fleet.Invocation
+	for _, row := range store.Invocations(c.ID) {
+		switch id := c.Targets[row.Index]; {
+		case row.State.Final():
+		case id == leader:
+			last = append(last, row)
+		case slices.Contains(voters, id):
+			followers = append(followers, row)
+		default:
+			others = append(others, row)
+		}
+	}
+	return slices.Concat(others, followers, last)
+}
+
+// A decision is what the open installations mean for the targets of one command.
+type decision struct {
+	*survey
+	voters []fleet.NodeID
+
+	installing map[fleet.NodeID]fleet.CommandID
+	busy       map[string]fleet.NodeID // the member of each cluster that has started
+	first      map[string]fleet.NodeID // or that starts without a turn, and so may have
+
+	// The open targets of this command that vote, and the others. Those that wait for a broken cluster do not count.
+	openVoters, openOthers int
+	free                   int
+}
+
+// Apart returns a test for the targets of a command that must not start now, or nil if all may.
+// A host that it lets start has its turn.
+func (g *Gate) Apart(ctx context.Context, c *fleet.Command) func(fleet.NodeID) bool {
+	v := g.host.Store().View
+	installs := g.installs(v, c)
+	if !installs && !c.Turns {
+		return nil
+	}
+	select {
+	case g.wake <- struct{}{}:
+	default:
+	}
+	d := g.decide(v, c)
+	return func(id fleet.NodeID) (held bool) {
+		whom := ""
+		if other := d.installing[id]; other != "" && other != c.ID {
+			held, whom = true, fmt.Sprintf("command %s, which is installing patches", other)
+		} else if installs {
+			held, whom = d.holds(ctx, id)
+		}
+		g.setWait(target{c.ID, id}, whom)
+		return held
+	}
+}
+
+func (g *Gate) decide(v state.View, c *fleet.Command) *decision {
+	d := &decision{survey: g.survey(v, c), installing: map[fleet.NodeID]fleet.CommandID{}, busy: map[string]fleet.NodeID{}, first: map[string]fleet.NodeID{}}
+	if trust := v.Trust(); trust != nil {
+		d.voters = trust.VoterIDs()
+	}
+	d.free = freeSlots(c, d.voters)
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for _, o := range v.OpenCommands() {
+		if !g.installs(v, o) {
+			continue
+		}
+		before := cmp.Or(cmp.Compare(o.Created, c.Created), cmp.Compare(o.ID, c.ID)) < 0
+		for _, row := range openRows(v, o, d.voters, g.host.ID()) {
+			id, begun := o.Targets[row.Index], row.State.Holds()
+			switch {
+			case o.ID != c.ID || !begun && g.blocked[target{o.ID, id}]:
+			case slices.Contains(d.voters, id):
+				d.openVoters++
+			default:
+				d.openOthers++
+			}
+			if begun {
+				d.installing[id] = o.ID
+			}
+			for _, cluster := range d.clusters(id) {
+				switch {
+				case begun:
+					d.busy[cluster] = id
+				case !o.Staged() && (before || o.ID == c.ID || c.Staged()) && d.first[cluster] == "" && !g.blocked[target{o.ID, id}]:
+					d.first[cluster] = id
+				}
+			}
+		}
+	}
+	return d
+}
+
+func (d *decision) clusters(id fleet.NodeID) (all []string) {
+	if cluster := clusterOf(d.v, id); cluster != "" {
+		all = append(all, cluster)
+	}
+	if slices.Contains(d.voters, id) {
+		all = append(all, voting)
+	}
+	return all
+}
+
+// holds reports whether a host must wait, and for whom, unless that is the normal order of its
+// command. Voters go one at a time after all other hosts, and the leader last.
+func (d *decision) holds(ctx context.Context, id fleet.NodeID) (held bool, whom string) {
+	for _, cluster := range d.clusters(id) {
+		switch by := cmp.Or(d.busy[cluster], d.first[cluster]); {
+		case by == "" || by == id:
+		case d.installing[by] == "" || d.installing[by] == d.c.ID:
+			return true, ""
+		default:
+			return true, fmt.Sprintf("%s: command %s is patching it", by, d.installing[by])
+		}
+	}
+	t, votes := target{d.c.ID, id}, slices.Contains(d.voters, id)
+	if d.free <= 0 || votes && (d.openOthers > 0 || id == d.host.ID() && d.openVoters > 1) {
+		return true, ""
+	}
+	whom = d.judge(ctx, id).wait
+	blocked := whom != ""
+	if !blocked && votes {
+		if absent := d.host.AbsentVoter(ctx); absent != "" {
+			whom = fmt.Sprintf("%s: that voter is down", absent)
+		}
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if delete(d.blocked, t); blocked {
+		d.blocked[t] = true
+	}
+	if whom != "" || slices.ContainsFunc(d.clusters(id), func(cluster string) bool { return cmp.Or(d.given[cluster].has(d.v), id) != id }) {
+		return true, whom
+	}
+	for _, cluster := range d.clusters(id) {
+		d.given[cluster] = turn{t, time.Now()}
+	}
+	d.started[id] = time.Now()
+	d.free--
+	return false, ""
+}
+
+// freeSlots is how many more hosts may start. Voters go last and alone, so a percentage does
+// not count them: 50% of two web servers and three voters is one web server.
+func freeSlots(c *fleet.Command, voters []fleet.NodeID) int {
+	if !c.Staged() || !strings.HasSuffix(c.MaxConcurrency, "%") {
+		return math.MaxInt
+	}
+	others := fleet.Command{MaxConcurrency: c.MaxConcurrency}
+	others.Targets = slices.DeleteFunc(slices.Clone(c.Targets), func(id fleet.NodeID) bool { return slices.Contains(voters, id) })
+	if len(others.Targets) == len(c.Targets) {
+		return math.MaxInt // the dispatcher applies the same limit
+	}
+	limit, _ := others.Limits()
+	return limit - c.Held()
+}

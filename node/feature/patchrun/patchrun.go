@@ -1,0 +1,230 @@
+// Package patchrun groups the commands that install patches into runs, and gives each host's
+// outcome. It only reads a voter's state.
+package patchrun
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"fleet/node/command/derive"
+	"fleet/node/fleet"
+	"fleet/node/lib/lazyregexp"
+	"fleet/raftfsm/state"
+)
+
+// A client that drives a rollout links its commands through their comments, which need no
+// permission and which every release accepts.
+const (
+	CanaryComment = "install missing patches: canaries"
+	linkStart     = " (run "
+)
+
+// Link returns the comment of a command that continues the run that began with the command first.
+func Link(comment, first string) string {
+	if first == "" {
+		return comment
+	}
+	return comment + linkStart + first + ")"
+}
+
+// OthersParameter is where the first command of a client's rollout lists the other hosts. Hosts of
+// every release ignore the entries there that do not end with a time.
+const OthersParameter = "FirstSeen"
+
+const laterHosts, offlineHosts = "later-hosts", "offline-hosts"
+
+// Others returns those entries.
+func Others(later, offline []fleet.NodeID) []string {
+	list := func(name string, ids []fleet.NodeID) string { return name + " " + strings.Trim(fmt.Sprint(ids), "[]") }
+	return []string{list(laterHosts, later), list(offlineHosts, offline)}
+}
+
+// unsent returns the hosts of a client's rollout that have no command.
+func (r *Run) unsent(v state.View, outcome string) (all []fleet.PatchRunHost) {
+	for _, entry := range derive.Parameter(r.Commands[0], OthersParameter) {
+		name, list, _ := strings.Cut(entry, " ")
+		for text := range strings.FieldsSeq(list) {
+			h := fleet.PatchRunHost{InstanceId: fleet.NodeID(text), Outcome: map[string]string{laterHosts: outcome, offlineHosts: fleet.PatchOffline}[name]}
+			sent := func(c *fleet.Command) bool { _, ok := state.TargetIndex(c, h.InstanceId); return ok }
+			if h.Outcome != "" && v.Node(h.InstanceId) != nil && !slices.ContainsFunc(r.Commands, sent) {
+				all = append(all, h)
+			}
+		}
+	}
+	return all
+}
+
+// First returns the first command of the run of an operator's command.
+func First(v state.View, c *fleet.Command) *fleet.Command {
+	_, id, _ := strings.Cut(c.Comment, linkStart)
+	if first := v.Command(fleet.CommandID(strings.TrimSuffix(id, ")"))); first != nil && first.Operator == c.Operator && first.Execution == "" {
+		return first
+	}
+	return c
+}
+
+// Run is the installations of an execution, or of one rollout by a client.
+type Run struct {
+	ID             string
+	Execution      *state.Execution // nil for a client's
+	Commands       []*fleet.Command // those that are still stored, oldest first
+	Started, Ended int64            // stamps; Ended is 0 while it is open
+}
+
+// Window returns the name of the run's window, or "".
+func (r *Run) Window() string {
+	if r.Execution == nil || r.Execution.Type != fleet.WindowType {
+		return ""
+	}
+	return r.Execution.Name
+}
+
+// Undo reports whether the run takes back another one.
+func (r *Run) Undo() bool {
+	return len(r.Commands) > 0 && len(derive.Parameter(r.Commands[0], "Undo")) > 0
+}
+
+// Has reports whether the ID of the run, or of one of its commands, starts with prefix.
+func (r *Run) Has(prefix string) bool {
+	return strings.HasPrefix(r.ID, prefix) || slices.ContainsFunc(r.Commands, func(c *fleet.Command) bool { return strings.HasPrefix(string(c.ID), prefix) })
+}
+
+// Since returns the runs that are open or ended after a stamp, newest first.
+func Since(v state.View, stamp int64) []*Run {
+	runs := map[string]*Run{}
+	for _, e := range v.Executions() {
+		if e.Sequence == 0 || e.Status == fleet.ExecutionSkipped || e.Role != "" && e.Approved == nil || !e.Open() && e.Stamp <= stamp {
+			continue
+		}
+		r := &Run{ID: e.ID, Execution: e, Started: min(cmp.Or(e.Started, e.Due), e.Stamp)}
+		if !e.Open() {
+			r.Ended = e.Stamp
+		}
+		for _, step := range e.Steps {
+			if c := v.Command(step.Command); c != nil && step.Installs {
+				r.Commands, r.Started = append(r.Commands, c), min(r.Started, c.Created)
+			}
+		}
+		if r.Commands != nil {
+			runs[r.ID] = r
+		} else if tasks, _ := derive.InstallTasks(v, e); len(tasks) > 0 {
+			runs[r.ID] = r
+		}
+	}
+	for _, c := range slices.Backward(v.Commands(0, "")) {
+		if c.Execution == "" && derive.Installs(v, c) {
+			id := string(First(v, c).ID)
+			r := cmp.Or(runs[id], &Run{ID: id, Started: c.Created})
+			r.Commands, r.Ended, runs[id] = append(r.Commands, c), c.Ended, r
+		}
+	}
+	maps.DeleteFunc(runs, func(_ string, r *Run) bool { return r.Ended != 0 && r.Ended <= stamp })
+	return slices.SortedFunc(maps.Values(runs), func(a, b *Run) int { return cmp.Or(cmp.Compare(b.Started, a.Started), cmp.Compare(a.ID, b.ID)) })
+}
+
+// Hosts returns the outcome of each host, without its name. Texts mention other hosts by ID.
+// rows reads the rows of a command, which may be archived.
+func (r *Run) Hosts(v state.View, rows func(*fleet.Command) ([]fleet.Invocation, error)) (all []fleet.PatchRunHost) {
+	for _, c := range r.Commands {
+		found, err := rows(c)
+		for i := range found {
+			all = append(all, hostOf(v, c, &found[i]))
+		}
+		if err != nil {
+			for _, id := range c.Targets {
+				all = append(all, fleet.PatchRunHost{InstanceId: id, CommandId: c.ID, Outcome: fleet.PatchUnknown, Cause: err.Error()})
+			}
+		}
+	}
+	outcome := fleet.PatchNotStarted
+	if r.Ended == 0 {
+		outcome = fleet.PatchWaiting
+	}
+	if r.Execution == nil {
+		return append(all, r.unsent(v, outcome)...)
+	}
+	if !r.Expired(v) {
+		tasks, unsent := derive.InstallTasks(v, r.Execution)
+		for i := range tasks {
+			for _, n := range unsent(&tasks[i]) {
+				all = append(all, fleet.PatchRunHost{InstanceId: n.ID, Outcome: outcome})
+			}
+		}
+	}
+	return all
+}
+
+// Expired reports whether some commands of the run have been deleted.
+func (r *Run) Expired(v state.View) bool {
+	return r.Execution != nil && slices.ContainsFunc(r.Execution.Steps, func(s fleet.ExecutionStep) bool { return s.Installs && v.Command(s.Command) == nil })
+}
+
+func hostOf(v state.View, c *fleet.Command, row *fleet.Invocation) fleet.PatchRunHost {
+	id := c.Targets[row.Index]
+	h := fleet.PatchRunHost{
+		InstanceId: id, CommandId: c.ID, Outcome: derive.PatchOutcome(row), Cause: Reason(v, c, row),
+		Warning: v.ConditionValue(state.InvocationKey(state.PatchRiskPrefix, c.ID, id)),
+	}
+	now := v.PatchHost(id)
+	h.Drained = now.Drained && (now.Kind != state.PatchInstalling || h.Outcome == fleet.PatchRunning) // not for a later run that is going well
+	if e := v.Execution(c.Execution); h.Outcome == fleet.PatchFailed {
+		h.Canary = c.Comment == CanaryComment || e != nil && e.Step(c.ID) != nil && e.Step(c.ID).Canaries
+	}
+	if row.State == fleet.Success {
+		remark := fleet.ParsePatchRemark(row.Reason)
+		h.Canary, h.Rebooted, h.Cause = remark.Canary, remark.Rebooted, fleet.PatchRemark{Unmatched: remark.Unmatched, Left: remark.Left}.String()
+	} else if h.Outcome == fleet.PatchOffline && h.Cause != row.Reason { // the leader held it back
+		h.Outcome = fleet.PatchNotStarted
+	}
+	return h
+}
+
+// Reason returns the reason of a row, with what the leader knows about its delay.
+func Reason(v state.View, c *fleet.Command, row *fleet.Invocation) string {
+	if !Delayed(row) {
+		return row.Reason
+	}
+	delay := v.ConditionValue(state.InvocationKey(state.PatchDelayPrefix, c.ID, c.Targets[row.Index]))
+	if delay != "" && row.State == fleet.ExecutionTimedOut {
+		return row.Reason + "; last state: " + delay
+	}
+	return cmp.Or(delay, row.Reason)
+}
+
+// Delayed reports whether a row has no result, or ended for lack of one.
+func Delayed(row *fleet.Invocation) bool {
+	return !row.State.Final() || row.State == fleet.DeliveryTimedOut || row.State == fleet.ExecutionTimedOut
+}
+
+var hostID = lazyregexp.New(`mi-[0-9a-f]{17}`)
+
+// WithNames replaces the IDs in a text. One about a host that the reader may not see loses its details.
+func WithNames(v state.View, text string, sees func(fleet.NodeID) bool) string {
+	for _, m := range hostID.FindAllStringSubmatch(text, -1) {
+		if start, _, _ := strings.Cut(text, m[0]); !sees(fleet.NodeID(m[0])) {
+			return start + "a host outside your roles"
+		}
+		text = strings.ReplaceAll(text, m[0], v.NodeName(fleet.NodeID(m[0])))
+	}
+	return text
+}
+
+// Outcomes lists the outcomes of hosts, the worst first.
+var Outcomes = []string{
+	fleet.PatchFailed, fleet.PatchUnknown, fleet.PatchOffline, fleet.PatchNotStarted, fleet.PatchIncomplete, fleet.PatchWaiting, fleet.PatchRunning, fleet.PatchSuccess,
+}
+
+// Tally returns a text such as "1 failed, 4 succeeded".
+func Tally(count func(outcome string) int) string {
+	words := map[string]string{fleet.PatchNotStarted: "not started", fleet.PatchIncomplete: "not fully patched", fleet.PatchSuccess: "succeeded"}
+	var parts []string
+	for _, outcome := range Outcomes {
+		if n := count(outcome); n > 0 {
+			parts = append(parts, fmt.Sprint(n, " ", cmp.Or(words[outcome], strings.ToLower(outcome))))
+		}
+	}
+	return strings.Join(parts, ", ")
+}

@@ -1,0 +1,68 @@
+package node
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"fleet/node/feature/patch"
+	"fleet/node/fleet"
+	"fleet/node/peer/rpc"
+)
+
+// quorumWait is how long a voter's reboot waits for the other voters.
+const quorumWait = 30 * time.Minute
+
+// rebootGuard checks every reboot that a command or association asks for.
+type rebootGuard struct{ *Node }
+
+func (g rebootGuard) Abandon() { g.rebooting.Store(false) }
+
+func (g rebootGuard) Check(ctx context.Context, waited time.Duration) (wait string, err error) {
+	if err := g.patches.CheckBootable(ctx); err != nil {
+		return "", err
+	}
+	if holders := patch.Inhibitors(ctx); holders != "" && waited < g.cfg.InhibitorWait {
+		g.Abandon()
+		return "the shutdown inhibitor of " + holders, nil
+	} else if holders != "" {
+		g.log.Warn("a shutdown inhibitor has outlasted inhibitor-wait", "holders", holders)
+	}
+	absent := g.absentVoters(ctx)
+	if len(absent) == 0 {
+		return "", nil
+	}
+	if g.Abandon(); waited > g.cfg.InhibitorWait+quorumWait {
+		return "", fmt.Errorf("the quorum would be lost without %s", fleet.FewOf(absent))
+	}
+	return fleet.FewOf(absent) + ", without which the quorum would be lost", nil
+}
+
+// absentVoters names the voters that are down or about to reboot, if the quorum cannot spare this
+// host as well. A voter announces its reboot before it asks, so of two that ask at the same time,
+// at least one sees the other.
+func (g rebootGuard) absentVoters(ctx context.Context) (names []string) {
+	m, voters := g.member.Load(), g.Voters()
+	if m == nil || !slices.Contains(voters, g.ID()) {
+		return nil
+	}
+	g.rebooting.Store(true)
+	for _, id := range m.OtherVoters() {
+		if !m.staysUp(ctx, id) {
+			names = append(names, g.NameOf(id))
+		}
+	}
+	if len(voters)-1-len(names) > len(voters)/2 {
+		return nil
+	}
+	return names
+}
+
+// staysUp reports whether another voter answers and is not about to reboot.
+func (m *member) staysUp(ctx context.Context, id fleet.NodeID) bool {
+	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
+	defer cancel()
+	resp, err := rpc.Call[rpc.Empty, rpc.AppliedResponse](ctx, m.rpc, rpc.QuorumHost(id), rpc.MethodApplied, &rpc.Empty{})
+	return err == nil && !resp.Rebooting
+}
