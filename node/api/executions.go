@@ -102,6 +102,7 @@ func (s *scope) executionView(e *state.Execution) fleet.ExecutionView {
 		}
 		if cmd := s.store.Command(step.Command); cmd != nil {
 			v.CommandHidden = s.portionOf(cmd) == nil
+			v.Reason = strings.Trim(v.Reason+"; "+s.delays(cmd), "; ")
 		}
 		if step.Action != "" {
 			v.Action, v.Attempt = "aws:"+step.Action, step.Attempt+1

@@ -166,7 +166,7 @@ func TestInventoryCommandsInScope(t *testing.T) {
 	testcheck.NoError(t, err)
 	want("--where", fmt.Sprint(len(selection.Nodes), " ", selection.Nodes[0].Name), "1 web1")
 
-	history, err := patching.Changes(ctx, web, "", time.Time{}, 10)
+	history, err := patching.Changes(ctx, web, nil, time.Time{}, 10)
 	testcheck.NoError(t, err)
 	want("patch history", len(history.Changes), "2")
 

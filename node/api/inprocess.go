@@ -14,11 +14,12 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// inProcessReads are the only operations that ComplianceReader serves.
+// inProcessReads are the only operations that Reader serves.
 var inProcessReads = map[string]func(context.Context, *call) (any, error){
 	"DescribeDefinitions":      inProcessRead(describeDefinitions),
 	"DescribeAssociations":     inProcessRead(describeAssociations),
 	"DescribeAssociationHosts": inProcessRead(describeAssociationHosts),
+	"DescribePatchRuns":        inProcessRead(describePatchRuns),
 	"QueryInventory":           inProcessRead(queryInventory),
 }
 
@@ -34,9 +35,17 @@ func inProcessRead[Req, Resp any](f func(context.Context, *call, *state.Store, *
 
 // ComplianceReader returns a client with which the agent evaluates compliance for the whole
 // fleet, from this voter's own state. No connection leads to it, and it can change nothing.
-func (s *Server) ComplianceReader() *client.Client { return client.InProcess(inProcess{s}) }
+func (s *Server) ComplianceReader() *client.Client {
+	return s.Reader(&fleet.Operator{Name: "(agent)", May: []string{policy.Read}})
+}
 
-type inProcess struct{ server *Server }
+// Reader is ComplianceReader with the permissions of a principal.
+func (s *Server) Reader(by *fleet.Operator) *client.Client { return client.InProcess(inProcess{s, by}) }
+
+type inProcess struct {
+	server *Server
+	reader *fleet.Operator
+}
 
 func (p inProcess) RoundTrip(req *http.Request) (*http.Response, error) {
 	defer req.Body.Close()
@@ -53,8 +62,7 @@ func (p inProcess) RoundTrip(req *http.Request) (*http.Response, error) {
 	if err != nil {
 		return nil, err
 	}
-	reader := &fleet.Operator{Name: "(agent)", May: []string{policy.Read}}
-	result, err := serve(req.Context(), &call{Server: p.server, stale: true, body: body, scope: newScope(store.Snapshot(), reader)})
+	result, err := serve(req.Context(), &call{Server: p.server, stale: true, body: body, scope: newScope(store.Snapshot(), p.reader)})
 	if err != nil {
 		if fleet.KindOf(err) == fleet.Other { // the client would retry it as a broken connection
 			err = fleet.Errorf(fleet.Other, "%s: %w", operation, err)

@@ -64,6 +64,7 @@ var routes = slices.Concat(definitionRoutes(), auditRoutes, eventRoutes, notific
 	{"DescribeAssociationHosts", readTime, read(describeAssociationHosts)},
 	{"DescribeAssociationRuns", readTime, read(describeAssociationRuns)},
 	{"DescribeExecutions", readTime, read(describeExecutions)},
+	{"DescribePatchRuns", readTime, read(describePatchRuns)},
 	{"ListCommands", readTime, read(listCommands)},
 	{"ListCommandInvocations", readTime, read(listCommandInvocations)},
 	{"ListSessionSummaries", readTime, read(listSessionSummaries)},

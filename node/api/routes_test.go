@@ -84,6 +84,7 @@ func readProbes() map[string][]object {
 		"ListAudit":               {{}},
 		"ExportAudit":             {{}},
 		"VerifyAudit":             {{}},
+		"DescribePatchRuns":       {{}, {"Window": "hush-window"}},
 		"DescribeExecutions":      {{}, {"Type": "Window", "Name": "hush-window"}, {"ExecutionId": uuid(hushRun)}, {"ExecutionId": uuid(webRun)}},
 		"ListCommands":            commands,
 		"ListCommandInvocations":  slices.Concat(commands, details),
@@ -126,7 +127,7 @@ func (f *fixture) probe(operation string, req object) (status int, answer string
 	return status, answer, slices.DeleteFunc(hushed.FindAllString(answer, -1), func(marker string) bool { return strings.Contains(string(body), marker) })
 }
 
-// newAuditedTeams adds a trail, and definitions that the web team must not see.
+// newAuditedTeams adds a trail, patch runs, and definitions that the web team must not see.
 func newAuditedTeams(t *testing.T) *teams {
 	trail := audit.Open(t.TempDir())
 	w := &eventTeams{trail: trail, teams: newTeams(t, func(cfg *Config) {
@@ -142,6 +143,13 @@ func newAuditedTeams(t *testing.T) *teams {
 	w.define(fleet.NotificationType, "hush-notification", []byte(`{"Webhook":{"URL":"https://hush-hook.example/"}}`))
 	w.define(fleet.RecordingPolicyType, "hush-recording", []byte(`{"Description":"hush-text"}`))
 	w.define(fleet.ProviderType, "hush-provider", []byte(`{"OIDC":{},"Groups":[{"Group":"hush-group","Roles":["hush-role"]}]}`))
+	w.write(func(txn *state.Txn) {
+		for run, command := range map[int]int{hushRun: hushCommand, webRun: mixedCommand} {
+			e := *txn.Execution(uuid(run))
+			e.Sequence, e.Stamp, e.Steps = 1, 1, []fleet.ExecutionStep{{Command: fleet.CommandID(uuid(command)), Installs: true}}
+			txn.PutExecution(&e)
+		}
+	})
 	return w.teams
 }
 

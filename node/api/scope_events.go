@@ -50,7 +50,9 @@ func (s *scope) narrow(subject events.Subject, r *fleet.AuditRecord) bool {
 		return r.Action != fleet.ActionAssociation || s.seesDefinition(fleet.AssociationType, r.Target)
 	case events.AboutParameter:
 		return s.seesDefinition(definition.Parameter, r.Target)
-	case events.AboutWindow:
+	case events.AboutPatchRun:
+		return s.narrowPatchRun(r)
+	case events.AboutWindow, events.AboutUpcoming:
 		return s.seesDefinition(fleet.WindowType, r.Target)
 	case events.AboutExecution:
 		return s.narrowExecution(r)

@@ -243,7 +243,7 @@ func (w *watcher) events(ctx context.Context, store *state.Store, rows []row) []
 func (w *watcher) event(store *state.Store, r row) *fleet.InvocationEvent {
 	return &fleet.InvocationEvent{
 		InstanceId: r.node(), Name: nameOf(store, r.node()), Status: r.inv.State.Status(), StatusDetails: r.inv.State.Details(),
-		ResponseCode: int(r.inv.Code), Reason: r.inv.Reason, Final: r.inv.State.Final(),
+		ResponseCode: int(r.inv.Code), Reason: w.scope.reason(store, r), Final: r.inv.State.Final(),
 		Started: fleet.InstantOf(r.inv.Started), Ended: fleet.InstantOf(r.inv.Ended),
 	}
 }

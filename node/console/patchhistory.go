@@ -37,7 +37,7 @@ type patchCommandList struct {
 }
 
 func listPatchCommands(ctx context.Context, c *caller, _ none) (patchCommandList, error) {
-	list, err := patching.Commands(ctx, c.api, "", maxPatchCommands)
+	list, err := patching.Commands(ctx, c.api, nil, maxPatchCommands)
 	if err != nil {
 		return patchCommandList{}, err
 	}
@@ -61,7 +61,7 @@ type patchChangeList struct {
 }
 
 func listPatchChanges(ctx context.Context, c *caller, req patchChangesRequest) (patchChangeList, error) {
-	h, err := patching.Changes(ctx, c.api, string(req.Host), time.Time{}, maxPatchChanges, req.Commands...)
+	h, err := patching.Changes(ctx, c.api, strings.Fields(string(req.Host)), time.Time{}, maxPatchChanges, req.Commands...)
 	if err != nil {
 		return patchChangeList{}, err
 	}

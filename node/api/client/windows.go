@@ -61,3 +61,19 @@ func (c *Client) Runbooks(ctx context.Context, name string) ([]fleet.RunbookView
 		}
 	}
 }
+
+// PatchRuns returns the newest patch installations; a limit of 0 returns all.
+func (c *Client) PatchRuns(ctx context.Context, req fleet.DescribePatchRunsRequest, limit int) (all []fleet.PatchRun, _ error) {
+	for {
+		var page fleet.DescribePatchRunsResult
+		if err := c.Call(ctx, "DescribePatchRuns", req, &page); err != nil {
+			return nil, err
+		}
+		if all = append(all, page.Runs...); limit > 0 && len(all) >= limit {
+			return all[:limit], nil
+		}
+		if req.NextToken = page.NextToken; req.NextToken == "" {
+			return all, nil
+		}
+	}
+}

@@ -24,7 +24,7 @@ func (d *debouncer) step(now time.Time, pending map[string]time.Duration) (due [
 	maps.DeleteFunc(d.ripe, func(key string, _ time.Time) bool { _, ok := pending[key]; return !ok })
 	growing, overdue := false, false
 	for key, wait := range pending {
-		if d.ripe[key].IsZero() {
+		if d.ripe[key].IsZero() || now.Add(wait).Before(d.ripe[key]) { // the reason for patience can end
 			d.ripe[key] = now.Add(wait)
 		}
 		if left := d.ripe[key].Sub(now); left > 0 {

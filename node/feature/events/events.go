@@ -31,6 +31,9 @@ const (
 	TypeRollout = "Rollout State Change"
 	TypeTest    = "Test Notification"
 	TypeAudit   = "Audit Record"
+
+	TypePatchReport = "Patch Report"
+	TypeUpcoming    = "Upcoming Maintenance Window"
 )
 
 // LabelsKey is the key of a host's labels in the detail of an event.
@@ -91,6 +94,8 @@ const (
 	AboutHost
 	AboutCompliance
 	AboutWarning
+	AboutPatchRun
+	AboutUpcoming
 )
 
 // committed lists the actions that every voter derives from the log. In a line that one voter
@@ -108,6 +113,7 @@ var observed = map[string]Subject{
 	fleet.ActionHostLost: AboutHost, fleet.ActionHostBack: AboutHost,
 	fleet.ActionWarning: AboutWarning, fleet.ActionWarningCleared: AboutWarning,
 	fleet.ActionCompliance: AboutCompliance, fleet.ActionAssociation: AboutCompliance,
+	fleet.ActionPatchReport: AboutPatchRun, fleet.ActionWindowUpcoming: AboutUpcoming,
 }
 
 // Subject returns what the line is about.
@@ -142,6 +148,10 @@ func (l Line) Changes() []Event {
 		return l.compliance()
 	case AboutWarning:
 		return l.warning()
+	case AboutPatchRun:
+		return l.patchReport()
+	case AboutUpcoming:
+		return l.upcoming()
 	}
 	return nil
 }

@@ -128,6 +128,9 @@ func sampleLines() (lines [][]byte) {
 	}
 	execution(fleet.ActionExecution, fleet.AccessType, "Success", text{"Role": "db"})
 	execution(fleet.ActionExecution, fleet.AccessType, "Failed", text{"Role": "db", "Reason": "denied by bob"})
+	add(voter, fleet.AuditEvent, fleet.ActionPatchReport, "", sampleRun, nil, text{"Window": "sunday", "Failed": "1", "Success": "2"})
+	add(voter, fleet.AuditEvent, fleet.ActionPatchReport, "", sampleCommand, nil, text{"Undo": "true", "Success": "1"})
+	add(voter, fleet.AuditEvent, fleet.ActionWindowUpcoming, "", "sunday", nil, text{"Start": sampleTime, "Local": "Sun 2027-01-03 02:00 UTC", "Lead": "24h0m0s", "Plan": "for 3h"})
 	return lines
 }
 

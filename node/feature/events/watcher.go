@@ -134,7 +134,7 @@ func (t *term) hostNotes(v state.View, seen Observation) (notes []entry.Note) {
 	for id, last := range seen.Offline {
 		switch key, n := lostPrefix+string(id), v.Node(id); {
 		case n == nil || v.Condition(key) != nil:
-		case last.IsZero() && t.Stamp().UnixNano()-n.Enrolled < int64(t.units(patience)), running(v, maintenance, id):
+		case last.IsZero() && t.Stamp().UnixNano()-n.Enrolled < int64(t.units(patience)), running(v, maintenance, id) && v.PatchHost(id).Kind != state.PatchRebootOverdue:
 			lost[key] = t.units(patience)
 		default:
 			lost[key] = t.notBefore(warmUp+settle, settle)

@@ -122,6 +122,9 @@ func (a *answering) assess(r *fleet.QueryInventoryResult, now time.Time) (err er
 			if h.parts != nil && u.Problem == "" {
 				u.Problem, u.Current = scan.Problem, h.current
 			}
+			if why := outOfService(a.q.Store, n.ID, h.current); why != "" && a.at == nil {
+				u.Problem, u.Current = why, false
+			}
 		}
 		if why := a.unassessed[n.ID]; why != "" && a.asked[inventory.AssociationType] && h.current && u.Problem == "" {
 			u.Problem, u.Current = why, true
@@ -239,9 +242,13 @@ func (a *answering) scans() (map[fleet.NodeID]partState, error) {
 	}
 	err := a.db.run(`SELECT node, OperationEndTime, coalesce("Unknown", Stale, CASE
 	WHEN Product IS NULL THEN 'the scan failed' || coalesce(': ' || Problem, '')
-	WHEN ScanFormat IS NULL AND instr(Notes, 'the lists of the mirrors are not all fresh') THEN Notes END)
+	WHEN ScanFormat IS NULL AND instr(Notes, 'the lists of the mirrors are not all fresh') THEN Notes END), ExecutionId, MissingCount + FailedCount
 FROM has_patch_summary h JOIN row_patch_summary USING ("row id") JOIN host ON id = "host id" WHERE `+a.when()+" AND "+a.requested(), func(s *sqlite3.Stmt) error {
-		scans[fleet.NodeID(s.ColumnText(0))] = partState{s.ColumnInt64(1) * int64(time.Second), s.ColumnText(2)}
+		id, scan := fleet.NodeID(s.ColumnText(0)), partState{s.ColumnInt64(1) * int64(time.Second), s.ColumnText(2)}
+		if scan.Problem == "" && a.at == nil && s.ColumnInt64(4) == 0 {
+			scan.Problem = unreached(a.q.Store, id, fleet.CommandID(s.ColumnText(3)), scan.Captured)
+		}
+		scans[id] = scan
 		return nil
 	})
 	return scans, err

@@ -2,6 +2,8 @@ package facts
 
 import (
 	"cmp"
+	"fmt"
+	"math"
 	"slices"
 	"strings"
 	"time"
@@ -156,4 +158,26 @@ FROM has_patch_change JOIN row_patch_change USING ("row id") WHERE "host id" = ?
 	}
 	return x.db.run(`DELETE FROM has_patch_change WHERE "host id" = ?1 AND ("row id", "from day") IN
 (SELECT "row id", "from day" FROM has_patch_change WHERE "host id" = ?1 ORDER BY Time DESC LIMIT -1 OFFSET ?2)`, nil, x.hostID, int64(maxChanges))
+}
+
+// unreached returns why a scan is out of date if a later patch run did not succeed on its host.
+func unreached(store *state.Store, id fleet.NodeID, scan fleet.CommandID, ended int64) string {
+	started, run := store.PatchUnreached(id)
+	if c := store.Command(scan); c != nil { // the host's clock may be wrong
+		ended = cmp.Or(c.Ended, math.MaxInt64)
+	}
+	if ended >= started {
+		return ""
+	}
+	return fmt.Sprintf("%s%.8s; run fleet patch scan", fleet.ReasonUnreached, run)
+}
+
+// outOfService returns what patching has done to a host that cannot report it.
+func outOfService(store *state.Store, id fleet.NodeID, online bool) string {
+	h := store.PatchHost(id)
+	if h.Kind == "" || online && h.Kind != state.PatchStalled {
+		return ""
+	}
+	h.Text = cmp.Or(h.Text, "it went offline while it was being patched")
+	return h.Problem()
 }

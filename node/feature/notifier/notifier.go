@@ -44,6 +44,9 @@ type Config struct {
 	// Visible returns a function that renders the events of a line that an owner may read.
 	Visible func(store *state.Store, owner *fleet.Operator) func(line []byte) ([]events.Event, error)
 
+	// PatchReport returns the report of a run, as far as an owner may read it.
+	PatchReport func(ctx context.Context, owner *fleet.Operator, run string) (string, error)
+
 	NewSink     func(sinks.Config) (sinks.Sink, error)
 	NewUploader func(sinks.Config) (Uploader, error)
 }

@@ -5,9 +5,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
 
+	"fleet/node/feature/events"
 	"fleet/node/feature/sinks"
 	"fleet/node/fleet"
 )
@@ -122,6 +124,7 @@ func (w *worker) send(ctx context.Context, items []item) (refused string, err er
 		for _, it := range items {
 			m.Events = append(m.Events, it.Event.Event)
 		}
+		w.addReports(ctx, m.Events)
 		err := w.route.sink.Send(ctx, m)
 		return m.Refused, err
 	}
@@ -138,6 +141,23 @@ func (w *worker) send(ctx context.Context, items []item) (refused string, err er
 	}
 	wg.Wait()
 	return "", cmp.Or(errs...)
+}
+
+// addReports adds the report of its run to each patch report, and in mail also to the end of a patch run.
+func (w *worker) addReports(ctx context.Context, all []fleet.Event) {
+	for i := range all {
+		e := &all[i]
+		run := events.PatchRunOf(w.route.store.View, e)
+		if run == "" || w.route.config.Mail == nil && (e.DetailType != events.TypePatchReport || w.route.config.Webhook == nil) {
+			continue
+		}
+		text, err := w.cfg.PatchReport(ctx, w.route.owner, run)
+		if err != nil { // the event must not wait for it
+			text = fmt.Sprintf("The report cannot be read: %s. See: fleet patch report %s\n", errorText(err), run)
+		}
+		e.Detail = maps.Clone(e.Detail)
+		e.Detail[fleet.EventReport] = text
+	}
 }
 
 // remove takes delivered or dropped items from the queue, and moves the position up to the

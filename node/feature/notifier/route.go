@@ -109,6 +109,9 @@ func (i item) id() itemID { return itemID{i.ID, i.upload} }
 func (r *route) items(all []events.Event) (items []item) {
 	for i := range all {
 		e := &all[i]
+		if e.DetailType == events.TypeUpcoming && e.Text("lead") != notification.Lead(r.config).String() {
+			continue
+		}
 		derived := e.Record.Voter == "" // one voter alone cannot report a command
 		if r.uploader != nil {
 			switch e.Record.Action {

@@ -81,7 +81,7 @@ var typeNames = map[string]string{
 	"Configuration Compliance State Change": "compliance", "Security Hub Findings - Imported": "finding", "Parameter Store Change": "parameter",
 	"Host State Change": "host", "Status Warning": "warning", "Session State Change": "session", "Audit Record": "audit",
 	"EC2 Automation Execution Status-change Notification": "runbook", "EC2 Automation Step Status-change Notification": "runbook step",
-	"Approval Request": "approval", "Access Request State Change": "access request",
+	"Approval Request": "approval", "Access Request State Change": "access request", "Patch Report": "patch report", "Upcoming Maintenance Window": "upcoming window",
 }
 
 // KindName names an event's kind for people, such as "window run failure". Each code of a

@@ -22,7 +22,7 @@ import (
 	"fleet/node/lib/lazyregexp"
 )
 
-const maxMailText = 32 << 10
+const maxMailText, maxMailReports = 32 << 10, 512 << 10
 
 // mail sends each digest over a new SMTP connection.
 type mail struct {
@@ -185,6 +185,14 @@ func (m *mail) compose(msg *Message, refused []string) ([]byte, error) {
 		identity += e.ID
 	}
 	body := d.list(maxMailText, func(s string) string { return s }) + "\n\n"
+	for _, e := range msg.Events {
+		if report := e.Text(fleet.EventReport); !strings.Contains(body, report) && len(body) < maxMailReports {
+			body += report + "\n"
+		} else if !strings.Contains(body, report) {
+			body += "Further reports are left out. See: fleet patch report --since 7d\n"
+			break
+		}
+	}
 	for _, refusal := range refused {
 		body += "Not delivered to everyone: " + refusal + "\n"
 	}

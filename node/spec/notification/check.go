@@ -75,6 +75,11 @@ func Check(n *fleet.Notification) error {
 	if n.Syslog != nil && hasScheme(n.Syslog.Server, "udp") && n.Proxy != "" && n.Proxy != NoProxy {
 		return invalid("Proxy", "an HTTP proxy cannot carry UDP: use tcp:// or tls://")
 	}
+	if n.Lead != "" && !slices.Contains(n.On, WindowUpcoming) {
+		return invalid("Lead", "it requires the preset %s", WindowUpcoming)
+	} else if Lead(n) == 0 {
+		return invalid("Lead", "invalid value %.40q: expected a duration from 1m to 30d, such as 24h", n.Lead)
+	}
 	_, err := NewFilter(n)
 	return cmp.Or(sinks[0], err,
 		window.In("Description", CheckText(n.Description, maxDescription)),

@@ -1,9 +1,11 @@
 package notification
 
 import (
+	"cmp"
 	"encoding/json"
 	"slices"
 	"strings"
+	"time"
 
 	"fleet/node/fleet"
 	"fleet/node/spec/eventpattern"
@@ -14,12 +16,32 @@ import (
 // Preset is a named pattern.
 type Preset struct{ Name, Pattern string }
 
+// Presets that require entry.PatchLevel.
+const (
+	WindowUpcoming = "window-upcoming"
+	PatchReport    = "patch-report"
+)
+
+// Lead returns how long before a window a notification announces it, or 0 if its Lead is invalid.
+func Lead(n *fleet.Notification) time.Duration {
+	text, unit := cmp.Or(n.Lead, "24h"), time.Duration(1)
+	if days, ok := strings.CutSuffix(text, "d"); ok {
+		text, unit = days+"h", 24
+	}
+	if d, err := time.ParseDuration(text); err == nil && d >= time.Minute && d <= 30*24*time.Hour/unit {
+		return d * unit
+	}
+	return 0
+}
+
 // Presets are the values of Notification.On.
 var Presets = []Preset{
 	{"failure", `{"detail": {"failure": [true]}}`},
 	{"command", `{"detail-type": ["EC2 Command Status-change Notification", "Rollout State Change"]}`},
 	{"invocation", `{"detail-type": ["EC2 Command Invocation Status-change Notification"]}`},
 	{"window", `{"detail-type": [{"prefix": "Maintenance Window "}]}`},
+	{WindowUpcoming, `{"detail-type": ["Upcoming Maintenance Window"]}`},
+	{PatchReport, `{"detail-type": ["Patch Report"]}`},
 	{"runbook", `{"detail-type": ["EC2 Automation Execution Status-change Notification"]}`},
 	{"step", `{"detail-type": ["EC2 Automation Step Status-change Notification"]}`},
 	{"approval", `{"detail-type": ["Approval Request", "Access Request State Change"]}`},
@@ -33,7 +55,7 @@ var Presets = []Preset{
 	{"denial", `{"detail-type": ["Audit Record"], "detail": {"record": {"Kind": ["denial"]}}}`},
 	{"audit", `{"detail-type": ["Audit Record"]}`},
 	{"all", `{"detail-type": [{"anything-but": ["Audit Record", "EC2 Command Invocation Status-change Notification",
-		"EC2 Automation Step Status-change Notification", "Security Hub Findings - Imported"]}]}`},
+		"EC2 Automation Step Status-change Notification", "Security Hub Findings - Imported", "Upcoming Maintenance Window"]}]}`},
 }
 
 // PresetNames returns the names of Presets.

@@ -26,7 +26,7 @@ func Normalize(n *fleet.Notification) {
 	if n.CA = strings.TrimSpace(strings.ReplaceAll(n.CA, "\r\n", "\n")); n.CA != "" {
 		n.CA += "\n"
 	}
-	texts := append(SecretFields(n), &n.Description)
+	texts := append(SecretFields(n), &n.Description, &n.Lead)
 	switch {
 	case n.Mail != nil:
 		n.Mail.To = splitAddresses(n.Mail.To)

@@ -43,6 +43,8 @@ var EventTypes = []EventType{
 	{"Rollout State Change", "fleet", "status", executionStatuses},
 	{"Approval Request", "fleet", "", ""},
 	{"Access Request State Change", "fleet", "status", executionStatuses},
+	{"Patch Report", "fleet", "", ""},
+	{"Upcoming Maintenance Window", "fleet", "", ""},
 	{"Audit Record", "fleet", "", ""},
 	{"Test Notification", "fleet", "", ""},
 }

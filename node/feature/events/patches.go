@@ -1,0 +1,52 @@
+package events
+
+import (
+	"fmt"
+	"slices"
+
+	"fleet/node/command/derive"
+	"fleet/node/feature/patchrun"
+	"fleet/node/fleet"
+	"fleet/node/spec/window"
+	"fleet/raftfsm/state"
+)
+
+func (l Line) patchReport() []Event {
+	r := l.Record
+	d := detail{"run-id": r.Target}
+	if name := r.Detail["Window"]; name != "" {
+		d["window-name"] = name
+	}
+	title, counts := "Patch report", patchrun.Tally(l.number)
+	if r.Detail["Undo"] != "" {
+		title = "Patch undo report"
+	}
+	summary := sentence(join(" of window ", title, r.Detail["Window"]), join("; ", counts, r.Detail["Reason"]), fmt.Sprintf("fleet patch report %.8s", r.Target))
+	return []Event{l.event(SourceFleet, TypePatchReport, summary, false, nil, d)} // the end of the run is the failure
+}
+
+func (l Line) upcoming() []Event {
+	r := l.Record
+	summary := sentence(fmt.Sprintf("Window %s opens on %s", r.Target, r.Detail["Local"]), cut(r.Detail["Plan"]), "fleet window show "+r.Target)
+	return []Event{l.event(SourceFleet, TypeUpcoming, summary, false, windowARN(r.Target), detail{
+		"window-id": window.ID(r.Target), "window-name": r.Target, "start-time": r.Detail["Start"], "lead": r.Detail["Lead"],
+	})}
+}
+
+// PatchRunOf returns the ID of the patch run whose report or end an event is, or "".
+func PatchRunOf(v state.View, e *fleet.Event) string {
+	switch e.DetailType {
+	case TypePatchReport:
+		return e.Text("run-id")
+	case typeWindowRun, TypeRollout:
+		run := v.Execution(e.Text("window-execution-id") + e.Text("execution-id"))
+		if run != nil && e.Text("end-time") != "" && slices.ContainsFunc(run.Steps, func(s fleet.ExecutionStep) bool { return s.Installs }) {
+			return run.ID
+		}
+	case typeCommand:
+		if c := v.Command(fleet.CommandID(e.Text("command-id"))); c != nil && e.Failure() && derive.Installs(v, c) {
+			return string(c.ID)
+		}
+	}
+	return ""
+}

@@ -1,0 +1,146 @@
+// Package patchreport combines the outcomes of patch runs with the hosts' package history and
+// present patch state, and renders that as text, CSV and HTML.
+package patchreport
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"fleet/node/api/client"
+	"fleet/node/feature/patch"
+	"fleet/node/feature/patchrun"
+	"fleet/node/fleet"
+	"fleet/node/operator"
+	"fleet/node/operator/patching"
+	"fleet/node/spec/nodeset"
+)
+
+// Report describes some runs: those with problems first, and then the newest.
+type Report struct {
+	Made  time.Time `json:"Made"`
+	Runs  []Run     `json:"Runs"`
+	Notes []string  `json:"Notes,omitempty"`
+}
+
+// Run is one run, with the worst hosts first.
+type Run struct {
+	fleet.PatchRun
+	Summary string `json:"Summary"`
+	Hosts   []Host `json:"Hosts"`
+}
+
+// Host is what a run did on one host, and what is left to do there now.
+type Host struct {
+	fleet.PatchRunHost
+	Changes []Change `json:"Changes"`
+
+	Missing     []string `json:"Missing"`
+	NeedsReboot bool     `json:"NeedsReboot"`
+	ToMerge     []string `json:"ToMerge,omitempty"`
+	Unknown     string   `json:"Unknown,omitempty"` // why these lists may be incomplete
+}
+
+// Change is a row of the package history.
+type Change struct {
+	Package    string `json:"Package"`
+	Action     string `json:"Action"`
+	OldVersion string `json:"OldVersion,omitempty"`
+	NewVersion string `json:"NewVersion,omitempty"`
+	Result     string `json:"Result"`
+}
+
+// Problem reports whether the host needs attention.
+func (h *Host) Problem() bool {
+	return h.Drained || h.Warning != "" || slices.Index(patchrun.Outcomes, h.Outcome) <= slices.Index(patchrun.Outcomes, fleet.PatchIncomplete)
+}
+
+// Problem reports whether the run needs attention.
+func (r *Run) Problem() bool {
+	return r.Reason != "" || slices.ContainsFunc(r.Hosts, func(h Host) bool { return h.Problem() })
+}
+
+// Read returns the report of the runs that req selects. Without Since, that is one run.
+func Read(ctx context.Context, api *client.Client, req fleet.DescribePatchRunsRequest, now time.Time) (*Report, error) {
+	runs, err := patching.Runs(ctx, api, req)
+	if err != nil {
+		return nil, err
+	}
+	var nodes []fleet.NodeView
+	for _, run := range runs {
+		for _, h := range run.Hosts {
+			nodes = append(nodes, fleet.NodeView{InstanceId: h.InstanceId, Name: h.Name})
+		}
+	}
+	report, present := &Report{Made: now.UTC().Truncate(time.Second), Runs: []Run{}}, patching.NewSet(nodes, now)
+	if err = present.HostsOfTheDay(ctx, api, false); err == nil && len(present.Hosts) > 0 {
+		err = present.Load(ctx, api, patching.MaxAge{})
+	}
+	if err != nil { // the outcomes are still worth having
+		report.Notes = append(report.Notes, "the hosts' patch state cannot be read: "+err.Error())
+		clear(present.Hosts)
+	}
+	for _, run := range runs {
+		changes, err := changesOf(ctx, api, run.Commands)
+		if err != nil {
+			report.Notes = append(report.Notes, fmt.Sprintf("the package changes of run %.8s cannot be read: %v", run.RunId, err))
+		}
+		report.Runs = append(report.Runs, newRun(run, changes, present))
+	}
+	slices.SortStableFunc(report.Runs, func(a, b Run) int { return trueFirst(a.Problem(), b.Problem()) })
+	return report, nil
+}
+
+func trueFirst(a, b bool) int { return slices.Index([]bool{a && !b, a == b, true}, true) - 1 }
+
+// changesOf returns the package history of some commands, by command and host ID.
+func changesOf(ctx context.Context, api *client.Client, commands []fleet.CommandID) (map[[2]string][]patch.Row, error) {
+	changes := map[[2]string][]patch.Row{}
+	if len(commands) == 0 {
+		return changes, nil
+	}
+	history, err := patching.Changes(ctx, api, nil, time.Time{}, 0, operator.Map(commands, func(id fleet.CommandID) string { return string(id) })...)
+	if err != nil {
+		return nil, err
+	}
+	for _, row := range history.Changes {
+		key := [2]string{row["CommandId"], row["InstanceId"]}
+		changes[key] = append(changes[key], row)
+	}
+	return changes, nil
+}
+
+func newRun(run fleet.PatchRun, changes map[[2]string][]patch.Row, present *patching.Set) Run {
+	r, counts := Run{PatchRun: run, Hosts: []Host{}}, map[string]int{}
+	for _, outcome := range run.Hosts {
+		h := Host{PatchRunHost: outcome, Changes: []Change{}, Missing: []string{}, Unknown: "it is not in the inventory"}
+		for _, row := range changes[[2]string{string(h.CommandId), string(h.InstanceId)}] {
+			h.Changes = append(h.Changes, Change{row["Package"], row["Action"], row["OldVersion"], row["NewVersion"], row["Result"]})
+			h.Rebooted = h.Rebooted || row["Reboot"] == "rebooted"
+		}
+		slices.SortStableFunc(h.Changes, func(a, b Change) int { return trueFirst(a.Result == fleet.PatchFailed, b.Result == fleet.PatchFailed) })
+		if state := present.Hosts[h.InstanceId]; state != nil {
+			h.addState(state)
+		}
+		counts[h.Outcome]++
+		r.Hosts = append(r.Hosts, h)
+	}
+	r.Summary = cmp.Or(patchrun.Tally(func(outcome string) int { return counts[outcome] }), "no hosts")
+	slices.SortStableFunc(r.Hosts, func(a, b Host) int {
+		return cmp.Or(trueFirst(a.Drained, b.Drained), trueFirst(a.Problem(), b.Problem()),
+			slices.Index(patchrun.Outcomes, a.Outcome)-slices.Index(patchrun.Outcomes, b.Outcome), nodeset.Compare(a.Name, b.Name))
+	})
+	return r
+}
+
+func (h *Host) addState(state *patching.Host) {
+	h.Unknown = state.Doubt()
+	if r := state.Report; r != nil {
+		for _, p := range r.Of(patch.Missing, patch.Failed) {
+			h.Missing = append(h.Missing, p.Name)
+		}
+		h.NeedsReboot, h.ToMerge, h.Drained = len(r.Reboot) > 0, r.Merge, h.Drained || r.Drained != ""
+	}
+}

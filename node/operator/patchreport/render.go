@@ -1,0 +1,183 @@
+package patchreport
+
+import (
+	"cmp"
+	"fmt"
+	"html"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"fleet/node/feature/patch"
+	"fleet/node/fleet"
+	"fleet/node/operator"
+	"fleet/node/spec/nodeset"
+)
+
+// Title names a run and sums it up.
+func (r *Run) Title() string {
+	what := "Patch run"
+	if r.Undo {
+		what = "Undo"
+	}
+	what = fmt.Sprintf("%s %.8s", what, r.RunId)
+	if r.Window != "" {
+		what += " of window " + r.Window
+	} else if r.Operator != "" {
+		what += " by " + string(r.Operator)
+	}
+	started := time.Unix(0, r.Started.Nanos()).UTC().Format("2006-01-02 15:04 UTC")
+	return join("; ", what+", started "+started+": "+r.Summary, r.Reason)
+}
+
+func join(separator string, parts ...string) string {
+	return strings.Join(slices.DeleteFunc(parts, func(s string) bool { return s == "" }), separator)
+}
+
+func when(condition bool, text string) string {
+	if condition {
+		return text
+	}
+	return ""
+}
+
+// counted returns a text such as "3 upgraded (a, b, ...)" that names at most limit items.
+func counted(what string, items []string, limit int) string {
+	return when(len(items) > 0, fmt.Sprintf("%d %s (%s%s)", len(items), what, strings.Join(items[:min(len(items), limit)], ", "), when(len(items) > limit, ", ...")))
+}
+
+func (c Change) String() string { return c.Package + " " + join(" -> ", c.OldVersion, c.NewVersion) }
+
+var participles = map[string]string{patch.Upgrade: "upgraded", patch.Downgrade: "downgraded", patch.Add: "installed", patch.Remove: "removed", patch.Repair: "repaired"}
+
+func (h *Host) changeText(limit int) string {
+	var order, parts []string
+	groups := map[string][]string{}
+	for _, c := range h.Changes {
+		what := cmp.Or(when(c.Result == fleet.PatchFailed, "failed"), participles[c.Action], c.Action)
+		if groups[what] == nil {
+			order = append(order, what)
+		}
+		groups[what] = append(groups[what], c.String())
+	}
+	for _, what := range order {
+		parts = append(parts, counted(what, groups[what], limit))
+	}
+	return join("; ", parts...)
+}
+
+// Columns are the headings of Cells.
+var Columns = []string{"Host", "Outcome", "Cause", "Changes", "Left to do"}
+
+// Cells describes a host. Each list names at most limit items.
+func (h *Host) Cells(limit int) []string {
+	unknown := "state unknown" + when(h.Cause == "" || !strings.HasSuffix(h.Unknown, h.Cause), " ("+h.Unknown+")")
+	return []string{
+		h.Name,
+		join(", ", h.Outcome, when(h.Drained, when(h.Outcome != fleet.PatchRunning, "still ")+"drained"), when(h.Rebooted, "rebooted"), when(h.Canary, "canary")),
+		join("; ", h.Cause, when(h.Warning != "", "warning: "+h.Warning)),
+		h.changeText(limit),
+		join("; ", counted("missing", h.Missing, limit), when(h.NeedsReboot, "reboot"), counted("to merge", h.ToMerge, limit), when(h.Unknown != "", unknown)),
+	}
+}
+
+const (
+	maxText      = 128 << 10
+	maxTextItems = 50
+)
+
+// Text renders the report for mail. Hosts with the same result share a paragraph.
+func (r *Report) Text() string {
+	var b strings.Builder
+	for _, note := range r.Notes {
+		fmt.Fprintf(&b, "Note: %s\n", operator.Escape(oneLine(note)))
+	}
+	for _, run := range r.Runs {
+		fmt.Fprintln(&b, operator.Escape(oneLine(run.Title())))
+		var order []string
+		hosts := map[string][]string{}
+		for _, h := range run.Hosts {
+			cells := operator.Map(h.Cells(maxTextItems), oneLine)
+			text := cells[1] + "\n"
+			for i := 2; i < len(cells); i++ {
+				text += when(cells[i] != "", "  "+Columns[i]+": "+cells[i]+"\n")
+			}
+			if hosts[text] == nil {
+				order = append(order, text)
+			}
+			hosts[text] = append(hosts[text], h.Name)
+		}
+		for _, text := range order {
+			if b.Len() > maxText {
+				b.WriteString("\nThe other hosts do not fit into this message.\n")
+				break
+			}
+			b.WriteString(operator.Escape("\n" + nodeset.Fold(hosts[text]) + ": " + text))
+		}
+		fmt.Fprintf(&b, "\nFull report: fleet patch report %.8s -o html\n", run.RunId)
+	}
+	return b.String()
+}
+
+func oneLine(text string) string { return strings.Join(strings.Fields(text), " ") }
+
+// Records returns a heading and one record for each host of each run.
+func (r *Report) Records() [][]string {
+	rows := [][]string{strings.Fields("run window started host outcome cause warning canary rebooted drained changes missing needs_reboot to_merge unknown command_id host_id run_reason")}
+	for _, run := range r.Runs {
+		hosts := run.Hosts
+		if len(hosts) == 0 {
+			hosts = []Host{{}} // for its reason
+		}
+		for _, h := range hosts {
+			rows = append(rows, []string{
+				run.RunId, run.Window, time.Unix(0, run.Started.Nanos()).UTC().Format(time.RFC3339), h.Name, h.Outcome, h.Cause, h.Warning,
+				strconv.FormatBool(h.Canary), strconv.FormatBool(h.Rebooted), strconv.FormatBool(h.Drained), h.changeText(math.MaxInt), strings.Join(h.Missing, ", "),
+				strconv.FormatBool(h.NeedsReboot), strings.Join(h.ToMerge, ", "), h.Unknown, string(h.CommandId), string(h.InstanceId), run.Reason,
+			})
+		}
+	}
+	return rows
+}
+
+const htmlHead = `<!DOCTYPE html>
+<html lang="en">
+<meta charset="utf-8">
+<meta name="viewport" content="width=device-width">
+<meta http-equiv="Content-Security-Policy" content="default-src 'none'; style-src 'unsafe-inline'">
+<title>Patch report</title>
+<style>
+body { font: 14px/1.4 system-ui, sans-serif; margin: 2em }
+h2 { font-size: 1.1em; margin-top: 2em }
+table { border-collapse: collapse; width: 100% }
+th, td { border-bottom: 1px solid #ccc; padding: .4em .6em; text-align: left; vertical-align: top }
+.problem { background: #fdecea }
+</style>
+<h1>Patch report</h1>
+`
+
+// HTML renders the report as a page that loads nothing.
+func (r *Report) HTML() string {
+	var b strings.Builder
+	element := func(tag string, texts ...string) {
+		for _, text := range texts {
+			fmt.Fprintf(&b, "<%s>%s</%[1]s>\n", tag, html.EscapeString(operator.Escape(text)))
+		}
+	}
+	b.WriteString(htmlHead)
+	element("p", fmt.Sprintf("%s. What is left to do is as of %s.", operator.Count(len(r.Runs), "run"), r.Made.Format("2006-01-02 15:04 UTC")))
+	element("p", r.Notes...)
+	for _, run := range r.Runs {
+		element("h2", run.Title())
+		b.WriteString("<table>\n<tr>\n")
+		element("th", Columns...)
+		for _, h := range run.Hosts {
+			b.WriteString("</tr>\n<tr" + when(h.Problem(), ` class="problem"`) + ">\n")
+			element("td", h.Cells(math.MaxInt)...)
+		}
+		b.WriteString("</tr>\n</table>\n")
+	}
+	return b.String() + "</html>\n"
+}
