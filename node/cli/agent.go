@@ -154,7 +154,7 @@ func (e *env) runHost(ctx context.Context, cfg *config.Config, notify *service.N
 		AskFrom:    cfg.AskFromHosts(), DiskBudget: cfg.Budget(), AuditRetention: cfg.Retention(), Logger: log, Levels: levels,
 		Keeper: e.keeper, Signers: signers, Sessions: policy, Inventory: cfg.InventoryDir(),
 		Cgroups: cgroups, Outlive: e.keeps && cgroups.Outlive(), Restart: e.keeps, Limits: process.Limits{Tasks: limits.Processes, Memory: limits.Memory, CPU: limits.CPU},
-		At: failpoints(), Direct: direct(), Settings: cfg.Settings(),
+		At: failpoints(), Direct: direct(), Settings: cfg.Settings(), InhibitorWait: cfg.InhibitorDelay(),
 	})
 	if err != nil {
 		return err

@@ -146,7 +146,7 @@ func (e *env) notifyShow(c *cli.Context, api *client.Client) error {
 func writeNotification(w io.Writer, v *fleet.NotificationView) {
 	rows := []string{
 		"notification", fmt.Sprintf("%s, version %d", v.Name, v.Version), "description", v.Description, "owner", string(v.Owner),
-		"on", strings.Join(v.On, ", "), "pattern", v.Pattern, "sink", sinkText(&v.Notification),
+		"on", strings.Join(v.On, ", "), "lead", v.Lead, "pattern", v.Pattern, "sink", sinkText(&v.Notification),
 	}
 	add := func(present bool, name, text string) {
 		if present {

@@ -31,12 +31,14 @@ Presets for --on:
   failure                                   whatever needs attention
   command, window, association, parameter   their changes
   compliance, host, warning, session        their changes
+  patch-report                              the report of each patch run
+  window-upcoming                           a notice before each scheduled run of a window
   runbook, step                             the runs of runbooks, or each of their steps
   approval                                  requests that wait, and the end of those for leases
   invocation                                a command's result on each host
   findings                                  compliance in Security Hub's format
   audit, denial                             audit records, or only those of denials
-  all                                       all but invocation, step, findings and audit
+  all                                       all but invocation, step, findings, audit and window-upcoming
 
 A SECRET is the path of a secret parameter ("fleet param put /PATH --secret"), never the
 value. --webhook, --slack, --s3-access-key and --proxy also accept one.
@@ -60,6 +62,7 @@ Examples:
 func notificationFlags() []cli.Flag {
 	return []cli.Flag{
 		&cli.StringSliceFlag{Name: "on", Usage: "send the events of `PRESET`; repeatable or comma-separated"},
+		&cli.StringFlag{Name: "lead", Usage: "send window-upcoming `DURATION` before a window opens, 1m to 30d (default 24h)"},
 		&cli.StringFlag{Name: "pattern", Usage: "send events that match this EventBridge pattern, in `JSON`"},
 		&cli.StringFlag{Name: "pattern-file", Usage: "read the pattern from the JSON or YAML `FILE`"},
 		&cli.StringFlag{Name: "webhook", Usage: "post each event as JSON to `URL`"},
@@ -87,7 +90,7 @@ func notificationFlags() []cli.Flag {
 
 // flagOfNotificationField names the flag that sets each field.
 var flagOfNotificationField = map[string]string{
-	"On": "on", "Pattern": "pattern", "Description": "description", "CA": "ca", "Proxy": "proxy",
+	"On": "on", "Lead": "lead", "Pattern": "pattern", "Description": "description", "CA": "ca", "Proxy": "proxy",
 	"Webhook.URL": "webhook", "Webhook.SigningKey": "signing-key", "Webhook.Authorization": "authorization", "Slack.URL": "slack", "Syslog.Server": "syslog",
 	"Mail.To": "mail-to", "Mail.From": "mail-from", "Mail.Server": "smtp", "Mail.User": "smtp-user", "Mail.Password": "smtp-password",
 	"S3.Location": "s3", "S3.Endpoint": "s3-endpoint", "S3.Region": "s3-region", "S3.AccessKey": "s3-access-key", "S3.SecretKey": "s3-secret-key",
@@ -161,7 +164,7 @@ func (e *env) notificationOfFlags(c *cli.Context) (*fleet.Notification, error) {
 	if err := checkNotificationFlags(c); err != nil {
 		return nil, err
 	}
-	n := &fleet.Notification{Description: c.String("description"), On: c.StringSlice("on"), Proxy: c.String("proxy")}
+	n := &fleet.Notification{Description: c.String("description"), On: c.StringSlice("on"), Lead: c.String("lead"), Proxy: c.String("proxy")}
 	switch {
 	case c.IsSet("webhook"):
 		n.Webhook = &fleet.WebhookSink{URL: c.String("webhook"), SigningKey: c.String("signing-key"), Authorization: c.String("authorization")}

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
@@ -62,17 +63,16 @@ func (e *env) print(c *cli.Context, r result) error {
 
 // checkForm refuses an unknown form before anything is done.
 func checkForm(c *cli.Context) error {
-	switch c.String("output") {
-	case formTable, formJSON, formYAML, formName:
-		return nil
-	case formCSV:
-		for _, f := range c.Command.Flags {
-			if f, ok := f.(*cli.StringFlag); ok && f.Name == "output" && strings.Contains(f.Usage, formCSV) {
-				return nil
-			}
+	forms := []string{formTable, formJSON, formYAML, formName}
+	for _, f := range c.Command.Flags {
+		if f, ok := f.(*cli.StringFlag); ok && f.Name == "output" {
+			forms = append(forms, slices.DeleteFunc([]string{formCSV, formHTML}, func(form string) bool { return !strings.Contains(f.Usage, form) })...)
 		}
 	}
-	return unknownForm(c.String("output"))
+	if slices.Contains(forms, c.String("output")) {
+		return nil
+	}
+	return unknownValue("--output", c.String("output"), forms...)
 }
 
 func unknownForm(form string) error {

@@ -21,15 +21,29 @@ const patchExits = `
 Exit codes: 0 success, 1 request failed, 2 some hosts failed, 3 no quorum,
 4 permission denied, 64 usage error`
 
+func patchSourceFlags() []cli.Flag {
+	return []cli.Flag{
+		&cli.StringSliceFlag{Name: "via", Usage: "get indexes and packages from the hosts in `SET` instead of the repositories"},
+		&cli.StringFlag{Name: "timeout", Usage: "time out on each host after `DURATION`, 1m to 48h (default 30m)"},
+	}
+}
+
+func healthFlag() cli.Flag {
+	return &cli.StringFlag{Name: "health", Usage: "require the script `FILE` to pass on each host before --before and after --after"}
+}
+
+func installFlags() []cli.Flag {
+	return []cli.Flag{
+		&cli.StringFlag{Name: "before", Usage: "run the script `FILE` on each host before installing"},
+		&cli.StringFlag{Name: "after", Usage: "run the script `FILE` on each host afterwards"},
+		&cli.StringFlag{Name: "watch", Value: "10s", Usage: "require previously running services to stay up for `DURATION`, up to 10m (default 10s; 60s on canaries)"},
+		healthFlag(),
+	}
+}
+
 func (e *env) patchCommand() *cli.Command {
 	with := func(groups ...[]cli.Flag) []cli.Flag {
 		return flags(append([][]cli.Flag{selectFlags()}, append(groups, outputFlag(), clientFlags())...)...)
-	}
-	common := func() []cli.Flag {
-		return []cli.Flag{
-			&cli.StringSliceFlag{Name: "via", Usage: "get indexes and packages from the hosts in `SET` instead of the repositories"},
-			&cli.StringFlag{Name: "timeout", Usage: "time out on each host after `DURATION`, 1m to 48h (default 30m)"},
-		}
 	}
 	what := func() []cli.Flag {
 		return []cli.Flag{
@@ -66,7 +80,7 @@ Examples:
   fleet patch scan
   fleet patch scan 'web[01-20]'
   fleet patch scan --label zone=isolated --via gateway1` + patchExits,
-				Flags: with(common()),
+				Flags: with(patchSourceFlags()),
 			}, 0, 1, func(c *cli.Context) error { return e.patchScan(c, false) }),
 			leaf(&cli.Command{
 				Name: "plan", ArgsUsage: "[SET]", Usage: "preview what \"fleet patch install\" would do",
@@ -76,20 +90,24 @@ With --baseline, --only, --like or --allow-remove, their patch status is not upd
 Examples:
   fleet patch plan --label env=prod
   fleet patch plan --all --only openssl` + patchExits,
-				Flags: with(what(), phaseFlags("patch"), common()),
+				Flags: with(what(), phaseFlags("patch"), patchSourceFlags(), []cli.Flag{
+					&cli.BoolFlag{Name: "strict", Usage: "exit with 2 if the installation would fail a patch, such as an unavailable version"},
+				}),
 			}, 0, 1, func(c *cli.Context) error { return e.patchScan(c, true) }),
 			leaf(&cli.Command{
 				Name: "install", ArgsUsage: "SET", Usage: "install missing patches, starting with canaries",
 				Description: `Patches the canaries, then the other hosts --concurrency at a time, then the voters
-one at a time, leader last. Hosts with the same "cluster" label are never patched at
-the same time. The rollout stops when more than --max-errors hosts fail. A host also
-fails if a service that was running before is not running afterwards.
+one at a time, leader last. The first host to get any version is a canary for it.
+Hosts with the same "cluster" label go one at a time, and wait while patching has left
+one of them down, failed or drained. The rollout stops when more than --max-errors hosts
+fail. A host also fails if a service that was running before is not running afterwards.
 
 Each host plans as "fleet patch plan" does, and installs, removes and reboots only as
 planned. Existing configuration files are kept, and new ones are listed for merging.
 
 Use --before to take a host out of service and --after to put it back. If --before
-has started, --after always runs, even after a crash or a reboot.
+has started, --after always runs, even after a crash or a reboot. Its variable
+FLEET_PATCH_RESULT is Success or Failed.
 
 With --detach, the voters run the whole rollout, canaries included, and the command
 prints its ID and exits. No host starts after 24 hours, or once your credential has
@@ -106,20 +124,18 @@ Examples:
   fleet patch install web1 --only openssl --reboot never
   fleet patch install --all --before ./drain.sh --after ./undrain.sh --yes
   fleet patch install --label env=prod --detach` + patchExits,
-				Flags: with(what(), phaseFlags("patch"), []cli.Flag{
-					&cli.StringFlag{Name: "before", Usage: "run the script `FILE` on each host before installing"},
-					&cli.StringFlag{Name: "after", Usage: "run the script `FILE` on each host afterwards"},
-					&cli.StringFlag{Name: "watch", Value: "10s", Usage: "require previously running services to stay up for `DURATION`, up to 10m (default 10s; 60s on canaries)"},
+				Flags: with(what(), phaseFlags("patch"), installFlags(), []cli.Flag{
 					&cli.BoolFlag{Name: "detach", Usage: "let the voters run the rollout; print its ID and exit"},
 					&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do not ask for confirmation"},
-				}, requestRoleFlags(), common()),
+				}, requestRoleFlags(), patchSourceFlags()),
 			}, 0, 1, e.patchInstall),
+			e.patchReportCommand(), e.patchUndoCommand(), e.patchReleaseCommand(),
 			leaf(&cli.Command{
 				Name: "show", Aliases: []string{"get"}, ArgsUsage: "HOST", Usage: "show the patches of one host",
 				Description: "Example:\n  fleet patch show web1" + requestExits, Flags: flags(outputFlag(), clientFlags()),
 			}, 1, 1, e.connected(e.patchShow)),
 			leaf(&cli.Command{
-				Name: "history", ArgsUsage: "[HOST]", Usage: "list installations and scans, newest first",
+				Name: "history", ArgsUsage: "[SET]", Usage: "list installations and scans, newest first",
 				Description: `With --packages, lists the packages that installations changed in the last year.
 
 Examples:
@@ -148,7 +164,7 @@ type patchView struct {
 
 func (e *env) viewPatches(c *cli.Context, api *client.Client, nodes []fleet.NodeView) *patchView {
 	p := &patchView{env: e, Set: patching.NewSet(nodes, e.now()), c: c, api: api}
-	p.At = c.String("at")
+	p.At, p.Delayed = c.String("at"), func(host, why string) { e.say("  " + host + "  " + why) }
 	return p
 }
 
@@ -244,10 +260,22 @@ func (e *env) patchScan(c *cli.Context, plan bool) error {
 	} else {
 		err = p.printStatus()
 	}
-	if err == nil && (p.matchedNothing() || slices.ContainsFunc(p.Sorted(), func(h *patching.Host) bool { return h.Status != "Success" })) {
+	if err == nil && (plan && p.wouldFail() && c.Bool("strict") || p.matchedNothing() || slices.ContainsFunc(p.Sorted(), func(h *patching.Host) bool { return h.Status != "Success" })) {
 		return exitError(ExitSome)
 	}
 	return err
+}
+
+// wouldFail warns of the patches that an installation would fail.
+func (p *patchView) wouldFail() (some bool) {
+	p.hostLines(p.err, func(h *patching.Host) []string {
+		if h.Report == nil || h.Report.Plan == nil || len(h.Report.Plan.Fails) == 0 {
+			return nil
+		}
+		some = true
+		return []string{"warning: the installation would fail for " + fleet.FewOf(h.Report.Plan.Fails) + "; with --strict, the exit code is 2"}
+	})
+	return some
 }
 
 // report prints the notes of a scan or installation that ended with err.

@@ -3,6 +3,7 @@ package cli
 import (
 	"encoding/csv"
 	"io"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -18,35 +19,35 @@ import (
 )
 
 func (e *env) patchHistory(c *cli.Context, api *client.Client) error {
-	var id string
-	if host := c.Args().First(); host != "" {
-		node, err := targets.One(c.Context, api, host, true)
-		if err != nil {
-			return err
-		}
-		id = string(node.InstanceId)
+	ids, err := historyHosts(c, api)
+	if err != nil {
+		return err
 	}
 	if c.Bool("packages") {
-		return e.packageHistory(c, api, id)
+		return e.packageHistory(c, api, ids)
 	}
 	if c.IsSet("since") || c.String("output") == formCSV {
 		return usagef("--since and -o csv require --packages")
 	}
-	list, err := patching.Commands(c.Context, api, id, c.Int("limit"))
+	list, err := patching.Commands(c.Context, api, ids, c.Int("limit"))
 	if err != nil {
 		return err
 	}
 	names := operator.Map(list.Commands, func(command ssm.Command) string { return command.CommandId })
-	t := newTable("SENT", "COMMAND", "WHAT", "STATUS", "HOSTS", "FAILED", "COMMENT")
+	t := newTable("SENT", "COMMAND", "WHAT", "STATUS", "HOSTS", "FAILED", "COMMENT", "LIKE", "VIA")
 	for _, command := range list.Commands {
 		what := strings.Join(command.Parameters["Operation"], "")
-		t.add(date(fleet.Instant(command.RequestedDateTime)), command.CommandId, what, statusText(command.Status, command.StatusDetails), strconv.Itoa(command.TargetCount), strconv.Itoa(command.ErrorCount), command.Comment)
+		like, via := patching.Sources(&command)
+		t.add(date(fleet.Instant(command.RequestedDateTime)), command.CommandId, what, statusText(command.Status, command.StatusDetails), strconv.Itoa(command.TargetCount), strconv.Itoa(command.ErrorCount), command.Comment, like, via)
+	}
+	if !slices.ContainsFunc(list.Commands, func(c ssm.Command) bool { return len(c.Parameters["Like"])+len(c.Parameters["Via"]) > 0 }) {
+		t.rows = operator.Map(t.rows, func(row []string) []string { return row[:len(row)-2] })
 	}
 	return e.print(c, result{value: list, names: names, table: t.write})
 }
 
-// packageHistory lists the rows of patch_change, of one host or all.
-func (e *env) packageHistory(c *cli.Context, api *client.Client, host string) error {
+// packageHistory lists the rows of patch_change, of some hosts or all.
+func (e *env) packageHistory(c *cli.Context, api *client.Client, hosts []string) error {
 	var since time.Time
 	var limit int
 	var err error
@@ -58,7 +59,7 @@ func (e *env) packageHistory(c *cli.Context, api *client.Client, host string) er
 	if c.IsSet("limit") {
 		limit = c.Int("limit")
 	}
-	h, err := patching.Changes(c.Context, api, host, since, limit)
+	h, err := patching.Changes(c.Context, api, hosts, since, limit)
 	if err != nil {
 		return err
 	}
@@ -80,4 +81,24 @@ func (e *env) packageHistory(c *cli.Context, api *client.Client, host string) er
 		}
 		t.write(w)
 	}})
+}
+
+// historyHosts returns the IDs of the argument's hosts, or nil without one.
+func historyHosts(c *cli.Context, api *client.Client) ([]string, error) {
+	switch set := c.Args().First(); {
+	case set == "":
+		return nil, nil
+	case strings.ContainsAny(set, ",[*?@!&^ "):
+		s, err := targets.Resolve(c.Context, api, targets.Selector{Sets: []string{set}})
+		if err != nil {
+			return nil, err
+		}
+		return operator.Map(s.Nodes, func(n fleet.NodeView) string { return string(n.InstanceId) }), s.Require()
+	default:
+		node, err := targets.One(c.Context, api, set, true)
+		if err != nil {
+			return nil, err
+		}
+		return []string{string(node.InstanceId)}, nil
+	}
 }

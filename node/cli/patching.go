@@ -1,12 +1,14 @@
 package cli
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
 	"maps"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -28,9 +30,12 @@ func (p *patchView) order() (plan rollout.Plan, o rollout.Options, err error) {
 	if o, err = rolloutOptions(p.c); err != nil {
 		return plan, o, err
 	}
-	if plan, err = p.Plan(p.c.Context, p.api, o); err == nil {
-		p.phases(plan)
+	if plan, err = p.Plan(p.c.Context, p.api, o); err != nil {
+		return plan, o, err
 	}
+	p.phases(plan)
+	warnings, err := p.ClusterWarnings(p.c.Context, p.api)
+	p.notes(warnings)
 	return plan, o, err
 }
 
@@ -77,7 +82,7 @@ func (p *patchView) planRows(r *patch.Report) [][]string {
 // patchScript reads a file of lines that travel with the command.
 func patchScript(c *cli.Context, flag string) ([]string, error) {
 	path := c.String(flag)
-	if path == "" {
+	if path == "" && (flag != "health" || !c.IsSet(flag)) {
 		return nil, nil
 	}
 	b, err := bounded.ReadFile(path, maxHook)
@@ -96,22 +101,28 @@ func patchScript(c *cli.Context, flag string) ([]string, error) {
 	return strings.Split(strings.TrimRight(string(b), "\n"), "\n"), nil
 }
 
-func (e *env) patchInstall(c *cli.Context) error {
+// readInstallation reads installFlags.
+func readInstallation(c *cli.Context) (install patching.Installation, _ error) {
 	watch, err := durationFlag(c, "watch")
 	if err != nil || watch > 10*time.Minute {
-		return usagef("invalid --watch %s: expected a duration of at most 10m", c.String("watch"))
+		return install, usagef("invalid --watch %s: expected a duration of at most 10m", c.String("watch"))
 	}
-	install := patching.Installation{Watch: watch, CanaryWatch: watch}
-	if install.Role, install.Reason, err = requestedRole(c); err != nil {
-		return err
-	}
-	if !c.IsSet("watch") {
+	if install.Watch, install.CanaryWatch = watch, watch; !c.IsSet("watch") {
 		install.CanaryWatch = patching.DefaultCanaryWatch
 	}
-	if install.Before, err = patchScript(c, "before"); err != nil {
+	var errs [3]error
+	install.Before, errs[0] = patchScript(c, "before")
+	install.After, errs[1] = patchScript(c, "after")
+	install.Health, errs[2] = patchScript(c, "health")
+	return install, cmp.Or(errs[:]...)
+}
+
+func (e *env) patchInstall(c *cli.Context) error {
+	install, err := readInstallation(c)
+	if err != nil {
 		return err
 	}
-	if install.After, err = patchScript(c, "after"); err != nil {
+	if install.Role, install.Reason, err = requestedRole(c); err != nil {
 		return err
 	}
 	p, err := e.newPatching(c, false)
@@ -142,11 +153,23 @@ func (e *env) patchInstall(c *cli.Context) error {
 	if e.finishes(); c.Bool("detach") || install.Role != "" {
 		return p.detach(prepared, plan, limits)
 	}
-	err = prepared.Run(c.Context, p.api, plan, limits, rollout.Progress[patching.Host]{
+	return p.install(prepared, plan, limits)
+}
+
+// install drives a rollout and prints its progress.
+func (p *patchView) install(prepared *patching.Installation, plan rollout.Plan, limits rollout.Options) error {
+	var printing sync.Mutex
+	line := func(host, text string) {
+		printing.Lock()
+		defer printing.Unlock()
+		fmt.Fprintf(p.err, "  %s  %s\n", escapeCell(host), text)
+	}
+	p.Delayed = func(host, why string) { line(host, escapeCell(why)) }
+	err := prepared.Run(p.c.Context, p.api, plan, limits, rollout.Progress[patching.Host]{
 		Sent: func(phase string, hosts []rollout.Host, _ string) {
-			fmt.Fprintf(e.err, "%s: %s\n", phase, escapeCell(foldHosts(hosts)))
+			fmt.Fprintf(p.err, "%s: %s\n", phase, escapeCell(foldHosts(hosts)))
 		},
-		Finished: p.installed,
+		Finished: func(h *patching.Host) { line(h.Name, p.installed(h)) },
 	})
 	return p.finish(plan, err)
 }
@@ -169,8 +192,8 @@ func (p *patchView) detach(i *patching.Installation, plan rollout.Plan, limits r
 	return p.print(p.c, result{value: fleet.SignalExecutionResult{ExecutionId: id}, names: []string{id}, table: func(w io.Writer) { fmt.Fprintln(w, id) }})
 }
 
-// installed prints the result of one host.
-func (p *patchView) installed(h *patching.Host) {
+// installed describes the result of one host.
+func (p *patchView) installed(h *patching.Host) string {
 	mark := p.hostMark(h.Status, h.Reason)
 	switch {
 	case h.Untouched():
@@ -183,7 +206,10 @@ func (p *patchView) installed(h *patching.Host) {
 	case h.Report != nil && h.Report.Rebooted:
 		mark = "ok, rebooted"
 	}
-	fmt.Fprintf(p.err, "  %s  %s\n", escapeCell(h.Name), mark)
+	if left := fleet.ParsePatchRemark(h.Reason).Left; left != "" && h.Status == "Success" && !strings.HasPrefix(left, "needs a reboot") {
+		mark += ", but " + escapeCell(left)
+	}
+	return mark
 }
 
 // finish prints the result of an installation that ended with err.
@@ -193,7 +219,7 @@ func (p *patchView) finish(plan rollout.Plan, err error) error {
 	if err != nil && !early {
 		return err
 	}
-	good, bad, untouched := 0, 0, 0
+	good, partly, bad, untouched := 0, 0, 0, 0
 	for _, phase := range plan.Phases {
 		for _, host := range phase.Hosts {
 			switch h := p.Hosts[host.ID]; {
@@ -201,18 +227,25 @@ func (p *patchView) finish(plan rollout.Plan, err error) error {
 				untouched++
 			case h.Status != "Success":
 				bad++
+			case fleet.ParsePatchRemark(h.Reason).Left != "":
+				partly++
 			case !h.Unmatched():
 				good++
 			}
 		}
 	}
-	fmt.Fprintln(p.err, count(good, "host")+" patched"+unless0(bad, "failed")+unless0(untouched, "not started")+unless0(len(plan.Away), "offline"))
+	done := "patched"
+	if p.c.Command.Name == "undo" {
+		done = "undone"
+	}
+	fmt.Fprintln(p.err, count(good, "host")+" "+done+unless0(partly, "not fully "+done)+unless0(bad, "failed")+unless0(untouched, "not started")+unless0(len(plan.Away), "offline"))
 	if early {
 		fmt.Fprintln(p.err, escapeCell(stopped.Error()))
 	}
 	if err := p.printStatus(); err != nil {
 		return err
 	}
+	fmt.Fprintf(p.err, "see this run again with: fleet patch report %.8s\n", p.RunID)
 	if p.matchedNothing() || bad+untouched+len(plan.Away) > 0 {
 		fmt.Fprintln(p.err, "fix the cause and run the command again to resume")
 		return exitError(ExitSome)

@@ -41,6 +41,7 @@ versions are resolved now; to update them, put the window again.
 Examples:
   fleet window put sunday --schedule 'cron(0 2 ? * SUN *)' --timezone Europe/Berlin \
     --duration 3h --cutoff 1h --label env=prod --patch --concurrency 2 -- systemctl is-system-running
+  fleet window put prod --schedule 'cron(0 2 ? * THU *)' --duration 3h --label env=prod --patch --like @staging
   fleet window put once --schedule 'at(2037-03-01T02:00:00)' --duration 1h --all -- systemctl restart app
   fleet window put logs --schedule 'rate(1 day)' --duration 1h --all --document rotate-logs Days=7
   fleet window put restart --duration 1h --label role=web --runbook restart-one --each InstanceId
@@ -70,9 +71,12 @@ func windowFlags() []cli.Flag {
 		&cli.StringFlag{Name: "baseline", Usage: "use the patch baseline `NAME` instead of each host's own"},
 		&cli.StringFlag{Name: "reboot", Usage: "reboot patched hosts `WHEN`: if-needed or never (default if-needed)"},
 		&cli.StringFlag{Name: "only", Usage: "install only packages, advisories or CVEs that match `PATTERN`; comma-separated"},
+		&cli.StringSliceFlag{Name: "like", Usage: "install the package versions that the hosts in `SET` have when the task starts"},
+		&cli.StringSliceFlag{Name: "via", Usage: "get indexes and packages from the hosts in `SET` instead of the repositories"},
 		&cli.StringFlag{Name: "allow-remove", Usage: "allow removing packages that match `PATTERN` if an update conflicts with them; comma-separated"},
 		&cli.StringFlag{Name: "before", Usage: "run the script `FILE` on each host before installing patches"},
 		&cli.StringFlag{Name: "after", Usage: "run the script `FILE` on each host after installing patches"},
+		healthFlag(),
 		&cli.StringFlag{Name: "watch", Usage: "require previously running services to stay up for `DURATION` after patching, up to 10m"},
 		&cli.StringFlag{Name: "document", Usage: "run the document `NAME` or NAME:VERSION; KEY=VALUE arguments set its parameters"},
 		&cli.StringFlag{Name: "runbook", Usage: "run the runbook `NAME` or NAME:VERSION; KEY=VALUE arguments set its parameters"},
@@ -95,7 +99,7 @@ var flagOfField = map[string]string{
 	"Schedule": "schedule", "ScheduleTimezone": "timezone", "ScheduleOffset": "offset", "StartDate": "start-date", "EndDate": "end-date",
 	"Duration": "duration", "Cutoff": "cutoff", "Description": "description", "Nodes": "node", "Exclude": "exclude", "CanaryHosts": "canary",
 	"Document": "document", "Runbook": "runbook", "TargetParameter": "each", "Baseline": "baseline", "RunAs": "user", "DeliverWithin": "deliver-within",
-	"ApplyOnlyAtCronInterval": "only-at-schedule", "ComplianceSeverity": "severity",
+	"ApplyOnlyAtCronInterval": "only-at-schedule", "ComplianceSeverity": "severity", "Like": "like", "Via": "via",
 }
 
 // byFlag replaces the field that an error starts with by its flag. It reads the text, because
@@ -175,8 +179,8 @@ func checkWindowFlags(c *cli.Context, command bool) error {
 	}
 	return checkTaskFlags(c, []flagGroup{
 		{"offset start-date end-date", "--schedule", c.IsSet("schedule")},
-		{"reboot only allow-remove before after watch", "--patch", install},
-		{"baseline", "--patch or --scan", install || scan},
+		{"reboot only allow-remove before after health watch like", "--patch", install},
+		{"baseline via", "--patch or --scan", install || scan},
 		{"param param-file param-from follow-documents", "--document or --runbook", document || runbook},
 		{"each", "--runbook", runbook},
 		{selectFlagNames + " concurrency max-errors", "--each with --runbook", onHosts || c.IsSet("each")},
@@ -228,6 +232,12 @@ func windowPatchTask(c *cli.Context) (t fleet.WindowTask, _ error) {
 	if c.Bool("scan") {
 		t.Name, t.Patch, t.Canary = "scan", fleet.PatchScan, 0
 	}
+	if o.Like != nil {
+		t.Like = &fleet.WindowTarget{Nodes: o.Like}
+	}
+	if o.Via != nil {
+		t.Via = &fleet.WindowTarget{Nodes: o.Via}
+	}
 	watch, err := durationFlag(c, "watch")
 	if err != nil || watch > 10*time.Minute {
 		return t, usagef("invalid --watch %s: expected a duration of at most 10m", c.String("watch"))
@@ -242,7 +252,7 @@ func windowPatchTask(c *cli.Context) (t fleet.WindowTask, _ error) {
 			t.Parameters[name] = []string{value}
 		}
 	}
-	for _, name := range []string{"Before", "After"} {
+	for _, name := range []string{"Before", "After", "Health"} {
 		lines, err := patchScript(c, strings.ToLower(name))
 		if err != nil {
 			return t, err

@@ -194,7 +194,7 @@ func (e *env) followRun(c *cli.Context, api *client.Client, id string) error {
 	if err := e.printRun(c, api, run); err != nil || run.Status == fleet.ExecutionSuccess {
 		return err
 	}
-	if n := run.Hosts; n.Failed+n.Offline+n.Partial+n.NotStarted > 0 {
+	if n := run.Hosts; n.Failed+n.Offline+n.Partial+n.NotStarted > 0 || strings.Contains(run.Reason, fleet.ReasonUnmatched) {
 		return exitError(ExitSome)
 	}
 	failure := fleet.Errorf(fleet.Other, "the run ended as %s", strings.TrimSuffix(string(run.Status)+": "+run.Reason, ": "))

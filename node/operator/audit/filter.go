@@ -27,6 +27,7 @@ func Actions() []string {
 		"Connect", "RelaySession", "AppointOperator", policy.Read, fleet.ActionLogin, fleet.ActionStartAudit, fleet.ActionJoin, fleet.ActionLeave, fleet.ActionChangeAddress,
 		fleet.ActionChangeTrust, fleet.ActionRaiseLevel, fleet.ActionGossipKey, fleet.ActionSecretKey, fleet.ActionEndSession,
 		fleet.ActionHostResult, fleet.ActionEndCommand, fleet.ActionExecution, fleet.ActionStep, fleet.ActionHostLost, fleet.ActionHostBack,
+		fleet.ActionPatchReport, fleet.ActionWindowUpcoming,
 		fleet.ActionWarning, fleet.ActionWarningCleared, fleet.ActionCompliance, fleet.ActionAssociation, fleet.ActionCopyAudit, fleet.ActionLoseAudit, fleet.ActionRepairAudit)
 }
 

@@ -233,8 +233,9 @@ func resolutions(w *fleet.Window) map[[2]string][]string {
 	}
 	targets := slices.Clone(w.Targets)
 	for _, t := range w.Tasks {
-		if targets = append(targets, t.Targets...); t.CanaryHosts != nil {
-			targets = append(targets, *t.CanaryHosts)
+		targets = append(targets, t.Targets...)
+		for _, hosts := range window.OtherHosts(&t) {
+			targets = append(targets, *hosts)
 		}
 		kind := documentName
 		if t.Runbook != "" {

@@ -31,7 +31,7 @@ func (h *Host) Reviewable() bool {
 
 // Propose plans an installation on the hosts that are Reviewable after Scan.
 func (p *Set) Propose(ctx context.Context, api *client.Client, o rollout.Options) (rollout.Plan, Approval, error) {
-	o.For = p.need
+	o.For, o.VoterCanary = p.need, true
 	nodes := slices.DeleteFunc(slices.Clone(p.nodes), func(n fleet.NodeView) bool { return !p.Hosts[n.InstanceId].Reviewable() })
 	if len(nodes) == 0 {
 		return rollout.Plan{}, Approval{}, nil

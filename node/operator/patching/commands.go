@@ -13,6 +13,7 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/feature/patch"
+	"fleet/node/feature/patchrun"
 	"fleet/node/fleet"
 	"fleet/node/lib/bounded"
 	"fleet/node/operator/definitions"
@@ -34,6 +35,8 @@ type Options struct {
 
 	Like []string // node sets whose package versions are installed, instead of the baseline's choice
 	Via  []string // node sets that supply indexes and packages, instead of each host's repositories
+
+	extra map[string][]string // parameters of the document, which the fields above override
 }
 
 // RebootOptions maps the values of --reboot to those of Options.Reboot.
@@ -41,6 +44,7 @@ var RebootOptions = map[string]string{"if-needed": "RebootIfNeeded", "never": "N
 
 func (p *Set) parameters(ctx context.Context, api *client.Client, operation string, o Options) (map[string][]string, error) {
 	params := map[string][]string{"Operation": {operation}, "Format": {"json"}}
+	maps.Copy(params, o.extra)
 	if o.Timeout != 0 {
 		params["executionTimeout"] = run.Seconds(o.Timeout)
 	}
@@ -86,7 +90,7 @@ func (p *Set) restrict(ctx context.Context, api *client.Client, params map[strin
 	}
 	reported := len(s.Notes)
 	if err := s.Restrict(ctx, api, command.Permission()); err != nil {
-		for name, flag := range map[string]string{"InstallOverrideList": "--only", "AllowRemove": "--allow-remove", "Before": "--before", "After": "--after", "Like": "--like", "Via": "--via"} {
+		for name, flag := range map[string]string{"InstallOverrideList": "--only", "AllowRemove": "--allow-remove", "Before": "--before", "After": "--after", "Like": "--like", "Via": "--via", "Health": "--health"} {
 			if strings.Contains(err.Error(), "parameter "+name+" of ") {
 				return fmt.Errorf("%s: %w", flag, err)
 			}
@@ -126,8 +130,11 @@ func (p *Set) Scan(ctx context.Context, api *client.Client, o Options, preview b
 		}
 		// 50 at a time spare the mirrors, and one host's failure says nothing about the others.
 		options := run.Options{Comment: "look for missing patches", Concurrency: "50", MaxErrors: fleet.Unlimited}
+		if p.beingPatched(ctx, api) {
+			options.DeliverWithin = run.PatchDelivery
+		}
 		err := p.run(ctx, api, online, params, options, func(string, []fleet.NodeView) {}, scanned)
-		if errors.Is(err, client.ErrOldVoters) && o.AllowRemove == "" && len(o.Like)+len(o.Via) == 0 {
+		if errors.Is(err, client.ErrOldVoters) && o.AllowRemove == "" && len(o.Like)+len(o.Via)+len(o.extra) == 0 {
 			p.Notes = append(p.Notes, "the voters run an older release without previews, so this plan replaces the hosts' status until the next scan")
 			delete(params, "Preview")
 			err = p.run(ctx, api, online, params, options, func(string, []fleet.NodeView) {}, scanned)
@@ -144,13 +151,13 @@ func (p *Set) Scan(ctx context.Context, api *client.Client, o Options, preview b
 
 // Plan returns the order in which Install would patch the hosts.
 func (p *Set) Plan(ctx context.Context, api *client.Client, o rollout.Options) (rollout.Plan, error) {
-	o.For = p.need
+	o.For, o.VoterCanary = p.need, true
 	return rollout.New(ctx, api, p.nodes, o)
 }
 
 // Installation is a planned installation.
 type Installation struct {
-	Before, After []string // lines of the scripts that run around it on each host
+	Before, After, Health []string // lines of the scripts that run around it on each host
 
 	// Watch is how long the services that ran before must keep running afterwards.
 	Watch, CanaryWatch time.Duration
@@ -168,7 +175,7 @@ func (p *Set) Prepare(ctx context.Context, api *client.Client, o Options, i Inst
 	if err != nil {
 		return nil, err
 	}
-	for name, lines := range map[string][]string{"Before": i.Before, "After": i.After} {
+	for name, lines := range map[string][]string{"Before": i.Before, "After": i.After, "Health": i.Health} {
 		if lines != nil {
 			params[name] = lines
 		}
@@ -181,27 +188,35 @@ func (p *Set) Prepare(ctx context.Context, api *client.Client, o Options, i Inst
 }
 
 // Run patches the canaries with one command and all other hosts with another (but see inHalves).
-// The leader orders the hosts of each (patch.Turns). If a canary fails, the error is *rollout.Stopped.
+// The leader orders the hosts of each (patchgate). If a canary fails, the error is *rollout.Stopped.
 func (i *Installation) Run(ctx context.Context, api *client.Client, plan rollout.Plan, limits rollout.Options, progress rollout.Progress[Host]) error {
-	p := i.set
-	err := plan.LeaderOrdered().Run(ctx, api, func(phase rollout.Phase, hosts []rollout.Host) (int, error) {
+	p, comment := i.set, "install missing patches: "
+	if i.params["Undo"] != nil {
+		comment = "undo patches: "
+	}
+	plan, p.RunID = plan.LeaderOrdered(), ""
+	err := plan.Run(ctx, api, func(phase rollout.Phase, hosts []rollout.Host) (int, error) {
 		o := run.Options{
-			DeliverWithin: run.PatchDelivery, Comment: "install missing patches: " + phase.Name,
+			DeliverWithin: run.PatchDelivery, Comment: comment + phase.Name,
 			Concurrency: limits.AtOnce.String(), MaxErrors: limits.MaxErrors.String(),
 		}
 		i.params["WatchServices"] = run.Seconds(i.Watch)
 		if phase.Name == rollout.Canaries {
 			o.Concurrency, o.MaxErrors, i.params["WatchServices"] = fleet.Unlimited, "0", run.Seconds(i.CanaryWatch)
 		}
-		waiting := hosts
+		waiting, params := hosts, i.params
+		if p.RunID == "" {
+			params = i.listOthers(ctx, api, plan)
+		}
 		sent := func(id string, to []fleet.NodeView) {
+			p.RunID = cmp.Or(p.RunID, id)
 			name, round := phase.Name, waiting[:len(to)]
 			if waiting = waiting[len(to):]; len(waiting) > 0 {
 				name += fmt.Sprintf(" (keep this client running to start %d more)", len(waiting))
 			}
 			progress.Sent(name, round, id)
 		}
-		if err := p.run(ctx, api, rollout.Nodes(hosts, p.nodes), i.params, o, sent, progress.Finished); err != nil {
+		if err := p.run(ctx, api, rollout.Nodes(hosts, p.nodes), params, o, sent, progress.Finished); err != nil {
 			return 0, err
 		}
 		for _, host := range hosts {
@@ -227,7 +242,9 @@ const maxRollout = 24 * time.Hour
 
 // run sends one command, or several in the order of nodes, and records the reports as they arrive.
 func (p *Set) run(ctx context.Context, api *client.Client, nodes []fleet.NodeView, params map[string][]string, o run.Options, sent func(id string, to []fleet.NodeView), done func(*Host)) error {
-	command, err := run.BuiltIn(patch.Document, params, o)
+	linked := o
+	linked.Comment = patchrun.Link(o.Comment, p.RunID)
+	command, err := run.BuiltIn(patch.Document, params, linked)
 	if err != nil {
 		return err
 	}
@@ -243,7 +260,9 @@ func (p *Set) run(ctx context.Context, api *client.Client, nodes []fleet.NodeVie
 		return err
 	}
 	id := result.CommandId
-	sent(id, nodes)
+	if sent(id, nodes); p.RunID != "" {
+		defer p.followDelays(ctx, api, id)()
+	}
 	err = run.Wait(ctx, api, fleet.WatchCommandRequest{CommandId: fleet.CommandID(id), Output: true}, maxRollout, func(i *fleet.InvocationEvent) error {
 		h := p.Hosts[i.InstanceId]
 		if h == nil {

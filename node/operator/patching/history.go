@@ -1,13 +1,16 @@
 package patching
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
 	"fleet/node/api/client"
 	"fleet/node/feature/patch"
+	"fleet/node/feature/pkgshare"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/query"
@@ -16,9 +19,33 @@ import (
 	"fleet/node/ssm"
 )
 
-// Commands returns the newest scans and installations of the host with an ID, or of all hosts.
-func Commands(ctx context.Context, api *client.Client, host string, limit int) (*ssm.ListCommandsResult, error) {
-	return run.Newest(ctx, api, ssm.ListCommandsRequest{InstanceId: host, Filters: []ssm.CommandFilter{{Key: "DocumentName", Value: patch.Document}}}, limit)
+// Commands returns the newest scans and installations of the hosts with some IDs, or of all hosts.
+func Commands(ctx context.Context, api *client.Client, hosts []string, limit int) (*ssm.ListCommandsResult, error) {
+	req := ssm.ListCommandsRequest{Filters: []ssm.CommandFilter{{Key: "DocumentName", Value: patch.Document}}}
+	if len(hosts) == 0 {
+		return run.Newest(ctx, api, req, limit)
+	}
+	all, seen := []ssm.Command{}, map[string]bool{}
+	for _, req.InstanceId = range hosts {
+		some, err := run.Newest(ctx, api, req, limit)
+		if err != nil {
+			return nil, err
+		}
+		for _, c := range some.Commands {
+			if !seen[c.CommandId] {
+				all, seen[c.CommandId] = append(all, c), true
+			}
+		}
+	}
+	slices.SortStableFunc(all, func(a, b ssm.Command) int { return cmp.Compare(b.RequestedDateTime, a.RequestedDateTime) })
+	return &ssm.ListCommandsResult{Commands: all[:min(len(all), max(limit, 0))]}, nil
+}
+
+// Sources names the reference hosts and the peers of a patch command.
+func Sources(c *ssm.Command) (like, via string) {
+	hosts := func(entry string) string { return append(strings.SplitN(entry, "\n", 4), "", "")[2] }
+	peer := func(entry string) string { return pkgshare.Peer(entry).String() }
+	return strings.Join(operator.Map(c.Parameters["Like"], hosts), ","), strings.Join(operator.Map(c.Parameters["Via"], peer), ",")
 }
 
 // History is the packages that installations changed, newest first.
@@ -36,13 +63,13 @@ func (h *History) Notes() []string {
 	return []string{"changes may be missing for hosts that are offline or run an older release: " + nodeset.Fold(h.Unknown)}
 }
 
-// Changes returns the history of the host with an ID, or of all hosts. A zero since or
+// Changes returns the history of the hosts with some IDs, or of all hosts. A zero since or
 // limit does not restrict it. Command IDs select the changes that those commands made.
-func Changes(ctx context.Context, api *client.Client, host string, since time.Time, limit int, commands ...string) (*History, error) {
+func Changes(ctx context.Context, api *client.Client, hosts []string, since time.Time, limit int, commands ...string) (*History, error) {
 	sql := `SELECT strftime('%Y-%m-%dT%H:%M:%SZ', Time) AS Time, node AS Host, Name || '.' || Architecture AS Package, Action, OldVersion, NewVersion,
 Result, Reboot, Operator, ExecutionId AS CommandId, node_id AS InstanceId, IDs, Reason FROM patch_change c WHERE true`
-	if host != "" {
-		sql += " AND node_id = " + query.Literal(host)
+	if len(hosts) > 0 {
+		sql += " AND node_id IN (" + strings.Join(operator.Map(hosts, query.Literal), ", ") + ")"
 	}
 	if len(commands) > 0 {
 		sql += " AND ExecutionId IN (" + strings.Join(operator.Map(commands, query.Literal), ", ") + ")"
@@ -57,13 +84,13 @@ Result, Reboot, Operator, ExecutionId AS CommandId, node_id AS InstanceId, IDs, 
 	h := &History{Changes: []patch.Row{}}
 	a, err := query.EachRow(ctx, api, sql, "", func(row patch.Row) { h.Changes = append(h.Changes, row) })
 	if query.Rejected(err) {
-		return nil, fleet.Errorf(fleet.Invalid, "%w", err).WithHint("package history requires upgraded voters; if they are already upgraded, narrow the request with a HOST or --since")
+		return nil, fleet.Errorf(fleet.Invalid, "%w", err).WithHint("package history requires upgraded voters; if they are already upgraded, narrow the request with a SET or --since")
 	} else if err != nil {
 		return nil, err
 	}
 	h.Columns = a.Columns
 	for _, u := range a.Unknown {
-		if host == "" || host == string(u.InstanceId) {
+		if len(hosts) == 0 || slices.Contains(hosts, string(u.InstanceId)) {
 			h.Unknown = append(h.Unknown, u.Name)
 		}
 	}

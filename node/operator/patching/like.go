@@ -3,6 +3,7 @@ package patching
 // Options.Like: the package versions of reference hosts, from the inventory.
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -42,12 +43,19 @@ func (p *Set) like(ctx context.Context, api *client.Client, sets []string) ([]st
 		return nil, err
 	}
 	references := NewSet(nodes, p.Now)
-	references.Brief = true
-	if err := references.Load(ctx, api, MaxAge{}); err != nil {
+	entries, err := references.Versions(ctx, api)
+	p.Notes = append(p.Notes, references.Notes...)
+	return entries, err
+}
+
+// Versions returns the parameter Like that selects the package versions of these hosts.
+func (p *Set) Versions(ctx context.Context, api *client.Client) ([]string, error) {
+	p.Brief = true
+	if err := p.Load(ctx, api, MaxAge{}); err != nil {
 		return nil, err
 	}
 	var hosts []referenceHost
-	for _, h := range references.Sorted() {
+	for _, h := range p.Sorted() {
 		versions, err := installedVersions(ctx, api, h)
 		if err != nil {
 			return nil, err
@@ -64,6 +72,9 @@ func installedVersions(ctx context.Context, api *client.Client, h *Host) (map[st
 	unusable := func(why string) error {
 		return fleet.Errorf(fleet.Conflict, "reference host %s %s", h.Name, why).WithHint("fix and scan that host, or leave it out")
 	}
+	if h.Report != nil && strings.HasPrefix(h.Report.Stale, patch.NewlyApproved) {
+		h.Report.Stale = "" // that changes what it misses, not what it has tested
+	}
 	if doubt := h.Doubt(); doubt != "" {
 		return nil, unusable("is unknown: " + doubt)
 	}
@@ -73,6 +84,9 @@ func installedVersions(ctx context.Context, api *client.Client, h *Host) (map[st
 	}
 	if h.Report.Counts[patch.Failed]+len(h.Report.Stopped) > 0 {
 		return nil, unusable("has failed patches or services")
+	}
+	if problem := cmp.Or(h.Report.Drained, h.Report.Error); h.Report.Operation == patch.Install && problem != "" && !strings.Contains(problem, patch.NewlyApproved) {
+		return nil, unusable("failed its last installation: " + problem)
 	}
 	manager, compare := "rpm", pkgversion.RPM
 	if definition.UsesApt(h.Report.System()) {

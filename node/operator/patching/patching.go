@@ -33,6 +33,10 @@ type Set struct {
 
 	// Scanned, if it is set, receives each host whose scan has ended.
 	Scanned func(*Host)
+	// Delayed, if it is set, receives what a host is waiting for. It may be called from another goroutine.
+	Delayed func(host, why string)
+	// RunID identifies the last installation that this client has driven.
+	RunID string
 
 	need     []policy.Request // of the scan or installation
 	nodes    []fleet.NodeView

@@ -67,8 +67,15 @@ func (p *Set) Load(ctx context.Context, api *client.Client, maxAge MaxAge) error
 			p.Hosts[id].Warnings = slices.Clone(a.Warnings)
 		}
 		for _, u := range a.Unknown {
-			if h := p.Hosts[u.InstanceId]; h != nil && h.Report != nil && !u.Current {
+			switch h := p.Hosts[u.InstanceId]; {
+			case h == nil:
+			case h.Report == nil && strings.Contains(u.Problem, "drained"):
+				h.Reason = u.Problem
+			case h.Report == nil:
+			case !u.Current:
 				h.Silent, h.Reason = true, query.UnknownCause(u)
+			case strings.HasPrefix(u.Problem, fleet.ReasonUnreached):
+				h.Report.Stale = u.Problem
 			}
 		}
 	}

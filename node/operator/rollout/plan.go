@@ -106,6 +106,8 @@ type Options struct {
 	// like other hosts, and offline hosts take part. Otherwise canaries are picked in
 	// order of ID, voters go last, and offline hosts are left out.
 	Plain bool
+	// VoterCanary makes the first voter the canary of a rollout whose online hosts are all voters.
+	VoterCanary bool
 
 	// For is what the rollout needs on each host. The caller's roles must allow it on named canaries.
 	For []policy.Request
@@ -150,6 +152,11 @@ func makePlan(hosts []Host, c Options) Plan {
 		}
 		return -1
 	})
+	online := func(h Host) bool { return h.Online }
+	if i := slices.IndexFunc(voters, online); c.VoterCanary && c.Canary > 0 && len(canaries) == 0 && len(voters) > 1 && i >= 0 {
+		canaries = []Host{voters[i]}
+		voters = slices.Delete(voters, i, i+1)
+	}
 	var p Plan
 	add := func(name string, all []Host, atOnce, maxErrors int) {
 		var todo []Host

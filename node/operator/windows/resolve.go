@@ -1,6 +1,7 @@
 package windows
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -32,8 +33,8 @@ func ResolveWith(ctx context.Context, api *client.Client, store bind.Store, w *f
 	for i := range w.Tasks {
 		t := &w.Tasks[i]
 		err := window.In("Targets", r.resolveAll(ctx, t.Targets))
-		if err == nil && t.CanaryHosts != nil {
-			err = window.In("CanaryHosts", r.resolve(ctx, t.CanaryHosts))
+		for field, hosts := range window.OtherHosts(t) {
+			err = cmp.Or(err, window.In(field, r.resolve(ctx, hosts)))
 		}
 		if err != nil {
 			return nil, window.In("task "+t.Name, err)
@@ -44,7 +45,7 @@ func ResolveWith(ctx context.Context, api *client.Client, store bind.Store, w *f
 		return nil, err
 	}
 	for i := range w.Tasks {
-		if err := bind.Pin(store, &w.Tasks[i]); err != nil {
+		if err := cmp.Or(bind.Pin(store, &w.Tasks[i]), r.checkPatching(ctx, w, &w.Tasks[i])); err != nil {
 			return nil, window.In("task "+w.Tasks[i].Name, err)
 		}
 	}

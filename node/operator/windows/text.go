@@ -142,6 +142,15 @@ func TaskAction(t *fleet.WindowTask, oneLine func(script string) string) string 
 	if t.Baseline != "" {
 		text += ", baseline " + t.Baseline
 	}
+	if t.Like != nil {
+		text += ", like " + TargetText(*t.Like)
+	}
+	if t.Via != nil {
+		text += ", via " + TargetText(*t.Via)
+	}
+	if t.Patch != "" && t.Parameters["Health"] != nil {
+		text += ", health check"
+	}
 	if t.RunAs != "" {
 		text += " (as " + t.RunAs + ")"
 	}

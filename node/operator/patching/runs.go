@@ -1,0 +1,130 @@
+package patching
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"sync"
+	"time"
+
+	"fleet/node/api/client"
+	"fleet/node/feature/patchrun"
+	"fleet/node/fleet"
+	"fleet/node/lib/sleep"
+	"fleet/node/operator/rollout"
+	"fleet/node/operator/targets"
+	"fleet/raftfsm/entry"
+)
+
+// Runs returns the patch runs that req selects. Without Since, that is the one with its RunId, or the newest.
+func Runs(ctx context.Context, api *client.Client, req fleet.DescribePatchRunsRequest) ([]fleet.PatchRun, error) {
+	const hint = "list recent runs with: fleet patch report --since 30d"
+	limit := 2
+	if req.Since != 0 {
+		limit = 0
+	}
+	switch runs, err := api.PatchRuns(ctx, req, limit); {
+	case fleet.KindOf(err) == fleet.NotFound:
+		return nil, entry.ErrPatchLevel
+	case err != nil || req.Since != 0:
+		return runs, err
+	case len(runs) == 0 && req.RunId != "":
+		return nil, fleet.Errorf(fleet.NotFound, "no patch installation has the ID %.64q", req.RunId).WithHint(hint)
+	case len(runs) == 0:
+		return nil, fleet.Errorf(fleet.NotFound, "no patch installation is on record").WithHint("runs are kept for 30 days; for earlier changes, see: fleet patch history --packages")
+	case len(runs) > 1 && req.RunId != "":
+		return nil, fleet.Errorf(fleet.Conflict, "several runs have an ID that starts with %s", req.RunId).WithHint(hint)
+	default:
+		return runs[:1], nil
+	}
+}
+
+// followDelays passes on what the hosts of a command are waiting for, until the returned function is called.
+func (p *Set) followDelays(ctx context.Context, api *client.Client, command string) (stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	var following sync.WaitGroup
+	following.Go(func() {
+		said := map[string]string{}
+		for p.Delayed != nil && sleep.For(ctx, 5*time.Second) {
+			runs, _ := api.PatchRuns(ctx, fleet.DescribePatchRunsRequest{RunId: command}, 1) //nolint:errcheck // the wait for results reports failures
+			for _, run := range runs {
+				for _, h := range run.Hosts {
+					if open := h.Outcome == fleet.PatchWaiting || h.Outcome == fleet.PatchRunning; open && h.Cause != "" && h.Cause != said[h.Name] {
+						said[h.Name] = h.Cause
+						p.Delayed(h.Name, h.Cause)
+					}
+				}
+			}
+		}
+	})
+	return func() {
+		cancel()
+		following.Wait()
+	}
+}
+
+// maxListed bounds the hosts that listOthers adds to a request.
+const maxListed = 3000
+
+// listOthers returns the parameters of the first command of a rollout. They name its other hosts, so
+// that the voters know which ones it has not reached if it stops.
+func (i *Installation) listOthers(ctx context.Context, api *client.Client, plan rollout.Plan) map[string][]string {
+	var later []fleet.NodeID
+	for _, phase := range plan.Phases[1:] {
+		later = append(later, hostIDs(phase.Hosts)...)
+	}
+	if len(later)+len(plan.Away) == 0 {
+		return i.params
+	}
+	params, trial := maps.Clone(i.params), Set{nodes: i.set.nodes}
+	params[patchrun.OthersParameter] = patchrun.Others(later, hostIDs(plan.Away))
+	if i.set.Selection != nil {
+		trial.Selection = new(*i.set.Selection)
+		trial.Selection.Nodes = slices.Clone(trial.Selection.Nodes)
+	}
+	if len(later)+len(plan.Away) > maxListed || trial.restrict(ctx, api, params) != nil || len(trial.nodes) != len(i.set.nodes) {
+		i.set.Notes = append(i.set.Notes, "hosts that this rollout does not reach keep the status of their last scan, and are not in its report")
+		return i.params
+	}
+	return params
+}
+
+// ClusterWarnings names the offline members of the hosts' clusters, and invalid limits.
+func (p *Set) ClusterWarnings(ctx context.Context, api *client.Client) (warnings []string, _ error) {
+	clusters := map[string]bool{}
+	for _, n := range p.nodes {
+		clusters[n.Labels[fleet.ClusterLabel]] = true
+	}
+	if delete(clusters, ""); len(clusters) == 0 {
+		return nil, nil
+	}
+	nodes, err := targets.Describe(ctx, api, fleet.DescribeNodesRequest{})
+	for _, n := range nodes {
+		cluster, limit := n.Labels[fleet.ClusterLabel], n.Labels[fleet.MaxDownLabel]
+		if number, err := strconv.Atoi(limit); clusters[cluster] && limit != "" && (err != nil || number < 1) {
+			warnings = append(warnings, fmt.Sprintf("warning: %s=%s on %s is not a positive number, and counts as 1", fleet.MaxDownLabel, limit, n.Name))
+		}
+		if clusters[cluster] && n.PingStatus != fleet.PingOnline {
+			warnings = append(warnings, fmt.Sprintf("warning: %s of cluster %s is offline; the other members wait only if patching caused that, or if %s requires it",
+				n.Name, cluster, fleet.MaxDownLabel))
+		}
+	}
+	return warnings, err
+}
+
+// beingPatched reports whether a scan will have to wait for an installation on one of the hosts.
+func (p *Set) beingPatched(ctx context.Context, api *client.Client) (waits bool) {
+	runs, _ := api.PatchRuns(ctx, fleet.DescribePatchRunsRequest{Since: fleet.InstantOf(p.Now.UnixNano())}, 0) //nolint:errcheck // older voters do not know
+	for _, run := range runs {
+		for _, h := range run.Hosts {
+			if h.Outcome == fleet.PatchRunning && p.Hosts[h.InstanceId] != nil {
+				if waits = true; p.Delayed != nil {
+					p.Delayed(h.Name, "waiting up to 10 minutes for its installation to end")
+				}
+			}
+		}
+	}
+	return waits
+}

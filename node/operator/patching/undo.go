@@ -1,0 +1,160 @@
+package patching
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	"fleet/node/api/client"
+	"fleet/node/feature/patch"
+	"fleet/node/fleet"
+	"fleet/node/operator"
+	"fleet/node/operator/run"
+	"fleet/node/operator/targets"
+)
+
+// Undo takes back the package changes of a run.
+type Undo struct {
+	Run fleet.PatchRun
+	// Changed are the hosts on which the run started. Plan leaves those on which it changed something.
+	Changed *Set
+	// Others only get the undone versions put on hold.
+	Others []fleet.NodeView
+	// Inherited are the parameters of the run that the undo uses as well, unless it has its own.
+	Inherited map[string][]string
+}
+
+// NewUndo finds a run. nodes are the hosts to work on; nil is all hosts of the run.
+func NewUndo(ctx context.Context, api *client.Client, id string, nodes []fleet.NodeView, now time.Time) (*Undo, error) {
+	runs, err := Runs(ctx, api, fleet.DescribePatchRunsRequest{RunId: id})
+	if err != nil {
+		return nil, err
+	}
+	u := &Undo{Run: runs[0], Inherited: map[string][]string{}}
+	if err := u.check(); err != nil {
+		return nil, err
+	}
+	commands, inRun := map[fleet.NodeID]fleet.CommandID{}, map[fleet.NodeID]bool{}
+	for _, h := range u.Run.Hosts {
+		if inRun[h.InstanceId] = true; h.Outcome != fleet.PatchNotStarted && h.Outcome != fleet.PatchOffline {
+			commands[h.InstanceId] = h.CommandId
+		}
+	}
+	if nodes == nil {
+		if nodes, err = targets.Describe(ctx, api, fleet.DescribeNodesRequest{Brief: true}); err != nil {
+			return nil, err
+		}
+		nodes = slices.DeleteFunc(nodes, func(n fleet.NodeView) bool { return !inRun[n.InstanceId] })
+	}
+	var changed []fleet.NodeView
+	used := map[fleet.CommandID]bool{}
+	for _, n := range nodes {
+		if command := commands[n.InstanceId]; command != "" {
+			changed, used[command] = append(changed, n), true
+		} else {
+			u.Others = append(u.Others, n)
+		}
+	}
+	if len(changed) == 0 {
+		return nil, fleet.Errorf(fleet.NotFound, "run %.8s did not start on any of these hosts", u.Run.RunId).WithHint("see its hosts with: fleet patch report %.8s", u.Run.RunId)
+	}
+	u.Changed = NewSet(changed, now)
+	return u, u.inherit(ctx, api, slices.Collect(maps.Keys(used)))
+}
+
+func (u *Undo) check() error {
+	switch {
+	case u.Run.Undo:
+		return fleet.Errorf(fleet.Invalid, "run %.8s is itself an undo", u.Run.RunId).WithHint("to install those versions again, use fleet patch release and fleet patch install")
+	case len(u.Run.Commands) == 0:
+		return fleet.Errorf(fleet.NotFound, "run %.8s has no commands that you can read: %s", u.Run.RunId, u.Run.Reason)
+	}
+	return nil
+}
+
+// CheckStopped fails if hosts are still waiting in the run.
+func (u *Undo) CheckStopped() error {
+	waiting := slices.IndexFunc(u.Run.Hosts, func(h fleet.PatchRunHost) bool { return h.Outcome == fleet.PatchWaiting && h.CommandId != "" })
+	if waiting < 0 {
+		return nil
+	}
+	stop := "fleet window stop " + u.Run.RunId
+	if u.Run.RunId == string(u.Run.Commands[0]) {
+		stop = "fleet command cancel " + string(u.Run.Hosts[waiting].CommandId)
+	}
+	return fleet.Errorf(fleet.Conflict, "run %.8s would go on to patch more hosts", u.Run.RunId).WithHint("stop it first: %s", stop)
+}
+
+// inherit reads the parameters that keep a host safe during any installation.
+func (u *Undo) inherit(ctx context.Context, api *client.Client, commands []fleet.CommandID) error {
+	for i, id := range commands {
+		c, err := run.Get(ctx, api, id)
+		if err != nil {
+			return err
+		}
+		if c.DocumentName != patch.Document {
+			u.Changed.Notes = append(u.Changed.Notes, "the other steps of "+c.DocumentName+" do not run; drain the hosts with --before and --after")
+			continue
+		}
+		for _, name := range []string{"Before", "After", "Health", "Via", "RebootOption", "executionTimeout"} {
+			if i > 0 && !slices.Equal(u.Inherited[name], c.Parameters[name]) {
+				return fleet.Errorf(fleet.Conflict, "the tasks of run %.8s differ in %s", u.Run.RunId, name).WithHint("undo the hosts of one task at a time")
+			}
+			if len(c.Parameters[name]) > 0 {
+				u.Inherited[name] = c.Parameters[name]
+			}
+		}
+	}
+	return nil
+}
+
+// Options returns the options of the undo's installation.
+func (u *Undo) Options(o Options) Options {
+	o.extra = maps.Clone(u.Inherited)
+	o.extra["Undo"] = operator.Map(u.Run.Commands, func(id fleet.CommandID) string { return string(id) })
+	return o
+}
+
+// Plan asks the hosts what they would do. Their reports are in the returned set.
+func (u *Undo) Plan(ctx context.Context, api *client.Client, o Options) (*Set, error) {
+	planned := u.Changed
+	if err := planned.Scan(ctx, api, u.Options(o), true, func(int) {}); err != nil {
+		return planned, err
+	}
+	var changed []fleet.NodeView
+	for _, n := range planned.nodes {
+		switch r := planned.Hosts[n.InstanceId].Report; {
+		case r == nil || r.Plan == nil:
+		case len(r.Held) > 0:
+			changed = append(changed, n)
+		default:
+			u.Others = append(u.Others, n)
+		}
+	}
+	u.Changed = NewSet(changed, planned.Now)
+	return planned, nil
+}
+
+// HoldOthers keeps the other hosts from installing the versions of a plan.
+func (u *Undo) HoldOthers(ctx context.Context, api *client.Client, o Options, planned *Set) (*Set, error) {
+	var versions []string
+	for _, h := range planned.Hosts {
+		if h.Report != nil {
+			versions = append(versions, h.Report.Held...)
+		}
+	}
+	slices.Sort(versions)
+	if o.extra = map[string][]string{"Hold": slices.Compact(versions)}; u.Inherited["Via"] != nil {
+		o.extra["Via"] = u.Inherited["Via"]
+	}
+	others := NewSet(u.Others, planned.Now)
+	return others, others.Scan(ctx, api, o, false, func(int) {})
+}
+
+// Release ends the holds on the packages that match o.Only, or on all, and scans the hosts.
+func (p *Set) Release(ctx context.Context, api *client.Client, o Options) error {
+	o.extra, o.Only = map[string][]string{"Release": {cmp.Or(o.Only, "*")}}, ""
+	return p.Scan(ctx, api, o, false, func(int) {})
+}

@@ -1,0 +1,92 @@
+package windows
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet/node/feature/patch"
+	"fleet/node/fleet"
+	"fleet/node/lib/lazyregexp"
+	"fleet/node/operator"
+	"fleet/node/operator/patching"
+	"fleet/node/operator/query"
+	"fleet/node/operator/targets"
+	"fleet/node/spec/definition"
+	"fleet/node/spec/window"
+)
+
+// checkPatching compares a patch task with the inventory, which the voters do not consult when they
+// accept a window. What can still change before the night is a note.
+func (r *resolver) checkPatching(ctx context.Context, w *fleet.Window, t *fleet.WindowTask) error {
+	only := operator.SplitCommas(t.Parameters["InstallOverrideList"])
+	if t.Patch == "" || t.Like == nil && t.Via == nil && len(only) == 0 && t.Parameters["Health"] == nil {
+		return nil
+	}
+	nodes, err := targets.Describe(ctx, r.api, fleet.DescribeNodesRequest{})
+	if err != nil {
+		return err
+	}
+	among := func(all ...fleet.WindowTarget) []fleet.NodeView {
+		return Matching(nodes, &fleet.Window{Targets: all, Tasks: []fleet.WindowTask{{}}})
+	}
+	hosts := among(window.TargetsOf(w, t)...)
+	for _, n := range hosts {
+		switch {
+		case n.Platform != "" && (t.Like != nil || t.Via != nil):
+			return fleet.Errorf(fleet.Invalid, "%s runs %s, which supports neither --like nor --via", n.Name, n.Platform)
+		case t.Parameters["Health"] != nil && commitOnly.MatchString(n.AgentVersion):
+			return fleet.Errorf(fleet.Conflict, "%s runs a release without --health", n.Name).WithHint("upgrade it: fleet upgrade --help")
+		}
+	}
+	r.noteUnmatched(ctx, t, only)
+	if t.Via != nil && t.Patch == fleet.PatchInstall && len(hosts) > 1 {
+		if peers := among(*t.Via); len(peers) == 1 && targets.NamesByID(hosts)[peers[0].InstanceId] != "" {
+			r.notef("warning: task %s also patches its only peer, %s; hosts that need it during its reboot fail", t.Name, peers[0].Name)
+		}
+	}
+	if t.Like == nil || len(among(*t.Like)) == 0 { // the voters reject the latter
+		return nil
+	}
+	return window.In("Like", r.checkReferences(ctx, t, hosts, among(*t.Like)))
+}
+
+// commitOnly matches the version of a release before 0.4.0.
+var commitOnly = lazyregexp.New(`^[0-9a-f]{7,40}$`)
+
+func (r *resolver) checkReferences(ctx context.Context, t *fleet.WindowTask, hosts, references []fleet.NodeView) error {
+	systems := map[fleet.NodeID]string{}
+	_, err := query.EachRow(ctx, r.api, "SELECT node_id, PlatformId, PlatformVersion, Architecture FROM instance ORDER BY 1", "", func(row patch.Row) {
+		major, _, _ := strings.Cut(row["PlatformVersion"], ".")
+		systems[fleet.NodeID(row["node_id"])] = row["PlatformId"] + " " + major + " on " + row["Architecture"]
+	})
+	if err != nil {
+		return err
+	}
+	for _, n := range hosts {
+		system := systems[n.InstanceId]
+		if system != "" && !slices.ContainsFunc(references, func(other fleet.NodeView) bool { return cmp.Or(systems[other.InstanceId], system) == system }) {
+			return fleet.Errorf(fleet.Invalid, "%s runs %s, but no reference host does", n.Name, system).WithHint("add one, or patch that host in another task")
+		}
+	}
+	if _, err := patching.NewSet(references, time.Now()).Versions(ctx, r.api); err != nil {
+		r.notef("warning: task %s would fail if it started now: %v", t.Name, err)
+	}
+	return nil
+}
+
+var plainPackage = lazyregexp.New(`^[a-z][a-z0-9+-]*$`)
+
+func (r *resolver) noteUnmatched(ctx context.Context, t *fleet.WindowTask, only []string) {
+	for _, name := range only {
+		if !plainPackage.MatchString(name) || definition.NamesAdvisory(name) {
+			continue
+		}
+		a, err := query.Ask(ctx, r.api, fleet.QueryInventoryRequest{Query: "SELECT 1 FROM application WHERE Name = " + query.Literal(name) + " LIMIT 1"})
+		if err == nil && len(a.Rows) == 0 { // without the inventory, the run still reports it
+			r.notef("warning: no host has a package %s; task %s fails if nothing matches it", name, t.Name)
+		}
+	}
+}
