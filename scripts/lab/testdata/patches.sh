@@ -99,6 +99,20 @@ broken-daemon)
 	service lab-daemon 'ExecStart=/bin/false' 'systemctl restart lab-daemon || true'
 	deb security lab-daemon 1.1
 	;;
+db) # db VERSION [COMMAND]: a service that answers on port 5432 unless it is drained
+	service lab-db "ExecStart=${3:-/usr/bin/python3 -m http.server -d /srv 5432}" '/root/stop-at configure; systemctl restart lab-db || true'
+	deb security lab-db "$2"
+	;;
+kernel) # kernel VERSION: its script fails while /root/full exists, and the host never boots it
+	modules=/root/build/linux-image-lab/lib/modules/99$(uname -r)
+	[ "$2" = 1.0 ] || { mkdir -p "$modules" && touch "$modules/modules.dep"; }
+	hook linux-image-lab postinst '! test -e /root/full || { echo "/boot: No space left on device" >&2; exit 1; }'
+	deb security linux-image-lab "$2"
+	;;
+script) # script NAME VERSION POSTINST
+	hook "$2" postinst "$4"
+	deb security "$2" "$3"
+	;;
 mended-daemon)
 	service lab-daemon 'ExecStart=/bin/sleep 1000000' 'systemctl restart lab-daemon || true'
 	deb security lab-daemon 1.2
