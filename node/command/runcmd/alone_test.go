@@ -61,12 +61,13 @@ func TestAlone(t *testing.T) {
 	h.deliver(t, w.delivery(w.order(5, doc("busy"), nil)))
 	close(end)
 	results, details := h.reports(t, 5)
+	refused := 0
 	for i, r := range results {
 		if r.State == fleet.Success {
 			continue
 		}
-		// The second one may have begun while the first waited, and is told so.
-		if r.Command != commandID(4) || details[i].Steps[0].Reason != "another command of this host waits to be alone, or is" {
+		// If both have started, the one that asks later is refused. That can be either.
+		if refused++; refused > 1 || details[i].Steps[0].Reason != "another command of this host waits to be alone, or is" {
 			t.Errorf("%s: %s, %+v", r.Command, r.State.Details(), details[i])
 		}
 	}
