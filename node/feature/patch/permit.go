@@ -88,7 +88,9 @@ func (p *Part) relayPermits(ctx context.Context, dir string) {
 		case err == nil:
 		case fleet.KindOf(err) == fleet.Denied:
 			resp = &rpc.PatchBeginResponse{Stop: err.Error()}
-		case strings.Contains(err.Error(), "no method "): // the leader may run an older release
+		case strings.Contains(err.Error(), "no method "):
+			// The leader may run an older release. The kind, NotFound, is not enough: a voter that
+			// knows the method but is not serving it returns that too.
 			resp = new(rpc.PatchBeginResponse)
 		default:
 			resp = &rpc.PatchBeginResponse{Wait: "the leader: " + err.Error()}
