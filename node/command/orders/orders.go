@@ -31,6 +31,7 @@ type Host interface {
 	FleetTime() (time.Time, bool) // none while the host may start nothing
 	Voters() []fleet.NodeID
 	Leader() fleet.NodeID
+	Left() bool
 	Heartbeat(ctx context.Context, voter fleet.NodeID) (time.Time, error)
 	RPC() *rpc.Client
 	File(name string) string

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"fleet/node/command/copies"
+	"fleet/node/command/runcmd"
 	"fleet/node/fleet"
 	"fleet/node/lib/failpoint"
 	"fleet/node/peer/rpc"
@@ -16,6 +17,9 @@ import (
 // can be brought, then the result, both to the same voter, the leader if it
 // answers. It gives the log index that holds the result.
 func (o *Orders) report(ctx context.Context, result, detail []byte, blobs []fleet.Digest) (uint64, error) {
+	if o.host.Left() {
+		return 0, runcmd.ErrLeftFleet
+	}
 	o.AtResult(failpoint.Send, result)
 	order := o.host.Voters()
 	rpc.AskFirst(order, o.host.Leader())

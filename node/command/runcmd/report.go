@@ -2,6 +2,7 @@ package runcmd
 
 import (
 	"context"
+	"errors"
 	"math/rand/v2"
 	"slices"
 	"time"
@@ -9,6 +10,7 @@ import (
 	"fleet/node/command/journal"
 	"fleet/node/fleet"
 	"fleet/node/lib/sleep"
+	"fleet/node/trust/ticket"
 )
 
 const (
@@ -28,6 +30,9 @@ const (
 	keepHouseCheck = time.Minute
 	compactAbove   = 4 << 20 // bytes
 )
+
+// ErrLeftFleet is the error of a Report on a host that has left its fleet or was removed.
+var ErrLeftFleet = errors.New("this host is no longer in the fleet")
 
 // backoff is how long to wait before try number tries+1 of a report, between
 // half of it and all of it by chance (0 to 1), so that hosts that lost the
@@ -57,7 +62,7 @@ type reported struct {
 	key   journal.Key
 	index uint64
 	err   error
-	gone  bool // the journal has dropped it: the command's time, and the journal's for it, are long over
+	gone  bool // the journal has dropped it, or no voter will ever accept it
 }
 
 // report brings results to the quorum until ctx ends.
@@ -124,6 +129,10 @@ func (r *Runner) send(ctx context.Context, k journal.Key) reported {
 	// One that the disk lost must not keep the result from the quorum.
 	blobs := slices.DeleteFunc(slices.Clone(e.Finished.Blobs), func(d fleet.Digest) bool { return !r.cfg.Blobs.Has(d) })
 	index, err := r.cfg.Report(ctx, e.Finished.Result, e.Finished.Detail, blobs)
+	if r.orphaned(&e, err) {
+		r.cfg.Logger.Warn("result will not be reported: the host was removed or the fleet was restored", "command", k.Command, "err", err)
+		return reported{key: k, gone: true}
+	}
 	if err == nil && index == 0 {
 		err = fleet.Errorf(fleet.Unknown, "the quorum took the result without saying at which index")
 	}
@@ -131,6 +140,17 @@ func (r *Runner) send(ctx context.Context, k journal.Key) reported {
 		err = r.killIfRevoked(ctx, &e)
 	}
 	return reported{key: k, index: index, err: err}
+}
+
+// orphaned reports whether a report has failed permanently. The result stays in the journal,
+// so the next agent makes one more attempt.
+func (r *Runner) orphaned(e *journal.Entry, failure error) bool {
+	if fleet.KindOf(failure) != fleet.NotFound {
+		return errors.Is(failure, ErrLeftFleet)
+	}
+	// Without a recovery since the command, one voter must not be able to discard its result.
+	t, err := ticket.ParseUnverified(e.Ticket)
+	return err == nil && t.Epoch < r.cfg.Trust().Epoch
 }
 
 // acknowledge acts on the answer to a report.

@@ -74,7 +74,7 @@ type Clock interface {
 
 // Report brings a result to the quorum: first the blobs, then the result with
 // its details. It answers the log index that holds the result. It is called
-// again until it succeeds, for the same result too.
+// again until it succeeds or fails permanently, for the same result too.
 type Report func(ctx context.Context, result, detail []byte, blobs []fleet.Digest) (index uint64, err error)
 
 // Config is what a Runner is made of. What has no default must be set.
