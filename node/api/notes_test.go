@@ -221,6 +221,17 @@ func TestReadIsNotedBeforeItsAnswer(t *testing.T) {
 	}
 }
 
+func TestMissingRecordingHidesVoters(t *testing.T) {
+	w := newTeams(t, func(cfg *Config) {
+		cfg.Recording = func(context.Context, fleet.CommandID, io.Writer) error {
+			return fleet.Errorf(fleet.NotFound, "unavailable").WithHint("hush-voter")
+		}
+	})
+	if _, answer, _ := w.web.probe("ReplaySession", object{"CommandId": uuid(webSession)}); !strings.Contains(answer, "unavailable") || strings.Contains(answer, "hush") {
+		t.Error(answer)
+	}
+}
+
 func TestDenialInStreamIsNoted(t *testing.T) {
 	w, notes := notedTeams(t)
 	conn := w.web.dial()

@@ -81,7 +81,11 @@ func replaySession(ctx context.Context, c *call, req *fleet.ReplaySessionRequest
 		return err
 	}
 	c.w.Header().Set("Content-Type", "application/octet-stream")
-	return c.cfg.Recording(ctx, id, c.w)
+	err = c.cfg.Recording(ctx, id, c.w)
+	if fleet.KindOf(err) == fleet.NotFound && c.scope.readable != nil {
+		return fleet.Errorf(fleet.NotFound, "%s", err.Error()) // the hint can name hidden hosts
+	}
+	return err
 }
 
 // checkReplay requires ReplaySession for the host and account of a session. They are taken

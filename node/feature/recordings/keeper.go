@@ -308,7 +308,10 @@ func (k *Keeper) open(id fleet.CommandID) (*os.File, error) {
 
 // Read writes a recording as the voters have it, sealed: for Open.
 func (k *Keeper) Read(ctx context.Context, id fleet.CommandID, to io.Writer) error {
-	_, err := k.merge(ctx, id, to)
+	m, err := k.merge(ctx, id, to)
+	if fleet.KindOf(err) == fleet.NotFound {
+		return k.explainMissing(ctx, id, m.unreachable, err)
+	}
 	return err
 }
 
@@ -325,8 +328,9 @@ func (k *Keeper) ReadComplete(ctx context.Context, id fleet.CommandID, to io.Wri
 
 // merged describes what a merged recording may lack.
 type merged struct {
-	failures []error // of voters whose chunks were not all read
-	gap      bool
+	failures    []error // of voters whose chunks were not all read
+	unreachable []fleet.NodeID
+	gap         bool
 }
 
 // merge writes the chunks of all voters in order, each once.
@@ -354,7 +358,10 @@ func (k *Keeper) merge(ctx context.Context, id fleet.CommandID, to io.Writer) (m
 	}
 	add(k.open(id))
 	for _, voter := range k.host.OtherVoters() {
-		add(rpc.CallStream(ctx, k.host.QuorumRPC(), rpc.Target{Node: voter, Role: fleet.RoleQuorum}, rpc.MethodReadRecord, &rpc.RecordHead{Command: id}, nil))
+		r, err := rpc.CallStream(ctx, k.host.QuorumRPC(), rpc.Target{Node: voter, Role: fleet.RoleQuorum}, rpc.MethodReadRecord, &rpc.RecordHead{Command: id}, nil)
+		if add(r, err); err != nil && fleet.KindOf(err) != fleet.NotFound {
+			m.unreachable = append(m.unreachable, voter)
+		}
 	}
 	if len(parts) == 0 {
 		return m, missing
