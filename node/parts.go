@@ -65,6 +65,7 @@ func (h quorumHalf) quorumParts() []namedPart {
 		{"backups", h.backups},
 		{"scheduler", scheduler},
 		{"assigner", h.assigner},
+		{"run receipts", assignments.NewReceiptStore(h, h.File("once-runs"))},
 		{"copies", h.copies},
 		{"keyring", h.keyring},
 		{"gossip keys", h.gossipKeys},

@@ -239,6 +239,7 @@ func byAgent() map[string][]attack {
 				return &rpc.RecordRequest{Command: r.order.id, Sealed: []byte("x")}, nil
 			})}},
 		rpc.MethodAssignments: {{"its own", harmless, ask[rpc.Empty, rpc.AssignmentsResponse](rpc.MethodAssignments, always(rpc.Empty{}))}},
+		rpc.MethodOnceRuns:    {{"its own", harmless, ask[rpc.OnceRunsRequest, rpc.OnceRunsResponse](rpc.MethodOnceRuns, always(rpc.OnceRunsRequest{}))}},
 		rpc.MethodJobs: {{"that its list does not name", harmless, func(ctx context.Context, r *raid, at place) error {
 			resp, err := rpc.Call[rpc.JobsRequest, rpc.JobsResponse](ctx, r.rpc, at.to, rpc.MethodJobs, &rpc.JobsRequest{Digests: []fleet.Digest{fleet.Sum(nil)}})
 			if err == nil && len(resp.Jobs) > 0 {

@@ -29,6 +29,7 @@ const (
 	UseProviders  Use = "fleet providers v1"  // quorum key: the identity providers, for one challenge
 	UseResult     Use = "fleet result v1"     // agent key
 	UseInventory  Use = "fleet inventory v1"  // agent key: what a host says of itself
+	UseOnceRun    Use = "fleet oncerun v1"    // agent key: this host has run a "once" association
 	UseReceipt    Use = "fleet receipt v1"    // agent key: this host holds a command
 	UseAck        Use = "fleet ack v1"        // quorum key: results are in the log
 	UseAddress    Use = "fleet address v1"    // agent key: a host's change of address

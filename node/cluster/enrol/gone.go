@@ -68,7 +68,7 @@ func (d *Dir) forgetGone() error {
 	} else if gone.How == GoneCopy && HasLog(d.path) { // by now, it may be the last copy of the fleet's state
 		return d.copyError(gone)
 	}
-	err := RemoveOwn(d.path, "FORMAT", "fleet.json", "keys", "trust.json", "gossip.keys", "peers.json", "journal", "work", "blob", "facts",
+	err := RemoveOwn(d.path, "FORMAT", "fleet.json", "keys", "trust.json", "gossip.keys", "peers.json", "journal", "work", "blob", "facts", "once-runs",
 		"quorum", RetiredFile, RetiredDir)
 	if err != nil {
 		return fmt.Errorf("remove the previous host's data: %w", err)

@@ -34,6 +34,7 @@ var ownPath = lazyregexp.New(`^(` + strings.Join([]string{
 	`associations/(list|(job|runs)-[0-9a-f]{32,64})`,
 	`blob/` + blobName,
 	`facts/(reports|index|index-\d{6}|half|other)\.db(-wal|-shm|-journal)?`,
+	`once-runs/mi-[0-9a-f]{17}`,
 	`(partials|reloads)/` + digestName,
 	`patch/((state|finish|published)\.json|(before|after|health)\.(sh|ps1)|lock|holder|progress|patch\.reason)`,
 	`(recordings|session-spool)/` + uuidName + `(\.summary)?`,
@@ -43,7 +44,7 @@ var ownPath = lazyregexp.New(`^(` + strings.Join([]string{
 }, "|") + `)$`)
 
 // sharedDir matches the directories that fleet uses if they exist already.
-var sharedDir = lazyregexp.New(`^(keys|associations|blob|facts|partials|reloads|patch|recordings|session-spool|session-index|work|` + storeName + `)$`)
+var sharedDir = lazyregexp.New(`^(keys|associations|blob|facts|once-runs|partials|reloads|patch|recordings|session-spool|session-index|work|` + storeName + `)$`)
 
 // temporary matches a file that private.Beside left in a crash.
 var temporary = lazyregexp.New(`^(.*/)?\.(.+)-\d+$`)

@@ -121,7 +121,7 @@ func (d *Dir) FinishRetiring() error {
 			return fmt.Errorf("archive the log: %w", err)
 		}
 	}
-	if err := RemoveOwn(d.path, "facts"); err != nil {
+	if err := RemoveOwn(d.path, "facts", "once-runs"); err != nil {
 		return fmt.Errorf("remove inventory data: %w", err)
 	}
 	for _, name := range []string{Quorum, Issuer, NextIssuer} {

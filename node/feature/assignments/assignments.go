@@ -30,6 +30,7 @@ import (
 type Host interface {
 	ID() fleet.NodeID
 	Fleet() fleet.ID
+	Key() identity.PrivateKey
 	Trust() *identity.Trust
 	Voters() []fleet.NodeID
 	RPC() *rpc.Client
@@ -65,6 +66,7 @@ type Keeper struct {
 
 	fetch chan struct{} // a voter has another list
 	wake  chan struct{} // something may be due
+	send  chan struct{} // the receipts or the voters may have changed
 
 	confirming chan struct{} // holds a token during a confirmation
 
@@ -94,7 +96,7 @@ func New(host Host, i Inventory) *Keeper {
 		host: host, inventory: i, files: files{host.File(dirName)}, log: host.Log("associations"),
 		fetch: make(chan struct{}, 1), wake: make(chan struct{}, 1), confirming: make(chan struct{}, 1),
 		busy: map[string]*activity{}, answered: map[fleet.NodeID]time.Time{}, confirmed: map[fleet.NodeID]time.Time{},
-		dissent: map[fleet.NodeID]time.Time{},
+		dissent: map[fleet.NodeID]time.Time{}, send: make(chan struct{}, 1),
 	}
 	k.boot, _ = process.BootID() // without one, a boot schedule runs once
 	list, records, err := k.files.load(host.Fleet(), host.ID())
@@ -124,6 +126,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	if !k.host.Left() {
 		wg.Go(func() { k.follow(working) })
+		wg.Go(func() { k.sendReceipts(working) })
 		k.schedule(ctx, working.Done(), &wg)
 	}
 	wg.Wait()

@@ -30,6 +30,8 @@ type timetable struct {
 	err      error
 	revision string
 	since    time.Time // when this agent learned of the revision
+
+	checkFailed time.Time // when too few voters responded to mayStart; may be zero
 }
 
 // situation is everything that decides about an assignment.
@@ -63,6 +65,8 @@ func (s *situation) plan() (next time.Time, unknown string) {
 	switch {
 	case s.Schedule.OnlyAtCron:
 		return s.atCron(own)
+	case (own == nil || own.Retry) && !s.timetable.checkFailed.IsZero() && !s.timetable.checkFailed.After(s.now):
+		return s.timetable.checkFailed.Add(recheckAfter), "waiting for the voters to confirm that it has not run before"
 	case own == nil:
 		return s.now, "it has not run yet"
 	case s.Schedule.Expression == fleet.ScheduleBoot && own.Boot != s.boot:

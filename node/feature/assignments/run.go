@@ -39,6 +39,7 @@ func (k *Keeper) schedule(ctx context.Context, stop <-chan struct{}, wg *sync.Wa
 	k.resume(ctx, wg)
 	for {
 		wait := k.startDue(ctx, wg, began)
+		signal(k.send)
 		var timeout <-chan time.Time
 		if wait > 0 {
 			timeout = time.After(wait)
@@ -140,8 +141,12 @@ func (k *Keeper) startLocked(ctx context.Context, wg *sync.WaitGroup, name strin
 	if k.busy[name] == nil { // New reserves the name for a run that will be resumed
 		k.busy[name] = newActivity(true)
 	}
+	list := k.list
 	wg.Go(func() {
 		defer k.release(name)
+		if !resume && !k.mayStart(ctx, list, name) {
+			return
+		}
 		err := k.runLocal(ctx, name, r, resume)
 		for resume && errors.Is(err, runcmd.ErrBusy) && sleep.For(ctx, busyRetry/10) {
 			err = k.runLocal(ctx, name, r, resume)

@@ -31,3 +31,19 @@ type RunsResponse struct {
 	Runs []fleet.AssociationRun `msgpack:"r"`
 	Next int64                  `msgpack:"n,omitempty"` // by the host's clock; 0 for none
 }
+
+// MaxOnceRuns is the size limit of a host's run receipts: two for each association.
+const MaxOnceRuns = 1 << 20
+
+// OnceRunsRequest stores the caller's signed receipts for "once" associations, or asks for
+// the receipt of an active revision.
+type OnceRunsRequest struct {
+	Receipts [][]byte `msgpack:"r,omitempty"`
+	Name     string   `msgpack:"n,omitempty"`
+	Revision string   `msgpack:"v,omitempty"`
+}
+
+// OnceRunsResponse holds that receipt, if the voter has it.
+type OnceRunsResponse struct {
+	Receipt []byte `msgpack:"r,omitempty"`
+}

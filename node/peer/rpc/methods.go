@@ -38,6 +38,7 @@ const (
 	MethodGranted       = "Granted"
 	MethodAssignments   = "Assignments"
 	MethodJobs          = "Jobs"
+	MethodOnceRuns      = "OnceRuns"
 	MethodPatchTarget   = "PatchTarget"
 	MethodPatchBegin    = "PatchBegin"
 	MethodPatchState    = "PatchState"
@@ -129,6 +130,7 @@ var Methods = []Method{
 	// A host's own associations.
 	{MethodAssignments, fromAgents, 1 << 10, 1<<20 + 1<<10, 2, 5 * time.Second, false},
 	{MethodJobs, fromAgents, 32 << 10, MaxJobs + 16<<10, 1, 2 * time.Minute, false},
+	{MethodOnceRuns, fromAgents, MaxOnceRuns, 2 << 10, 4, 5 * time.Second, false},
 
 	// What a host passes on for its root: the root key's signature makes it true.
 	{MethodAppoint, fromAgents, 16 << 10, 16 << 10, 1, 30 * time.Second, false},

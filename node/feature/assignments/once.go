@@ -1,0 +1,159 @@
+package assignments
+
+// A host can lose the record of a run, or be restored to a time before it. The voters therefore
+// store a receipt for each run of a "once" association, and the host checks those before it runs one.
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/lib/wire"
+	"fleet/node/peer/rpc"
+	"fleet/node/spec/association"
+)
+
+const (
+	receiptFormat = 1
+	maxReceipt    = 1 << 10
+
+	recheckAfter = 30 * time.Second
+	resendAfter  = time.Minute
+)
+
+// receipt describes a finished run. The host signs it, so that no voter can suppress a first run.
+type receipt struct {
+	Format   uint8                `msgpack:"v"`
+	Name     string               `msgpack:"n"`
+	Revision string               `msgpack:"rv"`
+	Run      fleet.AssociationRun `msgpack:"r"` // without changes and output
+}
+
+func (r receipt) sign(key identity.PrivateKey) []byte {
+	payload := wire.MustMarshal(&r)
+	return identity.EncodeSigned(payload, key.Sign(identity.UseOnceRun, payload))
+}
+
+func parseReceipt(b []byte, key fleet.PublicKey) (r receipt, err error) {
+	payload, signature, err := identity.DecodeSigned(b, maxReceipt, "run receipt", &r)
+	switch {
+	case err != nil:
+	case r.Format != receiptFormat:
+		err = fleet.Errorf(fleet.Invalid, "the run receipt has format %d; this release supports format %d", r.Format, receiptFormat)
+	case !identity.Verify(key, identity.UseOnceRun, payload, signature):
+		err = fleet.Errorf(fleet.Invalid, "the run receipt has an invalid signature")
+	}
+	return r, err
+}
+
+// receipts returns the runs that the voters should store. A rollout does not include its
+// schedule, so an association that is not in the list yet counts as "once".
+func (k *Keeper) receipts() (all []receipt) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	for _, name := range slices.Sorted(maps.Keys(k.records)) {
+		runs := []*run{k.records[name].last()}
+		if a := k.list.Find(name); a != nil {
+			if a.Schedule.Expression != fleet.ScheduleOnce {
+				continue
+			}
+			runs = append(runs, k.records[name].lastOf(a.Revision))
+		}
+		for _, r := range slices.Compact(runs) {
+			if r != nil && !r.open() && !r.Retry {
+				summary := r.AssociationRun
+				summary.Changes, summary.Output = nil, ""
+				all = append(all, receipt{receiptFormat, name, r.Revision, summary})
+			}
+		}
+	}
+	return all
+}
+
+// sendReceipts keeps the voters' receipts up to date.
+func (k *Keeper) sendReceipts(ctx context.Context) {
+	var version string
+	var pending []fleet.NodeID
+	var retryAt time.Time
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-k.send:
+		}
+		all, trust := k.receipts(), k.host.Trust()
+		if v := fmt.Sprint(trust.Epoch, trust.Version, fleet.Sum(wire.MustMarshal(all))); v != version {
+			version, pending, retryAt = v, slices.Clone(k.host.Voters()), time.Time{}
+		}
+		if len(all) == 0 || len(pending) == 0 || time.Now().Before(retryAt) {
+			continue
+		}
+		req := &rpc.OnceRunsRequest{}
+		for _, r := range all {
+			req.Receipts = append(req.Receipts, r.sign(k.host.Key()))
+		}
+		replies := k.exchangeReceipts(ctx, pending, req)
+		pending = slices.DeleteFunc(pending, func(voter fleet.NodeID) bool { return replies[voter] != nil })
+		retryAt = time.Now().Add(resendAfter)
+	}
+}
+
+// exchangeReceipts returns the reply of each voter that responds: nil if it is too old for the method.
+func (k *Keeper) exchangeReceipts(ctx context.Context, voters []fleet.NodeID, req *rpc.OnceRunsRequest) map[fleet.NodeID]*rpc.OnceRunsResponse {
+	var mu sync.Mutex // guards replies
+	replies := map[fleet.NodeID]*rpc.OnceRunsResponse{}
+	var wg sync.WaitGroup
+	for _, voter := range voters {
+		wg.Go(func() {
+			resp, err := rpc.Call[rpc.OnceRunsRequest, rpc.OnceRunsResponse](ctx, k.host.RPC(), rpc.QuorumHost(voter), rpc.MethodOnceRuns, req)
+			if err != nil && fleet.KindOf(err) != fleet.NotFound {
+				k.log.Debug("cannot exchange run receipts", "peer", voter, "err", err)
+				return
+			}
+			mu.Lock()
+			defer mu.Unlock()
+			replies[voter] = resp
+		})
+	}
+	wg.Wait()
+	return replies
+}
+
+// mayStart reports whether a due run can start. For "once", a majority of the voters must respond
+// without a receipt. If there is a receipt, mayStart restores the host's record from it.
+func (k *Keeper) mayStart(ctx context.Context, list *association.List, name string) bool {
+	a := list.Find(name)
+	if a.Schedule.Expression != fleet.ScheduleOnce {
+		return true
+	}
+	voters, found := k.host.Voters(), false
+	replies := k.exchangeReceipts(ctx, voters, &rpc.OnceRunsRequest{Name: name, Revision: a.Revision})
+	for voter, resp := range replies {
+		if found || resp == nil || len(resp.Receipt) == 0 {
+			continue
+		}
+		r, err := parseReceipt(resp.Receipt, k.host.Key().Public())
+		if found = err == nil && r.Name == name && r.Revision == a.Revision; !found {
+			k.log.Warn("voter returned an invalid run receipt", "peer", voter, "err", err)
+			delete(replies, voter)
+		} else if err := k.store(name, run{AssociationRun: r.Run, Revision: r.Revision}); err != nil {
+			k.log.Warn("run not recorded", "association", name, "err", err)
+		}
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.list != list || ctx.Err() != nil { // it may have been paused or removed
+		return false
+	}
+	t := k.timetables[name]
+	if t.checkFailed = (time.Time{}); !found && len(replies) <= len(voters)/2 {
+		t.checkFailed = k.host.Now()
+	}
+	k.timetables[name] = t
+	return !found && t.checkFailed.IsZero()
+}

@@ -1,0 +1,122 @@
+package assignments
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/lib/bounded"
+	"fleet/node/lib/wire"
+	"fleet/node/peer/rpc"
+	"fleet/node/spec/association"
+	"fleet/raftfsm/state"
+)
+
+// ReceiptStore is the part of a voter that stores run receipts, in a file for each host.
+type ReceiptStore struct {
+	host  Quorum
+	files files
+	locks [16]sync.Mutex // each guards the files of some hosts
+}
+
+// NewReceiptStore returns a store that uses the directory dir.
+func NewReceiptStore(host Quorum, dir string) *ReceiptStore {
+	return &ReceiptStore{host: host, files: files{dir}}
+}
+
+// Run deletes the files of removed hosts.
+func (s *ReceiptStore) Run(ctx context.Context) error {
+	for {
+		store := s.host.Store()
+		changed, abandoned := store.WatchRemovals(), store.Abandoned()
+		entries, err := os.ReadDir(s.files.dir)
+		for _, e := range entries {
+			if store.Removal(fleet.NodeID(e.Name())) != nil {
+				err = errors.Join(err, os.Remove(filepath.Join(s.files.dir, e.Name())))
+			}
+		}
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			s.host.Log("associations").Warn("cannot delete the run receipts of removed hosts", "err", err)
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-changed:
+		case <-abandoned:
+		}
+	}
+}
+
+// Answer serves each host its own receipts.
+func (s *ReceiptStore) Answer(server *rpc.Server) { rpc.Handle(server, rpc.MethodOnceRuns, s.exchange) }
+
+func (s *ReceiptStore) exchange(ctx context.Context, peer identity.Peer, req *rpc.OnceRunsRequest) (*rpc.OnceRunsResponse, error) {
+	store, err := s.host.Read(ctx) // a voter that is behind would drop the receipts of new associations
+	if err != nil {
+		return nil, err
+	}
+	if req.Name != "" && !slotOf(store.View, req.Name, req.Revision).active { // its receipt may be pruned
+		return nil, fleet.Errorf(fleet.Conflict, "this revision of the association is not active")
+	}
+	lock := &s.locks[int(peer.Key[0])%len(s.locks)]
+	lock.Lock()
+	defer lock.Unlock()
+	var stored [][]byte
+	b, err := bounded.ReadFile(filepath.Join(s.files.dir, string(peer.Node)), rpc.MaxOnceRuns)
+	if err == nil {
+		err = wire.Unmarshal(b, &stored)
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) { // the host and the other voters have copies
+		s.host.Log("associations").Warn("cannot read run receipts", "node", peer.Node, "err", err)
+	}
+	signed, newest := map[slot][]byte{}, map[slot]fleet.AssociationRun{}
+	for _, b := range slices.Concat(stored, req.Receipts) {
+		r, err := parseReceipt(b, peer.Key)
+		if err != nil {
+			s.host.Log("associations").Debug("run receipt dropped", "node", peer.Node, "err", err)
+			continue
+		}
+		at := slotOf(store.View, r.Name, r.Revision)
+		if old := newest[at]; at.name != "" && cmp.Or(cmp.Compare(r.Run.Version, old.Version), cmp.Compare(r.Run.Ended, old.Ended)) >= 0 {
+			signed[at], newest[at] = b, r.Run
+		}
+	}
+	if kept := slices.SortedFunc(maps.Values(signed), bytes.Compare); len(req.Receipts) > 0 && !slices.EqualFunc(kept, stored, bytes.Equal) {
+		if err := s.files.write(string(peer.Node), wire.MustMarshal(kept)); err != nil {
+			return nil, err
+		}
+	}
+	return &rpc.OnceRunsResponse{Receipt: signed[slot{req.Name, true}]}, nil
+}
+
+// slot bounds a host's receipts. Each association has one for its active revision, and one for a
+// revision that may become active.
+type slot struct {
+	name   string
+	active bool
+}
+
+// slotOf returns the zero slot for a revision that needs no receipt.
+func slotOf(v state.View, name, revision string) slot {
+	d := v.Definition(fleet.AssociationType, name)
+	if d == nil || d.Newest().Removed {
+		return slot{}
+	}
+	if active := v.Rollouts(name).Active; active != nil && active.Revision == revision {
+		return slot{name, true}
+	}
+	// Content that this release cannot parse could be "once".
+	if a, err := association.Parse(v.DefinedContent(d.Newest().Content)); err == nil && a.Schedule != fleet.ScheduleOnce {
+		return slot{}
+	}
+	return slot{name, false}
+}

@@ -1,0 +1,73 @@
+package node
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"fleet/node/api/client"
+	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
+	"fleet/node/ssm"
+)
+
+// loseRuns restarts a host with its association files that match a pattern damaged.
+func (f *stateFleet) loseRuns(host, pattern string) {
+	f.t.Helper()
+	f.crash(host)
+	files, err := filepath.Glob(filepath.Join(f.data(host), "associations", pattern))
+	testcheck.NoError(f.t, err)
+	for _, file := range files {
+		testcheck.NoError(f.t, os.WriteFile(file, []byte("damaged"), 0o600))
+	}
+	f.start(host)
+	time.Sleep(time.Minute)
+}
+
+func TestOnceSurvivesLostRecord(t *testing.T) {
+	t.Parallel()
+	withState(t, 1, 2, bubbleOptions{}, func(f *stateFleet) {
+		f.activate("a", everyHost("a 1", fleet.ScheduleOnce))
+		f.join("n4")
+		time.Sleep(10 * time.Second)
+		f.expectRuns("after a rollout", "a 1", 0, func() { f.loseRuns("n3", "*") })
+		f.expectRuns("after a local run", "a 1", 0, func() { f.loseRuns("n4", "runs-*") })
+		f.expectRuns("without voters", "a 1", 0, func() {
+			f.crash("n1")
+			f.loseRuns("n3", "runs-*")
+			if row := f.row("n3", "a"); !strings.Contains(row.Reason, "waiting for the voters") {
+				f.t.Errorf("status: %+v", row)
+			}
+			f.start("n1")
+			time.Sleep(time.Minute)
+		})
+		f.cred.Addresses = append(f.cred.Addresses, f.addr("n2"))
+		f.changeVoters(func(c *client.Client) *fleet.ChangeQuorumRequest { return f.replaceVoter(c, "n1", "n2", false) })
+		time.Sleep(2 * time.Minute)
+		f.expectRuns("with a new voter", "a 1", 0, func() { f.loseRuns("n3", "*") })
+		f.expectRows("a", 1, fleet.SyncInSync)
+
+		f.call("DeregisterManagedInstance", ssm.DeregisterManagedInstanceRequest{InstanceId: string(f.id("n4"))}, nil)
+		time.Sleep(time.Second)
+		if files, _ := f.stored("n2", "once-runs"); files != 3 {
+			f.t.Errorf("the voter has %d files for 3 hosts", files)
+		}
+	})
+}
+
+func TestOnceSurvivesLostRecordDuringRollout(t *testing.T) {
+	t.Parallel()
+	withState(t, 1, 2, bubbleOptions{}, func(f *stateFleet) {
+		f.long(time.Minute)
+		f.expectRuns("the canary loses its record", "a 1", 1, func() {
+			f.associate("a", everyHost("a 1", fleet.ScheduleOnce))
+			f.wait(5*time.Minute, "the canary finishes", func() bool { return f.count("", "a 1") > 1 })
+			time.Sleep(time.Second)
+			f.loseRuns(f.applications("", "a 1")[0].host, "*")
+			time.Sleep(3 * time.Minute)
+		})
+		f.expectRows("a", 1, fleet.SyncInSync)
+	})
+}
