@@ -1,8 +1,10 @@
 package node
 
 import (
+	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -69,5 +71,20 @@ func TestOnceSurvivesLostRecordDuringRollout(t *testing.T) {
 			time.Sleep(3 * time.Minute)
 		})
 		f.expectRows("a", 1, fleet.SyncInSync)
+	})
+}
+
+func TestOnceRunsAgainWithItsLabel(t *testing.T) {
+	t.Parallel()
+	withState(t, 1, 1, bubbleOptions{}, func(f *stateFleet) {
+		c := f.client()
+		defer c.Close()
+		f.labelWeb(c, "n2")
+		f.activate("a", webHosts("a 1", fleet.ScheduleOnce))
+		keys := slices.Collect(maps.Keys(f.store().Node(f.id("n2")).Labels))
+		f.call("RemoveTagsFromResource", ssm.RemoveTagsFromResourceRequest{ResourceType: "ManagedInstance", ResourceId: string(f.id("n2")), TagKeys: keys}, nil)
+		time.Sleep(time.Minute)
+		f.labelWeb(c, "n2")
+		f.wait(time.Minute, "the second run", func() bool { return f.count("n2", "a 1") == 2 })
 	})
 }

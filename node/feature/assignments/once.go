@@ -80,6 +80,7 @@ func (k *Keeper) sendReceipts(ctx context.Context) {
 	var version string
 	var pending []fleet.NodeID
 	var retryAt time.Time
+	sent := map[string]bool{} // names for which voters may have a receipt
 	for {
 		select {
 		case <-ctx.Done():
@@ -90,17 +91,29 @@ func (k *Keeper) sendReceipts(ctx context.Context) {
 		if v := fmt.Sprint(trust.Epoch, trust.Version, fleet.Sum(wire.MustMarshal(all))); v != version {
 			version, pending, retryAt = v, slices.Clone(k.host.Voters()), time.Time{}
 		}
-		if len(all) == 0 || len(pending) == 0 || time.Now().Before(retryAt) {
+		if len(all)+len(sent) == 0 || len(pending) == 0 || time.Now().Before(retryAt) {
 			continue
 		}
 		req := &rpc.OnceRunsRequest{}
 		for _, r := range all {
 			req.Receipts = append(req.Receipts, r.sign(k.host.Key()))
+			sent[r.Name] = true
 		}
+		req.Drop = k.unassigned(sent)
 		replies := k.exchangeReceipts(ctx, pending, req)
 		pending = slices.DeleteFunc(pending, func(voter fleet.NodeID) bool { return replies[voter] != nil })
-		retryAt = time.Now().Add(resendAfter)
+		if retryAt = time.Now().Add(resendAfter); len(pending) == 0 {
+			maps.DeleteFunc(sent, func(name string, _ bool) bool { return slices.Contains(req.Drop, name) })
+		}
 	}
+}
+
+// unassigned returns the names whose records the host has dropped, for example with a label. If
+// it regains the label, they run again.
+func (k *Keeper) unassigned(names map[string]bool) []string {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(names)), func(name string) bool { return k.records[name] != nil })
 }
 
 // exchangeReceipts returns the reply of each voter that responds: nil if it is too old for the method.

@@ -81,7 +81,7 @@ func (s *ReceiptStore) exchange(ctx context.Context, peer identity.Peer, req *rp
 	signed, newest := map[slot][]byte{}, map[slot]fleet.AssociationRun{}
 	for _, b := range slices.Concat(stored, req.Receipts) {
 		r, err := parseReceipt(b, peer.Key)
-		if err != nil {
+		if err != nil || slices.Contains(req.Drop, r.Name) {
 			s.host.Log("associations").Debug("run receipt dropped", "node", peer.Node, "err", err)
 			continue
 		}
@@ -90,7 +90,7 @@ func (s *ReceiptStore) exchange(ctx context.Context, peer identity.Peer, req *rp
 			signed[at], newest[at] = b, r.Run
 		}
 	}
-	if kept := slices.SortedFunc(maps.Values(signed), bytes.Compare); len(req.Receipts) > 0 && !slices.EqualFunc(kept, stored, bytes.Equal) {
+	if kept := slices.SortedFunc(maps.Values(signed), bytes.Compare); len(req.Receipts)+len(req.Drop) > 0 && !slices.EqualFunc(kept, stored, bytes.Equal) {
 		if err := s.files.write(string(peer.Node), wire.MustMarshal(kept)); err != nil {
 			return nil, err
 		}

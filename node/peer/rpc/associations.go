@@ -39,6 +39,7 @@ const MaxOnceRuns = 1 << 20
 // the receipt of an active revision.
 type OnceRunsRequest struct {
 	Receipts [][]byte `msgpack:"r,omitempty"`
+	Drop     []string `msgpack:"d,omitempty"` // associations that the caller no longer has
 	Name     string   `msgpack:"n,omitempty"`
 	Revision string   `msgpack:"v,omitempty"`
 }

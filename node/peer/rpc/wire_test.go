@@ -131,7 +131,7 @@ func samples() []any {
 		&AssignmentsResponse{List: []byte("list"), Applied: 100},
 		&JobsRequest{Digests: []fleet.Digest{sum}},
 		&JobsResponse{Jobs: [][]byte{[]byte("job")}},
-		&OnceRunsRequest{Receipts: [][]byte{[]byte("receipt")}, Name: "web", Revision: "revision"},
+		&OnceRunsRequest{Receipts: [][]byte{[]byte("receipt")}, Drop: []string{"db"}, Name: "web", Revision: "revision"},
 		&OnceRunsResponse{Receipt: []byte("receipt")},
 		&RunsRequest{Name: "web"},
 		&RunsResponse{Next: 1795300060000000000, Runs: []fleet.AssociationRun{{CommandId: command, Rollout: true, Version: 2, Started: 1795300000, Ended: 1795300001,
