@@ -83,6 +83,7 @@ func TestNightHealthAndHang(t *testing.T) {
 	n.window(hooks + " --exclude host2 --health /root/health")
 	n.typed(0, "fleet window run night --detach")
 	n.until(n.desk, "fleet patch report", "host3 +Waiting +waiting for host2: the health check failed")
+	n.typed(2, "fleet patch scan host2").Has("still fails: .*replica lags")
 	n.typed(0, "fleet run host2 -- rm /root/sick; fleet patch scan host2; fleet window attach night")
 	n.db[1].Sh("cat /root/log").Has("^health before\ndrain\nundrain Success\nhealth after\n$")
 }
@@ -134,4 +135,17 @@ func TestNightUndoDnf(t *testing.T) {
 	h.Sh(versions).Has("^1.0 1.1 $")
 	p.typed(0, "fleet patch release host2 && "+install)
 	h.Sh(versions).Has("^1.1 1.1 $")
+}
+
+func TestNightCorrectedScript(t *testing.T) {
+	t.Parallel()
+	n := newNight(t, 4, 1)
+	n.publish("db", "1.1")
+	n.desk.WriteFile("/root/typo", "tuch /srv/serving\n")
+	for range 2 {
+		n.typed(2, "fleet patch install host2 --before /root/drain --after /root/typo --watch 1s --yes").Has("tuch: not found")
+	}
+	n.typed(0, "fleet patch install host2 --yes"+hooks)
+	n.db[0].Sh("test -e /srv/serving").OK()
+	n.typed(0, "fleet patch install host3 --yes"+hooks)
 }

@@ -101,7 +101,10 @@ func (w *worker) install(ctx context.Context) (restart bool, err error) {
 	if err := w.finish(ctx, errors.Join(err, w.rebootProblem(open), w.undoProblem())); err != nil || w.r.Problem() != "" {
 		return false, err
 	}
-	return false, w.checkHealth(ctx, afterScript, serviceStart+watch)
+	if err = w.checkHealth(ctx, afterScript, serviceStart+watch); err != nil && len(w.o.Undo) > 0 {
+		err = fmt.Errorf("the earlier versions are installed, but %w", err)
+	}
+	return false, err
 }
 
 // rebootProblem returns why the reboot that a run asked for has missed its purpose.
@@ -264,8 +267,8 @@ func (w *worker) finish(ctx context.Context, cause error) error {
 			w.saved.Trouble, w.saved.Unchecked = open.Problem, union(w.saved.Unchecked, open.Services)
 		}
 	}
-	if err := w.script(ctx, afterScript, open.Order.After, resultVariables(open.Problem)...); err != nil {
-		w.r.Drained, open.Failed = "the script after the installation: "+err.Error(), true
+	if w.afterErr = w.script(ctx, afterScript, open.Order.After, resultVariables(open.Problem)...); w.afterErr != nil {
+		w.r.Drained, open.Failed = "the script after the installation: "+w.afterErr.Error(), true
 		if open.Problem != "" {
 			w.r.Drained = open.Problem + "; " + w.r.Drained
 		}
@@ -295,6 +298,10 @@ func (w *worker) finishOpen(ctx context.Context) error {
 			w.note("%v", err)
 		}
 		return w.finish(ctx, fmt.Errorf("command %s was cut off here, and was ended now", open.Order.Command))
+	}
+	// A corrected script replaces the one that failed. That of another drain would not undo this one.
+	if w.o.Operation == Install && len(w.o.After) > 0 && slices.Equal(w.o.Before, open.Order.Before) {
+		open.Order.After = w.o.After
 	}
 	// An after script can keep a failed host drained. Tell it when the host has been repaired.
 	if down, err := w.servicesLeftDown(ctx); err == nil && len(down) == 0 && w.found != nil && w.r.Counts[Failed] == 0 {

@@ -128,8 +128,13 @@ func (w *worker) settleServices(ctx context.Context) {
 // can cause that. A later scan or installation ends it, if it finds the host in order.
 func (w *worker) settleTrouble(ctx context.Context) {
 	s, r := w.saved, w.r
-	if w.o.Operation == Scan && s.Health != nil && w.script(ctx, healthScript, s.Health) == nil {
-		s.Health = nil
+	if w.o.Operation == Scan && s.Health != nil {
+		if err := w.script(ctx, healthScript, s.Health); err != nil {
+			s.Trouble = "the health check of the last installation still fails: " + err.Error()
+			r.Error = cmp.Or(r.Error, s.Trouble)
+		} else {
+			s.Health = nil
+		}
 	}
 	switch {
 	case w.touched:

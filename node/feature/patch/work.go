@@ -38,13 +38,14 @@ var errStopped = errors.New("the command was cancelled or timed out")
 // worker does one order.
 type worker struct {
 	*tools
-	o       Order
-	m       manager
-	wu      *windowsUpdate // m, on Windows
-	product string
-	saved   *Saved
-	resumed bool // this command began before, and was cut off or restarted the host
-	touched bool // it took the host out of service, or found it unhealthy
+	afterErr error // of the last run of the after script
+	o        Order
+	m        manager
+	wu       *windowsUpdate // m, on Windows
+	product  string
+	saved    *Saved
+	resumed  bool // this command began before, and was cut off or restarted the host
+	touched  bool // it took the host out of service, or found it unhealthy
 
 	name     string // of the baseline
 	baseline *definition.Baseline
@@ -139,7 +140,7 @@ func work(ctx context.Context, t *tools, o Order) (r *Report, restart bool) {
 		w.settleTrouble(ctx) // a source that fails does not take the host out of service
 	}
 	if err == nil && w.needsEvidence() {
-		r.Error = r.Unknown
+		r.Error = cmp.Or(r.Unknown, r.Error)
 	}
 	if !o.Preview {
 		if w.saved.Last = r; w.found != nil {
@@ -336,6 +337,9 @@ func (w *worker) scan(ctx context.Context) error {
 func (w *worker) markDrained() {
 	if open := w.saved.Open; open != nil && open.Drained {
 		w.r.Drained = "the script after the installation has not succeeded since " + open.Began.Format(time.RFC3339)
+		if w.afterErr != nil {
+			w.r.Drained += ": " + w.afterErr.Error()
+		}
 	}
 }
 
