@@ -10,9 +10,12 @@ import (
 	"reflect"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/goccy/go-yaml"
 
+	"fleet/node"
+	"fleet/node/devfleet"
 	"fleet/node/lib/testcheck"
 	"fleet/node/operator/compliance"
 	"fleet/node/operator/definitions"
@@ -75,7 +78,8 @@ func TestInputLimits(t *testing.T) {
 
 func TestQueryLimits(t *testing.T) {
 	memcap.Run(t, func(t *testing.T) {
-		w, _ := startFleet(t, 1, 1)
+		// The leader evaluates the rules too, three heartbeats after its start. The cap has room for one such query.
+		w, _ := startFleet(t, 1, 1, func(o *devfleet.Options) { o.Timing = &node.Timing{Heartbeat: time.Minute, Fast: true} })
 		const rows = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 2000) "
 		_, out, stderr := w.says(t, "query", rows+"SELECT iif(i = 2, printf('%.*c', 500000, 'x'), 'abc') AS v, i FROM n")
 		if want := "\nabc  1\n" + strings.Repeat("x", 500_000) + "  2\nabc  3\n"; len(out) > 600_000 || !strings.Contains(out, want) {
