@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -8,6 +9,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/peer/rpc"
+	"fleet/raftfsm"
 )
 
 // Appoint brings an operator whom the root key appoints to the quorum. It is how
@@ -46,4 +48,20 @@ func (n *Node) appoint(ctx context.Context, req *rpc.AppointRequest) ([]byte, er
 	}
 	return nil, fleet.Errorf(fleet.NoQuorum, "no voter accepted the request: %w", errors.Join(failures...)).
 		WithHint("check whether this host can reach the quorum: fleet status")
+}
+
+// ConfirmRootKey starts or withdraws this voter's part in replacing a lost root key.
+func (n *Node) ConfirmRootKey(req fleet.ConfirmRootKeyRequest) (*fleet.RootKeyConfirmation, error) {
+	m := n.member.Load()
+	if m == nil || !n.Votes() {
+		return nil, fleet.Errorf(fleet.Conflict, "%s is not a voter", n.Name()).WithHint("run this on each voter; list them with: fleet quorum ls")
+	}
+	changed, err := n.nextRoot.Confirm(req.Key)
+	if changed {
+		m.Notes().Add(fleet.Activity{
+			Kind: fleet.AuditChange, Action: fleet.ActionConfirmRoot, Outcome: fleet.OutcomeSuccess, Target: cmp.Or(req.Key, "withdrawn"),
+			Hosts: raftfsm.AuditHosts(m.Store().View, n.info.Node),
+		})
+	}
+	return cmp.Or(n.nextRoot.Pending(), &fleet.RootKeyConfirmation{}), err
 }

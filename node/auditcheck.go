@@ -9,7 +9,7 @@ import (
 
 // checkAudit has a voter check its audit trail.
 func (m *member) checkAudit(ctx context.Context, voter fleet.NodeID, req *rpc.CheckAuditRequest) (*rpc.CheckAuditResponse, error) {
-	return m.audit.CheckOn(ctx, voter, m.key, req)
+	return m.audit.CheckOn(ctx, voter, m.QuorumKey(), req)
 }
 
 func (h quorumHalf) auditCheckParts() []namedPart {

@@ -116,7 +116,11 @@ func (n *Node) renewRecord(ctx context.Context) error {
 
 // install takes a renewed certificate into use.
 func (n *Node) install(resp *rpc.RenewResponse) error {
-	chain, err := parseChain(resp.Certificate, resp.Issuer, n.info.RootCertificate)
+	root := resp.Root
+	if root == nil {
+		root = n.info.RootCertificate
+	}
+	chain, err := parseChain(resp.Certificate, resp.Issuer, root)
 	if err != nil {
 		return err
 	}
@@ -127,10 +131,10 @@ func (n *Node) install(resp *rpc.RenewResponse) error {
 	if peer.Key != n.key.Public() || peer.Role != fleet.RoleAgent {
 		return fleet.Errorf(fleet.Invalid, "the renewed certificate is for another key")
 	}
-	if err := n.dir.SaveChain(enrol.Agent, resp.Certificate, resp.Issuer, n.info.RootCertificate); err != nil {
+	if err := n.dir.SaveChain(enrol.Agent, resp.Certificate, resp.Issuer, root); err != nil {
 		return err
 	}
-	cert := identity.TLSCertificate(n.key, resp.Certificate, resp.Issuer, n.info.RootCertificate)
+	cert := identity.TLSCertificate(n.key, resp.Certificate, resp.Issuer, root)
 	n.agentTLS.Store(&cert)
 	n.setRecord(resp.NodeRecord)
 	return nil
@@ -163,8 +167,8 @@ func (m *member) issuing() (*enrol.Issuing, error) {
 	}
 	info := store.Fleet()
 	return &enrol.Issuing{
-		FleetName: info.Name, Key: issuer.Key, Issuer: issuer.Chain[0], Root: info.RootCertificate,
-		Trust: trust.Raw(), GossipKeys: store.GossipKeys().Raw(),
+		FleetName: info.Name, Key: issuer.Key, Issuer: issuer.Chain[0], Root: issuer.Chain[len(issuer.Chain)-1],
+		Trust: trust.Raw(), LegacyTrust: trust.Legacy().Raw(), RootPin: trust.Succession.Pin(), GossipKeys: store.GossipKeys().Raw(),
 	}, nil
 }
 
@@ -182,7 +186,7 @@ func (m *member) renew(_ context.Context, peer identity.Peer, _ *rpc.Empty) (*rp
 	if err != nil {
 		return nil, err
 	}
-	return &rpc.RenewResponse{Certificate: certificate, Issuer: issuing.Issuer, NodeRecord: record}, nil
+	return &rpc.RenewResponse{Certificate: certificate, Issuer: issuing.Issuer, Root: issuing.Root, NodeRecord: record}, nil
 }
 
 // parseChain parses certificates, leaf first.

@@ -146,16 +146,18 @@ func (n *Node) visitAll(ctx context.Context, addrs []string) []string {
 	return named
 }
 
+func (n *Node) visitOptions(addr string) enrol.VisitOptions {
+	o := enrol.VisitOptions{Address: addr, Root: n.info.Root(), Now: n.cfg.Now, Dial: n.cfg.Dial, Trust: n.Trust().Raw(), Adopt: n.offerTrust}
+	if record := n.record.Load(); record != nil && n.Votes() {
+		o.Record = *record
+	}
+	return o
+}
+
 // visit asks at one address where the quorum is. Who answers there is remembered,
 // and what it says of itself; what it says of others is to be tried.
 func (n *Node) visit(ctx context.Context, addr string) []enrol.Peer {
-	o := enrol.VisitOptions{Address: addr, Root: n.info.Root(), Now: n.cfg.Now, Dial: n.cfg.Dial}
-	if n.Votes() {
-		if record := n.record.Load(); record != nil {
-			o.Record = *record
-		}
-	}
-	who, peers, err := enrol.Visit(ctx, o)
+	who, peers, err := enrol.Visit(ctx, n.visitOptions(addr))
 	if err != nil {
 		n.log.Debug("nobody of the fleet answers", "addr", addr, "err", err)
 		n.places.Missed(addr)

@@ -11,6 +11,7 @@ import (
 	"fleet/node/identity"
 	"fleet/node/peer/presence"
 	"fleet/node/peer/rpc"
+	"fleet/raftfsm/entry"
 )
 
 // voterSaid is what is kept of the last answer to a heartbeat.
@@ -37,7 +38,7 @@ func (n *Node) askVoter(ctx context.Context, voter fleet.NodeID) (time.Time, err
 		Program: n.program.Digest(),
 		Keys:    n.ringKeys.Wanted(),
 
-		Inventory: n.inventory.Digest(), Assignments: n.assignments.Digest(), Unpacks: true,
+		Inventory: n.inventory.Digest(), Assignments: n.assignments.Digest(), Unpacks: true, Level: entry.MaxLevel,
 	}
 	rand.Read(req.Nonce[:])
 	sent := n.cfg.Now()
@@ -60,6 +61,7 @@ func (n *Node) askVoter(ctx context.Context, voter fleet.NodeID) (time.Time, err
 			n.log.Warn("trust.json from a voter not taken", "peer", voter, "err", err)
 		}
 	}
+	n.nextRoot.Heard(voter, resp.NextRoot)
 	n.ringKeys.Take(resp.Keys, req.Keys)
 	n.said.Store(&voterSaid{resp.Starts, resp.Clones})
 	n.walls.Heard(voter, time.Unix(0, resp.Time-resp.Ahead), sent)
@@ -121,6 +123,10 @@ func (m *member) answerHeartbeat(ctx context.Context, peer identity.Peer, req *r
 		m.rpc.Undialled(peer.Node)
 	}
 	m.n.callsFrom(peer)
+	trust := store.Trust()
+	if req.Level < entry.RecoveryLevel && trust.Succession != nil {
+		trust, req.Warnings = trust.Legacy(), append(req.Warnings[:min(len(req.Warnings), rpc.MaxWarnings-1)], fleet.WarnRootKeyOutdated)
+	}
 	m.n.seen.Record(peer.Node, presence.Seen{
 		LastSeen: now, Version: req.Version, Program: req.Program, Boot: req.Boot, Source: peer.Source, Trust: req.TrustVersion, Warnings: req.Warnings, Keys: req.Keys,
 		Associations: req.Assignments != nil,
@@ -131,13 +137,13 @@ func (m *member) answerHeartbeat(ctx context.Context, peer identity.Peer, req *r
 	resp := &rpc.HeartbeatResponse{
 		Nonce: req.Nonce, Time: stamp.UnixNano(), Ahead: int64(m.aheadOfClock(stamp)), Leader: m.quorum.Leader(), Clones: m.n.seen.Clones(peer.Node, now), Version: m.n.cfg.Version,
 		Keys: m.gossipKeys.For(req.Keys), Starts: uint32(m.n.seen.Starts(peer.Node, now)),
-		Assignments: m.assigner.Heard(ctx, peer.Node, req.Assignments),
+		Assignments: m.assigner.Heard(ctx, peer.Node, req.Assignments), NextRoot: m.n.nextRoot.Pending(),
 	}
 	if resp.Leader == m.n.info.Node {
 		resp.Dial = uint8(m.reach.Of(peer.Node).Dial)
 	}
-	if t := store.Trust(); t != nil && t.NewerThan(req.TrustEpoch, req.TrustVersion) {
-		resp.Trust = t.Raw()
+	if trust.NewerThan(req.TrustEpoch, req.TrustVersion) {
+		resp.Trust = trust.Raw()
 	}
 	resp.Outside = req.Quorum && m.quorum.Outside(peer.Node)
 	m.changes.Answer(store, req, resp)

@@ -12,6 +12,7 @@ import (
 	"fleet/gossip"
 	"fleet/node/cluster/audit"
 	"fleet/node/cluster/backup"
+	"fleet/node/cluster/crosscheck"
 	"fleet/node/command/runcmd"
 	"fleet/node/feature/assignments"
 	"fleet/node/fleet"
@@ -49,8 +50,20 @@ func (n *Node) NameOf(id fleet.NodeID) string {
 // Fleet is the fleet that the host is of.
 func (n *Node) Fleet() fleet.ID { return n.info.Fleet }
 
-// RootKey returns the fleet's public root key.
-func (n *Node) RootKey() fleet.PublicKey { return n.info.Root() }
+// RootKey returns the key of a root certificate, unless it has been replaced. An empty
+// certificate means the fleet's first key.
+func (n *Node) RootKey(certificate []byte) (_ fleet.PublicKey, err error) {
+	var s *identity.Succession
+	if len(certificate) > 0 {
+		if s, err = identity.ParseSuccession(certificate, n.info.Fleet); err != nil {
+			return fleet.PublicKey{}, err
+		}
+	}
+	return s.Key(n.info.Root()), n.Trust().CheckRoot(s)
+}
+
+// RootKeys returns the former root keys and the current one.
+func (n *Node) RootKeys() []fleet.PublicKey { return n.Trust().Succession.Keys(n.info.Root()) }
 
 // RunProcess runs a process with the containment and limits of a command, but without
 // a journal entry.
@@ -249,7 +262,12 @@ type quorumHalf struct {
 func (m *member) Store() *state.Store { return m.fsm.Store() }
 
 // Read is Store once it has all that was decided when Read was called.
-func (m *member) Read(ctx context.Context) (*state.Store, error) { return m.control.Read(ctx, false) }
+func (m *member) Read(ctx context.Context) (*state.Store, error) {
+	if !m.checks.Confirmed() {
+		return nil, crosscheck.ErrUnconfirmed
+	}
+	return m.control.Read(ctx, false)
+}
 
 // Propose writes an entry into the log, on the leader, and gives what Apply said.
 func (m *member) Propose(ctx context.Context, body entry.Body) (raftfsm.Answer, error) {
@@ -299,8 +317,14 @@ func (m *member) FetchHistory(ctx context.Context, c *fleet.Command) error {
 // ForgetHistory forgets what was read of them.
 func (m *member) ForgetHistory() { m.control.ForgetHistory() }
 
-// QuorumKey is what the host signs with as a voter.
-func (m *member) QuorumKey() identity.PrivateKey { return m.key }
+// QuorumKey returns the key that this voter signs with. It is zero, and signs nothing, while the
+// voter's state is unconfirmed.
+func (m *member) QuorumKey() identity.PrivateKey {
+	if !m.checks.Confirmed() {
+		return identity.PrivateKey{}
+	}
+	return m.key
+}
 
 // QuorumRPC calls other hosts as one of the quorum.
 func (m *member) QuorumRPC() *rpc.Client { return m.rpc }

@@ -29,6 +29,7 @@ import (
 	"fleet/node/api"
 	"fleet/node/cluster/enrol"
 	"fleet/node/cluster/gossipkeys"
+	"fleet/node/cluster/nextroot"
 	"fleet/node/cluster/roster"
 	"fleet/node/command/journal"
 	"fleet/node/command/orders"
@@ -167,10 +168,11 @@ type Node struct {
 	provisional atomic.Pointer[provisional] // clone.go; usually nil
 
 	// Whom it believes: trust.go.
-	trustMu sync.Mutex // held to replace trust, not to read it
-	trust   atomic.Pointer[identity.Trust]
-	retrust chan struct{}          // closed and replaced, under trustMu, when trust has changed
-	records identity.SignedRecords // knows those that it has verified
+	trustMu  sync.Mutex // held to replace trust, not to read it
+	trust    atomic.Pointer[identity.Trust]
+	retrust  chan struct{}          // closed and replaced, under trustMu, when trust has changed
+	records  identity.SignedRecords // knows those that it has verified
+	nextRoot *nextroot.Replacement
 
 	// Its place in the quorum: quorumplace.go.
 	installMu sync.Mutex                      // held while this host becomes a quorum host
@@ -268,6 +270,7 @@ func New(cfg Config) (_ *Node, err error) {
 	if err := n.loadIdentities(); err != nil {
 		return nil, err
 	}
+	n.nextRoot = nextroot.Open(n)
 	gone, err := dir.Gone()
 	if err != nil {
 		return nil, err

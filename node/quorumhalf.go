@@ -161,7 +161,7 @@ func (n *Node) startMember(fresh bool) error {
 		Now: m.Stamp, Wall: n.cfg.Now, Logger: n.Log("control"),
 	})
 	m.signer = cosign.New(cosign.Config{
-		Self: n.info.Node, Key: func() identity.PrivateKey { return m.key }, Store: m.fsm.Store, WaitApplied: m.fsm.WaitApplied,
+		Self: n.info.Node, Key: m.QuorumKey, Store: m.fsm.Store, WaitApplied: m.fsm.WaitApplied,
 		Ask: func(ctx context.Context, voter fleet.NodeID, req *rpc.CoSignRequest) (*rpc.CoSignResponse, error) {
 			return rpc.Call[rpc.CoSignRequest, rpc.CoSignResponse](ctx, m.rpc, rpc.QuorumHost(voter), rpc.MethodCoSign, req)
 		},
@@ -169,7 +169,7 @@ func (n *Node) startMember(fresh bool) error {
 	})
 	m.dispatch = m.dispatcher()
 	m.backups = backup.NewKeeper(backup.KeeperConfig{
-		Self: n.info.Node, Fleet: n.info.Fleet, DataDir: n.dir.Path(), Store: m.fsm.Store,
+		Self: n.info.Node, Fleet: n.info.Fleet, DataDir: n.dir.Path(), Store: m.fsm.Store, Trail: m.audit.Store,
 		// Not what this host alone has: cut off from the others, it would call an old
 		// state tonight's.
 		State: func(ctx context.Context, to io.Writer) error {
@@ -201,7 +201,7 @@ func (n *Node) startMember(fresh bool) error {
 		},
 		Prefetch: func(ctx context.Context, details []fleet.Digest) { m.copies.Prefetch(ctx, m.quorum.Leader(), details) },
 		Trail:    m.audit.Store, Notes: m.audit.Notes, CheckAudit: m.checkAudit, TestSink: m.notifier.Test, SignOn: signOn,
-		AskFrom: n.cfg.AskFrom, Lost: n.LostAfter(), Now: n.cfg.Now, FleetTime: m.Stamp, Logger: n.Log("api"),
+		RPC: m.rpc, AskFrom: n.cfg.AskFrom, Lost: n.LostAfter(), Now: n.cfg.Now, FleetTime: m.Stamp, Logger: n.Log("api"),
 	})
 	m.answers = rpc.NewServer(n.Log("rpc"), rpc.Methods, peerOf)
 	m.parts = half.quorumParts()
@@ -344,6 +344,7 @@ func (m *member) lead(ctx context.Context, genesis []byte) error {
 	wg.Go(func() { m.control.Reconcile(ctx) })
 	wg.Go(func() { m.tellFormer(ctx) })
 	wg.Go(func() { m.askSilent(ctx) })
+	wg.Go(func() { m.askUnheard(ctx) })
 	wg.Go(func() { m.control.RaiseFeatures(ctx) })
 	for _, p := range slices.Concat(m.n.parts, m.parts) {
 		if p, ok := p.part.(leadingPart); ok {

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"fleet/node/cluster/crosscheck"
 	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
 	"fleet/node/identity"
@@ -65,7 +66,7 @@ func (n *Node) followTrust(held, next *identity.Trust) {
 		n.endFenced(next)
 		return
 	}
-	if held != nil && next.Epoch > held.Epoch && !next.IsVoter(n.info.Node, m.key.Public()) {
+	if held != nil && (next.Epoch > held.Epoch || next.Rivals(held)) && !next.IsVoter(n.info.Node, m.key.Public()) {
 		n.endMember(m, fencedText(next))
 		return
 	}
@@ -78,7 +79,7 @@ func (n *Node) followTrust(held, next *identity.Trust) {
 }
 
 func fencedText(trust *identity.Trust) string {
-	return fmt.Sprintf("the fleet was recovered by force without this host, as epoch %d: what it decided since counts nowhere", trust.Epoch)
+	return fmt.Sprintf("the fleet was recovered or restored without this host, as epoch %d; changes that only the former voters had are lost", trust.Epoch)
 }
 
 // seated reports whether this host's quorum half was given its place in Raft's
@@ -185,7 +186,7 @@ func (n *Node) retire(why string) error {
 	return nil
 }
 
-// recoveredWithout asks the other voters, before this host takes part in the quorum,
+// recoveredWithout asks the other voters and some hosts, before this host takes part in the quorum,
 // whether the fleet was recovered without it; an only voter, who would decide at
 // once, asks the former ones. Without an answer it takes part: voters who are all
 // down and start again one by one must find together.
@@ -201,13 +202,19 @@ func (n *Node) recoveredWithout() bool {
 	ctx, cancel := context.WithTimeout(n.life.Context(), fenceTime)
 	defer cancel()
 	var wg sync.WaitGroup
+	hosts := slices.DeleteFunc(n.others(), before.HasVoter)
+	wg.Go(func() {
+		ctx, cancel := context.WithTimeout(ctx, fenceTime/3) // some are usually offline
+		defer cancel()
+		n.swapTrustWithSome(ctx, hosts)
+	})
 	for _, id := range slices.Compact(others) {
 		if id == n.info.Node {
 			continue
 		}
 		wg.Go(func() {
 			// After weeks away this host's certificates count nowhere but at the door.
-			if n.exchangeTrust(ctx, n.rpc, rpc.QuorumHost(id)) != nil {
+			if n.exchangeTrust(ctx, n.rpc, rpc.QuorumHost(id)) != nil && !n.swapTrust(ctx, id) {
 				_, _, _ = n.askDoor(ctx, id) // one that does not answer says nothing
 			}
 		})
@@ -317,7 +324,7 @@ func (n *Node) installQuorum(_ context.Context, req *rpc.InstallQuorumRequest) e
 	if err != nil {
 		return err
 	}
-	if err := identity.CheckIssued(req.QuorumCert, n.info.RootCertificate, fleet.RoleQuorum, n.info.Node, key.Public(), now); err != nil {
+	if err := identity.CheckIssued(req.QuorumCert, n.rootCertificate(), fleet.RoleQuorum, n.info.Node, key.Public(), now); err != nil {
 		return err
 	}
 	issuer, err := n.issuerOf(req.IssuerCert, now)
@@ -328,14 +335,19 @@ func (n *Node) installQuorum(_ context.Context, req *rpc.InstallQuorumRequest) e
 	if m != nil && m.ending.Load() {
 		return fleet.Errorf(fleet.Unavailable, "%s is leaving the quorum and removing its voter keys", n.Name()).WithHint("run the command again")
 	}
+	if m == nil && !n.isVoterBy(n.Trust()) {
+		if err := crosscheck.BeginUnconfirmed(n.File(crosscheck.UnconfirmedFile), n.Trust()); err != nil {
+			return err
+		}
+	}
 	if m == nil && !n.cfg.Memory {
 		if err := quorum.Create(n.dir.File("quorum"), false, n.info.Node); err != nil && fleet.KindOf(err) != fleet.Conflict {
 			return err
 		}
 	}
 	if err := errors.Join(
-		n.dir.SaveChain(issuer, req.IssuerCert, n.info.RootCertificate),
-		n.dir.SaveChain(enrol.Quorum, req.QuorumCert, n.info.RootCertificate)); err != nil {
+		n.dir.SaveChain(issuer, req.IssuerCert, n.rootCertificate()),
+		n.dir.SaveChain(enrol.Quorum, req.QuorumCert, n.rootCertificate())); err != nil {
 		return err
 	}
 	id, err := n.dir.LoadIdentity(enrol.Quorum)
@@ -370,6 +382,11 @@ func (n *Node) installQuorum(_ context.Context, req *rpc.InstallQuorumRequest) e
 	return m.followIssuer(n.trust.Load()) // a repeated request: trust.json may name it already
 }
 
+// rootCertificate returns the certificate of the current root key.
+func (n *Node) rootCertificate() []byte {
+	return n.Trust().Succession.CertificateOr(n.info.RootCertificate)
+}
+
 // issuerOf is the name of the issuing key here that a certificate is for.
 func (n *Node) issuerOf(der []byte, now time.Time) (name string, err error) {
 	for _, name = range []string{enrol.Issuer, enrol.NextIssuer} {
@@ -380,7 +397,7 @@ func (n *Node) issuerOf(der []byte, now time.Time) (name string, err error) {
 			key, err = identity.LoadKey(n.dir.File("keys/" + name + ".key"))
 		}
 		if err == nil {
-			if err = identity.CheckIssued(der, n.info.RootCertificate, fleet.RoleIssuer, n.info.Node, key.Public(), now); err == nil {
+			if err = identity.CheckIssued(der, n.rootCertificate(), fleet.RoleIssuer, n.info.Node, key.Public(), now); err == nil {
 				return name, nil
 			}
 		}

@@ -101,7 +101,7 @@ func (n *Node) askIfRemoved(ctx context.Context) {
 		return
 	}
 	if err := n.install(&rpc.RenewResponse{
-		Certificate: renewals[i].Certificate, Issuer: renewals[i].Issuer, NodeRecord: renewals[i].NodeRecord,
+		Certificate: renewals[i].Certificate, Issuer: renewals[i].Issuer, Root: renewals[i].Root, NodeRecord: renewals[i].NodeRecord,
 	}); err != nil {
 		n.log.Warn("certificate counted no more and was not renewed", "err", err)
 		return

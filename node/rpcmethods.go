@@ -39,6 +39,9 @@ func (n *Node) buildRPC() {
 	rpc.Handle(s, rpc.MethodInstallQuorum, func(ctx context.Context, _ identity.Peer, req *rpc.InstallQuorumRequest) (*rpc.Empty, error) {
 		return &rpc.Empty{}, n.installQuorum(ctx, req)
 	})
+	rpc.Handle(s, rpc.MethodHeld, func(context.Context, identity.Peer, *rpc.Empty) (*rpc.HeldResponse, error) {
+		return &rpc.HeldResponse{Associations: n.assignments.Held(), Parameters: n.apps.Held()}, nil
+	})
 	rpc.HandleStream(s, rpc.MethodGetBlob, n.getBlob)
 
 	answer(s, n.parts)
@@ -72,11 +75,18 @@ func (m *member) answer(s *rpc.Server) {
 		return &rpc.ReadIndexResponse{Index: index}, err
 	}))
 	rpc.Handle(s, rpc.MethodApplied, rpc.Whoever(func(context.Context, *rpc.Empty) (*rpc.AppliedResponse, error) {
-		return &rpc.AppliedResponse{Index: m.fsm.Applied(), Time: m.n.cfg.Now().UnixNano(), Level: m.n.level(), Expires: m.expires().UnixNano(), Rebooting: m.n.rebooting.Load()}, nil
+		index := m.fsm.Applied()
+		if !m.checks.Confirmed() {
+			index = 0
+		}
+		return &rpc.AppliedResponse{Index: index, Time: m.n.cfg.Now().UnixNano(), Level: m.n.level(), Expires: m.expires().UnixNano(), Rebooting: m.n.rebooting.Load()}, nil
 	}))
 	rpc.Handle(s, rpc.MethodVouch, func(_ context.Context, peer identity.Peer, req *rpc.VouchRequest) (*rpc.VouchResponse, error) {
 		missing, err := m.quorum.Vouch(peer.Node, quorum.Standing{Term: req.Term, Index: req.Index, Vote: req.Vote})
 		return &rpc.VouchResponse{Missing: missing}, err
+	})
+	rpc.Handle(s, rpc.MethodNextRoot, func(context.Context, identity.Peer, *rpc.Empty) (*fleet.RootKeyConfirmation, error) {
+		return m.n.nextRoot.Approve(m.QuorumKey()), nil
 	})
 	rpc.Handle(s, rpc.MethodRelay, rpc.Whoever(m.rpc.Relay))
 	rpc.Handle(s, rpc.MethodPresence, rpc.Whoever(func(context.Context, *rpc.Empty) (*rpc.PresenceResponse, error) { return m.presence(), nil }))
@@ -198,6 +208,10 @@ func (n *Node) joinServer() *enrol.Server {
 			if m := n.member.Load(); m != nil {
 				m.Notes().Add(a)
 			}
+		},
+		SwapTrust: func(raw []byte) []byte {
+			n.offerTrust(raw)
+			return n.Trust().Raw()
 		},
 		Told: n.told, Locate: n.locate, Instance: n.instance(),
 		Reaches: n.transport.Reaches,

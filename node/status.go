@@ -48,6 +48,8 @@ func (n *Node) LocalStatus() fleet.LocalStatus {
 		if left := m.expires().Sub(now); !m.expires().IsZero() && left < control.CertificateWarning {
 			s.Warnings = append(s.Warnings, control.CertificateEnds(n.Name(), left))
 		}
+	} else {
+		s.Warnings = append(s.Warnings, n.nextRoot.Warnings()...)
 	}
 	if s.Role != fleet.RoleNameVoter {
 		if fingerprint, err := n.fingerprint(); err == nil {
@@ -168,8 +170,8 @@ func (n *Node) hostWarnings() []fleet.Warning {
 	ws = append(ws, warningsOf(n.parts)...)
 	if r := n.retired.Load(); r != nil && r.Fenced && isThere(n.dir.File(enrol.RetiredDir)) {
 		ws = append(ws, fleet.Warning{
-			Code: WarnFenced, Message: fmt.Sprintf("%s; its log of that time is kept in %s", r.Message, n.dir.File(enrol.RetiredDir)),
-			Remedy: fmt.Sprintf("make it a voter again: fleet quorum add %s --root-key FILE; or leave it as it is, and remove that directory when nothing in it is missed", n.Name()),
+			Code: WarnFenced, Message: fmt.Sprintf("%s; its old log is in %s", r.Message, n.dir.File(enrol.RetiredDir)),
+			Remedy: fmt.Sprintf("make it a voter again: fleet quorum add %s --root-key FILE; to keep it as an ordinary host, delete that directory", n.Name()),
 		})
 	}
 	if clones := n.said.Load().clones; len(clones) > 0 {
@@ -235,7 +237,13 @@ func (m *member) outlook() []fleet.Warning {
 // voters refused to sign while it led, and when its own certificate ends. A
 // voter that does not answer is warned of as such, not as one that refuses.
 func (m *member) warnings() []fleet.Warning {
-	ws := m.control.SizeWarnings()
+	ws := append(m.control.SizeWarnings(), m.n.nextRoot.Warnings()...)
+	if m.Store().PausedSince() != 0 {
+		ws = append(ws, fleet.Warning{
+			Code: fleet.WarnAutomationPaused, Message: "automation is paused after a restore: associations, windows and triggers do not run, and hosts keep their cached parameters",
+			Remedy: "repeat the changes that were lost, then run: fleet backup resume",
+		})
+	}
 	for _, p := range m.parts {
 		if p, ok := p.part.(fleetWarningPart); ok {
 			ws = append(ws, p.FleetWarnings()...)
@@ -258,8 +266,8 @@ func (m *member) warnings() []fleet.Warning {
 	if trust := m.n.trust.Load(); trust.Epoch > firstEpoch && len(trust.Voters) < 3 {
 		ws = append(ws, fleet.Warning{
 			Code: WarnRecovered,
-			Message: fmt.Sprintf("the fleet was recovered by force, as epoch %d: what was decided before may be lost in part, "+
-				"and until three hosts vote one stolen host is enough to make every host run something", trust.Epoch),
+			Message: fmt.Sprintf("the fleet was restored or recovered by force, as epoch %d: recent changes may be lost, "+
+				"and until there are three voters, one compromised host can run commands on all others", trust.Epoch),
 			Remedy: "fleet quorum add NODE NODE --root-key FILE",
 		})
 	}

@@ -1,11 +1,15 @@
 package node
 
 import (
+	"bytes"
 	"context"
 	"math/rand/v2"
+	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
+	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/sleep"
@@ -22,6 +26,46 @@ func (n *Node) exchangeTrust(ctx context.Context, by *rpc.Client, to rpc.Target)
 		return err
 	}
 	return n.setTrust(resp.Trust)
+}
+
+// swapTrust is exchangeTrust with a host that may reject this one's certificates, as a lost voter
+// does after a restore. It reports whether the host now has this one's trust.json.
+func (n *Node) swapTrust(ctx context.Context, id fleet.NodeID) bool {
+	var swapped atomic.Bool
+	var wg sync.WaitGroup
+	for _, addr := range n.addresses(id) {
+		wg.Go(func() {
+			var theirs []byte
+			o := n.visitOptions(addr)
+			o.Adopt = func(raw []byte) { theirs = raw; n.offerTrust(raw) }
+			if who, _, err := enrol.Visit(ctx, o); err != nil || who.Node != id {
+				return
+			}
+			// A release before 0.4.0 returns none, but accepts the agent's certificate.
+			if bytes.Equal(theirs, n.Trust().Raw()) || theirs == nil && n.exchangeTrust(ctx, n.rpc, rpc.Target{Node: id, Role: fleet.RoleAgent}) == nil {
+				swapped.Store(true)
+			}
+		})
+	}
+	wg.Wait()
+	return swapped.Load()
+}
+
+// swapTrustWithSome calls swapTrust for a random sample of hosts.
+func (n *Node) swapTrustWithSome(ctx context.Context, ids []fleet.NodeID) {
+	var wg sync.WaitGroup
+	for _, i := range rand.Perm(len(ids))[:min(len(ids), askHosts)] {
+		wg.Go(func() { n.swapTrust(ctx, ids[i]) })
+	}
+	wg.Wait()
+}
+
+// askUnheard has a leader contact hosts that send it no heartbeats. Either they or this leader
+// may have missed a restore.
+func (m *member) askUnheard(ctx context.Context) {
+	for ok := true; ok; ok = sleep.For(ctx, silentEvery) {
+		m.n.swapTrustWithSome(ctx, slices.DeleteFunc(m.n.others(), func(id fleet.NodeID) bool { return m.n.Live(m.n.Heard(id)) }))
+	}
 }
 
 // tellFormer has the leader tell every host of a new trust.json at once, and
@@ -49,7 +93,7 @@ func (m *member) tellFormer(ctx context.Context) {
 				continue
 			}
 			wg.Go(func() {
-				if m.n.exchangeTrust(asking, m.rpc, rpc.Target{Node: id, Role: fleet.RoleAgent}) != nil {
+				if m.n.exchangeTrust(asking, m.rpc, rpc.Target{Node: id, Role: fleet.RoleAgent}) != nil && !m.n.swapTrust(asking, id) {
 					return // again in a moment
 				}
 				mu.Lock()

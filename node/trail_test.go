@@ -160,7 +160,7 @@ func TestTrailSurvivesCrashesAndRecovery(t *testing.T) {
 		head := b.FSM.Store().Audit()
 		f.crash("n4")
 		f.restore(b, "n5")
-		if r := f.awaitSameTrail(head.Seq+1, "n5")[0]; r.Prev != head.Hash.String() || r.Action != fleet.ActionChangeTrust {
+		if r := f.awaitSameTrail(head.Seq+1, "n5")[0]; r.Prev != head.Hash.String() || r.Action != fleet.ActionRestore || r.Epoch != 3 {
 			t.Errorf("the restored trail starts with %+v", r)
 		}
 

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"bytes"
 	"context"
 	"slices"
 	"time"
@@ -43,7 +44,7 @@ func (n *Node) admit(p transport.Proto, peer identity.Peer) error {
 		// A certificate of the quorum lasts 400 days: who counts says trust.json,
 		// and on hosts of the quorum Raft's configuration, which knows those that
 		// are on their way in or out.
-		if !trust.IsVoter(peer.Node, peer.Key) && (m == nil || !m.inConfiguration(peer.Node)) {
+		if !trust.IsVoter(peer.Node, peer.Key) && (m == nil || !m.admitRaft(peer, trust)) {
 			return fleet.Errorf(fleet.Denied, "%s is not in this fleet's quorum by trust.json version %d", peer.Node, trust.Version)
 		}
 	}
@@ -60,8 +61,11 @@ func (n *Node) setTrust(raw []byte) error {
 		return err
 	}
 	held := n.trust.Load()
-	if !next.NewerThan(held.Epoch, held.Version) {
+	if !next.Replaces(held) {
 		return nil
+	}
+	if held.Succession == nil && next.Succession != nil && n.program.Proving.Load() {
+		return nil // the previous binary may come back, and could not read it; a later heartbeat brings it again
 	}
 	if err := n.dir.SaveTrust(next); err != nil {
 		return err
@@ -75,6 +79,16 @@ func (n *Node) setTrust(raw []byte) error {
 	}
 	n.followTrust(held, next)
 	return nil
+}
+
+// offerTrust is setTrust for a source that need not hear of a failure.
+func (n *Node) offerTrust(raw []byte) {
+	if bytes.Equal(raw, n.Trust().Raw()) {
+		return
+	}
+	if err := n.setTrust(raw); err != nil {
+		n.log.Debug("trust.json not adopted", "err", err)
+	}
 }
 
 // TrustChanged is closed when a newer trust.json than now is held.
@@ -135,6 +149,10 @@ func (m *member) followTrust(ctx context.Context) error {
 			if err := m.n.setTrust(t.Raw()); err != nil {
 				return err
 			}
+			// The host may have learned of a new epoch while its quorum half was not running.
+			if held := m.n.Trust(); (held.Epoch > t.Epoch || held.Rivals(t)) && !m.n.Votes() {
+				m.n.endMember(m, fencedText(held))
+			}
 		}
 		select {
 		case <-ctx.Done():
@@ -181,7 +199,7 @@ func (m *member) noRow(id fleet.NodeID) error {
 // admitRaft lets in who votes or follows, by trust.json or by Raft's own
 // configuration (candidates are in it before trust.json names them).
 func (m *member) admitRaft(peer identity.Peer, trust *identity.Trust) bool {
-	return trust.IsVoter(peer.Node, peer.Key) || m.inConfiguration(peer.Node)
+	return trust.IsVoter(peer.Node, peer.Key) || m.inConfiguration(peer.Node) && trust.Certifies(peer)
 }
 
 // inConfiguration reports whether Raft's configuration names a host that is of

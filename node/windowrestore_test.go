@@ -30,7 +30,7 @@ func (f *windowFleet) backup() (*backup.Backup, *backups.Info) {
 	}
 	c, path := f.client(), filepath.Join(f.t.TempDir(), "backup")
 	defer c.Close()
-	info, err := backups.Create(f.t.Context(), c, f.cred, path, nil, []age.Recipient{key.Recipient()}, f.now())
+	info, err := backups.Create(f.t.Context(), c, f.cred, path, backups.Extras{}, []age.Recipient{key.Recipient()}, f.now())
 	if err != nil {
 		f.t.Fatal(err)
 	}
@@ -48,12 +48,16 @@ func (f *windowFleet) backup() (*backup.Backup, *backups.Info) {
 // restore restores a backup on a host, after the voters were lost.
 func (f *windowFleet) restore(b *backup.Backup, on string) {
 	f.t.Helper()
+	f.restoreWith(on, enrol.RestoreOptions{Backup: b}, false)
+}
+
+func (f *windowFleet) restoreWith(on string, o enrol.RestoreOptions, pause bool) {
+	f.t.Helper()
 	f.crash(on)
-	file, root := f.rootKey()
-	if _, err := enrol.RestoreFleet(f.t.Context(), enrol.RestoreOptions{
-		DataDir: f.data(on), Backup: b, Root: root, File: file, Now: f.clock(on), Dial: f.hosts[on].DialContext,
-		Confirm: func(*enrol.Recoverable) error { return nil },
-	}); err != nil {
+	o.File, o.Root = f.rootKey()
+	o.DataDir, o.Now, o.Dial = f.data(on), f.clock(on), f.hosts[on].DialContext
+	o.Confirm = func(r *enrol.Recoverable) error { r.AutomationPaused = pause; return nil }
+	if _, err := enrol.RestoreFleet(f.t.Context(), o); err != nil {
 		f.t.Fatal(err)
 	}
 	f.cred.Addresses = []string{f.addr(on)}

@@ -72,11 +72,15 @@ func deleteActivation(s *step, e *entry.DeleteActivation, _ *fleet.Operator) (st
 	if a == nil {
 		return "", noActivation("InvalidActivationId", fleet.ActivationID(req.ActivationId))
 	}
+	s.revokeActivation(a)
+	return string(a.ID), nil
+}
+
+func (s *step) revokeActivation(a *fleet.Activation) {
 	s.DeleteActivation(a)
 	if r := s.Request(entry.KindCreateActivation, string(a.ID)); r != nil && a.Used == 0 {
 		s.DeleteRequest(r)
 	}
-	return string(a.ID), nil
 }
 
 func answerActivationID(_ *step, id string) any { return fleet.ActivationID(id) }

@@ -47,6 +47,9 @@ func (s *step) audit(body entry.Body, answer any, trail Trail) {
 	for i := range s.records {
 		r := &s.records[i]
 		r.Seq, r.Time, r.Index, r.Prev = head.Seq+1, now, s.index, head.Hash.String()
+		if t := s.Trust(); t != nil && t.Epoch > 1 && s.Features() >= entry.RecoveryLevel {
+			r.Epoch = t.Epoch
+		}
 		line := entry.EncodeLine(r)
 		head.Seq, head.Hash = r.Seq, fleet.Sum(line)
 		if trail != nil {

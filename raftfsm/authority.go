@@ -24,10 +24,22 @@ const MaxNonces = 1 << 17
 // Rights are compared here and not in a table of operations that could change
 // with a release: voters of two releases must decide alike.
 func Authorize(v state.View, operation string, stamp int64, request, proof []byte) (*identity.SignedProof, *fleet.Operator, error) {
+	return authorizeSince(v, v.Trust(), operation, stamp, request, proof)
+}
+
+// authorizeSince is Authorize, but accepts all root keys from that of oldest on. Nil means the first.
+func authorizeSince(v state.View, oldest *identity.Trust, operation string, stamp int64, request, proof []byte) (*identity.SignedProof, *fleet.Operator, error) {
 	find := v.Principal
 	if operation == entry.KindAppointOperator.Operation() {
-		find = func(name fleet.OperatorName, _ fleet.KeyID) (*fleet.Operator, error) {
-			return &fleet.Operator{Name: name, Keys: []fleet.PublicKey{v.Fleet().Root}, May: []string{entry.AllOperations}}, nil
+		find = func(name fleet.OperatorName, key fleet.KeyID) (*fleet.Operator, error) {
+			roots, replaced := v.Trust().Succession.Keys(v.Fleet().Root), 0
+			if oldest != nil {
+				replaced = oldest.Succession.Changes()
+			}
+			if slices.ContainsFunc(roots[:replaced], func(k fleet.PublicKey) bool { return k.ID() == key }) {
+				return nil, v.Trust().CheckRoot(nil)
+			}
+			return &fleet.Operator{Name: name, Keys: roots[replaced:], May: []string{entry.AllOperations}}, nil
 		}
 	}
 	return authorize(v, find, v.Features(), operation, stamp, request, proof)

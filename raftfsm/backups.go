@@ -30,6 +30,9 @@ func scheduleBackup(s *step, e *entry.ScheduleBackup, op *fleet.Operator) (strin
 			return "", err
 		}
 	}
+	if entry.NamesAudit(e.Request) && s.Features() < entry.RecoveryLevel {
+		return "", entry.ErrPatchLevel
+	}
 	known := s.BackupSchedule(fleet.ScheduleName(req.Name))
 	if req.Remove {
 		if known == nil {
@@ -57,7 +60,7 @@ func scheduleBackup(s *step, e *entry.ScheduleBackup, op *fleet.Operator) (strin
 func newSchedule(req *entry.ScheduleBackupV1, op fleet.OperatorName, stamp int64) *fleet.BackupSchedule {
 	return &fleet.BackupSchedule{
 		Name: fleet.ScheduleName(req.Name), Schedule: req.Schedule, Timezone: req.Timezone, Directory: req.Directory, Keep: req.Keep,
-		Recipients: req.Recipients, Operator: op, Modified: stamp, Owner: fleet.OperatorName(req.Owner),
+		Recipients: req.Recipients, Operator: op, Modified: stamp, Owner: fleet.OperatorName(req.Owner), Audit: req.Audit,
 	}
 }
 

@@ -57,6 +57,9 @@ func rowLevel(row any) uint32 {
 	case *state.Request:
 		// A cancellation is invalid without its command, which the view may lack.
 		level, needsRoles = row.Kind.Level(), row.Kind == entry.KindAddTags || row.Kind == entry.KindCancelCommand || entry.NeedsRoleLevel(row.Request)
+		if row.Kind == entry.KindScheduleBackup && entry.NamesAudit(row.Request) {
+			level = entry.RecoveryLevel
+		}
 	case *state.Execution:
 		if slices.ContainsFunc(row.Steps, func(s fleet.ExecutionStep) bool { return s.Turns }) {
 			level = entry.PatchLevel
@@ -83,6 +86,14 @@ func (s *snapshot) view(level uint32) (*snapshot, error) {
 	r := newRestorer(s.store.Fleet().ID, state.New())
 	defer r.step.Abort()
 	err := s.emit(func(table string, row any) error {
+		if table == tableTrust || table == tableSigning {
+			t, err := identity.ParseTrust(row.(*bytesRow).Bytes, s.store.Fleet().Root)
+			if err != nil {
+				return err
+			} else if level < entry.RecoveryLevel {
+				row = &bytesRow{t.Legacy().Raw()}
+			}
+		}
 		if table == tableFeatures {
 			r.step.SetFeatures(max(level, EnvelopeLevel), s.store.RolesSince())
 		} else if slices.Contains(included, table) && rowLevel(row) <= level {

@@ -1,11 +1,13 @@
 package raftfsm
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/identity"
 	"fleet/node/spec/policy"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
@@ -252,6 +254,9 @@ func (r *restorer) loadAppointment(row *state.Appointment) error {
 	if r.genesis == nil {
 		return errNoGenesis
 	}
+	if r.step.Trust() == nil {
+		return errors.New("it comes before trust.json")
+	}
 	if err := entry.CheckStamp(row.Stamp); err != nil {
 		return err
 	}
@@ -284,7 +289,13 @@ func (r *restorer) loadAppointment(row *state.Appointment) error {
 	if err := body.Check(); err != nil {
 		return err
 	}
-	p, by, err := Authorize(r.step.View, operation, row.Stamp, row.Request, row.Proof)
+	// A root key that this replica knows to be replaced cannot have signed a newer row.
+	// checkAppointments compares the older ones.
+	var oldest *identity.Trust
+	if row.Kind == entry.KindAppointOperator && len(r.step.Appointments()) >= len(r.old.Appointments()) {
+		oldest = r.old.Trust()
+	}
+	p, by, err := authorizeSince(r.step.View, oldest, operation, row.Stamp, row.Request, row.Proof)
 	if err != nil {
 		return err
 	}

@@ -332,6 +332,10 @@ func (r *restorer) loadTrust(row *bytesRow) error {
 	}
 	if known := r.old.Trust(); known != nil && known.NewerThan(t.Epoch, t.Version) {
 		return fmt.Errorf("trust.json of epoch %d, version %d would replace epoch %d, version %d", t.Epoch, t.Version, known.Epoch, known.Version)
+	} else if known != nil {
+		if err := known.CheckRoot(t.Succession); err != nil {
+			return err
+		}
 	}
 	r.step.PutTrust(t)
 	return nil

@@ -22,6 +22,13 @@ func (r *restorer) loadSigningTrust(row *bytesRow) error {
 	if err != nil {
 		return err
 	}
+	// Records that this replica has not seen must name its trust.json or a later one. A former
+	// root key, or former voters, must not be able to invent that.
+	if known := r.old.Trust(); known != nil && !known.NewerThan(t.Epoch, t.Version) {
+		if err := known.CheckRoot(t.Succession); err != nil {
+			return err
+		}
+	}
 	r.step.PutSigningTrust(t)
 	return nil
 }

@@ -15,6 +15,9 @@ import (
 // secretKey takes the next key that secrets are sealed to.
 func secretKey(s *step, e *entry.SecretKey) (any, error) {
 	s.at(e.Stamp)
+	if e.Root != s.Trust().Succession.Changes() {
+		return nil, fleet.Errorf(fleet.Conflict, "the secret key is not encrypted to the current root key")
+	}
 	return s.takeSecretKey(e.Key)
 }
 
@@ -26,13 +29,13 @@ func (s *step) takeSecretKey(signed []byte) (*state.SecretKey, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := k.Verify(s.Trust(), s.Fleet().Root); err != nil {
+	if err := k.Verify(s.Trust(), s.RootKey()); err != nil {
 		return nil, err
 	}
 	if !k.For(s.Trust()) {
 		return nil, fleet.Errorf(fleet.Conflict, "secret key %d is not for the voters of trust.json version %d", k.N, s.Trust().Version)
 	}
-	next := &state.SecretKey{Signed: signed, N: k.N, Made: s.stamp}
+	next := &state.SecretKey{Signed: signed, N: k.N, Made: s.stamp, Root: s.Trust().Succession.Changes()}
 	last := uint32(0)
 	if old := s.SecretKey(); old != nil {
 		last, next.Exposed = old.N, old.Exposed
@@ -40,7 +43,7 @@ func (s *step) takeSecretKey(signed []byte) (*state.SecretKey, error) {
 		if err != nil {
 			return nil, err
 		}
-		if slices.ContainsFunc(before.Voters, func(v fleet.PublicKey) bool { return !slices.Contains(k.Voters, v) }) {
+		if old.Root != next.Root || slices.ContainsFunc(before.Voters, func(v fleet.PublicKey) bool { return !slices.Contains(k.Voters, v) }) {
 			next.Exposed = old.N
 		}
 	}

@@ -1,6 +1,8 @@
 package raftfsm
 
 import (
+	"fmt"
+
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/raftfsm/entry"
@@ -64,11 +66,40 @@ func trust(s *step, e *entry.Trust) (any, error) {
 				WithHint("run fleet quorum add again without that host")
 		}
 	}
+	if err := current.CheckRoot(t.Succession); err != nil {
+		return nil, err
+	}
 	s.PutTrust(t)
+	if e.Recovery != nil && t.Epoch > current.Epoch {
+		if err := s.recover(e.Recovery); err != nil {
+			return nil, err
+		}
+	}
+	if t.Succession.Changes() > current.Succession.Changes() {
+		if s.Features() < entry.RecoveryLevel {
+			return nil, entry.ErrPatchLevel
+		}
+		s.changeRoot(current)
+	}
 	if len(e.Secrets) > 0 {
 		if _, err := s.takeSecretKey(e.Secrets); err != nil {
 			return nil, err
 		}
 	}
 	return t, nil
+}
+
+// changeRoot revokes all activations, because their tokens would accept the previous root key.
+func (s *step) changeRoot(before *identity.Trust) {
+	activations, approver := s.Activations(), "the previous key"
+	for _, a := range activations {
+		s.revokeActivation(a)
+	}
+	if s.Trust().Succession.ByVoters() {
+		approver = "all voters"
+	}
+	s.record(fleet.Activity{
+		Kind: fleet.AuditChange, Action: fleet.ActionChangeRoot, Outcome: fleet.OutcomeSuccess, Operator: fleet.RootOperator, Target: s.RootKey().Fingerprint(),
+		Detail: detail{"Previous": before.Succession.Key(s.Fleet().Root).Fingerprint(), "ApprovedBy": approver, "RevokedActivations": fmt.Sprint(len(activations))},
+	})
 }

@@ -121,6 +121,7 @@ type Config struct {
 	Self    fleet.NodeID // this quorum host
 	Version string       // of the program
 	Control Control
+	RPC     *rpc.Client // calls hosts as this quorum host
 
 	// Warnings is what the host itself knows to be wrong with the quorum; nil
 	// for nothing.

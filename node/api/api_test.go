@@ -776,3 +776,9 @@ func TestLocalSocketWhereAnybodyWrites(t *testing.T) {
 		}
 	}
 }
+
+func (fakeLocal) Trust() *identity.Trust { return &identity.Trust{} }
+
+func (fakeLocal) ConfirmRootKey(fleet.ConfirmRootKeyRequest) (*fleet.RootKeyConfirmation, error) {
+	return &fleet.RootKeyConfirmation{}, nil
+}

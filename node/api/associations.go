@@ -5,6 +5,7 @@ package api
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -103,6 +104,9 @@ func (e *evidence) view(d *fleet.Definition) fleet.AssociationView {
 	}
 	stamp := e.cfg.FleetTime().UnixNano()
 	problem := derive.AssociationProblem(v, version, stamp)
+	if problem == nil && v.PausedSince() != 0 {
+		problem = derive.ErrPaused
+	}
 	if problem == nil && view.Pending {
 		problem = derive.StartProblem(v, derive.Input{
 			Association: d.Name, Time: e.said.now.UnixNano(), Stamp: stamp, Eligible: e.eligible,
@@ -113,7 +117,7 @@ func (e *evidence) view(d *fleet.Definition) fleet.AssociationView {
 		view.ActiveVersion, problem = active.Version, cmp.Or(active.Err, problem)
 	}
 	if problem != nil {
-		view.Problem = problem.Error()
+		view.Problem, view.AutomationPaused = problem.Error(), errors.Is(problem, derive.ErrPaused)
 	}
 	return view
 }

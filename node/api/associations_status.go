@@ -114,6 +114,8 @@ func (e *evidence) expect(d *fleet.Definition) (keeps func(*fleet.Node) bool, se
 	v, version := e.scope.store.View, d.Newest()
 	if v.Paused(d.Type, d.Name) {
 		obstacle = "the association is paused"
+	} else if v.PausedSince() != 0 {
+		obstacle = derive.ErrPaused.Error()
 	}
 	if active := e.active[d.Name]; active != nil {
 		return active.Selector(v), active.Severity, cmp.Or(obstacle, active.Problem)

@@ -32,6 +32,8 @@ type Debug interface {
 
 	// Appoint brings an operator whom the root key appoints to the quorum.
 	Appoint(context.Context, fleet.AppointOperatorRequest) (*fleet.CreateOperatorResult, error)
+
+	ConfirmRootKey(fleet.ConfirmRootKeyRequest) (*fleet.RootKeyConfirmation, error)
 }
 
 // debugTime bounds one debug answer: a profile is taken for a time.
@@ -57,6 +59,17 @@ var debugRoutes = map[string]func(Debug, http.ResponseWriter, *http.Request) err
 			return err
 		}
 		result, err := d.Appoint(r.Context(), req)
+		if err != nil {
+			return err
+		}
+		return answerJSON(w, result)
+	},
+	"POST " + pathOf("ConfirmRootKey"): func(d Debug, w http.ResponseWriter, r *http.Request) error {
+		var req fleet.ConfirmRootKeyRequest
+		if err := readLocal(w, r, &req); err != nil {
+			return err
+		}
+		result, err := d.ConfirmRootKey(req)
 		if err != nil {
 			return err
 		}

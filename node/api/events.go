@@ -144,7 +144,7 @@ func (s *eventStream) list(ctx context.Context, req *fleet.ListEventsRequest) er
 func (s *eventStream) follow(ctx context.Context, req *fleet.ListEventsRequest) error {
 	if s.next == 0 && req.Since != 0 {
 		s.next = s.oldest(req.Since)
-	} else if s.next == 0 {
+	} else if s.next == 0 || !s.stale && s.next > s.scope.store.Audit().Seq { // a restore can shorten the trail
 		s.next = s.scope.store.Audit().Seq + 1
 	}
 	if err := s.send(client.EventBatch{}); err != nil {

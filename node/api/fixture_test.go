@@ -88,6 +88,7 @@ func newFixture(t testing.TB, change ...func(*Config)) *fixture {
 	}}
 
 	cfg := Config{Self: f.self, Version: "1.2.3", Control: f.control, Heartbeat: 50 * time.Millisecond, Now: f.clock, Logger: log}
+	cfg.RPC = rpc.NewClient(func(context.Context, fleet.NodeID, fleet.Role) (net.Conn, error) { return nil, net.ErrClosed })
 	for _, c := range change {
 		c(&cfg)
 	}

@@ -18,6 +18,7 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
+	"fleet/node/identity"
 	"fleet/node/lib/listeners"
 )
 
@@ -26,6 +27,7 @@ import (
 type Local interface {
 	LocalStatus() fleet.LocalStatus
 	LocalNodes() fleet.LocalNodes
+	Trust() *identity.Trust
 	Health(context.Context) fleet.Health
 	Debug // for root only
 
@@ -44,6 +46,7 @@ var localRoutes = []struct {
 }{
 	{"LocalStatus", func(_ context.Context, l Local) any { return l.LocalStatus() }},
 	{"LocalNodes", func(_ context.Context, l Local) any { return l.LocalNodes() }},
+	{"LocalTrust", func(_ context.Context, l Local) any { return fleet.GetTrustResult{Trust: l.Trust().Raw()} }},
 	{"LocalHealth", func(ctx context.Context, l Local) any { return l.Health(ctx) }},
 }
 

@@ -27,7 +27,7 @@ const (
 )
 
 // unlogged are the signed operations whose log entries lack the operator or their address.
-var unlogged = []string{"ChangeQuorum", "RotateGossipKey", "RotateSecretKey"}
+var unlogged = []string{"ChangeQuorum", "RotateGossipKey", "RotateSecretKey", "ResumeAutomation"}
 
 // commandPattern matches the words of a CLI command, such as "param get".
 var commandPattern = lazyregexp.New(`^[a-z][a-z0-9 -]{0,63}$`)

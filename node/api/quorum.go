@@ -11,6 +11,7 @@ import (
 
 	"fleet/node/cluster/control"
 	"fleet/node/fleet"
+	"fleet/node/peer/rpc"
 	"fleet/node/trust/authz"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
@@ -83,6 +84,13 @@ func getTrust(ctx context.Context, c *call, store *state.Store, _ *fleet.GetTrus
 	if !c.scope.all && !c.scope.hasAny("ChangeQuorum") {
 		eligible = slices.DeleteFunc(slices.Clone(eligible), func(id fleet.NodeID) bool { return !c.scope.sees(id) })
 	}
+	level, err := c.clientLevel()
+	if err != nil {
+		return nil, err
+	}
+	if level < entry.RecoveryLevel {
+		trust = trust.Legacy()
+	}
 	return &fleet.GetTrustResult{Trust: trust.Raw(), RootCertificate: store.Fleet().RootCertificate, Eligible: eligible}, nil
 }
 
@@ -97,6 +105,29 @@ func getCandidate(ctx context.Context, c *call, _ *state.Store,
 		return nil, err
 	}
 	return &fleet.GetCandidateResult{Candidate: candidate, Warnings: c.cfg.Control.CandidateWarnings(ctx, id)}, nil
+}
+
+func describeRootKey(ctx context.Context, c *call, store *state.Store, _ *fleet.DescribeRootKeyRequest) (*fleet.DescribeRootKeyResult, error) {
+	trust := store.Trust()
+	keys := trust.Succession.Keys(store.Fleet().Root)
+	result := &fleet.DescribeRootKeyResult{Fingerprint: keys[len(keys)-1].Fingerprint(), Voters: make([]fleet.RootKeyVoter, len(trust.Voters))}
+	for _, key := range keys[:len(keys)-1] {
+		result.Former = append(result.Former, key.Fingerprint())
+	}
+	var wg sync.WaitGroup
+	for i, id := range trust.VoterIDs() {
+		wg.Go(func() {
+			v := &result.Voters[i]
+			v.InstanceId, v.Name = id, nameOf(store, id)
+			if resp, err := rpc.Call[rpc.Empty, fleet.RootKeyConfirmation](ctx, c.cfg.RPC, rpc.QuorumHost(id), rpc.MethodNextRoot, &rpc.Empty{}); err != nil {
+				v.Error = fmt.Sprintf("%.500s", err)
+			} else {
+				v.RootKeyConfirmation = *resp
+			}
+		})
+	}
+	wg.Wait()
+	return result, nil
 }
 
 // getStatus also answers from a host's own memory, as far as that goes: it is
@@ -266,7 +297,10 @@ func (s *said) hostWarnings(nodes []*fleet.Node, own []fleet.Warning) []fleet.Wa
 	}
 	for _, code := range slices.Sorted(maps.Keys(hosts)) {
 		w := fleet.Warning{Code: code, Message: fleet.FewOf(hosts[code]) + ": " + code, Remedy: "fleet status on the host says more"}
-		if code == fleet.WarnEmergency {
+		switch code {
+		case fleet.WarnRootKeyOutdated:
+			w.Message, w.Remedy = "too old to follow the new root key, and still accepting the first one: "+fleet.FewOf(hosts[code]), "upgrade them: fleet upgrade --help"
+		case fleet.WarnEmergency:
 			w.Message, w.Remedy = "the root key opened emergency sessions on "+fleet.FewOf(hosts[code]), "review them: fleet session ls --emergency"
 		}
 		all = append(all, w)

@@ -41,6 +41,7 @@ var routes = slices.Concat(definitionRoutes(), auditRoutes, eventRoutes, notific
 	{"DeleteOperator", mutateTime, mutate},
 	{"PutOperator", mutateTime, mutate},
 	{"RotateGossipKey", mutateTime, mutate},
+	{"ResumeAutomation", mutateTime, mutate},
 	{"RotateSecretKey", mutateTime, mutate},
 	{"SignalExecution", mutateTime, mutate},
 	{"CreateLease", mutateTime, mutate},
@@ -78,6 +79,8 @@ var routes = slices.Concat(definitionRoutes(), auditRoutes, eventRoutes, notific
 	{"DescribeBackupSchedules", readTime, requiring("ScheduleBackup", read(describeBackupSchedules))},
 	{"GetStatus", readTime, read(getStatus)},
 	{"GetTrust", readTime, read(getTrust)},
+	{"DescribeRootKey", readTime, requiring("ChangeQuorum", read(describeRootKey))},
+	{"PlanResume", readTime, requiring("ResumeAutomation", read(planResume))},
 	{"GetCandidate", readTime, requiring("ChangeQuorum", read(getCandidate))},
 
 	{"DescribeProgram", readTime, requiring("PutProgram", decoded(describeProgram))},

@@ -161,7 +161,7 @@ func (e *env) auditVerifyFile(c *cli.Context, path string) error {
 		properties(w, "status", status, "fleet", fmt.Sprintf("%s (%s)", report.FleetId, origin),
 			"signed by", strings.Join(operator.Map(report.Signers, fleet.NodeID.String), ", "),
 			"lines", fmt.Sprintf("%d (Seq %s)", report.Lines, report.Seq), "gaps", audit.Ranges(report.Gaps),
-			"first", audit.Date(report.From), "last", audit.Date(report.To))
+			"first", audit.Date(report.From), "last", audit.Date(report.To), "epoch", strings.TrimPrefix(fmt.Sprint(report.Epoch), "0"))
 	}}); err != nil {
 		return err
 	}

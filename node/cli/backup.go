@@ -8,7 +8,6 @@ import (
 	"os"
 	"slices"
 	"strings"
-	"time"
 
 	"filippo.io/age"
 	"github.com/urfave/cli/v2"
@@ -31,8 +30,8 @@ func (e *env) backupCommand() *cli.Command {
 		Subcommands: []*cli.Command{
 			leaf(&cli.Command{
 				Name: "create", ArgsUsage: "FILE", Usage: "write a backup of the fleet state",
-				Description: `Back up hosts, labels, operators, activations, saved targets, documents, parameters,
-secrets, and commands with their results, but not their output. FILE must not exist.
+				Description: `Back up hosts, people, secrets, all definitions, and commands with their results, but
+not their output. --with-audit adds the audit trail. FILE must not exist.
 The backup is signed with your operator key and encrypted to each --recipient or with
 a passphrase.
 
@@ -51,6 +50,7 @@ Examples:
   fleet backup create /mnt/safe/acme.backup --recipients-file /etc/fleet/backup.pub` + requestExits,
 				Flags: flags(recipientFlags(), []cli.Flag{
 					&cli.BoolFlag{Name: "with-keys", Usage: "include this voter's private keys; requires a recipient"},
+					withAuditFlag(),
 				}, dataDirFlags(), outputFlag(), staleFlag(), clientFlags(), waitFlag()),
 			}, 1, 1, formChecked(e.backupCreate)),
 			leaf(&cli.Command{
@@ -84,41 +84,8 @@ Exit codes: 0 valid, 1 damaged, missing or signed by an unknown key,
 4 wrong key or passphrase, 64 usage error`,
 				Flags: flags(identityFlag(), outputFlag()),
 			}, 1, 1, formChecked(e.backupInspect)),
-			leaf(&cli.Command{
-				Name: "restore", ArgsUsage: "FILE", Usage: "restore the fleet from a backup after losing every voter",
-				Description: `Restore a backup and make this host the only voter. If a voter survives with its log,
-use "fleet quorum recover" instead, which loses less.
-
-Run it as root, with the agent stopped, on a host that was in the fleet at the time
-of the backup. A --with-keys backup also works on an empty machine, which becomes the
-host that owned the keys. It must be reachable at that host's known address.
-
-Changes after the backup are lost: newer hosts must join again, removed hosts and
-operators must be removed again, and newer commands are forgotten. The fleet enters a
-new epoch, in which this host's signature alone authorises commands until you add
-voters.
-
-Keep the lost voters off, or wipe their data directories before they reconnect.
-Hosts that have learned of the restore reject them, but they may never learn of it
-themselves: if a majority of them returns, they can run as a second fleet.
-
-You are prompted for the passphrases of the backup (without --identity) and the root
-key, or they are read from the files named by ` + BackupPassphraseFile + ` and
-` + PassphraseFile + `.
-
-Example:
-  systemctl stop fleet
-  fleet backup restore acme.backup --identity backup.key --root-key /media/usb/acme.key
-  systemctl start fleet
-  fleet quorum add host2 host3 --root-key /media/usb/acme.key
-
-Exit codes: 0 success, 1 failed and the fleet is unchanged,
-4 wrong key or passphrase, 64 usage error`,
-				Flags: flags(identityFlag(), []cli.Flag{
-					rootKeyFlag(),
-					&cli.BoolFlag{Name: "force", Usage: "restore even if voters are reachable or an unknown key signed the backup"},
-				}, yesFlag("skip the confirmation prompt"), dataDirFlags(), outputFlag()),
-			}, 1, 1, formChecked(e.backupRestore)),
+			e.backupRestoreCommand(),
+			e.backupResumeCommand(),
 			e.backupScheduleCommand(),
 		},
 	}
@@ -157,6 +124,10 @@ func recipientFlags() []cli.Flag {
 	}
 }
 
+func withAuditFlag() cli.Flag {
+	return &cli.BoolFlag{Name: "with-audit", Usage: "include the audit trail"}
+}
+
 func identityFlag() []cli.Flag {
 	return []cli.Flag{&cli.StringFlag{Name: "identity", Aliases: []string{"i"}, Usage: "`FILE` with the age private key that decrypts the backup"}}
 }
@@ -171,34 +142,27 @@ func (e *env) backupPrint(c *cli.Context, info *backups.Info) error {
 			by += "  (a key that the fleet did not know as an operator's or a voter's)"
 		}
 		holds := []string{count(info.Hosts, "host"), count(info.Operators, "operator"), count(info.Targets, "saved target"), count(info.Commands, "command")}
-		if info.Roles > 0 {
-			holds = append(holds, count(info.Roles, "role"))
+		for _, part := range []struct {
+			n    int
+			noun string
+		}{
+			{info.Roles, "role"}, {info.Leases, "lease"}, {info.Windows, "window"}, {info.Associations, "association"}, {info.Runbooks, "runbook"},
+			{info.Freezes, "freeze"}, {info.Notifications, "notification"}, {info.Providers, "identity provider"},
+		} {
+			if part.n > 0 {
+				holds = append(holds, count(part.n, part.noun))
+			}
 		}
-		if info.Leases > 0 {
-			holds = append(holds, count(info.Leases, "lease"))
-		}
-		if info.Windows > 0 {
-			holds = append(holds, count(info.Windows, "window"))
-		}
-		if info.Associations > 0 {
-			holds = append(holds, count(info.Associations, "association"))
-		}
-		if info.Runbooks > 0 {
-			holds = append(holds, count(info.Runbooks, "runbook"))
-		}
-		if info.Freezes > 0 {
-			holds = append(holds, count(info.Freezes, "freeze"))
-		}
-		if info.Notifications > 0 {
-			holds = append(holds, count(info.Notifications, "notification"))
-		}
-		if info.Providers > 0 {
-			holds = append(holds, count(info.Providers, "identity provider"))
+		also := fmt.Sprintf("documents: %d, parameters: %d, secrets: %d, grants: %d, baselines: %d, compliance rules: %d, recording policies: %d",
+			info.Documents, info.Parameters, info.Secrets, info.Grants, info.Baselines, info.Rules, info.RecordingPolicies)
+		trail := "not included"
+		if info.AuditTrail {
+			trail = "included"
 		}
 		properties(w, "backup", info.File, "size", size(uint64(info.Size)), "fleet", info.FleetName+"  "+string(info.FleetId), "signed by", by,
 			"made", date(info.Made), "last change", date(info.LastChange), "log index", fmt.Sprint(info.LogIndex),
 			"trust", fmt.Sprintf("version %d, epoch %d", info.Trust, info.Epoch), "voters", nodeset.Fold(info.Voters),
-			"keys of", info.Keys, "holds", strings.Join(holds, ", "))
+			"keys of", info.Keys, "holds", strings.Join(holds, ", "), "also holds", also, "audit trail", trail)
 	}})
 }
 
@@ -235,9 +199,12 @@ func (e *env) backupCreate(c *cli.Context) error {
 		return err
 	}
 	defer end()
-	info, err := backups.Create(c.Context, api, cred, path, keys, recipients, e.now())
+	info, err := backups.Create(c.Context, api, cred, path, backups.Extras{Keys: keys, Audit: c.Bool("with-audit")}, recipients, e.now())
 	if err != nil {
 		return err
+	}
+	if info.AuditProblem != "" {
+		e.warningLines([]fleet.Warning{{Message: "the audit trail in the backup is incomplete: " + info.AuditProblem, Remedy: "fleet audit verify"}})
 	}
 	if info.NeedsNewerRelease {
 		e.warningLines([]fleet.Warning{{
@@ -308,24 +275,24 @@ func (e *env) identities(c *cli.Context) ([]age.Identity, error) {
 	return backups.PassphraseIdentity(phrase)
 }
 
-// openBackup reads and verifies a backup.
-func (e *env) openBackup(c *cli.Context, path string) (_ *backup.Backup, err error) {
+// openBackup reads and verifies a backup, and returns what decrypted it.
+func (e *env) openBackup(c *cli.Context, path string) (b *backup.Backup, ids []age.Identity, err error) {
 	f, err := os.Open(path)
 	if err != nil {
-		return nil, fleet.Errorf(fleet.NotFound, "%w", err)
+		return nil, nil, fleet.Errorf(fleet.NotFound, "%w", err)
 	}
 	defer func() { err = errors.Join(err, f.Close()) }()
-	ids, err := e.identities(c)
-	if err != nil {
-		return nil, err
+	if ids, err = e.identities(c); err != nil {
+		return nil, nil, err
 	}
-	e.sent = true // what is wrong from here on is wrong with the file
-	return backup.Read(f, ids...)
+	e.sent = true // any later error is about the file
+	b, err = backup.Read(f, ids...)
+	return b, ids, err
 }
 
 func (e *env) backupInspect(c *cli.Context) error {
 	path := c.Args().First()
-	b, err := e.openBackup(c, path)
+	b, _, err := e.openBackup(c, path)
 	if err != nil {
 		return err
 	}
@@ -339,49 +306,4 @@ func (e *env) backupInspect(c *cli.Context) error {
 	}
 	return fleet.Errorf(fleet.Other, "the backup was signed by %s with a key that did not belong to an operator or voter of the fleet", info.Operator).
 		WithHint("find out who created it before you rely on it")
-}
-
-func (e *env) backupRestore(c *cli.Context) error {
-	cfg, err := e.hostConfig(c)
-	if err != nil {
-		return err
-	}
-	file, root, err := e.openRootKey(c)
-	if err != nil {
-		return err
-	}
-	b, err := e.openBackup(c, c.Args().First())
-	if err != nil {
-		return err
-	}
-	done, err := enrol.RestoreFleet(c.Context, enrol.RestoreOptions{
-		DataDir: cfg.DataDir, Backup: b, Root: root, File: file, Force: c.Bool("force"), Now: e.now, Dial: e.dial,
-		Confirm: func(r *enrol.Recoverable) error {
-			e.showRestorable(r, b)
-			return e.confirmUnlessYes(c, fmt.Sprintf("Restore this backup and make %s the only voter of fleet %s?", r.NodeName, r.Fleet))
-		},
-	})
-	if err != nil {
-		return err
-	}
-	err = e.recovered(c, cfg, file, done)
-	for _, s := range b.State().BackupSchedules() {
-		if dirErr := backup.CheckDirectory(cfg.DataDir, s.Directory); dirErr != nil {
-			e.warningLines([]fleet.Warning{{
-				Message: fmt.Sprintf("backup schedule %s was restored, but cannot run: %v", s.Name, dirErr), Remedy: fleet.HintOf(dirErr),
-			}})
-		}
-	}
-	return err
-}
-
-// showRestorable says what a backup brings back and what is lost.
-func (e *env) showRestorable(r *enrol.Recoverable, b *backup.Backup) {
-	fmt.Fprintf(e.err, "backup        %s, signed by %s at %s\n", count(len(b.State().Nodes()), "host"), b.Signature.Operator,
-		time.Unix(b.Signature.Made, 0).UTC().Format(time.RFC3339))
-	fmt.Fprintf(e.err, "last change   %s, %s ago\n", r.Written.UTC().Format(time.RFC3339), e.now().Sub(r.Written).Round(time.Second))
-	fmt.Fprintf(e.err, "other voters  %s\n", escapeCell(voterStates(r.Voters)))
-	e.warningLines([]fleet.Warning{{
-		Message: "everything after the last change is lost: newer hosts must join again, and hosts and operators removed since then are restored",
-	}, aloneWarning(r)})
 }

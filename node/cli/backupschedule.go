@@ -58,6 +58,7 @@ Examples:
 					&cli.StringFlag{Name: "timezone", Usage: "time `ZONE` for cron, such as Europe/Berlin (default: UTC)"},
 					&cli.StringFlag{Name: "directory", Usage: "absolute path of the backup `DIR` on every voter"},
 					&cli.IntFlag{Name: "keep", Value: 14, Usage: "keep `N` backups on each voter (default 14)"},
+					withAuditFlag(),
 				}, recipientFlags(), ownerFlag(), clientFlags(), timeoutFlag()),
 			}, 1, 1, e.backupSchedulePut),
 			leaf(&cli.Command{
@@ -155,7 +156,7 @@ func (e *env) backupScheduleShow(c *cli.Context) error {
 	return e.print(c, result{value: s, names: []string{string(s.Name)}, table: func(w io.Writer) {
 		properties(w, "name", string(s.Name), "schedule", scheduleText(s), "next", date(s.Next), "directory", s.Directory,
 			"keep", fmt.Sprintf("%d on each voter", s.Keep), "recipients", strings.Join(s.Recipients, " "), "changed", date(s.Modified), "by", string(s.Operator),
-			"owner", string(s.Owner))
+			"owner", string(s.Owner), "audit", map[bool]string{true: "included"}[s.Audit])
 		fmt.Fprintln(w)
 		t := newTable("VOTER", "LAST", "SIZE", "FILE")
 		for _, v := range s.Voters {
@@ -186,7 +187,7 @@ func (e *env) scheduleSettings(c *cli.Context) (*fleet.ScheduleBackupRequest, er
 		return nil, usagef("a backup schedule requires a recipient").
 			WithHint("use --recipient KEY (create one with: fleet backup keygen FILE); a passphrase would have to be stored on every voter")
 	}
-	req := &fleet.ScheduleBackupRequest{Schedule: c.String("schedule"), Timezone: c.String("timezone"), Directory: c.String("directory"), Keep: c.Int("keep")}
+	req := &fleet.ScheduleBackupRequest{Schedule: c.String("schedule"), Timezone: c.String("timezone"), Directory: c.String("directory"), Keep: c.Int("keep"), Audit: c.Bool("with-audit")}
 	for _, r := range recipients {
 		req.Recipients = append(req.Recipients, fmt.Sprint(r))
 	}
@@ -203,7 +204,7 @@ func (e *env) backupSchedulePut(c *cli.Context) error {
 		return err
 	}
 	var settings *fleet.ScheduleBackupRequest
-	if owner == "" || slices.ContainsFunc([]string{"schedule", "timezone", "directory", "keep", "recipient", "recipients-file"}, c.IsSet) {
+	if owner == "" || slices.ContainsFunc([]string{"schedule", "timezone", "directory", "keep", "with-audit", "recipient", "recipients-file"}, c.IsSet) {
 		if settings, err = e.scheduleSettings(c); err != nil {
 			return err
 		}

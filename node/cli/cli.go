@@ -188,6 +188,7 @@ func (e *env) commands() []*cli.Command {
 		e.quorumCommand(),
 		e.gossipKeyCommand(), e.secretKeyCommand(),
 		e.caCommand(),
+		e.rootKeyCommand(),
 		e.revokeCommand(),
 		e.commandCommand(), e.sessionCommand(), e.targetCommand(),
 		interruptible(e.documentCommand()), e.paramCommand(),

@@ -28,7 +28,7 @@ func TestEmergencyWithoutVoters(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, _, err := doorway.EnterEmergency(conn, key, "root", ""); fleet.KindOf(err) != fleet.Denied {
+		if _, _, err := doorway.EnterEmergency(conn, key, nil, "root", ""); fleet.KindOf(err) != fleet.Denied {
 			t.Errorf("%s's key: %v, want a denial", name, err)
 		}
 		_ = conn.Close()

@@ -22,16 +22,28 @@ func (e *env) confirm(question string) error {
 	if !e.inTTY {
 		return usagef("confirmation required: %s", question).WithHint("stdin is not a terminal; confirm with --yes")
 	}
+	answer, err := e.ask(question)
+	if err != nil {
+		return err
+	}
+	return requireYes(answer)
+}
+
+// ask returns the answer to a question, in lower case.
+func (e *env) ask(question string) (string, error) {
 	fmt.Fprintf(e.err, "%s [y/N] ", escape(question))
 	answer, err := bufio.NewReader(bounded.Reader(e.in, maxTypedLine)).ReadString('\n')
 	if err != nil && !errors.Is(err, io.EOF) {
-		return fmt.Errorf("read the answer: %w", err)
+		return "", fmt.Errorf("read the answer: %w", err)
 	}
-	switch strings.ToLower(strings.TrimSpace(answer)) {
-	case "y", "yes":
-		return nil
+	return strings.ToLower(strings.TrimSpace(answer)), nil
+}
+
+func requireYes(answer string) error {
+	if answer != "y" && answer != "yes" {
+		return errors.New("aborted")
 	}
-	return errors.New("aborted")
+	return nil
 }
 
 // maxTerminalLine is where Linux silently cuts a line that is typed or pasted.

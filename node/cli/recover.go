@@ -1,8 +1,11 @@
 package cli
 
 import (
+	"cmp"
+	"errors"
 	"fmt"
 	"io"
+	"os/user"
 	"strings"
 	"time"
 
@@ -41,11 +44,61 @@ If the root key has a passphrase, you are prompted for it, or it is read from th
 file named by FLEET_ROOT_PASSPHRASE_FILE.
 
 Exit codes: 0 success, 1 failed and nothing changed, 64 usage error`,
-		Flags: flags([]cli.Flag{
-			rootKeyFlag(),
-			&cli.BoolFlag{Name: "force", Usage: "recover even if other voters are reachable or this host is behind"},
-		}, yesFlag("skip the confirmation prompt"), dataDirFlags(), outputFlag()),
+		Flags: recoveryFlags("recover even if other voters are reachable or this host is behind"),
 	}, 0, 0, formChecked(e.quorumRecover))
+}
+
+func recoveryFlags(force string) []cli.Flag {
+	return flags([]cli.Flag{
+		rootKeyFlag(),
+		&cli.BoolFlag{Name: "dry-run", Usage: "only show what the fleet would go back to"},
+		&cli.BoolFlag{Name: "pause-automation", Usage: `hold associations, windows, triggers and parameter updates until "fleet backup resume"`},
+		&cli.BoolFlag{Name: "force", Usage: force},
+	}, yesFlag("skip the confirmation prompt"), dataDirFlags(), outputFlag())
+}
+
+// errDryRun ends a command where it would ask for confirmation.
+var errDryRun = errors.New("dry run")
+
+func unlessDryRun(err error) error {
+	if errors.Is(err, errDryRun) {
+		return nil
+	}
+	return err
+}
+
+// confirmRecovery asks whether to continue. One of the answers pauses automation.
+func (e *env) confirmRecovery(c *cli.Context, r *enrol.Recoverable, question string) error {
+	r.AutomationPaused = r.AutomationPaused || c.Bool("pause-automation")
+	if !r.AutomationPaused {
+		e.warningLines([]fleet.Warning{{
+			Message: "if associations or secrets changed after that, hosts go back to the earlier versions within seconds",
+			Remedy:  "to review that first, use --pause-automation",
+		}})
+	}
+	switch {
+	case c.Bool("dry-run"):
+		e.say("dry run: the checks passed; nothing was changed")
+		return errDryRun
+	case r.AutomationPaused || c.Bool("yes") || !e.inTTY:
+		return e.confirmUnlessYes(c, question)
+	}
+	// One question, so that a script that answers "y" on a terminal keeps working.
+	e.say(`answer "p" to continue with automation paused (recommended)`)
+	answer, err := e.ask(question)
+	if r.AutomationPaused = answer == "p" || answer == "pause"; err != nil || r.AutomationPaused {
+		return err
+	}
+	return requireYes(answer)
+}
+
+// localAccount names the person at this host for the audit trail.
+func (e *env) localAccount() string {
+	name := "unknown"
+	if u, err := user.Current(); err == nil {
+		name = u.Username
+	}
+	return cmp.Or(e.getenv("SUDO_USER"), name)
 }
 
 func (e *env) quorumRecover(c *cli.Context) error {
@@ -58,14 +111,14 @@ func (e *env) quorumRecover(c *cli.Context) error {
 		return err
 	}
 	done, err := enrol.RecoverFleet(c.Context, enrol.RecoverOptions{
-		DataDir: cfg.DataDir, Root: root, File: file, Force: c.Bool("force"), Now: e.now, Dial: e.dial,
+		DataDir: cfg.DataDir, Root: root, File: file, By: e.localAccount(), Force: c.Bool("force"), Now: e.now, Dial: e.dial,
 		Confirm: func(r *enrol.Recoverable) error {
 			e.showRecoverable(r)
-			return e.confirmUnlessYes(c, fmt.Sprintf("Make %s the only voter of fleet %s?", r.NodeName, r.Fleet))
+			return e.confirmRecovery(c, r, fmt.Sprintf("Make %s the only voter of fleet %s?", r.NodeName, r.Fleet))
 		},
 	})
 	if err != nil {
-		return err
+		return unlessDryRun(err)
 	}
 	return e.recovered(c, cfg, file, done)
 }
@@ -73,10 +126,17 @@ func (e *env) quorumRecover(c *cli.Context) error {
 // recovered says what was done, and what comes next.
 func (e *env) recovered(c *cli.Context, cfg *config.Config, file *identity.RootKeyFile, done *enrol.Recovered) error {
 	e.warningLines(voters.NoteTrust(file, done.TrustVersion))
+	start := agentHint(c, cfg)
+	if _, err := e.planService(c, cfg); err == nil && !c.IsSet("data-dir") { // otherwise the agent is probably run in another way
+		start += " --service"
+	}
 	return e.print(c, result{value: done, names: []string{string(done.Node)}, table: func(w io.Writer) {
 		fmt.Fprintf(w, "%s votes alone, in epoch %d, trust version %d\n", escapeCell(done.NodeName), done.Epoch, done.TrustVersion)
-		fmt.Fprintf(w, "start  %s\n", agentHint(c, cfg))
+		fmt.Fprintf(w, "start  %s\n", start)
 		fmt.Fprintf(w, "then   fleet quorum add NODE NODE --root-key %s\n", escapeCell(file.Path))
+		if done.AutomationPaused {
+			fmt.Fprintln(w, "last   fleet backup resume")
+		}
 	}})
 }
 

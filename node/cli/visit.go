@@ -83,7 +83,7 @@ func (e *env) openEmergency(c *cli.Context, host string, o sessions.Options) (*s
 	if err != nil {
 		return nil, err
 	}
-	s, peer, err := sessions.OpenEmergency(c.Context, file.Fleet, root, addresses[0], cmp.Or(fleet.NodeID(c.String("host-id")), node), o)
+	s, peer, err := sessions.OpenEmergency(c.Context, file, root, addresses[0], cmp.Or(fleet.NodeID(c.String("host-id")), node), o)
 	if err != nil {
 		return nil, err
 	}

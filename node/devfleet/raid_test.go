@@ -313,6 +313,8 @@ func ofQuorum() map[string][]attack {
 		rpc.MethodInstallQuorum: installs(),
 		rpc.MethodPatchState:    {{"plain", harmless, ask[rpc.PatchStateRequest, rpc.PatchStateResponse](rpc.MethodPatchState, always(rpc.PatchStateRequest{}))}},
 		rpc.MethodReassign:      {{"plain", harmless, ask[rpc.Empty, rpc.Empty](rpc.MethodReassign, always(rpc.Empty{}))}},
+		rpc.MethodHeld:          {{"plain", harmless, ask[rpc.Empty, rpc.HeldResponse](rpc.MethodHeld, always(rpc.Empty{}))}},
+		rpc.MethodNextRoot:      {{"plain", harmless, ask[rpc.Empty, fleet.RootKeyConfirmation](rpc.MethodNextRoot, always(rpc.Empty{}))}},
 		rpc.MethodRuns:          {{"plain", harmless, ask[rpc.RunsRequest, rpc.RunsResponse](rpc.MethodRuns, always(rpc.RunsRequest{Name: "web"}))}},
 		rpc.MethodDialBack:      {{"to itself", harmless, ask[rpc.Empty, rpc.DialBackResponse](rpc.MethodDialBack, always(rpc.Empty{}))}},
 		rpc.MethodForward:       forwards(),

@@ -589,7 +589,7 @@ func (r *raid) emergencyPort(ctx context.Context, at place, addr string) error {
 		return err
 	}
 	defer conn.Close() //nolint:errcheck // the test is over
-	if _, _, err := doorway.EnterEmergency(conn, r.key, "root", ""); fleet.KindOf(err) != fleet.Denied {
+	if _, _, err := doorway.EnterEmergency(conn, r.key, nil, "root", ""); fleet.KindOf(err) != fleet.Denied {
 		return errors.Join(errors.New("emergency access was not denied"), err)
 	}
 	return nil

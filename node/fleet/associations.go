@@ -109,6 +109,8 @@ type AssociationView struct {
 	Rollout *ExecutionView `json:"Rollout,omitempty"` // the open one, or else the newest
 	Pending bool           `json:"Pending,omitempty"` // a change waits for its rollout to start
 	Problem string         `json:"Problem,omitempty"` // why that cannot start, or why hosts cannot run the active version
+
+	AutomationPaused bool `json:"AutomationPaused,omitempty"` // the Problem is the pause after a restore
 }
 
 // SyncCounts counts hosts by status.

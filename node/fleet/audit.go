@@ -20,6 +20,10 @@ const (
 	ActionLeave         = "LeaveFleet"
 	ActionChangeAddress = "ChangeAddress"
 	ActionChangeTrust   = "ChangeTrust"
+	ActionRestore       = "RestoreBackup"
+	ActionRecover       = "RecoverQuorum"
+	ActionChangeRoot    = "ChangeRootKey"
+	ActionConfirmRoot   = "ConfirmRootKey"
 	ActionRaiseLevel    = "RaiseFeatureLevel"
 	ActionGossipKey     = "ChangeGossipKey"
 	ActionSecretKey     = "ChangeSecretKey"
@@ -87,6 +91,10 @@ type AuditRecord struct {
 	// line from a log entry.
 	Voter    NodeID `json:"Voter,omitempty"`
 	Observed string `json:"Observed,omitempty"` // when it happened, if the report was delayed
+
+	// Epoch is set after a restore or a forced recovery, which reuses the numbers of lost lines.
+	// The position of a line is Epoch and Seq together.
+	Epoch uint32 `json:"Epoch,omitempty"`
 
 	Index uint64 `json:"Index"` // of the log entry
 	Prev  string `json:"Prev"`  // SHA-256 of the previous line, without its line feed

@@ -11,6 +11,7 @@ type ScheduleBackupRequest struct {
 	Keep       int          `json:"Keep,omitempty"`
 	Recipients []string     `json:"Recipients,omitempty"`
 	Owner      OperatorName `json:"Owner,omitempty"` // a service account; absent: the signer
+	Audit      bool         `json:"Audit,omitempty"` // include the audit trail
 }
 
 // DescribeBackupSchedulesRequest has no members.
@@ -36,6 +37,7 @@ type BackupScheduleView struct {
 	Unchanged  bool          `json:"Unchanged,omitempty"` // answer of ScheduleBackup: it stood so already
 	Voters     []VoterBackup `json:"Voters,omitempty"`    // not in the answer of ScheduleBackup
 	Owner      OperatorName  `json:"Owner,omitempty"`     // a service account; absent if Operator owns it
+	Audit      bool          `json:"Audit,omitempty"`     // backups include the audit trail
 }
 
 // VoterBackup is how one voter stands with a schedule.
@@ -52,7 +54,7 @@ type VoterBackup struct {
 // BackupScheduleOf is a schedule as it is shown.
 func BackupScheduleOf(s *BackupSchedule) BackupScheduleView {
 	return BackupScheduleView{
-		Name: s.Name, Schedule: s.Schedule, Timezone: s.Timezone, Directory: s.Directory, Keep: s.Keep, Recipients: s.Recipients,
+		Name: s.Name, Schedule: s.Schedule, Timezone: s.Timezone, Directory: s.Directory, Keep: s.Keep, Audit: s.Audit, Recipients: s.Recipients,
 		Operator: s.Operator, Modified: InstantOf(s.Modified), Owner: s.Owner,
 	}
 }

@@ -135,6 +135,7 @@ type BackupSchedule struct {
 	Operator   OperatorName `msgpack:"o"`
 	Modified   int64        `msgpack:"m"`           // stamp
 	Owner      OperatorName `msgpack:"w,omitempty"` // a service account; empty if Operator owns it
+	Audit      bool         `msgpack:"a,omitempty"` // backups include the audit trail
 }
 
 // VoterMark is how far a voter's log had come: it had stored the entry Index

@@ -74,10 +74,11 @@ func (Code) MarshalText() ([]byte, error) { return []byte(redacted), nil }
 // JoinToken is all that a host needs to join: what to trust, what to show,
 // where to ask. It holds the activation's code and is as secret as that.
 type JoinToken struct {
-	Root       fleet.Digest // SHA-256 of the root public key
+	Root       fleet.Digest // SHA-256 of the fleet's first root key
 	Activation fleet.ActivationID
 	Code       Code
 	Addresses  []string // "host:port", at most 5
+	RootPin    string   // Succession.Pin
 }
 
 const tokenPrefix = "fleet1_" // 1 is the version
@@ -87,6 +88,7 @@ type joinToken struct {
 	Activation fleet.ActivationID `msgpack:"a"`
 	Code       [32]byte           `msgpack:"c"`
 	Addresses  []string           `msgpack:"h"`
+	RootPin    string             `msgpack:"p,omitempty"`
 }
 
 // Fleet is the ID of the fleet that the token leads to.
@@ -95,7 +97,7 @@ func (t JoinToken) Fleet() fleet.ID { return fleet.ID(hex.EncodeToString(t.Root[
 // Encode writes the token as one word. It keeps the first addresses, at most 5,
 // with which the word stays within 1 KiB.
 func (t JoinToken) Encode() string {
-	w := joinToken{Root: t.Root, Activation: t.Activation, Code: t.Code, Addresses: t.Addresses}
+	w := joinToken{Root: t.Root, Activation: t.Activation, Code: t.Code, Addresses: t.Addresses, RootPin: t.RootPin}
 	w.Addresses = append([]string{}, w.Addresses[:min(len(w.Addresses), maxTokenAddresses)]...)
 	for {
 		s := tokenPrefix + base64.RawURLEncoding.EncodeToString(wire.MustMarshal(&w))
@@ -141,7 +143,7 @@ func ParseJoinToken(s string) (JoinToken, error) {
 			return bad("%w", err)
 		}
 	}
-	return JoinToken{Root: w.Root, Activation: w.Activation, Code: w.Code, Addresses: w.Addresses}, nil
+	return JoinToken{Root: w.Root, Activation: w.Activation, Code: w.Code, Addresses: w.Addresses, RootPin: w.RootPin}, nil
 }
 
 // String hides the token.

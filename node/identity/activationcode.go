@@ -20,14 +20,15 @@ type activationCode struct {
 	Root      fleet.Digest `msgpack:"r"`
 	Code      [32]byte     `msgpack:"c"`
 	Addresses []string     `msgpack:"h"`
+	RootPin   string       `msgpack:"p,omitempty"`
 }
 
 // ActivationCode returns the token as SSM's ActivationCode, which is as secret as the token.
-// It keeps the first addresses that fit: at least two of IPv6, or four of IPv4.
+// It keeps the first addresses that fit: at least two of IPv6, or four of IPv4; with a RootPin, half as many.
 func (t JoinToken) ActivationCode() string {
-	w := activationCode{t.Root, t.Code, append([]string{}, t.Addresses[:min(len(t.Addresses), maxTokenAddresses)]...)}
+	w := activationCode{t.Root, t.Code, append([]string{}, t.Addresses[:min(len(t.Addresses), maxTokenAddresses)]...), t.RootPin}
 	for {
-		if s := activationCodePrefix + base64.RawURLEncoding.EncodeToString(wire.MustMarshal(&w)); len(s) <= MaxActivationCode {
+		if s := activationCodePrefix + base64.RawURLEncoding.EncodeToString(wire.MustMarshal(&w)); len(s) <= MaxActivationCode || len(w.Addresses) == 0 {
 			return s
 		}
 		w.Addresses = w.Addresses[:len(w.Addresses)-1]
@@ -56,8 +57,8 @@ func ParseActivationCode(id, code string) (JoinToken, error) {
 	if err != nil || decodeExact(b, MaxActivationCode, "activation code", &w) != nil {
 		return bad("code")
 	}
-	t := JoinToken{Root: w.Root, Activation: activation, Code: w.Code, Addresses: w.Addresses}
-	if t.ActivationCode() != code { // this checks the prefix and all limits
+	t := JoinToken{Root: w.Root, Activation: activation, Code: w.Code, Addresses: w.Addresses, RootPin: w.RootPin}
+	if t.ActivationCode() != code || len(code) > MaxActivationCode { // this checks the prefix and all limits
 		return bad("code")
 	}
 	for _, a := range t.Addresses {

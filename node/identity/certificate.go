@@ -39,6 +39,8 @@ type Peer struct {
 
 	NotBefore, NotAfter time.Time // of the leaf
 
+	RootPin string // Succession.Pin of the chain's root
+
 	// Source is the IP address that the peer's connection comes from; no part of
 	// the identity, empty where nobody needs it.
 	Source string
@@ -59,6 +61,10 @@ func RootName(c *x509.Certificate) string {
 // NewRootCertificate makes the self-signed certificate of a fleet's root key,
 // in DER. The name is for people who look at the certificate.
 func NewRootCertificate(root PrivateKey, name string, now time.Time) ([]byte, error) {
+	return newRootCertificate(root, name, now)
+}
+
+func newRootCertificate(root PrivateKey, name string, now time.Time, extensions ...pkix.Extension) ([]byte, error) {
 	if root.IsZero() {
 		return nil, errors.New("make root certificate: there is no key")
 	}
@@ -70,6 +76,7 @@ func NewRootCertificate(root PrivateKey, name string, now time.Time) ([]byte, er
 		BasicConstraintsValid: true,
 		IsCA:                  true,
 		MaxPathLen:            1,
+		ExtraExtensions:       extensions,
 	}
 	return sign(template, template, root.Public(), root)
 }
@@ -112,7 +119,11 @@ func issue(by PrivateKey, byDER []byte, role fleet.Role, node fleet.NodeID, key 
 	if have, err := keyOf(parent); err != nil || have != by.Public() || by.Public() == key {
 		return nil, what(errors.New("the signing key and certificate do not belong together"))
 	}
-	id := fleet.IDOf(by.Public())
+	first, err := FirstRootKey(parent)
+	if err != nil {
+		return nil, what(err)
+	}
+	id := fleet.IDOf(first)
 	validity := QuorumValidity
 	if role == fleet.RoleAgent {
 		validity = AgentValidity
@@ -154,7 +165,7 @@ func sign(template, parent *x509.Certificate, key fleet.PublicKey, by PrivateKey
 }
 
 // VerifyChain checks a chain exactly as a peer presents it, leaf first: either
-// {quorum, root} or {agent, issuer, root}. The root must be that of fleetID.
+// {quorum, root} or {agent, issuer, root}. The root may be a former one.
 // Errors are of kind Expired when only the time is wrong, else Unauthenticated.
 //
 // Whether the peer still counts (revoked, in trust.json, in the Raft
@@ -174,6 +185,9 @@ func VerifyChain(chain []*x509.Certificate, fleetID fleet.ID, now time.Time) (Pe
 		return Peer{}, err
 	}
 	peer := Peer{Fleet: fleetID, Role: fleet.RoleQuorum, NotBefore: chain[0].NotBefore, NotAfter: chain[0].NotAfter}
+	if id := fleet.IDOf(rootKey); id != fleetID {
+		peer.RootPin = string(id)
+	}
 	parent, parentKey := root, rootKey
 	if len(chain) == 3 {
 		peer.Role = fleet.RoleAgent
@@ -206,14 +220,17 @@ func VerifyChain(chain []*x509.Certificate, fleetID fleet.ID, now time.Time) (Pe
 
 var chainRoles = map[int][]string{2: {"quorum", "root"}, 3: {"agent", "issuer", "root"}}
 
-// VerifyRoot checks that der is the self-signed certificate of the fleet's root
-// key and returns that key. It looks at no clock.
+// VerifyRoot checks that der is the self-signed certificate of one of the fleet's root
+// keys, and returns the first of them. It does not check the time.
 func VerifyRoot(der []byte, fleetID fleet.ID) (fleet.PublicKey, error) {
 	c, err := x509.ParseCertificate(der)
 	if err != nil {
 		return fleet.PublicKey{}, refuse("the root certificate: %w", err)
 	}
-	return verifyRoot(c, fleetID)
+	if key, err := verifyRoot(c, fleetID); err != nil {
+		return key, err
+	}
+	return FirstRootKey(c)
 }
 
 // CertificateKey is the Ed25519 key of a certificate. It proves nothing about
@@ -237,14 +254,22 @@ func verifyRoot(c *x509.Certificate, fleetID fleet.ID) (fleet.PublicKey, error) 
 	if err != nil {
 		return key, err
 	}
-	if fleet.IDOf(key) != fleetID {
-		return key, refuse("the root key %s belongs to fleet %s, not %s", key.Fingerprint(), fleet.IDOf(key), fleetID).
+	first, err := FirstRootKey(c)
+	if err != nil {
+		return key, refuse("%w", err)
+	}
+	if fleet.IDOf(first) != fleetID {
+		return key, refuse("the root key %s belongs to fleet %s, not %s", key.Fingerprint(), fleet.IDOf(first), fleetID).
 			WithHint("this host or file belongs to another fleet")
 	}
 	if !mayCertify(c) || !bytes.Equal(c.RawIssuer, c.RawSubject) {
 		return key, refuse("the root certificate is not a self-signed authority")
 	}
-	return key, checkSignature(c, key)
+	if err := checkSignature(c, key); err != nil {
+		return key, err
+	}
+	_, err = successionOf(c)
+	return key, err
 }
 
 // verifyLink checks one certificate below its parent: names, flags, signature.

@@ -115,7 +115,7 @@ func SaveSeenTrust(path string, root fleet.PublicKey, t *Trust) error {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	if held, err := ParseTrust(old, root); err == nil && !t.NewerThan(held.Epoch, held.Version) {
+	if held, err := ParseTrust(old, root); err == nil && !t.Replaces(held) {
 		return nil
 	}
 	return private.Replace(path, t.Raw(), 0o600)

@@ -17,7 +17,7 @@ import (
 )
 
 // maxPrivateFile is the largest file with a key in it that is read, in bytes.
-const maxPrivateFile = 64 << 10
+const maxPrivateFile = 256 << 10
 
 const pemType = "PRIVATE KEY" // PKCS#8
 

@@ -15,12 +15,13 @@ func CheckIssued(der, rootDER []byte, role fleet.Role, node fleet.NodeID, key fl
 	if err != nil {
 		return refuse("the root certificate: %w", err)
 	}
-	rootKey, err := keyOf(root)
+	first, err := FirstRootKey(root)
 	if err != nil {
 		return err
 	}
-	id := fleet.IDOf(rootKey)
-	if _, err := verifyRoot(root, id); err != nil {
+	id := fleet.IDOf(first)
+	rootKey, err := verifyRoot(root, id)
+	if err != nil {
 		return err
 	}
 	cert, err := x509.ParseCertificate(der)

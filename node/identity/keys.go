@@ -42,6 +42,7 @@ const (
 	UseSession    Use = "fleet session v1"    // key of one session: this connection is for it
 	UseEmergency  Use = "fleet emergency v1"  // root key: opens one session without a quorum
 	UseAudit      Use = "fleet audit v1"      // quorum key: the checkpoint of an audit export
+	UseRootChange Use = "fleet rootchange v1" // root key, or every quorum key: approves the next root key
 )
 
 // PrivateKey is an Ed25519 key that can be neither printed, logged nor

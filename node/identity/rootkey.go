@@ -30,6 +30,10 @@ type RootKeyFile struct {
 	TrustShown  uint32 // highest version that the fleet has shown
 	Epoch       uint32 // highest epoch that was signed; 0 before the first recovery
 	Sealed      bool   // a passphrase is needed for the key
+
+	First      fleet.PublicKey // the fleet's first root key
+	Succession *Succession     // nil if this is that key
+	Inherited  []byte          // encrypted to this key; it decrypts the secrets in backups from before it
 }
 
 // The file's shape: of key and sealed one is set.
@@ -45,6 +49,8 @@ type rootKeyFile struct {
 	Epoch       uint32 `json:"epoch,omitempty"`        // highest that was signed, from 2 on
 	Key         []byte `json:"key,omitempty"`          // seed
 	Sealed      string `json:"sealed,omitempty"`       // the seed, age-encrypted to a passphrase, armored
+
+	Inherited []byte `json:"inherited,omitempty"` // in version 2, that of successors
 }
 
 // scryptWork is the cost of guessing a passphrase once, as a power of two:
@@ -69,7 +75,10 @@ func CreateRootKeyFile(path, name string, root PrivateKey, certDER, passphrase [
 	if err := fleet.CheckName(name); err != nil {
 		return err
 	}
-	file := &rootKeyFile{Version: 1, Fleet: string(id), Name: name, Certificate: certDER, Created: clock(now)}
+	return createRootKeyFile(path, &rootKeyFile{Version: 1, Fleet: string(id), Name: name, Certificate: certDER, Created: clock(now)}, root, passphrase)
+}
+
+func createRootKeyFile(path string, file *rootKeyFile, root PrivateKey, passphrase []byte) error {
 	if len(passphrase) == 0 {
 		file.Key = root.seed()
 	} else {
@@ -106,6 +115,16 @@ func CreateRootKeyFile(path, name string, root PrivateKey, certDER, passphrase [
 // when the file is sealed; nil means that nobody can be asked. A wrong
 // passphrase is of kind Denied, a damaged file Corrupt.
 func OpenRootKeyFile(path string, passphrase func() ([]byte, error)) (*RootKeyFile, PrivateKey, error) {
+	f, root, err := OpenSuccessorFile(path, passphrase)
+	if err == nil && f.Certificate == nil {
+		return nil, PrivateKey{}, fleet.Errorf(fleet.Denied, "%s holds a new root key that has not been activated", path).
+			WithHint("repeat the \"fleet root-key\" command that created it")
+	}
+	return f, root, err
+}
+
+// OpenSuccessorFile is OpenRootKeyFile, but also opens a file that awaits Activate.
+func OpenSuccessorFile(path string, passphrase func() ([]byte, error)) (*RootKeyFile, PrivateKey, error) {
 	f, raw, err := readRootKeyFile(path)
 	if err != nil {
 		return nil, PrivateKey{}, err
@@ -127,7 +146,7 @@ func OpenRootKeyFile(path string, passphrase func() ([]byte, error)) (*RootKeyFi
 		return nil, PrivateKey{}, fleet.Errorf(fleet.Corrupt, "root key file %s: the key is corrupt", path)
 	}
 	root := KeyFromSeed([32]byte(seed))
-	if fleet.IDOf(root.Public()) != f.Fleet {
+	if f.Certificate != nil && root.Public() != f.Succession.Key(f.First) {
 		return nil, PrivateKey{}, fleet.Errorf(fleet.Corrupt, "root key file %s: the key does not belong to fleet %s", path, f.Fleet)
 	}
 	return f, root, nil
@@ -150,8 +169,8 @@ func readRootKeyFile(path string) (*RootKeyFile, *rootKeyFile, error) {
 	if err := wire.StrictJSON(b, &raw); err != nil {
 		return nil, nil, fleet.Errorf(fleet.Corrupt, "%s is not a root key file: %w", path, wrongKind(b, err)).WithHint("specify the file that \"fleet init --root-key\" created")
 	}
-	if raw.Version != 1 {
-		return nil, nil, fleet.Errorf(fleet.Invalid, "root key file %s has version %d; this release supports version 1", path, raw.Version)
+	if raw.Version != 1 && raw.Version != successorVersion {
+		return nil, nil, fleet.Errorf(fleet.Invalid, "root key file %s has version %d; this release supports versions 1 and 2", path, raw.Version)
 	}
 	if (len(raw.Key) == 0) == (raw.Sealed == "") {
 		return nil, nil, fleet.Errorf(fleet.Corrupt, "root key file %s must contain exactly one key", path)
@@ -168,13 +187,20 @@ func readRootKeyFile(path string) (*RootKeyFile, *rootKeyFile, error) {
 	if err := fleet.CheckName(raw.Name); err != nil {
 		return nil, nil, rootKeyError(path, err)
 	}
-	if _, err := VerifyRoot(raw.Certificate, fleet.ID(raw.Fleet)); err != nil {
+	f := &RootKeyFile{
+		Path: path, Fleet: fleet.ID(raw.Fleet), Name: raw.Name, Certificate: raw.Certificate,
+		Created: created, LastTrust: raw.Trust, TrustShown: raw.TrustShown, Epoch: raw.Epoch, Sealed: raw.Sealed != "", Inherited: raw.Inherited,
+	}
+	if raw.Version == successorVersion && raw.Certificate == nil {
+		return f, &raw, nil
+	}
+	if f.First, err = VerifyRoot(raw.Certificate, f.Fleet); err == nil {
+		f.Succession, err = ParseSuccession(raw.Certificate, f.Fleet)
+	}
+	if err != nil {
 		return nil, nil, rootKeyError(path, err)
 	}
-	return &RootKeyFile{
-		Path: path, Fleet: fleet.ID(raw.Fleet), Name: raw.Name, Certificate: raw.Certificate,
-		Created: created, LastTrust: raw.Trust, TrustShown: raw.TrustShown, Epoch: raw.Epoch, Sealed: raw.Sealed != "",
-	}, &raw, nil
+	return f, &raw, nil
 }
 
 func rootKeyError(path string, err error) error {

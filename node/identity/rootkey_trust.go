@@ -33,6 +33,7 @@ func (f *RootKeyFile) SignTrust(root PrivateKey, t Trust) ([]byte, error) {
 		return nil, err
 	}
 	shown := t.Version
+	t.Succession = f.Succession
 	if raw.Trust > shown {
 		t.Version = raw.Trust
 		same, err := SignTrust(root, t)

@@ -60,6 +60,9 @@ type Trust struct {
 	// FirstOperator is set in version 1 only: later versions create no operator.
 	FirstOperator *TrustOperator
 
+	// Succession leads to the key that signed it; nil for the fleet's first root key.
+	Succession *Succession
+
 	raw []byte
 }
 
@@ -69,6 +72,7 @@ type (
 	trustFile struct {
 		Payload   []byte `json:"payload"`
 		Signature []byte `json:"signature"`
+		Root      []byte `json:"root,omitempty"` // Succession.Certificate
 	}
 	trustPayload struct {
 		Format        int                `json:"format"`
@@ -180,7 +184,11 @@ func compareIssuers(a, b TrustIssuer) int {
 func SignTrust(root PrivateKey, t Trust) ([]byte, error) {
 	t.Voters = slices.SortedFunc(slices.Values(t.Voters), compareVoters)
 	t.Issuers = slices.SortedFunc(slices.Values(t.Issuers), compareIssuers)
-	if err := t.check(root.Public()); err != nil {
+	first := root.Public()
+	if t.Succession != nil {
+		first = t.Succession.history.First
+	}
+	if err := t.check(first, root.Public()); err != nil {
 		return nil, err
 	}
 	p := trustPayload{
@@ -200,16 +208,26 @@ func SignTrust(root PrivateKey, t Trust) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("encode trust.json: %w", err)
 	}
-	file, err := json.Marshal(&trustFile{Payload: payload, Signature: root.Sign(UseTrust, payload)})
-	if err != nil {
-		return nil, fmt.Errorf("encode trust.json: %w", err)
-	}
-	return append(file, '\n'), nil
+	return trustFile{payload, root.Sign(UseTrust, payload), t.Succession.CertificateOr(nil)}.encode(), nil
 }
 
-// ParseTrust reads a trust.json and verifies that this root key signed it. The
+func (f trustFile) encode() []byte {
+	b, err := json.Marshal(f)
+	if err != nil {
+		panic(err) // it has only bytes
+	}
+	return append(b, '\n')
+}
+
+// file returns the parts of a parsed trust.json.
+func (t *Trust) file() (f trustFile) {
+	_ = json.Unmarshal(t.raw, &f) // fails only for a Trust made by hand, whose empty parts never verify
+	return f
+}
+
+// ParseTrust reads a trust.json and verifies that the fleet's first root key, or a successor, signed it. The
 // error is of kind Unauthenticated for a foreign signature, else Invalid or
-// TooLarge. Whether its version is new enough is for the caller to decide.
+// TooLarge. Use Replaces to decide whether to adopt it.
 func ParseTrust(b []byte, root fleet.PublicKey) (*Trust, error) {
 	if len(b) > MaxTrust {
 		return nil, fleet.Errorf(fleet.TooLarge, "trust.json: %d bytes are over the limit of %d", len(b), MaxTrust)
@@ -218,23 +236,37 @@ func ParseTrust(b []byte, root fleet.PublicKey) (*Trust, error) {
 	if err := wire.StrictJSON(b, &file); err != nil {
 		return nil, fleet.Errorf(fleet.Invalid, "trust.json: %w", err)
 	}
-	// The signature comes first: nothing below is reached by foreign bytes.
-	if !Verify(root, UseTrust, file.Payload, file.Signature) {
+	var succession *Succession
+	var err error
+	if len(file.Root) > 0 {
+		if succession, err = ParseSuccession(file.Root, fleet.IDOf(root)); err != nil {
+			return nil, err
+		} else if succession == nil { // older releases would reject this copy of a valid file
+			return nil, fleet.Errorf(fleet.Invalid, "trust.json has a root certificate without a history")
+		}
+	}
+	t, err := parseTrustPayload(file.Payload, file.Signature, root, succession.Key(root))
+	if err != nil {
+		return nil, err
+	}
+	t.Succession, t.raw = succession, bytes.Clone(b)
+	return t, nil
+}
+
+// parseTrustPayload verifies the signature before it decodes anything.
+func parseTrustPayload(payload, signature []byte, first, root fleet.PublicKey) (*Trust, error) {
+	if !Verify(root, UseTrust, payload, signature) {
 		return nil, fleet.Errorf(fleet.Unauthenticated, "trust.json is not signed by the root key %s", root.Fingerprint())
 	}
 	var p trustPayload
-	if err := wire.StrictJSON(file.Payload, &p); err != nil {
+	if err := wire.StrictJSON(payload, &p); err != nil {
 		return nil, fleet.Errorf(fleet.Invalid, "trust.json: %w", err)
 	}
 	t, err := p.trust()
 	if err != nil {
 		return nil, err
 	}
-	if err := t.check(root); err != nil {
-		return nil, err
-	}
-	t.raw = bytes.Clone(b)
-	return t, nil
+	return t, t.check(first, root)
 }
 
 func (p *trustPayload) trust() (*Trust, error) {
@@ -266,12 +298,12 @@ func (p *trustPayload) trust() (*Trust, error) {
 }
 
 // check is Validate and what concerns the root key.
-func (t *Trust) check(root fleet.PublicKey) error {
+func (t *Trust) check(first, root fleet.PublicKey) error {
 	if err := t.Validate(); err != nil {
 		return err
 	}
-	if t.Fleet != fleet.IDOf(root) {
-		return fleet.Errorf(fleet.Invalid, "trust.json of fleet %s under the root key of fleet %s", t.Fleet, fleet.IDOf(root))
+	if t.Fleet != fleet.IDOf(first) {
+		return fleet.Errorf(fleet.Invalid, "trust.json of fleet %s under the root key of fleet %s", t.Fleet, fleet.IDOf(first))
 	}
 	_, voter := t.Voter(root.ID())
 	issuer := slices.ContainsFunc(t.Issuers, func(i TrustIssuer) bool { return i.Key == root })

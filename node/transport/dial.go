@@ -2,7 +2,6 @@ package transport
 
 import (
 	"context"
-	"crypto/ed25519"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
@@ -299,15 +298,15 @@ func orAny(node fleet.NodeID) string {
 	return string(node)
 }
 
-// rootKey is the public key that the last certificate of a chain claims. It
+// rootKey is the first root key that the last certificate of a chain claims. It
 // proves nothing before VerifyChain; it lets an error name the other fleet.
 func rootKey(chain []*x509.Certificate) (fleet.PublicKey, error) {
 	if len(chain) == 0 {
 		return fleet.PublicKey{}, fleet.Errorf(fleet.Unauthenticated, "it presented no certificate")
 	}
-	key, ok := chain[len(chain)-1].PublicKey.(ed25519.PublicKey)
-	if !ok || len(key) != ed25519.PublicKeySize {
+	key, err := identity.FirstRootKey(chain[len(chain)-1])
+	if err != nil {
 		return fleet.PublicKey{}, fleet.Errorf(fleet.Unauthenticated, "its certificates are not fleet certificates")
 	}
-	return fleet.PublicKey(key), nil
+	return key, nil
 }

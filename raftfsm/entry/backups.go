@@ -1,6 +1,7 @@
 package entry
 
 import (
+	"encoding/json"
 	"regexp"
 	"sync"
 
@@ -49,6 +50,14 @@ type ScheduleBackupV1 struct {
 	Keep       int      `json:"Keep,omitempty"`       // 1 to MaxBackupsKept, on each voter
 	Recipients []string `json:"Recipients,omitempty"` // age public keys
 	Owner      string   `json:"Owner,omitempty"`      // a service account; requires RoleLevel
+	Audit      bool     `json:"Audit,omitempty"`      // includes the audit trail; requires RecoveryLevel
+}
+
+// NamesAudit reports whether a ScheduleBackupV1 has the field Audit. Voters below RecoveryLevel
+// reject it even if it is false.
+func NamesAudit(request []byte) bool {
+	var fields map[string]json.RawMessage
+	return json.Unmarshal(request, &fields) == nil && fields["Audit"] != nil
 }
 
 // ParseScheduleBackup reads the request of a ScheduleBackup.
@@ -59,7 +68,7 @@ func (r *ScheduleBackupV1) check() error {
 		return invalidf(validation, "%v", err)
 	}
 	if r.Remove {
-		if r.Schedule+r.Timezone+r.Directory+r.Owner != "" || r.Keep != 0 || len(r.Recipients) != 0 {
+		if r.Schedule+r.Timezone+r.Directory+r.Owner != "" || r.Keep != 0 || r.Audit || len(r.Recipients) != 0 {
 			return invalidf(validation, "Remove cannot be combined with other schedule settings")
 		}
 		return nil

@@ -25,7 +25,8 @@ const (
 	AuditLevel  uint32 = 5 // the audit trail and notifications
 	SizeLevel   uint32 = 5 // enrolment stops at fleet.MaxHosts
 
-	PatchLevel uint32 = 6 // steps that take turns until the cutoff; Like and Via in windows; patch notifications
+	PatchLevel    uint32 = 6 // steps that take turns until the cutoff; Like and Via in windows; patch notifications
+	RecoveryLevel uint32 = 6 // changes of the root key; paused automation; the epoch in audit lines; audit trails in scheduled backups
 )
 
 // ErrPatchLevel rejects a definition that voters below PatchLevel cannot read.

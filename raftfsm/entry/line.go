@@ -59,6 +59,9 @@ func EncodeLine(r *fleet.AuditRecord) []byte {
 	b = appendMap(b, `,"Parameters":{`, r.Parameters)
 	field("Voter", string(r.Voter), shortText)
 	field("Observed", r.Observed, shortText)
+	if r.Epoch != 0 {
+		b = strconv.AppendUint(append(b, `,"Epoch":`...), uint64(r.Epoch), 10)
+	}
 	b = strconv.AppendUint(append(b, `,"Index":`...), r.Index, 10)
 	field("Prev", r.Prev, maxLineWord)
 	return append(b, '}')

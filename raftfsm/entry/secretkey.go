@@ -8,6 +8,9 @@ const MaxSecretKey = 128 << 10
 type SecretKey struct {
 	Stamp int64  `msgpack:"s"`
 	Key   []byte `msgpack:"k"` // identity.ParseSecretKey reads it
+
+	// Root is the number of changes of the root key that Key is encrypted to.
+	Root int `msgpack:"r,omitempty"`
 }
 
 // Kind is KindSecretKey.

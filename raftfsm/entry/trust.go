@@ -22,6 +22,18 @@ type Trust struct {
 	// Secrets is the secret key for these voters. Only who has the root key gives
 	// it along, when none of them may have the one before: in a restored fleet.
 	Secrets []byte `msgpack:"k,omitempty"`
+
+	Recovery *Recovery `msgpack:"r,omitempty"`
+}
+
+// Recovery describes a restore or a forced recovery. Its entry is never replicated: the new
+// voter applies it while its agent is stopped, and stores the result as a snapshot.
+type Recovery struct {
+	Backup string            `msgpack:"b,omitempty"` // the file; empty if the voter's own log is used
+	Detail map[string]string `msgpack:"d,omitempty"` // for the audit trail
+
+	Pause     bool `msgpack:"p,omitempty"`
+	LostTrail bool `msgpack:"l,omitempty"` // the earlier audit lines are gone
 }
 
 // Kind is KindTrust.

@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"sync/atomic"
 	"time"
 )
 
@@ -37,7 +38,7 @@ func electionTimeout(t Timing, disk time.Duration) time.Duration {
 
 // diskProbe writes to the disk of a directory and waits until it is there. The
 // file keeps its size, so that a full disk is told by what must grow.
-func diskProbe(dir string) func() error {
+func diskProbe(dir string, applied *atomic.Pointer[position]) func() error {
 	path := filepath.Join(dir, probeFile)
 	return func() (err error) {
 		f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE, 0o600)
@@ -45,7 +46,8 @@ func diskProbe(dir string) func() error {
 			return err
 		}
 		defer func() { err = errors.Join(err, f.Close()) }()
-		if _, err := fmt.Fprintf(f, "%020d\n", time.Now().UnixNano()); err != nil {
+		last := applied.Load()
+		if _, err := fmt.Fprintf(f, "%020d\n%020d %020d\n", time.Now().UnixNano(), last.index, last.term); err != nil {
 			return err
 		}
 		return f.Sync()
@@ -62,6 +64,7 @@ func (q *Quorum) watchDisk(g *guard, probe func() error) {
 		select {
 		case <-time.After(every):
 		case <-q.ctx.Done():
+			_ = g.do("write to the disk", probe) // for replay; the guard reports a failure
 			return
 		case <-q.dead:
 			return

@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -154,15 +155,17 @@ func TestSlowDisks(t *testing.T) {
 // TestDiskProbe: what is written to the real disk stays one small file.
 func TestDiskProbe(t *testing.T) {
 	dir := t.TempDir()
-	probe := diskProbe(dir)
+	var applied atomic.Pointer[position]
+	applied.Store(new(position))
+	probe := diskProbe(dir, &applied)
 	for range 3 {
 		testcheck.NoError(t, probe())
 	}
 	info, err := os.Stat(filepath.Join(dir, probeFile))
-	if err != nil || info.Size() != 21 {
-		t.Errorf("the file: %v, %v; want 21 bytes", info, err)
+	if err != nil || info.Size() != 63 {
+		t.Errorf("the file: %v, %v; want 63 bytes", info, err)
 	}
-	if err := diskProbe(filepath.Join(dir, "none"))(); err == nil {
+	if err := diskProbe(filepath.Join(dir, "none"), &applied)(); err == nil {
 		t.Error("a directory that is not there is written to")
 	}
 }

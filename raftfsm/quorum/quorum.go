@@ -250,7 +250,11 @@ func open(cfg Config, s *stores, rc *raft.Config) (_ *Quorum, err error) {
 		return nil, fmt.Errorf("read the marks in the log: %w", err)
 	}
 	gate := gatedTransport{provingTransport{q.trans, &q.doubt}, q, make(chan raft.RPC)}
-	staged := &staging{snapshotStore: snaps, fsm: cfg.FSM}
+	staged := &staging{snapshotStore: snaps, fsm: cfg.FSM, replayed: make(chan struct{})}
+	onDisk := !cfg.Memory && cfg.Dir != ""
+	if staged.applied.Store(new(position)); onDisk {
+		staged.applied.Store(new(recordedPosition(cfg.Dir)))
+	}
 	q.raft, err = raft.NewRaft(rc, staged, logs, stable, staged, gate)
 	if newer, ok := errors.AsType[*raftfsm.NewerError](staged.startErr); ok && err != nil {
 		return nil, fleet.Errorf(fleet.Conflict, "quorum store %s was written by a newer release: %w", cfg.Dir, newer).
@@ -260,7 +264,11 @@ func open(cfg Config, s *stores, rc *raft.Config) (_ *Quorum, err error) {
 		return nil, fmt.Errorf("start raft: %w", errors.Join(err, staged.startErr))
 	}
 	guard.arm(q.die)
-	q.workers.Go(gate.forward)
+	staged.started.Store(true)
+	q.workers.Go(func() {
+		staged.replay(logs, staged.restored+1)
+		gate.forward()
+	})
 	if cfg.Ask == nil {
 		close(q.admission.open)
 	} else {
@@ -271,8 +279,8 @@ func open(cfg Config, s *stores, rc *raft.Config) (_ *Quorum, err error) {
 	q.workers.Go(q.watchPauses)
 	q.workers.Go(q.tellCommits)
 	probe := cfg.Probe
-	if probe == nil && !cfg.Memory && cfg.Dir != "" {
-		probe = diskProbe(cfg.Dir)
+	if probe == nil && onDisk {
+		probe = diskProbe(cfg.Dir, &staged.applied)
 	}
 	if probe != nil {
 		q.workers.Go(func() { q.watchDisk(guard, probe) })

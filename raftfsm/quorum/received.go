@@ -6,6 +6,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"sync/atomic"
 
 	"github.com/hashicorp/raft"
 )
@@ -26,6 +27,12 @@ type staging struct {
 
 	startErr error // why stored snapshots were rejected at the start; Raft only logs it
 
+	started  atomic.Bool              // Raft has restored a stored snapshot, if there is one
+	restored uint64                   // the index of that
+	applied  atomic.Pointer[position] // the last entry
+	replayed chan struct{}            // closed after replay
+	ahead    uint64                   // the last replayed entry, until Raft reaches it
+
 	// Raft orders the accesses: its main loop waits for the state machine's goroutine.
 	received  *stagedSink // complete, and not opened yet
 	restoring *stagedSink // opened for the next Restore
@@ -41,7 +48,11 @@ func (s *staging) Create(v raft.SnapshotVersion, index, term uint64, c raft.Conf
 
 func (s *staging) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	if id != receivedID {
-		return s.snapshotStore.Open(id)
+		meta, r, err := s.snapshotStore.Open(id)
+		if err == nil && !s.started.Load() {
+			s.restored = meta.Index
+		}
+		return meta, r, err
 	}
 	sink := s.received
 	s.received = nil
@@ -53,9 +64,10 @@ func (s *staging) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	return &sink.meta, r, nil
 }
 
-func (s *staging) Apply(l *raft.Log) any { return s.fsm.Apply(l) }
-
 func (s *staging) Snapshot() (raft.FSMSnapshot, error) {
+	if <-s.replayed; s.ahead != 0 {
+		return nil, errReplayed
+	}
 	snapshot, err := s.fsm.Snapshot()
 	return ownSnapshot{snapshot}, err
 }
@@ -70,7 +82,7 @@ func (s *staging) Restore(from io.ReadCloser) error {
 	}
 	_ = from.Close() // Windows cannot remove an open file; Restore may have closed it
 	if err == nil {
-		err = sink.store()
+		s.ahead, err = 0, sink.store()
 	}
 	return errors.Join(err, sink.discard())
 }

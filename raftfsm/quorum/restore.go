@@ -13,6 +13,9 @@ import (
 	"fleet/raftfsm/entry"
 )
 
+// Staged is appended to the name of a quorum directory while it is being created.
+const Staged = ".new"
+
 // CreateFrom makes the quorum directory of a host that alone votes from then
 // on, with a state that was kept outside of the fleet: write writes it, as a
 // snapshot of index. body is the first entry behind it, and the empty state

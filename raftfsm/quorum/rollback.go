@@ -195,8 +195,10 @@ func (q *Quorum) Vouch(id fleet.NodeID, s Standing) (missing string, err error) 
 	}
 	m := q.marks.of(id)
 	if q.cfg.Mark != nil {
-		known := q.cfg.Mark(id)
-		m.stored(known.Term, known.Index)
+		// A mark of a future term is from before a restore by release 0.3.0 or earlier.
+		if known := q.cfg.Mark(id); known.Term <= q.raft.CurrentTerm() {
+			m.stored(known.Term, known.Index)
+		}
 	}
 	if missing = m.missing(s); missing != "" {
 		q.log.Warn("a voter came back with an older store", "peer", id, "missing", missing)

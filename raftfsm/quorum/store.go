@@ -75,7 +75,7 @@ func create(dir string, fill func(made string) error) error {
 		return fmt.Errorf("create quorum store: %w", err)
 	}
 	// Made aside and moved into place, so that a crash leaves none or all.
-	made := dir + ".new"
+	made := dir + Staged
 	if err := rmtree.All(made); err != nil {
 		return fmt.Errorf("create quorum store: remove an incomplete one: %w", err)
 	}

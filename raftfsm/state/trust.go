@@ -38,6 +38,9 @@ func (v View) Trust() *identity.Trust {
 	return nil
 }
 
+// RootKey returns the current root key. Fleet has the first one.
+func (v View) RootKey() fleet.PublicKey { return v.Trust().Succession.Key(v.Fleet().Root) }
+
 // WatchTrust is closed when there is a newer trust.json.
 func (v View) WatchTrust() <-chan struct{} { return v.watch("trust") }
 

@@ -49,7 +49,7 @@ const (
 	ConsistencyHeader = "Fleet-Consistency"
 	ConsistencyStale  = "stale"
 
-	// LevelHeader is the newest feature level that a caller of CreateBackup can read.
+	// LevelHeader is the newest feature level that a caller of CreateBackup or GetTrust can read.
 	LevelHeader = "Fleet-Feature-Level"
 
 	// DigestHeader is the SHA-256 of a body that is bytes, in hex.
@@ -124,7 +124,7 @@ type Client struct {
 	node      fleet.NodeID
 	quorum    []string                       // where the voters answer, as the host says that answered last
 	trust     *identity.Trust                // the newest that was seen; nil before the first
-	root      fleet.PublicKey                // that signed it
+	root      fleet.PublicKey                // the fleet's first root key
 	ahead     map[fleet.NodeID]time.Duration // how far the fleet's time is ahead of this machine's clock, by each voter's word
 	askFrom   int
 	limited   bool
@@ -333,6 +333,7 @@ func (c *Client) dialOne(ctx context.Context, addr string) (_ *transport.Conn, q
 	case err != nil:
 		return nil, nil, late(err)
 	}
+	c.fence(ctx, conn, addr)
 	w, err := greet(ctx, conn, c.cred, c.opts.Now())
 	if err == nil {
 		err = c.judge(ctx, conn, w)
@@ -649,7 +650,7 @@ func (c *Client) post(ctx context.Context, r request) (*http.Response, error) {
 	if r.stale {
 		req.Header.Set(ConsistencyHeader, ConsistencyStale)
 	}
-	if r.operation == "CreateBackup" {
+	if r.operation == "CreateBackup" || r.operation == "GetTrust" {
 		req.Header.Set(LevelHeader, fmt.Sprint(entry.MaxLevel))
 	}
 	if r.proof != nil {

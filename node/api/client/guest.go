@@ -177,8 +177,7 @@ func (g *Guest) exchange(ctx context.Context, addr string, call []byte) (*GuestR
 	if err != nil {
 		return nil, err
 	}
-	chain := conn.ConnectionState().PeerCertificates
-	root, err := identity.VerifyRoot(chain[len(chain)-1].Raw, g.id)
+	root, err := firstRootKey(conn)
 	if err != nil {
 		return nil, err
 	}

@@ -82,6 +82,23 @@ func (l *Local) Appoint(ctx context.Context, req fleet.AppointOperatorRequest) (
 	return &result, l.post(ctx, l.long, "AppointOperator", req, &result)
 }
 
+// ConfirmRootKey starts or withdraws this voter's part in replacing a lost root key.
+func (l *Local) ConfirmRootKey(ctx context.Context, req fleet.ConfirmRootKeyRequest) (*fleet.RootKeyConfirmation, error) {
+	var result fleet.RootKeyConfirmation
+	return &result, l.post(ctx, l.http, "ConfirmRootKey", req, &result)
+}
+
+// trust returns the agent's trust.json, or nil.
+func (l *Local) trust(ctx context.Context) []byte {
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	var result fleet.GetTrustResult
+	if l == nil || !l.there() || l.get(ctx, "LocalTrust", &result) != nil {
+		return nil
+	}
+	return result.Trust
+}
+
 // maxProfile bounds what is read of a profile.
 const maxProfile = 256 << 20
 

@@ -25,7 +25,7 @@ func (c *Client) SecretKey(ctx context.Context) (*identity.SecretKey, error) {
 	if trust == nil {
 		return nil, fleet.Errorf(fleet.Invalid, "cannot verify the encryption key for secrets without the fleet's trust.json")
 	}
-	if err := signed.Verify(trust, root); err != nil {
+	if err := signed.Verify(trust, trust.Succession.Key(root)); err != nil {
 		return nil, err
 	}
 	return &signed.SecretKey, nil

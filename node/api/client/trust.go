@@ -14,7 +14,9 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/bounded"
+	"fleet/node/lib/wire"
 	"fleet/node/transport"
+	"fleet/raftfsm/entry"
 )
 
 // This file is how an operator's machine tells a voter from a host that was one: a
@@ -27,18 +29,53 @@ type noVoter struct{ error }
 
 func (e noVoter) Unwrap() error { return e.error }
 
+// firstRootKey returns the key that the verified chain of a connection descends from.
+func firstRootKey(conn *transport.Conn) (fleet.PublicKey, error) {
+	chain := conn.ConnectionState().PeerCertificates
+	return identity.FirstRootKey(chain[len(chain)-1])
+}
+
+// fence loads the newest trust.json that this machine knows, and hands it to a host that may be
+// a voter from before a restore. That needs no credential, which such a voter may not know.
+func (c *Client) fence(ctx context.Context, to *transport.Conn, addr string) {
+	root, err := firstRootKey(to)
+	if err != nil || c.opts.KeepTrust == nil {
+		return // judge reports the error
+	}
+	c.newestTrust(root, c.opts.SeenTrust)
+	t := c.newestTrust(root, c.opts.Agent.trust(ctx))
+	if t == nil || t.Epoch <= 1 || t.IsVoter(to.Peer.Node, to.Peer.Key) || addr == throughAgent {
+		return
+	}
+	// Whether or not this succeeds, judge keeps requests away from such a voter.
+	if conn, err := transport.DialJoin(ctx, c.opts.Dial, addr, fleet.Sum(root[:]), c.opts.Now); err == nil {
+		hello := struct { // as package enrol reads it
+			Version int    `msgpack:"v"`
+			Trust   []byte `msgpack:"t"`
+		}{1, t.Raw()}
+		if conn.SetDeadline(time.Now().Add(time.Second)) == nil && wire.WriteFrame(conn, wire.MustMarshal(hello)) == nil {
+			_, _ = wire.ReadFrame(conn, maxAnswer) // only waits until the host has read it
+		}
+		_ = conn.Close() // nothing more is sent
+	}
+}
+
 // judge refuses a host that is no voter by the newest trust.json that was seen,
 // after it had the chance to show a newer one.
 func (c *Client) judge(ctx context.Context, conn *transport.Conn, w *Welcome) error {
 	if c.opts.KeepTrust == nil {
 		return nil
 	}
-	chain := conn.ConnectionState().PeerCertificates
-	root, err := identity.VerifyRoot(chain[len(chain)-1].Raw, c.cred.Fleet)
+	root, err := firstRootKey(conn)
 	if err != nil {
 		return err
 	}
-	newest := c.newestTrust(root, c.opts.SeenTrust)
+	newest := c.Trust()
+	if newest != nil && w.TrustEpoch != 0 && w.TrustEpoch < newest.Epoch {
+		return noVoter{fleet.Errorf(fleet.Unavailable, "%s claims to be a voter, but is not one in trust.json version %d: the fleet was restored or recovered without it",
+			conn.Peer.Node, newest.Version).
+			WithHint("no request was sent to it. Use a current voter with --connect IP:PORT")}
+	}
 	// A new voter is in none that was seen before it became one.
 	if newest == nil || w.TrustEpoch > newest.Epoch || w.TrustEpoch == newest.Epoch && w.TrustVersion > newest.Version ||
 		!newest.IsVoter(conn.Peer.Node, conn.Peer.Key) {
@@ -73,7 +110,7 @@ func (c *Client) newestTrust(root fleet.PublicKey, shown []byte) *identity.Trust
 	t, err := identity.ParseTrust(shown, root)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if err != nil || c.trust != nil && !t.NewerThan(c.trust.Epoch, c.trust.Version) {
+	if err != nil || c.trust != nil && !t.Replaces(c.trust) {
 		return c.trust
 	}
 	c.trust, c.root = t, root
@@ -99,6 +136,7 @@ func askTrust(ctx context.Context, conn *transport.Conn) ([]byte, error) {
 	}
 	req.Header.Set("Content-Type", "application/json")
 	req.Header.Set(ConsistencyHeader, ConsistencyStale)
+	req.Header.Set(LevelHeader, fmt.Sprint(entry.MaxLevel))
 	if err := req.Write(conn); err != nil {
 		return nil, fmt.Errorf("ask for trust.json: %w", err)
 	}

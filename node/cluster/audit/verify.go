@@ -5,6 +5,7 @@ import (
 	"bytes"
 	"compress/gzip"
 	"encoding/binary"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -26,8 +27,9 @@ type ExportReport struct {
 	Seq     fleet.AuditRange   `json:"Seq,omitzero"`
 	Gaps    []fleet.AuditRange `json:"Gaps,omitempty"` // declared by the signers
 	Lines   int                `json:"Lines"`
-	From    string             `json:"From,omitempty"` // the time of the first line
-	To      string             `json:"To,omitempty"`   // and of the last
+	From    string             `json:"From,omitempty"`  // the time of the first line
+	To      string             `json:"To,omitempty"`    // and of the last
+	Epoch   uint32             `json:"Epoch,omitempty"` // of the last line, after a restore
 
 	UTF16        bool                 `json:"UTF16,omitempty"` // the file was converted, which can change its text
 	Problems     []fleet.AuditProblem `json:"Problems,omitempty"`
@@ -43,6 +45,7 @@ func VerifyExport(r io.Reader) (*ExportReport, error) {
 		return nil, err
 	}
 	var c chain
+	var last []byte
 	for more := true; more; {
 		line, err := in.ReadSlice('\n')
 		for errors.Is(err, bufio.ErrBufferFull) {
@@ -65,6 +68,7 @@ func VerifyExport(r io.Reader) (*ExportReport, error) {
 			}
 		default:
 			c.add(text, true)
+			last = append(last[:0], text...)
 			if report.Lines, report.To = report.Lines+1, TimeOf(text); report.Lines == 1 {
 				report.From = report.To
 			}
@@ -74,6 +78,10 @@ func VerifyExport(r io.Reader) (*ExportReport, error) {
 		c.report(1, "no checkpoint: the file is empty")
 	}
 	c.finish()
+	var record fleet.AuditRecord
+	if json.Unmarshal(last, &record) == nil { // otherwise the chain has reported it
+		report.Epoch = record.Epoch
+	}
 	report.Problems, report.MoreProblems = c.problems[:min(len(c.problems), maxProblems)], max(0, len(c.problems)-maxProblems)
 	return report, nil
 }

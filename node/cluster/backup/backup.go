@@ -28,7 +28,6 @@ import (
 	"hash"
 	"io"
 	"slices"
-	"sync"
 
 	"filippo.io/age"
 
@@ -49,9 +48,10 @@ const (
 	fleetLen = 32 // characters of a fleet's ID
 
 	// The versions have the same layout. Version 2 marks a state from entry.RoleLevel on,
-	// which releases that know only version 1 would report as damaged.
+	// which releases that know only version 1 would report as damaged. Version 3 has auditPart.
 	baseVersion = 1
-	version     = 2
+	roleVersion = 2
+	version     = 3
 
 	framePart      = 1
 	frameData      = 2
@@ -73,6 +73,8 @@ var partName = lazyregexp.New(`^[a-z][a-z0-9./-]*$`)
 
 // Writer writes a backup.
 type Writer struct {
+	Audit AuditSource // if set, State adds the audit trail
+
 	sealed io.WriteCloser // age
 	out    *bufio.Writer
 	header []byte // written with the first frame
@@ -131,15 +133,15 @@ func (w *Writer) State(id fleet.ID, from io.Reader) (*raftfsm.FSM, error) {
 	if err != nil {
 		return nil, err
 	}
-	if st.fsm.Store().Features() >= entry.RoleLevel {
+	if w.Audit != nil {
 		w.header[len(magic)] = version
+	} else if st.fsm.Store().Features() >= entry.RoleLevel {
+		w.header[len(magic)] = roleVersion
 	}
-	verified, into := io.Pipe()
-	var wg sync.WaitGroup
-	wg.Go(func() { into.CloseWithError(st.fsm.WriteState(into)) })
-	err = w.part(StatePart, verified)
-	verified.CloseWithError(err)
-	wg.Wait()
+	err = pipe(st.fsm.WriteState, func(verified io.Reader) error { return w.part(StatePart, verified) })
+	if err == nil && w.Audit != nil {
+		err = w.writeAudit()
+	}
 	return st.fsm, err
 }
 
@@ -188,7 +190,8 @@ func (w *Writer) Close(key identity.PrivateKey, s identity.FileSignature) error 
 type Backup struct {
 	Signature identity.FileSignature
 	FSM       *raftfsm.FSM      // the state, as a voter holds it
-	Parts     map[string][]byte // those other than the state
+	Parts     map[string][]byte // those other than the state and the audit trail
+	HasAudit  bool
 }
 
 // State is the state as it was.
@@ -220,6 +223,10 @@ func (b *Backup) Known() bool { return b.SignedByOperator() || b.Voter() != "" }
 // the fleet that it names. A file that nobody here can open is of kind Denied,
 // one that is damaged Corrupt, and one from a newer release Invalid.
 func Read(from io.Reader, identities ...age.Identity) (*Backup, error) {
+	return read(from, io.Discard, identities)
+}
+
+func read(from io.Reader, audit io.Writer, identities []age.Identity) (*Backup, error) {
 	plain, err := age.Decrypt(from, identities...)
 	if err != nil {
 		if _, ok := errors.AsType[*age.NoIdentityMatchError](err); ok {
@@ -227,7 +234,7 @@ func Read(from io.Reader, identities ...age.Identity) (*Backup, error) {
 		}
 		return nil, fleet.Errorf(fleet.Corrupt, "not a fleet backup: %w", err)
 	}
-	b, err := readPlain(plain)
+	b, err := readPlain(plain, audit)
 	var newer *raftfsm.NewerError
 	switch {
 	case errors.As(err, &newer):
@@ -241,8 +248,8 @@ func Read(from io.Reader, identities ...age.Identity) (*Backup, error) {
 const upgradeHint = "upgrade fleet on this machine, then try again"
 
 // readPlain reads what was encrypted.
-func readPlain(from io.Reader) (*Backup, error) {
-	return (&reader{r: bufio.NewReaderSize(from, 1<<16), sum: sha256.New()}).read()
+func readPlain(from io.Reader, audit io.Writer) (*Backup, error) {
+	return (&reader{r: bufio.NewReaderSize(from, 1<<16), sum: sha256.New()}).read(audit)
 }
 
 type reader struct {
@@ -287,7 +294,7 @@ func (r *reader) frame() (kind byte, body []byte, signed fleet.Digest, size int6
 }
 
 // read reads all. The state goes to where it is verified as it comes.
-func (r *reader) read() (_ *Backup, err error) {
+func (r *reader) read(audit io.Writer) (_ *Backup, err error) {
 	head, err := r.take(len(magic) + 1 + fleetLen)
 	if err != nil {
 		return nil, err
@@ -324,9 +331,12 @@ func (r *reader) read() (_ *Backup, err error) {
 			if _, twice := b.Parts[part]; twice || len(part) > maxName || !partName.MatchString(part) || (st == nil) != (part == StatePart) || len(b.Parts) == maxParts-1 {
 				return nil, fmt.Errorf("unexpected part %.70q", part)
 			}
-			if part == StatePart {
+			switch part {
+			case StatePart:
 				st = readState(id)
-			} else {
+			case auditPart:
+				b.HasAudit = true
+			default:
 				b.Parts[part] = []byte{}
 			}
 		case frameData:
@@ -335,6 +345,10 @@ func (r *reader) read() (_ *Backup, err error) {
 				return nil, errors.New("data before the first part")
 			case part == StatePart:
 				if _, err := st.Write(body); err != nil {
+					return nil, err
+				}
+			case part == auditPart:
+				if _, err := audit.Write(body); err != nil {
 					return nil, err
 				}
 			case len(b.Parts[part])+len(body) > maxSmall:

@@ -262,19 +262,19 @@ func TestForm(t *testing.T) {
 		"no signature": {[]func(*Writer) error{state, func(w *Writer) error { return w.out.Flush() }}, "unexpected EOF"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			_, err := readPlain(bytes.NewReader(f.inner(t, c.steps...)))
+			_, err := readPlain(bytes.NewReader(f.inner(t, c.steps...)), io.Discard)
 			if err == nil || !strings.Contains(err.Error(), c.want) {
 				t.Errorf("got %v, want %q", err, c.want)
 			}
 		})
 	}
-	if _, err := readPlain(bytes.NewReader(f.inner(t, state, f.end))); err != nil {
+	if _, err := readPlain(bytes.NewReader(f.inner(t, state, f.end)), io.Discard); err != nil {
 		t.Error("the whole one:", err)
 	}
 	newer := f.inner(t, state, f.end)
 	newer[len(magic)] = version + 1
-	_, err := readPlain(bytes.NewReader(newer))
-	testcheck.Error(t, err, fleet.Invalid, "it has version 3")
+	_, err := readPlain(bytes.NewReader(newer), io.Discard)
+	testcheck.Error(t, err, fleet.Invalid, "it has version 4")
 }
 
 // TestGolden reads a backup of version 1 as it lies in somebody's safe.
@@ -287,7 +287,7 @@ func TestGolden(t *testing.T) {
 	}
 	b, err := os.ReadFile(path)
 	testcheck.NoError(t, err)
-	got, err := readPlain(bytes.NewReader(b))
+	got, err := readPlain(bytes.NewReader(b), io.Discard)
 	testcheck.NoError(t, err)
 	if nodes := got.State().Nodes(); len(nodes) != 1 || nodes[0].Name != "host1" || string(got.Parts["keys/a"]) != "key" || !got.SignedByOperator() {
 		t.Errorf("got %+v with %v", nodes, got.Parts)
@@ -300,7 +300,7 @@ func FuzzRead(f *testing.F) {
 	f.Add(fl.inner(f, fl.stateStep(f), frame(framePart, "keys/a"), frame(frameData, "key"), fl.end))
 	f.Add([]byte(magic))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		got, err := readPlain(bytes.NewReader(b))
+		got, err := readPlain(bytes.NewReader(b), io.Discard)
 		if (got == nil || got.FSM == nil) && err == nil {
 			t.Error("neither a backup nor an error")
 		}

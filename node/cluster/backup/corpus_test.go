@@ -2,6 +2,7 @@ package backup
 
 import (
 	"bytes"
+	"io"
 	"os"
 	"path/filepath"
 	"testing"
@@ -29,7 +30,7 @@ func TestCorpus(t *testing.T) {
 	for _, file := range files {
 		b, err := os.ReadFile(file)
 		testcheck.NoError(t, err)
-		got, err := readPlain(bytes.NewReader(b))
+		got, err := readPlain(bytes.NewReader(b), io.Discard)
 		testcheck.NoError(t, err)
 		if s := got.State(); len(s.Nodes()) != 1 || s.Features() < entry.RoleLevel || !got.SignedByOperator() {
 			t.Errorf("%s: got %+v with %d hosts at level %d", file, got.Signature, len(s.Nodes()), s.Features())

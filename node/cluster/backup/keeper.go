@@ -23,6 +23,7 @@ import (
 
 	"filippo.io/age"
 
+	"fleet/node/cluster/audit"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/private"
@@ -64,6 +65,7 @@ const (
 
 // KeeperConfig is what a Keeper needs.
 type KeeperConfig struct {
+	Trail   *audit.Store
 	Self    fleet.NodeID
 	Fleet   fleet.ID
 	DataDir string // of this host: no backups go there
@@ -524,13 +526,17 @@ func (k *Keeper) fill(ctx context.Context, out io.Writer, s *fleet.BackupSchedul
 	if err != nil {
 		return err
 	}
-	from, into := io.Pipe()
-	var wg sync.WaitGroup
-	wg.Go(func() { into.CloseWithError(k.cfg.State(ctx, into)) })
+	if s.Audit {
+		w.Audit = func(each func([]byte) error) error {
+			head := k.cfg.Store().Audit()
+			return k.cfg.Trail.ReadConfirmed(ctx, 1, head.Seq, head, func(_ uint64, line []byte) error { return each(line) })
+		}
+	}
 	b := &Backup{Signature: identity.FileSignature{Fleet: k.cfg.Fleet, Operator: s.Operator, Key: key.Public(), Made: now.Unix()}}
-	b.FSM, err = w.State(k.cfg.Fleet, from)
-	from.CloseWithError(err)
-	wg.Wait()
+	err = pipe(func(to io.Writer) error { return k.cfg.State(ctx, to) }, func(from io.Reader) (err error) {
+		b.FSM, err = w.State(k.cfg.Fleet, from)
+		return err
+	})
 	if err != nil {
 		return err
 	}

@@ -7,8 +7,10 @@ import (
 
 	"fleet/node/cluster/backup"
 	"fleet/node/fleet"
+	"fleet/node/spec/policy"
 	"fleet/raftfsm"
 	"fleet/raftfsm/entry"
+	"fleet/raftfsm/state"
 )
 
 func (c *Control) scheduleBackup(ctx context.Context, body, proof []byte) ([]byte, error) {
@@ -19,6 +21,15 @@ func (c *Control) scheduleBackup(ctx context.Context, body, proof []byte) ([]byt
 	if entry.NeedsRoleLevel(body) {
 		if err := c.requireLevel(ctx, entry.RoleLevel); err != nil {
 			return nil, err
+		}
+	}
+	if req.Audit {
+		by, err := c.signer(proof)
+		if err != nil {
+			return nil, err
+		}
+		if !policy.Of(by).Has(policy.ReadFleet) {
+			return nil, policy.Denied("operator %q may not back up the audit trail: that requires Read without limits", by.Name)
 		}
 	}
 	e := &entry.ScheduleBackup{Authority: c.authority(body, proof)}
@@ -37,7 +48,7 @@ func (c *Control) scheduleBackup(ctx context.Context, body, proof []byte) ([]byt
 	}
 	if known := store.BackupSchedule(fleet.ScheduleName(req.Name)); known != nil && raftfsm.StillMayBackUp(store.View, known) == nil &&
 		known.Schedule == req.Schedule && known.Timezone == req.Timezone && known.Directory == req.Directory && known.Keep == req.Keep &&
-		slices.Equal(known.Recipients, req.Recipients) && string(known.Owner) == req.Owner {
+		slices.Equal(known.Recipients, req.Recipients) && string(known.Owner) == req.Owner && known.Audit == req.Audit {
 		view := fleet.BackupScheduleOf(known)
 		view.Unchanged = true
 		return json.Marshal(view)
@@ -47,4 +58,15 @@ func (c *Control) scheduleBackup(ctx context.Context, body, proof []byte) ([]byt
 		return nil, err
 	}
 	return json.Marshal(fleet.BackupScheduleOf(s))
+}
+
+// resumeAutomation ends the pause after a restore.
+func (c *Control) resumeAutomation(ctx context.Context, _, _ []byte) ([]byte, error) {
+	store, err := c.Read(ctx, false)
+	if err == nil && store.PausedSince() != 0 {
+		_, err = c.propose(ctx, &entry.Notes{Stamp: c.cfg.Now().UnixNano(), Voter: c.cfg.Self, Notes: []entry.Note{
+			{Condition: state.AutomationCondition, Value: state.AutomationResumed},
+		}})
+	}
+	return []byte("{}"), err
 }

@@ -33,6 +33,7 @@ var mutations = map[string]func(c *Control, ctx context.Context, body, proof []b
 	"DeleteTarget":              (*Control).deleteTarget,
 	"RotateGossipKey":           (*Control).rotateGossipKey,
 	"RotateSecretKey":           (*Control).rotateSecretKey,
+	"ResumeAutomation":          (*Control).resumeAutomation,
 	"SignalExecution":           (*Control).signalExecution,
 	"CreateLease":               (*Control).createLease,
 	"RevokeLease":               (*Control).revokeLease,

@@ -67,6 +67,11 @@ func (c *Control) changeQuorum(ctx context.Context, body []byte) ([]byte, error)
 	if err != nil {
 		return nil, err
 	}
+	if next.Succession != nil { // older voters would reject the entry
+		if err := c.requireLevel(ctx, entry.RecoveryLevel); err != nil {
+			return nil, err
+		}
+	}
 	if err := c.checkRemovals(next, req.Remove); err != nil {
 		return nil, err
 	}
@@ -143,6 +148,9 @@ func (c *Control) nextTrust(store *state.Store, raw []byte, after uint32) (*iden
 	}
 	next, err := identity.ParseTrust(raw, store.Fleet().Root)
 	if err != nil {
+		return nil, err
+	}
+	if err := current.CheckRoot(next.Succession); err != nil {
 		return nil, err
 	}
 	if next.Version <= current.Version {
@@ -314,7 +322,24 @@ func (c *Control) admit(ctx context.Context, store *state.Store, cand fleet.NewV
 		return fmt.Errorf("replicate the log to %s: %w", n.Name, err)
 	}
 	c.cfg.Logger.Info("host holds certificates of the quorum", "peer", n.ID)
-	return nil
+	if trust := store.Trust(); trust.K == 1 || trust.HasVoter(n.ID) {
+		return nil
+	}
+	// The host compares its state with the voters' at the next Marks entry.
+	marks, err := c.cfg.Quorum.Marks()
+	if err == nil {
+		err = c.requireLevel(ctx, entry.KindMarks.Level())
+	}
+	if err != nil {
+		return err
+	}
+	// It leaves fleet time as it is, because this change may replace a voter whose clock is wrong.
+	body := &entry.Marks{Stamp: store.LastStamp(), Marks: marks}
+	log, err := entry.Encode(body)
+	if err == nil {
+		_, err = c.commit(ctx, body, log)
+	}
+	return err
 }
 
 // promote commits the new trust.json and makes Raft's voters those that it

@@ -23,6 +23,7 @@ import (
 type Host interface {
 	ID() fleet.NodeID
 	Name() string
+	File(name string) string
 	NameOf(node fleet.NodeID) string
 	Trust() *identity.Trust
 	QuorumRPC() *rpc.Client
@@ -43,10 +44,17 @@ type Checker struct {
 	observed atomic.Pointer[clockState] // whether it leads or not
 	doubt    chan struct{}              // asks for a comparison of clocks now
 	states   atomic.Pointer[comparison] // the last one; nil before the first
+
+	confirmed atomic.Bool // see newvoter.go
+	started   time.Time   // monotonic
 }
 
 // New makes the part.
-func New(host Host) *Checker { return &Checker{host: host, doubt: make(chan struct{}, 1)} }
+func New(host Host) *Checker {
+	c := &Checker{host: host, doubt: make(chan struct{}, 1), started: time.Now()}
+	c.confirmed.Store(missing(host.File(UnconfirmedFile)))
+	return c
+}
 
 // Lead compares clocks while this host leads, and writes down how far the voters
 // have come.

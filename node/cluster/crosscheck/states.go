@@ -45,6 +45,7 @@ func (c *Checker) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	wg.Go(func() { c.observeClocks(ctx) })
+	c.awaitConfirmation(ctx)
 	for {
 		index, changed := c.host.FSM().Marked()
 		if index != 0 && (c.states.Load() == nil || c.states.Load().index != index) {
@@ -61,6 +62,9 @@ func (c *Checker) Run(ctx context.Context) error {
 // Answer says which state this voter had at an entry.
 func (c *Checker) Answer(s *rpc.Server) {
 	rpc.Handle(s, rpc.MethodStateHash, func(ctx context.Context, _ identity.Peer, req *rpc.StateHashRequest) (*rpc.StateHashResponse, error) {
+		if !c.Confirmed() {
+			return nil, ErrUnconfirmed
+		}
 		ctx, cancel := context.WithTimeout(ctx, StatesTime)
 		defer cancel()
 		if err := c.host.FSM().WaitApplied(ctx, req.Index); err != nil {
@@ -77,13 +81,26 @@ func (c *Checker) compareAt(ctx context.Context, index uint64) {
 	if !known || err != nil {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, StatesTime)
-	defer cancel()
-	var mu sync.Mutex // guards said
 	said := map[fleet.NodeID]fleet.Digest{}
 	if slices.Contains(voters, c.host.ID()) {
 		said[c.host.ID()] = mine
 	}
+	c.askHashes(ctx, index, voters, func(id fleet.NodeID, hash fleet.Digest) { said[id] = hash })
+	next := &comparison{index: index, differs: odd(said), of: len(said)}
+	before := c.states.Swap(next)
+	if len(next.differs) > 0 && (before == nil || !slices.Equal(before.differs, next.differs)) {
+		c.host.Log("crosscheck").Error("the states of the voters differ", "index", index, "peers", fmt.Sprint(next.differs), "of", next.of)
+	}
+	if c.host.Quorum().Leader() == c.host.ID() && slices.Contains(next.differs, c.host.ID()) && 2*len(next.differs) < next.of {
+		c.host.HandOver(ctx)
+	}
+}
+
+// askHashes asks the other voters at once, and calls each for one answer at a time.
+func (c *Checker) askHashes(ctx context.Context, index uint64, voters []fleet.NodeID, each func(fleet.NodeID, fleet.Digest)) {
+	ctx, cancel := context.WithTimeout(ctx, StatesTime)
+	defer cancel()
+	var mu sync.Mutex
 	var wg sync.WaitGroup
 	for _, id := range voters {
 		if id == c.host.ID() {
@@ -96,18 +113,10 @@ func (c *Checker) compareAt(ctx context.Context, index uint64) {
 			}
 			mu.Lock()
 			defer mu.Unlock()
-			said[id] = resp.Hash
+			each(id, resp.Hash)
 		})
 	}
 	wg.Wait()
-	next := &comparison{index: index, differs: odd(said), of: len(said)}
-	before := c.states.Swap(next)
-	if len(next.differs) > 0 && (before == nil || !slices.Equal(before.differs, next.differs)) {
-		c.host.Log("crosscheck").Error("the states of the voters differ", "index", index, "peers", fmt.Sprint(next.differs), "of", next.of)
-	}
-	if c.host.Quorum().Leader() == c.host.ID() && slices.Contains(next.differs, c.host.ID()) && 2*len(next.differs) < next.of {
-		c.host.HandOver(ctx)
-	}
 }
 
 // odd is who says something else than most; everybody who does not say what the

@@ -14,12 +14,13 @@ import (
 	"io"
 
 	"fleet/node/fleet"
+	"fleet/node/identity"
 	"fleet/node/lib/wire"
 )
 
 const (
 	// MaxMessage bounds the messages of a joiner, who has not proved anything.
-	MaxMessage = 16 << 10
+	MaxMessage = 16<<10 + identity.MaxTrust
 	// maxAnswer bounds the answer: certificates, trust.json and the peers.
 	maxAnswer = 256 << 10
 )
@@ -40,6 +41,12 @@ type hello struct {
 	Record []byte `msgpack:"n,omitempty"`
 	// Locate is a rejoin request that only asks a voter to call the host. See Search.
 	Locate []byte `msgpack:"l,omitempty"`
+	// Trust is the caller's trust.json. The host adopts it if it is newer, and returns its own.
+	Trust []byte `msgpack:"t,omitempty"`
+	// RootPin is that of the join token.
+	RootPin string `msgpack:"p,omitempty"`
+	// Level is the highest feature level that the caller supports; 0 before release 0.4.0.
+	Level uint32 `msgpack:"f,omitempty"`
 }
 
 // answer is the fleet's only message.

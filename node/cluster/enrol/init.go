@@ -205,17 +205,8 @@ func checkInit(o *InitOptions) error {
 	if err := refuseEnrolled(o.DataDir); err != nil {
 		return err
 	}
-	data, err := filepath.Abs(o.DataDir)
-	if err != nil {
-		return fmt.Errorf("data directory: %w", err)
-	}
-	key, err := filepath.Abs(o.RootKeyPath)
-	if err != nil {
-		return fmt.Errorf("root key file: %w", err)
-	}
-	if within(resolve(data), resolve(key)) {
-		return fleet.Errorf(fleet.Invalid, "the root key must not be in the data directory %s: anyone who stole this host would control the fleet", data).
-			WithHint("specify --root-key FILE outside it, preferably on removable media")
+	if err := CheckRootKeyPath(o.DataDir, o.RootKeyPath); err != nil {
+		return err
 	}
 	if err := forgetUnfinished(o); err != nil {
 		return err
@@ -292,6 +283,23 @@ func resolveLinks(path string, links int) string {
 func within(dir, path string) bool {
 	rel, err := filepath.Rel(dir, path)
 	return err == nil && rel != ".." && !strings.HasPrefix(rel, ".."+string(filepath.Separator))
+}
+
+// CheckRootKeyPath rejects a place in the data directory.
+func CheckRootKeyPath(dataDir, path string) error {
+	data, err := filepath.Abs(dataDir)
+	if err != nil {
+		return fmt.Errorf("data directory: %w", err)
+	}
+	key, err := filepath.Abs(path)
+	if err != nil {
+		return fmt.Errorf("root key file: %w", err)
+	}
+	if within(resolve(data), resolve(key)) {
+		return fleet.Errorf(fleet.Invalid, "the root key must not be in the data directory %s: anyone who stole this host would control the fleet", data).
+			WithHint("specify a file outside it, preferably on removable media")
+	}
+	return nil
 }
 
 func checkAdvertise(addr string) error {

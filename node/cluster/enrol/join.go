@@ -20,6 +20,7 @@ import (
 	"fleet/node/lib/stagger"
 	"fleet/node/lib/wire"
 	"fleet/node/transport"
+	"fleet/raftfsm/entry"
 )
 
 const (
@@ -103,7 +104,7 @@ func Join(ctx context.Context, o JoinOptions) (*JoinResult, error) {
 			Fleet: peer.Fleet, Activation: o.Token.Activation, Key: key.Public(),
 			Name: o.NodeName, Address: o.Advertise, Epoch: uint32(o.Now().Unix()),
 		}, key, o.Token.Code)
-		return hello{Request: request}, err
+		return hello{Request: request, RootPin: o.Token.RootPin}, err
 	}}
 	if len(o.Token.Addresses) == 0 {
 		return nil, fleet.Errorf(fleet.Invalid, "the join token contains no address").WithHint("create a new one with: fleet activation create --address IP:PORT")
@@ -115,7 +116,7 @@ func Join(ctx context.Context, o JoinOptions) (*JoinResult, error) {
 	if err := dir.claim(o.Advertise); err != nil {
 		return nil, err
 	}
-	r, err := j.keep(dir, f.answer, f.offset)
+	r, err := j.keep(dir, f.answer, f.offset, o.Token.RootPin)
 	if err != nil {
 		return nil, err
 	}
@@ -342,7 +343,7 @@ func (j *joiner) askOne(ctx context.Context, addr string) (_ *found, redirect []
 			return nil, nil, err
 		}
 	}
-	msg.Version = 1
+	msg.Version, msg.Level = 1, entry.MaxLevel
 	sent := j.now()
 	var a answer
 	if err = writeMessage(conn, &msg); err != nil {
@@ -404,7 +405,7 @@ func (j *joiner) check(a *answer, offset time.Duration) (*renewed, error) {
 	if err != nil {
 		return nil, fleet.Errorf(fleet.Invalid, "cannot parse the root certificate in the response: %w", err)
 	}
-	root, err := identity.CertificateKey(rootCert)
+	root, err := identity.FirstRootKey(rootCert)
 	if err != nil {
 		return nil, err
 	}
@@ -440,12 +441,15 @@ func (j *joiner) check(a *answer, offset time.Duration) (*renewed, error) {
 }
 
 // keep checks what the quorum sent and fills the data directory.
-func (j *joiner) keep(dir *Dir, a *answer, offset time.Duration) (*JoinResult, error) {
+func (j *joiner) keep(dir *Dir, a *answer, offset time.Duration, rootPin string) (*JoinResult, error) {
 	checked, err := j.check(a, offset)
 	if err != nil {
 		return nil, err
 	}
 	root, trust, peer, peers := checked.root, checked.trust, checked.peer, checked.peers
+	if trust.Succession.Pin() != rootPin || rootPin != "" && !trust.Issuer(peer.Issuer, j.now().Add(offset)) {
+		return nil, fleet.Errorf(fleet.Unauthenticated, "the response is not from a voter under the root key of the join token")
+	}
 	for _, step := range []func() error{
 		func() error { return dir.SaveTrust(trust) },
 		func() error { return dir.SaveGossipKeys(a.GossipKeys) },

@@ -738,7 +738,7 @@ func TestServerAnswersNobodyForLong(t *testing.T) {
 		})
 	}
 	for name, out := range map[string]string{
-		"over the limit": "\x00\x00\x40\x01", "not msgpack": "\x00\x00\x00\x05\xdd\xff\xff\xff\xff",
+		"over the limit": "\x00\x01\x40\x01", "not msgpack": "\x00\x00\x00\x05\xdd\xff\xff\xff\xff",
 	} {
 		bubble(t, name, func(t *testing.T, w *world) {
 			w.quorumHost()

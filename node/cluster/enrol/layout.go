@@ -28,8 +28,8 @@ const (
 // ownPath matches what any release creates in a data directory. A name that ends in a slash
 // is a directory whose contents all belong to fleet.
 var ownPath = lazyregexp.New(`^(` + strings.Join([]string{
-	`FORMAT|genesis|gossip\.keys|parameters\.sealed|ports\.nft|journal(\.new)?|reserve(\.probe)?|fleet\.sock(\.apps)?`,
-	`(fleet|trust|peers|gone|retired|guard|machine)\.json|upgrade\.json(\.tmp|\.lock)?`,
+	`FORMAT|genesis|unconfirmed|gossip\.keys|parameters\.sealed|ports\.nft|journal(\.new)?|reserve(\.probe)?|fleet\.sock(\.apps)?`,
+	`(fleet|trust|peers|gone|retired|guard|machine|next-root)\.json|upgrade\.json(\.tmp|\.lock)?`,
 	`keys/((agent|quorum|issuer|issuer-next)\.(key|crt)|node\.record)`,
 	`associations/(list|(job|runs)-[0-9a-f]{32,64})`,
 	`blob/` + blobName,

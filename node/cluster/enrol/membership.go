@@ -52,7 +52,7 @@ func (r *Rejoiner) CheckMembership(ctx context.Context) (*Gone, error) {
 			}
 			mu.Lock()
 			defer mu.Unlock()
-			if next, err := identity.ParseTrust(renewal.Trust, r.Info.Root()); err == nil && next.NewerThan(trust.Epoch, trust.Version) {
+			if next, err := identity.ParseTrust(renewal.Trust, r.Info.Root()); err == nil && next.Replaces(trust) {
 				trust = next
 			}
 			voter := identity.TrustVoter{Node: who.Node, Key: who.Key}

@@ -30,6 +30,8 @@ type RecoverOptions struct {
 	// Force goes on although so many other voters answer that there is a quorum.
 	Force bool
 
+	By string // the local account that asks, for the audit trail
+
 	Now  func() time.Time
 	Dial transport.DialFunc // nil: the system's
 }
@@ -45,6 +47,9 @@ type Recoverable struct {
 	Epoch   uint32    // that the fleet will be in
 
 	Voters []RecoverableVoter // the others that voted
+
+	// AutomationPaused is set if the state is from a pause. Confirm sets it to ask for one.
+	AutomationPaused bool `json:",omitempty"`
 }
 
 // RecoverableVoter is another voter of a lost quorum.
@@ -120,16 +125,26 @@ func RecoverFleet(ctx context.Context, o RecoverOptions) (_ *Recovered, err erro
 			WithHint("another host was recovered, or the quorum changed without this host: start fleet here and check fleet status; " +
 				"if no other voter is left, use --force to recover from this one")
 	}
+	peers, err := dir.Peers()
+	if err != nil {
+		return nil, err
+	}
+	elsewhere, err := o.askSurvivors(ctx, state.Store(), trust, peers)
+	if err != nil {
+		return nil, err
+	}
+	if elsewhere.Epoch > trust.Epoch && !o.Force {
+		return nil, fleet.Errorf(fleet.Conflict, "the fleet has already been recovered or restored without this host, as epoch %d", elsewhere.Epoch).
+			WithHint("start fleet here and check fleet status; if the voters of that epoch are lost too, use --force")
+	}
 	trust = newestOf(trust, o.File)
+	trust.Epoch, trust.Version = max(trust.Epoch, elsewhere.Epoch), max(trust.Version, elsewhere.Version)
 	if err := checkClock(state.Store().LastStamp(), o.Now()); err != nil && !o.Force {
 		return nil, err
 	}
 	found := &Recoverable{
 		Fleet: info.Name, Node: info.Node, NodeName: info.NodeName, Index: store.Index, Written: store.Written, Epoch: trust.Epoch + 1,
-	}
-	peers, err := dir.Peers()
-	if err != nil {
-		return nil, err
+		AutomationPaused: state.Store().PausedSince() != 0,
 	}
 	if err := o.askOthers(ctx, info, state, trust, peers, found); err != nil {
 		return nil, err
@@ -152,7 +167,7 @@ func RecoverFleet(ctx context.Context, o RecoverOptions) (_ *Recovered, err erro
 	if err := o.certify(dir, info, keys); err != nil {
 		return nil, err
 	}
-	key, err := secretKeyFor(state.Store(), next, o.Root)
+	key, err := o.secretKeyFor(state.Store(), next)
 	if err != nil {
 		return nil, err
 	}
@@ -161,7 +176,8 @@ func RecoverFleet(ctx context.Context, o RecoverOptions) (_ *Recovered, err erro
 	}
 	after, trail := raftfsm.New(info.Fleet), audit.Open(dir.File(audit.Dir))
 	after.KeepTrail(trail) // the snapshot of the recovery syncs it
-	if err := store.Run(after, &entry.Trust{Stamp: o.Now().UnixNano(), Trust: req.Trust, Secrets: key}, o.Now()); err != nil {
+	recovery := &entry.Recovery{Pause: found.AutomationPaused, Detail: map[string]string{"Account": o.By}}
+	if err := store.Run(after, &entry.Trust{Stamp: o.Now().UnixNano(), Trust: req.Trust, Secrets: key, Recovery: recovery}, o.Now()); err != nil {
 		return nil, err
 	}
 	if t := after.Store().Trust(); t == nil || t.Version != next.Version || t.Epoch != next.Epoch {
@@ -201,7 +217,7 @@ func newestTrust(dir *Dir, info *Fleet, state *raftfsm.FSM) (*identity.Trust, er
 	if logged == nil {
 		return nil, fleet.Errorf(fleet.NotFound, "this host's log contains no fleet yet: there is nothing to recover")
 	}
-	if held.NewerThan(logged.Epoch, logged.Version) {
+	if held.Replaces(logged) {
 		return held, nil
 	}
 	return logged, nil
@@ -218,8 +234,8 @@ func (o *RecoverOptions) certify(dir *Dir, info *Fleet, keys map[string]identity
 		return err
 	}
 	return errors.Join(
-		dir.SaveChain(Issuer, issuerCert, info.RootCertificate),
-		dir.SaveChain(Quorum, quorumCert, info.RootCertificate))
+		dir.SaveChain(Issuer, issuerCert, o.File.Certificate),
+		dir.SaveChain(Quorum, quorumCert, o.File.Certificate))
 }
 
 // askOthers finds out which other voters run. With a majority there is a quorum,
@@ -291,6 +307,9 @@ func RenewHere(dataDir string, root identity.PrivateKey, file *identity.RootKeyF
 		return until, fleet.Errorf(fleet.Invalid, "%s is the root key of fleet %s, but this host belongs to %s", file.Path, file.Name, info.Name)
 	}
 	trust, err := dir.Trust(info.Root())
+	if err == nil {
+		err = file.Check(trust)
+	}
 	if err != nil {
 		return until, err
 	}

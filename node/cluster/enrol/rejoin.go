@@ -28,10 +28,10 @@ type Rejoiner struct {
 
 // Renewal is what a host gets that is still of the fleet.
 type Renewal struct {
-	Certificate, Issuer []byte // DER
-	NodeRecord          []byte
-	Trust               []byte
-	IssuedBy            fleet.PublicKey // key of Issuer
+	Certificate, Issuer, Root []byte // DER
+	NodeRecord                []byte
+	Trust                     []byte
+	IssuedBy                  fleet.PublicKey // key of Issuer
 
 	NodeName    string
 	ClockOffset time.Duration // of the fleet's clock from this host's
@@ -69,7 +69,7 @@ func (r *Rejoiner) Ask(ctx context.Context, addresses []string) (identity.Peer, 
 		return f.peer, nil, fleet.Errorf(fleet.Unauthenticated, "the certificate in the response is for %s", checked.peer.Node)
 	}
 	return f.peer, &Renewal{
-		Certificate: a.Certificate, Issuer: a.Issuer, NodeRecord: a.NodeRecord, Trust: checked.trust.Raw(), IssuedBy: checked.peer.Issuer,
+		Certificate: a.Certificate, Issuer: a.Issuer, Root: a.Root, NodeRecord: a.NodeRecord, Trust: checked.trust.Raw(), IssuedBy: checked.peer.Issuer,
 		NodeName: a.NodeName, ClockOffset: f.offset,
 	}, nil
 }
@@ -178,13 +178,13 @@ func (r *Rejoined) renew(dir *Dir, info *Fleet, renewal *Renewal) error {
 	if err != nil {
 		return err
 	}
-	if next.NewerThan(held.Epoch, held.Version) {
+	if next.Replaces(held) {
 		if err := dir.SaveTrust(next); err != nil {
 			return err
 		}
 	}
 	if err := errors.Join(
-		dir.SaveChain(Agent, renewal.Certificate, renewal.Issuer, info.RootCertificate),
+		dir.SaveChain(Agent, renewal.Certificate, renewal.Issuer, renewal.Root),
 		dir.SaveNodeRecord(renewal.NodeRecord)); err != nil {
 		return err
 	}

@@ -1,9 +1,14 @@
 package enrol
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
+	"io"
+	"io/fs"
 	"os"
+	"path/filepath"
 	"time"
 
 	"fleet/node/cluster/audit"
@@ -34,6 +39,12 @@ type RestoreOptions struct {
 	// the backup.
 	Force bool
 
+	// Path is the backup's file, and By the local account that asks. Both are for the audit trail.
+	Path, By string
+
+	// Audit writes the audit lines of the backup. It is called only if that has some.
+	Audit func(io.Writer) error
+
 	Now  func() time.Time
 	Dial transport.DialFunc // nil: the system's
 }
@@ -61,15 +72,28 @@ func RestoreFleet(ctx context.Context, o RestoreOptions) (_ *Recovered, err erro
 		return nil, fleet.Errorf(fleet.Conflict, "this host, %s (%s), is not in the backup", info.NodeName, info.Node).
 			WithHint("run this on a host that was enrolled when the backup was created")
 	}
-	trust := o.trust(at.held)
+	recovery, trust := &RecoverOptions{Root: o.Root, File: o.File, Force: o.Force, Now: o.Now, Dial: o.Dial}, store.Trust()
+	if err := o.File.Check(at.held); err != nil {
+		return nil, err
+	}
+	if at.held.Replaces(trust) {
+		trust = at.held
+	}
+	if trust, err = recovery.askSurvivors(ctx, store, trust, at.peers); err != nil {
+		return nil, err
+	}
+	trust = newestOf(trust, o.File)
+	if _, err := recovery.secretKeyFor(store, trust); err != nil { // before an epoch is used up
+		return nil, err
+	}
 	if err := checkClock(store.LastStamp(), o.Now()); err != nil && !o.Force {
 		return nil, err
 	}
 	found := &Recoverable{
 		Fleet: store.Fleet().Name, Node: info.Node, NodeName: node.Name, Index: b.FSM.Applied(), Written: time.Unix(0, store.LastStamp()), Epoch: trust.Epoch + 1,
+		AutomationPaused: store.PausedSince() != 0,
 	}
-	recovery := &RecoverOptions{Root: o.Root, File: o.File, Force: o.Force, Now: o.Now, Dial: o.Dial}
-	if err := recovery.askOthers(ctx, info, b.FSM, trust, nil, found); err != nil {
+	if err := recovery.askOthers(ctx, info, b.FSM, trust, at.peers, found); err != nil {
 		return nil, err
 	}
 	if err := o.Confirm(found); err != nil {
@@ -85,6 +109,12 @@ func RestoreFleet(ctx context.Context, o RestoreOptions) (_ *Recovered, err erro
 	}
 	if keys[Agent].Public() != node.Key {
 		return nil, fleet.Errorf(fleet.Conflict, "this host's key does not match the key for %s in the backup", info.Node)
+	}
+	// With the same quorum key, the lost original of this host would count as a voter too.
+	for _, name := range []string{"keys/quorum.crt", "keys/quorum.key"} {
+		if err := os.Remove(dir.File(name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return nil, err
+		}
 	}
 	for _, name := range []string{Quorum, Issuer} {
 		if keys[name], err = dir.LoadOrCreateKey(name); err != nil {
@@ -105,27 +135,19 @@ func RestoreFleet(ctx context.Context, o RestoreOptions) (_ *Recovered, err erro
 	if err := o.certifyAgent(dir, info, keys); err != nil {
 		return nil, err
 	}
-	key, err := secretKeyFor(store, next, o.Root)
+	key, err := recovery.secretKeyFor(store, next)
 	if err != nil {
 		return nil, err
 	}
-	// The state may hold one entry more than its index says.
-	after, trail := raftfsm.New(info.Fleet), audit.Open(dir.File(audit.Dir))
-	after.KeepTrail(trail)
-	err = quorum.CreateFrom(dir.File("quorum"), info.Node, b.FSM.Applied()+1, b.FSM.WriteState, after,
-		&entry.Trust{Stamp: o.Now().UnixNano(), Trust: req.Trust, Secrets: key}, o.Now())
-	if err != nil {
+	if err := o.createStore(dir, info.Node, next, key, found.AutomationPaused); err != nil {
 		return nil, err
 	}
-	if t := after.Store().Trust(); t == nil || t.Version != next.Version || t.Epoch != next.Epoch {
-		return nil, errors.Join(fleet.Errorf(fleet.Corrupt, "the state in the backup rejected trust.json version %d", next.Version),
-			rmtree.All(dir.File("quorum")))
-	}
-	trail.Sync() // its directory did not exist for the snapshot
 	for _, step := range []func() error{
-		func() error { return trail.StartAt(store.Audit().Seq + 1) }, // a backup has no audit lines
 		func() error { return dir.SaveTrust(next) },
-		func() error { return dir.SavePeers([]Peer{{Node: info.Node, Address: node.Address}}) },
+		func() error {
+			return dir.SavePeers(append([]Peer{{Node: info.Node, Address: node.Address}}, at.peers...))
+		},
+		dir.ForgetRetired,
 		func() error { return dir.claim("") },
 		finish,
 	} {
@@ -134,6 +156,43 @@ func RestoreFleet(ctx context.Context, o RestoreOptions) (_ *Recovered, err erro
 		}
 	}
 	return &Recovered{Recoverable: *found, TrustVersion: next.Version}, nil
+}
+
+// createStore creates the quorum store with the backup's state and audit trail, whole or not at all.
+func (o *RestoreOptions) createStore(dir *Dir, self fleet.NodeID, next *identity.Trust, secretKey []byte, pause bool) error {
+	b, path := o.Backup, dir.File("quorum")
+	if err := rmtree.All(path + quorum.Staged); err != nil { // of an interrupted restore
+		return err
+	}
+	after, trail := raftfsm.New(next.Fleet), audit.Open(filepath.Join(path+quorum.Staged, filepath.Base(audit.Dir)))
+	after.KeepTrail(trail) // the snapshot of the recovery syncs it
+	lines := o.Audit
+	if !b.HasAudit {
+		lines = func(io.Writer) error { return nil }
+	}
+	write := func(to io.Writer) error {
+		if err := trail.Import(b.State().Audit(), lines); err != nil {
+			return fmt.Errorf("restore the audit trail: %w", err)
+		}
+		return b.FSM.WriteState(to)
+	}
+	recovery := &entry.Recovery{Backup: cmp.Or(o.Path, "-"), Pause: pause, LostTrail: !b.HasAudit, Detail: map[string]string{
+		"Account": o.By, "SignedBy": string(b.Signature.Operator), "Digest": b.Signature.Digest.String(),
+		"Made": time.Unix(b.Signature.Made, 0).UTC().Format(time.RFC3339),
+	}}
+	// The state may hold one entry more than its index says.
+	if err := quorum.CreateFrom(path, self, b.FSM.Applied()+1, write, after,
+		&entry.Trust{Stamp: o.Now().UnixNano(), Trust: next.Raw(), Secrets: secretKey, Recovery: recovery}, o.Now()); err != nil {
+		return err
+	}
+	err := trail.Err()
+	if t := after.Store().Trust(); t == nil || t.Version != next.Version || t.Epoch != next.Epoch {
+		err = fleet.Errorf(fleet.Corrupt, "the state in the backup rejected trust.json version %d", next.Version)
+	}
+	if err != nil {
+		return errors.Join(err, rmtree.All(path))
+	}
+	return nil
 }
 
 // certifyAgent gives the host a certificate of the new issuing key if the one
@@ -151,13 +210,14 @@ func (o *RestoreOptions) certifyAgent(dir *Dir, info *Fleet, keys map[string]ide
 	if err != nil {
 		return err
 	}
-	return dir.SaveChain(Agent, agent, issuer, info.RootCertificate)
+	return dir.SaveChain(Agent, agent, issuer, o.File.Certificate)
 }
 
 // restoreTarget is the host that a backup is restored on.
 type restoreTarget struct {
-	info *Fleet
-	held *identity.Trust // the newest that it has
+	info  *Fleet
+	held  *identity.Trust // the newest that it has
+	peers []Peer
 
 	// open gives the data directory, made if there is none yet; finish comes last.
 	open func() (d *Dir, finish func() error, err error)
@@ -185,7 +245,8 @@ func (o *RestoreOptions) target() (*restoreTarget, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &restoreTarget{info, held, func() (*Dir, func() error, error) { return dir, func() error { return nil }, nil }}, nil
+	peers, _ := dir.Peers() // the backup has addresses too
+	return &restoreTarget{info, held, peers, func() (*Dir, func() error, error) { return dir, func() error { return nil }, nil }}, nil
 }
 
 func (o *RestoreOptions) keptTarget() (*restoreTarget, error) {
@@ -204,20 +265,10 @@ func (o *RestoreOptions) keptTarget() (*restoreTarget, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &restoreTarget{info, held, func() (*Dir, func() error, error) {
+	return &restoreTarget{info, held, nil, func() (*Dir, func() error, error) {
 		// What was decided until now may have run here, by whatever clock.
 		return restoreHost(o.DataDir, info, o.Backup.Parts, max(o.Now().UnixNano(), o.Backup.State().LastStamp()))
 	}}, nil
-}
-
-// trust is the trust.json that the next one follows: the newest that the backup,
-// the host or the root key know of.
-func (o *RestoreOptions) trust(held *identity.Trust) *identity.Trust {
-	newest := o.Backup.State().Trust()
-	if held.NewerThan(newest.Epoch, newest.Version) {
-		newest = held
-	}
-	return newestOf(newest, o.File)
 }
 
 // planRestore decides that one host votes alone, in the next epoch, whether or

@@ -11,8 +11,8 @@ import (
 // secretKeyFor is the next key for secrets, for the voters of a fleet that is made to
 // decide again: they may be hosts that never voted, and the root key has what they
 // need to open what was sealed before. Nil if the fleet has none.
-func secretKeyFor(store *state.Store, next *identity.Trust, root identity.PrivateKey) ([]byte, error) {
-	row := store.SecretKey()
+func (o *RecoverOptions) secretKeyFor(store *state.Store, next *identity.Trust) ([]byte, error) {
+	row, root := store.SecretKey(), o.Root
 	if row == nil {
 		return nil, nil
 	}
@@ -20,7 +20,7 @@ func secretKeyFor(store *state.Store, next *identity.Trust, root identity.Privat
 	if err != nil {
 		return nil, err
 	}
-	ring, err := secrets.OpenRing(&last.SecretKey, root)
+	ring, err := secrets.OpenInherited(&last.SecretKey, root, o.File.Inherited)
 	if err != nil {
 		return nil, fmt.Errorf("decrypt the fleet's secrets with the root key: %w", err)
 	}

@@ -15,6 +15,7 @@ import (
 	"fleet/node/lib/quota"
 	"fleet/node/lib/wire"
 	"fleet/node/transport"
+	"fleet/raftfsm/entry"
 )
 
 // codeActivation is SSM's name for the refusal of an activation. No other host
@@ -49,6 +50,9 @@ type ServerConfig struct {
 	// it: who brings it is not known.
 	Told func(record []byte)
 
+	// SwapTrust adopts a trust.json if it is newer, and returns the one that the host then has.
+	SwapTrust func(raw []byte) []byte
+
 	// Twins names other hosts that are called like this one; nil knows of none.
 	Twins func(node *fleet.Node) []fleet.NodeID
 
@@ -74,13 +78,15 @@ type ServerConfig struct {
 
 // Issuing is an issuing key with what an answer to a joiner carries.
 type Issuing struct {
-	FleetName  string
-	Key        identity.PrivateKey
-	Issuer     []byte // DER
-	Root       []byte // DER
-	Trust      []byte
-	GossipKeys [][]byte
-	Cell       string
+	FleetName   string
+	Key         identity.PrivateKey
+	Issuer      []byte // DER
+	Root        []byte // DER
+	Trust       []byte
+	LegacyTrust []byte // identity.Trust.Legacy
+	RootPin     string
+	GossipKeys  [][]byte
+	Cell        string
 }
 
 // Certify signs an agent certificate and a node record for a decided row.
@@ -160,6 +166,10 @@ func (s *Server) answer(ctx context.Context, conn net.Conn) {
 		}
 		return
 	}
+	var held []byte
+	if len(h.Trust) > 0 && s.cfg.SwapTrust != nil {
+		held = s.cfg.SwapTrust(h.Trust)
+	}
 	if len(h.Record) > 0 && s.cfg.Told != nil {
 		s.cfg.Told(h.Record)
 	}
@@ -171,6 +181,9 @@ func (s *Server) answer(ctx context.Context, conn net.Conn) {
 		if a.Code == fleet.CodeNodeRemoved {
 			a.Trust = s.trust()
 		}
+	}
+	if a.Trust == nil {
+		a.Trust = held
 	}
 	if h.CallBack != 0 {
 		a.CallBack = s.callBack(ctx, conn.RemoteAddr(), h.CallBack)
@@ -194,7 +207,7 @@ func (s *Server) decide(ctx context.Context, h *hello) (*answer, error) {
 		a.Peers = append(a.Peers, wirePeer(p))
 	}
 	if len(h.Rejoin) > 0 && len(h.Request) == 0 {
-		if err := s.rejoin(ctx, a, h.Rejoin); err != nil {
+		if err := s.rejoin(ctx, a, h); err != nil {
 			return nil, err
 		}
 		return a, nil
@@ -204,10 +217,13 @@ func (s *Server) decide(ctx context.Context, h *hello) (*answer, error) {
 	}
 	// What this host could not certify must not be enrolled: the activation
 	// would be counted for nothing.
-	if _, err := s.cfg.Issuing(); fleet.KindOf(err) == fleet.Unavailable {
+	if issuing, err := s.cfg.Issuing(); fleet.KindOf(err) == fleet.Unavailable {
 		return a, nil // it holds a quorum certificate but does not vote yet: others do
 	} else if err != nil {
 		return nil, err
+	} else if h.RootPin != issuing.RootPin {
+		return nil, fleet.CodeErrorf(fleet.Expired, codeActivation, "the join token is not for the fleet's current root key").
+			WithHint("create a new one with release 0.4.0 or later: fleet activation create")
 	}
 	payload, _, err := identity.ParseJoinRequest(h.Request)
 	if err != nil {
@@ -230,7 +246,7 @@ func (s *Server) decide(ctx context.Context, h *hello) (*answer, error) {
 	if node.Enrolled < began.Add(-maxSkew).UnixNano() {
 		a.Origin = began.UnixNano()
 	}
-	if err := s.certify(a, node); err != nil {
+	if err := s.certify(a, h, node); err != nil {
 		return nil, err
 	}
 	a.Replaces = string(node.Replaces)
@@ -259,18 +275,18 @@ func (s *Server) trust() []byte {
 }
 
 // rejoin gives a host that enrolled before a certificate of today.
-func (s *Server) rejoin(ctx context.Context, a *answer, request []byte) error {
+func (s *Server) rejoin(ctx context.Context, a *answer, h *hello) error {
 	if s.cfg.Rejoin == nil {
 		return nil // an ordinary host: it says where the quorum is
 	}
-	node, err := s.cfg.Rejoin(ctx, request)
+	node, err := s.cfg.Rejoin(ctx, h.Rejoin)
 	if fleet.KindOf(err) == fleet.Unavailable {
 		return nil // as above
 	}
 	if err != nil {
 		return err
 	}
-	if err := s.certify(a, node); err != nil {
+	if err := s.certify(a, h, node); err != nil {
 		return err
 	}
 	s.cfg.Logger.Info("node rejoined", "enrolled", node.ID, "addr", node.Address)
@@ -278,7 +294,7 @@ func (s *Server) rejoin(ctx context.Context, a *answer, request []byte) error {
 }
 
 // certify puts into an answer what a host of this row needs.
-func (s *Server) certify(a *answer, node *fleet.Node) error {
+func (s *Server) certify(a *answer, h *hello, node *fleet.Node) error {
 	issuing, err := s.cfg.Issuing()
 	if err != nil {
 		return err
@@ -288,6 +304,9 @@ func (s *Server) certify(a *answer, node *fleet.Node) error {
 	}
 	a.FleetName, a.NodeName = issuing.FleetName, node.Name
 	a.Issuer, a.Root, a.Trust, a.GossipKeys = issuing.Issuer, issuing.Root, issuing.Trust, issuing.GossipKeys
+	if issuing.RootPin != "" && h.Level < entry.RecoveryLevel {
+		a.Trust = issuing.LegacyTrust
+	}
 	return nil
 }
 

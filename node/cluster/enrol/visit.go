@@ -21,6 +21,11 @@ type VisitOptions struct {
 	Record  []byte          // this host's node record if it votes: where it is now
 	Now     func() time.Time
 	Dial    transport.DialFunc // nil: the system's
+
+	// Trust is handed to the host, and Adopt gets the host's trust.json in return, unverified.
+	// A release before 0.4.0 returns none.
+	Trust []byte
+	Adopt func(raw []byte)
 }
 
 // Visit asks the host at an address where the quorum is, and gives which host of
@@ -39,12 +44,15 @@ func Visit(ctx context.Context, o VisitOptions) (identity.Peer, []Peer, error) {
 	if err := conn.SetDeadline(deadline); err != nil {
 		return identity.Peer{}, nil, err
 	}
-	if err := writeMessage(conn, &hello{Version: 1, Record: o.Record}); err != nil {
+	if err := writeMessage(conn, &hello{Version: 1, Record: o.Record, Trust: o.Trust}); err != nil {
 		return identity.Peer{}, nil, fmt.Errorf("query %s: %w", o.Address, err)
 	}
 	var a answer
 	if err := wire.ReadMessage(conn, maxAnswer, &a); err != nil {
 		return identity.Peer{}, nil, fmt.Errorf("read response from %s: %w", o.Address, err)
+	}
+	if len(a.Trust) > 0 && o.Adopt != nil {
+		o.Adopt(a.Trust)
 	}
 	return conn.Peer, a.peers(), nil
 }

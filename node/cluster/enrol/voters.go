@@ -188,6 +188,13 @@ func PlanRecovery(trust *identity.Trust, self fleet.NodeID, issuer fleet.PublicK
 	return plan, nil
 }
 
+// PlanUnchanged signs the same voters again, as the next version.
+func PlanUnchanged(trust *identity.Trust) *VoterPlan {
+	plan := &VoterPlan{Voters: trust.VoterIDs()}
+	plan.begin(trust)
+	return plan
+}
+
 // take verifies a candidate's request.
 func (p *VoterPlan) take(trust *identity.Trust, b []byte, keys KeyOf) (*identity.SignedCandidate, error) {
 	c, err := identity.ParseCandidate(b)

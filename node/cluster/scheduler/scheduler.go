@@ -11,6 +11,7 @@ import (
 	"io"
 	"log/slog"
 	"maps"
+	"slices"
 	"sync"
 	"time"
 
@@ -113,6 +114,12 @@ func (s *Scheduler) Lead(ctx context.Context) {
 		}
 		if changed := outdated.jobs(store); len(changed) > 0 {
 			jobs, wait = append(jobs, changed...), min(wait, busyCheck)
+		}
+		if store.PausedSince() != 0 { // only what operators have started since the restore continues
+			jobs = slices.DeleteFunc(jobs, func(j job) bool {
+				e := store.Execution(cmp.Or(j.execution, j.parent))
+				return e == nil || store.HoldsExecution(e)
+			})
 		}
 		listed := map[job]bool{}
 		hosts.reset()

@@ -20,6 +20,8 @@ type Catalog struct {
 	Active  []*Active // by name
 	Expires int64     // the stamp at which the first owner expires
 
+	PausedSince int64 // it is valid only while the state has the same
+
 	changed    int64
 	baselines  []fleet.DefinitionView
 	recordings []recordingPolicy // by name
@@ -45,7 +47,7 @@ type Active struct {
 
 // NewCatalog binds the associations. eligible is as in Input.
 func NewCatalog(v state.View, eligible []fleet.NodeID) *Catalog {
-	c := &Catalog{Expires: math.MaxInt64}
+	c := &Catalog{Expires: math.MaxInt64, PausedSince: v.PausedSince()}
 	for _, d := range v.Definitions(fleet.AssociationType, "", "", 0) {
 		rollouts := v.Rollouts(d.Name)
 		c.changed = max(c.changed, d.Versions[0].Stamp)  // its removal, or its creation after one
@@ -60,6 +62,9 @@ func NewCatalog(v state.View, eligible []fleet.NodeID) *Catalog {
 		if a == nil {
 			continue
 		}
+		// What was changed during the pause rolls out first, or hosts would go back for a moment.
+		superseded := max(rollouts.Last.Due, d.Newest().Stamp) <= v.ResumedAt() && (rollouts.Open != nil || Outdated(v, d.Name))
+		a.Paused = a.Paused || c.PausedSince != 0 || superseded
 		if i := slices.IndexFunc(d.Labels, func(l fleet.DefinitionLabel) bool { return l.Label == fleet.PausedLabel }); i >= 0 {
 			a.PausedAt = d.Labels[i].Index
 		}

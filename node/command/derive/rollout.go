@@ -22,6 +22,9 @@ import (
 // skip them by calling them offline.
 var ErrWaiting error = fleet.Errorf(fleet.Unavailable, "every host that could be a canary is offline or needs an upgrade")
 
+// ErrPaused delays all automation.
+var ErrPaused error = fleet.Errorf(fleet.Conflict, `automation is paused after a restore, until "fleet backup resume"`)
+
 var errInterrupted error = fleet.Errorf(fleet.Conflict, "the association was paused, or its owner lost their permissions")
 
 // maxUses keeps a record within entry.MaxRecord.

@@ -137,7 +137,12 @@ func (d *Dispatcher) Lead(ctx context.Context) error {
 	for {
 		store := d.cfg.Store()
 		changed, abandoned := store.WatchCommands(), store.Abandoned()
+		var resumed <-chan time.Time
 		for _, c := range store.OpenCommands() {
+			if store.HoldsCommand(c) {
+				resumed = time.After(time.Second)
+				continue
+			}
 			if following[c.ID] {
 				continue
 			}
@@ -157,6 +162,7 @@ func (d *Dispatcher) Lead(ctx context.Context) error {
 			return nil
 		case <-changed:
 		case <-abandoned:
+		case <-resumed:
 		case id := <-ended:
 			delete(following, id)
 		}

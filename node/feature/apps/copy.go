@@ -61,6 +61,7 @@ type copied struct {
 	failed time.Time     // when no voter answered last; zero after an answer
 	under  chan struct{} // closed when the question ends that is under way; nil without one
 	began  time.Time     // when the last question that was answered began
+	paused bool          // see rpc.GrantedResponse
 }
 
 func (c *copied) file() string { return c.host.File("parameters.sealed") }
@@ -199,7 +200,7 @@ func (c *copied) ask(done chan struct{}) {
 		c.failed = c.host.Now()
 		return
 	default:
-		c.began, c.failed = began, time.Time{}
+		c.began, c.failed, c.paused = began, time.Time{}, resp.Paused
 		same := c.now != nil && resp.Digest == c.now.Granted.Digest
 		if same {
 			resp = &c.now.Granted
@@ -260,6 +261,9 @@ func (d *Apps) Secret(ctx context.Context, name string, version uint32) (string,
 
 func (d *Apps) secret(ctx context.Context, name string, version uint32, anew bool) (string, error) {
 	has, age, err := d.copied.get(ctx, anew)
+	if err == nil {
+		has, err = d.copied.unpaused(ctx, has)
+	}
 	if err != nil {
 		return "", err
 	}

@@ -89,7 +89,8 @@ func (a *Assigner) refreshLocked(ctx context.Context, maxAge time.Duration) erro
 		return err
 	}
 	store := a.host.Store()
-	if a.catalog != nil && store.LastStamp() < a.catalog.Expires && slices.Equal(eligible, a.eligible) && !slices.ContainsFunc(a.stale, closed) {
+	if a.catalog != nil && store.LastStamp() < a.catalog.Expires && store.PausedSince() == a.catalog.PausedSince &&
+		slices.Equal(eligible, a.eligible) && !slices.ContainsFunc(a.stale, closed) {
 		return nil
 	}
 	store = store.Snapshot()

@@ -6,12 +6,14 @@ import (
 	"fmt"
 	"io"
 	"strings"
+	"sync"
 	"time"
 
 	"fleet/node/feature/recordings"
 	"fleet/node/feature/session"
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/sleep"
 	"fleet/node/lib/wire"
 	"fleet/node/peer/rpc"
 	"fleet/node/system/process"
@@ -23,7 +25,7 @@ import (
 
 const (
 	emergencyVersion  = 1
-	maxEmergencyFrame = 8 << 10
+	maxEmergencyFrame = 8<<10 + identity.MaxSuccession
 
 	emergencyIdle  = time.Hour
 	emergencyWhole = 24 * time.Hour
@@ -35,6 +37,9 @@ type emergencyRequest struct {
 	Account   string `msgpack:"a"`
 	Reason    string `msgpack:"r,omitempty"`
 	Signature []byte `msgpack:"s"` // over identity.Emergency
+
+	// Root is the certificate of a root key other than the first. The host may not know it yet.
+	Root []byte `msgpack:"c,omitempty"`
 }
 
 // EmergencyReply is the host's only frame before SSH.
@@ -45,7 +50,7 @@ type EmergencyReply struct {
 }
 
 // EnterEmergency requests a session on a connection from transport.DialEmergency.
-func EnterEmergency(conn *transport.Conn, root identity.PrivateKey, account, reason string) (fleet.CommandID, *EmergencyReply, error) {
+func EnterEmergency(conn *transport.Conn, root identity.PrivateKey, s *identity.Succession, account, reason string) (fleet.CommandID, *EmergencyReply, error) {
 	bound, err := binding(conn.ConnectionState())
 	if err != nil {
 		return "", nil, err
@@ -54,7 +59,7 @@ func EnterEmergency(conn *transport.Conn, root identity.PrivateKey, account, rea
 		return "", nil, err
 	}
 	grant := identity.Emergency{Binding: [32]byte(bound), Node: conn.Peer.Node, Account: account}
-	req := emergencyRequest{Version: emergencyVersion, Account: account, Reason: reason, Signature: grant.Sign(root)}
+	req := emergencyRequest{Version: emergencyVersion, Account: account, Reason: reason, Signature: grant.Sign(root), Root: s.CertificateOr(nil)}
 	if err := wire.WriteFrame(conn, wire.MustMarshal(req)); err != nil {
 		return "", nil, err
 	}
@@ -70,13 +75,17 @@ func EnterEmergency(conn *transport.Conn, root identity.PrivateKey, account, rea
 
 // verifyEmergency reads a request and checks that the root key signed it for this host
 // and this connection.
-func verifyEmergency(r io.Reader, root fleet.PublicKey, node fleet.NodeID, bound [32]byte) (*rpc.SessionReport, error) {
+func verifyEmergency(r io.Reader, rootFor func(certificate []byte) (fleet.PublicKey, error), node fleet.NodeID, bound [32]byte) (*rpc.SessionReport, error) {
 	var req emergencyRequest
 	if err := wire.ReadMessage(r, maxEmergencyFrame, &req); err != nil {
 		return nil, err
 	}
 	if req.Version != emergencyVersion {
 		return nil, fleet.Errorf(fleet.Invalid, "unsupported request version %d", req.Version)
+	}
+	root, err := rootFor(req.Root)
+	if err != nil {
+		return nil, err
 	}
 	grant := identity.Emergency{Binding: bound, Node: node, Account: req.Account}
 	if !grant.Verify(root, req.Signature) {
@@ -89,12 +98,15 @@ func verifyEmergency(r io.Reader, root fleet.PublicKey, node fleet.NodeID, bound
 }
 
 // admitEmergency reads and answers the request.
-func (p *Part) admitEmergency(conn *transport.Conn) (report *rpc.SessionReport, account process.Account, err error) {
+func (p *Part) admitEmergency(conn *transport.Conn) (report *rpc.SessionReport, account process.Account, root []byte, err error) {
 	bound, err := binding(conn.ConnectionState())
 	if err = errors.Join(err, conn.SetDeadline(time.Now().Add(patience)), conn.SetReadDeadline(time.Now().Add(helloTime))); err != nil {
-		return nil, account, err
+		return nil, account, nil, err
 	}
-	report, err = verifyEmergency(conn, p.host.RootKey(), p.host.ID(), [32]byte(bound))
+	report, err = verifyEmergency(conn, func(certificate []byte) (fleet.PublicKey, error) {
+		root = certificate
+		return p.host.RootKey(root)
+	}, p.host.ID(), [32]byte(bound))
 	switch {
 	case err != nil:
 	case p.host.InFleet().Err() != nil:
@@ -108,7 +120,7 @@ func (p *Part) admitEmergency(conn *transport.Conn) (report *rpc.SessionReport, 
 	if err != nil {
 		reply = EmergencyReply{Refusal: rpc.Printable(err.Error())}
 	}
-	return report, account, errors.Join(err, wire.WriteFrame(conn, wire.MustMarshal(reply)), conn.SetDeadline(time.Time{}))
+	return report, account, root, errors.Join(err, wire.WriteFrame(conn, wire.MustMarshal(reply)), conn.SetDeadline(time.Time{}))
 }
 
 // runEmergency serves emergency sessions until ctx is done.
@@ -116,18 +128,27 @@ func (p *Part) runEmergency(ctx context.Context) error {
 	refusals := transport.NewRefusalLog(p.host.Log("sessions"))
 	return Accept(ctx, p.host.Listener(transport.Emergency), func(conn *transport.Conn) {
 		defer conn.Close() //nolint:errcheck // the session is over
-		report, account, err := p.admitEmergency(conn)
+		report, account, root, err := p.admitEmergency(conn)
 		if err != nil {
 			refusals.Connection(p.host.Now(), conn.RemoteAddr(), transport.Emergency, err)
 			return
 		}
-		p.serveEmergency(ctx, conn, *report, account)
+		p.serveEmergency(ctx, conn, *report, account, root)
 	})
 }
 
-func (p *Part) serveEmergency(ctx context.Context, conn *transport.Conn, report rpc.SessionReport, account process.Account) {
+func (p *Part) serveEmergency(ctx context.Context, conn *transport.Conn, report rpc.SessionReport, account process.Account, root []byte) {
 	ctx, end := p.sessionContext(ctx)
+	var watching sync.WaitGroup
+	defer watching.Wait()
 	defer end(nil)
+	watching.Go(func() { // the session ends if its root key is replaced
+		for sleep.For(ctx, time.Second) {
+			if _, err := p.host.RootKey(root); err != nil {
+				end(err)
+			}
+		}
+	})
 	defer context.AfterFunc(p.host.InFleet(), func() { end(errStopping) })()
 
 	policy := p.policy.with(p.host.RecordingPolicies())

@@ -39,7 +39,7 @@ type testHost struct {
 func (h *testHost) ID() fleet.NodeID                           { return h.host }
 func (h *testHost) Name() string                               { return "web1" }
 func (h *testHost) Key() identity.PrivateKey                   { return identity.KeyFromSeed([32]byte{1}) }
-func (h *testHost) RootKey() fleet.PublicKey                   { return h.root.Public() }
+func (h *testHost) RootKey([]byte) (fleet.PublicKey, error)    { return h.root.Public(), nil }
 func (h *testHost) File(name string) string                    { return filepath.Join(h.dir, name) }
 func (h *testHost) InFleet() context.Context                   { return h.inFleet }
 func (h *testHost) Listener(transport.Proto) net.Listener      { return h.listener }
@@ -186,10 +186,10 @@ func TestEmergencyFormat(t *testing.T) {
 	signature := goldenGrant.Sign(goldenRoot)
 	for name, b := range map[string][]byte{
 		"truncated":   goldenRequest[:20],
-		"version 2":   framed(emergencyRequest{2, "root", "", signature}),
-		"long reason": framed(emergencyRequest{1, "root", strings.Repeat("x", fleet.MaxSessionReason+1), signature}),
+		"version 2":   framed(emergencyRequest{2, "root", "", signature, nil}),
+		"long reason": framed(emergencyRequest{1, "root", strings.Repeat("x", fleet.MaxSessionReason+1), signature, nil}),
 	} {
-		if _, err := verifyEmergency(bytes.NewReader(b), goldenRoot.Public(), goldenGrant.Node, goldenGrant.Binding); err == nil {
+		if _, err := verifyEmergency(bytes.NewReader(b), (&testHost{world: &world{root: goldenRoot}}).RootKey, goldenGrant.Node, goldenGrant.Binding); err == nil {
 			t.Errorf("%s: accepted", name)
 		}
 	}
@@ -203,7 +203,7 @@ func FuzzHandshake(f *testing.F) {
 		for _, v := range []any{new(hello), new(Welcome), new(EmergencyReply)} {
 			_ = wire.ReadMessage(bytes.NewReader(b), maxWelcome, v) // must not panic
 		}
-		report, err := verifyEmergency(bytes.NewReader(b), goldenRoot.Public(), goldenGrant.Node, goldenGrant.Binding)
+		report, err := verifyEmergency(bytes.NewReader(b), (&testHost{world: &world{root: goldenRoot}}).RootKey, goldenGrant.Node, goldenGrant.Binding)
 		if err == nil && report.Summary.CommandId != goldenGrant.ID() {
 			t.Errorf("accepted a session that was never signed: %+v", report.Summary)
 		}

@@ -41,7 +41,7 @@ type Host interface {
 	Log(component string) *slog.Logger
 	Now() time.Time
 	ID() fleet.NodeID
-	RootKey() fleet.PublicKey
+	RootKey(certificate []byte) (fleet.PublicKey, error)
 	File(name string) string
 	InFleet() context.Context
 	RunProcess(ctx context.Context, spec process.Spec) (process.Exit, error)

@@ -44,6 +44,9 @@ func (k *Keyring) granted(ctx context.Context, peer identity.Peer, req *rpc.Gran
 	if resp.Digest == req.Held {
 		return &rpc.GrantedResponse{Digest: resp.Digest}, nil
 	}
+	if store.PausedSince() != 0 && !req.Held.IsZero() {
+		return &rpc.GrantedResponse{Digest: req.Held, Paused: true}, nil
+	}
 	history := maxHistory
 	for _, r := range rows {
 		p, err := k.parameter(store, r.Definition, &history)

@@ -151,7 +151,7 @@ func (k *Keyring) make() (*identity.SignedSecretKey, error) {
 		return nil, err
 	}
 	store := k.host.Store()
-	next, err := secrets.Next(ring, last.N+1, store.Trust(), store.Fleet().Root)
+	next, err := secrets.Next(ring, last.N+1, store.Trust(), store.RootKey())
 	if err != nil {
 		return nil, err
 	}
@@ -205,6 +205,7 @@ func (k *Keyring) answer(made []byte) (*identity.SignedSecretKey, error) {
 func (k *Keyring) Next(ctx context.Context) (*state.SecretKey, error) {
 	asking, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
+	root := k.host.Store().Trust().Succession.Changes()
 	made, err := k.make()
 	if err != nil {
 		made, err = k.made(asking, err)
@@ -213,7 +214,7 @@ func (k *Keyring) Next(ctx context.Context) (*state.SecretKey, error) {
 		return nil, err
 	}
 	k.collect(asking, made)
-	answer, err := k.host.Propose(ctx, &entry.SecretKey{Stamp: k.host.Stamp().UnixNano(), Key: made.Encode()})
+	answer, err := k.host.Propose(ctx, &entry.SecretKey{Stamp: k.host.Stamp().UnixNano(), Key: made.Encode(), Root: root})
 	if err = errors.Join(err, answer.Err); err != nil {
 		return nil, err
 	}

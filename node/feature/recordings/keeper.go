@@ -33,7 +33,7 @@ import (
 type Host interface {
 	Name() string
 	NameOf(id fleet.NodeID) string
-	RootKey() fleet.PublicKey
+	RootKeys() []fleet.PublicKey
 	File(name string) string
 	Store() *state.Store
 	Read(ctx context.Context) (*state.Store, error)

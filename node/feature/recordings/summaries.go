@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"os"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -82,7 +83,9 @@ func (k *Keeper) authorize(req *rpc.SessionReport) error {
 		return k.fillFromCommand(s, c)
 	}
 	grant := identity.Emergency{Binding: req.Binding, Node: s.InstanceId, Account: s.User}
-	if grant.ID() != s.CommandId || !grant.Verify(k.host.RootKey(), req.Signature) {
+	// The host may have been offline while the root key changed.
+	signed := slices.ContainsFunc(k.host.RootKeys(), func(root fleet.PublicKey) bool { return grant.Verify(root, req.Signature) })
+	if grant.ID() != s.CommandId || !signed {
 		return fleet.Errorf(fleet.Denied, "the root key did not authorize session %s on %s", s.CommandId, s.InstanceId)
 	}
 	s.Name, s.Operator = k.host.NameOf(s.InstanceId), RootOperator

@@ -36,7 +36,7 @@ var (
 type query = fleet.ListSessionSummariesRequest
 
 func (voter) NameOf(id fleet.NodeID) string { return "web" + string(id[len(id)-1:]) }
-func (voter) RootKey() fleet.PublicKey      { return rootKey.Public() }
+func (voter) RootKeys() []fleet.PublicKey   { return []fleet.PublicKey{rootKey.Public()} }
 func (voter) Log(string) *slog.Logger       { return discard }
 
 func (v voter) Read(context.Context) (*state.Store, error) { return v.store, nil }

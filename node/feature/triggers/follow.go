@@ -75,9 +75,12 @@ func (f *follower) follow(ctx context.Context) {
 
 // readNew handles the lines that are not read yet. It skips those that this voter cannot sign for.
 func (f *follower) readNew(ctx context.Context, store *state.Store) error {
-	head, oldest := store.Audit(), f.host.Stamp().Add(-maxAge).UTC().Format(fleet.AuditTimeLayout)
+	head := store.Audit()
+	oldest := time.Unix(0, max(f.host.Stamp().Add(-maxAge).UnixNano(), store.ResumedAt())).UTC().Format(fleet.AuditTimeLayout)
 	first := max(f.next, f.host.Trail().DerivedFrom(head.Seq))
-	f.next = head.Seq + 1
+	if f.next = head.Seq + 1; store.PausedSince() != 0 {
+		return nil
+	}
 	relabelled, failure := f.relabelled(ctx, head, first) // an error costs only time: Observe checks it again
 	readers := f.readers(store)
 	return errors.Join(failure, f.host.Trail().ReadConfirmed(ctx, first, head.Seq, head, func(seq uint64, line []byte) error {

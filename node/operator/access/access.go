@@ -102,7 +102,7 @@ func AsRoot(ctx context.Context, local *client.Local, now func() time.Time,
 	if err != nil {
 		return nil, err
 	}
-	id := fleet.IDOf(root.Public())
+	id := file.Fleet
 	if id != status.FleetId {
 		return nil, fleet.Errorf(fleet.Invalid, "%s is the root key of another fleet: this host belongs to %s", file.Path, status.FleetName)
 	}

@@ -143,6 +143,13 @@ func newToken(ctx context.Context, api *client.Client, addresses []string) (toke
 	if err != nil {
 		return token, err
 	}
+	current, err := identity.ParseTrust(trust.Trust, root)
+	if err != nil {
+		return token, err
+	}
+	if seen := api.Trust(); seen != nil && !current.Replaces(seen) {
+		current = seen
+	}
 	if len(addresses) == 0 {
 		var quorum fleet.DescribeQuorumResult
 		if err := api.Call(ctx, "DescribeQuorum", fleet.DescribeQuorumRequest{}, &quorum); err != nil {
@@ -155,5 +162,5 @@ func newToken(ctx context.Context, api *client.Client, addresses []string) (toke
 		}
 	}
 	code, err := identity.NewCode()
-	return identity.JoinToken{Root: fleet.Sum(root[:]), Code: code, Addresses: addresses}, err
+	return identity.JoinToken{Root: fleet.Sum(root[:]), Code: code, Addresses: addresses, RootPin: current.Succession.Pin()}, err
 }

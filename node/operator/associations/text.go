@@ -69,6 +69,8 @@ func ProblemWarnings(v *fleet.AssociationView) []fleet.Warning {
 	switch {
 	case v.Problem == "":
 		return nil
+	case v.AutomationPaused:
+		return []fleet.Warning{{Message: fmt.Sprintf("association %s is waiting: %s", v.Name, v.Problem)}}
 	case WaitsForCanaries(v):
 		return []fleet.Warning{{Message: fmt.Sprintf("association %s is waiting: %s", v.Name, v.Problem), Remedy: "the rollout starts when one is available; see: fleet node ls"}}
 	}

@@ -25,6 +25,7 @@ var (
 func Actions() []string {
 	return append(operator.Map(authz.Operations, func(op authz.Operation) string { return op.Name }),
 		"Connect", "RelaySession", "AppointOperator", policy.Read, fleet.ActionLogin, fleet.ActionStartAudit, fleet.ActionJoin, fleet.ActionLeave, fleet.ActionChangeAddress,
+		fleet.ActionRestore, fleet.ActionRecover, fleet.ActionChangeRoot, fleet.ActionConfirmRoot,
 		fleet.ActionChangeTrust, fleet.ActionRaiseLevel, fleet.ActionGossipKey, fleet.ActionSecretKey, fleet.ActionEndSession,
 		fleet.ActionHostResult, fleet.ActionEndCommand, fleet.ActionExecution, fleet.ActionStep, fleet.ActionHostLost, fleet.ActionHostBack,
 		fleet.ActionPatchReport, fleet.ActionWindowUpcoming,

@@ -28,6 +28,8 @@ import (
 	"fleet/node/lib/private"
 	"fleet/node/lib/savedtext"
 	"fleet/node/operator"
+	"fleet/node/spec/definition"
+	"fleet/raftfsm/state"
 )
 
 // maxGuess bounds what a backup may ask for one try of a passphrase, as a power of
@@ -148,6 +150,17 @@ type Info struct {
 	Runbooks      int `json:"Runbooks,omitempty"`
 	Providers     int `json:"IdentityProviders,omitempty"`
 
+	Documents         int `json:"Documents,omitempty"`
+	Parameters        int `json:"Parameters,omitempty"` // without secrets
+	Secrets           int `json:"Secrets,omitempty"`
+	Grants            int `json:"Grants,omitempty"`
+	Baselines         int `json:"Baselines,omitempty"`
+	Rules             int `json:"ComplianceRules,omitempty"`
+	RecordingPolicies int `json:"RecordingPolicies,omitempty"`
+
+	AuditTrail   bool   `json:"AuditTrail,omitempty"`
+	AuditProblem string `json:"AuditProblem,omitempty"` // only from Create: why the trail is incomplete
+
 	// NeedsNewerRelease is set if the fleet runs a newer release than this client. The file
 	// is complete, but KnownKey and the counts cover only what this release can read.
 	NeedsNewerRelease bool `json:"NeedsNewerRelease,omitempty"`
@@ -168,12 +181,16 @@ func Describe(path string, b *backup.Backup) (*Info, error) {
 	}
 	info.NeedsNewerRelease = b.FSM.IsEnvelope()
 	info.Leases = len(s.Leases())
-	count := func(typ string) int {
-		return len(slices.DeleteFunc(s.Definitions(typ, "", "", 0), func(d *fleet.Definition) bool { return d.Newest().Removed }))
+	counts := map[string]int{}
+	for _, item := range definitions(s) {
+		counts[item.Type]++
 	}
+	count := func(typ string) int { return counts[state.DefinitionNoun(typ)] }
 	info.Roles, info.Windows, info.Freezes = count(fleet.RoleType), count(fleet.WindowType), count(fleet.FreezeType)
 	info.Associations, info.Notifications, info.Runbooks = count(fleet.AssociationType), count(fleet.NotificationType), count(fleet.RunbookType)
-	info.Providers = count(fleet.ProviderType)
+	info.Providers, info.Documents, info.Parameters, info.Secrets = count(fleet.ProviderType), count("Document"), count(definition.Parameter), counts[secretType]
+	info.Grants, info.Baselines, info.Rules = count(fleet.GrantType), count("Baseline"), count(definition.RuleType)
+	info.RecordingPolicies, info.AuditTrail = count(fleet.RecordingPolicyType), b.HasAudit
 	host, err := enrol.KeptHost(b.Parts)
 	if err != nil {
 		return nil, err
@@ -194,24 +211,43 @@ func Describe(path string, b *backup.Backup) (*Info, error) {
 	return info, nil
 }
 
+// Extras is what a backup holds only on request.
+type Extras struct {
+	Keys  map[string][]byte // a voter's private keys, from enrol.Kept
+	Audit bool
+}
+
 // Create writes the fleet's state to a new file, signed with cred and encrypted to
-// recipients. keys is nil, or a voter's private keys from enrol.Kept.
-func Create(ctx context.Context, api *client.Client, cred identity.Credential, path string, keys map[string][]byte,
+// recipients.
+func Create(ctx context.Context, api *client.Client, cred identity.Credential, path string, extras Extras,
 	recipients []age.Recipient, now time.Time) (*Info, error) {
 	state, err := api.State(ctx)
 	if err != nil {
 		return nil, err
 	}
-	b, err := write(path, cred, state, keys, recipients, now)
+	var audit backup.AuditSource
+	trail := new(fleet.ListAuditResult)
+	if extras.Audit {
+		audit = func(each func([]byte) error) (err error) {
+			trail, err = api.ListAudit(ctx, fleet.ListAuditRequest{}, each)
+			return err
+		}
+	}
+	b, err := write(path, cred, state, extras.Keys, audit, recipients, now)
 	if err := errors.Join(err, state.Close()); err != nil {
 		return nil, err
 	}
-	return Describe(path, b)
+	info, err := Describe(path, b)
+	if err == nil && trail.MissingLines+trail.Damaged > 0 {
+		info.AuditProblem = "lines are missing or damaged on " + trail.Voter
+	}
+	return info, err
 }
 
 // write writes a whole backup or none: what lies under its name is
 // complete and on disk.
-func write(path string, cred identity.Credential, state io.Reader, keys map[string][]byte, recipients []age.Recipient, now time.Time) (_ *backup.Backup, err error) {
+func write(path string, cred identity.Credential, state io.Reader, keys map[string][]byte, audit backup.AuditSource,
+	recipients []age.Recipient, now time.Time) (_ *backup.Backup, err error) {
 	f, err := os.CreateTemp(filepath.Dir(path), filepath.Base(path)+".*.partial") // 0600
 	if err != nil {
 		return nil, fleet.Errorf(fleet.Invalid, "write the backup: %w", err)
@@ -226,6 +262,7 @@ func write(path string, cred identity.Credential, state io.Reader, keys map[stri
 	}}
 	w, err := backup.NewWriter(f, cred.Fleet, recipients...)
 	if err == nil {
+		w.Audit, b.HasAudit = audit, audit != nil
 		b.FSM, err = w.State(cred.Fleet, state)
 	}
 	for _, name := range slices.Sorted(maps.Keys(keys)) {

@@ -32,7 +32,7 @@ func PutSchedule(ctx context.Context, api *client.Client, name fleet.ScheduleNam
 	case i < 0:
 		return nil, fleet.Errorf(fleet.NotFound, "backup schedule %q not found", name).WithHint("to create it, add --directory and --recipient")
 	default:
-		req = fleet.ScheduleBackupRequest{Schedule: old.Schedule, Timezone: old.Timezone, Directory: old.Directory, Keep: old.Keep, Recipients: old.Recipients}
+		req = fleet.ScheduleBackupRequest{Schedule: old.Schedule, Timezone: old.Timezone, Directory: old.Directory, Keep: old.Keep, Recipients: old.Recipients, Audit: old.Audit}
 	}
 	if req.Name, req.Owner = name, cmp.Or(owner, old.Owner); req.Owner == api.Operator() {
 		req.Owner = ""

@@ -43,7 +43,7 @@ func NewConnector(id fleet.ID, opts client.Options, dialer func(fleet.OperatorNa
 	opts.Agent, opts.KeepTrust = nil, func(root fleet.PublicKey, t *identity.Trust) {
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		if c.trust == nil || t.NewerThan(c.trust.Epoch, c.trust.Version) {
+		if c.trust == nil || t.Replaces(c.trust) {
 			c.trust, c.opts.SeenTrust = t, t.Raw()
 			renewed := c.opts // the guest must know it too
 			renewed.Addresses = c.guest.Addresses()

@@ -21,8 +21,8 @@ import (
 // OpenEmergency connects directly to a host and authenticates with the root key. If
 // node is not empty, the host must have that ID. The peer is the host as its
 // certificate describes it; the certificate may have expired.
-func OpenEmergency(ctx context.Context, id fleet.ID, root identity.PrivateKey, address string, node fleet.NodeID, o Options) (_ *Session, _ *identity.Peer, err error) {
-	conn, err := transport.DialEmergency(ctx, o.Dial, address, id, node)
+func OpenEmergency(ctx context.Context, file *identity.RootKeyFile, root identity.PrivateKey, address string, node fleet.NodeID, o Options) (_ *Session, _ *identity.Peer, err error) {
+	conn, err := transport.DialEmergency(ctx, o.Dial, address, file.Fleet, node)
 	switch {
 	case errors.Is(err, transport.ErrOtherProtocol):
 		return nil, nil, fleet.Errorf(fleet.Unavailable, "the agent at %s does not support emergency access", address).
@@ -41,7 +41,7 @@ func OpenEmergency(ctx context.Context, id fleet.ID, root identity.PrivateKey, a
 		}
 	}()
 	s := &Session{User: cmp.Or(o.User, "root"), Conn: conn}
-	opened, reply, err := doorway.EnterEmergency(conn, root, s.User, o.Reason)
+	opened, reply, err := doorway.EnterEmergency(conn, root, file.Succession, s.User, o.Reason)
 	if err != nil {
 		return nil, nil, err
 	}

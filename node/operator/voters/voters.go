@@ -18,6 +18,7 @@ import (
 	"fleet/node/operator"
 	"fleet/node/operator/platforms"
 	"fleet/node/operator/targets"
+	"fleet/node/spec/nodeset"
 )
 
 // Change is one change of the quorum. Set all fields of the first group, then call Load.
@@ -46,10 +47,17 @@ func (r *Change) Load(ctx context.Context) (err error) {
 	if r.Trust, r.eligible, err = r.readTrust(ctx); err != nil {
 		return err
 	}
+	if err := r.File.Check(r.Trust); err != nil {
+		return err
+	}
+	if r.File.Succession.Changes() > r.Trust.Succession.Changes() {
+		return fleet.Errorf(fleet.Conflict, "the fleet has not changed to the root key in %s", r.File.Path).
+			WithHint("repeat the \"fleet root-key\" command that created it")
+	}
 	if err := r.File.CheckShown(r.Trust.Version); err != nil {
 		return err
 	}
-	r.nodes, err = targets.Describe(ctx, r.API, fleet.DescribeNodesRequest{Brief: true})
+	r.nodes, err = targets.Describe(ctx, r.API, fleet.DescribeNodesRequest{Brief: r.Trust.Succession == nil})
 	r.Names = targets.NamesByID(r.nodes)
 	return err
 }
@@ -59,7 +67,7 @@ func (r *Change) readTrust(ctx context.Context) (_ *identity.Trust, eligible []f
 	if err := r.API.Call(ctx, "GetTrust", fleet.GetTrustRequest{}, &current); err != nil {
 		return nil, nil, err
 	}
-	trust, err := identity.ParseTrust(current.Trust, r.Root.Public())
+	trust, err := identity.ParseTrust(current.Trust, r.File.First)
 	return trust, current.Eligible, err
 }
 
@@ -193,6 +201,12 @@ func (r *Change) PlanReplace(ctx context.Context, oldName, newName string, compr
 // Commit signs a plan with the root key and submits it. force allows a change
 // after which fewer than a majority of the voters would be reachable.
 func (r *Change) Commit(ctx context.Context, plan *enrol.VoterPlan, force bool) (*fleet.ChangeQuorumResult, error) {
+	outdated := slices.DeleteFunc(slices.Clone(r.nodes), func(n fleet.NodeView) bool { return !slices.Contains(n.Warnings, fleet.WarnRootKeyOutdated) })
+	if len(outdated) > 0 && len(plan.Candidates)+len(plan.Removed) > 0 && !force {
+		return nil, fleet.Errorf(fleet.Conflict, "this change would cut off hosts that are too old to follow the new root key: %s",
+			nodeset.Fold(operator.Map(outdated, func(n fleet.NodeView) string { return n.Name }))).
+			WithHint("upgrade them first (fleet upgrade --help), or remove them with fleet node rm")
+	}
 	req, err := plan.Sign(r.Root, r.File, r.Now())
 	if err != nil {
 		return nil, err

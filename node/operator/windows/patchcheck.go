@@ -37,7 +37,7 @@ func (r *resolver) checkPatching(ctx context.Context, w *fleet.Window, t *fleet.
 		switch {
 		case n.Platform != "" && (t.Like != nil || t.Via != nil):
 			return fleet.Errorf(fleet.Invalid, "%s runs %s, which supports neither --like nor --via", n.Name, n.Platform)
-		case t.Parameters["Health"] != nil && commitOnly.MatchString(n.AgentVersion):
+		case t.Parameters["Health"] != nil && targets.Before040(n):
 			return fleet.Errorf(fleet.Conflict, "%s runs a release without --health", n.Name).WithHint("upgrade it: fleet upgrade --help")
 		}
 	}
@@ -52,9 +52,6 @@ func (r *resolver) checkPatching(ctx context.Context, w *fleet.Window, t *fleet.
 	}
 	return window.In("Like", r.checkReferences(ctx, t, hosts, among(*t.Like)))
 }
-
-// commitOnly matches the version of a release before 0.4.0.
-var commitOnly = lazyregexp.New(`^[0-9a-f]{7,40}$`)
 
 func (r *resolver) checkReferences(ctx context.Context, t *fleet.WindowTask, hosts, references []fleet.NodeView) error {
 	systems := map[fleet.NodeID]string{}

@@ -12,6 +12,9 @@ type GrantedResponse struct {
 	Digest     fleet.Digest       `msgpack:"d"`
 	Grants     []GrantedPath      `msgpack:"g,omitempty"`
 	Parameters []GrantedParameter `msgpack:"p,omitempty"` // by name
+
+	// Paused is set if Digest only repeats the caller's, because automation is paused after a restore.
+	Paused bool `msgpack:"x,omitempty"`
 }
 
 // GrantedPath is a path that the caller may read below, and for which accounts.

@@ -46,6 +46,8 @@ type HeartbeatRequest struct {
 	Assignments *fleet.Digest `msgpack:"as,omitempty"`
 
 	Unpacks bool `msgpack:"z,omitempty"` // the caller reads PackedView
+
+	Level uint32 `msgpack:"f,omitempty"` // the highest feature level that the caller supports; 0 before release 0.4.0
 }
 
 // Validate checks the limits of the text.
@@ -88,6 +90,9 @@ type HeartbeatResponse struct {
 
 	// PackedView replaces a long View, and may repeat rows that the caller has: see PackView.
 	PackedView []byte `msgpack:"z,omitempty"`
+
+	// NextRoot is set while this voter has confirmed the replacement of the root key.
+	NextRoot *fleet.RootKeyConfirmation `msgpack:"nr,omitempty"`
 }
 
 // GossipKeys are the keys of the ring: the first seals, all open.
@@ -282,6 +287,7 @@ type RenewResponse struct {
 	Certificate []byte `msgpack:"c"` // leaf, DER
 	Issuer      []byte `msgpack:"i"` // certificate of the issuing key, DER
 	NodeRecord  []byte `msgpack:"r"`
+	Root        []byte `msgpack:"o,omitempty"` // the certificate that signed Issuer; absent before release 0.4.0
 }
 
 // ChangeAddressRequest says where the caller now answers.

@@ -59,6 +59,8 @@ const (
 	MethodInventory     = "Inventory"
 	MethodReassign      = "Reassign"
 	MethodRuns          = "Runs"
+	MethodHeld          = "Held"
+	MethodNextRoot      = "NextRoot"
 	MethodCandidate     = "Candidate"
 	MethodInstallQuorum = "InstallQuorum"
 	MethodMeet          = "Meet"
@@ -120,7 +122,7 @@ var Methods = []Method{
 	{MethodPutBlob, fromAgents, MaxBlob, 0, 4, 10 * time.Minute, true},
 	{MethodRecord, fromAgents, 256 << 10, 1 << 10, 64, 30 * time.Second, false},
 	{MethodReportSession, fromAgents, 256 << 10, 1 << 10, 64, 30 * time.Second, false},
-	{MethodRenew, fromAgents, 1 << 10, 16 << 10, 1, 30 * time.Second, false},
+	{MethodRenew, fromAgents, 1 << 10, 64 << 10, 1, 30 * time.Second, false},
 	{MethodChangeAddress, fromAgents, 2 << 10, 1 << 10, 1, 30 * time.Second, false},
 	{MethodLeave, fromAgents, 2 << 10, 1 << 10, 1, 30 * time.Second, false},
 
@@ -169,6 +171,8 @@ var Methods = []Method{
 	{MethodReassign, fromQuorum, 1 << 10, 1 << 10, 2, 3 * time.Second, false},
 	{MethodRuns, fromQuorum, 1 << 10, 256 << 10, 8, 10 * time.Second, false},
 	{MethodMeet, fromQuorum, 1 << 10, 1 << 10, 64, 15 * time.Second, false},
+	{MethodHeld, fromQuorum, 1 << 10, 4 << 20, 2, 5 * time.Second, false},
+	{MethodNextRoot, fromQuorum, 1 << 10, 1 << 10, 2, 5 * time.Second, false},
 	{MethodCandidate, fromQuorum, 1 << 10, 4 << 10, 2, 30 * time.Second, false},
 	{MethodInstallQuorum, fromQuorum, 96 << 10, 1 << 10, 1, 60 * time.Second, false},
 

@@ -24,7 +24,7 @@ var (
 		parent-execution-id patch-baseline-id reason record remedy requested-date-time requester required-approvals resource-id
 		resource-type role rule run-id schedule-expression session-id severity source-ip start-time status status-details summary
 		targets task-execution-id task-name type user window-execution-id window-id window-name`)
-	RecordKeys = strings.Fields("Action Address Count Detail Hosts Index Kind Observed Operator Outcome Parameters Parent Prev Seq Target Time Voter")
+	RecordKeys = strings.Fields("Action Address Count Detail Epoch Hosts Index Kind Observed Operator Outcome Parameters Parent Prev Seq Target Time Voter")
 )
 
 // widerKeys replaces the keys that only events about one host have.

@@ -81,6 +81,7 @@ var Operations = []Operation{
 	{"PutOperator", Signed, "PutOperator"},
 	{"RotateGossipKey", Signed, "RotateGossipKey"},
 	{"RotateSecretKey", Signed, "RotateSecretKey"},
+	{"ResumeAutomation", Signed, All},
 	{"DefineDocument", Signed, "DefineDocument"},
 	{"DefineParameter", Signed, "DefineParameter"},
 	{"DefineGrant", Signed, "DefineGrant"},
@@ -135,6 +136,8 @@ var Operations = []Operation{
 	{"DescribeBackupSchedules", Read, "DescribeQuorum"},
 	{"GetStatus", Read, "DescribeQuorum"},
 	{"GetTrust", Read, "DescribeQuorum"},
+	{"DescribeRootKey", Read, "DescribeQuorum"},
+	{"PlanResume", Read, "DescribeDefinitions"},
 	{"GetCandidate", Read, "DescribeQuorum"},
 
 	{"CreateBackup", Guarded, "CreateBackup"},
@@ -157,6 +160,7 @@ var Operations = []Operation{
 
 	{"LocalStatus", Local, "LocalStatus"},
 	{"LocalNodes", Local, "LocalNodes"},
+	{"LocalTrust", Local, "LocalStatus"},
 	{"LocalHealth", Local, "LocalHealth"},
 }
 

@@ -1,0 +1,151 @@
+package api
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"fleet/node/command/derive"
+	"fleet/node/feature/keyring"
+	"fleet/node/fleet"
+	"fleet/node/peer/rpc"
+	"fleet/node/spec/definition"
+	"fleet/node/spec/nodeset"
+	"fleet/raftfsm/state"
+)
+
+const heldAtOnce = 256 // hosts
+
+// planResume compares what the hosts kept from before a restore with the restored state.
+func planResume(ctx context.Context, c *call, store *state.Store, _ *fleet.PlanResumeRequest) (*fleet.PlanResumeResult, error) {
+	v := store.View
+	result := &fleet.PlanResumeResult{Changes: []fleet.ResumeChange{}}
+	if v.PausedSince() == 0 {
+		return result, nil
+	}
+	catalog, err := c.cfg.Catalog(ctx)
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, readTime*2/3)
+	defer cancel()
+	var mu sync.Mutex // guards hosts and result
+	hosts := map[fleet.ResumeChange][]string{}
+	var asking errgroup.Group
+	asking.SetLimit(heldAtOnce)
+	for _, n := range v.Nodes() {
+		asking.Go(func() error {
+			held, err := rpc.Call[rpc.Empty, rpc.HeldResponse](ctx, c.cfg.RPC, rpc.Target{Node: n.ID, Role: fleet.RoleAgent}, rpc.MethodHeld, &rpc.Empty{})
+			mu.Lock()
+			defer mu.Unlock()
+			if err != nil {
+				result.Unknown = append(result.Unknown, n.Name)
+			} else {
+				for _, change := range append(associationChanges(v, catalog, n, held.Associations), parameterChanges(store, n, held.Parameters)...) {
+					hosts[change] = append(hosts[change], n.Name)
+				}
+			}
+			return nil
+		})
+	}
+	if err := asking.Wait(); err != nil {
+		return nil, err
+	}
+	for change, names := range hosts {
+		change.Hosts = nodeset.Fold(names)
+		result.Changes = append(result.Changes, change)
+	}
+	result.PausedSince, result.Changes = fleet.InstantOf(v.PausedSince()), append(result.Changes, heldWork(v, c.cfg.Now())...)
+	slices.SortFunc(result.Unknown, nodeset.Compare)
+	slices.SortFunc(result.Changes, func(a, b fleet.ResumeChange) int {
+		return cmp.Or(cmp.Compare(a.Type, b.Type), cmp.Compare(a.Name, b.Name), cmp.Compare(a.Change, b.Change))
+	})
+	return result, nil
+}
+
+func associationChanges(v state.View, catalog *derive.Catalog, n *fleet.Node, ran []rpc.HeldVersion) (all []fleet.ResumeChange) {
+	for _, a := range catalog.Active {
+		if a.Problem != "" || !a.Selector(v)(n) || v.Paused(fleet.AssociationType, a.Name) || derive.Outdated(v, a.Name) {
+			continue // heldWork lists the rollout of an outdated one
+		}
+		change := fleet.ResumeChange{Type: "association", Name: a.Name}
+		switch i := slices.IndexFunc(ran, func(r rpc.HeldVersion) bool { return r.Name == a.Name }); {
+		case i < 0:
+			change.Change = fmt.Sprintf("version %d is applied, without a canary; there is no record of an earlier run", a.Version)
+		case ran[i].Revision == a.Revision:
+			continue
+		case ran[i].Version == a.Version:
+			change.Change = fmt.Sprintf("version %d goes back to earlier parameter values, without a canary", a.Version)
+		default:
+			change.Change = fmt.Sprintf("goes from version %d to %d, without a canary", ran[i].Version, a.Version)
+		}
+		all = append(all, change)
+	}
+	return all
+}
+
+func parameterChanges(store *state.Store, n *fleet.Node, cached []rpc.HeldVersion) (all []fleet.ResumeChange) {
+	grants := keyring.GrantsFor(store, n.Labels)
+	for _, p := range cached {
+		change := fleet.ResumeChange{Type: "parameter", Name: rpc.Printable(p.Name)}
+		switch now, err := store.FindVersion(definition.Parameter, p.Name, ""); {
+		case err != nil:
+			change.Change = "applications lose it: it does not exist"
+		case !slices.ContainsFunc(grants, func(g rpc.GrantedPath) bool { return fleet.Covers(g.Path, p.Name) }):
+			change.Change = "applications lose it: no grant covers it"
+		case now.Stamp == p.Stamp:
+			continue
+		case now.Stamp > store.PausedSince():
+			change.Change = fmt.Sprintf("applications get version %d, which was stored after the restore", now.N)
+		default:
+			change.Change = fmt.Sprintf("applications go from version %d to %d", p.Version, now.N)
+		}
+		all = append(all, change)
+	}
+	return all
+}
+
+// heldWork lists what the voters start or continue.
+func heldWork(v state.View, now time.Time) (all []fleet.ResumeChange) {
+	add := func(typ, name, format string, args ...any) {
+		all = append(all, fleet.ResumeChange{Type: typ, Name: name, Change: fmt.Sprintf(format, args...)})
+	}
+	active := func(typ string) []*fleet.Definition {
+		return slices.DeleteFunc(v.Definitions(typ, "", "", 0), func(d *fleet.Definition) bool { return d.Newest().Removed || v.Paused(typ, d.Name) })
+	}
+	for _, d := range active(fleet.AssociationType) {
+		if derive.Outdated(v, d.Name) {
+			add("association", d.Name, "version %d is rolled out", d.Newest().N)
+		}
+	}
+	for _, d := range active(fleet.WindowType) {
+		if _, calendar, err := derive.Calendar(v, d.Newest()); err != nil {
+			add("window", d.Name, "unknown: %v", err)
+		} else if due := derive.NextDue(v, d.Name, calendar, now); due.After(now) {
+			add("window", d.Name, "runs next at %s", due.UTC().Format(time.RFC3339))
+		} else if !due.IsZero() {
+			add("window", d.Name, "due since %s; starts at once, unless the cutoff of its last due time has passed", due.UTC().Format(time.RFC3339))
+		}
+	}
+	for _, d := range active(fleet.RunbookType) {
+		if rb, err := derive.Runbook(v, d.Select("")); err == nil && len(rb.Triggers) > 0 {
+			add("runbook", d.Name, "new events trigger it")
+		}
+	}
+	for _, e := range v.OpenExecutions() {
+		if v.HoldsExecution(e) {
+			add("run", e.ID, "%s continues, unless it has timed out", e.Name)
+		}
+	}
+	for _, c := range v.OpenCommands() {
+		if v.HoldsCommand(c) {
+			add("command", string(c.ID), "%s from %s reaches its remaining hosts, unless it has expired", c.DocumentName, c.Operator)
+		}
+	}
+	return all
+}

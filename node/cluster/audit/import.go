@@ -1,0 +1,45 @@
+package audit
+
+import (
+	"bufio"
+	"cmp"
+	"io"
+	"os"
+	"sync"
+
+	"fleet/node/fleet"
+	"fleet/raftfsm/entry"
+	"fleet/raftfsm/state"
+)
+
+// Import fills a new store with the lines up to head that write produces. Earlier ones count as
+// deleted. The lines are verified like any others, when they are read.
+func (s *Store) Import(head state.Audit, write func(io.Writer) error) error {
+	if err := os.Mkdir(s.dir, 0o700); err != nil {
+		return err
+	}
+	from, to := io.Pipe()
+	var wg sync.WaitGroup
+	wg.Go(func() { to.CloseWithError(write(to)) })
+	defer wg.Wait()
+	defer from.Close() //nolint:errcheck // it has no errors
+
+	first, last := head.Seq+1, uint64(0)
+	lines := bufio.NewScanner(from)
+	lines.Buffer(nil, entry.MaxLine+1)
+	for lines.Scan() {
+		seq := SeqOf(lines.Bytes())
+		if seq <= last {
+			return cmp.Or(lines.Err(), error(fleet.Errorf(fleet.Corrupt, "the line after Seq %d is invalid or out of order", last)))
+		}
+		if (seq-1)/SegmentLines != (last-1)/SegmentLines {
+			if err := s.Flush(); err != nil {
+				return err
+			}
+		}
+		if first, last = min(first, seq), seq; seq <= head.Seq {
+			s.Append(seq, []byte(lines.Text()))
+		}
+	}
+	return cmp.Or(lines.Err(), s.Flush(), s.StartAt(first))
+}

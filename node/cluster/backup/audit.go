@@ -1,0 +1,66 @@
+package backup
+
+import (
+	"errors"
+	"io"
+	"sync"
+
+	"filippo.io/age"
+	"github.com/klauspost/compress/zstd"
+
+	"fleet/node/fleet"
+)
+
+// auditPart holds audit lines, compressed with zstd. It can be large, so it is never kept in memory.
+const auditPart = "audit"
+
+const auditWindow = 1 << 20
+
+// AuditSource calls each for the lines of the audit trail, oldest first.
+type AuditSource func(each func(line []byte) error) error
+
+// writeAudit writes the part.
+func (w *Writer) writeAudit() error {
+	return pipe(func(to io.Writer) error {
+		z, err := zstd.NewWriter(to, zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(auditWindow))
+		if err != nil {
+			return err
+		}
+		err = w.Audit(func(line []byte) error {
+			_, err := z.Write(append(line[:len(line):len(line)], '\n'))
+			return err
+		})
+		return errors.Join(err, z.Close())
+	}, func(from io.Reader) error { return w.part(auditPart, from) })
+}
+
+// CopyAudit reads the backup's file again, and writes its audit lines. After an error, they must
+// be discarded.
+func (b *Backup) CopyAudit(to io.Writer, file io.Reader, identities ...age.Identity) error {
+	return pipe(func(compressed io.Writer) error {
+		again, err := read(file, compressed, identities)
+		if err == nil && again.Signature.Digest != b.Signature.Digest {
+			return fleet.Errorf(fleet.Corrupt, "the backup file has changed while it was read")
+		}
+		return err
+	}, func(compressed io.Reader) error {
+		z, err := zstd.NewReader(compressed, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(auditWindow))
+		if err != nil {
+			return err
+		}
+		defer z.Close()
+		_, err = io.Copy(to, z)
+		return err
+	})
+}
+
+// pipe connects a writer to a reader, which gets the writer's error.
+func pipe(write func(io.Writer) error, read func(io.Reader) error) error {
+	from, to := io.Pipe()
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	wg.Go(func() { to.CloseWithError(write(to)) })
+	err := read(from)
+	from.CloseWithError(err)
+	return err
+}

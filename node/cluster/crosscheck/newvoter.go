@@ -1,0 +1,89 @@
+package crosscheck
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"os"
+	"time"
+
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/lib/private"
+	"fleet/node/lib/sleep"
+)
+
+// A new voter gets its whole state from the leader, and has nothing to compare it with. So it
+// signs nothing until k voters have reported the same state at a Marks entry. Until then it
+// does not count as having caught up, and an honest leader does not promote it.
+
+// UnconfirmedFile exists in the data directory of such a voter.
+const UnconfirmedFile = "unconfirmed"
+
+const confirmEvery = 200 * time.Millisecond
+
+// ErrUnconfirmed is the answer of such a voter.
+var ErrUnconfirmed error = fleet.Errorf(fleet.Unavailable, "the other voters have not confirmed the state that this host received from the leader")
+
+// BeginUnconfirmed creates the file for a host that joins the quorum. If the fleet has only one
+// voter, that one is trusted anyway.
+func BeginUnconfirmed(path string, trust *identity.Trust) error {
+	if trust.K == 1 {
+		return nil
+	}
+	return private.Replace(path, nil, 0o600)
+}
+
+func missing(path string) bool {
+	_, err := os.Lstat(path)
+	return errors.Is(err, fs.ErrNotExist)
+}
+
+// Confirmed reports whether this host may vouch for its state.
+func (c *Checker) Confirmed() bool { return c.confirmed.Load() }
+
+func (c *Checker) awaitConfirmation(ctx context.Context) {
+	for pause := confirmEvery; !c.Confirmed(); pause = min(pause+confirmEvery/4, StatesTime) {
+		if c.votersAgree(ctx) {
+			c.confirmed.Store(true)
+			if err := os.Remove(c.host.File(UnconfirmedFile)); err != nil {
+				c.host.Log("crosscheck").Warn("the state must be confirmed again after a restart", "err", err)
+			}
+		} else if !sleep.For(ctx, pause) {
+			return
+		}
+	}
+}
+
+// votersAgree asks the voters of trust.json, because the leader decides Raft's configuration.
+func (c *Checker) votersAgree(ctx context.Context) bool {
+	trust := c.host.Trust()
+	index, _ := c.host.FSM().Marked()
+	mine, known := c.host.FSM().HashAt(index)
+	if !known || trust.K == 1 {
+		return trust.K == 1
+	}
+	ctx, enough := context.WithCancel(ctx)
+	defer enough()
+	agree := 0
+	c.askHashes(ctx, index, trust.VoterIDs(), func(_ fleet.NodeID, hash fleet.Digest) {
+		if hash == mine {
+			agree++
+		}
+		if agree == trust.K {
+			enough()
+		}
+	})
+	return agree >= trust.K
+}
+
+// Warnings reports a state that remains unconfirmed.
+func (c *Checker) Warnings() []fleet.Warning {
+	if c.Confirmed() || time.Since(c.started) < 2*MarkEvery {
+		return nil
+	}
+	return []fleet.Warning{{
+		Code: "VoterStateUnconfirmed", Message: ErrUnconfirmed.Error() + ", so it signs nothing",
+		Remedy: "check that it reaches all voters with fleet doctor; if it does, the leader may be compromised",
+	}}
+}

@@ -1,0 +1,42 @@
+package enrol
+
+import (
+	"context"
+	"math/rand/v2"
+	"sync"
+
+	"fleet/node/identity"
+	"fleet/raftfsm/state"
+)
+
+// maxSurvivors is how many hosts of the state are asked before a recovery, besides the stored peers.
+const maxSurvivors = 32
+
+// askSurvivors returns the newest trust.json that reachable hosts have, or known. Someone else
+// may have recovered the fleet with a copy of the root key, or replaced that key.
+func (o *RecoverOptions) askSurvivors(ctx context.Context, store *state.Store, known *identity.Trust, peers []Peer) (*identity.Trust, error) {
+	addresses, nodes := map[string]bool{}, store.Nodes()
+	for _, i := range rand.Perm(len(nodes))[:min(len(nodes), maxSurvivors)] {
+		addresses[nodes[i].Address] = true
+	}
+	for _, p := range peers {
+		addresses[p.Address] = true
+	}
+	newest, root := known, store.Fleet().Root
+	var mu sync.Mutex // guards newest
+	var wg sync.WaitGroup
+	for address := range addresses {
+		wg.Go(func() {
+			// In a disaster, many hosts do not answer.
+			_, _, _ = Visit(ctx, VisitOptions{Address: address, Root: root, Now: o.Now, Dial: o.Dial, Trust: known.Raw(), Adopt: func(raw []byte) {
+				mu.Lock()
+				defer mu.Unlock()
+				if t, err := identity.ParseTrust(raw, root); err == nil && t.Replaces(newest) {
+					newest = t
+				}
+			}})
+		})
+	}
+	wg.Wait()
+	return newest, o.File.Check(newest)
+}

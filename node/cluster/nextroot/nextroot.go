@@ -1,0 +1,178 @@
+// Package nextroot is a host's part in replacing a lost root key.
+//
+// Root on a voter confirms the new key. The voter then announces it in every heartbeat reply, so
+// that all hosts warn, and approves it after fleet.RootKeyWait. A confirmation is bound to the
+// current trust.json, so the old key vetoes it by signing the next version. Nothing of this
+// passes through the log: neither the leader nor an operator can confirm for a voter.
+package nextroot
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"os"
+	"slices"
+	"sync"
+	"time"
+
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/lib/bounded"
+	"fleet/node/lib/private"
+	"fleet/node/lib/wire"
+)
+
+const (
+	fileName = "next-root.json"
+	maxFile  = 1 << 10
+
+	// heardFor is how long an announcement lasts, because a host does not keep asking the same voters.
+	heardFor = 5 * time.Minute
+)
+
+// Host is any host.
+type Host interface {
+	ID() fleet.NodeID
+	Trust() *identity.Trust
+	RootKeys() []fleet.PublicKey
+	File(name string) string
+	Now() time.Time
+	Log(component string) *slog.Logger
+}
+
+// confirmation is the content of the file, or what another voter has announced.
+type confirmation struct {
+	Version int       `json:"version"` // 1
+	Key     string    `json:"key"`
+	Due     time.Time `json:"due"`
+	Epoch   uint32    `json:"epoch"` // of trust.json
+	Trust   uint32    `json:"trust"` // its version
+
+	heard time.Time // monotonic; zero for this host's own
+}
+
+// Replacement holds the confirmations that a host knows of.
+type Replacement struct {
+	host Host
+
+	mu      sync.Mutex // guards byVoter
+	byVoter map[fleet.NodeID]confirmation
+}
+
+// Open reads the host's own confirmation. A damaged one counts as withdrawn.
+func Open(host Host) *Replacement {
+	r := &Replacement{host: host, byVoter: map[fleet.NodeID]confirmation{}}
+	var c confirmation
+	text, err := bounded.ReadFile(host.File(fileName), maxFile)
+	if err == nil {
+		err = wire.StrictJSON(text, &c)
+	}
+	if err == nil && c.Version == 1 && !c.Due.IsZero() {
+		r.byVoter[host.ID()] = c
+	} else if !errors.Is(err, fs.ErrNotExist) {
+		host.Log("root key").Warn("cannot read "+fileName+"; confirm the new root key again", "err", err)
+	}
+	return r
+}
+
+// current returns the confirmation of a voter if it is in effect under trust. r.mu must be held.
+func (r *Replacement) current(voter fleet.NodeID, trust *identity.Trust) (_ confirmation, _ fleet.PublicKey, ok bool) {
+	c := r.byVoter[voter]
+	if c.Epoch != trust.Epoch || c.Trust != trust.Version || !c.heard.IsZero() && time.Since(c.heard) > heardFor {
+		return c, fleet.PublicKey{}, false
+	}
+	key, err := fleet.ParsePublicKey(c.Key)
+	return c, key, err == nil
+}
+
+// Confirm starts the waiting period for a key, unless it has started already. An empty key
+// withdraws the confirmation.
+func (r *Replacement) Confirm(text string) (changed bool, _ error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	self, trust := r.host.ID(), r.host.Trust()
+	_, before, pending := r.current(self, trust)
+	if text == "" {
+		if err := os.Remove(r.host.File(fileName)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return false, err
+		}
+		delete(r.byVoter, self)
+		return pending, nil
+	}
+	key, err := fleet.ParsePublicKey(text)
+	switch {
+	case err != nil:
+		return false, err
+	case pending && key == before:
+		return false, nil
+	case slices.Contains(r.host.RootKeys(), key):
+		return false, fleet.Errorf(fleet.Conflict, "%s is, or was, the root key already", key.Fingerprint())
+	}
+	c := confirmation{Version: 1, Key: key.Text(), Due: r.host.Now().Add(fleet.RootKeyWait).UTC().Round(time.Second), Epoch: trust.Epoch, Trust: trust.Version}
+	encoded, err := json.Marshal(c)
+	if err == nil {
+		err = private.Replace(r.host.File(fileName), encoded, 0o600)
+	}
+	if err == nil {
+		r.byVoter[self] = c
+	}
+	return err == nil, err
+}
+
+// Pending returns this voter's confirmation without its approval, or nil.
+func (r *Replacement) Pending() *fleet.RootKeyConfirmation {
+	if c := r.Approve(identity.PrivateKey{}); c.Key != "" {
+		return c
+	}
+	return nil
+}
+
+// Approve returns this voter's confirmation, signed if the waiting period has ended. It uses the
+// voter's own clock, because the leader can advance fleet time.
+func (r *Replacement) Approve(quorumKey identity.PrivateKey) *fleet.RootKeyConfirmation {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	answer, trust := new(fleet.RootKeyConfirmation), r.host.Trust()
+	if c, key, ok := r.current(r.host.ID(), trust); ok {
+		answer.Key, answer.Due = c.Key, fleet.InstantOf(c.Due.UnixNano())
+		if !quorumKey.IsZero() && !r.host.Now().Before(c.Due) {
+			answer.Approval = trust.ApproveRoot(quorumKey, key)
+		}
+	}
+	return answer
+}
+
+// Heard takes the announcement in a heartbeat reply, which is usually nil.
+func (r *Replacement) Heard(voter fleet.NodeID, announced *fleet.RootKeyConfirmation) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	switch trust := r.host.Trust(); {
+	case voter == r.host.ID():
+	case announced == nil:
+		delete(r.byVoter, voter)
+	default:
+		if len(r.byVoter) == 0 {
+			r.host.Log("root key").Warn("a voter has started to replace the root key; see fleet status", "peer", voter)
+		}
+		r.byVoter[voter] = confirmation{Key: announced.Key, Due: time.Unix(0, announced.Due.Nanos()), Epoch: trust.Epoch, Trust: trust.Version, heard: time.Now()}
+	}
+}
+
+// Warnings reports a replacement in progress.
+func (r *Replacement) Warnings() []fleet.Warning {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	trust := r.host.Trust()
+	for _, voter := range trust.VoterIDs() {
+		if c, key, ok := r.current(voter, trust); ok {
+			return []fleet.Warning{{
+				Code:    fleet.WarnRootKeyPending,
+				Message: fmt.Sprintf("the root key was declared lost; if all voters confirm it, key %s can replace it from %s", key.Fingerprint(), c.Due.UTC().Format(time.RFC3339)),
+				Remedy:  "see who confirmed it with: fleet root-key status; if you have the root key, stop it with: fleet root-key veto --root-key FILE",
+			}}
+		}
+	}
+	return nil
+}

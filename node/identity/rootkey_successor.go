@@ -1,0 +1,53 @@
+package identity
+
+import (
+	"time"
+
+	"fleet/node/fleet"
+)
+
+// successorVersion is the version of the file of a root key that is not the fleet's first.
+const successorVersion = 2
+
+// CreateSuccessorFile generates a key and writes it like CreateRootKeyFile. The file is useless
+// until Activate is called.
+func CreateSuccessorFile(path string, id fleet.ID, name string, passphrase []byte, now time.Time) (*RootKeyFile, PrivateKey, error) {
+	key, err := GenerateKey()
+	if err == nil {
+		err = createRootKeyFile(path, &rootKeyFile{Version: successorVersion, Fleet: string(id), Name: name, Created: clock(now)}, key, passphrase)
+	}
+	if err != nil {
+		return nil, PrivateKey{}, err
+	}
+	f, err := ReadRootKeyFile(path)
+	return f, key, err
+}
+
+// Activate stores the proof that the file's key is a root key. previous is the file of the key
+// before it, or nil; the versions and epochs that it has signed will not be signed again.
+func (f *RootKeyFile) Activate(s *Succession, inherited []byte, previous *RootKeyFile) error {
+	_, raw, err := readRootKeyFile(f.Path)
+	if err != nil {
+		return err
+	}
+	raw.Certificate, raw.Inherited = s.Certificate, inherited
+	if previous != nil {
+		raw.Trust, raw.Epoch = max(raw.Trust, previous.LastTrust), max(raw.Epoch, previous.Epoch)
+	}
+	if err := f.write(raw); err != nil {
+		return err
+	}
+	written, err := ReadRootKeyFile(f.Path)
+	if err == nil {
+		*f = *written
+	}
+	return err
+}
+
+// Check accepts the file if it holds t's root key, or a successor.
+func (f *RootKeyFile) Check(t *Trust) error {
+	if err := t.CheckRoot(f.Succession); err != nil {
+		return fleet.Errorf(fleet.Denied, "%s: %w", f.Path, err)
+	}
+	return nil
+}

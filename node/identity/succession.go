@@ -1,0 +1,258 @@
+package identity
+
+import (
+	"bytes"
+	"crypto/x509"
+	"crypto/x509/pkix"
+	"encoding/asn1"
+	"fmt"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"fleet/node/fleet"
+	"fleet/node/lib/wire"
+)
+
+// MaxSuccession limits the encoded history of the root key, in bytes. With it, trust.json stays
+// within MaxTrust.
+const MaxSuccession = 36 << 10
+
+// successionOID identifies the extension of a root certificate that holds the history.
+var successionOID = asn1.ObjectIdentifier{1, 3, 6, 1, 3, 7790, 1}
+
+// A Succession proves that a root key descends from the fleet's first one, whose hash is the
+// fleet's ID. It is part of the new key's self-signed certificate, and so of every certificate
+// chain and trust.json that the key signs. A host can therefore follow any number of changes.
+//
+// A former key can still sign a Succession of its own. Trust.CheckRoot rejects that.
+//
+// A nil Succession stands for the first root key. Values are constant.
+type Succession struct {
+	Certificate []byte // of the newest key, DER
+
+	history rootHistory
+	bases   []*Trust // the last trust.json before each change
+}
+
+type rootHistory struct {
+	Version uint8           `msgpack:"v"`
+	First   fleet.PublicKey `msgpack:"f"`
+	Changes []rootChange    `msgpack:"c"`
+}
+
+type rootChange struct {
+	Key       fleet.PublicKey `msgpack:"k"`
+	Base      []byte          `msgpack:"b"` // the payload of the previous key's last trust.json
+	Signature []byte          `msgpack:"s"` // of Base
+
+	// One of these approves the change.
+	ByRoot   []byte   `msgpack:"r,omitempty"`
+	ByVoters [][]byte `msgpack:"q,omitempty"` // all voters of Base, in its order
+}
+
+func approval(base []byte, next fleet.PublicKey) []byte {
+	return fmt.Appendf(nil, "%s %s", fleet.Sum(base), next.Text())
+}
+
+// ApproveRoot signs that next may replace the root key, as long as t is the newest trust.json.
+func (t *Trust) ApproveRoot(by PrivateKey, next fleet.PublicKey) []byte {
+	return by.Sign(UseRootChange, approval(t.file().Payload, next))
+}
+
+// Approvals holds results of ApproveRoot: from the root key, or else from every voter, in the
+// order of Trust.Voters.
+type Approvals struct {
+	Root   []byte
+	Voters [][]byte
+}
+
+// Succeed makes next the successor of t's root key. first is the fleet's first root key.
+func (t *Trust) Succeed(first fleet.PublicKey, name string, next PrivateKey, by Approvals, now time.Time) (*Succession, error) {
+	history, base := rootHistory{Version: 1, First: first}, t.file()
+	if t.Succession != nil {
+		history.Changes = slices.Clone(t.Succession.history.Changes)
+	}
+	history.Changes = append(history.Changes, rootChange{next.Public(), base.Payload, base.Signature, by.Root, by.Voters})
+	der, err := newRootCertificate(next, name, now, pkix.Extension{Id: successionOID, Value: wire.MustMarshal(&history)})
+	if err != nil {
+		return nil, err
+	}
+	return ParseSuccession(der, t.Fleet)
+}
+
+// ParseSuccession verifies a root certificate of a fleet. The result is nil for its first key.
+func ParseSuccession(der []byte, id fleet.ID) (*Succession, error) {
+	c, err := x509.ParseCertificate(der)
+	if err != nil {
+		return nil, refuse("the root certificate: %w", err)
+	}
+	if _, err := verifyRoot(c, id); err != nil {
+		return nil, err
+	}
+	return successionOf(c)
+}
+
+// FirstRootKey returns the key that a root certificate claims to descend from, which may be its
+// own. It verifies nothing.
+func FirstRootKey(c *x509.Certificate) (fleet.PublicKey, error) {
+	switch history, err := historyOf(c); {
+	case err != nil:
+		return fleet.PublicKey{}, err
+	case history != nil:
+		return history.First, nil
+	}
+	return keyOf(c)
+}
+
+func historyOf(c *x509.Certificate) (*rootHistory, error) {
+	const what = "history of the root key"
+	i := slices.IndexFunc(c.Extensions, func(e pkix.Extension) bool { return e.Id.Equal(successionOID) })
+	if i < 0 {
+		return nil, nil
+	}
+	history := new(rootHistory)
+	if err := decodeExact(c.Extensions[i].Value, MaxSuccession, what, history); err != nil {
+		return nil, err
+	}
+	return history, checkVersion(what, history.Version)
+}
+
+// successions holds verified ones by the first byte of their key, because every handshake
+// presents the same few.
+var successions [256]atomic.Pointer[Succession]
+
+// successionOf verifies that the history in a certificate leads to the certificate's key.
+func successionOf(c *x509.Certificate) (*Succession, error) {
+	own, err := keyOf(c)
+	if err != nil {
+		return nil, err
+	}
+	if known := successions[own[0]].Load(); known != nil && slices.Equal(known.Certificate, c.Raw) {
+		return known, nil
+	}
+	history, err := historyOf(c)
+	if err != nil || history == nil {
+		return nil, err
+	}
+	s, keys := &Succession{Certificate: slices.Clone(c.Raw), history: *history}, []fleet.PublicKey{history.First}
+	for i, change := range history.Changes {
+		base, err := parseTrustPayload(change.Base, change.Signature, history.First, keys[i])
+		if err != nil {
+			return nil, err
+		}
+		if slices.Contains(keys, change.Key) {
+			return nil, refuse("root key %s was used before", change.Key.Fingerprint())
+		}
+		if !change.approved(keys[i], base) {
+			return nil, refuse("neither the previous root key nor all voters approved root key %s", change.Key.Fingerprint())
+		}
+		s.bases, keys = append(s.bases, base), append(keys, change.Key)
+	}
+	if len(keys) == 1 || keys[len(keys)-1] != own {
+		return nil, refuse("the history of the root key does not end with %s", own.Fingerprint())
+	}
+	successions[own[0]].Store(s)
+	return s, nil
+}
+
+func (c *rootChange) approved(previous fleet.PublicKey, base *Trust) bool {
+	message := approval(c.Base, c.Key)
+	if len(c.ByVoters) == 0 {
+		return Verify(previous, UseRootChange, message, c.ByRoot)
+	}
+	return slices.EqualFunc(base.Voters, c.ByVoters, func(v TrustVoter, signature []byte) bool {
+		return Verify(v.Key, UseRootChange, message, signature)
+	})
+}
+
+// Changes returns how often the root key has changed.
+func (s *Succession) Changes() int {
+	if s == nil {
+		return 0
+	}
+	return len(s.bases)
+}
+
+// Keys returns all root keys, oldest first. first is the fleet's first root key.
+func (s *Succession) Keys(first fleet.PublicKey) []fleet.PublicKey {
+	keys := []fleet.PublicKey{first}
+	for i := range s.Changes() {
+		keys = append(keys, s.history.Changes[i].Key)
+	}
+	return keys
+}
+
+// Key returns the newest root key. first is the fleet's first one.
+func (s *Succession) Key(first fleet.PublicKey) fleet.PublicKey {
+	if s == nil {
+		return first
+	}
+	return s.history.Changes[len(s.bases)-1].Key
+}
+
+// Pin identifies the newest root key in a join token. It is empty for the first key.
+func (s *Succession) Pin() string {
+	if s == nil {
+		return ""
+	}
+	return string(fleet.IDOf(s.Key(s.history.First)))
+}
+
+// CertificateOr returns the newest key's certificate. first is that of the first key.
+func (s *Succession) CertificateOr(first []byte) []byte {
+	if s == nil {
+		return first
+	}
+	return s.Certificate
+}
+
+// ByVoters reports whether the voters made the last change, without the previous key.
+func (s *Succession) ByVoters() bool {
+	return s != nil && len(s.history.Changes[len(s.bases)-1].ByVoters) > 0
+}
+
+// CheckRoot accepts t's root key and its successors. Voters can appoint a successor only on the
+// basis of the newest trust.json, so former voters cannot, and any later version is a veto.
+func (t *Trust) CheckRoot(s *Succession) error {
+	var first fleet.PublicKey // the same for both
+	known := t.Succession.Changes()
+	if s.Changes() < known || !slices.Equal(s.Keys(first)[:known+1], t.Succession.Keys(first)) {
+		return fleet.Errorf(fleet.Denied, "this root key has been replaced: the fleet's root key is now %s", t.Succession.Key(first).Fingerprint()).
+			WithHint("use the file that \"fleet root-key rotate\" or \"fleet root-key replace\" created")
+	}
+	if s.Changes() > known && len(s.history.Changes[known].ByVoters) > 0 && t.NewerThan(s.bases[known].Epoch, s.bases[known].Version) {
+		return fleet.Errorf(fleet.Denied, "the voters approved this root key under trust.json version %d, which version %d has replaced", s.bases[known].Version, t.Version)
+	}
+	return nil
+}
+
+// Replaces reports whether a holder of held must adopt t.
+func (t *Trust) Replaces(held *Trust) bool {
+	wins := t.Rivals(held) && bytes.Compare(t.Voters[0].Key[:], held.Voters[0].Key[:]) > 0
+	return (wins || t.NewerThan(held.Epoch, held.Version)) && held.CheckRoot(t.Succession) == nil
+}
+
+// Rivals reports whether two files have the same epoch and version, but no voter in common. Two
+// restores with copies of the root key cause that, and all hosts must then choose the same one.
+func (t *Trust) Rivals(other *Trust) bool {
+	return t.Epoch > 1 && t.Epoch == other.Epoch && t.Version == other.Version &&
+		!slices.ContainsFunc(t.Voters, func(v TrustVoter) bool { return other.IsVoter(v.Node, v.Key) })
+}
+
+// Certifies reports whether a quorum certificate is from t's root key, or for a key that voted
+// when the root key changed. A former root key can sign any other.
+func (t *Trust) Certifies(peer Peer) bool {
+	s := t.Succession
+	return peer.RootPin == s.Pin() || s != nil && s.bases[len(s.bases)-1].IsVoter(peer.Node, peer.Key)
+}
+
+// Legacy returns the last trust.json of the first root key. Releases before 0.4.0 read no other.
+func (t *Trust) Legacy() *Trust {
+	if t == nil || t.Succession == nil {
+		return t
+	}
+	legacy, change := *t.Succession.bases[0], t.Succession.history.Changes[0]
+	legacy.raw = trustFile{Payload: change.Base, Signature: change.Signature}.encode()
+	return &legacy
+}

@@ -1,0 +1,116 @@
+package backups
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet/node/api/client"
+	"fleet/node/cluster/backup"
+	"fleet/node/fleet"
+	"fleet/node/spec/definition"
+	"fleet/node/spec/nodeset"
+	"fleet/raftfsm/state"
+)
+
+const secretType = "secret"
+
+// Item is something that a restore brings back, or loses. It never holds a value.
+type Item struct {
+	Type  string `json:"Type"`
+	Name  string `json:"Name"`
+	State string `json:"State"` // after the restore
+}
+
+// Preview lists the hosts, people and definitions that a backup restores. current is the host's
+// own list of the fleet, or nil; differences from it are marked.
+func Preview(b *backup.Backup, current []fleet.LocalNode, now time.Time) []Item {
+	s := b.State()
+	all := hosts(s, current)
+	person := func(typ string, o *fleet.Operator) {
+		if !o.Over(now.UnixNano()) {
+			all = append(all, Item{typ, string(o.Name), "has access: " + cmp.Or(strings.Join(o.Roles, ", "), strings.Join(o.May, ", "), "read only")})
+		}
+	}
+	for _, o := range s.Operators() {
+		person("operator", o)
+	}
+	for _, l := range s.Leases() {
+		if s.LeaseNamed(l.Name, now.UnixNano()) != nil {
+			person("lease", l.Holder())
+		}
+	}
+	for _, a := range s.Activations() {
+		if a.Used < a.Limit && a.Expires > now.UnixNano() {
+			all = append(all, Item{"join token", string(a.ID), fmt.Sprintf("valid, used %d of %d times", a.Used, a.Limit)})
+		}
+	}
+	for _, t := range s.SavedTargets() {
+		all = append(all, Item{"saved target", string(t.Name), "as of " + date(t.Modified)})
+	}
+	for _, schedule := range s.BackupSchedules() {
+		all = append(all, Item{"backup schedule", string(schedule.Name), "as of " + date(schedule.Modified)})
+	}
+	return append(all, definitions(s)...)
+}
+
+func date(stamp int64) string { return time.Unix(0, stamp).UTC().Format(time.RFC3339) }
+
+func hosts(s *state.Store, current []fleet.LocalNode) (all []Item) {
+	names, known := map[string][]string{}, map[fleet.NodeID]fleet.LocalNode{}
+	add := func(name, state string) { names[state] = append(names[state], name) }
+	for _, n := range current {
+		if known[n.InstanceId] = n; s.Node(n.InstanceId) == nil {
+			add(n.Name, "LOST: it is not in the backup, and must join again")
+		}
+	}
+	for _, n := range s.Nodes() {
+		var labels []string
+		for _, key := range slices.Sorted(maps.Keys(n.Labels)) {
+			labels = append(labels, key+"="+n.Labels[key])
+		}
+		text := cmp.Or(strings.Join(labels, ","), "no labels")
+		if now, ok := known[n.ID]; !ok && len(current) > 0 {
+			text = "BACK: it was removed after the backup; " + text
+		} else if ok && !maps.Equal(now.Labels, n.Labels) {
+			text = "CHANGED to " + text
+		}
+		add(n.Name, text)
+	}
+	for _, text := range slices.Sorted(maps.Keys(names)) {
+		all = append(all, Item{"host", nodeset.Fold(names[text]), text})
+	}
+	return all
+}
+
+func definitions(s *state.Store) (all []Item) {
+	for _, t := range definition.Types {
+		for _, d := range s.Definitions(t.Name, "", "", 0) {
+			v := d.Newest()
+			if v.Removed {
+				continue
+			}
+			item := Item{state.DefinitionNoun(t.Name), d.Name, fmt.Sprintf("version %d, stored by %s at %s", v.N, v.Operator, date(v.Stamp))}
+			if t.Name == definition.Parameter && v.Attributes[definition.ParameterType] == definition.TypeSecureString {
+				item.Type = secretType
+			}
+			all = append(all, item)
+		}
+	}
+	return all
+}
+
+// PlanResume returns what Resume would change.
+func PlanResume(ctx context.Context, api *client.Client) (*fleet.PlanResumeResult, error) {
+	plan := new(fleet.PlanResumeResult)
+	return plan, api.Call(ctx, "PlanResume", fleet.PlanResumeRequest{}, plan)
+}
+
+// Resume ends the pause of automation after a restore.
+func Resume(ctx context.Context, api *client.Client) error {
+	return api.Call(ctx, "ResumeAutomation", fleet.ResumeAutomationRequest{}, nil)
+}

@@ -1,0 +1,256 @@
+// Package rootkeys rotates a fleet's root key, and replaces a lost one. The new key is on disk
+// before the fleet hears of it, and an interrupted change can be repeated.
+package rootkeys
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet/node/api/client"
+	"fleet/node/cluster/enrol"
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/operator/access"
+	"fleet/node/operator/targets"
+	"fleet/node/operator/voters"
+	"fleet/node/secrets"
+	"fleet/node/ssm"
+)
+
+// ErrNotApproved is in the chain of Replace's error until all voters approve.
+var ErrNotApproved = errors.New("the voters have not approved it yet")
+
+// Describe returns the root key's fingerprint, and each voter's part in a replacement.
+func Describe(ctx context.Context, api *client.Client) (*fleet.DescribeRootKeyResult, error) {
+	result := new(fleet.DescribeRootKeyResult)
+	return result, api.Call(ctx, "DescribeRootKey", fleet.DescribeRootKeyRequest{}, result)
+}
+
+// Impact lists what a change of the root key affects.
+type Impact struct {
+	TooOld      []string // hosts that cannot follow
+	Offline     []string // other hosts that are not online
+	Activations int      // usable ones, which are revoked
+}
+
+// Change is one change of the root key.
+type Change struct {
+	API  *client.Client
+	Now  func() time.Time
+	Warn func([]fleet.Warning)
+
+	Path       string                            // of the new key; it is created if it does not exist
+	Passphrase func(create bool) ([]byte, error) // of that file; empty for none
+	Confirm    func(*Impact) error               // is called before the fleet changes
+
+	first    fleet.PublicKey
+	trust    *identity.Trust
+	eligible []fleet.NodeID
+	file     *identity.RootKeyFile // nil until it exists
+	key      identity.PrivateKey
+}
+
+// Key returns the new key, or zero if its file does not exist.
+func (c *Change) Key() fleet.PublicKey { return c.key.Public() }
+
+// load reads trust.json and the new key's file. It reports whether that key is in effect.
+func (c *Change) load(ctx context.Context) (done bool, err error) {
+	var current fleet.GetTrustResult
+	if err := c.API.Call(ctx, "GetTrust", fleet.GetTrustRequest{}, &current); err != nil {
+		return false, err
+	}
+	if c.first, err = identity.VerifyRoot(current.RootCertificate, c.API.Fleet()); err != nil {
+		return false, err
+	}
+	if c.trust, err = identity.ParseTrust(current.Trust, c.first); err != nil {
+		return false, err
+	}
+	c.eligible = current.Eligible
+	c.file, c.key, err = identity.OpenSuccessorFile(c.Path, func() ([]byte, error) { return c.Passphrase(false) })
+	switch s := c.trust.Succession; {
+	case errors.Is(err, fs.ErrNotExist):
+		return false, nil
+	case err != nil:
+		return false, err
+	case s != nil && s.Key(c.first) == c.Key():
+		return true, nil
+	case c.file.Fleet != c.trust.Fleet || slices.Contains(s.Keys(c.first), c.Key()):
+		return false, c.errNotNew()
+	}
+	return false, nil
+}
+
+func (c *Change) errNotNew() error {
+	return fleet.Errorf(fleet.Conflict, "%s holds a root key that has been used already", c.Path).WithHint("choose a new file name")
+}
+
+func (c *Change) create() error {
+	if c.file != nil {
+		return nil
+	}
+	passphrase, err := c.Passphrase(true)
+	if err == nil {
+		c.file, c.key, err = identity.CreateSuccessorFile(c.Path, c.trust.Fleet, c.API.FleetName(), passphrase, c.Now())
+	}
+	return err
+}
+
+// impact checks that the root key can change, and returns what that affects.
+func (c *Change) impact(ctx context.Context) (*Impact, error) {
+	nodes, err := targets.Describe(ctx, c.API, fleet.DescribeNodesRequest{})
+	if err != nil {
+		return nil, err
+	}
+	impact := new(Impact)
+	for _, n := range nodes {
+		switch old := targets.Before040(n); {
+		case slices.Contains(c.eligible, n.InstanceId): // only its certificate admits it, and the old key signed that
+			return nil, fleet.Errorf(fleet.Conflict, "%s is eligible, but not a voter", n.Name).WithHint("remove it from the quorum first: fleet quorum remove %s", n.Name)
+		case old && c.trust.HasVoter(n.InstanceId):
+			return nil, fleet.Errorf(fleet.Conflict, "voter %s runs a release that cannot change the root key", n.Name).WithHint("upgrade it: fleet upgrade --help")
+		case old:
+			impact.TooOld = append(impact.TooOld, n.Name)
+		case n.PingStatus != ssm.PingOnline:
+			impact.Offline = append(impact.Offline, n.Name)
+		}
+	}
+	activations, err := access.Activations(ctx, c.API)
+	impact.Activations = len(slices.DeleteFunc(activations, func(a ssm.Activation) bool { return a.Expired || a.RegistrationsCount >= a.RegistrationLimit }))
+	return impact, err
+}
+
+func (c *Change) confirm(ctx context.Context) error {
+	impact, err := c.impact(ctx)
+	if err != nil {
+		return err
+	}
+	return c.Confirm(impact)
+}
+
+// commit activates the new key's file, and has it sign the next trust.json.
+func (c *Change) commit(ctx context.Context, by identity.Approvals, inherited []byte, previous *identity.RootKeyFile) error {
+	s, err := c.trust.Succeed(c.first, c.API.FleetName(), c.key, by, c.Now())
+	if err != nil {
+		return err
+	}
+	if err := c.file.Activate(s, inherited, previous); err != nil {
+		return err
+	}
+	change := &voters.Change{API: c.API, File: c.file, Root: c.key, Now: c.Now, Warn: c.Warn}
+	if _, err := change.Commit(ctx, enrol.PlanUnchanged(c.trust), false); err != nil {
+		return fleet.Errorf(fleet.KindOf(err), "%w", err).WithHint("keep %s, and repeat this command: the change may have been committed", c.Path)
+	}
+	c.API.Close() // the next connection pins the new key on this machine
+	return nil
+}
+
+// Rotate has the current root key appoint its successor. It reports false if that is in effect already.
+func (c *Change) Rotate(ctx context.Context, file *identity.RootKeyFile, root identity.PrivateKey) (changed bool, _ error) {
+	done, err := c.load(ctx)
+	if err == nil && c.Key() == root.Public() {
+		err = c.errNotNew()
+	}
+	if done || err != nil {
+		return false, err
+	}
+	current := &voters.Change{API: c.API, File: file, Root: root}
+	if err := current.Load(ctx); err != nil {
+		return false, err
+	}
+	c.trust = current.Trust
+	if err := c.confirm(ctx); err != nil {
+		return false, err
+	}
+	if err := c.create(); err != nil {
+		return false, err
+	}
+	inherited, err := secrets.InheritRoot(root, file.Inherited, c.Key())
+	if err != nil {
+		return false, err
+	}
+	return true, c.commit(ctx, identity.Approvals{Root: c.trust.ApproveRoot(root, c.Key())}, inherited, file)
+}
+
+// Replace has all voters appoint the new key. Until they approve it, it only creates the key's
+// file, and returns an error that says what is missing.
+func (c *Change) Replace(ctx context.Context) (changed bool, _ error) {
+	done, err := c.load(ctx)
+	if err != nil {
+		return false, err
+	}
+	if done {
+		return false, c.inheritSecrets(ctx, c.trust.Succession)
+	}
+	if _, err := c.impact(ctx); err != nil { // before the waiting period
+		return false, err
+	}
+	if err := c.create(); err != nil {
+		return false, err
+	}
+	approvals, err := c.approvals(ctx)
+	if err != nil {
+		return false, err
+	}
+	if err := c.confirm(ctx); err != nil {
+		return false, err
+	}
+	if err := c.commit(ctx, approvals, nil, nil); err != nil {
+		return false, err
+	}
+	return true, c.inheritSecrets(ctx, c.file.Succession)
+}
+
+func (c *Change) approvals(ctx context.Context) (all identity.Approvals, _ error) {
+	status, err := Describe(ctx, c.API)
+	if err != nil {
+		return all, err
+	}
+	var missing []string
+	hint := "repeat this command when all voters are online and their waiting periods have ended"
+	for _, v := range status.Voters {
+		switch all.Voters = append(all.Voters, v.Approval); {
+		case v.Error != "":
+			missing = append(missing, v.Name+" does not answer")
+		case v.Key != c.Key().Text():
+			missing = append(missing, v.Name+" has not confirmed this key")
+			hint = fmt.Sprintf("run this as root on each voter, then repeat this command after %.0f hours: fleet root-key confirm %s", fleet.RootKeyWait.Hours(), c.Key().Text())
+		case v.Approval == nil:
+			missing = append(missing, v.Name+" waits until "+time.Unix(0, v.Due.Nanos()).UTC().Format(time.RFC3339))
+		}
+	}
+	if slices.Sort(missing); len(missing) > 0 {
+		return all, fleet.Errorf(fleet.Conflict, "%s holds the new key, but %w:\n  %s", c.Path, ErrNotApproved, strings.Join(missing, "\n  ")).WithHint("%s", hint)
+	}
+	return all, nil
+}
+
+// inheritSecrets stores the fleet's secret keys in the new key's file, because earlier backups
+// have them only for the lost key.
+func (c *Change) inheritSecrets(ctx context.Context, s *identity.Succession) error {
+	if len(c.file.Inherited) > 0 {
+		return nil
+	}
+	var inherited []byte
+	key, err := c.API.SecretKey(ctx)
+	if err == nil {
+		inherited, err = secrets.InheritRing(key, c.key)
+	}
+	if err == nil {
+		err = c.file.Activate(s, inherited, nil)
+	}
+	if err != nil {
+		return fleet.Errorf(fleet.KindOf(err), "the root key is replaced, but %s cannot restore earlier backups yet: %w", c.Path, err).WithHint("repeat this command")
+	}
+	return nil
+}
+
+// Veto cancels all confirmations of a replacement, by signing the next trust.json.
+func Veto(ctx context.Context, r *voters.Change) error {
+	_, err := r.Commit(ctx, enrol.PlanUnchanged(r.Trust), false)
+	return err
+}

@@ -1,0 +1,68 @@
+package quorum
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+
+	"github.com/hashicorp/raft"
+)
+
+// Raft does not store which entries are committed, so a restarted voter would have only the
+// state of its last snapshot until a leader tells it. A compromised leader could use that moment
+// to replace what the voter has seen since. The disk probe therefore records the last applied
+// entry, and the voter replays its log up to there before it listens to a leader.
+
+// position identifies a log entry, and with it all entries before it.
+type position struct{ index, term uint64 }
+
+// errReplayed postpones a snapshot, which Raft would label with too low an index.
+var errReplayed = errors.New("the state is ahead of what the leader has confirmed")
+
+// recordedPosition reads what diskProbe wrote. It is zero if an older release wrote the file.
+func recordedPosition(dir string) (p position) {
+	var written int64
+	text, err := os.ReadFile(filepath.Join(dir, probeFile))
+	if err == nil {
+		_, err = fmt.Sscanf(string(text), "%d\n%d %d", &written, &p.index, &p.term)
+	}
+	if err != nil {
+		return position{}
+	}
+	return p
+}
+
+// replay applies the entries from index first to the recorded position, if the log has that.
+func (s *staging) replay(logs raft.LogStore, first uint64) {
+	defer close(s.replayed)
+	to := s.applied.Load()
+	var last raft.Log
+	if to.index < first || logs.GetLog(to.index, &last) != nil || last.Term != to.term {
+		return
+	}
+	for i := first; i <= to.index; i++ {
+		l := new(raft.Log)
+		if logs.GetLog(i, l) != nil {
+			return // Raft reports it when it gets there
+		}
+		if l.Type == raft.LogCommand {
+			s.fsm.Apply(l)
+			s.ahead = i
+		}
+	}
+}
+
+// Apply skips the entries that replay has applied.
+func (s *staging) Apply(l *raft.Log) any {
+	<-s.replayed
+	skip := l.Index <= s.ahead
+	if l.Index >= s.ahead {
+		s.ahead = 0
+		s.applied.Store(&position{l.Index, l.Term})
+	}
+	if skip {
+		return nil
+	}
+	return s.fsm.Apply(l)
+}

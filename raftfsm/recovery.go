@@ -1,0 +1,46 @@
+package raftfsm
+
+import (
+	"fmt"
+	"maps"
+
+	"fleet/node/fleet"
+	"fleet/raftfsm/entry"
+	"fleet/raftfsm/state"
+)
+
+// recover starts a new epoch, and drops what described the lost voters.
+func (s *step) recover(r *entry.Recovery) error {
+	// The only voter would raise the level as soon as it starts, which is too late for a pause.
+	s.SetFeatures(max(s.Features(), entry.RecoveryLevel), s.stamp)
+	for _, m := range s.Marks() {
+		s.DeleteMark(m)
+	}
+	head, unsent := s.Audit(), uint64(0)
+	for _, d := range s.Deliveries() {
+		if moved := *d; r.LostTrail {
+			moved.Seq, unsent = head.Seq, max(unsent, head.Seq-d.Seq)
+			s.PutDelivery(&moved)
+		}
+	}
+	if r.Pause {
+		s.setCondition(&head, &entry.Note{Condition: state.AutomationCondition}) // an earlier pause has an earlier time
+		if !s.setCondition(&head, &entry.Note{Condition: state.AutomationCondition, Value: state.AutomationPaused}) {
+			return fleet.Errorf(fleet.TooLarge, "cannot pause automation: the state has %d conditions", head.Conditions)
+		}
+		s.PutAudit(head)
+	}
+	a := fleet.Activity{
+		Kind: fleet.AuditChange, Action: fleet.ActionRecover, Outcome: fleet.OutcomeSuccess, Operator: fleet.RootOperator, Target: r.Backup,
+		Hosts: AuditHosts(s.View, s.Trust().VoterIDs()...), Detail: detail{"LastChange": auditTime(s.LastStamp()), "AutomationPaused": fmt.Sprint(s.PausedSince() != 0)},
+	}
+	maps.Copy(a.Detail, r.Detail)
+	if r.Backup != "" {
+		a.Action = fleet.ActionRestore
+	}
+	if unsent > 0 {
+		a.Detail["LinesSkippedByNotifications"] = fmt.Sprint(unsent)
+	}
+	s.record(a)
+	return nil
+}
