@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"errors"
 	"io"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"testing"
@@ -106,13 +108,18 @@ func TestRestoredTwice(t *testing.T) {
 // TestRestoredTrail restores a scheduled backup whose notification is behind the audit trail.
 func TestRestoredTrail(t *testing.T) {
 	t.Parallel()
+	busy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Connection", "close") // an open connection would stop virtual time
+		w.WriteHeader(http.StatusServiceUnavailable)
+	}))
+	defer busy.Close()
 	for _, withAudit := range []bool{true, false} {
 		withWindows(t, 1, 1, bubbleOptions{}, func(f *windowFleet) {
 			key, err := age.GenerateX25519Identity()
 			testcheck.NoError(f.t, err)
 			time.Sleep(5 * time.Second)
 			f.define(fleet.NotificationType, client.Change{
-				DefineItem: fleet.DefineItem{Name: "ops"}, Content: []byte(`{"On":["audit"],"Webhook":{"URL":"{{ssm-secure:/missing}}"}}`),
+				DefineItem: fleet.DefineItem{Name: "ops"}, Content: []byte(`{"On":["audit"],"Webhook":{"URL":"` + busy.URL + `"}}`),
 			})
 			f.growTrail(2*audit.SegmentLines + 10)
 			dir := filepath.Join(f.dir, "backups")
