@@ -29,6 +29,11 @@ func (m *member) PatchState(ctx context.Context, id fleet.NodeID, req *rpc.Patch
 	return rpc.Call[rpc.PatchStateRequest, rpc.PatchStateResponse](ctx, m.rpc, rpc.Target{Node: id, Role: fleet.RoleAgent}, rpc.MethodPatchState, req)
 }
 
+// PatchHarm reads from a host's inventory what patching has done to it.
+func (m *member) PatchHarm(ctx context.Context, id fleet.NodeID) (drained, stopped string, err error) {
+	return m.facts.PatchHarm(ctx, id)
+}
+
 // SetConditions commits the notes that change a condition.
 func (m *member) SetConditions(ctx context.Context, notes []entry.Note) error {
 	return m.Notes().SetConditions(ctx, notes)

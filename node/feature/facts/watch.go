@@ -28,3 +28,12 @@ func (f *Facts) HasPatchScans(ctx context.Context) (found bool, err error) {
 	}
 	return found, err
 }
+
+// PatchHarm returns why a host last reported that it is drained, and the services that patching stopped.
+func (f *Facts) PatchHarm(ctx context.Context, node fleet.NodeID) (drained, stopped string, err error) {
+	if f.kept() {
+		err = f.read(ctx, `SELECT Drained, Stopped FROM has_patch_summary JOIN row_patch_summary USING ("row id") JOIN host ON id = "host id"
+WHERE node = ? AND "end day" IS NULL`, func(s *sqlite3.Stmt) { drained, stopped = s.ColumnText(0), s.ColumnText(1) }, string(node))
+	}
+	return drained, stopped, err
+}

@@ -42,17 +42,29 @@ func (g *Gate) ask(ctx context.Context, hosts []target) []answer {
 			if err == nil {
 				answers[i] = answer{PatchStateResponse: *resp, up: true}
 			} else if fleet.KindOf(err) == fleet.NotFound {
-				answers[i] = answer{up: true, legacy: true}
+				answers[i] = g.fromInventory(ctx, t.node)
 			}
 			g.mu.Lock()
 			defer g.mu.Unlock()
 			if delete(g.silent, t.node); !answers[i].up {
 				g.silent[t.node] = time.Now()
+			} else if answers[i].legacy && t.command != "" {
+				g.started[t.node] = time.Now() // its inventory can arrive after its result
 			}
 		})
 	}
 	all.Wait()
 	return answers
+}
+
+// fromInventory answers for a host that is online, but too old to be asked.
+func (g *Gate) fromInventory(ctx context.Context, id fleet.NodeID) answer {
+	drained, stopped, err := g.host.PatchHarm(ctx, id)
+	a := answer{rpc.PatchStateResponse{Drained: drained != "", Trouble: drained}, err == nil, true}
+	if stopped != "" {
+		a.Trouble = "services that ran before do not run: " + stopped
+	}
+	return a
 }
 
 // A survey asks the members of each cluster at most once, for one decision about a command.
@@ -99,7 +111,7 @@ func (s *survey) askMembers(ctx context.Context, members []*fleet.Node) {
 func (s *survey) harm(id fleet.NodeID) string {
 	a, row, recorded := s.answers[id], target{s.c.ID, id}.row(s.v), s.v.PatchHost(id)
 	switch {
-	case a.up && !a.legacy:
+	case a.up && (!a.legacy || a.Trouble != ""):
 		return state.PatchHost{Drained: a.Drained, Text: a.Trouble}.Problem()
 	case !a.up && recorded.Kind != "":
 		return cmp.Or(recorded.Problem(), "it has not returned from its installation")

@@ -34,6 +34,7 @@ type Host interface {
 	// AbsentVoter returns another voter that does not answer or is about to reboot, or "".
 	AbsentVoter(ctx context.Context) fleet.NodeID
 	PatchState(ctx context.Context, id fleet.NodeID, req *rpc.PatchStateRequest) (*rpc.PatchStateResponse, error)
+	PatchHarm(ctx context.Context, id fleet.NodeID) (drained, stopped string, err error)
 	SetConditions(ctx context.Context, notes []entry.Note) error
 }
 
