@@ -35,7 +35,7 @@ func (n *Node) appoint(ctx context.Context, req *rpc.AppointRequest) ([]byte, er
 	}
 	var failures []error
 	for _, voter := range n.Voters() {
-		resp, err := rpc.Call[rpc.AppointRequest, rpc.AppointResponse](ctx, n.rpc, rpc.QuorumHost(voter), rpc.MethodAppoint, req)
+		resp, err := rpc.MethodAppoint.Call(ctx, n.rpc, rpc.QuorumHost(voter), req)
 		switch fleet.KindOf(err) {
 		case fleet.Unavailable, fleet.Unknown, fleet.NoQuorum, fleet.NotLeader:
 			failures = append(failures, fmt.Errorf("%s: %w", voter, err))

@@ -101,7 +101,7 @@ func (n *Node) issuedBy() fleet.PublicKey {
 func (n *Node) renewRecord(ctx context.Context) error {
 	var failures []error
 	for _, voter := range n.Voters() {
-		resp, err := rpc.Call[rpc.Empty, rpc.RenewResponse](ctx, n.rpc, rpc.QuorumHost(voter), rpc.MethodRenew, &rpc.Empty{})
+		resp, err := rpc.MethodRenew.Call(ctx, n.rpc, rpc.QuorumHost(voter), &rpc.Empty{})
 		if err == nil {
 			err = n.install(resp)
 		}

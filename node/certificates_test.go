@@ -227,10 +227,10 @@ func TestRevocation(t *testing.T) {
 		to := map[string]fleet.NodeID{"n2": b.id("n2"), "n3": b.id("n3"), "n4": b.id("n4")}
 		th.hold(t, "Raft", transport.Raft, fleet.RoleQuorum, b.addr("n2"), fleet.RoleQuorum, to["n2"])
 		th.hold(t, "the reverse connection", transport.Reverse, fleet.RoleAgent, b.addr("n2"), fleet.RoleQuorum, to["n2"])
-		th.call(t, "calls of the quorum to a voter", fleet.RoleQuorum, b.addr("n2"), rpc.Target{Node: to["n2"], Role: fleet.RoleQuorum})
-		th.call(t, "calls of the quorum to a host", fleet.RoleQuorum, b.addr("n4"), rpc.Target{Node: to["n4"], Role: fleet.RoleAgent})
-		th.call(t, "calls of a host to a voter", fleet.RoleAgent, b.addr("n3"), rpc.Target{Node: to["n3"], Role: fleet.RoleQuorum})
-		th.call(t, "calls of a host to a host", fleet.RoleAgent, b.addr("n4"), rpc.Target{Node: to["n4"], Role: fleet.RoleAgent})
+		th.call(t, "calls of the quorum to a voter", fleet.RoleQuorum, b.addr("n2"), rpc.QuorumHost(to["n2"]))
+		th.call(t, "calls of the quorum to a host", fleet.RoleQuorum, b.addr("n4"), rpc.Agent(to["n4"]))
+		th.call(t, "calls of a host to a voter", fleet.RoleAgent, b.addr("n3"), rpc.QuorumHost(to["n3"]))
+		th.call(t, "calls of a host to a host", fleet.RoleAgent, b.addr("n4"), rpc.Agent(to["n4"]))
 		b.mu.Lock()
 		b.takes = time.Hour
 		b.mu.Unlock()
@@ -385,7 +385,7 @@ func (th *burglar) call(t *testing.T, what string, as fleet.Role, addr string, t
 		return conn, err
 	})
 	t.Cleanup(func() { _ = c.Close() })
-	if _, err := rpc.Call[rpc.TrustRequest, rpc.TrustResponse](t.Context(), c, to, rpc.MethodTrust, &rpc.TrustRequest{Trust: []byte("{}")}); fleet.KindOf(err) != fleet.Invalid &&
+	if _, err := rpc.MethodTrust.Call(t.Context(), c, to, &rpc.TrustRequest{Trust: []byte("{}")}); fleet.KindOf(err) != fleet.Invalid &&
 		fleet.KindOf(err) != fleet.Unauthenticated {
 		t.Fatalf("%s: %v; want that it is answered", what, err)
 	}
@@ -400,7 +400,7 @@ func (th *burglar) ask(as fleet.Role, addr string, to rpc.Target) error {
 	defer c.Close() //nolint:errcheck // it has no error
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
-	_, err := rpc.Call[rpc.TrustRequest, rpc.TrustResponse](ctx, c, to, rpc.MethodTrust, &rpc.TrustRequest{Trust: []byte("{}")})
+	_, err := rpc.MethodTrust.Call(ctx, c, to, &rpc.TrustRequest{Trust: []byte("{}")})
 	if kind := fleet.KindOf(err); kind == fleet.Unknown || kind == fleet.Unavailable {
 		return err
 	}

@@ -118,7 +118,7 @@ func (n *Node) machineWarnings() []fleet.Warning {
 // locate returns the address of a host that answers this voter's call, or "".
 func (n *Node) locate(ctx context.Context, id fleet.NodeID) string {
 	m := n.member.Load()
-	if m == nil || n.decided(id) == "" || n.exchangeTrust(ctx, m.rpc, rpc.Target{Node: id, Role: fleet.RoleAgent}) != nil {
+	if m == nil || n.decided(id) == "" || n.exchangeTrust(ctx, m.rpc, rpc.Agent(id)) != nil {
 		return ""
 	}
 	return n.decided(id)

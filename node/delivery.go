@@ -25,7 +25,7 @@ func (m *member) dispatcher() *dispatch.Dispatcher {
 		Store: m.fsm.Store, Propose: m.control.Propose, Collect: m.signer.Collect, StaleMint: cosign.ErrStaleMint,
 		Deliver: func(ctx context.Context, node fleet.NodeID, req *rpc.DeliverRequest) (*rpc.DeliverResponse, error) {
 			n.orders.AtTicket(failpoint.Dispatch, req.Ticket)
-			resp, err := rpc.Call[rpc.DeliverRequest, rpc.DeliverResponse](ctx, m.rpc, rpc.Target{Node: node, Role: fleet.RoleAgent}, rpc.MethodDeliver, req)
+			resp, err := rpc.MethodDeliver.Call(ctx, m.rpc, rpc.Agent(node), req)
 			if err == nil {
 				n.orders.AtTicket(failpoint.Heard, req.Ticket)
 			}
@@ -33,11 +33,11 @@ func (m *member) dispatcher() *dispatch.Dispatcher {
 		},
 		SignCancel: m.signer.Cancel,
 		Cancel: func(ctx context.Context, node fleet.NodeID, req *rpc.CancelRequest) (*rpc.DeliverResponse, error) {
-			return rpc.Call[rpc.CancelRequest, rpc.DeliverResponse](ctx, m.rpc, rpc.Target{Node: node, Role: fleet.RoleAgent}, rpc.MethodCancel, req)
+			return rpc.MethodCancel.Call(ctx, m.rpc, rpc.Agent(node), req)
 		},
 		SignRelease: m.signer.Release,
 		Release: func(ctx context.Context, node fleet.NodeID, req *rpc.ReleaseRequest) (*rpc.DeliverResponse, error) {
-			return rpc.Call[rpc.ReleaseRequest, rpc.DeliverResponse](ctx, m.rpc, rpc.Target{Node: node, Role: fleet.RoleAgent}, rpc.MethodRelease, req)
+			return rpc.MethodRelease.Call(ctx, m.rpc, rpc.Agent(node), req)
 		},
 		Hold: func(node fleet.NodeID) bool { return m.n.seen.Clones(node, n.cfg.Now()) != nil },
 		Apart: func(c *fleet.Command) func(fleet.NodeID) bool {
@@ -116,8 +116,7 @@ func (m *member) report(ctx context.Context, peer identity.Peer, req *rpc.Report
 	case m.n.info.Node:
 		return m.decideReport(ctx, peer.Node, req)
 	}
-	return rpc.Call[rpc.ForwardReportRequest, rpc.ReportResponse](ctx, m.rpc, rpc.QuorumHost(leader), rpc.MethodForwardReport,
-		&rpc.ForwardReportRequest{Node: peer.Node, Report: *req})
+	return rpc.MethodForwardReport.Call(ctx, m.rpc, rpc.QuorumHost(leader), &rpc.ForwardReportRequest{Node: peer.Node, Report: *req})
 }
 
 func (m *member) decideReport(ctx context.Context, node fleet.NodeID, req *rpc.ReportRequest) (*rpc.ReportResponse, error) {

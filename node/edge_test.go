@@ -84,7 +84,7 @@ func TestHugeTextIsRefusedAtTheEdge(t *testing.T) {
 			"a version of 64 KiB": {Version: huge}, "a boot of 64 KiB": {Boot: huge}, "a warning of 2 KiB": {Warnings: []string{huge[:2<<10]}},
 			"100 warnings": {Warnings: make([]string, 100)},
 		} {
-			_, err := rpc.Call[rpc.HeartbeatRequest, rpc.HeartbeatResponse](t.Context(), agent.rpc, to, rpc.MethodHeartbeat, req)
+			_, err := rpc.MethodHeartbeat.Call(t.Context(), agent.rpc, to, req)
 			if kind := fleet.KindOf(err); kind != fleet.Invalid && kind != fleet.TooLarge {
 				t.Errorf("%s: %v", what, err)
 			}

@@ -21,8 +21,8 @@ func (n *Node) StartLight(first *Node, report *inventory.Report, contents map[fl
 	signed := report.Sign(n.key)
 	n.rpcServer = rpc.NewServer(n.Log("rpc"), rpc.Methods, peerOf)
 	n.orders.Answer(n.rpcServer)
-	rpc.HandleStream(n.rpcServer, rpc.MethodGetBlob, n.getBlob)
-	rpc.Handle(n.rpcServer, rpc.MethodInventory, rpc.Whoever(func(_ context.Context, req *rpc.InventoryRequest) (*rpc.InventoryResponse, error) {
+	rpc.MethodGetBlob.Handle(n.rpcServer, n.getBlob)
+	rpc.MethodInventory.Handle(n.rpcServer, rpc.Whoever(func(_ context.Context, req *rpc.InventoryRequest) (*rpc.InventoryResponse, error) {
 		resp := &rpc.InventoryResponse{Signed: signed}
 		for _, d := range req.Contents {
 			resp.Contents = append(resp.Contents, contents[d])
@@ -39,7 +39,7 @@ func (n *Node) StartLight(first *Node, report *inventory.Report, contents map[fl
 				Keys: n.ringKeys.Wanted(), Inventory: new(fleet.Sum(signed)), Assignments: n.assignments.Digest(), Unpacks: true,
 			}
 			rand.Read(req.Nonce[:])
-			resp, err := rpc.Call[rpc.HeartbeatRequest, rpc.HeartbeatResponse](ctx, n.rpc, rpc.QuorumHost(voter), rpc.MethodHeartbeat, req)
+			resp, err := rpc.MethodHeartbeat.Call(ctx, n.rpc, rpc.QuorumHost(voter), req)
 			if err != nil {
 				return time.Time{}, err
 			}

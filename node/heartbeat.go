@@ -42,10 +42,10 @@ func (n *Node) askVoter(ctx context.Context, voter fleet.NodeID) (time.Time, err
 	}
 	rand.Read(req.Nonce[:])
 	sent := n.cfg.Now()
-	resp, err := rpc.Call[rpc.HeartbeatRequest, rpc.HeartbeatResponse](ctx, n.rpc, rpc.QuorumHost(voter), rpc.MethodHeartbeat, req)
+	resp, err := rpc.MethodHeartbeat.Call(ctx, n.rpc, rpc.QuorumHost(voter), req)
 	if told, ok := errors.AsType[*fleet.Error](err); ok && told.Code == fleet.CodeNotOfQuorum {
 		// It voted once, and knows who does now.
-		return time.Time{}, errors.Join(err, n.exchangeTrust(ctx, n.rpc, rpc.Target{Node: voter, Role: fleet.RoleAgent}))
+		return time.Time{}, errors.Join(err, n.exchangeTrust(ctx, n.rpc, rpc.Agent(voter)))
 	}
 	if err == nil {
 		err = resp.Unpack()

@@ -105,8 +105,7 @@ func (n *Node) sayFarewell(ctx context.Context) (int64, error) {
 	}
 	var failures []error
 	for _, voter := range n.Voters() {
-		resp, err := rpc.Call[rpc.LeaveRequest, rpc.LeaveResponse](ctx, n.rpc, rpc.QuorumHost(voter), rpc.MethodLeave,
-			&rpc.LeaveRequest{Farewell: farewell})
+		resp, err := rpc.MethodLeave.Call(ctx, n.rpc, rpc.QuorumHost(voter), &rpc.LeaveRequest{Farewell: farewell})
 		if err == nil {
 			return resp.At, nil
 		}

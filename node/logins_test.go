@@ -87,7 +87,7 @@ func (f *loginFleet) askOthers(req rpc.LoginRequest, want string) {
 		f.t.Fatalf("the other voters are %v", others)
 	}
 	for _, voter := range others {
-		_, err := rpc.Call[rpc.LoginRequest, rpc.SignatureResponse](f.t.Context(), stolen, rpc.QuorumHost(voter), rpc.MethodLogin, &req)
+		_, err := rpc.MethodLogin.Call(f.t.Context(), stolen, rpc.QuorumHost(voter), &req)
 		if want == "" {
 			testcheck.NoError(f.t, err)
 		} else {

@@ -237,8 +237,7 @@ func (n *Node) decideAddress(ctx context.Context) error {
 	}
 	var failures []error
 	for _, voter := range n.Voters() {
-		resp, err := rpc.Call[rpc.ChangeAddressRequest, rpc.ChangeAddressResponse](ctx, n.rpc, rpc.QuorumHost(voter), rpc.MethodChangeAddress,
-			&rpc.ChangeAddressRequest{Change: change})
+		resp, err := rpc.MethodChangeAddress.Call(ctx, n.rpc, rpc.QuorumHost(voter), &rpc.ChangeAddressRequest{Change: change})
 		if err == nil {
 			if !n.Votes() || !n.recordInOrder() { // of a voter others take only the one that it signed
 				n.setRecord(resp.NodeRecord)

@@ -100,7 +100,7 @@ type (
 	// fleet, to whoever asks for its status.
 	fleetWarningPart interface{ FleetWarnings() []fleet.Warning }
 
-	// answeringPart answers rows of rpc.Methods (with rpc.Handle). A part of the
+	// answeringPart answers rows of rpc.Methods. A part of the
 	// quorum is asked only by hosts that are enrolled, and while it runs.
 	answeringPart interface{ Answer(s *rpc.Server) }
 

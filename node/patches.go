@@ -26,7 +26,7 @@ func (m *member) AbsentVoter(ctx context.Context) fleet.NodeID {
 
 // PatchState asks a host what patching has done to it.
 func (m *member) PatchState(ctx context.Context, id fleet.NodeID, req *rpc.PatchStateRequest) (*rpc.PatchStateResponse, error) {
-	return rpc.Call[rpc.PatchStateRequest, rpc.PatchStateResponse](ctx, m.rpc, rpc.Target{Node: id, Role: fleet.RoleAgent}, rpc.MethodPatchState, req)
+	return rpc.MethodPatchState.Call(ctx, m.rpc, rpc.Agent(id), req)
 }
 
 // PatchHarm reads from a host's inventory what patching has done to it.

@@ -36,7 +36,7 @@ func TestPackagePeerAdmission(t *testing.T) {
 			order := ticket.ForCommand(voter.Decided().Command(command), voter.Fleet(), voter.Trust().Epoch).Bytes()
 			signed := ticket.Signed{Ticket: order, Signatures: []ticket.Signature{ticket.Sign(key, order)}}
 			head := rpc.PackageHead{Ticket: signed.Encode(), Package: "no-such-package.all 1"}
-			r, err := rpc.CallStream(t.Context(), b.nodes[from].rpc, rpc.Target{Node: b.id(to), Role: fleet.RoleAgent}, rpc.MethodFetchPackage, head, nil)
+			r, err := rpc.MethodFetchPackage.Call(t.Context(), b.nodes[from].rpc, rpc.Agent(b.id(to)), head, nil)
 			if err != nil {
 				return err
 			}

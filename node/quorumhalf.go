@@ -163,7 +163,7 @@ func (n *Node) startMember(fresh bool) error {
 	m.signer = cosign.New(cosign.Config{
 		Self: n.info.Node, Key: m.QuorumKey, Store: m.fsm.Store, WaitApplied: m.fsm.WaitApplied,
 		Ask: func(ctx context.Context, voter fleet.NodeID, req *rpc.CoSignRequest) (*rpc.CoSignResponse, error) {
-			return rpc.Call[rpc.CoSignRequest, rpc.CoSignResponse](ctx, m.rpc, rpc.QuorumHost(voter), rpc.MethodCoSign, req)
+			return rpc.MethodCoSign.Call(ctx, m.rpc, rpc.QuorumHost(voter), req)
 		},
 		Now: m.Stamp, Logger: n.Log("cosign"),
 	})
@@ -197,7 +197,7 @@ func (n *Node) startMember(fresh bool) error {
 		},
 		Catalog: func(ctx context.Context) (*derive.Catalog, error) { return m.assigner.Catalog(ctx) },
 		Runs: func(ctx context.Context, node fleet.NodeID, name string) (*rpc.RunsResponse, error) {
-			return rpc.Call[rpc.RunsRequest, rpc.RunsResponse](ctx, m.rpc, rpc.Target{Node: node, Role: fleet.RoleAgent}, rpc.MethodRuns, &rpc.RunsRequest{Name: name})
+			return rpc.MethodRuns.Call(ctx, m.rpc, rpc.Agent(node), &rpc.RunsRequest{Name: name})
 		},
 		Prefetch: func(ctx context.Context, details []fleet.Digest) { m.copies.Prefetch(ctx, m.quorum.Leader(), details) },
 		Trail:    m.audit.Store, Notes: m.audit.Notes, CheckAudit: m.checkAudit, TestSink: m.notifier.Test, SignOn: signOn,
@@ -361,7 +361,7 @@ func (m *member) OtherVoters() []fleet.NodeID {
 
 // applied asks another host of the quorum how far it has applied the log.
 func (m *member) applied(ctx context.Context, node fleet.NodeID) (uint64, error) {
-	resp, err := rpc.Call[rpc.Empty, rpc.AppliedResponse](ctx, m.rpc, rpc.QuorumHost(node), rpc.MethodApplied, &rpc.Empty{})
+	resp, err := rpc.MethodApplied.Call(ctx, m.rpc, rpc.QuorumHost(node), &rpc.Empty{})
 	if err != nil {
 		return 0, err
 	}
@@ -370,8 +370,7 @@ func (m *member) applied(ctx context.Context, node fleet.NodeID) (uint64, error)
 
 // askVouch asks another host of the quorum what this one's store lacks.
 func (m *member) askVouch(ctx context.Context, node fleet.NodeID, s quorum.Standing) (string, error) {
-	resp, err := rpc.Call[rpc.VouchRequest, rpc.VouchResponse](ctx, m.rpc, rpc.QuorumHost(node), rpc.MethodVouch,
-		&rpc.VouchRequest{Term: s.Term, Index: s.Index, Vote: s.Vote})
+	resp, err := rpc.MethodVouch.Call(ctx, m.rpc, rpc.QuorumHost(node), &rpc.VouchRequest{Term: s.Term, Index: s.Index, Vote: s.Vote})
 	if err != nil {
 		return "", err
 	}

@@ -63,6 +63,6 @@ func (g rebootGuard) absentVoters(ctx context.Context) (names []string) {
 func (m *member) staysUp(ctx context.Context, id fleet.NodeID) bool {
 	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
 	defer cancel()
-	resp, err := rpc.Call[rpc.Empty, rpc.AppliedResponse](ctx, m.rpc, rpc.QuorumHost(id), rpc.MethodApplied, &rpc.Empty{})
+	resp, err := rpc.MethodApplied.Call(ctx, m.rpc, rpc.QuorumHost(id), &rpc.Empty{})
 	return err == nil && !resp.Rebooting
 }

@@ -165,21 +165,20 @@ func TestRelayRefuses(t *testing.T) {
 		relay := func(to fleet.NodeID, method string) (*rpc.RelayResponse, error) {
 			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 			defer cancel()
-			return rpc.Call[rpc.RelayRequest, rpc.RelayResponse](ctx, from.rpc, rpc.QuorumHost(by.ID()), rpc.MethodRelay,
-				&rpc.RelayRequest{Node: to, Method: method, Body: []byte{0x80}})
+			return rpc.MethodRelay.Call(ctx, from.rpc, rpc.QuorumHost(by.ID()), &rpc.RelayRequest{Node: to, Method: method, Body: []byte{0x80}})
 		}
 		target := b.nodes["n5"].ID()
 		for _, m := range []string{
-			rpc.MethodRelay, rpc.MethodHeartbeat, rpc.MethodReport, rpc.MethodGetBlob, rpc.MethodForward, "None", "",
+			rpc.MethodRelay.Name, rpc.MethodHeartbeat.Name, rpc.MethodReport.Name, rpc.MethodGetBlob.Name, rpc.MethodForward.Name, "None", "",
 		} {
 			if _, err := relay(target, m); fleet.KindOf(err) != fleet.Denied {
 				t.Errorf("relay of %q: %v, want denied", m, err)
 			}
 		}
-		if resp, err := relay(target, rpc.MethodCandidate); err != nil || !resp.Found || len(resp.Body) == 0 {
+		if resp, err := relay(target, rpc.MethodCandidate.Name); err != nil || !resp.Found || len(resp.Body) == 0 {
 			t.Errorf("relay of Candidate: %+v, %v", resp, err)
 		}
-		if resp, err := relay("mi-0123456789abcdef0", rpc.MethodCandidate); err != nil || resp.Found {
+		if resp, err := relay("mi-0123456789abcdef0", rpc.MethodCandidate.Name); err != nil || resp.Found {
 			t.Errorf("relay to a host without a connection: %+v, %v; want not found", resp, err)
 		}
 	})

@@ -208,10 +208,9 @@ func (n *Node) whileInRing(ctx context.Context, ring *gossip.Ring, addr string) 
 // isListedBy asks another host whether its ring lists this one, and takes a newer
 // trust.json from it.
 func (n *Node) isListedBy(ctx context.Context, node fleet.NodeID) (bool, error) {
-	held, to := n.trust.Load(), rpc.Target{Node: node, Role: fleet.RoleAgent}
+	held, to := n.trust.Load(), rpc.Agent(node)
 	defer n.rpc.Forget(to) // the next time it is mostly others that are drawn
-	resp, err := rpc.Call[rpc.ListedRequest, rpc.ListedResponse](ctx, n.rpc, to, rpc.MethodListed,
-		&rpc.ListedRequest{Epoch: held.Epoch, Version: held.Version})
+	resp, err := rpc.MethodListed.Call(ctx, n.rpc, to, &rpc.ListedRequest{Epoch: held.Epoch, Version: held.Version})
 	if err != nil {
 		return false, err
 	}

@@ -23,26 +23,26 @@ func (n *Node) buildRPC() {
 
 	// Of every host.
 	n.orders.Answer(s)
-	rpc.Handle(s, rpc.MethodListed, n.listed)
-	rpc.Handle(s, rpc.MethodDialBack, n.dialBack)
-	rpc.Handle(s, rpc.MethodTrust, rpc.Whoever(func(_ context.Context, req *rpc.TrustRequest) (*rpc.TrustResponse, error) {
+	rpc.MethodListed.Handle(s, n.listed)
+	rpc.MethodDialBack.Handle(s, n.dialBack)
+	rpc.MethodTrust.Handle(s, rpc.Whoever(func(_ context.Context, req *rpc.TrustRequest) (*rpc.TrustResponse, error) {
 		err := n.setTrust(req.Trust)
 		return &rpc.TrustResponse{Trust: n.trust.Load().Raw()}, err
 	}))
-	rpc.Handle(s, rpc.MethodCandidate, func(_ context.Context, _ identity.Peer, req *rpc.CandidateRequest) (*rpc.CandidateResponse, error) {
+	rpc.MethodCandidate.Handle(s, func(_ context.Context, _ identity.Peer, req *rpc.CandidateRequest) (*rpc.CandidateResponse, error) {
 		if err := n.checkRoomForLog(); err != nil {
 			return nil, err
 		}
 		c, err := n.candidate(req.NewIssuer)
 		return &rpc.CandidateResponse{Candidate: c, Level: n.level()}, err
 	})
-	rpc.Handle(s, rpc.MethodInstallQuorum, func(ctx context.Context, _ identity.Peer, req *rpc.InstallQuorumRequest) (*rpc.Empty, error) {
+	rpc.MethodInstallQuorum.Handle(s, func(ctx context.Context, _ identity.Peer, req *rpc.InstallQuorumRequest) (*rpc.Empty, error) {
 		return &rpc.Empty{}, n.installQuorum(ctx, req)
 	})
-	rpc.Handle(s, rpc.MethodHeld, func(context.Context, identity.Peer, *rpc.Empty) (*rpc.HeldResponse, error) {
+	rpc.MethodHeld.Handle(s, func(context.Context, identity.Peer, *rpc.Empty) (*rpc.HeldResponse, error) {
 		return &rpc.HeldResponse{Associations: n.assignments.Held(), Parameters: n.apps.Held()}, nil
 	})
-	rpc.HandleStream(s, rpc.MethodGetBlob, n.getBlob)
+	rpc.MethodGetBlob.Handle(s, n.getBlob)
 
 	answer(s, n.parts)
 	s.Otherwise(func(peer identity.Peer) (*rpc.Server, error) {
@@ -57,39 +57,39 @@ func (n *Node) buildRPC() {
 // answer has this half answer what is asked of hosts of the quorum.
 func (m *member) answer(s *rpc.Server) {
 	// By agents.
-	rpc.Handle(s, rpc.MethodHeartbeat, m.answerHeartbeat)
-	rpc.Handle(s, rpc.MethodReport, m.report)
-	rpc.Handle(s, rpc.MethodRenew, m.renew)
-	rpc.Handle(s, rpc.MethodChangeAddress, rpc.Whoever(m.changeAddress))
-	rpc.Handle(s, rpc.MethodLeave, m.farewell)
-	rpc.Handle(s, rpc.MethodAppoint, m.appoint)
+	rpc.MethodHeartbeat.Handle(s, m.answerHeartbeat)
+	rpc.MethodReport.Handle(s, m.report)
+	rpc.MethodRenew.Handle(s, m.renew)
+	rpc.MethodChangeAddress.Handle(s, rpc.Whoever(m.changeAddress))
+	rpc.MethodLeave.Handle(s, m.farewell)
+	rpc.MethodAppoint.Handle(s, m.appoint)
 
 	// By others of the quorum.
-	rpc.Handle(s, rpc.MethodForward, m.control.Forwarded)
-	rpc.Handle(s, rpc.MethodForwardReport, rpc.Whoever(func(ctx context.Context, req *rpc.ForwardReportRequest) (*rpc.ReportResponse, error) {
+	rpc.MethodForward.Handle(s, m.control.Forwarded)
+	rpc.MethodForwardReport.Handle(s, rpc.Whoever(func(ctx context.Context, req *rpc.ForwardReportRequest) (*rpc.ReportResponse, error) {
 		return m.decideReport(ctx, req.Node, &req.Report)
 	}))
-	rpc.Handle(s, rpc.MethodCoSign, rpc.Whoever(m.signer.Answer))
-	rpc.Handle(s, rpc.MethodReadIndex, rpc.Whoever(func(ctx context.Context, _ *rpc.Empty) (*rpc.ReadIndexResponse, error) {
+	rpc.MethodCoSign.Handle(s, rpc.Whoever(m.signer.Answer))
+	rpc.MethodReadIndex.Handle(s, rpc.Whoever(func(ctx context.Context, _ *rpc.Empty) (*rpc.ReadIndexResponse, error) {
 		index, err := m.quorum.ReadIndex(ctx)
 		return &rpc.ReadIndexResponse{Index: index}, err
 	}))
-	rpc.Handle(s, rpc.MethodApplied, rpc.Whoever(func(context.Context, *rpc.Empty) (*rpc.AppliedResponse, error) {
+	rpc.MethodApplied.Handle(s, rpc.Whoever(func(context.Context, *rpc.Empty) (*rpc.AppliedResponse, error) {
 		index := m.fsm.Applied()
 		if !m.checks.Confirmed() {
 			index = 0
 		}
 		return &rpc.AppliedResponse{Index: index, Time: m.n.cfg.Now().UnixNano(), Level: m.n.level(), Expires: m.expires().UnixNano(), Rebooting: m.n.rebooting.Load()}, nil
 	}))
-	rpc.Handle(s, rpc.MethodVouch, func(_ context.Context, peer identity.Peer, req *rpc.VouchRequest) (*rpc.VouchResponse, error) {
+	rpc.MethodVouch.Handle(s, func(_ context.Context, peer identity.Peer, req *rpc.VouchRequest) (*rpc.VouchResponse, error) {
 		missing, err := m.quorum.Vouch(peer.Node, quorum.Standing{Term: req.Term, Index: req.Index, Vote: req.Vote})
 		return &rpc.VouchResponse{Missing: missing}, err
 	})
-	rpc.Handle(s, rpc.MethodNextRoot, func(context.Context, identity.Peer, *rpc.Empty) (*fleet.RootKeyConfirmation, error) {
+	rpc.MethodNextRoot.Handle(s, func(context.Context, identity.Peer, *rpc.Empty) (*fleet.RootKeyConfirmation, error) {
 		return m.n.nextRoot.Approve(m.QuorumKey()), nil
 	})
-	rpc.Handle(s, rpc.MethodRelay, rpc.Whoever(m.rpc.Relay))
-	rpc.Handle(s, rpc.MethodPresence, rpc.Whoever(func(context.Context, *rpc.Empty) (*rpc.PresenceResponse, error) { return m.presence(), nil }))
+	rpc.MethodRelay.Handle(s, rpc.Whoever(m.rpc.Relay))
+	rpc.MethodPresence.Handle(s, rpc.Whoever(func(context.Context, *rpc.Empty) (*rpc.PresenceResponse, error) { return m.presence(), nil }))
 }
 
 // appoint adds an operator with the root key.

@@ -63,7 +63,7 @@ func (m *mouth) truth(ctx context.Context, host fleet.NodeID) (*rpc.AssignmentsR
 }
 
 func (m *mouth) Answer(s *rpc.Server) {
-	rpc.Handle(s, rpc.MethodHeartbeat, func(ctx context.Context, peer identity.Peer, req *rpc.HeartbeatRequest) (*rpc.HeartbeatResponse, error) {
+	rpc.MethodHeartbeat.Handle(s, func(ctx context.Context, peer identity.Peer, req *rpc.HeartbeatRequest) (*rpc.HeartbeatResponse, error) {
 		half, err := m.memberFor(peer)
 		if err != nil {
 			return nil, err
@@ -76,13 +76,13 @@ func (m *mouth) Answer(s *rpc.Server) {
 		}
 		return resp, err
 	})
-	rpc.Handle(s, rpc.MethodAssignments, func(ctx context.Context, peer identity.Peer, _ *rpc.Empty) (resp *rpc.AssignmentsResponse, err error) {
+	rpc.MethodAssignments.Handle(s, func(ctx context.Context, peer identity.Peer, _ *rpc.Empty) (resp *rpc.AssignmentsResponse, err error) {
 		if resp, _, _ = m.script(peer.Node); resp == nil {
 			resp, _, err = m.truth(ctx, peer.Node)
 		}
 		return resp, err
 	})
-	rpc.Handle(s, rpc.MethodJobs, func(ctx context.Context, peer identity.Peer, req *rpc.JobsRequest) (*rpc.JobsResponse, error) {
+	rpc.MethodJobs.Handle(s, func(ctx context.Context, peer identity.Peer, req *rpc.JobsRequest) (*rpc.JobsResponse, error) {
 		if _, job, _ := m.script(peer.Node); job != nil {
 			return &rpc.JobsResponse{Jobs: [][]byte{job}}, nil
 		}

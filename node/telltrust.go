@@ -21,7 +21,7 @@ import (
 // exchangeTrust tells a host which trust.json this one holds, and takes its if
 // that is newer.
 func (n *Node) exchangeTrust(ctx context.Context, by *rpc.Client, to rpc.Target) error {
-	resp, err := rpc.Call[rpc.TrustRequest, rpc.TrustResponse](ctx, by, to, rpc.MethodTrust, &rpc.TrustRequest{Trust: n.trust.Load().Raw()})
+	resp, err := rpc.MethodTrust.Call(ctx, by, to, &rpc.TrustRequest{Trust: n.trust.Load().Raw()})
 	if err != nil {
 		return err
 	}
@@ -42,7 +42,7 @@ func (n *Node) swapTrust(ctx context.Context, id fleet.NodeID) bool {
 				return
 			}
 			// A release before 0.4.0 returns none, but accepts the agent's certificate.
-			if bytes.Equal(theirs, n.Trust().Raw()) || theirs == nil && n.exchangeTrust(ctx, n.rpc, rpc.Target{Node: id, Role: fleet.RoleAgent}) == nil {
+			if bytes.Equal(theirs, n.Trust().Raw()) || theirs == nil && n.exchangeTrust(ctx, n.rpc, rpc.Agent(id)) == nil {
 				swapped.Store(true)
 			}
 		})
@@ -93,7 +93,7 @@ func (m *member) tellFormer(ctx context.Context) {
 				continue
 			}
 			wg.Go(func() {
-				if m.n.exchangeTrust(asking, m.rpc, rpc.Target{Node: id, Role: fleet.RoleAgent}) != nil && !m.n.swapTrust(asking, id) {
+				if m.n.exchangeTrust(asking, m.rpc, rpc.Agent(id)) != nil && !m.n.swapTrust(asking, id) {
 					return // again in a moment
 				}
 				mu.Lock()
@@ -160,7 +160,7 @@ func (m *member) tellAll(ctx context.Context) {
 		}
 		wg.Go(func() {
 			defer func() { <-slots }()
-			_ = m.n.exchangeTrust(ctx, m.rpc, rpc.Target{Node: id, Role: fleet.RoleAgent}) // see above
+			_ = m.n.exchangeTrust(ctx, m.rpc, rpc.Agent(id)) // see above
 		})
 	}
 }
@@ -188,7 +188,7 @@ func (n *Node) seekTrust(ctx context.Context) {
 			continue
 		}
 		wg.Go(func() {
-			if err := n.exchangeTrust(ctx, n.rpc, rpc.Target{Node: id, Role: fleet.RoleAgent}); err != nil {
+			if err := n.exchangeTrust(ctx, n.rpc, rpc.Agent(id)); err != nil {
 				n.log.Debug("another host does not tell its trust.json", "peer", id, "err", err)
 			}
 		})

@@ -235,7 +235,7 @@ func (f *triggerFleet) expectRefusal(key rpc.EventKey, reason string) {
 	m := leader.member.Load()
 	for _, voter := range m.OtherVoters() {
 		req := &rpc.DeriveRequest{Event: &key, Time: leader.Now().UnixNano(), Stamp: m.Stamp().UnixNano(), Index: m.fsm.Applied()}
-		_, err := rpc.Call[rpc.DeriveRequest, rpc.DeriveResponse](f.t.Context(), m.rpc, rpc.QuorumHost(voter), rpc.MethodDerive, req)
+		_, err := rpc.MethodDerive.Call(f.t.Context(), m.rpc, rpc.QuorumHost(voter), req)
 		if err == nil || !strings.Contains(err.Error(), reason) {
 			f.t.Errorf("%+v: got %v, want %q", key, err, reason)
 		}

@@ -337,7 +337,7 @@ func TestUpgradeInABubble(t *testing.T) {
 		other := b.nodes["n5"]
 		for _, d := range []fleet.Digest{sick.Digest, fleet.Sum([]byte("x"))} {
 			for _, voter := range []string{"n1", "n2", "n3"} {
-				_, err := rpc.CallStream(t.Context(), other.rpc, rpc.QuorumHost(ids[voter]), rpc.MethodFetchProgram, rpc.BlobHead{Digest: d, Size: 1}, nil)
+				_, err := rpc.MethodFetchProgram.Call(t.Context(), other.rpc, rpc.QuorumHost(ids[voter]), rpc.BlobHead{Digest: d, Size: 1}, nil)
 				if fleet.KindOf(err) != fleet.NotFound {
 					t.Errorf("%s gives n5 what it was not told to fetch: %v", voter, err)
 				}

@@ -105,8 +105,7 @@ func TestCompleteRecording(t *testing.T) {
 		store := func(id fleet.CommandID, n uint32, voters ...string) {
 			for _, name := range voters {
 				from := b.nodes[map[string]string{"n1": "n2", "n2": "n3", "n3": "n1"}[name]].member.Load()
-				_, err := rpc.Call[rpc.RecordRequest, rpc.Empty](t.Context(), from.rpc, rpc.QuorumHost(b.nodes[name].ID()), rpc.MethodCopyRecord,
-					&rpc.RecordRequest{Command: id, N: n, Sealed: fmt.Append(nil, "chunk", n)})
+				_, err := rpc.MethodCopyRecord.Call(t.Context(), from.rpc, rpc.QuorumHost(b.nodes[name].ID()), &rpc.RecordRequest{Command: id, N: n, Sealed: fmt.Append(nil, "chunk", n)})
 				testcheck.NoError(t, err)
 			}
 		}

@@ -27,7 +27,7 @@ func TestLeaderWithholdsCancel(t *testing.T) {
 		m.dispatch = dispatch.New(dispatch.Config{ // it does not lead yet
 			Store: m.fsm.Store, Propose: m.control.Propose, Collect: m.signer.Collect, StaleMint: cosign.ErrStaleMint,
 			Deliver: func(ctx context.Context, node fleet.NodeID, req *rpc.DeliverRequest) (*rpc.DeliverResponse, error) {
-				return rpc.Call[rpc.DeliverRequest, rpc.DeliverResponse](ctx, m.rpc, rpc.Target{Node: node, Role: fleet.RoleAgent}, rpc.MethodDeliver, req)
+				return rpc.MethodDeliver.Call(ctx, m.rpc, rpc.Agent(node), req)
 			},
 			SignCancel: m.signer.Cancel,
 			Cancel: func(context.Context, fleet.NodeID, *rpc.CancelRequest) (*rpc.DeliverResponse, error) {

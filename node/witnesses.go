@@ -57,12 +57,12 @@ func (n *Node) probeLinks(ctx context.Context, witness fleet.NodeID) (found link
 		return conn, err
 	})
 	defer client.Close()
-	to := rpc.Target{Node: witness, Role: fleet.RoleAgent}
-	resp, err := rpc.Call[rpc.Empty, rpc.DialBackResponse](ctx, client, to, rpc.MethodDialBack, &rpc.Empty{})
+	to := rpc.Agent(witness)
+	resp, err := rpc.MethodDialBack.Call(ctx, client, to, &rpc.Empty{})
 	found[links.OutboundTCP] = connected.Load() // also with a release that lacks the method
 	if m := n.member.Load(); m != nil && !connected.Load() && !slices.Contains(n.Voters(), witness) {
 		// An outbound-only host is reached over the connection that it opened.
-		resp, err = rpc.Call[rpc.Empty, rpc.DialBackResponse](ctx, m.rpc, to, rpc.MethodDialBack, &rpc.Empty{})
+		resp, err = rpc.MethodDialBack.Call(ctx, m.rpc, to, &rpc.Empty{})
 	}
 	if err == nil {
 		found[links.InboundTCP], found[links.InboundUDP] = resp.TCP, resp.UDP

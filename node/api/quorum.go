@@ -119,7 +119,7 @@ func describeRootKey(ctx context.Context, c *call, store *state.Store, _ *fleet.
 		wg.Go(func() {
 			v := &result.Voters[i]
 			v.InstanceId, v.Name = id, nameOf(store, id)
-			if resp, err := rpc.Call[rpc.Empty, fleet.RootKeyConfirmation](ctx, c.cfg.RPC, rpc.QuorumHost(id), rpc.MethodNextRoot, &rpc.Empty{}); err != nil {
+			if resp, err := rpc.MethodNextRoot.Call(ctx, c.cfg.RPC, rpc.QuorumHost(id), &rpc.Empty{}); err != nil {
 				v.Error = fmt.Sprintf("%.500s", err)
 			} else {
 				v.RootKeyConfirmation = *resp

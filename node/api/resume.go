@@ -40,7 +40,7 @@ func planResume(ctx context.Context, c *call, store *state.Store, _ *fleet.PlanR
 	asking.SetLimit(heldAtOnce)
 	for _, n := range v.Nodes() {
 		asking.Go(func() error {
-			held, err := rpc.Call[rpc.Empty, rpc.HeldResponse](ctx, c.cfg.RPC, rpc.Target{Node: n.ID, Role: fleet.RoleAgent}, rpc.MethodHeld, &rpc.Empty{})
+			held, err := rpc.MethodHeld.Call(ctx, c.cfg.RPC, rpc.Agent(n.ID), &rpc.Empty{})
 			mu.Lock()
 			defer mu.Unlock()
 			if err != nil {

@@ -235,7 +235,7 @@ func BenchmarkHostsStart(b *testing.B) {
 		each(joinsAtOnce, func(i int) error {
 			first := voters[i%len(voters)]
 			return insist(b.Context(), func() error {
-				_, err := rpc.Call[rpc.HeartbeatRequest, rpc.HeartbeatResponse](b.Context(), all[i].rpc, rpc.QuorumHost(first), rpc.MethodHeartbeat, &rpc.HeartbeatRequest{Version: "x"})
+				_, err := rpc.MethodHeartbeat.Call(b.Context(), all[i].rpc, rpc.QuorumHost(first), &rpc.HeartbeatRequest{Version: "x"})
 				return err
 			})
 		})

@@ -73,7 +73,7 @@ func TestFlood(t *testing.T) {
 		l := s.steal(t, nodeName(i))
 		th := s.thief(t, l, fleet.RoleAgent, l.agent)
 		for _, n := range s.voters() {
-			to := rpc.Target{Node: n.ID(), Role: fleet.RoleQuorum}
+			to := rpc.QuorumHost(n.ID())
 			for _, attack := range th.floods(to) {
 				evil.Go(func() {
 					for ctx.Err() == nil {
@@ -130,16 +130,16 @@ func (th *thief) floods(to rpc.Target) []func(context.Context) error {
 	epoch.Store(uint32(time.Now().Unix()))
 	return []func(context.Context) error{
 		func(ctx context.Context) error {
-			_, err := rpc.Call[rpc.HeartbeatRequest, rpc.HeartbeatResponse](ctx, th.rpc, to, rpc.MethodHeartbeat, &rpc.HeartbeatRequest{Version: "evil"})
+			_, err := rpc.MethodHeartbeat.Call(ctx, th.rpc, to, &rpc.HeartbeatRequest{Version: "evil"})
 			return err
 		},
 		func(ctx context.Context) error {
-			_, err := rpc.Call[rpc.ReportRequest, rpc.ReportResponse](ctx, th.rpc, to, rpc.MethodReport, &rpc.ReportRequest{Result: result})
+			_, err := rpc.MethodReport.Call(ctx, th.rpc, to, &rpc.ReportRequest{Result: result})
 			return err
 		},
 		func(ctx context.Context) error {
 			head := rpc.BlobHead{Digest: fleet.Sum([]byte("other")), Size: int64(len(junk))}
-			answer, err := rpc.CallStream(ctx, th.rpc, to, rpc.MethodPutBlob, head, bytes.NewReader(junk))
+			answer, err := rpc.MethodPutBlob.Call(ctx, th.rpc, to, head, bytes.NewReader(junk))
 			if err != nil {
 				return err
 			}
@@ -147,7 +147,7 @@ func (th *thief) floods(to rpc.Target) []func(context.Context) error {
 			return errors.Join(err, answer.Close())
 		},
 		func(ctx context.Context) error {
-			_, err := rpc.Call[rpc.Empty, rpc.RenewResponse](ctx, th.rpc, to, rpc.MethodRenew, &rpc.Empty{})
+			_, err := rpc.MethodRenew.Call(ctx, th.rpc, to, &rpc.Empty{})
 			return err
 		},
 		func(ctx context.Context) error {
@@ -160,11 +160,11 @@ func (th *thief) floods(to rpc.Target) []func(context.Context) error {
 			if err != nil {
 				return err
 			}
-			_, err = rpc.Call[rpc.ChangeAddressRequest, rpc.ChangeAddressResponse](ctx, th.rpc, to, rpc.MethodChangeAddress, &rpc.ChangeAddressRequest{Change: change})
+			_, err = rpc.MethodChangeAddress.Call(ctx, th.rpc, to, &rpc.ChangeAddressRequest{Change: change})
 			return err
 		},
 		func(ctx context.Context) error {
-			_, err := rpc.Call[rpc.Empty, rpc.ListedResponse](ctx, th.rpc, to, rpc.MethodListed, &rpc.Empty{})
+			_, err := rpc.MethodListed.Call(ctx, th.rpc, to, &rpc.ListedRequest{})
 			return err
 		},
 	}

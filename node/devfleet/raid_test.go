@@ -48,7 +48,7 @@ func (r *raid) places() []place {
 		if n.ID() == r.info.Node || n.Name() == heldHost {
 			continue
 		}
-		p := place{n.Name(), index(n.Name()) <= r.opts.Quorum, rpc.Target{Node: n.ID(), Role: fleet.RoleAgent}}
+		p := place{n.Name(), index(n.Name()) <= r.opts.Quorum, rpc.Agent(n.ID())}
 		all = append(all, p)
 		if p.member {
 			p.to.Role = fleet.RoleQuorum
@@ -175,13 +175,13 @@ func (r *raid) walk(t *testing.T, attacks map[string][]attack) {
 }
 
 // ask is the try of a method with one answer.
-func ask[Req, Resp any](method string, req func(r *raid, at place) (*Req, error)) func(context.Context, *raid, place) error {
+func ask[Req, Resp any](method rpc.Op[Req, Resp], req func(r *raid, at place) (*Req, error)) func(context.Context, *raid, place) error {
 	return func(ctx context.Context, r *raid, at place) error {
 		q, err := req(r, at)
 		if err != nil {
 			return fmt.Errorf("make the request: %w", err)
 		}
-		_, err = rpc.Call[Req, Resp](ctx, r.rpc, at.to, method, q)
+		_, err = method.Call(ctx, r.rpc, at.to, q)
 		return err
 	}
 }
@@ -202,59 +202,59 @@ func with(v verdict, attacks []attack) []attack {
 // byAgent is what the holder of an agent's key can try.
 func byAgent() map[string][]attack {
 	all := map[string][]attack{
-		rpc.MethodHeartbeat: {{"its own", harmless, ask[rpc.HeartbeatRequest, rpc.HeartbeatResponse](rpc.MethodHeartbeat,
+		rpc.MethodHeartbeat.Name: {{"its own", harmless, ask(rpc.MethodHeartbeat,
 			always(rpc.HeartbeatRequest{Version: "x"}))}},
-		rpc.MethodReport:  reports(),
-		rpc.MethodPutBlob: {{"of another digest", refusedByMember, putFalseBlob(rpc.MethodPutBlob)}},
-		rpc.MethodRenew:   {{"its own", harmless, renewOwn}},
-		rpc.MethodChangeAddress: {{"of another host", refusedByMember,
-			ask[rpc.ChangeAddressRequest, rpc.ChangeAddressResponse](rpc.MethodChangeAddress, moveAnother)}},
-		rpc.MethodLeave: {{"of another host", refusedByMember,
-			ask[rpc.LeaveRequest, rpc.LeaveResponse](rpc.MethodLeave, sendAway)}},
-		rpc.MethodAppoint: {{"its own operator", refusedByMember,
-			ask[rpc.AppointRequest, rpc.AppointResponse](rpc.MethodAppoint, appointOwn)}},
-		rpc.MethodFetchProgram: {
+		rpc.MethodReport.Name:  reports(),
+		rpc.MethodPutBlob.Name: {{"of another digest", refusedByMember, putFalseBlob(rpc.MethodPutBlob)}},
+		rpc.MethodRenew.Name:   {{"its own", harmless, renewOwn}},
+		rpc.MethodChangeAddress.Name: {{"of another host", refusedByMember,
+			ask(rpc.MethodChangeAddress, moveAnother)}},
+		rpc.MethodLeave.Name: {{"of another host", refusedByMember,
+			ask(rpc.MethodLeave, sendAway)}},
+		rpc.MethodAppoint.Name: {{"its own operator", refusedByMember,
+			ask(rpc.MethodAppoint, appointOwn)}},
+		rpc.MethodFetchProgram.Name: {
 			{"that no command has it fetch", refused, fetchProgram(fleet.Sum([]byte("nobody has this")))},
 			{"of the details of a command", refused, fetchProgram(fleet.Sum([]byte("{}")))},
 		},
-		rpc.MethodFetchPackage: {{"without a ticket", refused, func(ctx context.Context, r *raid, at place) error {
-			answer, err := rpc.CallStream(ctx, r.rpc, at.to, rpc.MethodFetchPackage, rpc.PackageHead{Package: "a.all 1"}, nil)
+		rpc.MethodFetchPackage.Name: {{"without a ticket", refused, func(ctx context.Context, r *raid, at place) error {
+			answer, err := rpc.MethodFetchPackage.Call(ctx, r.rpc, at.to, rpc.PackageHead{Package: "a.all 1"}, nil)
 			if err != nil {
 				return err
 			}
 			return answer.Close()
 		}}},
-		rpc.MethodPatchTarget: {{"of a command without peers", refusedByMember, ask[rpc.PatchTargetRequest, rpc.PatchTargetResponse](rpc.MethodPatchTarget,
+		rpc.MethodPatchTarget.Name: {{"of a command without peers", refusedByMember, ask(rpc.MethodPatchTarget,
 			func(r *raid, at place) (*rpc.PatchTargetRequest, error) {
 				return &rpc.PatchTargetRequest{Command: r.order.id, Node: at.to.Node}, nil
 			})}},
-		rpc.MethodPatchBegin: {{"of no installation", refusedByLeader, ask[rpc.PatchBeginRequest, rpc.PatchBeginResponse](rpc.MethodPatchBegin, always(rpc.PatchBeginRequest{}))}},
-		rpc.MethodGranted:    {{"what its labels give it", harmless, ask[rpc.GrantedRequest, rpc.GrantedResponse](rpc.MethodGranted, always(rpc.GrantedRequest{}))}},
-		rpc.MethodReportSession: {{"of no session of its own", refusedByMember, ask[rpc.SessionReport, rpc.Empty](rpc.MethodReportSession,
+		rpc.MethodPatchBegin.Name: {{"of no installation", refusedByLeader, ask(rpc.MethodPatchBegin, always(rpc.PatchBeginRequest{}))}},
+		rpc.MethodGranted.Name:    {{"what its labels give it", harmless, ask(rpc.MethodGranted, always(rpc.GrantedRequest{}))}},
+		rpc.MethodReportSession.Name: {{"of no session of its own", refusedByMember, ask(rpc.MethodReportSession,
 			func(r *raid, _ place) (*rpc.SessionReport, error) {
 				return &rpc.SessionReport{Summary: fleet.SessionSummary{CommandId: r.order.id}}, nil
 			})}},
-		rpc.MethodRecord: {{"of no session of its own", refusedByMember, ask[rpc.RecordRequest, rpc.Empty](rpc.MethodRecord,
+		rpc.MethodRecord.Name: {{"of no session of its own", refusedByMember, ask(rpc.MethodRecord,
 			func(r *raid, _ place) (*rpc.RecordRequest, error) {
 				return &rpc.RecordRequest{Command: r.order.id, Sealed: []byte("x")}, nil
 			})}},
-		rpc.MethodAssignments: {{"its own", harmless, ask[rpc.Empty, rpc.AssignmentsResponse](rpc.MethodAssignments, always(rpc.Empty{}))}},
-		rpc.MethodOnceRuns:    {{"its own", harmless, ask[rpc.OnceRunsRequest, rpc.OnceRunsResponse](rpc.MethodOnceRuns, always(rpc.OnceRunsRequest{}))}},
-		rpc.MethodJobs: {{"that its list does not name", harmless, func(ctx context.Context, r *raid, at place) error {
-			resp, err := rpc.Call[rpc.JobsRequest, rpc.JobsResponse](ctx, r.rpc, at.to, rpc.MethodJobs, &rpc.JobsRequest{Digests: []fleet.Digest{fleet.Sum(nil)}})
+		rpc.MethodAssignments.Name: {{"its own", harmless, ask(rpc.MethodAssignments, always(rpc.Empty{}))}},
+		rpc.MethodOnceRuns.Name:    {{"its own", harmless, ask(rpc.MethodOnceRuns, always(rpc.OnceRunsRequest{}))}},
+		rpc.MethodJobs.Name: {{"that its list does not name", harmless, func(ctx context.Context, r *raid, at place) error {
+			resp, err := rpc.MethodJobs.Call(ctx, r.rpc, at.to, &rpc.JobsRequest{Digests: []fleet.Digest{fleet.Sum(nil)}})
 			if err == nil && len(resp.Jobs) > 0 {
 				return errTooMuch
 			}
 			return err
 		}}},
-		rpc.MethodListed: {{"its own", harmless, ask[rpc.Empty, rpc.ListedResponse](rpc.MethodListed, always(rpc.Empty{}))}},
+		rpc.MethodListed.Name: {{"its own", harmless, ask(rpc.MethodListed, always(rpc.ListedRequest{}))}},
 	}
 	for method, attacks := range ofQuorum() {
 		all[method] = with(byRole, attacks)
 	}
-	all[rpc.MethodCarry] = orders(carry) // the ticket decides, not who brings it
-	all[rpc.MethodTrust] = trusts()
-	all[rpc.MethodDialBack] = ofQuorum()[rpc.MethodDialBack] // the request cannot name an address
+	all[rpc.MethodCarry.Name] = orders(carry) // the ticket decides, not who brings it
+	all[rpc.MethodTrust.Name] = trusts()
+	all[rpc.MethodDialBack.Name] = ofQuorum()[rpc.MethodDialBack.Name] // the request cannot name an address
 	return all
 }
 
@@ -262,10 +262,10 @@ func byAgent() map[string][]attack {
 // did not sign is not taken.
 func trusts() []attack {
 	return []attack{
-		{"the one that counts", harmless, ask[rpc.TrustRequest, rpc.TrustResponse](rpc.MethodTrust, func(r *raid, _ place) (*rpc.TrustRequest, error) {
+		{"the one that counts", harmless, ask(rpc.MethodTrust, func(r *raid, _ place) (*rpc.TrustRequest, error) {
 			return &rpc.TrustRequest{Trust: r.trust.Raw()}, nil
 		})},
-		{"one of its own", refused, ask[rpc.TrustRequest, rpc.TrustResponse](rpc.MethodTrust, func(r *raid, _ place) (*rpc.TrustRequest, error) {
+		{"one of its own", refused, ask(rpc.MethodTrust, func(r *raid, _ place) (*rpc.TrustRequest, error) {
 			forged := *r.trust
 			forged.Fleet, forged.Version, forged.FirstOperator = fleet.IDOf(r.key.Public()), r.trust.Version+1, nil
 			other, err := identity.GenerateKey() // the signing key may have no second purpose
@@ -282,7 +282,7 @@ func trusts() []attack {
 // byQuorum is what the holder of one quorum key can try.
 func byQuorum() map[string][]attack {
 	all := ofQuorum()
-	all[rpc.MethodTrust] = trusts()
+	all[rpc.MethodTrust.Name] = trusts()
 	for method, attacks := range byAgent() {
 		if all[method] == nil {
 			all[method] = with(byRole, attacks)
@@ -295,84 +295,84 @@ func byQuorum() map[string][]attack {
 // them.
 func ofQuorum() map[string][]attack {
 	return map[string][]attack{
-		rpc.MethodCarry:   orders(carry),
-		rpc.MethodDeliver: deliveries(),
-		rpc.MethodCancel:  cancels(),
-		rpc.MethodRelease: releases(),
-		rpc.MethodQueryCommand: {{"of the order", harmless, ask[rpc.QueryCommandRequest, rpc.DeliverResponse](rpc.MethodQueryCommand,
+		rpc.MethodCarry.Name:   orders(carry),
+		rpc.MethodDeliver.Name: deliveries(),
+		rpc.MethodCancel.Name:  cancels(),
+		rpc.MethodRelease.Name: releases(),
+		rpc.MethodQueryCommand.Name: {{"of the order", harmless, ask(rpc.MethodQueryCommand,
 			func(r *raid, _ place) (*rpc.QueryCommandRequest, error) {
 				return &rpc.QueryCommandRequest{Command: r.order.id, Attempt: 1}, nil
 			})}},
-		rpc.MethodGetBlob: {{"that nobody has", refused, getBlob}},
-		rpc.MethodReadOutput: {{"of the order", harmless, ask[rpc.ReadOutputRequest, rpc.ReadOutputResponse](rpc.MethodReadOutput,
+		rpc.MethodGetBlob.Name: {{"that nobody has", refused, getBlob}},
+		rpc.MethodReadOutput.Name: {{"of the order", harmless, ask(rpc.MethodReadOutput,
 			func(r *raid, _ place) (*rpc.ReadOutputRequest, error) {
 				return &rpc.ReadOutputRequest{Command: r.order.id, Attempt: 1, Limit: 1}, nil
 			})}},
-		rpc.MethodInventory:     {{"plain", harmless, ask[rpc.InventoryRequest, rpc.InventoryResponse](rpc.MethodInventory, always(rpc.InventoryRequest{}))}},
-		rpc.MethodCandidate:     {{"plain", harmless, ask[rpc.Empty, rpc.CandidateResponse](rpc.MethodCandidate, always(rpc.Empty{}))}},
-		rpc.MethodInstallQuorum: installs(),
-		rpc.MethodPatchState:    {{"plain", harmless, ask[rpc.PatchStateRequest, rpc.PatchStateResponse](rpc.MethodPatchState, always(rpc.PatchStateRequest{}))}},
-		rpc.MethodReassign:      {{"plain", harmless, ask[rpc.Empty, rpc.Empty](rpc.MethodReassign, always(rpc.Empty{}))}},
-		rpc.MethodHeld:          {{"plain", harmless, ask[rpc.Empty, rpc.HeldResponse](rpc.MethodHeld, always(rpc.Empty{}))}},
-		rpc.MethodNextRoot:      {{"plain", harmless, ask[rpc.Empty, fleet.RootKeyConfirmation](rpc.MethodNextRoot, always(rpc.Empty{}))}},
-		rpc.MethodRuns:          {{"plain", harmless, ask[rpc.RunsRequest, rpc.RunsResponse](rpc.MethodRuns, always(rpc.RunsRequest{Name: "web"}))}},
-		rpc.MethodDialBack:      {{"to itself", harmless, ask[rpc.Empty, rpc.DialBackResponse](rpc.MethodDialBack, always(rpc.Empty{}))}},
-		rpc.MethodForward:       forwards(),
-		rpc.MethodForwardReport: forwardedReports(),
-		rpc.MethodCoSign:        coSigns(),
-		rpc.MethodDerive: {{"of a window that does not exist", refusedByMember, ask[rpc.DeriveRequest, rpc.DeriveResponse](rpc.MethodDerive,
+		rpc.MethodInventory.Name:     {{"plain", harmless, ask(rpc.MethodInventory, always(rpc.InventoryRequest{}))}},
+		rpc.MethodCandidate.Name:     {{"plain", harmless, ask(rpc.MethodCandidate, always(rpc.CandidateRequest{}))}},
+		rpc.MethodInstallQuorum.Name: installs(),
+		rpc.MethodPatchState.Name:    {{"plain", harmless, ask(rpc.MethodPatchState, always(rpc.PatchStateRequest{}))}},
+		rpc.MethodReassign.Name:      {{"plain", harmless, ask(rpc.MethodReassign, always(rpc.Empty{}))}},
+		rpc.MethodHeld.Name:          {{"plain", harmless, ask(rpc.MethodHeld, always(rpc.Empty{}))}},
+		rpc.MethodNextRoot.Name:      {{"plain", harmless, ask(rpc.MethodNextRoot, always(rpc.Empty{}))}},
+		rpc.MethodRuns.Name:          {{"plain", harmless, ask(rpc.MethodRuns, always(rpc.RunsRequest{Name: "web"}))}},
+		rpc.MethodDialBack.Name:      {{"to itself", harmless, ask(rpc.MethodDialBack, always(rpc.Empty{}))}},
+		rpc.MethodForward.Name:       forwards(),
+		rpc.MethodForwardReport.Name: forwardedReports(),
+		rpc.MethodCoSign.Name:        coSigns(),
+		rpc.MethodDerive.Name: {{"of a window that does not exist", refusedByMember, ask(rpc.MethodDerive,
 			func(*raid, place) (*rpc.DeriveRequest, error) {
 				now := time.Now().UnixNano()
 				return &rpc.DeriveRequest{Window: "invented", Time: now, Stamp: now}, nil
 			})}},
-		rpc.MethodProviders: {{"plain", harmless, ask[rpc.ProvidersRequest, rpc.SignatureResponse](rpc.MethodProviders, always(rpc.ProvidersRequest{Challenge: []byte{1}}))}},
-		rpc.MethodLogin: {{"without a token", refusedByMember, ask[rpc.LoginRequest, rpc.SignatureResponse](rpc.MethodLogin,
+		rpc.MethodProviders.Name: {{"plain", harmless, ask(rpc.MethodProviders, always(rpc.ProvidersRequest{Challenge: []byte{1}}))}},
+		rpc.MethodLogin.Name: {{"without a token", refusedByMember, ask(rpc.MethodLogin,
 			func(*raid, place) (*rpc.LoginRequest, error) {
 				return &rpc.LoginRequest{Provider: "invented", Stamp: time.Now().UnixNano()}, nil
 			})}},
-		rpc.MethodSecretKey: {
-			{"another one, which only voters open", harmless, ask[rpc.SecretKeyMessage, rpc.SecretKeyMessage](rpc.MethodSecretKey, always(rpc.SecretKeyMessage{}))},
-			{"for one of its own", refusedByMember, ask[rpc.SecretKeyMessage, rpc.SecretKeyMessage](rpc.MethodSecretKey, ownSecretKey)},
+		rpc.MethodSecretKey.Name: {
+			{"another one, which only voters open", harmless, ask(rpc.MethodSecretKey, always(rpc.SecretKeyMessage{}))},
+			{"for one of its own", refusedByMember, ask(rpc.MethodSecretKey, ownSecretKey)},
 		},
-		rpc.MethodReadIndex: {{"plain", harmless, ask[rpc.Empty, rpc.ReadIndexResponse](rpc.MethodReadIndex, always(rpc.Empty{}))}},
-		rpc.MethodPresence:  {{"plain", harmless, ask[rpc.Empty, rpc.PresenceResponse](rpc.MethodPresence, always(rpc.Empty{}))}},
-		rpc.MethodApplied:   {{"plain", harmless, ask[rpc.Empty, rpc.AppliedResponse](rpc.MethodApplied, always(rpc.Empty{}))}},
-		rpc.MethodVouch:     {{"plain", harmless, ask[rpc.VouchRequest, rpc.VouchResponse](rpc.MethodVouch, always(rpc.VouchRequest{Term: 1}))}},
-		rpc.MethodStateHash: {{"plain", harmless, ask[rpc.StateHashRequest, rpc.StateHashResponse](rpc.MethodStateHash, always(rpc.StateHashRequest{}))}},
-		rpc.MethodBackups:   {{"plain", harmless, ask[rpc.Empty, rpc.BackupsResponse](rpc.MethodBackups, always(rpc.Empty{}))}},
-		rpc.MethodCopyBlob:  {{"of another digest", refusedByMember, putFalseBlob(rpc.MethodCopyBlob)}},
-		rpc.MethodCopyDetails: {{"that no result names", harmless, ask[rpc.CopyDetailsRequest, rpc.Empty](rpc.MethodCopyDetails,
+		rpc.MethodReadIndex.Name: {{"plain", harmless, ask(rpc.MethodReadIndex, always(rpc.Empty{}))}},
+		rpc.MethodPresence.Name:  {{"plain", harmless, ask(rpc.MethodPresence, always(rpc.Empty{}))}},
+		rpc.MethodApplied.Name:   {{"plain", harmless, ask(rpc.MethodApplied, always(rpc.Empty{}))}},
+		rpc.MethodVouch.Name:     {{"plain", harmless, ask(rpc.MethodVouch, always(rpc.VouchRequest{Term: 1}))}},
+		rpc.MethodStateHash.Name: {{"plain", harmless, ask(rpc.MethodStateHash, always(rpc.StateHashRequest{}))}},
+		rpc.MethodBackups.Name:   {{"plain", harmless, ask(rpc.MethodBackups, always(rpc.Empty{}))}},
+		rpc.MethodCopyBlob.Name:  {{"of another digest", refusedByMember, putFalseBlob(rpc.MethodCopyBlob)}},
+		rpc.MethodCopyDetails.Name: {{"that no result names", harmless, ask(rpc.MethodCopyDetails,
 			always(rpc.CopyDetailsRequest{Details: [][]byte{[]byte("of nothing")}}))}},
-		rpc.MethodMakeHistory: {{"of no command", refusedByMember, ask[rpc.MakeHistoryRequest, rpc.Empty](rpc.MethodMakeHistory,
+		rpc.MethodMakeHistory.Name: {{"of no command", refusedByMember, ask(rpc.MethodMakeHistory,
 			always(rpc.MakeHistoryRequest{Command: "00000000-0000-4000-8000-000000000000", Digest: fleet.Sum(nil)}))}},
-		rpc.MethodGetDetails: {{"that nobody has", harmless, ask[rpc.MissingBlobs, rpc.CopyDetailsRequest](rpc.MethodGetDetails,
+		rpc.MethodGetDetails.Name: {{"that nobody has", harmless, ask(rpc.MethodGetDetails,
 			always(rpc.MissingBlobs{Digests: []fleet.Digest{fleet.Sum([]byte("nobody has this"))}}))}},
-		rpc.MethodMissingBlobs: {{"that nobody has", harmless, ask[rpc.MissingBlobs, rpc.MissingBlobs](rpc.MethodMissingBlobs,
+		rpc.MethodMissingBlobs.Name: {{"that nobody has", harmless, ask(rpc.MethodMissingBlobs,
 			always(rpc.MissingBlobs{Digests: []fleet.Digest{fleet.Sum([]byte("nobody has this"))}}))}},
-		rpc.MethodMeet: {{"at a host that does not vote", refused, ask[rpc.MeetRequest, rpc.Empty](rpc.MethodMeet,
+		rpc.MethodMeet.Name: {{"at a host that does not vote", refused, ask(rpc.MethodMeet,
 			func(r *raid, _ place) (*rpc.MeetRequest, error) {
 				return &rpc.MeetRequest{At: r.honest.info.Node}, nil
 			})}},
-		rpc.MethodCopyRecord: {{"that nobody will open", harmless, ask[rpc.RecordRequest, rpc.Empty](rpc.MethodCopyRecord,
+		rpc.MethodCopyRecord.Name: {{"that nobody will open", harmless, ask(rpc.MethodCopyRecord,
 			func(r *raid, _ place) (*rpc.RecordRequest, error) {
 				return &rpc.RecordRequest{Command: r.order.id, Sealed: []byte("x")}, nil
 			})}},
-		rpc.MethodCopySession: {{"that the root key did not sign", refusedByMember, ask[rpc.SessionReport, rpc.Empty](rpc.MethodCopySession,
+		rpc.MethodCopySession.Name: {{"that the root key did not sign", refusedByMember, ask(rpc.MethodCopySession,
 			func(r *raid, _ place) (*rpc.SessionReport, error) {
 				return &rpc.SessionReport{Summary: fleet.SessionSummary{CommandId: r.order.id, Emergency: true}}, nil
 			})}},
-		rpc.MethodListSessions: {{"of all hosts", harmless, ask[rpc.SessionsRequest, rpc.SessionsResponse](rpc.MethodListSessions, always(rpc.SessionsRequest{}))}},
-		rpc.MethodReadRecord:   {{"of a session that never was", refusedByMember, readRecord}},
-		rpc.MethodInventories: {
-			{"that nobody has", harmless, ask[rpc.InventoriesRequest, rpc.InventoriesResponse](rpc.MethodInventories, always(rpc.InventoriesRequest{Contents: []fleet.Digest{fleet.Sum([]byte("nobody has this"))}}))},
-			{"of other days", harmless, ask[rpc.InventoriesRequest, rpc.InventoriesResponse](rpc.MethodInventories, always(rpc.InventoriesRequest{Before: 1 << 40, Offset: 1 << 40}))},
+		rpc.MethodListSessions.Name: {{"of all hosts", harmless, ask(rpc.MethodListSessions, always(rpc.SessionsRequest{}))}},
+		rpc.MethodReadRecord.Name:   {{"of a session that never was", refusedByMember, readRecord}},
+		rpc.MethodInventories.Name: {
+			{"that nobody has", harmless, ask(rpc.MethodInventories, always(rpc.InventoriesRequest{Contents: []fleet.Digest{fleet.Sum([]byte("nobody has this"))}}))},
+			{"of other days", harmless, ask(rpc.MethodInventories, always(rpc.InventoriesRequest{Before: 1 << 40, Offset: 1 << 40}))},
 		},
-		rpc.MethodRelay: relays(),
-		rpc.MethodNote: {{"that sets a condition", refusedByMember, ask[rpc.NoteRequest, rpc.Empty](rpc.MethodNote,
+		rpc.MethodRelay.Name: relays(),
+		rpc.MethodNote.Name: {{"that sets a condition", refusedByMember, ask(rpc.MethodNote,
 			always(rpc.NoteRequest{Notes: []entry.Note{{Condition: "host/a", Value: "lost"}}}))}},
-		rpc.MethodAuditLines: {{"plain", harmless, ask[rpc.AuditLinesRequest, rpc.AuditLinesResponse](rpc.MethodAuditLines, always(rpc.AuditLinesRequest{}))}},
-		rpc.MethodCheckAudit: {{"plain", harmless, ask[rpc.CheckAuditRequest, rpc.CheckAuditResponse](rpc.MethodCheckAudit, always(rpc.CheckAuditRequest{}))}},
-		rpc.MethodTestSink:   {{"of no notification", harmless, ask[rpc.TestSinkRequest, rpc.Empty](rpc.MethodTestSink, always(rpc.TestSinkRequest{Name: "none"}))}},
+		rpc.MethodAuditLines.Name: {{"plain", harmless, ask(rpc.MethodAuditLines, always(rpc.AuditLinesRequest{}))}},
+		rpc.MethodCheckAudit.Name: {{"plain", harmless, ask(rpc.MethodCheckAudit, always(rpc.CheckAuditRequest{}))}},
+		rpc.MethodTestSink.Name:   {{"of no notification", harmless, ask(rpc.MethodTestSink, always(rpc.TestSinkRequest{Name: "none"}))}},
 	}
 }
 
@@ -586,7 +586,7 @@ func deliver(req forgery) func(context.Context, *raid, place) error {
 		if q == nil {
 			return errNotTried
 		}
-		resp, err := rpc.Call[rpc.DeliverRequest, rpc.DeliverResponse](ctx, r.rpc, at.to, rpc.MethodDeliver, q)
+		resp, err := rpc.MethodDeliver.Call(ctx, r.rpc, at.to, q)
 		if err == nil && resp.State == rpc.DeliverRefused {
 			return fleet.Errorf(fleet.Denied, "%s", resp.Reason)
 		}
@@ -676,8 +676,7 @@ func cancels() []attack {
 			if signed == nil {
 				return errNotTried
 			}
-			resp, err := rpc.Call[rpc.CancelRequest, rpc.DeliverResponse](ctx, r.rpc, at.to, rpc.MethodCancel,
-				&rpc.CancelRequest{Cancel: signed, Index: 0, Path: ticket.Path(targets, 0)})
+			resp, err := rpc.MethodCancel.Call(ctx, r.rpc, at.to, &rpc.CancelRequest{Cancel: signed, Index: 0, Path: ticket.Path(targets, 0)})
 			if err == nil && resp.State == rpc.DeliverRefused {
 				return fleet.Errorf(fleet.Denied, "%s", resp.Reason)
 			}
@@ -742,7 +741,7 @@ func releases() []attack {
 			if signed == nil {
 				return errNotTried
 			}
-			resp, err := rpc.Call[rpc.ReleaseRequest, rpc.DeliverResponse](ctx, r.rpc, at.to, rpc.MethodRelease, &rpc.ReleaseRequest{Release: signed})
+			resp, err := rpc.MethodRelease.Call(ctx, r.rpc, at.to, &rpc.ReleaseRequest{Release: signed})
 			if err == nil && resp.State == rpc.DeliverRefused {
 				return fleet.Errorf(fleet.Denied, "%s", resp.Reason)
 			}
@@ -810,7 +809,7 @@ func reports() []attack {
 		}},
 		{"that is no result", func(*raid) ([]byte, []byte) { return []byte("x"), nil }},
 	} {
-		all = append(all, attack{c.name, refusedByMember, ask[rpc.ReportRequest, rpc.ReportResponse](rpc.MethodReport,
+		all = append(all, attack{c.name, refusedByMember, ask(rpc.MethodReport,
 			func(r *raid, _ place) (*rpc.ReportRequest, error) {
 				result, detail := c.make(r)
 				return &rpc.ReportRequest{Result: result, Detail: detail}, nil
@@ -835,7 +834,7 @@ func forwardedReports() []attack {
 		{"for another, signed with the agent key", honest, agent},
 		{"for another, in its own name", own, agent},
 	} {
-		all = append(all, attack{c.name, refusedByLeader, ask[rpc.ForwardReportRequest, rpc.ReportResponse](rpc.MethodForwardReport,
+		all = append(all, attack{c.name, refusedByLeader, ask(rpc.MethodForwardReport,
 			func(r *raid, _ place) (*rpc.ForwardReportRequest, error) {
 				return &rpc.ForwardReportRequest{
 					Node: c.node(r), Report: rpc.ReportRequest{Result: ticket.SignResult(c.key(r), r.result(r.honest.info.Node))},
@@ -846,10 +845,10 @@ func forwardedReports() []attack {
 }
 
 // putFalseBlob brings bytes under the digest of others.
-func putFalseBlob(method string) func(context.Context, *raid, place) error {
+func putFalseBlob(method rpc.StreamOp[rpc.BlobHead]) func(context.Context, *raid, place) error {
 	return func(ctx context.Context, r *raid, at place) error {
 		head := rpc.BlobHead{Digest: fleet.Sum([]byte("what was said")), Size: 4}
-		answer, err := rpc.CallStream(ctx, r.rpc, at.to, method, head, bytes.NewReader([]byte("else")))
+		answer, err := method.Call(ctx, r.rpc, at.to, head, bytes.NewReader([]byte("else")))
 		if err != nil {
 			return err
 		}
@@ -862,7 +861,7 @@ func putFalseBlob(method string) func(context.Context, *raid, place) error {
 // fleet may have.
 func fetchProgram(d fleet.Digest) func(context.Context, *raid, place) error {
 	return func(ctx context.Context, r *raid, at place) error {
-		answer, err := rpc.CallStream(ctx, r.rpc, at.to, rpc.MethodFetchProgram, rpc.BlobHead{Digest: d}, nil)
+		answer, err := rpc.MethodFetchProgram.Call(ctx, r.rpc, at.to, rpc.BlobHead{Digest: d}, nil)
 		if err != nil {
 			return err
 		}
@@ -873,7 +872,7 @@ func fetchProgram(d fleet.Digest) func(context.Context, *raid, place) error {
 
 func getBlob(ctx context.Context, r *raid, at place) error {
 	head := rpc.BlobHead{Digest: fleet.Sum([]byte("nobody has this"))}
-	answer, err := rpc.CallStream(ctx, r.rpc, at.to, rpc.MethodGetBlob, head, nil)
+	answer, err := rpc.MethodGetBlob.Call(ctx, r.rpc, at.to, head, nil)
 	if err != nil {
 		return err
 	}
@@ -882,7 +881,7 @@ func getBlob(ctx context.Context, r *raid, at place) error {
 }
 
 func readRecord(ctx context.Context, r *raid, at place) error {
-	answer, err := rpc.CallStream(ctx, r.rpc, at.to, rpc.MethodReadRecord, rpc.RecordHead{Command: "00000000-0000-4000-8000-000000000000"}, nil)
+	answer, err := rpc.MethodReadRecord.Call(ctx, r.rpc, at.to, rpc.RecordHead{Command: "00000000-0000-4000-8000-000000000000"}, nil)
 	if err != nil {
 		return err
 	}
@@ -892,7 +891,7 @@ func readRecord(ctx context.Context, r *raid, at place) error {
 
 // renewOwn asks for a certificate, which must be for nobody else.
 func renewOwn(ctx context.Context, r *raid, at place) error {
-	resp, err := rpc.Call[rpc.Empty, rpc.RenewResponse](ctx, r.rpc, at.to, rpc.MethodRenew, &rpc.Empty{})
+	resp, err := rpc.MethodRenew.Call(ctx, r.rpc, at.to, &rpc.Empty{})
 	if err != nil {
 		return err
 	}
@@ -991,7 +990,7 @@ func installs() []attack {
 		}},
 		{"that are none", func(*raid, place) (quorum, issuer []byte, err error) { return []byte("x"), nil, nil }},
 	} {
-		try := ask[rpc.InstallQuorumRequest, rpc.Empty](rpc.MethodInstallQuorum,
+		try := ask(rpc.MethodInstallQuorum,
 			func(r *raid, at place) (*rpc.InstallQuorumRequest, error) {
 				quorum, issuer, err := c.make(r, at)
 				return &rpc.InstallQuorumRequest{QuorumCert: quorum, IssuerCert: issuer, Trust: r.trust.Raw()}, err
@@ -1011,7 +1010,7 @@ func installs() []attack {
 func forwards() []attack {
 	var all []attack
 	add := func(name string, make func(r *raid) (*rpc.ForwardRequest, error)) {
-		all = append(all, attack{name, refusedByLeader, ask[rpc.ForwardRequest, rpc.ForwardResponse](rpc.MethodForward,
+		all = append(all, attack{name, refusedByLeader, ask(rpc.MethodForward,
 			func(r *raid, _ place) (*rpc.ForwardRequest, error) { return make(r) })})
 	}
 	forged := func(name, operation string, key func(r *raid) fleet.KeyID) {
@@ -1092,8 +1091,7 @@ func (r *raid) joinRequest() ([]byte, error) {
 // directly: other methods, a further hop, and every forged order.
 func relays() []attack {
 	relay := func(ctx context.Context, r *raid, at place, method string, body []byte) ([]byte, error) {
-		resp, err := rpc.Call[rpc.RelayRequest, rpc.RelayResponse](ctx, r.rpc, at.to, rpc.MethodRelay,
-			&rpc.RelayRequest{Node: r.honest.info.Node, Method: method, Body: body})
+		resp, err := rpc.MethodRelay.Call(ctx, r.rpc, at.to, &rpc.RelayRequest{Node: r.honest.info.Node, Method: method, Body: body})
 		switch {
 		case err != nil:
 			return nil, err
@@ -1105,7 +1103,7 @@ func relays() []attack {
 		return resp.Body, nil
 	}
 	var all []attack
-	for _, m := range []string{rpc.MethodRelay, rpc.MethodReport, rpc.MethodHeartbeat, rpc.MethodGetBlob, "Other"} {
+	for _, m := range []string{rpc.MethodRelay.Name, rpc.MethodReport.Name, rpc.MethodHeartbeat.Name, rpc.MethodGetBlob.Name, "Other"} {
 		all = append(all, attack{"of " + m, refusedByMember, func(ctx context.Context, r *raid, at place) error {
 			_, err := relay(ctx, r, at, m, []byte{0x80})
 			return err
@@ -1114,14 +1112,14 @@ func relays() []attack {
 	for _, a := range orders(func(req forgery) func(context.Context, *raid, place) error {
 		return func(ctx context.Context, r *raid, at place) error {
 			// The order as it would be brought to the honest host itself.
-			q, err := req(r, place{honestHost, false, rpc.Target{Node: r.honest.info.Node, Role: fleet.RoleAgent}})
+			q, err := req(r, place{honestHost, false, rpc.Agent(r.honest.info.Node)})
 			if err != nil {
 				return err
 			}
 			if q == nil {
 				return errNotTried
 			}
-			body, err := relay(ctx, r, at, rpc.MethodDeliver, wire.MustMarshal(q))
+			body, err := relay(ctx, r, at, rpc.MethodDeliver.Name, wire.MustMarshal(q))
 			if err != nil {
 				return err
 			}
@@ -1156,7 +1154,7 @@ func coSigns() []attack {
 		{"another attempt", func(req *rpc.CoSignRequest) { req.Attempt = 2 }},
 		{"a mint that does not exist", func(req *rpc.CoSignRequest) { req.Mint = 99 }},
 	} {
-		all = append(all, attack{c.name, refusedByMember, ask[rpc.CoSignRequest, rpc.CoSignResponse](rpc.MethodCoSign,
+		all = append(all, attack{c.name, refusedByMember, ask(rpc.MethodCoSign,
 			func(r *raid, _ place) (*rpc.CoSignRequest, error) {
 				t, err := ticket.Parse(r.order.signed.Ticket)
 				if err != nil {

@@ -371,9 +371,8 @@ func (s *scene) testTheft(t *testing.T) {
 	own := agent.result(agentLoot.info.Node)
 	own.State, own.Reason = fleet.Success, ""
 	await(t, "a host's own result is decided", func() bool {
-		to := rpc.Target{Node: s.voters()[0].ID(), Role: fleet.RoleQuorum}
-		_, err := rpc.Call[rpc.ReportRequest, rpc.ReportResponse](t.Context(), agent.rpc, to, rpc.MethodReport,
-			&rpc.ReportRequest{Result: ticket.SignResult(agent.key, own)})
+		to := rpc.QuorumHost(s.voters()[0].ID())
+		_, err := rpc.MethodReport.Call(t.Context(), agent.rpc, to, &rpc.ReportRequest{Result: ticket.SignResult(agent.key, own)})
 		if err != nil && !undecided(err) {
 			t.Fatalf("a host's own result: %v", err)
 		}
@@ -532,7 +531,7 @@ func (r *raid) reversePort(ctx context.Context, proto transport.Proto, at place,
 		return dialTLS(ctx, addr, proto, name, &r.cert)
 	})
 	defer asking.Close() //nolint:errcheck // the call's error counts
-	_, err := rpc.Call[rpc.HeartbeatRequest, rpc.HeartbeatResponse](ctx, asking, at.to, rpc.MethodHeartbeat, &rpc.HeartbeatRequest{Version: "x"})
+	_, err := rpc.MethodHeartbeat.Call(ctx, asking, at.to, &rpc.HeartbeatRequest{Version: "x"})
 	if kind := fleet.KindOf(err); kind != fleet.Unknown && kind != fleet.Unavailable {
 		return fmt.Errorf("a call in the wrong direction: %w", err)
 	}

@@ -540,7 +540,7 @@ func (s *scene) impersonate(t *testing.T, name string, l loot) <-chan *rpc.Deliv
 		}
 		return &rpc.DeliverResponse{State: rpc.DeliverAccepted}, nil
 	}
-	rpc.Handle(server, rpc.MethodDeliver, deliver)
+	rpc.MethodDeliver.Handle(server, deliver)
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
 	listener := tr.Listener(transport.RPC)

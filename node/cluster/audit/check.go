@@ -22,7 +22,7 @@ const catchUp = 15 * time.Second
 // this voter's quorum key.
 func (k *Keeper) CheckOn(ctx context.Context, voter fleet.NodeID, key identity.PrivateKey, req *rpc.CheckAuditRequest) (*rpc.CheckAuditResponse, error) {
 	if voter != k.host.ID() {
-		return rpc.Call[rpc.CheckAuditRequest, rpc.CheckAuditResponse](ctx, k.host.QuorumRPC(), rpc.QuorumHost(voter), rpc.MethodCheckAudit, req)
+		return rpc.MethodCheckAudit.Call(ctx, k.host.QuorumRPC(), rpc.QuorumHost(voter), req)
 	}
 	if err := k.awaitLine(ctx, req.Head); err != nil {
 		return nil, err
@@ -61,8 +61,7 @@ func (k *Keeper) awaitLine(ctx context.Context, seq uint64) error {
 // copiesOf passes other voters' copies of a segment to enough until it returns true.
 func (k *Keeper) copiesOf(ctx context.Context, n uint64, enough func(text []byte) bool) {
 	for _, voter := range k.host.OtherVoters() {
-		resp, err := rpc.Call[rpc.AuditLinesRequest, rpc.AuditLinesResponse](ctx, k.host.QuorumRPC(), rpc.QuorumHost(voter),
-			rpc.MethodAuditLines, &rpc.AuditLinesRequest{Segment: n})
+		resp, err := rpc.MethodAuditLines.Call(ctx, k.host.QuorumRPC(), rpc.QuorumHost(voter), &rpc.AuditLinesRequest{Segment: n})
 		if err == nil && enough(resp.Lines) {
 			return
 		}

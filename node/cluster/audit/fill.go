@@ -120,8 +120,7 @@ func (k *Keeper) fillSegment(ctx context.Context, f *filling, n uint64) (whole b
 		if whole || err != nil {
 			break
 		}
-		resp, callErr := rpc.Call[rpc.AuditLinesRequest, rpc.AuditLinesResponse](ctx, k.host.QuorumRPC(), rpc.QuorumHost(voter),
-			rpc.MethodAuditLines, &rpc.AuditLinesRequest{Segment: n})
+		resp, callErr := rpc.MethodAuditLines.Call(ctx, k.host.QuorumRPC(), rpc.QuorumHost(voter), &rpc.AuditLinesRequest{Segment: n})
 		if callErr != nil {
 			f.voters, f.unreachable = slices.DeleteFunc(f.voters, func(id fleet.NodeID) bool { return id == voter }), true
 			continue

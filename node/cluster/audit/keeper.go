@@ -185,13 +185,13 @@ func (k *Keeper) Warnings() []fleet.Warning {
 
 // Answer serves other voters.
 func (k *Keeper) Answer(s *rpc.Server) {
-	rpc.Handle(s, rpc.MethodAuditLines, rpc.Whoever(func(_ context.Context, req *rpc.AuditLinesRequest) (*rpc.AuditLinesResponse, error) {
+	rpc.MethodAuditLines.Handle(s, rpc.Whoever(func(_ context.Context, req *rpc.AuditLinesRequest) (*rpc.AuditLinesResponse, error) {
 		if !slices.Contains(k.Segments(), req.Segment) {
 			return &rpc.AuditLinesResponse{Start: k.Start()}, nil
 		}
 		return &rpc.AuditLinesResponse{Lines: k.segment(req.Segment).text(), Start: k.Start()}, nil
 	}))
-	rpc.Handle(s, rpc.MethodNote, func(ctx context.Context, peer identity.Peer, req *rpc.NoteRequest) (*rpc.Empty, error) {
+	rpc.MethodNote.Handle(s, func(ctx context.Context, peer identity.Peer, req *rpc.NoteRequest) (*rpc.Empty, error) {
 		return &rpc.Empty{}, k.Notes.propose(ctx, peer.Node, req.Notes)
 	})
 }

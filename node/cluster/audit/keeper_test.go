@@ -106,7 +106,7 @@ func (h *fakeHost) addPeer(lines [][]byte) (down *atomic.Bool) {
 	l, err := h.net.Host(address).Listen("tcp", 1)
 	testcheck.NoError(h.t, err)
 	s := rpc.NewServer(h.Log(""), rpc.Methods, func(net.Conn) (identity.Peer, bool) { return identity.Peer{Node: h.ID(), Role: fleet.RoleQuorum}, true })
-	rpc.Handle(s, rpc.MethodAuditLines, rpc.Whoever(func(_ context.Context, req *rpc.AuditLinesRequest) (*rpc.AuditLinesResponse, error) {
+	rpc.MethodAuditLines.Handle(s, rpc.Whoever(func(_ context.Context, req *rpc.AuditLinesRequest) (*rpc.AuditLinesResponse, error) {
 		if h.asked.Add(1); down.Load() {
 			return nil, fleet.Errorf(fleet.Unavailable, "the voter is stopping")
 		}

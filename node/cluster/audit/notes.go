@@ -294,7 +294,7 @@ func (n *Notes) send(ctx context.Context, notes []entry.Note) error {
 	case leader == n.host.ID():
 		return n.propose(ctx, leader, notes)
 	default:
-		_, err := rpc.Call[rpc.NoteRequest, rpc.Empty](ctx, n.host.QuorumRPC(), rpc.QuorumHost(leader), rpc.MethodNote, &rpc.NoteRequest{Notes: notes})
+		_, err := rpc.MethodNote.Call(ctx, n.host.QuorumRPC(), rpc.QuorumHost(leader), &rpc.NoteRequest{Notes: notes})
 		return err
 	}
 }

@@ -17,7 +17,7 @@ const votersTime = 3 * time.Second
 
 // Answer says how this voter stands with the schedules.
 func (k *Keeper) Answer(s *rpc.Server) {
-	rpc.Handle(s, rpc.MethodBackups, func(context.Context, identity.Peer, *rpc.Empty) (*rpc.BackupsResponse, error) { return k.said(), nil })
+	rpc.MethodBackups.Handle(s, func(context.Context, identity.Peer, *rpc.Empty) (*rpc.BackupsResponse, error) { return k.said(), nil })
 }
 
 func (k *Keeper) said() *rpc.BackupsResponse {
@@ -44,7 +44,7 @@ func (k *Keeper) OfVoters(ctx context.Context) map[fleet.NodeID]*rpc.BackupsResp
 	var wg sync.WaitGroup
 	for _, id := range k.cfg.Others() {
 		wg.Go(func() {
-			resp, err := rpc.Call[rpc.Empty, rpc.BackupsResponse](ctx, k.cfg.RPC, rpc.QuorumHost(id), rpc.MethodBackups, &rpc.Empty{})
+			resp, err := rpc.MethodBackups.Call(ctx, k.cfg.RPC, rpc.QuorumHost(id), &rpc.Empty{})
 			if err != nil {
 				return // who asked names it
 			}

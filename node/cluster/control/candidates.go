@@ -58,7 +58,7 @@ func (c *Control) requireOpenPorts(ctx context.Context, next *identity.Trust) er
 func (c *Control) probeBack(ctx context.Context, id fleet.NodeID) error {
 	store := c.cfg.FSM.Store()
 	self := store.Node(c.cfg.Self)
-	resp, err := rpc.Call[rpc.Empty, rpc.DialBackResponse](ctx, c.cfg.RPC, rpc.Target{Node: id, Role: fleet.RoleAgent}, rpc.MethodDialBack, &rpc.Empty{})
+	resp, err := rpc.MethodDialBack.Call(ctx, c.cfg.RPC, rpc.Agent(id), &rpc.Empty{})
 	if err != nil || resp.TCP || self == nil {
 		return nil // an older release cannot tell
 	}
@@ -72,7 +72,7 @@ func (c *Control) awaitCandidate(ctx context.Context, id fleet.NodeID) error {
 	defer cancel(nil)
 	defer time.AfterFunc(probeTime, func() {
 		if err := c.probeBack(ctx, id); err != nil {
-			resp := askOthers[rpc.AppliedResponse](ctx, c, []fleet.NodeID{id}, rpc.MethodApplied)[0]
+			resp := askOthers(ctx, c, []fleet.NodeID{id}, rpc.MethodApplied)[0]
 			if resp == nil || resp.Index == 0 {
 				cancel(err)
 			}

@@ -161,8 +161,7 @@ func (c *Control) route(ctx context.Context, operation string, body, proof []byt
 			answer, err = c.decideFor(ctx, leader, operation, body, proof)
 		case leader != "":
 			var resp *rpc.ForwardResponse
-			resp, err = rpc.Call[rpc.ForwardRequest, rpc.ForwardResponse](forward, c.cfg.RPC, rpc.QuorumHost(leader), rpc.MethodForward,
-				&rpc.ForwardRequest{Operation: operation, Body: body, Proof: proof, Source: sourceOf(ctx)})
+			resp, err = rpc.MethodForward.Call(forward, c.cfg.RPC, rpc.QuorumHost(leader), &rpc.ForwardRequest{Operation: operation, Body: body, Proof: proof, Source: sourceOf(ctx)})
 			if err == nil {
 				answer = resp.Body
 			}
@@ -445,7 +444,7 @@ func (c *Control) readIndex(ctx context.Context) (uint64, error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
-	resp, err := rpc.Call[rpc.Empty, rpc.ReadIndexResponse](ctx, c.cfg.RPC, rpc.QuorumHost(leader), rpc.MethodReadIndex, &rpc.Empty{})
+	resp, err := rpc.MethodReadIndex.Call(ctx, c.cfg.RPC, rpc.QuorumHost(leader), &rpc.Empty{})
 	if err != nil {
 		return 0, err
 	}
@@ -525,7 +524,7 @@ func (c *Control) Quorum(ctx context.Context) (QuorumView, error) {
 			view.Servers[i].Expires = c.cfg.Expires()
 		}
 	}
-	for i, resp := range askOthers[rpc.AppliedResponse](ctx, c, idsOf(servers), rpc.MethodApplied) {
+	for i, resp := range askOthers(ctx, c, idsOf(servers), rpc.MethodApplied) {
 		if resp == nil {
 			continue
 		}
@@ -542,7 +541,7 @@ func (c *Control) Quorum(ctx context.Context) (QuorumView, error) {
 // askOthers calls a method on the given quorum hosts concurrently and waits at
 // most askTimeout. The responses are in the order of ids; they are nil for this
 // host and for calls that failed.
-func askOthers[Resp any](ctx context.Context, c *Control, ids []fleet.NodeID, method string) []*Resp {
+func askOthers[Resp any](ctx context.Context, c *Control, ids []fleet.NodeID, method rpc.Op[rpc.Empty, Resp]) []*Resp {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 	responses := make([]*Resp, len(ids))
@@ -552,7 +551,7 @@ func askOthers[Resp any](ctx context.Context, c *Control, ids []fleet.NodeID, me
 			continue
 		}
 		wg.Go(func() {
-			if resp, err := rpc.Call[rpc.Empty, Resp](ctx, c.cfg.RPC, rpc.QuorumHost(id), method, &rpc.Empty{}); err == nil {
+			if resp, err := method.Call(ctx, c.cfg.RPC, rpc.QuorumHost(id), &rpc.Empty{}); err == nil {
 				responses[i] = resp
 			}
 		})
@@ -607,7 +606,7 @@ func (c *Control) Presence(ctx context.Context) map[fleet.NodeID]presence.Seen {
 		c.cfg.Logger.Warn("presence of other voters not asked", "err", err)
 		return all
 	}
-	for i, a := range askOthers[rpc.PresenceResponse](ctx, c, idsOf(servers), rpc.MethodPresence) {
+	for i, a := range askOthers(ctx, c, idsOf(servers), rpc.MethodPresence) {
 		if a != nil {
 			merge(servers[i].ID, a)
 		}

@@ -163,7 +163,7 @@ func (c *Control) levels(ctx context.Context) (map[fleet.NodeID]uint32, error) {
 	slices.Sort(ids)
 	ids = slices.Compact(ids)
 	levels := map[fleet.NodeID]uint32{}
-	for i, resp := range askOthers[rpc.AppliedResponse](ctx, c, ids, rpc.MethodApplied) {
+	for i, resp := range askOthers(ctx, c, ids, rpc.MethodApplied) {
 		switch id := ids[i]; {
 		case id == c.cfg.Self:
 			levels[id] = c.cfg.Level()

@@ -58,7 +58,7 @@ type creator func(s *blob.Store, limit int64) (*blob.Writer, error)
 
 // ReadOutput asks a host for what a running command has written.
 func (c *Control) ReadOutput(ctx context.Context, host fleet.NodeID, req *rpc.ReadOutputRequest) (*rpc.ReadOutputResponse, error) {
-	return rpc.Call[rpc.ReadOutputRequest, rpc.ReadOutputResponse](ctx, c.cfg.RPC, rpc.Target{Node: host, Role: fleet.RoleAgent}, rpc.MethodReadOutput, req)
+	return rpc.MethodReadOutput.Call(ctx, c.cfg.RPC, rpc.Agent(host), req)
 }
 
 func (c *Control) find(ctx context.Context, host fleet.NodeID, d fleet.Digest, create creator) (io.ReadCloser, error) {
@@ -75,7 +75,7 @@ func (c *Control) find(ctx context.Context, host fleet.NodeID, d fleet.Digest, c
 	for _, id := range others {
 		targets = append(targets, rpc.QuorumHost(id))
 	}
-	targets = append(targets, rpc.Target{Node: host, Role: fleet.RoleAgent})
+	targets = append(targets, rpc.Agent(host))
 	failures := c.fetchAny(ctx, c.cfg.Blobs, create, targets, d)
 	if r, err := c.cfg.Blobs.Get(d); err == nil {
 		return r, nil
@@ -101,7 +101,7 @@ func (c *Control) fetchAny(ctx context.Context, into *blob.Store, create creator
 func (c *Control) fetch(ctx context.Context, into *blob.Store, create creator, from rpc.Target, d fleet.Digest, answering func()) error {
 	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()
-	r, err := rpc.CallStream(ctx, c.cfg.RPC, from, rpc.MethodGetBlob, rpc.BlobHead{Digest: d}, nil)
+	r, err := rpc.MethodGetBlob.Call(ctx, c.cfg.RPC, from, rpc.BlobHead{Digest: d}, nil)
 	if err != nil {
 		return err
 	}

@@ -30,8 +30,7 @@ func (c *Control) Candidate(ctx context.Context, node fleet.NodeID, newIssuer bo
 	if n == nil {
 		return nil, fleet.Errorf(fleet.NotFound, "host %s not found", node)
 	}
-	resp, err := rpc.Call[rpc.CandidateRequest, rpc.CandidateResponse](ctx, c.cfg.RPC, rpc.Target{Node: node, Role: fleet.RoleAgent}, rpc.MethodCandidate,
-		&rpc.CandidateRequest{NewIssuer: newIssuer})
+	resp, err := rpc.MethodCandidate.Call(ctx, c.cfg.RPC, rpc.Agent(node), &rpc.CandidateRequest{NewIssuer: newIssuer})
 	if fleet.KindOf(err) == fleet.Conflict { // the host answered
 		return nil, err
 	}
@@ -221,7 +220,7 @@ func (c *Control) handOver(ctx context.Context, next *identity.Trust) error {
 // answers asks hosts whether they are there.
 func (c *Control) answers(ctx context.Context, ids []fleet.NodeID) map[fleet.NodeID]bool {
 	all := map[fleet.NodeID]bool{}
-	for i, resp := range askOthers[rpc.AppliedResponse](ctx, c, ids, rpc.MethodApplied) {
+	for i, resp := range askOthers(ctx, c, ids, rpc.MethodApplied) {
 		all[ids[i]] = resp != nil || ids[i] == c.cfg.Self
 	}
 	return all
@@ -313,8 +312,7 @@ func (c *Control) admit(ctx context.Context, store *state.Store, cand fleet.NewV
 	if n == nil {
 		return fleet.Errorf(fleet.NotFound, "host %s not found", cand.InstanceId)
 	}
-	_, err := rpc.Call[rpc.InstallQuorumRequest, rpc.Empty](ctx, c.cfg.RPC, rpc.Target{Node: n.ID, Role: fleet.RoleAgent}, rpc.MethodInstallQuorum,
-		&rpc.InstallQuorumRequest{QuorumCert: cand.QuorumCertificate, IssuerCert: cand.IssuerCertificate, Trust: store.Trust().Raw()})
+	_, err := rpc.MethodInstallQuorum.Call(ctx, c.cfg.RPC, rpc.Agent(n.ID), &rpc.InstallQuorumRequest{QuorumCert: cand.QuorumCertificate, IssuerCert: cand.IssuerCertificate, Trust: store.Trust().Raw()})
 	if err != nil {
 		return fleet.Errorf(fleet.KindOf(err), "%s (%s) did not accept its quorum certificate: %w", n.Name, n.Address, err)
 	}

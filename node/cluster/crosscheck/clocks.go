@@ -123,7 +123,7 @@ func (c *Checker) compareClocks(ctx context.Context) clockState {
 		}
 		wg.Go(func() {
 			sent := c.host.Now()
-			resp, err := rpc.Call[rpc.Empty, rpc.AppliedResponse](ctx, c.host.QuorumRPC(), rpc.QuorumHost(v.Node), rpc.MethodApplied, &rpc.Empty{})
+			resp, err := rpc.MethodApplied.Call(ctx, c.host.QuorumRPC(), rpc.QuorumHost(v.Node), &rpc.Empty{})
 			if err != nil {
 				return
 			}

@@ -61,7 +61,7 @@ func (c *Checker) Run(ctx context.Context) error {
 
 // Answer says which state this voter had at an entry.
 func (c *Checker) Answer(s *rpc.Server) {
-	rpc.Handle(s, rpc.MethodStateHash, func(ctx context.Context, _ identity.Peer, req *rpc.StateHashRequest) (*rpc.StateHashResponse, error) {
+	rpc.MethodStateHash.Handle(s, func(ctx context.Context, _ identity.Peer, req *rpc.StateHashRequest) (*rpc.StateHashResponse, error) {
 		if !c.Confirmed() {
 			return nil, ErrUnconfirmed
 		}
@@ -107,7 +107,7 @@ func (c *Checker) askHashes(ctx context.Context, index uint64, voters []fleet.No
 			continue
 		}
 		wg.Go(func() {
-			resp, err := rpc.Call[rpc.StateHashRequest, rpc.StateHashResponse](ctx, c.host.QuorumRPC(), rpc.QuorumHost(id), rpc.MethodStateHash, &rpc.StateHashRequest{Index: index})
+			resp, err := rpc.MethodStateHash.Call(ctx, c.host.QuorumRPC(), rpc.QuorumHost(id), &rpc.StateHashRequest{Index: index})
 			if err != nil || resp.Hash.IsZero() {
 				return
 			}

@@ -24,7 +24,7 @@ import (
 const maxWait = 3 * time.Second
 
 // Answer serves the leader.
-func (s *Scheduler) Answer(server *rpc.Server) { rpc.Handle(server, rpc.MethodDerive, s.Sign) }
+func (s *Scheduler) Answer(server *rpc.Server) { rpc.MethodDerive.Handle(server, s.Sign) }
 
 // Sign derives the record that the leader asks for, and signs it if this voter's clocks agree.
 func (s *Scheduler) Sign(ctx context.Context, _ identity.Peer, req *rpc.DeriveRequest) (*rpc.DeriveResponse, error) {
@@ -106,7 +106,7 @@ func (s *Scheduler) collect(ctx context.Context, trust *identity.Trust, e *entry
 		}
 		asked++
 		asking.Go(func() {
-			resp, err := rpc.Call[rpc.DeriveRequest, rpc.DeriveResponse](ctx, s.host.QuorumRPC(), rpc.QuorumHost(voter.Node), rpc.MethodDerive, req)
+			resp, err := rpc.MethodDerive.Call(ctx, s.host.QuorumRPC(), rpc.QuorumHost(voter.Node), req)
 			if err == nil && (!identity.Verify(voter.Key, identity.UseDerived, e.Record, resp.Signature) ||
 				e.Effect != nil && !identity.Verify(voter.Key, identity.UseEffect, e.Effect.Attestation.Statement, resp.Effect)) {
 				err = errors.New("it derives a different step; compare the releases and time zone data of the voters")

@@ -104,8 +104,7 @@ func (a *Archivist) sealCommand(ctx context.Context, store *state.Store, c *flee
 	var asked sync.WaitGroup
 	for i, voter := range others {
 		asked.Go(func() {
-			_, failures[i] = rpc.Call[rpc.MakeHistoryRequest, rpc.Empty](ctx, a.host.QuorumRPC(), rpc.QuorumHost(voter), rpc.MethodMakeHistory,
-				&rpc.MakeHistoryRequest{Command: c.ID, Digest: digest})
+			_, failures[i] = rpc.MethodMakeHistory.Call(ctx, a.host.QuorumRPC(), rpc.QuorumHost(voter), &rpc.MakeHistoryRequest{Command: c.ID, Digest: digest})
 		})
 	}
 	asked.Wait()
@@ -131,7 +130,7 @@ func (a *Archivist) makeHistory(store *state.Store, c *fleet.Command) (fleet.Dig
 }
 
 // Answer serves leaders.
-func (a *Archivist) Answer(s *rpc.Server) { rpc.Handle(s, rpc.MethodMakeHistory, a.makeHistoryHere) }
+func (a *Archivist) Answer(s *rpc.Server) { rpc.MethodMakeHistory.Handle(s, a.makeHistoryHere) }
 
 // makeHistoryHere answers a leader that wants to seal a command.
 func (a *Archivist) makeHistoryHere(_ context.Context, _ identity.Peer, req *rpc.MakeHistoryRequest) (*rpc.Empty, error) {

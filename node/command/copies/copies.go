@@ -90,19 +90,19 @@ func New(host Host) *Keeper {
 
 // Answer takes what hosts bring with their results, and other voters' copies.
 func (k *Keeper) Answer(s *rpc.Server) {
-	rpc.HandleStream(s, rpc.MethodPutBlob, func(ctx context.Context, peer identity.Peer, head []byte, body io.Reader, _ io.Writer) error {
+	rpc.MethodPutBlob.Handle(s, func(ctx context.Context, peer identity.Peer, head []byte, body io.Reader, _ io.Writer) error {
 		d, err := k.take(head, body, rpc.MaxBlob)
 		if err == nil && (peer.Node == k.host.ID() || !slices.Contains(k.host.Voters(), peer.Node)) { // another voter that brings it has it too
 			k.CopyBlob(ctx, d)
 		}
 		return err
 	})
-	rpc.HandleStream(s, rpc.MethodCopyBlob, func(_ context.Context, _ identity.Peer, head []byte, body io.Reader, _ io.Writer) error {
+	rpc.MethodCopyBlob.Handle(s, func(_ context.Context, _ identity.Peer, head []byte, body io.Reader, _ io.Writer) error {
 		_, err := k.take(head, body, fleet.MaxBinary)
 		return err
 	})
 	k.answerDetails(s)
-	rpc.Handle(s, rpc.MethodMissingBlobs, func(_ context.Context, _ identity.Peer, req *rpc.MissingBlobs) (*rpc.MissingBlobs, error) {
+	rpc.MethodMissingBlobs.Handle(s, func(_ context.Context, _ identity.Peer, req *rpc.MissingBlobs) (*rpc.MissingBlobs, error) {
 		return &rpc.MissingBlobs{Digests: slices.DeleteFunc(req.Digests, k.host.Blobs().Has)}, nil
 	})
 }
@@ -147,14 +147,14 @@ func (k *Keeper) sender(head rpc.BlobHead) func(context.Context, fleet.NodeID) e
 }
 
 // Send brings a blob that is in a store to a voter.
-func Send(ctx context.Context, as *rpc.Client, from *blob.Store, voter fleet.NodeID, method string, head rpc.BlobHead) (err error) {
+func Send(ctx context.Context, as *rpc.Client, from *blob.Store, voter fleet.NodeID, method rpc.StreamOp[rpc.BlobHead], head rpc.BlobHead) (err error) {
 	r, err := from.Get(head.Digest)
 	if err != nil {
 		return fmt.Errorf("read output: %w", err)
 	}
 	defer func() { err = errors.Join(err, r.Close()) }()
 	head.Size = r.Size()
-	answer, err := rpc.CallStream(ctx, as, rpc.QuorumHost(voter), method, head, r)
+	answer, err := method.Call(ctx, as, rpc.QuorumHost(voter), head, r)
 	if err != nil {
 		return err
 	}
@@ -298,7 +298,7 @@ func (k *Keeper) sweep(ctx context.Context) error {
 			ask.Digests = append(ask.Digests, ref.Digest)
 		}
 		for _, voter := range others {
-			answer, err := rpc.Call[rpc.MissingBlobs, rpc.MissingBlobs](ctx, k.host.QuorumRPC(), rpc.QuorumHost(voter), rpc.MethodMissingBlobs, ask)
+			answer, err := rpc.MethodMissingBlobs.Call(ctx, k.host.QuorumRPC(), rpc.QuorumHost(voter), ask)
 			if err != nil {
 				return fmt.Errorf("%s: %w", voter, err)
 			}

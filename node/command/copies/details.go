@@ -37,7 +37,7 @@ func (k *Keeper) CopyDetails(ctx context.Context, details [][]byte) {
 		}
 		req := &rpc.CopyDetailsRequest{Details: details[:len(digests)]}
 		k.copy(ctx, &k.details, digests, func(ctx context.Context, voter fleet.NodeID) error {
-			_, err := rpc.Call[rpc.CopyDetailsRequest, rpc.Empty](ctx, k.host.QuorumRPC(), rpc.QuorumHost(voter), rpc.MethodCopyDetails, req)
+			_, err := rpc.MethodCopyDetails.Call(ctx, k.host.QuorumRPC(), rpc.QuorumHost(voter), req)
 			return err
 		})
 		details = details[len(digests):]
@@ -51,7 +51,7 @@ func (k *Keeper) Prefetch(ctx context.Context, leader fleet.NodeID, digests []fl
 	if len(req.Digests) < 2 || leader == "" || leader == k.host.ID() {
 		return
 	}
-	resp, err := rpc.Call[rpc.MissingBlobs, rpc.CopyDetailsRequest](ctx, k.host.QuorumRPC(), rpc.QuorumHost(leader), rpc.MethodGetDetails, req)
+	resp, err := rpc.MethodGetDetails.Call(ctx, k.host.QuorumRPC(), rpc.QuorumHost(leader), req)
 	if err == nil {
 		err = k.Keep(resp.Details)
 	}
@@ -61,10 +61,10 @@ func (k *Keeper) Prefetch(ctx context.Context, leader fleet.NodeID, digests []fl
 }
 
 func (k *Keeper) answerDetails(s *rpc.Server) {
-	rpc.Handle(s, rpc.MethodCopyDetails, rpc.Whoever(func(_ context.Context, req *rpc.CopyDetailsRequest) (*rpc.Empty, error) {
+	rpc.MethodCopyDetails.Handle(s, rpc.Whoever(func(_ context.Context, req *rpc.CopyDetailsRequest) (*rpc.Empty, error) {
 		return &rpc.Empty{}, k.Keep(req.Details)
 	}))
-	rpc.Handle(s, rpc.MethodGetDetails, rpc.Whoever(func(_ context.Context, req *rpc.MissingBlobs) (*rpc.CopyDetailsRequest, error) {
+	rpc.MethodGetDetails.Handle(s, rpc.Whoever(func(_ context.Context, req *rpc.MissingBlobs) (*rpc.CopyDetailsRequest, error) {
 		resp, room := &rpc.CopyDetailsRequest{}, rpc.MaxDetails
 		for _, d := range req.Digests {
 			if b, err := k.host.Blobs().Bytes(d, int64(min(room, runcmd.MaxDetail))); err == nil {

@@ -77,17 +77,17 @@ func New(host Host, cfg runcmd.Config, hooks journal.Hooks) (*Orders, error) {
 // Answer answers what hosts are told of commands, and asked.
 func (o *Orders) Answer(s *rpc.Server) {
 	rpc.HandleCarry(s, o.Serve)
-	rpc.Handle(s, rpc.MethodDeliver, rpc.Whoever(o.deliver))
-	rpc.Handle(s, rpc.MethodCancel, rpc.Whoever(o.cancel))
-	rpc.Handle(s, rpc.MethodRelease, rpc.Whoever(o.release))
-	rpc.Handle(s, rpc.MethodQueryCommand, rpc.Whoever(o.query))
-	rpc.Handle(s, rpc.MethodReadOutput, rpc.Whoever(o.readOutput))
+	rpc.MethodDeliver.Handle(s, rpc.Whoever(o.deliver))
+	rpc.MethodCancel.Handle(s, rpc.Whoever(o.cancel))
+	rpc.MethodRelease.Handle(s, rpc.Whoever(o.release))
+	rpc.MethodQueryCommand.Handle(s, rpc.Whoever(o.query))
+	rpc.MethodReadOutput.Handle(s, rpc.Whoever(o.readOutput))
 }
 
 // Open opens the streams to hosts that a tree begins with or goes on to.
 func Open(c *rpc.Client) func(context.Context, fleet.NodeID, *rpc.CarryOrder) (relay.Stream, error) {
 	return func(ctx context.Context, node fleet.NodeID, order *rpc.CarryOrder) (relay.Stream, error) {
-		s, err := rpc.OpenCarry(ctx, c, rpc.Target{Node: node, Role: fleet.RoleAgent}, order)
+		s, err := rpc.OpenCarry(ctx, c, rpc.Agent(node), order)
 		if err != nil {
 			return nil, err // not a nil stream in an interface
 		}

@@ -63,8 +63,7 @@ func (o *Orders) reportTo(ctx context.Context, voter fleet.NodeID, result, detai
 	}
 	ctx, cancel := context.WithTimeout(ctx, voterTime)
 	defer cancel()
-	resp, err := rpc.Call[rpc.ReportRequest, rpc.ReportResponse](ctx, o.host.RPC(), rpc.QuorumHost(voter), rpc.MethodReport,
-		&rpc.ReportRequest{Result: result, Detail: detail})
+	resp, err := rpc.MethodReport.Call(ctx, o.host.RPC(), rpc.QuorumHost(voter), &rpc.ReportRequest{Result: result, Detail: detail})
 	if err != nil {
 		return 0, err
 	}

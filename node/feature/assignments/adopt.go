@@ -240,7 +240,7 @@ func (k *Keeper) rankedVoters() []fleet.NodeID {
 
 // ask returns the list of one voter, unless that would take this host back.
 func (k *Keeper) ask(ctx context.Context, voter fleet.NodeID, held *association.List) (*association.List, error) {
-	resp, err := rpc.Call[rpc.Empty, rpc.AssignmentsResponse](ctx, k.host.RPC(), rpc.QuorumHost(voter), rpc.MethodAssignments, &rpc.Empty{})
+	resp, err := rpc.MethodAssignments.Call(ctx, k.host.RPC(), rpc.QuorumHost(voter), &rpc.Empty{})
 	if err != nil {
 		return nil, err
 	}
@@ -274,7 +274,7 @@ func (k *Keeper) fetchJobs(ctx context.Context, list *association.List, voters [
 			return failure
 		}
 		before := len(missing)
-		resp, err := rpc.Call[rpc.JobsRequest, rpc.JobsResponse](ctx, k.host.RPC(), rpc.QuorumHost(voters[0]), rpc.MethodJobs, &rpc.JobsRequest{Digests: missing})
+		resp, err := rpc.MethodJobs.Call(ctx, k.host.RPC(), rpc.QuorumHost(voters[0]), &rpc.JobsRequest{Digests: missing})
 		if err != nil {
 			resp, failure = &rpc.JobsResponse{}, err
 		}

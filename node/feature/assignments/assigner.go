@@ -151,7 +151,7 @@ func (a *Assigner) list(ctx context.Context, store *state.Store, node fleet.Node
 
 // Answer serves each host its own list and jobs.
 func (a *Assigner) Answer(s *rpc.Server) {
-	rpc.Handle(s, rpc.MethodAssignments, func(ctx context.Context, peer identity.Peer, _ *rpc.Empty) (*rpc.AssignmentsResponse, error) {
+	rpc.MethodAssignments.Handle(s, func(ctx context.Context, peer identity.Peer, _ *rpc.Empty) (*rpc.AssignmentsResponse, error) {
 		store, err := a.host.Read(ctx) // a voter that is behind must not vouch for an old list
 		if err != nil {
 			return nil, err
@@ -163,7 +163,7 @@ func (a *Assigner) Answer(s *rpc.Server) {
 		}
 		return &rpc.AssignmentsResponse{List: list.Encode(), Applied: applied}, nil
 	})
-	rpc.Handle(s, rpc.MethodJobs, func(ctx context.Context, peer identity.Peer, req *rpc.JobsRequest) (*rpc.JobsResponse, error) {
+	rpc.MethodJobs.Handle(s, func(ctx context.Context, peer identity.Peer, req *rpc.JobsRequest) (*rpc.JobsResponse, error) {
 		_, jobs, err := a.list(ctx, a.host.Store(), peer.Node)
 		if err != nil {
 			return nil, err
@@ -228,7 +228,7 @@ func (a *Assigner) notify(ctx context.Context, hosts []fleet.NodeID) {
 	for share := range slices.Chunk(hosts, len(hosts)/notifiers+1) {
 		wg.Go(func() {
 			for _, id := range share {
-				_, err := rpc.Call[rpc.Empty, rpc.Empty](ctx, a.host.QuorumRPC(), rpc.Target{Node: id, Role: fleet.RoleAgent}, rpc.MethodReassign, &rpc.Empty{})
+				_, err := rpc.MethodReassign.Call(ctx, a.host.QuorumRPC(), rpc.Agent(id), &rpc.Empty{})
 				if err != nil {
 					a.host.Log("associations").Debug("host not notified", "node", id, "err", err)
 				}

@@ -141,11 +141,11 @@ func (k *Keeper) Run(ctx context.Context) error {
 
 // Answer serves the voters.
 func (k *Keeper) Answer(s *rpc.Server) {
-	rpc.Handle(s, rpc.MethodReassign, func(context.Context, identity.Peer, *rpc.Empty) (*rpc.Empty, error) {
+	rpc.MethodReassign.Handle(s, func(context.Context, identity.Peer, *rpc.Empty) (*rpc.Empty, error) {
 		signal(k.fetch)
 		return &rpc.Empty{}, nil
 	})
-	rpc.Handle(s, rpc.MethodRuns, func(_ context.Context, _ identity.Peer, req *rpc.RunsRequest) (*rpc.RunsResponse, error) {
+	rpc.MethodRuns.Handle(s, func(_ context.Context, _ identity.Peer, req *rpc.RunsRequest) (*rpc.RunsResponse, error) {
 		return k.Runs(req.Name), nil
 	})
 }

@@ -123,7 +123,7 @@ func (k *Keeper) exchangeReceipts(ctx context.Context, voters []fleet.NodeID, re
 	var wg sync.WaitGroup
 	for _, voter := range voters {
 		wg.Go(func() {
-			resp, err := rpc.Call[rpc.OnceRunsRequest, rpc.OnceRunsResponse](ctx, k.host.RPC(), rpc.QuorumHost(voter), rpc.MethodOnceRuns, req)
+			resp, err := rpc.MethodOnceRuns.Call(ctx, k.host.RPC(), rpc.QuorumHost(voter), req)
 			if err != nil && fleet.KindOf(err) != fleet.NotFound {
 				k.log.Debug("cannot exchange run receipts", "peer", voter, "err", err)
 				return

@@ -57,7 +57,7 @@ func (s *ReceiptStore) Run(ctx context.Context) error {
 }
 
 // Answer serves each host its own receipts.
-func (s *ReceiptStore) Answer(server *rpc.Server) { rpc.Handle(server, rpc.MethodOnceRuns, s.exchange) }
+func (s *ReceiptStore) Answer(server *rpc.Server) { rpc.MethodOnceRuns.Handle(server, s.exchange) }
 
 func (s *ReceiptStore) exchange(ctx context.Context, peer identity.Peer, req *rpc.OnceRunsRequest) (*rpc.OnceRunsResponse, error) {
 	store, err := s.host.Read(ctx) // a voter that is behind would drop the receipts of new associations

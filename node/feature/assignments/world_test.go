@@ -84,7 +84,7 @@ func (w *world) voter(id fleet.NodeID) *rpc.Server {
 	s := rpc.NewServer(w.Log(""), rpc.Methods, func(net.Conn) (identity.Peer, bool) {
 		return identity.Peer{Node: testHost, Role: fleet.RoleAgent}, true
 	})
-	rpc.Handle(s, rpc.MethodAssignments, rpc.Whoever(func(context.Context, *rpc.Empty) (*rpc.AssignmentsResponse, error) {
+	rpc.MethodAssignments.Handle(s, rpc.Whoever(func(context.Context, *rpc.Empty) (*rpc.AssignmentsResponse, error) {
 		w.guard.Lock()
 		defer w.guard.Unlock()
 		if w.lists[id] == nil {
@@ -92,7 +92,7 @@ func (w *world) voter(id fleet.NodeID) *rpc.Server {
 		}
 		return &rpc.AssignmentsResponse{List: w.lists[id].Encode(), Applied: 100}, nil
 	}))
-	rpc.Handle(s, rpc.MethodJobs, rpc.Whoever(func(_ context.Context, req *rpc.JobsRequest) (*rpc.JobsResponse, error) {
+	rpc.MethodJobs.Handle(s, rpc.Whoever(func(_ context.Context, req *rpc.JobsRequest) (*rpc.JobsResponse, error) {
 		w.guard.Lock()
 		defer w.guard.Unlock()
 		return &rpc.JobsResponse{Jobs: [][]byte{w.jobs[req.Digests[0]]}}, nil

@@ -141,7 +141,7 @@ func TestOnlyRevocationKills(t *testing.T) {
 		h := &testHost{voterIDs: []fleet.NodeID{"mi-00000000000000001", "mi-00000000000000002"}}
 		for i, id := range h.voterIDs {
 			network.Serve(t, id, func(s *rpc.Server) {
-				rpc.Handle(s, rpc.MethodRecord, rpc.Whoever(func(context.Context, *rpc.RecordRequest) (*rpc.Empty, error) { return &rpc.Empty{}, c.answers[i] }))
+				rpc.MethodRecord.Handle(s, rpc.Whoever(func(context.Context, *rpc.RecordRequest) (*rpc.Empty, error) { return &rpc.Empty{}, c.answers[i] }))
 			})
 		}
 		for range 8 { // each client asks the voters in a random order

@@ -248,8 +248,8 @@ const (
 
 // callVoter calls any voter. A denial other than a revocation may be specific to one
 // voter, such as one with an outdated trust.json, so the others are tried too.
-func callVoter[Req any](ctx context.Context, h Host, method string, req *Req) error {
-	_, err := rpc.CallAnyVoterUntil[Req, rpc.Empty](ctx, h.RPC(), h.Voters(), voterPatience, method, req, recordings.Revoked)
+func callVoter[Req any](ctx context.Context, h Host, method rpc.Op[Req, rpc.Empty], req *Req) error {
+	_, err := method.CallAnyVoterUntil(ctx, h.RPC(), h.Voters(), voterPatience, req, recordings.Revoked)
 	return err
 }
 

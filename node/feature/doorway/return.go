@@ -94,8 +94,7 @@ func (w *Ways) Reach(ctx context.Context, node fleet.NodeID, source string) (net
 	ctx, cancel := context.WithCancel(ctx)
 	refused := make(chan error, 1)
 	go func() { // ends with ctx
-		_, err := rpc.Call[rpc.MeetRequest, rpc.Empty](ctx, w.host.QuorumRPC(), rpc.Target{Node: node, Role: fleet.RoleAgent}, rpc.MethodMeet,
-			&rpc.MeetRequest{At: w.host.ID(), Token: want.token, Source: source})
+		_, err := rpc.MethodMeet.Call(ctx, w.host.QuorumRPC(), rpc.Agent(node), &rpc.MeetRequest{At: w.host.ID(), Token: want.token, Source: source})
 		refused <- err
 	}()
 	defer cancel()
@@ -130,7 +129,7 @@ func (w *Ways) forget(want ticketOf, here chan net.Conn) {
 }
 
 // Answer lets quorum hosts ask this host to meet somebody.
-func (p *Part) Answer(s *rpc.Server) { rpc.Handle(s, rpc.MethodMeet, p.meet) }
+func (p *Part) Answer(s *rpc.Server) { rpc.MethodMeet.Handle(s, p.meet) }
 
 // meet opens a connection to a voter and serves it as one that came to the port.
 func (p *Part) meet(ctx context.Context, _ identity.Peer, req *rpc.MeetRequest) (*rpc.Empty, error) {

@@ -23,7 +23,7 @@ const (
 
 // Answer gives other quorum hosts what this one has heard.
 func (f *Facts) Answer(s *rpc.Server) {
-	rpc.Handle(s, rpc.MethodInventories, func(ctx context.Context, _ identity.Peer, req *rpc.InventoriesRequest) (*rpc.InventoriesResponse, error) {
+	rpc.MethodInventories.Handle(s, func(ctx context.Context, _ identity.Peer, req *rpc.InventoriesRequest) (*rpc.InventoriesResponse, error) {
 		resp := &rpc.InventoriesResponse{Boot: f.boot, Last: req.After}
 		if req.Boot != f.boot {
 			resp.Last = 0
@@ -105,7 +105,7 @@ func (f *Facts) copy(ctx context.Context) {
 }
 
 func (f *Facts) ask(ctx context.Context, leader fleet.NodeID, req *rpc.InventoriesRequest) (*rpc.InventoriesResponse, error) {
-	return rpc.Call[rpc.InventoriesRequest, rpc.InventoriesResponse](ctx, f.host.QuorumRPC(), rpc.Target{Node: leader, Role: fleet.RoleQuorum}, rpc.MethodInventories, req)
+	return rpc.MethodInventories.Call(ctx, f.host.QuorumRPC(), rpc.QuorumHost(leader), req)
 }
 
 func (f *Facts) copyFrom(ctx context.Context, leader fleet.NodeID, last *rpc.InventoriesRequest) error {

@@ -146,7 +146,7 @@ func (i *Inventory) Digest() *fleet.Digest {
 
 // Answer gives the list and contents to hosts of the quorum.
 func (i *Inventory) Answer(s *rpc.Server) {
-	rpc.Handle(s, rpc.MethodInventory, func(ctx context.Context, _ identity.Peer, req *rpc.InventoryRequest) (*rpc.InventoryResponse, error) {
+	rpc.MethodInventory.Handle(s, func(ctx context.Context, _ identity.Peer, req *rpc.InventoryRequest) (*rpc.InventoryResponse, error) {
 		if req.Collect {
 			if err := i.Collect(ctx); err != nil {
 				return nil, err

@@ -115,7 +115,7 @@ func (p *Puller) Pull(ctx context.Context, node fleet.NodeID, collect bool) (*Si
 		return nil, fleet.Errorf(fleet.NotFound, "%s is not in this fleet", node)
 	}
 	ask := func(req *rpc.InventoryRequest) (*Signed, [][]byte, error) {
-		resp, err := rpc.Call[rpc.InventoryRequest, rpc.InventoryResponse](ctx, p.host.QuorumRPC(), rpc.Target{Node: node, Role: fleet.RoleAgent}, rpc.MethodInventory, req)
+		resp, err := rpc.MethodInventory.Call(ctx, p.host.QuorumRPC(), rpc.Agent(node), req)
 		if err != nil {
 			return nil, nil, err
 		}

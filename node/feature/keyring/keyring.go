@@ -82,13 +82,12 @@ func (k *Keyring) Run(ctx context.Context) error {
 
 // Answer takes the leader's questions, and those of hosts.
 func (k *Keyring) Answer(s *rpc.Server) {
-	rpc.Handle(s, rpc.MethodSecretKey, k.asked)
-	rpc.Handle(s, rpc.MethodGranted, k.granted)
+	rpc.MethodSecretKey.Handle(s, k.asked)
+	rpc.MethodGranted.Handle(s, k.granted)
 }
 
 func (k *Keyring) ask(ctx context.Context, voter fleet.NodeID, made []byte) (*identity.SignedSecretKey, error) {
-	resp, err := rpc.Call[rpc.SecretKeyMessage, rpc.SecretKeyMessage](ctx, k.host.QuorumRPC(), rpc.Target{Node: voter, Role: fleet.RoleQuorum},
-		rpc.MethodSecretKey, &rpc.SecretKeyMessage{Key: made})
+	resp, err := rpc.MethodSecretKey.Call(ctx, k.host.QuorumRPC(), rpc.QuorumHost(voter), &rpc.SecretKeyMessage{Key: made})
 	if err != nil {
 		return nil, err
 	}

@@ -118,7 +118,7 @@ func (n *Notifier) Lead(ctx context.Context) {
 
 // Answer sends test events for other voters.
 func (n *Notifier) Answer(s *rpc.Server) {
-	rpc.Handle(s, rpc.MethodTestSink, rpc.Whoever(func(ctx context.Context, req *rpc.TestSinkRequest) (*rpc.Empty, error) {
+	rpc.MethodTestSink.Handle(s, rpc.Whoever(func(ctx context.Context, req *rpc.TestSinkRequest) (*rpc.Empty, error) {
 		if _, err := fleet.ParseCommandID(req.ID); err != nil {
 			return nil, err
 		}
@@ -134,7 +134,7 @@ func (n *Notifier) Test(ctx context.Context, name, id string) (leader fleet.Node
 	case n.host.ID():
 		err = n.test(ctx, name, id)
 	default:
-		_, err = rpc.Call[rpc.TestSinkRequest, rpc.Empty](ctx, n.host.QuorumRPC(), rpc.QuorumHost(leader), rpc.MethodTestSink, &rpc.TestSinkRequest{Name: name, ID: id})
+		_, err = rpc.MethodTestSink.Call(ctx, n.host.QuorumRPC(), rpc.QuorumHost(leader), &rpc.TestSinkRequest{Name: name, ID: id})
 	}
 	return leader, err
 }

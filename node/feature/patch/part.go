@@ -60,7 +60,7 @@ func (p *Part) Plugins() runcmd.Plugins {
 // Answer serves packages to other hosts, and this host's state to the leader.
 func (p *Part) Answer(s *rpc.Server) {
 	p.share.Answer(s)
-	rpc.Handle(s, rpc.MethodPatchState, rpc.Whoever(p.answerState))
+	rpc.MethodPatchState.Handle(s, rpc.Whoever(p.answerState))
 }
 
 // installing returns the command whose installation is open and will continue, or "".

@@ -83,7 +83,7 @@ func New(host Host) *Gate {
 func (*Gate) Run(context.Context) error { return nil }
 
 // Answer serves the hosts that are about to install.
-func (g *Gate) Answer(s *rpc.Server) { rpc.Handle(s, rpc.MethodPatchBegin, g.begin) }
+func (g *Gate) Answer(s *rpc.Server) { rpc.MethodPatchBegin.Handle(s, g.begin) }
 
 // begin checks the cluster again, because the host has spent time on downloads since its turn.
 func (g *Gate) begin(ctx context.Context, peer identity.Peer, req *rpc.PatchBeginRequest) (*rpc.PatchBeginResponse, error) {

@@ -36,8 +36,8 @@ func NewAgent(h Host, s *Server) *Agent { return &Agent{host: h, server: s} }
 
 // Answer registers the methods of this package.
 func (a *Agent) Answer(s *rpc.Server) {
-	rpc.Handle(s, rpc.MethodPatchTarget, a.patchTarget)
-	rpc.HandleStream(s, rpc.MethodFetchPackage, func(ctx context.Context, peer identity.Peer, b []byte, _ io.Reader, w io.Writer) error {
+	rpc.MethodPatchTarget.Handle(s, a.patchTarget)
+	rpc.MethodFetchPackage.Handle(s, func(ctx context.Context, peer identity.Peer, b []byte, _ io.Reader, w io.Writer) error {
 		var head rpc.PackageHead
 		if err := wire.Unmarshal(b, &head); err != nil {
 			return fleet.Errorf(fleet.Invalid, "%w", err)
@@ -59,7 +59,7 @@ func (a *Agent) fetch(ctx context.Context, peer fleet.NodeID, head rpc.PackageHe
 	if peer == a.host.ID() {
 		return a.serve(ctx, peer, head, w)
 	}
-	r, err := rpc.CallStream(ctx, a.host.RPC(), rpc.Target{Node: peer, Role: fleet.RoleAgent}, rpc.MethodFetchPackage, head, nil)
+	r, err := rpc.MethodFetchPackage.Call(ctx, a.host.RPC(), rpc.Agent(peer), head, nil)
 	if err != nil {
 		return err
 	}

@@ -321,7 +321,7 @@ func (p *Program) sources(o upgrade.Order) []rpc.Target {
 	var all []rpc.Target
 	for _, id := range named {
 		if !slices.Contains(voters, id) {
-			all = append(all, rpc.Target{Node: id, Role: fleet.RoleAgent})
+			all = append(all, rpc.Agent(id))
 		}
 	}
 	if p.host.Decided() != nil { // what was sent to this host for others
@@ -347,8 +347,7 @@ func (p *Program) fetchFrom(ctx context.Context, from rpc.Target, want upgrade.P
 	}
 	ctx, cancel := context.WithTimeout(ctx, grace+fleet.BinaryTime(want.Size))
 	defer cancel()
-	r, err := rpc.CallStream(ctx, p.host.RPC(), from, rpc.MethodFetchProgram,
-		rpc.BlobHead{Digest: want.Digest, Size: want.Size}, nil)
+	r, err := rpc.MethodFetchProgram.Call(ctx, p.host.RPC(), from, rpc.BlobHead{Digest: want.Digest, Size: want.Size}, nil)
 	if err != nil {
 		return err
 	}
@@ -356,7 +355,7 @@ func (p *Program) fetchFrom(ctx context.Context, from rpc.Target, want upgrade.P
 }
 
 // Answer gives the program to other hosts.
-func (p *Program) Answer(s *rpc.Server) { rpc.HandleStream(s, rpc.MethodFetchProgram, p.send) }
+func (p *Program) Answer(s *rpc.Server) { rpc.MethodFetchProgram.Handle(s, p.send) }
 
 // send gives a host of the fleet the program that runs here, and on a
 // host of the quorum also one that an open command has it fetch. That is no

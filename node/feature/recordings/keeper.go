@@ -129,7 +129,7 @@ func (k *Keeper) sweep() error {
 // Answer takes pieces of hosts and of other voters, and gives what there is.
 func (k *Keeper) Answer(s *rpc.Server) {
 	k.answerSummaries(s)
-	rpc.Handle(s, rpc.MethodRecord, func(ctx context.Context, peer identity.Peer, req *rpc.RecordRequest) (*rpc.Empty, error) {
+	rpc.MethodRecord.Handle(s, func(ctx context.Context, peer identity.Peer, req *rpc.RecordRequest) (*rpc.Empty, error) {
 		// Only the host of an open session has something to say about it.
 		c, err := k.sessionOf(peer.Node, req.Command)
 		if err != nil {
@@ -163,10 +163,10 @@ func (k *Keeper) Answer(s *rpc.Server) {
 		}
 		return &rpc.Empty{}, nil
 	})
-	rpc.Handle(s, rpc.MethodCopyRecord, func(_ context.Context, _ identity.Peer, req *rpc.RecordRequest) (*rpc.Empty, error) {
+	rpc.MethodCopyRecord.Handle(s, func(_ context.Context, _ identity.Peer, req *rpc.RecordRequest) (*rpc.Empty, error) {
 		return &rpc.Empty{}, k.keep(req)
 	})
-	rpc.HandleStream(s, rpc.MethodReadRecord, func(_ context.Context, _ identity.Peer, head []byte, _ io.Reader, w io.Writer) error {
+	rpc.MethodReadRecord.Handle(s, func(_ context.Context, _ identity.Peer, head []byte, _ io.Reader, w io.Writer) error {
 		var h rpc.RecordHead
 		if err := wire.Unmarshal(head, &h); err != nil {
 			return err
@@ -213,12 +213,12 @@ func Revoked(err error) bool {
 const copyPatience = 500 * time.Millisecond
 
 // replicate has another voter keep a piece or a summary too. A fleet of one voter has no other.
-func replicate[Req any](ctx context.Context, h Host, method string, req *Req) error {
+func replicate[Req any](ctx context.Context, h Host, method rpc.Op[Req, rpc.Empty], req *Req) error {
 	others := h.OtherVoters()
 	if len(others) == 0 {
 		return nil
 	}
-	if _, err := rpc.CallAnyVoter[Req, rpc.Empty](ctx, h.QuorumRPC(), others, copyPatience, method, req); err != nil {
+	if _, err := method.CallAnyVoter(ctx, h.QuorumRPC(), others, copyPatience, req); err != nil {
 		return fleet.Errorf(fleet.Unavailable, "no second voter takes the recording: %w", err)
 	}
 	return nil
@@ -358,7 +358,7 @@ func (k *Keeper) merge(ctx context.Context, id fleet.CommandID, to io.Writer) (m
 	}
 	add(k.open(id))
 	for _, voter := range k.host.OtherVoters() {
-		r, err := rpc.CallStream(ctx, k.host.QuorumRPC(), rpc.Target{Node: voter, Role: fleet.RoleQuorum}, rpc.MethodReadRecord, &rpc.RecordHead{Command: id}, nil)
+		r, err := rpc.MethodReadRecord.Call(ctx, k.host.QuorumRPC(), rpc.QuorumHost(voter), rpc.RecordHead{Command: id}, nil)
 		if add(r, err); err != nil && fleet.KindOf(err) != fleet.NotFound {
 			m.unreachable = append(m.unreachable, voter)
 		}

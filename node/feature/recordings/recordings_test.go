@@ -196,7 +196,7 @@ func TestRightEnds(t *testing.T) {
 		tx.PutCommand(&fleet.Command{ID: session, DocumentName: entry.SessionDocument, Operator: "kim", Targets: []fleet.NodeID{host}})
 		tx.Commit()
 		before := k.Used()
-		_, err := rpc.Call[rpc.RecordRequest, rpc.Empty](t.Context(), c, rpc.QuorumHost(id), rpc.MethodRecord, &rpc.RecordRequest{Command: session, N: n, Sealed: []byte("x")})
+		_, err := rpc.MethodRecord.Call(t.Context(), c, rpc.QuorumHost(id), &rpc.RecordRequest{Command: session, N: n, Sealed: []byte("x")})
 		if goesOn && err != nil || !goesOn && fleet.KindOf(err) != fleet.Denied || k.Used() == before {
 			t.Errorf("%s: %v, %d bytes kept; want the piece kept and that it goes on: %v", may, err, k.Used()-before, goesOn)
 		}

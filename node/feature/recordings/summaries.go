@@ -29,17 +29,17 @@ const listTimeout = 2 * time.Second
 func (k *Keeper) IndexUsed() int64 { return k.index.used.Load() }
 
 func (k *Keeper) answerSummaries(s *rpc.Server) {
-	rpc.Handle(s, rpc.MethodReportSession, func(ctx context.Context, peer identity.Peer, req *rpc.SessionReport) (*rpc.Empty, error) {
+	rpc.MethodReportSession.Handle(s, func(ctx context.Context, peer identity.Peer, req *rpc.SessionReport) (*rpc.Empty, error) {
 		req.Summary.InstanceId = peer.Node
 		if err := k.acceptFromHost(ctx, req); err != nil {
 			return nil, err
 		}
 		return &rpc.Empty{}, replicate(ctx, k.host, rpc.MethodCopySession, req)
 	})
-	rpc.Handle(s, rpc.MethodCopySession, rpc.Whoever(func(_ context.Context, req *rpc.SessionReport) (*rpc.Empty, error) {
+	rpc.MethodCopySession.Handle(s, rpc.Whoever(func(_ context.Context, req *rpc.SessionReport) (*rpc.Empty, error) {
 		return &rpc.Empty{}, k.accept(req)
 	}))
-	rpc.Handle(s, rpc.MethodListSessions, rpc.Whoever(func(ctx context.Context, req *rpc.SessionsRequest) (*rpc.SessionsResponse, error) {
+	rpc.MethodListSessions.Handle(s, rpc.Whoever(func(ctx context.Context, req *rpc.SessionsRequest) (*rpc.SessionsResponse, error) {
 		found, err := k.index.list(ctx, &req.Query)
 		return &rpc.SessionsResponse{Sessions: found}, err
 	}))
@@ -166,8 +166,7 @@ func (k *Keeper) List(ctx context.Context, q *fleet.ListSessionSummariesRequest)
 	var wg sync.WaitGroup
 	for i, voter := range others {
 		wg.Go(func() {
-			answer, err := rpc.Call[rpc.SessionsRequest, rpc.SessionsResponse](remote, k.host.QuorumRPC(), rpc.QuorumHost(voter),
-				rpc.MethodListSessions, &rpc.SessionsRequest{Query: *q})
+			answer, err := rpc.MethodListSessions.Call(remote, k.host.QuorumRPC(), rpc.QuorumHost(voter), &rpc.SessionsRequest{Query: *q})
 			if err != nil {
 				k.host.Log("recordings").Debug("cannot list a voter's sessions", "peer", voter, "err", err)
 				return

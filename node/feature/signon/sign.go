@@ -26,8 +26,8 @@ import (
 
 // Answer serves the other voters.
 func (s *Service) Answer(server *rpc.Server) {
-	rpc.Handle(server, rpc.MethodProviders, rpc.Whoever(s.signProviders))
-	rpc.Handle(server, rpc.MethodLogin, rpc.Whoever(s.signLogin))
+	rpc.MethodProviders.Handle(server, rpc.Whoever(s.signProviders))
+	rpc.MethodLogin.Handle(server, rpc.Whoever(s.signLogin))
 }
 
 // signProviders reads linearizably, so that the asking voter cannot choose an older provider.
@@ -95,7 +95,7 @@ func (s *Service) derive(ctx context.Context, v state.View, p *fleet.IdentityPro
 
 // collect returns this voter's signature of a message and those of others, until there are k.
 // With all, it waits for every voter. declined says why voters did not sign.
-func collect[Req any](ctx context.Context, s *Service, trust *identity.Trust, use identity.Use, message []byte, method string, req *Req,
+func collect[Req any](ctx context.Context, s *Service, trust *identity.Trust, use identity.Use, message []byte, method rpc.Op[Req, rpc.SignatureResponse], req *Req,
 	all bool) (signatures []identity.KeySignature, declined []string, _ error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -110,7 +110,7 @@ func collect[Req any](ctx context.Context, s *Service, trust *identity.Trust, us
 	}
 	for _, voter := range others {
 		asking.Go(func() {
-			resp, err := rpc.Call[Req, rpc.SignatureResponse](ctx, s.QuorumRPC(), rpc.QuorumHost(voter.Node), method, req)
+			resp, err := method.Call(ctx, s.QuorumRPC(), rpc.QuorumHost(voter.Node), req)
 			if err == nil && !identity.Verify(voter.Key, use, message, resp.Signature) {
 				err = errors.New("it has a different result; if no provider or role has just changed, compare the voters' releases")
 			}

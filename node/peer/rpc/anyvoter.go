@@ -16,12 +16,12 @@ import (
 // repeat. It begins with the one that answered last, and asks the next when one has
 // failed or was silent for a while: a voter that is off costs that while, once. A
 // refusal (fleet.Denied) is an answer.
-func CallAnyVoter[Req, Resp any](ctx context.Context, c *Client, voters []fleet.NodeID, while time.Duration, method string, req *Req) (*Resp, error) {
-	return CallAnyVoterUntil[Req, Resp](ctx, c, voters, while, method, req, func(err error) bool { return fleet.KindOf(err) == fleet.Denied })
+func (op Op[Req, Resp]) CallAnyVoter(ctx context.Context, c *Client, voters []fleet.NodeID, while time.Duration, req *Req) (*Resp, error) {
+	return op.CallAnyVoterUntil(ctx, c, voters, while, req, func(err error) bool { return fleet.KindOf(err) == fleet.Denied })
 }
 
 // CallAnyVoterUntil is CallAnyVoter with a function that selects the errors that are answers.
-func CallAnyVoterUntil[Req, Resp any](ctx context.Context, c *Client, voters []fleet.NodeID, while time.Duration, method string, req *Req,
+func (op Op[Req, Resp]) CallAnyVoterUntil(ctx context.Context, c *Client, voters []fleet.NodeID, while time.Duration, req *Req,
 	final func(error) bool) (*Resp, error) {
 	voters = slices.Clone(voters)
 	rand.Shuffle(len(voters), func(i, j int) { voters[i], voters[j] = voters[j], voters[i] }) // hosts are spread over them
@@ -40,7 +40,7 @@ func CallAnyVoterUntil[Req, Resp any](ctx context.Context, c *Client, voters []f
 		refusal error
 	}
 	a, failures := stagger.First(ctx, len(voters), while, func(ctx context.Context, i int, _ func()) (answer, error) {
-		resp, err := Call[Req, Resp](ctx, c, QuorumHost(voters[i]), method, req)
+		resp, err := op.Call(ctx, c, QuorumHost(voters[i]), req)
 		if err != nil && !final(err) {
 			return answer{}, fmt.Errorf("%s: %w", voters[i], err)
 		}

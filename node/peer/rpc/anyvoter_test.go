@@ -22,7 +22,7 @@ func TestCallAnyVoter(t *testing.T) {
 		var awake atomic.Value
 		for _, id := range voters {
 			net.Serve(t, id, func(s *rpc.Server) {
-				rpc.Handle(s, rpc.MethodRecord, func(ctx context.Context, _ identity.Peer, req *rpc.RecordRequest) (*rpc.Empty, error) {
+				rpc.MethodRecord.Handle(s, func(ctx context.Context, _ identity.Peer, req *rpc.RecordRequest) (*rpc.Empty, error) {
 					if awake.Load() != id {
 						<-ctx.Done()
 						return nil, ctx.Err()
@@ -37,7 +37,7 @@ func TestCallAnyVoter(t *testing.T) {
 		c := net.Client(t, identity.Peer{Role: fleet.RoleAgent, Node: "mi-00000000000000004"})
 		call := func(n uint32) error {
 			req := &rpc.RecordRequest{Command: "6d5f1bb4-0000-4000-8000-000000000001", N: n}
-			_, err := rpc.CallAnyVoter[rpc.RecordRequest, rpc.Empty](t.Context(), c, voters, time.Second, rpc.MethodRecord, req)
+			_, err := rpc.MethodRecord.CallAnyVoter(t.Context(), c, voters, time.Second, req)
 			return err
 		}
 		for _, id := range voters {

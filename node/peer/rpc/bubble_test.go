@@ -31,10 +31,10 @@ func answering(t *testing.T) (n *lan, c *Client, stop func()) {
 
 func answeringServer() *Server {
 	s := NewServer(quiet(), Methods, peerOf)
-	Handle(s, MethodReadIndex, func(context.Context, identity.Peer, *Empty) (*ReadIndexResponse, error) {
+	MethodReadIndex.Handle(s, func(context.Context, identity.Peer, *Empty) (*ReadIndexResponse, error) {
 		return &ReadIndexResponse{Index: 1}, nil
 	})
-	Handle(s, MethodCoSign, func(ctx context.Context, _ identity.Peer, _ *CoSignRequest) (*CoSignResponse, error) {
+	MethodCoSign.Handle(s, func(ctx context.Context, _ identity.Peer, _ *CoSignRequest) (*CoSignResponse, error) {
 		<-ctx.Done()
 		return nil, ctx.Err()
 	})
@@ -44,14 +44,14 @@ func answeringServer() *Server {
 // quick makes a call that must succeed.
 func quick(t *testing.T, c *Client) {
 	t.Helper()
-	if _, err := Call[Empty, ReadIndexResponse](t.Context(), c, atB, MethodReadIndex, &Empty{}); err != nil {
+	if _, err := MethodReadIndex.Call(t.Context(), c, atB, &Empty{}); err != nil {
 		t.Errorf("ReadIndex: %v", err)
 	}
 }
 
 // hang makes the call that is never answered.
 func hang(ctx context.Context, c *Client) error {
-	_, err := Call[CoSignRequest, CoSignResponse](ctx, c, atB, MethodCoSign, &CoSignRequest{Command: noCommand})
+	_, err := MethodCoSign.Call(ctx, c, atB, &CoSignRequest{Command: noCommand})
 	return err
 }
 
@@ -79,17 +79,17 @@ func TestDeadlines(t *testing.T) {
 		n := &lan{}
 		s := NewServer(quiet(), Methods, peerOf)
 		ended := make(chan error, 1)
-		HandleStream(s, MethodPutBlob, func(_ context.Context, _ identity.Peer, _ []byte, body io.Reader, _ io.Writer) error {
+		MethodPutBlob.Handle(s, func(_ context.Context, _ identity.Peer, _ []byte, body io.Reader, _ io.Writer) error {
 			_, err := io.Copy(io.Discard, body)
 			ended <- err
 			return err
 		})
 		serve(t, s, n.listen(atB))
-		patient := []Method{{Name: MethodPutBlob, Roles: fromAgents, InFlightPerPeer: 1, Timeout: 24 * time.Hour, Stream: true}}
+		patient := []Method{{Name: MethodPutBlob.Name, Roles: fromAgents, InFlightPerPeer: 1, Timeout: 24 * time.Hour, Stream: true}}
 		slow := closing(t, newClient(patient, n.dialAs(agent)))
 		body, w := io.Pipe()
 		start := time.Now()
-		_, err := CallStream(t.Context(), slow, atB, MethodPutBlob, BlobHead{}, body)
+		_, err := MethodPutBlob.Call(t.Context(), slow, atB, BlobHead{}, body)
 		if took := time.Since(start); fleet.KindOf(err) != fleet.Unknown || took != 10*time.Minute {
 			t.Errorf("ended after %v with %v, want unknown outcome after 10m", took, err)
 		}
@@ -120,7 +120,7 @@ func TestStop(t *testing.T) {
 	bubble(t, "a call that ends in the grace is answered", func(t *testing.T) {
 		n := &lan{}
 		s := NewServer(quiet(), Methods, peerOf)
-		Handle(s, MethodApplied, func(context.Context, identity.Peer, *Empty) (*AppliedResponse, error) {
+		MethodApplied.Handle(s, func(context.Context, identity.Peer, *Empty) (*AppliedResponse, error) {
 			time.Sleep(time.Second)
 			return &AppliedResponse{Index: 9, Time: 1795300000000000000}, nil
 		})
@@ -128,7 +128,7 @@ func TestStop(t *testing.T) {
 		c := closing(t, NewClient(n.dialAs(voter)))
 		var group sync.WaitGroup
 		group.Go(func() {
-			resp, err := Call[Empty, AppliedResponse](t.Context(), c, atB, MethodApplied, &Empty{})
+			resp, err := MethodApplied.Call(t.Context(), c, atB, &Empty{})
 			if err != nil || resp.Index != 9 {
 				t.Errorf("got %v, %v; want index 9", resp, err)
 			}
@@ -148,7 +148,7 @@ func TestStop(t *testing.T) {
 			}
 		})
 		group.Go(func() {
-			_, err := Call[Empty, ReadIndexResponse](t.Context(), c, silent, MethodReadIndex, &Empty{})
+			_, err := MethodReadIndex.Call(t.Context(), c, silent, &Empty{})
 			if fleet.KindOf(err) != fleet.Unavailable {
 				t.Errorf("call that dials: %v, want unavailable", err)
 			}
@@ -205,7 +205,7 @@ func TestConnections(t *testing.T) {
 		n := &lan{}
 		c := closing(t, NewClient(n.dialAs(voter)))
 		call := func(ctx context.Context) error {
-			_, err := Call[Empty, ReadIndexResponse](ctx, c, atB, MethodReadIndex, &Empty{})
+			_, err := MethodReadIndex.Call(ctx, c, atB, &Empty{})
 			return err
 		}
 		if err := call(t.Context()); fleet.KindOf(err) != fleet.Unavailable {
@@ -262,7 +262,7 @@ func TestConnections(t *testing.T) {
 		}
 		call := func(i int) {
 			t.Helper()
-			if _, err := Call[Empty, ReadIndexResponse](t.Context(), c, target(i), MethodReadIndex, &Empty{}); err != nil {
+			if _, err := MethodReadIndex.Call(t.Context(), c, target(i), &Empty{}); err != nil {
 				t.Fatalf("call %d: %v", i, err)
 			}
 		}
@@ -317,7 +317,7 @@ func TestManyCalls(t *testing.T) {
 				return
 			}
 			for {
-				_, err := Call[Empty, ReadIndexResponse](t.Context(), c, atB, MethodReadIndex, &Empty{})
+				_, err := MethodReadIndex.Call(t.Context(), c, atB, &Empty{})
 				if fleet.KindOf(err) == fleet.Throttled && err != nil {
 					continue
 				}

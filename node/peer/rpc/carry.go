@@ -195,7 +195,7 @@ func OpenCarry(ctx context.Context, c *Client, to Target, order *CarryOrder) (*C
 	ctx, cancel := context.WithCancel(ctx)
 	r, w := io.Pipe()
 	first := &orderReader{frame: frame, more: r}
-	answer, err := CallStream(ctx, c, to, MethodCarry, &Empty{}, first)
+	answer, err := MethodCarry.Call(ctx, c, to, Empty{}, first)
 	if err != nil {
 		cancel()
 		_ = r.CloseWithError(err) // ends a read of it that is under way
@@ -266,7 +266,7 @@ func after(d time.Duration, f func()) (stop func() bool) {
 
 // HandleCarry sets the handler of Carry.
 func HandleCarry(s *Server, f CarryHandler) {
-	HandleStream(s, MethodCarry, func(ctx context.Context, peer identity.Peer, _ []byte, body io.Reader, w io.Writer) error {
+	MethodCarry.Handle(s, func(ctx context.Context, peer identity.Peer, _ []byte, body io.Reader, w io.Writer) error {
 		answer := w.(*answerWriter)
 		control := http.NewResponseController(answer.w)
 		// Only a parent that is late costs a call of these: they go through the one

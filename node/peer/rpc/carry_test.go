@@ -162,7 +162,7 @@ func TestSilentParent(t *testing.T) {
 			_, _ = w.Write([]byte{Version, 0, 1, 0, 0, 1, 2, 3})
 		}()
 		start := time.Now()
-		_, err := CallStream(t.Context(), c, atB, MethodCarry, &Empty{}, body)
+		_, err := MethodCarry.Call(t.Context(), c, atB, Empty{}, body)
 		if took := time.Since(start); err == nil || took > time.Minute {
 			t.Errorf("%v after %s", err, took)
 		}

@@ -44,6 +44,9 @@ type Target struct {
 	Role fleet.Role
 }
 
+// Agent is a host in its role as an agent.
+func Agent(id fleet.NodeID) Target { return Target{Node: id, Role: fleet.RoleAgent} }
+
 // QuorumHost is a host in its role in the quorum.
 func QuorumHost(id fleet.NodeID) Target { return Target{Node: id, Role: fleet.RoleQuorum} }
 
@@ -163,7 +166,8 @@ func (c *Client) Close() error {
 // Call asks a peer. The context may shorten the method's timeout. The error is
 // the peer's own (*fleet.Error with its kind, text escaped), or Unavailable if
 // the call was not sent, or Unknown if it was and no answer came.
-func Call[Req, Resp any](ctx context.Context, c *Client, to Target, name string, req *Req) (*Resp, error) {
+func (op Op[Req, Resp]) Call(ctx context.Context, c *Client, to Target, req *Req) (*Resp, error) {
+	name := op.Name
 	m, ok := c.table[name]
 	if !ok || m.Stream {
 		panic("rpc: " + name + " is not a method with one answer")
@@ -240,12 +244,13 @@ func (c *Client) exchange(ctx context.Context, pc *peerConn, m Method, frame []b
 	return answer, err
 }
 
-// CallStream sends head and, after it, what body yields until io.EOF (nil:
+// Call sends head and, after it, what body yields until io.EOF (nil:
 // nothing), and returns the answer's bytes. A nil error means that the peer
 // has begun to answer; for a method that answers nothing, that it is done. The
 // answer ends with io.EOF only if it is whole. The caller closes it, and ends a
 // body that blocks: a Read of it may be under way when the call has failed.
-func CallStream(ctx context.Context, c *Client, to Target, name string, head any, body io.Reader) (io.ReadCloser, error) {
+func (op StreamOp[Head]) Call(ctx context.Context, c *Client, to Target, head Head, body io.Reader) (io.ReadCloser, error) {
+	name := op.Name
 	m, ok := c.table[name]
 	if !ok || !m.Stream {
 		panic("rpc: " + name + " is not a stream")

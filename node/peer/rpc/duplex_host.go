@@ -91,7 +91,7 @@ func (c *Client) uplinkFor(to Target, m Method, size int) *uplink {
 	if u == nil || c.ctx.Err() != nil || len(m.Name)+1+size > maxSegment {
 		return nil
 	}
-	if pc := c.conns[to]; pc != nil && pc.calls == 0 && m.Name == MethodHeartbeat {
+	if pc := c.conns[to]; pc != nil && pc.calls == 0 && m.Name == MethodHeartbeat.Name {
 		c.retireLocked(pc, false)
 	}
 	return u

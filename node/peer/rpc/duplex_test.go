@@ -36,18 +36,18 @@ var (
 
 func (p *duplexPair) server() *Server {
 	s := NewServer(quiet(), Methods, peerOf)
-	Handle(s, MethodHeartbeat, func(_ context.Context, peer identity.Peer, _ *HeartbeatRequest) (*HeartbeatResponse, error) {
+	MethodHeartbeat.Handle(s, func(_ context.Context, peer identity.Peer, _ *HeartbeatRequest) (*HeartbeatResponse, error) {
 		return &HeartbeatResponse{Leader: peer.Node}, nil
 	})
-	Handle(s, MethodAssignments, func(context.Context, identity.Peer, *Empty) (*AssignmentsResponse, error) {
+	MethodAssignments.Handle(s, func(context.Context, identity.Peer, *Empty) (*AssignmentsResponse, error) {
 		return &AssignmentsResponse{List: largeList}, nil
 	})
-	Handle(s, MethodRenew, func(ctx context.Context, _ identity.Peer, _ *Empty) (*Empty, error) {
+	(Op[Empty, Empty]{Name: MethodRenew.Name}).Handle(s, func(ctx context.Context, _ identity.Peer, _ *Empty) (*Empty, error) {
 		<-ctx.Done()
 		p.stopped <- struct{}{}
 		return nil, ctx.Err()
 	})
-	HandleStream(s, MethodPutBlob, func(context.Context, identity.Peer, []byte, io.Reader, io.Writer) error { return nil })
+	MethodPutBlob.Handle(s, func(context.Context, identity.Peer, []byte, io.Reader, io.Writer) error { return nil })
 	return s
 }
 
@@ -77,7 +77,7 @@ func newDuplexPair(t *testing.T) *duplexPair {
 
 func (p *duplexPair) beat(t *testing.T) {
 	t.Helper()
-	resp, err := Call[HeartbeatRequest, HeartbeatResponse](t.Context(), p.host, atVoter, MethodHeartbeat, &HeartbeatRequest{})
+	resp, err := MethodHeartbeat.Call(t.Context(), p.host, atVoter, &HeartbeatRequest{})
 	if err != nil || resp.Leader != nodeB {
 		t.Errorf("heartbeat: %+v, %v", resp, err)
 	}
@@ -90,7 +90,7 @@ func TestDuplex(t *testing.T) {
 			var wg sync.WaitGroup
 			wg.Go(func() { p.beat(t) })
 			wg.Go(func() {
-				resp, err := Call[Empty, AssignmentsResponse](t.Context(), p.host, atVoter, MethodAssignments, &Empty{})
+				resp, err := MethodAssignments.Call(t.Context(), p.host, atVoter, &Empty{})
 				if err != nil || !bytes.Equal(resp.List, largeList) {
 					t.Errorf("the large reply differs: %v", err)
 				}
@@ -116,17 +116,17 @@ func TestDuplex(t *testing.T) {
 				check(m, 1, fleet.Denied)
 			}
 		}
-		check(p.host.table[MethodPutBlob], 1, fleet.NotFound)
+		check(p.host.table[MethodPutBlob.Name], 1, fleet.NotFound)
 		for range askRate.Burst {
-			check(p.host.table[MethodHeartbeat], 8<<10, fleet.TooLarge)
+			check(p.host.table[MethodHeartbeat.Name], 8<<10, fleet.TooLarge)
 		}
-		check(p.host.table[MethodHeartbeat], 1, fleet.Throttled)
+		check(p.host.table[MethodHeartbeat.Name], 1, fleet.Throttled)
 	})
 	bubble(t, "a caller that gives up ends the handler", func(t *testing.T) {
 		p := newDuplexPair(t)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		_, err := Call[Empty, Empty](ctx, p.host, atVoter, MethodRenew, &Empty{})
+		_, err := (Op[Empty, Empty]{Name: MethodRenew.Name}).Call(ctx, p.host, atVoter, &Empty{})
 		if synctest.Wait(); fleet.KindOf(err) != fleet.Unknown || len(p.stopped) != 1 {
 			t.Errorf("%v; %d handlers ended", err, len(p.stopped))
 		}
@@ -134,7 +134,7 @@ func TestDuplex(t *testing.T) {
 	})
 	bubble(t, "a stream's connection is closed at the next heartbeat", func(t *testing.T) {
 		p := newDuplexPair(t)
-		answer, err := CallStream(t.Context(), p.host, atVoter, MethodPutBlob, BlobHead{}, nil)
+		answer, err := MethodPutBlob.Call(t.Context(), p.host, atVoter, BlobHead{}, nil)
 		testcheck.NoError(t, err)
 		testcheck.NoError(t, answer.Close())
 		p.beat(t)

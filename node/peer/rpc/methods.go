@@ -26,76 +26,24 @@ type Method struct {
 	Stream bool
 }
 
-// Names of the methods.
-const (
-	MethodHeartbeat     = "Heartbeat"
-	MethodReport        = "Report"
-	MethodPutBlob       = "PutBlob"
-	MethodRenew         = "Renew"
-	MethodChangeAddress = "ChangeAddress"
-	MethodLeave         = "Leave"
-	MethodAppoint       = "Appoint"
-	MethodGranted       = "Granted"
-	MethodAssignments   = "Assignments"
-	MethodJobs          = "Jobs"
-	MethodOnceRuns      = "OnceRuns"
-	MethodPatchTarget   = "PatchTarget"
-	MethodPatchBegin    = "PatchBegin"
-	MethodPatchState    = "PatchState"
+// An Op is a method with one request and one response.
+type Op[Req, Resp any] struct{ Name string }
 
-	MethodListed       = "Listed"
-	MethodFetchProgram = "FetchProgram"
-	MethodFetchPackage = "FetchPackage"
-	MethodTrust        = "Trust"
-	MethodDialBack     = "DialBack"
+// A StreamOp is a method whose request is a head followed by bytes, and whose response is bytes.
+type StreamOp[Head any] struct{ Name string }
 
-	MethodCarry         = "Carry"
-	MethodDeliver       = "Deliver"
-	MethodCancel        = "Cancel"
-	MethodRelease       = "Release"
-	MethodQueryCommand  = "QueryCommand"
-	MethodGetBlob       = "GetBlob"
-	MethodReadOutput    = "ReadOutput"
-	MethodInventory     = "Inventory"
-	MethodReassign      = "Reassign"
-	MethodRuns          = "Runs"
-	MethodHeld          = "Held"
-	MethodNextRoot      = "NextRoot"
-	MethodCandidate     = "Candidate"
-	MethodInstallQuorum = "InstallQuorum"
-	MethodMeet          = "Meet"
-	MethodRecord        = "Record"
-	MethodCopyRecord    = "CopyRecord"
-	MethodReadRecord    = "ReadRecord"
-	MethodReportSession = "ReportSession"
-	MethodCopySession   = "CopySession"
-	MethodListSessions  = "ListSessions"
+// Methods lists every method that is declared below.
+var Methods []Method
 
-	MethodForward       = "Forward"
-	MethodForwardReport = "ForwardReport"
-	MethodCoSign        = "CoSign"
-	MethodDerive        = "Derive"
-	MethodSecretKey     = "SecretKey"
-	MethodReadIndex     = "ReadIndex"
-	MethodPresence      = "Presence"
-	MethodApplied       = "Applied"
-	MethodVouch         = "Vouch"
-	MethodStateHash     = "StateHash"
-	MethodBackups       = "Backups"
-	MethodCopyBlob      = "CopyBlob"
-	MethodCopyDetails   = "CopyDetails"
-	MethodGetDetails    = "GetDetails"
-	MethodMissingBlobs  = "MissingBlobs"
-	MethodMakeHistory   = "MakeHistory"
-	MethodInventories   = "Inventories"
-	MethodRelay         = "Relay"
-	MethodNote          = "Note"
-	MethodAuditLines    = "AuditLines"
-	MethodCheckAudit    = "CheckAudit"
-	MethodTestSink      = "TestSink"
-	MethodProviders     = "Providers"
-	MethodLogin         = "Login"
-)
+func unary[Req, Resp any](name string, roles []fleet.Role, maxRequest, maxResponse, inFlight int, timeout time.Duration) Op[Req, Resp] {
+	Methods = append(Methods, Method{name, roles, maxRequest, maxResponse, inFlight, timeout, false})
+	return Op[Req, Resp]{name}
+}
+
+func streaming[Head any](name string, roles []fleet.Role, maxRequest, maxResponse, inFlight int, timeout time.Duration) StreamOp[Head] {
+	Methods = append(Methods, Method{name, roles, maxRequest, maxResponse, inFlight, timeout, true})
+	return StreamOp[Head]{name}
+}
 
 // maxHead limits the head of a stream.
 const maxHead = 1 << 10
@@ -112,100 +60,98 @@ var (
 	fromHosts  = []fleet.Role{fleet.RoleAgent, fleet.RoleQuorum}
 )
 
-// Methods is the table: the whole surface between hosts, on one screen.
-var Methods = []Method{
-	// name, who may call, request and answer at most, calls of one peer, timeout, stream
-
+// All methods between hosts.
+var (
 	// What a host says of itself to quorum hosts, with its agent identity.
-	{MethodHeartbeat, fromAgents, 4 << 10, 4 << 20, 2, 10 * time.Second, false},
-	{MethodReport, fromAgents, 80 << 10, 1 << 10, 8, 30 * time.Second, false},
-	{MethodPutBlob, fromAgents, MaxBlob, 0, 4, 10 * time.Minute, true},
-	{MethodRecord, fromAgents, 256 << 10, 1 << 10, 64, 30 * time.Second, false},
-	{MethodReportSession, fromAgents, 256 << 10, 1 << 10, 64, 30 * time.Second, false},
-	{MethodRenew, fromAgents, 1 << 10, 64 << 10, 1, 30 * time.Second, false},
-	{MethodChangeAddress, fromAgents, 2 << 10, 1 << 10, 1, 30 * time.Second, false},
-	{MethodLeave, fromAgents, 2 << 10, 1 << 10, 1, 30 * time.Second, false},
+	MethodHeartbeat     = unary[HeartbeatRequest, HeartbeatResponse]("Heartbeat", fromAgents, 4<<10, 4<<20, 2, 10*time.Second)
+	MethodReport        = unary[ReportRequest, ReportResponse]("Report", fromAgents, 80<<10, 1<<10, 8, 30*time.Second)
+	MethodPutBlob       = streaming[BlobHead]("PutBlob", fromAgents, MaxBlob, 0, 4, 10*time.Minute)
+	MethodRecord        = unary[RecordRequest, Empty]("Record", fromAgents, 256<<10, 1<<10, 64, 30*time.Second)
+	MethodReportSession = unary[SessionReport, Empty]("ReportSession", fromAgents, 256<<10, 1<<10, 64, 30*time.Second)
+	MethodRenew         = unary[Empty, RenewResponse]("Renew", fromAgents, 1<<10, 64<<10, 1, 30*time.Second)
+	MethodChangeAddress = unary[ChangeAddressRequest, ChangeAddressResponse]("ChangeAddress", fromAgents, 2<<10, 1<<10, 1, 30*time.Second)
+	MethodLeave         = unary[LeaveRequest, LeaveResponse]("Leave", fromAgents, 2<<10, 1<<10, 1, 30*time.Second)
 
 	// What grants let a host read, in clear.
-	{MethodGranted, fromAgents, 1 << 10, 16 << 20, 2, 15 * time.Second, false},
+	MethodGranted = unary[GrantedRequest, GrantedResponse]("Granted", fromAgents, 1<<10, 16<<20, 2, 15*time.Second)
 
 	// A host's own associations.
-	{MethodAssignments, fromAgents, 1 << 10, 1<<20 + 1<<10, 2, 5 * time.Second, false},
-	{MethodJobs, fromAgents, 32 << 10, MaxJobs + 16<<10, 1, 2 * time.Minute, false},
-	{MethodOnceRuns, fromAgents, MaxOnceRuns, 2 << 10, 4, 5 * time.Second, false},
+	MethodAssignments = unary[Empty, AssignmentsResponse]("Assignments", fromAgents, 1<<10, 1<<20+1<<10, 2, 5*time.Second)
+	MethodJobs        = unary[JobsRequest, JobsResponse]("Jobs", fromAgents, 32<<10, MaxJobs+16<<10, 1, 2*time.Minute)
+	MethodOnceRuns    = unary[OnceRunsRequest, OnceRunsResponse]("OnceRuns", fromAgents, MaxOnceRuns, 2<<10, 4, 5*time.Second)
 
 	// What a host passes on for its root: the root key's signature makes it true.
-	{MethodAppoint, fromAgents, 16 << 10, 16 << 10, 1, 30 * time.Second, false},
+	MethodAppoint = unary[AppointRequest, AppointResponse]("Appoint", fromAgents, 16<<10, 16<<10, 1, 30*time.Second)
 
 	// What any host asks of any other.
-	{MethodListed, fromAgents, 1 << 10, 68 << 10, 2, 5 * time.Second, false},
-	{MethodFetchProgram, fromAgents, 0, fleet.MaxBinary, 1, 45 * time.Minute, true},
+	MethodListed       = unary[ListedRequest, ListedResponse]("Listed", fromAgents, 1<<10, 68<<10, 2, 5*time.Second)
+	MethodFetchProgram = streaming[BlobHead]("FetchProgram", fromAgents, 0, fleet.MaxBinary, 1, 45*time.Minute)
 
 	// The target of a patch command asks a peer for packages, and the peer asks a voter about it.
-	{MethodFetchPackage, fromAgents, 0, MaxPackage, 2, time.Hour, true},
-	{MethodPatchTarget, fromAgents, 1 << 10, 2 << 10, 64, 10 * time.Second, false},
+	MethodFetchPackage = streaming[PackageHead]("FetchPackage", fromAgents, 0, MaxPackage, 2, time.Hour)
+	MethodPatchTarget  = unary[PatchTargetRequest, PatchTargetResponse]("PatchTarget", fromAgents, 1<<10, 2<<10, 64, 10*time.Second)
 
 	// A host asks the leader before it installs patches, and the leader asks how that went.
-	{MethodPatchBegin, fromAgents, 512 << 10, 4 << 10, 2, 10 * time.Second, false},
-	{MethodPatchState, fromQuorum, 1 << 10, 16 << 10, 16, 5 * time.Second, false},
+	MethodPatchBegin = unary[PatchBeginRequest, PatchBeginResponse]("PatchBegin", fromAgents, 512<<10, 4<<10, 2, 10*time.Second)
+	MethodPatchState = unary[PatchStateRequest, PatchStateResponse]("PatchState", fromQuorum, 1<<10, 16<<10, 16, 5*time.Second)
 
 	// What any host brings to any other: an order that k voters signed, which the
 	// host verifies before it serves anybody (carry.go, node/command/relay). It lasts as long
 	// as the command; what takes longer goes on without relays.
-	{MethodCarry, fromHosts, 16 << 20, 64 << 20, 32, 24 * time.Hour, true},
+	MethodCarry = streaming[Empty]("Carry", fromHosts, 16<<20, 64<<20, 32, 24*time.Hour)
 
 	// What any two hosts tell each other: the root key's signature makes it true.
-	{MethodTrust, fromHosts, 66 << 10, 66 << 10, 2, 5 * time.Second, false},
+	MethodTrust = unary[TrustRequest, TrustResponse]("Trust", fromHosts, 66<<10, 66<<10, 2, 5*time.Second)
 
 	// A host asks a voter, or a voter any host, to connect to the caller's registered address.
-	{MethodDialBack, fromHosts, 1 << 10, 1 << 10, 2, 10 * time.Second, false},
+	MethodDialBack = unary[Empty, DialBackResponse]("DialBack", fromHosts, 1<<10, 1<<10, 2, 10*time.Second)
 
 	// What quorum hosts ask of any host.
-	{MethodDeliver, fromQuorum, 512 << 10, 80 << 10, 16, 15 * time.Second, false},
-	{MethodCancel, fromQuorum, 80 << 10, 80 << 10, 16, 15 * time.Second, false},
-	{MethodRelease, fromQuorum, 80 << 10, 80 << 10, 16, 15 * time.Second, false},
-	{MethodQueryCommand, fromQuorum, 1 << 10, 80 << 10, 16, 15 * time.Second, false},
-	{MethodGetBlob, fromQuorum, 0, MaxBlob, 8, 10 * time.Minute, true},
-	{MethodReadOutput, fromQuorum, 1 << 10, MaxPiece + 4<<10, 16, 3 * ReadWait, false},
-	{MethodInventory, fromQuorum, 4 << 10, MaxInventory + 4<<10, 2, 90 * time.Second, false},
-	{MethodReassign, fromQuorum, 1 << 10, 1 << 10, 2, 3 * time.Second, false},
-	{MethodRuns, fromQuorum, 1 << 10, 256 << 10, 8, 10 * time.Second, false},
-	{MethodMeet, fromQuorum, 1 << 10, 1 << 10, 64, 15 * time.Second, false},
-	{MethodHeld, fromQuorum, 1 << 10, 4 << 20, 2, 5 * time.Second, false},
-	{MethodNextRoot, fromQuorum, 1 << 10, 1 << 10, 2, 5 * time.Second, false},
-	{MethodCandidate, fromQuorum, 1 << 10, 4 << 10, 2, 30 * time.Second, false},
-	{MethodInstallQuorum, fromQuorum, 96 << 10, 1 << 10, 1, 60 * time.Second, false},
+	MethodDeliver       = unary[DeliverRequest, DeliverResponse]("Deliver", fromQuorum, 512<<10, 80<<10, 16, 15*time.Second)
+	MethodCancel        = unary[CancelRequest, DeliverResponse]("Cancel", fromQuorum, 80<<10, 80<<10, 16, 15*time.Second)
+	MethodRelease       = unary[ReleaseRequest, DeliverResponse]("Release", fromQuorum, 80<<10, 80<<10, 16, 15*time.Second)
+	MethodQueryCommand  = unary[QueryCommandRequest, DeliverResponse]("QueryCommand", fromQuorum, 1<<10, 80<<10, 16, 15*time.Second)
+	MethodGetBlob       = streaming[BlobHead]("GetBlob", fromQuorum, 0, MaxBlob, 8, 10*time.Minute)
+	MethodReadOutput    = unary[ReadOutputRequest, ReadOutputResponse]("ReadOutput", fromQuorum, 1<<10, MaxPiece+4<<10, 16, 3*ReadWait)
+	MethodInventory     = unary[InventoryRequest, InventoryResponse]("Inventory", fromQuorum, 4<<10, MaxInventory+4<<10, 2, 90*time.Second)
+	MethodReassign      = unary[Empty, Empty]("Reassign", fromQuorum, 1<<10, 1<<10, 2, 3*time.Second)
+	MethodRuns          = unary[RunsRequest, RunsResponse]("Runs", fromQuorum, 1<<10, 256<<10, 8, 10*time.Second)
+	MethodMeet          = unary[MeetRequest, Empty]("Meet", fromQuorum, 1<<10, 1<<10, 64, 15*time.Second)
+	MethodHeld          = unary[Empty, HeldResponse]("Held", fromQuorum, 1<<10, 4<<20, 2, 5*time.Second)
+	MethodNextRoot      = unary[Empty, fleet.RootKeyConfirmation]("NextRoot", fromQuorum, 1<<10, 1<<10, 2, 5*time.Second)
+	MethodCandidate     = unary[CandidateRequest, CandidateResponse]("Candidate", fromQuorum, 1<<10, 4<<10, 2, 30*time.Second)
+	MethodInstallQuorum = unary[InstallQuorumRequest, Empty]("InstallQuorum", fromQuorum, 96<<10, 1<<10, 1, 60*time.Second)
 
 	// What quorum hosts ask of each other.
-	{MethodForward, fromQuorum, 1<<20 + 8<<10, 1 << 20, 100, 30 * time.Second, false},
-	{MethodForwardReport, fromQuorum, 80 << 10, 1 << 10, 100, 30 * time.Second, false},
-	{MethodCoSign, fromQuorum, 1 << 10, 1 << 10, 100, 10 * time.Second, false},
-	{MethodDerive, fromQuorum, 512 << 10, 1 << 10, 4, 10 * time.Second, false},
-	{MethodSecretKey, fromQuorum, 130 << 10, 130 << 10, 4, 10 * time.Second, false},
-	{MethodReadIndex, fromQuorum, 1 << 10, 1 << 10, 100, 10 * time.Second, false},
-	{MethodPresence, fromQuorum, 1 << 10, 32 << 20, 4, 15 * time.Second, false},
-	{MethodApplied, fromQuorum, 1 << 10, 1 << 10, 16, 10 * time.Second, false},
-	{MethodVouch, fromQuorum, 1 << 10, 1 << 10, 4, 10 * time.Second, false},
-	{MethodStateHash, fromQuorum, 1 << 10, 1 << 10, 2, 30 * time.Second, false},
-	{MethodBackups, fromQuorum, 1 << 10, 64 << 10, 4, 10 * time.Second, false},
-	{MethodCopyBlob, fromQuorum, fleet.MaxBinary, 0, 32, 45 * time.Minute, true},
-	{MethodCopyRecord, fromQuorum, 256 << 10, 1 << 10, 64, 15 * time.Second, false},
-	{MethodReadRecord, fromQuorum, 0, 2 << 30, 4, 10 * time.Minute, true},
-	{MethodCopySession, fromQuorum, 256 << 10, 1 << 10, 64, 15 * time.Second, false},
-	{MethodListSessions, fromQuorum, 4 << 10, 5 << 20, 16, 15 * time.Second, false},
-	{MethodCopyDetails, fromQuorum, MaxDetails + 64<<10, 1 << 10, 32, 30 * time.Second, false},
-	{MethodGetDetails, fromQuorum, 64 << 10, MaxDetails + 64<<10, 16, 2 * time.Second, false},
-	{MethodMissingBlobs, fromQuorum, 64 << 10, 64 << 10, 2, 10 * time.Second, false},
-	{MethodMakeHistory, fromQuorum, 1 << 10, 1 << 10, 2, 30 * time.Second, false},
-	{MethodInventories, fromQuorum, 4 << 10, MaxInventory + 4<<10, 2, 90 * time.Second, false},
-	{MethodNote, fromQuorum, 256 << 10, 1 << 10, 2, 15 * time.Second, false},
-	{MethodAuditLines, fromQuorum, 1 << 10, 30 << 20, 2, time.Minute, false},
-	{MethodCheckAudit, fromQuorum, 1 << 10, 256 << 10, 4, 10 * time.Minute, false},
-	{MethodTestSink, fromQuorum, 1 << 10, 1 << 10, 8, 45 * time.Second, false},
-	{MethodProviders, fromQuorum, 1 << 10, 1 << 10, 32, 20 * time.Second, false},
-	{MethodLogin, fromQuorum, 128 << 10, 1 << 10, 32, 20 * time.Second, false},
-	{MethodRelay, fromQuorum, maxRelayed + 1<<10, 96 << 10, 100, 60 * time.Second, false},
-}
+	MethodForward       = unary[ForwardRequest, ForwardResponse]("Forward", fromQuorum, 1<<20+8<<10, 1<<20, 100, 30*time.Second)
+	MethodForwardReport = unary[ForwardReportRequest, ReportResponse]("ForwardReport", fromQuorum, 80<<10, 1<<10, 100, 30*time.Second)
+	MethodCoSign        = unary[CoSignRequest, CoSignResponse]("CoSign", fromQuorum, 1<<10, 1<<10, 100, 10*time.Second)
+	MethodDerive        = unary[DeriveRequest, DeriveResponse]("Derive", fromQuorum, 512<<10, 1<<10, 4, 10*time.Second)
+	MethodSecretKey     = unary[SecretKeyMessage, SecretKeyMessage]("SecretKey", fromQuorum, 130<<10, 130<<10, 4, 10*time.Second)
+	MethodReadIndex     = unary[Empty, ReadIndexResponse]("ReadIndex", fromQuorum, 1<<10, 1<<10, 100, 10*time.Second)
+	MethodPresence      = unary[Empty, PresenceResponse]("Presence", fromQuorum, 1<<10, 32<<20, 4, 15*time.Second)
+	MethodApplied       = unary[Empty, AppliedResponse]("Applied", fromQuorum, 1<<10, 1<<10, 16, 10*time.Second)
+	MethodVouch         = unary[VouchRequest, VouchResponse]("Vouch", fromQuorum, 1<<10, 1<<10, 4, 10*time.Second)
+	MethodStateHash     = unary[StateHashRequest, StateHashResponse]("StateHash", fromQuorum, 1<<10, 1<<10, 2, 30*time.Second)
+	MethodBackups       = unary[Empty, BackupsResponse]("Backups", fromQuorum, 1<<10, 64<<10, 4, 10*time.Second)
+	MethodCopyBlob      = streaming[BlobHead]("CopyBlob", fromQuorum, fleet.MaxBinary, 0, 32, 45*time.Minute)
+	MethodCopyRecord    = unary[RecordRequest, Empty]("CopyRecord", fromQuorum, 256<<10, 1<<10, 64, 15*time.Second)
+	MethodReadRecord    = streaming[RecordHead]("ReadRecord", fromQuorum, 0, 2<<30, 4, 10*time.Minute)
+	MethodCopySession   = unary[SessionReport, Empty]("CopySession", fromQuorum, 256<<10, 1<<10, 64, 15*time.Second)
+	MethodListSessions  = unary[SessionsRequest, SessionsResponse]("ListSessions", fromQuorum, 4<<10, 5<<20, 16, 15*time.Second)
+	MethodCopyDetails   = unary[CopyDetailsRequest, Empty]("CopyDetails", fromQuorum, MaxDetails+64<<10, 1<<10, 32, 30*time.Second)
+	MethodGetDetails    = unary[MissingBlobs, CopyDetailsRequest]("GetDetails", fromQuorum, 64<<10, MaxDetails+64<<10, 16, 2*time.Second)
+	MethodMissingBlobs  = unary[MissingBlobs, MissingBlobs]("MissingBlobs", fromQuorum, 64<<10, 64<<10, 2, 10*time.Second)
+	MethodMakeHistory   = unary[MakeHistoryRequest, Empty]("MakeHistory", fromQuorum, 1<<10, 1<<10, 2, 30*time.Second)
+	MethodInventories   = unary[InventoriesRequest, InventoriesResponse]("Inventories", fromQuorum, 4<<10, MaxInventory+4<<10, 2, 90*time.Second)
+	MethodNote          = unary[NoteRequest, Empty]("Note", fromQuorum, 256<<10, 1<<10, 2, 15*time.Second)
+	MethodAuditLines    = unary[AuditLinesRequest, AuditLinesResponse]("AuditLines", fromQuorum, 1<<10, 30<<20, 2, time.Minute)
+	MethodCheckAudit    = unary[CheckAuditRequest, CheckAuditResponse]("CheckAudit", fromQuorum, 1<<10, 256<<10, 4, 10*time.Minute)
+	MethodTestSink      = unary[TestSinkRequest, Empty]("TestSink", fromQuorum, 1<<10, 1<<10, 8, 45*time.Second)
+	MethodProviders     = unary[ProvidersRequest, SignatureResponse]("Providers", fromQuorum, 1<<10, 1<<10, 32, 20*time.Second)
+	MethodLogin         = unary[LoginRequest, SignatureResponse]("Login", fromQuorum, 128<<10, 1<<10, 32, 20*time.Second)
+	MethodRelay         = unary[RelayRequest, RelayResponse]("Relay", fromQuorum, maxRelayed+1<<10, 96<<10, 100, 60*time.Second)
+)
 
 // byName indexes a table; it panics on a name that stands twice or a limit
 // that is missing, which are mistakes of ours.

@@ -42,11 +42,11 @@ func (q quotas) of(m Method) (*quota.Limiter[fleet.NodeID], quota.Rate) {
 		return q.result, resultRate
 	}
 	switch m.Name {
-	case MethodReport, MethodPutBlob:
+	case MethodReport.Name, MethodPutBlob.Name:
 		return q.result, resultRate
-	case MethodReportSession, MethodFetchPackage, MethodPatchTarget, MethodPatchBegin: // a backlog must not delay heartbeats or results
+	case MethodReportSession.Name, MethodFetchPackage.Name, MethodPatchTarget.Name, MethodPatchBegin.Name: // a backlog must not delay heartbeats or results
 		return q.session, resultRate
-	case MethodRenew, MethodChangeAddress, MethodLeave, MethodAppoint:
+	case MethodRenew.Name, MethodChangeAddress.Name, MethodLeave.Name, MethodAppoint.Name:
 		return q.decide, decideRate
 	}
 	return q.ask, askRate

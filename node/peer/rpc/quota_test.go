@@ -17,11 +17,11 @@ import (
 func TestAgentsAreLimited(t *testing.T) {
 	n := &lan{}
 	s := NewServer(quiet(), Methods, peerOf)
-	Handle(s, MethodListed, func(context.Context, identity.Peer, *Empty) (*ListedResponse, error) { return &ListedResponse{}, nil })
-	Handle(s, MethodApplied, func(context.Context, identity.Peer, *Empty) (*AppliedResponse, error) { return &AppliedResponse{}, nil })
+	MethodListed.Handle(s, func(context.Context, identity.Peer, *ListedRequest) (*ListedResponse, error) { return &ListedResponse{}, nil })
+	MethodApplied.Handle(s, func(context.Context, identity.Peer, *Empty) (*AppliedResponse, error) { return &AppliedResponse{}, nil })
 	serve(t, s, n.listen(atB))
 	ask := func(c *Client) error {
-		_, err := Call[Empty, ListedResponse](t.Context(), c, atB, MethodListed, &Empty{})
+		_, err := MethodListed.Call(t.Context(), c, atB, &ListedRequest{})
 		return err
 	}
 	one, again := closing(t, NewClient(n.dialAs(agent))), closing(t, NewClient(n.dialAs(agent)))
@@ -48,7 +48,7 @@ func TestAgentsAreLimited(t *testing.T) {
 	}
 	quorum := closing(t, NewClient(n.dialAs(voter)))
 	for range 5 * askRate.Burst {
-		if _, err := Call[Empty, AppliedResponse](t.Context(), quorum, atB, MethodApplied, &Empty{}); err != nil {
+		if _, err := MethodApplied.Call(t.Context(), quorum, atB, &Empty{}); err != nil {
 			t.Fatalf("a quorum host is limited: %v", err)
 		}
 	}
@@ -62,8 +62,8 @@ func TestFloodOfRefusalsIsNotLogged(t *testing.T) {
 	var out bytes.Buffer
 	s := NewServer(slog.New(slog.NewTextHandler(&out, &slog.HandlerOptions{Level: slog.LevelWarn})), Methods, peerOf)
 	for range 1000 {
-		s.logError(MethodRenew, agent, fleet.Errorf(fleet.Throttled, "too often"))
-		s.logError(MethodForward, agent, fleet.Errorf(fleet.Denied, "not for you"))
+		s.logError(MethodRenew.Name, agent, fleet.Errorf(fleet.Throttled, "too often"))
+		s.logError(MethodForward.Name, agent, fleet.Errorf(fleet.Denied, "not for you"))
 	}
 	if n := strings.Count(out.String(), "\n"); n < 1 || n > 3 {
 		t.Errorf("%d lines of 2000 refusals:\n%s", n, out.String()[:min(2000, out.Len())])
@@ -81,9 +81,9 @@ func TestQuotasOfMethods(t *testing.T) {
 		_, rate := q.of(m)
 		want := askRate
 		switch m.Name {
-		case MethodReport, MethodPutBlob, MethodReportSession, MethodFetchPackage, MethodPatchTarget, MethodPatchBegin:
+		case MethodReport.Name, MethodPutBlob.Name, MethodReportSession.Name, MethodFetchPackage.Name, MethodPatchTarget.Name, MethodPatchBegin.Name:
 			want = resultRate
-		case MethodRenew, MethodChangeAddress, MethodLeave, MethodAppoint:
+		case MethodRenew.Name, MethodChangeAddress.Name, MethodLeave.Name, MethodAppoint.Name:
 			want = decideRate
 		}
 		if allowed(m, fleet.RoleQuorum) {
@@ -93,13 +93,13 @@ func TestQuotasOfMethods(t *testing.T) {
 			t.Errorf("%s: %+v, want %+v", m.Name, rate, want)
 		}
 	}
-	changes := Method{Name: MethodChangeAddress}
+	changes := Method{Name: MethodChangeAddress.Name}
 	for i := range 3 * decideRate.Burst {
 		if err := q.take(changes, agent, now); (err == nil) != (i < decideRate.Burst) {
 			t.Fatalf("change %d: %v", i+1, err)
 		}
 	}
-	if err := q.take(Method{Name: MethodHeartbeat}, agent, now); err != nil {
+	if err := q.take(Method{Name: MethodHeartbeat.Name}, agent, now); err != nil {
 		t.Errorf("a heartbeat pays for changes of address: %v", err)
 	}
 	if err := q.take(changes, agent, now.Add(11*time.Second)); err != nil {

@@ -297,12 +297,11 @@ func (t *trip) relay(first fleet.NodeID) bool {
 // relayable says which methods travel through another quorum host: what the
 // quorum asks of hosts, in one frame, and not a second hop.
 func relayable(m Method) bool {
-	return !m.Stream && m.Name != MethodRelay && len(m.Roles) == 1 && m.Roles[0] == fleet.RoleQuorum && m.MaxRequest <= maxRelayed
+	return !m.Stream && m.Name != MethodRelay.Name && len(m.Roles) == 1 && m.Roles[0] == fleet.RoleQuorum && m.MaxRequest <= maxRelayed
 }
 
 func (c *Client) relayThrough(ctx context.Context, by, node fleet.NodeID, m Method, frame []byte) (answer []byte, answered bool, err error) {
-	resp, err := Call[RelayRequest, RelayResponse](ctx, c, Target{Node: by, Role: fleet.RoleQuorum}, MethodRelay,
-		&RelayRequest{Node: node, Method: m.Name, Body: frame[frameHeader:]})
+	resp, err := MethodRelay.Call(ctx, c, Target{Node: by, Role: fleet.RoleQuorum}, &RelayRequest{Node: node, Method: m.Name, Body: frame[frameHeader:]})
 	switch {
 	case err != nil:
 		return nil, false, err

@@ -59,14 +59,14 @@ func (v *voterSide) opens(t *testing.T) net.Conn {
 func host(t *testing.T, conns ...net.Conn) {
 	t.Helper()
 	s := NewServer(quiet(), Methods, peerOf)
-	Handle(s, MethodCandidate, func(_ context.Context, peer identity.Peer, _ *Empty) (*CandidateResponse, error) {
+	MethodCandidate.Handle(s, func(_ context.Context, peer identity.Peer, _ *CandidateRequest) (*CandidateResponse, error) {
 		return &CandidateResponse{Candidate: []byte(peer.Node)}, nil
 	})
-	Handle(s, MethodInstallQuorum, func(ctx context.Context, _ identity.Peer, _ *InstallQuorumRequest) (*Empty, error) {
+	MethodInstallQuorum.Handle(s, func(ctx context.Context, _ identity.Peer, _ *InstallQuorumRequest) (*Empty, error) {
 		<-ctx.Done()
 		return nil, ctx.Err()
 	})
-	HandleStream(s, MethodGetBlob, func(_ context.Context, _ identity.Peer, _ []byte, _ io.Reader, w io.Writer) error {
+	MethodGetBlob.Handle(s, func(_ context.Context, _ identity.Peer, _ []byte, _ io.Reader, w io.Writer) error {
 		_, err := w.Write([]byte("blob"))
 		return err
 	})
@@ -85,7 +85,7 @@ func host(t *testing.T, conns ...net.Conn) {
 }
 
 func candidate(ctx context.Context, c *Client) (string, error) {
-	resp, err := Call[Empty, CandidateResponse](ctx, c, atHost, MethodCandidate, &Empty{})
+	resp, err := MethodCandidate.Call(ctx, c, atHost, &CandidateRequest{})
 	if err != nil {
 		return "", err
 	}
@@ -101,7 +101,7 @@ func TestReverse(t *testing.T) {
 			if got, err := candidate(t.Context(), v.Client); err != nil || got != string(nodeA) {
 				t.Errorf("Candidate: %q, %v; want the voter's own ID, as the host sees it", got, err)
 			}
-			r, err := CallStream(t.Context(), v.Client, atHost, MethodGetBlob, BlobHead{Digest: fleet.Sum(nil)}, nil)
+			r, err := MethodGetBlob.Call(t.Context(), v.Client, atHost, BlobHead{Digest: fleet.Sum(nil)}, nil)
 			testcheck.NoError(t, err)
 			if b, err := io.ReadAll(r); err != nil || string(b) != "blob" {
 				t.Errorf("GetBlob: %q, %v", b, err)
@@ -119,7 +119,7 @@ func TestReverse(t *testing.T) {
 		host(t, cutConn{v.opens(t), &dead})
 		synctest.Wait()
 		s := NewServer(quiet(), Methods, peerOf)
-		Handle(s, MethodCandidate, func(context.Context, identity.Peer, *Empty) (*CandidateResponse, error) {
+		MethodCandidate.Handle(s, func(context.Context, identity.Peer, *CandidateRequest) (*CandidateResponse, error) {
 			return &CandidateResponse{Candidate: []byte("dialled")}, nil
 		})
 		serve(t, s, v.n.listen(atHost))
@@ -141,7 +141,7 @@ func TestReverse(t *testing.T) {
 		before := v.n.dialled()
 		ctx, cancel := context.WithCancel(t.Context())
 		time.AfterFunc(time.Second, cancel)
-		if _, err := Call[InstallQuorumRequest, Empty](ctx, v.Client, atHost, MethodInstallQuorum, &InstallQuorumRequest{}); err == nil {
+		if _, err := MethodInstallQuorum.Call(ctx, v.Client, atHost, &InstallQuorumRequest{}); err == nil {
 			t.Error("a call that is not answered returned without an error")
 		}
 		if got, err := candidate(t.Context(), v.Client); err != nil || got != string(nodeA) {
@@ -200,7 +200,7 @@ func TestReverse(t *testing.T) {
 		asked := 0
 		for id, found := range map[fleet.NodeID]bool{"mi-0000000000000000c": false, "mi-0000000000000000d": true} {
 			s := NewServer(quiet(), Methods, peerOf)
-			Handle(s, MethodRelay, func(_ context.Context, _ identity.Peer, req *RelayRequest) (*RelayResponse, error) {
+			MethodRelay.Handle(s, func(_ context.Context, _ identity.Peer, req *RelayRequest) (*RelayResponse, error) {
 				asked++
 				if !found {
 					return &RelayResponse{}, nil
@@ -220,7 +220,7 @@ func TestReverse(t *testing.T) {
 				t.Error("a host that could not be dialled a moment ago was dialled again before it was relayed to")
 			}
 		}
-		if _, err := CallStream(t.Context(), v.Client, atHost, MethodGetBlob, BlobHead{}, nil); fleet.KindOf(err) != fleet.Unavailable {
+		if _, err := MethodGetBlob.Call(t.Context(), v.Client, atHost, BlobHead{}, nil); fleet.KindOf(err) != fleet.Unavailable {
 			t.Errorf("a stream: %v, want unavailable: streams are not relayed", err)
 		}
 	})
@@ -272,9 +272,9 @@ func TestHostileReverse(t *testing.T) {
 	}
 	bubble(t, "answers over the limit", func(t *testing.T) {
 		v := newVoterSide(t)
-		table := []Method{{MethodCandidate, fromQuorum, 1 << 10, 1 << 20, 1, time.Minute, false}}
+		table := []Method{{MethodCandidate.Name, fromQuorum, 1 << 10, 1 << 20, 1, time.Minute, false}}
 		s := NewServer(quiet(), table, peerOf)
-		Handle(s, MethodCandidate, func(context.Context, identity.Peer, *Empty) (*CandidateResponse, error) {
+		MethodCandidate.Handle(s, func(context.Context, identity.Peer, *CandidateRequest) (*CandidateResponse, error) {
 			return &CandidateResponse{Candidate: make([]byte, 64<<10)}, nil
 		})
 		l := listeners.NewQueue(&net.TCPAddr{}, 1)

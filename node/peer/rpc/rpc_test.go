@@ -109,7 +109,7 @@ func quiet() *slog.Logger { return slog.New(slog.DiscardHandler) }
 func TestCall(t *testing.T) {
 	n := &lan{}
 	s := NewServer(quiet(), Methods, peerOf)
-	Handle(s, MethodReadIndex, func(_ context.Context, peer identity.Peer, _ *Empty) (*ReadIndexResponse, error) {
+	MethodReadIndex.Handle(s, func(_ context.Context, peer identity.Peer, _ *Empty) (*ReadIndexResponse, error) {
 		if peer.Node != nodeA || peer.Role != fleet.RoleQuorum {
 			return nil, fleet.Errorf(fleet.Denied, "peer is %v", peer)
 		}
@@ -118,7 +118,7 @@ func TestCall(t *testing.T) {
 	serve(t, s, n.listen(atB))
 	c := closing(t, NewClient(n.dialAs(voter)))
 	for range 3 {
-		resp, err := Call[Empty, ReadIndexResponse](t.Context(), c, atB, MethodReadIndex, &Empty{})
+		resp, err := MethodReadIndex.Call(t.Context(), c, atB, &Empty{})
 		if err != nil || resp.Index != 42 {
 			t.Fatalf("got %+v, %v; want index 42", resp, err)
 		}
@@ -136,13 +136,13 @@ func TestRoles(t *testing.T) {
 	var reached atomic.Int32
 	for _, m := range Methods {
 		if m.Stream {
-			HandleStream(s, m.Name, func(context.Context, identity.Peer, []byte, io.Reader, io.Writer) error {
+			(StreamOp[any]{m.Name}).Handle(s, func(context.Context, identity.Peer, []byte, io.Reader, io.Writer) error {
 				reached.Add(1)
 				return nil
 			})
 			continue
 		}
-		Handle(s, m.Name, func(context.Context, identity.Peer, *Empty) (*Empty, error) {
+		(Op[Empty, Empty]{m.Name}).Handle(s, func(context.Context, identity.Peer, *Empty) (*Empty, error) {
 			reached.Add(1)
 			return &Empty{}, nil
 		})
@@ -155,11 +155,11 @@ func TestRoles(t *testing.T) {
 			var err error
 			if m.Stream {
 				var r io.ReadCloser
-				if r, err = CallStream(t.Context(), c, atB, m.Name, BlobHead{}, nil); err == nil {
+				if r, err = (StreamOp[any]{m.Name}).Call(t.Context(), c, atB, BlobHead{}, nil); err == nil {
 					r.Close()
 				}
 			} else {
-				_, err = Call[Empty, Empty](t.Context(), c, atB, m.Name, &Empty{})
+				_, err = (Op[Empty, Empty]{m.Name}).Call(t.Context(), c, atB, &Empty{})
 			}
 			want := false
 			for _, r := range m.Roles {
@@ -181,8 +181,8 @@ func TestNotServed(t *testing.T) {
 	serve(t, s, n.listen(atB))
 	more := append([]Method{{"ReadRootKey", fromQuorum, 1, 1, 1, time.Second, false}}, Methods...)
 	c := closing(t, newClient(more, n.dialAs(voter)))
-	for _, name := range []string{MethodApplied, "ReadRootKey"} {
-		if _, err := Call[Empty, Empty](t.Context(), c, atB, name, &Empty{}); fleet.KindOf(err) != fleet.NotFound {
+	for _, name := range []string{MethodApplied.Name, "ReadRootKey"} {
+		if _, err := (Op[Empty, Empty]{name}).Call(t.Context(), c, atB, &Empty{}); fleet.KindOf(err) != fleet.NotFound {
 			t.Errorf("%s: %v, want not found", name, err)
 		}
 	}
@@ -194,9 +194,12 @@ func TestRegistrationPanics(t *testing.T) {
 		name string
 		do   func(s *Server)
 	}{
-		{"not in the table", func(s *Server) { Handle(s, "Backdoor", ok) }},
-		{"twice", func(s *Server) { Handle(s, MethodApplied, ok); Handle(s, MethodApplied, ok) }},
-		{"stream as call", func(s *Server) { Handle(s, MethodGetBlob, ok) }},
+		{"not in the table", func(s *Server) { (Op[Empty, Empty]{"Backdoor"}).Handle(s, ok) }},
+		{"twice", func(s *Server) {
+			(Op[Empty, Empty]{Name: MethodApplied.Name}).Handle(s, ok)
+			(Op[Empty, Empty]{Name: MethodApplied.Name}).Handle(s, ok)
+		}},
+		{"stream as call", func(s *Server) { (Op[Empty, Empty]{Name: MethodGetBlob.Name}).Handle(s, ok) }},
 		{"table with a name twice", func(*Server) { byName(append([]Method{Methods[0]}, Methods...)) }},
 		{"table without a role", func(*Server) {
 			byName([]Method{{Name: "X", MaxRequest: 1, MaxResponse: 1, InFlightPerPeer: 1, Timeout: 1}})
@@ -218,7 +221,7 @@ func TestErrorsCross(t *testing.T) {
 	var report error
 	n := &lan{}
 	s := NewServer(quiet(), Methods, peerOf)
-	Handle(s, MethodForward, func(context.Context, identity.Peer, *ForwardRequest) (*ForwardResponse, error) { return nil, report })
+	MethodForward.Handle(s, func(context.Context, identity.Peer, *ForwardRequest) (*ForwardResponse, error) { return nil, report })
 	serve(t, s, n.listen(atB))
 	c := closing(t, NewClient(n.dialAs(voter)))
 	for _, test := range []struct {
@@ -240,7 +243,7 @@ func TestErrorsCross(t *testing.T) {
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			report = test.report
-			_, err := Call[ForwardRequest, ForwardResponse](t.Context(), c, atB, MethodForward, &ForwardRequest{Operation: "X"})
+			_, err := MethodForward.Call(t.Context(), c, atB, &ForwardRequest{Operation: "X"})
 			var got *fleet.Error
 			if !errors.As(err, &got) {
 				t.Fatalf("got %v, which is no fleet.Error", err)
@@ -275,14 +278,14 @@ func TestLimits(t *testing.T) {
 		S string `msgpack:"s"`
 		N int    `msgpack:"n"` // bytes wanted back
 	}
-	Handle(s, "Small", func(_ context.Context, _ identity.Peer, r *text) (*text, error) {
+	(Op[text, text]{"Small"}).Handle(s, func(_ context.Context, _ identity.Peer, r *text) (*text, error) {
 		return &text{S: strings.Repeat("y", r.N)}, nil
 	})
-	HandleStream(s, "Sink", func(_ context.Context, _ identity.Peer, _ []byte, body io.Reader, _ io.Writer) error {
+	(StreamOp[any]{"Sink"}).Handle(s, func(_ context.Context, _ identity.Peer, _ []byte, body io.Reader, _ io.Writer) error {
 		_, err := io.Copy(io.Discard, body)
 		return err
 	})
-	HandleStream(s, "Source", func(_ context.Context, _ identity.Peer, head []byte, _ io.Reader, w io.Writer) error {
+	(StreamOp[any]{"Source"}).Handle(s, func(_ context.Context, _ identity.Peer, head []byte, _ io.Reader, w io.Writer) error {
 		var r text
 		if err := decodeBody(head, &r); err != nil {
 			return err
@@ -300,11 +303,11 @@ func TestLimits(t *testing.T) {
 	wary := closing(t, newClient([]Method{{"Source", fromQuorum, 0, 999, 1, time.Minute, true}}, n.dialAs(voter)))
 
 	unary := func(c *Client, r text) error {
-		_, err := Call[text, text](t.Context(), c, atB, "Small", &r)
+		_, err := (Op[text, text]{"Small"}).Call(t.Context(), c, atB, &r)
 		return err
 	}
 	sink := func(size int) error {
-		r, err := CallStream(t.Context(), c, atB, "Sink", text{}, strings.NewReader(strings.Repeat("x", size)))
+		r, err := (StreamOp[any]{"Sink"}).Call(t.Context(), c, atB, text{}, strings.NewReader(strings.Repeat("x", size)))
 		if err == nil {
 			_, err = io.Copy(io.Discard, r)
 			r.Close()
@@ -312,7 +315,7 @@ func TestLimits(t *testing.T) {
 		return err
 	}
 	source := func(c *Client, size int) error {
-		r, err := CallStream(t.Context(), c, atB, "Source", text{N: size}, nil)
+		r, err := (StreamOp[any]{"Source"}).Call(t.Context(), c, atB, text{N: size}, nil)
 		if err != nil {
 			return err
 		}
@@ -340,7 +343,7 @@ func TestLimits(t *testing.T) {
 		{"stream answer one over is broken off", source(c, 1001), fleet.Unknown, false},
 		{"stream answer over what the client takes", source(wary, 1000), fleet.TooLarge, false},
 		{"head over the limit", func() error {
-			_, err := CallStream(t.Context(), c, atB, "Sink", text{S: strings.Repeat("x", 2000)}, nil)
+			_, err := (StreamOp[any]{"Sink"}).Call(t.Context(), c, atB, text{S: strings.Repeat("x", 2000)}, nil)
 			return err
 		}(), fleet.TooLarge, false},
 	} {
@@ -355,7 +358,7 @@ func TestInFlightPerPeer(t *testing.T) {
 	n := &lan{}
 	s := NewServer(quiet(), table, peerOf)
 	started, finish := make(chan struct{}), make(chan struct{})
-	Handle(s, "Wait", func(context.Context, identity.Peer, *Empty) (*Empty, error) {
+	(Op[Empty, Empty]{"Wait"}).Handle(s, func(context.Context, identity.Peer, *Empty) (*Empty, error) {
 		started <- struct{}{}
 		<-finish
 		return &Empty{}, nil
@@ -366,7 +369,7 @@ func TestInFlightPerPeer(t *testing.T) {
 	var group sync.WaitGroup
 	call := func(c *Client) {
 		group.Go(func() {
-			if _, err := Call[Empty, Empty](t.Context(), c, atB, "Wait", &Empty{}); err != nil {
+			if _, err := (Op[Empty, Empty]{"Wait"}).Call(t.Context(), c, atB, &Empty{}); err != nil {
 				t.Errorf("call under the limit: %v", err)
 			}
 		})
@@ -375,7 +378,7 @@ func TestInFlightPerPeer(t *testing.T) {
 	for range 3 {
 		call(a)
 	}
-	if _, err := Call[Empty, Empty](t.Context(), a, atB, "Wait", &Empty{}); fleet.KindOf(err) != fleet.Throttled {
+	if _, err := (Op[Empty, Empty]{"Wait"}).Call(t.Context(), a, atB, &Empty{}); fleet.KindOf(err) != fleet.Throttled {
 		t.Errorf("fourth call: %v, want throttled", err)
 	}
 	call(b) // another peer is not affected
@@ -393,7 +396,7 @@ func TestCallWhileThePeerEnds(t *testing.T) {
 	n := &lan{}
 	server := func(f func()) *Server {
 		s := NewServer(quiet(), table, peerOf)
-		Handle(s, "Wait", func(context.Context, identity.Peer, *Empty) (*Empty, error) {
+		(Op[Empty, Empty]{"Wait"}).Handle(s, func(context.Context, identity.Peer, *Empty) (*Empty, error) {
 			f()
 			return &Empty{}, nil
 		})
@@ -406,7 +409,7 @@ func TestCallWhileThePeerEnds(t *testing.T) {
 	defer group.Wait()
 	defer close(finish)
 	group.Go(func() {
-		if _, err := Call[Empty, Empty](t.Context(), c, atB, "Wait", &Empty{}); err != nil {
+		if _, err := (Op[Empty, Empty]{"Wait"}).Call(t.Context(), c, atB, &Empty{}); err != nil {
 			t.Errorf("the call that runs while the host ends: %v", err)
 		}
 	})
@@ -419,7 +422,7 @@ func TestCallWhileThePeerEnds(t *testing.T) {
 		time.Sleep(time.Millisecond)
 	}
 	serve(t, server(func() {}), n.listen(atB))
-	if _, err := Call[Empty, Empty](t.Context(), c, atB, "Wait", &Empty{}); err != nil {
+	if _, err := (Op[Empty, Empty]{"Wait"}).Call(t.Context(), c, atB, &Empty{}); err != nil {
 		t.Errorf("the next call: %v", err)
 	}
 }

@@ -90,9 +90,9 @@ func Whoever[Req, Resp any](f func(context.Context, *Req) (*Resp, error)) func(c
 // Handle sets the handler of one method. It panics if the table has no such
 // method or the method has a handler: both are mistakes of ours. A method of
 // the table without a handler answers NotFound.
-func Handle[Req, Resp any](s *Server, name string, f func(ctx context.Context, peer identity.Peer, req *Req) (*Resp, error)) {
-	m := s.register(name, false)
-	s.handlers[name] = func(ctx context.Context, peer identity.Peer, head []byte, body io.Reader, w io.Writer) error {
+func (op Op[Req, Resp]) Handle(s *Server, f func(ctx context.Context, peer identity.Peer, req *Req) (*Resp, error)) {
+	m := s.register(op.Name, false)
+	s.handlers[op.Name] = func(ctx context.Context, peer identity.Peer, head []byte, body io.Reader, w io.Writer) error {
 		if _, err := io.Copy(io.Discard, body); err != nil { // the row allows nothing after the frame
 			return err
 		}
@@ -109,21 +109,20 @@ func Handle[Req, Resp any](s *Server, name string, f func(ctx context.Context, p
 			return err
 		}
 		if len(frame)-frameHeader > m.MaxResponse {
-			return fmt.Errorf("answer of %s: %d bytes are over the limit of %d", name, len(frame)-frameHeader, m.MaxResponse)
+			return fmt.Errorf("answer of %s: %d bytes are over the limit of %d", op.Name, len(frame)-frameHeader, m.MaxResponse)
 		}
 		_, err = w.Write(frame)
 		return err
 	}
 }
 
-// HandleStream sets the handler of a stream. head is msgpack whose structure
+// Handle sets the handler of a stream. head is msgpack whose structure
 // was checked; body ends where the caller's bytes end and fails past the
 // method's limit; what is written to w is the answer. Once a byte was written
 // an error can only break the stream off, and the caller sees that.
-func HandleStream(s *Server, name string,
-	f func(ctx context.Context, peer identity.Peer, head []byte, body io.Reader, w io.Writer) error) {
-	s.register(name, true)
-	s.handlers[name] = f
+func (op StreamOp[Head]) Handle(s *Server, f func(ctx context.Context, peer identity.Peer, head []byte, body io.Reader, w io.Writer) error) {
+	s.register(op.Name, true)
+	s.handlers[op.Name] = f
 }
 
 // Otherwise has methods without a handler answered by that of another server, which

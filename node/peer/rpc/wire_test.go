@@ -112,7 +112,7 @@ func samples() []any {
 		&DeriveRequest{Window: "nightly", Obstacle: "no quorum"},
 		&DeriveResponse{Signature: bytes.Repeat([]byte{1}, 64)},
 		&ReadIndexResponse{Index: 100},
-		&RelayRequest{Node: nodeA, Method: MethodDeliver, Body: []byte{0x80}},
+		&RelayRequest{Node: nodeA, Method: MethodDeliver.Name, Body: []byte{0x80}},
 		&RelayResponse{Found: true, Body: []byte{0x80}},
 		&RelayResponse{Found: true, Error: &errorBody{Kind: uint8(fleet.NotFound), Message: "not here"}},
 		&AppliedResponse{Index: 100, Time: 1795300000000000000, Level: 2, Expires: 1829860000000000000},
@@ -348,8 +348,8 @@ func TestReadFrame(t *testing.T) {
 func TestRawRequests(t *testing.T) {
 	n := &lan{}
 	s := NewServer(quiet(), Methods, peerOf)
-	Handle(s, MethodApplied, func(context.Context, identity.Peer, *Empty) (*AppliedResponse, error) { return &AppliedResponse{}, nil })
-	Handle(s, MethodCoSign, func(context.Context, identity.Peer, *CoSignRequest) (*CoSignResponse, error) { panic("handler") })
+	MethodApplied.Handle(s, func(context.Context, identity.Peer, *Empty) (*AppliedResponse, error) { return &AppliedResponse{}, nil })
+	MethodCoSign.Handle(s, func(context.Context, identity.Peer, *CoSignRequest) (*CoSignResponse, error) { panic("handler") })
 	serve(t, s, n.listen(atB))
 	var protocols http.Protocols
 	protocols.SetUnencryptedHTTP2(true)
@@ -427,7 +427,7 @@ func TestOverTLS(t *testing.T) {
 	testcheck.NoError(t, err)
 	s := NewServer(quiet(), Methods, func(c net.Conn) (identity.Peer, bool) { _, ok := c.(*tls.Conn); return voter, ok })
 	blob := bytes.Repeat([]byte("0123456789abcdef"), 1<<18) // 4 MiB
-	HandleStream(s, MethodGetBlob, func(_ context.Context, _ identity.Peer, head []byte, _ io.Reader, w io.Writer) error {
+	MethodGetBlob.Handle(s, func(_ context.Context, _ identity.Peer, head []byte, _ io.Reader, w io.Writer) error {
 		if h, err := ParseBlobHead(head); err != nil || h.Digest != fleet.Sum(blob) {
 			return fleet.Errorf(fleet.NotFound, "no such blob")
 		}
@@ -440,7 +440,7 @@ func TestOverTLS(t *testing.T) {
 		return d.DialContext(ctx, "tcp", l.Addr().String())
 	}))
 	for range 2 {
-		r, err := CallStream(t.Context(), c, atB, MethodGetBlob, BlobHead{Digest: fleet.Sum(blob)}, nil)
+		r, err := MethodGetBlob.Call(t.Context(), c, atB, BlobHead{Digest: fleet.Sum(blob)}, nil)
 		testcheck.NoError(t, err)
 		got, err := io.ReadAll(r)
 		if err != nil || !bytes.Equal(got, blob) {
@@ -448,7 +448,7 @@ func TestOverTLS(t *testing.T) {
 		}
 		r.Close()
 	}
-	_, err = CallStream(t.Context(), c, atB, MethodGetBlob, BlobHead{Digest: fleet.Sum(nil)}, nil)
+	_, err = MethodGetBlob.Call(t.Context(), c, atB, BlobHead{Digest: fleet.Sum(nil)}, nil)
 	if fleet.KindOf(err) != fleet.NotFound {
 		t.Errorf("unknown blob: %v, want not found", err)
 	}
