@@ -11,7 +11,6 @@ const (
 	MaxConditionKey   = 256
 	MaxConditionValue = 128
 
-	MaxNotifications = 50
 	MaxNotify        = 5  // notifications that one command names
 	KeptFailures     = 20 // of one notification
 	MaxDeliveryError = 300

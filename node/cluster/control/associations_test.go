@@ -10,6 +10,7 @@ import (
 	"fleet/node/identity"
 	"fleet/node/lib/testcheck"
 	"fleet/node/spec/association"
+	"fleet/node/spec/definition"
 	"fleet/node/spec/policy"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
@@ -55,8 +56,8 @@ func TestAssociationIsCheckedAtPut(t *testing.T) {
 	txn := state.New().Write()
 	defer txn.Abort()
 	full(txn)
-	testcheck.Error(t, checkCount(txn.View, fleet.AssociationType, []entry.DefineItemV1{{Name: "web-new"}}), fleet.TooLarge, "500 associations")
-	testcheck.NoError(t, checkCount(txn.View, fleet.AssociationType, []entry.DefineItemV1{{Name: "web-0"}}))
+	testcheck.Error(t, checkCount(txn.View, definition.Of(fleet.AssociationType), []entry.DefineItemV1{{Name: "web-new"}}), fleet.TooLarge, "500 associations")
+	testcheck.NoError(t, checkCount(txn.View, definition.Of(fleet.AssociationType), []entry.DefineItemV1{{Name: "web-0"}}))
 	testcheck.NoError(t, put(entry.DefineItemV1{Name: "web-0", Expect: entry.KeptVersions - 1}, asIs, full))
 	testcheck.Error(t, put(entry.DefineItemV1{Name: "web-0", Expect: entry.KeptVersions}, asIs, full), fleet.TooLarge, "hosts still keep")
 }

@@ -2,35 +2,18 @@ package control
 
 import (
 	"fleet/node/fleet"
-	"fleet/node/spec/association"
-	"fleet/node/spec/runbook"
-	"fleet/node/spec/sso"
-	"fleet/node/spec/window"
+	"fleet/node/spec/definition"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
 
-// countLimits bounds the definitions that cost voters or hosts work for as long as they exist.
-var countLimits = map[string]struct {
-	most int
-	noun string
-}{
-	fleet.WindowType:          {window.MaxWindows, "windows"},
-	fleet.AssociationType:     {association.Max, "associations"},
-	fleet.RunbookType:         {runbook.MaxRunbooks, "runbooks"},
-	fleet.NotificationType:    {entry.MaxNotifications, "notifications"},
-	fleet.RecordingPolicyType: {50, "recording policies"},
-	fleet.ProviderType:        {sso.MaxProviders, "identity providers"},
-}
-
 // checkCount rejects changes that together add too many definitions of a type.
-func checkCount(v state.View, typ string, items []entry.DefineItemV1) error {
-	limit, limited := countLimits[typ]
-	if !limited {
+func checkCount(v state.View, t definition.Type, items []entry.DefineItemV1) error {
+	if t.Max == 0 {
 		return nil
 	}
 	names := map[string]bool{}
-	for _, d := range v.Definitions(typ, "", "", 0) {
+	for _, d := range v.Definitions(t.Name, "", "", 0) {
 		if !d.Newest().Removed {
 			names[d.Name] = true
 		}
@@ -41,8 +24,8 @@ func checkCount(v state.View, typ string, items []entry.DefineItemV1) error {
 			delete(names, item.Name)
 		}
 	}
-	if len(names) > max(before, limit.most) {
-		return fleet.Errorf(fleet.TooLarge, "the fleet has reached the limit of %d %s", limit.most, limit.noun)
+	if len(names) > max(before, t.Max) {
+		return fleet.Errorf(fleet.TooLarge, "the fleet has reached the limit of %d %s", t.Max, t.Plural())
 	}
 	return nil
 }

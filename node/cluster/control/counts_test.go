@@ -6,20 +6,25 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
+	"fleet/node/spec/definition"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
 
 func TestOneRequestCannotExceedACountLimit(t *testing.T) {
-	for typ, limit := range countLimits {
+	for _, limit := range definition.Types {
+		if limit.Max == 0 {
+			continue
+		}
+		typ := limit.Name
 		var items []entry.DefineItemV1
-		for i := range limit.most + 1 {
+		for i := range limit.Max + 1 {
 			items = append(items, entry.DefineItemV1{Name: fmt.Sprint("d", i)})
 		}
 		empty := state.New().View
 		testcheck.NoError(t, checkCount(empty, typ, items[1:]))
 		if err := checkCount(empty, typ, items); fleet.KindOf(err) != fleet.TooLarge {
-			t.Errorf("%d %s: %v", len(items), limit.noun, err)
+			t.Errorf("%d %s: %v", len(items), limit.Plural(), err)
 		}
 		items[0].Remove = true
 		testcheck.NoError(t, checkCount(empty, typ, items))

@@ -27,8 +27,8 @@ func (c *Control) define(ctx context.Context, t definition.Type, body, proof []b
 	if err != nil {
 		return nil, err
 	}
-	if isLevel5Type(t.Name) || req.NeedsRoleLevel() {
-		if err := c.requireLevel(ctx, entry.RoleLevel); err != nil {
+	if t.Level > 0 || req.NeedsRoleLevel() {
+		if err := c.requireLevel(ctx, max(t.Level, entry.RoleLevel)); err != nil {
 			return nil, err
 		}
 	}
@@ -39,8 +39,10 @@ func (c *Control) define(ctx context.Context, t definition.Type, body, proof []b
 	result := fleet.DefineResult{Items: []fleet.DefinedItem{}}
 	for i := range req.Items {
 		item := &req.Items[i]
-		if err := checkWindowLabels(t.Name, item); err != nil {
-			return nil, err
+		for _, l := range item.Labels {
+			if !t.Labels.Allows(l.Label) {
+				return nil, fleet.Errorf(fleet.Invalid, "%s cannot have the version label %s", item.Name, l.Label)
+			}
 		}
 		if b, there := contents[item.Digest()]; there {
 			if err := t.Check(item.Name, b, item.Attributes); err != nil {
@@ -69,7 +71,7 @@ func (c *Control) define(ctx context.Context, t definition.Type, body, proof []b
 		}
 		result.Items = append(result.Items, fleet.DefinedItem{Name: item.Name, Version: item.Next()})
 	}
-	if err := checkCount(c.cfg.FSM.Store().View, t.Name, req.Items); err != nil {
+	if err := checkCount(c.cfg.FSM.Store().View, t, req.Items); err != nil {
 		return nil, err
 	}
 	e := &entry.Define{Authority: c.authority(sent.Request, proof), Type: t.Name, Contents: sent.Contents}

@@ -142,11 +142,7 @@ func needsRoleLevel(operation string, body []byte) bool {
 		return false // the leader reports it
 	}
 	req, err := entry.ParseDefine(sent.Request)
-	return err == nil && (isLevel5Type(t.Name) || req.NeedsRoleLevel())
-}
-
-func isLevel5Type(name string) bool {
-	return slices.Contains([]string{fleet.RoleType, fleet.WindowType, fleet.FreezeType, fleet.AssociationType, fleet.NotificationType, fleet.RecordingPolicyType, fleet.RunbookType, fleet.ProviderType}, name)
+	return err == nil && (t.Level > 0 || req.NeedsRoleLevel())
 }
 
 // levels asks every host of the quorum, by trust.json and by Raft, which feature

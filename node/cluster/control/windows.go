@@ -63,16 +63,6 @@ func withField(err error) error {
 	return fleet.CodeErrorf(inner.Kind, inner.Code, "%w", err)
 }
 
-// checkWindowLabels rejects version labels on the types whose newest version always applies.
-func checkWindowLabels(typ string, item *entry.DefineItemV1) error {
-	for _, l := range item.Labels {
-		if typ == fleet.FreezeType || typ == fleet.ProviderType || typ == fleet.NotificationType || typ == fleet.RecordingPolicyType || (typ == fleet.WindowType || typ == fleet.AssociationType) && l.Label != fleet.PausedLabel {
-			return fleet.Errorf(fleet.Invalid, "%s cannot have the version label %s", item.Name, l.Label)
-		}
-	}
-	return nil
-}
-
 func (c *Control) signalExecution(ctx context.Context, body, proof []byte) ([]byte, error) {
 	req, err := entry.ParseSignal(body)
 	if err != nil {

@@ -29,40 +29,13 @@ func Noun(typ string) string {
 }
 
 // TypeName returns a definition type's name in prose, such as "parameter" or "rule".
-func TypeName(typ string) string {
-	switch typ {
-	case fleet.RecordingPolicyType:
-		return "recording policy"
-	case fleet.ProviderType:
-		return "identity provider"
-	}
-	return strings.TrimPrefix(strings.ToLower(typ), "compliance")
-}
+func TypeName(typ string) string { return definition.Of(typ).Noun }
 
 // Plural returns the plural of TypeName.
-func Plural(typ string) string {
-	if stem, ok := strings.CutSuffix(TypeName(typ), "y"); ok {
-		return stem + "ies"
-	}
-	return TypeName(typ) + "s"
-}
+func Plural(typ string) string { return definition.Of(typ).Plural() }
 
 // Command returns the CLI command that manages a definition type, such as "fleet param".
-func Command(typ string) string {
-	switch typ {
-	case fleet.GrantType:
-		return "fleet param grant"
-	case fleet.AssociationType:
-		return "fleet state"
-	case fleet.NotificationType:
-		return "fleet notify"
-	case fleet.RecordingPolicyType:
-		return "fleet session recording"
-	case fleet.ProviderType:
-		return "fleet sso"
-	}
-	return "fleet " + Noun(typ)
-}
+func Command(typ string) string { return "fleet " + definition.Of(typ).Command }
 
 // IsSecret reports whether attributes are those of a SecureString parameter.
 func IsSecret(attributes map[string]string) bool {

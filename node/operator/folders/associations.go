@@ -40,25 +40,25 @@ func associationText(content []byte) ([]byte, error) {
 }
 
 // exportAssociation is exportWindow for an association.
-func exportAssociation(ctx context.Context, api *client.Client, v *fleet.DefinitionView, state definitions.Status, old *folder.Item) ([]byte, error) {
-	a, err := association.Parse(v.Bytes())
+func exportAssociation(ctx context.Context, _ *Edit, d pair) ([]byte, error) {
+	a, err := association.Parse(d.stored.Bytes())
 	if err != nil {
 		return nil, err
 	}
-	file := folder.AssociationFile{Owner: v.Attributes[fleet.OwnerAttribute], Paused: state.Paused, Association: *a}
-	if old == nil {
+	file := folder.AssociationFile{Owner: d.stored.Attributes[fleet.OwnerAttribute], Paused: d.state.Paused, Association: *a}
+	if d.item == nil {
 		return file.Format(), nil
 	}
-	if f, err := folder.ParseAssociationFile(old.Content); err == nil {
-		if f.Name = ""; f.Owner == string(state.Owner) { // the service account may have stored it itself
+	if f, err := folder.ParseAssociationFile(d.item.Content); err == nil {
+		if f.Name = ""; f.Owner == string(d.state.Owner) { // the service account may have stored it itself
 			file.Owner = f.Owner
 		}
 		association.Normalize(&f.Association)
 		if !bytes.Equal(f.Format(), file.Format()) { // a saved target may have been replaced with its labels
-			_, err = associations.Resolve(ctx, api, definitions.Store(ctx, api), &f.Association, time.Now())
+			_, err = associations.Resolve(ctx, d.api, definitions.Store(ctx, d.api), &f.Association, time.Now())
 		}
 		if err == nil && bytes.Equal(f.Format(), file.Format()) {
-			return old.Content, nil
+			return d.item.Content, nil
 		}
 	}
 	return file.Format(), nil

@@ -16,51 +16,27 @@ import (
 	"fleet/node/operator/definitions"
 	"fleet/node/operator/providers"
 	"fleet/node/operator/targets"
+	"fleet/node/spec/definition"
 	"fleet/node/spec/folder"
 	"fleet/node/spec/policy"
 	"fleet/node/spec/window"
 )
 
-func isConverted(typ string) bool {
-	return typ == fleet.RoleType || typ == fleet.FreezeType || typ == fleet.RecordingPolicyType || typ == fleet.ProviderType || isOwned(typ)
-}
-
-func isOwned(typ string) bool {
-	return typ == fleet.WindowType || typ == fleet.AssociationType || typ == fleet.NotificationType || typ == fleet.RunbookType
-}
+func isConverted(typ string) bool { return forms[typ].export != nil }
+func isOwned(typ string) bool     { return definition.Of(typ).Owned }
 
 // unsupported reports whether listing a type failed because the voters are too old for it.
 func unsupported(typ string, err error) bool {
-	return isConverted(typ) && fleet.KindOf(err) == fleet.NotFound
+	return definition.Of(typ).Level > 0 && fleet.KindOf(err) == fleet.NotFound
 }
 
 // check returns the reason why an item cannot be applied, if it is known without the fleet.
-func check(item *folder.Item) (err error) {
-	switch item.Type {
-	case fleet.RoleType:
-		_, err = access.ReadRole(item.Name, item.Content)
-	case fleet.FreezeType:
-		_, err = convertFreeze(item, new(fleet.DefinitionView))
-	case fleet.RecordingPolicyType:
-		_, err = convertRecordingPolicy(item)
-	case fleet.ProviderType:
-		_, _, err = readProvider(item)
-	case fleet.WindowType:
-		if _, err = folder.ParseWindowFile(item.Content); err == nil {
-			err = window.CheckName(item.Name)
-		}
-	case fleet.AssociationType:
-		if _, err = folder.ParseAssociationFile(item.Content); err == nil {
-			err = window.CheckName(item.Name)
-		}
-	case fleet.NotificationType:
-		if _, err = folder.ParseNotificationFile(item.Content); err == nil {
-			err = window.CheckName(item.Name)
-		}
-	default:
+func check(item *folder.Item) error {
+	check := forms[item.Type].check
+	if check == nil {
 		return definitions.Check(item.Type, item.Name, item.Content, item.Attributes)
 	}
-	if err != nil {
+	if err := check(item); err != nil {
 		return fleet.Errorf(fleet.Invalid, "%v", err)
 	}
 	return nil
@@ -68,7 +44,7 @@ func check(item *folder.Item) (err error) {
 
 // definer returns a function that reports whether the caller may change a definition of a type.
 func definer(ctx context.Context, api *client.Client, typ string) (func(name string) bool, error) {
-	if typ == fleet.ProviderType {
+	if definition.Of(typ).AdminOnly {
 		may, err := providers.MayDefine(ctx, api)
 		return func(string) bool { return may }, err
 	}
@@ -85,7 +61,7 @@ func definer(ctx context.Context, api *client.Client, typ string) (func(name str
 
 // permissionFor names what is required to change definitions of a type.
 func permissionFor(typ string) string {
-	if typ == fleet.ProviderType {
+	if definition.Of(typ).AdminOnly {
 		return "all permissions"
 	}
 	return "the permission Define" + typ
@@ -94,23 +70,10 @@ func permissionFor(typ string) string {
 // Texts returns the contents before and after an update, in a form for comparing lines.
 func (f *Change) Texts() (before, after string) {
 	a, b := f.Have.Bytes(), f.Item.Content
-	var text func(content []byte) ([]byte, error)
-	switch f.Type {
-	case fleet.RoleType:
+	text := forms[f.Type].text
+	if f.Type == fleet.RoleType {
 		text = func(content []byte) ([]byte, error) { return roleFile(f.Name, content) }
-	case fleet.WindowType:
-		text = windowText
-	case fleet.AssociationType:
-		text = associationText
-	case fleet.NotificationType:
-		text = notificationText
-	case fleet.FreezeType:
-		text = freezeFile
-	case fleet.RecordingPolicyType:
-		text = folder.FormatRecordingPolicy
-	case fleet.ProviderType:
-		text = providerText
-	default:
+	} else if text == nil {
 		return string(a), string(b)
 	}
 	x, errX := text(a)
@@ -145,7 +108,7 @@ func (x *Edit) exportConverted(ctx context.Context, api *client.Client, typ stri
 	if err != nil {
 		return err
 	}
-	states, err := statuses(ctx, api, typ)
+	states, err := statusesOf(ctx, api, typ)
 	if err != nil {
 		return err
 	}
@@ -153,28 +116,12 @@ func (x *Edit) exportConverted(ctx context.Context, api *client.Client, typ stri
 	var omitted []string
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		v, item := all[name], &folder.Item{Type: typ, Name: name}
-		switch old := find(x.Folder.Items, typ, name); {
-		case old == nil && !mayDefine(name):
+		old := find(x.Folder.Items, typ, name)
+		if old == nil && !mayDefine(name) {
 			omitted = append(omitted, name)
 			continue
-		case typ == fleet.RoleType:
-			item.Content, err = exportRole(pinner, &v, old)
-		case typ == fleet.WindowType:
-			item.Content, err = exportWindow(ctx, api, &v, states[name], old)
-		case typ == fleet.AssociationType:
-			item.Content, err = exportAssociation(ctx, api, &v, states[name], old)
-		case typ == fleet.NotificationType:
-			item.Content, err = exportNotification(&v, states[name], old)
-		case typ == fleet.RunbookType:
-			item.Content = x.exportRunbook(&v, old)
-		case typ == fleet.RecordingPolicyType:
-			item.Content, err = exportRecordingPolicy(&v, old)
-		case typ == fleet.ProviderType:
-			item.Content, err = exportProvider(&v, old)
-		default:
-			item.Content, err = exportFreeze(&v, old)
 		}
-		if err != nil {
+		if item.Content, err = forms[typ].export(ctx, x, pair{api: api, item: old, stored: &v, state: states[name], pinner: pinner}); err != nil {
 			return fmt.Errorf("%s %s: %w", definitions.TypeName(typ), name, err)
 		}
 		x.Items = append(x.Items, item)

@@ -4,10 +4,12 @@ package folders
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"maps"
+	"math"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -111,7 +113,7 @@ func Compare(ctx context.Context, api *client.Client, items []*folder.Item, prun
 		case err != nil:
 		case t.Name == fleet.RoleType: // definition.Types has these after what they refer to
 			byType[t.Name], err = r.pinRoles(ctx, api, byType[t.Name], byType[folder.Document], have)
-		case isOwned(t.Name), t.Name == fleet.FreezeType, t.Name == fleet.RecordingPolicyType, t.Name == fleet.ProviderType:
+		case isConverted(t.Name):
 			byType[t.Name], err = r.convert(ctx, api, t.Name, items, have)
 		}
 		if err != nil {
@@ -180,22 +182,16 @@ func compareChanges(a, b Change) int {
 	if a.Type == fleet.RunbookType && b.Type == a.Type && a.Change != Remove && b.Change != Remove {
 		return 0 // child runbooks already come first
 	}
-	rank := func(f Change) string {
+	rank := func(f Change) int {
 		switch {
-		case f.Change == Remove && isOwned(f.Type) && f.Type != fleet.RunbookType:
-			return "5"
-		case f.Change == Remove:
-			return "6"
-		case f.Type == fleet.RoleType, f.Type == fleet.RunbookType:
-			return "3"
-		case isOwned(f.Type), f.Type == fleet.ProviderType:
-			return "4"
-		case f.Type == folder.Parameter:
-			return "1"
+		case f.Change != Remove:
+			return definition.Of(f.Type).Stage
+		case isOwned(f.Type) && f.Type != fleet.RunbookType:
+			return math.MaxInt - 1
 		}
-		return "2"
+		return math.MaxInt
 	}
-	return strings.Compare(rank(a)+a.Type+" "+a.Name, rank(b)+b.Type+" "+b.Name)
+	return cmp.Or(cmp.Compare(rank(a), rank(b)), cmp.Compare(a.Type, b.Type), cmp.Compare(a.Name, b.Name))
 }
 
 // Apply makes the changes and records the new versions in them.
@@ -241,7 +237,7 @@ func (r *Plan) Warnings() []fleet.Warning {
 	for _, typ := range slices.Sorted(maps.Keys(r.spared)) {
 		names, noun := r.spared[typ], definitions.TypeName(typ)
 		remain := definitions.Plural(typ) + " remain in the fleet"
-		if typ == fleet.GrantType || typ == fleet.RoleType || typ == fleet.ProviderType {
+		if definition.Of(typ).GrantsAccess {
 			remain += " and still grant access"
 		}
 		remedy := fmt.Sprintf("to remove them: %s rm %s", definitions.Command(typ), strings.Join(names, " "))

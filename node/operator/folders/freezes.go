@@ -2,6 +2,7 @@ package folders
 
 import (
 	"bytes"
+	"context"
 
 	"fleet/node/fleet"
 	"fleet/node/operator/definitions"
@@ -9,9 +10,9 @@ import (
 	"fleet/node/spec/window"
 )
 
-// convertFreeze returns a freeze's item as it would be stored. If old differs only in the
+// storedFreeze returns a freeze's item as it would be stored. If old differs only in the
 // time zone that it was written in, that is old.
-func convertFreeze(item *folder.Item, old *fleet.DefinitionView) (*folder.Item, error) {
+func storedFreeze(item *folder.Item, old *fleet.DefinitionView) (*folder.Item, error) {
 	f, err := folder.ParseFreeze(item.Content)
 	if err != nil {
 		return nil, err
@@ -35,12 +36,20 @@ func freezeFile(content []byte) ([]byte, error) {
 	return folder.FormatFreeze(f), nil
 }
 
-// exportFreeze returns the file of a stored freeze: old, if it already yields that freeze.
-func exportFreeze(v *fleet.DefinitionView, old *folder.Item) ([]byte, error) {
-	if old != nil {
-		if item, err := convertFreeze(old, v); err == nil && bytes.Equal(item.Content, v.Bytes()) {
-			return old.Content, nil
+func exportFreeze(_ context.Context, _ *Edit, d pair) ([]byte, error) {
+	if d.item != nil {
+		if item, err := storedFreeze(d.item, d.stored); err == nil && bytes.Equal(item.Content, d.stored.Bytes()) {
+			return d.item.Content, nil
 		}
 	}
-	return freezeFile(v.Bytes())
+	return freezeFile(d.stored.Bytes())
+}
+
+func convertFreeze(_ context.Context, _ *Plan, d pair) (*folder.Item, error) {
+	return storedFreeze(d.item, d.stored)
+}
+
+func checkFreeze(item *folder.Item) error {
+	_, err := storedFreeze(item, new(fleet.DefinitionView))
+	return err
 }

@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"context"
 
-	"fleet/node/api/client"
 	"fleet/node/fleet"
 	"fleet/node/operator/definitions"
 	"fleet/node/operator/notifications"
@@ -14,30 +13,30 @@ import (
 )
 
 // convertNotification is convertOwned for a notification.
-func (r *Plan) convertNotification(ctx context.Context, api *client.Client, item *folder.Item, old *fleet.DefinitionView, state definitions.Status) (*folder.Item, error) {
-	f, err := folder.ParseNotificationFile(item.Content)
+func convertNotification(ctx context.Context, r *Plan, d pair) (*folder.Item, error) {
+	f, err := folder.ParseNotificationFile(d.item.Content)
 	if err != nil {
 		return nil, err
 	}
-	if statesNotification(f, old) && (f.Owner == "" || f.Owner == string(state.Owner)) {
-		if state.Problem != "" && len(r.Changes) == 0 { // a change may be what fixes it
-			r.warnf("for details: fleet notify show "+item.Name, "notification %s cannot send: %s", item.Name, state.Problem)
+	if statesNotification(f, d.stored) && (f.Owner == "" || f.Owner == string(d.state.Owner)) {
+		if d.state.Problem != "" && len(r.Changes) == 0 { // a change may be what fixes it
+			r.warnf("for details: fleet notify show "+d.item.Name, "notification %s cannot send: %s", d.item.Name, d.state.Problem)
 		}
-		return asStored(item, old), nil
+		return asStored(d.item, d.stored), nil
 	}
-	converted := *item
-	converted.Attributes = definitions.OwnerAttributes(old, f.Owner)
-	owner := definitions.SettleOwner(api, converted.Attributes)
+	converted := *d.item
+	converted.Attributes = definitions.OwnerAttributes(d.stored, f.Owner)
+	owner := definitions.SettleOwner(d.api, converted.Attributes)
 	if converted.Content, err = notification.Encode(&f.Notification); err != nil {
 		return nil, err
 	}
-	if f.Owner == "" && state.Owner != "" && state.Owner != owner {
-		r.warnf("to keep one owner, name a service account as Owner in "+item.File, "notification %s: with this change it sends as %s instead of %s", item.Name, owner, state.Owner)
+	if f.Owner == "" && d.state.Owner != "" && d.state.Owner != owner {
+		r.warnf("to keep one owner, name a service account as Owner in "+d.item.File, "notification %s: with this change it sends as %s instead of %s", d.item.Name, owner, d.state.Owner)
 	}
 	for _, note := range notification.Notes(&f.Notification) {
-		r.warnf("", "notification %s: %s", item.Name, note)
+		r.warnf("", "notification %s: %s", d.item.Name, note)
 	}
-	return &converted, cmp.Or(definitions.Check(item.Type, item.Name, converted.Content, converted.Attributes), notifications.CheckSecrets(ctx, api, &f.Notification, owner))
+	return &converted, cmp.Or(definitions.Check(d.item.Type, d.item.Name, converted.Content, converted.Attributes), notifications.CheckSecrets(ctx, d.api, &f.Notification, owner))
 }
 
 // statesNotification reports whether a file has the content of a stored version.
@@ -57,14 +56,14 @@ func notificationText(content []byte) ([]byte, error) {
 }
 
 // exportNotification is exportWindow for a notification.
-func exportNotification(v *fleet.DefinitionView, state definitions.Status, old *folder.Item) ([]byte, error) {
-	owner := v.Attributes[fleet.OwnerAttribute]
-	if old != nil {
-		if f, err := folder.ParseNotificationFile(old.Content); err == nil && statesNotification(f, v) && (f.Owner == owner || f.Owner == string(state.Owner)) {
-			return old.Content, nil
+func exportNotification(_ context.Context, _ *Edit, d pair) ([]byte, error) {
+	owner := d.stored.Attributes[fleet.OwnerAttribute]
+	if d.item != nil {
+		if f, err := folder.ParseNotificationFile(d.item.Content); err == nil && statesNotification(f, d.stored) && (f.Owner == owner || f.Owner == string(d.state.Owner)) {
+			return d.item.Content, nil
 		}
 	}
-	n, err := notification.Parse(v.Bytes())
+	n, err := notification.Parse(d.stored.Bytes())
 	if err != nil {
 		return nil, err
 	}

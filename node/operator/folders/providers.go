@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"context"
 
-	"fleet/node/api/client"
 	"fleet/node/fleet"
 	"fleet/node/operator/providers"
 	"fleet/node/spec/folder"
@@ -23,17 +22,17 @@ func readProvider(item *folder.Item) (*fleet.IdentityProvider, []byte, error) {
 }
 
 // convertProvider returns a provider's item as it would be stored.
-func convertProvider(ctx context.Context, api *client.Client, item *folder.Item, old *fleet.DefinitionView) (*folder.Item, error) {
-	if statesProvider(item, old) {
-		return asStored(item, old), nil
+func convertProvider(ctx context.Context, _ *Plan, d pair) (*folder.Item, error) {
+	if statesProvider(d.item, d.stored) {
+		return asStored(d.item, d.stored), nil
 	}
-	p, content, err := readProvider(item)
+	p, content, err := readProvider(d.item)
 	if err != nil {
 		return nil, err
 	}
-	converted := *item
+	converted := *d.item
 	converted.Content = content
-	return &converted, providers.CheckSecret(ctx, api, p)
+	return &converted, providers.CheckSecret(ctx, d.api, p)
 }
 
 // statesProvider reports whether a file has the content of a stored version.
@@ -53,10 +52,14 @@ func providerText(content []byte) ([]byte, error) {
 	return folder.FormatProvider("", p), nil
 }
 
-// exportProvider returns the file of a stored provider: old, if it already yields that provider.
-func exportProvider(v *fleet.DefinitionView, old *folder.Item) ([]byte, error) {
-	if old != nil && statesProvider(old, v) {
-		return old.Content, nil
+func exportProvider(_ context.Context, _ *Edit, d pair) ([]byte, error) {
+	if d.item != nil && statesProvider(d.item, d.stored) {
+		return d.item.Content, nil
 	}
-	return providerText(v.Bytes())
+	return providerText(d.stored.Bytes())
+}
+
+func checkProvider(item *folder.Item) error {
+	_, _, err := readProvider(item)
+	return err
 }

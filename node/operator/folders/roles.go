@@ -133,12 +133,16 @@ func digestsOf(content []byte) map[string][]string {
 	return digests
 }
 
-// exportRole returns the file of a stored role: old, if it already yields that role.
-func exportRole(pinner *access.Pinner, v *fleet.DefinitionView, old *folder.Item) ([]byte, error) {
-	if old != nil {
-		if pinned, _, err := pinRole(pinner, old); err == nil && definitions.Matches(v, pinned.Content, nil) {
-			return old.Content, nil
+func exportRole(_ context.Context, _ *Edit, d pair) ([]byte, error) {
+	if d.item != nil {
+		if pinned, _, err := pinRole(d.pinner, d.item); err == nil && definitions.Matches(d.stored, pinned.Content, nil) {
+			return d.item.Content, nil
 		}
 	}
-	return roleFile(v.Name, v.Bytes())
+	return roleFile(d.stored.Name, d.stored.Bytes())
+}
+
+func checkRole(item *folder.Item) error {
+	_, err := access.ReadRole(item.Name, item.Content)
+	return err
 }

@@ -10,7 +10,6 @@ import (
 	"slices"
 	"strings"
 
-	"fleet/node/api/client"
 	"fleet/node/document"
 	"fleet/node/fleet"
 	"fleet/node/operator/access"
@@ -56,36 +55,36 @@ func childrenFirst(items []*folder.Item) (ordered []*folder.Item) {
 
 // convertRunbook is convertOwned for a runbook. It records a new version in r.Changes, so that the
 // runbooks that follow pin it; the caller removes those entries.
-func (r *Plan) convertRunbook(ctx context.Context, api *client.Client, item *folder.Item, old *fleet.DefinitionView, state definitions.Status, items []*folder.Item) (_ *folder.Item, err error) {
-	converted := *keepLineEnds(item, old)
-	converted.Attributes, err = runbooks.AttributesWith(ctx, api, r.store(ctx, api), runbooks.Draft{Name: item.Name, Content: converted.Content, Path: item.File}, old)
+func convertRunbook(ctx context.Context, r *Plan, d pair) (_ *folder.Item, err error) {
+	converted := *keepLineEnds(d.item, d.stored)
+	converted.Attributes, err = runbooks.AttributesWith(ctx, d.api, r.store(ctx, d.api), runbooks.Draft{Name: d.item.Name, Content: converted.Content, Path: d.item.File}, d.stored)
 	if err != nil {
 		return nil, err
 	}
-	if definitions.Matches(old, converted.Content, converted.Attributes) {
-		if state.Problem != "" && len(r.Changes) == 0 { // a change may be what fixes it
-			r.warnf("for details: fleet runbook show "+item.Name, "runbook %s cannot run as %s: %s", item.Name, state.Owner, state.Problem)
+	if definitions.Matches(d.stored, converted.Content, converted.Attributes) {
+		if d.state.Problem != "" && len(r.Changes) == 0 { // a change may be what fixes it
+			r.warnf("for details: fleet runbook show "+d.item.Name, "runbook %s cannot run as %s: %s", d.item.Name, d.state.Owner, d.state.Problem)
 		}
 		return &converted, nil
 	}
-	rb, warnings, err := runbooks.Check(item.File, item.Content)
+	rb, warnings, err := runbooks.Check(d.item.File, d.item.Content)
 	if err != nil {
 		return nil, err
 	}
-	r.warnings = append(r.warnings, access.ReviewRunbookApprovers(ctx, api, item.Name, item.Content)...)
+	r.warnings = append(r.warnings, access.ReviewRunbookApprovers(ctx, d.api, d.item.Name, d.item.Content)...)
 	for _, text := range warnings {
 		r.warnf("", "%s", text)
 	}
-	if owner := definitions.SettleOwner(api, converted.Attributes); len(rb.Triggers) > 0 && state.Owner != "" && state.Owner != owner {
-		r.warnf("to keep one owner: fleet runbook put "+item.Name+" --owner SERVICE", "runbook %s: with this change its triggers run as %s instead of %s", item.Name, owner, state.Owner)
+	if owner := definitions.SettleOwner(d.api, converted.Attributes); len(rb.Triggers) > 0 && d.state.Owner != "" && d.state.Owner != owner {
+		r.warnf("to keep one owner: fleet runbook put "+d.item.Name+" --owner SERVICE", "runbook %s: with this change its triggers run as %s instead of %s", d.item.Name, owner, d.state.Owner)
 	}
 	if owner := converted.Attributes[fleet.OwnerAttribute]; owner != "" {
-		for _, w := range runbooks.Unrestricted(item.Name, fleet.OperatorName(owner), rb) {
+		for _, w := range runbooks.Unrestricted(d.item.Name, fleet.OperatorName(owner), rb) {
 			r.warnf(w.Remedy, "%s", w.Message)
 		}
 	}
-	r.warnOfOutsidePins(old, &converted, items)
-	r.Changes = append(r.Changes, Change{Change: Update, Type: item.Type, Name: item.Name, Item: &converted})
+	r.warnOfOutsidePins(d.stored, &converted, d.items)
+	r.Changes = append(r.Changes, Change{Change: Update, Type: d.item.Type, Name: d.item.Name, Item: &converted})
 	return &converted, nil
 }
 
@@ -114,13 +113,13 @@ func (r *Plan) checkPrunedChildren(items []*folder.Item) error {
 	return nil
 }
 
-// exportRunbook returns the file of a stored runbook: old, if only its line ends differ.
-func (x *Edit) exportRunbook(v *fleet.DefinitionView, old *folder.Item) []byte {
-	if old != nil && keepLineEnds(old, v) != old {
-		return old.Content
+// exportRunbook keeps a file that differs only in its line ends.
+func exportRunbook(_ context.Context, x *Edit, d pair) ([]byte, error) {
+	if d.item != nil && keepLineEnds(d.item, d.stored) != d.item {
+		return d.item.Content, nil
 	}
-	if old == nil && v.Attributes[fleet.OwnerAttribute]+v.Attributes[runbook.HostAttribute] != "" {
-		x.Notes = append(x.Notes, fmt.Sprintf(`the file of runbook %s has neither its owner nor its host; in another fleet, set them with "fleet runbook put"`, v.Name))
+	if d.item == nil && d.stored.Attributes[fleet.OwnerAttribute]+d.stored.Attributes[runbook.HostAttribute] != "" {
+		x.Notes = append(x.Notes, fmt.Sprintf(`the file of runbook %s has neither its owner nor its host; in another fleet, set them with "fleet runbook put"`, d.stored.Name))
 	}
-	return v.Bytes()
+	return d.stored.Bytes(), nil
 }

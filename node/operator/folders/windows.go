@@ -17,10 +17,7 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/fleet"
 	"fleet/node/operator"
-	"fleet/node/operator/associations"
 	"fleet/node/operator/definitions"
-	"fleet/node/operator/notifications"
-	"fleet/node/operator/runbooks"
 	"fleet/node/operator/windows"
 	"fleet/node/spec/association"
 	"fleet/node/spec/bind"
@@ -41,7 +38,7 @@ func (r *Plan) convert(ctx context.Context, api *client.Client, typ string, item
 	}
 	var states map[string]definitions.Status
 	if len(own) > 0 {
-		if states, err = statuses(ctx, api, typ); err != nil {
+		if states, err = statusesOf(ctx, api, typ); err != nil {
 			return nil, err
 		}
 	}
@@ -53,21 +50,7 @@ func (r *Plan) convert(ctx context.Context, api *client.Client, typ string, item
 	var problems []error
 	for _, item := range own {
 		old, visible := have.newest[item.Name]
-		var result *folder.Item
-		switch typ {
-		case fleet.FreezeType:
-			result, err = convertFreeze(item, &old)
-		case fleet.RecordingPolicyType:
-			result, err = convertRecordingPolicy(item)
-		case fleet.ProviderType:
-			result, err = convertProvider(ctx, api, item, &old)
-		case fleet.RunbookType:
-			result, err = r.convertRunbook(ctx, api, item, &old, states[item.Name], items)
-		case fleet.NotificationType:
-			result, err = r.convertNotification(ctx, api, item, &old, states[item.Name])
-		default:
-			result, err = r.convertOwned(ctx, api, item, &old, states[item.Name], items)
-		}
+		result, err := forms[typ].convert(ctx, r, pair{api: api, item: item, stored: &old, state: states[item.Name], items: items})
 		switch {
 		case !mayDefine(item.Name) && (api.Limited() && (!visible || err != nil) || fleet.KindOf(err) == fleet.Denied):
 			skipped = append(skipped, item.Name)
@@ -96,38 +79,6 @@ func asStored(item *folder.Item, v *fleet.DefinitionView) *folder.Item {
 	same := *item
 	same.Content, same.Attributes = v.Bytes(), v.Attributes
 	return &same
-}
-
-// statuses returns the status of each window, association, runbook or notification. Other types have none.
-func statuses(ctx context.Context, api *client.Client, typ string) (map[string]definitions.Status, error) {
-	states := map[string]definitions.Status{}
-	switch typ {
-	case fleet.WindowType:
-		all, err := api.Windows(ctx, "")
-		for i := range all {
-			states[all[i].Name] = windows.StatusOf(&all[i])
-		}
-		return states, err
-	case fleet.AssociationType:
-		all, err := api.Associations(ctx, "")
-		for i := range all {
-			states[all[i].Name] = associations.StatusOf(&all[i])
-		}
-		return states, err
-	case fleet.RunbookType:
-		all, err := api.Runbooks(ctx, "")
-		for i := range all {
-			states[all[i].Name] = runbooks.StatusOf(&all[i])
-		}
-		return states, err
-	case fleet.NotificationType:
-		all, err := api.Notifications(ctx, "")
-		for i := range all {
-			states[all[i].Name] = notifications.StatusOf(&all[i])
-		}
-		return states, err
-	}
-	return states, nil
 }
 
 // resolved is the file of a window or association, with its names resolved.
@@ -169,49 +120,49 @@ func storedWindow(typ string, content []byte) (*fleet.Window, error) {
 }
 
 // convertOwned returns the item of a window or association as it would be stored once the
-// planned changes are. old and state are zero for a new one. items are all of the folder's.
-func (r *Plan) convertOwned(ctx context.Context, api *client.Client, item *folder.Item, old *fleet.DefinitionView, state definitions.Status, items []*folder.Item) (*folder.Item, error) {
-	resolve, store := resolveWindow, r.store(ctx, api)
-	if item.Type == fleet.AssociationType {
+// planned changes are.
+func convertOwned(ctx context.Context, r *Plan, d pair) (*folder.Item, error) {
+	resolve, store := resolveWindow, r.store(ctx, d.api)
+	if d.item.Type == fleet.AssociationType {
 		resolve = resolveAssociation
 	}
-	f, err := resolve(ctx, api, store, item.Content, old)
+	f, err := resolve(ctx, d.api, store, d.item.Content, d.stored)
 	if err != nil {
 		return nil, err
 	}
 	for i := range f.window.Tasks {
 		if t := &f.window.Tasks[i]; t.Baseline != "" {
-			if _, err := bind.Task(store, t, nil); fleet.KindOf(err) == fleet.NotFound && item.Type == fleet.WindowType {
+			if _, err := bind.Task(store, t, nil); fleet.KindOf(err) == fleet.NotFound && d.item.Type == fleet.WindowType {
 				return nil, window.In("task "+t.Name, err)
 			} else if fleet.KindOf(err) == fleet.NotFound {
 				return nil, err
 			}
 		}
 	}
-	what, command := definitions.TypeName(item.Type)+" "+item.Name, definitions.Command(item.Type)
-	if r.pauses[item.Key()] = f.paused && !state.Paused; state.Paused && !f.paused {
-		r.warnf("to resume it: "+command+" resume "+item.Name, "%s is paused, and apply does not resume it", what)
+	what, command := definitions.TypeName(d.item.Type)+" "+d.item.Name, definitions.Command(d.item.Type)
+	if r.pauses[d.item.Key()] = f.paused && !d.state.Paused; d.state.Paused && !f.paused {
+		r.warnf("to resume it: "+command+" resume "+d.item.Name, "%s is paused, and apply does not resume it", what)
 	}
-	if bytes.Equal(f.content, old.Bytes()) && (f.owner == "" || f.owner == string(state.Owner)) {
-		if state.Problem != "" && len(r.Changes) == 0 { // a change may be what fixes it
-			r.warnf("for details: "+command+" show "+item.Name, "%s cannot run: %s", what, state.Problem)
+	if bytes.Equal(f.content, d.stored.Bytes()) && (f.owner == "" || f.owner == string(d.state.Owner)) {
+		if d.state.Problem != "" && len(r.Changes) == 0 { // a change may be what fixes it
+			r.warnf("for details: "+command+" show "+d.item.Name, "%s cannot run: %s", what, d.state.Problem)
 		}
-		return asStored(item, old), nil
+		return asStored(d.item, d.stored), nil
 	}
-	converted := *item
+	converted := *d.item
 	converted.Content, converted.Attributes = f.content, f.attributes
-	owner := definitions.SettleOwner(api, converted.Attributes)
-	if err := cmp.Or(f.badSchedule, definitions.Check(item.Type, item.Name, converted.Content, converted.Attributes)); err != nil {
+	owner := definitions.SettleOwner(d.api, converted.Attributes)
+	if err := cmp.Or(f.badSchedule, definitions.Check(d.item.Type, d.item.Name, converted.Content, converted.Attributes)); err != nil {
 		return nil, err
 	}
 	for _, note := range f.notes {
 		r.warnf("", "%s: %s", what, note)
 	}
-	if f.owner == "" && state.Owner != "" && state.Owner != owner {
-		r.warnf("to keep one owner, name a service account as Owner in "+item.File, "%s: with this change it runs as %s instead of %s", what, owner, state.Owner)
+	if f.owner == "" && d.state.Owner != "" && d.state.Owner != owner {
+		r.warnf("to keep one owner, name a service account as Owner in "+d.item.File, "%s: with this change it runs as %s instead of %s", what, owner, d.state.Owner)
 	}
-	if was, err := storedWindow(item.Type, old.Bytes()); err == nil {
-		r.warnOfOutsideChanges(what, was, f.window, items)
+	if was, err := storedWindow(d.item.Type, d.stored.Bytes()); err == nil {
+		r.warnOfOutsideChanges(what, was, f.window, d.items)
 	}
 	return &converted, nil
 }
@@ -316,27 +267,26 @@ func putOwned(ctx context.Context, api *client.Client, typ string, changes []Cha
 	return err
 }
 
-// exportWindow returns the file of a stored window: old, if it already states that window.
-func exportWindow(ctx context.Context, api *client.Client, v *fleet.DefinitionView, state definitions.Status, old *folder.Item) ([]byte, error) {
-	w, err := window.Parse(v.Bytes())
+func exportWindow(ctx context.Context, _ *Edit, d pair) ([]byte, error) {
+	w, err := window.Parse(d.stored.Bytes())
 	if err != nil {
 		return nil, err
 	}
-	file := folder.WindowFile{Owner: v.Attributes[fleet.OwnerAttribute], Paused: state.Paused, Window: *w}
-	if old == nil {
+	file := folder.WindowFile{Owner: d.stored.Attributes[fleet.OwnerAttribute], Paused: d.state.Paused, Window: *w}
+	if d.item == nil {
 		return file.Format(), nil
 	}
-	if f, err := folder.ParseWindowFile(old.Content); err == nil {
-		if f.Owner == string(state.Owner) { // the service account may have stored it itself
+	if f, err := folder.ParseWindowFile(d.item.Content); err == nil {
+		if f.Owner == string(d.state.Owner) { // the service account may have stored it itself
 			file.Owner = f.Owner
 		}
 		f.Name = ""
 		if bytes.Equal(f.Format(), file.Format()) {
-			return old.Content, nil
+			return d.item.Content, nil
 		}
 		// A saved target may have been replaced with its labels.
-		if _, err := windows.Resolve(ctx, api, &f.Window); err == nil && bytes.Equal(f.Format(), file.Format()) {
-			return old.Content, nil
+		if _, err := windows.Resolve(ctx, d.api, &f.Window); err == nil && bytes.Equal(f.Format(), file.Format()) {
+			return d.item.Content, nil
 		}
 	}
 	return file.Format(), nil

@@ -3,13 +3,13 @@
 // and knows none (raftfsm); what a type means, and what is wrong with a content,
 // its row here says, to who signs and to the leader before it proposes.
 //
-// A new type is one row here, one in node/trust/authz, and one file in node/cli. Routes
-// and writes come from the table.
+// The operation, permission, route, limits, completion and folder layout of a type all come from its row.
 package definition
 
 import (
 	"cmp"
 	"slices"
+	"strings"
 
 	"fleet/node/fleet"
 	"fleet/node/spec/association"
@@ -21,30 +21,82 @@ import (
 	"fleet/node/spec/window"
 )
 
-// Type is one type of definitions.
+// Type describes one type of definitions.
 type Type struct {
-	Name string // as in the operation "Define"+Name
+	Name    string // as in the operation "Define"+Name
+	Noun    string // in prose
+	Command string // that manages it, without "fleet"
 
-	// Check says what is wrong with one version: nil, or an error of kind Invalid
-	// with all problems.
+	// Check returns nil, or an error of kind Invalid with all problems of one version.
 	Check func(name string, content []byte, attributes map[string]string) error
+
+	Level  uint32 // the feature level that it needs, unless every release has it
+	Max    int    // how many a fleet can have; 0 is no limit
+	Labels Labels
+
+	Owned        bool // it works with the permissions of an owner
+	GrantsAccess bool
+	AdminOnly    bool // changing it requires all permissions
+
+	Kind  string // the "kind:" of a folder file that has one such definition, named like the file
+	Dir   string // where a folder gets its new files
+	Stage int    // "fleet apply" stores lower stages first, because higher ones refer to them
 }
 
-// Types is the table.
+// Labels says which version labels a type can have.
+type Labels uint8
+
+// The values of Labels.
+const (
+	NoLabels Labels = iota // the newest version always applies
+	OnlyPaused
+	AnyLabels
+)
+
+// Allows reports whether a version can have a label.
+func (l Labels) Allows(label string) bool {
+	return l == AnyLabels || l == OnlyPaused && label == fleet.PausedLabel
+}
+
+// Types lists each type after those that it refers to.
 var Types = []Type{
-	{"Document", checkDocument},
-	{Parameter, checkParameter},
-	{fleet.GrantType, checkGrant},
-	{"Baseline", checkBaseline},
-	{RuleType, checkRule},
-	{fleet.RoleType, checkRole},
-	{fleet.RunbookType, checkRunbook},
-	{fleet.WindowType, checkWindow},
-	{fleet.FreezeType, checkFreeze},
-	{fleet.AssociationType, checkAssociation},
-	{fleet.NotificationType, checkNotification},
-	{fleet.RecordingPolicyType, checkRecordingPolicy},
-	{fleet.ProviderType, checkProvider},
+	{Name: "Document", Noun: "document", Command: "document", Check: checkDocument, Labels: AnyLabels, Dir: "documents", Stage: 2},
+	{Name: Parameter, Noun: "parameter", Command: "param", Check: checkParameter, Labels: AnyLabels, Dir: "parameters", Stage: 1},
+	{Name: fleet.GrantType, Noun: "grant", Command: "param grant", Check: checkGrant, Labels: AnyLabels, GrantsAccess: true, Dir: "grants", Stage: 2},
+	{Name: "Baseline", Noun: "baseline", Command: "baseline", Check: checkBaseline, Labels: AnyLabels, Dir: "baselines", Stage: 2},
+	{Name: RuleType, Noun: "rule", Command: "rule", Check: checkRule, Labels: AnyLabels, Dir: "rules", Stage: 2},
+	{Name: fleet.RoleType, Noun: "role", Command: "role", Check: checkRole,
+		Level: 5, Labels: AnyLabels, GrantsAccess: true, Kind: "role", Dir: "roles", Stage: 3},
+	{Name: fleet.RunbookType, Noun: "runbook", Command: "runbook", Check: parsedBy(runbook.Parse, window.CheckName),
+		Level: 5, Max: runbook.MaxRunbooks, Labels: AnyLabels, Owned: true, Dir: "runbooks", Stage: 3},
+	{Name: fleet.WindowType, Noun: "window", Command: "window", Check: parsedBy(window.Parse, window.CheckName),
+		Level: 5, Max: window.MaxWindows, Labels: OnlyPaused, Owned: true, Kind: "window", Dir: "windows", Stage: 4},
+	{Name: fleet.FreezeType, Noun: "freeze", Command: "freeze", Check: parsedBy(window.ParseFreeze, window.CheckName),
+		Level: 5, Kind: "freeze", Dir: "freezes", Stage: 2},
+	{Name: fleet.AssociationType, Noun: "association", Command: "state", Check: parsedBy(association.Parse, window.CheckName),
+		Level: 5, Max: association.Max, Labels: OnlyPaused, Owned: true, Kind: "association", Dir: "associations", Stage: 4},
+	{Name: fleet.NotificationType, Noun: "notification", Command: "notify", Check: parsedBy(notification.Parse, window.CheckName),
+		Level: 5, Max: 50, Owned: true, Kind: "notification", Dir: "notifications", Stage: 4},
+	{Name: fleet.RecordingPolicyType, Noun: "recording policy", Command: "session recording", Check: parsedBy(recording.Parse, window.CheckName),
+		Level: 5, Max: 50, Kind: "recording", Dir: "recording-policies", Stage: 2},
+	{Name: fleet.ProviderType, Noun: "identity provider", Command: "sso", Check: parsedBy(sso.Parse, sso.CheckName),
+		Level: 5, Max: sso.MaxProviders, GrantsAccess: true, AdminOnly: true, Kind: "sso", Dir: "sso", Stage: 4}, // it can give any role to anyone
+}
+
+// Of returns the type with a name. If this release does not know it, only its names are set.
+func Of(name string) Type {
+	if t, err := ByName(name); err == nil {
+		return t
+	}
+	return Type{Name: name, Noun: strings.ToLower(name), Command: strings.ToLower(name)}
+}
+
+// Plural returns the plural of Noun.
+func (t Type) Plural() string {
+	if stem, ok := strings.CutSuffix(t.Noun, "y"); ok {
+		return stem + "ies"
+	}
+	return t.Noun + "s"
 }
 
 // Operation is what an operator signs to change definitions of the type.
@@ -71,37 +123,10 @@ func checkRole(name string, content []byte, _ map[string]string) error {
 	return err
 }
 
-func checkWindow(name string, content []byte, _ map[string]string) error {
-	_, err := window.Parse(content)
-	return cmp.Or(window.CheckName(name), err)
-}
-
-func checkFreeze(name string, content []byte, _ map[string]string) error {
-	_, err := window.ParseFreeze(content)
-	return cmp.Or(window.CheckName(name), err)
-}
-
-func checkAssociation(name string, content []byte, _ map[string]string) error {
-	_, err := association.Parse(content)
-	return cmp.Or(window.CheckName(name), err)
-}
-
-func checkNotification(name string, content []byte, _ map[string]string) error {
-	_, err := notification.Parse(content)
-	return cmp.Or(window.CheckName(name), err)
-}
-
-func checkRecordingPolicy(name string, content []byte, _ map[string]string) error {
-	_, err := recording.Parse(content)
-	return cmp.Or(window.CheckName(name), err)
-}
-
-func checkRunbook(name string, content []byte, _ map[string]string) error {
-	_, err := runbook.Parse(content)
-	return cmp.Or(window.CheckName(name), err)
-}
-
-func checkProvider(name string, content []byte, _ map[string]string) error {
-	_, err := sso.Parse(content)
-	return cmp.Or(sso.CheckName(name), err)
+// parsedBy returns the Check of a type that accepts any attributes.
+func parsedBy[T any](parse func([]byte) (T, error), checkName func(string) error) func(string, []byte, map[string]string) error {
+	return func(name string, content []byte, _ map[string]string) error {
+		_, err := parse(content)
+		return cmp.Or(checkName(name), err)
+	}
 }

@@ -13,9 +13,8 @@
 //	  /app/mode: {value: fast, description: how it starts, pattern: fast|slow}
 //
 // Grants, which say who may read parameters, have files of their own (kindGrants),
-// and so has a patch baseline (kind: baseline), whose content the file is, a role
-// (kindRole), a maintenance window (kindWindow), a change freeze (kindFreeze), an
-// association (kindAssociation), a notification (kindNotification) and an identity provider (kindProvider).
+// and so has a patch baseline (kind: baseline), whose content the file is, and each
+// type with a Kind in definition.Types.
 //
 // The package knows no fleet: who calls it brings what the fleet has.
 package folder
@@ -30,8 +29,8 @@ import (
 	"slices"
 	"strings"
 
-	"fleet/node/fleet"
 	"fleet/node/lib/savedtext"
+	"fleet/node/spec/definition"
 )
 
 // Types of definitions.
@@ -165,25 +164,31 @@ func readFile(path, rel string) ([]*Item, error) {
 	return []*Item{{Type: DocumentType(text), Name: name, Content: text, File: rel}}, nil
 }
 
-// typeOf returns the type of a role, window, freeze, association or notification file, and otherwise "".
+// typeOf returns the type of a file that has a definition.Type's Kind, and otherwise "".
 func typeOf(tree *value) string {
-	switch kind := strings.ToLower(field(tree, "kind")); {
-	case isRole(tree):
-		return fleet.RoleType
-	case kind == kindWindow, isAWSWindow(tree):
-		return fleet.WindowType
-	case kind == kindFreeze:
-		return fleet.FreezeType
-	case kind == kindAssociation:
-		return fleet.AssociationType
-	case kind == kindNotification:
-		return fleet.NotificationType
-	case kind == kindRecording:
-		return fleet.RecordingPolicyType
-	case kind == kindProvider:
-		return fleet.ProviderType
+	kind := strings.ToLower(field(tree, "kind"))
+	if isRole(tree) {
+		kind = kindRole
+	} else if isAWSWindow(tree) {
+		kind = kindWindow
+	}
+	for _, t := range definition.Types {
+		if kind != "" && t.Kind == kind {
+			return t.Name
+		}
 	}
 	return ""
+}
+
+// kinds lists the values of "kind:" for a message.
+func kinds() string {
+	all := []string{kindParameters, kindGrants, "baseline"}
+	for _, t := range definition.Types {
+		if t.Kind != "" {
+			all = append(all, t.Kind)
+		}
+	}
+	return strings.Join(all[:len(all)-1], ", ") + " or " + all[len(all)-1]
 }
 
 // isBaseline knows a patch baseline by its kind, or as SSM prints it.

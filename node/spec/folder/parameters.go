@@ -23,7 +23,7 @@ var errNoValue = errors.New("missing value")
 func parameters(tree *value) ([]*Item, error) {
 	kind := get(tree, "kind")
 	if kind == nil {
-		return nil, errors.New("unrecognized file: expected schemaVersion (for a document) or kind: parameters, grants, baseline, role, window, freeze, association, notification, recording or sso")
+		return nil, errors.New("unrecognized file: expected schemaVersion (for a document) or kind: " + kinds())
 	}
 	if !strings.EqualFold(textOf(kind), kindParameters) && !strings.EqualFold(textOf(kind), Parameter) {
 		return nil, fmt.Errorf("%sunknown kind %.40q: expected parameters, grants, baseline, role, window, freeze, association, notification, recording or sso", at(kind), textOf(kind))

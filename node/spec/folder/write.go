@@ -14,6 +14,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/lib/private"
+	"fleet/node/spec/definition"
 )
 
 // Folder is a folder that is about to be written.
@@ -148,7 +149,7 @@ func sharesFile(item *Item) bool { return item.Type == Parameter || item.Type ==
 // place chooses the file for a new item: its own or, for a parameter, one named
 // after the first part of its path.
 func (l *layout) place(item *Item) error {
-	base, extension := strings.ToLower(item.Type)+"s/"+item.Name, ".yaml"
+	base, extension := definition.Of(item.Type).Dir+"/"+item.Name, ".yaml"
 	switch {
 	case item.Type == Parameter:
 		first, _, nested := strings.Cut(strings.TrimPrefix(item.Name, "/"), "/")
@@ -158,12 +159,8 @@ func (l *layout) place(item *Item) error {
 		base = fmt.Sprintf("parameters/%.200s", first)
 	case item.Type == fleet.GrantType:
 		base = "grants"
-	case item.Type == fleet.RecordingPolicyType:
-		base = "recording-policies/" + item.Name
-	case item.Type == fleet.ProviderType:
-		base = "sso/" + item.Name
 	case item.Type == Rule:
-		base, extension = "rules/"+item.Name, ".sql"
+		extension = ".sql"
 	case bytes.HasPrefix(bytes.TrimSpace(item.Content), []byte("{")):
 		extension = ".json"
 	}

@@ -1,0 +1,105 @@
+package folders
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+
+	"fleet/node/api/client"
+	"fleet/node/fleet"
+	"fleet/node/operator/access"
+	"fleet/node/operator/associations"
+	"fleet/node/operator/definitions"
+	"fleet/node/operator/notifications"
+	"fleet/node/operator/runbooks"
+	"fleet/node/operator/windows"
+	"fleet/node/spec/folder"
+	"fleet/node/spec/window"
+)
+
+// A form converts between the files of a type and what the fleet stores.
+type form struct {
+	check    func(*folder.Item) error                                 // needs no fleet; nil checks the file as stored content
+	convert  func(context.Context, *Plan, pair) (*folder.Item, error) // the item as it would be stored
+	export   func(context.Context, *Edit, pair) ([]byte, error)       // the file; the existing one if it yields what is stored
+	text     func(stored []byte) ([]byte, error)                      // for a diff; nil compares the stored content
+	statuses func(context.Context, *client.Client) (statuses, error)  // only for an owned type
+}
+
+// A pair is one definition in the folder and in the fleet.
+type pair struct {
+	api    *client.Client
+	item   *folder.Item          // nil if it has no file
+	stored *fleet.DefinitionView // zero if it is new
+	state  definitions.Status
+	items  []*folder.Item // the whole folder
+	pinner *access.Pinner // only in an export
+}
+
+// statuses are by name.
+type statuses map[string]definitions.Status
+
+// forms has no entry for a type whose files are stored as they are.
+var forms = map[string]form{
+	fleet.RoleType:            {check: checkRole, export: exportRole}, // pinRoles converts them together
+	fleet.FreezeType:          {checkFreeze, convertFreeze, exportFreeze, freezeFile, nil},
+	fleet.RecordingPolicyType: plainForm(folder.ParseRecordingPolicy, folder.FormatRecordingPolicy),
+	fleet.ProviderType:        {checkProvider, convertProvider, exportProvider, providerText, nil},
+	fleet.RunbookType: {nil, convertRunbook, exportRunbook, nil,
+		listedBy((*client.Client).Runbooks, runbooks.StatusOf, func(v *fleet.RunbookView) string { return v.Name })},
+	fleet.WindowType: {parsedBy(folder.ParseWindowFile), convertOwned, exportWindow, windowText,
+		listedBy((*client.Client).Windows, windows.StatusOf, func(v *fleet.WindowView) string { return v.Name })},
+	fleet.AssociationType: {parsedBy(folder.ParseAssociationFile), convertOwned, exportAssociation, associationText,
+		listedBy((*client.Client).Associations, associations.StatusOf, func(v *fleet.AssociationView) string { return v.Name })},
+	fleet.NotificationType: {parsedBy(folder.ParseNotificationFile), convertNotification, exportNotification, notificationText,
+		listedBy((*client.Client).Notifications, notifications.StatusOf, func(v *fleet.NotificationView) string { return v.Name })},
+}
+
+// plainForm is the form of a type whose conversion does not depend on the fleet.
+func plainForm(parse, format func([]byte) ([]byte, error)) form {
+	convert := func(item folder.Item) (_ *folder.Item, err error) {
+		if item.Content, err = parse(item.Content); err != nil {
+			return nil, err
+		}
+		return &item, definitions.Check(item.Type, item.Name, item.Content, nil)
+	}
+	return form{
+		text:    format,
+		check:   func(item *folder.Item) error { _, err := convert(*item); return err },
+		convert: func(_ context.Context, _ *Plan, d pair) (*folder.Item, error) { return convert(*d.item) },
+		export: func(_ context.Context, _ *Edit, d pair) ([]byte, error) {
+			if d.item != nil {
+				if stored, err := parse(d.item.Content); err == nil && bytes.Equal(stored, d.stored.Bytes()) {
+					return d.item.Content, nil
+				}
+			}
+			return format(d.stored.Bytes())
+		},
+	}
+}
+
+func parsedBy[File any](parse func([]byte) (File, error)) func(*folder.Item) error {
+	return func(item *folder.Item) error {
+		_, err := parse(item.Content)
+		return cmp.Or(err, window.CheckName(item.Name))
+	}
+}
+
+func listedBy[View any](list func(*client.Client, context.Context, string) ([]View, error), status func(*View) definitions.Status,
+	name func(*View) string) func(context.Context, *client.Client) (statuses, error) {
+	return func(ctx context.Context, api *client.Client) (statuses, error) {
+		all, err := list(api, ctx, "")
+		states := statuses{}
+		for i := range all {
+			states[name(&all[i])] = status(&all[i])
+		}
+		return states, err
+	}
+}
+
+func statusesOf(ctx context.Context, api *client.Client, typ string) (statuses, error) {
+	if !isOwned(typ) {
+		return statuses{}, nil
+	}
+	return forms[typ].statuses(ctx, api)
+}
