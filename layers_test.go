@@ -274,12 +274,18 @@ var rules = []rule{
 		check: checkFrontEnds,
 		bad: []example{
 			{"request", in("node/cli/cli.go", `import "fleet/node/ssm"; var r ssm.SendCommandRequest`), "ssm.SendCommandRequest"},
-			{"call", in("node/console/console.go", `func f() { api.Call(ctx, "SendCommand", r, nil) }`), "calls SendCommand"},
+			{"call", in("node/console/console.go", `import "fleet/node/trust/ops"; var _ = ops.SendCommand`), "calls SendCommand"},
 		},
 		good: []example{
 			{"library", in("node/operator/run/run.go", `import "fleet/node/ssm"; func f(r ssm.SendCommandRequest) { api.Call(ctx, "SendCommand", r, nil) }`), ""},
 			{"permission", in("node/cli/cli.go", `func f() { may("SendCommand") }`), ""},
 		},
+	},
+	{
+		name:  "operations are typed",
+		check: checkTypedCalls,
+		bad:   []example{{"by name", in("node/cli/cli.go", `func f() { api.Call(ctx, "SendCommand", r, nil) }`), "use node/trust/ops"}},
+		good:  []example{{"typed", in("node/cli/cli.go", `func f() { ops.GetTrust.Call(ctx, api, r, nil) }`), ""}},
 	},
 	{
 		name:  "the console calls only the operator library",
@@ -558,16 +564,24 @@ func checkFrontEnds(t tree) (findings []string) {
 		s.uses(func(n ast.Node, p, name string) {
 			if p == module+"/node/ssm" && name == "SendCommandRequest" {
 				findings = append(findings, s.at(n)+": ssm.SendCommandRequest"+advice)
+			} else if p == module+"/node/trust/ops" && (name == "SendCommand" || s.dir == "node/console") {
+				findings = append(findings, s.at(n)+": calls "+name+advice)
 			}
 		})
-		ast.Inspect(s.file, func(n ast.Node) bool {
-			if call, ok := n.(*ast.CallExpr); ok && len(call.Args) == 4 { // as Client.Call has
-				if operation, ok := call.Args[1].(*ast.BasicLit); ok && operation.Value == `"SendCommand"` {
-					findings = append(findings, s.at(n)+": calls SendCommand"+advice)
+	})
+	return findings
+}
+
+// checkTypedCalls leaves Client.Call to programs outside this repository, and to tests.
+func checkTypedCalls(t tree) (findings []string) {
+	t.code(func(s *source) {
+		for n := range ast.Preorder(s.file) {
+			if call, ok := n.(*ast.CallExpr); ok && len(call.Args) == 4 && strings.Contains(types.ExprString(call.Fun), ".Call") {
+				if name, ok := call.Args[1].(*ast.BasicLit); ok && name.Kind == token.STRING && !strings.HasPrefix(s.dir, "scripts/") && !strings.HasPrefix(s.dir, "node/system/") {
+					findings = append(findings, s.at(n)+": calls "+name.Value+" by name: use node/trust/ops")
 				}
 			}
-			return true
-		})
+		}
 	})
 	return findings
 }

@@ -16,6 +16,7 @@ import (
 	"fleet/node/spec/definition"
 	"fleet/node/spec/policy"
 	"fleet/node/trust/authz"
+	"fleet/node/trust/ops"
 	"fleet/raftfsm"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
@@ -35,8 +36,8 @@ func oversees(by, o *fleet.Operator) bool {
 		return true
 	}
 	_, lacks := may.Lacks(policy.Of(o))
-	return !lacks && (may.Has("CreateOperator") || may.Has("PutOperator") || may.Has("DeleteOperator") ||
-		o.Parent != "" && may.Has("RevokeLease") || o.Service() && may.Has(policy.ActAs))
+	return !lacks && (may.Has(ops.CreateOperator.Name) || may.Has(ops.PutOperator.Name) || may.Has(ops.DeleteOperator.Name) ||
+		o.Parent != "" && may.Has(ops.RevokeLease.Name) || o.Service() && may.Has(policy.ActAs))
 }
 
 // overseen returns the named operator or lease, or the caller if name is empty.
@@ -49,7 +50,7 @@ func (c *call) overseen(store *state.Store, name string) (*fleet.Operator, error
 	if c.scope.all || err == nil && oversees(by, o) {
 		return o, err
 	}
-	if name == "me" && c.op.Name == "CheckAccess" { // clients then ask about the caller; it is no denial to record
+	if name == "me" && c.op.Name == ops.CheckAccess.Name { // clients then ask about the caller; it is no denial to record
 		return nil, fleet.Errorf(fleet.NotFound, "operator %q not found", name)
 	}
 	return nil, policy.Denied("operator %q may not read the permissions of %.80q: that requires Read without limits", by.Name, name)
@@ -147,7 +148,7 @@ func (c *call) stoppedDependents(store *state.Store, req *fleet.DescribeDependen
 	for _, s := range store.BackupSchedules() {
 		if err := raftfsm.StillMayBackUp(store.View, s); err != nil {
 			add(fleet.Dependent{Type: "backup schedule", Name: string(s.Name), Reason: err.Error()},
-				c.scope.all || c.scope.hasAny("ScheduleBackup"), cmp.Or(s.Owner, s.Operator))
+				c.scope.all || c.scope.hasAny(ops.ScheduleBackup.Name), cmp.Or(s.Owner, s.Operator))
 		}
 	}
 	for _, l := range store.Leases() {
@@ -221,7 +222,7 @@ func describeDependents(_ context.Context, c *call, store *state.Store, req *fle
 	}
 	for _, s := range store.BackupSchedules() {
 		add(owns(s.Owner, s.Modified) || s.Owner == "" && signed(entry.KindScheduleBackup, string(s.Name)),
-			c.scope.all || c.scope.hasAny("ScheduleBackup"), "backup schedule", string(s.Name))
+			c.scope.all || c.scope.hasAny(ops.ScheduleBackup.Name), "backup schedule", string(s.Name))
 	}
 	for _, l := range store.Leases() {
 		if store.Holds(o, l.ParentKey) && store.LeaseInUse(l, now) {
@@ -286,7 +287,7 @@ func checkAccess(ctx context.Context, c *call, store *state.Store, req *fleet.Ch
 	if o.Over(c.cfg.Now().UnixNano()) {
 		return &fleet.CheckAccessResult{Reason: "the permissions of " + string(o.Name) + " have expired"}, nil
 	}
-	if o.Parent != "" && policy.ScopeOf(req.Operation) == policy.Delegating && req.Operation != policy.ActAs && (o.Login == nil || req.Operation != "RevokeLease") {
+	if o.Parent != "" && policy.ScopeOf(req.Operation) == policy.Delegating && req.Operation != policy.ActAs && (o.Login == nil || req.Operation != ops.RevokeLease.Name) {
 		return &fleet.CheckAccessResult{Reason: "a lease cannot change operators, roles or other leases"}, nil
 	}
 	if req.Operation == entry.DefineOperation+fleet.ProviderType && (o.Parent != "" || o.Until != 0) {

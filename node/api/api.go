@@ -44,7 +44,7 @@ import (
 	"fleet/node/peer/presence"
 	"fleet/node/peer/rpc"
 	"fleet/node/transport"
-	"fleet/node/trust/authz"
+	"fleet/node/trust/ops"
 	"fleet/raftfsm/state"
 )
 
@@ -225,7 +225,7 @@ func NewServer(cfg Config) *Server {
 		guests: quota.NewPlaces[netip.Addr](maxGuests, maxGuestsOfAddress), guestRates: quota.New[netip.Addr](guestRate, maxOperators),
 	}
 	for _, r := range routes {
-		op, _ := authz.Lookup(r.name) // a test holds that every route is in the table
+		op, _ := ops.Lookup(r.name) // a test holds that every route is in the table
 		s.mux.Handle("POST "+pathOf(r.name), s.wrap(op, r))
 	}
 	s.mux.Handle("/", http.HandlerFunc(s.notFound))

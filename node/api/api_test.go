@@ -25,7 +25,7 @@ import (
 	"fleet/node/lib/wire"
 	"fleet/node/ssm"
 	"fleet/node/transport"
-	"fleet/node/trust/authz"
+	"fleet/node/trust/ops"
 	"fleet/raftfsm/state"
 )
 
@@ -36,11 +36,11 @@ func TestEveryRouteHasAPermission(t *testing.T) {
 			t.Errorf("%s is served twice", r.name)
 		}
 		served[r.name] = true
-		op, ok := authz.Lookup(r.name)
+		op, ok := ops.Lookup(r.name)
 		if !ok || op.Permission == "" {
 			t.Errorf("%s has no permission in authz", r.name)
 		}
-		if op.Class == authz.Local {
+		if op.Class == ops.Local {
 			t.Errorf("%s is of the local socket", r.name)
 		}
 		if r.serve == nil {
@@ -49,11 +49,11 @@ func TestEveryRouteHasAPermission(t *testing.T) {
 	}
 	for _, r := range localRoutes {
 		served[r.name] = true
-		if op, ok := authz.Lookup(r.name); !ok || op.Class != authz.Local {
+		if op, ok := ops.Lookup(r.name); !ok || op.Class != ops.Local {
 			t.Errorf("%s is served locally and is not of that class", r.name)
 		}
 	}
-	for _, op := range authz.Operations {
+	for _, op := range ops.All {
 		if !served[op.Name] {
 			t.Errorf("%s has no handler", op.Name)
 		}
@@ -63,8 +63,8 @@ func TestEveryRouteHasAPermission(t *testing.T) {
 // Signed operations go to Mutate, reads never do: the class decides which.
 func TestSignedOperationsNeedAProof(t *testing.T) {
 	f := newFixture(t)
-	for _, op := range authz.Operations {
-		if op.Class != authz.Signed {
+	for _, op := range ops.All {
+		if op.Class != ops.Signed {
 			continue
 		}
 		status, body := f.post(op.Name, `{}`, nil)

@@ -14,14 +14,15 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/peer/rpc"
+	"fleet/node/trust/ops"
 	"fleet/raftfsm/state"
 )
 
 // The handlers must not use c.scope, which the heartbeat replaces.
 var auditRoutes = []route{
-	{"ListAudit", stream, auditStream(listAudit)},
-	{"ExportAudit", stream, auditStream(exportAudit)},
-	{"VerifyAudit", stream, auditStream(verifyAudit)},
+	streamed(ops.ListAudit, auditStream(listAudit)),
+	streamed(ops.ExportAudit, auditStream(exportAudit)),
+	streamed(ops.VerifyAudit, auditStream(verifyAudit)),
 }
 
 func listAudit(ctx context.Context, c *call, store *state.Store, req *fleet.ListAuditRequest, send func([]byte) error) (*fleet.ListAuditResult, error) {

@@ -31,8 +31,8 @@ func (s *scope) requireAudit() error {
 
 // auditStream adapts a handler that sends lines and returns a summary (see client.AuditEnd).
 func auditStream[Req, Result any](f func(ctx context.Context, c *call, store *state.Store, req *Req, send func([]byte) error) (*Result, error),
-) func(context.Context, *call) error {
-	return decoded(func(ctx context.Context, c *call, req *Req) error {
+) func(context.Context, *call, *Req) error {
+	return func(ctx context.Context, c *call, req *Req) error {
 		if err := c.readAuditScope(ctx); err != nil {
 			return err
 		}
@@ -66,7 +66,7 @@ func auditStream[Req, Result any](f func(ctx context.Context, c *call, store *st
 		}
 		_ = out.send(line) // Flush returns the same error
 		return out.buffer.Flush()
-	})
+	}
 }
 
 // readAuditScope reads a state that includes what this voter has just observed.

@@ -14,15 +14,6 @@ const (
 	definitionsSize = 4 << 20 // of the contents of one page, when one more would be over it
 )
 
-// definitionRoutes is one way to change definitions for each type.
-func definitionRoutes() []route {
-	all := make([]route, 0, len(definition.Types))
-	for _, t := range definition.Types {
-		all = append(all, route{t.Operation(), mutateTime, mutate})
-	}
-	return all
-}
-
 // describeDefinitions reads definitions of every type.
 func describeDefinitions(_ context.Context, c *call, store *state.Store,
 	req *fleet.DescribeDefinitionsRequest) (*fleet.DescribeDefinitionsResult, error) {

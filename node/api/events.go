@@ -13,10 +13,11 @@ import (
 	"fleet/node/feature/events"
 	"fleet/node/fleet"
 	"fleet/node/spec/notification"
+	"fleet/node/trust/ops"
 	"fleet/raftfsm/entry"
 )
 
-var eventRoutes = []route{{"ListEvents", stream, decoded(listEvents)}}
+var eventRoutes = []route{streamed(ops.ListEvents, listEvents)}
 
 // eventStream is one response to ListEvents.
 type eventStream struct {

@@ -11,16 +11,17 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/fleet"
 	"fleet/node/spec/policy"
+	"fleet/node/trust/ops"
 	"fleet/raftfsm/state"
 )
 
 // inProcessReads are the only operations that Reader serves.
 var inProcessReads = map[string]func(context.Context, *call) (any, error){
-	"DescribeDefinitions":      inProcessRead(describeDefinitions),
-	"DescribeAssociations":     inProcessRead(describeAssociations),
-	"DescribeAssociationHosts": inProcessRead(describeAssociationHosts),
-	"DescribePatchRuns":        inProcessRead(describePatchRuns),
-	"QueryInventory":           inProcessRead(queryInventory),
+	ops.DescribeDefinitions.Name:      inProcessRead(describeDefinitions),
+	ops.DescribeAssociations.Name:     inProcessRead(describeAssociations),
+	ops.DescribeAssociationHosts.Name: inProcessRead(describeAssociationHosts),
+	ops.DescribePatchRuns.Name:        inProcessRead(describePatchRuns),
+	ops.QueryInventory.Name:           inProcessRead(queryInventory),
 }
 
 func inProcessRead[Req, Resp any](f func(context.Context, *call, *state.Store, *Req) (*Resp, error)) func(context.Context, *call) (any, error) {

@@ -20,6 +20,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/listeners"
+	"fleet/node/trust/ops"
 )
 
 // Local is what the local socket serves: what this host knows, to whoever the
@@ -44,10 +45,10 @@ var localRoutes = []struct {
 	name  string
 	serve func(context.Context, Local) any
 }{
-	{"LocalStatus", func(_ context.Context, l Local) any { return l.LocalStatus() }},
-	{"LocalNodes", func(_ context.Context, l Local) any { return l.LocalNodes() }},
-	{"LocalTrust", func(_ context.Context, l Local) any { return fleet.GetTrustResult{Trust: l.Trust().Raw()} }},
-	{"LocalHealth", func(ctx context.Context, l Local) any { return l.Health(ctx) }},
+	{ops.LocalStatus.Name, func(_ context.Context, l Local) any { return l.LocalStatus() }},
+	{ops.LocalNodes.Name, func(_ context.Context, l Local) any { return l.LocalNodes() }},
+	{ops.LocalTrust.Name, func(_ context.Context, l Local) any { return fleet.GetTrustResult{Trust: l.Trust().Raw()} }},
+	{ops.LocalHealth.Name, func(ctx context.Context, l Local) any { return l.Health(ctx) }},
 }
 
 const maxLocalConns = 64

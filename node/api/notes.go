@@ -11,7 +11,7 @@ import (
 	"fleet/node/identity"
 	"fleet/node/lib/lazyregexp"
 	"fleet/node/spec/policy"
-	"fleet/node/trust/authz"
+	"fleet/node/trust/ops"
 	"fleet/raftfsm"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
@@ -27,14 +27,14 @@ const (
 )
 
 // unlogged are the signed operations whose log entries lack the operator or their address.
-var unlogged = []string{"ChangeQuorum", "RotateGossipKey", "RotateSecretKey", "ResumeAutomation"}
+var unlogged = []string{ops.ChangeQuorum.Name, ops.RotateGossipKey.Name, ops.RotateSecretKey.Name, ops.ResumeAutomation.Name}
 
 // commandPattern matches the words of a CLI command, such as "param get".
 var commandPattern = lazyregexp.New(`^[a-z][a-z0-9 -]{0,63}$`)
 
 // needsNote reports whether the success of an operation is in the trail only through a note.
-func needsNote(op authz.Operation) bool {
-	return op.Class == authz.Guarded || op.Class == authz.Content || slices.Contains(unlogged, op.Name)
+func needsNote(op ops.Operation) bool {
+	return op.Class == ops.Guarded || op.Class == ops.Content || slices.Contains(unlogged, op.Name)
 }
 
 func (s *Server) addNote(a fleet.Activity) {
@@ -49,7 +49,7 @@ func (c *call) activity(outcome string) fleet.Activity {
 		Kind: fleet.AuditChange, Action: c.op.Name, Outcome: outcome,
 		Operator: c.caller.operator, Parent: c.caller.parent, Address: c.req.RemoteAddr, Target: cmp.Or(c.target, targetOf(c.body)),
 	}
-	if c.op.Class == authz.Guarded {
+	if c.op.Class == ops.Guarded {
 		a.Kind = fleet.AuditRead
 	}
 	if c.op.Name == policy.StartSession {
@@ -83,7 +83,7 @@ func (c *call) noteFailure(err error) {
 	kind := fleet.KindOf(err)
 	denied := kind == fleet.Denied || kind == fleet.Unauthenticated
 	undecided := slices.Contains([]fleet.Kind{fleet.Other, fleet.NoQuorum, fleet.NotLeader, fleet.Unavailable, fleet.Unknown}, kind)
-	signed := c.op.Class == authz.Signed
+	signed := c.op.Class == ops.Signed
 	switch {
 	case denied && c.outcome != fleet.OutcomeDenied:
 		c.outcome = fleet.OutcomeDenied

@@ -19,7 +19,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/testcheck"
-	"fleet/node/trust/authz"
+	"fleet/node/trust/ops"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
@@ -78,7 +78,7 @@ func TestEveryDenialIsNoted(t *testing.T) {
 	}
 	probes := readProbes()
 	for _, r := range routes {
-		if op, _ := authz.Lookup(r.name); op.Class == authz.Signed {
+		if op, _ := ops.Lookup(r.name); op.Class == ops.Signed {
 			status, _ := w.postSigned(r.name, "{}")
 			check(r.name, w.fixture, status)
 		}
@@ -122,12 +122,12 @@ func TestEverySuccessIsNoted(t *testing.T) {
 	probes := readProbes()
 	probes["TestNotification"] = []object{{"Name": "alerts"}}
 	for _, r := range routes {
-		op, _ := authz.Lookup(r.name)
+		op, _ := ops.Lookup(r.name)
 		var status int
 		switch {
-		case op.Class == authz.Read:
+		case op.Class == ops.Read:
 			continue
-		case op.Class == authz.Signed:
+		case op.Class == ops.Signed:
 			status, _ = w.postSigned(r.name, "{}")
 		case len(probes[r.name]) == 0:
 			t.Errorf("%s has no probe", r.name)
@@ -138,7 +138,7 @@ func TestEverySuccessIsNoted(t *testing.T) {
 		if status != http.StatusOK && status != http.StatusSwitchingProtocols {
 			t.Errorf("%s: status %d", r.name, status)
 		}
-		if logged[r.name] && op.Class == authz.Signed || strings.HasPrefix(r.name, entry.DefineOperation) {
+		if logged[r.name] && op.Class == ops.Signed || strings.HasPrefix(r.name, entry.DefineOperation) {
 			if all := notes.take(); len(all) > 0 {
 				t.Errorf("%s is recorded twice: %+v", r.name, all)
 			}
@@ -146,7 +146,7 @@ func TestEverySuccessIsNoted(t *testing.T) {
 		}
 		a := notes.one(t, r.name)
 		if a.Outcome != fleet.OutcomeSuccess || a.Operator != w.cred.Operator || a.Address == "" ||
-			a.Target == "" && op.Class != authz.Signed && r.name != "CreateBackup" {
+			a.Target == "" && op.Class != ops.Signed && r.name != "CreateBackup" {
 			t.Errorf("%s: %+v", r.name, a)
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/lib/wire"
 	"fleet/node/spec/policy"
+	"fleet/node/trust/ops"
 	"fleet/raftfsm/state"
 )
 
@@ -16,8 +17,8 @@ import (
 const testTime = 50 * time.Second
 
 var notificationRoutes = []route{
-	{"DescribeNotifications", readTime, read(describeNotifications)},
-	{"TestNotification", testTime, read(testNotification)},
+	read(ops.DescribeNotifications, describeNotifications),
+	read(ops.TestNotification, testNotification).within(testTime),
 }
 
 // seesNotification also lets owners read theirs.

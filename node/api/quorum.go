@@ -13,6 +13,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/peer/rpc"
 	"fleet/node/trust/authz"
+	"fleet/node/trust/ops"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
@@ -25,9 +26,9 @@ const (
 func describeQuorum(ctx context.Context, c *call, store *state.Store,
 	_ *fleet.DescribeQuorumRequest) (*fleet.DescribeQuorumResult, error) {
 	// A join token needs the voters' addresses, and a rollout that includes a voter waits for the others.
-	manages := c.scope.all || c.scope.hasAny("ChangeQuorum")
+	manages := c.scope.all || c.scope.hasAny(ops.ChangeQuorum.Name)
 	if !manages && !slices.ContainsFunc(store.Trust().VoterIDs(), c.scope.sees) {
-		if err := c.scope.require(c.op.Name, "ChangeQuorum", "CreateActivation"); err != nil {
+		if err := c.scope.require(c.op.Name, ops.ChangeQuorum.Name, ops.CreateActivation.Name); err != nil {
 			return nil, err
 		}
 	}
@@ -81,7 +82,7 @@ func getTrust(ctx context.Context, c *call, store *state.Store, _ *fleet.GetTrus
 	if err != nil {
 		return nil, err
 	}
-	if !c.scope.all && !c.scope.hasAny("ChangeQuorum") {
+	if !c.scope.all && !c.scope.hasAny(ops.ChangeQuorum.Name) {
 		eligible = slices.DeleteFunc(slices.Clone(eligible), func(id fleet.NodeID) bool { return !c.scope.sees(id) })
 	}
 	level, err := c.clientLevel()

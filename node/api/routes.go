@@ -19,78 +19,56 @@ import (
 	"fleet/node/identity"
 	"fleet/node/lib/quota"
 	"fleet/node/lib/wire"
-	"fleet/node/trust/authz"
+	"fleet/node/trust/ops"
 	"fleet/raftfsm/state"
 )
 
-// routes is the table of operations; permissions and classes stand in authz.
-var routes = slices.Concat(definitionRoutes(), auditRoutes, eventRoutes, notificationRoutes, []route{
-	{"CreateActivation", mutateTime, mutate},
-	{"DeleteActivation", mutateTime, mutate},
-	{"AddTagsToResource", mutateTime, mutate},
-	{"RemoveTagsFromResource", mutateTime, mutate},
-	{"DeregisterManagedInstance", mutateTime, mutate},
-	{"RenameNode", mutateTime, mutate},
-	{"SendCommand", mutateTime, mutate},
-	{"CancelCommand", mutateTime, mutate},
-	{"PutTarget", mutateTime, mutate},
-	{"DeleteTarget", mutateTime, mutate},
-	{"ScheduleBackup", mutateTime, mutate},
-	{"ChangeQuorum", membershipTime, mutate},
-	{"CreateOperator", mutateTime, mutate},
-	{"DeleteOperator", mutateTime, mutate},
-	{"PutOperator", mutateTime, mutate},
-	{"RotateGossipKey", mutateTime, mutate},
-	{"ResumeAutomation", mutateTime, mutate},
-	{"RotateSecretKey", mutateTime, mutate},
-	{"SignalExecution", mutateTime, mutate},
-	{"CreateLease", mutateTime, mutate},
-	{"RevokeLease", mutateTime, mutate},
+// routes has the handler of each operation.
+var routes = slices.Concat(signedRoutes(), auditRoutes, eventRoutes, notificationRoutes, []route{
+	read(ops.GetCallerIdentity, getCallerIdentity),
+	read(ops.DescribeInstanceInformation, describeInstanceInformation),
+	read(ops.DescribeNodes, describeNodes),
+	read(ops.ListTagsForResource, listTagsForResource),
+	read(ops.DescribeActivations, describeActivations),
+	read(ops.DescribeOperators, describeOperators),
+	read(ops.DescribeLeases, describeLeases),
+	read(ops.PlanLogin, planLogin),
+	read(ops.DescribeDependents, describeDependents),
+	read(ops.CheckAccess, checkAttempt),
+	read(ops.DescribeTargets, describeTargets),
+	read(ops.DescribeDefinitions, describeDefinitions),
+	read(ops.DescribeWindows, describeWindows),
+	read(ops.DescribeRunbooks, describeRunbooks),
+	read(ops.DescribeAssociations, describeAssociations),
+	read(ops.DescribeAssociationHosts, describeAssociationHosts),
+	read(ops.DescribeAssociationRuns, describeAssociationRuns),
+	read(ops.DescribeExecutions, describeExecutions),
+	read(ops.DescribePatchRuns, describePatchRuns),
+	read(ops.ListCommands, listCommands),
+	read(ops.ListCommandInvocations, listCommandInvocations),
+	read(ops.ListSessionSummaries, listSessionSummaries),
+	read(ops.GetCommandInvocation, getCommandInvocation),
+	read(ops.QueryInventory, queryInventory),
+	read(ops.CollectInventory, collectInventory),
+	read(ops.DescribeQuorum, describeQuorum),
+	read(ops.DescribeGossipKey, describeGossipKey).requiring(ops.RotateGossipKey.Operation),
+	read(ops.DescribeSecretKey, describeSecretKey),
+	read(ops.GetSecrets, getSecrets),
+	read(ops.DescribeBackupSchedules, describeBackupSchedules).requiring(ops.ScheduleBackup.Operation),
+	read(ops.GetStatus, getStatus),
+	read(ops.GetTrust, getTrust),
+	read(ops.DescribeRootKey, describeRootKey).requiring(ops.ChangeQuorum.Operation),
+	read(ops.PlanResume, planResume).requiring(ops.ResumeAutomation.Operation),
+	read(ops.GetCandidate, getCandidate).requiring(ops.ChangeQuorum.Operation),
 
-	{"GetCallerIdentity", readTime, read(getCallerIdentity)},
-	{"DescribeInstanceInformation", readTime, read(describeInstanceInformation)},
-	{"DescribeNodes", readTime, read(describeNodes)},
-	{"ListTagsForResource", readTime, read(listTagsForResource)},
-	{"DescribeActivations", readTime, read(describeActivations)},
-	{"DescribeOperators", readTime, read(describeOperators)},
-	{"DescribeLeases", readTime, read(describeLeases)},
-	{"PlanLogin", readTime, read(planLogin)},
-	{"DescribeDependents", readTime, read(describeDependents)},
-	{"CheckAccess", readTime, read(checkAttempt)},
-	{"DescribeTargets", readTime, read(describeTargets)},
-	{"DescribeDefinitions", readTime, read(describeDefinitions)},
-	{"DescribeWindows", readTime, read(describeWindows)},
-	{"DescribeRunbooks", readTime, read(describeRunbooks)},
-	{"DescribeAssociations", readTime, read(describeAssociations)},
-	{"DescribeAssociationHosts", readTime, read(describeAssociationHosts)},
-	{"DescribeAssociationRuns", readTime, read(describeAssociationRuns)},
-	{"DescribeExecutions", readTime, read(describeExecutions)},
-	{"DescribePatchRuns", readTime, read(describePatchRuns)},
-	{"ListCommands", readTime, read(listCommands)},
-	{"ListCommandInvocations", readTime, read(listCommandInvocations)},
-	{"ListSessionSummaries", readTime, read(listSessionSummaries)},
-	{"GetCommandInvocation", readTime, read(getCommandInvocation)},
-	{"QueryInventory", readTime, read(queryInventory)},
-	{"CollectInventory", readTime, read(collectInventory)},
-	{"DescribeQuorum", readTime, read(describeQuorum)},
-	{"DescribeGossipKey", readTime, requiring("RotateGossipKey", read(describeGossipKey))},
-	{"DescribeSecretKey", readTime, read(describeSecretKey)},
-	{"GetSecrets", readTime, read(getSecrets)},
-	{"DescribeBackupSchedules", readTime, requiring("ScheduleBackup", read(describeBackupSchedules))},
-	{"GetStatus", readTime, read(getStatus)},
-	{"GetTrust", readTime, read(getTrust)},
-	{"DescribeRootKey", readTime, requiring("ChangeQuorum", read(describeRootKey))},
-	{"PlanResume", readTime, requiring("ResumeAutomation", read(planResume))},
-	{"GetCandidate", readTime, requiring("ChangeQuorum", read(getCandidate))},
+	route{ops.DescribeProgram.Name, readTime, decoded(describeProgram)}.requiring(ops.PutProgram),
+	{ops.PutProgram.Name, upload, putProgram},
 
-	{"DescribeProgram", readTime, requiring("PutProgram", decoded(describeProgram))},
-	{"PutProgram", upload, putProgram},
-
-	{"WatchCommand", stream, decoded(watchCommand)},
-	{"GetCommandOutput", stream, decoded(getCommandOutput)},
-	{"CreateBackup", stream, decoded(createBackup)},
-	{"StartSession", stream, startSession},
-	{"ReplaySession", stream, decoded(replaySession)},
+	streamed(ops.WatchCommand, watchCommand),
+	streamed(ops.GetCommandOutput, getCommandOutput),
+	streamed(ops.CreateBackup, createBackup),
+	{ops.StartSession.Name, stream, startSession},
+	streamed(ops.ReplaySession, replaySession),
 })
 
 // Times of a route that bounds itself: one that answers a stream, and one that
@@ -106,10 +84,33 @@ type route struct {
 	serve func(ctx context.Context, c *call) error
 }
 
+func signedRoutes() (all []route) {
+	for _, op := range ops.All {
+		if op == ops.ChangeQuorum.Operation {
+			all = append(all, route{op.Name, membershipTime, mutate})
+		} else if op.Class == ops.Signed {
+			all = append(all, route{op.Name, mutateTime, mutate})
+		}
+	}
+	return all
+}
+
+func (r route) within(limit time.Duration) route { return route{r.name, limit, r.serve} }
+
+// requiring restricts a read about the whole fleet to the callers that scope.require accepts.
+func (r route) requiring(op ops.Operation) route {
+	return route{r.name, r.time, func(ctx context.Context, c *call) error {
+		if err := c.scope.require(r.name, op.Name); err != nil {
+			return err
+		}
+		return r.serve(ctx, c)
+	}}
+}
+
 // call is one request.
 type call struct {
 	*Server
-	op     authz.Operation
+	op     ops.Operation
 	req    *http.Request // of an upload: its body is the handler's to read
 	caller caller
 	scope  *scope // in this host's state; read replaces it
@@ -136,7 +137,7 @@ func (s *Server) notFound(w http.ResponseWriter, r *http.Request) {
 
 // wrap is what all operations share: authorisation, limits, times, the log and
 // the form of errors.
-func (s *Server) wrap(op authz.Operation, r route) http.Handler {
+func (s *Server) wrap(op ops.Operation, r route) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
 		began := time.Now()
 		who, _ := req.Context().Value(callerKey{}).(caller)
@@ -164,7 +165,7 @@ func (s *Server) wrap(op authz.Operation, r route) http.Handler {
 			s.cfg.Logger.Debug("operation", line...)
 		case kind == fleet.Other && req.Context().Err() == nil:
 			s.cfg.Logger.Error("operation failed", append(line, "err", err)...)
-		case (op.Class == authz.Signed || kind == fleet.Denied || kind == fleet.Unauthenticated) && s.noted.Take(who.payer, began) == 0:
+		case (op.Class == ops.Signed || kind == fleet.Denied || kind == fleet.Unauthenticated) && s.noted.Take(who.payer, began) == 0:
 			s.cfg.Logger.Info("operation refused", append(line, "err", err)...)
 		default:
 			s.cfg.Logger.Debug("operation", append(line, "err", err)...)
@@ -326,9 +327,9 @@ func mutate(ctx context.Context, c *call) error {
 	return c.write(answer)
 }
 
-// read makes a handler of a function from a state and a request to a result.
-func read[Req, Resp any](f func(context.Context, *call, *state.Store, *Req) (*Resp, error)) func(context.Context, *call) error {
-	return decoded(func(ctx context.Context, c *call, req *Req) error {
+// read serves an operation with a function from a state and a request to a result.
+func read[Req, Resp any](op ops.Op[Req, Resp], f func(context.Context, *call, *state.Store, *Req) (*Resp, error)) route {
+	return route{op.Name, readTime, decoded(func(ctx context.Context, c *call, req *Req) error {
 		if err := c.readScope(ctx); err != nil {
 			return err
 		}
@@ -337,7 +338,11 @@ func read[Req, Resp any](f func(context.Context, *call, *state.Store, *Req) (*Re
 			return err
 		}
 		return c.writeJSON(resp)
-	})
+	})}
+}
+
+func streamed[Req any](op ops.Stream[Req], f func(context.Context, *call, *Req) error) route {
+	return route{op.Name, stream, decoded(f)}
 }
 
 // decoded adapts a handler that takes its request decoded.

@@ -19,7 +19,7 @@ import (
 	"fleet/node/spec/definition"
 	"fleet/node/spec/policy"
 	"fleet/node/ssm"
-	"fleet/node/trust/authz"
+	"fleet/node/trust/ops"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
@@ -159,7 +159,7 @@ func newAuditedTeams(t *testing.T) *teams {
 func TestEveryReadIsScoped(t *testing.T) {
 	w, probes := newAuditedTeams(t), readProbes()
 	for _, r := range routes {
-		if op, _ := authz.Lookup(r.name); op.Class == authz.Signed {
+		if op, _ := ops.Lookup(r.name); op.Class == ops.Signed {
 			continue
 		}
 		if len(probes[r.name]) == 0 {
@@ -289,7 +289,7 @@ func TestEveryChangeIsScoped(t *testing.T) {
 	}
 	admin, lead := w.client(), w.lead.client()
 	for _, r := range routes {
-		if op, _ := authz.Lookup(r.name); op.Class != authz.Signed {
+		if op, _ := ops.Lookup(r.name); op.Class != ops.Signed {
 			continue
 		}
 		req, ok := requests[r.name]

@@ -11,6 +11,7 @@ import (
 	"fleet/node/identity"
 	"fleet/node/spec/policy"
 	"fleet/node/trust/authz"
+	"fleet/node/trust/ops"
 	"fleet/raftfsm/state"
 )
 
@@ -67,20 +68,10 @@ func (s *scope) require(read string, operations ...string) error {
 	}
 	var permissions []string
 	for _, name := range operations {
-		op, _ := authz.Lookup(name)
+		op, _ := ops.Lookup(name)
 		permissions = append(permissions, op.Permission)
 	}
 	return policy.Denied("operator %q may not %s: that requires Read without limits, or %s", s.by.Name, read, strings.Join(permissions, " or "))
-}
-
-// requiring restricts a read about the whole fleet to the callers that require accepts.
-func requiring(operation string, serve func(context.Context, *call) error) func(context.Context, *call) error {
-	return func(ctx context.Context, c *call) error {
-		if err := c.scope.require(c.op.Name, operation); err != nil {
-			return err
-		}
-		return serve(ctx, c)
-	}
 }
 
 // outside is the denial for something that is not within a read permission. It does not

@@ -8,6 +8,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/policy"
+	"fleet/node/trust/ops"
 	"fleet/raftfsm"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
@@ -58,7 +59,7 @@ func (s *scope) seesRole(name string, stamp int64) bool {
 		return s.may.Has("DefineRole")
 	}
 	_, lacks := s.may.Lacks(policy.OfRules(rules))
-	return !lacks && slices.ContainsFunc([]string{"DefineRole", "CreateOperator", "PutOperator", "CreateLease"}, s.may.Has)
+	return !lacks && slices.ContainsFunc([]string{"DefineRole", ops.CreateOperator.Name, ops.PutOperator.Name, ops.CreateLease.Name}, s.may.Has)
 }
 
 // definition returns a definition that the caller asks for by name, or nil. A name outside

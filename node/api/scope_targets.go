@@ -9,6 +9,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/spec/nodeset"
 	"fleet/node/spec/policy"
+	"fleet/node/trust/ops"
 )
 
 // maxTargetHosts bounds the expansion of one saved target.
@@ -65,7 +66,7 @@ func (x *targetExpander) expand(t *fleet.SavedTarget) *expansion {
 	mayChange := func(operation string) bool {
 		return x.scope.may.Allows(policy.Request{Operation: operation, Name: string(t.Name)})
 	}
-	e.ids, e.visible = ids, len(ids) > 0 && !namesHidden || mayChange("PutTarget") || mayChange("DeleteTarget")
+	e.ids, e.visible = ids, len(ids) > 0 && !namesHidden || mayChange(ops.PutTarget.Name) || mayChange(ops.DeleteTarget.Name)
 	return e
 }
 

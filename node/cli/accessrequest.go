@@ -19,6 +19,7 @@ import (
 	"fleet/node/operator/credentials"
 	"fleet/node/operator/windows"
 	"fleet/node/spec/policy"
+	"fleet/node/trust/ops"
 	"fleet/raftfsm/entry"
 )
 
@@ -141,7 +142,7 @@ func (e *env) accessRequest(c *cli.Context) error {
 		return err
 	}
 	var who fleet.GetCallerIdentityResult
-	if api.Call(c.Context, "GetCallerIdentity", nil, &who) == nil && who.Login != nil { // it is only advice
+	if ops.GetCallerIdentity.Call(c.Context, api, fleet.GetCallerIdentityRequest{}, &who) == nil && who.Login != nil { // it is only advice
 		e.notes([]string{"the lease ends with your login at the latest: on " + date(who.Until)})
 	}
 	if c.Bool("detach") {

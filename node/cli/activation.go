@@ -16,6 +16,7 @@ import (
 	"fleet/node/operator/access"
 	"fleet/node/operator/credentials"
 	"fleet/node/ssm"
+	"fleet/node/trust/ops"
 )
 
 const maxExpires = 30 * 24 * time.Hour
@@ -201,7 +202,7 @@ func (e *env) activationShow(c *cli.Context) error {
 		return err
 	}
 	var page ssm.DescribeActivationsResult
-	err = e.callOnce(c, "DescribeActivations", ssm.DescribeActivationsRequest{
+	err = callOnce(e, c, ops.DescribeActivations, ssm.DescribeActivationsRequest{
 		Filters: []ssm.DescribeActivationsFilter{{FilterKey: "ActivationIds", FilterValues: []string{string(id)}}},
 	}, &page)
 	if err != nil {
@@ -253,7 +254,7 @@ func (e *env) activationRm(c *cli.Context) error {
 		}
 	}
 	for _, id := range c.Args().Slice() {
-		err := api.Call(c.Context, "DeleteActivation", ssm.DeleteActivationRequest{ActivationId: id}, nil)
+		err := ops.DeleteActivation.Call(c.Context, api, ssm.DeleteActivationRequest{ActivationId: id}, nil)
 		if fleet.KindOf(err) == fleet.NotFound {
 			_ = e.removedBefore(err) // it is said
 			continue

@@ -12,6 +12,7 @@ import (
 	"fleet/node/operator"
 	"fleet/node/operator/backups"
 	"fleet/node/spec/schedule"
+	"fleet/node/trust/ops"
 )
 
 func (e *env) backupScheduleCommand() *cli.Command {
@@ -68,7 +69,7 @@ Examples:
 Example:
   fleet backup schedule rm nightly` + requestExits,
 				Flags: flags(clientFlags(), timeoutFlag()),
-			}, 1, -1, removeEach(e, fleet.ParseScheduleName, "ScheduleBackup", func(name fleet.ScheduleName) any {
+			}, 1, -1, removeEach(e, fleet.ParseScheduleName, ops.ScheduleBackup, func(name fleet.ScheduleName) fleet.ScheduleBackupRequest {
 				return fleet.ScheduleBackupRequest{Name: name, Remove: true}
 			})),
 		},
@@ -77,7 +78,7 @@ Example:
 
 func (e *env) backupSchedules(c *cli.Context) (*fleet.DescribeBackupSchedulesResult, error) {
 	all := new(fleet.DescribeBackupSchedulesResult)
-	return all, e.callOnce(c, "DescribeBackupSchedules", fleet.DescribeBackupSchedulesRequest{}, all)
+	return all, callOnce(e, c, ops.DescribeBackupSchedules, fleet.DescribeBackupSchedulesRequest{}, all)
 }
 
 func (e *env) backupScheduleLs(c *cli.Context) error {

@@ -14,6 +14,7 @@ import (
 	"fleet/node/identity"
 	"fleet/node/operator"
 	"fleet/node/operator/credentials"
+	"fleet/node/trust/ops"
 )
 
 // contextFlags say whose key counts.
@@ -159,7 +160,7 @@ func (e *env) nameFleet(c *cli.Context, err error) error {
 }
 
 // removeEach parses all arguments, connects and removes each. One that does not exist is not an error.
-func removeEach[Name any](e *env, parse func(string) (Name, error), operation string, request func(Name) any) cli.ActionFunc {
+func removeEach[Name, Req, Resp any](e *env, parse func(string) (Name, error), op ops.Op[Req, Resp], request func(Name) Req) cli.ActionFunc {
 	return func(c *cli.Context) error {
 		var names []Name
 		for _, arg := range c.Args().Slice() {
@@ -175,7 +176,7 @@ func removeEach[Name any](e *env, parse func(string) (Name, error), operation st
 		}
 		defer api.Close()
 		for _, name := range names {
-			if err := e.removedBefore(api.Call(c.Context, operation, request(name), nil)); err != nil {
+			if err := e.removedBefore(op.Call(c.Context, api, request(name), nil)); err != nil {
 				return err
 			}
 		}
@@ -194,6 +195,6 @@ func formChecked(action cli.ActionFunc) cli.ActionFunc {
 }
 
 // callOnce connects for a single operation.
-func (e *env) callOnce(c *cli.Context, operation string, req, resp any) error {
-	return e.connected(func(c *cli.Context, api *client.Client) error { return api.Call(c.Context, operation, req, resp) })(c)
+func callOnce[Req, Resp any](e *env, c *cli.Context, op ops.Op[Req, Resp], req Req, resp *Resp) error {
+	return e.connected(func(c *cli.Context, api *client.Client) error { return op.Call(c.Context, api, req, resp) })(c)
 }

@@ -29,6 +29,7 @@ import (
 	"fleet/node/spec/bind"
 	"fleet/node/spec/nodeset"
 	"fleet/node/ssm"
+	"fleet/node/trust/ops"
 	"fleet/raftfsm/entry"
 )
 
@@ -227,7 +228,7 @@ func askFleet(ctx context.Context, api *client.Client, kind string) (all []strin
 	switch kind {
 	case dynamicNodes, dynamicLabels:
 		var r fleet.DescribeNodesResult
-		err = api.Call(ctx, "DescribeNodes", fleet.DescribeNodesRequest{Brief: true}, &r)
+		err = ops.DescribeNodes.Call(ctx, api, fleet.DescribeNodesRequest{Brief: true}, &r)
 		if err == nil && r.NextToken != "" {
 			ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), completePages)
 			defer cancel()
@@ -245,7 +246,7 @@ func askFleet(ctx context.Context, api *client.Client, kind string) (all []strin
 		if kind == dynamicSessions {
 			req.Filters = run.Sessions.Filters
 		}
-		err = api.Call(ctx, "ListCommands", req, &r)
+		err = ops.ListCommands.Call(ctx, api, req, &r)
 		for _, cmd := range r.Commands {
 			all = append(all, cmd.CommandId+"\t"+cmd.Status+" "+oneLine.Replace(run.Summary(cmd)))
 		}
@@ -257,13 +258,13 @@ func askFleet(ctx context.Context, api *client.Client, kind string) (all []strin
 		}
 	case dynamicActivations:
 		var r ssm.DescribeActivationsResult
-		err = api.Call(ctx, "DescribeActivations", ssm.DescribeActivationsRequest{}, &r)
+		err = ops.DescribeActivations.Call(ctx, api, ssm.DescribeActivationsRequest{}, &r)
 		for _, a := range r.ActivationList {
 			all = append(all, a.ActivationId+"\t"+oneLine.Replace(a.Description))
 		}
 	case dynamicTargets:
 		var r fleet.DescribeTargetsResult
-		err = api.Call(ctx, "DescribeTargets", fleet.DescribeTargetsRequest{}, &r)
+		err = ops.DescribeTargets.Call(ctx, api, fleet.DescribeTargetsRequest{}, &r)
 		for _, t := range r.Targets {
 			all = append(all, string(t.Name)+"\t"+oneLine.Replace(firstOf(t.Description, t.NodeSet)))
 		}
@@ -277,7 +278,7 @@ func askFleet(ctx context.Context, api *client.Client, kind string) (all []strin
 		}
 	case dynamicOperators:
 		var r fleet.DescribeOperatorsResult
-		err = api.Call(ctx, "DescribeOperators", fleet.DescribeOperatorsRequest{}, &r)
+		err = ops.DescribeOperators.Call(ctx, api, fleet.DescribeOperatorsRequest{}, &r)
 		for _, o := range r.Operators {
 			all = append(all, string(o.Name))
 		}

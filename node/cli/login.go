@@ -18,6 +18,7 @@ import (
 	"fleet/node/operator/approvals"
 	"fleet/node/operator/credentials"
 	"fleet/node/transport"
+	"fleet/node/trust/ops"
 )
 
 const (
@@ -284,7 +285,7 @@ Example:
 		Flags: readFlags(),
 	}, 0, 0, e.connected(func(c *cli.Context, api *client.Client) error {
 		var who fleet.GetCallerIdentityResult
-		if err := api.Call(c.Context, "GetCallerIdentity", fleet.GetCallerIdentityRequest{}, &who); err != nil {
+		if err := ops.GetCallerIdentity.Call(c.Context, api, fleet.GetCallerIdentityRequest{}, &who); err != nil {
 			return err
 		}
 		which, err := e.choose(c)

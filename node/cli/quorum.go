@@ -19,6 +19,7 @@ import (
 	"fleet/node/operator/voters"
 	"fleet/node/spec/nodeset"
 	"fleet/node/system/config"
+	"fleet/node/trust/ops"
 )
 
 func (e *env) quorumCommand() *cli.Command {
@@ -141,7 +142,7 @@ func (e *env) quorumLs(c *cli.Context) error {
 }
 
 func (e *env) printQuorum(c *cli.Context, api *client.Client) error {
-	q, err := voters.ReadAnyway[fleet.DescribeQuorumResult](c.Context, api, "DescribeQuorum", fleet.DescribeQuorumRequest{})
+	q, err := voters.ReadAnyway(c.Context, api, ops.DescribeQuorum, fleet.DescribeQuorumRequest{})
 	if q == nil {
 		return err
 	}

@@ -16,6 +16,7 @@ import (
 	"fleet/node/operator/voters"
 	"fleet/node/spec/nodeset"
 	"fleet/node/system/config"
+	"fleet/node/trust/ops"
 )
 
 func (e *env) statusCommand() *cli.Command {
@@ -171,7 +172,7 @@ func (e *env) remoteHealth(c *cli.Context, reason error) *fleet.Health {
 	}
 	defer api.Close()
 	var s fleet.GetStatusResult
-	if err := api.CallStale(c.Context, "GetStatus", fleet.GetStatusRequest{}, &s); err != nil {
+	if err := ops.GetStatus.CallStale(c.Context, api, fleet.GetStatusRequest{}, &s); err != nil {
 		return &fleet.Health{Status: fleet.HealthCritical, Message: err.Error()}
 	}
 	h := fleet.HealthOf(s.Voters, s.Reachable, s.Leader != "")

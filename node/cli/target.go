@@ -13,6 +13,7 @@ import (
 	"fleet/node/operator"
 	"fleet/node/operator/targets"
 	"fleet/node/spec/nodeset"
+	"fleet/node/trust/ops"
 )
 
 func (e *env) targetCommand() *cli.Command {
@@ -57,7 +58,7 @@ Examples:
 Example:
   fleet target rm web` + requestExits,
 				Flags: flags(clientFlags(), timeoutFlag()),
-			}, 1, -1, removeEach(e, fleet.ParseTargetName, "DeleteTarget", func(name fleet.TargetName) any {
+			}, 1, -1, removeEach(e, fleet.ParseTargetName, ops.DeleteTarget, func(name fleet.TargetName) fleet.DeleteTargetRequest {
 				return fleet.DeleteTargetRequest{Name: name}
 			})),
 		},

@@ -32,6 +32,7 @@ import (
 	"fleet/node/ssm"
 	"fleet/node/system/process"
 	"fleet/node/transport"
+	"fleet/node/trust/ops"
 )
 
 // Options says what fleet to run.
@@ -304,7 +305,7 @@ func (f *Fleet) Token(ctx context.Context, c *client.Client, limit int) (identit
 	}
 	key := code.Key().Public()
 	var result ssm.CreateActivationResult
-	err = c.Call(ctx, "CreateActivation", ssm.CreateActivationRequest{
+	err = ops.CreateActivation.Call(ctx, c, ssm.CreateActivationRequest{
 		RegistrationLimit: limit, PublicKey: key[:], Tags: []ssm.Tag{{Key: "env", Value: "dev"}},
 	}, &result)
 	if err != nil {
@@ -353,7 +354,7 @@ func (f *Fleet) addVoters(ctx context.Context, c *client.Client) error {
 		return err
 	}
 	var trusted fleet.GetTrustResult
-	if err := c.Call(ctx, "GetTrust", fleet.GetTrustRequest{}, &trusted); err != nil {
+	if err := ops.GetTrust.Call(ctx, c, fleet.GetTrustRequest{}, &trusted); err != nil {
 		return err
 	}
 	trust, err := identity.ParseTrust(trusted.Trust, root.Public())
@@ -364,7 +365,7 @@ func (f *Fleet) addVoters(ctx context.Context, c *client.Client) error {
 	var candidates [][]byte
 	for i := 2; i <= f.opts.Quorum; i++ {
 		var described fleet.DescribeNodesResult
-		if err := c.Call(ctx, "DescribeNodes", fleet.DescribeNodesRequest{Nodes: []string{nodeName(i)}}, &described); err != nil {
+		if err := ops.DescribeNodes.Call(ctx, c, fleet.DescribeNodesRequest{Nodes: []string{nodeName(i)}}, &described); err != nil {
 			return err
 		}
 		n := described.Nodes[0]
@@ -372,7 +373,7 @@ func (f *Fleet) addVoters(ctx context.Context, c *client.Client) error {
 		copy(copyKey[:], n.PublicKey)
 		keys[n.InstanceId] = copyKey
 		var cand fleet.GetCandidateResult
-		if err := c.Call(ctx, "GetCandidate", fleet.GetCandidateRequest{InstanceId: n.InstanceId}, &cand); err != nil {
+		if err := ops.GetCandidate.Call(ctx, c, fleet.GetCandidateRequest{InstanceId: n.InstanceId}, &cand); err != nil {
 			return err
 		}
 		candidates = append(candidates, cand.Candidate)
@@ -386,7 +387,7 @@ func (f *Fleet) addVoters(ctx context.Context, c *client.Client) error {
 		return err
 	}
 	var result fleet.ChangeQuorumResult
-	err = insist(ctx, func() error { return c.Call(ctx, "ChangeQuorum", req, &result) })
+	err = insist(ctx, func() error { return ops.ChangeQuorum.Call(ctx, c, *req, &result) })
 	if err != nil {
 		return err
 	}

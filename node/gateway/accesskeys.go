@@ -21,6 +21,7 @@ import (
 	"fleet/node/lib/private"
 	"fleet/node/lib/wire"
 	"fleet/node/operator/access"
+	"fleet/node/trust/ops"
 )
 
 const (
@@ -260,7 +261,7 @@ func (d KeyDir) Revoke(ctx context.Context, api *client.Client, name string) err
 		return err
 	}
 	public := lease.Key.Public() // by now, another lease may have the name
-	err = api.Call(ctx, "RevokeLease", fleet.RevokeLeaseRequest{Name: string(lease.Operator), PublicKey: public[:]}, nil)
+	err = ops.RevokeLease.Call(ctx, api, fleet.RevokeLeaseRequest{Name: string(lease.Operator), PublicKey: public[:]}, nil)
 	if err != nil && fleet.KindOf(err) != fleet.NotFound { // the fleet deletes ended leases
 		return err
 	}

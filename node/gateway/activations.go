@@ -9,6 +9,7 @@ import (
 	"fleet/node/operator/access"
 	"fleet/node/spec/definition"
 	"fleet/node/ssm"
+	"fleet/node/trust/ops"
 )
 
 func activationOperations() []operation {
@@ -47,7 +48,7 @@ func (c *call) createActivation(ctx context.Context, req *model.CreateActivation
 
 func (c *call) describeActivations(ctx context.Context, req *model.DescribeActivationsRequest) (*model.DescribeActivationsResult, error) {
 	var found ssm.DescribeActivationsResult
-	if err := c.api.Call(ctx, "DescribeActivations", convert[ssm.DescribeActivationsRequest](req), &found); err != nil {
+	if err := ops.DescribeActivations.Call(ctx, c.api, convert[ssm.DescribeActivationsRequest](req), &found); err != nil {
 		return nil, c.forwardedError(err)
 	}
 	for i, a := range found.ActivationList {
@@ -59,6 +60,6 @@ func (c *call) describeActivations(ctx context.Context, req *model.DescribeActiv
 }
 
 func (c *call) deleteActivation(ctx context.Context, req *model.DeleteActivationRequest) (*model.DeleteActivationResult, error) {
-	err := c.api.Call(c.once(ctx), "DeleteActivation", ssm.DeleteActivationRequest{ActivationId: req.ActivationId}, nil)
+	err := ops.DeleteActivation.Call(c.once(ctx), c.api, ssm.DeleteActivationRequest{ActivationId: req.ActivationId}, nil)
 	return &model.DeleteActivationResult{}, c.forwardedError(recode(err, fleet.NotFound, "InvalidActivation"))
 }

@@ -19,6 +19,7 @@ import (
 	"fleet/node/operator"
 	"fleet/node/operator/associations"
 	"fleet/node/ssm"
+	"fleet/node/trust/ops"
 )
 
 const (
@@ -159,7 +160,7 @@ func (c *call) describeAssociationTargets(ctx context.Context, req *model.Descri
 		}
 		var got ssm.ListCommandInvocationsResult
 		ask := ssm.ListCommandInvocationsRequest{CommandId: string(steps[step].CommandId), InstanceId: instance, MaxResults: room, NextToken: token}
-		if err := c.api.Call(ctx, "ListCommandInvocations", ask, &got); kindOf(err) == fleet.NotFound && instance != "" {
+		if err := ops.ListCommandInvocations.Call(ctx, c.api, ask, &got); kindOf(err) == fleet.NotFound && instance != "" {
 			instance = "" // the host may have been removed since
 			continue
 		} else if err != nil {

@@ -14,6 +14,7 @@ import (
 	"fleet/node/operator/run"
 	"fleet/node/operator/targets"
 	"fleet/node/ssm"
+	"fleet/node/trust/ops"
 	"fleet/raftfsm/entry"
 )
 
@@ -168,6 +169,6 @@ func (c *call) commandInstances(ctx context.Context, ids []string, cmd *run.Comm
 }
 
 func (c *call) cancelCommand(ctx context.Context, req *model.CancelCommandRequest) (*model.CancelCommandResult, error) {
-	err := c.api.Call(c.once(ctx), "CancelCommand", ssm.CancelCommandRequest{CommandId: req.CommandId, InstanceIds: req.InstanceIds}, nil)
+	err := ops.CancelCommand.Call(c.once(ctx), c.api, ssm.CancelCommandRequest{CommandId: req.CommandId, InstanceIds: req.InstanceIds}, nil)
 	return &model.CancelCommandResult{}, c.forwardedError(err)
 }

@@ -12,6 +12,7 @@ import (
 	"fleet/node/operator"
 	"fleet/node/operator/run"
 	"fleet/node/ssm"
+	"fleet/node/trust/ops"
 	"fleet/raftfsm/entry"
 )
 
@@ -95,7 +96,7 @@ func (c *call) listCommands(ctx context.Context, req *model.ListCommandsRequest)
 	}
 	all, next, err := fillPage(req.NextToken, c.pageSize(), func(token string, n int) (kept []model.Command, _ string, _ error) {
 		var found ssm.ListCommandsResult
-		if err := c.api.Call(ctx, "ListCommands", ssm.ListCommandsRequest{
+		if err := ops.ListCommands.Call(ctx, c.api, ssm.ListCommandsRequest{
 			CommandId: req.CommandId, InstanceId: req.InstanceId, Filters: q.filters, MaxResults: min(n, commandsAtOnce), NextToken: token,
 		}, &found); err != nil {
 			return nil, "", err
@@ -119,7 +120,7 @@ func (c *call) listCommandInvocations(ctx context.Context, req *model.ListComman
 	}
 	all, next, err := fillPage(req.NextToken, c.pageSize(), func(token string, n int) (kept []model.CommandInvocation, _ string, _ error) {
 		var found ssm.ListCommandInvocationsResult
-		if err := c.api.Call(ctx, "ListCommandInvocations", ssm.ListCommandInvocationsRequest{
+		if err := ops.ListCommandInvocations.Call(ctx, c.api, ssm.ListCommandInvocationsRequest{
 			CommandId: req.CommandId, InstanceId: req.InstanceId, Filters: q.filters, Details: req.Details, MaxResults: n, NextToken: token,
 		}, &found); err != nil {
 			return nil, "", err
@@ -143,7 +144,7 @@ func (c *call) listCommandInvocations(ctx context.Context, req *model.ListComman
 func (c *call) getCommandInvocation(ctx context.Context, req *model.GetCommandInvocationRequest) (*model.GetCommandInvocationResult, error) {
 	var found ssm.GetCommandInvocationResult
 	get := func(step string) error {
-		return c.api.Call(ctx, "GetCommandInvocation", ssm.GetCommandInvocationRequest{CommandId: req.CommandId, InstanceId: req.InstanceId, PluginName: step}, &found)
+		return ops.GetCommandInvocation.Call(ctx, c.api, ssm.GetCommandInvocationRequest{CommandId: req.CommandId, InstanceId: req.InstanceId, PluginName: step}, &found)
 	}
 	step, prefixed := strings.CutPrefix(req.PluginName, "aws:")
 	err := get(step)

@@ -17,9 +17,11 @@ import (
 	"time"
 
 	"fleet/node/api/client"
+	"fleet/node/fleet"
 	"fleet/node/inbound"
 	"fleet/node/operator/credentials"
 	"fleet/node/transport"
+	"fleet/node/trust/ops"
 )
 
 const shutdownGrace = 5 * time.Second
@@ -53,7 +55,7 @@ func (k *Key) check(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return api.Call(ctx, "GetCallerIdentity", nil, nil)
+	return ops.GetCallerIdentity.Call(ctx, api, fleet.GetCallerIdentityRequest{}, nil)
 }
 
 // Close closes the key's idle connections to the fleet.

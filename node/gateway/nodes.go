@@ -8,6 +8,7 @@ import (
 	"fleet/node/lib/awsjson"
 	"fleet/node/operator"
 	"fleet/node/ssm"
+	"fleet/node/trust/ops"
 )
 
 const (
@@ -43,7 +44,7 @@ func (c *call) describeInstanceInformation(ctx context.Context, req *model.Descr
 			return c.describeCandidates(ctx, q, token, n)
 		})
 	} else {
-		err = c.api.Call(ctx, "DescribeInstanceInformation", ssm.DescribeInstanceInformationRequest{Filters: q.filters, MaxResults: size, NextToken: req.NextToken}, &found)
+		err = ops.DescribeInstanceInformation.Call(ctx, c.api, ssm.DescribeInstanceInformationRequest{Filters: q.filters, MaxResults: size, NextToken: req.NextToken}, &found)
 	}
 	if err != nil {
 		return nil, c.forwardedError(err)
@@ -73,7 +74,7 @@ func (c *call) describeCandidates(ctx context.Context, q *nodeQuery, token strin
 		return nil, "", err
 	}
 	var found ssm.DescribeInstanceInformationResult
-	err = c.api.Call(ctx, "DescribeInstanceInformation", ssm.DescribeInstanceInformationRequest{
+	err = ops.DescribeInstanceInformation.Call(ctx, c.api, ssm.DescribeInstanceInformationRequest{
 		Filters: append([]ssm.InstanceInformationStringFilter{{Key: idsKey, Values: ids}}, q.filters...), MaxResults: max(n, minNodesPage),
 	}, &found)
 	return found.InstanceInformationList, next, err
@@ -85,7 +86,7 @@ type nodePlatform struct{ typ, name, version string }
 // nodePlatforms returns the platforms of the hosts with these IDs, or of all if there are none.
 func (c *call) nodePlatforms(ctx context.Context, ids []string) (map[string]nodePlatform, error) {
 	var found fleet.QueryInventoryResult
-	if err := c.api.Call(ctx, "QueryInventory", fleet.QueryInventoryRequest{
+	if err := ops.QueryInventory.Call(ctx, c.api, fleet.QueryInventoryRequest{
 		Query: "SELECT node_id, PlatformType, PlatformName, PlatformVersion FROM instance", MaxRows: maxNodeRows,
 		Only: operator.Map(ids, func(id string) fleet.NodeID { return fleet.NodeID(id) }),
 	}, &found); err != nil {
@@ -113,6 +114,6 @@ func (c *call) getConnectionStatus(ctx context.Context, req *model.GetConnection
 }
 
 func (c *call) deregisterManagedInstance(ctx context.Context, req *model.DeregisterManagedInstanceRequest) (*model.DeregisterManagedInstanceResult, error) {
-	err := c.api.Call(c.once(ctx), "DeregisterManagedInstance", ssm.DeregisterManagedInstanceRequest{InstanceId: req.InstanceId}, nil)
+	err := ops.DeregisterManagedInstance.Call(c.once(ctx), c.api, ssm.DeregisterManagedInstanceRequest{InstanceId: req.InstanceId}, nil)
 	return &model.DeregisterManagedInstanceResult{}, c.forwardedError(recode(err, fleet.NotFound, ssm.InvalidInstanceId))
 }

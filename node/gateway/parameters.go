@@ -11,6 +11,7 @@ import (
 	"fleet/node/operator/params"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/paramstore"
+	"fleet/node/trust/ops"
 )
 
 func parameterOperations() []operation {
@@ -104,7 +105,7 @@ func (s parameterSource) List(ctx context.Context, r paramstore.Range) ([]params
 		req.NextToken = fleet.PageToken(r.After)
 	}
 	var found fleet.DescribeDefinitionsResult
-	err := s.api.Call(ctx, "DescribeDefinitions", req, &found)
+	err := ops.DescribeDefinitions.Call(ctx, s.api, req, &found)
 	return found.Definitions, found.NextToken != "", err
 }
 

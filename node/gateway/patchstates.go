@@ -21,6 +21,7 @@ import (
 	"fleet/node/operator/targets"
 	"fleet/node/spec/definition"
 	"fleet/node/ssm"
+	"fleet/node/trust/ops"
 )
 
 var patchStateNames = map[patch.State]string{
@@ -142,7 +143,7 @@ func (c *call) eachPatchGroupPage(ctx context.Context, group, token string, size
 	ask := fleet.DescribeNodesRequest{Labels: []fleet.LabelFilter{{Key: definition.PatchGroup, Values: []string{group}}}, Brief: true, MaxResults: size, NextToken: token}
 	for {
 		var found fleet.DescribeNodesResult
-		if err := c.api.Call(ctx, "DescribeNodes", ask, &found); err != nil {
+		if err := ops.DescribeNodes.Call(ctx, c.api, ask, &found); err != nil {
 			return "", err
 		}
 		states, err := c.patchStates(ctx, found.Nodes)

@@ -11,6 +11,7 @@ import (
 	"fleet/node/gateway/model"
 	"fleet/node/lib/awsjson"
 	"fleet/node/operator/sessions"
+	"fleet/node/trust/ops"
 )
 
 const (
@@ -97,7 +98,7 @@ func (c *call) sessionOnHost(ctx context.Context, req *model.StartSessionRequest
 	case err == nil:
 		return remote, nil
 	case kind == fleet.NotFound,
-		kind == fleet.Unavailable && c.api.CallStale(ctx, "GetCallerIdentity", nil, nil) == nil: // the host is unreachable, not the fleet
+		kind == fleet.Unavailable && ops.GetCallerIdentity.CallStale(ctx, c.api, fleet.GetCallerIdentityRequest{}, nil) == nil: // the host is unreachable, not the fleet
 		return nil, awsjson.Errorf(targetNotConnected, "%s is not connected: %v", id, err)
 	}
 	return nil, recode(err, fleet.Invalid, awsjson.Validation)

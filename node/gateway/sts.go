@@ -9,6 +9,7 @@ import (
 	"fleet/node/lib/awsjson"
 	"fleet/node/lib/sigv4"
 	"fleet/node/ssm"
+	"fleet/node/trust/ops"
 )
 
 // stsCodes are the codes that STS has for SSM's. All of them have the status 403.
@@ -74,5 +75,5 @@ func (s *Server) identify(w http.ResponseWriter, r *http.Request) (fleet.Operato
 	if err != nil {
 		return "", err
 	}
-	return api.Operator(), api.Call(r.Context(), "GetCallerIdentity", nil, nil)
+	return api.Operator(), ops.GetCallerIdentity.Call(r.Context(), api, fleet.GetCallerIdentityRequest{}, nil)
 }

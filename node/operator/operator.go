@@ -19,6 +19,7 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
+	"fleet/node/trust/ops"
 )
 
 // UsageError reports a mistake in the caller's input. The CLI exits with 64.
@@ -57,12 +58,12 @@ func InOption(option string, err error) error {
 
 // List calls a paged operation until the last page and returns all items. token
 // points to the NextToken field of *req; page returns a page's items and next token.
-func List[Req, Page, Item any](ctx context.Context, api *client.Client, operation string, req *Req, token *string,
+func List[Req, Page, Item any](ctx context.Context, api *client.Client, op ops.Op[Req, Page], req *Req, token *string,
 	page func(*Page) ([]Item, string)) ([]Item, error) {
 	all := []Item{}
 	for {
 		var p Page
-		if err := api.Call(ctx, operation, *req, &p); err != nil {
+		if err := op.Call(ctx, api, *req, &p); err != nil {
 			return nil, err
 		}
 		items, next := page(&p)

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"fleet/node/fleet"
+	"fleet/node/trust/ops"
 )
 
 // Associations returns the state of the named association, or of all if name is empty.
@@ -12,7 +13,7 @@ func (c *Client) Associations(ctx context.Context, name string) ([]fleet.Associa
 	all, req := []fleet.AssociationView{}, fleet.DescribeAssociationsRequest{Name: name}
 	for {
 		var page fleet.DescribeAssociationsResult
-		if err := c.Call(ctx, "DescribeAssociations", req, &page); err != nil {
+		if err := ops.DescribeAssociations.Call(ctx, c, req, &page); err != nil {
 			return nil, err
 		}
 		if all, req.NextToken = append(all, page.Associations...), page.NextToken; req.NextToken == "" {
@@ -26,7 +27,7 @@ func (c *Client) AssociationHosts(ctx context.Context, req fleet.DescribeAssocia
 	all := []fleet.AssociationHost{}
 	for {
 		var page fleet.DescribeAssociationHostsResult
-		if err := c.Call(ctx, "DescribeAssociationHosts", req, &page); err != nil {
+		if err := ops.DescribeAssociationHosts.Call(ctx, c, req, &page); err != nil {
 			return nil, err
 		}
 		if all, req.NextToken = append(all, page.Hosts...), page.NextToken; req.NextToken == "" {
@@ -39,7 +40,7 @@ func (c *Client) AssociationHosts(ctx context.Context, req fleet.DescribeAssocia
 // Conflict if the host is offline, does not answer or needs an upgrade.
 func (c *Client) AssociationRuns(ctx context.Context, req fleet.DescribeAssociationRunsRequest) (*fleet.DescribeAssociationRunsResult, error) {
 	result := &fleet.DescribeAssociationRunsResult{}
-	if err := c.Call(ctx, "DescribeAssociationRuns", req, result); err != nil {
+	if err := ops.DescribeAssociationRuns.Call(ctx, c, req, result); err != nil {
 		return nil, err
 	}
 	return result, nil

@@ -5,6 +5,7 @@ import (
 	"net/http"
 
 	"fleet/node/fleet"
+	"fleet/node/trust/ops"
 )
 
 type attemptKey struct{}
@@ -12,7 +13,7 @@ type attemptKey struct{}
 // ReportAttempt asks a voter about something that the client refuses to send for a lack of
 // permission. If the voter agrees, it records and returns a denial. Nothing is executed.
 func (c *Client) ReportAttempt(ctx context.Context, req fleet.CheckAccessRequest) error {
-	return c.Call(context.WithValue(ctx, attemptKey{}, true), "CheckAccess", req, nil)
+	return c.Call(context.WithValue(ctx, attemptKey{}, true), ops.CheckAccess.Name, req, nil)
 }
 
 func (c *Client) setAuditHeaders(req *http.Request) {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/trust/ops"
 )
 
 // AuditEnd is the last line of the response to ListAudit, ExportAudit and VerifyAudit. Before
@@ -22,18 +23,18 @@ type AuditEnd struct {
 // valid only during the call.
 func (c *Client) ListAudit(ctx context.Context, req fleet.ListAuditRequest, each func(line []byte) error) (*fleet.ListAuditResult, error) {
 	result := new(fleet.ListAuditResult)
-	return result, c.auditStream(ctx, "ListAudit", req, result, each)
+	return result, c.auditStream(ctx, ops.ListAudit.Name, req, result, each)
 }
 
 // ExportAudit calls each with the signed checkpoint, and then with the lines of a period.
 func (c *Client) ExportAudit(ctx context.Context, req fleet.ExportAuditRequest, each func(line []byte) error) error {
-	return c.auditStream(ctx, "ExportAudit", req, nil, each)
+	return c.auditStream(ctx, ops.ExportAudit.Name, req, nil, each)
 }
 
 // VerifyAudit has every voter check its copy of the audit trail.
 func (c *Client) VerifyAudit(ctx context.Context) (*fleet.VerifyAuditResult, error) {
 	result := new(fleet.VerifyAuditResult)
-	return result, c.auditStream(ctx, "VerifyAudit", fleet.VerifyAuditRequest{}, result, func([]byte) error { return nil })
+	return result, c.auditStream(ctx, ops.VerifyAudit.Name, fleet.VerifyAuditRequest{}, result, func([]byte) error { return nil })
 }
 
 // auditStream repeats a request that fails before its first line, for at most Options.Timeout.

@@ -5,6 +5,7 @@ import (
 	"io"
 
 	"fleet/node/fleet"
+	"fleet/node/trust/ops"
 )
 
 // State opens the fleet's decided state, as a snapshot that package raftfsm
@@ -14,7 +15,7 @@ func (c *Client) State(ctx context.Context) (io.ReadCloser, error) {
 	if err != nil {
 		return nil, err
 	}
-	res, err := c.post(ctx, request{operation: "CreateBackup", body: body, stale: c.opts.Stale})
+	res, err := c.post(ctx, request{operation: ops.CreateBackup.Name, body: body, stale: c.opts.Stale})
 	if err != nil {
 		return nil, err
 	}

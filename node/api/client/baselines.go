@@ -11,6 +11,7 @@ import (
 	"fleet/node/spec/bind"
 	"fleet/node/spec/definition"
 	"fleet/node/ssm"
+	"fleet/node/trust/ops"
 )
 
 // BindBaselines adds the stored patch baselines of a request's targets to a request
@@ -60,7 +61,7 @@ func (c *Client) groupedTargets(ctx context.Context, req *ssm.SendCommandRequest
 	}
 	for {
 		var page fleet.DescribeNodesResult
-		if err := c.Call(ctx, "DescribeNodes", ask, &page); err != nil {
+		if err := ops.DescribeNodes.Call(ctx, c, ask, &page); err != nil {
 			return nil, err
 		}
 		for _, n := range page.Nodes {

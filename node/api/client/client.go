@@ -35,7 +35,7 @@ import (
 	"fleet/node/lib/bounded"
 	"fleet/node/lib/sleep"
 	"fleet/node/transport"
-	"fleet/node/trust/authz"
+	"fleet/node/trust/ops"
 	"fleet/raftfsm/entry"
 )
 
@@ -475,19 +475,19 @@ func (c *Client) Call(ctx context.Context, operation string, req, resp any) erro
 }
 
 func (c *Client) call(ctx context.Context, operation string, req, resp any, stale bool) error {
-	op, ok := authz.Lookup(operation)
+	op, ok := ops.Lookup(operation)
 	if !ok {
 		return fleet.Errorf(fleet.Invalid, "there is no operation %q", operation)
 	}
 	body, err := encode(req)
-	if err == nil && operation == "SendCommand" {
+	if err == nil && operation == ops.SendCommand.Name {
 		body, err = c.bindBody(ctx, body)
 	}
 	if err != nil {
 		return err
 	}
 	var proof []byte
-	if op.Class == authz.Signed {
+	if op.Class == ops.Signed {
 		if proof, err = c.sign(ctx, operation, body); err != nil {
 			return err
 		}
@@ -499,7 +499,7 @@ func (c *Client) call(ctx context.Context, operation string, req, resp any, stal
 	}
 	if _, bounded := ctx.Deadline(); !bounded {
 		timeout := c.opts.Timeout
-		if operation == "ChangeQuorum" {
+		if operation == ops.ChangeQuorum.Name {
 			timeout = max(timeout, longestOperation)
 		}
 		var cancel context.CancelFunc
@@ -508,7 +508,7 @@ func (c *Client) call(ctx context.Context, operation string, req, resp any, stal
 	}
 	r := request{operation, body, proof, stale}
 	answer, err := c.repeat(ctx, func(ctx context.Context) ([]byte, error) { return c.once(ctx, r) })
-	if err != nil && operation == "SendCommand" {
+	if err != nil && operation == ops.SendCommand.Name {
 		return explainOldVoters(body, err)
 	}
 	if err != nil {
@@ -650,7 +650,7 @@ func (c *Client) post(ctx context.Context, r request) (*http.Response, error) {
 	if r.stale {
 		req.Header.Set(ConsistencyHeader, ConsistencyStale)
 	}
-	if r.operation == "CreateBackup" || r.operation == "GetTrust" {
+	if r.operation == ops.CreateBackup.Name || r.operation == ops.GetTrust.Name {
 		req.Header.Set(LevelHeader, fmt.Sprint(entry.MaxLevel))
 	}
 	if r.proof != nil {
@@ -680,7 +680,7 @@ func noAnswer(ctx context.Context, r request) error {
 	cause := context.Cause(ctx)
 	var e *fleet.Error
 	switch {
-	case r.operation == watchOperation && errors.As(cause, &e):
+	case r.operation == ops.WatchCommand.Name && errors.As(cause, &e):
 		return e
 	case errors.Is(ctx.Err(), context.Canceled):
 		e = fleet.Errorf(fleet.Unknown, "interrupted while waiting for the response to %s", r.operation)

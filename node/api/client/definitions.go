@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"fleet/node/fleet"
+	"fleet/node/trust/ops"
 )
 
 // Change is one change of a definition: a new version with a content, a removal,
@@ -81,7 +82,7 @@ func (c *Client) Definitions(ctx context.Context, req fleet.DescribeDefinitionsR
 			req.Names, names = names[:n], names[n:]
 		}
 		var page fleet.DescribeDefinitionsResult
-		if err := c.Call(ctx, "DescribeDefinitions", req, &page); err != nil {
+		if err := ops.DescribeDefinitions.Call(ctx, c, req, &page); err != nil {
 			return nil, err
 		}
 		all.Definitions = append(all.Definitions, page.Definitions...)

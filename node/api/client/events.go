@@ -9,6 +9,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/lib/sleep"
+	"fleet/node/trust/ops"
 )
 
 // maxEventBatch holds the events of one audit line: 64 hosts with all their labels.
@@ -102,7 +103,7 @@ func (c *Client) eventStream(ctx context.Context, req fleet.ListEventsRequest, e
 	defer cancel(nil)
 	quiet := time.AfterFunc(silence, func() { cancel(fleet.Errorf(fleet.Unavailable, "no data from the host for %s", silence)) })
 	defer quiet.Stop()
-	res, err := c.post(ctx, request{operation: "ListEvents", body: body, stale: c.opts.Stale})
+	res, err := c.post(ctx, request{operation: ops.ListEvents.Name, body: body, stale: c.opts.Stale})
 	if err != nil {
 		return c.streamError(ctx, err)
 	}

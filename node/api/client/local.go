@@ -20,6 +20,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/lib/bounded"
 	"fleet/node/system/adminpipe"
+	"fleet/node/trust/ops"
 )
 
 const localTimeout = 5 * time.Second
@@ -93,7 +94,7 @@ func (l *Local) trust(ctx context.Context) []byte {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	var result fleet.GetTrustResult
-	if l == nil || !l.there() || l.get(ctx, "LocalTrust", &result) != nil {
+	if l == nil || !l.there() || l.get(ctx, ops.LocalTrust.Name, &result) != nil {
 		return nil
 	}
 	return result.Trust
@@ -136,19 +137,19 @@ func (l *Local) there() bool {
 // Status is what the host says of itself.
 func (l *Local) Status(ctx context.Context) (*fleet.LocalStatus, error) {
 	var s fleet.LocalStatus
-	return &s, l.get(ctx, "LocalStatus", &s)
+	return &s, l.get(ctx, ops.LocalStatus.Name, &s)
 }
 
 // Nodes is the host's own copy of the fleet's list.
 func (l *Local) Nodes(ctx context.Context) (*fleet.LocalNodes, error) {
 	var n fleet.LocalNodes
-	return &n, l.get(ctx, "LocalNodes", &n)
+	return &n, l.get(ctx, ops.LocalNodes.Name, &n)
 }
 
 // Health asks the agent whether the fleet can decide.
 func (l *Local) Health(ctx context.Context) (*fleet.Health, error) {
 	var h fleet.Health
-	return &h, l.get(ctx, "LocalHealth", &h)
+	return &h, l.get(ctx, ops.LocalHealth.Name, &h)
 }
 
 func (l *Local) get(ctx context.Context, operation string, into any) error {

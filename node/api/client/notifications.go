@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/trust/ops"
 )
 
 // sinkTestTime is longer than the time that the voters give a sink.
@@ -14,7 +15,7 @@ const sinkTestTime = time.Minute
 // name is empty. The list is empty if there is no such notification.
 func (c *Client) Notifications(ctx context.Context, name string) ([]fleet.NotificationView, error) {
 	var result fleet.DescribeNotificationsResult
-	err := c.Call(ctx, "DescribeNotifications", fleet.DescribeNotificationsRequest{Name: name}, &result)
+	err := ops.DescribeNotifications.Call(ctx, c, fleet.DescribeNotificationsRequest{Name: name}, &result)
 	return result.Notifications, err
 }
 
@@ -22,6 +23,6 @@ func (c *Client) Notifications(ctx context.Context, name string) ([]fleet.Notifi
 func (c *Client) TestNotification(ctx context.Context, name string) (result fleet.TestNotificationResult, _ error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, sinkTestTime, fleet.Errorf(fleet.Unknown, "timed out after %s", sinkTestTime))
 	defer cancel()
-	err := c.Call(ctx, "TestNotification", fleet.TestNotificationRequest{Name: name}, &result)
+	err := ops.TestNotification.Call(ctx, c, fleet.TestNotificationRequest{Name: name}, &result)
 	return result, err
 }

@@ -11,6 +11,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/lib/bounded"
+	"fleet/node/trust/ops"
 )
 
 // UploadTime is the timeout for uploading a binary to one voter and copying it to a second.
@@ -20,7 +21,7 @@ func UploadTime(size int64) time.Duration { return 10*time.Minute + 2*fleet.Bina
 // has it. open gives its bytes from the beginning, each time that they are sent.
 func (c *Client) PutProgram(ctx context.Context, d fleet.Digest, size int64, open func() (io.ReadCloser, error)) error {
 	var there fleet.DescribeProgramResult
-	if err := c.Call(ctx, "DescribeProgram", fleet.DescribeProgramRequest{Digest: d.String()}, &there); err != nil || there.Here {
+	if err := ops.DescribeProgram.Call(ctx, c, fleet.DescribeProgramRequest{Digest: d.String()}, &there); err != nil || there.Here {
 		return err
 	}
 	timeout := UploadTime(size)
@@ -37,7 +38,7 @@ func (c *Client) PutProgram(ctx context.Context, d fleet.Digest, size int64, ope
 }
 
 func (c *Client) putOnce(ctx context.Context, d fleet.Digest, size int64, body io.ReadCloser) (_ []byte, err error) {
-	r := request{operation: "PutProgram"}
+	r := request{operation: ops.PutProgram.Name}
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://fleet"+PathPrefix+r.operation, body)
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("make request: %w", err), body.Close())
@@ -63,7 +64,7 @@ func (c *Client) putOnce(ctx context.Context, d fleet.Digest, size int64, body i
 		return nil, fleet.Errorf(fleet.Unknown, "connection closed during the response: %w", err)
 	}
 	if res.StatusCode/100 != 2 {
-		return nil, explainOldVoter("PutProgram", ParseError(res.StatusCode, answer))
+		return nil, explainOldVoter(ops.PutProgram.Name, ParseError(res.StatusCode, answer))
 	}
 	var put fleet.PutProgramResult
 	if err := json.Unmarshal(answer, &put); err != nil {

@@ -6,13 +6,14 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/trust/ops"
 )
 
 // SecretKey is the key that secrets are sealed to, once enough voters vouch for it:
 // the host that was asked could else hand out one of its own.
 func (c *Client) SecretKey(ctx context.Context) (*identity.SecretKey, error) {
 	var key fleet.DescribeSecretKeyResult
-	if err := c.Call(ctx, "DescribeSecretKey", fleet.DescribeSecretKeyRequest{}, &key); err != nil {
+	if err := ops.DescribeSecretKey.Call(ctx, c, fleet.DescribeSecretKeyRequest{}, &key); err != nil {
 		return nil, err
 	}
 	signed, err := identity.ParseSecretKey(key.Signed)
@@ -36,7 +37,7 @@ func (c *Client) Secrets(ctx context.Context, names []string) ([]string, error) 
 	var all []string
 	for part := range slices.Chunk(names, fleet.MaxNames) {
 		var page fleet.GetSecretsResult
-		if err := c.Call(ctx, "GetSecrets", fleet.GetSecretsRequest{Names: part}, &page); err != nil {
+		if err := ops.GetSecrets.Call(ctx, c, fleet.GetSecretsRequest{Names: part}, &page); err != nil {
 			return nil, err
 		}
 		if len(page.Values) != len(part) {

@@ -10,6 +10,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/trust/authz"
+	"fleet/node/trust/ops"
 )
 
 const upgradeVoters = "upgrade the voters (fleet upgrade --help), or use a client of their release"
@@ -19,9 +20,9 @@ func explainOldVoter(operation string, e *fleet.Error) *fleet.Error {
 	rest, unknown := strings.CutPrefix(e.Message, "there is no operation ")
 	quoted, granting := strings.CutSuffix(rest, " to grant")
 	permission, _ := strconv.Unquote(quoted) // empty, and so not grantable, for any other message
-	op, _ := authz.Lookup(operation)
+	op, _ := ops.Lookup(operation)
 	switch {
-	case unknown && e.Kind == fleet.NotFound && op.Class != authz.Local:
+	case unknown && e.Kind == fleet.NotFound && op.Class != ops.Local:
 		e.Message, e.Hint = "a voter runs an older release that does not support "+operation, upgradeVoters
 	case unknown && granting && authz.Grantable(permission):
 		e.Message, e.Hint = "a voter runs an older release that does not have the permission "+permission, upgradeVoters

@@ -15,6 +15,7 @@ import (
 	"fleet/node/lib/bounded"
 	"fleet/node/system/adminpipe"
 	"fleet/node/transport"
+	"fleet/node/trust/ops"
 )
 
 // What a program says to the local socket to be passed on to a quorum host.
@@ -69,7 +70,7 @@ func (c *Client) Reach(ctx context.Context, node fleet.NodeID) (net.Conn, error)
 	if err != nil {
 		return nil, err
 	}
-	upgraded, err := upgrade(ctx, conn, "StartSession", "fleet", body)
+	upgraded, err := upgrade(ctx, conn, ops.StartSession.Name, "fleet", body)
 	if err != nil {
 		_ = conn.Close() // the other error is the one that matters
 		return nil, err

@@ -16,6 +16,7 @@ import (
 	"fleet/node/lib/bounded"
 	"fleet/node/lib/wire"
 	"fleet/node/transport"
+	"fleet/node/trust/ops"
 	"fleet/raftfsm/entry"
 )
 
@@ -130,7 +131,7 @@ func askTrust(ctx context.Context, conn *transport.Conn) ([]byte, error) {
 	}
 	stop := context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) }) // ends what waits, which reports it
 	defer stop()
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://fleet"+PathPrefix+"GetTrust", bytes.NewReader([]byte("{}")))
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://fleet"+PathPrefix+ops.GetTrust.Name, bytes.NewReader([]byte("{}")))
 	if err != nil {
 		return nil, fmt.Errorf("make request: %w", err)
 	}

@@ -16,6 +16,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/lib/sleep"
+	"fleet/node/trust/ops"
 )
 
 const (
@@ -23,8 +24,6 @@ const (
 	silence      = 16 * time.Second
 	maxEventLine = 1 << 20
 )
-
-const watchOperation = "WatchCommand"
 
 // Names of server-sent events.
 const (
@@ -111,7 +110,7 @@ func (c *Client) stream(ctx context.Context, body []byte, f func(fleet.WatchEven
 	})
 	defer quiet.Stop()
 
-	res, err := c.post(ctx, request{operation: watchOperation, body: body})
+	res, err := c.post(ctx, request{operation: ops.WatchCommand.Name, body: body})
 	if err != nil {
 		return 0, c.streamError(ctx, err)
 	}
@@ -204,7 +203,7 @@ func (c *Client) Output(ctx context.Context, req fleet.GetCommandOutputRequest) 
 	if err != nil {
 		return nil, err
 	}
-	res, err := c.post(ctx, request{operation: "GetCommandOutput", body: body, stale: c.opts.Stale})
+	res, err := c.post(ctx, request{operation: ops.GetCommandOutput.Name, body: body, stale: c.opts.Stale})
 	if err != nil {
 		return nil, err
 	}
@@ -223,7 +222,7 @@ func (c *Client) Recording(ctx context.Context, id fleet.CommandID) (io.ReadClos
 	if err != nil {
 		return nil, err
 	}
-	res, err := c.post(ctx, request{operation: "ReplaySession", body: body})
+	res, err := c.post(ctx, request{operation: ops.ReplaySession.Name, body: body})
 	if err != nil {
 		return nil, err
 	}

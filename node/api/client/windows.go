@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"fleet/node/fleet"
+	"fleet/node/trust/ops"
 )
 
 // Windows returns the state of the named maintenance window, or of all if name is empty.
@@ -12,7 +13,7 @@ func (c *Client) Windows(ctx context.Context, name string) ([]fleet.WindowView, 
 	all, req := []fleet.WindowView{}, fleet.DescribeWindowsRequest{Name: name}
 	for {
 		var page fleet.DescribeWindowsResult
-		if err := c.Call(ctx, "DescribeWindows", req, &page); err != nil {
+		if err := ops.DescribeWindows.Call(ctx, c, req, &page); err != nil {
 			return nil, err
 		}
 		if all, req.NextToken = append(all, page.Windows...), page.NextToken; req.NextToken == "" {
@@ -27,7 +28,7 @@ func (c *Client) Executions(ctx context.Context, req fleet.DescribeExecutionsReq
 	all := []fleet.ExecutionView{}
 	for {
 		var page fleet.DescribeExecutionsResult
-		if err := c.Call(ctx, "DescribeExecutions", req, &page); err != nil {
+		if err := ops.DescribeExecutions.Call(ctx, c, req, &page); err != nil {
 			return nil, err
 		}
 		all, req.NextToken = append(all, page.Executions...), page.NextToken
@@ -43,7 +44,7 @@ func (c *Client) Executions(ctx context.Context, req fleet.DescribeExecutionsReq
 // SignalExecution starts or stops a run of a window or rollout, and returns its ID.
 func (c *Client) SignalExecution(ctx context.Context, req fleet.SignalExecutionRequest) (id string, err error) {
 	var result fleet.SignalExecutionResult
-	err = c.Call(ctx, "SignalExecution", req, &result)
+	err = ops.SignalExecution.Call(ctx, c, req, &result)
 	return result.ExecutionId, err
 }
 
@@ -53,7 +54,7 @@ func (c *Client) Runbooks(ctx context.Context, name string) ([]fleet.RunbookView
 	all, req := []fleet.RunbookView{}, fleet.DescribeRunbooksRequest{Name: name}
 	for {
 		var page fleet.DescribeRunbooksResult
-		if err := c.Call(ctx, "DescribeRunbooks", req, &page); err != nil {
+		if err := ops.DescribeRunbooks.Call(ctx, c, req, &page); err != nil {
 			return nil, err
 		}
 		if all, req.NextToken = append(all, page.Runbooks...), page.NextToken; req.NextToken == "" {
@@ -66,7 +67,7 @@ func (c *Client) Runbooks(ctx context.Context, name string) ([]fleet.RunbookView
 func (c *Client) PatchRuns(ctx context.Context, req fleet.DescribePatchRunsRequest, limit int) (all []fleet.PatchRun, _ error) {
 	for {
 		var page fleet.DescribePatchRunsResult
-		if err := c.Call(ctx, "DescribePatchRuns", req, &page); err != nil {
+		if err := ops.DescribePatchRuns.Call(ctx, c, req, &page); err != nil {
 			return nil, err
 		}
 		if all = append(all, page.Runs...); limit > 0 && len(all) >= limit {

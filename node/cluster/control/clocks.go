@@ -9,6 +9,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/lib/wire"
+	"fleet/node/trust/ops"
 	"fleet/raftfsm/entry"
 )
 
@@ -42,7 +43,7 @@ func (c *Control) decideFor(ctx context.Context, voter fleet.NodeID, operation s
 		return nil, err
 	case !clocksDisagree(doubt):
 		return nil, fleet.Errorf(fleet.NotLeader, "%w", doubt)
-	case operation == opChangeQuorum && voter != c.cfg.Self && c.keepsVoter(body, voter):
+	case operation == ops.ChangeQuorum.Name && voter != c.cfg.Self && c.keepsVoter(body, voter):
 		// That voter accepted the client's connection, so their clocks agree.
 		return nil, fleet.Errorf(fleet.NotLeader, "%v", errors.Join(doubt, c.cfg.Quorum.TransferTo(ctx, voter)))
 	}

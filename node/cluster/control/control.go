@@ -30,6 +30,7 @@ import (
 	"fleet/node/spec/sso"
 	"fleet/node/system/blob"
 	"fleet/node/trust/authz"
+	"fleet/node/trust/ops"
 	"fleet/raftfsm"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/quorum"
@@ -114,8 +115,6 @@ const (
 	opLeave         = "fleet:Leave"
 	opAppoint       = "fleet:AppointOperator"
 	opLogin         = "fleet:Login"
-
-	opChangeQuorum = "ChangeQuorum" // the one signed operation that is more than a log entry
 )
 
 // Mutate decides an operator's signed request, here or on the leader, and
@@ -125,7 +124,7 @@ func (c *Control) Mutate(ctx context.Context, operation string, body, proof []by
 	if err := c.checkForwardable(ctx, operation, body); err != nil {
 		return nil, err
 	}
-	if op, ok := authz.Lookup(operation); !ok || op.Class != authz.Signed {
+	if op, ok := ops.Lookup(operation); !ok || op.Class != ops.Signed {
 		return nil, fleet.Errorf(fleet.NotFound, "there is no signed operation %.64q", operation)
 	}
 	return c.route(ctx, operation, body, proof)
@@ -149,7 +148,7 @@ func (c *Control) route(ctx context.Context, operation string, body, proof []byt
 	deadline, cancel := context.WithTimeout(hope, leaderWait)
 	defer cancel()
 	forward := hope // a leader that does not answer is not waited for when there can be no other
-	if operation == opChangeQuorum {
+	if operation == ops.ChangeQuorum.Name {
 		forward = ctx
 	}
 	for {
@@ -175,7 +174,7 @@ func (c *Control) route(ctx context.Context, operation string, body, proof []byt
 		case kind == fleet.Denied && errors.As(err, &told) && told.Code == fleet.CodeNotOfQuorum:
 			// The change that this host passes on may be its own end.
 			return nil, fleet.Errorf(fleet.Unavailable, "this host is no longer a voter").WithHint("connect to another voter")
-		case kind == fleet.NotLeader, kind == fleet.NoQuorum, kind == fleet.Unavailable && operation != opChangeQuorum:
+		case kind == fleet.NotLeader, kind == fleet.NoQuorum, kind == fleet.Unavailable && operation != ops.ChangeQuorum.Name:
 			// The leader changed or is gone; nothing was decided by this try.
 			// (A change of the quorum asks other hosts, whose silence is an answer.)
 		default:
@@ -231,7 +230,7 @@ func (c *Control) decide(ctx context.Context, operation string, body, proof []by
 	if err := c.authenticate(operation, body, proof); err != nil {
 		return nil, err
 	}
-	if operation == opChangeQuorum {
+	if operation == ops.ChangeQuorum.Name { // the one signed operation that is more than a log entry
 		return c.changeQuorum(ctx, body)
 	}
 	mutation, ok := mutations[operation]

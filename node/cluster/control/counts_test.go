@@ -22,11 +22,11 @@ func TestOneRequestCannotExceedACountLimit(t *testing.T) {
 			items = append(items, entry.DefineItemV1{Name: fmt.Sprint("d", i)})
 		}
 		empty := state.New().View
-		testcheck.NoError(t, checkCount(empty, typ, items[1:]))
-		if err := checkCount(empty, typ, items); fleet.KindOf(err) != fleet.TooLarge {
+		testcheck.NoError(t, checkCount(empty, limit, items[1:]))
+		if err := checkCount(empty, limit, items); fleet.KindOf(err) != fleet.TooLarge {
 			t.Errorf("%d %s: %v", len(items), limit.Plural(), err)
 		}
 		items[0].Remove = true
-		testcheck.NoError(t, checkCount(empty, typ, items))
+		testcheck.NoError(t, checkCount(empty, limit, items))
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"fleet/node/spec/notification"
 	"fleet/node/spec/policy"
 	"fleet/node/spec/sso"
+	"fleet/node/trust/ops"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
@@ -85,9 +86,9 @@ func checkConsole(v state.View, name fleet.OperatorName, roles []string, secret 
 			WithHint("add a role: fleet operator put %s --role %s", name, strings.Join(append(slices.Clip(o.Roles), role), ","))
 	}
 	switch {
-	case !may.Has("CreateLease"):
-		return lacking("CreateLease", "ROLE")
-	case secret != nil && !may.Allows(policy.Request{Operation: "GetSecrets", Name: secret.Name}):
+	case !may.Has(ops.CreateLease.Name):
+		return lacking(ops.CreateLease.Name, "ROLE")
+	case secret != nil && !may.Allows(policy.Request{Operation: ops.GetSecrets.Name, Name: secret.Name}):
 		return lacking("GetSecrets for "+secret.Name, "ROLE")
 	}
 	for _, role := range roles {

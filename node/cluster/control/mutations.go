@@ -11,32 +11,33 @@ import (
 	"fleet/node/identity"
 	"fleet/node/lib/wire"
 	"fleet/node/ssm"
+	"fleet/node/trust/ops"
 	"fleet/raftfsm/entry"
 )
 
 // mutations is what each signed operation becomes: one row an operation.
 var mutations = map[string]func(c *Control, ctx context.Context, body, proof []byte) ([]byte, error){
-	"CreateActivation":       (*Control).createActivation,
-	"DeleteActivation":       (*Control).deleteActivation,
-	"AddTagsToResource":      (*Control).addTags,
-	"RemoveTagsFromResource": (*Control).removeTags,
-	"SendCommand":            (*Control).sendCommand,
-	"CancelCommand":          (*Control).cancelCommand,
+	ops.CreateActivation.Name:       (*Control).createActivation,
+	ops.DeleteActivation.Name:       (*Control).deleteActivation,
+	ops.AddTagsToResource.Name:      (*Control).addTags,
+	ops.RemoveTagsFromResource.Name: (*Control).removeTags,
+	ops.SendCommand.Name:            (*Control).sendCommand,
+	ops.CancelCommand.Name:          (*Control).cancelCommand,
 
-	"DeregisterManagedInstance": (*Control).removeNode,
-	"RenameNode":                (*Control).renameNode,
-	"CreateOperator":            (*Control).createOperator,
-	"DeleteOperator":            (*Control).deleteOperator,
-	"PutOperator":               (*Control).putOperator,
-	"PutTarget":                 (*Control).putTarget,
-	"ScheduleBackup":            (*Control).scheduleBackup,
-	"DeleteTarget":              (*Control).deleteTarget,
-	"RotateGossipKey":           (*Control).rotateGossipKey,
-	"RotateSecretKey":           (*Control).rotateSecretKey,
-	"ResumeAutomation":          (*Control).resumeAutomation,
-	"SignalExecution":           (*Control).signalExecution,
-	"CreateLease":               (*Control).createLease,
-	"RevokeLease":               (*Control).revokeLease,
+	ops.DeregisterManagedInstance.Name: (*Control).removeNode,
+	ops.RenameNode.Name:                (*Control).renameNode,
+	ops.CreateOperator.Name:            (*Control).createOperator,
+	ops.DeleteOperator.Name:            (*Control).deleteOperator,
+	ops.PutOperator.Name:               (*Control).putOperator,
+	ops.PutTarget.Name:                 (*Control).putTarget,
+	ops.ScheduleBackup.Name:            (*Control).scheduleBackup,
+	ops.DeleteTarget.Name:              (*Control).deleteTarget,
+	ops.RotateGossipKey.Name:           (*Control).rotateGossipKey,
+	ops.RotateSecretKey.Name:           (*Control).rotateSecretKey,
+	ops.ResumeAutomation.Name:          (*Control).resumeAutomation,
+	ops.SignalExecution.Name:           (*Control).signalExecution,
+	ops.CreateLease.Name:               (*Control).createLease,
+	ops.RevokeLease.Name:               (*Control).revokeLease,
 }
 
 // authority stamps a request: all that is not determined by it is decided

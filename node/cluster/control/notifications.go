@@ -8,6 +8,7 @@ import (
 	"fleet/node/spec/notification"
 	"fleet/node/spec/policy"
 	"fleet/node/spec/window"
+	"fleet/node/trust/ops"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
@@ -68,7 +69,7 @@ func permit(v state.View, content []byte, owner *fleet.Operator) (*PermittedNoti
 		if name == "" {
 			continue
 		}
-		readable := func(name string) bool { return may.Allows(policy.Request{Operation: "GetSecrets", Name: name}) }
+		readable := func(name string) bool { return may.Allows(policy.Request{Operation: ops.GetSecrets.Name, Name: name}) }
 		if other := definition.OtherSpelling(name); v.Newest(definition.Parameter, name) == nil && v.Newest(definition.Parameter, other) != nil && readable(other) {
 			name = other
 		}

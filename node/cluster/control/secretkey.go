@@ -10,6 +10,7 @@ import (
 	"fleet/node/spec/definition"
 	"fleet/node/spec/policy"
 	"fleet/node/trust/authz"
+	"fleet/node/trust/ops"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
@@ -54,7 +55,7 @@ func (c *Control) mayLabel(proof []byte, tags []entry.Tag, joins bool) error {
 	}
 	store, may := c.cfg.FSM.Store(), policy.Of(operator)
 	for _, d := range store.Definitions(fleet.GrantType, "", "", 0) {
-		if d.Newest().Removed || may.Allows(policy.Request{Operation: "GetSecrets", Name: d.Name}) {
+		if d.Newest().Removed || may.Allows(policy.Request{Operation: ops.GetSecrets.Name, Name: d.Name}) {
 			continue
 		}
 		g, err := definition.ParseGrant(store.DefinedContent(d.Newest().Content))
@@ -105,10 +106,10 @@ func (c *Control) mayGrant(item *entry.DefineItemV1, content, proof []byte) erro
 	if err != nil {
 		return err
 	}
-	if err := authz.Allowed(*operator, "GetSecrets"); err != nil {
+	if err := authz.Allowed(*operator, ops.GetSecrets.Name); err != nil {
 		return err
 	}
-	read := policy.Request{Operation: "GetSecrets", Name: item.Name}
+	read := policy.Request{Operation: ops.GetSecrets.Name, Name: item.Name}
 	if err := policy.Of(operator).Check(read); err != nil {
 		return err
 	}

@@ -23,6 +23,7 @@ import (
 	"fleet/node/spec/policy"
 	"fleet/node/ssm"
 	"fleet/node/trust/authz"
+	"fleet/node/trust/ops"
 )
 
 // ParsePermissions validates permissions and returns their canonical spelling, without duplicates.
@@ -51,7 +52,7 @@ func ParsePermissions(words []string) ([]string, error) {
 // Grantable returns the permissions that can be granted, sorted.
 func Grantable() []string {
 	all := []string{authz.ReadOnly, policy.ActAs, policy.ChangeAccessLabels}
-	for _, op := range authz.Operations {
+	for _, op := range ops.All {
 		if op.Class.Granted() {
 			all = append(all, op.Name)
 		}
@@ -63,7 +64,7 @@ func Grantable() []string {
 // Operators returns the current and former operators.
 func Operators(ctx context.Context, api *client.Client) (*fleet.DescribeOperatorsResult, error) {
 	all := new(fleet.DescribeOperatorsResult)
-	return all, api.Call(ctx, "DescribeOperators", fleet.DescribeOperatorsRequest{}, all)
+	return all, ops.DescribeOperators.Call(ctx, api, fleet.DescribeOperatorsRequest{}, all)
 }
 
 // Grantor adds operators, on the authority of another operator or of the root key.
@@ -77,9 +78,9 @@ func AsOperator(api *client.Client) *Grantor {
 	return &Grantor{credentialFor(api, ""), func(ctx context.Context, req fleet.PutOperatorRequest) (*fleet.CreateOperatorResult, error) {
 		var made fleet.CreateOperatorResult
 		if req.Until != 0 || req.Service || len(req.Roles) > 0 || slices.ContainsFunc(req.May, authz.IsUser) { // CreateOperator accepts none of these
-			return &made, api.Call(ctx, "PutOperator", req, &made)
+			return &made, ops.PutOperator.Call(ctx, api, req, &made)
 		}
-		return &made, api.Call(ctx, "CreateOperator", fleet.CreateOperatorRequest{Name: req.Name, PublicKey: req.PublicKey, May: req.May}, &made)
+		return &made, ops.CreateOperator.Call(ctx, api, fleet.CreateOperatorRequest{Name: req.Name, PublicKey: req.PublicKey, May: req.May}, &made)
 	}}
 }
 
@@ -182,7 +183,7 @@ func Update(ctx context.Context, api *client.Client, req fleet.PutOperatorReques
 		req.Until = time.Unix(0, old.Until.Nanos()).Unix()
 	}
 	var made fleet.CreateOperatorResult
-	if err := api.Call(ctx, "PutOperator", req, &made); err != nil {
+	if err := ops.PutOperator.Call(ctx, api, req, &made); err != nil {
 		return nil, nil, err
 	}
 	if slices.Contains(made.Operator.May, authz.All) {
@@ -218,7 +219,7 @@ func Remove(ctx context.Context, api *client.Client, names []fleet.OperatorName,
 		names = slices.Concat(names[:i], names[i+1:], names[i:i+1])
 	}
 	for _, name := range names {
-		if err := api.Call(ctx, "DeleteOperator", fleet.DeleteOperatorRequest{Name: string(name)}, nil); err != nil {
+		if err := ops.DeleteOperator.Call(ctx, api, fleet.DeleteOperatorRequest{Name: string(name)}, nil); err != nil {
 			return err
 		}
 		note(fmt.Sprintf("revoked operator %s", name))
@@ -241,7 +242,7 @@ func endTokens(ctx context.Context, api *client.Client, name fleet.OperatorName,
 	}
 	for _, a := range all {
 		left := a.RegistrationLimit - a.RegistrationsCount
-		err := api.Call(ctx, "DeleteActivation", ssm.DeleteActivationRequest{ActivationId: a.ActivationId}, nil)
+		err := ops.DeleteActivation.Call(ctx, api, ssm.DeleteActivationRequest{ActivationId: a.ActivationId}, nil)
 		if fleet.KindOf(err) == fleet.Denied && api.Limited() {
 			note(fmt.Sprintf("you may not revoke activation %s: it has stopped working if %s created it with a role; otherwise ask an administrator to run: fleet activation rm %[1]s",
 				a.ActivationId, name))
@@ -266,7 +267,7 @@ func usableActivations(ctx context.Context, api *client.Client, name fleet.Opera
 // OpenCommands warns about those of a removed operator's newest commands that still run.
 func OpenCommands(ctx context.Context, api *client.Client, name fleet.OperatorName) (warnings []fleet.Warning) {
 	var newest ssm.ListCommandsResult
-	err := api.Call(ctx, "ListCommands", ssm.ListCommandsRequest{
+	err := ops.ListCommands.Call(ctx, api, ssm.ListCommandsRequest{
 		MaxResults: 50, Filters: []ssm.CommandFilter{{Key: "Operator", Value: string(name)}},
 	}, &newest)
 	if err != nil {

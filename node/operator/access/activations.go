@@ -17,6 +17,7 @@ import (
 	"fleet/node/operator"
 	"fleet/node/operator/targets"
 	"fleet/node/ssm"
+	"fleet/node/trust/ops"
 )
 
 // MaxTokenAddresses is how many addresses a join token holds.
@@ -48,7 +49,7 @@ type Activation struct {
 // Activations returns all activations.
 func Activations(ctx context.Context, api *client.Client) ([]ssm.Activation, error) {
 	var req ssm.DescribeActivationsRequest
-	return operator.List(ctx, api, "DescribeActivations", &req, &req.NextToken,
+	return operator.List(ctx, api, ops.DescribeActivations, &req, &req.NextToken,
 		func(p *ssm.DescribeActivationsResult) ([]ssm.Activation, string) {
 			return p.ActivationList, p.NextToken
 		})
@@ -99,7 +100,7 @@ func CreateActivation(ctx context.Context, api *client.Client, o ActivationOptio
 		}
 	}
 	var created ssm.CreateActivationResult
-	err = api.Call(ctx, "CreateActivation", req, &created)
+	err = ops.CreateActivation.Call(ctx, api, *req, &created)
 	if err == nil {
 		a.Token.Activation, err = fleet.ParseActivationID(created.ActivationId)
 	}
@@ -136,7 +137,7 @@ func madeBefore(ctx context.Context, api *client.Client, o ActivationOptions, re
 // trust, and whom they ask.
 func newToken(ctx context.Context, api *client.Client, addresses []string) (token identity.JoinToken, _ error) {
 	var trust fleet.GetTrustResult
-	if err := api.Call(ctx, "GetTrust", fleet.GetTrustRequest{}, &trust); err != nil {
+	if err := ops.GetTrust.Call(ctx, api, fleet.GetTrustRequest{}, &trust); err != nil {
 		return token, err
 	}
 	root, err := identity.VerifyRoot(trust.RootCertificate, api.Fleet())
@@ -152,7 +153,7 @@ func newToken(ctx context.Context, api *client.Client, addresses []string) (toke
 	}
 	if len(addresses) == 0 {
 		var quorum fleet.DescribeQuorumResult
-		if err := api.Call(ctx, "DescribeQuorum", fleet.DescribeQuorumRequest{}, &quorum); err != nil {
+		if err := ops.DescribeQuorum.Call(ctx, api, fleet.DescribeQuorumRequest{}, &quorum); err != nil {
 			return token, err
 		}
 		for _, m := range quorum.Members {

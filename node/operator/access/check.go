@@ -9,6 +9,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/spec/policy"
+	"fleet/node/trust/ops"
 )
 
 // Me names the caller in a question, unless they can see an operator or lease of that name.
@@ -61,10 +62,10 @@ type Answer struct {
 // Check asks the fleet whether an operator or lease may do something.
 func Check(ctx context.Context, api *client.Client, req fleet.CheckAccessRequest) (*Answer, error) {
 	a := new(Answer)
-	err := api.Call(ctx, "CheckAccess", req, &a.CheckAccessResult)
+	err := ops.CheckAccess.Call(ctx, api, req, &a.CheckAccessResult)
 	if kind := fleet.KindOf(err); req.Operator == Me && (kind == fleet.NotFound || kind == fleet.Denied) {
 		req.Operator = ""
-		err = api.Call(ctx, "CheckAccess", req, &a.CheckAccessResult)
+		err = ops.CheckAccess.Call(ctx, api, req, &a.CheckAccessResult)
 	}
 	a.Operator = cmp.Or(fleet.OperatorName(req.Operator), api.Operator())
 	if err != nil || !a.Allowed || req.Operation == policy.Read { // for Read, the fields select what is read
@@ -77,7 +78,7 @@ func Check(ctx context.Context, api *client.Client, req fleet.CheckAccessRequest
 		open.Parameters = map[string][]string{"*": {"*"}}
 	}
 	var widest fleet.CheckAccessResult
-	if err := api.Call(ctx, "CheckAccess", open, &widest); err != nil {
+	if err := ops.CheckAccess.Call(ctx, api, open, &widest); err != nil {
 		return nil, err
 	}
 	if widest.Allowed {

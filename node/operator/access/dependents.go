@@ -9,6 +9,7 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
+	"fleet/node/trust/ops"
 )
 
 // Values of fleet.Dependent.Type.
@@ -69,7 +70,7 @@ const createLease = "fleet lease create"
 // Dependents lists what stops working when an operator is removed.
 func Dependents(ctx context.Context, api *client.Client, name fleet.OperatorName) ([]Dependent, error) {
 	var found fleet.DescribeDependentsResult
-	err := api.Call(ctx, "DescribeDependents", fleet.DescribeDependentsRequest{Name: string(name)}, &found)
+	err := ops.DescribeDependents.Call(ctx, api, fleet.DescribeDependentsRequest{Name: string(name)}, &found)
 	keep, owner := "to keep it", "SERVICE-ACCOUNT"
 	if fleet.KindOf(err) == fleet.NotFound { // the operator, or the operation
 		keep, owner = "to take it over afterwards", string(api.Operator())
@@ -123,13 +124,13 @@ func changeWindowOwner(name, owner string) string {
 func WatchDependents(ctx context.Context, api *client.Client, operator string, roles ...string) func() []fleet.Warning {
 	var before, after fleet.DescribeDependentsResult
 	req := fleet.DescribeDependentsRequest{Stopped: true, Name: operator, Roles: roles}
-	err := api.Call(ctx, "DescribeDependents", req, &before)
+	err := ops.DescribeDependents.Call(ctx, api, req, &before)
 	if fleet.KindOf(err) == fleet.NotFound {
 		return nil
 	}
 	return func() (warnings []fleet.Warning) {
 		if err == nil {
-			err = api.Call(ctx, "DescribeDependents", req, &after)
+			err = ops.DescribeDependents.Call(ctx, api, req, &after)
 		}
 		if err != nil {
 			return []fleet.Warning{{Message: fmt.Sprintf("cannot check whether grants, windows, associations, notifications, backup schedules or leases stopped working: %v", err)}}
@@ -171,7 +172,7 @@ func WatchDependents(ctx context.Context, api *client.Client, operator string, r
 // ProviderProblem returns why logins with an identity provider fail, or "".
 func ProviderProblem(ctx context.Context, api *client.Client, name string) (string, error) {
 	var stopped fleet.DescribeDependentsResult
-	err := api.Call(ctx, "DescribeDependents", fleet.DescribeDependentsRequest{Stopped: true}, &stopped)
+	err := ops.DescribeDependents.Call(ctx, api, fleet.DescribeDependentsRequest{Stopped: true}, &stopped)
 	for _, d := range stopped.Dependents {
 		if d.Type == typeProvider && d.Name == name {
 			return d.Reason, nil
@@ -196,7 +197,7 @@ func signedBy(ctx context.Context, api *client.Client, name fleet.OperatorName) 
 		}
 	}
 	var schedules fleet.DescribeBackupSchedulesResult
-	if err := api.Call(ctx, "DescribeBackupSchedules", fleet.DescribeBackupSchedulesRequest{}, &schedules); err != nil {
+	if err := ops.DescribeBackupSchedules.Call(ctx, api, fleet.DescribeBackupSchedulesRequest{}, &schedules); err != nil {
 		return nil, err
 	}
 	for _, s := range schedules.Schedules {

@@ -15,11 +15,12 @@ import (
 	"fleet/node/identity"
 	"fleet/node/lib/private"
 	"fleet/node/operator"
+	"fleet/node/trust/ops"
 )
 
 // Leases returns the matching leases, sorted by name and then by age, oldest first.
 func Leases(ctx context.Context, api *client.Client, req fleet.DescribeLeasesRequest) ([]fleet.LeaseView, error) {
-	all, err := operator.List(ctx, api, "DescribeLeases", &req, &req.NextToken,
+	all, err := operator.List(ctx, api, ops.DescribeLeases, &req, &req.NextToken,
 		func(p *fleet.DescribeLeasesResult) ([]fleet.LeaseView, string) { return p.Leases, p.NextToken })
 	slices.SortFunc(all, func(a, b fleet.LeaseView) int {
 		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Created, b.Created))
@@ -67,7 +68,7 @@ func SimilarLogins(ctx context.Context, api *client.Client, name string) (names 
 // CreateLease creates or renews a lease for req.PublicKey.
 func CreateLease(ctx context.Context, api *client.Client, req fleet.CreateLeaseRequest) (*fleet.CreateLeaseResult, error) {
 	made := new(fleet.CreateLeaseResult)
-	return made, api.Call(ctx, "CreateLease", req, made)
+	return made, ops.CreateLease.Call(ctx, api, req, made)
 }
 
 // CreateLeaseText creates a lease for a new key, and returns its credential without storing it.
@@ -137,7 +138,7 @@ func RevokeLease(ctx context.Context, api *client.Client, name string, note func
 	}
 	key, err := fleet.ParsePublicKey(l.Key)
 	if err == nil {
-		err = api.Call(ctx, "RevokeLease", fleet.RevokeLeaseRequest{Name: name, PublicKey: key[:], Person: l.Login != nil}, nil)
+		err = ops.RevokeLease.Call(ctx, api, fleet.RevokeLeaseRequest{Name: name, PublicKey: key[:], Person: l.Login != nil}, nil)
 	}
 	switch {
 	case err != nil:

@@ -7,6 +7,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/operator/targets"
 	"fleet/node/ssm"
+	"fleet/node/trust/ops"
 )
 
 // NotRemoved returns names without the hosts that were removed earlier, which it reports to note.
@@ -25,7 +26,7 @@ func NotRemoved(ctx context.Context, api *client.Client, names []string, note fu
 func RemoveNodes(ctx context.Context, api *client.Client, nodes []fleet.NodeView) ([]fleet.NodeView, error) {
 	removed := []fleet.NodeView{}
 	for _, n := range nodes {
-		if err := api.Call(ctx, "DeregisterManagedInstance", ssm.DeregisterManagedInstanceRequest{InstanceId: string(n.InstanceId)}, nil); err != nil {
+		if err := ops.DeregisterManagedInstance.Call(ctx, api, ssm.DeregisterManagedInstanceRequest{InstanceId: string(n.InstanceId)}, nil); err != nil {
 			return removed, err
 		}
 		removed = append(removed, n)
@@ -45,7 +46,7 @@ func RenameNode(ctx context.Context, api *client.Client, host, name string) (_ *
 		return nil, "", err
 	}
 	if was, n.Name = n.Name, name; was != name {
-		err = api.Call(ctx, "RenameNode", fleet.RenameNodeRequest{InstanceId: string(n.InstanceId), Name: name}, nil)
+		err = ops.RenameNode.Call(ctx, api, fleet.RenameNodeRequest{InstanceId: string(n.InstanceId), Name: name}, nil)
 	}
 	return n, was, err
 }

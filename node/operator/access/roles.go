@@ -14,6 +14,7 @@ import (
 	"fleet/node/operator/targets"
 	"fleet/node/spec/folder"
 	"fleet/node/spec/policy"
+	"fleet/node/trust/ops"
 )
 
 // Role is a stored or built-in role. Its JSON is a valid role file.
@@ -125,7 +126,7 @@ func PutRole(ctx context.Context, api *client.Client, name string, role *fleet.A
 // May reports whether the caller has a permission, for a name if one is given.
 func May(ctx context.Context, api *client.Client, operation, name string) (bool, error) {
 	var answer fleet.CheckAccessResult
-	err := api.Call(ctx, "CheckAccess", fleet.CheckAccessRequest{Operation: operation, Name: name}, &answer)
+	err := ops.CheckAccess.Call(ctx, api, fleet.CheckAccessRequest{Operation: operation, Name: name}, &answer)
 	return answer.Allowed, err
 }
 

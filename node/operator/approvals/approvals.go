@@ -18,6 +18,7 @@ import (
 	"fleet/node/operator"
 	"fleet/node/operator/windows"
 	"fleet/node/spec/runbook"
+	"fleet/node/trust/ops"
 )
 
 // Pending returns the executions that wait for an approval, newest first. They have no subject.
@@ -203,7 +204,7 @@ func Denial(a *fleet.ApprovalView) *fleet.AnswerView {
 // HasApproved reports whether an approval counts for the caller, or for the issuer of their lease.
 func HasApproved(ctx context.Context, api *client.Client, a *fleet.ApprovalView) (bool, error) {
 	var who fleet.GetCallerIdentityResult
-	err := api.Call(ctx, "GetCallerIdentity", fleet.GetCallerIdentityRequest{}, &who)
+	err := ops.GetCallerIdentity.Call(ctx, api, fleet.GetCallerIdentityRequest{}, &who)
 	caller := fleet.Operator{Name: who.Operator, Parent: who.Parent, Login: who.Login}
 	return slices.ContainsFunc(a.Answers, func(answer fleet.AnswerView) bool {
 		return answer.Person == caller.Person() && answer.Approved && answer.Lapsed == ""

@@ -5,12 +5,13 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
+	"fleet/node/trust/ops"
 )
 
 // RequestableRoles returns the caller's roles whose permissions need an approval.
 func RequestableRoles(ctx context.Context, api *client.Client) (roles []fleet.HeldRole, _ error) {
 	var who fleet.GetCallerIdentityResult
-	if err := api.Call(ctx, "GetCallerIdentity", fleet.GetCallerIdentityRequest{}, &who); err != nil {
+	if err := ops.GetCallerIdentity.Call(ctx, api, fleet.GetCallerIdentityRequest{}, &who); err != nil {
 		return nil, err
 	}
 	for _, role := range who.Roles {

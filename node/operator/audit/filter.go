@@ -9,7 +9,7 @@ import (
 	"fleet/node/operator"
 	"fleet/node/spec/nodeset"
 	"fleet/node/spec/policy"
-	"fleet/node/trust/authz"
+	"fleet/node/trust/ops"
 )
 
 // The values of the filters Kinds and Outcomes.
@@ -23,7 +23,7 @@ var (
 
 // Actions lists the API operations and the other actions of this release.
 func Actions() []string {
-	return append(operator.Map(authz.Operations, func(op authz.Operation) string { return op.Name }),
+	return append(operator.Map(ops.All, func(op ops.Operation) string { return op.Name }),
 		"Connect", "RelaySession", "AppointOperator", policy.Read, fleet.ActionLogin, fleet.ActionStartAudit, fleet.ActionJoin, fleet.ActionLeave, fleet.ActionChangeAddress,
 		fleet.ActionRestore, fleet.ActionRecover, fleet.ActionChangeRoot, fleet.ActionConfirmRoot,
 		fleet.ActionChangeTrust, fleet.ActionRaiseLevel, fleet.ActionGossipKey, fleet.ActionSecretKey, fleet.ActionEndSession,

@@ -14,6 +14,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/nodeset"
+	"fleet/node/trust/ops"
 	"fleet/raftfsm/state"
 )
 
@@ -107,10 +108,10 @@ func definitions(s *state.Store) (all []Item) {
 // PlanResume returns what Resume would change.
 func PlanResume(ctx context.Context, api *client.Client) (*fleet.PlanResumeResult, error) {
 	plan := new(fleet.PlanResumeResult)
-	return plan, api.Call(ctx, "PlanResume", fleet.PlanResumeRequest{}, plan)
+	return plan, ops.PlanResume.Call(ctx, api, fleet.PlanResumeRequest{}, plan)
 }
 
 // Resume ends the pause of automation after a restore.
 func Resume(ctx context.Context, api *client.Client) error {
-	return api.Call(ctx, "ResumeAutomation", fleet.ResumeAutomationRequest{}, nil)
+	return ops.ResumeAutomation.Call(ctx, api, fleet.ResumeAutomationRequest{}, nil)
 }

@@ -7,6 +7,7 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
+	"fleet/node/trust/ops"
 )
 
 // PutSchedule creates or replaces a backup schedule. With nil settings it changes only the
@@ -16,7 +17,7 @@ func PutSchedule(ctx context.Context, api *client.Client, name fleet.ScheduleNam
 	owner fleet.OperatorName) (*fleet.BackupScheduleView, error) {
 	var all fleet.DescribeBackupSchedulesResult
 	if settings == nil || owner == "" {
-		if err := api.Call(ctx, "DescribeBackupSchedules", fleet.DescribeBackupSchedulesRequest{}, &all); err != nil {
+		if err := ops.DescribeBackupSchedules.Call(ctx, api, fleet.DescribeBackupSchedulesRequest{}, &all); err != nil {
 			return nil, err
 		}
 	}
@@ -38,7 +39,7 @@ func PutSchedule(ctx context.Context, api *client.Client, name fleet.ScheduleNam
 		req.Owner = ""
 	}
 	saved := new(fleet.BackupScheduleView)
-	if err := api.Call(ctx, "ScheduleBackup", req, saved); err != nil {
+	if err := ops.ScheduleBackup.Call(ctx, api, req, saved); err != nil {
 		return nil, err
 	}
 	// Voters ignore a request that differs from a working schedule only in its signer.

@@ -19,6 +19,7 @@ import (
 	"fleet/node/operator/query"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/nodeset"
+	"fleet/node/trust/ops"
 )
 
 // Verdict is the result of one rule for one host.
@@ -134,7 +135,7 @@ type foundHost struct{ id, name string }
 func runRule(ctx context.Context, api *client.Client, at string, req fleet.QueryInventoryRequest) (*findings, error) {
 	f := &findings{rows: map[foundHost][]map[string]any{}}
 	req.At, req.MaxRows = at, fleet.MaxHosts // every host may break a rule
-	if err := api.Call(ctx, "QueryInventory", req, &f.QueryInventoryResult); err != nil {
+	if err := ops.QueryInventory.Call(ctx, api, req, &f.QueryInventoryResult); err != nil {
 		return nil, err
 	}
 	column := func(name string) int {

@@ -17,6 +17,7 @@ import (
 	"fleet/node/lib/sleep"
 	"fleet/node/operator"
 	"fleet/node/transport"
+	"fleet/node/trust/ops"
 )
 
 // loginPause is between two looks whether the fleet knows the key.
@@ -260,7 +261,7 @@ func (l Login) Try(ctx context.Context, cred identity.Credential, addresses []st
 	}
 	defer api.Close()
 	var who fleet.GetCallerIdentityResult
-	if err := api.Call(ctx, "GetCallerIdentity", fleet.GetCallerIdentityRequest{}, &who); err != nil {
+	if err := ops.GetCallerIdentity.Call(ctx, api, fleet.GetCallerIdentityRequest{}, &who); err != nil {
 		return nil, err
 	}
 	return &Admission{cred, who, api.Quorum()}, nil

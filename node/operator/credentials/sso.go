@@ -21,6 +21,7 @@ import (
 	"fleet/node/lib/bounded"
 	"fleet/node/lib/private"
 	"fleet/node/lib/wire"
+	"fleet/node/trust/ops"
 )
 
 const (
@@ -232,7 +233,7 @@ func (d Dir) Revoke(ctx context.Context, name string, opts client.Options) (warn
 		if err := cmp.Or(unopened, err); err != nil {
 			return err
 		}
-		return api.Call(ctx, "RevokeLease", fleet.RevokeLeaseRequest{Name: string(who), PublicKey: key[:]}, nil)
+		return ops.RevokeLease.Call(ctx, api, fleet.RevokeLeaseRequest{Name: string(who), PublicKey: key[:]}, nil)
 	}
 	own, failed := cred.Key.Public().Text(), map[fleet.OperatorName]bool{}
 	for _, l := range d.unexpired(name, opts.Now()) {

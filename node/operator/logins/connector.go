@@ -11,6 +11,7 @@ import (
 	"fleet/node/identity"
 	"fleet/node/operator/credentials"
 	"fleet/node/transport"
+	"fleet/node/trust/ops"
 )
 
 // offersAge is how long a list of providers, or the failure to get one, is reused.
@@ -121,7 +122,7 @@ func (c *Connector) Credential(ctx context.Context, name fleet.OperatorName, key
 	}
 	defer api.Close()
 	var who fleet.GetCallerIdentityResult
-	err = api.Call(ctx, "GetCallerIdentity", nil, &who)
+	err = ops.GetCallerIdentity.Call(ctx, api, fleet.GetCallerIdentityRequest{}, &who)
 	cred.Name = who.FleetName
 	return cred, err
 }
@@ -129,9 +130,9 @@ func (c *Connector) Credential(ctx context.Context, name fleet.OperatorName, key
 // Rejected returns the error with which the fleet rejects a client's key. It returns nil if the
 // key is accepted, or if no voter answers.
 func Rejected(ctx context.Context, api *client.Client) error {
-	if err := api.CallStale(ctx, "GetCallerIdentity", nil, nil); fleet.KindOf(err) == fleet.Unauthenticated {
+	if err := ops.GetCallerIdentity.CallStale(ctx, api, fleet.GetCallerIdentityRequest{}, nil); fleet.KindOf(err) == fleet.Unauthenticated {
 		api.Close() // a new connection gets the reason, and a voter that lags asks the others
-		if err = api.CallStale(ctx, "GetCallerIdentity", nil, nil); fleet.KindOf(err) == fleet.Unauthenticated {
+		if err = ops.GetCallerIdentity.CallStale(ctx, api, fleet.GetCallerIdentityRequest{}, nil); fleet.KindOf(err) == fleet.Unauthenticated {
 			return err
 		}
 	}

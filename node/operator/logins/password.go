@@ -22,6 +22,7 @@ import (
 	"fleet/node/spec/notification"
 	"fleet/node/spec/sso"
 	"fleet/node/system/outbound"
+	"fleet/node/trust/ops"
 )
 
 // PasswordPath is where a shared console takes a PasswordRequest as JSON. It answers with a
@@ -148,7 +149,7 @@ func OpenDirectory(ctx context.Context, api *client.Client, name string) (d dire
 // Plan returns the lease that a person of a directory would get.
 func Plan(ctx context.Context, api *client.Client, login fleet.Login, seconds int64) (*fleet.PlanLoginResult, error) {
 	plan := new(fleet.PlanLoginResult)
-	return plan, api.Call(ctx, "PlanLogin", fleet.PlanLoginRequest{Login: login, Seconds: seconds}, plan)
+	return plan, ops.PlanLogin.Call(ctx, api, fleet.PlanLoginRequest{Login: login, Seconds: seconds}, plan)
 }
 
 // Issue gives a lease to a person whom d has authenticated. api has the console's credential.

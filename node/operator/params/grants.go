@@ -15,6 +15,7 @@ import (
 	"fleet/node/operator/targets"
 	"fleet/node/spec/definition"
 	"fleet/node/trust/authz"
+	"fleet/node/trust/ops"
 )
 
 // GrantName returns the name of the grant for a path or a flat parameter name.
@@ -243,7 +244,7 @@ func describeGrants(ctx context.Context, api *client.Client, now time.Time) (*fl
 		return all, err
 	}
 	var operators fleet.DescribeOperatorsResult
-	if err := api.Call(ctx, "DescribeOperators", fleet.DescribeOperatorsRequest{}, &operators); err != nil {
+	if err := ops.DescribeOperators.Call(ctx, api, fleet.DescribeOperatorsRequest{}, &operators); err != nil {
 		return nil, err
 	}
 	status := map[fleet.OperatorName]string{}

@@ -12,6 +12,7 @@ import (
 	"fleet/node/operator/definitions"
 	"fleet/node/secrets"
 	"fleet/node/spec/definition"
+	"fleet/node/trust/ops"
 )
 
 // seal encrypts the value of a secret. An unchanged value keeps its ciphertext, if this
@@ -102,8 +103,8 @@ func PlaintextWarnings(ctx context.Context, api *client.Client, name string) []f
 // RotateSecretKey replaces the key that new secrets are encrypted to.
 func RotateSecretKey(ctx context.Context, api *client.Client) (made fleet.RotateSecretKeyResult, err error) {
 	var key fleet.DescribeSecretKeyResult
-	if err = api.Call(ctx, "DescribeSecretKey", fleet.DescribeSecretKeyRequest{}, &key); err == nil {
-		err = api.Call(ctx, "RotateSecretKey", fleet.RotateSecretKeyRequest{After: key.Number}, &made)
+	if err = ops.DescribeSecretKey.Call(ctx, api, fleet.DescribeSecretKeyRequest{}, &key); err == nil {
+		err = ops.RotateSecretKey.Call(ctx, api, fleet.RotateSecretKeyRequest{After: key.Number}, &made)
 	}
 	return made, err
 }
@@ -111,7 +112,7 @@ func RotateSecretKey(ctx context.Context, api *client.Client) (made fleet.Rotate
 // Exposed returns the secret key, and the secrets among all that a former voter could
 // read: the versions in use, and those with a label.
 func Exposed(ctx context.Context, api *client.Client, all []fleet.DefinitionView) (key fleet.DescribeSecretKeyResult, found []fleet.DefinitionView, err error) {
-	found, err = []fleet.DefinitionView{}, api.Call(ctx, "DescribeSecretKey", fleet.DescribeSecretKeyRequest{}, &key)
+	found, err = []fleet.DefinitionView{}, ops.DescribeSecretKey.Call(ctx, api, fleet.DescribeSecretKeyRequest{}, &key)
 	counts := map[string]uint32{}
 	var names []string
 	for i := range all {

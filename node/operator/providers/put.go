@@ -18,6 +18,7 @@ import (
 	"fleet/node/spec/sso"
 	"fleet/node/spec/window"
 	"fleet/node/trust/authz"
+	"fleet/node/trust/ops"
 )
 
 // Encode validates a provider without the fleet, and returns its stored form.
@@ -53,7 +54,7 @@ func CheckSecret(ctx context.Context, api *client.Client, p *fleet.IdentityProvi
 // requires all permissions, and an operator's own key that does not expire.
 func MayDefine(ctx context.Context, api *client.Client) (bool, error) {
 	var who fleet.GetCallerIdentityResult
-	err := api.Call(ctx, "GetCallerIdentity", fleet.GetCallerIdentityRequest{}, &who)
+	err := ops.GetCallerIdentity.Call(ctx, api, fleet.GetCallerIdentityRequest{}, &who)
 	return slices.Contains(who.May, authz.All) && who.Parent == "" && who.Until == 0, err
 }
 

@@ -9,6 +9,7 @@ import (
 	"fleet/node/feature/inventory"
 	"fleet/node/fleet"
 	"fleet/node/operator"
+	"fleet/node/trust/ops"
 )
 
 // Host is the inventory of one host.
@@ -92,7 +93,7 @@ func Collect(ctx context.Context, api *client.Client, nodes []fleet.NodeView) (*
 		var req fleet.CollectInventoryRequest
 		req.InstanceIds = operator.Map(some, func(n fleet.NodeView) fleet.NodeID { return n.InstanceId })
 		var part fleet.CollectInventoryResult
-		if err := api.Call(ctx, "CollectInventory", req, &part); err != nil {
+		if err := ops.CollectInventory.Call(ctx, api, req, &part); err != nil {
 			return nil, err
 		}
 		all.Nodes = append(all.Nodes, part.Nodes...)

@@ -15,13 +15,14 @@ import (
 	"fleet/node/feature/patch"
 	"fleet/node/fleet"
 	"fleet/node/operator"
+	"fleet/node/trust/ops"
 )
 
 // Ask runs one query. The result is not nil, even with an error.
 // Older voters reject Only and are asked without it, so the SQL must select the same hosts.
 func Ask(ctx context.Context, api *client.Client, req fleet.QueryInventoryRequest) (*fleet.QueryInventoryResult, error) {
 	var a fleet.QueryInventoryResult
-	err := api.Call(ctx, "QueryInventory", req, &a)
+	err := ops.QueryInventory.Call(ctx, api, req, &a)
 	if len(req.Only) > 0 && Rejected(err) {
 		req.Only = nil
 		return Ask(ctx, api, req)

@@ -17,6 +17,7 @@ import (
 	"fleet/node/operator"
 	"fleet/node/operator/targets"
 	"fleet/node/spec/nodeset"
+	"fleet/node/trust/ops"
 )
 
 // Hosts returns the current state of all hosts.
@@ -171,7 +172,7 @@ func awaitVoters(ctx context.Context, api *client.Client, next Host) error {
 	defer cancel()
 	for {
 		var q fleet.DescribeQuorumResult
-		err := api.Call(ctx, "DescribeQuorum", fleet.DescribeQuorumRequest{}, &q)
+		err := ops.DescribeQuorum.Call(ctx, api, fleet.DescribeQuorumRequest{}, &q)
 		var silent []string
 		for _, m := range q.Members {
 			if m.Role == fleet.RoleNameVoter && !m.Reachable {

@@ -20,6 +20,7 @@ import (
 	"fleet/node/operator/voters"
 	"fleet/node/secrets"
 	"fleet/node/ssm"
+	"fleet/node/trust/ops"
 )
 
 // ErrNotApproved is in the chain of Replace's error until all voters approve.
@@ -28,7 +29,7 @@ var ErrNotApproved = errors.New("the voters have not approved it yet")
 // Describe returns the root key's fingerprint, and each voter's part in a replacement.
 func Describe(ctx context.Context, api *client.Client) (*fleet.DescribeRootKeyResult, error) {
 	result := new(fleet.DescribeRootKeyResult)
-	return result, api.Call(ctx, "DescribeRootKey", fleet.DescribeRootKeyRequest{}, result)
+	return result, ops.DescribeRootKey.Call(ctx, api, fleet.DescribeRootKeyRequest{}, result)
 }
 
 // Impact lists what a change of the root key affects.
@@ -61,7 +62,7 @@ func (c *Change) Key() fleet.PublicKey { return c.key.Public() }
 // load reads trust.json and the new key's file. It reports whether that key is in effect.
 func (c *Change) load(ctx context.Context) (done bool, err error) {
 	var current fleet.GetTrustResult
-	if err := c.API.Call(ctx, "GetTrust", fleet.GetTrustRequest{}, &current); err != nil {
+	if err := ops.GetTrust.Call(ctx, c.API, fleet.GetTrustRequest{}, &current); err != nil {
 		return false, err
 	}
 	if c.first, err = identity.VerifyRoot(current.RootCertificate, c.API.Fleet()); err != nil {

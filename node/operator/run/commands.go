@@ -12,6 +12,7 @@ import (
 	"fleet/node/operator"
 	"fleet/node/operator/targets"
 	"fleet/node/ssm"
+	"fleet/node/trust/ops"
 	"fleet/raftfsm/entry"
 )
 
@@ -93,7 +94,7 @@ func ownNewest(ctx context.Context, api *client.Client, of Kind) (fleet.CommandI
 	req := ssm.ListCommandsRequest{MaxResults: 10, Filters: append(slices.Clip(of.Filters), ssm.CommandFilter{Key: "Operator", Value: string(api.Operator())})}
 	for {
 		var page ssm.ListCommandsResult
-		if err := api.Call(ctx, "ListCommands", req, &page); err != nil {
+		if err := ops.ListCommands.Call(ctx, api, req, &page); err != nil {
 			return "", err
 		}
 		for _, cmd := range page.Commands {
@@ -117,7 +118,7 @@ func Newest(ctx context.Context, api *client.Client, req ssm.ListCommandsRequest
 	for len(all.Commands) < limit {
 		req.MaxResults = min(commandsPage, limit-len(all.Commands))
 		var page ssm.ListCommandsResult
-		if err := api.Call(ctx, "ListCommands", req, &page); err != nil {
+		if err := ops.ListCommands.Call(ctx, api, req, &page); err != nil {
 			return nil, err
 		}
 		all.Commands = append(all.Commands, page.Commands...)
@@ -137,7 +138,7 @@ type Detail struct {
 // Get returns a command without its invocations.
 func Get(ctx context.Context, api *client.Client, id fleet.CommandID) (*ssm.Command, error) {
 	var commands ssm.ListCommandsResult
-	if err := api.Call(ctx, "ListCommands", ssm.ListCommandsRequest{CommandId: string(id)}, &commands); err != nil {
+	if err := ops.ListCommands.Call(ctx, api, ssm.ListCommandsRequest{CommandId: string(id)}, &commands); err != nil {
 		return nil, err
 	}
 	if len(commands.Commands) != 1 {
@@ -161,7 +162,7 @@ func Describe(ctx context.Context, api *client.Client, id fleet.CommandID) (*Det
 
 func invocations(ctx context.Context, api *client.Client, id fleet.CommandID, filters ...ssm.CommandFilter) ([]ssm.CommandInvocation, error) {
 	req := ssm.ListCommandInvocationsRequest{CommandId: string(id), MaxResults: 50, Filters: filters}
-	return operator.List(ctx, api, "ListCommandInvocations", &req, &req.NextToken,
+	return operator.List(ctx, api, ops.ListCommandInvocations, &req, &req.NextToken,
 		func(p *ssm.ListCommandInvocationsResult) ([]ssm.CommandInvocation, string) {
 			return p.CommandInvocations, p.NextToken
 		})
@@ -205,12 +206,12 @@ func RemovedTarget(ctx context.Context, api *client.Client, id fleet.CommandID, 
 // the cancellation is committed, before the hosts have stopped. A finished command is no error.
 func Cancel(ctx context.Context, api *client.Client, id fleet.CommandID, nodes []fleet.NodeID) error {
 	if len(nodes) == 0 {
-		return api.Call(ctx, "CancelCommand", ssm.CancelCommandRequest{CommandId: string(id)}, nil)
+		return ops.CancelCommand.Call(ctx, api, ssm.CancelCommandRequest{CommandId: string(id)}, nil)
 	}
 	for part := range slices.Chunk(nodes, entry.MaxInstanceIDs) {
 		req := ssm.CancelCommandRequest{CommandId: string(id)}
 		req.InstanceIds = operator.Map(part, func(n fleet.NodeID) string { return string(n) })
-		if err := api.Call(ctx, "CancelCommand", req, nil); err != nil {
+		if err := ops.CancelCommand.Call(ctx, api, req, nil); err != nil {
 			return err
 		}
 	}

@@ -14,6 +14,7 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/fleet"
 	"fleet/node/ssm"
+	"fleet/node/trust/ops"
 )
 
 // Text returns as much of a stream as the event carries.
@@ -60,7 +61,7 @@ func (r *reader) Read(b []byte) (int, error) {
 // "" if it has ended or the status cannot be read; Copy reports why.
 func Unfinished(ctx context.Context, api *client.Client, id fleet.CommandID, host fleet.NodeID) string {
 	var page ssm.ListCommandInvocationsResult
-	err := api.Call(ctx, "ListCommandInvocations", ssm.ListCommandInvocationsRequest{CommandId: string(id), InstanceId: string(host)}, &page)
+	err := ops.ListCommandInvocations.Call(ctx, api, ssm.ListCommandInvocationsRequest{CommandId: string(id), InstanceId: string(host)}, &page)
 	if err != nil || len(page.CommandInvocations) == 0 || IsFinal(page.CommandInvocations[0].Status) {
 		return ""
 	}

@@ -13,6 +13,7 @@ import (
 	"fleet/node/operator"
 	"fleet/node/spec/bind"
 	"fleet/node/spec/definition"
+	"fleet/node/trust/ops"
 )
 
 // PatchDelivery is how long after its turn a host may start an installation. A host
@@ -34,7 +35,7 @@ func (c *Command) bindPatches(ctx context.Context, api *client.Client) (notes []
 		return nil, nil
 	}
 	var a fleet.QueryInventoryResult
-	if err := api.Call(ctx, "QueryInventory", fleet.QueryInventoryRequest{Query: patch.AskFirstSeen}, &a); err != nil {
+	if err := ops.QueryInventory.Call(ctx, api, fleet.QueryInventoryRequest{Query: patch.AskFirstSeen}, &a); err != nil {
 		return []string{"approval delays count from when each host first saw an update, because the inventory query failed: " + err.Error()}, nil
 	}
 	for _, row := range a.Rows {

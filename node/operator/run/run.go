@@ -20,6 +20,7 @@ import (
 	"fleet/node/spec/bind"
 	"fleet/node/spec/policy"
 	"fleet/node/ssm"
+	"fleet/node/trust/ops"
 	"fleet/raftfsm/entry"
 )
 
@@ -171,7 +172,7 @@ func (c *Command) Limits() (concurrency, maxErrors string) {
 // Send signs and sends a bound command. It runs whether or not anyone waits for it.
 func (c *Command) Send(ctx context.Context, api *client.Client) (ssm.Command, error) {
 	var sent ssm.SendCommandResult
-	if err := api.Call(ctx, "SendCommand", &c.request, &sent); err != nil {
+	if err := ops.SendCommand.Call(ctx, api, c.request, &sent); err != nil {
 		return ssm.Command{}, err
 	}
 	if sent.Command.TargetCount == 0 && !c.asSSM { // the labels changed after they were looked up

@@ -17,6 +17,7 @@ import (
 	"fleet/node/operator/run"
 	"fleet/node/operator/targets"
 	"fleet/node/ssm"
+	"fleet/node/trust/ops"
 )
 
 // The session list joins the commands of sessions with the summaries that voters store.
@@ -104,7 +105,7 @@ type Reader struct {
 func (r Reader) commands(ctx context.Context, of ssm.ListCommandsRequest, user string, limit int) ([]View, error) {
 	of.Filters = slices.Concat(run.Sessions.Filters, of.Filters)
 	index, n := map[string]int{}, 0
-	all, err := operator.List(ctx, r.API, "ListCommands", &of, &of.NextToken, func(page *ssm.ListCommandsResult) (found []View, next string) {
+	all, err := operator.List(ctx, r.API, ops.ListCommands, &of, &of.NextToken, func(page *ssm.ListCommandsResult) (found []View, next string) {
 		for _, cmd := range page.Commands {
 			s := View{
 				CommandId: cmd.CommandId, User: cmp.Or(cmd.RunAs, "root"), Operator: cmd.Operator,
@@ -130,7 +131,7 @@ func (r Reader) commands(ctx context.Context, of ssm.ListCommandsRequest, user s
 	of.Filters = slices.DeleteFunc(of.Filters, func(f ssm.CommandFilter) bool { return f == stillOpen }) // invocations have no such filter
 	for req := (ssm.ListCommandInvocationsRequest{CommandId: of.CommandId, InstanceId: of.InstanceId, Filters: of.Filters, Details: true}); missing > 0; {
 		var page ssm.ListCommandInvocationsResult
-		if err := r.API.Call(ctx, "ListCommandInvocations", req, &page); err != nil {
+		if err := ops.ListCommandInvocations.Call(ctx, r.API, req, &page); err != nil {
 			return nil, err
 		}
 		for _, inv := range page.CommandInvocations {
@@ -161,7 +162,7 @@ func (r Reader) summaries(ctx context.Context, req fleet.ListSessionSummariesReq
 	for len(all) < limit {
 		req.MaxResults = min(limit, fleet.MaxSessionsPage)
 		var page fleet.ListSessionSummariesResult
-		err := r.API.Call(ctx, "ListSessionSummaries", req, &page)
+		err := ops.ListSessionSummaries.Call(ctx, r.API, req, &page)
 		if fleet.KindOf(err) == fleet.NotFound { // a release without this operation
 			page.Unanswered = []string{r.API.Address()}
 		} else if err != nil {

@@ -29,6 +29,7 @@ import (
 	"fleet/node/spec/policy"
 	"fleet/node/ssm"
 	"fleet/node/transport"
+	"fleet/node/trust/ops"
 )
 
 const (
@@ -171,7 +172,7 @@ func (o *Options) open(ctx context.Context, api *client.Client, node *fleet.Node
 		}
 	})
 	var sent ssm.SendCommandResult
-	err = api.Call(ctx, "SendCommand", req, &sent)
+	err = ops.SendCommand.Call(ctx, api, *req, &sent)
 	if err != nil {
 		cancel(sessionDenied(err, api.Operator(), cmp.Or(user, "root")))
 	}
@@ -219,7 +220,7 @@ func (o *Options) hear(ctx context.Context, api *client.Client, node *fleet.Node
 // hostNamed finds one host by its name or ID, as the host that is asked knows it.
 func hostNamed(ctx context.Context, api *client.Client, name string) (*fleet.NodeView, error) {
 	var found fleet.DescribeNodesResult
-	if err := api.CallStale(ctx, "DescribeNodes", fleet.DescribeNodesRequest{Nodes: []string{name}, Brief: true}, &found); err != nil {
+	if err := ops.DescribeNodes.CallStale(ctx, api, fleet.DescribeNodesRequest{Nodes: []string{name}, Brief: true}, &found); err != nil {
 		return nil, err
 	}
 	return targets.Only(found.Nodes, name)
@@ -235,7 +236,7 @@ func (o *Options) Connect(ctx context.Context, api *client.Client, node *fleet.N
 		return transport.DialSession(ctx, ways[i], node.Address, api.Fleet(), node.InstanceId, o.Now)
 	}, func(ctx context.Context) bool {
 		var now fleet.DescribeNodesResult
-		err := api.Call(ctx, "DescribeNodes", fleet.DescribeNodesRequest{Nodes: []string{string(node.InstanceId)}}, &now)
+		err := ops.DescribeNodes.Call(ctx, api, fleet.DescribeNodesRequest{Nodes: []string{string(node.InstanceId)}}, &now)
 		return err == nil && len(now.Nodes) == 1 && now.Nodes[0].PingStatus == fleet.PingOnline
 	})
 	if err != nil {

@@ -12,6 +12,7 @@ import (
 	"fleet/node/operator"
 	"fleet/node/spec/nodeset"
 	"fleet/node/spec/policy"
+	"fleet/node/trust/ops"
 )
 
 // Access predicts what the voters will allow a caller who has only roles, so that plans
@@ -36,7 +37,7 @@ func accessWith(ctx context.Context, api *client.Client, approved string) (*Acce
 		return nil, nil
 	}
 	var who fleet.GetCallerIdentityResult
-	if err := api.Call(ctx, "GetCallerIdentity", fleet.GetCallerIdentityRequest{}, &who); err != nil {
+	if err := ops.GetCallerIdentity.Call(ctx, api, fleet.GetCallerIdentityRequest{}, &who); err != nil {
 		return nil, err
 	}
 	if i := slices.IndexFunc(who.Roles, func(r fleet.HeldRole) bool { return r.Name == approved }); i >= 0 {
@@ -45,7 +46,7 @@ func accessWith(ctx context.Context, api *client.Client, approved string) (*Acce
 		return nil, fleet.Errorf(fleet.Denied, "operator %q does not hold role %s", who.Operator, approved).WithHint("list your roles with: fleet whoami")
 	}
 	var trust fleet.GetTrustResult
-	if err := api.Call(ctx, "GetTrust", fleet.GetTrustRequest{}, &trust); err != nil {
+	if err := ops.GetTrust.Call(ctx, api, fleet.GetTrustRequest{}, &trust); err != nil {
 		return nil, err
 	}
 	a := &Access{

@@ -8,6 +8,7 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/fleet"
 	"fleet/node/spec/policy"
+	"fleet/node/trust/ops"
 )
 
 // Accounts returns the other accounts as which the caller's roles allow a request on all
@@ -30,7 +31,7 @@ func SessionAccounts(ctx context.Context, api *client.Client, n *fleet.NodeView)
 	}
 	if a == nil { // a --may list can name accounts too
 		var who fleet.GetCallerIdentityResult
-		if err := api.Call(ctx, "GetCallerIdentity", fleet.GetCallerIdentityRequest{}, &who); err != nil {
+		if err := ops.GetCallerIdentity.Call(ctx, api, fleet.GetCallerIdentityRequest{}, &who); err != nil {
 			return nil, err
 		}
 		a = &Access{may: policy.Of(&fleet.Operator{Name: who.Operator, May: who.May, Held: who.Roles}), voter: api.Trust().HasVoter}

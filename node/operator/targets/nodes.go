@@ -15,11 +15,12 @@ import (
 	"fleet/node/spec/nodeset"
 	"fleet/node/spec/policy"
 	"fleet/node/ssm"
+	"fleet/node/trust/ops"
 )
 
 // Describe returns all nodes that match the request.
 func Describe(ctx context.Context, api *client.Client, req fleet.DescribeNodesRequest) ([]fleet.NodeView, error) {
-	return operator.List(ctx, api, "DescribeNodes", &req, &req.NextToken,
+	return operator.List(ctx, api, ops.DescribeNodes, &req, &req.NextToken,
 		func(p *fleet.DescribeNodesResult) ([]fleet.NodeView, string) { return p.Nodes, p.NextToken })
 }
 
@@ -33,7 +34,7 @@ func CheckReadable(ctx context.Context, api *client.Client) error {
 	if err := access.Check(policy.Request{Operation: policy.ReadHosts}, nil); err != nil {
 		return err
 	}
-	return api.Call(ctx, "DescribeNodes", fleet.DescribeNodesRequest{Brief: true, MaxResults: 1}, nil)
+	return ops.DescribeNodes.Call(ctx, api, fleet.DescribeNodesRequest{Brief: true, MaxResults: 1}, nil)
 }
 
 // Names returns the name of each node, or its ID if it has none.
@@ -97,18 +98,18 @@ func ChangeLabels(ctx context.Context, api *client.Client, n fleet.NodeView, set
 	const kind = ssm.ResourceManagedInstance
 	id := string(n.InstanceId)
 	err = sendChanges(set, func(t ssm.Tag) bool { value, has := n.Labels[t.Key]; return has && value == t.Value }, func(set []ssm.Tag) error {
-		return api.Call(ctx, "AddTagsToResource", ssm.AddTagsToResourceRequest{ResourceType: kind, ResourceId: id, Tags: set}, nil)
+		return ops.AddTagsToResource.Call(ctx, api, ssm.AddTagsToResourceRequest{ResourceType: kind, ResourceId: id, Tags: set}, nil)
 	})
 	if err != nil {
 		return tags, err
 	}
 	err = sendChanges(remove, func(key string) bool { _, has := n.Labels[key]; return !has }, func(keys []string) error {
-		return api.Call(ctx, "RemoveTagsFromResource", ssm.RemoveTagsFromResourceRequest{ResourceType: kind, ResourceId: id, TagKeys: keys}, nil)
+		return ops.RemoveTagsFromResource.Call(ctx, api, ssm.RemoveTagsFromResourceRequest{ResourceType: kind, ResourceId: id, TagKeys: keys}, nil)
 	})
 	if err != nil {
 		return tags, err
 	}
-	err = api.Call(ctx, "ListTagsForResource", ssm.ListTagsForResourceRequest{ResourceType: kind, ResourceId: id}, &tags)
+	err = ops.ListTagsForResource.Call(ctx, api, ssm.ListTagsForResourceRequest{ResourceType: kind, ResourceId: id}, &tags)
 	if fleet.KindOf(err) != fleet.Denied {
 		return tags, err
 	}
@@ -151,7 +152,7 @@ func Offline(ctx context.Context, api *client.Client, hosts map[fleet.NodeID]str
 		req := fleet.DescribeNodesRequest{}
 		req.Nodes = operator.Map(ids, func(id fleet.NodeID) string { return string(id) })
 		var page fleet.DescribeNodesResult
-		if err := api.Call(ctx, "DescribeNodes", req, &page); err != nil {
+		if err := ops.DescribeNodes.Call(ctx, api, req, &page); err != nil {
 			return nil, err
 		}
 		for _, n := range page.Nodes {

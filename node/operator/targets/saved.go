@@ -11,12 +11,13 @@ import (
 	"fleet/node/operator"
 	"fleet/node/spec/nodeset"
 	"fleet/node/ssm"
+	"fleet/node/trust/ops"
 )
 
 // ListSaved returns the named saved targets, or all of them.
 func ListSaved(ctx context.Context, api *client.Client, names ...string) ([]fleet.TargetView, error) {
 	req := fleet.DescribeTargetsRequest{Names: names}
-	return operator.List(ctx, api, "DescribeTargets", &req, &req.NextToken,
+	return operator.List(ctx, api, ops.DescribeTargets, &req, &req.NextToken,
 		func(p *fleet.DescribeTargetsResult) ([]fleet.TargetView, string) { return p.Targets, p.NextToken })
 }
 
@@ -96,5 +97,5 @@ func Save(ctx context.Context, api *client.Client, name fleet.TargetName, descri
 		return m, nil
 	}
 	m.Target = fleet.TargetView{}
-	return m, api.Call(ctx, "PutTarget", req, &m.Target)
+	return m, ops.PutTarget.Call(ctx, api, req, &m.Target)
 }

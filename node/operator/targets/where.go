@@ -10,6 +10,7 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/fleet"
 	"fleet/node/operator"
+	"fleet/node/trust/ops"
 )
 
 const maxWhereRows = 100_000
@@ -22,7 +23,7 @@ func (s *Selection) Where(ctx context.Context, api *client.Client, sql string) (
 		sql = "SELECT node_id FROM " + sql
 	}
 	var a fleet.QueryInventoryResult
-	if err := api.Call(ctx, "QueryInventory", fleet.QueryInventoryRequest{Query: sql, MaxRows: maxWhereRows}, &a); err != nil {
+	if err := ops.QueryInventory.Call(ctx, api, fleet.QueryInventoryRequest{Query: sql, MaxRows: maxWhereRows}, &a); err != nil {
 		if !strings.HasPrefix(err.Error(), "query: ") {
 			err = fmt.Errorf("query: %w", err)
 		}

@@ -12,6 +12,7 @@ import (
 	"fleet/node/identity"
 	"fleet/node/lib/sleep"
 	"fleet/node/operator/targets"
+	"fleet/node/trust/ops"
 )
 
 // Issuer is an issuing key that trust.json lists.
@@ -25,7 +26,7 @@ type Issuer struct {
 // Issuers returns the fleet's issuing keys, verified against its root key.
 func Issuers(ctx context.Context, api *client.Client) ([]Issuer, error) {
 	var current fleet.GetTrustResult
-	if err := api.Call(ctx, "GetTrust", fleet.GetTrustRequest{}, &current); err != nil {
+	if err := ops.GetTrust.Call(ctx, api, fleet.GetTrustRequest{}, &current); err != nil {
 		return nil, err
 	}
 	root, err := identity.VerifyRoot(current.RootCertificate, api.Fleet())
@@ -79,13 +80,13 @@ func (r *Change) RotateIssuers(ctx context.Context, confirm func() error) ([]Iss
 // GossipKey returns the state of the gossip key.
 func GossipKey(ctx context.Context, api *client.Client) (*fleet.DescribeGossipKeyResult, error) {
 	key := new(fleet.DescribeGossipKeyResult)
-	return key, api.Call(ctx, "DescribeGossipKey", fleet.DescribeGossipKeyRequest{}, key)
+	return key, ops.DescribeGossipKey.Call(ctx, api, fleet.DescribeGossipKeyRequest{}, key)
 }
 
 // RotateGossipKey starts a rotation. If one is in progress already, it returns that
 // one, and underWay is the fleet's explanation.
 func RotateGossipKey(ctx context.Context, api *client.Client) (begun fleet.RotateGossipKeyResult, underWay string, _ error) {
-	refused := api.Call(ctx, "RotateGossipKey", fleet.RotateGossipKeyRequest{}, &begun)
+	refused := ops.RotateGossipKey.Call(ctx, api, fleet.RotateGossipKeyRequest{}, &begun)
 	if fleet.KindOf(refused) != fleet.Conflict {
 		return begun, "", refused
 	}

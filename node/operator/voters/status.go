@@ -5,19 +5,20 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
+	"fleet/node/trust/ops"
 )
 
 // Status returns the state of the fleet, as ReadAnyway does.
 func Status(ctx context.Context, api *client.Client) (*fleet.GetStatusResult, error) {
-	return ReadAnyway[fleet.GetStatusResult](ctx, api, "GetStatus", fleet.GetStatusRequest{})
+	return ReadAnyway(ctx, api, ops.GetStatus, fleet.GetStatusRequest{})
 }
 
 // ReadAnyway is a read that is also useful without a quorum. Then it returns both that
 // error and, if a voter answers, that voter's view.
-func ReadAnyway[Resp any](ctx context.Context, api *client.Client, operation string, req any) (*Resp, error) {
+func ReadAnyway[Req, Resp any](ctx context.Context, api *client.Client, op ops.Op[Req, Resp], req Req) (*Resp, error) {
 	resp := new(Resp)
-	err := api.Call(ctx, operation, req, resp)
-	if err == nil || fleet.KindOf(err) == fleet.NoQuorum && api.CallStale(ctx, operation, req, resp) == nil {
+	err := op.Call(ctx, api, req, resp)
+	if err == nil || fleet.KindOf(err) == fleet.NoQuorum && op.CallStale(ctx, api, req, resp) == nil {
 		return resp, err
 	}
 	return nil, err

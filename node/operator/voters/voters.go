@@ -19,6 +19,7 @@ import (
 	"fleet/node/operator/platforms"
 	"fleet/node/operator/targets"
 	"fleet/node/spec/nodeset"
+	"fleet/node/trust/ops"
 )
 
 // Change is one change of the quorum. Set all fields of the first group, then call Load.
@@ -64,7 +65,7 @@ func (r *Change) Load(ctx context.Context) (err error) {
 
 func (r *Change) readTrust(ctx context.Context) (_ *identity.Trust, eligible []fleet.NodeID, _ error) {
 	var current fleet.GetTrustResult
-	if err := r.API.Call(ctx, "GetTrust", fleet.GetTrustRequest{}, &current); err != nil {
+	if err := ops.GetTrust.Call(ctx, r.API, fleet.GetTrustRequest{}, &current); err != nil {
 		return nil, nil, err
 	}
 	trust, err := identity.ParseTrust(current.Trust, r.File.First)
@@ -85,7 +86,7 @@ func (r *Change) candidates(ctx context.Context, ids []fleet.NodeID, newIssuer b
 	for _, id := range ids {
 		var candidate fleet.GetCandidateResult
 		req := fleet.GetCandidateRequest{InstanceId: id, NewIssuer: newIssuer}
-		if err := r.API.Call(ctx, "GetCandidate", req, &candidate); err != nil {
+		if err := ops.GetCandidate.Call(ctx, r.API, req, &candidate); err != nil {
 			return nil, err
 		}
 		if len(candidate.Warnings) > 0 && !slices.Contains(r.warned, id) {
@@ -213,7 +214,7 @@ func (r *Change) Commit(ctx context.Context, plan *enrol.VoterPlan, force bool) 
 	}
 	req.Force = force
 	var done fleet.ChangeQuorumResult
-	if err := r.API.Call(ctx, "ChangeQuorum", req, &done); err != nil {
+	if err := ops.ChangeQuorum.Call(ctx, r.API, *req, &done); err != nil {
 		return nil, err
 	}
 	if plan.Changes() {
@@ -268,7 +269,7 @@ var ErrNeedsRootKey = errors.New("removing a voter requires the root key")
 // The result is nil if none of them does.
 func RemoveEligible(ctx context.Context, api *client.Client, names []string, note func(string)) (*fleet.ChangeQuorumResult, error) {
 	var current fleet.GetTrustResult
-	if err := api.Call(ctx, "GetTrust", fleet.GetTrustRequest{}, &current); err != nil {
+	if err := ops.GetTrust.Call(ctx, api, fleet.GetTrustRequest{}, &current); err != nil {
 		return nil, err
 	}
 	var req fleet.ChangeQuorumRequest
@@ -288,7 +289,7 @@ func RemoveEligible(ctx context.Context, api *client.Client, names []string, not
 		return nil, nil
 	}
 	done := new(fleet.ChangeQuorumResult)
-	return done, api.Call(ctx, "ChangeQuorum", req, done)
+	return done, ops.ChangeQuorum.Call(ctx, api, req, done)
 }
 
 // decidedWait is how long a voter may take to hear of a change that the others
@@ -300,7 +301,7 @@ const decidedWait = 5 * time.Second
 func Await(ctx context.Context, api *client.Client, done *fleet.ChangeQuorumResult) *fleet.DescribeQuorumResult {
 	for deadline := time.Now().Add(decidedWait); time.Now().Before(deadline) && ctx.Err() == nil; sleep.For(ctx, 100*time.Millisecond) {
 		var q fleet.DescribeQuorumResult
-		if api.Call(ctx, "DescribeQuorum", fleet.DescribeQuorumRequest{}, &q) != nil {
+		if ops.DescribeQuorum.Call(ctx, api, fleet.DescribeQuorumRequest{}, &q) != nil {
 			break
 		}
 		if len(q.Members) == len(done.Voters)+len(done.Eligible) && !slices.ContainsFunc(q.Members, func(m fleet.QuorumMember) bool {

@@ -1,5 +1,5 @@
 // Package authz decides whether an operator may do an operation. It is one
-// table and one function, used by every front door (node/api) and by the only
+// function over the table in node/trust/ops, used by every front door (node/api) and by the only
 // writer (node/cluster/control), so that no second path to the same power can lack the
 // check; raftfsm repeats the part that a log entry needs, on its own, because
 // it must not trust whoever proposed.
@@ -17,30 +17,11 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/spec/policy"
+	"fleet/node/trust/ops"
 )
-
-// Class is what a caller must bring for an operation.
-type Class uint8
-
-// Classes. The zero value is none of them, so that a forgotten one allows nothing.
-const (
-	Signed  Class = iota + 1 // a proof of its own, over the exact body
-	Read                     // a connection that an operator proved
-	Guarded                  // a read that is granted by name: it gives more than who runs commands needs
-	Local                    // only the local socket, by its file permissions
-	Content                  // a connection that an operator proved, and the permission: it decides nothing
-)
-
-var classNames = map[Class]string{Signed: "signed", Read: "read", Guarded: "guarded", Local: "local", Content: "content"}
-
-// Granted reports whether an operator may do operations of the class only if
-// his row says so.
-func (c Class) Granted() bool { return c == Signed || c == Guarded }
-
-func (c Class) String() string { return classNames[c] }
 
 // All is the word in an operator's row that allows every signed operation.
-const All = "*"
+const All = ops.Everything
 
 // ReadOnly is the word in the row of an operator who may read and nothing else: a row is
 // never empty, and every operator may read.
@@ -48,120 +29,8 @@ const ReadOnly = "Read"
 
 // Grantable reports whether a word may stand in an operator's row.
 func Grantable(word string) bool {
-	op, ok := Lookup(word)
+	op, ok := ops.Lookup(word)
 	return word == All || word == ReadOnly || word == policy.ActAs || word == policy.ChangeAccessLabels || IsUser(word) || ok && op.Class.Granted() && op.Permission != All
-}
-
-// Operation is one row of the table.
-type Operation struct {
-	Name  string
-	Class Class
-
-	// Permission is the word that an operator's row must hold for a signed or
-	// guarded operation. For a read it is the word that policies will narrow by.
-	Permission string
-}
-
-// Operations is the table.
-var Operations = []Operation{
-	{"CreateActivation", Signed, "CreateActivation"},
-	{"DeleteActivation", Signed, "DeleteActivation"},
-	{"AddTagsToResource", Signed, "AddTagsToResource"},
-	{"RemoveTagsFromResource", Signed, "RemoveTagsFromResource"},
-	{"DeregisterManagedInstance", Signed, "DeregisterManagedInstance"},
-	{"RenameNode", Signed, "RenameNode"},
-	{"SendCommand", Signed, "SendCommand"},
-	{"CancelCommand", Signed, "CancelCommand"},
-	{"PutTarget", Signed, "PutTarget"},
-	{"DeleteTarget", Signed, "DeleteTarget"},
-	{"ScheduleBackup", Signed, "ScheduleBackup"},
-	{"ChangeQuorum", Signed, "ChangeQuorum"},
-	{"CreateOperator", Signed, "CreateOperator"},
-	{"DeleteOperator", Signed, "DeleteOperator"},
-	{"PutOperator", Signed, "PutOperator"},
-	{"RotateGossipKey", Signed, "RotateGossipKey"},
-	{"RotateSecretKey", Signed, "RotateSecretKey"},
-	{"ResumeAutomation", Signed, All},
-	{"DefineDocument", Signed, "DefineDocument"},
-	{"DefineParameter", Signed, "DefineParameter"},
-	{"DefineGrant", Signed, "DefineGrant"},
-	{"DefineComplianceRule", Signed, "DefineComplianceRule"},
-	{"DefineBaseline", Signed, "DefineBaseline"},
-	{"DefineRole", Signed, "DefineRole"},
-	{"DefineWindow", Signed, "DefineWindow"},
-	{"DefineAssociation", Signed, "DefineAssociation"},
-	{"DefineRunbook", Signed, "DefineRunbook"},
-	{"DefineNotification", Signed, "DefineNotification"},
-	{"DefineRecordingPolicy", Signed, "DefineRecordingPolicy"},
-	{"DefineFreeze", Signed, "DefineFreeze"},
-	{"DefineIdentityProvider", Signed, All}, // a provider can give any role to anyone
-	{"SignalExecution", Signed, "SignalExecution"},
-	{"CreateLease", Signed, "CreateLease"},
-	{"RevokeLease", Signed, "RevokeLease"},
-
-	{"GetCallerIdentity", Read, "GetCallerIdentity"},
-	{"DescribeInstanceInformation", Read, "DescribeNodes"},
-	{"DescribeNodes", Read, "DescribeNodes"},
-	{"ListTagsForResource", Read, "DescribeNodes"},
-	{"DescribeActivations", Read, "DescribeActivations"},
-	{"DescribeOperators", Read, "DescribeOperators"},
-	{"DescribeLeases", Read, "DescribeOperators"},
-	{"PlanLogin", Read, "DescribeOperators"},
-	{"DescribeDependents", Read, "DescribeOperators"},
-	{"CheckAccess", Read, "DescribeOperators"},
-	{"DescribeTargets", Read, "DescribeNodes"},
-	{"DescribeDefinitions", Read, "DescribeDefinitions"},
-	{"DescribeWindows", Read, "DescribeDefinitions"},
-	{"DescribeRunbooks", Read, "DescribeDefinitions"},
-	{"DescribeAssociations", Read, "DescribeDefinitions"},
-	{"DescribeAssociationHosts", Read, "DescribeDefinitions"},
-	{"DescribeAssociationRuns", Read, "GetCommandOutput"},
-	{"DescribeExecutions", Read, "ListCommands"},
-	{"DescribePatchRuns", Read, "ListCommands"},
-	{"ListCommands", Read, "ListCommands"},
-	{"ListCommandInvocations", Read, "ListCommands"},
-	{"ListSessionSummaries", Read, "ListCommands"},
-	{"GetCommandInvocation", Read, "GetCommandOutput"},
-	{"GetCommandOutput", Read, "GetCommandOutput"},
-	{"WatchCommand", Read, "GetCommandOutput"},
-	{"DescribeNotifications", Read, "DescribeDefinitions"},
-	{"ListEvents", Read, "ListEvents"},
-	{"ListAudit", Read, "ListAudit"},
-	{"ExportAudit", Read, "ListAudit"},
-	{"VerifyAudit", Read, "ListAudit"},
-	{"QueryInventory", Read, "QueryInventory"},
-	{"DescribeQuorum", Read, "DescribeQuorum"},
-	{"DescribeGossipKey", Read, "DescribeQuorum"},
-	{"DescribeSecretKey", Read, "DescribeQuorum"},
-	{"DescribeBackupSchedules", Read, "DescribeQuorum"},
-	{"GetStatus", Read, "DescribeQuorum"},
-	{"GetTrust", Read, "DescribeQuorum"},
-	{"DescribeRootKey", Read, "DescribeQuorum"},
-	{"PlanResume", Read, "DescribeDefinitions"},
-	{"GetCandidate", Read, "DescribeQuorum"},
-
-	{"CreateBackup", Guarded, "CreateBackup"},
-	{"GetSecrets", Guarded, "GetSecrets"},
-
-	// The way to a host for a session, which is a command: see Allowed.
-	{startSession, Guarded, startSession},
-	{"ReplaySession", Guarded, "ReplaySession"},
-
-	// A program that a command may name later. Who may not send the command has
-	// no use for it, and shall not fill the disks of the quorum.
-	{"DescribeProgram", Read, "DescribeNodes"},
-	{"PutProgram", Content, "SendCommand"},
-
-	// It makes hosts work, as a command does.
-	{"CollectInventory", Content, "SendCommand"},
-
-	// It makes the leader connect to the sink.
-	{"TestNotification", Content, "DefineNotification"},
-
-	{"LocalStatus", Local, "LocalStatus"},
-	{"LocalNodes", Local, "LocalNodes"},
-	{"LocalTrust", Local, "LocalStatus"},
-	{"LocalHealth", Local, "LocalHealth"},
 }
 
 // startSession is the right to open sessions as any user of a host. With a colon and
@@ -175,26 +44,12 @@ func IsUser(word string) bool {
 	return ok && user != ""
 }
 
-var byName = func() map[string]Operation {
-	m := make(map[string]Operation, len(Operations))
-	for _, op := range Operations {
-		m[op.Name] = op
-	}
-	return m
-}()
-
-// Lookup finds an operation by its exact name.
-func Lookup(name string) (Operation, bool) {
-	op, ok := byName[name]
-	return op, ok
-}
-
 // Allowed reports whether the operator of this row may do the operation: nil,
 // or an error of kind Denied (NotFound for an operation that there is not).
 // The caller has verified that the operator made the request. The limits of roles
 // are not checked here: the log checks them for changes, and node/api for reads.
 func Allowed(operator fleet.Operator, operation string) error {
-	op, ok := byName[operation]
+	op, ok := ops.Lookup(operation)
 	if !ok {
 		return fleet.Errorf(fleet.NotFound, "there is no operation %.64q", operation)
 	}
@@ -202,9 +57,9 @@ func Allowed(operator fleet.Operator, operation string) error {
 		return fleet.Errorf(fleet.Denied, "%s requires an operator credential", op.Name)
 	}
 	switch op.Class {
-	case Read:
+	case ops.Read:
 		return nil
-	case Signed, Guarded, Content:
+	case ops.Signed, ops.Guarded, ops.Content:
 		if mayAttempt(policy.Of(&operator), op) {
 			return nil
 		}
@@ -225,17 +80,17 @@ func Allowed(operator fleet.Operator, operation string) error {
 }
 
 // mayAttempt reports whether permissions allow an operation on anything.
-func mayAttempt(may *policy.Permissions, op Operation) bool {
+func mayAttempt(may *policy.Permissions, op ops.Operation) bool {
 	switch op.Name {
 	case policy.SendCommand: // a session is a command
 		return may.Has(op.Name) || may.Has(startSession)
 	case policy.CancelCommand: // everyone can cancel their own
 		return may.Has(op.Name) || may.Has(policy.SendCommand) || may.Has(startSession)
-	case policy.SignalExecution, "RevokeLease": // everyone can be an approver, and revoke their own lease
+	case policy.SignalExecution, ops.RevokeLease.Name: // everyone can be an approver, and revoke their own lease
 		return true
 	case startSession:
 		return may.Has(op.Name) || MayCopy(may, nil)
-	case "PutProgram":
+	case ops.PutProgram.Name:
 		return may.Allows(policy.Request{Operation: policy.SendCommand, Document: "Fleet-Upgrade", Partial: true})
 	}
 	return may.Has(op.Permission)

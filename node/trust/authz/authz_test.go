@@ -5,11 +5,12 @@ import (
 	"testing"
 
 	"fleet/node/fleet"
+	"fleet/node/trust/ops"
 )
 
 func TestTable(t *testing.T) {
 	seen := map[string]bool{}
-	for _, op := range Operations {
+	for _, op := range ops.All {
 		if seen[op.Name] {
 			t.Errorf("%s stands twice", op.Name)
 		}
@@ -23,7 +24,7 @@ func TestTable(t *testing.T) {
 		if op.Class.Granted() && op.Permission != op.Name && (op.Permission != All || Grantable(op.Name)) {
 			t.Errorf("%s: a log entry is checked against its own name, the table says %s", op.Name, op.Permission)
 		}
-		if got, ok := Lookup(op.Name); !ok || got != op {
+		if got, ok := ops.Lookup(op.Name); !ok || got != op {
 			t.Errorf("Lookup(%s): got %v %v", op.Name, got, ok)
 		}
 	}

@@ -1,0 +1,105 @@
+// Package ops declares every operation of the API once: its name, its request and
+// result types, and what a caller needs for it. Clients call these values and node/api
+// serves them, so that a wrong name or type does not compile.
+package ops
+
+import (
+	"context"
+
+	"fleet/node/spec/definition"
+)
+
+// Class is what a caller must bring for an operation.
+type Class uint8
+
+// Classes. The zero value is none of them, so that a forgotten one allows nothing.
+const (
+	Signed  Class = iota + 1 // a proof of its own, over the exact body
+	Read                     // a connection that an operator proved
+	Guarded                  // a read that is granted by name: it gives more than who runs commands needs
+	Local                    // only the local socket, by its file permissions
+	Content                  // a connection that an operator proved, and the permission: it decides nothing
+)
+
+var classNames = map[Class]string{Signed: "signed", Read: "read", Guarded: "guarded", Local: "local", Content: "content"}
+
+// Granted reports whether an operator may do operations of the class only if
+// their row says so.
+func (c Class) Granted() bool { return c == Signed || c == Guarded }
+
+func (c Class) String() string { return classNames[c] }
+
+// Everything is the permission that includes all others.
+const Everything = "*"
+
+// Operation is one row of the table.
+type Operation struct {
+	Name  string
+	Class Class
+
+	// Permission is the word that an operator's row must hold for a signed or
+	// guarded operation. For a read it is the word that policies will narrow by.
+	Permission string
+}
+
+// All lists every operation.
+var All = defineOperations()
+
+func defineOperations() (all []Operation) {
+	for _, t := range definition.Types {
+		op := Operation{t.Operation(), Signed, t.Operation()}
+		if t.AdminOnly {
+			op.Permission = Everything
+		}
+		all = append(all, op)
+	}
+	return all
+}
+
+func add(name string, class Class, permission string) Operation {
+	All = append(All, Operation{name, class, permission})
+	return All[len(All)-1]
+}
+
+// Lookup finds an operation by its exact name.
+func Lookup(name string) (Operation, bool) {
+	for _, op := range All {
+		if op.Name == name {
+			return op, true
+		}
+	}
+	return Operation{}, false
+}
+
+// An Op is an operation with one result.
+type Op[Req, Result any] struct{ Operation }
+
+// A Stream is an operation whose response is a stream. The client has a method for each.
+type Stream[Req any] struct{ Operation }
+
+func signed[Req, Result any](name string) Op[Req, Result] {
+	return Op[Req, Result]{add(name, Signed, name)}
+}
+
+// Client is implemented by node/api/client.
+type Client interface {
+	Call(ctx context.Context, operation string, req, result any) error
+	CallStale(ctx context.Context, operation string, req, result any) error
+}
+
+// Call makes one request. A nil result is discarded.
+func (op Op[Req, Result]) Call(ctx context.Context, c Client, req Req, result *Result) error {
+	return c.Call(ctx, op.Name, req, orNil(result))
+}
+
+// CallStale is Call for a read that need not ask the quorum.
+func (op Op[Req, Result]) CallStale(ctx context.Context, c Client, req Req, result *Result) error {
+	return c.CallStale(ctx, op.Name, req, orNil(result))
+}
+
+func orNil[T any](p *T) any {
+	if p == nil {
+		return nil
+	}
+	return p
+}

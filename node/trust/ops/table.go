@@ -1,0 +1,95 @@
+package ops
+
+import (
+	"fleet/node/fleet"
+	"fleet/node/ssm"
+)
+
+// The operations, except those that change definitions, which come from definition.Types.
+var (
+	CreateActivation          = signed[ssm.CreateActivationRequest, ssm.CreateActivationResult]("CreateActivation")
+	DeleteActivation          = signed[ssm.DeleteActivationRequest, ssm.DeleteActivationResult]("DeleteActivation")
+	AddTagsToResource         = signed[ssm.AddTagsToResourceRequest, ssm.AddTagsToResourceResult]("AddTagsToResource")
+	RemoveTagsFromResource    = signed[ssm.RemoveTagsFromResourceRequest, ssm.RemoveTagsFromResourceResult]("RemoveTagsFromResource")
+	DeregisterManagedInstance = signed[ssm.DeregisterManagedInstanceRequest, ssm.DeregisterManagedInstanceResult]("DeregisterManagedInstance")
+	RenameNode                = signed[fleet.RenameNodeRequest, fleet.RenameNodeResult]("RenameNode")
+	SendCommand               = signed[ssm.SendCommandRequest, ssm.SendCommandResult]("SendCommand")
+	CancelCommand             = signed[ssm.CancelCommandRequest, ssm.CancelCommandResult]("CancelCommand")
+	PutTarget                 = signed[fleet.PutTargetRequest, fleet.TargetView]("PutTarget")
+	DeleteTarget              = signed[fleet.DeleteTargetRequest, fleet.DeleteTargetResult]("DeleteTarget")
+	ScheduleBackup            = signed[fleet.ScheduleBackupRequest, fleet.BackupScheduleView]("ScheduleBackup")
+	ChangeQuorum              = signed[fleet.ChangeQuorumRequest, fleet.ChangeQuorumResult]("ChangeQuorum")
+	CreateOperator            = signed[fleet.CreateOperatorRequest, fleet.CreateOperatorResult]("CreateOperator")
+	DeleteOperator            = signed[fleet.DeleteOperatorRequest, fleet.DeleteOperatorResult]("DeleteOperator")
+	PutOperator               = signed[fleet.PutOperatorRequest, fleet.CreateOperatorResult]("PutOperator")
+	RotateGossipKey           = signed[fleet.RotateGossipKeyRequest, fleet.RotateGossipKeyResult]("RotateGossipKey")
+	RotateSecretKey           = signed[fleet.RotateSecretKeyRequest, fleet.RotateSecretKeyResult]("RotateSecretKey")
+	ResumeAutomation          = Op[fleet.ResumeAutomationRequest, struct{}]{add("ResumeAutomation", Signed, Everything)}
+	SignalExecution           = signed[fleet.SignalExecutionRequest, fleet.SignalExecutionResult]("SignalExecution")
+	CreateLease               = signed[fleet.CreateLeaseRequest, fleet.CreateLeaseResult]("CreateLease")
+	RevokeLease               = signed[fleet.RevokeLeaseRequest, fleet.RevokeLeaseResult]("RevokeLease")
+
+	GetCallerIdentity           = Op[fleet.GetCallerIdentityRequest, fleet.GetCallerIdentityResult]{add("GetCallerIdentity", Read, "GetCallerIdentity")}
+	DescribeInstanceInformation = Op[ssm.DescribeInstanceInformationRequest, ssm.DescribeInstanceInformationResult]{add("DescribeInstanceInformation", Read, "DescribeNodes")}
+	DescribeNodes               = Op[fleet.DescribeNodesRequest, fleet.DescribeNodesResult]{add("DescribeNodes", Read, "DescribeNodes")}
+	ListTagsForResource         = Op[ssm.ListTagsForResourceRequest, ssm.ListTagsForResourceResult]{add("ListTagsForResource", Read, "DescribeNodes")}
+	DescribeActivations         = Op[ssm.DescribeActivationsRequest, ssm.DescribeActivationsResult]{add("DescribeActivations", Read, "DescribeActivations")}
+	DescribeOperators           = Op[fleet.DescribeOperatorsRequest, fleet.DescribeOperatorsResult]{add("DescribeOperators", Read, "DescribeOperators")}
+	DescribeLeases              = Op[fleet.DescribeLeasesRequest, fleet.DescribeLeasesResult]{add("DescribeLeases", Read, "DescribeOperators")}
+	PlanLogin                   = Op[fleet.PlanLoginRequest, fleet.PlanLoginResult]{add("PlanLogin", Read, "DescribeOperators")}
+	DescribeDependents          = Op[fleet.DescribeDependentsRequest, fleet.DescribeDependentsResult]{add("DescribeDependents", Read, "DescribeOperators")}
+	CheckAccess                 = Op[fleet.CheckAccessRequest, fleet.CheckAccessResult]{add("CheckAccess", Read, "DescribeOperators")}
+	DescribeTargets             = Op[fleet.DescribeTargetsRequest, fleet.DescribeTargetsResult]{add("DescribeTargets", Read, "DescribeNodes")}
+	DescribeDefinitions         = Op[fleet.DescribeDefinitionsRequest, fleet.DescribeDefinitionsResult]{add("DescribeDefinitions", Read, "DescribeDefinitions")}
+	DescribeWindows             = Op[fleet.DescribeWindowsRequest, fleet.DescribeWindowsResult]{add("DescribeWindows", Read, "DescribeDefinitions")}
+	DescribeRunbooks            = Op[fleet.DescribeRunbooksRequest, fleet.DescribeRunbooksResult]{add("DescribeRunbooks", Read, "DescribeDefinitions")}
+	DescribeAssociations        = Op[fleet.DescribeAssociationsRequest, fleet.DescribeAssociationsResult]{add("DescribeAssociations", Read, "DescribeDefinitions")}
+	DescribeAssociationHosts    = Op[fleet.DescribeAssociationHostsRequest, fleet.DescribeAssociationHostsResult]{add("DescribeAssociationHosts", Read, "DescribeDefinitions")}
+	DescribeAssociationRuns     = Op[fleet.DescribeAssociationRunsRequest, fleet.DescribeAssociationRunsResult]{add("DescribeAssociationRuns", Read, "GetCommandOutput")}
+	DescribeExecutions          = Op[fleet.DescribeExecutionsRequest, fleet.DescribeExecutionsResult]{add("DescribeExecutions", Read, "ListCommands")}
+	DescribePatchRuns           = Op[fleet.DescribePatchRunsRequest, fleet.DescribePatchRunsResult]{add("DescribePatchRuns", Read, "ListCommands")}
+	ListCommands                = Op[ssm.ListCommandsRequest, ssm.ListCommandsResult]{add("ListCommands", Read, "ListCommands")}
+	ListCommandInvocations      = Op[ssm.ListCommandInvocationsRequest, ssm.ListCommandInvocationsResult]{add("ListCommandInvocations", Read, "ListCommands")}
+	ListSessionSummaries        = Op[fleet.ListSessionSummariesRequest, fleet.ListSessionSummariesResult]{add("ListSessionSummaries", Read, "ListCommands")}
+	GetCommandInvocation        = Op[ssm.GetCommandInvocationRequest, ssm.GetCommandInvocationResult]{add("GetCommandInvocation", Read, "GetCommandOutput")}
+	GetCommandOutput            = Stream[fleet.GetCommandOutputRequest]{add("GetCommandOutput", Read, "GetCommandOutput")}
+	WatchCommand                = Stream[fleet.WatchCommandRequest]{add("WatchCommand", Read, "GetCommandOutput")}
+	DescribeNotifications       = Op[fleet.DescribeNotificationsRequest, fleet.DescribeNotificationsResult]{add("DescribeNotifications", Read, "DescribeDefinitions")}
+	ListEvents                  = Stream[fleet.ListEventsRequest]{add("ListEvents", Read, "ListEvents")}
+	ListAudit                   = Stream[fleet.ListAuditRequest]{add("ListAudit", Read, "ListAudit")}
+	ExportAudit                 = Stream[fleet.ExportAuditRequest]{add("ExportAudit", Read, "ListAudit")}
+	VerifyAudit                 = Stream[fleet.VerifyAuditRequest]{add("VerifyAudit", Read, "ListAudit")}
+	QueryInventory              = Op[fleet.QueryInventoryRequest, fleet.QueryInventoryResult]{add("QueryInventory", Read, "QueryInventory")}
+	DescribeQuorum              = Op[fleet.DescribeQuorumRequest, fleet.DescribeQuorumResult]{add("DescribeQuorum", Read, "DescribeQuorum")}
+	DescribeGossipKey           = Op[fleet.DescribeGossipKeyRequest, fleet.DescribeGossipKeyResult]{add("DescribeGossipKey", Read, "DescribeQuorum")}
+	DescribeSecretKey           = Op[fleet.DescribeSecretKeyRequest, fleet.DescribeSecretKeyResult]{add("DescribeSecretKey", Read, "DescribeQuorum")}
+	DescribeBackupSchedules     = Op[fleet.DescribeBackupSchedulesRequest, fleet.DescribeBackupSchedulesResult]{add("DescribeBackupSchedules", Read, "DescribeQuorum")}
+	GetStatus                   = Op[fleet.GetStatusRequest, fleet.GetStatusResult]{add("GetStatus", Read, "DescribeQuorum")}
+	GetTrust                    = Op[fleet.GetTrustRequest, fleet.GetTrustResult]{add("GetTrust", Read, "DescribeQuorum")}
+	DescribeRootKey             = Op[fleet.DescribeRootKeyRequest, fleet.DescribeRootKeyResult]{add("DescribeRootKey", Read, "DescribeQuorum")}
+	PlanResume                  = Op[fleet.PlanResumeRequest, fleet.PlanResumeResult]{add("PlanResume", Read, "DescribeDefinitions")}
+	GetCandidate                = Op[fleet.GetCandidateRequest, fleet.GetCandidateResult]{add("GetCandidate", Read, "DescribeQuorum")}
+
+	CreateBackup = Stream[fleet.CreateBackupRequest]{add("CreateBackup", Guarded, "CreateBackup")}
+	GetSecrets   = Op[fleet.GetSecretsRequest, fleet.GetSecretsResult]{add("GetSecrets", Guarded, "GetSecrets")}
+
+	// The way to a host for a session, which is a command: see authz.Allowed.
+	StartSession  = Stream[fleet.StartSessionRequest]{add("StartSession", Guarded, "StartSession")}
+	ReplaySession = Stream[fleet.ReplaySessionRequest]{add("ReplaySession", Guarded, "ReplaySession")}
+
+	// A program that a command may name later. Who may not send the command has
+	// no use for it, and shall not fill the disks of the quorum.
+	DescribeProgram = Op[fleet.DescribeProgramRequest, fleet.DescribeProgramResult]{add("DescribeProgram", Read, "DescribeNodes")}
+	PutProgram      = add("PutProgram", Content, "SendCommand")
+
+	// It makes hosts work, as a command does.
+	CollectInventory = Op[fleet.CollectInventoryRequest, fleet.CollectInventoryResult]{add("CollectInventory", Content, "SendCommand")}
+
+	// It makes the leader connect to the sink.
+	TestNotification = Op[fleet.TestNotificationRequest, fleet.TestNotificationResult]{add("TestNotification", Content, "DefineNotification")}
+
+	LocalStatus = add("LocalStatus", Local, "LocalStatus")
+	LocalNodes  = add("LocalNodes", Local, "LocalNodes")
+	LocalTrust  = add("LocalTrust", Local, "LocalStatus")
+	LocalHealth = add("LocalHealth", Local, "LocalHealth")
+)
