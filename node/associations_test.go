@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"fleet/node/api/client"
-	"fleet/node/cluster/scheduler"
 	"fleet/node/fleet"
 	"fleet/node/spec/definition"
+	"fleet/node/spec/warning"
 )
 
 func TestAssociationRollsOutAndRecurs(t *testing.T) {
@@ -77,7 +77,7 @@ func TestBadAssociationStopsAtTheCanary(t *testing.T) {
 			f.t.Fatalf("rollout: %+v", e.Execution)
 		}
 		f.wait(5*time.Second, "the canary returns to version 1", func() bool { return f.count("n2", "a 1") == 2 })
-		if got := f.warning(scheduler.WarnRolloutStopped); !strings.Contains(got, "association a is not in effect") {
+		if got := f.warning(warning.RolloutStopped.Code); !strings.Contains(got, "association a is not in effect") {
 			f.t.Errorf("warning: %q", got)
 		}
 		time.Sleep(2 * runTime)

@@ -16,6 +16,7 @@ import (
 	"fleet/node/cluster/backup"
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
+	"fleet/node/spec/warning"
 )
 
 // vault is where the voters of a bubble keep their backups: each has a directory of
@@ -91,7 +92,7 @@ func TestScheduledBackups(t *testing.T) {
 			t.Fatal(err)
 		}
 		if !slices.ContainsFunc(status.Warnings, func(w fleet.Warning) bool {
-			return w.Code == backup.WarnFailed && strings.Count(w.Message, ", ") == 2
+			return w.Code == warning.BackupFailed.Code && strings.Count(w.Message, ", ") == 2
 		}) {
 			t.Errorf("no voter has the directory: %+v", status.Warnings)
 		}

@@ -28,6 +28,7 @@ import (
 	"fleet/node/lib/life"
 	"fleet/node/lib/memnet"
 	"fleet/node/lib/testcheck"
+	"fleet/node/spec/warning"
 	"fleet/node/ssm"
 	"fleet/node/system/process"
 )
@@ -753,7 +754,7 @@ func TestClonedIdentity(t *testing.T) {
 			t.Fatalf("after a minute: %+v", ws)
 		}
 		for _, name := range []string{"n2", "copy"} {
-			if !slices.ContainsFunc(b.nodes[name].LocalStatus().Warnings, func(w fleet.Warning) bool { return w.Code == WarnCloned }) {
+			if !slices.ContainsFunc(b.nodes[name].LocalStatus().Warnings, func(w fleet.Warning) bool { return w.Code == warning.Cloned.Code }) {
 				t.Errorf("%s does not warn", name)
 			}
 		}

@@ -17,6 +17,7 @@ import (
 	"fleet/node/command/dispatch"
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
+	"fleet/node/spec/warning"
 )
 
 // skews are how far clocks are off, ahead and behind: what a clock drifts, time
@@ -195,7 +196,7 @@ func TestClocksThatWereAhead(t *testing.T) {
 				}
 				for name, n := range b.nodes {
 					for _, w := range n.LocalStatus().Warnings {
-						if w.Code == WarnClock || w.Code == "VoterClockOff" {
+						if w.Code == warning.ClockOff.Code || w.Code == "VoterClockOff" {
 							t.Errorf("%s, whose clock is right, warns: %+v", name, w)
 						}
 					}
@@ -300,12 +301,12 @@ func TestVotersDifferInFleetTime(t *testing.T) {
 		if _, err := host.Heartbeat(t.Context(), b.id(follower)); err != nil {
 			t.Fatal(err)
 		}
-		if slices.Contains(host.warnings(), WarnClock) {
+		if slices.Contains(host.warnings(), warning.ClockOff.Code) {
 			t.Errorf("a host whose clock is right warns: %+v", host.hostWarnings())
 		}
 		b.skew("n4", -time.Hour)
 		time.Sleep(2 * time.Minute)
-		if !slices.Contains(host.warnings(), WarnClock) {
+		if !slices.Contains(host.warnings(), warning.ClockOff.Code) {
 			t.Error("a host whose clock is an hour behind does not warn")
 		}
 	})

@@ -6,7 +6,6 @@ package node
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"strings"
 	"sync"
 	"time"
@@ -16,6 +15,7 @@ import (
 	"fleet/node/identity"
 	"fleet/node/lib/sleep"
 	"fleet/node/peer/rpc"
+	"fleet/node/spec/warning"
 )
 
 const searchEvery = time.Second
@@ -107,12 +107,7 @@ func (n *Node) machineWarnings() []fleet.Warning {
 	if p == nil {
 		return nil
 	}
-	return []fleet.Warning{{
-		Code: fleet.WarnMachineChanged,
-		Message: fmt.Sprintf("the machine ID or hardware UUID of %s changed since it ran at %s; if this is a clone, it becomes idle when the original returns before %s",
-			n.Name(), p.Original, time.Unix(p.Changed, 0).Add(enrol.ProvisionalTime).UTC().Format(time.RFC3339)),
-		Remedy: enrol.MovedRemedy,
-	}}
+	return []fleet.Warning{warning.MachineChanged.With(n.Name(), p.Original, time.Unix(p.Changed, 0).Add(enrol.ProvisionalTime).UTC().Format(time.RFC3339))}
 }
 
 // locate returns the address of a host that answers this voter's call, or "".

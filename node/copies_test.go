@@ -8,11 +8,11 @@ import (
 	"testing/synctest"
 	"time"
 
-	"fleet/node/command/copies"
 	"fleet/node/command/orders"
 	"fleet/node/command/runcmd"
 	"fleet/node/fleet"
 	"fleet/node/lib/failpoint"
+	"fleet/node/spec/warning"
 	"fleet/node/system/process"
 )
 
@@ -170,7 +170,7 @@ func TestOutputOnOneVoter(t *testing.T) {
 			t.Errorf("n4 heard it after %s", took)
 		}
 		warned := func() bool {
-			return slices.ContainsFunc(b.nodes[leader].hostWarnings(), func(w fleet.Warning) bool { return w.Code == copies.WarnOneCopy })
+			return slices.ContainsFunc(b.nodes[leader].hostWarnings(), func(w fleet.Warning) bool { return w.Code == warning.OutputOnOneVoter.Code })
 		}
 		if !warned() {
 			t.Errorf("%s does not say that it alone has the output", leader)

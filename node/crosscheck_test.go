@@ -8,6 +8,7 @@ import (
 
 	"fleet/node/cluster/crosscheck"
 	"fleet/node/lib/testcheck"
+	"fleet/node/spec/warning"
 )
 
 // TestStatesAreCompared: a voter whose state was changed beside the log is named
@@ -22,9 +23,9 @@ func TestStatesAreCompared(t *testing.T) {
 		named := func() (by []string) {
 			for _, name := range []string{"n1", "n2", "n3"} {
 				for _, w := range b.nodes[name].LocalStatus().Warnings {
-					if w.Code == crosscheck.WarnStates && strings.HasPrefix(w.Message, "the state of n2 differs") && w.Remedy != "" {
+					if w.Code == warning.VoterStateDiffers.Code && strings.HasPrefix(w.Message, "the state of n2 differs") && w.Remedy != "" {
 						by = append(by, name)
-					} else if w.Code == crosscheck.WarnStates {
+					} else if w.Code == warning.VoterStateDiffers.Code {
 						t.Errorf("%s warns: %s", name, w.Message)
 					}
 				}

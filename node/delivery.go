@@ -2,7 +2,6 @@ package node
 
 import (
 	"context"
-	"fmt"
 
 	"fleet/gossip"
 	"fleet/node/command/cosign"
@@ -13,6 +12,7 @@ import (
 	"fleet/node/lib/failpoint"
 	"fleet/node/peer/presence"
 	"fleet/node/peer/rpc"
+	"fleet/node/spec/warning"
 	"fleet/node/trust/ticket"
 )
 
@@ -98,13 +98,10 @@ func (m *member) relayWarnings() []fleet.Warning {
 	if len(names) == 0 {
 		return nil
 	}
-	text := "commands are carried around hosts that do not pass them on: " + fleet.FewOf(names)
-	remedy := "see whether they are up and not overloaded"
 	if refused > 0 {
-		text += fmt.Sprintf("; %d words that they brought were refused", refused)
-		remedy += "; the program there, or of the hosts that the words are about, may be another's: fleet node rm"
+		return []fleet.Warning{warning.RelayRefused.With(fleet.FewOf(names), refused)}
 	}
-	return []fleet.Warning{{Code: "RelayFailed", Message: text, Remedy: remedy}}
+	return []fleet.Warning{warning.RelayFailed.With(fleet.FewOf(names))}
 }
 
 // report decides a host's result here, or brings it to the leader.

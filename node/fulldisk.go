@@ -8,8 +8,8 @@ import (
 	"os"
 	"time"
 
-	"fleet/node/fleet"
 	"fleet/node/lib/sleep"
+	"fleet/node/spec/warning"
 	"fleet/node/system/disk"
 )
 
@@ -62,10 +62,7 @@ func (n *Node) diskIsFull() bool {
 // write to the Raft log would stop the agent again, and every session with it.
 func (n *Node) voteWhenThereIsSpace() {
 	cert := n.quorumTLS.Swap(nil)
-	warning := &fleet.Warning{
-		Code: disk.WarnFull, Message: "the disk of " + n.dir.Path() + " is full; this host does not vote",
-		Remedy: "free some space there; no restart is needed",
-	}
+	warning := new(warning.VoterDiskFull.With(n.dir.Path()))
 	n.fenced.Store(warning)
 	n.log.Error("this host does not vote: its disk is full", "next", warning.Remedy)
 	n.life.Run("disk space", func(ctx context.Context) error {

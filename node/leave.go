@@ -11,6 +11,7 @@ import (
 	"fleet/node/identity"
 	"fleet/node/lib/life"
 	"fleet/node/peer/rpc"
+	"fleet/node/spec/warning"
 	"fleet/raftfsm"
 )
 
@@ -35,7 +36,7 @@ func (n *Node) Leave(ctx context.Context, req fleet.LeaveRequest) (result *fleet
 	}
 	if p := n.provisional.Load(); p != nil && !req.Force && n.dir.Machine().Provisional(n.cfg.Now()) {
 		return nil, nil, fleet.Errorf(fleet.Conflict, "this machine may be a clone of %s, which last ran at %s; leaving would remove that host too", n.Name(), p.Original).
-			WithHint(enrol.MovedRemedy)
+			WithHint("%s", warning.MachineChanged.Remedy)
 	}
 	if n.member.Load() != nil {
 		return nil, nil, raftfsm.OfTheQuorum(&fleet.Node{ID: n.info.Node, Name: n.Name()})

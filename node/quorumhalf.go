@@ -43,6 +43,7 @@ import (
 	"fleet/node/lib/logging"
 	"fleet/node/peer/reach"
 	"fleet/node/peer/rpc"
+	"fleet/node/spec/warning"
 	"fleet/node/system/blob"
 	"fleet/node/system/config"
 	"fleet/node/transport"
@@ -261,7 +262,7 @@ func (r *refusedStore) Unwrap() error { return r.error }
 func (n *Node) fence(err error) {
 	n.quorumTLS.Store(nil)
 	next := crosscheck.ReplaceText(n.Name())
-	n.fenced.Store(&fleet.Warning{Code: fleet.WarnQuorumStore, Message: err.Error() + "; this host does not vote", Remedy: next})
+	n.fenced.Store(new(warning.QuorumStoreRefused.With(err, next)))
 	n.log.Error("this host does not vote: its quorum store is refused", "err", err, "next", next)
 	n.endFenced(n.trust.Load())
 }

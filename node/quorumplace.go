@@ -32,10 +32,6 @@ import (
 // log, be a majority. So a host that learns of a newer epoch which does not name
 // it ends its part at once, and a host that starts asks the others first.
 
-// WarnFenced is the code of the warning of a host that the fleet was recovered
-// without.
-const WarnFenced = "Fenced"
-
 const (
 	// settling is how long after its certificates came a host may be missing in
 	// Raft's configuration without having been in it: it is just being put there.

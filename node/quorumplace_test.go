@@ -24,6 +24,7 @@ import (
 	"fleet/node/lib/memnet"
 	"fleet/node/lib/testcheck"
 	"fleet/node/peer/rpc"
+	"fleet/node/spec/warning"
 	"fleet/node/ssm"
 )
 
@@ -211,7 +212,7 @@ func TestQuorumRemove(t *testing.T) {
 				}
 				return true
 			})
-			if ws := b.nodes[gone].LocalStatus().Warnings; slices.ContainsFunc(ws, func(w fleet.Warning) bool { return w.Code == WarnFenced }) {
+			if ws := b.nodes[gone].LocalStatus().Warnings; slices.ContainsFunc(ws, func(w fleet.Warning) bool { return w.Code == warning.Fenced.Code }) {
 				t.Errorf("%s warns as if the fleet had been recovered: %+v", gone, ws)
 			}
 		}
@@ -506,7 +507,7 @@ func TestQuorumRecover(t *testing.T) {
 				}
 			}
 			note(survivor)
-			if ws := b.nodes[survivor].LocalStatus().Warnings; !slices.ContainsFunc(ws, func(w fleet.Warning) bool { return w.Code == WarnRecovered }) {
+			if ws := b.nodes[survivor].LocalStatus().Warnings; !slices.ContainsFunc(ws, func(w fleet.Warning) bool { return w.Code == warning.Recovered.Code }) {
 				t.Errorf("the survivor does not warn: %+v", ws)
 			}
 			apart := round%3 == 2
@@ -531,7 +532,7 @@ func TestQuorumRecover(t *testing.T) {
 				return b.nodes[lost[0]].member.Load() == nil && b.nodes[lost[1]].member.Load() == nil
 			})
 			for _, name := range lost {
-				if ws := b.nodes[name].LocalStatus().Warnings; slices.ContainsFunc(ws, func(w fleet.Warning) bool { return w.Code == WarnFenced }) {
+				if ws := b.nodes[name].LocalStatus().Warnings; slices.ContainsFunc(ws, func(w fleet.Warning) bool { return w.Code == warning.Fenced.Code }) {
 					fenced++
 				}
 			}
@@ -548,7 +549,7 @@ func TestQuorumRecover(t *testing.T) {
 			c := b.client()
 			b.mustChange(c, b.sign(enrol.PlanVoters(b.trust(c), [][]byte{b.candidate(c, lost[0], false), b.candidate(c, lost[1], false)}, b.keyOf)))
 			b.wait(time.Minute, "three vote again", b.votes(all...))
-			if ws := b.nodes[survivor].LocalStatus().Warnings; slices.ContainsFunc(ws, func(w fleet.Warning) bool { return w.Code == WarnRecovered }) {
+			if ws := b.nodes[survivor].LocalStatus().Warnings; slices.ContainsFunc(ws, func(w fleet.Warning) bool { return w.Code == warning.Recovered.Code }) {
 				t.Errorf("three vote, and it still warns: %+v", ws)
 			}
 			id := b.mustSend(c)
@@ -888,7 +889,7 @@ func TestRecoveredTwice(t *testing.T) {
 			t.Errorf("n1 is %s, and does not say that it is fenced", n.role())
 		}
 		warned := func() bool {
-			return slices.ContainsFunc(b.nodes["n1"].LocalStatus().Warnings, func(w fleet.Warning) bool { return w.Code == WarnFenced })
+			return slices.ContainsFunc(b.nodes["n1"].LocalStatus().Warnings, func(w fleet.Warning) bool { return w.Code == warning.Fenced.Code })
 		}
 		if !warned() {
 			t.Error("n1 does not warn that it is fenced")

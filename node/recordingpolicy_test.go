@@ -6,12 +6,12 @@ import (
 	"testing"
 	"time"
 
-	"fleet/node/feature/assignments"
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
 	"fleet/node/operator/definitions"
 	"fleet/node/operator/sessions"
 	"fleet/node/peer/presence"
+	"fleet/node/spec/warning"
 )
 
 func TestRecordingPolicy(t *testing.T) {
@@ -40,7 +40,7 @@ func TestRecordingPolicy(t *testing.T) {
 		put(true)
 		expect("right after a change", "[web:2]")
 		time.Sleep(time.Minute)
-		if warning := f.warning(assignments.WarnNotRecording); warning != "" {
+		if warning := f.warning(warning.SessionsNotRecorded.Code); warning != "" {
 			f.t.Errorf("unexpected warning: %s", warning)
 		}
 
@@ -50,7 +50,7 @@ func TestRecordingPolicy(t *testing.T) {
 		for _, name := range voters { // a heartbeat of release 0.2.0
 			f.nodes[name].seen.Record(id, presence.Seen{LastSeen: f.nodes[name].Now()})
 		}
-		if warning := f.warning(assignments.WarnNotRecording); !strings.Contains(warning, "n4: the agent needs an upgrade") {
+		if warning := f.warning(warning.SessionsNotRecorded.Code); !strings.Contains(warning, "n4: the agent needs an upgrade") {
 			f.t.Errorf("the warning about an earlier release is %q", warning)
 		}
 

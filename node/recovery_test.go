@@ -24,6 +24,7 @@ import (
 	"fleet/node/lib/testcheck"
 	"fleet/node/operator/backups"
 	"fleet/node/operator/rootkeys"
+	"fleet/node/spec/warning"
 	"fleet/raftfsm/entry"
 )
 
@@ -76,7 +77,7 @@ func TestLostVotersAreFenced(t *testing.T) {
 				}
 				time.Sleep(within)
 				for _, name := range lostVoters {
-					if n := f.nodes[name]; n.member.Load() != nil || messageOf(n.hostWarnings(), WarnFenced) == "" {
+					if n := f.nodes[name]; n.member.Load() != nil || messageOf(n.hostWarnings(), warning.Fenced.Code) == "" {
 						f.t.Errorf("%s is not fenced", name)
 					}
 				}

@@ -21,9 +21,6 @@ import (
 // certificate. It believes k voters, as it does for a ticket: one stolen voter
 // must not be able to send hosts away.
 
-// WarnRemoved is the code of the warning that a host was removed.
-const WarnRemoved = "Removed"
-
 // maxGoneText bounds what a voter says about the end of this host.
 const maxGoneText = 512
 

@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"fleet/node/cluster/roster"
+	"fleet/node/spec/warning"
 	"fleet/node/ssm"
 )
 
@@ -21,8 +21,8 @@ func TestRemovedHostDoesNotBlameTheNetwork(t *testing.T) {
 		for deadline := time.Now().Add(5 * time.Minute); n.gone.Load() == nil && time.Now().Before(deadline); {
 			time.Sleep(n.heartbeatInterval() / 10)
 		}
-		if codes := n.warnings(); !slices.Contains(codes, WarnRemoved) || slices.Contains(codes, roster.WarnUnreachable) {
-			t.Errorf("warnings %q, want %s without %s", codes, WarnRemoved, roster.WarnUnreachable)
+		if codes := n.warnings(); !slices.Contains(codes, warning.Removed.Code) || slices.Contains(codes, warning.VotersUnreachable.Code) {
+			t.Errorf("warnings %q, want %s without %s", codes, warning.Removed.Code, warning.VotersUnreachable.Code)
 		}
 	})
 }

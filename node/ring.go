@@ -14,6 +14,7 @@ import (
 	"fleet/node/lib/sleep"
 	"fleet/node/peer/presence"
 	"fleet/node/peer/rpc"
+	"fleet/node/spec/warning"
 	"fleet/node/transport"
 )
 
@@ -244,17 +245,10 @@ func (n *Node) gossipWarnings() []fleet.Warning {
 	var ws []fleet.Warning
 	for _, l := range ring.Liars() {
 		name := n.nameOf(l.Node)
-		ws = append(ws, fleet.Warning{
-			Code:    WarnGossip,
-			Message: fmt.Sprintf("%s sends gossip that no host of this fleet should: %d packets were refused in the last minutes", name, l.Refused),
-			Remedy:  "gossip grants nothing and commands reach every host; look who has " + name + ", and remove it if it is not yours any more: fleet node rm " + name,
-		})
+		ws = append(ws, warning.ForgedGossip.With(name, l.Refused))
 	}
 	return ws
 }
-
-// WarnGossip is the code of that warning.
-const WarnGossip = "ForgedGossip"
 
 // leaveTimeout bounds the farewell of a host that stops.
 const leaveTimeout = 2 * time.Second

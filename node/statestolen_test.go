@@ -9,13 +9,13 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/document"
-	"fleet/node/feature/assignments"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/testcheck"
 	"fleet/node/lib/wire"
 	"fleet/node/peer/rpc"
 	"fleet/node/spec/association"
+	"fleet/node/spec/warning"
 )
 
 // mouth answers hosts in place of a voter's assigner: truthfully, or with what a test sets.
@@ -149,7 +149,7 @@ func (f *theft) replay(old map[fleet.NodeID]*rpc.AssignmentsResponse) {
 }
 
 func (f *theft) staleWarning() string {
-	return messageOf(f.nodes["n4"].LocalStatus().Warnings, assignments.WarnListStale)
+	return messageOf(f.nodes["n4"].LocalStatus().Warnings, warning.AssociationsStale.Code)
 }
 
 func TestStolenVoterCannotAssignState(t *testing.T) {

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"io/fs"
 	"maps"
 	"os"
@@ -17,6 +16,7 @@ import (
 	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
 	"fleet/node/peer/presence"
+	"fleet/node/spec/warning"
 	"fleet/raftfsm/quorum"
 )
 
@@ -134,66 +134,35 @@ func (n *Node) LocalNodes() fleet.LocalNodes {
 	return out
 }
 
-// Codes of the warnings that a host sends with its heartbeats.
-const (
-	WarnClock       = "ClockOff"
-	WarnCertificate = "CertificateExpiring"
-	WarnCloned      = fleet.WarnCloned
-)
-
-// WarnDiskSlow is the code of the warning that a host of the quorum writes
-// slowly.
-const WarnDiskSlow = "QuorumDiskSlow"
-
 // hostWarnings says what is wrong with this host and what to do about it.
 func (n *Node) hostWarnings() []fleet.Warning {
 	var ws []fleet.Warning
 	if gone := n.gone.Load(); gone != nil {
-		ws = append(ws, fleet.Warning{
-			Code: WarnRemoved, Message: gone.Message + ": it runs nothing any more",
-			Remedy: "fleet join --token-file FILE makes this host a new node, with a new activation; stop an agent first that is not the service",
-		})
+		ws = append(ws, warning.Removed.With(gone.Message))
 	}
 	if fenced := n.fenced.Load(); fenced != nil {
 		ws = append(ws, *fenced)
 	}
 	if m := n.member.Load(); m != nil {
 		if delay := m.quorum.DiskDelay(); delay > quorum.SlowDisk {
-			ws = append(ws, fleet.Warning{
-				Code:    WarnDiskSlow,
-				Message: fmt.Sprintf("the disk takes %s for each write: the quorum is as slow, and elections take longer", delay.Round(10*time.Millisecond)),
-				Remedy:  "look for what else uses this disk, or put " + n.dir.Path() + " on another",
-			})
+			ws = append(ws, warning.QuorumDiskSlow.With(delay.Round(10*time.Millisecond), n.dir.Path()))
 		}
 		ws = append(ws, warningsOf(m.parts)...)
 	}
 	ws = append(ws, warningsOf(n.parts)...)
 	if r := n.retired.Load(); r != nil && r.Fenced && isThere(n.dir.File(enrol.RetiredDir)) {
-		ws = append(ws, fleet.Warning{
-			Code: WarnFenced, Message: fmt.Sprintf("%s; its old log is in %s", r.Message, n.dir.File(enrol.RetiredDir)),
-			Remedy: fmt.Sprintf("make it a voter again: fleet quorum add %s --root-key FILE; to keep it as an ordinary host, delete that directory", n.Name()),
-		})
+		ws = append(ws, warning.Fenced.With(r.Message, n.dir.File(enrol.RetiredDir), n.Name()))
 	}
 	if clones := n.said.Load().clones; len(clones) > 0 {
-		ws = append(ws, fleet.Warning{
-			Code:    WarnCloned,
-			Message: "several hosts say that they are this node: they are heard from " + strings.Join(clones, " and "),
-			Remedy:  fleet.ClonedRemedy,
-		})
+		ws = append(ws, warning.Cloned.With(strings.Join(clones, " and ")))
 	}
 	if offset, ok := n.walls.Offset(); ok && offset.Abs() > enrol.ClockWarning {
-		ws = append(ws, fleet.Warning{
-			Code: WarnClock, Message: enrol.ClockText(offset),
-			Remedy: "set the clock: chronyc makestep, or timedatectl set-ntp true",
-		})
+		ws = append(ws, warning.ClockOff.With(enrol.ClockText(offset)))
 	}
 	if leaf := n.agentTLS.Load().Leaf; leaf != nil {
 		left := leaf.NotAfter.Sub(n.cfg.Now())
 		if left < leaf.NotAfter.Sub(leaf.NotBefore)/6 {
-			ws = append(ws, fleet.Warning{
-				Code: WarnCertificate, Message: fmt.Sprintf("this host's certificate expires %s and was not renewed", leaf.NotAfter.UTC().Format(time.DateOnly)),
-				Remedy: "check that this host reaches the quorum",
-			})
+			ws = append(ws, warning.CertificateExpiring.With(leaf.NotAfter.UTC().Format(time.DateOnly)))
 		}
 	}
 	ws = append(ws, n.machineWarnings()...)
@@ -219,16 +188,10 @@ func (m *member) outlook() []fleet.Warning {
 	trust := m.n.trust.Load()
 	if len(trust.Voters) == 1 {
 		name := m.n.NameOf(trust.Voters[0].Node)
-		ws = append(ws, fleet.Warning{
-			Code: "OneVoter", Message: fmt.Sprintf("one voter: when %s stops, nothing can be decided", name),
-			Remedy: "fleet quorum add NODE NODE --root-key FILE",
-		})
+		ws = append(ws, warning.OneVoter.With(name))
 	}
 	if m.quorum.Leader() == "" {
-		ws = append(ws, fleet.Warning{
-			Code: "NoQuorum", Message: "no leader: nothing can be decided now",
-			Remedy: "fleet quorum ls shows which voters do not answer; start fleet there",
-		})
+		ws = append(ws, warning.NoQuorum.With())
 	}
 	return ws
 }
@@ -239,10 +202,7 @@ func (m *member) outlook() []fleet.Warning {
 func (m *member) warnings() []fleet.Warning {
 	ws := append(m.control.SizeWarnings(), m.n.nextRoot.Warnings()...)
 	if m.Store().PausedSince() != 0 {
-		ws = append(ws, fleet.Warning{
-			Code: fleet.WarnAutomationPaused, Message: "automation is paused after a restore: associations, windows and triggers do not run, and hosts keep their cached parameters",
-			Remedy: "repeat the changes that were lost, then run: fleet backup resume",
-		})
+		ws = append(ws, warning.AutomationPaused.With())
 	}
 	for _, p := range m.parts {
 		if p, ok := p.part.(fleetWarningPart); ok {
@@ -256,27 +216,15 @@ func (m *member) warnings() []fleet.Warning {
 			switch err := refusals[id]; fleet.KindOf(err) {
 			case fleet.Unavailable, fleet.Unknown, fleet.NoQuorum:
 			default:
-				ws = append(ws, fleet.Warning{
-					Code: "RefusedToSign", Message: fmt.Sprintf("%s did not sign a ticket: %v", m.n.NameOf(id), err),
-					Remedy: "check the clock and the log of " + m.n.NameOf(id),
-				})
+				ws = append(ws, warning.RefusedToSign.With(m.n.NameOf(id), err))
 			}
 		}
 	}
 	if trust := m.n.trust.Load(); trust.Epoch > firstEpoch && len(trust.Voters) < 3 {
-		ws = append(ws, fleet.Warning{
-			Code: WarnRecovered,
-			Message: fmt.Sprintf("the fleet was restored or recovered by force, as epoch %d: recent changes may be lost, "+
-				"and until there are three voters, one compromised host can run commands on all others", trust.Epoch),
-			Remedy: "fleet quorum add NODE NODE --root-key FILE",
-		})
+		ws = append(ws, warning.Recovered.With(trust.Epoch))
 	}
 	return ws
 }
-
-// WarnRecovered is the code of the warning that a fleet was recovered by force
-// and has fewer than three voters.
-const WarnRecovered = "Recovered"
 
 // firstEpoch is that of a fleet that was never recovered.
 const firstEpoch = 1

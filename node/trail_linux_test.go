@@ -10,6 +10,7 @@ import (
 
 	"fleet/node/cluster/audit"
 	"fleet/node/lib/testcheck"
+	"fleet/node/spec/warning"
 )
 
 func TestTrailOnAFullDisk(t *testing.T) {
@@ -33,9 +34,9 @@ func TestTrailOnAFullDisk(t *testing.T) {
 		f.judge(f.mustSend(c))
 		f.wait(time.Minute, "status reports the disk", func() bool {
 			time.Sleep(time.Second)
-			return f.warning(audit.WarnUnwritable) != ""
+			return f.warning(warning.AuditUnwritable.Code) != ""
 		})
-		if got := messageOf(f.nodes["n1"].LocalStatus().Warnings, audit.WarnUnwritable); !strings.Contains(got, "no space left") {
+		if got := messageOf(f.nodes["n1"].LocalStatus().Warnings, warning.AuditUnwritable.Code); !strings.Contains(got, "no space left") {
 			t.Errorf("the host reports %q", got)
 		}
 		testcheck.NoError(t, os.Remove(filler))
@@ -44,7 +45,7 @@ func TestTrailOnAFullDisk(t *testing.T) {
 		}
 		f.wait(time.Minute, "the warning ends", func() bool {
 			time.Sleep(time.Second)
-			return f.warning(audit.WarnUnwritable) == ""
+			return f.warning(warning.AuditUnwritable.Code) == ""
 		})
 	})
 }

@@ -13,6 +13,7 @@ import (
 	"fleet/node/cluster/audit"
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
+	"fleet/node/spec/warning"
 	"fleet/raftfsm/entry"
 )
 
@@ -70,7 +71,7 @@ func TestEventsFromADamagedVoter(t *testing.T) {
 		}
 		f.wait(2*time.Minute, "the status warns", func() bool {
 			time.Sleep(time.Second)
-			return f.warning(audit.WarnDamaged) != ""
+			return f.warning(warning.AuditDamaged.Code) != ""
 		})
 		f.awaitSameTrail(1, "n1", "n2", "n3")
 		c := f.client()

@@ -11,13 +11,13 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/document"
 	rendered "fleet/node/feature/events"
-	"fleet/node/feature/triggers"
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
 	"fleet/node/peer/rpc"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/policy"
 	"fleet/node/spec/runbook"
+	"fleet/node/spec/warning"
 	"fleet/node/ssm"
 	"fleet/raftfsm"
 	"fleet/raftfsm/entry"
@@ -172,7 +172,7 @@ func TestTriggersStartRunbooks(t *testing.T) {
 			if here, all := f.count("n4", "repair"), f.count("", "repair"); here != 1 || all != 1 {
 				t.Errorf("%s: the repair ran %d times, %d of them on n4", when, all, here)
 			}
-			if got, want := f.warning(triggers.WarnLimited), "runbook limited skipped events: trigger 1 reached its limit (perHour: 2); it skips further events without a record"; got != want {
+			if got, want := f.warning(warning.TriggerRateLimited.Code), "runbook limited skipped events: trigger 1 reached its limit (perHour: 2); it skips further events without a record"; got != want {
 				t.Errorf("%s: got the warning %q, want %q", when, got, want)
 			}
 		}
@@ -181,7 +181,7 @@ func TestTriggersStartRunbooks(t *testing.T) {
 		expect("with a new leader")
 
 		f.skip(61 * time.Minute)
-		if got := f.warning(triggers.WarnLimited); got != "" {
+		if got := f.warning(warning.TriggerRateLimited.Code); got != "" {
 			t.Errorf("after an hour: %s", got)
 		}
 		f.putParameters("/later")
@@ -297,7 +297,7 @@ func TestVotersConfirmEvents(t *testing.T) {
 		for _, name := range []string{"presence", "finding", "failure", "unreached", "run", "warning"} {
 			f.expectRuns("after the forgeries", name)
 		}
-		if got, want := messageOf(f.nodes[f.leader()].hostWarnings(), triggers.WarnUnconfirmed), "the voters could not confirm an event for runbook finding: this voter "+unseen; got != want {
+		if got, want := messageOf(f.nodes[f.leader()].hostWarnings(), warning.TriggerUnconfirmed.Code), "the voters could not confirm an event for runbook finding: this voter "+unseen; got != want {
 			t.Errorf("got the warning %q, want %q", got, want)
 		}
 

@@ -17,11 +17,11 @@ import (
 	"time"
 
 	"fleet/node/document"
-	"fleet/node/feature/program"
 	"fleet/node/feature/upgrade"
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
 	"fleet/node/peer/rpc"
+	"fleet/node/spec/warning"
 	"fleet/node/ssm"
 	"fleet/node/system/service"
 	"fleet/raftfsm/entry"
@@ -284,7 +284,7 @@ func TestUpgradeInABubble(t *testing.T) {
 		}
 		guardEnded("n4")
 		if ws := b.nodes["n4"].LocalStatus().Warnings; !slices.ContainsFunc(ws, func(w fleet.Warning) bool {
-			return w.Code == program.WarnWentBack && strings.Contains(w.Message, "2.0.0-sick: it ended 3 times")
+			return w.Code == warning.UpgradeWentBack.Code && strings.Contains(w.Message, "2.0.0-sick: it ended 3 times")
 		}) {
 			t.Errorf("its status: %+v", ws)
 		}

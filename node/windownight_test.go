@@ -7,10 +7,10 @@ import (
 	"testing"
 	"time"
 
-	"fleet/node/cluster/scheduler"
 	"fleet/node/fleet"
 	"fleet/node/lib/failpoint"
 	"fleet/node/lib/testcheck"
+	"fleet/node/spec/warning"
 )
 
 // isolateAt cuts off the leader when the nth record from now reaches a point, and returns its name.
@@ -129,7 +129,7 @@ func TestWindowsThroughANight(t *testing.T) {
 		}
 		loseQuorum()
 		f.jumpTo(f.hour(7).Add(5 * time.Minute))
-		if got := messageOf(f.nodes["n3"].LocalStatus().Warnings, scheduler.WarnWindowStuck); !strings.Contains(got, "its scheduled time has passed") {
+		if got := messageOf(f.nodes["n3"].LocalStatus().Warnings, warning.WindowStuck.Code); !strings.Contains(got, "its scheduled time has passed") {
 			t.Errorf("warning on a voter that does not lead: %q", got)
 		}
 		regainQuorum(f.hour(8).Add(45 * time.Minute))
@@ -140,7 +140,7 @@ func TestWindowsThroughANight(t *testing.T) {
 			}
 			t.Logf("07:00 and 08:00 without a quorum: %s %s: %s", name, run.Status, run.Reason)
 		}
-		if got := f.warning(scheduler.WarnWindowMissed); !strings.Contains(got, "window canary missed its last run") {
+		if got := f.warning(warning.WindowMissed.Code); !strings.Contains(got, "window canary missed its last run") {
 			t.Errorf("warning after a missed run: %q", got)
 		}
 
@@ -150,7 +150,7 @@ func TestWindowsThroughANight(t *testing.T) {
 			run := f.expectOnEveryHost(f.runID(name, 9))
 			t.Logf("09:00 without a quorum until 09:20: %s %s, started %s late", name, run.Status, timeOf(run.Started).Sub(f.hour(9)).Round(time.Second))
 		}
-		if got := f.warning(scheduler.WarnWindowMissed); got != "" {
+		if got := f.warning(warning.WindowMissed.Code); got != "" {
 			t.Errorf("warning after a late run: %q", got)
 		}
 

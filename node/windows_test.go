@@ -13,6 +13,7 @@ import (
 	"fleet/node/identity"
 	"fleet/node/lib/testcheck"
 	"fleet/node/peer/rpc"
+	"fleet/node/spec/warning"
 )
 
 func TestWindowStopAndCutoff(t *testing.T) {
@@ -54,7 +55,7 @@ func TestWindowWithOfflineHost(t *testing.T) {
 		f.crash("n3")
 		var ended fleet.CommandID
 		for hour := 1; hour <= 2; hour++ {
-			if got := f.warning(scheduler.WarnHostsMissWindow); got != "" {
+			if got := f.warning(warning.HostsMissWindow.Code); got != "" {
 				t.Errorf("warning before run %d: %q", hour, got)
 			}
 			f.jumpTo(f.hour(hour).Add(-time.Minute))
@@ -64,7 +65,7 @@ func TestWindowWithOfflineHost(t *testing.T) {
 			}
 			ended = f.expect(f.runID("without", hour), fleet.ExecutionIncomplete, "").Steps[0].CommandId
 		}
-		if got := f.warning(scheduler.WarnHostsMissWindow); got != "n3 missed the last two runs of window skip" {
+		if got := f.warning(warning.HostsMissWindow.Code); got != "n3 missed the last two runs of window skip" {
 			t.Errorf("warning after two runs: %q", got)
 		}
 
@@ -80,7 +81,7 @@ func TestWindowWithOfflineHost(t *testing.T) {
 
 		f.approach(4)
 		f.expectOnEveryHost(f.runID("skip", 4))
-		if got := f.warning(scheduler.WarnHostsMissWindow); got != "" {
+		if got := f.warning(warning.HostsMissWindow.Code); got != "" {
 			t.Errorf("warning after the host ran the window: %q", got)
 		}
 		if f.nodes["n1"].member.Load().fsm.Store().Command(ended).History == nil {
@@ -162,14 +163,14 @@ func TestWindowWithLeaderClockAhead(t *testing.T) {
 		}
 		const obstacle = "did not sign: by its clock the window is due in"
 		f.cred.Addresses = []string{f.addr(leader)}
-		stuck := f.warning(scheduler.WarnWindowStuck)
+		stuck := f.warning(warning.WindowStuck.Code)
 		if t.Log(stuck); !strings.Contains(stuck, obstacle) {
 			t.Errorf("want a warning with %q", obstacle)
 		}
 		f.cred.Addresses = []string{f.addr("n1"), f.addr("n2"), f.addr("n3")}
 		f.expectOnEveryHost(f.runID("w", 1))
 		t.Log(f.expect(f.runID("short", 1), fleet.ExecutionMissed, obstacle).Reason)
-		if got := f.warning(scheduler.WarnWindowStuck); got != "" {
+		if got := f.warning(warning.WindowStuck.Code); got != "" {
 			t.Errorf("warning after the run: %q", got)
 		}
 
@@ -188,18 +189,18 @@ func TestWindowCannotRun(t *testing.T) {
 		f.define("Document", client.Change{DefineItem: fleet.DefineItem{Name: "tidy"}, Content: []byte(
 			`{"schemaVersion":"2.2","mainSteps":[{"action":"aws:runShellScript","name":"run","inputs":{"runCommand":["echo {{ssm:/script}}"]}}]}`)})
 		f.put("w", hourlyWindow(fleet.WindowTask{Name: "only", Document: "tidy", FollowDocuments: true}))
-		if got := f.warning(scheduler.WarnWindowBroken); got != "" {
+		if got := f.warning(warning.WindowCannotRun.Code); got != "" {
 			f.t.Errorf("warning about a valid window: %q", got)
 		}
 		f.remove("Parameter", "/script")
-		if got := f.warning(scheduler.WarnWindowBroken); !strings.Contains(got, "/script") {
+		if got := f.warning(warning.WindowCannotRun.Code); !strings.Contains(got, "/script") {
 			f.t.Errorf("warning without the parameter: %q", got)
 		}
 		f.approach(1)
 		f.expect(f.runID("w", 1), fleet.ExecutionFailed, "/script")
 		parameter.Expect = 2
 		f.define("Parameter", parameter)
-		if got := f.warning(scheduler.WarnWindowBroken); got != "" {
+		if got := f.warning(warning.WindowCannotRun.Code); got != "" {
 			f.t.Errorf("warning after the parameter is back: %q", got)
 		}
 	})

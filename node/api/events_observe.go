@@ -6,16 +6,15 @@ import (
 	"strings"
 	"time"
 
-	"fleet/node/cluster/roster"
-	"fleet/node/cluster/scheduler"
 	"fleet/node/feature/events"
 	"fleet/node/fleet"
+	"fleet/node/spec/warning"
 	"fleet/raftfsm/state"
 )
 
 // sharedWarning reports whether all hosts have a warning for one cause.
 func sharedWarning(w fleet.Warning) bool {
-	return w.Code == roster.WarnUnreachable || w.Code == roster.WarnVersion
+	return w.Code == warning.VotersUnreachable.Code || w.Code == warning.VersionSkew.Code
 }
 
 // Observe returns the offline hosts and the warnings that GetStatus gives an administrator.
@@ -64,7 +63,7 @@ func (s *said) hostsOf(w fleet.Warning, warned []*fleet.Node, store *state.Store
 		}
 	}
 	for _, server := range s.quorum.Servers {
-		if w.Code == warnVoterUnreachable && !server.Reachable && slices.Contains(strings.Fields(w.Message), store.NodeName(server.ID)) {
+		if w.Code == warning.VoterUnreachable.Code && !server.Reachable && slices.Contains(strings.Fields(w.Message), store.NodeName(server.ID)) {
 			hosts = append(hosts, server.ID)
 		}
 	}
@@ -80,8 +79,8 @@ func (s *said) markSecondary(o events.Observation) {
 		}
 	}
 	secondary := map[string]bool{
-		scheduler.WarnWindowMissed: true, scheduler.WarnRolloutStopped: true,
-		warnNoSpareVoter: true, warnVoterUnreachable: allOffline, roster.WarnUnreachable: silent,
+		warning.WindowMissed.Code: true, warning.RolloutStopped.Code: true,
+		warning.NoSpareVoter.Code: true, warning.VoterUnreachable.Code: allOffline, warning.VotersUnreachable.Code: silent,
 	}
 	for i := range o.Warnings {
 		repeats, canRepeat := secondary[o.Warnings[i].Code]

@@ -243,7 +243,7 @@ func TestObserve(t *testing.T) {
 	var got []string
 	for _, warning := range o.Warnings {
 		got = append(got, warning.Code+":"+w.store.NodeName(warning.Host))
-		if warning.Lingers != (warning.Code == warnVoterUnreachable && !warning.Secondary) || (warning.Host == "") != (len(warning.Others) > 0) {
+		if warning.Lingers != (warning.Code == "VoterUnreachable" && !warning.Secondary) || (warning.Host == "") != (len(warning.Others) > 0) {
 			t.Errorf("%+v", warning)
 		}
 	}

@@ -5,6 +5,7 @@ import (
 
 	"fleet/node/feature/keyring"
 	"fleet/node/fleet"
+	"fleet/node/spec/warning"
 	"fleet/raftfsm/state"
 )
 
@@ -30,8 +31,5 @@ func (c *call) dormantGrants(store *state.Store) []fleet.Warning {
 	if len(dormant) == 0 {
 		return nil
 	}
-	return []fleet.Warning{{
-		Code: "DormantGrants", Message: "these grants give hosts no access, because their owners may no longer read the secrets: " + fleet.FewOf(dormant),
-		Remedy: "change the owner with: fleet param grant put PATH --owner NAME; or revoke the grant with: fleet param grant rm PATH",
-	}}
+	return []fleet.Warning{warning.DormantGrants.With(fleet.FewOf(dormant))}
 }

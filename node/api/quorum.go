@@ -12,15 +12,11 @@ import (
 	"fleet/node/cluster/control"
 	"fleet/node/fleet"
 	"fleet/node/peer/rpc"
+	"fleet/node/spec/warning"
 	"fleet/node/trust/authz"
 	"fleet/node/trust/ops"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
-)
-
-const (
-	warnVoterUnreachable = "VoterUnreachable"
-	warnNoSpareVoter     = "NoSpareVoter"
 )
 
 func describeQuorum(ctx context.Context, c *call, store *state.Store,
@@ -209,10 +205,7 @@ func (s *said) unstable(nodes []*fleet.Node) []fleet.Warning {
 	if len(hosts) == 0 {
 		return nil
 	}
-	return []fleet.Warning{{
-		Code: fleet.WarnUnstable, Message: "started again and again in the last ten minutes: " + fleet.FewOf(hosts),
-		Remedy: "journalctl -u fleet on the host says why its agent ends",
-	}}
+	return []fleet.Warning{warning.Unstable.With(fleet.FewOf(hosts))}
 }
 
 // quorumWarnings returns the problems that the voters' answers and the state show.
@@ -229,16 +222,10 @@ func (s *said) quorumWarnings(sc *scope) []fleet.Warning {
 		}
 		name := store.NodeName(server.ID)
 		if slices.Contains(s.seen[server.ID].Warnings, fleet.WarnQuorumStore) {
-			all = append(all, fleet.Warning{
-				Code: fleet.WarnQuorumStore, Message: fmt.Sprintf("%s does not vote: its quorum store was refused", name),
-				Remedy: fmt.Sprintf("fleet status on %s says why and what to do; it runs commands as before", name),
-			})
+			all = append(all, warning.OtherStoreRefused.With(name))
 			continue
 		}
-		all = append(all, fleet.Warning{
-			Code: warnVoterUnreachable, Message: fmt.Sprintf("%s of the quorum does not answer", name),
-			Remedy: fmt.Sprintf("start fleet on %s, or check the network to it", name),
-		})
+		all = append(all, warning.VoterUnreachable.With(name))
 	}
 	newest := uint32(0)
 	for _, server := range s.quorum.Servers {
@@ -249,23 +236,13 @@ func (s *said) quorumWarnings(sc *scope) []fleet.Warning {
 			continue
 		}
 		name := store.NodeName(server.ID)
-		all = append(all, fleet.Warning{
-			Code: "QuorumHostBehind", Message: fmt.Sprintf("%s of the quorum knows feature level %d, others %d: what needs it is not decided", name, server.Level, newest),
-			Remedy: "update fleet on " + name,
-		})
+		all = append(all, warning.QuorumHostBehind.With(name, server.Level, newest))
 	}
 	if voters, reachable := s.voters(); sc.all && reachable < voters && reachable == voters/2+1 {
-		all = append(all, fleet.Warning{
-			Code:    warnNoSpareVoter,
-			Message: fmt.Sprintf("%d of %d voters answer: one less and nothing can be decided", reachable, voters),
-			Remedy:  "bring the other voters back",
-		})
+		all = append(all, warning.NoSpareVoter.With(reachable, voters))
 	}
 	if n := store.DefinedBytes(); sc.all && n >= entry.MaxDefined/10*9 {
-		all = append(all, fleet.Warning{
-			Code: "DefinitionsNearlyFull", Remedy: entry.DefinedRemedy,
-			Message: fmt.Sprintf("documents and parameters take %d MiB of the %d that there are in a fleet", n>>20, entry.MaxDefined>>20),
-		})
+		all = append(all, warning.DefinitionsNearlyFull.With(n>>20, entry.MaxDefined>>20))
 	}
 	return all
 }
@@ -275,12 +252,7 @@ func (s *said) hostWarnings(nodes []*fleet.Node, own []fleet.Warning) []fleet.Wa
 	var all []fleet.Warning
 	for _, n := range nodes {
 		if clones := s.seen[n.ID].Clones; clones != nil {
-			all = append(all, fleet.Warning{
-				Code: fleet.WarnCloned,
-				Message: fmt.Sprintf("several hosts say that they are %s (%s): they are heard from %s; nothing is delivered to them",
-					n.Name, n.ID, strings.Join(clones, " and ")),
-				Remedy: fleet.ClonedRemedy,
-			})
+			all = append(all, warning.OtherCloned.With(n.Name, n.ID, strings.Join(clones, " and ")))
 		}
 	}
 	all = append(all, s.unstable(nodes)...)
@@ -297,14 +269,7 @@ func (s *said) hostWarnings(nodes []*fleet.Node, own []fleet.Warning) []fleet.Wa
 		}
 	}
 	for _, code := range slices.Sorted(maps.Keys(hosts)) {
-		w := fleet.Warning{Code: code, Message: fleet.FewOf(hosts[code]) + ": " + code, Remedy: "fleet status on the host says more"}
-		switch code {
-		case fleet.WarnRootKeyOutdated:
-			w.Message, w.Remedy = "too old to follow the new root key, and still accepting the first one: "+fleet.FewOf(hosts[code]), "upgrade them: fleet upgrade --help"
-		case fleet.WarnEmergency:
-			w.Message, w.Remedy = "the root key opened emergency sessions on "+fleet.FewOf(hosts[code]), "review them: fleet session ls --emergency"
-		}
-		all = append(all, w)
+		all = append(all, warning.OnHosts(code, fleet.FewOf(hosts[code])))
 	}
 	return all
 }

@@ -11,6 +11,7 @@ import (
 	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
 	"fleet/node/operator/setup"
+	"fleet/node/spec/warning"
 	"fleet/node/system/config"
 	"fleet/node/system/service"
 )
@@ -58,7 +59,7 @@ func (e *env) checkService(c *cli.Context, cfg *config.Config) (*setup.Plan, err
 func (e *env) resume(c *cli.Context, cfg *config.Config, f *enrol.Fleet) error {
 	if name := c.String("node-name"); name != "" && name != f.NodeName && enrol.Moved(cfg.DataDir, e.now()) {
 		return fleet.Errorf(fleet.Conflict, "%s was not enrolled: %s has the identity of %s, from another machine", name, cfg.DataDir, f.NodeName).
-			WithHint(enrol.MovedRemedy)
+			WithHint("%s", warning.MachineChanged.Remedy)
 	}
 	fmt.Fprintf(e.out, "fleet       %s  %s\n", escapeCell(f.Name), f.Fleet)
 	fmt.Fprintf(e.out, "node        %s  %s  enrolled already\n", escapeCell(f.NodeName), f.Node)

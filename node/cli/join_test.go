@@ -12,6 +12,7 @@ import (
 	"fleet/node/devfleet"
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
+	"fleet/node/spec/warning"
 )
 
 // TestJoinAfterRemoval joins a removed host whose agent is still running.
@@ -36,7 +37,7 @@ func TestJoinAfterRemoval(t *testing.T) {
 	if err != nil || info == nil || info.Node == old.InstanceId || string(info.Node) != strings.TrimSpace(w.stdout.String()) {
 		t.Errorf("enrolled as %+v, %v; want the new host %s", info, err, w.stdout.String())
 	}
-	if !slices.ContainsFunc(f.Nodes()[1].LocalStatus().Warnings, func(w fleet.Warning) bool { return w.Code == node.WarnRemoved }) {
+	if !slices.ContainsFunc(f.Nodes()[1].LocalStatus().Warnings, func(w fleet.Warning) bool { return w.Code == warning.Removed.Code }) {
 		t.Error("join replaced the data directory before the agent detected its removal")
 	}
 }

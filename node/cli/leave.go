@@ -10,6 +10,7 @@ import (
 	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
 	"fleet/node/operator/setup"
+	"fleet/node/spec/warning"
 	"fleet/node/system/config"
 	"fleet/raftfsm"
 )
@@ -85,10 +86,7 @@ func (e *env) leave(c *cli.Context) error {
 			"next", "fleet uninstall --purge; or make this host a new node: fleet join --token-file FILE")
 	}})
 	if left.Unreported > 0 {
-		e.warningLines([]fleet.Warning{{
-			Code: "Unreported", Message: fmt.Sprintf("the quorum did not accept %s in time and records the commands as interrupted", count(left.Unreported, "result")),
-			Remedy: "the output is in " + left.DataDir,
-		}})
+		e.warningLines([]fleet.Warning{warning.Unreported.With(count(left.Unreported, "result"), left.DataDir)})
 	}
 	if serviceErr != nil {
 		return errors.Join(printErr, fleet.Errorf(fleet.KindOf(serviceErr), "the host left the fleet, but its service was not disabled: %w", serviceErr).

@@ -15,6 +15,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/operator/voters"
 	"fleet/node/spec/nodeset"
+	"fleet/node/spec/warning"
 	"fleet/node/system/config"
 	"fleet/node/trust/ops"
 )
@@ -84,11 +85,8 @@ func (e *env) status(c *cli.Context) error {
 	}
 	alone := s.Host != nil && !s.Host.QuorumReachable
 	// A host that was removed does not reach the quorum because of that.
-	if alone && !slices.ContainsFunc(s.Host.Warnings, func(w fleet.Warning) bool { return w.Code == noQuorumCode || w.Code == removedCode }) {
-		s.Host.Warnings = append(s.Host.Warnings, fleet.Warning{
-			Code: noQuorumCode, Message: "this host does not reach the quorum: it runs no new commands",
-			Remedy: "check that the quorum hosts run and that this host reaches their port; fleet node ls names them",
-		})
+	if alone && !slices.ContainsFunc(s.Host.Warnings, func(w fleet.Warning) bool { return w.Code == warning.NoQuorum.Code || w.Code == warning.Removed.Code }) {
+		s.Host.Warnings = append(s.Host.Warnings, warning.QuorumUnreachable.With())
 	}
 	printErr := e.print(c, result{value: s, names: names, table: func(w io.Writer) {
 		e.statusText(w, s)
@@ -98,7 +96,7 @@ func (e *env) status(c *cli.Context) error {
 		}
 	}})
 	if left != nil {
-		e.warningLines([]fleet.Warning{{Code: "Left", Message: left.Error(), Remedy: fleet.HintOf(left)}})
+		e.warningLines([]fleet.Warning{warning.Left.With(left, fleet.HintOf(left))})
 	}
 	switch {
 	case printErr != nil:
@@ -178,12 +176,6 @@ func (e *env) remoteHealth(c *cli.Context, reason error) *fleet.Health {
 	h := fleet.HealthOf(s.Voters, s.Reachable, s.Leader != "")
 	return &h
 }
-
-// noQuorumCode is the code of a host's warning that nothing can be decided.
-const noQuorumCode = "NoQuorum"
-
-// removedCode is the code of a host's warning that it is of the fleet no more.
-const removedCode = "Removed"
 
 func (e *env) statusText(w io.Writer, s statusResult) {
 	if h := s.Host; h != nil {

@@ -12,6 +12,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/testcheck"
+	"fleet/node/spec/warning"
 	"fleet/node/ssm"
 )
 
@@ -38,7 +39,7 @@ func TestRemovedHost(t *testing.T) {
 	})
 	await(t, "the host says that it was removed", func() bool {
 		return slices.ContainsFunc(gone.LocalStatus().Warnings, func(w fleet.Warning) bool {
-			return w.Code == node.WarnRemoved && strings.Contains(w.Message, "was removed from the fleet by dev at ")
+			return w.Code == warning.Removed.Code && strings.Contains(w.Message, "was removed from the fleet by dev at ")
 		})
 	})
 	if st := gone.LocalStatus(); st.QuorumReachable {
@@ -106,7 +107,7 @@ func TestReplacedHost(t *testing.T) {
 	})
 	await(t, "the old host says that it was replaced", func() bool {
 		return slices.ContainsFunc(old.LocalStatus().Warnings, func(w fleet.Warning) bool {
-			return w.Code == node.WarnRemoved && strings.Contains(w.Message, "was replaced by node "+string(r.Node))
+			return w.Code == warning.Removed.Code && strings.Contains(w.Message, "was replaced by node "+string(r.Node))
 		})
 	})
 	var listed fleet.DescribeNodesResult

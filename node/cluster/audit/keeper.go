@@ -2,7 +2,6 @@ package audit
 
 import (
 	"context"
-	"fmt"
 	"log/slog"
 	"slices"
 	"sync"
@@ -13,6 +12,7 @@ import (
 	"fleet/node/identity"
 	"fleet/node/lib/sleep"
 	"fleet/node/peer/rpc"
+	"fleet/node/spec/warning"
 	"fleet/node/system/disk"
 	"fleet/raftfsm"
 	"fleet/raftfsm/entry"
@@ -31,13 +31,6 @@ type Host interface {
 	Disk() *disk.Budget
 	Log(component string) *slog.Logger
 }
-
-// Codes of warnings.
-const (
-	WarnUnwritable = "AuditUnwritable"
-	WarnBudget     = "AuditBudget"
-	WarnDamaged    = "AuditDamaged"
-)
 
 const (
 	writePause    = 100 * time.Millisecond // collects the lines of several entries
@@ -162,23 +155,15 @@ func (k *Keeper) trim() error {
 func (k *Keeper) Warnings() []fleet.Warning {
 	var all []fleet.Warning
 	if err := k.Err(); err != nil {
-		all = append(all, fleet.Warning{
-			Code: WarnUnwritable, Message: fmt.Sprintf("this voter cannot write its audit trail: %v", err),
-			Remedy: "free some space, or repair the directory; the voter then adds the missing lines",
-		})
+		all = append(all, warning.AuditUnwritable.With(err))
 	}
-	if evidence, unrepaired := k.damage(); len(evidence)+unrepaired > 0 {
-		message := "the audit trail on this voter was damaged; the voter repaired it and kept the evidence"
-		if unrepaired > 0 {
-			message = "the audit trail on this voter is damaged, and the voter cannot repair it"
-		}
-		all = append(all, fleet.Warning{Code: WarnDamaged, Message: message, Remedy: "see the damage and how to clear it with: fleet audit verify"})
+	if evidence, unrepaired := k.damage(); unrepaired > 0 {
+		all = append(all, warning.AuditDamaged.With())
+	} else if len(evidence) > 0 {
+		all = append(all, warning.AuditRepaired.With())
 	}
 	if since := k.keeps.Load(); since != nil {
-		all = append(all, fleet.Warning{
-			Code: WarnBudget, Message: fmt.Sprintf("the audit trail on this voter has no room for lines before %s", (*since)[:len(time.DateOnly)]),
-			Remedy: "raise disk-budget, of which the trail gets an eighth, or lower audit-retention",
-		})
+		all = append(all, warning.AuditBudget.With((*since)[:len(time.DateOnly)]))
 	}
 	return all
 }

@@ -20,6 +20,7 @@ import (
 	"fleet/node/lib/memnet"
 	"fleet/node/lib/testcheck"
 	"fleet/node/peer/rpc"
+	"fleet/node/spec/warning"
 	"fleet/node/system/disk"
 	"fleet/raftfsm"
 	"fleet/raftfsm/entry"
@@ -237,7 +238,7 @@ func TestTrimming(t *testing.T) {
 					h.addPeer(lines)
 					k, stop := h.keep(dir, tc.retention)
 					wantFiles(t, dir, lines[3*SegmentLines:])
-					if got := k.Warnings(); (len(got) == 1 && got[0].Code == WarnBudget) != tc.warns {
+					if got := k.Warnings(); (len(got) == 1 && got[0].Code == warning.AuditBudget.Code) != tc.warns {
 						t.Errorf("warnings: %v", got)
 					}
 					asked := h.asked.Load()
@@ -260,7 +261,7 @@ func TestUnwritableDirectory(t *testing.T) {
 		h.addPeer(lines)
 		k, _ := h.keep(dir, century)
 		time.Sleep(5 * maintainEvery)
-		if got := k.Warnings(); len(got) != 1 || got[0].Code != WarnUnwritable || h.asked.Load() > 6 {
+		if got := k.Warnings(); len(got) != 1 || got[0].Code != warning.AuditUnwritable.Code || h.asked.Load() > 6 {
 			t.Errorf("warnings %v after %d requests", got, h.asked.Load())
 		}
 		testcheck.NoError(t, os.Remove(dir))

@@ -12,6 +12,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
+	"fleet/node/spec/warning"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
@@ -67,7 +68,7 @@ func TestReadConfirmed(t *testing.T) {
 }
 
 func warnsOfDamage(k *Keeper) bool {
-	return slices.ContainsFunc(k.Warnings(), func(w fleet.Warning) bool { return w.Code == WarnDamaged })
+	return slices.ContainsFunc(k.Warnings(), func(w fleet.Warning) bool { return w.Code == warning.AuditDamaged.Code })
 }
 
 func TestDamageIsRepairedAndReported(t *testing.T) {

@@ -29,6 +29,7 @@ import (
 	"fleet/node/lib/private"
 	"fleet/node/peer/rpc"
 	"fleet/node/spec/schedule"
+	"fleet/node/spec/warning"
 	"fleet/node/system/disk"
 	"fleet/raftfsm"
 	"fleet/raftfsm/entry"
@@ -55,12 +56,6 @@ const (
 	// endTime is how long Run waits for what is at work when it is to end. Nothing
 	// ends a call to a file system that does not answer.
 	endTime = 5 * time.Second
-)
-
-// Codes of warnings.
-const (
-	WarnFailed  = "BackupFailed"
-	WarnOverdue = "BackupOverdue"
 )
 
 // KeeperConfig is what a Keeper needs.
@@ -254,16 +249,14 @@ func (k *Keeper) Warnings() (ws []fleet.Warning) {
 		if kept.Err == nil {
 			continue
 		}
-		code, newest := WarnFailed, "there is none here"
+		kind, newest := warning.BackupFailed, "there is none here"
 		if errors.As(kept.Err, new(errLate)) {
-			code = WarnOverdue
+			kind = warning.BackupOverdue
 		}
 		if !kept.Last.IsZero() {
 			newest = "the newest was made at " + kept.Last.UTC().Format(time.RFC3339)
 		}
-		ws = append(ws, fleet.Warning{
-			Code: code, Message: fmt.Sprintf("no backup by the schedule %s: %v; %s", kept.Schedule, kept.Err, newest), Remedy: fleet.HintOf(kept.Err),
-		})
+		ws = append(ws, kind.With(kept.Schedule, kept.Err, newest, fleet.HintOf(kept.Err)))
 	}
 	return ws
 }

@@ -24,6 +24,7 @@ import (
 	"fleet/node/identity"
 	"fleet/node/lib/private"
 	"fleet/node/lib/testcheck"
+	"fleet/node/spec/warning"
 	"fleet/raftfsm"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
@@ -402,7 +403,7 @@ func TestKeeperHangs(t *testing.T) {
 		k.schedule("a", nightly, nil)
 		k.schedule("b", nightly, nil)
 		k.pass(2 * time.Hour)
-		if ws := k.keeper.Warnings(); len(ws) != 2 || ws[0].Code != WarnOverdue || ws[1].Code != WarnOverdue {
+		if ws := k.keeper.Warnings(); len(ws) != 2 || ws[0].Code != warning.BackupOverdue.Code || ws[1].Code != warning.BackupOverdue.Code {
 			t.Errorf("both hang: %+v", ws)
 		}
 		k.state.Store(nil)

@@ -5,7 +5,6 @@ package control
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"net"
 	"slices"
 	"sync"
@@ -14,7 +13,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/peer/rpc"
-	"fleet/node/system/disk"
+	"fleet/node/spec/warning"
 	"fleet/raftfsm/entry"
 )
 
@@ -98,26 +97,16 @@ func (c *Control) CandidateWarnings(ctx context.Context, id fleet.NodeID) (all [
 		return nil
 	}
 	if offset, err := c.probe(ctx, n); err != nil {
-		all = append(all, fleet.Warning{Code: "PortClosed", Message: err.Error(), Remedy: fleet.HintOf(err)})
+		all = append(all, warning.PortClosed.With(err, fleet.HintOf(err)))
 	} else if offset.Abs() > entry.Skew {
-		all = append(all, fleet.Warning{
-			Code: fleet.WarnClocksDisagree, Remedy: fleet.ClockRemedy,
-			Message: fmt.Sprintf("the clock of %s is %s that of %s; the fleet accepts no commands or changes unless two running voters agree within a minute",
-				n.Name, fleet.OffsetText(offset), self),
-		})
+		all = append(all, warning.CandidateClockOff.With(n.Name, fleet.OffsetText(offset), self))
 	}
 	seen := c.Presence(ctx)
-	if slices.Contains(seen[id].Warnings, disk.WarnFull) {
-		all = append(all, fleet.Warning{
-			Code: disk.WarnFull, Message: n.Name + " is low on disk space, and a voter stops voting when its disk is full",
-			Remedy: "free some space; fleet status on " + n.Name + " shows where",
-		})
+	if slices.Contains(seen[id].Warnings, warning.DiskFull.Code) {
+		all = append(all, warning.CandidateDiskLow.With(n.Name))
 	}
 	if its, own := seen[id].Version, seen[c.cfg.Self].Version; its != own && its != "" && own != "" {
-		all = append(all, fleet.Warning{
-			Code: "VersionSkew", Message: fmt.Sprintf("%s runs fleet %s, but %s runs %s", n.Name, its, self, own),
-			Remedy: "install one release on all voters: fleet upgrade",
-		})
+		all = append(all, warning.CandidateVersionSkew.With(n.Name, its, self, own))
 	}
 	return all
 }

@@ -16,7 +16,6 @@ func TestOneRequestCannotExceedACountLimit(t *testing.T) {
 		if limit.Max == 0 {
 			continue
 		}
-		typ := limit.Name
 		var items []entry.DefineItemV1
 		for i := range limit.Max + 1 {
 			items = append(items, entry.DefineItemV1{Name: fmt.Sprint("d", i)})

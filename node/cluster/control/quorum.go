@@ -13,6 +13,7 @@ import (
 	"fleet/node/identity"
 	"fleet/node/lib/wire"
 	"fleet/node/peer/rpc"
+	"fleet/node/spec/warning"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/quorum"
 	"fleet/raftfsm/state"
@@ -476,9 +477,8 @@ const CertificateWarning = 60 * 24 * time.Hour
 
 // CertificateEnds is the warning that a host's quorum certificate ends, or did.
 func CertificateEnds(name string, left time.Duration) fleet.Warning {
-	text := fmt.Sprintf("the quorum certificate of %s expires in %d days", name, int(left.Hours()/24))
 	if left < 0 {
-		text = fmt.Sprintf("the quorum certificate of %s has expired", name)
+		return warning.QuorumCertificateExpired.With(name)
 	}
-	return fleet.Warning{Code: "QuorumCertificateExpiring", Message: text, Remedy: "fleet quorum renew --root-key FILE"}
+	return warning.QuorumCertificateExpiring.With(name, int(left.Hours()/24))
 }

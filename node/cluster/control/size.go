@@ -1,9 +1,8 @@
 package control
 
 import (
-	"fmt"
-
 	"fleet/node/fleet"
+	"fleet/node/spec/warning"
 )
 
 const nearlyFull = 9500 // hosts
@@ -14,9 +13,5 @@ func (c *Control) SizeWarnings() []fleet.Warning {
 	if hosts < nearlyFull {
 		return nil
 	}
-	return []fleet.Warning{{
-		Code:    "FleetSize",
-		Message: fmt.Sprintf("the fleet has %d hosts; new hosts cannot join once it has %d", hosts, fleet.MaxHosts),
-		Remedy:  "remove unused hosts with fleet node rm, or create a second fleet",
-	}}
+	return []fleet.Warning{warning.FleetSize.With(hosts, fleet.MaxHosts)}
 }

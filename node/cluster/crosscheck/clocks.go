@@ -14,6 +14,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/lib/sleep"
 	"fleet/node/peer/rpc"
+	"fleet/node/spec/warning"
 	"fleet/raftfsm/entry"
 )
 
@@ -182,25 +183,17 @@ func (c *Checker) Disagreement() error {
 // that it is right and the fleet's time is ahead.
 func (c *Checker) clockWarnings() []fleet.Warning {
 	if err := c.Disagreement(); err != nil {
-		return []fleet.Warning{{Code: fleet.WarnClocksDisagree, Message: err.Error(), Remedy: fleet.HintOf(err)}}
+		return []fleet.Warning{warning.ClocksDisagree.With(err, fleet.HintOf(err))}
 	}
 	if s := c.observed.Load(); s != nil && s.successor != "" {
-		return []fleet.Warning{{
-			Code: "VoterClockOff", Message: fmt.Sprintf("the clock of %s is %s the other voters', so it cannot lead", c.host.Name(), fleet.OffsetText(-s.offset)),
-			Remedy: "set the clock: chronyc makestep, or timedatectl set-ntp true",
-		}}
+		return []fleet.Warning{warning.VoterClockOff.With(c.host.Name(), fleet.OffsetText(-s.offset))}
 	}
 	if ahead := c.host.Ahead(); ahead > enrol.ClockWarning {
 		far := ahead.Round(time.Second).String()
 		if days := int(ahead.Hours() / 24); days > 1 {
 			far = fmt.Sprintf("%d days", days)
 		}
-		return []fleet.Warning{{
-			Code: fleet.WarnTimeAhead,
-			Message: fmt.Sprintf("the fleet's time is %s ahead of the clock of %s: a voter's clock was ahead once, and what was decided then stays",
-				far, c.host.Name()),
-			Remedy: "nothing, if that clock is right: commands run, and dates of commands and activations are as much ahead; else set it (chronyc makestep)",
-		}}
+		return []fleet.Warning{warning.TimeAhead.With(far, c.host.Name())}
 	}
 	return nil
 }

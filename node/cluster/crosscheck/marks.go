@@ -2,11 +2,11 @@ package crosscheck
 
 import (
 	"context"
-	"fmt"
 	"time"
 
 	"fleet/node/fleet"
 	"fleet/node/lib/sleep"
+	"fleet/node/spec/warning"
 	"fleet/raftfsm/entry"
 )
 
@@ -34,27 +34,15 @@ func (c *Checker) noteMarks(ctx context.Context) {
 // older copy before it is warned of.
 const waitsWarning = 10 * time.Second
 
-// Codes of warnings about stores that are older copies.
-const (
-	warnWaits = "QuorumWaits"
-	warnOlder = "VoterRolledBack"
-)
-
 // storeWarnings says which stores are older copies, or may be.
 func (c *Checker) storeWarnings() []fleet.Warning {
 	var ws []fleet.Warning
 	if why, since := c.host.Quorum().Waits(); why != "" && time.Since(since) > waitsWarning {
-		ws = append(ws, fleet.Warning{
-			Code: warnWaits, Message: fmt.Sprintf("%s does not vote yet: it has not heard that its store is the newest: %s", c.host.Name(), why),
-			Remedy: "start fleet on the other hosts of the quorum; if this one's store was emptied, " + ReplaceText(c.host.Name()),
-		})
+		ws = append(ws, warning.QuorumWaits.With(c.host.Name(), why, ReplaceText(c.host.Name())))
 	}
 	for _, id := range c.host.Quorum().Older() {
 		name := c.host.NameOf(id)
-		ws = append(ws, fleet.Warning{
-			Code: warnOlder, Message: fmt.Sprintf("the store of %s is older than what it acknowledged: its word does not count", name),
-			Remedy: ReplaceText(name),
-		})
+		ws = append(ws, warning.VoterRolledBack.With(name, ReplaceText(name)))
 	}
 	return ws
 }

@@ -11,6 +11,7 @@ import (
 	"fleet/node/identity"
 	"fleet/node/lib/private"
 	"fleet/node/lib/sleep"
+	"fleet/node/spec/warning"
 )
 
 // A new voter gets its whole state from the leader, and has nothing to compare it with. So it
@@ -82,8 +83,5 @@ func (c *Checker) Warnings() []fleet.Warning {
 	if c.Confirmed() || time.Since(c.started) < 2*MarkEvery {
 		return nil
 	}
-	return []fleet.Warning{{
-		Code: "VoterStateUnconfirmed", Message: ErrUnconfirmed.Error() + ", so it signs nothing",
-		Remedy: "check that it reaches all voters with fleet doctor; if it does, the leader may be compromised",
-	}}
+	return []fleet.Warning{warning.VoterStateUnconfirmed.With(ErrUnconfirmed)}
 }

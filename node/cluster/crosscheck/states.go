@@ -11,6 +11,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/peer/rpc"
+	"fleet/node/spec/warning"
 )
 
 // The same log gives the same state on every voter: tests hold that. Memory that
@@ -18,9 +19,6 @@ import (
 // another truth, and nobody would know. So at each Marks entry, which leaders
 // write every minute, every voter compares the digest of its state with the
 // others', who took theirs at the same entry.
-
-// WarnStates is the code of the warning that a voter's state differs.
-const WarnStates = "VoterStateDiffers"
 
 // StatesTime is how long the others have to come to the entry, and to answer.
 const StatesTime = 20 * time.Second
@@ -147,11 +145,7 @@ func (c *Checker) stateWarnings() []fleet.Warning {
 	var ws []fleet.Warning
 	for _, id := range last.differs {
 		name := c.host.NameOf(id)
-		ws = append(ws, fleet.Warning{
-			Code:    WarnStates,
-			Message: fmt.Sprintf("the state of %s differs from that of other voters at log entry %d: what it answers and signs may be wrong", name, last.index),
-			Remedy:  fmt.Sprintf("restart fleet on %s; if this comes back, %s", name, ReplaceText(name)),
-		})
+		ws = append(ws, warning.VoterStateDiffers.With(name, last.index, ReplaceText(name)))
 	}
 	return ws
 }

@@ -14,9 +14,6 @@ const MachineFile = "machine.json"
 // which is often switched off while it is cloned.
 const ProvisionalTime = 24 * time.Hour
 
-// MovedRemedy is what to do on a host that has changed machines.
-const MovedRemedy = "if you moved the host here, confirm that with fleet join --rejoin; if this is a clone, run fleet uninstall --purge, then fleet join"
-
 // Machine is the content of MachineFile. The identifiers are hashed, as machine-id(5) asks,
 // and empty where they cannot be read.
 type Machine struct {

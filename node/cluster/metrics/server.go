@@ -14,6 +14,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/lib/sleep"
 	"fleet/node/peer/presence"
+	"fleet/node/spec/warning"
 	"fleet/raftfsm/state"
 )
 
@@ -68,9 +69,7 @@ func (s *Server) Run(ctx context.Context) error {
 		if ctx.Err() != nil {
 			return nil
 		}
-		if s.unread.Swap(&fleet.Warning{
-			Code: "MetricsNotServed", Message: err.Error(), Remedy: "free that address, or set another: metrics in the configuration file",
-		}) == nil {
+		if s.unread.Swap(new(warning.MetricsNotServed.With(err))) == nil {
 			log.Error("nobody can read the metrics; it is tried again", "err", err)
 		}
 		if !sleep.For(ctx, again) {

@@ -9,7 +9,6 @@ package nextroot
 import (
 	"encoding/json"
 	"errors"
-	"fmt"
 	"io/fs"
 	"log/slog"
 	"os"
@@ -22,6 +21,7 @@ import (
 	"fleet/node/lib/bounded"
 	"fleet/node/lib/private"
 	"fleet/node/lib/wire"
+	"fleet/node/spec/warning"
 )
 
 const (
@@ -167,11 +167,7 @@ func (r *Replacement) Warnings() []fleet.Warning {
 	trust := r.host.Trust()
 	for _, voter := range trust.VoterIDs() {
 		if c, key, ok := r.current(voter, trust); ok {
-			return []fleet.Warning{{
-				Code:    fleet.WarnRootKeyPending,
-				Message: fmt.Sprintf("the root key was declared lost; if all voters confirm it, key %s can replace it from %s", key.Fingerprint(), c.Due.UTC().Format(time.RFC3339)),
-				Remedy:  "see who confirmed it with: fleet root-key status; if you have the root key, stop it with: fleet root-key veto --root-key FILE",
-			}}
+			return []fleet.Warning{warning.RootKeyPending.With(key.Fingerprint(), c.Due.UTC().Format(time.RFC3339))}
 		}
 	}
 	return nil

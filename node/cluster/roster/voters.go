@@ -10,12 +10,7 @@ import (
 	"time"
 
 	"fleet/node/fleet"
-)
-
-// Codes of the warnings about this host and the voters.
-const (
-	WarnUnreachable = "VotersUnreachable" // from this host
-	WarnVersion     = "VersionSkew"
+	"fleet/node/spec/warning"
 )
 
 // Voters are what this host's heartbeats say of each voter: whether it answered
@@ -120,18 +115,14 @@ func unreachableWarning(unreached []string, voters int) []fleet.Warning {
 	if len(unreached) == 0 {
 		return nil
 	}
-	return []fleet.Warning{{
-		Code: WarnUnreachable, Message: fmt.Sprintf("this host cannot reach %d of %d voters: %s", len(unreached), voters, strings.Join(unreached, ", ")),
-		Remedy: "check that fleet runs there, and the way to the port: fleet doctor IP:PORT",
-	}}
+	return []fleet.Warning{warning.VotersUnreachable.With(len(unreached), voters, strings.Join(unreached, ", "))}
 }
 
 func skewWarning(mine string, voters []string) []fleet.Warning {
 	if len(voters) == 0 || len(voters) == 1 && voters[0] == mine {
 		return nil
 	}
-	message := fmt.Sprintf("this host runs fleet %s, the voters run %s", mine, strings.Join(voters, " and "))
-	return []fleet.Warning{{Code: WarnVersion, Message: message, Remedy: skewRemedy(mine, voters)}}
+	return []fleet.Warning{warning.VersionSkew.With(mine, strings.Join(voters, " and "), skewRemedy(mine, voters))}
 }
 
 // skewRemedy names the side to upgrade, if the versions have release numbers that differ.

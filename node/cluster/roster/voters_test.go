@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/spec/warning"
 )
 
 func TestSkewWarning(t *testing.T) {
@@ -25,7 +26,7 @@ func TestSkewWarning(t *testing.T) {
 		ws := skewWarning(tt.mine, tt.voters)
 		switch {
 		case tt.want == "" && len(ws) == 0:
-		case tt.want == "" || len(ws) != 1 || ws[0].Code != WarnVersion || !strings.Contains(ws[0].Message, tt.want) || ws[0].Remedy == "":
+		case tt.want == "" || len(ws) != 1 || ws[0].Code != warning.VersionSkew.Code || !strings.Contains(ws[0].Message, tt.want) || ws[0].Remedy == "":
 			t.Errorf("%s: %+v", tt.name, ws)
 		}
 	}
@@ -36,7 +37,7 @@ func TestUnreachableWarning(t *testing.T) {
 		t.Errorf("all answer: %+v", ws)
 	}
 	ws := unreachableWarning([]string{"host2 10.0.0.2:7790"}, 3)
-	if len(ws) != 1 || ws[0].Code != WarnUnreachable || ws[0].Message != "this host cannot reach 1 of 3 voters: host2 10.0.0.2:7790" ||
+	if len(ws) != 1 || ws[0].Code != warning.VotersUnreachable.Code || ws[0].Message != "this host cannot reach 1 of 3 voters: host2 10.0.0.2:7790" ||
 		!strings.Contains(ws[0].Remedy, "fleet doctor") {
 		t.Errorf("%+v", ws)
 	}

@@ -7,14 +7,8 @@ import (
 
 	"fleet/node/command/derive"
 	"fleet/node/fleet"
+	"fleet/node/spec/warning"
 	"fleet/raftfsm/state"
-)
-
-// Codes of the warnings about associations.
-const (
-	WarnAssociationBroken = "AssociationCannotRun"
-	WarnRolloutStopped    = "RolloutStopped"
-	WarnRolloutWaiting    = "RolloutWaiting"
 )
 
 // outdatedAssociations caches which associations need a rollout.
@@ -41,10 +35,10 @@ func associationWarnings(v state.View, problems map[string]error) (all warnings)
 		rollouts := v.Rollouts(name)
 		switch last := rollouts.Last; {
 		case problems[name] != nil:
-			all.add(WarnAssociationBroken, "fleet state show "+name, "association %s cannot run: %v", name, problems[name])
+			all.add(warning.AssociationCannotRun.With(name, problems[name]))
 		case last == nil || rollouts.Open != nil || v.SourceOf(&last.Execution) == nil || derive.Outdated(v, name):
 		case rollouts.Active == nil || rollouts.Active.Revision != last.Revision:
-			all.add(WarnRolloutStopped, "fleet state history "+name, "the last change of association %s is not in effect: %s", name, last.Reason)
+			all.add(warning.RolloutStopped.With(name, last.Reason))
 		}
 	}
 	return all
@@ -52,12 +46,14 @@ func associationWarnings(v state.View, problems map[string]error) (all warnings)
 
 // addWaiting reports a rollout that does not start, unless another warning gives the cause.
 func (all *warnings) addWaiting(name string, err error) {
-	remedy := "fleet state show " + name
-	if slices.ContainsFunc(*all, func(w fleet.Warning) bool { return w.Code == WarnAssociationBroken && w.Remedy == remedy }) {
+	waiting := warning.RolloutWaiting.With(name, err)
+	if slices.ContainsFunc(*all, func(w fleet.Warning) bool {
+		return w.Code == warning.AssociationCannotRun.Code && w.Remedy == waiting.Remedy
+	}) {
 		return
 	}
 	if errors.Is(err, derive.ErrWaiting) {
-		remedy = "bring a host online, or put the association again with other canaries"
+		waiting = warning.RolloutLacksCanary.With(name, err)
 	}
-	all.add(WarnRolloutWaiting, remedy, "the rollout of association %s cannot start: %v", name, err)
+	all.add(waiting)
 }

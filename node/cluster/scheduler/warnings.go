@@ -3,7 +3,6 @@ package scheduler
 import (
 	"cmp"
 	"errors"
-	"fmt"
 	"maps"
 	"math"
 	"slices"
@@ -12,17 +11,9 @@ import (
 
 	"fleet/node/command/derive"
 	"fleet/node/fleet"
+	"fleet/node/spec/warning"
 	"fleet/raftfsm"
 	"fleet/raftfsm/state"
-)
-
-// Codes of the scheduler's warnings.
-const (
-	WarnHostsMissWindow = "HostsMissWindow"
-	WarnWindowMissed    = "WindowMissed"
-	WarnWindowBroken    = "WindowCannotRun"
-	WarnWindowStuck     = "WindowStuck"
-	WarnRunbookBroken   = "RunbookCannotRun"
 )
 
 const (
@@ -50,15 +41,15 @@ type checkedWindows struct {
 // warnings holds at most maxWarnings of each code.
 type warnings []fleet.Warning
 
-func (all *warnings) add(code, remedy, format string, args ...any) {
+func (all *warnings) add(next fleet.Warning) {
 	n := 0
 	for _, w := range *all {
-		if w.Code == code {
+		if w.Code == next.Code {
 			n++
 		}
 	}
 	if n < maxWarnings {
-		*all = append(*all, fleet.Warning{Code: code, Message: fmt.Sprintf(format, args...), Remedy: remedy})
+		*all = append(*all, next)
 	}
 }
 
@@ -98,7 +89,7 @@ func (c *checkedWindows) findProblems(v state.View, stamp int64) {
 	c.runbooks = nil
 	for name, version := range derive.OwnedRunbooks(v) {
 		if err := derive.RunbookProblem(v, name, version, stamp); err != nil {
-			c.runbooks.add(WarnRunbookBroken, "fleet runbook show "+name, "runbook %s cannot run: %v", name, err)
+			c.runbooks.add(warning.RunbookCannotRun.With(name, err))
 		} else if owner, _ := v.ActiveOwner(version, stamp); owner.Until != 0 {
 			c.ownersUntil = min(c.ownersUntil, owner.Until)
 		}
@@ -113,17 +104,17 @@ func windowWarnings(v state.View, problems map[string]error) (all warnings) {
 			continue // removed just now: the store closes its watches after it commits
 		}
 		if err := problems[name]; err != nil {
-			all.add(WarnWindowBroken, "fleet window show "+name, "window %s cannot run: %v", name, err)
+			all.add(warning.WindowCannotRun.With(name, err))
 		}
 		runs := slices.DeleteFunc(v.ExecutionsOf(fleet.WindowType, name), func(e *state.Execution) bool {
 			return e.Open() || e.Status == fleet.ExecutionSkipped || e.Status == fleet.ExecutionCancelled
 		})
 		slices.SortFunc(runs, func(a, b *state.Execution) int { return cmp.Compare(b.Created, a.Created) })
 		if len(runs) > 0 && runs[0].Status == fleet.ExecutionMissed && runs[0].Source == version.Index {
-			all.add(WarnWindowMissed, "run it now with: fleet window run "+name, "window %s missed its last run: %s", name, runs[0].Reason)
+			all.add(warning.WindowMissed.With(name, runs[0].Reason))
 		}
 		if hosts := missing(v, slices.DeleteFunc(runs, func(e *state.Execution) bool { return e.Started == 0 })); len(hosts) > 0 {
-			all.add(WarnHostsMissWindow, "fleet window history "+name, "%s missed the last two runs of window %s", fleet.FewOf(hosts), name)
+			all.add(warning.HostsMissWindow.With(fleet.FewOf(hosts), name))
 		}
 	}
 	return all
@@ -152,11 +143,11 @@ func (s *Scheduler) FleetWarnings() []fleet.Warning {
 		if j.window == "" {
 			what = "run " + j.execution + j.parent + " cannot continue"
 		}
-		remedy := "check the clocks and releases of the voters: fleet quorum ls"
+		kind := warning.WindowStuck
 		if errors.Is(obstacles[j].err, derive.ErrPostponed) {
-			remedy = "it continues by itself before its cutoff; see: fleet patch report --since 1d"
+			kind = warning.WindowPostponed
 		}
-		all.add(WarnWindowStuck, remedy, "%s: %v", what, obstacles[j].err)
+		all.add(kind.With(what, obstacles[j].err))
 	}
 	return all
 }

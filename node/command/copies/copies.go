@@ -20,6 +20,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/peer/rpc"
+	"fleet/node/spec/warning"
 	"fleet/node/system/blob"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
@@ -57,9 +58,6 @@ const (
 	sweepEvery = time.Hour
 	sweepFirst = time.Minute
 )
-
-// WarnOneCopy is the code of the warning that outputs are on one voter alone.
-const WarnOneCopy = "OutputOnOneVoter"
 
 // Keeper is the part of a host that has outputs copied, and takes them.
 type Keeper struct {
@@ -328,9 +326,5 @@ func (k *Keeper) Warnings() []fleet.Warning {
 	if len(k.owed) == 0 || k.why == nil {
 		return nil
 	}
-	return []fleet.Warning{{
-		Code:    WarnOneCopy,
-		Message: fmt.Sprintf("%d outputs are on this voter alone, because no other took a copy: %v", len(k.owed), k.why),
-		Remedy:  "start fleet on the other voters, or free some space there: the copies are then made by themselves",
-	}}
+	return []fleet.Warning{warning.OutputOnOneVoter.With(len(k.owed), k.why)}
 }

@@ -36,6 +36,7 @@ import (
 	"fleet/node/lib/listeners"
 	"fleet/node/lib/sleep"
 	"fleet/node/peer/rpc"
+	"fleet/node/spec/warning"
 	"fleet/node/system/process"
 )
 
@@ -55,7 +56,6 @@ const (
 	maxConns   = 1024
 	knownFor   = time.Minute // that an account has a number
 	amzJSON    = awsjson.ContentType
-	warnClosed = "ParametersNotServed"
 )
 
 // Host is what the door needs of its host.
@@ -147,10 +147,7 @@ func (d *Apps) Warnings() []fleet.Warning {
 	if d.closed == nil || !d.copied.some() {
 		return nil
 	}
-	return []fleet.Warning{{
-		Code: warnClosed, Message: fmt.Sprintf("applications cannot read parameters at %s: %v", d.address, d.closed),
-		Remedy: "end what has that port, or name another in fleet.yaml: parameters: 127.0.0.1:PORT",
-	}}
+	return []fleet.Warning{warning.ParametersNotServed.With(d.address, d.closed)}
 }
 
 // keepOpen serves an address, as soon as it can be had.

@@ -18,10 +18,8 @@ import (
 	"fleet/node/lib/sleep"
 	"fleet/node/peer/rpc"
 	"fleet/node/spec/association"
+	"fleet/node/spec/warning"
 )
-
-// WarnListStale is the code of the warning that a host cannot adopt its list.
-const WarnListStale = "AssociationsStale"
 
 const (
 	warnAfter  = 2 * time.Minute
@@ -89,10 +87,7 @@ func (k *Keeper) Warnings() []fleet.Warning {
 	if k.disputed.IsZero() || k.host.Now().Sub(k.disputed) < warnAfter {
 		return nil
 	}
-	return []fleet.Warning{{
-		Code: WarnListStale, Message: fmt.Sprintf("this host keeps its previous associations: %v", k.dispute),
-		Remedy: "check that this host reaches the voters, and that they agree: fleet quorum ls",
-	}}
+	return []fleet.Warning{warning.AssociationsStale.With(k.dispute)}
 }
 
 // follow updates the list whenever a voter has another one.

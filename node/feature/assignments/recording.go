@@ -4,17 +4,14 @@ package assignments
 
 import (
 	"context"
-	"fmt"
 	"slices"
 	"time"
 
 	"fleet/node/fleet"
 	"fleet/node/spec/association"
 	"fleet/node/spec/nodeset"
+	"fleet/node/spec/warning"
 )
-
-// WarnNotRecording is the code of the warning that hosts ignore a recording policy.
-const WarnNotRecording = "SessionsNotRecorded"
 
 const (
 	// voterPatience is how long a session waits before it asks the remaining voters, and
@@ -133,17 +130,17 @@ func (a *Assigner) FleetWarnings() (warnings []fleet.Warning) {
 		case n == nil || !a.host.Live(seen) || len(catalog.Recordings(n)) == 0:
 		case !seen.Associations:
 			old = append(old, n.Name)
-		case slices.Contains(seen.Warnings, WarnListStale):
+		case slices.Contains(seen.Warnings, warning.AssociationsStale.Code):
 			stale = append(stale, n.Name)
 		}
 	}
-	warn := func(names []string, why, remedy string) {
+	warn := func(names []string, kind warning.Kind) {
 		if len(names) > 0 {
 			slices.Sort(names)
-			warnings = append(warnings, fleet.Warning{Code: WarnNotRecording, Message: fmt.Sprintf(why, nodeset.Fold(names)), Remedy: remedy})
+			warnings = append(warnings, kind.With(nodeset.Fold(names)))
 		}
 	}
-	warn(old, "recording policies have no effect on %s: the agent needs an upgrade", "upgrade the agent: fleet upgrade --help")
-	warn(stale, "recording policies may be outdated on %s", "check which policies are in effect: fleet session recording status")
+	warn(old, warning.SessionsNotRecorded)
+	warn(stale, warning.RecordingPoliciesStale)
 	return warnings
 }

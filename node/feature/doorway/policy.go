@@ -16,10 +16,8 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/spec/association"
 	"fleet/node/spec/recording"
+	"fleet/node/spec/warning"
 )
-
-// WarnTranscriptDropped is the code of the warning that syslog has missed lines of a transcript.
-const WarnTranscriptDropped = "TranscriptDropped"
 
 const warnDroppedFor = time.Hour
 
@@ -98,10 +96,7 @@ type drop struct {
 func (p *Part) Warnings() []fleet.Warning {
 	warnings := p.spool().Warnings()
 	if d := p.lastDrop.Load(); d != nil && time.Since(d.at) < warnDroppedFor {
-		warnings = append(warnings, fleet.Warning{
-			Code: WarnTranscriptDropped, Message: fmt.Sprintf("the transcript of session %s is incomplete (lines dropped: %d): %v", d.session, d.lines, d.err),
-			Remedy: "check the syslog daemon on this host",
-		})
+		warnings = append(warnings, warning.TranscriptDropped.With(d.session, d.lines, d.err))
 	}
 	return warnings
 }

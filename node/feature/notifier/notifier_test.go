@@ -12,6 +12,7 @@ import (
 	"fleet/node/feature/sinks"
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
+	"fleet/node/spec/warning"
 	"fleet/raftfsm/state"
 )
 
@@ -37,7 +38,7 @@ func TestDeadSinkDelaysNoOther(t *testing.T) {
 		if gap := tried[len(tried)-1].at.Sub(tried[len(tried)-2].at); len(tried) > 35 || gap < 3*time.Minute || gap > maxBackoff+time.Second {
 			t.Errorf("%d attempts in an hour, the last two %s apart", len(tried), gap)
 		}
-		if d := w.store.Delivery("dead"); d.Error != errDown.Error() || !slices.Equal(w.warnings(), []string{WarnFailing}) {
+		if d := w.store.Delivery("dead"); d.Error != errDown.Error() || !slices.Equal(w.warnings(), []string{warning.NotificationFailing.Code}) {
 			t.Errorf("delivery %+v, warnings %v", d, w.warnings())
 		}
 
@@ -137,7 +138,7 @@ func TestRejectedMessageIsDroppedVisibly(t *testing.T) {
 		if len(f) != 1 || !f[0].Dropped || f[0].First != 2 || f[0].Last != 3 || !strings.HasPrefix(f[0].Error, "400 Bad Request") {
 			t.Errorf("failures %+v", f)
 		}
-		if !slices.Equal(w.warnings(), []string{WarnDropped}) {
+		if !slices.Equal(w.warnings(), []string{warning.NotificationDropped.Code}) {
 			t.Errorf("warnings %v", w.warnings())
 		}
 		if time.Sleep(warnDropped); w.warnings() != nil {
@@ -208,7 +209,7 @@ func TestOwnerNeedsThePermissions(t *testing.T) {
 		may("Read")
 		w.parameters(1, 2)
 		time.Sleep(time.Hour)
-		if len(w.tried("hook")) != 0 || !slices.Equal(w.warnings(), []string{WarnFailing}) {
+		if len(w.tried("hook")) != 0 || !slices.Equal(w.warnings(), []string{warning.NotificationFailing.Code}) {
 			t.Fatalf("without GetSecrets: %d attempts, warnings %v", len(w.tried("hook")), w.warnings())
 		}
 		may("GetSecrets")

@@ -1,18 +1,12 @@
 package notifier
 
 import (
-	"fmt"
 	"slices"
 	"time"
 
 	"fleet/node/cluster/control"
 	"fleet/node/fleet"
-)
-
-// Codes of warnings.
-const (
-	WarnFailing = "NotificationFailing"
-	WarnDropped = "NotificationDropped"
+	"fleet/node/spec/warning"
 )
 
 const (
@@ -28,17 +22,14 @@ func (n *Notifier) FleetWarnings() (all []fleet.Warning) {
 		if version == nil {
 			continue
 		}
-		warn := func(code, format string, args ...any) {
-			all = append(all, fleet.Warning{Code: code, Message: "notification " + d.Name + fmt.Sprintf(format, args...), Remedy: "fleet notify show " + d.Name})
-		}
 		if _, err := control.PermitNotification(store.View, version, now); err != nil {
-			warn(WarnFailing, " sends nothing: %v", err)
+			all = append(all, warning.NotificationDenied.With(d.Name, err))
 		} else if d.Error != "" && now-d.FailingSince >= int64(warnAfter) {
-			warn(WarnFailing, " has been failing since %s: %s", formatTime(d.FailingSince), d.Error)
+			all = append(all, warning.NotificationFailing.With(d.Name, formatTime(d.FailingSince), d.Error))
 		}
 		for _, f := range slices.Backward(d.Failures) {
 			if f.Dropped && now-f.Until < int64(warnDropped) {
-				warn(WarnDropped, " dropped a message at %s: %s", formatTime(f.Until), f.Error)
+				all = append(all, warning.NotificationDropped.With(d.Name, formatTime(f.Until), f.Error))
 				break
 			}
 		}

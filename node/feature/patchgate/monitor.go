@@ -13,6 +13,7 @@ import (
 	"fleet/node/feature/patchrun"
 	"fleet/node/fleet"
 	"fleet/node/lib/sleep"
+	"fleet/node/spec/warning"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
@@ -27,9 +28,6 @@ const (
 
 	maxWarnings = 20
 )
-
-// WarnClusterIncomplete is the code of the warning that a host is patched while its cluster lacks a member.
-const WarnClusterIncomplete = "PatchClusterIncomplete"
 
 // monitor is the memory of one term.
 type monitor struct {
@@ -173,12 +171,6 @@ func targetOf(c *state.Condition) target {
 	return target{fleet.CommandID(path.Base(path.Dir(c.Key))), fleet.NodeID(path.Base(c.Key))}
 }
 
-var remedies = map[string]string{
-	state.PatchRebootOverdue: "check the console of %s; the rest of its cluster is not patched until it is back",
-	state.PatchStalled:       "end the package's script, but not the package manager; find it with: fleet run %s -- ps axf",
-	state.PatchHostFailed:    "repair the host or use fleet patch undo, then run: fleet patch scan %s",
-}
-
 // FleetWarnings reports the hosts that patching has left out of service.
 func (g *Gate) FleetWarnings() (all []fleet.Warning) {
 	v := g.host.Store().View
@@ -187,19 +179,18 @@ func (g *Gate) FleetWarnings() (all []fleet.Warning) {
 		id := targetOf(c).node
 		hosts[v.PatchHost(id).Kind] = append(hosts[v.PatchHost(id).Kind], id)
 	}
-	for _, code := range slices.Sorted(maps.Keys(remedies)) {
-		for i, id := range hosts[code] {
+	for _, kind := range []warning.Kind{warning.PatchFailed, warning.PatchRebootOverdue, warning.PatchStalled} {
+		for i, id := range hosts[kind.Code] {
 			if i == maxWarnings {
-				all = append(all, fleet.Warning{Code: code, Message: fmt.Sprintf("patching %d more hosts: %s", len(hosts[code])-i, code), Remedy: "fleet patch report --since 7d"})
+				all = append(all, warning.MorePatchedHosts(kind, len(hosts[kind.Code])-i))
 				break
 			}
-			name := v.NodeName(id)
-			all = append(all, fleet.Warning{Code: code, Message: "patching " + name + ": " + v.PatchHost(id).Problem(), Remedy: fmt.Sprintf(remedies[code], name)})
+			all = append(all, kind.With(v.NodeName(id), v.PatchHost(id).Problem()))
 		}
 	}
 	for _, c := range v.Conditions(state.PatchRiskPrefix) {
 		if t := targetOf(c); v.Command(t.command) != nil && v.Command(t.command).Open() {
-			return append(all, fleet.Warning{Code: WarnClusterIncomplete, Message: withNames(v, string(t.node)+" was "+c.Value), Remedy: "fleet patch report " + string(t.command)})
+			return append(all, warning.PatchClusterIncomplete.With(withNames(v, string(t.node)+" was "+c.Value), string(t.command)))
 		}
 	}
 	return all

@@ -26,6 +26,7 @@ import (
 	"fleet/node/lib/sleep"
 	"fleet/node/lib/wire"
 	"fleet/node/peer/rpc"
+	"fleet/node/spec/warning"
 	"fleet/node/system/blob"
 	"fleet/node/system/service"
 	"fleet/raftfsm/state"
@@ -430,18 +431,11 @@ func ordered(store *state.Store, host fleet.NodeID, d fleet.Digest) bool {
 	return false
 }
 
-// WarnWentBack is the code of the warning of a host whose new program did not
-// come up.
-const WarnWentBack = "UpgradeWentBack"
-
 // Warnings says that the last upgrade of this host went back. It was read when the
 // host started: whatever becomes of an upgrade is decided then.
 func (p *Program) Warnings() []fleet.Warning {
 	if p.back == "" {
 		return nil
 	}
-	return []fleet.Warning{{
-		Code: WarnWentBack, Message: "the last upgrade of this host went back: " + p.back,
-		Remedy: "fleet upgrade with a program that comes up here",
-	}}
+	return []fleet.Warning{warning.UpgradeWentBack.With(p.back)}
 }

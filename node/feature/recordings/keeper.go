@@ -24,6 +24,7 @@ import (
 	"fleet/node/lib/wire"
 	"fleet/node/peer/rpc"
 	"fleet/node/spec/policy"
+	"fleet/node/spec/warning"
 	"fleet/node/system/disk"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
@@ -82,20 +83,14 @@ func (k *Keeper) Used() int64 { return k.used.Load() }
 // Warnings says when little more can be recorded.
 func (k *Keeper) Warnings() (ws []fleet.Warning) {
 	if used, limit := k.IndexUsed(), k.index.limit(); used > limit/10*9 {
-		ws = append(ws, fleet.Warning{
-			Code: disk.WarnDropped, Message: fmt.Sprintf("session summaries use %d of %d MiB", used>>20, limit>>20),
-			Remedy: "raise disk-budget, of which they can use one eighth",
-		})
+		ws = append(ws, warning.SummariesBudget.With(used>>20, limit>>20))
 	}
 	used := k.Used()
 	room := k.host.Disk().Half(used)
 	if used == 0 || used < room/10*9 {
 		return ws
 	}
-	return append(ws, fleet.Warning{
-		Code: disk.WarnDropped, Message: fmt.Sprintf("recordings of sessions take %d of the %d MiB that they may", used>>20, room>>20),
-		Remedy: roomHint + ": without room no session is recorded, and none that must be begins",
-	})
+	return append(ws, warning.RecordingsBudget.With(used>>20, room>>20))
 }
 
 const roomHint = "raise disk-budget, of which recordings take half at most, or free space on the disk"

@@ -24,6 +24,7 @@ import (
 	"fleet/node/lib/sleep"
 	"fleet/node/lib/wire"
 	"fleet/node/peer/rpc"
+	"fleet/node/spec/warning"
 )
 
 // AgentCrashed is the ending of a session that was open when its agent or host died.
@@ -360,9 +361,5 @@ func (s *Spool) Warnings() []fleet.Warning {
 	if total == 0 {
 		return nil
 	}
-	return []fleet.Warning{{
-		Code:    fleet.WarnEmergency,
-		Message: fmt.Sprintf("emergency sessions opened on this host with the root key: %d (%d open or not yet reported)", total, pending),
-		Remedy:  "review them: fleet session ls --emergency",
-	}}
+	return []fleet.Warning{warning.Emergency.With(total, pending)}
 }

@@ -1,19 +1,13 @@
 package triggers
 
 import (
-	"fmt"
 	"maps"
 	"slices"
 	"time"
 
 	"fleet/node/command/derive"
 	"fleet/node/fleet"
-)
-
-// Codes of warnings.
-const (
-	WarnLimited     = "TriggerRateLimited"
-	WarnUnconfirmed = "TriggerUnconfirmed"
+	"fleet/node/spec/warning"
 )
 
 const (
@@ -43,10 +37,7 @@ func (t *Triggers) Warnings() (all []fleet.Warning) {
 	defer t.mu.Unlock()
 	for _, name := range slices.Sorted(maps.Keys(t.abandoned)) {
 		if f := t.abandoned[name]; time.Since(f.at) < warnFor && len(all) < maxWarnings {
-			all = append(all, fleet.Warning{
-				Code: WarnUnconfirmed, Message: fmt.Sprintf("the voters could not confirm an event for runbook %s: %v", name, f.err),
-				Remedy: "check the event with fleet event ls, and start it yourself if needed: fleet runbook run " + name,
-			})
+			all = append(all, warning.TriggerUnconfirmed.With(name, f.err))
 		}
 	}
 	return all
@@ -57,9 +48,7 @@ func (t *Triggers) FleetWarnings() (all []fleet.Warning) {
 	v := t.host.Store().Snapshot().View
 	for _, a := range t.armed(v) {
 		if skipped := derive.RateLimited(v, a.name, t.host.Now().UnixNano()); skipped != nil && len(all) < maxWarnings {
-			all = append(all, fleet.Warning{
-				Code: WarnLimited, Message: fmt.Sprintf("runbook %s skipped events: %s", a.name, skipped.Reason), Remedy: "fleet runbook history " + a.name,
-			})
+			all = append(all, warning.TriggerRateLimited.With(a.name, skipped.Reason))
 		}
 	}
 	return all

@@ -2,7 +2,6 @@ package compliance
 
 import (
 	"context"
-	"fmt"
 	"log/slog"
 	"maps"
 	"slices"
@@ -16,6 +15,7 @@ import (
 	"fleet/node/lib/sleep"
 	"fleet/node/operator/patching"
 	"fleet/node/spec/definition"
+	"fleet/node/spec/warning"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
@@ -82,7 +82,7 @@ func (m *Monitor) Lead(ctx context.Context) {
 			m.last.Store(nil)
 			if failures++; failures == 3 {
 				m.Log.Warn("cannot evaluate compliance", "err", err)
-				m.warn(fmt.Sprint("compliance findings are out of date: ", err), "run fleet compliance --patches to see the cause")
+				m.warning.Store(new(warning.FindingsIncomplete.With(err)))
 			}
 			pause = max(rest, min(time.Duration(failures)*m.Settle, ageing))
 			continue
@@ -98,10 +98,6 @@ func (m *Monitor) Lead(ctx context.Context) {
 		}
 		pause, failures = max(m.Settle/9, rest-time.Since(ended)), 0 // a burst of reports is one change
 	}
-}
-
-func (m *Monitor) warn(message, remedy string) {
-	m.warning.Store(&fleet.Warning{Code: "FindingsIncomplete", Message: message, Remedy: remedy})
 }
 
 // standings passes the standing of each rule to take, one at a time to bound memory. It runs no
@@ -172,7 +168,7 @@ func (m *Monitor) evaluate(ctx context.Context) error {
 	}
 	m.last.Store(result)
 	if r.room < 0 {
-		m.warn(fmt.Sprintf("violations beyond the limit of %d findings produce no events", maxFindings), "remove rules that most hosts violate or once violated")
+		m.warning.Store(new(warning.TooManyFindings.With(maxFindings)))
 	} else {
 		m.warning.Store(nil)
 	}

@@ -27,6 +27,7 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
+	"fleet/node/spec/warning"
 	"fleet/node/system/config"
 	"fleet/node/system/disk"
 	"fleet/node/transport"
@@ -86,7 +87,7 @@ type Options struct {
 // Without addresses, it takes those of the last known voters.
 func (o *Options) ReadHost(ctx context.Context) {
 	if dir, info, err := enrol.OpenDir(o.Config.DataDir); enrol.IsCopy(err) {
-		o.identity = []fleet.Warning{{Code: fleet.WarnCloned, Message: err.Error(), Remedy: strings.ReplaceAll(fleet.HintOf(err), "\n", "; ")}}
+		o.identity = []fleet.Warning{warning.IdleClone.With(err, strings.ReplaceAll(fleet.HintOf(err), "\n", "; "))}
 	} else if errors.Is(err, os.ErrPermission) {
 		o.denied = true
 	} else if err == nil {

@@ -21,6 +21,7 @@ import (
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/spec/warning"
 )
 
 const (
@@ -133,38 +134,22 @@ func (b *Budget) Check() error {
 	return nil
 }
 
-// Codes of warnings.
-const (
-	WarnFull    = "DiskFull"
-	WarnDropped = "DiskBudget"
-)
-
 // Warnings says what is wrong.
 func (b *Budget) Warnings() []fleet.Warning {
 	var all []fleet.Warning
 	if s, err := b.space(b.dir); err == nil {
 		switch full := b.Check(); {
 		case full != nil:
-			all = append(all, fleet.Warning{
-				Code: WarnFull, Message: full.Error() + ": new commands are refused",
-				Remedy: "free some space there; no restart is needed",
-			})
+			all = append(all, warning.DiskFull.With(full))
 		case s.Free < lowBytes || s.Free < s.Total/100*lowShare:
-			all = append(all, fleet.Warning{
-				Code: WarnFull, Message: fmt.Sprintf("%s of %s are free on the file system of %s", size(s.Free), size(s.Total), b.dir),
-				Remedy: fmt.Sprintf("free some space there: below %s new commands are refused", size(Floor)),
-			})
+			all = append(all, warning.DiskLow.With(size(s.Free), size(s.Total), b.dir, size(Floor)))
 		}
 	}
 	b.mu.Lock()
 	d := b.dropped
 	b.mu.Unlock()
 	if d.Number > 0 {
-		all = append(all, fleet.Warning{
-			Code: WarnDropped, Message: fmt.Sprintf("%d old outputs (%s) were given up for room since the agent started, the last %s",
-				d.Number, size(d.Bytes), time.Unix(0, d.Last.Nanos()).UTC().Format(time.RFC3339)),
-			Remedy: fmt.Sprintf("if they are missed, raise disk-budget, which is %s, or free space on the disk", size(b.limit)),
-		})
+		all = append(all, warning.DiskBudget.With(d.Number, size(d.Bytes), time.Unix(0, d.Last.Nanos()).UTC().Format(time.RFC3339), size(b.limit)))
 	}
 	return all
 }

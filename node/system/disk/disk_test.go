@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/spec/warning"
 )
 
 var testNow = time.Date(2026, 7, 7, 12, 0, 0, 0, time.UTC)
@@ -59,10 +60,10 @@ func TestWarnings(t *testing.T) {
 		refuses bool
 	}{
 		{"enough", Space{Free: 60 << 30, Total: 1000 << 30}, "", "", false},
-		{"less than 5 per cent", Space{Free: 40 << 30, Total: 1000 << 30}, WarnFull, "40 GiB of 1000 GiB are free", false},
-		{"less than 256 MiB", Space{Free: 255 << 20, Total: 1 << 30}, WarnFull, "255 MiB of 1.0 GiB are free", false},
-		{"below the floor", Space{Free: Floor - 1, Total: 1 << 30}, WarnFull, "new commands are refused", true},
-		{"no inodes", Space{Free: 60 << 30, Total: 1000 << 30, Files: 1e6, FreeFiles: 3}, WarnFull, "3 inodes are free", true},
+		{"less than 5 per cent", Space{Free: 40 << 30, Total: 1000 << 30}, warning.DiskFull.Code, "40 GiB of 1000 GiB are free", false},
+		{"less than 256 MiB", Space{Free: 255 << 20, Total: 1 << 30}, warning.DiskFull.Code, "255 MiB of 1.0 GiB are free", false},
+		{"below the floor", Space{Free: Floor - 1, Total: 1 << 30}, warning.DiskFull.Code, "new commands are refused", true},
+		{"no inodes", Space{Free: 60 << 30, Total: 1000 << 30, Files: 1e6, FreeFiles: 3}, warning.DiskFull.Code, "3 inodes are free", true},
 		{"inodes are not counted", Space{Free: 60 << 30, Total: 1000 << 30}, "", "", false},
 	}
 	for _, tt := range tests {
@@ -100,7 +101,7 @@ func TestDropped(t *testing.T) {
 	b.Drop(3 << 20)
 	b.Drop(1 << 20)
 	ws := b.Warnings()
-	if len(ws) != 1 || ws[0].Code != WarnDropped || !strings.Contains(ws[0].Message, "2 old outputs (4.0 MiB)") ||
+	if len(ws) != 1 || ws[0].Code != warning.DiskBudget.Code || !strings.Contains(ws[0].Message, "2 old outputs (4.0 MiB)") ||
 		!strings.Contains(ws[0].Message, "2026-07-07T12:00:00Z") || !strings.Contains(ws[0].Remedy, "disk-budget, which is 1.0 GiB") {
 		t.Errorf("warnings %+v", ws)
 	}
