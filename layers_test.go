@@ -10,6 +10,7 @@ import (
 	"os"
 	"path"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -280,6 +281,12 @@ var rules = []rule{
 			{"library", in("node/operator/run/run.go", `import "fleet/node/ssm"; func f(r ssm.SendCommandRequest) { api.Call(ctx, "SendCommand", r, nil) }`), ""},
 			{"permission", in("node/cli/cli.go", `func f() { may("SendCommand") }`), ""},
 		},
+	},
+	{
+		name:  "nothing decides by the wording of a message",
+		check: checkWording,
+		bad:   []example{{"error", in("node/node.go", `import "strings"; var _ = strings.Contains(err.Error(), "denied")`), "use a fleet.Cause"}},
+		good:  []example{{"a value", in("node/node.go", `import "strings"; var _ = strings.Contains(err.Error(), path)`), ""}},
 	},
 	{
 		name:  "operations are typed",
@@ -568,6 +575,27 @@ func checkFrontEnds(t tree) (findings []string) {
 				findings = append(findings, s.at(n)+": calls "+name+advice)
 			}
 		})
+	})
+	return findings
+}
+
+// foreignWording is where the text comes from a library, the system or an earlier release, and has no code.
+var foreignWording = []string{
+	"node/api/client/builtin.go", "node/api/client/skew.go", "node/feature/oidc/request.go", "node/feature/upgrade/step.go",
+	"node/lib/datafile/scan.go", "node/operator/directory/conn.go", "node/system/com/com_windows.go",
+}
+
+func checkWording(t tree) (findings []string) {
+	matches := regexp.MustCompile(`^strings\.(Contains|HasPrefix|HasSuffix)\([\w.]*(Error\(\)|Message|[rR]eason|Problem), "\w`)
+	t.code(func(s *source) {
+		if slices.Contains(foreignWording, s.path) || strings.HasPrefix(s.dir, "scripts/") {
+			return
+		}
+		for n := range ast.Preorder(s.file) {
+			if call, ok := n.(*ast.CallExpr); ok && len(call.Args) == 2 && matches.MatchString(types.ExprString(call)) {
+				findings = append(findings, s.at(n)+": use a fleet.Cause or a fleet.ReasonCode")
+			}
+		}
 	})
 	return findings
 }

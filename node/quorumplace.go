@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"os"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -75,7 +74,7 @@ func (n *Node) followTrust(held, next *identity.Trust) {
 }
 
 func fencedText(trust *identity.Trust) string {
-	return fmt.Sprintf("the fleet was recovered or restored without this host, as epoch %d; changes that only the former voters had are lost", trust.Epoch)
+	return fmt.Sprintf(fleet.ReasonRecovered+" or restored without this host, as epoch %d; changes that only the former voters had are lost", trust.Epoch)
 }
 
 // seated reports whether this host's quorum half was given its place in Raft's
@@ -173,7 +172,7 @@ func (n *Node) leaveQuorum(why string) error {
 }
 
 func (n *Node) retire(why string) error {
-	r := enrol.Retired{Message: why, Fenced: strings.HasPrefix(why, "the fleet was recovered"), At: fleet.InstantOf(n.cfg.Now().UnixNano())}
+	r := enrol.Retired{Message: why, Fenced: fleet.VoterFenced.In(why), At: fleet.InstantOf(n.cfg.Now().UnixNano())}
 	if err := n.dir.Retire(r); err != nil {
 		return fmt.Errorf("leave the quorum: %w", err)
 	}

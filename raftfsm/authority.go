@@ -93,10 +93,10 @@ func authorize(v state.View, find func(fleet.OperatorName, fleet.KeyID) (*fleet.
 		return refuse("the permissions of operator %q expired at %s", op.Name, formatTime(op.Until))
 	}
 	if op.Parent != "" && (changesAccess(operation) || operation == entry.KindCreateLease.Operation()) {
-		return nil, nil, fleet.CodeErrorf(fleet.Denied, "AccessDeniedException", "lease %q may not %s: a lease cannot change operators, roles or leases", op.Name, operation)
+		return nil, nil, fleet.CodeErrorf(fleet.Denied, "AccessDeniedException", "lease %q may not %s: a lease cannot change operators, roles or leases", op.Name, operation).Because(fleet.MissingPermission.For(operation))
 	}
 	if !may(op, operation, level, request) {
-		return nil, nil, fleet.CodeErrorf(fleet.Denied, "AccessDeniedException", "operator %q may not %s", op.Name, operation)
+		return nil, nil, fleet.CodeErrorf(fleet.Denied, "AccessDeniedException", "operator %q may not %s", op.Name, operation).Because(fleet.MissingPermission.For(operation))
 	}
 	return p, op, nil
 }

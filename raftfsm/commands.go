@@ -199,7 +199,7 @@ const (
 // silent reports whether a target had its turn and ended without a word of its
 // host, which may be dead of it.
 func silent(row *fleet.Invocation) bool {
-	return row.Released != 0 && row.State == fleet.DeliveryTimedOut && fleet.FellSilent(row.Reason)
+	return row.Released != 0 && row.State == fleet.DeliveryTimedOut && fleet.HostSilent.In(row.Reason)
 }
 
 // expire ends the rows whose time has passed, and Skew: those that were never

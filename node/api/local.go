@@ -139,7 +139,7 @@ func ServeLocal(ctx context.Context, l net.Listener, local Local, log *slog.Logg
 	serveDebug(mux, local)
 	serveLeave(mux, local)
 	mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
-		writeError(w, fleet.Errorf(fleet.NotFound, "the local socket has no %.80q", r.URL.Path).
+		writeError(w, fleet.Errorf(fleet.NotFound, "the local socket has no %.80q", r.URL.Path).Because(fleet.UnknownOperation).
 			WithHint("fleet-wide operations require an operator credential"))
 	})
 	server := &http.Server{

@@ -132,7 +132,7 @@ func (s *Server) notFound(w http.ResponseWriter, r *http.Request) {
 		writeError(w, fleet.Errorf(fleet.Invalid, "operations require POST, not %.16q", r.Method))
 		return
 	}
-	writeError(w, fleet.Errorf(fleet.NotFound, "there is no operation at %.80q", r.URL.Path))
+	writeError(w, fleet.Errorf(fleet.NotFound, "there is no operation at %.80q", r.URL.Path).Because(fleet.UnknownOperation))
 }
 
 // wrap is what all operations share: authorisation, limits, times, the log and

@@ -17,6 +17,7 @@ import (
 	"fleet/node/operator/params"
 	"fleet/node/secrets"
 	"fleet/node/spec/definition"
+	"fleet/node/trust/ops"
 )
 
 var parameters = &noun{
@@ -217,7 +218,7 @@ func (e *env) values(c *cli.Context, path string, names []string, open bool) ([]
 	}
 	if err != nil && open && e.hostAnswers(c, err) {
 		all, err = e.granted(c, err, path, names)
-	} else if fleet.KindOf(err) == fleet.Denied && strings.Contains(err.Error(), "GetSecrets") {
+	} else if fleet.KindOf(err) == fleet.Denied && fleet.MissingPermission.For(ops.GetSecrets.Name).In(err) {
 		err = fleet.Errorf(fleet.Denied, "%w", err).WithHint("ask an authorized operator for the GetSecrets permission. To use this host's grant instead,\n" +
 			"run without a credential: FLEET_CREDENTIAL= FLEET_CONTEXT= XDG_CONFIG_HOME=/nonexistent fleet param ...")
 	}

@@ -123,7 +123,7 @@ func (e *env) runbookRun(c *cli.Context) error {
 		}
 		e.notes(platforms.OfFleet(c.Context, api))
 		id, err := runbooks.Start(c.Context, api, req)
-		if hosts != nil && fleet.KindOf(err) == fleet.Invalid && strings.Contains(err.Error(), "parameter "+req.Input.TargetParameterName+":") {
+		if hosts != nil && fleet.KindOf(err) == fleet.Invalid && fleet.BadParameter.For(req.Input.TargetParameterName).In(err) {
 			e.notes([]string{"--each passes the ID of each host, such as " + req.Input.Targets[0].Values[0] + "; to pass names, use --values"})
 		}
 		if err != nil {

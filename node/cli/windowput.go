@@ -102,12 +102,9 @@ var flagOfField = map[string]string{
 	"ApplyOnlyAtCronInterval": "only-at-schedule", "ComplianceSeverity": "severity", "Like": "like", "Via": "via",
 }
 
-// byFlag replaces the field that an error starts with by its flag. It reads the text, because
-// the leader's errors name fields too.
+// byFlag replaces the field that an error starts with by its flag.
 func byFlag(err error) error {
-	for rest, more := err.Error(), true; more; {
-		var field string
-		field, rest, more = strings.Cut(rest, ": ")
+	for field, rest := range window.Fields(err) {
 		name := flagOfField[field]
 		switch {
 		case name != "" && fleet.KindOf(err) == fleet.Invalid:

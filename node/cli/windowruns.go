@@ -194,11 +194,11 @@ func (e *env) followRun(c *cli.Context, api *client.Client, id string) error {
 	if err := e.printRun(c, api, run); err != nil || run.Status == fleet.ExecutionSuccess {
 		return err
 	}
-	if n := run.Hosts; n.Failed+n.Offline+n.Partial+n.NotStarted > 0 || strings.Contains(run.Reason, fleet.ReasonUnmatched) {
+	if n := run.Hosts; n.Failed+n.Offline+n.Partial+n.NotStarted > 0 || fleet.PatchesUnmatched.In(run.Reason) {
 		return exitError(ExitSome)
 	}
 	failure := fleet.Errorf(fleet.Other, "the run ended as %s", strings.TrimSuffix(string(run.Status)+": "+run.Reason, ": "))
-	if run.Status == fleet.ExecutionSkipped && strings.HasPrefix(run.Reason, "change freeze") {
+	if run.Status == fleet.ExecutionSkipped && fleet.RunFrozen.In(run.Reason) {
 		return failure.WithHint("to start it anyway: fleet window run %s --ignore-freeze", run.Name)
 	}
 	return failure

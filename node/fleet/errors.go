@@ -74,6 +74,8 @@ type Error struct {
 	// RetryAfter is in how long the same request may succeed, of kind Throttled;
 	// zero if waiting alone does not help.
 	RetryAfter time.Duration
+
+	Cause Cause
 }
 
 func (e *Error) Error() string {

@@ -157,13 +157,6 @@ type HostOutcomes struct {
 	Partial    []NodeID   `msgpack:"p,omitempty"`
 }
 
-// Reasons of targets that never started a command.
-const (
-	ReasonOffline      = "the host was offline when the task started"
-	ReasonNotDelivered = "the host was not reached, or did not answer, before the time to deliver was over"
-	ReasonNotTaken     = "the host did not take the command before the time to deliver was over; its last answer: "
-)
-
 // DerivedID returns the UUID (version 8) that follows from some names.
 func DerivedID(parts ...string) string {
 	b := Sum([]byte(strings.Join(parts, "\x00")))

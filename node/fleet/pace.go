@@ -67,37 +67,6 @@ func (c *Command) Failures() int {
 	return c.Count(Failed, ExecutionTimedOut, Interrupted) + int(c.Silent)
 }
 
-// Reasons of targets that ended as DeliveryTimedOut and may have run the command:
-// their hosts had it, and said nothing more.
-const (
-	ReasonNotReported    = "the host took the command, but no result came before the command expired"
-	ReasonSilentReleased = "its turn came, and the host said nothing before its time was over: it may have run"
-	ReasonSilentBegun    = "the host began the command and fell silent: no result came before its time was over"
-)
-
-// FellSilent reports whether a reason is one of those.
-func FellSilent(reason string) bool {
-	return reason == ReasonNotReported || reason == ReasonSilentReleased || reason == ReasonSilentBegun
-}
-
-// Reasons of targets that ended as Interrupted because their hosts went while they ran
-// the command. Such a host is told nothing any more.
-const (
-	ReasonRemoved  = "the host was removed from the fleet before its result came"
-	ReasonReplaced = "the host was replaced by another before its result came"
-	ReasonLeft     = "the host left the fleet before its result came"
-)
-
-// ReasonSkipped begins the reason of a success that has nothing to say but that.
-const ReasonSkipped = "skipped: "
-
-// Reasons of targets that ended as Undeliverable because their hosts went.
-const (
-	ReasonRemovedBefore  = "the host was removed from the fleet before it was known to have begun the command"
-	ReasonReplacedBefore = "the host was replaced by another before it was known to have begun the command"
-	ReasonLeftBefore     = "the host left the fleet before it was known to have begun the command"
-)
-
 // Stopped reports whether a staged command begins nowhere any more, because too
 // many of its targets failed.
 func (c *Command) Stopped() bool {

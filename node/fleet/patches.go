@@ -52,12 +52,6 @@ func ParsePatchRemark(reason string) (r PatchRemark) {
 	return r
 }
 
-// ReasonUnmatched follows the patterns for which a run failed although its hosts succeeded.
-const ReasonUnmatched = " matches nothing on any host"
-
-// ReasonUnreached starts the text of why a host's patch scan is out of date.
-const ReasonUnreached = "not reached by patch run "
-
 // DescribePatchRunsRequest selects patch installations. Empty fields match all.
 type DescribePatchRunsRequest struct {
 	RunId     string  `json:"RunId,omitempty"` // the start of the ID of a run or of one of its commands

@@ -21,6 +21,7 @@ import (
 	"fleet/node/spec/association"
 	"fleet/node/spec/bind"
 	"fleet/node/spec/definition"
+	"fleet/node/spec/window"
 	"fleet/node/ssm"
 )
 
@@ -288,13 +289,15 @@ func checkAssociationParameters(documentName string, parameters, old map[string]
 
 // associationError gives SSM's code to an error of the library or the leader, which starts with the field at fault.
 func associationError(err error) error {
-	kind, text := kindOf(err), err.Error()
-	field, _, _ := strings.Cut(text, ": ")
-	var code string
+	kind := kindOf(err)
+	var field, code string
+	for field = range window.Fields(err) {
+		break
+	}
 	switch {
-	case kind == fleet.TooLarge && strings.Contains(text, fmt.Sprintf("limit of %d associations", association.Max)):
+	case kind == fleet.TooLarge && fleet.TooManyOfType.In(err):
 		code = "AssociationLimitExceeded"
-	case kind == fleet.TooLarge && strings.Contains(text, "would delete version"):
+	case kind == fleet.TooLarge && fleet.VersionInUse.In(err):
 		code = "AssociationVersionLimitExceeded"
 	case kind != fleet.Invalid && kind != fleet.NotFound:
 		return err
@@ -306,7 +309,7 @@ func associationError(err error) error {
 		return err
 	case kind == fleet.Invalid:
 		code = associationInvalidParameters
-	case strings.Contains(text, "has no version"):
+	case fleet.NoSuchVersion.In(err):
 		code = "InvalidDocumentVersion"
 	default:
 		code = documentKind.missing

@@ -187,7 +187,7 @@ func associationTargetOf(id string, r *fleet.ExecutionView, step *fleet.StepView
 		OutputSource: &model.OutputSource{OutputSourceId: string(step.CommandId), OutputSourceType: "RunCommand"},
 	}
 	switch {
-	case i.TraceOutput == fleet.ReasonOffline, i.StatusDetails == "Terminated": // it did not run
+	case fleet.HostOffline.In(i.TraceOutput), i.StatusDetails == "Terminated": // it did not run
 		t.Status, t.LastExecutionDate = associationPending, 0
 	case i.Status == associationSuccess && slices.Contains(r.Failed, i.InstanceName):
 		t.Status, t.DetailedStatus = associationFailed, "the host reported success, but its result could not be verified"

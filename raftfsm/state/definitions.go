@@ -68,7 +68,7 @@ func (v View) FindVersion(typ, name, selector string) (*fleet.DefinitionVersion,
 	if found := d.Select(selector); found != nil {
 		return found, nil
 	}
-	return notFound("%s %s has no version %.100q", DefinitionNoun(typ), name, selector)
+	return nil, fleet.Errorf(fleet.NotFound, "%s %s has no version %.100q", DefinitionNoun(typ), name, selector).Because(fleet.NoSuchVersion)
 }
 
 // DefinitionNoun is a type in a sentence.

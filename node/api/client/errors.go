@@ -11,18 +11,19 @@ import (
 	"fleet/node/fleet"
 )
 
-// ErrorBody is the JSON of an error, as SSM's with two members more.
+// ErrorBody is the JSON of an error, as SSM's with additional members.
 type ErrorBody struct {
-	Type    string     `json:"__type"` // SSM's name, else the kind's
-	Message string     `json:"message"`
-	Hint    string     `json:"hint,omitempty"`
-	Kind    fleet.Kind `json:"kind"`
+	Type    string      `json:"__type"` // SSM's name, else the kind's
+	Message string      `json:"message"`
+	Hint    string      `json:"hint,omitempty"`
+	Kind    fleet.Kind  `json:"kind"`
+	Cause   fleet.Cause `json:"cause,omitempty"`
 }
 
 // BodyOf is what of an error crosses to the caller. What has no kind stays
 // here: its text is for the log.
 func BodyOf(err *fleet.Error) ErrorBody {
-	return ErrorBody{Type: cmp.Or(err.Code, typeName(err.Kind)), Message: err.Message, Hint: cmp.Or(err.Hint, fleet.HintOf(err)), Kind: err.Kind}
+	return ErrorBody{Type: cmp.Or(err.Code, typeName(err.Kind)), Message: err.Message, Hint: cmp.Or(err.Hint, fleet.HintOf(err)), Kind: err.Kind, Cause: fleet.CauseOf(err)}
 }
 
 // typeName is a kind as the name of an error: "no quorum" is NoQuorum.
@@ -36,7 +37,7 @@ func typeName(k fleet.Kind) string {
 
 // Err is the error that the body tells of.
 func (b ErrorBody) Err() *fleet.Error {
-	e := fleet.Errorf(b.Kind, "%s", b.Message)
+	e := fleet.Errorf(b.Kind, "%s", b.Message).Because(b.Cause)
 	if b.Type != typeName(b.Kind) {
 		e.Code = b.Type
 	}

@@ -22,7 +22,7 @@ func explainOldVoter(operation string, e *fleet.Error) *fleet.Error {
 	permission, _ := strconv.Unquote(quoted) // empty, and so not grantable, for any other message
 	op, _ := ops.Lookup(operation)
 	switch {
-	case unknown && e.Kind == fleet.NotFound && op.Class != ops.Local:
+	case fleet.UnknownOperation.In(e) && e.Kind == fleet.NotFound && op.Class != ops.Local:
 		e.Message, e.Hint = "a voter runs an older release that does not support "+operation, upgradeVoters
 	case unknown && granting && authz.Grantable(permission):
 		e.Message, e.Hint = "a voter runs an older release that does not have the permission "+permission, upgradeVoters
@@ -34,7 +34,7 @@ func explainOldVoter(operation string, e *fleet.Error) *fleet.Error {
 
 // explainOldAgent rewrites the local agent's rejection of an operation that this client knows.
 func explainOldAgent(operation string, e *fleet.Error) *fleet.Error {
-	if e.Kind == fleet.NotFound && strings.HasPrefix(e.Message, "the local socket has no ") {
+	if e.Kind == fleet.NotFound && fleet.UnknownOperation.In(e) {
 		e.Message = "the agent on this host runs an older release that does not support " + operation
 		e.Hint = "upgrade fleet on this host and restart the agent"
 	}

@@ -177,8 +177,8 @@ func (c *chain) reportLost(lost fleet.AuditRange, before, after int) {
 		return
 	}
 	if after == len(c.pieces) {
-		c.report(c.line+1, "removed: Seq %s is missing at the end of the file", lost)
+		c.report(c.line+1, fleet.ReasonLinesRemoved+"Seq %s is missing at the end of the file", lost)
 	} else {
-		c.report(c.pieces[after].line, "removed: Seq %s is missing before this line", lost)
+		c.report(c.pieces[after].line, fleet.ReasonLinesRemoved+"Seq %s is missing before this line", lost)
 	}
 }

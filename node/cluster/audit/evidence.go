@@ -41,7 +41,7 @@ func overwritten(k uint64, text []byte, lines, logged *segment) []fleet.AuditPro
 			continue
 		}
 		if i := slices.IndexFunc(logged[next:at], func(line []byte) bool { return line != nil }); i >= 0 {
-			c.report(c.line, "removed: Seq %s is missing before this line", fleet.AuditRange{First: FirstLine(k) + uint64(next+i), Last: seq - 1})
+			c.report(c.line, fleet.ReasonLinesRemoved+"Seq %s is missing before this line", fleet.AuditRange{First: FirstLine(k) + uint64(next+i), Last: seq - 1})
 		}
 		if next = at + 1; !bytes.Equal(line, lines[at]) {
 			c.report(c.line, "edited: Seq %d does not match its hash", seq)

@@ -8,7 +8,6 @@ import (
 	"math"
 	"path/filepath"
 	"slices"
-	"strings"
 	"time"
 
 	"fleet/node/fleet"
@@ -97,7 +96,7 @@ func (s *Store) repair(k uint64, f checkedFile, problems []fleet.AuditProblem, o
 		return nil // deleted or replaced since the check
 	}
 	stored, logged := parseSegment(k, f.text), s.remembered(k)
-	damaged := s.file(k).sealed || slices.ContainsFunc(problems, func(p fleet.AuditProblem) bool { return !strings.HasPrefix(p.Message, "removed") })
+	damaged := s.file(k).sealed || slices.ContainsFunc(problems, func(p fleet.AuditProblem) bool { return !fleet.LinesRemoved.In(p.Message) })
 	lines, _ := s.load(k) // original replaces what is unreadable
 	for at, line := range original {
 		if line != nil {

@@ -121,7 +121,7 @@ func (c *Control) checkEligibleTargets(ctx context.Context, req *entry.SendComma
 		r := req.Permission()
 		r.Host, host.Voter = host, true
 		if !policy.Of(by).Allows(r) {
-			return policy.Denied("operator %q may not %s on %s: it is eligible to vote and stores the log, and their roles exclude voters", by.Name, r.Operation, host.Name)
+			return policy.Denied("operator %q may not %s on %s: it is eligible to vote and stores the log, and their roles exclude voters", by.Name, r.Operation, host.Name).Because(fleet.MissingPermission.For(r.Operation))
 		}
 	}
 	return nil

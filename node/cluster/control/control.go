@@ -235,7 +235,7 @@ func (c *Control) decide(ctx context.Context, operation string, body, proof []by
 	}
 	mutation, ok := mutations[operation]
 	if !ok {
-		return nil, fleet.Errorf(fleet.NotFound, "there is no operation %.64q", operation)
+		return nil, fleet.Errorf(fleet.NotFound, "there is no operation %.64q", operation).Because(fleet.UnknownOperation)
 	}
 	return mutation(c, ctx, body, proof)
 }

@@ -25,7 +25,7 @@ func checkCount(v state.View, t definition.Type, items []entry.DefineItemV1) err
 		}
 	}
 	if len(names) > max(before, t.Max) {
-		return fleet.Errorf(fleet.TooLarge, "the fleet has reached the limit of %d %s", t.Max, t.Plural())
+		return fleet.Errorf(fleet.TooLarge, "the fleet has reached the limit of %d %s", t.Max, t.Plural()).Because(fleet.TooManyOfType)
 	}
 	return nil
 }

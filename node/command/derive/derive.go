@@ -366,7 +366,7 @@ func (r *run) decline(status fleet.ExecutionStatus, reason string) {
 // frozen describes the freeze that covers the due time or the present, if there is one.
 func (r *run) frozen() string {
 	if name := cmp.Or(Frozen(r.View, r.e.Name, time.Unix(0, r.e.Due)), Frozen(r.View, r.e.Name, time.Unix(0, r.in.Time))); name != "" {
-		return "change freeze " + name
+		return fleet.ReasonFreeze + name
 	}
 	return ""
 }

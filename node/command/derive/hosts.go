@@ -42,7 +42,7 @@ func matcher(v state.View, t *fleet.WindowTarget) func(*fleet.Node) bool {
 }
 
 // errNoCanary is why a task cannot start.
-var errNoCanary = fleet.Errorf(fleet.Unavailable, "every host that could be a canary is offline")
+var errNoCanary = fleet.Errorf(fleet.Unavailable, fleet.ReasonNoCanary)
 
 // storesLog reports whether a host is a voter, or eligible to become one.
 func (r *run) storesLog(n *fleet.Node) bool {

@@ -5,7 +5,6 @@ package derive
 import (
 	"maps"
 	"slices"
-	"strings"
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
@@ -61,9 +60,9 @@ func outcomeOf(row *fleet.Invocation) outcome {
 		return running
 	case s == fleet.Success:
 		return succeeded
-	case row.Reason == fleet.ReasonOffline && s == fleet.Undeliverable, row.Reason == fleet.ReasonNotDelivered && s == fleet.DeliveryTimedOut:
+	case fleet.HostOffline.In(row.Reason) && s == fleet.Undeliverable, fleet.HostNotReached.In(row.Reason) && s == fleet.DeliveryTimedOut:
 		return offline
-	case s == fleet.Terminated, row.Started == 0 && (s == fleet.Cancelled || s == fleet.DeliveryTimedOut && !fleet.FellSilent(row.Reason) && !strings.HasPrefix(row.Reason, fleet.ReasonNotTaken)):
+	case s == fleet.Terminated, row.Started == 0 && (s == fleet.Cancelled || s == fleet.DeliveryTimedOut && !fleet.HostSilent.In(row.Reason) && !fleet.HostDeclined.In(row.Reason)):
 		return notStarted
 	}
 	return failed

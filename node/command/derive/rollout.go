@@ -20,7 +20,7 @@ import (
 
 // ErrWaiting delays a rollout. It does not start without its canaries, or the leader could
 // skip them by calling them offline.
-var ErrWaiting error = fleet.Errorf(fleet.Unavailable, "every host that could be a canary is offline or needs an upgrade")
+var ErrWaiting error = fleet.Errorf(fleet.Unavailable, fleet.ReasonNoCanary+" or needs an upgrade")
 
 // ErrPaused delays all automation.
 var ErrPaused error = fleet.Errorf(fleet.Conflict, `automation is paused after a restore, until "fleet backup resume"`)

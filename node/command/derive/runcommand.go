@@ -26,7 +26,7 @@ const stepDelivery = "2m"
 const outputKey = 1 << 31
 
 // ErrOutputLost is what Input.Output returns once the leader has given up.
-var ErrOutputLost = errors.New("no reachable host has its output")
+var ErrOutputLost = errors.New(fleet.ReasonOutputLost)
 
 // hostNamed resolves an ID or a name. A host that the owner may not read does not exist.
 func (r *run) hostNamed(name string) (*fleet.Node, error) {

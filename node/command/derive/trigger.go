@@ -124,7 +124,7 @@ func EvidenceOf(v state.View, c *fleet.Command, row *fleet.Invocation) Evidence 
 	switch outcome := outcomeOf(row); {
 	case signedByHost(v, c, row):
 		return Signed
-	case row.Code == -1 && (outcome == offline || row.State == fleet.DeliveryTimedOut && fleet.FellSilent(row.Reason)):
+	case row.Code == -1 && (outcome == offline || row.State == fleet.DeliveryTimedOut && fleet.HostSilent.In(row.Reason)):
 		return Unreachable
 	case outcome == notStarted:
 		return NeverStarted

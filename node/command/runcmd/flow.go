@@ -64,7 +64,7 @@ func before(steps []document.Step, past []Outcome, plugin knowledge, platform st
 	met, problems := s.Precondition.Met(platform)
 	switch {
 	case met && plugin == pluginUnknown:
-		return end(failed("%s is not supported by this version of fleet", s.Action))
+		return end(failed("%s is "+fleet.ReasonUnsupported, s.Action))
 	case s.Old && s.Precondition != nil:
 		return end(failed("a precondition needs schemaVersion 2.2"))
 	case s.Old && plugin != pluginThere:
@@ -166,7 +166,7 @@ func overall(steps []document.Step, outcomes []Outcome) Outcome {
 func noteOutputCut(whole Outcome, outcomes []Outcome) Outcome {
 	const note = "; " + fleet.ReasonOutputCut
 	for _, o := range outcomes {
-		if fleet.OutputWasCut(o.Reason) && !fleet.OutputWasCut(cut(whole.Reason, maxReason)) {
+		if fleet.OutputCut.In(o.Reason) && !fleet.OutputCut.In(cut(whole.Reason, maxReason)) {
 			whole.Reason = cut(whole.Reason, maxReason-len(note)) + note
 		}
 	}

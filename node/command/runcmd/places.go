@@ -110,7 +110,7 @@ func (r *Runner) busyLocked() string {
 	}) {
 		all = append(all, fmt.Sprintf("%d of %s", running[who], who))
 	}
-	return "the host is busy with other commands: " + strings.Join(all, ", ")
+	return fleet.ReasonBusy + ": " + strings.Join(all, ", ")
 }
 
 // lateLocked are the commands that wait for a place and may not begin any more

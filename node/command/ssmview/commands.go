@@ -65,7 +65,7 @@ func Recounted(c *fleet.Command, targets []fleet.NodeID, rows []fleet.Invocation
 	for i := range rows {
 		inv := &rows[i]
 		cmd.Counts[inv.State]++
-		if inv.Released != 0 && inv.State == fleet.DeliveryTimedOut && fleet.FellSilent(inv.Reason) {
+		if inv.Released != 0 && inv.State == fleet.DeliveryTimedOut && fleet.HostSilent.In(inv.Reason) {
 			cmd.Silent++
 		}
 	}

@@ -461,7 +461,10 @@ func explain(err error) error {
 		return err
 	}
 	text := strings.TrimPrefix(strings.TrimPrefix(err.Error(), "sqlite3: "), "SQL logic error: ")
-	e := fleet.Errorf(fleet.Invalid, "query: %.1000s", text)
+	e := fleet.Errorf(fleet.Invalid, "query: %.1000s", text).Because(fleet.QueryFailed)
+	if strings.Contains(text, "syntax error") { // SQLite has no code for it
+		e.Cause = fleet.QuerySyntax
+	}
 	switch {
 	case errors.Is(err, sqlite3.AUTH):
 		return fleet.Errorf(fleet.Invalid, "queries are read-only: only SELECT is allowed").WithHint(`for example: fleet query "SELECT node, version FROM application WHERE name = 'bash'"`)

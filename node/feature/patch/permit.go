@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
-	"strings"
 	"time"
 
 	"fleet/node/fleet"
@@ -88,7 +87,7 @@ func (p *Part) relayPermits(ctx context.Context, dir string) {
 		case err == nil:
 		case fleet.KindOf(err) == fleet.Denied:
 			resp = &rpc.PatchBeginResponse{Stop: err.Error()}
-		case strings.Contains(err.Error(), "no method "):
+		case fleet.UnknownMethod.In(err):
 			// The leader may run an older release. The kind, NotFound, is not enough: a voter that
 			// knows the method but is not serving it returns that too.
 			resp = new(rpc.PatchBeginResponse)

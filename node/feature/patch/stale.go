@@ -3,6 +3,8 @@ package patch
 import (
 	"context"
 	"time"
+
+	"fleet/node/fleet"
 )
 
 // packageWatch tells whether a stored report still describes the host. Only the
@@ -12,16 +14,13 @@ type packageWatch struct {
 	stamp, digest string // of the package database when it was last read
 }
 
-// NewlyApproved starts the reason that a report is stale only because time has passed.
-const NewlyApproved = "a waiting update became approved on "
-
 // stale is why the last report is out of date, or "". The packages are listed again only
 // if stamp has changed.
 func (p *packageWatch) stale(ctx context.Context, s *Saved, stamp string, now time.Time) string {
 	const remedy = "; run fleet patch scan"
 	approved := "" // the weakest reason
 	if !s.Due.IsZero() && now.After(s.Due) {
-		approved = NewlyApproved + s.Due.Format(time.DateOnly) + remedy
+		approved = fleet.ReasonNewlyApproved + s.Due.Format(time.DateOnly) + remedy
 	}
 	switch {
 	case s.Last.Product == "" || s.Last.Legacy():

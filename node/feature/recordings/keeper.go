@@ -11,7 +11,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -151,10 +150,10 @@ func (k *Keeper) Answer(s *rpc.Server) {
 			err = errors.New("the operator was removed")
 		}
 		if cause := lostAccess(o, err, need, k.host.Now()); cause != "" {
-			return nil, fleet.Errorf(fleet.Denied, "operator %q %s %s: %s", c.Operator, revocation, user, cause)
+			return nil, fleet.Errorf(fleet.Denied, "operator %q %s %s: %s", c.Operator, revocation, user, cause).Because(fleet.SessionRevoked)
 		}
 		if len(req.Sealed) == 0 && wasKilled(k.host.Store(), c) { // the host may have missed the Cancel
-			return nil, fleet.Errorf(fleet.Denied, killNotice)
+			return nil, fleet.Errorf(fleet.Denied, killNotice).Because(fleet.SessionKilled)
 		}
 		return &rpc.Empty{}, nil
 	})
@@ -176,12 +175,8 @@ func (k *Keeper) Answer(s *rpc.Server) {
 	})
 }
 
-// These texts are part of the protocol: they are all that distinguishes a revocation
-// from other denials.
-const (
-	revocation    = "may no longer open sessions as"
-	oldRevocation = "may open no sessions any more as" // from voters of release 0.2.0
-)
+// revocation is part of the protocol: hosts up to 0.3.0 recognize a revocation only by this text.
+const revocation = "may no longer open sessions as"
 
 // lostAccess returns why the result of looking up a session's signer no longer allows
 // the session, or "" if it does.
@@ -201,7 +196,7 @@ func lostAccess(o *fleet.Operator, lookup error, need policy.Request, now time.T
 // Revoked reports whether err is a voter's answer that the operator of a session has
 // lost the permission for it.
 func Revoked(err error) bool {
-	return fleet.KindOf(err) == fleet.Denied && (strings.Contains(err.Error(), revocation) || strings.Contains(err.Error(), oldRevocation))
+	return fleet.KindOf(err) == fleet.Denied && fleet.SessionRevoked.In(err)
 }
 
 // copyPatience is how long a voter may be silent before another is asked.

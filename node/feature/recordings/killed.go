@@ -14,7 +14,7 @@ const killNotice = "the session was killed"
 
 // Killed reports whether err is a voter's answer that an operator killed the session.
 func Killed(err error) bool {
-	return fleet.KindOf(err) == fleet.Denied && strings.Contains(err.Error(), killNotice)
+	return fleet.KindOf(err) == fleet.Denied && fleet.SessionKilled.In(err)
 }
 
 // wasKilled reports whether an operator cancelled a session. The host's result replaces

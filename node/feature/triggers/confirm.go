@@ -8,7 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"fleet/node/command/derive"
@@ -93,7 +92,7 @@ func (t *Triggers) confirmExecution(v state.View, e *state.Execution) error {
 		switch {
 		case c == nil || c.History != nil:
 			return never("the results of command %s are no longer stored", step.Command)
-		case step.Counts.Failed > len(c.Targets)-c.Count(fleet.Success), strings.Contains(step.Reason, derive.ErrOutputLost.Error()):
+		case step.Counts.Failed > len(c.Targets)-c.Count(fleet.Success), fleet.OutputLost.In(step.Reason):
 			return never("only the leader doubts a success in command %s", c.ID)
 		}
 		for _, row := range v.Invocations(c.ID) {

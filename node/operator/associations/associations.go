@@ -5,7 +5,6 @@ package associations
 import (
 	"context"
 	"fmt"
-	"strings"
 	"time"
 
 	"fleet/node/api/client"
@@ -66,7 +65,7 @@ func StatusOf(v *fleet.AssociationView) definitions.Status {
 
 // WaitsForCanaries reports whether a rollout will start once a canary is online.
 func WaitsForCanaries(v *fleet.AssociationView) bool {
-	return v.Pending && strings.Contains(v.Problem, "could be a canary is offline")
+	return v.Pending && fleet.NoCanary.In(v.Problem)
 }
 
 // List returns the state of all associations that the caller can read, by name.

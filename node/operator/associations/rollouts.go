@@ -164,11 +164,11 @@ func failed(host *fleet.InvocationEvent) bool {
 	case "Success", "Terminated":
 		return false
 	case "Undeliverable":
-		return host.Reason != fleet.ReasonOffline
+		return !fleet.HostOffline.In(host.Reason)
 	case "Cancelled":
 		return host.Started != 0
 	case "DeliveryTimedOut":
-		return host.Reason != fleet.ReasonNotDelivered && (host.Started != 0 || fleet.FellSilent(host.Reason) || strings.HasPrefix(host.Reason, fleet.ReasonNotTaken))
+		return !fleet.HostNotReached.In(host.Reason) && (host.Started != 0 || fleet.HostSilent.In(host.Reason) || fleet.HostDeclined.In(host.Reason))
 	}
 	return true
 }

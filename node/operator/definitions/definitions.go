@@ -83,7 +83,7 @@ func lookUp(ctx context.Context, api *client.Client, typ string, asked string, e
 	}
 	names := Names(all.Definitions)
 	if slices.Contains(names, name) {
-		return nil, fleet.Errorf(fleet.NotFound, "%s %s has no version %q", noun, name, selector).
+		return nil, fleet.Errorf(fleet.NotFound, "%s %s has no version %q", noun, name, selector).Because(fleet.NoSuchVersion).
 			WithHint("list them with: fleet %s versions %s", noun, name)
 	}
 	if other := definition.OtherSpelling(name); eitherSpelling && slices.Contains(names, other) {
@@ -169,7 +169,7 @@ func Pair(ctx context.Context, api *client.Client, typ, name string, selectors [
 			return fmt.Sprint(v.Version) == text || slices.Contains(v.Labels, text)
 		})
 		if pair[i] < 0 {
-			return nil, nil, fleet.Errorf(fleet.NotFound, "%s %s has no version %q", Noun(typ), name, text).
+			return nil, nil, fleet.Errorf(fleet.NotFound, "%s %s has no version %q", Noun(typ), name, text).Because(fleet.NoSuchVersion).
 				WithHint("list them with: fleet %s versions %s", Noun(typ), name)
 		}
 	}
@@ -206,7 +206,7 @@ func Label(ctx context.Context, api *client.Client, typ, reference string, label
 	if selector != "" && on[selector] == 0 {
 		v, err := strconv.ParseUint(selector, 10, 32)
 		if err != nil {
-			return false, fleet.Errorf(fleet.NotFound, "%s %s has no version %q", Noun(typ), name, selector)
+			return false, fleet.Errorf(fleet.NotFound, "%s %s has no version %q", Noun(typ), name, selector).Because(fleet.NoSuchVersion)
 		}
 		to = uint32(v)
 	}

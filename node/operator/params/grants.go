@@ -99,10 +99,10 @@ func PutGrant(ctx context.Context, api *client.Client, name string, reader *flee
 		switch {
 		case err == nil:
 			return definitions.PutResult{Name: name, Version: done[0].Version}, nil
-		case strings.Contains(err.Error(), "it is for a path, which begins with /"): // the error of release 0.2.0
+		case fleet.GrantNeedsPath.In(err):
 			return none, fleet.Errorf(fleet.Conflict, "the leader runs a release that cannot grant names without a leading /").
 				WithHint("upgrade the voters, then repeat the command")
-		case item.Attributes != nil && strings.Contains(err.Error(), "or one that begins with fleet:"): // likewise
+		case item.Attributes != nil && fleet.OwnersUnsupported.In(err):
 			return none, fleet.Errorf(fleet.Conflict, "the leader runs a release that does not support owners").WithHint("upgrade the voters, then repeat the command")
 		case fleet.KindOf(err) != fleet.Conflict || try == definitions.MaxTries:
 			return none, err

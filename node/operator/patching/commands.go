@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"fleet/node/api/client"
@@ -23,6 +22,7 @@ import (
 	"fleet/node/operator/targets"
 	"fleet/node/spec/bind"
 	"fleet/node/spec/definition"
+	"fleet/node/spec/policy"
 )
 
 // Options apply to scans and installations.
@@ -91,7 +91,7 @@ func (p *Set) restrict(ctx context.Context, api *client.Client, params map[strin
 	reported := len(s.Notes)
 	if err := s.Restrict(ctx, api, command.Permission()); err != nil {
 		for name, flag := range map[string]string{"InstallOverrideList": "--only", "AllowRemove": "--allow-remove", "Before": "--before", "After": "--after", "Like": "--like", "Via": "--via", "Health": "--health"} {
-			if strings.Contains(err.Error(), "parameter "+name+" of ") {
+			if policy.DeniesParameter(err, name) {
 				return fmt.Errorf("%s: %w", flag, err)
 			}
 		}

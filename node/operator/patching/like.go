@@ -72,7 +72,7 @@ func installedVersions(ctx context.Context, api *client.Client, h *Host) (map[st
 	unusable := func(why string) error {
 		return fleet.Errorf(fleet.Conflict, "reference host %s %s", h.Name, why).WithHint("fix and scan that host, or leave it out")
 	}
-	if h.Report != nil && strings.HasPrefix(h.Report.Stale, patch.NewlyApproved) {
+	if h.Report != nil && strings.HasPrefix(h.Report.Stale, fleet.ReasonNewlyApproved) {
 		h.Report.Stale = "" // that changes what it misses, not what it has tested
 	}
 	if doubt := h.Doubt(); doubt != "" {
@@ -85,7 +85,7 @@ func installedVersions(ctx context.Context, api *client.Client, h *Host) (map[st
 	if h.Report.Counts[patch.Failed]+len(h.Report.Stopped) > 0 {
 		return nil, unusable("has failed patches or services")
 	}
-	if problem := cmp.Or(h.Report.Drained, h.Report.Error); h.Report.Operation == patch.Install && problem != "" && !strings.Contains(problem, patch.NewlyApproved) {
+	if problem := cmp.Or(h.Report.Drained, h.Report.Error); h.Report.Operation == patch.Install && problem != "" && !fleet.NewlyApproved.In(problem) {
 		return nil, unusable("failed its last installation: " + problem)
 	}
 	manager, compare := "rpm", pkgversion.RPM

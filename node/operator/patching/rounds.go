@@ -29,7 +29,7 @@ func (p *Set) inHalves(nodes []fleet.NodeView, o run.Options, done func(*Host), 
 	cancelled := false
 	for _, n := range first {
 		h := p.Hosts[n.InstanceId]
-		if slices.Contains(failures, h.Status) || fleet.FellSilent(h.Reason) {
+		if slices.Contains(failures, h.Status) || fleet.HostSilent.In(h.Reason) {
 			allowed--
 		}
 		cancelled = cancelled || h.Status == fleet.Cancelled.Details()

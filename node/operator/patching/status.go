@@ -69,12 +69,12 @@ func (p *Set) Load(ctx context.Context, api *client.Client, maxAge MaxAge) error
 		for _, u := range a.Unknown {
 			switch h := p.Hosts[u.InstanceId]; {
 			case h == nil:
-			case h.Report == nil && strings.Contains(u.Problem, "drained"):
+			case h.Report == nil && fleet.HostDrained.In(u.Problem):
 				h.Reason = u.Problem
 			case h.Report == nil:
 			case !u.Current:
 				h.Silent, h.Reason = true, query.UnknownCause(u)
-			case strings.HasPrefix(u.Problem, fleet.ReasonUnreached):
+			case fleet.PatchRunMissed.In(u.Problem):
 				h.Report.Stale = u.Problem
 			}
 		}

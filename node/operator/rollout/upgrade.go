@@ -8,7 +8,6 @@ import (
 	"io"
 	"os"
 	"slices"
-	"strings"
 	"time"
 
 	"fleet/node/api/client"
@@ -132,7 +131,7 @@ func (u *Upgrade) Run(ctx context.Context, api *client.Client, progress Progress
 				r.CommandId = "" // too many had failed before its turn
 			default:
 				r.Status, r.Reason = ev.StatusDetails, ev.Reason
-				if exceedsOldLimit(r.Reason) {
+				if fleet.BinaryTooLarge.In(r.Reason) {
 					r.Reason = "this host " + oldLimit
 				}
 				progress.Finished(r)
@@ -159,13 +158,6 @@ func (u *Upgrade) Run(ctx context.Context, api *client.Client, progress Progress
 
 const oldLimit = "runs a release that accepts binaries of at most 64 MiB: upgrade it with a smaller binary or a package first"
 
-// exceedsOldLimit recognizes how release 0.2.0 rejects a large binary: as a host, as
-// the voter that receives the upload, and as the second voter.
-func exceedsOldLimit(message string) bool {
-	return strings.Contains(message, "from 1 to 67108864 bytes") || strings.Contains(message, "at most 67108864") ||
-		strings.Contains(message, "where 67108864 are allowed")
-}
-
 // deliverTime is how long the command stays valid: a host that its own restart cuts off
 // reports its result until then. The 20 minutes cover waiting for a source and the restart.
 func (u *Upgrade) deliverTime() time.Duration {
@@ -183,7 +175,7 @@ func (u *Upgrade) send(ctx context.Context, api *client.Client, phase Phase, hos
 	for _, p := range order.Programs {
 		path := u.binaries.Paths[p.Digest]
 		if err := api.PutProgram(ctx, p.Digest, p.Size, func() (io.ReadCloser, error) { return os.Open(path) }); err != nil {
-			if exceedsOldLimit(err.Error()) {
+			if fleet.BinaryTooLarge.In(err.Error()) {
 				err = fleet.Errorf(fleet.TooLarge, "a voter %s", oldLimit)
 			}
 			return "", fmt.Errorf("upload %s to the voters: %w", path, err)

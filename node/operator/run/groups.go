@@ -68,16 +68,6 @@ const (
 	skippedOffline = "SkippedOffline"
 )
 
-// tooOldSays is in what hosts of the first releases answer to a document that they
-// could not read rightly.
-const tooOldSays = "not supported by this version of fleet"
-
-// noStoredSays is in the answer of release 0.2.0 to a document with interpolationType stored.
-const noStoredSays = "interpolationType: it must be ENV_VAR or text"
-
-// busySays is in the reason of a command that waited for a place on its host in vain.
-const busySays = "the host is busy with other commands"
-
 // remedies says for each state that is not success what a person can do; %s is
 // the command's ID, NODE the first of the hosts.
 var remedies = map[string]string{
@@ -132,17 +122,17 @@ func (a *Answers) Failures() []*Failure {
 func (a *Answers) remedy(i fleet.InvocationEvent, reason string) string {
 	state := i.StatusDetails
 	switch {
-	case reason == fleet.ReasonOffline:
+	case fleet.HostOffline.In(reason):
 		state = skippedOffline
-	case fleet.FellSilent(reason):
+	case fleet.HostSilent.In(reason):
 		state = fellSilent
-	case reason == fleet.ReasonRemoved || reason == fleet.ReasonReplaced:
+	case fleet.HostRemoved.In(reason):
 		state = removedWithin
-	case reason == fleet.ReasonRemovedBefore, reason == fleet.ReasonReplacedBefore, reason == fleet.ReasonLeftBefore:
+	case fleet.HostRemovedBefore.In(reason):
 		state = removedBefore
-	case state == "Undeliverable" && (strings.Contains(reason, tooOldSays) || strings.Contains(reason, noStoredSays)):
+	case state == "Undeliverable" && fleet.HostTooOld.In(reason):
 		state = tooOld
-	case state == "DeliveryTimedOut" && strings.Contains(reason, busySays):
+	case state == "DeliveryTimedOut" && fleet.HostBusy.In(reason):
 		state = waited
 	case state == "Failed" && (i.ResponseCode < 0 || i.ResponseCode > 0 && i.Stdout.Total+i.Stderr.Total == 0):
 		state = withoutExit
@@ -154,7 +144,7 @@ func (a *Answers) remedy(i fleet.InvocationEvent, reason string) string {
 func (a *Answers) Remarks() map[string][]string {
 	groups := map[string][]string{}
 	for id, label := range a.Labels() {
-		if i := a.Final[id]; i.Status == "Success" && i.Reason != "" && !strings.HasPrefix(i.Reason, fleet.ReasonSkipped) {
+		if i := a.Final[id]; i.Status == "Success" && i.Reason != "" && !fleet.StepsSkipped.In(i.Reason) {
 			groups[i.Reason] = append(groups[i.Reason], label)
 		}
 	}

@@ -116,7 +116,7 @@ func withoutFleet(host, fleetName string) string {
 // sessionDenied names the permission that a session needs. Voters name SendCommand,
 // which carries the request but would grant much more.
 func sessionDenied(err error, who fleet.OperatorName, user string) error {
-	if fleet.KindOf(err) != fleet.Denied || !strings.Contains(err.Error(), "may not SendCommand") {
+	if fleet.KindOf(err) != fleet.Denied || !fleet.MissingPermission.For(policy.SendCommand).In(err) {
 		return err
 	}
 	return fleet.Errorf(fleet.Denied, "operator %s may not StartSession as %s", who, user).

@@ -130,7 +130,7 @@ func sendChanges[T any](changes []T, unchanged func(T) bool, send func([]T) erro
 		return nil
 	}
 	err := send(changes)
-	if fleet.KindOf(err) != fleet.Denied || !strings.Contains(err.Error(), policy.ChangeAccessLabels) || !slices.ContainsFunc(changes, unchanged) {
+	if fleet.KindOf(err) != fleet.Denied || !fleet.ReservedLabel.In(err) || !slices.ContainsFunc(changes, unchanged) {
 		return err
 	}
 	return sendChanges(slices.DeleteFunc(slices.Clone(changes), unchanged), unchanged, send)

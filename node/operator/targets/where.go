@@ -24,10 +24,10 @@ func (s *Selection) Where(ctx context.Context, api *client.Client, sql string) (
 	}
 	var a fleet.QueryInventoryResult
 	if err := ops.QueryInventory.Call(ctx, api, fleet.QueryInventoryRequest{Query: sql, MaxRows: maxWhereRows}, &a); err != nil {
-		if !strings.HasPrefix(err.Error(), "query: ") {
+		if !fleet.QueryFailed.In(err) && !fleet.QuerySyntax.In(err) {
 			err = fmt.Errorf("query: %w", err)
 		}
-		if strings.Contains(err.Error(), "syntax error") {
+		if fleet.QuerySyntax.In(err) {
 			err = fleet.Errorf(fleet.KindOf(err), "%w", err).WithHint(`use TABLE WHERE CONDITION, such as "application WHERE name = 'bash'", or a full SELECT`)
 		}
 		return nil, operator.InOption("where", err)

@@ -21,6 +21,7 @@ type errorBody struct {
 	Message string `msgpack:"m,omitempty"`
 	Hint    string `msgpack:"h,omitempty"`
 	After   uint32 `msgpack:"a,omitempty"` // milliseconds until it may succeed; 0 if waiting does not help
+	Cause   string `msgpack:"w,omitempty"`
 }
 
 // Limits of an error's text, in bytes of what is shown.
@@ -43,7 +44,7 @@ func toBody(err error) errorBody {
 		return errorBody{Kind: uint8(fleet.Other), Message: "internal error; see the peer's log for details"}
 	}
 	b := errorBody{Kind: uint8(e.Kind), Code: clean(e.Code, maxErrorCode), Message: clean(e.Message, maxErrorText),
-		Hint: clean(fleet.HintOf(err), maxErrorText)}
+		Hint: clean(fleet.HintOf(err), maxErrorText), Cause: clean(string(fleet.CauseOf(err)), maxErrorText)}
 	if e.RetryAfter > 0 {
 		b.After = uint32(min(max(e.RetryAfter.Milliseconds(), 1), maxAfter))
 	}
@@ -61,7 +62,7 @@ func (b errorBody) toError() *fleet.Error {
 	e := &fleet.Error{Kind: kind, Code: clean(b.Code, maxErrorCode), Message: clean(b.Message, maxErrorText),
 		Hint: clean(b.Hint, maxErrorText), RetryAfter: time.Duration(min(b.After, maxAfter)) * time.Millisecond}
 	e.Message = cmp.Or(e.Message, kind.String())
-	return e
+	return e.Because(fleet.Cause(clean(b.Cause, maxErrorText)))
 }
 
 // Printable makes of any text one that a message may hold.

@@ -332,7 +332,9 @@ func (s *service) serveHTTP(w http.ResponseWriter, r *http.Request) {
 
 func errorFrame(err error) []byte { return frameBytes(wire.MustMarshal(toBody(err))) }
 
-func noMethod(name string) error { return fleet.Errorf(fleet.NotFound, "no method %.64q", name) }
+func noMethod(name string) error {
+	return fleet.Errorf(fleet.NotFound, "no method %.64q", name).Because(fleet.UnknownMethod)
+}
 
 // call is the only way to a handler: it finds the method, compares the role and applies the
 // limits. open returns the writer of the answer.

@@ -162,6 +162,7 @@ func samples() []any {
 		&AppliedResponse{Rebooting: true},
 		&DeriveRequest{Window: "prod", Unlike: []string{"patch offline"}},
 		&errorBody{Kind: uint8(fleet.Invalid), Code: "InvalidInstanceId", Message: "no such node", Hint: "fleet node ls", After: 1500},
+		&errorBody{Kind: uint8(fleet.Denied), Cause: string(fleet.SessionKilled)},
 	}
 }
 

@@ -98,7 +98,7 @@ func (p *Permissions) Requestable(r Request) string {
 }
 
 // needsApproval returns the denial of something that a role allows only after an approval.
-func (p *Permissions) needsApproval(what, role string) error {
+func (p *Permissions) needsApproval(what, role string) *fleet.Error {
 	hint := fmt.Sprintf("ask for the role with: fleet access request %s --until 1h --reason TEXT", role)
 	if strings.HasPrefix(what, SendCommand) {
 		hint += fmt.Sprintf("; or for one command or runbook, add: --request %s --reason TEXT", role)

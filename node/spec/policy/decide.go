@@ -129,13 +129,13 @@ func (p *Permissions) Check(r Request) error {
 		what += " on " + r.Host.Name
 	}
 	if role := p.Requestable(r); role != "" {
-		return p.needsApproval(what, role)
+		return p.needsApproval(what, role).Because(fleet.MissingPermission.For(r.Operation))
 	}
-	return Denied("operator %q may not %s: %s", p.operator, what, d.Reason)
+	return Denied("operator %q may not %s: %s", p.operator, what, d.Reason).Because(fleet.MissingPermission.For(r.Operation))
 }
 
 // Denied returns an error of kind Denied.
-func Denied(format string, args ...any) error {
+func Denied(format string, args ...any) *fleet.Error {
 	return fleet.CodeErrorf(fleet.Denied, "AccessDeniedException", format, args...).WithHint("show your permissions with: fleet whoami")
 }
 
@@ -179,7 +179,7 @@ func (p *Permissions) NewHost(labels map[string]string, reserved func(key string
 // ReservedLabel is the denial for a label key that roles use.
 func (p *Permissions) ReservedLabel(key string) error {
 	return Denied("operator %q may not set or remove the label %s: roles select hosts by it, and the permission %s is missing",
-		p.operator, key, ChangeAccessLabels)
+		p.operator, key, ChangeAccessLabels).Because(fleet.ReservedLabel)
 }
 
 // check returns why a permission does not allow a request, and how many tests passed first.

@@ -62,7 +62,7 @@ func checkDocument(d *fleet.DocumentRule, r *Request, role string) (problem stri
 	}
 	for _, name := range slices.Sorted(maps.Keys(r.Parameters)) {
 		if !isCarried(name) && slices.ContainsFunc(r.Parameters[name], func(value string) bool { return strings.Contains(value, SecretMark[2:]) }) {
-			return fmt.Sprintf("does not allow a secret in the parameter %s of %s", name, d.Name)
+			return fmt.Sprintf("does not allow a secret in the %s%s", parameterOf(name), d.Name)
 		}
 	}
 	return checkParameters(d, r.Parameters)
@@ -73,15 +73,22 @@ func checkDocument(d *fleet.DocumentRule, r *Request, role string) (problem stri
 func checkParameters(d *fleet.DocumentRule, parameters map[string][]string) (problem string) {
 	for _, name := range slices.Sorted(maps.Keys(parameters)) {
 		if _, listed := d.Parameters[name]; !listed && !isCarried(name) {
-			return fmt.Sprintf("does not allow the parameter %s of %s", name, d.Name)
+			return fmt.Sprintf("does not allow the %s%s", parameterOf(name), d.Name)
 		}
 	}
 	// A restricted parameter is required, because its default may not be an allowed value.
 	for _, name := range slices.Sorted(maps.Keys(d.Parameters)) {
 		allowed := d.Parameters[name]
 		if !within(parameters[name], allowed, func(value string) bool { return slices.Contains(allowed, value) }) {
-			return fmt.Sprintf("requires the parameter %s of %s to be %s", name, d.Name, strings.Join(allowed, " or "))
+			return fmt.Sprintf("requires the %s%s to be %s", parameterOf(name), d.Name, strings.Join(allowed, " or "))
 		}
 	}
 	return ""
+}
+
+func parameterOf(name string) string { return "parameter " + name + " of " }
+
+// DeniesParameter reports whether a denial from Check is about a parameter of the document.
+func DeniesParameter(err error, name string) bool {
+	return strings.Contains(err.Error(), parameterOf(name))
 }

@@ -38,7 +38,7 @@ func (rb *Runbook) Inputs(given map[string]Value, scope Scope) (map[string]Value
 			v, err = initialValue(p, nil, scope)
 		}
 		if err != nil {
-			return nil, invalid("parameter %s: %w", name, err)
+			return nil, invalid("parameter %s: %w", name, err).Because(fleet.BadParameter.For(name))
 		}
 		values[name] = v
 	}

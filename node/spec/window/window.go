@@ -71,6 +71,19 @@ type FieldError struct {
 func (e *FieldError) Error() string { return e.Field + ": " + e.Err.Error() }
 func (e *FieldError) Unwrap() error { return e.Err }
 
+// Fields yields each field that an error's text starts with, and the text after it. It also
+// works for a FieldError that has crossed the API.
+func Fields(err error) iter.Seq2[string, string] {
+	return func(yield func(field, rest string) bool) {
+		for rest, more := err.Error(), true; more; {
+			var field string
+			if field, rest, more = strings.Cut(rest, ": "); !yield(field, rest) {
+				return
+			}
+		}
+	}
+}
+
 // In returns err as a problem with a field, or nil if err is nil.
 func In(field string, err error) error {
 	if err == nil {

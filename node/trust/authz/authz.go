@@ -51,7 +51,7 @@ func IsUser(word string) bool {
 func Allowed(operator fleet.Operator, operation string) error {
 	op, ok := ops.Lookup(operation)
 	if !ok {
-		return fleet.Errorf(fleet.NotFound, "there is no operation %.64q", operation)
+		return fleet.Errorf(fleet.NotFound, "there is no operation %.64q", operation).Because(fleet.UnknownOperation)
 	}
 	if operator.Name == "" {
 		return fleet.Errorf(fleet.Denied, "%s requires an operator credential", op.Name)
@@ -67,12 +67,12 @@ func Allowed(operator fleet.Operator, operation string) error {
 			return may.Check(policy.Request{Operation: op.Permission, Partial: true})
 		}
 		if operator.Parent != "" && policy.ScopeOf(op.Name) == policy.Delegating {
-			return fleet.Errorf(fleet.Denied, "%s may not %s: a lease cannot change operators, roles or leases", operator.Name, op.Name).WithHint("use an operator's key")
+			return fleet.Errorf(fleet.Denied, "%s may not %s: a lease cannot change operators, roles or leases", operator.Name, op.Name).Because(fleet.MissingPermission.For(op.Name)).WithHint("use an operator's key")
 		}
 		if op.Permission == All {
-			return fleet.Errorf(fleet.Denied, "operator %s may not %s: that requires all permissions", operator.Name, op.Name)
+			return fleet.Errorf(fleet.Denied, "operator %s may not %s: that requires all permissions", operator.Name, op.Name).Because(fleet.MissingPermission.For(op.Name))
 		}
-		return fleet.Errorf(fleet.Denied, "operator %s may not %s", operator.Name, op.Name).
+		return fleet.Errorf(fleet.Denied, "operator %s may not %s", operator.Name, op.Name).Because(fleet.MissingPermission.For(op.Name)).
 			WithHint("ask an authorized operator to grant you the %s permission", op.Permission)
 	default:
 		return fleet.Errorf(fleet.Denied, "%s is only available on the local socket", op.Name)

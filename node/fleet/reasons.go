@@ -1,0 +1,113 @@
+package fleet
+
+// Reasons are stored in replicated state, signed by hosts, and compared by released clients.
+// These texts are therefore tokens: never reword them. Decide by their ReasonCode.
+
+import (
+	"slices"
+	"strings"
+)
+
+// Reasons of targets that never started a command.
+const (
+	ReasonOffline      = "the host was offline when the task started"
+	ReasonNotDelivered = "the host was not reached, or did not answer, before the time to deliver was over"
+	ReasonNotTaken     = "the host did not take the command before the time to deliver was over; its last answer: "
+)
+
+// Reasons of targets that ended as DeliveryTimedOut and may have run the command:
+// their hosts had it, and said nothing more.
+const (
+	ReasonNotReported    = "the host took the command, but no result came before the command expired"
+	ReasonSilentReleased = "its turn came, and the host said nothing before its time was over: it may have run"
+	ReasonSilentBegun    = "the host began the command and fell silent: no result came before its time was over"
+)
+
+// Reasons of targets that ended as Interrupted because their hosts went while they ran
+// the command. Such a host is told nothing any more.
+const (
+	ReasonRemoved  = "the host was removed from the fleet before its result came"
+	ReasonReplaced = "the host was replaced by another before its result came"
+	ReasonLeft     = "the host left the fleet before its result came"
+)
+
+// ReasonSkipped begins the reason of a success that has nothing to say but that.
+const ReasonSkipped = "skipped: "
+
+// Reasons of targets that ended as Undeliverable because their hosts went.
+const (
+	ReasonRemovedBefore  = "the host was removed from the fleet before it was known to have begun the command"
+	ReasonReplacedBefore = "the host was replaced by another before it was known to have begun the command"
+	ReasonLeftBefore     = "the host left the fleet before it was known to have begun the command"
+)
+
+// ReasonOutputCut is part of a result's reason if a background process still held the
+// output open when the host stopped reading.
+const ReasonOutputCut = "a process that it left running still had its output open: what that prints is lost"
+
+// ReasonUnmatched follows the patterns for which a run failed although its hosts succeeded.
+const ReasonUnmatched = " matches nothing on any host"
+
+// ReasonUnreached starts the text of why a host's patch scan is out of date.
+const ReasonUnreached = "not reached by patch run "
+
+// Parts of other reasons.
+const (
+	ReasonFreeze        = "change freeze "
+	ReasonNoCanary      = "every host that could be a canary is offline"
+	ReasonOutputLost    = "no reachable host has its output"
+	ReasonBusy          = "the host is busy with other commands"
+	ReasonUnsupported   = "not supported by this version of fleet"
+	ReasonNewlyApproved = "a waiting update became approved on "
+	ReasonRecovered     = "the fleet was recovered"
+	ReasonLinesRemoved  = "removed: "
+)
+
+// A ReasonCode is one meaning that a reason can have.
+type ReasonCode struct {
+	match  func(reason, token string) bool
+	tokens []string
+}
+
+func exactly(tokens ...string) ReasonCode {
+	return ReasonCode{func(a, b string) bool { return a == b }, tokens}
+}
+func starting(tokens ...string) ReasonCode   { return ReasonCode{strings.HasPrefix, tokens} }
+func containing(tokens ...string) ReasonCode { return ReasonCode{strings.Contains, tokens} }
+
+// The codes.
+var (
+	HostOffline       = exactly(ReasonOffline)
+	HostNotReached    = exactly(ReasonNotDelivered)
+	HostDeclined      = starting(ReasonNotTaken)
+	HostSilent        = exactly(ReasonNotReported, ReasonSilentReleased, ReasonSilentBegun)
+	HostRemoved       = exactly(ReasonRemoved, ReasonReplaced)
+	HostRemovedBefore = exactly(ReasonRemovedBefore, ReasonReplacedBefore, ReasonLeftBefore)
+	HostBusy          = containing(ReasonBusy)
+	HostDrained       = containing("drained")
+	HostTooOld        = containing(ReasonUnsupported, "interpolationType: it must be ENV_VAR or text") // the second is from 0.2.0
+	StepsSkipped      = starting(ReasonSkipped)
+	OutputCut         = containing(ReasonOutputCut)
+	OutputLost        = containing(ReasonOutputLost)
+	RunFrozen         = starting(ReasonFreeze)
+	NoCanary          = containing(ReasonNoCanary)
+	PatchesUnmatched  = containing(ReasonUnmatched)
+	PatchRunMissed    = starting(ReasonUnreached)
+	NewlyApproved     = containing(ReasonNewlyApproved)
+	VoterFenced       = starting(ReasonRecovered)
+	LinesRemoved      = starting(ReasonLinesRemoved)
+
+	// BinaryTooLarge is how 0.2.0 rejects one: as a host, as the voter that receives it, and as the second voter.
+	BinaryTooLarge = containing("from 1 to 67108864 bytes", "at most 67108864", "where 67108864 are allowed")
+)
+
+// In reports whether a reason has the code.
+func (c ReasonCode) In(reason string) bool {
+	return slices.ContainsFunc(c.tokens, func(token string) bool { return c.match(reason, token) })
+}
+
+// FellSilent is HostSilent.In, for programs written against a release.
+func FellSilent(reason string) bool { return HostSilent.In(reason) }
+
+// OutputWasCut is OutputCut.In, for programs written against a release.
+func OutputWasCut(reason string) bool { return OutputCut.In(reason) }
