@@ -6,13 +6,16 @@ import (
 	"context"
 	"errors"
 	"net"
+	"net/netip"
 	"slices"
 	"sync/atomic"
 	"time"
 
+	"fleet/node/api/client"
 	"fleet/node/cluster/enrol"
 	"fleet/node/cluster/roster"
 	"fleet/node/fleet"
+	"fleet/node/identity"
 	"fleet/node/lib/stagger"
 	"fleet/node/transport"
 )
@@ -23,27 +26,37 @@ import (
 // which address it answered, where it said that it is, what the registry and the
 // ring say. The quorum's decision is for the list that people read.
 
+// addressBook knows where this host and the others are.
+type addressBook struct {
+	*system
+
+	places *roster.Places
+	drawn  atomic.Pointer[drawnNeighbours]
+	own    atomic.Pointer[string] // where others reach this host, unless that is configured
+	moves  chan struct{}          // has a value when that has changed
+}
+
 const (
 	dialTimeout  = 5 * time.Second        // for one address
 	dialPatience = 250 * time.Millisecond // with one address, before the next is tried as well
 )
 
 // addresses lists where a host may answer, the last word first.
-func (n *Node) addresses(node fleet.NodeID) []string {
+func (b *addressBook) addresses(node fleet.NodeID) []string {
 	var addrs []string
 	add := func(addr string) {
 		if addr != "" && !slices.Contains(addrs, addr) {
 			addrs = append(addrs, addr)
 		}
 	}
-	if node == n.info.Node {
-		return append([]string{n.Address()}, n.otherFamily()...)
+	if node == b.info.Node {
+		return append([]string{b.Address()}, b.otherFamily()...)
 	}
-	for _, addr := range n.places.Of(node) {
+	for _, addr := range b.places.Of(node) {
 		add(addr)
 	}
-	add(n.decided(node))
-	if ring := n.ringRef.Load(); ring != nil {
+	add(b.decided(node))
+	if ring := b.ringRef.Load(); ring != nil {
 		if member, ok := ring.Member(node); ok {
 			add(member.Addr.String())
 		}
@@ -51,29 +64,19 @@ func (n *Node) addresses(node fleet.NodeID) []string {
 	return addrs
 }
 
-// decided is a host's address in the registry as this host knows it.
-func (n *Node) decided(node fleet.NodeID) string {
-	if m := n.member.Load(); m != nil {
-		if row := m.fsm.Store().Node(node); row != nil {
-			return row.Address
-		}
-	}
-	return n.view.Address(node)
-}
-
 // dialRPC gives the way of calls that this host makes with one of its
 // identities: as an agent for what it says of itself, as a quorum host for what
 // the quorum asks.
-func (n *Node) dialRPC(as fleet.Role) func(ctx context.Context, node fleet.NodeID, role fleet.Role) (net.Conn, error) {
+func (b *addressBook) dialRPC(as fleet.Role) func(ctx context.Context, node fleet.NodeID, role fleet.Role) (net.Conn, error) {
 	return func(ctx context.Context, node fleet.NodeID, role fleet.Role) (net.Conn, error) {
-		return n.Dial(ctx, transport.RPC, as, node, role)
+		return b.Dial(ctx, transport.RPC, as, node, role)
 	}
 }
 
 // Dial tries the addresses that are known for a host, the next one while those
 // before are silent.
-func (n *Node) Dial(ctx context.Context, p transport.Proto, as fleet.Role, node fleet.NodeID, role fleet.Role) (net.Conn, error) {
-	addrs := n.addresses(node)
+func (b *addressBook) Dial(ctx context.Context, p transport.Proto, as fleet.Role, node fleet.NodeID, role fleet.Role) (net.Conn, error) {
+	addrs := b.addresses(node)
 	if len(addrs) == 0 {
 		return nil, fleet.Errorf(fleet.Unavailable, "no known address for %s", node)
 	}
@@ -81,14 +84,14 @@ func (n *Node) Dial(ctx context.Context, p transport.Proto, as fleet.Role, node 
 	conn, failures := stagger.First(ctx, len(addrs), dialPatience, func(ctx context.Context, i int, _ func()) (*transport.Conn, error) {
 		ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 		defer cancel()
-		conn, err := n.transport.DialPeer(ctx, p, as, addrs[i], role, node)
+		conn, err := b.transport.DialPeer(ctx, p, as, addrs[i], role, node)
 		if err != nil {
 			return nil, err
 		}
 		if taken.Swap(true) {
 			return nil, errors.Join(errTaken, conn.Close())
 		}
-		n.places.Put(node, addrs[i])
+		b.places.Put(node, addrs[i])
 		return conn, nil
 	})
 	if conn == nil {
@@ -102,12 +105,12 @@ var errTaken = errors.New("the host answered at another address")
 
 // quorumPeers lists the hosts of the quorum with where they may answer: first one
 // address of each, for whoever reads no more.
-func (n *Node) quorumPeers() []enrol.Peer {
+func (b *addressBook) quorumPeers() []enrol.Peer {
 	var peers []enrol.Peer
-	voters := n.Voters()
+	voters := b.Voters()
 	for rank := range roster.PlacesOf {
 		for _, id := range voters {
-			if addrs := n.addresses(id); rank < len(addrs) {
+			if addrs := b.addresses(id); rank < len(addrs) {
 				peers = append(peers, enrol.Peer{Node: id, Address: addrs[rank]})
 			}
 		}
@@ -121,44 +124,44 @@ const maxNeighbours = 8
 
 // savePeers writes down, when it has changed, where the quorum and some other
 // hosts are, for a start with the quorum away.
-func (n *Node) savePeers() error {
-	if !n.places.Changed(n.toSave()) {
+func (b *addressBook) savePeers() error {
+	if !b.places.Changed(b.toSave()) {
 		return nil
 	}
-	n.readPeers()
-	peers := n.toSave()
-	if err := n.dir.SavePeers(peers); err != nil {
+	b.readPeers()
+	peers := b.toSave()
+	if err := b.dir.SavePeers(peers); err != nil {
 		return err
 	}
-	n.places.Wrote(peers)
+	b.places.Wrote(peers)
 	return nil
 }
 
-func (n *Node) toSave() []enrol.Peer {
-	peers := n.quorumPeers()
-	for _, id := range n.neighbours() {
-		if addrs := n.addresses(id); len(addrs) > 0 {
+func (b *addressBook) toSave() []enrol.Peer {
+	peers := b.quorumPeers()
+	for _, id := range b.neighbours() {
+		if addrs := b.addresses(id); len(addrs) > 0 {
 			peers = append(peers, enrol.Peer{Node: id, Address: addrs[0]})
 		}
 	}
-	for _, addr := range n.places.Of(roster.Nobody) {
+	for _, addr := range b.places.Of(roster.Nobody) {
 		peers = append(peers, enrol.Peer{Address: addr})
 	}
 	return peers
 }
 
 // readPeers takes what somebody else wrote down, as "fleet join --rejoin" does.
-func (n *Node) readPeers() {
-	if peers, err := n.dir.Peers(); err == nil && n.places.Changed(peers) {
-		n.places.Take(peers)
-		n.places.Wrote(peers)
+func (b *addressBook) readPeers() {
+	if peers, err := b.dir.Peers(); err == nil && b.places.Changed(peers) {
+		b.places.Take(peers)
+		b.places.Wrote(peers)
 	}
 }
 
 // neighbours are the same few hosts for as long as they are of the fleet, and
 // others for each host.
-func (n *Node) neighbours() []fleet.NodeID {
-	if last := n.drawn.Load(); last != nil && time.Now().Before(last.until) {
+func (b *addressBook) neighbours() []fleet.NodeID {
+	if last := b.drawn.Load(); last != nil && time.Now().Before(last.until) {
 		return last.ids
 	}
 	type drawn struct {
@@ -166,10 +169,10 @@ func (n *Node) neighbours() []fleet.NodeID {
 		lot fleet.Digest
 	}
 	var all []drawn
-	voters := n.Voters()
-	for _, id := range n.others() {
+	voters := b.Voters()
+	for _, id := range b.others() {
 		if !slices.Contains(voters, id) {
-			all = append(all, drawn{id, fleet.Sum([]byte(n.info.Node + id))})
+			all = append(all, drawn{id, fleet.Sum([]byte(b.info.Node + id))})
 		}
 	}
 	slices.SortFunc(all, func(a, b drawn) int { return bytes.Compare(a.lot[:], b.lot[:]) })
@@ -177,7 +180,7 @@ func (n *Node) neighbours() []fleet.NodeID {
 	for _, d := range all[:min(maxNeighbours, len(all))] {
 		ids = append(ids, d.id)
 	}
-	n.drawn.Store(&drawnNeighbours{ids, time.Now().Add(time.Duration(len(all)/100) * 5 * time.Second)})
+	b.drawn.Store(&drawnNeighbours{ids, time.Now().Add(time.Duration(len(all)/100) * 5 * time.Second)})
 	return ids
 }
 
@@ -188,30 +191,124 @@ type drawnNeighbours struct {
 }
 
 // others are the hosts of the fleet besides this one, as far as they are known.
-func (n *Node) others() []fleet.NodeID {
-	ids := append(n.view.IDs(), n.places.IDs()...)
-	if m := n.member.Load(); m != nil {
+func (b *addressBook) others() []fleet.NodeID {
+	ids := append(b.view.IDs(), b.places.IDs()...)
+	if m := b.member.Load(); m != nil {
 		for _, row := range m.fsm.Store().Nodes() {
 			ids = append(ids, row.ID)
 		}
 	}
 	slices.Sort(ids)
-	return slices.DeleteFunc(slices.Compact(ids), func(id fleet.NodeID) bool { return id == n.info.Node || n.isRemoved(id) })
+	return slices.DeleteFunc(slices.Compact(ids), func(id fleet.NodeID) bool { return id == b.info.Node || b.isRemoved(id) })
 }
 
-// Voters are the hosts that trust.json names.
-func (n *Node) Voters() []fleet.NodeID { return n.trust.Load().VoterIDs() }
-
-// Leader is who leads the quorum; "" when nobody is known to.
-func (n *Node) Leader() fleet.NodeID {
-	if m := n.member.Load(); m != nil {
-		if leader := m.quorum.Leader(); leader != "" {
-			return leader
-		}
-		if n.trust.Load().IsVoter(n.info.Node, m.key.Public()) {
-			return ""
-		}
-		// Nobody speaks Raft with a host that was taken out of the quorum.
+// seekNow has runSeek look at once, unless it is about to.
+func (b *addressBook) seekNow() {
+	select {
+	case b.moves <- struct{}{}:
+	default:
 	}
-	return n.view.Leader()
+}
+
+// callsFrom has a voter tried at the address that it calls from, if that is none that
+// is known: it answers there, unless addresses are translated between the two.
+func (b *addressBook) callsFrom(peer identity.Peer) {
+	from, err := netip.ParseAddr(peer.Source)
+	if err != nil || peer.Node == b.info.Node || !slices.Contains(b.Voters(), peer.Node) {
+		return
+	}
+	var port uint16
+	for _, addr := range b.addresses(peer.Node) {
+		known, err := netip.ParseAddrPort(addr)
+		if err == nil && known.Addr() == from.Unmap() {
+			return
+		}
+		port = max(port, known.Port())
+	}
+	if port != 0 {
+		b.places.Put(peer.Node, netip.AddrPortFrom(from.Unmap(), port).String())
+	}
+}
+
+// Addresses of documentation (RFC 5737, RFC 3849): a route to them is the default
+// route. Nothing is sent to them.
+var anywhere = []string{"192.0.2.1:9", "[2001:db8::1]:9"}
+
+// Address is where others reach this host: as configured, else as found.
+func (b *addressBook) Address() string { return cmp.Or(b.cfg.Advertise, *b.own.Load()) }
+
+// findAddress is where others reach this host: where it listens, if that is one
+// address, else by its routes; "" where there is none. It stays with the address
+// that it has for as long as the machine has it, and is of the family by which the
+// voters are reached.
+func (b *addressBook) findAddress(ctx context.Context) string {
+	at, err := netip.ParseAddrPort(b.transport.Addr().String())
+	if err != nil {
+		return ""
+	}
+	if !at.Addr().IsUnspecified() {
+		return netip.AddrPortFrom(at.Addr().Unmap(), at.Port()).String()
+	}
+	var found netip.Addr
+	for _, target := range b.routesTo() {
+		if found, err = client.LocalAddress(ctx, target); err == nil {
+			break
+		}
+	}
+	now, err := netip.ParseAddrPort(b.Address())
+	if err == nil && (!found.IsValid() || found.Is4() == now.Addr().Is4()) {
+		if here, err := client.LocalAddress(ctx, now.String()); err == nil && here == now.Addr() {
+			found = here
+		}
+	}
+	if !found.IsValid() {
+		return ""
+	}
+	return netip.AddrPortFrom(found, at.Port()).String()
+}
+
+// otherFamily is where this host answers too, for hosts that do not have the
+// family of its address.
+func (b *addressBook) otherFamily() []string {
+	listens, err := netip.ParseAddrPort(b.transport.Addr().String())
+	own, err2 := netip.ParseAddrPort(b.Address())
+	if err != nil || err2 != nil || !listens.Addr().IsUnspecified() {
+		return nil
+	}
+	var all []string
+	for _, addr := range enrol.OwnAddresses() {
+		if addr.Is4() != own.Addr().Is4() && len(all) < roster.PlacesOf/2 {
+			all = append(all, netip.AddrPortFrom(addr, listens.Port()).String())
+		}
+	}
+	return all
+}
+
+// routesTo are the addresses whose routes tell the one of this host.
+func (b *addressBook) routesTo() []string {
+	var to []string
+	for _, id := range b.Voters() {
+		if id == b.info.Node {
+			continue
+		}
+		if row := b.decided(id); row != "" {
+			to = append(to, row)
+		} else {
+			to = append(to, b.places.Of(id)...)
+		}
+	}
+	slices.SortStableFunc(to, func(a, b string) int { return cmp.Compare(family(a), family(b)) })
+	return append(to, anywhere...)
+}
+
+// family is 4 or 6, and 0 for a name.
+func family(addr string) int {
+	ap, err := netip.ParseAddrPort(addr)
+	switch {
+	case err != nil:
+		return 0
+	case ap.Addr().Unmap().Is4():
+		return 4
+	}
+	return 6
 }

@@ -15,10 +15,10 @@ import (
 // Appoint brings an operator whom the root key appoints to the quorum. It is how
 // a fleet gets an operator that has none left: any host will do, and the
 // signature alone decides.
-func (n *Node) Appoint(ctx context.Context, req fleet.AppointOperatorRequest) (*fleet.CreateOperatorResult, error) {
+func (h *hostServices) Appoint(ctx context.Context, req fleet.AppointOperatorRequest) (*fleet.CreateOperatorResult, error) {
 	ctx, cancel := context.WithTimeout(ctx, askingTime)
 	defer cancel()
-	answer, err := n.appoint(ctx, &rpc.AppointRequest{Request: req.Request, Proof: req.Proof})
+	answer, err := h.appoint(ctx, &rpc.AppointRequest{Request: req.Request, Proof: req.Proof})
 	if err != nil {
 		return nil, err
 	}
@@ -29,13 +29,13 @@ func (n *Node) Appoint(ctx context.Context, req fleet.AppointOperatorRequest) (*
 	return result, nil
 }
 
-func (n *Node) appoint(ctx context.Context, req *rpc.AppointRequest) ([]byte, error) {
-	if m := n.member.Load(); m != nil {
+func (h *hostServices) appoint(ctx context.Context, req *rpc.AppointRequest) ([]byte, error) {
+	if m := h.member.Load(); m != nil {
 		return m.control.Appoint(ctx, req.Request, req.Proof)
 	}
 	var failures []error
-	for _, voter := range n.Voters() {
-		resp, err := rpc.MethodAppoint.Call(ctx, n.rpc, rpc.QuorumHost(voter), req)
+	for _, voter := range h.Voters() {
+		resp, err := rpc.MethodAppoint.Call(ctx, h.rpc, rpc.QuorumHost(voter), req)
 		switch fleet.KindOf(err) {
 		case fleet.Unavailable, fleet.Unknown, fleet.NoQuorum, fleet.NotLeader:
 			failures = append(failures, fmt.Errorf("%s: %w", voter, err))
@@ -51,17 +51,17 @@ func (n *Node) appoint(ctx context.Context, req *rpc.AppointRequest) ([]byte, er
 }
 
 // ConfirmRootKey starts or withdraws this voter's part in replacing a lost root key.
-func (n *Node) ConfirmRootKey(req fleet.ConfirmRootKeyRequest) (*fleet.RootKeyConfirmation, error) {
-	m := n.member.Load()
-	if m == nil || !n.Votes() {
-		return nil, fleet.Errorf(fleet.Conflict, "%s is not a voter", n.Name()).WithHint("run this on each voter; list them with: fleet quorum ls")
+func (h *hostServices) ConfirmRootKey(req fleet.ConfirmRootKeyRequest) (*fleet.RootKeyConfirmation, error) {
+	m := h.member.Load()
+	if m == nil || !h.Votes() {
+		return nil, fleet.Errorf(fleet.Conflict, "%s is not a voter", h.Name()).WithHint("run this on each voter; list them with: fleet quorum ls")
 	}
-	changed, err := n.nextRoot.Confirm(req.Key)
+	changed, err := h.nextRoot.Confirm(req.Key)
 	if changed {
 		m.Notes().Add(fleet.Activity{
 			Kind: fleet.AuditChange, Action: fleet.ActionConfirmRoot, Outcome: fleet.OutcomeSuccess, Target: cmp.Or(req.Key, "withdrawn"),
-			Hosts: raftfsm.AuditHosts(m.Store().View, n.info.Node),
+			Hosts: raftfsm.AuditHosts(m.Store().View, h.info.Node),
 		})
 	}
-	return cmp.Or(n.nextRoot.Pending(), &fleet.RootKeyConfirmation{}), err
+	return cmp.Or(h.nextRoot.Pending(), &fleet.RootKeyConfirmation{}), err
 }

@@ -176,7 +176,12 @@ func (b *bubble) tryStart(name string) error {
 		Starter: func(ctx context.Context, spec process.Spec) (process.Exit, error) {
 			return b.child(ctx, name, spec)
 		},
-		Direct: b.direct, parts: b.parts,
+		Direct: b.direct, parts: func(n any) []namedPart {
+			if b.parts == nil {
+				return nil
+			}
+			return b.parts(n.(*Node))
+		},
 		At:   func(p failpoint.Point, id fleet.CommandID) { b.atPoint(name, p, id) },
 		Sync: func(f *os.File) error { return b.sync(name, f) },
 	}

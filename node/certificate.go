@@ -5,6 +5,8 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"slices"
+	"sync/atomic"
 	"time"
 
 	"fleet/node/cluster/enrol"
@@ -15,24 +17,34 @@ import (
 
 // This file renews the certificate and the node record of this host.
 
+// credentials keeps the agent's certificate and node record valid.
+type credentials struct {
+	*system
+	addressBook *addressBook
+	trustStore  *trustStore
+
+	record  atomic.Pointer[[]byte]
+	records identity.SignedRecords // knows those that it has verified
+}
+
 // renewCheck is how often a host looks whether its certificate is due.
 const renewCheck = time.Hour
 
 // runRenewal renews the certificate and the node record when two thirds of the
 // certificate's life have passed.
-func (n *Node) runRenewal(ctx context.Context) error {
+func (c *credentials) runRenewal(ctx context.Context) error {
 	select {
 	case <-ctx.Done():
 		return nil
-	case <-n.life.Ready():
+	case <-c.life.Ready():
 	}
 	wait := time.Duration(0)
 	for {
-		changed := n.TrustChanged()
-		if wait > time.Minute && !n.trust.Load().Issuer(n.issuedBy(), n.cfg.Now()) {
+		changed := c.trustStore.TrustChanged()
+		if wait > time.Minute && !c.trust.Load().Issuer(c.issuedBy(), c.cfg.Now()) {
 			// Its certificate counts no more. For a moment the voters still hear
 			// it; after that it asks as a host does that was off (removed.go).
-			wait = time.Duration(fleet.Sum([]byte(n.info.Node))[2]) * (trustGrace / 2) / 256
+			wait = time.Duration(fleet.Sum([]byte(c.info.Node))[2]) * (trustGrace / 2) / 256
 		}
 		select {
 		case <-ctx.Done():
@@ -42,8 +54,8 @@ func (n *Node) runRenewal(ctx context.Context) error {
 			continue
 		}
 		wait = renewCheck
-		if err := n.renewCertificate(ctx); err != nil {
-			n.log.Warn("certificate not renewed", "err", err)
+		if err := c.renewCertificate(ctx); err != nil {
+			c.log.Warn("certificate not renewed", "err", err)
 			wait = time.Minute
 		}
 	}
@@ -58,30 +70,17 @@ func RenewalDue(node fleet.NodeID, notBefore, notAfter, now time.Time) bool {
 	return now.After(notBefore.Add(life*2/3 + spread))
 }
 
-func (n *Node) renewCertificate(ctx context.Context) error {
-	leaf, now := n.agentTLS.Load().Leaf, n.cfg.Now()
-	if !RenewalDue(n.info.Node, leaf.NotBefore, leaf.NotAfter, now) && !issuerDue(n.info.Node, n.trust.Load(), n.issuedBy(), now) {
+func (c *credentials) renewCertificate(ctx context.Context) error {
+	leaf, now := c.agentTLS.Load().Leaf, c.cfg.Now()
+	if !RenewalDue(c.info.Node, leaf.NotBefore, leaf.NotAfter, now) && !issuerDue(c.info.Node, c.trust.Load(), c.issuedBy(), now) {
 		return nil
 	}
-	return n.renewRecord(ctx)
-}
-
-// issuerDue reports whether a certificate is to be renewed because the key that
-// issued it is being taken out of use: from a day after that on, spread over
-// three days by the host. The key counts for seven (enrol.IssuerOverlap).
-func issuerDue(node fleet.NodeID, trust *identity.Trust, issuer fleet.PublicKey, now time.Time) bool {
-	for _, i := range trust.Issuers {
-		if i.Key == issuer {
-			spread := time.Duration(fleet.Sum([]byte(node))[1]) * (3 * 24 * time.Hour) / 256
-			return i.Until != 0 && now.After(time.Unix(0, i.Until).Add(24*time.Hour-enrol.IssuerOverlap+spread))
-		}
-	}
-	return true
+	return c.renewRecord(ctx)
 }
 
 // issuedBy is the key that issued this host's certificate.
-func (n *Node) issuedBy() fleet.PublicKey {
-	chain := n.agentTLS.Load().Certificate
+func (c *credentials) issuedBy() fleet.PublicKey {
+	chain := c.agentTLS.Load().Certificate
 	if len(chain) < 2 {
 		return fleet.PublicKey{}
 	}
@@ -98,15 +97,15 @@ func (n *Node) issuedBy() fleet.PublicKey {
 
 // renewRecord fetches a certificate and a node record of now. A record's epoch is
 // the second in which it was made, so that it outranks all before it.
-func (n *Node) renewRecord(ctx context.Context) error {
+func (c *credentials) renewRecord(ctx context.Context) error {
 	var failures []error
-	for _, voter := range n.Voters() {
-		resp, err := rpc.MethodRenew.Call(ctx, n.rpc, rpc.QuorumHost(voter), &rpc.Empty{})
+	for _, voter := range c.Voters() {
+		resp, err := rpc.MethodRenew.Call(ctx, c.rpc, rpc.QuorumHost(voter), &rpc.Empty{})
 		if err == nil {
-			err = n.install(resp)
+			err = c.install(resp)
 		}
 		if err == nil {
-			n.log.Info("certificate renewed", "peer", voter)
+			c.log.Info("certificate renewed", "peer", voter)
 			return nil
 		}
 		failures = append(failures, fmt.Errorf("%s: %w", voter, err))
@@ -115,78 +114,47 @@ func (n *Node) renewRecord(ctx context.Context) error {
 }
 
 // install takes a renewed certificate into use.
-func (n *Node) install(resp *rpc.RenewResponse) error {
+func (c *credentials) install(resp *rpc.RenewResponse) error {
 	root := resp.Root
 	if root == nil {
-		root = n.info.RootCertificate
+		root = c.info.RootCertificate
 	}
 	chain, err := parseChain(resp.Certificate, resp.Issuer, root)
 	if err != nil {
 		return err
 	}
-	peer, err := identity.VerifyChain(chain, n.info.Fleet, n.cfg.Now())
+	peer, err := identity.VerifyChain(chain, c.info.Fleet, c.cfg.Now())
 	if err != nil {
 		return err
 	}
-	if peer.Key != n.key.Public() || peer.Role != fleet.RoleAgent {
+	if peer.Key != c.key.Public() || peer.Role != fleet.RoleAgent {
 		return fleet.Errorf(fleet.Invalid, "the renewed certificate is for another key")
 	}
-	if err := n.dir.SaveChain(enrol.Agent, resp.Certificate, resp.Issuer, root); err != nil {
+	if err := c.dir.SaveChain(enrol.Agent, resp.Certificate, resp.Issuer, root); err != nil {
 		return err
 	}
-	cert := identity.TLSCertificate(n.key, resp.Certificate, resp.Issuer, root)
-	n.agentTLS.Store(&cert)
-	n.setRecord(resp.NodeRecord)
+	cert := identity.TLSCertificate(c.key, resp.Certificate, resp.Issuer, root)
+	c.agentTLS.Store(&cert)
+	c.setRecord(resp.NodeRecord)
 	return nil
 }
 
 // setRecord takes a new node record of this host into use.
-func (n *Node) setRecord(b []byte) {
-	r, err := n.verified(b)
-	if err != nil || r.Node != n.info.Node {
-		n.log.Warn("node record not taken", "err", err)
+func (c *credentials) setRecord(b []byte) {
+	r, err := c.verified(b)
+	if err != nil || r.Node != c.info.Node {
+		c.log.Warn("node record not taken", "err", err)
 		return
 	}
-	if err := n.dir.SaveNodeRecord(b); err != nil {
-		n.log.Warn("node record not written down", "err", err)
+	if err := c.dir.SaveNodeRecord(b); err != nil {
+		c.log.Warn("node record not written down", "err", err)
 	}
-	n.record.Store(&b)
-	if ring := n.ringRef.Load(); ring != nil {
+	c.record.Store(&b)
+	if ring := c.ringRef.Load(); ring != nil {
 		if err := ring.UpdateRecord(); err != nil && fleet.KindOf(err) != fleet.Conflict { // a new address: a new ring is being made
-			n.log.Warn("node record not gossiped", "err", err)
+			c.log.Warn("node record not gossiped", "err", err)
 		}
 	}
-}
-
-// issuing is what this host signs the certificates of agents with.
-func (m *member) issuing() (*enrol.Issuing, error) {
-	store := m.fsm.Store()
-	trust, issuer := store.Trust(), m.issuer.Load()
-	if trust == nil || !trust.Issuer(issuer.Key.Public(), m.n.cfg.Now()) {
-		return nil, fleet.Errorf(fleet.Unavailable, "this host is not a voter yet: its issuing key is not in trust.json")
-	}
-	info := store.Fleet()
-	return &enrol.Issuing{
-		FleetName: info.Name, Key: issuer.Key, Issuer: issuer.Chain[0], Root: issuer.Chain[len(issuer.Chain)-1],
-		Trust: trust.Raw(), LegacyTrust: trust.Legacy().Raw(), RootPin: trust.Succession.Pin(), GossipKeys: store.GossipKeys().Raw(),
-	}, nil
-}
-
-// renew signs a new certificate for a host whose row stands.
-func (m *member) renew(_ context.Context, peer identity.Peer, _ *rpc.Empty) (*rpc.RenewResponse, error) {
-	row := m.fsm.Store().Node(peer.Node)
-	if row == nil {
-		return nil, m.noRow(peer.Node)
-	}
-	issuing, err := m.issuing()
-	if err != nil {
-		return nil, err
-	}
-	certificate, record, err := issuing.Certify(row, m.n.cfg.Now())
-	if err != nil {
-		return nil, err
-	}
-	return &rpc.RenewResponse{Certificate: certificate, Issuer: issuing.Issuer, Root: issuing.Root, NodeRecord: record}, nil
 }
 
 // parseChain parses certificates, leaf first.
@@ -200,4 +168,72 @@ func parseChain(ders ...[]byte) ([]*x509.Certificate, error) {
 		chain[i] = cert
 	}
 	return chain, nil
+}
+
+// signOwnRecord makes a voter's node record. It needs no quorum.
+func (c *credentials) signOwnRecord(m *member) error {
+	at, key := c.cfg.Now(), m.issuer.Load().Key
+	if offset, ok := c.walls.Offset(); ok {
+		at = at.Add(offset) // others judge it by their clocks
+	}
+	if !c.trust.Load().Issuer(key.Public(), at) {
+		return fleet.Errorf(fleet.Unavailable, "the issuing key of this host is not in trust.json")
+	}
+	// Others keep the one with the higher epoch, and take none that is far ahead.
+	if held := c.record.Load(); held != nil {
+		if r, err := c.records.Verify(*held, c.trust.Load(), at); err == nil && int64(r.Epoch) >= at.Unix() {
+			at = time.Unix(int64(r.Epoch)+1, 0)
+		}
+	}
+	record, err := enrol.SignRecord(key, c.info.Node, c.addressBook.Address(), Cell, at)
+	if err != nil {
+		return err
+	}
+	c.setRecord(record)
+	return nil
+}
+
+// enrolledAt is the address of this host when it ran last.
+func (c *credentials) enrolledAt() string {
+	if record := c.record.Load(); record != nil {
+		if r, err := identity.ParseNodeRecord(*record); err == nil {
+			return r.Addr.String()
+		}
+	}
+	if at := c.addressBook.places.Of(c.info.Node); len(at) > 0 {
+		return at[0]
+	}
+	return ""
+}
+
+// recordInOrder reports whether this host's node record counts and names the
+// address that it answers at.
+func (c *credentials) recordInOrder() bool {
+	record := c.record.Load()
+	if record == nil {
+		return false
+	}
+	r, err := c.verified(*record)
+	return err == nil && r.Addr.String() == c.addressBook.Address()
+}
+
+// verified reads a node record that counts now.
+func (c *credentials) verified(record []byte) (identity.NodeRecord, error) {
+	return c.records.Verify(record, c.trust.Load(), c.cfg.Now())
+}
+
+// signedRecord reports whether this voter's node record is of its own issuing key.
+// Only then others take it from whoever brings it; the one that comes with a new
+// certificate or a decided address is of the leader's.
+func (c *credentials) signedRecord() bool {
+	r, err := c.verified(*c.record.Load())
+	return err == nil && signedItself(c.trust.Load(), &r)
+}
+
+// signedItself reports whether a voter's node record may be of its own issuing key.
+func signedItself(trust *identity.Trust, r *identity.NodeRecord) bool {
+	return slices.ContainsFunc(trust.Issuers, func(i identity.TrustIssuer) bool {
+		id := i.Key.ID()
+		return i.Node == r.Node && [4]byte(id[:4]) == r.Issuer
+	})
 }

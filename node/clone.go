@@ -8,6 +8,7 @@ import (
 	"context"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"fleet/node/cluster/enrol"
@@ -17,6 +18,16 @@ import (
 	"fleet/node/peer/rpc"
 	"fleet/node/spec/warning"
 )
+
+// cloneGuard makes a copy of a host yield to the original.
+type cloneGuard struct {
+	*system
+	addressBook   *addressBook
+	credentials   *credentials
+	trustExchange *trustExchange
+
+	provisional atomic.Pointer[provisional] // clone.go; usually nil
+}
 
 const searchEvery = time.Second
 
@@ -28,93 +39,93 @@ type provisional struct {
 }
 
 // instance identifies this run of the agent to unauthenticated peers.
-func (n *Node) instance() string { return fleet.Sum([]byte(n.boot)).String()[:16] }
+func (g *cloneGuard) instance() string { return fleet.Sum([]byte(g.boot)).String()[:16] }
 
-func (n *Node) search(voters bool, addresses ...string) enrol.Search {
+func (g *cloneGuard) search(voters bool, addresses ...string) enrol.Search {
 	return enrol.Search{
-		Rejoiner: enrol.Rejoiner{Dir: n.dir, Info: n.info, Key: n.key, Now: n.cfg.Now, Dial: n.cfg.Dial},
-		Instance: n.instance(), Addresses: addresses, Voters: voters,
+		Rejoiner: enrol.Rejoiner{Dir: g.dir, Info: g.info, Key: g.key, Now: g.cfg.Now, Dial: g.cfg.Dial},
+		Instance: g.instance(), Addresses: addresses, Voters: voters,
 	}
 }
 
 // checkMachine runs before the host serves or resumes anything.
-func (n *Node) checkMachine(ctx context.Context) error {
-	if n.gone.Load() != nil {
+func (g *cloneGuard) checkMachine(ctx context.Context) error {
+	if g.gone.Load() != nil {
 		return nil
 	}
-	last := n.dir.Machine()
-	was := cmp.Or(last.Address, n.enrolledAt())
-	here := cmp.Or(n.cfg.Advertise, n.findAddress(ctx), was)
-	if last.Elsewhere() || last.Provisional(n.cfg.Now()) || here != was {
-		if err := n.search(true, was, last.Original).Check(ctx); err != nil {
+	last := g.dir.Machine()
+	was := cmp.Or(last.Address, g.credentials.enrolledAt())
+	here := cmp.Or(g.cfg.Advertise, g.addressBook.findAddress(ctx), was)
+	if last.Elsewhere() || last.Provisional(g.cfg.Now()) || here != was {
+		if err := g.search(true, was, last.Original).Check(ctx); err != nil {
 			return err
 		}
 	}
-	if m := n.noteMachine(here); m.Provisional(n.cfg.Now()) {
-		n.provisional.Store(&provisional{Machine: m, checked: make(chan struct{})})
+	if m := g.noteMachine(here); m.Provisional(g.cfg.Now()) {
+		g.provisional.Store(&provisional{Machine: m, checked: make(chan struct{})})
 	}
 	return nil
 }
 
-func (n *Node) noteMachine(address string) enrol.Machine {
-	m, err := n.dir.NoteMachine(address, n.cfg.Now())
+func (g *cloneGuard) noteMachine(address string) enrol.Machine {
+	m, err := g.dir.NoteMachine(address, g.cfg.Now())
 	if err != nil {
-		n.log.Warn("cannot record this machine's identity", "err", err)
+		g.log.Warn("cannot record this machine's identity", "err", err)
 	}
 	return m
 }
 
 // awaitSearch delays the first connections of a provisional host until it has searched again.
 // A clone often boots without a network.
-func (n *Node) awaitSearch(peer identity.Peer) error {
-	p := n.provisional.Load()
-	if p == nil || peer.Node == n.info.Node {
+func (g *cloneGuard) awaitSearch(peer identity.Peer) error {
+	p := g.provisional.Load()
+	if p == nil || peer.Node == g.info.Node {
 		return nil
 	}
 	p.connected.Do(func() {
 		go func() {
 			defer close(p.checked)
-			if err := n.search(true, p.Original).Check(n.life.Context()); err != nil {
-				n.life.Fatal(err)
+			if err := g.search(true, p.Original).Check(g.life.Context()); err != nil {
+				g.life.Fatal(err)
 			}
 		}()
 	})
 	<-p.checked
-	return context.Cause(n.life.Context())
+	return context.Cause(g.life.Context())
 }
 
 // runProvisional stops the host if the original appears.
-func (n *Node) runProvisional(ctx context.Context) error {
-	for p := n.provisional.Load(); p != nil && sleep.For(ctx, searchEvery); {
-		if !enrol.Moved(n.dir.Path(), n.cfg.Now()) { // it expired, or was confirmed
-			n.provisional.Store(nil)
+func (g *cloneGuard) runProvisional(ctx context.Context) error {
+	for p := g.provisional.Load(); p != nil && sleep.For(ctx, searchEvery); {
+		if !enrol.Moved(g.dir.Path(), g.cfg.Now()) { // it expired, or was confirmed
+			g.provisional.Store(nil)
 			break
 		}
-		s := n.search(false, p.Original)
+		s := g.search(false, p.Original)
 		err := s.Check(ctx)
-		if clones := n.said.Load().clones; err == nil && len(clones) > 0 {
+		if clones := g.said.Load().clones; err == nil && len(clones) > 0 {
 			err = s.Yield(strings.Join(clones, " or "))
 		}
 		if err != nil {
-			n.life.Fatal(err)
+			g.life.Fatal(err)
 		}
 	}
 	return nil
 }
 
-func (n *Node) machineWarnings() []fleet.Warning {
-	p := n.provisional.Load()
+func (g *cloneGuard) machineWarnings() []fleet.Warning {
+	p := g.provisional.Load()
 	if p == nil {
 		return nil
 	}
-	return []fleet.Warning{warning.MachineChanged.With(n.Name(), p.Original, time.Unix(p.Changed, 0).Add(enrol.ProvisionalTime).UTC().Format(time.RFC3339))}
+	return []fleet.Warning{warning.MachineChanged.With(g.Name(), p.Original, time.Unix(p.Changed, 0).Add(enrol.ProvisionalTime).UTC().Format(time.RFC3339))}
 }
 
 // locate returns the address of a host that answers this voter's call, or "".
-func (n *Node) locate(ctx context.Context, id fleet.NodeID) string {
-	m := n.member.Load()
-	if m == nil || n.decided(id) == "" || n.exchangeTrust(ctx, m.rpc, rpc.Agent(id)) != nil {
+func (g *cloneGuard) locate(ctx context.Context, id fleet.NodeID) string {
+	m := g.member.Load()
+	if m == nil || g.decided(id) == "" || g.trustExchange.exchangeTrust(ctx, m.rpc, rpc.Agent(id)) != nil {
 		return ""
 	}
-	return n.decided(id)
+	return g.decided(id)
 }

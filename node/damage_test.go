@@ -171,7 +171,7 @@ func TestOnlyALeaderKnowsWhoIsNotEnrolled(t *testing.T) {
 			t.Errorf("the leader says %v, want that it is not enrolled", err)
 		}
 		for name := range b.nodes {
-			if b.nodes[name] != m.n {
+			if b.nodes[name].system != m.n {
 				b.crash(name)
 			}
 		}

@@ -22,10 +22,10 @@ const blobPart = "outputs"
 func (b blobRoom) Room(used int64) int64 { return b.Budget.Room(blobPart, used) }
 
 // openBlobs opens the account of the disk and the store that lives within it.
-func (n *Node) openBlobs() (err error) {
-	n.disk = disk.New(n.dir.Path(), n.cfg.DiskBudget, n.cfg.Now)
-	journal := n.dir.File("journal")
-	n.disk.Part("journal", func() int64 {
+func (sys *system) openBlobs() (err error) {
+	sys.disk = disk.New(sys.dir.Path(), sys.cfg.DiskBudget, sys.cfg.Now)
+	journal := sys.dir.File("journal")
+	sys.disk.Part("journal", func() int64 {
 		// Of the file, not of the Journal: that is locked while it syncs, and
 		// outputs must not wait for it.
 		info, err := os.Stat(journal)
@@ -34,20 +34,20 @@ func (n *Node) openBlobs() (err error) {
 		}
 		return info.Size()
 	})
-	if n.blobs, err = blob.OpenIn(n.dir.File("blob"), blobRoom{n.disk}); err != nil {
+	if sys.blobs, err = blob.OpenIn(sys.dir.File("blob"), blobRoom{sys.disk}); err != nil {
 		return err
 	}
-	n.disk.Part(blobPart, n.blobs.Used)
+	sys.disk.Part(blobPart, sys.blobs.Used)
 	return nil
 }
 
 // runDisk keeps the outputs within their room.
-func (n *Node) runDisk(ctx context.Context) error {
+func (sys *system) runDisk(ctx context.Context) error {
 	for {
-		if err := n.blobs.Trim(); err != nil {
-			n.log.Warn("outputs not given up for room", "err", err)
+		if err := sys.blobs.Trim(); err != nil {
+			sys.log.Warn("outputs not given up for room", "err", err)
 		}
-		n.keepReserve()
+		sys.keepReserve()
 		if !sleep.For(ctx, trimEvery) {
 			return nil
 		}

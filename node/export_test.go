@@ -37,3 +37,5 @@ func (n *Node) RecordHeartbeat(id fleet.NodeID, seen presence.Seen) {
 
 // Facts returns a voter's inventory store.
 func (n *Node) Facts() *facts.Facts { return n.member.Load().facts }
+
+func (n *Node) half() quorumHalf { return quorumHalf{n.hostServices, n.member.Load()} }

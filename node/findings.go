@@ -17,8 +17,8 @@ func (h quorumHalf) newMonitor() *compliance.Monitor {
 }
 
 // Compliance returns the last evaluation of compliance, on the leader.
-func (n *Node) Compliance() *metrics.Compliance {
-	if m := n.member.Load(); m != nil {
+func (h *hostServices) Compliance() *metrics.Compliance {
+	if m := h.member.Load(); m != nil {
 		for _, p := range m.parts {
 			if monitor, ok := p.part.(*compliance.Monitor); ok {
 				return monitor.Last()

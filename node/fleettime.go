@@ -1,7 +1,6 @@
 package node
 
 import (
-	"sync"
 	"time"
 )
 
@@ -9,13 +8,6 @@ import (
 // what was stamped while a clock was ahead locks nobody out when it is right
 // again: hosts and operators take the time from k voters. Certificates, the times
 // of backups and who was heard of lately go by clocks alone.
-
-// fleetClock remembers the last stamp and when it was seen.
-type fleetClock struct {
-	mu    sync.Mutex // guards what follows
-	stamp time.Time
-	seen  time.Time // elapsed time, no clock: that may be set
-}
 
 // Stamp is the fleet's time as this host of the quorum has it.
 func (m *member) Stamp() time.Time {

@@ -1,15 +1,12 @@
 package node
 
 import (
-	"context"
 	"crypto/rand"
 	"errors"
 	"io/fs"
 	"os"
 	"time"
 
-	"fleet/node/lib/sleep"
-	"fleet/node/spec/warning"
 	"fleet/node/system/disk"
 )
 
@@ -31,52 +28,29 @@ func fill(path string, size int) error {
 }
 
 // keepReserve sets space aside while there is enough.
-func (n *Node) keepReserve() {
-	path := n.dir.File(reserveFile)
-	if info, err := os.Stat(path); err == nil && info.Size() == reserveSize || n.cfg.Memory || n.disk.Check() != nil {
+func (sys *system) keepReserve() {
+	path := sys.dir.File(reserveFile)
+	if info, err := os.Stat(path); err == nil && info.Size() == reserveSize || sys.cfg.Memory || sys.disk.Check() != nil {
 		return
 	}
 	if err := fill(path, reserveSize); err != nil {
-		n.log.Warn("cannot reserve disk space for sessions", "err", err)
+		sys.log.Warn("cannot reserve disk space for sessions", "err", err)
 	}
 }
 
-func (n *Node) useReserve() {
-	if err := os.Remove(n.dir.File(reserveFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		n.log.Warn("cannot free the disk space reserved for sessions", "err", err)
+func (sys *system) useReserve() {
+	if err := os.Remove(sys.dir.File(reserveFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		sys.log.Warn("cannot free the disk space reserved for sessions", "err", err)
 	}
 }
 
 // diskIsFull tries a write, because root may have space where other users have none.
-func (n *Node) diskIsFull() bool {
-	if n.disk.Check() == nil {
+func (sys *system) diskIsFull() bool {
+	if sys.disk.Check() == nil {
 		return false
 	}
-	path := n.dir.File(reserveFile + ".probe")
+	path := sys.dir.File(reserveFile + ".probe")
 	defer os.Remove(path)
 	err := fill(path, voterSpace)
 	return disk.IsFull(err)
-}
-
-// voteWhenThereIsSpace runs a voter as an ordinary host until space is freed. Its next
-// write to the Raft log would stop the agent again, and every session with it.
-func (n *Node) voteWhenThereIsSpace() {
-	cert := n.quorumTLS.Swap(nil)
-	warning := new(warning.VoterDiskFull.With(n.dir.Path()))
-	n.fenced.Store(warning)
-	n.log.Error("this host does not vote: its disk is full", "next", warning.Remedy)
-	n.life.Run("disk space", func(ctx context.Context) error {
-		for n.disk.Check() != nil {
-			if !sleep.For(ctx, spaceCheckTime) {
-				return nil
-			}
-		}
-		n.installMu.Lock()
-		defer n.installMu.Unlock()
-		if !n.fenced.CompareAndSwap(warning, nil) { // it has left or rejoined the quorum meanwhile
-			return nil
-		}
-		n.quorumTLS.Store(cert)
-		return n.resumeMember()
-	})
 }

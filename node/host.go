@@ -1,19 +1,21 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
-	"io"
+	"fmt"
+	"io/fs"
 	"log/slog"
 	"math/rand/v2"
 	"net"
+	"os"
+	"slices"
 	"time"
 
 	"fleet/gossip"
-	"fleet/node/cluster/audit"
 	"fleet/node/cluster/backup"
-	"fleet/node/cluster/crosscheck"
-	"fleet/node/command/runcmd"
+	"fleet/node/cluster/enrol"
 	"fleet/node/feature/assignments"
 	"fleet/node/fleet"
 	"fleet/node/identity"
@@ -24,8 +26,6 @@ import (
 	"fleet/node/system/disk"
 	"fleet/node/system/process"
 	"fleet/node/transport"
-	"fleet/raftfsm"
-	"fleet/raftfsm/entry"
 	"fleet/raftfsm/quorum"
 	"fleet/raftfsm/state"
 )
@@ -34,66 +34,66 @@ import (
 // those methods that it uses.
 
 // ID is the host's node ID.
-func (n *Node) ID() fleet.NodeID { return n.info.Node }
+func (sys *system) ID() fleet.NodeID { return sys.info.Node }
 
 // Name is the host's name.
-func (n *Node) Name() string { return *n.nodeName.Load() }
+func (sys *system) Name() string { return *sys.nodeName.Load() }
 
 // NameOf is the name of any host, or its ID where the name is not known.
-func (n *Node) NameOf(id fleet.NodeID) string {
-	if m := n.member.Load(); m != nil {
+func (sys *system) NameOf(id fleet.NodeID) string {
+	if m := sys.member.Load(); m != nil {
 		return m.fsm.Store().NodeName(id)
 	}
 	return string(id)
 }
 
 // Fleet is the fleet that the host is of.
-func (n *Node) Fleet() fleet.ID { return n.info.Fleet }
+func (sys *system) Fleet() fleet.ID { return sys.info.Fleet }
 
 // RootKey returns the key of a root certificate, unless it has been replaced. An empty
 // certificate means the fleet's first key.
-func (n *Node) RootKey(certificate []byte) (_ fleet.PublicKey, err error) {
+func (sys *system) RootKey(certificate []byte) (_ fleet.PublicKey, err error) {
 	var s *identity.Succession
 	if len(certificate) > 0 {
-		if s, err = identity.ParseSuccession(certificate, n.info.Fleet); err != nil {
+		if s, err = identity.ParseSuccession(certificate, sys.info.Fleet); err != nil {
 			return fleet.PublicKey{}, err
 		}
 	}
-	return s.Key(n.info.Root()), n.Trust().CheckRoot(s)
+	return s.Key(sys.info.Root()), sys.Trust().CheckRoot(s)
 }
 
 // RootKeys returns the former root keys and the current one.
-func (n *Node) RootKeys() []fleet.PublicKey { return n.Trust().Succession.Keys(n.info.Root()) }
+func (sys *system) RootKeys() []fleet.PublicKey { return sys.Trust().Succession.Keys(sys.info.Root()) }
 
 // RunProcess runs a process with the containment and limits of a command, but without
 // a journal entry.
-func (n *Node) RunProcess(ctx context.Context, spec process.Spec) (process.Exit, error) {
-	spec.Cgroups = n.cfg.Cgroups
-	spec.Limits.Tasks, spec.Limits.Memory, spec.Limits.CPU = n.cfg.Limits.Tasks, n.cfg.Limits.Memory, n.cfg.Limits.CPU
-	if n.cfg.Starter != nil {
-		return n.cfg.Starter(ctx, spec)
+func (sys *system) RunProcess(ctx context.Context, spec process.Spec) (process.Exit, error) {
+	spec.Cgroups = sys.cfg.Cgroups
+	spec.Limits.Tasks, spec.Limits.Memory, spec.Limits.CPU = sys.cfg.Limits.Tasks, sys.cfg.Limits.Memory, sys.cfg.Limits.CPU
+	if sys.cfg.Starter != nil {
+		return sys.cfg.Starter(ctx, spec)
 	}
 	return process.Run(ctx, spec)
 }
 
 // Runner runs this host's commands.
-func (n *Node) Runner() assignments.Runner { return n.orders.Runner }
+func (sys *system) Runner() assignments.Runner { return sys.orders.Runner }
 
 // Version is that of the program.
-func (n *Node) Version() string { return n.cfg.Version }
+func (sys *system) Version() string { return sys.cfg.Version }
 
 // Beat sends a heartbeat now: something in it is new.
-func (n *Node) Beat() { n.beats.Kick() }
+func (sys *system) Beat() { sys.beats.Kick() }
 
 // Key is the host's agent key, with which it signs what it says of itself.
-func (n *Node) Key() identity.PrivateKey { return n.key }
+func (sys *system) Key() identity.PrivateKey { return sys.key }
 
 // Trust is the newest trust.json that the host has.
-func (n *Node) Trust() *identity.Trust { return n.trust.Load() }
+func (sys *system) Trust() *identity.Trust { return sys.trust.Load() }
 
 // AnyHost is another host, at random; "" where none is known.
-func (n *Node) AnyHost() fleet.NodeID {
-	ids := n.view.IDs()
+func (sys *system) AnyHost() fleet.NodeID {
+	ids := sys.view.IDs()
 	if len(ids) == 0 {
 		return ""
 	}
@@ -101,245 +101,225 @@ func (n *Node) AnyHost() fleet.NodeID {
 }
 
 // Ring is that of gossip; nil while the host is in none.
-func (n *Node) Ring() *gossip.Ring { return n.ringRef.Load() }
+func (sys *system) Ring() *gossip.Ring { return sys.ringRef.Load() }
 
 // Heard is what this host, as one of the quorum, heard of another.
-func (n *Node) Heard(node fleet.NodeID) presence.Seen {
-	seen, _ := n.seen.Get(node)
+func (sys *system) Heard(node fleet.NodeID) presence.Seen {
+	seen, _ := sys.seen.Get(node)
 	return seen
 }
 
 // Live reports whether a host was heard of lately.
-func (n *Node) Live(seen presence.Seen) bool {
-	return n.cfg.Now().Sub(seen.LastSeen) < n.LostAfter()
+func (sys *system) Live(seen presence.Seen) bool {
+	return sys.cfg.Now().Sub(seen.LastSeen) < sys.LostAfter()
 }
 
 // LostAfter is how long after its last heartbeat a host counts as offline.
-func (n *Node) LostAfter() time.Duration { return 3 * n.heartbeatInterval() }
+func (sys *system) LostAfter() time.Duration { return 3 * sys.heartbeatInterval() }
 
 // Backups are how this host of the quorum stands with its schedules.
-func (n *Node) Backups() []backup.Kept {
-	if m := n.member.Load(); m != nil {
+func (sys *system) Backups() []backup.Kept {
+	if m := sys.member.Load(); m != nil {
 		return m.backups.Kept()
 	}
 	return nil
 }
 
 // RPC calls other hosts as this one; rpc.Target says whom.
-func (n *Node) RPC() *rpc.Client { return n.rpc }
+func (sys *system) RPC() *rpc.Client { return sys.rpc }
 
 // Listener yields the connections of a protocol of the port.
-func (n *Node) Listener(p transport.Proto) net.Listener { return n.transport.Listener(p) }
+func (sys *system) Listener(p transport.Proto) net.Listener { return sys.transport.Listener(p) }
 
 // DialPlain opens a connection without TLS.
-func (n *Node) DialPlain(ctx context.Context, addr string) (net.Conn, error) {
-	return n.transport.DialPlain(ctx, addr)
+func (sys *system) DialPlain(ctx context.Context, addr string) (net.Conn, error) {
+	return sys.transport.DialPlain(ctx, addr)
 }
 
 // Splice opens a connection to the port of a quorum host for an operator on this host.
-func (n *Node) Splice(ctx context.Context) (net.Conn, error) { return n.splices.Open(ctx) }
+func (sys *system) Splice(ctx context.Context) (net.Conn, error) { return sys.splices.Open(ctx) }
 
 // RPCServer answers what other hosts call.
-func (n *Node) RPCServer() *rpc.Server { return n.rpcServer }
+func (sys *system) RPCServer() *rpc.Server { return sys.rpcServer }
 
 // Take serves a connection that this host opened as one that came to its port.
-func (n *Node) Take(conn net.Conn) error { return n.transport.Take(n.life.Context(), conn) }
+func (sys *system) Take(conn net.Conn) error { return sys.transport.Take(sys.life.Context(), conn) }
 
 // File is the path of a file or directory of the data directory.
-func (n *Node) File(name string) string { return n.dir.File(name) }
+func (sys *system) File(name string) string { return sys.dir.File(name) }
 
 // Blobs is where outputs are, within the disk's budget: they may be given up for room.
-func (n *Node) Blobs() *blob.Store { return n.blobs }
+func (sys *system) Blobs() *blob.Store { return sys.blobs }
 
 // Life ends when the host stops.
-func (n *Node) Life() context.Context { return n.life.Context() }
+func (sys *system) Life() context.Context { return sys.life.Context() }
 
 // InFleet ends with that, or when the host is of the fleet no more.
-func (n *Node) InFleet() context.Context { return n.inFleet }
+func (sys *system) InFleet() context.Context { return sys.inFleet }
 
 // Levels are those of the log; nil where it is another's.
-func (n *Node) Levels() *logging.Levels { return n.cfg.Levels }
+func (sys *system) Levels() *logging.Levels { return sys.cfg.Levels }
 
 // Started is when the host was made.
-func (n *Node) Started() time.Time { return n.started }
+func (sys *system) Started() time.Time { return sys.started }
 
 // Disk is the account of what this host takes of its disk.
-func (n *Node) Disk() *disk.Budget { return n.disk }
+func (sys *system) Disk() *disk.Budget { return sys.disk }
 
 // Log is the logger of a part.
-func (n *Node) Log(component string) *slog.Logger {
-	return n.log.With(logging.ComponentKey, component)
+func (sys *system) Log(component string) *slog.Logger {
+	return sys.log.With(logging.ComponentKey, component)
 }
 
 // Left reports whether the host is of the fleet no more.
-func (n *Node) Left() bool { return n.gone.Load() != nil }
+func (sys *system) Left() bool { return sys.gone.Load() != nil }
 
 // Halted reports whether this host must start nothing: it is leaving, or its upgrade may be undone.
-func (n *Node) Halted() bool { return n.Left() || n.leaving.Load() || n.program.Proving.Load() }
+func (sys *system) Halted() bool {
+	return sys.Left() || sys.leaving.Load() || sys.program.Proving.Load()
+}
 
 // Now is the host's own clock, which may be off.
-func (n *Node) Now() time.Time { return n.cfg.Now() }
+func (sys *system) Now() time.Time { return sys.cfg.Now() }
 
 // FleetTime is the time on which k voters agree. There is none while the host may
 // start nothing: it has not heard it, is of the fleet no more, or about to go, or its
 // program has yet to prove itself, since going back would cut the command off.
-func (n *Node) FleetTime() (time.Time, bool) {
-	if n.Halted() {
+func (sys *system) FleetTime() (time.Time, bool) {
+	if sys.Halted() {
 		return time.Time{}, false
 	}
-	return n.clock.FleetTime()
-}
-
-// Hear takes the trust.json that came with an order, and asks for the fleet's time if
-// that is not known.
-func (n *Node) Hear(trust []byte) error {
-	if len(trust) > 0 {
-		if err := n.setTrust(trust); err != nil {
-			return err
-		}
-	}
-	if _, ok := n.clock.FleetTime(); !ok {
-		n.beats.Kick()
-	}
-	return nil
+	return sys.clock.FleetTime()
 }
 
 // Decided is what was decided, as this host has it; nil where it is not of the quorum.
-func (n *Node) Decided() *state.Store {
-	if m := n.member.Load(); m != nil {
+func (sys *system) Decided() *state.Store {
+	if m := sys.member.Load(); m != nil {
 		return m.fsm.Store()
 	}
 	return nil
 }
 
-// Knows is an error if this host is of the quorum and does not know who calls it.
-func (n *Node) Knows(peer identity.Peer) error {
-	if n.member.Load() == nil {
-		return nil
-	}
-	_, err := n.memberFor(peer)
-	return err
-}
-
-// wellTime is how long the quorum has to answer a host that asks whether it is well.
-const wellTime = 10 * time.Second
-
-// Well is an error that says what this host still lacks to do all that it did before,
-// when it voted or did not: voters agree with it on the time, and on a voter the log
-// has reached the quorum's.
-func (n *Node) Well(ctx context.Context, voted bool) error {
-	if _, ok := n.clock.FleetTime(); !ok {
-		n.beats.Kick()
-		return errors.New("not enough voters have told the time")
-	}
-	m := n.member.Load()
-	switch {
-	case m == nil && voted:
-		// A host goes on without a vote when its store is refused: a program
-		// that cannot read what the one before wrote must not get the next voter.
-		if fenced := n.fenced.Load(); fenced != nil {
-			return errors.New(fenced.Message)
-		}
-		return errors.New("its part of the quorum has not begun")
-	case m == nil:
-		return nil
-	}
-	ctx, cancel := context.WithTimeout(ctx, wellTime)
-	defer cancel()
-	_, err := m.control.Read(ctx, false)
-	return err
-}
-
-// quorumHalf is a host as its parts of the quorum see it: they may ask all of the
-// above too.
-type quorumHalf struct {
-	*Node
-	*member
-}
-
-// Store is this host's copy of what was decided. It may be replaced: it is asked for
-// each time.
-func (m *member) Store() *state.Store { return m.fsm.Store() }
-
-// Read is Store once it has all that was decided when Read was called.
-func (m *member) Read(ctx context.Context) (*state.Store, error) {
-	if !m.checks.Confirmed() {
-		return nil, crosscheck.ErrUnconfirmed
-	}
-	return m.control.Read(ctx, false)
-}
-
-// Propose writes an entry into the log, on the leader, and gives what Apply said.
-func (m *member) Propose(ctx context.Context, body entry.Body) (raftfsm.Answer, error) {
-	return m.control.Propose(ctx, body)
-}
-
-// Presence is what the voters heard of the hosts.
-func (m *member) Presence(ctx context.Context) map[fleet.NodeID]presence.Seen {
-	return m.control.Presence(ctx)
-}
-
-// Eligible lists the hosts that store the log and do not vote.
-func (m *member) Eligible(ctx context.Context) ([]fleet.NodeID, error) {
-	return m.control.Eligible(ctx)
-}
-
-// Detail returns the steps and outputs of a finished invocation.
-func (m *member) Detail(ctx context.Context, c *fleet.Command, row *fleet.Invocation) (*runcmd.Detail, error) {
-	return m.control.Detail(ctx, c, row)
-}
-
-// Blob returns an output that a host made.
-func (m *member) Blob(ctx context.Context, host fleet.NodeID, d fleet.Digest) (io.ReadCloser, error) {
-	return m.control.Blob(ctx, host, d)
-}
-
-// Trail returns this voter's copy of the audit trail.
-func (m *member) Trail() *audit.Store { return m.audit.Store }
-
-// Notes takes what this voter observes into the audit trail.
-func (m *member) Notes() *audit.Notes { return m.audit.Notes }
-
-// FSM is what applies the log here.
-func (m *member) FSM() *raftfsm.FSM { return m.fsm }
-
-// Quorum is this host's part in Raft.
-func (m *member) Quorum() *quorum.Quorum { return m.quorum }
-
-// Histories are the sealed rows of ended commands.
-func (m *member) Histories() *blob.Store { return m.histories }
-
-// FetchHistory gets those of a command from another host of the quorum.
-func (m *member) FetchHistory(ctx context.Context, c *fleet.Command) error {
-	return m.control.FetchHistory(ctx, c)
-}
-
-// ForgetHistory forgets what was read of them.
-func (m *member) ForgetHistory() { m.control.ForgetHistory() }
-
-// QuorumKey returns the key that this voter signs with. It is zero, and signs nothing, while the
-// voter's state is unconfirmed.
-func (m *member) QuorumKey() identity.PrivateKey {
-	if !m.checks.Confirmed() {
-		return identity.PrivateKey{}
-	}
-	return m.key
-}
-
-// QuorumRPC calls other hosts as one of the quorum.
-func (m *member) QuorumRPC() *rpc.Client { return m.rpc }
-
-// HandOver gives leadership away, if this host has it.
-func (m *member) HandOver(ctx context.Context) {
-	if m.quorum.Leader() != m.n.info.Node {
-		return
-	}
-	if err := m.quorum.TransferLeadership(ctx); err != nil {
-		m.n.log.Debug("leadership not handed over", "err", err)
-	}
-}
-
 // Pending reports whether a command has no result yet on this host, and what it is waiting for.
-func (n *Node) Pending(command fleet.CommandID) (waiting string, pending bool) {
-	return n.orders.Runner.Pending(command)
+func (sys *system) Pending(command fleet.CommandID) (waiting string, pending bool) {
+	return sys.orders.Runner.Pending(command)
+}
+
+// decided is a host's address in the registry as this host knows it.
+func (sys *system) decided(node fleet.NodeID) string {
+	if m := sys.member.Load(); m != nil {
+		if row := m.fsm.Store().Node(node); row != nil {
+			return row.Address
+		}
+	}
+	return sys.view.Address(node)
+}
+
+// Voters are the hosts that trust.json names.
+func (sys *system) Voters() []fleet.NodeID { return sys.trust.Load().VoterIDs() }
+
+// Leader is who leads the quorum; "" when nobody is known to.
+func (sys *system) Leader() fleet.NodeID {
+	if m := sys.member.Load(); m != nil {
+		if leader := m.quorum.Leader(); leader != "" {
+			return leader
+		}
+		if sys.trust.Load().IsVoter(sys.info.Node, m.key.Public()) {
+			return ""
+		}
+		// Nobody speaks Raft with a host that was taken out of the quorum.
+	}
+	return sys.view.Leader()
+}
+
+// Leads reports whether this host leads the quorum now.
+func (sys *system) Leads() bool {
+	m := sys.member.Load()
+	return m != nil && m.quorum.Ready()
+}
+
+// Votes reports whether trust.json names this host with the quorum key that it
+// holds.
+func (sys *system) Votes() bool {
+	cert := sys.quorumTLS.Load()
+	if cert == nil {
+		return false
+	}
+	key, err := identity.CertificateKey(cert.Leaf)
+	return err == nil && sys.trust.Load().IsVoter(sys.info.Node, key)
+}
+
+func (sys *system) role() string {
+	switch m := sys.member.Load(); {
+	case m == nil:
+		return fleet.RoleNameAgent
+	case sys.trust.Load().IsVoter(sys.info.Node, m.key.Public()):
+		return fleet.RoleNameVoter
+	default:
+		return fleet.RoleNameEligible
+	}
+}
+
+// fleetNow is the time by the fleet's clock, as far as this host knows it: what it
+// says of itself must not count for days because its own clock was ahead.
+func (sys *system) fleetNow() time.Time {
+	offset, _ := sys.clock.Offset()
+	return sys.cfg.Now().Add(offset)
+}
+
+// prepareStore makes Raft's stores where they may be made: for a fleet that
+// has not been founded yet. Anywhere else a missing store is a loss, and
+// quorum.Open refuses it.
+func (sys *system) prepareStore() (genesis []byte, err error) {
+	genesis, err = os.ReadFile(sys.dir.File(enrol.GenesisFile))
+	if errors.Is(err, fs.ErrNotExist) || sys.cfg.Memory {
+		return genesis, nil
+	}
+	if err != nil {
+		return nil, fmt.Errorf("read genesis: %w", err)
+	}
+	if _, err := os.Stat(sys.dir.File("quorum")); !errors.Is(err, fs.ErrNotExist) {
+		return genesis, err
+	}
+	return genesis, quorum.Create(sys.dir.File("quorum"), true, sys.info.Node)
+}
+
+// keyGrace is for how long the rotation of the gossip key waits for who has not got it.
+func (sys *system) keyGrace() time.Duration {
+	if sys.cfg.Timing.Fast {
+		return time.Minute
+	}
+	return 10 * time.Minute
+}
+
+func (sys *system) raftTiming() quorum.Timing {
+	switch {
+	case sys.cfg.Timing.Fast:
+		return quorum.FastTiming
+	case sys.cfg.Timing.Crowded:
+		return quorum.CrowdedTiming
+	}
+	return quorum.DefaultTiming
+}
+
+// isRemoved reports whether a host is known here to be of the fleet no more. An
+// ordinary host has it from a voter, which may lie: nothing but gossip and the
+// connections of agents rests on it, and what trust.json names stands above it.
+func (sys *system) isRemoved(id fleet.NodeID) bool {
+	if m := sys.member.Load(); m != nil {
+		return m.fsm.Store().Removal(id) != nil
+	}
+	return sys.view.IsRemoved(id) && !slices.Contains(sys.Voters(), id)
+}
+
+func (sys *system) heartbeatInterval() time.Duration {
+	return cmp.Or(sys.cfg.Timing.Heartbeat, presence.DefaultInterval)
+}
+
+// nameOf is a host's name as this host knows it, else its ID.
+func (sys *system) nameOf(id fleet.NodeID) string {
+	if name := sys.NameOf(id); name != string(id) {
+		return name
+	}
+	return cmp.Or(sys.view.Name(id), string(id))
 }

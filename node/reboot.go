@@ -8,14 +8,13 @@ import (
 
 	"fleet/node/feature/patch"
 	"fleet/node/fleet"
-	"fleet/node/peer/rpc"
 )
 
 // quorumWait is how long a voter's reboot waits for the other voters.
 const quorumWait = 30 * time.Minute
 
 // rebootGuard checks every reboot that a command or association asks for.
-type rebootGuard struct{ *Node }
+type rebootGuard struct{ *system }
 
 func (g rebootGuard) Abandon() { g.rebooting.Store(false) }
 
@@ -57,12 +56,4 @@ func (g rebootGuard) absentVoters(ctx context.Context) (names []string) {
 		return nil
 	}
 	return names
-}
-
-// staysUp reports whether another voter answers and is not about to reboot.
-func (m *member) staysUp(ctx context.Context, id fleet.NodeID) bool {
-	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
-	defer cancel()
-	resp, err := rpc.MethodApplied.Call(ctx, m.rpc, rpc.QuorumHost(id), &rpc.Empty{})
-	return err == nil && !resp.Rebooting
 }

@@ -8,12 +8,14 @@ import (
 )
 
 // RecordingPolicies returns the recording policies that this host has stored.
-func (n *Node) RecordingPolicies() []association.Recording { return n.assignments.RecordingPolicies() }
+func (sys *system) RecordingPolicies() []association.Recording {
+	return sys.assignments.RecordingPolicies()
+}
 
 // ConfirmRecordingPolicies asks the voters for the recording policies that cover this host now.
-func (n *Node) ConfirmRecordingPolicies(ctx context.Context) ([]association.Recording, error) {
-	return n.assignments.ConfirmRecordingPolicies(ctx)
+func (sys *system) ConfirmRecordingPolicies(ctx context.Context) ([]association.Recording, error) {
+	return sys.assignments.ConfirmRecordingPolicies(ctx)
 }
 
 // AddCollector adds a type to this host's inventory. A part calls it while it is created.
-func (n *Node) AddCollector(c inventory.Collector) { n.inventory.Add(c) }
+func (sys *system) AddCollector(c inventory.Collector) { sys.inventory.Add(c) }

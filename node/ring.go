@@ -3,12 +3,14 @@ package node
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"net"
 	"net/netip"
 	"sync"
 	"time"
 
 	"fleet/gossip"
+	"fleet/node/cluster/gossipkeys"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/sleep"
@@ -18,9 +20,17 @@ import (
 	"fleet/node/transport"
 )
 
-// Cell is the name of the one cell that a fleet has; gossip's label and every
-// node record carry it.
-const Cell = ""
+// gossipRing keeps this host in the ring while others can reach it.
+type gossipRing struct {
+	*system
+	addressBook *addressBook
+	trustStore  *trustStore
+	credentials *credentials
+
+	inbound  inbound
+	ringKeys *gossipkeys.Keys
+	ringLog  *slog.Logger
+}
 
 // recordWait is how long a host waits before it looks again for its node record.
 const recordWait = time.Second
@@ -67,22 +77,22 @@ func (i *inbound) get() (presence.Dial, <-chan struct{}) {
 // cannot be dialled could not answer the probes of the ring: it would be
 // suspected and come back for ever, and everybody would hear of it each time.
 // It misses nothing: what it must know comes with heartbeats.
-func (n *Node) runRing(context.Context) error {
-	ctx := n.inFleet // it ends sooner for a host that is of the fleet no more
-	n.settle(ctx)
+func (g *gossipRing) runRing(context.Context) error {
+	ctx := g.inFleet // it ends sooner for a host that is of the fleet no more
+	g.settle(ctx)
 	for ctx.Err() == nil {
-		dial, changed := n.inbound.get()
-		if why := n.apart(dial); why != "" {
-			n.log.Info("not in the ring", "reason", why)
+		dial, changed := g.inbound.get()
+		if why := g.apart(dial); why != "" {
+			g.log.Info("not in the ring", "reason", why)
 			select {
 			case <-ctx.Done():
 			case <-changed:
 			}
 			continue
 		}
-		if err := n.inRing(ctx); err != nil && ctx.Err() == nil {
+		if err := g.inRing(ctx); err != nil && ctx.Err() == nil {
 			// Gossip is a hint: a host does without it rather than end.
-			n.log.Warn("not in the ring", "err", err, "again", ringWait)
+			g.log.Warn("not in the ring", "err", err, "again", ringWait)
 			sleep.For(ctx, ringWait)
 		}
 	}
@@ -92,15 +102,15 @@ func (n *Node) runRing(context.Context) error {
 // apart says why this host has no part in the ring; "" while it may have one. A host
 // that has IPv6 alone, where the others are known by IPv4, or the other way round,
 // reaches the voters that have both, and not most members.
-func (n *Node) apart(dial presence.Dial) string {
+func (g *gossipRing) apart(dial presence.Dial) string {
 	if dial == presence.Silent {
 		return "this host cannot be dialled"
 	}
-	own, others := family(n.Address()), false
-	for _, id := range n.Voters() {
-		switch at := n.decided(id); {
+	own, others := family(g.addressBook.Address()), false
+	for _, id := range g.Voters() {
+		switch at := g.decided(id); {
 		case at == "":
-		case id == n.info.Node, family(at) == own:
+		case id == g.info.Node, family(at) == own:
 			return ""
 		default:
 			others = true
@@ -119,54 +129,54 @@ const settleTime = 5 * time.Second
 // settle keeps a host out of the ring that is started again and again: each time
 // that it came back everybody would tell everybody. It returns when fewer starts
 // than that lie in the last ten minutes, and when no voter says how many do.
-func (n *Node) settle(ctx context.Context) {
+func (g *gossipRing) settle(ctx context.Context) {
 	timer := time.NewTimer(settleTime)
 	defer timer.Stop()
 	select {
-	case <-n.life.Ready():
+	case <-g.life.Ready():
 	case <-timer.C:
 	case <-ctx.Done():
 	}
-	if n.said.Load().starts < fleet.UnstableStarts {
+	if g.said.Load().starts < fleet.UnstableStarts {
 		return
 	}
-	n.log.Info("not in the ring yet: this host was started again and again", "starts", n.said.Load().starts)
-	for n.said.Load().starts >= fleet.UnstableStarts && sleep.For(ctx, time.Second) {
+	g.log.Info("not in the ring yet: this host was started again and again", "starts", g.said.Load().starts)
+	for g.said.Load().starts >= fleet.UnstableStarts && sleep.For(ctx, time.Second) {
 	}
 }
 
 // inRing takes part in gossip until ctx is done or the leader cannot dial this
 // host. A host needs its signed node record for that; until the quorum has
 // given one it waits.
-func (n *Node) inRing(ctx context.Context) error {
-	if err := n.ownRecord(ctx); err != nil {
+func (g *gossipRing) inRing(ctx context.Context) error {
+	if err := g.ownRecord(ctx); err != nil {
 		return nil // stopped first
 	}
-	keys, err := n.ringKeys.Load()
+	keys, err := g.ringKeys.Load()
 	if err != nil {
 		return err
 	}
-	advertise, err := netip.ParseAddrPort(n.Address())
+	advertise, err := netip.ParseAddrPort(g.addressBook.Address())
 	if err != nil {
 		return fmt.Errorf("advertised address: %w", err)
 	}
 	ring, err := gossip.New(gossip.Config{
-		Fleet: n.info.Fleet, Cell: Cell, Self: n.info.Node, Keys: keys,
-		Record: func() []byte { return *n.record.Load() },
+		Fleet: g.info.Fleet, Cell: Cell, Self: g.info.Node, Keys: keys,
+		Record: func() []byte { return *g.credentials.record.Load() },
 		Verify: func(b []byte) (identity.NodeRecord, error) {
-			r, err := n.verified(b)
-			if err == nil && n.isRemoved(r.Node) {
+			r, err := g.credentials.verified(b)
+			if err == nil && g.isRemoved(r.Node) {
 				err = fleet.Errorf(fleet.Denied, "%s was removed from the fleet", r.Node)
 			}
 			return r, err
 		},
-		Shun:   n.isRemoved,
-		Packet: n.transport.Packet(), Listener: n.transport.Listener(transport.Gossip),
+		Shun:   g.isRemoved,
+		Packet: g.transport.Packet(), Listener: g.transport.Listener(transport.Gossip),
 		Dial: func(ctx context.Context, node fleet.NodeID, _ string) (net.Conn, error) {
-			return n.Dial(ctx, transport.Gossip, fleet.RoleAgent, node, fleet.RoleAgent)
+			return g.addressBook.Dial(ctx, transport.Gossip, fleet.RoleAgent, node, fleet.RoleAgent)
 		},
-		Seeds: n.seeds, Listed: n.isListedBy, Renew: n.renewRecord, Advertise: advertise, Fast: n.cfg.Timing.Fast, Crowded: n.cfg.Timing.Crowded,
-		Logger: n.ringLog,
+		Seeds: g.seeds, Listed: g.isListedBy, Renew: g.credentials.renewRecord, Advertise: advertise, Fast: g.cfg.Timing.Fast, Crowded: g.cfg.Timing.Crowded,
+		Logger: g.ringLog,
 	})
 	if err != nil {
 		return err
@@ -174,14 +184,14 @@ func (n *Node) inRing(ctx context.Context) error {
 	if err := ring.Start(); err != nil {
 		return err
 	}
-	n.ringRef.Store(ring)
-	defer n.ringRef.Store(nil)
-	n.ringKeys.Use() // which may have changed meanwhile
-	n.whileInRing(ctx, ring, advertise.String())
+	g.ringRef.Store(ring)
+	defer g.ringRef.Store(nil)
+	g.ringKeys.Use() // which may have changed meanwhile
+	g.whileInRing(ctx, ring, advertise.String())
 	leaving, cancel := context.WithTimeout(context.WithoutCancel(ctx), leaveTimeout)
 	defer cancel()
 	if err := ring.Leave(leaving); err != nil {
-		n.log.Debug("ring not told of the stop", "err", err)
+		g.log.Debug("ring not told of the stop", "err", err)
 	}
 	return ring.Close()
 }
@@ -189,17 +199,17 @@ func (n *Node) inRing(ctx context.Context) error {
 // whileInRing returns when ctx is done, when this host is to be apart, when it has
 // another address, or when the ring did not get this host back into those of
 // the others.
-func (n *Node) whileInRing(ctx context.Context, ring *gossip.Ring, addr string) {
+func (g *gossipRing) whileInRing(ctx context.Context, ring *gossip.Ring, addr string) {
 	for {
-		dial, changed := n.inbound.get()
-		if n.apart(dial) != "" || n.Address() != addr {
+		dial, changed := g.inbound.get()
+		if g.apart(dial) != "" || g.addressBook.Address() != addr {
 			return
 		}
 		select {
 		case <-ctx.Done():
 			return
 		case <-ring.Unlisted():
-			n.log.Warn("beginning a new ring: the others do not list this host")
+			g.log.Warn("beginning a new ring: the others do not list this host")
 			return
 		case <-changed:
 		}
@@ -208,43 +218,43 @@ func (n *Node) whileInRing(ctx context.Context, ring *gossip.Ring, addr string) 
 
 // isListedBy asks another host whether its ring lists this one, and takes a newer
 // trust.json from it.
-func (n *Node) isListedBy(ctx context.Context, node fleet.NodeID) (bool, error) {
-	held, to := n.trust.Load(), rpc.Agent(node)
-	defer n.rpc.Forget(to) // the next time it is mostly others that are drawn
-	resp, err := rpc.MethodListed.Call(ctx, n.rpc, to, &rpc.ListedRequest{Epoch: held.Epoch, Version: held.Version})
+func (g *gossipRing) isListedBy(ctx context.Context, node fleet.NodeID) (bool, error) {
+	held, to := g.trust.Load(), rpc.Agent(node)
+	defer g.rpc.Forget(to) // the next time it is mostly others that are drawn
+	resp, err := rpc.MethodListed.Call(ctx, g.rpc, to, &rpc.ListedRequest{Epoch: held.Epoch, Version: held.Version})
 	if err != nil {
 		return false, err
 	}
 	if len(resp.Trust) > 0 {
-		if err := n.setTrust(resp.Trust); err != nil {
-			n.log.Warn("trust.json from another host not taken", "peer", node, "err", err)
+		if err := g.trustStore.setTrust(resp.Trust); err != nil {
+			g.log.Warn("trust.json from another host not taken", "peer", node, "err", err)
 		}
 	}
 	return resp.Listed, nil
 }
 
 // listed answers another host's self-check.
-func (n *Node) listed(_ context.Context, peer identity.Peer, req *rpc.ListedRequest) (*rpc.ListedResponse, error) {
-	ring := n.ringRef.Load()
+func (g *gossipRing) listed(_ context.Context, peer identity.Peer, req *rpc.ListedRequest) (*rpc.ListedResponse, error) {
+	ring := g.ringRef.Load()
 	if ring == nil {
-		return nil, fleet.Errorf(fleet.Unavailable, "%s is not in the ring itself", n.info.Node)
+		return nil, fleet.Errorf(fleet.Unavailable, "%s is not in the ring itself", g.info.Node)
 	}
 	resp := &rpc.ListedResponse{Listed: ring.Lists(peer.Node)}
-	if held := n.trust.Load(); held.NewerThan(req.Epoch, req.Version) {
+	if held := g.trust.Load(); held.NewerThan(req.Epoch, req.Version) {
 		resp.Trust = held.Raw()
 	}
 	return resp, nil
 }
 
 // gossipWarnings names the members that lie.
-func (n *Node) gossipWarnings() []fleet.Warning {
-	ring := n.ringRef.Load()
+func (g *gossipRing) gossipWarnings() []fleet.Warning {
+	ring := g.ringRef.Load()
 	if ring == nil {
 		return nil
 	}
 	var ws []fleet.Warning
 	for _, l := range ring.Liars() {
-		name := n.nameOf(l.Node)
+		name := g.nameOf(l.Node)
 		ws = append(ws, warning.ForgedGossip.With(name, l.Refused))
 	}
 	return ws
@@ -255,29 +265,29 @@ const leaveTimeout = 2 * time.Second
 
 // seeds lists the hosts that ought to be in the ring: the quorum first, then
 // the registry as this host knows it. Gossip forgets, the registry does not.
-func (n *Node) seeds() []gossip.Seed {
-	ids := n.view.IDs()
+func (g *gossipRing) seeds() []gossip.Seed {
+	ids := g.view.IDs()
 	seeds := make([]gossip.Seed, 0, len(ids))
-	known := map[fleet.NodeID]bool{n.info.Node: true}
+	known := map[fleet.NodeID]bool{g.info.Node: true}
 	add := func(node fleet.NodeID, addr string) {
 		if !known[node] && addr != "" {
 			seeds = append(seeds, gossip.Seed{Node: node, Address: addr})
 		}
 	}
-	for _, p := range n.quorumPeers() {
+	for _, p := range g.addressBook.quorumPeers() {
 		add(p.Node, p.Address)
 		known[p.Node] = true
 	}
 	for _, id := range ids {
-		add(id, n.view.Address(id))
+		add(id, g.view.Address(id))
 	}
 	return seeds
 }
 
 // ownRecord waits until this host has a node record for the address that it
 // answers at.
-func (n *Node) ownRecord(ctx context.Context) error {
-	for !n.recordInOrder() {
+func (g *gossipRing) ownRecord(ctx context.Context) error {
+	for !g.credentials.recordInOrder() {
 		if !sleep.For(ctx, recordWait) {
 			return ctx.Err()
 		}
@@ -286,8 +296,8 @@ func (n *Node) ownRecord(ctx context.Context) error {
 }
 
 // ringAlive counts the members that gossip believes alive, this host included.
-func (n *Node) ringAlive() int {
-	ring := n.ringRef.Load()
+func (g *gossipRing) ringAlive() int {
+	ring := g.ringRef.Load()
 	if ring == nil {
 		return 0
 	}

@@ -34,7 +34,7 @@ var lightHosts = flag.Int("light-hosts", 10, "hosts in TestUnchangedAssociations
 type crowd struct {
 	*Node // a voter, for what all hosts know
 
-	voters             []*member
+	voters             []quorumHalf
 	beats, runs, sends atomic.Int64
 }
 
@@ -64,7 +64,7 @@ func (h *lightHost) RunLocal(_ context.Context, l runcmd.Local) error {
 	return err
 }
 
-func (h *lightHost) beat(ctx context.Context, voter *member) {
+func (h *lightHost) beat(ctx context.Context, voter quorumHalf) {
 	trust := h.Trust()
 	req := &rpc.HeartbeatRequest{
 		Version: "test", TrustVersion: trust.Version, TrustEpoch: trust.Epoch, ViewIndex: voter.fsm.Applied(), Boot: "boot", Assignments: h.keeper.Digest(),
@@ -78,7 +78,7 @@ func (h *lightHost) beat(ctx context.Context, voter *member) {
 // enrolWeb enrols hosts with the label role=web through the log.
 func (f *stateFleet) enrolWeb(n int) (ids []fleet.NodeID) {
 	var token identity.JoinToken
-	leader := f.nodes[f.awaitLeader("")].member.Load()
+	leader := f.nodes[f.awaitLeader("")].half()
 	for i := range n {
 		if i%1000 == 0 {
 			token = f.token(1000, ssm.Tag{Key: "role", Value: "web"})
@@ -118,8 +118,8 @@ func (f *stateFleet) startCrowd(ids []fleet.NodeID) (c *crowd, hosts []*lightHos
 			address, _, err := net.SplitHostPort(conn.RemoteAddr().String())
 			return identity.Peer{Node: byAddress[address], Role: fleet.RoleAgent}, err == nil
 		})
-		n.member.Load().assigner.Answer(s)
-		c.voters, listeners[n.ID()] = append(c.voters, n.member.Load()), l.Addr().String()
+		n.half().assigner.Answer(s)
+		c.voters, listeners[n.ID()] = append(c.voters, n.half()), l.Addr().String()
 		wg.Go(func() { _ = s.Serve(ctx, l) })
 	}
 	for i, h := range hosts {

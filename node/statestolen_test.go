@@ -68,7 +68,7 @@ func (m *mouth) Answer(s *rpc.Server) {
 		if err != nil {
 			return nil, err
 		}
-		resp, err := half.answerHeartbeat(ctx, peer, req)
+		resp, err := quorumHalf{m.hostServices, half}.answerHeartbeat(ctx, peer, req)
 		m.mu.Lock()
 		defer m.mu.Unlock()
 		if m.heard[peer.Node] = true; err == nil && m.says[peer.Node] != nil {

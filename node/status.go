@@ -1,7 +1,6 @@
 package node
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"io/fs"
@@ -9,7 +8,6 @@ import (
 	"os"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"fleet/node/cluster/control"
@@ -20,104 +18,64 @@ import (
 	"fleet/raftfsm/quorum"
 )
 
+// statusReport describes this host and what is wrong with it.
+type statusReport struct {
+	*system
+	addressBook *addressBook
+	seat        *seat
+	cloneGuard  *cloneGuard
+	gossipRing  *gossipRing
+}
+
 // LocalStatus is what this host says of itself on its local socket.
-func (n *Node) LocalStatus() fleet.LocalStatus {
-	now := n.cfg.Now()
+func (sr *statusReport) LocalStatus() fleet.LocalStatus {
+	now := sr.cfg.Now()
 	s := fleet.LocalStatus{
-		Version: n.cfg.Version, FleetId: n.info.Fleet, FleetName: n.info.Name, InstanceId: n.info.Node, Name: n.Name(),
-		Role: n.role(), DataDir: n.dir.Path(), Address: n.Address(), Leader: n.Leader(), HeartbeatAge: -1,
-		RingAlive: n.ringAlive(), OpenInvocations: n.orders.Open(), Disk: n.disk.State(), Warnings: n.hostWarnings(),
-		Containment: n.cfg.Cgroups.String(), Settings: n.cfg.Settings,
+		Version: sr.cfg.Version, FleetId: sr.info.Fleet, FleetName: sr.info.Name, InstanceId: sr.info.Node, Name: sr.Name(),
+		Role: sr.role(), DataDir: sr.dir.Path(), Address: sr.addressBook.Address(), Leader: sr.Leader(), HeartbeatAge: -1,
+		RingAlive: sr.gossipRing.ringAlive(), OpenInvocations: sr.orders.Open(), Disk: sr.disk.State(), Warnings: sr.hostWarnings(),
+		Containment: sr.cfg.Cgroups.String(), Settings: sr.cfg.Settings,
 	}
-	switch dial, _ := n.inbound.get(); dial {
+	switch dial, _ := sr.gossipRing.inbound.get(); dial {
 	case presence.Answers:
 		s.Reach = fleet.ReachDirect
 	case presence.Silent:
 		s.Reach = fleet.ReachReverse
 	}
-	if at, ok := n.clock.FleetTime(); ok {
+	if at, ok := sr.clock.FleetTime(); ok {
 		s.FleetTime = fleet.InstantOf(at.UnixNano())
 	}
-	if heard := n.beats.LastHeard(); !heard.IsZero() {
+	if heard := sr.beats.LastHeard(); !heard.IsZero() {
 		s.HeartbeatAge = now.Sub(heard).Seconds()
-		s.QuorumReachable = now.Sub(heard) < 3*n.heartbeatInterval() && s.Leader != "" && n.gone.Load() == nil
+		s.QuorumReachable = now.Sub(heard) < 3*sr.heartbeatInterval() && s.Leader != "" && sr.gone.Load() == nil
 	}
-	if m := n.member.Load(); m != nil {
+	if m := sr.member.Load(); m != nil {
 		s.Warnings = append(s.Warnings, m.outlook()...)
 		s.Warnings = append(s.Warnings, m.warnings()...)
 		if left := m.expires().Sub(now); !m.expires().IsZero() && left < control.CertificateWarning {
-			s.Warnings = append(s.Warnings, control.CertificateEnds(n.Name(), left))
+			s.Warnings = append(s.Warnings, control.CertificateEnds(sr.Name(), left))
 		}
 	} else {
-		s.Warnings = append(s.Warnings, n.nextRoot.Warnings()...)
+		s.Warnings = append(s.Warnings, sr.nextRoot.Warnings()...)
 	}
 	if s.Role != fleet.RoleNameVoter {
-		if fingerprint, err := n.fingerprint(); err == nil {
+		if fingerprint, err := sr.seat.fingerprint(); err == nil {
 			s.Candidate = fingerprint
 		}
 	}
 	return s
 }
 
-// healthTime is how long a voter has to answer who asks whether the fleet is well.
-const healthTime = 3 * time.Second
-
-// Health asks every voter now.
-func (n *Node) Health(ctx context.Context) fleet.Health {
-	if gone := n.gone.Load(); gone != nil {
-		return fleet.Health{Status: fleet.HealthCritical, Message: gone.Message}
-	}
-	ctx, cancel := context.WithTimeout(ctx, healthTime)
-	defer cancel()
-	voters, leader := n.Voters(), n.Leader()
-	members := make([]fleet.QuorumMember, len(voters))
-	var wg sync.WaitGroup
-	for i, voter := range voters {
-		m := &members[i]
-		*m = fleet.QuorumMember{InstanceId: voter, Name: n.view.Name(voter), Role: fleet.RoleNameVoter, Leader: voter == leader}
-		if at := n.addresses(voter); len(at) > 0 {
-			m.Address = at[0]
-		}
-		if voter == n.info.Node && n.member.Load() != nil {
-			m.Name, m.Reachable = n.Name(), true
-			continue
-		}
-		wg.Go(func() {
-			_, err := n.askVoter(ctx, voter)
-			m.Reachable = err == nil
-		})
-	}
-	wg.Wait()
-	answering := 0
-	for _, m := range members {
-		if m.Reachable {
-			answering++
-		}
-	}
-	h := fleet.HealthOf(len(voters), answering, leader != "")
-	if m := n.member.Load(); m != nil && h.Status != fleet.HealthCritical {
-		if err := m.checks.Disagreement(); err != nil {
-			h.Status, h.Message = fleet.HealthCritical, err.Error()
-		}
-	}
-	h.Members = members
-	return h
-}
-
-func (n *Node) heartbeatInterval() time.Duration {
-	return cmp.Or(n.cfg.Timing.Heartbeat, presence.DefaultInterval)
-}
-
 // LocalNodes is this host's own copy of the fleet's list.
-func (n *Node) LocalNodes() fleet.LocalNodes {
-	rows, asOf := n.view.List()
+func (sr *statusReport) LocalNodes() fleet.LocalNodes {
+	rows, asOf := sr.view.List()
 	out := fleet.LocalNodes{}
 	if !asOf.IsZero() {
 		out.AsOf = fleet.InstantOf(asOf.UnixNano())
 	}
-	voters := n.Voters()
+	voters := sr.Voters()
 	ring := map[fleet.NodeID]string{}
-	if r := n.ringRef.Load(); r != nil {
+	if r := sr.ringRef.Load(); r != nil {
 		for _, m := range r.Members() {
 			ring[m.Node] = m.State.String()
 		}
@@ -135,44 +93,46 @@ func (n *Node) LocalNodes() fleet.LocalNodes {
 }
 
 // hostWarnings says what is wrong with this host and what to do about it.
-func (n *Node) hostWarnings() []fleet.Warning {
+func (sr *statusReport) hostWarnings() []fleet.Warning {
 	var ws []fleet.Warning
-	if gone := n.gone.Load(); gone != nil {
+	if gone := sr.gone.Load(); gone != nil {
 		ws = append(ws, warning.Removed.With(gone.Message))
 	}
-	if fenced := n.fenced.Load(); fenced != nil {
+	if fenced := sr.seat.fenced.Load(); fenced != nil {
 		ws = append(ws, *fenced)
 	}
-	if m := n.member.Load(); m != nil {
+	if m := sr.member.Load(); m != nil {
 		if delay := m.quorum.DiskDelay(); delay > quorum.SlowDisk {
-			ws = append(ws, warning.QuorumDiskSlow.With(delay.Round(10*time.Millisecond), n.dir.Path()))
+			ws = append(ws, warning.QuorumDiskSlow.With(delay.Round(10*time.Millisecond), sr.dir.Path()))
 		}
 		ws = append(ws, warningsOf(m.parts)...)
 	}
-	ws = append(ws, warningsOf(n.parts)...)
-	if r := n.retired.Load(); r != nil && r.Fenced && isThere(n.dir.File(enrol.RetiredDir)) {
-		ws = append(ws, warning.Fenced.With(r.Message, n.dir.File(enrol.RetiredDir), n.Name()))
+	ws = append(ws, warningsOf(sr.parts)...)
+	if r := sr.seat.retired.Load(); r != nil && r.Fenced && isThere(sr.dir.File(enrol.RetiredDir)) {
+		ws = append(ws, warning.Fenced.With(r.Message, sr.dir.File(enrol.RetiredDir), sr.Name()))
 	}
-	if clones := n.said.Load().clones; len(clones) > 0 {
+	if clones := sr.said.Load().clones; len(clones) > 0 {
 		ws = append(ws, warning.Cloned.With(strings.Join(clones, " and ")))
 	}
-	if offset, ok := n.walls.Offset(); ok && offset.Abs() > enrol.ClockWarning {
+	if offset, ok := sr.walls.Offset(); ok && offset.Abs() > enrol.ClockWarning {
 		ws = append(ws, warning.ClockOff.With(enrol.ClockText(offset)))
 	}
-	if leaf := n.agentTLS.Load().Leaf; leaf != nil {
-		left := leaf.NotAfter.Sub(n.cfg.Now())
+	if leaf := sr.agentTLS.Load().Leaf; leaf != nil {
+		left := leaf.NotAfter.Sub(sr.cfg.Now())
 		if left < leaf.NotAfter.Sub(leaf.NotBefore)/6 {
 			ws = append(ws, warning.CertificateExpiring.With(leaf.NotAfter.UTC().Format(time.DateOnly)))
 		}
 	}
-	ws = append(ws, n.machineWarnings()...)
-	ws = append(ws, n.disk.Warnings()...)
-	ws = append(ws, n.gossipWarnings()...)
-	if n.gone.Load() != nil {
+	ws = append(ws, sr.cloneGuard.machineWarnings()...)
+	ws = append(ws, sr.disk.Warnings()...)
+	ws = append(ws, sr.gossipRing.gossipWarnings()...)
+	if sr.gone.Load() != nil {
 		return ws // the voters refuse a removed host, which is no network fault
 	}
-	where := func(id fleet.NodeID) string { return strings.Join(n.addresses(id)[:min(1, len(n.addresses(id)))], "") }
-	return append(ws, n.heard.Warnings(n.Voters(), n.nameOf, where, n.cfg.Version, n.cfg.Now(), n.heartbeatInterval())...)
+	where := func(id fleet.NodeID) string {
+		return strings.Join(sr.addressBook.addresses(id)[:min(1, len(sr.addressBook.addresses(id)))], "")
+	}
+	return append(ws, sr.heard.Warnings(sr.Voters(), sr.nameOf, where, sr.cfg.Version, sr.cfg.Now(), sr.heartbeatInterval())...)
 }
 
 // isThere reports whether a path exists, as far as can be seen.
@@ -229,19 +189,31 @@ func (m *member) warnings() []fleet.Warning {
 // firstEpoch is that of a fleet that was never recovered.
 const firstEpoch = 1
 
-// expires is when the quorum certificate ends; zero once this host has none.
-func (m *member) expires() time.Time {
-	cert := m.n.quorumTLS.Load()
-	if cert == nil {
-		return time.Time{}
-	}
-	return cert.Leaf.NotAfter
-}
+// wellTime is how long the quorum has to answer a host that asks whether it is well.
+const wellTime = 10 * time.Second
 
-// nameOf is a host's name as this host knows it, else its ID.
-func (n *Node) nameOf(id fleet.NodeID) string {
-	if name := n.NameOf(id); name != string(id) {
-		return name
+// Well is an error that says what this host still lacks to do all that it did before,
+// when it voted or did not: voters agree with it on the time, and on a voter the log
+// has reached the quorum's.
+func (sr *statusReport) Well(ctx context.Context, voted bool) error {
+	if _, ok := sr.clock.FleetTime(); !ok {
+		sr.beats.Kick()
+		return errors.New("not enough voters have told the time")
 	}
-	return cmp.Or(n.view.Name(id), string(id))
+	m := sr.member.Load()
+	switch {
+	case m == nil && voted:
+		// A host goes on without a vote when its store is refused: a program
+		// that cannot read what the one before wrote must not get the next voter.
+		if fenced := sr.seat.fenced.Load(); fenced != nil {
+			return errors.New(fenced.Message)
+		}
+		return errors.New("its part of the quorum has not begun")
+	case m == nil:
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, wellTime)
+	defer cancel()
+	_, err := m.control.Read(ctx, false)
+	return err
 }

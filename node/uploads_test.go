@@ -47,7 +47,7 @@ func TestUploadOutput(t *testing.T) {
 		defer c.Close()
 		id := b.mustSend(c)
 		b.await(id)
-		voter, host := quorumHalf{b.nodes["n1"], b.nodes["n1"].member.Load()}, b.nodes["n2"].ID()
+		voter, host := b.nodes["n1"].half(), b.nodes["n2"].ID()
 		row := b.row(id, "n2")
 		upload := func(prefix string, id fleet.CommandID) error {
 			u, err := uploads.New(voter, sinks.Config{Notification: fleet.Notification{Proxy: "none", S3: &fleet.S3Sink{

@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"fleet/node/cluster/enrol"
-	"fleet/node/feature/resource"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/peer/links"
@@ -20,7 +19,11 @@ import (
 	"fleet/node/transport"
 )
 
-var _ resource.Member = (*Node)(nil)
+// linkProbe tests connections to and from other hosts.
+type linkProbe struct {
+	*system
+	addressBook *addressBook
+}
 
 const (
 	dialBackTimeout = 4 * time.Second
@@ -28,29 +31,29 @@ const (
 )
 
 // Witnesses are the other voters. For the only voter, they are some ordinary hosts.
-func (n *Node) Witnesses() links.Witnesses {
-	voters := n.Voters()
-	others := slices.DeleteFunc(slices.Clone(voters), func(id fleet.NodeID) bool { return id == n.info.Node })
+func (p *linkProbe) Witnesses() links.Witnesses {
+	voters := p.Voters()
+	others := slices.DeleteFunc(slices.Clone(voters), func(id fleet.NodeID) bool { return id == p.info.Node })
 	if len(others) > 0 {
 		majority := len(voters)/2 + 1
-		return links.Witnesses{Hosts: others, Need: majority - (len(voters) - len(others)), Voter: len(others) < len(voters), Probe: n.probeLinks}
+		return links.Witnesses{Hosts: others, Need: majority - (len(voters) - len(others)), Voter: len(others) < len(voters), Probe: p.probeLinks}
 	}
-	others = slices.DeleteFunc(n.others(), func(id fleet.NodeID) bool { return !n.Live(n.Heard(id)) })
+	others = slices.DeleteFunc(p.addressBook.others(), func(id fleet.NodeID) bool { return !p.Live(p.Heard(id)) })
 	if len(others) == 0 {
-		others = n.others()
+		others = p.addressBook.others()
 	}
-	return links.Witnesses{Hosts: others[:min(len(others), maxNeighbours)], Need: 1, Voter: len(voters) > 0, Probe: n.probeLinks}
+	return links.Witnesses{Hosts: others[:min(len(others), maxNeighbours)], Need: 1, Voter: len(voters) > 0, Probe: p.probeLinks}
 }
 
 // probeLinks uses a client of its own, so that its connection is new.
-func (n *Node) probeLinks(ctx context.Context, witness fleet.NodeID) (found links.Set) {
+func (p *linkProbe) probeLinks(ctx context.Context, witness fleet.NodeID) (found links.Set) {
 	var udp sync.WaitGroup
 	udp.Go(func() {
-		found[links.OutboundUDP] = slices.ContainsFunc(n.addresses(witness), func(addr string) bool { return n.answersUDP(ctx, addr) })
+		found[links.OutboundUDP] = slices.ContainsFunc(p.addressBook.addresses(witness), func(addr string) bool { return p.answersUDP(ctx, addr) })
 	})
 	var connected atomic.Bool
 	client := rpc.NewClient(func(ctx context.Context, node fleet.NodeID, role fleet.Role) (net.Conn, error) {
-		conn, err := n.Dial(ctx, transport.RPC, fleet.RoleAgent, node, role)
+		conn, err := p.addressBook.Dial(ctx, transport.RPC, fleet.RoleAgent, node, role)
 		if err == nil {
 			connected.Store(true)
 		}
@@ -60,7 +63,7 @@ func (n *Node) probeLinks(ctx context.Context, witness fleet.NodeID) (found link
 	to := rpc.Agent(witness)
 	resp, err := rpc.MethodDialBack.Call(ctx, client, to, &rpc.Empty{})
 	found[links.OutboundTCP] = connected.Load() // also with a release that lacks the method
-	if m := n.member.Load(); m != nil && !connected.Load() && !slices.Contains(n.Voters(), witness) {
+	if m := p.member.Load(); m != nil && !connected.Load() && !slices.Contains(p.Voters(), witness) {
 		// An outbound-only host is reached over the connection that it opened.
 		resp, err = rpc.MethodDialBack.Call(ctx, m.rpc, to, &rpc.Empty{})
 	}
@@ -73,13 +76,13 @@ func (n *Node) probeLinks(ctx context.Context, witness fleet.NodeID) (found link
 
 // dialBack connects to the caller's registered address, and to no other. Voters do so for any
 // enrolled host, and other hosts only for voters.
-func (n *Node) dialBack(ctx context.Context, peer identity.Peer, _ *rpc.Empty) (*rpc.DialBackResponse, error) {
-	if !slices.Contains(n.Voters(), peer.Node) {
-		if _, err := n.memberFor(peer); err != nil {
+func (p *linkProbe) dialBack(ctx context.Context, peer identity.Peer, _ *rpc.Empty) (*rpc.DialBackResponse, error) {
+	if !slices.Contains(p.Voters(), peer.Node) {
+		if _, err := p.memberFor(peer); err != nil {
 			return nil, err
 		}
 	}
-	addr := n.decided(peer.Node)
+	addr := p.decided(peer.Node)
 	if addr == "" {
 		return nil, fleet.Errorf(fleet.Unavailable, "no registered address for %s", peer.Node)
 	}
@@ -87,28 +90,28 @@ func (n *Node) dialBack(ctx context.Context, peer identity.Peer, _ *rpc.Empty) (
 	defer cancel()
 	var resp rpc.DialBackResponse
 	// Without the caller's certificate at that address, the answer reveals nothing about it.
-	if conn, err := n.transport.DialPeer(ctx, transport.RPC, fleet.RoleAgent, addr, fleet.RoleAgent, peer.Node); err == nil {
+	if conn, err := p.transport.DialPeer(ctx, transport.RPC, fleet.RoleAgent, addr, fleet.RoleAgent, peer.Node); err == nil {
 		_ = conn.Close() // the handshake is the answer
-		resp.TCP, resp.UDP = true, n.answersUDP(ctx, addr)
+		resp.TCP, resp.UDP = true, p.answersUDP(ctx, addr)
 	}
 	return &resp, nil
 }
 
 // probeHost connects to a host's port, and returns how far its clock is ahead, or 0 if it does not say.
-func (n *Node) probeHost(ctx context.Context, id fleet.NodeID) (offset time.Duration, _ error) {
-	conn, err := n.Dial(ctx, transport.RPC, fleet.RoleQuorum, id, fleet.RoleAgent)
+func (p *linkProbe) probeHost(ctx context.Context, id fleet.NodeID) (offset time.Duration, _ error) {
+	conn, err := p.addressBook.Dial(ctx, transport.RPC, fleet.RoleQuorum, id, fleet.RoleAgent)
 	if err != nil {
 		return 0, err
 	}
 	defer conn.Close()
-	if a, err := enrol.Probe(ctx, enrol.ProbeOptions{Address: conn.RemoteAddr().String(), Now: n.cfg.Now, Dial: n.cfg.Dial}); err == nil {
+	if a, err := enrol.Probe(ctx, enrol.ProbeOptions{Address: conn.RemoteAddr().String(), Now: p.cfg.Now, Dial: p.cfg.Dial}); err == nil {
 		offset = a.Offset
 	}
 	return offset, nil
 }
 
 // answersUDP probes a host's port from a new socket, which no firewall has seen yet.
-func (n *Node) answersUDP(ctx context.Context, addr string) bool {
+func (p *linkProbe) answersUDP(ctx context.Context, addr string) bool {
 	to, err := netip.ParseAddrPort(addr)
-	return err == nil && n.transport.AnswersUDP(ctx, to, udpProbeSize)
+	return err == nil && p.transport.AnswersUDP(ctx, to, udpProbeSize)
 }

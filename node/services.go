@@ -1,0 +1,89 @@
+package node
+
+import (
+	"fleet/node/cluster/roster"
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/transport"
+)
+
+// hostServices is the host as parts see it. Each service has its own state, and uses only those above it.
+type hostServices struct {
+	*system
+	*addressBook
+	*seat
+	*trustStore
+	*credentials
+	*trustExchange
+	*cloneGuard
+	*voterSearch
+	*gossipRing
+	*addressWatch
+	*statusReport
+	*heartbeats
+	*departure
+	*linkProbe
+}
+
+func newServices(sys *system) *hostServices {
+	h := &hostServices{system: sys}
+	h.addressBook = &addressBook{system: sys, places: roster.NewPlaces(), moves: make(chan struct{}, 1)}
+	h.seat = &seat{system: sys, quorumEnd: make(chan string, 1)}
+	h.trustStore = &trustStore{system: sys, seat: h.seat, retrust: make(chan struct{})}
+	h.credentials = &credentials{system: sys, addressBook: h.addressBook, trustStore: h.trustStore}
+	h.trustExchange = &trustExchange{system: sys, addressBook: h.addressBook, trustStore: h.trustStore, credentials: h.credentials}
+	h.cloneGuard = &cloneGuard{system: sys, addressBook: h.addressBook, credentials: h.credentials, trustExchange: h.trustExchange}
+	h.voterSearch = &voterSearch{system: sys, addressBook: h.addressBook, trustStore: h.trustStore, credentials: h.credentials, trustExchange: h.trustExchange}
+	h.gossipRing = &gossipRing{system: sys, addressBook: h.addressBook, trustStore: h.trustStore, credentials: h.credentials}
+	h.addressWatch = &addressWatch{system: sys, addressBook: h.addressBook, credentials: h.credentials, cloneGuard: h.cloneGuard, gossipRing: h.gossipRing}
+	h.statusReport = &statusReport{system: sys, addressBook: h.addressBook, seat: h.seat, cloneGuard: h.cloneGuard, gossipRing: h.gossipRing}
+	h.heartbeats = &heartbeats{system: sys, addressBook: h.addressBook, seat: h.seat, trustStore: h.trustStore, credentials: h.credentials,
+		trustExchange: h.trustExchange, gossipRing: h.gossipRing, statusReport: h.statusReport}
+	h.departure = &departure{system: sys, credentials: h.credentials, trustExchange: h.trustExchange, cloneGuard: h.cloneGuard, statusReport: h.statusReport}
+	h.linkProbe = &linkProbe{system: sys, addressBook: h.addressBook}
+	h.inbound.changed = make(chan struct{})
+	return h
+}
+
+// quorumHalf is a quorum host as its parts see it. Its key, rpc and parts are the member's.
+type quorumHalf struct {
+	*hostServices
+	*member
+}
+
+// admit is this host's check of a peer whose certificate is in order: an agent
+// certificate counts only if its issuing key stands in trust.json and, where
+// the registry is, if it is for the key in the node's row; Raft speaks only
+// with hosts that trust.json or the configuration names.
+func (h *hostServices) admit(p transport.Proto, peer identity.Peer) error {
+	if err := h.awaitSearch(peer); err != nil {
+		return err
+	}
+	trust := h.trust.Load()
+	m := h.member.Load()
+	switch peer.Role {
+	case fleet.RoleAgent:
+		if m != nil {
+			return m.admitAgent(p, peer, trust, h.cfg.Now())
+		}
+		if h.isRemoved(peer.Node) {
+			return fleet.Errorf(fleet.Denied, "%s was removed from the fleet", peer.Node)
+		}
+		if !trust.Issuer(peer.Issuer, h.cfg.Now()) {
+			return fleet.Errorf(fleet.Denied, "the certificate of %s was issued by a key that trust.json version %d does not name", peer.Node, trust.Version)
+		}
+	case fleet.RoleQuorum:
+		for _, v := range trust.Voters {
+			if v.Node == peer.Node && v.Key != peer.Key {
+				return fleet.Errorf(fleet.Denied, "the quorum certificate of %s is not for the key that trust.json version %d names", peer.Node, trust.Version)
+			}
+		}
+		// A certificate of the quorum lasts 400 days: who counts says trust.json,
+		// and on hosts of the quorum Raft's configuration, which knows those that
+		// are on their way in or out.
+		if !trust.IsVoter(peer.Node, peer.Key) && (m == nil || !m.admitRaft(peer, trust)) {
+			return fleet.Errorf(fleet.Denied, "%s is not in this fleet's quorum by trust.json version %d", peer.Node, trust.Version)
+		}
+	}
+	return nil
+}

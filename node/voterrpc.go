@@ -1,0 +1,153 @@
+package node
+
+import (
+	"context"
+
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/peer/presence"
+	"fleet/node/peer/rpc"
+	"fleet/raftfsm"
+	"fleet/raftfsm/entry"
+	"fleet/raftfsm/quorum"
+)
+
+// This file answers the methods that only a quorum host serves.
+
+// renew signs a new certificate for a host whose row stands.
+func (m *member) renew(_ context.Context, peer identity.Peer, _ *rpc.Empty) (*rpc.RenewResponse, error) {
+	row := m.fsm.Store().Node(peer.Node)
+	if row == nil {
+		return nil, m.noRow(peer.Node)
+	}
+	issuing, err := m.issuing()
+	if err != nil {
+		return nil, err
+	}
+	certificate, record, err := issuing.Certify(row, m.n.cfg.Now())
+	if err != nil {
+		return nil, err
+	}
+	return &rpc.RenewResponse{Certificate: certificate, Issuer: issuing.Issuer, Root: issuing.Root, NodeRecord: record}, nil
+}
+
+// answerHeartbeat is a voter's side of a heartbeat.
+func (m quorumHalf) answerHeartbeat(ctx context.Context, peer identity.Peer, req *rpc.HeartbeatRequest) (*rpc.HeartbeatResponse, error) {
+	store := m.fsm.Store()
+	if store.Node(peer.Node) == nil {
+		return nil, fleet.Errorf(fleet.Unavailable, "%s is not in this voter's copy of the registry", peer.Node)
+	}
+	now := m.n.cfg.Now()
+	if before, heard := m.n.seen.Get(peer.Node); !heard || before.Boot != req.Boot || before.Source != peer.Source || !m.n.Live(before) {
+		m.rpc.Undialled(peer.Node)
+	}
+	m.addressBook.callsFrom(peer)
+	trust := store.Trust()
+	if req.Level < entry.RecoveryLevel && trust.Succession != nil {
+		trust, req.Warnings = trust.Legacy(), append(req.Warnings[:min(len(req.Warnings), rpc.MaxWarnings-1)], fleet.WarnRootKeyOutdated)
+	}
+	m.n.seen.Record(peer.Node, presence.Seen{
+		LastSeen: now, Version: req.Version, Program: req.Program, Boot: req.Boot, Source: peer.Source, Trust: req.TrustVersion, Warnings: req.Warnings, Keys: req.Keys,
+		Associations: req.Assignments != nil,
+	})
+	m.n.seen.Hear(peer.Node, req.Boot, peer.Source, now)
+	m.puller.Heard(peer.Node, req.Inventory)
+	stamp := m.Stamp()
+	resp := &rpc.HeartbeatResponse{
+		Nonce: req.Nonce, Time: stamp.UnixNano(), Ahead: int64(m.aheadOfClock(stamp)), Leader: m.quorum.Leader(), Clones: m.n.seen.Clones(peer.Node, now), Version: m.n.cfg.Version,
+		Keys: m.gossipKeys.For(req.Keys), Starts: uint32(m.n.seen.Starts(peer.Node, now)),
+		Assignments: m.assigner.Heard(ctx, peer.Node, req.Assignments), NextRoot: m.n.nextRoot.Pending(),
+	}
+	if resp.Leader == m.n.info.Node {
+		resp.Dial = uint8(m.reach.Of(peer.Node).Dial)
+	}
+	if trust.NewerThan(req.TrustEpoch, req.TrustVersion) {
+		resp.Trust = trust.Raw()
+	}
+	resp.Outside = req.Quorum && m.quorum.Outside(peer.Node)
+	m.changes.Answer(store, req, resp)
+	return resp, nil
+}
+
+// farewell is a voter's side: a host speaks for itself alone.
+func (m *member) farewell(ctx context.Context, peer identity.Peer, req *rpc.LeaveRequest) (*rpc.LeaveResponse, error) {
+	l, err := identity.ParseLeave(req.Farewell)
+	if err != nil {
+		return nil, err
+	}
+	if l.Node != peer.Node {
+		return nil, fleet.Errorf(fleet.Denied, "%s cannot act on behalf of %s", peer.Node, l.Node)
+	}
+	r, err := m.control.Leave(ctx, req.Farewell)
+	if err != nil {
+		return nil, err
+	}
+	return &rpc.LeaveResponse{At: r.At}, nil
+}
+
+func (m *member) changeAddress(ctx context.Context, req *rpc.ChangeAddressRequest) (*rpc.ChangeAddressResponse, error) {
+	row, err := m.control.ChangeAddress(ctx, req.Change)
+	if err != nil {
+		return nil, err
+	}
+	issuing, err := m.issuing()
+	if err != nil {
+		return nil, err
+	}
+	_, record, err := issuing.Certify(row, m.n.cfg.Now())
+	if err != nil {
+		return nil, err
+	}
+	return &rpc.ChangeAddressResponse{NodeRecord: record}, nil
+}
+
+// answer has this half answer what is asked of hosts of the quorum.
+func (m quorumHalf) answer(s *rpc.Server) {
+	// By agents.
+	rpc.MethodHeartbeat.Handle(s, m.answerHeartbeat)
+	rpc.MethodReport.Handle(s, m.report)
+	rpc.MethodRenew.Handle(s, m.renew)
+	rpc.MethodChangeAddress.Handle(s, rpc.Whoever(m.changeAddress))
+	rpc.MethodLeave.Handle(s, m.farewell)
+	rpc.MethodAppoint.Handle(s, m.member.appoint)
+
+	// By others of the quorum.
+	rpc.MethodForward.Handle(s, m.control.Forwarded)
+	rpc.MethodForwardReport.Handle(s, rpc.Whoever(func(ctx context.Context, req *rpc.ForwardReportRequest) (*rpc.ReportResponse, error) {
+		return m.decideReport(ctx, req.Node, &req.Report)
+	}))
+	rpc.MethodCoSign.Handle(s, rpc.Whoever(m.signer.Answer))
+	rpc.MethodReadIndex.Handle(s, rpc.Whoever(func(ctx context.Context, _ *rpc.Empty) (*rpc.ReadIndexResponse, error) {
+		index, err := m.quorum.ReadIndex(ctx)
+		return &rpc.ReadIndexResponse{Index: index}, err
+	}))
+	rpc.MethodApplied.Handle(s, rpc.Whoever(func(context.Context, *rpc.Empty) (*rpc.AppliedResponse, error) {
+		index := m.fsm.Applied()
+		if !m.checks.Confirmed() {
+			index = 0
+		}
+		return &rpc.AppliedResponse{Index: index, Time: m.n.cfg.Now().UnixNano(), Level: m.n.level(), Expires: m.expires().UnixNano(), Rebooting: m.n.rebooting.Load()}, nil
+	}))
+	rpc.MethodVouch.Handle(s, func(_ context.Context, peer identity.Peer, req *rpc.VouchRequest) (*rpc.VouchResponse, error) {
+		missing, err := m.quorum.Vouch(peer.Node, quorum.Standing{Term: req.Term, Index: req.Index, Vote: req.Vote})
+		return &rpc.VouchResponse{Missing: missing}, err
+	})
+	rpc.MethodNextRoot.Handle(s, func(context.Context, identity.Peer, *rpc.Empty) (*fleet.RootKeyConfirmation, error) {
+		return m.n.nextRoot.Approve(m.QuorumKey()), nil
+	})
+	rpc.MethodRelay.Handle(s, rpc.Whoever(m.rpc.Relay))
+	rpc.MethodPresence.Handle(s, rpc.Whoever(func(context.Context, *rpc.Empty) (*rpc.PresenceResponse, error) { return m.presence(), nil }))
+}
+
+// appoint adds an operator with the root key.
+func (m *member) appoint(ctx context.Context, peer identity.Peer, req *rpc.AppointRequest) (*rpc.AppointResponse, error) {
+	result, err := m.control.Appoint(ctx, req.Request, req.Proof)
+	if kind := fleet.KindOf(err); kind == fleet.Denied || kind == fleet.Unauthenticated {
+		m.Notes().Add(fleet.Activity{
+			Kind: fleet.AuditDenial, Action: entry.KindAppointOperator.Operation(), Outcome: fleet.OutcomeDenied, Address: peer.Source,
+			Hosts:  raftfsm.AuditHosts(m.fsm.Store().View, peer.Node),
+			Detail: map[string]string{"Error": kind.String(), "ClaimedOperator": fleet.RootOperator},
+		})
+	}
+	return &rpc.AppointResponse{Result: result}, err
+}

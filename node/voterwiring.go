@@ -1,0 +1,116 @@
+package node
+
+import (
+	"context"
+	"io"
+	"net"
+
+	"fleet/node/api"
+	"fleet/node/cluster/backup"
+	"fleet/node/cluster/control"
+	"fleet/node/command/copies"
+	"fleet/node/command/cosign"
+	"fleet/node/command/derive"
+	"fleet/node/feature/doorway"
+	"fleet/node/feature/facts"
+	"fleet/node/feature/inventory"
+	"fleet/node/feature/notifier"
+	"fleet/node/feature/patchgate"
+	"fleet/node/feature/recordings"
+	"fleet/node/feature/signon"
+	"fleet/node/feature/sinks"
+	"fleet/node/feature/uploads"
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/lib/logging"
+	"fleet/node/peer/rpc"
+	"fleet/node/transport"
+	"fleet/raftfsm/entry"
+	"fleet/raftfsm/quorum"
+)
+
+func (m quorumHalf) openRaft(genesis []byte) (*quorum.Quorum, error) {
+	return quorum.Open(quorum.Config{
+		Dir: m.dir.File("quorum"), Self: m.info.Node, FSM: m.fsm, Listener: m.transport.Listener(transport.Raft),
+		Dial: func(ctx context.Context, node fleet.NodeID) (net.Conn, error) {
+			return m.Dial(ctx, transport.Raft, fleet.RoleQuorum, node, fleet.RoleQuorum)
+		},
+		Applied: m.applied, Ask: m.askVouch, Voters: m.Voters, Mark: func(node fleet.NodeID) fleet.VoterMark {
+			if mark := m.fsm.Store().Mark(node); mark != nil {
+				return *mark
+			}
+			return fleet.VoterMark{}
+		},
+		Timing: m.raftTiming(), Memory: m.cfg.Memory, Bootstrap: m.cfg.Memory && genesis != nil,
+		Fatal: m.life.Fatal, Logger: logging.Calm(m.Log("quorum"), func() bool { return m.life.Stopping() || m.abandon.Load() }),
+	})
+}
+
+// buildControl builds what decides, signs and delivers.
+func (m quorumHalf) buildControl() {
+	m.control = control.New(control.Config{
+		Self: m.info.Node, Quorum: m.quorum, FSM: m.fsm, RPC: m.rpc, Presence: m.presence, Blobs: m.blobs,
+		Expires: m.expires, Clock: m.checks.MayStamp, Probe: m.probeHost, Level: m.level, At: m.cfg.At, Farewell: m.tellAll,
+		Spread: func(ctx context.Context, voter fleet.NodeID, d fleet.Digest) error {
+			return copies.Send(ctx, m.rpc, m.blobs, voter, rpc.MethodCopyBlob, rpc.BlobHead{Digest: d})
+		},
+		Histories: m.histories, NextSecretKey: m.keyring.Next,
+		Now: m.Stamp, Wall: m.cfg.Now, Logger: m.Log("control"),
+	})
+	m.signer = cosign.New(cosign.Config{
+		Self: m.info.Node, Key: m.QuorumKey, Store: m.fsm.Store, WaitApplied: m.fsm.WaitApplied,
+		Ask: func(ctx context.Context, voter fleet.NodeID, req *rpc.CoSignRequest) (*rpc.CoSignResponse, error) {
+			return rpc.MethodCoSign.Call(ctx, m.rpc, rpc.QuorumHost(voter), req)
+		},
+		Now: m.Stamp, Logger: m.Log("cosign"),
+	})
+	m.dispatch = m.dispatcher()
+}
+
+// buildFeatures builds the parts that the API or other parts refer to.
+func (m quorumHalf) buildFeatures() {
+	m.backups = backup.NewKeeper(backup.KeeperConfig{
+		Self: m.info.Node, Fleet: m.info.Fleet, DataDir: m.dir.Path(), Store: m.fsm.Store, Trail: m.audit.Store,
+		// Not what this host alone has: cut off from the others, it would call an old
+		// state tonight's.
+		State: func(ctx context.Context, to io.Writer) error {
+			return m.control.WriteState(ctx, false, entry.MaxLevel, to)
+		},
+		Key: func() (identity.PrivateKey, bool) { return m.key, m.trust.Load().IsVoter(m.info.Node, m.key.Public()) },
+		Now: m.cfg.Now, Others: m.OtherVoters, RPC: m.rpc, Logger: m.Log("backups"),
+	})
+	m.disk.Part("audit trail", m.audit.Used)
+	m.ways, m.recordings = doorway.NewWays(m), recordings.NewKeeper(m)
+	m.disk.Part("recordings", m.recordings.Used)
+	m.disk.Part("session summaries", m.recordings.IndexUsed)
+	m.notifier = notifier.New(m, notifier.Config{
+		OpenSecret: m.keyring.Open, Visible: api.VisibleEvents, NewSink: sinks.New, PatchReport: m.patchReport,
+		NewUploader: func(cfg sinks.Config) (notifier.Uploader, error) { return uploads.New(m, cfg) },
+	})
+	m.facts, m.patchGate = facts.New(m), patchgate.New(m)
+	m.disk.Part("inventories", m.facts.Used)
+}
+
+// buildServers builds what answers operators and other hosts.
+func (m quorumHalf) buildServers() {
+	signOn := &signon.Service{Host: m, OpenSecret: m.keyring.Open, Commit: m.control.Login}
+	m.api = api.NewServer(api.Config{
+		OpenSecret: m.keyring.Open, Reach: m.ways.Reach, Recording: m.recordings.Read, Sessions: m.recordings.List,
+		Control: m.control, Self: m.info.Node, Version: m.cfg.Version, Warnings: m.warnings, Backups: m.backups.OfVoters, Facts: m.facts,
+		Collect: func(ctx context.Context, node fleet.NodeID) (*inventory.Signed, error) {
+			return m.puller.Pull(ctx, node, true)
+		},
+		Catalog: func(ctx context.Context) (*derive.Catalog, error) { return m.assigner.Catalog(ctx) },
+		Runs: func(ctx context.Context, node fleet.NodeID, name string) (*rpc.RunsResponse, error) {
+			return rpc.MethodRuns.Call(ctx, m.rpc, rpc.Agent(node), &rpc.RunsRequest{Name: name})
+		},
+		Prefetch: func(ctx context.Context, details []fleet.Digest) { m.copies.Prefetch(ctx, m.quorum.Leader(), details) },
+		Trail:    m.audit.Store, Notes: m.audit.Notes, CheckAudit: m.checkAudit, TestSink: m.notifier.Test, SignOn: signOn,
+		RPC: m.rpc, AskFrom: m.cfg.AskFrom, Lost: m.LostAfter(), Now: m.cfg.Now, FleetTime: m.Stamp, Logger: m.Log("api"),
+	})
+	m.answers = rpc.NewServer(m.Log("rpc"), rpc.Methods, peerOf)
+	m.parts = m.quorumParts()
+	m.answer(m.answers)
+	signOn.Answer(m.answers)
+	answer(m.answers, m.parts)
+}
