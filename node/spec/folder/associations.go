@@ -3,7 +3,6 @@ package folder
 import (
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 
 	"fleet/node/fleet"
@@ -31,20 +30,6 @@ type AssociationFile struct {
 	lines map[string]int // by key
 }
 
-var (
-	// associationTaskKeys are read as those of a task.
-	associationTaskKeys = slices.Concat([]string{
-		"Document", "Script|Command|Commands", "Patch", "Parameters", "FollowDocuments", "Pinned", "Baseline", "RunAs|User",
-		"MaxConcurrency|Concurrency", "MaxErrors", "Canary", "CanaryHosts", "Timeout", "Shell", "Env|Environment", "Workdir|WorkingDirectory",
-		"Targets|Target",
-	}, selectorKeys)
-
-	associationKeys = slices.Concat(associationTaskKeys, []string{
-		"kind", "Name", "Description", "Owner", "Paused", "Schedule|ScheduleExpression", "ScheduleTimezone|Timezone", "ScheduleOffset|Offset",
-		"ApplyOnlyAtCronInterval|OnlyAtSchedule", "ComplianceSeverity|Severity",
-	})
-)
-
 // ParseAssociationFile reads an association file in YAML or JSON, or the output of "aws ssm
 // describe-association". It checks only the structure.
 func ParseAssociationFile(content []byte) (*AssociationFile, error) {
@@ -63,29 +48,33 @@ func ParseAssociationFile(content []byte) (*AssociationFile, error) {
 
 func (f *AssociationFile) read(tree *value) error {
 	a := &f.Association
-	texts := map[string]*string{
-		"Name": &f.Name, "Owner": &f.Owner, "Description": &a.Description, "Schedule": &a.Schedule, "ScheduleTimezone": &a.ScheduleTimezone,
-		"ComplianceSeverity": &a.ComplianceSeverity,
-	}
-	flags := map[string]*bool{"Paused": &f.Paused, "ApplyOnlyAtCronInterval": &a.ApplyOnlyAtCronInterval}
-	task := &value{Kind: datafile.Map}
-	err := eachKey(tree, associationKeys, func(key string, v *value) (err error) {
-		switch f.lines[key] = int(v.Line); {
-		case key == "kind":
-		case key == "Schedule" && isEmpty(v): // it reads as "never"
-			err = emptySelector(key, v)
-		case texts[key] != nil:
-			*texts[key], err = stringOf(key, v)
-		case flags[key] != nil:
-			*flags[key], err = boolOf(key, v)
-		case key == "ScheduleOffset":
-			a.ScheduleOffset, err = countOf(key, v)
-		default:
-			task.Pairs = append(task.Pairs, datafile.Pair{Key: key, Value: v})
-		}
-		return err
-	})
 	var t fleet.WindowTask
+	task := &value{Kind: datafile.Map}
+	forTask := func(key string, v *value) error { // readTask reads these below
+		task.Pairs = append(task.Pairs, datafile.Pair{Key: key, Value: v})
+		return nil
+	}
+	shared := append(new(taskReader).fields(&t).pick(
+		"Document", "Script", "Patch", "Parameters", "FollowDocuments", "Pinned", "Baseline", "RunAs",
+		"MaxConcurrency", "MaxErrors", "Canary", "CanaryHosts", "Timeout", "Shell", "Env", "Workdir",
+	), targetFields(&t.Targets)...).wrap(func(keyReader) keyReader { return forTask })
+	err := append(shared, fieldTable{
+		{"kind", ignored},
+		{"Name", into(&f.Name, stringOf)},
+		{"Description", into(&a.Description, stringOf)},
+		{"Owner", into(&f.Owner, stringOf)},
+		{"Paused", into(&f.Paused, boolOf)},
+		{"Schedule|ScheduleExpression", rejectEmpty(into(&a.Schedule, stringOf))}, // an empty one reads as "never"
+		{"ScheduleTimezone|Timezone", into(&a.ScheduleTimezone, stringOf)},
+		{"ScheduleOffset|Offset", into(&a.ScheduleOffset, countOf)},
+		{"ApplyOnlyAtCronInterval|OnlyAtSchedule", into(&a.ApplyOnlyAtCronInterval, boolOf)},
+		{"ComplianceSeverity|Severity", into(&a.ComplianceSeverity, stringOf)},
+	}...).wrap(func(read keyReader) keyReader {
+		return func(key string, v *value) error {
+			f.lines[key] = int(v.Line)
+			return read(key, v)
+		}
+	}).read(tree)
 	if err := errors.Join(err, readTask(&t, task)); err != nil {
 		return err
 	}

@@ -20,10 +20,12 @@ import (
 //	  - {From: 2027-12-20, Until: 2028-01-02, Summary: Year end}
 const kindFreeze = "freeze"
 
-var periodKeys = []string{"From|Start", "Until|To|End", "Summary"}
-
-// periodTexts are the values of periodKeys.
+// periodTexts are the values of a period, by key.
 type periodTexts map[string]string
+
+func (p periodTexts) fields() fieldTable {
+	return fieldTable{{"From|Start", p.read}, {"Until|To|End", p.read}, {"Summary", p.read}}
+}
 
 func (p periodTexts) read(key string, v *value) (err error) {
 	p[key], err = stringOf(key, v)
@@ -48,23 +50,14 @@ func ParseFreeze(content []byte) (*fleet.Freeze, error) {
 	err := parseKind(content, kindFreeze, func(tree *value) error {
 		zone, single := time.UTC, periodTexts{}
 		var list *value
-		keys := append([]string{"Periods", "Windows|Window", "Timezone", "kind", "Name", "Description"}, periodKeys...)
-		err := eachKey(tree, keys, func(key string, v *value) (err error) {
-			switch key {
-			case "kind", "Name":
-			case "Description":
-				f.Description, err = stringOf(key, v)
-			case "Periods":
-				list = v
-			case "Windows":
-				f.Windows, err = namesOf(key, v)
-			case "Timezone":
-				zone, err = zoneOf(key, v)
-			default:
-				err = single.read(key, v)
-			}
-			return err
-		})
+		err := append(fieldTable{
+			{"Periods", func(_ string, v *value) error { list = v; return nil }},
+			{"Windows|Window", into(&f.Windows, namesOf)},
+			{"Timezone", into(&zone, zoneOf)},
+			{"kind", ignored},
+			{"Name", ignored},
+			{"Description", into(&f.Description, stringOf)},
+		}, single.fields()...).read(tree)
 		switch {
 		case err != nil:
 			return err
@@ -77,7 +70,7 @@ func ParseFreeze(content []byte) (*fleet.Freeze, error) {
 		}
 		return each(listOf(list), func(item *value) error {
 			texts := periodTexts{}
-			if err := eachKey(item, periodKeys, texts.read); err != nil {
+			if err := texts.fields().read(item); err != nil {
 				return err
 			}
 			period, err := texts.period(item, zone)

@@ -3,8 +3,6 @@ package folder
 import (
 	"bytes"
 	"encoding/json"
-	"maps"
-	"slices"
 
 	"fleet/node/fleet"
 	"fleet/node/lib/datafile"
@@ -32,28 +30,27 @@ type NotificationFile struct {
 func ParseNotificationFile(content []byte) (*NotificationFile, error) {
 	f := new(NotificationFile)
 	n := &f.Notification
-	texts := map[string]*string{"Name": &f.Name, "Owner": &f.Owner, "Description": &n.Description, "CA": &n.CA, "Proxy": &n.Proxy, "Lead": &n.Lead}
-	keys := []string{"On", "Pattern|EventPattern", "Webhook", "Slack", "Mail|Email", "Syslog", "S3", "kind", "Name", "Owner", "Description", "CA", "Proxy", "Lead"}
-	err := parseKind(content, kindNotification, func(tree *value) error {
-		return eachKey(tree, keys, func(key string, v *value) (err error) {
-			switch {
-			case key == "kind":
-			case texts[key] != nil:
-				*texts[key], err = stringOf(key, v)
-			case key == "On":
-				if !isEmpty(v) {
-					n.On, err = textsOf(key, v)
-				}
-			case key == "Pattern" && isText(v):
-				n.Pattern, err = ParsePattern([]byte(v.Text))
-			case key == "Pattern":
-				n.Pattern, err = patternOf(v)
-			default:
-				err = readSink(n, key, v)
+	err := parseKind(content, kindNotification, fieldTable{
+		{"On", skipEmpty(into(&n.On, textsOf))},
+		{"Pattern|EventPattern", into(&n.Pattern, func(_ string, v *value) (string, error) {
+			if isText(v) {
+				return ParsePattern([]byte(v.Text))
 			}
-			return err
-		})
-	})
+			return patternOf(v)
+		})},
+		{"Webhook", into(&n.Webhook, webhookOf)},
+		{"Slack", into(&n.Slack, slackOf)},
+		{"Mail|Email", into(&n.Mail, mailOf)},
+		{"Syslog", into(&n.Syslog, syslogOf)},
+		{"S3", into(&n.S3, s3Of)},
+		{"kind", ignored},
+		{"Name", into(&f.Name, stringOf)},
+		{"Owner", into(&f.Owner, stringOf)},
+		{"Description", into(&n.Description, stringOf)},
+		{"CA", into(&n.CA, stringOf)},
+		{"Proxy", into(&n.Proxy, stringOf)},
+		{"Lead", into(&n.Lead, stringOf)},
+	}.read)
 	if err != nil {
 		return nil, err
 	}
@@ -64,44 +61,56 @@ func ParseNotificationFile(content []byte) (*NotificationFile, error) {
 	return f, nil
 }
 
-func readSink(n *fleet.Notification, sink string, v *value) error {
-	var fields map[string]any
-	var address *string // what a single value sets
-	switch sink {
-	case "Webhook":
-		s := new(fleet.WebhookSink)
-		n.Webhook, address, fields = s, &s.URL, map[string]any{"URL": &s.URL, "SigningKey": &s.SigningKey, "Authorization": &s.Authorization}
-	case "Slack":
-		s := new(fleet.SlackSink)
-		n.Slack, address, fields = s, &s.URL, map[string]any{"URL": &s.URL}
-	case "Mail":
-		s := new(fleet.MailSink)
-		n.Mail, fields = s, map[string]any{"Server": &s.Server, "From": &s.From, "To": &s.To, "User": &s.User, "Password": &s.Password}
-	case "Syslog":
-		s := new(fleet.SyslogSink)
-		n.Syslog, address, fields = s, &s.Server, map[string]any{"Server": &s.Server}
-	case "S3":
-		s := new(fleet.S3Sink)
-		n.S3, fields = s, map[string]any{
-			"Location": &s.Location, "Endpoint": &s.Endpoint, "Region": &s.Region, "AccessKey": &s.AccessKey, "SecretKey": &s.SecretKey,
-			"Output": &s.Output, "Recordings": &s.Recordings,
-		}
-	}
-	if address != nil && isText(v) {
+func webhookOf(_ string, v *value) (*fleet.WebhookSink, error) {
+	s := new(fleet.WebhookSink)
+	return s, readSink(v, &s.URL, fieldTable{
+		{"Authorization", into(&s.Authorization, stringOf)},
+		{"SigningKey", into(&s.SigningKey, stringOf)},
+		{"URL", into(&s.URL, stringOf)},
+	})
+}
+
+func slackOf(_ string, v *value) (*fleet.SlackSink, error) {
+	s := new(fleet.SlackSink)
+	return s, readSink(v, &s.URL, fieldTable{{"URL", into(&s.URL, stringOf)}})
+}
+
+func mailOf(_ string, v *value) (*fleet.MailSink, error) {
+	s := new(fleet.MailSink)
+	return s, fieldTable{
+		{"From", into(&s.From, stringOf)},
+		{"Password", into(&s.Password, stringOf)},
+		{"Server", into(&s.Server, stringOf)},
+		{"To", into(&s.To, textsOf)},
+		{"User", into(&s.User, stringOf)},
+	}.read(v)
+}
+
+func syslogOf(_ string, v *value) (*fleet.SyslogSink, error) {
+	s := new(fleet.SyslogSink)
+	return s, readSink(v, &s.Server, fieldTable{{"Server", into(&s.Server, stringOf)}})
+}
+
+func s3Of(_ string, v *value) (*fleet.S3Sink, error) {
+	s := new(fleet.S3Sink)
+	return s, fieldTable{
+		{"AccessKey", into(&s.AccessKey, stringOf)},
+		{"Endpoint", into(&s.Endpoint, stringOf)},
+		{"Location", into(&s.Location, stringOf)},
+		{"Output", into(&s.Output, boolOf)},
+		{"Recordings", into(&s.Recordings, boolOf)},
+		{"Region", into(&s.Region, stringOf)},
+		{"SecretKey", into(&s.SecretKey, stringOf)},
+	}.read(v)
+}
+
+// readSink reads a sink's fields, or only its address.
+func readSink(v *value, address *string, fields fieldTable) error {
+	if isText(v) {
 		*address = v.Text
 		return nil
 	}
-	return eachKey(v, slices.Sorted(maps.Keys(fields)), func(key string, v *value) (err error) {
-		switch to := fields[key].(type) {
-		case *string:
-			*to, err = stringOf(key, v)
-		case *bool:
-			*to, err = boolOf(key, v)
-		case *[]string:
-			*to, err = textsOf(key, v)
-		}
-		return err
-	})
+	return fields.read(v)
 }
 
 // ParsePattern converts an event pattern in YAML or JSON to compact JSON. It does not check the operators.

@@ -28,24 +28,17 @@ const kindProvider = "sso"
 // values. The name may be empty.
 func ParseProvider(content []byte) (name string, p *fleet.IdentityProvider, err error) {
 	p = new(fleet.IdentityProvider)
-	texts := map[string]*string{"Name": &name, "Description": &p.Description, "CA": &p.CA}
-	keys := []string{"OIDC", "LDAP", "Groups|Group", "Lifetime", "LifetimeSeconds", "kind", "Name", "Description", "CA"}
-	err = parseKind(content, kindProvider, func(tree *value) error {
-		return eachKey(tree, keys, func(key string, v *value) (err error) {
-			switch key {
-			case "kind":
-			case "OIDC", "LDAP":
-				err = readProtocol(p, key, v)
-			case "Groups":
-				p.Groups, err = groupsOf(v)
-			case "Lifetime", "LifetimeSeconds":
-				err = readLifetime(p, key, v)
-			default:
-				*texts[key], err = stringOf(key, v)
-			}
-			return err
-		})
-	})
+	err = parseKind(content, kindProvider, fieldTable{
+		{"OIDC", with(p, readProtocol)},
+		{"LDAP", with(p, readProtocol)},
+		{"Groups|Group", skipEmpty(into(&p.Groups, groupsOf))},
+		{"Lifetime", with(p, readLifetime)},
+		{"LifetimeSeconds", with(p, readLifetime)},
+		{"kind", ignored},
+		{"Name", into(&name, stringOf)},
+		{"Description", into(&p.Description, stringOf)},
+		{"CA", into(&p.CA, stringOf)},
+	}.read)
 	if err == nil && p.OIDC == nil && p.LDAP == nil {
 		err = errors.New("specify OIDC or LDAP")
 	}
@@ -80,31 +73,20 @@ func readProtocol(p *fleet.IdentityProvider, protocol string, v *value) error {
 	default:
 		p.LDAP = new(fleet.LDAPProvider)
 	}
-	var keys []string
-	fields := map[string]sso.Field{}
+	var fields fieldTable
 	for _, f := range sso.Fields(p) {
-		key := f.Name
-		if f.List != nil {
-			key += "|" + strings.TrimSuffix(key, "s")
+		if f.Text != nil {
+			fields = append(fields, tableField{f.Name, into(f.Text, stringOf)})
+		} else {
+			fields = append(fields, tableField{f.Name + "|" + strings.TrimSuffix(f.Name, "s"), skipEmpty(into(f.List, textsOf))})
 		}
-		keys, fields[f.Name] = append(keys, key), f
 	}
-	return eachKey(v, keys, func(key string, v *value) (err error) {
-		if f := fields[key]; f.Text != nil {
-			*f.Text, err = stringOf(key, v)
-		} else if !isEmpty(v) {
-			*f.List, err = textsOf(key, v)
-		}
-		return err
-	})
+	return fields.read(v)
 }
 
 // groupsOf reads a map from groups to roles, or a list of such maps, of GROUP=ROLE, or of maps
 // with the keys Group and Roles.
-func groupsOf(v *value) (groups []fleet.GroupRoles, _ error) {
-	if isEmpty(v) {
-		return nil, nil
-	}
+func groupsOf(_ string, v *value) (groups []fleet.GroupRoles, _ error) {
 	err := each(listOf(v), func(item *value) error {
 		if item.Kind != datafile.Map {
 			g, err := sso.ParseGroup(textOf(item))
@@ -122,14 +104,7 @@ func groupsOf(v *value) (groups []fleet.GroupRoles, _ error) {
 			})
 		}
 		var g fleet.GroupRoles
-		err := eachKey(item, []string{"Group", "Roles|Role"}, func(key string, v *value) (err error) {
-			if key == "Group" {
-				g.Group, err = stringOf(key, v)
-			} else {
-				g.Roles, err = textsOf(key, v)
-			}
-			return err
-		})
+		err := fieldTable{{"Group", into(&g.Group, stringOf)}, {"Roles|Role", into(&g.Roles, textsOf)}}.read(item)
 		groups = append(groups, g)
 		return err
 	})

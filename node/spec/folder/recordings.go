@@ -17,20 +17,12 @@ const kindRecording = "recording"
 func ParseRecordingPolicy(content []byte) ([]byte, error) {
 	var p fleet.RecordingPolicy
 	var hosts fleet.WindowTarget
-	err := parseKind(content, kindRecording, func(tree *value) error {
-		return eachKey(tree, []string{"All", "Labels|Label", "Without", "Auditors|Auditor", "Syslog", "kind", "Name"}, func(key string, v *value) (err error) {
-			switch key {
-			case "kind", "Name":
-			case "Auditors":
-				p.Auditors, err = namesOf(key, v)
-			case "Syslog":
-				p.Syslog, err = boolOf(key, v)
-			default:
-				err = readSelector(&hosts, key, v)
-			}
-			return err
-		})
-	})
+	err := parseKind(content, kindRecording, append(selectorFields(&hosts).pick("All", "Labels", "Without"), fieldTable{
+		{"Auditors|Auditor", into(&p.Auditors, namesOf)},
+		{"Syslog", into(&p.Syslog, boolOf)},
+		{"kind", ignored},
+		{"Name", ignored},
+	}...).read)
 	if err != nil {
 		return nil, err
 	}

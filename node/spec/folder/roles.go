@@ -45,22 +45,15 @@ func ParseRole(b []byte) (*fleet.AccessRole, error) {
 		return nil, errors.New("file is empty")
 	}
 	role := new(fleet.AccessRole)
-	// The last three keys are printed by "fleet role show", and are ignored.
-	err = eachKey(tree, []string{"kind", "Description", "Rules", "Approvers", "Name", "Version", "BuiltIn"}, func(key string, v *value) error {
-		switch key {
-		case "kind":
+	err = fieldTable{
+		{"kind", func(_ string, v *value) error {
 			if !isRole(tree) {
 				return v.Errorf("invalid kind %.40q: expected role", textOf(v))
 			}
-		case "Description":
-			if role.Description = textOf(v); !isText(v) && v.Kind != datafile.Null {
-				return v.Errorf("Description must be a string")
-			}
-		case "Approvers":
-			approvers, err := approversOf(v)
-			role.Approvers = approvers
-			return err
-		case "Rules":
+			return nil
+		}},
+		{"Description", into(&role.Description, stringOf)},
+		{"Rules", func(_ string, v *value) error {
 			for _, item := range listOf(v) {
 				rules, err := rulesOf(item)
 				if err != nil {
@@ -70,9 +63,11 @@ func ParseRole(b []byte) (*fleet.AccessRole, error) {
 					return item.Errorf("the role exceeds the limit of %d rules", policy.MaxRules)
 				}
 			}
-		}
-		return nil
-	})
+			return nil
+		}},
+		{"Approvers", into(&role.Approvers, approversOf)},
+		{"Name", ignored}, {"Version", ignored}, {"BuiltIn", ignored}, // printed by "fleet role show"
+	}.read(tree)
 	if err == nil && len(role.Rules) == 0 {
 		err = errors.New("no rules defined: expected a list under Rules")
 	}
@@ -83,9 +78,9 @@ func ParseRole(b []byte) (*fleet.AccessRole, error) {
 }
 
 // approversOf reads a map with the keys of fleet.Approvers, or only the names. Required defaults to 1.
-func approversOf(v *value) (a *fleet.Approvers, err error) {
+func approversOf(key string, v *value) (a *fleet.Approvers, err error) {
 	a = &fleet.Approvers{Required: 1}
-	from := func(v *value) error {
+	from := func(_ string, v *value) error {
 		for _, item := range listOf(v) {
 			if len(item.Pairs) == 1 && strings.EqualFold(item.Pairs[0].Key+":", fleet.RolePrefix) && isText(item.Pairs[0].Value) { // "role: NAME"
 				a.From = append(a.From, fleet.RolePrefix+item.Pairs[0].Value.Text)
@@ -98,15 +93,9 @@ func approversOf(v *value) (a *fleet.Approvers, err error) {
 		return nil
 	}
 	if v.Kind != datafile.Map {
-		err = from(v)
+		err = from(key, v)
 	} else {
-		err = eachKey(v, []string{"From", "Required"}, func(key string, v *value) (err error) {
-			if key == "From" {
-				return from(v)
-			}
-			a.Required, err = countOf(key, v)
-			return err
-		})
+		err = fieldTable{{"From", from}, {"Required", into(&a.Required, countOf)}}.read(v)
 	}
 	if err == nil && len(a.From) == 0 { // it must not be read as "no approval needed"
 		err = v.Errorf("Approvers names nobody: list them under From, or remove the key")
@@ -131,18 +120,10 @@ func FormatRole(role *fleet.AccessRole) ([]byte, error) {
 func rulesOf(v *value) ([]fleet.AccessRule, error) {
 	var r fleet.AccessRule
 	var labels []string
-	lists := map[string]*[]string{"Operations": &r.Operations, "Accounts": &r.Accounts, "Paths": &r.Paths, "Prefixes": &r.Prefixes}
-	err := eachKey(v, []string{"Operations", "Labels", "Documents", "Voters", "Accounts", "Paths", "Prefixes"}, func(key string, v *value) (err error) {
-		// An empty limit reads as "nothing", but would be stored as "everything".
-		if !isText(v) && len(v.Items)+len(v.Pairs) == 0 {
-			return v.Errorf("%s is empty: give it a value, or remove the key", key)
-		}
-		switch key {
-		case "Voters":
-			r.Voters, err = boolOf(key, v)
-		case "Labels":
-			labels, err = labelsOf(v)
-		case "Documents":
+	err := fieldTable{
+		{"Operations", into(&r.Operations, textsOf)},
+		{"Labels", into(&labels, labelsOf)},
+		{"Documents", func(_ string, v *value) error {
 			for _, item := range listOf(v) {
 				d, err := documentRuleOf(item)
 				if err != nil {
@@ -150,11 +131,13 @@ func rulesOf(v *value) ([]fleet.AccessRule, error) {
 				}
 				r.Documents = append(r.Documents, d)
 			}
-		default:
-			*lists[key], err = textsOf(key, v)
-		}
-		return err
-	})
+			return nil
+		}},
+		{"Voters", into(&r.Voters, boolOf)},
+		{"Accounts", into(&r.Accounts, textsOf)},
+		{"Paths", into(&r.Paths, textsOf)},
+		{"Prefixes", into(&r.Prefixes, textsOf)},
+	}.wrap(rejectNull).read(v) // an empty limit reads as "nothing", but would be stored as "everything"
 	if err != nil {
 		return nil, err
 	}
@@ -166,9 +149,9 @@ func rulesOf(v *value) ([]fleet.AccessRule, error) {
 }
 
 // labelsOf reads a map of labels, or a list of KEY=VALUE.
-func labelsOf(v *value) (labels []string, err error) {
+func labelsOf(key string, v *value) (labels []string, err error) {
 	if v.Kind != datafile.Map {
-		return textsOf("Labels", v)
+		return textsOf(key, v)
 	}
 	for _, p := range v.Pairs {
 		values, err := textsOf("label "+p.Key, p.Value)
@@ -245,35 +228,40 @@ func documentRuleOf(v *value) (d fleet.DocumentRule, err error) {
 	if isText(v) {
 		return fleet.DocumentRule{Name: v.Text}, nil
 	}
-	err = eachKey(v, []string{"Name", "Parameters", "SHA256", "Includes"}, func(key string, v *value) (err error) {
-		switch {
-		case key == "Name":
-			d.Name = textOf(v)
-		case key == "SHA256":
+	notMap := func(v *value) bool { return v.Kind != datafile.Map }
+	reject := func(key string, v *value) error { return v.Errorf("%s must be a map; use {} for none", key) }
+	err = fieldTable{
+		{"Name", func(_ string, v *value) error { d.Name = textOf(v); return nil }},
+		{"Parameters", when(notMap, reject, func(key string, v *value) (err error) {
+			if d.Parameters, err = parameterValuesOf(key, v); err != nil {
+				err = fmt.Errorf("%w; use [] to allow any value", err)
+			}
+			return err
+		})},
+		{"SHA256", func(key string, v *value) (err error) {
 			if d.SHA256, err = textsOf(key, v); err == nil && len(d.SHA256) == 0 {
 				err = v.Errorf("SHA256 is empty: remove the key to allow the current version")
 			}
-		case v.Kind != datafile.Map:
-			err = v.Errorf("%s must be a map; use {} for none", key)
-		case key == "Parameters":
-			if d.Parameters, err = parameterValuesOf(v); err != nil {
-				err = fmt.Errorf("%w; use [] to allow any value", err)
-			}
-		default:
+			return err
+		}},
+		{"Includes", when(notMap, reject, func(_ string, v *value) error {
 			d.Includes = map[string]string{}
 			for _, p := range v.Pairs {
 				d.Includes[p.Key] = textOf(p.Value)
 			}
-		}
-		return err
-	})
+			return nil
+		})},
+	}.read(v)
 	if err == nil && len(d.Includes) > 0 && len(d.SHA256) == 0 {
 		err = v.Errorf("Includes requires SHA256: remove both to allow the current versions")
 	}
 	return d, err
 }
 
-func parameterValuesOf(v *value) (map[string][]string, error) {
+func parameterValuesOf(key string, v *value) (map[string][]string, error) {
+	if v.Kind != datafile.Map {
+		return nil, v.Errorf("%s must be a map of NAME: VALUE", key)
+	}
 	parameters := map[string][]string{}
 	for _, p := range v.Pairs {
 		values, err := textsOf("parameter "+p.Key, p.Value)

@@ -13,35 +13,47 @@ import (
 	"fleet/node/fleet"
 )
 
-// selectorKeys make up a target. On a window or task, they stand for its only target.
-var selectorKeys = []string{"Labels|Label", "Nodes|Node|Hosts", "All", "Without", "Exclude", "InstanceIds", "ExcludeIds"}
-
-// selection collects the targets of a window or task.
-type selection struct {
-	targets []fleet.WindowTarget
-	first   string // the key that was read first
+// selectorFields make up a target.
+func selectorFields(t *fleet.WindowTarget) fieldTable {
+	hosts := func(read keyReader, key string, v *value) error {
+		defer forgetIDs(t)
+		return read(key, v)
+	}
+	return fieldTable{
+		{"Labels|Label", with(t, readLabels)},
+		{"Nodes|Node|Hosts", func(key string, v *value) error {
+			if len(t.Nodes) > 0 {
+				return v.Errorf("the target names hosts twice: list them in one place")
+			}
+			return hosts(into(&t.Nodes, textsOf), key, v)
+		}},
+		{"All", into(&t.All, boolOf)},
+		{"Without", with(t, readLabels)},
+		{"Exclude", with(into(&t.Exclude, textsOf), hosts)},
+		{"InstanceIds", with(into(&t.InstanceIds, nodeIDsOf), hosts)},
+		{"ExcludeIds", with(into(&t.ExcludeIds, nodeIDsOf), hosts)},
+	}.wrap(rejectEmpty)
 }
 
-// read reads Targets or one of selectorKeys.
-func (s *selection) read(key string, v *value) (err error) {
-	if s.first != "" && (key == "Targets" || s.first == "Targets") {
-		return v.Errorf("%s cannot be used with %s: put all conditions under Targets", key, s.first)
-	}
-	if s.first == "" {
-		s.first, s.targets = key, make([]fleet.WindowTarget, 1)
-	}
-	if key == "Targets" {
-		s.targets, err = targetsOf(v)
-		return err
-	}
-	return readSelector(&s.targets[0], key, v)
+// targetFields select the hosts of a window or task: either Targets, or the fields of its only target.
+func targetFields(targets *[]fleet.WindowTarget) fieldTable {
+	only := make([]fleet.WindowTarget, 1)
+	fields := append(fieldTable{{"Targets|Target", rejectEmpty(into(targets, targetsOf))}}, selectorFields(&only[0])...)
+	first := "" // the key that was read first
+	return fields.wrap(func(read keyReader) keyReader {
+		return func(key string, v *value) error {
+			if first == "" {
+				first, *targets = key, only
+			} else if key == "Targets" || first == "Targets" {
+				return v.Errorf("%s cannot be used with %s: put all conditions under Targets", key, first)
+			}
+			return read(key, v)
+		}
+	})
 }
 
 // targetsOf reads a list of targets. SSM's conditions must all hold, so they make one target.
-func targetsOf(v *value) (targets []fleet.WindowTarget, err error) {
-	if isEmpty(v) {
-		return nil, emptySelector("Targets", v)
-	}
+func targetsOf(_ string, v *value) (targets []fleet.WindowTarget, err error) {
 	items := listOf(v)
 	if get(items[0], "Key") != nil {
 		var t fleet.WindowTarget
@@ -64,17 +76,10 @@ func targetOf(v *value) (t fleet.WindowTarget, err error) {
 		}
 		return fleet.WindowTarget{Name: v.Text}, err
 	}
-	err = eachKey(v, slices.Concat(selectorKeys, []string{"Name", "Targets"}), func(key string, v *value) (err error) {
-		switch key {
-		case "Name":
-			t.Name, err = stringOf(key, v)
-		case "Targets": // as SSM registers a named target
-			err = readConditions(&t, v)
-		default:
-			err = readSelector(&t, key, v)
-		}
-		return err
-	})
+	err = append(selectorFields(&t), fieldTable{
+		{"Name", into(&t.Name, stringOf)},
+		{"Targets", func(_ string, v *value) error { return readConditions(&t, v) }}, // as SSM registers a named target
+	}...).read(v)
 	return t, err
 }
 
@@ -83,39 +88,12 @@ func emptySelector(key string, v *value) error {
 	return v.Errorf("%s is empty: give it a value, or remove the key", key)
 }
 
-func readSelector(t *fleet.WindowTarget, key string, v *value) (err error) {
-	switch {
-	case isEmpty(v):
-		return emptySelector(key, v)
-	case key == "All":
-		t.All, err = boolOf(key, v)
-		return err
-	case key == "Labels", key == "Without":
-		return readLabels(t, key, v)
-	}
+func nodeIDsOf(key string, v *value) (ids []fleet.NodeID, _ error) {
 	texts, err := textsOf(key, v)
-	switch key {
-	case "Nodes":
-		if len(t.Nodes) > 0 {
-			return v.Errorf("the target names hosts twice: list them in one place")
-		}
-		t.Nodes = texts
-	case "Exclude":
-		t.Exclude = texts
-	case "InstanceIds":
-		t.InstanceIds = nodeIDs(texts)
-	default:
-		t.ExcludeIds = nodeIDs(texts)
-	}
-	forgetIDs(t)
-	return err
-}
-
-func nodeIDs(texts []string) (ids []fleet.NodeID) {
 	for _, text := range texts {
 		ids = append(ids, fleet.NodeID(text))
 	}
-	return ids
+	return ids, err
 }
 
 // forgetIDs removes the IDs that names resolve to.
@@ -130,17 +108,7 @@ func forgetIDs(t *fleet.WindowTarget) {
 
 // filterOf reads a map with Key and Values.
 func filterOf(v *value) (f fleet.LabelFilter, err error) {
-	err = eachKey(v, []string{"Key", "Values|Value"}, func(key string, v *value) (err error) {
-		switch {
-		case isEmpty(v) && !isText(v):
-			err = emptySelector(key, v)
-		case key == "Key":
-			f.Key, err = stringOf(key, v)
-		default:
-			f.Values, err = textsOf(key, v)
-		}
-		return err
-	})
+	err = fieldTable{{"Key", into(&f.Key, stringOf)}, {"Values|Value", into(&f.Values, textsOf)}}.wrap(rejectNull).read(v)
 	return f, err
 }
 
@@ -197,7 +165,7 @@ func readLabels(t *fleet.WindowTarget, key string, v *value) error {
 		if isEmpty(item) {
 			return emptySelector(key, item)
 		}
-		labels, err := labelsOf(item)
+		labels, err := labelsOf("Labels", item)
 		for _, label := range labels {
 			f, negated, err := parseFilter(label)
 			if err == nil && negated && key == "Without" {

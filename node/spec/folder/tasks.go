@@ -25,32 +25,59 @@ type taskOption struct {
 	read      func(key string, v *value) ([]string, error)
 }
 
-var taskOptions = map[string]taskOption{
-	"Timeout":     {"executionTimeout", "Script or Patch", secondsOf},
-	"Shell":       {"shell", "Script", textsOf},
-	"Env":         {"environment", "Script", variablesOf},
-	"Workdir":     {"workingDirectory", "Script", textsOf},
-	"Reboot":      {"RebootOption", "Patch", rebootOf},
-	"Only":        {"InstallOverrideList", "Patch", commaListOf},
-	"AllowRemove": {"AllowRemove", "Patch", commaListOf},
-	"Before":      {"Before", "Patch", textsOf},
-	"After":       {"After", "Patch", textsOf},
-	"Health":      {"Health", "Patch", textsOf},
-	"Watch":       {"WatchServices", "Patch", secondsOf},
+// taskReader holds what can be applied only after all keys of a task are read.
+type taskReader struct {
+	options      []func() error
+	canaryStated bool
 }
 
-var taskKeys = slices.Concat([]string{
-	"Script|Command|Commands", "Document", "Patch", "Runbook", "TargetParameter|Each", "Name", "Priority", "Parameters", "FollowDocuments", "Pinned", "Baseline", "RunAs|User",
-	"MaxConcurrency|Concurrency", "MaxErrors", "Canary", "CanaryHosts", "DeliverWithin", "CutoffBehavior", "StopOnFailure",
-	"Timeout", "Shell", "Env|Environment", "Workdir|WorkingDirectory", "Reboot|RebootOption", "Only", "AllowRemove", "Before", "After", "Watch",
-	"Health", "Like", "Via", "Targets|Target",
-}, selectorKeys)
+// fields returns the keys of a task, except for targetFields.
+func (r *taskReader) fields(t *fleet.WindowTask) fieldTable {
+	text := func(to *string) keyReader { return rejectEmpty(into(to, stringOf)) } // the default could be root, or no limit
+	option := func(parameter, requires string, read func(string, *value) ([]string, error)) keyReader {
+		return func(key string, v *value) error {
+			r.options = append(r.options, func() error { return taskOption{parameter, requires, read}.set(t, key, v) })
+			return nil
+		}
+	}
+	return fieldTable{
+		{"Script|Command|Commands", into(&t.Script, scriptOf)},
+		{"Document", text(&t.Document)},
+		{"Patch", into(&t.Patch, oneOf(fleet.PatchScan, fleet.PatchInstall))},
+		{"Runbook", text(&t.Runbook)},
+		{"TargetParameter|Each", text(&t.TargetParameter)},
+		{"Name", text(&t.Name)},
+		{"Priority", into(&t.Priority, countOf)},
+		{"Parameters", skipEmpty(into(&t.Parameters, parameterValuesOf))},
+		{"FollowDocuments", into(&t.FollowDocuments, boolOf)},
+		{"Pinned", ignored}, // documents are pinned again
+		{"Baseline", text(&t.Baseline)},
+		{"RunAs|User", text(&t.RunAs)},
+		{"MaxConcurrency|Concurrency", text(&t.MaxConcurrency)},
+		{"MaxErrors", text(&t.MaxErrors)},
+		{"Canary", with(t, r.readCanary)},
+		{"CanaryHosts", with(t, r.readCanary)},
+		{"DeliverWithin", text(&t.DeliverWithin)},
+		{"CutoffBehavior", into(&t.CutoffBehavior, oneOf(fleet.ContinueTask+"|continue", fleet.CancelTask+"|cancel"))},
+		{"StopOnFailure", into(&t.StopOnFailure, boolOf)},
+		{"Timeout", option("executionTimeout", "Script or Patch", secondsOf)},
+		{"Shell", option("shell", "Script", textsOf)},
+		{"Env|Environment", option("environment", "Script", variablesOf)},
+		{"Workdir|WorkingDirectory", option("workingDirectory", "Script", textsOf)},
+		{"Reboot|RebootOption", option("RebootOption", "Patch", rebootOf)},
+		{"Only", option("InstallOverrideList", "Patch", commaListOf)},
+		{"AllowRemove", option("AllowRemove", "Patch", commaListOf)},
+		{"Before", option("Before", "Patch", textsOf)},
+		{"After", option("After", "Patch", textsOf)},
+		{"Watch", option("WatchServices", "Patch", secondsOf)},
+		{"Health", option("Health", "Patch", textsOf)},
+		{"Like", into(&t.Like, otherHostsOf)},
+		{"Via", into(&t.Via, otherHostsOf)},
+	}
+}
 
 // tasksOf reads a list of tasks. Without priorities, they run in the order of the list.
-func tasksOf(v *value) (tasks []fleet.WindowTask, err error) {
-	if isEmpty(v) {
-		return nil, nil
-	}
+func tasksOf(_ string, v *value) (tasks []fleet.WindowTask, err error) {
 	items := listOf(v)
 	if len(items) > window.MaxTasks {
 		return nil, v.Errorf("%d tasks exceed the limit of %d", len(items), window.MaxTasks)
@@ -87,58 +114,15 @@ func unusedName(tasks []fleet.WindowTask, t *fleet.WindowTask) string {
 }
 
 func readTask(t *fleet.WindowTask, v *value) error {
-	texts := map[string]*string{
-		"Name": &t.Name, "Document": &t.Document, "Baseline": &t.Baseline, "RunAs": &t.RunAs, "Runbook": &t.Runbook, "TargetParameter": &t.TargetParameter,
-		"MaxConcurrency": &t.MaxConcurrency, "MaxErrors": &t.MaxErrors, "DeliverWithin": &t.DeliverWithin,
-	}
-	flags := map[string]*bool{"FollowDocuments": &t.FollowDocuments, "StopOnFailure": &t.StopOnFailure}
-	var hosts selection
-	var options []datafile.Pair
-	canaryStated := false
-	err := eachKey(v, taskKeys, func(key string, v *value) (err error) {
-		switch {
-		case key == "Pinned": // documents are pinned again
-		case texts[key] != nil && isEmpty(v): // the default could be root, or no limit
-			err = emptySelector(key, v)
-		case texts[key] != nil:
-			*texts[key], err = stringOf(key, v)
-		case flags[key] != nil:
-			*flags[key], err = boolOf(key, v)
-		case taskOptions[key].read != nil:
-			options = append(options, datafile.Pair{Key: key, Value: v})
-		case key == "Script":
-			var lines []string
-			lines, err = textsOf(key, v)
-			t.Script = strings.Join(lines, "\n")
-		case key == "Patch":
-			t.Patch, err = choiceOf(key, v, fleet.PatchScan, fleet.PatchInstall)
-		case key == "CutoffBehavior":
-			t.CutoffBehavior, err = choiceOf(key, v, fleet.ContinueTask+"|continue", fleet.CancelTask+"|cancel")
-		case key == "Priority":
-			t.Priority, err = countOf(key, v)
-		case key == "Parameters" && isEmpty(v):
-		case key == "Parameters" && v.Kind != datafile.Map:
-			err = v.Errorf("Parameters must be a map of NAME: VALUE")
-		case key == "Parameters":
-			t.Parameters, err = parameterValuesOf(v)
-		case key == "Like":
-			t.Like, err = otherHostsOf(key, v)
-		case key == "Via":
-			t.Via, err = otherHostsOf(key, v)
-		case key == "Canary", key == "CanaryHosts":
-			canaryStated, err = true, readCanary(t, key, v)
-		default:
-			err = hosts.read(key, v)
-		}
-		return err
-	})
-	if t.Targets = hosts.targets; !canaryStated && installs(t) {
+	var r taskReader
+	err := append(r.fields(t), targetFields(&t.Targets)...).read(v)
+	if !r.canaryStated && installs(t) {
 		t.Canary = 1
 	}
 	if err != nil && t.Script+t.Patch+t.Document+t.Runbook == "" { // the options cannot be judged
 		return err
 	}
-	return errors.Join(err, each(options, func(p datafile.Pair) error { return setOption(t, p.Key, p.Value) }))
+	return errors.Join(err, each(r.options, func(set func() error) error { return set() }))
 }
 
 // installs reports whether a task is a patch installation, which has a canary by default.
@@ -148,7 +132,8 @@ func installs(t *fleet.WindowTask) bool {
 }
 
 // readCanary reads a number of hosts, a node set or a target.
-func readCanary(t *fleet.WindowTask, key string, v *value) (err error) {
+func (r *taskReader) readCanary(t *fleet.WindowTask, key string, v *value) (err error) {
+	r.canaryStated = true
 	switch {
 	case key == "Canary" && isText(v) && (v.Kind == datafile.Bool || strings.Trim(v.Text, "-0123456789.% ") == ""):
 		t.Canary, err = countOf(key, v)
@@ -174,8 +159,7 @@ func otherHostsOf(key string, v *value) (_ *fleet.WindowTarget, err error) {
 	return &hosts, err
 }
 
-func setOption(t *fleet.WindowTask, key string, v *value) error {
-	o := taskOptions[key]
+func (o taskOption) set(t *fleet.WindowTask, key string, v *value) error {
 	if (t.Script == "" || !strings.Contains(o.requires, "Script")) && (t.Patch == "" || !strings.Contains(o.requires, "Patch")) {
 		return v.Errorf("%s requires %s; a document takes its values under Parameters", key, o.requires)
 	}
@@ -193,21 +177,28 @@ func setOption(t *fleet.WindowTask, key string, v *value) error {
 	return err
 }
 
-// choiceOf reads one of several words. A word can be followed by aliases: "NoReboot|never".
-func choiceOf(key string, v *value, choices ...string) (string, error) {
-	var names []string
-	for _, choice := range choices {
-		words := strings.Split(choice, "|")
-		if slices.ContainsFunc(words, func(word string) bool { return sameWord(word, textOf(v)) }) {
-			return words[0], nil
+// oneOf reads one of several words. A word can be followed by aliases: "NoReboot|never".
+func oneOf(choices ...string) func(string, *value) (string, error) {
+	return func(key string, v *value) (string, error) {
+		var names []string
+		for _, choice := range choices {
+			words := strings.Split(choice, "|")
+			if slices.ContainsFunc(words, func(word string) bool { return sameWord(word, textOf(v)) }) {
+				return words[0], nil
+			}
+			names = append(names, words[0])
 		}
-		names = append(names, words[0])
+		return "", v.Errorf("invalid %s %.40q: expected %s", key, textOf(v), strings.Join(names, " or "))
 	}
-	return "", v.Errorf("invalid %s %.40q: expected %s", key, textOf(v), strings.Join(names, " or "))
+}
+
+func scriptOf(key string, v *value) (string, error) {
+	lines, err := textsOf(key, v)
+	return strings.Join(lines, "\n"), err
 }
 
 func rebootOf(key string, v *value) ([]string, error) {
-	when, err := choiceOf(key, v, "if-needed|RebootIfNeeded|true|yes", "never|NoReboot|false|no")
+	when, err := oneOf("if-needed|RebootIfNeeded|true|yes", "never|NoReboot|false|no")(key, v)
 	if when == "never" {
 		return []string{"NoReboot"}, nil
 	}

@@ -59,12 +59,76 @@ func sameWord(a, b string) bool {
 	return strings.EqualFold(separators.Replace(a), separators.Replace(b))
 }
 
-// eachKey visits a map whose keys must be among the known ones, as sameWord compares them,
-// and returns the problems of all keys. A known key can be followed by aliases: "Nodes|Hosts".
-func eachKey(v *value, known []string, visit func(key string, v *value) error) error {
+// keyReader reads the value of a key. It receives the key's name, never an alias.
+type keyReader func(key string, v *value) error
+
+// fieldTable lists the keys of a map, in the order in which errors suggest them.
+type fieldTable []tableField
+
+type tableField struct {
+	key  string // the name, then any aliases: "Nodes|Hosts"
+	read keyReader
+}
+
+// into stores the result of parse.
+func into[T any](to *T, parse func(key string, v *value) (T, error)) keyReader {
+	return func(key string, v *value) (err error) {
+		*to, err = parse(key, v)
+		return err
+	}
+}
+
+// with binds the first argument of read.
+func with[T any](to T, read func(to T, key string, v *value) error) keyReader {
+	return func(key string, v *value) error { return read(to, key, v) }
+}
+
+func ignored(string, *value) error { return nil }
+
+// when uses one reader for the values that pass a test, and another for the rest.
+func when(test func(*value) bool, then, otherwise keyReader) keyReader {
+	return func(key string, v *value) error {
+		if test(v) {
+			return then(key, v)
+		}
+		return otherwise(key, v)
+	}
+}
+
+func skipEmpty(read keyReader) keyReader   { return when(isEmpty, ignored, read) }
+func rejectEmpty(read keyReader) keyReader { return when(isEmpty, emptySelector, read) }
+
+// rejectNull rejects null, [] and {}, but accepts an empty string.
+func rejectNull(read keyReader) keyReader { return when(isText, read, rejectEmpty(read)) }
+
+// wrap returns a table in which every reader has passed through outer.
+func (t fieldTable) wrap(outer func(keyReader) keyReader) (wrapped fieldTable) {
+	for _, f := range t {
+		wrapped = append(wrapped, tableField{f.key, outer(f.read)})
+	}
+	return wrapped
+}
+
+// pick returns the named fields, which must exist.
+func (t fieldTable) pick(names ...string) (picked fieldTable) {
+	for _, name := range names {
+		picked = append(picked, t[t.index(name)])
+	}
+	return picked
+}
+
+// index finds a name or alias, as sameWord compares them. It returns -1 for an unknown key.
+func (t fieldTable) index(key string) int {
+	return slices.IndexFunc(t, func(f tableField) bool {
+		return slices.ContainsFunc(strings.Split(f.key, "|"), func(word string) bool { return sameWord(word, key) })
+	})
+}
+
+// read reads a map whose keys must be in the table, and returns the problems of all keys.
+func (t fieldTable) read(v *value) error {
 	var names, spellings []string
-	for _, key := range known {
-		all := strings.Split(key, "|")
+	for _, f := range t {
+		all := strings.Split(f.key, "|")
 		names, spellings = append(names, all[0]), append(spellings, all...)
 	}
 	if v.Kind != datafile.Map {
@@ -72,9 +136,7 @@ func eachKey(v *value, known []string, visit func(key string, v *value) error) e
 	}
 	seen := map[int]bool{}
 	return each(v.Pairs, func(p datafile.Pair) error {
-		i := slices.IndexFunc(known, func(key string) bool {
-			return slices.ContainsFunc(strings.Split(key, "|"), func(word string) bool { return sameWord(word, p.Key) })
-		})
+		i := t.index(p.Key)
 		if i < 0 {
 			if near := nodeset.Nearest(spellings, fmt.Sprintf("%.64s", p.Key)); near != "" {
 				return p.Errorf("unknown key %.64q: did you mean %s?", p.Key, near)
@@ -85,7 +147,7 @@ func eachKey(v *value, known []string, visit func(key string, v *value) error) e
 			return p.Errorf("duplicate key %s", names[i])
 		}
 		seen[i] = true
-		return visit(names[i], p.Value)
+		return t[i].read(names[i], p.Value)
 	})
 }
 

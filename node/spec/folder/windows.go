@@ -41,11 +41,6 @@ func WriteWindow(name string, w *fleet.Window) []byte {
 }
 
 var (
-	windowKeys = slices.Concat([]string{
-		"Schedule", "Duration", "Tasks|Task", "kind", "Name", "Description", "Owner", "Paused", "Enabled",
-		"ScheduleTimezone|Timezone", "ScheduleOffset|Offset", "StartDate", "EndDate", "Cutoff", "Targets|Target",
-	}, selectorKeys)
-
 	// awsWindowKeys are printed by "aws ssm get-maintenance-window", and are ignored.
 	awsWindowKeys = []string{"WindowId", "NextExecutionTime", "AllowUnassociatedTargets", "CreatedDate", "ModifiedDate", "ResponseMetadata"}
 
@@ -56,35 +51,31 @@ var (
 func ParseWindowFile(content []byte) (*WindowFile, error) {
 	f := new(WindowFile)
 	w := &f.Window
-	texts := map[string]*string{
-		"Name": &f.Name, "Owner": &f.Owner, "Description": &w.Description, "Schedule": &w.Schedule, "ScheduleTimezone": &w.ScheduleTimezone,
-		"StartDate": &w.StartDate, "EndDate": &w.EndDate, "Duration": &w.Duration, "Cutoff": &w.Cutoff,
+	pauseIf := func(paused bool, key string, v *value) error {
+		set, err := boolOf(key, v)
+		f.Paused = f.Paused || set == paused
+		return err
 	}
 	err := parseKind(content, kindWindow, func(tree *value) error {
 		tree.Pairs = slices.DeleteFunc(tree.Pairs, func(p datafile.Pair) bool {
 			return slices.ContainsFunc(awsWindowKeys, func(key string) bool { return sameWord(key, p.Key) })
 		})
-		var hosts selection
-		err := eachKey(tree, windowKeys, func(key string, v *value) (err error) {
-			switch {
-			case key == "kind":
-			case texts[key] != nil:
-				*texts[key], err = stringOf(key, v)
-			case key == "Paused", key == "Enabled":
-				var set bool
-				set, err = boolOf(key, v)
-				f.Paused = f.Paused || set == (key == "Paused")
-			case key == "ScheduleOffset":
-				w.ScheduleOffset, err = countOf(key, v)
-			case key == "Tasks":
-				w.Tasks, err = tasksOf(v)
-			default:
-				err = hosts.read(key, v)
-			}
-			return err
-		})
-		w.Targets = hosts.targets
-		return err
+		return append(fieldTable{
+			{"Schedule", into(&w.Schedule, stringOf)},
+			{"Duration", into(&w.Duration, stringOf)},
+			{"Tasks|Task", skipEmpty(into(&w.Tasks, tasksOf))},
+			{"kind", ignored},
+			{"Name", into(&f.Name, stringOf)},
+			{"Description", into(&w.Description, stringOf)},
+			{"Owner", into(&f.Owner, stringOf)},
+			{"Paused", with(true, pauseIf)},
+			{"Enabled", with(false, pauseIf)},
+			{"ScheduleTimezone|Timezone", into(&w.ScheduleTimezone, stringOf)},
+			{"ScheduleOffset|Offset", into(&w.ScheduleOffset, countOf)},
+			{"StartDate", into(&w.StartDate, stringOf)},
+			{"EndDate", into(&w.EndDate, stringOf)},
+			{"Cutoff", into(&w.Cutoff, stringOf)},
+		}, targetFields(&w.Targets)...).read(tree)
 	})
 	if err != nil {
 		return nil, err
