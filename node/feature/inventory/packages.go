@@ -281,34 +281,21 @@ const maxPrinted = 16 << 20
 
 // run runs a program of the system and gives what it printed.
 func run(ctx context.Context, args []string) ([]byte, error) {
-	var out, complaint bytes.Buffer
-	exit, err := process.Run(ctx, process.Spec{
+	out, complaint, exit, err := process.Output(ctx, process.Spec{
 		Args: args, Env: []string{"PATH=/usr/sbin:/usr/bin:/sbin:/bin", "LC_ALL=C", "HOME=/"}, Timeout: time.Minute,
-		Stdout: atMost{&out, maxPrinted}, Stderr: atMost{&complaint, 1 << 10},
-	})
+	}, process.Capture{Stdout: maxPrinted, Stderr: 1 << 10})
 	name := filepath.Base(args[0])
 	switch {
 	case err != nil:
 		return nil, fmt.Errorf("%s: %w", name, err)
-	case bytes.Contains(complaint.Bytes(), []byte("error:")): // rpm exits 0 after reading part of a damaged database
-		return nil, fmt.Errorf("%s: %s", name, text(complaint.Bytes()))
-	case exit.Output != nil:
-		return nil, fmt.Errorf("%s: %w", name, exit.Output)
+	case bytes.Contains(complaint.Bytes, []byte("error:")): // rpm exits 0 after reading part of a damaged database
+		return nil, fmt.Errorf("%s: %s", name, text(complaint.Bytes))
+	case out.Truncated:
+		return nil, fmt.Errorf("%s: it prints more than %d bytes", name, out.Limit)
+	case complaint.Truncated:
+		return nil, fmt.Errorf("%s: it prints more than %d bytes", name, complaint.Limit)
 	case exit.Code != 0:
-		return nil, fmt.Errorf("%s: exit code %d: %s", name, exit.Code, text(complaint.Bytes()))
+		return nil, fmt.Errorf("%s: exit code %d: %s", name, exit.Code, text(complaint.Bytes))
 	}
-	return out.Bytes(), nil
-}
-
-// atMost refuses what is more than a limit.
-type atMost struct {
-	*bytes.Buffer
-	max int
-}
-
-func (a atMost) Write(b []byte) (int, error) {
-	if a.Len()+len(b) > a.max {
-		return 0, fmt.Errorf("it prints more than %d bytes", a.max)
-	}
-	return a.Buffer.Write(b)
+	return out.Bytes, nil
 }

@@ -14,6 +14,7 @@ import (
 
 	"fleet/node/lib/lazyregexp"
 	"fleet/node/peer/rpc"
+	"fleet/node/system/process"
 )
 
 // The host tells the leader how its installation is going, and what the last one left behind.
@@ -42,12 +43,12 @@ func lastStep(output string) string {
 // track runs a transaction and keeps progressFile up to date.
 func (w *worker) track(f func() error) error {
 	var mu sync.Mutex // stdout and stderr arrive concurrently
-	path, log, tail, step := filepath.Join(w.o.Dir, progressFile), w.log, &last{n: maxError}, "the start of the transaction"
+	path, log, tail, step := filepath.Join(w.o.Dir, progressFile), w.log, &process.Buffer{Limit: maxError, Tail: true}, "the start of the transaction"
 	update := func(b []byte) {
 		mu.Lock()
 		defer mu.Unlock()
 		_, _ = tail.Write(b) // never fails
-		step = cmp.Or(lastStep(string(tail.b)), step)
+		step = cmp.Or(lastStep(tail.String()), step)
 		_ = os.WriteFile(path, []byte(step), 0o600) // a full disk must not stop the transaction
 	}
 	update(nil)

@@ -1,7 +1,6 @@
 package patch
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -65,20 +64,6 @@ const (
 	maxError = 4 << 10  // of its last words
 )
 
-// last keeps the last bytes.
-type last struct {
-	b []byte
-	n int
-}
-
-func (l *last) Write(b []byte) (int, error) {
-	l.b = append(l.b, b...)
-	if over := len(l.b) - l.n; over > 0 {
-		l.b = append(l.b[:0], l.b[over:]...)
-	}
-	return len(b), nil
-}
-
 // toolError is a program that failed.
 type toolError struct {
 	what, said string
@@ -108,15 +93,7 @@ func (t *tools) read(ctx context.Context, args ...string) (string, error) {
 // and still exit with 0.
 func (t *tools) readBoth(ctx context.Context, args ...string) (stdout, stderr string, err error) {
 	err = unlocked(ctx, func() error {
-		var out bytes.Buffer
-		errs := &last{n: 16 * maxError}
-		err := t.start(ctx, writerFunc(func(b []byte) (int, error) {
-			if out.Len()+len(b) > maxRead {
-				return 0, errors.New("it printed too much")
-			}
-			return out.Write(b)
-		}), errs, args...)
-		stdout, stderr = out.String(), string(errs.b)
+		stdout, stderr, err = t.start(ctx, maxRead, nil, args...)
 		return err
 	})
 	return stdout, stderr, err
@@ -129,41 +106,44 @@ func (t *tools) do(ctx context.Context, args ...string) error {
 
 // once is do without waiting for locks.
 func (t *tools) once(ctx context.Context, args ...string) error {
-	return t.start(ctx, t.log, t.log, args...)
+	_, _, err := t.start(ctx, 0, t.log, args...)
+	return err
 }
 
 type writerFunc func([]byte) (int, error)
 
 func (f writerFunc) Write(b []byte) (int, error) { return f(b) }
 
-func (t *tools) start(ctx context.Context, out, log io.Writer, args ...string) error {
+// start runs a program. It returns up to limit bytes of stdout (0 for none) and the end of stderr. log may be nil.
+func (t *tools) start(ctx context.Context, limit int, log io.Writer, args ...string) (stdout, stderr string, _ error) {
 	program := args[0]
 	if !filepath.IsAbs(program) {
 		if program = t.find(args[0]); program == "" {
-			return fleet.Errorf(fleet.NotFound, "%s is not installed on this host", args[0])
+			return "", "", fleet.Errorf(fleet.NotFound, "%s is not installed on this host", args[0])
 		}
 	}
 	env := quietly
 	if t.windows != nil {
 		env = os.Environ()
 	}
-	errs := &last{n: maxError}
-	exit, err := process.Run(ctx, process.Spec{
+	out, errs, exit, err := process.Output(ctx, process.Spec{
 		Args: slices.Concat([]string{program}, t.options[args[0]], args[1:]), Env: slices.Concat(env, t.env), Mark: os.Getenv(process.MarkVariable),
-		Stdout: out, Stderr: io.MultiWriter(errs, log), Grace: time.Minute, Dir: t.workdir,
-	})
+		Stdout: log, Stderr: log, Grace: time.Minute, Dir: t.workdir,
+	}, process.Capture{Stdout: limit, Stderr: 16 * maxError, StderrTail: true})
 	what := filepath.Base(program)
 	switch {
 	case err != nil:
-		return fmt.Errorf("%s: %w", what, err)
+		err = fmt.Errorf("%s: %w", what, err)
 	case exit.Cancelled:
-		return fmt.Errorf("%s: %w", what, context.Cause(ctx))
+		err = fmt.Errorf("%s: %w", what, context.Cause(ctx))
 	case exit.Code != 0:
-		return &toolError{what, complaint(string(errs.b)), exit.Code}
+		err = &toolError{what, complaint(errs.String()[max(0, len(errs.Bytes)-maxError):]), exit.Code}
+	case limit > 0 && out.Truncated:
+		err = fmt.Errorf("%s: it printed too much", what)
 	case exit.Output != nil:
-		return fmt.Errorf("%s: %w", what, exit.Output)
+		err = fmt.Errorf("%s: %w", what, exit.Output)
 	}
-	return nil
+	return out.String(), errs.String(), err
 }
 
 // complaint is what matters of a program's last words: its errors, else all of it.

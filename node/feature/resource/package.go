@@ -86,7 +86,7 @@ func runPackageWorker(ctx context.Context, s *step, d patch.Desired, order strin
 	if err != nil {
 		return result, err
 	}
-	var stdout boundedBuffer
+	stdout := process.Buffer{Limit: maxRead}
 	spec := process.Spec{
 		Args: []string{strings.TrimSuffix(program, " (deleted)"), patch.EnsureCommand, filepath.Join(s.DirPath, order)},
 		Env:  environment(s.Env), Stdout: &stdout, Stderr: s.Stderr, StopsItself: true,
@@ -96,7 +96,7 @@ func runPackageWorker(ctx context.Context, s *step, d patch.Desired, order strin
 	}
 	exit, err := s.Start(ctx, spec)
 	if errors.Is(err, process.ErrLost) && ctx.Err() == nil { // the host rebooted: a new worker repairs
-		stdout = boundedBuffer{}
+		stdout = process.Buffer{Limit: maxRead}
 		exit, err = s.Start(ctx, spec)
 	}
 	if errors.Is(err, process.ErrLeft) {
@@ -105,7 +105,7 @@ func runPackageWorker(ctx context.Context, s *step, d patch.Desired, order strin
 	if err = errors.Join(err, s.Dir.Remove(order)); err != nil {
 		return result, err
 	}
-	if json.Unmarshal(stdout.kept.Bytes(), &result) != nil {
+	if json.Unmarshal(stdout.Bytes, &result) != nil {
 		return result, fmt.Errorf("the package worker exited with code %d and no result", exit.Code)
 	}
 	return result, context.Cause(ctx)

@@ -3,7 +3,6 @@ package resource
 // What every action uses: inputs, reports and programs.
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -159,19 +158,6 @@ func exitCode(err error) int {
 
 const maxRead = 16 << 20 // bytes of a program's output
 
-// boundedBuffer keeps the first maxRead bytes.
-type boundedBuffer struct {
-	kept bytes.Buffer
-	cut  bool
-}
-
-func (b *boundedBuffer) Write(p []byte) (int, error) {
-	if b.cut = b.cut || b.kept.Len()+len(p) > maxRead; !b.cut {
-		b.kept.Write(p)
-	}
-	return len(p), nil
-}
-
 func environment(base []string) []string {
 	return append(slices.DeleteFunc(slices.Clone(base), func(v string) bool {
 		return strings.HasPrefix(v, "LC_ALL=") || strings.HasPrefix(v, document.EnvPrefix) // parameters can hold secrets
@@ -189,8 +175,7 @@ func (s *step) feed(ctx context.Context, input, program string, args ...string) 
 	if path == "" {
 		return "", fmt.Errorf("%s is not installed", program)
 	}
-	var stdout, stderr boundedBuffer
-	spec := process.Spec{Args: append([]string{path}, args...), Env: environment(s.Env), Stdout: &stdout, Stderr: &stderr}
+	spec := process.Spec{Args: append([]string{path}, args...), Env: environment(s.Env)}
 	if input != "" {
 		r, w, err := os.Pipe()
 		if err != nil {
@@ -202,17 +187,17 @@ func (s *step) feed(ctx context.Context, input, program string, args ...string) 
 			_, _ = io.WriteString(w, input) // the exit code reports a failure
 		}()
 	}
-	exit, err := process.Run(ctx, spec)
+	stdout, stderr, exit, err := process.Output(ctx, spec, process.Capture{Stdout: maxRead, Stderr: maxRead})
 	switch {
 	case err != nil:
 	case exit.Cancelled:
 		err = fmt.Errorf("%s was stopped", program)
 	case exit.Code != 0:
-		err = &exitError{program, exit.Code, stderr.kept.String()}
-	case stdout.cut:
+		err = &exitError{program, exit.Code, stderr.String()}
+	case stdout.Truncated:
 		err = fmt.Errorf("the output of %s exceeds %d bytes", program, maxRead)
 	}
-	return stdout.kept.String(), err
+	return stdout.String(), err
 }
 
 // run runs a program that changes the host. Args[0] is its name. Its stdout goes to the step's
@@ -224,7 +209,7 @@ func (s *step) run(ctx context.Context, spec process.Spec) error {
 			return fmt.Errorf("%s is not installed", program)
 		}
 	}
-	var stderr boundedBuffer
+	stderr := process.Buffer{Limit: maxRead}
 	spec.Env, spec.Stdout, spec.Stderr = append(environment(s.Env), spec.Env...), s.Stderr, io.MultiWriter(s.Stderr, &stderr)
 	if deadline, ok := ctx.Deadline(); ok && spec.Timeout == 0 { // a keeper enforces it without this agent
 		spec.Timeout = max(time.Until(deadline), time.Second)
@@ -235,7 +220,7 @@ func (s *step) run(ctx context.Context, spec process.Spec) error {
 	case exit.Cancelled || exit.TimedOut:
 		return fmt.Errorf("%s was stopped", program)
 	case exit.Code != 0:
-		return &exitError{program, exit.Code, stderr.kept.String()}
+		return &exitError{program, exit.Code, stderr.String()}
 	}
 	return nil
 }

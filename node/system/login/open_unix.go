@@ -74,7 +74,7 @@ func open(ctx context.Context, c Config) (l *Login, err error) {
 
 // start starts the login process and waits until it is ready.
 func start(ctx context.Context, c Config, wrap method, timeout time.Duration) (*Login, error) {
-	var stderr prefix
+	stderr := process.Buffer{Limit: 300}
 	spec := process.Spec{Stderr: &stderr, Grace: killGrace, Drain: time.Millisecond}
 	defer func() { closeAll(spec.Files) }()
 	binary, err := ownBinary(&spec)
@@ -107,7 +107,7 @@ func start(ctx context.Context, c Config, wrap method, timeout time.Duration) (*
 		return l, nil
 	}
 	<-l.done
-	message := strings.Join(strings.Fields(string(stderr)), " ")
+	message := strings.Join(strings.Fields(stderr.String()), " ")
 	switch {
 	case ctx.Err() != nil:
 		return nil, context.Cause(ctx)
@@ -139,15 +139,6 @@ func (l *Login) Close() {
 func (l *Login) Kill() {
 	l.kill()
 	<-l.done
-}
-
-// prefix keeps the beginning of an error output.
-type prefix []byte
-
-func (p *prefix) Write(b []byte) (int, error) {
-	const limit = 300
-	*p = append(*p, b[:min(len(b), limit-len(*p))]...)
-	return len(b), nil
 }
 
 func closeAll(files []*os.File) {

@@ -19,7 +19,6 @@
 package service
 
 import (
-	"bytes"
 	"context"
 	"fmt"
 	"os"
@@ -92,12 +91,8 @@ const (
 
 // runCommand is Run with real children.
 func runCommand(ctx context.Context, args ...string) ([]byte, error) {
-	var stdout, stderr limited
-	stdout.max, stderr.max = maxOutput, maxComplaint
-	exit, err := process.Run(ctx, process.Spec{
-		Args: args, Stdout: &stdout, Stderr: &stderr, Timeout: commandTimeout,
-		Env: commandEnv(),
-	})
+	spec := process.Spec{Args: args, Timeout: commandTimeout, Env: commandEnv()}
+	stdout, stderr, exit, err := process.Output(ctx, spec, process.Capture{Stdout: maxOutput, Stderr: maxComplaint})
 	switch {
 	case err != nil:
 		return nil, err
@@ -106,22 +101,9 @@ func runCommand(ctx context.Context, args ...string) ([]byte, error) {
 		if said == "" {
 			said = fmt.Sprintf("exit code %d", exit.Code)
 		}
-		return stdout.Bytes(), fleet.Errorf(fleet.Other, "%s: %s", strings.Join(args, " "), said)
+		return stdout.Bytes, fleet.Errorf(fleet.Other, "%s: %s", strings.Join(args, " "), said)
 	}
-	return stdout.Bytes(), nil
-}
-
-// limited keeps the first bytes of what is written to it.
-type limited struct {
-	bytes.Buffer
-	max int
-}
-
-func (l *limited) Write(b []byte) (int, error) {
-	if room := l.max - l.Len(); room > 0 {
-		_, _ = l.Buffer.Write(b[:min(room, len(b))]) // a buffer never fails
-	}
-	return len(b), nil
+	return stdout.Bytes, nil
 }
 
 // machine gives systemd and launchd access to the host's files and programs.
