@@ -68,9 +68,9 @@ var (
 	// node/system/browser the user's browser, and node/gateway the command of "fleet aws".
 	processStarters = []string{"scripts/wine", "scripts/smtptest", "node/system/process", "node/system/login", "scripts/lab", "scripts/upgrade", "scripts/memcap", "node/system/browser", "node/gateway"}
 
-	// node/system/service writes to the datagram socket of the service manager, node/feature/inventory
+	// node/system/service writes to the datagram socket of the service manager and
 	// asks systemd for its services, node/system/process for a scope, node/cluster/metrics answers Prometheus.
-	socketOpeners       = []string{"node/system/adminpipe", "node/lib/testcheck", "node/system/process", "node/feature/inventory", "node/cluster/metrics", "node/transport", "node/api", "node/api/client", "node/feature/apps", "node/feature/pkgshare", "node/system/outbound", "node/feature/session", "node/system/login", "node/system/service", "node/system/browser", "node/console", "node/gateway"}
+	socketOpeners       = []string{"node/system/adminpipe", "node/lib/testcheck", "node/system/process", "node/cluster/metrics", "node/transport", "node/api", "node/api/client", "node/feature/apps", "node/feature/pkgshare", "node/system/outbound", "node/feature/session", "node/system/login", "node/system/service", "node/system/browser", "node/console", "node/gateway"}
 	certificateSigners  = []string{"node/identity"}
 	meaninglessPackages = []string{"util", "utils", "common", "helper", "helpers", "types", "interfaces", "misc", "base"}
 )

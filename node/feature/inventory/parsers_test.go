@@ -14,6 +14,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/testcheck"
+	"fleet/node/system/service"
 )
 
 // tree lays out files as a host has them.
@@ -98,15 +99,15 @@ func TestApk(t *testing.T) {
 }
 
 func TestUnits(t *testing.T) {
-	equal(t, joinUnits([]unit{
+	equal(t, joinUnits([]service.LoadedUnit{
 		{Name: "ssh.service", Description: "OpenBSD Secure Shell server", Load: "loaded", Active: "active", Sub: "running"},
 		{Name: "getty@tty1.service", Load: "loaded", Active: "active", Sub: "running"},
 		{Name: "auditd.service", Load: "not-found", Active: "inactive", Sub: "dead"},
 		{Name: "removed.service", Load: "not-found", Active: "failed", Sub: "failed"},
 		{Name: "setup.service", Load: "loaded", Active: "active", Sub: "exited"},
-	}, []unitFile{
-		{"/lib/systemd/system/ssh.service", "enabled"}, {"/lib/systemd/system/getty@.service", "enabled"},
-		{"/lib/systemd/system/setup.service", "static"}, {"/etc/systemd/system/cups.service", "masked"},
+	}, []service.UnitFile{
+		{Path: "/lib/systemd/system/ssh.service", State: "enabled"}, {Path: "/lib/systemd/system/getty@.service", State: "enabled"},
+		{Path: "/lib/systemd/system/setup.service", State: "static"}, {Path: "/etc/systemd/system/cups.service", State: "masked"},
 	}), []Service{
 		{Name: "cups.service", Status: "Stopped", StartType: "Disabled"},
 		{Name: "getty@tty1.service", Status: "Running", StartType: "Automatic"},

@@ -2,73 +2,32 @@ package inventory
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"path"
 	"path/filepath"
 	"slices"
 	"strings"
 
-	"github.com/godbus/dbus/v5"
+	"fleet/node/system/service"
 )
-
-// systemdSocket is where systemd itself listens, for root alone: it answers also
-// where no bus runs.
-const systemdSocket = "/run/systemd/private"
 
 // services lists the services of systemd or OpenRC.
 func (h host) services(ctx context.Context) ([]Service, error) {
 	switch {
 	case h.has("/run/systemd/system"): // as sd_booted asks
-		return h.systemd(ctx)
+		units, files, err := service.ListUnits(ctx, h.path(service.SystemdSocket))
+		if err != nil {
+			return nil, err
+		}
+		return h.systemdServices(units, files), nil
 	case h.has("/run/openrc/softlevel"):
 		return h.openrc()
 	}
 	return nil, fmt.Errorf("%w: neither systemd nor OpenRC runs", ErrUnsupported)
 }
 
-// unit and unitFile are what systemd answers, in its order.
-type unit struct {
-	Name, Description, Load, Active, Sub, Follows string
-	Path                                          dbus.ObjectPath
-	Job                                           uint32
-	JobType                                       string
-	JobPath                                       dbus.ObjectPath
-}
-type unitFile struct{ Path, State string }
-
-func (h host) systemd(ctx context.Context) (_ []Service, err error) {
-	bus, err := dbus.Dial("unix:path="+dbus.EscapeBusAddressValue(h.path(systemdSocket)), dbus.WithContext(ctx))
-	if err != nil {
-		return nil, fmt.Errorf("ask systemd: %w", err)
-	}
-	defer bus.Close() //nolint:errcheck // everything was read
-	if err := bus.Auth([]dbus.Auth{dbus.AuthExternal("0")}); err != nil {
-		return nil, fmt.Errorf("ask systemd: %w", err)
-	}
-	manager := bus.Object("org.freedesktop.systemd1", "/org/freedesktop/systemd1")
-	return h.systemdServices(func(method string, result any, args ...any) error {
-		return manager.CallWithContext(ctx, "org.freedesktop.systemd1.Manager."+method, 0, args...).Store(result)
-	})
-}
-
-// systemdServices lists services through calls to systemd's manager.
-func (h host) systemdServices(call func(method string, result any, args ...any) error) ([]Service, error) {
-	list := func(method string, result any) error {
-		err := call(method+"ByPatterns", result, []string{}, []string{"*.service"})
-		if errors.As(err, new(dbus.Error)) { // older systemd, as on Amazon Linux 2, has no such method
-			err = call(method, result)
-		}
-		return err
-	}
-	var units []unit
-	var files []unitFile
-	if err := list("ListUnits", &units); err != nil {
-		return nil, fmt.Errorf("ask systemd for its units: %w", err)
-	}
-	if err := list("ListUnitFiles", &files); err != nil {
-		return nil, fmt.Errorf("ask systemd for the files of its units: %w", err)
-	}
+// systemdServices selects the services among units, and resolves their aliases.
+func (h host) systemdServices(units []service.LoadedUnit, files []service.UnitFile) []Service {
 	services := slices.DeleteFunc(joinUnits(units, files), func(s Service) bool { return !strings.HasSuffix(s.Name, ".service") })
 	// systemd lists a unit under its main name only. An alias is a symbolic link to the
 	// unit's file, and has the unit's state.
@@ -83,11 +42,11 @@ func (h host) systemdServices(call func(method string, result any, args ...any) 
 			services[alias].Name = path.Base(f.Path)
 		}
 	}
-	return services, nil
+	return services
 }
 
 // joinUnits puts together what is loaded and what could be.
-func joinUnits(units []unit, files []unitFile) []Service {
+func joinUnits(units []service.LoadedUnit, files []service.UnitFile) []Service {
 	starts := map[string]string{}
 	for _, f := range files {
 		starts[path.Base(f.Path)] = startType(f.State)

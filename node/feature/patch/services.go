@@ -8,24 +8,25 @@ import (
 	"time"
 
 	"fleet/node/lib/sleep"
+	"fleet/node/system/service"
 )
+
+func (t *tools) services() service.Client {
+	return func(ctx context.Context, program string, args ...string) (string, error) {
+		return t.read(ctx, append([]string{program}, args...)...)
+	}
+}
 
 // runningServices are the services that run now; none where there is no systemd.
 func (t *tools) runningServices(ctx context.Context) ([]string, error) {
 	if t.find("systemctl") == "" {
 		return nil, nil
 	}
-	out, err := t.read(ctx, "systemctl", "list-units", "--type=service", "--state=running", "--plain", "--no-legend", "--no-pager")
+	all, err := t.services().RunningServices(ctx)
 	if said(err, "not been booted with systemd", "Failed to connect to bus") {
 		return nil, nil
 	}
-	var all []string
-	for line := range strings.Lines(out) {
-		if w := strings.Fields(line); len(w) > 0 && !strings.HasPrefix(w[0], "user@") {
-			all = append(all, w[0])
-		}
-	}
-	return all, err
+	return slices.DeleteFunc(all, func(name string) bool { return strings.HasPrefix(name, "user@") }), err
 }
 
 const (
@@ -72,31 +73,9 @@ func (t *tools) awaitServices(ctx context.Context, names []string, while time.Du
 	}
 }
 
-// unit has the properties of a systemd unit.
-type unit map[string]string
-
-func (t *tools) showUnits(ctx context.Context, names []string) (map[string]unit, error) {
-	if len(names) == 0 {
-		return nil, nil
-	}
+func (t *tools) showUnits(ctx context.Context, names []string) (map[string]service.Unit, error) {
 	const properties = "Id,ActiveState,SubState,BusName,TriggeredBy,Transient,LoadState,NRestarts,Type,BindsTo,UnitFileState,Restart,ExecMainCode"
-	out, err := t.read(ctx, append([]string{"systemctl", "show", "--no-pager", "-p", properties}, names...)...)
-	return parseUnits(out), err
-}
-
-func parseUnits(out string) map[string]unit {
-	units := map[string]unit{}
-	for block := range strings.SplitSeq(out, "\n\n") {
-		u := unit{}
-		for line := range strings.Lines(block) {
-			k, v, _ := strings.Cut(strings.TrimSuffix(line, "\n"), "=")
-			u[k] = v
-		}
-		if u["Id"] != "" {
-			units[u["Id"]] = u
-		}
-	}
-	return units
+	return t.services().ShowAll(ctx, properties, names)
 }
 
 // stoppedServices returns those of some services that are down, as "NAME (STATE)", and how often each has restarted.
@@ -114,15 +93,15 @@ func (t *tools) stoppedServices(ctx context.Context, names []string) (stopped []
 	triggers, err := t.showUnits(ctx, sockets)
 	restarts = map[string]string{}
 	for name, u := range units {
-		if restarts[name] = u["NRestarts"]; u.down(triggers) {
+		if restarts[name] = u["NRestarts"]; serviceDown(u, triggers) {
 			stopped = append(stopped, fmt.Sprintf("%s (%s)", name, u["SubState"]))
 		}
 	}
 	return stopped, restarts, err
 }
 
-// down reports whether a service that was running before should be running, and is not.
-func (u unit) down(triggers map[string]unit) bool {
+// serviceDown reports whether a service that was running before should be running, and is not.
+func serviceDown(u service.Unit, triggers map[string]service.Unit) bool {
 	const exited = "1" // ExecMainCode; it is 0 before the first start, and 2 after a signal
 	switch enabled := u["UnitFileState"] == "enabled"; {
 	case u["ActiveState"] == "active": // an init script stays active without its daemon

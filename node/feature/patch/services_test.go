@@ -3,6 +3,8 @@ package patch
 import (
 	"strings"
 	"testing"
+
+	"fleet/node/system/service"
 )
 
 func TestServiceDown(t *testing.T) {
@@ -20,8 +22,8 @@ func TestServiceDown(t *testing.T) {
 		idle + "ExecMainCode=1 BindsTo=runtime.service":              true,
 		idle + "ExecMainCode=1 UnitFileState=enabled Restart=always": true,
 	} {
-		units := parseUnits("Id=a.socket\nActiveState=active\n\nId=a\n" + strings.ReplaceAll(properties, " ", "\n"))
-		same(t, properties, units["a"].down(units), want)
+		units := service.ParseUnits("Id=a.socket\nActiveState=active\n\nId=a\n" + strings.ReplaceAll(properties, " ", "\n"))
+		same(t, properties, serviceDown(units["a"], units), want)
 	}
 }
 
@@ -35,7 +37,7 @@ func FuzzSystemdOutput(f *testing.F) {
 	f.Add(listedInhibitors)
 	f.Add("Id=a\nActiveState=failed\n\nId=b\n")
 	f.Fuzz(func(t *testing.T, out string) {
-		if len(parseInhibitors(out)) > strings.Count(out, `"block"`) || len(parseUnits(out)) > strings.Count(out, "Id=") {
+		if len(parseInhibitors(out)) > strings.Count(out, `"block"`) || len(service.ParseUnits(out)) > strings.Count(out, "Id=") {
 			t.Error("it finds more than there is")
 		}
 	})

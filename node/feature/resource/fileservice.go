@@ -103,7 +103,7 @@ func (v fileService) due(ctx context.Context, s *step) (bool, error) {
 	}
 	u, err := showUnit(ctx, s, v.unit)
 	if err == nil && u["LoadState"] == "not-found" && !s.check {
-		err = u.usable()
+		err = u.Usable()
 	}
 	if err != nil {
 		return false, fmt.Errorf("%s: %s: %w", s.subject, v, err)
@@ -118,7 +118,7 @@ func (v fileService) apply(ctx context.Context, s *step, guarded bool) error {
 	if runtime.GOOS != "linux" {
 		return v.restartDaemon(ctx, s, systemDaemon(s, v.unit), guarded)
 	}
-	unit := &service{step: s}
+	unit := &unitStep{step: s}
 	err := unit.load(ctx, v.unit)
 	if err == nil && unit.unit["NeedDaemonReload"] == "yes" {
 		err = runDetached(ctx, []string{"systemctl", "daemon-reload"})
@@ -135,7 +135,7 @@ func (v fileService) apply(ctx context.Context, s *step, guarded bool) error {
 	if err == nil {
 		err = unit.load(ctx, v.unit)
 	}
-	if err == nil && (!unit.unit.running() || unit.unit["InvocationID"] != before) {
+	if err == nil && (!unit.unit.Running() || unit.unit["InvocationID"] != before) {
 		err = unit.staysUp(ctx)
 	}
 	if err != nil {

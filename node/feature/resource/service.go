@@ -15,6 +15,7 @@ import (
 
 	"fleet/node/lib/sleep"
 	"fleet/node/system/process"
+	"fleet/node/system/service"
 )
 
 const (
@@ -29,55 +30,21 @@ var errOwnService = errors.New("refusing to stop or disable the fleet agent, whi
 // systemdDir exists while systemd runs. Tests replace it.
 var systemdDir = "/run/systemd/system"
 
-// unitStatus has a unit's properties. Id is the unit that an alias refers to.
-type unitStatus map[string]string
+func (s *step) manager() service.Client { return s.read }
 
-func (u unitStatus) running() bool {
-	return slices.Contains([]string{"active", "reloading", "refreshing"}, u["ActiveState"])
-}
-
-func (u unitStatus) stopped() bool {
-	return u["ActiveState"] == "inactive" || u["ActiveState"] == "failed"
-}
-
-func (u unitStatus) String() string {
-	if result := u["Result"]; result != "" && result != "success" {
-		return u["ActiveState"] + ", " + result
-	}
-	return u["ActiveState"]
-}
-
-// usable reports why a unit cannot be started or enabled.
-func (u unitStatus) usable() error {
-	switch u["LoadState"] {
-	case "loaded":
-		return nil
-	case "not-found":
-		return errors.New("the unit does not exist")
-	case "masked":
-		return fmt.Errorf("the unit is masked (see systemctl unmask %s)", u["Id"])
-	}
-	return fmt.Errorf("the unit file is invalid: %s (see systemctl status %s)", u["LoadState"], u["Id"])
-}
-
-func showUnit(ctx context.Context, s *step, name string) (unitStatus, error) {
-	out, err := s.read(ctx, "systemctl", "show", "--property=Id,LoadState,ActiveState,SubState,Result,Type,RemainAfterExit,NRestarts,"+
-		"InvocationID,ConditionResult,NeedDaemonReload,TriggeredBy,WantedBy,RequiredBy,BoundBy,ConsistsOf", "--", name)
-	u := unitStatus{}
-	for line := range strings.Lines(out) {
-		key, value, _ := strings.Cut(strings.TrimSuffix(line, "\n"), "=")
-		u[key] = value
-	}
+func showUnit(ctx context.Context, s *step, name string) (service.Unit, error) {
+	u, err := s.manager().Show(ctx, "Id,LoadState,ActiveState,SubState,Result,Type,RemainAfterExit,NRestarts,"+
+		"InvocationID,ConditionResult,NeedDaemonReload,TriggeredBy,WantedBy,RequiredBy,BoundBy,ConsistsOf", name)
 	if err == nil && (u["Id"] == "" || u["ActiveState"] == "") {
 		err = fmt.Errorf("systemctl reported no state for %s", name)
 	}
 	return u, err
 }
 
-// service is the unit of one step.
-type service struct {
+// unitStep is the unit of one step.
+type unitStep struct {
 	*step
-	unit unitStatus
+	unit service.Unit
 }
 
 func ensureService(ctx context.Context, s *step) error {
@@ -104,7 +71,7 @@ func ensureService(ctx context.Context, s *step) error {
 	if _, err := os.Stat(systemdDir); err != nil {
 		return fmt.Errorf("%s requires systemd, which is not running on this host", s.Step.Action)
 	}
-	v := &service{step: s}
+	v := &unitStep{step: s}
 	if err := v.load(ctx, name); err != nil {
 		return v.wrap(err)
 	}
@@ -132,29 +99,29 @@ func ensureService(ctx context.Context, s *step) error {
 
 // awaited reports whether a check needs a unit that is missing. That is drift, because an earlier
 // step that would install the unit has changed nothing.
-func (v *service) awaited(enable, start bool) bool {
-	return v.check && v.unit["LoadState"] == "not-found" && (enable || start && !v.unit.running())
+func (v *unitStep) awaited(enable, start bool) bool {
+	return v.check && v.unit["LoadState"] == "not-found" && (enable || start && !v.unit.Running())
 }
 
-func (v *service) wrap(err error) error {
+func (v *unitStep) wrap(err error) error {
 	if err == nil {
 		return nil
 	}
 	return fmt.Errorf("%s: %w", v.subject, err)
 }
 
-func (v *service) load(ctx context.Context, name string) (err error) {
+func (v *unitStep) load(ctx context.Context, name string) (err error) {
 	v.unit, err = showUnit(ctx, v.step, name)
 	return err
 }
 
-func (v *service) systemctl(ctx context.Context, args ...string) error {
+func (v *unitStep) systemctl(ctx context.Context, args ...string) error {
 	return v.run(ctx, process.Spec{Args: append([]string{"systemctl", "--no-ask-password"}, args...)})
 }
 
 // prepare reloads a changed unit file, and checks that the unit can be started or enabled.
 // A changed file alone is not drift: reloading would not affect the running service.
-func (v *service) prepare(ctx context.Context) error {
+func (v *unitStep) prepare(ctx context.Context) error {
 	if v.unit["NeedDaemonReload"] == "yes" {
 		if v.check || v.verifying { // what systemd knows is outdated
 			return nil
@@ -166,20 +133,19 @@ func (v *service) prepare(ctx context.Context) error {
 			return err
 		}
 	}
-	return v.unit.usable()
+	return v.unit.Usable()
 }
 
-func (v *service) setEnabled(ctx context.Context, want bool) error {
+func (v *unitStep) setEnabled(ctx context.Context, want bool) error {
 	id := v.unit["Id"]
 	if v.unit["LoadState"] == "not-found" && !want {
 		return nil
 	}
-	// Unlike the property UnitFileState, this is not cached and covers SysV scripts.
-	out, err := v.read(ctx, "systemctl", "is-enabled", "--", id)
-	state, verb := strings.TrimSpace(out), []string{"disable"}
+	state, err := v.manager().EnabledState(ctx, id)
+	verb := []string{"disable"}
 	switch state {
 	case "":
-		if unusable := v.unit.usable(); unusable != nil {
+		if unusable := v.unit.Usable(); unusable != nil {
 			err = unusable
 		}
 		return v.wrap(errors.Join(errors.New("cannot tell whether it is enabled"), err))
@@ -210,7 +176,7 @@ func (v *service) setEnabled(ctx context.Context, want bool) error {
 }
 
 // stop also stops the unit's sockets, since the next connection would start it again.
-func (v *service) stop(ctx context.Context) error {
+func (v *unitStep) stop(ctx context.Context) error {
 	for _, name := range strings.Fields(v.unit["TriggeredBy"]) {
 		if path.Ext(name) != ".socket" {
 			continue
@@ -219,19 +185,19 @@ func (v *service) stop(ctx context.Context) error {
 		if err != nil {
 			return v.wrap(err)
 		}
-		if !socket.stopped() {
+		if !socket.Stopped() {
 			if err := v.change("stop "+name, func() error { return v.systemctl(ctx, "stop", "--", name) }); err != nil {
 				return err
 			}
 		}
 	}
-	if v.unit.stopped() {
+	if v.unit.Stopped() {
 		return nil
 	}
 	return v.change(fmt.Sprintf("stop (was %s)", v.unit), func() error { return v.systemctl(ctx, "stop", "--", v.unit["Id"]) })
 }
 
-func (v *service) start(ctx context.Context) error {
+func (v *unitStep) start(ctx context.Context) error {
 	id := v.unit["Id"]
 	// A unit that is still starting, as at boot, has not drifted.
 	for began := time.Now(); v.unit["ActiveState"] == "activating" && !strings.HasPrefix(v.unit["SubState"], "auto-restart") && time.Since(began) < serviceWait; {
@@ -239,7 +205,7 @@ func (v *service) start(ctx context.Context) error {
 			return v.wrap(err)
 		}
 	}
-	if v.unit.running() {
+	if v.unit.Running() {
 		if n := v.unit["NRestarts"]; n != "" && n != "0" { // it may be between two crashes
 			return v.wrap(v.staysUp(ctx))
 		}
@@ -269,7 +235,7 @@ func (v *service) start(ctx context.Context) error {
 	})
 }
 
-func (v *service) loadAfter(ctx context.Context, delay time.Duration) error {
+func (v *unitStep) loadAfter(ctx context.Context, delay time.Duration) error {
 	if !sleep.For(ctx, delay) {
 		return context.Cause(ctx)
 	}
@@ -277,20 +243,20 @@ func (v *service) loadAfter(ctx context.Context, delay time.Duration) error {
 }
 
 // staysUp fails unless the unit runs now, and still does without a restart after serviceSettle.
-func (v *service) staysUp(ctx context.Context) error {
+func (v *unitStep) staysUp(ctx context.Context) error {
 	first := v.unit
-	if first.running() {
+	if first.Running() {
 		if err := v.loadAfter(ctx, serviceSettle); err != nil {
 			return err
 		}
 	}
 	problem := "it did not stay running: " + v.unit.String()
 	switch {
-	case v.unit.running() && v.unit["InvocationID"] == first["InvocationID"]:
+	case v.unit.Running() && v.unit["InvocationID"] == first["InvocationID"]:
 		return nil
-	case !v.unit.stopped():
+	case !v.unit.Stopped():
 		problem = "it did not stay running: it keeps restarting"
-	case !first.running() && v.unit["ConditionResult"] == "no":
+	case !first.Running() && v.unit["ConditionResult"] == "no":
 		problem = "it exited at once, or a start condition is not met"
 	}
 	return fmt.Errorf("%s (see journalctl -u %s)", problem, first["Id"])

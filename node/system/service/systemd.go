@@ -213,11 +213,7 @@ func (s *systemd) Status(ctx context.Context) (Status, error) {
 	if err != nil {
 		return st, err
 	}
-	p := map[string]string{}
-	for line := range strings.Lines(string(out)) {
-		key, value, _ := strings.Cut(strings.TrimSpace(line), "=")
-		p[key] = value
-	}
+	p := parseProperties(string(out))
 	st.Running = p["ActiveState"] == "active" || p["ActiveState"] == "activating" || p["ActiveState"] == "reloading"
 	if p["ActiveState"] != "" {
 		st.State = fmt.Sprintf("%s (%s)", p["ActiveState"], p["SubState"])
