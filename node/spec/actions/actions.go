@@ -1,0 +1,124 @@
+// Package actions describes the built-in actions of command documents. Each is implemented by
+// the runcmd.Plugin of the same name.
+//
+// Voters of different releases must accept the same documents and commands, so do not change
+// how an action's inputs are validated or resolved once it is released.
+package actions
+
+// Descriptor describes one action. The zero value is an action that runs only on Linux.
+type Descriptor struct {
+	Inputs      []string            // of scripts, resources and actions with Required; other plugins check their own
+	Required    string              // if set, parsing requires this input and checks the others against Inputs
+	Choices     map[string][]string // allowed values by input, case-insensitive
+	Secret      string              // the input that can contain secrets
+	Shell       string              // Bourne or PowerShell, if the input runCommand is a script
+	Resource    bool                // it also takes check and timeoutSeconds, and lint reports unknown inputs
+	AcceptsData bool                // untrusted values can set its inputs; implied by Resource
+	RootOnly    bool                // role reviews warn if a rule does not allow root
+	SSMName     string              // the action that SSM's version of a built-in document uses instead
+	Placeholder bool                // one of SSM's Windows plugins, which fleet does not implement
+
+	Change         string // what it changes on a host, for the warning about NeverRun; empty if it only reads
+	Windows, MacOS Support
+}
+
+// Values of Descriptor.Shell.
+const Bourne, PowerShell = "sh", "powershell"
+
+// Support is the status of an action on a platform. docs/platforms.md has the table for users.
+type Support int
+
+// Levels of support, in ascending order.
+const (
+	Unsupported Support = iota
+	Skipped             // unsupported, and hosts skip the step
+	NeverRun
+	Tested // on Windows, only under Wine
+)
+
+// Runs reports whether hosts implement the action.
+func (s Support) Runs() bool { return s >= NeverRun }
+
+// On returns the status of the action on an operating system.
+func (d Descriptor) On(goos string) Support {
+	switch {
+	case goos == "windows":
+		return d.Windows
+	case d.Placeholder:
+		return Skipped
+	case goos == "darwin":
+		return d.MacOS
+	}
+	return Tested
+}
+
+// Flag lists the values of a boolean input.
+var Flag = []string{"true", "false", "yes", "no"}
+
+var scriptInputs = []string{"runCommand", "workingDirectory", "timeoutSeconds"}
+
+// All has the descriptor of every action by name. It is read-only.
+var All = map[string]Descriptor{
+	"aws:runShellScript":        {Inputs: scriptInputs, Required: "runCommand", Shell: Bourne, Change: "scripts", Windows: Skipped, MacOS: NeverRun},
+	"aws:runPowerShellScript":   {Inputs: scriptInputs, Required: "runCommand", Shell: PowerShell, Change: "scripts", Windows: NeverRun, MacOS: NeverRun},
+	"fleet:runScript":           {Inputs: append([]string{"environment", "shell"}, scriptInputs...), Shell: Bourne, Change: "scripts", Windows: NeverRun, MacOS: NeverRun},
+	"fleet:runDownloadedScript": {Inputs: scriptInputs, Shell: Bourne, SSMName: "aws:runShellScript", Change: "scripts", MacOS: NeverRun},
+	"fleet:downloadScripts":     {SSMName: "aws:downloadContent", Change: "downloads", MacOS: NeverRun},
+	"fleet:runRemoteDocument":   {SSMName: "aws:runDocument", Change: "most document steps", MacOS: NeverRun},
+	"aws:downloadContent": {
+		Inputs:   []string{"sourceType", "sourceInfo", "destinationPath", "timeoutSeconds"},
+		Required: "sourceType", Change: "downloads", Windows: Skipped, MacOS: NeverRun,
+	},
+	"aws:runDocument": {
+		Inputs:   []string{"documentType", "documentPath", "documentParameters", "timeoutSeconds"},
+		Required: "documentType", Change: "most document steps", Windows: NeverRun, MacOS: NeverRun,
+	},
+	"fleet:package": {
+		Resource: true, Inputs: []string{"name", "state", "allowRemovals"},
+		Choices: map[string][]string{"check": Flag, "state": {"present", "absent", "latest"}, "allowRemovals": Flag},
+	},
+	"fleet:service": {
+		Resource: true, Inputs: []string{"name", "state", "enabled"},
+		Choices: map[string][]string{"check": Flag, "state": {"running", "stopped", "started"}, "enabled": Flag},
+		Change:  "services", Windows: Tested, MacOS: NeverRun,
+	},
+	"fleet:file": {
+		Resource: true, Inputs: []string{"path", "state", "content", "target", "owner", "group", "mode", "validate", "reload", "restart", "guard"},
+		Choices: map[string][]string{"check": Flag, "state": {"present", "file", "directory", "link", "absent"}, "guard": Flag},
+		Secret:  "content", Change: "files", Windows: Tested, MacOS: NeverRun,
+	},
+	"fleet:user": {
+		Resource: true, Secret: "passwordHash",
+		Inputs:  []string{"name", "state", "uid", "group", "groups", "shell", "home", "comment", "system", "locked", "passwordHash", "authorizedKeys", "exclusiveKeys"},
+		Choices: map[string][]string{"check": Flag, "state": {"present", "absent"}, "system": Flag, "locked": Flag, "exclusiveKeys": Flag},
+	},
+	"fleet:port": {
+		Resource: true, Inputs: []string{"port", "protocol", "state", "source", "backend"},
+		Choices: map[string][]string{"check": Flag, "state": {"open", "closed"}, "protocol": {"tcp", "udp"}, "backend": {"auto", "firewalld", "ufw", "nftables"}},
+		Change:  "firewall rules", Windows: NeverRun,
+	},
+	"aws:domainJoin": { // not a Resource: it rejects untrusted values, and documents written for AWS can have other inputs
+		Inputs: []string{"directoryId", "directoryName", "directoryOU", "dnsIpAddresses", "hostName", "hostNameNumAppendDigits", "keepHostName", "user", "password", "server"},
+		Secret: "password", Change: "domain joins", Windows: NeverRun,
+	},
+	"aws:softwareInventory": {Windows: Tested, MacOS: NeverRun},
+	"fleet:customInventory": {AcceptsData: true, RootOnly: true, Windows: NeverRun, MacOS: NeverRun},
+	"fleet:patch":           {RootOnly: true, Change: "patching", Windows: NeverRun},
+	"fleet:patchV2":         {RootOnly: true},
+	"fleet:patchV3":         {RootOnly: true},
+	"fleet:upgrade":         {RootOnly: true},
+	"fleet:copy":            {RootOnly: true, Change: "file copies", Windows: Tested, MacOS: NeverRun},
+	"fleet:collect":         {RootOnly: true, Windows: Tested, MacOS: NeverRun},
+	"fleet:session":         {Change: "sessions", Windows: Tested, MacOS: NeverRun},
+	"fleet:webhook":         {Secret: "integration", Windows: NeverRun, MacOS: NeverRun},
+	"aws:applications":      {Placeholder: true},
+	"aws:cloudWatch":        {Placeholder: true},
+	"aws:psModule":          {Placeholder: true, Shell: PowerShell},
+	"aws:updateAgent":       {Placeholder: true},
+}
+
+// Implemented reports whether this release implements an action on any platform.
+func Implemented(name string) bool {
+	d, ok := All[name]
+	return ok && !d.Placeholder
+}

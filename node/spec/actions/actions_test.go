@@ -1,0 +1,57 @@
+package actions_test
+
+import (
+	"maps"
+	"runtime"
+	"slices"
+	"testing"
+
+	"fleet/node/command/runcmd"
+	"fleet/node/document"
+	"fleet/node/feature/doorway"
+	"fleet/node/feature/inventory"
+	"fleet/node/feature/patch"
+	"fleet/node/feature/program"
+	"fleet/node/feature/resource"
+	"fleet/node/feature/transfer"
+	"fleet/node/feature/webhook"
+	"fleet/node/spec/actions"
+)
+
+func TestDescriptorsMatchPlugins(t *testing.T) {
+	plugins := runcmd.StandardPlugins()
+	for _, more := range []runcmd.Plugins{
+		new(doorway.Part).Plugins(), new(inventory.Inventory).Plugins(), new(patch.Part).Plugins(), new(program.Program).Plugins(),
+		new(resource.Part).Plugins(), new(transfer.Part).Plugins(), webhook.Plugins(),
+	} {
+		maps.Copy(plugins, more)
+	}
+	for name, d := range actions.All {
+		if plugins[name] == nil && d.On(runtime.GOOS).Runs() {
+			t.Errorf("%s has a descriptor but no plugin", name)
+		}
+	}
+	for name, plugin := range plugins {
+		if plugin != nil && !actions.Implemented(name) {
+			t.Errorf("%s has a plugin but no descriptor", name)
+		}
+	}
+}
+
+// The newest built-in document of a resource sets every input.
+func TestDescriptorsMatchBuiltins(t *testing.T) {
+	for _, name := range document.BuiltinNames() {
+		versions := document.BuiltinVersions(name)
+		doc, err := document.Parse(versions[len(versions)-1])
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, s := range doc.Steps {
+			d := actions.All[s.Action]
+			got, want := slices.Sorted(maps.Keys(s.Inputs)), append([]string{"check"}, d.Inputs...)
+			if slices.Sort(want); d.Resource && !slices.Equal(got, want) {
+				t.Errorf("%s sets the inputs %q, want %q", name, got, want)
+			}
+		}
+	}
+}
