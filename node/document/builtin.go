@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 	"strconv"
+	"strings"
 
 	"fleet/node/fleet"
 )
@@ -30,29 +31,19 @@ var builtinFiles embed.FS
 
 // builtins lists the files of each built-in document, starting with version 1.
 // Clients sign a document's digest, so a released file is never changed or
-// removed: append a new version instead.
-var builtins = map[string][]string{
-	"AWS-RunShellScript":          {"AWS-RunShellScript.json"},
-	"AWS-RunPatchBaseline":        {"AWS-RunPatchBaseline.json", "AWS-RunPatchBaseline.2.json", "AWS-RunPatchBaseline.3.json", "AWS-RunPatchBaseline.4.json"},
-	"AWS-RunPowerShellScript":     {"AWS-RunPowerShellScript.json"},
-	"AWS-RunDocument":             {"AWS-RunDocument.json"},
-	"AWS-RunRemoteScript":         {"AWS-RunRemoteScript.json"},
-	"AWS-ApplyAnsiblePlaybooks":   {"AWS-ApplyAnsiblePlaybooks.json"},
-	"AWS-GatherSoftwareInventory": {"AWS-GatherSoftwareInventory.json"},
-	"Fleet-RunShellScript":        {"Fleet-RunShellScript.json"},
-	"Fleet-Upgrade":               {"Fleet-Upgrade.json"},
-	"Fleet-Session":               {"Fleet-Session.json"},
-	Copy:                          {"Fleet-Copy.json"},
-	Collect:                       {"Fleet-Collect.json"},
-	"Fleet-Package":               {"Fleet-Package.json"},
-	"Fleet-Service":               {"Fleet-Service.json"},
-	"Fleet-File":                  {"Fleet-File.json"},
-	"Fleet-User":                  {"Fleet-User.json"},
-	"Fleet-Port":                  {"Fleet-Port.json"},
-	"Fleet-CustomInventory":       {"Fleet-CustomInventory.json"},
-	"Fleet-JoinDomain":            {"Fleet-JoinDomain.json"},
-	"Fleet-Webhook":               {"Fleet-Webhook.json"},
-}
+// removed: after NAME.json, add NAME.2.json and so on.
+var builtins = func() map[string][]string {
+	all := map[string][]string{}
+	files, _ := builtinFiles.ReadDir("builtin") //nolint:errcheck // the directory is embedded
+	for _, file := range files {
+		if name, _, _ := strings.Cut(file.Name(), "."); all[name] == nil {
+			all[name] = []string{name + ".json"}
+		} else {
+			all[name] = append(all[name], name+"."+strconv.Itoa(len(all[name])+1)+".json")
+		}
+	}
+	return all
+}()
 
 // BuiltinNames are the names of the documents that need no creating.
 func BuiltinNames() []string { return slices.Sorted(maps.Keys(builtins)) }
