@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"fleet/node/fleet"
+	"fleet/node/spec/actions"
 )
 
 // CheckData rejects a command whose document could treat one of some parameters as code.
@@ -80,20 +81,19 @@ func (c *dataCheck) input(s *Step, key string) error {
 	if err := loadStored(v, c.values, c.find); err != nil {
 		return err
 	}
-	if script, ok := scriptInputs[s.Action]; ok && script.input == key {
-		return c.checkScript(s, v, script.shell)
+	if script, sh := s.scriptInput(); script != "" && script == key {
+		return c.checkScript(s, v, sh)
 	}
 	name := c.firstIn(v)
-	_, isResource := resourceDocuments[s.Action]
-	switch {
+	switch action := actions.All[s.Action]; {
 	case name == "":
 		return nil
-	case s.takesSecret(key) && isResource:
+	case s.takesSecret(key) && action.Resource:
 		return c.checkSecrets(v)
 	case s.Action == "fleet:runScript" && key == "environment":
 		_, err := c.environment(s)
 		return err
-	case (isResource || s.Action == ActionCustomInventory) && key != "validate" && !slices.Contains(controlKeys, key):
+	case (action.Resource || action.AcceptsData) && key != "validate" && !slices.Contains(controlKeys, key):
 		return nil
 	}
 	return fmt.Errorf("parameter %s comes from a host, an event or stored data, and cannot set this input: give the parameter allowedValues, or use a fixed value", name)
@@ -166,7 +166,7 @@ func (c *dataCheck) checkScript(s *Step, v any, sh shell) error {
 	}
 	lines, _ = Strings(resolved)
 	script := strings.Join(lines, "\n") + "\n"
-	isPowerShell := s.Action == "aws:runPowerShellScript" || s.Action == "aws:psModule" || c.replace(s.Inputs["shell"]) == "powershell"
+	isPowerShell := actions.All[s.Action].Shell == actions.PowerShell || c.replace(s.Inputs["shell"]) == "powershell"
 	if isPowerShell {
 		sh = powerShell
 	}

@@ -15,6 +15,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
+	"fleet/node/spec/actions"
 )
 
 var update = testcheck.Update
@@ -595,8 +596,10 @@ func TestThePageOfDocuments(t *testing.T) {
 	}
 	keys := slices.Concat(parameterKeys, stepKeys, controlKeys, sourceKeys["HTTP"], sourceKeys["Git"], sourceKeys["GitHub"],
 		[]string{"schemaVersion", "mainSteps", "runtimeConfig", "idempotent"})
-	for action, in := range inputsOf {
-		keys = append(append(keys, action, in.needs), in.more...)
+	for action, in := range actions.All {
+		if in.Required != "" {
+			keys = append(append(keys, action), in.Inputs...)
+		}
 	}
 	for _, key := range keys {
 		if !strings.Contains(string(page), "`"+key) && !strings.Contains(string(page), "`inputs."+key) && !strings.Contains(string(page), key+":") {

@@ -41,8 +41,8 @@ func (d *Document) lint() (all []Problem) {
 		if next := d.after(i); next != nil && s.Inputs["onFailure"] == nil {
 			warn(s.spot, "if step %s fails, %s still runs; to stop the document, set inputs.onFailure: exit", s.Name, next.Name)
 		}
-		if script, ok := scriptInputs[s.Action]; ok {
-			d.lintScript(inputs.key(script.input), s.Inputs[script.input], script.shell, warn)
+		if script, sh := s.scriptInput(); script != "" {
+			d.lintScript(inputs.key(script), s.Inputs[script], sh, warn)
 		}
 	}
 	return all

@@ -13,6 +13,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/lib/lazyregexp"
+	"fleet/node/spec/actions"
 )
 
 // Problem is something in a document that a person should look at.
@@ -340,8 +341,8 @@ func (r *reader) step(s spot, v any) Step {
 	}
 	if v, there := m["inputs"]; there {
 		step.Inputs = r.inputs(s.key("inputs"), step.Action, r.object(s.key("inputs"), v))
-	} else if inputsOf[step.Action].needs != "" {
-		r.fail(s, "missing inputs: %s requires %s", step.Action, inputsOf[step.Action].needs)
+	} else if actions.All[step.Action].Required != "" {
+		r.fail(s, "missing inputs: %s requires %s", step.Action, actions.All[step.Action].Required)
 	}
 	if v, there := m["precondition"]; there {
 		step.Precondition = r.precondition(s.key("precondition"), v)
@@ -403,23 +404,10 @@ func (r *reader) plugins(s spot, d *Document, v any) {
 	}
 }
 
-// inputsOf are the inputs of the plugins that SSM documents have most, and the
-// one without which a step is nothing.
-var inputsOf = map[string]struct {
-	needs string
-	more  []string
-}{
-	"aws:runShellScript":      {"runCommand", []string{"workingDirectory", "timeoutSeconds"}},
-	"aws:runPowerShellScript": {"runCommand", []string{"workingDirectory", "timeoutSeconds"}},
-	ActionDownload:            {"sourceType", []string{"sourceInfo", "destinationPath", "timeoutSeconds"}},
-	ActionDocument:            {"documentType", []string{"documentPath", "documentParameters", "timeoutSeconds"}},
-}
-
 // inputs checks the inputs of a step.
 func (r *reader) inputs(s spot, action string, m map[string]any) map[string]any {
-	known, ok := inputsOf[action]
-	if ok {
-		all := append(append([]string{known.needs}, known.more...), controlKeys...)
+	if known := actions.All[action]; known.Required != "" {
+		all := slices.Concat(known.Inputs, controlKeys)
 		// SSM's agent reads them in any case, and its own documents have both.
 		for _, k := range slices.Sorted(maps.Keys(m)) {
 			i := slices.IndexFunc(all, func(name string) bool { return strings.EqualFold(name, k) })
@@ -435,8 +423,8 @@ func (r *reader) inputs(s spot, action string, m map[string]any) map[string]any 
 		delete(m, "id")
 		r.keys(s, m, all, []string{"maxAttempts"})
 		maps.DeleteFunc(m, func(k string, _ any) bool { return !slices.Contains(all, k) })
-		if _, there := m[known.needs]; !there {
-			r.fail(s, "%s requires %s", action, known.needs)
+		if _, there := m[known.Required]; !there {
+			r.fail(s, "%s requires %s", action, known.Required)
 		}
 	}
 	// Those that take no parameter can be checked now.

@@ -11,6 +11,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/lib/lazyregexp"
+	"fleet/node/spec/actions"
 )
 
 // EnvPrefix begins the name of the environment variable of a parameter.
@@ -34,16 +35,15 @@ var (
 	storeReference = lazyregexp.New(`\{\{\s*(?:ssm|ssm-secure):[^{}]*(?:\}\})?`)
 )
 
-// scriptInputs are the inputs that a shell interprets, by action, and that shell.
-var scriptInputs = map[string]struct {
-	input string
-	shell shell
-}{
-	"aws:runShellScript":      {"runCommand", bourne},
-	"aws:runPowerShellScript": {"runCommand", powerShell},
-	ActionDownloadedScript:    {"runCommand", bourne},
-	"fleet:runScript":         {"runCommand", bourne},
-	"aws:psModule":            {"runCommand", powerShell},
+// scriptInput returns the input that a shell interprets, if any, and that shell.
+func (s *Step) scriptInput() (string, shell) {
+	switch actions.All[s.Action].Shell {
+	case actions.Bourne:
+		return "runCommand", bourne
+	case actions.PowerShell:
+		return "runCommand", powerShell
+	}
+	return "", shell{}
 }
 
 // isTemplate reports whether a value refers to a parameter.
@@ -114,7 +114,7 @@ func variable(parameter string) string {
 
 func (r *resolver) step(s Step) (Step, error) {
 	out := Step{Name: s.Name, Action: s.Action, Inputs: make(map[string]any, len(s.Inputs)), Old: s.Old, spot: s.spot}
-	script := scriptInputs[s.Action]
+	script, sh := s.scriptInput()
 	for _, key := range slices.Sorted(maps.Keys(s.Inputs)) {
 		v := s.Inputs[key]
 		if err := loadStored(v, r.values, r.find); err != nil {
@@ -122,8 +122,8 @@ func (r *resolver) step(s Step) (Step, error) {
 		}
 		var err error
 		switch {
-		case script.input == key:
-			v, err = r.script(&s, v, script.shell)
+		case script == key:
+			v, err = r.script(&s, v, sh)
 		case s.takesSecret(key):
 			v, err = r.exactText(v)
 		case s.takesMap(key):

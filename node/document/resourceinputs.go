@@ -9,22 +9,13 @@ import (
 	"path"
 	"slices"
 	"strings"
+
+	"fleet/node/spec/actions"
 )
-
-var flagWords = []string{"true", "false", "yes", "no"}
-
-// resourceChoices has the inputs that are one of some words, in any case.
-var resourceChoices = map[string]map[string][]string{
-	ActionPackage: {"check": flagWords, "state": {"present", "absent", "latest"}, "allowRemovals": flagWords},
-	ActionService: {"check": flagWords, "state": {"running", "stopped", "started"}, "enabled": flagWords},
-	ActionFile:    {"check": flagWords, "state": {"present", "file", "directory", "link", "absent"}, "guard": flagWords},
-	ActionUser:    {"check": flagWords, "state": {"present", "absent"}, "system": flagWords, "locked": flagWords, "exclusiveKeys": flagWords},
-	ActionPort:    {"check": flagWords, "state": {"open", "closed"}, "protocol": {"tcp", "udp"}, "backend": {"auto", "firewalld", "ufw", "nftables"}},
-}
 
 // checkResource checks the syntax of a resolved step's inputs. Hosts check the rest.
 func (s *Step) checkResource() error {
-	choices := resourceChoices[s.Action]
+	choices := actions.All[s.Action].Choices
 	for _, name := range slices.Sorted(maps.Keys(choices)) {
 		if word := s.inputWord(name); word != "" && !slices.Contains(choices[name], word) {
 			return fmt.Errorf("input %s: invalid value %.40q: expected %s", name, word, strings.Join(choices[name], ", "))

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"fleet/node/fleet"
+	"fleet/node/spec/actions"
 )
 
 // Actions that bring one resource of a host into a state, and report what they changed.
@@ -18,22 +19,14 @@ const (
 	ActionDomainJoin = "aws:domainJoin"
 )
 
-// resourceDocuments has the built-in document that sets every input of an action.
-var resourceDocuments = map[string]string{
-	ActionPackage: "Fleet-Package", ActionService: "Fleet-Service", ActionFile: "Fleet-File", ActionUser: "Fleet-User", ActionPort: "Fleet-Port",
-}
-
 // lintResource warns of inputs that a host would reject.
 func (s *Step) lintResource(inputs spot, warn func(s spot, format string, args ...any)) {
-	versions := BuiltinVersions(resourceDocuments[s.Action])
-	if len(versions) == 0 {
+	action := actions.All[s.Action]
+	if !action.Resource {
 		return
 	}
-	builtin, err := Parse(versions[len(versions)-1])
-	if err != nil {
-		return // TestBuiltin checks that it parses
-	}
-	known := slices.Sorted(maps.Keys(builtin.Steps[0].Inputs))
+	known := append([]string{"check"}, action.Inputs...)
+	slices.Sort(known)
 	for _, name := range slices.Sorted(maps.Keys(s.Inputs)) {
 		if slices.Contains(known, name) || slices.Contains(controlKeys, name) || name == "timeoutSeconds" {
 			continue
@@ -46,15 +39,11 @@ func (s *Step) lintResource(inputs spot, warn func(s spot, format string, args .
 	}
 }
 
-// secretInputs has the one input of an action that can contain secrets.
-var secretInputs = map[string]string{ActionFile: "content", ActionUser: "passwordHash", ActionDomainJoin: "password", ActionWebhook: "integration"}
-
 func (s *Step) takesSecret(input string) bool {
-	name, ok := secretInputs[s.Action]
-	return ok && name == input
+	return input != "" && input == actions.All[s.Action].Secret
 }
 
-// exactText resolves one of secretInputs. Unlike replace, it keeps the white space around a
+// exactText resolves a secret input. Unlike replace, it keeps the white space around a
 // reference. An omitted parameter with an empty default gives nil, so that a file's content
 // can be either unset or empty.
 func (r *resolver) exactText(v any) (any, error) {

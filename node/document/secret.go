@@ -7,6 +7,7 @@ import (
 	"strconv"
 
 	"fleet/node/fleet"
+	"fleet/node/spec/actions"
 )
 
 // A command does not carry a stored secret but a mark that stands for it: the host
@@ -85,7 +86,7 @@ func secretsOf(d *Document, parameters map[string][]string, credentials []string
 				return nil, err
 			}
 			texts = append(texts, more...)
-			if input, ok := secretInputs[steps[i].Action]; ok {
+			if input := actions.All[steps[i].Action].Secret; input != "" {
 				texts = append(texts, asText(steps[i].Inputs[input]))
 			}
 		}
@@ -138,7 +139,7 @@ func (s *Step) passedOn(find Find, credentials []string) (texts []string, err er
 }
 
 // refuseSecret refuses an input of a step that a secret would be in, which only a
-// script's environment and secretInputs may have. Step.Download checks sourceInfo.
+// script's environment and secret inputs may have. Step.Download checks sourceInfo.
 func refuseSecret(s *Step, input string, v any) error {
 	if s.runsDocument() || s.takesSecret(input) || s.downloads() && input == "sourceInfo" || !secretMark.MatchString(asText(v)) {
 		return nil

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"fleet/node/fleet"
+	"fleet/node/spec/actions"
 )
 
 // store finds a few definitions the way the client does.
@@ -208,7 +209,7 @@ func FuzzRepository(f *testing.F) {
 func TestEquivalents(t *testing.T) {
 	for _, e := range equivalents {
 		for _, name := range strings.Fields(e.names) {
-			if _, known := inputsOf[name]; known || builtins[name] != nil || Equivalent(name) != e.advice {
+			if actions.Implemented(name) || builtins[name] != nil || Equivalent(name) != e.advice {
 				t.Errorf("%s is supported or listed twice", name)
 			}
 		}

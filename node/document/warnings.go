@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 	"sync"
+
+	"fleet/node/spec/actions"
 )
 
 // Warnings lists where a command with these bound parameters will behave differently
@@ -80,10 +82,9 @@ func dataWarning(s *Step, name string) string {
 // unsupported describes what a step uses that fleet lacks, and returns the key that
 // names it. Both are empty if there is nothing.
 func (s *Step) unsupported() (key, text string) {
-	_, known := inputsOf[s.Action]
 	name, _ := s.Inputs["documentPath"].(string)
 	switch {
-	case !known && s.Action != ActionInventory && s.Action != ActionDomainJoin && strings.HasPrefix(s.Action, "aws:"):
+	case !actions.Implemented(s.Action) && strings.HasPrefix(s.Action, "aws:"):
 		text = fmt.Sprintf("fleet has no plugin %s: hosts skip or fail the step", s.Action)
 		if equivalent := Equivalent(s.Action); equivalent != "" {
 			text += "; " + equivalent
