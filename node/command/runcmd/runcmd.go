@@ -47,6 +47,7 @@ import (
 	"fleet/node/identity"
 	"fleet/node/lib/private"
 	"fleet/node/lib/wire"
+	"fleet/node/spec/actions"
 	"fleet/node/system/blob"
 	"fleet/node/system/process"
 	"fleet/node/trust/ticket"
@@ -138,10 +139,6 @@ type Config struct {
 	StreamCap   int64 // bytes kept of each output of a step
 }
 
-// ofWindows are SSM's plugins for hosts of Windows alone: elsewhere their steps are
-// skipped.
-var ofWindows = []string{"aws:applications", "aws:cloudWatch", "aws:domainJoin", "aws:psModule", "aws:updateAgent"}
-
 // StandardPlugins are the plugins of this release on this platform.
 func StandardPlugins() Plugins {
 	p := Plugins{
@@ -149,12 +146,10 @@ func StandardPlugins() Plugins {
 		document.ActionDownloadScripts: Download{}, document.ActionDownloadedScript: Shell{},
 	}
 	p[document.ActionDocument], p[document.ActionRemoteDocument] = Documents{p}, Documents{p}
-	if runtime.GOOS == "windows" {
-		p[ActionShell], p[document.ActionDownload] = nil, nil
-		return p
-	}
-	for _, action := range ofWindows {
-		p[action] = nil
+	for name, action := range actions.All {
+		if action.On(runtime.GOOS) == actions.Skipped {
+			p[name] = nil
+		}
 	}
 	return p
 }

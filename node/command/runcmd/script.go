@@ -14,6 +14,7 @@ import (
 
 	"fleet/node/document"
 	"fleet/node/fleet"
+	"fleet/node/spec/actions"
 	"fleet/node/system/process"
 )
 
@@ -46,7 +47,7 @@ type Script struct{}
 
 // Run runs the step's script.
 func (Script) Run(ctx context.Context, t *Task) Outcome {
-	in, err := parseScriptInputs(t.Step, "environment", "shell")
+	in, err := parseScriptInputs(t.Step)
 	if err != nil {
 		return failed("%v", err)
 	}
@@ -70,13 +71,10 @@ type scriptInputs struct {
 	shell   string // shellAuto when the step does not say
 }
 
-// parseScriptInputs reads them; more are the inputs that this plugin has and
-// SSM's do not.
-func parseScriptInputs(s *document.Step, more ...string) (scriptInputs, error) {
+func parseScriptInputs(s *document.Step) (scriptInputs, error) {
 	in := scriptInputs{shell: shellAuto}
-	known := append([]string{"runCommand", "workingDirectory", "timeoutSeconds"}, more...)
 	for _, name := range slices.Sorted(maps.Keys(s.Inputs)) {
-		if !slices.Contains(known, name) {
+		if !slices.Contains(actions.All[s.Action].Inputs, name) {
 			return in, fmt.Errorf("%s has no input %.64q", s.Action, name)
 		}
 	}

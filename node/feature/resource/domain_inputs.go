@@ -13,13 +13,10 @@ import (
 
 	"fleet/node/document"
 	"fleet/node/lib/lazyregexp"
+	"fleet/node/spec/actions"
 )
 
-// domainInputs are SSM's inputs, then fleet's.
-var domainInputs = []string{
-	"directoryId", "directoryName", "directoryOU", "dnsIpAddresses", "hostName", "hostNameNumAppendDigits", "keepHostName",
-	"user", "password", "server",
-}
+var domainInputs = actions.All[document.ActionDomainJoin].Inputs
 
 // domain is a step of aws:domainJoin.
 type domain struct {

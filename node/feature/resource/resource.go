@@ -17,6 +17,7 @@ import (
 	"fleet/node/command/runcmd"
 	"fleet/node/document"
 	"fleet/node/fleet"
+	"fleet/node/spec/actions"
 )
 
 // An action makes one pass over its resource. It calls step.change for each difference.
@@ -70,16 +71,6 @@ var errReboot = errors.New("the host must reboot")
 
 const exitReboot = 3010
 
-func supported(goos, action string) bool {
-	switch action {
-	case document.ActionPackage, document.ActionUser:
-		return goos == "linux"
-	case document.ActionPort, document.ActionDomainJoin:
-		return goos != "darwin"
-	}
-	return true
-}
-
 // Run implements runcmd.Plugin.
 func (p plugin) Run(ctx context.Context, t *runcmd.Task) runcmd.Outcome {
 	timeout, err := t.Step.Timeout()
@@ -113,7 +104,7 @@ func (p plugin) converge(ctx context.Context, s *step) (err error) {
 	switch joins := s.Step.Action == document.ActionDomainJoin; {
 	case joins && runtime.GOOS != "windows" && (runtime.GOOS != "linux" || !s.Account.Own) && writtenForAWS(s) && !s.Step.Old:
 		return skip("aws:domainJoin runs only on Linux, as root") // as in release 0.2.0
-	case !supported(runtime.GOOS, s.Step.Action):
+	case actions.Implemented(s.Step.Action) && !actions.All[s.Step.Action].On(runtime.GOOS).Runs():
 		return fmt.Errorf("%s is not supported on %s", s.Step.Action, runtime.GOOS)
 	case !s.Account.Own: // the agent would read and write files with its own permissions
 		return fmt.Errorf("%s cannot run as another user", s.Step.Action)

@@ -16,6 +16,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/lib/lazyregexp"
 	"fleet/node/lib/wire"
+	"fleet/node/spec/actions"
 	"fleet/node/system/outbound"
 )
 
@@ -150,13 +151,6 @@ func (u *Uploader) exposesSecret(c *fleet.Command) bool {
 	return exposed || err != nil
 }
 
-// ssmPlugins are the plugins that SSM's versions of the built-in documents use.
-var ssmPlugins = map[string]string{
-	document.ActionDownloadScripts:  document.ActionDownload,
-	document.ActionRemoteDocument:   document.ActionDocument,
-	document.ActionDownloadedScript: "aws:runShellScript",
-}
-
 // stepFolders returns a distinct PLUGIN/STEP for each step. The names come from the host.
 func stepFolders(documentName string, steps []runcmd.StepDetail) []string {
 	var folders []string
@@ -165,7 +159,7 @@ func stepFolders(documentName string, steps []runcmd.StepDetail) []string {
 		if s.Name == s.Plugin || documentName == "AWS-RunShellScript" || documentName == "AWS-RunPowerShellScript" {
 			s.Name = "0." + s.Plugin
 		}
-		folder := keySegment(cmp.Or(ssmPlugins[s.Plugin], s.Plugin)) + "/" + keySegment(s.Name)
+		folder := keySegment(cmp.Or(actions.All[s.Plugin].SSMName, s.Plugin)) + "/" + keySegment(s.Name)
 		for slices.Contains(folders, folder) {
 			folder += "_"
 		}

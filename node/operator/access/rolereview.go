@@ -9,11 +9,10 @@ import (
 
 	"fleet/node/document"
 	"fleet/node/fleet"
+	"fleet/node/spec/actions"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/policy"
 )
-
-const upgradeAction = "fleet:upgrade"
 
 func allowsRoot(r *fleet.AccessRule) bool {
 	return len(r.Accounts) == 0 || slices.Contains(r.Accounts, "root")
@@ -70,8 +69,7 @@ func (p *pinning) review(u *uses) {
 		if u.actions[document.ActionInventory] {
 			p.warn("", "%s collects inventory as root, whatever the account", name)
 		}
-		if u.actions[definition.PatchAction] || u.actions[definition.PatchActionV2] || u.actions[definition.PatchActionV3] || u.actions[upgradeAction] ||
-			u.actions[document.ActionCustomInventory] || u.actions[document.ActionCopy] || u.actions[document.ActionCollect] {
+		if slices.ContainsFunc(slices.Collect(maps.Keys(u.actions)), func(name string) bool { return actions.All[name].RootOnly }) {
 			p.warn("allow it in a rule without accounts", "%s has steps that fail for any account but root", name)
 		}
 	}

@@ -1,5 +1,5 @@
-// Package platforms knows which actions exist on Windows and macOS, and warns before code
-// that has never run changes such a host. docs/platforms.md has the same table for users.
+// Package platforms warns before an action that is unsupported or has never run on Windows or
+// macOS changes such a host.
 package platforms
 
 import (
@@ -9,22 +9,10 @@ import (
 
 	"fleet/node/document"
 	"fleet/node/fleet"
+	"fleet/node/spec/actions"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/nodeset"
 )
-
-type status int
-
-const (
-	unsupported status = iota
-	neverRun
-	testedUnderWine
-)
-
-type support struct {
-	change         string // how the action changes a host; empty if it only reads
-	windows, macOS status
-}
 
 const (
 	actionScript = "fleet:runScript"
@@ -33,42 +21,19 @@ const (
 	anyAction = document.ActionDocument
 )
 
-var actions = map[string]support{
-	actionScript:                    {"scripts", neverRun, neverRun},
-	"aws:runPowerShellScript":       {"scripts", neverRun, neverRun},
-	"aws:runShellScript":            {"scripts", unsupported, neverRun},
-	document.ActionDownloadedScript: {"scripts", unsupported, neverRun},
-	document.ActionDownload:         {"downloads", unsupported, neverRun},
-	document.ActionDownloadScripts:  {"downloads", unsupported, neverRun},
-	document.ActionDocument:         {"most document steps", neverRun, neverRun},
-	document.ActionRemoteDocument:   {"most document steps", unsupported, neverRun},
-	definition.PatchAction:          {"patching", neverRun, unsupported},
-	"fleet:session":                 {"sessions", testedUnderWine, neverRun},
-	document.ActionCopy:             {"file copies", testedUnderWine, neverRun},
-	document.ActionService:          {"services", testedUnderWine, neverRun},
-	document.ActionFile:             {"files", testedUnderWine, neverRun},
-	document.ActionPort:             {"firewall rules", neverRun, unsupported},
-	document.ActionDomainJoin:       {"domain joins", neverRun, unsupported},
-	document.ActionCollect:          {"", testedUnderWine, neverRun},
-	document.ActionInventory:        {"", testedUnderWine, neverRun},
-	document.ActionCustomInventory:  {"", neverRun, neverRun},
-	document.ActionWebhook:          {"", neverRun, neverRun},
-}
-
-func (s support) on(platform string) status {
+func support(platform, action string) actions.Support {
 	if platform == document.PlatformWindows {
-		return s.windows
+		return actions.All[action].Windows
 	}
-	return s.macOS
+	return actions.All[action].MacOS
 }
 
 // Supports reports whether hosts of a platform implement an action.
 func Supports(platform, action string) bool {
-	s, listed := actions[action]
 	if platform == document.PlatformLinux {
-		return listed || strings.HasPrefix(action, "fleet:")
+		return actions.Implemented(action) || strings.HasPrefix(action, "fleet:")
 	}
-	return s.on(platform) != unsupported
+	return support(platform, action).Runs()
 }
 
 // Experimental reports whether any of the hosts is known to run Windows or macOS.
@@ -113,9 +78,10 @@ func warnings(hosts []fleet.NodeView, steps []document.Step) (all []string) {
 		}
 		for _, step := range steps {
 			met, _ := step.Precondition.Met(p.platform)
-			if s := actions[step.Action]; met && s.on(p.platform) == neverRun && s.change != "" && !slices.Contains(changes, s.change) {
-				changes = append(changes, s.change)
-			} else if met && s.on(p.platform) == unsupported && !slices.Contains(missing, step.Action) {
+			s, change := support(p.platform, step.Action), actions.All[step.Action].Change
+			if met && s == actions.NeverRun && change != "" && !slices.Contains(changes, change) {
+				changes = append(changes, change)
+			} else if met && !s.Runs() && !slices.Contains(missing, step.Action) {
 				missing = append(missing, step.Action)
 			}
 		}
