@@ -29,7 +29,7 @@ func ensureDomain(ctx context.Context, s *step) error {
 	forAWS := writtenForAWS(s)
 	d, err := readDomain(s)
 	if err == nil && !forAWS {
-		err = s.only(domainInputs...)
+		err = s.checkInputs()
 	}
 	if runtime.GOOS == "windows" && err != nil {
 		return err

@@ -13,10 +13,7 @@ import (
 
 	"fleet/node/document"
 	"fleet/node/lib/lazyregexp"
-	"fleet/node/spec/actions"
 )
-
-var domainInputs = actions.All[document.ActionDomainJoin].Inputs
 
 // domain is a step of aws:domainJoin.
 type domain struct {

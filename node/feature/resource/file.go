@@ -27,9 +27,9 @@ type fileInputs struct {
 
 func readFileInputs(s *step) (f fileInputs, err error) {
 	in := &inputReader{s: s}
-	in.note(s.only("path", "state", "content", "target", "owner", "group", "mode", "validate", "reload", "restart", "guard"))
+	in.note(s.checkInputs())
 	f.path, f.target, f.validate = in.path("path"), in.line("target"), in.line("validate")
-	f.state = in.choice("state", "present", "file", "directory", "link", "absent")
+	f.state = in.choice("state", "present")
 	if on, off := in.flag("guard", false), !in.flag("guard", true); on || off {
 		f.guard = strconv.FormatBool(on)
 	}

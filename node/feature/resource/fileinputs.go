@@ -31,8 +31,8 @@ func (in *inputReader) texts(name string) []string {
 	return texts
 }
 
-func (in *inputReader) choice(name string, words ...string) string {
-	word, err := in.s.choice(name, words...)
+func (in *inputReader) choice(name, absent string) string {
+	word, err := in.s.choice(name, absent)
 	in.note(err)
 	return word
 }

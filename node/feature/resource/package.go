@@ -47,9 +47,9 @@ func ensurePackage(ctx context.Context, s *step) error {
 
 func desiredPackages(s *step) (d patch.Desired, err error) {
 	names, err1 := s.texts("name")
-	state, err2 := s.choice("state", patch.Present, patch.Absent, patch.Latest)
+	state, err2 := s.choice("state", patch.Present)
 	removals, err3 := s.flag("allowRemovals", false)
-	if err := errors.Join(s.only("name", "state", "allowRemovals"), err1, err2, err3); err != nil {
+	if err := errors.Join(s.checkInputs(), err1, err2, err3); err != nil {
 		return d, err
 	}
 	d = patch.Desired{State: state, AllowRemovals: removals, Check: s.check, Dir: s.guard.host.File(patch.DirName), Command: string(s.Command)}

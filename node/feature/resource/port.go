@@ -17,14 +17,14 @@ import (
 var errInactive = errors.New("not active")
 
 func ensurePort(ctx context.Context, s *step) error {
-	if err := s.only("port", "protocol", "state", "source", "backend"); err != nil {
+	if err := s.checkInputs(); err != nil {
 		return err
 	}
 	port, err1 := s.text("port")
 	source, err2 := s.text("source")
-	protocol, err3 := s.choice("protocol", "", "tcp", "udp")
-	state, err4 := s.choice("state", "open", "closed")
-	backend, err5 := s.choice("backend", "auto", "firewalld", "ufw", "nftables")
+	protocol, err3 := s.choice("protocol", "")
+	state, err4 := s.choice("state", "open")
+	backend, err5 := s.choice("backend", "auto")
 	if err := errors.Join(err1, err2, err3, err4, err5); err != nil {
 		return err
 	}

@@ -103,7 +103,7 @@ func TestStepInputs(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := &step{Task: &runcmd.Task{Step: &document.Step{Inputs: tree.(map[string]any)}}}
+	s := &step{Task: &runcmd.Task{Step: &document.Step{Action: document.ActionPort, Inputs: tree.(map[string]any)}}}
 	for name, want := range map[string][]string{"version": {"1.10"}, "ports": {"22", "80"}, "absent": nil} {
 		if got, err := s.texts(name); err != nil || !slices.Equal(got, want) {
 			t.Errorf("%s: %q, %v", name, got, err)
@@ -114,7 +114,7 @@ func TestStepInputs(t *testing.T) {
 			t.Errorf("%s as one value: %q", name, got)
 		}
 	}
-	if err := s.only("version", "ports"); err == nil || !strings.Contains(err.Error(), `"map"`) {
+	if err := s.checkInputs(); err == nil || !strings.Contains(err.Error(), `"map"`) {
 		t.Errorf("an unknown input: %v", err)
 	}
 }

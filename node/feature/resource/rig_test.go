@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io"
 	"path/filepath"
+	"reflect"
 	"slices"
 	"strings"
 	"sync"
@@ -63,6 +64,11 @@ func (r *rig) run(ctx context.Context, ensure action, inputs rigInputs, edit ...
 		}
 		return "", errors.New("no grant for " + name)
 	})
+	for name, p := range new(Part).Plugins() {
+		if reflect.ValueOf(p.(plugin).ensure).Pointer() == reflect.ValueOf(ensure).Pointer() {
+			task.Step.Action = name // selects the descriptor
+		}
+	}
 	for _, f := range edit {
 		f(task)
 	}

@@ -49,9 +49,9 @@ type unitStep struct {
 
 func ensureService(ctx context.Context, s *step) error {
 	name, err1 := s.text("name")
-	state, err2 := s.choice("state", "", "running", "stopped", "started")
+	state, err2 := s.choice("state", "")
 	enable, err3 := s.flag("enabled", false)
-	if err := errors.Join(s.only("name", "state", "enabled"), err1, err2, err3); err != nil {
+	if err := errors.Join(s.checkInputs(), err1, err2, err3); err != nil {
 		return err
 	}
 	orUnset, _ := s.flag("enabled", true) //nolint:errcheck // checked above

@@ -18,6 +18,7 @@ import (
 	"fleet/node/command/runcmd"
 	"fleet/node/document"
 	"fleet/node/fleet"
+	"fleet/node/spec/actions"
 	"fleet/node/system/process"
 )
 
@@ -55,8 +56,9 @@ func (s *step) change(what string, do func() error) error {
 	return nil
 }
 
-// only rejects inputs other than the named and the common ones.
-func (s *step) only(names ...string) error {
+// checkInputs rejects inputs other than the action's and the common ones.
+func (s *step) checkInputs() error {
+	names := actions.All[s.Step.Action].Inputs
 	for _, name := range slices.Sorted(maps.Keys(s.Step.Inputs)) {
 		if !slices.Contains(names, name) && name != "check" && name != "timeoutSeconds" {
 			return fmt.Errorf("%s has no input %.64q; its inputs are %s and check", s.Step.Action, name, strings.Join(names, ", "))
@@ -96,21 +98,25 @@ func (s *step) text(name string) (string, error) {
 	return strings.Join(texts, ""), err
 }
 
-// choice returns an input that is one of some lower-case words. The first is the default.
-func (s *step) choice(name string, words ...string) (string, error) {
+// choice returns an input that has Choices in the action's descriptor.
+func (s *step) choice(name, absent string) (string, error) {
+	return s.oneOf(name, absent, actions.All[s.Step.Action].Choices[name])
+}
+
+func (s *step) oneOf(name, absent string, words []string) (string, error) {
 	text, err := s.text(name)
 	if text = strings.ToLower(strings.TrimSpace(text)); text == "" {
-		return words[0], err
+		return absent, err
 	}
 	if !slices.Contains(words, text) {
-		return "", fmt.Errorf("input %s: invalid value %.40q: expected %s", name, text, strings.Join(slices.DeleteFunc(words, func(w string) bool { return w == "" }), ", "))
+		return "", fmt.Errorf("input %s: invalid value %.40q: expected %s", name, text, strings.Join(words, ", "))
 	}
 	return text, err
 }
 
 // flag returns an input that is true or false.
 func (s *step) flag(name string, absent bool) (bool, error) {
-	word, err := s.choice(name, "", "true", "false", "yes", "no")
+	word, err := s.oneOf(name, "", actions.Flag)
 	return word == "true" || word == "yes" || word == "" && absent, err
 }
 

@@ -33,10 +33,10 @@ const lockedSince = "1"
 
 func readUserSpec(ctx context.Context, s *step) (*userSpec, error) {
 	in, u := &inputReader{s: s}, &userSpec{}
-	in.note(s.only("name", "state", "uid", "group", "groups", "shell", "home", "comment", "system", "locked", "passwordHash", "authorizedKeys", "exclusiveKeys"))
+	in.note(s.checkInputs())
 	u.name, u.uid, u.group, u.comment = in.line("name"), in.line("uid"), in.line("group"), in.line("comment")
 	u.shell, u.home = in.path("shell"), in.path("home")
-	u.absent = in.choice("state", "present", "absent") == "absent"
+	u.absent = in.choice("state", "present") == "absent"
 	u.system, u.exclusive = in.flag("system", false), in.flag("exclusiveKeys", false)
 	u.lock, u.unlock = in.flag("locked", false), !in.flag("locked", true)
 	for _, text := range in.texts("groups") {
