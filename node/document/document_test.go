@@ -607,3 +607,11 @@ func TestThePageOfDocuments(t *testing.T) {
 		}
 	}
 }
+
+func TestEmptyInputNameIsNoScript(t *testing.T) {
+	d, err := Parse([]byte(`{"schemaVersion":"2.2","parameters":{"p":{"type":"String"}},"mainSteps":[{"name":"a","action":"fleet:other","inputs":{"":"{{ p }}"}}]}`))
+	testcheck.NoError(t, err)
+	if steps, _, err := Resolve(d, map[string][]string{"p": {"a;b"}}, nil); err != nil || steps[0].Inputs[""] != "a;b" {
+		t.Errorf("got %+v, %v", steps, err)
+	}
+}

@@ -122,7 +122,7 @@ func (r *resolver) step(s Step) (Step, error) {
 		}
 		var err error
 		switch {
-		case script == key:
+		case script != "" && script == key:
 			v, err = r.script(&s, v, sh)
 		case s.takesSecret(key):
 			v, err = r.exactText(v)
