@@ -17,7 +17,7 @@ import (
 	"fleet/node/operator/access"
 	"fleet/node/operator/approvals"
 	"fleet/node/operator/credentials"
-	"fleet/node/operator/windows"
+	"fleet/node/operator/executions"
 	"fleet/node/spec/policy"
 	"fleet/node/trust/ops"
 	"fleet/raftfsm/entry"
@@ -264,7 +264,7 @@ func (e *env) accessWithdraw(c *cli.Context, api *client.Client) error {
 		return err
 	}
 	// The last approval may have been committed first.
-	if v, err = windows.Wait(c.Context, api, v.ExecutionId, func(*fleet.ExecutionView, error) {}); err != nil {
+	if v, err = executions.Wait(c.Context, api, v.ExecutionId, func(*fleet.ExecutionView, error) {}); err != nil {
 		return err
 	}
 	if approvals.Approved(v) {

@@ -12,6 +12,7 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
+	"fleet/node/operator/executions"
 	"fleet/node/operator/run"
 	"fleet/node/operator/runbooks"
 	"fleet/node/operator/targets"
@@ -21,7 +22,7 @@ import (
 // followRunbook reports the steps of a run on stderr, then prints its outputs and returns its exit code.
 func (e *env) followRunbook(c *cli.Context, api *client.Client, id string) error {
 	log := e.newStepLog(c, api)
-	r, err := runbooks.Follow(c.Context, api, id, log.progress)
+	r, err := executions.Wait(c.Context, api, id, log.progress)
 	if err != nil {
 		fmt.Fprintf(e.err, "run %.8[1]s was not stopped; follow it with: fleet runbook show %.8[1]s --follow, or stop it with: fleet runbook stop %.8[1]s\n", escapeCell(id))
 		return err

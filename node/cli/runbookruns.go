@@ -142,7 +142,7 @@ func (e *env) runbookHistory(c *cli.Context, api *client.Client) error {
 	if limit < 0 {
 		return usagef("invalid --limit %d: expected 0 or more", limit)
 	}
-	runs, err := runbooks.History(c.Context, api, c.Args().First(), limit)
+	runs, err := runbooks.Runs.History(c.Context, api, c.Args().First(), limit)
 	if err != nil {
 		return err
 	}

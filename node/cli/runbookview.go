@@ -20,7 +20,7 @@ import (
 
 func (e *env) runbookShow(c *cli.Context, api *client.Client) error {
 	reference := c.Args().First()
-	run, err := runbooks.FindRun(c.Context, api, reference)
+	run, err := runbooks.Runs.FindRun(c.Context, api, reference)
 	switch {
 	case err != nil:
 		return err

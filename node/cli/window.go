@@ -175,7 +175,7 @@ func (e *env) windowShow(c *cli.Context, api *client.Client) error {
 		}
 		return err
 	}
-	run, err := windows.FindRun(c.Context, api, name)
+	run, err := windows.Runs.FindRun(c.Context, api, name)
 	if err != nil {
 		return err
 	}

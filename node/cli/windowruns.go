@@ -13,6 +13,7 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/fleet"
 	"fleet/node/operator"
+	"fleet/node/operator/executions"
 	"fleet/node/operator/windows"
 )
 
@@ -21,7 +22,7 @@ func (e *env) windowHistory(c *cli.Context, api *client.Client) error {
 	if limit < 0 {
 		return usagef("invalid --limit %d: expected 0 or more", limit)
 	}
-	runs, err := windows.History(c.Context, api, name, limit)
+	runs, err := windows.Runs.History(c.Context, api, name, limit)
 	if err != nil {
 		return err
 	}
@@ -181,7 +182,7 @@ func (p progressLog) run(r *fleet.ExecutionView, err error, name func(*fleet.Ste
 // followRun reports the progress of a run on stderr, then prints it and returns its exit code.
 func (e *env) followRun(c *cli.Context, api *client.Client, id string) error {
 	log := e.newStepLog(c, api)
-	run, err := windows.Wait(c.Context, api, id, func(r *fleet.ExecutionView, err error) {
+	run, err := executions.Wait(c.Context, api, id, func(r *fleet.ExecutionView, err error) {
 		if log.run(r, err, windows.StepName); err == nil {
 			log.tasks(r)
 		}

@@ -75,7 +75,7 @@ type patchRolloutList struct {
 }
 
 func listPatchRollouts(ctx context.Context, c *caller, _ none) (patchRolloutList, error) {
-	runs, err := windows.History(ctx, c.api, "", maxPatchRuns)
+	runs, err := windows.Runs.History(ctx, c.api, "", maxPatchRuns)
 	cut := len(runs) == maxPatchRuns
 	return patchRolloutList{slices.DeleteFunc(runs, func(r fleet.ExecutionView) bool { return !patching.IsDetached(r) }), maxPatchRuns, cut}, err
 }
@@ -101,7 +101,7 @@ type patchRolloutHost struct {
 }
 
 func (c *caller) findPatchRollout(ctx context.Context, id string) (*fleet.ExecutionView, error) {
-	r, err := windows.FindRun(ctx, c.api, id)
+	r, err := windows.Runs.FindRun(ctx, c.api, id)
 	if err == nil && (r == nil || !patching.IsDetached(*r)) {
 		return nil, fleet.Errorf(fleet.NotFound, "no patch rollout has the ID %.40q", id)
 	}

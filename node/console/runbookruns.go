@@ -45,7 +45,7 @@ type runbookHistory struct {
 }
 
 func listRunbookRuns(ctx context.Context, c *caller, req executionQuery) (runbookHistory, error) {
-	runs, err := runbooks.History(ctx, c.api, req.Name, req.limit()+1)
+	runs, err := runbooks.Runs.History(ctx, c.api, req.Name, req.limit()+1)
 	return runbookHistory{operator.Map(first(runs, req.limit()), runbookRunRowOf), len(runs) > req.limit()}, err
 }
 
@@ -69,7 +69,7 @@ type runbookStep struct {
 
 // showRunbookRun also shows other executions, because a window can be the parent of a run.
 func showRunbookRun(ctx context.Context, c *caller, req executionID) (runbookRun, error) {
-	e, err := windows.FindRun(ctx, c.api, req.ID)
+	e, err := windows.Runs.FindRun(ctx, c.api, req.ID)
 	if err != nil {
 		return runbookRun{}, err
 	}

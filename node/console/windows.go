@@ -128,7 +128,7 @@ func listWindowRuns(ctx context.Context, c *caller, req executionQuery) (windowH
 	if state != nil {
 		state.Last = briefExecution(state.Last)
 	}
-	runs, err := windows.History(ctx, c.api, req.Name, req.limit()+1)
+	runs, err := windows.Runs.History(ctx, c.api, req.Name, req.limit()+1)
 	return windowHistory{executionListOf(runs, req.limit()), state}, err
 }
 

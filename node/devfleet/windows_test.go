@@ -11,6 +11,7 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
+	"fleet/node/operator/executions"
 	"fleet/node/operator/run"
 	"fleet/node/operator/windows"
 )
@@ -39,7 +40,7 @@ func TestWaitSurvivesALeaderChange(t *testing.T) {
 	testcheck.NoError(t, err)
 
 	stopped := false
-	result, err := windows.Wait(ctx, api, id, func(r *fleet.ExecutionView, _ error) {
+	result, err := executions.Wait(ctx, api, id, func(r *fleet.ExecutionView, _ error) {
 		if !stopped && r != nil && len(r.Steps) > 0 {
 			stopped = true
 			testcheck.NoError(t, leader.Stop(ctx))

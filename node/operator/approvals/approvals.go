@@ -16,7 +16,7 @@ import (
 	"fleet/node/lib/lazyregexp"
 	"fleet/node/lib/wire"
 	"fleet/node/operator"
-	"fleet/node/operator/windows"
+	"fleet/node/operator/executions"
 	"fleet/node/spec/runbook"
 	"fleet/node/trust/ops"
 )
@@ -158,7 +158,7 @@ func waitFor(ctx context.Context, api *client.Client, id string, progress func(*
 	var accepted *fleet.ExecutionView
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	ended, err := windows.Wait(ctx, api, id, func(v *fleet.ExecutionView, err error) {
+	ended, err := executions.Wait(ctx, api, id, func(v *fleet.ExecutionView, err error) {
 		if v != nil && done(v) {
 			accepted = v
 			cancel()

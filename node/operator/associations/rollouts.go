@@ -11,8 +11,8 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/fleet"
 	"fleet/node/lib/sleep"
+	"fleet/node/operator/executions"
 	"fleet/node/operator/run"
-	"fleet/node/operator/windows"
 	"fleet/node/spec/association"
 )
 
@@ -45,7 +45,7 @@ func Start(ctx context.Context, api *client.Client, name string) (string, error)
 // Progress receives what Follow waits for.
 type Progress struct {
 	Pending func(*fleet.AssociationView)      // no rollout has started
-	Rollout func(*fleet.ExecutionView, error) // as for windows.Wait
+	Rollout func(*fleet.ExecutionView, error) // as for executions.Wait
 }
 
 // Follow returns the state of an association once the rollouts of a version have ended, or a
@@ -53,21 +53,21 @@ type Progress struct {
 // started is the ID that Start returned, if any.
 func Follow(ctx context.Context, api *client.Client, name string, version uint32, started string, p Progress) (*fleet.AssociationView, error) {
 	if started != "" {
-		if _, err := windows.Wait(ctx, api, started, p.Rollout); err != nil {
+		if _, err := executions.Wait(ctx, api, started, p.Rollout); err != nil {
 			return nil, err
 		}
 	}
 	for since := time.Now(); ; {
 		v, err := State(ctx, api, name)
 		switch waited := time.Since(since); {
-		case err != nil && (!windows.Transient(err) || waited > maxPending):
+		case err != nil && (!executions.Transient(err) || waited > maxPending):
 			return nil, err
 		case err != nil:
 			p.Rollout(nil, err)
 		case v.Version > version, !Busy(v):
 			return v, nil
 		case Rolling(v):
-			if _, err := windows.Wait(ctx, api, v.Rollout.ExecutionId, p.Rollout); err != nil {
+			if _, err := executions.Wait(ctx, api, v.Rollout.ExecutionId, p.Rollout); err != nil {
 				return nil, err
 			}
 			since = time.Now()

@@ -10,8 +10,8 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/fleet"
 	"fleet/node/operator"
+	"fleet/node/operator/executions"
 	"fleet/node/operator/targets"
-	"fleet/node/operator/windows"
 	"fleet/node/spec/runbook"
 )
 
@@ -42,43 +42,21 @@ func Start(ctx context.Context, api *client.Client, req Request) (string, error)
 // Find returns the run with an ID, or with its first eight or more characters, in full detail.
 func Find(ctx context.Context, api *client.Client, id string) (*fleet.ExecutionView, error) {
 	const list = "list runs with: fleet runbook history"
-	if !windows.IsRunID(id) {
+	if !executions.IsID(id) {
 		return nil, fleet.Errorf(fleet.Invalid, "invalid run ID %.64q: expected at least its first eight characters", id).WithHint(list)
 	}
-	found, err := api.Executions(ctx, fleet.DescribeExecutionsRequest{ExecutionId: id}, 2)
-	switch {
-	case err != nil && fleet.KindOf(err) != fleet.NotFound:
-		return nil, err
-	case len(found) > 1:
-		return nil, fleet.Errorf(fleet.Invalid, "several run IDs start with %s", id).WithHint("%s -o name", list)
-	case len(found) == 0 || found[0].Type != fleet.RunbookType:
+	run, err := executions.Find(ctx, api, id, list+" -o name")
+	if fleet.KindOf(err) == fleet.NotFound || err == nil && run.Type != fleet.RunbookType {
 		return nil, fleet.Errorf(fleet.NotFound, "runbook run %s not found", id).WithHint(list)
-	}
-	return &found[0], nil
-}
-
-// FindRun is Find, but returns nil if text should be read as the name of a runbook.
-func FindRun(ctx context.Context, api *client.Client, text string) (*fleet.ExecutionView, error) {
-	if !windows.IsRunID(text) {
-		return nil, nil
-	}
-	run, err := Find(ctx, api, text)
-	if fleet.KindOf(err) == fleet.NotFound {
-		if _, missing := State(ctx, api, text); missing == nil {
-			return nil, nil
-		}
 	}
 	return run, err
 }
 
-// History returns the newest runs of a runbook, even a removed one; a limit of 0 returns all.
-// Without a name, it returns the runs of all runbooks, except for child runs.
-func History(ctx context.Context, api *client.Client, name string, limit int) ([]fleet.ExecutionView, error) {
-	runs, err := api.Executions(ctx, fleet.DescribeExecutionsRequest{Type: fleet.RunbookType, Name: name, TopLevel: name == ""}, limit)
-	if err == nil && len(runs) == 0 && name != "" {
-		_, err = State(ctx, api, name)
-	}
-	return runs, err
+// Runs are those of runbooks. The history without a name omits child runs.
+var Runs = executions.Kind[fleet.RunbookView]{Type: fleet.RunbookType, State: State, Find: Find, All: topLevel}
+
+func topLevel(ctx context.Context, api *client.Client, limit int) ([]fleet.ExecutionView, error) {
+	return api.Executions(ctx, fleet.DescribeExecutionsRequest{Type: fleet.RunbookType, TopLevel: true}, limit)
 }
 
 // Children returns the child runs of a runbook's or window's run, oldest first. id is the full ID.
@@ -88,19 +66,12 @@ func Children(ctx context.Context, api *client.Client, id string) ([]fleet.Execu
 	return runs, err
 }
 
-// Follow returns a run once it has ended; it outlasts a change of leader. progress receives each
-// state before that, or the error of an attempt that will be repeated.
-func Follow(ctx context.Context, api *client.Client, id string, progress func(*fleet.ExecutionView, error)) (*fleet.ExecutionView, error) {
-	return windows.Wait(ctx, api, id, progress)
-}
-
 // Stop stops a run, and returns its state from before. It does nothing if the run has ended.
 func Stop(ctx context.Context, api *client.Client, id string) (*fleet.ExecutionView, error) {
 	run, err := Find(ctx, api, id)
-	if err != nil || run.Status.Final() {
-		return run, err
+	if err == nil {
+		_, err = executions.Stop(ctx, api, run)
 	}
-	_, err = api.SignalExecution(ctx, fleet.SignalExecutionRequest{Action: fleet.SignalStop, ExecutionId: run.ExecutionId})
 	return run, err
 }
 
@@ -171,13 +142,13 @@ func StartedBy(run *fleet.ExecutionView, step int, children []fleet.ExecutionVie
 
 // Unfinished returns the runs of a runbook that have not ended.
 func Unfinished(ctx context.Context, api *client.Client, name string) ([]fleet.ExecutionView, error) {
-	runs, err := History(ctx, api, name, 0)
+	runs, err := Runs.History(ctx, api, name, 0)
 	return slices.DeleteFunc(runs, func(r fleet.ExecutionView) bool { return r.Status.Final() }), err
 }
 
 // Current returns the run with an ID, or else the only unfinished run of a runbook, or else nil.
 func Current(ctx context.Context, api *client.Client, nameOrID string) (*fleet.ExecutionView, error) {
-	if run, err := FindRun(ctx, api, nameOrID); run != nil || err != nil {
+	if run, err := Runs.FindRun(ctx, api, nameOrID); run != nil || err != nil {
 		return run, err
 	}
 	runs, err := Unfinished(ctx, api, nameOrID)

@@ -1,0 +1,114 @@
+// Package executions finds, lists, stops and follows runs, whether of windows, runbooks or rollouts.
+package executions
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"fleet/node/api/client"
+	"fleet/node/fleet"
+	"fleet/node/lib/lazyregexp"
+	"fleet/node/lib/sleep"
+)
+
+var runID = lazyregexp.New(`^[0-9a-f]{8}(-[0-9a-f-]*)?$`)
+
+// IsID reports whether text can be the ID of a run, or its first eight or more characters.
+func IsID(text string) bool { return runID.MatchString(text) }
+
+// A Kind is the runs of one definition type.
+type Kind[View any] struct {
+	Type  string
+	State func(ctx context.Context, api *client.Client, name string) (*View, error) // fails for an unknown name
+	Find  func(ctx context.Context, api *client.Client, id string) (*fleet.ExecutionView, error)
+	All   func(ctx context.Context, api *client.Client, limit int) ([]fleet.ExecutionView, error)
+}
+
+// FindRun returns the run whose ID is text, or starts with it. It returns nil if text should
+// be read as a name.
+func (k Kind[View]) FindRun(ctx context.Context, api *client.Client, text string) (*fleet.ExecutionView, error) {
+	if !IsID(text) {
+		return nil, nil
+	}
+	run, err := k.Find(ctx, api, text)
+	if fleet.KindOf(err) == fleet.NotFound {
+		if _, missing := k.State(ctx, api, text); missing == nil {
+			return nil, nil
+		}
+	}
+	return run, err
+}
+
+// History returns the newest runs of a definition, even a removed one, or else All. A limit of 0 is none.
+func (k Kind[View]) History(ctx context.Context, api *client.Client, name string, limit int) ([]fleet.ExecutionView, error) {
+	if name == "" {
+		return k.All(ctx, api, limit)
+	}
+	runs, err := api.Executions(ctx, fleet.DescribeExecutionsRequest{Type: k.Type, Name: name}, limit)
+	if err == nil && len(runs) == 0 {
+		_, err = k.State(ctx, api, name)
+	}
+	return runs, err
+}
+
+// Find returns the run of any type whose ID starts with id.
+func Find(ctx context.Context, api *client.Client, id, ambiguousHint string) (*fleet.ExecutionView, error) {
+	found, err := api.Executions(ctx, fleet.DescribeExecutionsRequest{ExecutionId: id}, 2)
+	switch {
+	case err != nil:
+		return nil, err
+	case len(found) == 0:
+		return nil, fleet.Errorf(fleet.NotFound, "run %s not found", id)
+	case len(found) > 1:
+		return nil, fleet.Errorf(fleet.Invalid, "several run IDs start with %s", id).WithHint("%s", ambiguousHint)
+	}
+	return &found[0], nil
+}
+
+// Stop stops a run and returns its ID. It returns "" for nil, and for a run that has ended.
+func Stop(ctx context.Context, api *client.Client, run *fleet.ExecutionView) (string, error) {
+	if run == nil || run.Status.Final() {
+		return "", nil
+	}
+	return api.SignalExecution(ctx, fleet.SignalExecutionRequest{Action: fleet.SignalStop, ExecutionId: run.ExecutionId})
+}
+
+const (
+	firstPoll, slowestPoll = 100 * time.Millisecond, 2 * time.Second
+
+	// maxOutage is how long Wait tolerates a fleet without a quorum. A window may reboot voters.
+	maxOutage = 30 * time.Minute
+)
+
+// Transient reports whether a read that failed may succeed later.
+func Transient(err error) bool {
+	return slices.Contains([]fleet.Kind{fleet.NoQuorum, fleet.Unavailable, fleet.Unknown, fleet.NotLeader, fleet.Throttled}, fleet.KindOf(err))
+}
+
+// Wait returns a run once it has ended. progress receives each state before that, or the
+// error of an attempt that will be repeated.
+func Wait(ctx context.Context, api *client.Client, id string, progress func(*fleet.ExecutionView, error)) (*fleet.ExecutionView, error) {
+	answered, steps := time.Now(), 0
+	for pause := firstPoll; ; pause = min(pause*3/2, slowestPoll) {
+		found, err := api.Executions(ctx, fleet.DescribeExecutionsRequest{ExecutionId: id}, 1)
+		switch {
+		case len(found) == 1 && found[0].Status.Final():
+			return &found[0], nil
+		case len(found) == 1:
+			if answered = time.Now(); len(found[0].Steps) != steps { // the next step may be short
+				steps, pause = len(found[0].Steps), firstPoll
+			}
+			progress(&found[0], nil)
+		case ctx.Err() != nil:
+		case !Transient(err) || time.Since(answered) > maxOutage:
+			return nil, cmp.Or(err, error(fleet.Errorf(fleet.NotFound, "run %s not found", id)))
+		default:
+			progress(nil, err)
+		}
+		if !sleep.For(ctx, pause) {
+			return nil, context.Cause(ctx)
+		}
+	}
+}
