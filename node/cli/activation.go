@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"path/filepath"
@@ -22,6 +23,7 @@ import (
 const maxExpires = 30 * 24 * time.Hour
 
 func (e *env) activationCommand() *cli.Command {
+	e.offer(activationSource.complete, "ACTIVATION")
 	return &cli.Command{
 		Name: "activation", Aliases: []string{"activations"}, Category: categoryNouns, Usage: "manage activations, which let hosts join",
 		Subcommands: []*cli.Command{
@@ -267,3 +269,12 @@ func (e *env) activationRm(c *cli.Context) error {
 	}
 	return e.print(c, result{value: ended, names: ended.ActivationIds, table: list})
 }
+
+var activationSource = source{key: "activations", valid: parses(fleet.ParseActivationID), ask: func(ctx context.Context, api *client.Client) (all []string, _ error) {
+	var r ssm.DescribeActivationsResult
+	err := ops.DescribeActivations.Call(ctx, api, ssm.DescribeActivationsRequest{}, &r)
+	for _, v := range r.ActivationList {
+		all = append(all, described(v.ActivationId, v.Description))
+	}
+	return all, err
+}}

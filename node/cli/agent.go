@@ -42,6 +42,8 @@ func (e *env) logger(cfg *config.Config, events logging.Events) (*slog.Logger, *
 }
 
 func (e *env) agentCommand() *cli.Command {
+	e.offer(oneOf("debug", "info", "warn", "error"), "LEVEL", "--log-level")
+	e.offer(oneOf("text", "json"), "--log-format")
 	return leaf(&cli.Command{
 		Name: "agent", Category: categoryHost, Usage: "run the agent of an enrolled host, in this terminal or as a service",
 		Description: `Run the agent. The first Ctrl-C stops it gracefully, the second immediately.

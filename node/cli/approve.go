@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"strings"
@@ -17,6 +18,7 @@ import (
 var digestPrefix = onFirstUse(`^[0-9a-f]{16,64}$`)
 
 func (e *env) approveCommand() *cli.Command {
+	e.offer(requestSource.complete, "REQUEST")
 	return interruptible(leaf(&cli.Command{
 		Name: "approve", Category: categoryDaily, ArgsUsage: "[REQUEST]", Usage: "list, review and approve requests",
 		Description: `Without an ID, lists the requests that wait, and whether you can answer them.
@@ -273,3 +275,11 @@ func alreadyApproved(v *fleet.ExecutionView) error {
 	}
 	return late.WithHint("stop it with: fleet window stop %s", shortRunID(v))
 }
+
+var requestSource = source{key: "requests", valid: parses(fleet.ParseCommandID), ask: func(ctx context.Context, api *client.Client) (all []string, _ error) {
+	waiting, err := approvals.Pending(ctx, api)
+	for i := range waiting {
+		all = append(all, described(waiting[i].ExecutionId, requestText(&waiting[i])))
+	}
+	return all, err
+}}

@@ -8,6 +8,9 @@ import (
 )
 
 func (e *env) auditCommand() *cli.Command {
+	e.offer(oneOf(audit.Kinds...), "KIND")
+	e.offer(oneOf(audit.Outcomes...), "OUTCOME")
+	e.offer(oneOf(audit.Actions()...), "ACTION")
 	return &cli.Command{
 		Name: "audit", Category: categoryNouns, Usage: "search, export and verify the audit trail",
 		Subcommands: []*cli.Command{

@@ -14,6 +14,7 @@ import (
 )
 
 func (e *env) awsCommand() *cli.Command {
+	e.offer(completeFiles, "aws *")
 	return leaf(&cli.Command{
 		Name: "aws", ArgsUsage: "-- PROGRAM [ARGUMENT...]", Category: categoryDaily, Usage: "run the AWS CLI, an SDK script or Terraform against the fleet",
 		Description: `Serves the API of AWS Systems Manager on 127.0.0.1 with your permissions, and runs

@@ -89,6 +89,8 @@ type env struct {
 
 	// password reads a line from the terminal without showing it.
 	password func() ([]byte, error)
+
+	offers map[string]completeFunc // see offer
 }
 
 // Main runs one command line and answers the exit code. version is the
@@ -153,6 +155,7 @@ func isTerminal(f *os.File) bool { return term.IsTerminal(int(f.Fd())) }
 
 // commands is the whole tree, in the order of the help.
 func (e *env) commands() []*cli.Command {
+	e.offerCommon()
 	return []*cli.Command{
 		e.runCommand(),
 		e.shellCommand(), e.execCommand(), e.cpCommand(), e.sshConfigCommand(), e.sshProxyCommand(),
@@ -203,7 +206,7 @@ func (e *env) commands() []*cli.Command {
 
 func (e *env) main(ctx context.Context, args []string) int {
 	if len(args) > 1 && args[1] == completeCommand {
-		e.complete(ctx, args[2:])
+		e.complete(ctx, e.commands(), args[2:])
 		return ExitDone
 	}
 	if len(args) == 3 && args[1] == upgrade.GuardCommand {

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -18,9 +19,12 @@ import (
 	"fleet/node/operator/targets"
 	"fleet/node/spec/nodeset"
 	"fleet/node/ssm"
+	"fleet/node/trust/ops"
 )
 
 func (e *env) commandCommand() *cli.Command {
+	e.offer(recentCommands("commands", nil), "COMMAND")
+	e.offer(oneOf(run.Statuses...), "command --status")
 	return &cli.Command{
 		Name: "command", Aliases: []string{"commands"}, Category: categoryNouns, Usage: "inspect, cancel and rerun commands",
 		Subcommands: []*cli.Command{
@@ -311,4 +315,16 @@ func (e *env) reachCommand(c *cli.Context) (api *client.Client, id fleet.Command
 		return nil, "", nil, err
 	}
 	return api, id, end, nil
+}
+
+// recentCommands completes command IDs.
+func recentCommands(key string, filters []ssm.CommandFilter) completeFunc {
+	return source{key: key, valid: parses(fleet.ParseCommandID), ask: func(ctx context.Context, api *client.Client) (all []string, _ error) {
+		var r ssm.ListCommandsResult
+		err := ops.ListCommands.Call(ctx, api, ssm.ListCommandsRequest{MaxResults: 50, Filters: filters}, &r)
+		for _, v := range r.Commands {
+			all = append(all, described(v.CommandId, v.Status+" "+run.Summary(v)))
+		}
+		return all, err
+	}}.complete
 }

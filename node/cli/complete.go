@@ -11,20 +11,15 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"fleet/node/fleet"
 	"fleet/node/operator"
-	"fleet/node/operator/access"
-	"fleet/node/operator/audit"
-	"fleet/node/operator/run"
-	"fleet/node/spec/association"
+	"fleet/node/spec/definition"
 	"fleet/node/spec/nodeset"
-	"fleet/node/spec/notification"
 )
 
 // Completion: the shells' scripts ask the hidden command __complete what may
 // stand at the cursor. What a flag's value or an argument is, is read from the
 // literal of the command, whose words the help shows as well: NODE, FILE,
-// KEY=VALUE. So a command that is added completes without more.
+// KEY=VALUE. A command with other values registers them with offer.
 //
 // The first line of the answer is the mode, then a value and what it is,
 // parted by a tab, on each line. Names of hosts are others' words: only those
@@ -93,13 +88,80 @@ type completion struct {
 // completer finds what may stand in place of the last word of a line.
 type completer struct {
 	*env
-	ctx   context.Context // of the one answer
-	given map[string]string
+	ctx      context.Context // of the one answer
+	given    map[string]string
+	argument int // the position of the argument at the cursor
+}
+
+// A completeFunc returns the candidates for a word that starts with typed.
+type completeFunc func(c *completer, typed string) completion
+
+// offer registers completion. A key is a placeholder from the help ("WINDOW"), a flag ("--target"),
+// or "*" for every argument. A command in front limits it to that command: "target NAME".
+func (e *env) offer(f completeFunc, keys ...string) {
+	if e.offers == nil {
+		e.offers = map[string]completeFunc{}
+	}
+	for _, key := range keys {
+		e.offers[key] = f
+	}
+}
+
+// offerCommon registers what belongs to no command. Commands can override it.
+func (e *env) offerCommon() {
+	e.offers = nil
+	e.offer(completeFiles, "FILE", "PATH")
+	e.offer(func(*completer, string) completion { return completion{mode: modeDirs} }, "DIR", "DIRECTORY")
+	e.offer(oneOf(formTable, formJSON, formYAML, formName), "FORM")
+	e.offer(commaList(hostSource.complete), "NODE", "HOST")
+	e.offer((*completer).labelValues, "KEY", "KEY=VALUE")
+	for _, t := range definition.Types {
+		e.offer(storedNames(t.Name), strings.ToUpper(t.Name), t.Command+" NAME")
+	}
+}
+
+// valuesOf completes with the first of the keys that is registered, preferring the longest command.
+func (e *completer) valuesOf(path []*cli.Command, typed string, keys ...string) completion {
+	for _, key := range keys {
+		for n := len(path); n >= 0; n-- {
+			if f := e.offers[strings.Join(append(names(path[:n]), key), " ")]; f != nil {
+				return f(e, typed)
+			}
+		}
+	}
+	return completion{}
+}
+
+func completeFiles(*completer, string) completion { return completion{mode: modeFiles} }
+
+// oneOf completes a fixed list.
+func oneOf(values ...string) completeFunc {
+	return func(*completer, string) completion { return choices(values...) }
+}
+
+// commaList completes the last item of a list.
+func commaList(item completeFunc) completeFunc {
+	return func(c *completer, typed string) completion {
+		head := typed[:strings.LastIndexByte(typed, ',')+1]
+		return item(c, typed[len(head):]).after(head)
+	}
+}
+
+// after puts a prefix before each candidate.
+func (r completion) after(prefix string) completion {
+	for i := range r.values {
+		r.values[i].value = prefix + r.values[i].value
+	}
+	return r
+}
+
+func (e *env) newCompleter(ctx context.Context) *completer {
+	return &completer{env: e, ctx: ctx, given: map[string]string{}}
 }
 
 // complete answers a shell's script. It says nothing when it has nothing to
 // say: whatever it wrote would land in the line that somebody edits.
-func (e *env) complete(ctx context.Context, args []string) {
+func (e *env) complete(ctx context.Context, tree []*cli.Command, args []string) {
 	var words []string
 	switch {
 	case len(args) == 2 && args[0] == "--line":
@@ -111,7 +173,7 @@ func (e *env) complete(ctx context.Context, args []string) {
 	if len(words) == 0 {
 		words = []string{""}
 	}
-	r := (&completer{e, ctx, map[string]string{}}).completions(e.commands(), words)
+	r := e.newCompleter(ctx).completions(tree, words)
 	last := words[len(words)-1]
 	fmt.Fprintln(e.out, firstOf(r.mode, modeValues))
 	for _, v := range r.values {
@@ -178,7 +240,7 @@ func (e *completer) completions(tree []*cli.Command, words []string) completion 
 	case len(path) == 0:
 		return completion{}
 	case path[0].Name == "run" && !onlyArguments && !e.selected() && e.given["document"] == "":
-		return e.valuesOf("SET", last)
+		return e.valuesOf(path, last, "SET")
 	}
 	return e.argumentValues(path, arguments, last)
 }
@@ -228,36 +290,7 @@ func (e *completer) flagValues(path []*cli.Command, f cli.Flag, prefix, typed st
 	if doc, ok := f.(cli.DocGenerationFlag); ok {
 		kind = valueName(doc.GetUsage())
 	}
-	switch {
-	case name == "context":
-		kind = "CONTEXT"
-	case name == "target":
-		kind = "TARGET"
-	case name == "document":
-		kind = "DOCUMENT"
-	case name == "runbook":
-		kind = "RUNBOOK"
-	case name == "each":
-		names := e.parameterNames(prefix, typed).values
-		return completion{mode: modeValues, values: operator.Map(names, func(v candidate) candidate { return candidate{strings.TrimSuffix(v.value, "="), v.about} })}
-	case name == "notify":
-		kind = "NOTIFICATION"
-	case kind == "SECRET" && (path[0].Name == "notify" || path[0].Name == "sso"):
-		kind = "PARAMETER"
-	case name == "param":
-		return e.parameterNames(prefix, typed)
-	case name == "log-level":
-		kind = "LEVEL"
-	case name == "log-format":
-		kind = "LOGFORM"
-	case name == "status" && len(path) > 0 && path[0].Name == "command":
-		kind = "COMMANDSTATUS"
-	}
-	r := e.valuesOf(kind, typed)
-	for i := range r.values {
-		r.values[i].value = prefix + r.values[i].value
-	}
-	return r
+	return e.valuesOf(path, typed, "--"+name, kind).after(prefix)
 }
 
 // argumentWord is one word of ArgsUsage: "[NODE...]" is NODE, any number.
@@ -269,128 +302,26 @@ func (e *completer) argumentValues(path []*cli.Command, n int, typed string) com
 	c := path[len(path)-1]
 	words := argumentWord().FindAllStringSubmatch(c.ArgsUsage, -1)
 	if (c.Name == "run" || c.Name == "put" && n > 0) && e.given["document"]+e.given["runbook"] != "" {
-		return e.parameterNames("", typed)
+		return e.valuesOf(path, typed, "--param")
 	}
-	if path[0].Name == "runbook" && n == 0 && strings.HasPrefix(c.ArgsUsage, "ID") {
-		return completion{values: e.dynamic(dynamicRuns, "", typed)}
+	kind := ""
+	if len(words) > 0 && (n < len(words) || words[len(words)-1][2] != "") {
+		kind = words[min(n, len(words)-1)][1]
 	}
-	if path[0].Name == "gateway" && len(words) > 0 {
-		return e.gatewayKeyNames()
+	if strings.Contains(kind, "|") {
+		return choices(strings.Split(kind, "|")...)
 	}
-	if path[0].Name == "aws" || path[0].Name == "cp" {
-		return completion{mode: modeFiles}
-	}
-	if path[0].Name == "run" || len(words) == 0 {
-		return completion{}
-	}
-	word := words[min(n, len(words)-1)]
-	if n >= len(words) && word[2] == "" {
-		return completion{}
-	}
-	if strings.Contains(word[1], "|") {
-		return choices(strings.Split(word[1], "|")...)
-	}
-	kind := strings.TrimSuffix(word[1], "-") // KEY- removes KEY
-	if kind == "NAME" {
-		kind = map[string]string{"context": "CONTEXT", "logout": "CONTEXT", "operator": "OPERATOR", "target": "TARGET", "window": "WINDOW", "state": "ASSOCIATION", "notify": "NOTIFICATION", "sso": "PROVIDER"}[path[0].Name]
-		if n := nounOf(func(n *noun) bool { return n.name == path[0].Name }); n != nil {
-			kind = strings.ToUpper(n.typ)
-		}
-		if len(path) > 1 && path[1].Name == "recording" {
-			return completion{values: e.dynamic(fleet.RecordingPolicyType, "", typed)}
-		}
-	}
-	if path[0].Name == "operator" && c.Name == "add" {
-		return completion{} // a name that there is not yet
-	}
-	return e.valuesOf(kind, typed)
+	e.argument = n
+	return e.valuesOf(path, typed, "*", strings.TrimSuffix(kind, "-")) // KEY- removes KEY
 }
 
 func choices(values ...string) completion {
 	return completion{values: operator.Map(values, func(v string) candidate { return candidate{value: v} })}
 }
 
-// valuesOf are the values of a kind, as the help calls it.
-func (e *completer) valuesOf(kind, typed string) completion {
-	switch kind {
-	case "FILE", "PATH":
-		return completion{mode: modeFiles}
-	case "DIR", "DIRECTORY":
-		return completion{mode: modeDirs}
-	case "FORM":
-		return choices(formTable, formJSON, formYAML, formName)
-	case "LEVEL":
-		return choices("debug", "info", "warn", "error")
-	case "LOGFORM":
-		return choices("text", "json")
-	case "SHELL":
-		return choices(shells...)
-	case "MODE":
-		return choices(argsModes...)
-	case "STATUS":
-		return choices(fleet.PingOnline, fleet.PingConnectionLost, fleet.PingUnknown)
-	case "COMMANDSTATUS":
-		return choices(run.Statuses...)
-	case "CONTEXT":
-		names, err := e.store().Contexts()
-		if err != nil {
-			return completion{}
-		}
-		return choices(names...)
-	case "NODE", "HOST", "SET":
-		// Several are parted by commas: the last is completed.
-		head := typed[:strings.LastIndexByte(typed, ',')+1]
-		if target, ok := strings.CutPrefix(typed[len(head):], "@"); ok && kind == "SET" {
-			return completion{values: e.dynamic(dynamicTargets, head+"@", target)}
-		}
-		return completion{values: e.dynamic(dynamicNodes, head, typed[len(head):])}
-	case "KEY", "KEY=VALUE":
-		return e.labelValues(typed)
-	case "OPERATION":
-		return choices(access.Grantable()...)
-	case "COMMAND":
-		return completion{values: e.dynamic(dynamicCommands, "", typed)}
-	case "REQUEST":
-		return completion{values: e.dynamic(dynamicRequests, "", typed)}
-	case "SESSION":
-		return completion{values: e.dynamic(dynamicSessions, "", typed)}
-	case "ACTIVATION":
-		return completion{values: e.dynamic(dynamicActivations, "", typed)}
-	case "TARGET":
-		return completion{values: e.dynamic(dynamicTargets, "", typed)}
-	case "WINDOW":
-		return completion{values: e.dynamic(fleet.WindowType, "", typed)}
-	case "ASSOCIATION":
-		return completion{values: e.dynamic(fleet.AssociationType, "", typed)}
-	case "NOTIFICATION":
-		return completion{values: e.dynamic(fleet.NotificationType, "", typed)}
-	case "PROVIDER":
-		return completion{values: e.dynamic(fleet.ProviderType, "", typed)}
-	case "KIND":
-		return choices(audit.Kinds...)
-	case "OUTCOME":
-		return choices(audit.Outcomes...)
-	case "ACTION":
-		return choices(audit.Actions()...)
-	case "PRESET":
-		head := typed[:strings.LastIndexByte(typed, ',')+1]
-		return choices(operator.Map(notification.PresetNames(), func(name string) string { return head + name })...)
-	case "SEVERITY":
-		return choices(operator.Map(association.Severities, strings.ToLower)...)
-	case "ROLE":
-		return e.roleNames(typed)
-	case "OPERATOR":
-		return completion{values: e.dynamic(dynamicOperators, "", typed)}
-	}
-	if n := nounOf(func(n *noun) bool { return strings.ToUpper(n.typ) == kind }); n != nil {
-		return completion{values: e.dynamic(n.typ, "", typed)}
-	}
-	return completion{}
-}
-
 // labelValues are the keys of labels and, behind a key, its values.
 func (e *completer) labelValues(typed string) completion {
-	all := e.dynamic(dynamicLabels, "", "")
+	all := labelSource.complete(e, "").values
 	if strings.Contains(typed, "=") {
 		return completion{values: all}
 	}

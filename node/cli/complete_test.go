@@ -287,7 +287,7 @@ func FuzzComplete(f *testing.F) {
 			t.Fatal("no word at the cursor")
 		}
 		e := &env{getenv: func(string) string { return "" }, now: time.Now}
-		r := (&completer{e, t.Context(), map[string]string{}}).completions(e.commands(), words)
+		r := e.newCompleter(t.Context()).completions(e.commands(), words)
 		for _, v := range r.values {
 			if strings.ContainsAny(v.value, "\n\t$`;|&<>\"'\\") && !strings.HasPrefix(v.value, "-") {
 				t.Errorf("%q offers %q", line, v.value)
@@ -307,12 +307,12 @@ func TestCompletionKnowsTheWordsOfTheHelp(t *testing.T) {
 		if kind == "" || r.mode != "" || len(r.values) > 0 || slices.Contains(notCompleted, kind) || slices.Contains(cannotBeHere, kind) {
 			return
 		}
-		t.Errorf("%s, %s: nothing completes %s: use a word that node/cli/complete.go: valuesOf knows, teach it this one, or add it to notCompleted",
+		t.Errorf("%s, %s: nothing completes %s: offer values for it beside the command, or add it to notCompleted",
 			(&line{path: path}).name(), where, kind)
 	}
 	leaves(w.commands(), nil, func(path []*cli.Command) {
 		c := path[len(path)-1]
-		e := &completer{w.env, t.Context(), map[string]string{}}
+		e := w.env.newCompleter(t.Context())
 		for _, f := range c.Flags {
 			doc, ok := f.(cli.DocGenerationFlag)
 			if _, isBool := f.(*cli.BoolFlag); !ok || isBool {

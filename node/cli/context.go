@@ -57,6 +57,10 @@ func (e *env) credential(c *cli.Context) (_ identity.Credential, path string, _ 
 }
 
 func (e *env) contextCommand() *cli.Command {
+	e.offer(func(*completer, string) completion {
+		names, _ := e.store().Contexts() //nolint:errcheck // completion prints no errors
+		return choices(names...)
+	}, "CONTEXT", "--context", "context NAME", "logout NAME")
 	return &cli.Command{
 		Name: "context", Aliases: []string{"contexts"}, Category: categoryMe, Usage: "manage the credentials stored on this machine",
 		Subcommands: []*cli.Command{

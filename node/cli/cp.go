@@ -21,6 +21,7 @@ import (
 )
 
 func (e *env) cpCommand() *cli.Command {
+	e.offer(completeFiles, "cp *")
 	return leaf(&cli.Command{
 		Name: "cp", Category: categoryDaily, Usage: "copy files and folders to hosts, or collect them", ArgsUsage: "SRC... SET:PATH | SET:PATH... DIR",
 		Description: `Hosts pass the data to each other, so you send it once. Unchanged files are skipped,

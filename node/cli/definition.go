@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"context"
 	"fmt"
 	"io"
 	"maps"
@@ -41,19 +40,6 @@ type noun struct {
 	// ls may have flags of its own that leave some out.
 	lsFlags []cli.Flag
 	only    func(c *cli.Context, api *client.Client, all []fleet.DefinitionView) ([]fleet.DefinitionView, error)
-}
-
-// nouns are all types of definitions that there are commands for.
-func nouns() []*noun {
-	return []*noun{documents, parameters, rules, baselines, roleNoun, freezeNoun, runbookNoun}
-}
-
-// nounOf finds one of them; nil if there is none.
-func nounOf(is func(*noun) bool) *noun {
-	if i := slices.IndexFunc(nouns(), is); i >= 0 {
-		return nouns()[i]
-	}
-	return nil
 }
 
 // definitionVerbs are the commands that every noun has.
@@ -264,28 +250,6 @@ func (e *env) definitionRm(c *cli.Context, api *client.Client, n *noun) error {
 		e.warningLines(runbooks.Dependents(c.Context, api, n.typ, c.Args().Slice()))
 	}
 	return err
-}
-
-// askDefinitions is what completion offers: names of a type, or, for the type and
-// a name of one document, its parameters.
-func askDefinitions(ctx context.Context, api *client.Client, kind string) ([]string, error) {
-	typ, name, _ := strings.Cut(kind, " ")
-	req := fleet.DescribeDefinitionsRequest{Type: typ}
-	if name != "" {
-		req.Names, req.Contents = []string{name}, true
-	}
-	found, err := api.Definitions(ctx, req)
-	if err != nil {
-		return nil, err
-	}
-	if name == "" {
-		return definitions.Names(found.Definitions), nil
-	}
-	var all []string
-	for i := range found.Definitions {
-		all = append(all, parametersOf(&found.Definitions[i])...)
-	}
-	return all, nil
 }
 
 // putFiles puts the files that are named as definitions of one type. check says what is

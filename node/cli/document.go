@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"maps"
@@ -9,6 +10,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/api/client"
 	"fleet/node/document"
 	"fleet/node/fleet"
 	"fleet/node/operator"
@@ -37,6 +39,9 @@ func firstLine(s string) string {
 }
 
 func (e *env) documentCommand() *cli.Command {
+	e.offer(storedNames(documents.typ), "--document")
+	e.offer(parameterAssignments, "--param")
+	e.offer(parameterNames, "--each")
 	put := leaf(&cli.Command{
 		Name: "put", ArgsUsage: "FILE...", Usage: "create or update documents",
 		Description: `Stores SSM documents, in JSON or YAML. The name is the file name without its
@@ -199,16 +204,35 @@ func parametersOf(v *fleet.DefinitionView) (all []string) {
 	return all
 }
 
-// parameterNames are those of the document or runbook that the line names.
-func (e *completer) parameterNames(prefix, typed string) completion {
-	if name := e.given["runbook"]; name != "" {
-		return completion{mode: modeNoSpace, values: e.dynamic(fleet.RunbookType+" "+name, prefix, typed)}
-	}
-	return completion{mode: modeNoSpace, values: e.dynamic(documents.typ+" "+e.given["document"], prefix, typed)}
-}
-
 func (e *env) checkDocument(path string, content []byte) (string, error) {
 	summary, notes, err := definitions.CheckDocument(path, content)
 	e.notes(notes)
 	return summary, err
+}
+
+// parameterAssignments completes "NAME=" for the document or runbook that the line names.
+func parameterAssignments(c *completer, typed string) completion {
+	typ, name := documents.typ, c.given["document"]
+	if c.given["runbook"] != "" {
+		typ, name = fleet.RunbookType, c.given["runbook"]
+	}
+	s := source{key: typ + " " + name, valid: validName, ask: func(ctx context.Context, api *client.Client) ([]string, error) {
+		found, err := api.Definitions(ctx, fleet.DescribeDefinitionsRequest{Type: typ, Names: []string{name}, Contents: true})
+		if err != nil || len(found.Definitions) == 0 {
+			return nil, err
+		}
+		return parametersOf(&found.Definitions[0]), nil
+	}}
+	if v, err := bind.BuiltInDocument(name); err == nil && typ == documents.typ { // the fleet does not store it
+		return completion{mode: modeNoSpace, values: s.filter(parametersOf(v), typed).values}
+	}
+	return completion{mode: modeNoSpace, values: s.complete(c, typed).values}
+}
+
+func parameterNames(c *completer, typed string) completion {
+	r := completion{values: parameterAssignments(c, typed).values}
+	for i, v := range r.values {
+		r.values[i].value = strings.TrimSuffix(v.value, "=")
+	}
+	return r
 }

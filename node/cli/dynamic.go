@@ -22,13 +22,10 @@ import (
 	"fleet/node/lib/bounded"
 	"fleet/node/lib/private"
 	"fleet/node/lib/wire"
-	"fleet/node/operator/approvals"
 	"fleet/node/operator/credentials"
-	"fleet/node/operator/run"
+	"fleet/node/operator/definitions"
 	"fleet/node/operator/targets"
-	"fleet/node/spec/bind"
 	"fleet/node/spec/nodeset"
-	"fleet/node/ssm"
 	"fleet/node/trust/ops"
 	"fleet/raftfsm/entry"
 )
@@ -36,18 +33,50 @@ import (
 // Completion offers what the fleet answers, and caches it for a few seconds. Hosts and
 // labels come from the local agent instead, unless roles limit the credential.
 
-// Kinds of what is offered.
-const (
-	dynamicNodes       = "nodes"
-	dynamicLabels      = "labels"
-	dynamicCommands    = "commands"
-	dynamicSessions    = "sessions"
-	dynamicRequests    = "requests"
-	dynamicActivations = "activations"
-	dynamicOperators   = "operators"
-	dynamicTargets     = "targets"
-	dynamicRuns        = "runs" // of runbooks, and unfinished
+// A source lists candidates that the caller can read from the fleet.
+type source struct {
+	key   string // in the cache
+	valid func(string) bool
+	ask   func(context.Context, *client.Client) ([]string, error) // each as described returns it
+}
+
+const dynamicNodes, dynamicLabels = "nodes", "labels"
+
+var (
+	hostSource  = source{dynamicNodes, validHost, askNodes(dynamicNodes)}
+	labelSource = source{dynamicLabels, validLabel, askNodes(dynamicLabels)}
 )
+
+// described joins a candidate and its description.
+func described(value, about string) string { return value + "	" + oneLine.Replace(about) }
+
+// parses turns a parser into a check.
+func parses[T any](parse func(string) (T, error)) func(string) bool {
+	return func(value string) bool { _, err := parse(value); return err == nil }
+}
+
+func validHost(value string) bool {
+	return parses(fleet.ParseNodeID)(value) || fleet.CheckNodeName(value) == nil
+}
+func validName(value string) bool {
+	return entry.CheckDefinitionName(strings.TrimSuffix(value, "=")) == nil
+}
+
+func validLabel(value string) bool {
+	key, v, ok := strings.Cut(value, "=")
+	return ok && fleet.CheckLabel(key, v) == nil
+}
+
+// storedNames completes the names of a definition type.
+func storedNames(typ string) completeFunc {
+	return source{typ, validName, func(ctx context.Context, api *client.Client) ([]string, error) {
+		found, err := api.Definitions(ctx, fleet.DescribeDefinitionsRequest{Type: typ})
+		if err != nil {
+			return nil, err
+		}
+		return definitions.Names(found.Definitions), nil
+	}}.complete
+}
 
 // completeWithin bounds an answer: a person waits for it at each key. Tests raise it.
 var completeWithin = 300 * time.Millisecond
@@ -80,57 +109,33 @@ type offered struct {
 	Limited bool                `json:"limited,omitempty"` // the credential had only roles; this outlasts the values
 }
 
-// dynamic are the values of a kind that begin with typed, each behind head.
-func (e *completer) dynamic(kind, head, typed string) []candidate {
+// complete is a completeFunc.
+func (s source) complete(e *completer, typed string) completion {
 	ctx, cancel := context.WithTimeout(e.ctx, completeWithin)
 	defer cancel()
+	return s.filter(e.learn(ctx, s), typed)
+}
+
+// filter returns the safe candidates that start with typed.
+func (s source) filter(all []string, typed string) completion {
 	var r []candidate
-	for _, v := range e.learn(ctx, kind) {
+	for _, v := range all {
 		value, about, _ := strings.Cut(v, "\t")
-		if kind == dynamicNodes && strings.HasPrefix(value, "mi-") != strings.HasPrefix(typed, "mi-") {
+		if s.key == dynamicNodes && strings.HasPrefix(value, "mi-") != strings.HasPrefix(typed, "mi-") {
 			continue // names, unless an ID was begun
 		}
-		if safeWord().MatchString(value) && validOffer(kind, value) && strings.HasPrefix(value, typed) {
-			r = append(r, candidate{head + value, about})
+		if safeWord().MatchString(value) && s.valid(value) && strings.HasPrefix(value, typed) {
+			r = append(r, candidate{value, about})
 		}
 		if len(r) == maxOffered {
 			break
 		}
 	}
-	return r
+	return completion{values: r}
 }
 
-// validOffer is the check of a value's own kind.
-func validOffer(kind, value string) bool {
-	var err error
-	switch kind {
-	case dynamicNodes:
-		if _, err = fleet.ParseNodeID(value); err != nil {
-			err = fleet.CheckNodeName(value)
-		}
-	case dynamicLabels:
-		key, v, ok := strings.Cut(value, "=")
-		return ok && fleet.CheckLabel(key, v) == nil
-	case dynamicCommands, dynamicSessions, dynamicRequests:
-		_, err = fleet.ParseCommandID(value)
-	case dynamicActivations:
-		_, err = fleet.ParseActivationID(value)
-	case dynamicOperators:
-		_, err = fleet.ParseOperatorName(value)
-	case dynamicTargets:
-		_, err = fleet.ParseTargetName(value)
-	default:
-		err = entry.CheckDefinitionName(strings.TrimSuffix(value, "="))
-	}
-	return err == nil
-}
-
-func (e *completer) learn(ctx context.Context, kind string) []string {
-	if name, ok := strings.CutPrefix(kind, documents.typ+" "); ok {
-		if v, err := bind.BuiltInDocument(name); err == nil { // the fleet does not store it
-			return parametersOf(v)
-		}
-	}
+func (e *completer) learn(ctx context.Context, s source) []string {
+	kind := s.key
 	c, err := e.lineContext(ctx)
 	if err != nil {
 		return nil
@@ -159,7 +164,7 @@ func (e *completer) learn(ctx context.Context, kind string) []string {
 			defer api.Close()
 			o.Limited, o.Values = api.Limited(), nil
 			if local == nil || o.Limited {
-				if values, err := askFleet(ctx, api, kind); err == nil {
+				if values, err := s.ask(ctx, api); err == nil {
 					o.Values = map[string][]string{kind: values}
 				}
 			}
@@ -204,7 +209,7 @@ func ofNodes(kind string, n int, get func(i int) (string, fleet.NodeID, map[stri
 				}
 			}
 		// Checked before they are joined by a tab: a name may hold one.
-		case validOffer(kind, name) && validOffer(kind, string(id)):
+		case validHost(name) && validHost(string(id)):
 			all = append(all, name+"\t"+string(id), string(id)+"\t"+name)
 		}
 	}
@@ -223,10 +228,8 @@ func (e *env) openStale(ctx context.Context, c *cli.Context, cred identity.Crede
 	return client.Open(ctx, cred, opts)
 }
 
-// askFleet returns the values of a kind that the caller can read.
-func askFleet(ctx context.Context, api *client.Client, kind string) (all []string, err error) {
-	switch kind {
-	case dynamicNodes, dynamicLabels:
+func askNodes(kind string) func(context.Context, *client.Client) ([]string, error) {
+	return func(ctx context.Context, api *client.Client) (_ []string, err error) {
 		var r fleet.DescribeNodesResult
 		err = ops.DescribeNodes.Call(ctx, api, fleet.DescribeNodesRequest{Brief: true}, &r)
 		if err == nil && r.NextToken != "" {
@@ -240,52 +243,7 @@ func askFleet(ctx context.Context, api *client.Client, kind string) (all []strin
 			n := r.Nodes[i]
 			return n.Name, n.InstanceId, n.Labels
 		}), err
-	case dynamicCommands, dynamicSessions:
-		var r ssm.ListCommandsResult
-		req := ssm.ListCommandsRequest{MaxResults: 50}
-		if kind == dynamicSessions {
-			req.Filters = run.Sessions.Filters
-		}
-		err = ops.ListCommands.Call(ctx, api, req, &r)
-		for _, cmd := range r.Commands {
-			all = append(all, cmd.CommandId+"\t"+cmd.Status+" "+oneLine.Replace(run.Summary(cmd)))
-		}
-	case dynamicRequests:
-		var waiting []fleet.ExecutionView
-		waiting, err = approvals.Pending(ctx, api)
-		for i := range waiting {
-			all = append(all, waiting[i].ExecutionId+"\t"+oneLine.Replace(requestText(&waiting[i])))
-		}
-	case dynamicActivations:
-		var r ssm.DescribeActivationsResult
-		err = ops.DescribeActivations.Call(ctx, api, ssm.DescribeActivationsRequest{}, &r)
-		for _, a := range r.ActivationList {
-			all = append(all, a.ActivationId+"\t"+oneLine.Replace(a.Description))
-		}
-	case dynamicTargets:
-		var r fleet.DescribeTargetsResult
-		err = ops.DescribeTargets.Call(ctx, api, fleet.DescribeTargetsRequest{}, &r)
-		for _, t := range r.Targets {
-			all = append(all, string(t.Name)+"\t"+oneLine.Replace(firstOf(t.Description, t.NodeSet)))
-		}
-	case dynamicRuns:
-		var runs []fleet.ExecutionView
-		runs, err = api.Executions(ctx, fleet.DescribeExecutionsRequest{Type: fleet.RunbookType}, 50)
-		for i := range runs {
-			if r := &runs[i]; !r.Status.Final() {
-				all = append(all, r.ExecutionId+"\t"+string(r.Status)+" "+r.Name)
-			}
-		}
-	case dynamicOperators:
-		var r fleet.DescribeOperatorsResult
-		err = ops.DescribeOperators.Call(ctx, api, fleet.DescribeOperatorsRequest{}, &r)
-		for _, o := range r.Operators {
-			all = append(all, string(o.Name))
-		}
-	default:
-		return askDefinitions(ctx, api, kind)
 	}
-	return all, err
 }
 
 var oneLine = strings.NewReplacer("\t", " ", "\n", " ", "\r", " ")

@@ -22,6 +22,7 @@ import (
 )
 
 func (e *env) gatewayCommand() *cli.Command {
+	e.offer(e.gatewayKeyNames, "gateway NAME")
 	return &cli.Command{
 		Name: "gateway", Category: categoryNouns, Usage: "serve the SSM API to other machines, with TLS and access keys",
 		Subcommands: []*cli.Command{
@@ -259,8 +260,8 @@ func (e *env) gatewayKeyRm(c *cli.Context) error {
 }
 
 // gatewayKeyNames completes the names of access keys.
-func (e *completer) gatewayKeyNames() completion {
-	dir, err := e.gatewayDir(e.given["dir"])
+func (e *env) gatewayKeyNames(c *completer, _ string) completion {
+	dir, err := e.gatewayDir(c.given["dir"])
 	if err != nil {
 		return completion{}
 	}

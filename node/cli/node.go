@@ -22,6 +22,7 @@ import (
 )
 
 func (e *env) nodeCommand() *cli.Command {
+	e.offer(oneOf(fleet.PingOnline, fleet.PingConnectionLost, fleet.PingUnknown), "STATUS")
 	return &cli.Command{
 		Name: "node", Aliases: []string{"nodes"}, Category: categoryNouns, Usage: "manage hosts",
 		Subcommands: []*cli.Command{

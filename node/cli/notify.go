@@ -14,11 +14,15 @@ import (
 	"fleet/node/operator"
 	"fleet/node/operator/definitions"
 	"fleet/node/operator/notifications"
+	"fleet/node/spec/definition"
 	"fleet/node/spec/folder"
 	"fleet/node/spec/notification"
 )
 
 func (e *env) notifyCommand() *cli.Command {
+	e.offer(storedNames(fleet.NotificationType), "--notify")
+	e.offer(storedNames(definition.Parameter), "notify SECRET")
+	e.offer(commaList(oneOf(notification.PresetNames()...)), "PRESET")
 	return &cli.Command{
 		Name: "notify", Aliases: []string{"notification", "notifications"}, Category: categoryNouns, Usage: "send events to webhooks, chat, mail, syslog and S3",
 		Subcommands: []*cli.Command{

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"slices"
@@ -16,9 +17,13 @@ import (
 	"fleet/node/operator/params"
 	"fleet/node/spec/policy"
 	"fleet/node/trust/authz"
+	"fleet/node/trust/ops"
 )
 
 func (e *env) operatorCommand() *cli.Command {
+	e.offer(operatorSource.complete, "OPERATOR", "operator NAME")
+	e.offer(oneOf(), "operator add *")
+	e.offer(oneOf(access.Grantable()...), "OPERATION")
 	return &cli.Command{
 		Name: "operator", Aliases: []string{"operators"}, Category: categoryNouns, Usage: "manage operators and their permissions",
 		Subcommands: []*cli.Command{
@@ -446,3 +451,12 @@ func (e *env) printDependents(c *cli.Context, api *client.Client, names []fleet.
 		value: map[string]any{"Dependents": all}, names: operator.Map(all, func(d access.Dependent) string { return d.Name }), table: t.write,
 	})
 }
+
+var operatorSource = source{key: "operators", valid: parses(fleet.ParseOperatorName), ask: func(ctx context.Context, api *client.Client) (all []string, _ error) {
+	var r fleet.DescribeOperatorsResult
+	err := ops.DescribeOperators.Call(ctx, api, fleet.DescribeOperatorsRequest{}, &r)
+	for _, v := range r.Operators {
+		all = append(all, string(v.Name))
+	}
+	return all, err
+}}

@@ -21,6 +21,7 @@ import (
 var roleNoun = &noun{typ: fleet.RoleType, name: "role", example: "web-ops"}
 
 func (e *env) roleCommand() *cli.Command {
+	e.offer(roleNames, "ROLE", "role NAME")
 	ls := leaf(&cli.Command{
 		Name: "ls", Aliases: []string{"list"}, Usage: "list the built-in and stored roles",
 		Description: "Examples:\n  fleet role ls\n  fleet role ls -o name" + requestExits, Flags: readFlags(),
@@ -172,9 +173,9 @@ func documentRulePairs(d *fleet.DocumentRule) []string {
 }
 
 // roleNames completes the built-in and stored roles, for any flag or argument called ROLE.
-func (e *completer) roleNames(typed string) completion {
+func roleNames(c *completer, typed string) completion {
 	r := choices(policy.BuiltInNames()...)
-	r.values = append(r.values, e.dynamic(fleet.RoleType, "", typed)...)
+	r.values = append(r.values, storedNames(fleet.RoleType)(c, typed).values...)
 	return r
 }
 

@@ -20,6 +20,9 @@ import (
 var shells = []string{run.Auto, run.Sh, run.Bash, run.PowerShell}
 
 func (e *env) runCommand() *cli.Command {
+	e.offer(oneOf(), "run *")
+	e.offer(oneOf(shells...), "SHELL")
+	e.offer(oneOf(argsModes...), "MODE")
 	return leaf(&cli.Command{
 		Name: "run", Category: categoryDaily, ArgsUsage: "SET [FLAGS] -- COMMAND...  |  run FLAGS [--] COMMAND...", Usage: "run a command on hosts and show the results",
 		Description: `Runs a command on the selected hosts, as root by default. Put the command after --.

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"context"
 	"fmt"
 	"slices"
 
@@ -21,6 +22,8 @@ on some hosts or in child runs, 3 no quorum, 4 permission denied, 64 usage error
 var runbookNoun = &noun{typ: fleet.RunbookType, name: "runbook", example: "rolling-restart"}
 
 func (e *env) runbookCommand() *cli.Command {
+	e.offer(storedNames(fleet.RunbookType), "--runbook")
+	e.offer(completeRun, "runbook ID")
 	changeFlags := func() []cli.Flag { return flags(clientFlags(), timeoutFlag()) }
 	versionVerbs := slices.DeleteFunc(e.definitionVerbs(runbookNoun), func(c *cli.Command) bool {
 		c.Aliases = nil // "history" lists runs
@@ -166,4 +169,21 @@ func (e *env) runbookRm(c *cli.Context, api *client.Client) error {
 		}))
 	}
 	return err
+}
+
+var unfinishedRuns = source{key: "runs", valid: validName, ask: func(ctx context.Context, api *client.Client) (all []string, _ error) {
+	runs, err := api.Executions(ctx, fleet.DescribeExecutionsRequest{Type: fleet.RunbookType}, 50)
+	for i := range runs {
+		if r := &runs[i]; !r.Status.Final() {
+			all = append(all, described(r.ExecutionId, string(r.Status)+" "+r.Name))
+		}
+	}
+	return all, err
+}}
+
+func completeRun(c *completer, typed string) completion {
+	if c.argument > 0 {
+		return completion{}
+	}
+	return unfinishedRuns.complete(c, typed)
 }

@@ -11,10 +11,12 @@ import (
 	"fleet/node/feature/recordings"
 	"fleet/node/feature/session"
 	"fleet/node/operator"
+	"fleet/node/operator/run"
 	"fleet/node/operator/sessions"
 )
 
 func (e *env) sessionCommand() *cli.Command {
+	e.offer(recentCommands("sessions", run.Sessions.Filters), "SESSION")
 	return &cli.Command{
 		Name: "session", Aliases: []string{"sessions"}, Category: categoryNouns, Usage: "list, replay and kill sessions",
 		Subcommands: []*cli.Command{

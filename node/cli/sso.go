@@ -14,11 +14,14 @@ import (
 	"fleet/node/operator"
 	"fleet/node/operator/definitions"
 	"fleet/node/operator/providers"
+	"fleet/node/spec/definition"
 	"fleet/node/spec/folder"
 	"fleet/node/spec/sso"
 )
 
 func (e *env) ssoCommand() *cli.Command {
+	e.offer(storedNames(fleet.ProviderType), "PROVIDER")
+	e.offer(storedNames(definition.Parameter), "sso SECRET")
 	return &cli.Command{
 		Name: "sso", Category: categoryNouns, Usage: "manage single sign-on with OIDC, LDAP and Active Directory",
 		Subcommands: []*cli.Command{

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strings"
 
 	"github.com/urfave/cli/v2"
 
@@ -14,6 +15,7 @@ import (
 	"fleet/node/operator/associations"
 	"fleet/node/operator/definitions"
 	"fleet/node/operator/targets"
+	"fleet/node/spec/association"
 	"fleet/node/spec/folder"
 	"fleet/node/spec/window"
 )
@@ -32,6 +34,7 @@ Exit codes: 0 success, 1 request failed, 2 --strict found a problem, 3 no quorum
 )
 
 func (e *env) stateCommand() *cli.Command {
+	e.offer(oneOf(operator.Map(association.Severities, strings.ToLower)...), "SEVERITY")
 	changeFlags := func() []cli.Flag { return flags(clientFlags(), timeoutFlag()) }
 	strict := func() cli.Flag {
 		return &cli.BoolFlag{Name: "strict", Usage: "exit with code 2 if a host is failed, drifted or unknown, or a rollout failed or cannot start"}

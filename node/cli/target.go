@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"slices"
@@ -17,6 +18,8 @@ import (
 )
 
 func (e *env) targetCommand() *cli.Command {
+	e.offer(targetSource.complete, "TARGET", "--target", "target NAME")
+	e.offer(commaList(completeSet), "SET")
 	return &cli.Command{
 		Name: "target", Aliases: []string{"targets"}, Category: categoryNouns, Usage: "manage saved targets",
 		Subcommands: []*cli.Command{
@@ -166,4 +169,20 @@ func (e *env) targetPut(c *cli.Context) error {
 	return e.print(c, result{value: m.Target, names: []string{string(name)}, table: func(w io.Writer) {
 		fmt.Fprintf(w, "%s  %s\n", name, escapeCell(strings.TrimSpace(count(len(m.Nodes), "host")+"  "+nodeset.Fold(targets.Names(m.Nodes)))))
 	}})
+}
+
+var targetSource = source{key: "targets", valid: parses(fleet.ParseTargetName), ask: func(ctx context.Context, api *client.Client) (all []string, _ error) {
+	var r fleet.DescribeTargetsResult
+	err := ops.DescribeTargets.Call(ctx, api, fleet.DescribeTargetsRequest{}, &r)
+	for _, v := range r.Targets {
+		all = append(all, described(string(v.Name), firstOf(v.Description, v.NodeSet)))
+	}
+	return all, err
+}}
+
+func completeSet(c *completer, typed string) completion {
+	if name, ok := strings.CutPrefix(typed, "@"); ok {
+		return targetSource.complete(c, name).after("@")
+	}
+	return hostSource.complete(c, typed)
 }
