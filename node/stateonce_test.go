@@ -88,3 +88,34 @@ func TestOnceRunsAgainWithItsLabel(t *testing.T) {
 		f.wait(time.Minute, "the second run", func() bool { return f.count("n2", "a 1") == 2 })
 	})
 }
+
+func TestOnceIsNotRepeatedAfterRestore(t *testing.T) {
+	t.Parallel()
+	withState(t, 1, 3, bubbleOptions{}, func(f *stateFleet) {
+		b, _ := f.backup()
+		f.activate("same", everyHost("same 1", fleet.ScheduleOnce))
+		f.activate("other", everyHost("other 1", fleet.ScheduleOnce))
+		time.Sleep(time.Minute)
+		f.crash("n1")
+		f.crash("n4")
+		f.restore(b, "n2")
+		time.Sleep(time.Minute)
+		f.crash("n3")
+		f.start("n3")
+		time.Sleep(time.Minute)
+		store := func(name, script string) func() {
+			return func() {
+				f.associate(name, everyHost(script, fleet.ScheduleOnce))
+				time.Sleep(2 * time.Minute)
+			}
+		}
+		f.expectRuns("stored again", "same 1", 0, func() {
+			store("same", "same 1")()
+			f.start("n4")
+			time.Sleep(2 * time.Minute)
+		})
+		f.expectRows("same", 1, fleet.SyncInSync)
+		f.expectRuns("with another script", "other 2", 1, store("other", "other 2"))
+		f.expectRuns("edited afterwards", "same 1", 1, store("same", "same 1"))
+	})
+}

@@ -217,6 +217,11 @@ func (r *Runner) killLeftovers(ctx context.Context, e *journal.Entry, cancelled 
 // result.
 func (r *Runner) run(ctx, running context.Context, e *journal.Entry, j *job, past *progress) {
 	observer := r.observerOf(running, j)
+	if observer != nil && observer.Skip != "" {
+		r.finish(ctx, e, Outcome{State: fleet.Success, Reason: observer.Skip}, &Detail{})
+		r.removeDirs(e.Key)
+		return
+	}
 	steps, outcomes, left := r.runSteps(running, e, j, past)
 	if left {
 		r.cfg.Logger.Info("command goes on without this agent", "command", e.Command)

@@ -37,6 +37,9 @@ type Observer struct {
 
 	// Done is not called if the run continues under the next agent.
 	Done func(Outcome)
+
+	// Skip is why the command of a rollout succeeds without running. The other fields are then unused.
+	Skip string
 }
 
 // Local is a local run. Its caller stores what the journal would.

@@ -179,6 +179,7 @@ func (k *Keeper) update(ctx context.Context) error {
 func (k *Keeper) adopt(list, held *association.List) {
 	k.disk.Lock()
 	defer k.disk.Unlock()
+	k.markLost(list)
 	err := k.files.write(listFile, list.Encode())
 	if k.unstored = err != nil; k.unstored { // the next agent must not run the previous list
 		err = errors.Join(err, os.Remove(filepath.Join(k.files.dir, listFile)))
@@ -310,10 +311,13 @@ func (k *Keeper) forgetLocked(previous *association.List) (keep []string) {
 	}
 	for name, r := range k.records {
 		last := r.last()
-		awaited := last != nil && last.Rollout && previous.Find(name) == nil && k.host.Now().Sub(last.started()).Abs() < 2*association.RolloutTime
+		awaited := last != nil && (last.Rollout || last.Inherited != 0) && previous.Find(name) == nil &&
+			k.host.Now().Sub(time.Unix(0, max(last.Started.Nanos(), last.Inherited))).Abs() < 2*association.RolloutTime
 		switch {
 		case last != nil && last.open():
 			keep = append(keep, recordFile(name), jobFile(last.Job))
+		case r.Lost != nil && k.host.Now().Sub(time.Unix(0, r.Lost.At)) < keepLost:
+			keep = append(keep, recordFile(name), jobFile(r.Lost.Job))
 		case k.list.Find(name) != nil || awaited:
 			keep = append(keep, recordFile(name))
 		default:

@@ -144,6 +144,9 @@ func (k *Keeper) mayStart(ctx context.Context, list *association.List, name stri
 	if a.Schedule.Expression != fleet.ScheduleOnce {
 		return true
 	}
+	if k.inheritLost(name, a.Revision, a.Version, func(job fleet.Digest) bool { return job == a.Job }) {
+		return false
+	}
 	voters, found := k.host.Voters(), false
 	replies := k.exchangeReceipts(ctx, voters, &rpc.OnceRunsRequest{Name: name, Revision: a.Revision})
 	for voter, resp := range replies {

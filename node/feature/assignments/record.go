@@ -23,6 +23,8 @@ type record struct {
 	Format uint8  `msgpack:"v"`
 	Name   string `msgpack:"n"`
 	Runs   []run  `msgpack:"r"` // oldest first
+
+	Lost *lostRun `msgpack:"l,omitempty"`
 }
 
 // run is one run. It is stored before it starts, so that no crash hides it.
@@ -36,6 +38,8 @@ type run struct {
 	Job      fleet.Digest     `msgpack:"j"`            // of a local run
 	Spawned  *journal.Spawned `msgpack:"sp,omitempty"` // the last process of an open local run
 	Retry    bool             `msgpack:"rt,omitempty"` // it has no result, and running it again is safe
+
+	Inherited int64 `msgpack:"in,omitempty"` // when inheritLost gave it this revision
 
 	// These accumulate over the runs of a revision.
 	Since       fleet.Instant   `msgpack:"si,omitempty"` // when the first of the runs with this status ended
@@ -76,6 +80,7 @@ func (r *record) lastOf(revision string) *run {
 
 // put adds a run, or replaces its open entry. The last run of the assigned revision always stays.
 func (r *record) put(now run, assigned string) {
+	r.Lost = nil
 	r.Runs = slices.DeleteFunc(r.Runs, func(old run) bool { return old.CommandId == now.CommandId })
 	if !now.open() {
 		now.accumulate(r.lastOf(now.Revision), r.last() != nil && r.last().Revision != now.Revision)

@@ -195,6 +195,10 @@ func (k *Keeper) Rollout(ctx context.Context, t *ticket.Ticket, values []string,
 	if !ok || !k.acquire(ctx, mark.Name) {
 		return nil
 	}
+	if k.ranBeforeRestore(t, mark, parameters) {
+		k.release(mark.Name)
+		return &runcmd.Observer{Skip: "the host ran this job before the restore"}
+	}
 	r := run{
 		AssociationRun: fleet.AssociationRun{CommandId: t.Command, Rollout: true, Version: mark.Version, Started: fleet.InstantOf(k.host.Now().UnixNano())},
 		Revision:       mark.Revision, Sent: t.Created, Epoch: t.Epoch, Boot: k.boot,

@@ -1,0 +1,83 @@
+package assignments
+
+// A restore can lose a "once" association that this host has run. When it is stored again, it has
+// a new revision, but the host must not repeat its job.
+
+import (
+	"maps"
+	"slices"
+	"time"
+
+	"fleet/node/document"
+	"fleet/node/fleet"
+	"fleet/node/lib/wire"
+	"fleet/node/spec/association"
+	"fleet/node/trust/ticket"
+)
+
+// keepLost is how long a host waits for a lost association to be stored again.
+const keepLost = 90 * 24 * time.Hour
+
+// lostRun marks the last run of a record. The next run removes the mark.
+type lostRun struct {
+	Job fleet.Digest `msgpack:"j"`
+	At  int64        `msgpack:"at"`
+}
+
+// markLost marks the successful runs whose revision next does not have. The caller holds k.disk.
+func (k *Keeper) markLost(next *association.List) {
+	marked := map[string][]byte{}
+	k.mu.Lock()
+	for _, a := range k.list.Assignments {
+		r, now := k.records[a.Name], next.Find(a.Name)
+		if last := r.last(); next.Epoch > k.list.Epoch && a.Schedule.Expression == fleet.ScheduleOnce && last != nil && last.Revision == a.Revision &&
+			(last.Status == fleet.SyncInSync || last.Status == fleet.SyncCorrected) && (now == nil || now.Revision != a.Revision) {
+			r.Lost = &lostRun{a.Job, k.host.Now().UnixNano()}
+			marked[a.Name] = wire.MustMarshal(r)
+		}
+	}
+	k.mu.Unlock()
+	for name, b := range marked {
+		if err := k.files.write(recordFile(name), b); err != nil {
+			k.log.Warn("run not recorded", "association", name, "err", err)
+		}
+	}
+}
+
+// inheritLost records a lost run of the same job as the first run of a revision. It reports whether there was one.
+func (k *Keeper) inheritLost(name, revision string, version uint32, same func(job fleet.Digest) bool) bool {
+	k.mu.Lock()
+	r := k.records[name]
+	if own := r.lastOf(revision); r.last() == nil || r.Lost == nil || own != nil && own != r.last() {
+		k.mu.Unlock()
+		return false
+	}
+	job, last := r.Lost.Job, *r.last()
+	k.mu.Unlock()
+	if !same(job) {
+		return false
+	}
+	last.Revision, last.Version, last.Inherited = revision, version, k.host.Now().UnixNano()
+	if err := k.store(name, last); err != nil {
+		k.log.Warn("run not recorded", "association", name, "err", err)
+	}
+	return true
+}
+
+// ranBeforeRestore is inheritLost for the command of a rollout.
+func (k *Keeper) ranBeforeRestore(t *ticket.Ticket, mark association.Mark, parameters map[string][]string) bool {
+	k.mu.Lock()
+	next := &association.List{Epoch: t.Epoch, Assignments: slices.DeleteFunc(slices.Clone(k.list.Assignments), func(a association.Assignment) bool {
+		return a.Name == mark.Name && a.Revision != mark.Revision
+	})}
+	k.mu.Unlock()
+	k.disk.RLock()
+	k.markLost(next) // the rollout can arrive before the first list of its epoch
+	k.disk.RUnlock()
+	parameters = maps.Clone(parameters)
+	delete(parameters, document.Association)
+	return k.inheritLost(mark.Name, mark.Revision, mark.Version, func(d fleet.Digest) bool {
+		job, err := k.files.job(d)
+		return err == nil && fleet.Sum(job.Document) == t.Document && job.RunAs == t.RunAs && maps.EqualFunc(job.Parameters, parameters, slices.Equal)
+	})
+}
