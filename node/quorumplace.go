@@ -75,6 +75,9 @@ func (ms *membership) leaveQuorum(why string) error {
 		m.ending.Store(false)
 		return nil
 	}
+	if own := m.Store().Trust(); own != nil && own.Epoch > firstEpoch && slices.Equal(own.VoterIDs(), []fleet.NodeID{ms.ID()}) {
+		why = fencedText(ms.Trust()) // the only voter did not commit its own removal: another restore has won
+	}
 	ms.member.Store(nil)
 	ms.quorumTLS.Store(nil)
 	m.abandon.Store(true)

@@ -8,6 +8,7 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -294,5 +295,35 @@ func TestNewVoterNeedsSecondOpinion(t *testing.T) {
 			f.start(restarted)
 		}
 		f.wait(2*crosscheck.MarkEvery, "n4 signs", signs)
+	})
+}
+
+// A key that replaced a lost one cannot decrypt the secrets of a history that a restore abandoned.
+func TestRestoreWithoutSecrets(t *testing.T) {
+	t.Parallel()
+	withWindows(t, 1, 1, bubbleOptions{}, func(f *windowFleet) {
+		time.Sleep(5 * time.Second)
+		b, _ := f.backup()
+		file, root := f.rootKey()
+		change := f.rootChange()
+		_, err := change.Rotate(f.t.Context(), file, root)
+		testcheck.NoError(f.t, errors.Join(err, os.Rename(change.Path, file.Path)))
+		f.crash("n1")
+		f.crash("n2")
+		o := enrol.RestoreOptions{Backup: b, DataDir: f.data("n2"), Now: f.now, Dial: f.hosts["n2"].DialContext, Confirm: func(*enrol.Recoverable) error { return nil }}
+		o.File, o.Root = f.rootKey()
+		o.File.Inherited = nil
+		if _, err := enrol.RestoreFleet(f.t.Context(), o); !strings.Contains(fleet.HintOf(err), "--without-secrets") {
+			f.t.Fatalf("got %v, want a refusal that names the flag", err)
+		}
+		o.WithoutSecrets, f.cred.Addresses = true, []string{f.addr("n2")}
+		_, err = enrol.RestoreFleet(f.t.Context(), o)
+		testcheck.NoError(f.t, err)
+		f.start("n2")
+		f.ready("n2")
+		c := f.client()
+		defer c.Close()
+		_, err = c.SecretKey(f.t.Context())
+		testcheck.NoError(f.t, err)
 	})
 }

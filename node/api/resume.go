@@ -102,6 +102,8 @@ func parameterChanges(store *state.Store, n *fleet.Node, cached []rpc.HeldVersio
 			continue
 		case now.Stamp > store.PausedSince():
 			change.Change = fmt.Sprintf("applications get version %d, which was stored after the restore", now.N)
+		case now.N == p.Version:
+			change.Change = fmt.Sprintf("applications get the restored version %d, instead of a lost one with that number", now.N)
 		default:
 			change.Change = fmt.Sprintf("applications go from version %d to %d", p.Version, now.N)
 		}
@@ -138,7 +140,9 @@ func heldWork(v state.View, now time.Time) (all []fleet.ResumeChange) {
 		}
 	}
 	for _, e := range v.OpenExecutions() {
-		if v.HoldsExecution(e) {
+		if v.HoldsExecution(e) && e.Sequence > 0 && !v.Endorsed(e) {
+			add("run", e.ID, "%s fails, because the restore interrupted it; run it again", e.Name)
+		} else if v.HoldsExecution(e) {
 			add("run", e.ID, "%s continues, unless it has timed out", e.Name)
 		}
 	}

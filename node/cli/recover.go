@@ -53,6 +53,7 @@ func recoveryFlags(force string) []cli.Flag {
 		rootKeyFlag(),
 		&cli.BoolFlag{Name: "dry-run", Usage: "only show what the fleet would go back to"},
 		&cli.BoolFlag{Name: "pause-automation", Usage: `hold associations, windows, triggers and parameter updates until "fleet backup resume"`},
+		&cli.BoolFlag{Name: "without-secrets", Usage: "continue even if the root key cannot decrypt the secrets; store them again afterwards"},
 		&cli.BoolFlag{Name: "force", Usage: force},
 	}, yesFlag("skip the confirmation prompt"), dataDirFlags(), outputFlag())
 }
@@ -68,7 +69,13 @@ func unlessDryRun(err error) error {
 }
 
 // confirmRecovery asks whether to continue. One of the answers pauses automation.
-func (e *env) confirmRecovery(c *cli.Context, r *enrol.Recoverable, question string) error {
+func (e *env) confirmRecovery(c *cli.Context, file *identity.RootKeyFile, r *enrol.Recoverable, question string) error {
+	if file.Succession != nil {
+		e.warningLines([]fleet.Warning{{
+			Message: "the root key has changed, so any host that runs a release before 0.4.0 cannot follow, and gets no commands",
+			Remedy:  "install 0.4.0 on it by hand; it need not join again",
+		}})
+	}
 	r.AutomationPaused = r.AutomationPaused || c.Bool("pause-automation")
 	if !r.AutomationPaused {
 		e.warningLines([]fleet.Warning{{
@@ -111,10 +118,10 @@ func (e *env) quorumRecover(c *cli.Context) error {
 		return err
 	}
 	done, err := enrol.RecoverFleet(c.Context, enrol.RecoverOptions{
-		DataDir: cfg.DataDir, Root: root, File: file, By: e.localAccount(), Force: c.Bool("force"), Now: e.now, Dial: e.dial,
+		DataDir: cfg.DataDir, Root: root, File: file, By: e.localAccount(), Force: c.Bool("force"), WithoutSecrets: c.Bool("without-secrets"), Now: e.now, Dial: e.dial,
 		Confirm: func(r *enrol.Recoverable) error {
 			e.showRecoverable(r)
-			return e.confirmRecovery(c, r, fmt.Sprintf("Make %s the only voter of fleet %s?", r.NodeName, r.Fleet))
+			return e.confirmRecovery(c, file, r, fmt.Sprintf("Make %s the only voter of fleet %s?", r.NodeName, r.Fleet))
 		},
 	})
 	if err != nil {

@@ -63,7 +63,7 @@ func (e *env) backupRestore(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	o := enrol.RestoreOptions{DataDir: cfg.DataDir, Path: c.Args().First(), By: e.localAccount(), Force: c.Bool("force"), Now: e.now, Dial: e.dial}
+	o := enrol.RestoreOptions{DataDir: cfg.DataDir, Path: c.Args().First(), By: e.localAccount(), Force: c.Bool("force"), WithoutSecrets: c.Bool("without-secrets"), Now: e.now, Dial: e.dial}
 	if !c.Bool("dry-run") || c.IsSet("root-key") {
 		if o.File, o.Root, err = e.openRootKey(c); err != nil {
 			return err
@@ -90,7 +90,7 @@ func (e *env) backupRestore(c *cli.Context) error {
 	}
 	o.Confirm = func(r *enrol.Recoverable) error {
 		e.showRestorable(r, b)
-		return e.confirmRecovery(c, r, fmt.Sprintf("Restore this backup and make %s the only voter of fleet %s?", r.NodeName, r.Fleet))
+		return e.confirmRecovery(c, o.File, r, fmt.Sprintf("Restore this backup and make %s the only voter of fleet %s?", r.NodeName, r.Fleet))
 	}
 	done, err := enrol.RestoreFleet(c.Context, o)
 	if err != nil {

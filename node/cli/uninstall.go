@@ -31,7 +31,7 @@ Example:
 Exit codes: 0 success, 1 failed, 4 not root, 64 usage error`,
 		Flags: []cli.Flag{
 			&cli.BoolFlag{Name: "purge", Usage: "also remove the configuration and fleet's files in the data directory, including this host's keys"},
-			&cli.BoolFlag{Name: "yes", Usage: "skip the confirmation prompt"},
+			&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "skip the confirmation prompt"},
 			&cli.BoolFlag{Name: "force", Usage: "uninstall even if this host is a voter, leaving one fewer reachable voter"},
 			&cli.StringFlag{Name: "config", Usage: "host configuration `FILE` (default: the one the service uses)"},
 		},

@@ -181,6 +181,8 @@ func TestRecoveryPaused(t *testing.T) {
 	d.reaches(4, "host[1-6]")
 	d.on(4, 0, "fleet status").Has("automation is paused")
 	d.on(4, 0, set("app", "again")+"; true").Has("automation is paused")
+	d.on(4, 0, "echo granted | fleet param put /late/key --secret && fleet param grant /late/ --all")
+	d.on(5, 0, "HOME=/none fleet param exec /late -- printenv KEY").Has("granted")
 	time.Sleep(20 * time.Second)
 	unchanged()
 

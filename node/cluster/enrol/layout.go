@@ -22,7 +22,7 @@ const (
 	digestName = `[0-9a-f]{64}`
 	uuidName   = `[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}`
 	blobName   = `((pack-)?` + digestName + `|tmp-\d+-\d+)`
-	storeName  = `quorum(\.new|\.retired)?`
+	storeName  = `quorum(\.new|\.retired(-[A-Z2-7]{8})?)?`
 )
 
 // ownPath matches what any release creates in a data directory. A name that ends in a slash
@@ -40,7 +40,7 @@ var ownPath = lazyregexp.New(`^(` + strings.Join([]string{
 	`(recordings|session-spool)/` + uuidName + `(\.summary)?`,
 	`session-index/\d{4}-\d\d-\d\d\..+`,
 	`work/(local-)?[0-9a-f]{32}(/|\.restart.*|\..+/)`,
-	storeName + `/(raft\.db|store\.uuid|probe|older-copy|(audit|history|snapshots)/)`,
+	storeName + `/(raft\.db|store\.uuid|probe|fenced|older-copy|(audit|history|snapshots)/)`,
 }, "|") + `)$`)
 
 // sharedDir matches the directories that fleet uses if they exist already.

@@ -103,6 +103,9 @@ func (d *Dir) Retire(r Retired) error {
 	return d.FinishRetiring()
 }
 
+// fencedMark keeps a retired log from being replaced: it may be the only record of what a restore lost.
+const fencedMark = "/fenced"
+
 // FinishRetiring does what is left of Retire.
 func (d *Dir) FinishRetiring() error {
 	r, err := d.Retired()
@@ -110,14 +113,22 @@ func (d *Dir) FinishRetiring() error {
 		return err
 	}
 	if _, err := os.Lstat(d.File("quorum")); err == nil {
-		err := RemoveOwn(d.path, RetiredDir)
-		if _, missing := os.Lstat(d.File(RetiredDir)); err == nil && missing == nil { // it has the user's files
+		_, err := os.Lstat(d.File(RetiredDir + fencedMark))
+		if err != nil {
+			err = RemoveOwn(d.path, RetiredDir)
+		}
+		if _, missing := os.Lstat(d.File(RetiredDir)); err == nil && missing == nil { // it was fenced, or has the user's files
 			err = os.Rename(d.File(RetiredDir), d.File(RetiredDir+"-"+rand.Text()[:8]))
 		}
 		if err != nil {
 			return fmt.Errorf("archive the log: %w", err)
 		}
 		if err := os.Rename(d.File("quorum"), d.File(RetiredDir)); err != nil {
+			return fmt.Errorf("archive the log: %w", err)
+		}
+	}
+	if r.Fenced {
+		if err := os.WriteFile(d.File(RetiredDir+fencedMark), nil, 0o600); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return fmt.Errorf("archive the log: %w", err)
 		}
 	}

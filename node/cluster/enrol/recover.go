@@ -30,6 +30,9 @@ type RecoverOptions struct {
 	// Force goes on although so many other voters answer that there is a quorum.
 	Force bool
 
+	// WithoutSecrets continues although the root key cannot decrypt the secrets.
+	WithoutSecrets bool
+
 	By string // the local account that asks, for the audit trail
 
 	Now  func() time.Time

@@ -39,6 +39,9 @@ type RestoreOptions struct {
 	// the backup.
 	Force bool
 
+	// WithoutSecrets continues although the root key cannot decrypt the secrets.
+	WithoutSecrets bool
+
 	// Path is the backup's file, and By the local account that asks. Both are for the audit trail.
 	Path, By string
 
@@ -72,7 +75,7 @@ func RestoreFleet(ctx context.Context, o RestoreOptions) (_ *Recovered, err erro
 		return nil, fleet.Errorf(fleet.Conflict, "this host, %s (%s), is not in the backup", info.NodeName, info.Node).
 			WithHint("run this on a host that was enrolled when the backup was created")
 	}
-	recovery, trust := &RecoverOptions{Root: o.Root, File: o.File, Force: o.Force, Now: o.Now, Dial: o.Dial}, store.Trust()
+	recovery, trust := &RecoverOptions{Root: o.Root, File: o.File, Force: o.Force, WithoutSecrets: o.WithoutSecrets, Now: o.Now, Dial: o.Dial}, store.Trust()
 	if err := o.File.Check(at.held); err != nil {
 		return nil, err
 	}

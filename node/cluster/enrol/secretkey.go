@@ -1,8 +1,7 @@
 package enrol
 
 import (
-	"fmt"
-
+	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/secrets"
 	"fleet/raftfsm/state"
@@ -21,8 +20,9 @@ func (o *RecoverOptions) secretKeyFor(store *state.Store, next *identity.Trust) 
 		return nil, err
 	}
 	ring, err := secrets.OpenInherited(&last.SecretKey, root, o.File.Inherited)
-	if err != nil {
-		return nil, fmt.Errorf("decrypt the fleet's secrets with the root key: %w", err)
+	if err != nil && !o.WithoutSecrets {
+		return nil, fleet.Errorf(fleet.KindOf(err), "decrypt the fleet's secrets with the root key: %w", err).
+			WithHint("use another backup, or add --without-secrets and then store every secret again")
 	}
 	k, err := secrets.Next(ring, last.N+1, next, root.Public())
 	if err != nil {

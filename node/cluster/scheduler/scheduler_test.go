@@ -23,6 +23,7 @@ import (
 	"fleet/node/peer/rpc/rpctest"
 	"fleet/raftfsm"
 	"fleet/raftfsm/entry"
+	"fleet/raftfsm/state"
 )
 
 func key(name string) identity.PrivateKey { return identity.KeyFromSeed(fleet.Sum([]byte(name))) }
@@ -192,6 +193,17 @@ func TestWarnings(t *testing.T) {
 		check("brief obstacles")
 		time.Sleep(stuckAfter)
 		check("lasting obstacles", "RolloutWaiting")
+	})
+}
+
+func TestPausedAutomationIsNotStuck(t *testing.T) {
+	simulate(t, func(t *testing.T, v *voter, s *Scheduler) {
+		txn := v.fsm.Store().Write()
+		txn.PutCondition(&state.Condition{Key: state.AutomationCondition, Value: state.AutomationPaused, Since: time.Now().UnixNano()})
+		txn.Commit()
+		if lead(t, s, 65*time.Minute); len(s.FleetWarnings())+len(v.fsm.Store().Executions()) > 0 {
+			t.Errorf("warnings %v, runs %v", s.FleetWarnings(), v.fsm.Store().Executions())
+		}
 	})
 }
 

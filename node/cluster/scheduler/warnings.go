@@ -67,6 +67,9 @@ func (c *checkedWindows) check(fsm *raftfsm.FSM, now time.Time, stamp int64) (wa
 		c.warnings, c.warningsStale = windowWarnings(store.View, c.problems), watches{store.WatchExecutions()}
 		c.warnings = slices.Concat(c.warnings, associationWarnings(store.View, c.associations), c.runbooks)
 	}
+	if store.PausedSince() != 0 {
+		return slices.Clone(c.warnings), nil
+	}
 	overdue, _ := c.due.jobs(store, now.Add(-overdueAfter))
 	return slices.Clone(c.warnings), overdue
 }

@@ -217,7 +217,10 @@ func (c *Change) approvals(ctx context.Context) (all identity.Approvals, _ error
 		switch all.Voters = append(all.Voters, v.Approval); {
 		case v.Error != "":
 			missing = append(missing, v.Name+" does not answer")
-		case v.Key != c.Key().Text():
+		case v.Key != "" && v.Key != c.Key().Text():
+			missing = append(missing, v.Name+" has confirmed another key, "+v.Key)
+			hint = "use the file of that key, or start again as root on each voter: fleet root-key confirm " + c.Key().Text()
+		case v.Key == "":
 			missing = append(missing, v.Name+" has not confirmed this key")
 			hint = fmt.Sprintf("run this as root on each voter, then repeat this command after %.0f hours: fleet root-key confirm %s", fleet.RootKeyWait.Hours(), c.Key().Text())
 		case v.Approval == nil:
